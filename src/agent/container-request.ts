@@ -3,6 +3,7 @@ import type { ContainerRequest, OverlayAttachment } from '../containers/containe
 import { containerName, expandContainer, templateContext } from '../model/container-template.ts'
 import type { NodeDescription } from '../model/docker.ts'
 import { visibleSlot } from '../model/jobs/job.ts'
+import { portKey, portsOfTask } from '../model/task-ports.ts'
 import type { TaskView } from '../model/task.ts'
 
 /** What a container request needs besides the task. */
@@ -15,7 +16,7 @@ export interface NodeContext {
   readonly overlays: readonly OverlayAttachment[]
 }
 
-/** A container request, or the reason why a template in the spec cannot be expanded. */
+/** A container request, or the reason why the spec cannot run, such as a malformed template. */
 export type ContainerRequestResult =
   | { readonly kind: 'request'; readonly request: ContainerRequest }
   | { readonly kind: 'malformed'; readonly problem: string }
@@ -23,6 +24,11 @@ export type ContainerRequestResult =
 /** Translates a task into the request for its container, and expands the spec's templates. */
 export function containerRequest(task: TaskView, context: NodeContext): ContainerRequestResult {
   const { spec } = task
+  const looped = loopedPortOf(task)
+  if (looped !== undefined) {
+    const cause = `on the host's network, the task and the ingress cannot both listen on port ${looped}`
+    return { kind: 'malformed', problem: `${cause} (try: publish it with mode=host)` }
+  }
   const unexpanded = { ...spec.settings, Env: spec.env }
   const expanded = expandContainer(unexpanded, templateContext(task, context))
   if (expanded.kind === 'malformed') return expanded
@@ -58,6 +64,15 @@ export function containerRequest(task: TaskView, context: NodeContext): Containe
     },
   }
   return { kind: 'request', request }
+}
+
+/** Finds a target port at which the ingress would dial its own listener. */
+function loopedPortOf({ body }: TaskView): number | undefined {
+  if (!body.Spec.Networks?.some(({ Target }) => Target === 'host')) return undefined
+  const { mappings } = portsOfTask(body)
+  return [...mappings.values()].find(({ protocol, targetPort }) =>
+    mappings.has(portKey(protocol, targetPort)),
+  )?.targetPort
 }
 
 /** The networks of the spec on which the task has no address from the managers. */

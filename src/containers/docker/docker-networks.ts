@@ -27,7 +27,7 @@ export class DockerNetworks implements EngineNetworks {
   async list(): Promise<readonly EngineNetwork[]> {
     const found = await this.#calls.run((abortSignal) => this.#docker.listNetworks({ abortSignal }))
     this.#hostBinding = found.find(({ Name }) => Name === 'bridge')?.Options?.[hostBindingOption]
-    return found.map(networkOf)
+    return found.map(networkOf).sort((left, right) => (left.id < right.id ? -1 : 1))
   }
 
   async create(network: BridgeNetwork): Promise<EngineNetwork> {

@@ -12,12 +12,21 @@ export function bridgeNetworkOf(network: OverlayNetwork, self: string): BridgeNe
   return { overlayId: id, name, subnet, gateway, range, isInternal }
 }
 
+/** Lists the networks that need a bridge. An attachable one waits for its range or for a task. */
+export const neededNetworks = ({ self, networks }: NetworkTable): OverlayNetwork[] =>
+  networks.filter(({ ranges, endpoints }) =>
+    [...ranges, ...endpoints].some(({ node }) => node === self),
+  )
+
 /** Lists the engine's overlay bridges that the table does not need, or needs with another range. */
 export function outdatedNetworks(
-  { self, networks }: NetworkTable,
+  table: NetworkTable,
   existing: readonly EngineNetwork[],
 ): EngineNetwork[] {
-  const ranges = new Map(networks.map((each) => [each.id, bridgeNetworkOf(each, self).range]))
+  const { self } = table
+  const ranges = new Map(
+    neededNetworks(table).map((each) => [each.id, bridgeNetworkOf(each, self).range]),
+  )
   return existing.filter(
     ({ overlay }) =>
       overlay !== undefined &&

@@ -4,6 +4,7 @@ import type { NodeId } from '../../../mesh/base/ids.ts'
 import type { Log } from '../../../mesh/base/log.ts'
 import { failureReason, isUnreachable } from '../../containers/engine-fault.ts'
 import type { EngineNetwork, EngineNetworks } from '../../containers/engine-networks.ts'
+import { jsonEqual } from '../../model/json-equal.ts'
 import type { NetworkStatus } from '../../model/observed.ts'
 import type { NetworkTable, OverlayNetwork } from '../../routing/network-table.ts'
 import { readHostRoutes, type HostRoute } from '../../runtime/host-routes.ts'
@@ -11,9 +12,11 @@ import {
   bridgedNetworks,
   bridgeNetworkOf,
   findClash,
+  neededNetworks,
   outdatedNetworks,
   type NetworkFailure,
 } from './engine-plan.ts'
+import { syncDnsAccess, warnOfInputPolicy } from './dns-access.ts'
 import { Firewall } from './firewall.ts'
 import type { RunCommand } from './host-command.ts'
 import {
@@ -74,6 +77,7 @@ export class HostNetworks implements Disposable {
   #missingBridges: readonly string[] = []
   /** What the links were last set up for; null if that is unknown. */
   #linksKey: string | null = null
+  #hadNetworks = false
   #isCheckDue = false
   #isLeaving = false
   #isClosed = false
@@ -106,7 +110,7 @@ export class HostNetworks implements Disposable {
   setTable(table: NetworkTable): void {
     if (this.#isLeaving) return
     const bridges = (of: NetworkTable | null): string =>
-      JSON.stringify(of?.networks.map((network) => bridgeNetworkOf(network, of.self)) ?? null)
+      JSON.stringify(of && neededNetworks(of).map((network) => bridgeNetworkOf(network, of.self)))
     if (bridges(table) !== bridges(this.#table)) void this.#engineLoop.run()
     this.#table = table
     void this.#kernelLoop.run()
@@ -176,7 +180,6 @@ export class HostNetworks implements Disposable {
       }
       this.#engineError = reason
     }
-    void this.#kernelLoop.run()
   }
 
   /** Returns `NodeRecord.networkError`. If there is none, this daemon holds the lock. */
@@ -204,12 +207,10 @@ export class HostNetworks implements Disposable {
     const { engine, log } = this.#deps
     let existing = listed
     for (const network of outdatedNetworks(table, listed)) {
-      if (!(await engine.remove(network.id, { shouldDisconnect: this.#isLeaving }))) continue
-      log.info({ network: network.name }, 'removed the bridge of an overlay network')
-      existing = existing.filter((other) => other !== network)
+      if (await this.#remove(network)) existing = existing.filter((other) => other !== network)
     }
     const failures = new Map<string, NetworkFailure>()
-    for (const network of table.networks) {
+    for (const network of neededNetworks(table)) {
       if (existing.some(({ overlay }) => overlay?.overlayId === network.id)) continue
       const result = findClash(network, existing) ?? (await this.#create(network))
       if (!('reason' in result)) existing = [...existing, result]
@@ -221,9 +222,30 @@ export class HostNetworks implements Disposable {
       log.warn({ network: name, reason }, 'cannot create the bridge of an overlay network')
     }
     const hasInternal = existing.some(({ overlay }) => overlay?.isInternal)
-    this.#replyOnly = hasInternal ? await engine.replyOnlyAddresses() : []
+    const replyOnly = hasInternal ? await engine.replyOnlyAddresses() : []
+    const hasChanged = !jsonEqual([existing, replyOnly], [this.#existing, this.#replyOnly])
+    this.#replyOnly = replyOnly
     this.#existing = existing
     this.#failures = failures
+    if (hasChanged) void this.#kernelLoop.run()
+  }
+
+  /** A container may start on the network at any time. The next pass then tries again. */
+  async #remove({ id, name }: EngineNetwork): Promise<boolean> {
+    const { engine, log } = this.#deps
+    try {
+      const isGone = await engine.remove(id, { shouldDisconnect: this.#isLeaving })
+      if (isGone) log.info({ network: name }, 'removed the bridge of an overlay network')
+      return isGone
+    } catch (error) {
+      if (isUnreachable(error)) throw error
+      const facts = { network: name, reason: failureReason(error) }
+      log[this.#isLeaving ? 'warn' : 'debug'](
+        facts,
+        'cannot remove the bridge of an overlay network',
+      )
+      return false
+    }
   }
 
   async #create(network: OverlayNetwork): Promise<EngineNetwork | NetworkFailure> {
@@ -283,7 +305,7 @@ export class HostNetworks implements Disposable {
     networks: readonly OverlayNetwork[],
     isCheck: boolean,
   ): Promise<void> {
-    const { self, log, onApplied } = this.#deps
+    const { self, run, log, onApplied } = this.#deps
     if (isCheck && !(await this.#firewall.verify())) {
       log.warn({}, 'another program changed the nftables rules of overlay networks; restoring them')
     }
@@ -293,6 +315,11 @@ export class HostNetworks implements Disposable {
     this.#flows.update(vips)
     if (wasReplaced) void this.#flows.sweep(vips)
     onApplied(table)
+    const hasNetworks = networks.length > 0
+    const isNew = hasNetworks !== this.#hadNetworks
+    this.#hadNetworks = hasNetworks
+    if (isNew || isCheck) await syncDnsAccess(hasNetworks, run, log)
+    if (isNew && hasNetworks) void warnOfInputPolicy(run, log)
   }
 }
 

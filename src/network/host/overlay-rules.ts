@@ -141,6 +141,8 @@ const filterChains: NftTable['chains'] = {
       `oifname ${anyTap} goto refuse`,
       'iifname @internal goto refuse',
       'oifname @internal drop',
+      // The host's own link may have a smaller MTU than the bridge.
+      `iifname ${anyBridge} tcp flags & (syn | rst) == syn tcp option maxseg size set rt mtu`,
       `${isReply} accept`,
       'ip saddr @reply_only goto refuse',
       // The engine translates the destination of a host-mode port.

@@ -1,3 +1,4 @@
+import { backoffMs } from '../../../mesh/base/backoff.ts'
 import { sleep, type Clock } from '../../../mesh/base/clock.ts'
 import type { Log } from '../../../mesh/base/log.ts'
 import type { OverlaysResult, TaskOverlays } from '../../agent/task-overlays.ts'
@@ -33,7 +34,8 @@ export interface TaskNetworksDeps {
 
 /** After this time, a task whose networks are not usable fails, so that another node can run it. */
 const prepareTimeoutMs = 30_000
-const prepareRetryMs = 100
+const initialRetryMs = 50
+const maxRetryMs = 2000
 
 /** The agent's side of overlay networks: it runs `HostNetworks`, and serves each task's life cycle. */
 export class TaskNetworks implements TaskOverlays {
@@ -64,13 +66,13 @@ export class TaskNetworks implements TaskOverlays {
   async prepare(task: TaskView, signal: AbortSignal): Promise<OverlaysResult> {
     const { clock } = this.#deps
     const deadlineMs = clock.monotonicMs() + prepareTimeoutMs
-    for (;;) {
+    for (let attempt = 0; ; attempt++) {
       const result = await this.#tryPrepare(task)
       if ('overlays' in result) return result
       if (!result.isTransient || signal.aborted || clock.monotonicMs() >= deadlineMs) {
         return { kind: 'failed', reason: `cannot attach to its networks: ${result.reason}` }
       }
-      await sleep(clock, prepareRetryMs, signal)
+      await sleep(clock, backoffMs(attempt, initialRetryMs, maxRetryMs), signal)
     }
   }
 

@@ -1,8 +1,10 @@
 import type { ScenarioSuite } from '../engines/run-scenarios.ts'
 import { apiScenarios } from './api-scenarios.ts'
+import { repairScenarios } from './repair-scenarios.ts'
+import { trafficScenarios } from './traffic-scenarios.ts'
 
 /** The scenarios for overlay networks. */
 export const networkSuite: ScenarioSuite = {
-  concurrent: [...apiScenarios],
-  exclusive: [],
+  concurrent: [...trafficScenarios, ...apiScenarios],
+  exclusive: [...repairScenarios],
 }

@@ -1,0 +1,240 @@
+// Overlay networks while daemons, engines and rules fail.
+import assert from 'node:assert/strict'
+import { existsSync } from 'node:fs'
+import { readFile } from 'node:fs/promises'
+import { join } from 'node:path'
+import { joinLine, waitUntil, waitUntilUp } from '../../support/daemon.ts'
+import type { EngineFixture, Machine } from '../../support/docker/engine-fixture.ts'
+import {
+  nodeStateOf,
+  ok,
+  timeoutMs,
+  waitForRole,
+  type Scenario,
+} from '../engines/scenario-context.ts'
+import {
+  createOverlay,
+  echoTasks,
+  on,
+  onHost,
+  removeAll,
+  sh,
+  startEcho,
+  waitForOutput,
+  type EchoTask,
+} from './echo-service.ts'
+
+/** A client on the second machine, and the service `<name>` that it calls on the third. */
+interface Pair extends AsyncDisposable {
+  readonly client: EchoTask
+  readonly server: EchoTask
+  /** Waits until the client reaches the server by its name and VIP. */
+  waitForCall(): Promise<void>
+}
+
+async function startPair(fixture: EngineFixture, name: string, ...flags: string[]): Promise<Pair> {
+  const [, second, third] = fixture.machines
+  await createOverlay(fixture, name, ...flags)
+  const shared = ['--network', name, '--restart-delay', '500ms']
+  const [[server], [client]] = (await Promise.all([
+    startEcho(fixture, name, 1, [...shared, ...on(third)]),
+    startEcho(fixture, `${name}-client`, 1, [...shared, ...on(second)]),
+  ])) as [[EchoTask], [EchoTask]]
+  const waitForCall = () =>
+    waitForOutput(client, `timeout 3 tcp ${name}`, `${server.hostname} ${client.address}`)
+  await waitForCall()
+  const remove = () => removeAll(fixture, [name, `${name}-client`], [name])
+  return { client, server, waitForCall, [Symbol.asyncDispose]: remove }
+}
+
+/** Opens one connection to a service. The returned function waits for a new echo on it. */
+async function openFlow(client: EchoTask, service: string): Promise<() => Promise<void>> {
+  await sh(client, 'touch /tmp/in')
+  const script = `socat - TCP:${service}:7 >/tmp/out`
+  const argv = ['sh', '-c', `while sleep 0.1; do cat /tmp/in; done | ${script}`]
+  await client.machine.engine?.docker('exec', '-d', client.containerId, ...argv)
+  let count = 0
+  const expectEcho = async (): Promise<void> => {
+    await sh(client, `echo ${++count} >/tmp/in`)
+    await waitForOutput(client, 'tail -n 1 /tmp/out', String(count))
+  }
+  await expectEcho()
+  return expectEcho
+}
+
+/** Calls a service continuously. The returned function ends that, and lists the distinct results. */
+async function startCalls(client: EchoTask, service: string): Promise<() => Promise<string>> {
+  const loop = `until [ -e /tmp/stop ]; do echo "$(tcp ${service} 2>&1)"; sleep 0.05; done >/tmp/log`
+  await client.machine.engine?.docker('exec', '-d', client.containerId, 'sh', '-c', loop)
+  return () => sh(client, 'touch /tmp/stop; sort -u /tmp/log')
+}
+
+/** Waits until the restarted daemon of a machine has replaced its nftables table. */
+async function restartDaemon(machine: Machine): Promise<void> {
+  const handle = () => onHost(machine, 'nft --handle list table ip mesh | grep ^table')
+  const before = await handle()
+  machine.daemon.start()
+  await waitUntil('the rules are rewritten', timeoutMs, async () => (await handle()) !== before)
+  await waitUntilUp(machine.daemon)
+}
+
+const waitForNodes = (fixture: EngineFixture): Promise<void> =>
+  waitUntil('all nodes are ready', timeoutMs, async () => {
+    const states = await Promise.all(fixture.machines.map(({ name }) => nodeStateOf(fixture, name)))
+    return states.every((state) => state === 'ready')
+  })
+
+const dataDirOf = ({ daemon }: Machine): string => join(daemon.options.dir, 'data')
+
+/** Each of these needs the cluster for itself. */
+export const repairScenarios: readonly Scenario[] = [
+  {
+    name: 'a flow survives a killed daemon and ingress, and deleted rules and devices are repaired',
+    async run(fixture) {
+      const [, second, third] = fixture.machines
+      await using pair = await startPair(fixture, 'survive')
+      const { client, server } = pair
+      const expectEcho = await openFlow(client, 'survive')
+      const stopCalls = await startCalls(client, 'survive')
+      await second.daemon.killDaemon()
+      await expectEcho()
+      await restartDaemon(second)
+      await expectEcho()
+      assert.equal(await stopCalls(), `${server.hostname} ${client.address}`)
+
+      const ingressPid = await readFile(join(dataDirOf(third), 'ingress.pid'), 'utf8')
+      process.kill(Number(ingressPid), 'SIGKILL')
+      await expectEcho()
+
+      const taps = "$(ip -o link | grep -o 'mt-[a-z0-9]*')"
+      await Promise.all([
+        onHost(second, 'nft flush table ip mesh; nft delete table bridge mesh'),
+        onHost(third, `for tap in ${taps}; do ip link delete $tap; done`),
+      ])
+      await pair.waitForCall()
+      await waitForNodes(fixture)
+    },
+  },
+  {
+    name: 'a pruned network is created again, with the address range of its node',
+    async run(fixture) {
+      const [first] = fixture.machines
+      const docker = (...args: string[]) => first.engine?.docker(...args) ?? Promise.resolve('')
+      await using pair = await startPair(fixture, 'pruned', '--attachable')
+      const range = ['network', 'inspect', '-f', '{{(index .IPAM.Config 0).IPRange}}', 'pruned']
+      await waitUntil(
+        'it has a range',
+        timeoutMs,
+        async () => !(await docker(...range)).endsWith('/32'),
+      )
+      assert.match(await docker('network', 'prune', '--force'), /^pruned$/m)
+      await waitUntil('a container reaches a remote task', timeoutMs, async () => {
+        const call = ['run', '--rm', '--network', 'pruned', 'test/echo', 'tcp', pair.server.address]
+        return (await docker(...call, '7', '3')).startsWith(pair.server.hostname)
+      })
+    },
+  },
+  {
+    name: 'VIPs and names work without br_netfilter, and behind a firewall that drops input',
+    async run(fixture) {
+      const [, second] = fixture.machines
+      const setFilter = (value: string) =>
+        onHost(
+          second,
+          `cd /proc/sys/net/bridge; cat *-iptables; echo ${value} | tee *-iptables >&2`,
+        )
+      const before = await setFilter('0')
+      await onHost(second, 'iptables -A INPUT -i mb-+ -j DROP')
+      try {
+        await createOverlay(fixture, 'plain', '--subnet', '10.71.8.0/24')
+        const flags = ['--network', 'plain', ...on(second)]
+        const [one, two] = (await startEcho(fixture, 'plain', 2, flags)) as [EchoTask, EchoTask]
+        const both = [`${one.hostname} 10.71.8.1`, `${two.hostname} ${one.address}`]
+        await waitForOutput(
+          one,
+          'for n in 1 2; do tcp plain 7 3; done | sort',
+          both.sort().join('\n'),
+        )
+        await removeAll(fixture, ['plain'], ['plain'])
+      } finally {
+        await onHost(second, 'iptables -D INPUT -i mb-+ -j DROP')
+        await setFilter(before)
+      }
+    },
+  },
+  {
+    name: 'traffic and names continue without quorum, also after a restart of the daemon',
+    isLong: true,
+    async run(fixture) {
+      const [first, second, third] = fixture.machines
+      await using pair = await startPair(fixture, 'quorum')
+      const { client, server } = pair
+      const expectEcho = await openFlow(client, 'quorum')
+      const stopCalls = await startCalls(client, 'quorum')
+      await Promise.all(fixture.machines.map(({ daemon }) => daemon.killDaemon()))
+      await expectEcho()
+      await restartDaemon(second)
+      await expectEcho()
+      await pair.waitForCall()
+      assert.equal(await stopCalls(), `${server.hostname} ${client.address}`)
+      first.daemon.start()
+      await Promise.all([waitUntilUp(first.daemon), restartDaemon(third)])
+      await waitForNodes(fixture)
+      await expectEcho()
+    },
+  },
+  {
+    name: 'a flushed ruleset, an engine restart and a reboot are repaired',
+    isLong: true,
+    async run(fixture) {
+      const [, second] = fixture.machines
+      await using pair = await startPair(fixture, 'reboot')
+      await onHost(second, 'nft flush ruleset')
+      await pair.waitForCall()
+      await waitForOutput(pair.client, 'ping -c1 -W1 198.18.80.4 >/dev/null && echo out', 'out')
+
+      await second.engine?.crash()
+      await second.engine?.restart()
+      await pair.waitForCall()
+
+      await fixture.cutPower(second)
+      const devices = "$(ip -o link | grep -o ': m[bt]-[a-z0-9]*' | cut -c3-)"
+      await onHost(
+        second,
+        `nft flush ruleset; for each in ${devices}; do ip link delete $each; done`,
+      )
+      await fixture.powerOn(second)
+      await waitUntil('a new task reaches the service', timeoutMs, async () => {
+        const [client] = (await echoTasks(fixture, 'reboot-client', 1)) as [EchoTask]
+        return (await sh(client, 'timeout 3 tcp reboot')).startsWith(pair.server.hostname)
+      })
+      await waitForNodes(fixture)
+    },
+  },
+  {
+    name: 'a node that leaves has no bridge, TAP device, route, rule or file left',
+    async run(fixture) {
+      const [first, , third] = fixture.machines
+      await using _pair = await startPair(fixture, 'leave', '--attachable')
+      const standalone = ['--name', 'leave-alone', '--network', 'leave', 'busybox', 'sleep', '1000']
+      await third.engine?.docker('run', '-d', ...standalone)
+      const state = () => onHost(third, 'ip -o link; ip route; ip rule; nft list tables')
+      assert.match(await state(), /mt-.*table ip mesh/s)
+      await ok(first, 'node', 'demote', 'n3')
+      await waitForRole(fixture, third, false)
+      await ok(third, 'swarm', 'leave')
+      await third.daemon.exited()
+      assert.doesNotMatch(await state(), /m[bt]-|table \w+ mesh|7946/)
+      assert.doesNotMatch((await third.engine?.docker('network', 'ls')) ?? '', /leave/)
+      assert.equal(existsSync(join(dataDirOf(third), 'resolv')), false)
+
+      await third.engine?.docker('rm', '--force', 'leave-alone')
+      await waitUntil('the node is removed', timeoutMs, async () => {
+        return (await first.daemon.meshctl('node', 'rm', 'n3')).code === 0
+      })
+      third.daemon.start(await joinLine(first.daemon, 'manager'))
+      await waitUntilUp(third.daemon)
+      await waitForNodes(fixture)
+    },
+  },
+]

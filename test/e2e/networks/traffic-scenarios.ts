@@ -1,0 +1,186 @@
+// Traffic between tasks: reachability, isolation, virtual IPs, and the networks of a node.
+import assert from 'node:assert/strict'
+import { once } from 'node:events'
+import { waitUntil } from '../../support/daemon.ts'
+import {
+  createService,
+  killTask,
+  ok,
+  placedTasksOf,
+  removeAndWait,
+  timeoutMs,
+  waitForSingleTask,
+  waitForStatus,
+  type Scenario,
+} from '../engines/scenario-context.ts'
+import {
+  createOverlay,
+  echoTasks,
+  on,
+  onHost,
+  removeAll,
+  sh,
+  startEcho,
+  vipOf,
+  waitForOutput,
+  type EchoTask,
+} from './echo-service.ts'
+
+type Three = [EchoTask, EchoTask, EchoTask]
+
+const outside = '198.18.80.4'
+const spread = ['--replicas-max-per-node', '1']
+
+/** Returns those of `addresses` that respond to a ping or accept a connection on port 7. */
+function reachableFrom(task: EchoTask, addresses: readonly string[]): Promise<string> {
+  const probes = addresses.map(
+    (to) => `{ ping -c1 -W1 ${to} || tcp ${to} 7 1; } >/dev/null 2>&1 && echo ${to} &`,
+  )
+  return sh(task, `${probes.join('\n')}\nwait`)
+}
+
+/** These scenarios use the subnets 10.71.x.0/24 and the ports 187xx. */
+export const trafficScenarios: readonly Scenario[] = [
+  {
+    name: 'tasks reach each other and their VIP from their own address, and no other network',
+    async run(fixture) {
+      const [first, second] = fixture.machines
+      await createOverlay(fixture, 'reach-a', '--subnet', '10.71.1.0/24')
+      await createOverlay(fixture, 'reach-b', '--subnet', '10.71.2.0/24')
+      await createOverlay(fixture, 'reach-0', '--subnet', '10.71.3.0/24', '--internal')
+      const twoNetworks = ['--network', 'reach-0', '--network', 'reach-b', '-p', '18701:7']
+      const internal = ['--network', 'reach-0', '-p', '18702:7']
+      const [tasks, [other], [closed]] = (await Promise.all([
+        startEcho(fixture, 'reach', 3, ['--network', 'reach-a', ...spread]),
+        startEcho(fixture, 'reach-other', 1, [...twoNetworks, ...on(second)]),
+        startEcho(fixture, 'reach-closed', 1, [...internal, ...on(first)]),
+      ])) as [Three, [EchoTask], [EchoTask]]
+      const vip = await vipOf(fixture, 'reach')
+
+      const checks = tasks.map(async (from, at) => {
+        const to = tasks[(at + 1) % 3] as EchoTask
+        const response = `${to.hostname} ${from.address}`
+        await waitForOutput(from, `tcp ${to.address}`, response)
+        await waitForOutput(from, `udp ${to.address}`, response)
+        const pings = `ping -c1 -s 1472 ${to.address} && ping -c1 -s 4000 ${vip}`
+        await waitForOutput(from, `{ ${pings}; } >/dev/null && cat /sys/class/net/*0/mtu`, '1500')
+        // Round robin reaches each task once. A task that gets its own call sees the gateway.
+        const balanced = tasks.map(
+          (each) => `${each.hostname} ${each === from ? '10.71.1.1' : from.address}`,
+        )
+        const script = `for n in 1 2 3; do tcp ${vip}; done | sort`
+        await waitForOutput(from, script, balanced.sort().join('\n'))
+      })
+      await Promise.all(checks)
+
+      assert.match(other.address, /^10\.71\.2\./, 'eth0 has the default route')
+      const members = [vip, ...tasks.map(({ address }) => address)]
+      assert.equal(await reachableFrom(other, [...members, outside]), outside)
+      const beyond = [outside, first.daemon.address, other.address, ...members]
+      assert.equal(await reachableFrom(closed, beyond), '')
+      assert.equal(await sh(closed, 'tcp 10.71.3.1 18701 1 2>/dev/null; true'), '')
+      assert.match(await sh(closed, 'tcp reach-other'), /^\w+ 10\.71\.3\.\d+$/)
+
+      for (const [port, task] of [[18_701, other] as const, [18_702, closed] as const]) {
+        await waitUntil(`port ${port} reaches its task`, timeoutMs, async () => {
+          const socket = await fixture.connect(first, port)
+          const [data] = await once(socket, 'data', { signal: AbortSignal.timeout(5000) })
+          socket.destroy()
+          return String(data).startsWith(task.hostname)
+        })
+      }
+
+      // The engine has no address to give on a network that is not attachable.
+      const run = second.engine?.docker('run', '--rm', '--network', 'reach-a', 'busybox', 'true')
+      await assert.rejects(run as Promise<string>, /no available IPv4 addresses/)
+
+      const networks = ['reach-a', 'reach-b', 'reach-0']
+      await removeAll(fixture, ['reach', 'reach-other', 'reach-closed'], networks)
+      await waitUntil('the bridges, routes and rules are gone', timeoutMs, async () => {
+        return !/10\.71\.[123]\./.test(await onHost(second, 'ip route; nft list ruleset'))
+      })
+    },
+  },
+  {
+    name: 'a rolling update fails no connection to the VIP, although new tasks listen late',
+    async run(fixture) {
+      const [first] = fixture.machines
+      await createOverlay(fixture, 'roll', '--subnet', '10.71.4.0/24')
+      const flags = ['--network', 'roll', '--env', 'DELAY=1', '--label', 'mesh.drain=2s']
+      const [before, [client]] = (await Promise.all([
+        startEcho(fixture, 'roll', 2, [...flags, ...spread]),
+        startEcho(fixture, 'roll-client', 1, ['--network', 'roll']),
+      ])) as [EchoTask[], [EchoTask]]
+      const hostnames = (tasks: readonly EchoTask[]) => tasks.map(({ hostname }) => hostname).sort()
+      const both = 'for n in 1 2; do tcp roll; done | cut -d" " -f1 | sort'
+      await waitForOutput(client, both, hostnames(before).join('\n'))
+
+      const loop = 'until [ -e /tmp/stop ]; do echo "$(tcp roll 2>&1)"; sleep 0.03; done >/tmp/log'
+      await client.machine.engine?.docker('exec', '-d', client.containerId, 'sh', '-c', loop)
+      await ok(first, 'service', 'update', '--force', 'roll')
+      const after = await echoTasks(fixture, 'roll', 2)
+      const responders = 'sed "s/ 10.71.4.[0-9]*$//" /tmp/log | sort -u'
+      await waitForOutput(client, responders, hostnames([...before, ...after]).join('\n'))
+      await removeAll(fixture, ['roll', 'roll-client'], ['roll'])
+    },
+  },
+  {
+    name: 'a UDP flow moves off a dead task, and a VIP without tasks refuses connections',
+    async run(fixture) {
+      await createOverlay(fixture, 'flow', '--subnet', '10.71.5.0/24')
+      const [tasks, [client]] = (await Promise.all([
+        startEcho(fixture, 'flow', 2, ['--network', 'flow', '--restart-condition', 'none']),
+        startEcho(fixture, 'flow-client', 1, ['--network', 'flow']),
+      ])) as [EchoTask[], [EchoTask]]
+      const vip = await vipOf(fixture, 'flow')
+      const used = await sh(client, `until udp ${vip} 2>/dev/null | grep .; do sleep 0.1; done`)
+      const [dead, live] = (
+        used.startsWith(tasks[0]?.hostname ?? '') ? tasks : tasks.toReversed()
+      ) as Three
+      await killTask(dead)
+      // Each attempt refreshes the flow's conntrack entry, so it does not expire by itself.
+      await waitForOutput(client, `udp ${vip}`, `${live.hostname} ${client.address}`)
+      await killTask(live)
+      await waitForOutput(client, `tcp ${vip} 7 1 2>&1 | grep -o refused`, 'refused')
+      await removeAll(fixture, ['flow', 'flow-client'], ['flow'])
+    },
+  },
+  {
+    name: "tasks join the host's and the engine's own networks, and a clash with one is explained",
+    async run(fixture) {
+      const [, second] = fixture.machines
+      await createOverlay(fixture, 'clash', '--subnet', '10.71.6.0/24')
+      await second.engine?.docker('network', 'create', '--subnet', '10.71.7.0/24', 'clash')
+      const noRestart = ['--restart-condition', 'none', ...on(second)]
+      const httpd = (port: number) => ['busybox', 'httpd', '-f', '-p', String(port)]
+      await Promise.all([
+        createService(fixture, 'clash', ['--network', 'clash', ...noRestart]),
+        createService(fixture, 'on-host', ['--network', 'host', ...noRestart], httpd(18_703)),
+        createService(
+          fixture,
+          'on-bridge',
+          ['--network', 'bridge', '-p', '18704:80', ...noRestart],
+          httpd(80),
+        ),
+      ])
+      await waitForStatus(
+        fixture,
+        'clash',
+        /rejected.*network clash: .*local network of the same name/,
+      )
+      for (const port of [18_703, 18_704]) {
+        await waitUntil(`port ${port} responds`, timeoutMs, async () => {
+          return (await fixture.get(second, port)).status === 404
+        })
+      }
+      assert.match(
+        await sh(await waitForSingleTask(fixture, 'on-bridge'), 'ip addr'),
+        /198\.18\.82\./,
+      )
+      assert.equal((await placedTasksOf(fixture, 'on-host')).length, 1)
+      await removeAndWait(fixture, 'on-host', 'on-bridge')
+      await removeAll(fixture, ['clash'], ['clash'])
+      await second.engine?.docker('network', 'rm', 'clash')
+    },
+  },
+]
