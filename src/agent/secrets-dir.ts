@@ -1,23 +1,52 @@
 // Keeps the secrets and configs of this node's tasks on a tmpfs, from which the engine mounts them.
 import { randomUUID } from 'node:crypto'
-import { chown, lstat, mkdir, open, readdir, rename, rm, rmdir, statfs } from 'node:fs/promises'
-import { join } from 'node:path'
+import {
+  access,
+  chmod,
+  constants,
+  writeFile,
+  chown,
+  lstat,
+  mkdir,
+  open,
+  readdir,
+  rename,
+  rm,
+  rmdir,
+  statfs,
+} from 'node:fs/promises'
+import { dirname, join } from 'node:path'
 import type { Log } from '../../mesh/base/log.ts'
 import { errorMessage } from '../../mesh/base/mesh-error.ts'
 import type { ContainerEngine, ContainerRequest } from '../containers/container-engine.ts'
 import { engineFault, failureReason, isEngineFault } from '../containers/engine-fault.ts'
 import type { Mount } from '../model/container-spec.ts'
 import { targetPath } from '../model/secrets/data-reference.ts'
-import { buildFile, referencesByPath, type TaskFile, type TaskFileSource } from './task-files.ts'
+import {
+  buildFile,
+  referencesByPath,
+  type FileReference,
+  type TaskFile,
+  type TaskFileSource,
+} from './task-files.ts'
+
+/** The places that are tried without `--secrets-dir`. */
+export const defaultSecretsParents: readonly string[] = ['/run', '/dev/shm']
 
 /** Where a `SecretsDir` may be, and what it needs. */
 export interface SecretsDirOptions {
-  /** The value of `--secrets-dir`. Null selects the first usable one of `/run` and `/dev/shm`. */
-  readonly parent: string | null
+  /** The folders in which it may be, in order of preference. */
+  readonly parents: readonly string[]
   readonly node: string
   readonly engine: Pick<ContainerEngine, 'describe' | 'canMount'>
   readonly catalog: () => TaskFileSource['catalog']
   readonly log: Log
+}
+
+interface UsableFolder {
+  readonly path: string
+  /** Its tmpfs is not mounted with `noexec`. */
+  readonly canExecute: boolean
 }
 
 /** `TMPFS_MAGIC` and `RAMFS_MAGIC`; see statfs(2). */
@@ -31,15 +60,16 @@ const memoryFileSystems: readonly number[] = [0x01021994, 0x858458f6]
 export class SecretsDir {
   readonly #options: SecretsDirOptions
   readonly #candidates: readonly string[]
-  #path: string | null = null
+  #usable: readonly UsableFolder[] = []
   /** What the engine adds to ids in containers; not 0 with `userns-remap`. */
   #idOffsets = { uid: 0, gid: 0 }
   #queue: Promise<unknown> = Promise.resolve()
 
   constructor(options: SecretsDirOptions) {
     this.#options = options
-    const parents = options.parent === null ? ['/run', '/dev/shm'] : [options.parent]
-    this.#candidates = parents.map((parent) => join(parent, `meshd-secrets-${options.node}`))
+    this.#candidates = options.parents.map((parent) =>
+      join(parent, `meshd-secrets-${options.node}`),
+    )
   }
 
   /**
@@ -50,15 +80,16 @@ export class SecretsDir {
   check(): Promise<string> {
     return this.#enqueue(async () => {
       const problems: string[] = []
+      const usable: UsableFolder[] = []
       for (const path of this.#candidates) {
-        const problem = await this.#probe(path).catch(failureReason)
-        if (problem === null) {
-          this.#path = path
-          return ''
-        }
-        problems.push(problem)
+        const result = await this.#probe(path).catch(failureReason)
+        if (typeof result === 'string') problems.push(result)
+        else usable.push(result)
+        if (usable.at(-1)?.canExecute === true) break
       }
-      return problems.join(', ')
+      if (usable.length === 0) return problems.join(', ')
+      this.#usable = usable
+      return ''
     })
   }
 
@@ -75,17 +106,24 @@ export class SecretsDir {
     const references = referencesByPath(request)
     if (references.size === 0) return request
     const source = { request, context, catalog: this.#options.catalog() }
-    const files = [...references.values()].map((reference) => () => buildFile(reference, source))
-    const folder = await this.#enqueue(() => this.#write(request.taskId, files)).catch((error) => {
+    const added = await this.#enqueue(async () => {
+      const files = [...references].map(([target, reference], at) => {
+        const folder = join(this.#folderFor(reference), request.taskId)
+        return { target, folder, name: String(at), build: () => buildFile(reference, source) }
+      })
+      for (const [folder, inside] of Map.groupBy(files, (file) => file.folder)) {
+        await this.#write(folder, inside)
+      }
+      return files.map(({ target, folder, name }): Mount => {
+        return { Type: 'bind', Source: join(folder, name), Target: target, ReadOnly: true }
+      })
+    }).catch((error: unknown) => {
       if (isEngineFault(error)) throw error
       throw engineFault('engine/refused', `cannot write secrets or configs: ${errorMessage(error)}`)
     })
     const kept = (request.settings.Mounts ?? []).filter(
       ({ Target }) => !references.has(targetPath('config', Target)),
     )
-    const added = [...references.keys()].map((Target, at): Mount => {
-      return { Type: 'bind', Source: join(folder, String(at)), Target, ReadOnly: true }
-    })
     return { ...request, settings: { ...request.settings, Mounts: [...kept, ...added] } }
   }
 
@@ -114,58 +152,78 @@ export class SecretsDir {
     return done
   }
 
-  /** A new name shows that the engine sees this very folder, and not another of the same path. */
-  async #probe(path: string): Promise<string | null> {
+  /**
+   * Most distributions mount `/run` with `noexec`, which a bind mount inherits. Only executable files
+   * go to `/dev/shm` then, because containers with `--ipc host` share it.
+   */
+  #folderFor({ file }: FileReference): string {
+    const isExecutable = ((file.Mode ?? 0) & 0o111) !== 0
+    const folder =
+      this.#usable.find(({ canExecute }) => canExecute && isExecutable) ?? this.#usable[0]
+    if (folder === undefined) throw new Error('this node has no usable --secrets-dir')
+    return folder.path
+  }
+
+  /**
+   * Returns why a folder is unusable, or the folder. A file with a new name shows that the engine sees
+   * this very folder, and not another of the same path.
+   */
+  async #probe(path: string): Promise<UsableFolder | string> {
     const { engine } = this.#options
-    const parent = join(path, '..')
-    const { type } = await statfs(parent)
-    if (!memoryFileSystems.includes(type)) return `${parent} is not a tmpfs`
     this.#idOffsets = (await engine.describe()).idOffsets ?? { uid: 0, gid: 0 }
     await this.#createFolder(path)
     const marker = join(path, `${randomUUID()}.check`)
     try {
-      await mkdir(marker)
-      return (await engine.canMount?.(marker)) === true ? null : `the engine cannot see ${parent}`
+      await writeFile(marker, '', { mode: 0o700 })
+      if ((await engine.canMount?.(marker)) !== true)
+        return `the engine cannot see ${dirname(path)}`
+      return {
+        path,
+        canExecute: await access(marker, constants.X_OK).then(
+          () => true,
+          () => false,
+        ),
+      }
     } finally {
-      await rm(marker, { recursive: true, force: true })
+      await rm(marker, { force: true })
       await removeIfEmpty(path)
     }
   }
 
   /** Any user can create a name in `/dev/shm`, so an existing folder is not trusted. */
   async #createFolder(path: string): Promise<void> {
-    const { type } = await statfs(join(path, '..'))
-    if (!memoryFileSystems.includes(type)) throw new Error(`${path} is no longer on a tmpfs`)
-    // A remapped root must be able to pass. It owns the subfolders, which are private.
-    const mode = this.#idOffsets.uid === 0 ? 0o700 : 0o711
-    await mkdir(path, { mode, recursive: true })
+    const { type } = await statfs(dirname(path))
+    if (!memoryFileSystems.includes(type)) throw new Error(`${dirname(path)} is not a tmpfs`)
+    await mkdir(path, { mode: 0o700, recursive: true })
     if (!(await isPrivateFolder(path))) throw new Error(`${path} belongs to another user`)
+    // A remapped root must be able to pass. It owns the subfolders, which are private.
+    if (this.#idOffsets.uid !== 0) await chmod(path, 0o711)
   }
 
   /**
-   * Returns the path of the task's subfolder, which appears complete or not at all. Files are built
-   * only if it is missing, because a worker has no data after a restart until a manager responds.
+   * Writes a task's subfolder, which appears complete or not at all. Files are built only if it is
+   * missing, because a worker has no data after a restart until a manager responds.
    */
-  async #write(taskId: string, files: readonly (() => TaskFile)[]): Promise<string> {
-    if (this.#path === null) throw new Error('this node has no usable --secrets-dir')
-    const folder = join(this.#path, taskId)
-    await this.#createFolder(this.#path)
-    if ((await lstat(folder).catch(() => null)) !== null) return folder
+  async #write(
+    folder: string,
+    files: readonly { readonly name: string; readonly build: () => TaskFile }[],
+  ): Promise<void> {
+    await this.#createFolder(dirname(folder))
+    if ((await lstat(folder).catch(() => null)) !== null) return
     const partial = `${folder}.partial`
     const { uid, gid } = this.#idOffsets
     try {
       await mkdir(partial, { mode: 0o700, recursive: true })
-      for (const [at, build] of files.entries()) {
+      for (const { name, build } of files) {
         const file = build()
         const owner = { uid: file.uid + uid, gid: file.gid + gid }
-        await writeTaskFile(join(partial, String(at)), { ...file, ...owner })
+        await writeTaskFile(join(partial, name), { ...file, ...owner })
       }
       if (uid !== 0) await chown(partial, uid, gid)
       await rename(partial, folder)
     } finally {
       await rm(partial, { recursive: true, force: true })
     }
-    return folder
   }
 }
 

@@ -95,7 +95,7 @@ function dirIn(t: TestContext, { canMount = true, node = 'n1', parent = '' } = {
   const source = taskWith('config', '{{.Task.ID}}')
   const engine = Object.assign(new FakeEngine(), { canMount: async () => canMount })
   const dir = new SecretsDir({
-    parent: root,
+    parents: [root],
     node,
     engine,
     catalog: () => source.catalog,
