@@ -62,6 +62,9 @@ export function createTask(
 
 const needsPrivileges = ({ labels }: ServiceView): boolean => privilegedLabelsIn(labels).length > 0
 
+/** A template can also reach the labels in steps, as in `{{with .Service}}{{.Labels}}`. */
+const usesLabels = (text: string): boolean => text.includes('{{') && text.includes('.Labels')
+
 function afterFailure(
   { delayMs, failures, err }: Extract<TaskStart, { readonly kind: 'after' }>,
   nowMs: number,
@@ -84,7 +87,7 @@ function labelsForTemplates(
   catalog: CatalogReader,
 ): Pick<Task, 'ServiceLabels'> {
   const isUsed =
-    JSON.stringify(body.Spec.TaskTemplate).includes('.Service.Labels') ||
+    usesLabels(JSON.stringify(body.Spec.TaskTemplate)) ||
     referencesOf(template.settings).some(({ kind, id }) => {
       const version = dataById(catalog, kind, id)
       // A restore writes services before their secrets.

@@ -26,6 +26,16 @@ export const int64 = (min: number): z.ZodNumber =>
     .refine(Number.isInteger, 'must be an integer')
     .overwrite((value) => Math.min(value, 9e18))
 
+/** Makes a schema of lower-case choices accept them in any case, as Swarm does for some fields. */
+export const anyCase = <T>(schema: z.ZodType<T>): z.ZodType<T> =>
+  z.preprocess((value) => (typeof value === 'string' ? value.toLowerCase() : value), schema)
+
+/** The schema of a choice that Swarm reads in any case, and as the first one if it is unknown. */
+export const choiceOrFirst = <const Value extends string>(
+  ...values: [Value, ...Value[]]
+): z.ZodType<Value> =>
+  z.string().transform((text) => values.find((value) => value === text.toLowerCase()) ?? values[0])
+
 /** Parses a JSON object. Returns null for malformed text and for any other JSON value. */
 export function parseJsonObject(text: string): Readonly<Record<string, unknown>> | null {
   try {
@@ -105,7 +115,6 @@ function normalizeKeys(schema: z.core.$ZodType, input: unknown): unknown {
     if (value === null) return []
     const name = canonicalNames.get(key.toLowerCase()) ?? key
     const field = shape[name]
-    if (value === '' && field !== undefined && isEnumWithoutEmpty(unwrap(field))) return []
     if (value === '' && field !== undefined && isUnsetChoice(field)) return []
     return [[name, field === undefined ? value : normalizeKeys(field, value)]]
   })
@@ -117,9 +126,6 @@ function isUnsetChoice(field: z.core.$ZodType): boolean {
   const inner = unwrap(field)
   return inner !== field && inner instanceof z.ZodEnum && !inner.options.includes('')
 }
-
-const isEnumWithoutEmpty = (schema: z.core.$ZodType): boolean =>
-  schema instanceof z.ZodEnum && !schema.options.includes('')
 
 function unwrap(schema: z.core.$ZodType): z.core.$ZodType {
   if (schema instanceof z.ZodOptional || schema instanceof z.ZodExactOptional) {

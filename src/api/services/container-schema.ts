@@ -5,7 +5,7 @@ import { validateImageReference } from '../../formats/image-reference.ts'
 import type { ContainerSpec } from '../../model/container-spec.ts'
 import { validateTemplate } from '../../model/container-template.ts'
 import { configReferences, secretReferences } from '../secrets/references.ts'
-import { int64, supportedOnly, unsupported } from '../server/decode.ts'
+import { anyCase, choiceOrFirst, int64, supportedOnly, unsupported } from '../server/decode.ts'
 
 const text = z.string().max(64 * 1024)
 const texts = z.array(text).max(10_000)
@@ -24,9 +24,9 @@ const template = text.superRefine((value, context) => {
 const isPath = (value: string): boolean => /^(?:\/|\{\{|[a-z]:[\\/]|\\\\)/i.test(value)
 
 const bindOptions = z.strictObject({
-  Propagation: z
-    .enum(['', 'rprivate', 'private', 'rshared', 'shared', 'rslave', 'slave'])
-    .exactOptional(),
+  Propagation: anyCase(
+    z.enum(['', 'rprivate', 'private', 'rshared', 'shared', 'rslave', 'slave']),
+  ).exactOptional(),
   NonRecursive: z.boolean().exactOptional(),
   CreateMountpoint: z.boolean().exactOptional(),
   ReadOnlyNonRecursive: z.boolean().exactOptional(),
@@ -59,7 +59,7 @@ const tmpfsOptions = z.strictObject({
 
 const mount = z
   .strictObject({
-    Type: supportedOnly('bind', 'volume', 'tmpfs', 'npipe').exactOptional(),
+    Type: anyCase(supportedOnly('bind', 'volume', 'tmpfs', 'npipe')).exactOptional(),
     Source: template.exactOptional(),
     Target: template.refine(isPath, 'must be an absolute path'),
     ReadOnly: z.boolean().exactOptional(),
@@ -203,7 +203,7 @@ export const containerSpecSchema: z.ZodType<ContainerSpec> = z.strictObject({
     .array(template.refine((entry) => /^[^=\0]+(=|$)/.test(entry), 'must be NAME=value or NAME'))
     .max(10_000)
     .exactOptional(),
-  Labels: textMap.exactOptional(),
+  Labels: z.record(z.string(), text).exactOptional(),
   StopSignal: z
     .string()
     .regex(/^(?:\d{1,2}|(?:SIG)?[A-Za-z0-9]{1,10}(?:[+-]\d{1,2})?)?$/, 'is not a valid signal name')
@@ -226,7 +226,7 @@ export const containerSpecSchema: z.ZodType<ContainerSpec> = z.strictObject({
   DNSConfig: dnsConfig.exactOptional(),
   Secrets: secretReferences.exactOptional(),
   Configs: configReferences.exactOptional(),
-  Isolation: z.enum(['default', 'process', 'hyperv']).exactOptional(),
+  Isolation: choiceOrFirst('default', 'process', 'hyperv').exactOptional(),
   Init: z.boolean().exactOptional(),
   Sysctls: textMap.exactOptional(),
   CapabilityAdd: capabilities.exactOptional(),

@@ -6,7 +6,7 @@ import type {
   ServiceSpec,
 } from '../../model/docker.ts'
 import { maxPortsPerService } from '../../model/port-list.ts'
-import { int64, supportedOnly, unsupported } from '../server/decode.ts'
+import { choiceOrFirst, int64, supportedOnly, unsupported } from '../server/decode.ts'
 import { containerSpecSchema, driverSchema } from './container-schema.ts'
 
 const count = int64(0)
@@ -39,7 +39,10 @@ const genericResource = z.strictObject({
 })
 
 const quantities = { NanoCPUs: nanoCpus.exactOptional(), MemoryBytes: memoryBytes.exactOptional() }
-const limits = z.strictObject({ ...quantities, Pids: int64(-1).exactOptional() })
+const limits = z.strictObject({
+  ...quantities,
+  Pids: int64(Number.MIN_SAFE_INTEGER).exactOptional(),
+})
 const reserved = z.strictObject({
   ...quantities,
   GenericResources: z.array(genericResource).max(100).exactOptional(),
@@ -106,10 +109,10 @@ const taskSpec = z.strictObject({
 const portConfig = z
   .strictObject({
     Name: z.string().max(256).exactOptional(),
-    Protocol: z.enum(['', 'tcp', 'udp', 'sctp']).exactOptional(),
+    Protocol: choiceOrFirst('tcp', 'udp', 'sctp').exactOptional(),
     TargetPort: port.min(1),
     PublishedPort: port.exactOptional(),
-    PublishMode: z.enum(['', 'ingress', 'host']).exactOptional(),
+    PublishMode: choiceOrFirst('ingress', 'host').exactOptional(),
   })
   .superRefine(({ Protocol, PublishMode }, context) => {
     if (PublishMode === 'host' || Protocol !== 'sctp') return
@@ -147,7 +150,7 @@ export type SubmittedSpec = Omit<ServiceSpec, 'Name'> & {
 /** Validates Docker's `ServiceSpec`. Fields that meshd cannot act on are rejected by name. */
 export const serviceSpecSchema: z.ZodType<SubmittedSpec> = z.strictObject({
   Name: text.exactOptional(),
-  Labels: textMap.exactOptional(),
+  Labels: z.record(z.string(), text).exactOptional(),
   TaskTemplate: taskSpec,
   Mode: mode.exactOptional(),
   UpdateConfig: updateConfig.exactOptional(),

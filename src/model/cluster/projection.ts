@@ -96,13 +96,14 @@ function reduceTask(object: StoredObject, worker: NodeId, catalog: CatalogReader
 
 /** What DNS needs of a task on an overlay network. Its hostname is expanded here. */
 function networkFields(object: StoredObject, catalog: CatalogReader): object {
-  const { Addresses, ServiceName, Status } = typedBody('task', object)
+  const { Addresses, ServiceName, JobIteration, Status } = typedBody('task', object)
   if (Addresses === undefined) return {}
   const Hostname = taskHostname(catalog, taskView(object))
   const ContainerID = Status.ContainerStatus?.ContainerID
   return {
     Addresses,
     ServiceName,
+    ...(JobIteration !== undefined && { JobIteration }),
     Status: { State: Status.State, ...(ContainerID && { ContainerStatus: { ContainerID } }) },
     ...(Hostname !== null && { Spec: { ContainerSpec: { Image: '', Hostname } } }),
   }

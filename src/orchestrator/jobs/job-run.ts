@@ -1,5 +1,5 @@
 // Reconciles the slots of one run of a job, and derives the run's outcome from them.
-import type { JobRun } from '../../model/docker.ts'
+import type { JobRun, StopCause } from '../../model/docker.ts'
 import type { NodeView } from '../../model/node.ts'
 import type { ServiceView } from '../../model/service.ts'
 import { newestFirst, type TaskView } from '../../model/task.ts'
@@ -8,6 +8,7 @@ import type { Scheduler } from '../../scheduler/scheduler.ts'
 import type { ChangeSet } from '../change-set.ts'
 import { checkEligibility, explainNoEligibleNode, requirementsOf } from '../global.ts'
 import { decideRestart, type TaskStart } from '../restart.ts'
+import { isTaskDirty } from '../task-dirty.ts'
 import { createTask, stopTask } from '../task-lifecycle.ts'
 
 /** One run of a job in one pass. */
@@ -108,10 +109,9 @@ function settleSlot({ changeSet, service }: RunContext, tasks: readonly TaskView
   const isComplete = tasks.some(({ state }) => state === 'complete')
   let isActive = false
   for (const task of tasks.filter(({ isRunnable }) => isRunnable)) {
-    const isDrained = task.node !== null && changeSet.node(task.node)?.availability === 'drain'
-    if (isComplete || isDrained)
-      stopTask(changeSet, task, isComplete ? 'superseded' : 'node-drained')
-    else isActive = true
+    const cause = isComplete ? 'superseded' : causeToStop(changeSet, service, task)
+    if (cause === null) isActive = true
+    else stopTask(changeSet, task, cause)
   }
   if (isComplete) return { kind: 'complete' }
   if (isActive) return { kind: 'active' }
@@ -120,6 +120,17 @@ function settleSlot({ changeSet, service }: RunContext, tasks: readonly TaskView
   else if (decision.kind !== 'never') return { kind: 'due', start: decision }
   const [task] = newestFirst(tasks)
   return decision.kind === 'never' && task ? { kind: 'failed', task } : { kind: 'active' }
+}
+
+/**
+ * The spec of a scheduled job can change during a run. A task that has not started is then replaced,
+ * because one that fits no node would block all later runs.
+ */
+function causeToStop(changeSet: ChangeSet, service: ServiceView, task: TaskView): StopCause | null {
+  if (task.node !== null && changeSet.node(task.node)?.availability === 'drain')
+    return 'node-drained'
+  const isWaiting = task.node === null || task.desired === 'ready'
+  return isWaiting && isTaskDirty(task, service, undefined) ? 'updated' : null
 }
 
 const isOpen = ({ kind }: SlotState): boolean => kind === 'active' || kind === 'due'

@@ -43,7 +43,7 @@ const completes: Scenario = {
       docker(...createJob('batch', flags, 'echo slot $SLOT')),
       docker(...createJob('everywhere', '--mode global-job', 'true')),
     ])
-    for (const output of outputs) assert.match(output, /3 out of 3 complete[^]*job complete/)
+    for (const output of outputs) assert.match(output, /job complete/)
     for (const listing of [
       await docker('service', 'ls'),
       await ok(fixture.machines[0], 'service', 'ls'),

@@ -241,6 +241,19 @@ describe('a scheduled job', () => {
     )
   })
 
+  test('replaces a task that fits no node when an update corrects the spec', () => {
+    const Resources = { Reservations: { NanoCPUs: 99e9 } }
+    const cluster = start({ ...everyMinute(), TaskTemplate: template({ Resources }) })
+    wait(cluster, 30_000)
+    assert.deepEqual(
+      cluster.tasks.map(({ state }) => state),
+      ['pending'],
+    )
+    cluster.patchSpec('job', { TaskTemplate: template() })
+    cluster.converge()
+    assert.deepEqual([cluster.running.length, statesOf(cluster)], [1, ['running']])
+  })
+
   test('is not started again by a new leader whose clock is behind', () => {
     const cluster = start(everyMinute())
     wait(cluster, 30_000)

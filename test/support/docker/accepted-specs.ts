@@ -20,6 +20,23 @@ export const acceptedSpecs: Readonly<Record<string, AcceptedSpec>> = {
     task: { RestartPolicy: { Condition: '' }, Runtime: '' },
     container: { Isolation: '', Privileges: { Seccomp: { Mode: '' }, AppArmor: { Mode: '' } } },
   },
+  'choices in upper case': {
+    service: {
+      EndpointSpec: { Ports: [{ TargetPort: 53, Protocol: 'UDP', PublishMode: 'HOST' }] },
+    },
+    container: {
+      Mounts: [
+        { Type: 'BIND', Source: '/a', Target: '/b', BindOptions: { Propagation: 'RSLAVE' } },
+      ],
+    },
+  },
+  'unknown choices': {
+    service: {
+      EndpointSpec: { Ports: [{ TargetPort: 80, Protocol: 'http', PublishMode: 'overlay' }] },
+    },
+    container: { Isolation: 'other' },
+  },
+  'labels without a name': { service: { Labels: { '': '' } }, container: { Labels: { '': '' } } },
   'the gateway in the hosts file': { container: { Hosts: ['host-gateway host.docker.internal'] } },
   'a hosts entry without an address': {
     container: { Hosts: [' db'] },

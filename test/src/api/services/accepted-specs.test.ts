@@ -17,6 +17,24 @@ for (const [name, accepted] of Object.entries(acceptedSpecs)) {
   })
 }
 
+test('stores the choices of a port as Swarm reads them', async () => {
+  await using server = await startApi()
+  const Ports = [
+    { TargetPort: 53, Protocol: 'UDP', PublishMode: 'HOST' },
+    { TargetPort: 80, Protocol: 'http', PublishMode: '' },
+  ]
+  await server.call(
+    'POST',
+    '/services/create',
+    acceptedSpecOf('a', { service: { EndpointSpec: { Ports } } }),
+  )
+  const { Spec } = (await server.call('GET', '/services/a')).json as ApiService
+  assert.deepEqual(Spec.EndpointSpec?.Ports, [
+    { TargetPort: 53, Protocol: 'udp', PublishMode: 'host' },
+    { TargetPort: 80, Protocol: 'tcp', PublishMode: 'ingress' },
+  ])
+})
+
 test('warns of privileged labels until the cluster allows them', async () => {
   await using server = await startApi()
   const service = {
