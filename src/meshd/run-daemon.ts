@@ -177,12 +177,12 @@ export async function runDaemon(config: Config, saved: SavedSettings | null): Pr
       self: node.self,
       store,
       clock,
-      setRoutes: (table) => ingress.setRoutes(table),
       initialDelayMs: ingress.isAdopted ? 2000 : 0,
       // A manager's log is never far behind, so its ports can open at once.
       isCurrent: () => node.role === 'manager' || node.isCurrent,
     }),
   )
+  tables.onRoutes((table) => ingress.setRoutes(table))
   tables.onNetworks((table) => ingress.setNetworks(table))
 
   const controlAddress = formatHostPort({ host: address.current, port: config.controlPort })

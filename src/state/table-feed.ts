@@ -12,7 +12,6 @@ export interface TableFeedDeps {
   readonly self: NodeId
   readonly store: ClusterStore
   readonly clock: Clock
-  readonly setRoutes: (table: RouteTable) => void
   /** Whether the catalog was updated since this daemon started, and not only read from disk. */
   readonly isCurrent: () => boolean
   /**
@@ -46,6 +45,7 @@ export class TableFeed implements Disposable {
   readonly #lastJson = { routes: '', networks: '' }
   #networks: NetworkTable | null = null
   readonly #networkListeners = new Set<(table: NetworkTable) => void>()
+  readonly #routeListeners = new Set<(table: RouteTable) => void>()
   #cancelRecheck = (): void => {}
 
   constructor(deps: TableFeedDeps) {
@@ -78,13 +78,19 @@ export class TableFeed implements Disposable {
     return () => void this.#networkListeners.delete(listener)
   }
 
+  /** Calls `listener` with every new route table. Subscribe before `start`. */
+  onRoutes(listener: (table: RouteTable) => void): () => void {
+    this.#routeListeners.add(listener)
+    return () => void this.#routeListeners.delete(listener)
+  }
+
   [Symbol.dispose](): void {
     this.#unsubscribe()
     this.#cancelRecheck()
   }
 
   #update(): void {
-    const { store, self, clock, isCurrent, setRoutes } = this.#deps
+    const { store, self, clock, isCurrent } = this.#deps
     const { view } = store
     const nowMs = clock.monotonicMs()
     if (view.catalog.index === 0 || nowMs < this.#startAtMs) return
@@ -102,7 +108,7 @@ export class TableFeed implements Disposable {
       for (const listener of this.#networkListeners) listener(networks)
     }
     const routes = this.#ifChanged('routes', deriveRoutes(input))
-    if (routes !== null) setRoutes(routes)
+    if (routes !== null) for (const listener of this.#routeListeners) listener(routes)
   }
 
   /** Returns the table with the next version, or null if it equals the last one of its kind. */

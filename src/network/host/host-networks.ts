@@ -28,6 +28,7 @@ import {
 } from './host-support.ts'
 import { syncLinks } from './links.ts'
 import { overlayRules, virtualIpsOf } from './overlay-rules.ts'
+import { ReturnPath } from './return-path.ts'
 import { SerialLoop } from './serial-loop.ts'
 import { StaleFlows } from './stale-flows.ts'
 
@@ -51,14 +52,16 @@ const minPassIntervalMs = 100
 /**
  * Makes this node's engine and kernel match its network table, and repairs them.
  *
- * It has two level-triggered loops. One manages the engine's bridge networks. The other manages
- * rules and devices, so that a slow engine does not delay a change of a VIP. Neither changes
+ * It has three level-triggered loops, so that a slow engine does not delay a change of a VIP: for
+ * the engine's bridge networks, for rules and devices, and for the `ReturnPath`. None changes
  * anything before the first table, and what they set up outlives the daemon.
  */
 export class HostNetworks implements Disposable {
   readonly #deps: HostNetworksDeps
   readonly #firewall: Firewall
   readonly #flows: StaleFlows
+  readonly #returnPath: ReturnPath
+  readonly #returnLoop: SerialLoop
   readonly #engineLoop: SerialLoop
   readonly #kernelLoop: SerialLoop
   readonly #stops: (() => void)[] = []
@@ -78,6 +81,9 @@ export class HostNetworks implements Disposable {
   /** What the links were last set up for; null if that is unknown. */
   #linksKey: string | null = null
   #hadNetworks = false
+  #status: NetworkStatus = {}
+  #hasPorts = false
+  #returnError: string | null = null
   #isCheckDue = false
   #isLeaving = false
   #isClosed = false
@@ -86,6 +92,8 @@ export class HostNetworks implements Disposable {
     this.#deps = deps
     this.#firewall = new Firewall(deps.run)
     this.#flows = new StaleFlows(deps.run, deps.log)
+    this.#returnPath = new ReturnPath(deps.run)
+    this.#returnLoop = new SerialLoop(deps.clock, minPassIntervalMs, () => this.#returnPass())
     this.#engineLoop = new SerialLoop(deps.clock, minPassIntervalMs, () => this.#enginePass())
     this.#kernelLoop = new SerialLoop(deps.clock, minPassIntervalMs, () => this.#kernelPass())
   }
@@ -104,6 +112,7 @@ export class HostNetworks implements Disposable {
       void this.#kernelLoop.run()
     }
     this.#stops.push(clock.every(checkPeriodMs, check), engine.watch(check))
+    this.#stops.push(clock.every(checkPeriodMs, () => void this.#returnLoop.run()))
     check()
   }
 
@@ -114,6 +123,13 @@ export class HostNetworks implements Disposable {
     if (bridges(table) !== bridges(this.#table)) void this.#engineLoop.run()
     this.#table = table
     void this.#kernelLoop.run()
+  }
+
+  /** The return path for client addresses is kept up while the cluster publishes a port. */
+  setHasPorts(hasPorts: boolean): void {
+    if (hasPorts === this.#hasPorts) return
+    this.#hasPorts = hasPorts
+    void this.#returnLoop.run()
   }
 
   /**
@@ -146,6 +162,7 @@ export class HostNetworks implements Disposable {
     // The rest goes even if the engine is down.
     this.#existing = []
     await this.#kernelLoop.run()
+    await this.#returnLoop.run()
     this[Symbol.dispose]()
   }
 
@@ -158,7 +175,7 @@ export class HostNetworks implements Disposable {
 
   async #enginePass(): Promise<void> {
     if (this.#isClosed) return
-    const { engine, log, onStatus } = this.#deps
+    const { engine, log } = this.#deps
     try {
       const existing = await engine.list()
       const routes = await readHostRoutes()
@@ -169,7 +186,8 @@ export class HostNetworks implements Disposable {
       }
       this.#supportError = networkError
       const localSubnets = localSubnetsOf(existing, routes, this.#nameServers)
-      onStatus({ localSubnets, ...(networkError !== null && { networkError }) })
+      const { networkError: _former, ...status } = this.#status
+      this.#setStatus({ ...status, localSubnets, ...(networkError !== null && { networkError }) })
       if (this.#lock !== null && this.#table !== null) await this.#syncEngine(this.#table, existing)
       this.#engineError = null
     } catch (error) {
@@ -180,6 +198,29 @@ export class HostNetworks implements Disposable {
       }
       this.#engineError = reason
     }
+  }
+
+  /** Without published ports the rules stay, because connections may still use them. */
+  async #returnPass(): Promise<void> {
+    if (this.#lock === null) return
+    let reason: string | null = null
+    try {
+      if (this.#isLeaving) await this.#returnPath.remove()
+      else if (this.#hasPorts) await this.#returnPath.ensure()
+      else return this.#setStatus({ ...this.#status, keepsClientAddresses: false })
+    } catch (error) {
+      reason = failureReason(error)
+    }
+    if (reason !== null && reason !== this.#returnError) {
+      this.#deps.log.warn({ reason }, 'cannot set up the rules that keep client addresses')
+    }
+    this.#returnError = reason
+    this.#setStatus({ ...this.#status, keepsClientAddresses: reason === null && !this.#isLeaving })
+  }
+
+  #setStatus(status: NetworkStatus): void {
+    this.#status = status
+    this.#deps.onStatus(status)
   }
 
   /** Returns `NodeRecord.networkError`. If there is none, this daemon holds the lock. */
@@ -200,6 +241,7 @@ export class HostNetworks implements Disposable {
       if (isForeign && (await engine.isInUse(id))) return shared
     }
     this.#lock = await lockOverlays()
+    void this.#returnLoop.run()
     return this.#lock === null ? shared : null
   }
 

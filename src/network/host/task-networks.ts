@@ -8,6 +8,7 @@ import type { ClusterView, NetworkStatus } from '../../model/observed.ts'
 import type { TaskView } from '../../model/task.ts'
 import type { NetworkTable } from '../../routing/network-table.ts'
 import { DrainAcks, type Gossip } from './drain-acks.ts'
+import type { RouteTable } from '../../routing/route-table.ts'
 import type { NetworkFailure } from './engine-plan.ts'
 import { runCommand } from './host-command.ts'
 import { HostNetworks } from './host-networks.ts'
@@ -25,7 +26,10 @@ export interface TaskNetworksDeps {
   readonly node: Gossip
   readonly store: { readonly view: ClusterView }
   readonly engine: EngineNetworks
-  readonly tables: { onNetworks(listener: (table: NetworkTable) => void): () => void }
+  readonly tables: {
+    onNetworks(listener: (table: NetworkTable) => void): () => void
+    onRoutes(listener: (table: RouteTable) => void): () => void
+  }
   /** Resolves with whether a TCP connection to `host:port` is accepted. */
   readonly probe: (address: string) => Promise<boolean>
   readonly clock: Clock
@@ -60,6 +64,7 @@ export class TaskNetworks implements TaskOverlays {
   start(onStatus: (status: NetworkStatus) => void): void {
     this.#onStatus = onStatus
     this.#unsubscribe = this.#deps.tables.onNetworks((table) => this.#host.setTable(table))
+    this.#deps.tables.onRoutes(({ listeners }) => this.#host.setHasPorts(listeners.length > 0))
     this.#host.start()
   }
 

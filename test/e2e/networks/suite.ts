@@ -1,10 +1,11 @@
 import type { ScenarioSuite } from '../engines/run-scenarios.ts'
 import { apiScenarios } from './api-scenarios.ts'
+import { clientAddressScenarios } from './client-address-scenarios.ts'
 import { repairScenarios } from './repair-scenarios.ts'
 import { trafficScenarios } from './traffic-scenarios.ts'
 
 /** The scenarios for overlay networks. */
 export const networkSuite: ScenarioSuite = {
-  concurrent: [...trafficScenarios, ...apiScenarios],
+  concurrent: [...clientAddressScenarios, ...trafficScenarios, ...apiScenarios],
   exclusive: [...repairScenarios],
 }

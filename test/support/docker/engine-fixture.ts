@@ -31,6 +31,12 @@ interface WebWorkload {
   readonly taskOf: (response: TestResponse) => string
 }
 
+/** The machine of the external client. */
+interface OutsideHost {
+  readonly address: string
+  readonly sockets: NamespaceSockets
+}
+
 /** The result of `EngineFixture.get`. */
 export interface WebResponse {
   readonly status: number
@@ -47,6 +53,7 @@ interface FixtureParts {
   readonly dir: string
   readonly registries: Registries | null
   readonly initialContents: readonly string[]
+  readonly outside?: OutsideHost
 }
 
 /** A cluster of three managers for the engine scenarios, and an external client of its ports. */
@@ -125,13 +132,29 @@ export class EngineFixture implements AsyncDisposable {
     const machines = [first, ...(await Promise.all(engines.slice(1).map(startNode)))]
     const sockets = scope.use(new NamespaceSockets(outside.prefix))
     const web = busyboxWeb(sockets, outsideAddress)
-    return new EngineFixture({ machines, web, dir, registries, initialContents }, scope.move())
+    return new EngineFixture(
+      {
+        machines,
+        web,
+        dir,
+        registries,
+        initialContents,
+        outside: { address: outsideAddress, sockets },
+      },
+      scope.move(),
+    )
   }
 
   /** The test registries. Only a fixture with engines has them. */
   get registries(): Registries {
     assert.ok(this.#parts.registries)
     return this.#parts.registries
+  }
+
+  /** Only a fixture with engines has this machine. */
+  get outside(): OutsideHost {
+    assert.ok(this.#parts.outside)
+    return this.#parts.outside
   }
 
   /**
