@@ -56,6 +56,7 @@ export function containerRequest(task: TaskView, context: NodeContext): Containe
     targetPorts: context.targetPorts,
     overlays: context.overlays,
     localNetworks: localNetworksOf(task),
+    ...(task.body.LocalNetworks && { scopedNetworks: task.body.LocalNetworks }),
     identity: {
       task: task.id,
       slot: slotOf(task),
@@ -83,6 +84,7 @@ function localNetworksOf({ body }: TaskView): NonNullable<ContainerRequest['loca
       name,
       ...(aliases?.length && { aliases }),
       ...(driverOpts && { driverOpts }),
+      ...(body.LocalNetworks?.some(({ Spec }) => Spec.Name === name) && { isScoped: true }),
     }))
 }
 

@@ -10,7 +10,7 @@ import {
 import type { CatalogReader, Change } from '../../mesh/catalog/types.ts'
 import { getBody, toJson } from '../model/catalog-object.ts'
 import type { Network, NetworkAddress, Service } from '../model/docker.ts'
-import { addressClaim, overlayIdsOf } from '../model/network.ts'
+import { addressClaim, networksOf, overlayIdsOf } from '../model/network.ts'
 import type { NodeView } from '../model/node.ts'
 import { tasksOf } from '../model/task.ts'
 import { addressSpaceOf, isAssignable } from './address-space.ts'
@@ -89,7 +89,7 @@ export class Allocator {
 
   /** Gives new nodes their ranges on the attachable networks, and releases those of removed ones. */
   updateNodeRanges(nodes: readonly NodeView[]): void {
-    for (const { id } of this.#catalog.list('network')) {
+    for (const { id } of networksOf(this.#catalog)) {
       const before = this.network(id)
       const after = before && withNodeRanges(before, nodes, (address) => this.#isHeld(id, address))
       if (after === undefined || after === before) continue

@@ -1,6 +1,6 @@
 import type { ContainerSettings, Driver } from '../model/container-spec.ts'
 import type { ContainerStatus, LogLine, LogQuery } from '../model/container-status.ts'
-import type { GenericResource, HostModePort } from '../model/docker.ts'
+import type { GenericResource, HostModePort, Task } from '../model/docker.ts'
 import type { ContainerOptions } from '../model/labels/container-options.ts'
 import type { EngineNetworks } from './engine-networks.ts'
 
@@ -118,7 +118,10 @@ export interface ContainerRequest {
     readonly name: string
     readonly aliases?: readonly string[]
     readonly driverOpts?: Readonly<Record<string, string>>
+    readonly isScoped?: true
   }[]
+  /** Those of `localNetworks` that the engine must create if it lacks them. */
+  readonly scopedNetworks?: Task['LocalNetworks']
   /** Passed to the task as environment variables; see `identityEnv`. */
   readonly identity: Readonly<Record<'task' | 'slot' | 'node' | 'service', string>>
 }

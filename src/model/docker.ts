@@ -182,6 +182,8 @@ export interface Task {
    * renders them as `NetworksAttachments`.
    */
   readonly Addresses?: readonly NetworkAddress[]
+  /** Extension: the swarm-scoped node-local networks in `Spec.Networks`, for its node to create. */
+  readonly LocalNetworks?: readonly { readonly ID: string; readonly Spec: NetworkSpec }[]
   /** Extension: the service's name, so that a worker can name the container without the service. */
   readonly ServiceName: string
   /** Extension: the service's labels. Present only if a template in the spec uses them. */
@@ -317,13 +319,22 @@ export interface NetworkSpec {
   readonly Internal?: boolean
   readonly Attachable?: boolean
   readonly Ingress?: boolean
-  readonly IPAM?: { readonly Driver?: string; readonly Config?: readonly IpamConfig[] }
+  readonly IPAM?: {
+    readonly Driver?: string
+    readonly Options?: Readonly<Record<string, string>>
+    readonly Config?: readonly IpamConfig[]
+  }
+  /** Only a node-local network has the fields below. Each node's engine creates its own instance. */
+  readonly Driver?: string
+  readonly EnableIPv4?: boolean
+  readonly EnableIPv6?: boolean
+  readonly ConfigFrom?: { readonly Network?: string }
 }
 
 /** Body of a catalog object of kind `network`. */
 export interface Network {
   readonly Spec: NetworkSpec
-  /** The IPv4 subnet as CIDR, from the spec or from the default address pool. */
+  /** The IPv4 subnet as CIDR, from the spec or from the default address pool. Empty if node-local. */
   readonly Subnet: string
   /** Every node's bridge has this address. */
   readonly Gateway: string

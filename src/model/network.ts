@@ -1,8 +1,8 @@
 // The `network` kind: an overlay network, and the names of its devices on a node.
 import { isId } from '../../mesh/base/ids.ts'
 import type { CatalogReader, StoredObject } from '../../mesh/catalog/types.ts'
-import { memoize, typedBody } from './catalog-object.ts'
-import type { Network, NetworkAddress, TaskSpec } from './docker.ts'
+import { getBody, memoize, nameClaim, typedBody } from './catalog-object.ts'
+import type { Network, NetworkAddress, Task, TaskSpec } from './docker.ts'
 
 /** A network of the catalog, with defaults filled in. */
 export interface NetworkView {
@@ -32,9 +32,27 @@ export const networkView: (object: StoredObject) => NetworkView = memoize((objec
   }
 })
 
-/** Lists all networks in order of creation. */
+/** Whether a swarm-scoped network has another driver than overlay, and so no addresses to allocate. */
+export const isNodeLocal = ({ Spec }: Network): boolean => Spec.Driver !== undefined
+
+/** Lists the overlay networks in order of creation. */
 export const networksOf = (catalog: CatalogReader): NetworkView[] =>
-  catalog.list('network').map(networkView)
+  catalog
+    .list('network')
+    .map(networkView)
+    .filter(({ body }) => !isNodeLocal(body))
+
+/** Returns the swarm-scoped node-local networks that a task spec names. */
+export function scopedNetworksOf(
+  catalog: CatalogReader,
+  spec: TaskSpec,
+): NonNullable<Task['LocalNetworks']> {
+  return (spec.Networks ?? []).flatMap(({ Target }) => {
+    const ID = catalog.holder(nameClaim('network', Target))?.id ?? ''
+    const network = getBody(catalog, 'network', ID)
+    return network?.Spec.Name === Target && isNodeLocal(network) ? { ID, Spec: network.Spec } : []
+  })
+}
 
 /** The networks that every engine has. A service names them, as it does other node-local networks. */
 export const predefinedNetworks: readonly string[] = ['bridge', 'host', 'none']

@@ -3,6 +3,7 @@ import { formatRfc3339 } from '../formats/rfc3339.ts'
 import { clusterOf } from '../model/cluster/cluster.ts'
 import type { JobRun, StopCause, Task } from '../model/docker.ts'
 import { privilegedLabelsIn } from '../model/labels/container-options.ts'
+import { scopedNetworksOf } from '../model/network.ts'
 import { formatPortList, type PortList } from '../model/port-list.ts'
 import type { CatalogReader } from '../../mesh/catalog/types.ts'
 import { dataById, isTemplate } from '../model/secrets/data-object.ts'
@@ -37,6 +38,7 @@ export function createTask(
   { slot, start, isUpdate = false, history = [], startsAfter, run }: NewTaskOptions,
 ): TaskView {
   const AwaitedPorts = awaitedPorts(changeSet, history, isUpdate)
+  const LocalNetworks = scopedNetworksOf(changeSet.catalog, service.body.Spec.TaskTemplate)
   const body: Task = {
     ServiceID: service.id,
     ...(slot > 0 && { Slot: slot }),
@@ -49,6 +51,7 @@ export function createTask(
     ...(run !== undefined && { JobIteration: run.JobIteration }),
     ServiceName: service.name,
     ...portsOf(service),
+    ...(LocalNetworks.length > 0 && { LocalNetworks }),
     ...(AwaitedPorts !== '' && { AwaitedPorts }),
     ...(startsAfter !== undefined && { StartsAfter: startsAfter.id }),
     ...(start.kind === 'after' && afterFailure(start, changeSet.nowMs)),

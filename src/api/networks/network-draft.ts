@@ -35,13 +35,13 @@ const ipamConfig = z.strictObject({
 const requestSchema = z.strictObject({
   Name: text,
   CheckDuplicate: z.boolean().exactOptional(),
-  Driver: supportedOnly('overlay').exactOptional(),
+  Driver: z.string().max(256).exactOptional(),
   Scope: supportedOnly('swarm', 'global').exactOptional(),
   EnableIPv4: z.boolean().exactOptional(),
   EnableIPv6: z.boolean().exactOptional(),
   IPAM: z
     .strictObject({
-      Driver: supportedOnly('default').exactOptional(),
+      Driver: z.string().max(256).exactOptional(),
       Options: textMap.exactOptional(),
       Config: z.array(ipamConfig).max(64).exactOptional(),
     })
@@ -50,12 +50,12 @@ const requestSchema = z.strictObject({
   Attachable: z.boolean().exactOptional(),
   Ingress: z.boolean().exactOptional(),
   ConfigOnly: unsupported.exactOptional(),
-  ConfigFrom: unsupported.exactOptional(),
+  ConfigFrom: z.strictObject({ Network: z.string().max(256).exactOptional() }).exactOptional(),
   Options: textMap.exactOptional(),
   Labels: textMap.exactOptional(),
 })
 
-/** A validated request for an overlay network. Its spec has at most one IPAM config, for IPv4. */
+/** A validated request for a network of the cluster. The spec of an overlay has at most one IPAM config, for IPv4. */
 export interface NetworkRequest {
   readonly spec: NetworkSpec
   /** What the request contains that has no effect. */
@@ -78,6 +78,18 @@ export function parseNetworkRequest(body: unknown): NetworkRequest {
   if (predefinedNames.has(Name)) {
     throw forbidden(`${Name} is a pre-defined network and cannot be created`)
   }
+  if (Buffer.byteLength(JSON.stringify(request)) > maxSpecBytes) {
+    throw badRequest(`invalid network: its labels and options exceed ${maxSpecBytes / 1024} KB`)
+  }
+  const { CheckDuplicate: _always, Scope: _swarm, ConfigOnly: _never, ...submitted } = request
+  if ((request.Driver || 'overlay') !== 'overlay') {
+    if (Ingress) throw badRequest('only an overlay network can be the ingress network')
+    return { spec: submitted, warnings: [] }
+  }
+  if (request.ConfigFrom?.Network || (request.IPAM?.Driver || 'default') !== 'default') {
+    const what = 'an overlay network cannot have --config-from or an IPAM driver'
+    throw notImplemented(what, 'remove the option: the managers allocate its addresses')
+  }
   if (request.EnableIPv4 === false) {
     throw notImplemented('overlay networks without IPv4 are not supported', 'remove --ipv4=false')
   }
@@ -92,9 +104,6 @@ export function parseNetworkRequest(body: unknown): NetworkRequest {
     ...(Attachable && { Attachable }),
     ...(Ingress && { Ingress }),
     ...(config !== undefined && { IPAM: { Config: [checkConfig(config)] } }),
-  }
-  if (Buffer.byteLength(JSON.stringify(spec)) > maxSpecBytes) {
-    throw badRequest(`invalid network: its labels and options exceed ${maxSpecBytes / 1024} KB`)
   }
   const warnings = unused.map(({ Subnet }) => `subnet ${Subnet} is not used: only the first one is`)
   if (request.EnableIPv6 || configs.some(isIpv6)) {
@@ -144,11 +153,12 @@ function checkConfig(config: IpamConfig): IpamConfig {
 }
 
 /**
- * Gives a network its subnet, its gateway and the ranges of the current nodes.
+ * Gives an overlay network its subnet, its gateway and the ranges of the current nodes.
  *
  * @throws ApiError 403 if the subnet overlaps a network or a node, or if the pools are exhausted.
  */
 export function draftNetwork(spec: NetworkSpec, view: ClusterView): Network {
+  if (spec.Driver !== undefined) return { Spec: spec, Subnet: '', Gateway: '' }
   const [config] = spec.IPAM?.Config ?? []
   const subnet = parseIpv4Block(config?.Subnet ?? '') ?? chooseOverlaySubnet(view)
   if (subnet === null) {

@@ -2,13 +2,20 @@
 import type { NodeId } from '../../../mesh/base/ids.ts'
 import { hasAddressOn } from '../../allocator/reconcile-addresses.ts'
 import type { Network } from '../../model/docker.ts'
+import { isNodeLocal } from '../../model/network.ts'
 import { nodeById } from '../../model/node.ts'
 import { isPresent, presenceOf, type ClusterView } from '../../model/observed.ts'
 import { serviceById, servicesOf } from '../../model/service.ts'
-import { tasksOf } from '../../model/task.ts'
+import { tasksOf, type TaskView } from '../../model/task.ts'
 import { badRequest, type ApiError } from '../server/api-error.ts'
 import type { Stored } from '../server/lookup.ts'
 import { hasIngressPorts } from './ingress-network.ts'
+
+/** Whether a task is on a network of the cluster, and may have a container. */
+export function isAttached(task: TaskView, networkId: string): boolean {
+  if (hasAddressOn(task, networkId)) return true
+  return !task.hasEnded && task.body.LocalNetworks?.some(({ ID }) => ID === networkId) === true
+}
 
 /** Returns the stand-alone containers on a network. Those of a dead node do not count. */
 export function containersOn(
@@ -31,8 +38,11 @@ export function containersOn(
 export function inUseError({ id, body }: Stored<Network>, view: ClusterView): ApiError | null {
   const { catalog } = view
   const { Name, Ingress } = body.Spec
+  const target = isNodeLocal(body) ? Name : id
   const service = servicesOf(catalog).find((one) =>
-    Ingress === true ? hasIngressPorts(one) : one.template.overlayIds.includes(id),
+    Ingress === true
+      ? hasIngressPorts(one)
+      : one.template.networks.some(({ Target }) => Target === target),
   )
   if (service !== undefined && Ingress === true) {
     const what = `ingress network cannot be removed because service ${service.name} depends on it`
@@ -43,7 +53,7 @@ export function inUseError({ id, body }: Stored<Network>, view: ClusterView): Ap
     return badRequest(`network ${Name} is in use by service ${service.name}`, undefined, hint)
   }
   const task = tasksOf(catalog).find(
-    (one) => one.isRunnable && hasAddressOn(one, id) && serviceById(catalog, one.serviceId),
+    (one) => one.isRunnable && isAttached(one, id) && serviceById(catalog, one.serviceId),
   )
   if (task !== undefined) {
     const why = `the update of service ${task.serviceName} has not replaced it yet`

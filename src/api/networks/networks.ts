@@ -1,6 +1,5 @@
 // Handlers that read networks. They merge the cluster's networks with those of this node's engine.
 import { MeshError } from '../../../mesh/base/mesh-error.ts'
-import { hasAddressOn } from '../../allocator/reconcile-addresses.ts'
 import type { Network } from '../../model/docker.ts'
 import { overlayLabel, predefinedNetworks } from '../../model/network.ts'
 import type { ClusterView } from '../../model/observed.ts'
@@ -25,7 +24,7 @@ import {
   listEngineNetworks,
   type EngineNetworkSummary,
 } from './lookup.ts'
-import { inUseError } from './network-users.ts'
+import { inUseError, isAttached } from './network-users.ts'
 import { renderNetwork, renderNetworkDetails } from './render-network.ts'
 
 const filterKeys = ['dangling', 'driver', 'id', 'label', 'name', 'scope', 'type']
@@ -48,7 +47,9 @@ export async function listNetworks(context: ApiContext, request: RequestContext)
   const cluster = clusterNetworksOf(view.catalog)
     .filter((network) => context.isManager || isUsableOn(context.deps.node.self, network, view))
     .filter((network) => matchesFilters(network, filters, view))
-  await sendList<object>(request, [...cluster.map(renderNetwork), ...(local ?? [])], (one) => one)
+  // An instance that was created with `--config-from` has no label that would hide it.
+  const own = (local ?? []).filter(({ Name }) => !findNetwork(view, Name)?.body.Spec.Driver)
+  await sendList<object>(request, [...cluster.map(renderNetwork), ...own], (one) => one)
 }
 
 /** As in Swarm, networks can be read on a worker and without a quorum. */
@@ -64,7 +65,7 @@ async function readView(context: ApiContext): Promise<ClusterView> {
 
 function isUsableOn(node: string, { id, body }: Stored<Network>, view: ClusterView): boolean {
   if (body.Spec.Attachable === true || body.Spec.Ingress === true) return true
-  return tasksOf(view.catalog).some((task) => task.node === node && hasAddressOn(task, id))
+  return tasksOf(view.catalog).some((task) => task.node === node && isAttached(task, id))
 }
 
 const filterValues = { type: ['custom', 'builtin'], dangling: ['true', '1', 'false', '0'] }
@@ -78,10 +79,10 @@ function checkFilters(filters: Filters): void {
 }
 
 function matchesFilters(network: Stored<Network>, filters: Filters, view: ClusterView): boolean {
-  const { Name, Labels = {}, Ingress } = network.body.Spec
+  const { Name, Labels = {}, Ingress, Driver = 'overlay' } = network.body.Spec
   const isDangling = (): boolean => Ingress !== true && inUseError(network, view) === null
   return (
-    matchesFilter(filters, 'driver', (driver) => driver === 'overlay') &&
+    matchesFilter(filters, 'driver', (driver) => driver === Driver) &&
     matchesFilter(filters, 'scope', (scope) => scope === 'swarm') &&
     matchesFilter(filters, 'type', (type) => type === 'custom') &&
     matchesFilter(filters, 'id', (pattern) => matchesPattern(network.id, pattern)) &&
@@ -160,6 +161,8 @@ export async function inspectNetwork(context: ApiContext, request: RequestContex
     return sendNodeLocal(found.network.Name, found.network.Driver)
   }
   const { network, view } = found
+  const { Name, Driver } = network.body.Spec
+  if (scope === 'swarm' && Driver !== undefined) return sendNodeLocal(Name, Driver)
   sendJson(request, 200, {
     ...renderNetwork(network),
     ...renderNetworkDetails(network, view, queryFlag(query, 'verbose')),

@@ -1,7 +1,6 @@
 // `DELETE /networks/{id}` and `POST /networks/prune`.
 import { withTimeout } from '../../../mesh/base/clock.ts'
 import type { Change } from '../../../mesh/catalog/types.ts'
-import { hasAddressOn } from '../../allocator/reconcile-addresses.ts'
 import { parseTimestampNs } from '../../formats/rfc3339.ts'
 import { parseGoDuration } from '../../formats/units.ts'
 import type { Network } from '../../model/docker.ts'
@@ -16,7 +15,7 @@ import { listObjects, type Stored } from '../server/lookup.ts'
 import { sendJson, type RequestContext } from '../server/request-context.ts'
 import { ingressTombstone } from './ingress-network.ts'
 import { findNetwork } from './lookup.ts'
-import { containersOn, inUseError } from './network-users.ts'
+import { containersOn, inUseError, isAttached } from './network-users.ts'
 import { resolveNetwork } from './networks.ts'
 
 /** Covers the default grace period of 10 s and a drain. */
@@ -37,7 +36,7 @@ export async function removeNetwork(context: ApiContext, request: RequestContext
 }
 
 const hasTasks = ({ catalog }: ClusterView, networkId: string): boolean =>
-  tasksOf(catalog).some((task) => hasAddressOn(task, networkId))
+  tasksOf(catalog).some((task) => isAttached(task, networkId))
 
 /** Resolves when `isMet` holds for this node's view, or after the timeout. */
 async function waitFor(

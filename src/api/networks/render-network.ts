@@ -4,6 +4,7 @@ import { capacityOf } from '../../allocator/address-space.ts'
 import { countUsedAddresses } from '../../allocator/usage.ts'
 import { formatRfc3339 } from '../../formats/rfc3339.ts'
 import type { Network, NetworkAddress, Service, Task } from '../../model/docker.ts'
+import { isNodeLocal } from '../../model/network.ts'
 import { nodeById } from '../../model/node.ts'
 import type { ClusterView } from '../../model/observed.ts'
 import { servicesOf } from '../../model/service.ts'
@@ -24,7 +25,7 @@ export function renderNetwork({ id, createdAtMs, body }: Stored<Network>) {
     Driver: 'overlay',
     EnableIPv4: true,
     EnableIPv6: false,
-    IPAM: { Driver: 'default', Options: null, Config: [config] },
+    IPAM: { Driver: 'default', Options: null, Config: isNodeLocal(body) ? [] : [config] },
     Internal: Internal === true,
     Attachable: Attachable === true,
     Ingress: Ingress === true,
@@ -33,6 +34,7 @@ export function renderNetwork({ id, createdAtMs, body }: Stored<Network>) {
     Containers: {},
     Options,
     Labels,
+    ...(isNodeLocal(body) && body.Spec),
   }
 }
 
@@ -45,6 +47,7 @@ export function renderNetworkDetails(
   view: ClusterView,
   isVerbose: boolean,
 ): object {
+  if (isNodeLocal(body)) return {}
   const { catalog } = view
   const members = tasksOf(catalog).flatMap((task) => {
     const address = addressOn(task.body.Addresses, id)

@@ -6,7 +6,7 @@ import { Allocator } from '../../allocator/allocator.ts'
 import { addressDemand, usageWarningRatio } from '../../allocator/usage.ts'
 import { toJson } from '../../model/catalog-object.ts'
 import type { NetworkAttachmentConfig, ServiceSpec } from '../../model/docker.ts'
-import { predefinedNetworks } from '../../model/network.ts'
+import { isNodeLocal, predefinedNetworks, scopedNetworksOf } from '../../model/network.ts'
 import { nodesOf } from '../../model/node.ts'
 import type { ClusterView } from '../../model/observed.ts'
 import { serviceById, serviceClaims, servicesOf, type ServiceView } from '../../model/service.ts'
@@ -51,6 +51,7 @@ export async function resolveServiceNetworks<Spec extends SubmittedSpec>(
       const what = `Service cannot be explicitly attached to the ingress network "${network.body.Spec.Name}"`
       throw badRequest(what, undefined, 'publish a port, or create an overlay network')
     }
+    if (network !== undefined && isNodeLocal(network.body)) return network.body.Spec.Name
     const resolved = network?.id ?? findEngineNetwork(local, target)?.Name
     if (resolved === undefined) throw notFound('network', target)
     return resolved
@@ -108,6 +109,8 @@ export function attachService(service: ServiceView, view: ClusterView): Attached
   const current = serviceById(view.catalog, service.id)
   const warnings = overlayIds.flatMap((id) => checkCapacity(service, id, allocator, view) ?? [])
   for (const id of overlayIds) if (!current?.template.overlayIds.includes(id)) allocator.retain(id)
+  const scoped = scopedNetworksOf(view.catalog, service.body.Spec.TaskTemplate)
+  for (const { ID } of scoped) allocator.retain(ID)
   const body = allocator.withVirtualIps(service.body, () => true)
   return {
     draft: { claims: serviceClaims(body), body: toJson(body) },
@@ -142,12 +145,15 @@ function checkCapacity(
   return `${name} is nearly full: its services need ${others + wanted} of ${capacity} addresses, and an update needs one more for each task that it replaces at a time`
 }
 
-function placementWarnings({ template }: ServiceView, { catalog }: ClusterView): string[] {
+function placementWarnings({ template }: ServiceView, view: ClusterView): string[] {
   if (template.networks.length === 0) return []
-  const nodes = nodesOf(catalog)
+  const nodes = nodesOf(view.catalog)
   const warnings = template.networks
     .map(targetOf)
-    .filter((target) => nodes.length > 1 && !isId(target) && !predefinedNetworks.includes(target))
+    .filter(
+      (target) =>
+        nodes.length > 1 && !findNetwork(view, target) && !predefinedNetworks.includes(target),
+    )
     .map(
       (name) =>
         `network ${name} is node-local: it must exist on every node that runs a task, and does not connect tasks on different nodes`,

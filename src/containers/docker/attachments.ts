@@ -11,6 +11,8 @@ export interface NetworkAttachment {
   readonly address?: string
   readonly aliases?: readonly string[]
   readonly driverOpts?: Readonly<Record<string, string>>
+  /** The daemon created the network for its tasks; see `ScopedNetworks`. */
+  readonly isScoped?: true
 }
 
 /** The networks of a container. */
@@ -92,9 +94,14 @@ export const endpointOf = ({
 })
 
 /** Reads the attachments from a container's labels. Those of version 0.2.0 and older have none. */
-export function attachmentsOf({ Config }: ContainerInspectInfo): readonly NetworkAttachment[] {
-  return JSON.parse(Config.Labels[attachmentsLabel] ?? '[]') as NetworkAttachment[]
-}
+export const attachmentsIn = (
+  labels: Readonly<Record<string, string>>,
+): readonly NetworkAttachment[] =>
+  JSON.parse(labels[attachmentsLabel] ?? '[]') as NetworkAttachment[]
+
+/** Like `attachmentsIn`, for an inspected container. */
+export const attachmentsOf = ({ Config }: ContainerInspectInfo): readonly NetworkAttachment[] =>
+  attachmentsIn(Config.Labels)
 
 /** Returns `ContainerStatus.subnets` of a running container. */
 export function subnetsOf(info: ContainerInspectInfo): string[] {

@@ -46,6 +46,7 @@ import {
 import { openDockerLog, readDockerLogOnce } from './log.ts'
 import { apiRequirements } from './min-api-version.ts'
 import { ResolvConfFiles, withOverlayDns } from './resolv-conf.ts'
+import { ScopedNetworks } from './scoped-networks.ts'
 import { TaskBridge, type TaskBridgeDeps } from './task-bridge.ts'
 
 /** Selects the engine, and the node whose containers are managed on it. */
@@ -99,6 +100,7 @@ export class DockerEngine implements ContainerEngine {
   readonly #calls: DockerCalls
   readonly #images: DockerImages
   readonly #bridge: TaskBridge
+  readonly #scoped: ScopedNetworks
   readonly #relay: SocketRelay | undefined
   readonly #deps: InterruptionDeps
   readonly #events: readonly DockerEvents[]
@@ -118,6 +120,7 @@ export class DockerEngine implements ContainerEngine {
     this.#calls = new DockerCalls(clock)
     this.#images = new DockerImages(this.#docker, this.#calls, { clock, log })
     this.networks = new DockerNetworks(this.#owner, this.#docker, this.#calls)
+    this.#scoped = new ScopedNetworks(this.#docker, this.#calls)
     this.#resolvConfs = dataDir === undefined ? null : new ResolvConfFiles(dataDir)
     const shared = { docker: this.#docker, calls: this.#calls, clock }
     this.#bridge = new TaskBridge(this.#owner, { ...shared, log, disk, nodeAddresses })
@@ -167,6 +170,7 @@ export class DockerEngine implements ContainerEngine {
     await this.#requireApiSupport(request)
     await this.#images.ensure(request, observer)
     request = (await this.#relay?.redirect(request)) ?? request
+    await this.#scoped.ensure(request.scopedNetworks ?? [])
     // The listing shows which addresses are in use.
     if (!this.#hasListed) await this.list()
     try {
@@ -228,6 +232,7 @@ export class DockerEngine implements ContainerEngine {
       this.#docker.getContainer(id).remove({ force: true, v: true, abortSignal }),
     )
     await this.#resolvConfs?.remove(stateOf(info, null).taskId)
+    await this.#scoped.release(attachmentsOf(info))
   }
 
   async inspect(id: string): Promise<ContainerState | null> {

@@ -3,12 +3,14 @@ import assert from 'node:assert/strict'
 import { mkdtemp, rm, writeFile } from 'node:fs/promises'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
+import { waitUntil } from '../../support/daemon.ts'
 import type { EngineFixture } from '../../support/docker/engine-fixture.ts'
 import {
   dockerOn,
   execInTask,
   idle,
   removeServices,
+  timeoutMs,
   waitForSingleTask,
   type Scenario,
 } from '../engines/scenario-context.ts'
@@ -87,6 +89,27 @@ export const apiScenarios: readonly Scenario[] = [
         await docker('stack', 'rm', 'api-stack')
       }
       assert.equal((await docker('network', 'ls', '-q', '-f', 'name=api-stack')).trim(), '')
+    },
+  },
+  {
+    name: 'a node creates a swarm-scoped network from its own configuration, and removes it with its last task',
+    needsDockerCli: true,
+    async run(fixture) {
+      const [, machine] = fixture.machines
+      const [docker, onNode] = [dockerOn(fixture.machines[0]), dockerOn(machine)]
+      await onNode('network', 'create', '--config-only', '--subnet', '10.201.2.0/24', 'api-config')
+      const scope = ['-d', 'bridge', '--scope', 'swarm', '--config-from', 'api-config']
+      await docker('network', 'create', ...scope, 'api-scoped')
+      const flags = ['--network', 'api-scoped', '--constraint', `node.hostname==${machine.name}`]
+      await docker(...create, '--name', 'api-scoped', ...flags, ...idle)
+      const placed = await waitForSingleTask(fixture, 'api-scoped')
+      assert.match(await execInTask(placed, 'ip', 'address'), /inet 10\.201\.2\.2\/24/)
+      assert.match(await failureOf(fixture, 'network', 'rm', 'api-scoped'), /in use by service/)
+      await removeServices(fixture, 'api-scoped')
+      await docker('network', 'rm', 'api-scoped')
+      await waitUntil('the configuration is unused', timeoutMs, async () => {
+        return (await machine.daemon.docker('network', 'rm', 'api-config')).code === 0
+      })
     },
   },
   {
