@@ -30,6 +30,8 @@ export class Allocator {
   readonly #taken = new Set<string>()
   /** The address that the next task gets on each network; null if the network is full. */
   readonly #next = new Map<string, number | null>()
+  /** Blocks without a free address, so that each is searched in full only once. */
+  readonly #fullBlocks = new Set<string>()
   readonly #edited = new Map<string, Network>()
 
   constructor(catalog: CatalogReader, cursors: AddressCursors = new Map()) {
@@ -145,8 +147,15 @@ export class Allocator {
     const space = addressSpaceOf(network)
     const isFree = (address: number): boolean =>
       isAssignable(space, address) && !this.#isHeld(networkId, address)
-    const address = findNext(space.primary, { last, step }, isFree)
-    return address ?? (space.shared && findNext(space.shared, { last, step: 1 }, isFree))
+    for (const block of [space.primary, space.shared]) {
+      const key = `${networkId} ${block?.first}`
+      if (block === null || this.#fullBlocks.has(key)) continue
+      // Node ranges are taken from the top of the shared half, so it always fills upwards.
+      const address = findNext(block, { last, step: block === space.shared ? 1 : step }, isFree)
+      if (address !== null) return address
+      this.#fullBlocks.add(key)
+    }
+    return null
   }
 
   #isHeld(networkId: string, address: number): boolean {

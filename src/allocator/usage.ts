@@ -18,18 +18,19 @@ export function countUsedAddresses(catalog: CatalogReader): Map<string, number> 
 }
 
 /**
- * The number of addresses that a service needs on a network once it has converged. A service
- * without a fixed number of replicas counts with the tasks that it has now.
+ * Returns a function for the number of addresses that a service needs on a network once it has
+ * converged. A service without a fixed number of replicas counts with the tasks that it has now.
  */
-export function addressDemand(
+export function addressDemandOn(
   catalog: CatalogReader,
-  service: ServiceView,
   networkId: string,
-): number {
-  const { id, mode, template, body } = service
-  if (!template.overlayIds.includes(networkId)) return 0
-  const virtualIps = body.Spec.EndpointSpec?.Mode === 'dnsrr' ? 0 : 1
-  if (mode.kind === 'replicated') return virtualIps + mode.replicas
-  const tasks = tasksOf(catalog).filter((task) => task.serviceId === id && task.isRunnable)
-  return virtualIps + tasks.length
+): (service: ServiceView | undefined) => number {
+  const runnable = tasksOf(catalog).filter(({ isRunnable }) => isRunnable)
+  const tasks = Map.groupBy(runnable, ({ serviceId }) => serviceId)
+  return (service) => {
+    if (service === undefined || !service.template.overlayIds.includes(networkId)) return 0
+    const { id, mode, body } = service
+    const virtualIps = body.Spec.EndpointSpec?.Mode === 'dnsrr' ? 0 : 1
+    return virtualIps + (mode.kind === 'replicated' ? mode.replicas : (tasks.get(id)?.length ?? 0))
+  }
 }

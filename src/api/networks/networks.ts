@@ -3,7 +3,7 @@ import { MeshError } from '../../../mesh/base/mesh-error.ts'
 import type { Network } from '../../model/docker.ts'
 import { overlayLabel, predefinedNetworks } from '../../model/network.ts'
 import type { ClusterView } from '../../model/observed.ts'
-import { tasksOf } from '../../model/task.ts'
+import { tasksOf, type TaskView } from '../../model/task.ts'
 import type { ApiContext } from '../server/api-context.ts'
 import { badRequest, notFound } from '../server/api-error.ts'
 import {
@@ -44,8 +44,9 @@ export async function listNetworks(context: ApiContext, request: RequestContext)
     canMatchEngine ? listEngineNetworks(context, request.req.url) : [],
   ])
   if (local === null && !context.isManager) return context.engine?.forward(request.req, request.res)
+  const ownTasks = tasksOf(view.catalog).filter(({ node }) => node === context.deps.node.self)
   const cluster = clusterNetworksOf(view.catalog)
-    .filter((network) => context.isManager || isUsableOn(context.deps.node.self, network, view))
+    .filter((network) => context.isManager || isUsable(network, ownTasks))
     .filter((network) => matchesFilters(network, filters, view))
   // An instance that was created with `--config-from` has no label that would hide it.
   const own = (local ?? []).filter(({ Name }) => !findNetwork(view, Name)?.body.Spec.Driver)
@@ -63,9 +64,9 @@ async function readView(context: ApiContext): Promise<ClusterView> {
   }
 }
 
-function isUsableOn(node: string, { id, body }: Stored<Network>, view: ClusterView): boolean {
+function isUsable({ id, body }: Stored<Network>, ownTasks: readonly TaskView[]): boolean {
   if (body.Spec.Attachable === true || body.Spec.Ingress === true) return true
-  return tasksOf(view.catalog).some((task) => task.node === node && isAttached(task, id))
+  return ownTasks.some((task) => isAttached(task, id))
 }
 
 const filterValues = { type: ['custom', 'builtin'], dangling: ['true', '1', 'false', '0'] }

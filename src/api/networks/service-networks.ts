@@ -3,7 +3,7 @@ import { isId } from '../../../mesh/base/ids.ts'
 import type { Change } from '../../../mesh/catalog/types.ts'
 import { capacityOf } from '../../allocator/address-space.ts'
 import { Allocator } from '../../allocator/allocator.ts'
-import { addressDemand, usageWarningRatio } from '../../allocator/usage.ts'
+import { addressDemandOn, usageWarningRatio } from '../../allocator/usage.ts'
 import { toJson } from '../../model/catalog-object.ts'
 import type { NetworkAttachmentConfig, ServiceSpec } from '../../model/docker.ts'
 import { isNodeLocal, predefinedNetworks, scopedNetworksOf } from '../../model/network.ts'
@@ -128,8 +128,7 @@ function checkCapacity(
 ): string | null {
   const network = allocator.network(networkId)
   if (network === undefined) throw notFound('network', networkId)
-  const demandOf = (one: ServiceView | undefined): number =>
-    one === undefined ? 0 : addressDemand(catalog, one, networkId)
+  const demandOf = addressDemandOn(catalog, networkId)
   const [wanted, before] = [demandOf(service), demandOf(serviceById(catalog, service.id))]
   const others = servicesOf(catalog).reduce((sum, one) => sum + demandOf(one), -before)
   const capacity = capacityOf(network)

@@ -196,11 +196,11 @@ test('a /20 has ranges for 90 nodes that join one by one', () => {
   assert.equal(new Set(Object.values(network().NodeRanges ?? {})).size, 90)
 })
 
-test('allocates with a few look-ups for each of thousands of tasks', (context) => {
-  const { cluster, id } = clusterWith('10.9.0.0/20')
+test('allocates with a few look-ups for each task, also beyond the lower half', (context) => {
+  const { cluster, id } = clusterWith('10.9.0.0/21', { Attachable: true })
   const holder = context.mock.method(Object.getPrototypeOf(cluster.catalog), 'holder')
-  cluster.addService('web', specOn(id, 2000))
+  cluster.addService('web', specOn(id, 1500))
   while (cluster.pass().changes.length > 0);
-  assert.equal(new Set(cluster.tasks.map(({ body }) => body.Addresses?.[0]?.Addr)).size, 2000)
-  assert.ok(holder.mock.callCount() < 3 * 2000, `${holder.mock.callCount()} look-ups`)
+  assert.equal(new Set(cluster.tasks.map(({ body }) => body.Addresses?.[0]?.Addr)).size, 1500)
+  assert.ok(holder.mock.callCount() < 5 * 1500, `${holder.mock.callCount()} look-ups`)
 })
