@@ -73,13 +73,14 @@ export class IngressLink {
   #cancelClose = (): void => {}
   /** Monotonic time of the last data from the ingress. */
   lastMessageAtMs: number
-  // These five come from the ingress's `ready` message.
+  // These six come from the ingress's `ready` message.
   version = ''
   revision = 0
   pid = 0
   engine = ''
   /** Null if the ingress is of a build that does not report them. */
   settings: StartupSettings | null = null
+  networks: NetworkTable | null = null
 
   private constructor(socket: Socket, options: IngressLinkOptions) {
     this.#socket = socket
@@ -122,6 +123,7 @@ export class IngressLink {
           link.pid = message.pid
           link.engine = message.engine ?? ''
           link.settings = message.settings ?? null
+          link.networks = message.networks ?? null
           link.#handler = null
           resolve(link)
         },

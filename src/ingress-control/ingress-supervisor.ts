@@ -123,6 +123,11 @@ export class IngressSupervisor {
     return this.#table
   }
 
+  /** The latest network table. At first it is that of the ingress that an earlier daemon left. */
+  get networks(): NetworkTable | null {
+    return this.#networks
+  }
+
   get failover(): FailoverCounts {
     return { failovers: this.#failovers, isStandbyReady: this.#standby.isReady }
   }
@@ -237,6 +242,8 @@ export class IngressSupervisor {
   async #adopt(): Promise<boolean> {
     const link = await this.#connect()
     if (link === null) return false
+    // A successor serves these networks until the daemon has derived its first table.
+    this.#networks ??= link.networks
     const running = { ...link.settings, version: link.version, revision: link.revision }
     const desired = { ...this.#options, version: this.#version, revision: controlRevision }
     const changes = diffSettings(running, desired)

@@ -180,6 +180,8 @@ export async function runDaemon(config: Config, saved: SavedSettings | null): Pr
       initialDelayMs: ingress.isAdopted ? 2000 : 0,
       // A manager's log is never far behind, so its ports can open at once.
       isCurrent: () => node.role === 'manager' || node.isCurrent,
+      isConfirmed: () => node.isCurrent,
+      inheritedNetworks: ingress.networks,
     }),
   )
   tables.onRoutes((table) => ingress.setRoutes(table))

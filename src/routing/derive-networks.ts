@@ -29,6 +29,8 @@ interface Context {
   readonly view: ClusterView
   readonly self: NodeId
   readonly isDown: (node: NodeId) => boolean
+  /** The network's endpoints in the last table, by id. */
+  readonly previous: ReadonlyMap<string, NetworkEndpoint>
 }
 
 /** Docker abbreviates container ids to this length. The result is the default hostname. */
@@ -37,27 +39,60 @@ const shortIdLength = 12
 /**
  * Derives the network table of one node from the catalog, the gossiped records and membership. The
  * same input always gives the same table, in the same order. An address has at most one holder.
+ *
+ * @param previous - The last table, which stands in for missing records. After a restart of either
+ *   daemon they arrive late or, from a daemon that is down, not at all, while containers keep running.
  */
-export function deriveNetworks({ view, self, version, healthOf }: RouteInput): NetworkTable {
-  const { catalog, observed } = view
+export function deriveNetworks(input: RouteInput, previous: NetworkTable | null = null): NetworkTable {
+  const { view: { catalog }, self, version } = input
+  const header = { version, catalogIndex: catalog.index, self }
   const candidates = networksOf(catalog).filter((network) => !network.isIngress)
   if (candidates.length === 0 || nodeById(catalog, self)?.runtime === 'process') {
-    return { version, self, networks: [] }
-  }
-  const isDown = (node: NodeId): boolean => {
-    if (node === self) return false
-    // After a restart, membership never learns of a node that was already dead.
-    if (!observed.members.has(node)) return observed.dataPath.get(node) === false
-    return (healthOf?.(node) ?? observedHealth(observed, node)) === 'down'
+    return { ...header, networks: [] }
   }
   const attachments = attachmentsByNetwork(catalog)
   const isLocal = ({ node, task }: Attachment): boolean => node === self && !task.hasEnded
   const networks = candidates
     .filter(({ id, isAttachable }) => isAttachable || attachments.get(id)?.some(isLocal))
     .sort((left, right) => (left.name < right.name ? -1 : 1))
-    .map((each) => deriveNetwork(each, attachments.get(each.id) ?? [], { view, self, isDown }))
-  return { version, self, networks }
+    .map((network) => {
+      const context = contextOf(input, previous?.networks.find(({ id }) => id === network.id))
+      return deriveNetwork(network, attachments.get(network.id) ?? [], context)
+    })
+  return { ...header, networks }
 }
+
+/**
+ * Updates a table from the records and membership alone, for a catalog that is older than the table.
+ * Networks, services and the addresses of tasks stay as they are.
+ */
+export function refreshNetworks(input: RouteInput, table: NetworkTable): NetworkTable {
+  const networks = table.networks.map((network) => {
+    const context = contextOf(input, network)
+    const tasks = network.endpoints.filter(isTask).map((endpoint): NetworkEndpoint => {
+      const record = taskRecordOf(input.view.observed, endpoint)
+      if (context.isDown(endpoint.node)) return { ...endpoint, state: 'down' }
+      if (record === undefined) return endpoint
+      return { ...endpoint, state: reportedState(record, endpoint.state !== 'draining') }
+    })
+    return withContainers({ ...network, endpoints: tasks }, [], context)
+  })
+  return { ...table, version: input.version, networks }
+}
+
+function contextOf({ view, self, healthOf }: RouteInput, previous?: OverlayNetwork): Context {
+  const { observed } = view
+  const isDown = (node: NodeId): boolean => {
+    if (node === self) return false
+    // After a restart, membership never learns of a node that was already dead.
+    if (!observed.members.has(node)) return observed.dataPath.get(node) === false
+    return (healthOf?.(node) ?? observedHealth(observed, node)) === 'down'
+  }
+  const endpoints = new Map(previous?.endpoints.map((endpoint) => [endpoint.id, endpoint]))
+  return { view, self, isDown, previous: endpoints }
+}
+
+const isTask = ({ serviceId }: NetworkEndpoint): boolean => serviceId !== undefined
 
 function deriveNetwork(
   { id, name, subnet, gateway, isInternal, isAttachable, body }: NetworkView,
@@ -78,15 +113,17 @@ function deriveNetwork(
   const newest = attachments.toReversed()
   const endpointsOf = (isEnded: boolean): NetworkEndpoint[] =>
     newest.filter(({ task }) => task.hasEnded === isEnded).map((one) => taskEndpoint(one, context))
-  const tasks = endpointsOf(false)
-  const containers = isAttachable
-    ? containerEndpoints({ ...settings, endpoints: tasks }, context)
-    : []
-  const held = new Set([gateway, ...services.map(({ vip }) => vip)])
-  const endpoints = [...tasks, ...containers, ...endpointsOf(true)]
+  return withContainers({ ...settings, endpoints: endpointsOf(false) }, endpointsOf(true), context)
+}
+
+/** Adds the stand-alone containers and then `ended` to a network, as far as their addresses are free. */
+function withContainers(network: OverlayNetwork, ended: readonly NetworkEndpoint[], context: Context): OverlayNetwork {
+  const containers = network.isAttachable ? containerEndpoints(network, context) : []
+  const held = new Set([network.gateway, ...network.services.map(({ vip }) => vip)])
+  const endpoints = [...network.endpoints, ...containers, ...ended]
     .filter(({ address }) => !held.has(address) && held.add(address))
     .sort((left, right) => (left.id < right.id ? -1 : 1))
-  return { ...settings, endpoints }
+  return { ...network, endpoints }
 }
 
 /** Lists the tasks of each network in order of creation. */
@@ -118,12 +155,13 @@ function taskEndpoint({ task, node, address }: Attachment, context: Context): Ne
   const { catalog, observed } = context.view
   const reported = taskRecordOf(observed, task)
   const record = reported?.generation === task.generation ? reported : undefined
-  const state = context.isDown(node) ? 'down' : taskState(task, record)
+  const previous = context.previous.get(task.id)
+  const state = context.isDown(node) ? 'down' : taskState(task, record, previous?.state)
   const containerId = record?.containerId || task.body.Status.ContainerStatus?.ContainerID
   const names = [
     containerName(task),
     taskHostname(catalog, task),
-    containerId?.slice(0, shortIdLength),
+    ...(containerId ? [containerId.slice(0, shortIdLength)] : (previous?.names ?? [])),
   ]
   const isLocal = node === context.self
   const { Spec, Addresses = [] } = task.body
@@ -133,7 +171,7 @@ function taskEndpoint({ task, node, address }: Attachment, context: Context): Ne
     address,
     state,
     serviceId: task.serviceId,
-    names: state === 'down' ? [] : distinct(names),
+    names: distinct(names),
     ...(isLocal &&
       resolverSettings({
         dnsServers: task.spec.settings.DNSConfig?.Nameservers ?? [],
@@ -153,16 +191,18 @@ const resolverSettings = ({
   ...(hasOtherNetworks === true && { hasOtherNetworks }),
 })
 
-/**
- * The catalog decides whether a task should run, and its record whether it does. Without a record
- * the catalog's last status counts: after a restart of either daemon, records arrive late or, from
- * a daemon that is down, not at all, while the task keeps running.
- */
-function taskState(task: TaskView, record: TaskRecord | undefined): EndpointState {
-  const state = record?.state ?? task.state
-  if (task.hasEnded || hasEnded(state)) return 'down'
-  if (!task.isRunnable || record?.draining === true) return 'draining'
-  return state === 'running' && record?.serving !== false ? 'ready' : 'starting'
+/** The catalog decides whether a task should run, and its record whether it does. */
+function taskState(task: TaskView, record?: TaskRecord, previous?: EndpointState): EndpointState {
+  if (task.hasEnded) return 'down'
+  if (record !== undefined) return reportedState(record, task.isRunnable)
+  if (!task.isRunnable || previous === 'draining') return 'draining'
+  return task.state === 'running' || previous === 'ready' ? 'ready' : 'starting'
+}
+
+function reportedState({ state, serving, draining }: TaskRecord, isRunnable: boolean): EndpointState {
+  if (hasEnded(state)) return 'down'
+  if (!isRunnable || draining) return 'draining'
+  return state === 'running' && serving ? 'ready' : 'starting'
 }
 
 /**
@@ -172,11 +212,11 @@ function taskState(task: TaskView, record: TaskRecord | undefined): EndpointStat
  */
 function containerEndpoints(network: OverlayNetwork, context: Context): NetworkEndpoint[] {
   const { view, self, isDown } = context
-  if (view.observed.containers.size === 0) return []
-  const isReserved = reservedNames(network)
-  const endpoints: NetworkEndpoint[] = []
-  for (const [node, records] of view.observed.containers) {
-    if (nodeById(view.catalog, node) === undefined) continue
+  const { containers, nodes } = view.observed
+  const endpoints = [...context.previous.values()].filter(
+    (endpoint) => !isTask(endpoint) && !nodes.has(endpoint.node) && !containers.has(endpoint.node),
+  )
+  for (const [node, records] of containers) {
     const foreign = network.ranges.filter((range) => range.node !== node)
     for (const [id, record] of records) {
       const { name, hostname, attachments } = record
@@ -190,15 +230,24 @@ function containerEndpoints(network: OverlayNetwork, context: Context): NetworkE
         id,
         node,
         address,
-        state: isDown(node) ? 'down' : 'ready',
-        names: names.filter((each) => !isReserved(each)),
+        state: 'ready',
+        names,
         ...(node === self && resolverSettings(record)),
       })
     }
   }
+  if (endpoints.length === 0) return []
+  const isReserved = reservedNames(network)
   // Of two containers with one static address, one that can be reached gets it.
   const key = ({ state, id, node }: NetworkEndpoint): string => `${+(state === 'down')}${id}${node}`
-  return endpoints.sort((left, right) => (key(left) < key(right) ? -1 : 1))
+  return endpoints
+    .filter(({ node }) => nodeById(view.catalog, node) !== undefined)
+    .map((endpoint): NetworkEndpoint => ({
+      ...endpoint,
+      state: isDown(endpoint.node) ? 'down' : 'ready',
+      names: endpoint.names.filter((name) => !isReserved(name)),
+    }))
+    .sort((left, right) => (key(left) < key(right) ? -1 : 1))
 }
 
 /** Returns a test for the names, in every form, under which DNS finds a task or a service. */
@@ -206,7 +255,7 @@ function reservedNames({ name, services, endpoints }: OverlayNetwork): (name: st
   const serviceNames = services.flatMap((service) => [service.name, ...service.aliases])
   const names = [
     ...serviceNames.flatMap((each) => [each, `tasks.${each}`]),
-    ...endpoints.flatMap((endpoint) => endpoint.names),
+    ...endpoints.flatMap((endpoint) => (endpoint.state === 'down' ? [] : endpoint.names)),
   ].flatMap((each) => [each, `${each}.${name}`])
   const reserved = new Set(names.map((each) => each.toLowerCase()))
   return (candidate) => reserved.has(candidate.toLowerCase())

@@ -9,6 +9,8 @@ import type { NodeId } from '../../mesh/base/ids.ts'
 export interface NetworkTable {
   /** Increases with every table that this daemon derives. */
   readonly version: number
+  /** The index of the catalog that its networks, services and tasks come from. */
+  readonly catalogIndex?: number
   readonly self: NodeId
   /** The networks that this node needs: those of its tasks, and all attachable ones. By name. */
   readonly networks: readonly OverlayNetwork[]

@@ -1,7 +1,7 @@
 import type { Clock } from '../../mesh/base/clock.ts'
 import type { NodeId } from '../../mesh/base/ids.ts'
-import { deriveNetworks } from '../routing/derive-networks.ts'
-import { deriveRoutes } from '../routing/derive-routes.ts'
+import { deriveNetworks, refreshNetworks } from '../routing/derive-networks.ts'
+import { deriveRoutes, type RouteInput } from '../routing/derive-routes.ts'
 import type { NetworkTable } from '../routing/network-table.ts'
 import { FlapDamper } from '../routing/node-health.ts'
 import type { RouteTable } from '../routing/route-table.ts'
@@ -19,12 +19,18 @@ export interface TableFeedDeps {
    * table.
    */
   readonly initialDelayMs: number
+  /** Whether the cluster has confirmed the catalog. Without a quorum, it has not. */
+  readonly isConfirmed: () => boolean
+  /** The last network table of the previous daemon, if its ingress was still running. */
+  readonly inheritedNetworks: NetworkTable | null
 }
 
 /**
  * After this time without a manager, routes are derived from the catalog that was read from disk.
  */
 const managerTimeoutMs = 3000
+/** A confirmed catalog that stays behind for this long was restored from an earlier state. */
+const catchUpTimeoutMs = 3000
 /** Minimum time between two tables. */
 const coalesceMs = 20
 
@@ -46,6 +52,7 @@ export class TableFeed implements Disposable {
   #networks: NetworkTable | null = null
   readonly #networkListeners = new Set<(table: NetworkTable) => void>()
   readonly #routeListeners = new Set<(table: RouteTable) => void>()
+  #catchUpDeadlineMs: number | null = null
   #cancelRecheck = (): void => {}
 
   constructor(deps: TableFeedDeps) {
@@ -102,7 +109,7 @@ export class TableFeed implements Disposable {
     const healthOf = (node: NodeId) => this.#health.healthOf(node)
     const input = { view, self, version: 0, healthOf }
     // Networks come first: a route may lead to a task on a network that is new to this node.
-    const networks = this.#ifChanged('networks', deriveNetworks(input))
+    const networks = this.#ifChanged('networks', this.#deriveNetworks(input))
     if (networks !== null) {
       this.#networks = networks
       for (const listener of this.#networkListeners) listener(networks)
@@ -111,9 +118,27 @@ export class TableFeed implements Disposable {
     if (routes !== null) for (const listener of this.#routeListeners) listener(routes)
   }
 
+  /**
+   * The catalog on disk lacks the last changes before a crash, and without a quorum it stays so. The
+   * previous table then knows more, and only its states are updated.
+   */
+  #deriveNetworks(input: RouteInput): NetworkTable {
+    const { self, clock, isConfirmed, inheritedNetworks: inherited } = this.#deps
+    const previous = this.#networks ?? (inherited?.self === self ? inherited : null)
+    if (previous === null || input.view.catalog.index >= (previous.catalogIndex ?? 0)) {
+      return deriveNetworks(input, previous)
+    }
+    if (this.#catchUpDeadlineMs === null && isConfirmed()) {
+      this.#catchUpDeadlineMs = clock.monotonicMs() + catchUpTimeoutMs
+      clock.after(catchUpTimeoutMs, this.#scheduleUpdate)
+    }
+    const isRestored = clock.monotonicMs() >= (this.#catchUpDeadlineMs ?? Infinity)
+    return isRestored ? deriveNetworks(input, previous) : refreshNetworks(input, previous)
+  }
+
   /** Returns the table with the next version, or null if it equals the last one of its kind. */
   #ifChanged<Table extends object>(kind: 'routes' | 'networks', table: Table): Table | null {
-    const json = JSON.stringify(table)
+    const json = JSON.stringify({ ...table, catalogIndex: undefined })
     if (json === this.#lastJson[kind]) return null
     this.#lastJson[kind] = json
     return { ...table, version: ++this.#version }

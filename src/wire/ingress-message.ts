@@ -64,6 +64,8 @@ export type FromIngress =
       /** The I/O engine in use and why it was chosen, as text for operators. */
       readonly engine?: string
       readonly settings?: StartupSettings
+      /** The network table in use, from which the next daemon continues. */
+      readonly networks?: NetworkTable
     }
   /** Every worker thread uses the route table of this version. */
   | { readonly kind: 'applied'; readonly version: number }
@@ -233,6 +235,7 @@ export const fromIngressSchema: z.ZodType<FromIngress> = z.discriminatedUnion('k
     pid: z.int(),
     engine: z.string().exactOptional(),
     settings: startupSettingsSchema.exactOptional(),
+    networks: networkTableSchema.exactOptional(),
   }),
   z.object({ kind: z.literal('applied'), version: count }),
   z.object({ kind: z.literal('port-conflicts'), ports: z.array(z.string()) }),

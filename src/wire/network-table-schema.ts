@@ -49,6 +49,7 @@ const network: z.ZodType<OverlayNetwork> = z.object({
 /** Validates a `NetworkTable`. An invalid network, range, endpoint or service is left out. */
 export const networkTableSchema: z.ZodType<NetworkTable> = z.object({
   version: z.int().min(0),
+  catalogIndex: z.int().min(0).exactOptional(),
   self: node,
   networks: validItems(network),
 })

@@ -247,6 +247,7 @@ export class IngressMain {
       pid: this.#deps.pid,
       engine: this.#engine,
       settings,
+      ...(this.#networks !== null && { networks: this.#networks }),
     })
   }
 

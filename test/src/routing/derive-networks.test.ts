@@ -7,6 +7,9 @@ import type { Network, Service, Task, TaskState } from '../../../src/model/docke
 import type { TaskRecord } from '../../../src/model/observed.ts'
 import { deriveNetworks } from '../../../src/routing/derive-networks.ts'
 import type { NetworkEndpoint, NetworkTable } from '../../../src/routing/network-table.ts'
+import { TableFeed } from '../../../src/state/table-feed.ts'
+import type { ClusterStore } from '../../../src/state/cluster-store.ts'
+import { FakeClock } from '../../support/fakes/fake-clock.ts'
 import { FakeCluster, idOf } from '../../support/fakes/fake-cluster.ts'
 
 const [n1, n2] = [idOf('n1'), idOf('n2')]
@@ -101,7 +104,7 @@ test('a worker derives the same names from its projection as a manager, without 
   const service = { id: 'api-id', name: 'api', aliases: ['backend'], vip: '10.0.1.2' }
   assert.deepEqual(derive().networks[0]?.services, [service])
   const catalog = new CatalogView()
-  catalog.apply({ index: 1, reset: true, upserts: project(cluster.catalog, n1), removals: [] })
+  catalog.apply({ index: cluster.catalog.index, reset: true, upserts: project(cluster.catalog, n1), removals: [] })
   assert.deepEqual(derive({ ...cluster.view, catalog }), derive())
 })
 
@@ -191,4 +194,73 @@ test('a container does not count on a network that is not attachable', () => {
   addTask('one', 3, { NodeID: n1 })
   addContainer('a', '10.0.1.241')
   assert.deepEqual(holders(), ['one 10.0.1.3'])
+})
+
+describe('after a restart of the daemon', () => {
+  /** Starts a feed that continues from the current table, with no record received. */
+  function restart(savedCatalog = cluster.catalog) {
+    const inheritedNetworks = derive()
+    cluster.catalog = savedCatalog
+    for (const map of [cluster.records, cluster.containers, cluster.nodeRecords]) map.clear()
+    const clock = new FakeClock()
+    let notify = (): void => {}
+    const store = {
+      get view() {
+        return cluster.view
+      },
+      onChange: (listener: () => void) => ((notify = listener), () => {}),
+    } as ClusterStore
+    const quorum = { isPresent: false }
+    const feed = new TableFeed({
+      self: n1,
+      store,
+      clock,
+      isCurrent: () => true,
+      isConfirmed: () => quorum.isPresent,
+      initialDelayMs: 0,
+      inheritedNetworks,
+    })
+    feed.start()
+    const update = () => {
+      notify()
+      clock.advance(60_000)
+      return feed.networks?.networks
+    }
+    const states = () => update()?.[0]?.endpoints.map(({ id, state }) => `${id[0]} ${state}`)
+    return { inherited: inheritedNetworks.networks, update, states, quorum }
+  }
+
+  test('tasks and containers keep their state and names until their node reports', () => {
+    addTask('one', 3, { Status: status('starting') })
+    report('one', 'running')
+    addContainer('a', '10.0.1.241')
+    const nodeRecord = cluster.nodeRecords.get(n2) ?? assert.fail()
+    const { inherited, update, states } = restart()
+    assert.deepEqual(update(), inherited)
+    cluster.nodeRecords.set(n2, nodeRecord)
+    report('one', 'failed')
+    assert.deepEqual(states(), ['o down'])
+  })
+
+  test('a catalog that lacks the last changes drops nothing, and failures still show', () => {
+    addTask('one', 3)
+    const saved = cluster.catalog
+    addTask('two', 4)
+    const { inherited, update, states } = restart(saved)
+    assert.deepEqual(update(), inherited)
+    report('one', 'failed')
+    addContainer('a', '10.0.1.225', [], n1)
+    assert.deepEqual(states(), ['a ready', 'o down', 't ready'])
+    cluster.setMember('n2', 'dead')
+    assert.deepEqual(states(), ['a ready', 'o down', 't down'])
+  })
+
+  test('a cluster that was restored to an earlier state replaces the table', () => {
+    const saved = cluster.catalog
+    addTask('one', 3)
+    const { states, quorum } = restart(saved)
+    assert.deepEqual(states(), ['o ready'])
+    quorum.isPresent = true
+    assert.deepEqual(states(), [])
+  })
 })
