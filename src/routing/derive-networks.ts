@@ -43,8 +43,15 @@ const shortIdLength = 12
  * @param previous - The last table, which stands in for missing records. After a restart of either
  *   daemon they arrive late or, from a daemon that is down, not at all, while containers keep running.
  */
-export function deriveNetworks(input: RouteInput, previous: NetworkTable | null = null): NetworkTable {
-  const { view: { catalog }, self, version } = input
+export function deriveNetworks(
+  input: RouteInput,
+  previous: NetworkTable | null = null,
+): NetworkTable {
+  const {
+    view: { catalog },
+    self,
+    version,
+  } = input
   const header = { version, catalogIndex: catalog.index, self }
   const candidates = networksOf(catalog).filter((network) => !network.isIngress)
   if (candidates.length === 0 || nodeById(catalog, self)?.runtime === 'process') {
@@ -56,7 +63,10 @@ export function deriveNetworks(input: RouteInput, previous: NetworkTable | null 
     .filter(({ id, isAttachable }) => isAttachable || attachments.get(id)?.some(isLocal))
     .sort((left, right) => (left.name < right.name ? -1 : 1))
     .map((network) => {
-      const context = contextOf(input, previous?.networks.find(({ id }) => id === network.id))
+      const context = contextOf(
+        input,
+        previous?.networks.find(({ id }) => id === network.id),
+      )
       return deriveNetwork(network, attachments.get(network.id) ?? [], context)
     })
   return { ...header, networks }
@@ -117,7 +127,11 @@ function deriveNetwork(
 }
 
 /** Adds the stand-alone containers and then `ended` to a network, as far as their addresses are free. */
-function withContainers(network: OverlayNetwork, ended: readonly NetworkEndpoint[], context: Context): OverlayNetwork {
+function withContainers(
+  network: OverlayNetwork,
+  ended: readonly NetworkEndpoint[],
+  context: Context,
+): OverlayNetwork {
   const containers = network.isAttachable ? containerEndpoints(network, context) : []
   const held = new Set([network.gateway, ...network.services.map(({ vip }) => vip)])
   const endpoints = [...network.endpoints, ...containers, ...ended]
@@ -199,7 +213,10 @@ function taskState(task: TaskView, record?: TaskRecord, previous?: EndpointState
   return task.state === 'running' || previous === 'ready' ? 'ready' : 'starting'
 }
 
-function reportedState({ state, serving, draining }: TaskRecord, isRunnable: boolean): EndpointState {
+function reportedState(
+  { state, serving, draining }: TaskRecord,
+  isRunnable: boolean,
+): EndpointState {
   if (hasEnded(state)) return 'down'
   if (!isRunnable || draining) return 'draining'
   return state === 'running' && serving ? 'ready' : 'starting'

@@ -1,4 +1,5 @@
 import type { ScenarioSuite } from '../engines/run-scenarios.ts'
+import { dnsFailureScenarios, dnsScenarios } from './dns-scenarios.ts'
 import { apiScenarios } from './api-scenarios.ts'
 import { clientAddressScenarios } from './client-address-scenarios.ts'
 import { repairScenarios } from './repair-scenarios.ts'
@@ -6,6 +7,6 @@ import { trafficScenarios } from './traffic-scenarios.ts'
 
 /** The scenarios for overlay networks. */
 export const networkSuite: ScenarioSuite = {
-  concurrent: [...clientAddressScenarios, ...trafficScenarios, ...apiScenarios],
-  exclusive: [...repairScenarios],
+  concurrent: [...dnsScenarios, ...clientAddressScenarios, ...trafficScenarios, ...apiScenarios],
+  exclusive: [...dnsFailureScenarios, ...repairScenarios],
 }

@@ -104,7 +104,12 @@ test('a worker derives the same names from its projection as a manager, without 
   const service = { id: 'api-id', name: 'api', aliases: ['backend'], vip: '10.0.1.2' }
   assert.deepEqual(derive().networks[0]?.services, [service])
   const catalog = new CatalogView()
-  catalog.apply({ index: cluster.catalog.index, reset: true, upserts: project(cluster.catalog, n1), removals: [] })
+  catalog.apply({
+    index: cluster.catalog.index,
+    reset: true,
+    upserts: project(cluster.catalog, n1),
+    removals: [],
+  })
   assert.deepEqual(derive({ ...cluster.view, catalog }), derive())
 })
 
