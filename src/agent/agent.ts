@@ -151,6 +151,8 @@ export class Agent {
     this.#status.setStopping()
     this.update([])
     this.#isStopping = true
+    // The wait does not end if the engine is down. Running containers keep the files they mounted.
+    await this.#deps.secrets?.prune(() => true)
     await this.#waitUntil(() => this.#controllers.size === 0 && this.#removing.size === 0)
     await this.#deps.overlays?.leave()
     await this.#deps.secrets?.prune(() => true)

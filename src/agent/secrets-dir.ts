@@ -1,10 +1,7 @@
 // Keeps the secrets and configs of this node's tasks on a tmpfs, from which the engine mounts them.
 import { randomUUID } from 'node:crypto'
 import {
-  access,
   chmod,
-  constants,
-  writeFile,
   chown,
   lstat,
   mkdir,
@@ -15,39 +12,34 @@ import {
   rmdir,
   statfs,
 } from 'node:fs/promises'
-import { dirname, join } from 'node:path'
+import { join } from 'node:path'
 import type { Log } from '../../mesh/base/log.ts'
 import { errorMessage } from '../../mesh/base/mesh-error.ts'
 import type { ContainerEngine, ContainerRequest } from '../containers/container-engine.ts'
 import { engineFault, failureReason, isEngineFault } from '../containers/engine-fault.ts'
 import type { Mount } from '../model/container-spec.ts'
 import { targetPath } from '../model/secrets/data-reference.ts'
-import {
-  buildFile,
-  referencesByPath,
-  type FileReference,
-  type TaskFile,
-  type TaskFileSource,
-} from './task-files.ts'
-
-/** The places that are tried without `--secrets-dir`. */
-export const defaultSecretsParents: readonly string[] = ['/run', '/dev/shm']
+import { buildFile, referencesByPath, type TaskFile, type TaskFileSource } from './task-files.ts'
 
 /** Where a `SecretsDir` may be, and what it needs. */
 export interface SecretsDirOptions {
-  /** The folders in which it may be, in order of preference. */
-  readonly parents: readonly string[]
+  /** The value of `--secrets-dir`. Null selects the first usable one of `/run` and `/dev/shm`. */
+  readonly parent: string | null
   readonly node: string
   readonly engine: Pick<ContainerEngine, 'describe' | 'canMount'>
   readonly catalog: () => TaskFileSource['catalog']
   readonly log: Log
 }
 
-interface UsableFolder {
-  readonly path: string
-  /** Its tmpfs is not mounted with `noexec`. */
-  readonly canExecute: boolean
-}
+/**
+ * The same kind of mount as Swarm's. With the recursive default of Engine 25 and later, a file would
+ * inherit the options of `/run`, and a config with mode 0555 could not be an entrypoint script.
+ */
+const readOnlyBind = {
+  Type: 'bind',
+  ReadOnly: true,
+  BindOptions: { ReadOnlyNonRecursive: true },
+} as const
 
 /** `TMPFS_MAGIC` and `RAMFS_MAGIC`; see statfs(2). */
 const memoryFileSystems: readonly number[] = [0x01021994, 0x858458f6]
@@ -60,16 +52,15 @@ const memoryFileSystems: readonly number[] = [0x01021994, 0x858458f6]
 export class SecretsDir {
   readonly #options: SecretsDirOptions
   readonly #candidates: readonly string[]
-  #usable: readonly UsableFolder[] = []
+  #path: string | null = null
   /** What the engine adds to ids in containers; not 0 with `userns-remap`. */
   #idOffsets = { uid: 0, gid: 0 }
   #queue: Promise<unknown> = Promise.resolve()
 
   constructor(options: SecretsDirOptions) {
     this.#options = options
-    this.#candidates = options.parents.map((parent) =>
-      join(parent, `meshd-secrets-${options.node}`),
-    )
+    const parents = options.parent === null ? ['/run', '/dev/shm'] : [options.parent]
+    this.#candidates = parents.map((parent) => join(parent, `meshd-secrets-${options.node}`))
   }
 
   /**
@@ -80,16 +71,15 @@ export class SecretsDir {
   check(): Promise<string> {
     return this.#enqueue(async () => {
       const problems: string[] = []
-      const usable: UsableFolder[] = []
       for (const path of this.#candidates) {
-        const result = await this.#probe(path).catch(failureReason)
-        if (typeof result === 'string') problems.push(result)
-        else usable.push(result)
-        if (usable.at(-1)?.canExecute === true) break
+        const problem = await this.#probe(path).catch(failureReason)
+        if (problem === null) {
+          this.#path = path
+          return ''
+        }
+        problems.push(problem)
       }
-      if (usable.length === 0) return problems.join(', ')
-      this.#usable = usable
-      return ''
+      return problems.join(', ')
     })
   }
 
@@ -106,24 +96,17 @@ export class SecretsDir {
     const references = referencesByPath(request)
     if (references.size === 0) return request
     const source = { request, context, catalog: this.#options.catalog() }
-    const added = await this.#enqueue(async () => {
-      const files = [...references].map(([target, reference], at) => {
-        const folder = join(this.#folderFor(reference), request.taskId)
-        return { target, folder, name: String(at), build: () => buildFile(reference, source) }
-      })
-      for (const [folder, inside] of Map.groupBy(files, (file) => file.folder)) {
-        await this.#write(folder, inside)
-      }
-      return files.map(({ target, folder, name }): Mount => {
-        return { Type: 'bind', Source: join(folder, name), Target: target, ReadOnly: true }
-      })
-    }).catch((error: unknown) => {
+    const files = [...references.values()].map((reference) => () => buildFile(reference, source))
+    const folder = await this.#enqueue(() => this.#write(request.taskId, files)).catch((error) => {
       if (isEngineFault(error)) throw error
       throw engineFault('engine/refused', `cannot write secrets or configs: ${errorMessage(error)}`)
     })
     const kept = (request.settings.Mounts ?? []).filter(
       ({ Target }) => !references.has(targetPath('config', Target)),
     )
+    const added = [...references.keys()].map((Target, at): Mount => {
+      return { ...readOnlyBind, Source: join(folder, String(at)), Target }
+    })
     return { ...request, settings: { ...request.settings, Mounts: [...kept, ...added] } }
   }
 
@@ -152,48 +135,28 @@ export class SecretsDir {
     return done
   }
 
-  /**
-   * Most distributions mount `/run` with `noexec`, which a bind mount inherits. Only executable files
-   * go to `/dev/shm` then, because containers with `--ipc host` share it.
-   */
-  #folderFor({ file }: FileReference): string {
-    const isExecutable = ((file.Mode ?? 0) & 0o111) !== 0
-    const folder =
-      this.#usable.find(({ canExecute }) => canExecute && isExecutable) ?? this.#usable[0]
-    if (folder === undefined) throw new Error('this node has no usable --secrets-dir')
-    return folder.path
-  }
-
-  /**
-   * Returns why a folder is unusable, or the folder. A file with a new name shows that the engine sees
-   * this very folder, and not another of the same path.
-   */
-  async #probe(path: string): Promise<UsableFolder | string> {
+  /** A new name shows that the engine sees this very folder, and not another of the same path. */
+  async #probe(path: string): Promise<string | null> {
     const { engine } = this.#options
+    const parent = join(path, '..')
+    const { type } = await statfs(parent)
+    if (!memoryFileSystems.includes(type)) return `${parent} is not a tmpfs`
     this.#idOffsets = (await engine.describe()).idOffsets ?? { uid: 0, gid: 0 }
     await this.#createFolder(path)
     const marker = join(path, `${randomUUID()}.check`)
     try {
-      await writeFile(marker, '', { mode: 0o700 })
-      if ((await engine.canMount?.(marker)) !== true)
-        return `the engine cannot see ${dirname(path)}`
-      return {
-        path,
-        canExecute: await access(marker, constants.X_OK).then(
-          () => true,
-          () => false,
-        ),
-      }
+      await mkdir(marker)
+      return (await engine.canMount?.(marker)) === true ? null : `the engine cannot see ${parent}`
     } finally {
-      await rm(marker, { force: true })
+      await rm(marker, { recursive: true, force: true })
       await removeIfEmpty(path)
     }
   }
 
   /** Any user can create a name in `/dev/shm`, so an existing folder is not trusted. */
   async #createFolder(path: string): Promise<void> {
-    const { type } = await statfs(dirname(path))
-    if (!memoryFileSystems.includes(type)) throw new Error(`${dirname(path)} is not a tmpfs`)
+    const { type } = await statfs(join(path, '..'))
+    if (!memoryFileSystems.includes(type)) throw new Error(`${path} is no longer on a tmpfs`)
     await mkdir(path, { mode: 0o700, recursive: true })
     if (!(await isPrivateFolder(path))) throw new Error(`${path} belongs to another user`)
     // A remapped root must be able to pass. It owns the subfolders, which are private.
@@ -201,29 +164,29 @@ export class SecretsDir {
   }
 
   /**
-   * Writes a task's subfolder, which appears complete or not at all. Files are built only if it is
-   * missing, because a worker has no data after a restart until a manager responds.
+   * Returns the path of the task's subfolder, which appears complete or not at all. Files are built
+   * only if it is missing, because a worker has no data after a restart until a manager responds.
    */
-  async #write(
-    folder: string,
-    files: readonly { readonly name: string; readonly build: () => TaskFile }[],
-  ): Promise<void> {
-    await this.#createFolder(dirname(folder))
-    if ((await lstat(folder).catch(() => null)) !== null) return
+  async #write(taskId: string, files: readonly (() => TaskFile)[]): Promise<string> {
+    if (this.#path === null) throw new Error('this node has no usable --secrets-dir')
+    const folder = join(this.#path, taskId)
+    await this.#createFolder(this.#path)
+    if ((await lstat(folder).catch(() => null)) !== null) return folder
     const partial = `${folder}.partial`
     const { uid, gid } = this.#idOffsets
     try {
       await mkdir(partial, { mode: 0o700, recursive: true })
-      for (const { name, build } of files) {
+      for (const [at, build] of files.entries()) {
         const file = build()
         const owner = { uid: file.uid + uid, gid: file.gid + gid }
-        await writeTaskFile(join(partial, name), { ...file, ...owner })
+        await writeTaskFile(join(partial, String(at)), { ...file, ...owner })
       }
       if (uid !== 0) await chown(partial, uid, gid)
       await rename(partial, folder)
     } finally {
       await rm(partial, { recursive: true, force: true })
     }
+    return folder
   }
 }
 

@@ -2,7 +2,7 @@ import type { Disk } from '../../mesh/base/disk.ts'
 import type { Log } from '../../mesh/base/log.ts'
 import type { MeshNode } from '../../mesh/node/mesh-node.ts'
 import { Agent } from '../agent/agent.ts'
-import { defaultSecretsParents, SecretsDir } from '../agent/secrets-dir.ts'
+import { SecretsDir } from '../agent/secrets-dir.ts'
 import { probe } from '../agent/task-controller.ts'
 import type { Config } from '../config/config.ts'
 import type { ContainerEngine } from '../containers/container-engine.ts'
@@ -52,9 +52,8 @@ export async function startAgent(options: StartAgentOptions): Promise<RunningAge
   const shared = { ...options, probe, clock, log: options.log.child('network') }
   const overlays = engine.networks && new TaskNetworks({ ...shared, engine: engine.networks })
   const catalog = () => store.view.catalog
-  const { secretsDir } = options.config
-  const parents = secretsDir === null ? defaultSecretsParents : [secretsDir]
-  const secrets = new SecretsDir({ parents, node: node.self, engine, catalog, log: options.log })
+  const where = { parent: options.config.secretsDir, node: node.self }
+  const secrets = new SecretsDir({ ...where, engine, catalog, log: options.log })
   const agent = new Agent(
     {
       cluster: node.clusterId,

@@ -19,7 +19,7 @@ function mountRequirements(mount: Mount): ApiRequirement[] {
   const { BindOptions: bind, VolumeOptions, TmpfsOptions } = mount
   const requirements: (ApiRequirement & { readonly isUsed: boolean })[] = [
     { field: 'CreateMountpoint', minor: 42, isUsed: bind?.CreateMountpoint === true },
-    { field: 'ReadOnlyNonRecursive', minor: 44, isUsed: bind?.ReadOnlyNonRecursive === true },
+    // `ReadOnlyNonRecursive` is not listed, because it selects what older engines always do.
     { field: 'ReadOnlyForceRecursive', minor: 44, isUsed: bind?.ReadOnlyForceRecursive === true },
     { field: 'Subpath', minor: 45, isUsed: (VolumeOptions?.Subpath ?? '') !== '' },
     { field: 'Options', minor: 46, isUsed: (TmpfsOptions?.Options ?? []).length > 0 },

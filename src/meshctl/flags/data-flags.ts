@@ -3,7 +3,7 @@ import type { MeshClient } from '../../client/mesh-client.ts'
 import type { ConfigReference, FileTarget, SecretReference } from '../../model/container-spec.ts'
 import type { ServiceSpec } from '../../model/docker.ts'
 import type { DataKind } from '../../model/secrets/data-object.ts'
-import { invalidValue } from '../command-error.ts'
+import { CommandError, exitCodes, invalidValue } from '../command-error.ts'
 import { containerPath, listFlag, withValue, type FlagSpec } from './flag-specs.ts'
 import { splitCsv } from './value-parsers.ts'
 
@@ -40,16 +40,19 @@ export const dataFlags: readonly FlagSpec[] = [
 /**
  * Points each new reference to the current version of its name. The others keep their version.
  *
- * @throws ClientError (not found) for an unknown name.
+ * @throws CommandError (not found) for an unknown name.
  */
 export async function resolveData(
-  client: Pick<MeshClient, 'data'>,
+  client: Pick<MeshClient, 'listData'>,
   spec: ServiceSpec,
 ): Promise<ServiceSpec> {
   const { Secrets, Configs } = spec.TaskTemplate.ContainerSpec
   const find = async (kind: DataKind, name: string): Promise<readonly [string, string]> => {
-    const { ID, Spec } = await client.data(kind, name)
-    return [ID, Spec.Name]
+    // By name only: a mistyped name must not select another secret as a prefix of its id.
+    const [found] = await client.listData(kind, { names: [name] })
+    if (found !== undefined) return [found.ID, found.Spec.Name]
+    const hint = `list the names with \`meshctl ${kind} ls\``
+    throw new CommandError(exitCodes.notFound, { what: `${kind} not found: ${name}`, hint })
   }
   const secrets = Secrets?.map(async (one) => {
     if (one.SecretID !== '') return one

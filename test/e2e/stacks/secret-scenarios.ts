@@ -96,7 +96,7 @@ async function deliversFiles(fixture: EngineFixture): Promise<void> {
     ])
     const sum = await engine?.docker('exec', '-u0', placed.containerId, 'md5sum', '/etc/deep/big')
     assert.equal(sum?.split(' ')[0], hash('md5', binary))
-    assert.notDeepEqual(foldersOf(placed), [])
+    assert.equal(foldersOf(placed).length, 1)
   }
   await assert.rejects(docker('secret', 'rm', 'f-pw'), /in use by the following service: files/)
   await removeAndWait(fixture, 'files')

@@ -95,7 +95,7 @@ function dirIn(t: TestContext, { canMount = true, node = 'n1', parent = '' } = {
   const source = taskWith('config', '{{.Task.ID}}')
   const engine = Object.assign(new FakeEngine(), { canMount: async () => canMount })
   const dir = new SecretsDir({
-    parents: [root],
+    parent: root,
     node,
     engine,
     catalog: () => source.catalog,
@@ -119,6 +119,7 @@ test('writes private folders, keeps them without the data, and leaves nothing', 
     mounts.map(({ Target }) => Target),
     ['/data', '/run/secrets/key', '/tpl'],
   )
+  assert.deepEqual(mounts[1]?.BindOptions, { ReadOnlyNonRecursive: true })
   assert.equal(readFileSync(mounts[1]?.Source ?? '', 'utf8'), 'hunter2')
   assert.equal(statSync(join(root, 'meshd-secrets-n1')).mode & 0o777, 0o700)
 

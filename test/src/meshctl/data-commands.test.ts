@@ -49,7 +49,7 @@ test("the flags build Docker's references", async () => {
     await ok(server, 'service inspect --pretty web'),
     /Secrets:\n Target:\t\/a\n {2}Source:\tpw/,
   )
-  assert.equal((await run(server, 'service create --secret no img')).code, 3)
+  assert.equal((await run(server, `service create --secret ${id.slice(0, 2)} img`)).code, 3)
   for (const value of ['target=a', 'source=pw,mode=089', 'source=pw,mode=', 'source=pw,x=1']) {
     assert.equal((await run(server, `service create --secret ${value} img`)).code, 2, value)
   }
