@@ -2,14 +2,13 @@
 import { nodeId, type NodeId } from '../../../mesh/base/ids.ts'
 import { formatRfc3339 } from '../../formats/rfc3339.ts'
 import { getBody } from '../../model/catalog-object.ts'
-import type { Node, Service, Task, TaskStatus } from '../../model/docker.ts'
-import { isJob, visibleDesiredState, visibleSlot } from '../../model/jobs/job.ts'
+import type { Node, Service, Task, TaskStatus, UpdateStatus } from '../../model/docker.ts'
+import { isInLatestRun, isJob, visibleDesiredState, visibleSlot } from '../../model/jobs/job.ts'
 import { nodeById } from '../../model/node.ts'
 import { isPresent, presenceOf, type ClusterView } from '../../model/observed.ts'
 import { modeView } from '../../model/service.ts'
 import { dataPathWarning } from '../../orchestrator/node-health.ts'
 import { renderAttachments, renderEndpoint } from '../networks/render-network.ts'
-import { isInLatestRun, jobUpdateStatus } from '../services/jobs.ts'
 import { withoutServiceAuth, withoutTaskAuth } from '../services/registry-auth.ts'
 import { listObjects, type Stored } from './lookup.ts'
 
@@ -121,6 +120,19 @@ export function renderService(
   }
   const Endpoint = renderEndpoint(stored, view.catalog)
   return { ...renderMeta(stored), ...withoutServiceAuth(stored.body), Endpoint, ...statuses }
+}
+
+/**
+ * Docker's CLI follows a job until all of its tasks are complete, or until `UpdateStatus` is
+ * `paused` or `completed`. This returns that status if the tasks alone would never end the wait.
+ */
+function jobUpdateStatus({ JobStatus: job }: Service, updatedAt: string): UpdateStatus | null {
+  if (job === undefined) return null
+  const { State, Message, LastExecution: StartedAt = updatedAt } = job
+  const completed = { State: 'completed', StartedAt, CompletedAt: updatedAt } as const
+  if (job.IsRequested !== true) return { ...completed, Message: 'the update did not start a run' }
+  if (State === 'failed') return { State: 'paused', StartedAt, Message: `job failed: ${Message}` }
+  return State === 'completed' && Message !== undefined ? { ...completed, Message } : null
 }
 
 /** The task counts that `docker service ls` shows as REPLICAS. */

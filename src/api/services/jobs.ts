@@ -1,6 +1,5 @@
-// Jobs in the API: running one by hand, and the fields from which clients read its outcome.
 import { toJson } from '../../model/catalog-object.ts'
-import type { Service, Task, UpdateStatus } from '../../model/docker.ts'
+import type { Service } from '../../model/docker.ts'
 import { isRunning, mayOverlapRuns, runsOf, scheduleOf, startRun } from '../../model/jobs/job.ts'
 import type { ApiContext } from '../server/api-context.ts'
 import { badRequest, conflict } from '../server/api-error.ts'
@@ -35,23 +34,3 @@ export async function runJob(context: ApiContext, request: RequestContext): Prom
   await context.write([{ kind: 'update', object, ifVersion: version }])
   sendJson(request, 200, { JobIteration: JobStatus.JobIteration })
 }
-
-/**
- * Docker's CLI follows a job until all of its tasks are complete, or until `UpdateStatus` is
- * `paused` or `completed`. This returns that status if the tasks alone would never end the wait.
- */
-export function jobUpdateStatus(
-  { JobStatus: job }: Service,
-  updatedAt: string,
-): UpdateStatus | null {
-  if (job === undefined) return null
-  const { State, Message, LastExecution: StartedAt = updatedAt } = job
-  const completed = { State: 'completed', StartedAt, CompletedAt: updatedAt } as const
-  if (job.IsRequested !== true) return { ...completed, Message: 'the update did not start a run' }
-  if (State === 'failed') return { State: 'paused', StartedAt, Message: `job failed: ${Message}` }
-  return State === 'completed' && Message !== undefined ? { ...completed, Message } : null
-}
-
-/** Whether a task belongs to the latest run of a job. True for every task of another service. */
-export const isInLatestRun = (task: Task, service: Service | undefined): boolean =>
-  task.JobIteration?.Index === service?.JobStatus?.JobIteration.Index

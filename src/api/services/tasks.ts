@@ -1,7 +1,7 @@
 // Handlers for `/tasks`.
 import { getBody } from '../../model/catalog-object.ts'
 import type { Task } from '../../model/docker.ts'
-import { visibleDesiredState, visibleSlot } from '../../model/jobs/job.ts'
+import { isInLatestRun, visibleDesiredState, visibleSlot } from '../../model/jobs/job.ts'
 import { nodeById } from '../../model/node.ts'
 import type { ClusterView } from '../../model/observed.ts'
 import { serviceById } from '../../model/service.ts'
@@ -15,7 +15,6 @@ import { findObject, listObjects, type Stored } from '../server/lookup.ts'
 import { renderTask } from '../server/render.ts'
 import { sendJson, type RequestContext } from '../server/request-context.ts'
 import { sendList } from '../server/streaming.ts'
-import { isInLatestRun } from './jobs.ts'
 import { findService } from './services.ts'
 
 const filterKeys = [

@@ -114,3 +114,7 @@ export function visibleDesiredState({ DesiredState, JobIteration, Status }: Task
   const isMeantToComplete = DesiredState === 'running' || hasCompleted
   return JobIteration !== undefined && isMeantToComplete ? 'complete' : DesiredState
 }
+
+/** Whether a task belongs to the latest run of a job. True for every task of another service. */
+export const isInLatestRun = (task: Task, service: Service | undefined): boolean =>
+  task.JobIteration?.Index === service?.JobStatus?.JobIteration.Index
