@@ -13,6 +13,7 @@ import { measureIngress } from './ingress.ts'
 import { missingPrograms } from './ingress/programs.ts'
 import { measureLostDaemon, measureLostNode, measureSilentNode } from './lost-node.ts'
 import { measureOpenLoop } from './open-loop.ts'
+import { measureOverlay } from './overlay.ts'
 import { measureProposals } from './proposals.ts'
 
 type BenchOptions = Omit<BenchArguments, 'names'>
@@ -29,6 +30,7 @@ const benchmarks: Readonly<Record<string, (options: BenchOptions) => Promise<Res
   growth: (options) => measureGrowth({ rounds: 7, seconds: 1, warmSeconds: 5, ...options }),
   'open-loop': (options) => measureOpenLoop({ rounds: 7, seconds: 2, warmSeconds: 5, ...options }),
   'idle-connections': (options) => measureIdleConnections({ rounds: 7, ...options }),
+  overlay: (options) => measureOverlay({ rounds: 5, seconds: 2, warmSeconds: 2, ...options }),
 }
 
 const { names, ...options } = readArguments()

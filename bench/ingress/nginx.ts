@@ -87,7 +87,7 @@ function startNginx(sandbox: Sandbox, name: string, settings: string): number {
   return sandbox.start('nginx', ['-p', sandbox.folder, '-e', 'stderr', '-c', path])
 }
 
-const temporaryPaths = (sandbox: Sandbox, name: string): string =>
+export const temporaryPaths = (sandbox: Sandbox, name: string): string =>
   ['client_body', 'proxy', 'fastcgi', 'uwsgi', 'scgi']
     .map((kind) => `${kind}_temp_path ${sandbox.folder}/${name}-${kind};`)
     .join(' ')

@@ -8,6 +8,7 @@ const packages = {
   nginx: 'nginx-light',
   wrk: 'wrk',
   h2load: 'nghttp2-client',
+  iperf3: 'iperf3',
   haproxy: 'haproxy',
   caddy: 'caddy',
   'nginx stream module': 'libnginx-mod-stream',
@@ -24,6 +25,7 @@ const required: Readonly<Record<string, readonly Program[]>> = {
   growth: ['nginx', 'wrk'],
   'open-loop': ['nginx', 'h2load'],
   'idle-connections': ['nginx'],
+  overlay: ['nginx', 'wrk', 'iperf3'],
 }
 
 /** Also searches /usr/sbin, which is not on the PATH of an ordinary Debian user. */
@@ -48,6 +50,9 @@ export function missingPrograms(
   }
   return {
     canRun: needed.every(has),
-    notes: [...note('skipped, because it needs', needed), ...note('not compared with', peers)],
+    notes: [
+      ...note('skipped, because it needs', needed),
+      ...note('not compared with', bench === 'overlay' ? [] : peers),
+    ],
   }
 }

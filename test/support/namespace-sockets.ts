@@ -85,7 +85,10 @@ function serve(): void {
   process.on('message', (message) => {
     const request = message as SocketRequest
     const reply = (error: string | null, handle?: Handle): void => {
-      process.send?.({ id: request.id, error } satisfies SocketReply, handle)
+      process.send?.({ id: request.id, error } satisfies SocketReply, handle, () => {
+        // Node closes a TCP socket that it has sent. A UDP socket would go on receiving here.
+        if (handle instanceof DatagramSocket) handle.close()
+      })
     }
     if (request.kind === 'tcp') openConnection(request, reply)
     else openDatagrams(request, reply)

@@ -1,0 +1,242 @@
+// The cost of the overlay against plain, unencrypted VXLAN between the same two bridges. The two
+// take turns within each round. The CPU time is that of client, server and both ingresses, and
+// includes the softirqs that run in their threads.
+
+import { randomBytes } from 'node:crypto'
+import { readdirSync, readFileSync } from 'node:fs'
+import { join } from 'node:path'
+import * as z from 'zod'
+import type { Engine } from '../src/io/engine.ts'
+import { bridgeDevice, tapDevice } from '../src/model/network.ts'
+import type { OverlayNetwork } from '../src/routing/network-table.ts'
+import { runProgram, waitUntil } from '../test/support/daemon.ts'
+import { exitedChildrenSeconds } from '../test/support/load/process-cost.ts'
+import { namespacesUnavailable, type LanHost } from '../test/support/namespaces.ts'
+import { endpointAt, networkOf } from '../test/support/overlay/frames.ts'
+import { OverlayLan, shellIn } from '../test/support/overlay/overlay-lan.ts'
+import { temporaryPaths } from './ingress/nginx.ts'
+import { pathOf } from './ingress/programs.ts'
+import { bytesOf } from './ingress/rows.ts'
+import { Sandbox } from './ingress/sandbox.ts'
+import { formatNumber, formatSpread, quantile, ratiosOf, type Result } from './result.ts'
+
+interface OverlayBenchOptions {
+  readonly rounds: number
+  readonly seconds: number
+  readonly warmSeconds: number
+  readonly engines: readonly Engine[]
+}
+
+/** Two nodes with one container each. */
+interface Testbed {
+  readonly overlay: OverlayLan
+  readonly network: OverlayNetwork
+  readonly client: LanHost
+  readonly server: LanHost
+  readonly nginxPid: number
+}
+
+interface Workload {
+  readonly name: string
+  readonly unit: string
+  readonly maxRatio?: number
+  /** Returns the cost in `unit`. `cpuSeconds` gives the CPU time that all parts have used since. */
+  measure(testbed: Testbed, seconds: number, cpuSeconds: () => number): Promise<number>
+}
+
+const clientAddress = '10.60.0.2'
+const serverAddress = '10.60.0.3'
+
+const workloads: readonly Workload[] = [
+  {
+    name: 'HTTP keep-alive, 64 connections',
+    unit: 'µs of CPU per request',
+    maxRatio: 2,
+    measure: async (testbed, seconds, cpuSeconds) => {
+      const { requests } = await runWrk(testbed, 64, seconds)
+      return (cpuSeconds() * 1e6) / requests
+    },
+  },
+  {
+    name: 'bulk, one TCP connection',
+    unit: 'CPU seconds per GB',
+    maxRatio: 4,
+    measure: async (testbed, seconds, cpuSeconds) => {
+      const bytes = await runIperf(testbed, seconds)
+      return cpuSeconds() / (bytes / 1e9)
+    },
+  },
+  {
+    name: 'a lone request',
+    unit: 'µs of latency',
+    measure: async (testbed, seconds) => (await runWrk(testbed, 1, seconds)).medianUs,
+  },
+]
+
+export async function measureOverlay(options: OverlayBenchOptions): Promise<Result[]> {
+  const problem = namespacesUnavailable()
+  if (problem !== null) {
+    console.log(`  skipped: ${problem}`)
+    return []
+  }
+  const results: Result[] = []
+  for (const engine of options.engines) {
+    await using overlay = await OverlayLan.create('bench', 2)
+    await using sandbox = new Sandbox()
+    const testbed = await setUp(overlay, sandbox, engine)
+    for (const workload of workloads) {
+      results.push(await compare(testbed, workload, options, engine))
+    }
+  }
+  return results
+}
+
+async function compare(
+  testbed: Testbed,
+  workload: Workload,
+  { rounds, seconds, warmSeconds }: OverlayBenchOptions,
+  engine: Engine,
+): Promise<Result> {
+  const pids = [testbed.nginxPid, ...testbed.overlay.nodes.map(({ pid }) => pid)]
+  const totalSeconds = (): number =>
+    pids.reduce((sum, pid) => sum + threadsSeconds(pid), exitedChildrenSeconds())
+  const measure = (path: 'overlay' | 'vxlan', duration: number): Promise<number> => {
+    selectPath(testbed, path)
+    const before = totalSeconds()
+    return workload.measure(testbed, duration, () => totalSeconds() - before)
+  }
+  await measure('overlay', warmSeconds)
+  const [ours, theirs]: [number[], number[]] = [[], []]
+  for (let round = 0; round < rounds; round++) {
+    ours.push(await measure('overlay', seconds))
+    theirs.push(await measure('vxlan', seconds))
+  }
+  const ratios = ratiosOf(ours, theirs)
+  const medians = [ours, theirs].map((samples) => formatNumber(quantile(samples, 0.5)))
+  return {
+    name: `${engine}: ${workload.name}`,
+    value: quantile(ratios, 0.5),
+    unit: '× VXLAN',
+    ...(workload.maxRatio !== undefined && { target: { atMost: workload.maxRatio } }),
+    spread: `${medians.join(' against ')} ${workload.unit}; ${formatSpread(ratios)}`,
+  }
+}
+
+async function setUp(overlay: OverlayLan, sandbox: Sandbox, engine: Engine): Promise<Testbed> {
+  const [a, b] = overlay.nodes
+  if (a === undefined || b === undefined) throw new Error('the LAN has no two nodes')
+  const network = networkOf('bench', '10.60.0', {
+    endpoints: [
+      endpointAt(a.identity.nodeId, clientAddress),
+      endpointAt(b.identity.nodeId, serverAddress),
+    ],
+  })
+  for (const [node, other] of [
+    [a, b],
+    [b, a],
+  ] as const) {
+    node.addBridge(network)
+    node.addTap(network)
+    shellIn(
+      node.host,
+      `ip link add vx0 up type vxlan id 1 dstport 4789 remote ${other.address} dev eth0`,
+    )
+    await node.start(engine, null)
+    await node.configure([network], [other])
+  }
+  // Docker leaves this off, and it would add the same cost to both paths.
+  for (const host of overlay.lan.hosts.concat(overlay.lan.wire)) {
+    shellIn(host, 'f=/proc/sys/net/bridge/bridge-nf-call-iptables; [ ! -e $f ] || echo 0 > $f')
+  }
+  const client = overlay.addContainer(a, network, clientAddress)
+  const server = overlay.addContainer(b, network, serverAddress)
+  // CUBIC is the default of most distributions. BBR's pacing would follow the machine's load.
+  for (const host of [client, server, a.host, b.host]) {
+    shellIn(
+      host,
+      'ip route change $(ip route show dev eth0 | cut -d " " -f 1) dev eth0 congctl cubic',
+    )
+  }
+  sandbox.write('small', randomBytes(bytesOf.small))
+  const config = sandbox.write(
+    'nginx.conf',
+    `daemon off; master_process off; pid ${sandbox.folder}/nginx.pid; error_log stderr;
+events { worker_connections 1024; }
+http {
+  access_log off; keepalive_requests 1000000000; open_file_cache max=10;
+  ${temporaryPaths(sandbox, 'backend')}
+  server { listen 80; root ${sandbox.folder}; }
+}
+`,
+  )
+  const [enter = '', ...flags] = server.prefix
+  const nginxPid = sandbox.start(enter, [
+    ...flags,
+    pathOf('nginx') ?? '',
+    '-e',
+    'stderr',
+    '-c',
+    config,
+  ])
+  await waitForPort(server, 80)
+  return { overlay, network, client, server, nginxPid }
+}
+
+/** Leaves only one of the two ports in each bridge. */
+function selectPath(
+  { overlay, network, client, server }: Testbed,
+  path: 'overlay' | 'vxlan',
+): void {
+  const tap = tapDevice(network.id)
+  const [used, unused, mtu] = path === 'overlay' ? [tap, 'vx0', 1500] : ['vx0', tap, 1450]
+  for (const { host } of overlay.nodes) {
+    shellIn(
+      host,
+      `ip link set ${unused} nomaster; ip link set ${used} master ${bridgeDevice(network.id)}`,
+    )
+  }
+  for (const host of [client, server])
+    shellIn(host, `ip link set eth0 mtu ${mtu}; ip neigh flush all`)
+}
+
+const wrkSummary = z.object({ failed: z.literal(0), medianUs: z.int(), requests: z.int().min(1) })
+
+async function runWrk({ client }: Testbed, connections: number, seconds: number) {
+  const script = join(import.meta.dirname, 'ingress', 'summary.lua')
+  const limits = ['-t1', `-c${connections}`, `-d${seconds}s`, '--timeout', '10s']
+  const output = await runIn(client, [
+    'wrk',
+    ...limits,
+    '-s',
+    script,
+    `http://${serverAddress}:80/small`,
+  ])
+  return wrkSummary.parse(JSON.parse(output.slice(output.indexOf('{'))))
+}
+
+const iperfReport = z.object({ end: z.object({ sum_received: z.object({ bytes: z.number() }) }) })
+
+/** Returns the bytes that were received. */
+async function runIperf({ client, server }: Testbed, seconds: number): Promise<number> {
+  const receiving = runIn(server, ['iperf3', '-s', '-1'])
+  await waitForPort(server, 5201)
+  const report = await runIn(client, ['iperf3', '-J', '-c', serverAddress, '-t', String(seconds)])
+  await receiving
+  return iperfReport.parse(JSON.parse(report)).end.sum_received.bytes
+}
+
+async function runIn({ prefix }: LanHost, command: readonly string[]): Promise<string> {
+  const [file = '', ...args] = [...prefix, ...command]
+  const { code, stdout, stderr } = await runProgram(file, args, { timeoutMs: 90_000 })
+  if (code !== 0) throw new Error(`${command[0]} failed: ${stdout}${stderr}`)
+  return stdout
+}
+
+const waitForPort = (host: LanHost, port: number): Promise<void> =>
+  waitUntil(`port ${port} is open`, 20_000, () => shellIn(host, `ss -Hltn sport ${port}`) !== '')
+
+/** The CPU time of all threads of a process, at nanosecond resolution. */
+const threadsSeconds = (pid: number): number =>
+  readdirSync(`/proc/${pid}/task`)
+    .map((thread) => readFileSync(`/proc/${pid}/task/${thread}/schedstat`, 'utf8'))
+    .reduce((sum, stat) => sum + Number(stat.split(' ')[0]) / 1e9, 0)
