@@ -65,9 +65,14 @@ export class OverlayNode {
       ...{ listenAddr: this.address, publishAddr: this.address },
       ...{ logFormat: 'json', logLevel: 'error', logName: '' },
     })
-    const [file, ...args] = [...this.host.prefix, process.execPath, ...flags]
-    this.#child = spawn(file, args, { stdio: ['pipe', 'ignore', 'inherit'] })
-    this.#child.stdin?.end('serve\n')
+    const [file = '', ...args] = [...this.host.prefix, process.execPath, ...flags]
+    const child = spawn(file, args, { stdio: ['pipe', 'ignore', 'inherit'] })
+    this.#child = child
+    // An ingress outlives its daemon.
+    const kill = (): void => void child.kill('SIGKILL')
+    process.once('exit', kill)
+    child.once('exit', () => process.off('exit', kill))
+    child.stdin.end('serve\n')
     const options = { dataDir, version: productVersion, clock: systemClock, log: silentLog }
     const link = await eventually(
       async () => (await IngressLink.connect(options)) ?? assert.fail('no ingress'),
