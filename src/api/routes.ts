@@ -35,6 +35,7 @@ import {
   inspectService,
   listServices,
   removeService,
+  renewRegistryAuth,
   updateService,
 } from './services/services.ts'
 import { inspectTask, listTasks } from './services/tasks.ts'
@@ -64,6 +65,7 @@ export const routes: readonly ApiRoute[] = [
   { method: 'GET', path: '/services/{}', handle: inspectService },
   { method: 'DELETE', path: '/services/{}', handle: removeService },
   { method: 'POST', path: '/services/{}/update', handle: updateService },
+  { method: 'POST', path: '/services/{}/registry-auth', handle: renewRegistryAuth },
   { method: 'POST', path: '/services/{}/run', handle: runJob },
   { method: 'GET', path: '/services/{}/explanation', handle: explainService },
   { method: 'GET', path: '/services/{}/logs', handle: serviceLogs },

@@ -167,6 +167,11 @@ export class MeshClient implements Disposable {
     await this.#http.call({ method: 'DELETE', path })
   }
 
+  /** Replaces a service's registry credentials without updating the service. */
+  async renewRegistryAuth(id: string, registryAuth: string): Promise<void> {
+    await this.#http.call({ method: 'POST', path: `/services/${id}/registry-auth`, registryAuth })
+  }
+
   /** Starts a run of a job without changing its spec. */
   runJob(id: string): Promise<unknown> {
     return this.#http.call({ method: 'POST', path: `/services/${id}/run` })

@@ -9,7 +9,7 @@ import {
 } from './schema/compose-file.ts'
 import { anything } from './schema/scalars.ts'
 import { entryOf, positionOf, type FileScope, type MergeScope } from './schema/shape.ts'
-import { compatHint, reject, type Diagnostics, type SourcePosition } from './syntax/diagnostics.ts'
+import { reject, type Diagnostics, type SourcePosition } from './syntax/diagnostics.ts'
 import { readEnvFile } from './syntax/env-file.ts'
 import { interpolate, type VariableLookup } from './syntax/interpolate.ts'
 import { directoryOf, resolvePath } from './syntax/paths.ts'
@@ -78,7 +78,14 @@ class ProjectLoader {
       reject(wholeFile(first), 'no services are defined')
     const profiles = this.#options.profiles ?? lookup('COMPOSE_PROFILES')?.split(',') ?? []
     const extensions = Object.fromEntries(this.#extensions)
-    return finishProject(model, { name, profiles, extensions, scope, readFile })
+    return finishProject(model, {
+      name,
+      profiles,
+      extensions,
+      scope,
+      shell: shell.lookup,
+      readFile,
+    })
   }
 
   /** `docker stack` reads no `.env`, so the first use of a variable from it gets a warning. */
@@ -87,10 +94,10 @@ class ProjectLoader {
     if (given !== undefined) return this.#withEnvFiles(given, shell, null)
     if (shell.isSwarmCompatible) return shell.lookup
     const lookup = this.#withEnvFiles(undefined, shell, null)
-    const message = `variables are taken from this file, which docker stack does not read; ${compatHint}`
+    const message = 'variables are taken from this file, which docker stack does not read'
     return (name) => {
       if (lookup(name) !== shell.lookup(name))
-        this.#diagnostics.warn(wholeFile(resolvePath('.env', shell)), message)
+        this.#diagnostics.warnOfDifference(wholeFile(resolvePath('.env', shell)), message)
       return lookup(name)
     }
   }

@@ -10,6 +10,7 @@ import {
 } from './schema/compose-file.ts'
 import { entryOf, positionOf, warnOfIgnoredKeys, type FileScope } from './schema/shape.ts'
 import { reject, type Diagnostics, type SourcePosition } from './syntax/diagnostics.ts'
+import type { VariableLookup } from './syntax/interpolate.ts'
 import { readEnvFile, type EnvFileSyntax } from './syntax/env-file.ts'
 
 /** Returns the content of a file by its absolute path, or the reason why it cannot be read. */
@@ -39,6 +40,8 @@ interface ProjectContext {
   readonly profiles: readonly string[]
   readonly extensions: JsonObject
   readonly scope: FileScope
+  /** The variables without those of `.env`. */
+  readonly shell: VariableLookup
   readonly readFile: ReadFile
 }
 
@@ -109,6 +112,10 @@ export const usedKeys = (
 
 function finishService(service: ComposeService, context: ProjectContext): ComposeService {
   const { env_file: envFiles = [], label_file: labelFiles = [], ...rest } = service
+  // As in Compose, a value in an env file can refer to the service's own variables.
+  const lookup = (name: string) =>
+    context.scope.lookup(name) ?? entryOf(service.environment, name) ?? undefined
+  const scope = context.scope.isSwarmCompatible ? context.scope : { ...context.scope, lookup }
   const read = (
     into: Map<string, string>,
     path: string,
@@ -118,7 +125,7 @@ function finishService(service: ComposeService, context: ProjectContext): Compos
     context.scope.diagnostics.attempt(() => {
       const content = context.readFile(path)
       if (typeof content === 'string') reject(at, `cannot read ${path}: ${content}`)
-      readEnvFile({ path, text: new TextDecoder().decode(content), syntax }, context.scope, into)
+      readEnvFile({ path, text: new TextDecoder().decode(content), syntax }, scope, into)
     })
   const variables = new Map<string, string>()
   for (const file of envFiles) {
@@ -132,10 +139,30 @@ function finishService(service: ComposeService, context: ProjectContext): Compos
   return {
     ...rest,
     label_file: labelFiles,
-    environment: { ...Object.fromEntries(variables), ...service.environment },
+    environment: withShellValues(
+      { ...Object.fromEntries(variables), ...service.environment },
+      service,
+      context,
+    ),
     labels: { ...Object.fromEntries(labels), ...service.labels },
     ...(isOnDefault && { networks: { default: {} } }),
   }
+}
+
+/** `docker stack` replaces an empty value with the shell's variable of the same name. */
+function withShellValues(
+  environment: Readonly<Record<string, string | null>>,
+  service: ComposeService,
+  { shell, scope }: ProjectContext,
+): Readonly<Record<string, string | null>> {
+  const names = Object.keys(environment).filter((name) => environment[name] === '' && shell(name))
+  if (scope.isSwarmCompatible)
+    return { ...environment, ...Object.fromEntries(names.map((name) => [name, shell(name) ?? ''])) }
+  for (const name of names) {
+    const message = `${name} is empty, while docker stack gives it the value that it has in the shell`
+    scope.diagnostics.warnOfDifference(positionOf(service.environment ?? service, name), message)
+  }
+  return environment
 }
 
 function checkReferences(

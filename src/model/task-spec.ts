@@ -200,7 +200,9 @@ export function isSameContainer(left: TaskSpec, right: TaskSpec): boolean {
 function normalize(spec: TaskSpec): Json {
   const { Placement: _placement, RestartPolicy: _policy, ...rest } = withTaskDefaults(spec)
   const { Image, PullOptions: _credentials, ...container } = rest.ContainerSpec
-  return toJson({ ...rest, ContainerSpec: { ...container, Image: withDefaultTag(Image) } })
+  // The order of mounts has no effect, and `docker stack` sorts them when it merges two files.
+  const Mounts = (container.Mounts ?? []).toSorted((a, b) => (a.Target < b.Target ? -1 : 1))
+  return toJson({ ...rest, ContainerSpec: { ...container, Mounts, Image: withDefaultTag(Image) } })
 }
 
 /** Docker's CLI adds `:latest` when it updates a service that was created without a tag. */

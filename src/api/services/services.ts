@@ -1,6 +1,8 @@
 // Handlers for `/services`.
 import { generateId } from '../../../mesh/base/ids.ts'
+import { toJson } from '../../model/catalog-object.ts'
 import type { Service, ServiceSpec } from '../../model/docker.ts'
+import { jsonEqual } from '../../model/json-equal.ts'
 import type { ClusterView } from '../../model/observed.ts'
 import { modeView, serviceById, serviceView } from '../../model/service.ts'
 import { explainPending, startFirstWarning } from '../../orchestrator/dry-run.ts'
@@ -167,6 +169,28 @@ export async function updateService(context: ApiContext, request: RequestContext
   }
   const Warnings = await retryOnContention(context, update, () => isCurrent)
   sendJson(request, 200, { Warnings })
+}
+
+/**
+ * `POST /services/{id}/registry-auth`, an extension: replaces the registry credentials with those of
+ * the request. It is no update, so the rollback target stays and a job does not run again.
+ */
+export async function renewRegistryAuth(
+  context: ApiContext,
+  request: RequestContext,
+): Promise<void> {
+  context.requireManager()
+  const auth = registryAuthOf(request.req)
+  const { id, claims, version, body } = findService(
+    await context.linearizableView(),
+    request.reference,
+  )
+  const renewed = { ...body, Spec: withRegistryAuth(body.Spec, auth) }
+  if (!jsonEqual(renewed, body)) {
+    const object = { kind: 'service', id, claims, body: toJson(renewed) }
+    await context.write([{ kind: 'update', object, ifVersion: version }])
+  }
+  sendJson(request, 200, {})
 }
 
 /** The body of a rollback request is ignored, since clients send the current spec in it. */

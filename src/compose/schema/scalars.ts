@@ -2,7 +2,7 @@
 // as a string, because the result of an interpolation is one.
 import type { Json } from '../../../mesh/base/json.ts'
 import { parseByteSize, parseGoDuration } from '../../formats/units.ts'
-import { compatHint, reject } from '../syntax/diagnostics.ts'
+import { reject } from '../syntax/diagnostics.ts'
 import { resolvePath } from '../syntax/paths.ts'
 import type { YamlScalar, YamlValue } from '../syntax/yaml-tree.ts'
 import { dictionary, keepingZero, listOf, type FullShape, type Shape } from './shape.ts'
@@ -118,10 +118,7 @@ export const fileMode: Shape<number> = {
       )
     if (isNumber || source === word || !/^\d+$/.test(word)) return mode
     if (isSwarmCompatible) return Number(word)
-    diagnostics.warn(
-      value.at,
-      `docker stack reads a mode from a variable as decimal; ${compatHint}`,
-    )
+    diagnostics.warnOfDifference(value.at, 'docker stack reads a mode from a variable as decimal')
     return mode
   },
   print: (mode) => `0${mode.toString(8)}`,

@@ -2,7 +2,7 @@
 // earlier file, and printed.
 import type { Json } from '../../../mesh/base/json.ts'
 import { closestMatch } from '../../formats/did-you-mean.ts'
-import { compatHint, reject, type Diagnostics, type SourcePosition } from '../syntax/diagnostics.ts'
+import { reject, type Diagnostics, type SourcePosition } from '../syntax/diagnostics.ts'
 import type { VariableScope } from '../syntax/interpolate.ts'
 import type { PathBase } from '../syntax/paths.ts'
 import type { TaggedPosition, YamlValue } from '../syntax/yaml-tree.ts'
@@ -161,8 +161,8 @@ function mergeMappings(
     }
     if (scope.isBetweenFiles && old && !isEmpty(old) && isEmpty(value)) {
       if (scope.isSwarmCompatible) continue
-      const message = `docker stack would keep the value of the earlier file; ${compatHint}`
-      scope.diagnostics.warn(positionOf(later, key), message)
+      const message = 'docker stack would keep the value of the earlier file'
+      scope.diagnostics.warnOfDifference(positionOf(later, key), message)
     }
     merged.set(key, value)
   }
@@ -213,8 +213,9 @@ export function listOf<T>(
         const successor = later.find((each) => swarmKeyOf(each) === swarmKeyOf(old))
         if (successor === undefined || later.some((each) => keyOf(each) === keyOf(old))) return true
         if (isSwarmCompatible) return false
-        const message = `this is added to the entry of the earlier file, which docker stack would replace; ${compatHint}`
-        diagnostics.warn(positionOf(successor as object), message)
+        const message =
+          'this is added to the entry of the earlier file, which docker stack would replace'
+        diagnostics.warnOfDifference(positionOf(successor as object), message)
         return true
       })
       return unique([...kept, ...later])

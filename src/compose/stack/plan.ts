@@ -100,10 +100,10 @@ function isToBeCreated(
 ): boolean {
   const named = state.networks.filter(({ Name }) => Name === name)
   if (spec === null) {
-    if (named.length === 0 && !predefinedNetworks.includes(name))
+    if (!named.some(({ Scope }) => Scope === 'swarm') && !predefinedNetworks.includes(name))
       diagnostics.error(
         at,
-        `the external network ${name} does not exist; run \`meshctl network create ${name}\``,
+        `the external network ${name} does not exist in the cluster; run \`meshctl network create ${name}\``,
       )
     return false
   }

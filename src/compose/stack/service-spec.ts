@@ -1,4 +1,4 @@
-// Converts a service to a ServiceSpec: what `docker stack deploy` sends, and the keys beyond Swarm.
+// Converts a service to a ServiceSpec: what 'docker stack deploy' sends, and the keys beyond Swarm.
 import { validateImageReference } from '../../formats/image-reference.ts'
 import type { Privileges } from '../../model/container-spec.ts'
 import { validateTemplate } from '../../model/container-template.ts'
@@ -23,7 +23,7 @@ import { networkKeysOf, type ComposeProject, type ReadFile } from '../project.ts
 import type { ComposeService } from '../schema/compose-file.ts'
 import { entryOf, positionOf } from '../schema/shape.ts'
 import { portsInRange } from '../schema/short-forms.ts'
-import { compatHint, reject, type Diagnostics, type SourcePosition } from '../syntax/diagnostics.ts'
+import { reject, type Diagnostics, type SourcePosition } from '../syntax/diagnostics.ts'
 import { resolvePath } from '../syntax/paths.ts'
 import { compact, plainMap, sortedBy, toContainerSpec, withNamespace } from './container-spec.ts'
 
@@ -92,7 +92,14 @@ export function toServiceSpec(
 }
 
 /** `docker stack` accepts these keys and drops them. */
-const extraKeys = ['devices', 'privileged', 'security_opt', 'shm_size', 'tmpfs'] as const
+const extraKeys = [
+  'devices',
+  'oom_score_adj',
+  'privileged',
+  'security_opt',
+  'shm_size',
+  'tmpfs',
+] as const
 
 function withoutExtraKeys(service: ComposeService, diagnostics: Diagnostics): ComposeService {
   const rest = { ...service }
@@ -138,7 +145,8 @@ const positive = (value: number | undefined) =>
 function toResources(service: ComposeService): TaskSpec['Resources'] {
   const { limits = {}, reservations = {} } = service.deploy?.resources ?? {}
   const memory = positive(either(service, 'mem_limit', limits.memory))
-  const total = service.memswap_limit || undefined
+  const total =
+    (memory === undefined ? positive(service.memswap_limit) : service.memswap_limit) || undefined
   if (total !== undefined && (memory === undefined || (total !== -1 && total < memory)))
     reject(positionOf(service, 'memswap_limit'), 'needs a memory limit that is not larger')
   return compact({
@@ -188,7 +196,7 @@ function toRestartPolicy(
   }
   if (isAwaited) return { Condition: 'none' }
   if (project.isSwarmCompatible) return undefined
-  diagnostics.warn(at, `docker stack restarts the tasks in spite of this; ${compatHint}`)
+  diagnostics.warnOfDifference(at, 'docker stack restarts the tasks in spite of this')
   return { Condition: 'none' }
 }
 

@@ -100,6 +100,9 @@ function fieldsOf(spec: ServiceSpec): Map<string, FieldValue> {
   }
   const fields = new Map<string, FieldValue>()
   flatten(normalized, '', fields)
+  for (const name of ['SwapBytes', 'MemorySwappiness'] as const) {
+    if (task.Resources?.[name] === 0) fields.set(`Resources.${name}`, 0)
+  }
   const { Replicated } = spec.Mode ?? {}
   if (Replicated !== undefined) fields.set('Replicas', Replicated.Replicas ?? 1)
   return fields

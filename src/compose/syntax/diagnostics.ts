@@ -36,6 +36,12 @@ export class Diagnostics {
   readonly #errors = new Map<string, Diagnostic>()
   readonly #warnings = new Map<string, Diagnostic>()
 
+  readonly #omitsDifferences: boolean
+
+  constructor({ omitsDifferences = false } = {}) {
+    this.#omitsDifferences = omitsDifferences
+  }
+
   get errors(): readonly Diagnostic[] {
     return inFileOrder(this.#errors)
   }
@@ -54,6 +60,11 @@ export class Diagnostics {
 
   warn(at: SourcePosition, message: string): void {
     add(this.#warnings, at, message)
+  }
+
+  /** Warns of a value that `docker stack` accepts with another meaning. */
+  warnOfDifference(at: SourcePosition, message: string): void {
+    if (!this.#omitsDifferences) this.warn(at, `${message}; choose with --compat swarm or compose`)
   }
 
   /** Runs `read`. If that rejects a value, it records the error and returns undefined. */
@@ -84,6 +95,3 @@ export function formatDiagnostic({ file, line, key, message }: Diagnostic, direc
   const path = file.startsWith(`${directory}/`) ? file.slice(directory.length + 1) : file
   return [line === 0 ? path : `${path}:${line}`, key, message].filter(Boolean).join(': ')
 }
-
-/** The end of a warning about a value that `docker stack` accepts with another meaning. */
-export const compatHint = '--compat swarm keeps that reading'

@@ -1,6 +1,6 @@
 // Env files, in Compose's syntax (Compose Specification, "Env_file format") and in the raw syntax of
 // `docker stack` and `docker run`.
-import { compatHint, Diagnostics, reject, type SourcePosition } from './diagnostics.ts'
+import { Diagnostics, reject, type SourcePosition } from './diagnostics.ts'
 import { substitute, type VariableScope } from './interpolate.ts'
 
 /**
@@ -69,9 +69,9 @@ function readAssignment(
   }
   if (entry.name === raw.name && entry.value !== raw.value) {
     const effect = diagnostics.warnings.length > 0 ? '"$" starts a variable that is not set' : null
-    scope.diagnostics.warn(
+    scope.diagnostics.warnOfDifference(
       named,
-      `${effect ?? 'quotes, comments and variables are interpreted'}, while docker stack takes the value as written; ${compatHint}`,
+      `${effect ?? 'quotes, comments and variables are interpreted'}, while docker stack takes the value as written`,
     )
   }
   return entry

@@ -1,5 +1,5 @@
 // Variable substitution (Compose Specification, "Interpolation").
-import { compatHint, reject, type Diagnostics, type SourcePosition } from './diagnostics.ts'
+import { reject, type Diagnostics, type SourcePosition } from './diagnostics.ts'
 
 /** Returns the value of a variable, or undefined if it is not set. */
 export type VariableLookup = (name: string) => string | undefined
@@ -24,7 +24,7 @@ export function interpolate(text: string, at: SourcePosition, scope: VariableSco
   if (scope.isSwarmCompatible && inSwarm !== null) return inSwarm
   const result = substitute(text, at, scope)
   if (inSwarm !== null && inSwarm !== result)
-    scope.diagnostics.warn(at, `docker stack substitutes this value differently; ${compatHint}`)
+    scope.diagnostics.warnOfDifference(at, 'docker stack substitutes this value differently')
   return result
 }
 

@@ -10,7 +10,10 @@ export const fileOptions: readonly Option[] = [
   ),
   repeatedOption('--env-file <file>', 'Read variables from this file instead of .env'),
   repeatedOption('--profile <name>', 'Include the services of this profile'),
-  valueOption('--compat <tool>', 'With swarm, read the files as docker stack does'),
+  valueOption(
+    '--compat <tool>',
+    'Reading of values on which the tools differ: swarm or compose (default compose, with warnings)',
+  ),
 ]
 
 /** The flags that only `stack config` has. */

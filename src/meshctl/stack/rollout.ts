@@ -31,7 +31,7 @@ export const rollOut = (
   options: RolloutOptions,
 ): Promise<void> => new Rollout(session, stack, steps, options).run()
 
-const pollMs = 100
+const pollMs = 200
 /** Swarm ignores `depends_on`, so a dependency that does not start must not block for long. */
 const maxStartWaitMs = 30_000
 const maxLiveLines = 20
@@ -122,12 +122,16 @@ class Rollout {
   }
 
   #check({ service, condition, isRequired }: ServiceDependency): 'met' | 'waiting' | 'failed' {
-    const { state = null, submittedMs = null, blockedBy = null } = this.#entries.get(service) ?? {}
+    const entry = this.#entries.get(service)
+    if (entry === undefined) return 'met'
+    const { state, submittedMs, blockedBy } = entry
     const isStart = condition === 'service_started'
     if (blockedBy !== null) return isRequired ? 'failed' : 'met'
     if (state?.failure) return isRequired && !isStart ? 'failed' : 'met'
     if (submittedMs === null) return 'waiting'
-    if (!isStart) return state?.isDone === true ? 'met' : 'waiting'
+    // A new global service looks done until the leader has created its tasks.
+    const isDone = entry.step.spec.Mode?.Global ? this.#isSettled(entry) : state?.isDone === true
+    if (!isStart) return isDone ? 'met' : 'waiting'
     const isOverdue = this.#session.io.nowMs() - submittedMs >= maxStartWaitMs
     return state?.hasStarted === true || isOverdue || this.#options.isDetached ? 'met' : 'waiting'
   }
@@ -136,7 +140,12 @@ class Rollout {
     const { client } = this.#session
     const { spec, action } = entry.step
     const registryAuth = this.#options.registryAuths.get(spec.Name) ?? null
-    if (action === 'keep') return {}
+    if (action === 'keep') {
+      // Credentials expire, and deploying again is the usual way to renew them.
+      if (registryAuth !== null)
+        await retryOutOfSequence(() => client.renewRegistryAuth(entry.id, registryAuth))
+      return {}
+    }
     if (action === 'create') {
       const created = await client.createService(spec, registryAuth)
       entry.id = created.ID

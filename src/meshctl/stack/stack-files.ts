@@ -19,7 +19,7 @@ export async function showConfig(
 ): Promise<void> {
   const flags = new FlagValues(options, io.env)
   const format = oneOf('--format', flags.text('format') ?? 'yaml', ['yaml', 'json'])
-  const diagnostics = new Diagnostics()
+  const diagnostics = diagnosticsFor(flags)
   const project = orFail(io, diagnostics, await load(io, name, flags, diagnostics))
   const model = printProject(project, { escapes: flags.isOn('skip-interpolation') !== true })
   io.out(format === 'json' ? `${JSON.stringify(model, null, 2)}\n` : toYaml(model))
@@ -39,10 +39,13 @@ export async function loadStack(
   name: string | undefined,
   flags: FlagValues,
 ): Promise<Stack> {
-  const diagnostics = new Diagnostics()
+  const diagnostics = diagnosticsFor(flags)
   const project = await load(io, name, flags, diagnostics)
   return orFail(io, diagnostics, project && toStack({ project, diagnostics, readFile }))
 }
+
+const diagnosticsFor = (flags: FlagValues): Diagnostics =>
+  new Diagnostics({ omitsDifferences: flags.has('compat') })
 
 const defaultFiles = ['compose.yaml', 'compose.yml', 'docker-compose.yml', 'docker-compose.yaml']
 

@@ -19,7 +19,7 @@ import {
 const sleeping = ['sleep', '600']
 
 /** Pushes busybox as `image`, with `version` in its environment, and removes the local tag. */
-async function pushImage(
+export async function pushImage(
   { machines, registries, dir }: EngineFixture,
   image: string,
   version = '1',

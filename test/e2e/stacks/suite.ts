@@ -1,10 +1,11 @@
 import type { ScenarioSuite } from '../engines/run-scenarios.ts'
+import { stackScenarios } from './stack-scenarios.ts'
 import { jobNodeScenarios, jobScenarios } from './job-scenarios.ts'
 import { secretNodeScenarios, secretScenarios } from './secret-scenarios.ts'
 import { socketFailureScenarios, socketScenarios } from './socket-scenarios.ts'
 
 /** The scenarios for stacks, secrets and jobs. */
 export const stackSuite: ScenarioSuite = {
-  concurrent: [...jobScenarios, ...secretScenarios, ...socketScenarios],
+  concurrent: [...stackScenarios, ...jobScenarios, ...secretScenarios, ...socketScenarios],
   exclusive: [...jobNodeScenarios, ...secretNodeScenarios, ...socketFailureScenarios],
 }

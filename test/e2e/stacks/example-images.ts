@@ -1,0 +1,56 @@
+// Stand-ins for the images `nginx` and `postgres`, made from this machine's programs.
+import assert from 'node:assert/strict'
+import { globSync } from 'node:fs'
+import type { EngineFixture } from '../../support/docker/engine-fixture.ts'
+import { importImage, type ImageContents } from '../../support/docker/program-image.ts'
+
+const nginx: ImageContents = {
+  programs: ['nginx'],
+  files: { '/var/lib/nginx/.keep': '', '/var/log/nginx/.keep': '', '/run/.keep': '' },
+  changes: ['CMD ["nginx", "-g", "daemon off;"]'],
+}
+
+/** Like the entrypoint of the public image, it creates the database with the password in a file. */
+const postgresEntrypoint = `#!/bin/sh -e
+if [ "$(id -u)" = 0 ]; then
+  chown nobody "$PGDATA" && chmod 700 "$PGDATA"
+  exec su -p nobody -c "exec $0"
+fi
+if [ ! -f "$PGDATA/PG_VERSION" ]; then
+  initdb --no-sync --no-locale -U postgres -A md5 --pwfile "$POSTGRES_PASSWORD_FILE"
+  echo 'host all all all md5' >>"$PGDATA/pg_hba.conf"
+fi
+exec postgres -h '*' -k /tmp -F
+`
+
+function postgres(): ImageContents {
+  const [root] = globSync('/usr/lib/postgresql/*')
+  assert.ok(root, 'PostgreSQL is not installed')
+  const share = root.replace('/lib/', '/share/')
+  const programs = ['postgres', 'initdb', 'psql', 'pg_dump', 'pg_isready']
+  return {
+    programs: ['perl'],
+    binaries: [
+      ...programs.map((name) => `${root}/bin/${name}`),
+      ...['plpgsql', 'dict_snowball'].map((name) => `${root}/lib/${name}.so`),
+    ],
+    paths: globSync([
+      `${share}/{*.*,timezonesets,extension/plpgsql*,tsearch_data/*.stop}`,
+      '/usr/share/zoneinfo/UTC',
+      '/usr/lib/*/perl-base',
+    ]),
+    files: { '/entrypoint.sh': postgresEntrypoint },
+    changes: [
+      `ENV PATH=${root}/bin:/usr/bin:/bin PGDATA=/var/lib/postgresql/data`,
+      'CMD ["/entrypoint.sh"]',
+    ],
+  }
+}
+
+/** Imports the images of `docs/examples/notes` into all engines. */
+export async function importExampleImages(fixture: EngineFixture): Promise<void> {
+  await Promise.all([
+    importImage(fixture, 'nginx:1', nginx),
+    importImage(fixture, 'postgres:17', postgres()),
+  ])
+}
