@@ -42,11 +42,8 @@ test('gives a task one address on each overlay network, together with its node',
   cluster.addService('web', { TaskTemplate: templateOn(front, 'bridge', id), Mode: { Global: {} } })
   cluster.pass()
   assert.deepEqual(
-    cluster.tasks.map(({ body }) => body.Addresses?.map(({ Addr }) => Addr)).sort(),
-    [
-      ['10.8.0.2/20', '10.9.0.2/24'],
-      ['10.8.0.3/20', '10.9.0.3/24'],
-    ],
+    cluster.tasks.map(({ body }) => body.Addresses?.map(({ Addr }) => Addr).join() ?? '').sort(),
+    ['10.8.0.2/20,10.9.0.2/24', '10.8.0.3/20,10.9.0.3/24'],
   )
   assert.deepEqual(vipsOf(cluster, 'web'), ['10.8.15.254/20', '10.9.0.254/24'])
 })
@@ -137,7 +134,7 @@ test('replaces a task that an older leader assigned without an address', () => {
   cluster.addService('web', specOn(id, 1))
   cluster.converge()
   const [old] = cluster.catalog.list('task')
-  const { Addresses: _dropped, ...body } = old?.body as Record<string, never>
+  const { Addresses: _dropped, ...body } = old!.body as Record<string, never>
   cluster.apply([{ kind: 'update', object: { ...old!, claims: [], body }, ifVersion: null }])
   cluster.converge()
   assert.deepEqual([hostsOf(cluster), cluster.running.length], [[3], 1])

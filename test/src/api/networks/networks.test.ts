@@ -58,12 +58,13 @@ test("chooses /20s that avoid other networks and the nodes' own", async () => {
   assertError(await postNetwork(server, 'e'), 403, /no subnet is free/)
 })
 
+const ipam = (config: object) => ({ IPAM: { Config: [{ Subnet: '10.8.0.0/24', ...config }] } })
+
 test('rejects an invalid network with a clear message, and writes nothing', async () => {
   await using server = await startApi()
   server.mesh.localSubnets = ['192.168.1.0/24']
   await addNetwork(server, 'back', '10.7.0.0/24')
   const { index } = server.mesh.view().catalog
-  const ipam = (config: object) => ({ IPAM: { Config: [{ Subnet: '10.8.0.0/24', ...config }] } })
   for (const [fields, status, pattern] of [
     [{ Name: 'BACK' }, 409, /network with name BACK already exists/],
     [{ Name: 'ingress' }, 409, /already exists/],
@@ -111,14 +112,14 @@ function holdProposals({ mesh }: ApiServer, count: number): void {
 test('concurrent creates get different subnets, and only one of two that overlap succeeds', async () => {
   await using server = await startApi()
   holdProposals(server, 8)
-  await Promise.all([...'abcdefgh'].map((name) => addNetwork(server, name)))
+  await Promise.all('abcdefgh'.split('').map((name) => addNetwork(server, name)))
   assert.equal(new Set(subnetsOf(server)).size, 8)
   holdProposals(server, 2)
   const replies = await Promise.all([
     postNetwork(server, 'wide', '10.7.0.0/16'),
     postNetwork(server, 'narrow', '10.7.1.0/24'),
   ])
-  assert.deepEqual(replies.map(({ status }) => status).sort(), [201, 403])
+  assert.deepEqual(new Set(replies.map(({ status }) => status)), new Set([201, 403]))
 })
 
 test('concurrent services get different virtual IPs', async () => {
