@@ -252,9 +252,9 @@ test('each kind of failure has its exit code and a helpful message', async (t) =
     ],
     [
       'an unsupported field',
-      ['service', 'create', '--endpoint-mode', 'dnsrr', 'x'],
+      ['service', 'create', '--publish', '80:80/sctp', 'x'],
       1,
-      /Mode is not supported yet/,
+      /"sctp" is not supported/,
     ],
   ]
   for (const [name, args, code, message] of cases) {
