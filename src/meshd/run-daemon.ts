@@ -20,7 +20,7 @@ import {
   settingWarnings,
   type SavedSettings,
 } from '../config/saved-settings.ts'
-import { StandaloneContainers } from '../containers/docker/standalone-containers.ts'
+import { StandaloneContainers } from '../containers/standalone/standalone-containers.ts'
 import { IngressSupervisor } from '../ingress-control/ingress-supervisor.ts'
 import { Leader } from '../leader/leader.ts'
 import { meshPolicy } from '../model/cluster/mesh-policy.ts'

@@ -19,8 +19,9 @@ export function getOver(
   socket: Socket,
   headers: Readonly<Record<string, string>>,
   timeoutMs = 3000,
+  path = '/',
 ): Promise<TestResponse> {
-  const options = { headers, timeout: timeoutMs, createConnection: () => socket }
+  const options = { path, headers, timeout: timeoutMs, createConnection: () => socket }
   return readResponse(request({ host: 'mesh', ...options }), timeoutMs)
 }
 

@@ -1,18 +1,17 @@
 import { sleep } from '../../../mesh/base/clock.ts'
 import { isInRanges, parseIpRange } from '../../../mesh/base/ip-address.ts'
-import type { IpamConfig } from '../../model/docker.ts'
 import { networksOf, overlayLabel, type NetworkView } from '../../model/network.ts'
 import type { LocalEngine } from '../engine/local-engine.ts'
+import { findEngineNetwork, type EngineNetworkSummary } from '../networks/lookup.ts'
 import type { ApiContext } from '../server/api-context.ts'
-import { ApiError, badRequest, conflict, unavailable } from '../server/api-error.ts'
-
-/** An entry of the engine's `GET /networks`. */
-export interface EngineNetworkEntry {
-  readonly Id: string
-  readonly Name: string
-  readonly Labels?: Readonly<Record<string, string>> | null
-  readonly IPAM?: { readonly Config?: readonly IpamConfig[] | null }
-}
+import {
+  ApiError,
+  badRequest,
+  conflict,
+  forbidden,
+  notFound,
+  unavailable,
+} from '../server/api-error.ts'
 
 /** An attachable overlay network that this node is ready to put containers on. */
 export interface JoinableNetwork {
@@ -30,11 +29,13 @@ const minPrefixLength = 12
 const pollMs = 100
 /** Time for a network that was just created through another node to reach this one. */
 const catalogDelayMs = 1000
-/** Time for the leader to give this node a range, and for the daemon to create the bridge. */
+/** Time for the leader to give a range to a node that has just joined. */
+const rangeTimeoutMs = 3000
+/** Time for the daemon to create the bridge. */
 const bridgeTimeoutMs = 15_000
 
 /** Returns the id of the overlay that a network of the engine is part of, if any. */
-export const overlayIdOf = ({ Labels }: EngineNetworkEntry): string | undefined =>
+export const overlayIdOf = ({ Labels }: EngineNetworkSummary): string | undefined =>
   Labels?.[overlayLabel]
 
 /** Finds an overlay by its id, its name, or a prefix of its id, in this node's view. */
@@ -65,18 +66,18 @@ export async function resolveForJoin(
   const startedMs = clock.monotonicMs()
   for (; ; await sleep(clock, pollMs)) {
     const waitedMs = clock.monotonicMs() - startedMs
-    const networks = await listEngineNetworks(engine)
-    const named =
-      networks.find(({ Name }) => Name === reference) ??
-      networks.find(({ Id }) => Id.startsWith(reference))
+    const networks = await listAllEngineNetworks(engine)
+    const named = findEngineNetwork(networks, reference)
     // As in Swarm, a local network hides an overlay of the same name.
     const isLocal = named !== undefined && overlayIdOf(named) === undefined
     if (isLocal && named.Name === reference) return null
     const overlay =
       findOverlay(context, reference) ?? (named && findOverlay(context, overlayIdOf(named) ?? ''))
     if (overlay === undefined) {
-      if (isLocal || waitedMs >= catalogDelayMs) return null
-      continue
+      if (!isLocal && waitedMs < catalogDelayMs) continue
+      if (isLocal || named === undefined) return null
+      // The bridge of a removed overlay stays for as long as a container is on it.
+      throw notFound('network', reference)
     }
     requireJoinable(context, overlay, networks)
     const range = overlay.body.NodeRanges?.[node.self]
@@ -84,30 +85,33 @@ export async function resolveForJoin(
     if (range !== undefined && bridge?.IPAM?.Config?.[0]?.IPRange === range) {
       return { overlay, bridgeName: bridge.Name, range }
     }
-    if (waitedMs >= bridgeTimeoutMs)
-      throw range === undefined ? noRange(overlay) : noBridge(overlay)
+    if (range === undefined && waitedMs >= rangeTimeoutMs) throw noRange(overlay)
+    if (waitedMs >= bridgeTimeoutMs) throw noBridge(overlay)
   }
 }
 
-/** @throws ApiError 503 if the engine does not respond. */
-export async function listEngineNetworks(
+/**
+ * Lists the engine's networks, including the bridges of overlays.
+ *
+ * @throws ApiError 503 if the engine does not respond.
+ */
+export async function listAllEngineNetworks(
   engine: LocalEngine,
-): Promise<readonly EngineNetworkEntry[]> {
-  return (await engine.json('/networks')) as readonly EngineNetworkEntry[]
+): Promise<readonly EngineNetworkSummary[]> {
+  return (await engine.json('/networks')) as readonly EngineNetworkSummary[]
 }
 
 function requireJoinable(
   context: ApiContext,
   { name, isAttachable }: NetworkView,
-  networks: readonly EngineNetworkEntry[],
+  networks: readonly EngineNetworkSummary[],
 ): void {
   if (!isAttachable) {
-    throw new ApiError({
-      status: 403,
-      code: 'api/not-attachable',
-      what: `Could not attach to network ${name}: rpc error: code = PermissionDenied desc = network ${name} not manually attachable`,
-      hint: 'only services can use it; create it with --attachable',
-    })
+    throw forbidden(
+      `Could not attach to network ${name}: network ${name} not manually attachable`,
+      'only services can use it',
+      'create it with --attachable',
+    )
   }
   const { networkError } = context.localView().observed.nodes.get(context.deps.node.self) ?? {}
   if (networkError !== undefined) {

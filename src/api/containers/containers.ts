@@ -12,7 +12,7 @@ import type { RequestContext } from '../server/request-context.ts'
 import {
   checkStaticAddress,
   findOverlay,
-  listEngineNetworks,
+  listAllEngineNetworks,
   overlayIdOf,
   resolveForJoin,
   type JoinableNetwork,
@@ -154,7 +154,7 @@ async function read(
   { req, res, query }: EngineRequest,
 ): Promise<boolean> {
   if (networksOf(context.localView().catalog).length === 0) return false
-  const networks = await listEngineNetworks(engine)
+  const networks = await listAllEngineNetworks(engine)
   const overlayIds = new Map(networks.map((each) => [each.Id, overlayIdOf(each)]))
   const url = withNetworkFilter(context, req.url ?? '/', query)
   const closed = new AbortController()

@@ -1,7 +1,7 @@
 // Finds networks: those of the cluster, and those of this node's engine.
 import { json } from 'node:stream/consumers'
 import type { CatalogReader } from '../../../mesh/catalog/types.ts'
-import type { Network } from '../../model/docker.ts'
+import type { IpamConfig, Network } from '../../model/docker.ts'
 import { overlayLabel } from '../../model/network.ts'
 import type { ClusterView } from '../../model/observed.ts'
 import type { ApiContext } from '../server/api-context.ts'
@@ -47,6 +47,7 @@ export interface EngineNetworkSummary {
   readonly Name: string
   readonly Driver: string
   readonly Labels?: Readonly<Record<string, string>> | null
+  readonly IPAM?: { readonly Config?: readonly IpamConfig[] | null }
 }
 
 const engineTimeoutMs = 15_000

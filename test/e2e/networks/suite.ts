@@ -4,9 +4,23 @@ import { apiScenarios } from './api-scenarios.ts'
 import { clientAddressScenarios } from './client-address-scenarios.ts'
 import { repairScenarios } from './repair-scenarios.ts'
 import { trafficScenarios } from './traffic-scenarios.ts'
+import { discoveryFailureScenarios, discoveryScenarios } from './discovery-scenarios.ts'
+import { standaloneFailureScenarios, standaloneScenarios } from './standalone-scenarios.ts'
 
 /** The scenarios for overlay networks. */
 export const networkSuite: ScenarioSuite = {
-  concurrent: [...dnsScenarios, ...clientAddressScenarios, ...trafficScenarios, ...apiScenarios],
-  exclusive: [...dnsFailureScenarios, ...repairScenarios],
+  concurrent: [
+    ...standaloneScenarios,
+    ...discoveryScenarios,
+    ...dnsScenarios,
+    ...clientAddressScenarios,
+    ...trafficScenarios,
+    ...apiScenarios,
+  ],
+  exclusive: [
+    ...standaloneFailureScenarios,
+    ...discoveryFailureScenarios,
+    ...dnsFailureScenarios,
+    ...repairScenarios,
+  ],
 }
