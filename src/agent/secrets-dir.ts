@@ -12,7 +12,7 @@ import {
   rmdir,
   statfs,
 } from 'node:fs/promises'
-import { join } from 'node:path'
+import { join, resolve } from 'node:path'
 import type { Log } from '../../mesh/base/log.ts'
 import { errorMessage } from '../../mesh/base/mesh-error.ts'
 import type { ContainerEngine, ContainerRequest } from '../containers/container-engine.ts'
@@ -60,7 +60,7 @@ export class SecretsDir {
   constructor(options: SecretsDirOptions) {
     this.#options = options
     const parents = options.parent === null ? ['/run', '/dev/shm'] : [options.parent]
-    this.#candidates = parents.map((parent) => join(parent, `meshd-secrets-${options.node}`))
+    this.#candidates = parents.map((parent) => resolve(parent, `meshd-secrets-${options.node}`))
   }
 
   /**

@@ -96,7 +96,7 @@ const settings = z.strictObject({
   hostCommands: z.enum(['allow', 'deny']).default('allow'),
   dockerSocket: z.string().min(1).default('/var/run/docker.sock'),
   /** A tmpfs for the secrets and configs of tasks. Null: `/run`, or else `/dev/shm`. */
-  secretsDir: z.string().startsWith('/', 'must be an absolute path').nullable().default(null),
+  secretsDir: z.string().min(1).nullable().default(null),
   label: z.array(keyValue).max(100).default([]),
   /** Null: one per core. */
   ingressWorkers: integer(1, 256).nullable().default(null),

@@ -100,7 +100,7 @@ function settingsToSave(startup: Startup): SavedSettings {
     ...config.explicit,
     runtime,
   })
-  for (const key of ['socket', 'dockerSocket']) {
+  for (const key of ['socket', 'dockerSocket', 'secretsDir']) {
     if (typeof flags[key] === 'string') flags[key] = resolve(flags[key])
   }
   const previous = saved?.preferredAddress ?? null

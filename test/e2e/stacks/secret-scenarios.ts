@@ -202,6 +202,8 @@ async function restart({ daemon }: Machine, ...flags: string[]): Promise<void> {
   await waitUntilUp(daemon)
 }
 
+const on = ({ name }: Machine) => ['--constraint', `node.hostname==${name}`]
+
 async function reachesOnlyItsWorker(fixture: EngineFixture): Promise<void> {
   const [manager, , worker] = fixture.machines
   await ok(manager, 'node', 'demote', worker.name)
@@ -209,7 +211,6 @@ async function reachesOnlyItsWorker(fixture: EngineFixture): Promise<void> {
   const value = randomBytes(24).toString('hex')
   const encoded = btoa(value)
   await create(fixture, ['secret', 'w-pw'], value)
-  const on = ({ name }: Machine) => ['--constraint', `node.hostname==${name}`]
   await createService(fixture, 'w-other', [...on(manager), '--secret', 'w-pw'])
   await waitForSingleTask(fixture, 'w-other')
 

@@ -27,14 +27,15 @@ const context: TemplateContext = {
   Task: { ID: 't1', Name: 'web.2.t1', Slot: '2' },
 }
 
+const objectOf = (of: DataKind, Name: string, data: string | Buffer) => {
+  const Templating = { Name: Name === 'tpl' ? 'golang' : '' }
+  const body = { Spec: { Name, Data: Buffer.from(data).toString('base64'), Templating } }
+  return { kind: of, id: Name, claims: [], body, version: 1, createdAtMs: 0, updatedAtMs: 0 }
+}
+
 /** A task with the secret `pw` at the target `key`, and one object named `tpl` at `/tpl`. */
 function taskWith(kind: DataKind, template: string, pw: string | Buffer = 'hunter2', file = {}) {
   const catalog = new CatalogView()
-  const objectOf = (of: DataKind, Name: string, data: string | Buffer) => {
-    const Templating = { Name: Name === 'tpl' ? 'golang' : '' }
-    const body = { Spec: { Name, Data: Buffer.from(data).toString('base64'), Templating } }
-    return { kind: of, id: Name, claims: [], body, version: 1, createdAtMs: 0, updatedAtMs: 0 }
-  }
   const upserts = [objectOf('secret', 'pw', pw), objectOf(kind, 'tpl', template)]
   catalog.apply({ index: 1, reset: true, upserts, removals: [] })
   const File: FileTarget = { Name: '/tpl', UID: '0', GID: '0', Mode: 0o444, ...file }
