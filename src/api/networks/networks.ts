@@ -48,10 +48,18 @@ export async function listNetworks(context: ApiContext, request: RequestContext)
   const cluster = clusterNetworksOf(view.catalog)
     .filter((network) => context.isManager || isUsable(network, ownTasks))
     .filter((network) => matchesFilters(network, filters, view))
+    .filter(({ body }) => body.Spec.Ingress !== true || !isTraefik(request))
   // An instance that was created with `--config-from` has no label that would hide it.
   const own = (local ?? []).filter(({ Name }) => !findNetwork(view, Name)?.body.Spec.Driver)
   await sendList<object>(request, [...cluster.map(renderNetwork), ...own], (one) => one)
 }
+
+/**
+ * Without a label, Traefik dials a task on any one of the listed networks that the task is on. Nothing
+ * responds at an address of the ingress network, so that network is not listed for it.
+ */
+const isTraefik = ({ req }: RequestContext): boolean =>
+  req.headers['user-agent']?.startsWith('Traefik ') === true
 
 /** As in Swarm, networks can be read on a worker and without a quorum. */
 async function readView(context: ApiContext): Promise<ClusterView> {

@@ -115,7 +115,8 @@ export const discoveryFailureScenarios: readonly Scenario[] = [
         'traefik.http.services.routed.loadbalancer.server.port=80',
       ].flatMap((label) => ['--label', label])
       const flags = ['--network', 'proxy', ...notOn(first), '--replicas', '2', ...labels]
-      await createService(fixture, 'routed', flags, fixture.web)
+      // A published port adds an address on the ingress network, which Traefik must not choose.
+      await createService(fixture, 'routed', [...flags, '-p', '18412:80'], fixture.web)
       // The program is large, so it is mounted. `env` brings the dynamic loader into the image.
       await importImage(fixture, 'loader:test', { programs: ['env'] }, [first])
       const program = [

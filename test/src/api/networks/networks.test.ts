@@ -1,4 +1,7 @@
 import assert from 'node:assert/strict'
+import { once } from 'node:events'
+import { get, type IncomingMessage } from 'node:http'
+import { json } from 'node:stream/consumers'
 import { test } from 'node:test'
 import { MeshError } from '../../../../mesh/base/mesh-error.ts'
 import { toJson } from '../../../../src/model/catalog-object.ts'
@@ -268,4 +271,14 @@ test('reports the creation and removal of a network as events, and its usage as 
   const path = `/events?since=1&until=${until}&${query({ type: ['network'] })}`
   const { text } = await server.call('GET', path)
   assert.deepEqual(text.match(/(?<="Action":")\w+/g), ['create', 'remove'])
+})
+
+test('Traefik is not shown the ingress network, on which no task responds', async () => {
+  await using server = await startApi()
+  await server.call('POST', '/networks/create', { Name: 'proxy', Driver: 'overlay' })
+  const headers = { 'user-agent': 'Traefik 3.7.1' }
+  const call = get({ socketPath: server.socketPath, path: '/networks', headers, agent: false })
+  const [response] = (await once(call, 'response')) as [IncomingMessage]
+  const names = ((await json(response)) as { Name: string }[]).map(({ Name }) => Name)
+  assert.deepEqual(names, ['proxy'])
 })
