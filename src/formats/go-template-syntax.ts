@@ -7,7 +7,10 @@ export class TemplateError extends Error {
   readonly action: string | null
 
   /** @param reason - Completes a sentence that begins with the action. */
-  constructor(action: string | null, reason = 'is malformed or uses an unknown field or function') {
+  constructor(
+    action: string | null,
+    reason = 'uses an unknown field or function, or is malformed',
+  ) {
     super(action === null ? `'{{' is not closed` : `${action} ${reason}`)
     this.action = action
   }

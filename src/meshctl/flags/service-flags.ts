@@ -130,10 +130,13 @@ const modeFlags: FlagSpec = {
       if (limit === undefined) return scaled
       throw usageError('--max-concurrent can only be used with --mode replicated-job')
     }
-    // Docker's defaults: one completion, and all tasks at once.
-    const { TotalCompletions = 1, MaxConcurrent: current = TotalCompletions } = job
+    // As in Docker, all replicas run at once by default. The API fills in what is still unset.
+    const current = job.MaxConcurrent ?? job.TotalCompletions ?? 1
     const MaxConcurrent = limit === undefined ? current : parseCount('--max-concurrent', limit)
-    return { ...scaled, Mode: { ReplicatedJob: { MaxConcurrent, TotalCompletions } } }
+    const isUnset = limit === undefined && job.TotalCompletions === undefined
+    return isUnset
+      ? scaled
+      : withValue(scaled, ['Mode', 'ReplicatedJob', 'MaxConcurrent'], MaxConcurrent)
   },
 }
 

@@ -122,7 +122,7 @@ function addressesByProtocol(ports: readonly AddressedPort[], published: number)
   const groups = [...Map.groupBy(same, ({ port }) => port.Protocol || 'tcp').values()]
   return new Set(
     groups.map((group) => {
-      const addresses = group.map(({ address }) => address)
+      const addresses = group.map(({ address = '' }) => address)
       return addresses.some(isWildcard) ? '' : [...new Set(addresses)].sort().join(',')
     }),
   )

@@ -96,6 +96,10 @@ const bare = {
 
 /** Flags of `service create`. Each line is one test. */
 const creations: readonly string[] = [
+  '--mode replicated-job --replicas 3 --host h:host-gateway --generic-resource gpu=2',
+  '--mode replicated-job --max-concurrent 2 --credential-spec file://a.json',
+  '--mode replicated-job',
+  '--mode global-job',
   '--name web',
   '--mode global',
   '--replicas 3 --replicas-max-per-node 2',

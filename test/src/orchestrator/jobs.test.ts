@@ -63,7 +63,7 @@ describe('a replicated job', () => {
     const cluster = start(replicated(5, 2))
     const batches: number[][] = []
     while (statusOf(cluster).State === 'running' && batches.length < 9) {
-      batches.push(cluster.running.map(({ slot }) => slot).sort())
+      batches.push(cluster.running.map(({ slot }) => slot).sort((left, right) => left - right))
       end(cluster, 'complete')
     }
     assert.deepEqual(batches, [[1, 2], [3, 4], [5]])
@@ -206,12 +206,12 @@ describe('a global job', () => {
   })
 })
 
-describe('a scheduled job', () => {
-  const everyMinute = (options: Record<string, string> = {}): Partial<ServiceSpec> => ({
-    ...replicated(),
-    Labels: { 'mesh.schedule': '* * * * *', ...options },
-  })
+const everyMinute = (options: Record<string, string> = {}): Partial<ServiceSpec> => ({
+  ...replicated(),
+  Labels: { 'mesh.schedule': '* * * * *', ...options },
+})
 
+describe('a scheduled job', () => {
   test('runs at its time, and not when it is created or updated', () => {
     const cluster = start(everyMinute())
     cluster.setImage('job', 'job:2')

@@ -54,7 +54,7 @@ test('sets the fields of jobs, generic resources and swap', async () => {
   }
   const modeOf = async (flags: string) =>
     (await specOf('create', `--mode replicated-job${flags}`, 'i')).Mode?.ReplicatedJob
-  assert.deepEqual(await modeOf(''), { MaxConcurrent: 1, TotalCompletions: 1 })
+  assert.deepEqual(await modeOf(''), {})
   assert.deepEqual(await modeOf(' --replicas 3'), { MaxConcurrent: 3, TotalCompletions: 3 })
   assert.deepEqual(await modeOf(' --replicas 3 --max-concurrent 2'), {
     MaxConcurrent: 2,
