@@ -11,7 +11,7 @@ export type OverlaysResult =
 export interface TaskOverlays {
   /** Begins to manage the networks. `onStatus` is called after every check of the machine. */
   start(onStatus: (status: NetworkStatus) => void): void
-  /** Waits, for a bounded time, until the task's networks, rules and DNS server are usable. */
+  /** Waits until the task's networks, rules and DNS server are usable, or gives up. */
   prepare(task: TaskView, signal: AbortSignal): Promise<OverlaysResult>
   /** Returns the ports that the task's main process `pid` listens on, or null if that is unknown. */
   listeningPorts(task: TaskView, pid: number): Promise<readonly number[] | null>

@@ -231,7 +231,6 @@ export class DockerEngine implements ContainerEngine {
     await this.#calls.find((abortSignal) =>
       this.#docker.getContainer(id).remove({ force: true, v: true, abortSignal }),
     )
-    await this.#resolvConfs?.remove(stateOf(info, null).taskId)
     await this.#scoped.release(attachmentsOf(info))
   }
 
@@ -324,10 +323,8 @@ export class DockerEngine implements ContainerEngine {
     try {
       return await create(path)
     } catch (error) {
-      if (path === null || httpStatusOf(error) === 409 || isUnreachable(error)) throw error
-      await this.#resolvConfs?.remove(request.taskId)
       // The engine does not see the data directory if the daemon runs in a container.
-      if (failureReason(error).includes(path)) return create(null)
+      if (path !== null && failureReason(error).includes(path)) return create(null)
       throw error
     }
   }

@@ -4,7 +4,8 @@
 // set, and resolves a container's hostname to local containers alone. So a task gets its own
 // resolv.conf, which names meshd's server on the gateway. The engine's resolver forwards there too,
 // for programs that are configured with its address.
-import { chmod, mkdir, readFile, rm, writeFile } from 'node:fs/promises'
+import { createHash } from 'node:crypto'
+import { chmod, mkdir, readFile, rename, rm, writeFile } from 'node:fs/promises'
 import { join, resolve } from 'node:path'
 import { isInCidr } from '../../../mesh/base/ipv4.ts'
 import type { ContainerRequest } from '../container-engine.ts'
@@ -74,7 +75,10 @@ export function resolvConfOf(request: ContainerRequest, hostFile: string): strin
   ].join('\n')
 }
 
-/** The resolv.conf files of a node's tasks, in one folder that the engine can see. */
+/**
+ * The resolv.conf files of a node's tasks, in one folder that the engine can see. A file is named by
+ * its content, so their number grows with the networks and DNS settings, and not with the tasks.
+ */
 export class ResolvConfFiles {
   readonly #dir: string
 
@@ -87,16 +91,15 @@ export class ResolvConfFiles {
     if (serversOf(request).length === 0) return null
     const text = resolvConfOf(request, await readFile(target, 'utf8').catch(() => ''))
     if (text === null) return null
-    const path = join(this.#dir, request.taskId)
+    const path = join(this.#dir, createHash('sha256').update(text).digest('hex').slice(0, 32))
+    // Running containers have the file mounted, so it is replaced and never written in place.
+    const draft = `${path}.${request.taskId}`
     await mkdir(this.#dir, { recursive: true })
-    await writeFile(path, text)
+    await writeFile(draft, text, { flush: true })
     // Every user of the container must be able to read it, whatever the daemon's umask.
-    await chmod(path, 0o644)
+    await chmod(draft, 0o644)
+    await rename(draft, path)
     return path
-  }
-
-  remove(taskId: string): Promise<void> {
-    return rm(join(this.#dir, taskId), { force: true })
   }
 
   removeAll(): Promise<void> {

@@ -39,6 +39,8 @@ export interface NetworkFailure {
   readonly reason: string
   /** It may end without the operator, so a task waits for a while before it fails. */
   readonly isTransient: boolean
+  /** A task waits for as long as the engine does not respond, as in every other step. */
+  readonly isEngineDown?: boolean
 }
 
 /** Finds a network of the engine that has the name of `network` or overlaps its subnet. */

@@ -75,7 +75,7 @@ export class HostNetworks implements Disposable {
   #nameServers: readonly string[] = []
   /** By network id. */
   #failures: ReadonlyMap<string, NetworkFailure> = new Map()
-  #engineError: string | null = null
+  #engineFailure: NetworkFailure | null = null
   #kernelError: string | null = null
   #missingBridges: readonly string[] = []
   /** What the links were last set up for; null if that is unknown. */
@@ -118,9 +118,7 @@ export class HostNetworks implements Disposable {
 
   setTable(table: NetworkTable): void {
     if (this.#isLeaving) return
-    const bridges = (of: NetworkTable | null): string =>
-      JSON.stringify(of && neededNetworks(of).map((network) => bridgeNetworkOf(network, of.self)))
-    if (bridges(table) !== bridges(this.#table)) void this.#engineLoop.run()
+    if (bridgesKey(table) !== bridgesKey(this.#table)) void this.#engineLoop.run()
     this.#table = table
     void this.#kernelLoop.run()
   }
@@ -141,8 +139,8 @@ export class HostNetworks implements Disposable {
     await this.#engineLoop.run()
     await this.#kernelLoop.run()
     if (this.#supportError !== null) return { reason: this.#supportError, isTransient: false }
-    const error = this.#engineError ?? this.#kernelError
-    if (error !== null) return { reason: error, isTransient: true }
+    if (this.#engineFailure !== null) return this.#engineFailure
+    if (this.#kernelError !== null) return { reason: this.#kernelError, isTransient: true }
     for (const { id, name } of networks) {
       const hasBridge =
         this.#existing?.some(({ overlay }) => overlay?.overlayId === id) === true &&
@@ -189,14 +187,14 @@ export class HostNetworks implements Disposable {
       const { networkError: _former, ...status } = this.#status
       this.#setStatus({ ...status, localSubnets, ...(networkError !== null && { networkError }) })
       if (this.#lock !== null && this.#table !== null) await this.#syncEngine(this.#table, existing)
-      this.#engineError = null
+      this.#engineFailure = null
     } catch (error) {
       const reason = failureReason(error)
       // The agent reports an engine that is down.
-      if (reason !== this.#engineError && !isUnreachable(error)) {
+      if (reason !== this.#engineFailure?.reason && !isUnreachable(error)) {
         log.warn({ reason }, "cannot update the engine's networks")
       }
-      this.#engineError = reason
+      this.#engineFailure = { reason, isTransient: true, isEngineDown: isUnreachable(error) }
     }
   }
 
@@ -364,5 +362,9 @@ export class HostNetworks implements Disposable {
     if (isNew && hasNetworks) void warnOfInputPolicy(run, log)
   }
 }
+
+/** The part of a table that the engine's networks depend on. */
+const bridgesKey = (of: NetworkTable | null): string =>
+  JSON.stringify(of && neededNetworks(of).map((network) => bridgeNetworkOf(network, of.self)))
 
 const noBridge: NetworkFailure = { reason: 'its bridge does not exist yet', isTransient: true }

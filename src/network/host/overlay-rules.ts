@@ -158,11 +158,12 @@ const filterChains: NftTable['chains'] = {
   },
 }
 
+const guardOf = ({ subnet }: OverlayNetwork): string => `tap_${subnet.replaceAll(/\D/g, '_')}`
+
 function bridgeTable(
   networks: readonly OverlayNetwork[],
   localBackends: readonly string[],
 ): NftTable {
-  const guardOf = ({ subnet }: OverlayNetwork): string => `tap_${subnet.replaceAll(/\D/g, '_')}`
   const jumps = networks.map((each) => `"${tapDevice(each.id)}" : goto ${guardOf(each)}`)
   const toHost = `ether daddr set ${bridgeMac} meta pkttype set host`
   return {

@@ -70,10 +70,11 @@ export class TaskNetworks implements TaskOverlays {
 
   async prepare(task: TaskView, signal: AbortSignal): Promise<OverlaysResult> {
     const { clock } = this.#deps
-    const deadlineMs = clock.monotonicMs() + prepareTimeoutMs
+    let deadlineMs = clock.monotonicMs() + prepareTimeoutMs
     for (let attempt = 0; ; attempt++) {
       const result = await this.#tryPrepare(task)
       if ('overlays' in result) return result
+      if (result.isEngineDown === true) deadlineMs = clock.monotonicMs() + prepareTimeoutMs
       if (!result.isTransient || signal.aborted || clock.monotonicMs() >= deadlineMs) {
         return { kind: 'failed', reason: `cannot attach to its networks: ${result.reason}` }
       }

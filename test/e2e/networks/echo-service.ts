@@ -106,7 +106,7 @@ export async function vipOf({ machines }: EngineFixture, service: string): Promi
 
 /** Runs a shell script in a machine's network namespace, and asserts that it succeeds. */
 export async function onHost({ engine }: Machine, script: string): Promise<string> {
-  const [file = '', ...args] = [...(engine?.host.prefix ?? []), 'sh', '-ec', script]
+  const [file, ...args] = [...(engine?.host.prefix ?? []), 'sh', '-ec', script]
   const { code, stdout, stderr } = await runProgram(file, args)
   assert.equal(code, 0, `${script}: ${stderr}`)
   return stdout.trim()

@@ -215,7 +215,8 @@ export const repairScenarios: readonly Scenario[] = [
     name: 'a node that leaves has no bridge, TAP device, route, rule or file left',
     async run(fixture) {
       const [first, , third] = fixture.machines
-      await using _pair = await startPair(fixture, 'leave', '--attachable')
+      await using pair = await startPair(fixture, 'leave', '--attachable')
+      assert.equal(pair.server.machine, third)
       const standalone = ['--name', 'leave-alone', '--network', 'leave', 'busybox', 'sleep', '1000']
       await third.engine?.docker('run', '-d', ...standalone)
       const state = () => onHost(third, 'ip -o link; ip route; ip rule; nft list tables')

@@ -31,6 +31,10 @@ type Three = [EchoTask, EchoTask, EchoTask]
 const outside = '198.18.80.4'
 const spread = ['--replicas-max-per-node', '1']
 
+const hostnames = (tasks: readonly EchoTask[]) => tasks.map(({ hostname }) => hostname).sort()
+
+const httpd = (port: number) => ['busybox', 'httpd', '-f', '-p', String(port)]
+
 /** Returns those of `addresses` that respond to a ping or accept a connection on port 7. */
 function reachableFrom(task: EchoTask, addresses: readonly string[]): Promise<string> {
   const probes = addresses.map(
@@ -111,7 +115,6 @@ export const trafficScenarios: readonly Scenario[] = [
         startEcho(fixture, 'roll', 2, [...flags, ...spread]),
         startEcho(fixture, 'roll-client', 1, ['--network', 'roll']),
       ])) as [EchoTask[], [EchoTask]]
-      const hostnames = (tasks: readonly EchoTask[]) => tasks.map(({ hostname }) => hostname).sort()
       const both = 'for n in 1 2; do tcp roll; done | cut -d" " -f1 | sort'
       await waitForOutput(client, both, hostnames(before).join('\n'))
 
@@ -152,7 +155,6 @@ export const trafficScenarios: readonly Scenario[] = [
       await createOverlay(fixture, 'clash', '--subnet', '10.71.6.0/24')
       await second.engine?.docker('network', 'create', '--subnet', '10.71.7.0/24', 'clash')
       const noRestart = ['--restart-condition', 'none', ...on(second)]
-      const httpd = (port: number) => ['busybox', 'httpd', '-f', '-p', String(port)]
       await Promise.all([
         createService(fixture, 'clash', ['--network', 'clash', ...noRestart]),
         createService(fixture, 'on-host', ['--network', 'host', ...noRestart], httpd(18_703)),

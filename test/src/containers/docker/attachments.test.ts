@@ -19,9 +19,10 @@ const overlay = (name: string, net: number, isInternal = false): OverlayAttachme
 const [closed, back, front] = [overlay('a', 1, true), overlay('back', 2), overlay('front', 3)]
 const request = (fields: Partial<ContainerRequest>) => containerRequest('task', fields)
 
+const needs = (fields: Partial<ContainerRequest>) =>
+  [[], [80]].map((targetPorts) => needsTaskBridge(request({ ...fields, targetPorts })))
+
 test('a task joins the task bridge only if no network of its own carries its ports', () => {
-  const needs = (fields: Partial<ContainerRequest>) =>
-    [[], [80]].map((targetPorts) => needsTaskBridge(request({ ...fields, targetPorts })))
   assert.deepEqual(needs({}), [true, true])
   assert.deepEqual(needs({ overlays: [closed, front] }), [false, false])
   assert.deepEqual(needs({ overlays: [closed] }), [false, true])

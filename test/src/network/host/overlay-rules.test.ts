@@ -77,17 +77,19 @@ test('the firewall replaces its tables after a failed change and after a flush',
   assert.deepEqual(scripts, [replacement])
 })
 
+const flow = (to: string, replier: string): string =>
+  `udp 17 29 src=10.0.1.9 dst=${to} sport=1 dport=53 [UNREPLIED] src=${replier} dst=10.0.1.9\n`
+
+const vipsOf = (...endpoints: NetworkEndpoint[]) => virtualIpsOf([network({ endpoints })])
+
 test('flows are deleted for tasks that are down or gone, and not for draining ones', async () => {
   const deleted: string[] = []
-  const flow = (to: string, replier: string): string =>
-    `udp 17 29 src=10.0.1.9 dst=${to} sport=1 dport=53 [UNREPLIED] src=${replier} dst=10.0.1.9\n`
   const output =
     flow('10.0.1.2', '10.0.1.3') + flow('10.0.1.2', '10.0.1.2') + flow('10.0.1.8', '10.0.1.8')
   const flows = new StaleFlows((_program, args) => {
     if (args[0] === '-D') deleted.push(args.at(-1) ?? '')
     return Promise.resolve({ output, error: null })
   }, silentLog)
-  const vipsOf = (...endpoints: NetworkEndpoint[]) => virtualIpsOf([network({ endpoints })])
   flows.update(vipsOf(endpoint(3, 'ready'), endpoint(4, 'ready'), endpoint(5, 'ready')))
   const vips = vipsOf(endpoint(3, 'draining'), endpoint(4, 'down'))
   flows.update(vips)

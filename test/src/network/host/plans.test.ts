@@ -57,9 +57,10 @@ test('a bridge keeps its isolation rules until the engine has removed it', () =>
   assert.deepEqual([only?.id, only?.isInternal, only?.services, others], ['old', true, [], []])
 })
 
+const link = (ifname: string, fields = {}): HostLink => ({ ifname, flags: ['UP'], ...fields })
+
 test('links are planned from what exists, and foreign devices are left alone', () => {
   const wanted = [{ id: network().id, vips: ['10.0.1.2'] }]
-  const link = (ifname: string, fields = {}): HostLink => ({ ifname, flags: ['UP'], ...fields })
   const others = [link('mt-bbbbbbbbbbbb'), link('mt-vpn'), link('veth9', { master: 'docker0' })]
   assert.deepEqual(
     planLinks(wanted, [link(bridge), link('veth1', { master: bridge }), ...others], []).commands,

@@ -2,9 +2,8 @@ import assert from 'node:assert/strict'
 import { once } from 'node:events'
 import { connect, createServer } from 'node:net'
 import { test } from 'node:test'
-import type { NodeId } from '../../../../mesh/base/ids.ts'
 import type { Json } from '../../../../mesh/base/json.ts'
-import { DrainAcks } from '../../../../src/network/host/drain-acks.ts'
+import { DrainAcks, type Gossip } from '../../../../src/network/host/drain-acks.ts'
 import { drainTask, placesOf, waitForPorts } from '../../../../src/network/host/task-handover.ts'
 import { readTaskSockets, type TaskSockets } from '../../../../src/network/host/task-sockets.ts'
 import { reserveAddressBlock } from '../../../support/daemon.ts'
@@ -95,16 +94,17 @@ for (const [name, seconds, fields] of drains) {
   })
 }
 
+const secondsUntil = (sockets: TaskSockets | null): Promise<number> => {
+  const fixture = new DrainFixture()
+  const { clock, task } = fixture
+  fixture.sockets = { ports: [], connections: [] }
+  clock.after(3000, () => (fixture.sockets = sockets))
+  return fixture.secondsOf(
+    waitForPorts(task, [80], { clock, signal: new AbortController().signal }),
+  )
+}
+
 test("a new task waits for its predecessor's ports, and not long for one that has changed", async () => {
-  const secondsUntil = (sockets: TaskSockets | null): Promise<number> => {
-    const fixture = new DrainFixture()
-    const { clock, task } = fixture
-    fixture.sockets = { ports: [], connections: [] }
-    clock.after(3000, () => (fixture.sockets = sockets))
-    return fixture.secondsOf(
-      waitForPorts(task, [80], { clock, signal: new AbortController().signal }),
-    )
-  }
   assert.equal(await secondsUntil({ ports: [80, 81], connections: [] }), 3)
   assert.equal(await secondsUntil({ ports: [81], connections: [] }), 5)
   assert.equal(await secondsUntil(null), 3)
@@ -113,19 +113,23 @@ test("a new task waits for its predecessor's ports, and not long for one that ha
 
 test('a drain is confirmed once every node with a live endpoint has listed the task', () => {
   const published: Json[] = []
-  let receive = (_records: readonly { node: NodeId; key: string; value: Json }[]): void => {}
+  const listeners: Parameters<Gossip['watchRecords']>[0][] = []
+  const receive = (value: Json) => listeners[0]?.([{ node: peer, key: 'network/drained', value }])
   using acks = new DrainAcks({
     self,
     publish: (_key, value) => published.push(value),
-    watchRecords: (listener) => ((receive = listener), () => {}),
+    watchRecords: (listener) => {
+      listeners.push(listener)
+      return () => void listeners.pop()
+    },
   })
   const networks = [network({ endpoints: [...endpoints, endpoint(5, 'starting')] })]
-  receive([{ node: peer, key: 'network/drained', value: ['task3'] }])
+  receive(['task3'])
   assert.equal(acks.isConfirmed('task3', networks), false)
   acks.confirm(table(...networks))
   acks.confirm(table(...networks))
   assert.equal(acks.isConfirmed('task3', networks), true)
-  receive([{ node: peer, key: 'network/drained', value: { malformed: true } }])
+  receive({ malformed: true })
   assert.equal(acks.isConfirmed('task3', networks), false)
   assert.equal(
     acks.isConfirmed('task3', [network({ endpoints: [endpoint(4, 'down', peer)] })]),
