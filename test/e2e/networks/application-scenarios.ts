@@ -2,7 +2,7 @@
 import assert from 'node:assert/strict'
 import { randomUUID } from 'node:crypto'
 import { join } from 'node:path'
-import { waitUntil } from '../../support/daemon.ts'
+import { runProgram, waitUntil } from '../../support/daemon.ts'
 import type { EngineFixture, Machine } from '../../support/docker/engine-fixture.ts'
 import { eventually } from '../../support/eventually.ts'
 import { getOver } from '../../support/http.ts'
@@ -52,13 +52,15 @@ async function deploy(fixture: EngineFixture, marker: string): Promise<void> {
   await ok(n1, 'network', 'create', 'shop_front')
   await ok(n1, 'network', 'create', '--internal', '--subnet', dataSubnet, 'shop_data')
   const volume = '--mount=type=tmpfs,dst=/data'
+  // The engine looks a user name up in the image, which has no accounts.
+  const user = `--user=${(await runProgram('id', ['-u', 'postgres'])).stdout.trim()}`
   const app = [
     ...['--network=name=shop_front,alias=app', '--network=shop_data', '--env=VERSION=v1'],
     ...['--replicas=2', '--constraint=node.hostname!=n1', '--update-order=start-first'],
     ...['--health-cmd=netstat -ltn | grep -q :80', '--health-interval=1s'],
   ]
   await Promise.all([
-    create('db', [data('db'), on('n3'), volume, '--user=postgres'], 'sh', '/files/db.sh'),
+    create('db', [data('db'), on('n3'), volume, user], 'sh', '/files/db.sh'),
     create('cache', [data('cache'), on('n1')], 'redis-server', '--protected-mode', 'no'),
     create('app', app, 'sh', '/files/app.sh'),
     create('proxy', ['--network=shop_front', on('n1'), `--publish=${port}:80`], ...nginxCommand),
@@ -84,8 +86,11 @@ export const applicationScenarios: readonly Scenario[] = [
       await deploy(fixture, marker)
       await eventually(() => Promise.all(fixture.machines.map(visit)), timeoutMs, 500).catch(
         async (cause: unknown) => {
-          const logs = services.map((name) => ok(n1, 'service', 'logs', '--tail=5', name))
-          throw new Error((await Promise.all(logs)).join(''), { cause })
+          const logs = services.map((name) =>
+            n1.daemon.meshctl('service', 'logs', '--tail=5', name),
+          )
+          const output = (await Promise.all(logs)).map(({ stdout, stderr }) => stdout + stderr)
+          throw new Error(output.join(''), { cause })
         },
       )
 

@@ -1,6 +1,7 @@
 import type { ScenarioSuite } from '../engines/run-scenarios.ts'
 import { dnsFailureScenarios, dnsScenarios } from './dns-scenarios.ts'
 import { apiScenarios } from './api-scenarios.ts'
+import { applicationScenarios } from './application-scenarios.ts'
 import { clientAddressScenarios } from './client-address-scenarios.ts'
 import { repairScenarios } from './repair-scenarios.ts'
 import { trafficScenarios } from './traffic-scenarios.ts'
@@ -21,6 +22,7 @@ export const networkSuite: ScenarioSuite = {
     ...standaloneFailureScenarios,
     ...discoveryFailureScenarios,
     ...dnsFailureScenarios,
+    ...applicationScenarios,
     ...repairScenarios,
   ],
 }

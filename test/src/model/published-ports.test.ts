@@ -105,6 +105,12 @@ test('reserves only the gossip port for UDP', () => {
     assert.equal(validatePublishedPort(catalog, port, 'udp'), null)
 })
 
+test("reserves the DNS server's own port for both protocols", () => {
+  const { catalog } = createCluster()
+  for (const protocol of ['tcp', 'udp'])
+    assert.match(validatePublishedPort(catalog, 7953, protocol) ?? '', /DNS server/)
+})
+
 test('rejects a port in both ingress and host mode', () => {
   const cluster = createCluster()
   const host = { TargetPort: 80, PublishedPort: 8080, PublishMode: 'host' } as const
