@@ -112,10 +112,7 @@ const icmpError = Buffer.concat([
   Buffer.from([3, 1, 0, 0, 0, 0, 0, 0]),
   ipPacket({ from: remote, to: local }),
 ])
-const arpRequest = Buffer.from(
-  '0001080006040001024200000002' + '0a3c0002' + '000000000000' + '0a3c0003',
-  'hex',
-)
+const arpRequest = Buffer.from('00010800060400010242000000020a3c00020000000000000a3c0003', 'hex')
 
 const fromBridges: FuzzTarget = {
   name: 'frames from a bridge',

@@ -2,6 +2,7 @@
 import assert from 'node:assert/strict'
 import { once } from 'node:events'
 import { waitUntil } from '../../support/daemon.ts'
+import { SwarmApi } from '../../support/docker/swarm-api.ts'
 import {
   createService,
   killTask,
@@ -76,6 +77,10 @@ export const trafficScenarios: readonly Scenario[] = [
         await waitForOutput(from, script, balanced.sort().join('\n'))
       })
       await Promise.all(checks)
+      await waitUntil('the packets are counted', timeoutMs, async () => {
+        const metrics = await new SwarmApi(first.daemon.socketPath).call('GET', '/metrics')
+        return /^meshd_network_sent_packets_total\{network="reach-a"\} [1-9]/m.test(metrics)
+      })
 
       assert.match(other.address, /^10\.71\.2\./, 'eth0 has the default route')
       const members = [vip, ...tasks.map(({ address }) => address)]

@@ -24,6 +24,7 @@ import {
 } from '../../src/ingress/test-tasks.ts'
 import { eventually } from '../../support/eventually.ts'
 import { cpuSeconds } from '../../support/load/process-cost.ts'
+import { networkOf } from '../../support/overlay/frames.ts'
 import { supervisorOptions } from './supervisor-options.ts'
 
 const cluster = new TestCluster()
@@ -232,6 +233,20 @@ test('a standby takes over from a killed ingress, with its identity and routes',
   t.diagnostic(`a standby served after ${warmMs} ms, a new process after ${coldMs} ms`)
   assert.notEqual(supervisor.pid, standby)
   assert.equal(supervisor.failover.failovers, 2)
+})
+
+test('the successor of a killed ingress gets the network table', async () => {
+  const supervisor = await start()
+  const counted = (): unknown => supervisor.counts.networks?.map(({ id }) => id)
+  const setNetwork = (name: string): void => {
+    const networks = [networkOf(name, '10.60.0', {})]
+    supervisor.setNetworks({ version: 1, self: identity.nodeId, networks })
+  }
+  setNetwork('first')
+  await eventually(() => assert.deepEqual(counted(), ['first']))
+  process.kill(supervisor.pid ?? assert.fail('no ingress'), 'SIGKILL')
+  setNetwork('second')
+  await eventually(() => assert.deepEqual(counted(), ['second']))
 })
 
 test('a hung ingress is killed by its own daemon, and also by the next daemon', async () => {

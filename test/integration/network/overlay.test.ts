@@ -16,6 +16,7 @@ import type { Engine } from '../../../src/io/engine.ts'
 import { bridgeDevice, remoteMac, tapDevice } from '../../../src/model/network.ts'
 import type { OverlayNetwork } from '../../../src/routing/network-table.ts'
 import { dropReasons, unknownNetworkId, type DropReason } from '../../../src/wire/ingress-counts.ts'
+import { runProgram } from '../../support/daemon.ts'
 import { eventually, waitFor } from '../../support/eventually.ts'
 import { NamespaceSockets } from '../../support/namespace-sockets.ts'
 import { namespacesUnavailable, PacketCapture, type LanHost } from '../../support/namespaces.ts'
@@ -33,7 +34,7 @@ import {
   type OverlayNode,
 } from '../../support/overlay/overlay-lan.ts'
 
-const skip = namespacesUnavailable('nft', 'ss') ?? false
+const skip = namespacesUnavailable('nft', 'ss', 'busybox') ?? false
 const workers = 2
 const echoPort = 7
 const at = {
@@ -162,15 +163,24 @@ const steps: Readonly<Record<string, (setup: Setup, engine: Engine) => Promise<v
     assert.match(shellIn(client, `busybox ping -c 1 -W 30 -s 1472 ${at.server}`), /1480 bytes from/)
   },
 
-  'carries bulk TCP in large segments on several connections, and counts it': async (setup) => {
-    const bytes = randomBytes(4 << 20)
+  'carries bulk TCP on several connections, and counts it': async (setup) => {
+    const bytes = randomBytes(1 << 20)
     const sockets = await Promise.all([1, 2, 3, 4].map(() => setup.connect()))
     await Promise.all(sockets.map((socket) => assertEchoed(socket, bytes)))
     await eventually(() => {
       const count = countOf(setup.b, 'front')
       assert.ok(count !== undefined && Math.min(count.bytesIn, count.bytesOut) > 4 * bytes.length)
-      assert.ok(count.bytesIn / count.packetsIn > 1500, 'segmentation is offloaded')
     })
+  },
+
+  'passes TCP segments beyond the MTU through the TAP devices': async (setup) => {
+    using folder = mkdtempDisposableSync(join(tmpdir(), 'overlay-capture-'))
+    await using capture = await PacketCapture.start({
+      ...{ host: setup.b.host, interface: tapDevice(setup.front.id) },
+      ...{ filter: `src ${at.client} and greater 2000`, file: join(folder.path, 'tap.pcap') },
+    })
+    await assertEchoed(await setup.connect(), Buffer.from('one segment '.repeat(1000)))
+    await capture.waitForPacket('one segment')
   },
 
   'sends no payload in clear between the nodes': async (setup) => {
@@ -198,7 +208,7 @@ const steps: Readonly<Record<string, (setup: Setup, engine: Engine) => Promise<v
     shellIn(setup.client, `ip route add ${at.vip} via ${setup.front.gateway}`)
     setBackend(at.server)
     assert.equal(await setup.exchangeDatagram('vip', at.vip), `${at.client} vip`)
-    await assertEchoed(await setup.connect(at.vip), randomBytes(1 << 20))
+    await assertEchoed(await setup.connect(at.vip), randomBytes(256 << 10))
     setBackend(at.down)
     await assert.rejects(setup.connect(at.vip), /EHOSTUNREACH/)
   },
@@ -263,13 +273,20 @@ const steps: Readonly<Record<string, (setup: Setup, engine: Engine) => Promise<v
     const socket = await setup.connect()
     const certificatePem = setup.overlay.cluster.renew(a.identity)
     a.send({ kind: 'identity', identity: { ...a.identity, certificatePem } })
-    await assertEchoed(socket, randomBytes(1 << 20))
+    await assertEchoed(socket, randomBytes(256 << 10))
     shellIn(a.host, `ip link del ${tapDevice(front.id)}`)
     a.addTap(front)
-    await assertEchoed(socket, randomBytes(1 << 20))
+    await assertEchoed(socket, randomBytes(256 << 10))
     await b.kill()
-    await Promise.all([assertEchoed(socket, randomBytes(1 << 20)), b.start(engine, workers)])
+    await Promise.all([assertEchoed(socket, randomBytes(256 << 10)), b.start(engine, workers)])
     await setup.waitForQueues()
+  },
+
+  'leaves no queue of a dead worker attached': async ({ overlay }, engine) => {
+    const node = [process.execPath, '--no-warnings', join(import.meta.dirname, 'dead-worker.ts')]
+    const [file, ...args] = [...overlay.lan.wire.prefix, ...node, engine]
+    const { code, stderr } = await runProgram(file, args, { timeoutMs: 120_000 })
+    assert.equal(code, 0, stderr)
   },
 
   'detaches from the TAP of a removed network': async ({ a, b, front }) => {

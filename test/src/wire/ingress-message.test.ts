@@ -2,6 +2,18 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { defaultIngressOptions } from '../../../src/model/labels/ingress-options.ts'
 import { fromIngressSchema, toIngressSchema } from '../../../src/wire/ingress-message.ts'
+import { endpointAt, networkOf, testNodes } from '../../support/overlay/frames.ts'
+
+test('decodes a network table although a network and an endpoint are invalid', () => {
+  const { self } = testNodes
+  const good = networkOf('good', '10.60.0', { endpoints: [endpointAt(self, '10.60.0.2')] })
+  const networks = [
+    { ...good, subnet: '10.60.0.0/33' },
+    { ...good, endpoints: [endpointAt(self, 'fd00::2'), ...good.endpoints] },
+  ]
+  const message = toIngressSchema.parse({ kind: 'networks', table: { version: 1, self, networks } })
+  assert.deepEqual(message, { kind: 'networks', table: { version: 1, self, networks: [good] } })
+})
 
 test('decodes a route table although some of its listeners are invalid', () => {
   const good = {

@@ -31,6 +31,16 @@ const counts: IngressCounts = {
     { id: 'others', ...traffic },
   ],
   http: [{ id: 's1/tcp/80', ...http }],
+  networks: [
+    {
+      id: 'front',
+      packetsIn: 1,
+      packetsOut: 2,
+      bytesIn: 3,
+      bytesOut: 4,
+      drops: [0, 0, 0, 0, 5, 0, 0, 0, 0, 0],
+    },
+  ],
   httpTasks: [{ id: 's1/tcp/80/t1', ...http }],
   peers: [
     {
@@ -52,6 +62,12 @@ test('exports connections, bytes and datagrams by listener and by task', () => {
   assertLine('meshd_ingress_dropped_datagrams_total{service="s1",port="53",protocol="udp"} 3')
   assertLine('meshd_task_received_bytes_total{service="",task="t1"} 10')
   assertLine('meshd_task_sent_bytes_total{service="others",task="others"} 20')
+})
+
+test('exports overlay packets by network, and drops by reason', () => {
+  assertLine('meshd_network_received_packets_total{network="front"} 1')
+  assertLine('meshd_network_sent_bytes_total{network="front"} 4')
+  assertLine('meshd_network_dropped_packets_total{network="front",reason="wrong-source"} 5')
 })
 
 test('exports HTTP requests by listener and by task', () => {

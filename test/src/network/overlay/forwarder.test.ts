@@ -155,17 +155,18 @@ test('drops a packet unless the peer owns its source and this node its destinati
   }
 })
 
+const segment = (): Buffer => {
+  const frame = peerFrame(network.id, {
+    from: remote,
+    to: local,
+    protocol: 6,
+    body: Buffer.alloc(100),
+  })
+  frame.set([1, 1, 54, 0, 40, 0, 34, 0, 16, 0])
+  return frame
+}
+
 test('drops a packet whose lengths or offload instructions are out of bounds', () => {
-  const segment = (): Buffer => {
-    const frame = peerFrame(network.id, {
-      from: remote,
-      to: local,
-      protocol: 6,
-      body: Buffer.alloc(100),
-    })
-    frame.set([1, 1, 54, 0, 40, 0, 34, 0, 16, 0])
-    return frame
-  }
   assert.ok(setUp().fromPeer(segment()))
   const changes: Record<string, [offset: number, value: number]> = {
     'unknown flag': [0, 4],
@@ -225,12 +226,13 @@ test('reports an endpoint that is down with ICMP, at a limited rate', () => {
   assert.equal(written.length, 51)
 })
 
+const errorAbout = (to: string, type = 3) => ({
+  ...{ from: gateway, to: remote, protocol: 1 },
+  body: Buffer.concat([Buffer.from([type, 1, 0, 0, 0, 0, 0, 0]), ipPacket({ from: remote, to })]),
+})
+
 test("sends the gateway's ICMP errors from the address that they concern", () => {
   const { fromBridge, sent } = setUp()
-  const errorAbout = (to: string, type = 3) => ({
-    ...{ from: gateway, to: remote, protocol: 1 },
-    body: Buffer.concat([Buffer.from([type, 1, 0, 0, 0, 0, 0, 0]), ipPacket({ from: remote, to })]),
-  })
   for (const packet of [errorAbout(local), errorAbout(reused), errorAbout(local, 5)]) {
     fromBridge(bridgeFrame(packet))
   }
@@ -249,12 +251,13 @@ test('returns a frame for a local address to the bridge, unless it was flooded',
   assert.deepEqual(written, [arpFrame(1, macs, gateway, local), returned])
 })
 
+const hashOf = (from: string, to: string, ports: [number, number], fragment = 0): number => {
+  const frame = bridgeFrame({ from, to, body: udpDatagram(...ports) })
+  frame.writeUInt16BE(fragment, 30)
+  return flowHash(frame, 0)
+}
+
 test('hashes both directions of a flow alike, and all fragments alike', () => {
-  const hashOf = (from: string, to: string, ports: [number, number], fragment = 0): number => {
-    const frame = bridgeFrame({ from, to, body: udpDatagram(...ports) })
-    frame.writeUInt16BE(fragment, 30)
-    return flowHash(frame, 0)
-  }
   assert.equal(hashOf(local, remote, [40_000, 80]), hashOf(remote, local, [80, 40_000]))
   assert.equal(hashOf(local, remote, [1, 2], 0x2000), hashOf(local, remote, [3, 4], 185))
   const odd = Array.from({ length: 1000 }, (_, port) =>
