@@ -42,6 +42,8 @@ interface Tracked {
 const listPeriodMs = 10_000
 /** Minimum time between two listings, because every task causes events too. */
 const minIntervalMs = 25
+/** The engine emits `die` and `disconnect` before its listing shows them, so it is listed again. */
+const recheckDelayMs = 500
 /** A node has 2,048 records, and its tasks need the rest. */
 const maxContainers = 512
 /** These keep a record small, and within what other nodes accept. */
@@ -67,6 +69,7 @@ export class StandaloneContainers implements Disposable {
   readonly #events: DockerEvents
   readonly #cancelPeriod: () => void
   readonly #tracked = new Map<string, Tracked>()
+  #cancelRecheck = (): void => {}
   #dataRoot: string | null = null
   #isSyncing = false
   #isStale = false
@@ -86,11 +89,15 @@ export class StandaloneContainers implements Disposable {
       client: this.#client,
       filters: {
         type: ['container', 'network'],
-        event: ['create', 'start', 'die', 'rename', 'connect', 'disconnect'],
+        event: ['create', 'start', 'die', 'destroy', 'rename', 'connect', 'disconnect'],
       },
       clock,
       log,
-      onEvent: syncIfNeeded,
+      onEvent: () => {
+        syncIfNeeded()
+        this.#cancelRecheck()
+        this.#cancelRecheck = clock.after(recheckDelayMs, syncIfNeeded)
+      },
       // Does not wait for the catalog: the former daemon's records expire within seconds.
       onConnect: () => {
         this.#dataRoot = null
@@ -104,6 +111,7 @@ export class StandaloneContainers implements Disposable {
   [Symbol.dispose](): void {
     this.#isClosed = true
     this.#cancelPeriod()
+    this.#cancelRecheck()
     this.#events.close()
     for (const { resolverFile } of this.#tracked.values()) resolverFile.unfollow()
   }

@@ -78,7 +78,8 @@ test('a request waits for the daemon, and follows it to another socket path', as
   const { labels: Labels } = await relay.redirect(requestWith([bind('/run/docker.sock')]))
   const response = send(relayPath, 3_000_000)
   const socketPath = `${paths.socketPath}-moved`
-  await using _daemon = await startDaemon(socketPath)
+  await using scope = new AsyncDisposableStack()
+  scope.use(await startDaemon(socketPath))
   const successor = new SocketRelay({ ...paths, socketPath }, systemClock)
   assert.deepEqual(await successor.observe([{ Id: 'a', Labels }]), [])
   assert.equal(await response, '3000000')
