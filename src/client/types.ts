@@ -131,6 +131,7 @@ export interface NetworkCreateBody extends NetworkSpec {
   readonly Driver: string
   readonly Scope?: string
   readonly EnableIPv6?: boolean
+  readonly ConfigOnly?: boolean
 }
 
 /** The settings of a container on a network that it is connected to. */

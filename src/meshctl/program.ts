@@ -274,17 +274,23 @@ function addNetworkCommands(network: Command, withSession: WithSession): void {
   withOptions(network.command('create <network>').description('Create a network'), [
     ...booleanOptions('--attachable', 'Let stand-alone containers (docker run) join it'),
     ...booleanOptions('--internal', 'Give its containers no route to the outside'),
+    ...booleanOptions('--ingress', 'Create the ingress network, which exists only for API clients'),
+    ...booleanOptions(
+      '--config-only',
+      'Create only a configuration on this node, for --config-from',
+    ),
     ...booleanOptions('--ipv6', 'Enable IPv6 (local networks only)'),
   ])
     .option(
       '-d, --driver <driver>',
-      'overlay spans all nodes; bridge is local to this one',
-      'overlay',
+      'overlay spans all nodes; bridge is local to this one (default overlay)',
     )
     .option('--scope <scope>', 'Scope of the network: swarm or local')
     .option('--subnet <cidr>', 'Subnet (default: a free one from the address pool)', collect)
     .option('--gateway <address>', 'Gateway address in the subnet', collect)
     .option('--ip-range <cidr>', 'Allocate addresses only from this part of the subnet', collect)
+    .option('--aux-address <name=address>', 'Never allocate this address', collect)
+    .option('--config-from <network>', 'Use the configuration of this name on each node')
     .option('--label <key=value>', 'Add a network label', collect)
     .option('-o, --opt <key=value>', 'Set a driver option', collect)
     .addHelpText('after', '\nExample:\n  meshctl network create --attachable backend')

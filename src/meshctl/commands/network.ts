@@ -15,11 +15,15 @@ import {
 import { forEachItem, parseFilterFlags, printWarnings, type Session } from '../session.ts'
 
 interface CreateFlags {
-  readonly driver: string
+  readonly driver?: string
   readonly attachable?: boolean
   readonly internal?: boolean
   readonly ipv6?: boolean
+  readonly ingress?: boolean
+  readonly 'config-only'?: boolean
+  readonly configFrom?: string
   readonly scope?: string
+  readonly auxAddress?: readonly string[]
   readonly subnet?: readonly string[]
   readonly gateway?: readonly string[]
   readonly ipRange?: readonly string[]
@@ -35,9 +39,13 @@ export async function createNetwork(
 ): Promise<void> {
   const { Id, Warning } = await session.client.createNetwork({
     Name: name,
-    Driver: flags.driver,
+    // A configuration belongs to one node.
+    Driver: flags.driver ?? (flags['config-only'] === true ? 'bridge' : 'overlay'),
     ...(flags.scope !== undefined && { Scope: flags.scope }),
     ...(flags.ipv6 === true && { EnableIPv6: true }),
+    ...(flags.ingress === true && { Ingress: true }),
+    ...(flags['config-only'] === true && { ConfigOnly: true }),
+    ...(flags.configFrom !== undefined && { ConfigFrom: { Network: flags.configFrom } }),
     Attachable: flags.attachable === true,
     Internal: flags.internal === true,
     IPAM: { Driver: 'default', Config: ipamConfigs(flags) },
@@ -48,7 +56,7 @@ export async function createNetwork(
   session.io.out(`${Id}\n`)
 }
 
-/** Assigns each `--gateway` and `--ip-range` to the `--subnet` that contains it, as Docker does. */
+/** Assigns each address and range to the `--subnet` that contains it, as Docker does. */
 function ipamConfigs(flags: CreateFlags): IpamConfig[] {
   const blocks = (flags.subnet ?? []).map((Subnet) => {
     const range = Subnet.includes('/') ? parseIpRange(Subnet) : null
@@ -56,16 +64,25 @@ function ipamConfigs(flags: CreateFlags): IpamConfig[] {
     const config: { -readonly [Key in keyof IpamConfig]: IpamConfig[Key] } = { Subnet }
     return { range, config }
   })
-  const assign = (flag: string, field: 'Gateway' | 'IPRange', text: string): void => {
+  const configOf = (flag: string, text: string) => {
     const block = blocks.find(({ range }) => isInRanges(text.replace(/\/\d+$/, ''), [range]))
     if (block === undefined) throw invalidValue(flag, text, 'add a --subnet that contains it')
-    if (block.config[field] !== undefined) {
-      throw usageError(`subnet ${block.config.Subnet} has more than one ${flag}`)
-    }
-    block.config[field] = text
+    return block.config
+  }
+  const assign = (flag: string, field: 'Gateway' | 'IPRange', text: string): void => {
+    const config = configOf(flag, text)
+    if (config[field] !== undefined)
+      throw usageError(`subnet ${config.Subnet} has more than one ${flag}`)
+    config[field] = text
   }
   for (const gateway of flags.gateway ?? []) assign('--gateway', 'Gateway', gateway)
   for (const range of flags.ipRange ?? []) assign('--ip-range', 'IPRange', range)
+  for (const [name, address] of Object.entries(
+    parsePairs('--aux-address', flags.auxAddress ?? []),
+  )) {
+    const config = configOf('--aux-address', address)
+    config.AuxiliaryAddresses = { ...config.AuxiliaryAddresses, [name]: address }
+  }
   return blocks.map(({ config }) => config)
 }
 

@@ -13,7 +13,8 @@ async function ok(server: ApiServer, line: string): Promise<string> {
 
 test('network create makes an overlay with the given settings, which ls and inspect show', async () => {
   await using server = await startApi()
-  const ipam = '--subnet 10.8.0.0/16 --gateway 10.8.0.9 --ip-range 10.8.4.0/22'
+  const ipam =
+    '--subnet 10.8.0.0/16 --gateway 10.8.0.9 --ip-range 10.8.4.0/22 --aux-address r=10.8.4.7'
   const id = await ok(
     server,
     `network create --attachable --internal ${ipam} --label a=b -o encrypted n10`,
@@ -25,7 +26,12 @@ test('network create makes an overlay with the given settings, which ls and insp
     'overlay,true,true,b,{"encrypted":""}',
   )
   assert.deepEqual(JSON.parse(await ok(server, 'network inspect -f {{.IPAM.Config|json}} n10')), [
-    { Subnet: '10.8.0.0/16', Gateway: '10.8.0.9', IPRange: '10.8.4.0/22' },
+    {
+      Subnet: '10.8.0.0/16',
+      Gateway: '10.8.0.9',
+      IPRange: '10.8.4.0/22',
+      AuxiliaryAddresses: { r: '10.8.4.7' },
+    },
   ])
   assert.equal(await ok(server, 'network ls --format {{.Name}}'), 'ingress\nn9\nn10')
   assert.equal(await ok(server, 'network ls -q --no-trunc -f label=a'), id)
