@@ -7,7 +7,7 @@ import type { Json } from '../../mesh/base/json.ts'
 import { isFault } from '../../mesh/base/mesh-error.ts'
 import { decodeJson, encodeJson, isRefused } from '../../mesh/wire/frames.ts'
 import { defaultIngressOptions } from '../../src/model/labels/ingress-options.ts'
-import type { NodeRecord, TaskRecord } from '../../src/model/observed.ts'
+import type { ContainerRecord, NodeRecord, TaskRecord } from '../../src/model/observed.ts'
 import { failureKinds, latencyBoundsMs } from '../../src/wire/ingress-counts.ts'
 import {
   fromIngressSchema,
@@ -20,7 +20,11 @@ import {
   encodeProxyHeader,
   type ProxyHeader,
 } from '../../src/wire/proxy-protocol.ts'
-import { decodeNodeRecord, decodeTaskRecord } from '../../src/wire/records.ts'
+import {
+  decodeContainerRecord,
+  decodeNodeRecord,
+  decodeTaskRecord,
+} from '../../src/wire/records.ts'
 import {
   decodeCount,
   decodeOpen,
@@ -291,6 +295,14 @@ function asRecord(decode: (json: Json) => unknown): (bytes: Uint8Array) => unkno
   }
 }
 
+const containerRecord: ContainerRecord = {
+  name: 'tool',
+  hostname: 'tool-host',
+  attachments: [{ networkId: 'net', address: '10.0.1.241', aliases: ['alias'] }],
+  dnsServers: ['192.0.2.53'],
+  hasOtherNetworks: true,
+}
+
 const targets: readonly FuzzTarget[] = [
   frames,
   opens,
@@ -301,6 +313,7 @@ const targets: readonly FuzzTarget[] = [
   ),
   jsonTarget('task records', [taskRecord], asRecord(decodeTaskRecord)),
   jsonTarget('node records', [nodeRecord], asRecord(decodeNodeRecord)),
+  jsonTarget('container records', [containerRecord], asRecord(decodeContainerRecord)),
 ]
 
 for (const target of targets) {

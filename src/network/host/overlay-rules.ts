@@ -152,9 +152,14 @@ const filterChains: NftTable['chains'] = {
   },
   output: {
     hook: 'type filter hook output priority -10',
-    // The host routes packets back to the bridge that they came from. `send_redirects` would have
-    // to be 0 for all interfaces.
-    rules: [`oifname ${anyBridge} icmp type redirect drop`],
+    rules: [
+      // The host routes packets back to the bridge that they came from. `send_redirects` would have
+      // to be 0 for all interfaces.
+      `oifname ${anyBridge} icmp type redirect drop`,
+      // While the ingress process is replaced, a resolver must repeat its query, and not give up
+      // because the port is unreachable.
+      `oifname ${anyBridge} meta l4proto icmp ct protocol udp ct reply proto-src ${dnsPort} drop`,
+    ],
   },
 }
 

@@ -57,3 +57,25 @@ for (const order of ['before', 'after'] as const) {
     assert.equal(store.view.observed.tasks.size, 0)
   })
 }
+
+test('a container record counts only with a container id and a valid value', () => {
+  let receive: ((records: readonly DiscoveryRecord[]) => void) | undefined
+  using store = new ClusterStore({
+    watchCatalog: () => () => {},
+    watchMembers: () => () => {},
+    watchRecords: (listener) => {
+      receive = listener
+      return () => {}
+    },
+  })
+  const [node, containerId] = [idOf('owner'), 'a'.repeat(64)]
+  const publish = (id: string, address: string): string[] => {
+    const attachments = [{ networkId: 'net', address, aliases: [] }]
+    const value = { name: 'tool', hostname: '', attachments }
+    receive?.([{ node, epoch: 1, version: 1, key: `container/${id}`, value }])
+    return [...(store.view.observed.containers.get(node)?.keys() ?? [])]
+  }
+  assert.deepEqual(publish(idOf('task'), '10.0.1.2'), [])
+  assert.deepEqual(publish(containerId, '10.0.1.2'), [containerId])
+  assert.deepEqual(publish(containerId, '10.0.1.2; flush ruleset'), [])
+})
