@@ -6,7 +6,7 @@
 import { randomInt } from 'node:crypto'
 import { relative, resolve } from 'node:path'
 import { parseArgs } from 'node:util'
-import { ciPlan, defaultPlan, longPlan, root, soakPlan, type Lane } from './runner/plan.ts'
+import { ciPlan, defaultPlan, longPlan, root, soakPlan, type TestLane } from './runner/plan.ts'
 import { runJob, type JobResult } from './runner/run-job.ts'
 
 const { values, positionals } = parseArgs({
@@ -26,7 +26,7 @@ const allowsSkips = !values.ci && !isLong
 const isSelected = (file: string): boolean =>
   paths.length === 0 || paths.some((path) => file === path || file.startsWith(`${path}/`))
 
-function plan(): readonly (readonly Lane[])[] {
+function plan(): readonly (readonly TestLane[])[] {
   if (values.soak.length > 0) return soakPlan(values.soak, values.seed)
   if (values.long) return longPlan(values.seed, isSelected)
   return values.ci || paths.length > 0 ? ciPlan(isSelected) : defaultPlan()
@@ -34,7 +34,7 @@ function plan(): readonly (readonly Lane[])[] {
 
 const results: JobResult[] = []
 
-async function runLane({ jobs, concurrency }: Lane): Promise<void> {
+async function runLane({ jobs, concurrency }: TestLane): Promise<void> {
   const queue = jobs.values()
   const work = async (): Promise<void> => {
     for (const job of queue) {

@@ -30,12 +30,12 @@ export interface Job {
   readonly isLowPriority: boolean
 }
 
-export interface Lane {
+export interface TestLane {
   readonly jobs: readonly Job[]
   readonly concurrency: number
 }
 
-type Plan = readonly (readonly Lane[])[]
+type Plan = readonly (readonly TestLane[])[]
 type Filter = (file: string) => boolean
 
 const budgetSeconds = { unit: 5, compute: 90, integration: 45, e2e: 90, long: 900 }
@@ -87,7 +87,7 @@ function onBothEngines(job: Job): Job[] {
   return [job, { ...job, name: `${job.name} (node)`, env }]
 }
 
-function computeLane(files: readonly string[], env: Env): Lane {
+function computeLane(files: readonly string[], env: Env): TestLane {
   const pure = files.filter((file) => pureTests.test(file))
   const others = files.filter((file) => kindOf(file) === 'compute' && !pureTests.test(file))
   const shared = pure
