@@ -255,8 +255,6 @@ function containerEndpoints(network: OverlayNetwork, context: Context): NetworkE
   }
   if (endpoints.length === 0) return []
   const isReserved = reservedNames(network)
-  // Of two containers with one static address, one that can be reached gets it.
-  const key = ({ state, id, node }: NetworkEndpoint): string => `${+(state === 'down')}${id}${node}`
   return endpoints
     .filter(({ node }) => nodeById(view.catalog, node) !== undefined)
     .map((endpoint): NetworkEndpoint => ({
@@ -264,8 +262,12 @@ function containerEndpoints(network: OverlayNetwork, context: Context): NetworkE
       state: isDown(endpoint.node) ? 'down' : 'ready',
       names: endpoint.names.filter((name) => !isReserved(name)),
     }))
-    .sort((left, right) => (key(left) < key(right) ? -1 : 1))
+    .sort((left, right) => (rankOf(left) < rankOf(right) ? -1 : 1))
 }
+
+/** A sort key. Of two containers with one static address, one that can be reached gets it. */
+const rankOf = ({ state, id, node }: NetworkEndpoint): string =>
+  `${Number(state === 'down')}${id}${node}`
 
 /** Returns a test for the names, in every form, under which DNS finds a task or a service. */
 function reservedNames({ name, services, endpoints }: OverlayNetwork): (name: string) => boolean {

@@ -74,12 +74,13 @@ test('an upstream response counts only with the id and the name of the query', (
   })
 })
 
+const read = (chunks: readonly Uint8Array[]): Promise<Buffer[]> =>
+  Array.fromAsync(readMessages(Readable.from(chunks.map((it) => Buffer.from(it)))))
+
 test('a TCP stream gives the same messages however it is split', () =>
   withFuzzSeeds('DNS streams', async (inputs, seed) => {
     const random = new SeededRandom(seed)
     const streams = [Buffer.concat(corpus.map(frameMessage))]
-    const read = (chunks: readonly Uint8Array[]): Promise<Buffer[]> =>
-      Array.fromAsync(readMessages(Readable.from(chunks.map((it) => Buffer.from(it)))))
     assert.deepEqual(await read(streams), corpus)
     for (let count = 0; count < inputs / 10; count++) {
       const stream = mutate(streams, random)

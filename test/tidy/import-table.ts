@@ -126,7 +126,7 @@ export const importTable: Readonly<Record<string, readonly string[]>> = {
     'src/model',
     'src/scheduler',
   ],
-  'src/routing': ['mesh/base', 'src/model'],
+  'src/routing': ['mesh/base', 'mesh/catalog', 'src/model'],
   'src/runtime': ['mesh/base'],
   'src/scheduler': ['mesh/base', 'src/allocator', 'src/formats', 'src/model'],
   'src/state': [

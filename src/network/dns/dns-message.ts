@@ -50,6 +50,7 @@ export interface DnsResponse {
 }
 
 const responseFlag = 0x8000
+const authoritativeFlag = 0x0400
 const opcodeMask = 0x7800
 const maxLabelBytes = 63
 const maxNameBytes = 255
@@ -116,8 +117,7 @@ export function encodeResponse(query: DnsQuery, response: DnsResponse, maxBytes:
   }
   const isAuthoritative = records !== undefined || rcode === rcodes.nxDomain
   const flags =
-    (isAuthoritative ? dnsPacket.AUTHORITATIVE_ANSWER : 0) |
-    (isTruncated ? dnsPacket.TRUNCATED_RESPONSE : 0)
+    (isAuthoritative ? authoritativeFlag : 0) | (isTruncated ? dnsPacket.TRUNCATED_RESPONSE : 0)
   header.writeUInt16BE(header.readUInt16BE(2) | flags, 2)
   header.writeUInt16BE(1, 4)
   header.writeUInt16BE(parts.length - 2, 6)

@@ -42,13 +42,15 @@ const filesWith = (marker: string): Record<string, string> => ({
     exec ./postgres -F -D /data/db -h 0.0.0.0 -k /data`,
 })
 
+const on = (node: string): string => `--constraint=node.hostname==${node}`
+
+const data = (alias: string): string => `--network=name=shop_data,alias=${alias}`
+
 async function deploy(fixture: EngineFixture, marker: string): Promise<void> {
   const [n1] = fixture.machines
   const { flags } = await mountHostPrograms(fixture, filesWith(marker))
   const create = (name: string, own: readonly string[], ...command: string[]) =>
     createService(fixture, `shop_${name}`, [...flags, ...own], ['busybox', ...command])
-  const on = (node: string): string => `--constraint=node.hostname==${node}`
-  const data = (alias: string): string => `--network=name=shop_data,alias=${alias}`
   await ok(n1, 'network', 'create', 'shop_front')
   await ok(n1, 'network', 'create', '--internal', '--subnet', dataSubnet, 'shop_data')
   const volume = '--mount=type=tmpfs,dst=/data'

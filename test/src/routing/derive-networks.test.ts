@@ -66,6 +66,10 @@ const endpoints = (): readonly NetworkEndpoint[] => derive().networks[0]?.endpoi
 const endpoint = (id: string) => endpoints().find((each) => each.id.startsWith(id))
 const holders = (): string[] => endpoints().map(({ id, address }) => `${id.slice(0, 3)} ${address}`)
 
+const on = (NetworkID: string) => ({ Addresses: [{ NetworkID, Addr: '10.0.1.3/24' }] })
+
+const allStates = (): string[] => endpoints().map(({ state }) => state)
+
 beforeEach(() => {
   cluster = new FakeCluster()
   cluster.addNode('n1')
@@ -81,7 +85,6 @@ beforeEach(() => {
 test('a node has the attachable networks and those of its own tasks', () => {
   for (const id of ['local', 'remote', 'ended']) addNetwork(id)
   addNetwork('ingress', { Ingress: true, Attachable: true })
-  const on = (NetworkID: string) => ({ Addresses: [{ NetworkID, Addr: '10.0.1.3/24' }] })
   addTask('one', 0, { ...on('local'), NodeID: n1, Status: status('assigned') })
   addTask('two', 0, on('remote'))
   addTask('three', 0, { ...on('ended'), NodeID: n1, Status: status('failed') })
@@ -153,16 +156,15 @@ describe('the state of a task', () => {
   test('a dead daemon takes its endpoints down only if its data path does not respond', () => {
     addTask('one', 3)
     addContainer('a', '10.0.1.241')
-    const states = () => endpoints().map(({ state }) => state)
     cluster.setMember('n2', 'dead')
     cluster.dataPath.set(n2, true)
-    assert.deepEqual(states(), ['ready', 'ready'])
+    assert.deepEqual(allStates(), ['ready', 'ready'])
     cluster.dataPath.set(n2, false)
-    assert.deepEqual(states(), ['down', 'down'])
+    assert.deepEqual(allStates(), ['down', 'down'])
     cluster.members.delete(n2)
-    assert.deepEqual(states(), ['down', 'down'], 'after a restart of this daemon')
+    assert.deepEqual(allStates(), ['down', 'down'], 'after a restart of this daemon')
     cluster.dataPath.delete(n2)
-    assert.deepEqual(states(), ['ready', 'ready'])
+    assert.deepEqual(allStates(), ['ready', 'ready'])
   })
 })
 
@@ -201,40 +203,43 @@ test('a container does not count on a network that is not attachable', () => {
   assert.deepEqual(holders(), ['one 10.0.1.3'])
 })
 
-describe('after a restart of the daemon', () => {
-  /** Starts a feed that continues from the current table, with no record received. */
-  function restart(savedCatalog = cluster.catalog) {
-    const inheritedNetworks = derive()
-    cluster.catalog = savedCatalog
-    for (const map of [cluster.records, cluster.containers, cluster.nodeRecords]) map.clear()
-    const clock = new FakeClock()
-    let notify = (): void => {}
-    const store = {
-      get view() {
-        return cluster.view
-      },
-      onChange: (listener: () => void) => ((notify = listener), () => {}),
-    } as ClusterStore
-    const quorum = { isPresent: false }
-    const feed = new TableFeed({
-      self: n1,
-      store,
-      clock,
-      isCurrent: () => true,
-      isConfirmed: () => quorum.isPresent,
-      initialDelayMs: 0,
-      inheritedNetworks,
-    })
-    feed.start()
-    const update = () => {
-      notify()
-      clock.advance(60_000)
-      return feed.networks?.networks
-    }
-    const states = () => update()?.[0]?.endpoints.map(({ id, state }) => `${id[0]} ${state}`)
-    return { inherited: inheritedNetworks.networks, update, states, quorum }
+/** Starts a feed that continues from the current table, with no record received. */
+function restart(savedCatalog = cluster.catalog) {
+  const inheritedNetworks = derive()
+  cluster.catalog = savedCatalog
+  for (const map of [cluster.records, cluster.containers, cluster.nodeRecords]) map.clear()
+  const clock = new FakeClock()
+  const listeners = new Set<() => void>()
+  const store = {
+    get view() {
+      return cluster.view
+    },
+    onChange: (listener: () => void) => {
+      listeners.add(listener)
+      return () => void listeners.delete(listener)
+    },
+  } as ClusterStore
+  const quorum = { isPresent: false }
+  const feed = new TableFeed({
+    self: n1,
+    store,
+    clock,
+    isCurrent: () => true,
+    isConfirmed: () => quorum.isPresent,
+    initialDelayMs: 0,
+    inheritedNetworks,
+  })
+  feed.start()
+  const update = () => {
+    for (const listener of listeners) listener()
+    clock.advance(60_000)
+    return feed.networks?.networks
   }
+  const states = () => update()?.[0]?.endpoints.map(({ id, state }) => `${id[0]} ${state}`)
+  return { inherited: inheritedNetworks.networks, update, states, quorum }
+}
 
+describe('after a restart of the daemon', () => {
   test('tasks and containers keep their state and names until their node reports', () => {
     addTask('one', 3, { Status: status('starting') })
     report('one', 'running')

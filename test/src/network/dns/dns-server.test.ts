@@ -125,6 +125,8 @@ async function startUpstream(
   return received
 }
 
+const reverse = async (name: string) => dataOf(await overUdp(encodeQuery(name, 'PTR')))
+
 describe('own names', () => {
   test("a response has the query's id and letter case, the TTL and RA", async () => {
     const response = dnsPacket.decode(await overUdp(encodeQuery('ApI')))
@@ -141,7 +143,6 @@ describe('own names', () => {
   })
 
   test('PTR names a task, and is empty for a name that DNS cannot hold', async () => {
-    const reverse = async (name: string) => dataOf(await overUdp(encodeQuery(name, 'PTR')))
     assert.deepEqual(await reverse('2.1.53.127.in-addr.arpa'), ['api.2.task1.net'])
     assert.deepEqual(await reverse('2.0.53.127.in-addr.arpa'), [])
   })
