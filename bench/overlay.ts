@@ -1,24 +1,29 @@
 // The cost of the overlay against plain, unencrypted VXLAN between the same two bridges. The two
 // take turns within each round. The CPU time is that of client, server and both ingresses, and
-// includes the softirqs that run in their threads.
+// includes the softirqs that run in their threads. The same testbed gives the cost of keeping the
+// client's address on a published port.
 
+import assert from 'node:assert/strict'
+import { execFileSync } from 'node:child_process'
 import { randomBytes } from 'node:crypto'
 import { readdirSync, readFileSync } from 'node:fs'
 import { join } from 'node:path'
-import * as z from 'zod'
 import type { Engine } from '../src/io/engine.ts'
+import { defaultIngressOptions } from '../src/model/labels/ingress-options.ts'
 import { bridgeDevice, tapDevice } from '../src/model/network.ts'
+import { ReturnPath } from '../src/network/host/return-path.ts'
 import type { OverlayNetwork } from '../src/routing/network-table.ts'
 import { runProgram, waitUntil } from '../test/support/daemon.ts'
 import { exitedChildrenSeconds } from '../test/support/load/process-cost.ts'
 import { namespacesUnavailable, type LanHost } from '../test/support/namespaces.ts'
 import { endpointAt, networkOf } from '../test/support/overlay/frames.ts'
-import { OverlayLan, shellIn } from '../test/support/overlay/overlay-lan.ts'
+import { OverlayLan, OverlayNode, shellIn } from '../test/support/overlay/overlay-lan.ts'
 import { temporaryPaths } from './ingress/nginx.ts'
 import { pathOf } from './ingress/programs.ts'
 import { bytesOf } from './ingress/rows.ts'
 import { Sandbox } from './ingress/sandbox.ts'
 import { formatNumber, formatSpread, quantile, ratiosOf, type Result } from './result.ts'
+import * as z from 'zod'
 
 interface OverlayBenchOptions {
   readonly rounds: number
@@ -53,7 +58,7 @@ const workloads: readonly Workload[] = [
     unit: 'µs of CPU per request',
     maxRatio: 2,
     measure: async (testbed, seconds, cpuSeconds) => {
-      const { requests } = await runWrk(testbed, 64, seconds)
+      const { requests } = await runWrk(testbed.client, 64, seconds)
       return (cpuSeconds() * 1e6) / requests
     },
   },
@@ -69,7 +74,7 @@ const workloads: readonly Workload[] = [
   {
     name: 'a lone request',
     unit: 'µs of latency',
-    measure: async (testbed, seconds) => (await runWrk(testbed, 1, seconds)).medianUs,
+    measure: async (testbed, seconds) => (await runWrk(testbed.client, 1, seconds)).medianUs,
   },
 ]
 
@@ -87,6 +92,7 @@ export async function measureOverlay(options: OverlayBenchOptions): Promise<Resu
     for (const workload of workloads) {
       results.push(await compare(testbed, workload, options, engine))
     }
+    results.push(await measureClientAddress(testbed, options, engine))
   }
   return results
 }
@@ -97,13 +103,10 @@ async function compare(
   { rounds, seconds, warmSeconds }: OverlayBenchOptions,
   engine: Engine,
 ): Promise<Result> {
-  const pids = [testbed.nginxPid, ...testbed.overlay.nodes.map(({ pid }) => pid)]
-  const totalSeconds = (): number =>
-    pids.reduce((sum, pid) => sum + threadsSeconds(pid), exitedChildrenSeconds())
   const measure = (path: 'overlay' | 'vxlan', duration: number): Promise<number> => {
     selectPath(testbed, path)
-    const before = totalSeconds()
-    return workload.measure(testbed, duration, () => totalSeconds() - before)
+    const before = totalSeconds(testbed)
+    return workload.measure(testbed, duration, () => totalSeconds(testbed) - before)
   }
   await measure('overlay', warmSeconds)
   const [ours, theirs]: [number[], number[]] = [[], []]
@@ -120,6 +123,76 @@ async function compare(
     ...(workload.maxRatio !== undefined && { target: { atMost: workload.maxRatio } }),
     spread: `${medians.join(' against ')} ${workload.unit}; ${formatSpread(ratios)}`,
   }
+}
+
+const totalSeconds = ({ nginxPid, overlay }: Testbed): number =>
+  [nginxPid, ...overlay.nodes.map(({ pid }) => pid)].reduce(
+    (sum, pid) => sum + threadsSeconds(pid),
+    exitedChildrenSeconds(),
+  )
+
+const publishedPorts = { keep: 8080, hide: 8081 } as const
+
+/** The first node is the client of two ports on the second, with one request per connection. */
+async function measureClientAddress(
+  testbed: Testbed,
+  { rounds, seconds, warmSeconds }: OverlayBenchOptions,
+  engine: Engine,
+): Promise<Result> {
+  const [client, node] = testbed.overlay.nodes as readonly [OverlayNode, OverlayNode]
+  await publishServer(testbed, node, client)
+  const measure = async (mode: keyof typeof publishedPorts, duration: number): Promise<number> => {
+    const url = `http://${node.address}:${publishedPorts[mode]}`
+    const seen = await runIn(client.host, ['curl', '-s', '--noproxy', '*', `${url}/peer`])
+    assert.equal(seen, mode === 'keep' ? client.address : testbed.network.gateway)
+    const before = totalSeconds(testbed)
+    const { requests } = await runWrk(client.host, 16, duration, [
+      '-H',
+      'Connection: close',
+      `${url}/small`,
+    ])
+    return ((totalSeconds(testbed) - before) * 1e6) / requests
+  }
+  await measure('keep', warmSeconds)
+  const [kept, hidden]: [number[], number[]] = [[], []]
+  for (let round = 0; round < rounds; round++) {
+    kept.push(await measure('keep', seconds))
+    hidden.push(await measure('hide', seconds))
+  }
+  const extra = kept.map((cost, round) => cost - (hidden[round] ?? Number.NaN))
+  return {
+    name: `${engine}: keeping the client's address`,
+    value: quantile(extra, 0.5),
+    unit: 'µs of CPU per connection',
+    spread: `on top of ${formatNumber(quantile(hidden, 0.5))}; ${formatSpread(extra)}`,
+  }
+}
+
+async function publishServer(
+  { network, server }: Testbed,
+  node: OverlayNode,
+  peer: OverlayNode,
+): Promise<void> {
+  shellIn(server, `ip link set eth0 mtu 1500; ip route add default via ${network.gateway}`)
+  await new ReturnPath((program, args, input) => {
+    const [file = '', ...rest] = [...node.host.prefix, program, ...args]
+    return Promise.resolve({
+      output: execFileSync(file, rest, { input, encoding: 'utf8' }),
+      error: null,
+    })
+  }).ensure()
+  const task = { task: 'server', generation: 1 }
+  const listeners = Object.entries(publishedPorts).map(([mode, port]) => ({
+    ...{ protocol: 'tcp' as const, port, serviceId: 'server', serviceName: 'server' },
+    options: { ...defaultIngressOptions, hidesClientAddress: mode === 'hide' },
+    endpoints: [{ ...task, node: node.identity.nodeId, targetPort: 80, preferred: true }],
+  }))
+  const transparent = { ports: [80], subnets: [network.subnet] }
+  const localTasks = [
+    { ...task, draining: false, targets: { 80: `${serverAddress}:80` }, transparent },
+  ]
+  await node.configure([network], [peer], { listeners, localTasks })
+  for (const port of Object.values(publishedPorts)) await waitForPort(node.host, port)
 }
 
 async function setUp(overlay: OverlayLan, sandbox: Sandbox, engine: Engine): Promise<Testbed> {
@@ -165,7 +238,7 @@ events { worker_connections 1024; }
 http {
   access_log off; keepalive_requests 1000000000; open_file_cache max=10;
   ${temporaryPaths(sandbox, 'backend')}
-  server { listen 80; root ${sandbox.folder}; }
+  server { listen 80; root ${sandbox.folder}; location /peer { return 200 $remote_addr; } }
 }
 `,
   )
@@ -201,16 +274,15 @@ function selectPath(
 
 const wrkSummary = z.object({ failed: z.literal(0), medianUs: z.int(), requests: z.int().min(1) })
 
-async function runWrk({ client }: Testbed, connections: number, seconds: number) {
+async function runWrk(
+  client: LanHost,
+  connections: number,
+  seconds: number,
+  target = [`http://${serverAddress}:80/small`],
+) {
   const script = join(import.meta.dirname, 'ingress', 'summary.lua')
   const limits = ['-t1', `-c${connections}`, `-d${seconds}s`, '--timeout', '10s']
-  const output = await runIn(client, [
-    'wrk',
-    ...limits,
-    '-s',
-    script,
-    `http://${serverAddress}:80/small`,
-  ])
+  const output = await runIn(client, ['wrk', ...limits, '-s', script, ...target])
   return wrkSummary.parse(JSON.parse(output.slice(output.indexOf('{'))))
 }
 

@@ -14,6 +14,7 @@ import { ingressArguments } from '../../../src/ingress-control/ingress-process.t
 import type { Engine } from '../../../src/io/engine.ts'
 import { bridgeDevice, bridgeMac, tapDevice } from '../../../src/model/network.ts'
 import type { OverlayNetwork } from '../../../src/routing/network-table.ts'
+import type { RouteTable } from '../../../src/routing/route-table.ts'
 import { productVersion } from '../../../src/runtime/paths.ts'
 import { systemClock } from '../../../src/runtime/system-clock.ts'
 import type { IngressCounts } from '../../../src/wire/ingress-counts.ts'
@@ -108,6 +109,7 @@ export class OverlayNode {
   async configure(
     networks: readonly OverlayNetwork[],
     others: readonly OverlayNode[],
+    ports: Pick<RouteTable, 'listeners' | 'localTasks'> = { listeners: [], localTasks: [] },
   ): Promise<void> {
     const header = { version: ++this.#version, self: this.identity.nodeId }
     const peers = others.map(({ identity, address }) => ({
@@ -115,7 +117,7 @@ export class OverlayNode {
       address: `${address}:${dataPathPort}`,
     }))
     this.send({ kind: 'networks', table: { ...header, networks } })
-    this.send({ kind: 'routes', table: { ...header, peers, listeners: [], localTasks: [] } })
+    this.send({ kind: 'routes', table: { ...header, peers, ...ports } })
     await eventually(() => assert.ok(this.#applied >= header.version, 'the tables are applied'))
   }
 

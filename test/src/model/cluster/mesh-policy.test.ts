@@ -116,6 +116,12 @@ test('two nodes may have the same name, and each has the role it was admitted wi
   assert.equal(meshPolicy.roleOf(catalog, idOf('unknown')), null)
 })
 
+const plantedSecret = {
+  Spec: { Name: 'key', Data: 'planted-secret-data' },
+  NameID: 'key',
+  Revision: 1,
+}
+
 /** A cluster with a marker string in every place that a worker must not see. */
 function createCluster(): { readonly cluster: FakeCluster; readonly catalog: CatalogReader } {
   const cluster = new FakeCluster()
@@ -128,7 +134,7 @@ function createCluster(): { readonly cluster: FakeCluster; readonly catalog: Cat
     TaskTemplate: { ContainerSpec: { Image: 'planted-image', Env: ['KEY=planted-env'] } },
     EndpointSpec: { Ports: [{ TargetPort: 80, PublishedPort: 8080 }] },
   })
-  const hidden = { kind: 'secret', id: 's1', claims: [], body: { Data: 'planted-secret-data' } }
+  const hidden = { kind: 'secret', id: 's1', claims: [], body: plantedSecret }
   cluster.apply([{ kind: 'create', object: hidden }])
   cluster.converge()
   cluster.addService('waiting', {
@@ -188,7 +194,7 @@ test('the catalog feed sends no secret to a worker, in the snapshot or in deltas
   assert.ok(Buffer.concat(frames).includes('planted-own-label'), 'the node of the worker is sent')
 
   const { index } = cluster.catalog
-  const hidden = { kind: 'secret', id: 's2', claims: [], body: { Data: 'planted-secret-data' } }
+  const hidden = { kind: 'secret', id: 's2', claims: [], body: plantedSecret }
   cluster.apply([{ kind: 'create', object: hidden }])
   cluster.addNode('n3', { labels: { note: 'planted-node-label' } })
   watchers[0]?.({
