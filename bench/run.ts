@@ -15,6 +15,7 @@ import { measureLostDaemon, measureLostNode, measureSilentNode } from './lost-no
 import { measureOpenLoop } from './open-loop.ts'
 import { measureOverlay } from './overlay.ts'
 import { measureProposals } from './proposals.ts'
+import { measureStack } from './stack.ts'
 
 type BenchOptions = Omit<BenchArguments, 'names'>
 
@@ -31,6 +32,7 @@ const benchmarks: Readonly<Record<string, (options: BenchOptions) => Promise<Res
   'open-loop': (options) => measureOpenLoop({ rounds: 7, seconds: 2, warmSeconds: 5, ...options }),
   'idle-connections': (options) => measureIdleConnections({ rounds: 7, ...options }),
   overlay: (options) => measureOverlay({ rounds: 5, seconds: 2, warmSeconds: 2, ...options }),
+  stack: (options) => measureStack({ rounds: 5, ...options }),
 }
 
 const { names, ...options } = readArguments()

@@ -3,7 +3,7 @@ import { mkdtempSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { dockerUnavailable } from './docker-engine.ts'
-import { LanEngine } from './lan-engine.ts'
+import { LanEngine, type EngineKind } from './lan-engine.ts'
 import { Lan, namespacesUnavailable, type LanHost } from '../namespaces.ts'
 import { SwarmApi } from './swarm-api.ts'
 
@@ -79,6 +79,7 @@ interface EngineOptions {
   readonly address: string
   readonly host: LanHost
   readonly dir: string
+  readonly kind?: EngineKind
 }
 
 /** One Docker engine of the swarm, with an API client. */
