@@ -41,8 +41,10 @@ export async function measureStack({ rounds }: { readonly rounds: number }): Pro
   const sandbox = scope.use(new Sandbox())
   const engines = await startEngines(scope, sandbox.folder)
   const cluster = scope.use(new DaemonCluster(block, { runtime: 'docker' }))
-  for (const { host, socket } of engines)
-    await cluster.startNode('manager', { prefix: host.prefix, dockerSocket: socket })
+  for (const [at, { host, socket }] of engines.entries()) {
+    const role = at === 0 ? 'manager' : 'worker'
+    await cluster.startNode(role, { prefix: host.prefix, dockerSocket: socket })
+  }
   await formSwarm(engines)
   const [[engine], [daemon]] = [engines, cluster.daemons]
   assert.ok(engine && daemon)
@@ -102,7 +104,7 @@ async function formSwarm([first, ...others]: readonly SwarmEngine[]): Promise<vo
   assert.ok(first)
   const at = ({ address }: SwarmEngine) => ['--listen-addr', address, '--advertise-addr', address]
   await first.docker('swarm', 'init', ...at(first))
-  const token = await first.docker('swarm', 'join-token', '-q', 'manager')
+  const token = await first.docker('swarm', 'join-token', '-q', 'worker')
   for (const engine of others)
     await engine.docker('swarm', 'join', ...at(engine), '--token', token, first.address)
 }

@@ -1,4 +1,4 @@
-import { closest } from 'fastest-levenshtein'
+import { closest, distance } from 'fastest-levenshtein'
 
 /** Bounds the cost for hostile input: a comparison takes time in proportion to both lengths. */
 const maxComparedLength = 200
@@ -14,4 +14,11 @@ const truncate = (text: string): string => text.slice(0, maxComparedLength)
 export function closestMatch(input: string, candidates: readonly string[]): string | null {
   const truncated = candidates.map(truncate)
   return candidates[truncated.indexOf(closest(truncate(input), truncated))] ?? null
+}
+
+/** Like `closestMatch`, but null if more than half of `input` would have to change. */
+export function nearMatch(input: string, candidates: readonly string[]): string | null {
+  const match = closestMatch(input, candidates)
+  const text = truncate(input)
+  return match !== null && distance(text, truncate(match)) * 2 <= text.length ? match : null
 }

@@ -1,7 +1,7 @@
 // Shapes describe the values of a Compose file: how each is read, merged over the value of an
 // earlier file, and printed.
 import type { Json } from '../../../mesh/base/json.ts'
-import { closestMatch } from '../../formats/did-you-mean.ts'
+import { nearMatch } from '../../formats/did-you-mean.ts'
 import { reject, type Diagnostics, type SourcePosition } from '../syntax/diagnostics.ts'
 import type { VariableScope } from '../syntax/interpolate.ts'
 import type { PathBase } from '../syntax/paths.ts'
@@ -102,7 +102,8 @@ export function struct<F extends Fields>(fields: F): FullShape<StructOf<F>> {
       readMapping(value, scope, (key, entry) => {
         if (key.startsWith('x-')) return null
         if (Object.hasOwn(fields, key)) return entry.kind === 'null' ? null : shapeOf(key)
-        reject(entry.at, `unknown key; did you mean ${closestMatch(key, Object.keys(fields))}?`)
+        const match = nearMatch(key, Object.keys(fields))
+        reject(entry.at, match === null ? 'unknown key' : `unknown key; did you mean ${match}?`)
       }) as StructOf<F>,
     merge: (earlier, later, scope) => mergeMappings(earlier, later, scope, shapeOf) as StructOf<F>,
     print: (value) => printMapping(value, (key) => entryOf(fields, key)),

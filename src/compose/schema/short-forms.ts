@@ -9,6 +9,7 @@ import {
   byteSize,
   choice,
   count,
+  environment,
   fileMode,
   flag,
   integer,
@@ -198,13 +199,14 @@ function expandMount(short: string, at: SourcePosition, scope: FileScope): Compo
   if (target === undefined) return { type: 'volume', target: source, volume: {} }
   const options = flags.split(',')
   const common = { source, target, read_only: options.findLast((o) => /^r[ow]$/.test(o)) === 'ro' }
-  if (!/^[./~]/.test(source))
-    return { ...common, type: 'volume', volume: { nocopy: options.includes('nocopy') } }
   const propagation = propagations.find((each) => options.includes(each))
   const selinux = options.find((each) => /^z$/i.test(each))
-  if (selinux) scope.diagnostics.warn(at, `ignored: the option ${selinux}, which relabels files`)
+  if (selinux && /^[./~]/.test(source))
+    scope.diagnostics.warn(at, `ignored: the option ${selinux}, which relabels files`)
   const bind = { ...(propagation && { propagation }), ...(selinux && { selinux }) }
-  return { ...common, type: 'bind', bind }
+  if (/^[./~]/.test(source)) return { ...common, type: 'bind', bind }
+  const volume = { nocopy: options.includes('nocopy') }
+  return { ...common, type: 'volume', volume, ...((propagation || selinux) && { bind }) }
 }
 
 const mount = withShortForm(longMount, expandMount)
@@ -361,6 +363,12 @@ export const attachments = namesOrDictionary<ShapeValue<typeof attachment>>({
   print: (entry) => (Object.keys(entry).length === 0 ? null : attachment.print(entry)),
 })
 
+/** A name alone takes its value from the project's variables, or else is left out. */
+const buildArguments = (value: YamlValue, scope: FileScope): JsonObject =>
+  Object.fromEntries(
+    Object.entries(environment.read(value, scope)).filter(([, each]) => each !== null),
+  )
+
 /** `build`, which is only printed. */
 export const build: Shape<JsonObject> = {
   read(value, scope) {
@@ -372,7 +380,7 @@ export const build: Shape<JsonObject> = {
       ...(long['dockerfile_inline'] === undefined && { dockerfile: 'Dockerfile' }),
       ...long,
       context: /^\w+(?::\/\/|@)/.test(context) ? context : resolvePath(context, scope),
-      ...(args && { args: pairs.read(args, scope) }),
+      ...(args && { args: buildArguments(args, scope) }),
     }
   },
 }

@@ -8,6 +8,7 @@ import type { ComposeGrant, ComposeMount } from '../schema/short-forms.ts'
 import { reject, type Diagnostics } from '../syntax/diagnostics.ts'
 import { cleanPath } from '../syntax/paths.ts'
 import { parseByteSize } from '../../formats/units.ts'
+import { environmentTemplates } from './swarm-limits.ts'
 
 /** The label that names the stack of a service, container, network, volume, secret or config. */
 export const namespaceLabel = 'com.docker.stack.namespace'
@@ -63,9 +64,7 @@ export function toContainerSpec(
     Command: service.entrypoint,
     Args: service.command,
     Hostname: service.hostname,
-    Env: Object.entries(service.environment ?? {})
-      .map(([name, value]) => (value === null ? name : `${name}=${value}`))
-      .sort(),
+    Env: environmentTemplates(service, project, diagnostics).sort(),
     Dir: service.working_dir,
     User: service.user,
     Groups: service.group_add,

@@ -108,6 +108,11 @@ function isToBeCreated(
     return false
   }
   const current = named.find(({ Scope }) => Scope === 'swarm')
+  if (current === undefined && named.length > 0)
+    diagnostics.error(
+      at,
+      `this node has a local network named ${name}, as \`docker compose up\` creates; run \`docker network rm ${name}\` there, or give this one another name`,
+    )
   if (current === undefined) return true
   const subnets = current.IPAM?.Config?.map(({ Subnet }) => Subnet) ?? []
   const isSame =

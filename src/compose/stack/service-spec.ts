@@ -26,6 +26,7 @@ import { portsInRange } from '../schema/short-forms.ts'
 import { reject, type Diagnostics, type SourcePosition } from '../syntax/diagnostics.ts'
 import { resolvePath } from '../syntax/paths.ts'
 import { compact, plainMap, sortedBy, toContainerSpec, withNamespace } from './container-spec.ts'
+import { clusterName, serviceName } from './swarm-limits.ts'
 
 /** The label with a service's image as the file names it, without the digest. */
 export const imageLabel = 'com.docker.stack.image'
@@ -54,7 +55,10 @@ export function toServiceSpec(
   const { project, diagnostics } = context
   const service = project.isSwarmCompatible ? withoutExtraKeys(written, diagnostics) : written
   const { deploy = {}, image } = service
-  if (!image) reject(positionOf(service), 'needs an image that the nodes can pull')
+  if (!image) {
+    const remedy = service.build ? '; add the key image, and run `docker compose build --push`' : ''
+    reject(positionOf(service), `needs an image that the nodes can pull${remedy}`)
+  }
   const Mode = toMode(service, isAwaited)
   const isJob = Mode.ReplicatedJob !== undefined || Mode.GlobalJob !== undefined
   if (isJob && deploy.update_config !== undefined)
@@ -62,7 +66,7 @@ export function toServiceSpec(
   const ports = toPorts(service)
   const { privileges, labels } = toContainerOptions(service, context)
   const spec = compact<ServiceSpec>({
-    Name: `${project.name}_${key}`,
+    Name: serviceName(project, key),
     Labels: withNamespace(project, {
       ...labels,
       ...ports.labels,
@@ -233,7 +237,7 @@ function toAttachments(
 ): NetworkAttachmentConfig[] {
   const attachments = networkKeysOf(service).map((network) => {
     const { aliases = [], driver_opts } = entryOf(service.networks, network) ?? {}
-    const Target = entryOf(project.networks, network)?.name ?? network
+    const Target = clusterName(entryOf(project.networks, network)?.name ?? network)
     const Aliases = predefinedNetworks.includes(Target) ? aliases : [...aliases, key]
     return compact<NetworkAttachmentConfig>({ Target, Aliases, DriverOpts: plainMap(driver_opts) })
   })
@@ -318,17 +322,11 @@ function checkSpec(spec: ServiceSpec, service: ComposeService, diagnostics: Diag
   const check = (at: SourcePosition, problem: string | null): void => {
     if (problem !== null) diagnostics.error(at, problem)
   }
-  const { deploy = {}, environment = {} } = service
+  const { deploy = {} } = service
   const { placement = {}, labels = {} } = deploy
   check(positionOf(service), validateServiceName(spec.Name))
   check(positionOf(service, 'image'), validateImageReference(service.image ?? ''))
   check(positionOf(service, 'hostname'), validateTemplate(service.hostname ?? ''))
-  for (const [name, value] of Object.entries(environment)) {
-    const at = positionOf(service.environment ?? service, name)
-    const problem = `the value of ${name} is not a valid template; write {{"{{"}} for two braces`
-    if (validateTemplate(value ?? '') !== null)
-      check(at.line > 0 ? at : positionOf(service), problem)
-  }
   for (const constraint of placement.constraints ?? [])
     check(positionOf(placement, 'constraints'), validateConstraint(constraint))
   for (const { label, text, kind } of parseMeshLabels(spec.Labels ?? {}).problems) {

@@ -7,11 +7,13 @@ import {
   type DataKind,
   type DataSpec,
 } from '../../model/secrets/data-object.ts'
+import { validateServiceName } from '../../model/service.ts'
 import { usedKeys, type ComposeProject } from '../project.ts'
 import { entryOf, positionOf } from '../schema/shape.ts'
 import { Diagnostics, reject, type SourcePosition } from '../syntax/diagnostics.ts'
 import { compact, plainMap, withNamespace } from './container-spec.ts'
 import { predefinedNetworks, toServiceSpec, type ConversionContext } from './service-spec.ts'
+import { checkNames, clusterName, serviceName } from './swarm-limits.ts'
 
 /** The objects that a project defines or needs. */
 export interface Stack {
@@ -66,17 +68,29 @@ export function toStack(context: ConversionContext): Stack | null {
       .filter(({ condition }) => condition === 'service_completed_successfully')
       .map(({ service }) => service),
   )
-  const networks = [...usedKeys(services, 'networks')].sort().flatMap((key) => {
-    const network = entryOf(project.networks, key)
-    return (network && diagnostics.attempt(() => toNetwork(network, context))) ?? []
-  })
+  const usedNetworks = [...usedKeys(services, 'networks')]
+    .sort()
+    .flatMap((key) => entryOf(project.networks, key) ?? [])
+  const networks = usedNetworks.flatMap(
+    (network) => diagnostics.attempt(() => toNetwork(network, context)) ?? [],
+  )
+  checkNames(
+    'network',
+    usedNetworks.map((network) => ({ name: network.name, at: positionOf(network) })),
+    diagnostics,
+  )
+  checkNames(
+    'service',
+    services.map(([key, each]) => ({ name: `${project.name}_${key}`, at: positionOf(each) })),
+    diagnostics,
+  )
   const stack: Stack = {
     name: project.name,
     networks: [...new Map(networks.map((network) => [network.name, network])).values()],
     data: dataKinds.flatMap((kind) => toDataObjects(kind, context)),
     services: [...dependencies].flatMap(([key, own]) => {
       const service = entryOf(project.services, key) ?? {}
-      const isAwaited = awaited.has(`${project.name}_${key}`)
+      const isAwaited = awaited.has(serviceName(project, key))
       const spec = diagnostics.attempt(() => toServiceSpec(key, service, isAwaited, context))
       return spec === undefined ? [] : [{ spec, dependencies: own, at: positionOf(service) }]
     }),
@@ -107,7 +121,7 @@ function orderServices(
       }
       visit(other, [...path, other])
       return [
-        { service: `${project.name}_${other}`, condition, isRequired: entry.required ?? true },
+        { service: serviceName(project, other), condition, isRequired: entry.required ?? true },
       ]
     })
     ordered.set(key, dependencies)
@@ -120,9 +134,12 @@ function toNetwork(
   network: ComposeProject['networks'][string],
   { project, diagnostics }: ConversionContext,
 ): StackNetwork {
-  const { name, driver, ipam } = network
+  const { driver, ipam } = network
+  const name = clusterName(network.name)
   const at = positionOf(network)
   if (network.external || predefinedNetworks.includes(name)) return { name, spec: null, at }
+  const problem = validateServiceName(name)
+  if (problem !== null) reject(at, problem)
   if (driver === 'bridge')
     diagnostics.warn(
       positionOf(network, 'driver'),

@@ -122,7 +122,11 @@ privileged: true`
     ['deploy:\n  labels: {mesh.drian: 1s}', '', /^1\.yml:5: .*did you mean mesh\.drain/],
     ['deploy:\n  placement: {constraints: [x]}', '', /^1\.yml:5: .*must be key==value/],
     ['deploy: {mode: global, replicas: 2}', '', /^1\.yml:4: services\.a\.deploy\.replicas: /],
-    ['environment: {P: "{{hidden"}', '', /^1\.yml:4: services\.a\.environment\.P: (?!.*hidden)/],
+    [
+      'environment: {P: "{{.Task.hidden"}',
+      '',
+      /^1\.yml:4: services\.a\.environment\.P: (?!.*hidden)/,
+    ],
     ['secrets: [s]', 'secrets: {s: {content: ""}}', /^1\.yml:5: secrets\.s: has 0 bytes/],
     ['secrets: [s]', 'secrets: {s: {environment: E}}', /^1\.yml:5: .*E is not set/],
     ['', '  b: {build: .}', /^1\.yml:5: services\.b: needs an image/],
@@ -181,6 +185,12 @@ describe('the plan', () => {
       'create network s_default',
       'create service s_a',
     ])
+  })
+
+  test('reports a local network that has the name of one to create', () => {
+    const networks = [{ Id: 'local', Name: 's_default', Scope: 'local' }]
+    const { messages } = plan(withService(''), { networks })
+    assertMessages(messages, /a local network named s_default.*docker network rm s_default/)
   })
 
   test('leaves an unchanged service alone, also one whose update is paused', () => {
