@@ -104,7 +104,7 @@ const longPort = requiring(
     mode: choice('ingress', 'host'),
     host_ip: text,
     target: count,
-    published: { read: scalarText.read } as Shape<string>,
+    published: { ...scalarText, print: (range: string) => range || undefined },
     protocol: choice('tcp', 'udp', 'sctp'),
     app_protocol: text,
   }),
@@ -184,7 +184,7 @@ const longMount = requiring(
       selinux: ignored('the mounts of a service cannot be relabelled', text),
     }),
     volume: struct({ nocopy: flag, subpath: text, labels: pairs }),
-    tmpfs: struct({ size: byteSize, mode: { read: fileMode.read } as Shape<number> }),
+    tmpfs: struct({ size: byteSize, mode: { ...fileMode, print: (mode: number) => mode } }),
     image: anything,
   }),
 )
@@ -281,26 +281,27 @@ export const deviceRequest = withShortForm(
   (short, at) => (short === 'all' ? { count: -1 } : reject(at, 'must be all, or a list')),
 )
 
+const hostEntry = (name: string, address: string, at: SourcePosition): string => {
+  const bare = address.replace(/^\[(.*)\]$/, '$1')
+  if (name === '' || (bare !== 'host-gateway' && canonicalIp(bare) === null))
+    reject(at, 'expected HOST=ADDRESS, with an IP address or host-gateway')
+  return `${name}=${bare}`
+}
+
 function readHostEntries(value: YamlValue, scope: FileScope): string[] {
-  const entry = (name: string, address: string, at: SourcePosition): string => {
-    const bare = address.replace(/^\[(.*)\]$/, '$1')
-    if (name === '' || (bare !== 'host-gateway' && canonicalIp(bare) === null))
-      reject(at, 'expected HOST=ADDRESS, with an IP address or host-gateway')
-    return `${name}=${bare}`
-  }
   if (value.kind === 'mapping') {
     return [...value.entries]
       .sort(([left], [right]) => (`${left}:` < `${right}:` ? -1 : 1))
       .flatMap(([name, addresses]) =>
         (addresses.kind === 'list' ? addresses.items : [addresses]).map((address) =>
-          entry(name, text.read(address, scope), address.at),
+          hostEntry(name, text.read(address, scope), address.at),
         ),
       )
   }
   if (value.kind !== 'list') reject(value.at, 'must be a list or a mapping')
   return value.items.map((item) => {
     const [, name = '', address = ''] = /^([^=:]*)[=:](.*)$/.exec(text.read(item, scope)) ?? []
-    return entry(name, address.trim(), item.at)
+    return hostEntry(name, address.trim(), item.at)
   })
 }
 

@@ -22,10 +22,11 @@ export const withNamespace = (
   [namespaceLabel]: project.name,
 })
 
+const isSet = (value: unknown): boolean =>
+  value !== undefined && value !== '' && !(Array.isArray(value) && value.length === 0)
+
 /** Omits the fields that are undefined, an empty string or an empty list. */
 export function compact<T extends object>(fields: { [Key in keyof T]: T[Key] | undefined }): T {
-  const isSet = (value: unknown): boolean =>
-    value !== undefined && value !== '' && !(Array.isArray(value) && value.length === 0)
   return Object.fromEntries(Object.entries(fields).filter(([, value]) => isSet(value))) as T
 }
 

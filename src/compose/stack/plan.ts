@@ -127,20 +127,21 @@ function isToBeCreated(
   return false
 }
 
+const ingressPortsOf = ({ EndpointSpec }: ServiceSpec): string[] =>
+  (EndpointSpec?.Ports ?? [])
+    .filter(({ PublishedPort, PublishMode }) => PublishedPort && PublishMode !== 'host')
+    .map(({ PublishedPort, Protocol }) => `${PublishedPort}/${Protocol || 'tcp'}`)
+
 function checkPorts(
   stack: Stack,
   others: readonly DeployedService[],
   diagnostics: Diagnostics,
 ): void {
-  const portsOf = ({ EndpointSpec }: ServiceSpec): string[] =>
-    (EndpointSpec?.Ports ?? [])
-      .filter(({ PublishedPort, PublishMode }) => PublishedPort && PublishMode !== 'host')
-      .map(({ PublishedPort, Protocol }) => `${PublishedPort}/${Protocol || 'tcp'}`)
   const holders = new Map(
-    others.flatMap(({ Spec }) => portsOf(Spec).map((port) => [port, Spec.Name])),
+    others.flatMap(({ Spec }) => ingressPortsOf(Spec).map((port) => [port, Spec.Name])),
   )
   for (const { spec, at } of stack.services) {
-    for (const port of portsOf(spec)) {
+    for (const port of ingressPortsOf(spec)) {
       const holder = holders.getOrInsert(port, spec.Name)
       if (holder !== spec.Name)
         diagnostics.error(at, `port ${port} is already published by ${holder}`)

@@ -57,7 +57,7 @@ export class LiveLines {
     this.#io = io
   }
 
-  draw(lines: readonly string[]): void {
+  render(lines: readonly string[]): void {
     const width = Math.max(20, this.#io.columns - 1)
     const text = lines.map((line) => `${truncate(line, width)}\x1b[K\n`).join('')
     if (text === this.#lastText) return
@@ -87,7 +87,7 @@ class BarsView extends LiveLines implements ProgressView {
     const { running, desired, tasks } = progress
     const visible = tasks.slice(0, maxBars)
     const width = Math.max(0, ...visible.map((task) => taskName(task).length))
-    this.draw([
+    this.render([
       `overall progress: ${running} out of ${desired} tasks`,
       ...visible.map((task) => barLine(task, width, nodes)),
     ])

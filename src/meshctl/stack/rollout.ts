@@ -218,7 +218,7 @@ class Rollout {
         entries.length > maxLiveLines ? entries.filter(({ state }) => !state?.isDone) : entries
       const lineOf = (entry: Entry) =>
         `${entry.step.spec.Name.padEnd(width)}  ${this.#textOf(entry)}`
-      return this.#live.draw(visible.slice(0, maxLiveLines).map(lineOf))
+      return this.#live.render(visible.slice(0, maxLiveLines).map(lineOf))
     }
     for (const entry of entries) {
       const text = this.#textOf(entry)

@@ -13,8 +13,8 @@ const nginx: ImageContents = {
 /** Like the entrypoint of the public image, it creates the database with the password in a file. */
 const postgresEntrypoint = `#!/bin/sh -e
 if [ "$(id -u)" = 0 ]; then
-  chown nobody "$PGDATA" && chmod 700 "$PGDATA"
-  exec su -p nobody -c "exec $0"
+  chown postgres "$PGDATA" && chmod 700 "$PGDATA"
+  exec su -p postgres -c "exec $0"
 fi
 if [ ! -f "$PGDATA/PG_VERSION" ]; then
   initdb --no-sync --no-locale -U postgres -A md5 --pwfile "$POSTGRES_PASSWORD_FILE"
@@ -39,7 +39,10 @@ function postgres(): ImageContents {
       '/usr/share/zoneinfo/UTC',
       '/usr/lib/*/perl-base',
     ]),
-    files: { '/entrypoint.sh': postgresEntrypoint },
+    files: {
+      '/entrypoint.sh': postgresEntrypoint,
+      '/etc/passwd': 'root:x:0:0::/:/bin/sh\npostgres:x:999:65534::/:/bin/sh\n',
+    },
     changes: [
       `ENV PATH=${root}/bin:/usr/bin:/bin PGDATA=/var/lib/postgresql/data`,
       'CMD ["/entrypoint.sh"]',

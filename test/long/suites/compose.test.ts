@@ -5,7 +5,7 @@ import { mkdirSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from 'nod
 import { tmpdir } from 'node:os'
 import { dirname, join } from 'node:path'
 import { test } from 'node:test'
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { loadProject } from '../../../src/compose/load.ts'
 import { printProject } from '../../../src/compose/project.ts'
 import { Diagnostics, formatDiagnostic } from '../../../src/compose/syntax/diagnostics.ts'

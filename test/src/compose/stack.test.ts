@@ -141,45 +141,53 @@ privileged: true`
   }
 })
 
+/** The service as the API returns it after `docker stack deploy` and a forced update. */
+function deployed(keys: string, extra: object = {}) {
+  const { TaskTemplate: task, ...spec } = specOf(
+    load(withService(keys, 'secrets: {s: {external: true}}')),
+  )
+  const Secrets = task.ContainerSpec.Secrets?.map((each) => ({ ...each, SecretID: 'v1' })) ?? []
+  const ContainerSpec = {
+    ...task.ContainerSpec,
+    Secrets,
+    Isolation: 'default',
+    Privileges: { NoNewPrivileges: false },
+  }
+  const TaskTemplate = {
+    ...task,
+    ContainerSpec,
+    Runtime: 'container',
+    ForceUpdate: 2,
+    Networks: [{ Target: 'n1', Aliases: ['a'] }],
+  }
+  return { ID: 'a1', Spec: { ...spec, TaskTemplate } satisfies ServiceSpec, ...extra }
+}
+
+const keysWith = (word: string) =>
+  `environment: [P=${word}]\ncommand: ${word}\nlabels: [l=${word}]\nhealthcheck: {test: ${word}, interval: ${word.length}s}`
+
+const networks = [{ Id: 'n1', Name: 's_default', Scope: 'swarm' }]
+
+function plan(file: string, state: Partial<DeployedState>, prunes = false) {
+  const diagnostics = new Diagnostics()
+  const result = planDeployment(
+    stackOf(load(file)),
+    { services: [], networks, data: [], ...state },
+    { prunes },
+    diagnostics,
+  )
+  const messages = [...diagnostics.errors, ...diagnostics.warnings].map((each) =>
+    formatDiagnostic(each, '/p'),
+  )
+  return { ...result, lines: describePlan(result, { prunes }), messages }
+}
+
+const linesFor = (labels: string, State: string) => {
+  const keys = `deploy: {mode: replicated-job, labels: {${labels}}}`
+  return plan(withService(keys), { services: [deployed(keys, { JobStatus: { State } })] }).lines
+}
+
 describe('the plan', () => {
-  const networks = [{ Id: 'n1', Name: 's_default', Scope: 'swarm' }]
-
-  /** The service as the API returns it after `docker stack deploy` and a forced update. */
-  function deployed(keys: string, extra: object = {}) {
-    const { TaskTemplate: task, ...spec } = specOf(
-      load(withService(keys, 'secrets: {s: {external: true}}')),
-    )
-    const Secrets = task.ContainerSpec.Secrets?.map((each) => ({ ...each, SecretID: 'v1' })) ?? []
-    const ContainerSpec = {
-      ...task.ContainerSpec,
-      Secrets,
-      Isolation: 'default',
-      Privileges: { NoNewPrivileges: false },
-    }
-    const TaskTemplate = {
-      ...task,
-      ContainerSpec,
-      Runtime: 'container',
-      ForceUpdate: 2,
-      Networks: [{ Target: 'n1', Aliases: ['a'] }],
-    }
-    return { ID: 'a1', Spec: { ...spec, TaskTemplate } satisfies ServiceSpec, ...extra }
-  }
-
-  function plan(file: string, state: Partial<DeployedState>, prunes = false) {
-    const diagnostics = new Diagnostics()
-    const result = planDeployment(
-      stackOf(load(file)),
-      { services: [], networks, data: [], ...state },
-      { prunes },
-      diagnostics,
-    )
-    const messages = [...diagnostics.errors, ...diagnostics.warnings].map((each) =>
-      formatDiagnostic(each, '/p'),
-    )
-    return { ...result, lines: describePlan(result, { prunes }), messages }
-  }
-
   test('creates what is missing', () => {
     assert.deepEqual(plan(withService(''), { networks: [] }).lines, [
       'create network s_default',
@@ -199,10 +207,6 @@ describe('the plan', () => {
   })
 
   test('runs an unchanged job again only if it failed and has no schedule', () => {
-    const linesFor = (labels: string, State: string) => {
-      const keys = `deploy: {mode: replicated-job, labels: {${labels}}}`
-      return plan(withService(keys), { services: [deployed(keys, { JobStatus: { State } })] }).lines
-    }
     assert.deepEqual(linesFor('', 'completed'), [])
     assert.deepEqual(linesFor('', 'failed'), ['rerun job s_a'])
     assert.deepEqual(linesFor('mesh.schedule: "0 * * * *"', 'failed'), [])
@@ -243,10 +247,8 @@ describe('the plan', () => {
   })
 
   test('shows no value that could be a password', () => {
-    const keys = (word: string) =>
-      `environment: [P=${word}]\ncommand: ${word}\nlabels: [l=${word}]\nhealthcheck: {test: ${word}, interval: ${word.length}s}`
     assert.deepEqual(
-      plan(withService(keys('secret')), { services: [deployed(keys('old'))] }).lines,
+      plan(withService(keysWith('secret')), { services: [deployed(keysWith('old'))] }).lines,
       [
         'update service s_a',
         '  ~ Args',

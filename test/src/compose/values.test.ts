@@ -2,7 +2,7 @@ import assert from 'node:assert/strict'
 import { readFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { describe, test } from 'node:test'
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { printProject } from '../../../src/compose/project.ts'
 import { serviceFields } from '../../../src/compose/schema/compose-file.ts'
 import type { Shape } from '../../../src/compose/schema/shape.ts'
@@ -115,12 +115,12 @@ describe('YAML', () => {
   })
 })
 
-describe('ports', () => {
-  const portsOf = (port: string) =>
-    specOf(read(`ports: ["${port}"]`)).EndpointSpec?.Ports?.map(
-      (each) => `${each.PublishedPort}:${each.TargetPort}/${each.Protocol}`,
-    )
+const portsOf = (port: string) =>
+  specOf(read(`ports: ["${port}"]`)).EndpointSpec?.Ports?.map(
+    (each) => `${each.PublishedPort}:${each.TargetPort}/${each.Protocol}`,
+  )
 
+describe('ports', () => {
   test('ranges', () => {
     assert.deepEqual(portsOf('8000-8001:80-81/udp'), ['8000:80/udp', '8001:81/udp'])
     assert.deepEqual(portsOf('8000-8002:80'), ['8000:80/tcp', '8001:80/tcp', '8002:80/tcp'])

@@ -5,8 +5,12 @@ import { assertMessages, load, serviceOf, withService, type CaseOptions } from '
 
 const swarm = { isSwarmCompatible: true }
 
+const readValue = (text: string, options: CaseOptions) =>
+  load(withService(`user: '${text}'`), options)
+
+const labelsOf = (text: string) => serviceOf(load(withService(text), { env: { X: 'x' } }))['labels']
+
 describe('interpolation', () => {
-  const read = (text: string, options: CaseOptions) => load(withService(`user: '${text}'`), options)
   // The text, the variables, Compose's result, and that of docker stack if it has another.
   const cases: [string, Record<string, string>, string, string?][] = [
     ['5$ each ^a$', {}, '5$ each ^a$'],
@@ -27,31 +31,32 @@ describe('interpolation', () => {
   ]
   for (const [text, env, expected, inSwarm] of cases) {
     test(`${text} with ${JSON.stringify(env)}`, () => {
-      const loaded = read(text, { env })
+      const loaded = readValue(text, { env })
       assert.equal(serviceOf(loaded)['user'], expected)
       const warning = /^1\.yml:4: services\.a\.user: docker stack substitutes/
       assertMessages(loaded.warnings(), ...(inSwarm === undefined ? [] : [warning]))
-      assert.equal(serviceOf(read(text, { env, ...swarm }))['user'], inSwarm ?? expected)
+      assert.equal(serviceOf(readValue(text, { env, ...swarm }))['user'], inSwarm ?? expected)
     })
   }
 
   test('a required variable and a malformed expression are errors', () => {
     assertMessages(
-      read('${A:?must-be-set}', {}).errors(),
+      readValue('${A:?must-be-set}', {}).errors(),
       /^1\.yml:4: .* A has no value: must-be-set$/,
     )
-    assertMessages(read('${A', {}).errors(), /is not closed/)
-    assertMessages(read('${A/x/y}', {}).errors(), /expected \$\{NAME\}/)
-    assertMessages(read(`${'${A:-'.repeat(50)}${'}'.repeat(50)}`, {}).errors(), /nested more than/)
+    assertMessages(readValue('${A', {}).errors(), /is not closed/)
+    assertMessages(readValue('${A/x/y}', {}).errors(), /expected \$\{NAME\}/)
+    assertMessages(
+      readValue(`${'${A:-'.repeat(50)}${'}'.repeat(50)}`, {}).errors(),
+      /nested more than/,
+    )
   })
 
   test('an unset variable gets a warning, also in a default', () => {
-    assertMessages(read('${A:-$2y$05$abc}', {}).warnings(), /abc is not set/, /differently/)
+    assertMessages(readValue('${A:-$2y$05$abc}', {}).warnings(), /abc is not set/, /differently/)
   })
 
   test('keys are not interpolated, except in a list', () => {
-    const labelsOf = (text: string) =>
-      serviceOf(load(withService(text), { env: { X: 'x' } }))['labels']
     assert.deepEqual(labelsOf('labels:\n  a.${X}: v'), { 'a.${X}': 'v' })
     assert.deepEqual(labelsOf('labels:\n  - a.${X}=v'), { 'a.x': 'v' })
   })
@@ -59,11 +64,14 @@ describe('interpolation', () => {
   test('.env is that of the first file, below the shell, and is not read for docker stack', () => {
     const others = { '.env': 'A=file\nB=file\nnot a line\n', 'other.env': 'A=other' }
     const options = { others, env: { B: 'shell' } }
-    const loaded = read('$A $B', options)
+    const loaded = readValue('$A $B', options)
     assert.equal(serviceOf(loaded)['user'], 'file shell')
     assertMessages(loaded.warnings(), /^\.env: .*does not read/, /^\.env:3: .*skipped/)
-    assert.equal(serviceOf(read('$A $B', { ...options, ...swarm }))['user'], ' shell')
-    assert.equal(serviceOf(read('$A', { others, envFiles: ['../p/other.env'] }))['user'], 'other')
+    assert.equal(serviceOf(readValue('$A $B', { ...options, ...swarm }))['user'], ' shell')
+    assert.equal(
+      serviceOf(readValue('$A', { others, envFiles: ['../p/other.env'] }))['user'],
+      'other',
+    )
   })
 
   test('the project has the given name, or else that of the file or of its folder', () => {
@@ -74,9 +82,10 @@ describe('interpolation', () => {
   })
 })
 
+const readVariables = (text: string, options: CaseOptions = {}, keys = 'env_file: e') =>
+  load(withService(keys), { ...options, others: { e: text, ...options.others } })
+
 describe('env files', () => {
-  const read = (text: string, options: CaseOptions = {}, keys = 'env_file: e') =>
-    load(withService(keys), { ...options, others: { e: text, ...options.others } })
   const cases: [string, Record<string, string>, Record<string, string>?][] = [
     ['A="x y" # c', { A: 'x y' }, { A: '"x y" # c' }],
     ['\uFEFF# c\r\n\r\n  A=x#y\r\n', { A: 'x#y' }],
@@ -91,27 +100,31 @@ describe('env files', () => {
   ]
   for (const [text, expected, inSwarm] of cases) {
     test(JSON.stringify(text), () => {
-      const loaded = read(text)
+      const loaded = readVariables(text)
       assert.deepEqual(serviceOf(loaded)['environment'], expected)
       assertMessages(
         loaded.warnings(),
         ...(inSwarm === undefined ? [] : [/^e:\d: [AB]: .*as written/]),
       )
       assert.doesNotMatch(loaded.warnings().join(), /sword/)
-      assert.deepEqual(serviceOf(read(text, swarm))['environment'], inSwarm ?? expected)
+      assert.deepEqual(serviceOf(readVariables(text, swarm))['environment'], inSwarm ?? expected)
     })
   }
 
   test('a line that only docker stack accepts keeps its meaning', () => {
-    const loaded = read('A="open\nB=${')
+    const loaded = readVariables('A="open\nB=${')
     assert.deepEqual(serviceOf(loaded)['environment'], { A: '"open', B: '${' })
     assertMessages(loaded.warnings(), /^e:1: A: Compose rejects/, /^e:2: B: Compose rejects/)
-    assertMessages(read('A=1\nnot a line').errors(), /^e:2: expected NAME=value/)
+    assertMessages(readVariables('A=1\nnot a line').errors(), /^e:2: expected NAME=value/)
   })
 
   test("a value refers to the shell's variable, then the service's, then that of an earlier file", () => {
     const options = { others: { first: 'A=1\nC=2' }, env: { C: 'shell' } }
-    const loaded = read('B=$A $C $D', options, 'env_file: [first, e]\nenvironment: [D=own]')
+    const loaded = readVariables(
+      'B=$A $C $D',
+      options,
+      'env_file: [first, e]\nenvironment: [D=own]',
+    )
     assert.deepEqual(serviceOf(loaded)['environment'], {
       A: '1',
       B: '1 shell own',
@@ -121,30 +134,37 @@ describe('env files', () => {
   })
 
   test('format raw takes values as written, and a name alone from the shell', () => {
-    const loaded = read('A="$x"\nC\nD', { env: { C: 'c' } }, 'env_file: [{path: e, format: raw}]')
+    const loaded = readVariables(
+      'A="$x"\nC\nD',
+      { env: { C: 'c' } },
+      'env_file: [{path: e, format: raw}]',
+    )
     assert.deepEqual(serviceOf(loaded)['environment'], { A: '"$x"', C: 'c' })
     assertMessages(loaded.warnings())
   })
 
   test('a name alone in environment hides the value of the file', () => {
-    assert.deepEqual(serviceOf(read('U=1', {}, 'env_file: e\nenvironment: [U]'))['environment'], {
-      U: null,
-    })
+    assert.deepEqual(
+      serviceOf(readVariables('U=1', {}, 'env_file: e\nenvironment: [U]'))['environment'],
+      {
+        U: null,
+      },
+    )
   })
 
   test("an empty value stays empty, while docker stack takes the shell's", () => {
     const [env, keys] = [{ A: 'shell', B: 'shell' }, 'env_file: e\nenvironment: {B: ""}']
-    const loaded = read('A=', { env }, keys)
+    const loaded = readVariables('A=', { env }, keys)
     assert.deepEqual(serviceOf(loaded)['environment'], { A: '', B: '' })
     assertMessages(loaded.warnings(), /^1\.yml:5: .*A is empty/, /^1\.yml:5: .*B is empty/)
-    assert.deepEqual(serviceOf(read('A=', { env, ...swarm }, keys))['environment'], env)
+    assert.deepEqual(serviceOf(readVariables('A=', { env, ...swarm }, keys))['environment'], env)
   })
 
   test('a missing file is an error unless it is optional', () => {
     assertMessages(
-      read('', {}, 'env_file: gone').errors(),
+      readVariables('', {}, 'env_file: gone').errors(),
       /^1\.yml:4: services\.a\.env_file: cannot read \/p\/gone/,
     )
-    assertMessages(read('', {}, 'env_file: [{path: gone, required: false}]').errors())
+    assertMessages(readVariables('', {}, 'env_file: [{path: gone, required: false}]').errors())
   })
 })

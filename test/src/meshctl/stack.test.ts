@@ -103,9 +103,10 @@ test('a service that is not placed times out, and holds back only those that nee
   )
 })
 
+const config = (input: string, ...flags: string[]) =>
+  meshctl('/none', ['stack', 'config', '-c', '-', ...flags, 's'], { input })
+
 test('the YAML of stack config loads as the same project', async () => {
-  const config = (input: string, ...flags: string[]) =>
-    meshctl('/none', ['stack', 'config', '-c', '-', ...flags, 's'], { input })
   const values = ['0440', '0o17', '1_000', 'yes', '1e3', '22:22', '089', '~', '$$x', '<<']
   const file = `services: {a: {image: i, command: ${JSON.stringify(values)}}}`
   const { out, err } = await config((await config(file)).out, '--format', 'json')
@@ -113,14 +114,15 @@ test('the YAML of stack config loads as the same project', async () => {
   assert.deepEqual(JSON.parse(out).services.a.command, values)
 })
 
+const withMounts = (...targets: string[]) => ({
+  ContainerSpec: { Image: 'i', Mounts: targets.map((Target) => ({ Target })) },
+})
+
 test('an image is named as by the docker CLI, and the order of mounts replaces no task', () => {
   assert.deepEqual(
     ['nginx', 'library/nginx:1', 'library/a/b', 'registry.test:5000/library/a'].map(normalizeImage),
     ['nginx:latest', 'nginx:1', 'library/a/b:latest', 'registry.test:5000/library/a:latest'],
   )
-  const withMounts = (...targets: string[]) => ({
-    ContainerSpec: { Image: 'i', Mounts: targets.map((Target) => ({ Target })) },
-  })
   assert.ok(isSameContainer(withMounts('/a', '/b'), withMounts('/b', '/a')))
   assert.ok(!isSameContainer(withMounts('/a', '/b'), withMounts('/a', '/c')))
 })
