@@ -126,6 +126,10 @@ export interface NodeRecord extends IngressStatus, NetworkStatus {
   readonly secretsError?: string
 }
 
+/** Whether a node reports version 0.2 or earlier, which has no networks, secrets or jobs. */
+export const isOutdated = (record: NodeRecord | undefined): boolean =>
+  record !== undefined && record.secretsError === undefined
+
 /** The part of a node's record that describes its networks. */
 export interface NetworkStatus {
   /** Why the node takes no tasks with overlay networks, with a remedy. Absent if it does. */

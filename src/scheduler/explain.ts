@@ -68,9 +68,10 @@ function hintOf({ filter, reason }: ExplanationLine): string {
         ? 'give the command to run after the image, or start nodes with --runtime docker'
         : 'start nodes with --runtime docker'
     case 'network':
+      if (reason.includes('too old')) return 'upgrade meshd on these nodes'
       return reason.includes(' overlaps ')
         ? 'create the network again with another subnet, or remove that route or network from the node'
-        : 'overlay networks need a current meshd that runs as root, /dev/net/tun, nftables and conntrack'
+        : 'overlay networks need a meshd that runs as root, /dev/net/tun, nftables and conntrack'
     case 'addresses':
       return reason.endsWith('was removed')
         ? 'take the network off the service with meshctl service update --network-rm'

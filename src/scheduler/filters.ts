@@ -3,7 +3,7 @@ import { addressSpaceOf } from '../allocator/address-space.ts'
 import type { Allocator } from '../allocator/allocator.ts'
 import { findLocalOverlap } from '../allocator/subnets.ts'
 import type { NodeView } from '../model/node.ts'
-import { nodeStoppingMessage, type NodeRecord, type Presence } from '../model/observed.ts'
+import { isOutdated, nodeStoppingMessage, type NodeRecord, type Presence } from '../model/observed.ts'
 import { findUnsupportedSetting } from '../model/process-runtime.ts'
 import { referencesOf } from '../model/secrets/data-reference.ts'
 import type { Platform, TaskSpecView } from '../model/task-spec.ts'
@@ -136,8 +136,9 @@ function checkNetworks(
   { node, record, allocator }: Candidate,
   { spec }: TaskRequirements,
 ): string | null {
-  if (spec.overlayIds.length === 0 || node.runtime === 'process' || record === undefined)
-    return null
+  if (spec.networks.length === 0 || node.runtime === 'process' || record === undefined) return null
+  if (isOutdated(record)) return 'no networks (meshd is too old)'
+  if (spec.overlayIds.length === 0) return null
   if (record.networkError !== undefined) return `no overlay networks (${record.networkError})`
   if (record.localSubnets === undefined) return 'overlay networks not set up'
   for (const id of spec.overlayIds) {

@@ -7,6 +7,7 @@ import type { ClusterView } from '../../model/observed.ts'
 import { retryOnContention, type ApiContext } from '../server/api-context.ts'
 import { conflict, notImplemented } from '../server/api-error.ts'
 import { parseJsonObject } from '../server/decode.ts'
+import { requireUpgradedManagers } from '../server/manager-versions.ts'
 import { parseJsonBody, readBody } from '../server/request-body.ts'
 import { sendJson, type RequestContext } from '../server/request-context.ts'
 import { ingressNetworkOf } from './ingress-network.ts'
@@ -31,6 +32,7 @@ export async function createNetwork(context: ApiContext, request: RequestContext
   if (local?.some(({ Name }) => Name === spec.Name)) throw nameConflict(spec.Name)
   const id = generateId(context.deps.random)
   await retryOnContention(context, async (view) => {
+    requireUpgradedManagers(view, 'networks')
     checkUnique(spec, view)
     const claims = [nameClaim('network', spec.Name)]
     const object = { kind: 'network', id, claims, body: toJson(draftNetwork(spec, view)) }

@@ -3,12 +3,11 @@ import * as z from 'zod'
 import type { CatalogReader, Change, NewObject } from '../../../mesh/catalog/types.ts'
 import { typedBody } from '../../model/catalog-object.ts'
 import type { ConfigReference, SecretReference } from '../../model/container-spec.ts'
-import { nodesOf } from '../../model/node.ts'
 import type { ClusterView } from '../../model/observed.ts'
 import { dataById, touchName, type DataView } from '../../model/secrets/data-object.ts'
 import { referencesOf, targetPath } from '../../model/secrets/data-reference.ts'
 import { servicesOf, type ServiceView } from '../../model/service.ts'
-import { badRequest, conflict } from '../server/api-error.ts'
+import { badRequest } from '../server/api-error.ts'
 
 const maxReferences = 1000
 const required = z.string().min(1, 'is required').max(256)
@@ -48,7 +47,7 @@ export const configReferences: z.ZodType<ConfigReference[]> = z
  * secret and a config may share a target, as in Swarm.
  *
  * @returns Changes to commit with the service, so that no name is removed at the same time.
- * @throws ApiError 400 otherwise, or 409 during an upgrade from a version without secrets.
+ * @throws ApiError 400 otherwise.
  */
 export function checkReferences(service: NewObject, view: ClusterView): Change[] {
   const { catalog } = view
@@ -73,22 +72,7 @@ export function checkReferences(service: NewObject, view: ClusterView): Change[]
     }
     namesByTarget.set(kind + path, name)
   }
-  if (touches.size > 0) requireUpgradedManagers(view)
   return [...touches.values()]
-}
-
-/** An earlier version that becomes the leader would start the tasks without their files. */
-function requireUpgradedManagers({ catalog, observed }: ClusterView): void {
-  const outdated = nodesOf(catalog).filter(({ id, role }) => {
-    const record = observed.nodes.get(id)
-    return role === 'manager' && record !== undefined && record.secretsError === undefined
-  })
-  if (outdated.length === 0) return
-  throw conflict(
-    'services cannot use secrets or configs yet',
-    `these managers run a version of meshd without them: ${outdated.map(({ name }) => name).join(', ')}`,
-    'upgrade all managers first',
-  )
 }
 
 /** Lists the services whose current spec refers to one of `versions`. */

@@ -47,6 +47,8 @@ export class FakeMesh {
   readonly containers = new Map<NodeId, Map<string, ContainerRecord>>()
   /** What every node reports as `localSubnets`. */
   localSubnets: readonly string[] = []
+  /** Makes every node report like version 0.2. */
+  isOutdated = false
   readonly contacts = new Map<NodeId, NodeContact>()
   readonly #random = new SeededRandom(7)
   readonly #clock: Clock
@@ -140,7 +142,7 @@ export class FakeMesh {
       description: body.Description,
       engineReady: true,
       message: '',
-      secretsError: '',
+      ...(!this.isOutdated && { secretsError: '' }),
       ingressReady: true,
       ingressEngine: 'node (requested)',
       localSubnets: this.localSubnets,

@@ -1,0 +1,36 @@
+// During an upgrade, any manager may become the leader. One that is too old for an object would
+// start its tasks without their networks or files, or run a job as a service.
+import type { ServiceSpec } from '../../model/docker.ts'
+import { isJob } from '../../model/jobs/job.ts'
+import { nodesOf } from '../../model/node.ts'
+import { isOutdated, type ClusterView } from '../../model/observed.ts'
+import { referencesOf } from '../../model/secrets/data-reference.ts'
+import { conflict } from './api-error.ts'
+
+/**
+ * Refuses a write that managers of version 0.2 would mishandle. A manager that is down is not known
+ * to be one.
+ *
+ * @param feature - What the write needs, in the plural: `networks`.
+ * @throws ApiError 409 that names these managers.
+ */
+export function requireUpgradedManagers({ catalog, observed }: ClusterView, feature: string): void {
+  const outdated = nodesOf(catalog).filter(
+    ({ id, role }) => role === 'manager' && isOutdated(observed.nodes.get(id)),
+  )
+  if (outdated.length === 0) return
+  throw conflict(
+    `the cluster cannot use ${feature} yet`,
+    `these managers run a version of meshd without them: ${outdated.map(({ name }) => name).join(', ')}`,
+    'upgrade all managers first',
+  )
+}
+
+/** Calls `requireUpgradedManagers` if a service uses a feature that version 0.2 lacks. */
+export function requireManagersFor({ Mode, TaskTemplate }: ServiceSpec, view: ClusterView): void {
+  if (isJob(Mode)) requireUpgradedManagers(view, 'jobs')
+  if (TaskTemplate.Networks?.length) requireUpgradedManagers(view, 'networks')
+  if (referencesOf(TaskTemplate.ContainerSpec).length > 0) {
+    requireUpgradedManagers(view, 'secrets or configs')
+  }
+}
