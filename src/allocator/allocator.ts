@@ -10,7 +10,7 @@ import {
 import type { CatalogReader, Change } from '../../mesh/catalog/types.ts'
 import { getBody, toJson } from '../model/catalog-object.ts'
 import type { Network, NetworkAddress, Service } from '../model/docker.ts'
-import { addressClaim, networksOf, overlayIdsOf } from '../model/network.ts'
+import { addressClaim, addressOn, networksOf, overlayIdsOf } from '../model/network.ts'
 import type { NodeView } from '../model/node.ts'
 import { tasksOf } from '../model/task.ts'
 import { addressSpaceOf, isAssignable } from './address-space.ts'
@@ -135,10 +135,10 @@ export class Allocator {
 
   /** Cursors are not replicated, so a new leader continues after the newest task. */
   #newestTaskAddress(networkId: string): number | undefined {
-    const isOnNetwork = ({ NetworkID }: NetworkAddress): boolean => NetworkID === networkId
-    const newest = tasksOf(this.#catalog).findLast(({ body }) => body.Addresses?.some(isOnNetwork))
-    const [address = ''] = newest?.body.Addresses?.find(isOnNetwork)?.Addr.split('/') ?? []
-    return parseIpv4Block(address)?.first
+    const newest = tasksOf(this.#catalog).findLast(({ body }) =>
+      addressOn(body.Addresses, networkId),
+    )
+    return parseIpv4Block(addressOn(newest?.body.Addresses, networkId) ?? '')?.first
   }
 
   #findFree(networkId: string, last: number | undefined, step: 1 | -1): number | null {

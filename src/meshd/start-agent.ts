@@ -11,6 +11,7 @@ import { ProcessEngine } from '../containers/process/process-engine.ts'
 import { SocketRelay } from '../containers/socket-relay/socket-relay.ts'
 import { watchIngressStatus } from '../ingress-control/ingress-status.ts'
 import type { IngressSupervisor } from '../ingress-control/ingress-supervisor.ts'
+import { networksOf } from '../model/network.ts'
 import { nodesOf } from '../model/node.ts'
 import { taskById, tasksOf } from '../model/task.ts'
 import { TaskNetworks } from '../network/host/task-networks.ts'
@@ -113,10 +114,13 @@ function createEngine(options: StartAgentOptions): ContainerEngine {
     const { hostCommands } = config
     return new ProcessEngine({ clock, log, environment: process.env, hostAddress, hostCommands })
   }
-  const nodeAddresses = (): string[] => nodesOf(store.view.catalog).map(({ address }) => address)
+  const clusterAddresses = (): string[] => [
+    ...nodesOf(store.view.catalog).map(({ address }) => address),
+    ...networksOf(store.view.catalog).map(({ subnet }) => subnet),
+  ]
   const { dockerSocket: socketPath, dataDir } = config
   return new DockerEngine(
     { socketPath, hostAddress, dataDir, cluster: node.clusterId, node: node.self },
-    { clock, log, disk, nodeAddresses, relay: new SocketRelay(config, clock) },
+    { clock, log, disk, clusterAddresses, relay: new SocketRelay(config, clock) },
   )
 }

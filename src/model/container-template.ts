@@ -10,7 +10,7 @@ import {
 } from '../formats/go-template.ts'
 import type { ContainerSettings, ContainerSpec, Mount } from './container-spec.ts'
 import { visibleSlot } from './jobs/job.ts'
-import { nodeById } from './node.ts'
+import { nodeById, type NodeView } from './node.ts'
 import { taskName, type TaskView } from './task.ts'
 
 /** The fields that a template can use. */
@@ -50,11 +50,18 @@ export function taskHostname(catalog: CatalogReader, task: TaskView): string | n
   if (!template.includes('{{')) return template || null
   const node = nodeById(catalog, task.node ?? '')
   if (node === undefined) return null
+  const known = expandedHostnames.get(task)
+  if (known?.node === node) return known.text
   const { Hostname: hostname, Platform: platform } = node.body.Description
   const context = templateContext(task, { node: node.id, hostname, platform })
   const expanded = expandTemplate(template, context)
-  return expanded.kind === 'text' ? expanded.text : null
+  const text = expanded.kind === 'text' ? expanded.text : null
+  expandedHostnames.set(task, { node, text })
+  return text
 }
+
+/** Every network table and every worker's projection needs the hostnames of all tasks. */
+const expandedHostnames = new WeakMap<TaskView, { node: NodeView; text: string | null }>()
 
 /** The expanded text, or an error message that quotes the template. */
 export type ExpansionResult =

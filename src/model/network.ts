@@ -65,9 +65,21 @@ export const overlayIdsOf = (spec: TaskSpec | undefined): string[] =>
 export const addressClaim = (networkId: string, address: string): string =>
   `address/${networkId}/${address}`
 
+/** Returns an allocated address without its prefix length. */
+export const hostOf = ({ Addr }: NetworkAddress): string => Addr.replace(/\/.*/, '')
+
+/** Returns the address that a task or a service has on a network, without its prefix length. */
+export function addressOn(
+  addresses: readonly NetworkAddress[] | undefined,
+  networkId: string,
+): string | undefined {
+  const found = addresses?.find(({ NetworkID }) => NetworkID === networkId)
+  return found && hostOf(found)
+}
+
 /** The claims for the addresses of a task, or for the virtual IPs of a service. */
 export const addressClaims = (addresses: readonly NetworkAddress[] = []): string[] =>
-  addresses.map(({ NetworkID, Addr }) => addressClaim(NetworkID, Addr.split('/')[0] ?? ''))
+  addresses.map((each) => addressClaim(each.NetworkID, hostOf(each)))
 
 /** The label, with the network's id as its value, of the engine's bridge network for an overlay. */
 export const overlayLabel = 'mesh.network'

@@ -1,9 +1,13 @@
 import type { NodeId } from '../../mesh/base/ids.ts'
-import { isInCidr } from '../../mesh/base/ipv4.ts'
+import {
+  blockContains,
+  ipv4ToNumber,
+  parseIpv4Block,
+  parseIpv4Blocks,
+} from '../../mesh/base/ipv4.ts'
 import type { CatalogReader } from '../../mesh/catalog/types.ts'
 import { containerName, taskHostname } from '../model/container-template.ts'
-import type { NetworkAddress } from '../model/docker.ts'
-import { networksOf, type NetworkView } from '../model/network.ts'
+import { addressOn, hostOf, networksOf, type NetworkView } from '../model/network.ts'
 import { nodeById } from '../model/node.ts'
 import { taskRecordOf, type ClusterView, type TaskRecord } from '../model/observed.ts'
 import { servicesOf } from '../model/service.ts'
@@ -153,15 +157,13 @@ function attachmentsByNetwork(catalog: CatalogReader): Map<string, Attachment[]>
   return attachments
 }
 
-const hostOf = ({ Addr }: NetworkAddress): string => Addr.replace(/\/.*/, '')
-
 function deriveServices(catalog: CatalogReader, networkId: string): NetworkService[] {
   return servicesOf(catalog).flatMap(({ id, name, body }) => {
     // A worker's projection may lack the task template.
     const config = body.Spec.TaskTemplate?.Networks?.find(({ Target }) => Target === networkId)
-    const vip = body.Endpoint.VirtualIPs?.find(({ NetworkID }) => NetworkID === networkId)
+    const vip = addressOn(body.Endpoint.VirtualIPs, networkId)
     if (config === undefined && vip === undefined) return []
-    return { id, name, aliases: config?.Aliases ?? [], ...(vip && { vip: hostOf(vip) }) }
+    return { id, name, aliases: config?.Aliases ?? [], ...(vip !== undefined && { vip }) }
   })
 }
 
@@ -233,15 +235,22 @@ function containerEndpoints(network: OverlayNetwork, context: Context): NetworkE
   const endpoints = [...context.previous.values()].filter(
     (endpoint) => !isTask(endpoint) && !nodes.has(endpoint.node) && !containers.has(endpoint.node),
   )
+  const subnet = parseIpv4Block(network.subnet)
+  const ranges = network.ranges.flatMap(({ node, range }) =>
+    parseIpv4Blocks([range]).map((block) => ({ node, block })),
+  )
+  const mayHold = (node: NodeId, address: number | null): boolean =>
+    address !== null &&
+    subnet !== null &&
+    blockContains(subnet, address) &&
+    !ranges.some((range) => range.node !== node && blockContains(range.block, address))
   for (const [node, records] of containers) {
-    const foreign = network.ranges.filter((range) => range.node !== node)
     for (const [id, record] of records) {
       const { name, hostname, attachments } = record
       const attachment = attachments.find(({ networkId }) => networkId === network.id)
       if (attachment === undefined) continue
       const { address, aliases } = attachment
-      const isForeign = foreign.some(({ range }) => isInCidr(address, range))
-      if (isForeign || !isInCidr(address, network.subnet)) continue
+      if (!mayHold(node, ipv4ToNumber(address))) continue
       const names = distinct([name, hostname, id.slice(0, shortIdLength), ...aliases])
       endpoints.push({
         id,

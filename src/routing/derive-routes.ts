@@ -4,7 +4,13 @@ import { malformedLabelOf } from '../model/labels/mesh-labels.ts'
 import { nodesOf, type NodeView } from '../model/node.ts'
 import type { ClientAddressMode, ClusterView, Observed, TaskRecord } from '../model/observed.ts'
 import { findReservedUse } from '../model/published-ports.ts'
-import { ingressPortsOf, servicesOf, type PortView, type ServiceView } from '../model/service.ts'
+import {
+  ingressPortsOf,
+  serviceById,
+  servicesOf,
+  type PortView,
+  type ServiceView,
+} from '../model/service.ts'
 import { portKey, portsOfRecord, portsOfTask, type PortMappings } from '../model/task-ports.ts'
 import { hasEnded, taskById } from '../model/task.ts'
 import { observedHealth, type NodeHealth } from './node-health.ts'
@@ -45,7 +51,7 @@ export function deriveRoutes({ view, self, version, healthOf }: RouteInput): Rou
     self,
     listeners: listeners.sort((left, right) => left.port - right.port),
     peers: derivePeers(view, self),
-    localTasks: deriveLocalTasks(view.observed, self, listeners),
+    localTasks: deriveLocalTasks(view, self),
   }
 }
 
@@ -211,30 +217,37 @@ function derivePeers({ catalog, observed }: ClusterView, self: NodeId): Peer[] {
 /**
  * Uses only the local agent's records: the node that runs a task decides on a peer's OPEN frame.
  */
-function deriveLocalTasks(
-  observed: Observed,
-  self: NodeId,
-  listeners: readonly ListenerConfig[],
-): LocalTask[] {
-  const transparentPorts = new Map<string, Set<number>>()
-  for (const { options, endpoints } of listeners) {
-    if (!isTransparent(options)) continue
-    for (const { task, node, targetPort } of endpoints)
-      if (node === self) transparentPorts.getOrInsert(task, new Set()).add(targetPort)
-  }
+function deriveLocalTasks({ catalog, observed }: ClusterView, self: NodeId): LocalTask[] {
   const local: LocalTask[] = []
   for (const [task, record] of observed.tasks.get(self) ?? []) {
     if (hasEnded(record.state)) continue
     if (!record.serving && !record.draining) continue
     const { generation, draining, subnets = [] } = record
-    const ports = canBeTransparent(observed, self, record) ? transparentPorts.get(task) : undefined
+    const ports = canBeTransparent(observed, self, record) ? transparentPorts(catalog, task) : []
     local.push({
       task,
       generation,
       draining,
       targets: portsOfRecord(record).targets,
-      ...(ports !== undefined && { transparent: { ports: [...ports], subnets } }),
+      ...(ports.length > 0 && { transparent: { ports, subnets } }),
     })
   }
   return local.sort((left, right) => (left.task < right.task ? -1 : 1))
+}
+
+/**
+ * Lists the target ports at which a task sees its clients' addresses. They do not depend on whether
+ * it is an endpoint, because other nodes still dial a task that has just begun to drain.
+ */
+function transparentPorts(catalog: ClusterView['catalog'], taskId: string): number[] {
+  const task = taskById(catalog, taskId)
+  const service = task && serviceById(catalog, task.serviceId)
+  if (task === undefined || service === undefined) return []
+  const { mappings } = portsOfTask(task.body)
+  const ports = ingressPortsOf(service).flatMap(({ protocol, publishedPort, targetPort }) => {
+    if (!isTransparent(service.mesh.ingress.get(publishedPort) ?? defaultIngressOptions)) return []
+    const key = portKey(protocol === 'udp' ? 'udp' : 'tcp', publishedPort)
+    return mappings.get(key)?.targetPort ?? targetPort
+  })
+  return [...new Set(ports)]
 }

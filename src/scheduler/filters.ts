@@ -3,7 +3,12 @@ import { addressSpaceOf } from '../allocator/address-space.ts'
 import type { Allocator } from '../allocator/allocator.ts'
 import { findLocalOverlap } from '../allocator/subnets.ts'
 import type { NodeView } from '../model/node.ts'
-import { isOutdated, nodeStoppingMessage, type NodeRecord, type Presence } from '../model/observed.ts'
+import {
+  isOutdated,
+  nodeStoppingMessage,
+  type NodeRecord,
+  type Presence,
+} from '../model/observed.ts'
 import { findUnsupportedSetting } from '../model/process-runtime.ts'
 import { referencesOf } from '../model/secrets/data-reference.ts'
 import type { Platform, TaskSpecView } from '../model/task-spec.ts'

@@ -130,7 +130,7 @@ function applyKeyed<Value>(
 
 /**
  * Returns a function that schedules `action` and merges calls. The action runs on a timer, never
- * synchronously, and at most once every `minIntervalMs`.
+ * synchronously. A pause of `minIntervalMs` follows each run, so a slow action leaves time for others.
  */
 export function coalesce(clock: Clock, minIntervalMs: number, action: () => void): () => void {
   let lastRunMs = -minIntervalMs
@@ -143,6 +143,7 @@ export function coalesce(clock: Clock, minIntervalMs: number, action: () => void
       isWaiting = false
       lastRunMs = clock.monotonicMs()
       action()
+      lastRunMs = clock.monotonicMs()
     })
   }
 }

@@ -1,5 +1,5 @@
 import { sleep } from '../../../mesh/base/clock.ts'
-import { isInRanges, parseIpRange } from '../../../mesh/base/ip-address.ts'
+import { isInCidr } from '../../../mesh/base/ipv4.ts'
 import { networksOf, overlayLabel, type NetworkView } from '../../model/network.ts'
 import type { LocalEngine } from '../engine/local-engine.ts'
 import { findEngineNetwork, type EngineNetworkSummary } from '../networks/lookup.ts'
@@ -147,8 +147,7 @@ const noBridge = ({ name }: NetworkView): ApiError =>
  * @throws ApiError 400 for an address outside that range.
  */
 export function checkStaticAddress({ overlay, range }: JoinableNetwork, address: string): void {
-  const block = parseIpRange(range)
-  if (block !== null && isInRanges(address, [block])) return
+  if (isInCidr(address, range)) return
   throw badRequest(
     `address ${address} cannot be used on this node`,
     `its stand-alone containers get their addresses on network ${overlay.name} from ${range}; the rest of ${overlay.subnet} is for tasks and other nodes`,

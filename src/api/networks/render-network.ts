@@ -3,8 +3,8 @@ import type { CatalogReader } from '../../../mesh/catalog/types.ts'
 import { capacityOf } from '../../allocator/address-space.ts'
 import { countUsedAddresses } from '../../allocator/usage.ts'
 import { formatRfc3339 } from '../../formats/rfc3339.ts'
-import type { Network, NetworkAddress, Service, Task } from '../../model/docker.ts'
-import { isNodeLocal } from '../../model/network.ts'
+import type { Network, Service, Task } from '../../model/docker.ts'
+import { addressOn, isNodeLocal } from '../../model/network.ts'
 import { nodeById } from '../../model/node.ts'
 import type { ClusterView } from '../../model/observed.ts'
 import { servicesOf } from '../../model/service.ts'
@@ -65,9 +65,6 @@ export function renderNetworkDetails(
     Status: { IPAM: { Subnets: { [body.Subnet]: usage } } },
   }
 }
-
-const addressOn = (addresses: readonly NetworkAddress[] = [], id: string): string | undefined =>
-  addresses.find(({ NetworkID }) => NetworkID === id)?.Addr.split('/')[0]
 
 function renderServices(
   catalog: CatalogReader,

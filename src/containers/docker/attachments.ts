@@ -1,6 +1,7 @@
 // Which of the engine's networks a task's container joins, and where the ingress dials it.
 import type { ContainerInspectInfo, EndpointSettings } from 'dockerode'
 import { formatIpv4Block, parseIpv4Blocks } from '../../../mesh/base/ipv4.ts'
+import { predefinedNetworks } from '../../model/network.ts'
 import type { ContainerRequest } from '../container-engine.ts'
 
 /** A container's place on one network. It is stored in a label, so the field names are fixed. */
@@ -24,8 +25,6 @@ export interface AttachmentPlan {
   readonly labels: Readonly<Record<string, string>>
 }
 
-/** The engine refuses aliases on these, and a stack gives every service one. */
-const predefinedNetworks = new Set(['bridge', 'host', 'none'])
 const attachmentsLabel = 'mesh.attachments'
 /** Marks a task that may only reply over the task bridge, because its networks are internal. */
 export const replyOnlyLabel = 'mesh.reply-only'
@@ -63,7 +62,8 @@ export function planAttachments(
     ...ordered.map(({ name, address }) => ({ network: name, address })),
     ...localNetworks.map(({ name, ...settings }) => ({
       network: name,
-      ...(!predefinedNetworks.has(name) && settings),
+      // The engine refuses aliases on these, and a stack gives every service one.
+      ...(!predefinedNetworks.includes(name) && settings),
     })),
   ]
   const named = all.map((attachment, at) => {

@@ -110,7 +110,7 @@ export class DockerEngine implements ContainerEngine {
 
   constructor(
     { socketPath, hostAddress = '', dataDir, cluster, node }: DockerEngineOptions,
-    { clock, log, disk, nodeAddresses, relay }: DockerEngineDeps,
+    { clock, log, disk, clusterAddresses, relay }: DockerEngineDeps,
   ) {
     this.#owner = { cluster, node }
     this.#hostAddress = hostAddress
@@ -123,7 +123,7 @@ export class DockerEngine implements ContainerEngine {
     this.#scoped = new ScopedNetworks(this.#docker, this.#calls)
     this.#resolvConfs = dataDir === undefined ? null : new ResolvConfFiles(dataDir)
     const shared = { docker: this.#docker, calls: this.#calls, clock }
-    this.#bridge = new TaskBridge(this.#owner, { ...shared, log, disk, nodeAddresses })
+    this.#bridge = new TaskBridge(this.#owner, { ...shared, log, disk, clusterAddresses })
     this.#deps = { ...shared, socketPath }
     const follow = (filters: Record<string, string[]>): DockerEvents =>
       new DockerEvents({

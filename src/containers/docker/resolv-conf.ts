@@ -11,7 +11,8 @@ import { isInCidr } from '../../../mesh/base/ipv4.ts'
 import type { ContainerRequest } from '../container-engine.ts'
 
 const target = '/etc/resolv.conf'
-const engineResolver = '127.0.0.11'
+/** The address of the engine's resolver in every container on a user-defined network. */
+export const engineResolver = '127.0.0.11'
 const isNdots = (option: string): boolean => /^ndots\b/.test(option)
 
 /**

@@ -19,8 +19,8 @@ export interface TaskBridgeDeps {
   readonly disk: Pick<Disk, 'read' | 'replace' | 'remove'>
   readonly clock: Clock
   readonly log: Log
-  /** Addresses of the cluster's nodes, which the bridge must not cover. */
-  readonly nodeAddresses: () => readonly string[]
+  /** The addresses of the nodes and the subnets of overlay networks, which the bridge must not cover. */
+  readonly clusterAddresses: () => readonly string[]
 }
 
 /** The bridge's name on the engine, and a container's IPv4 address on it. */
@@ -145,7 +145,7 @@ export class TaskBridge {
 
   /** Chooses a free subnet, and the options to inherit from the default bridge. */
   async #plan(refused: readonly string[]): Promise<{ subnet: string; options: object }> {
-    const { docker, calls, nodeAddresses } = this.#deps
+    const { docker, calls, clusterAddresses } = this.#deps
     const networks = await calls.run(() => docker.listNetworks())
     const info = (await calls.run(() => docker.info())) as {
       DefaultAddressPools?: readonly { Base: string }[]
@@ -155,7 +155,7 @@ export class TaskBridge {
       .flatMap(({ Subnet }) => Subnet ?? [])
     const subnet = chooseSubnet({
       pools: (info.DefaultAddressPools ?? []).map(({ Base }) => Base),
-      taken: [...subnets, ...refused, ...(await hostNetworks()), ...nodeAddresses()],
+      taken: [...subnets, ...refused, ...(await hostNetworks()), ...clusterAddresses()],
       previous: this.#subnet,
     })
     if (subnet === null) {

@@ -9,9 +9,7 @@ import { join } from 'node:path'
 import { isLoopbackIp } from '../../../mesh/base/ip-address.ts'
 import type { Log } from '../../../mesh/base/log.ts'
 import { errorMessage } from '../../../mesh/base/mesh-error.ts'
-
-/** The address of the engine's resolver in every container on a user-defined network. */
-export const engineResolver = '127.0.0.11'
+import { engineResolver } from '../docker/resolv-conf.ts'
 
 /** What decides about the `resolv.conf` of one container. */
 export interface ResolverSettings {

@@ -6,12 +6,14 @@ import type { Json } from '../../../mesh/base/json.ts'
 import type { Log } from '../../../mesh/base/log.ts'
 import { networksOf, overlayLabel } from '../../model/network.ts'
 import type { ClusterView, ContainerRecord } from '../../model/observed.ts'
+import { SerialLoop } from '../../runtime/serial-loop.ts'
 import { DockerCalls } from '../docker/calls.ts'
 import { hasTaskName } from '../docker/container-state.ts'
 import { DockerClient } from '../docker/docker-client.ts'
 import { DockerEvents } from '../docker/events.ts'
+import { engineResolver } from '../docker/resolv-conf.ts'
 import { failureReason } from '../engine-fault.ts'
-import { engineResolver, ResolverFile, type ResolverSettings } from './resolver-files.ts'
+import { ResolverFile, type ResolverSettings } from './resolver-files.ts'
 
 /** What `StandaloneContainers` needs from the daemon. */
 export interface StandaloneContainersDeps {
@@ -71,8 +73,6 @@ export class StandaloneContainers implements Disposable {
   readonly #tracked = new Map<string, Tracked>()
   #cancelRecheck = (): void => {}
   #dataRoot: string | null = null
-  #isSyncing = false
-  #isStale = false
   #isClosed = false
   #lastWarning = ''
 
@@ -81,9 +81,10 @@ export class StandaloneContainers implements Disposable {
     this.#deps = deps
     this.#client = new DockerClient(socketPath)
     this.#calls = new DockerCalls(clock)
+    const loop = new SerialLoop(clock, minIntervalMs, () => this.#sync())
     const syncIfNeeded = (): void => {
       const hasAttachable = networksOf(view().catalog).some(({ isAttachable }) => isAttachable)
-      if (hasAttachable || this.#tracked.size > 0) void this.#sync()
+      if (hasAttachable || this.#tracked.size > 0) void loop.run()
     }
     this.#events = new DockerEvents({
       client: this.#client,
@@ -101,7 +102,7 @@ export class StandaloneContainers implements Disposable {
       // Does not wait for the catalog: the former daemon's records expire within seconds.
       onConnect: () => {
         this.#dataRoot = null
-        void this.#sync()
+        void loop.run()
       },
     })
     this.#cancelPeriod = clock.every(listPeriodMs, syncIfNeeded)
@@ -117,17 +118,10 @@ export class StandaloneContainers implements Disposable {
   }
 
   async #sync(): Promise<void> {
-    this.#isStale = true
-    if (this.#isSyncing) return
-    this.#isSyncing = true
-    while (this.#isStale && !this.#isClosed) {
-      this.#isStale = false
-      await this.#syncOnce().catch((error: unknown) => {
-        this.#deps.log.debug({ reason: failureReason(error) }, 'cannot list stand-alone containers')
-      })
-      await sleep(this.#deps.clock, minIntervalMs)
-    }
-    this.#isSyncing = false
+    if (this.#isClosed) return
+    await this.#syncOnce().catch((error: unknown) => {
+      this.#deps.log.debug({ reason: failureReason(error) }, 'cannot list stand-alone containers')
+    })
   }
 
   async #syncOnce(): Promise<void> {

@@ -1,6 +1,5 @@
 import { createSocket } from 'node:dgram'
-import { readFileSync } from 'node:fs'
-import { connect, isIP, isIPv6 } from 'node:net'
+import { connect, isIPv6 } from 'node:net'
 import type { Clock } from '../../../mesh/base/clock.ts'
 import type { HostPort } from '../../../mesh/base/host-port.ts'
 import type { Random } from '../../../mesh/base/random.ts'
@@ -39,7 +38,6 @@ interface Exchange {
 const maxServers = 3
 /** After these, a resolver tries its next server. */
 const serverFailures: readonly number[] = [rcodes.servFail, rcodes.notImp, rcodes.refused]
-const rereadMs = 1000
 
 /** Whether a response says that the server could not or would not resolve the name. */
 export const isServerFailure = (response: Buffer): boolean =>
@@ -118,31 +116,4 @@ function exchangeOverTcp({ server, message, isResponse, onDone }: Exchange): () 
       () => onDone(null),
     )
   return () => void socket.destroy()
-}
-
-/**
- * Returns a function that lists the name servers in a resolv.conf(5). It reads the file at most once
- * a second, so a change by DHCP or a VPN takes effect. Loopback addresses count too, because queries
- * are forwarded from the host's network namespace.
- */
-export function watchNameServers(path: string, clock: Clock): () => readonly string[] {
-  let servers = parseNameServers('')
-  let readAtMs = -Infinity
-  return () => {
-    if (clock.monotonicMs() - readAtMs < rereadMs) return servers
-    readAtMs = clock.monotonicMs()
-    try {
-      servers = parseNameServers(readFileSync(path, 'utf8'))
-    } catch {
-      // The file is absent for a moment while some programs replace it.
-    }
-    return servers
-  }
-}
-
-function parseNameServers(text: string): string[] {
-  const listed = Array.from(text.matchAll(/^nameserver[ \t]+([^\s#;]+)/gm), ([, host = '']) => host)
-  const servers = listed.filter((host) => isIP(host) !== 0)
-  // Without an entry, resolvers query the local machine.
-  return servers.length > 0 ? servers : ['127.0.0.1']
 }

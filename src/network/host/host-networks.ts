@@ -8,6 +8,8 @@ import { jsonEqual } from '../../model/json-equal.ts'
 import type { NetworkStatus } from '../../model/observed.ts'
 import type { NetworkTable, OverlayNetwork } from '../../routing/network-table.ts'
 import { readHostRoutes, type HostRoute } from '../../runtime/host-routes.ts'
+import { readNameServers } from '../../runtime/name-servers.ts'
+import { SerialLoop } from '../../runtime/serial-loop.ts'
 import {
   bridgedNetworks,
   bridgeNetworkOf,
@@ -19,17 +21,10 @@ import {
 import { syncDnsAccess, warnOfInputPolicy } from './dns-access.ts'
 import { Firewall } from './firewall.ts'
 import type { RunCommand } from './host-command.ts'
-import {
-  findMissingSupport,
-  isEngineLocal,
-  localSubnetsOf,
-  lockOverlays,
-  readNameServers,
-} from './host-support.ts'
+import { findMissingSupport, isEngineLocal, localSubnetsOf, lockOverlays } from './host-support.ts'
 import { syncLinks } from './links.ts'
 import { overlayRules, virtualIpsOf } from './overlay-rules.ts'
 import { ReturnPath } from './return-path.ts'
-import { SerialLoop } from './serial-loop.ts'
 import { StaleFlows } from './stale-flows.ts'
 
 /** What `HostNetworks` needs from the daemon. */
@@ -82,7 +77,8 @@ export class HostNetworks implements Disposable {
   #linksKey: string | null = null
   #hadNetworks = false
   #status: NetworkStatus = {}
-  #hasPorts = false
+  /** Null before the first route table. */
+  #hasPorts: boolean | null = null
   #returnError: string | null = null
   #isCheckDue = false
   #isLeaving = false
@@ -204,7 +200,8 @@ export class HostNetworks implements Disposable {
     let reason: string | null = null
     try {
       if (this.#isLeaving) await this.#returnPath.remove()
-      else if (this.#hasPorts) await this.#returnPath.ensure()
+      // After a restart, the first route table must not turn client addresses off.
+      else if (this.#hasPorts ?? (await this.#returnPath.exists())) await this.#returnPath.ensure()
       else return this.#setStatus({ ...this.#status, keepsClientAddresses: false })
     } catch (error) {
       reason = failureReason(error)

@@ -1,17 +1,19 @@
 // Whether this daemon can run overlay networks, and which subnets its machine uses otherwise.
-import { getServers } from 'node:dns'
 import { once } from 'node:events'
 import { access, readFile } from 'node:fs/promises'
-import { createServer, isIPv4, type Server } from 'node:net'
-import { blockContains, formatIpv4Block, parseIpv4Blocks } from '../../../mesh/base/ipv4.ts'
+import { createServer, type Server } from 'node:net'
+import {
+  blockContains,
+  formatIpv4Block,
+  isDefaultRoute,
+  parseIpv4Blocks,
+} from '../../../mesh/base/ipv4.ts'
 import type { EngineNetwork } from '../../containers/engine-networks.ts'
 import type { HostRoute } from '../../runtime/host-routes.ts'
 import { hostPrograms, programPath } from './host-command.ts'
 
 /** Bit number in `CapEff` (capabilities(7)). */
 const capNetAdmin = 12n
-/** A route wider than /8, such as a VPN's 0.0.0.0/1, is a default route and names no network. */
-const maxNetworkSize = 2 ** 24
 /** The limit of `NodeRecord.localSubnets`. */
 const maxSubnets = 256
 
@@ -66,16 +68,6 @@ export async function lockOverlays(): Promise<Server | null> {
   }
 }
 
-/** Returns the host's IPv4 name servers that a container can reach. */
-export async function readNameServers(): Promise<string[]> {
-  // Behind systemd-resolved's loopback address, the engine uses the servers of the second file.
-  const paths = ['/etc/resolv.conf', '/run/systemd/resolve/resolv.conf']
-  const files = await Promise.all(paths.map((path) => readFile(path, 'latin1').catch(() => '')))
-  const listed = Array.from(files.join('\n').matchAll(/^nameserver\s+(\S+)/gm), ([, ip = '']) => ip)
-  const servers = [...listed, ...getServers()].filter((ip) => isIPv4(ip) && !ip.startsWith('127.'))
-  return [...new Set(servers)]
-}
-
 /** Returns `NodeRecord.localSubnets`: the widest blocks, in order of address. */
 export function localSubnetsOf(
   networks: readonly EngineNetwork[],
@@ -87,7 +79,7 @@ export function localSubnetsOf(
     ...routes.flatMap(({ device, destination }) => (/^m[bt]-/.test(device) ? [] : destination)),
     ...nameServers,
   ])
-    .filter(({ size }) => size <= maxNetworkSize)
+    .filter((block) => !isDefaultRoute(block))
     .sort((left, right) => left.first - right.first || right.size - left.size)
   const widest: typeof blocks = []
   for (const block of blocks) {

@@ -85,9 +85,20 @@ function ipTable(
       ranges: prefixSet(ranges.map(({ range }) => range)),
       subnets: prefixSet(networks.map(({ subnet }) => subnet)),
     },
-    chains: { ...natChains, ...filterChains, ...balancers },
+    chains: { ...natChains, ...filterChains, dns_clients: dnsClients(networks), ...balancers },
   }
 }
+
+/**
+ * The DNS server identifies a client by its source address. With that of another network, a
+ * container on an internal one could have its queries forwarded to the outside.
+ */
+const dnsClients = (networks: readonly OverlayNetwork[]): NftChain => ({
+  rules: [
+    ...networks.map((each) => `iifname ${bridgeOf(each)} ip saddr ${each.subnet} accept`),
+    'drop',
+  ],
+})
 
 const paired = (value: string): string => `${value} . ${value}`
 
@@ -125,9 +136,8 @@ const filterChains: NftTable['chains'] = {
   input: {
     hook: 'type filter hook input priority -10',
     rules: [
+      `iifname != "lo" ip daddr @gateways ${toPort(dnsPort)} goto dns_clients`,
       `${isReply} accept`,
-      `iifname ${anyBridge} ip daddr @gateways ${toPort(dnsPort)} accept`,
-      `iifname != "lo" ip daddr @gateways ${toPort(dnsPort)} drop`,
       'iifname @internal ip daddr @gateways icmp type echo-request accept',
       'iifname @internal goto refuse',
       'ip saddr @reply_only goto refuse',

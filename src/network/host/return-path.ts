@@ -66,6 +66,15 @@ export class ReturnPath {
     await this.#firewall.apply({ [tableName]: table })
   }
 
+  /**
+   * Whether this daemon or an earlier one has installed it.
+   *
+   * @throws Error with the message of `ip`.
+   */
+  async exists(): Promise<boolean> {
+    return (await this.#listRouting()).length > 0
+  }
+
   /** @throws Error with the message of `nft` or `ip`. */
   async remove(): Promise<void> {
     await this.#firewall.apply({ [tableName]: null })

@@ -105,8 +105,9 @@ export async function drainTask(
   while (served().length > 0 && clock.monotonicMs() < startMs + timeoutMs) {
     if (!isCached || clock.monotonicMs() >= confirmedMs + dnsCacheMs) {
       const open = (await task.sockets())?.connections.filter(({ isOpen }) => isOpen) ?? []
+      const clients = [...new Set(open.map(({ client }) => client))]
       const all = networks()
-      if (!open.some(({ client }) => all.some((network) => isContainer(client, network)))) return
+      if (!clients.some((client) => all.some((network) => isContainer(client, network)))) return
     }
     await sleep(clock, socketPollMs)
   }

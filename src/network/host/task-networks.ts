@@ -3,7 +3,7 @@ import { sleep, type Clock } from '../../../mesh/base/clock.ts'
 import type { Log } from '../../../mesh/base/log.ts'
 import type { OverlaysResult, TaskOverlays } from '../../agent/task-overlays.ts'
 import type { EngineNetworks } from '../../containers/engine-networks.ts'
-import { dnsPort } from '../../model/network.ts'
+import { dnsPort, hostOf } from '../../model/network.ts'
 import type { ClusterView, NetworkStatus } from '../../model/observed.ts'
 import type { TaskView } from '../../model/task.ts'
 import type { NetworkTable } from '../../routing/network-table.ts'
@@ -112,7 +112,7 @@ export class TaskNetworks implements TaskOverlays {
   }
 
   #observe({ id, serviceId, body }: TaskView, pid: number): ObservedTask {
-    const address = body.Addresses?.[0]?.Addr.replace(/\/.*/, '') ?? ''
+    const [address = ''] = (body.Addresses ?? []).map(hostOf)
     const places = () => placesOf(this.#host.table, id)
     return { id, serviceId, places, sockets: () => readTaskSockets(pid, address) }
   }

@@ -95,6 +95,8 @@ test('keeps client addresses for the containers of a node that has the rules', (
   for (const name of ['n1', 'n2']) patchRecord(fake, name, { subnets })
   assert.deepEqual(derive('n1', 'n2'), [['source', 'header', 'hidden'], { ports: [80], subnets }])
   assert.deepEqual(derive('n2'), [['partly', 'header', 'hidden'], undefined])
+  patchRecord(fake, 'n1', { draining: true })
+  assert.deepEqual(derive('n1', 'n2')[1], { ports: [80], subnets }, 'a draining task')
 })
 
 test('marks peers that membership reports dead', () => {

@@ -8,5 +8,5 @@ export const dockerEngineDeps = (clock: Clock, disk = new MemoryDisk()): DockerE
   clock,
   log: silentLog,
   disk,
-  nodeAddresses: () => [],
+  clusterAddresses: () => [],
 })

@@ -9,7 +9,7 @@ import { afterEach, beforeEach, describe, test } from 'node:test'
 import dnsPacket from 'dns-packet'
 import { silentLog } from '../../../../mesh/base/log.ts'
 import { SeededRandom } from '../../../../mesh/base/random.ts'
-import { watchNameServers } from '../../../../src/network/dns/dns-forwarder.ts'
+import { watchNameServers } from '../../../../src/runtime/name-servers.ts'
 import {
   frameMessage,
   rcodeOf,

@@ -41,6 +41,15 @@ test('a frame from a TAP device may carry neither the gateway nor the broadcast 
   ])
 })
 
+test('a DNS query must come from the subnet of its bridge', () => {
+  const { chains = {} } = rulesOf()['ip mesh'] ?? {}
+  assert.match(chains['input']?.rules[0] ?? '', /dport 7953 goto dns_clients$/)
+  assert.deepEqual(chains['dns_clients']?.rules, [
+    'iifname "mb-aaaaaaaaaaaa" ip saddr 10.0.1.0/24 accept',
+    'drop',
+  ])
+})
+
 test('a change of one service touches only its chain, and no change is an empty script', () => {
   const before = rulesOf(endpoint(3, 'ready', peer))
   assert.deepEqual(linesOf(before, rulesOf(endpoint(3, 'ready', peer))), [])

@@ -1,4 +1,4 @@
-import { sleep, type Clock } from '../../../mesh/base/clock.ts'
+import { sleep, type Clock } from '../../mesh/base/clock.ts'
 
 /** Runs passes of a reconciler one at a time. Requests during a pass share the next one. */
 export class SerialLoop {
