@@ -52,6 +52,9 @@ export type CanCall = (name: string, argumentCount: number) => boolean
 /** The limit of nested structures, parentheses and pipeline stages, which protects the stack. */
 export const maxTemplateDepth = 100
 
+/** Bounds the time for parsing. A template with more actions could hardly be rendered. */
+const maxActions = 20_000
+
 const tokenPattern = /\s*("(?:[^"\\\n]|\\.)*"|`[^`]*`|:=|[=|(),]|[^\s"`=|(),:]+)/gy
 const fieldPattern = /^(?:\.[^.]+)+$/
 const nil: TemplateExpression = { kind: 'literal', value: null }
@@ -64,13 +67,14 @@ export function parseTemplateTree(text: string, canCall: CanCall, isLenient = fa
   const builder = new TreeBuilder(canCall, isLenient)
   let at = 0
   let isTrimming = false
-  for (;;) {
+  for (let count = 1; ; count++) {
     const open = text.indexOf('{{', at)
     const literal = text.slice(at, open < 0 ? text.length : open)
     const before = isTrimming ? literal.trimStart() : literal
     if (open < 0) return builder.finish(before)
     at = endOfAction(text, open + 2, isLenient)
     const source = text.slice(open, at)
+    if (count > maxActions) throw new TemplateError(source, `follows ${maxActions} other actions`)
     builder.addText(/^\{\{-\s/.test(source) ? before.trimEnd() : before)
     isTrimming = /\s-\}\}$/.test(source)
     const body = source.slice(2, -2).replace(/^-\s|\s-$/g, '')
@@ -80,8 +84,10 @@ export function parseTemplateTree(text: string, canCall: CanCall, isLenient = fa
 
 /** Returns the offset after the closing braces. Those in a string or a comment do not count. */
 function endOfAction(text: string, from: number, isLenient: boolean): number {
-  const pattern = /\}\}|\/\*[^]*?\*\/|"(?:[^"\\\n]|\\.)*"|`[^`]*`|(["`]|\/\*)/g
-  pattern.lastIndex = from
+  const comment = /-?\s*\/\*[^]*?\*\//y
+  const pattern = /\}\}|"(?:[^"\\\n]|\\.)*"|`[^`]*`|(["`])/g
+  comment.lastIndex = from
+  pattern.lastIndex = !isLenient && comment.test(text) ? comment.lastIndex : from
   let match = isLenient ? null : pattern.exec(text)
   for (; match !== null && match[1] === undefined; match = pattern.exec(text)) {
     if (match[0] === '}}') return pattern.lastIndex

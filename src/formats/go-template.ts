@@ -34,11 +34,24 @@ export interface GoTemplate {
   readonly fields: readonly string[]
   /**
    * @param print - Formats the value of an action. Null rejects the value.
+   * @param budget - Shared by templates that are rendered without a pause. Rendering lowers it.
    * @throws TemplateError if a function rejects its arguments or the template takes too many steps,
    *   and whatever `resolve` or a function throws.
    */
-  render(resolve: FieldResolver, print?: (value: unknown) => string | null): string
+  render(
+    resolve: FieldResolver,
+    print?: (value: unknown) => string | null,
+    budget?: TemplateBudget,
+  ): string
 }
+
+/** Bounds time and memory: the characters that may still be produced, with `stepCost` per step. */
+export interface TemplateBudget {
+  remaining: number
+}
+
+/** The default lasts for about 80,000 steps. */
+export const templateBudget = (remaining = 8 * 1024 * 1024): TemplateBudget => ({ remaining })
 
 type Functions = Readonly<Record<string, TemplateFunction>>
 
@@ -68,8 +81,8 @@ export function parseGoTemplate(
   }
   return {
     fields: tree.nodes.flatMap((node) => (typeof node === 'string' ? [] : fieldsOf(node.value))),
-    render: (resolve, print = formatGoValue) =>
-      new Evaluation({ tree, functions: all, resolve, print }).run(),
+    render: (resolve, print = formatGoValue, budget = templateBudget()) =>
+      new Evaluation({ tree, functions: all, resolve, print, budget }).run(),
   }
 }
 
@@ -82,9 +95,9 @@ function fieldsOf(value: TemplateExpression): string[] {
 /** The value of `.` and `$` at the start. Only the resolver knows its fields. */
 const root = Symbol('root')
 
-/** Bounds time and memory: the characters that a template may produce, with `stepCost` per step. */
-const maxCost = 8 * 1024 * 1024
 const stepCost = 100
+/** These take a step for each character. */
+const escapers: readonly string[] = ['html', 'js', 'urlquery']
 
 interface Scope {
   readonly variables: Map<string, unknown>
@@ -97,6 +110,7 @@ interface EvaluationInput {
   readonly functions: Functions
   readonly resolve: FieldResolver
   readonly print: (value: unknown) => string | null
+  readonly budget: TemplateBudget
 }
 
 /** How a list of nodes ended early. */
@@ -105,7 +119,6 @@ type Jump = 'break' | 'continue' | null
 class Evaluation {
   readonly #input: EvaluationInput
   #output = ''
-  #cost = 0
   /** The action that is being evaluated. */
   #source = ''
 
@@ -213,6 +226,7 @@ class Evaluation {
     const args = operands.map((operand) => this.#charge(this.#value(operand, scope)))
     // `join` repeats its first argument between all others.
     if (name === 'join') for (const _ of args) this.#charge(args[0])
+    if (escapers.includes(name)) for (const arg of args) this.#charge('', formatGoValue(arg).length)
     const result = this.#input.functions[name]?.call(...args)
     return this.#charge(result ?? this.#fail(`passes unsuitable arguments to ${name}`))
   }
@@ -223,8 +237,9 @@ class Evaluation {
   }
 
   #charge<Value>(value: Value, steps = 1): Value {
-    this.#cost += steps * stepCost + (typeof value === 'string' ? value.length : 0)
-    return this.#cost > maxCost ? this.#fail('takes too many steps or is too large') : value
+    const { budget } = this.#input
+    budget.remaining -= steps * stepCost + (typeof value === 'string' ? value.length : 0)
+    return budget.remaining < 0 ? this.#fail('takes too many steps or is too large') : value
   }
 
   #fail(reason?: string): never {

@@ -5,6 +5,7 @@ import {
   formatGoValue,
   isRecord,
   parseGoTemplate,
+  templateBudget,
   TemplateError,
   type TemplateFunction,
 } from '../formats/go-template.ts'
@@ -54,7 +55,7 @@ export function taskHostname(catalog: CatalogReader, task: TaskView): string | n
   if (known?.node === node) return known.text
   const { Hostname: hostname, Platform: platform } = node.body.Description
   const context = templateContext(task, { node: node.id, hostname, platform })
-  const expanded = expandTemplate(template, context)
+  const expanded = expandTemplate(template, context, {}, templateBudget(maxHostnameCost))
   const text = expanded.kind === 'text' ? expanded.text : null
   expandedHostnames.set(task, { node, text })
   return text
@@ -62,6 +63,9 @@ export function taskHostname(catalog: CatalogReader, task: TaskView): string | n
 
 /** Every network table and every worker's projection needs the hostnames of all tasks. */
 const expandedHostnames = new WeakMap<TaskView, { node: NodeView; text: string | null }>()
+
+/** About 1,000 steps, because the hostnames of thousands of tasks are expanded without a pause. */
+const maxHostnameCost = 100_000
 
 /** The expanded text, or an error message that quotes the template. */
 export type ExpansionResult =
@@ -77,13 +81,16 @@ export function expandTemplate(
   template: string,
   context: TemplateContext,
   added: Readonly<Record<string, TemplateFunction>> = {},
+  budget = templateBudget(),
 ): ExpansionResult {
+  if (!template.includes('{{')) return { kind: 'text', text: template }
   const isPrintable = (value: unknown): boolean =>
     !isRecord(value) || value === context.Service.Labels
   try {
     const text = parseGoTemplate(template, { join, ...added }, 'lenient').render(
       (path, action) => readField(context, path, action),
       (value) => (isPrintable(value) ? formatGoValue(value) : null),
+      budget,
     )
     return { kind: 'text', text }
   } catch (error) {
@@ -93,30 +100,52 @@ export function expandTemplate(
   }
 }
 
-/** Expands the fields in which Swarm allows templates: the environment, the hostname and mounts. */
-export function expandContainer<Spec extends ContainerSettings & Pick<ContainerSpec, 'Env'>>(
+/** A template of a container spec that cannot be expanded. */
+export interface TemplateProblem {
+  readonly kind: 'malformed'
+  readonly problem: string
+  /** Such as `['Env', 0]`. */
+  readonly path: readonly (string | number)[]
+}
+
+type TemplateFields = Pick<ContainerSpec, 'Env' | 'Hostname' | 'Mounts'>
+type Expand = (text: string, ...path: (string | number)[]) => string
+
+/**
+ * Expands the fields in which Swarm allows templates: the environment, the hostname and mounts. They
+ * share one budget, because a spec can have thousands of them.
+ */
+export function expandContainer<Spec extends TemplateFields>(
   spec: Spec,
   context: TemplateContext,
-):
-  | { readonly kind: 'spec'; readonly spec: Spec }
-  | { readonly kind: 'malformed'; readonly problem: string } {
-  const problems: string[] = []
-  const expand = (text: string): string => {
-    const expanded = expandTemplate(text, context)
+): { readonly kind: 'spec'; readonly spec: Spec } | TemplateProblem {
+  const problems: TemplateProblem[] = []
+  const budget = templateBudget()
+  const expand: Expand = (text, ...path) => {
+    if (problems.length > 0) return text
+    const expanded = expandTemplate(text, context, {}, budget)
     if (expanded.kind === 'text') return expanded.text
-    problems.push(expanded.problem)
+    problems.push({ kind: 'malformed', problem: expanded.problem, path })
     return text
   }
+  const { Env, Hostname, Mounts } = spec
   const result = {
     ...spec,
-    ...(spec.Env !== undefined && { Env: spec.Env.map(expand) }),
-    ...(spec.Hostname !== undefined && { Hostname: expand(spec.Hostname) }),
-    ...(spec.Mounts !== undefined && {
-      Mounts: spec.Mounts.map((mount) => expandMount(mount, expand)),
+    ...(Env !== undefined && { Env: Env.map((entry, at) => expand(entry, 'Env', at)) }),
+    ...(Hostname !== undefined && { Hostname: expand(Hostname, 'Hostname') }),
+    ...(Mounts !== undefined && {
+      Mounts: Mounts.map((mount, at) =>
+        expandMount(mount, (text, ...path) => expand(text, 'Mounts', at, ...path)),
+      ),
     }),
   }
-  const [problem] = problems
-  return problem === undefined ? { kind: 'spec', spec: result } : { kind: 'malformed', problem }
+  return problems[0] ?? { kind: 'spec', spec: result }
+}
+
+/** Returns the first template of a spec that cannot be expanded for any task, or null. */
+export function validateTemplates(spec: TemplateFields): TemplateProblem | null {
+  const expanded = expandContainer(spec, sampleContext)
+  return expanded.kind === 'malformed' ? expanded : null
 }
 
 /** @returns An error message if the template cannot be expanded for any task; otherwise null. */
@@ -155,22 +184,26 @@ function readField(context: TemplateContext, path: readonly string[], action: st
   return value
 }
 
-function expandMount(mount: Mount, expand: (text: string) => string): Mount {
+function expandMount(mount: Mount, expand: Expand): Mount {
   const { Source, Target, VolumeOptions } = mount
   return {
     ...mount,
-    Target: expand(Target),
-    ...(Source !== undefined && { Source: expand(Source) }),
+    Target: expand(Target, 'Target'),
+    ...(Source !== undefined && { Source: expand(Source, 'Source') }),
     ...(VolumeOptions !== undefined && {
       VolumeOptions: {
         ...VolumeOptions,
         ...(VolumeOptions.Labels !== undefined && {
-          Labels: mapValues(VolumeOptions.Labels, expand),
+          Labels: mapValues(VolumeOptions.Labels, (text, key) =>
+            expand(text, 'VolumeOptions', 'Labels', key),
+          ),
         }),
         ...(VolumeOptions.DriverConfig !== undefined && {
           DriverConfig: {
             ...VolumeOptions.DriverConfig,
-            Options: mapValues(VolumeOptions.DriverConfig.Options ?? {}, expand),
+            Options: mapValues(VolumeOptions.DriverConfig.Options ?? {}, (text, key) =>
+              expand(text, 'VolumeOptions', 'DriverConfig', 'Options', key),
+            ),
           },
         }),
       },
@@ -180,6 +213,6 @@ function expandMount(mount: Mount, expand: (text: string) => string): Mount {
 
 const mapValues = (
   map: Readonly<Record<string, string>>,
-  transform: (text: string) => string,
+  transform: (text: string, key: string) => string,
 ): Record<string, string> =>
-  Object.fromEntries(Object.entries(map).map(([key, value]) => [key, transform(value)]))
+  Object.fromEntries(Object.entries(map).map(([key, value]) => [key, transform(value, key)]))

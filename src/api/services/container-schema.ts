@@ -3,7 +3,7 @@ import { posix } from 'node:path'
 import * as z from 'zod'
 import { validateImageReference } from '../../formats/image-reference.ts'
 import type { ContainerSpec } from '../../model/container-spec.ts'
-import { validateTemplate } from '../../model/container-template.ts'
+import { validateTemplates } from '../../model/container-template.ts'
 import { configReferences, secretReferences } from '../secrets/references.ts'
 import { anyCase, choiceOrFirst, int64, supportedOnly, unsupported } from '../server/decode.ts'
 
@@ -13,12 +13,6 @@ const shortText = z.string().max(4096)
 const textMap = z.record(z.string().min(1, 'needs a name'), text)
 const durationNs = int64(0)
 const count = durationNs
-
-/** A field in which Swarm expands templates. A bad one is rejected before a task fails on it. */
-const template = text.superRefine((value, context) => {
-  const problem = validateTemplate(value)
-  if (problem !== null) context.addIssue({ code: 'custom', message: problem })
-})
 
 /** An absolute path of Linux or Windows, or a template that may expand to one. */
 const isPath = (value: string): boolean => /^(?:\/|\{\{|[a-z]:[\\/]|\\\\)/i.test(value)
@@ -41,11 +35,11 @@ export const driverSchema = z.strictObject({
 
 const volumeOptions = z.strictObject({
   NoCopy: z.boolean().exactOptional(),
-  Labels: z.record(z.string().min(1, 'a label needs a name'), template).exactOptional(),
+  Labels: z.record(z.string().min(1, 'a label needs a name'), text).exactOptional(),
   DriverConfig: z
     .strictObject({
       Name: z.string().max(256).exactOptional(),
-      Options: z.record(z.string().min(1, 'needs a name'), template).exactOptional(),
+      Options: z.record(z.string().min(1, 'needs a name'), text).exactOptional(),
     })
     .exactOptional(),
   Subpath: shortText.exactOptional(),
@@ -60,8 +54,8 @@ const tmpfsOptions = z.strictObject({
 const mount = z
   .strictObject({
     Type: anyCase(supportedOnly('bind', 'volume', 'tmpfs', 'npipe')).exactOptional(),
-    Source: template.exactOptional(),
-    Target: template.refine(isPath, 'must be an absolute path'),
+    Source: text.exactOptional(),
+    Target: text.refine(isPath, 'must be an absolute path'),
     ReadOnly: z.boolean().exactOptional(),
     Consistency: shortText.exactOptional(),
     BindOptions: bindOptions.exactOptional(),
@@ -194,13 +188,12 @@ const capabilities = z
   .array(z.string().regex(/^[A-Za-z_]{1,64}$/, 'is not a valid capability name'))
   .max(100)
 
-/** Validates Docker's `ContainerSpec`. Fields that meshd cannot act on are rejected by name. */
-export const containerSpecSchema: z.ZodType<ContainerSpec> = z.strictObject({
+const containerFields: z.ZodType<ContainerSpec> = z.strictObject({
   Image: image,
   Command: texts.exactOptional(),
   Args: texts.exactOptional(),
   Env: z
-    .array(template.refine((entry) => /^[^=\0]+(=|$)/.test(entry), 'must be NAME=value or NAME'))
+    .array(text.refine((entry) => /^[^=\0]+(=|$)/.test(entry), 'must be NAME=value or NAME'))
     .max(10_000)
     .exactOptional(),
   Labels: z.record(z.string(), text).exactOptional(),
@@ -209,7 +202,7 @@ export const containerSpecSchema: z.ZodType<ContainerSpec> = z.strictObject({
     .regex(/^(?:\d{1,2}|(?:SIG)?[A-Za-z0-9]{1,10}(?:[+-]\d{1,2})?)?$/, 'is not a valid signal name')
     .exactOptional(),
   StopGracePeriod: durationNs.exactOptional(),
-  Hostname: template.exactOptional(),
+  Hostname: text.exactOptional(),
   Dir: shortText.exactOptional(),
   User: shortText.exactOptional(),
   Groups: z.array(shortText).max(1000).exactOptional(),
@@ -235,4 +228,14 @@ export const containerSpecSchema: z.ZodType<ContainerSpec> = z.strictObject({
   OomScoreAdj: z.int().min(-1000).max(1000).exactOptional(),
   // Specs are served without credentials, and clients send them in X-Registry-Auth.
   PullOptions: unsupported.exactOptional(),
+})
+
+/**
+ * Validates Docker's `ContainerSpec`. Fields that meshd cannot act on are rejected by name, and a bad
+ * template is rejected before a task fails on it.
+ */
+export const containerSpecSchema = containerFields.superRefine((spec, context) => {
+  const found = validateTemplates(spec)
+  if (found !== null)
+    context.addIssue({ code: 'custom', message: found.problem, path: [...found.path] })
 })

@@ -92,6 +92,7 @@ test('bounds the depth, the steps and the size of a template', () => {
     '{{define "t"}}{{template "t"}}{{end}}{{template "t"}}',
     '{{range 1000}}{{range 1000}}{{end}}{{end}}',
     '{{$x := "a"}}{{range 40}}{{$x = print $x $x}}{{end}}',
+    '{{$x := "<"}}{{range 18}}{{$x = print $x $x}}{{end}}{{urlquery $x}}',
   ]) {
     assert.throws(() => run(template), /nested too deeply|too many steps/, template)
   }
@@ -99,4 +100,9 @@ test('bounds the depth, the steps and the size of a template', () => {
 
 test('formats lists, maps and null as Go does', () => {
   assert.equal(formatGoValue({ b: [1, 'x'], a: null }), 'map[a:<no value> b:[1 x]]')
+})
+
+test('bounds the number of actions, and finds a comment only at the start of one', () => {
+  assert.throws(() => parseGoTemplate('{{1}}'.repeat(20_001), functions), /20000 other actions/)
+  assert.deepEqual(parseGoTemplate('{{.a/*}}{{.b*/}}', functions).fields, ['a/*', 'b*/'])
 })

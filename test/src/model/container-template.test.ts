@@ -113,3 +113,12 @@ test('expands only the environment, the hostname and mounts', () => {
   const invalid = expandContainer({ Env: ['A={{.Nothing}}'] }, context)
   assert.equal(invalid.kind, 'malformed')
 })
+
+test('the templates of a spec share one budget', () => {
+  const entry = 'A={{range 10000}}{{end}}'
+  assert.equal(expandContainer({ Env: [entry] }, context).kind, 'spec')
+  const many = expandContainer({ Env: Array.from({ length: 100 }, () => entry) }, context)
+  assert.ok(many.kind === 'malformed')
+  assert.match(many.problem, /too many steps/)
+  assert.deepEqual(many.path, ['Env', 4])
+})
