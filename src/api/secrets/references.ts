@@ -4,7 +4,12 @@ import type { CatalogReader, Change, NewObject } from '../../../mesh/catalog/typ
 import { typedBody } from '../../model/catalog-object.ts'
 import type { ConfigReference, SecretReference } from '../../model/container-spec.ts'
 import type { ClusterView } from '../../model/observed.ts'
-import { dataById, touchName, type DataView } from '../../model/secrets/data-object.ts'
+import {
+  dataById,
+  dataNameKind,
+  touchName,
+  type DataView,
+} from '../../model/secrets/data-object.ts'
 import { referencesOf, targetPath } from '../../model/secrets/data-reference.ts'
 import { servicesOf, type ServiceView } from '../../model/service.ts'
 import { badRequest } from '../server/api-error.ts'
@@ -46,7 +51,7 @@ export const configReferences: z.ZodType<ConfigReference[]> = z
  * Checks that each reference names a stored version by both id and name, and has its own target. A
  * secret and a config may share a target, as in Swarm.
  *
- * @returns Changes to commit with the service, so that no name is removed at the same time.
+ * @returns Changes to commit with the service, so that no version is deleted at the same time.
  * @throws ApiError 400 otherwise.
  */
 export function checkReferences(service: NewObject, view: ClusterView): Change[] {
@@ -60,7 +65,8 @@ export function checkReferences(service: NewObject, view: ClusterView): Change[]
       const why = version === undefined ? `no ${kind} has the ID ${id}` : `${id} is ${version.name}`
       throw badRequest(`${kind} not found: ${name}`, why, `see meshctl ${kind} ls`)
     }
-    touches.set(version.body.NameID, touchName(version))
+    const { NameID } = version.body
+    touches.set(NameID, touchName(version, catalog.get(dataNameKind, NameID)?.version))
     if (file === undefined) continue
     const path = targetPath(kind, file.Name)
     if (path === '/') throw badRequest(`${kind} ${name} cannot be mounted over /`)

@@ -1,5 +1,6 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
+import { deleteUnusedVersions } from '../../../../src/model/secrets/unused-versions.ts'
 import { maxTransactionBytes } from '../../../../mesh/wire/transaction.ts'
 import { MeshClient } from '../../../../src/client/mesh-client.ts'
 import type { ApiData } from '../../../../src/client/types.ts'
@@ -183,6 +184,21 @@ test('a removal and a service that needs the secret never both succeed', async (
     }
     assert.ok((await overtaken()).status >= 400, first)
   }
+})
+
+test('a service is not stored with a version that was collected in the meantime', async () => {
+  await using server = await startApi()
+  using client = clientOf(server)
+  const Secrets = [secretAt(await create(server, 'secret', 'pw'), 'pw')]
+  await client.putData('secret', { Name: 'pw', Data: btoa('two') }, {})
+  const propose = server.mesh.propose.bind(server.mesh)
+  server.mesh.propose = async (changes, request) => {
+    server.mesh.propose = propose
+    await propose(deleteUnusedVersions(server.mesh.view().catalog), 'collection')
+    return propose(changes, request)
+  }
+  const reply = await server.call('POST', '/services/create', serviceWith('web', { Secrets }))
+  assert.match(statusOf(reply), /^400 secret not found: pw/)
 })
 
 test('a rotation adds a version under the same name, and updates its users', async () => {
