@@ -32,7 +32,7 @@ export interface RestorePlan {
 export function planRestore(
   catalog: CatalogReader,
   snapshot: ClusterSnapshot,
-  clusterId: string,
+  { clusterId, nowMs }: { readonly clusterId: string; readonly nowMs: number },
 ): RestorePlan {
   const saved = snapshot.objects.filter(isRestored).map((one) => withCurrentAddresses(one, catalog))
   const isSameCluster = snapshot.clusterId === clusterId
@@ -42,7 +42,7 @@ export function planRestore(
   const releases: Change[] = []
   for (const object of saved) {
     const existing = catalog.get(object.kind, object.id)
-    const restored = withNewVersion(object, existing, catalog.index + 1)
+    const restored = withNewVersion(object, catalog, nowMs)
     if (existing === undefined) creations.push({ kind: 'create', object: restored })
     else if (!isSame(existing, object)) {
       updates.push(update(restored))
@@ -115,23 +115,25 @@ function isSame(existing: StoredObject, saved: NewObject): boolean {
 }
 
 /** Gives a service a new spec version. Tasks are compared by it, so it must not go backwards. */
-function withNewVersion(
-  object: NewObject,
-  existing: StoredObject | undefined,
-  index: number,
-): NewObject {
+function withNewVersion(object: NewObject, catalog: CatalogReader, nowMs: number): NewObject {
   if (object.kind !== 'service') return object
   const { UpdateStatus: _, ...service } = typedBody('service', object)
-  const job = existing && jobStatusOf(existing, service.Spec)
-  return { ...object, body: toJson({ ...service, ...job, SpecVersion: { Index: index } }) }
+  const job = jobStatusOf(service, getBody(catalog, 'service', object.id), nowMs)
+  const SpecVersion = { Index: catalog.index + 1 }
+  return { ...object, body: toJson({ ...service, ...job, SpecVersion }) }
 }
 
-/** A job keeps its current runs, so that a restore repeats none of them. */
-function jobStatusOf(existing: StoredObject, spec: ServiceSpec): Pick<Service, 'JobStatus'> {
-  const { JobStatus: status } = typedBody('service', existing)
-  return status
-    ? { JobStatus: withNextExecution(status, scheduleOf(spec), existing.updatedAtMs) }
-    : {}
+/**
+ * A job that still exists keeps its current runs, so that a restore repeats none of them. A schedule
+ * continues from now: a backup job must not run at once, before the operator has restored its data.
+ */
+function jobStatusOf(
+  saved: Service,
+  existing: Service | undefined,
+  nowMs: number,
+): Pick<Service, 'JobStatus'> {
+  const status = existing?.JobStatus ?? saved.JobStatus
+  return status ? { JobStatus: withNextExecution(status, scheduleOf(saved.Spec), nowMs) } : {}
 }
 
 /** Returns the body of the cluster or of a node with its saved settings. Other kinds are kept. */

@@ -39,11 +39,11 @@ export async function restoreSnapshot(context: ApiContext, request: RequestConte
   context.requireManager()
   const snapshot = decodeSnapshot(await readBody(request.req, maxSnapshotBytes))
   const { catalog } = await context.linearizableView()
-  const { node, log } = context.deps
+  const { node, clock, log } = context.deps
   if (snapshot.clusterId !== node.clusterId) {
     checkForeignSnapshot(snapshot.clusterId, catalog, queryFlag(request.query, 'force'))
   }
-  const plan = planRestore(catalog, snapshot, node.clusterId)
+  const plan = planRestore(catalog, snapshot, { clusterId: node.clusterId, nowMs: clock.nowMs() })
   await writeBatches(context, plan.batches)
   const { batches, created, updated, removed, missingNodes } = plan
   const fields = { created, updated, removed, takenFromIndex: snapshot.index }

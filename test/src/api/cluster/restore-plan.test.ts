@@ -1,5 +1,6 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
+import { getBody } from '../../../../src/model/catalog-object.ts'
 import { applyTransaction } from '../../../../mesh/catalog/apply-transaction.ts'
 import { Catalog } from '../../../../mesh/catalog/catalog.ts'
 import type { Change, NewObject } from '../../../../mesh/catalog/types.ts'
@@ -11,6 +12,7 @@ import {
 } from '../../../../src/api/cluster/snapshot-file.ts'
 
 const clusterId = 'c1'
+const target = { clusterId, nowMs: Date.parse('2025-06-10T12:00:00Z') }
 
 const service = (id: string, name: string, size = 0): NewObject => ({
   kind: 'service',
@@ -52,14 +54,14 @@ test('restores the names of two services that have swapped them', async () => {
     ifVersion: null,
   }))
   const now = write(before, swapped)
-  const { batches, updated } = planRestore(now, await snapshotOf(before), clusterId)
+  const { batches, updated } = planRestore(now, await snapshotOf(before), target)
   assert.equal(updated, 2)
   assert.deepEqual(namesIn(batches.reduce(write, now)), namesIn(before))
 })
 
 test('plans no change for an unchanged catalog', async () => {
   const catalog = catalogWith(service('a', 'one'))
-  assert.deepEqual(planRestore(catalog, await snapshotOf(catalog), clusterId).batches, [])
+  assert.deepEqual(planRestore(catalog, await snapshotOf(catalog), target).batches, [])
 })
 
 test('splits a large restore into bounded transactions', async () => {
@@ -67,7 +69,7 @@ test('splits a large restore into bounded transactions', async () => {
   const { batches, created } = planRestore(
     Catalog.empty,
     await snapshotOf(catalogWith(...many)),
-    clusterId,
+    target,
   )
   assert.equal(created, 600)
   for (const batch of batches) {
@@ -84,5 +86,37 @@ test('rejects a snapshot with a flipped bit or a truncation at any offset', asyn
     damaged[at] = (damaged[at] ?? 0) ^ 1
     assert.throws(() => decodeSnapshot(damaged), { name: 'ApiError' })
     assert.throws(() => decodeSnapshot(file.subarray(0, at)), { name: 'ApiError' })
+  }
+})
+
+test('a restored job repeats no run, and its schedule continues from now', async () => {
+  const job = (schedule: string, Index: number): NewObject => ({
+    ...service('a', 'backup'),
+    body: {
+      Spec: { Name: 'backup', Labels: { 'mesh.schedule': schedule } },
+      Endpoint: {},
+      SpecVersion: { Index: 1 },
+      JobStatus: {
+        JobIteration: { Index },
+        State: 'completed',
+        NextExecution: '2025-01-01T00:00:00Z',
+      },
+    },
+  })
+  const snapshot = await snapshotOf(catalogWith(job('@daily', 3)))
+  for (const [before, index] of [
+    [Catalog.empty, 3],
+    [catalogWith(job('@yearly', 7)), 7],
+  ] as const) {
+    const after = planRestore(before, snapshot, target).batches.reduce(write, before)
+    const {
+      JobIteration,
+      State,
+      NextExecution = '',
+    } = getBody(after, 'service', 'a')?.JobStatus ?? {}
+    assert.deepEqual(
+      [JobIteration?.Index, State, NextExecution.slice(0, 13)],
+      [index, 'completed', '2025-06-11T00'],
+    )
   }
 })

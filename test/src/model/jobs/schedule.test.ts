@@ -42,6 +42,15 @@ test('gives a later time for every moment of the hour that is repeated', () => {
   }
 })
 
+test('keeps the interval of a frequent job while the clocks change', () => {
+  for (const day of ['03-30', '10-26']) {
+    assert.deepEqual(
+      timesOf('*/30 * * * *', 'Europe/Berlin', `2025-${day}T00:00Z`, 4),
+      ['00:30', '01:00', '01:30', '02:00'].map((time) => `${day}T${time}`),
+    )
+  }
+})
+
 test('reads names, steps and a field for seconds', () => {
   assert.deepEqual(timesOf('@weekly', 'UTC', '2025-01-01T00:00Z', 1), ['01-05T00:00'])
   assert.deepEqual(timesOf('0 0/30 9 ? * MON', 'UTC', '2025-01-01T00:00Z', 2), [
