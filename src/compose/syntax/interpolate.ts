@@ -29,6 +29,8 @@ export function interpolate(text: string, at: SourcePosition, scope: VariableSco
 }
 
 const maxNesting = 32
+/** Variables of an env file can refer to each other, and so double in size with each line. */
+const maxResultLength = 2 * 1024 * 1024
 const expressionStart = /\$(?:\$|([a-z_]\w*)|\{)/i
 const bracedExpression = /^([a-z_]\w*)(?:(:?)([-+?])(.*))?$/is
 
@@ -59,6 +61,7 @@ export function substitute(
       result += evaluate(rest.slice(0, end), at, scope, depth)
       rest = rest.slice(end + 1)
     }
+    if (result.length > maxResultLength) reject(at, 'the value is larger than 2 MiB')
   }
   return result + rest
 }

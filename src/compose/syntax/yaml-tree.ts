@@ -108,6 +108,7 @@ function reindent(original: string): ParsedFile | null {
 }
 
 const maxValues = 500_000
+const maxCharacters = 32 * 1024 * 1024
 const maxDepth = 64
 
 class TreeBuilder {
@@ -115,6 +116,7 @@ class TreeBuilder {
   readonly #lines: LineCounter
   readonly #interpolate: Interpolator
   #valueCount = 0
+  #characterCount = 0
 
   constructor(document: Document, lines: LineCounter, interpolate: Interpolator) {
     this.#lines = lines
@@ -176,7 +178,10 @@ class TreeBuilder {
     const source = node.source ?? ''
     const isPlain = node.type === 'PLAIN' && node.tag !== 'tag:yaml.org,2002:str'
     const typed = isPlain ? resolvePlain(source) : null
-    return { ...(typed ?? { kind: 'string', text: this.#interpolate(source, at) }), source, at }
+    const value = typed ?? { kind: 'string', text: this.#interpolate(source, at) }
+    this.#characterCount += Math.max(source.length, value.text.length)
+    if (this.#characterCount > maxCharacters) reject(at, 'the file expands to more than 32 MiB')
+    return { ...value, source, at }
   }
 
   #positionOf(node: unknown, parent: SourcePosition, key: string): SourcePosition {

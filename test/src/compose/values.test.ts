@@ -72,6 +72,19 @@ describe('YAML', () => {
     assertMessages(load('').errors(), /^1\.yml: no services/)
   })
 
+  test('bounds what anchors and variables expand to', () => {
+    const uses = Array.from({ length: 400 }, () => '*a').join()
+    assertMessages(
+      read(`x-a: &a ${'x'.repeat(100_000)}\nx-b: [${uses}]`).errors(),
+      /more than 32 MiB/,
+    )
+    const others = { e: `A=x\n${'export A=$A$A\n'.repeat(40)}` }
+    assertMessages(
+      load(withService('env_file: e'), { others }).errors(),
+      /^e:23: A: .*larger than 2 MiB/,
+    )
+  })
+
   test('accepts any indentation inside brackets and quotes, as Go does', () => {
     const { command, user, hostname } = serviceOf(
       read('command: [\n"a",\n"b"\n]\nuser: "x\ny\nz"#c\nhostname: h'),
