@@ -1,6 +1,7 @@
 // Decides what a deployment changes, from a stack and the state of the cluster.
 import type { IpamConfig, ServiceSpec } from '../../model/docker.ts'
 import type { DataKind } from '../../model/secrets/data-object.ts'
+import { modeView } from '../../model/service.ts'
 import type { Diagnostics } from '../syntax/diagnostics.ts'
 import { namespaceLabel } from './container-spec.ts'
 import { predefinedNetworks } from './service-spec.ts'
@@ -33,6 +34,8 @@ export interface DeployedData {
   /** The version that services are to use. Empty if it is not created yet. */
   readonly id: string
   readonly outcome: 'created' | 'rotated' | 'relabelled' | 'unchanged'
+  /** It would get new content, but another stack or a user has created it. */
+  readonly isForeign?: boolean
 }
 
 /** What a plan depends on. */
@@ -79,7 +82,13 @@ export function planDeployment(
     diagnostics,
   )
   for (const { kind, name, spec, at } of stack.data) {
-    if (spec === null && !state.data.some((each) => each.kind === kind && each.name === name))
+    const stored = state.data.find((each) => each.kind === kind && each.name === name)
+    if (stored?.isForeign === true)
+      diagnostics.error(
+        at,
+        `the ${kind} ${name} has other content and is not part of this stack; declare it as external, or run \`meshctl ${kind} rotate ${name} FILE\``,
+      )
+    if (spec === null && stored === undefined)
       diagnostics.error(
         at,
         `the external ${kind} ${name} does not exist; run \`meshctl ${kind} create ${name} FILE\``,
@@ -89,7 +98,9 @@ export function planDeployment(
     orphans,
     networks: stack.networks.filter((network) => isToBeCreated(network, state, diagnostics)),
     data: state.data,
-    services: stack.services.map((service) => planService(service, stack, state, diagnostics)),
+    services: withPortOrder(stack, state.services, diagnostics).map((service) =>
+      planService(service, stack, state, diagnostics),
+    ),
   }
 }
 
@@ -132,14 +143,15 @@ const ingressPortsOf = ({ EndpointSpec }: ServiceSpec): string[] =>
     .filter(({ PublishedPort, PublishMode }) => PublishedPort && PublishMode !== 'host')
     .map(({ PublishedPort, Protocol }) => `${PublishedPort}/${Protocol || 'tcp'}`)
 
+const portHolders = (services: readonly DeployedService[]): Map<string, string> =>
+  new Map(services.flatMap(({ Spec }) => ingressPortsOf(Spec).map((port) => [port, Spec.Name])))
+
 function checkPorts(
   stack: Stack,
   others: readonly DeployedService[],
   diagnostics: Diagnostics,
 ): void {
-  const holders = new Map(
-    others.flatMap(({ Spec }) => ingressPortsOf(Spec).map((port) => [port, Spec.Name])),
-  )
+  const holders = portHolders(others)
   for (const { spec, at } of stack.services) {
     for (const port of ingressPortsOf(spec)) {
       const holder = holders.getOrInsert(port, spec.Name)
@@ -149,11 +161,42 @@ function checkPorts(
   }
 }
 
-function modeOf({ Mode = {} }: ServiceSpec): string {
-  if (Mode.ReplicatedJob !== undefined) return 'replicated-job'
-  if (Mode.GlobalJob !== undefined) return 'global-job'
-  return Mode.Global === undefined ? 'replicated' : 'global'
+/**
+ * Makes a service that takes over a port from another one of the stack wait for that one's update.
+ * That is impossible if the other one waits for it, as when two services swap their ports.
+ */
+function withPortOrder(
+  { services }: Stack,
+  deployed: readonly DeployedService[],
+  diagnostics: Diagnostics,
+): StackService[] {
+  const awaited = new Map(services.map(({ spec, dependencies }) => [spec.Name, [...dependencies]]))
+  const waitsFor = (first: string, second: string): boolean => {
+    const reached = new Set([first])
+    for (const name of reached)
+      for (const { service } of awaited.get(name) ?? []) reached.add(service)
+    return reached.has(second)
+  }
+  const holders = portHolders(deployed.filter(({ Spec }) => awaited.has(Spec.Name)))
+  return services.map((service) => {
+    const { Name } = service.spec
+    const dependencies = awaited.get(Name) ?? []
+    for (const port of ingressPortsOf(service.spec)) {
+      const holder = holders.get(port) ?? Name
+      if (holder === Name || dependencies.some((each) => each.service === holder)) continue
+      if (!waitsFor(holder, Name))
+        dependencies.push({ service: holder, condition: 'service_started', isRequired: true })
+      else
+        diagnostics.error(
+          service.at,
+          `${holder} cannot release port ${port} before ${Name} is deployed; deploy the stack without that port first`,
+        )
+    }
+    return { ...service, dependencies }
+  })
 }
+
+const modeOf = ({ Mode }: ServiceSpec): string => modeView(Mode).kind
 
 function planService(
   service: StackService,

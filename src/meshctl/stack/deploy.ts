@@ -1,6 +1,7 @@
 // `stack deploy` and `stack diff`: read the cluster, plan, and apply the plan.
 import { isNotFound } from '../../client/client-error.ts'
 import type { ApiService } from '../../client/types.ts'
+import { namespaceLabel } from '../../compose/stack/container-spec.ts'
 import {
   describePlan,
   planDeployment,
@@ -56,10 +57,14 @@ export async function deployStack(
   if (isDryRun) return
 
   await prepare(session, plan, prunes)
+  const changed = stack.data.filter(({ kind, name }) =>
+    data.some((each) => each.kind === kind && each.name === name && each.outcome !== 'unchanged'),
+  )
+  const stored = [
+    ...data.filter(({ outcome }) => outcome === 'unchanged'),
+    ...(await putData(session, { ...stack, data: changed }, { isDryRun: false })),
+  ]
   // The second plan has the ids of the versions that were just created.
-  const stored = data.every(({ outcome }) => outcome === 'unchanged')
-    ? data
-    : await putData(session, stack, { isDryRun: false })
   const final = planDeployment(stack, { ...state, data: stored }, { prunes }, new Diagnostics())
   const isDetached = flags.isOn('detach') === true
   await rollOut(session, stack.name, final.services, { ...wait, isDetached, registryAuths })
@@ -93,13 +98,18 @@ async function putData(
       return [{ kind, name, storedName: found.Spec.Name, id: found.ID, outcome: 'unchanged' }]
     }
     const result = await client.putData(kind, spec, { isDryRun, skipServices })
-    for (const service of isDryRun ? result.Services : [])
+    const former = isDryRun && result.Outcome === 'rotated' ? await client.data(kind, name) : null
+    const isForeign = former !== null && former.Spec.Labels?.[namespaceLabel] !== stack.name
+    const isAnnounced = isDryRun && !isForeign && result.Outcome !== 'unchanged'
+    for (const service of isAnnounced ? result.Services : [])
       io.err(`warning: ${service} also uses the ${kind} ${name}, and gets its new version\n`)
     if (result.Errors.length > 0) {
       const what = `some services did not get the new version of the ${kind} ${name}`
       throw new CommandError(exitCodes.error, { what, why: result.Errors.join('; ') })
     }
-    return [{ kind, name, storedName: result.Name, id: result.ID, outcome: result.Outcome }]
+    return [
+      { kind, name, storedName: result.Name, id: result.ID, outcome: result.Outcome, isForeign },
+    ]
   }
   const results: DeployedData[] = []
   for (const entry of stack.data) results.push(...(await put(entry)))

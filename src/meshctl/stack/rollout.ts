@@ -83,8 +83,6 @@ class Rollout {
     const interrupt = io.watchInterrupt()
     const entries = [...this.#entries.values()]
     for (;;) {
-      // An update comes first, because it may release a port that a new service takes.
-      for (const entry of entries) if (entry.step.action !== 'create') await this.#advance(entry)
       for (const entry of entries) await this.#advance(entry)
       if (this.#options.isDetached && !entries.some(isPending)) break
       await this.#poll(

@@ -106,6 +106,41 @@ test('a service that is not placed times out, and holds back only those that nee
 const config = (input: string, ...flags: string[]) =>
   meshctl('/none', ['stack', 'config', '-c', '-', ...flags, 's'], { input })
 
+test('a deployment does not overwrite a secret that is not part of the stack', async () => {
+  await using server = await startApi()
+  await server.call('POST', '/secrets/create', { Name: 'shared', Data: btoa('one') })
+  const file =
+    'services: {a: {image: i, secrets: [p]}}\nsecrets: {p: {name: shared, environment: P}}'
+  const deployWith = (P: string) => deploy(server, file, ['-d'], { env: { P } })
+  const { index } = server.mesh.view().catalog
+  const { code, err } = await deployWith('two')
+  assert.deepEqual([code, server.mesh.view().catalog.index], [1, index])
+  assert.match(
+    err,
+    /-:2: secrets\.p: the secret shared has other content and is not part of this stack/,
+  )
+  assert.match((await deployWith('one')).out, /relabel secret shared/)
+  assert.match((await deployWith('two')).out, /rotate secret shared/)
+})
+
+test('a port moves between two services in any order, and a swap changes nothing', async () => {
+  await using server = await startApi()
+  const deployPorts = (a: string, b: string) =>
+    deploy(server, `services: {a: {image: i, ports: [${a}]}, b: {image: i, ports: [${b}]}}`, ['-d'])
+  for (const [a, b] of [
+    ['81:80', ''],
+    ['', '81:80'],
+    ['81:80', '82:80'],
+  ] as const) {
+    const { code, err } = await deployPorts(a, b)
+    assert.equal(code, 0, err)
+  }
+  const { index } = server.mesh.view().catalog
+  const { err } = await deployPorts('82:80', '81:80')
+  assert.match(err, /s_a cannot release port 81\/tcp before s_b is deployed/)
+  assert.equal(server.mesh.view().catalog.index, index)
+})
+
 test('the YAML of stack config loads as the same project', async () => {
   const values = ['0440', '0o17', '1_000', 'yes', '1e3', '22:22', '089', '~', '$$x', '<<']
   const file = `services: {a: {image: i, command: ${JSON.stringify(values)}}}`
