@@ -100,13 +100,19 @@ async function startEngines(scope: AsyncDisposableStack, dir: string): Promise<S
   return engines
 }
 
+const addressFlags = ({ address }: SwarmEngine) => [
+  '--listen-addr',
+  address,
+  '--advertise-addr',
+  address,
+]
+
 async function formSwarm([first, ...others]: readonly SwarmEngine[]): Promise<void> {
   assert.ok(first)
-  const at = ({ address }: SwarmEngine) => ['--listen-addr', address, '--advertise-addr', address]
-  await first.docker('swarm', 'init', ...at(first))
+  await first.docker('swarm', 'init', ...addressFlags(first))
   const token = await first.docker('swarm', 'join-token', '-q', 'worker')
   for (const engine of others)
-    await engine.docker('swarm', 'join', ...at(engine), '--token', token, first.address)
+    await engine.docker('swarm', 'join', ...addressFlags(engine), '--token', token, first.address)
 }
 
 /** Uses neither virtual IPs nor ingress ports, for which Swarm needs a kernel with IPVS. */

@@ -9,7 +9,7 @@ import {
   TemplateError,
   type TemplateFunction,
 } from '../formats/go-template.ts'
-import type { ContainerSettings, ContainerSpec, Mount } from './container-spec.ts'
+import type { ContainerSpec, Mount } from './container-spec.ts'
 import { visibleSlot } from './jobs/job.ts'
 import { nodeById, type NodeView } from './node.ts'
 import { taskName, type TaskView } from './task.ts'

@@ -89,9 +89,12 @@ export const wireNames: readonly string[] = [
   'rumours',
 ]
 
-/** Personal pronouns. Software is "it", so comments and messages name the component. */
+/**
+ * Personal pronouns. Software is "it", so comments and messages name the component. The account in a
+ * line of `/etc/passwd` is not one.
+ */
 export const personalPronouns =
-  /\b(?:who|whom|whoever|somebody|nobody|anybody|everybody|he|him|his)\b/i
+  /\b(?:who|whom|whoever|somebody|nobody(?!:x:)|anybody|everybody|he|him|his)\b/i
 
 const replacements = new Map(
   Object.entries(bannedWords).flatMap(([forms, use]) =>

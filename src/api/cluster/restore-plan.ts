@@ -1,7 +1,7 @@
 import type { Json } from '../../../mesh/base/json.ts'
 import type { CatalogReader, Change, NewObject, StoredObject } from '../../../mesh/catalog/types.ts'
 import { getBody, toJson, typedBody } from '../../model/catalog-object.ts'
-import type { Service, ServiceSpec } from '../../model/docker.ts'
+import type { Service } from '../../model/docker.ts'
 import { scheduleOf, withNextExecution } from '../../model/jobs/job.ts'
 import { jsonEqual } from '../../model/json-equal.ts'
 import { dataKinds, dataNameKind } from '../../model/secrets/data-object.ts'

@@ -3,11 +3,12 @@ import { EngineFixture } from '../../support/docker/engine-fixture.ts'
 import { enginesUnavailable, runSuite } from '../../e2e/engines/run-scenarios.ts'
 import { networkSuite } from '../../e2e/networks/suite.ts'
 
+const open = () => EngineFixture.ofEngines(['system', 'current-containerd', 'current'])
+
 describe(
   'all scenarios for overlay networks on engines of mixed versions',
   { skip: enginesUnavailable() },
   () => {
-    const open = () => EngineFixture.ofEngines(['system', 'current-containerd', 'current'])
     runSuite(networkSuite, 'docker', open, 'long')
   },
 )

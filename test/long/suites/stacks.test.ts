@@ -3,11 +3,12 @@ import { EngineFixture } from '../../support/docker/engine-fixture.ts'
 import { enginesUnavailable, runSuite } from '../../e2e/engines/run-scenarios.ts'
 import { stackSuite } from '../../e2e/stacks/suite.ts'
 
+const open = () => EngineFixture.ofEngines(['system', 'current-containerd', 'current'])
+
 describe(
   'all scenarios for stacks, secrets and jobs on engines of mixed versions',
   { skip: enginesUnavailable() },
   () => {
-    const open = () => EngineFixture.ofEngines(['system', 'current-containerd', 'current'])
     runSuite(stackSuite, 'docker', open, 'long')
   },
 )
