@@ -39,3 +39,15 @@ export class Fifo<Item> {
     for (let at = 0; at < this.length; at++) yield this.#items[this.#head + at] as Item
   }
 }
+
+/** Runs asynchronous operations one at a time, in the order of the calls. */
+export class SerialQueue {
+  #last: Promise<unknown> = Promise.resolve()
+
+  /** Settles as `operation` does. A failure does not affect later operations. */
+  run<T>(operation: () => Promise<T>): Promise<T> {
+    const result = this.#last.then(operation)
+    this.#last = result.catch(() => {})
+    return result
+  }
+}

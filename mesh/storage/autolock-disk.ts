@@ -1,5 +1,6 @@
 import { randomBytes } from 'node:crypto'
 import * as z from 'zod'
+import { SerialQueue } from '../base/fifo.ts'
 import type { AppendFile, Disk, DiskSpace } from '../base/disk.ts'
 import { MeshError } from '../base/mesh-error.ts'
 import { decryptionError, StorageKey } from './storage-key.ts'
@@ -54,7 +55,7 @@ export class AutolockDisk implements Disk {
   /**
    * Serialises access to protected files, so that encrypting one cannot undo a concurrent write.
    */
-  #queue: Promise<unknown> = Promise.resolve()
+  readonly #queue = new SerialQueue()
 
   private constructor(disk: Disk, files: ProtectedFiles) {
     this.#disk = disk
@@ -95,7 +96,7 @@ export class AutolockDisk implements Disk {
 
   /** Durably applies the cluster's setting. A state with a lower serial is ignored. */
   apply(state: LockState): Promise<'changed' | 'unchanged'> {
-    return this.#enqueue(async () => {
+    return this.#queue.run(async () => {
       if (state.serial < this.#serial || this.isLocked || this.#isInState(state)) return 'unchanged'
       if (state.unlockKey !== null && this.#key === null) {
         const key = randomBytes(keyBytes)
@@ -118,7 +119,7 @@ export class AutolockDisk implements Disk {
 
   /** Removes the lock and all protected files. */
   erase(): Promise<void> {
-    return this.#enqueue(async () => {
+    return this.#queue.run(async () => {
       for (const path of this.#files.paths) await this.#disk.remove(path)
       await this.#disk.remove(lockPath)
       await this.#disk.remove(this.#files.pendingMarker)
@@ -131,12 +132,12 @@ export class AutolockDisk implements Disk {
 
   read(path: string): Promise<Uint8Array | null> {
     if (!this.#isProtected(path)) return this.#disk.read(path)
-    return this.#enqueue(() => this.#readProtected(path))
+    return this.#queue.run(() => this.#readProtected(path))
   }
 
   replace(path: string, data: Uint8Array): Promise<void> {
     if (!this.#isProtected(path)) return this.#disk.replace(path, data)
-    return this.#enqueue(async () => {
+    return this.#queue.run(async () => {
       if (this.isLocked) throw lockedError(path)
       const bytes = this.#key === null ? data : encrypt(this.#key, data, path)
       await this.#disk.replace(path, bytes)
@@ -171,12 +172,6 @@ export class AutolockDisk implements Disk {
     if (serial !== this.#serial) return false
     if (unlockKey === null || this.#unlockKey === null) return unlockKey === this.#unlockKey
     return Buffer.from(unlockKey).equals(this.#unlockKey)
-  }
-
-  #enqueue<T>(action: () => Promise<T>): Promise<T> {
-    const done = this.#queue.then(action)
-    this.#queue = done.catch(() => {})
-    return done
   }
 
   async #readProtected(path: string): Promise<Uint8Array | null> {

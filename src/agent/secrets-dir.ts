@@ -13,6 +13,7 @@ import {
   statfs,
 } from 'node:fs/promises'
 import { join, resolve } from 'node:path'
+import { SerialQueue } from '../../mesh/base/fifo.ts'
 import type { Log } from '../../mesh/base/log.ts'
 import { errorMessage } from '../../mesh/base/mesh-error.ts'
 import type { ContainerEngine, ContainerRequest } from '../containers/container-engine.ts'
@@ -55,7 +56,7 @@ export class SecretsDir {
   #path: string | null = null
   /** What the engine adds to ids in containers; not 0 with `userns-remap`. */
   #idOffsets = { uid: 0, gid: 0 }
-  #queue: Promise<unknown> = Promise.resolve()
+  readonly #queue = new SerialQueue()
 
   constructor(options: SecretsDirOptions) {
     this.#options = options
@@ -69,7 +70,7 @@ export class SecretsDir {
    * @returns Why there is none, or an empty string.
    */
   check(): Promise<string> {
-    return this.#enqueue(async () => {
+    return this.#queue.run(async () => {
       const problems: string[] = []
       for (const path of this.#candidates) {
         const problem = await this.#probe(path).catch(failureReason)
@@ -97,10 +98,15 @@ export class SecretsDir {
     if (references.size === 0) return request
     const source = { request, context, catalog: this.#options.catalog() }
     const files = [...references.values()].map((reference) => () => buildFile(reference, source))
-    const folder = await this.#enqueue(() => this.#write(request.taskId, files)).catch((error) => {
-      if (isEngineFault(error)) throw error
-      throw engineFault('engine/refused', `cannot write secrets or configs: ${errorMessage(error)}`)
-    })
+    const folder = await this.#queue
+      .run(() => this.#write(request.taskId, files))
+      .catch((error) => {
+        if (isEngineFault(error)) throw error
+        throw engineFault(
+          'engine/refused',
+          `cannot write secrets or configs: ${errorMessage(error)}`,
+        )
+      })
     const kept = (request.settings.Mounts ?? []).filter(
       ({ Target }) => !references.has(targetPath('config', Target)),
     )
@@ -115,24 +121,21 @@ export class SecretsDir {
    * again after every listing.
    */
   prune(isUnused: (taskId: string) => boolean): Promise<void> {
-    return this.#enqueue(async () => {
-      for (const path of this.#candidates) {
-        if (!(await isPrivateFolder(path))) continue
-        for (const name of await readdir(path)) {
-          // A name with a dot was left by an interrupted operation.
-          if (name.includes('.') || isUnused(name)) await rm(join(path, name), { recursive: true })
+    return this.#queue
+      .run(async () => {
+        for (const path of this.#candidates) {
+          if (!(await isPrivateFolder(path))) continue
+          for (const name of await readdir(path)) {
+            // A name with a dot was left by an interrupted operation.
+            if (name.includes('.') || isUnused(name))
+              await rm(join(path, name), { recursive: true })
+          }
+          await removeIfEmpty(path)
         }
-        await removeIfEmpty(path)
-      }
-    }).catch((error: unknown) => {
-      this.#options.log.warn({ reason: errorMessage(error) }, 'cannot delete the files of a task')
-    })
-  }
-
-  #enqueue<T>(operation: () => Promise<T>): Promise<T> {
-    const done = this.#queue.then(operation)
-    this.#queue = done.catch(() => {})
-    return done
+      })
+      .catch((error: unknown) => {
+        this.#options.log.warn({ reason: errorMessage(error) }, 'cannot delete the files of a task')
+      })
   }
 
   /** A new name shows that the engine sees this very folder, and not another of the same path. */

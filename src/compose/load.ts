@@ -12,7 +12,7 @@ import { entryOf, positionOf, type FileScope, type MergeScope } from './schema/s
 import { reject, type Diagnostics, type SourcePosition } from './syntax/diagnostics.ts'
 import { readEnvFile } from './syntax/env-file.ts'
 import { interpolate, type VariableLookup } from './syntax/interpolate.ts'
-import { directoryOf, resolvePath } from './syntax/paths.ts'
+import { directoryOf, resolvePath } from '../formats/posix-path.ts'
 import { parseYaml, type YamlValue } from './syntax/yaml-tree.ts'
 
 /** What to load, and the environment in which to load it. */

@@ -1,7 +1,7 @@
 // The keys of a Compose file (Compose Specification). `docs/stacks.md` lists what happens to each.
 import type { JsonObject } from '../../../mesh/base/json.ts'
 import { reject } from '../syntax/diagnostics.ts'
-import { resolvePath } from '../syntax/paths.ts'
+import { resolvePath } from '../../formats/posix-path.ts'
 import {
   anything,
   byteSize,

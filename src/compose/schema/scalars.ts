@@ -3,7 +3,7 @@
 import type { Json } from '../../../mesh/base/json.ts'
 import { parseByteSize, parseGoDuration } from '../../formats/units.ts'
 import { reject } from '../syntax/diagnostics.ts'
-import { resolvePath } from '../syntax/paths.ts'
+import { resolvePath } from '../../formats/posix-path.ts'
 import type { YamlScalar, YamlValue } from '../syntax/yaml-tree.ts'
 import { dictionary, keepingZero, listOf, type FullShape, type Shape } from './shape.ts'
 

@@ -4,7 +4,7 @@ import type { Json } from '../../../mesh/base/json.ts'
 import { nearMatch } from '../../formats/did-you-mean.ts'
 import { reject, type Diagnostics, type SourcePosition } from '../syntax/diagnostics.ts'
 import type { VariableScope } from '../syntax/interpolate.ts'
-import type { PathBase } from '../syntax/paths.ts'
+import type { PathBase } from '../../formats/posix-path.ts'
 import type { TaggedPosition, YamlValue } from '../syntax/yaml-tree.ts'
 
 /** The context of the file that is being read. */

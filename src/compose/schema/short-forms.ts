@@ -1,8 +1,9 @@
 // The service keys that have a short and a long syntax. Each is read into the long one.
+import { splitShellWords } from '../../formats/shell-words.ts'
 import type { Json, JsonObject } from '../../../mesh/base/json.ts'
 import { canonicalIp } from '../../../mesh/base/ip-address.ts'
 import { reject, type SourcePosition } from '../syntax/diagnostics.ts'
-import { cleanPath, resolvePath } from '../syntax/paths.ts'
+import { cleanPath, resolvePath } from '../../formats/posix-path.ts'
 import type { YamlValue } from '../syntax/yaml-tree.ts'
 import {
   anything,
@@ -59,33 +60,19 @@ function requiring<T extends object>(key: keyof T & string, shape: FullShape<T>)
   }
 }
 
-const shellToken = /#[^\n]*|(?:[^\s"'\\]|\\.|"(?:[^"\\]|\\.)*"|'[^']*')+|(\S)/gs
-const shellQuoting = /"((?:[^"\\]|\\.)*)"|'([^']*)'|\\(.)/gs
-
 /** A list of arguments, or a string that is split into words as `docker stack` does. */
 export const command: Shape<readonly string[]> = keepingZero<readonly string[]>({
   read(value, scope) {
     if (value.kind === 'list') return value.items.map((item) => text.read(item, scope))
-    const tokens = [...text.read(value, scope).matchAll(shellToken)]
-    if (tokens.some(([, stray]) => stray !== undefined)) reject(value.at, 'a quote is not closed')
-    const words = tokens.map(([word]) => word).filter((word) => !word.startsWith('#'))
-    const isReadDifferently =
-      words.length < tokens.length ||
-      words.some((word) => /[;&|<>]/.test(word.replace(shellQuoting, ''))) ||
-      words.some((word) => /\\[nt]/.test(word.replace(/'[^']*'|\\\\/g, '')))
-    if (isReadDifferently && !scope.isSwarmCompatible) {
+    const { words, hasShellSyntax } =
+      splitShellWords(text.read(value, scope)) ?? reject(value.at, 'a quote is not closed')
+    if (hasShellSyntax && !scope.isSwarmCompatible) {
       scope.diagnostics.warn(
         value.at,
         'no shell interprets this; it is split into words as docker stack does, and Compose splits it differently. Write a list',
       )
     }
-    return words.map((word) =>
-      word.replace(
-        shellQuoting,
-        (_all, double?: string, single?: string, escaped?: string) =>
-          double?.replace(/\\(.)/gs, '$1') ?? single ?? escaped ?? '',
-      ),
-    )
+    return words
   },
 })
 

@@ -6,7 +6,7 @@ import type { ComposeService } from '../schema/compose-file.ts'
 import { entryOf, positionOf } from '../schema/shape.ts'
 import type { ComposeGrant, ComposeMount } from '../schema/short-forms.ts'
 import { reject, type Diagnostics } from '../syntax/diagnostics.ts'
-import { cleanPath } from '../syntax/paths.ts'
+import { cleanPath } from '../../formats/posix-path.ts'
 import { parseByteSize } from '../../formats/units.ts'
 import { environmentTemplates } from './swarm-limits.ts'
 

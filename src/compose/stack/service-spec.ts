@@ -24,7 +24,7 @@ import type { ComposeService } from '../schema/compose-file.ts'
 import { entryOf, positionOf } from '../schema/shape.ts'
 import { portsInRange } from '../schema/short-forms.ts'
 import { reject, type Diagnostics, type SourcePosition } from '../syntax/diagnostics.ts'
-import { resolvePath } from '../syntax/paths.ts'
+import { resolvePath } from '../../formats/posix-path.ts'
 import { compact, plainMap, sortedBy, toContainerSpec, withNamespace } from './container-spec.ts'
 import { clusterName, serviceName } from './swarm-limits.ts'
 

@@ -1,5 +1,6 @@
 import type Docker from 'dockerode'
 import type { NetworkCreateOptions, NetworkInspectInfo } from 'dockerode'
+import { SerialQueue } from '../../../mesh/base/fifo.ts'
 import type { Task } from '../../model/docker.ts'
 import { overlayLabel } from '../../model/network.ts'
 import { engineFault } from '../engine-fault.ts'
@@ -14,7 +15,7 @@ export class ScopedNetworks {
   readonly #docker: Docker
   readonly #calls: DockerCalls
   /** Operations run one at a time, because engines before 25 may create one name twice. */
-  #previous: Promise<unknown> = Promise.resolve()
+  readonly #queue = new SerialQueue()
 
   constructor(docker: Docker, calls: DockerCalls) {
     this.#docker = docker
@@ -28,7 +29,7 @@ export class ScopedNetworks {
    */
   async ensure(networks: NonNullable<Task['LocalNetworks']>): Promise<void> {
     for (const { ID, Spec } of networks) {
-      await this.#enqueue(async () => {
+      await this.#queue.run(async () => {
         const existing = await this.#find(Spec.Name)
         // The engine allows no labels on a network that takes its configuration from another.
         const source = Spec.ConfigFrom?.Network ?? ''
@@ -49,7 +50,7 @@ export class ScopedNetworks {
   async release(attachments: readonly NetworkAttachment[]): Promise<void> {
     for (const { network: name, isScoped } of attachments) {
       if (isScoped !== true) continue
-      const removal = this.#enqueue(async () => {
+      const removal = this.#queue.run(async () => {
         const existing = await this.#find(name)
         if (existing === undefined) return
         // The engine would remove a network for which a created container still waits.
@@ -72,11 +73,5 @@ export class ScopedNetworks {
 
   async #remove({ Id }: NetworkInspectInfo): Promise<void> {
     await this.#calls.find(() => this.#docker.getNetwork(Id).remove())
-  }
-
-  #enqueue(operation: () => Promise<void>): Promise<void> {
-    const result = this.#previous.then(operation)
-    this.#previous = result.catch(() => {})
-    return result
   }
 }

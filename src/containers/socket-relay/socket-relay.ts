@@ -3,6 +3,7 @@ import { once } from 'node:events'
 import { chmod, chown, readlink, rm, stat, symlink } from 'node:fs/promises'
 import { connect } from 'node:net'
 import { resolve } from 'node:path'
+import { SerialQueue } from '../../../mesh/base/fifo.ts'
 import { withTimeout, type Clock } from '../../../mesh/base/clock.ts'
 import { errorMessage } from '../../../mesh/base/mesh-error.ts'
 import type { Mount } from '../../model/container-spec.ts'
@@ -37,7 +38,7 @@ export class SocketRelay {
   readonly #daemonLink: string
   #lastUsedMs = -lingerMs
   /** Starts and stops run one at a time. */
-  #queue: Promise<unknown> = Promise.resolve()
+  readonly #queue = new SerialQueue()
 
   constructor(options: SocketRelayOptions, clock: Clock) {
     this.#options = options
@@ -61,10 +62,12 @@ export class SocketRelay {
     const isApiSocket = ({ Type = 'bind', Source = '' }: Mount): boolean =>
       Type === 'bind' && sources.includes(canonicalPath(Source))
     if (settings.Mounts?.some(isApiSocket) !== true) return request
-    const identity = await this.#enqueue(() => this.#ensure()).catch((error: unknown) => {
-      const reason = `cannot provide the mounted Docker socket: ${errorMessage(error)}`
-      throw engineFault('engine/refused', reason, error)
-    })
+    const identity = await this.#queue
+      .run(() => this.#ensure())
+      .catch((error: unknown) => {
+        const reason = `cannot provide the mounted Docker socket: ${errorMessage(error)}`
+        throw engineFault('engine/refused', reason, error)
+      })
     const Mounts = settings.Mounts.map((mount) =>
       isApiSocket(mount) ? { ...mount, Source: this.#path } : mount,
     )
@@ -88,7 +91,7 @@ export class SocketRelay {
    */
   observe(containers: readonly { Id: string; Labels: Labels }[]): Promise<string[]> {
     const users = containers.filter(({ Labels }) => identityLabel in Labels)
-    return this.#enqueue(async () => {
+    return this.#queue.run(async () => {
       if (users.length === 0) {
         if (this.#clock.monotonicMs() - this.#lastUsedMs >= lingerMs) await this.#removeFiles()
         return []
@@ -102,13 +105,7 @@ export class SocketRelay {
 
   /** Makes the relay exit. */
   stop(): Promise<void> {
-    return this.#enqueue(() => this.#removeFiles())
-  }
-
-  #enqueue<T>(action: () => Promise<T>): Promise<T> {
-    const result = this.#queue.then(action)
-    this.#queue = result.catch(() => {})
-    return result
+    return this.#queue.run(() => this.#removeFiles())
   }
 
   async #ensure(): Promise<string> {

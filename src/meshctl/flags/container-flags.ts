@@ -23,7 +23,7 @@ import {
 import { repeatedOption, type FlagValues } from './flag-values.ts'
 import { healthFlags } from './health-flags.ts'
 import { mergeMounts, parseMount } from './mount-flag.ts'
-import { parseDurationNs, splitShellWords, without } from './value-parsers.ts'
+import { parseDurationNs, parseWords, without } from './value-parsers.ts'
 
 const addPath = containerPath('CapabilityAdd')
 const dropPath = containerPath('CapabilityDrop')
@@ -103,7 +103,7 @@ function mergeHosts({ before, added, removed }: ListChange<string>): readonly st
 
 /** An empty value clears the field, which restores the image's default. */
 const parseCommand = (flag: string, text: string): readonly string[] | undefined => {
-  const words = splitShellWords(flag, text)
+  const words = parseWords(flag, text)
   return words.length === 0 ? undefined : words
 }
 

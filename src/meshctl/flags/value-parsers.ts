@@ -1,5 +1,6 @@
 // Parsers for flag values. Each takes the flag's name, and throws a usage error that names the flag
 // if the value is malformed.
+import { splitShellWords } from '../../formats/shell-words.ts'
 import { parseByteSize, parseGoDuration } from '../../formats/units.ts'
 import { invalidValue, usageError } from '../command-error.ts'
 import type { CliIo } from '../session.ts'
@@ -80,23 +81,16 @@ export function oneOf<const Choice extends string>(
   throw usageError(`invalid ${flag} ${text}`, `use ${choices.join(' or ')}`)
 }
 
-const wordPattern = /(?:[^\s"'\\]|\\.|"(?:[^"\\]|\\.)*"|'[^']*')+/gs
-const quotedPattern = /"((?:[^"\\]|\\.)*)"|'([^']*)'|\\(.)/gs
-
 /**
- * Splits text into words as a shell does, with quotes and backslashes but without expansions.
+ * Splits a command into words, as Docker's CLI does.
  *
  * @throws CommandError (usage) if a quote or an escape is unfinished.
  */
-export function splitShellWords(flag: string, text: string): readonly string[] {
-  if (text.replace(wordPattern, '').trim() !== '') {
-    throw invalidValue(flag, text, 'close the quote, or remove the trailing backslash')
-  }
-  return [...text.matchAll(wordPattern)].map(([word]) => word.replace(quotedPattern, unquote))
+export function parseWords(flag: string, text: string): readonly string[] {
+  const split = splitShellWords(text)
+  if (split !== null) return split.words
+  throw invalidValue(flag, text, 'close the quote, or remove the trailing backslash')
 }
-
-const unquote = (_all: string, double?: string, single?: string, escaped?: string): string =>
-  double?.replace(/\\(["\\$`])/g, '$1') ?? single ?? escaped ?? ''
 
 /**
  * Splits one line of comma-separated values. A quoted field can contain commas.

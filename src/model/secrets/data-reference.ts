@@ -1,5 +1,6 @@
 // The references of a container spec to secrets and configs.
 import type { CatalogReader } from '../../../mesh/catalog/types.ts'
+import { cleanPath } from '../../formats/posix-path.ts'
 import { memoize } from '../catalog-object.ts'
 import type { ContainerSettings, FileTarget } from '../container-spec.ts'
 import { dataById, type DataKind } from './data-object.ts'
@@ -51,11 +52,5 @@ export function withDataVersion<Spec extends Referrer>(
  * Returns the normalised path of a file in the container. As in Swarm, a relative target is below
  * `/run/secrets` for a secret, and below `/` for a config.
  */
-export function targetPath(kind: DataKind, target: string): string {
-  const segments = kind === 'secret' && !target.startsWith('/') ? ['run', 'secrets'] : []
-  for (const segment of target.split('/')) {
-    if (segment === '..') segments.pop()
-    else if (segment !== '' && segment !== '.') segments.push(segment)
-  }
-  return `/${segments.join('/')}`
-}
+export const targetPath = (kind: DataKind, target: string): string =>
+  cleanPath(`${kind === 'secret' && !target.startsWith('/') ? '/run/secrets' : ''}/${target}`)

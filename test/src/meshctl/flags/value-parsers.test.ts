@@ -7,7 +7,7 @@ import {
   parseSizeBytes,
   parseTimestamp,
   splitCsv,
-  splitShellWords,
+  parseWords,
 } from '../../../../src/meshctl/flags/value-parsers.ts'
 
 const ports = (text: string): readonly object[] => parsePublish('--publish', text)
@@ -24,12 +24,12 @@ test('parses the short and the long syntax of --publish', () => {
 })
 
 test('splits shell words and comma-separated fields, honouring quotes', () => {
-  assert.deepEqual(splitShellWords('x', ` a 'b "c' "d 'e\\" f" g\\ h '' i"j"k `), [
+  assert.deepEqual(parseWords('x', ` a 'b "c' "d 'e\\" f" g\\ h '' i"j"k `), [
     ...['a', 'b "c', `d 'e" f`, 'g h', '', 'ijk'],
   ])
-  assert.deepEqual(splitShellWords('x', '  '), [])
+  assert.deepEqual(parseWords('x', '  '), [])
   for (const open of [`'a`, '"a', 'a\\'])
-    assert.throws(() => splitShellWords('x', open), /invalid x/, open)
+    assert.throws(() => parseWords('x', open), /invalid x/, open)
   assert.deepEqual(splitCsv('x', 'a=1,"b=2,3",,"c""d"'), ['a=1', 'b=2,3', '', 'c"d'])
   for (const bad of ['a"b"', '"a', '"a"b'])
     assert.throws(() => splitCsv('x', bad), /invalid x/, bad)

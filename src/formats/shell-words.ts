@@ -1,0 +1,30 @@
+// Splits a command string as Docker's CLI does for `--entrypoint` and for the `command` of a stack
+// file: with quotes, backslashes and comments, but without expansions or operators.
+
+/** The words of a command string. */
+export interface ShellWords {
+  readonly words: readonly string[]
+  /** Whether it has a comment, one of `;&|<>` outside of quotes, or `\n` or `\t` outside of `''`. */
+  readonly hasShellSyntax: boolean
+}
+
+const tokenPattern = /#[^\n]*|(?:[^\s"'\\]|\\.|"(?:[^"\\]|\\.)*"|'[^']*')+|(\S)/gs
+const quotingPattern = /"((?:[^"\\]|\\.)*)"|'([^']*)'|\\(.)/gs
+
+/** Returns null if a quote or an escape is unfinished. */
+export function splitShellWords(text: string): ShellWords | null {
+  const tokens = [...text.matchAll(tokenPattern)]
+  if (tokens.some(([, stray]) => stray !== undefined)) return null
+  const written = tokens.map(([word]) => word).filter((word) => !word.startsWith('#'))
+  return {
+    words: written.map((word) => word.replace(quotingPattern, unquote)),
+    hasShellSyntax:
+      written.length < tokens.length ||
+      written.some((word) => /[;&|<>]/.test(word.replace(quotingPattern, ''))) ||
+      written.some((word) => /\\[nt]/.test(word.replace(/'[^']*'|\\\\/g, ''))),
+  }
+}
+
+/** Unlike in a shell, a backslash between double quotes escapes any character. */
+const unquote = (_all: string, double?: string, single?: string, escaped?: string): string =>
+  double?.replace(/\\(.)/gs, '$1') ?? single ?? escaped ?? ''
