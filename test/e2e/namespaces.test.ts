@@ -26,7 +26,7 @@ import {
 } from '../support/load/unauthenticated-clients.ts'
 
 const block = '198.18.8'
-const clusterAddresses = [1, 2, 3].map((number) => `${block}.${number}`)
+const nodeAddresses = [1, 2, 3].map((number) => `${block}.${number}`)
 /** The capture covers node-to-node traffic, and an end marker that is sent to the discard port. */
 const discardPort = 9
 const wireFilter = `(src net ${block}.0/30 and dst net ${block}.0/30) or udp port ${discardPort}`
@@ -68,7 +68,7 @@ describe('three nodes on an isolated network', { skip: namespacesUnavailable() ?
   const node = (number: number): Daemon => nodes[number - 1] as Daemon
 
   before(async () => {
-    const hosts = [...clusterAddresses.map((address) => [address]), outside]
+    const hosts = [...nodeAddresses.map((address) => [address]), outside]
     const lan = scope.use(new Lan('wire', hosts))
     const [first, second, third, far] = lan.hosts
     assert.ok(first && second && third && far)

@@ -89,6 +89,13 @@ export const trafficScenarios: readonly Scenario[] = [
       assert.equal(await reachableFrom(closed, beyond), '')
       assert.equal(await sh(closed, 'tcp 10.71.3.1 18701 1 2>/dev/null; true'), '')
       assert.match(await sh(closed, 'tcp reach-other'), /^\w+ 10\.71\.3\.\d+$/)
+      // conntrack keeps only flows that the firewall has accepted.
+      for (const source of ['10.71.1.200', '0.0.0.0']) {
+        await sh(closed, `echo | socat -u - UDP:10.71.3.1:53,ip-transparent,bind=${source}:5399`)
+      }
+      const queries = await onHost(first, 'conntrack -L -p udp --orig-port-src 5399')
+      assert.match(queries, /^udp .* src=10\.71\.3\.\d+ dst=10\.71\.3\.1 /)
+      assert.doesNotMatch(queries, /10\.71\.1\.200/, "a query from another network's address")
 
       for (const [port, task] of [[18_701, other] as const, [18_702, closed] as const]) {
         await waitUntil(`port ${port} reaches its task`, timeoutMs, async () => {
