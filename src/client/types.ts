@@ -42,6 +42,8 @@ export interface ApiNode extends ApiObject {
   readonly Mesh?: {
     /** Published ports that the node could not bind, with the reason. */
     readonly PortConflicts?: Readonly<Record<string, string>>
+    /** Why the node takes no tasks with overlay networks. */
+    readonly NetworkError?: string
     /** Why the node takes no tasks with secrets or configs. */
     readonly SecretsError?: string
     /** The address of its published ports; absent if they listen on all addresses. */

@@ -149,7 +149,8 @@ function attachmentsByNetwork(catalog: CatalogReader): Map<string, Attachment[]>
   const attachments = new Map<string, Attachment[]>()
   for (const task of tasksOf(catalog)) {
     const { node, body } = task
-    if (node === null) continue
+    // A process has no interface on the network, so nothing would respond at its address.
+    if (node === null || nodeById(catalog, node)?.runtime === 'process') continue
     for (const held of body.Addresses ?? []) {
       attachments.getOrInsert(held.NetworkID, []).push({ task, node, address: hostOf(held) })
     }

@@ -36,6 +36,7 @@ export function renderNode(stored: Stored<Node>, view: ClusterView, leader: Node
     Mesh: {
       ...body.Mesh,
       PortConflicts: record?.portConflicts ?? {},
+      NetworkError: record?.networkError,
       SecretsError: record?.secretsError || undefined,
       PublishAddr: record?.publishAddr,
       UdpBlocked: view.observed.members.get(nodeId(stored.id))?.isUdpBlocked === true,

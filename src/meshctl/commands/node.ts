@@ -108,6 +108,7 @@ function prettyNode(node: ApiNode): string {
     `Engine Version:\t\t${description.Engine?.EngineVersion ?? ''}`,
     ...labelLines('Engine Labels:', description.Engine?.Labels),
     ...(node.Mesh?.IngressEngine ? [`Ingress Engine:\t\t${node.Mesh.IngressEngine}`] : []),
+    ...(node.Mesh?.NetworkError ? [`Networks:\t\tunavailable: ${node.Mesh.NetworkError}`] : []),
     ...(node.Mesh?.SecretsError ? [`Secrets:\t\tunavailable: ${node.Mesh.SecretsError}`] : []),
     ...conflictLines(node),
     ...(node.Mesh?.UdpBlocked === true ? ['UDP:\t\t\tblocked, reached by TCP'] : []),

@@ -96,6 +96,12 @@ test('a node has the attachable networks and those of its own tasks', () => {
   assert.deepEqual(deriveNetworks({ view: cluster.view, self, version: 1 }).networks, [])
 })
 
+test('a task of the process runtime is no endpoint', () => {
+  addTask('one', 3)
+  addTask('two', 4, { NodeID: cluster.addNode('n3', { runtime: 'process' }) })
+  assert.deepEqual(holders(), ['one 10.0.1.3'])
+})
+
 test('a worker derives the same names from its projection as a manager, without any record', () => {
   const Hostname = '{{.Node.Hostname}}-{{.Task.Slot}}-{{.Service.Labels.tier}}'
   addTask('one', 3, {

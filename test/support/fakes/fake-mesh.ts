@@ -49,6 +49,8 @@ export class FakeMesh {
   localSubnets: readonly string[] = []
   /** Makes every node report like version 0.2. */
   isOutdated = false
+  /** What every node reports as `networkError`. */
+  networkError: string | null = null
   readonly contacts = new Map<NodeId, NodeContact>()
   readonly #random = new SeededRandom(7)
   readonly #clock: Clock
@@ -146,6 +148,7 @@ export class FakeMesh {
       ingressReady: true,
       ingressEngine: 'node (requested)',
       localSubnets: this.localSubnets,
+      ...(this.networkError !== null && { networkError: this.networkError }),
       portConflicts: id === this.self ? this.portConflicts : {},
     }
   }

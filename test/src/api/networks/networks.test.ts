@@ -296,3 +296,10 @@ test('networks and jobs are refused until all managers are upgraded', async () =
   await addNetwork(server, 'back')
   assert.equal((await postService(server, 'job', [], job)).status, 201)
 })
+
+test('a node shows why it takes no tasks with overlay networks', async () => {
+  await using server = await startApi()
+  server.mesh.networkError = 'nft is not installed'
+  const { json } = await server.call('GET', '/nodes')
+  assert.partialDeepStrictEqual(json, [{ Mesh: { NetworkError: 'nft is not installed' } }])
+})

@@ -2,7 +2,8 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { SeededRandom } from '../../../../mesh/base/random.ts'
 import { draftVersion } from '../../../../src/api/secrets/data-draft.ts'
-import { checkReferences } from '../../../../src/api/secrets/references.ts'
+import { requireManagersFor } from '../../../../src/api/server/manager-versions.ts'
+import { typedBody } from '../../../../src/model/catalog-object.ts'
 import { project } from '../../../../src/model/cluster/projection.ts'
 import { dataByName } from '../../../../src/model/secrets/data-object.ts'
 import { targetPath } from '../../../../src/model/secrets/data-reference.ts'
@@ -101,6 +102,6 @@ test('references are refused while a manager of an earlier version could become 
   cluster.addNode('old', { role: 'manager' })
   makeOutdated(cluster, 'old')
   const id = cluster.addService('web', store(cluster, 'AAAA'))
-  const object = cluster.catalog.get('service', id) ?? assert.fail()
-  assert.throws(() => checkReferences(object, cluster.view), /old\. Upgrade all managers/)
+  const { Spec } = typedBody('service', cluster.catalog.get('service', id) ?? assert.fail())
+  assert.throws(() => requireManagersFor(Spec, cluster.view), /old\. Upgrade all managers/)
 })
