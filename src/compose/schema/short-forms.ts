@@ -1,9 +1,9 @@
 // The service keys that have a short and a long syntax. Each is read into the long one.
-import { splitShellWords } from '../../formats/shell-words.ts'
 import type { Json, JsonObject } from '../../../mesh/base/json.ts'
 import { canonicalIp } from '../../../mesh/base/ip-address.ts'
-import { reject, type SourcePosition } from '../syntax/diagnostics.ts'
 import { cleanPath, resolvePath } from '../../formats/posix-path.ts'
+import { splitShellWords } from '../../formats/shell-words.ts'
+import { reject, type SourcePosition } from '../syntax/diagnostics.ts'
 import type { YamlValue } from '../syntax/yaml-tree.ts'
 import {
   anything,

@@ -70,6 +70,7 @@ export function toContainerSpec(
     User: service.user,
     Groups: service.group_add,
     Init: service.init,
+    Isolation: (['process', 'hyperv'] as const).find((each) => each === service.isolation),
     TTY: service.tty || undefined,
     OpenStdin: service.stdin_open || undefined,
     ReadOnly: service.read_only || undefined,

@@ -46,10 +46,13 @@ export function stateOf(
   const withError = (text: string): string => (error ? `${text}: ${error.split('\n')[0]}` : text)
   if (job !== undefined) {
     const isScheduled = service.Spec.Labels?.['mesh.schedule'] !== undefined
-    const isDone = isScheduled || job.State === 'completed'
+    // Removing a schedule starts no run, so there is none to wait for.
+    const isIdle = job.IsRequested !== true && job.State !== 'running'
+    const isDone = isScheduled || isIdle || job.State === 'completed'
     const next = job.NextExecution === undefined ? '' : `, next run at ${job.NextExecution}`
+    const outcome = isIdle ? 'not started' : job.State
     return {
-      text: isScheduled ? `scheduled${next}` : isDone ? job.State : withError(job.State),
+      text: isScheduled ? `scheduled${next}` : isDone ? outcome : withError(job.State),
       hasStarted: hasStarted || isDone,
       isDone,
       isUnplaced: progress.isUnplaced,

@@ -248,6 +248,13 @@ describe('units, modes and volumes', () => {
   })
 })
 
+test('isolation reaches the spec, unless it is the default', () => {
+  const isolations = ['hyperv', 'default'].map(
+    (text) => specOf(read(`isolation: ${text}`)).TaskTemplate.ContainerSpec.Isolation,
+  )
+  assert.deepEqual(isolations, ['hyperv', undefined])
+})
+
 test('the printed project has no secret value, and loads as the same project', () => {
   const file = withService(
     'user: $$x\nsecrets: [s]\nconfigs: [c]\nports: [1:2]',

@@ -141,6 +141,19 @@ test('a port moves between two services in any order, and a swap changes nothing
   assert.equal(server.mesh.view().catalog.index, index)
 })
 
+test('a deployment that removes the schedule of a job does not wait for a run', async () => {
+  await using server = await startApi()
+  for (const [labels, text] of [
+    ['mesh.schedule=@yearly', /s_a: scheduled/],
+    ['', /s_a: not started/],
+  ] as const) {
+    const file = `services: {a: {image: i, deploy: {mode: replicated-job, labels: [${labels}]}}}`
+    const { code, out, err } = await deploy(server, file, ['--timeout', '30s'], { speedup: 10 })
+    assert.equal(code, 0, err)
+    assert.match(out, text)
+  }
+})
+
 test('the YAML of stack config loads as the same project', async () => {
   const values = ['0440', '0o17', '1_000', 'yes', '1e3', '22:22', '089', '~', '$$x', '<<']
   const file = `services: {a: {image: i, command: ${JSON.stringify(values)}}}`

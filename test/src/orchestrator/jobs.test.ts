@@ -142,6 +142,34 @@ describe('a replicated job', () => {
     assert.deepEqual(cluster.running.map(nameOf), [node === 'n1' ? 'n2' : 'n1'])
   })
 
+  test('stops a task whose constraint no longer holds, and its successor waits for a node', () => {
+    const Placement = { Constraints: ['node.labels.disk==ssd'] }
+    const TaskTemplate = template({ Placement, RestartPolicy: { Condition: 'none' } })
+    const cluster = start({ ...replicated(), TaskTemplate })
+    for (const [labels, states] of [
+      [{ disk: 'ssd' }, ['running']],
+      [{}, ['pending']],
+      [{ disk: 'ssd' }, ['running']],
+    ] as const) {
+      cluster.setLabels('n2', labels)
+      wait(cluster, 1)
+      assert.deepEqual(
+        cluster.runnable.map(({ state }) => state),
+        states,
+      )
+    }
+  })
+
+  test('treats the restart condition any as on-failure', () => {
+    const TaskTemplate = template({ RestartPolicy: { Condition: 'any' } })
+    const cluster = start({ ...replicated(), TaskTemplate })
+    end(cluster, 'failed')
+    wait(cluster, minuteMs)
+    end(cluster, 'complete')
+    wait(cluster, minuteMs)
+    assert.deepEqual(cluster.tasks.map(({ state }) => state).sort(), ['complete', 'failed'])
+  })
+
   test('leaves a lost node, and stops the successor if that node reports the completion', () => {
     const cluster = start(replicated())
     const [first] = cluster.running

@@ -89,20 +89,21 @@ test('rejects a snapshot with a flipped bit or a truncation at any offset', asyn
   }
 })
 
-test('a restored job repeats no run, and its schedule continues from now', async () => {
-  const job = (schedule: string, Index: number): NewObject => ({
-    ...service('a', 'backup'),
-    body: {
-      Spec: { Name: 'backup', Labels: { 'mesh.schedule': schedule } },
-      Endpoint: {},
-      SpecVersion: { Index: 1 },
-      JobStatus: {
-        JobIteration: { Index },
-        State: 'completed',
-        NextExecution: '2025-01-01T00:00:00Z',
-      },
+const job = (schedule: string, Index: number): NewObject => ({
+  ...service('a', 'backup'),
+  body: {
+    Spec: { Name: 'backup', Labels: { 'mesh.schedule': schedule } },
+    Endpoint: {},
+    SpecVersion: { Index: 1 },
+    JobStatus: {
+      JobIteration: { Index },
+      State: 'completed',
+      NextExecution: '2025-01-01T00:00:00Z',
     },
-  })
+  },
+})
+
+test('a restored job repeats no run, and its schedule continues from now', async () => {
   const snapshot = await snapshotOf(catalogWith(job('@daily', 3)))
   for (const [before, index] of [
     [Catalog.empty, 3],
