@@ -11,6 +11,10 @@ import {
 import type { NodeIdentity } from './node-identity.ts'
 import { verifyPeer, type PeerIdentity, type PeerRefused, type PeerTrust } from './verify-peer.ts'
 
+/** The suites of RFC 8446 §9.1, fastest first. OpenSSL's default prefers AES-256. */
+export const memberCipherSuites =
+  'TLS_AES_128_GCM_SHA256:TLS_AES_256_GCM_SHA384:TLS_CHACHA20_POLY1305_SHA256'
+
 /**
  * Shared by client and server. Both must call `authenticatePeer` before they use the connection.
  */
@@ -19,6 +23,7 @@ const memberOptions = (identity: NodeIdentity): SecureContextOptions => ({
   key: identity.tlsKeyPem,
   ca: [...identity.caCertificatesPem],
   minVersion: 'TLSv1.3',
+  ciphers: memberCipherSuites,
   secureOptions: constants.SSL_OP_NO_TICKET,
 })
 

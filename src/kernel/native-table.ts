@@ -67,6 +67,7 @@ export const nativeFunctions = {
     SSL_CTX_new: { return: 'pointer', arguments: ['pointer'] },
     SSL_CTX_free: { return: 'void', arguments: ['pointer'] },
     SSL_CTX_ctrl: { return: 'int64', arguments: ['pointer', 'int32', 'int64', 'pointer'] },
+    SSL_CTX_set_ciphersuites: { return: 'int32', arguments: ['pointer', 'string'] },
     SSL_CTX_set_num_tickets: { return: 'int32', arguments: ['pointer', 'uint64'] },
     SSL_CTX_use_certificate: { return: 'int32', arguments: ['pointer', 'pointer'] },
     SSL_CTX_use_PrivateKey: { return: 'int32', arguments: ['pointer', 'pointer'] },

@@ -3,7 +3,11 @@ import { ConcurrencyLimiter, handshakeLimits } from '../../../mesh/base/admissio
 import { assert } from '../../../mesh/base/assert.ts'
 import type { Clock } from '../../../mesh/base/clock.ts'
 import type { NodeId } from '../../../mesh/base/ids.ts'
-import { certificateChain, trustOf } from '../../../mesh/identity/tls-options.ts'
+import {
+  certificateChain,
+  memberCipherSuites,
+  trustOf,
+} from '../../../mesh/identity/tls-options.ts'
 import {
   verifyPeer,
   type PeerIdentity,
@@ -70,6 +74,7 @@ export class OpenSslChannels implements SecureChannels {
       certificatesPem: certificateChain(identity),
       keyPem: identity.tlsKeyPem,
       protocols: channelProtocols,
+      cipherSuites: memberCipherSuites,
     })
   }
 

@@ -15,6 +15,8 @@ export interface TlsOptions {
   readonly keyPem: string
   /** The ALPN protocols that a server accepts. A client offers the first, by default. */
   readonly protocols: readonly string[]
+  /** In order of preference, separated by colons. Default: OpenSSL's. */
+  readonly cipherSuites?: string
 }
 
 /**
@@ -27,7 +29,7 @@ export class TlsContext {
   #context: bigint | null
 
   /** @throws Error if the key cannot be parsed or does not match the certificate. */
-  constructor({ certificatesPem, keyPem, protocols }: TlsOptions) {
+  constructor({ certificatesPem, keyPem, protocols, cipherSuites }: TlsOptions) {
     const calls = getOpenSsl()
     assert(calls !== null, 'node:ffi is available wherever io_uring is used')
     this.calls = calls
@@ -37,6 +39,7 @@ export class TlsContext {
     this.#context = context
     calls.SSL_CTX_ctrl(context, SSL_CTRL_SET_MIN_PROTO_VERSION, TLS1_3_VERSION, 0n)
     calls.SSL_CTX_ctrl(context, SSL_CTRL_MODE, SSL_MODE_ACCEPT_MOVING_WRITE_BUFFER, 0n)
+    if (cipherSuites !== undefined) calls.SSL_CTX_set_ciphersuites(context, cipherSuites)
     calls.SSL_CTX_set_num_tickets(context, 0n)
     calls.SSL_CTX_set_verify(context, SSL_VERIFY_PEER, 0n)
     calls.SSL_CTX_set_cert_verify_callback(context, calls.acceptAnyCertificate, 0n)
