@@ -51,7 +51,9 @@ export interface TemplateBudget {
 }
 
 /** The default lasts for about 80,000 steps. */
-export const templateBudget = (remaining = 8 * 1024 * 1024): TemplateBudget => ({ remaining })
+export const templateBudget = (remaining: number = 8 * 1024 * 1024): TemplateBudget => ({
+  remaining,
+})
 
 type Functions = Readonly<Record<string, TemplateFunction>>
 

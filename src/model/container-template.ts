@@ -7,6 +7,7 @@ import {
   parseGoTemplate,
   templateBudget,
   TemplateError,
+  type TemplateBudget,
   type TemplateFunction,
 } from '../formats/go-template.ts'
 import type { ContainerSpec, Mount } from './container-spec.ts'
@@ -81,7 +82,7 @@ export function expandTemplate(
   template: string,
   context: TemplateContext,
   added: Readonly<Record<string, TemplateFunction>> = {},
-  budget = templateBudget(),
+  budget: TemplateBudget = templateBudget(),
 ): ExpansionResult {
   if (!template.includes('{{')) return { kind: 'text', text: template }
   const isPrintable = (value: unknown): boolean =>

@@ -45,7 +45,7 @@ const testTimeoutMs: Partial<Record<Kind, number>> = { compute: 300_000, long: 6
 
 /** Tests of pure code. They have no hooks and no global state, so one process runs them all. */
 const pureTests =
-  /^test\/(mesh\/(base|raft|membership|catalog|discovery|wire)|src\/(formats|model|orchestrator|scheduler|task|routing|wire))\//
+  /^test\/(mesh\/(base|raft|membership|catalog|discovery|wire)|src\/(formats|model|orchestrator|allocator|scheduler|task|routing|wire))\//
 
 function kindOf(file: string): Kind {
   const [, folder] = file.split('/')
