@@ -34,6 +34,8 @@ export interface AgentDeps extends TaskServices {
 /** Stop grace period of an orphan, whose spec is no longer known. */
 const orphanGraceMs = 10_000
 const secretsRetryMs = 30_000
+/** How often the processes of tasks are checked while the engine is unreachable. */
+const processCheckPeriodMs = 500
 
 /**
  * Runs the tasks that are assigned to this node and publishes their status, like SwarmKit's agent.
@@ -57,6 +59,7 @@ export class Agent {
    */
   #tasks: readonly StoredObject[] | null = null
   #unwatch = (): void => {}
+  #stopProcessChecks: (() => void) | null = null
   #isStopping = false
   #isRetiring = false
   #secretsCheckDueMs = 0
@@ -69,11 +72,14 @@ export class Agent {
     this.#monitor = new EngineMonitor(deps, {
       onHealthy: (description) => {
         this.#status.setEngineReady(description)
+        this.#stopProcessChecks?.()
+        this.#stopProcessChecks = null
         void this.#checkSecretsDir()
       },
       onUnhealthy: (reason) => {
         this.#status.setEngineDown(reason)
         this.#secretsCheckDueMs = 0
+        this.#startProcessChecks()
       },
       onListed: (containers) => this.#onListed(containers),
     })
@@ -139,6 +145,7 @@ export class Agent {
     }
     this.#unwatch()
     this.#monitor.close()
+    this.#stopProcessChecks?.()
     this.#deps.overlays?.close()
     for (const controller of this.#controllers.values()) controller.close()
   }
@@ -220,6 +227,16 @@ export class Agent {
       (id) => this.#controllers.get(id)?.hasEnded ?? this.#tasks !== null,
     )
     if (this.#tasks !== null && (this.#isRetiring || !this.#isStopping)) this.#removeOrphans()
+  }
+
+  /** An engine that stops takes its containers with it, but one that hangs or crashes does not. */
+  #startProcessChecks(): void {
+    if (this.#stopProcessChecks !== null) return
+    const check = (): void => {
+      for (const controller of this.#controllers.values()) void controller.checkProcess()
+    }
+    this.#stopProcessChecks = this.#deps.clock.every(processCheckPeriodMs, check)
+    check()
   }
 
   /** Checks at the start, after an outage of the engine, and repeatedly while the check fails. */

@@ -19,6 +19,7 @@ import { referencesOf } from '../model/secrets/data-reference.ts'
 import { hasEnded, type TaskView } from '../model/task.ts'
 import type { TaskEffect, TaskInput, TaskReport } from '../task/task-io.ts'
 import { TaskMachine } from '../task/task-machine.ts'
+import type { ContainerProcess } from './container-process.ts'
 import type { ContainerRequestResult } from './container-request.ts'
 import type { EngineMonitor } from './engine-monitor.ts'
 import type { OverlaysResult, TaskOverlays } from './task-overlays.ts'
@@ -40,6 +41,8 @@ export interface TaskServices {
   readonly drain: (taskId: string, deadlineMs: number) => Promise<void>
   /** Resolves with whether a TCP connection to `host:port` is accepted. */
   readonly probe: (address: string) => Promise<boolean>
+  /** Finds the main process of a running container; null if it is not visible. */
+  readonly findProcess?: (pid: number, containerId: string) => Promise<ContainerProcess | null>
   /** Absent if the engine ignores networks. */
   readonly overlays?: TaskOverlays | undefined
 }
@@ -89,6 +92,8 @@ export class TaskController {
   #containerId: string | null = null
   /** Revision of the last inspection; null if it found no container. */
   #revision: string | null = null
+  /** Null unless the last inspection found the container running. */
+  #process: { readonly pid: number; readonly found: Promise<ContainerProcess | null> } | null = null
   #isListed = false
   #lastRetryReason = ''
   #record: TaskRecord | null = null
@@ -191,6 +196,16 @@ export class TaskController {
       await this.#inspect('inspected')
     } while (this.#shouldRefreshAgain && !this.#isClosed)
     this.#isRefreshing = false
+  }
+
+  /** Takes the task out of service if its process has ended. It needs no engine. */
+  async checkProcess(): Promise<void> {
+    const watched = this.#process
+    const hasExited = await (await watched?.found)?.hasExited()
+    if (hasExited !== true || watched !== this.#process) return
+    this.#process = null
+    this.#deps.log.warn({ task: this.id }, 'task process ended while the engine is unreachable')
+    this.#step({ kind: 'process-exited' })
   }
 
   /** Stops controlling the task, and leaves its container as it is. */
@@ -440,7 +455,17 @@ export class TaskController {
     // The replacement should not be scheduled on an engine that is shutting down.
     if (container?.isInterrupted === true) this.#deps.monitor.checkNow()
     this.#revision = container?.revision ?? null
+    this.#trackProcess(container)
     this.#step({ kind, container })
+  }
+
+  /** The process is identified now, because its pid may be reused by the time it is checked. */
+  #trackProcess(container: ContainerState | null): void {
+    const { findProcess } = this.#deps
+    if (container?.running !== true || findProcess === undefined) this.#process = null
+    else if (container.pid !== this.#process?.pid) {
+      this.#process = { pid: container.pid, found: findProcess(container.pid, container.id) }
+    }
   }
 
   /** Waits before a request is repeated, and then for as long as the whole engine is down. */

@@ -2,6 +2,7 @@ import type { Disk } from '../../mesh/base/disk.ts'
 import type { Log } from '../../mesh/base/log.ts'
 import type { MeshNode } from '../../mesh/node/mesh-node.ts'
 import { Agent } from '../agent/agent.ts'
+import { findContainerProcess } from '../agent/container-process.ts'
 import { SecretsDir } from '../agent/secrets-dir.ts'
 import { probe } from '../agent/task-controller.ts'
 import type { Config } from '../config/config.ts'
@@ -67,7 +68,7 @@ export async function startAgent(options: StartAgentOptions): Promise<RunningAge
       clock,
       log: options.log.child('agent'),
       engine,
-      ...(engine.kind === 'docker' && { secrets }),
+      ...(engine.kind === 'docker' && { secrets, findProcess: findContainerProcess }),
       publish: (key, value) => node.publish(key, value),
       drain: (task, deadlineMs) => {
         const serviceId = taskById(store.view.catalog, task)?.serviceId ?? ''

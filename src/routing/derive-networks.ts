@@ -217,10 +217,10 @@ function taskState(task: TaskView, record?: TaskRecord, previous?: EndpointState
 }
 
 function reportedState(
-  { state, serving, draining }: TaskRecord,
+  { state, serving, draining, pid }: TaskRecord,
   isRunnable: boolean,
 ): EndpointState {
-  if (hasEnded(state)) return 'down'
+  if (hasEnded(state) || (state === 'running' && !serving && pid === 0)) return 'down'
   if (!isRunnable || draining) return 'draining'
   return state === 'running' && serving ? 'ready' : 'starting'
 }

@@ -14,6 +14,8 @@ export type TaskInput =
   | { readonly kind: 'resync'; readonly container: ContainerStatus | null }
   /** An inspection after an engine event or a listing. Null means that there is no container. */
   | { readonly kind: 'inspected'; readonly container: ContainerStatus | null }
+  /** The container's process has ended, but the engine is unreachable and cannot say how. */
+  | { readonly kind: 'process-exited' }
   | { readonly kind: 'created'; readonly container: ContainerStatus | null }
   /** Progress of the image pull. */
   | { readonly kind: 'progress'; readonly text: string }

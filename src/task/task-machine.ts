@@ -88,6 +88,7 @@ export class TaskMachine {
   #startedAtMs = 0
   #isSlowToListen = false
   #isRecordTooLarge = false
+  #hasProcessExited = false
   #desired: DesiredState
   #isUnassigned = false
   #isDaemonStopping = false
@@ -119,7 +120,7 @@ export class TaskMachine {
    * Whether there are closed ports to probe. With a health check, probing begins once it passes.
    */
   get shouldProbe(): boolean {
-    return this.#isUp && this.#isHealthy && this.#ports.hasPortToProbe
+    return this.#isUp && this.#isHealthy && !this.#hasProcessExited && this.#ports.hasPortToProbe
   }
 
   /** The next ports to probe, each with its `host:port`, or undefined if it has no address. */
@@ -151,6 +152,8 @@ export class TaskMachine {
         return this.#resync(input.container, nowMs)
       case 'inspected':
         return this.#onInspection(input.container, nowMs)
+      case 'process-exited':
+        return this.#onProcessExited()
       case 'created':
         return this.#phase === 'creating' ? this.#onCreated(input.container) : []
       case 'progress':
@@ -196,6 +199,7 @@ export class TaskMachine {
 
   /** A starting task already serves the ports that are open. */
   get #isServing(): boolean {
+    if (this.#hasProcessExited) return false
     return (
       this.#phase === 'running' || (this.#phase === 'awaiting-ready' && this.#ports.hasOpenPort)
     )
@@ -428,6 +432,13 @@ export class TaskMachine {
     return this.#report('running', this.#container?.paused === true ? pausedMessage : 'started')
   }
 
+  /** Takes the task out of service. Its state stays, because only the engine has the exit code. */
+  #onProcessExited(): TaskEffect[] {
+    if (!this.isActive || hasEnded(this.#state)) return []
+    this.#hasProcessExited = true
+    return this.#report(this.#state, this.#message)
+  }
+
   /** Fails the task. Later reports omit the ports, so that the failure itself can be published. */
   #onRecordTooLarge(): TaskEffect[] {
     if (this.#isRecordTooLarge) return []
@@ -514,7 +525,7 @@ export class TaskMachine {
       err: this.#err || this.#portWarning,
       containerId: container?.id ?? this.#lastReport?.containerId ?? '',
       exitCode: container?.exitCode ?? null,
-      pid: container?.pid ?? 0,
+      pid: this.#hasProcessExited ? 0 : (container?.pid ?? 0),
       serving: this.#isServing && container?.paused !== true,
       draining: this.#phase === 'draining' || this.#phase === 'stopping',
       ...this.#reportedPorts,

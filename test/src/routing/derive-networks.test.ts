@@ -145,6 +145,7 @@ describe('the state of a task', () => {
     ['running, ahead of the catalog', { Status: status('starting') }, ['running'], 'ready'],
     ['running, with no record received yet', {}, null, 'ready'],
     ['running, with a record of another generation', {}, ['failed', { generation: 0 }], 'ready'],
+    ['without a process', {}, ['running', { serving: false, pid: 0 }], 'down'],
     ['paused', {}, ['running', { serving: false }], 'starting'],
     ['told to stop', { DesiredState: 'shutdown' }, ['running'], 'draining'],
     ['stopping by itself', {}, ['running', { serving: false, draining: true }], 'draining'],
