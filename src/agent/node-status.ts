@@ -97,7 +97,7 @@ export class NodeStatusReporter {
   }
 
   setNetworks(status: NetworkStatus): void {
-    const { networkError: _former, ...record } = this.#record
+    const { networkError: _error, usableNetworks: _usable, ...record } = this.#record
     this.#record = record
     this.#update(status)
   }

@@ -25,6 +25,7 @@ import { IngressSupervisor } from '../ingress-control/ingress-supervisor.ts'
 import { Leader } from '../leader/leader.ts'
 import { meshPolicy } from '../model/cluster/mesh-policy.ts'
 import { LogNames } from '../model/log-names.ts'
+import { countLocalContainers } from '../routing/network-table.ts'
 import { lockDataDir, writePidFile } from '../runtime/data-dir.ts'
 import { watchEventLoopDelay } from '../runtime/event-loop-delay.ts'
 import { createLog } from '../runtime/logger.ts'
@@ -52,6 +53,10 @@ const normalStop: StopRequest = { leaveRunning: false, membership: 'kept' }
 
 /** Time for the tasks of a node that leaves its cluster to drain and stop. */
 const retireTimeoutMs = 60_000
+
+const overlayStopWarning =
+  'stopping the ingress: containers on overlay networks keep running, but without DNS and traffic ' +
+  'to other nodes. To restart without interruption, send SIGUSR2 and start meshd within ten minutes'
 
 /**
  * Runs one node until it is asked to stop. This is the composition root: the parts start in the
@@ -224,6 +229,10 @@ export async function runDaemon(config: Config, saved: SavedSettings | null): Pr
   log.info({ ...stopRequest }, 'stopping')
   if (stopRequest.membership !== 'kept')
     await shutdown.run('tasks', agent.retire(), retireTimeoutMs)
+  const containers = countLocalContainers(ingress.networks)
+  if (containers > 0 && stopRequest.membership === 'kept' && !stopRequest.leaveRunning) {
+    log.warn({ containers }, overlayStopWarning)
+  }
   // Start draining the ingress now, so that it drains in parallel with the tasks.
   if (!stopRequest.leaveRunning) ingress.beginShutdown(agent.drainMs())
   if (stopRequest.membership === 'removed') {

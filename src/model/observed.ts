@@ -64,6 +64,7 @@ export interface TaskRecord {
   readonly err: string
   readonly containerId: string
   readonly exitCode: number | null
+  /** 0 without a process. A task can be `running` without one while its engine is unreachable. */
   readonly pid: number
   /** The ingress may send connections to the task's open ports. */
   readonly serving: boolean
@@ -134,6 +135,8 @@ export const isOutdated = (record: NodeRecord | undefined): boolean =>
 export interface NetworkStatus {
   /** Why the node takes no tasks with overlay networks, with a remedy. Absent if it does. */
   readonly networkError?: string
+  /** The ids of up to 64 overlay networks that `networkError` does not concern. */
+  readonly usableNetworks?: readonly string[]
   /**
    * The IPv4 CIDRs that the node uses apart from overlay networks: its routes, its name servers and
    * its engine's networks. Absent in the record of a version without overlay networks.

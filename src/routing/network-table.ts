@@ -74,3 +74,10 @@ export interface NetworkService {
   /** The virtual IP, without a prefix length. Absent in endpoint mode `dnsrr`. */
   readonly vip?: string
 }
+
+/** Counts the containers of the table's own node that are on an overlay network. */
+export function countLocalContainers(table: NetworkTable | null): number {
+  const endpoints = table?.networks.flatMap((network) => network.endpoints) ?? []
+  const local = endpoints.filter(({ node, state }) => node === table?.self && state !== 'down')
+  return new Set(local.map(({ id }) => id)).size
+}

@@ -144,7 +144,10 @@ function checkNetworks(
   if (spec.networks.length === 0 || node.runtime === 'process' || record === undefined) return null
   if (isOutdated(record)) return 'no networks (meshd is too old)'
   if (spec.overlayIds.length === 0) return null
-  if (record.networkError !== undefined) return `no overlay networks (${record.networkError})`
+  const { networkError, usableNetworks = [] } = record
+  if (networkError !== undefined && !spec.overlayIds.every((id) => usableNetworks.includes(id))) {
+    return `no overlay networks (${networkError})`
+  }
   if (record.localSubnets === undefined) return 'overlay networks not set up'
   for (const id of spec.overlayIds) {
     const network = allocator?.network(id)

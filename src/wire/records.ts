@@ -115,6 +115,7 @@ const nodeRecord: z.ZodType<NodeRecord> = z.object({
   message: text,
   secretsError: text.exactOptional(),
   networkError: text.exactOptional(),
+  usableNetworks: z.array(text).max(maxSubnets).exactOptional(),
   localSubnets: z.array(z.cidrv4()).max(maxSubnets).exactOptional(),
   keepsClientAddresses: z.boolean().exactOptional(),
   ingressReady: z.boolean(),

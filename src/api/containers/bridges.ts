@@ -103,7 +103,7 @@ export async function listAllEngineNetworks(
 
 function requireJoinable(
   context: ApiContext,
-  { name, isAttachable }: NetworkView,
+  { id, name, isAttachable }: NetworkView,
   networks: readonly EngineNetworkSummary[],
 ): void {
   if (!isAttachable) {
@@ -113,8 +113,9 @@ function requireJoinable(
       'create it with --attachable',
     )
   }
-  const { networkError } = context.localView().observed.nodes.get(context.deps.node.self) ?? {}
-  if (networkError !== undefined) {
+  const { networkError, usableNetworks = [] } =
+    context.localView().observed.nodes.get(context.deps.node.self) ?? {}
+  if (networkError !== undefined && !usableNetworks.includes(id)) {
     throw unavailable(`this node cannot provide network ${name}`, networkError)
   }
   if (networks.some((each) => each.Name === name && overlayIdOf(each) === undefined)) {

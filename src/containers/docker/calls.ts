@@ -77,7 +77,14 @@ export function toEngineFault(error: unknown): Error {
   if (statusCode === undefined) return engineFault('engine/unreachable', error.message, error)
   const reason = messageIn(json) ?? error.message.replace(modemPrefix, '').trim()
   if (statusCode === 404) return engineFault('engine/no-such-container', reason, error)
-  return engineFault('engine/refused', reason, error)
+  return engineFault('engine/refused', explainMissingChain(reason), error)
+}
+
+/** The engine creates its chains only when it starts. It needs them for bridges and host ports. */
+function explainMissingChain(reason: string): string {
+  if (!/iptables.*DOCKER.*(?:No chain\/target\/match|does not exist)/s.test(reason)) return reason
+  const cause = "the engine's iptables chains are missing, as after nft flush ruleset"
+  return `${cause} (try: restart the engine): ${reason.replaceAll(/\s+/g, ' ')}`
 }
 
 /** Returns the HTTP status behind a fault of `DockerCalls`, if the engine responded. */

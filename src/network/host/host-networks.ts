@@ -21,8 +21,15 @@ import {
 import { syncDnsAccess, warnOfInputPolicy } from './dns-access.ts'
 import { Firewall } from './firewall.ts'
 import type { RunCommand } from './host-command.ts'
-import { findMissingSupport, isEngineLocal, localSubnetsOf, lockOverlays } from './host-support.ts'
+import {
+  findMissingSupport,
+  isDnsPortTaken,
+  isEngineLocal,
+  localSubnetsOf,
+  lockOverlays,
+} from './host-support.ts'
 import { syncLinks } from './links.ts'
+import { dnsPortTaken, NetworkFaults } from './network-faults.ts'
 import { overlayRules, virtualIpsOf } from './overlay-rules.ts'
 import { ReturnPath } from './return-path.ts'
 import { StaleFlows } from './stale-flows.ts'
@@ -59,6 +66,7 @@ export class HostNetworks implements Disposable {
   readonly #returnLoop: SerialLoop
   readonly #engineLoop: SerialLoop
   readonly #kernelLoop: SerialLoop
+  readonly #faults = new NetworkFaults()
   readonly #stops: (() => void)[] = []
   #table: NetworkTable | null = null
   /** Held while this daemon owns the machine's overlay networks. */
@@ -137,6 +145,7 @@ export class HostNetworks implements Disposable {
     if (this.#supportError !== null) return { reason: this.#supportError, isTransient: false }
     if (this.#engineFailure !== null) return this.#engineFailure
     if (this.#kernelError !== null) return { reason: this.#kernelError, isTransient: true }
+    if (this.#faults.isDnsPortTaken) return { reason: dnsPortTaken, isTransient: true }
     for (const { id, name } of networks) {
       const hasBridge =
         this.#existing?.some(({ overlay }) => overlay?.overlayId === id) === true &&
@@ -174,15 +183,12 @@ export class HostNetworks implements Disposable {
       const existing = await engine.list()
       const routes = await readHostRoutes()
       this.#nameServers = await readNameServers()
-      const networkError = await this.#checkSupport(existing, routes)
-      if (networkError !== null && networkError !== this.#supportError) {
-        log.info({ reason: networkError }, 'this node takes no tasks with overlay networks')
-      }
-      this.#supportError = networkError
+      this.#supportError = await this.#checkSupport(existing, routes)
+      this.#faults.isDnsPortTaken = this.#lock !== null && (await isDnsPortTaken())
       const localSubnets = localSubnetsOf(existing, routes, this.#nameServers)
-      const { networkError: _former, ...status } = this.#status
-      this.#setStatus({ ...status, localSubnets, ...(networkError !== null && { networkError }) })
+      this.#setStatus({ ...this.#status, localSubnets })
       if (this.#lock !== null && this.#table !== null) await this.#syncEngine(this.#table, existing)
+      this.#setStatus(this.#status)
       this.#engineFailure = null
     } catch (error) {
       const reason = failureReason(error)
@@ -213,9 +219,20 @@ export class HostNetworks implements Disposable {
     this.#setStatus({ ...this.#status, keepsClientAddresses: reason === null && !this.#isLeaving })
   }
 
-  #setStatus(status: NetworkStatus): void {
-    this.#status = status
-    this.#deps.onStatus(status)
+  /** Reports a status, with the current faults in place of those that it has. */
+  #setStatus({ networkError: _error, usableNetworks: _usable, ...status }: NetworkStatus): void {
+    const { log, onStatus } = this.#deps
+    const support = this.#supportError
+    const bridged = (this.#existing ?? []).flatMap(({ overlay }) => overlay?.overlayId ?? [])
+    const fault = support === null ? this.#faults.status(bridged) : { networkError: support }
+    const reason = fault.networkError
+    if (reason !== this.#status.networkError) {
+      const level = support === null ? 'warn' : 'info'
+      if (reason === undefined) log.info({}, 'this node takes tasks with overlay networks again')
+      else log[level]({ reason }, 'this node takes no tasks with overlay networks')
+    }
+    this.#status = { ...status, ...fault }
+    onStatus(this.#status)
   }
 
   /** Returns `NodeRecord.networkError`. If there is none, this daemon holds the lock. */
@@ -243,16 +260,19 @@ export class HostNetworks implements Disposable {
   async #syncEngine(table: NetworkTable, listed: readonly EngineNetwork[]): Promise<void> {
     const { engine, log } = this.#deps
     let existing = listed
-    for (const network of outdatedNetworks(table, listed)) {
+    const needed = neededNetworks(table)
+    const keepsBridges = this.#faults.hasKernelFault && needed.length === 0 && !this.#isLeaving
+    for (const network of keepsBridges ? [] : outdatedNetworks(table, listed)) {
       if (await this.#remove(network)) existing = existing.filter((other) => other !== network)
     }
     const failures = new Map<string, NetworkFailure>()
-    for (const network of neededNetworks(table)) {
+    for (const network of needed) {
       if (existing.some(({ overlay }) => overlay?.overlayId === network.id)) continue
       const result = findClash(network, existing) ?? (await this.#create(network))
       if (!('reason' in result)) existing = [...existing, result]
       else failures.set(network.id, result)
     }
+    await this.#retryRefused(existing)
     for (const { id, name } of table.networks) {
       const reason = failures.get(id)?.reason
       if (reason === undefined || reason === this.#failures.get(id)?.reason) continue
@@ -265,6 +285,15 @@ export class HostNetworks implements Disposable {
     this.#existing = existing
     this.#failures = failures
     if (hasChanged) void this.#kernelLoop.run()
+  }
+
+  /** Finds out whether the engine can create bridges again, although the node may need none. */
+  async #retryRefused(existing: readonly EngineNetwork[]): Promise<void> {
+    const network = this.#faults.refusedNetwork
+    if (network === null || this.#isLeaving) return
+    if (findClash(network, existing) !== null) return this.#faults.recordBridge(network, null)
+    const result = await this.#create(network)
+    if (!('reason' in result)) await this.#remove(result)
   }
 
   /** A container may start on the network at any time. The next pass then tries again. */
@@ -291,10 +320,13 @@ export class HostNetworks implements Disposable {
       const created = await engine.create(bridgeNetworkOf(network, self))
       const { name, subnet } = network
       log.info({ network: name, subnet }, 'created the bridge of an overlay network')
+      this.#faults.recordBridge(network, null)
       return created
     } catch (error) {
       if (isUnreachable(error)) throw error
-      return { reason: failureReason(error), isTransient: true }
+      const reason = failureReason(error)
+      this.#faults.recordBridge(network, reason)
+      return { reason, isTransient: true }
     }
   }
 
@@ -314,6 +346,8 @@ export class HostNetworks implements Disposable {
       log.warn({ reason }, 'cannot set up overlay networks, retrying')
     }
     this.#kernelError = reason
+    this.#faults.recordKernel(reason, this.#deps.clock.monotonicMs())
+    this.#setStatus(this.#status)
   }
 
   async #syncLinks(

@@ -1,4 +1,5 @@
 // Whether this daemon can run overlay networks, and which subnets its machine uses otherwise.
+import { createSocket } from 'node:dgram'
 import { once } from 'node:events'
 import { access, readFile } from 'node:fs/promises'
 import { createServer, type Server } from 'node:net'
@@ -9,6 +10,7 @@ import {
   parseIpv4Blocks,
 } from '../../../mesh/base/ipv4.ts'
 import type { EngineNetwork } from '../../containers/engine-networks.ts'
+import { dnsPort } from '../../model/network.ts'
 import type { HostRoute } from '../../runtime/host-routes.ts'
 import { hostPrograms, programPath } from './host-command.ts'
 
@@ -65,6 +67,26 @@ export async function lockOverlays(): Promise<Server | null> {
     return server.unref()
   } catch {
     return null
+  }
+}
+
+/**
+ * Whether another program listens on the DNS server's port on all addresses. The server binds only
+ * gateways, so binding a loopback address does not conflict with it, and needs no network.
+ */
+export async function isDnsPortTaken(port: number = dnsPort): Promise<boolean> {
+  const host = '127.0.79.53'
+  const udp = createSocket({ type: 'udp4', reusePort: true })
+  const tcp = createServer((socket) => socket.destroy())
+  try {
+    await once(udp.bind(port, host), 'listening')
+    await once(tcp.listen({ port, host, reusePort: true }), 'listening')
+    return false
+  } catch (error) {
+    return (error as NodeJS.ErrnoException).code === 'EADDRINUSE'
+  } finally {
+    udp.close()
+    tcp.close()
   }
 }
 

@@ -32,7 +32,10 @@ test('a process is identified by its cgroup and its start time', async () => {
   await using proc = await mkdtempDisposable(join(tmpdir(), 'proc-'))
   const dir = join(proc.path, '7')
   const writeStat = (state: string, threads: number, startTime: number) =>
-    writeFile(join(dir, 'stat'), `7 (a) b) ${state} ${'0 '.repeat(16)}${threads} 0 ${startTime} 0\n`)
+    writeFile(
+      join(dir, 'stat'),
+      `7 (a) b) ${state} ${'0 '.repeat(16)}${threads} 0 ${startTime} 0\n`,
+    )
   await mkdir(dir)
   await writeStat('S', 1, 500)
   await writeFile(join(dir, 'cgroup'), '0::/system.slice/docker-abc123.scope\n')

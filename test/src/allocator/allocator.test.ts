@@ -142,6 +142,7 @@ test('replaces a task that an older leader assigned without an address', () => {
 
 for (const [fields, reason] of [
   [{ networkError: 'nft is missing' }, 'no overlay networks (nft is missing)'],
+  [{ networkError: 'no bridge', usableNetworks: ['other'] }, 'no overlay networks (no bridge)'],
   [{}, 'overlay networks not set up'],
   [{ localSubnets: ['10.9.0.128/25'] }, 'network back overlaps the local subnet 10.9.0.128/25'],
 ] as const) {
@@ -156,6 +157,15 @@ for (const [fields, reason] of [
     assert.deepEqual([cluster.running.length, hostsOf(cluster)], [1, []])
   })
 }
+
+test('a node whose engine creates no bridge takes tasks on the networks that it has', () => {
+  const { cluster, id } = clusterWith('10.9.0.0/24', {}, ['n1'])
+  const fault = { networkError: 'no bridge', usableNetworks: [id] }
+  cluster.nodeRecords.set(idOf('n1'), { ...cluster.nodeRecords.get(idOf('n1'))!, ...fault })
+  cluster.addService('web', specOn(id, 1))
+  cluster.converge()
+  assert.equal(cluster.running.length, 1)
+})
 
 test('a node of version 0.2 takes no task with a node-local network', () => {
   const { cluster } = clusterWith('10.9.0.0/24', {}, ['n1'])
