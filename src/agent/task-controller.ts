@@ -117,6 +117,7 @@ export class TaskController {
       lastState: task.state,
       hasPorts: this.#ports.targetPorts.size > 0,
       hasOverlays: this.#overlays !== null,
+      hasSecrets: (task.body.Spec.ContainerSpec.Secrets ?? []).length > 0,
       probedPorts: this.#ports.probedPorts,
       awaitedPorts: this.#ports.awaitedPorts,
       // The leader fails an update at its deadline. A node drain continues without the ports.

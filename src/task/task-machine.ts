@@ -17,6 +17,7 @@ import {
   resultOfExit,
   shutdown,
   unhealthy,
+  withoutOutput,
   type TaskResult,
 } from './task-result.ts'
 
@@ -52,6 +53,8 @@ export interface TaskMachineOptions {
   readonly hasPorts: boolean
   /** Whether other containers can connect to the task, which must then be drained too. */
   readonly hasOverlays?: boolean
+  /** Whether the task receives secrets. Its output then stays out of its status. */
+  readonly hasSecrets?: boolean
   /** The TCP target ports. Each gets traffic once it has accepted a connection. */
   readonly probedPorts: readonly number[]
   /** The ports that the predecessor served. The task is not `running` until all of them accept. */
@@ -399,15 +402,16 @@ export class TaskMachine {
     if (container === null) return this.#onMissing()
     const isRestarted = wasRestarted(this.#container, container)
     this.#container = container
+    const shown = this.#options.hasSecrets === true ? withoutOutput(container) : container
     if (!container.running) {
-      const result = this.#shouldStop ? this.#requestedResult() : resultOfExit(container)
+      const result = this.#shouldStop ? this.#requestedResult() : resultOfExit(shown)
       return this.#terminate(this.#pendingResult ?? result)
     }
     if (this.#phase === 'draining') return []
     if (isRestarted) return this.#drainAndStop(restarted)
     if (container.isDisconnected === true) return this.#drainAndStop(disconnected)
     if (container.hasLostSocket === true) return this.#drainAndStop(socketLost)
-    if (container.health === 'unhealthy') return this.#drainAndStop(unhealthy(container))
+    if (container.health === 'unhealthy') return this.#drainAndStop(unhealthy(shown))
     return this.#phase === 'awaiting-ready' ? this.#checkReadiness() : this.#enterRunning()
   }
 

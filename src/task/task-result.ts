@@ -35,6 +35,16 @@ export const failed = (reason: string): TaskResult => ({
 export const unhealthy = ({ healthOutput }: ContainerStatus): TaskResult =>
   failed(`unhealthy container${healthOutput === undefined ? '' : `: ${healthOutput}`}`)
 
+/**
+ * Replaces what a container printed by a note on where to read it. A task's status reaches events
+ * and logs, and a filter could not recognise a secret that was encoded or cut.
+ */
+export const withoutOutput = (container: ContainerStatus): ContainerStatus => ({
+  ...container,
+  ...(container.lastLine !== undefined && { lastLine: 'see `meshctl service logs`' }),
+  ...(container.healthOutput !== undefined && { healthOutput: 'see `docker inspect` on its node' }),
+})
+
 /** The container is missing, and the agent did not remove it. */
 export const containerRemoved: TaskResult = failed('its container was removed outside of meshd')
 

@@ -478,3 +478,22 @@ test('the error of an unhealthy task includes the output of its check', () => {
     [{ kind: 'stopped', container: exited(143) }, 'failed (unhealthy container: no response)'],
   )
 })
+
+test('the error of a task with secrets includes none of its output', () => {
+  const options = { ...portless, hasSecrets: true }
+  runSteps(options, toCreating, toStarting, [
+    { kind: 'started', container: exited(1, 'hunter2') },
+    'failed (task: non-zero exit (1): see `meshctl service logs`)',
+  ])
+  runSteps(
+    options,
+    toCreating,
+    toStarting,
+    [{ kind: 'started', container: { ...up, health: 'starting' } }, ''],
+    [inspected({ ...up, health: 'unhealthy', healthOutput: 'hunter2' }), 'starting~, stop'],
+    [
+      { kind: 'stopped', container: exited(143, 'hunter2') },
+      'failed (unhealthy container: see `docker inspect` on its node)',
+    ],
+  )
+})
