@@ -1,14 +1,10 @@
 import type { ContainerCreateOptions, HostConfig } from 'dockerode'
-import type {
-  ContainerSettings,
-  Healthcheck,
-  Mount,
-  Privileges,
-} from '../../model/container-spec.ts'
+import type { ContainerSettings, Healthcheck, Privileges } from '../../model/container-spec.ts'
 import type { HostModePort } from '../../model/docker.ts'
 import { isSameHostPort, type ContainerOptions } from '../../model/labels/container-options.ts'
 import { identityEnv, type ContainerRequest } from '../container-engine.ts'
 import { endpointOf, type NetworkAttachment } from './attachments.ts'
+import { mountSettings } from './min-api-version.ts'
 
 /** What `DockerEngine` adds to a container request. */
 export interface CreateContext {
@@ -18,12 +14,14 @@ export interface CreateContext {
   readonly hostAddress: string
   /** The first network. Before API 1.44, the engine takes no more in this request. */
   readonly attachment: NetworkAttachment
+  /** The engine's API version is `1.<apiMinor>`. The default is the latest. */
+  readonly apiMinor?: number
 }
 
 /** Translates a container request into the body of Docker's `POST /containers/create`. */
 export function createOptions(
   request: ContainerRequest,
-  { labels, hostAddress, attachment }: CreateContext,
+  { labels, hostAddress, attachment, apiMinor = Infinity }: CreateContext,
 ): ContainerCreateOptions {
   const { settings } = request
   const identity = Object.entries(identityEnv(request)).map(([name, value]) => `${name}=${value}`)
@@ -43,7 +41,11 @@ export function createOptions(
     OpenStdin: settings.OpenStdin ?? false,
     ...(settings.Healthcheck !== undefined && { Healthcheck: toHealthcheck(settings.Healthcheck) }),
     ...(ports.length > 0 && { ExposedPorts: Object.fromEntries(ports.map((port) => [port, {}])) }),
-    HostConfig: { ...hostConfig(request, hostAddress), NetworkMode: attachment.network },
+    HostConfig: {
+      ...hostConfig(request, hostAddress),
+      ...(settings.Mounts !== undefined && mountSettings(settings.Mounts, apiMinor)),
+      NetworkMode: attachment.network,
+    },
     NetworkingConfig: {
       EndpointsConfig: {
         [attachment.network]: endpointOf(attachment),
@@ -78,7 +80,6 @@ function hostSettings(settings: ContainerSettings): object {
   const { DNSConfig: dns } = settings
   return {
     ...(settings.Groups !== undefined && { GroupAdd: settings.Groups }),
-    ...(settings.Mounts !== undefined && { Mounts: settings.Mounts.map(toMount) }),
     ...(settings.ReadOnly === true && { ReadonlyRootfs: true }),
     ...(settings.Init !== undefined && { Init: settings.Init }),
     ...(settings.Sysctls !== undefined && { Sysctls: settings.Sysctls }),
@@ -115,13 +116,6 @@ function security(privileges: Privileges = {}, added: readonly string[] = []): o
     ...(known.length < added.length && { MaskedPaths: [], ReadonlyPaths: [] }),
   }
 }
-
-/** A container's mount has the shape of a service's mount, but a `Type` and no empty `Source`. */
-const toMount = ({ Source, ...rest }: Mount): object => ({
-  ...rest,
-  Type: rest.Type || 'bind',
-  ...(Source && { Source }),
-})
 
 /** Docker takes absent or zero values from the image, and also the test if it is omitted. */
 const toHealthcheck = ({ Test, ...timings }: Healthcheck): object => ({

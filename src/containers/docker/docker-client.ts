@@ -74,6 +74,11 @@ export class DockerClient {
     return this.#api
   }
 
+  /** Returns the version that requests use. It asks the engine only if that is not known. */
+  async api(abortSignal?: AbortSignal): Promise<NegotiatedApi> {
+    return this.#api ?? this.negotiate(abortSignal)
+  }
+
   /** Makes the next request negotiate again. Call it when the engine may have restarted. */
   resetVersion(): void {
     this.#api = null

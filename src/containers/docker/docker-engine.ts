@@ -310,7 +310,9 @@ export class DockerEngine implements ContainerEngine {
       ...plan.labels,
       [liveRestoreLabel]: String(this.#hasLiveRestore),
     }
-    const context = { labels, hostAddress: this.#hostAddress, attachment: plan.attachments[0] }
+    const { minor: apiMinor } = await this.#calls.run((signal) => this.#client.api(signal))
+    const [attachment] = plan.attachments
+    const context = { labels, hostAddress: this.#hostAddress, attachment, apiMinor }
     const create = async (resolvConf: string | null): Promise<ContainerHandle> => {
       const options = createOptions(withOverlayDns(request, resolvConf), context)
       const { id } = await this.#calls.run(

@@ -120,6 +120,27 @@ describe('with a real dockerd', { skip: unavailable ?? false }, () => {
     })
   })
 
+  test('honours tmpfs options and creates a bind source, whatever the API version', async (t) => {
+    const engine = connect(dockerd.socket)
+    const dir = mkdtempSync(join(tmpdir(), 'meshd-bind-'))
+    t.after(() => rmSync(dir, { recursive: true }))
+    t.after(() => engine.close())
+    const BindOptions = { CreateMountpoint: true }
+    const TmpfsOptions = { SizeBytes: 1 << 20, Mode: 0o750, Options: [['exec']] }
+    const Mounts = [
+      { Type: 'bind', Source: join(dir, 'new'), Target: '/b', ReadOnly: true, BindOptions },
+      { Type: 'tmpfs', Target: '/t', TmpfsOptions },
+    ] as const
+    const settings = { Mounts, Healthcheck: { Test: ['CMD', 'true'], StartInterval: 1e9 } }
+    const args = ['sleep', '600']
+    const { id } = await engine.create(containerRequest('o1', { image, args, settings }))
+    await engine.start(id)
+    const mounts = dockerd.docker('exec', id, 'cat', '/proc/mounts')
+    await engine.remove(id)
+    assert.match(mounts, / \/b \S+ ro,/)
+    assert.match(mounts, / \/t tmpfs rw,nosuid,nodev,relatime,size=1024k,mode=750/)
+  })
+
   test('docker inspect shows the requested name, limits and labels', async (t) => {
     const engine = connect(dockerd.socket)
     t.after(() => engine.close())
