@@ -277,6 +277,8 @@ export interface JobStatus extends JobRun {
   readonly EarlierRuns?: readonly JobRun[]
   /** The latest request for the service started this run, so its client waits for the outcome. */
   readonly IsRequested?: true
+  /** A secret or config of this unscheduled job was rotated after the run started. */
+  readonly IsOutdated?: true
   /** When the schedule is due next. */
   readonly NextExecution?: string
   /** How often a due run was not started, and the time and reason of the last one. */

@@ -1,5 +1,4 @@
 // Validates the spec of a secret or config, and builds the changes that store it.
-import { hash } from 'node:crypto'
 import * as z from 'zod'
 import { generateId } from '../../../mesh/base/ids.ts'
 import type { Random } from '../../../mesh/base/random.ts'
@@ -24,7 +23,6 @@ import { decode, unsupported } from '../server/decode.ts'
 const maxLabelBytes = 256 * 1024
 /** Every manager holds all data in memory and writes it to each Raft snapshot. */
 const maxTotalBytes = 64 * 1024 * 1024
-const maxFormerDigests = 100
 
 /** Like Go's decoder, this skips line breaks. The result is canonical, so it can be compared. */
 const base64 = z.string().transform((text, context) => {
@@ -106,18 +104,8 @@ export function draftVersion(spec: DataSpec, context: DataDraftContext): DataDra
 }
 
 function nextVersion({ name, body }: DataView, spec: DataSpec): DataObject {
-  const digests = [...(body.FormerDigests ?? []), digestOf(body, body.Spec.Data)]
-  // The first version stays known, because a stack file most likely still holds its data.
-  if (digests.length > maxFormerDigests) digests.splice(1, 1)
-  const { NameID, Revision } = body
-  return { Spec: { ...spec, Name: name }, NameID, Revision: Revision + 1, FormerDigests: digests }
+  return { Spec: { ...spec, Name: name }, NameID: body.NameID, Revision: body.Revision + 1 }
 }
-
-const digestOf = ({ NameID }: DataObject, data = ''): string => hash('sha256', NameID + data)
-
-/** Whether `data` is that of this version or of an earlier one, even if that is no longer stored. */
-export const hasHadData = ({ body }: DataView, data: string): boolean =>
-  data === body.Spec.Data || (body.FormerDigests ?? []).includes(digestOf(body, data))
 
 /** Builds the change that replaces the labels of a version. */
 export function relabel(version: DataView, { Labels = {} }: DataSpec, ifVersion: number): Change {

@@ -16,7 +16,7 @@ import { renderMeta } from '../server/render.ts'
 import { readJson } from '../server/request-body.ts'
 import { requiredVersion, sendJson, type RequestContext } from '../server/request-context.ts'
 import { sendList } from '../server/streaming.ts'
-import { decodeDataSpec, draftVersion, hasHadData, relabel } from './data-draft.ts'
+import { decodeDataSpec, draftVersion, relabel } from './data-draft.ts'
 import { servicesUsing } from './references.ts'
 
 /** A handler that serves both `/secrets` and `/configs`. */
@@ -87,8 +87,8 @@ export const createData: DataHandler = async (kind, context, request) => {
 
 /**
  * `POST /secrets/{id}/update`: replaces the labels. `docker stack deploy` also sends the data of its
- * file. The data of an earlier version passes too and is not stored, so that a stack whose secret
- * was rotated still deploys, and the rotation stands.
+ * file, which must be that of the current version, or of the one that the services rolled back to.
+ * The latter becomes the next version, so that the deploy does not start the failed one again.
  */
 export const updateData: DataHandler = async (kind, context, request) => {
   context.requireManager()
@@ -96,13 +96,27 @@ export const updateData: DataHandler = async (kind, context, request) => {
   const spec = decodeDataSpec(kind, await readJson(request.req))
   const { catalog } = await context.linearizableView()
   const old = findData(catalog, kind, request.reference)
-  const isSameName = spec.Name.toLowerCase() === old.name.toLowerCase()
-  if (!isSameName || (spec.Data !== undefined && !hasHadData(old, spec.Data))) {
-    const hint = `to replace the data, run: meshctl ${kind} rotate ${old.name} FILE, or deploy with meshctl stack deploy`
-    throw badRequest('only updates to Labels are allowed', undefined, isSameName ? hint : undefined)
+  const refusal = 'only updates to Labels are allowed'
+  if (spec.Name.toLowerCase() !== old.name.toLowerCase()) throw badRequest(refusal)
+  if (spec.Data === undefined || spec.Data === old.body.Spec.Data) {
+    await context.write([relabel(old, spec, ifVersion)])
+  } else if (old.object.version === ifVersion && isRolledBackTo(catalog, old, spec.Data)) {
+    const { random } = context.deps
+    await context.write(draftVersion(spec, { kind, catalog, random, current: old }).changes)
+  } else {
+    const why = `the data differs from version ${old.body.Revision} of ${kind} ${old.name}`
+    const hint = `to replace the data, run: meshctl ${kind} rotate ${old.name} FILE, or deploy with meshctl stack deploy; to keep it, update the file`
+    throw badRequest(refusal, why, hint)
   }
-  await context.write([relabel(old, spec, ifVersion)])
   request.res.writeHead(200, { 'content-length': 0 }).end()
+}
+
+/** Whether no service uses the current version, and one uses an earlier version with `data`. */
+function isRolledBackTo(catalog: CatalogReader, current: DataView, data: string): boolean {
+  const versions = versionsOf(catalog, current)
+  if (current !== versions[0] || servicesUsing(catalog, [current]).length > 0) return false
+  const matching = versions.filter(({ body }) => body.Spec.Data === data)
+  return servicesUsing(catalog, matching).length > 0
 }
 
 /**

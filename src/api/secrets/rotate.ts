@@ -4,6 +4,7 @@ import { errorMessage } from '../../../mesh/base/mesh-error.ts'
 import type { CatalogReader, Change } from '../../../mesh/catalog/types.ts'
 import { toJson } from '../../model/catalog-object.ts'
 import type { Service } from '../../model/docker.ts'
+import { jobStatusAfterRotation } from '../../model/jobs/job.ts'
 import { jsonEqual } from '../../model/json-equal.ts'
 import {
   dataByName,
@@ -101,8 +102,7 @@ function moveService(context: ApiContext, id: string, data: NamedData): Promise<
     const spec = withCurrentVersion(old.body.Spec, view.catalog, data)
     if (jsonEqual(spec, old.body.Spec)) return
     const updated = draftUpdate(old, spec, { view, deps: context.deps })
-    // With its former status, a job such as a migration does not run again.
-    const { JobStatus } = old.body
+    const JobStatus = old.body.JobStatus && jobStatusAfterRotation(spec, old.body.JobStatus)
     const body = toJson({ ...(updated.body as object), ...(JobStatus && { JobStatus }) })
     const draft = { ...updated, body }
     await writeService(context, view, { id, draft, ifVersion: old.version })

@@ -12,7 +12,7 @@ import type { Stack, StackNetwork, StackService } from './stack.ts'
 export interface DeployedService {
   readonly ID: string
   readonly Spec: ServiceSpec
-  readonly JobStatus?: { readonly State?: string }
+  readonly JobStatus?: { readonly State?: string; readonly IsOutdated?: true }
 }
 
 /** A network of the cluster or of the node's engine, as the API lists it. */
@@ -49,7 +49,7 @@ export interface DeployedState {
 
 /** What happens to one service of the stack. */
 export interface ServiceStep extends StackService {
-  /** `rerun` is for an unchanged job whose last run failed. */
+  /** `rerun` is for an unchanged job whose last run failed, or preceded a rotation. */
   readonly action: 'create' | 'update' | 'rerun' | 'keep'
   /** Empty for `create`. */
   readonly id: string
@@ -223,8 +223,9 @@ function planService(
     withNetworkNames(current.Spec, state.networks),
     withNetworkNames(spec, state.networks),
   )
-  const hasFailed = current.JobStatus?.State === 'failed' && !spec.Labels?.['mesh.schedule']
-  const action = changes.length > 0 ? 'update' : hasFailed ? 'rerun' : 'keep'
+  const { State, IsOutdated = false } = current.JobStatus ?? {}
+  const needsRun = (State === 'failed' || IsOutdated) && !spec.Labels?.['mesh.schedule']
+  const action = changes.length > 0 ? 'update' : needsRun ? 'rerun' : 'keep'
   return { ...service, spec, action, id: current.ID, changes }
 }
 

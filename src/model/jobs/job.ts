@@ -13,7 +13,14 @@ export const maxEarlierRuns = 9
 
 /** Lists the runs of a job that are remembered, newest first. */
 export function runsOf(status: JobStatus): JobRun[] {
-  const { EarlierRuns = [], IsRequested: _a, NextExecution: _b, Skipped: _c, ...latest } = status
+  const {
+    EarlierRuns = [],
+    IsRequested: _a,
+    IsOutdated: _b,
+    NextExecution: _c,
+    Skipped: _d,
+    ...latest
+  } = status
   return latest.State === 'scheduled' ? [] : [latest, ...EarlierRuns]
 }
 
@@ -23,11 +30,12 @@ export function withRuns(
   [latest, ...EarlierRuns]: readonly JobRun[],
 ): JobStatus {
   if (latest === undefined) return status
-  const { IsRequested, NextExecution, Skipped } = status
+  const { IsRequested, IsOutdated, NextExecution, Skipped } = status
   return {
     ...latest,
     ...(EarlierRuns.length > 0 && { EarlierRuns }),
     ...(IsRequested !== undefined && { IsRequested }),
+    ...(IsOutdated !== undefined && { IsOutdated }),
     ...(NextExecution !== undefined && { NextExecution }),
     ...(Skipped !== undefined && { Skipped }),
   }
@@ -60,7 +68,7 @@ export function startRun(status: JobStatus, { nowMs, schedule, isRequested }: Ru
     LastExecution: formatRfc3339(nowMs),
     State: 'running',
   }
-  const { IsRequested: _former, ...rest } = status
+  const { IsRequested: _a, IsOutdated: _b, ...rest } = status
   const runs = [latest, ...earlier.filter((run) => run !== forgotten)]
   return withRuns(isRequested ? { ...rest, IsRequested: true } : rest, runs)
 }
@@ -98,6 +106,13 @@ export function jobStatusAfterChange(
   if ((schedule !== null || former !== null) && !isForced) return status
   return startRun(status, { nowMs, schedule, isRequested: true })
 }
+
+/**
+ * Returns the status of a job whose secret or config is rotated. That starts no run, so a job without
+ * a schedule is marked for the next `stack deploy`.
+ */
+export const jobStatusAfterRotation = (spec: ServiceSpec, status: JobStatus): JobStatus =>
+  scheduleOf(spec) === null ? { ...status, IsOutdated: true } : status
 
 const neverRun: JobStatus = { JobIteration: { Index: 0 }, State: 'scheduled' }
 const timesOf = (schedule: Schedule | null): string[] =>

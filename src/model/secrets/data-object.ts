@@ -26,8 +26,6 @@ export interface DataObject {
   readonly NameID: string
   /** The version number: 1 at creation, and one more with each rotation. */
   readonly Revision: number
-  /** SHA-256 digests of the data of earlier versions, oldest first. They never leave the managers. */
-  readonly FormerDigests?: readonly string[]
 }
 
 /** One version of a secret or config. */

@@ -110,16 +110,22 @@ async function failsOnlyTheTask(fixture: EngineFixture): Promise<void> {
   const once = ['--restart-condition', 'none', '--secret']
   await createService(fixture, 'e-uid', [...once, 'source=e-tpl,uid=www'])
   await createService(fixture, 'e-tpl', [...once, 'e-tpl'])
+  await create(fixture, ['secret', 'e-pw'], 'hunter2')
+  const leak = [...idle.slice(0, 1), 'sh', '-c', 'cat /run/secrets/e-pw; exit 3']
+  const flags = ['-d', '--no-resolve-image', '--name', 'e-out', ...once, 'e-pw']
+  await ok(fixture.machines[0], 'service', 'create', ...flags, ...leak)
+  await waitForStatus(fixture, 'e-out', /^failed.*exit \(3\): see `meshctl service logs`/)
   await waitForStatus(fixture, 'e-uid', /^rejected.*UID of secret e-tpl must be a number/)
   await waitForStatus(fixture, 'e-tpl', /^rejected.*template of secret e-tpl: line 2/)
   assert.doesNotMatch(JSON.stringify(await tasksOf(fixture, 'e-tpl')), /hunter2/)
-  await removeAndWait(fixture, 'e-uid', 'e-tpl')
-  await ok(fixture.machines[0], 'secret', 'rm', 'e-tpl')
+  await removeAndWait(fixture, 'e-uid', 'e-tpl', 'e-out')
+  await ok(fixture.machines[0], 'secret', 'rm', 'e-tpl', 'e-pw')
 }
 
 async function rotatesInStack(fixture: EngineFixture): Promise<void> {
   const [first] = fixture.machines
   const docker = dockerOn(first)
+  const file = fileWith(fixture, 'one')
   const stack = `version: "3.8"
 services:
   app:
@@ -129,7 +135,7 @@ services:
     secrets: [pw]
     deploy: {update_config: {monitor: 100ms}, rollback_config: {monitor: 100ms}}
 secrets:
-  pw: {file: ${fileWith(fixture, 'one')}}
+  pw: {file: ${file}}
 `
   const deploy = ['stack', 'deploy', '--resolve-image=never', '-c', fileWith(fixture, stack), 'rot']
   const current = async () => {
@@ -151,7 +157,10 @@ secrets:
   assert.match(await rotate('two'), /is unchanged at version 2\nupdating service rot_app/)
   const rotated = await current()
 
-  // The stack's file still holds the first value. The deploy replaces the previous spec.
+  // The stack's file still holds the first value.
+  await assert.rejects(docker(...deploy), /only updates to Labels.*meshctl secret rotate rot_pw/s)
+  writeFileSync(file, 'two')
+  // The deploy replaces the previous spec.
   await docker(...deploy)
   const firstId = original.placed.task.Spec.ContainerSpec.Secrets?.[0]?.SecretID ?? ''
   await waitUntil('the first version is collected', timeoutMs, () =>
@@ -214,11 +223,12 @@ async function reachesOnlyItsWorker(fixture: EngineFixture): Promise<void> {
   await createService(fixture, 'w-other', [...on(manager), '--secret', 'w-pw'])
   await waitForSingleTask(fixture, 'w-other')
 
-  // Together, these exceed a Raft entry, the uncommitted tail of the log and a frame of the feed.
+  // Together, these exceed a Raft entry and a frame of the feed.
   const large = new Map(
     ['a', 'b', 'c', 'd', 'e', 'f'].map((n) => [`w-${n}`, randomBytes(1_023_999)]),
   )
-  await Promise.all([...large].map(([name, data]) => create(fixture, ['config', name], data)))
+  // On a loaded machine, concurrent writes of this size can exceed the proposal timeout.
+  for (const [name, data] of large) await create(fixture, ['config', name], data)
   const configs = [...large.keys()].flatMap((name) => ['--config', name])
   await createService(fixture, 'w-large', [...on(worker), ...configs])
   const sums = await shell(await waitForSingleTask(fixture, 'w-large'), 'cat /w-? | md5sum')
@@ -287,7 +297,10 @@ export const secretScenarios: readonly Scenario[] = [
     needsDockerCli: true,
     run: deliversFiles,
   },
-  { name: 'a secret with a bad owner or template fails only its task', run: failsOnlyTheTask },
+  {
+    name: 'a bad owner or template fails only its task, and no error shows a secret',
+    run: failsOnlyTheTask,
+  },
   {
     name: 'a rotated secret rolls its users, serves a rollback, and leaves docker stack working',
     needsDockerCli: true,

@@ -188,6 +188,12 @@ const linesFor = (labels: string, State: string) => {
 }
 
 describe('the plan', () => {
+  test('runs a completed job again after a rotation', () => {
+    const keys = 'deploy: {mode: replicated-job}'
+    const services = [deployed(keys, { JobStatus: { State: 'completed', IsOutdated: true } })]
+    assert.equal(plan(withService(keys), { services }).services[0]?.action, 'rerun')
+  })
+
   test('creates what is missing', () => {
     assert.deepEqual(plan(withService(''), { networks: [] }).lines, [
       'create network s_default',

@@ -117,6 +117,30 @@ test('an update changes only labels, and no service', async () => {
   assert.deepEqual(await client.service('web'), before)
 })
 
+test('an update with earlier data is refused, unless the services rolled back to it', async () => {
+  await using server = await startApi()
+  using client = clientOf(server)
+  const id = await create(server, 'config', 'c')
+  const Configs = [{ ConfigID: id, ConfigName: 'c', File: fileAt('/c') }]
+  for (const name of ['a', 'b']) await client.createService(serviceWith(name, { Configs }))
+  await client.putData('config', { Name: 'c', Data: btoa('two') })
+  const update = async (text: string): Promise<string> => {
+    const { ID, Version } = await client.data('config', 'c')
+    const path = `/configs/${ID}/update?version=${Version.Index}`
+    return statusOf(await server.call('POST', path, { Name: 'c', Data: btoa(text) }))
+  }
+  for (const name of ['a', 'b']) {
+    assert.match(await update('one'), /^400 only updates to Labels.*meshctl config rotate c/s)
+    const { Version } = await client.service(name)
+    const rollback = `/services/${name}/update?rollback=previous&version=${Version.Index}`
+    assert.equal(statusOf(await server.call('POST', rollback, {})), '200')
+  }
+  assert.match(await update('three'), /^400 only updates to Labels/)
+  assert.equal(await update('one'), '200')
+  const { Spec, Mesh } = await client.data('config', 'c')
+  assert.deepEqual([Spec.Data, Mesh?.Revision], [btoa('one'), 3])
+})
+
 test('validates references', async () => {
   await using server = await startApi()
   const [a, b] = [await create(server, 'secret', 'a'), await create(server, 'secret', 'b')]
@@ -238,7 +262,7 @@ test('a rotation adds a version under the same name, and updates its users', asy
   assert.equal((await client.putData('secret', spec)).Outcome, 'created')
 })
 
-test('a rotation updates a job without running it again', async () => {
+test('a rotation updates a job without running it, and marks it until its next run', async () => {
   await using server = await startApi()
   using client = clientOf(server)
   const Secrets = [secretAt(await create(server, 'secret', 'pw'), 'pw')]
@@ -248,9 +272,14 @@ test('a rotation updates a job without running it again', async () => {
   })
   const before = await client.service('migrate')
   const { ID } = await client.putData('secret', { Name: 'pw', Data: btoa('two') })
-  const { Spec, JobStatus } = await client.service('migrate')
+  const { Spec, JobStatus, Version } = await client.service('migrate')
   assert.equal(Spec.TaskTemplate.ContainerSpec.Secrets?.[0]?.SecretID, ID)
   assert.deepEqual(JobStatus?.JobIteration, before.JobStatus?.JobIteration ?? assert.fail())
+  assert.equal(JobStatus?.IsOutdated, true)
+  await client.updateService(before.ID, Version.Index, { spec: Spec })
+  const rerun = (await client.service('migrate')).JobStatus
+  assert.deepEqual([rerun?.JobIteration.Index, rerun?.IsOutdated], [1, undefined])
+  assert.doesNotMatch(JSON.stringify(rerun?.EarlierRuns), /IsOutdated/)
 })
 
 test('the largest config rotates within the size of a Raft entry', async () => {
