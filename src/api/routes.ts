@@ -14,7 +14,7 @@ import { serviceLogs, taskLogs } from './logs/logs.ts'
 import { nodeLogs } from './logs/node-logs.ts'
 import { listIngress, reportIngress } from './metrics/ingress-status.ts'
 import { getMetrics } from './metrics/metrics.ts'
-import { createNetwork } from './networks/create-network.ts'
+import { createNetwork, validateNetwork } from './networks/create-network.ts'
 import { inspectNetwork, listNetworks } from './networks/networks.ts'
 import { pruneNetworks, removeNetwork } from './networks/remove-network.ts'
 import {
@@ -39,6 +39,7 @@ import {
   updateService,
 } from './services/services.ts'
 import { inspectTask, listTasks } from './services/tasks.ts'
+import { validateService } from './services/validate-service.ts'
 import { getInfo, getVersion, handlePing, inspectDistribution } from './system.ts'
 
 type Handler = (context: ApiContext, request: RequestContext) => Promise<void> | void
@@ -73,6 +74,8 @@ export const routes: readonly ApiRoute[] = [
   { method: 'GET', path: '/tasks', handle: listTasks },
   { method: 'GET', path: '/tasks/{}', handle: inspectTask },
   { method: 'GET', path: '/tasks/{}/logs', handle: taskLogs },
+  { method: 'POST', path: '/mesh/services/validate', handle: validateService },
+  { method: 'POST', path: '/mesh/networks/validate', handle: validateNetwork },
   { method: 'GET', path: '/mesh/logs', handle: nodeLogs },
   { method: 'POST', path: '/mesh/gossip-key/rotate', handle: rotateGossipKey },
   { method: 'GET', path: '/mesh/ingress', handle: listIngress },

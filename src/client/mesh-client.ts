@@ -2,7 +2,7 @@ import { pipeline, Readable } from 'node:stream'
 import { buffer } from 'node:stream/consumers'
 import split from 'split2'
 import { LogFrameDecoder, type LogFrame } from '../formats/log-frames.ts'
-import type { NodeSpec, ServiceSpec } from '../model/docker.ts'
+import type { NodeSpec, ServiceSpec, NetworkSpec } from '../model/docker.ts'
 import type { DataKind, DataSpec } from '../model/secrets/data-object.ts'
 import { HttpClient, type DaemonAddress } from './http-client.ts'
 import type {
@@ -137,6 +137,24 @@ export class MeshClient implements Disposable {
     registryAuth: string | null = null,
   ): Promise<WriteResult & { readonly ID: string }> {
     return this.#http.call({ method: 'POST', path: '/services/create', body: spec, registryAuth })
+  }
+
+  /** Makes the checks of a create or update, as if the other changes had been made, without a write. */
+  async validateService(
+    Spec: ServiceSpec,
+    others: {
+      readonly NewNetworks: readonly string[]
+      readonly ChangedServices: readonly string[]
+    },
+  ): Promise<void> {
+    const body = { Spec, ...others }
+    await this.#http.call({ method: 'POST', path: '/mesh/services/validate', body })
+  }
+
+  /** Makes the checks for a new overlay network, without a write. */
+  async validateNetwork(spec: NetworkSpec): Promise<void> {
+    const body = { ...spec, Driver: 'overlay' }
+    await this.#http.call({ method: 'POST', path: '/mesh/networks/validate', body })
   }
 
   /** Looks up an image's digest and platforms in its registry, through the daemon's engine. */

@@ -1,4 +1,4 @@
-// `POST /networks/create`.
+// `POST /networks/create`, and its dry run.
 import { generateId } from '../../../mesh/base/ids.ts'
 import type { CatalogReader, Change } from '../../../mesh/catalog/types.ts'
 import { nameClaim, toJson } from '../../model/catalog-object.ts'
@@ -39,6 +39,17 @@ export async function createNetwork(context: ApiContext, request: RequestContext
     await context.write([fenceSubnets(view.catalog), { kind: 'create', object }])
   })
   sendJson(request, 201, { Id: id, Warning: warnings.join('; ') })
+}
+
+/** `POST /mesh/networks/validate`: checks the request for an overlay network, and stores nothing. */
+export async function validateNetwork(context: ApiContext, request: RequestContext): Promise<void> {
+  context.requireManager()
+  const { spec } = parseNetworkRequest(parseJsonBody(await readBody(request.req)))
+  const view = await context.linearizableView()
+  requireUpgradedManagers(view, 'networks')
+  checkUnique(spec, view)
+  draftNetwork(spec, view)
+  sendJson(request, 200, {})
 }
 
 /** Whether the body of a create request describes a network of the cluster, not of the engine. */

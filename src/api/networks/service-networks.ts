@@ -26,6 +26,7 @@ import {
  * its id and a node-local one by its name.
  *
  * @param current - The stored spec. Its node-local networks need not exist on this node.
+ * @param planned - Names that are accepted although the networks do not exist yet.
  * @throws ApiError 404 for an unknown network, or 400 if the networks cannot be combined.
  */
 export async function resolveServiceNetworks<Spec extends SubmittedSpec>(
@@ -33,11 +34,13 @@ export async function resolveServiceNetworks<Spec extends SubmittedSpec>(
   view: ClusterView,
   { Networks: legacy = [], ...spec }: Spec,
   current?: ServiceSpec,
+  planned: readonly string[] = [],
 ): Promise<Omit<Spec, 'Networks'>> {
   const { Networks: own = [], ...template } = spec.TaskTemplate
   const attachments = own.length > 0 ? own : legacy
   const known = [...predefinedNetworks, ...(current?.TaskTemplate.Networks ?? []).map(targetOf)]
-  const isKnown = (target: string): boolean => known.includes(target) && !isId(target)
+  const isKnown = (target: string): boolean =>
+    planned.includes(target) || (known.includes(target) && !isId(target))
   const needsEngine = attachments.some(
     ({ Target }) => !isKnown(Target) && !findNetwork(view, Target),
   )

@@ -2,7 +2,7 @@
 import * as z from 'zod'
 import type { CatalogReader, Change, NewObject } from '../../../mesh/catalog/types.ts'
 import { typedBody } from '../../model/catalog-object.ts'
-import type { ConfigReference, SecretReference } from '../../model/container-spec.ts'
+import type { ConfigReference, ContainerSpec, SecretReference } from '../../model/container-spec.ts'
 import type { ClusterView } from '../../model/observed.ts'
 import {
   dataById,
@@ -58,8 +58,7 @@ export function checkReferences(service: NewObject, view: ClusterView): Change[]
   const { catalog } = view
   const { ContainerSpec: spec } = typedBody('service', service).Spec.TaskTemplate
   const touches = new Map<string, Change>()
-  const namesByTarget = new Map<string, string>()
-  for (const { kind, id, name, file } of referencesOf(spec)) {
+  for (const { kind, id, name } of referencesOf(spec)) {
     const version = dataById(catalog, kind, id)
     if (version?.name !== name) {
       const why = version === undefined ? `no ${kind} has the ID ${id}` : `${id} is ${version.name}`
@@ -67,6 +66,19 @@ export function checkReferences(service: NewObject, view: ClusterView): Change[]
     }
     const { NameID } = version.body
     touches.set(NameID, touchName(version, catalog.get(dataNameKind, NameID)?.version))
+  }
+  checkTargets(spec)
+  return [...touches.values()]
+}
+
+/**
+ * The part of `checkReferences` that needs no stored version.
+ *
+ * @throws ApiError 400 if a target is `/` or is used twice.
+ */
+export function checkTargets(spec: ContainerSpec): void {
+  const namesByTarget = new Map<string, string>()
+  for (const { kind, name, file } of referencesOf(spec)) {
     if (file === undefined) continue
     const path = targetPath(kind, file.Name)
     if (path === '/') throw badRequest(`${kind} ${name} cannot be mounted over /`)
@@ -78,7 +90,6 @@ export function checkReferences(service: NewObject, view: ClusterView): Change[]
     }
     namesByTarget.set(kind + path, name)
   }
-  return [...touches.values()]
 }
 
 /** Lists the services whose current spec refers to one of `versions`. */

@@ -34,6 +34,8 @@ export interface ServiceDraft {
 interface DraftContext {
   readonly view: ClusterView
   readonly deps: Pick<ApiDeps, 'clock' | 'random' | 'hostCommands'>
+  /** For a dry run: ports of other services that will be free by the time of the write. */
+  readonly freedPorts?: readonly PortConfig[]
 }
 
 /**
@@ -122,12 +124,12 @@ function draft(spec: ServiceSpec, current: Service | null, context: DraftContext
 function allocatePorts(
   spec: ServiceSpec,
   current: Service | null,
-  { view, deps }: DraftContext,
+  { view, deps, freedPorts = [] }: DraftContext,
 ): readonly PortConfig[] {
   const published = publishPorts({
     catalog: view.catalog,
     wanted: spec.EndpointSpec?.Ports ?? [],
-    current: current?.Endpoint.Ports ?? [],
+    current: [...(current?.Endpoint.Ports ?? []), ...freedPorts],
     random: deps.random,
   })
   if (published.kind === 'published') return published.ports

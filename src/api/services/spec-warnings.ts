@@ -3,7 +3,7 @@ import { clusterOf } from '../../model/cluster/cluster.ts'
 import type { ContainerSpec } from '../../model/container-spec.ts'
 import { privilegedLabelsIn } from '../../model/labels/container-options.ts'
 import type { ClusterView } from '../../model/observed.ts'
-import type { ServiceView } from '../../model/service.ts'
+import { serviceById, type ServiceView } from '../../model/service.ts'
 import { isLabelDescriptor } from '../../scheduler/spread.ts'
 import { isZeroValue } from '../server/decode.ts'
 
@@ -20,8 +20,20 @@ export function specWarnings({ catalog }: ClusterView, service: ServiceView): st
       (key) =>
         `the preference spread=${key} is ignored, because it names neither node.labels.KEY nor engine.labels.KEY; tasks are spread over the nodes anyway`,
     ),
+    ...listenWarnings(service, serviceById(catalog, service.id)),
     ...containerWarnings(service.body.Spec.TaskTemplate.ContainerSpec),
   ]
+}
+
+/** `docker stack deploy` drops the host address of a port, which `meshctl` has stored as a label. */
+function listenWarnings({ body, labels }: ServiceView, before: ServiceView | undefined): string[] {
+  const routed = (body.Endpoint.Ports ?? []).filter(({ PublishMode }) => PublishMode !== 'host')
+  return [...new Set(routed.map(({ PublishedPort }) => PublishedPort))].flatMap((port) => {
+    const label = `mesh.ingress.${port}.listen`
+    const addresses = before?.labels[label]
+    if (addresses === undefined || labels[label] !== undefined) return []
+    return `port ${port} is no longer restricted to ${addresses}, because the update removes the label ${label}`
+  })
 }
 
 function containerWarnings(spec: ContainerSpec): string[] {

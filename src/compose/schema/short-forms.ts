@@ -270,7 +270,8 @@ export const deviceRequest = withShortForm(
 
 const hostEntry = (name: string, address: string, at: SourcePosition): string => {
   const bare = address.replace(/^\[(.*)\]$/, '$1')
-  if (name === '' || (bare !== 'host-gateway' && canonicalIp(bare) === null))
+  // Swarm takes an entry without an address, as an unset variable leaves it. The API warns of it.
+  if (name === '' || (!['', 'host-gateway'].includes(bare) && canonicalIp(bare) === null))
     reject(at, 'expected HOST=ADDRESS, with an IP address or host-gateway')
   return `${name}=${bare}`
 }

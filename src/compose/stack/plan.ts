@@ -159,6 +159,14 @@ function checkPorts(
         diagnostics.error(at, `port ${port} is already published by ${holder}`)
     }
   }
+  for (const { spec, at } of stack.services) {
+    for (const { PublishedPort, Protocol, PublishMode } of spec.EndpointSpec?.Ports ?? []) {
+      const port = `${PublishedPort}/${Protocol || 'tcp'}`
+      const holder = PublishMode === 'host' ? holders.get(port) : undefined
+      if (holder !== undefined)
+        diagnostics.error(at, `port ${port} is already published by ${holder}`)
+    }
+  }
 }
 
 /**

@@ -1,7 +1,6 @@
 // Converts a service to a ServiceSpec: what 'docker stack deploy' sends, and the keys beyond Swarm.
-import { validateImageReference } from '../../formats/image-reference.ts'
+import { resolvePath } from '../../formats/posix-path.ts'
 import type { Privileges } from '../../model/container-spec.ts'
-import { validateTemplate } from '../../model/container-template.ts'
 import type {
   NetworkAttachmentConfig,
   PortConfig,
@@ -11,20 +10,16 @@ import type {
   UpdateConfig,
 } from '../../model/docker.ts'
 import type { DeviceRequest } from '../../model/labels/container-options.ts'
-import { findIneffectiveLabel, parseMeshLabels } from '../../model/labels/mesh-labels.ts'
 import {
   addressLabels,
   containerLabels,
   splitSecurityOptions,
 } from '../../model/labels/write-labels.ts'
-import { validateServiceName } from '../../model/service.ts'
-import { validateConstraint } from '../../scheduler/constraint.ts'
 import { networkKeysOf, type ComposeProject, type ReadFile } from '../project.ts'
 import type { ComposeService } from '../schema/compose-file.ts'
 import { entryOf, positionOf } from '../schema/shape.ts'
 import { portsInRange } from '../schema/short-forms.ts'
-import { reject, type Diagnostics, type SourcePosition } from '../syntax/diagnostics.ts'
-import { resolvePath } from '../../formats/posix-path.ts'
+import { reject, type Diagnostics } from '../syntax/diagnostics.ts'
 import { compact, plainMap, sortedBy, toContainerSpec, withNamespace } from './container-spec.ts'
 import { clusterName, serviceName } from './swarm-limits.ts'
 
@@ -44,7 +39,7 @@ type Deploy = NonNullable<ComposeService['deploy']>
  * Builds the spec of a service. Networks are given by name.
  *
  * @param isAwaited - Another service waits for this one to complete, which makes it a job.
- * @throws InvalidValueError if the API would reject the spec.
+ * @throws InvalidValueError if the keys cannot be converted. The API validates the spec itself.
  */
 export function toServiceSpec(
   key: string,
@@ -87,11 +82,13 @@ export function toServiceSpec(
         compact({ Name: service.logging.driver, Options: plainMap(service.logging.options) }),
     }),
     Mode,
-    UpdateConfig: isJob ? undefined : toUpdateConfig(deploy.update_config),
+    UpdateConfig: isJob
+      ? undefined
+      : toUpdateConfig(deploy.update_config ?? defaultUpdate(service, project)),
     RollbackConfig: toUpdateConfig(deploy.rollback_config),
     EndpointSpec: compact({ Mode: deploy.endpoint_mode || undefined, Ports: ports.configs }),
   })
-  checkSpec(spec, service, diagnostics)
+  warnOfMisplacedLabel(service, diagnostics)
   return spec
 }
 
@@ -215,6 +212,15 @@ function toPlacement({ deploy, platform }: ComposeService): TaskSpec['Placement'
   })
 }
 
+/** With `restart: "no"` a task may be meant to exit, which would pause the update. */
+function defaultUpdate(
+  { restart, deploy }: ComposeService,
+  { isSwarmCompatible }: ComposeProject,
+): Deploy['update_config'] {
+  const mayExit = restart === 'no' && deploy?.restart_policy === undefined && !isSwarmCompatible
+  return mayExit ? { failure_action: 'continue' } : undefined
+}
+
 function toUpdateConfig(config: Deploy['update_config']): UpdateConfig | undefined {
   if (config === undefined) return undefined
   return compact<UpdateConfig>({
@@ -317,24 +323,7 @@ function toContainerOptions(
   return { privileges, labels }
 }
 
-/** Makes the API's checks, so that a mistake is reported with its line before anything changes. */
-function checkSpec(spec: ServiceSpec, service: ComposeService, diagnostics: Diagnostics): void {
-  const check = (at: SourcePosition, problem: string | null): void => {
-    if (problem !== null) diagnostics.error(at, problem)
-  }
-  const { deploy = {} } = service
-  const { placement = {}, labels = {} } = deploy
-  check(positionOf(service), validateServiceName(spec.Name))
-  check(positionOf(service, 'image'), validateImageReference(service.image ?? ''))
-  check(positionOf(service, 'hostname'), validateTemplate(service.hostname ?? ''))
-  for (const constraint of placement.constraints ?? [])
-    check(positionOf(placement, 'constraints'), validateConstraint(constraint))
-  for (const { label, text, kind } of parseMeshLabels(spec.Labels ?? {}).problems) {
-    const at = Object.hasOwn(labels, label) ? positionOf(labels, label) : positionOf(service)
-    if (kind !== 'renamed') check(at, text)
-  }
-  const ineffective = findIneffectiveLabel(spec.Labels ?? {}, spec.EndpointSpec?.Ports ?? [])
-  check(positionOf(deploy.labels ?? service), ineffective)
+function warnOfMisplacedLabel(service: ComposeService, diagnostics: Diagnostics): void {
   const misplaced = Object.keys(service.labels ?? {}).find((label) => label.startsWith('mesh.'))
   if (misplaced !== undefined)
     diagnostics.warn(

@@ -9,6 +9,7 @@ import {
 } from '../../model/secrets/data-object.ts'
 import { validateServiceName } from '../../model/service.ts'
 import { usedKeys, type ComposeProject } from '../project.ts'
+import type { ComposeService } from '../schema/compose-file.ts'
 import { entryOf, positionOf } from '../schema/shape.ts'
 import { Diagnostics, reject, type SourcePosition } from '../syntax/diagnostics.ts'
 import { compact, plainMap, withNamespace } from './container-spec.ts'
@@ -45,6 +46,8 @@ export interface StackData {
 export interface StackService {
   readonly spec: ServiceSpec
   readonly dependencies: readonly ServiceDependency[]
+  /** The keys as the files have them, for the position of an error. */
+  readonly written: ComposeService
   readonly at: SourcePosition
 }
 
@@ -92,7 +95,9 @@ export function toStack(context: ConversionContext): Stack | null {
       const service = entryOf(project.services, key) ?? {}
       const isAwaited = awaited.has(serviceName(project, key))
       const spec = diagnostics.attempt(() => toServiceSpec(key, service, isAwaited, context))
-      return spec === undefined ? [] : [{ spec, dependencies: own, at: positionOf(service) }]
+      return spec === undefined
+        ? []
+        : [{ spec, dependencies: own, written: service, at: positionOf(service) }]
     }),
   }
   return diagnostics.hasErrors ? null : stack

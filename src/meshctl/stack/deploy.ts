@@ -21,6 +21,7 @@ import { oneOf } from '../flags/value-parsers.ts'
 import type { Session } from '../session.ts'
 import { rollOut } from './rollout.ts'
 import { loadStack, orFail } from './stack-files.ts'
+import { validatePlan } from './validate-plan.ts'
 
 /** `stack diff`. */
 export const diffStack = (
@@ -49,6 +50,7 @@ export async function deployStack(
   const state: DeployedState = { services, networks, data }
   const diagnostics = new Diagnostics()
   const plan = orFail(io, diagnostics, planDeployment(stack, state, { prunes }, diagnostics))
+  await validatePlan(session, plan, prunes)
   for (const { Spec } of prunes ? [] : plan.orphans)
     io.err(`warning: the files no longer define ${Spec.Name}; --prune removes it\n`)
   const lines = describePlan(plan, { prunes })

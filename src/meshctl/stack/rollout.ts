@@ -29,7 +29,28 @@ export const rollOut = (
   stack: string,
   steps: readonly ServiceStep[],
   options: RolloutOptions,
-): Promise<void> => new Rollout(session, stack, steps, options).run()
+): Promise<void> => new Rollout(session, stack, withIndirectDependencies(steps), options).run()
+
+/** An unchanged service waits for nothing, so its dependents wait for the changes that it needs. */
+function withIndirectDependencies(steps: readonly ServiceStep[]): ServiceStep[] {
+  const byName = new Map(steps.map((step) => [step.spec.Name, step]))
+  const isKept = ({ service }: ServiceDependency): boolean => byName.get(service)?.action === 'keep'
+  const keyOf = ({ service, condition, isRequired }: ServiceDependency): string =>
+    `${service} ${condition} ${isRequired}`
+  return steps.map((step) => {
+    const reached = new Map(step.dependencies.map((each) => [keyOf(each), each]))
+    for (const outer of reached.values()) {
+      for (const inner of isKept(outer) ? (byName.get(outer.service)?.dependencies ?? []) : []) {
+        const indirect = { ...inner, isRequired: outer.isRequired && inner.isRequired }
+        reached.getOrInsert(keyOf(indirect), indirect)
+      }
+    }
+    const dependencies = [...reached.values()].filter(
+      (each) => step.dependencies.includes(each) || !isKept(each),
+    )
+    return { ...step, dependencies }
+  })
+}
 
 const pollMs = 200
 /** Swarm ignores `depends_on`, so a dependency that does not start must not block for long. */
@@ -230,7 +251,7 @@ class Rollout {
     if (submittedMs !== null) return state?.text ?? 'submitted'
     const awaited = step.dependencies.filter((each) => this.#check(each) !== 'met')
     if (awaited.length === 0) return 'submitting'
-    return `waiting for ${awaited.map(({ service }) => service).join(', ')}`
+    return `waiting for ${[...new Set(awaited.map(({ service }) => service))].join(', ')}`
   }
 
   #warn(text: string): void {

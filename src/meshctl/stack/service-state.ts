@@ -62,14 +62,22 @@ export function stateOf(
   }
   const phase = phases[update?.State ?? '']
   const isUpdating = update?.State === 'updating' || update?.State === 'rollback_started'
-  const isDone = progress.isDone && !isUpdating
+  const completed = progress.tasks.filter(({ Status }) => Status.State === 'complete')
+  // Just after an update, a slot may still have only the completed task of the former spec.
+  const isStale = wasChanged && completed.some(({ ID }) => !upToDate.has(ID))
+  const isDone = progress.isDone && !isUpdating && !isStale
+  // As in Swarm, even an exit with code 0 pauses an update. That is harmless after the last slot.
+  const hasCompleted =
+    isDone &&
+    completed.length > 0 &&
+    progress.tasks.every((task) => completed.includes(task) && upToDate.has(task.ID))
   const failure =
-    pausedError(service, tasks) ??
+    (hasCompleted && update?.State === 'paused' ? null : pausedError(service, tasks)) ??
     (wasChanged ? rolledBackError(service, tasks) : null) ??
     (progress.hasFailedPermanently && !isUpdating
       ? restartError(service.Spec.Name, progress)
       : null)
-  const counts = `${progress.running}/${progress.desired} running`
+  const counts = hasCompleted ? 'completed' : `${progress.running}/${progress.desired} running`
   const isPhaseShown = phase !== undefined && (isUpdating || failure !== null)
   return {
     text: withError(isPhaseShown ? `${phase}, ${counts}` : counts),

@@ -119,8 +119,6 @@ privileged: true`
   })
 
   const mistakes: [string, string, RegExp][] = [
-    ['deploy:\n  labels: {mesh.drian: 1s}', '', /^1\.yml:5: .*did you mean mesh\.drain/],
-    ['deploy:\n  placement: {constraints: [x]}', '', /^1\.yml:5: .*must be key==value/],
     ['deploy: {mode: global, replicas: 2}', '', /^1\.yml:4: services\.a\.deploy\.replicas: /],
     [
       'environment: {P: "{{.Task.hidden"}',
@@ -130,7 +128,6 @@ privileged: true`
     ['secrets: [s]', 'secrets: {s: {content: ""}}', /^1\.yml:5: secrets\.s: has 0 bytes/],
     ['secrets: [s]', 'secrets: {s: {environment: E}}', /^1\.yml:5: .*E is not set/],
     ['', '  b: {build: .}', /^1\.yml:5: services\.b: needs an image/],
-    ['', '  b: {image: UPPER}', /^1\.yml:5: services\.b\.image: /],
   ]
   for (const [keys, topLevel, error] of mistakes) {
     test(`reports ${JSON.stringify(`${keys} ${topLevel}`)} with its line`, () => {

@@ -4,7 +4,9 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { test } from 'node:test'
 import { listObjects } from '../../../src/api/server/lookup.ts'
+import type { ApiService, ApiTask } from '../../../src/client/types.ts'
 import { normalizeImage } from '../../../src/meshctl/commands/image-pin.ts'
+import { stateOf } from '../../../src/meshctl/stack/service-state.ts'
 import type { Service } from '../../../src/model/docker.ts'
 import { isSameContainer } from '../../../src/model/task-spec.ts'
 import { startApi, type ApiServer } from '../../support/api-server.ts'
@@ -173,4 +175,97 @@ test('an image is named as by the docker CLI, and the order of mounts replaces n
   )
   assert.ok(isSameContainer(withMounts('/a', '/b'), withMounts('/b', '/a')))
   assert.ok(!isSameContainer(withMounts('/a', '/b'), withMounts('/a', '/c')))
+})
+
+test('what the API refuses is reported with its key before anything is changed', async () => {
+  await using server = await startApi()
+  const mistakes = [
+    ['deploy: {labels: {mesh.schedule: "@daily"}}', 'deploy.labels.mesh.schedule', 'needs a job'],
+    ['deploy: {labels: {mesh.drian: 1s}}', 'deploy.labels.mesh.drian', 'did you mean mesh.drain'],
+    ['deploy: {placement: {constraints: [x]}}', 'deploy.placement.constraints', 'key==value'],
+    ['deploy: {update_config: {max_failure_ratio: 2}}', 'deploy.update_config', 'MaxFailureRatio'],
+    ['mem_limit: 1m', 'mem_limit', '4 MiB'],
+    ['cpus: 0.0001', 'cpus', '0.001'],
+    ['healthcheck: {test: "true", interval: 1us}', 'healthcheck', '1 ms'],
+    ['hostname: "{{x"', 'hostname', 'not closed'],
+    ['networks: [h, default]', 'networks', 'cannot be combined'],
+    ['ports: ["2377:80"]', 'ports', 'API and join port'],
+    ['ports: ["9001:80/sctp"]', 'ports', 'Protocol'],
+    ['volumes: ["/tmp:/a/{{x"]', 'volumes', 'not closed'],
+    ['volumes: ["/a:/x", "/b:/x/"]', 'volumes', 'duplicate mount point'],
+    ['dns: [dns.test]', 'dns', 'IP address'],
+    ['secrets: [{source: p, target: /}]', 'secrets', 'over /'],
+  ]
+  const file = [
+    'services:',
+    ...mistakes.map(([keys], at) => `  z${at}: {image: i, ${keys}}`),
+    '  upper: {image: UPPER}',
+    '  a: {image: i, secrets: [p], networks: [n]}',
+    'networks: {h: {external: true, name: host}, n: {ipam: {config: [{subnet: x}]}}}',
+    'secrets: {p: {content: x}}',
+  ].join('\n')
+  const { index } = server.mesh.view().catalog
+  for (const flag of ['-d', '--dry-run']) {
+    const { code, err } = await deploy(server, file, [flag])
+    const errors = err.split('\n').filter((line) => line.startsWith('error: '))
+    assert.deepEqual([code, errors.length], [1, mistakes.length + 2], err)
+    for (const [at, [, key, text = '']] of mistakes.entries()) {
+      const line = errors[at] ?? ''
+      assert.ok(line.startsWith(`error: -:${at + 2}: services.z${at}.${key}: `), err)
+      assert.ok(line.includes(text), line)
+    }
+    assert.match(err, /services\.upper\.image: .*\n.*networks\.n: /)
+  }
+  assert.equal(server.mesh.view().catalog.index, index)
+})
+
+test('a port that the deployment frees can be published in the other mode', async () => {
+  await using server = await startApi()
+  const [a, b] = [
+    'a: {image: i, ports: [81:80]}',
+    'b: {image: i, ports: [{target: 80, published: 81, mode: host}]}',
+  ]
+  const both = await deploy(server, `services: {${a}, ${b}}`, ['-d'])
+  assert.match(both.err, /services\.b: port 81\/tcp is already published by s_a/)
+  for (const service of [a, b, a]) {
+    const { code, err } = await deploy(server, `services: {${service}}`, ['-d', '--prune'])
+    assert.equal(code, 0, err)
+  }
+})
+
+test('a service waits for a changed dependency of its unchanged dependency', async () => {
+  await using server = await startApi()
+  const file = `services:
+  db: {image: "i:$V"}
+  api: {image: i, depends_on: {db: {condition: service_healthy}}}
+  worker: {image: "i:$V", depends_on: {api: {condition: service_healthy}}}`
+  assert.equal((await deploy(server, file, ['-d'], { env: { V: '1' } })).code, 0)
+  server.mesh.pendingServices.set('s_db', 'no suitable node')
+  const { err } = await deploy(server, file, [], { env: { V: '2' }, speedup: 100 })
+  assert.match(err, /s_worker was not updated, because it depends on s_db/)
+})
+
+test('a hosts entry without an address, and a port that loses its address, get a warning', async () => {
+  await using server = await startApi()
+  const file = 'services: {a: {image: i, extra_hosts: ["db:$UNSET"], ports: ["${A}81:80"]}}'
+  const deployOn = (A: string) => deploy(server, file, ['-d', '--compat', 'swarm'], { env: { A } })
+  const first = await deployOn('127.0.0.1:')
+  assert.equal(first.code, 0, first.err)
+  assert.match(first.err, /the hosts entry " db" is ignored/)
+  assert.doesNotMatch((await deployOn('127.0.0.2:')).err, /no longer restricted/)
+  assert.match((await deployOn('')).err, /port 81 is no longer restricted to 127\.0\.0\.2/)
+})
+
+test('a paused update is no failure if every task of the new spec has completed', () => {
+  const failureOf = (State: string, upToDate: string[]) => {
+    const service = {
+      Spec: { Name: 'a', TaskTemplate: { RestartPolicy: { Condition: 'none' } } },
+      UpdateStatus: { State: 'paused', Message: '' },
+    } as ApiService
+    const task = { ID: 't', Slot: 1, DesiredState: 'shutdown', Status: { State } } as ApiTask
+    return stateOf(service, [task], new Set(upToDate), false).failure
+  }
+  assert.equal(failureOf('complete', ['t']), null)
+  assert.notEqual(failureOf('complete', []), null)
+  assert.notEqual(failureOf('failed', ['t']), null)
 })

@@ -1,0 +1,70 @@
+// `POST /mesh/services/validate`: the checks of a create or update, without the write.
+import * as z from 'zod'
+import { generateId } from '../../../mesh/base/ids.ts'
+import type { ClusterView } from '../../model/observed.ts'
+import type { Service } from '../../model/docker.ts'
+import { portClaim, serviceById, serviceView, type ServiceView } from '../../model/service.ts'
+import { attachService, resolveServiceNetworks } from '../networks/service-networks.ts'
+import { checkTargets } from '../secrets/references.ts'
+import type { ApiContext } from '../server/api-context.ts'
+import { conflict } from '../server/api-error.ts'
+import { decode } from '../server/decode.ts'
+import { listObjects } from '../server/lookup.ts'
+import { requireManagersFor } from '../server/manager-versions.ts'
+import { readJson } from '../server/request-body.ts'
+import { sendJson, type RequestContext } from '../server/request-context.ts'
+import { draftService, draftUpdate } from './service-draft.ts'
+import { serviceSpecSchema } from './service-schema.ts'
+
+const requestSchema = z.strictObject({
+  Spec: z.unknown(),
+  /** The names of the networks that the client will create first. */
+  NewNetworks: z.array(z.string()).default([]),
+  /** The ids of the services that the client will remove or update. Their ports count as free. */
+  ChangedServices: z.array(z.string()).default([]),
+})
+
+/**
+ * Validates a spec as an update of the service with its name, or else as a new service. Its secrets
+ * and configs need not exist.
+ *
+ * @throws ApiError as the create or update would.
+ */
+export async function validateService(context: ApiContext, request: RequestContext): Promise<void> {
+  context.requireManager()
+  const body = decode(requestSchema, await readJson(request.req), 'request')
+  const submitted = decode(serviceSpecSchema, body.Spec, 'service spec')
+  const named = { ...submitted, Name: submitted.Name ?? '' }
+  const view = await context.linearizableView()
+  const services = listObjects<Service>(view.catalog, 'service')
+  const old = services.find((service) => service.body.Spec.Name === named.Name)
+  const id = old?.id ?? generateId(context.deps.random)
+  const changed = new Set([id, ...body.ChangedServices])
+  const freedPorts = services.flatMap((service) =>
+    changed.has(service.id) ? (service.body.Endpoint.Ports ?? []) : [],
+  )
+  const spec = await resolveServiceNetworks(context, view, named, old?.body.Spec, body.NewNetworks)
+  const draftContext = { view, deps: context.deps, freedPorts }
+  const draft = old ? draftUpdate(old, spec, draftContext) : draftService(spec, draftContext)
+  const unstored = { version: 0, createdAtMs: 0, updatedAtMs: 0 }
+  const service = serviceView({ kind: 'service', id, ...draft, ...unstored })
+  requireManagersFor(spec, view)
+  attachService(service, view)
+  checkTargets(spec.TaskTemplate.ContainerSpec)
+  checkPortClaims(service, changed, view)
+  sendJson(request, 200, {})
+}
+
+/** For a write, the catalog makes this check. */
+function checkPortClaims(
+  { body }: ServiceView,
+  changed: ReadonlySet<string>,
+  { catalog }: ClusterView,
+): void {
+  for (const { Protocol = 'tcp', PublishedPort = 0 } of body.Endpoint.Ports ?? []) {
+    const holder = catalog.holder(portClaim(Protocol, PublishedPort))
+    if (holder === undefined || changed.has(holder.id)) continue
+    const name = serviceById(catalog, holder.id)?.name ?? holder.id
+    throw conflict(`port ${PublishedPort}/${Protocol} is already published by ${name}`)
+  }
+}
