@@ -192,7 +192,7 @@ test('what the API refuses is reported with its key before anything is changed',
     ['ports: ["2377:80"]', 'ports', 'API and join port'],
     ['ports: ["9001:80/sctp"]', 'ports', 'Protocol'],
     ['volumes: ["/tmp:/a/{{x"]', 'volumes', 'not closed'],
-    ['volumes: ["/a:/x", "/b:/x/"]', 'volumes', 'duplicate mount point'],
+    ['tmpfs: [/x, /x/]', 'tmpfs', 'duplicate mount point'],
     ['dns: [dns.test]', 'dns', 'IP address'],
     ['secrets: [{source: p, target: /}]', 'secrets', 'over /'],
   ]
