@@ -46,7 +46,7 @@ export const importTable: Readonly<Record<string, readonly string[]>> = {
     'src/wire',
   ],
   'src/client': ['mesh/base', 'src/formats', 'src/model'],
-  'src/compose': ['mesh/base', 'src/formats', 'src/model', 'src/scheduler'],
+  'src/compose': ['mesh/base', 'src/formats', 'src/model'],
   'src/config': [
     'mesh/base',
     'mesh/catalog',

@@ -31,12 +31,13 @@ export const rollOut = (
   options: RolloutOptions,
 ): Promise<void> => new Rollout(session, stack, withIndirectDependencies(steps), options).run()
 
+const keyOf = ({ service, condition, isRequired }: ServiceDependency): string =>
+  `${service} ${condition} ${isRequired}`
+
 /** An unchanged service waits for nothing, so its dependents wait for the changes that it needs. */
 function withIndirectDependencies(steps: readonly ServiceStep[]): ServiceStep[] {
   const byName = new Map(steps.map((step) => [step.spec.Name, step]))
   const isKept = ({ service }: ServiceDependency): boolean => byName.get(service)?.action === 'keep'
-  const keyOf = ({ service, condition, isRequired }: ServiceDependency): string =>
-    `${service} ${condition} ${isRequired}`
   return steps.map((step) => {
     const reached = new Map(step.dependencies.map((each) => [keyOf(each), each]))
     for (const outer of reached.values()) {

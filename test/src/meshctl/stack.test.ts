@@ -256,15 +256,16 @@ test('a hosts entry without an address, and a port that loses its address, get a
   assert.match((await deployOn('')).err, /port 81 is no longer restricted to 127\.0\.0\.2/)
 })
 
+const failureOf = (State: string, upToDate: string[]) => {
+  const service = {
+    Spec: { Name: 'a', TaskTemplate: { RestartPolicy: { Condition: 'none' } } },
+    UpdateStatus: { State: 'paused', Message: '' },
+  } as ApiService
+  const task = { ID: 't', Slot: 1, DesiredState: 'shutdown', Status: { State } } as ApiTask
+  return stateOf(service, [task], new Set(upToDate), false).failure
+}
+
 test('a paused update is no failure if every task of the new spec has completed', () => {
-  const failureOf = (State: string, upToDate: string[]) => {
-    const service = {
-      Spec: { Name: 'a', TaskTemplate: { RestartPolicy: { Condition: 'none' } } },
-      UpdateStatus: { State: 'paused', Message: '' },
-    } as ApiService
-    const task = { ID: 't', Slot: 1, DesiredState: 'shutdown', Status: { State } } as ApiTask
-    return stateOf(service, [task], new Set(upToDate), false).failure
-  }
   assert.equal(failureOf('complete', ['t']), null)
   assert.notEqual(failureOf('complete', []), null)
   assert.notEqual(failureOf('failed', ['t']), null)
