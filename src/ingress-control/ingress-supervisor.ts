@@ -5,7 +5,7 @@ import type { NodeId } from '../../mesh/base/ids.ts'
 import type { Log } from '../../mesh/base/log.ts'
 import { MeshError } from '../../mesh/base/mesh-error.ts'
 import type { NodeIdentity } from '../../mesh/identity/node-identity.ts'
-import type { NetworkTable } from '../routing/network-table.ts'
+import { countLocalContainers, type NetworkTable } from '../routing/network-table.ts'
 import type { RouteTable } from '../routing/route-table.ts'
 import { productVersion } from '../runtime/paths.ts'
 import type { DrainCounts, IngressCounts, FailoverCounts } from '../wire/ingress-counts.ts'
@@ -126,6 +126,11 @@ export class IngressSupervisor {
   /** The latest network table. At first it is that of the ingress that an earlier daemon left. */
   get networks(): NetworkTable | null {
     return this.#networks
+  }
+
+  /** How many containers of this node need the ingress for DNS and overlay traffic. */
+  get overlayContainerCount(): number {
+    return countLocalContainers(this.#networks)
   }
 
   get failover(): FailoverCounts {

@@ -25,7 +25,6 @@ import { IngressSupervisor } from '../ingress-control/ingress-supervisor.ts'
 import { Leader } from '../leader/leader.ts'
 import { meshPolicy } from '../model/cluster/mesh-policy.ts'
 import { LogNames } from '../model/log-names.ts'
-import { countLocalContainers } from '../routing/network-table.ts'
 import { lockDataDir, writePidFile } from '../runtime/data-dir.ts'
 import { watchEventLoopDelay } from '../runtime/event-loop-delay.ts'
 import { createLog } from '../runtime/logger.ts'
@@ -229,7 +228,7 @@ export async function runDaemon(config: Config, saved: SavedSettings | null): Pr
   log.info({ ...stopRequest }, 'stopping')
   if (stopRequest.membership !== 'kept')
     await shutdown.run('tasks', agent.retire(), retireTimeoutMs)
-  const containers = countLocalContainers(ingress.networks)
+  const containers = ingress.overlayContainerCount
   if (containers > 0 && stopRequest.membership === 'kept' && !stopRequest.leaveRunning) {
     log.warn({ containers }, overlayStopWarning)
   }

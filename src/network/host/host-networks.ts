@@ -29,7 +29,7 @@ import {
   lockOverlays,
 } from './host-support.ts'
 import { syncLinks } from './links.ts'
-import { dnsPortTaken, NetworkFaults } from './network-faults.ts'
+import { dnsPortTaken, HostFaults } from './host-faults.ts'
 import { overlayRules, virtualIpsOf } from './overlay-rules.ts'
 import { ReturnPath } from './return-path.ts'
 import { StaleFlows } from './stale-flows.ts'
@@ -66,7 +66,7 @@ export class HostNetworks implements Disposable {
   readonly #returnLoop: SerialLoop
   readonly #engineLoop: SerialLoop
   readonly #kernelLoop: SerialLoop
-  readonly #faults = new NetworkFaults()
+  readonly #faults = new HostFaults()
   readonly #stops: (() => void)[] = []
   #table: NetworkTable | null = null
   /** Held while this daemon owns the machine's overlay networks. */

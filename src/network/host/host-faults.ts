@@ -18,7 +18,7 @@ export const dnsPortTaken: string = `another program has port ${dnsPort}, which 
  * A node that reports a fault gets no tasks, and so soon needs no network. That must not count as
  * a repair, so each fault ends only when the step that failed has succeeded.
  */
-export class NetworkFaults {
+export class HostFaults {
   isDnsPortTaken = false
   #kernel: { readonly reason: string; readonly sinceMs: number } | null = null
   #isKernelFaultLasting = false

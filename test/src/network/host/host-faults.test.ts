@@ -5,12 +5,12 @@ import { test } from 'node:test'
 import { toEngineFault } from '../../../../src/containers/docker/calls.ts'
 import { failureReason } from '../../../../src/containers/engine-fault.ts'
 import { isDnsPortTaken } from '../../../../src/network/host/host-support.ts'
-import { NetworkFaults } from '../../../../src/network/host/network-faults.ts'
+import { HostFaults } from '../../../../src/network/host/host-faults.ts'
 import { countLocalContainers } from '../../../../src/routing/network-table.ts'
 import { endpoint, network, peer, table } from './test-network.ts'
 
 test('a fault of the kernel is reported once it has lasted, and until a pass succeeds', () => {
-  const faults = new NetworkFaults()
+  const faults = new HostFaults()
   faults.recordKernel('nft: once', 0)
   faults.recordKernel(null, 4000)
   faults.recordKernel('nft: first', 8000)
@@ -23,7 +23,7 @@ test('a fault of the kernel is reported once it has lasted, and until a pass suc
 })
 
 test('missing iptables chains are reported with a remedy until a bridge is created', () => {
-  const faults = new NetworkFaults()
+  const faults = new HostFaults()
   const other = network({ id: 'other' })
   faults.recordBridge(other, 'Pool overlaps with other one')
   assert.deepEqual(faults.status([]), {})
