@@ -49,6 +49,8 @@ export const nativeFunctions = {
     write: { return: 'int32', arguments: ['int32', 'pointer', 'uint32'] },
   },
 
+  namespaces: { setns: { return: 'int32', arguments: ['int32', 'int32'] } },
+
   // glibc has no wrappers for these. Each signature of syscall(2) needs its own library handle.
   io_uring_setup: { syscall: { return: 'int32', arguments: ['int32', 'uint32', 'pointer'] } },
   io_uring_register: {

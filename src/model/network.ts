@@ -101,3 +101,13 @@ export const remoteMac = '02:6d:65:73:68:02'
  * so that containers can still publish port 53.
  */
 export const dnsPort = 7953
+
+/** Whether an option of resolv.conf(5) sets `ndots`. */
+export const isNdots = (option: string): boolean => /^ndots\b/.test(option)
+
+/** Returns the `DnsOptions` with which the engine's resolver forwards names without a dot. */
+export function forwardingOptions(options: readonly string[]): string[] {
+  const kept = options.filter((option) => !isNdots(option))
+  // An empty list would inherit the host's options.
+  return kept.length > 0 ? kept : ['edns0']
+}

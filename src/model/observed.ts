@@ -107,6 +107,8 @@ export interface ContainerRecord {
   readonly dnsServers?: readonly string[]
   /** It is also on a network that is not an overlay, such as the engine's default bridge. */
   readonly hasOtherNetworks?: boolean
+  /** Its main process, if meshd is to forward other names to the engine's resolver in it. */
+  readonly resolverPid?: number
 }
 
 /**

@@ -197,15 +197,17 @@ function taskEndpoint({ task, node, address }: Attachment, context: Context): Ne
   }
 }
 
-type ResolverSettings = Pick<NetworkEndpoint, 'dnsServers' | 'hasOtherNetworks'>
+type ResolverSettings = Pick<NetworkEndpoint, 'dnsServers' | 'hasOtherNetworks' | 'resolverPid'>
 
 /** Omits the defaults, to keep the table small. */
 const resolverSettings = ({
   dnsServers = [],
   hasOtherNetworks,
+  resolverPid,
 }: ResolverSettings): ResolverSettings => ({
   ...(dnsServers.length > 0 && { dnsServers }),
   ...(hasOtherNetworks === true && { hasOtherNetworks }),
+  ...(resolverPid !== undefined && { resolverPid }),
 })
 
 /** The catalog decides whether a task should run, and its record whether it does. */

@@ -25,6 +25,8 @@ export type Resolution =
        * such names, so the client should get NXDOMAIN soon even if no server responds.
        */
       readonly isLocalName: boolean
+      /** The servers are in the network namespace of this process, and not in the host's. */
+      readonly pid?: number
     }
 
 /** A container of this node that sends queries. */
@@ -113,6 +115,9 @@ export class DnsZone {
 
   #forward({ networks, endpoint }: DnsClient, isLocalName: boolean): Resolution {
     const chosen = (endpoint?.dnsServers ?? []).filter((server) => !this.isGateway(server))
+    if (endpoint?.resolverPid !== undefined && chosen.length > 0) {
+      return { kind: 'forward', servers: chosen, isLocalName, pid: endpoint.resolverPid }
+    }
     // The host has another loopback interface than the container, and is on no overlay network.
     const servers = chosen.filter(
       (server) => !isLoopbackIp(server) && !this.#networks.some((each) => each.contains(server)),

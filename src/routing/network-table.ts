@@ -64,6 +64,8 @@ export interface NetworkEndpoint {
   readonly dnsServers?: readonly string[]
   /** Local endpoints only: it is also on a node-local network, which may be a way out. */
   readonly hasOtherNetworks?: boolean
+  /** Local endpoints only: a process in whose network namespace `dnsServers` are to be queried. */
+  readonly resolverPid?: number
 }
 
 /** A service that is attached to a network. */

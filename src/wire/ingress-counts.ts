@@ -44,7 +44,7 @@ export type FailureKind = (typeof failureKinds)[number]
  *
  * - `resolved`, `nxdomain`: the response came from this node.
  * - `forwarded`, `failed`: an upstream server responded, or none could.
- * - `overloaded`: too many forwarded queries were in flight.
+ * - `overloaded`: the client sent too many queries, or too many forwarded ones were in flight.
  * - `refused`: the source is no container of this node, or the query cannot be served.
  */
 export const dnsResults = [

@@ -77,6 +77,7 @@ const containerRecord: z.ZodType<ContainerRecord> = z.object({
     .max(maxSubnets),
   dnsServers: z.array(text).max(maxNames).exactOptional(),
   hasOtherNetworks: z.boolean().exactOptional(),
+  resolverPid: z.int().positive().exactOptional(),
 })
 
 const maxTrustRootLength = 32_768

@@ -3,7 +3,7 @@ import { isIPv4 } from 'node:net'
 import { buffer } from 'node:stream/consumers'
 import * as z from 'zod'
 import { isLoopbackIp } from '../../../mesh/base/ip-address.ts'
-import { networksOf } from '../../model/network.ts'
+import { forwardingOptions, networksOf } from '../../model/network.ts'
 import type { LocalEngine } from '../engine/local-engine.ts'
 import type { ApiContext } from '../server/api-context.ts'
 import { parseJsonObject } from '../server/decode.ts'
@@ -94,8 +94,7 @@ async function createContainer(
     // The engine queries a loopback resolver from the host, where meshd cannot intercept the query.
     // The other servers take over if the container is disconnected from the network.
     Dns: [...new Set([first.overlay.gateway, ...(Dns?.length ? Dns : remoteResolvers())])],
-    // With an `ndots` option from the host, the engine does not forward names without a dot.
-    DnsOptions: DnsOptions?.length ? DnsOptions : ['edns0'],
+    DnsOptions: forwardingOptions(DnsOptions ?? []),
   }
   const NetworkingConfig = { ...body.NetworkingConfig, EndpointsConfig }
   return engine.forward(req, res, toBody({ ...body, HostConfig, NetworkingConfig }))

@@ -8,12 +8,12 @@ import { createHash } from 'node:crypto'
 import { chmod, mkdir, readFile, rename, rm, writeFile } from 'node:fs/promises'
 import { join, resolve } from 'node:path'
 import { isInCidr } from '../../../mesh/base/ipv4.ts'
+import { forwardingOptions, isNdots } from '../../model/network.ts'
 import type { ContainerRequest } from '../container-engine.ts'
 
 const target = '/etc/resolv.conf'
 /** The address of the engine's resolver in every container on a user-defined network. */
 export const engineResolver = '127.0.0.11'
-const isNdots = (option: string): boolean => /^ndots\b/.test(option)
 
 /**
  * Returns a gateway of the task, and then those of its own name servers that meshd cannot forward
@@ -39,11 +39,9 @@ export function withOverlayDns(request: ContainerRequest, path: string | null): 
   const servers = serversOf(request)
   if (servers.length === 0) return request
   const { DNSConfig: dns, Mounts: mounts = [] } = request.settings
-  const options = dns?.Options?.filter((option) => !isNdots(option)) ?? []
   const settings: ContainerRequest['settings'] = {
     ...request.settings,
-    // An empty list would inherit the host's options.
-    DNSConfig: { ...dns, Nameservers: servers, Options: options.length > 0 ? options : ['edns0'] },
+    DNSConfig: { ...dns, Nameservers: servers, Options: forwardingOptions(dns?.Options ?? []) },
     ...(path !== null && {
       Mounts: [...mounts, { Type: 'bind', Source: path, Target: target, ReadOnly: true }],
     }),

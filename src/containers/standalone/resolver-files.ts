@@ -1,7 +1,8 @@
 // The engine's resolver forwards a container's queries to its upstream servers. meshd sees them only
 // if they leave from the container. They leave from the host instead if the server is on a loopback
 // address, and from Engine 28 for every server of the host (findings/docker-dns-from-host.sh).
-// Such a container must query the gateway itself.
+// Such a container must query the gateway itself. So does one that has only overlay networks: the
+// engine would give it only the local containers that have a name, and nothing with `ndots` set.
 
 import { watch, type FSWatcher } from 'node:fs'
 import { open, type FileHandle } from 'node:fs/promises'
@@ -19,26 +20,39 @@ export interface ResolverSettings {
   readonly dns: readonly string[]
   /** The host's name servers. nftables redirects a container's queries for them to meshd. */
   readonly hostServers: readonly string[]
+  /** It is also on a network whose names only the engine has. */
+  readonly hasOtherNetworks?: boolean
 }
 
 const addedLines = /^# Added by meshd.*\nnameserver .*\n/m
 const engineLine = `nameserver ${engineResolver}\n`
 const maxFileBytes = 16_384
 
+/** Returns, for each upstream server of the engine's resolver in order, whether it leads to meshd. */
+function upstreamsAtMeshd(
+  text: string,
+  { gateways, dns, hostServers }: ResolverSettings,
+): boolean[] {
+  // From Engine 26 a comment lists the upstream servers, as `host(ADDRESS)` if queried from the host.
+  const listed = /^# ExtServers: \[([^\]\n]+)/m.exec(text)?.[1]?.split(' ')
+  return (listed ?? (dns.length > 0 ? dns : hostServers)).map(
+    (server) =>
+      gateways.includes(server) || (hostServers.includes(server) && !isLoopbackIp(server)),
+  )
+}
+
 /**
  * Returns the text of a container's `resolv.conf` with the gateway as its first server if it needs
  * that, and otherwise without it.
  */
-export function withGateway(
-  text: string,
-  { gateways, dns, hostServers }: ResolverSettings,
-): string {
+export function withGateway(text: string, settings: ResolverSettings): string {
+  const { gateways, dns, hostServers, hasOtherNetworks = false } = settings
   const original = text.replace(addedLines, '')
-  // From Engine 26 a comment lists the upstream servers, as `host(ADDRESS)` if queried from the host.
-  const upstream = /^# ExtServers: \[([^\s\]]+)/m.exec(text)?.[1] ?? dns[0] ?? hostServers[0] ?? ''
-  const isRedirected = hostServers.includes(upstream) && !isLoopbackIp(upstream)
+  const [isForwarded = false] = upstreamsAtMeshd(text, settings)
+  // A server that the user chose may be one that only the container reaches.
+  const hasOwnServer = dns.some((server) => ![...gateways, ...hostServers].includes(server))
   const [gateway] = gateways
-  if (gateway === undefined || gateways.includes(upstream) || isRedirected) return original
+  if (gateway === undefined || (isForwarded && (hasOtherNetworks || hasOwnServer))) return original
   const comment = '# Added by meshd, for the names of overlay networks.'
   return original.replace(engineLine, `${comment}\nnameserver ${gateway}\n${engineLine}`)
 }
@@ -63,6 +77,12 @@ export class ResolverFile {
       (await this.#use(async (_file, text) => addedLines.test(withGateway(text, settings)))) ===
       true
     )
+  }
+
+  /** Whether the engine's resolver may forward to meshd, which then must not forward to it. */
+  async mayReachMeshd(settings: ResolverSettings): Promise<boolean> {
+    const upstreams = await this.#use(async (_file, text) => upstreamsAtMeshd(text, settings))
+    return upstreams?.includes(true) ?? true
   }
 
   /** Changes the file in place, because the container has its inode mounted. Never rejects. */

@@ -205,10 +205,13 @@ export class StandaloneContainers implements Disposable {
       inspectTimeoutMs,
     )
     const dns = (info.HostConfig.Dns ?? []) as readonly string[]
-    const settings = { gateways, dns, hostServers }
-    // meshd refuses unknown names if this is the only server, and the container then tries the engine.
+    const settings = { gateways, dns, hostServers, hasOtherNetworks }
+    // meshd forwards other names to the engine's resolver in the container. If it cannot, it refuses
+    // them, and the container then tries the engine itself.
     const defersToEngine = hasOtherNetworks && (await resolverFile.needsGateway(settings))
-    const record = recordOf(info, bridges, defersToEngine ? [engineResolver] : dns)
+    const canForward = defersToEngine && !(await resolverFile.mayReachMeshd(settings))
+    const servers = defersToEngine ? [engineResolver] : dns
+    const record = recordOf(info, bridges, servers, canForward ? info.State.Pid : 0)
     if (!this.#setRecord(Id, tracked, record)) return
     follow(dns)
     if (defersToEngine) await sleep(this.#deps.clock, tableDelayMs)
@@ -262,6 +265,7 @@ function recordOf(
   info: ContainerInspectInfo,
   bridges: readonly OverlayBridge[],
   servers: readonly string[],
+  resolverPid: number,
 ): ContainerRecord | null {
   const endpoints = Object.values(info.NetworkSettings.Networks ?? {})
   const attachments = endpoints.flatMap((endpoint) => {
@@ -280,5 +284,6 @@ function recordOf(
     attachments,
     ...(dnsServers.length > 0 && { dnsServers }),
     ...(endpoints.length > attachments.length && { hasOtherNetworks: true }),
+    ...(resolverPid > 0 && { resolverPid }),
   }
 }

@@ -3,6 +3,7 @@ import { connect, isIPv6 } from 'node:net'
 import type { Clock } from '../../../mesh/base/clock.ts'
 import type { HostPort } from '../../../mesh/base/host-port.ts'
 import type { Random } from '../../../mesh/base/random.ts'
+import { inNetworkNamespace } from '../../kernel/network-namespace.ts'
 import {
   frameMessage,
   isResponseTo,
@@ -24,11 +25,14 @@ export interface ForwardRequest {
   readonly servers: readonly HostPort[]
   /** The time for all servers together. */
   readonly timeoutMs: number
+  /** UDP only: the query is sent in the network namespace of this process. */
+  readonly pid?: number
 }
 
 /** A query in flight to one server. It ends with `onDone`, which gets null after a socket error. */
 interface Exchange {
   readonly server: HostPort
+  readonly pid: number | undefined
   readonly message: Buffer
   readonly isResponse: (message: Buffer) => boolean
   readonly onDone: (response: Buffer | null) => void
@@ -51,7 +55,7 @@ export const isServerFailure = (response: Buffer): boolean =>
  *   server responded. It never rejects.
  */
 export function forwardQuery(
-  { query, transport, servers, timeoutMs }: ForwardRequest,
+  { query, transport, servers, timeoutMs, pid }: ForwardRequest,
   { clock, random }: { readonly clock: Clock; readonly random: Random },
 ): Promise<Buffer | null> {
   const { promise, resolve } = Promise.withResolvers<Buffer | null>()
@@ -73,6 +77,7 @@ export function forwardQuery(
     inFlight++
     const close = (transport === 'udp' ? exchangeOverUdp : exchangeOverTcp)({
       server,
+      pid,
       message: withMessageId(query.bytes, id),
       isResponse: (message) => isResponseTo(message, query, id),
       onDone: (response) => {
@@ -94,14 +99,19 @@ export function forwardQuery(
 }
 
 /** Returns a function that closes the socket. The socket is connected, so only the server reaches it. */
-function exchangeOverUdp({ server, message, isResponse, onDone }: Exchange): () => void {
+function exchangeOverUdp({ server, pid, message, isResponse, onDone }: Exchange): () => void {
   const socket = createSocket(isIPv6(server.host) ? 'udp6' : 'udp4')
   socket.on('error', () => onDone(null))
   socket.on('message', (response) => {
     if (isResponse(response)) onDone(response)
   })
-  socket.once('connect', () => socket.send(message))
-  socket.connect(server.port, server.host)
+  try {
+    if (pid !== undefined) inNetworkNamespace(pid, () => socket.bindSync())
+    socket.once('connect', () => socket.send(message))
+    socket.connect(server.port, server.host)
+  } catch {
+    queueMicrotask(() => onDone(null))
+  }
   return () => void socket.close()
 }
 

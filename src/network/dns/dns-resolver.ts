@@ -1,9 +1,11 @@
 import { isIP } from 'node:net'
+import dnsPacket from 'dns-packet'
+import QuickLRU from 'quick-lru'
 import { unreachable } from '../../../mesh/base/assert.ts'
 import type { Clock } from '../../../mesh/base/clock.ts'
 import type { Log } from '../../../mesh/base/log.ts'
 import { shuffled, type Random } from '../../../mesh/base/random.ts'
-import { LogThrottle } from '../../../mesh/base/rate-limit.ts'
+import { LogThrottle, TokenBucket } from '../../../mesh/base/rate-limit.ts'
 import { DnsZone, type Resolution } from '../../routing/dns-zone.ts'
 import type { NetworkTable } from '../../routing/network-table.ts'
 import { dnsResults, type DnsCounts, type DnsResult } from '../../wire/ingress-counts.ts'
@@ -41,6 +43,9 @@ export const localNameTimeoutMs = 1000
 /** It also ends a loop through a name server in a container that forwards to this one. */
 export const maxForwardsPerClient = 256
 const maxForwards = 1024
+/** The queries a second that one client may send, and the size of a burst. Others are dropped. */
+export const maxQueryRate = 5000
+const maxRateBuckets = 4096
 
 /** Responds to queries from the zone or from upstream servers, and counts the results. */
 export class DnsResolver {
@@ -48,6 +53,7 @@ export class DnsResolver {
   readonly #throttle: LogThrottle
   readonly #counts = new Map<DnsResult, number>(dnsResults.map((result) => [result, 0]))
   readonly #forwards = new ClientLimiter(maxForwardsPerClient, maxForwards)
+  readonly #rates = new QuickLRU<string, TokenBucket>({ maxSize: maxRateBuckets })
   #zone: DnsZone | null = null
 
   constructor(deps: DnsResolverDeps) {
@@ -70,6 +76,10 @@ export class DnsResolver {
 
   /** Returns the response to any bytes, or null if none is to be sent. It never rejects. */
   async respond(bytes: Buffer, source: QuerySource): Promise<Buffer | null> {
+    if (!this.#isWithinRate(source.address)) {
+      this.#count('overloaded')
+      return null
+    }
     const decoded = decodeQuery(bytes)
     if (decoded.kind === 'malformed') {
       this.#count('malformed')
@@ -82,6 +92,15 @@ export class DnsResolver {
     if (!Buffer.isBuffer(response)) return encodeResponse(query, response, maxBytes)
     if (response.length <= maxBytes) return response
     return encodeResponse(query, { rcode: rcodes.noError, isTruncated: true }, maxBytes)
+  }
+
+  #isWithinRate(address: string): boolean {
+    let bucket = this.#rates.get(address)
+    if (bucket === undefined) {
+      bucket = new TokenBucket(maxQueryRate, maxQueryRate)
+      this.#rates.set(address, bucket)
+    }
+    return bucket.take(this.#deps.clock.monotonicMs())
   }
 
   async #resolve(query: DnsQuery, source: QuerySource): Promise<Outcome> {
@@ -108,7 +127,7 @@ export class DnsResolver {
   async #forward(
     query: DnsQuery,
     { address, transport }: QuerySource,
-    { servers: chosen, isLocalName }: Extract<Resolution, { kind: 'forward' }>,
+    { servers: chosen, isLocalName, pid }: Extract<Resolution, { kind: 'forward' }>,
   ): Promise<Outcome> {
     const { hostServers, upstreamPort: port = 53, log } = this.#deps
     if (!this.#forwards.acquire(address)) return ['overloaded', { rcode: rcodes.servFail }]
@@ -117,8 +136,16 @@ export class DnsResolver {
     )
     const servers = hosts.map((host) => ({ host, port }))
     const timeoutMs = isLocalName ? localNameTimeoutMs : forwardTimeoutMs
-    const response = await forwardQuery({ query, transport, servers, timeoutMs }, this.#deps)
+    const path = pid === undefined ? { transport } : ({ transport: 'udp', pid } as const)
+    const response = await forwardQuery({ query, servers, timeoutMs, ...path }, this.#deps)
     this.#forwards.release(address)
+    // The client then queries the server in its own namespace, which is next in its resolv.conf.
+    if (
+      pid !== undefined &&
+      (response === null || (transport === 'tcp' && isTruncated(response)))
+    ) {
+      return refused
+    }
     if (response !== null && !isServerFailure(response)) return ['forwarded', response]
     // systemd-resolved, for one, fails every name with a single label.
     if (isLocalName) return ['nxdomain', { rcode: rcodes.nxDomain }]
@@ -135,6 +162,9 @@ export class DnsResolver {
 
 /** A buffer is the response of an upstream server. */
 type Outcome = readonly [result: DnsResult, response: DnsResponse | Buffer]
+
+const isTruncated = (response: Buffer): boolean =>
+  (response.readUInt16BE(2) & dnsPacket.TRUNCATED_RESPONSE) !== 0
 
 const refused: Outcome = ['refused', { rcode: rcodes.refused }]
 

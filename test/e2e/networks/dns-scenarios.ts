@@ -164,9 +164,12 @@ export const dnsScenarios: readonly Scenario[] = [
         })
       }
 
-      // A task queries the gateway, and a stand-alone container the engine's resolver.
+      // Both query the gateway. A stand-alone container has the engine's resolver as its second server.
       assert.doesNotMatch(await shell(first, 'cat /etc/resolv.conf'), /^nameserver 127\./m)
-      assert.match(await shell(tool, 'cat /etc/resolv.conf'), /^nameserver 127\.0\.0\.11$/m)
+      assert.match(
+        await shell(tool, 'cat /etc/resolv.conf'),
+        /^nameserver .*\nnameserver 127\.0\.0\.11$/m,
+      )
       await Promise.all([assertResolvers(first, all), assertResolvers(tool, all)])
       assert.equal((await shell(tool, `getent hosts ${a3}`)).split(/\s+/)[1], `${thirdName}.names`)
       const overTcp = 'RES_OPTIONS=use-vc getent ahostsv4 names-api | head -1 | cut -d" " -f1'

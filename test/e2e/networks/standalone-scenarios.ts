@@ -72,8 +72,8 @@ export const standaloneScenarios: readonly Scenario[] = [
       const docker = dockerOn(second)
       const id = (await ok(first, 'network', 'create', '--attachable', 'solo')).trim()
       // At once and on another node: the API waits for the bridge.
-      const alias = ['--network-alias', 'solo-alias']
-      await docker('run', '-d', '--name', 'solo-a', '--network', id, ...alias, ...server('a'))
+      const flags = ['--network-alias', 'solo-alias', '--dns-opt', 'ndots:2']
+      await docker('run', '-d', '--name', 'solo-a', '--network', id, ...flags, ...server('a'))
       const placement = ['--constraint', `node.hostname==${first.name}`]
       await createService(fixture, 'solo-web', ['--network', 'solo', ...placement], server('web'))
       await waitForBridge(third, 'solo')
@@ -102,6 +102,10 @@ export const standaloneScenarios: readonly Scenario[] = [
       await ok(first, 'network', 'connect', '--alias', 'solo-late', id, 'solo-c')
       await waitForBodies([third, 'solo-b'], { 'solo-late': 'c' })
       await waitForBodies([first, 'solo-c'], { 'solo-b': 'b', 'solo-d': 'd' })
+      // Unlike the C library, nslookup does not try the second server.
+      await waitUntil('nslookup finds a local name', timeoutMs, () =>
+        resolves([first, 'solo-c'], 'solo-d'),
+      )
       await dockerOn(first)('network', 'disconnect', id, 'solo-c')
       await waitUntil('its resolv.conf is restored', timeoutMs, async () => {
         return !(await onEngine(first, 'exec', 'solo-c', 'cat', '/etc/resolv.conf')).includes(

@@ -8,7 +8,12 @@ import { ResolverFile, withGateway } from '../../../src/containers/standalone/re
 import { eventually } from '../../support/eventually.ts'
 
 const gateway = '10.0.16.1'
-const settings = { gateways: [gateway], dns: [], hostServers: ['192.0.2.1'] }
+const settings = {
+  gateways: [gateway],
+  dns: [],
+  hostServers: ['192.0.2.1'],
+  hasOtherNetworks: true,
+}
 const plain = 'search example\nnameserver 127.0.0.11\noptions ndots:0\n'
 const listing = (servers: string): string => `${plain}\n# ExtServers: [${servers}]\n`
 const serversOf = (text: string): string[] => text.match(/(?<=^nameserver ).*/gm) ?? []
@@ -20,6 +25,13 @@ for (const [name, text, changes, needsGateway] of [
   ['a redirected server', plain, {}, false],
   ['a redirected server in the comment', listing('192.0.2.1 192.0.2.2'), {}, false],
   ['the gateway as its server', listing(`${gateway} 192.0.2.9`), {}, false],
+  ['a container with only overlay networks', plain, { hasOtherNetworks: false }, true],
+  [
+    'its own server after the gateway',
+    plain,
+    { hasOtherNetworks: false, dns: [gateway, '127.0.0.1'] },
+    false,
+  ],
 ] as const) {
   test(`${needsGateway ? 'adds' : 'does not add'} the gateway for ${name}`, () => {
     const changed = withGateway(text, { ...settings, ...changes })

@@ -19,7 +19,9 @@ import {
 import {
   forwardTimeoutMs,
   localNameTimeoutMs,
+  DnsResolver,
   maxForwardsPerClient,
+  maxQueryRate,
 } from '../../../../src/network/dns/dns-resolver.ts'
 import {
   DnsServer,
@@ -312,6 +314,32 @@ describe('forwarding', () => {
     clock.advance(1000)
     assert.deepEqual(servers(), ['127.0.0.53', 'fe80::1%eth0'])
   })
+})
+
+test('a client above its rate gets no response, and others do', async () => {
+  const random = new SeededRandom(1)
+  const resolver = new DnsResolver({ clock, random, log: silentLog, hostServers: () => [] })
+  resolver.setNetworks(tableWithTasks(1))
+  const query = encodeQuery('api')
+  const send = (address: string) => resolver.respond(query, { address, transport: 'udp' })
+  for (let count = 0; count < maxQueryRate; count++) assert.ok(await send(clients[0]))
+  assert.equal(await send(clients[0]), null)
+  assert.ok(await send(clients[1]))
+  assert.equal(resolver.counts['overloaded'], 1)
+  clock.advance(1000)
+  assert.ok(await send(clients[0]))
+})
+
+test('a query for the resolver in a container that has exited is refused', async () => {
+  const table = tableWithTasks(0)
+  // Above the kernel's largest process id.
+  const resolver = { dnsServers: ['127.0.0.11'], resolverPid: 2 ** 23 }
+  const networks = table.networks.map((network) => ({
+    ...network,
+    endpoints: network.endpoints.map((endpoint) => ({ ...endpoint, ...resolver })),
+  }))
+  server.setNetworks({ ...table, networks })
+  assert.equal(rcodeOf(await overUdp(encodeQuery('db'))), rcodes.refused)
 })
 
 describe('sockets', () => {
