@@ -40,8 +40,15 @@ type Filter = (file: string) => boolean
 
 const budgetSeconds = { unit: 5, compute: 90, integration: 45, e2e: 90, long: 900 }
 type Kind = keyof typeof budgetSeconds
-/** Two minutes for the other kinds. A low-priority job may get little CPU for minutes. */
-const testTimeoutMs: Partial<Record<Kind, number>> = { compute: 300_000, long: 6 * 3_600_000 }
+/**
+ * Two minutes for the other kinds. A low-priority job may get little CPU for minutes, and a scenario
+ * shares its cluster with five others.
+ */
+const testTimeoutMs: Partial<Record<Kind, number>> = {
+  compute: 300_000,
+  e2e: 240_000,
+  long: 6 * 3_600_000,
+}
 
 /** Tests of pure code. They have no hooks and no global state, so one process runs them all. */
 const pureTests =

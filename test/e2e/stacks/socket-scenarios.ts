@@ -82,7 +82,8 @@ export const socketFailureScenarios: readonly Scenario[] = [
       await importClient(fixture)
       const { daemon } = fixture.machines[1]
       const task = await startClient(fixture, 'socket-restart', daemon.socketPath)
-      await daemon.killNode()
+      // The ingress stays, or the leader would replace the tasks of a node that is slow to return.
+      await daemon.killDaemon()
       daemon.start()
       await waitUntilUp(daemon)
       await waitUntil('the same task sees the cluster', timeoutMs, async () => {
