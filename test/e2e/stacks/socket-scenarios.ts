@@ -47,7 +47,7 @@ export const socketScenarios: readonly Scenario[] = [
     name: 'a task sees the cluster through a mounted Docker socket, unless a label opts out',
     async run(fixture) {
       await importClient(fixture)
-      const engineSocket = fixture.machines[1].engine?.socket ?? ''
+      const engineSocket = fixture.machines[1].daemon.options.dockerSocket ?? ''
       const optOut = ['--label', 'mesh.container.docker-socket=engine']
       const [task, plain] = await Promise.all([
         startClient(fixture, 'socket', '/run/docker.sock'),
