@@ -172,6 +172,10 @@ export function processLossScenarios(): void {
 
   test('a node that leaves fails no request, and its tasks are rescheduled at once', async () => {
     const fourth = await cluster.startNode('worker')
+    await waitUntil('n4 is ready', 30_000, async () => {
+      const { Status } = await withClient((client) => client.node('n4'))
+      return Status.State === 'ready'
+    })
     await ctl('service', 'scale', 'web=10')
     await waitForWeb(10)
     const id = await idOf('n4')
