@@ -99,7 +99,13 @@ test("makes a client wait while the task's node is out of descriptors", { skip }
   const response = roundTrip(client, 'hello')
   await eventually(() => assert.ok(second.warnings().includes(tooManyFiles)))
   await limit.restore()
-  clock.advance(200)
+  let isSettled = false
+  void Promise.allSettled([response]).then(() => (isSettled = true))
+  // The redial timer starts only when the peer's refusal has arrived, which may be later than now.
+  await eventually(() => {
+    clock.advance(20)
+    assert.ok(isSettled)
+  })
   assert.equal(await response, 'hello')
 })
 
