@@ -1,4 +1,5 @@
 import type { NodeId } from '../../mesh/base/ids.ts'
+import type { EdgeRoutes } from '../edge/route-model.ts'
 import type { IngressOptions } from '../model/labels/ingress-options.ts'
 import type { ClientAddressMode } from '../model/observed.ts'
 
@@ -17,6 +18,29 @@ export interface RouteTable {
   readonly peers: readonly Peer[]
   /** The tasks on this node, which local clients and the OPEN frames of peers may reach. */
   readonly localTasks: readonly LocalTask[]
+  /** Absent while the edge is disabled. Each entry point also has an entry in `listeners`. */
+  readonly edge?: EdgeRoutes
+  /** The upstreams that the edge's routes name. */
+  readonly edgeUpstreams?: readonly EdgeUpstreamConfig[]
+}
+
+/** The tasks behind routes of the edge. */
+export interface EdgeUpstreamConfig {
+  /** Identifies it across tables. It differs from the key of every published port. */
+  readonly key: string
+  readonly protocol: 'tcp' | 'udp'
+  /** If several services share a Traefik service name, the oldest of them. */
+  readonly serviceId: string
+  readonly serviceName: string
+  /** The target port of the current spec. Each endpoint has its own. */
+  readonly port: number
+  /** How HTTP requests are sent to the tasks. */
+  readonly scheme: 'http' | 'https' | 'h2c'
+  /** For `https`. Absent if the task's certificate is not verified. */
+  readonly verification?: { readonly serverName?: string; readonly caPem?: string }
+  /** Only the route and upstream options apply. */
+  readonly options: IngressOptions
+  readonly endpoints: readonly Endpoint[]
 }
 
 /** One published port, with the service and the tasks behind it. */
@@ -27,6 +51,8 @@ export interface ListenerConfig {
   readonly serviceName: string
   readonly options: IngressOptions
   readonly endpoints: readonly Endpoint[]
+  /** Set if the port is this entry point of the edge. It then has no service and no endpoints. */
+  readonly entryPoint?: string
   /** Why the port must stay closed, for operators. Other listeners are not affected. */
   readonly error?: string
   /** For diagnosis. Absent if every running task has accepted a connection. */

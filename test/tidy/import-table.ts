@@ -59,6 +59,7 @@ export const importTable: Readonly<Record<string, readonly string[]>> = {
   ],
   'src/containers': ['mesh/base', 'src/formats', 'src/model', 'src/runtime'],
   'src/dev': ['mesh/base', 'src/client', 'src/runtime'],
+  'src/edge': [],
   'src/formats': [],
   'src/ingress': [
     'mesh/base',
@@ -126,7 +127,7 @@ export const importTable: Readonly<Record<string, readonly string[]>> = {
     'src/model',
     'src/scheduler',
   ],
-  'src/routing': ['mesh/base', 'mesh/catalog', 'src/model'],
+  'src/routing': ['mesh/base', 'mesh/catalog', 'src/edge', 'src/model'],
   'src/runtime': ['mesh/base'],
   'src/scheduler': ['mesh/base', 'src/allocator', 'src/formats', 'src/model'],
   'src/state': [
@@ -155,6 +156,7 @@ export const pureFolders: readonly string[] = [
   'mesh/discovery',
   'src/allocator',
   'src/compose',
+  'src/edge',
   'src/formats',
   'src/model',
   'src/orchestrator',
@@ -170,5 +172,6 @@ export const purePackages: readonly string[] = [
   'immutable',
   'ipaddr.js',
   'quick-lru',
+  're2js',
   'yaml',
 ]

@@ -1,0 +1,27 @@
+/**
+ * What the edge needs for TLS and for ACME challenges. It holds private keys, so it reaches the
+ * ingress as a message of its own, and is never part of the route table, which is saved in clear.
+ */
+export interface EdgeCredentials {
+  /** An exact name wins over a wildcard. Among equals, the first is used. */
+  readonly certificates: readonly EdgeCertificate[]
+  /** Self-signed. It is served for any other name, and to clients that send none. */
+  readonly defaultCertificate: KeyPairPem
+  /** Session ticket keys of 80 bytes in base64, the same on all nodes. The first one encrypts. */
+  readonly ticketKeys: readonly string[]
+  /** Pending HTTP-01 challenges (RFC 8555 §8.3). */
+  readonly httpChallenges: readonly { readonly token: string; readonly keyAuthorization: string }[]
+  /** The certificates for pending TLS-ALPN-01 challenges (RFC 8737). */
+  readonly alpnChallenges: readonly EdgeCertificate[]
+}
+
+/** A certificate chain, leaf first, with the leaf's private key. */
+export interface KeyPairPem {
+  readonly chainPem: string
+  readonly keyPem: string
+}
+
+/** A key pair and the names that it serves, in lower case. A name may start with `*.`. */
+export interface EdgeCertificate extends KeyPairPem {
+  readonly names: readonly string[]
+}

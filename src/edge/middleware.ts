@@ -1,0 +1,118 @@
+// Middlewares after compilation: validated, with Traefik's defaults filled in. Patterns have RE2
+// syntax, and replacements use Go's `$1` and `${1}`.
+
+/** One step that a request passes on its way to the task, and the response on its way back. */
+export type Middleware =
+  | HeadersMiddleware
+  | BasicAuthMiddleware
+  | ForwardAuthMiddleware
+  | RateLimitMiddleware
+  | CompressMiddleware
+  | IpAllowListMiddleware
+  | {
+      readonly kind: 'redirect-scheme'
+      readonly scheme: string
+      readonly port?: number
+      readonly isPermanent: boolean
+    }
+  | {
+      readonly kind: 'redirect-regex'
+      readonly pattern: string
+      readonly replacement: string
+      readonly isPermanent: boolean
+    }
+  | { readonly kind: 'strip-prefix'; readonly prefixes: readonly string[] }
+  | { readonly kind: 'strip-prefix-regex'; readonly patterns: readonly string[] }
+  | { readonly kind: 'add-prefix' | 'replace-path'; readonly path: string }
+  | { readonly kind: 'replace-path-regex'; readonly pattern: string; readonly replacement: string }
+  /** Traefik's `buffering`. Bodies are limited, and still streamed. */
+  | { readonly kind: 'body-limit'; readonly maxRequestBytes: number }
+
+/** A field name and its value. An empty value removes the field. */
+export type HeaderEdit = readonly [name: string, value: string]
+
+/** Sets and removes header fields. Traefik's security options compile to such edits. */
+export interface HeadersMiddleware {
+  readonly kind: 'headers'
+  readonly request: readonly HeaderEdit[]
+  readonly response: readonly HeaderEdit[]
+  /** Applied only to responses over TLS, such as `Strict-Transport-Security`. */
+  readonly tlsResponse: readonly HeaderEdit[]
+  readonly cors?: CorsPolicy
+}
+
+/** Answers preflight requests, and adds `Access-Control-*` fields to other responses. */
+export interface CorsPolicy {
+  readonly origins: readonly string[]
+  readonly originPatterns: readonly string[]
+  readonly methods: readonly string[]
+  readonly headers: readonly string[]
+  readonly exposedHeaders: readonly string[]
+  readonly allowsCredentials: boolean
+  readonly maxAgeSeconds: number
+  readonly addsVary: boolean
+}
+
+/** HTTP Basic authentication (RFC 7617) against htpasswd hashes. */
+export interface BasicAuthMiddleware {
+  readonly kind: 'basic-auth'
+  readonly users: readonly (readonly [name: string, hash: string])[]
+  readonly realm: string
+  readonly removesHeader: boolean
+  /** The field in which the task gets the user's name. */
+  readonly userHeader?: string
+}
+
+/** Asks another server whether a request may pass. */
+export interface ForwardAuthMiddleware {
+  readonly kind: 'forward-auth'
+  readonly url: string
+  /** Set if the URL's host is a service of the cluster: the key of the upstream to dial. */
+  readonly upstream?: string
+  readonly trustsForwardHeaders: boolean
+  readonly skipsVerification: boolean
+  /** The client's fields that are sent. Empty means all. */
+  readonly requestHeaders: readonly string[]
+  /** The fields of the answer that replace the client's. */
+  readonly responseHeaders: readonly string[]
+  readonly responseHeaderPattern?: string
+  readonly responseCookies: readonly string[]
+}
+
+/** Takes the client's address from `X-Forwarded-For`, as Traefik's `ipStrategy`. */
+export interface IpStrategy {
+  /** Counted from the right. 0 means that `excludedRanges` decides. */
+  readonly depth: number
+  readonly excludedRanges: readonly string[]
+}
+
+/** Rejects clients outside of the ranges. */
+export interface IpAllowListMiddleware {
+  readonly kind: 'ip-allow-list'
+  readonly ranges: readonly string[]
+  readonly rejectStatus: number
+  readonly ipStrategy?: IpStrategy
+}
+
+/** A token bucket for each source, on each node. */
+export interface RateLimitMiddleware {
+  readonly kind: 'rate-limit'
+  /** Identifies the buckets, so that they survive a change of other routes. */
+  readonly id: string
+  readonly requestsPerSecond: number
+  readonly burst: number
+  readonly source:
+    | { readonly kind: 'ip'; readonly ipStrategy?: IpStrategy }
+    | { readonly kind: 'host' }
+    | { readonly kind: 'header'; readonly name: string }
+}
+
+/** Compresses responses. */
+export interface CompressMiddleware {
+  readonly kind: 'compress'
+  /** In order of preference among equal weights. */
+  readonly encodings: readonly ('gzip' | 'br' | 'zstd')[]
+  readonly minBytes: number
+  readonly includedTypes: readonly string[]
+  readonly excludedTypes: readonly string[]
+}

@@ -1,0 +1,97 @@
+// The edge's route model. `mesh.route` and Traefik's labels both compile to it. It travels in the
+// route table as JSON, so all field names are wire names.
+import type { Middleware } from './middleware.ts'
+
+/** The entry points and routes of the edge. It changes with labels and settings, not with tasks. */
+export interface EdgeRoutes {
+  readonly entryPoints: readonly EntryPoint[]
+  /** Each list is in order of precedence: the first route that matches is used. */
+  readonly http: readonly HttpRoute[]
+  readonly tcp: readonly TcpRoute[]
+  readonly udp: readonly UdpRoute[]
+}
+
+/** A port that the edge opens on every node. */
+export interface EntryPoint {
+  readonly name: string
+  readonly protocol: 'tcp' | 'udp'
+  readonly port: number
+  /** Redirects every cleartext request to HTTPS on this port, ahead of all routes. */
+  readonly redirectToHttpsPort?: number
+}
+
+interface RouteBase {
+  /** Unique among the routes of its protocol. It names the route in logs and metrics. */
+  readonly name: string
+  /** Names of `EdgeRoutes.entryPoints`, with aliases resolved. */
+  readonly entryPoints: readonly string[]
+}
+
+/** Routes HTTP requests. */
+export interface HttpRoute extends RouteBase {
+  readonly matcher: Matcher
+  /** True: only requests over TLS match. False: only cleartext requests do. */
+  readonly isTls: boolean
+  /** In the order in which a request passes them. Chains and references are resolved. */
+  readonly middlewares: readonly Middleware[]
+  readonly action: ForwardAction | RespondAction
+}
+
+/** Sends the request to a task. */
+export interface ForwardAction {
+  readonly kind: 'forward'
+  /** The key of an `EdgeUpstreamConfig`. */
+  readonly upstream: string
+  /** If false, the task gets its own address as `Host`. */
+  readonly passesHostHeader: boolean
+  readonly stickyCookie?: StickyCookie
+}
+
+/** Answers after the middlewares, without a task: 503 for a route that could not be built. */
+export interface RespondAction {
+  readonly kind: 'respond'
+  readonly status: number
+}
+
+/** Keeps a client on one task. */
+export interface StickyCookie {
+  readonly name: string
+  /** What follows the value in `Set-Cookie`, such as `; Path=/; HttpOnly`. */
+  readonly attributes: string
+}
+
+/** Routes TCP connections. */
+export interface TcpRoute extends RouteBase {
+  /** `host` and `host-regexp` see the server name of the ClientHello. */
+  readonly matcher: Matcher
+  readonly tls: 'none' | 'terminate' | 'passthrough'
+  /** CIDRs. A client must be in one range of every list. */
+  readonly allowLists: readonly (readonly string[])[]
+  readonly upstream: string
+}
+
+/** Routes all UDP flows of its entry points. */
+export interface UdpRoute extends RouteBase {
+  readonly upstream: string
+}
+
+/**
+ * A parsed rule. Patterns have RE2 syntax and are not anchored. A host name is in lower case and has
+ * no trailing dot; `*.a.test` matches one label, and `*` matches every name. `path-prefix` compares
+ * characters, as Traefik does, and `path-segments` compares whole segments.
+ */
+export type Matcher =
+  | { readonly kind: 'and' | 'or'; readonly operands: readonly Matcher[] }
+  | { readonly kind: 'not'; readonly operand: Matcher }
+  | { readonly kind: 'host'; readonly name: string }
+  | { readonly kind: 'path' | 'path-prefix' | 'path-segments'; readonly path: string }
+  | { readonly kind: 'host-regexp' | 'path-regexp'; readonly pattern: string }
+  | { readonly kind: 'method'; readonly method: string }
+  | { readonly kind: 'header' | 'query'; readonly name: string; readonly value: string }
+  | {
+      readonly kind: 'header-regexp' | 'query-regexp'
+      readonly name: string
+      readonly pattern: string
+    }
+  | { readonly kind: 'client-ip'; readonly range: string }
+  | { readonly kind: 'alpn'; readonly protocol: string }
