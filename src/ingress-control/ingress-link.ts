@@ -9,6 +9,7 @@ import {
   FrameSplitter,
   isRefused,
 } from '../../mesh/wire/frames.ts'
+import type { EdgeCredentials } from '../edge/credentials.ts'
 import type { NetworkTable } from '../routing/network-table.ts'
 import { diffRoutes } from '../routing/route-delta.ts'
 import type { RouteTable } from '../routing/route-table.ts'
@@ -53,6 +54,8 @@ const killTimeoutMs = 5000
 const watchdogTickMs = 100
 /** Above this many unsent bytes, route tables are held back and only the newest one is sent. */
 const highWaterBytes = 1024 * 1024
+/** Keeps a message below `maxIngressMessageBytes`, even with chains of 64 KiB. */
+const maxCertificatesPerMessage = 200
 
 /**
  * The daemon's end of the control socket. It performs the handshake, sends route tables as deltas,
@@ -67,6 +70,7 @@ export class IngressLink {
   #handler: IngressLinkHandler | null = null
   #pendingTable: RouteTable | null = null
   #pendingNetworks: NetworkTable | null = null
+  #pendingCredentials: EdgeCredentials | null | undefined
   /** The table that the ingress has once it has read everything sent so far. */
   #sentTable: RouteTable | null = null
   #closeReason: string | null = null
@@ -92,6 +96,7 @@ export class IngressLink {
     })
     socket.on('data', (chunk: Buffer) => this.#receive(chunk))
     socket.on('drain', () => {
+      this.#flushCredentials()
       this.#flushTable()
       this.#flushNetworks()
     })
@@ -153,6 +158,12 @@ export class IngressLink {
   sendNetworks(table: NetworkTable): void {
     this.#pendingNetworks = table
     if (this.#socket.writableLength < highWaterBytes) this.#flushNetworks()
+  }
+
+  /** Sends the edge's credentials. While the ingress is slow to read, only the newest are kept. */
+  sendEdgeCredentials(credentials: EdgeCredentials | null): void {
+    this.#pendingCredentials = credentials
+    if (this.#socket.writableLength < highWaterBytes) this.#flushCredentials()
   }
 
   close(): void {
@@ -228,6 +239,19 @@ export class IngressLink {
     const table = this.#pendingNetworks
     this.#pendingNetworks = null
     if (table !== null) this.send({ kind: 'networks', table })
+  }
+
+  #flushCredentials(): void {
+    const credentials = this.#pendingCredentials
+    this.#pendingCredentials = undefined
+    if (credentials === undefined) return
+    const all = credentials?.certificates ?? []
+    for (let at = 0; at < all.length; at += maxCertificatesPerMessage) {
+      const certificates = all.slice(at, at + maxCertificatesPerMessage)
+      this.send({ kind: 'edge-certificates', certificates })
+    }
+    const rest = credentials && { ...credentials, certificates: [] }
+    this.send({ kind: 'edge-credentials', credentials: rest })
   }
 
   #receive(chunk: Buffer): void {

@@ -5,6 +5,7 @@ import type { NodeId } from '../../mesh/base/ids.ts'
 import type { Log } from '../../mesh/base/log.ts'
 import { MeshError } from '../../mesh/base/mesh-error.ts'
 import type { NodeIdentity } from '../../mesh/identity/node-identity.ts'
+import type { EdgeCredentials } from '../edge/credentials.ts'
 import { countLocalContainers, type NetworkTable } from '../routing/network-table.ts'
 import type { RouteTable } from '../routing/route-table.ts'
 import { productVersion } from '../runtime/paths.ts'
@@ -56,6 +57,8 @@ export class IngressSupervisor {
   #identity: TunnelIdentity | null = null
   #table: RouteTable | null = null
   #networks: NetworkTable | null = null
+  /** Undefined until it is set, so that an adopted ingress keeps the credentials that it has. */
+  #credentials: EdgeCredentials | null | undefined
   readonly #drains: IngressDrains
   readonly #peerListeners: ((node: NodeId, isReachable: boolean) => void)[] = []
   readonly #statusListeners: (() => void)[] = []
@@ -169,6 +172,12 @@ export class IngressSupervisor {
       if (!peers.has(node)) this.#peerStatus.delete(node)
     }
     this.#link?.sendRoutes(table)
+  }
+
+  /** Sets the edge's certificates, ticket keys and challenges. They are kept in memory only. */
+  setEdgeCredentials(credentials: EdgeCredentials | null): void {
+    this.#credentials = credentials
+    this.#link?.sendEdgeCredentials(credentials)
   }
 
   /** Sets the overlay networks whose packets the ingress forwards and whose names it serves. */
@@ -298,6 +307,7 @@ export class IngressSupervisor {
       onClosed: (reason) => this.#onLinkClosed(link, reason),
     })
     if (this.#identity !== null) link.send({ kind: 'identity', identity: this.#identity })
+    if (this.#credentials !== undefined) link.sendEdgeCredentials(this.#credentials)
     if (this.#table !== null) link.sendRoutes(this.#table)
     if (this.#networks !== null) link.sendNetworks(this.#networks)
     for (const task of this.#drains.tasks) link.send({ kind: 'drain', task })

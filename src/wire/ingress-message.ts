@@ -8,19 +8,22 @@
 import * as z from 'zod'
 import { nodeId, type NodeId } from '../../mesh/base/ids.ts'
 import { canonicalIp } from '../../mesh/base/ip-address.ts'
+import type { EdgeCertificate, EdgeCredentials } from '../edge/credentials.ts'
 import { defaultIngressOptions } from '../model/labels/ingress-options.ts'
 import type { NetworkTable } from '../routing/network-table.ts'
 import type { RouteDelta } from '../routing/route-delta.ts'
 import type { ListenerConfig, RouteTable } from '../routing/route-table.ts'
+import { edgeCertificateSchema, edgeCredentialsSchema } from './edge-credentials-schema.ts'
 import { ingressCountsSchema, type IngressCounts } from './ingress-counts.ts'
 import { startupSettingsSchema, type StartupSettings } from './ingress-settings.ts'
 import { networkTableSchema } from './network-table-schema.ts'
 
 /**
  * Increases when the daemon gains a message that older ingresses reject. The daemon replaces an
- * ingress of another revision, even of the same version. Revision 1 added `networks`.
+ * ingress of another revision, even of the same version. Revision 1 added `networks`, and
+ * revision 2 the edge.
  */
-export const controlRevision = 1
+export const controlRevision = 2
 
 /** The maximum size of one message. It has to fit a full route table. */
 export const maxIngressMessageBytes = 16 * 1024 * 1024
@@ -47,6 +50,10 @@ export type ToIngress =
   /** A delta against the table that was last sent on this connection. */
   | { readonly kind: 'routes-changed'; readonly change: RouteDelta }
   | { readonly kind: 'networks'; readonly table: NetworkTable }
+  /** Certificates that precede those of the next `edge-credentials`, as all may not fit a message. */
+  | { readonly kind: 'edge-certificates'; readonly certificates: readonly EdgeCertificate[] }
+  /** It holds private keys, and is never saved or logged. Null while the edge is disabled. */
+  | { readonly kind: 'edge-credentials'; readonly credentials: EdgeCredentials | null }
   /** Refuse new connections to the task, and report the open ones until there are none. */
   | { readonly kind: 'drain'; readonly task: string }
   /** `limitMs` is the time for open connections to drain. Default: `defaultShutdownTimeoutMs`. */
@@ -210,6 +217,8 @@ export const toIngressSchema: z.ZodType<ToIngress> = z.discriminatedUnion('kind'
   z.object({ kind: z.literal('routes'), table }),
   z.object({ kind: z.literal('routes-changed'), change }),
   z.object({ kind: z.literal('networks'), table: networkTableSchema }),
+  z.object({ kind: z.literal('edge-certificates'), certificates: z.array(edgeCertificateSchema) }),
+  z.object({ kind: z.literal('edge-credentials'), credentials: edgeCredentialsSchema.nullable() }),
   z.object({ kind: z.literal('drain'), task: z.string() }),
   z.object({
     kind: z.literal('shutdown'),

@@ -65,6 +65,7 @@ export const importTable: Readonly<Record<string, readonly string[]>> = {
     'mesh/base',
     'mesh/identity',
     'mesh/wire',
+    'src/edge',
     'src/io',
     'src/kernel',
     'src/model',
@@ -77,6 +78,7 @@ export const importTable: Readonly<Record<string, readonly string[]>> = {
     'mesh/base',
     'mesh/identity',
     'mesh/wire',
+    'src/edge',
     'src/io',
     'src/model',
     'src/routing',
@@ -144,7 +146,7 @@ export const importTable: Readonly<Record<string, readonly string[]>> = {
     'src/wire',
   ],
   'src/task': ['mesh/base', 'src/model'],
-  'src/wire': ['mesh/base', 'src/io', 'src/model', 'src/routing'],
+  'src/wire': ['mesh/base', 'src/edge', 'src/io', 'src/model', 'src/routing'],
 }
 
 /** Synchronous, deterministic code with no I/O, clock or randomness of its own. */

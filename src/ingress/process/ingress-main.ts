@@ -2,6 +2,7 @@ import { isIPv6 } from 'node:net'
 import { unreachable } from '../../../mesh/base/assert.ts'
 import type { Clock } from '../../../mesh/base/clock.ts'
 import type { Log, LogFields } from '../../../mesh/base/log.ts'
+import type { EdgeCertificate, EdgeCredentials } from '../../edge/credentials.ts'
 import type { DnsServer } from '../../network/dns/dns-server.ts'
 import type { NetworkTable } from '../../routing/network-table.ts'
 import { applyRouteDelta } from '../../routing/route-delta.ts'
@@ -82,6 +83,8 @@ export class IngressMain {
   #cancelShutdownTimeout = (): void => {}
   #table: RouteTable | null = null
   #networks: NetworkTable | null = null
+  /** The certificates of the next `edge-credentials` message. */
+  #stagedCertificates: EdgeCertificate[] = []
   readonly #cancelTimers: (() => void)[] = []
   #lastBindStates = ''
   #localAddresses: readonly string[] = []
@@ -169,6 +172,10 @@ export class IngressMain {
         return this.#setRoutes(applyRouteDelta(this.#table, message.change), message)
       case 'networks':
         return this.#setNetworks(message.table)
+      case 'edge-certificates':
+        return void this.#stagedCertificates.push(...message.certificates)
+      case 'edge-credentials':
+        return this.#setEdgeCredentials(message.credentials)
       case 'drain':
         return this.#pool.drain(message.task)
       case 'shutdown':
@@ -227,7 +234,14 @@ export class IngressMain {
     this.#deps.dns.setNetworks(table)
   }
 
+  #setEdgeCredentials(credentials: EdgeCredentials | null): void {
+    const certificates = this.#stagedCertificates.concat(credentials?.certificates ?? [])
+    this.#stagedCertificates = []
+    this.#pool.setEdgeCredentials(credentials && { ...credentials, certificates })
+  }
+
   #onHello(): void {
+    this.#stagedCertificates = []
     this.#cancelOrphanTimeout()
     this.#sendReady()
     this.#send({ kind: 'applied', version: this.#pool.applied })

@@ -24,6 +24,7 @@ import type { ConnectionLimiter } from '../listener/connection-limiter.ts'
 import { ListenerManager } from '../listener/listener-manager.ts'
 import { PeerStatsMap, TrafficStatsMap } from '../stats/traffic-stats.ts'
 import { TcpListener } from '../tcp/tcp-listener.ts'
+import { CredentialStore } from '../tls/credential-store.ts'
 import { packetProtocol, type SecureChannels } from '../tls/secure-channel.ts'
 import { WindowPool } from '../tunnel/flow-control.ts'
 import { TunnelPool } from '../tunnel/tunnel-pool.ts'
@@ -61,6 +62,7 @@ export class IngressWorker {
   readonly #options: IngressWorkerOptions
   readonly #deps: IngressWorkerDeps
   readonly #routes = new RouteIndex()
+  readonly #credentials = new CredentialStore()
   readonly #listenerStats = new TrafficStatsMap()
   readonly #taskStats = new TrafficStatsMap()
   readonly #peerStats = new PeerStatsMap()
@@ -157,6 +159,8 @@ export class IngressWorker {
         return this.#setRoutes(applyRouteDelta(this.#routes.table, message.change))
       case 'networks':
         return this.#overlay.setNetworks(message.table)
+      case 'edge-credentials':
+        return this.#credentials.replace(message.credentials)
       case 'ports':
         return this.#applyBindChange(message)
       case 'drain':

@@ -18,6 +18,7 @@ export type RoutesMessage = Extract<ToIngress, { kind: 'routes' | 'routes-change
 export type ToWorker =
   | { readonly kind: 'identity'; readonly identity: TunnelIdentity }
   | RoutesMessage
+  | Extract<ToIngress, { kind: 'edge-credentials' }>
   | { readonly kind: 'networks'; readonly table: NetworkTable }
   /** Addresses to start and stop listening on, for published ports and the data path. */
   | ({ readonly kind: 'ports' } & BindChange)

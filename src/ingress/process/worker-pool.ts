@@ -3,6 +3,7 @@ import { backoffMs } from '../../../mesh/base/backoff.ts'
 import { Watchdog, type Clock } from '../../../mesh/base/clock.ts'
 import type { NodeId } from '../../../mesh/base/ids.ts'
 import type { Log } from '../../../mesh/base/log.ts'
+import type { EdgeCredentials } from '../../edge/credentials.ts'
 import type { NetworkTable } from '../../routing/network-table.ts'
 import type { ListenerConfig, RouteTable } from '../../routing/route-table.ts'
 import type { IngressCounts } from '../../wire/ingress-counts.ts'
@@ -94,6 +95,7 @@ export class WorkerPool {
   #identity: TunnelIdentity | null = null
   #table: RouteTable | null = null
   #networks: NetworkTable | null = null
+  #credentials: EdgeCredentials | null = null
   readonly #addresses = new Map<string, BindAddress>()
   readonly #draining = new Set<string>()
   readonly #peerStatus = new Map<NodeId, boolean>()
@@ -145,6 +147,11 @@ export class WorkerPool {
     this.#networks = table
     this.#stats.setNetworks(table)
     this.#broadcast({ kind: 'networks', table })
+  }
+
+  setEdgeCredentials(credentials: EdgeCredentials | null): void {
+    this.#credentials = credentials
+    this.#broadcast({ kind: 'edge-credentials', credentials })
   }
 
   changeAddresses(change: BindChange): void {
@@ -204,6 +211,8 @@ export class WorkerPool {
       onExit: (reason) => this.#replace(worker, reason),
     })
     if (this.#identity !== null) worker.handle.post({ kind: 'identity', identity: this.#identity })
+    const credentials = this.#credentials
+    if (credentials !== null) worker.handle.post({ kind: 'edge-credentials', credentials })
     if (this.#table !== null) worker.handle.post({ kind: 'routes', table: this.#table })
     if (this.#networks !== null) worker.handle.post({ kind: 'networks', table: this.#networks })
     for (const task of this.#draining) worker.handle.post({ kind: 'drain', task })
