@@ -1,4 +1,5 @@
-// Parses and validates the settings of `meshd up`: flags, `MESHD_*` variables and saved settings.
+// Parses and validates the settings of `meshd up`: flags, `MESHD_*` variables, the configuration
+// file and saved settings.
 
 import { isIPv6 } from 'node:net'
 import * as z from 'zod'
@@ -23,6 +24,8 @@ export interface Config extends Readonly<Omit<Settings, ConvertedName | 'resetSe
   readonly explicit: RawSettings
   /** The saved flags of earlier starts that this one does not override. */
   readonly inherited: RawSettings
+  /** The settings of the configuration file, unparsed. They are never saved. */
+  readonly file: RawSettings
   readonly socketPath: string
   readonly controlPort: number
   /** The cluster to join on the first start. */
@@ -64,6 +67,8 @@ const ingressEngine = z.enum(['auto', 'io_uring', 'node'], {
 })
 
 const settings = z.strictObject({
+  /** The configuration file; see `config-file.ts`. */
+  config: z.string().min(1).nullable().default(null),
   dataDir: z.string().min(1).default('/var/lib/meshd'),
   socket: z.string().min(1).max(100).default('/run/meshd.sock'),
   join: z.string().nullable().default(null),
@@ -113,6 +118,10 @@ type Settings = z.infer<typeof settings>
 /** The camelCase names of all settings. */
 export const settingNames: readonly string[] = Object.keys(settings.shape)
 
+/** Returns what is wrong with an unparsed value of one of `settingNames`, or null if it is valid. */
+export const findSettingProblem = (name: string, value: unknown): string | null =>
+  settings.shape[name as keyof Settings].safeParse(value).error?.issues[0]?.message ?? null
+
 /** The places that settings come from. */
 export interface ConfigSources {
   /** The flags that were given, by camelCase name, as commander returns them. */
@@ -121,6 +130,8 @@ export interface ConfigSources {
   readonly env: Readonly<Record<string, string | undefined>>
   /** Whether standard error is a terminal, which selects the default log format. */
   readonly isTerminal: boolean
+  /** The result of `readConfigFile`. */
+  readonly file?: RawSettings
   /** Flags of earlier starts; see `saved-settings.ts`. */
   readonly saved?: RawSettings
 }
@@ -132,18 +143,20 @@ export interface ConfigSources {
  */
 export const parseDataDir = (sources: ConfigSources): string =>
   parseConfig({
-    flags: { dataDir: explicitSettings(sources)['dataDir'] },
+    flags: { dataDir: explicitSettings(sources)['dataDir'] ?? sources.file?.['dataDir'] },
     env: {},
     isTerminal: false,
   }).dataDir
 
-const explicitSettings = ({ env, flags }: ConfigSources): RawSettings => ({
+/** Returns the flags and variables of this start, unparsed, by camelCase name. */
+export const explicitSettings = ({ env, flags }: ConfigSources): RawSettings => ({
   ...fromEnvironment(env),
   ...flags,
 })
 
 /**
- * Parses all settings. Precedence, highest first: flags, environment, saved settings, defaults.
+ * Parses all settings. Precedence, highest first: flags, environment, configuration file, saved
+ * settings, defaults.
  *
  * @throws MeshError `config/invalid`
  */
@@ -151,8 +164,9 @@ export function parseConfig(sources: ConfigSources): Config {
   const explicit = explicitSettings(sources)
   const isReset = toggle.safeParse(explicit['resetSettings']).data === true
   const saved = Object.entries(isReset ? {} : (sources.saved ?? {}))
-  const inherited = Object.fromEntries(saved.filter(([key]) => !(key in explicit)))
-  const result = settings.safeParse({ ...inherited, ...explicit })
+  const { file = {} } = sources
+  const inherited = Object.fromEntries(saved.filter(([key]) => !(key in explicit || key in file)))
+  const result = settings.safeParse({ ...inherited, ...file, ...explicit })
   if (!result.success) throw invalid(result.error.issues.map(describeIssue).join('; '))
   const { socket, port: controlPort, join, label, resetSettings: _, ...values } = result.data
   if (new Set([controlPort, values.gossipPort, values.dataPathPort]).size < 3) {
@@ -173,6 +187,7 @@ export function parseConfig(sources: ConfigSources): Config {
     ...values,
     explicit,
     inherited,
+    file,
     socketPath: socket,
     controlPort,
     join: join === null ? null : parseJoin(join),

@@ -16,6 +16,7 @@ const path = 'settings.json'
 
 /** These apply to one start. Every other setting is saved, and is the default of later starts. */
 const unsavedNames: ReadonlySet<string> = new Set([
+  'config',
   'dataDir',
   'join',
   'forceNewCluster',
@@ -168,7 +169,10 @@ export function settingWarnings(startup: Startup, state: StartState): string[] {
       (config.logLevel !== saved.last.logLevel || config.logFormat !== saved.last.logFormat),
     'the running ingress process keeps its --log-level and --log-format until meshd is stopped with SIGTERM',
   )
-  return [...warnings, ...describeChanges(saved.flags, settingsToSave(startup).flags)]
+  // The configuration file replaces a saved value, which is then no longer saved.
+  const replaced = Object.entries(config.file).filter(([key]) => key in saved.flags)
+  const current = { ...Object.fromEntries(replaced), ...settingsToSave(startup).flags }
+  return [...warnings, ...describeChanges(saved.flags, current)]
 }
 
 function describeChanges(before: SavedSettings['flags'], after: SavedSettings['flags']): string[] {

@@ -1,31 +1,54 @@
-// The only module that locates the product's own files. A packaged build, whose files have other
-// names and directories than those of a checkout, has to change this module and no other.
+// The only module that locates the product's own files, in a checkout and in a release. A release
+// has all of its JavaScript in one folder, `lib`; see `src/packaging`.
 
 import { readFileSync } from 'node:fs'
 import { join } from 'node:path'
 
-const root = join(import.meta.dirname, '../..')
+const isBundled = import.meta.filename.endsWith('.js')
 
-/** Absolute paths of the scripts that are started as a process or a worker thread. */
-export const entryScripts = {
+/** The folder that holds `package.json`. */
+export const productRoot: string = join(import.meta.dirname, isBundled ? '..' : '../..')
+
+/** The scripts that are started as a process or a worker thread. Each is bundled into a release. */
+export const entrySources = {
   /** The daemon. `meshd dev` starts one for each node. */
-  meshd: join(root, 'src/meshd/main.ts'),
+  meshd: 'src/meshd/main.ts',
+  meshctl: 'src/meshctl/main.ts',
   /** The main thread of the ingress process. */
-  ingressMain: join(root, 'src/ingress/main.ts'),
+  ingressMain: 'src/ingress/main.ts',
   /** One worker thread of the ingress process. */
-  ingressWorker: join(root, 'src/ingress/worker.ts'),
+  ingressWorker: 'src/ingress/worker.ts',
   /** The process behind the Docker socket that tasks mount. */
-  socketRelay: join(root, 'src/containers/socket-relay/main.ts'),
+  socketRelay: 'src/containers/socket-relay/main.ts',
 } as const
 
-/** Returns the absolute path of a source file of the built-in `meshd/whoami` server. */
-export const whoamiSourcePath = (fileName: string): string =>
-  join(root, 'src/containers/whoami', fileName)
+/** The server of the built-in image `meshd/whoami`. A release has it as one file. */
+export const whoamiSource = 'src/containers/whoami/whoami.ts'
+
+/** Returns a script's path in a release: `src/ingress/main.ts` becomes `lib/ingress-main.js`. */
+export const bundledPath = (source: string): string =>
+  `lib/${source.slice('src/'.length, -'.ts'.length).replaceAll('/', '-')}.js`
+
+const locate = (source: string): string =>
+  join(productRoot, isBundled ? bundledPath(source) : source)
+
+/** The absolute paths of `entrySources`. */
+export const entryScripts = Object.fromEntries(
+  Object.entries(entrySources).map(([name, source]) => [name, locate(source)]),
+) as Readonly<Record<keyof typeof entrySources, string>>
+
+/** The absolute paths of all files of the whoami server. The first is the one to start. */
+export const whoamiFiles: readonly [main: string, ...imported: string[]] = [
+  locate(whoamiSource),
+  ...(isBundled ? [] : [locate('src/containers/whoami/proxy-protocol.ts')]),
+]
 
 /**
  * The version in `package.json`. It is read once at start, so a process keeps reporting the version
  * of its own code after an upgrade has replaced the files.
  */
 export const productVersion: string = (
-  JSON.parse(readFileSync(join(root, 'package.json'), 'utf8')) as { readonly version: string }
+  JSON.parse(readFileSync(join(productRoot, 'package.json'), 'utf8')) as {
+    readonly version: string
+  }
 ).version

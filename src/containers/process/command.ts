@@ -1,6 +1,6 @@
 // Turns a container request into the command line and environment of a host process.
 import { findUnsupportedSetting, hostCommandOf, isWhoami } from '../../model/process-runtime.ts'
-import { whoamiSourcePath } from '../../runtime/paths.ts'
+import { whoamiFiles } from '../../runtime/paths.ts'
 import { identityEnv, type ContainerRequest } from '../container-engine.ts'
 import { engineFault } from '../engine-fault.ts'
 
@@ -40,7 +40,7 @@ export async function commandLine(
   path: string,
 ): Promise<readonly string[]> {
   const [command, ...rest] = [...request.command, ...request.args]
-  if (command === undefined) return [process.execPath, whoamiSourcePath('whoami.ts')]
+  if (command === undefined) return [process.execPath, whoamiFiles[0]]
   // Loaded on demand: most daemons use Docker and never need it.
   const { default: which } = await import('which')
   // `which` would replace an empty PATH by the daemon's; execvp(3) searches the current directory.

@@ -1,11 +1,11 @@
 // Builds the built-in image `meshd/whoami` on the local engine, so that it needs no registry.
 import { createHash } from 'node:crypto'
 import { createReadStream, existsSync, readFileSync, statSync } from 'node:fs'
-import { basename } from 'node:path'
+import { basename, dirname } from 'node:path'
 import { Readable } from 'node:stream'
 import { pipeline } from 'node:stream/promises'
 import { whoamiImage } from '../../model/process-runtime.ts'
-import { whoamiSourcePath } from '../../runtime/paths.ts'
+import { whoamiFiles } from '../../runtime/paths.ts'
 import type Docker from 'dockerode'
 
 /** A regular file in a tar archive. */
@@ -16,7 +16,6 @@ export interface ArchiveFile {
   readonly isExecutable: boolean
 }
 
-const sources = ['whoami.ts', 'proxy-protocol.ts']
 const digestLabel = 'mesh.whoami'
 
 /** Whether an image's labels show that it was built from the current sources and Node version. */
@@ -35,7 +34,7 @@ export async function buildWhoamiImage(
 ): Promise<NodeJS.ReadableStream> {
   const [repo = '', tag = ''] = whoamiImage.split(':')
   const changes = [
-    'ENTRYPOINT ["/usr/bin/node", "/whoami/whoami.ts"]',
+    `ENTRYPOINT ["/usr/bin/node", "/whoami/${basename(whoamiFiles[0])}"]`,
     'ENV PATH=/usr/bin',
     'EXPOSE 80',
     `LABEL ${digestLabel}=${sourceDigest()}`,
@@ -69,13 +68,15 @@ function imageFiles(): ArchiveFile[] {
   return [
     { path: 'usr/bin/node', content: { file: process.execPath }, isExecutable: true },
     ...sharedLibraries().map((path) => ({
-      path: path.slice(1),
+      // The Node of a tarball finds a library in its own folder.
+      path:
+        dirname(path) === dirname(process.execPath) ? `usr/bin/${basename(path)}` : path.slice(1),
       content: { file: path },
       isExecutable: true,
     })),
-    ...sources.map((name) => ({
-      path: `whoami/${name}`,
-      content: { file: whoamiSourcePath(name) },
+    ...whoamiFiles.map((file) => ({
+      path: `whoami/${basename(file)}`,
+      content: { file },
       isExecutable: false,
     })),
     { path: 'whoami/package.json', content: { bytes: manifest }, isExecutable: false },
@@ -100,7 +101,7 @@ let digest: string | null = null
 function sourceDigest(): string {
   if (digest !== null) return digest
   const hash = createHash('sha256').update(process.version)
-  for (const name of sources) hash.update(readFileSync(whoamiSourcePath(name)))
+  for (const file of whoamiFiles) hash.update(readFileSync(file))
   digest = hash.digest('hex').slice(0, 32)
   return digest
 }
