@@ -1,0 +1,161 @@
+// Links the declarations of all services into the routes of the edge.
+import { jsonEqual } from '../formats/json-equal.ts'
+import { buildRoutes, type LinkedRouter } from './build-routes.ts'
+import type {
+  Declarations,
+  EdgeService,
+  FileDeclarations,
+  RouterDeclaration,
+} from './declarations.ts'
+import { MiddlewareRegistry } from './middleware-registry.ts'
+import type { Middleware } from './middleware.ts'
+import type { EdgeRoutes } from './route-model.ts'
+import { canonicalEntryPoint, httpsPortOf, type EdgeSettings } from './settings.ts'
+import { UpstreamRegistry, type EdgeUpstream } from './upstreams.ts'
+
+/** The result of a compilation. It does not depend on tasks. */
+export interface CompiledEdge {
+  readonly routes: EdgeRoutes
+  readonly upstreams: readonly EdgeUpstream[]
+  /** Every declared router, including those that are not served. */
+  readonly routers: readonly LinkedRouter[]
+  /** By service id: the problems that concern no single router. */
+  readonly problems: ReadonlyMap<string, readonly string[]>
+  /** The DNS names that need a certificate: sorted, in lower case, and possibly `*.a.test`. */
+  readonly certificateNames: readonly string[]
+}
+
+interface LinkContext {
+  readonly settings: EdgeSettings
+  readonly upstreams: UpstreamRegistry
+  readonly middlewares: MiddlewareRegistry
+}
+
+/**
+ * Compiles the edge. A problem affects only the service that has it, and routers that refer to that
+ * service's objects. If two services define one name differently, the older one keeps it.
+ *
+ * @param services - Oldest first.
+ */
+export function compileEdge(
+  settings: EdgeSettings,
+  file: FileDeclarations,
+  services: readonly EdgeService[],
+): CompiledEdge {
+  const upstreams = new UpstreamRegistry(services, file.transports, {
+    skipsVerification: settings.InsecureSkipVerify,
+  })
+  const middlewares = new MiddlewareRegistry(file.middlewares, upstreams, httpsPortOf(settings))
+  const problems = new Map<string, string[]>()
+  const declared: [EdgeService, RouterDeclaration][] = []
+  for (const service of services) {
+    for (const declarations of activeDeclarations(service, settings)) {
+      const found = [
+        ...declarations.problems,
+        ...declarations.backends.flatMap((backend) => upstreams.add(service, backend) ?? []),
+        ...declarations.middlewares.flatMap((one) => middlewares.add(service, one) ?? []),
+      ]
+      if (found.length > 0) problems.getOrInsert(service.id, []).push(...found)
+      for (const router of declarations.routers) declared.push([service, router])
+    }
+  }
+  const routers = closeUnguarded(linkRouters(declared, { settings, upstreams, middlewares }))
+  return { ...buildRoutes(settings, routers), upstreams: upstreams.used, routers, problems }
+}
+
+/** A service with `mesh.route` needs an explicit `traefik.enable` to get Traefik's default router. */
+function activeDeclarations(service: EdgeService, settings: EdgeSettings): Declarations[] {
+  const { mesh, traefik, isEnabled } = service
+  const isExposed = isEnabled ?? (settings.ExposedByDefault && mesh.routers.length === 0)
+  return isExposed ? [mesh, traefik] : [mesh]
+}
+
+function linkRouters(
+  declared: readonly [EdgeService, RouterDeclaration][],
+  context: LinkContext,
+): LinkedRouter[] {
+  const owners = new Map<string, [EdgeService, RouterDeclaration]>()
+  return declared.map((entry) => {
+    const [service, router] = entry
+    const [owner, first] = owners.getOrInsert(`${router.protocol}/${router.name}`, entry)
+    if (owner === service) return linkRouter(service, router, context)
+    const renamed = { name: `${router.name}@${service.name}` }
+    if (jsonEqual(first, router)) {
+      return { ...linkRouter(service, router, context), ...renamed, isDuplicate: true }
+    }
+    const problem = `it is defined differently by the older service ${owner.name}`
+    return { ...linkRouter(service, { ...router, problem }, context), ...renamed }
+  })
+}
+
+function linkRouter(
+  service: EdgeService,
+  router: RouterDeclaration,
+  { settings, upstreams, middlewares }: LinkContext,
+): LinkedRouter {
+  const { entryPoints, problems } = resolveEntryPoints(router, settings)
+  const steps = middlewares.resolve(service, router.protocol, router.middlewares)
+  const linked = { service, router, name: router.name, entryPoints, problems, middlewares: [] }
+  const isGuarded = typeof steps === 'string' || steps.some(isGuard)
+  // A router that restricts access keeps its place, or a lower router would get its requests.
+  const fail = (problem: string): LinkedRouter => ({
+    ...linked,
+    problems: [...problems, problem],
+    target: isGuarded ? { kind: 'respond', status: 503 } : { kind: 'none' },
+  })
+  if (router.problem !== undefined) return fail(router.problem)
+  if (typeof steps === 'string') return fail(steps)
+  if (router.protocol === 'http' && router.backend.endsWith('@internal')) {
+    const status = router.backend === 'noop@internal' ? 418 : 404
+    if (status === 404) problems.push(`${router.backend} is part of Traefik, so it answers 404`)
+    return { ...linked, middlewares: steps, target: { kind: 'respond', status } }
+  }
+  const upstream = upstreams.resolve(service, router.protocol, router.backend)
+  if (typeof upstream === 'string') return fail(upstream)
+  return { ...linked, middlewares: steps, target: { kind: 'forward', upstream } }
+}
+
+const isGuard = ({ kind }: Middleware): boolean =>
+  kind === 'basic-auth' || kind === 'forward-auth' || kind === 'ip-allow-list'
+
+function resolveEntryPoints(
+  { protocol, entryPoints: wanted }: RouterDeclaration,
+  settings: EdgeSettings,
+): { entryPoints: string[]; problems: string[] } {
+  const transport = protocol === 'udp' ? 'udp' : 'tcp'
+  const known = settings.EntryPoints.filter(({ Protocol }) => Protocol === transport).map(
+    ({ Name }) => Name,
+  )
+  const names = wanted.map(canonicalEntryPoint)
+  const unknown = known.length + names.length === 0 ? ['NAME'] : names
+  const suffix = transport === 'udp' ? '/udp' : ''
+  return {
+    entryPoints: known.filter((name) => names.length === 0 || names.includes(name)),
+    problems: unknown
+      .filter((name) => !known.includes(name))
+      .map(
+        (name) =>
+          `the ${transport} entry point ${name} does not exist; add it with \`meshctl edge enable --entrypoint ${name}=PORT${suffix}\``,
+      ),
+  }
+}
+
+/**
+ * A router that restricts access but has an invalid rule cannot keep its place. The other routers of
+ * its service could then get its requests, so they are closed.
+ */
+function closeUnguarded(routers: LinkedRouter[]): LinkedRouter[] {
+  const scopeOf = ({ service, router }: LinkedRouter): string => `${service.id}/${router.protocol}`
+  const broken = routers.filter(
+    ({ router, target }) => router.matcher === null && target.kind === 'respond',
+  )
+  if (broken.length === 0) return routers
+  const causes = new Map(broken.map((linked) => [scopeOf(linked), linked.name]))
+  return routers.map((linked) => {
+    const cause = causes.get(scopeOf(linked))
+    if (cause === undefined || linked.target.kind !== 'forward') return linked
+    const problem = `it is closed, because it could get the requests of router ${cause}, which restricts access and has an invalid rule`
+    const target = { kind: 'respond', status: 503 } as const
+    return { ...linked, middlewares: [], target, problems: [...linked.problems, problem] }
+  })
+}

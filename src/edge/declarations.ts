@@ -1,0 +1,107 @@
+// What the labels of one service declare, before names are resolved across services.
+import type { Middleware } from './middleware.ts'
+import type { Matcher, StickyCookie } from './route-model.ts'
+
+/** Routers, backends and middlewares have one namespace for each of these. */
+export type RouteProtocol = 'http' | 'tcp' | 'udp'
+
+/** The declarations of one service, or of the dynamic file. */
+export interface Declarations {
+  readonly routers: readonly RouterDeclaration[]
+  readonly backends: readonly BackendDeclaration[]
+  readonly middlewares: readonly MiddlewareDeclaration[]
+  /** Sentences for the operator. They never hold a password hash. */
+  readonly problems: readonly string[]
+}
+
+/** The declarations of a service without labels. */
+export const noDeclarations: Declarations = {
+  routers: [],
+  backends: [],
+  middlewares: [],
+  problems: [],
+}
+
+/** A Traefik router, or one entry of `mesh.route`. */
+export interface RouterDeclaration {
+  readonly protocol: RouteProtocol
+  readonly name: string
+  /** As the user wrote it. */
+  readonly rule: string
+  /** Null if the rule is invalid. A UDP router matches everything. */
+  readonly matcher: Matcher | null
+  readonly priority: number
+  /** Empty means all. */
+  readonly entryPoints: readonly string[]
+  /** `redirect` terminates TLS on `websecure`, and redirects there from `web`. */
+  readonly tls: 'none' | 'terminate' | 'passthrough' | 'redirect'
+  /** The names of `tls.domains`. If empty, certificates are for the names of the rule. */
+  readonly domains: readonly string[]
+  /** References such as `auth` or `auth@file`. */
+  readonly middlewares: readonly string[]
+  /** A reference to a backend of any service. */
+  readonly backend: string
+  /** Why the router must not forward. */
+  readonly problem?: string
+}
+
+/** A port of a service's tasks and how to speak to it. Traefik calls it a service. */
+export interface BackendDeclaration {
+  readonly protocol: RouteProtocol
+  readonly name: string
+  readonly port: number
+  readonly scheme: 'http' | 'https' | 'h2c'
+  readonly passesHostHeader: boolean
+  readonly stickyCookie?: StickyCookie
+  /** A reference to a servers transport of the dynamic file. */
+  readonly transport?: string
+  readonly proxyProtocol?: 'v1' | 'v2'
+}
+
+/** A named middleware. */
+export interface MiddlewareDeclaration {
+  readonly protocol: RouteProtocol
+  readonly name: string
+  readonly definition: MiddlewareDefinition
+}
+
+/** One Traefik middleware may need several steps of the route model, or none. */
+export type MiddlewareDefinition =
+  | { readonly kind: 'steps'; readonly steps: readonly Middleware[] }
+  | { readonly kind: 'chain'; readonly references: readonly string[] }
+  | { readonly kind: 'invalid'; readonly problem: string }
+
+/** Traefik's `serversTransport`: how the ingress connects to tasks. */
+export interface ServersTransport {
+  readonly skipsVerification: boolean
+  readonly serverName?: string
+  readonly caPem?: string
+  readonly connectTimeoutMs?: number
+  readonly responseTimeoutMs?: number
+}
+
+/** The objects of the dynamic file. */
+export interface FileDeclarations {
+  readonly middlewares: readonly MiddlewareDeclaration[]
+  readonly transports: ReadonlyMap<string, ServersTransport>
+  /** Middlewares and transports that cannot be built. */
+  readonly errors: readonly string[]
+  /** Sections and options that have no effect. */
+  readonly warnings: readonly string[]
+}
+
+/** A service, as far as the edge reads it. */
+export interface EdgeService {
+  readonly id: string
+  readonly name: string
+  /** The stack that it belongs to, or an empty string. */
+  readonly stack: string
+  /** Its aliases on networks. */
+  readonly aliases: readonly string[]
+  /** `traefik.enable`, or null without that label. */
+  readonly isEnabled: boolean | null
+  /** From `mesh.route`. */
+  readonly mesh: Declarations
+  /** From the `traefik.*` labels. They apply only if the service is exposed. */
+  readonly traefik: Declarations
+}

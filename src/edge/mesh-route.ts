@@ -1,0 +1,103 @@
+// The label `mesh.route=HOST[/PREFIX]:PORT[,…]`, which publishes a site over HTTPS.
+import type { BackendDeclaration, Declarations, RouterDeclaration } from './declarations.ts'
+import type { Matcher } from './route-model.ts'
+
+/** The name of the label. */
+export const routeLabel = 'mesh.route'
+
+/** One entry of the label. */
+export interface MeshRoute {
+  /** In lower case. It may start with `*.`. */
+  readonly host: string
+  /** Whole path segments without a trailing slash, or an empty string. */
+  readonly prefix: string
+  readonly port: number
+}
+
+/** The entries of a label, or what is wrong with it. */
+export type MeshRoutesResult =
+  | { readonly kind: 'routes'; readonly routes: readonly MeshRoute[] }
+  | { readonly kind: 'malformed'; readonly problem: string }
+
+const entryPattern = /^([^/:]+)(\/[^:]*)?:(\d{1,5})$/
+const hostLabelPattern = /^[a-z\d_](?:[\w-]{0,61}[a-z\d])?$/
+/** RFC 3986 §3.3, without the characters that separate entries and ports. */
+const segmentPattern = /^[\w.~!$&'()+;=@-]+$/
+const maxHostLength = 253
+
+/** Whether the text is a DNS name in lower case, or a wildcard such as `*.a.test`. */
+export function isHostName(text: string): boolean {
+  const labels = text.replace(/^\*\./, '').split('.')
+  return text.length <= maxHostLength && labels.every((label) => hostLabelPattern.test(label))
+}
+
+/** Parses the value of `mesh.route`. */
+export function parseMeshRoutes(value: string): MeshRoutesResult {
+  const routes = new Map<string, MeshRoute>()
+  for (const entry of value.split(',').map((text) => text.trim())) {
+    const route = parseEntry(entry)
+    if (route === null) {
+      const problem = `${JSON.stringify(entry)} must be HOST[/PREFIX]:PORT, such as app.example.com:8080`
+      return { kind: 'malformed', problem }
+    }
+    if (routes.has(siteOf(route))) {
+      return { kind: 'malformed', problem: `${siteOf(route)} is listed twice` }
+    }
+    routes.set(siteOf(route), route)
+  }
+  return { kind: 'routes', routes: [...routes.values()] }
+}
+
+function parseEntry(entry: string): MeshRoute | null {
+  const [, name = '', path = '', digits] = entryPattern.exec(entry) ?? []
+  const host = name.toLowerCase().replace(/\.$/, '')
+  const prefix = path.replace(/\/$/, '')
+  const port = Number(digits)
+  const isPath = prefix
+    .split('/')
+    .slice(1)
+    .every((segment) => segmentPattern.test(segment) && segment !== '.' && segment !== '..')
+  return isHostName(host) && isPath && port >= 1 && port <= 65_535 ? { host, prefix, port } : null
+}
+
+/** The host and prefix of an entry, which identify it in the cluster. */
+export const siteOf = ({ host, prefix }: MeshRoute): string => host + prefix
+
+/** Declares a router for each entry, and a backend for each distinct port. */
+export function declareMeshRoutes(serviceName: string, routes: readonly MeshRoute[]): Declarations {
+  const backends = new Map<number, BackendDeclaration>()
+  const routers = routes.map((route): RouterDeclaration => {
+    // A backend is named after its first site, not its port. During an update that changes the
+    // port, old tasks therefore keep serving that site.
+    const backend = backends.getOrInsertComputed(route.port, (port) => ({
+      protocol: 'http',
+      name: `${serviceName}/${siteOf(route)}@mesh`,
+      port,
+      scheme: 'http',
+      passesHostHeader: true,
+    }))
+    return {
+      protocol: 'http',
+      name: `${siteOf(route)}@mesh`,
+      rule: siteOf(route),
+      matcher: matcherOf(route),
+      priority: equivalentRule(route).length,
+      entryPoints: [],
+      tls: 'redirect',
+      domains: [],
+      middlewares: [],
+      backend: backend.name,
+    }
+  })
+  return { routers, backends: [...backends.values()], middlewares: [], problems: [] }
+}
+
+function matcherOf({ host, prefix }: MeshRoute): Matcher {
+  const byHost: Matcher = { kind: 'host', name: host }
+  if (prefix === '') return byHost
+  return { kind: 'and', operands: [byHost, { kind: 'path-segments', path: prefix }] }
+}
+
+/** A route ranks among Traefik's routers as this rule would. */
+const equivalentRule = ({ host, prefix }: MeshRoute): string =>
+  `Host(\`${host}\`)${prefix === '' ? '' : ` && PathPrefix(\`${prefix}\`)`}`

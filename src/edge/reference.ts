@@ -1,0 +1,18 @@
+/** A name with the provider that defines it, such as `auth@file`. */
+export interface ProviderReference {
+  readonly name: string
+  readonly provider: string
+}
+
+/**
+ * Splits a reference. Traefik v2 calls the provider of labels `docker` and v3 calls it `swarm`; both
+ * become `swarm`.
+ *
+ * @param ownProvider - The provider of the object that holds the reference.
+ */
+export function splitReference(text: string, ownProvider: string = 'swarm'): ProviderReference {
+  const at = text.lastIndexOf('@')
+  if (at < 0) return { name: text, provider: ownProvider }
+  const provider = text.slice(at + 1)
+  return { name: text.slice(0, at), provider: provider === 'docker' ? 'swarm' : provider }
+}

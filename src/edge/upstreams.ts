@@ -1,0 +1,149 @@
+// Resolves references to backends, and collects the upstreams that routes use.
+import { jsonEqual } from '../formats/json-equal.ts'
+import type {
+  BackendDeclaration,
+  EdgeService,
+  RouteProtocol,
+  ServersTransport,
+} from './declarations.ts'
+import { splitReference } from './reference.ts'
+
+/** One port of one service behind an upstream. */
+export interface UpstreamMember {
+  readonly serviceId: string
+  readonly serviceName: string
+  readonly port: number
+}
+
+/** An upstream without its tasks. */
+export interface EdgeUpstream {
+  /** `PROTOCOL/NAME`. A task's route port has the same name. */
+  readonly key: string
+  readonly backend: BackendDeclaration
+  readonly transport: ServersTransport
+  /** The services that declare the backend, oldest first. There is at least one. */
+  readonly members: readonly UpstreamMember[]
+}
+
+/** The key of a backend's upstream. */
+export const upstreamKey = (protocol: RouteProtocol, name: string): string => `${protocol}/${name}`
+
+interface Backend {
+  readonly backend: BackendDeclaration
+  readonly members: UpstreamMember[]
+}
+
+/** The backends of all exposed services. */
+export class UpstreamRegistry {
+  readonly #backends = new Map<string, Backend>()
+  readonly #used = new Map<string, EdgeUpstream>()
+  readonly #services: readonly EdgeService[]
+  readonly #transports: ReadonlyMap<string, ServersTransport>
+  readonly #defaultTransport: ServersTransport
+
+  /** @param services - All services, oldest first, including those that are not exposed. */
+  constructor(
+    services: readonly EdgeService[],
+    transports: ReadonlyMap<string, ServersTransport>,
+    defaultTransport: ServersTransport,
+  ) {
+    this.#services = services
+    this.#transports = transports
+    this.#defaultTransport = defaultTransport
+  }
+
+  /** The upstreams that were resolved, in that order. */
+  get used(): EdgeUpstream[] {
+    return [...this.#used.values()]
+  }
+
+  /**
+   * Registers a backend. As in Traefik, services that declare the same one are balanced together.
+   *
+   * @returns A problem if an older service declares it differently, otherwise null.
+   */
+  add(service: EdgeService, backend: BackendDeclaration): string | null {
+    const key = upstreamKey(backend.protocol, backend.name)
+    const known = this.#backends.getOrInsertComputed(key, () => ({ backend, members: [] }))
+    const [oldest] = known.members
+    if (
+      oldest !== undefined &&
+      !jsonEqual({ ...known.backend, port: 0 }, { ...backend, port: 0 })
+    ) {
+      return `${backend.protocol} service ${backend.name} is defined differently by ${oldest.serviceName}; rename it`
+    }
+    known.members.push(memberOf(service, backend.port))
+    return null
+  }
+
+  /** Returns the upstream that a router of `user` names, or a problem. */
+  resolve(user: EdgeService, protocol: RouteProtocol, reference: string): EdgeUpstream | string {
+    const { name, provider } = splitReference(reference)
+    const key = upstreamKey(protocol, provider === 'swarm' ? name : reference)
+    const known = this.#backends.get(key)
+    if (known === undefined) return `its service ${reference} does not exist`
+    const isRejected =
+      user.traefik.backends.some((own) => upstreamKey(own.protocol, own.name) === key) &&
+      !known.members.some(({ serviceId }) => serviceId === user.id)
+    if (isRejected) return `its service ${name} belongs to ${known.members[0]?.serviceName}`
+    const transport = this.#transportOf(known.backend)
+    if (transport === undefined) {
+      return `the servers transport ${known.backend.transport} does not exist; define it with \`meshctl edge apply\``
+    }
+    return this.#used.getOrInsertComputed(key, () => ({ key, transport, ...known }))
+  }
+
+  /**
+   * Returns the upstream for the address of a forward authentication, if its host is a service.
+   *
+   * @param stack - The stack that defines the middleware, whose services have precedence.
+   * @returns Null if no service has that name, or a problem if several have it.
+   */
+  resolveAddress(
+    { host, port, scheme }: { host: string; port: number; scheme: 'http' | 'https' },
+    stack: string,
+    skipsVerification: boolean,
+  ): EdgeUpstream | string | null {
+    const found = this.#findServices(host.replace(/^tasks\./, ''), stack)
+    const [service] = found
+    if (service === undefined) return null
+    if (found.length > 1) {
+      return `${host} may be ${found.map(({ name }) => name).join(' or ')}; use the full name`
+    }
+    const name = `${scheme}://${host}:${port}/${service.name}${skipsVerification ? '?insecure' : ''}`
+    const key = upstreamKey('http', name)
+    return this.#used.getOrInsertComputed(key, () => ({
+      key,
+      backend: { protocol: 'http', name, port, scheme, passesHostHeader: true },
+      transport: { skipsVerification, serverName: host },
+      members: [memberOf(service, port)],
+    }))
+  }
+
+  #findServices(host: string, stack: string): EdgeService[] {
+    const isHost = (name: string): boolean => name.toLowerCase() === host
+    const byShortName = this.#services.filter(
+      (service) =>
+        service.aliases.some(isHost) ||
+        (service.name.startsWith(`${service.stack}_`) &&
+          isHost(service.name.slice(service.stack.length + 1))),
+    )
+    const candidates = [
+      byShortName.filter((service) => stack !== '' && service.stack === stack),
+      this.#services.filter(({ name }) => isHost(name)),
+      byShortName,
+    ]
+    return candidates.find((services) => services.length > 0) ?? []
+  }
+
+  #transportOf({ transport }: BackendDeclaration): ServersTransport | undefined {
+    if (transport === undefined || transport === 'default@internal') return this.#defaultTransport
+    return this.#transports.get(transport.replace(/@file$/, ''))
+  }
+}
+
+const memberOf = ({ id, name }: EdgeService, port: number): UpstreamMember => ({
+  serviceId: id,
+  serviceName: name,
+  port,
+})
