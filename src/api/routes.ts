@@ -9,6 +9,8 @@ import {
   rotateGossipKey,
   updateSwarm,
 } from './cluster/swarm.ts'
+import { inspectEdge, updateEdge } from './edge/edge-settings.ts'
+import { listRoutes } from './edge/route-list.ts'
 import { streamEvents } from './events/events.ts'
 import { serviceLogs, taskLogs } from './logs/logs.ts'
 import { nodeLogs } from './logs/node-logs.ts'
@@ -78,6 +80,9 @@ export const routes: readonly ApiRoute[] = [
   { method: 'POST', path: '/mesh/networks/validate', handle: validateNetwork },
   { method: 'GET', path: '/mesh/logs', handle: nodeLogs },
   { method: 'POST', path: '/mesh/gossip-key/rotate', handle: rotateGossipKey },
+  { method: 'GET', path: '/mesh/edge', handle: inspectEdge },
+  { method: 'POST', path: '/mesh/edge', handle: updateEdge },
+  { method: 'GET', path: '/mesh/routes', handle: listRoutes },
   { method: 'GET', path: '/mesh/ingress', handle: listIngress },
   { method: 'GET', path: '/mesh/ingress/self', handle: reportIngress },
   { method: 'GET', path: '/metrics', handle: getMetrics },

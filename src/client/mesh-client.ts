@@ -1,6 +1,7 @@
 import { pipeline, Readable } from 'node:stream'
 import { buffer } from 'node:stream/consumers'
 import split from 'split2'
+import type { EdgeSettings } from '../edge/settings.ts'
 import { LogFrameDecoder, type LogFrame } from '../formats/log-frames.ts'
 import type { NodeSpec, ServiceSpec, NetworkSpec } from '../model/docker.ts'
 import type { DataKind, DataSpec } from '../model/secrets/data-object.ts'
@@ -13,10 +14,13 @@ import type {
   ApiIngress,
   ApiNetwork,
   ApiNode,
+  ApiRouter,
   ApiService,
   ApiSwarm,
   ApiTask,
   ConnectOptions,
+  EdgeChange,
+  EdgeResult,
   EventOptions,
   ImageDistribution,
   ListFilters,
@@ -307,6 +311,18 @@ export class MeshClient implements Disposable {
   /** Returns the published ports of every node. An unreachable node has an `Error` instead. */
   ingress(): Promise<ApiIngress[]> {
     return this.#http.call({ method: 'GET', path: '/mesh/ingress' })
+  }
+
+  edge(): Promise<EdgeSettings> {
+    return this.#http.call({ method: 'GET', path: '/mesh/edge' })
+  }
+
+  updateEdge(change: EdgeChange): Promise<EdgeResult> {
+    return this.#http.call({ method: 'POST', path: '/mesh/edge', body: change })
+  }
+
+  routes(): Promise<ApiRouter[]> {
+    return this.#http.call({ method: 'GET', path: '/mesh/routes' })
   }
 
   /** Streams events. It ends only if `options.until` is set. */

@@ -11,6 +11,7 @@ import type {
   Task,
   UpdateStatus,
 } from '../model/docker.ts'
+import type { EdgeSettings } from '../edge/settings.ts'
 import type { DataSpec } from '../model/secrets/data-object.ts'
 
 type Labels = Readonly<Record<string, string>>
@@ -273,4 +274,34 @@ export interface PutDataResult {
   readonly Services: readonly string[]
   /** One message for each service that could not be updated. */
   readonly Errors: readonly string[]
+}
+
+/** The body of `POST /mesh/edge`. `EntryPoints` and `Acme` are merged into the current ones. */
+export type EdgeChange = Partial<EdgeSettings> & { readonly RemovedEntryPoints?: readonly string[] }
+
+/** The response of `POST /mesh/edge`. */
+export interface EdgeResult {
+  readonly Settings: EdgeSettings
+  readonly Warnings: readonly string[]
+}
+
+/** An entry of `GET /mesh/routes`. Without a `Name`, it holds only problems of a service. */
+export interface ApiRouter {
+  readonly Name?: string
+  readonly ServiceID: string
+  readonly ServiceName: string
+  readonly Protocol?: 'http' | 'tcp' | 'udp'
+  readonly Rule?: string
+  readonly Priority?: number
+  readonly EntryPoints?: readonly string[]
+  /** `default`: on `websecure` only. `redirect`: on `websecure`, with a redirect from `web`. */
+  readonly TLS?: 'none' | 'default' | 'terminate' | 'passthrough' | 'redirect'
+  readonly Middlewares?: readonly string[]
+  /** `SERVICE:PORT`. */
+  readonly Targets?: readonly string[]
+  /** The number of tasks that accept connections. */
+  readonly Tasks?: number
+  /** `closed`: it answers 503. `off`: it is not served. */
+  readonly State?: 'active' | 'closed' | 'off'
+  readonly Problems: readonly string[]
 }

@@ -1,11 +1,11 @@
 // Links the declarations of all services into the routes of the edge.
-import { jsonEqual } from '../formats/json-equal.ts'
 import { buildRoutes, type LinkedRouter } from './build-routes.ts'
-import type {
-  Declarations,
-  EdgeService,
-  FileDeclarations,
-  RouterDeclaration,
+import {
+  isSameDeclaration,
+  type Declarations,
+  type EdgeService,
+  type FileDeclarations,
+  type RouterDeclaration,
 } from './declarations.ts'
 import { MiddlewareRegistry } from './middleware-registry.ts'
 import type { Middleware } from './middleware.ts'
@@ -80,7 +80,7 @@ function linkRouters(
     const [owner, first] = owners.getOrInsert(`${router.protocol}/${router.name}`, entry)
     if (owner === service) return linkRouter(service, router, context)
     const renamed = { name: `${router.name}@${service.name}` }
-    if (jsonEqual(first, router)) {
+    if (isSameDeclaration(first, router)) {
       return { ...linkRouter(service, router, context), ...renamed, isDuplicate: true }
     }
     const problem = `it is defined differently by the older service ${owner.name}`

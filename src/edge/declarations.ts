@@ -105,3 +105,7 @@ export interface EdgeService {
   /** From the `traefik.*` labels. They apply only if the service is exposed. */
   readonly traefik: Declarations
 }
+
+/** Compares two declarations. The parser writes fields in a fixed order. */
+export const isSameDeclaration = (left: object, right: object): boolean =>
+  left === right || JSON.stringify(left) === JSON.stringify(right)

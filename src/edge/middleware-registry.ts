@@ -1,10 +1,10 @@
 // Resolves references to middlewares across services and the dynamic file.
-import { jsonEqual } from '../formats/json-equal.ts'
-import type {
-  EdgeService,
-  MiddlewareDeclaration,
-  MiddlewareDefinition,
-  RouteProtocol,
+import {
+  isSameDeclaration,
+  type EdgeService,
+  type MiddlewareDeclaration,
+  type MiddlewareDefinition,
+  type RouteProtocol,
 } from './declarations.ts'
 import { parseHttpUrl } from './http-url.ts'
 import type { Middleware } from './middleware.ts'
@@ -48,7 +48,7 @@ export class MiddlewareRegistry {
   add(owner: EdgeService, { protocol, name, definition }: MiddlewareDeclaration): string | null {
     const key = `${protocol}/${name}@swarm`
     const known = this.#byKey.getOrInsert(key, { definition, owner })
-    if (jsonEqual(known.definition, definition)) return null
+    if (isSameDeclaration(known.definition, definition)) return null
     this.#rejected.add(`${owner.id} ${key}`)
     return `middleware ${name} is defined differently by ${known.owner?.name}; rename it`
   }

@@ -1,10 +1,10 @@
 // Resolves references to backends, and collects the upstreams that routes use.
-import { jsonEqual } from '../formats/json-equal.ts'
-import type {
-  BackendDeclaration,
-  EdgeService,
-  RouteProtocol,
-  ServersTransport,
+import {
+  isSameDeclaration,
+  type BackendDeclaration,
+  type EdgeService,
+  type RouteProtocol,
+  type ServersTransport,
 } from './declarations.ts'
 import { splitReference } from './reference.ts'
 
@@ -68,7 +68,7 @@ export class UpstreamRegistry {
     const [oldest] = known.members
     if (
       oldest !== undefined &&
-      !jsonEqual({ ...known.backend, port: 0 }, { ...backend, port: 0 })
+      !isSameDeclaration({ ...known.backend, port: 0 }, { ...backend, port: 0 })
     ) {
       return `${backend.protocol} service ${backend.name} is defined differently by ${oldest.serviceName}; rename it`
     }

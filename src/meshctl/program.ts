@@ -10,6 +10,14 @@ import {
   rotateData,
   type DataSession,
 } from './commands/data.ts'
+import {
+  applyDynamicFile,
+  disableEdge,
+  edgeOptions,
+  enableEdge,
+  inspectEdge,
+  listRoutes,
+} from './commands/edge.ts'
 import { showEvents } from './commands/events.ts'
 import { imageOptions } from './commands/image-pin.ts'
 import { listIngress } from './commands/ingress.ts'
@@ -116,6 +124,7 @@ function createProgram(io: CliIo): Command {
     program.command('cluster').description('Back up and restore the cluster'),
     withSession,
   )
+  addEdgeCommands(program, withSession)
   program
     .command('ingress')
     .description('Inspect published ports')
@@ -449,6 +458,28 @@ function addSwarmCommands(swarm: Command, withSession: WithSession): void {
     .description("Leave the swarm, stopping this node's tasks and its daemon")
     .option('-f, --force', 'Leave even if this node is a manager')
     .action(withSession(leaveSwarm))
+}
+
+function addEdgeCommands(program: Command, withSession: WithSession): void {
+  const edge = program.command('edge').description('Manage host routing and HTTPS')
+  withOptions(edge.command('enable'), edgeOptions)
+    .description('Open the entry points on every node, or change their settings')
+    .addHelpText('after', '\nExample:\n  meshctl edge enable --acme-email ops@example.com')
+    .action(withSession(enableEdge))
+  edge.command('disable').description('Close the entry points').action(withSession(disableEdge))
+  edge
+    .command('inspect')
+    .description('Show the settings of the edge')
+    .option('-f, --format <format>', 'Output format: json, or a Go template')
+    .action(withSession(inspectEdge))
+  edge
+    .command('apply <file>')
+    .description("Replace the NAME@file middlewares with those of a file in Traefik's format")
+    .action(withSession(applyDynamicFile))
+  const route = program.command('route').description('Inspect the routes of the edge')
+  withListFlags(route.command('ls').alias('list'))
+    .description('List routes, with any problems of their labels')
+    .action(withSession(listRoutes))
 }
 
 function addClusterCommands(cluster: Command, withSession: WithSession): void {

@@ -3,11 +3,13 @@
 import { assert } from '../../mesh/base/assert.ts'
 import type { Json } from '../../mesh/base/json.ts'
 import type { CatalogReader, StoredObject } from '../../mesh/catalog/types.ts'
+import type { EdgeSettings } from '../edge/settings.ts'
 import type { Cluster, Network, Node, Service, Task } from './docker.ts'
 
 /** The type of the body for each kind of object. A worker's projection omits some fields. */
 export interface BodyByKind {
   readonly cluster: Cluster
+  readonly edge: EdgeSettings
   readonly network: Network
   readonly node: Node
   readonly service: Service

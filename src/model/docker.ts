@@ -222,6 +222,10 @@ export interface Task {
    * `starting` until it accepts connections on those that are still published.
    */
   readonly AwaitedPorts?: string
+  /** Extension: the ports behind routes of the edge. They follow the service as `IngressPorts` do. */
+  readonly RoutePorts?: readonly RoutePort[]
+  /** Extension: the TCP route ports that the predecessor served. See `AwaitedPorts`. */
+  readonly AwaitedRoutes?: readonly RoutePort[]
   /**
    * Extension: the id of the task that this one replaces stop-first. That task is stopped once this
    * one's container is created, and this one starts when that task has terminated. They may share
@@ -230,6 +234,14 @@ export interface Task {
   readonly StartsAfter?: string
   /** Extension: the error of the task that this one restarts. Shown during the restart delay. */
   readonly PreviousErr?: string
+}
+
+/** The target port of a task for one upstream of the edge. */
+export interface RoutePort {
+  /** The key of the upstream. */
+  readonly Name: string
+  readonly Protocol: 'tcp' | 'udp'
+  readonly TargetPort: number
 }
 
 /** `Count` consecutive published ports that lead to as many consecutive target ports. */

@@ -3,9 +3,10 @@ import { parseHostPort } from '../../mesh/base/host-port.ts'
 import type { Random } from '../../mesh/base/random.ts'
 import type { CatalogReader } from '../../mesh/catalog/types.ts'
 import type { PortConfig } from './docker.ts'
+import { describePortHolder } from './cluster/edge.ts'
 import { dnsPort } from './network.ts'
 import { nodesOf, type NodeView } from './node.ts'
-import { portClaim, serviceById, servicesOf } from './service.ts'
+import { portClaim, servicesOf } from './service.ts'
 
 /** Swarm's range for dynamically allocated ports. */
 const firstDynamicPort = 30_000
@@ -117,13 +118,12 @@ function validateHostModePort(
   const claim = portClaim(Protocol, PublishedPort)
   if ((wantedByClaim.get(claim)?.length ?? 0) > 1)
     return `port ${PublishedPort}/${Protocol} is published twice`
-  const holder = catalog.holder(claim)
+  const holder = describePortHolder(catalog, claim)
   const isHeldBySelf =
     currentByClaim.get(claim)?.some((other) => other.PublishMode !== 'host') === true
-  if (holder === undefined || isHeldBySelf)
+  if (holder === null || isHeldBySelf)
     return validatePublishedPort(catalog, PublishedPort, Protocol)
-  const name = serviceById(catalog, holder.id)?.name ?? holder.id
-  return `port ${PublishedPort}/${Protocol} is published on every node by service ${name}`
+  return `port ${PublishedPort}/${Protocol} is published on every node by ${holder}`
 }
 
 /** The ingress binds a port on every node, so no other service may publish it in host mode. */

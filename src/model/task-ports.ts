@@ -1,7 +1,7 @@
 // How published ports map to the ports of a task, and the compact forms that are stored and
 // gossiped.
 import { memoize } from './catalog-object.ts'
-import type { IngressPortRange, Task } from './docker.ts'
+import type { IngressPortRange, RoutePort, Task } from './docker.ts'
 import type { TaskRecord } from './observed.ts'
 import { formatPortList, parsePortList } from './port-list.ts'
 import { ingressPortsOf, type ServiceView } from './service.ts'
@@ -75,25 +75,40 @@ export const mappingsOf: (ranges: readonly IngressPortRange[]) => PortMappings =
 /** The ports of a task's own spec. They differ from its service's during an update. */
 export interface TaskPorts {
   readonly mappings: PortMappings
+  /** The ports behind routes of the edge, by upstream key. */
+  readonly routes: ReadonlyMap<string, RoutePort>
   /** All target ports, TCP and UDP. */
   readonly targetPorts: ReadonlySet<number>
   /** The TCP target ports. UDP ports cannot be probed by connecting. */
   readonly probedPorts: readonly number[]
-  /** Target ports behind `Task.AwaitedPorts`. */
+  /** Target ports behind `Task.AwaitedPorts` and `Task.AwaitedRoutes`. */
   readonly awaitedPorts: readonly number[]
 }
 
 /** Expands the port ranges that a task stores. The result is cached. */
 export const portsOfTask: (task: Task) => TaskPorts = memoize((task) => {
   const mappings = mappingsOf(task.IngressPorts ?? [])
-  const all = [...mappings.values()]
+  const { RoutePorts: routes = [], AwaitedRoutes: served = [] } = task
+  const all = [
+    ...mappings.values(),
+    ...routes.map(({ Protocol, TargetPort }) => ({ protocol: Protocol, targetPort: TargetPort })),
+  ]
+  const awaitedRoutes = routes.filter(
+    ({ Name, Protocol, TargetPort }) =>
+      Protocol === 'tcp' &&
+      served.some((old) => old.Name === Name || old.TargetPort === TargetPort),
+  )
   const tcp = all.filter(({ protocol }) => protocol === 'tcp')
   const awaited = parsePortList(task.AwaitedPorts ?? '') ?? []
   return {
     mappings,
+    routes: new Map(routes.map((route) => [route.Name, route])),
     targetPorts: new Set(all.map(({ targetPort }) => targetPort)),
     probedPorts: [...new Set(tcp.map(({ targetPort }) => targetPort))],
-    awaitedPorts: awaited.flatMap((port) => mappings.get(portKey('tcp', port))?.targetPort ?? []),
+    awaitedPorts: [
+      ...awaited.flatMap((port) => mappings.get(portKey('tcp', port))?.targetPort ?? []),
+      ...awaitedRoutes.map(({ TargetPort }) => TargetPort),
+    ],
   }
 })
 

@@ -7,7 +7,7 @@ import { Scheduler } from '../scheduler/scheduler.ts'
 import { ChangeSet } from './change-set.ts'
 import { reconcileGlobal, requirementsOf } from './global.ts'
 import { reconcileJob } from './jobs/reconcile-job.ts'
-import { isTaskDirty } from './task-dirty.ts'
+import { needsNewTask } from './task-dirty.ts'
 
 /**
  * Warns the operator if `start-first` is not possible for this spec and falls back to stop-first.
@@ -32,7 +32,7 @@ function lacksCapacity(view: ClusterView, service: ServiceView): boolean {
   const scheduler = new Scheduler(changeSet, view.observed)
   return changeSet.tasksOf(service.id).some((old) => {
     if (!old.isRunnable || old.node === null) return false
-    if (!isTaskDirty(old, service, changeSet.node(old.node))) return false
+    if (!needsNewTask(changeSet.catalog, old, service, changeSet.node(old.node))) return false
     const requirements = { ...requirementsOf(service), slot: old.slot }
     if (scheduler.checkNode(old.node, requirements) === null) return false
     if (scheduler.checkNode(old.node, { ...requirements, replaces: old }) !== null) return false

@@ -5,7 +5,7 @@ import type { ServiceView } from '../model/service.ts'
 import { compareTaskStates, newestFirst, notBeforeMs, type TaskView } from '../model/task.ts'
 import type { ChangeSet } from './change-set.ts'
 import { decideRestart, type RestartDecision } from './restart.ts'
-import { isTaskDirty } from './task-dirty.ts'
+import { needsNewTask } from './task-dirty.ts'
 import { stopTask, type NewTaskOptions } from './task-lifecycle.ts'
 import { awaitsFirstAttempt, isUpdating, type SlotTasks } from './update-progress.ts'
 
@@ -32,7 +32,12 @@ export function buildSlot(
   const { slot, tasks, drained } = input
   const runnable = tasks.filter((task) => task.isRunnable)
   const isDirty = (task: TaskView): boolean =>
-    isTaskDirty(task, service, task.node === null ? undefined : changeSet.node(task.node))
+    needsNewTask(
+      changeSet.catalog,
+      task,
+      service,
+      task.node === null ? undefined : changeSet.node(task.node),
+    )
   const isDraining = (task: TaskView): boolean =>
     task.node !== null && drained?.has(task.node) === true
   const current = runnable.filter((task) => !isDirty(task))

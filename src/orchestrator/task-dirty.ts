@@ -1,4 +1,6 @@
-import type { PortConfig } from '../model/docker.ts'
+import type { CatalogReader } from '../../mesh/catalog/types.ts'
+import type { PortConfig, RoutePort } from '../model/docker.ts'
+import { routePortsOf, usedRoutePorts } from '../model/cluster/edge.ts'
 import { hasSameContainerLabels } from '../model/labels/container-options.ts'
 import type { NodeView } from '../model/node.ts'
 import { isSameContainer } from '../model/task-spec.ts'
@@ -27,6 +29,21 @@ export function isTaskDirty(
   return node !== undefined && findUnsatisfied(node, service.template.constraints) !== undefined
 }
 
+/**
+ * Whether a task must be replaced: it is dirty, or the edge routes to a port that it lacks. The
+ * latter needs no change of its spec, because another service's middleware can name that port.
+ */
+export const needsNewTask = (
+  catalog: CatalogReader,
+  task: TaskView,
+  service: ServiceView,
+  node: NodeView | undefined,
+): boolean =>
+  isTaskDirty(task, service, node) || !hasTargets(task, usedRoutePorts(catalog, service.id))
+
+const hasTargets = ({ body }: TaskView, ports: readonly RoutePort[]): boolean =>
+  ports.every(({ TargetPort }) => portsOfTask(body).targetPorts.has(TargetPort))
+
 /** Whether a new task of the service would get the same container as `task`, apart from ports. */
 export const hasCurrentContainer = ({ body }: TaskView, service: ServiceView): boolean =>
   isSameContainer(body.Spec, service.body.Spec.TaskTemplate) &&
@@ -54,9 +71,14 @@ function lacksPorts({ body }: TaskView, service: ServiceView): boolean {
 export function syncIngressPorts(changeSet: ChangeSet): void {
   for (const service of changeSet.services()) {
     const IngressPorts = portRangesOf(service)
+    const RoutePorts = routePortsOf(changeSet.catalog, service)
     for (const task of changeSet.tasksOf(service.id)) {
-      if (!task.isRunnable || jsonEqual(task.body.IngressPorts, IngressPorts)) continue
-      if (!isTaskDirty(task, service, undefined)) changeSet.patchTask(task, { IngressPorts })
+      if (!task.isRunnable) continue
+      const hasNewRoutes =
+        !jsonEqual(task.body.RoutePorts ?? [], RoutePorts) && hasTargets(task, RoutePorts)
+      if (!hasNewRoutes && jsonEqual(task.body.IngressPorts, IngressPorts)) continue
+      if (needsNewTask(changeSet.catalog, task, service, undefined)) continue
+      changeSet.patchTask(task, { IngressPorts, ...(hasNewRoutes && { RoutePorts }) })
     }
   }
 }

@@ -1,10 +1,12 @@
 // Creates, stops and removes tasks in a change set.
+import { routeLabel } from '../edge/mesh-route.ts'
 import { formatRfc3339 } from '../formats/rfc3339.ts'
 import { clusterOf } from '../model/cluster/cluster.ts'
 import type { JobRun, StopCause, Task } from '../model/docker.ts'
+import { routePortsOf } from '../model/cluster/edge.ts'
 import { privilegedLabelsIn } from '../model/labels/container-options.ts'
 import { scopedNetworksOf } from '../model/network.ts'
-import { formatPortList, type PortList } from '../model/port-list.ts'
+import { formatPortList } from '../model/port-list.ts'
 import type { CatalogReader } from '../../mesh/catalog/types.ts'
 import { dataById, isTemplate } from '../model/secrets/data-object.ts'
 import { referencesOf } from '../model/secrets/data-reference.ts'
@@ -37,7 +39,7 @@ export function createTask(
   service: ServiceView,
   { slot, start, isUpdate = false, history = [], startsAfter, run }: NewTaskOptions,
 ): TaskView {
-  const AwaitedPorts = awaitedPorts(changeSet, history, isUpdate)
+  const RoutePorts = routePortsOf(changeSet.catalog, service)
   const LocalNetworks = scopedNetworksOf(changeSet.catalog, service.body.Spec.TaskTemplate)
   const body: Task = {
     ServiceID: service.id,
@@ -52,7 +54,8 @@ export function createTask(
     ServiceName: service.name,
     ...portsOf(service),
     ...(LocalNetworks.length > 0 && { LocalNetworks }),
-    ...(AwaitedPorts !== '' && { AwaitedPorts }),
+    ...(RoutePorts.length > 0 && { RoutePorts }),
+    ...awaitedPorts(changeSet, history, isUpdate),
     ...(startsAfter !== undefined && { StartsAfter: startsAfter.id }),
     ...(start.kind === 'after' && afterFailure(start, changeSet.nowMs)),
     ...(isUpdate && { IsUpdate: true }),
@@ -101,15 +104,17 @@ function labelsForTemplates(
 
 /**
  * A task needs its own copy of the `mesh.*` labels, because it outlives its service while it
- * drains.
+ * drains. It does not need the routes, which can be long.
  */
 function meshLabels(service: ServiceView): Record<string, string> {
-  const entries = Object.entries(service.labels).filter(([label]) => label.startsWith('mesh.'))
+  const entries = Object.entries(service.labels).filter(
+    ([label]) => label.startsWith('mesh.') && label !== routeLabel,
+  )
   return Object.fromEntries(entries)
 }
 
 /**
- * Returns the published TCP ports on which a new task must accept connections before it counts as
+ * Returns the published and routed TCP ports on which a new task must accept connections before it counts as
  * running: those that its predecessor serves. A predecessor that never ran passes on the ports that
  * it awaited. A plain restart awaits none, because no old task is kept running for it.
  *
@@ -119,19 +124,29 @@ function awaitedPorts(
   changeSet: ChangeSet,
   history: readonly TaskView[],
   isUpdate: boolean,
-): PortList {
+): Pick<Task, 'AwaitedPorts' | 'AwaitedRoutes'> {
   const running = history.find((task) => task.isRunnable && task.state === 'running')
   const predecessor = running ?? newestFirst(history)[0]
-  if (predecessor === undefined) return ''
-  if (runningAtMs(predecessor) === null) return predecessor.body.AwaitedPorts ?? ''
+  if (predecessor === undefined) return {}
+  if (runningAtMs(predecessor) === null) {
+    const { AwaitedPorts, AwaitedRoutes } = predecessor.body
+    return { ...(AwaitedPorts && { AwaitedPorts }), ...(AwaitedRoutes && { AwaitedRoutes }) }
+  }
   const record = changeSet.recordOf(predecessor)
-  if (running === undefined && (!isUpdate || record === undefined)) return ''
+  if (running === undefined && (!isUpdate || record === undefined)) return {}
   // Without a record every port counts as served: waiting too long is safer than dropping traffic.
   const closed = record === undefined ? new Set() : portsOfRecord(record).closed
   const served = [...portsOfTask(predecessor.body).mappings.values()].filter(
     ({ protocol, targetPort }) => protocol === 'tcp' && !closed.has(targetPort),
   )
-  return formatPortList(served.map(({ publishedPort }) => publishedPort))
+  const AwaitedPorts = formatPortList(served.map(({ publishedPort }) => publishedPort))
+  const AwaitedRoutes = (predecessor.body.RoutePorts ?? []).filter(
+    ({ Protocol, TargetPort }) => Protocol === 'tcp' && !closed.has(TargetPort),
+  )
+  return {
+    ...(AwaitedPorts !== '' && { AwaitedPorts }),
+    ...(AwaitedRoutes.length > 0 && { AwaitedRoutes }),
+  }
 }
 
 /** Shuts a task down, so that another can take its slot. An unassigned task is deleted at once. */

@@ -2,7 +2,7 @@ import type { NodeId } from '../../mesh/base/ids.ts'
 import { defaultIngressOptions, type IngressOptions } from '../model/labels/ingress-options.ts'
 import { malformedLabelOf } from '../model/labels/mesh-labels.ts'
 import { nodesOf, type NodeView } from '../model/node.ts'
-import type { ClientAddressMode, ClusterView, Observed, TaskRecord } from '../model/observed.ts'
+import type { ClientAddressMode, ClusterView } from '../model/observed.ts'
 import { findReservedUse } from '../model/published-ports.ts'
 import {
   ingressPortsOf,
@@ -11,8 +11,9 @@ import {
   type PortView,
   type ServiceView,
 } from '../model/service.ts'
-import { portKey, portsOfRecord, portsOfTask, type PortMappings } from '../model/task-ports.ts'
+import { portKey, portsOfRecord, portsOfTask } from '../model/task-ports.ts'
 import { hasEnded, taskById } from '../model/task.ts'
+import { deriveEdge, entryPointListeners } from './derive-edge.ts'
 import { observedHealth, type NodeHealth } from './node-health.ts'
 import {
   isTransparent,
@@ -22,6 +23,12 @@ import {
   type Peer,
   type RouteTable,
 } from './route-table.ts'
+import {
+  canBeTransparent,
+  servingTasksByService,
+  targetState,
+  type ServingTask,
+} from './serving-tasks.ts'
 
 /** The input of `deriveRoutes` and `deriveNetworks`. */
 export interface RouteInput {
@@ -46,12 +53,19 @@ export function deriveRoutes({ view, self, version, healthOf }: RouteInput): Rou
   const listeners = servicesOf(view.catalog).flatMap((service) =>
     deriveListeners(service, serving.get(service.id) ?? [], localNode),
   )
+  for (const listener of entryPointListeners(view.catalog)) {
+    listeners.push({
+      ...listener,
+      ...reservedPortError(localNode, listener.port, listener.protocol),
+    })
+  }
   return {
     version,
     self,
     listeners: listeners.sort((left, right) => left.port - right.port),
     peers: derivePeers(view, self),
     localTasks: deriveLocalTasks(view, self),
+    ...deriveEdge(view.catalog, serving),
   }
 }
 
@@ -65,7 +79,8 @@ function deriveListeners(
     .filter(isPublished)
     .map((port) => ({
       ...deriveListener(service, port, serving),
-      ...listenerError(service, port, node),
+      ...labelError(service, port),
+      ...reservedPortError(node, port.publishedPort, port.protocol),
     }))
 }
 
@@ -87,19 +102,17 @@ function deriveListener(
   const closed: Endpoint[] = []
   let transparentTasks = 0
   for (const task of serving) {
-    const { targetPort, proxyProtocol } = task.mappings.get(key) ?? current
-    const reported = portsOfRecord(task.record)
-    if (reported.targets[targetPort] === undefined) continue
+    const { targetPort, proxyProtocol } = task.ports.mappings.get(key) ?? current
+    if (portsOfRecord(task.record).targets[targetPort] === undefined) continue
     const endpoint = {
       ...task.endpoint,
       targetPort,
       ...(proxyProtocol !== options.proxyProtocol && { proxyProtocol }),
     }
     if (task.canBeTransparent) transparentTasks++
-    // UDP cannot be probed, so a UDP port is served as soon as the task runs.
-    const isRunning = task.record.state === 'running'
-    if (protocol === 'udp' ? isRunning : !reported.closed.has(targetPort)) open.push(endpoint)
-    else if (isRunning) closed.push(endpoint)
+    const state = targetState(task, protocol, targetPort)
+    if (state === 'open') open.push(endpoint)
+    else if (state === 'closed') closed.push(endpoint)
   }
   const isFallback = open.length === 0
   return {
@@ -129,77 +142,33 @@ function clientAddressMode(
   return transparentTasks < tasks ? 'partly' : 'source'
 }
 
-const canBeTransparent = (observed: Observed, node: NodeId, record: TaskRecord): boolean =>
-  record.subnets !== undefined && observed.nodes.get(node)?.keepsClientAddresses === true
-
 /** Bounds the label text in an error, because a label value can be as long as a spec. */
 const maxLabelTextLength = 300
 
 /**
  * A port with a malformed label stays closed: without its `listen` label, for example, it would open
- * on addresses that it must not listen on. So does a port that the node needs for the cluster.
+ * on addresses that it must not listen on.
  */
-function listenerError(
+function labelError(
   service: ServiceView,
-  { publishedPort, protocol }: PortView,
-  node: NodeView | undefined,
+  { publishedPort }: PortView,
 ): Pick<ListenerConfig, 'error'> {
-  const use = node === undefined ? null : findReservedUse(node, publishedPort, protocol)
-  if (use !== null) return { error: `it is the ${use} of this node (try: publish another port)` }
   const text = malformedLabelOf(service.mesh, publishedPort)?.text.slice(0, maxLabelTextLength)
   if (text === undefined) return {}
   return { error: `invalid label ${text} (try: service update --label-add or --label-rm)` }
 }
 
+/** A port that the node needs for the cluster stays closed. */
+function reservedPortError(
+  node: NodeView | undefined,
+  port: number,
+  protocol: string,
+): Pick<ListenerConfig, 'error'> {
+  const use = node === undefined ? null : findReservedUse(node, port, protocol)
+  return use === null ? {} : { error: `it is the ${use} of this node (try: publish another port)` }
+}
+
 const isPublished = (port: PortView): boolean => port.publishedPort > 0
-
-interface ServingTask {
-  readonly endpoint: Omit<Endpoint, 'targetPort'>
-  readonly mappings: PortMappings
-  readonly record: TaskRecord
-  readonly canBeTransparent: boolean
-}
-
-/** Filters early, because most tasks of a cluster may have no port at all. */
-const hasTargets = ({ targets }: TaskRecord): boolean => Object.keys(targets).length > 0
-
-function servingTasksByService(
-  view: ClusterView,
-  nodeHealth: (node: NodeId) => NodeHealth,
-): Map<string, ServingTask[]> {
-  const serving = new Map<string, ServingTask[]>()
-  const tasks = [...view.observed.tasks]
-    .flatMap(([node, records]) =>
-      [...records].map(([id, record]) => [id, { node, record }] as const),
-    )
-    .filter(([, { record }]) => record.serving && !record.draining && hasTargets(record))
-    .sort(([left], [right]) => (left < right ? -1 : 1))
-  for (const [id, { node, record }] of tasks) {
-    // A record may be stale. The catalog decides the task's service, node and generation, and
-    // whether it should still run.
-    const task = taskById(view.catalog, id)
-    if (task === undefined || task.node !== node || !task.isRunnable) continue
-    if (task.generation !== record.generation) continue
-    const health = nodeHealth(node)
-    if (health === 'down') continue
-    const { generation, slot } = task
-    const endpoint = {
-      task: id,
-      node,
-      generation,
-      preferred: health === 'healthy',
-      ...(slot > 0 && { slot }),
-    }
-    const { mappings } = portsOfTask(task.body)
-    serving.getOrInsert(task.serviceId, []).push({
-      endpoint,
-      mappings,
-      record,
-      canBeTransparent: canBeTransparent(view.observed, node, record),
-    })
-  }
-  return serving
-}
 
 /** Includes dead nodes, because the ingress checks whether their data path still responds. */
 function derivePeers({ catalog, observed }: ClusterView, self: NodeId): Peer[] {

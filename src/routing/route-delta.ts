@@ -1,39 +1,67 @@
 import { jsonEqual } from '../model/json-equal.ts'
-import type { ListenerConfig, RouteTable } from './route-table.ts'
+import type { EdgeUpstreamConfig, ListenerConfig, RouteTable } from './route-table.ts'
 
 type ListenerPort = Pick<ListenerConfig, 'protocol' | 'port'>
 
 /**
- * The difference between two route tables. Only the listeners are a delta, because few of thousands
- * change at once. All other fields are complete.
+ * The difference between two route tables. Listeners and the edge's upstreams are deltas, because
+ * few of thousands change at once. All other fields are complete.
  */
 export interface RouteDelta extends RouteTable {
   /** The listeners that were added or changed. */
   readonly listeners: readonly ListenerConfig[]
   /** The listeners that were removed. */
   readonly closed: readonly ListenerPort[]
+  /** The upstreams that were added or changed. Absent while the edge is disabled. */
+  readonly edgeUpstreams?: readonly EdgeUpstreamConfig[]
+  /** The keys of the upstreams that were removed. */
+  readonly removedUpstreams?: readonly string[]
+  /** `edge` is left out, because it did not change. */
+  readonly keepsEdge?: boolean
 }
 
 /** Returns the delta that turns `before` into `after`. */
 export function diffRoutes(before: RouteTable, after: RouteTable): RouteDelta {
-  const previous = new Map(before.listeners.map((listener) => [keyOf(listener), listener]))
-  const listeners = after.listeners.filter(
-    (listener) => !jsonEqual(previous.get(keyOf(listener)), listener),
-  )
-  for (const listener of after.listeners) previous.delete(keyOf(listener))
-  const closed = [...previous.values()].map(({ protocol, port }) => ({ protocol, port }))
-  return { ...after, listeners, closed }
+  const { edge, edgeUpstreams = [], ...others } = after
+  const listeners = diffByKey(before.listeners, after.listeners, portKeyOf)
+  const closed = listeners.removed.map(({ protocol, port }) => ({ protocol, port }))
+  const delta = { ...others, listeners: listeners.changed, closed }
+  if (edge === undefined) return delta
+  const upstreams = diffByKey(before.edgeUpstreams ?? [], edgeUpstreams, ({ key }) => key)
+  return {
+    ...delta,
+    ...(jsonEqual(before.edge, edge) ? { keepsEdge: true } : { edge }),
+    edgeUpstreams: upstreams.changed,
+    removedUpstreams: upstreams.removed.map(({ key }) => key),
+  }
 }
 
-/** Returns the table after the delta. Unchanged listeners keep their object identity. */
+function diffByKey<Item>(
+  before: readonly Item[],
+  after: readonly Item[],
+  keyOf: (item: Item) => unknown,
+): { readonly changed: Item[]; readonly removed: Item[] } {
+  const previous = new Map(before.map((item) => [keyOf(item), item]))
+  const changed = after.filter((item) => !jsonEqual(previous.get(keyOf(item)), item))
+  for (const item of after) previous.delete(keyOf(item))
+  return { changed, removed: [...previous.values()] }
+}
+
+/** Returns the table after the delta. Whatever did not change keeps its object identity. */
 export function applyRouteDelta(
   before: RouteTable | null,
-  { closed, ...change }: RouteDelta,
+  { closed, removedUpstreams = [], keepsEdge, ...change }: RouteDelta,
 ): RouteTable {
-  const replaced = new Set([...closed, ...change.listeners].map(keyOf))
-  const kept = before?.listeners.filter((listener) => !replaced.has(keyOf(listener))) ?? []
-  return { ...change, listeners: [...kept, ...change.listeners] }
+  const replaced = new Set([...closed, ...change.listeners].map(portKeyOf))
+  const kept = before?.listeners.filter((listener) => !replaced.has(portKeyOf(listener))) ?? []
+  const table = { ...change, listeners: [...kept, ...change.listeners] }
+  const edge = keepsEdge === true ? before?.edge : change.edge
+  if (edge === undefined) return table
+  const changed = change.edgeUpstreams ?? []
+  const stale = new Set([...removedUpstreams, ...changed.map(({ key }) => key)])
+  const unchanged = before?.edgeUpstreams?.filter(({ key }) => !stale.has(key)) ?? []
+  return { ...table, edge, edgeUpstreams: [...unchanged, ...changed] }
 }
 
 /** A port has at most one listener for each protocol. */
-const keyOf = ({ protocol, port }: ListenerPort): number => (protocol === 'udp' ? -port : port)
+const portKeyOf = ({ protocol, port }: ListenerPort): number => (protocol === 'udp' ? -port : port)

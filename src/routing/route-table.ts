@@ -147,7 +147,10 @@ export function displayNames(
 ): ReadonlyMap<string, string> {
   const names = new Map<string, string>([[table.self, localHostname || table.self]])
   for (const { node, hostname } of table.peers) if (hostname) names.set(node, hostname)
-  for (const { serviceId, serviceName, endpoints } of table.listeners) {
+  for (const { serviceId, serviceName, endpoints } of [
+    ...table.listeners,
+    ...(table.edgeUpstreams ?? []),
+  ]) {
     names.set(serviceId, serviceName)
     for (const { task, slot, node } of endpoints) {
       names.set(task, `${serviceName}.${slot ?? names.get(node) ?? node}`)

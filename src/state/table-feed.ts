@@ -1,5 +1,6 @@
 import type { Clock } from '../../mesh/base/clock.ts'
 import type { NodeId } from '../../mesh/base/ids.ts'
+import { jsonEqual } from '../model/json-equal.ts'
 import { deriveNetworks, refreshNetworks } from '../routing/derive-networks.ts'
 import { deriveRoutes, type RouteInput } from '../routing/derive-routes.ts'
 import type { NetworkTable } from '../routing/network-table.ts'
@@ -48,7 +49,7 @@ export class TableFeed implements Disposable {
   /** Starts at the wall-clock time, so that it exceeds the versions that an earlier daemon sent. */
   #version: number
   readonly #health = new FlapDamper()
-  readonly #lastJson = { routes: '', networks: '' }
+  readonly #last: Partial<Record<'routes' | 'networks', object>> = {}
   #networks: NetworkTable | null = null
   readonly #networkListeners = new Set<(table: NetworkTable) => void>()
   readonly #routeListeners = new Set<(table: RouteTable) => void>()
@@ -138,9 +139,10 @@ export class TableFeed implements Disposable {
 
   /** Returns the table with the next version, or null if it equals the last one of its kind. */
   #ifChanged<Table extends object>(kind: 'routes' | 'networks', table: Table): Table | null {
-    const json = JSON.stringify({ ...table, catalogIndex: undefined })
-    if (json === this.#lastJson[kind]) return null
-    this.#lastJson[kind] = json
-    return { ...table, version: ++this.#version }
+    // The comparison skips parts that kept their identity, such as thousands of routes.
+    const comparable = { ...table, catalogIndex: undefined }
+    const isSame = jsonEqual(this.#last[kind], comparable)
+    this.#last[kind] = comparable
+    return isSame ? null : { ...table, version: ++this.#version }
   }
 }

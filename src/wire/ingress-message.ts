@@ -9,10 +9,11 @@ import * as z from 'zod'
 import { nodeId, type NodeId } from '../../mesh/base/ids.ts'
 import { canonicalIp } from '../../mesh/base/ip-address.ts'
 import type { EdgeCertificate, EdgeCredentials } from '../edge/credentials.ts'
+import type { EdgeRoutes } from '../edge/route-model.ts'
 import { defaultIngressOptions } from '../model/labels/ingress-options.ts'
 import type { NetworkTable } from '../routing/network-table.ts'
 import type { RouteDelta } from '../routing/route-delta.ts'
-import type { ListenerConfig, RouteTable } from '../routing/route-table.ts'
+import type { EdgeUpstreamConfig, ListenerConfig, RouteTable } from '../routing/route-table.ts'
 import { edgeCertificateSchema, edgeCredentialsSchema } from './edge-credentials-schema.ts'
 import { ingressCountsSchema, type IngressCounts } from './ingress-counts.ts'
 import { startupSettingsSchema, type StartupSettings } from './ingress-settings.ts'
@@ -166,6 +167,7 @@ const listenerIdentity = z.object({
 const listener: z.ZodType<ListenerConfig> = listenerIdentity.extend({
   options,
   endpoints: z.array(endpoint),
+  entryPoint: z.string().exactOptional(),
   error: z.string().exactOptional(),
 })
 
@@ -183,7 +185,35 @@ function decodeListener(value: unknown): ListenerConfig[] {
   return [{ ...named.data, options: defaultIngressOptions, endpoints: [], error }]
 }
 
+const edgeUpstream: z.ZodType<EdgeUpstreamConfig> = listenerIdentity.extend({
+  key: z.string(),
+  scheme: z.enum(['http', 'https', 'h2c']),
+  verification: z
+    .object({ serverName: z.string().exactOptional(), caPem: z.string().exactOptional() })
+    .exactOptional(),
+  options,
+  endpoints: z.array(endpoint),
+})
+
+/** An invalid upstream is left out, so that only its routes fail. */
+const edgeUpstreams = z
+  .array(z.unknown())
+  .transform((values) => values.flatMap((value) => edgeUpstream.safeParse(value).data ?? []))
+
+const routes = z.array(z.looseObject({ name: z.string(), entryPoints: z.array(z.string()) }))
+const edgeOutline = z.object({
+  entryPoints: z.array(z.object({ name: z.string(), protocol, port })),
+  http: routes,
+  tcp: routes,
+  udp: routes,
+})
+
+/** The compiler has validated rules and middlewares, and a worker builds each route on its own. */
+const edge = z.custom<EdgeRoutes>((value) => edgeOutline.safeParse(value).success)
+
 const table = z.object({
+  edge: edge.exactOptional(),
+  edgeUpstreams: edgeUpstreams.exactOptional(),
   version: count,
   self: node,
   listeners: z.array(z.unknown()).transform((values) => values.flatMap(decodeListener)),
@@ -208,6 +238,8 @@ const table = z.object({
 
 const change: z.ZodType<RouteDelta> = table.extend({
   closed: z.array(z.object({ protocol, port })),
+  removedUpstreams: z.array(z.string()).exactOptional(),
+  keepsEdge: z.boolean().exactOptional(),
 })
 
 /** Validates a message from the daemon. */

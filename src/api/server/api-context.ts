@@ -4,6 +4,7 @@ import { sleep, withTimeout } from '../../../mesh/base/clock.ts'
 import { isFault, MeshError, type Fault } from '../../../mesh/base/mesh-error.ts'
 import type { Change, TransactionRefusal } from '../../../mesh/catalog/types.ts'
 import type { Node } from '../../model/docker.ts'
+import { describePortHolder } from '../../model/cluster/edge.ts'
 import type { ClusterView } from '../../model/observed.ts'
 import { dataNameKind } from '../../model/secrets/data-object.ts'
 import { LocalEngine } from '../engine/local-engine.ts'
@@ -153,6 +154,13 @@ const lostRace = (why: string): ApiError =>
 function claimConflict(claim: string, holderId: string, view: ClusterView): ApiError {
   const [claimKind, protocol, port] = claim.split('/')
   const holder = holderName(view, holderId)
+  if (view.catalog.holder(claim)?.kind === 'edge') {
+    return conflict(
+      `port ${port}/${protocol} is taken`,
+      `it belongs to ${describePortHolder(view.catalog, claim)}`,
+      'use a route label instead of the port, choose another port, or run `meshctl edge disable`',
+    )
+  }
   if (claimKind === 'port') {
     return conflict(
       `port ${port}/${protocol} is taken`,

@@ -6,6 +6,7 @@ import { jsonEqual } from '../../model/json-equal.ts'
 import type { ClusterView } from '../../model/observed.ts'
 import { modeView, serviceById, serviceView } from '../../model/service.ts'
 import { explainPending, startFirstWarning } from '../../orchestrator/dry-run.ts'
+import { routeWarnings } from '../edge/route-list.ts'
 import { attachService, resolveServiceNetworks } from '../networks/service-networks.ts'
 import { checkReferences } from '../secrets/references.ts'
 import { retryOnContention, type ApiContext } from '../server/api-context.ts'
@@ -118,6 +119,7 @@ export async function writeService(
   const warnings = [
     startFirstWarning(view, service) ?? [],
     specWarnings(view, service),
+    routeWarnings(view, service),
     attached.warnings,
   ].flat()
   await context.write([

@@ -6,7 +6,7 @@ import { nodeById } from '../../model/node.ts'
 import type { ClusterView } from '../../model/observed.ts'
 import { serviceById } from '../../model/service.ts'
 import { taskById } from '../../model/task.ts'
-import { isTaskDirty } from '../../orchestrator/task-dirty.ts'
+import { needsNewTask } from '../../orchestrator/task-dirty.ts'
 import { findNode } from '../cluster/nodes.ts'
 import type { ApiContext } from '../server/api-context.ts'
 import { hasStatus } from '../server/api-error.ts'
@@ -100,7 +100,7 @@ function isUpToDate({ id, body }: Stored<Task>, view: ClusterView): boolean {
       isInLatestRun(body, service.body) && (task.stopCause === null || task.state === 'complete')
     )
   }
-  return !isTaskDirty(task, service, nodeById(view.catalog, body.NodeID ?? ''))
+  return !needsNewTask(view.catalog, task, service, nodeById(view.catalog, body.NodeID ?? ''))
 }
 
 function labelsOf(task: Task, view: ClusterView): Readonly<Record<string, string>> {

@@ -1,6 +1,7 @@
 // `POST /mesh/services/validate`: the checks of a create or update, without the write.
 import * as z from 'zod'
 import { generateId } from '../../../mesh/base/ids.ts'
+import { describePortHolder } from '../../model/cluster/edge.ts'
 import type { ClusterView } from '../../model/observed.ts'
 import type { Service } from '../../model/docker.ts'
 import { portClaim, serviceById, serviceView, type ServiceView } from '../../model/service.ts'
@@ -62,9 +63,10 @@ function checkPortClaims(
   { catalog }: ClusterView,
 ): void {
   for (const { Protocol = 'tcp', PublishedPort = 0 } of body.Endpoint.Ports ?? []) {
-    const holder = catalog.holder(portClaim(Protocol, PublishedPort))
+    const claim = portClaim(Protocol, PublishedPort)
+    const holder = catalog.holder(claim)
     if (holder === undefined || changed.has(holder.id)) continue
-    const name = serviceById(catalog, holder.id)?.name ?? holder.id
+    const name = serviceById(catalog, holder.id)?.name ?? describePortHolder(catalog, claim)
     throw conflict(`port ${PublishedPort}/${Protocol} is already published by ${name}`)
   }
 }

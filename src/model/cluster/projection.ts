@@ -2,6 +2,7 @@ import type { NodeId } from '../../../mesh/base/ids.ts'
 import type { CatalogReader, StoredObject } from '../../../mesh/catalog/types.ts'
 import { toJson, typedBody } from '../catalog-object.ts'
 import { taskHostname } from '../container-template.ts'
+import { isEdgeLabel } from './edge.ts'
 import { dataById } from '../secrets/data-object.ts'
 import { referencesOf } from '../secrets/data-reference.ts'
 import { tasksOf, taskView } from '../task.ts'
@@ -15,6 +16,7 @@ export function project(catalog: CatalogReader, worker: NodeId): StoredObject[] 
   return [
     ...catalog.list('cluster').map(reduceCluster),
     ...catalog.list('node').map((object) => reduceNode(object, worker)),
+    ...catalog.list('edge').map(reduceEdge),
     ...catalog.list('network'),
     ...catalog.list('service').map(reduceService),
     ...catalog.list('task').flatMap((object) => reduceTask(object, worker, catalog)),
@@ -48,6 +50,12 @@ function reduceCluster(object: StoredObject): StoredObject {
   })
 }
 
+/** Only the leader speaks ACME. */
+function reduceEdge(object: StoredObject): StoredObject {
+  const { Acme: _, ...settings } = typedBody('edge', object)
+  return withBody(object, settings)
+}
+
 function reduceNode(object: StoredObject, worker: NodeId): StoredObject {
   if (object.id === worker) return object
   const { Spec, Description, Status, ManagerStatus, Mesh } = typedBody('node', object)
@@ -63,7 +71,9 @@ function reduceNode(object: StoredObject, worker: NodeId): StoredObject {
 
 function reduceService(object: StoredObject): StoredObject {
   const { Spec, Endpoint, SpecVersion } = typedBody('service', object)
-  const labels = Object.entries(Spec.Labels ?? {}).filter(([name]) => name.startsWith('mesh.'))
+  const labels = Object.entries(Spec.Labels ?? {}).filter(
+    ([name]) => name.startsWith('mesh.') || isEdgeLabel(name),
+  )
   const { Networks } = Spec.TaskTemplate
   const { Ports, VirtualIPs } = Endpoint
   return withBody(object, {
@@ -87,10 +97,10 @@ function reduceTask(object: StoredObject, worker: NodeId, catalog: CatalogReader
   const task = typedBody('task', object)
   if (task.NodeID === undefined) return []
   if (task.NodeID === worker) return [object]
-  const { ServiceID, Slot, NodeID, DesiredState, Generation, IngressPorts } = task
+  const { ServiceID, Slot, NodeID, DesiredState, Generation, IngressPorts, RoutePorts } = task
   const Status = { State: task.Status.State }
   const placement = { ServiceID, Slot, NodeID, DesiredState, Generation, Status }
-  const ports = IngressPorts === undefined ? {} : { IngressPorts }
+  const ports = { ...(IngressPorts && { IngressPorts }), ...(RoutePorts && { RoutePorts }) }
   return [withBody(object, { ...placement, ...ports, ...networkFields(object, catalog) })]
 }
 

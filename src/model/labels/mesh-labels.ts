@@ -1,4 +1,5 @@
 // Parses and validates the `mesh.*` labels of a service.
+import { parseMeshRoutes, routeLabel } from '../../edge/mesh-route.ts'
 import { closestMatch } from '../../formats/did-you-mean.ts'
 import { parseGoDuration } from '../../formats/units.ts'
 import type { PortConfig } from '../docker.ts'
@@ -67,6 +68,10 @@ export function parseMeshLabels(labels: Readonly<Record<string, string>>): MeshL
   let container: ContainerOptions = {}
   for (const [label, value] of Object.entries(labels)) {
     if (!label.startsWith(prefix) || scheduleLabels.includes(label)) continue
+    if (label === routeLabel) {
+      problems.push(...findRouteProblem(value))
+      continue
+    }
     const currentName = currentNameOf(label)
     if (currentName !== label) {
       const text = `${label} was renamed to ${currentName}; use the new name`
@@ -174,6 +179,12 @@ function parseLabel(label: string, value: string): ParsedLabel {
   return { kind: 'container', options }
 }
 
+function findRouteProblem(value: string): LabelProblem[] {
+  const parsed = parseMeshRoutes(value)
+  if (parsed.kind === 'routes') return []
+  return [{ kind: 'malformed', label: routeLabel, text: `${routeLabel}: ${parsed.problem}` }]
+}
+
 function parseDurationLabel(label: string, value: string): ParsedLabel {
   const durationMs = parseGoDuration(value)
   if (durationMs !== null && durationMs >= 0) return { kind: 'duration', durationMs }
@@ -218,7 +229,13 @@ function unknownLabel(label: string): ParsedLabel {
     const portLabels = Object.keys(ingressOptions).map((option) => `mesh.ingress.${port}.${option}`)
     const valid = label.startsWith('mesh.ingress.')
       ? portLabels
-      : [...durationLabels, ...containerOptions.keys(), ...scheduleLabels, ...portLabels]
+      : [
+          ...durationLabels,
+          routeLabel,
+          ...containerOptions.keys(),
+          ...scheduleLabels,
+          ...portLabels,
+        ]
     return `${label}: unknown; did you mean ${closestMatch(label, valid)}?`
   })
 }

@@ -1,0 +1,145 @@
+// Handlers for `/mesh/edge`.
+import * as z from 'zod'
+import { parseIpRange } from '../../../mesh/base/ip-address.ts'
+import type { JsonObject } from '../../../mesh/base/json.ts'
+import type { CatalogReader } from '../../../mesh/catalog/types.ts'
+import {
+  canonicalEntryPoint,
+  isBuiltInEntryPoint,
+  type EdgeSettings,
+  type EntryPointSettings,
+} from '../../edge/settings.ts'
+import { edgeId, edgeObject, storedEdgeSettings } from '../../model/cluster/edge.ts'
+import { isJsonObject } from '../../model/json-equal.ts'
+import type { ClusterView } from '../../model/observed.ts'
+import { validatePublishedPort } from '../../model/published-ports.ts'
+import { portClaim, servicesOf } from '../../model/service.ts'
+import { retryOnContention, type ApiContext } from '../server/api-context.ts'
+import { badRequest, conflict } from '../server/api-error.ts'
+import { decode } from '../server/decode.ts'
+import { readJson } from '../server/request-body.ts'
+import { sendJson, type RequestContext } from '../server/request-context.ts'
+import { allRouteWarnings } from './route-list.ts'
+
+const maxEntryPoints = 64
+
+const entryPointName = z
+  .string()
+  .regex(/^[\w-]{1,63}$/, 'must be letters, digits, - and _')
+  .transform(canonicalEntryPoint)
+
+const acmeSchema = z.strictObject({
+  Email: z.email().exactOptional(),
+  Directory: z.url({ protocol: /^https?$/ }).exactOptional(),
+})
+
+const changeSchema = z.strictObject({
+  Enabled: z.boolean().exactOptional(),
+  /** Added, or replacing those with the same names. */
+  EntryPoints: z
+    .array(
+      z.strictObject({
+        Name: entryPointName,
+        Protocol: z.enum(['tcp', 'udp']).default('tcp'),
+        Port: z.int().min(1).max(65_535),
+      }),
+    )
+    .max(maxEntryPoints)
+    .default([]),
+  RemovedEntryPoints: z.array(entryPointName).max(maxEntryPoints).default([]),
+  RedirectHttps: z.boolean().exactOptional(),
+  TlsDefault: z.boolean().exactOptional(),
+  ExposedByDefault: z.boolean().exactOptional(),
+  InsecureSkipVerify: z.boolean().exactOptional(),
+  Trust: z
+    .array(z.string().refine((text) => parseIpRange(text) !== null, 'must be an address or a CIDR'))
+    .max(256)
+    .exactOptional(),
+  AccessLogEvery: z.int().min(0).max(10_000_000).exactOptional(),
+  /** Merged into the current ACME settings. */
+  Acme: acmeSchema.exactOptional(),
+  Dynamic: z.custom<JsonObject>(isJsonObject, 'must be an object').exactOptional(),
+})
+
+type SettingsChange = z.infer<typeof changeSchema>
+
+/** `GET /mesh/edge`. */
+export async function inspectEdge(context: ApiContext, request: RequestContext): Promise<void> {
+  sendJson(request, 200, storedEdgeSettings((await context.linearizableView()).catalog))
+}
+
+/**
+ * `POST /mesh/edge`: changes the settings that the body names, and responds with all settings.
+ *
+ * @throws ApiError 409 if a service publishes the port of an entry point.
+ */
+export async function updateEdge(context: ApiContext, request: RequestContext): Promise<void> {
+  context.requireManager()
+  const change = decode(changeSchema, await readJson(request.req), 'edge settings')
+  const write = async (view: ClusterView): Promise<EdgeSettings> => {
+    const { catalog } = view
+    const settings = applyChange(storedEdgeSettings(catalog), change)
+    checkEntryPoints(settings, catalog)
+    const object = edgeObject(settings)
+    const ifVersion = catalog.get('edge', edgeId)?.version
+    await context.write([
+      ifVersion === undefined ? { kind: 'create', object } : { kind: 'update', object, ifVersion },
+    ])
+    return settings
+  }
+  const Settings = await retryOnContention(context, write)
+  const Warnings = Settings.Enabled ? allRouteWarnings(context.localView(), Settings) : []
+  sendJson(request, 200, { Settings, Warnings })
+}
+
+function applyChange(current: EdgeSettings, change: SettingsChange): EdgeSettings {
+  const { EntryPoints: added, RemovedEntryPoints: removed, Acme, ...others } = change
+  const entryPoints = new Map(current.EntryPoints.map((one) => [one.Name, one]))
+  for (const name of removed) {
+    if (isBuiltInEntryPoint(name)) throw badRequest(`the entry point ${name} cannot be removed`)
+    if (!entryPoints.delete(name)) throw badRequest(`there is no entry point ${name}`)
+  }
+  for (const entryPoint of added) entryPoints.set(entryPoint.Name, entryPoint)
+  return {
+    ...current,
+    ...others,
+    EntryPoints: [...entryPoints.values()],
+    ...(Acme && { Acme: { ...current.Acme, ...Acme } }),
+  }
+}
+
+function checkEntryPoints({ Enabled, EntryPoints }: EdgeSettings, catalog: CatalogReader): void {
+  if (EntryPoints.length > maxEntryPoints) {
+    throw badRequest(`the edge can have at most ${maxEntryPoints} entry points`)
+  }
+  const names = new Map<string, string>()
+  for (const entryPoint of EntryPoints) {
+    const { Name, Protocol, Port } = entryPoint
+    if (isBuiltInEntryPoint(Name) && Protocol !== 'tcp') {
+      throw badRequest(`the entry point ${Name} must use TCP`)
+    }
+    const first = names.getOrInsert(portClaim(Protocol, Port), Name)
+    if (first !== Name) {
+      throw badRequest(`the entry points ${first} and ${Name} both use port ${Port}/${Protocol}`)
+    }
+    if (Enabled) checkPortIsFree(entryPoint, catalog)
+  }
+}
+
+/** The catalog would detect an ingress port too, but ports in host mode have no claim. */
+function checkPortIsFree(
+  { Name, Protocol, Port }: EntryPointSettings,
+  catalog: CatalogReader,
+): void {
+  const problem = validatePublishedPort(catalog, Port, Protocol)
+  if (problem !== null) throw badRequest(problem, undefined, `choose another port for ${Name}`)
+  const holder = servicesOf(catalog).find(({ ports }) =>
+    ports.some(({ protocol, publishedPort }) => protocol === Protocol && publishedPort === Port),
+  )
+  if (holder === undefined) return
+  throw conflict(
+    `the entry point ${Name} cannot use port ${Port}/${Protocol}`,
+    `service ${holder.name} publishes it`,
+    `remove that port from ${holder.name}, or choose another one for the edge`,
+  )
+}

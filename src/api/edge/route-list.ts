@@ -1,0 +1,134 @@
+// The routers of the edge as operators see them: in `GET /mesh/routes`, and in warnings at deploy.
+import type { LinkedRouter } from '../../edge/build-routes.ts'
+import type { CompiledEdge } from '../../edge/compile.ts'
+import type { RouteProtocol } from '../../edge/declarations.ts'
+import { routeLabel } from '../../edge/mesh-route.ts'
+import { httpsEntryPoint, type EdgeSettings } from '../../edge/settings.ts'
+import { compiledEdgeOf, compileServices, edgeSettingsOf } from '../../model/cluster/edge.ts'
+import type { ClusterView } from '../../model/observed.ts'
+import { serviceById, servicesOf, type ServiceView } from '../../model/service.ts'
+import { endpointsOf } from '../../routing/derive-edge.ts'
+import { observedHealth } from '../../routing/node-health.ts'
+import { servingTasksByService, type ServingTask } from '../../routing/serving-tasks.ts'
+import type { ApiContext } from '../server/api-context.ts'
+import type { RequestContext } from '../server/request-context.ts'
+import { sendList } from '../server/streaming.ts'
+
+/** A label can be long, and a service can have thousands of routers. */
+const maxProblemLength = 400
+const maxWarnings = 20
+
+/**
+ * `GET /mesh/routes`: one entry for each router, and one without a name for each service that has
+ * other problems. The list is empty while the edge is disabled.
+ */
+export async function listRoutes(context: ApiContext, request: RequestContext): Promise<void> {
+  const view = await context.linearizableView()
+  const [compiled, settings] = [compiledEdgeOf(view.catalog), edgeSettingsOf(view.catalog)]
+  if (compiled === null || settings === null) return sendList(request, [], (entry) => entry)
+  const serving = servingTasksByService(view, (node) => observedHealth(view.observed, node))
+  const entries = [
+    ...compiled.routers.map((linked) => () => renderRouter(linked, settings, serving)),
+    ...[...compiled.problems].map(([id, problems]) => () => ({
+      ServiceID: id,
+      ServiceName: serviceById(view.catalog, id)?.name ?? id,
+      Problems: problems.map(shorten),
+    })),
+  ]
+  await sendList(request, entries, (render) => render())
+}
+
+function renderRouter(
+  linked: LinkedRouter,
+  settings: EdgeSettings,
+  serving: ReadonlyMap<string, readonly ServingTask[]>,
+): object {
+  const { service, router, name, entryPoints, target } = linked
+  const upstream = target.kind === 'forward' ? target.upstream : null
+  const { open = [], closed = [] } = upstream === null ? {} : endpointsOf(upstream, serving)
+  const problems = linked.problems.map(shorten)
+  if (closed[0] !== undefined) {
+    problems.push(
+      `nothing listens on port ${closed[0].targetPort} in ${closed.length} of its tasks`,
+    )
+  }
+  const isTlsDefault =
+    settings.TlsDefault && router.protocol === 'http' && entryPoints.includes(httpsEntryPoint)
+  return {
+    Name: name,
+    ServiceID: service.id,
+    ServiceName: service.name,
+    Protocol: router.protocol,
+    Rule: router.rule,
+    Priority: router.priority,
+    EntryPoints: entryPoints,
+    TLS: router.tls === 'none' && isTlsDefault ? 'default' : router.tls,
+    Middlewares: router.middlewares,
+    Targets: upstream?.members.map(({ serviceName, port }) => `${serviceName}:${port}`) ?? [],
+    Tasks: open.length,
+    State: stateOf(linked),
+    Problems: problems,
+  }
+}
+
+function stateOf({ router, target, entryPoints }: LinkedRouter): string {
+  if (router.matcher === null || target.kind === 'none' || entryPoints.length === 0) return 'off'
+  return target.kind === 'respond' && target.status === 503 ? 'closed' : 'active'
+}
+
+const shorten = (text: string): string =>
+  text.length <= maxProblemLength ? text : `${text.slice(0, maxProblemLength)}…`
+
+/** Returns the warnings about the routes of a service that is about to be stored. */
+export function routeWarnings({ catalog }: ClusterView, service: ServiceView): string[] {
+  const settings = edgeSettingsOf(catalog)
+  if (settings === null) {
+    // Labels for Traefik get no warning, because the stack may bring its own Traefik.
+    if (service.labels[routeLabel] === undefined) return []
+    return [`${routeLabel} has no effect until you run \`meshctl edge enable\``]
+  }
+  const services = servicesOf(catalog)
+  const at = services.findIndex(({ id }) => id === service.id)
+  const compiled = compileServices(
+    settings,
+    at < 0 ? [...services, service] : services.with(at, service),
+  )
+  return boundWarnings(problemsOf(compiled, service.id))
+}
+
+/** Returns the problems of all services, each with the name of its service. */
+export function allRouteWarnings({ catalog }: ClusterView, settings: EdgeSettings): string[] {
+  const { routers, problems } = compileServices(settings, servicesOf(catalog))
+  return boundWarnings([
+    ...[...problems].flatMap(([id, texts]) =>
+      texts.map((text) => `service ${serviceById(catalog, id)?.name}: ${text}`),
+    ),
+    ...routers.flatMap((linked) =>
+      describeProblems(linked).map((text) => `service ${linked.service.name}: ${text}`),
+    ),
+  ])
+}
+
+const problemsOf = ({ routers, problems }: CompiledEdge, serviceId: string): string[] => [
+  ...(problems.get(serviceId) ?? []),
+  ...routers.filter(({ service }) => service.id === serviceId).flatMap(describeProblems),
+]
+
+const closedBehaviour: Readonly<Record<RouteProtocol, string>> = {
+  http: ' answers 503',
+  tcp: ' closes connections',
+  udp: ' is not served',
+}
+
+function describeProblems(linked: LinkedRouter): string[] {
+  const { router, problems } = linked
+  const state = stateOf(linked)
+  const effect = { off: ' is not served', closed: closedBehaviour[router.protocol] }[state] ?? ''
+  return problems.map((problem) => `route ${router.name}${effect}: ${problem}`)
+}
+
+function boundWarnings(warnings: readonly string[]): string[] {
+  const more = warnings.length - maxWarnings
+  const shown = warnings.slice(0, maxWarnings).map(shorten)
+  return more > 0 ? [...shown, `${more} more problems; \`meshctl route ls\` lists them`] : shown
+}

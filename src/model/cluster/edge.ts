@@ -1,0 +1,132 @@
+// The `edge` kind, and the routes and task ports that follow from it and from the services' labels.
+import type { CatalogReader, NewObject, StoredObject } from '../../../mesh/catalog/types.ts'
+import { compileEdge, type CompiledEdge } from '../../edge/compile.ts'
+import { noDeclarations, type EdgeService } from '../../edge/declarations.ts'
+import { declareMeshRoutes, parseMeshRoutes, routeLabel } from '../../edge/mesh-route.ts'
+import { defaultEdgeSettings, type EdgeSettings } from '../../edge/settings.ts'
+import { upstreamKey } from '../../edge/upstreams.ts'
+import { memoize, toJson, typedBody } from '../catalog-object.ts'
+import type { RoutePort } from '../docker.ts'
+import { portClaim, serviceView, type ServiceView } from '../service.ts'
+
+/** The id of the only `edge` object. */
+export const edgeId = 'default'
+
+/** The label with which `stack deploy` marks the services of a stack. */
+const namespaceLabel = 'com.docker.stack.namespace'
+
+/** Returns the stored settings, also of a disabled edge. */
+export function storedEdgeSettings(catalog: CatalogReader): EdgeSettings {
+  const object = catalog.get('edge', edgeId)
+  return object === undefined ? defaultEdgeSettings : typedBody('edge', object)
+}
+
+/** Returns null unless the edge is enabled. */
+export function edgeSettingsOf(catalog: CatalogReader): EdgeSettings | null {
+  const settings = storedEdgeSettings(catalog)
+  return settings.Enabled ? settings : null
+}
+
+/** Builds the object to store. An enabled edge claims the ports of its entry points. */
+export function edgeObject(settings: EdgeSettings): NewObject {
+  const opened = settings.Enabled ? settings.EntryPoints : []
+  const claims = opened.map(({ Protocol, Port }) => portClaim(Protocol, Port))
+  return { kind: 'edge', id: edgeId, claims, body: toJson(settings) }
+}
+
+/** Names the holder of a port claim for operators: `service web`, or an entry point of the edge. */
+export function describePortHolder(catalog: CatalogReader, claim: string): string | null {
+  const holder = catalog.holder(claim)
+  if (holder === undefined) return null
+  const service = holder.kind === 'service' ? catalog.get('service', holder.id) : undefined
+  if (service !== undefined) return `service ${serviceView(service).name}`
+  const entryPoint = storedEdgeSettings(catalog).EntryPoints.find(
+    ({ Protocol, Port }) => portClaim(Protocol, Port) === claim,
+  )
+  return `the edge's entry point ${entryPoint?.Name}`
+}
+
+/** Whether the edge reads a service label. Workers get these labels. */
+export const isEdgeLabel = (label: string): boolean =>
+  label === routeLabel || label === namespaceLabel || /^traefik\./i.test(label)
+
+const edgeServiceOf: (service: ServiceView) => EdgeService = memoize((service) => {
+  const { id, name, labels, template } = service
+  const parsed = labels[routeLabel] === undefined ? null : parseMeshRoutes(labels[routeLabel])
+  const problems = parsed?.kind === 'malformed' ? [`${routeLabel}: ${parsed.problem}`] : []
+  return {
+    id,
+    name,
+    stack: labels[namespaceLabel] ?? '',
+    aliases: template.networks.flatMap(({ Aliases = [] }) => Aliases),
+    mesh:
+      parsed?.kind === 'routes'
+        ? declareMeshRoutes(name, parsed.routes)
+        : { ...noDeclarations, problems },
+    isEnabled: null,
+    traefik: noDeclarations,
+  }
+})
+
+/** Compiles the edge for services that need not be stored yet, oldest first. */
+export const compileServices = (
+  settings: EdgeSettings,
+  services: readonly ServiceView[],
+): CompiledEdge =>
+  compileEdge(
+    settings,
+    { middlewares: [], transports: new Map(), errors: [], warnings: [] },
+    services.map(edgeServiceOf),
+  )
+
+const compilerFor = memoize((settings: EdgeSettings) =>
+  memoize((services: readonly StoredObject[]) =>
+    compileServices(settings, services.map(serviceView)),
+  ),
+)
+
+/** Returns null unless the edge is enabled. It is cached until a service or the settings change. */
+export function compiledEdgeOf(catalog: CatalogReader): CompiledEdge | null {
+  const settings = edgeSettingsOf(catalog)
+  return settings && compilerFor(settings)(catalog.list('service'))
+}
+
+const routePort = (Name: string, TargetPort: number): RoutePort => ({
+  Name,
+  Protocol: Name.startsWith('udp/') ? 'udp' : 'tcp',
+  TargetPort,
+})
+
+const declaredPortsOf: (service: ServiceView) => readonly RoutePort[] = memoize((service) => {
+  const { mesh, traefik, isEnabled } = edgeServiceOf(service)
+  const backends = [...mesh.backends, ...(isEnabled === false ? [] : traefik.backends)]
+  return backends.map(({ protocol, name, port }) => routePort(upstreamKey(protocol, name), port))
+})
+
+const usedPortsByService = memoize(({ upstreams }: CompiledEdge) => {
+  const ports = new Map<string, RoutePort[]>()
+  for (const { key, members } of upstreams) {
+    for (const { serviceId, port } of members) {
+      ports.getOrInsert(serviceId, []).push(routePort(key, port))
+    }
+  }
+  return ports
+})
+
+/** The ports of a service to which the edge sends traffic now. */
+export function usedRoutePorts(catalog: CatalogReader, serviceId: string): readonly RoutePort[] {
+  const compiled = compiledEdgeOf(catalog)
+  return (compiled && usedPortsByService(compiled).get(serviceId)) ?? []
+}
+
+/**
+ * The route ports of a new task. Those that its labels declare are included while the edge is
+ * disabled too, so that enabling it replaces no task.
+ */
+export function routePortsOf(catalog: CatalogReader, service: ServiceView): readonly RoutePort[] {
+  const declared = declaredPortsOf(service)
+  const used = usedRoutePorts(catalog, service.id)
+  if (used.length === 0) return declared
+  const names = new Set(declared.map(({ Name }) => Name))
+  return [...declared, ...used.filter(({ Name }) => !names.has(Name))]
+}
