@@ -1,6 +1,7 @@
 // The commands and flags of `meshd`. Its help, man page, completion and reference come from here.
 
 import { Command, InvalidArgumentError, Option } from 'commander'
+import { addCompletion } from '../completion/completion-command.ts'
 import { productVersion } from '../runtime/paths.ts'
 import { defaultConfigFile } from './config-file.ts'
 
@@ -188,5 +189,6 @@ Examples:
     .option('--verbose', "Show the nodes' logs")
     .action(actions.dev)
 
+  addCompletion(program, (text) => void process.stdout.write(text))
   return program
 }

@@ -5,6 +5,7 @@ import { setTimeout as sleep } from 'node:timers/promises'
 import { MeshError } from '../../mesh/base/mesh-error.ts'
 import { MeshClient } from '../client/mesh-client.ts'
 import { waitForSignal } from '../runtime/shutdown.ts'
+import { meshctlCommand } from '../runtime/paths.ts'
 import { fetchTaskName, createDemo, demoPort } from './demo-service.ts'
 import { DevNode, type DevFlags } from './dev-node.ts'
 import { checkPorts, type RequiredPort } from './port-check.ts'
@@ -142,9 +143,9 @@ function formatSuggestions(nodes: readonly DevNode[]): string {
     'Try these in another terminal:',
     `  export MESH_HOST=unix://${first.socketPath}`,
     `  curl http://${first.address}:${demoPort}`,
-    '  bin/meshctl node ls',
-    '  bin/meshctl service ps demo',
-    '  bin/meshctl service scale demo=9',
+    `  ${meshctlCommand} node ls`,
+    `  ${meshctlCommand} service ps demo`,
+    `  ${meshctlCommand} service scale demo=9`,
     '  docker -H "$MESH_HOST" service ls',
     '',
   ].join('\n')

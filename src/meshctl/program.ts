@@ -1,4 +1,5 @@
 import { Command, CommanderError, Option } from 'commander'
+import { addCompletion } from '../completion/completion-command.ts'
 import { dataKinds, type DataKind } from '../model/secrets/data-object.ts'
 import { exitCodes, formatError, toCommandError } from './command-error.ts'
 import { restoreHelp, restoreSnapshot, saveSnapshot } from './commands/cluster.ts'
@@ -71,6 +72,7 @@ import {
   planOptions,
   removeOptions,
 } from './flags/stack-flags.ts'
+import { nameLister } from './name-lister.ts'
 import { defaultHost, openClient, type CliIo, type Session } from './session.ts'
 
 /** Runs one meshctl command line, and resolves with its exit code. */
@@ -91,7 +93,8 @@ export async function runMeshctl(args: readonly string[], io: CliIo): Promise<nu
 const listFormatHelp = "Output format: table, json, a Go template, or 'table TEMPLATE'"
 type Action<Rest extends unknown[]> = (session: Session, ...rest: Rest) => Promise<void>
 
-function createProgram(io: CliIo): Command {
+/** Defines the command line. Its help, man page, completion and reference come from here. */
+export function createProgram(io: CliIo): Command {
   const program = new Command('meshctl')
     .description('Manage a meshd cluster and its services')
     .option('-H, --host <host>', `Daemon to connect to (env MESH_HOST, default ${defaultHost})`)
@@ -153,6 +156,7 @@ function createProgram(io: CliIo): Command {
     .description('Show information about the daemon and its cluster')
     .option('-f, --format <format>', 'Output format: json, or a Go template')
     .action(withSession(showInfo))
+  addCompletion(program, io.out, nameLister(program, io, runMeshctl))
   return program
 }
 

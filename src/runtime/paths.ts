@@ -22,6 +22,9 @@ export const entrySources = {
   socketRelay: 'src/containers/socket-relay/main.ts',
 } as const
 
+/** How to call meshctl, for hints. A checkout is not on the `PATH`. */
+export const meshctlCommand: string = isBundled ? 'meshctl' : 'bin/meshctl'
+
 /** The server of the built-in image `meshd/whoami`. A release has it as one file. */
 export const whoamiSource = 'src/containers/whoami/whoami.ts'
 

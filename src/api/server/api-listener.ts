@@ -4,13 +4,14 @@ import { dirname } from 'node:path'
 import type { Duplex } from 'node:stream'
 import { MeshError } from '../../../mesh/base/mesh-error.ts'
 import type { HostPort } from '../../../mesh/base/host-port.ts'
+import { notifyReady } from '../../runtime/service-manager.ts'
 import { listenOnPath } from '../../runtime/unix-socket.ts'
 
 /** Owner and group only, because access to the socket gives full control of the cluster. */
 const socketMode = 0o660
 
 /**
- * Serves the API on a unix socket until the result is disposed.
+ * Serves the API on a unix socket until the result is disposed. The service then counts as started.
  *
  * @throws MeshError `daemon/port-taken` if another process listens on `path`.
  */
@@ -21,6 +22,7 @@ export async function listenOnSocket(server: Server, path: string): Promise<Asyn
     throw new MeshError({ code: 'daemon/port-taken', address: path, purpose: 'API', reason })
   }
   await chmod(path, socketMode)
+  notifyReady()
   return { [Symbol.asyncDispose]: () => closeServer(server) }
 }
 

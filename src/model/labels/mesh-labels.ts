@@ -53,7 +53,10 @@ const prefix = 'mesh.'
 const drainLabel = 'mesh.drain'
 const deadlineLabel = 'mesh.update.deadline'
 const publishLabel = `${containerLabelPrefix}publish`
-const durationLabels: readonly string[] = [drainLabel, deadlineLabel]
+
+/** The labels that are a duration for the whole service. */
+export const durationLabels: readonly string[] = [drainLabel, deadlineLabel]
+
 const ingressPattern = /^mesh\.ingress\.([1-9]\d{0,4})\.([a-z-]+)$/
 /**
  * A number that could be a port. A longer one is not, and would be copied into every suggestion.
