@@ -1,6 +1,7 @@
 // Renders the reference of the `mesh.*` labels. Names and values come from the tables of the
 // parsers, and a label without a description here is an error.
 
+import { routeLabel } from '../edge/mesh-route.ts'
 import { scheduleLabels } from '../model/jobs/schedule.ts'
 import { containerOptions } from '../model/labels/container-options.ts'
 import { ingressOptions, udpOptions } from '../model/labels/ingress-options.ts'
@@ -11,6 +12,7 @@ const ingressPrefix = 'mesh.ingress.PORT.'
 
 /** By label; for a published port, by option. */
 const descriptions: Readonly<Record<string, string>> = {
+  'mesh.route': 'Publishes a site over HTTPS: HOST[/PREFIX]:PORT, or several separated by commas.',
   'mesh.drain': 'How long open connections may continue before a task is stopped. Default: 10s.',
   'mesh.update.deadline': 'How long a new task may take to start in an update. Default: 10m.',
 
@@ -74,6 +76,9 @@ export function labelReference(): string {
     '# Labels',
     'These are labels of a service: `--label` on the command line, and `deploy.labels` in a stack\n' +
       'file. An unknown or malformed `mesh.` label is rejected.',
+    '## Sites',
+    "The edge also reads Traefik's labels.",
+    markdownTable(['Label', 'Description'], [withDescription(routeLabel)]),
     '## Updates',
     markdownTable(['Label', 'Description'], durationLabels.map(withDescription)),
     '## Published ports',

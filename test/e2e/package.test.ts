@@ -1,0 +1,228 @@
+// The packages on a machine with a real systemd and Docker, from the install to the purge. Each test
+// starts from the state that the one before it left.
+
+import assert from 'node:assert/strict'
+import { writeFileSync } from 'node:fs'
+import { join } from 'node:path'
+import { after, before, describe, test } from 'node:test'
+import { productRoot, productVersion } from '../../src/runtime/paths.ts'
+import { eventually } from '../support/eventually.ts'
+import { architecture, buildPackages, documentedCommands } from '../support/package/documents.ts'
+import { bootMachine, machineUnavailable, type BootedMachine } from '../support/package/machine.ts'
+
+const nextVersion = productVersion.replace(/\d+$/, (patch) => String(Number(patch) + 1))
+const debOf = (version: string): string => `./meshd_${version}_${architecture}.deb`
+
+/** Uses everything that a purge has to remove, and a volume. */
+const composeFile = `
+services:
+  db:
+    image: busybox
+    command: sh -c 'echo kept >/data/file; exec nc -ll -p 7 -e cat'
+    stop_signal: SIGKILL
+    ports: ['7007:7']
+    secrets: [password]
+    volumes: ['data:/data', '/var/run/docker.sock:/var/run/docker.sock']
+volumes:
+  data:
+secrets:
+  password:
+    file: compose.yaml
+`
+
+const importBusybox = `
+mkdir -p /tmp/image/bin
+cp "$(command -v busybox)" /tmp/image/bin/
+for name in sh nc cat; do ln -s busybox /tmp/image/bin/$name; done
+tar -C /tmp/image -c . | docker import - busybox`
+
+/** Prints what meshd may add to the engine and the kernel. */
+const listHostState = `
+docker ps --all --format '{{.Names}}'
+docker network ls --format '{{.Name}}' | sort
+docker images --format '{{.Repository}}'
+docker context ls --quiet
+ip -brief link | cut -d' ' -f1
+ip rule
+ip -4 route show table all | grep -v docker0
+nft list tables | grep mesh || true
+iptables -S INPUT
+getent group meshd || true
+find /proc/[0-9]*/exe -lname '*meshd*' 2>/dev/null || true`
+
+const skip = machineUnavailable('man', 'zsh', 'fish', 'patchelf', 'curl', 'script') ?? false
+
+describe('the packages', { skip }, () => {
+  let machine: BootedMachine
+  let cleanState: string
+  const run = (script: string): Promise<string> => machine.run(script)
+  const poll = (script: string): Promise<string> => eventually(() => run(script), 120_000, 500)
+  const daemonPid = (): Promise<string> => run('systemctl show --property MainPID --value meshd')
+  const containerIds = (): Promise<string> => run('docker -c default ps --quiet | sort')
+  const build = (...flags: string[]): Promise<void> =>
+    buildPackages(machine.share, '--arch', architecture, '--no-compress', ...flags)
+  /** Runs `script` while one connection to a published port is open, and uses it afterwards. */
+  const withOpenConnection = (script: string): Promise<string> =>
+    run(`
+      exec 3<>/dev/tcp/10.0.0.1/7007
+      echo before >&3; read -r -t 60 line <&3; [ "$line" = before ]
+      { ${script}; } 3>&-
+      echo after >&3; read -r -t 60 line <&3; [ "$line" = after ]`)
+
+  before(async () => {
+    machine = await bootMachine()
+    await build()
+    writeFileSync(join(machine.share, 'compose.yaml'), composeFile)
+    await run(`[ ! -e ${productRoot}/package.json ]; ${importBusybox}`)
+    // A firewall that drops something makes meshd add its rules for DNS.
+    await run('iptables -A INPUT -p tcp --dport 9 -j DROP')
+    cleanState = await run(listHostState)
+  })
+  after(() => machine[Symbol.asyncDispose]())
+
+  test("the README's commands install meshd, create a cluster and run a stack", async () => {
+    const commands = documentedCommands('README.md', 'Install')
+    const outputs: string[] = []
+    for (const command of commands) outputs.push(await run(command))
+    const outputOf = (start: string): string =>
+      outputs[commands.findIndex((command) => command.startsWith(start))] ?? ''
+    const contextCommands = commands.filter((command) => command.startsWith('docker context'))
+    assert.equal(contextCommands.length, 2)
+    for (const command of contextCommands) assert.ok(outputOf('apt').includes(command), command)
+    assert.match(
+      outputOf('docker swarm init'),
+      /docker swarm join --token SWMTKN-\S+ 10.0.0.1:2377/,
+    )
+    assert.match(outputOf('docker node ls'), /machine1 +Ready +Active +Leader/)
+    assert.match(outputOf('curl'), /node: machine1/i)
+    assert.match(outputOf('meshctl stack ps'), /shop_db\.1 .* Running +Running/)
+    const swarmState = 'docker -c default info --format {{.Swarm.LocalNodeState}}'
+    assert.equal(await run(swarmState), 'inactive')
+  })
+
+  test('the unit is valid and enabled, and only the group meshd may use the socket', async () => {
+    assert.equal(await run('systemd-analyze verify meshd.service 2>&1'), '')
+    assert.equal(await run('systemctl is-enabled meshd'), 'enabled')
+    const asUser = (groups: string): string =>
+      `HOME=/tmp setpriv --reuid 1234 --regid 1234 ${groups} meshctl node ls`
+    assert.match(await run(asUser('--groups meshd')), /machine1/)
+    assert.match((await machine.attempt(asUser('--clear-groups'))).stderr, /permission/i)
+  })
+
+  test('the man pages render without warnings', async () => {
+    for (const [name, text] of [
+      ['meshd', '--data-dir <dir>'],
+      ['meshctl', 'meshctl service create'],
+    ] as const) {
+      const { stdout, stderr } = await machine.attempt(`MANWIDTH=100 man --warnings ${name}`)
+      assert.equal(stderr, '')
+      assert.ok(stdout.includes(text), stdout)
+    }
+  })
+
+  const completions = [
+    ['meshctl serv\tsca\twe\t', 'meshctl service scale web'],
+    [
+      'meshctl stack deploy --compose-f\tcompo\t',
+      'meshctl stack deploy --compose-file compose.yaml',
+    ],
+    ['meshd up --log-level=deb\t', 'meshd up --log-level=debug'],
+  ] as const
+
+  for (const [shell, setup] of [
+    ['bash --norc', '. /usr/share/bash-completion/bash_completion'],
+    ['zsh -f', 'bindkey -e; autoload compinit; compinit -D'],
+  ] as const) {
+    test(`${shell} completes commands, flags, values, files and services`, async () => {
+      // Ctrl-A moves to the start of the completed line, to print it instead of running it.
+      const lines = completions.map(([keys]) => `${keys}\x01echo >>/tmp/completed `)
+      writeFileSync(join(machine.share, 'keys'), [setup, ...lines, 'exit\n'].join('\n'))
+      await run(`rm -f /tmp/completed; TERM=xterm script -qc '${shell}' /dev/null <keys`)
+      assert.deepEqual(
+        (await run('cat /tmp/completed')).split('\n'),
+        completions.map(([, line]) => line),
+      )
+    })
+  }
+
+  test('fish completes commands, values, files and services', async () => {
+    const lines = ['meshctl serv', 'meshctl service ps w', 'meshctl stack up -c compo']
+    const script = [...lines, 'meshd up --log-level=deb'].map((line) => `complete -C "${line}"`)
+    const output = await run(`fish -c '${script.join('; ')}' | cut -f1`)
+    assert.deepEqual(output.split('\n'), ['service', 'web', 'compose.yaml', '--log-level=debug'])
+  })
+
+  test('a restart applies the configuration file, and keeps tasks and connections', async () => {
+    const [pid, containers] = [await daemonPid(), await containerIds()]
+    await run('echo "label: [zone=a]" >>/etc/meshd/config.yaml')
+    await withOpenConnection('systemctl restart meshd')
+    assert.notEqual(await daemonPid(), pid)
+    await poll('[ "$(docker node inspect self -f {{.Description.Engine.Labels.zone}})" = a ]')
+    assert.equal(await containerIds(), containers)
+  })
+
+  test('an upgrade keeps tasks, connections, the settings and the files in use', async () => {
+    const containers = await containerIds()
+    await build('--format', 'deb', '--version', nextVersion)
+    const output = await withOpenConnection(`dpkg -i ${debOf(nextVersion)}`)
+    assert.doesNotMatch(output, /docker context/)
+    const version = 'docker node inspect self -f {{.Description.Engine.EngineVersion}}'
+    await poll(`[ "$(${version})" = ${nextVersion} ]`)
+    await run('curl --fail 10.0.0.1:8080; grep ^label /etc/meshd/config.yaml')
+    assert.equal(await containerIds(), containers)
+    // The socket relay still runs the former version.
+    assert.equal(
+      await run(`/usr/lib/meshd/releases/${productVersion}/bin/meshd -V`),
+      productVersion,
+    )
+  })
+
+  test('a removal closes the ports, and a new install continues with the same cluster', async () => {
+    const services = await run('meshctl service ls --quiet')
+    await run('dpkg --remove meshd; [ ! -e /usr/lib/meshd ]')
+    assert.equal((await machine.attempt('curl 10.0.0.1:8080')).code, 7)
+    await run(`dpkg -i ${debOf(nextVersion)}`)
+    await poll('curl --fail --max-time 10 10.0.0.1:8080')
+    assert.equal(await poll('meshctl service ls --quiet'), services)
+  })
+
+  test('a purge leaves nothing but volumes', async () => {
+    const usedState = await run(listHostState)
+    for (const item of ['web.1', 'shop_default', 'meshd/whoami', 'mt-', 'fwmark', 'mb-+']) {
+      assert.ok(usedState.includes(item), `${item} is missing from:\n${usedState}`)
+    }
+    await run('dpkg --purge meshd')
+    assert.equal(await run(listHostState), cleanState)
+    // A character device in the overlay's upper folder marks a deleted file.
+    const files = await run(`find /srv/changes /run /dev/shm /root -iname '*mesh*' ! -type c`)
+    assert.equal(files, '')
+    assert.equal(await run('cat /var/lib/docker/volumes/shop_data/_data/file'), 'kept')
+  })
+
+  test('the npm package runs on its own Node, whichever is on the PATH', async () => {
+    // Without a registry, npm leaves out the Node package; the long test installs it from there.
+    const install = `npm install --global --prefix /tmp/npm --offline ./meshd-${productVersion}.tgz`
+    await run(install)
+    assert.match(
+      (await machine.attempt('/tmp/npm/bin/meshd -V')).stderr,
+      /cannot find its own Node/,
+    )
+    const folder = `/tmp/npm/lib/node_modules/meshd/node_modules/node-linux-${process.arch}/bin`
+    await run(
+      `mkdir -p ${folder}; tar -xf meshd-*.tar -C ${folder} --strip-components=2 --wildcards '*/libexec/*'`,
+    )
+    assert.equal(await run('/tmp/npm/bin/meshd -V'), productVersion)
+    assert.match(await run('/tmp/npm/bin/meshctl stack config -c compose.yaml'), /image: busybox/)
+  })
+
+  test('the tarball runs as a service on a machine without Node and libatomic', async () => {
+    await run('rm -f $(type -ap node) /usr/lib/*/libatomic.so*')
+    const commands = documentedCommands('docs/install.md', 'The tarball')
+    await run(commands.join('\n').replace('.tar.gz', '.tar'))
+    await run('meshctl swarm init --advertise-addr 10.0.0.1')
+    await run('meshctl service create --name web --publish 8080:80 meshd/whoami')
+    assert.match(await run('curl --fail 10.0.0.1:8080'), /node: machine1/i)
+    await run('systemctl stop meshd')
+    assert.equal((await machine.attempt('curl 10.0.0.1:8080')).code, 7)
+  })
+})
