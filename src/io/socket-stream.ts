@@ -144,6 +144,11 @@ export class DownstreamSocket extends SocketStream implements ClientStream {
     this.#rest = rest
   }
 
+  /** Queues bytes that were already read for the next `resume`. The socket must be paused. */
+  unshift(bytes: Uint8Array): void {
+    this.#rest = bytes
+  }
+
   get remoteAddress(): Address {
     return (this.#remote ??= this.#header?.source ?? this.loop.remoteAddress(this.conn))
   }

@@ -80,6 +80,15 @@ export const nativeFunctions = {
     },
     SSL_CTX_set_alpn_protos: { return: 'int32', arguments: ['pointer', 'pointer', 'uint32'] },
     SSL_CTX_set_alpn_select_cb: { return: 'void', arguments: ['pointer', 'pointer', 'pointer'] },
+    SSL_CTX_callback_ctrl: { return: 'int64', arguments: ['pointer', 'int32', 'pointer'] },
+    SSL_CTX_set_options: { return: 'uint64', arguments: ['pointer', 'uint64'] },
+    SSL_CTX_set_cipher_list: { return: 'int32', arguments: ['pointer', 'string'] },
+    SSL_CTX_set_session_id_context: {
+      return: 'int32',
+      arguments: ['pointer', 'pointer', 'uint32'],
+    },
+    SSL_CTX_check_private_key: { return: 'int32', arguments: ['pointer'] },
+    SSL_CTX_get_cert_store: { return: 'pointer', arguments: ['pointer'] },
     SSL_new: { return: 'pointer', arguments: ['pointer'] },
     SSL_free: { return: 'void', arguments: ['pointer'] },
     SSL_set_alpn_protos: { return: 'int32', arguments: ['pointer', 'pointer', 'uint32'] },
@@ -89,6 +98,10 @@ export const nativeFunctions = {
     SSL_do_handshake: { return: 'int32', arguments: ['pointer'] },
     SSL_read: { return: 'int32', arguments: ['pointer', 'pointer', 'int32'] },
     SSL_write: { return: 'int32', arguments: ['pointer', 'pointer', 'int32'] },
+    SSL_shutdown: { return: 'int32', arguments: ['pointer'] },
+    SSL_ctrl: { return: 'int64', arguments: ['pointer', 'int32', 'int64', 'pointer'] },
+    SSL_set1_host: { return: 'int32', arguments: ['pointer', 'string'] },
+    SSL_get_verify_result: { return: 'int64', arguments: ['pointer'] },
     SSL_get_error: { return: 'int32', arguments: ['pointer', 'int32'] },
     SSL_get0_alpn_selected: { return: 'void', arguments: ['pointer', 'pointer', 'pointer'] },
     SSL_get1_peer_certificate: { return: 'pointer', arguments: ['pointer'] },
@@ -100,6 +113,9 @@ export const nativeFunctions = {
     BIO_free: { return: 'int32', arguments: ['pointer'] },
     BIO_new_mem_buf: { return: 'pointer', arguments: ['pointer', 'int32'] },
     BIO_ctrl: { return: 'int64', arguments: ['pointer', 'int32', 'int64', 'pointer'] },
+    BIO_up_ref: { return: 'int32', arguments: ['pointer'] },
+    /** A `size_t`, which fits 32 bits here and then needs no BigInt. */
+    BIO_ctrl_pending: { return: 'uint32', arguments: ['pointer'] },
     BIO_read: { return: 'int32', arguments: ['pointer', 'pointer', 'int32'] },
     BIO_write: { return: 'int32', arguments: ['pointer', 'pointer', 'int32'] },
     PEM_read_bio_X509: {
@@ -112,6 +128,19 @@ export const nativeFunctions = {
     },
     i2d_X509_bio: { return: 'int32', arguments: ['pointer', 'pointer'] },
     X509_free: { return: 'void', arguments: ['pointer'] },
+    X509_STORE_add_cert: { return: 'int32', arguments: ['pointer', 'pointer'] },
+    X509_verify_cert_error_string: { return: 'pointer', arguments: ['int64'] },
+    EVP_aes_128_cbc: { return: 'pointer', arguments: [] },
+    EVP_sha256: { return: 'pointer', arguments: [] },
+    EVP_CipherInit_ex: {
+      return: 'int32',
+      arguments: ['pointer', 'pointer', 'pointer', 'pointer', 'pointer', 'int32'],
+    },
+    HMAC_Init_ex: {
+      return: 'int32',
+      arguments: ['pointer', 'pointer', 'int32', 'pointer', 'pointer'],
+    },
+    RAND_bytes: { return: 'int32', arguments: ['pointer', 'int32'] },
     EVP_PKEY_free: { return: 'void', arguments: ['pointer'] },
     ERR_get_error: { return: 'uint64', arguments: [] },
     /** An `unsigned long`, of which OpenSSL uses 32 bits. */
@@ -125,6 +154,11 @@ export const nativeFunctions = {
 export const nativeCallbacks = {
   /** For `SSL_CTX_set_cert_verify_callback`. */
   verifyCertificate: { return: 'int32', arguments: ['pointer', 'pointer'] },
+  /** For `SSL_CTX_set_tlsext_ticket_key_cb`. The `uint64` arguments are pointers. */
+  ticketKey: {
+    return: 'int32',
+    arguments: ['uint64', 'uint64', 'uint64', 'uint64', 'uint64', 'int32'],
+  },
   /** For `SSL_CTX_set_alpn_select_cb`. The `uint64` arguments are pointers. */
   selectProtocol: {
     return: 'int32',

@@ -20,9 +20,9 @@ const mappingBytes = 16
  */
 const ringWords = 10
 const cqOffsetsIndex = 6
-/** These exceed what a thread ever holds at once. */
-const maxSessions = 2 ** 14
-const maxContexts = 16
+/** A thread has at most 65,536 sockets, and the edge bounds its contexts. More would not be tracked. */
+const maxSessions = 2 ** 17
+const maxContexts = 2 ** 12
 const transferWords = 2
 /** Added to the owner id of a client socket that no loop serves yet. */
 const inTransitFlag = 2 ** 15
@@ -54,8 +54,7 @@ export class ThreadResources implements ResourceTracker {
   /** Pairs of address and length. */
   readonly #mappings: BigUint64Array
   readonly #ring: Int32Array
-  /** Addresses of live objects. Zero marks a free entry. */
-  readonly #tls: Readonly<Record<TlsObjectType, BigUint64Array>>
+  readonly #tls: Readonly<Record<TlsObjectType, AddressTable>>
   /** The last descriptor that was transferred to Node, and its inode. */
   readonly #transferred: BigUint64Array
 
@@ -66,8 +65,8 @@ export class ThreadResources implements ResourceTracker {
     this.#mappings = new BigUint64Array(memory, at, maxMappings * 2)
     this.#ring = new Int32Array(memory, at + ringOffset, ringWords)
     this.#tls = {
-      SSL: new BigUint64Array(memory, at + sessionsOffset, maxSessions),
-      SSL_CTX: new BigUint64Array(memory, at + contextsOffset, maxContexts),
+      SSL: new AddressTable(new BigUint64Array(memory, at + sessionsOffset, maxSessions)),
+      SSL_CTX: new AddressTable(new BigUint64Array(memory, at + contextsOffset, maxContexts)),
     }
     this.#transferred = new BigUint64Array(memory, at + transferOffset, transferWords)
   }
@@ -116,14 +115,14 @@ export class ThreadResources implements ResourceTracker {
   }
 
   trackTlsObject(type: TlsObjectType, address: bigint): void {
-    this.#replaceTlsObject(type, 0n, address)
+    this.#tls[type].add(address)
   }
 
   /**
    * Call before freeing. If the thread dies in between, the object leaks but is not freed twice.
    */
   untrackTlsObject(type: TlsObjectType, address: bigint): void {
-    this.#replaceTlsObject(type, address, 0n)
+    this.#tls[type].delete(address)
   }
 
   trackRing(fd: number, mappings: RingMappings, offsets: RingOffsets): Int32Array {
@@ -171,14 +170,7 @@ export class ThreadResources implements ResourceTracker {
   }
 
   #freeTlsObjects(type: TlsObjectType): void {
-    const addresses = this.#tls[type]
-    for (const address of addresses) if (address !== 0n) getOpenSsl()?.[`${type}_free`](address)
-    addresses.fill(0n)
-  }
-
-  #replaceTlsObject(type: TlsObjectType, address: bigint, replacement: bigint): void {
-    const at = this.#tls[type].indexOf(address)
-    if (at >= 0) this.#tls[type][at] = replacement
+    for (const address of this.#tls[type].takeAll()) getOpenSsl()?.[`${type}_free`](address)
   }
 
   /**
@@ -241,6 +233,38 @@ export class ThreadResources implements ResourceTracker {
       found.push(fd)
     }
     return found
+  }
+}
+
+/** A set of addresses in shared memory, where zero marks a free entry. One thread changes it. */
+class AddressTable {
+  readonly #entries: BigUint64Array
+  readonly #indexByAddress = new Map<bigint, number>()
+  readonly #freeIndexes: number[] = []
+
+  constructor(entries: BigUint64Array) {
+    this.#entries = entries
+  }
+
+  add(address: bigint): void {
+    const index = this.#freeIndexes.pop() ?? this.#indexByAddress.size
+    this.#indexByAddress.set(address, index)
+    this.#entries[index] = address
+  }
+
+  delete(address: bigint): void {
+    const index = this.#indexByAddress.get(address)
+    if (index === undefined) return
+    this.#entries[index] = 0n
+    this.#indexByAddress.delete(address)
+    this.#freeIndexes.push(index)
+  }
+
+  /** Empties the set. Any thread may call it, once the owner has exited. */
+  takeAll(): BigUint64Array {
+    const addresses = this.#entries.filter((address) => address !== 0n)
+    if (addresses.length > 0) this.#entries.fill(0n)
+    return addresses
   }
 }
 

@@ -6,14 +6,28 @@ export class CredentialStore {
   #certificates: ReadonlyMap<string, EdgeCertificate> = new Map()
   #alpnChallenges: ReadonlyMap<string, EdgeCertificate> = new Map()
   #httpChallenges: ReadonlyMap<string, string> = new Map()
+  #ticketKeys: readonly Buffer[] = []
+  readonly #waiters = new Set<() => void>()
 
   replace(credentials: EdgeCredentials | null): void {
+    const keys = credentials?.ticketKeys ?? []
+    if (keys.join() !== this.#credentials?.ticketKeys.join()) this.#ticketKeys = decodeKeys(keys)
     this.#credentials = credentials
     this.#certificates = indexByName(credentials?.certificates ?? [])
     this.#alpnChallenges = indexByName(credentials?.alpnChallenges ?? [])
     this.#httpChallenges = new Map(
       credentials?.httpChallenges.map(({ token, keyAuthorization }) => [token, keyAuthorization]),
     )
+    if (credentials === null) return
+    const waiters = [...this.#waiters]
+    this.#waiters.clear()
+    for (const waiter of waiters) waiter()
+  }
+
+  /** Calls `waiter` once, when credentials arrive. Returns a cancel function. */
+  onceReplaced(waiter: () => void): () => void {
+    this.#waiters.add(waiter)
+    return () => void this.#waiters.delete(waiter)
   }
 
   /** Null until the daemon has sent credentials. */
@@ -21,16 +35,19 @@ export class CredentialStore {
     return this.#credentials?.defaultCertificate ?? null
   }
 
-  /** In base64. The first one encrypts. */
-  get ticketKeys(): readonly string[] {
-    return this.#credentials?.ticketKeys ?? []
+  /** The first one encrypts. The array is replaced only when the keys change. */
+  get ticketKeys(): readonly Buffer[] {
+    return this.#ticketKeys
   }
 
-  /** Returns the certificate for a lower-case name. A wildcard covers one label (RFC 9525 §6.3). */
-  certificateFor(name: string): KeyPairPem | undefined {
-    const dot = name.indexOf('.')
-    const exact = this.#certificates.get(name)
-    return exact ?? (dot > 0 ? this.#certificates.get(`*${name.slice(dot)}`) : undefined)
+  /**
+   * Returns the certificate for a lower-case server name, and the name under which it matched. A
+   * wildcard covers one label (RFC 9525 §6.3).
+   */
+  certificateFor(serverName: string): { name: string; pair: KeyPairPem } | undefined {
+    const name = this.#certificates.has(serverName) ? serverName : wildcardOf(serverName)
+    const pair = this.#certificates.get(name)
+    return pair && { name, pair }
   }
 
   /** Returns the certificate that answers a pending TLS-ALPN-01 challenge (RFC 8737). */
@@ -51,3 +68,17 @@ function indexByName(certificates: readonly EdgeCertificate[]): Map<string, Edge
   }
   return index
 }
+
+/** Returns the wildcard that covers a name: `*.b.test` for `a.b.test`. Empty if there is none. */
+export function wildcardOf(name: string): string {
+  const dot = name.indexOf('.')
+  return dot > 0 ? `*${name.slice(dot)}` : ''
+}
+
+/** Both engines use this much of a key, because `node:tls` takes no more. */
+const ticketKeyBytes = 48
+
+const decodeKeys = (keys: readonly string[]): Buffer[] =>
+  keys
+    .map((key) => Buffer.from(key, 'base64').subarray(0, ticketKeyBytes))
+    .filter((key) => key.length === ticketKeyBytes)

@@ -169,7 +169,7 @@ export class OpenSslChannels implements SecureChannels {
   ): OpenSslChannel {
     assert(this.#context !== null, 'channels need an identity')
     const session = new TlsSession(this.#context, options.offered === null)
-    if (options.offered !== null) session.offerProtocol(options.offered)
+    if (options.offered !== null) session.offerProtocols([options.offered])
     const channel = new OpenSslChannel(this.#loop, session, handler, {
       onHandshake: () => {
         cancelTimeout()

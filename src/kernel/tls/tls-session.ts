@@ -1,7 +1,8 @@
 import { assert } from '../../../mesh/base/assert.ts'
 import type { OpenSsl } from './openssl-calls.ts'
-import { protocolList, takeError, type TlsContext } from './tls-context.ts'
+import { protocolList, takeError, type SslContext } from './tls-context.ts'
 
+const SSL_CTRL_SET_TLSEXT_HOSTNAME = 55
 const SSL_ERROR_WANT_READ = 2
 const SSL_ERROR_ZERO_RETURN = 6
 const maxCertificateBytes = 16 * 1024
@@ -14,6 +15,8 @@ const maxChainLength = 16
 export class TlsSession {
   /** Why the session can no longer read or write. Null while it works. */
   error: string | null = null
+  /** The peer has sent close_notify. That also sets `error`, but the session can still write. */
+  hasCloseNotify = false
   readonly #calls: OpenSsl
   readonly #isServer: boolean
   readonly #readBio: ReadBio
@@ -21,24 +24,60 @@ export class TlsSession {
   /** Null once it is freed. */
   #session: bigint | null
 
-  constructor(context: TlsContext, isServer: boolean) {
+  /**
+   * @param bios - A memory BIO never shrinks, so `shared` uses one pair for the whole thread. The
+   *   caller must then consume or discard all input, and take all ciphertext, after every call.
+   */
+  constructor(context: SslContext, isServer: boolean, bios: 'own' | 'shared' = 'own') {
     const { calls } = context
     const session = context.createSsl()
     this.#calls = calls
     this.#isServer = isServer
     this.#session = session
-    this.#readBio = new ReadBio(calls)
-    this.#writeBio = calls.BIO_new(calls.BIO_s_mem())
-    // Both are freed with the session.
+    const { read, write } = bios === 'own' ? createBios(calls) : shareBios(calls)
+    this.#readBio = read
+    this.#writeBio = write
+    // The session takes over one reference to each.
     calls.SSL_set_bio(session, this.#readBio.bio, this.#writeBio)
     if (isServer) calls.SSL_set_accept_state(session)
     else calls.SSL_set_connect_state(session)
   }
 
-  /** Makes a client offer only this ALPN protocol. Call it before the handshake. */
-  offerProtocol(protocol: string): void {
-    const list = protocolList([protocol]).subarray(1)
+  /** Makes a client offer these ALPN protocols. Call it before the handshake. */
+  offerProtocols(protocols: readonly string[]): void {
+    const list = protocolList(protocols).subarray(1)
     this.#calls.SSL_set_alpn_protos(this.#ssl(), list, list.length)
+  }
+
+  /** Sets the name or address that a verifying client requires in the server's certificate. */
+  expectServer(name: string, sendsSni: boolean): void {
+    const session = this.#ssl()
+    // An empty name would turn the check off.
+    const isSet = name !== '' && !name.includes('\0') && this.#calls.SSL_set1_host(session, name)
+    if (isSet !== 1) this.error = 'invalid server name'
+    if (!sendsSni) return
+    this.#calls.SSL_ctrl(session, SSL_CTRL_SET_TLSEXT_HOSTNAME, 0n, Buffer.from(`${name}\0`))
+  }
+
+  /** Whether some of the bytes from `feed` are unread. */
+  get hasInput(): boolean {
+    return !this.#readBio.isEmpty
+  }
+
+  /** Drops the bytes from `feed` that follow an error or a close_notify. */
+  discardInput(): void {
+    this.#readBio.clear()
+  }
+
+  /** How much `readCiphertext` can take. */
+  get pendingCiphertextBytes(): number {
+    this.#ssl()
+    return this.#calls.BIO_ctrl_pending(this.#writeBio)
+  }
+
+  /** Writes a close_notify alert. Call it at most once. The session can still read. */
+  shutdown(): void {
+    if (this.#calls.SSL_shutdown(this.#ssl()) < 0) this.#calls.ERR_clear_error()
   }
 
   /**
@@ -68,12 +107,12 @@ export class TlsSession {
   }
 
   /** Decrypts as much as is available and fits. Returns the byte count. A failure sets `error`. */
-  read(into: Uint8Array): number {
+  read(into: Uint8Array, offset = 0, maxBytes = into.length): number {
     const session = this.#sslWithoutErrors()
     let length = 0
-    while (length < into.length) {
-      const capacity = into.length - length
-      const address = this.#calls.address(into, length, capacity)
+    while (length < maxBytes) {
+      const capacity = maxBytes - length
+      const address = this.#calls.address(into, offset + length, capacity)
       const count = this.#calls.SSL_read(session, address, capacity)
       if (count <= 0) {
         this.#recordError(session, count)
@@ -139,7 +178,17 @@ export class TlsSession {
   #recordError(session: bigint, result: number): void {
     const code = this.#calls.SSL_get_error(session, result)
     if (code === SSL_ERROR_WANT_READ && this.#readBio.isEmpty) return
-    this.error ??= code === SSL_ERROR_ZERO_RETURN ? 'closed by the peer' : takeError(this.#calls)
+    if (code === SSL_ERROR_ZERO_RETURN) this.hasCloseNotify = true
+    this.error ??= this.hasCloseNotify ? 'closed by the peer' : this.#describeError(session)
+  }
+
+  #describeError(session: bigint): string {
+    const calls = this.#calls
+    const reason = takeError(calls)
+    if (reason !== 'certificate verify failed') return reason
+    return calls.readString(
+      calls.X509_verify_cert_error_string(calls.SSL_get_verify_result(session)),
+    )
   }
 
   #toDer(certificate: bigint): Uint8Array {
@@ -161,6 +210,26 @@ const retryAtEof = -1n
  */
 const bufMem = { bytes: 24, length: 0, data: 1, max: 4 } as const
 const emptyBuffer: Uint8Array = new Uint8Array(1)
+
+interface BioPair {
+  readonly read: ReadBio
+  readonly write: bigint
+}
+
+let sharedBios: BioPair | undefined
+
+const createBios = (calls: OpenSsl): BioPair => ({
+  read: new ReadBio(calls),
+  write: calls.BIO_new(calls.BIO_s_mem()),
+})
+
+/** Returns the thread's pair, with one more reference to each BIO. */
+function shareBios(calls: OpenSsl): BioPair {
+  sharedBios ??= createBios(calls)
+  calls.BIO_up_ref(sharedBios.read.bio)
+  calls.BIO_up_ref(sharedBios.write)
+  return sharedBios
+}
 
 /**
  * A read-only memory BIO that is pointed at received bytes, so that OpenSSL reads them in place.
@@ -189,6 +258,11 @@ class ReadBio {
 
   get isEmpty(): boolean {
     return this.#words[bufMem.length] === 0
+  }
+
+  clear(): void {
+    this.#words[bufMem.length] = 0
+    this.#buffer = emptyBuffer
   }
 
   setBuffer(bytes: Uint8Array, offset: number, length: number): void {

@@ -1,0 +1,146 @@
+import { isIP } from 'node:net'
+import type { Loop, Slab } from '../../io/loop.ts'
+import { headroom, slabBytes } from '../../kernel/arena.ts'
+import { TlsClientContext, TlsServerContext } from '../../kernel/tls/edge-contexts.ts'
+import { TlsSession } from '../../kernel/tls/tls-session.ts'
+import {
+  edgeTlsPolicy,
+  type TlsCodec,
+  type TlsCodecEvents,
+  type TlsCodecState,
+  type TlsProvider,
+} from './tls-codec.ts'
+
+/** Returns the `TlsProvider` of the `io_uring` engine. */
+export const openSslProvider = (loop: Loop): TlsProvider => ({
+  createAcceptor: (options) => {
+    const context = new TlsServerContext(edgeTlsPolicy, options)
+    return {
+      accept: (protocol, events) => {
+        const session = new TlsSession(context, true, 'shared')
+        return new OpenSslCodec(loop, session, events, () => context.handshake(session, protocol))
+      },
+      free: () => context.free(),
+    }
+  },
+  createInitiator: (caPem) => {
+    const context = new TlsClientContext(edgeTlsPolicy, caPem)
+    return {
+      connect: (serverName, protocols, events) => {
+        const session = new TlsSession(context, false, 'shared')
+        session.offerProtocols(protocols)
+        session.expectServer(serverName, isIP(serverName) === 0)
+        return new OpenSslCodec(loop, session, events, () => session.handshake())
+      },
+      free: () => context.free(),
+    }
+  },
+})
+
+const maxSlabPayloadBytes = slabBytes - headroom
+const maxRecordBytes = 16 * 1024
+/** Encrypted in one call. With the overhead of its four records, the result fits a slab. */
+const maxChunkBytes = maxSlabPayloadBytes - 128
+
+/**
+ * Runs a `TlsSession` on slabs. OpenSSL reads received records in place and decrypts into a slab.
+ * All sessions of a thread share their BIOs, so both are emptied before any other code runs.
+ */
+class OpenSslCodec implements TlsCodec, TlsCodecState {
+  readonly backlogBytes = 0
+  isEstablished = false
+  readonly #loop: Loop
+  readonly #session: TlsSession
+  readonly #events: TlsCodecEvents
+  readonly #handshake: () => boolean
+  #isFreed = false
+
+  constructor(loop: Loop, session: TlsSession, events: TlsCodecEvents, handshake: () => boolean) {
+    this.#loop = loop
+    this.#session = session
+    this.#events = events
+    this.#handshake = handshake
+  }
+
+  get protocol(): string | null {
+    return this.#session.protocol
+  }
+
+  get hasCloseNotify(): boolean {
+    return this.#session.hasCloseNotify
+  }
+
+  get error(): string | null {
+    return this.hasCloseNotify ? null : this.#session.error
+  }
+
+  start(): void {
+    this.#handshake()
+    this.#flush()
+    if (this.error !== null) this.#events.onProgress(this)
+  }
+
+  decrypt(slab: Slab, offset: number, length: number): void {
+    const session = this.#session
+    if (session.error !== null) return this.#loop.release(slab)
+    session.feed(this.#loop.bytesOf(slab), offset, length)
+    this.isEstablished ||= this.#handshake()
+    if (this.isEstablished && session.hasInput) this.#read(length)
+    session.discardInput()
+    // Handshake messages, or an alert.
+    this.#flush()
+    this.#loop.release(slab)
+    if (!this.#isFreed) this.#events.onProgress(this)
+  }
+
+  encrypt(slab: Slab, offset: number, length: number): void {
+    for (let at = 0; at < length && !this.#isFreed; at += maxChunkBytes) {
+      const bytes = this.#loop.bytesOf(slab)
+      this.#session.write(bytes, offset + at, Math.min(maxChunkBytes, length - at))
+      this.#flush()
+    }
+    this.#loop.release(slab)
+    if (this.error !== null) this.#loop.defer(() => this.#events.onProgress(this))
+  }
+
+  afterInput(done: () => void): void {
+    done()
+  }
+
+  afterOutput(done: () => void): void {
+    done()
+  }
+
+  closeNotify(done: () => void): void {
+    this.#session.shutdown()
+    this.#flush()
+    done()
+  }
+
+  free(): void {
+    this.#isFreed = true
+    this.#session.free()
+  }
+
+  /** Plaintext is shorter than its ciphertext, unless a record began in an earlier slab. */
+  #read(ciphertextBytes: number): void {
+    const loop = this.#loop
+    let capacity = Math.min(ciphertextBytes, maxSlabPayloadBytes)
+    for (;;) {
+      const slab = loop.allocate(capacity)
+      const length = this.#session.read(loop.bytesOf(slab), headroom, capacity)
+      if (length === 0) return loop.release(slab)
+      this.#events.onPlaintext(slab, headroom, length)
+      if (length < capacity) return
+      capacity = Math.min(ciphertextBytes + maxRecordBytes, maxSlabPayloadBytes)
+    }
+  }
+
+  #flush(): void {
+    const length = this.#session.pendingCiphertextBytes
+    if (length === 0) return
+    const slab = this.#loop.allocate(length)
+    this.#session.readCiphertext(this.#loop.bytesOf(slab), headroom, length)
+    this.#events.onCiphertext(slab, headroom, length)
+  }
+}

@@ -1,0 +1,85 @@
+import { hash } from 'node:crypto'
+import QuickLRU from 'quick-lru'
+import { errorMessage } from '../../../mesh/base/mesh-error.ts'
+import type { KeyPairPem } from '../../edge/credentials.ts'
+import type { CredentialStore } from './credential-store.ts'
+import type { TlsAcceptor, TlsProvider } from './tls-codec.ts'
+
+/** Dependencies of `TlsAcceptors`. */
+export interface TlsAcceptorsDeps {
+  readonly provider: TlsProvider
+  readonly credentials: CredentialStore
+  /** The certificate for `name` cannot be used. Its clients get the default certificate. */
+  onInvalidCertificate(name: string, reason: string): void
+}
+
+interface CachedAcceptor {
+  pair: KeyPairPem
+  readonly ticketKeys: readonly Buffer[]
+  /** Null if the certificate is invalid. */
+  readonly acceptor: TlsAcceptor | null
+}
+
+/** The cache holds up to twice as many. Each takes about 26 kB, and 0.4 ms to create. */
+const recentAcceptors = 1024
+/** No server name contains a space. */
+const defaultName = 'default certificate'
+
+/** The TLS contexts of one worker. Each is created at the first use of its certificate. */
+export class TlsAcceptors {
+  readonly #deps: TlsAcceptorsDeps
+  readonly #cache: QuickLRU<string, CachedAcceptor>
+
+  constructor(deps: TlsAcceptorsDeps, maxSize = recentAcceptors) {
+    this.#deps = deps
+    this.#cache = new QuickLRU({ maxSize, onEviction: (_, { acceptor }) => acceptor?.free() })
+  }
+
+  /** Returns the acceptor for a server name. It must be used at once. Null without credentials. */
+  forName(serverName: string): TlsAcceptor | null {
+    const { credentials } = this.#deps
+    const match = credentials.certificateFor(serverName)
+    const acceptor = match && this.#cached(match.name, match.pair)
+    const fallback = credentials.defaultCertificate
+    return acceptor ?? (fallback && this.#cached(defaultName, fallback))
+  }
+
+  /** Returns the acceptor for a pending TLS-ALPN-01 challenge. It must be used at once. */
+  forChallenge(serverName: string): TlsAcceptor | null {
+    const pair = this.#deps.credentials.alpnChallengeFor(serverName)
+    return pair === undefined ? null : this.#cached(`challenge ${serverName}`, pair)
+  }
+
+  /** Frees all contexts, and with them the private keys. Open connections continue. */
+  clear(): void {
+    for (const { acceptor } of this.#cache.values()) acceptor?.free()
+    this.#cache.clear()
+  }
+
+  #cached(name: string, pair: KeyPairPem): TlsAcceptor | null {
+    const { ticketKeys } = this.#deps.credentials
+    const known = this.#cache.get(name)
+    if (known?.ticketKeys === ticketKeys && isSamePair(known.pair, pair)) {
+      known.pair = pair
+      return known.acceptor
+    }
+    known?.acceptor?.free()
+    const acceptor = this.#create(name, pair, ticketKeys)
+    this.#cache.set(name, { pair, ticketKeys, acceptor })
+    return acceptor
+  }
+
+  #create(name: string, pair: KeyPairPem, ticketKeys: readonly Buffer[]): TlsAcceptor | null {
+    // A session is bound to the name and not to the certificate, so that it survives a renewal.
+    const sessionIdContext = hash('sha256', name).slice(0, 32)
+    try {
+      return this.#deps.provider.createAcceptor({ ...pair, sessionIdContext, ticketKeys })
+    } catch (error) {
+      this.#deps.onInvalidCertificate(name, errorMessage(error))
+      return null
+    }
+  }
+}
+
+const isSamePair = (a: KeyPairPem, b: KeyPairPem): boolean =>
+  a === b || (a.chainPem === b.chainPem && a.keyPem === b.keyPem)

@@ -1,0 +1,88 @@
+import { constants } from 'node:crypto'
+import { getCACertificates } from 'node:tls'
+import type { Slab } from '../../io/loop.ts'
+import type { TlsPolicy, TlsServerOptions } from '../../kernel/tls/edge-contexts.ts'
+
+/**
+ * The algorithms of the edge: forward secrecy and AEAD only. They are always set, because the
+ * machine's `openssl.cnf` would apply otherwise.
+ */
+export const edgeTlsPolicy: TlsPolicy = {
+  tls13Ciphers: 'TLS_AES_128_GCM_SHA256:TLS_AES_256_GCM_SHA384:TLS_CHACHA20_POLY1305_SHA256',
+  tls12Ciphers: 'ECDHE+AES128+AESGCM:ECDHE+AES256+AESGCM:ECDHE+CHACHA20',
+  groups: 'X25519MLKEM768:X25519:P-256:P-384:P-521',
+  options:
+    constants.SSL_OP_CIPHER_SERVER_PREFERENCE |
+    constants.SSL_OP_PRIORITIZE_CHACHA |
+    constants.SSL_OP_NO_RENEGOTIATION |
+    constants.SSL_OP_NO_COMPRESSION,
+}
+
+/** The cryptography of one TLS connection, without I/O. Methods take ownership of their slabs. */
+export interface TlsCodec {
+  /** Plaintext that has been accepted, and has not come out as ciphertext yet. */
+  readonly backlogBytes: number
+  /** The protocol that ALPN selected. */
+  readonly protocol: string | null
+  /** Makes a client send its ClientHello. */
+  start(): void
+  decrypt(slab: Slab, offset: number, length: number): void
+  encrypt(slab: Slab, offset: number, length: number): void
+  /** Calls `done` when all input has been decrypted, which may be at once. */
+  afterInput(done: () => void): void
+  /** Calls `done` when all output has been encrypted, which may be at once. */
+  afterOutput(done: () => void): void
+  /** Like `afterOutput`, with a close_notify alert as the last record. */
+  closeNotify(done: () => void): void
+  /** No event follows. */
+  free(): void
+}
+
+/** Receives the output of a `TlsCodec`. It owns the slabs. */
+export interface TlsCodecEvents {
+  onCiphertext(slab: Slab, offset: number, length: number): void
+  /** The receiver must only queue the slice, until `onProgress`. */
+  onPlaintext(slab: Slab, offset: number, length: number): void
+  /** The state has changed, and the codec may be called again. */
+  onProgress(state: TlsCodecState): void
+}
+
+/** What a codec has seen so far. */
+export interface TlsCodecState {
+  readonly isEstablished: boolean
+  readonly hasCloseNotify: boolean
+  /** Why the connection is broken, or null. */
+  readonly error: string | null
+}
+
+/** Creates the codec of one connection. */
+export type TlsCodecFactory = (events: TlsCodecEvents) => TlsCodec
+
+/** Accepts connections with one certificate. */
+export interface TlsAcceptor {
+  /** @param protocol - What ALPN selects. The client must have offered it. */
+  accept(protocol: string | null, events: TlsCodecEvents): TlsCodec
+  /** Open connections are not affected. */
+  free(): void
+}
+
+/** Opens connections with one set of trusted certificates. */
+export interface TlsInitiator {
+  /** @param serverName - Sent as SNI unless it is an address. The certificate must match it. */
+  connect(serverName: string, protocols: readonly string[], events: TlsCodecEvents): TlsCodec
+  /** Open connections are not affected. */
+  free(): void
+}
+
+/** The TLS implementation of an I/O engine, for the edge. */
+export interface TlsProvider {
+  /** @throws Error if the certificate or the key is invalid, or if they do not match. */
+  createAcceptor(options: TlsServerOptions): TlsAcceptor
+  /** @param caPem - The trusted certificates. If null, the server is not verified. */
+  createInitiator(caPem: string | null): TlsInitiator
+}
+
+let defaultCaPem: string | undefined
+
+/** Returns the public root certificates that Node trusts. */
+export const publicCaPem = (): string => (defaultCaPem ??= getCACertificates().join('\n'))

@@ -1,0 +1,252 @@
+import type { ByteStream, ClientStream, StreamHandler } from '../../io/byte-stream.ts'
+import type { Address, CloseCause, Loop, Slab } from '../../io/loop.ts'
+import { SliceQueue } from '../../io/slice-queue.ts'
+import type { TlsCodec, TlsCodecEvents, TlsCodecFactory, TlsCodecState } from './tls-codec.ts'
+
+/** Receives the result of a handshake. One method is called, unless the stream is reset first. */
+export interface HandshakeObserver {
+  /** The stream is paused, and needs a handler now. */
+  onEstablished(): void
+  /** The transport has been closed. */
+  onHandshakeFailed(reason: string): void
+}
+
+/** `send` returns false while the codec holds this much plaintext. */
+const maxBacklogBytes = 128 * 1024
+
+/**
+ * TLS as a layer above another stream. A half-close is a close_notify alert followed by FIN. From the
+ * peer either of the two counts as a half-close, because many clients omit the alert.
+ *
+ * `resume` delivers the data that is already decrypted before it returns.
+ */
+export class TlsStream<Transport extends ByteStream = ByteStream>
+  implements ByteStream, StreamHandler, TlsCodecEvents
+{
+  protected readonly transport: Transport
+  readonly #loop: Loop
+  readonly #codec: TlsCodec
+  readonly #plaintext = new SliceQueue()
+  /** Null once the handshake has ended. */
+  #observer: HandshakeObserver | null = null
+  #handler: StreamHandler | null = null
+  #isPaused = true
+  #isDelivering = false
+  #isTransportBlocked = false
+  #isDrainAwaited = false
+  #input: 'open' | 'ended' | 'end-delivered' = 'open'
+  #output: 'open' | 'closing' | 'closed' = 'open'
+  /** Reported after the queued plaintext. */
+  #closeCause: CloseCause | null = null
+  /** The handler gets no more events. The codec may still be flushing. */
+  #isDetached = false
+
+  constructor(transport: Transport, loop: Loop, createCodec: TlsCodecFactory) {
+    this.transport = transport
+    this.#loop = loop
+    this.#codec = createCodec(this)
+  }
+
+  /** Runs the handshake. The observer may be called before this returns. */
+  handshake(observer: HandshakeObserver): void {
+    this.#observer = observer
+    this.transport.setHandler(this)
+    this.#codec.start()
+    if (!this.#isDetached) this.transport.resume()
+  }
+
+  get alpnProtocol(): string | null {
+    return this.#codec.protocol
+  }
+
+  get ackedBytes(): number {
+    return this.transport.ackedBytes
+  }
+
+  setHandler(handler: StreamHandler): void {
+    this.#handler = handler
+  }
+
+  send(slab: Slab, offset: number, length: number): boolean {
+    if (this.#isDetached || this.#output !== 'open' || length === 0) this.#loop.release(slab)
+    else this.#codec.encrypt(slab, offset, length)
+    if (this.#canSend) return true
+    this.#isDrainAwaited = true
+    return false
+  }
+
+  pause(): void {
+    this.#isPaused = true
+    if (!this.#isDetached) this.transport.pause()
+  }
+
+  resume(): void {
+    this.#isPaused = false
+    // An end or a close is never reported from within a call of the handler.
+    if (this.#input === 'ended' || this.#closeCause !== null)
+      this.#loop.defer(() => this.#deliver())
+    else this.#deliver()
+    if (!this.#isPaused && !this.#isDetached) this.transport.resume()
+  }
+
+  shutdown(): void {
+    if (this.#isDetached || this.#output !== 'open') return
+    this.#output = 'closing'
+    this.#codec.closeNotify(() => {
+      this.#output = 'closed'
+      this.transport.shutdown()
+    })
+  }
+
+  reset(): void {
+    if (!this.#detach()) return
+    this.#codec.free()
+    this.transport.reset()
+  }
+
+  resetAfterFlush(): void {
+    this.endAfterFlush(() => this.transport.resetAfterFlush())
+  }
+
+  // Called by the transport.
+
+  onReceive(_transport: ByteStream, slab: Slab, offset: number, length: number): void {
+    if (this.#isDetached) this.#loop.release(slab)
+    else this.#codec.decrypt(slab, offset, length)
+  }
+
+  onEnd(): void {
+    this.#codec.afterInput(() => {
+      if (this.#observer !== null) return this.#failHandshake('closed by the peer')
+      if (this.#input === 'open') this.#input = 'ended'
+      this.#deliver()
+    })
+  }
+
+  onDrained(): void {
+    this.#isTransportBlocked = false
+    this.#reportDrained()
+  }
+
+  onClosed(_transport: ByteStream, cause: CloseCause): void {
+    this.#codec.afterInput(() => {
+      if (this.#observer !== null) return this.#failHandshake('closed by the peer')
+      this.#closeCause ??= cause
+      this.#deliver()
+    })
+  }
+
+  // Called by the codec.
+
+  onCiphertext(slab: Slab, offset: number, length: number): void {
+    if (this.#output === 'closed') this.#loop.release(slab)
+    else if (!this.transport.send(slab, offset, length)) this.#isTransportBlocked = true
+  }
+
+  onPlaintext(slab: Slab, offset: number, length: number): void {
+    if (this.#isDetached) this.#loop.release(slab)
+    else this.#plaintext.push(slab, offset, length)
+  }
+
+  onProgress({ isEstablished, hasCloseNotify, error }: TlsCodecState): void {
+    if (this.#isDetached) return
+    const observer = this.#observer
+    if (observer !== null) {
+      if (error !== null) return this.#failHandshake(error)
+      if (!isEstablished)
+        return hasCloseNotify ? this.#failHandshake('closed by the peer') : undefined
+      this.#observer = null
+      this.transport.pause()
+      if (hasCloseNotify) this.#input = 'ended'
+      return observer.onEstablished()
+    }
+    if (hasCloseNotify && this.#input === 'open') this.#input = 'ended'
+    if (error !== null && this.#closeCause === null) {
+      this.#closeCause = 'reset'
+      this.transport.resetAfterFlush()
+    }
+    this.#deliver()
+    this.#reportDrained()
+  }
+
+  /** Detaches the handler, and calls `end` once the transport has all ciphertext. */
+  protected endAfterFlush(end: () => void): void {
+    if (!this.#detach()) return
+    this.#codec.afterOutput(() => {
+      this.#codec.free()
+      end()
+    })
+  }
+
+  get #canSend(): boolean {
+    return !this.#isTransportBlocked && this.#codec.backlogBytes < maxBacklogBytes
+  }
+
+  #reportDrained(): void {
+    if (!this.#isDrainAwaited || !this.#canSend || this.#isDetached) return
+    this.#isDrainAwaited = false
+    this.#handler?.onDrained(this)
+  }
+
+  /** As on a socket, the data before a reset is delivered even to a paused handler. */
+  get #mayDeliver(): boolean {
+    if (this.#isDetached) return false
+    return !this.#isPaused || (this.#closeCause !== null && this.#closeCause !== 'ended')
+  }
+
+  #deliver(): void {
+    const handler = this.#handler
+    const queue = this.#plaintext
+    if (handler === null || this.#isDelivering) return
+    this.#isDelivering = true
+    while (!queue.isEmpty && this.#mayDeliver) {
+      const offset = queue.offset(0)
+      const length = queue.length(0)
+      handler.onReceive(this, queue.shift(), offset, length)
+    }
+    this.#isDelivering = false
+    if (!queue.isEmpty || this.#isDetached) return
+    if (this.#input === 'ended' && this.#mayDeliver) {
+      this.#input = 'end-delivered'
+      handler.onEnd(this)
+    }
+    const cause = this.#closeCause
+    if (cause === null || this.#input === 'ended' || !this.#detach()) return
+    this.#codec.free()
+    handler.onClosed(this, cause)
+  }
+
+  #failHandshake(reason: string): void {
+    const observer = this.#observer
+    // The flush lets the peer read the alert.
+    this.resetAfterFlush()
+    observer?.onHandshakeFailed(reason)
+  }
+
+  /** Returns false if the handler was already detached. */
+  #detach(): boolean {
+    if (this.#isDetached) return false
+    this.#isDetached = true
+    this.#observer = null
+    this.#plaintext.releaseAll(this.#loop)
+    return true
+  }
+}
+
+/** A client's connection on which the edge terminates TLS. */
+export class DownstreamTlsStream extends TlsStream<ClientStream> implements ClientStream {
+  readonly scheme = 'https'
+
+  get remoteAddress(): Address {
+    return this.transport.remoteAddress
+  }
+
+  get localAddress(): Address {
+    return this.transport.localAddress
+  }
+
+  close(): void {
+    this.shutdown()
+    this.endAfterFlush(() => this.transport.close())
+  }
+}
