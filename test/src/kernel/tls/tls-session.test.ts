@@ -137,12 +137,9 @@ test('ignores an unrelated error in the OpenSSL error queue', { skip }, async ()
 
 test('rejects a malformed key and the key of another certificate', { skip }, async () => {
   const [member, other] = [await cluster.member(), await cluster.member()]
-  assert.throws(
-    () => contextOf({ ...member, tlsKeyPem: 'no key' }),
-    /cannot use this node's TLS key/,
-  )
+  assert.throws(() => contextOf({ ...member, tlsKeyPem: 'no key' }), /cannot use the TLS key/)
   assert.throws(
     () => contextOf({ ...member, tlsKeyPem: other.tlsKeyPem }),
-    /cannot use this node's TLS key/,
+    /cannot use the TLS key/,
   )
 })

@@ -1,0 +1,112 @@
+// Decides what an entry point does with a connection, in Traefik's order of precedence.
+import { RE2JS } from 're2js'
+import { isInRanges, parseIpRange } from '../../../mesh/base/ip-address.ts'
+import type { EdgeRoutes, Matcher, TcpRoute } from '../../edge/route-model.ts'
+import { wildcardOf } from '../tls/credential-store.ts'
+import type { ClientHello } from './client-hello.ts'
+
+/** What a TCP rule can see. Without TLS, the name is empty and there are no protocols. */
+export interface ConnectionFacts extends ClientHello {
+  readonly clientHost: string
+}
+
+/** A TCP route, ready to match. */
+export interface CompiledTcpRoute {
+  readonly route: TcpRoute
+  readonly matches: (facts: ConnectionFacts) => boolean
+  /** Whether the client passes the route's allow lists. */
+  readonly admits: (clientHost: string) => boolean
+}
+
+/** The TCP routes of one entry point, and the names for which it has HTTPS routes. */
+export class ConnectionRoutes {
+  readonly #plain: CompiledTcpRoute[] = []
+  readonly #named: CompiledTcpRoute[] = []
+  /** TLS routes whose rule is only HostSNI(`*`). */
+  readonly #catchAll: CompiledTcpRoute[] = []
+  /** It holds `*` if an HTTPS route names no host. */
+  readonly #httpsNames = new Set<string>()
+
+  constructor(edge: EdgeRoutes | undefined, entryPoint: string) {
+    for (const route of edge?.tcp ?? []) {
+      if (route.entryPoints.includes(entryPoint)) this.#listOf(route).push(compileRoute(route))
+    }
+    for (const { isTls, entryPoints, matcher } of edge?.http ?? []) {
+      if (!isTls || !entryPoints.includes(entryPoint)) continue
+      const names = hostNamesOf(matcher)
+      for (const name of names.length === 0 ? ['*'] : names) this.#httpsNames.add(name)
+    }
+  }
+
+  /** Whether any route needs a ClientHello. If none does, a plain route takes a client at once. */
+  get hasTlsRoutes(): boolean {
+    return this.#named.length + this.#catchAll.length + this.#httpsNames.size > 0
+  }
+
+  /** Returns the route of a connection without TLS, or undefined if it goes to the HTTP routes. */
+  matchPlain(clientHost: string): CompiledTcpRoute | undefined {
+    return this.#plain.find(({ matches }) => matches({ clientHost, serverName: '', protocols: [] }))
+  }
+
+  /**
+   * Returns the route of a TLS connection, or undefined if it goes to the HTTPS routes. At any
+   * priority, the order is: an HTTPS route for the name, a TCP route for the name, an HTTPS route
+   * for all names, and a TCP route for all names.
+   */
+  matchTls(facts: ConnectionFacts): CompiledTcpRoute | undefined {
+    const names = this.#httpsNames
+    if (facts.serverName !== '*' && names.has(facts.serverName)) return undefined
+    const named = this.#named.find(({ matches }) => matches(facts))
+    if (named !== undefined) return named
+    return names.has('*') || names.has(wildcardOf(facts.serverName)) ? undefined : this.#catchAll[0]
+  }
+
+  #listOf({ tls, matcher }: TcpRoute): CompiledTcpRoute[] {
+    if (tls === 'none') return this.#plain
+    return matcher.kind === 'host' && matcher.name === '*' ? this.#catchAll : this.#named
+  }
+}
+
+function hostNamesOf(matcher: Matcher): string[] {
+  if (matcher.kind === 'host') return [matcher.name]
+  return 'operands' in matcher ? matcher.operands.flatMap(hostNamesOf) : []
+}
+
+function compileRoute(route: TcpRoute): CompiledTcpRoute {
+  const allowLists = route.allowLists.map(parseRanges)
+  return {
+    route,
+    matches: compileMatcher(route.matcher),
+    admits: (host) => allowLists.every((ranges) => isInRanges(host, ranges)),
+  }
+}
+
+const parseRanges = (ranges: readonly string[]) =>
+  ranges.map(parseIpRange).filter((range) => range !== null)
+
+/** Matchers for HTTP requests never match a connection. */
+function compileMatcher(matcher: Matcher): CompiledTcpRoute['matches'] {
+  if ('operands' in matcher) {
+    const operands = matcher.operands.map(compileMatcher)
+    if (matcher.kind === 'and') return (facts) => operands.every((matches) => matches(facts))
+    return (facts) => operands.some((matches) => matches(facts))
+  }
+  if (matcher.kind === 'not') {
+    const matches = compileMatcher(matcher.operand)
+    return (facts) => !matches(facts)
+  }
+  if (matcher.kind === 'host') {
+    const { name } = matcher
+    return ({ serverName }) =>
+      name === '*' || name === serverName || name === wildcardOf(serverName)
+  }
+  if (matcher.kind === 'host-regexp') {
+    const pattern = RE2JS.compile(matcher.pattern)
+    return ({ serverName }) => pattern.matcher(serverName).find()
+  }
+  if (matcher.kind === 'client-ip') {
+    const ranges = parseRanges([matcher.range])
+    return ({ clientHost }) => isInRanges(clientHost, ranges)
+  }
+  return ({ protocols }) => matcher.kind === 'alpn' && protocols.includes(matcher.protocol)
+}

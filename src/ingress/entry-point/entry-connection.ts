@@ -1,0 +1,260 @@
+import type { ConcurrencyLimiter } from '../../../mesh/base/admission-limits.ts'
+import type { Clock } from '../../../mesh/base/clock.ts'
+import { copyBytes } from '../../io/byte-buffer.ts'
+import type { ClientStream, StreamHandler } from '../../io/byte-stream.ts'
+import type { Loop, Slab } from '../../io/loop.ts'
+import type { DownstreamSocket } from '../../io/socket-stream.ts'
+import type { CredentialStore } from '../tls/credential-store.ts'
+import type { TlsAcceptors } from '../tls/tls-acceptors.ts'
+import type { TlsAcceptor } from '../tls/tls-codec.ts'
+import { DownstreamTlsStream } from '../tls/tls-stream.ts'
+import { handshakeRecordType, parseClientHello, type ClientHello } from './client-hello.ts'
+import type { CompiledTcpRoute, ConnectionRoutes } from './connection-routes.ts'
+
+/** What the connections of all entry points of a worker share. */
+export interface EntryConnectionDeps {
+  readonly loop: Loop
+  readonly clock: Clock
+  readonly credentials: CredentialStore
+  readonly acceptors: TlsAcceptors
+  /** Counts a connection from the first byte of its ClientHello to the end of its handshake. */
+  readonly handshakes: ConcurrencyLimiter
+}
+
+/** Receives the outcome of an `EntryConnection`. Exactly one method is called. */
+export interface EntryConnectionHandler {
+  /** The stream is paused, and still holds all that the client has sent. */
+  onHttp(stream: ClientStream, isHttp2: boolean): void
+  /** Like `onHttp`, for a TCP route. */
+  onTcp(stream: ClientStream, upstreamKey: string): void
+  /** @param hasFailed - False if the client sent nothing, or only validated a challenge. */
+  onClosed(hasFailed: boolean): void
+}
+
+/** The limits on TLS handshakes in progress, in each worker. One holds about 60 kB. */
+export const edgeHandshakeLimits = { total: 4096, perAddress: 2048 }
+/**
+ * On a port with both plain and TLS routes, a client that is silent for this long takes the plain
+ * route, because in protocols such as SMTP and MySQL the server speaks first.
+ */
+export const serverFirstDelayMs = 1000
+
+const acmeProtocol = 'acme-tls/1'
+const httpProtocols = ['h2', 'http/1.1']
+/** No HTTP/1.1 request starts like the HTTP/2 preface (RFC 9113 §3.4). */
+const prefaceStart = Buffer.from('PRI ')
+/** Fatal alerts (RFC 8446 §6), which need no session. */
+const alertOf = (description: number): Uint8Array => Uint8Array.of(21, 3, 3, 0, 2, 2, description)
+const alerts = { decodeError: 50, internalError: 80, unrecognizedName: 112, noProtocol: 120 }
+const noBytes = new Uint8Array(0)
+
+/**
+ * A connection of an entry point until its route is known. It reads the first bytes, and for TLS
+ * the ClientHello. It then passes the connection on as it is, or after a handshake.
+ */
+export class EntryConnection implements StreamHandler {
+  readonly #socket: DownstreamSocket
+  readonly #routes: ConnectionRoutes
+  readonly #deps: EntryConnectionDeps
+  readonly #handler: EntryConnectionHandler
+  /** The socket, or the TLS stream above it. */
+  #stream: ClientStream
+  #buffer = noBytes
+  #length = 0
+  #neededBytes = 1
+  #isFinished = false
+  /** They cancel timers and waits, and free the handshake's slot. */
+  readonly #cleanups: (() => void)[] = []
+  #cancelSilence: (() => void) | null = null
+  #isCounted = false
+
+  constructor(
+    socket: DownstreamSocket,
+    routes: ConnectionRoutes,
+    deps: EntryConnectionDeps,
+    handler: EntryConnectionHandler,
+  ) {
+    this.#socket = socket
+    this.#stream = socket
+    this.#routes = routes
+    this.#deps = deps
+    this.#handler = handler
+  }
+
+  /** @param timeoutMs - One deadline for the first bytes, the ClientHello and the handshake. */
+  start(timeoutMs: number): void {
+    const { clock } = this.#deps
+    const plain = this.#routes.matchPlain(this.#clientHost)
+    if (plain !== undefined && !this.#routes.hasTlsRoutes) return this.#relay(plain)
+    if (plain !== undefined) {
+      this.#cancelSilence = clock.after(serverFirstDelayMs, () => this.#relay(plain))
+      this.#cleanups.push(this.#cancelSilence)
+    }
+    this.#cleanups.push(clock.after(timeoutMs, () => this.reset()))
+    this.#socket.setHandler(this)
+    this.#socket.resume()
+  }
+
+  reset(): void {
+    if (!this.#finish()) return
+    this.#stream.reset()
+    this.#handler.onClosed(this.#length > 0)
+  }
+
+  onReceive(_stream: unknown, slab: Slab, offset: number, length: number): void {
+    const { loop } = this.#deps
+    this.#append(loop.bytesOf(slab), offset, length)
+    loop.release(slab)
+    this.#cancelSilence?.()
+    if (this.#isFinished || this.#length < this.#neededBytes) return
+    if (this.#buffer[0] === handshakeRecordType) this.#readClientHello()
+    else this.#routeCleartext()
+  }
+
+  onEnd(): void {
+    if (!this.#finish()) return
+    this.#socket.close()
+    this.#handler.onClosed(this.#length > 0)
+  }
+
+  onDrained(): void {}
+
+  onClosed(): void {
+    if (this.#finish()) this.#handler.onClosed(this.#length > 0)
+  }
+
+  get #clientHost(): string {
+    return this.#socket.remoteAddress.host
+  }
+
+  #append(bytes: Uint8Array, offset: number, length: number): void {
+    if (this.#length + length > this.#buffer.length) {
+      const { buffer, byteOffset, byteLength } = Buffer.allocUnsafe(2 * this.#length + length)
+      const grown = new Uint8Array(buffer, byteOffset, byteLength)
+      copyBytes(this.#buffer, 0, this.#length, grown, 0)
+      this.#buffer = grown
+    }
+    copyBytes(bytes, offset, offset + length, this.#buffer, this.#length)
+    this.#length += length
+  }
+
+  #routeCleartext(): void {
+    const plain = this.#routes.matchPlain(this.#clientHost)
+    if (plain !== undefined) return this.#relay(plain)
+    const compared = Math.min(this.#length, prefaceStart.length)
+    const isHttp2 = prefaceStart.compare(this.#buffer, 0, compared, 0, compared) === 0
+    if (isHttp2 && compared < prefaceStart.length) return
+    this.#finish()
+    this.#handler.onHttp(this.#rewind(), isHttp2)
+  }
+
+  #readClientHello(): void {
+    if (!this.#isCounted && !this.#countHandshake()) return this.reset()
+    const result = parseClientHello(this.#buffer.subarray(0, this.#length))
+    if (result.kind === 'incomplete') this.#neededBytes = result.neededBytes
+    else if (result.kind === 'invalid') this.#refuse(alerts.decodeError)
+    else this.#routeTls(result)
+  }
+
+  #countHandshake(): boolean {
+    const leave = this.#deps.handshakes.enter(this.#clientHost, () => {
+      this.reset()
+      return true
+    })
+    if (leave !== null) this.#cleanups.push(leave)
+    this.#isCounted = true
+    return leave !== null
+  }
+
+  #routeTls(hello: ClientHello): void {
+    const { serverName, protocols } = hello
+    const { acceptors, credentials } = this.#deps
+    const isChallenge = protocols.length === 1 && protocols[0] === acmeProtocol
+    const challenge = isChallenge ? acceptors.forChallenge(serverName) : null
+    if (challenge !== null) return this.#answerChallenge(challenge)
+    const tcp = this.#routes.matchTls({ serverName, protocols, clientHost: this.#clientHost })
+    // A task behind a passthrough route may order its own certificates.
+    if (tcp?.route.tls === 'passthrough') return this.#relay(tcp)
+    if (credentials.defaultCertificate === null) return this.#awaitCredentials(hello)
+    if (isChallenge) return this.#refuse(alerts.unrecognizedName)
+    if (tcp?.admits(this.#clientHost) === false) return this.reset()
+    const acceptor = acceptors.forName(serverName)
+    if (acceptor === null) this.#refuse(alerts.internalError)
+    else if (tcp === undefined) this.#terminateHttps(acceptor, protocols)
+    else this.#terminateTcp(acceptor, protocols, tcp)
+  }
+
+  /** A new ingress may get its routes before its credentials. */
+  #awaitCredentials(hello: ClientHello): void {
+    this.#socket.pause()
+    this.#neededBytes = Number.POSITIVE_INFINITY
+    this.#cleanups.push(this.#deps.credentials.onceReplaced(() => this.#routeTls(hello)))
+  }
+
+  #answerChallenge(acceptor: TlsAcceptor): void {
+    this.#terminate(acceptor, acmeProtocol, (stream) => {
+      stream.close()
+      this.#handler.onClosed(false)
+    })
+  }
+
+  #terminateHttps(acceptor: TlsAcceptor, offered: readonly string[]): void {
+    const protocol = [...httpProtocols, 'http/1.0'].find((each) => offered.includes(each)) ?? null
+    // RFC 7301 §3.2. It keeps a client of another protocol from being redirected to HTTP.
+    if (protocol === null && offered.length > 0) return this.#refuse(alerts.noProtocol)
+    this.#terminate(acceptor, protocol, (stream) => this.#handler.onHttp(stream, protocol === 'h2'))
+  }
+
+  /** Traefik selects an HTTP protocol here too. Any other is accepted, as the task's is unknown. */
+  #terminateTcp(acceptor: TlsAcceptor, offered: readonly string[], tcp: CompiledTcpRoute): void {
+    const protocol = httpProtocols.find((each) => offered.includes(each)) ?? offered[0] ?? null
+    this.#terminate(acceptor, protocol, (stream) => this.#handler.onTcp(stream, tcp.route.upstream))
+  }
+
+  #terminate(
+    acceptor: TlsAcceptor,
+    protocol: string | null,
+    onEstablished: (stream: ClientStream) => void,
+  ): void {
+    const stream = new DownstreamTlsStream(this.#rewind(), this.#deps.loop, (events) =>
+      acceptor.accept(protocol, events),
+    )
+    this.#stream = stream
+    stream.handshake({
+      onEstablished: () => {
+        this.#finish()
+        onEstablished(stream)
+      },
+      onHandshakeFailed: () => this.onClosed(),
+    })
+  }
+
+  #relay({ route, admits }: CompiledTcpRoute): void {
+    this.#finish()
+    if (admits(this.#clientHost)) return this.#handler.onTcp(this.#rewind(), route.upstream)
+    this.#socket.reset()
+    this.#handler.onClosed(true)
+  }
+
+  #refuse(description: number): void {
+    const alert = alertOf(description)
+    this.#socket.send(this.#deps.loop.wrap(alert), 0, alert.length)
+    this.onEnd()
+  }
+
+  /** Pauses the socket, and puts back what has been read. */
+  #rewind(): DownstreamSocket {
+    this.#socket.pause()
+    if (this.#length > 0) this.#socket.unshift(this.#buffer.subarray(0, this.#length))
+    this.#buffer = noBytes
+    return this.#socket
+  }
+
+  /** Returns false if it had already finished. */
+  #finish(): boolean {
+    if (this.#isFinished) return false
+    this.#isFinished = true
+    for (const cleanUp of this.#cleanups.splice(0)) cleanUp()
+    return true
+  }
+}
