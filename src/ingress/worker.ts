@@ -15,7 +15,9 @@ import { ConnectionLimiter } from './listener/connection-limiter.ts'
 import { IngressWorker } from './process/ingress-worker.ts'
 import type { FromThread, ToThread, WorkerData } from './process/worker-message.ts'
 import { NodeTlsChannels } from './tls/node-tls-channels.ts'
+import { nodeTlsProvider } from './tls/node-tls-codec.ts'
 import { OpenSslChannels } from './tls/openssl-channels.ts'
+import { openSslProvider } from './tls/openssl-codec.ts'
 import { NetDatagrams } from './udp/net-datagrams.ts'
 
 const port = parentPort
@@ -39,6 +41,7 @@ const worker = new IngressWorker(options, {
   // io_uring implies `node:ffi`, and with it OpenSSL.
   channels:
     engine === 'node' ? new NodeTlsChannels(systemClock) : new OpenSslChannels(loop, systemClock),
+  tls: engine === 'node' ? nodeTlsProvider(loop) : openSslProvider(loop),
   clock: systemClock,
   random: systemRandom,
   limiter: new ConnectionLimiter(shared.limiterMemories, index, shared.limiterSeed),

@@ -12,6 +12,8 @@ export interface ByteStream {
   send(slab: Slab, offset: number, length: number): boolean
   /** Moves a bulk transfer to `other` into the kernel, if both are sockets. See `Loop.splice`. */
   spliceTo?(other: ByteStream, onSpliced: () => void): void
+  /** On a TLS stream, the protocol that ALPN selected. */
+  readonly alpnProtocol?: string | null
   /** Grows as the peer accepts sent bytes. See `Loop.ackedBytes`. */
   readonly ackedBytes: number
   pause(): void

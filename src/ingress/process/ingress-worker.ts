@@ -1,3 +1,4 @@
+import { ConcurrencyLimiter, type AdmissionLimits } from '../../../mesh/base/admission-limits.ts'
 import { InvariantError, unreachable } from '../../../mesh/base/assert.ts'
 import type { Clock } from '../../../mesh/base/clock.ts'
 import { errorMessage } from '../../../mesh/base/mesh-error.ts'
@@ -10,6 +11,7 @@ import { applyRouteDelta } from '../../routing/route-delta.ts'
 import type { RouteTable } from '../../routing/route-table.ts'
 import { listenerKey } from '../../wire/ingress-counts.ts'
 import type { TunnelIdentity } from '../../wire/ingress-message.ts'
+import { edgeHandshakeLimits } from '../entry-point/entry-connection.ts'
 import { AccessLog } from '../http/access-log.ts'
 import { HttpConnectionManager } from '../http/http-connection-manager.ts'
 import type { GatewayError } from '../http/http-context.ts'
@@ -26,6 +28,8 @@ import { PeerStatsMap, TrafficStatsMap } from '../stats/traffic-stats.ts'
 import { TcpListener } from '../tcp/tcp-listener.ts'
 import { CredentialStore } from '../tls/credential-store.ts'
 import { packetProtocol, type SecureChannels } from '../tls/secure-channel.ts'
+import { TlsAcceptors } from '../tls/tls-acceptors.ts'
+import type { TlsProvider } from '../tls/tls-codec.ts'
 import { WindowPool } from '../tunnel/flow-control.ts'
 import { TunnelPool } from '../tunnel/tunnel-pool.ts'
 import { TunnelServer } from '../tunnel/tunnel-server.ts'
@@ -35,6 +39,7 @@ import { ClusterDialer, type Dialer } from '../upstream/dialer.ts'
 import { ActiveConnections, LoadBalancer } from '../upstream/load-balancer.ts'
 import { LocalDialer } from '../upstream/local-dialer.ts'
 import { RouteIndex } from '../upstream/route-index.ts'
+import { TlsDialer } from '../upstream/tls-dialer.ts'
 import { DrainTracker } from './drain-tracker.ts'
 import type { FromWorker, IngressWorkerOptions, ToWorker } from './worker-message.ts'
 
@@ -43,6 +48,10 @@ export interface IngressWorkerDeps {
   readonly loop: Loop
   readonly datagrams: DatagramLoop
   readonly channels: SecureChannels
+  /** TLS for the edge. */
+  readonly tls: TlsProvider
+  /** Default: `edgeHandshakeLimits`. */
+  readonly handshakeLimits?: AdmissionLimits | undefined
   readonly clock: Clock
   readonly random: Random
   readonly limiter: ConnectionLimiter
@@ -66,6 +75,8 @@ export class IngressWorker {
   readonly #listenerStats = new TrafficStatsMap()
   readonly #taskStats = new TrafficStatsMap()
   readonly #peerStats = new PeerStatsMap()
+  readonly #acceptors: TlsAcceptors
+  readonly #dialer: TlsDialer
   readonly #listeners: ListenerManager
   readonly #http: HttpConnectionManager
   readonly #tunnelServer: TunnelServer
@@ -121,13 +132,9 @@ export class IngressWorker {
       onPeerConnected: (peer) => this.#tunnelPool.notifyInbound(peer),
     })
     this.#overlay = this.#createOverlay()
-    const dialer = new ClusterDialer({
-      loop,
-      clock,
-      routes,
-      localDialer,
-      tunnels: this.#tunnelPool,
-    })
+    this.#acceptors = this.#createAcceptors()
+    const dialer = this.#createDialer(localDialer)
+    this.#dialer = dialer
     this.#accessLog = new AccessLog(clock, (batch) => send({ kind: 'access', batch }))
     this.#http = new HttpConnectionManager({
       loop,
@@ -160,6 +167,7 @@ export class IngressWorker {
       case 'networks':
         return this.#overlay.setNetworks(message.table)
       case 'edge-credentials':
+        if (message.credentials === null) this.#acceptors.clear()
         return this.#credentials.replace(message.credentials)
       case 'ports':
         return this.#applyBindChange(message)
@@ -195,12 +203,38 @@ export class IngressWorker {
     this.#drains.stop()
     this.#http.stop()
     this.#listeners.stop()
+    this.#acceptors.clear()
+    this.#dialer.stop()
     this.#tunnelPool.stop()
     this.#overlay.stop()
     this.#tunnelServer.destroyAll()
     this.#deps.channels.unlisten()
     this.#deps.loop.stop()
     this.#deps.datagrams.stop()
+  }
+
+  #createAcceptors(): TlsAcceptors {
+    return new TlsAcceptors({
+      provider: this.#deps.tls,
+      credentials: this.#credentials,
+      onInvalidCertificate: (name, reason) => {
+        if (!this.#warningThrottle.shouldLog(`${name} ${reason}`)) return
+        const fields = { name, reason, tip: 'replace it with `meshctl cert add`' }
+        this.#deps.send({ kind: 'warning', message: 'cannot use a certificate', fields })
+      },
+    })
+  }
+
+  #createDialer(localDialer: LocalDialer): TlsDialer {
+    const { loop, clock, tls } = this.#deps
+    const deps = { loop, clock, routes: this.#routes, localDialer, tunnels: this.#tunnelPool }
+    return new TlsDialer(new ClusterDialer(deps), {
+      loop,
+      clock,
+      provider: tls,
+      onHandshakeFailed: (serverName, reason) =>
+        this.#warn('no TLS handshake with a task', serverName, reason),
+    })
   }
 
   #createOverlay(): Overlay {
@@ -235,6 +269,9 @@ export class IngressWorker {
       ...common,
       loop,
       http: this.#http,
+      credentials: this.#credentials,
+      acceptors: this.#acceptors,
+      handshakes: new ConcurrencyLimiter(this.#deps.handshakeLimits ?? edgeHandshakeLimits),
       onRejected: (remoteHost: string, reason: string) =>
         this.#warn('refused at a published port', remoteHost, reason),
       onExhausted: (resource: ResourceExhaustion) => this.#warnExhausted(resource),

@@ -14,7 +14,7 @@ import {
 import type { Dialer } from '../upstream/dialer.ts'
 import type { ActiveConnections, LoadBalancer } from '../upstream/load-balancer.ts'
 import type { CancelDial, DialRequest } from '../upstream/local-dialer.ts'
-import { resolveRoute, type Listener } from '../upstream/route-index.ts'
+import type { Route } from '../upstream/route-index.ts'
 
 /** Dependencies of `Relay`. */
 export interface RelayDeps extends ConnectorDeps {
@@ -25,8 +25,8 @@ export interface RelayDeps extends ConnectorDeps {
 }
 
 /** A connection that a listener has admitted. */
-export interface AdmittedClient {
-  readonly stream: ClientStream
+export interface AdmittedClient<Stream = ClientStream> {
+  readonly stream: Stream
   /** What the connection limiter has counted it as. */
   readonly key: ClientKey
   /** The listener's counters. */
@@ -46,6 +46,7 @@ export class Relay
   readonly #onFinished: (relay: Relay) => void
   readonly #connector: Connector<ByteStream>
   #copy: BidirectionalCopy | null = null
+  #resolve: (() => Route | undefined) | null = null
   #isFinished = false
 
   constructor(client: AdmittedClient, deps: RelayDeps, onFinished: (relay: Relay) => void) {
@@ -56,9 +57,12 @@ export class Relay
     client.stream.setHandler(this)
   }
 
-  start(listener: Listener): void {
-    const source = this.client.stream.remoteAddress.host
-    this.#connector.connect(resolveRoute(listener), this.#deps.balancer, source)
+  /** @param resolve - Returns the route. It is called again if the upstream leaves the table. */
+  start(resolve: () => Route | undefined): void {
+    const route = resolve()
+    this.#resolve = resolve
+    if (route === undefined) return this.onConnectFailed('no-task')
+    this.#connector.connect(route, this.#deps.balancer, this.client.stream.remoteAddress.host)
   }
 
   countIdleTicks(): number {
@@ -100,8 +104,7 @@ export class Relay
   }
 
   onConnectFailed(failure: ConnectFailure): void {
-    const listener = this.#deps.routes.listener(this.client.key.port)
-    if (failure === 'no-service' && listener !== undefined) return this.start(listener)
+    if (failure === 'no-service' && this.#resolve !== null) return this.start(this.#resolve)
     this.client.traffic.failed += 1
     this.reset()
   }

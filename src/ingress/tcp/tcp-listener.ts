@@ -4,17 +4,21 @@ import { IdleTimeout } from '../../io/idle-timeout.ts'
 import type { Conn, ConnectionHandler, ListenSpec } from '../../io/loop.ts'
 import type { ResourceExhaustion } from '../../io/resource-exhaustion.ts'
 import { DownstreamSocket } from '../../io/socket-stream.ts'
+import type { EdgeRoutes } from '../../edge/route-model.ts'
 import type { ListenerOptions } from '../../routing/route-table.ts'
+import { ConnectionRoutes } from '../entry-point/connection-routes.ts'
+import { routeToUpstream } from '../entry-point/edge-lookups.ts'
+import { EntryConnection, type EntryConnectionDeps } from '../entry-point/entry-connection.ts'
 import type { HttpConnectionManager } from '../http/http-connection-manager.ts'
 import type { ClientKey, ConnectionLimiter } from '../listener/connection-limiter.ts'
 import type { PortListener } from '../listener/listener-manager.ts'
 import { ProxyProtocolReader } from '../listener/proxy-protocol-reader.ts'
 import type { TrafficStatsMap } from '../stats/traffic-stats.ts'
-import type { Listener } from '../upstream/route-index.ts'
+import { resolveRoute, type Listener, type Route } from '../upstream/route-index.ts'
 import { Relay, type AdmittedClient, type RelayDeps } from './relay.ts'
 
 /** Dependencies of `TcpListener`. */
-export interface TcpListenerDeps extends RelayDeps {
+export interface TcpListenerDeps extends RelayDeps, EntryConnectionDeps {
   readonly http: HttpConnectionManager
   readonly limiter: ConnectionLimiter
   /** By listener key. */
@@ -28,13 +32,17 @@ export interface TcpListenerDeps extends RelayDeps {
 /**
  * Accepts the connections of one published TCP port, on all its addresses. It reads the PROXY header
  * of trusted proxies and applies the connection limits. It then passes the connection to the HTTP
- * proxy or to a `Relay`.
+ * proxy or to a `Relay`. On an entry point of the edge, an `EntryConnection` decides between them.
  */
 export class TcpListener implements PortListener {
   readonly #port: number
   readonly #deps: TcpListenerDeps
   readonly #relays: IdleTimeout<Relay>
   readonly #headerReaders = new Set<ProxyProtocolReader>()
+  readonly #unrouted = new Set<EntryConnection>()
+  /** Null unless the port is an entry point. */
+  #entryPoint: { name: string; edge: EdgeRoutes | undefined; routes: ConnectionRoutes } | null =
+    null
   #httpConnections = 0
   #options: ListenerOptions | null = null
   #trustedProxies = new TrustedProxies([])
@@ -52,7 +60,9 @@ export class TcpListener implements PortListener {
   }
 
   get openConnections(): number {
-    return this.#relays.size + this.#headerReaders.size + this.#httpConnections
+    return (
+      this.#relays.size + this.#headerReaders.size + this.#unrouted.size + this.#httpConnections
+    )
   }
 
   /** Accepted connections outlive the listening socket. */
@@ -68,6 +78,7 @@ export class TcpListener implements PortListener {
   }
 
   onRoutesChanged(): void {
+    this.#updateEntryPoint()
     const options = this.#deps.routes.listener(this.#port)?.options
     if (options === undefined || options === this.#options) return
     this.#trustedProxies = new TrustedProxies(options.trust)
@@ -82,6 +93,17 @@ export class TcpListener implements PortListener {
     for (const relay of this.#relays) relay.reset()
     for (const reader of this.#headerReaders) reader.reset()
     this.#headerReaders.clear()
+    for (const connection of this.#unrouted) connection.reset()
+  }
+
+  #updateEntryPoint(): void {
+    const { routes } = this.#deps
+    const name = routes.listener(this.#port)?.config.entryPoint
+    const edge = routes.table?.edge
+    if (name === undefined) this.#entryPoint = null
+    else if (this.#entryPoint?.name !== name || this.#entryPoint.edge !== edge) {
+      this.#entryPoint = { name, edge, routes: new ConnectionRoutes(edge, name) }
+    }
   }
 
   /** Returns null to reject the connection with a reset. */
@@ -145,16 +167,49 @@ export class TcpListener implements PortListener {
     this.#serve({ stream, key, traffic: this.#deps.listenerStats.of(listener.key) }, listener)
   }
 
-  #serve(client: AdmittedClient, listener: Listener): void {
-    if (listener.options.protocol === 'http') return this.#serveHttp(client, listener)
-    const relay = new Relay(client, this.#deps, this.#onRelayFinished)
-    this.#relays.add(relay)
-    relay.start(listener)
+  #serve(client: AdmittedClient<DownstreamSocket>, listener: Listener): void {
+    if (this.#entryPoint !== null) return this.#route(client, listener, this.#entryPoint.routes)
+    if (listener.options.protocol === 'http') return this.#serveHttp(client, listener, false)
+    this.#relay(client, () => {
+      const current = this.#deps.routes.listener(this.#port)
+      return current && current.config.entryPoint === undefined ? resolveRoute(current) : undefined
+    })
   }
 
-  #serveHttp({ stream, key }: AdmittedClient, listener: Listener): void {
+  #route(
+    client: AdmittedClient<DownstreamSocket>,
+    listener: Listener,
+    routes: ConnectionRoutes,
+  ): void {
+    const connection = new EntryConnection(client.stream, routes, this.#deps, {
+      onHttp: (stream, isHttp2) => {
+        this.#unrouted.delete(connection)
+        this.#serveHttp({ ...client, stream }, listener, isHttp2)
+      },
+      onTcp: (stream, upstreamKey) => {
+        this.#unrouted.delete(connection)
+        this.#relay({ ...client, stream }, () => routeToUpstream(this.#deps.routes, upstreamKey))
+      },
+      onClosed: (hasFailed) => {
+        this.#unrouted.delete(connection)
+        this.#deps.limiter.release(client.key)
+        if (hasFailed) client.traffic.failed += 1
+      },
+    })
+    this.#unrouted.add(connection)
+    connection.start(listener.options.headTimeoutMs)
+  }
+
+  #relay(client: AdmittedClient, resolve: () => Route | undefined): void {
+    const relay = new Relay(client, this.#deps, this.#onRelayFinished)
+    this.#relays.add(relay)
+    relay.start(resolve)
+  }
+
+  #serveHttp({ stream, key }: AdmittedClient, listener: Listener, isHttp2: boolean): void {
+    const accepted = { stream, listener, trustedProxies: this.#trustedProxies, isHttp2 }
     this.#httpConnections += 1
-    this.#deps.http.serve({ stream, listener, trustedProxies: this.#trustedProxies }, () => {
+    this.#deps.http.serve(accepted, () => {
       this.#httpConnections -= 1
       this.#deps.limiter.release(key)
     })

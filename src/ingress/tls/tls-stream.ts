@@ -77,7 +77,7 @@ export class TlsStream<Transport extends ByteStream = ByteStream>
 
   pause(): void {
     this.#isPaused = true
-    if (!this.#isDetached) this.transport.pause()
+    if (!this.#isDetached && this.#input !== 'end-delivered') this.transport.pause()
   }
 
   resume(): void {
@@ -209,6 +209,8 @@ export class TlsStream<Transport extends ByteStream = ByteStream>
     if (this.#input === 'ended' && this.#mayDeliver) {
       this.#input = 'end-delivered'
       handler.onEnd(this)
+      // After a close_notify, the transport closes only once its FIN has been read too.
+      if (!this.#isDetached) this.transport.resume()
     }
     const cause = this.#closeCause
     if (cause === null || this.#input === 'ended' || !this.#detach()) return

@@ -1,6 +1,7 @@
 import type { Address } from '../../io/loop.ts'
 import type { Endpoint } from '../../routing/route-table.ts'
 import type { TrafficStats } from '../stats/traffic-stats.ts'
+import { udpRouteOf } from '../entry-point/edge-lookups.ts'
 import {
   Connector,
   type ConnectFailure,
@@ -133,6 +134,7 @@ export class Flow implements ConnectorHandler<DatagramStream>, FlowHandler {
 
   get #route(): Route | undefined {
     const listener = this.#deps.routes.listener(this.#client.localAddress.port, 'udp')
+    if (listener?.config.entryPoint !== undefined) return udpRouteOf(this.#deps.routes, listener)
     return listener && resolveRoute(listener)
   }
 

@@ -4,7 +4,7 @@ import type { ClientStream, DialFailure } from '../../io/byte-stream.ts'
 import type { Address } from '../../io/loop.ts'
 import type { Endpoint } from '../../routing/route-table.ts'
 import type { LoadBalancer } from './load-balancer.ts'
-import type { CancelDial, DialRequest } from './local-dialer.ts'
+import type { CancelDial, DialRequest, UpstreamTls } from './local-dialer.ts'
 import type { Route, RouteIndex, Upstream } from './route-index.ts'
 
 /**
@@ -177,7 +177,17 @@ export class Connector<Stream> implements StreamDialHandler<Stream> {
     const isUnused = proxyProtocol === 'none' && endpoint.node === this.#deps.routes.table?.self
     const destination = isUnused ? unusedAddress : this.#client.localAddress
     const { connectTimeoutMs } = options
-    return { task, generation, targetPort, proxyProtocol, connectTimeoutMs, client, destination }
+    const tls = tlsOf(upstream)
+    return {
+      task,
+      generation,
+      targetPort,
+      proxyProtocol,
+      connectTimeoutMs,
+      client,
+      destination,
+      tls,
+    }
   }
 
   /** All waits of one attempt to connect share one deadline. A dial that has started may outlast it. */
@@ -244,4 +254,12 @@ export class Connector<Stream> implements StreamDialHandler<Stream> {
     this.#cancelWait = null
     this.#cancelRedial = null
   }
+}
+
+/** Traefik verifies a task by its address, which no certificate has. The service's name is stable. */
+function tlsOf({ edge, serviceName }: Upstream): UpstreamTls | undefined {
+  if (edge?.scheme !== 'https') return undefined
+  const { verification } = edge
+  const serverName = verification?.serverName || serviceName
+  return { serverName, verification, protocols: ['http/1.1'] }
 }

@@ -9,7 +9,17 @@ import type { FlowDialHandler } from '../udp/datagram-stream.ts'
 import { TaskFlow } from '../udp/task-flow.ts'
 import type { RouteIndex } from './route-index.ts'
 
-/** A request to connect to one task. Except for the timeout, it is the content of an OPEN frame. */
+/** How to speak TLS to a task. */
+export interface UpstreamTls {
+  /** Sent as SNI. If the certificate is verified, it must match this name. */
+  readonly serverName: string
+  /** Undefined if the certificate is not verified. Without `caPem`, the public roots are trusted. */
+  readonly verification: { readonly caPem?: string } | undefined
+  /** Offered with ALPN. */
+  readonly protocols: readonly string[]
+}
+
+/** A request to connect to one task. Except for the timeout and `tls`, it is the content of an OPEN frame. */
 export interface DialRequest {
   readonly task: string
   /** The task's assignment. A dial for another generation fails as `gone`. */
@@ -23,6 +33,7 @@ export interface DialRequest {
   readonly protocol?: 'udp'
   /** Defaults to `defaultConnectTimeoutMs`. It is not sent to peers. */
   readonly connectTimeoutMs?: number
+  readonly tls?: UpstreamTls | undefined
 }
 
 /** Cancels a pending dial. It does nothing once the dial has a result. */

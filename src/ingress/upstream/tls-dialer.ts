@@ -75,7 +75,9 @@ export class TlsDialer implements Dialer {
 
   #initiatorOf({ verification }: UpstreamTls): TlsInitiator {
     const caPem = verification === undefined ? null : (verification.caPem ?? publicCaPem())
-    const initiator = this.#initiators.get(caPem) ?? this.#deps.provider.createInitiator(caPem)
+    const known = this.#initiators.get(caPem)
+    if (known !== undefined) return known
+    const initiator = this.#deps.provider.createInitiator(caPem)
     this.#initiators.set(caPem, initiator)
     return initiator
   }

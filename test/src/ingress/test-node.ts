@@ -1,3 +1,4 @@
+import type { AdmissionLimits } from '../../../mesh/base/admission-limits.ts'
 import type { Clock } from '../../../mesh/base/clock.ts'
 import type { NodeId } from '../../../mesh/base/ids.ts'
 import type { NodeIdentity } from '../../../mesh/identity/node-identity.ts'
@@ -8,6 +9,8 @@ import { bindKey, type BindAddress } from '../../../src/ingress/listener/bind-ad
 import { IngressWorker } from '../../../src/ingress/process/ingress-worker.ts'
 import { NodeTlsChannels } from '../../../src/ingress/tls/node-tls-channels.ts'
 import { OpenSslChannels } from '../../../src/ingress/tls/openssl-channels.ts'
+import { nodeTlsProvider } from '../../../src/ingress/tls/node-tls-codec.ts'
+import { openSslProvider } from '../../../src/ingress/tls/openssl-codec.ts'
 import { NetDatagrams } from '../../../src/ingress/udp/net-datagrams.ts'
 import type { FromWorker } from '../../../src/ingress/process/worker-message.ts'
 import type { Peer } from '../../../src/routing/route-table.ts'
@@ -31,7 +34,12 @@ export class TestNode {
 
   constructor(
     identity: NodeIdentity,
-    at: { readonly address: string; readonly port: number; readonly engine?: Engine },
+    at: {
+      readonly address: string
+      readonly port: number
+      readonly engine?: Engine
+      readonly handshakeLimits?: AdmissionLimits
+    },
     clock: Clock = systemClock,
   ) {
     this.identity = identity
@@ -54,6 +62,8 @@ export class TestNode {
           engine === 'node'
             ? new NodeTlsChannels(systemClock)
             : new OpenSslChannels(loop, systemClock),
+        tls: engine === 'node' ? nodeTlsProvider(loop) : openSslProvider(loop),
+        handshakeLimits: at.handshakeLimits,
         clock,
         random: systemRandom,
         limiter: new ConnectionLimiter([ConnectionLimiter.allocateMemory()], 0, 1),
