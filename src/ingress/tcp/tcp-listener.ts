@@ -7,7 +7,6 @@ import { DownstreamSocket } from '../../io/socket-stream.ts'
 import type { EdgeRoutes } from '../../edge/route-model.ts'
 import type { ListenerOptions } from '../../routing/route-table.ts'
 import { ConnectionRoutes } from '../entry-point/connection-routes.ts'
-import { routeToUpstream } from '../entry-point/edge-lookups.ts'
 import { EntryConnection, type EntryConnectionDeps } from '../entry-point/entry-connection.ts'
 import type { HttpConnectionManager } from '../http/http-connection-manager.ts'
 import type { ClientKey, ConnectionLimiter } from '../listener/connection-limiter.ts'
@@ -188,7 +187,7 @@ export class TcpListener implements PortListener {
       },
       onTcp: (stream, upstreamKey) => {
         this.#unrouted.delete(connection)
-        this.#relay({ ...client, stream }, () => routeToUpstream(this.#deps.routes, upstreamKey))
+        this.#relay({ ...client, stream }, () => this.#deps.routes.routeTo(upstreamKey))
       },
       onClosed: (hasFailed) => {
         this.#unrouted.delete(connection)

@@ -1,7 +1,6 @@
 import type { Address } from '../../io/loop.ts'
 import type { Endpoint } from '../../routing/route-table.ts'
 import type { TrafficStats } from '../stats/traffic-stats.ts'
-import { udpRouteOf } from '../entry-point/edge-lookups.ts'
 import {
   Connector,
   type ConnectFailure,
@@ -133,9 +132,12 @@ export class Flow implements ConnectorHandler<DatagramStream>, FlowHandler {
   }
 
   get #route(): Route | undefined {
-    const listener = this.#deps.routes.listener(this.#client.localAddress.port, 'udp')
-    if (listener?.config.entryPoint !== undefined) return udpRouteOf(this.#deps.routes, listener)
-    return listener && resolveRoute(listener)
+    const { routes } = this.#deps
+    const listener = routes.listener(this.#client.localAddress.port, 'udp')
+    const name = listener?.config.entryPoint
+    if (name === undefined) return listener && resolveRoute(listener)
+    const route = routes.table?.edge?.udp.find(({ entryPoints }) => entryPoints.includes(name))
+    return route && routes.routeTo(route.upstream)
   }
 
   #isRouted({ task, generation }: Endpoint): boolean {

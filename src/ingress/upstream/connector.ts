@@ -257,9 +257,8 @@ export class Connector<Stream> implements StreamDialHandler<Stream> {
 }
 
 /** Traefik verifies a task by its address, which no certificate has. The service's name is stable. */
-function tlsOf({ edge, serviceName }: Upstream): UpstreamTls | undefined {
-  if (edge?.scheme !== 'https') return undefined
-  const { verification } = edge
+function tlsOf({ scheme, verification, serviceName }: Upstream): UpstreamTls | undefined {
+  if (scheme !== 'https') return undefined
   const serverName = verification?.serverName || serviceName
   return { serverName, verification, protocols: ['http/1.1'] }
 }

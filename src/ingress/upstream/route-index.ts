@@ -1,7 +1,9 @@
 // A worker's model of the route table: listener → routes → upstream → endpoints.
+import type { EntryPoint } from '../../edge/route-model.ts'
 import { parseAddress, type Address } from '../../io/loop.ts'
 import {
   isTransparent,
+  type EdgeUpstreamConfig,
   type Endpoint,
   type ListenerConfig,
   type ListenerOptions,
@@ -20,14 +22,17 @@ export interface Listener {
   readonly key: string
   readonly port: number
   readonly options: ListenerOptions
+  /** An entry point's own route has no endpoints. The edge's routes choose another one. */
   readonly routes: readonly [Route]
+  /** Null if the port is published by a service. */
+  readonly entryPoint: EntryPoint | null
   /** The table entry that it was derived from. */
   readonly config: ListenerConfig
 }
 
 /** Sends the traffic that it matches to an upstream. */
 export interface Route {
-  readonly options: RouteOptions
+  readonly options: RouteOptions & Pick<ListenerOptions, 'accessLogEvery'>
   readonly upstream: Upstream
 }
 
@@ -41,11 +46,15 @@ export const resolveRoute = (listener: Listener): Route => listener.routes[0]
 export class Upstream implements ListenerKey {
   /** Identifies it across tables, and is the id of its HTTP counters. */
   readonly key: string
-  readonly serviceId: string
   readonly protocol: 'tcp' | 'udp'
-  /** The published port. The target port is part of each endpoint, as it can differ between specs. */
-  readonly port: number
+  serviceId: string
+  /** The published port, or at the edge the target port. Each endpoint has its own target port. */
+  port: number
   serviceName: string
+  /** How HTTP requests are sent to the tasks. */
+  scheme: EdgeUpstreamConfig['scheme'] = 'http'
+  /** For `https`. Undefined if the task's certificate is not verified. */
+  verification: EdgeUpstreamConfig['verification']
   options: UpstreamOptions
   /** Whether tasks are dialled from the client's address, where that is possible. */
   isTransparent: boolean
@@ -55,8 +64,8 @@ export class Upstream implements ListenerKey {
   /** The number of round-robin picks so far. */
   pickSequence = 0
 
-  constructor(config: ListenerConfig) {
-    this.key = listenerKey(config)
+  constructor(config: ListenerConfig | EdgeUpstreamConfig) {
+    this.key = 'key' in config ? config.key : listenerKey(config)
     this.serviceId = config.serviceId
     this.protocol = config.protocol
     this.port = config.port
@@ -64,13 +73,20 @@ export class Upstream implements ListenerKey {
     this.options = config.options
     this.isTransparent = isTransparent(config.options)
     this.endpoints = config.endpoints
+    this.update(config)
   }
 
-  update({ serviceName, options, endpoints }: ListenerConfig): this {
-    this.serviceName = serviceName
-    this.options = options
-    this.isTransparent = isTransparent(options)
-    this.endpoints = endpoints
+  update(config: ListenerConfig | EdgeUpstreamConfig): this {
+    this.serviceId = config.serviceId
+    this.port = config.port
+    this.serviceName = config.serviceName
+    this.options = config.options
+    this.isTransparent = isTransparent(config.options)
+    this.endpoints = config.endpoints
+    if ('scheme' in config) {
+      this.scheme = config.scheme
+      this.verification = config.verification
+    }
     return this
   }
 }
@@ -80,6 +96,8 @@ export class RouteIndex {
   #table: RouteTable | null = null
   #listeners = { tcp: new Map<number, Listener>(), udp: new Map<number, Listener>() }
   #upstreams: ReadonlyMap<string, Upstream> = new Map()
+  /** By upstream key. */
+  #edgeRoutes: ReadonlyMap<string, Route> = new Map()
   #localTasks: ReadonlyMap<string, LocalTask> = new Map()
   #peers: ReadonlyMap<string, Peer> = new Map()
   /** A cache of the parsed addresses of local tasks. */
@@ -99,7 +117,7 @@ export class RouteIndex {
   /** Replaces the table, and notifies the clients that are waiting for a task. */
   replace(table: RouteTable): void {
     this.#table = table
-    this.#updateListeners(table.listeners)
+    this.#updateListeners(table)
     this.#addresses.clear()
     this.#sourcePolicies.clear()
     this.#localTasks = new Map(table.localTasks.map((task) => [task.task, task]))
@@ -118,6 +136,11 @@ export class RouteIndex {
 
   upstream(key: string): Upstream | undefined {
     return this.#upstreams.get(key)
+  }
+
+  /** Returns the route to one of the table's `edgeUpstreams`. */
+  routeTo(upstreamKey: string): Route | undefined {
+    return this.#edgeRoutes.get(upstreamKey)
   }
 
   isPeer(node: string): boolean {
@@ -171,26 +194,35 @@ export class RouteIndex {
     for (const waiter of waiters) waiter()
   }
 
-  #updateListeners(configs: readonly ListenerConfig[]): void {
+  #updateListeners({ listeners: configs, edge, edgeUpstreams = [] }: RouteTable): void {
     const listeners = { tcp: new Map<number, Listener>(), udp: new Map<number, Listener>() }
     const upstreams = new Map<string, Upstream>()
     for (const config of configs) {
       const previous = this.listener(config.port, config.protocol)
-      const listener = previous?.config === config ? previous : this.#buildListener(config)
+      const entryPoint = edge?.entryPoints.find(({ name }) => name === config.entryPoint) ?? null
+      const isUnchanged = previous?.config === config && previous.entryPoint === entryPoint
+      const listener = isUnchanged ? previous : this.#buildListener(config, entryPoint)
       listeners[config.protocol].set(config.port, listener)
       for (const { upstream } of listener.routes) upstreams.set(upstream.key, upstream)
     }
+    const edgeRoutes = new Map<string, Route>()
+    for (const config of edgeUpstreams) {
+      const upstream = this.#upstreams.get(config.key)?.update(config) ?? new Upstream(config)
+      upstreams.set(config.key, upstream)
+      edgeRoutes.set(config.key, { options: config.options, upstream })
+    }
+    this.#edgeRoutes = edgeRoutes
     for (const [key, upstream] of this.#upstreams) upstream.isRemoved = !upstreams.has(key)
     this.#listeners = listeners
     this.#upstreams = upstreams
   }
 
   /** The table has one set of options for each port. Each level sees its part of them. */
-  #buildListener(config: ListenerConfig): Listener {
+  #buildListener(config: ListenerConfig, entryPoint: EntryPoint | null): Listener {
     const { port, options } = config
     const key = listenerKey(config)
     const upstream = this.#upstreams.get(key)?.update(config) ?? new Upstream(config)
-    return { key, port, options, routes: [{ options, upstream }], config }
+    return { key, port, options, routes: [{ options, upstream }], entryPoint, config }
   }
 
   #nodeOf(task: string): string | undefined {
