@@ -6,6 +6,9 @@ import * as z from 'zod'
 /** The id of the series that sums everything beyond a cardinality limit. */
 export const othersId = 'others'
 
+/** The id of the series for requests that an entry point answers without a route. */
+export const unroutedId = '(none)'
+
 /** The maximum number of series in each list. It bounds the cost of scraping one node. */
 export const maxSeries = {
   ports: 512,

@@ -71,6 +71,7 @@ export const importTable: Readonly<Record<string, readonly string[]>> = {
     'mesh/identity',
     'mesh/wire',
     'src/edge',
+    'src/edge',
     'src/io',
     'src/kernel',
     'src/model',

@@ -9,6 +9,8 @@ export interface AccessLine {
   /** The wall-clock time at which the request head was complete. */
   readonly startedAtMs: number
   readonly requestId: string
+  /** The name of the edge's route. Absent on a published port. */
+  readonly route?: string
   readonly service: string
   readonly port: number
   readonly client: string

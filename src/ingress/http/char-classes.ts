@@ -79,7 +79,8 @@ export function skipPrintable(words: DataView, from: number, to: number): number
 /** Encodes `text` with one byte for each character. */
 export const ascii = (text: string): Uint8Array => Uint8Array.from(Buffer.from(text, 'latin1'))
 
-function tableOf(pattern: RegExp): Uint8Array {
+/** Returns the table of the bytes that match `pattern`. */
+export function tableOf(pattern: RegExp): Uint8Array {
   return Uint8Array.from({ length: 256 }, (_, byte) =>
     pattern.test(String.fromCharCode(byte)) ? 1 : 0,
   )

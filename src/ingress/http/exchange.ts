@@ -1,8 +1,11 @@
 import { assert } from '../../../mesh/base/assert.ts'
+import type { EntryPoint } from '../../edge/route-model.ts'
 import type { ByteStream, DialFailure } from '../../io/byte-stream.ts'
 import type { Slab } from '../../io/loop.ts'
 import type { Endpoint } from '../../routing/route-table.ts'
-import type { FailureKind } from '../../wire/ingress-counts.ts'
+import { unroutedId, type FailureKind } from '../../wire/ingress-counts.ts'
+import { EdgeFilter, type EdgeFilterHandler } from '../router/edge-filter.ts'
+import type { EdgeRequest } from '../router/edge-request.ts'
 import {
   Connector,
   type ConnectFailure,
@@ -11,12 +14,12 @@ import {
 } from '../upstream/connector.ts'
 import type { CancelDial, DialRequest } from '../upstream/local-dialer.ts'
 import { resolveRoute, type Listener, type Route } from '../upstream/route-index.ts'
-import { describeRequest, type AccessLine } from './access-log.ts'
 import { isForwardingLoop, resolveClientAddress, type ForwardingInfo } from './forwarding.ts'
 import type { HttpContext } from './http-context.ts'
 import type { HttpUpstream, UpstreamHost } from './http-upstream.ts'
-import { localReplies, type LocalReply } from './local-reply.ts'
+import { localReplies, type DirectResponse, type LocalReply } from './local-reply.ts'
 import type { BodyData, BodyFormat, BufferSlice, RequestHead, ResponseHead } from './message.ts'
+import { RequestRecord } from './request-record.ts'
 import { RetryBuffer } from './retry-buffer.ts'
 import type {
   DownstreamStream,
@@ -28,9 +31,6 @@ import type {
 import { requestTimeoutMs, ticksPerTimeout, type WaitState } from './timeouts.ts'
 
 type Mutable<T> = { -readonly [Key in keyof T]: T[Key] }
-
-/** The part of an access log line that is known before the request ends. */
-type PendingAccessLine = Mutable<Pick<AccessLine, 'method' | 'path' | 'status' | 'answeredAfterMs'>>
 
 /** How often a request may be sent, including the first time. */
 const maxAttempts = 3
@@ -55,19 +55,22 @@ const resetDetails = {
  *
  * A downstream stream reuses its exchange for each request, so that a request does not allocate.
  */
-export class Exchange implements ResponseHandler, ConnectorHandler<UpstreamStream> {
+export class Exchange
+  implements ResponseHandler, ConnectorHandler<UpstreamStream>, EdgeFilterHandler
+{
   readonly #downstream: DownstreamStream
   readonly #context: HttpContext
   readonly #connector: Connector<UpstreamStream>
   readonly #retryBuffer = new RetryBuffer()
+  readonly #record: RequestRecord
   readonly #forwarding: Mutable<ForwardingInfo>
   #listener: Listener
   #route: Route
   #upstream: HttpUpstream
   /** The host that is being dialled or has the request. It counts the request as in flight. */
   #host: UpstreamHost | null = null
-  /** The last host that received the request, for logs. */
-  #lastHost: UpstreamHost | null = null
+  /** Null unless the listener is an entry point of the edge. */
+  #edge: EdgeFilter | null = null
   #stream: UpstreamStream | null = null
   /** Null unless a request is in flight. */
   #head: EncodedHead | null = null
@@ -79,13 +82,10 @@ export class Exchange implements ResponseHandler, ConnectorHandler<UpstreamStrea
   /** The head of the final response was sent, so a local reply is no longer possible. */
   #hasResponded = false
   #attempts = 0
-  #startedAtMs = 0
-  #responseBytes = 0
+  #maxBodyBytes: number | null = null
   /** Timeout checks since the last progress, and the acknowledged bytes at the last check. */
   #idleTicks = 0
   #ackedBytes = 0
-  /** Null if the request is not sampled for the access log. */
-  #accessLine: PendingAccessLine | null = null
   /** The last failed dial and the cause of the last upstream reset, for the log. */
   #dialFailure: { readonly task: string; readonly cause: string } | null = null
   #resetDetail = ''
@@ -94,6 +94,7 @@ export class Exchange implements ResponseHandler, ConnectorHandler<UpstreamStrea
     this.#downstream = downstream
     this.#context = context
     this.#connector = new Connector(downstream.connection, context.deps, this)
+    this.#record = new RequestRecord(context)
     this.#listener = listener
     this.#route = resolveRoute(listener)
     this.#upstream = context.upstreamOf(this.#route.upstream)
@@ -115,6 +116,17 @@ export class Exchange implements ResponseHandler, ConnectorHandler<UpstreamStrea
   /** Starts a request. `head` is not used after the call returns. */
   onRequestHead(head: RequestHead, listener: Listener): void {
     this.#begin(head, listener)
+    if (listener.entryPoint !== null) return this.#routeAtEdge(head, listener.entryPoint)
+    this.#edge = null
+    this.#record.sample(head, listener.options.accessLogEvery)
+    this.#forward(head, null)
+  }
+
+  /** Sends a request to the upstream of its route, unless it must be rejected. */
+  #forward(head: RequestHead, maxBodyBytes: number | null): void {
+    const routeMax = this.#route.options.maxBodyBytes
+    this.#maxBodyBytes =
+      routeMax === null ? maxBodyBytes : Math.min(routeMax, maxBodyBytes ?? routeMax)
     const rejection = this.#checkRequest(head)
     if (rejection !== null) return this.#reject(rejection)
     this.#head = this.#context.upstreamCodec.encodeHead(head, this.#forwarding)
@@ -129,6 +141,7 @@ export class Exchange implements ResponseHandler, ConnectorHandler<UpstreamStrea
   /** Responds to a request whose head was invalid or did not arrive in time. */
   onInvalidRequest(reply: LocalReply, listener: Listener): void {
     this.#begin(null, listener)
+    this.#record.sample(null, listener.options.accessLogEvery)
     this.#reject(reply)
   }
 
@@ -137,18 +150,19 @@ export class Exchange implements ResponseHandler, ConnectorHandler<UpstreamStrea
     assert(this.#stream !== null, 'request data is read only while an upstream stream is connected')
     this.#retryBuffer.append(this.#context.deps.loop.bytesOf(slab), body)
     if (!this.#stream.sendData(slab, body)) this.#pauseRequest()
-    const { maxBodyBytes } = this.#route.options
+    const maxBodyBytes = this.#maxBodyBytes
     if (maxBodyBytes !== null && body.dataBytes > maxBodyBytes) this.fail(localReplies.bodyTooLarge)
   }
 
   onDownstreamDrained(): void {
-    this.#stream?.resume()
+    if (this.#edge?.isBacklogged !== true) this.#stream?.resume()
   }
 
   /** Call this once when the downstream stream has ended, after `abort` if that was a failure. */
   onDownstreamClosed(isResponseComplete: boolean): void {
+    this.#edge?.close()
     this.#finish()
-    this.#writeAccessLog(isResponseComplete)
+    this.#endRecord(isResponseComplete)
   }
 
   /** Aborts the request and sends `reply`. If the response has begun, it resets the client instead. */
@@ -160,6 +174,7 @@ export class Exchange implements ResponseHandler, ConnectorHandler<UpstreamStrea
 
   /** Cancels the upstream side of a request in flight, and counts the failure. */
   abort(kind: FailureKind): void {
+    this.#edge?.cancel()
     if (this.#head === null) return
     this.#stream?.reset()
     this.#host?.outlierDetector.recordCancel()
@@ -192,6 +207,18 @@ export class Exchange implements ResponseHandler, ConnectorHandler<UpstreamStrea
     if (this.#idleTicks < ticksPerTimeout) return false
     this.#onTimeout()
     return true
+  }
+
+  // Called by the edge filter.
+
+  onFiltered(request: EdgeRequest, route: Route, stickyTask: string | null): void {
+    this.#setRoute(route)
+    this.#connector.stickyTask = stickyTask
+    this.#forward(request, request.maxBodyBytes)
+  }
+
+  onDirectResponse(response: DirectResponse): void {
+    this.#sendLocalReply(response)
   }
 
   // Called by the connector.
@@ -233,8 +260,8 @@ export class Exchange implements ResponseHandler, ConnectorHandler<UpstreamStrea
   onConnected(stream: UpstreamStream): void {
     assert(this.#head !== null, 'the connector is closed when the request ends')
     this.#stream = stream
-    this.#lastHost = this.#requireHost()
-    this.#lastHost.counters.requests += 1
+    this.#record.host = this.#requireHost()
+    this.#record.host.counters.requests += 1
     stream.sendHead(this.#head, this.#listener.options.maxHeadBytes, this)
     for (const chunk of this.#retryBuffer.chunks) stream.sendSaved(chunk)
     // This forwards buffered body data together with the head. It may also end the request.
@@ -245,9 +272,11 @@ export class Exchange implements ResponseHandler, ConnectorHandler<UpstreamStrea
 
   onConnectFailed(failure: ConnectFailure): void {
     const listener = this.#context.deps.routes.listener(this.#listener.port)
-    if (failure === 'no-service' && listener !== undefined) {
+    if (failure === 'no-service' && this.#edge !== null) return this.#reject(localReplies.noTask)
+    if (failure === 'no-service' && listener?.entryPoint === null) {
       this.#upstream.counters.inFlight -= 1
-      this.#resolveRoute(listener)
+      this.#listener = listener
+      this.#setRoute(resolveRoute(listener))
       return this.#connect()
     }
     const reply = connectFailureReplies[failure]
@@ -269,29 +298,32 @@ export class Exchange implements ResponseHandler, ConnectorHandler<UpstreamStrea
 
   onResponseHead(head: ResponseHead): BodyFormat {
     this.#recordResponse(head.status)
-    const format = this.#downstream.sendHead(head)
+    const { task } = this.#requireHost()
+    const format = this.#edge?.sendHead(head, task) ?? this.#downstream.sendHead(head)
     this.#downstream.restartTimeout()
     return format
   }
 
   onResponseData(slab: Slab, body: BodyData): void {
-    this.#responseBytes = body.dataBytes
-    if (!this.#downstream.sendData(slab, body)) this.#stream?.pause()
+    this.#record.responseBytes = body.dataBytes
+    if (!(this.#edge ?? this.#downstream).sendData(slab, body)) this.#stream?.pause()
     this.#downstream.restartTimeout()
   }
 
   onResponseEnd(): void {
     if (this.#stream !== null) this.#releaseStream(this.#stream, this.#requireHost())
     this.#finish()
-    this.#writeAccessLog(true)
-    this.#downstream.end()
+    this.#endRecord(true)
+    const output = this.#edge ?? this.#downstream
+    output.end()
   }
 
   /** The request counts as in flight until `onDownstreamClosed`. */
   onUpgrade(head: ResponseHead, connection: ByteStream, rest: BufferSlice | null): void {
     this.#recordResponse(head.status)
     this.#stream = null
-    this.#downstream.upgrade(head, connection, rest)
+    const edited = this.#edge?.editHead(head, this.#requireHost().task) ?? head
+    this.#downstream.upgrade(edited, connection, rest)
   }
 
   onUpstreamDrained(): void {
@@ -326,24 +358,33 @@ export class Exchange implements ResponseHandler, ConnectorHandler<UpstreamStrea
   #begin(head: RequestHead | null, listener: Listener): void {
     const context = this.#context
     const { peer } = this.#downstream
-    this.#resolveRoute(listener)
-    this.#forwarding.via = this.#upstream.via
+    this.#listener = listener
+    this.#setRoute(resolveRoute(listener))
     this.#forwarding.requestNumber = context.nextRequestNumber()
     this.#clientAddress = head === null ? peer.address : resolveClientAddress(head.fields, peer)
-    this.#startedAtMs = context.nowMs()
-    this.#lastHost = null
     this.#hasResponded = false
-    this.#responseBytes = 0
-    const every = listener.options.accessLogEvery
-    if (every !== null && context.deps.random.below(every) === 0) {
-      this.#accessLine = { ...describeRequest(head), status: 0, answeredAfterMs: null }
-    }
+    this.#connector.stickyTask = null
+    this.#record.begin()
   }
 
-  #resolveRoute(listener: Listener): void {
-    this.#listener = listener
-    this.#route = resolveRoute(listener)
-    this.#upstream = this.#context.upstreamOf(this.#route.upstream)
+  #setRoute(route: Route): void {
+    this.#route = route
+    this.#upstream = this.#context.upstreamOf(route.upstream)
+    this.#forwarding.via = this.#upstream.via
+  }
+
+  #routeAtEdge(head: RequestHead, entryPoint: EntryPoint): void {
+    const { edge, deps } = this.#context
+    this.#edge ??= new EdgeFilter(this.#downstream, this.#context, this)
+    const route = this.#edge.resolve(head, entryPoint, this.#forwarding)
+    const action = route?.config.action
+    const target = action?.kind === 'forward' ? deps.routes.routeTo(action.upstream) : undefined
+    if (target !== undefined) this.#setRoute(target)
+    if (route === null) this.#record.setRoute(unroutedId, edge.countersOf(unroutedId))
+    else this.#record.setRoute(route.config.name, route.counters)
+    const every = target?.options.accessLogEvery ?? this.#listener.options.accessLogEvery
+    this.#record.sample(head, every)
+    this.#edge.run()
   }
 
   /** Counts the request against its upstream, and starts to look for a host. */
@@ -359,7 +400,7 @@ export class Exchange implements ResponseHandler, ConnectorHandler<UpstreamStrea
   #checkRequest({ fields, maxForwards, framing }: RequestHead): LocalReply | null {
     if (isForwardingLoop(fields, this.#upstream.via)) return localReplies.loopDetected
     if (maxForwards === 0) return localReplies.maxForwardsReached
-    const { maxBodyBytes } = this.#route.options
+    const maxBodyBytes = this.#maxBodyBytes
     const isTooLarge =
       maxBodyBytes !== null && typeof framing === 'number' && framing > maxBodyBytes
     return isTooLarge ? localReplies.bodyTooLarge : null
@@ -430,6 +471,7 @@ export class Exchange implements ResponseHandler, ConnectorHandler<UpstreamStrea
     this.#attempts += 1
     this.#upstream.counters.retries += 1
     host.counters.retries += 1
+    this.#record.recordRetry()
     this.#isUpstreamBlocked = false
     this.#connector.reconnect(allowsSameHost)
   }
@@ -448,10 +490,10 @@ export class Exchange implements ResponseHandler, ConnectorHandler<UpstreamStrea
     this.#sendLocalReply(reply)
   }
 
-  #sendLocalReply(reply: LocalReply): void {
-    this.#logStatus(reply.status)
-    this.#writeAccessLog(true)
-    this.#downstream.sendLocalReply(reply, this.#requestId)
+  #sendLocalReply(reply: DirectResponse): void {
+    this.#record.recordStatus(reply.status)
+    this.#endRecord(true)
+    this.#downstream.sendLocalReply(this.#edge?.editDirect(reply) ?? reply, this.#requestId)
   }
 
   /** Releases what a request in flight holds. It does nothing if there is none. */
@@ -471,20 +513,15 @@ export class Exchange implements ResponseHandler, ConnectorHandler<UpstreamStrea
     return this.#context.formatRequestId(this.#forwarding.requestNumber)
   }
 
-  /** Rounded to a tenth of a millisecond. */
-  get #elapsedMs(): number {
-    return Math.round((this.#context.nowMs() - this.#startedAtMs) * 10) / 10
-  }
-
   #recordResponse(status: number): void {
     this.#hasResponded = true
-    const latencyMs = this.#context.nowMs() - this.#startedAtMs
-    this.#upstream.recordResponse(this.#requireHost(), status, latencyMs)
-    this.#logStatus(status)
+    this.#upstream.recordResponse(this.#requireHost(), status, this.#record.elapsedMs)
+    this.#record.recordStatus(status)
   }
 
   #recordFailure(kind: FailureKind): void {
     this.#upstream.counters.recordFailure(kind)
+    this.#record.recordFailure(kind)
     if (!this.#connector.isConnecting) this.#host?.counters.recordFailure(kind)
   }
 
@@ -499,7 +536,7 @@ export class Exchange implements ResponseHandler, ConnectorHandler<UpstreamStrea
   #logGatewayError(
     { status, reason }: LocalReply,
     detail: string,
-    task = this.#lastHost?.task,
+    task = this.#record.host?.task,
   ): void {
     const { serviceName: service, port, isRemoved } = this.#route.upstream
     if (isRemoved) return
@@ -507,33 +544,15 @@ export class Exchange implements ResponseHandler, ConnectorHandler<UpstreamStrea
     this.#context.deps.onGatewayError(error)
   }
 
-  #logStatus(status: number): void {
-    if (this.#accessLine === null) return
-    this.#accessLine.status = status
-    this.#accessLine.answeredAfterMs = this.#elapsedMs
-  }
-
-  #writeAccessLog(isResponseComplete: boolean): void {
-    const line = this.#accessLine
-    if (line === null) return
-    this.#accessLine = null
-    const { accessLog, clock } = this.#context.deps
-    const durationMs = this.#elapsedMs
-    accessLog.add({
-      startedAtMs: clock.nowMs() - durationMs,
+  #endRecord(isResponseComplete: boolean): void {
+    this.#record.end()
+    if (!this.#record.isLogged) return
+    this.#record.log({
       requestId: this.#requestId,
       service: this.#route.upstream.serviceName,
       port: this.#listener.port,
       client: this.#clientAddress,
-      method: line.method,
-      path: line.path,
-      status: line.status,
       bytesIn: this.#downstream.requestBody.dataBytes,
-      bytesOut: this.#responseBytes,
-      answeredAfterMs: line.answeredAfterMs,
-      durationMs,
-      task: this.#lastHost?.task ?? null,
-      taskNode: this.#lastHost?.node ?? null,
       isWhole: isResponseComplete,
     })
   }

@@ -23,6 +23,7 @@ export interface DownstreamPeer {
   /** The `for=` parameter of Forwarded (RFC 7239 §5.2). */
   readonly forwardedFor: Uint8Array
   readonly scheme: Uint8Array
+  readonly isTls: boolean
   /** The address that the peer connected to. It is the host of an HTTP/1.0 request that has none. */
   readonly localAuthority: Uint8Array
 }
@@ -52,6 +53,7 @@ export function describePeer(
     xForwardedFor: ascii(host),
     forwardedFor: ascii(host.includes(':') ? `for="[${host}]"` : `for=${host}`),
     scheme: encodedSchemes[client.scheme],
+    isTls: client.scheme === 'https',
     localAuthority: ascii(formatHostPort(client.localAddress)),
   }
 }

@@ -53,7 +53,8 @@ export class HttpConnectionManager {
 
   /** Call this when the route table changes or a task starts draining. */
   onRoutesChanged(): void {
-    const { upstreams, deps } = this.context
+    const { upstreams, deps, edge } = this.context
+    edge.onRoutesChanged()
     for (const [key, upstream] of upstreams) {
       upstream.updateHosts()
       if (deps.routes.upstream(key) === undefined && upstream.isUnused) upstreams.delete(key)

@@ -1,6 +1,7 @@
 import type { Clock } from '../../../mesh/base/clock.ts'
 import type { Random } from '../../../mesh/base/random.ts'
 import type { Loop } from '../../io/loop.ts'
+import { EdgeRouter } from '../router/edge-router.ts'
 import type { Dialer } from '../upstream/dialer.ts'
 import type { RouteIndex, Upstream } from '../upstream/route-index.ts'
 import type { AccessLog } from './access-log.ts'
@@ -18,6 +19,8 @@ export interface HttpDeps {
   readonly accessLog: AccessLog
   /** Called for every 502, 503 and 504 that the ingress itself sends. */
   onGatewayError(error: GatewayError): void
+  /** Called when a route of the edge cannot be built, or one of its middlewares fails. */
+  onRouteError(route: string, error: string): void
 }
 
 /** The log fields of a 502, 503 or 504. They contain no bytes of the request or response. */
@@ -37,6 +40,7 @@ export interface GatewayError {
 export class HttpContext {
   readonly deps: HttpDeps
   readonly upstreamCodec: UpstreamCodec
+  readonly edge: EdgeRouter
   /** By upstream key. */
   readonly upstreams = new Map<string, HttpUpstream>()
   /** Random, so that request ids differ between workers and nodes. */
@@ -53,6 +57,7 @@ export class HttpContext {
   constructor(deps: HttpDeps, upstreamCodec: UpstreamCodec) {
     this.deps = deps
     this.upstreamCodec = upstreamCodec
+    this.edge = new EdgeRouter(deps)
     const digits = Array.from({ length: 16 }, () => deps.random.below(16).toString(16))
     this.requestIdPrefix = ascii(`${digits.join('')}-`)
   }

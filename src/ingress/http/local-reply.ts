@@ -1,12 +1,21 @@
 // The responses that the proxy generates itself, which Envoy calls local replies.
 import { STATUS_CODES } from 'node:http'
 import type { FailureKind } from '../../wire/ingress-counts.ts'
+import type { FieldList } from './message.ts'
 
 /** A response that the proxy generates instead of forwarding one from a task. */
-export interface LocalReply {
+export interface DirectResponse {
   readonly status: number
   /** Shown to the client. It is a constant, and never contains bytes of the request. */
   readonly reason: string
+  /** Further header fields, without those that describe the framing or the connection. */
+  readonly fields?: FieldList
+  /** One character for each byte. If absent, the body is a line of text with `reason`. */
+  readonly body?: string
+}
+
+/** A response of the proxy to a request that has failed. */
+export interface LocalReply extends DirectResponse {
   /** The failure counter that the reply increments. */
   readonly kind: FailureKind
 }
@@ -50,15 +59,20 @@ export const localReplies = {
 
 /** Returns the header fields and the plain-text body of a reply, for a codec to encode. */
 export function renderLocalReply(
-  { status, reason }: LocalReply,
+  { status, reason, fields = [], body }: DirectResponse,
   requestId: string,
-): { readonly fields: Readonly<Record<string, string>>; readonly body: string } {
-  const body = `${status} ${STATUS_CODES[status]}: ${reason} (request ${requestId})\n`
-  const fields = {
-    'Content-Type': 'text/plain; charset=utf-8',
-    'Cache-Control': 'no-store',
-    'Content-Length': String(body.length),
-    'X-Request-Id': requestId,
-  }
-  return { fields, body }
+): { readonly fields: FieldList; readonly body: string } {
+  // RFC 9110 §6.4.1.
+  if (status === 204 || status === 304) return { fields, body: '' }
+  if (body !== undefined) return { fields: [...fields, ['Content-Length', `${body.length}`]], body }
+  const text = `${status} ${STATUS_CODES[status] ?? 'Error'}: ${reason} (request ${requestId})\n`
+  const defaults: FieldList = [
+    ['Content-Type', 'text/plain; charset=utf-8'],
+    ['Cache-Control', 'no-store'],
+    ['Content-Length', String(text.length)],
+    ['X-Request-Id', requestId],
+  ]
+  const names = new Set(fields.map(([name]) => name.toLowerCase()))
+  const missing = defaults.filter(([name]) => !names.has(name.toLowerCase()))
+  return { fields: [...missing, ...fields], body: text }
 }

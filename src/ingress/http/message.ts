@@ -12,6 +12,9 @@ export interface BufferSlice {
 /** How the end of a body is determined. A number is a declared length in bytes, and may be 0. */
 export type Framing = number | 'none' | 'chunked' | 'until-close'
 
+/** Header fields as text, with one character for each byte. A name may occur more than once. */
+export type FieldList = readonly (readonly [name: string, value: string])[]
+
 /** The validated header fields of a message. Positions refer to `bytes`, and ends are exclusive. */
 export interface HeaderFields {
   readonly bytes: Uint8Array
@@ -56,6 +59,8 @@ export interface RequestHead extends MessageHead {
   readonly acceptsTrailers: boolean
   /** Null if absent, or if the method is neither OPTIONS nor TRACE (RFC 9110 §7.6.2). */
   readonly maxForwards: number | null
+  /** The edge has written the forwarding fields and the request id, so a codec adds none. */
+  readonly hasForwardingFields?: boolean
 }
 
 /** A validated response head. Positions refer to `fields.bytes`. */

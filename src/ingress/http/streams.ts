@@ -5,7 +5,7 @@ import type { ByteStream, ClientStream } from '../../io/byte-stream.ts'
 import type { Loop, Slab } from '../../io/loop.ts'
 import type { Listener } from '../upstream/route-index.ts'
 import type { DownstreamPeer, ForwardingInfo, TrustedAddresses } from './forwarding.ts'
-import type { LocalReply } from './local-reply.ts'
+import type { DirectResponse } from './local-reply.ts'
 import type { BodyData, BodyFormat, BufferSlice, RequestHead, ResponseHead } from './message.ts'
 
 /** An accepted connection of an HTTP listener. */
@@ -33,7 +33,7 @@ export interface DownstreamStream {
   /** Completes the response. The request body may still be incomplete. */
   end(): void
   /** Sends a complete response that the proxy generated. */
-  sendLocalReply(reply: LocalReply, requestId: string): void
+  sendLocalReply(reply: DirectResponse, requestId: string): void
   /** Sends a 101 response and `rest`, then copies bytes in both directions until both sides close. */
   upgrade(head: ResponseHead, upstream: ByteStream, rest: BufferSlice | null): void
   /** Stops reading the request body. */

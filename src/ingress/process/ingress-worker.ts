@@ -144,6 +144,7 @@ export class IngressWorker {
       random,
       accessLog: this.#accessLog,
       onGatewayError: (error) => this.#warnGatewayError(error),
+      onRouteError: (route, error) => this.#warnRouteError(route, error),
     })
     this.#listeners = this.#createListenerManager(dialer)
     this.#drains = new DrainTracker({
@@ -390,6 +391,11 @@ export class IngressWorker {
     const { service, port, reason, detail } = error
     if (!this.#gatewayErrorThrottle.shouldLog(`${service} ${port} ${reason} ${detail}`)) return
     this.#deps.send({ kind: 'warning', message: 'HTTP request failed', fields: { ...error } })
+  }
+
+  #warnRouteError(route: string, error: string): void {
+    if (!this.#gatewayErrorThrottle.shouldLog(`${route} ${error}`)) return
+    this.#deps.send({ kind: 'warning', message: 'edge route failed', fields: { route, error } })
   }
 
   #warnExhausted(resource: ResourceExhaustion): void {

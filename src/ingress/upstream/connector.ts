@@ -66,6 +66,8 @@ export class Connector<Stream> implements StreamDialHandler<Stream> {
   endpoint: Endpoint | null = null
   /** It is dialling, or waiting for a task. */
   isConnecting = false
+  /** The task that a client's cookie names. It is picked while it is eligible. */
+  stickyTask: string | null = null
   readonly #client: ClientAddresses
   readonly #deps: ConnectorDeps
   readonly #handler: ConnectorHandler<Stream>
@@ -153,7 +155,8 @@ export class Connector<Stream> implements StreamDialHandler<Stream> {
     const { upstream } = route
     this.isConnecting = true
     if (upstream.isRemoved) return this.#fail('no-service')
-    const endpoint = this.#balancer.pick(route, this.#excluded ?? noTasks, this.#source)
+    const excluded = this.#excluded ?? noTasks
+    const endpoint = this.#balancer.pick(route, excluded, this.#source, this.stickyTask)
     if (endpoint === null) return this.#waitForHost()
     this.endpoint = endpoint
     const { proxyProtocol = upstream.options.proxyProtocol } = endpoint

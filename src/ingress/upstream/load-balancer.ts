@@ -32,12 +32,14 @@ export class LoadBalancer {
   /**
    * @param excluded - The ids of tasks that were already tried.
    * @param source - The client's address, for `source-hash`.
+   * @param stickyTask - It is picked if it is eligible and not ejected.
    * @returns Null if no host is eligible.
    */
   pick(
     { upstream, options }: Route,
     excluded: ReadonlySet<string>,
     source: string,
+    stickyTask: string | null = null,
   ): Endpoint | null {
     const { routes, dialer } = this.#deps
     const self = routes.table?.self
@@ -46,7 +48,9 @@ export class LoadBalancer {
     for (const endpoint of upstream.endpoints) {
       const { task } = endpoint
       if (excluded.has(task) || routes.isDraining(task) || !dialer.isReachable(endpoint)) continue
-      this.#picker.offer(endpoint, this.#stats.isEjected?.(task) ?? false)
+      const isEjected = this.#stats.isEjected?.(task) ?? false
+      if (task === stickyTask && !isEjected) return endpoint
+      this.#picker.offer(endpoint, isEjected)
     }
     const sequence = upstream.pickSequence
     if (options.balance === 'round-robin') upstream.pickSequence = (sequence + 1) % 2 ** 30

@@ -7,7 +7,12 @@ import type { Listener } from '../../upstream/route-index.ts'
 import { Exchange } from '../exchange.ts'
 import { describePeer, type DownstreamPeer } from '../forwarding.ts'
 import type { HttpContext } from '../http-context.ts'
-import { invalidHeadReplies, localReplies, type LocalReply } from '../local-reply.ts'
+import {
+  invalidHeadReplies,
+  localReplies,
+  type DirectResponse,
+  type LocalReply,
+} from '../local-reply.ts'
 import type { BodyData, BodyFormat, BufferSlice, ResponseHead } from '../message.ts'
 import type { AcceptedHttpConnection, DownstreamStream } from '../streams.ts'
 import { streamIdleTimeoutMs, ticksPerTimeout } from '../timeouts.ts'
@@ -183,7 +188,7 @@ export class DownstreamConnection implements DownstreamStream, StreamHandler, In
     this.#process()
   }
 
-  sendLocalReply(reply: LocalReply, requestId: string): void {
+  sendLocalReply(reply: DirectResponse, requestId: string): void {
     if (!this.requestBody.isDone || this.isHalfClosed || this.#context.isDraining) {
       this.#isKeepAlive = false
     }

@@ -51,6 +51,7 @@ export function encodeRequest(head: RequestHead, forwarding: ForwardingInfo): By
   }
   writer.fields(fields, from, fields.fieldCount)
   writeHopByHop(head)
+  if (head.hasForwardingFields === true) return writer.end()
   writeForwarded(head, peer)
   writeVia(head, forwarding.via)
   if (!hasTrustedField(fields, peer, field.xRequestId)) {

@@ -4,7 +4,7 @@ import { STATUS_CODES } from 'node:http'
 import type { ByteBuffer } from '../../../io/byte-buffer.ts'
 import { ascii, space } from '../char-classes.ts'
 import { field } from '../known-headers.ts'
-import { renderLocalReply, type LocalReply } from '../local-reply.ts'
+import { renderLocalReply, type DirectResponse } from '../local-reply.ts'
 import type { ResponseHead } from '../message.ts'
 import { writer } from './head-writer.ts'
 
@@ -45,18 +45,17 @@ export function encodeInterim(head: ResponseHead): ByteBuffer {
 
 /** Encodes a complete local reply into a new buffer. See `encodeResponse` for the timeout. */
 export function encodeLocalReply(
-  reply: LocalReply,
+  reply: DirectResponse,
   request: { readonly requestId: string; readonly isHead: boolean },
   keepAliveTimeoutMs: number | null,
 ): Uint8Array {
   const { fields, body } = renderLocalReply(reply, request.requestId)
-  const statusLine = `HTTP/1.1 ${reply.status} ${STATUS_CODES[reply.status]}\r\n`
-  const lines = Object.entries(fields).map(([name, value]) => `${name}: ${value}\r\n`)
-  writer.begin().put(ascii(statusLine + lines.join('')))
+  const statusLine = `HTTP/1.1 ${reply.status} ${STATUS_CODES[reply.status] ?? ''}\r\n`
+  const lines = fields.map(([name, value]) => `${name}: ${value}\r\n`)
+  writer.begin()
   writeConnection(keepAliveTimeoutMs)
-  writer.endLine()
-  if (!request.isHead) writer.put(ascii(body))
-  return writer.bytes.slice(0, writer.length)
+  const end = writer.endLine().bytes.subarray(0, writer.length)
+  return Buffer.concat([ascii(statusLine + lines.join('')), end, ascii(request.isHead ? '' : body)])
 }
 
 function writeConnection(keepAliveTimeoutMs: number | null): void {

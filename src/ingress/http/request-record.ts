@@ -1,0 +1,110 @@
+import type { FailureKind } from '../../wire/ingress-counts.ts'
+import { describeRequest, type AccessLine } from './access-log.ts'
+import type { HttpCounters } from './counters.ts'
+import type { HttpContext } from './http-context.ts'
+import type { UpstreamHost } from './http-upstream.ts'
+import type { RequestHead } from './message.ts'
+
+/** The part of an access log line that the exchange knows when the request ends. */
+type Outcome = Pick<AccessLine, 'requestId' | 'service' | 'port' | 'client' | 'bytesIn' | 'isWhole'>
+
+/**
+ * What one request adds to the access log and to the counters of its edge route. It is reused for
+ * each request, and allocates only for one that is logged.
+ */
+export class RequestRecord {
+  /** The last host that received the request. */
+  host: UpstreamHost | null = null
+  responseBytes = 0
+  readonly #context: HttpContext
+  #startedAtMs = 0
+  #status = 0
+  #answeredAfterMs: number | null = null
+  /** Null if the request is not sampled for the access log. */
+  #request: Pick<AccessLine, 'method' | 'path'> | null = null
+  #routeName: string | null = null
+  #routeCounters: HttpCounters | null = null
+
+  constructor(context: HttpContext) {
+    this.#context = context
+  }
+
+  get isLogged(): boolean {
+    return this.#request !== null
+  }
+
+  get elapsedMs(): number {
+    return this.#context.nowMs() - this.#startedAtMs
+  }
+
+  begin(): void {
+    this.#startedAtMs = this.#context.nowMs()
+    this.host = null
+    this.responseBytes = 0
+    this.#status = 0
+    this.#answeredAfterMs = null
+    this.#routeName = null
+  }
+
+  /** Selects one request in `every` for the access log. `head` is null if it was invalid. */
+  sample(head: RequestHead | null, every: number | null): void {
+    if (every === null || this.#context.deps.random.below(every) !== 0) return
+    this.#request = describeRequest(head)
+  }
+
+  /** Counts the request against a route of the edge, where it is in flight until `end`. */
+  setRoute(name: string, counters: HttpCounters): void {
+    this.#routeName = name
+    this.#routeCounters = counters
+    counters.requests += 1
+    counters.inFlight += 1
+  }
+
+  /** Records the final response, whether a task or the proxy has sent it. */
+  recordStatus(status: number): void {
+    this.#status = status
+    this.#routeCounters?.recordResponse(status, this.elapsedMs)
+    if (this.isLogged) this.#answeredAfterMs = roundToTenth(this.elapsedMs)
+  }
+
+  recordFailure(kind: FailureKind): void {
+    this.#routeCounters?.recordFailure(kind)
+  }
+
+  recordRetry(): void {
+    if (this.#routeCounters !== null) this.#routeCounters.retries += 1
+  }
+
+  /** Ends the request. It may be called again. */
+  end(): void {
+    if (this.#routeCounters !== null) this.#routeCounters.inFlight -= 1
+    this.#routeCounters = null
+  }
+
+  /** Writes the access log line, if the request was sampled and has none yet. */
+  log({ requestId, service, port, client, bytesIn, isWhole }: Outcome): void {
+    if (this.#request === null) return
+    const { accessLog, clock } = this.#context.deps
+    const durationMs = roundToTenth(this.elapsedMs)
+    accessLog.add({
+      startedAtMs: clock.nowMs() - durationMs,
+      requestId,
+      ...(this.#routeName !== null && { route: this.#routeName }),
+      service,
+      port,
+      client,
+      ...this.#request,
+      status: this.#status,
+      bytesIn,
+      bytesOut: this.responseBytes,
+      answeredAfterMs: this.#answeredAfterMs,
+      durationMs,
+      task: this.host?.task ?? null,
+      taskNode: this.host?.node ?? null,
+      isWhole,
+    })
+    this.#request = null
+  }
+}
+
+const roundToTenth = (value: number): number => Math.round(value * 10) / 10

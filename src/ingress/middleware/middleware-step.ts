@@ -1,0 +1,19 @@
+import type { DirectResponse } from '../http/local-reply.ts'
+import type { EdgeRequest } from '../router/edge-request.ts'
+import type { EdgeResponse } from '../router/edge-response.ts'
+
+/** A compiled middleware. It is shared by all requests of its route. */
+export interface MiddlewareStep {
+  /** May change the request. Returns null to let it pass, or the response that it gets instead. */
+  onRequest(request: EdgeRequest): DirectResponse | PendingStep | null
+  /** May change the response to a request that this step has let pass. */
+  readonly onResponse?: (response: EdgeResponse, request: EdgeRequest) => void
+}
+
+/** A decision that takes time. The request body is not read meanwhile. */
+export interface PendingStep {
+  /** As the result of `onRequest`. If it rejects, the request gets a 500. */
+  readonly result: Promise<DirectResponse | null>
+  /** The client has gone. */
+  cancel(): void
+}

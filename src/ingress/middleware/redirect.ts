@@ -1,0 +1,56 @@
+import type { Middleware } from '../../edge/middleware.ts'
+import type { DirectResponse } from '../http/local-reply.ts'
+import type { EdgeRequest } from '../router/edge-request.ts'
+import type { MiddlewareStep } from './middleware-step.ts'
+import { compileReplacement } from './replacement.ts'
+
+type RedirectScheme = Omit<Extract<Middleware, { kind: 'redirect-scheme' }>, 'kind'>
+
+const defaultPorts: Readonly<Record<string, number>> = { http: 80, https: 443 }
+
+/** Traefik's `redirectscheme`. A request that already has the scheme and the port passes. */
+export function redirectScheme(config: RedirectScheme): MiddlewareStep {
+  return {
+    onRequest(request) {
+      const scheme = request.isForwardedHttps ? 'https' : 'http'
+      const port = Number(request.host.slice(request.hostname.length + 1)) || defaultPorts[scheme]
+      const isThere = scheme === config.scheme && port === (config.port ?? defaultPorts[scheme])
+      return isThere ? null : redirectToScheme(request, config)
+    },
+  }
+}
+
+/** Returns the redirect to the same host and target under another scheme and port. */
+export function redirectToScheme(
+  request: EdgeRequest,
+  { scheme, port, isPermanent }: RedirectScheme,
+): DirectResponse {
+  const suffix = port === undefined || port === defaultPorts[scheme] ? '' : `:${port}`
+  return redirect(request, `${scheme}://${request.hostname}${suffix}${request.target}`, isPermanent)
+}
+
+/** Traefik's `redirectregex`. The pattern sees the whole URL, with its port and query. */
+export function redirectRegex(
+  config: Extract<Middleware, { kind: 'redirect-regex' }>,
+): MiddlewareStep {
+  const replace = compileReplacement(config.pattern, config.replacement)
+  return {
+    onRequest(request) {
+      const url = `${request.isTls ? 'https' : 'http'}://${request.host}${request.target}`
+      const location = replace(url)
+      if (location === null || location === url) return null
+      return redirect(request, location, config.isPermanent)
+    },
+  }
+}
+
+/** Only a GET gets 301 or 302, because clients may change the method after those. */
+function redirect({ method }: EdgeRequest, url: string, isPermanent: boolean): DirectResponse {
+  const [forGet, forOthers] = isPermanent ? [301, 308] : [302, 307]
+  const location = url.toWellFormed().replaceAll(/[^!-~]+/g, encodeURIComponent)
+  return {
+    status: method === 'GET' ? forGet : forOthers,
+    reason: 'see the Location header',
+    fields: [['Location', location]],
+  }
+}

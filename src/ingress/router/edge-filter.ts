@@ -1,0 +1,221 @@
+import type { EntryPoint, ForwardAction } from '../../edge/route-model.ts'
+import type { Slab } from '../../io/loop.ts'
+import { ObjectPool } from '../../io/object-pool.ts'
+import { ascii } from '../http/char-classes.ts'
+import type { ForwardingInfo } from '../http/forwarding.ts'
+import type { HttpContext } from '../http/http-context.ts'
+import { localReplies, type DirectResponse } from '../http/local-reply.ts'
+import type { BodyData, BodyFormat, RequestHead, ResponseHead } from '../http/message.ts'
+import type { DownstreamStream } from '../http/streams.ts'
+import { BodyCompressor } from '../middleware/body-compressor.ts'
+import type { MiddlewareStep, PendingStep } from '../middleware/middleware-step.ts'
+import type { Route } from '../upstream/route-index.ts'
+import { EdgeRequest } from './edge-request.ts'
+import { EdgeResponse } from './edge-response.ts'
+import { CompiledRoute, edgeReplies } from './edge-router.ts'
+import { setStickyCookie, stickyTaskOf } from './sticky-cookie.ts'
+
+/** The exchange, as an `EdgeFilter` sees it. One of the first two methods ends `run`. */
+export interface EdgeFilterHandler {
+  /** The request has passed all middlewares. */
+  onFiltered(request: EdgeRequest, route: Route, stickyTask: string | null): void
+  /** The entry point or a middleware answers the request. */
+  onDirectResponse(response: DirectResponse): void
+  /** `sendData` accepts more. */
+  onDownstreamDrained(): void
+}
+
+/** A head may grow to this size in the middlewares. The codecs have room for it. */
+const maxEditedBytes = 128 * 1024
+
+const requests = new ObjectPool(() => new EdgeRequest(), 512)
+/** The thread's only one. A response head is encoded before the next one arrives. */
+const response = new EdgeResponse()
+const noSteps: readonly MiddlewareStep[] = []
+const plainBody: BodyFormat = { keepsChunks: false, keepsTrailers: false }
+
+/**
+ * The edge's part of one exchange. It finds the request's route and runs its middlewares, and it
+ * passes the response back through the middlewares that the request has passed, in reverse order.
+ * It is reused for each request, and allocates only what a middleware does.
+ */
+export class EdgeFilter {
+  readonly #downstream: DownstreamStream
+  readonly #context: HttpContext
+  readonly #handler: EdgeFilterHandler
+  /** Held until the response head has been sent. */
+  #request: EdgeRequest | null = null
+  #resolved: CompiledRoute | DirectResponse = edgeReplies.noRoute
+  #steps = noSteps
+  /** How many of `#steps` have let the request pass. */
+  #passed = 0
+  #pending: PendingStep | null = null
+  #action: ForwardAction | null = null
+  #stickyTask: string | null = null
+  #compressor: BodyCompressor | null = null
+
+  constructor(downstream: DownstreamStream, context: HttpContext, handler: EdgeFilterHandler) {
+    this.#downstream = downstream
+    this.#context = context
+    this.#handler = handler
+  }
+
+  /** Copies a request and finds its route. Returns null if the entry point itself answers it. */
+  resolve(head: RequestHead, entryPoint: EntryPoint, info: ForwardingInfo): CompiledRoute | null {
+    this.close()
+    const request = requests.acquire()
+    this.#request = request
+    this.#resolved = request.load(head, info)
+      ? this.#context.edge.resolve(request, entryPoint)
+      : edgeReplies.malformedPath
+    const route = this.#resolved instanceof CompiledRoute ? this.#resolved : null
+    this.#steps = route?.steps ?? noSteps
+    this.#passed = 0
+    this.#action = null
+    return route
+  }
+
+  /** Runs the remaining middlewares. The handler may be called before this returns. */
+  run(): void {
+    const request = this.#request
+    const route = this.#resolved
+    if (request === null) return
+    if (!(route instanceof CompiledRoute)) return this.#handler.onDirectResponse(route)
+    for (; this.#passed < this.#steps.length; this.#passed++) {
+      const result = this.#steps[this.#passed]?.onRequest(request) ?? null
+      if (result !== null) {
+        return 'status' in result ? this.#handler.onDirectResponse(result) : this.#await(result)
+      }
+      if (request.fields.length > maxEditedBytes) break
+    }
+    this.#act(route, request)
+  }
+
+  /** Stops a middleware that is waiting, and the compression of the response. */
+  cancel(): void {
+    this.#compressor?.destroy()
+    this.#compressor = null
+    if (this.#pending === null) return
+    this.#pending.cancel()
+    this.#pending = null
+    // The middleware may still hold the request, so it must not return to the pool.
+    this.#request = null
+  }
+
+  /** Ends the request. It may be called again. */
+  close(): void {
+    this.cancel()
+    this.#releaseRequest()
+  }
+
+  /** Returns the head to send for a response of `task`. It is valid until the next call. */
+  editHead(head: ResponseHead, task: string): ResponseHead {
+    const cookie = task === this.#stickyTask ? undefined : this.#action?.stickyCookie
+    const isEdited = cookie !== undefined || this.#hasResponseSteps
+    if (isEdited) {
+      response.load(head)
+      if (cookie !== undefined) setStickyCookie(response.fields, cookie, task)
+      this.#runResponseSteps()
+    }
+    this.#releaseRequest()
+    return isEdited ? response : head
+  }
+
+  /** Returns a response of the proxy with the fields that the middlewares add to it. */
+  editDirect(direct: DirectResponse): DirectResponse {
+    const isEdited = this.#hasResponseSteps
+    if (isEdited) {
+      response.loadDirect(direct)
+      this.#runResponseSteps()
+    }
+    this.#releaseRequest()
+    return isEdited ? { ...direct, fields: response.fields.toList() } : direct
+  }
+
+  sendHead(head: ResponseHead, task: string): BodyFormat {
+    const edited = this.editHead(head, task)
+    const format = this.#downstream.sendHead(edited)
+    if (edited !== response || response.encoding === null) return format
+    this.#compressor = new BodyCompressor(response.encoding, format, {
+      loop: this.#context.deps.loop,
+      downstream: this.#downstream,
+      onDrained: () => this.#handler.onDownstreamDrained(),
+    })
+    return plainBody
+  }
+
+  sendData(slab: Slab, body: BodyData): boolean {
+    return (this.#compressor ?? this.#downstream).sendData(slab, body)
+  }
+
+  end(): void {
+    if (this.#compressor === null) this.#downstream.end()
+    else this.#compressor.end()
+  }
+
+  /** The compressor has more input than it should hold, so the task must stay paused. */
+  get isBacklogged(): boolean {
+    return this.#compressor?.isBacklogged === true
+  }
+
+  #await(pending: PendingStep): void {
+    this.#pending = pending
+    const resume = (result: DirectResponse | null): void => {
+      if (this.#pending !== pending) return
+      this.#pending = null
+      if (result !== null) return this.#handler.onDirectResponse(result)
+      this.#passed += 1
+      this.run()
+    }
+    void pending.result.then(resume, (cause: unknown) => {
+      const route = this.#resolved
+      if (this.#pending !== pending || !(route instanceof CompiledRoute)) return
+      this.#context.edge.reportFailure(route, cause)
+      resume(edgeReplies.middlewareFailed)
+    })
+  }
+
+  #act({ config: { action } }: CompiledRoute, request: EdgeRequest): void {
+    const handler = this.#handler
+    if (request.fields.length > maxEditedBytes) {
+      return handler.onDirectResponse(edgeReplies.headTooLarge)
+    }
+    if (action.kind === 'respond') {
+      const { status } = action
+      const reason = status >= 500 ? edgeReplies.invalidRoute.reason : 'this route has no service'
+      return handler.onDirectResponse({ status, reason })
+    }
+    const route = this.#context.deps.routes.routeTo(action.upstream)
+    if (route === undefined) return handler.onDirectResponse(localReplies.noTask)
+    const { endpoints, port } = route.upstream
+    const { stickyCookie } = action
+    this.#action = action
+    this.#stickyTask = stickyCookie ? stickyTaskOf(request.fields, stickyCookie, endpoints) : null
+    request.addPeer(this.#downstream.peer)
+    // Only the task's own node knows its address, and a retry sends the same head to another task.
+    if (!action.passesHostHeader) request.setHost(ascii(`127.0.0.1:${port}`))
+    handler.onFiltered(request, route, this.#stickyTask)
+  }
+
+  get #hasResponseSteps(): boolean {
+    if (this.#request === null) return false
+    for (let at = 0; at < this.#passed; at++) if (this.#steps[at]?.onResponse) return true
+    return false
+  }
+
+  #runResponseSteps(): void {
+    const request = this.#request
+    if (request === null) return
+    for (let at = this.#passed - 1; at >= 0; at--) {
+      if (response.fields.length > maxEditedBytes) return
+      this.#steps[at]?.onResponse?.(response, request)
+    }
+  }
+
+  #releaseRequest(): void {
+    if (this.#request === null) return
+    this.#request.fields.clear()
+    requests.release(this.#request)
+    this.#request = null
+  }
+}

@@ -1,0 +1,256 @@
+import { hostname } from 'node:os'
+import { ascii, colon, comma, slash, space } from '../http/char-classes.ts'
+import type { DownstreamPeer, ForwardingInfo } from '../http/forwarding.ts'
+import { field } from '../http/known-headers.ts'
+import type { Framing, RequestHead } from '../http/message.ts'
+import { EditableFields, FieldName } from './editable-fields.ts'
+import { normalisePath } from './request-path.ts'
+
+/** The fields in which Traefik tells a task about the client. */
+export const forwardedNames = {
+  for: new FieldName('X-Forwarded-For'),
+  host: new FieldName('X-Forwarded-Host'),
+  port: new FieldName('X-Forwarded-Port'),
+  proto: new FieldName('X-Forwarded-Proto'),
+  server: new FieldName('X-Forwarded-Server'),
+  realIp: new FieldName('X-Real-Ip'),
+}
+const requestIdName = new FieldName('X-Request-Id')
+const serverName = ascii(hostname())
+const defaultPorts = { http: ascii('80'), https: ascii('443') }
+const httpsScheme = ascii('https')
+const questionMark = 0x3f
+const asterisk = 0x2a
+const closeBracket = 0x5d
+const dot = 0x2e
+
+/**
+ * A request at the edge: a copy of the client's head with a normalised path and Traefik's forwarded
+ * fields. Rules match it, middlewares change it, and the upstream codec encodes it. It is pooled.
+ */
+export class EdgeRequest implements RequestHead {
+  readonly hasForwardingFields = true
+  readonly fields = new EditableFields()
+  framing: Framing = 'none'
+  minorVersion = 1
+  methodFrom = 0
+  methodTo = 0
+  targetFrom = 0
+  /** Where the query begins, with its `?`. */
+  pathTo = 0
+  targetTo = 0
+  hostFrom = 0
+  /** The end of the host without its port, and without its port and trailing dot. */
+  hostnameTo = 0
+  domainTo = 0
+  hostTo = 0
+  isHead = false
+  isIdempotent = false
+  wantsUpgrade = false
+  expectsContinue = false
+  acceptsTrailers = false
+  maxForwards: number | null = null
+  /** The address of the connection's other end, which may be a proxy. */
+  peerAddress = ''
+  isTls = false
+  /** The limit that middlewares have set for the body. */
+  maxBodyBytes: number | null = null
+
+  /** Copies `head`. Returns false if its path has a malformed escape. */
+  load(head: RequestHead, forwarding: ForwardingInfo): boolean {
+    const { fields } = this
+    const { peer } = forwarding
+    const { bytes } = head.fields
+    this.#copyProperties(head, peer)
+    fields.clear()
+    fields.write(bytes, head.methodFrom, head.methodTo)
+    this.methodTo = fields.length
+    if (head.hostTo === head.hostFrom) this.setHost(peer.localAuthority)
+    else this.setHost(bytes, head.hostFrom, head.hostTo)
+    if (!this.#loadTarget(bytes, head.targetFrom, head.targetTo)) return false
+    fields.copyFrom(head.fields)
+    for (let index = 0; index < fields.fieldCount; index++) this.#filter(head, index, peer)
+    this.#addForwardedFields(peer)
+    if (peer.isTrusted && fields.has(requestIdName)) return true
+    fields.beginField(requestIdName)
+    fields.write(forwarding.requestIdPrefix, 0, forwarding.requestIdPrefix.length)
+    this.#writeHexadecimal(forwarding.requestNumber)
+    fields.endField()
+    return true
+  }
+
+  isHopByHop(index: number): boolean {
+    return this.fields.isRemoved(index)
+  }
+
+  /** The target is `*`, so the request is about the server and has no path (RFC 9112 §3.2.4). */
+  get isAsteriskForm(): boolean {
+    return this.fields.bytes[this.targetFrom] === asterisk
+  }
+
+  get method(): string {
+    return this.fields.text(this.methodFrom, this.methodTo)
+  }
+
+  /** With the port, as the client sent it. */
+  get host(): string {
+    return this.fields.text(this.hostFrom, this.hostTo)
+  }
+
+  /** Without the port, as the client sent it. */
+  get hostname(): string {
+    return this.fields.text(this.hostFrom, this.hostnameTo)
+  }
+
+  get path(): string {
+    return this.fields.text(this.targetFrom, this.pathTo)
+  }
+
+  /** With its `?`, or empty. */
+  get query(): string {
+    return this.fields.text(this.pathTo, this.targetTo)
+  }
+
+  get target(): string {
+    return this.fields.text(this.targetFrom, this.targetTo)
+  }
+
+  /** The client used HTTPS, to this node or to a trusted proxy in front of it. */
+  get isForwardedHttps(): boolean {
+    const { fields } = this
+    const index = fields.indexOf(forwardedNames.proto)
+    if (index < 0) return this.isTls
+    return fields.equalsIgnoreCase(fields.valueFrom(index), fields.valueTo(index), httpsScheme)
+  }
+
+  /** The bytes must be a valid authority. */
+  setHost(source: Uint8Array, from = 0, to = source.length): void {
+    const { fields } = this
+    this.hostFrom = fields.length
+    fields.write(source, from, to)
+    this.hostTo = fields.length
+    const { bytes } = fields
+    let at = this.hostTo - 1
+    while (at > this.hostFrom && bytes[at] !== colon && bytes[at] !== closeBracket) at--
+    this.hostnameTo = bytes[at] === colon ? at : this.hostTo
+    this.domainTo = bytes[this.hostnameTo - 1] === dot ? this.hostnameTo - 1 : this.hostnameTo
+  }
+
+  /** Replaces the path, and keeps the query. `path` must be escaped, and begin with a slash. */
+  setPath(path: string): void {
+    const { fields } = this
+    const target = ascii(path + this.query)
+    this.targetFrom = fields.length
+    this.pathTo = fields.length + path.length
+    fields.write(target, 0, target.length)
+    this.targetTo = fields.length
+  }
+
+  /** Appends the peer to X-Forwarded-For. As in Traefik, middlewares see the field without it. */
+  addPeer({ xForwardedFor }: DownstreamPeer): void {
+    const { fields } = this
+    const name = forwardedNames.for
+    fields.beginField(name)
+    for (let index = fields.indexOf(name); index >= 0; index = fields.indexOf(name, index + 1)) {
+      fields.removeAt(index)
+      if (fields.valueFrom(index) === fields.valueTo(index)) continue
+      fields.write(fields.bytes, fields.valueFrom(index), fields.valueTo(index))
+      fields.writeByte(comma)
+      fields.writeByte(space)
+    }
+    fields.write(xForwardedFor, 0, xForwardedFor.length)
+    fields.endField()
+  }
+
+  #copyProperties(head: RequestHead, peer: DownstreamPeer): void {
+    this.framing = head.framing
+    this.minorVersion = head.minorVersion
+    this.isHead = head.isHead
+    this.isIdempotent = head.isIdempotent
+    this.wantsUpgrade = head.wantsUpgrade
+    this.expectsContinue = head.expectsContinue
+    this.acceptsTrailers = head.acceptsTrailers
+    this.maxForwards = head.maxForwards
+    this.peerAddress = peer.address
+    this.isTls = peer.isTls
+    this.maxBodyBytes = null
+  }
+
+  #loadTarget(source: Uint8Array, from: number, to: number): boolean {
+    const { fields } = this
+    let queryFrom = from
+    while (queryFrom < to && source[queryFrom] !== questionMark) queryFrom++
+    this.targetFrom = fields.length
+    if (queryFrom > from && source[from] !== slash) fields.writeByte(asterisk)
+    else {
+      fields.reserve(3 * (queryFrom - from) + 1)
+      const end = normalisePath(source, from, queryFrom, fields.bytes, fields.length)
+      if (end < 0) return false
+      fields.length = end
+    }
+    this.pathTo = fields.length
+    fields.write(source, queryFrom, to)
+    this.targetTo = fields.length
+    return true
+  }
+
+  /**
+   * Removes what must not reach a rule, a middleware or the task. This precedes the middlewares, so
+   * that a client cannot remove one of their fields by listing it in `Connection`.
+   */
+  #filter(head: RequestHead, index: number, peer: DownstreamPeer): void {
+    const { fields } = this
+    const code = fields.code(index)
+    switch (code) {
+      case field.other:
+        if (head.isHopByHop(index)) fields.removeAt(index)
+        return
+      case field.via:
+        return fields.setCode(index, field.other)
+      case field.forwarded:
+      case field.xForwardedFor:
+      case field.xForwardedProto:
+      case field.xForwardedHost:
+      case field.xForwardedPort:
+      case field.xForwardedServer:
+      case field.xForwardedPrefix:
+      case field.xForwardedOther:
+      case field.xOriginalForwardedFor:
+      case field.xRealIp:
+      case field.xRequestId:
+        if (peer.isTrusted && code !== field.xForwardedServer) fields.setCode(index, field.other)
+        else fields.removeAt(index)
+        return
+      default:
+      // Rules can match the other known fields, and the upstream codec drops or regenerates them.
+    }
+  }
+
+  /** The values of a trusted proxy are kept. */
+  #addForwardedFields({ isTrusted, scheme, xForwardedFor }: DownstreamPeer): void {
+    const { fields } = this
+    const { host, port, proto, server, realIp } = forwardedNames
+    if (!isTrusted || !fields.has(proto)) fields.add(proto, scheme)
+    if (!isTrusted || !fields.has(host)) this.#addRange(host, this.hostFrom, this.hostTo)
+    if (!isTrusted || !fields.has(port)) {
+      const isHttps = this.isTls || (isTrusted && this.isForwardedHttps)
+      if (this.hostnameTo + 1 < this.hostTo) this.#addRange(port, this.hostnameTo + 1, this.hostTo)
+      else fields.add(port, isHttps ? defaultPorts.https : defaultPorts.http)
+    }
+    if (!isTrusted || !fields.has(realIp)) fields.add(realIp, xForwardedFor)
+    fields.add(server, serverName)
+  }
+
+  #addRange(name: FieldName, from: number, to: number): void {
+    this.fields.beginField(name)
+    this.fields.write(this.fields.bytes, from, to)
+    this.fields.endField()
+  }
+
+  #writeHexadecimal(value: number): void {
+    const higher = Math.floor(value / 16)
+    if (higher > 0) this.#writeHexadecimal(higher)
+    const digit = value - higher * 16
+    this.fields.writeByte(digit < 10 ? 0x30 + digit : 0x57 + digit)
+  }
+}

@@ -1,0 +1,46 @@
+import { ascii } from '../http/char-classes.ts'
+import type { DirectResponse } from '../http/local-reply.ts'
+import type { Framing, ResponseHead } from '../http/message.ts'
+import { EditableFields, FieldName } from './editable-fields.ts'
+
+/** A copy of a response head that middlewares change. It is reused for each response. */
+export class EdgeResponse implements ResponseHead {
+  readonly fields = new EditableFields()
+  framing: Framing = 'none'
+  status = 0
+  readonly reasonFrom = 0
+  reasonTo = 0
+  isUpgrade = false
+  /** Set by a middleware that has declared this content coding, so the body must be compressed. */
+  encoding: 'gzip' | 'br' | 'zstd' | null = null
+
+  load(head: ResponseHead): void {
+    const { fields } = this
+    this.#begin(head.status, head.framing, head.isUpgrade)
+    fields.write(head.fields.bytes, head.reasonFrom, head.reasonTo)
+    this.reasonTo = fields.length
+    fields.copyFrom(head.fields)
+    for (let index = 0; index < fields.fieldCount; index++) {
+      if (head.isHopByHop(index)) fields.removeAt(index)
+    }
+  }
+
+  /** Loads the head of a response that the proxy has generated. Its body cannot be changed. */
+  loadDirect({ status, fields = [] }: DirectResponse): void {
+    this.#begin(status, 'none', false)
+    for (const [name, value] of fields) this.fields.add(new FieldName(name), ascii(value))
+  }
+
+  isHopByHop(index: number): boolean {
+    return this.fields.isRemoved(index)
+  }
+
+  #begin(status: number, framing: Framing, isUpgrade: boolean): void {
+    this.fields.clear()
+    this.status = status
+    this.framing = framing
+    this.isUpgrade = isUpgrade
+    this.reasonTo = 0
+    this.encoding = null
+  }
+}

@@ -1,0 +1,160 @@
+import { InvariantError } from '../../../mesh/base/assert.ts'
+import { errorMessage } from '../../../mesh/base/mesh-error.ts'
+import type { EdgeCredentials } from '../../edge/credentials.ts'
+import type { EdgeRoutes, EntryPoint, HttpRoute } from '../../edge/route-model.ts'
+import { unroutedId } from '../../wire/ingress-counts.ts'
+import { ascii } from '../http/char-classes.ts'
+import { HttpCounters } from '../http/counters.ts'
+import type { DirectResponse } from '../http/local-reply.ts'
+import { MiddlewareCompiler, type MiddlewareDeps } from '../middleware/middleware-compiler.ts'
+import type { MiddlewareStep } from '../middleware/middleware-step.ts'
+import { redirectToScheme } from '../middleware/redirect.ts'
+import type { EdgeRequest } from './edge-request.ts'
+import { HostIndex, type IndexedRoute } from './host-index.ts'
+import { compileMatcher, type RequestPredicate } from './matcher.ts'
+import { stickyCookieValue } from './sticky-cookie.ts'
+
+/** The responses of the edge itself. */
+export const edgeReplies = {
+  malformedPath: { status: 400, reason: 'the path has a malformed escape' },
+  noRoute: { status: 404, reason: 'no route matches this request' },
+  unknownChallenge: { status: 404, reason: 'no such ACME challenge is pending' },
+  headTooLarge: { status: 431, reason: 'the request head is too large after the middlewares' },
+  middlewareFailed: { status: 500, reason: 'a middleware of this route has failed' },
+  invalidRoute: { status: 503, reason: 'this route is not available' },
+} as const satisfies Record<string, DirectResponse>
+
+const challengePrefix = ascii('/.well-known/acme-challenge/')
+const invalidRouteStep: MiddlewareStep = { onRequest: () => edgeReplies.invalidRoute }
+
+/** An HTTP route in a worker. Its rule and its middlewares are compiled when they are first used. */
+export class CompiledRoute implements IndexedRoute {
+  readonly config: HttpRoute
+  readonly rank: number
+  readonly #router: EdgeRouter
+  #predicate: RequestPredicate | null = null
+  #steps: readonly MiddlewareStep[] | null = null
+  #counters: HttpCounters | null = null
+
+  constructor(config: HttpRoute, rank: number, router: EdgeRouter) {
+    this.config = config
+    this.rank = rank
+    this.#router = router
+  }
+
+  matches(request: EdgeRequest): boolean {
+    this.#predicate ??= this.#compilePredicate()
+    return this.#predicate(request)
+  }
+
+  /** If a middleware cannot be built, the route answers 503. It never runs without one. */
+  get steps(): readonly MiddlewareStep[] {
+    this.#steps ??= this.#compileSteps()
+    return this.#steps
+  }
+
+  get counters(): HttpCounters {
+    this.#counters ??= this.#router.countersOf(this.config.name)
+    return this.#counters
+  }
+
+  #compilePredicate(): RequestPredicate {
+    try {
+      return compileMatcher(this.config.matcher)
+    } catch (cause) {
+      this.#router.reportFailure(this, cause)
+      return () => false
+    }
+  }
+
+  #compileSteps(): readonly MiddlewareStep[] {
+    const { middlewares, action } = this.config
+    try {
+      if (action.kind === 'forward' && action.stickyCookie) {
+        stickyCookieValue(action.stickyCookie, '')
+      }
+      return middlewares.map((middleware) => this.#router.middlewares.compile(middleware))
+    } catch (cause) {
+      this.#router.reportFailure(this, cause)
+      return [invalidRouteStep]
+    }
+  }
+}
+
+type RouteIndexes = Readonly<Record<'cleartext' | 'tls', HostIndex<CompiledRoute>>>
+
+/** One worker's HTTP routes of the edge, with their counters and the pending ACME challenges. */
+export class EdgeRouter {
+  readonly middlewares: MiddlewareCompiler
+  /** By route name. A route gets counters with its first request, and keeps them across tables. */
+  readonly counters = new Map<string, HttpCounters>()
+  readonly #deps: MiddlewareDeps
+  #edge: EdgeRoutes | undefined
+  /** By the name of the entry point. */
+  #indexes = new Map<string, RouteIndexes>()
+  #keyAuthorizations: ReadonlyMap<string, string> = new Map()
+
+  constructor(deps: MiddlewareDeps) {
+    this.#deps = deps
+    this.middlewares = new MiddlewareCompiler(deps)
+  }
+
+  /** Call this when the route table changes. It does nothing unless the edge's routes have. */
+  onRoutesChanged(): void {
+    const edge = this.#deps.routes.table?.edge
+    if (edge === this.#edge) return
+    this.#edge = edge
+    this.#indexes = new Map()
+    const routes = edge?.http ?? []
+    for (const [rank, config] of routes.entries()) {
+      const route = new CompiledRoute(config, rank, this)
+      for (const name of config.entryPoints) {
+        const indexes = this.#indexes.getOrInsertComputed(name, createIndexes)
+        indexes[config.isTls ? 'tls' : 'cleartext'].add(route, config.matcher)
+      }
+    }
+    const names = new Set([unroutedId, ...routes.map(({ name }) => name)])
+    for (const name of this.counters.keys()) if (!names.has(name)) this.counters.delete(name)
+    this.middlewares.retain(routes.flatMap(({ middlewares }) => middlewares))
+  }
+
+  setChallenges(challenges: EdgeCredentials['httpChallenges']): void {
+    this.#keyAuthorizations = new Map(challenges.map((each) => [each.token, each.keyAuthorization]))
+  }
+
+  /** Returns the route of a request, or the response that the entry point itself gives. */
+  resolve(request: EdgeRequest, entryPoint: EntryPoint): CompiledRoute | DirectResponse {
+    if (request.isAsteriskForm) return { status: 200, reason: '', body: '' }
+    const challenge = this.#answerChallenge(request)
+    if (challenge !== null) return challenge
+    const port = entryPoint.redirectToHttpsPort
+    if (port !== undefined && !request.isTls && !request.isForwardedHttps) {
+      return redirectToScheme(request, { scheme: 'https', port, isPermanent: true })
+    }
+    const indexes = this.#indexes.get(entryPoint.name)
+    return (request.isTls ? indexes?.tls : indexes?.cleartext)?.find(request) ?? edgeReplies.noRoute
+  }
+
+  countersOf(name: string): HttpCounters {
+    return this.counters.getOrInsertComputed(name, createCounters)
+  }
+
+  /** Logs an exception of one route. Other routes are not affected. */
+  reportFailure({ config }: CompiledRoute, cause: unknown): void {
+    if (cause instanceof InvariantError) throw cause
+    this.#deps.onRouteError(config.name, errorMessage(cause))
+  }
+
+  /** RFC 8555 §8.3. Over TLS, an unknown token is left to the routes. */
+  #answerChallenge(request: EdgeRequest): DirectResponse | null {
+    const { fields, targetFrom, pathTo } = request
+    if (!fields.startsWith(targetFrom, pathTo, challengePrefix)) return null
+    const token = fields.text(targetFrom + challengePrefix.length, pathTo)
+    const body = this.#keyAuthorizations.get(token)
+    if (body === undefined) return request.isTls ? null : edgeReplies.unknownChallenge
+    return { status: 200, reason: '', fields: [['Content-Type', 'text/plain']], body }
+  }
+}
+
+const createIndexes = (): RouteIndexes => ({ cleartext: new HostIndex(), tls: new HostIndex() })
+const createCounters = (): HttpCounters => new HttpCounters()

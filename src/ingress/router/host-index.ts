@@ -1,0 +1,74 @@
+import type { Matcher } from '../../edge/route-model.ts'
+import { ascii, foldedByte } from '../http/char-classes.ts'
+import type { EdgeRequest } from './edge-request.ts'
+import { bracketed, endOfFirstLabel } from './matcher.ts'
+
+/** What `HostIndex` needs to know of a route. */
+export interface IndexedRoute {
+  /** Its position in the order of precedence. The lowest rank that matches wins. */
+  readonly rank: number
+  matches(request: EdgeRequest): boolean
+}
+
+const noRoutes: readonly never[] = []
+
+/**
+ * Finds the first route that matches a request, and tests only the routes that can match its host.
+ * So the cost does not depend on how many other hosts there are. A lookup does not allocate.
+ */
+export class HostIndex<Route extends IndexedRoute> {
+  /** By the hash of a name, or of a wildcard's `.parent`. A collision costs only a failed test. */
+  readonly #byHost = new Map<number, Route[]>()
+  /** The routes whose rule does not limit them to known names. */
+  readonly #anyHost: Route[] = []
+
+  /** Routes must be added in the order of their rank. */
+  add(route: Route, matcher: Matcher): void {
+    const names = possibleHosts(matcher)
+    if (names === null) this.#anyHost.push(route)
+    for (const name of names ?? []) {
+      const key = ascii(name.startsWith('*.') ? name.slice(1) : bracketed(name))
+      this.#byHost.getOrInsertComputed(hashHost(key, 0, key.length), () => []).push(route)
+    }
+  }
+
+  find(request: EdgeRequest): Route | null {
+    const { fields, hostFrom, domainTo } = request
+    const exact = this.#byHost.get(hashHost(fields.bytes, hostFrom, domainTo))
+    const wildcard = this.#byHost.get(hashHost(fields.bytes, endOfFirstLabel(request), domainTo))
+    let best = firstMatch<Route>(exact ?? noRoutes, request, null)
+    best = firstMatch<Route>(wildcard ?? noRoutes, request, best)
+    return firstMatch(this.#anyHost, request, best)
+  }
+}
+
+/** Returns the first of `routes` that matches and precedes `best`, or else `best`. */
+function firstMatch<Route extends IndexedRoute>(
+  routes: readonly Route[],
+  request: EdgeRequest,
+  best: Route | null,
+): Route | null {
+  for (const route of routes) {
+    if (best !== null && route.rank >= best.rank) break
+    if (route.matches(request)) return route
+  }
+  return best
+}
+
+/** Returns names of which a request must have one to match, or null if the rule has no such list. */
+function possibleHosts(matcher: Matcher): readonly string[] | null {
+  if (matcher.kind === 'host') return matcher.name === '*' ? null : [matcher.name]
+  if (matcher.kind !== 'and' && matcher.kind !== 'or') return null
+  const lists = matcher.operands.map(possibleHosts)
+  if (matcher.kind === 'and') return lists.find((names) => names !== null) ?? null
+  return lists.includes(null) ? null : lists.flatMap((names) => names ?? [])
+}
+
+/** FNV-1a, ignoring case. It is cut to 30 bits, so that V8 stores it without a heap number. */
+function hashHost(bytes: Uint8Array, from: number, to: number): number {
+  let hash = 0x811c9dc5 | 0
+  for (let at = from; at < to; at++) {
+    hash = Math.imul(hash ^ (foldedByte[bytes[at] ?? 0] ?? 0), 0x01000193)
+  }
+  return hash & 0x3fffffff
+}

@@ -1,0 +1,130 @@
+import { RE2JS } from 're2js'
+import { unreachable } from '../../../mesh/base/assert.ts'
+import { isInRanges, parseIpRange, type IpRange } from '../../../mesh/base/ip-address.ts'
+import type { Matcher } from '../../edge/route-model.ts'
+import { ascii, slash } from '../http/char-classes.ts'
+import type { EdgeRequest } from './edge-request.ts'
+import { FieldName } from './editable-fields.ts'
+import { decodePath, encodePath } from './request-path.ts'
+
+/** A compiled rule. Host, path, method and header comparisons do not allocate. */
+export type RequestPredicate = (request: EdgeRequest) => boolean
+
+const dot = 0x2e
+
+/** @throws Error if a pattern, a header name or an address range is invalid. */
+export function compileMatcher(matcher: Matcher): RequestPredicate {
+  switch (matcher.kind) {
+    case 'and':
+    case 'or':
+      return matchOperands(matcher.operands.map(compileMatcher), matcher.kind === 'or')
+    case 'not': {
+      const operand = compileMatcher(matcher.operand)
+      return (request) => !operand(request)
+    }
+    case 'host':
+      return matchHost(matcher.name)
+    case 'host-regexp':
+      return matchPattern(matcher.pattern, ({ hostname }) => [hostname.toLowerCase()])
+    case 'path':
+    case 'path-prefix':
+    case 'path-segments':
+      return matchPath(matcher.kind, matcher.path)
+    case 'path-regexp':
+      return matchPattern(matcher.pattern, ({ path }) => [decodePath(path)])
+    case 'method': {
+      const method = ascii(matcher.method.toLowerCase())
+      return ({ fields, methodFrom, methodTo }) =>
+        fields.equalsIgnoreCase(methodFrom, methodTo, method)
+    }
+    case 'header':
+      return matchHeader(new FieldName(matcher.name), Buffer.from(matcher.value))
+    case 'header-regexp': {
+      const name = new FieldName(matcher.name)
+      return matchPattern(matcher.pattern, ({ fields }) => fields.values(name))
+    }
+    case 'query':
+      return (request) => queryValues(request, matcher.name).includes(matcher.value)
+    case 'query-regexp':
+      return matchPattern(matcher.pattern, (request) => queryValues(request, matcher.name))
+    case 'client-ip': {
+      const ranges = parseRanges([matcher.range])
+      return ({ peerAddress }) => isInRanges(peerAddress, ranges)
+    }
+    case 'alpn':
+      return () => false
+    default:
+      return unreachable(matcher)
+  }
+}
+
+/** @throws Error if an entry is neither an address nor a network. */
+export function parseRanges(texts: readonly string[]): IpRange[] {
+  return texts.map((text) => {
+    const range = parseIpRange(text)
+    if (range === null) throw new Error(`${JSON.stringify(text)} is not an address range`)
+    return range
+  })
+}
+
+/** @param decisive - The result of an operand that decides: true for `or`, false for `and`. */
+function matchOperands(operands: readonly RequestPredicate[], decisive: boolean): RequestPredicate {
+  return (request) => {
+    for (const operand of operands) if (operand(request) === decisive) return decisive
+    return !decisive
+  }
+}
+
+function matchHost(name: string): RequestPredicate {
+  if (name === '*') return () => true
+  const isWildcard = name.startsWith('*.')
+  const expected = ascii(isWildcard ? name.slice(1) : bracketed(name))
+  return (request) => {
+    const from = isWildcard ? endOfFirstLabel(request) : request.hostFrom
+    if (isWildcard && from === request.hostFrom) return false
+    return request.fields.equalsIgnoreCase(from, request.domainTo, expected)
+  }
+}
+
+/** Returns a rule's host as it appears in a request, where an IPv6 address has brackets. */
+export const bracketed = (name: string): string => (/^[^[]*:.*:/.test(name) ? `[${name}]` : name)
+
+/** Returns the position of the first dot of the request's host, or its end. */
+export function endOfFirstLabel({ fields, hostFrom, domainTo }: EdgeRequest): number {
+  let at = hostFrom
+  while (at < domainTo && fields.bytes[at] !== dot) at++
+  return at
+}
+
+function matchPath(kind: 'path' | 'path-prefix' | 'path-segments', path: string): RequestPredicate {
+  const expected = ascii(encodePath(kind === 'path-segments' ? path.replace(/\/$/, '') : path))
+  return ({ fields, targetFrom, pathTo }) => {
+    if (!fields.startsWith(targetFrom, pathTo, expected)) return false
+    const end = targetFrom + expected.length
+    if (kind === 'path-prefix' || end === pathTo) return true
+    return kind === 'path-segments' && fields.bytes[end] === slash
+  }
+}
+
+function matchHeader(name: FieldName, value: Uint8Array): RequestPredicate {
+  return ({ fields }) => {
+    for (let index = fields.indexOf(name); index >= 0; index = fields.indexOf(name, index + 1)) {
+      const from = fields.valueFrom(index)
+      const to = fields.valueTo(index)
+      if (to - from === value.length && fields.startsWith(from, to, value)) return true
+    }
+    return false
+  }
+}
+
+/** RE2 takes linear time, so no request can make a pattern backtrack. */
+function matchPattern(
+  pattern: string,
+  valuesOf: (request: EdgeRequest) => readonly string[],
+): RequestPredicate {
+  const compiled = RE2JS.compile(pattern)
+  return (request) => valuesOf(request).some((value) => compiled.test(value))
+}
+
+const queryValues = ({ query }: EdgeRequest, name: string): string[] =>
+  new URLSearchParams(query).getAll(name)

@@ -1,0 +1,91 @@
+// The normal form of a request's path, as in Traefik 3. Rules match this form and tasks receive it,
+// so a task cannot resolve a path differently from the route that let it pass.
+import { ascii, hexValue, slash, tableOf } from '../http/char-classes.ts'
+
+const percent = 0x25
+const dot = 0x2e
+const hexDigits = ascii('0123456789ABCDEF')
+/** RFC 3986 §2.3. */
+const isUnreserved = tableOf(/[A-Za-z0-9._~-]/)
+/** The bytes that stay unescaped: the unreserved and the reserved ones, without `?` and `#`. */
+const isPathByte = tableOf(/[A-Za-z0-9._~!$&'()*+,;=:@[\]/-]/)
+
+/**
+ * Writes the normal form of the path between `from` and `to` (RFC 3986 §6.2.2). Escapes of
+ * unreserved characters are decoded, other escapes are put in upper case, and bytes that a path may
+ * not contain are escaped. Then `.`, `..` and empty segments are removed. A trailing slash stays.
+ *
+ * @param target - Needs room for `3 * (to - from) + 1` bytes at `start`.
+ * @returns The position after the result, or -1 if an escape is malformed.
+ */
+export function normalisePath(
+  source: Uint8Array,
+  from: number,
+  to: number,
+  target: Uint8Array,
+  start: number,
+): number {
+  let end = start
+  target[end++] = slash
+  let segmentFrom = end
+  for (let at = from; at < to; at++) {
+    let byte = source[at] ?? 0
+    if (byte === slash) {
+      end = removeDotSegment(target, start, segmentFrom, end)
+      if (target[end - 1] !== slash) target[end++] = slash
+      segmentFrom = end
+      continue
+    }
+    let isLiteral = isPathByte[byte] === 1
+    if (byte === percent) {
+      const high = hexValue[source[at + 1] ?? 0] ?? 255
+      const low = hexValue[source[at + 2] ?? 0] ?? 255
+      if (at + 2 >= to || high > 15 || low > 15) return -1
+      byte = high * 16 + low
+      isLiteral = isUnreserved[byte] === 1
+      at += 2
+    }
+    if (isLiteral) target[end++] = byte
+    else end = writeEscape(byte, target, end)
+  }
+  const last = removeDotSegment(target, start, segmentFrom, end)
+  // `/a/b/.` becomes `/a/b`, as with Go's `path.Clean`.
+  return last < end && last > start + 1 ? last - 1 : last
+}
+
+function writeEscape(byte: number, target: Uint8Array, at: number): number {
+  target[at] = percent
+  target[at + 1] = hexDigits[byte >> 4] ?? 0
+  target[at + 2] = hexDigits[byte & 15] ?? 0
+  return at + 3
+}
+
+/** If the last segment is `.` or `..`, returns the position after the slash to continue from. */
+function removeDotSegment(path: Uint8Array, start: number, from: number, to: number): number {
+  const length = to - from
+  if (length === 0 || length > 2 || path[from] !== dot || path[to - 1] !== dot) return to
+  if (length === 1 || from === start + 1) return from
+  let at = from - 1
+  while (path[at - 1] !== slash) at--
+  return at
+}
+
+/** Escapes a configured or rewritten path, so that it can be compared with a normalised one. */
+export function encodePath(path: string): string {
+  return path.toWellFormed().replaceAll(/%[0-9a-f]{2}|[^\w.~!$&'()*+,;=:@[\]/-]/giu, (text) => {
+    if (text.length < 3) return encodeURIComponent(text)
+    const byte = Number.parseInt(text.slice(1), 16)
+    return isUnreserved[byte] === 1 ? String.fromCharCode(byte) : text.toUpperCase()
+  })
+}
+
+/** Returns a normalised path as patterns see it. Reserved characters and `%` stay escaped. */
+export function decodePath(path: string): string {
+  if (!path.includes('%')) return path
+  try {
+    return decodeURI(path.replaceAll(/%(25|5B|5D)/g, '%25$1'))
+  } catch {
+    // The escapes are not UTF-8.
+    return path
+  }
+}

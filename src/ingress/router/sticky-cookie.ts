@@ -1,0 +1,44 @@
+import { hash } from 'node:crypto'
+import type { StickyCookie } from '../../edge/route-model.ts'
+import type { Endpoint } from '../../routing/route-table.ts'
+import { FieldName, fieldValue, type EditableFields } from './editable-fields.ts'
+
+const cookieName = new FieldName('Cookie')
+const setCookieName = new FieldName('Set-Cookie')
+
+/** The task ids by cookie value, for each list of endpoints. */
+const tasksByValue = new WeakMap<readonly Endpoint[], ReadonlyMap<string, string>>()
+
+/** The same on every node, and it does not reveal the task's id. */
+const valueOf = (task: string): string => hash('sha256', task).slice(0, 16)
+
+/** Returns the task that the request's cookie names, or null if that is none of `endpoints`. */
+export function stickyTaskOf(
+  request: EditableFields,
+  { name }: StickyCookie,
+  endpoints: readonly Endpoint[],
+): string | null {
+  const tasks = tasksByValue.getOrInsertComputed(
+    endpoints,
+    () => new Map(endpoints.map(({ task }) => [valueOf(task), task])),
+  )
+  for (const pair of request.values(cookieName).join(';').split(';')) {
+    const cookie = pair.trim()
+    const task = cookie.startsWith(`${name}=`) && tasks.get(cookie.slice(name.length + 1))
+    if (task) return task
+  }
+  return null
+}
+
+/** @throws Error if the cookie's name or attributes contain a control character. */
+export const stickyCookieValue = ({ name, attributes }: StickyCookie, task: string): Uint8Array =>
+  fieldValue(`${name}=${valueOf(task)}${attributes}`)
+
+/** Adds the cookie that names `task` to a response. */
+export function setStickyCookie(
+  response: EditableFields,
+  cookie: StickyCookie,
+  task: string,
+): void {
+  response.add(setCookieName, stickyCookieValue(cookie, task))
+}
