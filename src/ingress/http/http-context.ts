@@ -1,7 +1,7 @@
 import type { Clock } from '../../../mesh/base/clock.ts'
 import type { Random } from '../../../mesh/base/random.ts'
 import type { Loop } from '../../io/loop.ts'
-import { EdgeRouter } from '../router/edge-router.ts'
+import { EdgeRouter, type EdgeRouterDeps } from '../router/edge-router.ts'
 import type { Dialer } from '../upstream/dialer.ts'
 import type { RouteIndex, Upstream } from '../upstream/route-index.ts'
 import type { AccessLog } from './access-log.ts'
@@ -10,7 +10,7 @@ import { HttpUpstream } from './http-upstream.ts'
 import type { UpstreamCodec } from './streams.ts'
 
 /** What the HTTP proxy needs from its worker. */
-export interface HttpDeps {
+export interface HttpDeps extends EdgeRouterDeps {
   readonly loop: Loop
   readonly routes: RouteIndex
   readonly dialer: Pick<Dialer, 'dial' | 'isReachable'>
@@ -19,8 +19,6 @@ export interface HttpDeps {
   readonly accessLog: AccessLog
   /** Called for every 502, 503 and 504 that the ingress itself sends. */
   onGatewayError(error: GatewayError): void
-  /** Called when a route of the edge cannot be built, or one of its middlewares fails. */
-  onRouteError(route: string, error: string): void
 }
 
 /** The log fields of a 502, 503 or 504. They contain no bytes of the request or response. */

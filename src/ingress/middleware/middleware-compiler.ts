@@ -6,8 +6,6 @@ import { redirectRegex, redirectScheme } from './redirect.ts'
 /** What middlewares need from their worker. */
 export interface MiddlewareDeps {
   readonly routes: RouteIndex
-  /** Called when a route cannot be built, or one of its middlewares fails. */
-  onRouteError(route: string, error: string): void
 }
 
 /** Builds one worker's middlewares, and holds the state that outlives a route table. */

@@ -144,6 +144,7 @@ export class IngressWorker {
       random,
       accessLog: this.#accessLog,
       onGatewayError: (error) => this.#warnGatewayError(error),
+      keyAuthorizationOf: (token) => this.#credentials.keyAuthorizationOf(token),
       onRouteError: (route, error) => this.#warnRouteError(route, error),
     })
     this.#listeners = this.#createListenerManager(dialer)

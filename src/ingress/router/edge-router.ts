@@ -1,6 +1,5 @@
 import { InvariantError } from '../../../mesh/base/assert.ts'
 import { errorMessage } from '../../../mesh/base/mesh-error.ts'
-import type { EdgeCredentials } from '../../edge/credentials.ts'
 import type { EdgeRoutes, EntryPoint, HttpRoute } from '../../edge/route-model.ts'
 import { unroutedId } from '../../wire/ingress-counts.ts'
 import { ascii } from '../http/char-classes.ts'
@@ -13,6 +12,14 @@ import type { EdgeRequest } from './edge-request.ts'
 import { HostIndex, type IndexedRoute } from './host-index.ts'
 import { compileMatcher, type RequestPredicate } from './matcher.ts'
 import { stickyCookieValue } from './sticky-cookie.ts'
+
+/** What the edge's routes need from their worker. */
+export interface EdgeRouterDeps extends MiddlewareDeps {
+  /** Returns the body that answers a pending HTTP-01 challenge. */
+  keyAuthorizationOf(token: string): string | undefined
+  /** Called when a route cannot be built, or one of its middlewares fails. */
+  onRouteError(route: string, error: string): void
+}
 
 /** The responses of the edge itself. */
 export const edgeReplies = {
@@ -83,18 +90,17 @@ export class CompiledRoute implements IndexedRoute {
 
 type RouteIndexes = Readonly<Record<'cleartext' | 'tls', HostIndex<CompiledRoute>>>
 
-/** One worker's HTTP routes of the edge, with their counters and the pending ACME challenges. */
+/** One worker's HTTP routes of the edge, with their counters. */
 export class EdgeRouter {
   readonly middlewares: MiddlewareCompiler
   /** By route name. A route gets counters with its first request, and keeps them across tables. */
   readonly counters = new Map<string, HttpCounters>()
-  readonly #deps: MiddlewareDeps
+  readonly #deps: EdgeRouterDeps
   #edge: EdgeRoutes | undefined
   /** By the name of the entry point. */
   #indexes = new Map<string, RouteIndexes>()
-  #keyAuthorizations: ReadonlyMap<string, string> = new Map()
 
-  constructor(deps: MiddlewareDeps) {
+  constructor(deps: EdgeRouterDeps) {
     this.#deps = deps
     this.middlewares = new MiddlewareCompiler(deps)
   }
@@ -116,10 +122,6 @@ export class EdgeRouter {
     const names = new Set([unroutedId, ...routes.map(({ name }) => name)])
     for (const name of this.counters.keys()) if (!names.has(name)) this.counters.delete(name)
     this.middlewares.retain(routes.flatMap(({ middlewares }) => middlewares))
-  }
-
-  setChallenges(challenges: EdgeCredentials['httpChallenges']): void {
-    this.#keyAuthorizations = new Map(challenges.map((each) => [each.token, each.keyAuthorization]))
   }
 
   /** Returns the route of a request, or the response that the entry point itself gives. */
@@ -150,7 +152,7 @@ export class EdgeRouter {
     const { fields, targetFrom, pathTo } = request
     if (!fields.startsWith(targetFrom, pathTo, challengePrefix)) return null
     const token = fields.text(targetFrom + challengePrefix.length, pathTo)
-    const body = this.#keyAuthorizations.get(token)
+    const body = this.#deps.keyAuthorizationOf(token)
     if (body === undefined) return request.isTls ? null : edgeReplies.unknownChallenge
     return { status: 200, reason: '', fields: [['Content-Type', 'text/plain']], body }
   }

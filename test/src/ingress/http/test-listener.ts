@@ -64,6 +64,8 @@ export class TestHttpListener {
       random: systemRandom,
       accessLog: this.#accessLog,
       onGatewayError: () => {},
+      onRouteError: () => {},
+      keyAuthorizationOf: () => undefined,
       dialer: {
         dial: (_endpoint, request, handler) => dialer.dial(request, handler),
         isReachable: () => true,
