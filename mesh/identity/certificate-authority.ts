@@ -9,6 +9,8 @@ import {
   X509Certificate,
   type KeyObject,
 } from 'node:crypto'
+import { isIP } from 'node:net'
+import ipaddr from 'ipaddr.js'
 import { assert } from '../base/assert.ts'
 import { isId, type NodeId, type NodeRole } from '../base/ids.ts'
 import { readCertificateParts } from './certificate-parts.ts'
@@ -42,14 +44,18 @@ export interface LeafSubject {
 }
 
 /** Creates a cluster's root CA: a P-256 key and a self-signed certificate, valid for 20 years. */
-export function createRootCa(clusterId: string, nowMs: number): SigningCa {
+export function createRootCa(
+  clusterId: string,
+  nowMs: number,
+  commonName = 'meshd cluster authority',
+): SigningCa {
   assert(isId(clusterId), 'a cluster id is 25 base-36 characters')
   const { privateKey, publicKey } = generateKeyPairSync('ec', { namedCurve: 'P-256' })
   const spki = publicKey.export({ type: 'spki', format: 'der' })
   const caCertificatePem = signCertificate({
     signer: privateKey,
-    issuer: rootName(clusterId),
-    subject: rootName(clusterId),
+    issuer: nameOf(clusterId, commonName),
+    subject: nameOf(clusterId, commonName),
     spki,
     notBeforeMs: nowMs - backdatedMs,
     notAfterMs: nowMs + rootDays * dayMs,
@@ -124,6 +130,48 @@ export function issueCertificate(
     ],
   })
 }
+
+/** An ordinary TLS client or server, which is not a node. */
+export interface TlsSubject {
+  readonly clusterId: string
+  readonly commonName: string
+  /** SubjectPublicKeyInfo, DER. */
+  readonly publicKey: Uint8Array
+  /** The DNS names and IP addresses of a server. Null for a client. */
+  readonly hosts: readonly string[] | null
+  readonly notAfterMs: number
+}
+
+/** Issues a certificate as PEM that is valid for a client or for a server, never for both. */
+export function issueTlsCertificate(ca: SigningCa, subject: TlsSubject, nowMs: number): string {
+  const { hosts, publicKey } = subject
+  const issuer = new X509Certificate(ca.caCertificatePem)
+  const usage = hosts === null ? der.oids.clientAuth : der.oids.serverAuth
+  const altNames =
+    hosts && nonCriticalExtension(der.oids.subjectAltName, der.sequence(...hosts.map(generalName)))
+  return signCertificate({
+    signer: createPrivateKey(ca.caKeyPem),
+    issuer: readCertificateParts(issuer).subject,
+    subject: nameOf(subject.clusterId, subject.commonName),
+    spki: publicKey,
+    notBeforeMs: nowMs - backdatedMs,
+    notAfterMs: Math.min(subject.notAfterMs, issuer.validToDate.getTime()),
+    extensions: [
+      criticalExtension(der.oids.basicConstraints, der.sequence()),
+      criticalExtension(der.oids.keyUsage, der.bits(Uint8Array.of(0b1000_0000), 7)),
+      nonCriticalExtension(der.oids.extendedKeyUsage, der.sequence(der.oid(usage))),
+      subjectKeyIdentifier(keyIdentifier(publicKey)),
+      ...issuerKeyIdentifier(issuer),
+      ...(altNames === null ? [] : [altNames]),
+    ],
+  })
+}
+
+/** An `iPAddress` or a `dNSName` (RFC 5280 §4.2.1.6). */
+const generalName = (host: string): der.Der =>
+  isIP(host) === 0
+    ? der.taggedBytes(2, Buffer.from(host))
+    : der.taggedBytes(7, Uint8Array.from(ipaddr.parse(host).toByteArray()))
 
 /** A CA as the catalog stores it. */
 interface IssuingCa {
@@ -220,10 +268,10 @@ const keyIdentifier = (spki: Uint8Array): Uint8Array =>
 const attribute = (id: string, text: string): der.Der =>
   der.set(der.sequence(der.oid(id), der.utf8(text)))
 
-const rootName = (clusterId: string): der.Der =>
+const nameOf = (clusterId: string, commonName: string): der.Der =>
   der.sequence(
     attribute(der.oids.organization, clusterId),
-    attribute(der.oids.commonName, 'meshd cluster authority'),
+    attribute(der.oids.commonName, commonName),
   )
 
 const leafName = (subject: LeafSubject): der.Der =>

@@ -1,6 +1,6 @@
 import type { IncomingMessage, ServerResponse } from 'node:http'
 import type { Duplex } from 'node:stream'
-import { getBody } from '../model/catalog-object.ts'
+import { authorize } from './access/authorize.ts'
 import { serveContainerRequest } from './containers/containers.ts'
 import { isClusterPath, isEnginePath, rootOf, type LocalEngine } from './engine/local-engine.ts'
 import { matchRoute } from './routes.ts'
@@ -50,14 +50,23 @@ export function createApi(deps: ApiDeps): Api {
     request(caller, req, res) {
       res.setHeader('Api-Version', apiVersion)
       res.setHeader('Server', `meshd/${deps.version} (linux)`)
-      handleRequest(context, { caller, req, res }).catch((error: unknown) => {
+      const handle = async (): Promise<void> => {
+        const actor = await authorize(context, caller, req, req.method ?? '')
+        await deps.audit.record(actor, req, res, () => handleRequest(context, { caller, req, res }))
+      }
+      handle().catch((error: unknown) => {
         if (res.headersSent || res.destroyed) return void res.destroy()
         sendError({ res }, describeError(error, req))
       })
     },
     upgrade(caller, req, socket, head) {
       socket.on('error', () => socket.destroy())
-      const proxy = async () => engineForUpgrade(context, caller, req).upgrade(req, socket, head)
+      const proxy = async (): Promise<void> => {
+        const actor = await authorize(context, caller, req, 'UPGRADE')
+        await deps.audit.record(actor, req, null, () =>
+          engineForUpgrade(context, req).upgrade(req, socket, head),
+        )
+      }
       proxy().catch((error) => rejectUpgrade(socket, new ApiError(describeError(error, req))))
     },
     close: () => context.close(),
@@ -71,7 +80,6 @@ async function handleRequest(
   const { req } = incoming
   const { path, query } = parseTarget(req.url ?? '/')
   const request = { ...incoming, method: req.method ?? 'GET', path, query }
-  authorize(context, incoming.caller, path)
   const { engine } = context
   if (engine !== null && (await serveContainerRequest(context, engine, request))) return
   const matched = matchRoute(request.method, path)
@@ -97,9 +105,8 @@ async function handleRequest(
 }
 
 /** Checks a request for a connection upgrade. Only the engine serves such requests. */
-function engineForUpgrade(context: ApiContext, caller: Caller, req: IncomingMessage): LocalEngine {
+function engineForUpgrade(context: ApiContext, req: IncomingMessage): LocalEngine {
   const { path } = parseTarget(req.url ?? '/')
-  authorize(context, caller, path)
   if (!isEnginePath(path)) throw notImplemented(`${path} does not support a connection upgrade`)
   if (context.engine === null) throw noEngineError()
   return context.engine
@@ -117,24 +124,3 @@ const noEngineError = (): ApiError =>
     'this node has no container engine, because it uses the `process` runtime',
     'start meshd with --runtime docker',
   )
-
-/**
- * Checks that `caller` may use `path`. A certificate only authenticates a node. Its role is read
- * from the catalog for every request, so that a demotion or removal takes effect at once.
- */
-function authorize(context: ApiContext, caller: Caller, path: string): void {
-  if (caller.kind === 'local') return
-  if (caller.kind === 'scraper') {
-    if (path === '/metrics') return
-    throw new ApiError({ status: 404, code: 'api/not-found', what: 'only /metrics is served here' })
-  }
-  const node = getBody(context.localView().catalog, 'node', caller.node)
-  if (node?.Spec.Role === 'manager') return
-  throw new ApiError({
-    status: 403,
-    code: 'api/not-admitted',
-    what: `node ${caller.node} may not call the API of another node`,
-    why: node === undefined ? 'it is not a member of this cluster' : 'it is a worker',
-    hint: 'run the command on a manager',
-  })
-}

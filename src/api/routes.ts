@@ -1,4 +1,6 @@
 import { dataKinds, type DataKind } from '../model/secrets/data-object.ts'
+import { listAudit, reportAudit } from './access/audit.ts'
+import { createUser, listUsers, removeUser } from './access/users.ts'
 import { leaveSwarm } from './cluster/leave.ts'
 import { inspectNode, listNodes, removeNode, updateNode } from './cluster/nodes.ts'
 import { restoreSnapshot, saveSnapshot } from './cluster/snapshot.ts'
@@ -85,6 +87,11 @@ export const routes: readonly ApiRoute[] = [
   { method: 'GET', path: '/mesh/routes', handle: listRoutes },
   { method: 'GET', path: '/mesh/ingress', handle: listIngress },
   { method: 'GET', path: '/mesh/ingress/self', handle: reportIngress },
+  { method: 'GET', path: '/mesh/users', handle: listUsers },
+  { method: 'POST', path: '/mesh/users/create', handle: createUser },
+  { method: 'DELETE', path: '/mesh/users/{}', handle: removeUser },
+  { method: 'GET', path: '/mesh/audit', handle: listAudit },
+  { method: 'GET', path: '/mesh/audit/self', handle: reportAudit },
   { method: 'GET', path: '/metrics', handle: getMetrics },
   { method: 'GET', path: '/mesh/snapshot', handle: saveSnapshot },
   { method: 'POST', path: '/mesh/snapshot', handle: restoreSnapshot },

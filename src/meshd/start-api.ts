@@ -3,6 +3,8 @@ import { nodeId, type NodeId } from '../../mesh/base/ids.ts'
 import type { Log } from '../../mesh/base/log.ts'
 import type { MeshNode } from '../../mesh/node/mesh-node.ts'
 import { ControlListener } from '../../mesh/transport/control/control-listener.ts'
+import { AuditLog } from '../api/access/audit-log.ts'
+import { UserListener } from '../api/access/user-listener.ts'
 import { createApi } from '../api/create-api.ts'
 import { EventFile } from '../api/events/event-file.ts'
 import { EventLog } from '../api/events/event-log.ts'
@@ -66,6 +68,7 @@ export async function startApi(options: StartApiOptions): Promise<AsyncDisposabl
     random,
     log,
     events,
+    audit: scope.use(await AuditLog.open(config.dataDir, { clock, random, log })),
     engine: { runtime, socketPath: runtime === 'docker' ? config.dockerSocket : null },
     hostCommands: runtime === 'process' ? config.hostCommands : 'allow',
     taskLogs: options.taskLogs,
@@ -94,10 +97,15 @@ export async function startApi(options: StartApiOptions): Promise<AsyncDisposabl
   }
   const localServer = createHttpServer(() => ({ kind: 'local' }), maxOperatorHeaderBytes)
   // An unauthenticated socket gets the empty node id, which is never authorised.
-  const peerServer = createHttpServer(
-    (socket) => callers.get(socket) ?? { kind: 'peer', node: nodeId('') },
-  )
+  const callerOfRemote = (socket: object): Caller =>
+    callers.get(socket) ?? { kind: 'peer', node: nodeId('') }
+  const peerServer = createHttpServer(callerOfRemote)
   scope.defer(() => peerServer.closeAllConnections())
+  const userServer = createHttpServer(callerOfRemote, maxOperatorHeaderBytes)
+  const users = new UserListener({ ...shared, log: log.child('users') }, (socket, caller) => {
+    callers.set(socket, caller)
+    handOver(userServer, socket)
+  })
   const control = await ControlListener.open(
     {
       identity: node.identity,
@@ -105,6 +113,7 @@ export async function startApi(options: StartApiOptions): Promise<AsyncDisposabl
       isMember: (peer) => node.isMember(peer),
       onJoin: (request, remoteHost) => node.handleJoin(request, remoteHost),
       onRenewal: (request) => node.handleRenewal(request),
+      externalClients: scope.use(users),
       onApiConnection: (socket: TLSSocket, peer) => {
         callers.set(socket, { kind: 'peer', node: peer.nodeId })
         handOver(peerServer, socket)

@@ -3,6 +3,7 @@ import { createServer, request, type IncomingMessage } from 'node:http'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { silentLog } from '../../mesh/base/log.ts'
+import { AuditLog } from '../../src/api/access/audit-log.ts'
 import { createApi, type Api } from '../../src/api/create-api.ts'
 import { EventLog } from '../../src/api/events/event-log.ts'
 import type { ApiDeps, Caller } from '../../src/api/server/deps.ts'
@@ -42,11 +43,18 @@ export async function startApi(
   const store = { append: () => {} }
   const eventDeps = { node: mesh, view: mesh.view, watchView, clock: systemClock, store }
   const events = new EventLog([], eventDeps)
+  const directory = await mkdtemp(join(tmpdir(), 'mesh-api-'))
+  const audit = await AuditLog.open(directory, {
+    clock: systemClock,
+    random: systemRandom,
+    log: silentLog,
+  })
   const deps: ApiDeps = {
     node: mesh,
     view: mesh.view,
     watchView,
     events,
+    audit,
     taskLogs: async function* () {},
     engine: { runtime: 'process', socketPath: null },
     hostCommands: 'allow',
@@ -68,7 +76,6 @@ export async function startApi(
   const api = createApi(deps)
   const server = createServer((req, res) => api.request(caller, req, res))
   server.on('upgrade', (req, socket, head) => api.upgrade(caller, req, socket, head))
-  const directory = await mkdtemp(join(tmpdir(), 'mesh-api-'))
   const socketPath = join(directory, 'meshd.sock')
   await new Promise<void>((resolve) => server.listen(socketPath, resolve))
   return {
@@ -82,6 +89,7 @@ export async function startApi(
       events[Symbol.dispose]()
       server.closeAllConnections()
       await new Promise((resolve) => server.close(resolve))
+      await audit[Symbol.asyncDispose]()
       await rm(directory, { recursive: true })
     },
   }

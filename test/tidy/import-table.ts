@@ -37,6 +37,7 @@ export const importTable: Readonly<Record<string, readonly string[]>> = {
     'mesh/catalog',
     'mesh/identity',
     'mesh/node',
+    'mesh/transport',
     'src/allocator',
     'src/edge',
     'src/formats',

@@ -1,5 +1,10 @@
 import { once } from 'node:events'
-import type { AddressInfo, Socket } from 'node:net'
+import {
+  createServer as createTcpServer,
+  type AddressInfo,
+  type Server as TcpServer,
+  type Socket,
+} from 'node:net'
 import { createServer, type Server, type TLSSocket } from 'node:tls'
 import { ConcurrencyLimiter, handshakeLimits } from '../../base/admission-limits.ts'
 import { assert } from '../../base/assert.ts'
@@ -27,13 +32,22 @@ import {
 } from '../../wire/renewal-message.ts'
 import { listenOrThrow } from '../local-address.ts'
 import { RejectionLog } from '../rejection-log.ts'
-import { joinAlpn, renewAlpn } from './control-protocol.ts'
+import { joinAlpn, memberApiAlpn, renewAlpn } from './control-protocol.ts'
 import { MemberConnections } from './member-connections.ts'
+import { peekTlsRecord } from './peek-tls-record.ts'
 import { UnaryServer, type UnaryServerDeps } from './unary-server.ts'
 
-const apiAlpn = 'http/1.1'
+const nodeAlpn = [joinAlpn, renewAlpn, memberApiAlpn[0]]
 /** Counts all connections, so that a flood cannot use up the file descriptors. */
 const maxConnections = 1024
+
+/** Serves the clients that are not nodes, with a certificate and a trust store of its own. */
+export interface ExternalClients {
+  /** While it is false, every client is treated as a node. */
+  readonly isEnabled: boolean
+  /** Takes a connection before its handshake. `onAuthenticated` exempts it from the limits. */
+  accept(socket: Socket, onAuthenticated: () => void): void
+}
 
 export interface ControlListenerOptions {
   readonly identity: NodeIdentity
@@ -46,6 +60,7 @@ export interface ControlListenerOptions {
   readonly onRenewal: (request: RenewalRequest) => Promise<RenewalReply>
   /** Receives a member's authenticated HTTP connection. Each request is authorised separately. */
   readonly onApiConnection: (socket: TLSSocket, peer: PeerIdentity) => void
+  readonly externalClients?: ExternalClients
   /** The time limit for the TLS handshake. The default is 10 s. */
   readonly handshakeTimeoutMs?: number
   /**
@@ -58,17 +73,18 @@ export interface ControlListenerOptions {
  * The TLS server on the control port (2377). ALPN selects the protocol.
  *
  * Join and renewal need no client certificate, because their requests carry their own proof. The
- * HTTP API needs a member's certificate. Every other connection is closed.
+ * HTTP API needs a member's certificate. Every other connection goes to `externalClients`, or is closed.
  */
 export class ControlListener {
-  readonly #server: Server
+  readonly #server: TcpServer
+  readonly #tls: Server
   readonly #options: ControlListenerOptions
   readonly #deps: UnaryServerDeps
   readonly #joins: UnaryServer<JoinRequest, JoinReply>
   readonly #renewals: UnaryServer<RenewalRequest, RenewalReply>
   readonly #rejections: RejectionLog
   readonly #members: MemberConnections
-  readonly #sockets = new Set<TLSSocket>()
+  readonly #sockets = new Set<Socket>()
   /** Counts a connection from accept until it closes or authenticates as a member. */
   readonly #unauthenticated = new ConcurrencyLimiter(handshakeLimits)
   /** Releases a connection's slot in `#unauthenticated`. Keyed by remote address and port. */
@@ -87,10 +103,10 @@ export class ControlListener {
     // Node's default of two minutes would let stalled handshakes occupy all slots.
     const handshakeTimeout = options.handshakeTimeoutMs ?? 10_000
     const serverOptions = { ...tlsOptions(options.identity), handshakeTimeout }
-    this.#server = createServer(serverOptions, (socket) => this.#accept(socket))
+    this.#tls = createServer(serverOptions, (socket) => this.#accept(socket))
+    this.#server = createTcpServer((socket) => this.#onTcpConnection(socket))
     this.#server.maxConnections = maxConnections
-    this.#server.on('connection', (socket) => this.#onTcpConnection(socket))
-    this.#server.on('tlsClientError', (error, socket) => {
+    this.#tls.on('tlsClientError', (error, socket) => {
       this.#refuse(socket, `no handshake: ${handshakeErrorReason(error)}`)
     })
   }
@@ -120,7 +136,7 @@ export class ControlListener {
   /** Uses a renewed certificate for new connections. Open ones continue while they stay valid. */
   useIdentity(identity: NodeIdentity): void {
     this.#identity = identity
-    this.#server.setSecureContext(tlsOptions(identity))
+    this.#tls.setSecureContext(tlsOptions(identity))
   }
 
   async close(): Promise<void> {
@@ -140,18 +156,26 @@ export class ControlListener {
     if (release === null) return this.#refuse(socket, 'too many unauthenticated connections')
     const key = remoteKeyOf(socket)
     this.#releaseByAddress.set(key, release)
+    this.#sockets.add(socket)
+    socket.on('error', () => socket.destroy())
     socket.once('close', () => {
       release()
       this.#releaseByAddress.delete(key)
+      this.#sockets.delete(socket)
+    })
+    const { externalClients, handshakeTimeoutMs = 10_000 } = this.#options
+    if (externalClients?.isEnabled !== true) return void this.#tls.emit('connection', socket)
+    // This only selects the server certificate. Both sides authenticate their clients.
+    peekTlsRecord(socket, this.#deps.clock, handshakeTimeoutMs, (clientHello) => {
+      if (nodeAlpn.some((id) => clientHello.includes(id))) this.#tls.emit('connection', socket)
+      else externalClients.accept(socket, release)
     })
   }
 
   #accept(socket: TLSSocket): void {
-    this.#sockets.add(socket)
-    socket.once('close', () => this.#sockets.delete(socket))
     // A reset needs no log line. The socket's user sees the `close` event.
     socket.on('error', () => socket.destroy())
-    if (socket.alpnProtocol === apiAlpn) return this.#admitMember(socket)
+    if (memberApiAlpn.some((id) => id === socket.alpnProtocol)) return this.#admitMember(socket)
     const remoteAddress = plainHost(socket.remoteAddress)
     if (socket.alpnProtocol === joinAlpn) void this.#joins.serve(socket, remoteAddress)
     else if (socket.alpnProtocol === renewAlpn) void this.#renewals.serve(socket, remoteAddress)
@@ -210,6 +234,6 @@ const createRenewalServer = (options: ControlListenerOptions, deps: UnaryServerD
 
 /** A joining node has no certificate, so TLS only requests one. `#admitMember` requires it. */
 const tlsOptions = (identity: NodeIdentity) => ({
-  ...serverTlsOptions(identity, { alpn: [joinAlpn, renewAlpn, apiAlpn] }),
+  ...serverTlsOptions(identity, { alpn: [joinAlpn, renewAlpn, ...memberApiAlpn] }),
   rejectUnauthorized: false,
 })

@@ -12,6 +12,9 @@ export const joinAlpn = 'mesh-join/1'
 /** The ALPN id of the renewal protocol, which also works with an expired certificate. */
 export const renewAlpn = 'mesh-renew/1'
 
+/** The ALPN ids that a node offers for the HTTP API. Version 0.3 knows only the second. */
+export const memberApiAlpn = ['mesh-api/1', 'http/1.1'] as const
+
 /** Encodes a request or response as one length-prefixed JSON frame. */
 export const encodeControlMessage = (message: unknown): Uint8Array =>
   encodeFrame(encodeJson(message))

@@ -1,14 +1,10 @@
-import { appendFile, mkdir, readFile, rename, stat } from 'node:fs/promises'
 import { join } from 'node:path'
 import * as z from 'zod'
 import type { Log } from '../../../mesh/base/log.ts'
-import { parseJsonObject } from '../server/decode.ts'
+import { JsonLinesFile } from '../server/json-lines-file.ts'
 import type { EventStore, StoredEvent } from './event-log.ts'
 
 const maxFileBytes = 4 * 1024 * 1024
-/** Bounds memory while the disk is slow. Further events are not saved. */
-const maxPendingEvents = 10_000
-const mode = { directory: 0o700, file: 0o600 }
 
 const storedEventSchema: z.ZodType<StoredEvent> = z.object({
   index: z.int(),
@@ -22,81 +18,30 @@ const storedEventSchema: z.ZodType<StoredEvent> = z.object({
   }),
 })
 
-/**
- * Saves recent events as JSON lines in `<dataDir>/events`, so that they survive a restart. When
- * `new.jsonl` is full, it replaces `old.jsonl`.
- */
+/** Saves recent events in `<dataDir>/events`, so that they survive a restart. */
 export class EventFile implements EventStore, AsyncDisposable {
   /** The events that were on disk when the files were opened. */
   readonly past: readonly StoredEvent[]
-  readonly #paths: Paths
-  readonly #log: Log
-  #pending: string[] = []
-  #bytes: number
-  #isFailing = false
-  #flushing: Promise<void> | null = null
+  readonly #file: JsonLinesFile
 
-  private constructor(paths: Paths, past: readonly StoredEvent[], bytes: number, log: Log) {
-    this.#paths = paths
+  private constructor(file: JsonLinesFile, past: readonly StoredEvent[]) {
+    this.#file = file
     this.past = past
-    this.#bytes = bytes
-    this.#log = log
   }
 
   static async open(dataDir: string, log: Log): Promise<EventFile> {
-    const directory = join(dataDir, 'events')
-    await mkdir(directory, { recursive: true, mode: mode.directory })
-    const paths = { old: join(directory, 'old.jsonl'), new: join(directory, 'new.jsonl') }
-    const past = [...(await readEvents(paths.old)), ...(await readEvents(paths.new))]
-    const bytes = (await stat(paths.new).catch(() => null))?.size ?? 0
-    // Terminate a partial line that a crash may have left.
-    if (bytes > 0) await appendFile(paths.new, '\n')
-    return new EventFile(paths, past, bytes, log)
+    const file = await JsonLinesFile.open(join(dataDir, 'events'), maxFileBytes, (err) =>
+      log.warn({ err }, 'cannot write events to disk'),
+    )
+    return new EventFile(file, await Array.fromAsync(file.read(storedEventSchema)))
   }
 
   append(events: readonly StoredEvent[]): void {
-    if (this.#pending.length >= maxPendingEvents) return
-    this.#pending.push(...events.map((event) => `${JSON.stringify(event)}\n`))
-    this.#flushing ??= this.#flush()
+    void this.#file.append(events)
   }
 
   /** Waits until all appended events are written. */
-  async [Symbol.asyncDispose](): Promise<void> {
-    await this.#flushing
+  [Symbol.asyncDispose](): Promise<void> {
+    return this.#file.append([])
   }
-
-  async #flush(): Promise<void> {
-    while (this.#pending.length > 0) {
-      const text = this.#pending.splice(0).join('')
-      try {
-        if (this.#bytes > maxFileBytes) await this.#rotate()
-        await appendFile(this.#paths.new, text, { mode: mode.file })
-        this.#bytes += Buffer.byteLength(text)
-        this.#isFailing = false
-      } catch (error) {
-        if (!this.#isFailing) this.#log.warn({ err: error }, 'cannot write events to disk')
-        this.#isFailing = true
-      }
-    }
-    this.#flushing = null
-  }
-
-  async #rotate(): Promise<void> {
-    await rename(this.#paths.new, this.#paths.old)
-    this.#bytes = 0
-  }
-}
-
-interface Paths {
-  readonly old: string
-  readonly new: string
-}
-
-/** Skips invalid lines, such as the partial line of a crash. */
-async function readEvents(path: string): Promise<StoredEvent[]> {
-  const text = await readFile(path, 'utf8').catch(() => '')
-  return text.split('\n').flatMap((line) => {
-    const event = storedEventSchema.safeParse(parseJsonObject(line))
-    return event.success ? [event.data] : []
-  })
 }

@@ -3,6 +3,7 @@ import { backoffMs, jitterMs } from '../../../mesh/base/backoff.ts'
 import { sleep, withTimeout } from '../../../mesh/base/clock.ts'
 import { isFault, MeshError, type Fault } from '../../../mesh/base/mesh-error.ts'
 import type { Change, TransactionRefusal } from '../../../mesh/catalog/types.ts'
+import { RejectionLog } from '../../../mesh/transport/rejection-log.ts'
 import type { Node } from '../../model/docker.ts'
 import { describePortHolder } from '../../model/cluster/edge.ts'
 import type { ClusterView } from '../../model/observed.ts'
@@ -29,10 +30,13 @@ export class ApiContext {
   readonly streams = new StreamLimiter(maxStreams)
   /** Null with the `process` runtime. */
   readonly engine: LocalEngine | null
+  /** Logs the requests that users may not send, at a limited rate. */
+  readonly denials: RejectionLog
   readonly #gateway = new Gateway()
 
   constructor(deps: ApiDeps) {
     this.deps = deps
+    this.denials = new RejectionLog('API request denied', deps)
     const { socketPath } = deps.engine
     this.engine = socketPath === null ? null : new LocalEngine(socketPath, deps.clock)
   }
@@ -68,10 +72,12 @@ export class ApiContext {
    */
   async write(changes: readonly Change[]): Promise<number> {
     this.requireManager()
+    const { catalog } = this.localView()
     const request = generateId(this.deps.random)
     const proposed = this.deps.node.propose(changes, request)
     const result = await this.#awaitConsensus(proposed, { code: 'raft/outcome-unknown', request })
     if (result.kind === 'refused') throw this.#toApiError(result.refusal)
+    this.deps.audit.noteChanges(changes, catalog)
     return result.index
   }
 

@@ -1,11 +1,13 @@
 import { request as requestPlain, type Agent as HttpAgent, type IncomingMessage } from 'node:http'
 import { Agent, request as requestSecure } from 'node:https'
 import { connect, type TLSSocket } from 'node:tls'
+import type * as z from 'zod'
 import { withTimeout, type Clock } from '../../../mesh/base/clock.ts'
 import type { HostPort } from '../../../mesh/base/host-port.ts'
 import type { NodeId } from '../../../mesh/base/ids.ts'
 import type { NodeIdentity } from '../../../mesh/identity/node-identity.ts'
 import { authenticatePeer, clientTlsOptions, trustOf } from '../../../mesh/identity/tls-options.ts'
+import { memberApiAlpn } from '../../../mesh/transport/control/control-protocol.ts'
 import { parseJsonObject } from './decode.ts'
 
 /** The address of another node's API, and the agent that holds the connections to it. */
@@ -87,7 +89,7 @@ class MemberAgent extends Agent {
   override createConnection({ host = '', port = 0 }: Partial<HostPort>): TLSSocket {
     const { self, clock, expectedNode } = this.#options
     const { identity } = self
-    const tlsOptions = clientTlsOptions(identity, { alpn: ['http/1.1'] })
+    const tlsOptions = clientTlsOptions(identity, { alpn: memberApiAlpn })
     const socket = connect({ ...tlsOptions, host, port, timeout: 10_000 })
     socket.once('secureConnect', () => {
       const peer = authenticatePeer(socket, trustOf(identity, clock.nowMs()))
@@ -159,4 +161,32 @@ export function withAbortTimeout<T>(
     controller.abort()
     throw new Error(`no response within ${timeoutMs / 1000} s`)
   })
+}
+
+const maxReportBytes = 8 * 1024 * 1024
+/** Covers the whole request, including the response body. */
+const reportTimeoutMs = 4_000
+
+/** Reads a JSON document from another node. An `error` completes a sentence about that node. */
+export function fetchFromNode<T>(
+  node: NodeEndpoint,
+  schema: z.ZodType<T>,
+  options: NodeRequest,
+): Promise<{ readonly value: T } | { readonly error: string }> {
+  const result = withAbortTimeout(options.clock, reportTimeoutMs, async (timeout) => {
+    const signal = AbortSignal.any([options.signal, timeout])
+    const response = await requestFromNode(node, { ...options, signal })
+    if (response.statusCode !== 200) {
+      return { error: `rejected the request: ${await readErrorMessage(response)}` }
+    }
+    const chunks: Buffer[] = []
+    let bytes = 0
+    for await (const chunk of response as AsyncIterable<Buffer>) {
+      bytes += chunk.length
+      if (bytes > maxReportBytes) throw new Error('its response is too large')
+      chunks.push(chunk)
+    }
+    return { value: schema.parse(JSON.parse(Buffer.concat(chunks).toString())) }
+  })
+  return result.catch((error: Error) => ({ error: `cannot be reached: ${error.message}` }))
 }

@@ -5,6 +5,7 @@ import type { Random } from '../../../mesh/base/random.ts'
 import type { MeshNode } from '../../../mesh/node/mesh-node.ts'
 import type { LogLine, LogQuery } from '../../model/container-status.ts'
 import type { ClusterView, IngressPort } from '../../model/observed.ts'
+import type { AuditLog } from '../access/audit-log.ts'
 import type { EventLog } from '../events/event-log.ts'
 import type { Metric } from '../metrics/exposition.ts'
 import type { NodeEndpoint } from './api-dialer.ts'
@@ -27,6 +28,7 @@ export interface ApiDeps {
   /** Calls `listener` after each change of the view. Returns a function that unsubscribes. */
   readonly watchView: (listener: () => void) => () => void
   readonly events: EventLog
+  readonly audit: AuditLog
   /** This node's container engine. `socketPath` is null with the `process` runtime. */
   readonly engine: { readonly runtime: 'docker' | 'process'; readonly socketPath: string | null }
   /**
@@ -60,9 +62,11 @@ export interface ApiDeps {
  * The origin of a request.
  * - `local`: a process with access to the unix socket.
  * - `peer`: another node, authenticated by its certificate.
+ * - `user`: a remote client, authenticated by a certificate from `meshctl user add`.
  * - `scraper`: an unauthenticated client of the metrics port.
  */
 export type Caller =
   | { readonly kind: 'local' }
   | { readonly kind: 'peer'; readonly node: NodeId }
+  | { readonly kind: 'user'; readonly id: string; readonly address: string }
   | { readonly kind: 'scraper' }

@@ -1,0 +1,55 @@
+// Users of the API: remote clients with a certificate and a role. Workers never receive them.
+import type { CatalogReader, StoredObject } from '../../../mesh/catalog/types.ts'
+
+/** In ascending order. Each role may do all that the ones before it may. */
+export const userRoles = ['reader', 'deployer', 'admin'] as const
+/** One of `userRoles`. */
+export type UserRole = (typeof userRoles)[number]
+
+/** The body of a catalog object of the kind `user`. Times are RFC 3339. */
+export interface User {
+  readonly Name: string
+  readonly Role: UserRole
+  /** The SHA-256 fingerprint of the one certificate that identifies this user. */
+  readonly Fingerprint: string
+  readonly CreatedAt: string
+  readonly ExpiresAt: string
+}
+
+/**
+ * The CA of users and of the managers' API certificates. It is separate from the nodes' CA, so that
+ * a user's certificate is worthless on other ports, and survives a rotation of that CA.
+ */
+export interface UserCa {
+  readonly CertificatePem: string
+  readonly KeyPem: string
+  /** Further names and addresses by which users reach the managers. */
+  readonly Hosts: readonly string[]
+}
+
+/** The catalog object that holds the `UserCa`. It is created with the first user. */
+export const userCaRef = { kind: 'user-ca', id: 'default' } as const
+
+/** Returns the body of a `user` object. */
+export const userBody = (object: StoredObject): User => object.body as unknown as User
+
+/** Returns the CA of users. It is undefined without users, and on a worker. */
+export const userCaOf = (catalog: CatalogReader): UserCa | undefined =>
+  catalog.get(userCaRef.kind, userCaRef.id)?.body as UserCa | undefined
+
+/** One request in the audit log of a node. */
+export interface AuditEntry {
+  readonly ID: string
+  /** When the request arrived, RFC 3339 in UTC. */
+  readonly Time: string
+  /** A user's name, `(socket)` for the local socket, or `(node ID)`. */
+  readonly User: string
+  /** The user's IP address. */
+  readonly Address?: string
+  readonly Method: string
+  readonly Path: string
+  /** Absent while the request runs, if it got no response, and for a connection upgrade. */
+  readonly Status?: number
+  /** The first changes to the catalog, such as `create service web`. */
+  readonly Changes?: readonly string[]
+}
