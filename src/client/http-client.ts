@@ -1,6 +1,7 @@
-import { Agent, request, type IncomingMessage } from 'node:http'
-import { parseHostPort } from '../../mesh/base/host-port.ts'
+import type { IncomingMessage } from 'node:http'
 import { ClientError } from './client-error.ts'
+import type { DaemonAddress } from './daemon-address.ts'
+import { selectEndpoint, type DaemonEndpoint } from './endpoint.ts'
 
 /** Longer than the API waits for a leader, so that its more specific error comes first. */
 const idleTimeoutMs = 30_000
@@ -24,103 +25,112 @@ export interface HttpStream {
   readonly chunks: AsyncIterable<Buffer>
 }
 
-/** The HTTP transport of `MeshClient`. It keeps connections to one daemon alive between calls. */
+/**
+ * The HTTP transport of `MeshClient`. It keeps connections to one daemon alive between calls. When
+ * that daemon fails, the next call selects one of the addresses again.
+ */
 export class HttpClient implements Disposable {
-  readonly #address: DaemonAddress
-  readonly #host: string
-  readonly #agent = new Agent({ keepAlive: true, maxSockets: 4 })
-  readonly #streamAgent = new Agent({ keepAlive: false })
+  readonly #addresses: readonly DaemonAddress[]
+  readonly #opened = new DisposableStack()
+  #selected: Promise<DaemonEndpoint> | null = null
 
-  constructor(address: DaemonAddress) {
-    this.#address = address
-    this.#host =
-      address.kind === 'unix' ? `unix://${address.path}` : `tcp://${address.host}:${address.port}`
+  constructor(addresses: readonly DaemonAddress[]) {
+    this.#addresses = addresses
   }
 
   /**
-   * Sends a request and parses its JSON response. An empty body gives null.
+   * Sends a request and parses its JSON response. An empty body gives null. With several addresses,
+   * a GET is repeated once if its connection fails.
    *
    * @throws ClientError if the connection fails or the status is not 2xx.
    */
   async call<T>(call: ApiCall): Promise<T> {
-    const { status, text } = await this.#send(call)
-    if (status >= 200 && status < 300) return this.#parse(text) as T
-    throw toClientError(status, text)
+    let endpoint = await this.#endpoint()
+    const { status, text } = await this.#send(endpoint, call).catch(async (error: unknown) => {
+      if (call.method !== 'GET' || this.#addresses.length === 1) throw error
+      endpoint = await this.#endpoint()
+      return this.#send(endpoint, call)
+    })
+    if (status < 200 || status >= 300) throw toClientError(status, text)
+    try {
+      return (text.trim() === '' ? null : JSON.parse(text)) as T
+    } catch {
+      throw endpoint.toClientError(
+        new Error('the response is not JSON, so the server is probably not meshd'),
+      )
+    }
   }
 
   /** Opens a streaming response, on a separate connection and without a timeout. */
   async stream(call: ApiCall): Promise<HttpStream> {
+    const endpoint = await this.#endpoint()
     const { promise, resolve, reject } = Promise.withResolvers<IncomingMessage>()
-    const options = {
-      ...this.#requestOptions(call),
-      agent: this.#streamAgent,
-      headers: headersFor(),
-    }
-    const req = request(options, resolve)
-    req.on('error', (error) => reject(this.#unreachable(error))).end()
+    const req = endpoint.request('stream', { ...targetOf(call), headers: headersFor() }, resolve)
+    req.on('error', (error) => reject(this.#onFailure(endpoint, error))).end()
     const res = await promise
     const status = res.statusCode ?? 0
     if (status !== 200) throw toClientError(status, await readAll(res))
-    return { contentType: res.headers['content-type'] ?? '', chunks: this.#chunks(res) }
+    return { contentType: res.headers['content-type'] ?? '', chunks: this.#chunks(endpoint, res) }
   }
 
-  async *#chunks(res: IncomingMessage): AsyncGenerator<Buffer> {
+  [Symbol.dispose](): void {
+    this.#opened.dispose()
+  }
+
+  #endpoint(): Promise<DaemonEndpoint> {
+    return (this.#selected ??= selectEndpoint(this.#addresses).then(
+      (endpoint) => {
+        if (!this.#opened.disposed) return this.#opened.use(endpoint)
+        endpoint[Symbol.dispose]()
+        throw endpoint.toClientError(new Error('the client was closed'))
+      },
+      (error: unknown) => {
+        this.#selected = null
+        throw error
+      },
+    ))
+  }
+
+  #onFailure(endpoint: DaemonEndpoint, error: Error): ClientError {
+    if (this.#addresses.length > 1) this.#selected = null
+    return endpoint.toClientError(error)
+  }
+
+  async *#chunks(endpoint: DaemonEndpoint, res: IncomingMessage): AsyncGenerator<Buffer> {
     try {
       for await (const chunk of res) yield chunk as Buffer
     } catch (error) {
-      throw this.#unreachable(error instanceof Error ? error : new Error(String(error)))
+      throw this.#onFailure(endpoint, error instanceof Error ? error : new Error(String(error)))
     } finally {
       res.destroy()
     }
   }
 
-  [Symbol.dispose](): void {
-    this.#streamAgent.destroy()
-    this.#agent.destroy()
-  }
-
-  #send(call: ApiCall): Promise<{ status: number; text: string }> {
+  #send(endpoint: DaemonEndpoint, call: ApiCall): Promise<{ status: number; text: string }> {
     const { promise, resolve, reject } = Promise.withResolvers<{ status: number; text: string }>()
-    const fail = (error: Error): void => reject(this.#unreachable(error))
+    const fail = (error: Error): void => reject(this.#onFailure(endpoint, error))
     const body = call.file ?? (call.body === undefined ? undefined : JSON.stringify(call.body))
-    const req = request(
-      { ...this.#requestOptions(call), headers: headersFor(body, call.registryAuth) },
-      (res) => {
-        readAll(res).then((text) => resolve({ status: res.statusCode ?? 0, text }), fail)
-      },
-    )
+    const options = {
+      ...targetOf(call),
+      headers: headersFor(body, call.registryAuth),
+      timeout: idleTimeoutMs,
+    }
+    const req = endpoint.request('call', options, (res) => {
+      readAll(res).then((text) => resolve({ status: res.statusCode ?? 0, text }), fail)
+    })
     req.on('error', fail)
-    req.setTimeout(idleTimeoutMs, () => req.destroy(new Error('no response within 30 s')))
+    req.on('timeout', () => req.destroy(new Error('no response within 30 s')))
     req.end(body)
     return promise
   }
+}
 
-  #requestOptions({ method, path, query = {} }: ApiCall): object {
-    const params = Object.entries(query).flatMap(([name, value]) =>
-      value === undefined ? [] : [[name, value] as [string, string]],
-    )
-    const search = params.length === 0 ? '' : `?${new URLSearchParams(params).toString()}`
-    const address =
-      this.#address.kind === 'unix'
-        ? { socketPath: this.#address.path }
-        : { host: this.#address.host, port: this.#address.port }
-    return { ...address, agent: this.#agent, method, path: `/v1.50${path}${search}` }
-  }
-
-  #parse(text: string): unknown {
-    if (text.trim() === '') return null
-    try {
-      return JSON.parse(text)
-    } catch {
-      const reason = 'the response is not JSON, so the server is probably not meshd'
-      throw this.#unreachable(new Error(reason))
-    }
-  }
-
-  #unreachable(error: Error & { readonly code?: string }): ClientError {
-    const reason = knownReasons[error.code ?? ''] ?? error.message
-    return new ClientError({ kind: 'unreachable', host: this.#host, reason })
-  }
+function targetOf({ method, path, query = {} }: ApiCall): { method: string; path: string } {
+  const params = Object.entries(query).flatMap(([name, value]) =>
+    value === undefined ? [] : [[name, value] as [string, string]],
+  )
+  const search = params.length === 0 ? '' : `?${new URLSearchParams(params).toString()}`
+  return { method, path: `/v1.50${path}${search}` }
 }
 
 const headersFor = (
@@ -162,25 +172,4 @@ function parseErrorBody(text: string): Readonly<Record<string, string | undefine
   } catch {
     return {}
   }
-}
-
-const knownReasons: Readonly<Record<string, string>> = {
-  ENOENT: 'the socket does not exist',
-  ECONNREFUSED: 'the connection was refused',
-  EACCES: 'this user has no permission to open the socket',
-}
-
-/** Where a daemon serves its API. */
-export type DaemonAddress =
-  | { readonly kind: 'unix'; readonly path: string }
-  | { readonly kind: 'tcp'; readonly host: string; readonly port: number }
-
-/**
- * Parses Docker's `-H` syntax: `unix:///path` or `tcp://host:port`. Returns null for other text.
- */
-export function parseDaemonAddress(text: string): DaemonAddress | null {
-  const unix = /^(?:unix:\/\/)?(\/.+)$/.exec(text)
-  if (unix?.[1] !== undefined) return { kind: 'unix', path: unix[1] }
-  const tcp = parseHostPort(/^(?:tcp|http):\/\/([^/]+)\/?$/.exec(text)?.[1] ?? '')
-  return tcp === null || tcp.port === 0 ? null : { kind: 'tcp', ...tcp }
 }

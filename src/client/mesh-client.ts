@@ -5,7 +5,9 @@ import type { EdgeSettings } from '../edge/settings.ts'
 import { LogFrameDecoder, type LogFrame } from '../formats/log-frames.ts'
 import type { NodeSpec, ServiceSpec, NetworkSpec } from '../model/docker.ts'
 import type { DataKind, DataSpec } from '../model/secrets/data-object.ts'
-import { HttpClient, type DaemonAddress } from './http-client.ts'
+import { AccessClient } from './access-client.ts'
+import type { DaemonAddress } from './daemon-address.ts'
+import { HttpClient } from './http-client.ts'
 import type {
   ApiData,
   ApiEvent,
@@ -18,6 +20,7 @@ import type {
   ApiService,
   ApiSwarm,
   ApiTask,
+  ApiVersion,
   ConnectOptions,
   EdgeChange,
   EdgeResult,
@@ -40,8 +43,17 @@ import type {
 export class MeshClient implements Disposable {
   readonly #http: HttpClient
 
-  constructor(address: DaemonAddress) {
-    this.#http = new HttpClient(address)
+  /** @param addresses - They are tried in order. */
+  constructor(...addresses: readonly DaemonAddress[]) {
+    this.#http = new HttpClient(addresses)
+  }
+
+  get access(): AccessClient {
+    return new AccessClient(this.#http)
+  }
+
+  version(): Promise<ApiVersion> {
+    return this.#http.call({ method: 'GET', path: '/version' })
   }
 
   info(): Promise<ApiInfo> {

@@ -305,3 +305,12 @@ export interface ApiRouter {
   readonly State?: 'active' | 'closed' | 'off'
   readonly Problems: readonly string[]
 }
+
+/** The response of `GET /version`. */
+export interface ApiVersion {
+  readonly ApiVersion: string
+  readonly MinAPIVersion: string
+  readonly Os: string
+  readonly Arch: string
+  readonly Components: readonly { readonly Name: string; readonly Version: string }[]
+}

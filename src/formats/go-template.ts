@@ -25,8 +25,13 @@ export { formatGoValue, isRecord, TemplateError, type TemplateFunction }
  *
  * @param path - `['A', 'B']` for `.A.B`; empty for `.`.
  * @param action - The action with its braces, for error messages.
+ * @param isCondition - The value is part of the condition of `if`, `with` or `range`.
  */
-export type FieldResolver = (path: readonly string[], action: string) => unknown
+export type FieldResolver = (
+  path: readonly string[],
+  action: string,
+  isCondition: boolean,
+) => unknown
 
 /** A parsed template. */
 export interface GoTemplate {
@@ -123,6 +128,7 @@ class Evaluation {
   #output = ''
   /** The action that is being evaluated. */
   #source = ''
+  #isCondition = false
 
   constructor(input: EvaluationInput) {
     this.#input = input
@@ -147,6 +153,7 @@ class Evaluation {
     const { kind, names } = action
     if (kind === 'break' || kind === 'continue') return kind
     this.#source = action.source
+    this.#isCondition = kind === 'if' || kind === 'with' || kind === 'range'
     if (kind === 'template') return this.#template(action, scope)
     const value = this.#value(action.value, scope)
     if (kind === 'range') return this.#range(action, value, scope)
@@ -209,9 +216,12 @@ class Evaluation {
       expression.kind === 'field'
         ? this.#value(expression.of, scope)
         : this.#scopeOf(expression.name, scope).variables.get(expression.name)
-    if (base === root) return this.#input.resolve(expression.path, this.#source)
+    if (base === root) return this.#input.resolve(expression.path, this.#source, this.#isCondition)
+    // JSON omits a field with a zero value, which Go's typed objects would have.
+    const missing = (): null =>
+      this.#isCondition && typeof base === 'object' ? null : this.#fail()
     return expression.path.reduce(
-      (value, name) => (isRecord(value) && Object.hasOwn(value, name) ? value[name] : this.#fail()),
+      (value, name) => (isRecord(value) && Object.hasOwn(value, name) ? value[name] : missing()),
       base,
     )
   }

@@ -69,7 +69,7 @@ function fromFault(fault: ClientFault): CommandError {
     return new CommandError(exitCodes.unreachable, {
       what: `cannot reach meshd at ${fault.host}`,
       why: fault.reason,
-      hint: 'start it with `meshd up`, or select another daemon with -H or MESH_HOST',
+      hint: 'start it (`systemctl start meshd` or `meshd up`), or select another daemon with -H or --context',
     })
   }
   const { status, code, what, why, hint } = fault

@@ -73,7 +73,9 @@ import {
   removeOptions,
 } from './flags/stack-flags.ts'
 import { nameLister } from './name-lister.ts'
-import { defaultHost, openClient, type CliIo, type Session } from './session.ts'
+import { addAccessCommands, addConnectionFlags, addDockerAliases } from './access/commands.ts'
+import { openClient, type ConnectionFlags } from './access/connection.ts'
+import type { CliIo, Session, WithSession } from './session.ts'
 
 /** Runs one meshctl command line, and resolves with its exit code. */
 export async function runMeshctl(args: readonly string[], io: CliIo): Promise<number> {
@@ -97,19 +99,18 @@ type Action<Rest extends unknown[]> = (session: Session, ...rest: Rest) => Promi
 export function createProgram(io: CliIo): Command {
   const program = new Command('meshctl')
     .description('Manage a meshd cluster and its services')
-    .option('-H, --host <host>', `Daemon to connect to (env MESH_HOST, default ${defaultHost})`)
     .helpOption('-h, --help', 'Show this help')
     .helpCommand('help [command]', 'Show the help of a command')
     .enablePositionalOptions()
     .configureOutput({ writeOut: (text) => io.out(text), writeErr: (text) => io.err(text) })
     .exitOverride()
     .showHelpAfterError('(run with --help for usage)')
+  const connection: ConnectionFlags = {}
   /** Wraps an action so that it runs with a client for the selected daemon. */
   const withSession =
     <Rest extends unknown[]>(action: Action<Rest>) =>
     async (...rest: Rest): Promise<void> => {
-      const { host } = program.opts<{ host?: string }>()
-      using client = openClient(host ?? (io.env['MESH_HOST'] || defaultHost))
+      using client = openClient(connection, io.env)
       await action({ io, client }, ...rest)
     }
   addNodeCommands(program.command('node').description('Manage nodes'), withSession)
@@ -157,12 +158,11 @@ export function createProgram(io: CliIo): Command {
     .option('-f, --format <format>', 'Output format: json, or a Go template')
     .action(withSession(showInfo))
   addCompletion(program, io.out, nameLister(program, io, runMeshctl))
+  addAccessCommands(program, { io, connection, withSession })
+  addDockerAliases(program)
+  addConnectionFlags(program, connection)
   return program
 }
-
-type WithSession = <Rest extends unknown[]>(
-  action: Action<Rest>,
-) => (...rest: Rest) => Promise<void>
 
 const collect = (value: string, previous: readonly string[] = []): readonly string[] => [
   ...previous,

@@ -1,12 +1,8 @@
 import type { Readable } from 'node:stream'
 import { isOutOfSequence } from '../client/client-error.ts'
-import { parseDaemonAddress } from '../client/http-client.ts'
-import { MeshClient } from '../client/mesh-client.ts'
+import type { MeshClient } from '../client/mesh-client.ts'
 import type { ApiNode, ListFilters, WriteResult } from '../client/types.ts'
 import { formatError, toCommandError, invalidValue, type CommandError } from './command-error.ts'
-
-/** The daemon to use without `-H` or `MESH_HOST`. */
-export const defaultHost = 'unix:///run/meshd.sock'
 
 /** The context of one command: the terminal, and the client for the selected daemon. */
 export interface Session {
@@ -14,16 +10,10 @@ export interface Session {
   readonly client: MeshClient
 }
 
-/**
- * Creates a client for a `-H` value. It connects on the first call.
- *
- * @throws CommandError (usage) if `host` is malformed.
- */
-export function openClient(host: string): MeshClient {
-  const address = parseDaemonAddress(host)
-  if (address !== null) return new MeshClient(address)
-  throw invalidValue('host', host, `write it as ${defaultHost} or tcp://host:port`)
-}
+/** Turns a command into an action of commander that runs with a session. */
+export type WithSession = <Rest extends unknown[]>(
+  action: (session: Session, ...rest: Rest) => Promise<void>,
+) => (...rest: Rest) => Promise<void>
 
 /**
  * Parses repeated `--filter key=value` flags. Values of the same key are alternatives.

@@ -95,7 +95,7 @@ export const importTable: Readonly<Record<string, readonly string[]>> = {
   'src/io': ['mesh/base', 'src/kernel'],
   'src/kernel': ['mesh/base'],
   'src/leader': ['mesh/base', 'mesh/node', 'src/model', 'src/orchestrator', 'src/scheduler'],
-  'src/meshctl': ['mesh/base', 'src/client', 'src/completion', 'src/compose', 'src/edge', 'src/formats', 'src/model'],
+  'src/meshctl': ['mesh/base', 'src/client', 'src/completion', 'src/compose', 'src/edge', 'src/formats', 'src/model', 'src/runtime'],
   'src/meshd': [
     'mesh/base',
     'mesh/identity',

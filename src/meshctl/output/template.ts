@@ -18,6 +18,8 @@ export interface Template {
 
 const unary = (call: (value: unknown) => string): TemplateFunction => ({ arity: 1, call })
 
+const spaces = (count: unknown): string => ''.padEnd(Math.min(Number(count), 1000))
+
 const functions: Readonly<Record<string, TemplateFunction>> = {
   json: unary((value) => JSON.stringify(value)),
   upper: unary((value) => formatGoValue(value).toUpperCase()),
@@ -31,6 +33,12 @@ const functions: Readonly<Record<string, TemplateFunction>> = {
   split: {
     arity: 2,
     call: (text, separator) => formatGoValue(text).split(formatGoValue(separator)),
+  },
+  truncate: { arity: 2, call: (text, length) => formatGoValue(text).slice(0, Number(length)) },
+  pad: {
+    arity: 3,
+    call: (text, before, after) =>
+      text === '' ? '' : spaces(before) + formatGoValue(text) + spaces(after),
   },
   index: { call: (value, ...keys) => keys.reduce(indexOrEmpty, value) },
 }
@@ -47,8 +55,8 @@ export function parseTemplate(text: string): Template {
     fields: template.fields,
     render: (root) =>
       orUsageError(() =>
-        template.render((path, action) =>
-          path.reduce((value, name) => readField(value, name, action), root),
+        template.render((path, action, isCondition) =>
+          path.reduce((value, name) => readField(value, name, isCondition ? null : action), root),
         ),
       ),
   }
@@ -71,8 +79,10 @@ function orUsageError<T>(run: () => T): T {
   }
 }
 
-function readField(value: unknown, name: string, action: string): unknown {
+/** @param action - Null in a condition, where a field that the response omits is nil. */
+function readField(value: unknown, name: string, action: string | null): unknown {
   if (isRecord(value) && Object.hasOwn(value, name)) return value[name]
+  if (action === null) return null
   const known = isRecord(value) ? Object.keys(value).slice(0, 20).join(', ') : 'none'
   throw usageError(`--format: ${action}: there is no field ${name}`, `fields here: ${known}`)
 }

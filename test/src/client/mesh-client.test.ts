@@ -3,11 +3,11 @@ import { createServer } from 'node:http'
 import type { AddressInfo } from 'node:net'
 import { test } from 'node:test'
 import { ClientError } from '../../../src/client/client-error.ts'
-import { parseDaemonAddress } from '../../../src/client/http-client.ts'
+import { parseDaemonAddress } from '../../../src/client/daemon-address.ts'
 import { MeshClient } from '../../../src/client/mesh-client.ts'
 import { startApi } from '../../support/api-server.ts'
 
-test("parses unix and tcp addresses in Docker's syntax", () => {
+test("parses unix, tcp and ssh addresses in Docker's syntax", () => {
   assert.deepEqual(parseDaemonAddress('unix:///run/x.sock'), { kind: 'unix', path: '/run/x.sock' })
   assert.deepEqual(parseDaemonAddress('tcp://10.0.0.1:2375'), {
     kind: 'tcp',
@@ -15,7 +15,10 @@ test("parses unix and tcp addresses in Docker's syntax", () => {
     port: 2375,
   })
   assert.deepEqual(parseDaemonAddress('tcp://[::1]:1'), { kind: 'tcp', host: '::1', port: 1 })
-  for (const bad of ['', 'unix://', 'tcp://x', 'tcp://x:0', 'tcp://x:99999', 'ssh://x', 'x:1']) {
+  assert.deepEqual(parseDaemonAddress('tcp://a'), { kind: 'tcp', host: 'a', port: 2377 })
+  assert.deepEqual(parseDaemonAddress('ssh://me@a:2222/x.sock'), { kind: 'ssh', destination: 'me@a', port: 2222, path: '/x.sock' })
+  assert.deepEqual(parseDaemonAddress('ssh://a'), { kind: 'ssh', destination: 'a', path: '/run/meshd.sock' })
+  for (const bad of ['', 'unix://', 'tcp://', 'tcp://x:0', 'tcp://x:99999', 'ssh://-x', 'x:1']) {
     assert.equal(parseDaemonAddress(bad), null, bad)
   }
 })

@@ -1,0 +1,64 @@
+import { spawn } from 'node:child_process'
+import { mkdtempSync, rmSync } from 'node:fs'
+import { tmpdir } from 'node:os'
+import { join } from 'node:path'
+import type { SshAddress } from './daemon-address.ts'
+
+/** A local unix socket that leads to a remote one. */
+export interface SshTunnel extends Disposable {
+  readonly socketPath: string
+  /** The last line of ssh's standard error. */
+  lastError(): string
+}
+
+const readyMarker = 'meshctl-tunnel-ready'
+const maxOutputLength = 4096
+
+/**
+ * Starts the user's own `ssh`, so that its configuration, agent and prompts apply. All requests share
+ * one SSH connection, and the remote machine needs no program but a shell. The remote command reads
+ * standard input, so ssh ends with this process, however that ends.
+ *
+ * @throws Error with ssh's message if it cannot connect or log in.
+ */
+export function openSshTunnel({ destination, port, path }: SshAddress): Promise<SshTunnel> {
+  const directory = mkdtempSync(join(tmpdir(), 'meshctl-ssh-'))
+  const socketPath = join(directory, 'sock')
+  const options = [
+    'ConnectTimeout=10',
+    'ExitOnForwardFailure=yes',
+    'ServerAliveInterval=10',
+    'ControlPath=none',
+  ]
+  const child = spawn('ssh', [
+    ...['-T', '-L', `${socketPath}:${path}`, ...options.flatMap((option) => ['-o', option])],
+    ...(port === undefined ? [] : ['-p', String(port)]),
+    ...['--', destination, `echo ${readyMarker}; exec cat >/dev/null`],
+  ])
+  let [output, errors] = ['', '']
+  const tunnel: SshTunnel = {
+    socketPath,
+    lastError: () => errors.trim().split('\n').at(-1) ?? '',
+    [Symbol.dispose]() {
+      child.kill()
+      for (const stream of [child.stdin, child.stdout, child.stderr]) stream.destroy()
+      rmSync(directory, { recursive: true, force: true })
+    },
+  }
+  return new Promise((resolve, reject) => {
+    const fail = (reason: string): void => {
+      tunnel[Symbol.dispose]()
+      reject(new Error(reason))
+    }
+    child.stderr.on(
+      'data',
+      (chunk) => (errors = `${errors}${String(chunk)}`.slice(-maxOutputLength)),
+    )
+    child.stdout.on('data', (chunk) => {
+      output = `${output}${String(chunk)}`.slice(-maxOutputLength)
+      if (output.includes(readyMarker)) resolve(tunnel)
+    })
+    child.once('error', (error) => fail(`cannot run ssh: ${error.message}`))
+    child.once('close', (code) => fail(tunnel.lastError() || `ssh ended with status ${code}`))
+  })
+}

@@ -1,0 +1,119 @@
+// `meshctl context`. These commands need no daemon.
+import { CommandError, exitCodes, invalidValue, usageError } from '../command-error.ts'
+import { printListing, printObjects, type ListingOptions } from '../output/listing.ts'
+import type { CliIo } from '../session.ts'
+import { addressesOf, readCredentials, type ConnectionFlags } from './connection.ts'
+import {
+  defaultContext,
+  findContext,
+  readContexts,
+  writeContexts,
+  type CliContext,
+} from './context-store.ts'
+
+/** What the context commands get in place of a session. */
+export interface LocalSession {
+  readonly io: CliIo
+  readonly connection: ConnectionFlags
+}
+
+const currentName = ({ io, connection }: LocalSession): string =>
+  connection.context ?? (io.env['MESH_CONTEXT'] || readContexts(io.env).current)
+
+/** `context create`, and `context update`, which keeps what is not given. */
+export function saveContext(
+  { io, connection: { tlsDir } }: LocalSession,
+  action: 'create' | 'update',
+  name: string,
+  endpoints: readonly string[],
+): void {
+  if (!/^[a-zA-Z0-9][\w.+-]{0,63}$/.test(name))
+    throw invalidValue('context name', name, 'use letters, digits and _.+-')
+  if (name === defaultContext.name) throw usageError('the default context cannot be changed')
+  const file = readContexts(io.env)
+  const others = file.contexts.filter((context) => context.name !== name)
+  if (action === 'create' && others.length < file.contexts.length) {
+    const hint = `change it with \`meshctl context update ${name}\``
+    throw new CommandError(exitCodes.conflict, { what: `context ${name} already exists`, hint })
+  }
+  const context: CliContext = {
+    ...(action === 'update' ? findContext(file, name) : { name, endpoints }),
+    ...(endpoints.length > 0 && { endpoints: endpoints.flatMap((text) => text.split(',')) }),
+    ...(tlsDir !== undefined && { tls: readCredentials(tlsDir) }),
+  }
+  if (addressesOf(context).some((address) => address.kind === 'tcp' && address.tls === undefined)) {
+    throw usageError(
+      'a tcp:// endpoint needs a certificate',
+      'pass the folder of `meshctl user add` as --tls-dir',
+    )
+  }
+  writeContexts(io.env, { ...file, contexts: [...others, context] })
+  io.out(`${name}\n`)
+}
+
+/** `context use`. */
+export function useContext({ io }: LocalSession, name: string): void {
+  const file = readContexts(io.env)
+  writeContexts(io.env, { ...file, current: findContext(file, name).name })
+  io.out(`${name}\n`)
+  const override = ['MESH_HOST', 'MESH_CONTEXT'].find((variable) => io.env[variable])
+  if (override !== undefined) io.err(`warning: ${override} is set, and overrides this context\n`)
+}
+
+/** `context show`. */
+export const showContext = (session: LocalSession): void =>
+  session.io.out(`${currentName(session)}\n`)
+
+/** `context ls`. */
+export function listContexts(session: LocalSession, flags: ListingOptions): void {
+  const current = currentName(session)
+  const contexts = readContexts(session.io.env).contexts.toSorted((a, b) =>
+    a.name.localeCompare(b.name),
+  )
+  const rows = [defaultContext, ...contexts].map(({ name, endpoints }) => ({
+    fields: {
+      ID: name,
+      Name: name,
+      Current: String(name === current),
+      Endpoints: endpoints.join(','),
+    },
+    tableOverrides: { Name: name === current ? `${name} *` : name },
+  }))
+  printListing(session.io, { Name: 'NAME', Endpoints: 'ENDPOINTS' }, rows, flags)
+}
+
+/** `context inspect`. It does not print the key. */
+export function inspectContexts(
+  session: LocalSession,
+  names: readonly string[],
+  flags: { readonly format?: string },
+): void {
+  const file = readContexts(session.io.env)
+  const objects = (names.length === 0 ? [currentName(session)] : names)
+    .map((name) => findContext(file, name))
+    .map(({ name, endpoints, tls }) => ({
+      Name: name,
+      Endpoints: endpoints,
+      Certificate: tls?.cert ?? '',
+    }))
+  printObjects(session.io, objects, flags)
+}
+
+/** `context rm`. The current context is removed only with `--force`, as in Docker. */
+export function removeContexts(
+  { io }: LocalSession,
+  names: readonly string[],
+  flags: { readonly force?: boolean },
+): void {
+  const file = readContexts(io.env)
+  for (const name of names) findContext(file, name)
+  if (names.includes(defaultContext.name)) throw usageError('the default context cannot be removed')
+  const isCurrent = names.includes(file.current)
+  if (isCurrent && flags.force !== true) {
+    const hint = 'select another one with `meshctl context use`, or add --force'
+    throw new CommandError(exitCodes.conflict, { what: `context ${file.current} is in use`, hint })
+  }
+  const contexts = file.contexts.filter(({ name }) => !names.includes(name))
+  writeContexts(io.env, { current: isCurrent ? defaultContext.name : file.current, contexts })
+  io.out(`${names.join('\n')}\n`)
+}
