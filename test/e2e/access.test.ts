@@ -1,0 +1,194 @@
+// Remote access with real daemons, the docker CLI and sshd.
+import assert from 'node:assert/strict'
+import { spawn } from 'node:child_process'
+import { once } from 'node:events'
+import { mkdirSync, mkdtempSync, readFileSync, rmSync, statSync, writeFileSync } from 'node:fs'
+import { get } from 'node:https'
+import type { IncomingMessage } from 'node:http'
+import { tmpdir } from 'node:os'
+import { join } from 'node:path'
+import { after, before, test } from 'node:test'
+import { readCredentials } from '../../src/meshctl/access/connection.ts'
+import { DaemonCluster, runProgram, waitUntil, type Daemon } from '../support/daemon.ts'
+import { meshctl } from '../support/fakes/fake-io.ts'
+import { lines, ok } from '../support/meshctl.ts'
+
+const cluster = new DaemonCluster()
+const dir = mkdtempSync(join(tmpdir(), 'meshd-access-'))
+const env = { MESH_HOST: '', MESH_CONFIG: join(dir, 'config'), DOCKER_CONFIG: join(dir, 'docker') }
+let nodes: [Daemon, Daemon, Daemon]
+const instructions = new Map<string, string>()
+
+const laptop = (line: string) => meshctl('', line.split(' '), { env, speedup: 1 })
+const as = (user: string, node: Daemon, line: string) =>
+  laptop(`${line} -H tcp://${node.address} --tls-dir ${join(dir, user)}`)
+
+async function addUser(name: string, role: string): Promise<void> {
+  instructions.set(
+    name,
+    await ok(nodes[0], 'user', 'add', name, '--role', role, '-o', join(dir, name)),
+  )
+}
+
+before(async () => {
+  nodes = await cluster.startNodes('manager', 'manager', 'worker')
+  for (const role of ['reader', 'deployer', 'admin']) await addUser(role, role)
+})
+
+after(async () => {
+  await cluster[Symbol.asyncDispose]()
+  rmSync(dir, { recursive: true })
+})
+
+test('the commands that `user add` prints connect meshctl and docker', async () => {
+  const commands = instructions.get('deployer')?.match(/(?<=^ {4}).*/gm) ?? []
+  assert.equal(commands.length, 4)
+  for (const command of commands) {
+    const [program = '', ...args] = command.split(' ')
+    const { code } = await (program === 'docker'
+      ? runProgram(program, args, { env })
+      : laptop(args.join(' ')))
+    assert.equal(code, 0, command)
+  }
+  const create = 'service create -d --name web --env TOKEN=hunter2 meshd/whoami'.split(' ')
+  const created = await runProgram('docker', create, { env })
+  assert.equal(created.code, 0, created.stderr)
+  assert.equal((await laptop('service list --format {{.Name}}')).out, 'web\n')
+  assert.equal(statSync(join(dir, 'deployer/key.pem')).mode & 0o077, 0)
+})
+
+test('each role may do only its part', async () => {
+  const [, second] = nodes
+  const commands = [
+    'service ps web',
+    'service scale -d web=2',
+    'swarm join-token worker',
+    'user ls',
+    'node update --label-add a=b n3',
+  ]
+  const allowed = async (user: string): Promise<boolean[]> => {
+    const results = []
+    for (const command of commands) {
+      const { code, err } = await as(user, second, command)
+      if (code !== 0) assert.match(err, /needs the role/)
+      results.push(code === 0)
+    }
+    return results
+  }
+  assert.deepEqual(await allowed('reader'), [true, false, false, false, false])
+  assert.deepEqual(await allowed('deployer'), [true, true, false, false, false])
+  assert.deepEqual(await allowed('admin'), [true, true, true, true, true])
+})
+
+test('the audit log names the user and the object of each write once, on any manager', async () => {
+  for (const [index, node] of nodes.slice(0, 2).entries()) {
+    const target = `-H tcp://${node.address} --tls-dir ${join(dir, 'admin')}`
+    assert.equal(
+      (await laptop(`service create ${target} -d --name s${index} --replicas 0 meshd/whoami`)).code,
+      0,
+    )
+  }
+  const entries = await lines(nodes[1], 'audit', '--format', '{{.User}} {{.Status}} {{.Changes}}')
+  assert.deepEqual(
+    entries
+      .filter((entry) => /create (service|user) /.test(entry))
+      .map((entry) => entry.split(',')[0]),
+    [
+      '(socket) 201 create user reader',
+      '(socket) 201 create user deployer',
+      '(socket) 201 create user admin',
+      'deployer 201 create service web',
+      'admin 201 create service s0',
+      'admin 201 create service s1',
+    ],
+  )
+  for (const { options } of nodes.slice(0, 2)) {
+    assert.doesNotMatch(readFileSync(join(options.dir, 'data/audit/new.jsonl'), 'utf8'), /hunter2/)
+  }
+})
+
+test('`user rm` ends open streams and rejects the certificate, also if the name is added again', async () => {
+  const [first, second] = nodes
+  const options = {
+    host: second.address,
+    port: 2377,
+    path: '/events',
+    ...readCredentials(join(dir, 'reader')),
+  }
+  const [stream] = (await once(get(options), 'response')) as [IncomingMessage]
+  assert.equal(stream.statusCode, 200)
+  const closed = new Promise((resolve) =>
+    stream
+      .resume()
+      .on('error', () => {})
+      .once('close', resolve),
+  )
+  await ok(first, 'user', 'rm', 'reader')
+  assert.match((await as('reader', second, 'info')).err, /removed/)
+  await closed
+  await ok(first, 'user', 'add', 'reader', '--role', 'admin', '-o', join(dir, 'reader2'))
+  assert.match((await as('reader', second, 'info')).err, /removed/)
+  assert.equal((await as('reader2', second, 'info')).code, 0)
+})
+
+test('a client without a certificate is refused, and nodes still join and call each other', async () => {
+  const { ca } = readCredentials(join(dir, 'admin'))
+  const [response] = (await once(
+    get({ host: nodes[0].address, port: 2377, path: '/info', ca }),
+    'response',
+  )) as [IncomingMessage]
+  assert.equal(response.resume().statusCode, 403)
+  assert.match((await as('admin', nodes[2], 'info')).err, /not a manager/)
+  await cluster.startNodes('worker')
+  assert.equal((await nodes[0].meshctl('audit')).stderr, '')
+})
+
+test('a context skips endpoints that are down or are workers', async () => {
+  const [first, , worker] = nodes
+  const endpoints = `tcp://127.0.0.1:1 unix://${worker.socketPath} tcp://${first.address}`
+  await laptop(`context create several --tls-dir ${join(dir, 'admin')} ${endpoints}`)
+  assert.match((await laptop('node ls --context several')).out, /n3/)
+})
+
+test('ssh:// reaches the socket over one connection', async (t) => {
+  const [hostKey, userKey, config, bin] = ['host_key', 'user_key', 'sshd_config', 'bin'].map(
+    (name) => join(dir, name),
+  ) as [string, string, string, string]
+  for (const key of [hostKey, userKey])
+    await runProgram('ssh-keygen', ['-qt', 'ed25519', '-N', '', '-f', key])
+  const settings = [
+    `ListenAddress 127.0.0.1:2222`,
+    `HostKey ${hostKey}`,
+    `AuthorizedKeysFile ${userKey}.pub`,
+    'StrictModes no',
+    'PidFile none',
+    'UsePAM yes',
+  ]
+  writeFileSync(config, settings.join('\n'))
+  // sshd needs /run/sshd, so it gets a /run of its own.
+  const script = `mount -t tmpfs tmpfs /run && mkdir /run/sshd && exec /usr/sbin/sshd -De -f ${config}`
+  const sshd = spawn('unshare', ['--mount', 'sh', '-c', script])
+  t.after(() => sshd.kill())
+  let log = ''
+  sshd.stderr.on('data', (chunk) => (log += String(chunk)))
+  await waitUntil('sshd listens', 30_000, () => log.includes('listening'))
+  mkdirSync(bin)
+  const identity = `-F none -i ${userKey} -o UserKnownHostsFile=${dir}/known -o StrictHostKeyChecking=no -o BatchMode=yes`
+  writeFileSync(join(bin, 'ssh'), `#!/bin/sh\nexec /usr/bin/ssh ${identity} "$@"\n`, {
+    mode: 0o755,
+  })
+  const run = (socket: string) =>
+    runProgram(
+      'bin/meshctl',
+      ['service', 'ps', 'web', '-H', `ssh://root@127.0.0.1:2222${socket}`],
+      {
+        env: { ...env, PATH: `${bin}:${process.env['PATH']}` },
+      },
+    )
+  const { stdout, stderr } = await run(nodes[0].socketPath)
+  assert.match(stdout, /web\.1/, stderr + log)
+  assert.equal(log.match(/Accepted publickey/g)?.length, 1)
+  const missing = await run('/missing.sock')
+  assert.equal(missing.code, 5)
+  assert.match(missing.stderr, /check that meshd runs there/)
+})

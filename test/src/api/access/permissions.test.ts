@@ -1,0 +1,66 @@
+import assert from 'node:assert/strict'
+import { test } from 'node:test'
+import { isAudited, requiredRole } from '../../../../src/api/access/permissions.ts'
+import { routes } from '../../../../src/api/routes.ts'
+
+const roleOf = (request: string) => requiredRole(...(request.split(' ') as [string, string]))
+
+const expected = {
+  reader: [
+    'HEAD /_ping',
+    'GET /services/a_web/logs',
+    'GET /containers/json',
+    'GET /containers/web.1.x/logs',
+    'GET /images/team/app:1/json',
+    'GET /mesh/routes',
+  ],
+  deployer: [
+    'POST /services/create',
+    'DELETE /secrets/a',
+    'POST /build',
+    'POST /mesh/secrets/put',
+    'GET /containers/a/export',
+    'GET /containers/a/archive',
+    'HEAD /containers/a/archive',
+    'GET /containers/a/attach/ws',
+    'GET /images/get',
+    'GET /images/a/get',
+    'UPGRADE /containers/a/logs',
+    'GET /containers/a%2Fb/json',
+  ],
+  admin: [
+    'GET /swarm',
+    'GET /swarm/unlockkey',
+    'GET /mesh/snapshot',
+    'GET /mesh/users',
+    'GET /mesh/audit',
+    'GET /mesh/logs',
+    'POST /swarm/update',
+    'POST /nodes/a/update',
+    'DELETE /nodes/a',
+    'POST /plugins/pull',
+    'GET /debug/vars',
+    'GET /unknown',
+    'GET //info',
+    'GET /services/..',
+  ],
+}
+
+for (const [role, requests] of Object.entries(expected)) {
+  test(`the requests that need the role ${role}`, () => {
+    assert.deepEqual(
+      requests.filter((request) => roleOf(request) !== role),
+      [],
+    )
+  })
+}
+
+test('no write of the routing table is open to a reader, and all but dry runs are audited', () => {
+  const writes = routes.filter(({ method }) => method !== 'GET')
+  assert.ok(writes.length > 20)
+  for (const { method, path } of writes) {
+    const concrete = path.replace('{}', 'a')
+    assert.notEqual(requiredRole(method, concrete), 'reader', path)
+    assert.equal(isAudited(method, concrete), !path.endsWith('/validate'), path)
+  }
+})
