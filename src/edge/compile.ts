@@ -10,7 +10,12 @@ import {
 import { MiddlewareRegistry } from './middleware-registry.ts'
 import type { Middleware } from './middleware.ts'
 import type { EdgeRoutes } from './route-model.ts'
-import { canonicalEntryPoint, httpsPortOf, type EdgeSettings } from './settings.ts'
+import {
+  canonicalEntryPoint,
+  httpsPortOf,
+  isBuiltInEntryPoint,
+  type EdgeSettings,
+} from './settings.ts'
 import { UpstreamRegistry, type EdgeUpstream } from './upstreams.ts'
 
 /** The result of a compilation. It does not depend on tasks. */
@@ -27,6 +32,7 @@ export interface CompiledEdge {
 
 interface LinkContext {
   readonly settings: EdgeSettings
+  readonly file: FileDeclarations
   readonly upstreams: UpstreamRegistry
   readonly middlewares: MiddlewareRegistry
 }
@@ -59,7 +65,7 @@ export function compileEdge(
       for (const router of declarations.routers) declared.push([service, router])
     }
   }
-  const routers = closeUnguarded(linkRouters(declared, { settings, upstreams, middlewares }))
+  const routers = closeUnguarded(linkRouters(declared, { settings, file, upstreams, middlewares }))
   return { ...buildRoutes(settings, routers), upstreams: upstreams.used, routers, problems }
 }
 
@@ -91,12 +97,14 @@ function linkRouters(
 function linkRouter(
   service: EdgeService,
   router: RouterDeclaration,
-  { settings, upstreams, middlewares }: LinkContext,
+  { settings, file, upstreams, middlewares }: LinkContext,
 ): LinkedRouter {
   const { entryPoints, problems } = resolveEntryPoints(router, settings)
   const steps = middlewares.resolve(service, router.protocol, router.middlewares)
   const linked = { service, router, name: router.name, entryPoints, problems, middlewares: [] }
-  const isGuarded = typeof steps === 'string' || steps.some(isGuard)
+  const mayNeedCertificate =
+    router.tlsOptions !== undefined && !file.tlsOptions.has(router.tlsOptions)
+  const isGuarded = mayNeedCertificate || typeof steps === 'string' || steps.some(isGuard)
   // A router that restricts access keeps its place, or a lower router would get its requests.
   const fail = (problem: string): LinkedRouter => ({
     ...linked,
@@ -105,6 +113,14 @@ function linkRouter(
   })
   if (router.problem !== undefined) return fail(router.problem)
   if (typeof steps === 'string') return fail(steps)
+  if (mayNeedCertificate) {
+    return fail(
+      `the TLS options ${router.tlsOptions} do not exist, or require client certificates, which are not supported`,
+    )
+  }
+  if (router.protocol === 'tcp' && router.tls === 'none' && entryPoints.some(isBuiltInEntryPoint)) {
+    problems.push('it takes connections from the HTTP routers; give it an entry point of its own')
+  }
   if (router.protocol === 'http' && router.backend.endsWith('@internal')) {
     const status = router.backend === 'noop@internal' ? 418 : 404
     if (status === 404) problems.push(`${router.backend} is part of Traefik, so it answers 404`)
@@ -112,7 +128,21 @@ function linkRouter(
   }
   const upstream = upstreams.resolve(service, router.protocol, router.backend)
   if (typeof upstream === 'string') return fail(upstream)
+  const looped = findLoop(upstream, settings)
+  if (looped !== undefined) {
+    return fail(`on the host's network, the edge and the task cannot both listen on port ${looped}`)
+  }
   return { ...linked, middlewares: steps, target: { kind: 'forward', upstream } }
+}
+
+/** Finds a port at which the ingress would dial its own entry point. */
+function findLoop({ backend, members }: EdgeUpstream, settings: EdgeSettings): number | undefined {
+  const transport = backend.protocol === 'udp' ? 'udp' : 'tcp'
+  return members.find(
+    ({ isOnHostNetwork, port }) =>
+      isOnHostNetwork &&
+      settings.EntryPoints.some(({ Protocol, Port }) => Protocol === transport && Port === port),
+  )?.port
 }
 
 const isGuard = ({ kind }: Middleware): boolean =>

@@ -37,6 +37,8 @@ export interface RouterDeclaration {
   readonly tls: 'none' | 'terminate' | 'passthrough' | 'redirect'
   /** The names of `tls.domains`. If empty, certificates are for the names of the rule. */
   readonly domains: readonly string[]
+  /** The name of `tls.options` in the dynamic file. */
+  readonly tlsOptions?: string
   /** References such as `auth` or `auth@file`. */
   readonly middlewares: readonly string[]
   /** A reference to a backend of any service. */
@@ -84,6 +86,8 @@ export interface ServersTransport {
 export interface FileDeclarations {
   readonly middlewares: readonly MiddlewareDeclaration[]
   readonly transports: ReadonlyMap<string, ServersTransport>
+  /** The names of TLS options that ask for no client certificate, and so are safe to ignore. */
+  readonly tlsOptions: ReadonlySet<string>
   /** Middlewares and transports that cannot be built. */
   readonly errors: readonly string[]
   /** Sections and options that have no effect. */
@@ -98,6 +102,8 @@ export interface EdgeService {
   readonly stack: string
   /** Its aliases on networks. */
   readonly aliases: readonly string[]
+  /** Its tasks share their ports with the ingress. */
+  readonly isOnHostNetwork: boolean
   /** `traefik.enable`, or null without that label. */
   readonly isEnabled: boolean | null
   /** From `mesh.route`. */

@@ -13,6 +13,7 @@ export interface UpstreamMember {
   readonly serviceId: string
   readonly serviceName: string
   readonly port: number
+  readonly isOnHostNetwork: boolean
 }
 
 /** An upstream without its tasks. */
@@ -37,6 +38,8 @@ interface Backend {
 export class UpstreamRegistry {
   readonly #backends = new Map<string, Backend>()
   readonly #used = new Map<string, EdgeUpstream>()
+  /** `SERVICE_ID KEY` of the backends that lost to an older service. */
+  readonly #rejected = new Set<string>()
   readonly #services: readonly EdgeService[]
   readonly #transports: ReadonlyMap<string, ServersTransport>
   readonly #defaultTransport: ServersTransport
@@ -70,6 +73,7 @@ export class UpstreamRegistry {
       oldest !== undefined &&
       !isSameDeclaration({ ...known.backend, port: 0 }, { ...backend, port: 0 })
     ) {
+      this.#rejected.add(`${service.id} ${key}`)
       return `${backend.protocol} service ${backend.name} is defined differently by ${oldest.serviceName}; rename it`
     }
     known.members.push(memberOf(service, backend.port))
@@ -82,10 +86,8 @@ export class UpstreamRegistry {
     const key = upstreamKey(protocol, provider === 'swarm' ? name : reference)
     const known = this.#backends.get(key)
     if (known === undefined) return `its service ${reference} does not exist`
-    const isRejected =
-      user.traefik.backends.some((own) => upstreamKey(own.protocol, own.name) === key) &&
-      !known.members.some(({ serviceId }) => serviceId === user.id)
-    if (isRejected) return `its service ${name} belongs to ${known.members[0]?.serviceName}`
+    if (this.#rejected.has(`${user.id} ${key}`))
+      return `its service ${name} belongs to ${known.members[0]?.serviceName}`
     const transport = this.#transportOf(known.backend)
     if (transport === undefined) {
       return `the servers transport ${known.backend.transport} does not exist; define it with \`meshctl edge apply\``
@@ -142,8 +144,9 @@ export class UpstreamRegistry {
   }
 }
 
-const memberOf = ({ id, name }: EdgeService, port: number): UpstreamMember => ({
+const memberOf = ({ id, name, isOnHostNetwork }: EdgeService, port: number): UpstreamMember => ({
   serviceId: id,
   serviceName: name,
+  isOnHostNetwork,
   port,
 })

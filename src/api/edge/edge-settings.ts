@@ -9,6 +9,7 @@ import {
   type EdgeSettings,
   type EntryPointSettings,
 } from '../../edge/settings.ts'
+import { readDynamicFile } from '../../edge/traefik/dynamic-file.ts'
 import { edgeId, edgeObject, storedEdgeSettings } from '../../model/cluster/edge.ts'
 import { isJsonObject } from '../../model/json-equal.ts'
 import type { ClusterView } from '../../model/observed.ts'
@@ -76,6 +77,7 @@ export async function inspectEdge(context: ApiContext, request: RequestContext):
 export async function updateEdge(context: ApiContext, request: RequestContext): Promise<void> {
   context.requireManager()
   const change = decode(changeSchema, await readJson(request.req), 'edge settings')
+  const fileWarnings = change.Dynamic === undefined ? [] : checkDynamicFile(change.Dynamic)
   const write = async (view: ClusterView): Promise<EdgeSettings> => {
     const { catalog } = view
     const settings = applyChange(storedEdgeSettings(catalog), change)
@@ -88,7 +90,8 @@ export async function updateEdge(context: ApiContext, request: RequestContext): 
     return settings
   }
   const Settings = await retryOnContention(context, write)
-  const Warnings = Settings.Enabled ? allRouteWarnings(context.localView(), Settings) : []
+  const routeWarnings = Settings.Enabled ? allRouteWarnings(context.localView(), Settings) : []
+  const Warnings = [...fileWarnings, ...routeWarnings]
   sendJson(request, 200, { Settings, Warnings })
 }
 
@@ -106,6 +109,19 @@ function applyChange(current: EdgeSettings, change: SettingsChange): EdgeSetting
     EntryPoints: [...entryPoints.values()],
     ...(Acme && { Acme: { ...current.Acme, ...Acme } }),
   }
+}
+
+/** Every node keeps the file in memory. */
+const maxDynamicFileBytes = 256 * 1024
+
+/** Rejects a file with errors, because it would close the routes that use it. Returns its warnings. */
+function checkDynamicFile(document: JsonObject): readonly string[] {
+  if (Buffer.byteLength(JSON.stringify(document)) > maxDynamicFileBytes) {
+    throw badRequest(`the file is larger than ${maxDynamicFileBytes / 1024} KB`)
+  }
+  const { errors, warnings } = readDynamicFile(document)
+  if (errors.length === 0) return warnings
+  throw badRequest('the file was not applied', errors.slice(0, 10).join('; '))
 }
 
 function checkEntryPoints({ Enabled, EntryPoints }: EdgeSettings, catalog: CatalogReader): void {

@@ -4,6 +4,8 @@ import { compileEdge, type CompiledEdge } from '../../edge/compile.ts'
 import { noDeclarations, type EdgeService } from '../../edge/declarations.ts'
 import { declareMeshRoutes, parseMeshRoutes, routeLabel } from '../../edge/mesh-route.ts'
 import { defaultEdgeSettings, type EdgeSettings } from '../../edge/settings.ts'
+import { readDynamicFile } from '../../edge/traefik/dynamic-file.ts'
+import { isTraefikLabel, readTraefikLabels } from '../../edge/traefik/labels.ts'
 import { upstreamKey } from '../../edge/upstreams.ts'
 import { memoize, toJson, typedBody } from '../catalog-object.ts'
 import type { RoutePort } from '../docker.ts'
@@ -48,12 +50,13 @@ export function describePortHolder(catalog: CatalogReader, claim: string): strin
 
 /** Whether the edge reads a service label. Workers get these labels. */
 export const isEdgeLabel = (label: string): boolean =>
-  label === routeLabel || label === namespaceLabel || /^traefik\./i.test(label)
+  label === routeLabel || label === namespaceLabel || isTraefikLabel(label)
 
 const edgeServiceOf: (service: ServiceView) => EdgeService = memoize((service) => {
   const { id, name, labels, template } = service
   const parsed = labels[routeLabel] === undefined ? null : parseMeshRoutes(labels[routeLabel])
   const problems = parsed?.kind === 'malformed' ? [`${routeLabel}: ${parsed.problem}`] : []
+  const { isEnabled, declarations } = readTraefikLabels(service)
   return {
     id,
     name,
@@ -63,21 +66,19 @@ const edgeServiceOf: (service: ServiceView) => EdgeService = memoize((service) =
       parsed?.kind === 'routes'
         ? declareMeshRoutes(name, parsed.routes)
         : { ...noDeclarations, problems },
-    isEnabled: null,
-    traefik: noDeclarations,
+    isOnHostNetwork: template.networks.some(({ Target }) => Target === 'host'),
+    isEnabled,
+    traefik: declarations,
   }
 })
+
+const fileOf = memoize(({ Dynamic = {} }: EdgeSettings) => readDynamicFile(Dynamic))
 
 /** Compiles the edge for services that need not be stored yet, oldest first. */
 export const compileServices = (
   settings: EdgeSettings,
   services: readonly ServiceView[],
-): CompiledEdge =>
-  compileEdge(
-    settings,
-    { middlewares: [], transports: new Map(), errors: [], warnings: [] },
-    services.map(edgeServiceOf),
-  )
+): CompiledEdge => compileEdge(settings, fileOf(settings), services.map(edgeServiceOf))
 
 const compilerFor = memoize((settings: EdgeSettings) =>
   memoize((services: readonly StoredObject[]) =>
@@ -99,7 +100,8 @@ const routePort = (Name: string, TargetPort: number): RoutePort => ({
 
 const declaredPortsOf: (service: ServiceView) => readonly RoutePort[] = memoize((service) => {
   const { mesh, traefik, isEnabled } = edgeServiceOf(service)
-  const backends = [...mesh.backends, ...(isEnabled === false ? [] : traefik.backends)]
+  const mayBeExposed = isEnabled ?? Object.keys(service.labels).some(isTraefikLabel)
+  const backends = [...mesh.backends, ...(mayBeExposed ? traefik.backends : [])]
   return backends.map(({ protocol, name, port }) => routePort(upstreamKey(protocol, name), port))
 })
 

@@ -1,0 +1,162 @@
+// Reads the `traefik.*` labels of one service, as Traefik's Swarm provider does.
+import type {
+  BackendDeclaration,
+  Declarations,
+  MiddlewareDeclaration,
+  RouteProtocol,
+  RouterDeclaration,
+} from '../declarations.ts'
+import { readMiddleware } from './middlewares.ts'
+import { groupEntries, OptionReader, parseGoBool, type OptionEntry } from './options.ts'
+import { readBackend, readRouter } from './routers.ts'
+
+/** What the labels are read for. */
+export interface LabelledService {
+  readonly name: string
+  readonly labels: Readonly<Record<string, string>>
+  /** Its published ports. If there is only one, its target is the default `server.port`. */
+  readonly ports: readonly { readonly protocol: string; readonly targetPort: number }[]
+}
+
+/** The result of reading the labels of a service. */
+export interface TraefikLabels {
+  /** `traefik.enable`, or null without that label. */
+  readonly isEnabled: boolean | null
+  readonly declarations: Declarations
+}
+
+/** Whether a label is meant for Traefik. */
+export const isTraefikLabel = (label: string): boolean => /^traefik\./i.test(label)
+
+interface Collected {
+  readonly routers: RouterDeclaration[]
+  readonly backends: BackendDeclaration[]
+  readonly middlewares: MiddlewareDeclaration[]
+  readonly warnings: string[]
+  /** As in Traefik, any of these leaves the service without routes. */
+  readonly errors: string[]
+}
+
+/** Reads the labels. It never throws. Labels of Traefik v1 are ignored, as by v2 and v3. */
+export function readTraefikLabels(service: LabelledService): TraefikLabels {
+  const entries = Object.entries(service.labels)
+    .filter(([label]) => isTraefikLabel(label))
+    .sort(([left], [right]) => (left < right ? -1 : 1))
+    .map(([label, value]): OptionEntry => [label.slice('traefik.'.length), value])
+  const roots = byLowerCaseName(entries)
+  const out: Collected = { routers: [], backends: [], middlewares: [], warnings: [], errors: [] }
+  const enable = roots.get('enable')?.[0]?.[1]
+  const isEnabled = enable === undefined ? null : parseGoBool(String(enable).trim())
+  if (enable !== undefined && isEnabled === null) {
+    out.errors.push('traefik.enable must be true or false')
+  }
+  for (const provider of ['docker', 'swarm']) {
+    const options = new OptionReader(`traefik.${provider}`, roots.get(provider) ?? [])
+    options.skip('network', 'lbswarm', 'allownonrunning')
+    out.errors.push(...options.finish())
+  }
+  if (roots.has('tls')) out.warnings.push('traefik.tls is not supported, and ignored')
+  for (const protocol of ['http', 'tcp', 'udp'] as const) {
+    const isDefault = protocol === 'http' && !roots.has('tcp') && !roots.has('udp')
+    if (!roots.has(protocol) && !isDefault) continue
+    readProtocol(protocol, roots.get(protocol) ?? [], service, out)
+  }
+  if (
+    isEnabled === true &&
+    out.routers.length + out.middlewares.length + out.backends.length === 0
+  ) {
+    out.warnings.push(missingPort('http', normalize(service.name)))
+  }
+  return { isEnabled: enable === undefined ? null : (isEnabled ?? true), declarations: finish(out) }
+}
+
+const byLowerCaseName = (entries: readonly OptionEntry[]): Map<string, OptionEntry[]> =>
+  new Map(groupEntries(entries).map(([name, group]) => [name.toLowerCase(), group]))
+
+/** Traefik's default name for a service: `shop_web` becomes `shop-web`. */
+const normalize = (name: string): string => name.replace(/[^a-z\d]+/gi, '-')
+
+const missingPort = (protocol: RouteProtocol, backend: string): string =>
+  `the port is not known; set traefik.${protocol}.services.${backend}.loadbalancer.server.port`
+
+function readProtocol(
+  protocol: RouteProtocol,
+  entries: readonly OptionEntry[],
+  service: LabelledService,
+  out: Collected,
+): void {
+  const sections = byLowerCaseName(entries)
+  const known =
+    protocol === 'udp' ? ['routers', 'services'] : ['routers', 'services', 'middlewares']
+  for (const section of sections.keys()) {
+    if (!known.includes(section)) out.errors.push(`traefik.${protocol}.${section} is unknown`)
+  }
+  const objectsOf = (section: string): [string, OptionEntry[]][] =>
+    groupEntries(sections.get(section) ?? []).filter(([name]) => {
+      const isValid = /^[^\s@/]+$/.test(name)
+      if (!isValid) out.errors.push(`traefik.${protocol}.${section} has the invalid name "${name}"`)
+      return isValid
+    })
+  const read = <Result>(
+    path: string,
+    options: readonly OptionEntry[],
+    parse: (reader: OptionReader) => Result,
+  ): Result => {
+    const reader = new OptionReader(`traefik.${protocol}.${path}`, options)
+    const result = parse(reader)
+    out.errors.push(...reader.finish())
+    out.warnings.push(...reader.warnings)
+    return result
+  }
+  const defaultName = normalize(service.name)
+  const services = objectsOf('services')
+  if (services.length === 0) services.push([defaultName, []])
+  const withoutPort = new Set<string>()
+  for (const [name, options] of services) {
+    const port = onlyTargetPort(service, protocol)
+    const backend = read(`services.${name}`, options, (one) =>
+      readBackend(protocol, name, one, port),
+    )
+    if (backend === null) withoutPort.add(name)
+    else out.backends.push(backend)
+  }
+  const backend = services.length === 1 ? (services[0]?.[0] ?? null) : null
+  const defaults = { rule: `Host(\`${defaultName}\`)`, backend }
+  const routers = objectsOf('routers')
+  if (routers.length === 0 && protocol === 'http' && backend !== null && withoutPort.size === 0) {
+    routers.push([defaultName, []])
+  }
+  for (const [name, options] of routers) {
+    const router = read(`routers.${name}`, options, (one) =>
+      readRouter(protocol, name, one, defaults),
+    )
+    const lacksPort = withoutPort.has(router.backend) && router.problem === undefined
+    out.routers.push(
+      lacksPort ? { ...router, problem: missingPort(protocol, router.backend) } : router,
+    )
+  }
+  for (const [name, options] of objectsOf('middlewares')) {
+    const { definition, warnings } = readMiddleware(protocol, `${name}@swarm`, options)
+    const problems = definition.kind === 'invalid' ? [definition.problem] : warnings
+    out.warnings.push(...problems.map((text) => `middleware ${name}: ${text}`))
+    out.middlewares.push({ protocol, name, definition })
+  }
+}
+
+function onlyTargetPort({ ports }: LabelledService, protocol: RouteProtocol): number | null {
+  const transport = protocol === 'udp' ? 'udp' : 'tcp'
+  const targets = ports.filter((port) => port.protocol === transport).map((port) => port.targetPort)
+  return new Set(targets).size === 1 ? (targets[0] ?? null) : null
+}
+
+/** The middlewares of a service with an error stay, because other services may use them. */
+function finish({ routers, backends, middlewares, warnings, errors }: Collected): Declarations {
+  if (errors.length === 0) return { routers, backends, middlewares, problems: warnings }
+  const problem = 'its service has an invalid label'
+  return {
+    routers: routers.map((router) => ({ ...router, problem })),
+    backends: [],
+    middlewares,
+    problems: [...errors, ...warnings],
+  }
+}

@@ -1,0 +1,250 @@
+// Reads Traefik's middlewares, from labels or from the dynamic file, and fills in its defaults.
+import { closestMatch } from '../../formats/did-you-mean.ts'
+import type { MiddlewareDefinition, RouteProtocol } from '../declarations.ts'
+import { parseHttpUrl } from '../http-url.ts'
+import type { CompressMiddleware, IpStrategy, Middleware } from '../middleware.ts'
+import { readHeaders } from './headers.ts'
+import { groupEntries, OptionReader, type OptionEntry } from './options.ts'
+
+/** A middleware, and its options that have no effect. */
+export interface MiddlewareResult {
+  readonly definition: MiddlewareDefinition
+  readonly warnings: readonly string[]
+  /** The definition is invalid only because meshd lacks this kind of middleware. */
+  readonly isUnsupported?: true
+}
+
+/** `id` identifies the middleware in the cluster. */
+type Reader = (options: OptionReader, id: string) => Middleware[]
+
+const httpReaders: Readonly<Record<string, Reader>> = {
+  addprefix: (options) => [{ kind: 'add-prefix', path: readPath(options, 'prefix') }],
+  basicauth: readBasicAuth,
+  buffering: (options) => {
+    const maxRequestBytes = options.integer('maxrequestbodybytes')
+    options.skip('memrequestbodybytes', 'memresponsebodybytes', 'retryexpression')
+    if (options.integer('maxresponsebodybytes')) {
+      options.warn('maxresponsebodybytes', 'is not supported, and ignored')
+    }
+    return maxRequestBytes ? [{ kind: 'body-limit', maxRequestBytes }] : []
+  },
+  compress: readCompress,
+  forwardauth: readForwardAuth,
+  headers: readHeaders,
+  ipallowlist: readAllowList,
+  ipwhitelist: readAllowList,
+  ratelimit: readRateLimit,
+  redirectregex: (options) => [
+    { kind: 'redirect-regex', ...readReplacement(options), isPermanent: options.flag('permanent') },
+  ],
+  redirectscheme: (options) => {
+    const scheme = options.required('scheme').toLowerCase()
+    if (!/^[a-z\d+.-]*$/.test(scheme)) options.reject('scheme', 'must be a scheme such as https')
+    const port = options.integer('port', 1, 65_535)
+    const isPermanent = options.flag('permanent')
+    return [{ kind: 'redirect-scheme', scheme, ...(port !== null && { port }), isPermanent }]
+  },
+  replacepath: (options) => [{ kind: 'replace-path', path: readPath(options, 'path') }],
+  replacepathregex: (options) => [{ kind: 'replace-path-regex', ...readReplacement(options) }],
+  // The ingress retries every request that is safe to repeat.
+  retry: (options) => {
+    options.skip('attempts', 'initialinterval', 'timeout')
+    return []
+  },
+  stripprefix: (options) => {
+    options.skip('forceslash')
+    return [{ kind: 'strip-prefix', prefixes: options.list('prefixes') }]
+  },
+  stripprefixregex: (options) => {
+    const patterns = options.list('regex').map((one) => options.checkPattern('regex', one))
+    return [{ kind: 'strip-prefix-regex', patterns }]
+  },
+}
+
+const tcpReaders: Readonly<Record<string, Reader>> = {
+  ipallowlist: readAllowList,
+  ipwhitelist: readAllowList,
+}
+
+/** A route works without these, and is no more open. */
+const ignoredKinds = ['circuitbreaker', 'contenttype', 'errors', 'inflightconn', 'inflightreq']
+/** These may restrict access or be needed by the tasks, so their routes answer 503. */
+const unsupportedKinds = [
+  'digestauth',
+  'encodedcharacters',
+  'grpcweb',
+  'passtlsclientcert',
+  'plugin',
+]
+
+/**
+ * Reads one middleware.
+ *
+ * @param id - `NAME@PROVIDER`.
+ * @param entries - Its options, with paths that start at the kind, such as `basicauth.users`.
+ */
+export function readMiddleware(
+  protocol: RouteProtocol,
+  id: string,
+  entries: readonly OptionEntry[],
+): MiddlewareResult {
+  const groups = groupEntries(entries)
+  const kinds = groups.map(([name]) => name.toLowerCase())
+  const [kind = ''] = kinds
+  if (kinds.length > 1) return invalid(`it is both ${kinds.join(' and ')}; use one name for each`)
+  if (ignoredKinds.includes(kind)) {
+    const warnings = [`${kind} is not supported, and ignored`]
+    return { definition: { kind: 'steps', steps: [] }, warnings }
+  }
+  if (unsupportedKinds.includes(kind)) {
+    return { ...invalid(`${kind} is not supported`), isUnsupported: true }
+  }
+  const readers = protocol === 'http' ? httpReaders : tcpReaders
+  const options = new OptionReader(kind, groups[0]?.[1] ?? [])
+  const read = Object.hasOwn(readers, kind) ? readers[kind] : undefined
+  if (read === undefined && kind !== 'chain') {
+    const match = closestMatch(kind, ['chain', ...Object.keys(readers)])
+    return invalid(`the kind ${JSON.stringify(kind)} is unknown (did you mean ${match}?)`)
+  }
+  // A kind without options is written `compress=true`.
+  if (!options.flag('', true)) options.reject('', 'is false, so the middleware has no kind')
+  const definition: MiddlewareDefinition =
+    read === undefined
+      ? { kind: 'chain', references: options.list('middlewares') }
+      : { kind: 'steps', steps: read(options, id) }
+  if (definition.kind === 'chain' && definition.references.length === 0) {
+    options.reject('middlewares', 'is required')
+  }
+  const [error] = options.finish()
+  return error === undefined ? { definition, warnings: options.warnings } : invalid(error)
+}
+
+const invalid = (problem: string): MiddlewareResult => ({
+  definition: { kind: 'invalid', problem },
+  warnings: [],
+})
+
+function readPath(options: OptionReader, option: string): string {
+  const path = options.required(option)
+  return path.startsWith('/') ? path : `/${path}`
+}
+
+const readReplacement = (options: OptionReader): { pattern: string; replacement: string } => ({
+  pattern: options.checkPattern('regex', options.required('regex')),
+  replacement: options.text('replacement'),
+})
+
+/** The formats of htpasswd that Traefik verifies: MD5, bcrypt and SHA-1. */
+const hashPattern =
+  /^(?:\$(?:apr1|1)\$[^$]{0,8}\$[\w./]{22}|\$2[abxy]\$\d\d\$[\w./]{53}|\{SHA\}[\w+/]{27}=)$/
+
+function readBasicAuth(options: OptionReader): Middleware[] {
+  options.refuse('usersfile')
+  const entries = options.list('users')
+  const users = entries.flatMap((entry): [string, string][] => {
+    const [name = '', hash = '', ...rest] = entry.split(':')
+    return rest.length === 0 && hashPattern.test(hash) ? [[name, hash]] : []
+  })
+  const advice =
+    'must be NAME:HASH from htpasswd (bcrypt, MD5 or SHA-1); a stack file needs $$ for $'
+  if (users.length === 0) options.reject('users', advice)
+  else if (users.length < entries.length) {
+    options.warn('users', `has entries that cannot log in: each ${advice}`)
+  }
+  const userHeader = options.token('headerfield')
+  return [
+    {
+      kind: 'basic-auth',
+      users,
+      realm: options.text('realm') || 'traefik',
+      removesHeader: options.flag('removeheader'),
+      ...(userHeader !== '' && { userHeader }),
+    },
+  ]
+}
+
+function readForwardAuth(options: OptionReader): Middleware[] {
+  const url = options.text('address')
+  if (parseHttpUrl(url) === null) {
+    options.reject('address', 'must be a URL such as http://authelia:9091/api/verify')
+  }
+  options.refuse('tls.ca', 'tls.cert', 'tls.key')
+  // The server would decide on another request than it expects.
+  for (const path of ['forwardbody', 'preserverequestmethod']) {
+    if (options.flag(path)) options.reject(path, 'is not supported')
+  }
+  options.ignore('preservelocationheader', 'authsigninurl')
+  options.skip('maxbodysize', 'maxresponsebodysize', 'headerfield', 'tls.caoptional')
+  options.flag('tls')
+  const patternPath = 'authresponseheadersregex'
+  const responseHeaderPattern = options.checkPattern(patternPath, options.text(patternPath))
+  return [
+    {
+      kind: 'forward-auth',
+      url,
+      trustsForwardHeaders: options.flag('trustforwardheader'),
+      skipsVerification: options.flag('tls.insecureskipverify'),
+      requestHeaders: options.tokens('authrequestheaders'),
+      responseHeaders: options.tokens('authresponseheaders'),
+      ...(responseHeaderPattern !== '' && { responseHeaderPattern }),
+      responseCookies: options.tokens('addauthcookiestoresponse'),
+    },
+  ]
+}
+
+function readIpStrategy(options: OptionReader, path: string): { ipStrategy?: IpStrategy } {
+  options.flag(path)
+  options.ignore(`${path}.ipv6subnet`)
+  const depth = options.integer(`${path}.depth`) ?? 0
+  const excludedRanges = options.ranges(`${path}.excludedips`)
+  return depth > 0 || excludedRanges.length > 0 ? { ipStrategy: { depth, excludedRanges } } : {}
+}
+
+function readAllowList(options: OptionReader): Middleware[] {
+  const ranges = options.ranges('sourcerange')
+  if (ranges.length === 0) options.reject('sourcerange', 'is required')
+  const rejectStatus = options.integer('rejectstatuscode', 200, 599) ?? 403
+  return [{ kind: 'ip-allow-list', ranges, rejectStatus, ...readIpStrategy(options, 'ipstrategy') }]
+}
+
+function readRateLimit(options: OptionReader, id: string): Middleware[] {
+  const average = options.integer('average') ?? 0
+  const periodMs = options.durationMs('period') || 1000
+  const burst = options.integer('burst') || 1
+  const strategy = readIpStrategy(options, 'sourcecriterion.ipstrategy')
+  const name = options.token('sourcecriterion.requestheadername')
+  const isByHost = options.flag('sourcecriterion.requesthost')
+  options.ignore('redis')
+  if ([strategy.ipStrategy, name, isByHost].filter(Boolean).length > 1) {
+    options.reject('sourcecriterion', 'must have only one criterion')
+  }
+  if (average === 0) return []
+  const limit = {
+    kind: 'rate-limit',
+    id,
+    requestsPerSecond: (average * 1000) / periodMs,
+    burst,
+  } as const
+  if (name !== '') return [{ ...limit, source: { kind: 'header', name } }]
+  return [{ ...limit, source: isByHost ? { kind: 'host' } : { kind: 'ip', ...strategy } }]
+}
+
+const allEncodings: CompressMiddleware['encodings'] = ['gzip', 'br', 'zstd']
+
+function readCompress(options: OptionReader): Middleware[] {
+  const named = options.list('encodings')
+  const encodings = named.flatMap((name) => allEncodings.filter((known) => known === name))
+  if (encodings.length < named.length) options.reject('encodings', 'must be gzip, br or zstd')
+  options.ignore('defaultencoding')
+  const readTypes = (path: string): string[] =>
+    options.list(path).map((type) => type.toLowerCase().replace(/ *;.*/, ''))
+  return [
+    {
+      kind: 'compress',
+      encodings: encodings.length > 0 ? encodings : allEncodings,
+      minBytes: options.integer('minresponsebodybytes') || 1024,
+      includedTypes: readTypes('includedcontenttypes'),
+      excludedTypes: readTypes('excludedcontenttypes'),
+    },
+  ]
+}

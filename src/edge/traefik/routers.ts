@@ -1,0 +1,180 @@
+// Reads the options of Traefik's routers and services.
+import type { BackendDeclaration, RouteProtocol, RouterDeclaration } from '../declarations.ts'
+import type { Matcher, StickyCookie } from '../route-model.ts'
+import type { OptionReader } from './options.ts'
+import { parseRule } from './rule.ts'
+
+/** What a router gets without `rule` and `service`. */
+export interface RouterDefaults {
+  readonly rule: string
+  /** Null if the service declares several backends. */
+  readonly backend: string | null
+}
+
+const matchAll: Matcher = { kind: 'and', operands: [] }
+
+/** Reads one router. An invalid rule or a missing backend becomes its `problem`. */
+export function readRouter(
+  protocol: RouteProtocol,
+  name: string,
+  options: OptionReader,
+  defaults: RouterDefaults,
+): RouterDeclaration {
+  const backend = options.text('service') || defaults.backend
+  const common = {
+    protocol,
+    name,
+    entryPoints: options.list('entrypoints'),
+    backend: backend ?? '',
+  }
+  const router: RouterDeclaration =
+    protocol === 'udp'
+      ? {
+          ...common,
+          rule: '',
+          matcher: matchAll,
+          priority: 0,
+          tls: 'none',
+          domains: [],
+          middlewares: [],
+        }
+      : { ...common, ...readMatching(protocol, options, defaults) }
+  if (backend !== null || router.problem !== undefined) return router
+  const problem = `several services are declared; choose one with traefik.${protocol}.routers.${name}.service`
+  return { ...router, problem }
+}
+
+function readMatching(
+  protocol: 'http' | 'tcp',
+  options: OptionReader,
+  defaults: RouterDefaults,
+): Omit<RouterDeclaration, 'protocol' | 'name' | 'entryPoints' | 'backend'> {
+  const rule = options.text('rule') || (protocol === 'http' ? defaults.rule : '')
+  const syntax = options.choice('rulesyntax', 'v2', 'v3', 'default')
+  const parsed = parseRule(rule, { protocol, syntax: syntax === 'default' ? '' : syntax })
+  const matcher = parsed.kind === 'matcher' ? parsed.matcher : null
+  const isCatchAll = protocol === 'tcp' && matcher?.kind === 'host' && matcher.name === '*'
+  // Traefik's priorities are 64 bits wide.
+  const priority =
+    options.integer('priority', -(2 ** 63), 2 ** 63) || (isCatchAll ? -1 : rule.length)
+  const tls = readTls(protocol, options)
+  options.skip('observability')
+  const router = { rule, matcher, priority, ...tls, middlewares: options.list('middlewares') }
+  if (parsed.kind === 'malformed') return { ...router, problem: `invalid rule: ${parsed.problem}` }
+  if (protocol === 'tcp' && tls.tls === 'none' && needsClientHello(parsed.matcher)) {
+    return {
+      ...router,
+      problem: 'without TLS there is no server name; set tls, or use HostSNI(`*`)',
+    }
+  }
+  return router
+}
+
+function needsClientHello(matcher: Matcher): boolean {
+  if (matcher.kind === 'not') return needsClientHello(matcher.operand)
+  if ('operands' in matcher) return matcher.operands.some(needsClientHello)
+  return matcher.kind === 'host-regexp' || (matcher.kind === 'host' && matcher.name !== '*')
+}
+
+function readTls(
+  protocol: 'http' | 'tcp',
+  options: OptionReader,
+): Pick<RouterDeclaration, 'tls' | 'domains' | 'tlsOptions'> {
+  const isOn = options.section('tls')
+  // Every resolver name means the cluster's ACME account.
+  options.text('tls.certresolver')
+  const tlsOptions = options.text('tls.options').replace(/@file$/, '')
+  const isPassthrough = protocol === 'tcp' && options.flag('tls.passthrough')
+  const domains = options
+    .indexed('tls.domains')
+    .flatMap((path) => [...options.list(`${path}.main`), ...options.list(`${path}.sans`)])
+  return {
+    tls: isPassthrough ? 'passthrough' : isOn ? 'terminate' : 'none',
+    domains: domains.map((name) => name.toLowerCase().replace(/\.$/, '')),
+    ...(!['', 'default'].includes(tlsOptions) && !isPassthrough && { tlsOptions }),
+  }
+}
+
+/**
+ * Reads one Traefik service.
+ *
+ * @param defaultPort - The port without `server.port`. Traefik has none in Swarm.
+ * @returns Null if there is no port.
+ */
+export function readBackend(
+  protocol: RouteProtocol,
+  name: string,
+  options: OptionReader,
+  defaultPort: number | null,
+): BackendDeclaration | null {
+  options.refuse('weighted', 'mirroring', 'failover', 'middlewares', 'loadbalancer.server.url')
+  options.ignore('loadbalancer.healthcheck', 'loadbalancer.passivehealthcheck')
+  options.skip('loadbalancer.server.weight', 'loadbalancer.strategy')
+  const port = options.integer('loadbalancer.server.port', 1, 65_535) ?? defaultPort
+  const settings = protocol === 'http' ? readHttpBackend(name, options) : readStreamBackend(options)
+  return port === null ? null : { protocol, name, port, ...settings }
+}
+
+type BackendSettings = Omit<BackendDeclaration, 'protocol' | 'name' | 'port'>
+
+function readHttpBackend(name: string, options: OptionReader): BackendSettings {
+  // Responses are always streamed.
+  options.durationMs('loadbalancer.responseforwarding.flushinterval')
+  const transport = options.text('loadbalancer.serverstransport')
+  const stickyCookie = readStickyCookie(name, options)
+  return {
+    scheme: options.choice('loadbalancer.server.scheme', 'http', 'https', 'h2c') || 'http',
+    passesHostHeader: options.flag('loadbalancer.passhostheader', true),
+    ...(stickyCookie && { stickyCookie }),
+    ...(transport !== '' && { transport }),
+  }
+}
+
+function readStreamBackend(options: OptionReader): BackendSettings {
+  options.skip('loadbalancer.terminationdelay')
+  options.refuse('loadbalancer.serverstransport')
+  if (options.flag('loadbalancer.server.tls')) {
+    options.reject('loadbalancer.server.tls', 'is not supported')
+  }
+  const hasHeader = options.section('loadbalancer.proxyprotocol')
+  const version = options.integer('loadbalancer.proxyprotocol.version', 1, 2)
+  return {
+    scheme: 'http',
+    passesHostHeader: true,
+    ...(hasHeader && { proxyProtocol: version === 1 ? 'v1' : 'v2' }),
+  }
+}
+
+const sameSiteValues = { none: 'None', lax: 'Lax', strict: 'Strict' }
+
+function readStickyCookie(backend: string, options: OptionReader): StickyCookie | null {
+  const path = 'loadbalancer.sticky.cookie'
+  const isSticky = options.flag('loadbalancer.sticky')
+  if (!options.section(path)) {
+    if (isSticky) options.warn('loadbalancer.sticky', 'has no effect without sticky.cookie=true')
+    return null
+  }
+  const [cookiePath, domain] = [options.text(`${path}.path`), options.text(`${path}.domain`)]
+  if (/[^!-:<-~]/.test(cookiePath + domain)) options.reject(path, 'has an invalid path or domain')
+  const maxAge = options.integer(`${path}.maxage`, -Number.MAX_SAFE_INTEGER) ?? 0
+  const sameSite = options.choice(`${path}.samesite`, 'none', 'lax', 'strict')
+  const attributes = [
+    `Path=${cookiePath || '/'}`,
+    domain !== '' && `Domain=${domain}`,
+    maxAge !== 0 && `Max-Age=${Math.max(0, maxAge)}`,
+    options.flag(`${path}.httponly`) && 'HttpOnly',
+    options.flag(`${path}.secure`) && 'Secure',
+    sameSite !== '' && `SameSite=${sameSiteValues[sameSite]}`,
+  ]
+  return {
+    name: options.token(`${path}.name`) || defaultCookieName(backend),
+    attributes: `; ${attributes.filter(Boolean).join('; ')}`,
+  }
+}
+
+/** `_` and five hex digits, as in Traefik. They come from FNV-1a here. */
+function defaultCookieName(backend: string): string {
+  let hash = 0x811c9dc5
+  for (const char of backend) hash = Math.imul(hash ^ char.charCodeAt(0), 0x01000193)
+  return `_${(hash >>> 12).toString(16).padStart(5, '0')}`
+}

@@ -1,0 +1,110 @@
+// Parses the rules of Traefik v2 and v3, which are Go expressions of calls, `!`, `&&` and `||`.
+import type { Matcher } from '../route-model.ts'
+import { buildMatcher, RuleError, type RuleDialect } from './matchers.ts'
+
+/** A parsed rule, or what is wrong with it. */
+export type RuleResult =
+  | { readonly kind: 'matcher'; readonly matcher: Matcher }
+  | { readonly kind: 'malformed'; readonly problem: string }
+
+/** Bounds the recursion here and in the ingress. */
+const maxDepth = 32
+const tokenPattern = /\s*(&&|\|\||[!(),]|[A-Za-z]\w*|`[^`]*`|"(?:[^"\\\n]|\\.)*")/gy
+
+/** Parses a rule. `&&` binds tighter than `||`. */
+export function parseRule(text: string, dialect: RuleDialect): RuleResult {
+  try {
+    return { kind: 'matcher', matcher: new RuleParser(tokenize(text), dialect).parse() }
+  } catch (error) {
+    if (error instanceof RuleError) return { kind: 'malformed', problem: error.message }
+    throw error
+  }
+}
+
+function tokenize(text: string): string[] {
+  const tokens: string[] = []
+  let end = 0
+  for (const [whole, token = ''] of text.matchAll(tokenPattern)) {
+    tokens.push(token)
+    end += whole.length
+  }
+  const rest = text.slice(end).trim()
+  if (rest === '') return tokens
+  const hint = rest.startsWith("'") ? '; put values in backticks' : ''
+  throw new RuleError(`unexpected ${rest.slice(0, 20)}${hint}`)
+}
+
+class RuleParser {
+  readonly #tokens: readonly string[]
+  readonly #dialect: RuleDialect
+  #at = 0
+
+  constructor(tokens: readonly string[], dialect: RuleDialect) {
+    this.#tokens = tokens
+    this.#dialect = dialect
+  }
+
+  parse(): Matcher {
+    const matcher = this.#disjunction(0)
+    if (this.#at < this.#tokens.length) throw this.#expected('&& or ||')
+    return matcher
+  }
+
+  #disjunction(depth: number): Matcher {
+    return this.#sequence('or', () => this.#sequence('and', () => this.#operand(depth)))
+  }
+
+  #sequence(kind: 'and' | 'or', parseOperand: () => Matcher): Matcher {
+    const first = parseOperand()
+    const operands = [first]
+    while (this.#accept(kind === 'and' ? '&&' : '||')) operands.push(parseOperand())
+    return operands.length === 1 ? first : { kind, operands }
+  }
+
+  #operand(depth: number): Matcher {
+    if (depth > maxDepth) throw new RuleError(`it is nested more than ${maxDepth} deep`)
+    if (this.#accept('!')) return { kind: 'not', operand: this.#operand(depth + 1) }
+    if (!this.#accept('(')) return this.#call()
+    const matcher = this.#disjunction(depth + 1)
+    if (!this.#accept(')')) throw this.#expected(')')
+    return matcher
+  }
+
+  #call(): Matcher {
+    const name = this.#next(/^[A-Za-z]/, 'a matcher such as Host(`a.example.com`)')
+    if (!this.#accept('(')) throw this.#expected('(')
+    const values: string[] = []
+    while (!this.#accept(')')) {
+      values.push(unquote(this.#next(/^["`]/, 'a value in backticks')))
+      if (!this.#accept(',') && this.#tokens[this.#at] !== ')') throw this.#expected(')')
+    }
+    return buildMatcher(name, values, this.#dialect)
+  }
+
+  #accept(token: string): boolean {
+    if (this.#tokens[this.#at] !== token) return false
+    this.#at++
+    return true
+  }
+
+  #next(pattern: RegExp, description: string): string {
+    const token = this.#tokens[this.#at] ?? ''
+    if (!pattern.test(token)) throw this.#expected(description)
+    this.#at++
+    return token
+  }
+
+  #expected(description: string): RuleError {
+    return new RuleError(`expected ${description}, found ${this.#tokens[this.#at] ?? 'the end'}`)
+  }
+}
+
+/** Go's common escapes are also JSON's. */
+function unquote(token: string): string {
+  if (token.startsWith('`')) return token.slice(1, -1)
+  try {
+    return JSON.parse(token) as string
+  } catch {
+    throw new RuleError(`${token} has an invalid escape; put it in backticks`)
+  }
+}
