@@ -4,6 +4,7 @@
  */
 import { loadavg } from 'node:os'
 import { parseArguments, usage, type BenchArguments } from './arguments.ts'
+import { measureEdge } from './edge/measure-edge.ts'
 import { measureFailover } from './failover.ts'
 import { formatResult, isMissed, type Result } from './result.ts'
 import { measureGrowth } from './growth.ts'
@@ -28,6 +29,7 @@ const benchmarks: Readonly<Record<string, (options: BenchOptions) => Promise<Res
   'lost-daemon': measureLostDaemon,
   ingress: (options) =>
     measureIngress({ rounds: 7, seconds: 2, warmSeconds: 10, ...options, morePorts: [] }),
+  edge: (options) => measureEdge({ rounds: 5, seconds: 2, warmSeconds: 8, ...options }),
   growth: (options) => measureGrowth({ rounds: 7, seconds: 1, warmSeconds: 5, ...options }),
   'open-loop': (options) => measureOpenLoop({ rounds: 7, seconds: 2, warmSeconds: 5, ...options }),
   'idle-connections': (options) => measureIdleConnections({ rounds: 7, ...options }),

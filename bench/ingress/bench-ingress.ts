@@ -1,5 +1,6 @@
 import { silentLog } from '../../mesh/base/log.ts'
 import type { NodeIdentity } from '../../mesh/identity/node-identity.ts'
+import type { EdgeCredentials } from '../../src/edge/credentials.ts'
 import { IngressLink } from '../../src/ingress-control/ingress-link.ts'
 import { spawnIngress } from '../../src/ingress-control/ingress-process.ts'
 import type { Engine } from '../../src/io/engine.ts'
@@ -14,6 +15,7 @@ export const dataPathPort = 4789
 /** An ingress process that the benchmark controls in place of a daemon. */
 export interface BenchIngress {
   readonly pid: number
+  setEdgeCredentials(credentials: EdgeCredentials): void
   /** Resolves when all workers have applied the table. */
   applyRoutes(table: RouteTable): Promise<void>
 }
@@ -49,6 +51,7 @@ export async function startIngress(
   link.send({ kind: 'identity', identity })
   return {
     pid: link.pid,
+    setEdgeCredentials: (credentials) => link.sendEdgeCredentials(credentials),
     applyRoutes: (table) =>
       new Promise((resolve, reject) => {
         awaited = { version: table.version, resolve, reject }

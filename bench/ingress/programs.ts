@@ -18,10 +18,15 @@ type Program = keyof typeof packages
 
 /** Proxies to compare with. A benchmark runs without those that are missing. */
 const peers: readonly Program[] = ['haproxy', 'caddy', 'nginx stream module']
+const peersByBench: Readonly<Record<string, readonly Program[]>> = {
+  edge: ['haproxy'],
+  overlay: [],
+}
 
 /** The backend and the load generator of each benchmark. It cannot run without them. */
 const required: Readonly<Record<string, readonly Program[]>> = {
   ingress: ['nginx', 'wrk'],
+  edge: ['nginx', 'h2load'],
   growth: ['nginx', 'wrk'],
   'open-loop': ['nginx', 'h2load'],
   'idle-connections': ['nginx'],
@@ -52,7 +57,7 @@ export function missingPrograms(
     canRun: needed.every(has),
     notes: [
       ...note('skipped, because it needs', needed),
-      ...note('not compared with', bench === 'overlay' ? [] : peers),
+      ...note('not compared with', peersByBench[bench] ?? peers),
     ],
   }
 }

@@ -1,0 +1,92 @@
+// The load of the edge benchmark: h2load with TLS 1.3, X25519, AES-128-GCM and a browser's fields.
+import { runProgram, sleep } from '../../test/support/daemon.ts'
+import { readBackendCounters } from '../ingress/nginx.ts'
+import { cpuSecondsOf, type ProxyUnderTest } from '../ingress/proxy-under-test.ts'
+import { loadedHost } from './edge-proxies.ts'
+
+/** The result of one measurement. */
+export interface EdgeSample {
+  /** CPU microseconds per request. */
+  readonly costUs: number
+  readonly failed: number
+}
+
+/** Loads a proxy for `seconds`. `backend` is the server behind it. */
+export type EdgeLoad = (
+  proxy: ProxyUnderTest,
+  backend: string,
+  seconds: number,
+) => Promise<EdgeSample>
+
+const fields = [
+  'user-agent: Mozilla/5.0 (X11; Linux x86_64) AppleWebKit/537.36 Chrome/140.0.0.0 Safari/537.36',
+  'accept: text/html,application/xhtml+xml,application/xml;q=0.9,*/*;q=0.8',
+  'accept-encoding: gzip, deflate, br, zstd',
+  'accept-language: en-US,en;q=0.9',
+  `referer: https://${loadedHost}/`,
+  'sec-fetch-dest: document',
+  'sec-fetch-mode: navigate',
+  'sec-fetch-site: same-origin',
+  'cookie: session=0123456789abcdef0123456789abcdef',
+]
+/** Time for the connections to open, which is not measured. */
+const openingMs = 700
+const connectionsPerBatch = 100
+
+/** Sends requests on open connections, each as soon as the previous one has its response. */
+export const requestLoad =
+  (...args: string[]): EdgeLoad =>
+  async (proxy, backend, seconds) => {
+    const measure = async (): Promise<number> => {
+      await sleep(openingMs)
+      return costOf(proxy, backend, () => sleep(seconds * 1000))
+    }
+    const duration = `-D${2 * openingMs + seconds * 1000}ms`
+    const [failed, costUs] = await Promise.all([h2load(proxy, [duration, ...args]), measure()])
+    return { costUs, failed }
+  }
+
+/** Opens connections of one request each. A new h2load has no session, so none is resumed. */
+export const handshakeLoad: EdgeLoad = async (proxy, backend, seconds) => {
+  const args = ['--h1', `-c${connectionsPerBatch}`, `-n${connectionsPerBatch}`]
+  const endMs = performance.now() + seconds * 1000
+  let failed = 0
+  const costUs = await costOf(proxy, backend, async () => {
+    while (performance.now() < endMs) failed += await h2load(proxy, args)
+  })
+  return { costUs, failed }
+}
+
+/** Whether the proxy answers a request over HTTP/1.1. */
+export const isServing = async (proxy: ProxyUnderTest): Promise<boolean> =>
+  (await h2load(proxy, ['--h1', '-n1'])) === 0
+
+async function costOf(
+  proxy: ProxyUnderTest,
+  backend: string,
+  run: () => Promise<unknown>,
+): Promise<number> {
+  const before = await readBackendCounters(backend)
+  const cpuBefore = cpuSecondsOf(proxy)
+  await run()
+  const requests = (await readBackendCounters(backend)).requests - before.requests - 1
+  return ((cpuSecondsOf(proxy) - cpuBefore) * 1e6) / requests
+}
+
+/** Returns the number of requests that failed. */
+async function h2load({ addresses }: ProxyUnderTest, args: readonly string[]): Promise<number> {
+  const { code, stdout, stderr } = await runProgram(
+    'h2load',
+    [
+      ...args,
+      ...fields.map((field) => `--header=${field}`),
+      '--groups=X25519',
+      '--tls13-ciphers=TLS_AES_128_GCM_SHA256',
+      `--connect-to=${addresses.http}`,
+      `https://${loadedHost}/small`,
+    ],
+    { timeoutMs: 120_000 },
+  )
+  if (code !== 0) throw new Error(`h2load exited with ${code}: ${stderr}`)
+  return Number(/ (\d+) failed,/.exec(stdout)?.[1])
+}

@@ -1,0 +1,98 @@
+// The proxies of the edge benchmark. All have the same certificate, host rules and backend.
+import type { NodeIdentity } from '../../mesh/identity/node-identity.ts'
+import type { EdgeCertificate } from '../../src/edge/credentials.ts'
+import type { Engine } from '../../src/io/engine.ts'
+import { entryTable, hostRoute } from '../../test/src/ingress/entry-point/entry-table.ts'
+import { testCredentials } from '../../test/src/ingress/entry-point/test-certificate.ts'
+import { condaProgram } from '../../test/support/conda-program.ts'
+import { startIngress } from '../ingress/bench-ingress.ts'
+import type { ProxyUnderTest } from '../ingress/proxy-under-test.ts'
+import type { Sandbox } from '../ingress/sandbox.ts'
+
+/** What every proxy serves. */
+export interface EdgeSetup {
+  readonly sandbox: Sandbox
+  readonly backend: string
+  readonly certificate: EdgeCertificate
+}
+
+export const domain = 'bench.test'
+export const fewRoutes = 5
+const port = 8443
+
+/** The host that gets the load. Its route is the last in order of precedence. */
+export const loadedHost = `site-0.${domain}`
+
+const hostsOf = (count: number): string[] =>
+  Array.from({ length: count }, (_, index) => `site-${count - 1 - index}.${domain}`)
+
+/** Starts an ingress with `routes` host routes, each to a service of its own. */
+export async function startMeshdEdge(
+  { sandbox, backend, certificate }: EdgeSetup,
+  identity: NodeIdentity,
+  { name, host, engine, routes }: { name: string; host: string; engine: Engine; routes: number },
+): Promise<ProxyUnderTest> {
+  const ingress = await startIngress(sandbox, identity, { host, engine })
+  const hosts = hostsOf(routes)
+  const http = hosts.map((each) => hostRoute(each, each))
+  const tasks = Object.fromEntries(hosts.map((each) => [each, backend]))
+  ingress.setEdgeCredentials(testCredentials(certificate))
+  await ingress.applyRoutes(entryTable(identity.nodeId, { port, http, tasks }))
+  return {
+    name,
+    pids: [ingress.pid],
+    addresses: { http: `${host}:${port}` },
+    settings: `engine ${engine}, a worker per core, ${routes} host routes, default labels`,
+    needsWarmUp: true,
+  }
+}
+
+export function startHaproxyEdge({ sandbox, backend, certificate }: EdgeSetup): ProxyUnderTest {
+  const address = `127.0.57.21:${port}`
+  const pem = sandbox.write('edge.pem', certificate.chainPem + certificate.keyPem, 0o600)
+  const backends = hostsOf(fewRoutes).map((host) => `backend ${host}\n  server task ${backend}\n`)
+  const settings = `global
+  maxconn 4000
+defaults
+  mode http
+  option forwardfor
+  http-reuse always
+  timeout connect 5s
+  timeout client 1h
+  timeout server 1h
+frontend edge
+  bind ${address} ssl crt ${pem} alpn h2,http/1.1 curves X25519
+  http-request set-header X-Forwarded-Proto https
+  use_backend %[req.hdr(host),lower]
+${backends.join('')}`
+  const pid = sandbox.start('haproxy', ['-db', '-q', '-f', sandbox.write('edge.cfg', settings)])
+  return { name: 'HAProxy', pids: [pid], addresses: { http: address }, settings }
+}
+
+export async function startTraefik(setup: EdgeSetup): Promise<ProxyUnderTest> {
+  const { sandbox, backend, certificate } = setup
+  const address = `127.0.57.22:${port}`
+  const routers = hostsOf(fewRoutes).map((host, index) => [
+    `site-${index}`,
+    { rule: `Host(\`${host}\`)`, service: 'backend', tls: {} },
+  ])
+  const pair = {
+    certFile: sandbox.write('edge.crt', certificate.chainPem),
+    keyFile: sandbox.write('edge.key', certificate.keyPem, 0o600),
+  }
+  // JSON is valid YAML.
+  const settings = JSON.stringify({
+    http: {
+      routers: Object.fromEntries(routers) as unknown,
+      services: { backend: { loadBalancer: { servers: [{ url: `http://${backend}` }] } } },
+    },
+    tls: { certificates: [pair], options: { default: { curvePreferences: ['X25519'] } } },
+  })
+  const pid = sandbox.start(await condaProgram('traefik'), [
+    '--global.checkNewVersion=false',
+    '--global.sendAnonymousUsage=false',
+    `--entryPoints.websecure.address=${address}`,
+    `--providers.file.filename=${sandbox.write('traefik.yml', settings)}`,
+  ])
+  return { name: 'Traefik', pids: [pid], addresses: { http: address }, settings }
+}
