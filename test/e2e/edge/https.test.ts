@@ -1,0 +1,103 @@
+import assert from 'node:assert/strict'
+import { writeFileSync } from 'node:fs'
+import { join } from 'node:path'
+import { after, before, test } from 'node:test'
+import { testCertificate } from '../../src/ingress/entry-point/test-certificate.ts'
+import { DaemonCluster, runProgram, type Daemon } from '../../support/daemon.ts'
+import { eventually, waitFor } from '../../support/eventually.ts'
+import { lines, ok } from '../../support/meshctl.ts'
+import { HttpsLoad } from './https-load.ts'
+
+const name = 'app.test'
+const [httpPort, port] = [18480, 18443]
+const certificate = testCertificate(name, name)
+const cluster = new DaemonCluster()
+const caFile = join(cluster.dir, 'app.crt')
+let manager: Daemon
+let worker: Daemon
+
+/** Returns the status and the HTTP version. */
+async function curl({ address }: Daemon, url: string, ...flags: string[]): Promise<string> {
+  const { code, stdout, stderr } = await runProgram('curl', [
+    ...['-sS', '--noproxy', '*', '--cacert', caFile, '-o', '/dev/null', ...flags],
+    ...[httpPort, port].flatMap((each) => ['--resolve', `${name}:${each}:${address}`]),
+    ...['-w', '%{http_code} %{http_version}', url],
+  ])
+  assert.equal(code, 0, stderr)
+  return stdout
+}
+
+/** Sends one request with `openssl s_client`, and returns all that it prints. */
+async function sClient({ address }: Daemon, flags: string): Promise<string> {
+  const request = `GET / HTTP/1.1\\r\\nHost: ${name}\\r\\nConnection: close\\r\\n\\r\\n`
+  const client = `openssl s_client -connect ${address}:${port} -servername ${name} -ign_eof`
+  const command = `printf '${request}' | ${client} -CAfile ${caFile} -verify_return_error ${flags}`
+  // It fails if the connection ends without close_notify.
+  const { code, stdout, stderr } = await runProgram('sh', ['-c', command])
+  assert.equal(code, 0, stderr)
+  assert.match(stdout, /^HTTP\/1.1 200 /m)
+  return stdout
+}
+
+before(async () => {
+  manager = await cluster.startNode('manager')
+  worker = await cluster.startNode('worker', { flags: ['--ingress-engine', 'node'] })
+  const keyFile = join(cluster.dir, 'app.key')
+  writeFileSync(caFile, certificate.chainPem)
+  writeFileSync(keyFile, certificate.keyPem)
+  await ok(manager, 'edge', 'enable', '--http-port', `${httpPort}`, '--https-port', `${port}`)
+  await ok(manager, 'cert', 'add', caFile, keyFile)
+  await ok(
+    manager,
+    ...['service', 'create', '--name', 'web', '--replicas', '3', '--update-monitor', '200ms'],
+    ...['--label', `mesh.route=${name}:80`, 'meshd/whoami'],
+  )
+  for (const node of [manager, worker]) {
+    await eventually(async () => assert.match(await curl(node, `https://${name}:${port}`), /^200/))
+  }
+})
+
+after(() => cluster[Symbol.asyncDispose]())
+
+test('curl follows the redirect, and verifies the site over HTTP/1.1 and HTTP/2', async () => {
+  for (const node of [manager, worker]) {
+    assert.equal(await curl(node, `http://${name}:${httpPort}`, '-L', '--http1.1'), '200 1.1')
+    assert.equal(await curl(node, `https://${name}:${port}`, '--http2'), '200 2')
+    assert.equal(await curl(node, `https://${name}:${port}`, '--tls-max', '1.2'), '200 2')
+  }
+})
+
+test('openssl s_client resumes a session on another node, which has the other engine', async () => {
+  const session = join(cluster.dir, 'session')
+  for (const [version, from, to] of [
+    ['-tls1_3', manager, worker],
+    ['-tls1_2', worker, manager],
+  ] as const) {
+    assert.match(await sClient(from, `${version} -sess_out ${session}`), /^New, /m)
+    assert.match(await sClient(to, `${version} -sess_in ${session}`), /^Reused, /m)
+  }
+})
+
+test('a rolling update fails no request over HTTPS/1.1 or HTTP/2', async () => {
+  const taskIds = (): Promise<string[]> =>
+    lines(manager, 'service', 'ps', 'web', '-q', '--filter', 'desired-state=running')
+  const old = await taskIds()
+  const ca = certificate.chainPem
+  const load = new HttpsLoad([manager, worker].map(({ address }) => ({ address, port, name, ca })))
+  const moreRequests = (): Promise<void> => {
+    const counts = Object.values(load.completed)
+    return waitFor('all kinds of clients get responses', () =>
+      Object.values(load.completed).every((count, index) => count > (counts[index] ?? 0) + 5),
+    )
+  }
+  try {
+    await moreRequests()
+    await ok(manager, 'service', 'update', '--env-add', 'VERSION=2', 'web')
+    await moreRequests()
+  } finally {
+    await load.end()
+  }
+  assert.deepEqual(load.failures, [])
+  const current = await taskIds()
+  assert.equal(current.filter((id) => !old.includes(id)).length, 3)
+})
