@@ -40,7 +40,16 @@ export class ConnectionRoutes {
 
   /** Whether any route needs a ClientHello. If none does, a plain route takes a client at once. */
   get hasTlsRoutes(): boolean {
-    return this.#named.length + this.#catchAll.length + this.#httpsNames.size > 0
+    return this.hasTcpTlsRoutes || this.#httpsNames.size > 0
+  }
+
+  get hasTcpTlsRoutes(): boolean {
+    return this.#named.length + this.#catchAll.length > 0
+  }
+
+  /** Returns the route of a TLS connection that is known not to carry HTTP. */
+  matchTcpTls(facts: ConnectionFacts): CompiledTcpRoute | undefined {
+    return this.#named.find(({ matches }) => matches(facts)) ?? this.#catchAll[0]
   }
 
   /** Returns the route of a connection without TLS, or undefined if it goes to the HTTP routes. */

@@ -8,8 +8,10 @@ import type { CredentialStore } from '../tls/credential-store.ts'
 import type { TlsAcceptors } from '../tls/tls-acceptors.ts'
 import type { TlsAcceptor } from '../tls/tls-codec.ts'
 import { DownstreamTlsStream } from '../tls/tls-stream.ts'
+import type { UpstreamHandshake } from '../upstream/handshake-dial.ts'
 import { handshakeRecordType, parseClientHello, type ClientHello } from './client-hello.ts'
 import type { CompiledTcpRoute, ConnectionRoutes } from './connection-routes.ts'
+import { requestPostgresTls, sslAccepted, sslRequest } from './postgres.ts'
 
 /** What the connections of all entry points of a worker share. */
 export interface EntryConnectionDeps {
@@ -26,7 +28,7 @@ export interface EntryConnectionHandler {
   /** The stream is paused, and still holds all that the client has sent. */
   onHttp(stream: ClientStream, isHttp2: boolean): void
   /** Like `onHttp`, for a TCP route. */
-  onTcp(stream: ClientStream, upstreamKey: string): void
+  onTcp(stream: ClientStream, upstreamKey: string, handshake?: UpstreamHandshake): void
   /** @param hasFailed - False if the client sent nothing, or only validated a challenge. */
   onClosed(hasFailed: boolean): void
 }
@@ -67,6 +69,8 @@ export class EntryConnection implements StreamHandler {
   readonly #cleanups: (() => void)[] = []
   #cancelSilence: (() => void) | null = null
   #isCounted = false
+  /** The client has sent PostgreSQL's SSLRequest, and has been answered. */
+  #isPostgres = false
 
   constructor(
     socket: DownstreamSocket,
@@ -90,7 +94,9 @@ export class EntryConnection implements StreamHandler {
       this.#cancelSilence = clock.after(serverFirstDelayMs, () => this.#relay(plain))
       this.#cleanups.push(this.#cancelSilence)
     }
-    this.#cleanups.push(clock.after(timeoutMs, () => this.reset()))
+    this.#cleanups.push(
+      clock.after(timeoutMs, () => (this.#length > 0 ? this.reset() : this.onEnd())),
+    )
     this.#socket.setHandler(this)
     this.#socket.resume()
   }
@@ -107,7 +113,8 @@ export class EntryConnection implements StreamHandler {
     loop.release(slab)
     this.#cancelSilence?.()
     if (this.#isFinished || this.#length < this.#neededBytes) return
-    if (this.#buffer[0] === handshakeRecordType) this.#readClientHello()
+    if (this.#isPostgres || this.#buffer[0] === handshakeRecordType) this.#readClientHello()
+    else if (this.#isSslRequest) this.#acceptSslRequest()
     else this.#routeCleartext()
   }
 
@@ -125,6 +132,17 @@ export class EntryConnection implements StreamHandler {
 
   get #clientHost(): string {
     return this.#socket.remoteAddress.host
+  }
+
+  get #isSslRequest(): boolean {
+    if (this.#length !== sslRequest.length || !this.#routes.hasTcpTlsRoutes) return false
+    return sslRequest.every((byte, at) => byte === this.#buffer[at])
+  }
+
+  #acceptSslRequest(): void {
+    this.#isPostgres = true
+    this.#length = 0
+    this.#socket.send(this.#deps.loop.wrap(sslAccepted), 0, sslAccepted.length)
   }
 
   #append(bytes: Uint8Array, offset: number, length: number): void {
@@ -172,7 +190,9 @@ export class EntryConnection implements StreamHandler {
     const isChallenge = protocols.length === 1 && protocols[0] === acmeProtocol
     const challenge = isChallenge ? acceptors.forChallenge(serverName) : null
     if (challenge !== null) return this.#answerChallenge(challenge)
-    const tcp = this.#routes.matchTls({ serverName, protocols, clientHost: this.#clientHost })
+    const facts = { serverName, protocols, clientHost: this.#clientHost }
+    const tcp = this.#isPostgres ? this.#routes.matchTcpTls(facts) : this.#routes.matchTls(facts)
+    if (this.#isPostgres && tcp === undefined) return this.#refuse(alerts.unrecognizedName)
     // A task behind a passthrough route may order its own certificates.
     if (tcp?.route.tls === 'passthrough') return this.#relay(tcp)
     if (credentials.defaultCertificate === null) return this.#awaitCredentials(hello)
@@ -231,9 +251,12 @@ export class EntryConnection implements StreamHandler {
 
   #relay({ route, admits }: CompiledTcpRoute): void {
     this.#finish()
-    if (admits(this.#clientHost)) return this.#handler.onTcp(this.#rewind(), route.upstream)
-    this.#socket.reset()
-    this.#handler.onClosed(true)
+    if (!admits(this.#clientHost)) {
+      this.#socket.reset()
+      return this.#handler.onClosed(true)
+    }
+    const handshake = this.#isPostgres ? requestPostgresTls(this.#deps.loop) : undefined
+    this.#handler.onTcp(this.#rewind(), route.upstream, handshake)
   }
 
   #refuse(description: number): void {

@@ -12,6 +12,7 @@ import {
   type ConnectorHandler,
 } from '../upstream/connector.ts'
 import type { Dialer } from '../upstream/dialer.ts'
+import { dialWithHandshake, type UpstreamHandshake } from '../upstream/handshake-dial.ts'
 import type { ActiveConnections, LoadBalancer } from '../upstream/load-balancer.ts'
 import type { CancelDial, DialRequest } from '../upstream/local-dialer.ts'
 import type { Route } from '../upstream/route-index.ts'
@@ -31,6 +32,8 @@ export interface AdmittedClient<Stream = ClientStream> {
   readonly key: ClientKey
   /** The listener's counters. */
   readonly traffic: TrafficStats
+  /** What the task must agree to before it gets the client's bytes. */
+  readonly handshake?: UpstreamHandshake | undefined
 }
 
 /**
@@ -95,7 +98,11 @@ export class Relay
   }
 
   dial(endpoint: Endpoint, request: DialRequest, handler: DialHandler): CancelDial {
-    return this.#deps.dialer.dial(endpoint, request, handler)
+    const { handshake } = this.client
+    const { dialer } = this.#deps
+    if (handshake === undefined) return dialer.dial(endpoint, request, handler)
+    const dial = (opened: DialHandler): CancelDial => dialer.dial(endpoint, request, opened)
+    return dialWithHandshake({ request, dial, handshake }, handler, this.#deps)
   }
 
   onConnected(upstream: ByteStream): void {

@@ -185,9 +185,9 @@ export class TcpListener implements PortListener {
         this.#unrouted.delete(connection)
         this.#serveHttp({ ...client, stream }, listener, isHttp2)
       },
-      onTcp: (stream, upstreamKey) => {
+      onTcp: (stream, upstreamKey, handshake) => {
         this.#unrouted.delete(connection)
-        this.#relay({ ...client, stream }, () => this.#deps.routes.routeTo(upstreamKey))
+        this.#relay({ ...client, stream, handshake }, () => this.#deps.routes.routeTo(upstreamKey))
       },
       onClosed: (hasFailed) => {
         this.#unrouted.delete(connection)

@@ -4,14 +4,10 @@ import type { Loop } from '../../io/loop.ts'
 import type { Endpoint } from '../../routing/route-table.ts'
 import { publicCaPem, type TlsInitiator, type TlsProvider } from '../tls/tls-codec.ts'
 import { TlsStream } from '../tls/tls-stream.ts'
-import { ConnectTimeout, type ConnectTimeoutDeps } from './connect-timeout.ts'
+import type { ConnectTimeoutDeps } from './connect-timeout.ts'
 import type { Dialer } from './dialer.ts'
-import {
-  defaultConnectTimeoutMs,
-  type CancelDial,
-  type DialRequest,
-  type UpstreamTls,
-} from './local-dialer.ts'
+import { dialWithHandshake, type UpstreamHandshake } from './handshake-dial.ts'
+import type { CancelDial, DialRequest, UpstreamTls } from './local-dialer.ts'
 
 /** Dependencies of `TlsDialer`. */
 export interface TlsDialerDeps extends ConnectTimeoutDeps {
@@ -21,10 +17,7 @@ export interface TlsDialerDeps extends ConnectTimeoutDeps {
   onHandshakeFailed(serverName: string, reason: string): void
 }
 
-/**
- * Adds TLS to the dials that ask for it. The session ends at the task, also through a tunnel. The
- * handshake has a connect timeout of its own.
- */
+/** Adds TLS to the dials that ask for it. The session ends at the task, also through a tunnel. */
 export class TlsDialer implements Dialer {
   readonly dialFlow: Dialer['dialFlow']
   readonly isReachable: Dialer['isReachable']
@@ -44,33 +37,36 @@ export class TlsDialer implements Dialer {
   }
 
   dial(endpoint: Endpoint, request: DialRequest, handler: DialHandler): CancelDial {
-    const { tls, connectTimeoutMs = defaultConnectTimeoutMs } = request
+    const { tls } = request
     if (tls === undefined) return this.#inner.dial(endpoint, request, handler)
-    let cancelHandshake: CancelDial | null = null
-    const cancelDial = this.#inner.dial(endpoint, request, {
-      onFailed: (failure) => handler.onFailed(failure),
-      onOpen: (transport) => {
-        const stream = new TlsStream(transport, this.#deps.loop, (events) =>
-          this.#initiatorOf(tls).connect(tls.serverName, tls.protocols, events),
-        )
-        const timeout = new ConnectTimeout(handler, this.#deps, connectTimeoutMs)
-        cancelHandshake = timeout.attach(() => stream.reset())
-        stream.handshake({
-          onEstablished: () => timeout.onOpen(stream),
-          onHandshakeFailed: (reason) => {
-            this.#deps.onHandshakeFailed(tls.serverName, reason)
-            timeout.onFailed({ kind: 'failed', cause: 'failed' })
-          },
-        })
-      },
-    })
-    return () => (cancelHandshake ?? cancelDial)()
+    const dial = (opened: DialHandler): CancelDial => this.#inner.dial(endpoint, request, opened)
+    return dialWithHandshake(
+      { request, dial, handshake: this.#handshake(tls) },
+      handler,
+      this.#deps,
+    )
   }
 
   /** Frees the TLS contexts. */
   stop(): void {
     for (const initiator of this.#initiators.values()) initiator.free()
     this.#initiators.clear()
+  }
+
+  #handshake(tls: UpstreamTls): UpstreamHandshake {
+    return (transport, result) => {
+      const stream = new TlsStream(transport, this.#deps.loop, (events) =>
+        this.#initiatorOf(tls).connect(tls.serverName, tls.protocols, events),
+      )
+      stream.handshake({
+        onEstablished: () => result.onOpen(stream),
+        onHandshakeFailed: (reason) => {
+          this.#deps.onHandshakeFailed(tls.serverName, reason)
+          result.onFailed({ kind: 'failed', cause: 'failed' })
+        },
+      })
+      return () => stream.reset()
+    }
   }
 
   #initiatorOf({ verification }: UpstreamTls): TlsInitiator {

@@ -2,6 +2,7 @@ import assert from 'node:assert/strict'
 import { once } from 'node:events'
 import type { Socket } from 'node:net'
 import { test } from 'node:test'
+import { TLSSocket } from 'node:tls'
 import { FakeClock } from '../../../support/fakes/fake-clock.ts'
 import { serverFirstDelayMs } from '../../../../src/ingress/entry-point/entry-connection.ts'
 import { waitFor } from '../../../support/eventually.ts'
@@ -96,6 +97,40 @@ test('applies allow lists to the address in a PROXY header', async (t) => {
     await assert.rejects(roundTrip(await from(source), 'plain'))
     await assert.rejects(edge.tls('a.test', { socket: await from(source) }))
   }
+})
+
+test('routes PostgreSQL clients by SNI after their SSLRequest', async (t) => {
+  const edge = await EntryFixture.open(t)
+  const sslRequest = Buffer.from('0000000804d2162f', 'hex')
+  const own = await edge.tasks.serve((socket) => {
+    socket.once('data', (request: Buffer) => {
+      socket.write(request.equals(sslRequest) ? 'S' : 'N')
+      const { chainPem: cert, keyPem: key } = taskCertificate
+      const secure = new TLSSocket(socket, { isServer: true, cert, key }).on('error', () => {})
+      secure.pipe(secure)
+    })
+  })
+  edge.setCredentials(credentials)
+  await edge.route({
+    http: [hostRoute('a.test', 'web')],
+    tcp: [
+      tcpRoute('a.test', 'terminate', 'plain'),
+      tcpRoute('b.test', 'passthrough', 'own'),
+      tcpRoute('c.test', 'passthrough', 'plain'),
+    ],
+    tasks: { own, plain: await edge.tasks.echo() },
+  })
+  const query = async (name: string): Promise<unknown[]> => {
+    const socket = edge.plain()
+    socket.write(sslRequest)
+    assert.equal(String(await once(socket, 'data')), 'S')
+    const client = await edge.tls(name, { socket })
+    return [labelOf(client), await roundTrip(client, 'query')]
+  }
+  assert.deepEqual(await query('a.test'), ['edge', 'query'])
+  assert.deepEqual(await query('b.test'), ['task', 'query'])
+  await assert.rejects(query('c.test'), { code: 'ECONNRESET' })
+  await assert.rejects(query('d.test'), /unrecognized name/)
 })
 
 test('resets a client whose route has no upstream', async (t) => {
