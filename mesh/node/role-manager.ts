@@ -72,6 +72,10 @@ export class RoleManager {
     return this.#runtime.isCurrent()
   }
 
+  get isVoter(): boolean {
+    return this.#runtime.isVoter()
+  }
+
   isRaftMember(node: NodeId): boolean {
     return this.#runtime.isRaftMember(node)
   }

@@ -27,6 +27,8 @@ export interface RoleRuntime {
    */
   isCurrent(): boolean
   isRaftMember(node: NodeId): boolean
+  /** Whether this node counts towards the quorum. A new manager starts as a learner. */
+  isVoter(): boolean
   stop(): Promise<void>
 }
 
@@ -48,6 +50,7 @@ export function openWorkerRuntime(deps: RoleRuntimeDeps, saved: CatalogDelta | n
     isConnected: () => source.follower.manager() !== null,
     isCurrent: () => source.follower.isCurrent,
     isRaftMember: () => false,
+    isVoter: () => false,
     stop: () => source.stop(),
   }
 }
@@ -75,6 +78,7 @@ export async function openManagerRuntime(
     isConnected: () => source.isConnected(),
     isCurrent: () => source.isConnected(),
     isRaftMember: (node) => source.isRaftMember(node),
+    isVoter: () => source.voters().includes(deps.self),
     stop: async () => {
       feed.stop()
       await source.stop()

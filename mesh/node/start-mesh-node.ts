@@ -1,3 +1,4 @@
+import { sleep, type Clock } from '../base/clock.ts'
 import { parseHostPort } from '../base/host-port.ts'
 import { generateId } from '../base/ids.ts'
 import { toMemberMeta } from '../membership/types.ts'
@@ -103,7 +104,21 @@ async function start(
   const components = { knownPeers, registry, transport, datagrams, membership, discovery, roles }
   const node = new LocalMeshNode({ ...components, resources }, deps)
   await transport.start()
+  if (mode === 'joined' && identity.role === 'manager') await waitUntilVoter(roles, deps.clock)
   return { node, mode }
+}
+
+const voterPollMs = 50
+const maxVoterWaitMs = 10_000
+
+/**
+ * An operator may stop another manager as soon as a join has returned, so the new one should count
+ * towards the quorum by then. A node that needs longer for a large catalog becomes a voter later.
+ */
+async function waitUntilVoter(roles: RoleManager, clock: Clock): Promise<void> {
+  for (let waitedMs = 0; !roles.isVoter && waitedMs < maxVoterWaitMs; waitedMs += voterPollMs) {
+    await sleep(clock, voterPollMs)
+  }
 }
 
 /** A node that moved to another address of the same machine may still listen on the old one. */

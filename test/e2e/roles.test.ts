@@ -69,14 +69,21 @@ test('nodes change their roles under traffic, and keep their tasks', async () =>
   for (const node of [n2, n3]) {
     await waitUntil(`${node.options.name} is a manager`, 20_000, () => isManager(node))
   }
-  assert.deepEqual(await managers(n2), { n1: 'Leader', n2: 'Reachable', n3: 'Reachable' })
+  // A pause of the leader causes an election, so any of the three may lead.
+  await waitUntil('there is one leader and two reachable managers', 30_000, async () => {
+    return (
+      Object.values(await managers(n2))
+        .toSorted()
+        .join() === 'Leader,Reachable,Reachable'
+    )
+  })
 
   const refused = await n1.meshctl('node', 'rm', '-f', 'n2')
   assert.equal(refused.code, 4)
   assert.match(refused.stderr, /node demote n2/)
 
   assert.match(await ok(n1, 'node', 'demote', 'n1'), /n1 demoted/)
-  await waitUntil('the leader became a worker', 20_000, async () => !(await isManager(n1)))
+  await waitUntil('n1 became a worker', 20_000, async () => !(await isManager(n1)))
   await waitUntil('another node is the leader', 10_000, async () => {
     const { n1: first, ...others } = await managers(n2)
     return first === '' && Object.values(others).includes('Leader')

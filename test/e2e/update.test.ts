@@ -156,8 +156,18 @@ describe('service updates', () => {
     await create('goes-on', '--replicas', '4', ...order, 'i', 'sleep', '60')
     const started = await service('update', '-d', '--env-add', 'VERSION=2', 'goes-on')
     assert.equal(started.code, 0, started.stderr)
-    const roles = await lines(first(), 'node', 'ls', '--format', '{{.Hostname}} {{.ManagerStatus}}')
-    const leader = roles.find((row) => row.endsWith('Leader'))?.split(' ')[0]
+    let leader: string | undefined
+    await waitUntil('there is a leader', 30_000, async () => {
+      const roles = await lines(
+        first(),
+        'node',
+        'ls',
+        '--format',
+        '{{.Hostname}} {{.ManagerStatus}}',
+      )
+      leader = roles.find((row) => row.endsWith('Leader'))?.split(' ')[0]
+      return leader !== undefined
+    })
     const leading = nodes.find((node) => node.options.name === leader) as Daemon
     await leading.killNode()
     const other = nodes.find((node) => node !== leading) as Daemon

@@ -47,10 +47,8 @@ describe('three managers and a worker', () => {
     for (const node of nodes) {
       await waitUntil(`${node.options.name} sees three ready nodes`, 10_000, async () => {
         const rows = await lines(node, 'node', 'ls', '--format', '{{.Status}} {{.ManagerStatus}}')
-        return rows.length === 3 && rows.every((row) => row.startsWith('Ready '))
+        return rows.toSorted().join() === 'Ready Leader,Ready Reachable,Ready Reachable'
       })
-      const rows = await lines(node, 'node', 'ls', '--format', '{{.ManagerStatus}}')
-      assert.deepEqual(rows.toSorted(), ['Leader', 'Reachable', 'Reachable'])
     }
   })
 

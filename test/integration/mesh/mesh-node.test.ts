@@ -38,12 +38,17 @@ test('nodes bootstrap, join, replicate and restart as one cluster', async () => 
   const result = await second.propose([
     {
       kind: 'create',
-      object: { kind: 'service', id: 'web', claims: [], body: { Spec: {}, Endpoint: {} } },
+      object: {
+        kind: 'service',
+        id: 'web',
+        claims: [],
+        body: { Spec: { Name: 'web', TaskTemplate: {} }, Endpoint: {}, SpecVersion: { Index: 1 } },
+      },
     },
   ])
   assert.equal(result.kind, 'applied')
-  for (const node of [first, second, third]) {
-    await waitUntil('the manager has the service', 30_000, () => serviceIds(node).includes('web'))
+  for (const node of [first, second, third, worker]) {
+    await waitUntil('the node has the service', 30_000, () => serviceIds(node).includes('web'))
   }
   await assert.rejects(worker.propose([]), /raft\/not-a-manager/)
 
@@ -57,7 +62,7 @@ test('nodes bootstrap, join, replicate and restart as one cluster', async () => 
   assert.equal(back.self, second.self)
   await waitUntil(
     'node 2 has rejoined',
-    10_000,
+    30_000,
     () => serviceIds(back).includes('web') && aliveCount(first) === 4,
   )
 })

@@ -68,7 +68,11 @@ suite('a node follows its role in the catalog', { concurrency: 2 }, () => {
     await waitUntil('another manager is the leader', 30_000, () =>
       [second, third].some(({ node }) => node.leader().isSelf),
     )
-    assert.equal(second.node.isRaftMember(first.node.self), false)
+    await waitUntil(
+      'node 1 has left Raft',
+      30_000,
+      () => !second.node.isRaftMember(first.node.self),
+    )
     assert.equal(first.node.identity.role, 'worker')
     // The role changes before the log is deleted.
     await waitUntil('the Raft log is deleted', 30_000, () => walFiles(nodes, 1).length === 0)
@@ -102,7 +106,6 @@ suite('a node follows its role in the catalog', { concurrency: 2 }, () => {
     for (const number of [2, 3]) await nodes.join(number, 'manager')
     const third = nodes.get(3)
     const { self } = third.node
-    await waitUntil('node 3 is a Raft member', 30_000, () => nodes.get(1).node.isRaftMember(self))
     await waitUntil('the node has a catalog', 30_000, () => third.view.index > 0)
     await third.stop()
     await nodes.setRole(self, 'worker')

@@ -139,8 +139,10 @@ export class RealNodes implements AsyncDisposable {
 
   /** Changes a node's role through the leader, as the API does. */
   async setRole(self: NodeId, role: NodeRole): Promise<void> {
-    const leader = [...this.#running.values()].find(({ node }) => node.leader().isSelf)
-    assert.ok(leader !== undefined, 'there is a leader')
+    const findLeader = () => [...this.#running.values()].find(({ node }) => node.leader().isSelf)
+    let leader: RealNode | undefined
+    await waitFor('there is a leader', () => (leader = findLeader()) !== undefined)
+    assert.ok(leader !== undefined)
     const stored = leader.view.get('node', self)
     const body = stored?.body as unknown as Node
     const raftId = role === 'manager' ? nextRaftId(self, body.Mesh.RaftId) : body.Mesh.RaftId
