@@ -134,6 +134,11 @@ flags of a node. Use meshctl, or docker -H, to manage a running cluster.`,
       'I/O engine of the ingress (default: auto, which uses io_uring where it is available)',
       once,
     )
+    .option(
+      '--ingress-handover-timeout <duration>',
+      'How long the old ingress keeps its open connections after an upgrade (default: 1h)',
+      once,
+    )
     .optionsGroup('Monitoring:')
     .option(
       '--metrics-addr <ip:port>',

@@ -7,6 +7,7 @@ import { parseHostPort, type HostPort } from '../../mesh/base/host-port.ts'
 import { canonicalIp, isBindableIp, isLoopbackIp } from '../../mesh/base/ip-address.ts'
 import { MeshError } from '../../mesh/base/mesh-error.ts'
 import { isWildcard } from '../../mesh/transport/local-address.ts'
+import { parseGoDuration } from '../formats/go-duration.ts'
 import { currentEngineName } from '../wire/ingress-settings.ts'
 
 type RawSettings = Readonly<Record<string, unknown>>
@@ -55,6 +56,12 @@ const ip = z.union([z.ipv4(), z.ipv6()], { error: 'must be an IP address' })
 const toggle = z
   .union([z.boolean(), z.stringbool()], { error: 'must be true or false' })
   .default(false)
+
+/** A Go duration of up to a week, in milliseconds. */
+const duration = z
+  .string()
+  .transform((text) => parseGoDuration(text) ?? -1)
+  .refine((ms) => ms >= 0 && ms <= 168 * 3_600_000, 'must be a duration such as 30m, at most 168h')
 
 const keyValue = z.string().regex(/^[^=\s]+=.*$/, 'must be KEY=VALUE')
 const nodeName = z.string().regex(/^[a-zA-Z0-9](?:[a-zA-Z0-9.-]{0,61}[a-zA-Z0-9])?$/)
@@ -106,6 +113,8 @@ const settings = z.strictObject({
   /** Null: one per core. */
   ingressWorkers: integer(1, 256).nullable().default(null),
   ingressEngine: ingressEngine.default('auto'),
+  /** How long a replaced ingress keeps its connections, in milliseconds. */
+  ingressHandoverTimeout: duration.default(3_600_000),
   availability: z.enum(['active', 'pause', 'drain']).default('active'),
   logFormat: z.enum(['json', 'pretty']).nullable().default(null),
   logLevel: z.enum(['debug', 'info', 'warn', 'error']).default('info'),

@@ -5,8 +5,8 @@ interface Drain {
   readonly task: string
   /** The drain deadline has passed. */
   isOverdue: boolean
-  /** Every node has dropped the task from its routes. */
-  isDropped: boolean
+  /** The last count from each source. A source reports once every node has dropped the task. */
+  readonly open: Map<object, number>
   readonly count: DrainCount
   readonly end: () => void
 }
@@ -27,6 +27,7 @@ const maxServices = 256
 export class IngressDrains {
   readonly #clock: Clock
   readonly #drains = new Set<Drain>()
+  readonly #sources = new Set<object>()
   readonly #counts = new Map<string, DrainCount>()
 
   constructor(clock: Clock) {
@@ -53,7 +54,7 @@ export class IngressDrains {
     const drain: Drain = {
       task,
       isOverdue: false,
-      isDropped: false,
+      open: new Map(),
       count,
       end: () => {
         cancel()
@@ -63,23 +64,40 @@ export class IngressDrains {
     }
     const cancel = this.#clock.after(deadlineMs, () => {
       drain.isOverdue = true
-      if (drain.isDropped) endOverdue(drain)
+      this.#endIfDue(drain)
     })
     this.#drains.add(drain)
     return promise
   }
 
+  /** Adds an ingress process whose connections count. After an upgrade there are several. */
+  addSource(source: object): void {
+    this.#sources.add(source)
+  }
+
+  /** The process is gone, and its connections with it. */
+  removeSource(source: object): void {
+    this.#sources.delete(source)
+    for (const drain of this.#drains) this.#endIfDue(drain)
+  }
+
   /**
-   * Handles the ingress's connection count, which it sends only after every node has dropped the
+   * Handles an ingress's connection count, which it sends only after every node has dropped the
    * task.
    */
-  reportOpenConnections(task: string, open: number): void {
+  reportOpenConnections(source: object, task: string, open: number): void {
     for (const drain of this.#drains) {
       if (drain.task !== task) continue
-      drain.isDropped = true
-      if (open === 0) drain.end()
-      else if (drain.isOverdue) endOverdue(drain)
+      drain.open.set(source, open)
+      this.#endIfDue(drain)
     }
+  }
+
+  #endIfDue(drain: Drain): void {
+    const counts = [...this.#sources].map((source) => drain.open.get(source))
+    if (counts.includes(undefined)) return
+    if (counts.every((open) => open === 0)) drain.end()
+    else if (drain.isOverdue) endOverdue(drain)
   }
 
   #countOf(serviceId: string): DrainCount {
@@ -90,7 +108,7 @@ export class IngressDrains {
     return count
   }
 
-  /** Ends all drains, because the ingress is gone and its connections with it. */
+  /** Ends all drains, because the daemon stops. */
   endAll(): void {
     for (const drain of this.#drains) drain.end()
   }

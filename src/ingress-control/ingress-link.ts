@@ -13,7 +13,9 @@ import type { EdgeCredentials } from '../edge/credentials.ts'
 import type { NetworkTable } from '../routing/network-table.ts'
 import { diffRoutes } from '../routing/route-delta.ts'
 import type { RouteTable } from '../routing/route-table.ts'
+import type { HeldAddress } from '../wire/ingress-handover.ts'
 import {
+  controlSocketName,
   fromIngressSchema,
   maxIngressMessageBytes,
   type FromIngress,
@@ -77,7 +79,7 @@ export class IngressLink {
   #cancelClose = (): void => {}
   /** Monotonic time of the last data from the ingress. */
   lastMessageAtMs: number
-  // These six come from the ingress's `ready` message.
+  // These come from the ingress's `ready` message.
   version = ''
   revision = 0
   pid = 0
@@ -85,6 +87,9 @@ export class IngressLink {
   /** Null if the ingress is of a build that does not report them. */
   settings: StartupSettings | null = null
   networks: NetworkTable | null = null
+  /** Null if the ingress is of a build that cannot hand over its sockets. */
+  sockets: readonly HeldAddress[] | null = null
+  isRetired = false
 
   private constructor(socket: Socket, options: IngressLinkOptions) {
     this.#socket = socket
@@ -109,9 +114,12 @@ export class IngressLink {
    * Connects and waits for `ready`. Resolves with null if no ingress responds; a hung one is killed
    * first.
    */
-  static connect(options: IngressLinkOptions): Promise<IngressLink | null> {
+  static connect(
+    options: IngressLinkOptions,
+    socketName = controlSocketName,
+  ): Promise<IngressLink | null> {
     return new Promise((resolve) => {
-      const socket = connect(join(options.dataDir, 'ingress.sock'))
+      const socket = connect(join(options.dataDir, socketName))
       const link = new IngressLink(socket, options)
       socket.once('connect', () => link.send({ kind: 'hello', version: options.version }))
       socket.once('close', () => {
@@ -129,6 +137,8 @@ export class IngressLink {
           link.engine = message.engine ?? ''
           link.settings = message.settings ?? null
           link.networks = message.networks ?? null
+          link.sockets = message.sockets ?? null
+          link.isRetired = message.isRetired ?? false
           link.#handler = null
           resolve(link)
         },
@@ -173,29 +183,6 @@ export class IngressLink {
   kill(): void {
     kill(this.pid)
     this.close()
-  }
-
-  /**
-   * Shuts the ingress down gracefully, and resolves once it has stopped accepting. Its open
-   * connections continue to drain. After `timeoutMs` it is killed instead.
-   */
-  retire(timeoutMs: number): Promise<void> {
-    return new Promise((resolve) => {
-      const cancel = this.#options.clock.after(timeoutMs, () => this.kill())
-      const done = (): void => {
-        cancel()
-        resolve()
-      }
-      this.setHandler({
-        onMessage: (message) => {
-          if (message.kind !== 'stopping') return
-          done()
-          this.close()
-        },
-        onClosed: done,
-      })
-      this.send({ kind: 'shutdown', graceful: true })
-    })
   }
 
   #warnSilent(): void {

@@ -4,6 +4,7 @@
 import { spawn } from 'node:child_process'
 import { join } from 'node:path'
 import { entryScripts } from '../runtime/paths.ts'
+import { encodeActivation, type InheritedAddress } from '../wire/ingress-handover.ts'
 import type { StartupSettings } from '../wire/ingress-settings.ts'
 
 /** Everything that is passed to an ingress process on its command line. */
@@ -28,8 +29,10 @@ export interface IngressProcess {
   readonly exited: Promise<number | string>
   /**
    * Activates the process. Until then it holds no port and no file, and exits with this process.
+   *
+   * @param inherited - The addresses of the ingress that it replaces, if that still serves.
    */
-  serve(): void
+  serve(inherited?: readonly InheritedAddress[] | null): void
   kill(): void
   /** Lets this process exit while the ingress keeps running. */
   detach(): void
@@ -81,7 +84,7 @@ export function spawnIngress(settings: IngressSettings): IngressProcess {
     },
     loaded: loaded.promise,
     exited: exited.promise,
-    serve: () => void child.stdin.end('serve\n'),
+    serve: (inherited = null) => void child.stdin.end(encodeActivation(inherited)),
     kill: () => void child.kill('SIGKILL'),
     detach: () => {
       child.stdout.destroy()

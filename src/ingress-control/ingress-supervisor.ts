@@ -21,6 +21,7 @@ import { startupSettingsSchema, type StartupSettings } from '../wire/ingress-set
 import { IngressDrains, type DrainTarget } from './ingress-drains.ts'
 import { IngressLink, type IngressLinkOptions } from './ingress-link.ts'
 import { cleanExitStatuses, type IngressProcess } from './ingress-process.ts'
+import { Predecessors, stopMarginMs } from './predecessors.ts'
 import { StandbyIngress, type StandbyIngressOptions } from './standby-ingress.ts'
 
 /** Options of `IngressSupervisor.start`. */
@@ -28,18 +29,16 @@ export interface IngressSupervisorOptions
   extends StandbyIngressOptions, Omit<IngressLinkOptions, 'version'> {
   /** An ingress of any other version is replaced. Default: this build's version. */
   readonly version?: string
+  /** How long a replaced ingress may keep its connections. */
+  readonly handoverTimeoutMs: number
 }
 
 const startTimeoutMs = 15_000
-/** Time for an outdated ingress to close its listeners. */
-const retireTimeoutMs = 3000
 const connectRetryMs = 25
 const initialRestartMs = 100
 const maxRestartMs = 5000
 /** An ingress that ran this long resets the restart back-off. */
 const stableUptimeMs = 5000
-/** Time for an ingress to exit after its drain timeout, before it is killed. */
-const stopMarginMs = 2000
 
 /**
  * Supervises this node's ingress process on behalf of the daemon. It adopts a running ingress or
@@ -52,6 +51,7 @@ export class IngressSupervisor {
   #link: IngressLink | null = null
   #process: IngressProcess | null = null
   readonly #standby: StandbyIngress
+  readonly #predecessors: Predecessors
   #attachedAtMs = 0
   #failovers = 0
   #identity: TunnelIdentity | null = null
@@ -79,6 +79,15 @@ export class IngressSupervisor {
     this.#log = options.log
     this.#drains = new IngressDrains(options.clock)
     this.#standby = new StandbyIngress(options)
+    this.#predecessors = new Predecessors(this.#linkOptions, {
+      onAdded: (link) => {
+        if (!link.isRetired) this.#networks ??= link.networks
+        this.#addDrainSource(link)
+      },
+      onRetired: (link) => this.#sendState(link),
+      onOpenConnections: (link, task, open) => this.#drains.reportOpenConnections(link, task, open),
+      onClosed: (link) => this.#drains.removeSource(link),
+    })
   }
 
   /**
@@ -88,18 +97,33 @@ export class IngressSupervisor {
    */
   static async start(options: IngressSupervisorOptions): Promise<IngressSupervisor> {
     const supervisor = new IngressSupervisor(options)
+    await supervisor.#predecessors.discover()
     supervisor.#isAdopted = await supervisor.#adopt()
     if (supervisor.#isAdopted) return supervisor
     // An ingress responds before its workers have loaded. Wait for them, or the node would get
     // tasks that no client can reach.
     await supervisor.#standby.load(startTimeoutMs)
-    await supervisor.#spawn()
+    await supervisor.#spawn().catch((error: unknown) => {
+      // A predecessor keeps serving, for a daemon that can start.
+      supervisor.#predecessors.detach()
+      throw error
+    })
     return supervisor
   }
 
   /** Whether the ingress was left by an earlier daemon, and so already had a route table. */
   get isAdopted(): boolean {
     return this.#isAdopted
+  }
+
+  /** Whether an ingress serves the tables of an earlier daemon: an adopted one, or a predecessor. */
+  get isServing(): boolean {
+    return this.#isAdopted || this.#predecessors.inherited !== null
+  }
+
+  /** The pids of the replaced ingress processes that still run. */
+  get predecessorPids(): number[] {
+    return this.#predecessors.links.map(({ pid }) => pid)
   }
 
   /** The version of the last route table that all workers of the ingress have applied. */
@@ -162,7 +186,8 @@ export class IngressSupervisor {
   setIdentity(identity: NodeIdentity): void {
     const { libp2pPrivateKey: _, ...tunnelIdentity } = identity
     this.#identity = tunnelIdentity
-    this.#link?.send({ kind: 'identity', identity: tunnelIdentity })
+    for (const link of this.#configuredLinks)
+      link.send({ kind: 'identity', identity: tunnelIdentity })
   }
 
   setRoutes(table: RouteTable): void {
@@ -171,7 +196,7 @@ export class IngressSupervisor {
     for (const node of this.#peerStatus.keys()) {
       if (!peers.has(node)) this.#peerStatus.delete(node)
     }
-    this.#link?.sendRoutes(table)
+    for (const link of this.#configuredLinks) link.sendRoutes(table)
   }
 
   /** Sets the edge's certificates, ticket keys and challenges. They are kept in memory only. */
@@ -183,7 +208,7 @@ export class IngressSupervisor {
   /** Sets the overlay networks whose packets the ingress forwards and whose names it serves. */
   setNetworks(table: NetworkTable): void {
     this.#networks = table
-    this.#link?.sendNetworks(table)
+    for (const link of this.#configuredLinks) link.sendNetworks(table)
   }
 
   /**
@@ -191,9 +216,10 @@ export class IngressSupervisor {
    * closed or `deadlineMs` has passed.
    */
   drain(target: DrainTarget, deadlineMs: number): Promise<void> {
+    const links = [this.#link ?? [], this.#predecessors.links].flat()
     // Without an ingress there are no connections either.
-    if (this.#link === null) return Promise.resolve()
-    this.#link.send({ kind: 'drain', task: target.task })
+    if (links.length === 0) return Promise.resolve()
+    for (const link of links) link.send({ kind: 'drain', task: target.task })
     return this.#drains.begin(target, deadlineMs)
   }
 
@@ -226,6 +252,7 @@ export class IngressSupervisor {
     this.#isStopping = true
     this.#shutdownTimeoutMs = Math.max(this.#shutdownTimeoutMs, drainMs)
     this.#link?.send({ kind: 'shutdown', graceful: true, limitMs: this.#shutdownTimeoutMs })
+    this.#predecessors.beginShutdown(this.#shutdownTimeoutMs)
   }
 
   /**
@@ -234,6 +261,11 @@ export class IngressSupervisor {
   async stop(options: { readonly leaveRunning: boolean }): Promise<void> {
     this.#drains.endAll()
     this.#standby.stop()
+    if (options.leaveRunning) this.#predecessors.detach()
+    await Promise.all([this.#stopActive(options), this.#predecessors.stop(this.#shutdownTimeoutMs)])
+  }
+
+  async #stopActive(options: { readonly leaveRunning: boolean }): Promise<void> {
     const link = this.#link
     if (options.leaveRunning || link === null) {
       this.#isStopping = true
@@ -251,7 +283,8 @@ export class IngressSupervisor {
   }
 
   /**
-   * Attaches to a running ingress, or retires it if it is outdated. Returns whether it was adopted.
+   * Attaches to a running ingress, or makes an outdated one a predecessor. Returns whether it was
+   * adopted.
    */
   async #adopt(): Promise<boolean> {
     const link = await this.#connect()
@@ -268,9 +301,7 @@ export class IngressSupervisor {
     }
     const fields = { pid: link.pid, ...changes }
     this.#log.info(fields, 'the running ingress has a different version or settings; replacing it')
-    // The old ingress keeps serving until its successor has loaded.
-    await this.#standby.load(startTimeoutMs)
-    await link.retire(retireTimeoutMs)
+    await this.#predecessors.add(link)
     return false
   }
 
@@ -278,11 +309,20 @@ export class IngressSupervisor {
     return this.#options.version ?? productVersion
   }
 
+  get #linkOptions(): IngressLinkOptions {
+    return { ...this.#options, version: this.#version }
+  }
+
+  /** A predecessor that still accepts keeps its tables, so that the sockets it listed stay open. */
+  get #configuredLinks(): IngressLink[] {
+    return [this.#link ?? [], this.#predecessors.retiredLinks].flat()
+  }
+
   async #spawn(): Promise<void> {
     const { clock } = this.#options
     const child = this.#standby.take()
     this.#process = child
-    child.serve()
+    child.serve(this.#predecessors.inherited)
     const deadlineMs = clock.monotonicMs() + startTimeoutMs
     while (clock.monotonicMs() < deadlineMs && child.exitStatus === null) {
       const link = await this.#connect()
@@ -294,7 +334,7 @@ export class IngressSupervisor {
   }
 
   #connect(): Promise<IngressLink | null> {
-    return IngressLink.connect({ ...this.#options, version: this.#version })
+    return IngressLink.connect(this.#linkOptions)
   }
 
   #attach(link: IngressLink): void {
@@ -303,22 +343,31 @@ export class IngressSupervisor {
     this.#standby.schedule()
     this.#appliedVersion = 0
     link.setHandler({
-      onMessage: (message) => this.#receive(message),
+      onMessage: (message) => this.#receive(link, message),
       onClosed: (reason) => this.#onLinkClosed(link, reason),
     })
-    if (this.#identity !== null) link.send({ kind: 'identity', identity: this.#identity })
     if (this.#credentials !== undefined) link.sendEdgeCredentials(this.#credentials)
+    this.#sendState(link)
+    if (this.#link === link) this.#addDrainSource(link)
+    this.#notifyStatus()
+  }
+
+  #sendState(link: IngressLink): void {
+    if (this.#identity !== null) link.send({ kind: 'identity', identity: this.#identity })
     if (this.#table !== null) link.sendRoutes(this.#table)
     if (this.#networks !== null) link.sendNetworks(this.#networks)
+  }
+
+  #addDrainSource(link: IngressLink): void {
+    this.#drains.addSource(link)
     for (const task of this.#drains.tasks) link.send({ kind: 'drain', task })
-    this.#notifyStatus()
   }
 
   #notifyStatus(): void {
     for (const listener of this.#statusListeners) listener()
   }
 
-  #receive(message: FromIngress): void {
+  #receive(link: IngressLink, message: FromIngress): void {
     switch (message.kind) {
       case 'ready':
         if (this.#link !== null) this.#link.engine = message.engine ?? ''
@@ -335,10 +384,12 @@ export class IngressSupervisor {
       case 'peer-status':
         return this.#onPeerStatus(message.node, message.answers)
       case 'open-connections':
-        return this.#drains.reportOpenConnections(message.task, message.open)
+        return this.#drains.reportOpenConnections(link, message.task, message.open)
       case 'counters':
         this.#counts = message.counts
         return
+      case 'taken-over':
+        return this.#predecessors.retire(this.#options.handoverTimeoutMs)
       case 'stopping':
         return this.#onStopping()
       case 'warning':
@@ -363,8 +414,7 @@ export class IngressSupervisor {
   #onLinkClosed(link: IngressLink, reason: string): void {
     if (this.#link !== link) return
     this.#link = null
-    // Its connections closed with it, so nothing is left to drain.
-    this.#drains.endAll()
+    this.#drains.removeSource(link)
     if (this.#isStopping) return this.#exited.resolve()
     // Uptime ends at the last message, so that the time of a hang does not count.
     const uptimeMs = link.lastMessageAtMs - this.#attachedAtMs

@@ -6,6 +6,7 @@ import { readFileSync, rmSync, writeFileSync } from 'node:fs'
 import { flushCompileCache } from 'node:module'
 import { availableParallelism } from 'node:os'
 import { join } from 'node:path'
+import { text } from 'node:stream/consumers'
 import { parseArgs } from 'node:util'
 import { chooseEngine } from '../io/engine.ts'
 import { NodeLoop } from '../io/node/node-loop.ts'
@@ -19,10 +20,13 @@ import { waitForSignal } from '../runtime/shutdown.ts'
 import { StreamedLog } from '../runtime/streamed-log.ts'
 import { systemClock } from '../runtime/system-clock.ts'
 import { systemRandom } from '../runtime/system-random.ts'
+import { decodeActivation } from '../wire/ingress-handover.ts'
+import { controlSocketName } from '../wire/ingress-message.ts'
 import { localAddresses } from './listener/bind-address.ts'
 import { createBindProbe } from './listener/bind-probe.ts'
 import { ControlServer } from './process/control-server.ts'
 import { IngressMain } from './process/ingress-main.ts'
+import { InheritedSockets } from './process/inherited-sockets.ts'
 import type { IngressWorkerOptions } from './process/worker-message.ts'
 import { WorkerThreads } from './process/worker-threads.ts'
 import { NetDatagrams } from './udp/net-datagrams.ts'
@@ -72,7 +76,16 @@ const workerOptions: IngressWorkerOptions = {
   maxFlows: flowLimit(workers),
 }
 
-const threads = new WorkerThreads(workers, engine, workerOptions)
+const inherited = new InheritedSockets()
+const threads = new WorkerThreads(workers, engine, workerOptions, inherited)
+const dns = new DnsServer({
+  port: dnsPort,
+  inherit: (address) => inherited.take(address),
+  hostServers: watchNameServers('/etc/resolv.conf', systemClock),
+  clock: systemClock,
+  random: systemRandom,
+  log: log.child('dns'),
+})
 let hasReportedLoaded = false
 
 const loop = new NodeLoop(systemClock)
@@ -92,13 +105,9 @@ const ingress = new IngressMain(
   },
   {
     probeBind: createBindProbe({ loop, datagrams: new NetDatagrams(loop) }),
-    dns: new DnsServer({
-      port: dnsPort,
-      hostServers: watchNameServers('/etc/resolv.conf', systemClock),
-      clock: systemClock,
-      random: systemRandom,
-      log: log.child('dns'),
-    }),
+    dns,
+    inherited,
+    sockets: () => [...threads.sockets, ...dns.sockets],
     localAddresses,
     clock: systemClock,
     log,
@@ -117,26 +126,16 @@ const control = new ControlServer(log, {
   onDisconnect: () => ingress.onDaemonDisconnect(),
 })
 // No signal handler is installed yet, so a signal simply ends a standby.
-if (!(await waitForActivation())) process.exit(0)
-await control.listen(join(settings['data-dir'], 'ingress.sock'))
-ingress.serve(control)
+// The input ends without any text if the daemon exits first.
+const activation = await text(process.stdin).catch(() => '')
+if (activation === '') process.exit(0)
+await control.listen(join(settings['data-dir'], controlSocketName))
+ingress.serve(control, decodeActivation(activation))
 writeFileSync(pidPath, `${process.pid}\n`, { mode: 0o600 })
 if (isFallback) log.warn({ engine, reason }, 'the requested I/O engine is not available')
 log.info({ workers, address: settings['publish-addr'], engine, reason }, 'ingress is up')
 
 ingress.shutDown(await waitForSignal(['SIGTERM', 'SIGINT']))
-
-/** Resolves with true on activation, or with false if the daemon exits first. */
-function waitForActivation(): Promise<boolean> {
-  return new Promise((resolve) => {
-    process.stdin.once('data', () => {
-      resolve(true)
-      process.stdin.destroy()
-    })
-    process.stdin.once('close', () => resolve(false))
-    process.stdin.on('error', () => {})
-  })
-}
 
 /** Tells the daemon, once, that this standby could serve without delay. */
 function reportLoaded(): void {

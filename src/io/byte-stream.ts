@@ -16,6 +16,8 @@ export interface ByteStream {
   readonly alpnProtocol?: string | null
   /** Grows as the peer accepts sent bytes. See `Loop.ackedBytes`. */
   readonly ackedBytes: number
+  /** Its tunnel is being replaced, so a pool must not keep it for further requests. */
+  readonly isRetiring?: boolean
   pause(): void
   resume(): void
   /** Half-closes after everything that was sent. */

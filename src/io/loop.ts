@@ -21,6 +21,11 @@ export interface Loop {
   listen(spec: ListenSpec, handler: ListenerHandler): ListenerId
   /** Closes the listening socket. Connections that it accepted stay open. */
   unlisten(listener: ListenerId): void
+  /**
+   * Closes this thread's descriptors of all listeners, and leaves queued clients to the other
+   * holders of the sockets. Clients that are already accepted or in transit still reach a handler.
+   */
+  stopAccepting(): void
   /** Takes over a socket that another thread accepted. It is reset if its port has no listener. */
   adopt(fd: number): void
   /**

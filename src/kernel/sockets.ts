@@ -35,6 +35,9 @@ const low32Bits = 0xffff_ffffn
 const EINPROGRESS = 115
 const F_SETPIPE_SZ = 1031
 const F_DUPFD_CLOEXEC = 1030
+/** The same numbers on every architecture. */
+const SYS_pidfd_open = 434
+const SYS_pidfd_getfd = 438
 const pipeBytes = 1024 * 1024
 /** The size that a pipe keeps if the user has exceeded the limit on pipe memory. */
 const defaultPipeBytes = 65_536
@@ -111,11 +114,12 @@ export class Sockets {
   }
 
   /** Binds a UDP socket. Datagrams queue in it until a thread reads from a duplicate. */
-  bindUdp(address: HostPort): OpenResult {
+  bindUdp(address: HostPort, reusePort = false): OpenResult {
     const length = this.#writeSockaddr(address)
     const opened = this.#open(length, SOCK_DGRAM)
     if ('code' in opened) return opened
     const { fd } = opened
+    if (reusePort) this.enableReusePort(fd)
     if (isIPv6(address.host)) this.#setOption(fd, IPPROTO_IPV6, IPV6_V6ONLY, 1)
     if (this.#calls.bind(fd, this.#scratch.address, length) < 0) return this.#closeAfterError(fd)
     return opened
@@ -130,6 +134,28 @@ export class Sockets {
 
   duplicateBoundUdp(boundFd: number, port: number): number | null {
     return this.#duplicateBound(boundFd, port, SOCK_DGRAM)
+  }
+
+  /**
+   * Duplicates a bound socket of another process (pidfd_getfd(2), Linux 5.6). Returns null without
+   * the permission to trace that process, or if `fd` is not a socket of that protocol and port.
+   */
+  duplicateFromProcess(
+    pid: number,
+    fd: number,
+    { protocol, port }: { readonly protocol: 'tcp' | 'udp'; readonly port: number },
+  ): number | null {
+    const pidfd = this.#calls.pidfd(SYS_pidfd_open, pid, 0, 0)
+    if (pidfd < 0) return null
+    const copy = this.#calls.pidfd(SYS_pidfd_getfd, pidfd, fd, 0)
+    this.#calls.close(pidfd)
+    const type = protocol === 'tcp' ? SOCK_STREAM : SOCK_DGRAM
+    return copy < 0 ? null : this.#keepIfBound(copy, port, type)
+  }
+
+  /** Sets SO_REUSEPORT. On a bound socket, it lets other sockets join it at its address. */
+  enableReusePort(fd: number): void {
+    this.#setOption(fd, SOL_SOCKET, SO_REUSEPORT, 1)
   }
 
   /** Duplicates a descriptor. Returns null if the process is out of descriptors. */
@@ -283,7 +309,10 @@ export class Sockets {
 
   #duplicateBound(boundFd: number, port: number, type: number): number | null {
     const fd = this.duplicate(boundFd)
-    if (fd === null) return null
+    return fd === null ? null : this.#keepIfBound(fd, port, type)
+  }
+
+  #keepIfBound(fd: number, port: number, type: number): number | null {
     if (this.#getOption(fd, SO_TYPE) === type && this.localAddress(fd)?.port === port) return fd
     this.#calls.close(fd)
     return null

@@ -50,6 +50,7 @@ function bindSyscalls(binder: NativeBinder) {
       calls.tracker?.untrackFd(fd)
       return libc.close(fd)
     },
+    pidfd: binder.bindFunctions('pidfd').syscall,
     setup: binder.bindFunctions('io_uring_setup').syscall,
     register: binder.bindFunctions('io_uring_register').syscall,
     enter: binder.bindFunctions('io_uring_enter').syscall,

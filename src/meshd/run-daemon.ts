@@ -163,6 +163,7 @@ export async function runDaemon(config: Config, saved: SavedSettings | null): Pr
     dataPathPort: config.dataPathPort,
     workers: config.ingressWorkers,
     engine: config.ingressEngine,
+    handoverTimeoutMs: config.ingressHandoverTimeout,
     logFormat: config.logFormat,
     logLevel: config.logLevel,
     logName: name,
@@ -181,7 +182,7 @@ export async function runDaemon(config: Config, saved: SavedSettings | null): Pr
       self: node.self,
       store,
       clock,
-      initialDelayMs: ingress.isAdopted ? 2000 : 0,
+      initialDelayMs: ingress.isServing ? 2000 : 0,
       // A manager's log is never far behind, so its ports can open at once.
       isCurrent: () => node.role === 'manager' || node.isCurrent,
       isConfirmed: () => node.isCurrent,

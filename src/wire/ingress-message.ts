@@ -16,6 +16,7 @@ import type { RouteDelta } from '../routing/route-delta.ts'
 import type { EdgeUpstreamConfig, ListenerConfig, RouteTable } from '../routing/route-table.ts'
 import { edgeCertificateSchema, edgeCredentialsSchema } from './edge-credentials-schema.ts'
 import { ingressCountsSchema, type IngressCounts } from './ingress-counts.ts'
+import { heldAddressSchema, type HeldAddress } from './ingress-handover.ts'
 import { startupSettingsSchema, type StartupSettings } from './ingress-settings.ts'
 import { networkTableSchema } from './network-table-schema.ts'
 
@@ -25,6 +26,9 @@ import { networkTableSchema } from './network-table-schema.ts'
  * revision 2 the edge.
  */
 export const controlRevision = 2
+
+/** The control socket of the active ingress, in the data directory. */
+export const controlSocketName = 'ingress.sock'
 
 /** The maximum size of one message. It has to fit a full route table. */
 export const maxIngressMessageBytes = 16 * 1024 * 1024
@@ -57,6 +61,8 @@ export type ToIngress =
   | { readonly kind: 'edge-credentials'; readonly credentials: EdgeCredentials | null }
   /** Refuse new connections to the task, and report the open ones until there are none. */
   | { readonly kind: 'drain'; readonly task: string }
+  /** Leave the sockets to the successor, and exit after the last connection or `limitMs`. */
+  | { readonly kind: 'retire'; readonly limitMs: number }
   /** `limitMs` is the time for open connections to drain. Default: `defaultShutdownTimeoutMs`. */
   | { readonly kind: 'shutdown'; readonly graceful: boolean; readonly limitMs?: number }
 
@@ -74,7 +80,12 @@ export type FromIngress =
       readonly settings?: StartupSettings
       /** The network table in use, from which the next daemon continues. */
       readonly networks?: NetworkTable
+      /** The sockets that a successor can take over. Absent if the build cannot `retire`. */
+      readonly sockets?: readonly HeldAddress[]
+      readonly isRetired?: boolean
     }
+  /** The ingress serves everything that it inherited, so its predecessors can retire. */
+  | { readonly kind: 'taken-over' }
   /** Every worker thread uses the route table of this version. */
   | { readonly kind: 'applied'; readonly version: number }
   /** All ports (`80`, `53/udp`) that cannot be opened now. The preceding `places` has the reasons. */
@@ -252,6 +263,7 @@ export const toIngressSchema: z.ZodType<ToIngress> = z.discriminatedUnion('kind'
   z.object({ kind: z.literal('edge-certificates'), certificates: z.array(edgeCertificateSchema) }),
   z.object({ kind: z.literal('edge-credentials'), credentials: edgeCredentialsSchema.nullable() }),
   z.object({ kind: z.literal('drain'), task: z.string() }),
+  z.object({ kind: z.literal('retire'), limitMs: z.number().nonnegative() }),
   z.object({
     kind: z.literal('shutdown'),
     graceful: z.boolean(),
@@ -277,7 +289,10 @@ export const fromIngressSchema: z.ZodType<FromIngress> = z.discriminatedUnion('k
     engine: z.string().exactOptional(),
     settings: startupSettingsSchema.exactOptional(),
     networks: networkTableSchema.exactOptional(),
+    sockets: z.array(heldAddressSchema).exactOptional(),
+    isRetired: z.boolean().exactOptional(),
   }),
+  z.object({ kind: z.literal('taken-over') }),
   z.object({ kind: z.literal('applied'), version: count }),
   z.object({ kind: z.literal('port-conflicts'), ports: z.array(z.string()) }),
   z.object({ kind: z.literal('places'), places: z.array(bindState) }),

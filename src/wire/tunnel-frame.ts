@@ -31,6 +31,12 @@ export const frameType = {
   datagram: 12,
 } as const
 
+/**
+ * DRAIN for this name means GOAWAY: the dialling side should move to a new tunnel, and this one
+ * works until then. It is no frame type, because version 0.3 closes a tunnel on an unknown one.
+ */
+export const goawayTask = '.goaway'
+
 /** A value of `frameType`. */
 export type FrameType = (typeof frameType)[keyof typeof frameType]
 

@@ -61,8 +61,12 @@ export class HttpConnectionManager {
     }
   }
 
-  /** Starts a graceful shutdown: responses carry `Connection: close`, and idle connections end soon. */
-  drain(): void {
+  /**
+   * Starts a graceful shutdown: responses carry `Connection: close`. Idle connections end soon,
+   * unless `keepsIdle` is set; closing one can fail a request that is on its way.
+   */
+  drain({ keepsIdle = false } = {}): void {
+    this.context.keepsIdle = keepsIdle
     this.context.isDraining = true
     for (const connection of this.#connections) connection.restartTimeout()
   }

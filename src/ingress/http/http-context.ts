@@ -45,6 +45,8 @@ export class HttpContext {
   readonly requestIdPrefix: Uint8Array
   /** The worker is shutting down, so no connection is kept after its response. */
   isDraining = false
+  /** While draining, idle connections keep their usual timeout. */
+  keepsIdle = false
   #lastRequestNumber = 0
   /** Null until the time is first read in this loop iteration. */
   #nowMs: number | null = null

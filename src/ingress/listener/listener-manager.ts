@@ -70,9 +70,10 @@ export class ListenerManager {
     if (port !== undefined) this.#unbind(port, bindKey(address))
   }
 
-  /** Stops listening on all addresses. */
-  closeAll(): void {
+  /** Stops listening on all addresses, or on all of one protocol. */
+  closeAll(protocol?: PortKey['protocol']): void {
     for (const port of this.#ports.values()) {
+      if (protocol !== undefined && port.protocol !== protocol) continue
       for (const key of port.bindings.keys()) this.#unbind(port, key)
     }
   }

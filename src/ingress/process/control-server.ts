@@ -1,4 +1,4 @@
-import { chmodSync } from 'node:fs'
+import { chmodSync, statSync } from 'node:fs'
 import { createServer, type Server, type Socket } from 'node:net'
 import { MeshError } from '../../../mesh/base/mesh-error.ts'
 import type { Log } from '../../../mesh/base/log.ts'
@@ -40,6 +40,7 @@ export class ControlServer {
   readonly #log: Log
   readonly #handler: ControlHandler
   #current: Socket | null = null
+  #hasOwnPath = (): boolean => false
 
   constructor(log: Log, handler: ControlHandler) {
     this.#log = log
@@ -59,6 +60,8 @@ export class ControlServer {
     // Synchronous, so that no connection is accepted before the caller is ready to reply to
     // `hello`.
     chmodSync(path, 0o600)
+    const { ino } = statSync(path)
+    this.#hasOwnPath = () => statSync(path, { throwIfNoEntry: false })?.ino === ino
   }
 
   /** Sends to the current daemon. Without one, the message is dropped. */
@@ -71,7 +74,8 @@ export class ControlServer {
 
   /** Frees the path for the next ingress. The current connection stays open. */
   stopListening(): void {
-    this.#server.close()
+    // Closing removes the path. In a handover the socket was renamed, and the path is another's.
+    if (this.#hasOwnPath()) this.#server.close()
   }
 
   #accept(socket: Socket): void {

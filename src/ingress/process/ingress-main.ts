@@ -14,11 +14,18 @@ import {
   type FromIngress,
   type ToIngress,
 } from '../../wire/ingress-message.ts'
+import type { HeldAddress, InheritedAddress } from '../../wire/ingress-handover.ts'
 import type { StartupSettings } from '../../wire/ingress-settings.ts'
 import type { AccessBatch } from '../http/access-log.ts'
-import { bindAddressesOf, dataPathAddress } from '../listener/bind-address.ts'
+import {
+  bindAddressesOf,
+  bindKey,
+  dataPathAddress,
+  type BindAddress,
+} from '../listener/bind-address.ts'
 import { BindManager, type BindProbe } from '../listener/bind-manager.ts'
 import type { ControlServer } from './control-server.ts'
+import type { InheritedSockets } from './inherited-sockets.ts'
 import type { RoutesMessage } from './worker-message.ts'
 import { WorkerPool, type WorkerEvents, type WorkerHandle } from './worker-pool.ts'
 
@@ -38,7 +45,10 @@ export interface IngressMainOptions {
 export interface IngressMainDeps {
   readonly probeBind: BindProbe
   /** It serves until the process exits, because tasks that drain still resolve names. */
-  readonly dns: Pick<DnsServer, 'setNetworks' | 'counts'>
+  readonly dns: Pick<DnsServer, 'setNetworks' | 'counts' | 'retire'>
+  readonly inherited: InheritedSockets
+  /** Returns the sockets that the main thread owns, each with its `boundFd`. */
+  readonly sockets: () => readonly BindAddress[]
   /** Returns the machine's current IP addresses. */
   readonly localAddresses: () => readonly string[]
   readonly clock: Clock
@@ -61,6 +71,8 @@ const countersPeriodMs = 1000
  * floating IP.
  */
 const addressesPeriodMs = 1000
+/** The period of the check whether a successor has taken over. */
+const takeoverPeriodMs = 250
 
 interface SetupError {
   /** The listener's settings at the time of the failure; see `fingerprintOf`. */
@@ -91,6 +103,10 @@ export class IngressMain {
   /** Listeners that a worker could not set up, by port name. Each is tried again when it changes. */
   readonly #setupErrors = new Map<string, SetupError>()
   #engine: string
+  /** `waiting`: the predecessor serves alone, because this process has no routes yet. */
+  #takeover: 'none' | 'waiting' | 'running' | 'done' = 'none'
+  #isRetired = false
+  #dnsClosed = Promise.resolve()
   #isShuttingDown = false
   #isTerminated = false
 
@@ -100,7 +116,8 @@ export class IngressMain {
     this.#engine = options.engine
     const { probeBind, clock, log, spawn } = deps
     this.#binds = new BindManager({
-      probe: probeBind,
+      probe: (address, result) =>
+        deps.inherited.claim(address) ? clock.after(0, result.onFree) : probeBind(address, result),
       clock,
       log,
       isRequiredHost: (host) =>
@@ -133,16 +150,23 @@ export class IngressMain {
           log.warn(fields, message)
           this.#send({ kind: 'warning', message, facts: fields })
         },
-        onFinished: () => this.#terminate(),
+        onFinished: () => {
+          if (this.#isRetired) void this.#dnsClosed.then(() => this.#terminate())
+          else this.#terminate()
+        },
       },
     })
   }
 
   /**
    * Activates a standby: starts the remaining workers, binds the data path and begins to report.
+   *
+   * @param inherited - The addresses of the ingress that this one replaces, if there is one.
    */
-  serve(control: ControlServer): void {
+  serve(control: ControlServer, inherited: readonly InheritedAddress[] | null = null): void {
     const { clock } = this.#deps
+    if (inherited !== null) this.#takeover = 'waiting'
+    this.#deps.inherited.set(inherited ?? [])
     this.#control = control
     this.#updateBinds()
     this.#pool.startAll()
@@ -178,6 +202,8 @@ export class IngressMain {
         return this.#setEdgeCredentials(message.credentials)
       case 'drain':
         return this.#pool.drain(message.task)
+      case 'retire':
+        return this.#retire(message.limitMs)
       case 'shutdown':
         if (message.graceful) this.shutDown('requested by meshd', message.limitMs)
         else this.#terminate()
@@ -225,12 +251,45 @@ export class IngressMain {
   #setRoutes(table: RouteTable, message: RoutesMessage): void {
     this.#table = table
     this.#pool.setRoutes(table, message)
+    if (this.#takeover === 'waiting') this.#takeOver()
     this.#updateBinds()
+  }
+
+  /**
+   * Starts to serve beside the predecessor. That is reported one period after the workers have the
+   * routes and the addresses, which gives them the time to open UDP sockets, TAPs and tunnels.
+   */
+  #takeOver(): void {
+    this.#takeover = 'running'
+    if (this.#networks !== null) this.#setNetworks(this.#networks)
+    let wasReady = false
+    const cancel = this.#deps.clock.every(takeoverPeriodMs, () => {
+      const isOpening = this.#binds.states.some(({ state }) => state === 'opening')
+      if (!wasReady) return void (wasReady = this.#pool.applied > 0 && !isOpening)
+      cancel()
+      this.#takeover = 'done'
+      this.#deps.inherited.set([])
+      this.#send({ kind: 'taken-over' })
+    })
+    this.#cancelTimers.push(cancel)
+  }
+
+  /** Stops accepting. Routes and drains still apply, because open connections depend on them. */
+  #retire(limitMs: number): void {
+    if (this.#isRetired || this.#isShuttingDown) return
+    this.#isRetired = true
+    this.#cancelTimers.push(
+      this.#deps.clock.after(limitMs, () => this.shutDown('the handover timeout has passed')),
+    )
+    this.#binds.stop()
+    this.#dnsClosed = this.#deps.dns.retire()
+    this.#pool.finish('retire')
   }
 
   #setNetworks(table: NetworkTable): void {
     this.#networks = table
-    this.#pool.setNetworks(table)
+    if (this.#takeover === 'waiting') return
+    if (!this.#isRetired) this.#pool.setNetworks(table)
     this.#deps.dns.setNetworks(table)
   }
 
@@ -247,6 +306,7 @@ export class IngressMain {
     this.#send({ kind: 'applied', version: this.#pool.applied })
     this.#lastBindStates = ''
     this.#sendConflicts(this.#binds.conflicts)
+    if (this.#takeover === 'done') this.#send({ kind: 'taken-over' })
     for (const [node, isReachable] of this.#pool.peerStatus) {
       this.#send({ kind: 'peer-status', node, answers: isReachable })
     }
@@ -261,6 +321,8 @@ export class IngressMain {
       pid: this.#deps.pid,
       engine: this.#engine,
       settings,
+      sockets: heldAddressesOf(this.#deps.sockets()),
+      isRetired: this.#isRetired,
       ...(this.#networks !== null && { networks: this.#networks }),
     })
   }
@@ -285,7 +347,7 @@ export class IngressMain {
    * port.
    */
   #updateBinds(): void {
-    if (this.#isShuttingDown) return
+    if (this.#isShuttingDown || this.#isRetired || this.#takeover === 'waiting') return
     const local = this.#deps.localAddresses()
     this.#localAddresses = local
     const { publishAddr } = this.#options.settings
@@ -358,6 +420,15 @@ export class IngressMain {
     this.#pool.terminate()
     this.#deps.onFinished()
   }
+}
+
+function heldAddressesOf(sockets: readonly BindAddress[]): HeldAddress[] {
+  const held = new Map<string, HeldAddress>()
+  for (const { boundFd, ...address } of sockets) {
+    const { fds } = held.getOrInsert(bindKey(address), { ...address, fds: [] })
+    if (boundFd !== undefined) fds.push(boundFd)
+  }
+  return [...held.values()]
 }
 
 const fingerprintOf = ({ serviceId, options }: ListenerConfig): string =>

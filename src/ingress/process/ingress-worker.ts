@@ -62,6 +62,8 @@ export interface IngressWorkerDeps {
 const countersIntervalMs = 1000
 /** During a graceful shutdown, how often the worker checks whether all connections have ended. */
 const finishPollMs = 20
+/** A retired worker stays this long without a connection, while peers move to its successor. */
+const retiredQuietMs = 2000
 
 /**
  * The data plane of one worker thread. It wires the listeners, the HTTP proxy, the dialers, the
@@ -93,6 +95,7 @@ export class IngressWorker {
   #dataPath: BindAddress | null = null
   #isListeningForPeers = false
   #isFinishing = false
+  #cancelFinishPoll = (): void => {}
 
   constructor(options: IngressWorkerOptions, deps: IngressWorkerDeps) {
     this.#options = options
@@ -180,6 +183,8 @@ export class IngressWorker {
         return this.#drains.watch(message.task)
       case 'finish':
         return this.#finish()
+      case 'retire':
+        return this.#retire()
       case 'access-taken':
         return this.#accessLog.acknowledge()
       default:
@@ -202,6 +207,7 @@ export class IngressWorker {
   /** Resets all connections, and closes all sockets. */
   stop(): void {
     this.#cancelCounters()
+    this.#cancelFinishPoll()
     this.#drains.stop()
     this.#http.stop()
     this.#listeners.stop()
@@ -411,14 +417,34 @@ export class IngressWorker {
     this.#listeners.closeAll()
     this.#http.drain()
     this.#tunnelServer.stopAccepting()
-    this.#stopListeningForPeers()
-    const cancelPoll = this.#deps.clock.every(finishPollMs, () => {
-      if (this.#listeners.openConnections + this.#tunnelServer.openStreams > 0) return
+    this.#setDataPath(null)
+    this.#reportWhenFinished(0)
+  }
+
+  /** Leaves new clients, datagrams, tunnels and overlay packets to the successor. */
+  #retire(): void {
+    this.#isFinishing = true
+    this.#deps.loop.stopAccepting()
+    this.#setDataPath(null)
+    this.#listeners.closeAll('udp')
+    this.#http.drain({ keepsIdle: true })
+    this.#tunnelServer.retire()
+    this.#overlay.stop()
+    this.#reportWhenFinished(retiredQuietMs)
+  }
+
+  #reportWhenFinished(quietMs: number): void {
+    const { clock, loop, send } = this.#deps
+    let busyAtMs = clock.monotonicMs()
+    this.#cancelFinishPoll()
+    this.#cancelFinishPoll = clock.every(Math.max(finishPollMs, quietMs / 8), () => {
+      const open = this.#listeners.openConnections + this.#tunnelServer.openStreams
       // A connection counts as ended while the loop may still be sending its last bytes.
-      if (this.#deps.loop.hasUnsent()) return
-      cancelPoll()
+      if (open > 0 || loop.hasUnsent()) return void (busyAtMs = clock.monotonicMs())
+      if (clock.monotonicMs() - busyAtMs < quietMs) return
+      this.#cancelFinishPoll()
       this.#accessLog.flush()
-      this.#deps.send({ kind: 'finished' })
+      send({ kind: 'finished' })
     })
   }
 }

@@ -9,7 +9,8 @@ import { bindKey, type BindAddress } from '../listener/bind-address.ts'
 
 interface ListenSocket {
   readonly address: BindAddress
-  readonly close: () => void
+  /** Closes the descriptor. Other descriptors of the socket keep it listening. */
+  readonly release: () => void
   /** A server on the main thread that accepts while the worker is dead. */
   standIn: Server | null
 }
@@ -21,10 +22,18 @@ interface ListenSocket {
  */
 export class ListenSockets {
   readonly #isShared: boolean
+  readonly #inherit: (address: BindAddress) => number | null
   readonly #sockets = new Map<string, ListenSocket>()
 
-  constructor(isShared: boolean) {
+  /** @param inherit - Returns a descriptor for the predecessor's socket at an address, or null. */
+  constructor(isShared: boolean, inherit: (address: BindAddress) => number | null) {
     this.#isShared = isShared
+    this.#inherit = inherit
+  }
+
+  /** The addresses of the sockets, each with its descriptor. */
+  get addresses(): BindAddress[] {
+    return [...this.#sockets.values()].map(({ address }) => address)
   }
 
   /**
@@ -36,7 +45,7 @@ export class ListenSockets {
     const key = bindKey(address)
     const existing = this.#sockets.get(key)
     if (existing !== undefined) return existing.address
-    const socket = address.protocol === 'tcp' ? bindTcp(address, this.#isShared) : bindUdp(address)
+    const socket = this.#bind(address)
     // The worker's own bind fails in the same way, and reports the error.
     if (socket === null) return address
     this.#sockets.set(key, socket)
@@ -53,7 +62,17 @@ export class ListenSockets {
     const socket = this.#sockets.get(key)
     this.#sockets.delete(key)
     socket?.standIn?.close()
-    socket?.close()
+    const { protocol, boundFd } = socket?.address ?? {}
+    // Stop listening now: a busy worker may close its duplicate of the descriptor much later.
+    if (protocol === 'tcp' && boundFd !== undefined) shutDownListener(boundFd)
+    socket?.release()
+  }
+
+  /** Leaves all sockets, with their queued clients, to the process that has inherited them. */
+  releaseAll(): void {
+    this.stopAccepting()
+    for (const socket of this.#sockets.values()) socket.release()
+    this.#sockets.clear()
   }
 
   /**
@@ -72,6 +91,16 @@ export class ListenSockets {
     }
   }
 
+  #bind(address: BindAddress): ListenSocket | null {
+    const inherited = this.#inherit(address)
+    if (inherited === null) {
+      return address.protocol === 'tcp' ? bindTcp(address, this.#isShared) : bindUdp(address)
+    }
+    // The predecessor may have had a single worker.
+    if (this.#isShared) nativeSockets()?.enableReusePort(inherited)
+    return ownDescriptor(address, inherited)
+  }
+
   /**
    * A UDP socket is owned only for a sole worker. With several, the others should get a dead one's
    * datagrams.
@@ -86,12 +115,8 @@ function bindTcp(address: BindAddress, isShared: boolean): ListenSocket | null {
   try {
     const { host, port } = address
     const socket = new BoundSocket({ host, port, reusePort: isShared })
-    const close = (): void => {
-      // Stop listening now: a busy worker may close its duplicate of the descriptor much later.
-      shutDownListener(socket.fd())
-      socket.close()
-    }
-    return { address: { ...address, boundFd: socket.fd() }, close, standIn: null }
+    const release = (): void => socket.close()
+    return { address: { ...address, boundFd: socket.fd() }, release, standIn: null }
   } catch {
     return null
   }
@@ -99,9 +124,12 @@ function bindTcp(address: BindAddress, isShared: boolean): ListenSocket | null {
 
 function bindUdp(address: BindAddress): ListenSocket | null {
   const opened = nativeSockets()?.bindUdp(address) ?? null
-  if (opened === null || 'code' in opened) return null
-  const close = (): void => nativeSockets()?.close(opened.fd)
-  return { address: { ...address, boundFd: opened.fd }, close, standIn: null }
+  return opened === null || 'code' in opened ? null : ownDescriptor(address, opened.fd)
+}
+
+function ownDescriptor(address: BindAddress, boundFd: number): ListenSocket {
+  const release = (): void => nativeSockets()?.close(boundFd)
+  return { address: { ...address, boundFd }, release, standIn: null }
 }
 
 function createStandIn(address: BindAddress, onClient: (client: number) => void): Server {

@@ -25,6 +25,8 @@ export type ToWorker =
   | { readonly kind: 'drain'; readonly task: string }
   /** Stop accepting, and send `finished` once the last connection has closed. */
   | { readonly kind: 'finish' }
+  /** Like `finish`, but a successor serves the same sockets, and no connection is hurried. */
+  | { readonly kind: 'retire' }
   /** The last access log batch has been written, so the worker may send the next. */
   | { readonly kind: 'access-taken' }
 

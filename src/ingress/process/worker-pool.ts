@@ -167,9 +167,9 @@ export class WorkerPool {
   }
 
   /** Makes every worker stop accepting. `onFinished` follows when all connections have closed. */
-  finish(): void {
+  finish(kind: 'finish' | 'retire' = 'finish'): void {
     this.#isFinishing = true
-    this.#broadcast({ kind: 'finish' })
+    this.#broadcast({ kind })
     // A dead worker is no longer replaced, so it counts as finished.
     for (const worker of this.#workers) if (worker.isDead) this.#markFinished(worker)
   }
@@ -318,7 +318,8 @@ export class WorkerPool {
 
   /** Waits until every worker has reported, because a partial sum could reach zero too early. */
   #reportOpen(task: string): void {
-    if (this.#workers.some((worker) => !worker.openConnections.has(task))) return
+    const reporting = this.#workers.filter(({ isDead }) => !(isDead && this.#isFinishing))
+    if (reporting.some((worker) => !worker.openConnections.has(task))) return
     this.#options.events.onOpenConnections(task, this.#countOpen(task))
   }
 

@@ -9,8 +9,9 @@ import { getSyscalls } from '../../kernel/syscalls.ts'
 import { ThreadResources, type OrphanedClient } from '../../kernel/thread-resources.ts'
 import { entryScripts } from '../../runtime/paths.ts'
 import { systemClock } from '../../runtime/system-clock.ts'
-import { dataPathAddress } from '../listener/bind-address.ts'
+import { dataPathAddress, type BindAddress } from '../listener/bind-address.ts'
 import { ConnectionLimiter } from '../listener/connection-limiter.ts'
+import { InheritedSockets } from './inherited-sockets.ts'
 import { ListenSockets } from './listen-sockets.ts'
 import type {
   FromThread,
@@ -53,7 +54,12 @@ export class WorkerThreads {
   /** Socket calls for the descriptors of dead threads. Created at the first death. */
   #sockets: Sockets | undefined
 
-  constructor(count: number, engine: Engine, options: IngressWorkerOptions) {
+  constructor(
+    count: number,
+    engine: Engine,
+    options: IngressWorkerOptions,
+    inherited = new InheritedSockets(),
+  ) {
     this.#shared = {
       engine,
       options,
@@ -64,11 +70,16 @@ export class WorkerThreads {
     }
     this.#slots = Array.from({ length: count }, (_, index) => ({
       index,
-      sockets: new ListenSockets(options.isShared),
+      sockets: new ListenSockets(options.isShared, (address) => inherited.take(address, index)),
       resources: new ThreadResources(this.#shared.resourceMemory, index),
       worker: null,
     }))
     this.#freeSlots = [...this.#slots]
+  }
+
+  /** The listen sockets of all slots, each with its descriptor. */
+  get sockets(): BindAddress[] {
+    return this.#slots.flatMap(({ sockets }) => sockets.addresses)
   }
 
   /** Starts a thread in a free slot. If none can be created, it calls `events.onExit` at once. */
@@ -210,6 +221,7 @@ export class WorkerThreads {
 function closeSockets(message: ToWorker, slots: readonly WorkerSlot[]): void {
   for (const { sockets } of slots) {
     if (message.kind === 'finish') sockets.closeAll()
+    if (message.kind === 'retire') sockets.releaseAll()
     if (message.kind === 'ports') for (const address of message.closed) sockets.close(address)
   }
 }

@@ -17,6 +17,8 @@ export interface StreamHost {
   readonly clock: Clock
   /** The current flow-control window: how much a stream may have in flight in each direction. */
   readonly windowBytes: number
+  /** The tunnel takes no new streams, and closes after its last one. */
+  readonly isRetiring: boolean
   /** Queues a control frame, which is sent before all data. */
   sendControl(frame: Uint8Array): void
   /** An OPEN from the peer was answered with READY (accepted) or GONE. */

@@ -9,6 +9,7 @@ import { wrongNodePrefix, type SecureChannel, type SecureChannels } from '../tls
 import type { PeerStatsMap, PeerStats } from '../stats/traffic-stats.ts'
 import { Tunnel } from './tunnel.ts'
 import type { FlowDialHandler } from '../udp/datagram-stream.ts'
+import { goawayTask } from '../../wire/tunnel-frame.ts'
 import type { WindowPool } from './flow-control.ts'
 
 /** The services and callbacks that all peer links of a worker share. */
@@ -186,7 +187,7 @@ export class PeerLink {
             onFlow: () => {},
             onDropped: () => {},
             onPong: (sequence) => this.#onPong(connection, sequence),
-            onDrain: (task) => this.#deps.onDrain(this.#node, task),
+            onDrain: (task) => this.#onDrain(connection, task),
             onClosed: (reason) => this.#onLost(connection, reason),
           },
         )
@@ -201,6 +202,11 @@ export class PeerLink {
       },
     })
     connection.channel = channel
+  }
+
+  #onDrain(connection: PeerConnection, task: string): void {
+    if (task !== goawayTask) this.#deps.onDrain(this.#node, task)
+    else if (!connection.isSuperseded) this.renew()
   }
 
   #onLost(connection: PeerConnection, reason: string): void {
@@ -295,6 +301,7 @@ export class PeerLink {
       if (!connection.isSuperseded) continue
       this.#connections.delete(connection)
       this.#retiring.add(connection)
+      if (connection.tunnel !== null) connection.tunnel.isRetiring = true
       this.#closeIfIdle(connection)
     }
   }

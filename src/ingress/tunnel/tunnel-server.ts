@@ -4,6 +4,7 @@ import type { PeerIdentity } from '../../../mesh/identity/verify-peer.ts'
 import { BidirectionalCopy } from '../../io/bidirectional-copy.ts'
 import type { ByteStream, DialFailure, DialHandler, StreamHandler } from '../../io/byte-stream.ts'
 import type { Loop } from '../../io/loop.ts'
+import { goawayTask } from '../../wire/tunnel-frame.ts'
 import type { PeerStatsMap, TrafficStatsMap } from '../stats/traffic-stats.ts'
 import type { ChannelAcceptor, ChannelHandler, SecureChannel } from '../tls/secure-channel.ts'
 import { acceptInboundFlow, type TunnelFlow } from '../udp/tunnel-flow.ts'
@@ -60,6 +61,7 @@ export class TunnelServer implements ChannelAcceptor {
   readonly #tunnels = new Set<InboundTunnel>()
   readonly #cancelSweep: () => void
   #isShuttingDown = false
+  #isRetired = false
 
   constructor(deps: TunnelServerDeps) {
     this.#deps = deps
@@ -106,6 +108,7 @@ export class TunnelServer implements ChannelAcceptor {
     )
     const inbound: InboundTunnel = { peer, notAfterMs, tunnel, pendingDrains: new Set() }
     this.#tunnels.add(inbound)
+    if (this.#isRetired) loop.defer(() => tunnel.drain(goawayTask))
     return {
       onOpen: () => {},
       onBytes: (bytes, length) => tunnel.receive(bytes, length),
@@ -140,6 +143,12 @@ export class TunnelServer implements ChannelAcceptor {
   isDrainAcknowledged(task: string): boolean {
     for (const { pendingDrains } of this.#tunnels) if (pendingDrains.has(task)) return false
     return true
+  }
+
+  /** Asks every peer to move to a new tunnel. Until it has, its new streams are still served. */
+  retire(): void {
+    this.#isRetired = true
+    for (const { tunnel } of this.#tunnels) tunnel.drain(goawayTask)
   }
 
   /** Refuses new tunnels and answers new streams with GONE. Open streams continue. */

@@ -106,6 +106,10 @@ export class TunnelStream implements ByteStream, MuxStream, SlabOwner {
     if (this.#state.refuse()) this.#teardown()
   }
 
+  get isRetiring(): boolean {
+    return this.#host.isRetiring
+  }
+
   setHandler(handler: StreamHandler): void {
     this.#handler = handler
   }

@@ -79,6 +79,7 @@ export class Tunnel implements StreamHost {
   lastActiveAtMs: number
   /** Whether anything was received since the last `sampleActivity`. */
   hasNewActivity = false
+  isRetiring = false
   readonly #channel: SecureChannel
   readonly #handler: TunnelHandler
   readonly #limits: TunnelLimits

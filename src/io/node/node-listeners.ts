@@ -65,6 +65,13 @@ export class NodeListeners {
     this.#handoff?.balancer.close(listener.port)
   }
 
+  stopAccepting(): void {
+    for (const { server, port } of this.#listeners.values()) {
+      server.close()
+      this.#handoff?.balancer.close(port)
+    }
+  }
+
   closeAll(): void {
     for (const id of this.#listeners.keys()) this.close(id)
   }

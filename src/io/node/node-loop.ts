@@ -88,6 +88,10 @@ export class NodeLoop implements Loop {
     return this.#listeners.open(spec, handler)
   }
 
+  stopAccepting(): void {
+    this.#listeners.stopAccepting()
+  }
+
   unlisten(listener: ListenerId): void {
     this.#listeners.close(listener)
   }

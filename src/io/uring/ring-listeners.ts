@@ -15,6 +15,7 @@ import type { RingContext } from './ring-context.ts'
 
 /** The delay before accepting again after a failure such as EMFILE. */
 const acceptRetryMs = 50
+const maxFinalAccepts = 64
 
 /** What `RingListeners` needs from its loop. */
 export interface RingListenersDeps extends RingContext {
@@ -32,6 +33,8 @@ interface Listener extends AcceptTarget {
   readonly address: string
   /** `fd` duplicates a socket that its owner keeps listening on, so it must not be shut down. */
   readonly isDuplicate: boolean
+  /** `stopping`: the accept is being cancelled. `stopped`: `fd` is closed. */
+  state: 'idle' | 'accepting' | 'stopping' | 'stopped'
 }
 
 /** The listening sockets of a `RingLoop`. Listener ids are never reused. */
@@ -59,7 +62,8 @@ export class RingListeners {
     const at = sockets.localAddress(fd) ?? { host: spec.host, port: spec.port }
     const address = addressKey(at.host, at.port)
     const isDuplicate = spec.boundFd !== undefined
-    const listener = { fd, id, port: at.port, handler, address, isDuplicate }
+    const { port } = at
+    const listener: Listener = { fd, id, port, handler, address, isDuplicate, state: 'idle' }
     this.#listeners.set(id, listener)
     this.#countByPort.set(at.port, (this.#countByPort.get(at.port) ?? 0) + 1)
     this.#byAddress.set(address, listener)
@@ -80,9 +84,22 @@ export class RingListeners {
     const remaining = (this.#countByPort.get(port) ?? 0) - 1
     this.#countByPort.set(port, remaining)
     if (remaining === 0) this.#deps.balancer?.close(port)
+    if (listener.state === 'stopped') return
     if (listener.isDuplicate) this.#deps.ring.cancelMultishot(opTargetOf(listener), 'accept')
     else this.#deps.sockets.shutdown(fd)
     this.#deps.closeFd(fd)
+  }
+
+  stopAccepting(): void {
+    const { balancer, ring, scheduler } = this.#deps
+    for (const listener of this.#listeners.values()) {
+      balancer?.close(listener.port)
+      if (listener.state === 'idle') this.#release(listener)
+      if (listener.state !== 'accepting') continue
+      listener.state = 'stopping'
+      ring.cancelMultishot(opTargetOf(listener), 'accept')
+    }
+    scheduler.requestIteration()
   }
 
   closeAll(): void {
@@ -93,6 +110,11 @@ export class RingListeners {
     const listener = this.#listeners.get(id as ListenerId)
     if (listener === undefined) {
       if (result >= 0) this.#reject(result)
+      return
+    }
+    if (listener.state === 'stopping') {
+      if (result >= 0) this.#admit(result, listener)
+      if (!hasMore) this.#release(listener)
       return
     }
     if (!hasMore) this.#rearm(listener, result < 0 ? acceptRetryMs : 0)
@@ -116,6 +138,22 @@ export class RingListeners {
     else this.#admit(fd, listener)
   }
 
+  /**
+   * The kernel wakes only one waiter for a client. If that was the cancelled accept, no other
+   * process would notice the client, so it is accepted here.
+   */
+  #release(listener: Listener): void {
+    const { sockets, ring, closeFd } = this.#deps
+    listener.state = 'stopped'
+    for (let count = 0; count < maxFinalAccepts; count++) {
+      const client = sockets.accept(listener.fd)
+      if (client === null) break
+      ring.calls.tracker?.trackFd(client)
+      this.#admit(client, listener)
+    }
+    closeFd(listener.fd)
+  }
+
   #onAcceptFailed({ handler }: Listener, code: string): void {
     const resource = exhaustionByErrno[code]
     if (resource !== undefined) handler.onExhausted?.(resource)
@@ -136,6 +174,8 @@ export class RingListeners {
 
   #arm(listener: Listener): void {
     const { balancer, ring, scheduler } = this.#deps
+    if (listener.state !== 'idle') return
+    listener.state = 'accepting'
     ring.accept(opTargetOf(listener))
     // Open the port only now. A thread without clients attracts all hand-offs.
     balancer?.open(listener.port, ring.fd)
@@ -143,6 +183,7 @@ export class RingListeners {
   }
 
   #rearm(listener: Listener, delayMs: number): void {
+    listener.state = 'idle'
     this.#deps.clock.after(delayMs, () => {
       if (this.#listeners.has(listener.id)) this.#arm(listener)
     })

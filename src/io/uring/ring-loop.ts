@@ -134,6 +134,10 @@ export class RingLoop implements Loop, RingEvents {
     return this.#listeners.open(spec, handler)
   }
 
+  stopAccepting(): void {
+    this.#listeners.stopAccepting()
+  }
+
   unlisten(listener: ListenerId): void {
     this.#listeners.close(listener)
   }

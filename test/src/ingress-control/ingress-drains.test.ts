@@ -3,6 +3,7 @@ import { beforeEach, test } from 'node:test'
 import { IngressDrains } from '../../../src/ingress-control/ingress-drains.ts'
 import { FakeClock } from '../../support/fakes/fake-clock.ts'
 
+const active = {}
 let clock: FakeClock
 let drains: IngressDrains
 let ended: string[]
@@ -10,6 +11,7 @@ let ended: string[]
 beforeEach(() => {
   clock = new FakeClock()
   drains = new IngressDrains(clock)
+  drains.addSource(active)
   ended = []
 })
 
@@ -28,18 +30,18 @@ async function assertEnded(...tasks: string[]): Promise<void> {
 test('a drain ends with the last connection of its own task', async () => {
   begin('a', 10_000)
   begin('b', 10_000)
-  drains.reportOpenConnections('a', 2)
+  drains.reportOpenConnections(active, 'a', 2)
   await assertEnded()
-  drains.reportOpenConnections('b', 0)
+  drains.reportOpenConnections(active, 'b', 0)
   await assertEnded('b')
-  drains.reportOpenConnections('a', 0)
+  drains.reportOpenConnections(active, 'a', 0)
   await assertEnded('b', 'a')
   assert.deepEqual(drains.tasks, [])
 })
 
 test('waits for open connections until the deadline and no longer', async () => {
   begin('a', 10_000)
-  drains.reportOpenConnections('a', 2)
+  drains.reportOpenConnections(active, 'a', 2)
   clock.advance(9999)
   await assertEnded()
   clock.advance(1)
@@ -50,7 +52,7 @@ test('waits for every node to drop the task, even with a deadline of zero', asyn
   begin('a', 0)
   clock.advance(1000)
   await assertEnded()
-  drains.reportOpenConnections('a', 2)
+  drains.reportOpenConnections(active, 'a', 2)
   await assertEnded('a')
 })
 
@@ -66,10 +68,10 @@ test('counts started and overdue drains by service', () => {
   begin('b', 10_000)
   begin('c', 0)
   assert.equal(drains.counts.inProgress, 3)
-  drains.reportOpenConnections('a', 2)
-  drains.reportOpenConnections('b', 0)
+  drains.reportOpenConnections(active, 'a', 2)
+  drains.reportOpenConnections(active, 'b', 0)
   clock.advance(10_000)
-  drains.reportOpenConnections('c', 0)
+  drains.reportOpenConnections(active, 'c', 0)
   assert.equal(drains.counts.inProgress, 0)
   assert.deepEqual(
     [...drains.counts.byService],
@@ -85,4 +87,19 @@ test('counts services beyond the cardinality limit together', () => {
   for (let at = 0; at < 300; at++) begin(`task-${at}`, 0)
   assert.equal(drains.counts.byService.size, 257)
   assert.equal(drains.counts.byService.get('others')?.started, 44)
+})
+
+test('a drain waits for every ingress process, until it reports or exits', async () => {
+  const retired = {}
+  drains.addSource(retired)
+  for (const task of ['a', 'b']) {
+    begin(task, 10_000)
+    drains.reportOpenConnections(active, task, 0)
+  }
+  drains.reportOpenConnections(retired, 'a', 1)
+  await assertEnded()
+  drains.reportOpenConnections(retired, 'a', 0)
+  await assertEnded('a')
+  drains.removeSource(retired)
+  await assertEnded('a', 'b')
 })

@@ -26,10 +26,11 @@ export interface OpenLoopOptions {
   readonly periodMs: number
   /** The number of clients that each keep one connection and send a request on it every 100 ms. */
   readonly keepAliveClients: number
+  /** A request fails after this time without a response. Default: 5000. */
+  readonly timeoutMs?: number
 }
 
 const keepAlivePeriodMs = 100
-const responseTimeoutMs = 5000
 
 /**
  * Open-loop load: requests are sent on schedule whether or not earlier ones have completed, and are
@@ -48,11 +49,13 @@ export class OpenLoopLoad {
   readonly #lastRequestAtMs = new WeakMap<Socket, number>()
   readonly #closeAnnounced = new WeakSet<Socket>()
   readonly #urls: readonly string[]
+  readonly #timeoutMs: number
   #count = 0
   #sent = 0
   #isStopped = false
 
-  constructor({ urls, periodMs, keepAliveClients }: OpenLoopOptions) {
+  constructor({ urls, periodMs, keepAliveClients, timeoutMs = 5000 }: OpenLoopOptions) {
+    this.#timeoutMs = timeoutMs
     this.#urls = urls
     this.#agents = Array.from(
       { length: keepAliveClients },
@@ -92,7 +95,7 @@ export class OpenLoopLoad {
 
   #sendOnNewConnection(): void {
     const to = this.#urlOf(this.#count++)
-    this.#track('new', to, get(to, responseTimeoutMs))
+    this.#track('new', to, get(to, this.#timeoutMs))
   }
 
   #sendOnKeptConnection(to: string, agent: Agent): void {
@@ -123,7 +126,7 @@ export class OpenLoopLoad {
 
   #request(url: string, agent: Agent): Promise<{ readonly status: number }> {
     return new Promise((resolve, reject) => {
-      const outgoing = request(url, { agent, timeout: responseTimeoutMs })
+      const outgoing = request(url, { agent, timeout: this.#timeoutMs })
       outgoing.once('socket', (socket) => this.#watchSocket(socket, url))
       outgoing.once('response', (response) => {
         const { socket, headers, statusCode = 0 } = response
@@ -136,7 +139,7 @@ export class OpenLoopLoad {
         })
       })
       outgoing.once('timeout', () =>
-        outgoing.destroy(new Error(`no response in ${responseTimeoutMs} ms`)),
+        outgoing.destroy(new Error(`no response in ${this.#timeoutMs} ms`)),
       )
       outgoing.once('error', reject)
       outgoing.end()

@@ -274,7 +274,7 @@ export class DownstreamConnection implements DownstreamStream, StreamHandler, In
   }
 
   get #idleTimeoutMs(): number {
-    if (this.#context.isDraining) return drainIdleMs
+    if (this.#context.isDraining && !this.#context.keepsIdle) return drainIdleMs
     const { keepAliveTimeoutMs, headTimeoutMs } = this.#listener.options
     return this.#hasHadRequest ? keepAliveTimeoutMs + keepAliveGraceMs : headTimeoutMs
   }

@@ -183,7 +183,7 @@ class UpstreamConnection implements UpstreamStream, StreamHandler {
   }
 
   #beginBody(head: ResponseParser): void {
-    this.isReusable = head.isKeepAlive
+    this.isReusable = head.isKeepAlive && this.#connection.isRetiring !== true
     this.keepAliveSeconds = head.keepAliveSeconds ?? this.keepAliveSeconds
     this.#isInBody = true
     const format = this.#handler?.onResponseHead(head)

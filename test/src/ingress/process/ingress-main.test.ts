@@ -6,6 +6,7 @@ import type { BindAddress } from '../../../../src/ingress/listener/bind-address.
 import type { BindProbe } from '../../../../src/ingress/listener/bind-manager.ts'
 import type { ControlServer } from '../../../../src/ingress/process/control-server.ts'
 import { IngressMain, orphanTimeoutMs } from '../../../../src/ingress/process/ingress-main.ts'
+import { InheritedSockets } from '../../../../src/ingress/process/inherited-sockets.ts'
 import type { ToWorker } from '../../../../src/ingress/process/worker-message.ts'
 import type { WorkerEvents } from '../../../../src/ingress/process/worker-pool.ts'
 import { defaultIngressOptions } from '../../../../src/model/labels/ingress-options.ts'
@@ -90,7 +91,9 @@ function create(publishAddr: string): void {
     },
     {
       probeBind,
-      dns: { setNetworks: () => {}, counts: {} },
+      dns: { setNetworks: () => {}, counts: {}, retire: async () => {} },
+      inherited: new InheritedSockets(),
+      sockets: () => [],
       localAddresses: () => local,
       clock,
       log: {

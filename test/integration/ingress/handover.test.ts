@@ -1,0 +1,230 @@
+// Replaces real ingress processes under load. An ingress always has this build's version, so an
+// upgrade is a daemon that claims another one.
+
+import assert from 'node:assert/strict'
+import { once } from 'node:events'
+import { existsSync, mkdtempSync, readdirSync, rmSync } from 'node:fs'
+import { createServer } from 'node:http'
+import type { AddressInfo, Socket } from 'node:net'
+import { tmpdir } from 'node:os'
+import { join } from 'node:path'
+import { after, before, test } from 'node:test'
+import {
+  IngressSupervisor,
+  type IngressSupervisorOptions,
+} from '../../../src/ingress-control/ingress-supervisor.ts'
+import { stopIngresses } from '../../../src/ingress-control/predecessors.ts'
+import type { RouteTable } from '../../../src/routing/route-table.ts'
+import { TestCluster } from '../../mesh/identity/test-cluster.ts'
+import { buildTable, endpointOf, taskAt } from '../../src/ingress/test-routes.ts'
+import {
+  closeReason,
+  connectResult,
+  freePort,
+  readAll,
+  roundTrip,
+  TestTasks,
+  UdpClient,
+} from '../../src/ingress/test-tasks.ts'
+import { eventually, waitFor } from '../../support/eventually.ts'
+import { get } from '../../support/http.ts'
+import { testEngine } from '../../support/io/test-loop.ts'
+import { OpenLoopLoad } from '../../support/load/open-loop.ts'
+import { supervisorOptions } from './supervisor-options.ts'
+
+const cluster = new TestCluster()
+const tasks = new TestTasks()
+const root = mkdtempSync(join(tmpdir(), 'handover-'))
+// All processes share one cache of compiled code, which halves the time of a start.
+process.env['NODE_COMPILE_CACHE'] ??= join(root, 'compiled')
+const nodeAt = async (host: string) => ({
+  host,
+  identity: await cluster.member(),
+  dataDir: mkdtempSync(join(root, 'node-')),
+})
+const [local, peer] = [await nodeAt('127.0.0.1'), await nodeAt('127.0.0.2')]
+type TestNode = typeof local
+const dataPathPort = await freePort()
+const web = createServer((_, response) => response.end('ok')).listen(0, '127.0.0.1')
+await once(web, 'listening')
+
+const service = async (task: string, node: TestNode, address: string) => ({
+  task,
+  node,
+  address,
+  port: await freePort(),
+})
+const services = {
+  web: await service('web', local, `127.0.0.1:${(web.address() as AddressInfo).port}`),
+  near: await service('near', local, await tasks.echo()),
+  far: await service('far', peer, await tasks.echo()),
+  udp: await service('udp', local, (await tasks.datagramEcho('udp')).address),
+}
+
+function tableOf(self: TestNode): RouteTable {
+  const other = self === local ? peer : local
+  const all = Object.values(services)
+  const tables = all.map(({ task, node, port }) =>
+    buildTable(self.identity.nodeId, {
+      port,
+      serviceId: task,
+      protocol: task === 'udp' ? 'udp' : 'tcp',
+      endpoints: [endpointOf(task, node.identity.nodeId)],
+      options: { protocol: task === 'web' ? 'http' : 'tcp' },
+    }),
+  )
+  return {
+    ...buildTable(self.identity.nodeId, {
+      port: 1,
+      peers: [{ node: other.identity.nodeId, address: `${other.host}:${dataPathPort}` }],
+      localTasks: all.filter(({ node }) => node === self).map((it) => taskAt(it.task, it.address)),
+    }),
+    listeners: tables.flatMap(({ listeners }) => listeners),
+  }
+}
+
+const start = (node: TestNode, overrides: Partial<IngressSupervisorOptions> = {}) =>
+  IngressSupervisor.start({
+    ...supervisorOptions,
+    dataDir: node.dataDir,
+    listenAddr: node.host,
+    publishAddr: node.host,
+    dataPathPort,
+    engine: testEngine,
+    standbyDelayMs: 600_000,
+    hangTimeoutMs: 600_000,
+    ...overrides,
+  })
+
+function configure(supervisor: IngressSupervisor, node: TestNode): void {
+  supervisor.setIdentity(node.identity)
+  supervisor.setRoutes(tableOf(node))
+}
+
+let supervisor: IngressSupervisor
+let peerSupervisor: IngressSupervisor
+
+/** Replaces the local daemon. Returns the pid of the ingress that was active before. */
+async function restart(overrides: Partial<IngressSupervisorOptions>): Promise<number> {
+  const { pid } = supervisor
+  assert.ok(pid !== null)
+  await supervisor.stop({ leaveRunning: true })
+  supervisor = await start(local, overrides)
+  return pid
+}
+
+async function takeOver(): Promise<void> {
+  configure(supervisor, local)
+  await waitFor('the new ingress has taken over', () => !supervisor.isServing)
+}
+
+async function assertEchoes(socket: Socket): Promise<Socket> {
+  socket.write('ping')
+  const [reply] = await Promise.race([once(socket, 'data'), once(socket, 'end')])
+  assert.equal(String(reply), 'ping')
+  return socket
+}
+
+const openEcho = ({ host }: TestNode, { port }: { port: number }): Promise<Socket> =>
+  eventually(() => assertEchoes(tasks.client(host, port)))
+
+const webUrls = [local, peer].map(({ host }) => `http://${host}:${services.web.port}/`)
+const isRunning = (pid: number): boolean => existsSync(`/proc/${pid}`)
+
+before(async () => {
+  peerSupervisor = await start(peer)
+  supervisor = await start(local)
+  configure(peerSupervisor, peer)
+  configure(supervisor, local)
+  for (const url of webUrls) await eventually(async () => assert.equal((await get(url)).body, 'ok'))
+})
+
+after(async () => {
+  tasks.close()
+  web.closeAllConnections()
+  web.close()
+  await Promise.all([supervisor, peerSupervisor].map((it) => it.stop({ leaveRunning: false })))
+  rmSync(root, { recursive: true, force: true })
+})
+
+test('two upgrades and a restart under load fail no request and keep every connection', async () => {
+  const held = [
+    await openEcho(local, services.near),
+    await openEcho(local, services.far),
+    await openEcho(peer, services.near),
+  ]
+  const request = 'GET / HTTP/1.1\r\nHost: web\r\n\r\n'
+  const idle = tasks.client(local.host, services.web.port)
+  idle.write(request)
+  await once(idle, 'data')
+  const load = new OpenLoopLoad({
+    urls: webUrls,
+    periodMs: 20,
+    keepAliveClients: 4,
+    timeoutMs: 60_000,
+  })
+  try {
+    const first = await restart({ version: 'next', workers: 2 })
+    await takeOver()
+    const second = await restart({ version: 'next', workers: 2 })
+    await takeOver()
+    // The peer and the clients leave the second process, although the load never pauses.
+    await waitFor('the second ingress has exited', () => !isRunning(second))
+    const third = await restart({ workers: 2 })
+    configure(supervisor, local)
+    assert.deepEqual([supervisor.pid, supervisor.predecessorPids], [third, [first]])
+    for (const socket of held) await assertEchoes(socket)
+    const response = readAll(idle)
+    idle.write(request)
+    assert.match(String(await response), /^HTTP\/1.1 200 .*connection: close/is)
+    idle.end()
+    const to = { host: local.host, port: services.udp.port }
+    assert.equal(
+      await new UdpClient(await tasks.datagramSocket(local.host), to).roundTrip('x'),
+      'udp',
+    )
+
+    // A task's drain waits for the connections that the old process holds.
+    let isDrained = false
+    void supervisor
+      .drain({ task: 'near', serviceId: 'near' }, 600_000)
+      .then(() => (isDrained = true))
+    const { sent } = load
+    await waitFor('more requests were sent', () => load.sent > sent + 30)
+    assert.equal(isDrained, false)
+    for (const socket of held) assert.equal(await roundTrip(socket, 'last'), 'last')
+    await waitFor('the task has drained', () => isDrained)
+    await waitFor('the first ingress has exited', () => supervisor.predecessorPids.length === 0)
+  } finally {
+    await load.end()
+  }
+  assert.deepEqual([load.failed, load.closedConnections], [[], []])
+  const sockets = readdirSync(local.dataDir).filter((name) => name.endsWith('.sock'))
+  assert.deepEqual(sockets, ['ingress.sock'])
+})
+
+test('the successor accepts the clients in the queue of the old process', async () => {
+  const old = await restart({ version: 'next', workers: 2 })
+  const held = await openEcho(local, services.far)
+  process.kill(old, 'SIGSTOP')
+  try {
+    const queued = Array.from({ length: 16 }, () => tasks.client(local.host, services.far.port))
+    await Promise.all(queued.map((socket) => once(socket, 'connect')))
+    await takeOver()
+    for (const socket of queued) assert.equal(await roundTrip(socket, 'queued'), 'queued')
+  } finally {
+    process.kill(old, 'SIGCONT')
+  }
+  await assertEchoes(held)
+
+  // A real stop ends both processes.
+  await supervisor.stop({ leaveRunning: true })
+  const stopped = stopIngresses({ ...supervisorOptions, dataDir: local.dataDir })
+  await waitFor('the port is closed', async () => {
+    return (await connectResult(tasks.client(local.host, services.far.port))) === 'ECONNREFUSED'
+  })
+  held.end()
+  await closeReason(held)
+  await stopped
+  await waitFor('the old ingress has exited', () => !isRunning(old))
+})
