@@ -7,7 +7,8 @@ import { parseHostPort, type HostPort } from '../../mesh/base/host-port.ts'
 import { canonicalIp, isBindableIp, isLoopbackIp } from '../../mesh/base/ip-address.ts'
 import { MeshError } from '../../mesh/base/mesh-error.ts'
 import { isWildcard } from '../../mesh/transport/local-address.ts'
-import { parseGoDuration } from '../formats/go-duration.ts'
+import { parseGoDuration } from '../formats/units.ts'
+import { defaultHandoverTimeoutMs } from '../wire/ingress-handover.ts'
 import { currentEngineName } from '../wire/ingress-settings.ts'
 
 type RawSettings = Readonly<Record<string, unknown>>
@@ -114,7 +115,7 @@ const settings = z.strictObject({
   ingressWorkers: integer(1, 256).nullable().default(null),
   ingressEngine: ingressEngine.default('auto'),
   /** How long a replaced ingress keeps its connections, in milliseconds. */
-  ingressHandoverTimeout: duration.default(3_600_000),
+  ingressHandoverTimeout: duration.default(defaultHandoverTimeoutMs),
   availability: z.enum(['active', 'pause', 'drain']).default('active'),
   logFormat: z.enum(['json', 'pretty']).nullable().default(null),
   logLevel: z.enum(['debug', 'info', 'warn', 'error']).default('info'),

@@ -9,6 +9,7 @@ import type { EdgeCredentials } from '../edge/credentials.ts'
 import { countLocalContainers, type NetworkTable } from '../routing/network-table.ts'
 import type { RouteTable } from '../routing/route-table.ts'
 import { productVersion } from '../runtime/paths.ts'
+import { defaultHandoverTimeoutMs } from '../wire/ingress-handover.ts'
 import type { DrainCounts, IngressCounts, FailoverCounts } from '../wire/ingress-counts.ts'
 import {
   controlRevision,
@@ -30,7 +31,7 @@ export interface IngressSupervisorOptions
   /** An ingress of any other version is replaced. Default: this build's version. */
   readonly version?: string
   /** How long a replaced ingress may keep its connections. */
-  readonly handoverTimeoutMs: number
+  readonly handoverTimeoutMs?: number
 }
 
 const startTimeoutMs = 15_000
@@ -389,7 +390,9 @@ export class IngressSupervisor {
         this.#counts = message.counts
         return
       case 'taken-over':
-        return this.#predecessors.retire(this.#options.handoverTimeoutMs)
+        return this.#predecessors.retire(
+          this.#options.handoverTimeoutMs ?? defaultHandoverTimeoutMs,
+        )
       case 'stopping':
         return this.#onStopping()
       case 'warning':

@@ -3,6 +3,9 @@
 
 import * as z from 'zod'
 
+/** How long a replaced ingress may keep its connections. */
+export const defaultHandoverTimeoutMs = 3_600_000
+
 /** Validates a `HeldAddress`. */
 export const heldAddressSchema = z.object({
   protocol: z.enum(['tcp', 'udp']),

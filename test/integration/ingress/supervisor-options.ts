@@ -6,7 +6,6 @@ export const supervisorOptions = {
   listenAddr: '127.0.0.1',
   publishAddr: '127.0.0.1',
   workers: 1,
-  handoverTimeoutMs: 3_600_000,
   engine: 'auto',
   logFormat: 'json',
   logLevel: 'error',

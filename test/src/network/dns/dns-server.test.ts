@@ -1,6 +1,7 @@
 import assert from 'node:assert/strict'
 import { createSocket } from 'node:dgram'
 import { once } from 'node:events'
+import { fstatSync } from 'node:fs'
 import { mkdtempDisposable, rm, writeFile } from 'node:fs/promises'
 import { connect, createServer, type Socket } from 'node:net'
 import { tmpdir } from 'node:os'
@@ -9,6 +10,7 @@ import { afterEach, beforeEach, describe, test } from 'node:test'
 import dnsPacket from 'dns-packet'
 import { silentLog } from '../../../../mesh/base/log.ts'
 import { SeededRandom } from '../../../../mesh/base/random.ts'
+import { InheritedSockets } from '../../../../src/ingress/process/inherited-sockets.ts'
 import { watchNameServers } from '../../../../src/runtime/name-servers.ts'
 import {
   frameMessage,
@@ -27,6 +29,7 @@ import {
   DnsServer,
   maxConnectionsPerClient,
   tcpTimeoutMs,
+  type DnsServerOptions,
 } from '../../../../src/network/dns/dns-server.ts'
 import { waitFor } from '../../../support/eventually.ts'
 import { FakeClock } from '../../../support/fakes/fake-clock.ts'
@@ -49,8 +52,9 @@ async function startServer(): Promise<DnsServer> {
   return started
 }
 
-const createDnsServer = (): DnsServer =>
+const createDnsServer = (overrides: Partial<DnsServerOptions> = {}): DnsServer =>
   new DnsServer({
+    ...overrides,
     port,
     upstreamPort: port,
     hostServers: () => hostServers,
@@ -363,4 +367,24 @@ describe('sockets', () => {
     assert.deepEqual(dataOf(await overUdp(encodeQuery('api'))), ['127.53.0.100'])
     assert.equal((await overTcp([encodeQuery('api')])).length, 1)
   })
+})
+
+test('a successor shares the sockets, and the retired server completes its queries', async () => {
+  const upstream = await bindUdp(upstreams[0], port)
+  const forwarded = overUdp(encodeQuery('example.com'))
+  const [query, from] = await once(upstream, 'message')
+  const inherited = new InheritedSockets()
+  inherited.set(server.sockets.map((it) => ({ ...it, pid: process.pid, fds: [it.boundFd ?? -1] })))
+  const successor = resources.use(createDnsServer({ inherit: (it) => inherited.take(it) }))
+  successor.setNetworks(tableWithTasks(3))
+  await waitFor('the successor listens', () => successor.sockets.length === 2)
+  const inodesOf = ({ sockets }: DnsServer) => sockets.map((it) => fstatSync(it.boundFd ?? -1).ino)
+  assert.deepEqual(inodesOf(successor), inodesOf(server))
+  const retired = server.retire()
+  upstream.send(responseTo(query, ['192.0.2.1']), from.port, from.address)
+  assert.deepEqual(dataOf(await forwarded), ['192.0.2.1'])
+  await retired
+  await waitFor('the old sockets are closed', () => server.sockets.length === 0)
+  assert.equal(dataOf(await overUdp(encodeQuery('tasks.api'))).length, 3)
+  assert.equal(dataOf((await overTcp([encodeQuery('tasks.api')]))[0]).length, 3)
 })
