@@ -15,6 +15,25 @@ export interface ClusterSecrets {
   readonly unlockKey?: string
 }
 
+/** A cfssl server that signs node certificates. */
+export interface CaServer {
+  /** Its `sign` endpoint. */
+  readonly url: string
+  /** cfssl's signing profile and signer label, if the defaults do not apply. */
+  readonly profile?: string | undefined
+  readonly label?: string | undefined
+}
+
+/** The CA that an operator supplies for a new cluster. */
+export interface InitialRoot {
+  readonly rootPem: string
+  /** The root itself, or an intermediate that the root issued. */
+  readonly signerPem: string
+  /** Empty if only the servers have the key. */
+  readonly caKeyPem: string
+  readonly servers: readonly CaServer[]
+}
+
 /** The current state of the cluster's CA, which reflects any root rotation. */
 export interface ClusterCa extends ClusterSecrets {
   /** The certificate that signs node certificates, with `caKeyPem`. It may be an intermediate. */
@@ -23,6 +42,10 @@ export interface ClusterCa extends ClusterSecrets {
   readonly chainPem: readonly string[]
   /** The roots that are currently trusted. */
   readonly trustedPem: readonly string[]
+  /** If there are any, they sign in place of `caKeyPem`, which may then be empty. */
+  readonly servers?: readonly CaServer[]
+  /** The validity period of a certificate that `caKeyPem` signs. */
+  readonly lifetimeMs?: number | undefined
 }
 
 /** The public part of the CA state, which every node needs. */
@@ -93,6 +116,8 @@ export interface MeshPolicy {
   trustBundle(catalog: CatalogReader): TrustBundle | null
   /** Returns the changes for the next step of a root rotation, if due. The leader polls this. */
   nextRotationStep(catalog: CatalogReader, context: RotationContext): readonly Change[]
+  /** Returns the data path port that joining nodes adopt, if the cluster has one. */
+  dataPathPort?(catalog: CatalogReader): number | null
   /** Returns the first transaction of a new cluster. */
   bootstrap(secrets: ClusterSecrets, node: JoiningNode, atMs: number): readonly Change[]
   /** Returns the changes that add a node. */

@@ -23,14 +23,25 @@ const leafDays = 90
 /** `notBefore` is backdated, so that a node with a slow clock accepts a new certificate. */
 const backdatedMs = 3600 * 1000
 
-/** Returns when one of our certificates was issued, by the issuer's wall clock. */
-export const issuedAtMs = (certificate: X509Certificate): number =>
-  certificate.validFromDate.getTime() + backdatedMs
+/**
+ * Returns when one of our certificates was issued, by the issuer's wall clock. An external CA
+ * backdates by a period of its own, so its certificates state the time in a name.
+ */
+export function issuedAtMs(certificate: X509Certificate): number {
+  const stated = /(?:^|, )DNS:(\d{1,12})\.issued\.meshd\.invalid(?:,|$)/.exec(
+    certificate.subjectAltName ?? '',
+  )
+  return stated === null
+    ? certificate.validFromDate.getTime() + backdatedMs
+    : Number(stated[1]) * 1000
+}
 
 /** The certificate and private key that sign leaf certificates: a root or an intermediate CA. */
 export interface SigningCa {
   readonly caCertificatePem: string
   readonly caKeyPem: string
+  /** The validity period of a leaf. The default is 90 days. */
+  readonly lifetimeMs?: number | undefined
 }
 
 /** The node that a leaf certificate names. The caller must have authorised it. */
@@ -91,7 +102,7 @@ export function crossSign(current: SigningCa, nextPem: string, nowMs: number): s
 }
 
 /**
- * Issues a node's leaf certificate as PEM. It is valid for 90 days, or until the CA expires.
+ * Issues a node's leaf certificate as PEM. It expires with the CA at the latest.
  *
  * @param sinceMs - The issue time that the certificate states. Pass an earlier one if the node's
  *   role was last confirmed then, because peers compare it with demotions and removals.
@@ -113,7 +124,7 @@ export function issueCertificate(
     subject: leafName(subject),
     spki: subject.publicKey,
     notBeforeMs: sinceMs - backdatedMs,
-    notAfterMs: Math.min(nowMs + leafDays * dayMs, issuer.validToDate.getTime()),
+    notAfterMs: Math.min(nowMs + (ca.lifetimeMs ?? leafDays * dayMs), issuer.validToDate.getTime()),
     extensions: [
       criticalExtension(der.oids.basicConstraints, der.sequence()),
       criticalExtension(der.oids.keyUsage, der.bits(Uint8Array.of(0b1000_0000), 7)),
@@ -174,7 +185,8 @@ const generalName = (host: string): der.Der =>
     : der.taggedBytes(7, Uint8Array.from(ipaddr.parse(host).toByteArray()))
 
 /** A CA as the catalog stores it. */
-interface IssuingCa {
+export interface IssuingCa {
+  readonly lifetimeMs?: number | undefined
   readonly signerPem: string
   readonly caKeyPem: string
   /** Intermediate and cross certificates that lead from the signer to the trusted roots. */
@@ -183,12 +195,12 @@ interface IssuingCa {
 
 /** Like `issueCertificate`, but appends the CA's chain to the leaf. */
 export function issueChain(
-  { signerPem, caKeyPem, chainPem }: IssuingCa,
+  { signerPem, caKeyPem, chainPem, lifetimeMs }: IssuingCa,
   subject: LeafSubject,
   nowMs: number,
   sinceMs?: number,
 ): string {
-  const signer = { caCertificatePem: signerPem, caKeyPem }
+  const signer = { caCertificatePem: signerPem, caKeyPem, lifetimeMs }
   return [issueCertificate(signer, subject, nowMs, sinceMs), ...chainPem].join('')
 }
 

@@ -1,21 +1,25 @@
 // Certificate signing requests (CSRs). A node has two keys, so this is not PKCS#10: the request
-// carries one signature by each key as proof of possession.
+// carries one signature by each key as proof of possession. A third one lets a manager assemble a
+// PKCS#10 request for an external CA, whose content the node cannot choose.
 import { createPrivateKey, createPublicKey, sign, verify } from 'node:crypto'
 import { privateKeyFromProtobuf } from '@libp2p/crypto/keys'
 import { peerIdFromPrivateKey } from '@libp2p/peer-id'
 import type { CertificateRequest } from '../wire/join-message.ts'
+import * as der from './der.ts'
 import { privatePeerKey, publicPeerKey, type NodeKeys } from './keys.ts'
 
 /** Creates a CSR that is signed with both of the node's keys. */
 export function createCertificateRequest(keys: NodeKeys): CertificateRequest {
   const peerId = peerIdFromPrivateKey(privateKeyFromProtobuf(keys.libp2pPrivateKey)).toString()
   const tlsKey = createPublicKey(keys.tlsKeyPem)
-  const publicKey = base64(tlsKey.export({ type: 'spki', format: 'der' }))
+  const spki = tlsKey.export({ type: 'spki', format: 'der' })
+  const publicKey = base64(spki)
   const signed = signedContent(peerId, publicKey)
   return {
     peerId,
     publicKey,
     tlsProof: base64(sign('sha256', signed, createPrivateKey(keys.tlsKeyPem))),
+    pkcs10Proof: base64(sign('sha256', der.toBytes(requestInfo(spki)), keys.tlsKeyPem)),
     peerProof: base64(sign(null, signed, privatePeerKey(keys.libp2pPrivateKey))),
   }
 }
@@ -25,6 +29,8 @@ export interface VerifiedKeys {
   readonly peerId: string
   /** SubjectPublicKeyInfo of the TLS key, DER. */
   readonly publicKey: Uint8Array
+  /** The signature for `pkcs10Pem`. The external CA verifies it. */
+  readonly pkcs10Proof?: string
 }
 
 /**
@@ -49,10 +55,24 @@ export function verifyCertificateRequest(
       return { refused: 'the request is not signed by the key of its peer id' }
     }
     const spki = tlsKey.export({ type: 'spki', format: 'der' })
-    return { peerId, publicKey: Uint8Array.from(spki) }
+    const { pkcs10Proof } = request
+    return { peerId, publicKey: Uint8Array.from(spki), ...(pkcs10Proof && { pkcs10Proof }) }
   } catch {
     return { refused: 'the request cannot be read' }
   }
+}
+
+/** Assembles a PKCS#10 request (RFC 2986 §4) that holds nothing but a key and a fixed name. */
+export function pkcs10Pem(publicKey: Uint8Array, pkcs10Proof: string): string {
+  const algorithm = der.sequence(der.oid(der.oids.ecdsaWithSha256))
+  const request = der.sequence(requestInfo(publicKey), algorithm, der.bits(bytes(pkcs10Proof)))
+  const lines = base64(der.toBytes(request)).replace(/.{1,64}/g, '$&\n')
+  return `-----BEGIN CERTIFICATE REQUEST-----\n${lines}-----END CERTIFICATE REQUEST-----\n`
+}
+
+function requestInfo(spki: Uint8Array): der.Der {
+  const name = der.sequence(der.set(der.sequence(der.oid(der.oids.commonName), der.utf8('meshd'))))
+  return der.sequence(der.integer(Uint8Array.of(0)), name, der.fromBytes(spki), der.tagged(0))
 }
 
 /** Covers both keys, so that neither signature can be reused with another key. */

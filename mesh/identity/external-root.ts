@@ -36,7 +36,8 @@ const signatureAlgorithms: Readonly<Record<string, string>> = {
  * Parses and validates an external CA. The error text never contains key material.
  *
  * @param input - `certificatesPem` holds the signing certificate, followed by the root if that is
- *   another certificate. `keyPem` is the private key of the first.
+ *   another certificate. `keyPem` is the private key of the first, or empty if only an
+ *   external CA has it.
  */
 export function parseExternalRoot(
   input: { readonly certificatesPem: string; readonly keyPem: string },
@@ -47,19 +48,19 @@ export function parseExternalRoot(
   }
   const chain = readSignerAndRoot(input.certificatesPem)
   if ('refused' in chain) return chain
-  const key = readKey(input.keyPem)
+  const key = input.keyPem === '' ? undefined : readKey(input.keyPem)
   if (key === null) return { refused: 'the key cannot be read; it must be PEM and not encrypted' }
   for (const certificate of chain.certificates) {
     const problem = checkCaCertificate(certificate, nowMs)
     if (problem !== null) return { refused: `${nameOf(certificate)} ${problem}` }
   }
   const { signer, root } = chain
-  if (!signer.checkPrivateKey(key)) {
+  if (key !== undefined && !signer.checkPrivateKey(key)) {
     return { refused: `the key does not match the first certificate, ${nameOf(signer)}` }
   }
   const chainProblem = checkChain(signer, root)
   if (chainProblem !== null) return { refused: chainProblem }
-  const caKeyPem = key.export({ type: 'pkcs8', format: 'pem' })
+  const caKeyPem = key?.export({ type: 'pkcs8', format: 'pem' }) ?? ''
   return { signer: { caCertificatePem: signer.toString(), caKeyPem }, rootPem: root.toString() }
 }
 

@@ -143,7 +143,7 @@ interface AltNames {
 function readNames(subjectAltName: string): AltNames | null {
   // Node quotes a name that contains a separator. None of our names does.
   if (subjectAltName.includes('"')) return null
-  const entries = subjectAltName.split(', ')
+  const entries = subjectAltName.split(', ').map(asUriName)
   const [, cluster, node] = onlyMatch(entries, /^URI:spiffe:\/\/([^/]*)\/node\/([^/]*)$/) ?? []
   const [, peer] = onlyMatch(entries, /^URI:meshd:peer:(.*)$/) ?? []
   const [, role] = onlyMatch(entries, /^URI:meshd:role:(.*)$/) ?? []
@@ -154,6 +154,12 @@ function readNames(subjectAltName: string): AltNames | null {
   if (role !== 'manager' && role !== 'worker') return null
   return { cluster, node, peer, role }
 }
+
+/** Translates a name of `external-ca.ts`: cfssl 1.2 can put only DNS names into a certificate. */
+const asUriName = (entry: string): string =>
+  entry
+    .replace(/^DNS:(\w+)\.(\w+)\.node\.meshd\.invalid$/, 'URI:spiffe://$2/node/$1')
+    .replace(/^DNS:(\w+)\.(peer|role)\.meshd\.invalid$/, 'URI:meshd:$2:$1')
 
 function onlyMatch(entries: readonly string[], pattern: RegExp): RegExpExecArray | null {
   const matches = entries.map((entry) => pattern.exec(entry)).filter((match) => match !== null)

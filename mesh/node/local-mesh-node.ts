@@ -203,6 +203,7 @@ export class LocalMeshNode implements MeshNode {
       catalog: () => this.#source.catalog(),
       barrier: () => this.barrier(),
       propose: (changes) => this.propose(changes),
+      identity: this.identity,
       selfName: () => this.members.find(({ node }) => node === this.self)?.name ?? this.self,
     })
   }
@@ -231,6 +232,7 @@ export class LocalMeshNode implements MeshNode {
     return {
       ...this.#deps,
       self: this.self,
+      identity: this.identity,
       catalog: () => this.#source.catalog(),
       barrier: () => this.barrier(),
       isRaftMember: (node) => this.isRaftMember(node),

@@ -3,7 +3,7 @@ import type { Disk } from '../base/disk.ts'
 import type { JsonObject } from '../base/json.ts'
 import type { Log } from '../base/log.ts'
 import type { Random } from '../base/random.ts'
-import type { MeshPolicy } from '../catalog/policy.ts'
+import type { InitialRoot, MeshPolicy } from '../catalog/policy.ts'
 import type { MemberMeta } from '../membership/types.ts'
 
 /** The configuration of `startMeshNode`. */
@@ -12,6 +12,12 @@ export interface MeshNodeOptions {
   /** The address that all mesh sockets bind to. */
   readonly listenHost: string
   readonly gossipPort: number
+  /** The port that the control listener binds to, if NAT makes it differ from the registered one. */
+  readonly controlPort?: number
+  /** The address that the data path binds to, if it is not `listenHost`. */
+  readonly dataPathHost?: string
+  /** The CA of a new cluster. The default is a generated one. */
+  readonly root?: InitialRoot | undefined
   /**
    * Null bootstraps a new cluster. If the node has saved state, the token must only name the same
    * cluster.
@@ -36,6 +42,8 @@ export interface JoinParams {
   readonly host: string
   readonly port: number
   readonly timeoutMs: number
+  /** The node has no data path port of its own choice, and takes that of the cluster. */
+  readonly adoptsDataPathPort?: boolean
 }
 
 /** The injected dependencies of a mesh node. */

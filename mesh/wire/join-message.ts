@@ -23,6 +23,8 @@ export interface CertificateRequest {
   readonly publicKey: string
   readonly tlsProof: string
   readonly peerProof: string
+  /** The TLS key's signature of a PKCS#10 request, for an external CA. Absent before 0.4. */
+  readonly pkcs10Proof?: string
 }
 
 /**
@@ -44,6 +46,8 @@ export interface JoinRequest {
   readonly description: JsonObject
   /** The node's wall-clock time, for detecting clock skew. */
   readonly nowMs?: number
+  /** Asks to be refused with `dataPathPort` if the cluster uses another port. */
+  readonly adoptsDataPathPort?: boolean
 }
 
 /** The identity, credentials and member list for a node that was admitted. */
@@ -73,6 +77,8 @@ export interface JoinRefused {
   readonly isForClock?: boolean
   /** The failure is temporary, so the same request may be retried. */
   readonly isForNow?: boolean
+  /** The cluster's data path port, with which the node should ask again. */
+  readonly dataPathPort?: number
 }
 
 /** A manager's reply to a `JoinRequest`. */
@@ -100,6 +106,7 @@ export const certificateRequest: z.ZodType<CertificateRequest> = z.object({
   publicKey: base64(400),
   tlsProof: base64(200),
   peerProof: base64(200),
+  pkcs10Proof: base64(200).exactOptional(),
 })
 
 /** The schema of `JoinRequest`. */
@@ -118,6 +125,7 @@ export const joinRequest: z.ZodType<JoinRequest> = z.object({
   word: z.string().regex(/^[0-9a-f]{32}$/),
   description: jsonObject,
   nowMs: z.number().exactOptional(),
+  adoptsDataPathPort: z.boolean().exactOptional(),
 })
 
 /** One certificate in PEM. */
@@ -144,6 +152,7 @@ export const joinReply: z.ZodType<JoinReply> = z.discriminatedUnion('kind', [
     reason: z.string().max(1000),
     isForClock: z.boolean().exactOptional(),
     isForNow: z.boolean().exactOptional(),
+    dataPathPort: z.int().min(1).max(65_535).exactOptional(),
   }),
 ])
 

@@ -7,16 +7,24 @@ import {
   type Ipv4Block,
 } from '../../mesh/base/ipv4.ts'
 import { memoize } from '../model/catalog-object.ts'
+import { clusterOf } from '../model/cluster/cluster.ts'
+import type { Cluster } from '../model/docker.ts'
 import { networksOf } from '../model/network.ts'
 import { nodesOf } from '../model/node.ts'
 import type { ClusterView, NodeRecord } from '../model/observed.ts'
 import { tasksOf } from '../model/task.ts'
 
 /** Swarm's default pool. The second one (RFC 6598) serves sites that route all of 10.0.0.0/8. */
-export const defaultAddressPools: readonly string[] = ['10.0.0.0/8', '100.64.0.0/10']
+const defaultAddressPools: readonly string[] = ['10.0.0.0/8', '100.64.0.0/10']
 
 /** Swarm's default is 24, which a few hundred tasks exhaust. */
-export const defaultPrefixLength = 20
+const defaultPrefixLength = 20
+
+/** Returns the pools and the prefix length that the cluster was created with, or the defaults. */
+export const addressPoolsOf = (
+  cluster: Cluster | undefined,
+): NonNullable<Cluster['AddressPools']> =>
+  cluster?.AddressPools ?? { Pools: defaultAddressPools, SubnetSize: defaultPrefixLength }
 
 /** The subnet of the built-in `ingress` network. No node has an interface in it. */
 export const ingressSubnet = '10.255.0.0/16'
@@ -34,7 +42,7 @@ export const findOverlap = (view: ClusterView, subnet: Ipv4Block): UsedSubnet | 
   usedSubnets(view).find(({ block }) => blocksOverlap(block, subnet))
 
 /**
- * Chooses the lowest free subnet of the default pools. If possible, it avoids the whole /16 around
+ * Chooses the lowest free subnet of the cluster's pools. If possible, it avoids the whole /16 around
  * a node's networks, where the site usually has more hosts behind the default route. It also avoids
  * a removed network whose tasks are still stopping.
  *
@@ -50,8 +58,10 @@ export function chooseOverlaySubnet(view: ClusterView): Ipv4Block | null {
     ...parseIpv4Blocks([ingressSubnet, ...orphaned.map(({ Addr }) => Addr)]),
   ]
   const sites = used.filter(({ kind }) => kind === 'node').map(({ block }) => siteOf(block))
-  for (const pool of parseIpv4Blocks(defaultAddressPools)) {
-    const subnet = lowestFree(pool, [...taken, ...sites]) ?? lowestFree(pool, taken)
+  const { Pools, SubnetSize } = addressPoolsOf(clusterOf(view.catalog)?.body)
+  const size = 2 ** (32 - SubnetSize)
+  for (const pool of parseIpv4Blocks(Pools)) {
+    const subnet = lowestFree(pool, size, [...taken, ...sites]) ?? lowestFree(pool, size, taken)
     if (subnet !== null) return subnet
   }
   return null
@@ -62,8 +72,7 @@ function siteOf(block: Ipv4Block): Ipv4Block {
   return { first: block.first - (block.first % size), size }
 }
 
-function lowestFree(pool: Ipv4Block, taken: readonly Ipv4Block[]): Ipv4Block | null {
-  const size = 2 ** (32 - defaultPrefixLength)
+function lowestFree(pool: Ipv4Block, size: number, taken: readonly Ipv4Block[]): Ipv4Block | null {
   let { first } = pool
   for (const block of taken.toSorted((left, right) => left.first - right.first)) {
     if (!blocksOverlap(block, { first, size })) continue

@@ -1,6 +1,7 @@
 import { dataKinds, type DataKind } from '../model/secrets/data-object.ts'
 import { listAudit, reportAudit } from './access/audit.ts'
 import { createUser, listUsers, removeUser } from './access/users.ts'
+import { reinitSwarm, rejectJoin } from './cluster/entry-request.ts'
 import { leaveSwarm } from './cluster/leave.ts'
 import { inspectNode, listNodes, removeNode, updateNode } from './cluster/nodes.ts'
 import { restoreSnapshot, saveSnapshot } from './cluster/snapshot.ts'
@@ -30,7 +31,6 @@ import {
 } from './secrets/data-objects.ts'
 import { putData } from './secrets/rotate.ts'
 import type { ApiContext } from './server/api-context.ts'
-import { notImplemented } from './server/api-error.ts'
 import type { RequestContext } from './server/request-context.ts'
 import { runJob } from './services/jobs.ts'
 import {
@@ -97,16 +97,8 @@ export const routes: readonly ApiRoute[] = [
   { method: 'POST', path: '/mesh/snapshot', handle: restoreSnapshot },
   { method: 'GET', path: '/swarm', handle: inspectSwarm },
   { method: 'POST', path: '/swarm/update', handle: updateSwarm },
-  {
-    method: 'POST',
-    path: '/swarm/init',
-    handle: rejectUnimplemented('swarm init', 'start a cluster with `meshd up`'),
-  },
-  {
-    method: 'POST',
-    path: '/swarm/join',
-    handle: rejectUnimplemented('swarm join', 'join a cluster with `meshd up --join`'),
-  },
+  { method: 'POST', path: '/swarm/init', handle: reinitSwarm },
+  { method: 'POST', path: '/swarm/join', handle: rejectJoin },
   { method: 'POST', path: '/swarm/leave', handle: leaveSwarm },
   { method: 'GET', path: '/swarm/unlockkey', handle: getUnlockKey },
   { method: 'POST', path: '/swarm/unlock', handle: rejectUnlock },
@@ -128,13 +120,6 @@ function dataRoutes(kind: DataKind): ApiRoute[] {
     { method: 'POST', path: `/${kind}s/{}/update`, handle: updateData.bind(null, kind) },
     { method: 'POST', path: `/mesh/${kind}s/put`, handle: putData.bind(null, kind) },
   ]
-}
-
-function rejectUnimplemented(operation: string, hint?: string): Handler {
-  return (context) => {
-    context.requireManager()
-    throw notImplemented(`${operation} is not implemented yet`, hint)
-  }
 }
 
 /** The result of looking up a request in the routing table. */

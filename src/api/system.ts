@@ -2,6 +2,7 @@
 import { formatRfc3339 } from '../formats/rfc3339.ts'
 import type { Node, NodeDescription, Task } from '../model/docker.ts'
 import type { ClusterView } from '../model/observed.ts'
+import { specWarnings } from './cluster/swarm-spec.ts'
 import { findCluster, renderCluster } from './cluster/swarm.ts'
 import { mergedInfo, mergedVersion, sendPing } from './engine/system-info.ts'
 import type { ApiContext } from './server/api-context.ts'
@@ -92,9 +93,12 @@ export async function getInfo(context: ApiContext, request: RequestContext): Pro
   sendJson(request, 200, await mergedInfo(context.engine, request.req.url ?? '/info', meshdFields))
 }
 
-/** Warnings about blocked UDP and clock skew. Null if there are none, as in Docker. */
-function clusterWarnings({ observed }: ClusterView): readonly string[] | null {
-  const warnings: string[] = []
+/** Warnings about settings, blocked UDP and clock skew. Null if there are none, as in Docker. */
+function clusterWarnings(view: ClusterView): readonly string[] | null {
+  const { observed } = view
+  const warnings = specWarnings(findCluster(view)?.body.Spec ?? {}).map(
+    (text) => `WARNING: ${text}`,
+  )
   for (const { id, meta, isUdpBlocked } of observed.members.values()) {
     const aheadMs = observed.contacts.get(id)?.clockAheadMs ?? 0
     if (isUdpBlocked === true) warnings.push(udpWarning(meta.name, meta.gossipAddress))

@@ -26,13 +26,17 @@ export interface HostNetwork {
 export const hostNetwork: HostNetwork = {
   has: isLocalAddress,
   sourceFor: sourceAddressFor,
-  addresses: () =>
-    Object.entries(networkInterfaces())
-      .filter(([name]) => !/^(?:docker|br-|veth|virbr|cni|podman|mesh)/.test(name))
-      .flatMap(([, addresses = []]) => addresses)
-      .filter(({ family, internal }) => family === 'IPv4' && !internal)
-      .map(({ address }) => address),
+  addresses: () => hostAddressesOf(networkInterfaces()).map(({ address }) => address),
 }
+
+/** Lists the IPv4 addresses of the interfaces, without loopback and the bridges of containers. */
+export const hostAddressesOf = (
+  interfaces: NodeJS.Dict<readonly { address: string; family: string; internal: boolean }[]>,
+): { readonly name: string; readonly address: string }[] =>
+  Object.entries(interfaces)
+    .filter(([name]) => !/^(?:docker|br-|veth|virbr|cni|podman|mesh|m[bt]-)/.test(name))
+    .flatMap(([name, addresses = []]) => addresses.map((each) => ({ ...each, name })))
+    .filter(({ family, internal }) => family === 'IPv4' && !internal)
 
 /** The inputs of `chooseAdvertiseAddress`. All addresses are IP addresses without a port. */
 export interface AddressInputs {

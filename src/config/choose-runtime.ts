@@ -18,15 +18,40 @@ const swarmInfo = z.object({
 /**
  * Returns the task runtime of this start: the one given with `--runtime`, else `docker` if the
  * engine responds. An explicit or saved `docker` is not checked, because the engine may come back
- * later.
+ * later. A daemon in standby leaves the check to `swarm init` and `swarm join`.
  *
  * @throws MeshError `daemon/engine-missing` if no runtime is set and the engine does not respond.
  */
 export async function chooseRuntime(config: Config): Promise<'docker' | 'process'> {
   if (config.runtime !== null) return config.runtime
-  const reason = await pingEngine(config.dockerSocket)
-  if (reason === null) return 'docker'
-  throw new MeshError({ code: 'daemon/engine-missing', socket: config.dockerSocket, reason })
+  if (!config.standby) await requireEngine(config.dockerSocket)
+  return 'docker'
+}
+
+async function requireEngine(socket: string): Promise<void> {
+  const reason = await pingEngine(socket)
+  if (reason !== null) throw new MeshError({ code: 'daemon/engine-missing', socket, reason })
+}
+
+/**
+ * Checks the engine before `swarm init` and `swarm join`.
+ *
+ * @throws MeshError `daemon/engine-missing`, or `daemon/engine-in-swarm` if the engine is in a
+ *   Swarm and meshd would use one of Swarm's ports.
+ */
+export async function checkEngine(config: Config): Promise<void> {
+  const { dockerSocket: socket, controlPort, gossipPort } = config
+  await requireEngine(socket)
+  const port = [controlPort, gossipPort].find((each) => swarmPorts.includes(each))
+  if (port === undefined || !(await isInSwarm(socket))) return
+  throw new MeshError({ code: 'daemon/engine-in-swarm', port, socket })
+}
+
+async function isInSwarm(socketPath: string): Promise<boolean> {
+  const info = await callEngine(socketPath, '/info')
+    .then(json)
+    .catch(() => null)
+  return swarmInfo.safeParse(info).success
 }
 
 /**
@@ -38,11 +63,11 @@ export async function diagnoseSwarmConflict(error: unknown, socketPath: string):
   if (!isFault(error, 'transport/cannot-listen')) return error
   const { port, reason } = error.fault
   if (!swarmPorts.includes(port) || !String(reason).includes('EADDRINUSE')) return error
-  const info = await callEngine(socketPath, '/info')
-    .then(json)
-    .catch(() => null)
-  if (!swarmInfo.safeParse(info).success) return error
-  return new MeshError({ code: 'daemon/engine-in-swarm', port: Number(port) }, { cause: error })
+  if (!(await isInSwarm(socketPath))) return error
+  return new MeshError(
+    { code: 'daemon/engine-in-swarm', port: Number(port), socket: socketPath },
+    { cause: error },
+  )
 }
 
 /** Returns null if the engine responds to `GET /_ping`, else the reason why it does not. */

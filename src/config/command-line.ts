@@ -47,6 +47,10 @@ flags of a node. Use meshctl, or docker -H, to manage a running cluster.`,
     )
     .optionsGroup('Cluster:')
     .option(
+      '--standby',
+      'Without a cluster, wait for "swarm init" or "swarm join" instead of creating one',
+    )
+    .option(
       '--join <token@host:port>',
       'Join an existing cluster; "meshctl swarm join-token" on a manager prints the value',
       once,
@@ -83,6 +87,7 @@ flags of a node. Use meshctl, or docker -H, to manage a running cluster.`,
     .option('--reset-settings', 'Discard the saved settings and use defaults for absent flags')
     .optionsGroup('Network:')
     .option('--socket <path>', 'Unix socket of the API (default: /run/meshd.sock)', once)
+    .option('--socket-group <group>', "Group that may use the socket (default: the daemon's)", once)
     .option(
       '--listen-addr <ip>',
       'Address to listen on for traffic from other nodes (default: 0.0.0.0)',
@@ -92,6 +97,12 @@ flags of a node. Use meshctl, or docker -H, to manage a running cluster.`,
       '--advertise-addr <ip>',
       'Address that other nodes use to reach this one (default: --listen-addr if it is a single ' +
         "address, otherwise chosen from the machine's routes)",
+      once,
+    )
+    .option('--advertise-port <port>', 'Port at which other nodes reach --port, behind NAT', once)
+    .option(
+      '--data-path-addr <ip>',
+      'Address that other nodes use for service traffic (default: the advertise address)',
       once,
     )
     .option(

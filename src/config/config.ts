@@ -79,10 +79,13 @@ const settings = z.strictObject({
   config: z.string().min(1).nullable().default(null),
   dataDir: z.string().min(1).default('/var/lib/meshd'),
   socket: z.string().min(1).max(100).default('/run/meshd.sock'),
+  socketGroup: z.string().min(1).nullable().default(null),
   join: z.string().nullable().default(null),
   /** Recover from the permanent loss of a quorum by continuing as the only manager. */
   forceNewCluster: toggle,
   resetSettings: toggle,
+  /** Without a cluster, wait for `swarm init` or `swarm join` instead of creating one. */
+  standby: toggle,
   /** Enable autolock. It applies only when this start creates a cluster. */
   autolock: toggle,
   /** Disk quota of a manager's Raft log, not counting its two snapshots. */
@@ -95,6 +98,13 @@ const settings = z.strictObject({
     .default(null),
   /** Null: chosen from the machine's routes; see `chooseAdvertiseAddress`. */
   advertiseAddr: ip
+    .refine((address) => !isWildcard(address), 'must be an address of this machine')
+    .nullable()
+    .default(null),
+  /** Null: `port`. */
+  advertisePort: port.nullable().default(null),
+  /** The address that other nodes use for the data path. Null: the advertise address. */
+  dataPathAddr: ip
     .refine((address) => !isWildcard(address), 'must be an address of this machine')
     .nullable()
     .default(null),
@@ -207,6 +217,14 @@ export function parseConfig(sources: ConfigSources): Config {
     logFormat: values.logFormat ?? (sources.isTerminal ? 'pretty' : 'json'),
   }
 }
+
+/** Returns the address that the data path binds to. */
+export const dataPathHostOf = ({ listenAddr, dataPathAddr }: Config): string =>
+  isWildcard(listenAddr) ? listenAddr : (dataPathAddr ?? listenAddr)
+
+/** Returns whether a setting has a value from any source other than its default. */
+export const isSettingGiven = ({ explicit, file, inherited }: Config, name: string): boolean =>
+  name in explicit || name in file || name in inherited
 
 /** A node on loopback is for local use and may share its machine, so its ports stay on that address. */
 function publishAddrOf({ publishAddr, listenAddr }: Settings): string {

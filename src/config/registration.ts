@@ -25,8 +25,11 @@ export function buildRegistration(inputs: RegistrationInputs): NodeRegistration 
   return {
     name,
     gossipAddress: addressOf(config.gossipPort),
-    controlAddress: addressOf(config.controlPort),
-    dataPathAddress: addressOf(config.dataPathPort),
+    controlAddress: addressOf(config.advertisePort ?? config.controlPort),
+    dataPathAddress: formatHostPort({
+      host: config.dataPathAddr ?? advertiseAddr,
+      port: config.dataPathPort,
+    }),
     availability: config.availability,
     description: {
       Hostname: name,

@@ -78,8 +78,19 @@ export async function saveSettings(disk: Disk, startup: Startup, log: Log): Prom
     .catch((error: unknown) => log.warn({ err: error }, 'cannot save the settings'))
 }
 
-/** Deletes the saved settings, after the node has left its cluster. */
-export const removeSettings = (disk: Disk): Promise<void> => disk.remove(path)
+/** The settings that `swarm init` and `swarm join` choose anew. */
+const addressNames = new Set(
+  'listenAddr port advertiseAddr advertisePort dataPathAddr dataPathPort'.split(' '),
+)
+
+/** Forgets the addresses of a node that leaves its cluster, and makes later starts wait for one. */
+export async function saveStandbySettings(disk: Disk): Promise<void> {
+  const saved = await loadSettings(disk)
+  const kept = Object.entries(saved?.flags ?? {}).filter(([name]) => !addressNames.has(name))
+  const flags = { ...Object.fromEntries(kept), standby: true }
+  const last = saved?.last ?? { name: '', logFormat: '', logLevel: '' }
+  await disk.replace(path, encodeJson({ flags, preferredAddress: null, last }))
+}
 
 /** Translates values that an earlier version saved under another name. */
 const migrate = (flags: SavedSettings['flags']): SavedSettings['flags'] =>

@@ -9,7 +9,7 @@ import { readConfigFile } from '../config/config-file.ts'
 import { parseConfig, parseDataDir } from '../config/config.ts'
 import { loadSettings } from '../config/saved-settings.ts'
 import { runDev } from '../dev/run-dev.ts'
-import { explainFault } from './explain-fault.ts'
+import { explainFault } from '../lifecycle/explain-fault.ts'
 import { runDaemon } from './run-daemon.ts'
 
 /** After the daemon has stopped, pending output gets this long before the process is ended. */
@@ -32,7 +32,7 @@ async function runUp(flags: Record<string, unknown>): Promise<void> {
   const saved = await loadSettings(new FsDisk(parseDataDir(sources)))
   const config = parseConfig({ ...sources, saved: saved?.flags ?? {} })
   try {
-    await runDaemon(config, saved)
+    await runDaemon(config, sources)
   } catch (error) {
     throw await diagnoseSwarmConflict(error, config.dockerSocket)
   } finally {

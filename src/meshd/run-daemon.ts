@@ -1,30 +1,30 @@
 import { hostname } from 'node:os'
 import { join } from 'node:path'
-import { formatHostPort } from '../../mesh/base/host-port.ts'
 import type { Log } from '../../mesh/base/log.ts'
 import type { MeshNode } from '../../mesh/node/mesh-node.ts'
 import { productVersion } from '../runtime/paths.ts'
-import { MeshError } from '../../mesh/base/mesh-error.ts'
-import { clearNodeState, protectedFiles, loadNodeState } from '../../mesh/node/node-state.ts'
+import { protectedFiles, loadNodeState } from '../../mesh/node/node-state.ts'
 import { startMeshNode } from '../../mesh/node/start-mesh-node.ts'
 import { AutolockDisk } from '../../mesh/storage/autolock-disk.ts'
 import { FsDisk } from '../../mesh/storage/fs-disk.ts'
 import { AdvertiseAddress, hostNetwork } from '../config/advertise-address.ts'
 import { chooseRuntime } from '../config/choose-runtime.ts'
-import type { Config } from '../config/config.ts'
-import { buildRegistration } from '../config/registration.ts'
 import {
-  inheritedFlags,
-  removeSettings,
-  saveSettings,
-  settingWarnings,
-  type SavedSettings,
-} from '../config/saved-settings.ts'
+  dataPathHostOf,
+  isSettingGiven,
+  type Config,
+  type ConfigSources,
+} from '../config/config.ts'
+import { buildRegistration } from '../config/registration.ts'
+import { inheritedFlags, saveSettings, settingWarnings } from '../config/saved-settings.ts'
 import { StandaloneContainers } from '../containers/standalone/standalone-containers.ts'
 import { IngressSupervisor } from '../ingress-control/ingress-supervisor.ts'
 import { Leader } from '../leader/leader.ts'
-import { meshPolicy } from '../model/cluster/mesh-policy.ts'
+import { explainFault } from '../lifecycle/explain-fault.ts'
+import { Lifecycle, type NodeRun } from '../lifecycle/lifecycle.ts'
+import { meshPolicyFor } from '../model/cluster/mesh-policy.ts'
 import { LogNames } from '../model/log-names.ts'
+import { nodeById } from '../model/node.ts'
 import { lockDataDir, writePidFile } from '../runtime/data-dir.ts'
 import { watchEventLoopDelay } from '../runtime/event-loop-delay.ts'
 import { createLog } from '../runtime/logger.ts'
@@ -34,11 +34,9 @@ import { systemRandom as random } from '../runtime/system-random.ts'
 import { feedAutolock } from '../state/autolock-feed.ts'
 import { ClusterStore } from '../state/cluster-store.ts'
 import { TableFeed } from '../state/table-feed.ts'
-import { explainFault } from './explain-fault.ts'
 import { printBanner } from './banner.ts'
 import { startAgent } from './start-agent.ts'
 import { startApi } from './start-api.ts'
-import { waitForUnlock } from './wait-for-unlock.ts'
 
 /** How the daemon is to stop. */
 interface StopRequest {
@@ -50,6 +48,11 @@ interface StopRequest {
 
 const normalStop: StopRequest = { leaveRunning: false, membership: 'kept' }
 
+const commandStops = {
+  leave: { ...normalStop, leaveRunning: false, membership: 'left' },
+  restart: { ...normalStop, leaveRunning: true },
+} as const
+
 /** Time for the tasks of a node that leaves its cluster to drain and stop. */
 const retireTimeoutMs = 60_000
 
@@ -58,13 +61,12 @@ const overlayStopWarning =
   'to other nodes. To restart without interruption, send SIGUSR2 and start meshd within ten minutes'
 
 /**
- * Runs one node until it is asked to stop. This is the composition root: the parts start in the
- * order in which they appear here, and `scope` stops them in reverse order.
+ * Runs the daemon until it is asked to stop.
  *
- * @param saved - The settings of the previous start, or null on the first one.
+ * @param sources - Where `config` came from. `swarm init` and `swarm join` add flags to them.
  * @throws MeshError if the node cannot start, or `daemon/removed` if its cluster removes it.
  */
-export async function runDaemon(config: Config, saved: SavedSettings | null): Promise<void> {
+export async function runDaemon(config: Config, sources: ConfigSources): Promise<void> {
   const stopped = Promise.withResolvers<StopRequest>()
   void waitForSignal(['SIGINT', 'SIGTERM', 'SIGUSR2']).then((signal) => {
     stopped.resolve({ leaveRunning: signal === 'SIGUSR2', membership: 'kept' })
@@ -78,25 +80,44 @@ export async function runDaemon(config: Config, saved: SavedSettings | null): Pr
   const names = new LogNames()
   const nameOf = (id: string): string | undefined => names.nameOf(id)
   const log = createLog({ format: config.logFormat, level: config.logLevel, name, nameOf })
-  const shutdown = new ShutdownSteps(clock, log)
-  if (saved !== null) log.info({ flags: inheritedFlags(config) }, 'using saved settings')
+  const flags = inheritedFlags(config)
+  if (flags.length > 0) log.info({ flags }, 'using saved settings')
   await using scope = new AsyncDisposableStack()
   scope.use(await lockDataDir(config.dataDir))
   scope.use(await writePidFile(join(config.dataDir, 'meshd.pid')))
   const runtime = await chooseRuntime(config)
-  const loopDelay = scope.use(watchEventLoopDelay(clock))
-
   const disk = await AutolockDisk.open(new FsDisk(config.dataDir), protectedFiles)
-  const lockedOptions = { config, name, runtime, disk, log, stopped: stopped.promise }
-  const wasLocked = disk.isLocked
-  if (wasLocked && !(await waitForUnlock(lockedOptions))) return
+  const daemon = { name, names, runtime, disk, log, stopped: stopped.promise }
+  const lifecycle = scope.use(
+    new Lifecycle({ ...daemon, config, sources, runNode: (run) => runNode(run, daemon) }),
+  )
+  await lifecycle.run()
+}
+
+/** The parts of the daemon that outlive a membership. */
+interface DaemonParts {
+  readonly name: string
+  readonly names: LogNames
+  readonly runtime: 'docker' | 'process'
+  readonly disk: AutolockDisk
+  readonly log: Log
+  readonly stopped: Promise<StopRequest>
+}
+
+/**
+ * Runs the node as a member of its cluster. This is the composition root: the parts start in the
+ * order in which they appear here, and `scope` stops them in reverse order.
+ */
+async function runNode(run: NodeRun, daemon: DaemonParts): Promise<StopRequest['membership']> {
+  const { config, saved, wasLocked, newCluster } = run
+  const { name, names, runtime, disk, log } = daemon
+  const stopped = Promise.withResolvers<StopRequest>()
+  void daemon.stopped.then(stopped.resolve)
+  void run.interrupted.then((reason) => stopped.resolve(commandStops[reason]))
   let stopRequest = normalStop
-  scope.defer(async () => {
-    if (stopRequest.membership !== 'left') return
-    await clearNodeState(disk)
-    await removeSettings(disk)
-    await disk.erase()
-  })
+  const shutdown = new ShutdownSteps(clock, log)
+  await using scope = new AsyncDisposableStack()
+  const loopDelay = scope.use(watchEventLoopDelay(clock))
 
   const state = await loadNodeState(disk)
   const membership = state && { members: state.knownPeers.members, self: state.identity.nodeId }
@@ -110,14 +131,21 @@ export async function runDaemon(config: Config, saved: SavedSettings | null): Pr
       registration: describeNode(),
       listenHost: config.listenAddr,
       gossipPort: config.gossipPort,
-      join: config.join === null ? null : { ...config.join, timeoutMs: 15_000 },
+      controlPort: config.controlPort,
+      dataPathHost: dataPathHostOf(config),
+      join: config.join && {
+        ...config.join,
+        timeoutMs: 15_000,
+        adoptsDataPathPort: !isSettingGiven(config, 'dataPathPort'),
+      },
+      root: newCluster.root,
       forceNewCluster: config.forceNewCluster,
       autolock: config.autolock,
       maxLogBytes: config.maxLogBytes,
     },
     {
       disk,
-      policy: meshPolicy,
+      policy: meshPolicyFor(newCluster),
       clock,
       random,
       log,
@@ -158,7 +186,7 @@ export async function runDaemon(config: Config, saved: SavedSettings | null): Pr
 
   const ingress = await IngressSupervisor.start({
     dataDir: config.dataDir,
-    listenAddr: config.listenAddr,
+    listenAddr: dataPathHostOf(config),
     publishAddr: config.publishAddr,
     dataPathPort: config.dataPathPort,
     workers: config.ingressWorkers,
@@ -192,7 +220,7 @@ export async function runDaemon(config: Config, saved: SavedSettings | null): Pr
   tables.onRoutes((table) => ingress.setRoutes(table))
   tables.onNetworks((table) => ingress.setNetworks(table))
 
-  const controlAddress = formatHostPort({ host: address.current, port: config.controlPort })
+  const { controlAddress } = describeNode()
   const parts = { config, runtime, node, store, ingress, log }
   const agent = await startAgent({ ...parts, name, controlAddress, disk, tables })
   scope.defer(() =>
@@ -207,7 +235,8 @@ export async function runDaemon(config: Config, saved: SavedSettings | null): Pr
     taskLogs: agent.taskLogs,
     advertiseAddr: () => address.current,
     eventLoopDelayMs: () => loopDelay.recentMs(),
-    leave: () => stopped.resolve({ leaveRunning: false, membership: 'left' }),
+    membership: run.commands,
+    socket: run.socket,
   })
   scope.use(shutdown.withDeadline('api', api))
 
@@ -224,6 +253,8 @@ export async function runDaemon(config: Config, saved: SavedSettings | null): Pr
   log.info({ version: productVersion, ...summary, cluster: node.clusterId }, 'meshd is up')
   const { socketPath } = config
   printBanner({ ...summary, clusterId: node.clusterId, controlAddress, socketPath }, store)
+  const isReady = () => nodeById(store.view.catalog, node.self)?.body.Status.State === 'ready'
+  run.onStarted({ id: node.self, isReady })
 
   stopRequest = await stopped.promise
   log.info({ ...stopRequest }, 'stopping')
@@ -235,9 +266,7 @@ export async function runDaemon(config: Config, saved: SavedSettings | null): Pr
   }
   // Start draining the ingress now, so that it drains in parallel with the tasks.
   if (!stopRequest.leaveRunning) ingress.beginShutdown(agent.drainMs())
-  if (stopRequest.membership === 'removed') {
-    throw new MeshError({ code: 'daemon/removed', node: node.self })
-  }
+  return stopRequest.membership
 }
 
 /** A manager may find itself demoted when it returns to a cluster that was recovered without it. */

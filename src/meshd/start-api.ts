@@ -10,16 +10,12 @@ import { EventFile } from '../api/events/event-file.ts'
 import { EventLog } from '../api/events/event-log.ts'
 import { ingressMetrics } from '../api/metrics/ingress-metrics.ts'
 import { ApiDialer } from '../api/server/api-dialer.ts'
-import {
-  createApiServer,
-  handOver,
-  listenOnAddress,
-  listenOnSocket,
-} from '../api/server/api-listener.ts'
+import { createApiServer, handOver, listenOnAddress } from '../api/server/api-listener.ts'
 import type { ApiDeps, Caller } from '../api/server/deps.ts'
 import type { Config } from '../config/config.ts'
 import type { IngressSupervisor } from '../ingress-control/ingress-supervisor.ts'
 import { listIngressPorts } from '../ingress-control/port-status.ts'
+import type { OperatorSocket } from '../lifecycle/operator-socket.ts'
 import { nodeById } from '../model/node.ts'
 import type { ClusterView } from '../model/observed.ts'
 import { productVersion } from '../runtime/paths.ts'
@@ -35,18 +31,14 @@ export interface StartApiOptions {
   readonly node: MeshNode
   readonly store: ClusterStore
   readonly taskLogs: ApiDeps['taskLogs']
-  readonly leave: () => void
+  readonly membership: ApiDeps['membership']
+  readonly socket: OperatorSocket
   readonly eventLoopDelayMs: () => number
   readonly ingress: IngressSupervisor
   readonly log: Log
 }
 
 const maxStreamsPerNode = 256
-/**
- * The same limit as dockerd's: `docker build` sends its arguments and all registry logins as
- * headers.
- */
-const maxOperatorHeaderBytes = 1 << 20
 
 /**
  * Starts the API on the unix socket (operators), the control port (other nodes, joins and
@@ -79,23 +71,19 @@ export async function startApi(options: StartApiOptions): Promise<AsyncDisposabl
     dataPathPort: config.dataPathPort,
     dialApi: (to) => dialer.endpoint(to, controlAddressOf(store, to)),
     dialStream: (to) => streamDialer.endpoint(to, controlAddressOf(store, to)),
-    leave: options.leave,
+    membership: options.membership,
     eventLoopDelayMs: options.eventLoopDelayMs,
     ingressMetrics: () => ingressMetrics(ingress, store.view),
     ingressPorts: () => (ingress.pid === null ? null : listIngressPorts(ingress)),
   })
 
   const callers = new WeakMap<object, Caller>()
-  const createHttpServer = (callerOf: (socket: object) => Caller, maxHeaderSize?: number) => {
-    const server = createApiServer(
-      (req, res) => api.request(callerOf(req.socket), req, res),
-      maxHeaderSize,
-    )
+  const createHttpServer = (callerOf: (socket: object) => Caller) => {
+    const server = createApiServer((req, res) => api.request(callerOf(req.socket), req, res))
     return server.on('upgrade', (req, socket, head) => {
       api.upgrade(callerOf(req.socket), req, socket, head)
     })
   }
-  const localServer = createHttpServer(() => ({ kind: 'local' }), maxOperatorHeaderBytes)
   // An unauthenticated socket gets the empty node id, which is never authorised.
   const callerOfRemote = (socket: object): Caller =>
     callers.get(socket) ?? { kind: 'peer', node: nodeId('') }
@@ -131,7 +119,12 @@ export async function startApi(options: StartApiOptions): Promise<AsyncDisposabl
     const metricsServer = createHttpServer(() => ({ kind: 'scraper' }))
     scope.use(await listenOnAddress(metricsServer, config.metricsAddr))
   }
-  scope.use(await listenOnSocket(localServer, config.socketPath))
+  scope.use(
+    await options.socket.serve({
+      request: (req, res) => api.request({ kind: 'local' }, req, res),
+      upgrade: (req, socket, head) => api.upgrade({ kind: 'local' }, req, socket, head),
+    }),
+  )
   // Runs first: a listener does not close while an upgraded connection is open.
   scope.defer(() => api.close())
   return scope.move()

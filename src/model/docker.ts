@@ -426,7 +426,7 @@ export interface Cluster {
   readonly CreatedAt: string
   /** Only managers have this field. */
   readonly Secrets: {
-    /** The key of the signing CA: the intermediate if there is one, otherwise the root. */
+    /** The key of the signing CA: the intermediate if there is one, otherwise the root. Empty if only an external CA has it. */
     readonly CaKeyPem: string
     /** The key of the next CA, during a rotation. */
     readonly NextCaKeyPem?: string
@@ -460,6 +460,10 @@ export interface Cluster {
    */
   readonly CaFormerPem?: readonly string[]
   readonly CaRotation?: CaRotationState
+  /** Where the subnets of overlay networks come from, if `swarm init` named pools. */
+  readonly AddressPools?: { readonly Pools: readonly string[]; readonly SubnetSize: number }
+  /** The data path port that joining nodes adopt, if `swarm init` named one. */
+  readonly DataPathPort?: number
 }
 
 /** A CA rotation in progress. */

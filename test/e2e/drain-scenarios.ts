@@ -184,7 +184,7 @@ export function processLossScenarios(): void {
     await underLoad(nodes, async () => {
       const { code, stderr } = await fourth.meshctl('swarm', 'leave')
       assert.equal(code, 0, stderr)
-      await fourth.exited()
+      await fourth.stop()
       // A node that stopped gets 30 s to come back. One that left must not be waited for.
       await waitForWeb(10, 20_000)
     })

@@ -114,8 +114,6 @@ test('a manager leaves only with --force, and the others keep their quorum', asy
   assert.equal(refused.code, 5)
   assert.match(refused.stderr, /needs 2 of the 2 remaining managers \(reachable: \w+, \w+\)/)
   await ok(n1, 'swarm', 'leave', '--force')
-  await n1.exited()
-  assert.equal(n1.exitCode, 0, n1.log().slice(-1000))
   await waitUntil('another node is the leader', 10_000, async () => {
     const { n1: former, ...others } = await managers(n2)
     return former === '' && Object.values(others).includes('Leader')
@@ -135,15 +133,15 @@ test('nodes can leave, rejoin and be removed, and their tasks are rescheduled', 
   const line = await joinLine(n2, 'worker')
   const isReady = async (): Promise<boolean> =>
     (await ok(n2, 'node', 'ls', '--format', '{{.Hostname}} {{.Status}}')).includes('n1 Ready')
-  n1.start(line)
-  await waitUntilUp(n1)
+  const [token = '', address = ''] = line.split('@')
+  await ok(n1, 'swarm', 'join', '--token', token, address)
   await waitUntil('the former manager is back as a worker', 20_000, isReady)
 
   const early = await n2.meshctl('node', 'rm', 'n1')
   assert.equal(early.code, 4)
   assert.match(early.stderr, /not down/)
   await ok(n1, 'swarm', 'leave')
-  await n1.exited()
+  await n1.stop()
   assert.equal(n1.exitCode, 0, n1.log().slice(-1000))
   const identity = join(n1.options.dir, 'data/identity.json')
   assert.equal(existsSync(identity), false, 'the identity file is removed')

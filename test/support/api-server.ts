@@ -66,7 +66,7 @@ export async function startApi(
     dataPathPort: 4789,
     dialApi: failDial,
     dialStream: failDial,
-    leave: () => {},
+    membership: { leave: async () => {}, recover: async () => '' },
     clock: systemClock,
     random: systemRandom,
     log: silentLog,

@@ -4,8 +4,8 @@ import { isLoopbackIp } from '../../base/ip-address.ts'
 import { MeshError } from '../../base/mesh-error.ts'
 import type { ClusterSecrets, JoiningNode } from '../../catalog/policy.ts'
 import type { ApplyResult, CatalogReader, Change } from '../../catalog/types.ts'
-import { issueChain } from '../../identity/certificate-authority.ts'
 import { verifyCertificateRequest } from '../../identity/certificate-request.ts'
+import { signNodeCertificate, type CaClientIdentity } from '../../identity/external-ca.ts'
 import { isSameSecret } from '../../identity/join-token.ts'
 import { keyDigest } from '../../identity/pem.ts'
 import { toMemberMeta } from '../../membership/types.ts'
@@ -31,12 +31,14 @@ export interface AdmitDeps extends Pick<MeshNodeDeps, 'policy' | 'clock' | 'rand
   readonly barrier: () => Promise<void>
   /** This manager's name, for messages. */
   readonly selfName: () => string
+  /** Presented to an external CA that asks for a client certificate. */
+  readonly identity?: CaClientIdentity
   readonly propose: (changes: readonly Change[]) => Promise<ApplyResult>
 }
 
 /**
  * The manager's side of a join. It checks the token's secret, which selects the role, then the
- * clock, the CSR and the node's ports. It issues the certificate only after the node is in the
+ * clock, the CSR and the node's ports. It hands out the certificate only after the node is in the
  * catalog.
  */
 export async function admitNode(
@@ -49,7 +51,7 @@ export async function admitNode(
     if (!(error instanceof MeshError)) throw error
     return { ...refuse(explainTemporaryFailure(error, received, deps)), isForNow: true }
   })
-  if (reply.kind === 'refused') {
+  if (reply.kind === 'refused' && reply.dataPathPort === undefined) {
     deps.log.warn({ remote: remoteHost, reason: reply.reason }, 'join refused')
   }
   return reply
@@ -62,6 +64,7 @@ function explainTemporaryFailure(
   deps: AdmitDeps,
 ): string {
   const { code, unreachable } = fault
+  if (code === 'ca/unavailable') return String(fault['reason'])
   if (code !== 'raft/no-leader') return `${deps.selfName()} could not complete the join: ${code}`
   const ca = deps.policy.clusterCa(deps.catalog())
   const hasValidToken = ca !== null && roleOfSecret(secret, ca) !== null
@@ -87,6 +90,10 @@ async function admit(
   if ('refused' in keys) return refuse(keys.refused)
   const loopback = checkLoopback(request, deps)
   if (loopback !== null) return refuse(loopback)
+  const dataPathPort = request.adoptsDataPathPort && deps.policy.dataPathPort?.(deps.catalog())
+  if (dataPathPort && dataPathPort !== parseHostPort(request.dataPathAddress)?.port) {
+    return { ...refuse(`the cluster's data path port is ${dataPathPort}`), dataPathPort }
+  }
   const unreachable = await findUnreachablePorts(request)
   if (unreachable.length > 0) {
     return refuse(
@@ -105,23 +112,23 @@ async function admit(
     availability: request.availability,
     description: request.description,
   }
+  const { clusterId, trustedPem, gossipKeys } = ca
+  // Signed first, so that a failure of an external CA leaves no node in the catalog.
+  const certificatePem = await signNodeCertificate(ca, { node, clusterId, role, ...keys }, deps)
   const result = await deps.propose(deps.policy.admit(joining, deps.clock.nowMs()))
   if (result.kind === 'refused')
     return refuse(`the catalog rejected the node: ${result.refusal.code}`)
   deps.log.info({ node, name: request.name, role, remote: remoteHost }, 'node admitted')
-  const { clusterId, trustedPem, gossipKeys } = ca
-  const nowMs = deps.clock.nowMs()
-  const subject = { node, clusterId, role, ...keys }
   return {
     kind: 'accepted',
     nodeId: node,
     clusterId,
     role,
-    certificatePem: issueChain(ca, subject, nowMs),
+    certificatePem,
     caCertificatesPem: trustedPem,
     gossipKeys,
     members: deps.policy.members(deps.catalog()),
-    nowMs,
+    nowMs: deps.clock.nowMs(),
     yourAddress: remoteHost,
   }
 }

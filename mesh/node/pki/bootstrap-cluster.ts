@@ -1,13 +1,14 @@
 import { randomBytes } from 'node:crypto'
 import { assert } from '../../base/assert.ts'
 import { generateId, nodeId } from '../../base/ids.ts'
-import type { ClusterSecrets, JoiningNode } from '../../catalog/policy.ts'
+import type { ClusterSecrets, InitialRoot, JoiningNode } from '../../catalog/policy.ts'
 import type { Change } from '../../catalog/types.ts'
-import { createRootCa, issueCertificate } from '../../identity/certificate-authority.ts'
+import { createRootCa } from '../../identity/certificate-authority.ts'
 import {
   createCertificateRequest,
   verifyCertificateRequest,
 } from '../../identity/certificate-request.ts'
+import { signNodeCertificate } from '../../identity/external-ca.ts'
 import { generateJoinSecret } from '../../identity/join-token.ts'
 import { generateNodeKeys, generateUnlockKey } from '../../identity/keys.ts'
 import { keyDigest } from '../../identity/pem.ts'
@@ -25,22 +26,31 @@ export interface BootstrapResult {
 /**
  * Creates a cluster with this node as its only manager: the root CA, join secrets, gossip key and
  * node identity. It writes nothing to disk.
+ *
+ * @throws MeshError `ca/unavailable` if an external CA does not sign the node's certificate.
  */
 export async function bootstrapCluster(
-  { registration, autolock = false }: Pick<MeshNodeOptions, 'registration' | 'autolock'>,
+  {
+    registration,
+    autolock = false,
+    root,
+  }: Pick<MeshNodeOptions, 'registration' | 'autolock' | 'root'>,
   deps: Pick<MeshNodeDeps, 'policy' | 'clock' | 'random'>,
 ): Promise<BootstrapResult> {
   const nowMs = deps.clock.nowMs()
   const clusterId = generateId(deps.random)
   const node = nodeId(generateId(deps.random))
   const keys = await generateNodeKeys()
-  const ca = createRootCa(clusterId, nowMs)
+  const ca = root ?? generateRoot(clusterId, nowMs)
+  const chainPem = ca.signerPem === ca.rootPem ? [] : [ca.signerPem]
+  const issuer = { ...ca, chainPem, trustedPem: [ca.rootPem] }
   const verified = verifyCertificateRequest(createCertificateRequest(keys))
   assert('peerId' in verified, 'a freshly created CSR is valid')
   const subject = { node, clusterId, role: 'manager', ...verified } as const
   const clusterCa: ClusterSecrets = {
     clusterId,
-    ...ca,
+    caCertificatePem: ca.rootPem,
+    caKeyPem: ca.caKeyPem,
     joinSecrets: { manager: generateJoinSecret(), worker: generateJoinSecret() },
     gossipKeys: [randomBytes(32).toString('base64')],
     ...(autolock && { unlockKey: generateUnlockKey() }),
@@ -50,8 +60,8 @@ export async function bootstrapCluster(
     nodeId: node,
     clusterId,
     role: 'manager' as const,
-    certificatePem: issueCertificate(ca, subject, nowMs),
-    caCertificatesPem: [ca.caCertificatePem],
+    certificatePem: await signNodeCertificate(issuer, subject, deps),
+    caCertificatesPem: [ca.rootPem],
   }
   const firstNode: JoiningNode = {
     ...registration,
@@ -65,4 +75,9 @@ export async function bootstrapCluster(
     state: { identity, knownPeers: { gossipKeys: clusterCa.gossipKeys, members: [] } },
     changes: deps.policy.bootstrap(clusterCa, firstNode, nowMs),
   }
+}
+
+function generateRoot(clusterId: string, nowMs: number): InitialRoot {
+  const { caCertificatePem, caKeyPem } = createRootCa(clusterId, nowMs)
+  return { rootPem: caCertificatePem, signerPem: caCertificatePem, caKeyPem, servers: [] }
 }

@@ -30,7 +30,11 @@ export async function joinCluster(
   const joined = await requestJoin({
     ...target,
     clock: deps.clock,
-    request: { certificateRequest: createCertificateRequest(keys), ...registration },
+    request: {
+      certificateRequest: createCertificateRequest(keys),
+      ...registration,
+      ...(target.adoptsDataPathPort === true && { adoptsDataPathPort: true }),
+    },
   })
   if (joined.clockWarning !== undefined) {
     deps.log.warn(joined.clockWarning, "this machine's clock differs from the manager's")

@@ -1,15 +1,18 @@
 import { X509Certificate } from 'node:crypto'
 import type { NodeId } from '../../base/ids.ts'
-import { MeshError } from '../../base/mesh-error.ts'
+import { isFault, MeshError } from '../../base/mesh-error.ts'
 import type { CatalogReader } from '../../catalog/types.ts'
-import { issueChain, issuedAtMs } from '../../identity/certificate-authority.ts'
+import { issuedAtMs } from '../../identity/certificate-authority.ts'
 import { verifyCertificateRequest } from '../../identity/certificate-request.ts'
+import { signNodeCertificate, type CaClientIdentity } from '../../identity/external-ca.ts'
 import type { RenewalReply, RenewalRequest } from '../../wire/renewal-message.ts'
 import { raftIdOf } from '../consensus/raft-incarnation.ts'
 import type { MeshNodeDeps } from '../mesh-node-options.ts'
 
 export interface RenewalHandlerDeps extends Pick<MeshNodeDeps, 'policy' | 'clock' | 'log'> {
   readonly self: NodeId
+  /** Presented to an external CA that asks for a client certificate. */
+  readonly identity?: CaClientIdentity
   readonly catalog: () => CatalogReader
   /** A linearizable read of the catalog. */
   readonly barrier: () => Promise<void>
@@ -53,11 +56,11 @@ export async function handleRenewal(
   return issueFromCatalog(request, deps)
 }
 
-function issueFromCatalog(
+async function issueFromCatalog(
   request: RenewalRequest,
   deps: RenewalHandlerDeps,
   sinceMs?: number,
-): RenewalReply {
+): Promise<RenewalReply> {
   const { policy, self } = deps
   const catalog = deps.catalog()
   const ca = policy.clusterCa(catalog)
@@ -77,13 +80,13 @@ function issueFromCatalog(
   }
   const { clusterId, trustedPem } = ca
   const subject = { node, clusterId, role, ...keys }
-  deps.log.info({ node, name: member.name, role }, 'certificate issued')
-  return {
-    kind: 'issued',
-    role,
-    raftId,
-    certificatePem: issueChain(ca, subject, deps.clock.nowMs(), sinceMs),
-    caCertificatesPem: trustedPem,
+  try {
+    const certificatePem = await signNodeCertificate(ca, subject, deps, sinceMs)
+    deps.log.info({ node, name: member.name, role }, 'certificate issued')
+    return { kind: 'issued', role, raftId, certificatePem, caCertificatesPem: trustedPem }
+  } catch (error) {
+    if (!isFault(error, 'ca/unavailable')) throw error
+    return refuse(String(error.fault['reason']))
   }
 }
 

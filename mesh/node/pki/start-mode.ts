@@ -61,10 +61,12 @@ async function initRaftFiles({ identity }: NodeState, { disk }: MeshNodeDeps): P
   await saveRaftIncarnation(disk, { raftId: raftIdOf(identity.nodeId), hasLog: false })
 }
 
-function portsOf({ listenHost, registration }: MeshNodeOptions) {
-  const { controlAddress, gossipAddress, dataPathAddress } = registration
-  const tcpPorts = [controlAddress, gossipAddress, dataPathAddress].map(portOf)
-  return { host: listenHost, tcpPorts, udpPort: portOf(gossipAddress) }
+function portsOf(options: MeshNodeOptions) {
+  const { controlAddress, gossipAddress, dataPathAddress } = options.registration
+  const { listenHost: host, dataPathHost = host, controlPort = portOf(controlAddress) } = options
+  const udpPort = portOf(gossipAddress)
+  const dataPath = { host: dataPathHost, port: portOf(dataPathAddress) }
+  return { host, tcpPorts: [controlPort, udpPort], udpPort, dataPath }
 }
 
 const portOf = (address: string): number => parseHostPort(address)?.port ?? 0

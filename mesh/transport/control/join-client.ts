@@ -49,8 +49,8 @@ export interface JoinResult {
  * presented a certificate under the root CA that the token pins.
  *
  * @throws MeshError `join/token-malformed`, `join/unreachable`, `join/other-cluster`,
- *   `join/server-not-trusted`, `join/clocks-differ`, `join/refused`, `join/not-now` or
- *   `join/bad-reply`.
+ *   `join/server-not-trusted`, `join/clocks-differ`, `join/refused`, `join/not-now`,
+ *   `join/data-path-port` or `join/bad-reply`.
  */
 export async function requestJoin(options: JoinOptions): Promise<JoinResult> {
   const { host, port, clock } = options
@@ -143,7 +143,9 @@ function checkReply(
   }
 }
 
-function toJoinError({ reason, isForClock, isForNow }: JoinRefused): MeshError {
+function toJoinError({ reason, isForClock, isForNow, dataPathPort }: JoinRefused): MeshError {
+  if (dataPathPort !== undefined)
+    return new MeshError({ code: 'join/data-path-port', port: dataPathPort })
   if (isForClock === true) return clocksDiffer(reason)
   return new MeshError({ code: isForNow === true ? 'join/not-now' : 'join/refused', reason })
 }

@@ -4,7 +4,7 @@
 import { createSocket } from 'node:dgram'
 import { once } from 'node:events'
 import { connect, createServer, isIP, type Server, type Socket } from 'node:net'
-import { parseHostPort } from '../../base/host-port.ts'
+import { parseHostPort, type HostPort } from '../../base/host-port.ts'
 import { listenOrThrow } from '../local-address.ts'
 
 /** Allows for two lost SYNs, which are retransmitted after 1 s and 3 s (RFC 6298). */
@@ -76,6 +76,8 @@ export interface ResponderOptions {
   readonly host: string
   readonly tcpPorts: readonly number[]
   readonly udpPort: number
+  /** Another TCP port, which may be on another address. */
+  readonly dataPath?: HostPort
   /** A random value that no other program at this address could send. */
   readonly nonce: string
 }
@@ -94,6 +96,8 @@ export async function startReachabilityResponder(
 ): Promise<AsyncDisposable> {
   await using scope = new AsyncDisposableStack()
   for (const port of options.tcpPorts) scope.use(await respondOnTcp(options, port))
+  const { dataPath } = options
+  if (dataPath) scope.use(await respondOnTcp({ ...options, ...dataPath }, dataPath.port))
   scope.use(await respondOnUdp(options))
   return scope.move()
 }

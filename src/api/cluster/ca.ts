@@ -1,81 +1,119 @@
-// Starts a root CA rotation from the `CAConfig` of a swarm update.
+// Applies the `CAConfig` of `swarm init` and `swarm update`: root rotation and external CAs.
 import { assert } from '../../../mesh/base/assert.ts'
+import type { Clock } from '../../../mesh/base/clock.ts'
 import { generateId } from '../../../mesh/base/ids.ts'
-import type { ClusterCa } from '../../../mesh/catalog/policy.ts'
+import type { JsonObject } from '../../../mesh/base/json.ts'
+import type { ClusterCa, InitialRoot } from '../../../mesh/catalog/policy.ts'
 import type { CatalogReader } from '../../../mesh/catalog/types.ts'
 import { createRootCa, crossSign } from '../../../mesh/identity/certificate-authority.ts'
+import { checkCaServers, fetchCaCertificate } from '../../../mesh/identity/external-ca.ts'
 import {
   parseExternalRoot,
   type ExternalRoot,
   type ExternalRootError,
 } from '../../../mesh/identity/external-root.ts'
-import { beginRotation, type NextRoot } from '../../model/cluster/ca-rotation.ts'
+import { readChain } from '../../../mesh/identity/pem.ts'
+import { toJson } from '../../model/catalog-object.ts'
+import {
+  beginRotation,
+  caConfigOf,
+  caServersOf,
+  type CaConfig,
+  type ExternalCaSetting,
+  type NextRoot,
+} from '../../model/cluster/ca-rotation.ts'
 import { meshPolicy } from '../../model/cluster/mesh-policy.ts'
 import type { Cluster } from '../../model/docker.ts'
+import { jsonEqual } from '../../model/json-equal.ts'
 import type { ClusterView } from '../../model/observed.ts'
-import { badRequest, conflict, notImplemented } from '../server/api-error.ts'
+import { badRequest, conflict } from '../server/api-error.ts'
 import type { ApiDeps } from '../server/deps.ts'
+import type { SubmittedSwarmSpec } from './swarm-spec.ts'
 
-/** A request to rotate the root CA. */
-export interface CaUpdate {
-  readonly forceRotate: number
-  /** The CA that the operator supplied, or null to generate one. */
-  readonly externalCa: ExternalCa | null
+type SubmittedCaConfig = NonNullable<SubmittedSwarmSpec['CAConfig']>
+
+/** A CA certificate chain that the operator supplied. Its key is empty if a server holds it. */
+interface ExternalCa {
+  readonly certificatesPem: string
+  readonly keyPem: string
 }
 
-/** The `CAConfig` fields that request a rotation. The certificate and key are never stored. */
-const rotationFields = new Set(['ForceRotate', 'SigningCACert', 'SigningCAKey'])
-
-/**
- * Reads a rotation request from a submitted swarm spec. Returns null if there is none.
- *
- * @throws ApiError 400 if the fields are malformed, or 501 for `ExternalCAs`.
- */
-export function parseCaUpdate({ Spec }: Cluster, submitted: unknown): CaUpdate | null {
-  const current = caConfigOf(Spec)
-  const requested = caConfigOf(submitted)
-  if (Array.isArray(requested['ExternalCAs']) && requested['ExternalCAs'].length > 0) {
-    throw notImplemented(
-      'an external CA server is not supported yet',
-      'supply the CA certificate and key with --ca-cert and --ca-key',
-    )
-  }
-  const certificatesPem = readPemField(requested, 'SigningCACert')
-  const keyPem = readPemField(requested, 'SigningCAKey')
-  const forceRotate = requested['ForceRotate'] ?? 0
-  if (typeof forceRotate !== 'number' || !Number.isSafeInteger(forceRotate) || forceRotate < 0) {
-    throw badRequest('invalid CAConfig.ForceRotate: expected a number')
-  }
-  if (certificatesPem === '' && keyPem === '') {
-    const isUnchanged = forceRotate === 0 || forceRotate === (current['ForceRotate'] ?? 0)
-    return isUnchanged ? null : { forceRotate, externalCa: null }
-  }
-  if (certificatesPem === '') throw badRequest('a signing CA key was given without its certificate')
-  if (keyPem === '') throw badRequest('a signing CA certificate was given without its key')
-  return { forceRotate, externalCa: { certificatesPem, keyPem } }
-}
-
-/** Returns the submitted spec without its rotation request, for comparison with the stored spec. */
-export function withoutCaUpdate({ Spec }: Cluster, submitted: unknown): unknown {
-  if (typeof submitted !== 'object' || submitted === null || !('CAConfig' in submitted)) {
-    return submitted
-  }
-  const rest = Object.entries(caConfigOf(submitted)).filter(([name]) => !rotationFields.has(name))
-  const { ForceRotate } = caConfigOf(Spec)
-  const unchanged = ForceRotate === undefined ? {} : { ForceRotate }
-  return { ...submitted, CAConfig: { ...Object.fromEntries(rest), ...unchanged } }
+interface CaUpdateContext {
+  readonly view: ClusterView
+  readonly deps: ApiDeps
 }
 
 /**
- * Returns the cluster in the first phase of a CA rotation. The leader drives the later phases.
+ * Returns the CA of a new cluster, or null to generate one, and the spec with its external CAs.
  *
- * @throws ApiError 409 if a rotation is in progress, or 400 if the supplied CA is invalid.
+ * @throws ApiError 400 if the CA is invalid, or if its certificate cannot be learnt securely.
  */
-export function withCaRotation(
+export async function initialCa(
+  spec: JsonObject,
+  { CAConfig: config = {} }: SubmittedSwarmSpec,
+  clock: Clock,
+): Promise<{ readonly spec: JsonObject; readonly root: InitialRoot | null }> {
+  const [server] = config.ExternalCAs ?? []
+  let supplied = suppliedCaOf(config)
+  if (supplied === null && server !== undefined) {
+    const found = server.CACert || (await fetchCaCertificate(server.URL, clock))
+    if (typeof found !== 'string') {
+      throw badRequest(
+        `cannot learn the certificate of the external CA at ${server.URL}`,
+        found.refused,
+        "name it with `meshctl swarm init --external-ca …,cacert=FILE`; Docker's CLI drops that field",
+      )
+    }
+    supplied = { certificatesPem: found, keyPem: '' }
+  }
+  if (supplied === null) return { spec, root: null }
+  const parsed = parseExternalRoot(supplied, clock.nowMs())
+  if ('refused' in parsed) throw badRequest(`invalid CA: ${parsed.refused}`)
+  const { rootPem, signer } = parsed
+  const changed = withCaConfig(spec, { ExternalCAs: toSettings(config, rootPem) })
+  const { caCertificatePem: signerPem, caKeyPem } = signer
+  const servers = caServersOf(changed, [signerPem, rootPem])
+  return { spec: changed, root: { rootPem, signerPem, caKeyPem, servers } }
+}
+
+/**
+ * Stores the submitted external CAs, and starts a rotation if one is requested. The leader drives
+ * its later phases. Servers are contacted only if something changes, so writing back a spec that
+ * was read succeeds while they are down.
+ *
+ * @throws ApiError 409 if a rotation is in progress, or 400 if the supplied CA is invalid, or if
+ *   the cluster would be left without a way to sign certificates.
+ */
+export async function updateCa(
   cluster: Cluster,
-  update: CaUpdate,
-  { view, deps }: { readonly view: ClusterView; readonly deps: ApiDeps },
-): Cluster {
+  { CAConfig: config }: SubmittedSwarmSpec,
+  context: CaUpdateContext,
+): Promise<{ readonly cluster: Cluster; readonly warnings: readonly string[] }> {
+  if (config === undefined) return { cluster, warnings: [] }
+  const current = caConfigOf(cluster.Spec)
+  const supplied = suppliedCaOf(config)
+  const { ForceRotate = 0 } = config
+  if (supplied !== null || (ForceRotate !== 0 && ForceRotate !== current.ForceRotate)) {
+    return rotate(cluster, config, supplied, context)
+  }
+  const { CaCertificatePem: rootPem, CaIntermediatePem } = cluster.CaRotation ?? cluster
+  const keyPem = cluster.Secrets.NextCaKeyPem ?? cluster.Secrets.CaKeyPem
+  const ExternalCAs = toSettings(config, rootPem)
+  // Go clients omit an empty list. Without a key, that cannot be meant to remove the servers.
+  const isOmitted = config.ExternalCAs === undefined && keyPem === ''
+  if (isOmitted || jsonEqual(ExternalCAs, current.ExternalCAs ?? []))
+    return { cluster, warnings: [] }
+  const Spec = withCaConfig(cluster.Spec, { ExternalCAs })
+  const ca = { rootPem, signerPem: CaIntermediatePem ?? rootPem, keyPem }
+  return { cluster: { ...cluster, Spec }, warnings: await checkServers(Spec, ca, context) }
+}
+
+async function rotate(
+  cluster: Cluster,
+  config: SubmittedCaConfig,
+  supplied: ExternalCa | null,
+  context: CaUpdateContext,
+): ReturnType<typeof updateCa> {
   if (cluster.CaRotation !== undefined) {
     throw conflict(
       'a root CA rotation is already in progress',
@@ -83,33 +121,76 @@ export function withCaRotation(
       'wait until RootRotationInProgress in GET /swarm is false',
     )
   }
+  const { view, deps } = context
   const nowMs = deps.clock.nowMs()
-  const rotation = { id: generateId(deps.random), nowMs }
-  const next = prepareNextRoot(update.externalCa, view.catalog, rotation)
+  const next = prepareNextRoot(supplied, view.catalog, { id: generateId(deps.random), nowMs })
   if ('refused' in next) throw badRequest(`invalid CA: ${next.refused}`)
-  const CAConfig = { ...caConfigOf(cluster.Spec), ForceRotate: update.forceRotate }
-  return beginRotation({ ...cluster, Spec: { ...cluster.Spec, CAConfig } }, next, nowMs)
+  const ExternalCAs = toSettings(config, supplied ? next.rootPem : cluster.CaCertificatePem)
+  const ForceRotate = config.ForceRotate ?? caConfigOf(cluster.Spec).ForceRotate ?? 0
+  const Spec = withCaConfig(cluster.Spec, { ExternalCAs, ForceRotate })
+  const warnings = await checkServers(Spec, next, context)
+  return { cluster: beginRotation({ ...cluster, Spec }, next, nowMs), warnings }
 }
 
-function caConfigOf(spec: unknown): Readonly<Record<string, unknown>> {
-  if (typeof spec !== 'object' || spec === null || !('CAConfig' in spec)) return {}
-  const { CAConfig: fields } = spec
-  return typeof fields === 'object' && fields !== null ? { ...fields } : {}
+/** Has the servers of a CA sign a test certificate. As in Swarm, only a CA without a key needs one. */
+async function checkServers(
+  spec: JsonObject,
+  { rootPem, signerPem, keyPem }: Pick<NextRoot, 'rootPem' | 'signerPem' | 'keyPem'>,
+  { deps }: CaUpdateContext,
+): Promise<string[]> {
+  const servers = caServersOf(spec, [signerPem, rootPem])
+  if (servers.length === 0) {
+    if (keyPem === '') {
+      throw badRequest(
+        'a signing CA certificate was given without its key',
+        'no external CA signs with that certificate either',
+        'add --ca-key or --external-ca',
+      )
+    }
+    const unused = caConfigOf(spec).ExternalCAs ?? []
+    return unused.map(
+      ({ URL }) => `the external CA at ${URL} is not used: it is for another root CA`,
+    )
+  }
+  const problem = await checkCaServers(
+    { servers, signerPem, trustedPem: [rootPem] },
+    { clock: deps.clock, identity: deps.node.identity },
+  )
+  if (problem === null) return []
+  if (keyPem !== '') return [`joins and renewals will fail: ${problem}`]
+  throw badRequest('there must be at least one valid, reachable external CA', problem)
 }
 
-function readPemField(fields: Readonly<Record<string, unknown>>, name: string): string {
-  const text = fields[name] ?? ''
-  if (typeof text !== 'string') throw badRequest(`invalid CAConfig.${name}: expected PEM`)
-  return text
+/** The certificate and key of a request are never stored in the spec. */
+function suppliedCaOf(config: SubmittedCaConfig): ExternalCa | null {
+  const { SigningCACert: certificatesPem = '', SigningCAKey: keyPem = '' } = config
+  if (certificatesPem !== '') return { certificatesPem, keyPem }
+  if (keyPem !== '') throw badRequest('a signing CA key was given without its certificate')
+  return null
 }
 
-/** A CA certificate chain and its key, supplied by the operator. */
-interface ExternalCa {
-  readonly certificatesPem: string
-  readonly keyPem: string
+/** An entry without a certificate is for `defaultPem`. Only certificates are kept of its text. */
+function toSettings(
+  { ExternalCAs = [] }: SubmittedCaConfig,
+  defaultPem: string,
+): ExternalCaSetting[] {
+  return ExternalCAs.map(({ URL, Options, CACert }) => {
+    const pem = readChain(CACert || defaultPem)?.join('')
+    if (!pem) throw badRequest(`invalid CA certificate of the external CA at ${URL}`)
+    const hasOptions = Options !== undefined && Object.keys(Options).length > 0
+    return { Protocol: 'cfssl', URL, ...(hasOptions && { Options }), CACert: pem }
+  })
 }
 
-/** Validates the supplied CA or generates one, and cross-signs it with the current CA. */
+function withCaConfig(spec: JsonObject, change: CaConfig): JsonObject {
+  const { ExternalCAs = [], ...others } = { ...caConfigOf(spec), ...change }
+  return {
+    ...spec,
+    CAConfig: toJson({ ...others, ...(ExternalCAs.length > 0 && { ExternalCAs }) }),
+  }
+}
+
+/** Validates the supplied CA or generates one, and cross-signs it if the current key is known. */
 export function prepareNextRoot(
   externalCa: ExternalCa | null,
   catalog: CatalogReader,
@@ -130,7 +211,7 @@ export function prepareNextRoot(
     id,
     rootPem,
     signerPem: signer.caCertificatePem,
-    crossPem: crossSign(currentSigner, signer.caCertificatePem, nowMs),
+    crossPem: caKeyPem === '' ? '' : crossSign(currentSigner, signer.caCertificatePem, nowMs),
     keyPem: signer.caKeyPem,
   }
 }

@@ -10,22 +10,26 @@ const demotionTimeoutMs = 10_000
 const pollIntervalMs = 100
 
 /**
- * `POST /swarm/leave`. The response is sent first, and then the daemon stops its tasks and exits.
+ * `POST /swarm/leave`. As in Swarm, the response follows the removal of the node's tasks and state.
  *
  * @throws ApiError 403 for a remote caller, or 503 on a manager without `force`.
  */
 export async function leaveSwarm(context: ApiContext, request: RequestContext): Promise<void> {
-  if (request.caller.kind !== 'local') {
-    throw new ApiError({
-      status: 403,
-      code: 'api/not-admitted',
-      what: 'a node cannot be made to leave from another node',
-      hint: 'run the command on the node that should leave',
-    })
-  }
+  requireLocalCaller(request, 'leave')
   if (context.isManager) await leaveAsManager(context, queryFlag(request.query, 'force'))
-  request.res.once('close', () => context.deps.leave())
-  request.res.writeHead(200, { 'content-length': 0, connection: 'close' }).end()
+  await context.deps.membership.leave()
+  request.res.writeHead(200, { 'content-length': 0 }).end()
+}
+
+/** @throws ApiError 403 unless the request came through this node's unix socket. */
+export function requireLocalCaller({ caller }: RequestContext, action: string): void {
+  if (caller.kind === 'local') return
+  throw new ApiError({
+    status: 403,
+    code: 'api/not-admitted',
+    what: `a node cannot be made to ${action} from another node`,
+    hint: `run the command on the node that should ${action}`,
+  })
 }
 
 async function leaveAsManager(context: ApiContext, isForced: boolean): Promise<void> {
@@ -35,14 +39,17 @@ async function leaveAsManager(context: ApiContext, isForced: boolean): Promise<v
     throw new ApiError({
       status: 503,
       code: 'api/is-manager',
-      what: 'this node is a manager, and leaving would remove its vote from the quorum',
+      what: 'You are attempting to leave the swarm on a node that is participating as a manager',
       why:
         remaining.total === 0
           ? 'it is the last manager, so all cluster state would be lost'
           : describeQuorum(remaining),
-      hint: hasQuorum(remaining)
-        ? 'demote it first, or use --force to demote it and leave'
-        : 'use --force to leave anyway; the swarm will have no quorum afterwards',
+      hint:
+        remaining.total === 0
+          ? 'use --force to leave anyway'
+          : hasQuorum(remaining)
+            ? 'demote it first, or use --force to demote it and leave'
+            : 'use --force to leave anyway; the swarm will have no quorum afterwards',
     })
   }
   if (hasQuorum(remaining)) await demoteSelf(context)

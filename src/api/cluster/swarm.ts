@@ -1,21 +1,19 @@
 // Handlers for `/swarm`: the cluster object, join tokens, autolock and key rotation.
 import { randomBytes } from 'node:crypto'
-import * as z from 'zod'
 import { generateId } from '../../../mesh/base/ids.ts'
 import type { Change } from '../../../mesh/catalog/types.ts'
 import { caDigest, formatJoinToken } from '../../../mesh/identity/join-token.ts'
 import { generateUnlockKey } from '../../../mesh/identity/keys.ts'
 import { issuerOf } from '../../../mesh/identity/node-identity.ts'
-import { defaultAddressPools, defaultPrefixLength } from '../../allocator/subnets.ts'
+import { addressPoolsOf } from '../../allocator/subnets.ts'
 import { toJson } from '../../model/catalog-object.ts'
 import { withUnlockKey } from '../../model/cluster/cluster.ts'
 import { beginKeyChange } from '../../model/cluster/keyring.ts'
 import type { Cluster } from '../../model/docker.ts'
-import { allowPrivilegedLabel } from '../../model/labels/container-options.ts'
 import type { ClusterView } from '../../model/observed.ts'
 import type { ApiContext } from '../server/api-context.ts'
-import { badRequest, conflict, notFound, notImplemented } from '../server/api-error.ts'
-import { decode, isZeroValue } from '../server/decode.ts'
+import { conflict, notFound } from '../server/api-error.ts'
+import { decode } from '../server/decode.ts'
 import type { ApiDeps } from '../server/deps.ts'
 import { listObjects, type Stored } from '../server/lookup.ts'
 import { renderMeta } from '../server/render.ts'
@@ -26,7 +24,8 @@ import {
   sendJson,
   type RequestContext,
 } from '../server/request-context.ts'
-import { parseCaUpdate, withCaRotation, withoutCaUpdate } from './ca.ts'
+import { updateCa } from './ca.ts'
+import { mergeSwarmSpec, specWarnings, swarmSpecSchema } from './swarm-spec.ts'
 
 /** Returns the cluster object, or null if this node's catalog does not have it. */
 export function findCluster(view: ClusterView): Stored<Cluster> | null {
@@ -35,14 +34,15 @@ export function findCluster(view: ClusterView): Stored<Cluster> | null {
 
 /** Renders the public part of the cluster object. It contains no secrets. */
 export function renderCluster(stored: Stored<Cluster>, deps: ApiDeps): object {
+  const { Pools, SubnetSize } = addressPoolsOf(stored.body)
   return {
     ...renderMeta(stored),
     Spec: { Name: 'default', ...stored.body.Spec },
     TLSInfo: renderTlsInfo(stored.body),
     RootRotationInProgress: stored.body.CaRotation !== undefined,
-    DefaultAddrPool: defaultAddressPools,
-    SubnetSize: defaultPrefixLength,
-    DataPathPort: deps.dataPathPort,
+    DefaultAddrPool: Pools,
+    SubnetSize,
+    DataPathPort: stored.body.DataPathPort ?? deps.dataPathPort,
   }
 }
 
@@ -75,18 +75,17 @@ export async function inspectSwarm(context: ApiContext, request: RequestContext)
 }
 
 /**
- * `POST /swarm/update`: rotates the join tokens, the unlock key or the CA, turns autolock on or off,
- * and sets labels. No other setting can be changed yet.
+ * `POST /swarm/update`: changes the settings, and rotates the join tokens, the unlock key or the CA.
+ * The response has a body only if there are `Warnings`. Docker's CLI does not read it, so they are
+ * logged too.
  */
 export async function updateSwarm(context: ApiContext, request: RequestContext): Promise<void> {
   context.requireManager()
   const { query } = request
   const version = requiredVersion(query)
-  const submitted = await readJson(request.req)
+  const submitted = decode(swarmSpecSchema, await readJson(request.req), 'swarm spec')
   const view = await context.linearizableView()
   const cluster = requireCluster(view)
-  const caUpdate = parseCaUpdate(cluster.body, submitted)
-  rejectChangedSettings(cluster.body, withoutCaUpdate(cluster.body, submitted))
   const { Secrets } = cluster.body
   const { Worker, Manager } = Secrets.JoinSecrets
   const generateSecret = (): string => generateId(context.deps.random)
@@ -94,17 +93,24 @@ export async function updateSwarm(context: ApiContext, request: RequestContext):
     Worker: queryFlag(query, 'rotateWorkerToken') ? generateSecret() : Worker,
     Manager: queryFlag(query, 'rotateManagerToken') ? generateSecret() : Manager,
   }
+  const Spec = mergeSwarmSpec(cluster.body.Spec, submitted)
   const changed = withAutolock(
-    withLabels({ ...cluster.body, Secrets: { ...Secrets, JoinSecrets } }, submitted),
-    submitted,
+    { ...cluster.body, Spec, Secrets: { ...Secrets, JoinSecrets } },
+    submitted.EncryptionConfig?.AutoLockManagers,
     queryFlag(query, 'rotateManagerUnlockKey'),
   )
   const { deps } = context
-  const body = toJson(
-    caUpdate === null ? changed : withCaRotation(changed, caUpdate, { view, deps }),
-  )
-  const object = { kind: 'cluster', id: cluster.id, claims: cluster.claims, body }
+  const updated = await updateCa(changed, submitted, { view, deps })
+  const { id, claims } = cluster
+  const object = { kind: 'cluster', id, claims, body: toJson(updated.cluster) }
   await context.write([{ kind: 'update', object, ifVersion: version }])
+  const known = specWarnings(cluster.body.Spec)
+  const Warnings = [
+    ...specWarnings(Spec).filter((text) => !known.includes(text)),
+    ...updated.warnings,
+  ]
+  for (const warning of Warnings) deps.log.warn({}, warning)
+  if (Warnings.length > 0) return sendJson(request, 200, { Warnings })
   request.res.writeHead(200, { 'content-length': 0 }).end()
 }
 
@@ -136,24 +142,8 @@ function requireCluster(view: ClusterView): Stored<Cluster> {
   return cluster
 }
 
-/** Clients send back the spec that they read. It may omit fields, but must not change any. */
-function rejectChangedSettings(cluster: Cluster, submitted: unknown): void {
-  if (typeof submitted !== 'object' || submitted === null || Array.isArray(submitted)) {
-    throw badRequest('invalid swarm spec: expected object')
-  }
-  const current: Readonly<Record<string, unknown>> = { Name: 'default', ...cluster.Spec }
-  const changed = Object.entries(submitted).find(
-    ([key, value]) =>
-      !['EncryptionConfig', 'Labels'].includes(key) &&
-      !isZeroValue(value) &&
-      !isEquivalent(current[key], value),
-  )
-  if (changed !== undefined)
-    throw notImplemented(`changing the swarm's ${changed[0]} setting is not supported yet`)
-}
-
 /**
- * `POST /swarm/unlock` on a node that is not locked. A locked node runs `lockedApi` instead.
+ * `POST /swarm/unlock` on a node that is not locked. A locked node runs `waitingApi` instead.
  *
  * @throws ApiError 409 always.
  */
@@ -162,48 +152,14 @@ export function rejectUnlock(context: ApiContext): never {
   throw conflict('swarm is not locked')
 }
 
-const labelsSchema = z.looseObject({
-  Labels: z
-    .record(z.string().min(1).max(256), z.string().max(4096))
-    .refine((labels) => Object.keys(labels).length <= 100, 'must be at most 100')
-    .refine(
-      (labels) => ['true', 'false'].includes(labels[allowPrivilegedLabel] ?? 'false'),
-      `${allowPrivilegedLabel} must be true or false`,
-    )
-    .exactOptional(),
-})
-
-/** A spec without `Labels` keeps the current ones. */
-function withLabels(cluster: Cluster, submitted: unknown): Cluster {
-  const { Labels } = decode(labelsSchema, submitted, 'swarm spec')
-  return Labels === undefined ? cluster : { ...cluster, Spec: { ...cluster.Spec, Labels } }
-}
-
 /** Applies the spec's autolock setting. Turning it on or rotating it generates a new unlock key. */
-function withAutolock(cluster: Cluster, submitted: unknown, shouldRotate: boolean): Cluster {
+function withAutolock(
+  cluster: Cluster,
+  wanted: boolean | undefined,
+  shouldRotate: boolean,
+): Cluster {
   const wasLocked = (cluster.Secrets.UnlockKey?.Key ?? null) !== null
-  const isLocked = parseAutolock(submitted) ?? wasLocked
+  const isLocked = wanted ?? wasLocked
   if (isLocked === wasLocked && !(isLocked && shouldRotate)) return cluster
   return withUnlockKey(cluster, isLocked ? generateUnlockKey() : null)
 }
-
-/** Returns undefined if the spec does not set `AutoLockManagers`. */
-function parseAutolock(submitted: unknown): boolean | undefined {
-  const { EncryptionConfig: config } = (submitted ?? {}) as { readonly EncryptionConfig?: unknown }
-  if (config === undefined || config === null) return undefined
-  if (typeof config !== 'object') throw badRequest('invalid EncryptionConfig: expected object')
-  const { AutoLockManagers: isEnabled } = config as { readonly AutoLockManagers?: unknown }
-  if (isEnabled === undefined || isEnabled === null) return undefined
-  if (typeof isEnabled === 'boolean') return isEnabled
-  throw badRequest('invalid EncryptionConfig.AutoLockManagers: expected boolean')
-}
-
-/** Deep equality that treats zero values as absent, since Go clients may send or omit them. */
-function isEquivalent(left: unknown, right: unknown): boolean {
-  if (isZeroValue(left) && isZeroValue(right)) return true
-  if (!isObject(left) || !isObject(right)) return left === right
-  return Object.keys({ ...left, ...right }).every((key) => isEquivalent(left[key], right[key]))
-}
-
-const isObject = (value: unknown): value is Readonly<Record<string, unknown>> =>
-  typeof value === 'object' && value !== null

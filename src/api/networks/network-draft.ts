@@ -10,7 +10,8 @@ import {
   type Ipv4Block,
 } from '../../../mesh/base/ipv4.ts'
 import { withNodeRanges } from '../../allocator/node-ranges.ts'
-import { chooseOverlaySubnet, defaultAddressPools, findOverlap } from '../../allocator/subnets.ts'
+import { addressPoolsOf, chooseOverlaySubnet, findOverlap } from '../../allocator/subnets.ts'
+import { clusterOf } from '../../model/cluster/cluster.ts'
 import type { IpamConfig, Network, NetworkSpec } from '../../model/docker.ts'
 import { nodesOf } from '../../model/node.ts'
 import type { ClusterView } from '../../model/observed.ts'
@@ -164,7 +165,7 @@ export function draftNetwork(spec: NetworkSpec, view: ClusterView): Network {
   if (subnet === null) {
     throw forbidden(
       `no subnet is free for network ${spec.Name}`,
-      `networks and the nodes' routes use all of ${defaultAddressPools.join(' and ')}`,
+      `networks and the nodes' routes use all of ${addressPoolsOf(clusterOf(view.catalog)?.body).Pools.join(' and ')}`,
       'choose one with --subnet, or remove unused networks with `docker network prune`',
     )
   }

@@ -10,6 +10,16 @@ import type { EventLog } from '../events/event-log.ts'
 import type { Metric } from '../metrics/exposition.ts'
 import type { NodeEndpoint } from './api-dialer.ts'
 
+/** Commands that stop this node. Both resolve after this API has been closed. */
+export interface MembershipCommands {
+  /** Removes the node's tasks and deletes its cluster state. */
+  leave(): Promise<void>
+  /** Restarts the node as the only manager of its cluster, and resolves with its id. */
+  recover(request: { readonly [Field in AddressField]?: string | undefined }): Promise<string>
+}
+
+type AddressField = 'ListenAddr' | 'AdvertiseAddr' | 'DataPathAddr'
+
 /** What the API needs from the daemon. */
 export interface ApiDeps {
   readonly node: Pick<
@@ -22,7 +32,8 @@ export interface ApiDeps {
     | 'leader'
     | 'watchCatalog'
     | 'isRaftMember'
-  >
+  > &
+    Partial<Pick<MeshNode, 'identity'>>
   /** Returns this node's current view of the cluster. */
   readonly view: () => ClusterView
   /** Calls `listener` after each change of the view. Returns a function that unsubscribes. */
@@ -51,8 +62,7 @@ export interface ApiDeps {
   readonly dialApi: (node: NodeId) => NodeEndpoint
   /** Like `dialApi`, with a separate pool, so that long streams do not block short requests. */
   readonly dialStream: (node: NodeId) => NodeEndpoint
-  /** Leaves the cluster: the daemon stops all tasks, deletes its cluster state and exits. */
-  readonly leave: () => void
+  readonly membership: MembershipCommands
   readonly clock: Clock
   readonly random: Random
   readonly log: Log

@@ -9,6 +9,7 @@
 // reconnect, because the chain keeps the new CA's certificate cross-signed by the old one.
 import { nodeId, type NodeId } from '../../../mesh/base/ids.ts'
 import type {
+  CaServer,
   ClusterCa,
   RotationContext,
   RotationMark,
@@ -33,6 +34,7 @@ export interface NextRoot {
   readonly rootPem: string
   /** The root itself, or an intermediate that the root issued. */
   readonly signerPem: string
+  /** Empty if only an external CA has the current key. */
   readonly crossPem: string
   readonly keyPem: string
 }
@@ -57,6 +59,7 @@ export function clusterCa(catalog: CatalogReader): ClusterCa | null {
   if (settings?.secrets === undefined) return null
   const { id, body: cluster } = settings
   const { CaKeyPem, NextCaKeyPem, JoinSecrets, GossipKeys } = settings.secrets
+  const { NodeCertExpiry } = caConfigOf(cluster.Spec)
   const isIssuing = cluster.CaRotation?.Step === 'issue'
   return {
     clusterId: id,
@@ -67,7 +70,39 @@ export function clusterCa(catalog: CatalogReader): ClusterCa | null {
     signerPem: signerOf(cluster),
     chainPem: isIssuing ? nextChainOf(cluster) : chainOf(cluster),
     trustedPem: trustedRootsOf(cluster),
+    servers: caServersOf(cluster.Spec, [signerOf(cluster), signingCaOf(cluster).CaCertificatePem]),
+    lifetimeMs: NodeCertExpiry === undefined ? undefined : NodeCertExpiry / 1e6,
   }
+}
+
+/** An entry of `CAConfig.ExternalCAs`, as it is stored. */
+export interface ExternalCaSetting {
+  readonly Protocol: 'cfssl'
+  readonly URL: string
+  readonly Options?: Readonly<Record<string, string>>
+  /** The CA that the server signs with. The server is used only while that is the cluster's. */
+  readonly CACert: string
+}
+
+/** The stored fields of a swarm spec's `CAConfig`. */
+export interface CaConfig {
+  readonly NodeCertExpiry?: number
+  readonly ExternalCAs?: readonly ExternalCaSetting[]
+  readonly ForceRotate?: number
+}
+
+export const caConfigOf = (spec: Cluster['Spec']): CaConfig =>
+  (spec['CAConfig'] as CaConfig | undefined) ?? {}
+
+/** Returns the external CA servers that sign with one of these certificates. */
+export function caServersOf(spec: Cluster['Spec'], certificatesPem: readonly string[]): CaServer[] {
+  return (caConfigOf(spec).ExternalCAs ?? [])
+    .filter(({ CACert }) => certificatesPem.some((pem) => CACert.includes(pem.trim())))
+    .map(({ URL, Options }) => ({
+      url: URL,
+      profile: Options?.['profile'],
+      label: Options?.['label'],
+    }))
 }
 
 /**
@@ -131,7 +166,7 @@ function completeRotation(
     ...rest,
     CaCertificatePem,
     ...(CaIntermediatePem !== undefined && { CaIntermediatePem }),
-    CaFormerPem: [CrossPem, ...chainOf(cluster)].slice(0, maxFormerCerts),
+    CaFormerPem: [CrossPem, ...chainOf(cluster)].filter(Boolean).slice(0, maxFormerCerts),
     Secrets: {
       ...secrets,
       CaKeyPem: NextCaKeyPem ?? secrets.CaKeyPem,
@@ -143,9 +178,11 @@ function completeRotation(
 const trustedRootsOf = ({ CaCertificatePem, CaRotation }: Cluster): readonly string[] =>
   CaRotation === undefined ? [CaCertificatePem] : [CaCertificatePem, CaRotation.CaCertificatePem]
 
+const signingCaOf = (cluster: Cluster): Cluster | CaRotationState =>
+  cluster.CaRotation?.Step === 'issue' ? cluster.CaRotation : cluster
+
 function signerOf(cluster: Cluster): string {
-  const { CaRotation: rotation } = cluster
-  const { CaIntermediatePem, CaCertificatePem } = rotation?.Step === 'issue' ? rotation : cluster
+  const { CaIntermediatePem, CaCertificatePem } = signingCaOf(cluster)
   return CaIntermediatePem ?? CaCertificatePem
 }
 
@@ -154,6 +191,6 @@ const chainOf = ({ CaIntermediatePem, CaFormerPem = [] }: Cluster): readonly str
 
 function nextChainOf(cluster: Cluster): readonly string[] {
   const { CaIntermediatePem, CrossPem } = cluster.CaRotation ?? {}
-  const added = [CaIntermediatePem, CrossPem].filter((pem) => pem !== undefined)
+  const added = [CaIntermediatePem, CrossPem].filter((pem): pem is string => Boolean(pem))
   return [...added, ...chainOf(cluster)].slice(0, added.length + maxFormerCerts - 1)
 }

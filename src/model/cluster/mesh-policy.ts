@@ -3,6 +3,7 @@ import type { NodeId } from '../../../mesh/base/ids.ts'
 import type { JsonObject } from '../../../mesh/base/json.ts'
 import type {
   ClusterSecrets,
+  InitialRoot,
   JoiningNode,
   MemberAddress,
   MeshPolicy,
@@ -14,7 +15,7 @@ import type { Cluster, Node } from '../docker.ts'
 import { nodeById, nodeClaims, nodeView, sanitizeDescription, type NodeView } from '../node.ts'
 import { dataKinds } from '../secrets/data-object.ts'
 import { clusterCa, nextRotationStep, trustBundle } from './ca-rotation.ts'
-import { clusterClaims, withUnlockKey } from './cluster.ts'
+import { clusterClaims, clusterOf, withUnlockKey } from './cluster.ts'
 import { beginKeyChange, gossipKeys, isKeyExpiring, nextKeyChangeStep } from './keyring.ts'
 import { project } from './projection.ts'
 
@@ -37,10 +38,8 @@ export const meshPolicy: MeshPolicy = {
   clusterCa,
   trustBundle,
   nextRotationStep,
-  bootstrap: (ca, firstNode, atMs) => [
-    createChange('cluster', ca.clusterId, clusterClaims, newCluster(ca, atMs)),
-    ...admit(firstNode),
-  ],
+  dataPathPort: (catalog) => clusterOf(catalog)?.body.DataPathPort ?? null,
+  bootstrap: (ca, firstNode, atMs) => bootstrap({}, ca, firstNode, atMs),
   admit,
   forceNewCluster,
   gossipKeys,
@@ -52,8 +51,31 @@ export const meshPolicy: MeshPolicy = {
   unsavedKinds: dataKinds,
 }
 
+/** What `swarm init` chose for a new cluster. */
+export interface NewCluster {
+  readonly settings?: Pick<Cluster, 'Spec' | 'AddressPools' | 'DataPathPort'>
+  /** The operator's CA, in place of a generated one. */
+  readonly root?: InitialRoot
+}
+
+/** Returns the policy that bootstraps a cluster with these choices. */
+export const meshPolicyFor = (choices: NewCluster): MeshPolicy => ({
+  ...meshPolicy,
+  bootstrap: (ca, firstNode, atMs) => bootstrap(choices, ca, firstNode, atMs),
+})
+
+function bootstrap(
+  choices: NewCluster,
+  ca: ClusterSecrets,
+  first: JoiningNode,
+  atMs: number,
+): Change[] {
+  const cluster = newCluster(choices, ca, atMs)
+  return [createChange('cluster', ca.clusterId, clusterClaims, cluster), ...admit(first)]
+}
+
 /** Docker's defaults, except for the Raft ticks, which are meshd's and last 100 ms. */
-const defaultClusterSpec: JsonObject = {
+export const defaultClusterSpec: JsonObject = {
   Name: 'default',
   Labels: {},
   Orchestration: { TaskHistoryRetentionLimit: 5 },
@@ -70,9 +92,10 @@ const defaultClusterSpec: JsonObject = {
   EncryptionConfig: { AutoLockManagers: false },
 }
 
-function newCluster(ca: ClusterSecrets, atMs: number): Cluster {
+function newCluster({ settings, root }: NewCluster, ca: ClusterSecrets, atMs: number): Cluster {
   const cluster: Cluster = {
     Spec: defaultClusterSpec,
+    ...settings,
     CreatedAt: formatRfc3339(atMs),
     Secrets: {
       CaKeyPem: ca.caKeyPem,
@@ -81,6 +104,7 @@ function newCluster(ca: ClusterSecrets, atMs: number): Cluster {
       GossipKeysAtMs: atMs,
     },
     CaCertificatePem: ca.caCertificatePem,
+    ...(root && root.signerPem !== root.rootPem && { CaIntermediatePem: root.signerPem }),
   }
   return ca.unlockKey === undefined ? cluster : withUnlockKey(cluster, ca.unlockKey)
 }

@@ -7,7 +7,7 @@ import { join } from 'node:path'
 import { test } from 'node:test'
 import { MeshError } from '../../../mesh/base/mesh-error.ts'
 import { diagnoseSwarmConflict } from '../../../src/config/choose-runtime.ts'
-import { explainFault } from '../../../src/meshd/explain-fault.ts'
+import { explainFault } from '../../../src/lifecycle/explain-fault.ts'
 
 const conflict = (port: number): MeshError =>
   new MeshError({ code: 'transport/cannot-listen', port, reason: 'listen EADDRINUSE' })

@@ -4,10 +4,11 @@ import { createServer } from 'node:http'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { test } from 'node:test'
-import { lockedApi } from '../../../../src/api/cluster/locked-api.ts'
+import { waitingApi } from '../../../../src/api/cluster/waiting-api.ts'
 import { gossipKeys } from '../../../../src/model/cluster/keyring.ts'
 import { startApi, callApi, type ApiServer } from '../../../support/api-server.ts'
 import { meshctl } from '../../../support/fakes/fake-io.ts'
+import { lockedNode } from '../../../support/fakes/locked-node.ts'
 
 interface Swarm {
   readonly Version: { readonly Index: number }
@@ -81,10 +82,9 @@ test('rotate-gossip-key adds a new key behind the current one', async () => {
 test('a locked node serves only the system endpoints and unlock', async () => {
   const directory = await mkdtemp(join(tmpdir(), 'mesh-locked-'))
   const socketPath = join(directory, 'meshd.sock')
-  const node = { name: 'n1', version: '0.1.0', runtime: 'process' } as const
   const tried: string[] = []
   const unlock = (key: string): boolean => tried.push(key) > 0 && key === 'right'
-  const server = createServer(lockedApi({ ...node, unlock }))
+  const server = createServer(waitingApi(lockedNode(unlock)))
   await new Promise<void>((resolve) => server.listen(socketPath, resolve))
   try {
     const call = (method: string, path: string, body?: unknown) =>

@@ -248,9 +248,9 @@ test('removes only a worker, and only if it is down or force is set', async () =
 
 test('a worker can leave, and a manager only with force', async () => {
   let leaveCount = 0
-  const leave = (): void => void leaveCount++
+  const membership = { leave: async () => void leaveCount++, recover: async () => '' }
   {
-    await using server = await startApi({ leave })
+    await using server = await startApi({ membership })
     const refused = await server.call('POST', '/swarm/leave')
     assert.equal(refused.status, 503)
     assert.match(
@@ -264,7 +264,7 @@ test('a worker can leave, and a manager only with force', async () => {
     assert.equal((await server.call('POST', '/swarm/leave')).status, 200)
   }
   assert.equal(leaveCount, 2)
-  await using alone = await startApi({ leave }, { nodes: ['n1'] })
+  await using alone = await startApi({ membership }, { nodes: ['n1'] })
   const last = await alone.call('POST', '/swarm/leave')
   assert.match(messageOf(last.json), /last manager/)
   assert.equal((await alone.call('POST', '/swarm/leave?force=1')).status, 200)

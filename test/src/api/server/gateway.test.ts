@@ -7,13 +7,14 @@ import { test } from 'node:test'
 import type { Clock } from '../../../../mesh/base/clock.ts'
 import { nodeId } from '../../../../mesh/base/ids.ts'
 import { MeshError } from '../../../../mesh/base/mesh-error.ts'
-import { lockedApi, lockedUpgrade } from '../../../../src/api/cluster/locked-api.ts'
+import { waitingApi, waitingUpgrade } from '../../../../src/api/cluster/waiting-api.ts'
 import { LocalEngine } from '../../../../src/api/engine/local-engine.ts'
 import { systemClock } from '../../../../src/runtime/system-clock.ts'
 import { callApi, startApi } from '../../../support/api-server.ts'
 import { waitFor } from '../../../support/eventually.ts'
 import { dockerAt, startEngine } from '../fake-engine-api.ts'
 import { webSpec } from '../service-spec.ts'
+import { lockedNode } from '../../../support/fakes/locked-node.ts'
 
 /** Sends raw bytes, and resolves with everything received until the connection closes. */
 async function rawRequest(socketPath: string, text: string): Promise<string> {
@@ -355,10 +356,9 @@ test('forwards a request for an explanation to the leader', async () => {
 test('a locked manager still passes calls and upgrades to its engine', async (t) => {
   await using fake = await startEngine()
   const engine = new LocalEngine(fake.socketPath, systemClock)
-  const node = { name: 'n1', version: '0.1.0', runtime: 'docker', engine } as const
-  const server = createServer(lockedApi({ ...node, unlock: () => false }))
+  const server = createServer(waitingApi({ ...lockedNode(() => false), runtime: 'docker', engine }))
   const socketPath = `${fake.socketPath}.locked`
-  await once(server.on('upgrade', lockedUpgrade(engine)).listen(socketPath), 'listening')
+  await once(server.on('upgrade', waitingUpgrade(engine)).listen(socketPath), 'listening')
   t.after(() => server.close())
   const get = (path: string) => callApi(socketPath, { method: 'GET', path })
   assert.equal((await get('/containers/json')).status, 200)

@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { MeshError } from '../../../mesh/base/mesh-error.ts'
-import { explainFault } from '../../../src/meshd/explain-fault.ts'
+import { explainFault } from '../../../src/lifecycle/explain-fault.ts'
 
 test("gives a failed bind of the daemon's own ports the remedy for its errno", () => {
   const control = { code: 'transport/cannot-listen', host: '10.0.0.1', port: 80, protocol: 'tcp' }

@@ -1,6 +1,7 @@
-// Turns the errors that end `meshd` into three lines for the operator: error, why, try.
+// Turns the errors that keep a node from running into three lines for the operator: error, why, try.
 
 import { errorMessage, MeshError, type Fault } from '../../mesh/base/mesh-error.ts'
+import { ApiError } from '../api/server/api-error.ts'
 import { explainBindError } from '../io/bind-error.ts'
 
 interface Explanation {
@@ -18,6 +19,11 @@ const printToken = 'run `meshctl swarm join-token worker` (or manager) on a mana
 
 /** By fault code. */
 const explanations: Readonly<Record<string, (field: FieldReader) => Explanation>> = {
+  'ca/unavailable': (field) => ({
+    error: 'cannot get a node certificate',
+    why: field('reason'),
+    remedy: 'check that the cfssl server runs, and that the URL is its /api/v1/cfssl/sign',
+  }),
   'config/invalid': (field) => ({
     error: 'invalid settings',
     why: field('reason'),
@@ -42,8 +48,7 @@ const explanations: Readonly<Record<string, (field: FieldReader) => Explanation>
   'daemon/engine-in-swarm': (field) => ({
     error: `cannot listen on port ${field('port')}`,
     why: "this machine's Docker engine is in a Swarm, and dockerd holds Swarm's ports",
-    remedy:
-      'docker swarm leave (--force on a manager), which stops the Swarm tasks here; or run beside it with --port 2378 --gossip-port 7947',
+    remedy: `docker swarm leave against the engine itself (-H unix://${field('socket')}; --force on a manager), which stops the Swarm tasks here; or run beside it with --port 2378 --gossip-port 7947`,
   }),
   'daemon/port-taken': (field) => ({
     error: `cannot listen on ${field('address')} (${field('purpose')})`,
@@ -89,7 +94,8 @@ const explanations: Readonly<Record<string, (field: FieldReader) => Explanation>
   'join/not-now': (field) => ({
     error: 'the cluster cannot admit a node right now',
     why: field('reason'),
-    remedy: 'join again later with the same token; a majority of the managers must be running',
+    remedy:
+      'join again later with the same token; a majority of the managers, and any external CA, must be running',
   }),
   'join/other-cluster': () => ({
     error: 'the token is for another cluster than the one at this address',
@@ -186,13 +192,30 @@ const explanations: Readonly<Record<string, (field: FieldReader) => Explanation>
  * `try:`); any other error gives one line with its message.
  */
 export function explainFault(cause: unknown): string {
-  const explain = cause instanceof MeshError ? explanations[cause.fault.code] : undefined
-  if (!(cause instanceof MeshError) || explain === undefined) {
-    return `error: ${errorMessage(cause)}`
-  }
+  const explanation = explanationOf(cause)
+  if (explanation === null) return `error: ${errorMessage(cause)}`
+  const { error, why, remedy } = explanation
+  return `error: ${error}\n  why: ${why}\n  try: ${remedy}`
+}
+
+/** Faults that the request itself causes. The others may pass, and get status 503. */
+const requestFaults = /^config\/|^join\/(?:refused|other-cluster|token-malformed)$/
+
+/** Converts a fault with a known code to an API error. Any other error is returned as it is. */
+export function explainToClient(cause: unknown): unknown {
+  const explanation = explanationOf(cause)
+  if (explanation === null || !(cause instanceof MeshError)) return cause
+  const { code } = cause.fault
+  const { error: what, why, remedy } = explanation
+  const hint = code === 'config/invalid' ? undefined : remedy
+  return new ApiError({ status: requestFaults.test(code) ? 400 : 503, code, what, why, hint })
+}
+
+function explanationOf(cause: unknown): Explanation | null {
+  if (!(cause instanceof MeshError)) return null
   const { fault } = cause
-  const { error, why, remedy } = explain((name, fallback) => asText(fault[name] ?? fallback))
-  return `error: ${error}\n  why: ${why}\n  try: ${bindRemedyOf(fault) ?? remedy}`
+  const found = explanations[fault.code]?.((name, fallback) => asText(fault[name] ?? fallback))
+  return found === undefined ? null : { ...found, remedy: bindRemedyOf(fault) ?? found.remedy }
 }
 
 /** Returns the errno-specific remedy for a failed bind, or null if the fault's general one applies. */

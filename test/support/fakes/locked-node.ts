@@ -1,0 +1,16 @@
+import assert from 'node:assert/strict'
+import type { WaitingNode } from '../../../src/api/cluster/waiting-api.ts'
+
+const unexpected = (): never => assert.fail('a locked node must not run this command')
+
+/** A manager that stays locked, whatever `unlock` returns. */
+export const lockedNode = (unlock: (key: string) => boolean): WaitingNode => ({
+  name: 'n1',
+  version: '0.1.0',
+  runtime: 'process',
+  state: () => 'locked',
+  unlock: (key) => Promise.resolve(unlock(key)),
+  init: unexpected,
+  join: unexpected,
+  leave: unexpected,
+})
