@@ -17,6 +17,8 @@ export interface ApiCall {
   readonly file?: Uint8Array
   /** The value of the `X-Registry-Auth` header. */
   readonly registryAuth?: string | null
+  /** How long the daemon may stay silent. The default is 30 s. */
+  readonly timeoutMs?: number
 }
 
 /** A response whose body is read incrementally. */
@@ -113,13 +115,13 @@ export class HttpClient implements Disposable {
     const options = {
       ...targetOf(call),
       headers: headersFor(body, call.registryAuth),
-      timeout: idleTimeoutMs,
+      timeout: timeoutMs,
     }
     const req = endpoint.request('call', options, (res) => {
       readAll(res).then((text) => resolve({ status: res.statusCode ?? 0, text }), fail)
     })
     req.on('error', fail)
-    req.on('timeout', () => req.destroy(new Error('no response within 30 s')))
+    req.on('timeout', () => req.destroy(new Error(`no response within ${timeoutMs / 1000} s`)))
     req.end(body)
     return promise
   }

@@ -36,6 +36,9 @@ import type {
   WriteResult,
 } from './types.ts'
 
+/** Entering and leaving a cluster wait for tasks and connections to drain. */
+const slowCall = { timeoutMs: 180_000 }
+
 /**
  * A typed client for the Swarm part of the Docker Engine API and for meshd's extensions. Every
  * method rejects with `ClientError`.
@@ -83,12 +86,23 @@ export class MeshClient implements Disposable {
     return this.#http.call({ method: 'GET', path: '/swarm' })
   }
 
-  /** Makes the connected node leave the cluster. Its daemon exits after it has responded. */
+  /** Creates a cluster from Docker's `InitRequest`, and returns the id of the connected node. */
+  initSwarm(request: object): Promise<string> {
+    return this.#http.call({ method: 'POST', path: '/swarm/init', body: request, ...slowCall })
+  }
+
+  /** Makes the connected node join a cluster, with Docker's `JoinRequest`. */
+  async joinSwarm(request: object): Promise<void> {
+    await this.#http.call({ method: 'POST', path: '/swarm/join', body: request, ...slowCall })
+  }
+
+  /** Makes the connected node leave the cluster. It returns once the node's tasks have stopped. */
   async leaveSwarm(isForced: boolean): Promise<void> {
     await this.#http.call({
       method: 'POST',
       path: '/swarm/leave',
       query: { force: flag(isForced) },
+      ...slowCall,
     })
   }
 
@@ -98,10 +112,11 @@ export class MeshClient implements Disposable {
     await this.#http.call({ method: 'POST', path: '/swarm/update', query, body: swarm.Spec })
   }
 
-  /** `spec` must be complete: the one that was read, with the changes applied. */
-  async updateSwarm(swarm: ApiSwarm, spec: ApiSwarm['Spec']): Promise<void> {
+  /** `spec` must be complete: the one that was read, with the changes applied. Returns warnings. */
+  async updateSwarm(swarm: ApiSwarm, spec: ApiSwarm['Spec']): Promise<readonly string[]> {
     const query = { version: String(swarm.Version.Index) }
-    await this.#http.call({ method: 'POST', path: '/swarm/update', query, body: spec })
+    const call = { method: 'POST', path: '/swarm/update', query, body: spec } as const
+    return (await this.#http.call<{ Warnings: string[] } | null>(call))?.Warnings ?? []
   }
 
   /** Returns '' while autolock is off. */

@@ -155,6 +155,7 @@ export interface ApiInfo {
   readonly MemTotal: number
   readonly OperatingSystem: string
   readonly Architecture: string
+  readonly Warnings?: readonly string[] | null
   readonly Swarm: {
     readonly NodeID: string
     readonly NodeAddr: string

@@ -61,8 +61,8 @@ import {
   showOrRotateCa,
   showUnlockKey,
   unlock,
-  updateSwarm,
 } from './commands/swarm.ts'
+import { addSwarmSettingCommands, withCaOptions } from './commands/swarm-settings.ts'
 import { booleanOptions } from './flags/flag-values.ts'
 import { withSpecFlags } from './flags/service-spec.ts'
 import {
@@ -414,23 +414,13 @@ function addStackCommands(stack: Command, withSession: WithSession): void {
 }
 
 function addSwarmCommands(swarm: Command, withSession: WithSession): void {
+  addSwarmSettingCommands(swarm, withSession)
   swarm
     .command('join-token <role>')
     .description('Print the command that joins a node as a manager or worker')
     .option('-q, --quiet', 'Print only the token')
     .option('--rotate', 'Generate a new token and invalidate the old one')
     .action(withSession(showJoinToken))
-  swarm
-    .command('update')
-    .description('Change swarm settings')
-    .option('--autolock <bool>', 'Require an unlock key when a manager restarts: true or false')
-    .addOption(
-      new Option(
-        '--allow-privileged [bool]',
-        'Let services use devices, GPUs and privileged mode: true or false',
-      ).preset('true'),
-    )
-    .action(withSession(updateSwarm))
   swarm
     .command('unlock')
     .description('Unlock this manager with a key from the prompt or standard input')
@@ -441,8 +431,7 @@ function addSwarmCommands(swarm: Command, withSession: WithSession): void {
     .option('-q, --quiet', 'Print only the key')
     .option('--rotate', 'Generate a new key (a manager that is down still needs the old one)')
     .action(withSession(showUnlockKey))
-  swarm
-    .command('ca')
+  withCaOptions(swarm.command('ca'))
     .description('Print or rotate the root CA certificate')
     .option('--rotate', 'Replace the CA; all nodes get new certificates and the join tokens change')
     .option(
@@ -459,7 +448,7 @@ function addSwarmCommands(swarm: Command, withSession: WithSession): void {
     .action(withSession(rotateGossipKey))
   swarm
     .command('leave')
-    .description("Leave the swarm, stopping this node's tasks and its daemon")
+    .description("Leave the swarm, and stop this node's tasks")
     .option('-f, --force', 'Leave even if this node is a manager')
     .action(withSession(leaveSwarm))
 }

@@ -1,11 +1,16 @@
 // The `swarm` commands and `info`.
-import { readFile } from 'node:fs/promises'
 import type { ApiInfo } from '../../client/types.ts'
-import { allowPrivilegedLabel } from '../../model/labels/container-options.ts'
-import { CommandError, exitCodes, fileError, invalidValue, usageError } from '../command-error.ts'
+import { CommandError, exitCodes, invalidValue, usageError } from '../command-error.ts'
 import { humanBytes } from '../output/format.ts'
 import { printObjects } from '../output/listing.ts'
 import { retryOutOfSequence, type Session } from '../session.ts'
+import {
+  applySpecFlags,
+  describeUnlockKey,
+  printJoinCommand,
+  readPem,
+  type CaSettingFlags,
+} from './swarm-settings.ts'
 
 /**
  * `swarm join-token`: prints the join command, after rotating the token if `--rotate` is set.
@@ -28,14 +33,7 @@ export async function showJoinToken(
   const token = role === 'manager' ? JoinTokens.Manager : JoinTokens.Worker
   if (flags.quiet === true) return io.out(`${token}\n`)
   if (flags.rotate === true) io.out(`Successfully rotated ${role} join token.\n\n`)
-  io.out(`To add a ${role} to this swarm, run the following command:\n\n`)
-  io.out(`    meshd up --join ${token}@${addressOf(await client.info())}\n\n`)
-}
-
-/** The address at which a joining node reaches the connected manager. */
-function addressOf({ Swarm }: ApiInfo): string {
-  const self = Swarm.RemoteManagers.find(({ NodeID }) => NodeID === Swarm.NodeID)
-  return self?.Addr ?? `${Swarm.NodeAddr}:2377`
+  await printJoinCommand(session, role, token)
 }
 
 /** `swarm rotate-gossip-key`. */
@@ -65,6 +63,16 @@ export async function showInfo(
 
 function prettyInfo(info: ApiInfo): string {
   const { Swarm: swarm, Mesh: mesh } = info
+  const membership = [
+    ` Is Manager: ${swarm.ControlAvailable}`,
+    ...(swarm.Cluster === undefined ? [] : [` ClusterID: ${swarm.Cluster.ID}`]),
+    ` Managers: ${swarm.Managers}`,
+    ` Nodes: ${swarm.Nodes}`,
+    ` Leader: ${mesh?.Leader ?? 'none known'}`,
+    ` Node Address: ${swarm.NodeAddr}`,
+    ' Manager Addresses:',
+    ...swarm.RemoteManagers.map(({ Addr }) => `  ${Addr}`),
+  ]
   const lines = [
     `Name: ${info.Name}`,
     `Node ID: ${swarm.NodeID}`,
@@ -76,61 +84,9 @@ function prettyInfo(info: ApiInfo): string {
     `CPUs: ${info.NCPU}`,
     `Total Memory: ${humanBytes(info.MemTotal)}`,
     `Swarm: ${swarm.LocalNodeState}`,
-    ` Is Manager: ${swarm.ControlAvailable}`,
-    ...(swarm.Cluster === undefined ? [] : [` ClusterID: ${swarm.Cluster.ID}`]),
-    ` Managers: ${swarm.Managers}`,
-    ` Nodes: ${swarm.Nodes}`,
-    ` Leader: ${mesh?.Leader ?? 'none known'}`,
-    ` Node Address: ${swarm.NodeAddr}`,
-    ' Manager Addresses:',
-    ...swarm.RemoteManagers.map(({ Addr }) => `  ${Addr}`),
+    ...(swarm.LocalNodeState === 'active' ? membership : []),
   ]
   return `${lines.join('\n')}\n`
-}
-
-const unlockKeyIntro =
-  'To unlock a swarm manager after it restarts, run the `meshctl swarm unlock`\n' +
-  'command and provide the following key:\n\n'
-const unlockKeyWarning =
-  'Remember to store this key in a safe place: without it you will not be able\n' +
-  'to restart the manager.\n'
-
-/**
- * `swarm update`: turns autolock on or off, and prints a new unlock key.
- *
- * @throws CommandError (usage) if `--autolock` is missing or invalid.
- */
-export async function updateSwarm(
-  session: Session,
-  flags: { readonly autolock?: string; readonly allowPrivileged?: string },
-): Promise<void> {
-  const { client, io } = session
-  const AutoLockManagers = parseSwitch('--autolock', flags.autolock)
-  const allowsPrivileged = parseSwitch('--allow-privileged', flags.allowPrivileged)
-  if (AutoLockManagers === null && allowsPrivileged === null)
-    throw usageError(
-      'nothing to change',
-      'add --autolock or --allow-privileged, with =true or =false',
-    )
-  const before = await client.unlockKey()
-  await retryOutOfSequence(async () => {
-    const swarm = await client.swarm()
-    const Labels = { ...swarm.Spec.Labels, [allowPrivilegedLabel]: String(allowsPrivileged) }
-    await client.updateSwarm(swarm, {
-      ...swarm.Spec,
-      ...(AutoLockManagers !== null && { EncryptionConfig: { AutoLockManagers } }),
-      ...(allowsPrivileged !== null && { Labels }),
-    })
-  })
-  io.out('Swarm updated.\n')
-  if (AutoLockManagers && before === '') printUnlockKey(session, await client.unlockKey())
-}
-
-/** Returns null if the flag is absent. */
-function parseSwitch(flag: string, text: string | undefined): boolean | null {
-  if (text === undefined) return null
-  if (text !== 'true' && text !== 'false') throw invalidValue(flag, text, 'use true or false')
-  return text === 'true'
 }
 
 /**
@@ -151,7 +107,7 @@ export async function showUnlockKey(
   const key = flags.rotate === true ? await client.unlockKey() : before
   if (flags.quiet === true) return io.out(`${key}\n`)
   if (flags.rotate === true) io.out('Successfully rotated manager unlock key.\n\n')
-  printUnlockKey(session, key)
+  io.out(describeUnlockKey(key))
 }
 
 /**
@@ -169,16 +125,13 @@ export async function unlock({ client, io }: Session): Promise<void> {
   await client.unlock(key)
 }
 
-const printUnlockKey = ({ io }: Session, key: string): void =>
-  io.out(`${unlockKeyIntro}    ${key}\n\n${unlockKeyWarning}`)
-
 const noUnlockKeyError = (): CommandError =>
   new CommandError(exitCodes.error, {
     what: 'no unlock key is set',
     hint: 'turn on autolock with `meshctl swarm update --autolock=true`',
   })
 
-interface CaFlags {
+interface CaFlags extends CaSettingFlags {
   readonly rotate?: boolean
   readonly caCert?: string
   readonly caKey?: string
@@ -199,8 +152,8 @@ export async function showOrRotateCa(session: Session, flags: CaFlags): Promise<
     await startRotation(session, flags)
     if (flags.detach === true) return
     if (!(await waitForRotation(session, flags.quiet === true))) return
-  } else if (flags.caCert !== undefined || flags.caKey !== undefined || flags.detach === true) {
-    throw usageError('--ca-cert, --ca-key and --detach need --rotate', 'add --rotate')
+  } else if (Object.keys(flags).some((name) => name !== 'quiet')) {
+    throw usageError('all flags except --quiet need --rotate', 'add --rotate')
   }
   const { TLSInfo } = await client.swarm()
   io.out(`${TLSInfo.TrustRoot.trim()}\n`)
@@ -209,10 +162,11 @@ export async function showOrRotateCa(session: Session, flags: CaFlags): Promise<
 /**
  * The certificate and key are read from files, so that the key never appears in the process list.
  */
-async function startRotation({ client }: Session, { caCert, caKey }: CaFlags): Promise<void> {
-  if ((caCert === undefined) !== (caKey === undefined)) {
+async function startRotation({ client, io }: Session, flags: CaFlags): Promise<void> {
+  const { caCert, caKey, externalCa: servers } = flags
+  if ((caCert === undefined) !== (caKey === undefined && servers === undefined)) {
     throw usageError(
-      '--ca-cert and --ca-key must be used together',
+      '--ca-cert must be used together with --ca-key or --external-ca',
       'give both, or neither to generate a new CA',
     )
   }
@@ -222,16 +176,13 @@ async function startRotation({ client }: Session, { caCert, caKey }: CaFlags): P
   }
   await retryOutOfSequence(async () => {
     const swarm = await client.swarm()
-    const current = swarm.Spec.CAConfig
+    const spec = await applySpecFlags(swarm.Spec, flags)
+    const current = spec.CAConfig
     const CAConfig = { ...current, ...externalCa, ForceRotate: (current?.ForceRotate ?? 0) + 1 }
-    await client.updateSwarm(swarm, { ...swarm.Spec, CAConfig })
+    const warnings = await client.updateSwarm(swarm, { ...spec, CAConfig })
+    for (const warning of warnings) io.err(`Warning: ${warning}\n`)
   })
 }
-
-const readPem = (path: string): Promise<string> =>
-  readFile(path, 'utf8').catch((error: unknown) => {
-    throw fileError(`cannot read ${path}`, error)
-  })
 
 /** Returns false if the user interrupts the wait. */
 async function waitForRotation({ client, io }: Session, isQuiet: boolean): Promise<boolean> {
