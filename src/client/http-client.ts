@@ -109,6 +109,7 @@ export class HttpClient implements Disposable {
   }
 
   #send(endpoint: DaemonEndpoint, call: ApiCall): Promise<{ status: number; text: string }> {
+    const { timeoutMs = idleTimeoutMs } = call
     const { promise, resolve, reject } = Promise.withResolvers<{ status: number; text: string }>()
     const fail = (error: Error): void => reject(this.#onFailure(endpoint, error))
     const body = call.file ?? (call.body === undefined ? undefined : JSON.stringify(call.body))

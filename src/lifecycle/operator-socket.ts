@@ -3,7 +3,11 @@ import type { IncomingMessage, Server, ServerResponse } from 'node:http'
 import type { Duplex } from 'node:stream'
 import { promisify } from 'node:util'
 import { errorMessage, MeshError } from '../../mesh/base/mesh-error.ts'
-import { createApiServer, listenOnSocket } from '../api/server/api-listener.ts'
+import {
+  createApiServer,
+  listenOnSocket,
+  maxOperatorHeaderBytes,
+} from '../api/server/api-listener.ts'
 import type { Config } from '../config/config.ts'
 
 /** Serves the requests that arrive on the unix socket. */
@@ -11,9 +15,6 @@ export interface SocketHandler {
   request(req: IncomingMessage, res: ServerResponse): void
   upgrade(req: IncomingMessage, socket: Duplex, head: Buffer): void
 }
-
-/** The same limit as dockerd's: `docker build` sends all registry logins as headers. */
-const maxHeaderBytes = 1 << 20
 
 /**
  * The unix socket of the API. It stays open while the node enters and leaves clusters, because
@@ -33,7 +34,7 @@ export class OperatorSocket implements AsyncDisposable {
       const { handler, open } = this.#member
       open.add(res.once('close', () => open.delete(res)))
       handler.request(req, res)
-    }, maxHeaderBytes)
+    }, maxOperatorHeaderBytes)
     this.#server.on('upgrade', (req, socket, head) => {
       const handler = this.#member?.handler ?? waiting
       handler.upgrade(req, socket, head)

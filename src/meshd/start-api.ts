@@ -10,7 +10,12 @@ import { EventFile } from '../api/events/event-file.ts'
 import { EventLog } from '../api/events/event-log.ts'
 import { ingressMetrics } from '../api/metrics/ingress-metrics.ts'
 import { ApiDialer } from '../api/server/api-dialer.ts'
-import { createApiServer, handOver, listenOnAddress } from '../api/server/api-listener.ts'
+import {
+  createApiServer,
+  handOver,
+  listenOnAddress,
+  maxOperatorHeaderBytes,
+} from '../api/server/api-listener.ts'
 import type { ApiDeps, Caller } from '../api/server/deps.ts'
 import type { Config } from '../config/config.ts'
 import type { IngressSupervisor } from '../ingress-control/ingress-supervisor.ts'
@@ -78,8 +83,11 @@ export async function startApi(options: StartApiOptions): Promise<AsyncDisposabl
   })
 
   const callers = new WeakMap<object, Caller>()
-  const createHttpServer = (callerOf: (socket: object) => Caller) => {
-    const server = createApiServer((req, res) => api.request(callerOf(req.socket), req, res))
+  const createHttpServer = (callerOf: (socket: object) => Caller, maxHeaderSize?: number) => {
+    const server = createApiServer(
+      (req, res) => api.request(callerOf(req.socket), req, res),
+      maxHeaderSize,
+    )
     return server.on('upgrade', (req, socket, head) => {
       api.upgrade(callerOf(req.socket), req, socket, head)
     })

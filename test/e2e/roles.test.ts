@@ -2,7 +2,7 @@ import assert from 'node:assert/strict'
 import { existsSync } from 'node:fs'
 import { join } from 'node:path'
 import { after, before, test } from 'node:test'
-import { DaemonCluster, waitUntil, waitUntilUp, joinLine, type Daemon } from '../support/daemon.ts'
+import { DaemonCluster, waitUntil, joinLine, type Daemon } from '../support/daemon.ts'
 import { get } from '../support/http.ts'
 import { ok } from '../support/meshctl.ts'
 

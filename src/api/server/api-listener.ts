@@ -10,6 +10,9 @@ import { listenOnPath } from '../../runtime/unix-socket.ts'
 /** Owner and group only, because access to the socket gives full control of the cluster. */
 const socketMode = 0o660
 
+/** The same limit as dockerd's: `docker build` sends all registry logins as headers. */
+export const maxOperatorHeaderBytes = 1 << 20
+
 /**
  * Serves the API on a unix socket until the result is disposed. The service then counts as started.
  *
