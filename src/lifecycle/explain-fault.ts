@@ -27,7 +27,8 @@ const explanations: Readonly<Record<string, (field: FieldReader) => Explanation>
   'config/invalid': (field) => ({
     error: 'invalid settings',
     why: field('reason'),
-    remedy: 'correct the flag or its MESHD_ variable; `meshd up --help` lists them',
+    remedy:
+      'correct the flag, its MESHD_ variable or its key in the configuration file; `meshd up --help` lists them',
   }),
   'daemon/data-dir-in-use': (field) => ({
     error: 'another meshd is already running on this data directory',

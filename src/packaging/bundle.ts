@@ -1,13 +1,36 @@
 // Bundles the entry scripts with their libraries, and collects the licences of those libraries.
 
 import { globSync, readFileSync, writeFileSync } from 'node:fs'
+import { isBuiltin } from 'node:module'
 import { join } from 'node:path'
-import { build, type BuildOptions } from 'esbuild'
+import { build, type BuildOptions, type Plugin } from 'esbuild'
 import { bundledPath, entrySources, productRoot, whoamiSource } from '../runtime/paths.ts'
 
 /** CommonJS libraries expect these, and an ES module does not have them. */
 const commonJsGlobals = `import { createRequire as __createRequire } from 'node:module';
 const { url: __moduleUrl, dirname: __dirname } = import.meta, require = __createRequire(__moduleUrl);`
+
+/**
+ * With code splitting, `import()` of a CommonJS library gives only `default`, while Node also gives
+ * its named exports. So such an import goes through a module that lists the names that Node finds.
+ */
+const namedDynamicImports: Plugin = {
+  name: 'named-dynamic-imports',
+  setup(bundler) {
+    const namespace = 'dynamic-import'
+    bundler.onResolve({ filter: /^[^.]/ }, ({ kind, path, importer }) =>
+      kind === 'dynamic-import' && !isBuiltin(path) && !importer.includes('/node_modules/')
+        ? { namespace, path: `${path}.mjs`, pluginData: path }
+        : undefined,
+    )
+    bundler.onLoad({ filter: /./, namespace }, async ({ pluginData }) => {
+      const library = String(pluginData)
+      const names = Object.keys((await import(library)) as object)
+      const list = names.filter((name) => /^[\w$]+$/.test(name)).join(', ')
+      return { contents: `export { ${list} } from '${library}'`, resolveDir: productRoot }
+    })
+  },
+}
 
 /**
  * Writes `lib` and `THIRD-PARTY-LICENSES` into `directory`. Code that several scripts use, or that
@@ -38,6 +61,7 @@ export async function writeBundle(directory: string): Promise<void> {
   }
   const inputs = await bundle(Object.values(entrySources), {
     splitting: true,
+    plugins: [namedDynamicImports],
     chunkNames: 'lib/[name]-[hash]',
     banner: { js: commonJsGlobals },
     // The optional addons of ssh2, which dockerode imports. It works without them.

@@ -94,7 +94,7 @@ describe('the packages', { skip }, () => {
       /docker swarm join --token SWMTKN-\S+ 10.0.0.1:2377/,
     )
     assert.match(outputOf('docker node ls'), /machine1 +Ready +Active +Leader/)
-    assert.match(outputOf('curl'), /node: machine1/i)
+    assert.match(outputOf('curl'), /^task: \w+$/m)
     assert.match(outputOf('meshctl stack ps'), /shop_db\.1 .* Running +Running/)
     const swarmState = 'docker -c default info --format {{.Swarm.LocalNodeState}}'
     assert.equal(await run(swarmState), 'inactive')
@@ -114,7 +114,9 @@ describe('the packages', { skip }, () => {
       ['meshd', '--data-dir <dir>'],
       ['meshctl', 'meshctl service create'],
     ] as const) {
-      const { stdout, stderr } = await machine.attempt(`MANWIDTH=100 man --warnings ${name}`)
+      const { stdout, stderr } = await machine.attempt(
+        `MANWIDTH=100 man --warnings -l $(man -w ${name})`,
+      )
       assert.equal(stderr, '')
       assert.ok(stdout.includes(text), stdout)
     }
@@ -221,7 +223,7 @@ describe('the packages', { skip }, () => {
     await run(commands.join('\n').replace('.tar.gz', '.tar'))
     await run('meshctl swarm init --advertise-addr 10.0.0.1')
     await run('meshctl service create --name web --publish 8080:80 meshd/whoami')
-    assert.match(await run('curl --fail 10.0.0.1:8080'), /node: machine1/i)
+    assert.match(await run('curl --fail 10.0.0.1:8080'), /^task: \w+$/m)
     await run('systemctl stop meshd')
     assert.equal((await machine.attempt('curl 10.0.0.1:8080')).code, 7)
   })

@@ -56,6 +56,6 @@ describe('npm run package', () => {
       trap 'kill $!; wait' EXIT
       timeout 120 sh -c 'until grep -q Ctrl-C dev.log; do sleep 0.2; done' || cat dev.log
       eval "$(grep -E '^  (export|curl|meshctl node) ' dev.log)"`)
-    assert.match(output, /node: node1.*node1 +Ready/is)
+    assert.match(output, /^task: .*node1 +Ready/s)
   })
 })

@@ -1,5 +1,5 @@
 import assert from 'node:assert/strict'
-import { mkdtempSync, readFileSync, rmSync } from 'node:fs'
+import { globSync, mkdtempSync, readFileSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { after, before, test } from 'node:test'
@@ -32,6 +32,12 @@ test('each script loads only the libraries that it uses', () => {
   for (const name of ['ingressMain', 'ingressWorker', 'socketRelay'] as const) {
     assert.deepEqual(librariesOf(entrySources[name]), [], name)
   }
+})
+
+test('a CommonJS library that is imported on demand has its named exports', async () => {
+  const [chunk = ''] = globSync(join(dir, 'lib/tar-stream-*.js'))
+  const { pack } = (await import(chunk)) as { pack: unknown }
+  assert.equal(typeof pack, 'function')
 })
 
 test('the licences of the bundled libraries are included', () => {

@@ -15,6 +15,7 @@ if [ "$$" != 1 ]; then
     echo "$BASHPID" >"$cgroup/cgroup.procs"
     exec unshare --mount --pid --net --uts --ipc --cgroup --fork --kill-child "$0" "$@"
   ) &
+  disown
   read -r _ || true
   echo 1 >"$cgroup/cgroup.kill"
   for _ in {1..600}; do

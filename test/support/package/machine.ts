@@ -47,13 +47,14 @@ export async function bootMachine(): Promise<BootedMachine> {
     const enter = ['--target', String(pid).trim(), '--all', 'env', '-i', '-C', '/srv/share']
     const args = [...enter, ...environment, 'LANG=C.UTF-8']
     const attempt = (script: string): Promise<ProgramOutput> =>
-      runProgram('nsenter', [...args, 'bash', '-euo', 'pipefail', '-c', script], {
+      runProgram('nsenter', [...args, 'bash', '--norc', '-euo', 'pipefail', '-c', script], {
         timeoutMs: 200_000,
       })
     const run = async (script: string): Promise<string> => {
       const { code, stdout, stderr } = await attempt(script)
-      assert.equal(code, 0, `${script}\n${stdout}${stderr}`)
-      return stdout.trim()
+      if (code === 0) return stdout.trim()
+      const log = await attempt('journalctl --unit meshd --lines 20 --output cat')
+      return assert.fail(`${script}\nexit code ${code}\n${stdout}${stderr}\n${log.stdout}`)
     }
     await eventually(() => run('systemctl is-active docker'), 120_000, 300)
     return { share, attempt, run, [Symbol.asyncDispose]: dispose }
