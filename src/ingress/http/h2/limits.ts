@@ -1,0 +1,70 @@
+// What one HTTP/2 connection may cost. A peer that exceeds a rate gets GOAWAY with ENHANCE_YOUR_CALM.
+import { maxBlockBytes } from '../hpack/field-list.ts'
+
+/** A number of events that may happen at once, and the rate at which that number is restored. */
+export interface EventRate {
+  readonly burst: number
+  readonly perSecond: number
+}
+
+/** The limits of a connection. The size of a decoded head is limited by `max-header-size`. */
+export interface Http2Limits {
+  readonly maxConcurrentStreams: number
+  /** The received body bytes that may wait, for each stream and for all. At least 65,535. */
+  readonly streamWindowBytes: number
+  readonly connectionWindowBytes: number
+  /** The size of an encoded header block, and the frames that it may take (CVE-2024-27316). */
+  readonly maxHeaderBlockBytes: number
+  readonly maxContinuationFrames: number
+  /** Further input waits for the next loop iteration, so that other connections are served. */
+  readonly maxHeaderBlocksPerIteration: number
+  /**
+   * Streams that a client cancels (CVE-2023-44487), or that are refused or reset because of what it
+   * sent (CVE-2025-8671). Two completed streams make up for one.
+   */
+  readonly resets: EventRate
+  /**
+   * Frames that carry no part of a message: PING, SETTINGS, PRIORITY, WINDOW_UPDATE, empty DATA and
+   * unknown types (CVE-2019-9512, -9513, -9515, -9518). Each frame of a message allows a few more.
+   */
+  readonly controlFrames: EventRate
+}
+
+export const defaultHttp2Limits: Http2Limits = {
+  maxConcurrentStreams: 100,
+  streamWindowBytes: 512 * 1024,
+  connectionWindowBytes: 2 * 1024 * 1024,
+  maxHeaderBlockBytes: maxBlockBytes,
+  maxContinuationFrames: 16,
+  maxHeaderBlocksPerIteration: 32,
+  resets: { burst: 500, perSecond: 50 },
+  controlFrames: { burst: 1000, perSecond: 100 },
+}
+
+/** A token bucket that useful work fills too, so that a busy connection is not taken for a flood. */
+export class EventBudget {
+  readonly #rate: EventRate
+  readonly #maxTokens: number
+  #tokens: number
+  #refilledAtMs = 0
+
+  /** @param maxTokens - The bound on what `earn` can save up. Time fills only up to the burst. */
+  constructor(rate: EventRate, maxTokens: number) {
+    this.#rate = rate
+    this.#maxTokens = maxTokens
+    this.#tokens = rate.burst
+  }
+
+  earn(tokens: number): void {
+    this.#tokens = Math.min(this.#maxTokens, this.#tokens + tokens)
+  }
+
+  /** Returns false if the event exceeds the budget. */
+  trySpend(nowMs: number): boolean {
+    const { burst, perSecond } = this.#rate
+    const refilled = this.#tokens + ((nowMs - this.#refilledAtMs) * perSecond) / 1000
+    this.#refilledAtMs = nowMs
+    this.#tokens = Math.max(this.#tokens, Math.min(burst, refilled)) - 1
+    return this.#tokens >= 0
+  }
+}

@@ -1,0 +1,39 @@
+import { frameTypes } from './frame.ts'
+import type { FrameWriter } from './frame-writer.ts'
+
+/**
+ * The receive window of a stream or a connection (RFC 9113 §5.2). Credit is returned only for bytes
+ * that have been passed on or dropped, so the window bounds the memory that a peer can fill.
+ */
+export class ReceiveWindow {
+  readonly #sizeBytes: number
+  #availableBytes: number
+  #releasedBytes = 0
+
+  constructor(sizeBytes: number) {
+    this.#sizeBytes = sizeBytes
+    this.#availableBytes = sizeBytes
+  }
+
+  /** Restores the full window, for a new stream. */
+  reset(): void {
+    this.#availableBytes = this.#sizeBytes
+    this.#releasedBytes = 0
+  }
+
+  /** Counts a received frame. Returns false if the peer had no credit for it. */
+  tryConsume(bytes: number): boolean {
+    this.#availableBytes -= bytes
+    return this.#availableBytes >= 0
+  }
+
+  /** Returns credit, in steps of a quarter of the window unless the peer is about to run out. */
+  release(bytes: number, writer: FrameWriter, streamId: number): void {
+    this.#releasedBytes += bytes
+    const stepBytes = Math.min(this.#sizeBytes / 4, this.#availableBytes)
+    if (this.#releasedBytes === 0 || this.#releasedBytes < stepBytes) return
+    writer.word(frameTypes.windowUpdate, streamId, this.#releasedBytes)
+    this.#availableBytes += this.#releasedBytes
+    this.#releasedBytes = 0
+  }
+}
