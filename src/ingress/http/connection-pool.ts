@@ -1,4 +1,4 @@
-import type { IdleStreamHandler, UpstreamStream } from './streams.ts'
+import type { ConnectionOwner, SharedConnection, UpstreamStream } from './streams.ts'
 
 /** For servers that announce no idle timeout. Common ones close after five seconds or more. */
 const defaultIdleMs = 4000
@@ -11,15 +11,35 @@ const maxIdleConnections = 1024
 /** How long a graceful close may take before the connection is reset. */
 const closeTimeoutMs = 2000
 
-/** The idle keep-alive connections to one upstream host. Times are monotonic milliseconds. */
-export class ConnectionPool implements IdleStreamHandler {
+/**
+ * The connections to one upstream host that requests can use: the idle ones of HTTP/1.1, and all of
+ * HTTP/2. Times are monotonic milliseconds.
+ */
+export class ConnectionPool implements ConnectionOwner {
   /** The most recently used connection is last. */
   readonly #idle: UpstreamStream[] = []
   /** Connections that are closing gracefully, with their deadlines. */
   readonly #closing = new Map<UpstreamStream, number>()
+  readonly #shared = new Set<SharedConnection>()
 
   get isEmpty(): boolean {
-    return this.#idle.length === 0 && this.#closing.size === 0
+    return this.#idle.length === 0 && this.#closing.size === 0 && this.#shared.size === 0
+  }
+
+  /** Opens a stream on the oldest connection that has room, so that surplus ones become idle. */
+  acquireShared(): UpstreamStream | null {
+    if (this.#shared.size === 0) return null
+    for (const connection of this.#shared)
+      if (connection.hasCapacity) return connection.openStream()
+    return null
+  }
+
+  addShared(connection: SharedConnection): void {
+    this.#shared.add(connection)
+  }
+
+  removeShared(connection: SharedConnection): void {
+    this.#shared.delete(connection)
   }
 
   /** Takes the most recently used connection, which the server is least likely to have closed. */
@@ -57,13 +77,16 @@ export class ConnectionPool implements IdleStreamHandler {
     this.#closing.delete(stream)
   }
 
+  /** A shared connection that is in use closes after its last stream. */
   closeIdle(nowMs: number): void {
+    for (const connection of this.#shared) connection.drain()
     for (const stream of this.#idle.splice(0)) this.close(stream, nowMs)
   }
 
   /** Closes connections that have been idle too long, and resets those that did not close in time. */
   sweep(nowMs: number): void {
     if (this.isEmpty) return
+    for (const connection of this.#shared) connection.sweep(nowMs)
     for (let oldest = this.#idle[0]; oldest !== undefined; oldest = this.#idle[0]) {
       if (nowMs - oldest.idleSinceMs < maxIdleMs(oldest)) break
       this.#idle.shift()
@@ -77,6 +100,7 @@ export class ConnectionPool implements IdleStreamHandler {
   }
 
   resetAll(): void {
+    for (const connection of this.#shared) connection.reset()
     for (const stream of this.#idle.splice(0)) stream.reset()
     for (const stream of this.#closing.keys()) stream.reset()
     this.#closing.clear()

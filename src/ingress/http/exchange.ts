@@ -13,7 +13,7 @@ import {
   type StreamDialHandler,
 } from '../upstream/connector.ts'
 import type { CancelDial, DialRequest } from '../upstream/local-dialer.ts'
-import { resolveRoute, type Listener, type Route } from '../upstream/route-index.ts'
+import { resolveRoute, type Listener, type Route, type Upstream } from '../upstream/route-index.ts'
 import { isForwardingLoop, resolveClientAddress, type ForwardingInfo } from './forwarding.ts'
 import type { HttpContext } from './http-context.ts'
 import type { HttpUpstream, UpstreamHost } from './http-upstream.ts'
@@ -34,6 +34,8 @@ type Mutable<T> = { -readonly [Key in keyof T]: T[Key] }
 
 /** How often a request may be sent, including the first time. */
 const maxAttempts = 3
+/** Offered by ALPN to a task that speaks HTTPS. */
+const httpProtocols = ['h2', 'http/1.1']
 
 const connectFailureReplies: Readonly<Record<ConnectFailure, LocalReply>> = {
   'no-service': localReplies.noService,
@@ -46,6 +48,7 @@ const connectFailureReplies: Readonly<Record<ConnectFailure, LocalReply>> = {
 const resetDetails = {
   closed: 'the task closed the connection before the response head was complete',
   reset: 'the connection to the task was reset or lost',
+  refused: 'the task refused the HTTP/2 stream',
 } as const
 
 /**
@@ -132,7 +135,7 @@ export class Exchange
     this.#head = this.#context.upstreamCodec.encodeHead(head, this.#forwarding)
     this.#isIdempotent = head.isIdempotent
     this.#awaitsContinue = head.expectsContinue
-    this.#retryBuffer.begin(head.isIdempotent)
+    this.#retryBuffer.begin(head.isIdempotent || this.#upstreamScheme !== 'http')
     this.#attempts = 1
     this.#dialFailure = null
     this.#connect()
@@ -232,6 +235,9 @@ export class Exchange
     host.isPoolable = !hasProxyHeader
     // A retry dials: if the task has closed one idle connection, it may have closed the others too.
     if (hasProxyHeader || this.#attempts > 1) return null
+    const scheme = this.#upstreamScheme
+    const shared = scheme === 'http' ? null : host.pool.acquireShared()
+    if (shared !== null || scheme === 'h2c') return shared
     return host.pool.acquire(this.#context.nowMs(), this.#isIdempotent)
   }
 
@@ -248,8 +254,15 @@ export class Exchange
   ): CancelDial {
     const { deps, upstreamCodec } = this.#context
     const host = this.#requireHost()
-    return deps.dialer.dial(endpoint, request, {
-      onOpen: (stream) => handler.onOpen(upstreamCodec.createStream(stream, deps.loop, host.pool)),
+    const scheme = this.#upstreamScheme
+    const tls = scheme === 'https' && request.tls && { ...request.tls, protocols: httpProtocols }
+    return deps.dialer.dial(endpoint, tls ? { ...request, tls } : request, {
+      onOpen: (stream) =>
+        handler.onOpen(
+          scheme === 'h2c' || stream.alpnProtocol === 'h2'
+            ? upstreamCodec.createSharedStream(stream, host.pool)
+            : upstreamCodec.createStream(stream, deps.loop, host.pool),
+        ),
       onFailed: (failure) => {
         this.#recordDialFailure(host, failure)
         handler.onFailed(failure)
@@ -341,7 +354,7 @@ export class Exchange
     const wasIdleClose = hasNoResponse && stream.isReused
     if (!wasIdleClose) this.#upstream.recordHostFailure(host, 'loss')
     this.#resetDetail = reason === 'malformed' ? stream.protocolError : resetDetails[reason]
-    if (hasNoResponse && this.#acquireRetry()) {
+    if (hasNoResponse && this.#acquireRetry(reason)) {
       this.#retry(host, wasIdleClose)
     } else if (this.#hasResponded) {
       this.abort('broken-answer')
@@ -406,6 +419,11 @@ export class Exchange
     return isTooLarge ? localReplies.bodyTooLarge : null
   }
 
+  /** An upgrade needs HTTP/1.1, so it is treated like a request to a task that has only that. */
+  get #upstreamScheme(): Upstream['scheme'] {
+    return this.#head?.wantsUpgrade === true ? 'http' : this.#route.upstream.scheme
+  }
+
   #requireHost(): UpstreamHost {
     assert(this.#host !== null, 'a host is acquired before it is dialled or used')
     return this.#host
@@ -461,10 +479,14 @@ export class Exchange
     this.fail(reply)
   }
 
-  /** Returns whether the request may be sent again. If so, it has been charged to the retry budget. */
-  #acquireRetry(): boolean {
+  /**
+   * Returns whether the request may be sent again. Unless the task has refused it, the task may have
+   * processed it, so it must be idempotent (RFC 9110 §9.2.2) and is charged to the retry budget.
+   */
+  #acquireRetry(reason: StreamResetReason): boolean {
     if (!this.#retryBuffer.isRetryable || this.#attempts >= maxAttempts) return false
-    return this.#upstream.retryBudget.tryRetry(this.#context.nowMs())
+    if (reason === 'refused') return true
+    return this.#isIdempotent && this.#upstream.retryBudget.tryRetry(this.#context.nowMs())
   }
 
   #retry(host: UpstreamHost, allowsSameHost: boolean): void {

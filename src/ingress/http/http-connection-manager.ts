@@ -2,8 +2,11 @@ import { IndexedSet } from '../../io/indexed-set.ts'
 import { listenerTaskKey, type KeyedHttpCount } from '../../wire/ingress-counts.ts'
 import { DownstreamConnection } from './h1/downstream-connection.ts'
 import { h1UpstreamCodec } from './h1/upstream-connection.ts'
+import { defaultHttp2Limits, type Http2Limits } from './h2/limits.ts'
+import { ServerConnection } from './h2/server-connection.ts'
+import { TaskConnection } from './h2/task-connection.ts'
 import { HttpContext, type HttpDeps } from './http-context.ts'
-import type { AcceptedHttpConnection } from './streams.ts'
+import type { AcceptedHttpConnection, DownstreamCodec } from './streams.ts'
 
 /** The resolution of all HTTP timeouts. One periodic sweep is cheaper than a timer per connection. */
 const sweepIntervalMs = 100
@@ -14,11 +17,17 @@ const sweepIntervalMs = 100
  */
 export class HttpConnectionManager {
   readonly context: HttpContext
-  readonly #connections = new IndexedSet<DownstreamConnection>()
+  readonly #connections = new IndexedSet<DownstreamCodec>()
+  readonly #http2Limits: Http2Limits
   #cancelSweep: (() => void) | null = null
 
-  constructor(deps: HttpDeps) {
-    this.context = new HttpContext(deps, h1UpstreamCodec)
+  constructor(deps: HttpDeps, http2Limits = defaultHttp2Limits) {
+    this.#http2Limits = http2Limits
+    this.context = new HttpContext(deps, {
+      ...h1UpstreamCodec,
+      createSharedStream: (connection, owner) =>
+        new TaskConnection(connection, this.context, defaultHttp2Limits, owner).openStream(),
+    })
   }
 
   get openConnections(): number {
@@ -27,10 +36,14 @@ export class HttpConnectionManager {
 
   /** Serves requests on a connection, and calls `onClosed` once when it has ended. */
   serve(client: AcceptedHttpConnection, onClosed: () => void): void {
-    const connection = new DownstreamConnection(client, this.context, () => {
+    const remove = (): void => {
       this.#connections.delete(connection)
       onClosed()
-    })
+    }
+    const connection: DownstreamCodec =
+      client.isHttp2 === true
+        ? new ServerConnection(client, this.context, this.#http2Limits, remove)
+        : new DownstreamConnection(client, this.context, remove)
     this.#connections.add(connection)
     this.#cancelSweep ??= this.context.deps.clock.every(sweepIntervalMs, () => this.#sweep())
     connection.start()
@@ -88,6 +101,8 @@ export class HttpConnectionManager {
     let isIdle = this.#connections.size === 0
     for (const { hosts } of this.context.upstreams.values()) {
       for (const host of hosts) {
+        // A dial that was under way when the drain began may have added a shared connection.
+        if (host.isDraining || !host.isPoolable) host.pool.closeIdle(nowMs)
         host.pool.sweep(nowMs)
         isIdle &&= host.isUnused
       }

@@ -9,12 +9,9 @@ export class RetryBuffer {
   readonly chunks: Uint8Array[] = []
   isRetryable = false
 
-  /**
-   * Starts a request. Only an idempotent one is retried, because the first task may already have
-   * processed it (RFC 9110 §9.2.2).
-   */
-  begin(isIdempotent: boolean): void {
-    this.isRetryable = isIdempotent
+  /** Starts a request. Its body is kept only if the request may be sent again. */
+  begin(isRetryable: boolean): void {
+    this.isRetryable = isRetryable
   }
 
   /** Copies the part of the body that was just read from `bytes`. */

@@ -1,7 +1,8 @@
 // The boundary between the proxy logic and the HTTP codecs. `Exchange` uses only these interfaces,
-// and `h1/` implements them for HTTP/1.1.
+// and `h1/` and `h2/` implement them.
 import type { ByteBuffer } from '../../io/byte-buffer.ts'
 import type { ByteStream, ClientStream } from '../../io/byte-stream.ts'
+import type { Indexed } from '../../io/indexed-set.ts'
 import type { Loop, Slab } from '../../io/loop.ts'
 import type { Listener } from '../upstream/route-index.ts'
 import type { DownstreamPeer, ForwardingInfo, TrustedAddresses } from './forwarding.ts'
@@ -13,6 +14,19 @@ export interface AcceptedHttpConnection {
   readonly stream: ClientStream
   readonly listener: Listener
   readonly trustedProxies: TrustedAddresses
+  /** The client has chosen HTTP/2, by ALPN or by its preface. The preface is still to be read. */
+  readonly isHttp2?: boolean
+}
+
+/** A client's connection, as the connection manager drives it. */
+export interface DownstreamCodec extends Indexed {
+  /** The monotonic time at which the connection manager calls `onDeadline`. */
+  readonly deadlineMs: number
+  start(): void
+  onDeadline(): void
+  /** Call this after the worker has begun to drain. */
+  restartTimeout(): void
+  reset(): void
 }
 
 /** The client's side of a request. The codec passes the request head and body to the `Exchange`. */
@@ -48,7 +62,7 @@ export interface DownstreamStream {
   resetAfterFlush(): void
 }
 
-/** A request head in the upstream's protocol. It is kept until the request can no longer be retried. */
+/** A request head in HTTP/1.1 form. It is kept until the request can no longer be retried. */
 export interface EncodedHead extends ByteBuffer {
   readonly isHead: boolean
   readonly wantsUpgrade: boolean
@@ -56,8 +70,11 @@ export interface EncodedHead extends ByteBuffer {
   release(): void
 }
 
-/** Why an upstream stream ended early: FIN, a reset or another error, or an invalid response. */
-export type StreamResetReason = 'closed' | 'reset' | 'malformed'
+/**
+ * Why an upstream stream ended early: FIN, a reset or another error, or an invalid response. With
+ * `refused`, the task guarantees that it has not processed the request (RFC 9113 §8.7).
+ */
+export type StreamResetReason = 'closed' | 'reset' | 'malformed' | 'refused'
 
 /** Receives the response from an `UpstreamStream`. */
 export interface ResponseHandler {
@@ -117,9 +134,29 @@ export interface IdleStreamHandler {
   onIdleClosed(stream: UpstreamStream): void
 }
 
-/** Implements one HTTP version for connections to tasks. */
+/** A connection to a task that carries several requests at a time. */
+export interface SharedConnection {
+  readonly hasCapacity: boolean
+  /** Requires `hasCapacity`. The caller must send a head at once. */
+  openStream(): UpstreamStream
+  /** Takes no further stream, and closes after the last one. */
+  drain(): void
+  /** Applies the timeouts. */
+  sweep(nowMs: number): void
+  reset(): void
+}
+
+/** Keeps the connections to one task. */
+export interface ConnectionOwner extends IdleStreamHandler {
+  addShared(connection: SharedConnection): void
+  removeShared(connection: SharedConnection): void
+}
+
+/** Speaks HTTP on connections to tasks. */
 export interface UpstreamCodec {
   /** Encodes the head with the forwarding headers. The result is independent of `head`'s buffer. */
   encodeHead(head: RequestHead, forwarding: ForwardingInfo): EncodedHead
   createStream(connection: ByteStream, loop: Loop, idleHandler: IdleStreamHandler): UpstreamStream
+  /** Starts HTTP/2 on a new connection, and returns its first stream. */
+  createSharedStream(connection: ByteStream, owner: ConnectionOwner): UpstreamStream
 }

@@ -175,7 +175,8 @@ export class BodyReader implements BodyData {
     if (progress === 'incomplete') return to
     if (progress !== 'complete' || hasForbiddenField(parser)) return null
     this.#state = 'done'
-    if (this.#format.keepsChunks) this.trailer = this.#encodeTrailer(parser)
+    const { keepsChunks, keepsTrailers } = this.#format
+    if (keepsChunks || keepsTrailers) this.trailer = this.#encodeTrailer(parser)
     return at + parser.length - previousLength
   }
 

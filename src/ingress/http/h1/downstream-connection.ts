@@ -1,6 +1,5 @@
 import { BidirectionalCopy } from '../../../io/bidirectional-copy.ts'
 import type { ByteStream, ClientStream, StreamHandler } from '../../../io/byte-stream.ts'
-import type { Indexed } from '../../../io/indexed-set.ts'
 import type { Loop, Slab } from '../../../io/loop.ts'
 import { ObjectPool } from '../../../io/object-pool.ts'
 import type { Listener } from '../../upstream/route-index.ts'
@@ -14,7 +13,7 @@ import {
   type LocalReply,
 } from '../local-reply.ts'
 import type { BodyData, BodyFormat, BufferSlice, ResponseHead } from '../message.ts'
-import type { AcceptedHttpConnection, DownstreamStream } from '../streams.ts'
+import type { AcceptedHttpConnection, DownstreamCodec, DownstreamStream } from '../streams.ts'
 import { streamIdleTimeoutMs, ticksPerTimeout } from '../timeouts.ts'
 import { BodyReader } from './body-reader.ts'
 import { HeadBuffer } from './head-buffer.ts'
@@ -54,7 +53,7 @@ const parsers = new ObjectPool(() => new RequestParser(), 64)
  * `Exchange` one at a time, and encodes the responses. It handles what is specific to HTTP/1.x:
  * pipelining, keep-alive, upgrades and the lingering close.
  */
-export class DownstreamConnection implements DownstreamStream, StreamHandler, Indexed {
+export class DownstreamConnection implements DownstreamStream, StreamHandler, DownstreamCodec {
   setIndex = 0
   readonly connection: ClientStream
   readonly peer: DownstreamPeer
@@ -350,7 +349,7 @@ export class DownstreamConnection implements DownstreamStream, StreamHandler, In
     this.#isBodyPaused = false
     this.#discardedBytes = 0
     this.#responseFormat.keepsChunks = this.#isHttp11
-    this.#responseFormat.keepsTrailers = head.acceptsTrailers
+    this.#responseFormat.keepsTrailers = head.acceptsTrailers && this.#isHttp11
     this.requestBody.begin(head.framing)
     this.#exchange.onRequestHead(head, this.#listener)
   }

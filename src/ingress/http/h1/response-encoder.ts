@@ -75,14 +75,15 @@ function writeStatusAndFields(head: ResponseHead): void {
   writer.endLine()
   let from = 0
   for (let index = 0; index < fields.fieldCount; index++) {
-    if (isForwarded(head, index)) continue
+    if (isForwardedResponseField(head, index)) continue
     writer.fields(fields, from, index)
     from = index + 1
   }
   writer.fields(fields, from, fields.fieldCount)
 }
 
-function isForwarded(head: ResponseHead, index: number): boolean {
+/** Whether a field of a task's response goes on to the client. */
+export function isForwardedResponseField(head: ResponseHead, index: number): boolean {
   switch (head.fields.code(index)) {
     case field.connection:
     case field.transferEncoding:

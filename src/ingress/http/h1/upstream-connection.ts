@@ -17,7 +17,7 @@ import { encodeRequest, saveHead } from './request-encoder.ts'
 import { ResponseParser } from './response-parser.ts'
 
 /** The codec for HTTP/1.1 connections to tasks. */
-export const h1UpstreamCodec: UpstreamCodec = {
+export const h1UpstreamCodec: Omit<UpstreamCodec, 'createSharedStream'> = {
   encodeHead: (head, forwarding) => saveHead(encodeRequest(head, forwarding), head),
   createStream: (connection, loop, idleHandler) =>
     new UpstreamConnection(connection, loop, idleHandler),

@@ -35,7 +35,10 @@ export function encodeResponseBlock(head: ResponseHead): ByteBuffer {
  *
  * @param head - As the HTTP/1.1 encoder writes it: canonical lines, of which Host is the first.
  */
-export function encodeRequestBlock({ bytes }: ByteBuffer): {
+export function encodeRequestBlock(
+  { bytes }: ByteBuffer,
+  isTls: boolean,
+): {
   readonly block: ByteBuffer
   readonly framing: Framing
 } {
@@ -45,7 +48,7 @@ export function encodeRequestBlock({ bytes }: ByteBuffer): {
   const hostTo = bytes.indexOf(cr, hostFrom)
   encoder.begin()
   encoder.named(staticIndex.method, bytes, 0, methodTo)
-  encoder.indexed(staticIndex.scheme)
+  encoder.indexed(isTls ? staticIndex.schemeHttps : staticIndex.schemeHttp)
   encoder.named(staticIndex.authority, bytes, hostFrom, hostTo)
   encoder.named(staticIndex.path, bytes, methodTo + 1, targetTo)
   request.framing = encodeLines(bytes, hostTo + 2)

@@ -40,31 +40,3 @@ export const defaultHttp2Limits: Http2Limits = {
   resets: { burst: 500, perSecond: 50 },
   controlFrames: { burst: 1000, perSecond: 100 },
 }
-
-/** A token bucket that useful work fills too, so that a busy connection is not taken for a flood. */
-export class EventBudget {
-  readonly #rate: EventRate
-  readonly #maxTokens: number
-  #tokens: number
-  #refilledAtMs = 0
-
-  /** @param maxTokens - The bound on what `earn` can save up. Time fills only up to the burst. */
-  constructor(rate: EventRate, maxTokens: number) {
-    this.#rate = rate
-    this.#maxTokens = maxTokens
-    this.#tokens = rate.burst
-  }
-
-  earn(tokens: number): void {
-    this.#tokens = Math.min(this.#maxTokens, this.#tokens + tokens)
-  }
-
-  /** Returns false if the event exceeds the budget. */
-  trySpend(nowMs: number): boolean {
-    const { burst, perSecond } = this.#rate
-    const refilled = this.#tokens + ((nowMs - this.#refilledAtMs) * perSecond) / 1000
-    this.#refilledAtMs = nowMs
-    this.#tokens = Math.max(this.#tokens, Math.min(burst, refilled)) - 1
-    return this.#tokens >= 0
-  }
-}

@@ -1,3 +1,4 @@
+import { TokenBucket } from '../../../../mesh/base/rate-limit.ts'
 import type { ByteStream, ClientStream } from '../../../io/byte-stream.ts'
 import type { Slab } from '../../../io/loop.ts'
 import { ObjectPool } from '../../../io/object-pool.ts'
@@ -7,7 +8,7 @@ import type { FieldList } from '../hpack/field-list.ts'
 import type { HttpContext } from '../http-context.ts'
 import type { AcceptedHttpConnection, DownstreamCodec } from '../streams.ts'
 import { clientPreface, errorCodes, maxInt31, settingIds } from './frame.ts'
-import { EventBudget, type Http2Limits } from './limits.ts'
+import type { Http2Limits } from './limits.ts'
 import { ServerStream, type ServerSession } from './server-stream.ts'
 import { Http2Session } from './session.ts'
 
@@ -47,7 +48,7 @@ export class ServerConnection
   listener: Listener
   readonly #onClosed: () => void
   readonly #freeStreams = new ObjectPool(() => new ServerStream(this), maxFreeStreams)
-  readonly #resets: EventBudget
+  readonly #resets: TokenBucket
   readonly #recentResets: number[] = []
   #state: State = 'open'
   /** When the state began. In `open`: when the connection last became idle. */
@@ -67,7 +68,7 @@ export class ServerConnection
     this.listener = listener
     this.expectedPreface = clientPreface
     this.#onClosed = onClosed
-    this.#resets = new EventBudget(limits.resets, limits.resets.burst)
+    this.#resets = new TokenBucket(limits.resets.burst, limits.resets.perSecond)
   }
 
   // Called by the connection manager.
@@ -130,12 +131,12 @@ export class ServerConnection
   }
 
   countReset(): void {
-    if (this.#resets.trySpend(this.context.nowMs())) return
+    if (this.#resets.take(this.context.nowMs())) return
     this.fail(errorCodes.enhanceYourCalm, 'too many streams were reset')
   }
 
   recycle(stream: ServerStream): void {
-    this.#resets.earn(0.5)
+    this.#resets.add(0.5)
     this.#freeStreams.release(stream)
   }
 

@@ -8,7 +8,7 @@ import { RequestParser } from '../h1/request-parser.ts'
 import { encodeLocalReply } from '../h1/response-encoder.ts'
 import { ResponseParser } from '../h1/response-parser.ts'
 import type { FieldList } from '../hpack/field-list.ts'
-import { invalidHeadReplies, type LocalReply } from '../local-reply.ts'
+import { invalidHeadReplies, type DirectResponse, type LocalReply } from '../local-reply.ts'
 import type { BodyData, BodyFormat, ResponseHead } from '../message.ts'
 import type { DownstreamStream } from '../streams.ts'
 import { errorCodes } from './frame.ts'
@@ -158,7 +158,7 @@ export class ServerStream extends Http2Stream implements DownstreamStream {
     if (this.isOpen) this.#awaitFlush()
   }
 
-  sendLocalReply(reply: LocalReply, requestId: string): void {
+  sendLocalReply(reply: DirectResponse, requestId: string): void {
     if (this.#isMalformed) return this.#abort(errorCodes.protocolError)
     const bytes = encodeLocalReply(reply, { requestId, isHead: this.#isHeadRequest }, null)
     replyParser.begin(bytes.length, this.#isHeadRequest)

@@ -1,3 +1,4 @@
+import { TokenBucket } from '../../../../mesh/base/rate-limit.ts'
 import type { ByteStream, StreamHandler } from '../../../io/byte-stream.ts'
 import type { Loop, Slab } from '../../../io/loop.ts'
 import { SliceQueue } from '../../../io/slice-queue.ts'
@@ -19,7 +20,7 @@ import {
 } from './frame.ts'
 import { FrameReader } from './frame-reader.ts'
 import { FrameWriter } from './frame-writer.ts'
-import { EventBudget, type Http2Limits } from './limits.ts'
+import type { Http2Limits } from './limits.ts'
 import { ReceiveWindow } from './receive-window.ts'
 
 /** A stream as its session sees it. */
@@ -47,7 +48,7 @@ interface PartialBlock {
 const { protocolError, flowControlError, enhanceYourCalm } = errorCodes
 /** A DATA frame may cause two WINDOW_UPDATE frames, and gRPC adds PING to measure the bandwidth. */
 const controlFramesPerMessageFrame = 4
-const maxSavedControlFrames = 20_000
+const maxEarnedControlFrames = 20_000
 const maxSettingsPerFrame = 32
 const maxFrameSizeSetting = 2 ** 24 - 1
 
@@ -85,7 +86,9 @@ export abstract class Http2Session<
   readonly #decoder = new HpackDecoder()
   readonly #input = new SliceQueue()
   readonly #receiveWindow: ReceiveWindow
-  readonly #controlFrames: EventBudget
+  readonly #controlFrames: TokenBucket
+  /** Further control frames that the frames of messages have allowed. */
+  #earnedControlFrames = 0
   /** The streams with data to send, in round-robin order. */
   readonly #scheduled = new Set<SessionStream>()
   #partialBlock: PartialBlock | null = null
@@ -103,7 +106,10 @@ export abstract class Http2Session<
     this.limits = limits
     this.writer = new FrameWriter(transport, this.loop)
     this.#receiveWindow = new ReceiveWindow(limits.connectionWindowBytes)
-    this.#controlFrames = new EventBudget(limits.controlFrames, maxSavedControlFrames)
+    this.#controlFrames = new TokenBucket(
+      limits.controlFrames.burst,
+      limits.controlFrames.perSecond,
+    )
     transport.setHandler(this)
   }
 
@@ -160,7 +166,8 @@ export abstract class Http2Session<
   }
 
   countMessageFrame(): void {
-    this.#controlFrames.earn(controlFramesPerMessageFrame)
+    const earned = this.#earnedControlFrames + controlFramesPerMessageFrame
+    this.#earnedControlFrames = Math.min(earned, maxEarnedControlFrames)
   }
 
   /** Sends the first SETTINGS frame, and opens the connection's window. */
@@ -242,9 +249,11 @@ export abstract class Http2Session<
   }
 
   #allowControlFrame(): boolean {
-    if (this.#controlFrames.trySpend(this.context.nowMs())) return true
-    this.fail(enhanceYourCalm, 'too many control frames')
-    return false
+    if (this.#earnedControlFrames > 0) this.#earnedControlFrames -= 1
+    else if (!this.#controlFrames.take(this.context.nowMs())) {
+      this.fail(enhanceYourCalm, 'too many control frames')
+    }
+    return !this.isClosed
   }
 
   /** Returns the stream of a frame if it is open. A stream that was never opened is an error. */

@@ -1,7 +1,6 @@
 import type { ByteStream } from '../../../io/byte-stream.ts'
-import type { ConnectionPool } from '../connection-pool.ts'
 import type { HttpContext } from '../http-context.ts'
-import type { SharedConnection, UpstreamStream } from '../streams.ts'
+import type { ConnectionOwner, SharedConnection, UpstreamStream } from '../streams.ts'
 import { clientPreface, errorCodes, settingIds } from './frame.ts'
 import type { Http2Limits } from './limits.ts'
 import { Http2Session } from './session.ts'
@@ -26,7 +25,7 @@ export class TaskConnection
   extends Http2Session<TaskStream>
   implements ClientSession, SharedConnection
 {
-  readonly #pool: ConnectionPool
+  readonly #pool: ConnectionOwner
   /** It takes no new stream, and closes after the last one. */
   #isDraining = false
   #cancelledStreams = 0
@@ -38,9 +37,11 @@ export class TaskConnection
     transport: ByteStream,
     context: HttpContext,
     limits: Http2Limits,
-    pool: ConnectionPool,
+    pool: ConnectionOwner,
   ) {
-    super(transport, context, { ...limits, connectionWindowBytes })
+    // All input is read at once, so that no response is still waiting when the task closes.
+    const maxHeaderBlocksPerIteration = Number.POSITIVE_INFINITY
+    super(transport, context, { ...limits, connectionWindowBytes, maxHeaderBlocksPerIteration })
     this.#pool = pool
     this.#idleSinceMs = context.nowMs()
     this.writer.raw(clientPreface)
@@ -55,6 +56,7 @@ export class TaskConnection
   // Called by the pool.
 
   get hasCapacity(): boolean {
+    if (this.transport.isRetiring === true) return false
     const maxStreams = Math.min(this.peerMaxStreams, this.limits.maxConcurrentStreams)
     return !this.#isDraining && !this.writer.isBlocked && this.streams.size < maxStreams
   }
@@ -69,6 +71,7 @@ export class TaskConnection
   }
 
   sweep(nowMs: number): void {
+    if (this.transport.isRetiring === true) this.drain()
     if (this.streams.size > 0) return
     if (nowMs - this.#idleSinceMs < (this.isClosed ? closeTimeoutMs : maxIdleMs)) return
     if (this.isClosed) this.reset()

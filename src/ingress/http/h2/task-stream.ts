@@ -68,7 +68,10 @@ export class TaskStream extends Http2Stream implements UpstreamStream {
     this.#isHeadRequest = head.isHead
     this.maxHeadBytes = maxResponseHeadBytes
     this.open(this.#client.nextStreamId())
-    const { block, framing } = encodeRequestBlock(head)
+    const { block, framing } = encodeRequestBlock(
+      head,
+      this.session.transport.alpnProtocol === 'h2',
+    )
     this.writeHeaders(block)
     this.#requestBody.begin(framing, dataOnly)
     if (this.#requestBody.isDone) this.writeEnd(null)

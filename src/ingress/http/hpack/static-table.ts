@@ -25,7 +25,8 @@ export const staticIndex = {
   authority: 1,
   method: 2,
   path: 4,
-  scheme: 6,
+  schemeHttp: 6,
+  schemeHttps: 7,
   status: 8,
   contentLength: 28,
 } as const

@@ -3,6 +3,7 @@ import type { Socket } from 'node:net'
 import type { Clock } from '../../../../mesh/base/clock.ts'
 import { nodeId } from '../../../../mesh/base/ids.ts'
 import { AccessLog, type AccessLine } from '../../../../src/ingress/http/access-log.ts'
+import { defaultHttp2Limits, type Http2Limits } from '../../../../src/ingress/http/h2/limits.ts'
 import { HttpConnectionManager } from '../../../../src/ingress/http/http-connection-manager.ts'
 import { HttpUpstream } from '../../../../src/ingress/http/http-upstream.ts'
 import { TrafficStats, TrafficStatsMap } from '../../../../src/ingress/stats/traffic-stats.ts'
@@ -24,7 +25,8 @@ import { freePort, TestTasks } from '../test-tasks.ts'
 
 /** The loopback address that the listener binds. */
 export const host = '127.0.49.1'
-const self = nodeId('here')
+/** The id of the listener's node. */
+export const self = nodeId('here')
 
 /**
  * An HTTP listener in the test's thread, without the rest of a worker. The test creates its tasks.
@@ -39,10 +41,17 @@ export class TestHttpListener {
   readonly #accessLog: AccessLog
   readonly manager: HttpConnectionManager
   readonly port: number
+  readonly #isHttp2: boolean
   #version = 0
 
-  private constructor(port: number, clock: Clock, engine: Engine) {
+  private constructor(
+    port: number,
+    clock: Clock,
+    engine: Engine,
+    http2: Partial<Http2Limits> | null,
+  ) {
     this.port = port
+    this.#isHttp2 = http2 !== null
     this.loop = createLoop(engine, clock)
     const { loop, routes } = this
     this.#accessLog = new AccessLog(clock, ({ lines }) => {
@@ -57,24 +66,32 @@ export class TestHttpListener {
       traffic: this.traffic,
       onExhausted: () => {},
     })
-    this.manager = new HttpConnectionManager({
-      loop,
-      routes,
-      clock,
-      random: systemRandom,
-      accessLog: this.#accessLog,
-      onGatewayError: () => {},
-      onRouteError: () => {},
-      keyAuthorizationOf: () => undefined,
-      dialer: {
-        dial: (_endpoint, request, handler) => dialer.dial(request, handler),
-        isReachable: () => true,
+    this.manager = new HttpConnectionManager(
+      {
+        loop,
+        routes,
+        clock,
+        random: systemRandom,
+        accessLog: this.#accessLog,
+        onGatewayError: () => {},
+        onRouteError: () => {},
+        keyAuthorizationOf: () => undefined,
+        dialer: {
+          dial: (_endpoint, request, handler) => dialer.dial(request, handler),
+          isReachable: () => true,
+        },
       },
-    })
+      { ...defaultHttp2Limits, ...http2 },
+    )
   }
 
-  static async open(clock: Clock = systemClock, engine = testEngine): Promise<TestHttpListener> {
-    const listener = new TestHttpListener(await freePort(), clock, engine)
+  /** @param http2 - If set, clients must speak HTTP/2, and these limits replace the defaults. */
+  static async open(
+    clock: Clock = systemClock,
+    engine = testEngine,
+    http2: Partial<Http2Limits> | null = null,
+  ): Promise<TestHttpListener> {
+    const listener = new TestHttpListener(await freePort(), clock, engine, http2)
     await listener.#listen()
     return listener
   }
@@ -135,7 +152,10 @@ export class TestHttpListener {
             const stream = new DownstreamSocket(this.loop, conn, new TrafficStats())
             const trustedProxies = new TrustedProxies(listener.options.trust)
             this.loop.defer(() =>
-              this.manager.serve({ stream, listener, trustedProxies }, () => {}),
+              this.manager.serve(
+                { stream, listener, trustedProxies, isHttp2: this.#isHttp2 },
+                () => {},
+              ),
             )
             return stream
           },
