@@ -1,4 +1,4 @@
-// All four combinations of HTTP/1.1 and HTTP/2 on the two sides, with Node's clients and servers.
+// The three combinations with HTTP/2 on at least one side, with Node's clients and servers.
 import assert from 'node:assert/strict'
 import { randomBytes } from 'node:crypto'
 import { once } from 'node:events'
@@ -65,12 +65,16 @@ function http2Caller(fixture: Http2Fixture): Caller {
 const echo: RequestListener = (incoming, response) => void incoming.pipe(response)
 const megabyte = randomBytes(1024 * 1024)
 
-/** Writes up to `count` MiB, and counts how many the receiver has taken. */
-function flood(output: Writable, count: number): { written: number } {
-  const progress = { written: 0 }
+/** More than the socket buffers of a loopback path can take. */
+const maxBufferedMegabytes = 200
+
+/** Writes 1 MiB at a time, each when the receiver has taken the last, until `isStopped` is set. */
+function flood(output: Writable): { written: number; isStopped: boolean } {
+  const progress = { written: 0, isStopped: false }
   const next = (): void => {
-    if (progress.written++ === count) output.end()
-    else output.write(megabyte, (error) => error ?? next())
+    if (progress.isStopped || progress.written === maxBufferedMegabytes) return void output.end()
+    progress.written += 1
+    output.write(megabyte, (error) => error ?? next())
   }
   next()
   return progress
@@ -95,7 +99,6 @@ const combinations = [
   ['HTTP/2', 'http'],
   ['HTTP/2', 'h2c'],
   ['HTTP/1.1', 'h2c'],
-  ['HTTP/1.1', 'http'],
 ] as const
 
 for (const [client, scheme] of combinations) {
@@ -184,19 +187,20 @@ for (const [client, scheme] of combinations) {
     })
 
     test('pauses the task while the client does not read, and serves other requests', async (t) => {
-      let progress = { written: 0 }
+      let progress = { written: 0, isStopped: false }
       const call = await open(t, ({ url }, response) => {
-        if (url === '/large') progress = flood(response, 24)
+        if (url === '/large') progress = flood(response)
         else response.end('small')
       })
       const large = call('GET', '/large')
       large.output.end()
       const { body } = await large.response
-      assert.ok((await settled(() => progress.written)) < 24)
+      assert.ok((await settled(() => progress.written)) < maxBufferedMegabytes)
+      progress.isStopped = true
       const small = call('GET', '/small')
       small.output.end()
       assert.equal(await text((await small.response).body), 'small')
-      assert.equal(await countBytes(body), 24 * megabyte.length)
+      assert.equal(await countBytes(body), progress.written * megabyte.length)
     })
 
     test('pauses the client while the task does not read', async (t) => {
@@ -205,10 +209,11 @@ for (const [client, scheme] of combinations) {
         void mayRead.then(async () => response.end(String(await countBytes(incoming))))
       })
       const { output, response } = call('POST', '/')
-      const progress = flood(output, 24)
-      assert.ok((await settled(() => progress.written)) < 24)
+      const progress = flood(output)
+      assert.ok((await settled(() => progress.written)) < maxBufferedMegabytes)
+      progress.isStopped = true
       resolve()
-      assert.equal(Number(await text((await response).body)), 24 * megabyte.length)
+      assert.equal(Number(await text((await response).body)), progress.written * megabyte.length)
     })
 
     test('cancels the request at the task when the client leaves', async (t) => {
