@@ -146,3 +146,6 @@ export const decodeNodeRecord = (json: Json): NodeRecord | null =>
  */
 export const decodeContainerRecord = (json: Json): ContainerRecord | null =>
   containerRecord.safeParse(json).data ?? null
+
+/** The key of the record that lists the tokens of the ACME challenges that a node serves. */
+export const challengesRecordKey = 'edge/challenges'

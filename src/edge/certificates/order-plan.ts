@@ -1,0 +1,158 @@
+// Decides which names need an ACME order, and which orders and certificates are no longer needed.
+import { hash32 } from '../../../mesh/base/hash.ts'
+import { canonicalIp } from '../../../mesh/base/ip-address.ts'
+import type { CatalogReader } from '../../../mesh/catalog/types.ts'
+import { ordersOf, type AcmeOrder, type OrderView } from '../../model/certificates/acme-order.ts'
+import {
+  defaultDirectory,
+  directoryOf,
+  type AcmeSettings,
+} from '../../model/certificates/acme-settings.ts'
+import {
+  certificatesFor,
+  certificatesNamed,
+  certificatesOf,
+  isValidAt,
+  renewalTimeMs,
+  wildcardOf,
+  type CertificateView,
+  type StoredCertificate,
+} from '../../model/certificates/certificate.ts'
+import { dataByName } from '../../model/secrets/data-object.ts'
+
+/** What the edge's settings and routes require. */
+export interface CertificateDemand {
+  /** Null if ACME is off. */
+  readonly acme: AcmeSettings | null
+  /** The names for which routes request a certificate, in lower case. */
+  readonly names: readonly string[]
+}
+
+/** The work that the leader has. */
+export interface OrderPlan {
+  /** The names whose order may run now, the most urgent first. */
+  readonly due: readonly string[]
+  /** Orders that are no longer needed. */
+  readonly obsolete: readonly OrderView[]
+  /** Certificates to remove. */
+  readonly removals: readonly CertificateView[]
+}
+
+/** An own certificate is replaced through ACME this long before it expires. */
+const ownMarginMs = 3600 * 1000
+/** A rate limit may concern the whole account, so no new order starts for up to this long. */
+const rateLimitPauseMs = 60_000
+
+const dnsName =
+  /^(?:\*\.)?(?:[a-z\d](?:[a-z\d-]{0,61}[a-z\d])?\.)*[a-z\d](?:[a-z\d-]{0,61}[a-z\d])?$/
+/** No public CA issues for these: RFC 6761, RFC 6762, RFC 8375 and ICANN's private-use name. */
+const privateName = /^(?:\*\.)?[^.]+$|\.(?:test|example|invalid|local|internal|home\.arpa)$/
+
+/** Returns why no certificate can be ordered for a name, or null if one can. */
+export function whyNotOrderable(name: string, acme: AcmeSettings | null): string | null {
+  if (canonicalIp(name) !== null) return 'certificates are not ordered for IP addresses'
+  if (/(?:^|\.)localhost$/.test(name)) return 'certificates are not ordered for localhost'
+  if (name.length > 253 || !dnsName.test(name)) return 'a CA does not accept this as a DNS name'
+  if (acme === null) return 'ACME is off; run meshctl edge enable --acme-email ADDRESS'
+  if (directoryOf(acme) === defaultDirectory && privateName.test(name)) {
+    return "Let's Encrypt issues certificates only for public names"
+  }
+  if (name.startsWith('*.') && acme.Dns === undefined) {
+    return 'a wildcard needs DNS-01; run meshctl edge enable --acme-dns PROVIDER'
+  }
+  return null
+}
+
+/** Lists the names that get a certificate of their own: those that no requested wildcard covers. */
+export function orderableNames({ acme, names }: CertificateDemand): string[] {
+  const orderable = new Set(names.filter((name) => whyNotOrderable(name, acme) === null))
+  return [...orderable].filter((name) => !orderable.has(wildcardOf(name) ?? ''))
+}
+
+/** Identifies the settings and the version of the DNS credentials. */
+export function hashSettings(catalog: CatalogReader, acme: AcmeSettings): number {
+  const secret = dataByName(catalog, 'secret', acme.Dns?.Secret ?? '')
+  return hash32(JSON.stringify([acme, secret?.id]))
+}
+
+/** Plans the orders and the clean-up. The caller limits how many of the due orders run at once. */
+export function planOrders(
+  catalog: CatalogReader,
+  demand: CertificateDemand,
+  nowMs: number,
+): OrderPlan {
+  const { acme } = demand
+  const orders = new Map(ordersOf(catalog).map((order) => [order.body.Name, order]))
+  const removals = findRemovals(catalog, demand.names, nowMs)
+  if (acme === null) return { due: [], obsolete: [...orders.values()], removals }
+  const directory = directoryOf(acme)
+  const needed = new Set(
+    orderableNames(demand).filter(
+      (name) =>
+        orders.get(name)?.body.IsForced === true ||
+        !certificatesFor(catalog, name).some(({ body }) => isSufficient(body, directory, nowMs)),
+    ),
+  )
+  const settingsHash = hashSettings(catalog, acme)
+  const isPaused = [...orders.values()].some(
+    ({ body: { Failure } }) =>
+      Failure?.LimitedBy === directory &&
+      nowMs < Math.min(Failure.RetryAtMs, Failure.AtMs + rateLimitPauseMs),
+  )
+  const mayRun = (order: AcmeOrder | undefined): boolean => {
+    if (isPaused && order?.Attempt === undefined) return false
+    const failure = order?.Failure
+    if (failure === undefined || nowMs >= failure.RetryAtMs) return true
+    return failure.LimitedBy !== directory && failure.SettingsHash !== settingsHash
+  }
+  const due = [...needed]
+    .filter((name) => mayRun(orders.get(name)?.body))
+    .map((name) => ({ name, rank: urgency(catalog, name, orders.get(name)?.body) }))
+    .sort((a, b) => a.rank - b.rank)
+    .map(({ name }) => name)
+  const obsolete = [...orders.values()].filter(({ body }) => !needed.has(body.Name))
+  return { due, obsolete, removals }
+}
+
+/** A certificate from another directory is replaced, as after a trial with a staging CA. */
+function isSufficient(certificate: StoredCertificate, directory: string, nowMs: number): boolean {
+  if (certificate.Source === 'own') {
+    return isValidAt(certificate, nowMs) && nowMs < certificate.NotAfterMs - ownMarginMs
+  }
+  return (certificate.Directory ?? directory) === directory && nowMs < renewalTimeMs(certificate)
+}
+
+/** Orders in progress come first, then names without a certificate, renewals, and failed orders. */
+function urgency(catalog: CatalogReader, name: string, order: AcmeOrder | undefined): number {
+  if (order?.Attempt !== undefined) return 0
+  if (order?.Failure !== undefined) return 2 + order.Failure.Count
+  return certificatesFor(catalog, name).length === 0 ? 1 : 2
+}
+
+/**
+ * An unused certificate is kept until it expires, so that a service that is deployed again does not
+ * count against the CA's rate limits. An imported one also goes once all its names were ordered.
+ */
+function findRemovals(
+  catalog: CatalogReader,
+  names: readonly string[],
+  nowMs: number,
+): CertificateView[] {
+  const managed = certificatesOf(catalog).filter(({ body }) => body.Source !== 'own')
+  const isReplaced = ({ body, object }: CertificateView): boolean =>
+    body.Source === 'imported' &&
+    body.Names.every((name) =>
+      certificatesNamed(catalog, name).some(
+        (other) => other.body.Source === 'acme' && other.object.version > object.version,
+      ),
+    )
+  const lastResorts = new Set(
+    names.flatMap((name) => {
+      const matching = certificatesFor(catalog, name)
+      return matching.some(({ body }) => isValidAt(body, nowMs)) ? [] : matching
+    }),
+  )
+  return managed.filter(
+    (one) => isReplaced(one) || (nowMs >= one.body.NotAfterMs && !lastResorts.has(one)),
+  )
+}

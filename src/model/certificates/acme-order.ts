@@ -1,0 +1,104 @@
+// The kind `acme-order`: the progress of getting a certificate for one name. The object exists from
+// the first attempt until the certificate is stored.
+import type { CatalogReader, Change, StoredObject } from '../../../mesh/catalog/types.ts'
+import { toJson } from '../catalog-object.ts'
+import type { AcmeDnsSettings } from './acme-settings.ts'
+
+/** The catalog kind. */
+export const orderKind = 'acme-order'
+
+/** Body of a catalog object of kind `acme-order`. A worker receives only `Name` and `Challenge`. */
+export interface AcmeOrder {
+  readonly Name: string
+  /** An operator requested it, so it runs even if the current certificate is not due. */
+  readonly IsForced?: boolean
+  readonly Attempt?: OrderAttempt
+  readonly Challenge?: PendingChallenge
+  readonly Failure?: OrderFailure
+}
+
+/** What a new leader needs to continue an order at the CA. */
+export interface OrderAttempt {
+  readonly Directory: string
+  /** The order's URL. */
+  readonly Url: string
+  /** The key of the future certificate. It is stored before the CA sees it. */
+  readonly KeyPem: string
+}
+
+/** The response to a challenge, for as long as the CA may request it. */
+export type PendingChallenge = { readonly Token: string } & (
+  | { readonly Type: 'http-01'; readonly KeyAuthorization: string }
+  | { readonly Type: 'tls-alpn-01'; readonly ChainPem: string; readonly KeyPem: string }
+  /** The provider is kept, so that the record can be removed after the settings have changed. */
+  | {
+      readonly Type: 'dns-01'
+      readonly Fqdn: string
+      readonly Value: string
+      readonly Dns: AcmeDnsSettings
+    }
+)
+
+/** The last failure of an order. */
+export interface OrderFailure {
+  /** The number of consecutive failures. */
+  readonly Count: number
+  readonly Message: string
+  readonly AtMs: number
+  readonly RetryAtMs: number
+  /** Identifies the settings that failed. With other settings, the order is retried at once. */
+  readonly SettingsHash: number
+  /** The directory of the CA, if that CA demanded the wait. Only another CA is tried earlier. */
+  readonly LimitedBy?: string
+}
+
+/** An order in the catalog. */
+export interface OrderView {
+  readonly id: string
+  readonly version: number
+  readonly body: AcmeOrder
+}
+
+/** The claim allows one order per name in the whole cluster. */
+const claimOf = (name: string): string => `${orderKind}/${name}`
+
+const orderView = ({ id, version, body }: StoredObject): OrderView => ({
+  id,
+  version,
+  body: body as unknown as AcmeOrder,
+})
+
+/** Lists all orders, the oldest first. */
+export const ordersOf = (catalog: CatalogReader): OrderView[] =>
+  catalog.list(orderKind).map(orderView)
+
+/** Looks up the order for a name. */
+export function orderFor(catalog: CatalogReader, name: string): OrderView | undefined {
+  const holder = catalog.holder(claimOf(name))
+  const object = holder && catalog.get(orderKind, holder.id)
+  return object && orderView(object)
+}
+
+/** Builds the change that writes an order. `version` is the one that was read, or null if none. */
+export function putOrder(id: string, version: number | null, order: AcmeOrder): Change {
+  const object = { kind: orderKind, id, claims: [claimOf(order.Name)], body: toJson(order) }
+  return version === null
+    ? { kind: 'create', object }
+    : { kind: 'update', object, ifVersion: version }
+}
+
+/** Builds the change that removes an order, unless it has changed. */
+export const deleteOrder = (id: string, version: number | null): Change => ({
+  kind: 'delete',
+  ref: { kind: orderKind, id },
+  ifVersion: version,
+})
+
+/** Returns what a worker may see of the orders: the challenges to which it must respond. */
+export function projectOrders(catalog: CatalogReader): StoredObject[] {
+  return catalog.list(orderKind).flatMap((object) => {
+    const { Name, Challenge } = orderView(object).body
+    if (Challenge === undefined || Challenge.Type === 'dns-01') return []
+    return [{ ...object, body: toJson({ Name, Challenge }) }]
+  })
+}

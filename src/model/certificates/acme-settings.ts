@@ -1,0 +1,47 @@
+// The part of the edge's settings that configures ACME (RFC 8555). Field names are wire names.
+
+/** The ways in which the cluster can prove that it controls a name. */
+export const challengeTypes = ['http-01', 'tls-alpn-01', 'dns-01'] as const
+
+/** One of `challengeTypes`. */
+export type ChallengeType = (typeof challengeTypes)[number]
+
+/** The services through which the leader can write the TXT record of a DNS-01 challenge. */
+export const dnsProviderNames = ['cloudflare', 'rfc2136', 'webhook'] as const
+
+/** The directory of Let's Encrypt, which is also Traefik's default. */
+export const defaultDirectory = 'https://acme-v02.api.letsencrypt.org/directory'
+
+/** How certificates are ordered. It names secrets, but holds none. */
+export interface AcmeSettings {
+  readonly Email?: string
+  /** The URL of the CA's directory. The default is `defaultDirectory`. */
+  readonly Directory?: string
+  /** The root certificates to trust for the directory, instead of the public ones. */
+  readonly CaPem?: string
+  /** The default is `dns-01` if `Dns` is set, and otherwise `http-01`. */
+  readonly Challenge?: ChallengeType
+  readonly Dns?: AcmeDnsSettings
+}
+
+/** The provider for DNS-01 challenges. */
+export interface AcmeDnsSettings {
+  readonly Provider: (typeof dnsProviderNames)[number]
+  /** The name of the cluster secret with the credentials. Only a webhook may have none. */
+  readonly Secret?: string
+  /** `HOST[:PORT]` of the primary name server, the webhook's URL, or that of Cloudflare's API. */
+  readonly Endpoint?: string
+  /** `IP[:PORT]` of the servers that must return the record. The default is the zone's servers. */
+  readonly Resolvers?: readonly string[]
+  /** A fixed wait that replaces the check whether the record has propagated. */
+  readonly DelayMs?: number
+}
+
+/** Returns the URL of the CA's directory. */
+export const directoryOf = (acme: AcmeSettings): string => acme.Directory ?? defaultDirectory
+
+/** Returns the challenge for a name. A wildcard can be validated only through DNS. */
+export function challengeTypeFor(name: string, acme: AcmeSettings): ChallengeType {
+  if (name.startsWith('*.')) return 'dns-01'
+  return acme.Challenge ?? (acme.Dns === undefined ? 'http-01' : 'dns-01')
+}
