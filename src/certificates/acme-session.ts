@@ -4,8 +4,8 @@
 import type * as AcmeLibrary from 'acme-client'
 import * as z from 'zod'
 import type { Clock } from '../../mesh/base/clock.ts'
-import { describeProblem, type CaOrder } from '../edge/certificates/order-machine.ts'
-import { directoryOf, type AcmeSettings } from '../model/certificates/acme-settings.ts'
+import { describeProblem, type CaOrder } from '../model/certificates/order-machine.ts'
+import { directoryOf, type AcmeSettings } from '../edge/acme-settings.ts'
 import { callHttp, orderError, type HttpCallResult } from './http-call.ts'
 
 /** The layers below acme-client's `Client`, which its types omit. */

@@ -8,9 +8,9 @@ import {
   planOrders,
   type CertificateDemand,
   type OrderPlan,
-} from '../edge/certificates/order-plan.ts'
+} from '../model/certificates/order-plan.ts'
 import { orderKind } from '../model/certificates/acme-order.ts'
-import type { AcmeSettings } from '../model/certificates/acme-settings.ts'
+import type { AcmeSettings } from '../edge/acme-settings.ts'
 import { deleteCertificate } from '../model/certificates/certificate.ts'
 import { accountKeyOf, refreshKeys } from '../model/certificates/edge-keys.ts'
 import { SerialLoop } from '../runtime/serial-loop.ts'

@@ -2,7 +2,7 @@
 import { request as httpRequest, type IncomingHttpHeaders, type IncomingMessage } from 'node:http'
 import { request as httpsRequest } from 'node:https'
 import { errorMessage, MeshError } from '../../mesh/base/mesh-error.ts'
-import type { OrderFault } from '../edge/certificates/order-machine.ts'
+import type { OrderFault } from '../model/certificates/order-machine.ts'
 import { productVersion } from '../runtime/paths.ts'
 
 /** A request. `json` becomes its body. */

@@ -8,8 +8,8 @@ import { InvariantError } from '../../mesh/base/assert.ts'
 import { errorMessage, isFault, MeshError } from '../../mesh/base/mesh-error.ts'
 import type { Random } from '../../mesh/base/random.ts'
 import type { CatalogReader, Change } from '../../mesh/catalog/types.ts'
-import { failOrder, nextOrderStep, type OrderFault } from '../edge/certificates/order-machine.ts'
-import { hashSettings } from '../edge/certificates/order-plan.ts'
+import { failOrder, nextOrderStep, type OrderFault } from '../model/certificates/order-machine.ts'
+import { hashSettings } from '../model/certificates/order-plan.ts'
 import {
   deleteOrder,
   orderFor,
@@ -18,11 +18,7 @@ import {
   type OrderAttempt,
   type PendingChallenge,
 } from '../model/certificates/acme-order.ts'
-import {
-  challengeTypeFor,
-  directoryOf,
-  type AcmeSettings,
-} from '../model/certificates/acme-settings.ts'
+import { challengeTypeFor, directoryOf, type AcmeSettings } from '../edge/acme-settings.ts'
 import { putCertificate, renewalTimeMs } from '../model/certificates/certificate.ts'
 import type { AcmeSession } from './acme-session.ts'
 import { openDnsProvider } from './dns/open-provider.ts'

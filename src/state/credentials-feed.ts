@@ -1,6 +1,6 @@
 import type { Clock } from '../../mesh/base/clock.ts'
 import type { MeshNode } from '../../mesh/node/mesh-node.ts'
-import { deriveCredentials } from '../edge/certificates/derive-credentials.ts'
+import { deriveCredentials } from '../model/certificates/derive-credentials.ts'
 import type { EdgeCredentials } from '../edge/credentials.ts'
 import { orderKind, ordersOf } from '../model/certificates/acme-order.ts'
 import { certificateKind } from '../model/certificates/certificate.ts'

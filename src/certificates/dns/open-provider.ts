@@ -1,5 +1,5 @@
 import type { CatalogReader } from '../../../mesh/catalog/types.ts'
-import type { AcmeDnsSettings } from '../../model/certificates/acme-settings.ts'
+import type { AcmeDnsSettings } from '../../edge/acme-settings.ts'
 import { dataByName } from '../../model/secrets/data-object.ts'
 import { orderError } from '../http-call.ts'
 import { cloudflareProvider } from './cloudflare.ts'

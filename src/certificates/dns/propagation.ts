@@ -3,7 +3,7 @@
 import { Resolver } from 'node:dns/promises'
 import { backoffMs } from '../../../mesh/base/backoff.ts'
 import { sleep } from '../../../mesh/base/clock.ts'
-import type { AcmeDnsSettings } from '../../model/certificates/acme-settings.ts'
+import type { AcmeDnsSettings } from '../../edge/acme-settings.ts'
 import { orderError } from '../http-call.ts'
 import { enclosingNames, type DnsCallContext } from './dns-provider.ts'
 

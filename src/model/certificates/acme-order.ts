@@ -2,7 +2,7 @@
 // the first attempt until the certificate is stored.
 import type { CatalogReader, Change, StoredObject } from '../../../mesh/catalog/types.ts'
 import { toJson } from '../catalog-object.ts'
-import type { AcmeDnsSettings } from './acme-settings.ts'
+import type { AcmeDnsSettings } from '../../edge/acme-settings.ts'
 
 /** The catalog kind. */
 export const orderKind = 'acme-order'

@@ -2,12 +2,8 @@
 import { hash32 } from '../../../mesh/base/hash.ts'
 import { canonicalIp } from '../../../mesh/base/ip-address.ts'
 import type { CatalogReader } from '../../../mesh/catalog/types.ts'
-import { ordersOf, type AcmeOrder, type OrderView } from '../../model/certificates/acme-order.ts'
-import {
-  defaultDirectory,
-  directoryOf,
-  type AcmeSettings,
-} from '../../model/certificates/acme-settings.ts'
+import { ordersOf, type AcmeOrder, type OrderView } from './acme-order.ts'
+import { defaultDirectory, directoryOf, type AcmeSettings } from '../../edge/acme-settings.ts'
 import {
   certificatesFor,
   certificatesNamed,
@@ -17,8 +13,8 @@ import {
   wildcardOf,
   type CertificateView,
   type StoredCertificate,
-} from '../../model/certificates/certificate.ts'
-import { dataByName } from '../../model/secrets/data-object.ts'
+} from './certificate.ts'
+import { dataByName } from '../secrets/data-object.ts'
 
 /** What the edge's settings and routes require. */
 export interface CertificateDemand {

@@ -1,0 +1,111 @@
+// Validates and merges the ACME part of the edge's settings.
+import * as z from 'zod'
+import { parseHostPort } from '../../../mesh/base/host-port.ts'
+import { canonicalIp, isLoopbackIp } from '../../../mesh/base/ip-address.ts'
+import type { CatalogReader } from '../../../mesh/catalog/types.ts'
+import { readChain } from '../../../mesh/identity/pem.ts'
+import {
+  challengeTypes,
+  dnsProviderNames,
+  type AcmeDnsSettings,
+  type AcmeSettings,
+} from '../../edge/acme-settings.ts'
+import { dataByName } from '../../model/secrets/data-object.ts'
+import { badRequest } from '../server/api-error.ts'
+
+const maxCaLength = 64 * 1024
+const maxDelayMs = 3600 * 1000
+
+const dnsSchema = z.strictObject({
+  Provider: z.enum(dnsProviderNames),
+  Secret: z.string().min(1).max(64).exactOptional(),
+  Endpoint: z.string().min(1).max(1024).exactOptional(),
+  Resolvers: z
+    .array(
+      z
+        .string()
+        .refine(
+          (text) => canonicalIp(parseHostPort(text)?.host ?? text) !== null,
+          'must be IP[:PORT]',
+        ),
+    )
+    .max(8)
+    .exactOptional(),
+  DelayMs: z.int().min(0).max(maxDelayMs).exactOptional(),
+})
+
+/** A change of the ACME settings. Null removes a field, or all settings. */
+export const acmeChangeSchema = z
+  .strictObject({
+    Email: z.email().exactOptional(),
+    Directory: z.url({ protocol: /^https$/, error: 'must be an HTTPS URL' }).exactOptional(),
+    CaPem: z
+      .string()
+      .max(maxCaLength)
+      // Only the certificates are kept, in case the file also has a key.
+      .transform((text) => (readChain(text) ?? []).map(String).join(''))
+      .refine((chain) => chain !== '', 'must be certificates in PEM')
+      .nullable()
+      .exactOptional(),
+    Challenge: z.enum(challengeTypes).nullable().exactOptional(),
+    Dns: dnsSchema.nullable().exactOptional(),
+  })
+  .nullable()
+
+/**
+ * Applies a change. `Dns` is replaced as a whole.
+ *
+ * @returns Undefined if ACME is off.
+ * @throws ApiError 400 if the result cannot work.
+ */
+export function applyAcmeChange(
+  current: AcmeSettings | undefined,
+  change: z.infer<typeof acmeChangeSchema> | undefined,
+  catalog: CatalogReader,
+): AcmeSettings | undefined {
+  if (change === undefined) return current
+  if (change === null) return undefined
+  const fields = Object.entries({ ...current, ...change }).filter(([, value]) => value !== null)
+  const acme: AcmeSettings = Object.fromEntries(fields)
+  if (acme.Dns !== undefined) checkDns(acme.Dns, catalog)
+  else if (acme.Challenge === 'dns-01') {
+    throw badRequest('dns-01 needs a DNS provider', undefined, 'add --acme-dns PROVIDER')
+  }
+  return acme
+}
+
+function checkDns({ Provider, Secret, Endpoint }: AcmeDnsSettings, catalog: CatalogReader): void {
+  const subject = `the DNS provider ${Provider}`
+  if (Secret === undefined && Provider !== 'webhook') {
+    throw badRequest(`${subject} needs credentials`, undefined, 'add --acme-dns-secret NAME')
+  }
+  if (Secret !== undefined && dataByName(catalog, 'secret', Secret) === undefined) {
+    const hint =
+      'store the credentials with meshctl secret create, and give the name of that secret'
+    // The value is not quoted, in case it is the credential itself.
+    throw badRequest(`the secret for ${subject} does not exist`, undefined, hint)
+  }
+  if (Endpoint === undefined) {
+    if (Provider === 'cloudflare') return
+    const hint = `add --acme-dns-endpoint ${Provider === 'webhook' ? 'URL' : 'HOST[:PORT]'}`
+    throw badRequest(`${subject} needs an endpoint`, undefined, hint)
+  }
+  if (Provider === 'rfc2136') {
+    if (/^[\w.-]+$/.test(parseHostPort(Endpoint)?.host ?? Endpoint)) return
+    if (canonicalIp(parseHostPort(Endpoint)?.host ?? Endpoint) !== null) return
+    throw badRequest(`the endpoint of ${subject} must be HOST[:PORT]`)
+  }
+  const url = URL.parse(Endpoint)
+  if (url === null || !/^https?:$/.test(url.protocol) || url.search + url.hash !== '') {
+    throw badRequest(`the endpoint of ${subject} must be an HTTP or HTTPS URL without a query`)
+  }
+  if (url.username + url.password !== '') {
+    const hint = 'store USER:PASSWORD in a secret, and add --acme-dns-secret NAME'
+    throw badRequest(`the endpoint of ${subject} must not hold credentials`, undefined, hint)
+  }
+  const isLocal = url.hostname === 'localhost' || isLoopbackIp(url.hostname.replace(/[[\]]/g, ''))
+  if (url.protocol === 'http:' && Secret !== undefined && !isLocal) {
+    const why = 'the credentials would travel in clear'
+    throw badRequest(`the endpoint of ${subject} must use HTTPS`, why)
+  }
+}

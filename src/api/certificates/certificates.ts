@@ -1,0 +1,154 @@
+// Handlers for `/mesh/certificates`. No response has a private key.
+import * as z from 'zod'
+import { generateId } from '../../../mesh/base/ids.ts'
+import type { CatalogReader } from '../../../mesh/catalog/types.ts'
+import { readKeyPair } from '../../certificates/key-pairs.ts'
+import { formatRfc3339 } from '../../formats/rfc3339.ts'
+import { orderFor, putOrder } from '../../model/certificates/acme-order.ts'
+import {
+  reportCertificates,
+  type CertificateReport,
+} from '../../model/certificates/certificate-report.ts'
+import {
+  certificatesOf,
+  deleteCertificate,
+  putCertificate,
+  wildcardOf,
+} from '../../model/certificates/certificate.ts'
+import { forceOrder } from '../../model/certificates/order-machine.ts'
+import { demandOf } from '../../model/certificates/order-plan.ts'
+import { retryOnContention, type ApiContext } from '../server/api-context.ts'
+import { badRequest, conflict, notFound } from '../server/api-error.ts'
+import { decode } from '../server/decode.ts'
+import { readJson } from '../server/request-body.ts'
+import { sendJson, type RequestContext } from '../server/request-context.ts'
+
+const maxCertificates = 10_000
+const maxPemLength = 64 * 1024
+
+const newCertificate = z.strictObject({
+  ChainPem: z.string().max(maxPemLength),
+  KeyPem: z.string().max(maxPemLength),
+  Source: z.enum(['own', 'imported']).default('own'),
+  IsDefault: z.boolean().default(false),
+})
+
+const report = (context: ApiContext, catalog: CatalogReader): CertificateReport[] =>
+  reportCertificates(catalog, demandOf(catalog), context.deps.clock.nowMs())
+
+/** `GET /mesh/certificates`. */
+export async function listCertificates(
+  context: ApiContext,
+  request: RequestContext,
+): Promise<void> {
+  sendJson(request, 200, report(context, (await context.linearizableView()).catalog))
+}
+
+/**
+ * Resolves a reference: an id, a name, an id prefix, or a name that a wildcard matches.
+ *
+ * @throws ApiError 404 if nothing matches, or 400 if several certificates do.
+ */
+function findReport(reports: readonly CertificateReport[], reference: string): CertificateReport {
+  const name = reference.toLowerCase()
+  const rules: ((one: CertificateReport) => boolean)[] = [
+    ({ ID }) => ID === reference,
+    ({ Names }) => Names.includes(name),
+    ({ ID }) => ID.startsWith(reference),
+    ({ Names }) => Names.includes(wildcardOf(name) ?? ''),
+  ]
+  const matches = rules.map((rule) => reports.filter(rule)).find(({ length }) => length > 0) ?? []
+  const [first, second] = matches
+  if (first === undefined) throw notFound('certificate', reference)
+  if (second === undefined) return first
+  const why = `it matches ${matches.map(({ ID, Source }) => `${ID} (${Source})`).join(', ')}`
+  throw badRequest(`certificate ${reference} is ambiguous`, why, 'use the ID')
+}
+
+/** `GET /mesh/certificates/{id or name}`. */
+export async function inspectCertificate(
+  context: ApiContext,
+  request: RequestContext,
+): Promise<void> {
+  const { catalog } = await context.linearizableView()
+  const found = findReport(report(context, catalog), request.reference)
+  const ChainPem = certificatesOf(catalog).find(({ id }) => id === found.ID)?.body.ChainPem
+  sendJson(request, 200, { ...found, ChainPem })
+}
+
+/** `POST /mesh/certificates`. It replaces a certificate with the same source and names. */
+export async function addCertificate(context: ApiContext, request: RequestContext): Promise<void> {
+  context.requireManager()
+  const { clock, random } = context.deps
+  const input = decode(newCertificate, await readJson(request.req), 'certificate')
+  const { Source, IsDefault } = input
+  const pair = readKeyPair(input.ChainPem, input.KeyPem)
+  const what = 'the certificate cannot be used'
+  if ('refused' in pair) throw badRequest(what, pair.refused)
+  if (pair.Names.length === 0 && !IsDefault) {
+    throw badRequest(what, 'it has no DNS name', 'add --default to serve it to all other clients')
+  }
+  if (pair.NotAfterMs <= clock.nowMs()) {
+    throw badRequest(what, `it expired at ${formatRfc3339(pair.NotAfterMs)}`)
+  }
+  const ID = await retryOnContention(context, async ({ catalog }) => {
+    const certificate = { ...pair, Source, ...(IsDefault && { IsDefault }) }
+    const { id, change } = putCertificate(catalog, certificate, generateId(random))
+    if (change.kind === 'create' && certificatesOf(catalog).length >= maxCertificates) {
+      throw conflict(`the cluster can hold at most ${maxCertificates} certificates`)
+    }
+    await context.write([change])
+    return id
+  })
+  sendJson(request, 201, { ID, Names: pair.Names })
+}
+
+/** `DELETE /mesh/certificates/{id or name}`. A name that a route requests is ordered again. */
+export async function removeCertificate(
+  context: ApiContext,
+  request: RequestContext,
+): Promise<void> {
+  const { reference } = request
+  await retryOnContention(context, async ({ catalog }) => {
+    const { ID, Names } = findReport(report(context, catalog), reference)
+    const certificate = certificatesOf(catalog).find(({ id }) => id === ID)
+    const isMeant = ID.startsWith(reference) || Names.includes(reference.toLowerCase())
+    if (certificate === undefined || !isMeant) throw notFound('certificate', reference)
+    await context.write([deleteCertificate(certificate)])
+  })
+  request.res.writeHead(204).end()
+}
+
+/** `POST /mesh/certificates/{id or name}/renew`: starts orders, and responds with their names. */
+export async function renewCertificate(
+  context: ApiContext,
+  request: RequestContext,
+): Promise<void> {
+  const { reference } = request
+  const result = await retryOnContention(context, async ({ catalog }) => {
+    const { Source, OrderedNames, LastError } = findReport(report(context, catalog), reference)
+    const what = `certificate ${reference} cannot be renewed`
+    if (Source === 'own') {
+      throw conflict(what, 'it was not ordered by ACME', 'replace it with meshctl cert add')
+    }
+    if (OrderedNames.length === 0) throw conflict(what, LastError ?? 'no route requests it')
+    const nowMs = context.deps.clock.nowMs()
+    const Warnings: string[] = []
+    const changes = OrderedNames.flatMap((name) => {
+      const order = orderFor(catalog, name)
+      const failure = order?.body.Failure
+      // It is running, and a write would interrupt it.
+      if (order !== undefined && nowMs >= (failure?.RetryAtMs ?? 0)) return []
+      if (failure?.LimitedBy !== undefined) {
+        Warnings.push(
+          `the CA accepts no order for ${name} before ${formatRfc3339(failure.RetryAtMs)}`,
+        )
+      }
+      const id = order?.id ?? generateId(context.deps.random)
+      return [putOrder(id, order?.version ?? null, forceOrder(name, order?.body))]
+    })
+    if (changes.length > 0) await context.write(changes)
+    return { Names: OrderedNames, Warnings }
+  })
+  sendJson(request, 202, result)
+}

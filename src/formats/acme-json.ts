@@ -1,0 +1,47 @@
+// Traefik's `acme.json`, versions 2 and 3: `{RESOLVER: {Account, Certificates: [...]}}`.
+
+/** One certificate of the file. */
+export interface TraefikCertificate {
+  /** The main domain, for messages. */
+  readonly name: string
+  /** PEM in Base64. */
+  readonly certificate: string
+  readonly key: string
+}
+
+/**
+ * Lists the certificates of all resolvers. Field names match in any case, as in Go, which also
+ * covers Traefik 1, whose file is a single resolver.
+ *
+ * @returns Null if the text is not such a file. It is never quoted, because it holds keys.
+ */
+export function parseAcmeJson(text: string): TraefikCertificate[] | null {
+  const document = parseJson(text)
+  if (typeof document !== 'object' || document === null) return null
+  const lists = [document, ...(Object.values(document) as unknown[])]
+    .map((resolver) => field(resolver, 'certificates'))
+    .filter((list) => list === null || Array.isArray(list))
+  if (lists.length === 0) return null
+  return lists
+    .flatMap((list): unknown[] => list ?? [])
+    .map((entry) => ({
+      name: textOf(field(field(entry, 'domain'), 'main')),
+      certificate: textOf(field(entry, 'certificate')),
+      key: textOf(field(entry, 'key')),
+    }))
+}
+
+function parseJson(text: string): unknown {
+  try {
+    return JSON.parse(text)
+  } catch {
+    return null
+  }
+}
+
+function field(object: unknown, name: string): unknown {
+  if (typeof object !== 'object' || object === null) return undefined
+  return Object.entries(object).find(([key]) => key.toLowerCase() === name)?.[1]
+}
+
+const textOf = (value: unknown): string => (typeof value === 'string' ? value : '')
