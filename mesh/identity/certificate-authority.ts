@@ -3,6 +3,7 @@
 import {
   createHash,
   createPrivateKey,
+  createPublicKey,
   generateKeyPairSync,
   randomBytes,
   sign,
@@ -202,6 +203,30 @@ export function issueChain(
 ): string {
   const signer = { caCertificatePem: signerPem, caKeyPem, lifetimeMs }
   return [issueCertificate(signer, subject, nowMs, sinceMs), ...chainPem].join('')
+}
+
+/** Creates a self-signed server certificate for DNS names, for a P-256 or RSA key. */
+export function createSelfSigned(
+  keyPem: string,
+  { commonName, names }: { readonly commonName: string; readonly names: readonly string[] },
+  nowMs: number,
+  lifetimeMs: number,
+): string {
+  const dnsNameTag = 2
+  const subject = der.sequence(attribute(der.oids.commonName, commonName))
+  const altNames = names.map((name) => der.taggedBytes(dnsNameTag, Buffer.from(name)))
+  return signCertificate({
+    signer: createPrivateKey(keyPem),
+    issuer: subject,
+    subject,
+    spki: createPublicKey(keyPem).export({ type: 'spki', format: 'der' }),
+    notBeforeMs: nowMs - backdatedMs,
+    notAfterMs: nowMs + lifetimeMs,
+    extensions: [
+      nonCriticalExtension(der.oids.extendedKeyUsage, der.sequence(der.oid(der.oids.serverAuth))),
+      nonCriticalExtension(der.oids.subjectAltName, der.sequence(...altNames)),
+    ],
+  })
 }
 
 interface CertificateTemplate {

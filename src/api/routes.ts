@@ -2,6 +2,13 @@ import { dataKinds, type DataKind } from '../model/secrets/data-object.ts'
 import { listAudit, reportAudit } from './access/audit.ts'
 import { createUser, listUsers, removeUser } from './access/users.ts'
 import { reinitSwarm, rejectJoin } from './cluster/entry-request.ts'
+import {
+  addCertificate,
+  inspectCertificate,
+  listCertificates,
+  removeCertificate,
+  renewCertificate,
+} from './certificates/certificates.ts'
 import { leaveSwarm } from './cluster/leave.ts'
 import { inspectNode, listNodes, removeNode, updateNode } from './cluster/nodes.ts'
 import { restoreSnapshot, saveSnapshot } from './cluster/snapshot.ts'
@@ -92,6 +99,11 @@ export const routes: readonly ApiRoute[] = [
   { method: 'DELETE', path: '/mesh/users/{}', handle: removeUser },
   { method: 'GET', path: '/mesh/audit', handle: listAudit },
   { method: 'GET', path: '/mesh/audit/self', handle: reportAudit },
+  { method: 'GET', path: '/mesh/certificates', handle: listCertificates },
+  { method: 'POST', path: '/mesh/certificates', handle: addCertificate },
+  { method: 'GET', path: '/mesh/certificates/{}', handle: inspectCertificate },
+  { method: 'DELETE', path: '/mesh/certificates/{}', handle: removeCertificate },
+  { method: 'POST', path: '/mesh/certificates/{}/renew', handle: renewCertificate },
   { method: 'GET', path: '/metrics', handle: getMetrics },
   { method: 'GET', path: '/mesh/snapshot', handle: saveSnapshot },
   { method: 'POST', path: '/mesh/snapshot', handle: restoreSnapshot },

@@ -6,13 +6,14 @@ import type { MeshNode } from '../../mesh/node/mesh-node.ts'
 import {
   hashSettings,
   planOrders,
-  type CertificateDemand,
+  demandOf,
   type OrderPlan,
 } from '../model/certificates/order-plan.ts'
 import { orderKind } from '../model/certificates/acme-order.ts'
 import type { AcmeSettings } from '../edge/acme-settings.ts'
 import { deleteCertificate } from '../model/certificates/certificate.ts'
 import { accountKeyOf, refreshKeys } from '../model/certificates/edge-keys.ts'
+import { edgeSettingsOf } from '../model/cluster/edge.ts'
 import { SerialLoop } from '../runtime/serial-loop.ts'
 import { AcmeSession } from './acme-session.ts'
 import { waitForReceipts, type ReceiptDeps } from './challenge-receipts.ts'
@@ -25,8 +26,6 @@ export interface CertificateManagerDeps extends ReceiptDeps {
     MeshNode,
     'propose' | 'barrier' | 'watchLeader' | 'watchCatalog' | 'watchRecords'
   >
-  /** Returns what the routes require, or null if the edge is disabled. */
-  readonly demandOf: (catalog: CatalogReader) => CertificateDemand | null
   readonly random: Random
 }
 
@@ -36,7 +35,6 @@ const minPassIntervalMs = 250
 /** Retries and renewals become due with time. They start at the next of these passes. */
 const resyncPeriodMs = 5000
 const writeRetryMs = 1000
-const noDemand: CertificateDemand = { acme: null, names: [] }
 
 /** Generates the edge's keys, and orders and renews certificates, whenever this node leads. */
 export function manageCertificates(deps: CertificateManagerDeps): Disposable {
@@ -100,11 +98,11 @@ class CertificateLoop {
 
   #isIdle(): boolean {
     const { catalog } = this.#deps.view()
-    return this.#deps.demandOf(catalog) === null && catalog.list(orderKind).length === 0
+    return edgeSettingsOf(catalog) === null && catalog.list(orderKind).length === 0
   }
 
   async #pass(): Promise<void> {
-    const { node, view, demandOf, clock } = this.#deps
+    const { node, view, clock } = this.#deps
     // A run that ends during the barrier may have written after it.
     while (!this.#isCurrent && !this.#isStopped) {
       this.#isCurrent = true
@@ -113,9 +111,9 @@ class CertificateLoop {
     if (this.#isStopped) return
     const { catalog } = view()
     const demand = demandOf(catalog)
-    const plan = planOrders(catalog, demand ?? noDemand, clock.nowMs())
+    const plan = planOrders(catalog, demand, clock.nowMs())
     this.#cancelOrders(plan)
-    if (demand === null) return
+    if (edgeSettingsOf(catalog) === null) return
     if (demand.acme !== null) this.#startOrders(plan, demand.acme, catalog)
     const changes = [
       ...refreshKeys(catalog, clock.nowMs(), keyGenerator),

@@ -3,6 +3,7 @@ import { buffer } from 'node:stream/consumers'
 import split from 'split2'
 import type { EdgeSettings } from '../edge/settings.ts'
 import { LogFrameDecoder, type LogFrame } from '../formats/log-frames.ts'
+import type { CertificateReport } from '../model/certificates/certificate-report.ts'
 import type { NodeSpec, ServiceSpec, NetworkSpec } from '../model/docker.ts'
 import type { DataKind, DataSpec } from '../model/secrets/data-object.ts'
 import { AccessClient } from './access-client.ts'
@@ -30,6 +31,7 @@ import type {
   LogOptions,
   LogSubject,
   NetworkCreateBody,
+  NewCertificate,
   PutDataOptions,
   PutDataResult,
   RestoreResult,
@@ -344,6 +346,28 @@ export class MeshClient implements Disposable {
     return this.#http.call({ method: 'GET', path: '/mesh/edge' })
   }
 
+  certificates(): Promise<CertificateReport[]> {
+    return this.#http.call({ method: 'GET', path: '/mesh/certificates' })
+  }
+
+  /** @param reference - An id, a DNS name, or an id prefix. */
+  certificate(reference: string): Promise<CertificateReport> {
+    return this.#http.call({ method: 'GET', path: certificatePath(reference) })
+  }
+
+  addCertificate(body: NewCertificate): Promise<{ ID: string; Names: string[] }> {
+    return this.#http.call({ method: 'POST', path: '/mesh/certificates', body })
+  }
+
+  /** Resolves with the names that are being ordered, without waiting for the CA. */
+  renewCertificate(reference: string): Promise<WriteResult & { Names: string[] }> {
+    return this.#http.call({ method: 'POST', path: `${certificatePath(reference)}/renew` })
+  }
+
+  async removeCertificate(reference: string): Promise<void> {
+    await this.#http.call({ method: 'DELETE', path: certificatePath(reference) })
+  }
+
   updateEdge(change: EdgeChange): Promise<EdgeResult> {
     return this.#http.call({ method: 'POST', path: '/mesh/edge', body: change })
   }
@@ -368,6 +392,9 @@ export class MeshClient implements Disposable {
     this.#http[Symbol.dispose]()
   }
 }
+
+const certificatePath = (reference: string): string =>
+  `/mesh/certificates/${encodeURIComponent(reference)}`
 
 const networkPath = (reference: string): string => `/networks/${encodeURIComponent(reference)}`
 

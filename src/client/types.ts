@@ -11,6 +11,7 @@ import type {
   Task,
   UpdateStatus,
 } from '../model/docker.ts'
+import type { AcmeSettings } from '../edge/acme-settings.ts'
 import type { EdgeSettings } from '../edge/settings.ts'
 import type { DataSpec } from '../model/secrets/data-object.ts'
 
@@ -278,7 +279,20 @@ export interface PutDataResult {
 }
 
 /** The body of `POST /mesh/edge`. `EntryPoints` and `Acme` are merged into the current ones. */
-export type EdgeChange = Partial<EdgeSettings> & { readonly RemovedEntryPoints?: readonly string[] }
+export type EdgeChange = Partial<Omit<EdgeSettings, 'Acme'>> & {
+  /** Null removes a field, or turns ACME off. */
+  readonly Acme?: { readonly [Field in keyof AcmeSettings]?: AcmeSettings[Field] | null } | null
+  readonly RemovedEntryPoints?: readonly string[]
+}
+
+/** The body of `POST /mesh/certificates`. */
+export interface NewCertificate {
+  readonly ChainPem: string
+  readonly KeyPem: string
+  /** The default is `own`. An `imported` certificate is renewed by ACME. */
+  readonly Source?: 'own' | 'imported'
+  readonly IsDefault?: boolean
+}
 
 /** The response of `POST /mesh/edge`. */
 export interface EdgeResult {

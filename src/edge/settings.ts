@@ -1,5 +1,6 @@
 // The cluster's edge settings. They are stored and served as JSON, so field names are wire names.
 import type { JsonObject } from '../../mesh/base/json.ts'
+import type { AcmeSettings } from './acme-settings.ts'
 
 /** What `meshctl edge enable` and `edge apply` set. It corresponds to Traefik's static settings. */
 export interface EdgeSettings {
@@ -20,7 +21,7 @@ export interface EdgeSettings {
   /** One request in this many is logged. 0 or absent: none. */
   readonly AccessLogEvery?: number
   /** Absent while ACME is off. Workers do not get it. */
-  readonly Acme?: { readonly Email?: string; readonly Directory?: string }
+  readonly Acme?: AcmeSettings
   /** A document in Traefik's dynamic file format, which defines the `NAME@file` objects. */
   readonly Dynamic?: JsonObject
 }

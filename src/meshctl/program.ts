@@ -2,6 +2,7 @@ import { Command, CommanderError, Option } from 'commander'
 import { addCompletion } from '../completion/completion-command.ts'
 import { dataKinds, type DataKind } from '../model/secrets/data-object.ts'
 import { exitCodes, formatError, toCommandError } from './command-error.ts'
+import { addCertCommands } from './commands/cert.ts'
 import { restoreHelp, restoreSnapshot, saveSnapshot } from './commands/cluster.ts'
 import {
   createData,
@@ -129,6 +130,7 @@ export function createProgram(io: CliIo): Command {
     withSession,
   )
   addEdgeCommands(program, withSession)
+  addCertCommands(program, withSession)
   program
     .command('ingress')
     .description('Inspect published ports')

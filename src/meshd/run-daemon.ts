@@ -7,6 +7,7 @@ import { protectedFiles, loadNodeState } from '../../mesh/node/node-state.ts'
 import { startMeshNode } from '../../mesh/node/start-mesh-node.ts'
 import { AutolockDisk } from '../../mesh/storage/autolock-disk.ts'
 import { FsDisk } from '../../mesh/storage/fs-disk.ts'
+import { manageCertificates } from '../certificates/certificate-manager.ts'
 import { AdvertiseAddress, hostNetwork } from '../config/advertise-address.ts'
 import { chooseRuntime } from '../config/choose-runtime.ts'
 import {
@@ -33,6 +34,7 @@ import { systemClock as clock } from '../runtime/system-clock.ts'
 import { systemRandom as random } from '../runtime/system-random.ts'
 import { feedAutolock } from '../state/autolock-feed.ts'
 import { ClusterStore } from '../state/cluster-store.ts'
+import { feedCredentials } from '../state/credentials-feed.ts'
 import { TableFeed } from '../state/table-feed.ts'
 import { printBanner } from './banner.ts'
 import { startAgent } from './start-agent.ts'
@@ -183,6 +185,9 @@ async function runNode(run: NodeRun, daemon: DaemonParts): Promise<StopRequest['
   })
   leader.start()
   scope.defer(() => leader.stop())
+  scope.use(
+    manageCertificates({ node, view: () => store.view, clock, random, log: log.child('acme') }),
+  )
 
   const ingress = await IngressSupervisor.start({
     dataDir: config.dataDir,
@@ -201,6 +206,7 @@ async function runNode(run: NodeRun, daemon: DaemonParts): Promise<StopRequest['
   scope.defer(() => ingress.stop(stopRequest))
   ingress.setIdentity(node.identity)
   node.onIdentity((identity) => ingress.setIdentity(identity))
+  scope.use(feedCredentials({ node, store, clock, apply: (it) => ingress.setEdgeCredentials(it) }))
   ingress.onPeerStatus((peer, isReachable) => store.setDataPath(peer, isReachable))
   ingress.onStopRequested(() => stopped.resolve(normalStop))
 

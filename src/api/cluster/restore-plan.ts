@@ -9,7 +9,14 @@ import { serviceClaims } from '../../model/service.ts'
 import type { ClusterSnapshot } from './snapshot-file.ts'
 
 /** The kinds that a restore creates and deletes. It never adds or removes a node. */
-export const restoredKinds = ['edge', 'service', 'network', dataNameKind, ...dataKinds] as const
+export const restoredKinds = [
+  'certificate',
+  'edge',
+  'service',
+  'network',
+  dataNameKind,
+  ...dataKinds,
+] as const
 
 const maxBatchChanges = 256
 const maxBatchBytes = 512 * 1024

@@ -19,6 +19,7 @@ const chunkLength = 256 * 1024
 export const snapshotKinds = [
   'cluster',
   'node',
+  'certificate',
   'edge',
   'service',
   'network',

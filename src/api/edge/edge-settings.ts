@@ -15,6 +15,7 @@ import { isJsonObject } from '../../model/json-equal.ts'
 import type { ClusterView } from '../../model/observed.ts'
 import { validatePublishedPort } from '../../model/published-ports.ts'
 import { portClaim, servicesOf } from '../../model/service.ts'
+import { acmeChangeSchema, applyAcmeChange } from '../certificates/acme-schema.ts'
 import { retryOnContention, type ApiContext } from '../server/api-context.ts'
 import { badRequest, conflict } from '../server/api-error.ts'
 import { decode } from '../server/decode.ts'
@@ -28,11 +29,6 @@ const entryPointName = z
   .string()
   .regex(/^[\w-]{1,63}$/, 'must be letters, digits, - and _')
   .transform(canonicalEntryPoint)
-
-const acmeSchema = z.strictObject({
-  Email: z.email().exactOptional(),
-  Directory: z.url({ protocol: /^https?$/ }).exactOptional(),
-})
 
 const changeSchema = z.strictObject({
   Enabled: z.boolean().exactOptional(),
@@ -58,7 +54,7 @@ const changeSchema = z.strictObject({
     .exactOptional(),
   AccessLogEvery: z.int().min(0).max(10_000_000).exactOptional(),
   /** Merged into the current ACME settings. */
-  Acme: acmeSchema.exactOptional(),
+  Acme: acmeChangeSchema.exactOptional(),
   Dynamic: z.custom<JsonObject>(isJsonObject, 'must be an object').exactOptional(),
 })
 
@@ -80,7 +76,7 @@ export async function updateEdge(context: ApiContext, request: RequestContext): 
   const fileWarnings = change.Dynamic === undefined ? [] : checkDynamicFile(change.Dynamic)
   const write = async (view: ClusterView): Promise<EdgeSettings> => {
     const { catalog } = view
-    const settings = applyChange(storedEdgeSettings(catalog), change)
+    const settings = applyChange(storedEdgeSettings(catalog), change, catalog)
     checkEntryPoints(settings, catalog)
     const object = edgeObject(settings)
     const ifVersion = catalog.get('edge', edgeId)?.version
@@ -95,8 +91,14 @@ export async function updateEdge(context: ApiContext, request: RequestContext): 
   sendJson(request, 200, { Settings, Warnings })
 }
 
-function applyChange(current: EdgeSettings, change: SettingsChange): EdgeSettings {
-  const { EntryPoints: added, RemovedEntryPoints: removed, Acme, ...others } = change
+function applyChange(
+  current: EdgeSettings,
+  change: SettingsChange,
+  catalog: CatalogReader,
+): EdgeSettings {
+  const { EntryPoints: added, RemovedEntryPoints: removed, Acme: acmeChange, ...others } = change
+  const { Acme: currentAcme, ...kept } = current
+  const Acme = applyAcmeChange(currentAcme, acmeChange, catalog)
   const entryPoints = new Map(current.EntryPoints.map((one) => [one.Name, one]))
   for (const name of removed) {
     if (isBuiltInEntryPoint(name)) throw badRequest(`the entry point ${name} cannot be removed`)
@@ -104,10 +106,10 @@ function applyChange(current: EdgeSettings, change: SettingsChange): EdgeSetting
   }
   for (const entryPoint of added) entryPoints.set(entryPoint.Name, entryPoint)
   return {
-    ...current,
+    ...kept,
     ...others,
     EntryPoints: [...entryPoints.values()],
-    ...(Acme && { Acme: { ...current.Acme, ...Acme } }),
+    ...(Acme && { Acme }),
   }
 }
 

@@ -1,6 +1,7 @@
 import { capacityOf } from '../../allocator/address-space.ts'
 import { countUsedAddresses } from '../../allocator/usage.ts'
 import { networksOf, type NetworkView } from '../../model/network.ts'
+import { certificateMetrics } from '../certificates/certificate-metrics.ts'
 import type { ApiContext } from '../server/api-context.ts'
 import type { RequestContext } from '../server/request-context.ts'
 import { formatMetrics, expositionContentType, scalar, type Metric } from './exposition.ts'
@@ -10,6 +11,7 @@ export function getMetrics(context: ApiContext, { res }: RequestContext): void {
   const text = formatMetrics([
     ...daemonGauges(context),
     ...addressGauges(context),
+    ...certificateMetrics(context.localView().catalog),
     ...context.deps.ingressMetrics(),
   ])
   res.writeHead(200, {

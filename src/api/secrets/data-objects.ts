@@ -1,5 +1,6 @@
 // Handlers for `/secrets` and `/configs`.
 import type { CatalogReader, Change } from '../../../mesh/catalog/types.ts'
+import { storedEdgeSettings } from '../../model/cluster/edge.ts'
 import {
   currentData,
   dataById,
@@ -145,6 +146,11 @@ function planRemoval(catalog: CatalogReader, found: DataView): Change[] {
   if (users.length > 0) {
     const noun = users.length === 1 ? 'service' : 'services'
     throw badRequest(`${kind} '${name}' is in use by the following ${noun}: ${users.join(', ')}`)
+  }
+  const dnsSecret = storedEdgeSettings(catalog).Acme?.Dns?.Secret
+  if (kind === 'secret' && dnsSecret?.toLowerCase() === name.toLowerCase()) {
+    const hint = 'replace it with meshctl secret rotate, or run meshctl edge enable --acme-dns none'
+    throw badRequest(`secret '${name}' is in use by the edge's DNS provider`, undefined, hint)
   }
   const ref = { kind: dataNameKind, id: body.NameID }
   return [

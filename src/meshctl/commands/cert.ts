@@ -82,7 +82,7 @@ async function importCertificates(session: Session, file: string): Promise<void>
       const { Names } = await client.addCertificate({ ...pair, Source: 'imported' })
       io.out(`imported ${Names.join(', ')}\n`)
     } catch (error) {
-      const { exitCode, details } = toCommandError(error)
+      const { exitCode, text: details } = toCommandError(error)
       if (details.why?.startsWith('it expired')) return io.out(`skipped ${name}: ${details.why}\n`)
       throw new CommandError(exitCode, { ...details, what: `${name}: ${details.what}` })
     }

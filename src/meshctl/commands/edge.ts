@@ -3,10 +3,11 @@ import { readFile } from 'node:fs/promises'
 import { text } from 'node:stream/consumers'
 import type { Option } from 'commander'
 import type { JsonObject } from '../../../mesh/base/json.ts'
-import type { ApiRouter, EdgeChange } from '../../client/types.ts'
+import type { ApiRouter } from '../../client/types.ts'
 import { httpEntryPoint, httpsEntryPoint, type EntryPointSettings } from '../../edge/settings.ts'
 import { isJsonObject } from '../../model/json-equal.ts'
 import { fileError, invalidValue, usageError } from '../command-error.ts'
+import { acmeChangeOf, acmeOptions } from '../flags/acme-flags.ts'
 import { booleanOptions, FlagValues, repeatedOption, valueOption } from '../flags/flag-values.ts'
 import {
   printListing,
@@ -18,8 +19,7 @@ import { parseFilterFlags, printWarnings, type Session } from '../session.ts'
 
 /** The flags of `edge enable`. */
 export const edgeOptions: readonly Option[] = [
-  valueOption('--acme-email <address>', 'Order certificates by ACME, with this contact address'),
-  valueOption('--acme-directory <url>', "ACME directory (default: Let's Encrypt)"),
+  ...acmeOptions,
   ...booleanOptions('--redirect-https', 'Redirect every request on web to HTTPS'),
   ...booleanOptions('--tls-default', 'Use TLS on websecure for routers without a tls label'),
   ...booleanOptions('--exposed-by-default', 'Expose services without traefik.enable=true'),
@@ -54,19 +54,13 @@ export async function enableEdge(session: Session, options: object): Promise<voi
     RemovedEntryPoints: flags.texts('entrypoint-rm') ?? [],
     ...(trust && { Trust: trust.filter((range) => range !== 'none') }),
     ...(accessLog !== undefined && { AccessLogEvery: parseShare(accessLog) }),
-    ...acmeOf(flags),
+    ...(await acmeChangeOf(flags)),
   })
   printWarnings(session, result)
   const ports = result.Settings.EntryPoints.map(
     ({ Name, Port, Protocol }) => `${Name} ${Port}/${Protocol}`,
   )
   session.io.out(`The edge is enabled on every node: ${ports.join(', ')}\n`)
-}
-
-function acmeOf(flags: FlagValues): Pick<EdgeChange, 'Acme'> {
-  const [Email, Directory] = [flags.text('acme-email'), flags.text('acme-directory')]
-  if (Email === undefined && Directory === undefined) return {}
-  return { Acme: { ...(Email && { Email }), ...(Directory && { Directory }) } }
 }
 
 function entryPointsOf(flags: FlagValues): EntryPointSettings[] {

@@ -3,8 +3,9 @@ import { readFile } from 'node:fs/promises'
 import type { Option } from 'commander'
 import type { EdgeChange } from '../../client/types.ts'
 import { challengeTypes, dnsProviderNames, type AcmeDnsSettings } from '../../edge/acme-settings.ts'
-import { fileError, invalidValue, usageError } from '../command-error.ts'
+import { fileError, usageError } from '../command-error.ts'
 import { booleanOptions, repeatedOption, valueOption, type FlagValues } from './flag-values.ts'
+import { oneOf, parseDurationNs } from './value-parsers.ts'
 
 /** Any of them, except `--acme=false`, turns ACME on. */
 export const acmeOptions: readonly Option[] = [
@@ -41,7 +42,7 @@ export async function acmeChangeOf(flags: FlagValues): Promise<Pick<EdgeChange, 
     ...(Email && { Email }),
     ...(Directory && { Directory }),
     ...(caFile && { CaPem: caFile === 'none' ? null : await readCa(caFile) }),
-    ...(challenge && { Challenge: choose('--acme-challenge', challenge, challengeTypes) }),
+    ...(challenge && { Challenge: oneOf('--acme-challenge', challenge, challengeTypes) }),
     ...(Dns !== undefined && { Dns }),
   }
   const isOn = flags.isOn('acme')
@@ -59,25 +60,19 @@ const readCa = (file: string): Promise<string> =>
 function dnsOf(flags: FlagValues): AcmeDnsSettings | null | undefined {
   const [Secret, Endpoint] = [flags.text('acme-dns-secret'), flags.text('acme-dns-endpoint')]
   const Resolvers = flags.texts('acme-dns-resolver')?.flatMap((list) => list.split(','))
-  const delayNs = flags.durationNs('acme-dns-delay')
+  const delay = flags.text('acme-dns-delay')
   const details = {
     ...(Secret && { Secret }),
     ...(Endpoint && { Endpoint }),
     ...(Resolvers && { Resolvers }),
-    ...(delayNs !== undefined && { DelayMs: Math.round(delayNs / 1e6) }),
+    ...(delay && { DelayMs: Math.round(parseDurationNs('--acme-dns-delay', delay) / 1e6) }),
   }
   const provider = flags.text('acme-dns')
   if (provider !== undefined && provider !== 'none') {
-    return { Provider: choose('--acme-dns', provider, dnsProviderNames), ...details }
+    return { Provider: oneOf('--acme-dns', provider, dnsProviderNames), ...details }
   }
   if (Object.keys(details).length === 0) return provider === 'none' ? null : undefined
   throw usageError(
     'the --acme-dns-* flags need --acme-dns PROVIDER, which replaces all DNS settings',
   )
-}
-
-function choose<Value extends string>(flag: string, text: string, values: readonly Value[]): Value {
-  const value = values.find((candidate) => candidate === text)
-  if (value === undefined) throw invalidValue(flag, text, `use one of ${values.join(', ')}`)
-  return value
 }

@@ -14,6 +14,7 @@ import {
   type CertificateView,
   type StoredCertificate,
 } from './certificate.ts'
+import { compiledEdgeOf, edgeSettingsOf } from '../cluster/edge.ts'
 import { dataByName } from '../secrets/data-object.ts'
 
 /** What the edge's settings and routes require. */
@@ -23,6 +24,12 @@ export interface CertificateDemand {
   /** The names for which routes request a certificate, in lower case. */
   readonly names: readonly string[]
 }
+
+/** Returns the demand of the catalog's routes. A disabled edge has none. */
+export const demandOf = (catalog: CatalogReader): CertificateDemand => ({
+  acme: edgeSettingsOf(catalog)?.Acme ?? null,
+  names: compiledEdgeOf(catalog)?.certificateNames ?? [],
+})
 
 /** The work that the leader has. */
 export interface OrderPlan {

@@ -1,6 +1,9 @@
 import type { NodeId } from '../../../mesh/base/ids.ts'
 import type { CatalogReader, StoredObject } from '../../../mesh/catalog/types.ts'
 import { toJson, typedBody } from '../catalog-object.ts'
+import { projectOrders } from '../certificates/acme-order.ts'
+import { certificateKind } from '../certificates/certificate.ts'
+import { edgeKeysKind } from '../certificates/edge-keys.ts'
 import { taskHostname } from '../container-template.ts'
 import { isEdgeLabel } from './edge.ts'
 import { dataById } from '../secrets/data-object.ts'
@@ -21,6 +24,9 @@ export function project(catalog: CatalogReader, worker: NodeId): StoredObject[] 
     ...catalog.list('service').map(reduceService),
     ...catalog.list('task').flatMap((object) => reduceTask(object, worker, catalog)),
     ...dataOfTasks(catalog, worker),
+    ...catalog.list(certificateKind),
+    ...catalog.list(edgeKeysKind),
+    ...projectOrders(catalog),
   ]
 }
 

@@ -1,0 +1,159 @@
+// An ACME server that behaves like Pebble 2.10 where that differs from Debian's: certificates have an
+// empty subject, finalize has no Location, challenges come in any order, and one kind has no token.
+import { createPrivateKey, randomBytes, sign } from 'node:crypto'
+import { once } from 'node:events'
+import type { ServerResponse } from 'node:http'
+import { createServer } from 'node:https'
+import type { AddressInfo } from 'node:net'
+import { text } from 'node:stream/consumers'
+import * as der from '../../../mesh/identity/der.ts'
+import { certificatePem } from '../../../mesh/identity/pem.ts'
+import { dayMs, selfSigned } from './key-pairs.ts'
+
+export interface StubOrder {
+  readonly name: string
+  readonly token: string
+  status: 'pending' | 'ready' | 'processing' | 'valid' | 'invalid'
+  certificate?: string
+}
+
+/** A response that replaces the regular one. */
+export interface StubProblem {
+  readonly status: number
+  readonly type: string
+  readonly retryAfter?: string
+}
+
+const problemPrefix = 'urn:ietf:params:acme:error:'
+
+export class StubCa implements AsyncDisposable {
+  readonly orders: StubOrder[] = []
+  /** The first path segment of each POST request, such as `finalize`. */
+  readonly requests: string[] = []
+  /** Runs before each POST request, and may delay or replace its response. */
+  intercept: (resource: string) => Promise<StubProblem | void> | StubProblem | void = () => {}
+  /** Decides a challenge. */
+  validate: (order: StubOrder, type: string) => boolean = () => true
+  readonly #tls = selfSigned(['localhost'])
+  readonly #nowMs: () => number
+  readonly #server = createServer(this.#tls, (req, res) => {
+    const respond = async () => this.#respond(req.url ?? '', await text(req), res)
+    respond().catch(() => res.destroy())
+  })
+
+  constructor(nowMs: () => number) {
+    this.#nowMs = nowMs
+  }
+
+  async listen(): Promise<{ Directory: string; CaPem: string }> {
+    await once(this.#server.listen(0, 'localhost'), 'listening')
+    return { Directory: `${this.#origin}/directory`, CaPem: this.#tls.cert }
+  }
+
+  count(resource: string): number {
+    return this.requests.filter((one) => one === resource).length
+  }
+
+  [Symbol.asyncDispose](): Promise<void> {
+    const closed = this.#server[Symbol.asyncDispose]()
+    this.#server.closeAllConnections()
+    return closed
+  }
+
+  get #origin(): string {
+    return `https://localhost:${(this.#server.address() as AddressInfo).port}`
+  }
+
+  async #respond(path: string, body: string, res: ServerResponse): Promise<void> {
+    const [, resource = '', index = '', type = ''] = path.split('/')
+    const origin = this.#origin
+    const send = (status: number, json: object, headers = {}): void =>
+      void res.writeHead(status, headers).end(JSON.stringify(json))
+    res.setHeader('replay-nonce', randomBytes(8).toString('hex'))
+    if (body === '') {
+      const resources = ['newNonce', 'newAccount', 'newOrder', 'renewalInfo']
+      return send(200, Object.fromEntries(resources.map((name) => [name, `${origin}/${name}`])))
+    }
+    this.requests.push(resource)
+    const problem = await this.intercept(resource)
+    if (problem) {
+      const headers = problem.retryAfter === undefined ? {} : { 'retry-after': problem.retryAfter }
+      return send(problem.status, { type: problemPrefix + problem.type, detail: 'stub' }, headers)
+    }
+    const encoded = (JSON.parse(body) as { payload: string }).payload
+    const payload = JSON.parse(Buffer.from(encoded, 'base64url').toString() || '{}') as {
+      identifiers?: { value: string }[]
+      csr?: string
+    }
+    if (resource === 'newAccount') return send(201, {}, { location: `${origin}/account` })
+    if (resource === 'newOrder') {
+      const name = payload.identifiers?.[0]?.value ?? ''
+      const at = this.orders.push({
+        name,
+        token: randomBytes(16).toString('hex'),
+        status: 'pending',
+      })
+      return send(201, this.#render(at - 1), { location: `${origin}/order/${at - 1}` })
+    }
+    const order = this.orders[Number(index)]
+    if (order === undefined) return send(404, { type: `${problemPrefix}malformed` })
+    if (resource === 'authorization') return send(200, this.#renderAuthorization(order, index))
+    if (resource === 'certificate') return void res.end(order.certificate)
+    if (resource === 'challenge') order.status = this.validate(order, type) ? 'ready' : 'invalid'
+    if (resource === 'finalize') {
+      if (order.status !== 'ready') return send(403, { type: `${problemPrefix}orderNotReady` })
+      order.status = 'processing'
+      order.certificate = this.#issue(order.name, payload.csr ?? '')
+    }
+    send(200, this.#render(Number(index)))
+    if (resource === 'order' && order.status === 'processing') order.status = 'valid'
+  }
+
+  #render(index: number): object {
+    const url = (resource: string): string => `${this.#origin}/${resource}/${index}`
+    const status = this.orders[index]?.status
+    const certificate = status === 'valid' ? { certificate: url('certificate') } : {}
+    return {
+      status,
+      finalize: url('finalize'),
+      authorizations: [url('authorization')],
+      ...certificate,
+    }
+  }
+
+  #renderAuthorization({ status, token }: StubOrder, index: string): object {
+    const error = { type: `${problemPrefix}unauthorized`, detail: 'wrong\nresponse' }
+    const challenges = ['dns-persist-01', 'tls-alpn-01', 'dns-01', 'http-01'].map((type, at) => ({
+      type,
+      url: `${this.#origin}/challenge/${index}/${type}`,
+      status,
+      ...(at > 0 && { token }),
+      ...(status === 'invalid' && { error }),
+    }))
+    return { status, challenges: this.requests.length % 2 ? challenges : challenges.toReversed() }
+  }
+
+  #issue(name: string, csr: string): string {
+    const [request] = der.fromBytes(Buffer.from(csr, 'base64url')).value as der.Der[]
+    const publicKey = (request?.value as der.Der[] | undefined)?.[2] as der.Der
+    const algorithm = der.sequence(der.oid(der.oids.ecdsaWithSha256))
+    const names = der.toBytes(der.sequence(der.taggedBytes(2, Buffer.from(name))))
+    const altNames = der.sequence(
+      der.oid(der.oids.subjectAltName),
+      der.boolean(true),
+      der.octets(names),
+    )
+    const body = der.sequence(
+      der.tagged(0, der.integer(Uint8Array.of(2))),
+      der.integer(Uint8Array.of(1, this.orders.length)),
+      algorithm,
+      der.sequence(der.set(der.sequence(der.oid(der.oids.commonName), der.utf8('Stub CA')))),
+      der.sequence(der.time(this.#nowMs()), der.time(this.#nowMs() + 90 * dayMs)),
+      der.sequence(),
+      publicKey,
+      der.tagged(3, der.sequence(altNames)),
+    )
+    const signature = sign('sha256', der.toBytes(body), createPrivateKey(this.#tls.key))
+    return certificatePem(der.toBytes(der.sequence(body, algorithm, der.bits(signature))))
+  }
+}
