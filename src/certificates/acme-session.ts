@@ -76,7 +76,10 @@ export class AcmeSession {
     return new AcmeSession((await import('acme-client')).default, options)
   }
 
-  private constructor(library: typeof AcmeLibrary, options: AcmeSessionOptions) {
+  private constructor(
+    library: Pick<typeof AcmeLibrary, 'Client' | 'crypto'>,
+    options: AcmeSessionOptions,
+  ) {
     this.#options = options
     this.#crypto = library.crypto
     const directoryUrl = directoryOf(options.acme)
