@@ -131,8 +131,8 @@ export const nativeFunctions = {
     X509_free: { return: 'void', arguments: ['pointer'] },
     X509_STORE_add_cert: { return: 'int32', arguments: ['pointer', 'pointer'] },
     X509_verify_cert_error_string: { return: 'pointer', arguments: ['int64'] },
-    EVP_aes_128_cbc: { return: 'pointer', arguments: [] },
-    EVP_sha256: { return: 'pointer', arguments: [] },
+    EVP_CIPHER_fetch: { return: 'pointer', arguments: ['pointer', 'string', 'pointer'] },
+    EVP_MD_fetch: { return: 'pointer', arguments: ['pointer', 'string', 'pointer'] },
     EVP_CipherInit_ex: {
       return: 'int32',
       arguments: ['pointer', 'pointer', 'pointer', 'pointer', 'pointer', 'int32'],

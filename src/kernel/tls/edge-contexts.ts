@@ -102,8 +102,9 @@ function bindCallbacks(binder: NativeBinder) {
   const { ffi } = binder
   const calls = getOpenSsl()
   assert(calls !== null, 'node:ffi is available')
-  const cipher = calls.EVP_aes_128_cbc()
-  const digest = calls.EVP_sha256()
+  // Fetched once, or OpenSSL would look both up for every ticket.
+  const cipher = calls.EVP_CIPHER_fetch(0n, 'AES-128-CBC', 0n)
+  const digest = calls.EVP_MD_fetch(0n, 'SHA256', 0n)
   return {
     selectProtocol: binder.bindCallback(
       'selectProtocol',
