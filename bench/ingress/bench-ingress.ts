@@ -51,7 +51,8 @@ export async function startIngress(
   link.send({ kind: 'identity', identity })
   return {
     pid: link.pid,
-    setEdgeCredentials: (credentials) => link.sendEdgeCredentials(credentials),
+    setEdgeCredentials: (credentials) =>
+      link.sendEdgeCredentials({ kind: 'edge-credentials', version: 1, credentials }),
     applyRoutes: (table) =>
       new Promise((resolve, reject) => {
         awaited = { version: table.version, resolve, reject }

@@ -9,7 +9,6 @@ import {
   FrameSplitter,
   isRefused,
 } from '../../mesh/wire/frames.ts'
-import type { EdgeCredentials } from '../edge/credentials.ts'
 import type { NetworkTable } from '../routing/network-table.ts'
 import { diffRoutes } from '../routing/route-delta.ts'
 import type { RouteTable } from '../routing/route-table.ts'
@@ -18,6 +17,7 @@ import {
   controlSocketName,
   fromIngressSchema,
   maxIngressMessageBytes,
+  type EdgeCredentialsMessage,
   type FromIngress,
   type ToIngress,
 } from '../wire/ingress-message.ts'
@@ -72,7 +72,7 @@ export class IngressLink {
   #handler: IngressLinkHandler | null = null
   #pendingTable: RouteTable | null = null
   #pendingNetworks: NetworkTable | null = null
-  #pendingCredentials: EdgeCredentials | null | undefined
+  #pendingCredentials: EdgeCredentialsMessage | null = null
   /** The table that the ingress has once it has read everything sent so far. */
   #sentTable: RouteTable | null = null
   #closeReason: string | null = null
@@ -171,8 +171,8 @@ export class IngressLink {
   }
 
   /** Sends the edge's credentials. While the ingress is slow to read, only the newest are kept. */
-  sendEdgeCredentials(credentials: EdgeCredentials | null): void {
-    this.#pendingCredentials = credentials
+  sendEdgeCredentials(message: EdgeCredentialsMessage): void {
+    this.#pendingCredentials = message
     if (this.#socket.writableLength < highWaterBytes) this.#flushCredentials()
   }
 
@@ -229,16 +229,17 @@ export class IngressLink {
   }
 
   #flushCredentials(): void {
-    const credentials = this.#pendingCredentials
-    this.#pendingCredentials = undefined
-    if (credentials === undefined) return
+    const message = this.#pendingCredentials
+    this.#pendingCredentials = null
+    if (message === null) return
+    const { credentials } = message
     const all = credentials?.certificates ?? []
     for (let at = 0; at < all.length; at += maxCertificatesPerMessage) {
       const certificates = all.slice(at, at + maxCertificatesPerMessage)
       this.send({ kind: 'edge-certificates', certificates })
     }
     const rest = credentials && { ...credentials, certificates: [] }
-    this.send({ kind: 'edge-credentials', credentials: rest })
+    this.send({ ...message, credentials: rest })
   }
 
   #receive(chunk: Buffer): void {

@@ -15,6 +15,7 @@ import {
   controlRevision,
   defaultShutdownTimeoutMs,
   type BindState,
+  type EdgeCredentialsMessage,
   type FromIngress,
   type TunnelIdentity,
 } from '../wire/ingress-message.ts'
@@ -58,8 +59,9 @@ export class IngressSupervisor {
   #identity: TunnelIdentity | null = null
   #table: RouteTable | null = null
   #networks: NetworkTable | null = null
-  /** Undefined until it is set, so that an adopted ingress keeps the credentials that it has. */
-  #credentials: EdgeCredentials | null | undefined
+  /** Null until it is set, so that an adopted ingress keeps the credentials that it has. */
+  #credentials: EdgeCredentialsMessage | null = null
+  #credentialsApplied = Promise.withResolvers<void>()
   readonly #drains: IngressDrains
   readonly #peerListeners: ((node: NodeId, isReachable: boolean) => void)[] = []
   readonly #statusListeners: (() => void)[] = []
@@ -200,10 +202,18 @@ export class IngressSupervisor {
     for (const link of this.#configuredLinks) link.sendRoutes(table)
   }
 
-  /** Sets the edge's certificates, ticket keys and challenges. They are kept in memory only. */
-  setEdgeCredentials(credentials: EdgeCredentials | null): void {
-    this.#credentials = credentials
-    this.#link?.sendEdgeCredentials(credentials)
+  /**
+   * Sets the edge's certificates, ticket keys and challenges. They are kept in memory only. Resolves
+   * once all workers use them, when newer ones are set, or after a timeout.
+   */
+  setEdgeCredentials(credentials: EdgeCredentials | null): Promise<void> {
+    const version = (this.#credentials?.version ?? 0) + 1
+    this.#credentials = { kind: 'edge-credentials', version, credentials }
+    this.#credentialsApplied.resolve()
+    this.#credentialsApplied = Promise.withResolvers()
+    this.#link?.sendEdgeCredentials(this.#credentials)
+    const applied = this.#credentialsApplied.promise
+    return withTimeout(this.#options.clock, startTimeoutMs, applied, () => {})
   }
 
   /** Sets the overlay networks whose packets the ingress forwards and whose names it serves. */
@@ -262,6 +272,7 @@ export class IngressSupervisor {
   async stop(options: { readonly leaveRunning: boolean }): Promise<void> {
     this.#drains.endAll()
     this.#standby.stop()
+    this.#credentialsApplied.resolve()
     if (options.leaveRunning) this.#predecessors.detach()
     await Promise.all([this.#stopActive(options), this.#predecessors.stop(this.#shutdownTimeoutMs)])
   }
@@ -347,7 +358,7 @@ export class IngressSupervisor {
       onMessage: (message) => this.#receive(link, message),
       onClosed: (reason) => this.#onLinkClosed(link, reason),
     })
-    if (this.#credentials !== undefined) link.sendEdgeCredentials(this.#credentials)
+    if (this.#credentials !== null) link.sendEdgeCredentials(this.#credentials)
     this.#sendState(link)
     if (this.#link === link) this.#addDrainSource(link)
     this.#notifyStatus()
@@ -375,6 +386,9 @@ export class IngressSupervisor {
         return this.#notifyStatus()
       case 'applied':
         this.#appliedVersion = message.version
+        return
+      case 'edge-credentials-applied':
+        if (message.version === this.#credentials?.version) this.#credentialsApplied.resolve()
         return
       case 'port-conflicts':
         this.#conflicts = message.ports

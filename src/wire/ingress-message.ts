@@ -58,13 +58,20 @@ export type ToIngress =
   /** Certificates that precede those of the next `edge-credentials`, as all may not fit a message. */
   | { readonly kind: 'edge-certificates'; readonly certificates: readonly EdgeCertificate[] }
   /** It holds private keys, and is never saved or logged. Null while the edge is disabled. */
-  | { readonly kind: 'edge-credentials'; readonly credentials: EdgeCredentials | null }
+  | {
+      readonly kind: 'edge-credentials'
+      readonly version: number
+      readonly credentials: EdgeCredentials | null
+    }
   /** Refuse new connections to the task, and report the open ones until there are none. */
   | { readonly kind: 'drain'; readonly task: string }
   /** Leave the sockets to the successor, and exit after the last connection or `limitMs`. */
   | { readonly kind: 'retire'; readonly limitMs: number }
   /** `limitMs` is the time for open connections to drain. Default: `defaultShutdownTimeoutMs`. */
   | { readonly kind: 'shutdown'; readonly graceful: boolean; readonly limitMs?: number }
+
+/** The message that sets the edge's credentials. */
+export type EdgeCredentialsMessage = Extract<ToIngress, { kind: 'edge-credentials' }>
 
 /** A message from the ingress to the daemon. */
 export type FromIngress =
@@ -88,6 +95,8 @@ export type FromIngress =
   | { readonly kind: 'taken-over' }
   /** Every worker thread uses the route table of this version. */
   | { readonly kind: 'applied'; readonly version: number }
+  /** Every worker thread uses the edge's credentials of this version. */
+  | { readonly kind: 'edge-credentials-applied'; readonly version: number }
   /** All ports (`80`, `53/udp`) that cannot be opened now. The preceding `places` has the reasons. */
   | { readonly kind: 'port-conflicts'; readonly ports: readonly string[] }
   /** The state of every bind address. It is sent within a second of a change. */
@@ -261,7 +270,11 @@ export const toIngressSchema: z.ZodType<ToIngress> = z.discriminatedUnion('kind'
   z.object({ kind: z.literal('routes-changed'), change }),
   z.object({ kind: z.literal('networks'), table: networkTableSchema }),
   z.object({ kind: z.literal('edge-certificates'), certificates: z.array(edgeCertificateSchema) }),
-  z.object({ kind: z.literal('edge-credentials'), credentials: edgeCredentialsSchema.nullable() }),
+  z.object({
+    kind: z.literal('edge-credentials'),
+    version: count,
+    credentials: edgeCredentialsSchema.nullable(),
+  }),
   z.object({ kind: z.literal('drain'), task: z.string() }),
   z.object({ kind: z.literal('retire'), limitMs: z.number().nonnegative() }),
   z.object({
@@ -294,6 +307,7 @@ export const fromIngressSchema: z.ZodType<FromIngress> = z.discriminatedUnion('k
   }),
   z.object({ kind: z.literal('taken-over') }),
   z.object({ kind: z.literal('applied'), version: count }),
+  z.object({ kind: z.literal('edge-credentials-applied'), version: count }),
   z.object({ kind: z.literal('port-conflicts'), ports: z.array(z.string()) }),
   z.object({ kind: z.literal('places'), places: z.array(bindState) }),
   z.object({ kind: z.literal('peer-status'), node, answers: z.boolean() }),

@@ -2,7 +2,7 @@ import { isIPv6 } from 'node:net'
 import { unreachable } from '../../../mesh/base/assert.ts'
 import type { Clock } from '../../../mesh/base/clock.ts'
 import type { Log, LogFields } from '../../../mesh/base/log.ts'
-import type { EdgeCertificate, EdgeCredentials } from '../../edge/credentials.ts'
+import type { EdgeCertificate } from '../../edge/credentials.ts'
 import type { DnsServer } from '../../network/dns/dns-server.ts'
 import type { NetworkTable } from '../../routing/network-table.ts'
 import { applyRouteDelta } from '../../routing/route-delta.ts'
@@ -11,6 +11,7 @@ import {
   controlRevision,
   defaultShutdownTimeoutMs,
   formatPort,
+  type EdgeCredentialsMessage,
   type FromIngress,
   type ToIngress,
 } from '../../wire/ingress-message.ts'
@@ -136,6 +137,8 @@ export class IngressMain {
       events: {
         onLoaded: (fallbackReason) => this.#onWorkerLoaded(fallbackReason),
         onApplied: (version) => this.#send({ kind: 'applied', version }),
+        onCredentialsApplied: (version) =>
+          this.#send({ kind: 'edge-credentials-applied', version }),
         onListenFailed: (address, code) => this.#binds.reportListenFailure(address, code),
         onListenerFailed: (listener, error) => {
           const fingerprint = fingerprintOf(listener)
@@ -199,7 +202,7 @@ export class IngressMain {
       case 'edge-certificates':
         return void this.#stagedCertificates.push(...message.certificates)
       case 'edge-credentials':
-        return this.#setEdgeCredentials(message.credentials)
+        return this.#setEdgeCredentials(message)
       case 'drain':
         return this.#pool.drain(message.task)
       case 'retire':
@@ -293,10 +296,12 @@ export class IngressMain {
     this.#deps.dns.setNetworks(table)
   }
 
-  #setEdgeCredentials(credentials: EdgeCredentials | null): void {
+  #setEdgeCredentials(message: EdgeCredentialsMessage): void {
+    const { credentials } = message
     const certificates = this.#stagedCertificates.concat(credentials?.certificates ?? [])
     this.#stagedCertificates = []
-    this.#pool.setEdgeCredentials(credentials && { ...credentials, certificates })
+    const complete = credentials && { ...credentials, certificates }
+    this.#pool.setEdgeCredentials({ ...message, credentials: complete })
   }
 
   #onHello(): void {

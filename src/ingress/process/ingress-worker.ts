@@ -173,7 +173,8 @@ export class IngressWorker {
         return this.#overlay.setNetworks(message.table)
       case 'edge-credentials':
         if (message.credentials === null) this.#acceptors.clear()
-        return this.#credentials.replace(message.credentials)
+        this.#credentials.replace(message.credentials)
+        return this.#deps.send({ kind: 'credentials-applied', version: message.version })
       case 'ports':
         return this.#applyBindChange(message)
       case 'drain':

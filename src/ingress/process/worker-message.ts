@@ -9,7 +9,12 @@ import type { BindAddress, BindChange } from '../listener/bind-address.ts'
 import type { NetworkTable } from '../../routing/network-table.ts'
 import type { ListenerConfig } from '../../routing/route-table.ts'
 import type { IngressCounts } from '../../wire/ingress-counts.ts'
-import type { WarningFields, ToIngress, TunnelIdentity } from '../../wire/ingress-message.ts'
+import type {
+  EdgeCredentialsMessage,
+  WarningFields,
+  ToIngress,
+  TunnelIdentity,
+} from '../../wire/ingress-message.ts'
 
 /** A full route table or a delta, forwarded as the daemon sent it. */
 export type RoutesMessage = Extract<ToIngress, { kind: 'routes' | 'routes-changed' }>
@@ -18,7 +23,7 @@ export type RoutesMessage = Extract<ToIngress, { kind: 'routes' | 'routes-change
 export type ToWorker =
   | { readonly kind: 'identity'; readonly identity: TunnelIdentity }
   | RoutesMessage
-  | Extract<ToIngress, { kind: 'edge-credentials' }>
+  | EdgeCredentialsMessage
   | { readonly kind: 'networks'; readonly table: NetworkTable }
   /** Addresses to start and stop listening on, for published ports and the data path. */
   | ({ readonly kind: 'ports' } & BindChange)
@@ -52,6 +57,7 @@ export type FromWorker =
    */
   | { readonly kind: 'loaded'; readonly fallbackReason: string | null }
   | { readonly kind: 'applied'; readonly version: number }
+  | { readonly kind: 'credentials-applied'; readonly version: number }
   | { readonly kind: 'listen-failed'; readonly address: BindAddress; readonly code: string }
   /** Setting up the listener threw. It cannot be served until its options change. */
   | { readonly kind: 'listener-failed'; readonly listener: ListenerConfig; readonly error: string }

@@ -3,11 +3,14 @@ import { backoffMs } from '../../../mesh/base/backoff.ts'
 import { Watchdog, type Clock } from '../../../mesh/base/clock.ts'
 import type { NodeId } from '../../../mesh/base/ids.ts'
 import type { Log } from '../../../mesh/base/log.ts'
-import type { EdgeCredentials } from '../../edge/credentials.ts'
 import type { NetworkTable } from '../../routing/network-table.ts'
 import type { ListenerConfig, RouteTable } from '../../routing/route-table.ts'
 import type { IngressCounts } from '../../wire/ingress-counts.ts'
-import type { TunnelIdentity, WarningFields } from '../../wire/ingress-message.ts'
+import type {
+  EdgeCredentialsMessage,
+  TunnelIdentity,
+  WarningFields,
+} from '../../wire/ingress-message.ts'
 import type { AccessBatch } from '../http/access-log.ts'
 import { bindKey, type BindAddress, type BindChange } from '../listener/bind-address.ts'
 import { StatsAggregator } from '../stats/stats-aggregator.ts'
@@ -46,6 +49,8 @@ export interface WorkerPoolEvents {
   onLoaded(fallbackReason: string | null): void
   /** Every worker uses the route table of this version. */
   onApplied(version: number): void
+  /** Every worker uses the edge's credentials of this version. */
+  onCredentialsApplied(version: number): void
   onListenFailed(address: BindAddress, code: string): void
   onListenerFailed(listener: ListenerConfig, error: string): void
   onPeerStatus(node: NodeId, isReachable: boolean): void
@@ -63,6 +68,7 @@ interface PoolWorker {
   /** Why the worker could not use io_uring as requested, or null. */
   fallbackReason: string | null
   applied: number
+  credentialsVersion: number
   hasFinished: boolean
   /** This worker's latest report on each peer, and on each draining task. */
   readonly peerStatus: Map<NodeId, boolean>
@@ -95,7 +101,7 @@ export class WorkerPool {
   #identity: TunnelIdentity | null = null
   #table: RouteTable | null = null
   #networks: NetworkTable | null = null
-  #credentials: EdgeCredentials | null = null
+  #credentials: EdgeCredentialsMessage | null = null
   readonly #addresses = new Map<string, BindAddress>()
   readonly #draining = new Set<string>()
   readonly #peerStatus = new Map<NodeId, boolean>()
@@ -149,9 +155,9 @@ export class WorkerPool {
     this.#broadcast({ kind: 'networks', table })
   }
 
-  setEdgeCredentials(credentials: EdgeCredentials | null): void {
-    this.#credentials = credentials
-    this.#broadcast({ kind: 'edge-credentials', credentials })
+  setEdgeCredentials(message: EdgeCredentialsMessage): void {
+    this.#credentials = message
+    this.#broadcast(message)
   }
 
   changeAddresses(change: BindChange): void {
@@ -192,6 +198,7 @@ export class WorkerPool {
       isDead: false,
       fallbackReason: null,
       applied: 0,
+      credentialsVersion: 0,
       hasFinished: false,
       peerStatus: new Map(),
       openConnections: new Map(),
@@ -211,8 +218,7 @@ export class WorkerPool {
       onExit: (reason) => this.#replace(worker, reason),
     })
     if (this.#identity !== null) worker.handle.post({ kind: 'identity', identity: this.#identity })
-    const credentials = this.#credentials
-    if (credentials !== null) worker.handle.post({ kind: 'edge-credentials', credentials })
+    if (this.#credentials !== null) worker.handle.post(this.#credentials)
     if (this.#table !== null) worker.handle.post({ kind: 'routes', table: this.#table })
     if (this.#networks !== null) worker.handle.post({ kind: 'networks', table: this.#networks })
     for (const task of this.#draining) worker.handle.post({ kind: 'drain', task })
@@ -262,6 +268,10 @@ export class WorkerPool {
       case 'applied':
         worker.applied = message.version
         return this.#reportApplied()
+      case 'credentials-applied':
+        worker.credentialsVersion = message.version
+        if (this.#workers.some((each) => each.credentialsVersion !== message.version)) return
+        return events.onCredentialsApplied(message.version)
       case 'listen-failed':
         return events.onListenFailed(message.address, message.code)
       case 'listener-failed':

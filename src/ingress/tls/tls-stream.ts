@@ -59,6 +59,10 @@ export class TlsStream<Transport extends ByteStream = ByteStream>
     return this.#codec.protocol
   }
 
+  get isRetiring(): boolean {
+    return this.transport.isRetiring === true
+  }
+
   get ackedBytes(): number {
     return this.transport.ackedBytes
   }

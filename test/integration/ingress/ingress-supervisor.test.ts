@@ -1,11 +1,12 @@
 import assert from 'node:assert/strict'
-import { fork } from 'node:child_process'
+import { fork, spawnSync } from 'node:child_process'
 import { once } from 'node:events'
 import { existsSync } from 'node:fs'
 import { mkdtemp, readFile, rm, stat } from 'node:fs/promises'
 import { connect, createServer } from 'node:net'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
+import { connect as connectTls } from 'node:tls'
 import { afterEach, beforeEach, test } from 'node:test'
 import type { NodeIdentity } from '../../../mesh/identity/node-identity.ts'
 import {
@@ -14,6 +15,9 @@ import {
 } from '../../../src/ingress-control/ingress-supervisor.ts'
 import { defaultShutdownTimeoutMs } from '../../../src/wire/ingress-message.ts'
 import { TestCluster } from '../../mesh/identity/test-cluster.ts'
+import { labelOf } from '../../src/ingress/entry-point/entry-fixture.ts'
+import { entryTable } from '../../src/ingress/entry-point/entry-table.ts'
+import { testCertificate, testCredentials } from '../../src/ingress/entry-point/test-certificate.ts'
 import { endpointOf, buildTable, taskAt } from '../../src/ingress/test-routes.ts'
 import {
   roundTrip,
@@ -247,6 +251,32 @@ test('the successor of a killed ingress gets the network table', async () => {
   process.kill(supervisor.pid ?? assert.fail('no ingress'), 'SIGKILL')
   setNetwork('second')
   await eventually(() => assert.deepEqual(counted(), ['second']))
+})
+
+test('certificates reach the workers, also those of a successor, and no file', async () => {
+  const supervisor = await start()
+  const certificate = testCertificate('last', 'a.test')
+  // More than one message takes.
+  const others = Array.from({ length: 450 }, (_, at) => ({ ...certificate, names: [`${at}.test`] }))
+  const credentials = testCredentials(...others, certificate)
+  const served = async (servername: string): Promise<unknown> => {
+    const socket = tasks.client(host, port)
+    const client = connectTls({ socket, servername, rejectUnauthorized: false })
+    client.on('error', () => {})
+    await once(client, 'secureConnect')
+    return labelOf(client)
+  }
+  supervisor.setRoutes(entryTable(identity.nodeId, { port, tasks: {} }))
+  await supervisor.setEdgeCredentials({ ...credentials, certificates: [] })
+  assert.equal(await eventually(() => served('a.test')), 'default')
+  await supervisor.setEdgeCredentials(credentials)
+  assert.deepEqual([await served('0.test'), await served('a.test')], ['last', 'last'])
+  const { pid } = supervisor
+  assert.ok(pid !== null)
+  process.kill(pid, 'SIGKILL')
+  await eventually(() => assert.ok(supervisor.pid !== null && supervisor.pid !== pid))
+  assert.equal(await eventually(() => served('a.test')), 'last')
+  assert.equal(spawnSync('grep', ['-rq', 'PRIVATE KEY', dataDir]).status, 1)
 })
 
 test('a hung ingress is killed by its own daemon, and also by the next daemon', async () => {

@@ -85,6 +85,7 @@ async function start(size: number, task = tasks.named('a')): Promise<void> {
       onApplied: (version) => {
         applied = version
       },
+      onCredentialsApplied: () => {},
       onListenFailed: noop,
       onListenerFailed: () => {},
       onPeerStatus: noop,

@@ -54,7 +54,7 @@ export class EntryFixture {
   }
 
   setCredentials(credentials: EdgeCredentials): void {
-    this.node.worker.receive({ kind: 'edge-credentials', credentials })
+    this.node.worker.receive({ kind: 'edge-credentials', version: 1, credentials })
   }
 
   plain(): Socket {

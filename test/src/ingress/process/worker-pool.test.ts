@@ -64,6 +64,7 @@ function options(): WorkerPoolOptions {
     events: {
       onLoaded: (fallbackReason) => events.push(['loaded', fallbackReason]),
       onApplied: (version) => events.push(['applied', version]),
+      onCredentialsApplied: (version) => events.push(['credentials', version]),
       onListenFailed: (port, code) => events.push(['listen-failed', port, code]),
       onListenerFailed: () => {},
       onPeerStatus: (node, isReachable) => events.push(['peer', node, isReachable]),
@@ -100,6 +101,17 @@ test('a table counts as applied once every worker has applied it', () => {
   assert.deepEqual(events, [])
   worker(1).emit({ kind: 'applied', version })
   assert.deepEqual(events, [['applied', version]])
+})
+
+test('credentials count as applied once every worker has them, also a successor', async () => {
+  pool.setEdgeCredentials({ kind: 'edge-credentials', version: 7, credentials: null })
+  worker(0).emit({ kind: 'credentials-applied', version: 7 })
+  worker(1).events.onExit('crashed')
+  await clock.advance(1000)
+  assert.deepEqual(events, [])
+  assert.equal(worker(2).kinds()[0], 'edge-credentials')
+  worker(2).emit({ kind: 'credentials-applied', version: 7 })
+  assert.deepEqual(events, [['credentials', 7]])
 })
 
 test('replaces a dead worker and sends its successor the current state', () => {
