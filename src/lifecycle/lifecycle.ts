@@ -153,7 +153,7 @@ export class Lifecycle implements AsyncDisposable {
   async #wait(state: Exclude<WaitingState, 'pending'>): Promise<void> {
     const { config, log, stopped } = this.#deps
     // A request that is still trying other managers keeps its turn.
-    if (!this.#isEntering) this.#state = state
+    if (state !== 'inactive' || !this.#isEntering) this.#state = state
     this.#interrupt = Promise.withResolvers()
     await this.#socket.open()
     const [level, message, command] = waitingMessages[state]
@@ -236,7 +236,7 @@ export class Lifecycle implements AsyncDisposable {
     const flags = {
       ...entryFlags(request, networkInterfaces()),
       ...(DataPathPort ? { dataPathPort: String(DataPathPort) } : {}),
-      autolock: isLocked,
+      ...(isLocked && { autolock: true }),
     }
     const config = await this.#check(flags)
     if (config.advertiseAddr === null) requireSingleAddress(networkInterfaces())

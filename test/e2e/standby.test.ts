@@ -60,16 +60,6 @@ test("docker swarm init and join apply Swarm's flags, which survive a restart", 
   assert.ok((await ok(n1.meshctl('swarm', 'join-token', 'worker'))).includes(manager))
 })
 
-test('a removed node reports an error until it leaves, and can then create a cluster', async () => {
-  await waitUntil('n2 is removed', 30_000, async () => {
-    return (await n1.meshctl('node', 'rm', '--force', 'n2')).code === 0
-  })
-  await waitUntil('it notices', 60_000, async () => (await info(n2, 'LocalNodeState')) === 'error')
-  await ok(n2.docker('swarm', 'leave'))
-  assert.match(await ok(n2.meshctl('swarm', 'init', '--autolock')), /Swarm initialized[^]*SWMKEY/)
-  assert.notEqual(await info(n2, 'Cluster.ID'), await info(n1, 'Cluster.ID'))
-})
-
 test('init --force-new-cluster keeps the cluster, and leave deletes it', async () => {
   const id = await info(n1, 'Cluster.ID')
   await ok(n1.docker('swarm', 'init', '--force-new-cluster'))

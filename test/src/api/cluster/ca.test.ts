@@ -3,6 +3,7 @@ import { mkdtempSync, rmSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { test } from 'node:test'
+import { createRootCa } from '../../../../mesh/identity/certificate-authority.ts'
 import { issuerOf } from '../../../../mesh/identity/node-identity.ts'
 import { findCluster } from '../../../../src/api/cluster/swarm.ts'
 import { startApi, type ApiServer } from '../../../support/api-server.ts'
@@ -56,12 +57,17 @@ test('ForceRotate starts one rotation at a time, and no response contains a key'
 test('rejects an incomplete or invalid CA without echoing its key', async () => {
   await using server = await startApi()
   const cases = [
-    [{ SigningCACert: 'CERT' }, 400, /without its key/],
+    [{ SigningCACert: (await swarmOf(server)).TLSInfo.TrustRoot }, 400, /already the CA/],
+    [
+      { SigningCACert: createRootCa('c'.repeat(25), Date.now()).caCertificatePem },
+      400,
+      /without its key/,
+    ],
     [{ SigningCAKey: 'SECRET KEY' }, 400, /without its certificate/],
     [{ SigningCACert: 'BAD', SigningCAKey: 'SECRET KEY' }, 400, /there is no certificate/],
-    [{ SigningCACert: 7 }, 400, /expected PEM/],
+    [{ SigningCACert: 7 }, 400, /SigningCACert/],
     [{ ForceRotate: 'yes' }, 400, /ForceRotate/],
-    [{ ExternalCAs: [{ Protocol: 'cfssl', URL: 'https://ca.test' }] }, 501, /external CA/],
+    [{ ExternalCAs: [{ Protocol: 'cfssl', URL: 'ca.test' }] }, 400, /http or https URL/],
   ] as const
   for (const [change, expected, reason] of cases) {
     const [status, text] = await update(server, change)

@@ -309,10 +309,6 @@ test('the swarm shows its join tokens and no other secret, and rotates one token
   const after = await read()
   assert.notEqual(after.JoinTokens.Worker, before.JoinTokens.Worker)
   assert.equal(after.JoinTokens.Manager, before.JoinTokens.Manager)
-  const changed = { ...before.Spec, Raft: { SnapshotInterval: 5 } }
-  const refused = await server.call('POST', `/swarm/update?version=${after.Version.Index}`, changed)
-  assert.equal(refused.status, 501)
-  assert.match(messageOf(refused.json), /Raft/)
 })
 
 test('no response contains a secret of the cluster', async () => {

@@ -1,0 +1,71 @@
+import assert from 'node:assert/strict'
+import { test } from 'node:test'
+import { newClusterOf, parseInitRequest } from '../../../../src/api/cluster/entry-request.ts'
+import { meshPolicy } from '../../../../src/model/cluster/mesh-policy.ts'
+import { systemClock } from '../../../../src/runtime/system-clock.ts'
+import { startApi, type ApiServer } from '../../../support/api-server.ts'
+import { meshctl } from '../../../support/fakes/fake-io.ts'
+
+async function swarmOf(server: ApiServer) {
+  const { json } = await server.call('GET', '/swarm')
+  return json as { Version: { Index: number }; Spec: Record<string, Record<string, unknown>> }
+}
+
+async function update(server: ApiServer, spec: object) {
+  const { Version } = await swarmOf(server)
+  return server.call('POST', `/swarm/update?version=${Version.Index}`, spec)
+}
+
+test('swarm update stores every setting, and warns of those without effect', async () => {
+  await using server = await startApi()
+  const flags =
+    '--task-history-limit -1 --cert-expiry 2h --dispatcher-heartbeat 20s --max-snapshots 3'
+  const { code, err } = await meshctl(server.socketPath, ['swarm', 'update', ...flags.split(' ')])
+  assert.equal(code, 0, err)
+  assert.deepEqual(err.match(/(?<=setting )\S+/g), [
+    'Raft.KeepOldSnapshots',
+    'Dispatcher.HeartbeatPeriod',
+  ])
+  assert.match((await server.call('GET', '/info')).text, /WARNING: the swarm setting Raft\.Keep/)
+  assert.equal(meshPolicy.clusterCa(server.mesh.view().catalog)?.lifetimeMs, 7_200_000)
+
+  const { Spec } = await swarmOf(server)
+  assert.deepEqual(Spec['Orchestration'], { TaskHistoryRetentionLimit: -1 })
+  const unset = { Name: '', Labels: null, Raft: { ElectionTick: 0 }, CAConfig: {}, Future: 1 }
+  for (const spec of [Spec, unset]) {
+    const { status, text } = await update(server, spec)
+    assert.deepEqual([status, text], [200, ''])
+    assert.deepEqual((await swarmOf(server)).Spec, Spec)
+  }
+})
+
+test('swarm update rejects what Swarm rejects', async () => {
+  await using server = await startApi()
+  const cases = [
+    [{ Name: 'other' }, /must be named \\"default/],
+    [{ CAConfig: { NodeCertExpiry: 60e9 } }, /minimum certificate expiry time is: 1h0m0s/],
+    [{ Dispatcher: { HeartbeatPeriod: -1 } }, /HeartbeatPeriod/],
+    [{ CAConfig: { ExternalCAs: [{ Protocol: 'acme', URL: 'https://ca' }] } }, /must be cfssl/],
+  ] as const
+  for (const [spec, message] of cases) {
+    const { status, text } = await update(server, spec)
+    assert.equal(status, 400)
+    assert.match(text, message)
+  }
+})
+
+test('a subnet size counts only with an address pool', async () => {
+  const poolsOf = async (body: object) =>
+    (await newClusterOf(parseInitRequest(body), systemClock)).settings?.AddressPools
+  assert.equal(await poolsOf({ DefaultAddrPool: null, SubnetSize: 24 }), undefined)
+  assert.deepEqual(await poolsOf({ DefaultAddrPool: ['10.20.3.0/16'], SubnetSize: 26 }), {
+    Pools: ['10.20.0.0/16'],
+    SubnetSize: 26,
+  })
+  await assert.rejects(poolsOf({ DefaultAddrPool: ['10.20.0.0/25'] }), /smaller than one subnet/)
+  await assert.rejects(
+    poolsOf({ DefaultAddrPool: ['10.20.0.0/16'], SubnetSize: 30 }),
+    /out of range/,
+  )
+  await assert.rejects(poolsOf({ DefaultAddrPool: ['2001:db8::/32'] }), /invalid base pool/)
+})
