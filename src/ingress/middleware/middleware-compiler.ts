@@ -1,24 +1,104 @@
-import type { Middleware } from '../../edge/middleware.ts'
-import type { RouteIndex } from '../upstream/route-index.ts'
+import { unreachable } from '../../../mesh/base/assert.ts'
+import type { Clock } from '../../../mesh/base/clock.ts'
+import type { ForwardAuthMiddleware, Middleware } from '../../edge/middleware.ts'
+import { AuthClient, type Subrequest, type SubrequestResponse } from './auth-client.ts'
+import { basicAuth } from './basic-auth.ts'
+import { compress } from './compress.ts'
+import { ForwardAuth } from './forward-auth.ts'
+import { editHeaders } from './headers.ts'
+import { ipAllowList } from './ip-allow-list.ts'
 import type { MiddlewareStep } from './middleware-step.ts'
+import { PasswordVerifier } from './password-verifier.ts'
+import { rateLimit } from './rate-limit.ts'
+import type { RateLimiter } from './rate-limiter.ts'
 import { redirectRegex, redirectScheme } from './redirect.ts'
+import {
+  addPrefix,
+  replacePath,
+  replacePathRegex,
+  stripPrefix,
+  stripPrefixRegex,
+} from './rewrite-path.ts'
 
 /** What middlewares need from their worker. */
 export interface MiddlewareDeps {
-  readonly routes: RouteIndex
+  readonly clock: Clock
+  readonly rateLimiter: RateLimiter
 }
+
+/** Sends a subrequest to a task of the edge upstream with this key. */
+export type UpstreamClient = (key: string, subrequest: Subrequest) => Promise<SubrequestResponse>
 
 /** Builds one worker's middlewares, and holds the state that outlives a route table. */
 export class MiddlewareCompiler {
-  constructor(_deps: MiddlewareDeps) {}
+  readonly #deps: MiddlewareDeps
+  readonly #sendToUpstream: UpstreamClient
+  readonly #passwords: PasswordVerifier
+  readonly #authClient = new AuthClient()
+
+  constructor(deps: MiddlewareDeps, sendToUpstream: UpstreamClient) {
+    this.#deps = deps
+    this.#sendToUpstream = sendToUpstream
+    this.#passwords = new PasswordVerifier(deps.clock)
+  }
 
   /** @throws Error if the middleware is invalid. */
   compile(config: Middleware): MiddlewareStep {
-    if (config.kind === 'redirect-scheme') return redirectScheme(config)
-    if (config.kind === 'redirect-regex') return redirectRegex(config)
-    throw new Error(`the middleware ${config.kind} is not supported`)
+    switch (config.kind) {
+      case 'headers':
+        return editHeaders(config)
+      case 'basic-auth':
+        return basicAuth(config, this.#passwords)
+      case 'forward-auth':
+        return this.#forwardAuth(config)
+      case 'rate-limit':
+        return rateLimit(config, this.#deps)
+      case 'compress':
+        return compress(config)
+      case 'ip-allow-list':
+        return ipAllowList(config)
+      case 'redirect-scheme':
+        return redirectScheme(config)
+      case 'redirect-regex':
+        return redirectRegex(config)
+      case 'strip-prefix':
+        return stripPrefix(config.prefixes)
+      case 'strip-prefix-regex':
+        return stripPrefixRegex(config.patterns)
+      case 'add-prefix':
+        return addPrefix(config.path)
+      case 'replace-path':
+        return replacePath(config.path)
+      case 'replace-path-regex':
+        return replacePathRegex(config.pattern, config.replacement)
+      case 'body-limit':
+        return limitBody(config.maxRequestBytes)
+      default:
+        return unreachable(config)
+    }
   }
 
-  /** Drops the state of all other middlewares. */
-  retain(_configs: readonly Middleware[]): void {}
+  stop(): void {
+    this.#passwords.stop()
+    this.#authClient.stop()
+  }
+
+  #forwardAuth(config: ForwardAuthMiddleware): MiddlewareStep {
+    const { upstream, skipsVerification } = config
+    const send = (subrequest: Subrequest): Promise<SubrequestResponse> =>
+      upstream === undefined
+        ? this.#authClient.send(subrequest, skipsVerification)
+        : this.#sendToUpstream(upstream, subrequest)
+    return new ForwardAuth(config, send, this.#deps.clock)
+  }
+}
+
+/** The exchange enforces the limit while the body streams. 0 is no limit, as in Traefik. */
+function limitBody(maxBytes: number): MiddlewareStep {
+  return {
+    onRequest(request) {
+      if (maxBytes > 0) request.maxBodyBytes = Math.min(maxBytes, request.maxBodyBytes ?? maxBytes)
+      return null
+    },
+  }
 }

@@ -1,0 +1,74 @@
+import { Agent, request as httpRequest, type ClientRequest } from 'node:http'
+import { Agent as HttpsAgent, request as httpsRequest } from 'node:https'
+import type { FieldList } from '../http/message.ts'
+
+/** A GET without a body that the proxy sends on its own behalf. */
+export interface Subrequest {
+  readonly url: URL
+  /** Without Host, and without fields that describe the framing or the connection. */
+  readonly fields: FieldList
+  /** Aborts it. The result then rejects. */
+  readonly signal: AbortSignal
+}
+
+/** The complete response to a `Subrequest`. Text has one character for each byte. */
+export interface SubrequestResponse {
+  readonly status: number
+  readonly fields: FieldList
+  readonly body: string
+}
+
+/** A larger response fails the subrequest. */
+export const maxSubrequestBodyBytes = 1024 * 1024
+
+const agentOptions = { keepAlive: true, maxSockets: 256, maxFreeSockets: 16, timeout: 30_000 }
+
+/** Sends subrequests to servers outside the cluster. Redirects are not followed. */
+export class AuthClient {
+  readonly #http = new Agent(agentOptions)
+  readonly #https = new HttpsAgent(agentOptions)
+
+  send(subrequest: Subrequest, skipsVerification: boolean): Promise<SubrequestResponse> {
+    return new Promise((resolve, reject) => {
+      const outgoing = this.#open(subrequest, skipsVerification)
+      let hasResponse = false
+      outgoing.on('error', (error: NodeJS.ErrnoException) => {
+        // The server had closed an idle connection. Each such attempt uses up one of those.
+        const isStale = outgoing.reusedSocket && !hasResponse && error.code === 'ECONNRESET'
+        if (isStale) resolve(this.send(subrequest, skipsVerification))
+        else reject(error)
+      })
+      outgoing.on('response', (response) => {
+        hasResponse = true
+        const { statusCode: status = 0, rawHeaders } = response
+        const fields = rawHeaders.flatMap((name, at): FieldList => {
+          return at % 2 === 0 ? [[name, rawHeaders[at + 1] ?? '']] : []
+        })
+        let body = ''
+        response.setEncoding('latin1').on('data', (text: string) => {
+          body += text
+          if (body.length > maxSubrequestBodyBytes) {
+            response.destroy(new Error('the response is too large'))
+          }
+        })
+        response.on('error', reject).on('end', () => resolve({ status, fields, body }))
+      })
+      outgoing.on('close', () => {
+        if (!hasResponse) reject(new Error('the connection closed without a response'))
+      })
+      outgoing.end()
+    })
+  }
+
+  stop(): void {
+    this.#http.destroy()
+    this.#https.destroy()
+  }
+
+  #open({ url, fields, signal }: Subrequest, skipsVerification: boolean): ClientRequest {
+    const options = { signal, headers: ['Host', url.host, ...fields.flat()] }
+    if (url.protocol === 'http:') return httpRequest(url, { ...options, agent: this.#http })
+    const rejectUnauthorized = !skipsVerification
+    return httpsRequest(url, { ...options, agent: this.#https, rejectUnauthorized })
+  }
+}

@@ -1,0 +1,63 @@
+import { sourceKeyOf } from '../../../mesh/base/ip-address.ts'
+import type { BasicAuthMiddleware } from '../../edge/middleware.ts'
+import type { DirectResponse } from '../http/local-reply.ts'
+import type { EdgeRequest } from '../router/edge-request.ts'
+import { FieldName, fieldValue } from '../router/editable-fields.ts'
+import type { MiddlewareStep } from './middleware-step.ts'
+import type { PasswordVerifier } from './password-verifier.ts'
+
+const authorizationName = new FieldName('Authorization')
+/** The time of an MD5 hash grows with the password, so longer credentials are not checked. */
+const credentialsPattern = /^basic +([a-z0-9+/]{1,1400}={0,2})$/i
+const busy: DirectResponse = {
+  status: 429,
+  reason: 'too many passwords are being checked',
+  fields: [['Retry-After', '1']],
+}
+
+/** Traefik's `basicauth` (RFC 7617). */
+export function basicAuth(config: BasicAuthMiddleware, verifier: PasswordVerifier): MiddlewareStep {
+  const users = new Map(
+    config.users.map(([name, hash]) => [name, { hash, name: fieldValue(name) }]),
+  )
+  const userField = config.userHeader ? new FieldName(config.userHeader) : null
+  if (userField?.isReserved) throw new Error(`${userField.text} cannot hold the user's name`)
+  const realm = Buffer.from(fieldValue(config.realm.replaceAll(/["\\]/g, '\\$&'))).toString(
+    'latin1',
+  )
+  const challenge: DirectResponse = {
+    status: 401,
+    reason: 'a valid user name and password are required',
+    fields: [['WWW-Authenticate', `Basic realm="${realm}"`]],
+  }
+  return {
+    onRequest(request) {
+      const credentials = readCredentials(request)
+      if (credentials === null) return challenge
+      const user = users.get(credentials.user)
+      // An unknown user costs a check too, so that the delay does not reveal which users exist.
+      const check = {
+        password: credentials.password,
+        hash: user?.hash ?? config.users[0]?.[1] ?? '',
+      }
+      const decide = (isCorrect: boolean): DirectResponse | null => {
+        if (!isCorrect || user === undefined) return challenge
+        if (config.removesHeader) request.fields.remove(authorizationName)
+        if (userField !== null) request.fields.set(userField, user.name)
+        return null
+      }
+      const result = verifier.verify(credentials.user, check, sourceKeyOf(request.peerAddress))
+      if (result === 'busy') return busy
+      return result === true ? decide(true) : { result: result.then(decide), cancel: () => {} }
+    },
+  }
+}
+
+/** With two Authorization fields, the task might read the one that was not checked. */
+function readCredentials({ fields }: EdgeRequest): { user: string; password: string } | null {
+  const [value = '', ...others] = fields.values(authorizationName)
+  const bytes = Buffer.from(credentialsPattern.exec(value)?.[1] ?? '', 'base64')
+  const at = bytes.indexOf(':')
+  if (at < 0 || others.length > 0) return null
+  return { user: bytes.toString('utf8', 0, at), password: bytes.toString('latin1', at + 1) }
+}

@@ -1,0 +1,125 @@
+import { RE2JS } from 're2js'
+import type { Clock } from '../../../mesh/base/clock.ts'
+import { errorMessage } from '../../../mesh/base/mesh-error.ts'
+import type { ForwardAuthMiddleware } from '../../edge/middleware.ts'
+import { ascii } from '../http/char-classes.ts'
+import type { DirectResponse } from '../http/local-reply.ts'
+import type { FieldList } from '../http/message.ts'
+import type { EdgeRequest } from '../router/edge-request.ts'
+import type { EdgeResponse } from '../router/edge-response.ts'
+import { FieldName } from '../router/editable-fields.ts'
+import type { Subrequest, SubrequestResponse } from './auth-client.ts'
+import type { MiddlewareStep, PendingStep } from './middleware-step.ts'
+
+type Send = (subrequest: Subrequest) => Promise<SubrequestResponse>
+
+/** As in Traefik. */
+const timeoutMs = 30_000
+const setCookieName = new FieldName('Set-Cookie')
+
+/**
+ * Traefik's `forwardauth`. It sends the request's header fields to another server. A 2xx response
+ * lets the request pass, and the client gets any other response. If there is none, it gets a 500.
+ */
+export class ForwardAuth implements MiddlewareStep {
+  readonly onResponse?: (response: EdgeResponse, request: EdgeRequest) => void
+  readonly #config: ForwardAuthMiddleware
+  readonly #send: Send
+  readonly #clock: Clock
+  readonly #url: URL
+  /** In lower case. */
+  readonly #requestNames: ReadonlySet<string>
+  readonly #responseNames: ReadonlySet<string>
+  readonly #responsePattern: RE2JS | null
+
+  constructor(config: ForwardAuthMiddleware, send: Send, clock: Clock) {
+    const { requestHeaders, responseHeaders, responseHeaderPattern: pattern } = config
+    this.#config = config
+    this.#send = send
+    this.#clock = clock
+    this.#url = new URL(config.url)
+    this.#requestNames = new Set(requestHeaders.map((name) => name.toLowerCase()))
+    this.#responseNames = new Set(responseHeaders.map(fold))
+    this.#responsePattern = pattern ? RE2JS.compile(pattern, RE2JS.CASE_INSENSITIVE) : null
+    if (config.responseCookies.length > 0) this.onResponse = addCookies
+  }
+
+  onRequest(request: EdgeRequest): PendingStep {
+    const abort = new AbortController()
+    const cancelTimeout = this.#clock.after(timeoutMs, () =>
+      abort.abort(new Error(`no response within ${timeoutMs} ms`)),
+    )
+    const { signal } = abort
+    const result = this.#send({ url: this.#url, fields: this.#fieldsOf(request), signal })
+      .finally(cancelTimeout)
+      .then(
+        (response) => this.#decide(request, response),
+        (error: unknown) => {
+          const reason = errorMessage(signal.aborted ? signal.reason : error)
+          throw new Error(`forwardauth to ${this.#url.host} failed: ${reason}`)
+        },
+      )
+    return { result, cancel: () => abort.abort() }
+  }
+
+  #fieldsOf(request: EdgeRequest): FieldList {
+    const received = request.fields.toList()
+    const trusted = (name: string): string[] =>
+      this.#config.trustsForwardHeaders
+        ? received.filter(([each]) => fold(each) === fold(name)).map(([, value]) => value)
+        : []
+    const orTrusted = (name: string, value: string) => [name, trusted(name)[0] ?? value] as const
+    const forwarded: FieldList = [
+      ['X-Forwarded-For', [...trusted('X-Forwarded-For'), request.peerAddress].join(', ')],
+      orTrusted('X-Forwarded-Method', request.method),
+      orTrusted('X-Forwarded-Proto', request.isTls ? 'https' : 'http'),
+      orTrusted('X-Forwarded-Host', request.host),
+      orTrusted('X-Forwarded-Uri', request.target),
+    ]
+    const replaced = new Set(forwarded.map(([name]) => fold(name)))
+    const isSent = (name: string): boolean =>
+      this.#requestNames.size === 0 || this.#requestNames.has(name.toLowerCase())
+    return [...received.filter(([name]) => isSent(name) && !replaced.has(fold(name))), ...forwarded]
+  }
+
+  #decide(request: EdgeRequest, response: SubrequestResponse): DirectResponse | null {
+    const { status, body } = response
+    const fields = response.fields.filter(([name]) => !new FieldName(name).isReserved)
+    if (status < 200 || status > 599) throw new Error(`forwardauth got the status ${status}`)
+    if (status >= 300) return { status, reason: '', fields, body }
+    // The client's own values go even if the server sends none, or it could claim to be anyone.
+    for (let index = 0; index < request.fields.fieldCount; index++) {
+      if (this.#isCopied(request.fields.nameAt(index))) request.fields.removeAt(index)
+    }
+    for (const [name, value] of fields) {
+      if (this.#isCopied(name)) request.fields.add(new FieldName(name), ascii(value))
+      if (
+        fold(name) === 'set-cookie' &&
+        this.#config.responseCookies.includes(cookieNameOf(value))
+      ) {
+        request.authCookies = [...request.authCookies, value]
+      }
+    }
+    return null
+  }
+
+  #isCopied(name: string): boolean {
+    if (this.#responseNames.has(fold(name))) return true
+    const pattern = this.#responsePattern
+    return pattern !== null && (pattern.test(name) || pattern.test(fold(name)))
+  }
+}
+
+/** The server's cookies replace the task's cookies of the same names. */
+function addCookies({ fields }: EdgeResponse, { authCookies }: EdgeRequest): void {
+  if (authCookies.length === 0) return
+  const names = new Set(authCookies.map(cookieNameOf))
+  const kept = fields.values(setCookieName).filter((cookie) => !names.has(cookieNameOf(cookie)))
+  fields.remove(setCookieName)
+  for (const cookie of [...kept, ...authCookies]) fields.add(setCookieName, ascii(cookie))
+}
+
+const cookieNameOf = (cookie: string): string => (cookie.split('=')[0] ?? '').trim()
+
+/** Some servers treat `_` in a field name as `-`. */
+const fold = (name: string): string => name.toLowerCase().replaceAll('_', '-')

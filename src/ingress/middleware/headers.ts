@@ -1,0 +1,122 @@
+import { RE2JS } from 're2js'
+import type { CorsPolicy, HeaderEdit, HeadersMiddleware } from '../../edge/middleware.ts'
+import { isAuthority } from '../http/authority.ts'
+import { ascii } from '../http/char-classes.ts'
+import type { DirectResponse } from '../http/local-reply.ts'
+import type { FieldList } from '../http/message.ts'
+import type { EdgeRequest } from '../router/edge-request.ts'
+import { FieldName, fieldValue, type EditableFields } from '../router/editable-fields.ts'
+import type { MiddlewareStep } from './middleware-step.ts'
+
+interface CompiledEdit {
+  readonly name: FieldName
+  /** Empty if the field is removed. */
+  readonly value: Uint8Array
+}
+
+const originName = new FieldName('Origin')
+const requestMethodName = new FieldName('Access-Control-Request-Method')
+const allowOriginName = new FieldName('Access-Control-Allow-Origin')
+const varyName = new FieldName('Vary')
+
+/**
+ * Traefik's `headers`. Edits of fields that describe the framing or the connection are ignored,
+ * because each hop writes those itself. Without CORS it does not allocate.
+ */
+export function editHeaders(config: HeadersMiddleware): MiddlewareStep {
+  const requestEdits = compileEdits(config.request)
+  const responseEdits = compileEdits(config.response)
+  const tlsEdits = compileEdits(config.tlsResponse)
+  const host = hostOf(config.request)
+  const cors = config.cors && new Cors(config.cors)
+  const onRequest = (request: EdgeRequest): DirectResponse | null => {
+    applyEdits(requestEdits, request.fields)
+    if (host !== null) request.setHost(host)
+    return cors?.answerPreflight(request) ?? null
+  }
+  if (responseEdits.length + tlsEdits.length === 0 && cors === undefined) return { onRequest }
+  return {
+    onRequest,
+    onResponse({ fields }, request) {
+      applyEdits(responseEdits, fields)
+      if (request.isTls) applyEdits(tlsEdits, fields)
+      cors?.addFields(fields, request)
+    },
+  }
+}
+
+/** Adds a field name to `Vary`, unless it is listed. */
+export function addVary(fields: EditableFields, name: string): void {
+  const listed = fields.values(varyName).join(',').toLowerCase().split(',')
+  if (!listed.some((each) => each.trim() === name.toLowerCase())) fields.add(varyName, ascii(name))
+}
+
+function compileEdits(edits: readonly HeaderEdit[]): CompiledEdit[] {
+  return edits
+    .map(([name, value]) => ({ name: new FieldName(name), value: fieldValue(value) }))
+    .filter(({ name }) => !name.isReserved)
+}
+
+function applyEdits(edits: readonly CompiledEdit[], fields: EditableFields): void {
+  for (const { name, value } of edits) {
+    if (value.length === 0) fields.remove(name)
+    else fields.set(name, value)
+  }
+}
+
+function hostOf(edits: readonly HeaderEdit[]): Uint8Array | null {
+  const text = edits.findLast(([name]) => name.toLowerCase() === 'host')?.[1]
+  if (!text) return null
+  const host = fieldValue(text)
+  if (isAuthority(host, 0, host.length)) return host
+  throw new Error(`${JSON.stringify(text)} is not a valid Host`)
+}
+
+/** Cross-origin resource sharing (Fetch Standard §3.3), with the fields that Traefik sends. */
+class Cors {
+  readonly #policy: CorsPolicy
+  readonly #patterns: readonly RE2JS[]
+  readonly #preflightFields: FieldList
+  readonly #responseEdits: readonly CompiledEdit[]
+
+  constructor(policy: CorsPolicy) {
+    this.#policy = policy
+    this.#patterns = policy.originPatterns.map((pattern) => RE2JS.compile(pattern))
+    const compile = (...edits: HeaderEdit[]): CompiledEdit[] => {
+      if (policy.allowsCredentials) edits.push(['Access-Control-Allow-Credentials', 'true'])
+      return compileEdits(edits.filter(([, value]) => value !== ''))
+    }
+    this.#responseEdits = compile([
+      'Access-Control-Expose-Headers',
+      policy.exposedHeaders.join(','),
+    ])
+    this.#preflightFields = compile(
+      ['Access-Control-Allow-Headers', policy.headers.join(',')],
+      ['Access-Control-Allow-Methods', policy.methods.join(',')],
+      ['Access-Control-Max-Age', String(policy.maxAgeSeconds)],
+    ).map(({ name, value }) => [name.text, Buffer.from(value).toString('latin1')])
+  }
+
+  answerPreflight(request: EdgeRequest): DirectResponse | null {
+    const { fields } = request
+    if (!fields.has(requestMethodName) || !fields.has(originName)) return null
+    if (request.method !== 'OPTIONS') return null
+    const origin = this.#allowedOrigin(request)
+    const allowed: FieldList = origin === null ? [] : [[allowOriginName.text, origin]]
+    return { status: 200, reason: '', fields: [...this.#preflightFields, ...allowed], body: '' }
+  }
+
+  addFields(fields: EditableFields, request: EdgeRequest): void {
+    const origin = this.#allowedOrigin(request)
+    if (origin !== null) fields.set(allowOriginName, ascii(origin))
+    applyEdits(this.#responseEdits, fields)
+    if (this.#policy.addsVary) addVary(fields, 'Origin')
+  }
+
+  #allowedOrigin({ fields }: EdgeRequest): string | null {
+    const origin = fields.get(originName)
+    const listed = this.#policy.origins.find((each) => each === '*' || each === origin)
+    if (listed !== undefined) return listed
+    return origin !== '' && this.#patterns.some((pattern) => pattern.test(origin)) ? origin : null
+  }
+}

@@ -1,0 +1,28 @@
+import { isInRanges } from '../../../mesh/base/ip-address.ts'
+import type { IpAllowListMiddleware, IpStrategy } from '../../edge/middleware.ts'
+import { forwardedNames, type EdgeRequest } from '../router/edge-request.ts'
+import { parseRanges } from '../router/matcher.ts'
+import type { MiddlewareStep } from './middleware-step.ts'
+
+/** Traefik's `ipallowlist`. */
+export function ipAllowList(config: IpAllowListMiddleware): MiddlewareStep {
+  const ranges = parseRanges(config.ranges)
+  const addressOf = compileIpStrategy(config.ipStrategy)
+  const rejection = { status: config.rejectStatus, reason: 'this address is not allowed' }
+  return { onRequest: (request) => (isInRanges(addressOf(request), ranges) ? null : rejection) }
+}
+
+/**
+ * Returns the function that finds a request's client address, which is empty if X-Forwarded-For has
+ * no such entry. Only a trusted proxy's X-Forwarded-For reaches a middleware.
+ */
+export function compileIpStrategy(strategy?: IpStrategy): (request: EdgeRequest) => string {
+  const { depth = 0, excludedRanges = [] } = strategy ?? {}
+  const excluded = parseRanges(excludedRanges)
+  if (depth === 0 && excluded.length === 0) return ({ peerAddress }) => peerAddress
+  return ({ fields }) => {
+    const entries = fields.values(forwardedNames.for).join(',').split(',')
+    const hops = entries.map((entry) => entry.trim())
+    return (depth > 0 ? hops.at(-depth) : hops.findLast((hop) => !isInRanges(hop, excluded))) ?? ''
+  }
+}

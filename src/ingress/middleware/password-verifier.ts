@@ -1,0 +1,123 @@
+import { hash as digest, randomBytes } from 'node:crypto'
+import { Worker } from 'node:worker_threads'
+import QuickLRU from 'quick-lru'
+import type { Clock } from '../../../mesh/base/clock.ts'
+import { entryScripts } from '../../runtime/paths.ts'
+
+/** A password, with one character for each byte, and the htpasswd hash to compare it with. */
+export interface PasswordCheck {
+  readonly password: string
+  readonly hash: string
+}
+
+interface QueuedCheck extends PromiseWithResolvers<boolean> {
+  readonly check: PasswordCheck
+  readonly source: string
+}
+
+/** How many checks may wait, in all and from one source. */
+export interface VerifierLimits {
+  readonly maxQueued: number
+  readonly maxQueuedPerSource: number
+}
+
+const defaultLimits: VerifierLimits = { maxQueued: 128, maxQueuedPerSource: 16 }
+const maxCachedPasswords = 1024
+/** The thread is ended after this time without an answer, or without work. */
+const threadTimeoutMs = 30_000
+
+/**
+ * Verifies passwords in a thread of its own, one at a time, because a bcrypt hash takes tens of
+ * milliseconds. Correct passwords are cached, so guessing delays only clients that are not yet known.
+ */
+export class PasswordVerifier {
+  readonly #clock: Clock
+  readonly #limits: VerifierLimits
+  /** Keys are secret digests, so that a lookup's duration says nothing about a password. */
+  readonly #secret = randomBytes(16).toString('hex')
+  readonly #correct = new QuickLRU<string, true>({ maxSize: maxCachedPasswords })
+  /** In order of arrival. The thread is working on the first. */
+  readonly #queue = new Map<string, QueuedCheck>()
+  #thread: Worker | null = null
+  #cancelTimeout: (() => void) | null = null
+
+  constructor(clock: Clock, limits = defaultLimits) {
+    this.#clock = clock
+    this.#limits = limits
+  }
+
+  /**
+   * @param user - Part of the cache key, so that one user's password is not known for another.
+   * @param source - Identifies the client, for its share of the queue.
+   * @returns True if the password is known to be correct, and `busy` if the queue is full. The
+   *   promise rejects if the thread fails.
+   */
+  verify(user: string, check: PasswordCheck, source: string): true | 'busy' | Promise<boolean> {
+    const key = digest('sha256', JSON.stringify([this.#secret, user, check.hash, check.password]))
+    if (this.#correct.get(key) === true) return true
+    const queued = this.#queue.get(key)
+    if (queued !== undefined) return queued.promise
+    const { maxQueued, maxQueuedPerSource } = this.#limits
+    const ofSource = [...this.#queue.values()].filter((each) => each.source === source)
+    if (this.#queue.size >= maxQueued || ofSource.length >= maxQueuedPerSource) return 'busy'
+    const added = { ...Promise.withResolvers<boolean>(), check, source }
+    this.#queue.set(key, added)
+    if (this.#queue.size === 1) this.#startNext()
+    return added.promise
+  }
+
+  /** Ends the thread. Checks that are waiting get no result. */
+  stop(): void {
+    this.#queue.clear()
+    this.#endThread()
+  }
+
+  #startNext(): void {
+    this.#cancelTimeout?.()
+    this.#cancelTimeout = this.#clock.after(threadTimeoutMs, () =>
+      this.#fail(new Error('a password check took too long; use a lower bcrypt cost')),
+    )
+    const [next] = this.#queue.values()
+    if (next === undefined) return
+    try {
+      this.#thread ??= this.#startThread()
+      this.#thread.postMessage(next.check, [])
+    } catch (cause) {
+      this.#fail(cause)
+    }
+  }
+
+  #startThread(): Worker {
+    const thread = new Worker(entryScripts.passwordThread)
+    thread.on('message', (isCorrect: boolean) => {
+      const [first] = this.#queue
+      if (thread !== this.#thread || first === undefined) return
+      const [key, { resolve }] = first
+      this.#queue.delete(key)
+      if (isCorrect) this.#correct.set(key, true)
+      resolve(isCorrect)
+      this.#startNext()
+    })
+    thread.on('error', (error) => {
+      if (thread === this.#thread) this.#fail(error)
+    })
+    return thread
+  }
+
+  /** Ends the thread, and fails the check that it was working on. */
+  #fail(cause: unknown): void {
+    this.#endThread()
+    const [first] = this.#queue
+    if (first === undefined) return
+    this.#queue.delete(first[0])
+    first[1].reject(cause)
+    this.#startNext()
+  }
+
+  #endThread(): void {
+    this.#cancelTimeout?.()
+    this.#cancelTimeout = null
+    void this.#thread?.terminate()
+    this.#thread = null
+  }
+}

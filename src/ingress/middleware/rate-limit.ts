@@ -1,0 +1,44 @@
+import type { Clock } from '../../../mesh/base/clock.ts'
+import { sourceKeyOf } from '../../../mesh/base/ip-address.ts'
+import type { RateLimitMiddleware } from '../../edge/middleware.ts'
+import type { EdgeRequest } from '../router/edge-request.ts'
+import { FieldName } from '../router/editable-fields.ts'
+import { compileIpStrategy } from './ip-allow-list.ts'
+import type { MiddlewareStep } from './middleware-step.ts'
+import type { RateLimiter } from './rate-limiter.ts'
+
+/** Traefik's `ratelimit`, for each node. A rate of 0 is no limit. */
+export function rateLimit(
+  config: RateLimitMiddleware,
+  { rateLimiter, clock }: { readonly rateLimiter: RateLimiter; readonly clock: Clock },
+): MiddlewareStep {
+  if (config.requestsPerSecond <= 0) return { onRequest: () => null }
+  const sourceOf = compileSource(config.source)
+  // Other numbers get other buckets, so that a raised limit applies at once.
+  const prefix = `${config.id} ${config.requestsPerSecond} ${config.burst}\n`
+  return {
+    onRequest(request) {
+      const waitMs = rateLimiter.take(prefix + sourceOf(request), config, clock.monotonicMs())
+      if (waitMs === 0) return null
+      const seconds = String(Math.ceil(waitMs / 1000))
+      return {
+        status: 429,
+        reason: 'the rate limit is exceeded',
+        fields: [['Retry-After', seconds]],
+      }
+    },
+  }
+}
+
+/** All spellings of a host, and all addresses of an IPv6 /64, are one source. */
+function compileSource(source: RateLimitMiddleware['source']): (request: EdgeRequest) => string {
+  if (source.kind === 'host') {
+    return ({ fields, hostFrom, domainTo }) => fields.text(hostFrom, domainTo).toLowerCase()
+  }
+  if (source.kind === 'header') {
+    const name = new FieldName(source.name)
+    return ({ fields }) => fields.get(name)
+  }
+  const addressOf = compileIpStrategy(source.ipStrategy)
+  return (request) => sourceKeyOf(addressOf(request))
+}

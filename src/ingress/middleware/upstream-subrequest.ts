@@ -1,0 +1,133 @@
+import type { ByteStream } from '../../io/byte-stream.ts'
+import type { Slab } from '../../io/loop.ts'
+import { defaultIngressOptions } from '../../model/labels/ingress-options.ts'
+import { Exchange } from '../http/exchange.ts'
+import { describePeer } from '../http/forwarding.ts'
+import type { HttpContext } from '../http/http-context.ts'
+import type { DirectResponse } from '../http/local-reply.ts'
+import type { BodyData, BodyFormat, FieldList, ResponseHead } from '../http/message.ts'
+import type { DownstreamStream } from '../http/streams.ts'
+import { EdgeRequest } from '../router/edge-request.ts'
+import { EdgeResponse } from '../router/edge-response.ts'
+import type { Listener, Route } from '../upstream/route-index.ts'
+import { maxSubrequestBodyBytes, type Subrequest, type SubrequestResponse } from './auth-client.ts'
+
+const noAddress = { host: '0.0.0.0', port: 0 }
+const connection = { remoteAddress: noAddress, localAddress: noAddress, ackedBytes: 0 }
+const peer = describePeer({ ...connection, scheme: 'http' }, { has: () => false })
+const noBody: BodyData = { ranges: [], trailer: null, dataBytes: 0, isDone: true }
+/** Scratch space. Both are copied before the call that fills them returns. */
+const requestHead = new EdgeRequest()
+const responseHead = new EdgeResponse()
+
+/**
+ * Sends a subrequest to a service of the cluster. It runs through an `Exchange`, so it is balanced,
+ * pooled, retried and drained like a client's request. The result rejects if no task responds.
+ */
+export async function sendToUpstream(
+  context: HttpContext,
+  upstreamKey: string,
+  subrequest: Subrequest,
+): Promise<SubrequestResponse> {
+  const route = context.deps.routes.routeTo(upstreamKey)
+  if (route === undefined) throw new Error('its service has no route')
+  return new SubrequestStream(context, listenerOf(route)).send(subrequest)
+}
+
+/** A listener without a port, whose only route is `route`. */
+function listenerOf(route: Route): Listener {
+  const { key, serviceId, serviceName } = route.upstream
+  const options = defaultIngressOptions
+  const config = {
+    protocol: 'tcp',
+    port: 0,
+    serviceId,
+    serviceName,
+    options,
+    endpoints: [],
+  } as const
+  return { key, port: 0, options, routes: [route], entryPoint: null, config }
+}
+
+/** Takes the place of a client, and collects the response. */
+class SubrequestStream implements DownstreamStream {
+  readonly connection = connection
+  readonly peer = peer
+  readonly requestBody = noBody
+  readonly isHalfClosed = false
+  readonly isSendBlocked = false
+  readonly #context: HttpContext
+  readonly #listener: Listener
+  readonly #exchange: Exchange
+  readonly #result = Promise.withResolvers<SubrequestResponse>()
+  #status = 0
+  #fields: FieldList = []
+  #body = ''
+
+  constructor(context: HttpContext, listener: Listener) {
+    this.#context = context
+    this.#listener = listener
+    this.#exchange = new Exchange(this, listener, context)
+  }
+
+  send({ url, fields, signal }: Subrequest): Promise<SubrequestResponse> {
+    signal.addEventListener('abort', () => this.#fail('it was cancelled'))
+    requestHead.loadGet(url, fields)
+    this.#exchange.onRequestHead(requestHead, this.#listener)
+    return this.#result.promise
+  }
+
+  sendHead(head: ResponseHead): BodyFormat {
+    responseHead.load(head)
+    this.#status = head.status
+    this.#fields = responseHead.fields.toList()
+    return { keepsChunks: false, keepsTrailers: false }
+  }
+
+  sendData(slab: Slab, { ranges }: BodyData): boolean {
+    const { loop } = this.#context.deps
+    const bytes = loop.bytesOf(slab)
+    for (let at = 0; at < ranges.length; at += 2) {
+      this.#body += Buffer.from(bytes.subarray(ranges[at], ranges[at + 1])).toString('latin1')
+    }
+    loop.release(slab)
+    if (this.#body.length > maxSubrequestBodyBytes) this.#fail('the response is too large')
+    return true
+  }
+
+  end(): void {
+    this.#result.resolve({ status: this.#status, fields: this.#fields, body: this.#body })
+  }
+
+  sendLocalReply({ reason }: DirectResponse): void {
+    this.#fail(reason)
+  }
+
+  reset(): void {
+    this.#fail('the response is incomplete')
+  }
+
+  resetAfterFlush(): void {
+    this.reset()
+  }
+
+  upgrade(_head: ResponseHead, upstream: ByteStream): void {
+    upstream.reset()
+    this.reset()
+  }
+
+  // There is no request body to pace, and the caller's signal is the only timeout.
+
+  sendInterim(): void {}
+
+  pause(): void {}
+
+  resume(): void {}
+
+  restartTimeout(): void {}
+
+  #fail(reason: string): void {
+    this.#exchange.abort('client-gone')
+    this.#result.reject(new Error(reason))
+  }
+}
