@@ -64,6 +64,20 @@ export interface ApiIngress {
   /** Why its ports are unknown. Absent if the node reported them. */
   readonly Error?: string
   readonly Ports: readonly ApiIngressPort[]
+  /** Absent unless the node's edge has had a request. */
+  readonly Routes?: readonly ApiRouteTraffic[]
+}
+
+/** The requests of one route of the edge on one node, since its ingress started. */
+export interface ApiRouteTraffic {
+  readonly Name: string
+  readonly Requests: number
+  readonly InFlight: number
+  readonly Retries: number
+  /** By the first digit of the status, from 1xx to 5xx. */
+  readonly Responses: readonly number[]
+  /** The total time from request heads to response heads. */
+  readonly LatencySumMs: number
 }
 
 /** One published port on one node. */

@@ -22,7 +22,7 @@ import {
 } from './commands/edge.ts'
 import { showEvents } from './commands/events.ts'
 import { imageOptions } from './commands/image-pin.ts'
-import { listIngress } from './commands/ingress.ts'
+import { listIngress, listRouteTraffic } from './commands/ingress.ts'
 import { showLogs } from './commands/logs.ts'
 import {
   connectContainer,
@@ -131,14 +131,19 @@ export function createProgram(io: CliIo): Command {
   )
   addEdgeCommands(program, withSession)
   addCertCommands(program, withSession)
-  program
-    .command('ingress')
-    .description('Inspect published ports')
+  const ingress = program.command('ingress').description('Inspect published ports and traffic')
+  ingress
     .command('ls')
     .description('List the published ports of every node, with any problems')
     .option('-q, --quiet', 'Print only IDs (node/port/protocol)')
     .option('--format <format>', listFormatHelp)
     .action(withSession(listIngress))
+  ingress
+    .command('routes')
+    .description("Show the requests of the edge's routes, summed over all nodes")
+    .option('-q, --quiet', 'Print only the names of routes')
+    .option('--format <format>', listFormatHelp)
+    .action(withSession(listRouteTraffic))
   program
     .command('events')
     .description('Stream cluster events')

@@ -80,6 +80,7 @@ export async function startApi(options: StartApiOptions): Promise<AsyncDisposabl
     eventLoopDelayMs: options.eventLoopDelayMs,
     ingressMetrics: () => ingressMetrics(ingress, store.view),
     ingressPorts: () => (ingress.pid === null ? null : listIngressPorts(ingress)),
+    routeCounts: () => ingress.counts.routes ?? [],
   })
 
   const callers = new WeakMap<object, Caller>()

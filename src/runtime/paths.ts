@@ -18,6 +18,8 @@ export const entrySources = {
   ingressMain: 'src/ingress/main.ts',
   /** One worker thread of the ingress process. */
   ingressWorker: 'src/ingress/worker.ts',
+  /** The thread in which an ingress worker checks passwords. */
+  passwordThread: 'src/ingress/middleware/password-thread.ts',
   /** The process behind the Docker socket that tasks mount. */
   socketRelay: 'src/containers/socket-relay/main.ts',
 } as const

@@ -15,6 +15,7 @@ export const maxSeries = {
   tasks: 512,
   http: 256,
   httpTasks: 256,
+  routes: 512,
   peers: 256,
   networks: 256,
 } as const
@@ -106,17 +107,28 @@ export const listenerKey = ({ serviceId, protocol, port }: ListenerKey): string 
 export const listenerTaskKey = (listener: ListenerKey, task: string): string =>
   `${listenerKey(listener)}/${task}`
 
+/** Formats the id of the series of a service's target port behind the edge: `<service id>/edge/<port>`. */
+export const edgeUpstreamKey = ({ serviceId, port }: Omit<ListenerKey, 'protocol'>): string =>
+  `${serviceId}/edge/${port}`
+
+/** Formats the id of an edge route's series: its name, within the limit on ids. */
+export const routeKey = (name: string): string => name.slice(0, 256)
+
 /** Formats the id of a network's series: its name, within the limit on ids. */
 export const networkKey = (name: string): string => name.slice(0, 256)
 
-/** The inverse of `listenerKey` and `listenerTaskKey`. Returns null for `othersId`. */
-export function parseListenerKey(
-  id: string,
-): (ListenerKey & { readonly task: string | null }) | null {
-  const match = /^([^/]*)\/(tcp|udp)\/(\d{1,5})(?:\/(.+))?$/.exec(id)
+/** The parts of the id of a listener's, an edge upstream's or one of their tasks' series. */
+interface SeriesKey extends Omit<ListenerKey, 'protocol'> {
+  readonly protocol: string
+  readonly task: string | null
+}
+
+/** The inverse of `listenerKey`, `listenerTaskKey` and `edgeUpstreamKey`. Null for `othersId`. */
+export function parseListenerKey(id: string): SeriesKey | null {
+  const match = /^([^/]*)\/(tcp|udp|edge)\/(\d{1,5})(?:\/(.+))?$/.exec(id)
   if (match === null) return null
-  const protocol = match[2] === 'udp' ? 'udp' : 'tcp'
-  return { serviceId: match[1] ?? '', protocol, port: Number(match[3]), task: match[4] ?? null }
+  const [, serviceId = '', protocol = '', port, task = null] = match
+  return { serviceId, protocol, port: Number(port), task }
 }
 
 const count = z.number().min(0)
@@ -205,6 +217,8 @@ export const ingressCountsSchema = z.object({
   http: seriesList(httpCount.extend({ id }), maxSeries.http),
   /** Requests of HTTP listeners to each local or remote task, by `listenerTaskKey`. */
   httpTasks: seriesList(httpCount.extend({ id }), maxSeries.httpTasks),
+  /** Requests of the edge, by `routeKey`, with the proxy's own responses. Absent if there is none. */
+  routes: seriesList(httpCount.extend({ id }), maxSeries.routes).exactOptional(),
   /** Tunnel traffic, by the peer's node id. */
   peers: seriesList(peerCount.extend({ id }), maxSeries.peers),
   /** Absent if the ingress is of a build without DNS. */

@@ -61,6 +61,7 @@ export async function startApi(
     version: '0.1.0',
     eventLoopDelayMs: () => 12.5,
     ingressMetrics: () => [],
+    routeCounts: () => [],
     ingressPorts: () => [],
     advertiseAddress: '127.0.0.1',
     dataPathPort: 4789,

@@ -37,6 +37,7 @@ export function ingressMetrics(stats: IngressStats, view: ClusterView): Metric[]
     ...metricsOf('meshd_task_', trafficSpecs, counts.tasks, labels.task),
     ...metricsOf('meshd_http_', httpSpecs, counts.http, labels.listener),
     ...metricsOf('meshd_http_task_', httpSpecs, counts.httpTasks, labels.listener),
+    ...metricsOf('meshd_route_', routeSpecs, counts.routes ?? [], (route) => ({ route })),
     ...metricsOf('meshd_tunnel_', peerSpecs, counts.peers, labels.peer),
     tunnelUpMetric(view, labels),
     ...metricsOf('meshd_network_', networkSpecs, counts.networks ?? [], (network) => ({ network })),
@@ -145,6 +146,15 @@ const httpSpecs: readonly MetricSpec<HttpCount>[] = [
   },
 ]
 
+/** A route also counts the requests that the edge itself answers. It has no tasks to eject. */
+const routeHelp: Readonly<Record<string, string>> = {
+  requests_total: 'HTTP requests that matched a route of the edge.',
+  responses_total: 'HTTP responses of tasks and of the edge itself, by status class.',
+}
+const routeSpecs = httpSpecs
+  .filter(({ name }) => name !== 'ejections_total')
+  .map((spec) => ({ ...spec, help: routeHelp[spec.name] ?? spec.help }))
+
 const peerSpecs: readonly MetricSpec<PeerCount>[] = [
   counter('streams', 'Tunnel streams opened to or from a peer.', 'opened'),
   gauge('open_streams', 'Tunnel streams currently open.', 'open'),
@@ -218,7 +228,7 @@ class LabelResolver {
     const entry = parseListenerKey(id)
     if (entry === null) return { service: othersId, port: '', protocol: '' }
     const { serviceId, protocol, port, task } = entry
-    const labels = { ...this.service(serviceId), port: String(port), protocol }
+    const labels = { ...this.service(serviceId || 'edge'), port: String(port), protocol }
     return task === null ? labels : { ...labels, task }
   }
 

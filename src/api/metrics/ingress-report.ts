@@ -1,5 +1,6 @@
 import * as z from 'zod'
 import type { IngressPort } from '../../model/observed.ts'
+import type { KeyedHttpCount } from '../../wire/ingress-counts.ts'
 
 /** The JSON in which a node reports its published ports to a manager. */
 export const ingressReportSchema = z.object({
@@ -18,15 +19,40 @@ export const ingressReportSchema = z.object({
       Warnings: z.array(z.string()),
     }),
   ),
+  /** Totals since the ingress started. Absent unless the edge has had a request. */
+  Routes: z
+    .array(
+      z.object({
+        Name: z.string(),
+        Requests: z.number(),
+        InFlight: z.number(),
+        Retries: z.number(),
+        /** By the first digit of the status, from 1xx to 5xx. */
+        Responses: z.array(z.number()),
+        LatencySumMs: z.number(),
+      }),
+    )
+    .exactOptional(),
 })
 
 /** A node's published ports, or an `Error` that explains why they are unknown. */
 export type IngressReport = z.infer<typeof ingressReportSchema>
 
 /** Converts the ingress's ports to the API's form. Null means that the ingress is not running. */
-export function toIngressReport(ports: readonly IngressPort[] | null): IngressReport {
+export function toIngressReport(
+  ports: readonly IngressPort[] | null,
+  routes: readonly KeyedHttpCount[] = [],
+): IngressReport {
   if (ports === null) return { Error: 'its ingress is not running', Ports: [] }
-  return { Ports: ports.map(describePort) }
+  const described = routes.map(({ id, requests, inFlight, retries, ...count }) => ({
+    Name: id,
+    Requests: requests,
+    InFlight: inFlight,
+    Retries: retries,
+    Responses: count.statusClasses.slice(1),
+    LatencySumMs: count.latencySumMs,
+  }))
+  return { Ports: ports.map(describePort), ...(routes.length > 0 && { Routes: described }) }
 }
 
 function describePort(ingressPort: IngressPort): IngressReport['Ports'][number] {

@@ -11,7 +11,7 @@ import { closingSignal } from '../server/streaming.ts'
 
 /** `GET /mesh/ingress/self`: the published ports of this node. Managers call it on every node. */
 export function reportIngress({ deps }: ApiContext, request: RequestContext): void {
-  sendJson(request, 200, toIngressReport(deps.ingressPorts()))
+  sendJson(request, 200, toIngressReport(deps.ingressPorts(), deps.routeCounts()))
 }
 
 /** `GET /mesh/ingress`: the published ports of all nodes. An unreachable one has an `Error`. */
@@ -32,7 +32,7 @@ async function fetchReport(
   { deps }: ApiContext,
   signal: AbortSignal,
 ): Promise<IngressReport> {
-  if (id === deps.node.self) return toIngressReport(deps.ingressPorts())
+  if (id === deps.node.self) return toIngressReport(deps.ingressPorts(), deps.routeCounts())
   const options = { path: '/mesh/ingress/self', signal, clock: deps.clock }
   const result = await fetchFromNode(deps.dialApi(nodeId(id)), ingressReportSchema, options)
   return 'error' in result ? { Error: result.error, Ports: [] } : result.value

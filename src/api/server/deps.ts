@@ -5,6 +5,7 @@ import type { Random } from '../../../mesh/base/random.ts'
 import type { MeshNode } from '../../../mesh/node/mesh-node.ts'
 import type { LogLine, LogQuery } from '../../model/container-status.ts'
 import type { ClusterView, IngressPort } from '../../model/observed.ts'
+import type { KeyedHttpCount } from '../../wire/ingress-counts.ts'
 import type { AuditLog } from '../access/audit-log.ts'
 import type { EventLog } from '../events/event-log.ts'
 import type { Metric } from '../metrics/exposition.ts'
@@ -55,6 +56,8 @@ export interface ApiDeps {
   readonly ingressMetrics: () => readonly Metric[]
   /** The published ports of this node. Null while its ingress is not running. */
   readonly ingressPorts: () => readonly IngressPort[] | null
+  /** The request counters of the edge's routes on this node. */
+  readonly routeCounts: () => readonly KeyedHttpCount[]
   /** The address at which other nodes reach this one. */
   readonly advertiseAddress: string
   readonly dataPathPort: number

@@ -1,12 +1,14 @@
 import { IndexedSet } from '../../io/indexed-set.ts'
-import { listenerTaskKey, type KeyedHttpCount } from '../../wire/ingress-counts.ts'
+import { routeKey, type IngressCounts, type KeyedHttpCount } from '../../wire/ingress-counts.ts'
+import { sendToUpstream } from '../middleware/upstream-subrequest.ts'
+import { EdgeRouter } from '../router/edge-router.ts'
 import { DownstreamConnection } from './h1/downstream-connection.ts'
 import { h1UpstreamCodec } from './h1/upstream-connection.ts'
 import { defaultHttp2Limits, type Http2Limits } from './h2/limits.ts'
 import { ServerConnection } from './h2/server-connection.ts'
 import { TaskConnection } from './h2/task-connection.ts'
 import { HttpContext, type HttpDeps } from './http-context.ts'
-import type { AcceptedHttpConnection, DownstreamCodec } from './streams.ts'
+import type { AcceptedHttpConnection, DownstreamCodec, UpstreamCodec } from './streams.ts'
 
 /** The resolution of all HTTP timeouts. One periodic sweep is cheaper than a timer per connection. */
 const sweepIntervalMs = 100
@@ -23,11 +25,13 @@ export class HttpConnectionManager {
 
   constructor(deps: HttpDeps, http2Limits = defaultHttp2Limits) {
     this.#http2Limits = http2Limits
-    this.context = new HttpContext(deps, {
+    const codec: UpstreamCodec = {
       ...h1UpstreamCodec,
       createSharedStream: (connection, owner) =>
         new TaskConnection(connection, this.context, defaultHttp2Limits, owner).openStream(),
-    })
+    }
+    const edge = new EdgeRouter(deps, (key, request) => sendToUpstream(this.context, key, request))
+    this.context = new HttpContext(deps, codec, edge)
   }
 
   get openConnections(): number {
@@ -49,19 +53,23 @@ export class HttpConnectionManager {
     connection.start()
   }
 
-  /** Returns the counters of the upstreams in the current table, and those of their hosts. */
-  counts(): { readonly http: KeyedHttpCount[]; readonly httpTasks: KeyedHttpCount[] } {
+  /** Returns the counters of the current table's upstreams, their hosts, and the edge's routes. */
+  counts(): Pick<IngressCounts, 'http' | 'httpTasks' | 'routes'> {
     const http: KeyedHttpCount[] = []
     const httpTasks: KeyedHttpCount[] = []
     for (const { key, counters, hosts } of this.context.upstreams.values()) {
       const upstream = this.context.deps.routes.upstream(key)
       if (upstream === undefined) continue
-      http.push({ id: key, ...counters.snapshot() })
+      http.push({ id: upstream.seriesId, ...counters.snapshot() })
       for (const host of hosts) {
-        httpTasks.push({ id: listenerTaskKey(upstream, host.task), ...host.counters.snapshot() })
+        httpTasks.push({ id: `${upstream.seriesId}/${host.task}`, ...host.counters.snapshot() })
       }
     }
-    return { http, httpTasks }
+    const routes = [...this.context.edge.counters].map(([name, counters]) => ({
+      id: routeKey(name),
+      ...counters.snapshot(),
+    }))
+    return { http, httpTasks, ...(routes.length > 0 && { routes }) }
   }
 
   /** Call this when the route table changes or a task starts draining. */
@@ -88,6 +96,7 @@ export class HttpConnectionManager {
   stop(): void {
     this.#stopSweep()
     for (const connection of this.#connections) connection.reset()
+    this.context.edge.middlewares.stop()
     for (const { hosts } of this.context.upstreams.values()) {
       for (const { pool } of hosts) pool.resetAll()
     }

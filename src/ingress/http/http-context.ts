@@ -1,7 +1,7 @@
 import type { Clock } from '../../../mesh/base/clock.ts'
 import type { Random } from '../../../mesh/base/random.ts'
 import type { Loop } from '../../io/loop.ts'
-import { EdgeRouter, type EdgeRouterDeps } from '../router/edge-router.ts'
+import type { EdgeRouter, EdgeRouterDeps } from '../router/edge-router.ts'
 import type { Dialer } from '../upstream/dialer.ts'
 import type { RouteIndex, Upstream } from '../upstream/route-index.ts'
 import type { AccessLog } from './access-log.ts'
@@ -54,10 +54,10 @@ export class HttpContext {
     this.#nowMs = null
   }
 
-  constructor(deps: HttpDeps, upstreamCodec: UpstreamCodec) {
+  constructor(deps: HttpDeps, upstreamCodec: UpstreamCodec, edge: EdgeRouter) {
     this.deps = deps
     this.upstreamCodec = upstreamCodec
-    this.edge = new EdgeRouter(deps)
+    this.edge = edge
     const digits = Array.from({ length: 16 }, () => deps.random.below(16).toString(16))
     this.requestIdPrefix = ascii(`${digits.join('')}-`)
   }

@@ -22,6 +22,9 @@ const encoders = {
 
 /** The task is paused while more than this waits to be compressed. */
 const maxBacklogBytes = 64 * 1024
+/** An encoder holds up to 1 MiB. Further responses of the thread are sent uncompressed. */
+const maxEncoders = 256
+let activeEncoders = 0
 const lineEnd = ascii('\r\n')
 const lastChunk = ascii('0\r\n\r\n')
 
@@ -45,6 +48,8 @@ export class BodyCompressor {
     this.#isChunked = format.keepsChunks
     this.#deps = deps
     this.#encoder = encoders[encoding]()
+    activeEncoders += 1
+    this.#encoder.once('close', () => (activeEncoders -= 1))
     this.#encoder.on('data', (bytes: Buffer) => this.#sendChunk(bytes))
     this.#encoder.on('error', () => deps.downstream.reset())
     this.#encoder.on('end', () => {
@@ -52,6 +57,11 @@ export class BodyCompressor {
       this.#send(this.#isChunked ? lastChunk : new Uint8Array(0), true)
       if (!this.#encoder.destroyed) deps.downstream.end()
     })
+  }
+
+  /** Whether this thread may start another compressor. */
+  static get hasCapacity(): boolean {
+    return activeEncoders < maxEncoders
   }
 
   get isBacklogged(): boolean {

@@ -14,8 +14,8 @@ function isMatch({ password, hash }: PasswordCheck): boolean {
   const bytes = Buffer.from(password, 'latin1')
   if (hash.startsWith('{SHA}')) return isEqual(`{SHA}${digest('sha1', bytes, 'base64')}`, hash)
   if (/^\$(?:apr)?1\$/.test(hash)) return isEqual(md5Crypt(password, hash), hash)
-  const isBcrypt = /^\$2[aby]\$(?:0[4-9]|[12]\d|3[01])\$[./A-Za-z0-9]{53}$/.test(hash)
-  return isBcrypt && compareSync(bytes.toString(), hash)
+  const isBcrypt = /^\$2[abxy]\$(?:0[4-9]|[12]\d|3[01])\$[./A-Za-z0-9]{53}$/.test(hash)
+  return isBcrypt && compareSync(bytes.toString(), hash.replace('$2x$', '$2a$'))
 }
 
 const isEqual = (left: string, right: string): boolean =>

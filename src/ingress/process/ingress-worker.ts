@@ -24,6 +24,7 @@ import {
 } from '../listener/bind-address.ts'
 import type { ConnectionLimiter } from '../listener/connection-limiter.ts'
 import { ListenerManager } from '../listener/listener-manager.ts'
+import type { RateLimiter } from '../middleware/rate-limiter.ts'
 import { PeerStatsMap, TrafficStatsMap } from '../stats/traffic-stats.ts'
 import { TcpListener } from '../tcp/tcp-listener.ts'
 import { CredentialStore } from '../tls/credential-store.ts'
@@ -55,6 +56,7 @@ export interface IngressWorkerDeps {
   readonly clock: Clock
   readonly random: Random
   readonly limiter: ConnectionLimiter
+  readonly rateLimiter: RateLimiter
   /** Sends a message to the main thread. */
   readonly send: (message: FromWorker) => void
 }
@@ -147,6 +149,7 @@ export class IngressWorker {
       random,
       accessLog: this.#accessLog,
       onGatewayError: (error) => this.#warnGatewayError(error),
+      rateLimiter: deps.rateLimiter,
       keyAuthorizationOf: (token) => this.#credentials.keyAuthorizationOf(token),
       onRouteError: (route, error) => this.#warnRouteError(route, error),
     })

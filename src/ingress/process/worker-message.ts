@@ -91,6 +91,8 @@ export interface WorkerData {
   /** For `ConnectionLimiter`: one memory per thread, and the common hash seed. */
   readonly limiterMemories: readonly SharedArrayBuffer[]
   readonly limiterSeed: number
+  /** For `RateLimiter`. */
+  readonly rateMemory: SharedArrayBuffer
   /** For `ConnectionBalancer`. */
   readonly balancerMemory: SharedArrayBuffer
   /** For `ThreadResources`. */

@@ -2,7 +2,7 @@ import { hostname } from 'node:os'
 import { ascii, colon, comma, slash, space } from '../http/char-classes.ts'
 import type { DownstreamPeer, ForwardingInfo } from '../http/forwarding.ts'
 import { field } from '../http/known-headers.ts'
-import type { Framing, RequestHead } from '../http/message.ts'
+import type { FieldList, Framing, RequestHead } from '../http/message.ts'
 import { EditableFields, FieldName } from './editable-fields.ts'
 import { normalisePath } from './request-path.ts'
 
@@ -19,6 +19,8 @@ const requestIdName = new FieldName('X-Request-Id')
 const serverName = ascii(hostname())
 const defaultPorts = { http: ascii('80'), https: ascii('443') }
 const httpsScheme = ascii('https')
+const noCookies: readonly string[] = []
+const getMethod = ascii('GET')
 const questionMark = 0x3f
 const asterisk = 0x2a
 const closeBracket = 0x5d
@@ -55,6 +57,8 @@ export class EdgeRequest implements RequestHead {
   isTls = false
   /** The limit that middlewares have set for the body. */
   maxBodyBytes: number | null = null
+  /** The Set-Cookie values that an authentication server has asked to add to the response. */
+  authCookies = noCookies
 
   /** Copies `head`. Returns false if its path has a malformed escape. */
   load(head: RequestHead, forwarding: ForwardingInfo): boolean {
@@ -77,6 +81,18 @@ export class EdgeRequest implements RequestHead {
     this.#writeHexadecimal(forwarding.requestNumber)
     fields.endField()
     return true
+  }
+
+  /** Makes a new instance a GET without a body. It may be called again. */
+  loadGet({ host, pathname, search }: URL, list: FieldList): void {
+    const { fields } = this
+    fields.clear()
+    fields.write(getMethod, 0, getMethod.length)
+    this.methodTo = fields.length
+    this.isIdempotent = true
+    this.setHost(ascii(host))
+    this.setPath(pathname, search)
+    for (const [name, value] of list) fields.add(new FieldName(name), ascii(value))
   }
 
   isHopByHop(index: number): boolean {
@@ -136,10 +152,10 @@ export class EdgeRequest implements RequestHead {
     this.domainTo = bytes[this.hostnameTo - 1] === dot ? this.hostnameTo - 1 : this.hostnameTo
   }
 
-  /** Replaces the path, and keeps the query. `path` must be escaped, and begin with a slash. */
-  setPath(path: string): void {
+  /** Replaces the path. It must be escaped, and begin with a slash. */
+  setPath(path: string, query = this.query): void {
     const { fields } = this
-    const target = ascii(path + this.query)
+    const target = ascii(path + query)
     this.targetFrom = fields.length
     this.pathTo = fields.length + path.length
     fields.write(target, 0, target.length)
@@ -174,6 +190,7 @@ export class EdgeRequest implements RequestHead {
     this.peerAddress = peer.address
     this.isTls = peer.isTls
     this.maxBodyBytes = null
+    this.authCookies = noCookies
   }
 
   #loadTarget(source: Uint8Array, from: number, to: number): boolean {

@@ -5,9 +5,14 @@ import { unroutedId } from '../../wire/ingress-counts.ts'
 import { ascii } from '../http/char-classes.ts'
 import { HttpCounters } from '../http/counters.ts'
 import type { DirectResponse } from '../http/local-reply.ts'
-import { MiddlewareCompiler, type MiddlewareDeps } from '../middleware/middleware-compiler.ts'
+import {
+  MiddlewareCompiler,
+  type MiddlewareDeps,
+  type UpstreamClient,
+} from '../middleware/middleware-compiler.ts'
 import type { MiddlewareStep } from '../middleware/middleware-step.ts'
 import { redirectToScheme } from '../middleware/redirect.ts'
+import type { RouteIndex } from '../upstream/route-index.ts'
 import type { EdgeRequest } from './edge-request.ts'
 import { HostIndex, type IndexedRoute } from './host-index.ts'
 import { compileMatcher, type RequestPredicate } from './matcher.ts'
@@ -15,6 +20,7 @@ import { stickyCookieValue } from './sticky-cookie.ts'
 
 /** What the edge's routes need from their worker. */
 export interface EdgeRouterDeps extends MiddlewareDeps {
+  readonly routes: RouteIndex
   /** Returns the body that answers a pending HTTP-01 challenge. */
   keyAuthorizationOf(token: string): string | undefined
   /** Called when a route cannot be built, or one of its middlewares fails. */
@@ -100,9 +106,9 @@ export class EdgeRouter {
   /** By the name of the entry point. */
   #indexes = new Map<string, RouteIndexes>()
 
-  constructor(deps: EdgeRouterDeps) {
+  constructor(deps: EdgeRouterDeps, sendToUpstream: UpstreamClient) {
     this.#deps = deps
-    this.middlewares = new MiddlewareCompiler(deps)
+    this.middlewares = new MiddlewareCompiler(deps, sendToUpstream)
   }
 
   /** Call this when the route table changes. It does nothing unless the edge's routes have. */
@@ -121,7 +127,6 @@ export class EdgeRouter {
     }
     const names = new Set([unroutedId, ...routes.map(({ name }) => name)])
     for (const name of this.counters.keys()) if (!names.has(name)) this.counters.delete(name)
-    this.middlewares.retain(routes.flatMap(({ middlewares }) => middlewares))
   }
 
   /** Returns the route of a request, or the response that the entry point itself gives. */

@@ -10,22 +10,28 @@ import {
   skipWhile,
   space,
 } from '../http/char-classes.ts'
-import { field } from '../http/known-headers.ts'
+import { field, fieldCode } from '../http/known-headers.ts'
 import type { FieldList, HeaderFields } from '../http/message.ts'
 
 /** A validated field name, encoded once. */
 export class FieldName {
+  readonly text: string
   readonly bytes: Uint8Array
   readonly lowerCase: Uint8Array
+  /** It is Host, or describes the framing or the connection, so only a codec may write it. */
+  readonly isReserved: boolean
 
   /** @throws Error if `name` is not a token (RFC 9110 §5.1). */
   constructor(name: string) {
-    this.bytes = Buffer.from(name)
+    this.text = name
+    this.bytes = new Uint8Array(Buffer.from(name))
     this.lowerCase = ascii(name.toLowerCase())
     const { length } = this.bytes
     if (length === 0 || skipWhile(isTokenByte, this.bytes, 0, length) < length) {
       throw new Error(`${JSON.stringify(name)} is not a valid header name`)
     }
+    const code = fieldCode(this.bytes, 0, length) & 0x7f
+    this.isReserved = code >= field.host && code <= field.http2Settings
   }
 }
 

@@ -72,7 +72,7 @@ function removeDotSegment(path: Uint8Array, start: number, from: number, to: num
 
 /** Escapes a configured or rewritten path, so that it can be compared with a normalised one. */
 export function encodePath(path: string): string {
-  return path.toWellFormed().replaceAll(/%[0-9a-f]{2}|[^\w.~!$&'()*+,;=:@[\]/-]/giu, (text) => {
+  return path.toWellFormed().replaceAll(/%[0-9A-Fa-f]{2}|[^\w.~!$&'()*+,;=:@[\]/-]/gu, (text) => {
     if (text.length < 3) return encodeURIComponent(text)
     const byte = Number.parseInt(text.slice(1), 16)
     return isUnreserved[byte] === 1 ? String.fromCharCode(byte) : text.toUpperCase()
@@ -83,7 +83,7 @@ export function encodePath(path: string): string {
 export function decodePath(path: string): string {
   if (!path.includes('%')) return path
   try {
-    return decodeURI(path.replaceAll(/%(25|5B|5D)/g, '%25$1'))
+    return decodeURI(path.replaceAll(/%(2[15789A]|5B|5D)/g, '%25$1'))
   } catch {
     // The escapes are not UTF-8.
     return path

@@ -1,11 +1,14 @@
 import type { NetworkTable } from '../../routing/network-table.ts'
 import type { RouteTable } from '../../routing/route-table.ts'
 import {
+  edgeUpstreamKey,
   maxSeries,
   listenerKey,
   listenerTaskKey,
   networkKey,
+  routeKey,
   unknownNetworkId,
+  unroutedId,
   type IngressCounts,
 } from '../../wire/ingress-counts.ts'
 import { CardinalityLimiter } from './cardinality-limiter.ts'
@@ -19,11 +22,19 @@ export class StatsAggregator {
   readonly #tasks = new SeriesAggregator<SeriesOf<'tasks'>>(maxSeries.tasks)
   readonly #http = new SeriesAggregator<SeriesOf<'http'>>(maxSeries.http)
   readonly #httpTasks = new SeriesAggregator<SeriesOf<'httpTasks'>>(maxSeries.httpTasks)
+  readonly #routes = new SeriesAggregator<SeriesOf<'routes'>>(maxSeries.routes)
   readonly #peers = new SeriesAggregator<SeriesOf<'peers'>>(maxSeries.peers)
   readonly #networks = new SeriesAggregator<SeriesOf<'networks'>>(maxSeries.networks)
 
   /** The lists whose series belong to the route table. */
-  readonly #aggregators = [this.#ports, this.#tasks, this.#http, this.#httpTasks, this.#peers]
+  readonly #aggregators = [
+    this.#ports,
+    this.#tasks,
+    this.#http,
+    this.#httpTasks,
+    this.#routes,
+    this.#peers,
+  ]
 
   /** Replaces the previous report of `worker`, which is any object that identifies it. */
   report(worker: object, counts: IngressCounts): void {
@@ -31,6 +42,7 @@ export class StatsAggregator {
     this.#tasks.report(worker, counts.tasks)
     this.#http.report(worker, counts.http)
     this.#httpTasks.report(worker, counts.httpTasks)
+    this.#routes.report(worker, counts.routes ?? [])
     this.#peers.report(worker, counts.peers)
     this.#networks.report(worker, counts.networks ?? [])
   }
@@ -57,23 +69,31 @@ export class StatsAggregator {
 
   sum(): IngressCounts {
     const networks = this.#networks.sum()
+    const routes = this.#routes.sum()
     return {
       ports: this.#ports.sum(),
       tasks: this.#tasks.sum(),
       http: this.#http.sum(),
       httpTasks: this.#httpTasks.sum(),
       peers: this.#peers.sum(),
+      ...(routes.length > 0 && { routes }),
       ...(networks.length > 0 && { networks }),
     }
   }
 }
 
-function seriesIdsOf({ listeners, localTasks, peers }: RouteTable): Set<string> {
+function seriesIdsOf(table: RouteTable): Set<string> {
+  const { listeners, localTasks, peers, edge, edgeUpstreams = [] } = table
   return new Set([
     ...listeners.flatMap((listener) => [
       listenerKey(listener),
       ...listener.endpoints.map(({ task }) => listenerTaskKey(listener, task)),
     ]),
+    ...edgeUpstreams.flatMap((upstream) => [
+      edgeUpstreamKey(upstream),
+      ...upstream.endpoints.map(({ task }) => `${edgeUpstreamKey(upstream)}/${task}`),
+    ]),
+    ...(edge === undefined ? [] : [unroutedId, ...edge.http.map(({ name }) => routeKey(name))]),
     ...localTasks.map(({ task }) => task),
     ...peers.map(({ node }) => node),
   ])

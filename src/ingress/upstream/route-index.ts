@@ -13,7 +13,7 @@ import {
   type RouteTable,
   type UpstreamOptions,
 } from '../../routing/route-table.ts'
-import { listenerKey, type ListenerKey } from '../../wire/ingress-counts.ts'
+import { edgeUpstreamKey, listenerKey, type ListenerKey } from '../../wire/ingress-counts.ts'
 import { SourcePolicy } from './source-address.ts'
 
 /** A published port and its routes. It is replaced when its entry in the route table changes. */
@@ -44,9 +44,11 @@ export const resolveRoute = (listener: Listener): Route => listener.routes[0]
  * place, so that a client that waits or retries sees the current endpoints.
  */
 export class Upstream implements ListenerKey {
-  /** Identifies it across tables, and is the id of its HTTP counters. */
+  /** Identifies it across tables. */
   readonly key: string
   readonly protocol: 'tcp' | 'udp'
+  /** The id of its HTTP counters. */
+  seriesId = ''
   serviceId: string
   /** The published port, or at the edge the target port. Each endpoint has its own target port. */
   port: number
@@ -83,6 +85,7 @@ export class Upstream implements ListenerKey {
     this.options = config.options
     this.isTransparent = isTransparent(config.options)
     this.endpoints = config.endpoints
+    this.seriesId = 'key' in config ? edgeUpstreamKey(config) : this.key
     if ('scheme' in config) {
       this.scheme = config.scheme
       this.verification = config.verification

@@ -3,6 +3,7 @@ import { Agent, createServer } from 'node:http'
 import type { AddressInfo } from 'node:net'
 import { test } from 'node:test'
 import { toIngressReport } from '../../../../src/api/metrics/ingress-report.ts'
+import { HttpCounters } from '../../../../src/ingress/http/counters.ts'
 import type { IngressPort } from '../../../../src/model/observed.ts'
 import { startApi } from '../../../support/api-server.ts'
 import { meshctl } from '../../../support/fakes/fake-io.ts'
@@ -19,16 +20,27 @@ const conflicting: IngressPort = {
   errors: ['another program listens at 10.0.0.2'],
 }
 
+/** The counters of a route that has had one request. */
+function routeCount(id: string, status: number, latencyMs: number) {
+  const counters = new HttpCounters()
+  counters.requests = 1
+  counters.recordResponse(status, latencyMs)
+  return { id, ...counters.snapshot() }
+}
+
 /**
  * Starts three nodes: the one that is queried, one with a port conflict, and an unreachable one.
  */
 async function startThree() {
-  const other = createServer((_req, res) => res.end(JSON.stringify(toIngressReport([conflicting]))))
+  const other = createServer((_req, res) =>
+    res.end(JSON.stringify(toIngressReport([conflicting], [routeCount('site', 502, 30)]))),
+  )
   await new Promise<void>((resolve) => void other.listen(0, '127.0.0.1', resolve))
   const agent = new Agent()
   const { port } = other.address() as AddressInfo
   const server = await startApi({
     ingressPorts: () => [web],
+    routeCounts: () => [routeCount('site', 200, 10), routeCount('admin', 401, 1)],
     dialApi: (node) => {
       const isThird = server.mesh.nodeIds[2] === node
       return { target: `http://127.0.0.1:${isThird ? 1 : port}`, agent }
@@ -44,6 +56,17 @@ async function startThree() {
     },
   }
 }
+
+test("sums the requests of the edge's routes over the nodes that answer", async () => {
+  await using cluster = await startThree()
+  const { out, err } = await meshctl(cluster.server.socketPath, ['ingress', 'routes'])
+  assert.deepEqual(out.trimEnd().replaceAll(/ {2,}/g, '|').split('\n'), [
+    'ROUTE|REQUESTS|IN FLIGHT|2XX|3XX|4XX|5XX|RETRIES|MEAN LATENCY',
+    'admin|1|0|0|0|1|0|0|1.0ms',
+    'site|2|0|1|0|0|1|0|20.0ms',
+  ])
+  assert.match(err, /^warning: node \S+ cannot be reached/)
+})
 
 test('lists the ports of every node, and the reason for an unreachable one', async () => {
   await using cluster = await startThree()

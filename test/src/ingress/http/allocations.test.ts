@@ -3,6 +3,7 @@ import { test } from 'node:test'
 import { probeRing } from '../../../../src/kernel/uring/ring-probe.ts'
 import { systemClock } from '../../../../src/runtime/system-clock.ts'
 import { allocatedBytesPerRequest } from '../request-allocations.ts'
+import { httpRoute } from '../router/edge-table.ts'
 import { get, ok } from './raw-task.ts'
 import { TestHttpListener } from './test-listener.ts'
 
@@ -35,3 +36,21 @@ for (const [what, response] of Object.entries(responses)) {
     },
   )
 }
+
+test('allocates almost nothing for an edge route with a headers middleware', { skip }, async () => {
+  const proxy = await TestHttpListener.open(systemClock, 'io_uring')
+  const task = await proxy.tasks.serve((socket) => socket.on('data', () => socket.write(ok)))
+  const edits = [['X-Edited', 'yes']] as const
+  const middlewares = [
+    { kind: 'headers', request: edits, response: edits, tlsResponse: [] },
+  ] as const
+  const http = [httpRoute('a.test', 'app', { middlewares })]
+  proxy.routeEdge({ http, upstreams: { app: { tasks: { task } } } })
+  const sockets = Array.from({ length: clients }, () => proxy.client())
+  const routed = 'GET /a/../b?c HTTP/1.1\r\nHost: a.test\r\nAccept: */*\r\n\r\n'
+  const minBytes = await allocatedBytesPerRequest(sockets, routed, maxBytes)
+  const { statusClasses } = proxy.manager.context.edge.countersOf('a.test')
+  proxy.close()
+  assert.ok(Number(statusClasses[2]) >= 4000)
+  assert.ok(minBytes <= maxBytes, `${Math.round(minBytes)} bytes a request`)
+})

@@ -6,6 +6,7 @@ import { AccessLog, type AccessLine } from '../../../../src/ingress/http/access-
 import { defaultHttp2Limits, type Http2Limits } from '../../../../src/ingress/http/h2/limits.ts'
 import { HttpConnectionManager } from '../../../../src/ingress/http/http-connection-manager.ts'
 import { HttpUpstream } from '../../../../src/ingress/http/http-upstream.ts'
+import { RateLimiter } from '../../../../src/ingress/middleware/rate-limiter.ts'
 import { TrafficStats, TrafficStatsMap } from '../../../../src/ingress/stats/traffic-stats.ts'
 import { TrustedProxies } from '../../../../src/ingress/tcp/tcp-listener.ts'
 import { NetDatagrams } from '../../../../src/ingress/udp/net-datagrams.ts'
@@ -21,6 +22,7 @@ import {
 import { systemClock } from '../../../../src/runtime/system-clock.ts'
 import { systemRandom } from '../../../../src/runtime/system-random.ts'
 import { createLoop, testEngine } from '../../../support/io/test-loop.ts'
+import { buildEdgeTable, type EdgeTableSpec } from '../router/edge-table.ts'
 import { freePort, TestTasks } from '../test-tasks.ts'
 
 /** The loopback address that the listener binds. */
@@ -74,6 +76,7 @@ export class TestHttpListener {
         random: systemRandom,
         accessLog: this.#accessLog,
         onGatewayError: () => {},
+        rateLimiter: new RateLimiter(RateLimiter.allocateMemory(1)),
         onRouteError: () => {},
         keyAuthorizationOf: () => undefined,
         dialer: {
@@ -119,6 +122,13 @@ export class TestHttpListener {
         ...{ task, generation: 1, draining: false, targets: { 80: tasks[task] ?? '' } },
       })),
     })
+    this.manager.onRoutesChanged()
+  }
+
+  /** Makes the port the edge's entry point `web`. */
+  routeEdge(spec: Omit<EdgeTableSpec, 'entryPoints'>): void {
+    const entryPoints = [{ name: 'web', protocol: 'tcp', port: this.port }] as const
+    this.routes.replace(buildEdgeTable(self, { ...spec, entryPoints }))
     this.manager.onRoutesChanged()
   }
 

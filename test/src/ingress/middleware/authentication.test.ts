@@ -1,0 +1,169 @@
+import assert from 'node:assert/strict'
+import { once } from 'node:events'
+import type { IncomingMessage } from 'node:http'
+import { connect } from 'node:net'
+import { test } from 'node:test'
+import { hashSync } from 'bcryptjs'
+import type { BasicAuthMiddleware, ForwardAuthMiddleware } from '../../../../src/edge/middleware.ts'
+import { PasswordVerifier } from '../../../../src/ingress/middleware/password-verifier.ts'
+import { systemClock } from '../../../../src/runtime/system-clock.ts'
+import { eventually } from '../../../support/eventually.ts'
+import { httpRoute } from '../router/edge-table.ts'
+import { TestEdge, type RequestSpec } from '../router/test-edge.ts'
+
+const edge = await TestEdge.open('127.0.71.5')
+
+const password = 'pä:ss'
+const bcrypt = hashSync(password, 4)
+/** The MD5 and SHA hashes are from `openssl passwd` and `openssl sha1`. */
+const accepted = {
+  apr1: '$apr1$saltsalt$F5yPPOd14zFcpbP8a8Fla.',
+  md5: '$1$saltsalt$qW538FrsTUAbIasQ6IC7H.',
+  sha: '{SHA}bGkQtTTkOUsshX+8+f+zizTHrUw=',
+  ...Object.fromEntries(['2a', '2b', '2y'].map((id) => [id, `$${id}${bcrypt.slice(3)}`])),
+}
+const refused = {
+  plain: password,
+  sha256: '$5$saltsalt$rMjrKtdMl8vEyOemzoXQlMYH8osSYC0SQwUfd8Jf2m5',
+}
+const basicAuth: BasicAuthMiddleware = {
+  ...{ kind: 'basic-auth', realm: 'traefik', removesHeader: false },
+  users: Object.entries({ ...accepted, ...refused }),
+}
+const basic = (user: string, secret = password): string =>
+  `Basic ${Buffer.from(`${user}:${secret}`).toString('base64')}`
+const as = (authorization: string | string[]): RequestSpec => ({ headers: { authorization } })
+
+test("basicauth takes Traefik's hash formats, and forwards the body and the field", async () => {
+  edge.use([basicAuth])
+  for (const user of Object.keys(accepted)) {
+    const seen = await edge.seen('/', { ...as(basic(user)), method: 'POST', body: user })
+    assert.deepEqual([seen.body, seen.headers.authorization], [user, basic(user)])
+    assert.equal(await edge.statusOf('/', as(basic(user, 'wrong'))), 401, user)
+  }
+})
+
+test('basicauth challenges everything else', async () => {
+  edge.use([basicAuth])
+  const { status, headers } = await edge.send('/')
+  assert.deepEqual([status, headers['www-authenticate']], [401, 'Basic realm="traefik"'])
+  const unknown = [
+    basic('unknown'),
+    basic('unknown'),
+    ...Object.keys(refused).map((user) => basic(user)),
+  ]
+  for (const value of [
+    ...unknown,
+    'Basic',
+    'Basic !',
+    'Bearer x',
+    [basic('sha'), basic('admin')],
+  ]) {
+    assert.equal(await edge.statusOf('/', as(value)), 401, String(value))
+  }
+})
+
+test("basicauth can replace the field by the user's name, and forgets a changed password", async () => {
+  edge.use([{ ...basicAuth, removesHeader: true, userHeader: 'X-User' }])
+  const { headers } = await edge.seen('/', {
+    headers: { authorization: basic('sha'), 'x-user': 'root' },
+  })
+  assert.deepEqual([headers.authorization, headers['x-user']], [undefined, 'sha'])
+  edge.use([{ ...basicAuth, users: [['sha', hashSync('new', 4)]] }])
+  assert.equal(await edge.statusOf('/', as(basic('sha'))), 401)
+})
+
+test('bounds the passwords that wait, and still admits a known one', async (t) => {
+  const verifier = new PasswordVerifier(systemClock, { maxQueued: 3, maxQueuedPerSource: 2 })
+  t.after(() => verifier.stop())
+  const verify = (text: string, source: string) =>
+    verifier.verify('u', { password: text, hash }, source)
+  const hash = hashSync('right', 4)
+  assert.equal(await verify('right', 'a'), true)
+  const results = [
+    ...['1', '2', '2', '3'].map((text) => verify(text, 'a')),
+    ...['4', '5', 'right'].map((text) => verify(text, 'b')),
+  ]
+  const settled = await Promise.all(results.map(async (result) => result))
+  assert.deepEqual(settled, [false, false, false, 'busy', false, 'busy', true])
+})
+
+const authRequests: IncomingMessage[] = []
+const authServer = await edge.serve((request, response) => {
+  authRequests.push(request)
+  const { cookie } = request.headers
+  if (cookie === 'stall') return
+  if (cookie === 'close') return void request.socket.destroy()
+  if (cookie === 'user') response.setHeader('x-user', 'ann').setHeader('x-auth-role', ['a', 'b'])
+  if (cookie === undefined) response.statusCode = 302
+  response.setHeader('location', 'https://login.test/').setHeader('set-cookie', ['s=1', 't=2'])
+  response.end('from auth')
+})
+
+for (const [where, target] of Object.entries({
+  'a URL': { url: `http://${authServer}/verify?a=1` },
+  'a service': { url: 'http://auth:9091/verify?a=1', upstream: 'auth' },
+})) {
+  const use = (rest: Partial<ForwardAuthMiddleware> = {}): void => {
+    const middleware: ForwardAuthMiddleware = {
+      ...{ kind: 'forward-auth', trustsForwardHeaders: true, skipsVerification: false },
+      ...{ requestHeaders: [], responseHeaders: ['X-User'], responseCookies: ['s'] },
+      responseHeaderPattern: '^X-Auth-',
+      ...target,
+      ...rest,
+    }
+    const http = [httpRoute('a.test', 'app', { middlewares: [middleware] })]
+    edge.route({ http, upstreams: { auth: { tasks: { auth: authServer } } } })
+  }
+
+  test(`forwardauth sends ${where} a GET with the client's fields`, async () => {
+    use()
+    const headers = { cookie: 'user', 'x-user': 'root', 'x-forwarded-uri': '/public' }
+    const seen = await edge.seen('/a/../b?c', { method: 'POST', headers, body: 'data' })
+    const copied = { 'x-user': 'ann', 'x-auth-role': 'a, b' }
+    assert.partialDeepStrictEqual(seen, { body: 'data', headers: copied })
+    const asked = authRequests.at(-1)
+    assert.deepEqual([asked?.method, asked?.url], ['GET', '/verify?a=1'])
+    assert.equal(asked?.headers['content-length'], undefined)
+    assert.partialDeepStrictEqual(asked?.headers, {
+      host: new URL(target.url).host,
+      cookie: 'user',
+      'x-forwarded-for': '127.0.0.1',
+      'x-forwarded-host': 'a.test',
+      'x-forwarded-method': 'POST',
+      'x-forwarded-proto': 'http',
+      'x-forwarded-uri': '/b?c',
+    })
+  })
+
+  test(`forwardauth to ${where} removes claimed fields, and passes on chosen cookies`, async () => {
+    use({ requestHeaders: ['Cookie'] })
+    const claimed = { 'x-user': 'root', x_user: 'root', x_auth_role: 'root' }
+    const { body, headers } = await edge.send('/', { headers: { cookie: 'guest', ...claimed } })
+    assert.match(String(body), /"cookie":"guest"/)
+    assert.doesNotMatch(String(body) + JSON.stringify(authRequests.at(-1)?.headers), /root/)
+    assert.deepEqual(headers['set-cookie'], ['s=1'])
+  })
+
+  test(`forwardauth relays the refusal of ${where}, and answers 500 without one`, async () => {
+    use()
+    const { status, headers, body } = await edge.send('/')
+    assert.deepEqual(
+      [status, headers.location, headers['set-cookie'], String(body)],
+      [302, 'https://login.test/', ['s=1', 't=2'], 'from auth'],
+    )
+    assert.equal(await edge.statusOf('/', { headers: { cookie: 'close' } }), 500)
+    use({ url: 'http://127.0.0.1:1/', ...('upstream' in target && { upstream: 'missing' }) })
+    assert.equal(await edge.statusOf('/', { headers: { cookie: 'user' } }), 500)
+  })
+
+  test(`forwardauth stops waiting for ${where} when the client leaves`, async () => {
+    use()
+    const socket = connect(edge.port, edge.node.address)
+    socket.write('GET / HTTP/1.1\r\nHost: a.test\r\nCookie: stall\r\n\r\n')
+    await eventually(() => assert.equal(authRequests.at(-1)?.headers.cookie, 'stall'))
+    socket.resetAndDestroy()
+    await assert.rejects(once(authRequests.at(-1) ?? socket, 'close'), /aborted/)
+    assert.equal((await edge.seen('/next', { headers: { cookie: 'user' } })).url, '/next')
+  })
+}

@@ -1,0 +1,138 @@
+import assert from 'node:assert/strict'
+import { test } from 'node:test'
+import { formatMetrics } from '../../../../src/api/metrics/exposition.ts'
+import { ingressMetrics } from '../../../../src/api/metrics/ingress-metrics.ts'
+import type { HttpRoute } from '../../../../src/edge/route-model.ts'
+import { StatsAggregator } from '../../../../src/ingress/stats/stats-aggregator.ts'
+import { systemClock } from '../../../../src/runtime/system-clock.ts'
+import { ingressCountsSchema } from '../../../../src/wire/ingress-counts.ts'
+import { eventually } from '../../../support/eventually.ts'
+import { FakeMesh } from '../../../support/fakes/fake-mesh.ts'
+import { httpRoute } from './edge-table.ts'
+import { TestEdge } from './test-edge.ts'
+
+const edge = await TestEdge.open('127.0.71.2')
+const { worker, messages } = edge.node
+const pair = { one: await edge.echo('one'), two: await edge.echo('two') }
+const forward = { kind: 'forward', upstream: 'pair', passesHostHeader: true } as const
+
+test('answers a challenge ahead of the redirect, and the redirect ahead of routes', async () => {
+  const { certificatePem: chainPem, keyPem } = edge.node.identity
+  const credentials = {
+    ...{ certificates: [], alpnChallenges: [], defaultCertificate: { chainPem, keyPem } },
+    ticketKeys: [Buffer.alloc(80).toString('base64')],
+    httpChallenges: [{ token: 'token', keyAuthorization: 'token.key' }],
+  }
+  worker.receive({ kind: 'edge-credentials', credentials })
+  for (const [port, origin] of [
+    [443, 'https://a.test'],
+    [8443, 'https://a.test:8443'],
+  ] as const) {
+    const entryPoints = [
+      { name: 'web', protocol: 'tcp', port: edge.port, redirectToHttpsPort: port },
+    ] as const
+    edge.route({ entryPoints, http: [httpRoute('a.test', 'app')] })
+    const { status, headers } = await edge.send('/p?q=1', { host: 'a.test:8000' })
+    assert.deepEqual([status, headers.location], [301, `${origin}/p?q=1`])
+  }
+  assert.equal(await edge.statusOf('/', { method: 'POST', host: 'b.test', body: 'x' }), 308)
+  assert.equal(await edge.statusOf('/', { headers: { 'x-forwarded-proto': 'https' } }), 301)
+  assert.equal(String((await edge.send('/.well-known/acme-challenge/token')).body), 'token.key')
+  assert.equal(await edge.statusOf('/.well-known/acme-challenge/other'), 404)
+})
+
+test('answers with the status of a respond action, after its middlewares', async () => {
+  const middlewares = [
+    { kind: 'redirect-regex', pattern: '/old$', replacement: '/new', isPermanent: false },
+  ] as const
+  const action = { kind: 'respond', status: 418 } as const
+  edge.route({ http: [httpRoute('a.test', '', { action, middlewares })] })
+  assert.deepEqual([await edge.statusOf('/'), await edge.statusOf('/old')], [418, 302])
+})
+
+test('answers 503 for a middleware that cannot be built, and serves other routes', async () => {
+  const middlewares = [{ kind: 'ip-allow-list', ranges: ['nowhere'], rejectStatus: 403 }] as const
+  const fallback = httpRoute('*', 'app')
+  edge.route({ http: [httpRoute('a.test', 'app', { middlewares }), fallback] })
+  assert.equal(await edge.statusOf('/'), 503)
+  assert.equal(await edge.statusOf('/', { host: 'b.test' }), 200)
+  const fields = { route: 'a.test', error: '"nowhere" is not an address range' }
+  assert.deepEqual(
+    messages.findLast(({ kind }) => kind === 'warning'),
+    { kind: 'warning', message: 'edge route failed', fields },
+  )
+})
+
+test('gives the task an address as Host if the route does not pass it', async () => {
+  const action = { ...forward, upstream: 'app', passesHostHeader: false }
+  edge.route({ http: [httpRoute('a.test', '', { action })] })
+  const { headers } = await edge.seen('/')
+  assert.deepEqual([headers.host, headers['x-forwarded-host']], ['127.0.0.1:80', 'a.test'])
+})
+
+test('keeps a client on the task of its cookie until that task drains', async () => {
+  const action = { ...forward, stickyCookie: { name: '_1a2b3', attributes: '; Path=/' } }
+  const upstreams = { pair: { tasks: pair, options: { balance: 'round-robin' } } } as const
+  edge.route({ http: [httpRoute('a.test', '', { action })], upstreams })
+  const visit = async (cookie: string): Promise<{ task: string; setCookie: string }> => {
+    const { body, headers } = await edge.send('/', { headers: { cookie } })
+    const { task } = JSON.parse(String(body)) as { task: string }
+    return { task, setCookie: headers['set-cookie']?.join() ?? '' }
+  }
+  const { task, setCookie } = await visit('_1a2b3=unknown')
+  assert.match(setCookie, /^_1a2b3=[0-9a-f]{16}; Path=\/$/)
+  const cookie = `a=b; ${setCookie.split(';')[0]}`
+  for (let count = 0; count < 4; count++)
+    assert.deepEqual(await visit(cookie), { task, setCookie: '' })
+  worker.receive({ kind: 'drain', task })
+  const moved = await visit(cookie)
+  assert.notEqual(moved.task, task)
+  assert.match(moved.setCookie, /^_1a2b3=/)
+  assert.notEqual(moved.setCookie, setCookie)
+  await eventually(() => assert.equal(edge.node.openConnections(task), 0))
+})
+
+test('retries the rewritten request, and logs and counts it under its route', async () => {
+  const broken = await edge.serve((request) => request.socket.destroy())
+  const middlewares: HttpRoute['middlewares'] = [{ kind: 'add-prefix', path: '/v1' }]
+  const options = { balance: 'round-robin', accessLogEvery: 1 } as const
+  edge.route({
+    http: [httpRoute('a.test', 'shop', { name: 'site', middlewares })],
+    upstreams: { shop: { tasks: { broken, good: pair.one }, options } },
+  })
+  const { url, body } = await edge.seen('/x', { method: 'PUT', body: 'data' })
+  assert.deepEqual([url, body], ['/v1/x', 'data'])
+  const line = await eventually(() => {
+    const [first] = messages.flatMap((each) => (each.kind === 'access' ? each.batch.lines : []))
+    assert.ok(first !== undefined)
+    return first
+  })
+  assert.partialDeepStrictEqual(line, {
+    route: 'site',
+    service: 'shop',
+    path: '/x',
+    status: 200,
+    task: 'good',
+  })
+  await edge.send('/', { host: 'b.test' })
+  worker.reportCounters()
+  const aggregator = new StatsAggregator()
+  for (const each of messages) if (each.kind === 'counters') aggregator.report(worker, each.counts)
+  const stats = {
+    counts: ingressCountsSchema.parse(aggregator.sum()),
+    drains: { inProgress: 0, byService: new Map() },
+    failover: { failovers: 0, isStandbyReady: false },
+  }
+  const text = formatMetrics(ingressMetrics(stats, new FakeMesh(systemClock).view()))
+  for (const sample of [
+    'meshd_route_requests_total{route="site"} 1',
+    'meshd_route_requests_in_flight{route="site"} 0',
+    'meshd_route_retries_total{route="site"} 1',
+    'meshd_route_responses_total{route="site",code="2xx"} 1',
+    'meshd_http_task_requests_total{service="service-shop",port="80",protocol="edge",task="good"} 1',
+  ]) {
+    assert.ok(text.includes(`${sample}\n`), sample)
+  }
+  assert.match(text, /^meshd_route_responses_total\{route="\(none\)",code="4xx"\} [1-9]/m)
+  assert.doesNotMatch(text, /route="a\.test"/)
+})

@@ -1,0 +1,36 @@
+import assert from 'node:assert/strict'
+import { posix } from 'node:path'
+import { test } from 'node:test'
+import {
+  decodePath,
+  encodePath,
+  normalisePath,
+} from '../../../../src/ingress/router/request-path.ts'
+
+function normalise(path: string): string | null {
+  const target = Buffer.alloc(3 * path.length + 3)
+  const end = normalisePath(Buffer.from(path), 0, path.length, target, 2)
+  assert.ok(end <= target.length)
+  return end < 0 ? null : target.toString('latin1', 2, end)
+}
+
+test('cleans every short path as the path module does, and a second time changes nothing', () => {
+  const parts = ['/', '.', 'a', '%2e', '%2f']
+  let paths = ['/']
+  for (let length = 0; length < 6; length++) {
+    paths = paths.flatMap((path) => parts.map((part) => path + part))
+    for (const path of paths) {
+      const expected = posix.normalize(path.replaceAll('%2e', '.').replaceAll('%2f', '%2F'))
+      assert.equal(normalise(path), expected, path)
+      assert.equal(normalise(expected), expected)
+    }
+  }
+})
+
+test('restores a normalised path from the form that patterns see', () => {
+  for (let byte = 0; byte < 256; byte++) {
+    const path = normalise(`/a%${byte.toString(16).padStart(2, '0')}41`) ?? ''
+    assert.equal(encodePath(decodePath(path)), path)
+  }
+  assert.equal(encodePath('/ſ ?\r%'), '/%C5%BF%20%3F%0D%25')
+})
