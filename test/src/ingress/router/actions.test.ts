@@ -17,13 +17,13 @@ const pair = { one: await edge.echo('one'), two: await edge.echo('two') }
 const forward = { kind: 'forward', upstream: 'pair', passesHostHeader: true } as const
 
 test('answers a challenge ahead of the redirect, and the redirect ahead of routes', async () => {
-  const { certificatePem: chainPem, keyPem } = edge.node.identity
+  const { certificatePem: chainPem, tlsKeyPem: keyPem } = edge.node.identity
   const credentials = {
     ...{ certificates: [], alpnChallenges: [], defaultCertificate: { chainPem, keyPem } },
     ticketKeys: [Buffer.alloc(80).toString('base64')],
     httpChallenges: [{ token: 'token', keyAuthorization: 'token.key' }],
   }
-  worker.receive({ kind: 'edge-credentials', credentials })
+  worker.receive({ kind: 'edge-credentials', version: 1, credentials })
   for (const [port, origin] of [
     [443, 'https://a.test'],
     [8443, 'https://a.test:8443'],
