@@ -45,6 +45,7 @@ export class NodeStatusReporter {
       engineReady: false,
       message: 'the container engine has not responded yet',
       secretsError: options.runtime === 'process' ? 'runtime process' : 'not checked yet',
+      hasEdge: true,
       ingressReady: false,
       portConflicts: {},
     }

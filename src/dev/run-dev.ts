@@ -7,6 +7,7 @@ import { MeshClient } from '../client/mesh-client.ts'
 import { waitForSignal } from '../runtime/shutdown.ts'
 import { meshctlCommand } from '../runtime/paths.ts'
 import { fetchTaskName, createDemo, demoPort } from './demo-service.ts'
+import { createDemoSites, demoEdgePorts, demoHosts, isSiteUp } from './demo-sites.ts'
 import { DevNode, type DevFlags } from './dev-node.ts'
 import { checkPorts, type RequiredPort } from './port-check.ts'
 
@@ -50,6 +51,7 @@ const requiredPorts = (count: number): RequiredPort[] =>
     { host, port: 7946, purpose: 'gossip' },
     { host, port: 4789, purpose: 'traffic between nodes' },
     { host, port: demoPort, purpose: 'the demo service' },
+    ...Object.values(demoEdgePorts).map((port) => ({ host, port, purpose: 'the demo sites' })),
   ])
 
 /** Adds each node to `nodes` as soon as it is spawned, so that a failed start can stop them all. */
@@ -80,8 +82,12 @@ async function startCluster(
     async (api) => (await countReadyNodes(api)) === count,
   )
   await createDemo(client, count)
-  print('starting the demo service ...')
+  await createDemoSites(client)
+  print('starting the demo services ...')
   await Promise.all(nodes.map((node) => waitForAllTasks(node, count)))
+  for (const host of demoHosts) {
+    await waitUntil(first, `${host} to respond`, () => isSiteUp(first.address, host))
+  }
 }
 
 /**
@@ -139,6 +145,9 @@ function formatSuggestions(nodes: readonly DevNode[]): string {
     '',
     `${nodes.length} nodes are up; the service "demo" is published on each of them:`,
     ...nodes.map((node) => `  http://${node.address}:${demoPort}`),
+    '',
+    'Two sites share one port of the edge, with a self-signed certificate:',
+    ...demoHosts.map((host) => `  https://${host}:${demoEdgePorts.websecure}`),
     '',
     'Try these in another terminal:',
     `  export MESH_HOST=unix://${first.socketPath}`,

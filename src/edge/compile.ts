@@ -7,6 +7,7 @@ import {
   type FileDeclarations,
   type RouterDeclaration,
 } from './declarations.ts'
+import { parseHttpUrl } from './http-url.ts'
 import { MiddlewareRegistry } from './middleware-registry.ts'
 import type { Middleware } from './middleware.ts'
 import type { EdgeRoutes } from './route-model.ts'
@@ -55,6 +56,9 @@ export function compileEdge(
   const problems = new Map<string, string[]>()
   const declared: [EdgeService, RouterDeclaration][] = []
   for (const service of services) {
+    if (lacksEnableLabel(service, settings)) {
+      problems.set(service.id, ['its traefik.* labels have no effect without traefik.enable=true'])
+    }
     for (const declarations of activeDeclarations(service, settings)) {
       const found = [
         ...declarations.problems,
@@ -69,12 +73,19 @@ export function compileEdge(
   return { ...buildRoutes(settings, routers), upstreams: upstreams.used, routers, problems }
 }
 
-/** A service with `mesh.route` needs an explicit `traefik.enable` to get Traefik's default router. */
+/** A service that has only `mesh.route` does not get Traefik's default router. */
 function activeDeclarations(service: EdgeService, settings: EdgeSettings): Declarations[] {
   const { mesh, traefik, isEnabled } = service
-  const isExposed = isEnabled ?? (settings.ExposedByDefault && mesh.routers.length === 0)
+  const wantsTraefik = service.hasTraefikLabels || mesh.routers.length === 0
+  const isExposed = isEnabled ?? (settings.ExposedByDefault && wantsTraefik)
   return isExposed ? [mesh, traefik] : [mesh]
 }
+
+/** Traefik exposes services by default, so a stack that worked there may not have the label. */
+const lacksEnableLabel = (service: EdgeService, settings: EdgeSettings): boolean =>
+  service.isEnabled === null &&
+  service.hasTraefikLabels &&
+  !activeDeclarations(service, settings).includes(service.traefik)
 
 function linkRouters(
   declared: readonly [EdgeService, RouterDeclaration][],
@@ -121,6 +132,7 @@ function linkRouter(
   if (router.protocol === 'tcp' && router.tls === 'none' && entryPoints.some(isBuiltInEntryPoint)) {
     problems.push('it takes connections from the HTTP routers; give it an entry point of its own')
   }
+  problems.push(...steps.flatMap(findUnknownAuthService))
   if (router.protocol === 'http' && router.backend.endsWith('@internal')) {
     const status = router.backend === 'noop@internal' ? 418 : 404
     if (status === 404) problems.push(`${router.backend} is part of Traefik, so it answers 404`)
@@ -143,6 +155,14 @@ function findLoop({ backend, members }: EdgeUpstream, settings: EdgeSettings): n
       isOnHostNetwork &&
       settings.EntryPoints.some(({ Protocol, Port }) => Protocol === transport && Port === port),
   )?.port
+}
+
+/** A name without a dot was most likely meant to be a service. */
+function findUnknownAuthService(step: Middleware): string[] {
+  if (step.kind !== 'forward-auth' || step.upstream !== undefined) return []
+  const host = parseHttpUrl(step.url)?.host ?? ''
+  if (/[.:]|^localhost$/.test(host)) return []
+  return [`its forward authentication asks ${host}, but no service has that name`]
 }
 
 const isGuard = ({ kind }: Middleware): boolean =>

@@ -106,6 +106,8 @@ export interface EdgeService {
   readonly isOnHostNetwork: boolean
   /** `traefik.enable`, or null without that label. */
   readonly isEnabled: boolean | null
+  /** It has labels of Traefik v2 or v3 that declare something. */
+  readonly hasTraefikLabels: boolean
   /** From `mesh.route`. */
   readonly mesh: Declarations
   /** From the `traefik.*` labels. They apply only if the service is exposed. */

@@ -127,6 +127,8 @@ export interface NodeRecord extends IngressStatus, NetworkStatus {
    * version without them, which would start such a task without its files.
    */
   readonly secretsError?: string
+  /** Absent in the record of version 0.3 or earlier, which has no edge. */
+  readonly hasEdge?: boolean
 }
 
 /** Whether a node reports version 0.2 or earlier, which has no networks, secrets or jobs. */

@@ -77,7 +77,7 @@ export function labelReference(): string {
     'These are labels of a service: `--label` on the command line, and `deploy.labels` in a stack\n' +
       'file. An unknown or malformed `mesh.` label is rejected.',
     '## Sites',
-    "The edge also reads Traefik's labels.",
+    "The [edge](../edge.md) also reads Traefik's labels.",
     markdownTable(['Label', 'Description'], [withDescription(routeLabel)]),
     '## Updates',
     markdownTable(['Label', 'Description'], durationLabels.map(withDescription)),

@@ -115,6 +115,7 @@ const nodeRecord: z.ZodType<NodeRecord> = z.object({
   engineReady: z.boolean(),
   message: text,
   secretsError: text.exactOptional(),
+  hasEdge: z.boolean().exactOptional(),
   networkError: text.exactOptional(),
   usableNetworks: z.array(text).max(maxSubnets).exactOptional(),
   localSubnets: z.array(z.cidrv4()).max(maxSubnets).exactOptional(),

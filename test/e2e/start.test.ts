@@ -1,8 +1,12 @@
 import assert from 'node:assert/strict'
 import { spawn } from 'node:child_process'
+import { once } from 'node:events'
 import { existsSync, mkdtempSync, readdirSync, readFileSync, readlinkSync, rmSync } from 'node:fs'
+import type { IncomingMessage } from 'node:http'
+import { get as httpsGet } from 'node:https'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
+import { text } from 'node:stream/consumers'
 import { test } from 'node:test'
 import { waitUntil, runProgram } from '../support/daemon.ts'
 import { get, isConnectionRefused } from '../support/http.ts'
@@ -29,6 +33,7 @@ test('npm start serves on three addresses, prints example commands, and leaves n
       return output.includes('Ctrl-C')
     })
     await assertServesAsPrinted(output)
+    await assertServesTwoSites(output)
     await assertHostCommandsDenied(output)
   } finally {
     process.kill(-(child.pid as number), 'SIGINT')
@@ -55,6 +60,20 @@ async function assertServesAsPrinted(output: string): Promise<void> {
   for (const url of urls) assert.ok(output.includes(url.slice(0, -1)), `${url} is not named`)
   const commands = output.split('\n').filter((line) => /^\s+(?:\S*meshctl|curl|docker) /.test(line))
   assert.ok(commands.length >= 3, `expected three example commands:\n${output}`)
+}
+
+async function assertServesTwoSites(output: string): Promise<void> {
+  const sites = [...output.matchAll(/^\s+(https:\S+)$/gm)].map(([, url]) => new URL(url ?? ''))
+  assert.equal(sites.length, 2, output)
+  assert.equal(sites[0]?.port, sites[1]?.port)
+  const tasks = new Set<string | undefined>()
+  for (const { host, port } of sites) {
+    const options = { host: '127.0.0.1', port, headers: { host }, rejectUnauthorized: false }
+    const [response] = (await once(httpsGet(options), 'response')) as [IncomingMessage]
+    assert.equal(response.statusCode, 200)
+    tasks.add(/^task: (.+)$/m.exec(await text(response))?.[1])
+  }
+  assert.equal(tasks.size, 2)
 }
 
 async function assertHostCommandsDenied(output: string): Promise<void> {

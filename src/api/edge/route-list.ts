@@ -101,7 +101,7 @@ export function allRouteWarnings({ catalog }: ClusterView, settings: EdgeSetting
   const { routers, problems } = compileServices(settings, servicesOf(catalog))
   return boundWarnings([
     ...[...problems].flatMap(([id, texts]) =>
-      texts.map((text) => `service ${serviceById(catalog, id)?.name}: ${text}`),
+      texts.map((text) => `service ${serviceById(catalog, id)?.name}: ${shorten(text)}`),
     ),
     ...routers.flatMap((linked) =>
       describeProblems(linked).map((text) => `service ${linked.service.name}: ${text}`),
@@ -110,7 +110,7 @@ export function allRouteWarnings({ catalog }: ClusterView, settings: EdgeSetting
 }
 
 const problemsOf = ({ routers, problems }: CompiledEdge, serviceId: string): string[] => [
-  ...(problems.get(serviceId) ?? []),
+  ...(problems.get(serviceId) ?? []).map(shorten),
   ...routers.filter(({ service }) => service.id === serviceId).flatMap(describeProblems),
 ]
 
@@ -124,11 +124,11 @@ function describeProblems(linked: LinkedRouter): string[] {
   const { router, problems } = linked
   const state = stateOf(linked)
   const effect = { off: ' is not served', closed: closedBehaviour[router.protocol] }[state] ?? ''
-  return problems.map((problem) => `route ${router.name}${effect}: ${problem}`)
+  return problems.map((problem) => `route ${router.name}${effect}: ${shorten(problem)}`)
 }
 
 function boundWarnings(warnings: readonly string[]): string[] {
   const more = warnings.length - maxWarnings
-  const shown = warnings.slice(0, maxWarnings).map(shorten)
+  const shown = warnings.slice(0, maxWarnings)
   return more > 0 ? [...shown, `${more} more problems; \`meshctl route ls\` lists them`] : shown
 }

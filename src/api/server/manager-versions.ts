@@ -2,7 +2,7 @@
 // start its tasks without their networks or files, or run a job as a service.
 import type { ServiceSpec } from '../../model/docker.ts'
 import { isJob } from '../../model/jobs/job.ts'
-import { nodesOf } from '../../model/node.ts'
+import { nodesOf, type NodeView } from '../../model/node.ts'
 import { isOutdated, type ClusterView } from '../../model/observed.ts'
 import { referencesOf } from '../../model/secrets/data-reference.ts'
 import { conflict } from './api-error.ts'
@@ -18,6 +18,10 @@ export function requireUpgradedManagers({ catalog, observed }: ClusterView, feat
   const outdated = nodesOf(catalog).filter(
     ({ id, role }) => role === 'manager' && isOutdated(observed.nodes.get(id)),
   )
+  refuseIfAny(outdated, feature)
+}
+
+function refuseIfAny(outdated: readonly NodeView[], feature: string): void {
   if (outdated.length === 0) return
   throw conflict(
     `the cluster cannot use ${feature} yet`,
@@ -33,4 +37,24 @@ export function requireManagersFor({ Mode, TaskTemplate }: ServiceSpec, view: Cl
   if (referencesOf(TaskTemplate.ContainerSpec).length > 0) {
     requireUpgradedManagers(view, 'secrets or configs')
   }
+}
+
+/** The nodes that report version 0.3 or earlier. */
+export const nodesWithoutEdge = ({ catalog, observed }: ClusterView): NodeView[] =>
+  nodesOf(catalog).filter(({ id }) => {
+    const record = observed.nodes.get(id)
+    return record !== undefined && record.hasEdge !== true
+  })
+
+/**
+ * Refuses a write for the edge while a manager has version 0.3 or earlier. As the leader it would
+ * create tasks without their route ports, and it would hide the edge from its workers.
+ *
+ * @throws ApiError 409 that names these managers.
+ */
+export function requireManagersWithEdge(view: ClusterView): void {
+  refuseIfAny(
+    nodesWithoutEdge(view).filter(({ role }) => role === 'manager'),
+    'routes and certificates',
+  )
 }

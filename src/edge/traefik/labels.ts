@@ -6,6 +6,7 @@ import type {
   RouteProtocol,
   RouterDeclaration,
 } from '../declarations.ts'
+import { nearMatch } from '../../formats/did-you-mean.ts'
 import { readMiddleware } from './middlewares.ts'
 import { groupEntries, OptionReader, parseGoBool, type OptionEntry } from './options.ts'
 import { readBackend, readRouter } from './routers.ts'
@@ -127,9 +128,13 @@ function readProtocol(
     routers.push([defaultName, []])
   }
   for (const [name, options] of routers) {
-    const router = read(`routers.${name}`, options, (one) =>
+    const declared = read(`routers.${name}`, options, (one) =>
       readRouter(protocol, name, one, defaults),
     )
+    const router = {
+      ...declared,
+      middlewares: [...declared.middlewares, ...misspeltMiddlewares(options)],
+    }
     const lacksPort = withoutPort.has(router.backend) && router.problem === undefined
     out.routers.push(
       lacksPort ? { ...router, problem: missingPort(protocol, router.backend) } : router,
@@ -142,6 +147,14 @@ function readProtocol(
     out.middlewares.push({ protocol, name, definition })
   }
 }
+
+/** A router with such an option has an error. It must still count as one that restricts access. */
+const misspeltMiddlewares = (options: readonly OptionEntry[]): string[] =>
+  options.flatMap(([path, value]) => {
+    const key = path.toLowerCase()
+    const isMisspelt = !/^middlewares(?:$|\[)/.test(key) && nearMatch(key, ['middlewares']) !== null
+    return isMisspelt ? String(value).split(',') : []
+  })
 
 function onlyTargetPort({ ports }: LabelledService, protocol: RouteProtocol): number | null {
   const transport = protocol === 'udp' ? 'udp' : 'tcp'

@@ -45,7 +45,7 @@ export async function converge(session: Session, id: string, options: WaitOption
     if (options.isQuiet) return
     session.io.out(`service ${service.Spec.Name} converged\n`)
     if (service.ServiceStatus?.DesiredTasks !== 0)
-      printUrls(session, service, await session.client.nodes())
+      await printUrls(session, service, await session.client.nodes())
   } finally {
     view.end()
   }

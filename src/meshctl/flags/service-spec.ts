@@ -6,10 +6,12 @@ import type { FlagSpec, ServiceVerb } from './flag-specs.ts'
 import type { FlagValues } from './flag-values.ts'
 import { networkFlags } from './network-flags.ts'
 import { rolloutFlags } from './rollout-flags.ts'
+import { routeFlags } from './route-flag.ts'
 import { serviceFlags } from './service-flags.ts'
 
 const flagSpecs: readonly FlagSpec[] = [
   ...serviceFlags,
+  routeFlags,
   networkFlags,
   ...containerFlags,
   ...dataFlags,

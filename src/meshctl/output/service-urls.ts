@@ -1,14 +1,22 @@
 import type { ApiNode, ApiService } from '../../client/types.ts'
+import { parseMeshRoutes, routeLabel } from '../../edge/mesh-route.ts'
+import { httpsPortOf } from '../../edge/settings.ts'
 import { nodeName, type Session } from '../session.ts'
 
 const maxUrls = 10
 
 /**
- * Prints a URL for each published port on each ready node, and warns of ports that are not bound.
+ * Prints a URL for each site and for each published port on each ready node, and warns of ports that are not bound.
  */
-export function printUrls({ io }: Session, service: ApiService, nodes: readonly ApiNode[]): void {
+export async function printUrls(
+  session: Session,
+  service: ApiService,
+  nodes: readonly ApiNode[],
+): Promise<void> {
+  const { io } = session
   const bindings = bindingsOf(service, nodes)
   const urls = [
+    ...(await siteUrls(session, service)),
     ...new Set(bindings.flatMap((binding) => (binding.conflict === undefined ? binding.urls : []))),
   ]
   if (urls.length > 0) io.out('reachable at:\n')
@@ -17,6 +25,15 @@ export function printUrls({ io }: Session, service: ApiService, nodes: readonly 
   for (const { node, port, conflict } of bindings) {
     if (conflict !== undefined) io.err(`warning: port ${port} is closed on ${node}: ${conflict}\n`)
   }
+}
+
+async function siteUrls({ client }: Session, { Spec }: ApiService): Promise<string[]> {
+  const parsed = parseMeshRoutes(Spec.Labels?.[routeLabel] ?? '')
+  if (parsed.kind !== 'routes') return []
+  const settings = await client.edge()
+  if (!settings.Enabled) return []
+  const port = httpsPortOf(settings) === 443 ? '' : `:${httpsPortOf(settings)}`
+  return parsed.routes.map(({ host, prefix }) => `https://${host}${port}${prefix}`)
 }
 
 /** Formats the published ports that nodes could not bind, with the reasons. */

@@ -76,6 +76,7 @@ class Rollout {
   readonly #stack: string
   readonly #options: RolloutOptions
   readonly #entries: ReadonlyMap<string, Entry>
+  readonly #routeWarnings: [Entry, string][] = []
   readonly #live: LiveLines | null
 
   constructor(
@@ -115,13 +116,28 @@ class Rollout {
       if (interrupt.aborted) throw this.#interrupted(entries)
       await io.sleep(pollMs)
     }
+    await this.#printRouteWarnings()
     this.#live?.end()
     this.#failIfIncomplete(entries)
     if (this.#options.isQuiet || this.#options.isDetached) return
     io.out(`stack ${this.#stack} converged\n`)
     const nodes = await client.nodes()
     for (const { service } of entries)
-      if (service !== null) printUrls(this.#session, service, nodes)
+      if (service !== null) await printUrls(this.#session, service, nodes)
+  }
+
+  /** Prints those that still hold. A later service of the stack may define a missing middleware. */
+  async #printRouteWarnings(): Promise<void> {
+    if (this.#routeWarnings.length === 0) return
+    const routers = await this.#session.client.routes()
+    for (const [{ step }, warning] of this.#routeWarnings) {
+      const problems = routers.flatMap(({ ServiceName, Problems }) =>
+        ServiceName === step.spec.Name ? Problems : [],
+      )
+      if (problems.some((problem) => warning.endsWith(problem))) {
+        this.#warn(`${step.spec.Name}: ${warning}`)
+      }
+    }
   }
 
   /** Submits a service if its dependencies allow it. */
@@ -132,7 +148,10 @@ class Rollout {
     if (dependencies.some((each) => this.#check(each) !== 'met')) return
     try {
       const { Warnings } = await this.#submit(entry)
-      for (const warning of Warnings ?? []) this.#warn(`${entry.step.spec.Name}: ${warning}`)
+      for (const warning of Warnings ?? []) {
+        if (warning.startsWith('route ')) this.#routeWarnings.push([entry, warning])
+        else this.#warn(`${entry.step.spec.Name}: ${warning}`)
+      }
     } catch (error) {
       const { exitCode, text } = toCommandError(error)
       const what = `service ${entry.step.spec.Name}: ${text.what}`

@@ -68,6 +68,7 @@ const edgeServiceOf: (service: ServiceView) => EdgeService = memoize((service) =
         : { ...noDeclarations, problems },
     isOnHostNetwork: template.networks.some(({ Target }) => Target === 'host'),
     isEnabled,
+    hasTraefikLabels: Object.keys(labels).some((key) => /^traefik\.(?:http|tcp|udp)\./i.test(key)),
     traefik: declarations,
   }
 })
@@ -99,8 +100,8 @@ const routePort = (Name: string, TargetPort: number): RoutePort => ({
 })
 
 const declaredPortsOf: (service: ServiceView) => readonly RoutePort[] = memoize((service) => {
-  const { mesh, traefik, isEnabled } = edgeServiceOf(service)
-  const mayBeExposed = isEnabled ?? Object.keys(service.labels).some(isTraefikLabel)
+  const { mesh, traefik, isEnabled, hasTraefikLabels } = edgeServiceOf(service)
+  const mayBeExposed = isEnabled ?? hasTraefikLabels
   const backends = [...mesh.backends, ...(mayBeExposed ? traefik.backends : [])]
   return backends.map(({ protocol, name, port }) => routePort(upstreamKey(protocol, name), port))
 })

@@ -144,7 +144,7 @@ export class FakeMesh {
       description: body.Description,
       engineReady: true,
       message: '',
-      ...(!this.isOutdated && { secretsError: '' }),
+      ...(!this.isOutdated && { secretsError: '', hasEdge: true }),
       ingressReady: true,
       ingressEngine: 'node (requested)',
       localSubnets: this.localSubnets,
