@@ -152,6 +152,8 @@ function formatSuggestions(nodes: readonly DevNode[]): string {
     'Try these in another terminal:',
     `  export MESH_HOST=unix://${first.socketPath}`,
     `  curl http://${first.address}:${demoPort}`,
+    `  curl -k https://${demoHosts[0]}:${demoEdgePorts.websecure}`,
+    `  ${meshctlCommand} route ls`,
     `  ${meshctlCommand} node ls`,
     `  ${meshctlCommand} service ps demo`,
     `  ${meshctlCommand} service scale demo=9`,

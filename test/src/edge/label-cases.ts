@@ -4,7 +4,10 @@
 /** The labels of services by name, oldest first. `labelsOf` expands the short forms. */
 export type ServiceLabels = Readonly<Record<string, Readonly<Record<string, string>>>>
 
-/** The service that responds, or the status with which the proxy responds itself. */
+/**
+ * The service that responds, or the status with which the proxy responds itself. The values of
+ * `LabelCase.shows` follow after spaces, with `-` for an absent one.
+ */
 export type Outcome = string | number
 
 /** A URL, meshd's outcome, and Traefik 3's if that differs on purpose. Null: it varies. */
@@ -15,6 +18,8 @@ export interface LabelCase {
   readonly name: string
   readonly services: ServiceLabels
   readonly probes: readonly Probe[]
+  /** Response fields. `>NAME` is a field of the request that the task got, and `>url` its target. */
+  readonly shows?: readonly string[]
 }
 
 /** The port on which the tasks of every case listen. */
@@ -293,5 +298,112 @@ const labelCases: readonly LabelCase[] = [
   ),
 ]
 
+const middleware = (
+  options: Record<string, string>,
+  shows: string[],
+  ...probes: Probe[]
+): LabelCase => {
+  const prefixed = Object.entries(options).map(([key, value]) => [`m.m.${key}`, value] as const)
+  const a = { 'r.a.middlewares': 'm', 'r.s.middlewares': 'm', 'r.s.rule': hostA, 'r.s.tls': 'true' }
+  return {
+    ...labels(
+      Object.keys(options).join(', '),
+      { ...a, ...Object.fromEntries(prefixed) },
+      ...probes,
+    ),
+    shows,
+  }
+}
+
+const middlewareCases: readonly LabelCase[] = [
+  middleware(
+    { 'redirectscheme.scheme': 'https', 'redirectscheme.permanent': 'true' },
+    ['location'],
+    ['http://a.test:8000/p?q=1', '301 https://a.test/p?q=1'],
+    ['https://a.test/', 'a -'],
+  ),
+  middleware(
+    {
+      'redirectregex.regex': '^http://a.test/old/(.*)',
+      'redirectregex.replacement': 'http://b.test/${1}',
+    },
+    ['location'],
+    ['http://a.test/old/x?q', '302 http://b.test/x?q'],
+    ['http://a.test/x', 'a -'],
+  ),
+  middleware(
+    { 'stripprefix.prefixes': '/v1, /api' },
+    ['>url', '>x-forwarded-prefix'],
+    ['http://a.test/api/x', 'a /x /api'],
+    ['http://a.test/apix', 'a /x /api'],
+    ['http://a.test/other', 'a /other -'],
+  ),
+  middleware({ 'stripprefixregex.regex': '/v[0-9]+' }, ['>url'], ['http://a.test/v2/x', 'a /x']),
+  middleware({ 'addprefix.prefix': '/app' }, ['>url'], ['http://a.test/x?q', 'a /app/x?q']),
+  middleware({ 'replacepath.path': '/new' }, ['>url'], ['http://a.test/x?q', 'a /new?q']),
+  middleware(
+    { 'replacepathregex.regex': '^/old/(.*)', 'replacepathregex.replacement': '/new/$1' },
+    ['>url', '>x-replaced-path'],
+    ['http://a.test/old/x?q', 'a /new/x?q /old/x'],
+  ),
+  middleware(
+    { 'basicauth.users': htpasswd },
+    ['www-authenticate'],
+    ['http://a.test/', '401 Basic realm="traefik"'],
+  ),
+  middleware(
+    {
+      'headers.customrequestheaders.X-Probe': '',
+      'headers.customRequestHeaders.X-Forwarded-Proto': 'https',
+      'headers.customresponseheaders.X-A': 'b,c',
+    },
+    ['>x-probe', '>x-forwarded-proto', 'x-a'],
+    ['http://a.test/', 'a - https b,c'],
+  ),
+  middleware(
+    {
+      'headers.stsseconds': '300',
+      'headers.stsincludesubdomains': 'true',
+      'headers.stspreload': 'true',
+    },
+    ['strict-transport-security'],
+    ['https://a.test/', 'a max-age=300; includeSubDomains; preload'],
+    ['http://a.test/', 'a -'],
+  ),
+  middleware(
+    {
+      'headers.framedeny': 'true',
+      'headers.contenttypenosniff': 'true',
+      'headers.browserxssfilter': 'true',
+      'headers.referrerpolicy': 'origin',
+    },
+    ['x-frame-options', 'x-content-type-options', 'x-xss-protection', 'referrer-policy'],
+    ['http://a.test/', 'a DENY nosniff 1; mode=block origin'],
+  ),
+  middleware(
+    { 'headers.accesscontrolalloworiginlist': '*' },
+    ['access-control-allow-origin'],
+    ['http://a.test/', 'a *'],
+  ),
+  middleware(
+    { 'compress.minresponsebodybytes': '10' },
+    ['content-encoding'],
+    ['http://a.test/', 'a gzip'],
+  ),
+  middleware(
+    { 'ratelimit.average': '1', 'ratelimit.period': '1h', 'ratelimit.burst': '2' },
+    [],
+    ['http://a.test/', 'a'],
+    ['http://a.test/', 'a'],
+    ['http://a.test/', 429],
+  ),
+  middleware({ 'forwardauth.address': 'http://127.0.0.1:1/verify' }, [], ['http://a.test/', 500]),
+]
+
 /** All rows. */
-export const allCases: readonly LabelCase[] = [...ruleCases, ...precedenceCases, ...labelCases]
+export const allCases: readonly LabelCase[] = [
+  ...ruleCases,
+  ...precedenceCases,
+  ...labelCases,
+  ...middlewareCases,
+]

@@ -1,0 +1,162 @@
+// `meshctl edge`, `route ls` and `--route` against the API of a fake cluster.
+import assert from 'node:assert/strict'
+import { test } from 'node:test'
+import { defaultEdgeSettings } from '../../../../src/edge/settings.ts'
+import { storedEdgeSettings } from '../../../../src/model/cluster/edge.ts'
+import { startApi, type ApiServer } from '../../../support/api-server.ts'
+import { meshctl, type MeshctlResult } from '../../../support/fakes/fake-io.ts'
+import { htpasswd, labelsOf } from '../../edge/label-cases.ts'
+
+const run = (api: ApiServer, line: string, input = ''): Promise<MeshctlResult> =>
+  meshctl(api.socketPath, line.split(' '), { input })
+
+async function ok(api: ApiServer, line: string, input = ''): Promise<MeshctlResult> {
+  const result = await run(api, line, input)
+  assert.equal(result.code, 0, result.err)
+  return result
+}
+
+async function fails(api: ApiServer, line: string, code: number, pattern: RegExp): Promise<void> {
+  const result = await run(api, line)
+  assert.match(result.err, pattern)
+  assert.equal(result.code, code)
+}
+
+/** Creates a service as Docker's CLI does, and returns the warnings. */
+async function create(
+  api: ApiServer,
+  Name: string,
+  short: Record<string, string>,
+): Promise<unknown> {
+  const spec = {
+    Name,
+    Labels: labelsOf(Name, short),
+    TaskTemplate: { ContainerSpec: { Image: 'x' } },
+  }
+  const { status, json } = await api.call('POST', '/services/create', spec)
+  assert.equal(status, 201)
+  return (json as { Warnings: unknown }).Warnings
+}
+
+test('edge enable changes only the named settings, and edge disable keeps them', async () => {
+  await using api = await startApi()
+  await ok(
+    api,
+    'edge enable --redirect-https --tls-default --https-port 8443 --trust 10.0.0.0/8,::1',
+  )
+  await ok(api, 'edge enable --tls-default=false --entrypoint log=514/udp --entrypoint db=5432')
+  await ok(api, 'edge enable --entrypoint-rm db --entrypoint http=8000')
+  await ok(api, 'edge disable')
+  assert.deepEqual(JSON.parse((await ok(api, 'edge inspect -f json')).out), {
+    ...defaultEdgeSettings,
+    RedirectHttps: true,
+    Trust: ['10.0.0.0/8', '::1'],
+    EntryPoints: [
+      { Name: 'web', Protocol: 'tcp', Port: 8000 },
+      { Name: 'websecure', Protocol: 'tcp', Port: 8443 },
+      { Name: 'log', Protocol: 'udp', Port: 514 },
+    ],
+  })
+})
+
+test('refuses invalid settings, and stores nothing', async () => {
+  await using api = await startApi()
+  await fails(api, 'edge enable --http-port 443', 1, /web and websecure both use port 443/)
+  await fails(api, 'edge enable --http-port 2377', 1, /API and join port/)
+  await fails(api, 'edge enable --trust 10.0.0/8', 1, /address or a CIDR/)
+  await fails(api, 'edge enable --entrypoint-rm https', 1, /websecure cannot be removed/)
+  await fails(api, 'edge enable --entrypoint db', 2, /postgres=5432/)
+  api.mesh.isOutdated = true
+  await fails(api, 'edge enable', 4, /n1, n2, n3/)
+  assert.equal(storedEdgeSettings(api.mesh.view().catalog), defaultEdgeSettings)
+})
+
+for (const mode of ['ingress', 'host']) {
+  test(`a conflict with a port in mode ${mode} names the holder, in both directions`, async () => {
+    await using api = await startApi()
+    const createProxy = `service create -d --name proxy -p published=443,target=443,mode=${mode} x`
+    await ok(api, createProxy)
+    await fails(api, 'edge enable', 4, /port 443\/tcp[^]*service proxy publishes it/i)
+    await ok(api, 'service rm proxy')
+    await ok(api, 'edge enable')
+    await fails(api, createProxy, mode === 'host' ? 1 : 4, /the edge's entry point websecure/)
+    await ok(api, 'edge disable')
+    await ok(api, createProxy)
+  })
+}
+
+test('--route, --route-add and --route-rm edit the label', async () => {
+  await using api = await startApi()
+  const labels = async (): Promise<unknown> =>
+    JSON.parse(
+      (await meshctl(api.socketPath, ['service', 'inspect', '-f', '{{json .Spec.Labels}}', 'web']))
+        .out,
+    )
+  const { err } = await ok(
+    api,
+    'service create -d --name web --route a.test:80 --route b.test/x:81 x',
+  )
+  assert.match(err, /no effect until you run `meshctl edge enable`/)
+  await ok(api, 'edge enable --https-port 8443')
+  const { out } = await ok(
+    api,
+    'service update --route-rm a.test --route-add b.test/x:82,c.test:80 web',
+  )
+  assert.match(out, /reachable at:\n {2}https:\/\/b.test:8443\/x\n/)
+  assert.deepEqual(await labels(), { 'mesh.route': 'b.test/x:82,c.test:80' })
+  await fails(api, 'service update -d --route-rm a.test web', 2, /name a route of the service/)
+  await fails(
+    api,
+    'service update -d --label-add mesh.route=a.test web',
+    1,
+    /HOST\[\/PREFIX\]:PORT/,
+  )
+  await ok(api, 'service update -d --route d.test:80 web')
+  await ok(api, 'service update -d --route-rm d.test:80 web')
+  assert.deepEqual(await labels(), {})
+})
+
+test('shows the problems of a service at deploy and in route ls, without password hashes', async () => {
+  await using api = await startApi()
+  await ok(api, 'edge enable')
+  assert.equal(
+    await create(api, 'good', { 'r.good.middlewares': 'auth', 'm.auth.basicauth.users': htpasswd }),
+    null,
+  )
+  assert.deepEqual(await create(api, 'typo', { 'r.typo.rul': 'x' }), [
+    'traefik.http.routers.typo.rul is unknown (did you mean rule?)',
+    'route typo is not served: its service has an invalid label',
+  ])
+  assert.match(
+    String(await create(api, 'sso', { 'r.sso.middlewares': 'sso@file' })),
+    /route sso answers 503.*edge apply/,
+  )
+  const { out } = await ok(api, 'route ls --format {{.Service}}:{{.Name}}:{{.State}}:{{.Target}}')
+  assert.deepEqual(out.trim().split('\n'), [
+    'good:good:active:good:8080',
+    'sso:sso:closed:',
+    'typo:typo:off:',
+    'typo:::',
+  ])
+  assert.match((await ok(api, 'route ls -f service=typo')).out, /did you mean rule/)
+  assert.doesNotMatch((await api.call('GET', '/mesh/routes')).text, /qUqP/)
+})
+
+test('edge apply defines NAME@file, and refuses a file with an error as a whole', async () => {
+  await using api = await startApi()
+  await ok(api, 'edge enable')
+  await create(api, 'web', { 'r.web.middlewares': 'office@file' })
+  const state = async (): Promise<string> =>
+    (await ok(api, 'route ls --format {{.State}}')).out.trim()
+  const file = (range: string): string =>
+    `http:\n  routers: {}\n  middlewares:\n    office:\n      ipAllowList:\n        sourceRange: [${range}]\n`
+  assert.match(
+    (await ok(api, 'edge apply -', file('10.0.0.0/8'))).err,
+    /http.routers is not supported/,
+  )
+  assert.equal(await state(), 'active')
+  assert.match((await run(api, 'edge apply -', file('office'))).err, /not applied[^]*office@file/)
+  assert.equal(await state(), 'active')
+  assert.match((await ok(api, 'edge apply -', '')).err, /service web: route web answers 503/)
+  assert.equal(await state(), 'closed')
+})
