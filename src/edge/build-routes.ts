@@ -1,5 +1,5 @@
 // Turns linked routers into the ordered routes of the route model.
-import type { EdgeService, RouterDeclaration } from './declarations.ts'
+import { hasSameItems, type EdgeService, type RouterDeclaration } from './declarations.ts'
 import { isHostName } from './mesh-route.ts'
 import { redirectToHttps } from './middleware-registry.ts'
 import type { Middleware } from './middleware.ts'
@@ -33,10 +33,16 @@ export interface LinkedRouter {
   readonly isDuplicate?: true
 }
 
-interface ServedRouter extends LinkedRouter {
-  readonly matcher: Matcher
-  readonly hosts: readonly string[]
+/** A served router with its part of the result. */
+interface BuiltRouter {
+  readonly linked: LinkedRouter
+  readonly settings: EdgeSettings
+  readonly priority: number
   readonly hasWildcard: boolean
+  readonly http: readonly HttpRoute[]
+  readonly tcp: readonly TcpRoute[]
+  readonly udp: readonly UdpRoute[]
+  readonly certificateNames: readonly string[]
 }
 
 /** Orders the routers by precedence, and lists the names that need certificates. */
@@ -44,44 +50,68 @@ export function buildRoutes(
   settings: EdgeSettings,
   routers: readonly LinkedRouter[],
 ): { readonly routes: EdgeRoutes; readonly certificateNames: readonly string[] } {
-  const served = routers.flatMap(toServed).sort(byPrecedence)
-  const http: HttpRoute[] = []
-  const tcp: TcpRoute[] = []
-  const udp: UdpRoute[] = []
+  const built = routers
+    .map((linked) => buildRouter(linked, settings))
+    .filter((one) => one !== null)
+    .sort(byPrecedence)
+  const [http, tcp, udp]: [HttpRoute[], TcpRoute[], UdpRoute[]] = [[], [], []]
   const names = new Set<string>()
-  for (const linked of served) {
-    const { router, name, entryPoints, target } = linked
-    let isTerminated = router.tls === 'terminate'
-    if (router.protocol === 'http') {
-      const routes = httpRoutes(linked, settings)
-      isTerminated = routes.some(({ isTls }) => isTls)
-      http.push(...routes)
-    } else if (router.protocol === 'tcp') tcp.push(tcpRoute(linked))
-    else if (target.kind === 'forward')
-      udp.push({ name, entryPoints, upstream: target.upstream.key })
-    if (!isTerminated) continue
-    for (const host of router.domains.length > 0 ? router.domains : linked.hosts) names.add(host)
+  for (const one of built) {
+    http.push(...one.http)
+    tcp.push(...one.tcp)
+    udp.push(...one.udp)
+    for (const name of one.certificateNames) names.add(name)
   }
   return {
     routes: { entryPoints: entryPointsOf(settings), http, tcp, udp },
-    certificateNames: [...names].filter(isCertifiable).sort(),
+    certificateNames: [...names].sort(),
   }
 }
 
-function toServed(linked: LinkedRouter): ServedRouter[] {
-  const { router, target, entryPoints, isDuplicate } = linked
-  const { matcher } = router
+/** An unchanged route keeps its identity, so that two tables with thousands are compared quickly. */
+const lastBuilt = new WeakMap<RouterDeclaration, BuiltRouter>()
+
+/** Returns null if the router is not served. */
+function buildRouter(linked: LinkedRouter, settings: EdgeSettings): BuiltRouter | null {
+  const { router, name, entryPoints, target, isDuplicate } = linked
+  const { matcher, protocol, priority, domains } = router
   if (matcher === null || target.kind === 'none' || entryPoints.length === 0 || isDuplicate)
-    return []
+    return null
+  const last = lastBuilt.get(router)
+  if (last?.settings === settings && isSameLink(last.linked, linked)) return last
   const hosts = hostsOf(matcher)
-  return [{ ...linked, matcher, hosts, hasWildcard: hosts.some((host) => host.startsWith('*')) }]
+  const http = protocol === 'http' ? httpRoutes(linked, matcher, settings) : []
+  const isUdp = protocol === 'udp' && target.kind === 'forward'
+  const isTerminated = router.tls === 'terminate' || http.some(({ isTls }) => isTls)
+  const built: BuiltRouter = {
+    linked,
+    settings,
+    priority,
+    hasWildcard: hosts.some((host) => host.startsWith('*')),
+    http,
+    tcp: protocol === 'tcp' ? [tcpRoute(linked, matcher)] : [],
+    udp: isUdp ? [{ name, entryPoints, upstream: target.upstream.key }] : [],
+    certificateNames: isTerminated
+      ? (domains.length > 0 ? domains : hosts).filter(isCertifiable)
+      : [],
+  }
+  lastBuilt.set(router, built)
+  return built
 }
 
+const isSameLink = (left: LinkedRouter, right: LinkedRouter): boolean =>
+  left.name === right.name &&
+  destinationOf(left) === destinationOf(right) &&
+  hasSameItems(left.middlewares, right.middlewares)
+
+const destinationOf = ({ target }: LinkedRouter): unknown =>
+  target.kind === 'forward' ? target.upstream.backend : target.kind === 'respond' && target.status
+
 /** Traefik leaves the order of equal priorities to chance. */
-const byPrecedence = (left: ServedRouter, right: ServedRouter): number =>
-  right.router.priority - left.router.priority ||
+const byPrecedence = (left: BuiltRouter, right: BuiltRouter): number =>
+  right.priority - left.priority ||
   Number(left.hasWildcard) - Number(right.hasWildcard) ||
-  (left.name < right.name ? -1 : 1)
+  (left.linked.name < right.linked.name ? -1 : 1)
 
 /** The host names that a matcher asks for, without negated ones. */
 function hostsOf(matcher: Matcher): string[] {
@@ -102,8 +132,8 @@ function entryPointsOf(settings: EdgeSettings): EntryPoint[] {
   }))
 }
 
-function httpRoutes(linked: ServedRouter, settings: EdgeSettings): HttpRoute[] {
-  const { router, name, entryPoints, matcher, middlewares } = linked
+function httpRoutes(linked: LinkedRouter, matcher: Matcher, settings: EdgeSettings): HttpRoute[] {
+  const { router, name, entryPoints, middlewares } = linked
   const route = { name, entryPoints, matcher, middlewares, action: actionOf(linked), isTls: true }
   const secure = { ...route, entryPoints: [httpsEntryPoint] }
   if (router.tls === 'redirect') {
@@ -128,7 +158,7 @@ function httpRoutes(linked: ServedRouter, settings: EdgeSettings): HttpRoute[] {
   ]
 }
 
-function actionOf({ target }: ServedRouter): HttpRoute['action'] {
+function actionOf({ target }: LinkedRouter): HttpRoute['action'] {
   if (target.kind === 'respond') return target
   if (target.kind === 'none') return { kind: 'respond', status: 404 }
   const { passesHostHeader, stickyCookie } = target.upstream.backend
@@ -140,8 +170,8 @@ function actionOf({ target }: ServedRouter): HttpRoute['action'] {
   }
 }
 
-function tcpRoute(linked: ServedRouter): TcpRoute {
-  const { router, name, entryPoints, matcher, middlewares, target } = linked
+function tcpRoute(linked: LinkedRouter, matcher: Matcher): TcpRoute {
+  const { router, name, entryPoints, middlewares, target } = linked
   const tls: TcpRoute['tls'] = router.tls === 'redirect' ? 'none' : router.tls
   const route = { name, entryPoints, matcher, tls }
   // No client is in an empty list.

@@ -38,6 +38,9 @@ interface LinkContext {
   readonly middlewares: MiddlewareRegistry
 }
 
+const verifiedTransport = { skipsVerification: false }
+const unverifiedTransport = { skipsVerification: true }
+
 /**
  * Compiles the edge. A problem affects only the service that has it, and routers that refer to that
  * service's objects. If two services define one name differently, the older one keeps it.
@@ -49,9 +52,8 @@ export function compileEdge(
   file: FileDeclarations,
   services: readonly EdgeService[],
 ): CompiledEdge {
-  const upstreams = new UpstreamRegistry(services, file.transports, {
-    skipsVerification: settings.InsecureSkipVerify,
-  })
+  const defaultTransport = settings.InsecureSkipVerify ? unverifiedTransport : verifiedTransport
+  const upstreams = new UpstreamRegistry(services, file.transports, defaultTransport)
   const middlewares = new MiddlewareRegistry(file.middlewares, upstreams, httpsPortOf(settings))
   const problems = new Map<string, string[]>()
   const declared: [EdgeService, RouterDeclaration][] = []

@@ -117,3 +117,7 @@ export interface EdgeService {
 /** Compares two declarations. The parser writes fields in a fixed order. */
 export const isSameDeclaration = (left: object, right: object): boolean =>
   left === right || JSON.stringify(left) === JSON.stringify(right)
+
+/** Whether two lists hold the same objects in the same order. */
+export const hasSameItems = <Item>(left: readonly Item[], right: readonly Item[]): boolean =>
+  left.length === right.length && left.every((item, at) => item === right[at])

@@ -92,7 +92,8 @@ export class UpstreamRegistry {
     if (transport === undefined) {
       return `the servers transport ${known.backend.transport} does not exist; define it with \`meshctl edge apply\``
     }
-    return this.#used.getOrInsertComputed(key, () => ({ key, transport, ...known }))
+    const { backend, members } = known
+    return this.#used.getOrInsertComputed(key, () => reuse({ key, backend, transport, members }))
   }
 
   /**
@@ -142,6 +143,22 @@ export class UpstreamRegistry {
     if (transport === undefined || transport === 'default@internal') return this.#defaultTransport
     return this.#transports.get(transport.replace(/@file$/, ''))
   }
+}
+
+const lastUpstreams = new WeakMap<BackendDeclaration, EdgeUpstream>()
+
+/** Returns the upstream of the last compilation if it is equal, because results are cached by it. */
+function reuse(upstream: EdgeUpstream): EdgeUpstream {
+  const { backend, transport, members } = upstream
+  const last = lastUpstreams.get(backend)
+  // A backend always has its own service as the first member.
+  const isSame =
+    last?.transport === transport &&
+    last.members.length === members.length &&
+    (members.length === 1 || isSameDeclaration(last.members, members))
+  if (isSame) return last
+  lastUpstreams.set(backend, upstream)
+  return upstream
 }
 
 const memberOf = ({ id, name, isOnHostNetwork }: EdgeService, port: number): UpstreamMember => ({

@@ -4,6 +4,7 @@ import type { EdgeSettings } from '../edge/settings.ts'
 import type { EdgeUpstream } from '../edge/upstreams.ts'
 import { memoize } from '../model/catalog-object.ts'
 import { compiledEdgeOf, edgeSettingsOf } from '../model/cluster/edge.ts'
+import { jsonEqual } from '../model/json-equal.ts'
 import { defaultIngressOptions, type IngressOptions } from '../model/labels/ingress-options.ts'
 import type { EdgeUpstreamConfig, Endpoint, ListenerConfig, RouteTable } from './route-table.ts'
 import { targetState, type ServingTask } from './serving-tasks.ts'
@@ -35,6 +36,9 @@ const listenersOf = memoize(({ EntryPoints, Trust, AccessLogEvery }: EdgeSetting
   })),
 )
 
+/** An unchanged upstream keeps its identity, so that two tables are compared quickly. */
+const lastConfigs = new WeakMap<EdgeUpstream, EdgeUpstreamConfig>()
+
 /** Returns the routes, which keep their identity while only tasks change, and their upstreams. */
 export function deriveEdge(
   catalog: CatalogReader,
@@ -44,7 +48,12 @@ export function deriveEdge(
   if (compiled === null) return {}
   const edgeUpstreams = compiled.upstreams.map((upstream) => {
     const { open, closed } = endpointsOf(upstream, serving)
-    return { ...withoutEndpoints(upstream), endpoints: open.length > 0 ? open : closed }
+    const endpoints = open.length > 0 ? open : closed
+    const last = lastConfigs.get(upstream)
+    if (last !== undefined && jsonEqual(last.endpoints, endpoints)) return last
+    const config = configOf(upstream, endpoints)
+    lastConfigs.set(upstream, config)
+    return config
   })
   return { edge: compiled.routes, edgeUpstreams }
 }
@@ -67,24 +76,23 @@ export function endpointsOf(
   return endpoints
 }
 
-const withoutEndpoints = memoize(
-  (upstream: EdgeUpstream): Omit<EdgeUpstreamConfig, 'endpoints'> => {
-    const { key, backend, transport, members } = upstream
-    const { serviceId = '', serviceName = '', port = backend.port } = members[0] ?? {}
-    const { skipsVerification, serverName, caPem } = transport
-    const verification = { ...(serverName && { serverName }), ...(caPem && { caPem }) }
-    return {
-      key,
-      protocol: backend.protocol === 'udp' ? 'udp' : 'tcp',
-      serviceId,
-      serviceName,
-      port,
-      scheme: backend.scheme,
-      ...(backend.scheme === 'https' && !skipsVerification && { verification }),
-      options: optionsOf(upstream),
-    }
-  },
-)
+function configOf(upstream: EdgeUpstream, endpoints: readonly Endpoint[]): EdgeUpstreamConfig {
+  const { key, backend, transport, members } = upstream
+  const { serviceId = '', serviceName = '', port = backend.port } = members[0] ?? {}
+  const { skipsVerification, serverName, caPem } = transport
+  const verification = { ...(serverName && { serverName }), ...(caPem && { caPem }) }
+  return {
+    key,
+    protocol: backend.protocol === 'udp' ? 'udp' : 'tcp',
+    serviceId,
+    serviceName,
+    port,
+    scheme: backend.scheme,
+    ...(backend.scheme === 'https' && !skipsVerification && { verification }),
+    options: optionsOf(upstream),
+    endpoints,
+  }
+}
 
 const httpOptions: IngressOptions = { ...defaultIngressOptions, protocol: 'http' }
 /** As with Traefik, a task does not see the client's address as the source of a connection. */

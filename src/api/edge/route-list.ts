@@ -4,6 +4,7 @@ import type { CompiledEdge } from '../../edge/compile.ts'
 import type { RouteProtocol } from '../../edge/declarations.ts'
 import { routeLabel } from '../../edge/mesh-route.ts'
 import { httpsEntryPoint, type EdgeSettings } from '../../edge/settings.ts'
+import { isTraefikLabel } from '../../edge/traefik/labels.ts'
 import { compiledEdgeOf, compileServices, edgeSettingsOf } from '../../model/cluster/edge.ts'
 import type { ClusterView } from '../../model/observed.ts'
 import { serviceById, servicesOf, type ServiceView } from '../../model/service.ts'
@@ -87,6 +88,10 @@ export function routeWarnings({ catalog }: ClusterView, service: ServiceView): s
     if (service.labels[routeLabel] === undefined) return []
     return [`${routeLabel} has no effect until you run \`meshctl edge enable\``]
   }
+  const hasRoutes = Object.keys(service.labels).some(
+    (key) => key === routeLabel || isTraefikLabel(key),
+  )
+  if (!hasRoutes && !settings.ExposedByDefault) return []
   const services = servicesOf(catalog)
   const at = services.findIndex(({ id }) => id === service.id)
   const compiled = compileServices(

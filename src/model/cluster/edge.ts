@@ -1,7 +1,8 @@
 // The `edge` kind, and the routes and task ports that follow from it and from the services' labels.
+import QuickLRU from 'quick-lru'
 import type { CatalogReader, NewObject, StoredObject } from '../../../mesh/catalog/types.ts'
 import { compileEdge, type CompiledEdge } from '../../edge/compile.ts'
-import { noDeclarations, type EdgeService } from '../../edge/declarations.ts'
+import { hasSameItems, noDeclarations, type EdgeService } from '../../edge/declarations.ts'
 import { declareMeshRoutes, parseMeshRoutes, routeLabel } from '../../edge/mesh-route.ts'
 import { defaultEdgeSettings, type EdgeSettings } from '../../edge/settings.ts'
 import { readDynamicFile } from '../../edge/traefik/dynamic-file.ts'
@@ -9,6 +10,7 @@ import { isTraefikLabel, readTraefikLabels } from '../../edge/traefik/labels.ts'
 import { upstreamKey } from '../../edge/upstreams.ts'
 import { memoize, toJson, typedBody } from '../catalog-object.ts'
 import type { RoutePort } from '../docker.ts'
+import { jsonEqual } from '../json-equal.ts'
 import { portClaim, serviceView, type ServiceView } from '../service.ts'
 
 /** The id of the only `edge` object. */
@@ -52,7 +54,24 @@ export function describePortHolder(catalog: CatalogReader, claim: string): strin
 export const isEdgeLabel = (label: string): boolean =>
   label === routeLabel || label === namespaceLabel || isTraefikLabel(label)
 
+/** By service id: the last result of `readService`, with the input that it depends on. */
+const lastRead = new QuickLRU<string, { readonly input: object; readonly result: EdgeService }>({
+  maxSize: 20_000,
+})
+
+/** The result keeps its identity across changes that the edge does not see, such as a new image. */
 const edgeServiceOf: (service: ServiceView) => EdgeService = memoize((service) => {
+  const { id, name, labels, ports, template } = service
+  const edgeLabels = Object.entries(labels).filter(([label]) => isEdgeLabel(label))
+  const input = { name, edgeLabels, ports, networks: template.networks }
+  const last = lastRead.get(id)
+  if (last !== undefined && jsonEqual(last.input, input)) return last.result
+  const result = readService(service)
+  lastRead.set(id, { input, result })
+  return result
+})
+
+function readService(service: ServiceView): EdgeService {
   const { id, name, labels, template } = service
   const parsed = labels[routeLabel] === undefined ? null : parseMeshRoutes(labels[routeLabel])
   const problems = parsed?.kind === 'malformed' ? [`${routeLabel}: ${parsed.problem}`] : []
@@ -71,26 +90,36 @@ const edgeServiceOf: (service: ServiceView) => EdgeService = memoize((service) =
     hasTraefikLabels: Object.keys(labels).some((key) => /^traefik\.(?:http|tcp|udp)\./i.test(key)),
     traefik: declarations,
   }
-})
+}
 
-const fileOf = memoize(({ Dynamic = {} }: EdgeSettings) => readDynamicFile(Dynamic))
+/** Returns the compiler for these settings, which reuses its last result for the same input. */
+const compilerFor = memoize((settings: EdgeSettings) => {
+  const file = readDynamicFile(settings.Dynamic ?? {})
+  let last: { readonly services: readonly EdgeService[]; readonly result: CompiledEdge } | undefined
+  return (services: readonly EdgeService[]): CompiledEdge => {
+    if (last === undefined || !hasSameItems(last.services, services)) {
+      last = { services, result: compileEdge(settings, file, services) }
+    }
+    return last.result
+  }
+})
 
 /** Compiles the edge for services that need not be stored yet, oldest first. */
 export const compileServices = (
   settings: EdgeSettings,
   services: readonly ServiceView[],
-): CompiledEdge => compileEdge(settings, fileOf(settings), services.map(edgeServiceOf))
+): CompiledEdge => compilerFor(settings)(services.map(edgeServiceOf))
 
-const compilerFor = memoize((settings: EdgeSettings) =>
+const compileStored = memoize((settings: EdgeSettings) =>
   memoize((services: readonly StoredObject[]) =>
     compileServices(settings, services.map(serviceView)),
   ),
 )
 
-/** Returns null unless the edge is enabled. It is cached until a service or the settings change. */
+/** Returns null unless the edge is enabled. The result is cached until its input changes. */
 export function compiledEdgeOf(catalog: CatalogReader): CompiledEdge | null {
   const settings = edgeSettingsOf(catalog)
-  return settings && compilerFor(settings)(catalog.list('service'))
+  return settings && compileStored(settings)(catalog.list('service'))
 }
 
 const routePort = (Name: string, TargetPort: number): RoutePort => ({

@@ -171,3 +171,30 @@ test('a change of tasks compiles nothing, and sends only its upstream to the ing
   assert.deepEqual(third, tableOf(cluster))
   assert.deepEqual(transmit(third, tableOf(cluster), disabled).table, disabled)
 })
+
+test('an update that leaves the labels alone compiles nothing, and other routes keep their identity', () => {
+  const cluster = enable(createCluster(site))
+  const first = tableOf(cluster)
+  cluster.setImage('web', 'v2')
+  assert.equal(tableOf(cluster).edge, first.edge)
+  cluster.addService('other', { Labels: { 'mesh.route': 'b.test:80' } })
+  const second = tableOf(cluster)
+  assert.equal(second.edge?.http.length, 4)
+  assert.equal(second.edge.http[0], first.edge?.http[0])
+  assert.equal(second.edgeUpstreams?.[0], first.edgeUpstreams?.[0])
+})
+
+test("a route follows a change of another service's middleware", () => {
+  const cluster = enable(createCluster(labelsOf('web', { 'r.web.middlewares': 'm' })))
+  const seen = (): unknown[] => {
+    const route = tableOf(cluster).edge?.http.find(({ name }) => name === 'web')
+    return [route?.action.kind, ...(route?.middlewares.map(({ kind }) => kind) ?? [])]
+  }
+  assert.deepEqual(seen(), ['respond'])
+  cluster.addService('other', { Labels: labelsOf('other', { 'm.m.compress': 'true' }) })
+  assert.deepEqual(seen(), ['forward', 'compress'])
+  cluster.patchSpec('other', {
+    Labels: labelsOf('other', { 'm.m.ipallowlist.sourcerange': '::1' }),
+  })
+  assert.deepEqual(seen(), ['forward', 'ip-allow-list'])
+})

@@ -17,6 +17,7 @@ import type { Member, MemberState } from '../../../mesh/membership/types.ts'
 import { raftIdOf } from '../../../mesh/node/consensus/raft-incarnation.ts'
 import type { LeaderView, NodeRole } from '../../../mesh/node/mesh-node.ts'
 import { formatRfc3339 } from '../../../src/formats/rfc3339.ts'
+import { routePortsOf } from '../../../src/model/cluster/edge.ts'
 import { meshPolicy } from '../../../src/model/cluster/mesh-policy.ts'
 import type { Node, Service, Task } from '../../../src/model/docker.ts'
 import { nodesOf, type NodeView } from '../../../src/model/node.ts'
@@ -26,6 +27,7 @@ import type {
   NodeContact,
   NodeRecord,
 } from '../../../src/model/observed.ts'
+import { serviceById } from '../../../src/model/service.ts'
 
 /**
  * An in-memory cluster for API tests, seen from its first node. It uses the real catalog and model,
@@ -218,6 +220,8 @@ export class FakeMesh {
     const nodes = this.nodeIds
     const node = nodes[(slot ?? 0) % nodes.length] ?? this.self
     const Timestamp = formatRfc3339(this.#clock.nowMs())
+    const view = serviceById(this.#catalog, serviceId)
+    const RoutePorts = view === undefined ? [] : routePortsOf(this.#catalog, view)
     const task: Task = {
       ServiceID: serviceId,
       ServiceName: service.Spec.Name,
@@ -231,6 +235,7 @@ export class FakeMesh {
       DesiredState: 'running',
       SpecVersion: service.SpecVersion,
       Generation: 1,
+      ...(RoutePorts.length > 0 && { RoutePorts }),
     }
     const id = generateId(this.#random)
     const object = { kind: 'task', id, claims: [], body: task as unknown as Json }

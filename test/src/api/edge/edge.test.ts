@@ -100,10 +100,10 @@ test('--route, --route-add and --route-rm edit the label', async () => {
   await ok(api, 'edge enable --https-port 8443')
   const { out } = await ok(
     api,
-    'service update --route-rm a.test --route-add b.test/x:82,c.test:80 web',
+    'service update --route-rm a.test --route-add b.test/x:80,c.test:81 web',
   )
   assert.match(out, /reachable at:\n {2}https:\/\/b.test:8443\/x\n/)
-  assert.deepEqual(await labels(), { 'mesh.route': 'b.test/x:82,c.test:80' })
+  assert.deepEqual(await labels(), { 'mesh.route': 'b.test/x:80,c.test:81' })
   await fails(api, 'service update -d --route-rm a.test web', 2, /name a route of the service/)
   await fails(
     api,
