@@ -114,16 +114,23 @@ function linkRouter(
 ): LinkedRouter {
   const { entryPoints, problems } = resolveEntryPoints(router, settings)
   const steps = middlewares.resolve(service, router.protocol, router.middlewares)
-  const linked = { service, router, name: router.name, entryPoints, problems, middlewares: [] }
+  const link = (used: readonly Middleware[], target: LinkedRouter['target']): LinkedRouter => ({
+    service,
+    router,
+    name: router.name,
+    entryPoints,
+    problems,
+    middlewares: used,
+    target,
+  })
   const mayNeedCertificate =
     router.tlsOptions !== undefined && !file.tlsOptions.has(router.tlsOptions)
   const isGuarded = mayNeedCertificate || typeof steps === 'string' || steps.some(isGuard)
   // A router that restricts access keeps its place, or a lower router would get its requests.
-  const fail = (problem: string): LinkedRouter => ({
-    ...linked,
-    problems: [...problems, problem],
-    target: isGuarded ? { kind: 'respond', status: 503 } : { kind: 'none' },
-  })
+  const fail = (problem: string): LinkedRouter => {
+    problems.push(problem)
+    return link([], isGuarded ? { kind: 'respond', status: 503 } : { kind: 'none' })
+  }
   if (router.problem !== undefined) return fail(router.problem)
   if (typeof steps === 'string') return fail(steps)
   if (mayNeedCertificate) {
@@ -138,7 +145,7 @@ function linkRouter(
   if (router.protocol === 'http' && router.backend.endsWith('@internal')) {
     const status = router.backend === 'noop@internal' ? 418 : 404
     if (status === 404) problems.push(`${router.backend} is part of Traefik, so it answers 404`)
-    return { ...linked, middlewares: steps, target: { kind: 'respond', status } }
+    return link(steps, { kind: 'respond', status })
   }
   const upstream = upstreams.resolve(service, router.protocol, router.backend)
   if (typeof upstream === 'string') return fail(upstream)
@@ -146,7 +153,7 @@ function linkRouter(
   if (looped !== undefined) {
     return fail(`on the host's network, the edge and the task cannot both listen on port ${looped}`)
   }
-  return { ...linked, middlewares: steps, target: { kind: 'forward', upstream } }
+  return link(steps, { kind: 'forward', upstream })
 }
 
 /** Finds a port at which the ingress would dial its own entry point. */
@@ -175,21 +182,18 @@ function resolveEntryPoints(
   settings: EdgeSettings,
 ): { entryPoints: string[]; problems: string[] } {
   const transport = protocol === 'udp' ? 'udp' : 'tcp'
-  const known = settings.EntryPoints.filter(({ Protocol }) => Protocol === transport).map(
-    ({ Name }) => Name,
-  )
   const names = wanted.map(canonicalEntryPoint)
-  const unknown = known.length + names.length === 0 ? ['NAME'] : names
+  const entryPoints = settings.EntryPoints.filter(
+    ({ Name, Protocol }) => Protocol === transport && (names.length === 0 || names.includes(Name)),
+  ).map(({ Name }) => Name)
+  const missing = names.filter((name) => !entryPoints.includes(name))
+  if (entryPoints.length === 0 && names.length === 0) missing.push('NAME')
   const suffix = transport === 'udp' ? '/udp' : ''
-  return {
-    entryPoints: known.filter((name) => names.length === 0 || names.includes(name)),
-    problems: unknown
-      .filter((name) => !known.includes(name))
-      .map(
-        (name) =>
-          `the ${transport} entry point ${name} does not exist; add it with \`meshctl edge enable --entrypoint ${name}=PORT${suffix}\``,
-      ),
-  }
+  const problems = missing.map(
+    (name) =>
+      `it needs a ${transport} entry point; add it with \`meshctl edge enable --entrypoint ${name}=PORT${suffix}\``,
+  )
+  return { entryPoints, problems }
 }
 
 /**

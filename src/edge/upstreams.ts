@@ -86,7 +86,7 @@ export class UpstreamRegistry {
     const key = upstreamKey(protocol, provider === 'swarm' ? name : reference)
     const known = this.#backends.get(key)
     if (known === undefined) return `its service ${reference} does not exist`
-    if (this.#rejected.has(`${user.id} ${key}`))
+    if (this.#rejected.size > 0 && this.#rejected.has(`${user.id} ${key}`))
       return `its service ${name} belongs to ${known.members[0]?.serviceName}`
     const transport = this.#transportOf(known.backend)
     if (transport === undefined) {
