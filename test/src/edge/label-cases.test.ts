@@ -45,7 +45,7 @@ function deploy(services: ServiceLabels): void {
 }
 
 deploy({})
-node.worker.receive({ kind: 'edge-credentials', credentials: testCredentials() })
+node.worker.receive({ kind: 'edge-credentials', version: 1, credentials: testCredentials() })
 node.listen([proxy.web, proxy.websecure].map((port) => ({ protocol: 'tcp', host, port })))
 await eventually(() =>
   Promise.all(['http', 'https'].map((one) => probe(proxy, `${one}://a.test/`))),

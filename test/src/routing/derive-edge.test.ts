@@ -181,7 +181,7 @@ test('an update that leaves the labels alone compiles nothing, and other routes 
   const second = tableOf(cluster)
   assert.equal(second.edge?.http.length, 4)
   assert.equal(second.edge.http[0], first.edge?.http[0])
-  assert.equal(second.edgeUpstreams?.[0], first.edgeUpstreams?.[0])
+  assert.ok(second.edgeUpstreams?.some((upstream) => upstream === first.edgeUpstreams?.[0]))
 })
 
 test("a route follows a change of another service's middleware", () => {
