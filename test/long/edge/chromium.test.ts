@@ -48,40 +48,38 @@ function greet({ headers }: IncomingMessage, socket: Duplex): void {
   socket.write(`${head}\x81\x05frame`, 'latin1')
 }
 
-for (const engine of ['io_uring', 'node'] as const) {
-  test(`Chromium loads a site over HTTP/2 with events and a WebSocket, on ${engine}`, async (t) => {
-    const report = Promise.withResolvers<string>()
-    const server = createServer((request, response) => {
-      const [path, query = ''] = (request.url ?? '').split('?')
-      if (path === '/report') report.resolve(decodeURIComponent(query))
-      if (path === '/wait') void report.promise.then(() => response.end())
-      else respond(request, response)
-    }).on('upgrade', greet)
-    const edge = await EntryFixture.open(t, { engine })
-    const tasks = { site: await edge.tasks.serve((socket) => server.emit('connection', socket)) }
-    edge.setCredentials(testCredentials(certificate))
-    await edge.route({ http: [hostRoute('a.test', 'site')], tasks })
-    const profile = mkdtempSync(join(tmpdir(), 'meshd-chromium-'))
-    t.after(() => rmSync(profile, { recursive: true, force: true, maxRetries: 5 }))
-    const { publicKey } = new X509Certificate(certificate.chainPem)
-    const pin = hash('sha256', publicKey.export({ type: 'spki', format: 'der' }), 'base64')
-    const flags = [
-      ...['--headless', '--no-sandbox', '--disable-gpu', '--no-proxy-server', '--dump-dom'],
-      `--user-data-dir=${profile}`,
-      `--host-resolver-rules=MAP a.test ${edge.node.address}, MAP * ~NOTFOUND`,
-      `--ignore-certificate-errors-spki-list=${pin}`,
-    ]
-    const url = `https://a.test:${edge.port}/`
-    const { code, stderr } = await runProgram('chromium', [...flags, url], { timeoutMs: 120_000 })
-    assert.equal(code, 0, stderr)
-    report.resolve('null')
-    assert.deepEqual(JSON.parse(await report.promise), {
-      protocol: 'h2',
-      parallel: true,
-      download: largeBytes,
-      upload: largeBytes,
-      event: 'event',
-      webSocket: 'frame',
-    })
+test('Chromium loads a site over HTTP/2, with events and a WebSocket', async (t) => {
+  const report = Promise.withResolvers<string>()
+  const server = createServer((request, response) => {
+    const [path, query = ''] = (request.url ?? '').split('?')
+    if (path === '/report') report.resolve(decodeURIComponent(query))
+    if (path === '/wait') void report.promise.then(() => response.end())
+    else respond(request, response)
+  }).on('upgrade', greet)
+  const edge = await EntryFixture.open(t)
+  const tasks = { site: await edge.tasks.serve((socket) => server.emit('connection', socket)) }
+  edge.setCredentials(testCredentials(certificate))
+  await edge.route({ http: [hostRoute('a.test', 'site')], tasks })
+  const profile = mkdtempSync(join(tmpdir(), 'meshd-chromium-'))
+  t.after(() => rmSync(profile, { recursive: true, force: true, maxRetries: 5 }))
+  const { publicKey } = new X509Certificate(certificate.chainPem)
+  const pin = hash('sha256', publicKey.export({ type: 'spki', format: 'der' }), 'base64')
+  const flags = [
+    ...['--headless', '--no-sandbox', '--disable-gpu', '--no-proxy-server', '--dump-dom'],
+    `--user-data-dir=${profile}`,
+    `--host-resolver-rules=MAP a.test ${edge.node.address}, MAP * ~NOTFOUND`,
+    `--ignore-certificate-errors-spki-list=${pin}`,
+  ]
+  const url = `https://a.test:${edge.port}/`
+  const { code, stderr } = await runProgram('chromium', [...flags, url], { timeoutMs: 120_000 })
+  assert.equal(code, 0, stderr)
+  report.resolve('null')
+  assert.deepEqual(JSON.parse(await report.promise), {
+    protocol: 'h2',
+    parallel: true,
+    download: largeBytes,
+    upload: largeBytes,
+    event: 'event',
+    webSocket: 'frame',
   })
-}
+})

@@ -33,7 +33,10 @@ async function terminating(
 }
 
 const allClosed = (edge: EntryFixture): Promise<void> =>
-  eventually(() => assert.equal(edge.traffic()?.open, 0))
+  eventually(() => {
+    assert.equal(edge.traffic()?.open, 0)
+    assert.equal(Reflect.get(edge.node.loop, 'slabsInUse'), 0)
+  })
 
 for (const maxVersion of versions) {
   test(`${maxVersion}: carries 4 MB in both directions, with half-closes`, async (t) => {
@@ -210,6 +213,19 @@ test('resets the task after an invalid record, and serves other clients', async 
   socket.write(Buffer.concat([Buffer.of(23, 3, 3, 0, 32), Buffer.alloc(64)]))
   assert.equal(await outcomes[0], 'ECONNRESET')
   assert.equal(await roundTrip(other, 'unharmed'), 'unharmed')
+  await allClosed(edge)
+})
+
+test('passes on a reset by the task as a reset, without close_notify', async (t) => {
+  const accepted = Promise.withResolvers<Socket>()
+  const edge = await terminating(t, accepted.resolve)
+  const client = await edge.tls('a.w.test')
+  const task = await accepted.promise
+  task.write('partial')
+  await once(client, 'data')
+  task.resetAndDestroy()
+  await assert.rejects(readAll(client), { code: 'ECONNRESET' })
+  await allClosed(edge)
 })
 
 test('stops reading from the task while the client does not read', async (t) => {
