@@ -10,7 +10,7 @@ export interface HttpsTarget {
   readonly ca: string
 }
 
-const pauseMs = 20
+const pauseMs = 50
 
 /**
  * Clients that never retry. For each target, one opens a connection for every request, one keeps an

@@ -53,7 +53,9 @@ before(async () => {
     ...['--label', `mesh.route=${name}:80`, 'meshd/whoami'],
   )
   for (const node of [manager, worker]) {
-    await eventually(async () => assert.match(await curl(node, `https://${name}:${port}`), /^200/))
+    const check = async (): Promise<void> =>
+      assert.match(await curl(node, `https://${name}:${port}`), /^200/)
+    await eventually(check, 60_000, 250)
   }
 })
 

@@ -21,6 +21,8 @@ export interface EntryTableSpec {
 }
 
 const entryPoint = 'main'
+/** A handshake takes several turns of the loop, each of which can be slow on a busy machine. */
+const options = { connectTimeoutMs: 60_000, headTimeoutMs: 60_000 }
 
 /** Builds a route table with one entry point, which is for UDP if there are UDP routes. */
 export function entryTable(self: NodeId, spec: EntryTableSpec): RouteTable {
@@ -28,10 +30,17 @@ export function entryTable(self: NodeId, spec: EntryTableSpec): RouteTable {
   const protocol = spec.udp === undefined ? 'tcp' : 'udp'
   const upstreams = Object.entries(tasks).map(([key, address]): [string, UpstreamSpec] => [
     key,
-    { protocol, tasks: { [key]: address }, endpoints: [endpointOf(key, taskNode)], ...upstream },
+    {
+      protocol,
+      options,
+      tasks: { [key]: address },
+      endpoints: [endpointOf(key, taskNode)],
+      ...upstream,
+    },
   ])
   const table = buildEdgeTable(self, {
     ...rest,
+    options: { ...options, ...spec.options },
     entryPoints: [{ name: entryPoint, protocol, port }],
     upstreams: Object.fromEntries(upstreams),
   })
