@@ -208,13 +208,20 @@ export class RaftStorage implements LogStorage {
     }
   }
 
-  async close(): Promise<void> {
+  /** Writes a commit index that `save` has deferred. */
+  async saveCommitIndex(): Promise<void> {
     try {
       if (this.#unwrittenHardState !== null) await this.#write([], true)
-      await this.checkpoint()
     } catch (error) {
-      // A full disk does not fail the close, because other managers know the commit index.
+      // A full disk is no failure here, because other managers know the commit index.
       if (!isDiskFull(error)) throw error
+    }
+  }
+
+  async close(): Promise<void> {
+    try {
+      await this.saveCommitIndex()
+      await this.checkpoint()
     } finally {
       await this.#wal.close()
     }

@@ -165,8 +165,10 @@ class CertificateLoop {
       signal,
     })
     this.#runs.set(name, { abort, account })
+    // An aborted run frees its place at once. It writes nothing after its pending request.
+    const aborted = new Promise((resolve) => abort.signal.addEventListener('abort', resolve))
     // It rejects only on a bug, and the unhandled rejection then ends the process.
-    void work(run)
+    void Promise.race([work(run), aborted])
       .catch((error: unknown) => {
         if (!signal.aborted) this.#onWriteFailure(error)
         return sleep(clock, writeRetryMs, signal)

@@ -224,6 +224,7 @@ export class OrderRun {
     await this.#removeDnsRecord()
     const certificate = { ...pair, Source: 'acme', Directory } as const
     const { change } = putCertificate(catalog(), certificate, generateId(random))
+    this.#deps.signal.throwIfAborted()
     await write([change, deleteOrder(this.#id, this.#version)])
     const expires = new Date(pair.NotAfterMs).toISOString()
     log.info({ domain: Name, issuer: pair.Issuer, expires }, 'got a certificate')

@@ -294,8 +294,11 @@ export interface PutDataResult {
 
 /** The body of `POST /mesh/edge`. `EntryPoints` and `Acme` are merged into the current ones. */
 export type EdgeChange = Partial<Omit<EdgeSettings, 'Acme'>> & {
-  /** Null removes a field, or turns ACME off. */
-  readonly Acme?: { readonly [Field in keyof AcmeSettings]?: AcmeSettings[Field] | null } | null
+  /** `Enabled: false` turns ACME off. `Removed` names fields. */
+  readonly Acme?: AcmeSettings & {
+    readonly Enabled?: boolean
+    readonly Removed?: readonly string[]
+  }
   readonly RemovedEntryPoints?: readonly string[]
 }
 

@@ -7,7 +7,7 @@ import { Agent, get } from 'node:https'
 import { connect, createServer, type Socket } from 'node:net'
 import { join } from 'node:path'
 import { pipeline } from 'node:stream'
-import { json, text } from 'node:stream/consumers'
+import { json } from 'node:stream/consumers'
 import { after, before, test } from 'node:test'
 import { connect as connectTls, type TLSSocket } from 'node:tls'
 import {
@@ -97,19 +97,13 @@ test('an HTTP-01 order survives the death of the leader, and the CA issues once'
   await dns.manage('add-a', { host: 'app.test.', addresses: [helperAddress] })
   await setRoutes('app.test:80')
   await isValidating.promise
-  const leader = await until(async () => {
-    const metrics = (node: Daemon) => text(getMetrics(node))
-    const texts = await Promise.all(managers.map(metrics))
-    return (
-      managers[texts.findIndex((one) => one.includes('meshd_raft_is_leader 1'))] ?? assert.fail()
-    )
-  })
-  await leader.killNode()
+  const [leader] = managers.toSorted((a, b) => lastOrderedAt(b) - lastOrderedAt(a))
+  await leader?.killNode()
   isKilled.resolve()
   await waitUntilAllServe('app.test')
   gate.close()
   assert.equal(countIssued(), 1)
-  assert.match(cluster.daemons.map((node) => node.log()).join(), /isResumed"?[=:]true/)
+  assert.match(cluster.daemons.map((node) => node.log()).join(), /"isResumed":true/)
   assert.match(
     await meshctl('cert', 'ls'),
     /app\.test +acme +valid +Pebble Intermediate CA \w+ +in \d+ days/,
@@ -190,8 +184,10 @@ test('a wildcard is ordered through the webhook', async () => {
 test('without a quorum, a manager and a worker serve the certificates after a restart', async () => {
   const serial = await waitUntilAllServe('app.test')
   const survivor = manager()
-  // A worker that stops saves its catalog. One that is killed may lose the last two seconds.
-  await Promise.all([worker.stop(), ...managers.map((node) => node.killNode())])
+  // A node that is killed may lose its last two seconds, so these two are stopped.
+  const others = managers.filter((node) => node !== survivor)
+  await Promise.all(others.map((node) => node.killNode()))
+  await Promise.all([worker.stop(), survivor.stop()])
   for (const node of [worker, survivor]) node.start()
   await waitUntilUp(worker)
   assert.equal(await waitUntilAllServe('app.test'), serial)
@@ -206,8 +202,11 @@ test("only a node's own key is in a clear file, and none is in a log", () => {
   assert.deepEqual([...new Set(withKeys.map(({ name }) => name))], ['identity.json'])
 })
 
-function getMetrics({ socketPath }: Daemon): Socket {
-  const socket = connect(socketPath)
-  socket.write('GET /metrics HTTP/1.0\r\n\r\n')
-  return socket
+/** Only a leader logs an order. The log is read, because the CA does not wait for an election. */
+function lastOrderedAt(node: Daemon): number {
+  const line = node
+    .log()
+    .split('\n')
+    .findLast((one) => one.includes('ordering a certificate'))
+  return line === undefined ? 0 : (JSON.parse(line) as { time: number }).time
 }

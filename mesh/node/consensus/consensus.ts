@@ -336,7 +336,7 @@ export class Consensus {
     this.#proposals.appendWaiting()
     this.#reads.sendIfNeeded()
     if (!this.#raft.hasReady()) {
-      this.#idleCheckpoint.checkpointIfIdle()
+      await this.#idleCheckpoint.checkpointIfIdle()
       return false
     }
     const ready = this.#raft.ready()

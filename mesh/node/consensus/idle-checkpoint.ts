@@ -12,7 +12,8 @@ export interface IdleCheckpointDeps {
 
 /**
  * Records the WAL's synced length after 500 ms without a write, so that recovery can distinguish a
- * lost tail from a torn write.
+ * lost tail from a torn write. It first saves the commit index, without which a manager that crashes
+ * and then finds no quorum would never apply the last transaction.
  */
 export class IdleCheckpoint {
   readonly #deps: IdleCheckpointDeps
@@ -29,11 +30,12 @@ export class IdleCheckpoint {
     this.#isCheckpointed = false
   }
 
-  /** Call this periodically, between writes. */
-  checkpointIfIdle(): void {
+  /** Call this periodically, between writes. The next write must wait for it. */
+  async checkpointIfIdle(): Promise<void> {
     const { storage, clock, onFailed } = this.#deps
     if (this.#isCheckpointed || clock.monotonicMs() - this.#writtenAtMs < idleMs) return
     this.#isCheckpointed = true
+    await storage.saveCommitIndex()
     storage.checkpoint().catch(onFailed)
   }
 }

@@ -34,23 +34,25 @@ const dnsSchema = z.strictObject({
   DelayMs: z.int().min(0).max(maxDelayMs).exactOptional(),
 })
 
-/** A change of the ACME settings. Null removes a field, or all settings. */
-export const acmeChangeSchema = z
-  .strictObject({
-    Email: z.email().exactOptional(),
-    Directory: z.url({ protocol: /^https$/, error: 'must be an HTTPS URL' }).exactOptional(),
-    CaPem: z
-      .string()
-      .max(maxCaLength)
-      // Only the certificates are kept, in case the file also has a key.
-      .transform((text) => (readChain(text) ?? []).map(String).join(''))
-      .refine((chain) => chain !== '', 'must be certificates in PEM')
-      .nullable()
-      .exactOptional(),
-    Challenge: z.enum(challengeTypes).nullable().exactOptional(),
-    Dns: dnsSchema.nullable().exactOptional(),
-  })
-  .nullable()
+/** A change of the ACME settings. `Enabled: false` removes them all. */
+export const acmeChangeSchema = z.strictObject({
+  Email: z.email().exactOptional(),
+  Directory: z.url({ protocol: /^https$/, error: 'must be an HTTPS URL' }).exactOptional(),
+  CaPem: z
+    .string()
+    .max(maxCaLength)
+    // Only the certificates are kept, in case the file also has a key.
+    .transform((text) => (readChain(text) ?? []).map(String).join(''))
+    .refine((chain) => chain !== '', 'must be certificates in PEM')
+    .exactOptional(),
+  Challenge: z.enum(challengeTypes).exactOptional(),
+  Dns: dnsSchema.exactOptional(),
+  Enabled: z.boolean().default(true),
+  Removed: z
+    .array(z.enum(['CaPem', 'Challenge', 'Dns']))
+    .max(3)
+    .default([]),
+})
 
 /**
  * Applies a change. `Dns` is replaced as a whole.
@@ -64,9 +66,12 @@ export function applyAcmeChange(
   catalog: CatalogReader,
 ): AcmeSettings | undefined {
   if (change === undefined) return current
-  if (change === null) return undefined
-  const fields = Object.entries({ ...current, ...change }).filter(([, value]) => value !== null)
-  const acme: AcmeSettings = Object.fromEntries(fields)
+  const { Enabled, Removed, ...changed } = change
+  if (!Enabled) return undefined
+  const kept = Object.entries(current ?? {}).filter(
+    ([name]) => !Removed.some((one) => one === name),
+  )
+  const acme: AcmeSettings = { ...Object.fromEntries(kept), ...changed }
   if (acme.Dns !== undefined) checkDns(acme.Dns, catalog)
   else if (acme.Challenge === 'dns-01') {
     throw badRequest('dns-01 needs a DNS provider', undefined, 'add --acme-dns PROVIDER')

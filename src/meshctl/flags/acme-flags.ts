@@ -18,7 +18,7 @@ export const acmeOptions: readonly Option[] = [
   ),
   valueOption(
     '--acme-challenge <type>',
-    'http-01, tls-alpn-01 or dns-01 (default: dns-01 with --acme-dns, else http-01)',
+    'http-01, tls-alpn-01, dns-01 or default (dns-01 with --acme-dns, else http-01)',
   ),
   valueOption('--acme-dns <provider>', 'DNS provider: cloudflare, rfc2136, webhook or none'),
   valueOption('--acme-dns-secret <name>', "Secret with the DNS provider's credentials"),
@@ -33,23 +33,32 @@ export const acmeOptions: readonly Option[] = [
   valueOption('--acme-dns-delay <duration>', 'Wait this long instead of looking up the TXT record'),
 ]
 
-/** Reads the flags. Settings without a flag are absent, and null removes one. */
+/** Reads the flags. Settings without a flag are absent. */
 export async function acmeChangeOf(flags: FlagValues): Promise<Pick<EdgeChange, 'Acme'>> {
   const [Email, Directory] = [flags.text('acme-email'), flags.text('acme-directory')]
   const [caFile, challenge] = [flags.text('acme-ca'), flags.text('acme-challenge')]
   const Dns = dnsOf(flags)
+  const Removed = [
+    ...(caFile === 'none' ? ['CaPem'] : []),
+    ...(challenge === 'default' ? ['Challenge'] : []),
+    ...(Dns === null ? ['Dns'] : []),
+  ]
   const Acme = {
+    ...(Removed.length > 0 && { Removed }),
     ...(Email && { Email }),
     ...(Directory && { Directory }),
-    ...(caFile && { CaPem: caFile === 'none' ? null : await readCa(caFile) }),
-    ...(challenge && { Challenge: oneOf('--acme-challenge', challenge, challengeTypes) }),
-    ...(Dns !== undefined && { Dns }),
+    ...(caFile && caFile !== 'none' && { CaPem: await readCa(caFile) }),
+    ...(challenge &&
+      challenge !== 'default' && {
+        Challenge: oneOf('--acme-challenge', challenge, challengeTypes),
+      }),
+    ...(Dns && { Dns }),
   }
   const isOn = flags.isOn('acme')
   const hasSettings = Object.keys(Acme).length > 0
   if (isOn !== false) return isOn === true || hasSettings ? { Acme } : {}
   if (hasSettings) throw usageError('--acme=false cannot be combined with other ACME flags')
-  return { Acme: null }
+  return { Acme: { Enabled: false } }
 }
 
 const readCa = (file: string): Promise<string> =>

@@ -169,7 +169,7 @@ test('keeps an order through an outage of the CA, and retries rejected nonces', 
 })
 
 test('reports a directory whose certificate is not trusted', async (t) => {
-  const { ca, cluster } = await setUp(t, { CaPem: null })
+  const { ca, cluster } = await setUp(t, { CaPem: selfSigned(['other.test']).cert })
   await cluster.route('web', 'a.test')
   const { LastError } = await cluster.waitFor('a.test', { Status: 'failed' })
   assert.match(LastError ?? '', /the request to localhost:\d+ failed: self.signed certificate/)

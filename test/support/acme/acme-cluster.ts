@@ -111,7 +111,7 @@ export class AcmeCluster implements AsyncDisposable {
   }
 
   createSecret(Name: string, content: string): Promise<void> {
-    return this.post('/mesh/secrets/put', { Name, Data: Buffer.from(content).toString('base64') })
+    return this.post('/mesh/secrets/put', { Spec: { Name, Data: btoa(content) } })
   }
 
   /** Creates a service with a TLS router that requests certificates for the names. */

@@ -25,3 +25,14 @@ test('writes one checkpoint when the log becomes idle, and none while it is busy
   disk.flipBit(path, length - 1)
   await assert.rejects(cluster.start('ann'), /storage\/corrupt/)
 })
+
+test('a manager that restarts without a quorum has the last transaction before its crash', async () => {
+  const names = ['ann', 'bob', 'cat']
+  const cluster = await ConsensusCluster.bootstrap(names)
+  await cluster.write('ann', createService('last'))
+  await cluster.clock.run(2000)
+  for (const name of names) cluster.crash(name)
+  const { consensus } = await cluster.start('bob')
+  await cluster.clock.run(2000)
+  assert.notEqual(consensus.catalog.get('service', 'last'), undefined)
+})

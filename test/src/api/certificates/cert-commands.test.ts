@@ -1,0 +1,136 @@
+import assert from 'node:assert/strict'
+import { X509Certificate } from 'node:crypto'
+import { mkdtempSync, rmSync, writeFileSync } from 'node:fs'
+import { tmpdir } from 'node:os'
+import { join } from 'node:path'
+import { after, test } from 'node:test'
+import { AcmeCluster } from '../../../support/acme/acme-cluster.ts'
+import { dayMs, selfSigned } from '../../../support/acme/key-pairs.ts'
+import { waitFor } from '../../../support/eventually.ts'
+
+const dir = mkdtempSync(join(tmpdir(), 'meshd-cert-'))
+after(() => rmSync(dir, { recursive: true }))
+
+let files = 0
+function fileWith(content: string): string {
+  const path = join(dir, `file-${++files}`)
+  writeFileSync(path, content)
+  return path
+}
+
+test('adds, replaces, shows and removes an own certificate, and never returns its key', async () => {
+  await using cluster = await AcmeCluster.start()
+  await cluster.ok('edge', 'enable')
+  const [first, second] = [selfSigned(['A.test', '*.a.test']), selfSigned(['*.a.test', 'a.test'])]
+  const id = await cluster.ok('cert', 'add', fileWith(first.cert), fileWith(first.key))
+  assert.equal(await cluster.ok('cert', 'add', fileWith(second.key + second.cert)), id)
+  await waitFor('it is served', () => cluster.credentials?.certificates[0]?.keyPem === second.key)
+  assert.deepEqual(cluster.credentials?.certificates, [
+    { names: ['*.a.test', 'a.test'], chainPem: second.cert, keyPem: second.key },
+  ])
+  const selfSignedPem = cluster.credentials.defaultCertificate.chainPem
+  assert.equal(new X509Certificate(selfSignedPem).subject, 'CN=meshd default certificate')
+
+  await cluster.route('web', 'x.a.test', 'b.test')
+  const listing = await cluster.ok('cert', 'ls')
+  assert.match(listing, /\*\.a\.test,a\.test +own +valid +Test CA +in 89 days/)
+  assert.match(listing, /b\.test +self-signed +none +ACME is off/)
+  const inspected = await cluster.ok('cert', 'inspect', 'x.a.test')
+  assert.partialDeepStrictEqual(JSON.parse(inspected), [{ ID: id, ChainPem: second.cert }])
+  const metrics = (await cluster.api.call('GET', '/metrics')).text
+  const expiry = new X509Certificate(second.cert).validToDate.getTime() / 1000
+  assert.ok(metrics.includes(`_seconds{id="${id}",name="*.a.test",source="own"} ${expiry}\n`))
+  const events = (await cluster.api.call('GET', '/events?since=1&until=0s')).text
+  assert.ok(![listing, inspected, metrics, events].join().includes(second.key.split('\n')[2] ?? ''))
+
+  assert.match((await cluster.meshctl('cert', 'renew', 'a.test')).err, /not ordered by ACME/)
+  assert.equal((await cluster.meshctl('cert', 'rm', 'x.a.test')).code, 3)
+  await cluster.ok('cert', 'rm', '*.a.test')
+  await waitFor('it is gone', () => cluster.credentials?.certificates.length === 0)
+})
+
+test('refuses a pair that cannot be served, and accepts one without names as the default', async () => {
+  await using cluster = await AcmeCluster.start()
+  await cluster.ok('edge', 'enable')
+  const [good, nameless] = [selfSigned(['a.test']), selfSigned(['not a name'])]
+  const expired = selfSigned(['a.test'], Date.now() - 91 * dayMs)
+  const cases = [
+    ['text', good.key, /not valid PEM/],
+    [good.cert, good.cert, /not an unencrypted private key/],
+    [good.cert, expired.key, /does not belong to the first certificate/],
+    [expired.cert, expired.key, /it expired at/],
+    [nameless.cert, nameless.key, /no DNS name/],
+  ] as const
+  for (const [cert, key, reason] of cases) {
+    assert.match((await cluster.meshctl('cert', 'add', fileWith(cert), fileWith(key))).err, reason)
+  }
+  assert.deepEqual(await cluster.reports(), [])
+  await cluster.ok('cert', 'add', '--default', fileWith(nameless.cert + nameless.key))
+  await waitFor(
+    'it is the default',
+    () => cluster.credentials?.defaultCertificate.keyPem === nameless.key,
+  )
+})
+
+test('imports acme.json, and continues after an expired and a damaged entry', async () => {
+  await using cluster = await AcmeCluster.start()
+  const entry = (names: string[], fromMs?: number) => {
+    const { cert, key } = selfSigned(names, fromMs)
+    const domain = { main: names[0], sans: names.slice(1) }
+    return { domain, certificate: btoa(cert), key: btoa(key), Store: 'default' }
+  }
+  const Certificates = [
+    entry(['old.test'], Date.now() - 91 * dayMs),
+    { ...entry(['damaged.test']), key: '' },
+    entry(['a.test', 'www.a.test']),
+  ]
+  const resolvers = {
+    le: { Account: {}, Certificates },
+    idle: { Account: null, Certificates: null },
+  }
+  const file = fileWith(
+    JSON.stringify({ ...resolvers, dns: { Certificates: [entry(['*.b.test'])] } }),
+  )
+  for (let run = 0; run < 2; run++) {
+    const { code, out, err } = await cluster.meshctl('cert', 'import', file)
+    assert.match(out, /^skipped old.test: .*\nimported a.test, www.a.test\nimported \*.b.test\n$/)
+    assert.match(err, /damaged.test: the certificate cannot be used/)
+    assert.equal(code, 1)
+  }
+  const states = await cluster.ok('cert', 'ls', '--format', '{{.Source}} {{.Status}}')
+  assert.equal(states, 'imported unused\nimported unused')
+  assert.match((await cluster.meshctl('cert', 'import', fileWith('{"a":'))).err, /not an acme.json/)
+})
+
+test('validates, merges and removes the ACME settings', async () => {
+  await using cluster = await AcmeCluster.start()
+  await cluster.createSecret('token', 'value')
+  const refusals = {
+    '--acme-directory http://ca.test': /HTTPS URL/,
+    '--acme-challenge dns-01': /needs a DNS provider/,
+    '--acme-dns-secret token': /need --acme-dns PROVIDER/,
+    '--acme-dns cloudflare': /needs credentials/,
+    '--acme-dns cloudflare --acme-dns-secret missing': /does not exist/,
+    '--acme-dns rfc2136 --acme-dns-secret token': /needs an endpoint/,
+    '--acme-dns webhook --acme-dns-endpoint https://u:p@hook.test': /must not hold credentials/,
+    '--acme-dns webhook --acme-dns-endpoint http://hook.test --acme-dns-secret token': /in clear/,
+  }
+  for (const [flags, reason] of Object.entries(refusals)) {
+    assert.match((await cluster.meshctl('edge', 'enable', ...flags.split(' '))).err, reason)
+  }
+  const acmeAfter = async (flags: string): Promise<unknown> => {
+    await cluster.ok('edge', 'enable', ...flags.split(' '))
+    return JSON.parse(await cluster.ok('edge', 'inspect', '-f', '{{json .Acme}}'))
+  }
+  const { cert, key } = selfSigned(['ca.test'])
+  assert.deepEqual(await acmeAfter(`--acme-ca ${fileWith(key + cert)}`), { CaPem: cert })
+  assert.deepEqual(
+    await acmeAfter('--acme-dns cloudflare --acme-dns-secret token --acme-dns-delay 1m'),
+    {
+      CaPem: cert,
+      Dns: { Provider: 'cloudflare', Secret: 'token', DelayMs: 60_000 },
+    },
+  )
+  assert.deepEqual(await acmeAfter('--acme-dns none --acme-ca none'), {})
+  assert.equal(await acmeAfter('--acme=false'), null)
+})
