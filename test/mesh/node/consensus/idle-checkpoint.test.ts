@@ -34,5 +34,5 @@ test('a manager that restarts without a quorum has the last transaction before i
   for (const name of names) cluster.crash(name)
   const { consensus } = await cluster.start('bob')
   await cluster.clock.run(2000)
-  assert.notEqual(consensus.catalog.get('service', 'last'), undefined)
+  assert.notEqual(consensus.catalog().get('service', 'last'), undefined)
 })
