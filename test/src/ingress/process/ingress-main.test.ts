@@ -13,6 +13,7 @@ import { defaultIngressOptions } from '../../../../src/model/labels/ingress-opti
 import { diffRoutes } from '../../../../src/routing/route-delta.ts'
 import type { ListenerConfig } from '../../../../src/routing/route-table.ts'
 import {
+  controlRevision,
   formatPort,
   type BindState,
   type FromIngress,
