@@ -120,6 +120,8 @@ export interface MeshPolicy {
   dataPathPort?(catalog: CatalogReader): number | null
   /** Returns the first transaction of a new cluster. */
   bootstrap(secrets: ClusterSecrets, node: JoiningNode, atMs: number): readonly Change[]
+  /** Returns why a node with this description may not join, or null. */
+  explainRefusal?(catalog: CatalogReader, role: NodeRole, description: JsonObject): string | null
   /** Returns the changes that add a node. */
   admit(node: JoiningNode, atMs: number): readonly Change[]
   /** Returns the changes that make `survivor` the only manager, under a new Raft id. */

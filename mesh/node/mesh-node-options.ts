@@ -9,6 +9,8 @@ import type { MemberMeta } from '../membership/types.ts'
 /** The configuration of `startMeshNode`. */
 export interface MeshNodeOptions {
   readonly registration: NodeRegistration
+  /** The version of this software. Peers of a distant one are refused. */
+  readonly version?: string
   /** The address that all mesh sockets bind to. */
   readonly listenHost: string
   readonly gossipPort: number

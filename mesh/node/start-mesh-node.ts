@@ -63,6 +63,7 @@ async function start(
   const transport = await Libp2pTransport.create(
     {
       identity,
+      version: options.version,
       listen,
       topics: [recordsTopic],
       isMember: (peer) => registry.isMember(peer),

@@ -20,6 +20,8 @@ export interface AgentOptions {
   readonly hostname: string
   /** The `host:port` at which this node serves the API and joins. */
   readonly apiAddress: string
+  /** The version of meshd. */
+  readonly version?: string
   /** Engine labels from `--label`. */
   readonly labels: Readonly<Record<string, string>>
 }

@@ -14,6 +14,8 @@ import {
 export interface NodeStatusOptions {
   readonly hostname: string
   readonly apiAddress: string
+  /** The version of meshd. */
+  readonly version?: string
   readonly runtime: 'docker' | 'process'
   /** Labels from `--label`. They are added to the engine's labels and override them. */
   readonly labels: Readonly<Record<string, string>>
@@ -41,6 +43,7 @@ export class NodeStatusReporter {
         Engine: { EngineVersion: '' },
         Runtime: options.runtime,
         ApiAddress: options.apiAddress,
+        ...(options.version !== undefined && { MeshVersion: options.version }),
       },
       engineReady: false,
       message: 'the container engine has not responded yet',

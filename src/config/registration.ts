@@ -37,6 +37,7 @@ export function buildRegistration(inputs: RegistrationInputs): NodeRegistration 
       Resources: { NanoCPUs: availableParallelism() * 1e9, MemoryBytes: totalmem() },
       Engine: { EngineVersion: productVersion, Labels: config.labels },
       Runtime: runtime,
+      MeshVersion: productVersion,
     },
   }
 }

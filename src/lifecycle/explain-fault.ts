@@ -35,6 +35,14 @@ const explanations: Readonly<Record<string, (field: FieldReader) => Explanation>
     why: `a running process holds the lock in ${field('dataDir')}`,
     remedy: 'stop it (its pid is in meshd.pid there), or use a different --data-dir',
   }),
+  'daemon/version-skew': (field) => ({
+    error: `meshd ${field('version')} cannot use this data directory`,
+    why: `meshd ${field('written')} wrote it, and that is more than one minor release away`,
+    remedy:
+      field('direction') === 'upgrade'
+        ? 'install the minor releases in between, one after the other, on all nodes'
+        : `install meshd ${field('written')} again, or empty the directory and join the cluster again`,
+  }),
   'daemon/data-dir-unusable': (field) => ({
     error: `cannot use the data directory ${field('dataDir')}`,
     why: field('reason'),

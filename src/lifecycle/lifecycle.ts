@@ -66,6 +66,8 @@ export interface LifecycleDeps {
   readonly log: Log
   /** Resolves when the daemon is asked to stop. */
   readonly stopped: Promise<unknown>
+  /** Stops any ingress process that still runs. */
+  readonly stopIngress: () => Promise<void>
   /** Runs the node until it stops, and returns what became of its membership. */
   readonly runNode: (run: NodeRun) => Promise<'kept' | 'left' | 'removed'>
 }
@@ -304,6 +306,7 @@ export class Lifecycle implements AsyncDisposable {
   async #finishLeaving(left: PromiseWithResolvers<void>): Promise<void> {
     await saveStandbySettings(this.#deps.disk)
     await this.#clearState()
+    await this.#deps.stopIngress()
     this.#left = null
     this.#state = 'inactive'
     left.resolve()

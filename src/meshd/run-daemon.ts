@@ -16,10 +16,12 @@ import {
   type Config,
   type ConfigSources,
 } from '../config/config.ts'
+import { checkDataDirVersion } from '../config/data-dir-version.ts'
 import { buildRegistration } from '../config/registration.ts'
 import { inheritedFlags, saveSettings, settingWarnings } from '../config/saved-settings.ts'
 import { StandaloneContainers } from '../containers/standalone/standalone-containers.ts'
 import { IngressSupervisor } from '../ingress-control/ingress-supervisor.ts'
+import { stopIngresses } from '../ingress-control/predecessors.ts'
 import { Leader } from '../leader/leader.ts'
 import { explainFault } from '../lifecycle/explain-fault.ts'
 import { Lifecycle, type NodeRun } from '../lifecycle/lifecycle.ts'
@@ -87,13 +89,25 @@ export async function runDaemon(config: Config, sources: ConfigSources): Promise
   await using scope = new AsyncDisposableStack()
   scope.use(await lockDataDir(config.dataDir))
   scope.use(await writePidFile(join(config.dataDir, 'meshd.pid')))
+  await checkDataDirVersion(new FsDisk(config.dataDir), productVersion)
   const runtime = await chooseRuntime(config)
   const disk = await AutolockDisk.open(new FsDisk(config.dataDir), protectedFiles)
+  // A daemon that is locked or in no cluster has not adopted what an earlier one left running.
+  const stopIngress = () => stopIngresses({ dataDir: config.dataDir, clock, log })
   const daemon = { name, names, runtime, disk, log, stopped: stopped.promise }
   const lifecycle = scope.use(
-    new Lifecycle({ ...daemon, config, sources, runNode: (run) => runNode(run, daemon) }),
+    new Lifecycle({
+      ...daemon,
+      config,
+      sources,
+      stopIngress,
+      runNode: (run) => runNode(run, daemon),
+    }),
   )
   await lifecycle.run()
+  // Null if the node stopped for a reason of its own.
+  const request = await Promise.race([stopped.promise, Promise.resolve(null)])
+  if (request?.leaveRunning !== true) await stopIngress()
 }
 
 /** The parts of the daemon that outlive a membership. */
@@ -131,6 +145,7 @@ async function runNode(run: NodeRun, daemon: DaemonParts): Promise<StopRequest['
   const { node, mode } = await startMeshNode(
     {
       registration: describeNode(),
+      version: productVersion,
       listenHost: config.listenAddr,
       gossipPort: config.gossipPort,
       controlPort: config.controlPort,

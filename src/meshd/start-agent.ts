@@ -16,6 +16,7 @@ import { networksOf } from '../model/network.ts'
 import { nodesOf } from '../model/node.ts'
 import { taskById, tasksOf } from '../model/task.ts'
 import { TaskNetworks } from '../network/host/task-networks.ts'
+import { productVersion } from '../runtime/paths.ts'
 import { systemClock as clock } from '../runtime/system-clock.ts'
 import { feedAgent, feedCertificate } from '../state/agent-feed.ts'
 import type { ClusterStore } from '../state/cluster-store.ts'
@@ -62,6 +63,7 @@ export async function startAgent(options: StartAgentOptions): Promise<RunningAge
       node: node.self,
       hostname: name,
       apiAddress: options.controlAddress,
+      version: productVersion,
       labels: options.config.labels,
     },
     {

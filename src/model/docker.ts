@@ -395,6 +395,8 @@ export interface NodeDescription {
   readonly Runtime: 'docker' | 'process'
   /** Extension: the `host:port` on which the node serves the API and joins. */
   readonly ApiAddress?: string
+  /** The version of meshd. Absent before 0.4. */
+  readonly MeshVersion?: string
 }
 
 /** Body of a catalog object of kind `node`. */

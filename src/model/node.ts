@@ -84,7 +84,7 @@ export function nodeById(catalog: CatalogReader, id: string): NodeView | undefin
  * agent reports the full description later.
  */
 export function sanitizeDescription({ name, description }: JoiningNode): NodeDescription {
-  const { Platform, Resources, Engine, Runtime } = description
+  const { Platform, Resources, Engine, Runtime, MeshVersion } = description
   const [platform, resources, engine] = [asObject(Platform), asObject(Resources), asObject(Engine)]
   return {
     // Admission has validated `name`, so the description's own hostname is ignored.
@@ -102,6 +102,7 @@ export function sanitizeDescription({ name, description }: JoiningNode): NodeDes
       Labels: asLabels(asObject(engine['Labels'])),
     },
     Runtime: Runtime === 'process' ? 'process' : 'docker',
+    ...(typeof MeshVersion === 'string' && { MeshVersion }),
   }
 }
 

@@ -108,6 +108,7 @@ const nodeDescription: z.ZodType<NodeDescription> = z.object({
   TLSInfo: tlsInfo.exactOptional(),
   Runtime: z.enum(['docker', 'process']),
   ApiAddress: hostPort.exactOptional(),
+  MeshVersion: text.exactOptional(),
 })
 
 const nodeRecord: z.ZodType<NodeRecord> = z.object({

@@ -46,6 +46,8 @@ export interface DaemonOptions {
   readonly runtime?: 'docker' | 'process'
   readonly dockerSocket?: string
   readonly flags?: readonly string[]
+  /** The `meshd` to run. Default: that of the checkout. */
+  readonly program?: string
   /** A command that the daemon is run under, such as `nsenter --net=…`. */
   readonly prefix?: readonly string[]
   /** `DOCKER_CONFIG` for this daemon's clients. It holds the registry logins. */
@@ -57,10 +59,13 @@ export class Daemon {
   readonly options: DaemonOptions
   readonly socketPath: string
   readonly logPath: string
+  /** The `meshd` of the next start. */
+  program: string
   #child: ChildProcess | null = null
 
   constructor(options: DaemonOptions) {
     this.options = options
+    this.program = options.program ?? join(root, 'bin/meshd')
     mkdirSync(options.dir, { recursive: true })
     this.socketPath = join(options.dir, 'meshd.sock')
     this.logPath = join(options.dir, 'meshd.log')
@@ -87,9 +92,10 @@ export class Daemon {
   /** Starts the process. `extraFlags` apply to this start only. */
   start(joinLine?: string, extraFlags: readonly string[] = []): void {
     const { address, dir, name, runtime = 'process', dockerSocket, flags = [] } = this.options
-    const command = [join(root, 'bin/meshd'), 'up', '--name', name, '--data-dir', join(dir, 'data')]
+    const command = [this.program, 'up', '--name', name, '--data-dir', join(dir, 'data')]
     command.push('--socket', this.socketPath, '--listen-addr', address, '--runtime', runtime)
-    command.push('--ingress-workers', '1', ...flags, ...extraFlags)
+    if (!flags.includes('--ingress-workers')) command.push('--ingress-workers', '1')
+    command.push(...flags, ...extraFlags)
     if (dockerSocket !== undefined) command.push('--docker-socket', dockerSocket)
     if (joinLine !== undefined) command.push('--join', joinLine)
     const [file, ...args] = [...(this.options.prefix ?? []), ...command]

@@ -84,6 +84,8 @@ async function admit(
   if (ca === null) return refuse(explainNotManager(deps))
   const role = roleOfSecret(request.secret, ca)
   if (role === null) return refuse('the token is not valid (wrong, or rotated since)')
+  const refusal = deps.policy.explainRefusal?.(deps.catalog(), role, request.description) ?? null
+  if (refusal !== null) return refuse(refusal)
   const skew = checkClockSkew(request, deps)
   if (skew !== null) return { ...refuse(skew), isForClock: true }
   const keys = verifyCertificateRequest(request.certificateRequest)

@@ -9,6 +9,7 @@ import {
 } from '@libp2p/interface'
 import { peerIdFromString } from '@libp2p/peer-id'
 import type { Clock } from '../../base/clock.ts'
+import { isTooFarApart, minorRelease, skewRule, unstatedVersion } from '../../base/version-skew.ts'
 import type { NodeIdentity } from '../../identity/node-identity.ts'
 import {
   authenticatePeer,
@@ -29,7 +30,15 @@ import { setReadTimeout } from './read-timeout.ts'
 /** A member renews long before this, so a new connection will present a newer certificate. */
 const expiringWithinMs = 3_600_000
 
+/**
+ * A dialer states its minor release in a second ALPN id with this prefix. A listener that cannot
+ * work with that release selects the id, so that both sides know why the connection ends.
+ */
+const releaseAlpnPrefix = 'mesh-release/'
+
 export interface ClusterTlsOptions {
+  /** The version of this software. Without one, any peer is accepted. */
+  readonly version?: string | undefined
   /** Called for every handshake, because certificates are renewed at run time. */
   readonly identity: () => NodeIdentity
   readonly isMember: (peer: PeerIdentity) => boolean
@@ -91,10 +100,22 @@ export class ClusterTls implements ConnectionEncrypter {
   ): Promise<SecuredConnection> {
     this.#started.add(connection.timeline)
     const identity = this.#options.identity()
-    const tlsOptions = serverTlsOptions(identity, { alpn: [securedAlpn] })
+    const { ALPNProtocols: _, ...tlsOptions } = serverTlsOptions(identity, { alpn: [] })
+    let distantRelease: string | null = null
+    const ALPNCallback = ({ protocols }: { readonly protocols: string[] }): string | undefined => {
+      const stated = protocols.find((id) => id.startsWith(releaseAlpnPrefix))
+      const release = minorRelease(stated?.slice(releaseAlpnPrefix.length) ?? '') ?? unstatedVersion
+      if (isTooFarApart(release, this.#options.version ?? '')) distantRelease = release
+      return (distantRelease && stated) ?? protocols.find((id) => id === securedAlpn)
+    }
     const raw = takeSocket(connection)
     const secureContext = memberContext(identity)
-    const socket = new TLSSocket(raw, { ...tlsOptions, secureContext, isServer: true })
+    const socket = new TLSSocket(raw, {
+      ...tlsOptions,
+      ALPNCallback,
+      secureContext,
+      isServer: true,
+    })
     linkDestroy(raw, socket)
     try {
       await handshake(socket, connection, 'secure', options?.signal)
@@ -103,27 +124,32 @@ export class ClusterTls implements ConnectionEncrypter {
       this.#options.onRefused(connection, reason)
       throw error
     }
-    return this.#admit(connection, socket, options)
+    return this.#admit(connection, socket, distantRelease && `meshd ${distantRelease}`, options)
   }
 
   async secureOutbound(
     connection: MessageStream,
     options?: SecureConnectionOptions,
   ): Promise<SecuredConnection> {
-    const tlsOptions = clientTlsOptions(this.#options.identity(), { alpn: [securedAlpn] })
+    const release = minorRelease(this.#options.version ?? '')
+    const alpn = release === null ? [securedAlpn] : [securedAlpn, releaseAlpnPrefix + release]
+    const tlsOptions = clientTlsOptions(this.#options.identity(), { alpn })
     const raw = takeSocket(connection)
     const socket = connect({ ...tlsOptions, socket: raw })
     linkDestroy(raw, socket)
     await handshake(socket, connection, 'secureConnect', options?.signal)
-    return this.#admit(connection, socket, options)
+    const isDistant = String(socket.alpnProtocol).startsWith(releaseAlpnPrefix)
+    return this.#admit(connection, socket, isDistant ? 'another version' : null, options)
   }
 
+  /** @param distantVersion - Describes the peer's version, if that is too far from this one. */
   #admit(
     connection: MessageStream,
     socket: TLSSocket,
+    distantVersion: string | null,
     options?: SecureConnectionOptions,
   ): SecuredConnection {
-    const { identity, clock, isMember, onRefused } = this.#options
+    const { identity, clock, isMember, onRefused, version } = this.#options
     const refuse = (reason: string): Error => {
       onRefused(connection, reason)
       socket.destroy()
@@ -131,6 +157,10 @@ export class ClusterTls implements ConnectionEncrypter {
     }
     const peer = authenticatePeer(socket, trustOf(identity(), clock.nowMs()))
     if ('refused' in peer) throw refuse(peer.refused)
+    if (distantVersion !== null) {
+      const versions = `node ${peer.nodeId} runs ${distantVersion}, and this node ${version}`
+      throw refuse(`${versions}; ${skewRule}`)
+    }
     if (socket.alpnProtocol !== securedAlpn) throw refuse('unexpected ALPN protocol')
     const remotePeer = peerIdFromString(peer.peerId)
     if (options?.remotePeer !== undefined && !options.remotePeer.equals(remotePeer)) {

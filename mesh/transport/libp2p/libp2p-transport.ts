@@ -41,6 +41,8 @@ const maxStreamsPerProtocol = 256
 
 export interface Libp2pTransportOptions {
   readonly identity: NodeIdentity
+  /** The version of this software. Peers of a distant one are refused. */
+  readonly version?: string | undefined
   /** Port 0 selects a free port. */
   readonly listen: HostPort
   /** Every topic that will be used. Peers cannot subscribe or publish to others. */
@@ -123,6 +125,7 @@ export class Libp2pTransport implements ClusterTransport {
     const current: IdentityRef = { identity: options.identity }
     const guard = new InboundGuard(new RejectionLog('peer refused', deps))
     const tls = new ClusterTls({
+      version: options.version,
       identity: () => current.identity,
       isMember: options.isMember,
       clock: deps.clock,

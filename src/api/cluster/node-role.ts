@@ -3,6 +3,7 @@ import { nodeId } from '../../../mesh/base/ids.ts'
 import type { Change } from '../../../mesh/catalog/types.ts'
 import { nextRaftId } from '../../../mesh/node/consensus/raft-incarnation.ts'
 import { toJson } from '../../model/catalog-object.ts'
+import { explainManagerTooOld, meshVersionOf } from '../../model/cluster/node-versions.ts'
 import type { Node, NodeSpec } from '../../model/docker.ts'
 import { nodeClaims } from '../../model/node.ts'
 import type { ClusterView } from '../../model/observed.ts'
@@ -73,6 +74,10 @@ function withSpec(node: Stored<Node>, spec: NodeSpec, view: ClusterView): Node {
   if (spec.Role === 'worker') {
     checkDemotion(node, view)
     return { ...body, Spec: spec }
+  }
+  const tooOld = explainManagerTooOld(view.catalog, meshVersionOf(body))
+  if (tooOld !== null) {
+    throw conflict(`node ${nodeNameOf(node)} can't be promoted`, tooOld, 'upgrade it first')
   }
   const raftId = nextRaftId(nodeId(node.id), body.Mesh.RaftId)
   if (raftId !== null) return { ...body, Spec: spec, Mesh: { ...body.Mesh, RaftId: raftId } }

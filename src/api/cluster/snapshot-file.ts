@@ -34,6 +34,8 @@ export interface ClusterSnapshot {
   readonly index: number
   readonly takenAtMs: number
   readonly objects: readonly NewObject[]
+  /** The version of meshd that took it. It is in the header, where version 0.3 ignores it. */
+  readonly version?: string
 }
 
 const jsonObject = z.custom<JsonObject>(
@@ -57,7 +59,7 @@ const snapshotSchema: z.ZodType<ClusterSnapshot> = z.strictObject({
 /** Copies the objects of `snapshotKinds` from the catalog. */
 export function takeSnapshot(
   catalog: CatalogReader,
-  metadata: { readonly clusterId: string; readonly takenAtMs: number },
+  metadata: { readonly clusterId: string; readonly takenAtMs: number; readonly version?: string },
 ): ClusterSnapshot {
   const objects = snapshotKinds.flatMap((kind) =>
     catalog.list(kind).map(({ id, claims, body }) => ({ kind, id, claims, body })),
@@ -66,10 +68,11 @@ export function takeSnapshot(
 }
 
 /**
- * Encodes a header line, `<magic> <format version> <SHA-256 of the payload>`, and a JSON payload.
+ * Encodes a header line, `<magic> <format> <SHA-256 of the payload> <version>`, and a JSON payload.
  * It yields to the event loop between chunks, because configs can make the payload large.
  */
-export async function encodeSnapshot({ objects, ...metadata }: ClusterSnapshot): Promise<Buffer[]> {
+export async function encodeSnapshot(snapshot: ClusterSnapshot): Promise<Buffer[]> {
+  const { objects, version, ...metadata } = snapshot
   const sha256 = createHash('sha256')
   const chunks: Buffer[] = []
   let text = `${JSON.stringify(metadata).slice(0, -1)},"objects":[`
@@ -87,17 +90,22 @@ export async function encodeSnapshot({ objects, ...metadata }: ClusterSnapshot):
   }
   text += ']}'
   flush()
-  return [Buffer.from(`${magic} ${formatVersion} ${sha256.digest('hex')}\n`), ...chunks]
+  const header = [magic, formatVersion, sha256.digest('hex'), version ?? []].flat()
+  return [Buffer.from(`${header.join(' ')}\n`), ...chunks]
 }
 
 /**
  * Verifies and parses a snapshot file.
  *
  * @throws ApiError 400 if the file is damaged, truncated or of another format.
+ * @param checkVersion - Gets the version of meshd that took it, before the content is read.
  */
-export function decodeSnapshot(file: Buffer): ClusterSnapshot {
+export function decodeSnapshot(
+  file: Buffer,
+  checkVersion?: (version: string) => void,
+): ClusterSnapshot {
   const end = file.subarray(0, maxHeaderBytes).indexOf('\n')
-  const [name, fileVersion, sha256] = file.toString('utf8', 0, Math.max(0, end)).split(' ')
+  const [name, fileVersion, sha256, version] = file.toString('utf8', 0, Math.max(0, end)).split(' ')
   if (name !== magic) {
     throw badRequest('the file is not a cluster snapshot', `it does not begin with ${magic}`)
   }
@@ -108,6 +116,7 @@ export function decodeSnapshot(file: Buffer): ClusterSnapshot {
       'use the version of meshd that took it, or a newer one',
     )
   }
+  if (version !== undefined) checkVersion?.(version)
   const payload = file.subarray(end + 1)
   if (digest(payload) !== sha256) {
     throw badRequest(

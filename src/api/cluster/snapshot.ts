@@ -1,5 +1,6 @@
 import { errorMessage, isFault } from '../../../mesh/base/mesh-error.ts'
 import type { CatalogReader } from '../../../mesh/catalog/types.ts'
+import { managersOlderThan } from '../../model/cluster/node-versions.ts'
 import type { ApiContext } from '../server/api-context.ts'
 import { conflict, unavailable } from '../server/api-error.ts'
 import { readBody } from '../server/request-body.ts'
@@ -14,8 +15,8 @@ const maxSnapshotBytes = 160 * 1024 * 1024
 /** `GET /mesh/snapshot`: a backup of the catalog. It contains all secrets of the cluster. */
 export async function saveSnapshot(context: ApiContext, request: RequestContext): Promise<void> {
   const { catalog } = await context.linearizableView()
-  const { node, clock, log } = context.deps
-  const metadata = { clusterId: node.clusterId, takenAtMs: clock.nowMs() }
+  const { node, clock, log, version } = context.deps
+  const metadata = { version, clusterId: node.clusterId, takenAtMs: clock.nowMs() }
   const snapshot = takeSnapshot(catalog, metadata)
   const chunks = await encodeSnapshot(snapshot)
   const bytes = chunks.reduce((sum, chunk) => sum + chunk.length, 0)
@@ -37,8 +38,9 @@ export async function saveSnapshot(context: ApiContext, request: RequestContext)
  */
 export async function restoreSnapshot(context: ApiContext, request: RequestContext): Promise<void> {
   context.requireManager()
-  const snapshot = decodeSnapshot(await readBody(request.req, maxSnapshotBytes))
+  const file = await readBody(request.req, maxSnapshotBytes)
   const { catalog } = await context.linearizableView()
+  const snapshot = decodeSnapshot(file, (version) => requireManagersOf(version, catalog))
   const { node, clock, log } = context.deps
   if (snapshot.clusterId !== node.clusterId) {
     checkForeignSnapshot(snapshot.clusterId, catalog, queryFlag(request.query, 'force'))
@@ -54,6 +56,17 @@ export async function restoreSnapshot(context: ApiContext, request: RequestConte
     Removed: removed,
     MissingNodes: missingNodes,
   })
+}
+
+/** An older manager would mishandle the objects that its version does not know. */
+function requireManagersOf(version: string, catalog: CatalogReader): void {
+  const older = managersOlderThan(catalog, version)
+  if (older.length === 0) return
+  throw conflict(
+    'the snapshot is newer than the managers',
+    `meshd ${version} took it, but ${older.join(', ')}`,
+    'upgrade all managers first; nothing was changed',
+  )
 }
 
 function checkForeignSnapshot(origin: string, catalog: CatalogReader, isForced: boolean): void {

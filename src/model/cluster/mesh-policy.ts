@@ -17,6 +17,7 @@ import { dataKinds } from '../secrets/data-object.ts'
 import { clusterCa, nextRotationStep, trustBundle } from './ca-rotation.ts'
 import { clusterClaims, clusterOf, withUnlockKey } from './cluster.ts'
 import { beginKeyChange, gossipKeys, isKeyExpiring, nextKeyChangeStep } from './keyring.ts'
+import { explainJoinSkew } from './node-versions.ts'
 import { project } from './projection.ts'
 
 /**
@@ -40,6 +41,7 @@ export const meshPolicy: MeshPolicy = {
   nextRotationStep,
   dataPathPort: (catalog) => clusterOf(catalog)?.body.DataPathPort ?? null,
   bootstrap: (ca, firstNode, atMs) => bootstrap({}, ca, firstNode, atMs),
+  explainRefusal: explainJoinSkew,
   admit,
   forceNewCluster,
   gossipKeys,

@@ -32,14 +32,15 @@ afterEach(async () => {
 interface StartOptions {
   readonly isMember?: (peer: PeerIdentity) => boolean
   readonly port?: number
+  readonly version?: string | undefined
   readonly log?: Log
   readonly prepare?: (transport: Libp2pTransport) => void
 }
 
 async function start(identity: NodeIdentity, options: StartOptions = {}): Promise<Libp2pTransport> {
-  const { isMember = () => true, port = 0, log = silentLog } = options
+  const { isMember = () => true, port = 0, log = silentLog, version } = options
   const transport = await Libp2pTransport.create(
-    { identity, listen: { host: '127.0.0.1', port }, topics: [topic], isMember },
+    { identity, listen: { host: '127.0.0.1', port }, topics: [topic], isMember, version },
     { clock: systemClock, random: systemRandom, log },
   )
   options.prepare?.(transport)
@@ -463,4 +464,30 @@ test("resets a connection that presents this node's own certificate", async () =
     assert.equal(result.response.length, 0)
   }
   assert.deepEqual(inside.connected(), [])
+})
+
+test('connects consecutive releases, and both sides log why distant ones do not', async () => {
+  const cluster = new TestCluster()
+  const nodeOf = async (version: string | undefined) => {
+    const identity = await cluster.member()
+    const reasons: unknown[] = []
+    const log: Log = { ...silentLog, warn: (fields) => reasons.push(fields['reason']) }
+    const transport = await start(identity, { log, version })
+    return { transport, reasons, target: targetOf(identity, transport) }
+  }
+  // A node without a version dials as version 0.3 does.
+  const [old, current, next, distant] = await Promise.all(
+    [undefined, '0.4.0', '0.5.1', '0.6.0'].map(nodeOf),
+  )
+  assert.ok(old && current && next && distant)
+  old.transport.setTargets([current.target, next.target])
+  current.transport.setTargets([next.target, distant.target])
+  await eventually(() => {
+    const expected = [old.target.node, next.target.node].toSorted()
+    assert.deepEqual(current.transport.connected().toSorted(), expected)
+    assert.match(next.reasons.join(), /runs meshd 0.3, and this node 0.5.1; versions in one/)
+    assert.match(distant.reasons.join(), /runs meshd 0.4, and this node 0.6.0/)
+    assert.match(current.reasons.join(), /runs another version, and this node 0.4.0/)
+  })
+  assert.deepEqual(distant.transport.connected(), [])
 })

@@ -6,7 +6,7 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { MeshClient } from '../../../src/client/mesh-client.ts'
 import { minorOf } from '../../../src/containers/docker/min-api-version.ts'
-import { DaemonCluster, sleep, waitUntilUp, type Daemon } from '../daemon.ts'
+import { DaemonCluster, sleep, waitUntilUp, type Daemon, type DaemonOptions } from '../daemon.ts'
 import { getOver, type TestResponse } from '../http.ts'
 import { NamespaceSockets } from '../namespace-sockets.ts'
 import { Lan, type LanHost } from '../namespaces.ts'
@@ -90,6 +90,7 @@ export class EngineFixture implements AsyncDisposable {
    */
   static async ofEngines(
     kinds: readonly [EngineKind, EngineKind, EngineKind],
+    daemons: Pick<DaemonOptions, 'program' | 'flags'> = {},
   ): Promise<EngineFixture> {
     const net = '198.18.80'
     await using scope = new AsyncDisposableStack()
@@ -119,7 +120,9 @@ export class EngineFixture implements AsyncDisposable {
       apiSockets.set(engine, scope.use(await startEngine29Api(engine)).socket)
     }
     const { clientConfigDir: clientConfig } = registries
-    const cluster = scope.use(new DaemonCluster(net, { runtime: 'docker', clientConfig }))
+    const cluster = scope.use(
+      new DaemonCluster(net, { ...daemons, runtime: 'docker', clientConfig }),
+    )
     const startNode = async (engine: LanEngine): Promise<Machine> => {
       const dockerSocket = apiSockets.get(engine) ?? engine.socket
       const daemon = await cluster.startNode('manager', {

@@ -1,0 +1,61 @@
+// The versions of meshd on a cluster's nodes, and the changes that they rule out.
+
+import type { NodeRole } from '../../../mesh/base/ids.ts'
+import { isJsonObject, type JsonObject } from '../../../mesh/base/json.ts'
+import {
+  isOlderRelease,
+  isTooFarApart,
+  skewRule,
+  unstatedVersion,
+} from '../../../mesh/base/version-skew.ts'
+import type { CatalogReader } from '../../../mesh/catalog/types.ts'
+import { typedBody } from '../catalog-object.ts'
+import type { Node } from '../docker.ts'
+
+/** The version of meshd that a node reported last. */
+export const meshVersionOf = ({ Description }: Node): string =>
+  Description.MeshVersion ?? unstatedVersion
+
+const nodeBodies = (catalog: CatalogReader): Node[] =>
+  catalog.list('node').map((object) => typedBody('node', object))
+
+const describeVersion = (node: Node): string =>
+  `${node.Description.Hostname} runs ${meshVersionOf(node)}`
+
+/** Names the managers of an earlier release than `version`, with their versions. */
+export const managersOlderThan = (catalog: CatalogReader, version: string): string[] =>
+  nodeBodies(catalog)
+    .filter((node) => node.Spec.Role === 'manager' && isOlderRelease(meshVersionOf(node), version))
+    .map(describeVersion)
+
+/**
+ * Returns why a node of `version` cannot be a manager, or null. Once every manager runs a newer
+ * release, the catalog may hold objects that the node would mishandle as the leader.
+ */
+export function explainManagerTooOld(catalog: CatalogReader, version: string): string | null {
+  const managers = nodeBodies(catalog).filter(({ Spec }) => Spec.Role === 'manager')
+  const [first] = managers
+  if (first === undefined || !managers.every((it) => isOlderRelease(version, meshVersionOf(it)))) {
+    return null
+  }
+  return `the node runs meshd ${version}, and every manager a newer version (${describeVersion(first)})`
+}
+
+/** Returns why the version of a joining node does not fit the nodes that are up, or null. */
+export function explainJoinSkew(
+  catalog: CatalogReader,
+  role: NodeRole,
+  { MeshVersion, Engine }: JsonObject,
+): string | null {
+  // Before 0.4, a joining node states its version only as that of its engine.
+  const version = MeshVersion ?? (isJsonObject(Engine) ? Engine['EngineVersion'] : null)
+  if (typeof version !== 'string' || version.length > 64) return null
+  const distant = nodeBodies(catalog).find(
+    (node) => node.Status.State !== 'down' && isTooFarApart(version, meshVersionOf(node)),
+  )
+  if (distant !== undefined) {
+    return `the node runs meshd ${version}, but ${describeVersion(distant)}; ${skewRule}`
+  }
+  const tooOld = role === 'manager' ? explainManagerTooOld(catalog, version) : null
+  return tooOld && `${tooOld}; upgrade it, or join it as a worker`
+}

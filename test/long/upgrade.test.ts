@@ -1,0 +1,161 @@
+// Upgrades three managers on real engines, one after the other, from this version's release to one
+// that is numbered as the next. UPGRADE_FROM names the `meshd` of an earlier release to start from;
+// the upgrade is then to this version.
+
+import assert from 'node:assert/strict'
+import { once } from 'node:events'
+import { existsSync, mkdtempSync, readdirSync, readFileSync, rmSync } from 'node:fs'
+import type { Socket } from 'node:net'
+import { tmpdir } from 'node:os'
+import { join } from 'node:path'
+import { after, before, describe, test } from 'node:test'
+import { buildRelease } from '../../src/packaging/release.ts'
+import { productVersion } from '../../src/runtime/paths.ts'
+import { enginesUnavailable } from '../e2e/engines/run-scenarios.ts'
+import { joinLine, runProgram, sleep, waitUntil, waitUntilUp } from '../support/daemon.ts'
+import { EngineFixture, type Machine } from '../support/docker/engine-fixture.ts'
+import { eventually } from '../support/eventually.ts'
+
+const ports = { tcp: 8080, http: 8081, echo: 8082 } as const
+const earlier = process.env['UPGRADE_FROM']
+const [major, minor = 0] = productVersion.split('.').map(Number)
+const versionAfter = (releases: number): string => `${major}.${minor + releases}.0`
+
+/** It reports each request over the overlay, which needs DNS, and the end of one long connection. */
+const probeScript = `
+  (while echo x; do sleep 0.2; done | nc echo 7 >/dev/null; echo failed: connection) &
+  while sleep 0.1; do wget -q -T 4 -O /dev/null http://tasks.web/ && echo ok || echo failed; done`
+
+describe('a cluster of three engines', { skip: enginesUnavailable() }, () => {
+  const dir = mkdtempSync(join(tmpdir(), 'releases-'))
+  let fixture: EngineFixture
+
+  async function release(version: string): Promise<string> {
+    const directory = join(dir, version)
+    if (!existsSync(directory)) await buildRelease({ directory, version })
+    return join(directory, 'bin/meshd')
+  }
+
+  async function ctl(...args: string[]): Promise<string> {
+    const { code, stdout, stderr } = await fixture.machines[0].daemon.meshctl(...args)
+    assert.equal(code, 0, stderr)
+    return stdout
+  }
+
+  const dataDirOf = ({ daemon }: Machine): string => join(daemon.options.dir, 'data')
+  const ingressOf = (machine: Machine): string =>
+    readFileSync(join(dataDirOf(machine), 'ingress.pid'), 'utf8')
+  const oldIngressesOf = (machine: Machine): string[] =>
+    readdirSync(dataDirOf(machine)).filter((name) => name.startsWith('old-'))
+
+  /** Does what `systemctl restart` does. */
+  async function restart({ daemon }: Machine, program: string): Promise<void> {
+    process.kill(daemon.pid, 'SIGUSR2')
+    await daemon.exited()
+    daemon.program = program
+    daemon.start()
+    await waitUntilUp(daemon)
+  }
+
+  async function assertEchoes(socket: Socket): Promise<void> {
+    assert.ok(!socket.destroyed && !socket.readableEnded, 'the connection is open')
+    socket.write('ping\n')
+    const [reply] = await once(socket, 'data', { signal: AbortSignal.timeout(10_000) })
+    assert.equal(String(reply), 'ping\n')
+  }
+
+  /** Sends requests on a schedule, without retries, while `action` runs. Returns the failures. */
+  async function underOpenLoopLoad(action: () => Promise<void>): Promise<string[]> {
+    const results: Promise<string | null>[] = []
+    const targets = fixture.machines.flatMap((machine) =>
+      [ports.tcp, ports.http].map((port) => ({ machine, port })),
+    )
+    const timer = setInterval(() => {
+      const { machine, port } = targets[results.length % targets.length] ?? assert.fail()
+      const where = `${new Date().toISOString()} ${machine.name}:${port}`
+      const result = fixture.get(machine, port).then(
+        ({ status }) => (status === 200 ? null : `${where} ${status}`),
+        (error: unknown) => `${where} ${String(error)}`,
+      )
+      results.push(result)
+    }, 10)
+    await action().finally(() => clearInterval(timer))
+    console.log(`sent ${results.length} requests`)
+    return (await Promise.all(results)).filter((failure) => failure !== null)
+  }
+
+  before(async () => {
+    const program = earlier ?? (await release(productVersion))
+    const flags = ['--ingress-workers', '2']
+    fixture = await EngineFixture.ofEngines(['system', 'system', 'system'], { program, flags })
+    await ctl('network', 'create', '--driver', 'overlay', 'back')
+    const create = (name: string, ...args: string[]) =>
+      ctl('service', 'create', '--name', name, '--network', 'back', ...args)
+    const http = `mesh.ingress.${ports.http}.protocol=http`
+    const publish = ['-p', `${ports.tcp}:80`, '-p', `${ports.http}:80`, '--label', http]
+    await create('web', '--replicas', '3', ...publish, ...fixture.web)
+    const echo = ['busybox', 'nc', '-ll', '-p', '7', '-e', 'cat']
+    await create('echo', '-p', `${ports.echo}:7`, ...echo)
+    await create('probe', '--mode', 'global', 'busybox', 'sh', '-c', probeScript)
+  })
+
+  after(async () => {
+    await fixture[Symbol.asyncDispose]()
+    rmSync(dir, { recursive: true, force: true })
+  })
+
+  test('is upgraded node by node without a failed request or a closed connection', async () => {
+    const version = earlier === undefined ? versionAfter(1) : productVersion
+    const program = await release(version)
+    const { machines } = fixture
+    const containers = () => Promise.all(machines.map((it) => fixture.containers(it, 'web')))
+    const containersBefore = await containers()
+    const held = await Promise.all(machines.map((it) => fixture.connect(it, ports.echo)))
+    for (const socket of held) await assertEchoes(socket.on('error', () => {}))
+    const failures = await underOpenLoopLoad(async () => {
+      for (const machine of machines) {
+        const old = ingressOf(machine)
+        await restart(machine, program)
+        await eventually(() => assert.notEqual(ingressOf(machine), old))
+        await sleep(8000)
+        // The mixed cluster takes writes.
+        await ctl('node', 'update', '--label-add', `upgraded=${version}`, machine.name)
+      }
+      const active = ingressOf(machines[0])
+      await restart(machines[0], program)
+      await sleep(4000)
+      assert.equal(ingressOf(machines[0]), active)
+    })
+    const probes = (await ctl('service', 'logs', '--raw', 'probe')).split('\n')
+    console.log(`sent ${probes.length} requests over the overlay`)
+    assert.deepEqual([failures, probes.filter((line) => line.startsWith('failed'))], [[], []])
+    assert.ok(probes.filter((line) => line === 'ok').length > 100)
+    assert.deepEqual(await containers(), containersBefore)
+    for (const { name } of machines) {
+      const reported = await ctl('node', 'inspect', '-f', '{{.Description.MeshVersion}}', name)
+      assert.equal(reported.trim(), version)
+    }
+    // The ingress of version 0.3 keeps a connection for ten seconds only.
+    if (earlier === undefined) for (const socket of held) await assertEchoes(socket)
+    for (const socket of held) socket.destroy()
+    await waitUntil('the old ingresses have exited', 60_000, () =>
+      machines.every((machine) => oldIngressesOf(machine).length === 0),
+    )
+  })
+
+  test('rejects a distant version as a new node, and on a data directory', async () => {
+    const [first, , last] = fixture.machines
+    const program = await release(versionAfter(3))
+    const up = (dataDir: string, ...flags: string[]) => {
+      const [file = '', ...prefix] = last.daemon.options.prefix ?? []
+      const where = ['--data-dir', dataDir, '--socket', join(dir, 'sock'), '--runtime', 'process']
+      return runProgram(file, [...prefix, program, 'up', ...where, ...flags])
+    }
+    await last.daemon.stop()
+    const joined = await up(join(dir, 'new'), '--join', await joinLine(first.daemon, 'worker'))
+    assert.match(joined.stderr, /the node runs meshd .*, but n\d runs .*one minor release/)
+    const resumed = await up(dataDirOf(last))
+    assert.match(resumed.stderr, /cannot use this data directory.*releases in between/s)
+    assert.deepEqual([joined.code, resumed.code], [1, 1])
+  })
+})
