@@ -121,7 +121,9 @@ export class ClusterTls implements ConnectionEncrypter {
       await handshake(socket, connection, 'secure', options?.signal)
     } catch (error) {
       const reason = error instanceof Error ? handshakeErrorReason(error) : String(error)
-      this.#options.onRefused(connection, reason)
+      // A dialer that learns of the distance may close before the handshake is complete.
+      const skew = distantRelease && this.#explainSkew('the peer', `meshd ${distantRelease}`)
+      this.#options.onRefused(connection, skew ?? reason)
       throw error
     }
     return this.#admit(connection, socket, distantRelease && `meshd ${distantRelease}`, options)
@@ -142,6 +144,10 @@ export class ClusterTls implements ConnectionEncrypter {
     return this.#admit(connection, socket, isDistant ? 'another version' : null, options)
   }
 
+  #explainSkew(peer: string, version: string): string {
+    return `${peer} runs ${version}, and this node ${this.#options.version}; ${skewRule}`
+  }
+
   /** @param distantVersion - Describes the peer's version, if that is too far from this one. */
   #admit(
     connection: MessageStream,
@@ -149,7 +155,7 @@ export class ClusterTls implements ConnectionEncrypter {
     distantVersion: string | null,
     options?: SecureConnectionOptions,
   ): SecuredConnection {
-    const { identity, clock, isMember, onRefused, version } = this.#options
+    const { identity, clock, isMember, onRefused } = this.#options
     const refuse = (reason: string): Error => {
       onRefused(connection, reason)
       socket.destroy()
@@ -158,8 +164,7 @@ export class ClusterTls implements ConnectionEncrypter {
     const peer = authenticatePeer(socket, trustOf(identity(), clock.nowMs()))
     if ('refused' in peer) throw refuse(peer.refused)
     if (distantVersion !== null) {
-      const versions = `node ${peer.nodeId} runs ${distantVersion}, and this node ${version}`
-      throw refuse(`${versions}; ${skewRule}`)
+      throw refuse(this.#explainSkew(`node ${peer.nodeId}`, distantVersion))
     }
     if (socket.alpnProtocol !== securedAlpn) throw refuse('unexpected ALPN protocol')
     const remotePeer = peerIdFromString(peer.peerId)

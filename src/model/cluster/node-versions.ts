@@ -1,7 +1,7 @@
 // The versions of meshd on a cluster's nodes, and the changes that they rule out.
 
 import type { NodeRole } from '../../../mesh/base/ids.ts'
-import { isJsonObject, type JsonObject } from '../../../mesh/base/json.ts'
+import type { JsonObject } from '../../../mesh/base/json.ts'
 import {
   isOlderRelease,
   isTooFarApart,
@@ -11,6 +11,7 @@ import {
 import type { CatalogReader } from '../../../mesh/catalog/types.ts'
 import { typedBody } from '../catalog-object.ts'
 import type { Node } from '../docker.ts'
+import { isJsonObject } from '../json-equal.ts'
 
 /** The version of meshd that a node reported last. */
 export const meshVersionOf = ({ Description }: Node): string =>

@@ -274,7 +274,16 @@ test('replies to hello with its version, pid, engine and settings', () => {
   ingress.receive({ kind: 'hello', version: '1' })
   assert.deepEqual(
     toDaemon.find(({ kind }) => kind === 'ready'),
-    { kind: 'ready', version: '1', revision: 1, pid: 1, engine: 'node', settings },
+    {
+      kind: 'ready',
+      version: '1',
+      revision: controlRevision,
+      sockets: [],
+      isRetired: false,
+      pid: 1,
+      engine: 'node',
+      settings,
+    },
   )
 })
 
