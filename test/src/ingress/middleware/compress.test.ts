@@ -91,7 +91,7 @@ test('delivers each part of a stream at once, and events uncompressed', async ()
 
 test('stops reading from the task while the client does not read', async () => {
   const task = await openStream('text/plain')
-  const response = await edge.begin('/', gzip)
+  const response = await edge.begin('/', { headers: { 'accept-encoding': 'zstd' } })
   const block = randomBytes(256 * 1024)
   let blocks = 0
   for (let isDrained = true; isDrained; blocks++) {
@@ -104,7 +104,7 @@ test('stops reading from the task while the client does not read', async () => {
     )
   }
   task().end()
-  const body = gunzipSync(await buffer(response))
+  const body = zstdDecompressSync(await buffer(response))
   assert.ok(body.equals(Buffer.concat(Array.from({ length: blocks }, () => block))))
 })
 

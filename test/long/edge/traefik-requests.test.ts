@@ -1,0 +1,143 @@
+// Gives the same labels to Traefik 3 and to an ingress worker, sends both the same requests, and
+// compares the complete responses and what the task has received. Only the listed differences pass.
+import assert from 'node:assert/strict'
+import { once } from 'node:events'
+import { createServer, request as httpRequest, type IncomingMessage } from 'node:http'
+import { request as httpsRequest } from 'node:https'
+import { buffer } from 'node:stream/consumers'
+import { after, test } from 'node:test'
+import { TestCluster } from '../../mesh/identity/test-cluster.ts'
+import { compileLabels } from '../../src/edge/compile-labels.ts'
+import { taskPort } from '../../src/edge/label-cases.ts'
+import type { ProxyAddress } from '../../src/edge/probe.ts'
+import { testCredentials } from '../../src/ingress/entry-point/test-certificate.ts'
+import { buildEdgeTable } from '../../src/ingress/router/edge-table.ts'
+import { TestNode } from '../../src/ingress/test-node.ts'
+import { freePort } from '../../src/ingress/test-tasks.ts'
+import { eventually } from '../../support/eventually.ts'
+import { authAddress, requestCases, type ComparedRequest } from './request-cases.ts'
+import { startTraefik } from './traefik-swarm.ts'
+
+const taskHost = '127.0.78.1'
+/** What each server has last received, as `task x-real-ip` or `auth url`. */
+let received: Record<string, string> = {}
+
+function record(server: string, { method, url, headers }: IncomingMessage): void {
+  for (const [name, value] of Object.entries({ ...headers, method, url })) {
+    received[`${server} ${name}`] = String(value)
+  }
+}
+
+/** The query sets the response's fields, and `size` the length of its body. */
+const task = createServer((request, response) => {
+  record('task', request)
+  const query = new URLSearchParams(request.url?.split('?')[1])
+  for (const [name, value] of query) if (name.includes('-')) response.setHeader(name, value)
+  request.resume().on('end', () => response.end('x'.repeat(Number(query.get('size') ?? 2))))
+}).on('upgrade', (request: IncomingMessage, socket) => {
+  record('task', request)
+  socket.end(
+    'HTTP/1.1 101 Switching Protocols\r\nConnection: Upgrade\r\nUpgrade: websocket\r\n\r\n',
+  )
+})
+const auth = createServer((request, response) => {
+  record('auth', request)
+  const { cookie } = request.headers
+  response.statusCode = cookie === undefined ? 302 : 200
+  if (cookie === 'user') response.setHeader('x-user', 'ann').setHeader('x-auth-role', 'admin')
+  response.setHeader('location', 'https://login.test/').setHeader('set-cookie', ['s=1', 't=2'])
+  response.end('from auth')
+})
+await once(task.listen(taskPort, taskHost), 'listening')
+await once(auth.listen(authAddress), 'listening')
+
+/** One service has the routers of all cases. Case N has the host `cN.test`, with and without TLS. */
+const labels: Record<string, string> = {}
+for (const [at, { middleware = {}, service = {} }] of requestCases.entries()) {
+  const name = `c${at}`
+  for (const [key, value] of Object.entries(middleware)) labels[`m.${name}.${key}`] = value
+  for (const [key, value] of Object.entries({ 'server.port': `${taskPort}`, ...service })) {
+    labels[`s.${name}.loadbalancer.${key}`] = value
+  }
+  for (const router of [name, `${name}-tls`]) {
+    labels[`r.${router}.rule`] = `Host(\`${name}.test\`)`
+    labels[`r.${router}.service`] = name
+    if (router !== name) labels[`r.${router}.tls`] = 'true'
+    if (Object.keys(middleware).length > 0) labels[`r.${router}.middlewares`] = name
+  }
+}
+
+const traefik = await startTraefik(() => taskHost)
+traefik.deploy({ app: labels })
+const meshd = { host: '127.0.0.1', web: await freePort(), websecure: await freePort() }
+const identity = await new TestCluster().member()
+const node = new TestNode(identity, { address: meshd.host, port: await freePort() })
+const EntryPoints = (['web', 'websecure'] as const).map(
+  (Name) => ({ Name, Protocol: 'tcp', Port: meshd[Name] }) as const,
+)
+const { routes, upstreams } = compileLabels({ app: labels }, { EntryPoints })
+const spec = { port: taskPort, tasks: { app: `${taskHost}:${taskPort}` } }
+const specs = Object.fromEntries(upstreams.map(({ key }) => [key, spec]))
+node.worker.receive({
+  kind: 'routes',
+  table: buildEdgeTable(node.id, { ...routes, upstreams: specs }),
+})
+node.worker.receive({ kind: 'edge-credentials', version: 1, credentials: testCredentials() })
+node.listen(EntryPoints.map(({ Port }) => ({ protocol: 'tcp', host: meshd.host, port: Port })))
+after(() => {
+  node.worker.stop()
+  for (const server of [task, auth]) server.close().closeAllConnections()
+})
+
+/** Each proxy frames and dates its messages itself, and only meshd adds request ids. */
+const ignored = /^\w+ (connection|keep-alive|date|transfer-encoding|x-request-id)$/
+/** The proxy's own responses differ in their text. */
+const ownBody = /^response (content-type|content-length|cache-control|x-content-type-options)$/
+
+async function observe(
+  proxy: ProxyAddress,
+  name: string,
+  { path = '/', method = 'GET', port = '', isTls = false, headers, body }: ComparedRequest,
+): Promise<Record<string, string>> {
+  received = {}
+  const all = { host: `${name}.test${port}`, 'accept-encoding': 'identity', ...headers }
+  const options = { host: proxy.host, path, method, headers: all, agent: false } as const
+  const outgoing = isTls
+    ? httpsRequest({ ...options, port: proxy.websecure, rejectUnauthorized: false })
+    : httpRequest({ ...options, port: proxy.web })
+  outgoing.on('upgrade', (head, socket) => outgoing.emit('response', head, socket.destroy()))
+  const [response] = (await once(outgoing.end(body), 'response')) as [IncomingMessage]
+  if (response.statusCode !== 101) await buffer(response)
+  const fields = Object.entries({ ...response.headers, status: response.statusCode })
+  const isOwn = Object.keys(received).length === 0
+  const isCoded = response.headers['content-encoding'] !== undefined
+  const observed = [
+    ...Object.entries(received),
+    ...fields.map(([field, value]) => [`response ${field}`, String(value)] as const),
+  ].filter(([key]) => !ignored.test(key) && !(isOwn && ownBody.test(key)))
+  return Object.fromEntries(
+    observed
+      .filter(([key]) => !(isCoded && key === 'response content-length'))
+      .map(([key, value]) => [key, value.replace(/^_[0-9a-f]{5}=[0-9a-f]{16};/, '_NAME=VALUE;')]),
+  )
+}
+
+for (const proxy of [traefik.proxy, meshd]) {
+  await eventually(async () => assert.equal((await observe(proxy, 'c0', {}))['task url'], '/'))
+}
+
+for (const [at, { name, requests }] of requestCases.entries()) {
+  test(name, async () => {
+    const actual = []
+    for (const request of requests) {
+      const theirs = await observe(traefik.proxy, `c${at}`, request)
+      const ours = await observe(meshd, `c${at}`, request)
+      const keys = Object.keys({ ...theirs, ...ours }).filter((key) => theirs[key] !== ours[key])
+      const differences = keys.map((key) => [key, [theirs[key], ours[key]]] as const)
+      const status = Number(ours['response status'])
+      actual.push({ ...request, status, differences: Object.fromEntries(differences) })
+    }
+    const expected = requests.map((request) => ({ status: 200, differences: {}, ...request }))
+    assert.deepEqual(actual, expected)
+  })
+}

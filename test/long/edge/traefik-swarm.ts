@@ -1,0 +1,70 @@
+import { spawn } from 'node:child_process'
+import { once } from 'node:events'
+import { createServer } from 'node:http'
+import type { AddressInfo } from 'node:net'
+import { after } from 'node:test'
+import { labelsOf, type ServiceLabels } from '../../src/edge/label-cases.ts'
+import type { ProxyAddress } from '../../src/edge/probe.ts'
+import { freePort } from '../../src/ingress/test-tasks.ts'
+import { condaProgram } from '../../support/conda-program.ts'
+
+/** Returns the IP address of a service's only task. */
+type AddressOf = (service: string) => string
+
+/** A running Traefik. It loads the services shortly after `deploy`. */
+interface TraefikSwarm {
+  readonly proxy: ProxyAddress
+  deploy(services: ServiceLabels): void
+}
+
+/** Starts Traefik 3 with its Swarm provider on a stub of the Docker API, until the file's tests end. */
+export async function startTraefik(addressOf: AddressOf): Promise<TraefikSwarm> {
+  let deployed: ServiceLabels = {}
+  const docker = createServer((request, response) => {
+    response.writeHead(200, { 'content-type': 'application/json', 'api-version': '1.47' })
+    response.end(
+      JSON.stringify(respond(new URL(request.url ?? '', 'http://docker'), deployed, addressOf)),
+    )
+  })
+  await once(docker.listen(0, '127.0.0.1'), 'listening')
+  const proxy = { host: '127.0.0.1', web: await freePort(), websecure: await freePort() }
+  const traefik = spawn(
+    await condaProgram('traefik'),
+    [
+      `--entryPoints.web.address=${proxy.host}:${proxy.web}`,
+      `--entryPoints.websecure.address=${proxy.host}:${proxy.websecure}`,
+      `--providers.swarm.endpoint=tcp://127.0.0.1:${(docker.address() as AddressInfo).port}`,
+      '--providers.swarm.exposedByDefault=false',
+      '--providers.swarm.refreshSeconds=100ms',
+      '--providers.providersThrottleDuration=10ms',
+      '--global.checkNewVersion=false',
+    ],
+    { stdio: 'ignore' },
+  )
+  after(() => {
+    traefik.kill('SIGKILL')
+    docker.close().closeAllConnections()
+  })
+  return { proxy, deploy: (services) => void (deployed = services) }
+}
+
+function respond(
+  { pathname, searchParams }: URL,
+  deployed: ServiceLabels,
+  addressOf: AddressOf,
+): unknown {
+  if (pathname.endsWith('/networks'))
+    return [{ Id: 'net', Name: 'net', Scope: 'swarm', Driver: 'overlay' }]
+  if (pathname.endsWith('/services')) {
+    return Object.entries(deployed).map(([Name, short]) => ({
+      ID: Name,
+      Spec: { Name, Labels: labelsOf(Name, short), EndpointSpec: { Mode: 'vip' } },
+      Endpoint: { VirtualIPs: [{ NetworkID: 'net', Addr: '127.0.77.254/24' }] },
+    }))
+  }
+  if (!pathname.endsWith('/tasks')) return { Version: '28.0.0', ApiVersion: '1.47' }
+  const filters = JSON.parse(searchParams.get('filters') ?? '') as { service: object }
+  const [name = ''] = Object.keys(filters.service)
+  const NetworksAttachments = [{ Network: { ID: 'net' }, Addresses: [`${addressOf(name)}/24`] }]
+  return [{ ID: `task-${name}`, Slot: 1, Status: { State: 'running' }, NetworksAttachments }]
+}
