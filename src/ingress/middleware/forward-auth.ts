@@ -15,6 +15,8 @@ type Send = (subrequest: Subrequest) => Promise<SubrequestResponse>
 
 /** As in Traefik. */
 const timeoutMs = 30_000
+/** Of all cookies that are added to one response. */
+const maxCookieBytes = 16 * 1024
 const setCookieName = new FieldName('Set-Cookie')
 
 /**
@@ -100,7 +102,8 @@ export class ForwardAuth implements MiddlewareStep {
         request.authCookies = [...request.authCookies, value]
       }
     }
-    return null
+    if (request.authCookies.join('').length <= maxCookieBytes) return null
+    throw new Error(`forwardauth got more than ${maxCookieBytes} bytes of cookies`)
   }
 
   #isCopied(name: string): boolean {

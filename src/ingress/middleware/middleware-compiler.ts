@@ -42,8 +42,11 @@ export class MiddlewareCompiler {
     this.#passwords = new PasswordVerifier(deps.clock)
   }
 
-  /** @throws Error if the middleware is invalid. */
-  compile(config: Middleware): MiddlewareStep {
+  /**
+   * @param route - The name of the route that uses it.
+   * @throws Error if the middleware is invalid.
+   */
+  compile(config: Middleware, route: string): MiddlewareStep {
     switch (config.kind) {
       case 'headers':
         return editHeaders(config)
@@ -52,7 +55,7 @@ export class MiddlewareCompiler {
       case 'forward-auth':
         return this.#forwardAuth(config)
       case 'rate-limit':
-        return rateLimit(config, this.#deps)
+        return rateLimit(config, route, this.#deps)
       case 'compress':
         return compress(config)
       case 'ip-allow-list':

@@ -7,15 +7,16 @@ import { compileIpStrategy } from './ip-allow-list.ts'
 import type { MiddlewareStep } from './middleware-step.ts'
 import type { RateLimiter } from './rate-limiter.ts'
 
-/** Traefik's `ratelimit`, for each node. A rate of 0 is no limit. */
+/** Traefik's `ratelimit`, for each node. As in Traefik, each route has its own buckets. A rate of 0 is no limit. */
 export function rateLimit(
   config: RateLimitMiddleware,
+  route: string,
   { rateLimiter, clock }: { readonly rateLimiter: RateLimiter; readonly clock: Clock },
 ): MiddlewareStep {
   if (config.requestsPerSecond <= 0) return { onRequest: () => null }
   const sourceOf = compileSource(config.source)
   // Other numbers get other buckets, so that a raised limit applies at once.
-  const prefix = `${config.id} ${config.requestsPerSecond} ${config.burst}\n`
+  const prefix = `${route} ${config.id} ${config.requestsPerSecond} ${config.burst}\n`
   return {
     onRequest(request) {
       const waitMs = rateLimiter.take(prefix + sourceOf(request), config, clock.monotonicMs())

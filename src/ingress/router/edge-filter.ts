@@ -25,7 +25,7 @@ export interface EdgeFilterHandler {
   onDownstreamDrained(): void
 }
 
-/** A head may grow to this size in the middlewares. The codecs have room for it. */
+/** A request head may grow to this size in the middlewares. The codecs have room for it. */
 const maxEditedBytes = 128 * 1024
 
 const requests = new ObjectPool(() => new EdgeRequest(), 512)
@@ -82,7 +82,7 @@ export class EdgeFilter {
     if (request === null) return
     if (!(route instanceof CompiledRoute)) return this.#handler.onDirectResponse(route)
     for (; this.#passed < this.#steps.length; this.#passed++) {
-      const result = this.#steps[this.#passed]?.onRequest(request) ?? null
+      const result = this.#runStep(route, request)
       if (result !== null) {
         return 'status' in result ? this.#handler.onDirectResponse(result) : this.#await(result)
       }
@@ -158,6 +158,16 @@ export class EdgeFilter {
     return this.#compressor?.isBacklogged === true
   }
 
+  /** An exception fails only this request. */
+  #runStep(route: CompiledRoute, request: EdgeRequest): DirectResponse | PendingStep | null {
+    try {
+      return this.#steps[this.#passed]?.onRequest(request) ?? null
+    } catch (cause) {
+      this.#context.edge.reportFailure(route, cause)
+      return edgeReplies.middlewareFailed
+    }
+  }
+
   #await(pending: PendingStep): void {
     this.#pending = pending
     const resume = (result: DirectResponse | null): void => {
@@ -206,10 +216,7 @@ export class EdgeFilter {
   #runResponseSteps(): void {
     const request = this.#request
     if (request === null) return
-    for (let at = this.#passed - 1; at >= 0; at--) {
-      if (response.fields.length > maxEditedBytes) return
-      this.#steps[at]?.onResponse?.(response, request)
-    }
+    for (let at = this.#passed - 1; at >= 0; at--) this.#steps[at]?.onResponse?.(response, request)
   }
 
   #releaseRequest(): void {

@@ -37,6 +37,8 @@ export const edgeReplies = {
   invalidRoute: { status: 503, reason: 'this route is not available' },
 } as const satisfies Record<string, DirectResponse>
 
+/** Of all `headers` middlewares and the sticky cookie of one route. */
+const maxConfiguredBytes = 48 * 1024
 const challengePrefix = ascii('/.well-known/acme-challenge/')
 const invalidRouteStep: MiddlewareStep = { onRequest: () => edgeReplies.invalidRoute }
 
@@ -81,17 +83,24 @@ export class CompiledRoute implements IndexedRoute {
   }
 
   #compileSteps(): readonly MiddlewareStep[] {
-    const { middlewares, action } = this.config
+    const { middlewares, name } = this.config
     try {
-      if (action.kind === 'forward' && action.stickyCookie) {
-        stickyCookieValue(action.stickyCookie, '')
-      }
-      return middlewares.map((middleware) => this.#router.middlewares.compile(middleware))
+      checkResponseFields(this.config)
+      return middlewares.map((middleware) => this.#router.middlewares.compile(middleware, name))
     } catch (cause) {
       this.#router.reportFailure(this, cause)
       return [invalidRouteStep]
     }
   }
+}
+
+/** @throws Error if a response head could outgrow the codecs' buffers with the route's fields. */
+function checkResponseFields({ middlewares, action }: HttpRoute): void {
+  const cookie = action.kind === 'forward' ? action.stickyCookie : undefined
+  const headers = middlewares.filter(({ kind }) => kind === 'headers')
+  const cookieBytes = cookie === undefined ? 0 : stickyCookieValue(cookie, '').length
+  if (Buffer.byteLength(JSON.stringify(headers)) + cookieBytes <= maxConfiguredBytes) return
+  throw new Error(`its configured header fields exceed ${maxConfiguredBytes} bytes`)
 }
 
 type RouteIndexes = Readonly<Record<'cleartext' | 'tls', HostIndex<CompiledRoute>>>

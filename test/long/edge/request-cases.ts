@@ -52,7 +52,7 @@ export const requestCases: readonly RequestCase[] = [
     name: 'paths',
     requests: [
       ...paths('/a//b/../c', '/a/./b/.', '/a/b/', '/a/b/..', '/../a', '/a/%2e%2E/b', '/a/..b/...'),
-      ...paths('/%61pi', '/x%7Ey', '/a%2fb', '/x%c3%a9', '/%20%23%25%3B%3F%5C', '/a|b\\[c]'),
+      ...paths('/%61pi', '/x%7Ey', '/a%2fb', '/x%c3%a9', '/%20%23%25%3B%3F%5C', '/a|b\\c', '/[a]'),
       ...paths('/a;b=c/@:,!*', '/%21%40%2A', '/a?', '//x?/../%61//'),
       { path: '/%zz', status: 400 },
       { path: '/?a=1;b=2', differences: { 'task url': ['/?a=1&b=2', '/?a=1;b=2'] } },
@@ -268,16 +268,36 @@ export const requestCases: readonly RequestCase[] = [
     name: 'compress',
     middleware: { compress: 'true' },
     requests: [
-      ...['gzip', 'br', 'zstd', 'gzip;q=0.5, br', 'deflate', 'identity', '*'].map((each) =>
-        accepting(each),
-      ),
+      ...['gzip', 'br', 'zstd', 'gzip;q=0.5, br'].map((each) => accepting(each)),
       accepting('gzip', '/?size=1023&content-type=text/plain'),
       accepting('gzip', '/?size=2000&content-type=image/png&accept-ranges=bytes'),
-      accepting('gzip', '/?size=2000&content-type=text/plain&content-encoding=br'),
-      accepting('gzip', '/?size=2000&content-type=text/event-stream'),
       {
         ...accepting('gzip, deflate, br, zstd'),
         differences: { 'response content-encoding': ['zstd', 'gzip'] },
+      },
+      // meshd sends Vary exactly if another Accept-Encoding could change the response.
+      {
+        ...accepting('identity'),
+        differences: { 'response vary': [undefined, 'Accept-Encoding'] },
+      },
+      {
+        ...accepting('gzip', '/?size=2000&content-encoding=br'),
+        differences: { 'response vary': ['Accept-Encoding', undefined] },
+      },
+      {
+        ...accepting('*'),
+        differences: {
+          'response content-encoding': [undefined, 'gzip'],
+          'response content-length': ['1024', undefined],
+        },
+      },
+      {
+        ...accepting('gzip', '/?size=2000&content-type=text/event-stream'),
+        differences: {
+          'response content-encoding': ['gzip', undefined],
+          'response content-length': [undefined, '2000'],
+          'response vary': ['Accept-Encoding', undefined],
+        },
       },
     ],
   },

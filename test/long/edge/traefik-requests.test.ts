@@ -89,8 +89,8 @@ after(() => {
   for (const server of [task, auth]) server.close().closeAllConnections()
 })
 
-/** Each proxy frames and dates its messages itself, and only meshd adds request ids. */
-const ignored = /^\w+ (connection|keep-alive|date|transfer-encoding|x-request-id)$/
+/** Each proxy frames and dates its messages. Only meshd adds request ids, and only Traefik X-Retry-In. */
+const ignored = /^\w+ (connection|keep-alive|date|transfer-encoding|x-request-id|x-retry-in)$/
 /** The proxy's own responses differ in their text. */
 const ownBody = /^response (content-type|content-length|cache-control|x-content-type-options)$/
 

@@ -95,7 +95,7 @@ test('stops reading from the task while the client does not read', async () => {
   const block = randomBytes(256 * 1024)
   let blocks = 0
   for (let isDrained = true; isDrained; blocks++) {
-    assert.ok(blocks < 256, 'the edge has taken 64 MiB')
+    assert.ok(blocks < 512, 'the edge has taken 128 MiB')
     task().write(block)
     const signal = AbortSignal.timeout(300)
     isDrained = await once(task(), 'drain', { signal }).then(

@@ -102,6 +102,12 @@ test('rejects a head that the middlewares have made too large', async () => {
   assert.equal(await edge.statusOf('/a'), 200)
 })
 
+test('closes a route whose fields would not fit a response head', async () => {
+  const large = headers({ response: [['X-Large', 'x'.repeat(30_000)]] })
+  edge.use([large, large])
+  assert.equal(await edge.statusOf('/'), 503)
+})
+
 test('headers sets and removes request fields, but not the framing', async () => {
   const request = [
     ['X-Set', 'ours'],
@@ -206,6 +212,8 @@ test('ratelimit answers 429 after the burst of each source, also after a new tab
     (await edge.send('/', { headers: { 'x-key': 'a' } })).headers['retry-after'],
   )
   assert.ok(seconds > 800 && seconds <= 1000, String(seconds))
+  edge.route({ http: [httpRoute('b.test', 'app', { middlewares: [limit] })] })
+  assert.equal(await edge.statusOf('/', { host: 'b.test', headers: { 'x-key': 'a' } }), 200)
 })
 
 test('threads share buckets, which refill, and a full table keeps the emptiest', () => {
