@@ -24,7 +24,7 @@ const versionAfter = (releases: number): string => `${major}.${minor + releases}
 /** It reports each request over the overlay, which needs DNS, and the end of one long connection. */
 const probeScript = `
   (while echo x; do sleep 0.2; done | nc echo 7 >/dev/null; echo failed: connection) &
-  while sleep 0.1; do wget -q -T 4 -O /dev/null http://tasks.web/ && echo ok || echo failed; done`
+  while sleep 0.1; do timeout 4 wget -q -O /dev/null http://tasks.web/ && echo ok || echo failed; done`
 
 describe('a cluster of three engines', { skip: enginesUnavailable() }, () => {
   const dir = mkdtempSync(join(tmpdir(), 'releases-'))
@@ -128,7 +128,8 @@ describe('a cluster of three engines', { skip: enginesUnavailable() }, () => {
     })
     const probes = (await ctl('service', 'logs', '--raw', 'probe')).split('\n')
     console.log(`sent ${probes.length} requests over the overlay`)
-    assert.deepEqual([failures, probes.filter((line) => line.startsWith('failed'))], [[], []])
+    failures.push(...probes.filter((line) => line !== 'ok' && line !== ''))
+    assert.equal(failures.length, 0, [failures.length, ...failures.slice(0, 40)].join('\n'))
     assert.ok(probes.filter((line) => line === 'ok').length > 100)
     assert.deepEqual(await containers(), containersBefore)
     for (const { name } of machines) {

@@ -104,8 +104,9 @@ export class IngressMain {
   /** Listeners that a worker could not set up, by port name. Each is tried again when it changes. */
   readonly #setupErrors = new Map<string, SetupError>()
   #engine: string
-  /** `waiting`: the predecessor serves alone, because this process has no routes yet. */
+  /** `waiting`: the predecessor serves alone, because this process has no routes or certificates yet. */
   #takeover: 'none' | 'waiting' | 'running' | 'done' = 'none'
+  #hasCredentials = false
   #isRetired = false
   #dnsClosed = Promise.resolve()
   #isShuttingDown = false
@@ -254,7 +255,7 @@ export class IngressMain {
   #setRoutes(table: RouteTable, message: RoutesMessage): void {
     this.#table = table
     this.#pool.setRoutes(table, message)
-    if (this.#takeover === 'waiting') this.#takeOver()
+    this.#takeOverIfReady()
     this.#updateBinds()
   }
 
@@ -262,8 +263,12 @@ export class IngressMain {
    * Starts to serve beside the predecessor. That is reported one period after the workers have the
    * routes and the addresses, which gives them the time to open UDP sockets, TAPs and tunnels.
    */
-  #takeOver(): void {
+  #takeOverIfReady(): void {
+    if (this.#takeover !== 'waiting' || this.#table === null) return
+    // A worker keeps no certificates on disk, so without a manager only the predecessor has them.
+    if (this.#table.edge !== undefined && !this.#hasCredentials) return
     this.#takeover = 'running'
+    this.#updateBinds()
     if (this.#networks !== null) this.#setNetworks(this.#networks)
     let wasReady = false
     const cancel = this.#deps.clock.every(takeoverPeriodMs, () => {
@@ -302,6 +307,8 @@ export class IngressMain {
     this.#stagedCertificates = []
     const complete = credentials && { ...credentials, certificates }
     this.#pool.setEdgeCredentials({ ...message, credentials: complete })
+    this.#hasCredentials = credentials !== null
+    this.#takeOverIfReady()
   }
 
   #onHello(): void {

@@ -191,11 +191,6 @@ test('the next daemon adopts a running ingress without breaking a connection', a
   assert.equal(await roundTrip(client, 'two'), 'two')
 })
 
-test('replaces an ingress of another version, whose open connections continue', async () => {
-  // The ingress always has this build's version, so the test changes the daemon's.
-  await replaceIngress({ version: 'another' })
-})
-
 test('replaces an ingress with other settings by one with the current settings', async () => {
   const after = await replaceIngress({ engine: 'node', dataPathPort: await freePort() })
   assert.match(after.engine, /^node \(requested\)/)

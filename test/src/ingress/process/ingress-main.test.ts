@@ -18,6 +18,7 @@ import {
   type BindState,
   type FromIngress,
 } from '../../../../src/wire/ingress-message.ts'
+import type { InheritedAddress } from '../../../../src/wire/ingress-handover.ts'
 import { FakeClock } from '../../../support/fakes/fake-clock.ts'
 import { buildTable } from '../test-routes.ts'
 
@@ -71,13 +72,13 @@ beforeEach(() => {
   start('127.0.0.1')
 })
 
-function start(publishAddr: string): void {
+function start(publishAddr: string, inherited: InheritedAddress[] | null = null): void {
   create(publishAddr)
   const control = {
     send: (message: FromIngress) => toDaemon.push(message),
     stopListening: () => {},
   }
-  ingress.serve(control as unknown as ControlServer)
+  ingress.serve(control as unknown as ControlServer, inherited)
 }
 
 function create(publishAddr: string): void {
@@ -429,4 +430,43 @@ test('closes a listener that a worker cannot set up until its options change', (
   assert.equal(lastBindStates().find(({ state }) => state === 'invalid')?.error, 'it threw')
   publish({}, { port: 81 })
   assert.deepEqual(boundAddresses().listening, ['127.0.0.1 81', '127.0.0.1 80'])
+})
+
+test('a successor opens nothing before it has routes and certificates, and then takes over', () => {
+  ingress.receive({ kind: 'shutdown', graceful: false })
+  toWorkers = []
+  blockedPorts = new Set([80, dataPathPort])
+  const held = { protocol: 'tcp', host: '127.0.0.1', pid: 2 } as const
+  start(
+    '127.0.0.1',
+    [80, dataPathPort].map((port) => ({ ...held, port, fds: [] })),
+  )
+  const table = { ...buildTable(self, { port: 80 }), edge: {} as never }
+  ingress.receive({ kind: 'routes', table })
+  clock.advance(5000)
+  assert.deepEqual(boundAddresses(), { listening: [], dataPath: false })
+  const keys = { ticketKeys: [], defaultCertificate: { chainPem: '', keyPem: '' } }
+  const credentials = { ...keys, certificates: [], httpChallenges: [], alpnChallenges: [] }
+  ingress.receive({ kind: 'edge-credentials', credentials })
+  const { listening, dataPath } = boundAddresses()
+  assert.deepEqual([listening.length, dataPath], [1, true])
+  const hasTakenOver = (): boolean => toDaemon.some(({ kind }) => kind === 'taken-over')
+  clock.advance(5000)
+  assert.equal(hasTakenOver(), false)
+  workers.at(-1)?.onMessage({ kind: 'applied', version: table.version })
+  clock.advance(1000)
+  assert.equal(hasTakenOver(), true)
+})
+
+test('a retired ingress opens no port, and shuts down at the handover timeout', () => {
+  ingress.receive({ kind: 'hello', version: '2' })
+  ingress.receive({ kind: 'retire', limitMs: 3_600_000 })
+  toWorkers = []
+  ingress.receive({ kind: 'routes', table: buildTable(self, { port: 80 }) })
+  clock.advance(3_599_000)
+  assert.deepEqual([toWorkers.map(({ kind }) => kind), hasFinished], [['routes'], false])
+  clock.advance(1000)
+  assert.deepEqual([toWorkers.at(-1), hasFinished], [{ kind: 'finish' }, false])
+  clock.advance(10_000)
+  assert.equal(hasFinished, true)
 })
