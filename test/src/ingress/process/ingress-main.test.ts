@@ -447,7 +447,7 @@ test('a successor opens nothing before it has routes and certificates, and then 
   assert.deepEqual(boundAddresses(), { listening: [], dataPath: false })
   const keys = { ticketKeys: [], defaultCertificate: { chainPem: '', keyPem: '' } }
   const credentials = { ...keys, certificates: [], httpChallenges: [], alpnChallenges: [] }
-  ingress.receive({ kind: 'edge-credentials', credentials })
+  ingress.receive({ kind: 'edge-credentials', version: 1, credentials })
   const { listening, dataPath } = boundAddresses()
   assert.deepEqual([listening.length, dataPath], [1, true])
   const hasTakenOver = (): boolean => toDaemon.some(({ kind }) => kind === 'taken-over')
