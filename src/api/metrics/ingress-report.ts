@@ -73,13 +73,15 @@ function describePort(ingressPort: IngressPort): IngressReport['Ports'][number] 
   }
 }
 
-function warningsOf({ addresses, errors, tasks, closedTargets: closed }: IngressPort): string[] {
+function warningsOf(port: IngressPort): string[] {
+  const { addresses, errors, tasks, serviceId, closedTargets: closed } = port
   const warnings = [...errors]
   const absent = addresses.filter(({ state }) => state === 'absent').map(({ host }) => host)
   if (absent.length > 0) warnings.push(`the node does not have the address ${absent.join(', ')}`)
   const isOpening = addresses.some(({ state }) => state === 'opening')
   if (isOpening || addresses.length + errors.length === 0) warnings.push('not listening yet')
-  if (tasks === 0) warnings.push('no task is ready')
+  // An entry point of the edge has no service. `route ls` shows the tasks behind it.
+  if (tasks === 0 && serviceId !== '') warnings.push('no task is ready')
   if (closed !== undefined) {
     const total = tasks + closed.tasks
     warnings.push(`target port ${closed.targetPort} is closed in ${closed.tasks} of ${total} tasks`)

@@ -1,4 +1,5 @@
 import type { ScenarioSuite } from '../engines/run-scenarios.ts'
+import { edgeScenarios } from './edge-scenarios.ts'
 import { stackScenarios } from './stack-scenarios.ts'
 import { jobNodeScenarios, jobScenarios } from './job-scenarios.ts'
 import { secretNodeScenarios, secretScenarios } from './secret-scenarios.ts'
@@ -6,6 +7,12 @@ import { socketFailureScenarios, socketScenarios } from './socket-scenarios.ts'
 
 /** The scenarios for stacks, secrets and jobs. */
 export const stackSuite: ScenarioSuite = {
-  concurrent: [...stackScenarios, ...jobScenarios, ...secretScenarios, ...socketScenarios],
+  concurrent: [
+    ...stackScenarios,
+    ...jobScenarios,
+    ...secretScenarios,
+    ...socketScenarios,
+    ...edgeScenarios,
+  ],
   exclusive: [...jobNodeScenarios, ...secretNodeScenarios, ...socketFailureScenarios],
 }

@@ -1,0 +1,84 @@
+import assert from 'node:assert/strict'
+import { writeFile } from 'node:fs/promises'
+import { join } from 'node:path'
+import { waitUntil } from '../../support/daemon.ts'
+import { getOver } from '../../support/http.ts'
+import {
+  dockerOn,
+  idsOf,
+  ok,
+  runningTasksOf,
+  timeoutMs,
+  type Scenario,
+} from '../engines/scenario-context.ts'
+
+const port = 18_580
+
+/** No service publishes a port, and `auth` has no label and only an internal network. */
+const stackFile = `
+version: '3.8'
+services:
+  app:
+    image: meshd/whoami
+    deploy:
+      replicas: 2
+      update_config: { monitor: 200ms }
+      labels:
+        - traefik.enable=true
+        - traefik.http.services.app.loadbalancer.server.port=80
+        - traefik.http.routers.app.rule=PathPrefix(\`/\`)
+        - traefik.http.routers.sso.rule=Host(\`sso.example.com\`)
+        - traefik.http.routers.sso.middlewares=sso
+        - traefik.http.middlewares.sso.forwardauth.address=http://auth/verify
+        - traefik.http.routers.admin.rule=Host(\`admin.example.com\`)
+        - traefik.http.routers.admin.middlewares=missing@file
+  auth:
+    image: meshd/whoami
+    networks: [private]
+networks:
+  private: { internal: true }
+`
+
+const traefikStack: Scenario = {
+  name: "a stack with Traefik's labels is served on every node, and its update fails no request",
+  needsDockerCli: true,
+  async run(fixture) {
+    const [n1, n2] = fixture.machines
+    const file = join(fixture.dir, 'edge-stack.yaml')
+    await writeFile(file, stackFile)
+    const waitForStatus = (host: string, expected: number): Promise<void> =>
+      waitUntil(`${host} answers ${expected} on every node`, timeoutMs, async () => {
+        for (const machine of fixture.machines) {
+          const socket = await fixture.connect(machine, port)
+          assert.equal((await getOver(socket, { host }, timeoutMs)).status, expected)
+        }
+        return true
+      })
+    await ok(n1, 'edge', 'enable', '--http-port', `${port}`, '--https-port', `${port + 1}`)
+    const deploy = ['stack', 'deploy', '--resolve-image', 'never', '-c', file, 'site']
+    await dockerOn(n2)(...deploy)
+    // Docker's CLI prints the warnings of an update, but drops those of a new service.
+    assert.match((await n2.daemon.docker(...deploy)).stderr, /route admin answers 503/)
+    await waitForStatus('sso.example.com', 200)
+    await waitForStatus('admin.example.com', 503)
+    await waitUntil('both tasks are routed', timeoutMs, async () => {
+      const tasks = await ok(n1, 'route', 'ls', '-f', 'name=app', '--format', '{{.Tasks}}')
+      return tasks.trim() === '2' && (await runningTasksOf(fixture, 'site_app')).length === 2
+    })
+
+    const before = idsOf(await runningTasksOf(fixture, 'site_app'))
+    const failures = await fixture.underLoad(port, fixture.machines, async () => {
+      await ok(n1, 'service', 'update', '--force', 'site_app')
+    })
+    assert.deepEqual(failures, [])
+    assert.ok(idsOf(await runningTasksOf(fixture, 'site_app')).every((id) => !before.includes(id)))
+
+    await ok(n1, 'service', 'rm', 'site_auth')
+    await waitForStatus('sso.example.com', 500)
+    await ok(n1, 'stack', 'rm', 'site')
+    await ok(n1, 'edge', 'disable')
+  },
+}
+
+/** The edge in front of real containers. */
+export const edgeScenarios: readonly Scenario[] = [traefikStack]
