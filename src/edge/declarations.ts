@@ -100,7 +100,9 @@ export interface EdgeService {
   readonly name: string
   /** The stack that it belongs to, or an empty string. */
   readonly stack: string
-  /** Its aliases on networks. */
+  /** The ids or names of its networks. */
+  readonly networks: readonly string[]
+  /** Its aliases on them. */
   readonly aliases: readonly string[]
   /** Its tasks share their ports with the ingress. */
   readonly isOnHostNetwork: boolean

@@ -83,7 +83,7 @@ export class MiddlewareRegistry {
         continue
       }
       const linked = this.#linked.getOrInsertComputed(key, () =>
-        this.#link(definition.steps, owner?.stack ?? ''),
+        this.#link(definition.steps, owner),
       )
       if (typeof linked === 'string') return `middleware ${next.text}: ${linked}`
       steps.push(...linked)
@@ -92,11 +92,11 @@ export class MiddlewareRegistry {
   }
 
   /** The ingress is on no overlay network, so it reaches a service of the cluster as an upstream. */
-  #link(steps: readonly Middleware[], stack: string): readonly Middleware[] | string {
+  #link(steps: readonly Middleware[], owner: EdgeService | null): readonly Middleware[] | string {
     const [step] = steps
     if (step?.kind !== 'forward-auth') return steps
     const url = parseHttpUrl(step.url)
-    const upstream = url && this.#upstreams.resolveAddress(url, stack, step.skipsVerification)
+    const upstream = url && this.#upstreams.resolveAddress(url, owner, step.skipsVerification)
     if (typeof upstream === 'string') return upstream
     return upstream === null ? steps : [{ ...step, upstream: upstream.key }]
   }

@@ -99,15 +99,15 @@ export class UpstreamRegistry {
   /**
    * Returns the upstream for the address of a forward authentication, if its host is a service.
    *
-   * @param stack - The stack that defines the middleware, whose services have precedence.
+   * @param owner - The service that defines the middleware, or null for the dynamic file.
    * @returns Null if no service has that name, or a problem if several have it.
    */
   resolveAddress(
     { host, port, scheme }: { host: string; port: number; scheme: 'http' | 'https' },
-    stack: string,
+    owner: EdgeService | null,
     skipsVerification: boolean,
   ): EdgeUpstream | string | null {
-    const found = this.#findServices(host.replace(/^tasks\./, ''), stack)
+    const found = this.#findServices(host.replace(/^tasks\./, ''), owner)
     const [service] = found
     if (service === undefined) return null
     if (found.length > 1) {
@@ -123,7 +123,8 @@ export class UpstreamRegistry {
     }))
   }
 
-  #findServices(host: string, stack: string): EdgeService[] {
+  /** A short name of an unrelated stack does not count: that service must not decide on access. */
+  #findServices(host: string, owner: EdgeService | null): EdgeService[] {
     const isHost = (name: string): boolean => name.toLowerCase() === host
     const byShortName = this.#services.filter(
       (service) =>
@@ -132,9 +133,11 @@ export class UpstreamRegistry {
           isHost(service.name.slice(service.stack.length + 1))),
     )
     const candidates = [
-      byShortName.filter((service) => stack !== '' && service.stack === stack),
+      byShortName.filter((service) => service.stack !== '' && service.stack === owner?.stack),
       this.#services.filter(({ name }) => isHost(name)),
-      byShortName,
+      byShortName.filter(
+        ({ networks }) => owner?.networks.some((id) => networks.includes(id)) ?? true,
+      ),
     ]
     return candidates.find((services) => services.length > 0) ?? []
   }

@@ -80,6 +80,7 @@ function readService(service: ServiceView): EdgeService {
     id,
     name,
     stack: labels[namespaceLabel] ?? '',
+    networks: template.networks.map(({ Target }) => Target),
     aliases: template.networks.flatMap(({ Aliases = [] }) => Aliases),
     mesh:
       parsed?.kind === 'routes'

@@ -161,9 +161,9 @@ test('reads sticky cookies, which sticky=true alone does not turn on', () => {
 })
 
 test('finds the service of a forward authentication in the stack that defines the middleware', () => {
-  const inStack = (stack: string, name: string, labels = {}) =>
-    serviceWith(`${stack}_${name}`, { 'com.docker.stack.namespace': stack, ...labels })
-  const compile = (stack: string, host: string): CompiledEdge => {
+  const inStack = (stack: string, name: string, labels = {}, network = 'shared') =>
+    serviceWith(`${stack}_${name}`, { 'com.docker.stack.namespace': stack, ...labels }, { network })
+  const compile = (stack: string, host: string, network = 'shared'): CompiledEdge => {
     const short = {
       ...hostA,
       'r.a.middlewares': 'sso',
@@ -172,7 +172,7 @@ test('finds the service of a forward authentication in the stack that defines th
     return compileViews([
       inStack('x', 'auth'),
       inStack('y', 'auth'),
-      inStack(stack, 'a', labelsOf('a', short)),
+      inStack(stack, 'a', labelsOf('a', short), network),
     ])
   }
   const own = compile('y', 'auth')
@@ -182,6 +182,7 @@ test('finds the service of a forward authentication in the stack that defines th
   assert.deepEqual(membersOf(compile('y', 'tasks.x_auth'))[0], ['x_auth:9091'])
   assert.deepEqual(membersOf(compile('y', 'auth.example.com')), [['y_a:8080']])
   assert.match(problemsOf(compile('y', 'authelia')), /no service has that name/)
+  assert.deepEqual(membersOf(compile('z', 'auth', 'other')), [['z_a:8080']])
   const ambiguous = compile('z', 'auth')
   assert.deepEqual(ambiguous.routes.http[0]?.action, { kind: 'respond', status: 503 })
   assert.match(problemsOf(ambiguous), /x_auth or y_auth/)
