@@ -75,7 +75,10 @@ export async function findCandidates(
   const last = command.registeredArguments.at(-1)
   const argument = command.registeredArguments[argumentCount] ?? (last?.variadic ? last : undefined)
   const isNewName = argumentCount === 0 && creatingCommands.includes(command.name())
-  return argument === undefined || isNewName ? [] : valuesOf(argument.name(), argument.argChoices)
+  if (argument === undefined || isNewName) return []
+  // In `context use <name>`, the name is that of a context.
+  const placeholder = argument.name() === 'name' ? command.parent?.name() : argument.name()
+  return valuesOf(placeholder ?? '', argument.argChoices)
 }
 
 function walk(program: Command, words: readonly string[]): LinePosition {

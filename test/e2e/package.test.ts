@@ -168,8 +168,7 @@ describe('the packages', { skip }, () => {
     await build('--format', 'deb', '--version', nextVersion)
     const output = await withOpenConnection(`dpkg -i ${debOf(nextVersion)}`)
     assert.doesNotMatch(output, /docker context/)
-    const version = 'docker node inspect self -f {{.Description.Engine.EngineVersion}}'
-    await poll(`[ "$(${version})" = ${nextVersion} ]`)
+    assert.equal(await run('meshctl version --format {{.Server.Version}}'), nextVersion)
     await run('curl --fail 10.0.0.1:8080; grep ^label /etc/meshd/config.yaml')
     assert.equal(await containerIds(), containers)
     // The socket relay still runs the former version.

@@ -29,6 +29,7 @@ test("takes a flag's value neither as a command nor as an argument", async () =>
 
 test('completes each argument by its placeholder', async () => {
   assert.equal(await complete('node rm a b '), 'node@')
+  assert.equal(await complete('context use '), 'context@')
   assert.equal(await complete('node update a '), '')
   assert.equal(await complete('network create '), '')
   assert.equal(await complete('secret create a '), 'files')
