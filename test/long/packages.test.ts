@@ -7,7 +7,9 @@ import { join } from 'node:path'
 import { after, before, describe, test } from 'node:test'
 import { productRoot, productVersion } from '../../src/runtime/paths.ts'
 import { runProgram } from '../support/daemon.ts'
-import { documentedCommands } from '../support/package/documents.ts'
+import { eventually } from '../support/eventually.ts'
+import { architecture, buildPackages, documentedCommands } from '../support/package/documents.ts'
+import { bootMachine } from '../support/package/machine.ts'
 
 const dir = mkdtempSync(join(tmpdir(), 'meshd-packages-'))
 /** The runner's network namespace, in which the registry is reachable. */
@@ -57,5 +59,55 @@ describe('npm run package', () => {
       timeout 120 sh -c 'until grep -q Ctrl-C dev.log; do sleep 0.2; done' || cat dev.log
       eval "$(grep -E '^  (export|curl|meshctl node) ' dev.log)"`)
     assert.match(output, /^task: .*node1 +Ready/s)
+  })
+
+  test("the tarball's service runs the built-in image without the system's libatomic", async () => {
+    await using machine = await bootMachine()
+    await run(`cp meshd-*-${architecture}.tar.gz ${machine.share}`)
+    await machine.run(`
+      rm -f /usr/lib/*/libatomic.so*
+      ${documentedCommands('docs/install.md', 'The tarball').join('\n')}
+      meshctl swarm init --advertise-addr 10.0.0.1
+      meshctl service create --name web --publish 8080:80 meshd/whoami`)
+    assert.match(await machine.run('curl --fail 10.0.0.1:8080'), /^task: /)
+  })
+
+  test('the service of the .deb handles a crash, a bad setting, a stop and leaving', async () => {
+    await using machine = await bootMachine()
+    const poll = (script: string): Promise<string> =>
+      eventually(() => machine.run(script), 120_000, 500)
+    const property = (name: string): string => `systemctl show --property ${name} --value meshd`
+    const request = 'curl --fail --max-time 10 10.0.0.1:8080'
+    await run(`cp meshd_*_${architecture}.deb ${machine.share}`)
+    await machine.run(`
+      apt install ./meshd_*.deb
+      meshctl swarm init --advertise-addr 10.0.0.1
+      meshctl service create --name web --publish 8080:80 meshd/whoami`)
+
+    await machine.run(`kill -KILL $(${property('MainPID')}); ${request}`)
+    await poll(`[ $(${property('NRestarts')}) = 1 ]; systemctl is-active meshd; meshctl node ls`)
+
+    // The daemon does not start and is not started again, but the ingress continues.
+    await machine.run('echo "log-levle: debug" >/etc/meshd/config.yaml')
+    assert.notEqual((await machine.attempt('systemctl restart meshd')).code, 0)
+    await poll('journalctl --unit meshd | grep "did you mean log-level"')
+    assert.equal(await machine.run(property('ActiveState')), 'failed')
+    await machine.run(`${request}; : >/etc/meshd/config.yaml; systemctl start meshd; ${request}`)
+
+    // An upgrade leaves a stopped service stopped, and deletes the release that no process uses.
+    await machine.run('systemctl stop meshd')
+    assert.equal((await machine.attempt(request)).code, 7)
+    const flags = ['--arch', architecture, '--format', 'deb', '--version', '99.0.0-rc.1']
+    await buildPackages(machine.share, ...flags, '--no-compress')
+    await machine.run('apt install ./meshd_99*.deb')
+    assert.equal(await machine.run(property('ActiveState')), 'inactive')
+    assert.equal(await machine.run('ls /usr/lib/meshd/releases'), '99.0.0-rc.1')
+
+    await machine.run('systemctl start meshd')
+    await poll(request)
+    await machine.run('meshctl swarm leave --force; systemctl restart meshd')
+    const state = 'docker -H unix:///run/meshd.sock info --format {{.Swarm.LocalNodeState}}'
+    assert.equal(await machine.run(state), 'inactive')
+    assert.equal((await machine.attempt(request)).code, 7)
   })
 })
