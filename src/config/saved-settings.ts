@@ -32,6 +32,8 @@ const savedSettings = z.object({
   flags: z.record(z.string(), z.unknown()),
   /** An address that this machine once had. It is advertised whenever the machine has it. */
   preferredAddress: z.string().nullable(),
+  /** It identifies the node's containers while autolock hides its identity. */
+  nodeId: z.string().optional(),
   /**
    * Values that the last start used but that are not inherited. They are kept to warn of changes.
    */
@@ -46,6 +48,7 @@ export interface Startup {
   readonly config: Config
   /** The settings of the previous start, or null if there was none. */
   readonly saved: SavedSettings | null
+  readonly nodeId?: string
   readonly name: string
   readonly runtime: 'docker' | 'process'
   /** The advertise address. */
@@ -124,6 +127,7 @@ function settingsToSave(startup: Startup): SavedSettings {
   return {
     flags: { ...flags, ...(advertiseAddr !== undefined && !isMachineAddress && { advertiseAddr }) },
     preferredAddress: isPreferred ? address : previous,
+    ...(startup.nodeId !== undefined && { nodeId: startup.nodeId }),
     last: { name, logFormat: config.logFormat, logLevel: config.logLevel },
   }
 }

@@ -71,8 +71,7 @@ export function requireSingleAddress(interfaces: Interfaces): void {
   const list = candidates.map(({ name, address }) => `${address} on ${name}`).join(' and ')
   throw badRequest(
     `could not choose an IP address to advertise since this system has multiple addresses on ${where} (${list})`,
-    undefined,
-    'give one of them with --advertise-addr',
+    'the other nodes must be able to reach the --advertise-addr',
   )
 }
 

@@ -57,7 +57,7 @@ const explanations: Readonly<Record<string, (field: FieldReader) => Explanation>
   'daemon/engine-in-swarm': (field) => ({
     error: `cannot listen on port ${field('port')}`,
     why: "this machine's Docker engine is in a Swarm, and dockerd holds Swarm's ports",
-    remedy: `docker swarm leave against the engine itself (-H unix://${field('socket')}; --force on a manager), which stops the Swarm tasks here; or run beside it with --port 2378 --gossip-port 7947`,
+    remedy: `run "docker -H unix://${field('socket')} swarm leave" (--force on a manager), which stops the Swarm tasks here; or start meshd beside it with --port 2378 --gossip-port 7947`,
   }),
   'daemon/port-taken': (field) => ({
     error: `cannot listen on ${field('address')} (${field('purpose')})`,

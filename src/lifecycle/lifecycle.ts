@@ -9,6 +9,7 @@ import { isFault, MeshError } from '../../mesh/base/mesh-error.ts'
 import { parseUnlockKey } from '../../mesh/identity/keys.ts'
 import { clearNodeState, loadNodeState } from '../../mesh/node/node-state.ts'
 import type { AutolockDisk } from '../../mesh/storage/autolock-disk.ts'
+import type { AuditLog } from '../api/access/audit-log.ts'
 import {
   alreadyMemberError,
   newClusterOf,
@@ -33,6 +34,7 @@ import { systemClock as clock } from '../runtime/system-clock.ts'
 import { entryFlags, requireSingleAddress } from './entry-flags.ts'
 import { explainToClient } from './explain-fault.ts'
 import { OperatorSocket } from './operator-socket.ts'
+import { removeLeftovers } from './remove-leftovers.ts'
 
 /** One period in which the daemon runs as a member of a cluster. */
 export interface NodeRun {
@@ -63,6 +65,7 @@ export interface LifecycleDeps {
   readonly name: string
   readonly runtime: 'docker' | 'process'
   readonly disk: AutolockDisk
+  readonly audit: AuditLog
   readonly log: Log
   /** Resolves when the daemon is asked to stop. */
   readonly stopped: Promise<unknown>
@@ -117,9 +120,10 @@ export class Lifecycle implements AsyncDisposable {
       unlock: (key) => this.#unlock(key),
       init: (request) => this.#exclusive(() => this.#init(request)),
       join: (request) => this.#exclusive(() => this.#join(request)),
-      leave: () => this.#leave(),
+      leave: () => (this.#state === 'locked' ? this.#leaveLocked() : this.#leave()),
+      audit: deps.audit,
     }
-    const waiting = { request: waitingApi(node), upgrade: waitingUpgrade(this.#engine) }
+    const waiting = { request: waitingApi(node), upgrade: waitingUpgrade(node) }
     this.#socket = new OperatorSocket(config, waiting)
     void deps.stopped.then(() => (this.#isStopped = true))
   }
@@ -132,8 +136,12 @@ export class Lifecycle implements AsyncDisposable {
   async run(): Promise<void> {
     const { disk, config } = this.#deps
     this.#wasLocked = disk.isLocked
-    if (disk.isLocked) await this.#wait('locked')
     let mayCreate = !config.standby || config.join !== null || config.forceNewCluster
+    if (disk.isLocked) {
+      await this.#wait('locked')
+      mayCreate = false
+      if (this.#left !== null) await this.#finishLeaving(this.#left)
+    }
     while (!this.#isStopped) {
       const isMember = (await loadNodeState(disk)) !== null
       if (!isMember && !mayCreate && this.#entry === null) await this.#wait('inactive')
@@ -302,11 +310,25 @@ export class Lifecycle implements AsyncDisposable {
     await this.#left.promise
   }
 
+  /** For a manager whose unlock key is lost. Its tasks cannot drain, because no agent runs. */
+  async #leaveLocked(): Promise<void> {
+    this.#state = 'pending'
+    try {
+      const node = (await loadSettings(this.#deps.disk))?.nodeId
+      if (this.#engine !== null && node !== undefined) await removeLeftovers(this.#engine, node)
+    } catch (error) {
+      this.#state = 'locked'
+      throw explainToClient(error)
+    }
+    await this.#leave()
+  }
+
   /** The settings go first: after a crash in between, the daemon must not create a cluster. */
   async #finishLeaving(left: PromiseWithResolvers<void>): Promise<void> {
     await saveStandbySettings(this.#deps.disk)
     await this.#clearState()
     await this.#deps.stopIngress()
+    this.#baseFlags = laterFlags
     this.#left = null
     this.#state = 'inactive'
     left.resolve()

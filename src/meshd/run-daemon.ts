@@ -8,6 +8,7 @@ import { startMeshNode } from '../../mesh/node/start-mesh-node.ts'
 import { AutolockDisk } from '../../mesh/storage/autolock-disk.ts'
 import { FsDisk } from '../../mesh/storage/fs-disk.ts'
 import { manageCertificates } from '../certificates/certificate-manager.ts'
+import { AuditLog } from '../api/access/audit-log.ts'
 import { AdvertiseAddress, hostNetwork } from '../config/advertise-address.ts'
 import { chooseRuntime } from '../config/choose-runtime.ts'
 import {
@@ -94,7 +95,8 @@ export async function runDaemon(config: Config, sources: ConfigSources): Promise
   const disk = await AutolockDisk.open(new FsDisk(config.dataDir), protectedFiles)
   // A daemon that is locked or in no cluster has not adopted what an earlier one left running.
   const stopIngress = () => stopIngresses({ dataDir: config.dataDir, clock, log })
-  const daemon = { name, names, runtime, disk, log, stopped: stopped.promise }
+  const audit = scope.use(await AuditLog.open(config.dataDir, { clock, random, log }))
+  const daemon = { name, names, runtime, disk, audit, log, stopped: stopped.promise }
   const lifecycle = scope.use(
     new Lifecycle({
       ...daemon,
@@ -116,6 +118,7 @@ interface DaemonParts {
   readonly names: LogNames
   readonly runtime: 'docker' | 'process'
   readonly disk: AutolockDisk
+  readonly audit: AuditLog
   readonly log: Log
   readonly stopped: Promise<StopRequest>
 }
@@ -258,11 +261,12 @@ async function runNode(run: NodeRun, daemon: DaemonParts): Promise<StopRequest['
     eventLoopDelayMs: () => loopDelay.recentMs(),
     membership: run.commands,
     socket: run.socket,
+    audit: daemon.audit,
   })
   scope.use(shutdown.withDeadline('api', api))
 
   // Saved last, so that a flag that prevents the start is not inherited by the next one.
-  await saveSettings(disk, startup, log)
+  await saveSettings(disk, { ...startup, nodeId: node.self }, log)
   const warnings = settingWarnings(startup, {
     isResumed: mode === 'resumed',
     wasLocked,

@@ -3,7 +3,6 @@ import { nodeId, type NodeId } from '../../mesh/base/ids.ts'
 import type { Log } from '../../mesh/base/log.ts'
 import type { MeshNode } from '../../mesh/node/mesh-node.ts'
 import { ControlListener } from '../../mesh/transport/control/control-listener.ts'
-import { AuditLog } from '../api/access/audit-log.ts'
 import { UserListener } from '../api/access/user-listener.ts'
 import { createApi } from '../api/create-api.ts'
 import { EventFile } from '../api/events/event-file.ts'
@@ -37,6 +36,7 @@ export interface StartApiOptions {
   readonly store: ClusterStore
   readonly taskLogs: ApiDeps['taskLogs']
   readonly membership: ApiDeps['membership']
+  readonly audit: ApiDeps['audit']
   readonly socket: OperatorSocket
   readonly eventLoopDelayMs: () => number
   readonly ingress: IngressSupervisor
@@ -65,7 +65,7 @@ export async function startApi(options: StartApiOptions): Promise<AsyncDisposabl
     random,
     log,
     events,
-    audit: scope.use(await AuditLog.open(config.dataDir, { clock, random, log })),
+    audit: options.audit,
     engine: { runtime, socketPath: runtime === 'docker' ? config.dockerSocket : null },
     hostCommands: runtime === 'process' ? config.hostCommands : 'allow',
     taskLogs: options.taskLogs,

@@ -96,3 +96,13 @@ test('a removed node reports an error until it leaves, and can then create a clu
   await ok(n3.docker('swarm', 'leave'))
   assert.match(await ok(n3.meshctl('swarm', 'init', '--autolock')), /Swarm initialized[^]*SWMKEY/)
 })
+
+test('a locked manager leaves only with --force, and every step is in the audit log', async () => {
+  await n3.stop()
+  n3.start()
+  await waitForState(n3, 'locked')
+  assert.match((await n3.docker('swarm', 'leave')).stderr, /encrypted and locked/)
+  await ok(n3.docker('swarm', 'leave', '--force'))
+  await ok(n3.docker('swarm', 'init'))
+  assert.match(await ok(n3.meshctl('audit')), /swarm\/join[^]*swarm\/leave[^]*swarm\/init/)
+})

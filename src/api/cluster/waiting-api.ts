@@ -1,6 +1,7 @@
 import type { IncomingMessage, ServerResponse } from 'node:http'
 import { arch, cpus, totalmem } from 'node:os'
 import type { Duplex } from 'node:stream'
+import type { AuditLog } from '../access/audit-log.ts'
 import { isEnginePath, type JsonFields, type LocalEngine } from '../engine/local-engine.ts'
 import { mergedInfo, mergedVersion, sendPing } from '../engine/system-info.ts'
 import { isClusterNetwork } from '../networks/create-network.ts'
@@ -18,6 +19,7 @@ import {
   checkVersion,
   minApiVersion,
   parseTarget,
+  queryFlag,
   sendError,
   sendJson,
 } from '../server/request-context.ts'
@@ -45,9 +47,12 @@ export interface WaitingNode {
   /** Like `join`, resolves with the node's id once it runs. */
   readonly init: (request: InitRequest) => Promise<string>
   readonly join: (request: JoinSwarmRequest) => Promise<string>
-  /** Deletes the state of a node that was removed from its cluster. */
+  /** Deletes the state of a node that is locked, or was removed from its cluster. */
   readonly leave: () => Promise<void>
+  readonly audit: Pick<AuditLog, 'record'>
 }
+
+const actor = { User: '(socket)' }
 
 const architectures: Readonly<Record<string, string>> = { x64: 'amd64' }
 
@@ -59,23 +64,27 @@ export function waitingApi(node: WaitingNode) {
   return (req: IncomingMessage, res: ServerResponse): void => {
     res.setHeader('Api-Version', apiVersion)
     res.setHeader('Server', `meshd/${node.version} (linux)`)
-    handleRequest(node, req, res).catch((error: unknown) => {
-      if (res.headersSent || res.destroyed) return void res.destroy()
-      sendError({ res }, toErrorBody(error) ?? internalError)
-    })
+    node.audit
+      .record(actor, req, res, () => handleRequest(node, req, res))
+      .catch((error: unknown) => {
+        if (res.headersSent || res.destroyed) return void res.destroy()
+        sendError({ res }, toErrorBody(error) ?? internalError)
+      })
   }
 }
 
 /** The handler of connection upgrades that goes with `waitingApi`. */
-export function waitingUpgrade(engine: LocalEngine | null) {
+export function waitingUpgrade({ engine = null, audit }: WaitingNode) {
   return (req: IncomingMessage, socket: Duplex, head: Buffer): void => {
     socket.on('error', () => socket.destroy())
     const { path } = parseTarget(req.url ?? '/')
     if (engine === null || !isEnginePath(path)) return rejectUpgrade(socket, stateErrors.inactive())
-    engine.upgrade(req, socket, head).catch((error: unknown) => {
-      if (error instanceof ApiError) rejectUpgrade(socket, error)
-      else socket.destroy()
-    })
+    audit
+      .record(actor, req, null, () => engine.upgrade(req, socket, head))
+      .catch((error: unknown) => {
+        if (error instanceof ApiError) rejectUpgrade(socket, error)
+        else socket.destroy()
+      })
   }
 }
 
@@ -105,7 +114,7 @@ async function handleRequest(
   req: IncomingMessage,
   res: ServerResponse,
 ): Promise<void> {
-  const { path } = parseTarget(req.url ?? '/')
+  const { path, query } = parseTarget(req.url ?? '/')
   const method = req.method === 'HEAD' ? 'GET' : (req.method ?? 'GET')
   const { engine = null } = node
   if (engine === null) checkVersion(req.url ?? '/')
@@ -129,8 +138,7 @@ async function handleRequest(
       await node.join(parseJoinRequest(await readJson(req)))
       break
     case 'POST /swarm/leave':
-      if (node.state() === 'inactive') throw unavailable('This node is not part of a swarm')
-      if (node.state() !== 'error') throw stateErrors[node.state()]()
+      checkLeave(node.state(), queryFlag(query, 'force'))
       await node.leave()
       break
     case 'POST /swarm/unlock':
@@ -140,6 +148,15 @@ async function handleRequest(
       throw stateErrors[node.state()]()
   }
   res.writeHead(200, { 'content-length': 0 }).end()
+}
+
+function checkLeave(state: WaitingState, isForced: boolean): void {
+  if (state === 'inactive') throw unavailable('This node is not part of a swarm')
+  if (state === 'pending') throw stateErrors.pending()
+  if (state === 'locked' && !isForced) {
+    const hint = 'unlock it first, or use --force to delete its state'
+    throw unavailable('Swarm is encrypted and locked', undefined, hint)
+  }
 }
 
 async function unlock(node: WaitingNode, body: unknown): Promise<void> {
@@ -173,6 +190,7 @@ const infoOf = ({ name, version, runtime, state }: WaitingNode): JsonFields => (
   Architecture: arch(),
   NCPU: cpus().length,
   MemTotal: totalmem(),
+  Mesh: { Version: version, Runtime: runtime },
   Swarm: {
     NodeID: '',
     NodeAddr: '',

@@ -98,6 +98,17 @@ export class LocalEngine {
     })
   }
 
+  /**
+   * Sends a DELETE of `url`.
+   *
+   * @throws Error if the engine does not confirm it.
+   */
+  async remove(url: string): Promise<void> {
+    await withAbortTimeout(this.#clock, probeTimeoutMs, async (signal) =>
+      (await this.#call(url, signal, 'DELETE')).resume(),
+    )
+  }
+
   /** The response to a GET of `url`; null if the engine does not give it promptly. */
   optionalJson(url: string): Promise<JsonFields | null> {
     const read = async (signal: AbortSignal): Promise<JsonFields> =>
@@ -152,7 +163,7 @@ export class LocalEngine {
       const outgoing = request(
         { agent: this.#agent, host: 'docker', method, path, signal },
         (response) => {
-          if (response.statusCode === 200) return resolve(response)
+          if (response.statusCode === (method === 'DELETE' ? 204 : 200)) return resolve(response)
           response.destroy()
           reject(new Error(`it responded with status ${response.statusCode}`))
         },

@@ -13,4 +13,5 @@ export const lockedNode = (unlock: (key: string) => boolean): WaitingNode => ({
   init: unexpected,
   join: unexpected,
   leave: unexpected,
+  audit: { record: (_actor, _req, _res, handle) => handle() },
 })

@@ -69,3 +69,12 @@ test('a subnet size counts only with an address pool', async () => {
   )
   await assert.rejects(poolsOf({ DefaultAddrPool: ['2001:db8::/32'] }), /invalid base pool/)
 })
+
+test('an external CA is refused while a node is too old for its certificates', async () => {
+  await using server = await startApi()
+  server.mesh.isOutdated = true
+  const ExternalCAs = [{ Protocol: 'cfssl', URL: 'https://127.0.0.1:1' }]
+  const { status, text } = await update(server, { CAConfig: { ExternalCAs } })
+  assert.equal(status, 409)
+  assert.match(text, /external CA yet.*n1/)
+})

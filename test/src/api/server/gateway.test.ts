@@ -358,7 +358,10 @@ test('a locked manager still passes calls and upgrades to its engine', async (t)
   const engine = new LocalEngine(fake.socketPath, systemClock)
   const server = createServer(waitingApi({ ...lockedNode(() => false), runtime: 'docker', engine }))
   const socketPath = `${fake.socketPath}.locked`
-  await once(server.on('upgrade', waitingUpgrade(engine)).listen(socketPath), 'listening')
+  await once(
+    server.on('upgrade', waitingUpgrade({ ...lockedNode(() => false), engine })).listen(socketPath),
+    'listening',
+  )
   t.after(() => server.close())
   const get = (path: string) => callApi(socketPath, { method: 'GET', path })
   assert.equal((await get('/containers/json')).status, 200)
