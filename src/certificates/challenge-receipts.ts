@@ -1,6 +1,5 @@
 import { sleep, type Clock } from '../../mesh/base/clock.ts'
 import type { NodeId } from '../../mesh/base/ids.ts'
-import type { Json } from '../../mesh/base/json.ts'
 import type { Log } from '../../mesh/base/log.ts'
 import type { MeshNode } from '../../mesh/node/mesh-node.ts'
 import { nodesOf } from '../model/node.ts'
@@ -28,17 +27,18 @@ export async function waitForReceipts(
   token: string,
   signal: AbortSignal,
 ): Promise<void> {
-  const receipts = new Map<NodeId, Json>()
+  const confirmed = new Set<NodeId>()
   const stop = node.watchRecords((records) => {
     for (const { node: writer, key, value } of records) {
-      if (key === challengesRecordKey) receipts.set(writer, value)
+      if (key !== challengesRecordKey) continue
+      if (Array.isArray(value) && value.includes(token)) confirmed.add(writer)
+      else confirmed.delete(writer)
     }
   })
   const findMissing = (): string[] => {
     const { catalog, observed } = view()
     const live = nodesOf(catalog).filter(({ id }) => isPresent(presenceOf(observed, id)))
-    const hasToken = (tokens: Json | undefined) => Array.isArray(tokens) && tokens.includes(token)
-    return live.filter(({ id }) => !hasToken(receipts.get(id))).map(({ name }) => name)
+    return live.filter(({ id }) => !confirmed.has(id)).map(({ name }) => name)
   }
   try {
     for (let waitedMs = 0; waitedMs < maxWaitMs; waitedMs += checkPeriodMs) {

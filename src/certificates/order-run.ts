@@ -213,8 +213,6 @@ export class OrderRun {
     const { catalog, write, clock, random, log } = this.#deps
     const { Name } = this.#order
     const pair = readKeyPair(chainPem, KeyPem)
-    const unusable = (why: string) =>
-      orderError('rejected', `the CA's certificate is unusable: ${why}`)
     if ('refused' in pair) throw unusable(pair.refused)
     if (!pair.Names.includes(Name)) throw unusable(`it is not for ${Name}`)
     // It would be ordered again at once, without a back-off.
@@ -236,6 +234,8 @@ export class OrderRun {
     this.#order = order
   }
 }
+
+const unusable = (why: string) => orderError('rejected', `the CA's certificate is unusable: ${why}`)
 
 /**
  * The library throws plain errors, for example if the directory lacks a URL.

@@ -63,6 +63,8 @@ async function addCertificate(
   session.io.out(`${ID}\n`)
 }
 
+const decode = (base64: string): string => Buffer.from(base64, 'base64').toString()
+
 /** Traefik never removes an expired certificate from its file, so those are skipped, not errors. */
 async function importCertificates(session: Session, file: string): Promise<void> {
   const { client, io } = session
@@ -75,7 +77,6 @@ async function importCertificates(session: Session, file: string): Promise<void>
     })
   }
   if (entries.length === 0) return io.out(`${file} has no certificates\n`)
-  const decode = (base64: string): string => Buffer.from(base64, 'base64').toString()
   await forEachItem(entries, session, async ({ name, certificate, key }) => {
     try {
       const pair = { ChainPem: decode(certificate), KeyPem: decode(key) }

@@ -25,16 +25,15 @@ async function serve(t: TestContext, respond: Responder): Promise<string> {
   return `http://127.0.0.1:${(server.address() as AddressInfo).port}`
 }
 
+const success = (result: unknown): [number, object] => [200, { success: true, errors: [], result }]
+
+const failure = (status: number, code: number, message: string): [number, object] => [
+  status,
+  { success: false, errors: [{ code, message }], result: null },
+]
+
 /** The calls of Cloudflare's API v4 for the zone `a.test` and the token `good-token`. */
 function cloudflareDouble(records: Map<string, { name: string; content: string }>): Responder {
-  const success = (result: unknown): [number, object] => [
-    200,
-    { success: true, errors: [], result },
-  ]
-  const failure = (status: number, code: number, message: string): [number, object] => [
-    status,
-    { success: false, errors: [{ code, message }], result: null },
-  ]
   let created = 0
   return ({ method, url = '', headers }, body) => {
     if (headers.authorization !== 'Bearer good-token') {

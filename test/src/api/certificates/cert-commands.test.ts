@@ -45,8 +45,12 @@ test('adds, replaces, shows and removes an own certificate, and never returns it
 
   assert.match((await cluster.meshctl('cert', 'renew', 'a.test')).err, /not ordered by ACME/)
   assert.equal((await cluster.meshctl('cert', 'rm', 'x.a.test')).code, 3)
+  const snapshot = join(dir, 'snapshot')
+  await cluster.ok('cluster', 'snapshot', 'save', snapshot)
   await cluster.ok('cert', 'rm', '*.a.test')
   await waitFor('it is gone', () => cluster.credentials?.certificates.length === 0)
+  await cluster.ok('cluster', 'snapshot', 'restore', snapshot)
+  await waitFor('it is restored', () => cluster.credentials?.certificates[0]?.keyPem === second.key)
 })
 
 test('refuses a pair that cannot be served, and accepts one without names as the default', async () => {
@@ -72,13 +76,14 @@ test('refuses a pair that cannot be served, and accepts one without names as the
   )
 })
 
+const entry = (names: string[], fromMs?: number) => {
+  const { cert, key } = selfSigned(names, fromMs)
+  const domain = { main: names[0], sans: names.slice(1) }
+  return { domain, certificate: btoa(cert), key: btoa(key), Store: 'default' }
+}
+
 test('imports acme.json, and continues after an expired and a damaged entry', async () => {
   await using cluster = await AcmeCluster.start()
-  const entry = (names: string[], fromMs?: number) => {
-    const { cert, key } = selfSigned(names, fromMs)
-    const domain = { main: names[0], sans: names.slice(1) }
-    return { domain, certificate: btoa(cert), key: btoa(key), Store: 'default' }
-  }
   const Certificates = [
     entry(['old.test'], Date.now() - 91 * dayMs),
     { ...entry(['damaged.test']), key: '' },

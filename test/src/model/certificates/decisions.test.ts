@@ -63,10 +63,19 @@ const fault = (reason: OrderFault['reason'], more = {}): OrderFault => ({
   ...more,
 })
 
-describe('the plan of orders', () => {
-  const dueOn = (day: number, catalog: Catalog, names: string[], settings = acme) =>
-    planOrders(catalog, { acme: settings, names }, day * dayMs).due
+const dueOn = (day: number, catalog: Catalog, names: string[], settings = acme) =>
+  planOrders(catalog, { acme: settings, names }, day * dayMs).due
 
+const stepFor = (status: string, type: string) => {
+  const challenges = [{ type, url: 'u', status, token: 't' }]
+  const atCa = { status: 'pending', finalize: 'f', authorization: { status, challenges } }
+  return nextOrderStep({ Name: 'a.test' }, atCa, 'http-01', false)
+}
+
+const refresh = (catalog: Catalog, nowMs: number): Catalog =>
+  apply(catalog, refreshKeys(catalog, nowMs, generate))
+
+describe('the plan of orders', () => {
   test('orders nothing for names that cannot get a certificate', () => {
     const names = ['10.0.0.1', '::1', 'localhost', 'a.localhost', 'a_b.test', '*.a.test', 'a.test']
     assert.deepEqual(dueOn(0, Catalog.empty, names), ['a.test'])
@@ -130,11 +139,6 @@ describe('an order', () => {
   })
 
   test('skips the challenge of a reused authorization, and reports one that is not offered', () => {
-    const stepFor = (status: string, type: string) => {
-      const challenges = [{ type, url: 'u', status, token: 't' }]
-      const atCa = { status: 'pending', finalize: 'f', authorization: { status, challenges } }
-      return nextOrderStep({ Name: 'a.test' }, atCa, 'http-01', false)
-    }
     assert.deepEqual(stepFor('valid', 'dns-01'), { kind: 'poll' })
     assert.deepEqual(stepFor('pending', 'http-01'), { kind: 'publish', token: 't' })
     assert.deepEqual(stepFor('pending', 'dns-01'), {
@@ -145,9 +149,6 @@ describe('an order', () => {
 })
 
 describe("the edge's credentials", () => {
-  const refresh = (catalog: Catalog, nowMs: number): Catalog =>
-    apply(catalog, refreshKeys(catalog, nowMs, generate))
-
   test('prefer a valid certificate, then an exact name, then an own certificate', () => {
     const catalog = catalogOf(
       certificate('own', ['a.test', 'x.a.test']),

@@ -16,10 +16,15 @@ import {
   validationPorts,
   type ChallengeServer,
   type Pebble,
-} from '../support/acme/programs.ts'
-import { DaemonCluster, reserveAddressBlock, waitUntilUp, type Daemon } from '../support/daemon.ts'
-import { eventually } from '../support/eventually.ts'
-import { ok } from '../support/meshctl.ts'
+} from '../../support/acme/programs.ts'
+import {
+  DaemonCluster,
+  reserveAddressBlock,
+  waitUntilUp,
+  type Daemon,
+} from '../../support/daemon.ts'
+import { eventually } from '../../support/eventually.ts'
+import { ok } from '../../support/meshctl.ts'
 
 const block = reserveAddressBlock()
 const helperAddress = `${block}.100`
@@ -59,15 +64,17 @@ async function waitUntilAllServe(name: string): Promise<string> {
   })
 }
 
+const startPeers = async (): Promise<void> => {
+  dns = scope.use(await startChallengeServer(helperAddress, `${block}.4`))
+  pebble = scope.use(await startPebble(helperAddress, dns.dnsServer))
+}
+
+const startNodes = async (): Promise<void> => {
+  managers = await cluster.startManagers(3)
+  worker = await cluster.startNode('worker')
+}
+
 before(async () => {
-  const startPeers = async (): Promise<void> => {
-    dns = scope.use(await startChallengeServer(helperAddress, `${block}.4`))
-    pebble = scope.use(await startPebble(helperAddress, dns.dnsServer))
-  }
-  const startNodes = async (): Promise<void> => {
-    managers = await cluster.startManagers(3)
-    worker = await cluster.startNode('worker')
-  }
   await Promise.all([startPeers(), startNodes()])
   const ports = ['--http-port', `${validationPorts.http}`, '--https-port', `${validationPorts.tls}`]
   await meshctl('edge', 'enable', ...ports, ...pebble.flags, '--acme-email', 'ops@example.com')
@@ -124,6 +131,7 @@ test('a renewal by TLS-ALPN-01 replaces the certificate and keeps open connectio
     })
   const connection = await until(request)
   const oldSerial = connection.getPeerCertificate().serialNumber
+  const earlierOutput = pebble.output().length
   await dns.manage('clear-a', { host: 'app.test.' })
   await meshctl('edge', 'enable', '--acme-challenge', 'tls-alpn-01')
   await meshctl('cert', 'renew', 'app.test')
@@ -136,7 +144,7 @@ test('a renewal by TLS-ALPN-01 replaces the certificate and keeps open connectio
     [...sockets.add(await request())].map((one) => one === connection),
     [true],
   )
-  assert.match(pebble.output(), /tls-alpn-01/i)
+  assert.doesNotMatch(pebble.output().slice(earlierOutput), /validate w\/ HTTP/)
   agent.destroy()
 })
 
