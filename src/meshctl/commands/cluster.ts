@@ -6,9 +6,9 @@ import type { Session } from '../session.ts'
 
 /** Appended to the help of `cluster snapshot restore`. */
 export const restoreHelp = `
-Restored: services, networks, secrets, configs, cluster settings, join tokens,
-and the labels and availability of nodes that are still members. Services and
-other objects that were created after the snapshot are removed.
+Restored: services, networks, secrets, configs, certificates, cluster settings,
+join tokens, and the labels and availability of nodes that are still members.
+Services and other objects that were created after the snapshot are removed.
 
 Not restored: membership and roles (nodes that left must join again), the
 cluster's CA, and the contents of volumes.
@@ -63,7 +63,7 @@ export async function restoreSnapshot(
 function hasValidChecksum(file: Buffer): boolean {
   const end = file.indexOf('\n')
   const rest = createHash('sha256').update(file.subarray(end + 1))
-  return file.toString('utf8', 0, end).split(' ').at(-1) === rest.digest('hex')
+  return file.toString('utf8', 0, end).split(' ')[2] === rest.digest('hex')
 }
 
 async function writePrivateFile(path: string, file: Buffer): Promise<void> {
