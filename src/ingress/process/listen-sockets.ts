@@ -41,11 +41,17 @@ export class ListenSockets {
    * `address` unchanged and the worker binds it.
    */
   open(address: BindAddress): BindAddress {
-    if (!this.#canOwn(address)) return address
+    if (!this.#canOwn(address)) {
+      // The workers bind beside the predecessor's socket, which `#adopt` allows.
+      this.#adopt(address)?.release()
+      return address
+    }
     const key = bindKey(address)
     const existing = this.#sockets.get(key)
     if (existing !== undefined) return existing.address
-    const socket = this.#bind(address)
+    const socket =
+      this.#adopt(address) ??
+      (address.protocol === 'tcp' ? bindTcp(address, this.#isShared) : bindUdp(address))
     // The worker's own bind fails in the same way, and reports the error.
     if (socket === null) return address
     this.#sockets.set(key, socket)
@@ -91,11 +97,9 @@ export class ListenSockets {
     }
   }
 
-  #bind(address: BindAddress): ListenSocket | null {
+  #adopt(address: BindAddress): ListenSocket | null {
     const inherited = this.#inherit(address)
-    if (inherited === null) {
-      return address.protocol === 'tcp' ? bindTcp(address, this.#isShared) : bindUdp(address)
-    }
+    if (inherited === null) return null
     // The predecessor may have had a single worker.
     if (this.#isShared) nativeSockets()?.enableReusePort(inherited)
     return ownDescriptor(address, inherited)

@@ -3,7 +3,7 @@
 
 import assert from 'node:assert/strict'
 import { once } from 'node:events'
-import { existsSync, mkdtempSync, readdirSync, rmSync } from 'node:fs'
+import { existsSync, mkdtempSync, readdirSync, readFileSync, rmSync } from 'node:fs'
 import { createServer } from 'node:http'
 import type { AddressInfo, Socket } from 'node:net'
 import { tmpdir } from 'node:os'
@@ -18,7 +18,6 @@ import type { RouteTable } from '../../../src/routing/route-table.ts'
 import { TestCluster } from '../../mesh/identity/test-cluster.ts'
 import { buildTable, endpointOf, taskAt } from '../../src/ingress/test-routes.ts'
 import {
-  closeReason,
   connectResult,
   freePort,
   readAll,
@@ -57,6 +56,7 @@ const service = async (task: string, node: TestNode, address: string) => ({
 const services = {
   web: await service('web', local, `127.0.0.1:${(web.address() as AddressInfo).port}`),
   near: await service('near', local, await tasks.echo()),
+  other: await service('other', local, await tasks.echo()),
   far: await service('far', peer, await tasks.echo()),
   udp: await service('udp', local, (await tasks.datagramEcho('udp')).address),
 }
@@ -103,6 +103,9 @@ function configure(supervisor: IngressSupervisor, node: TestNode): void {
 
 let supervisor: IngressSupervisor
 let peerSupervisor: IngressSupervisor
+/** The first ingress, and a client that keeps it running until the last test. */
+let oldest: number
+let oldestClient: Socket
 
 /** Replaces the local daemon. Returns the pid of the ingress that was active before. */
 async function restart(overrides: Partial<IngressSupervisorOptions>): Promise<number> {
@@ -130,6 +133,10 @@ const openEcho = ({ host }: TestNode, { port }: { port: number }): Promise<Socke
 
 const webUrls = [local, peer].map(({ host }) => `http://${host}:${services.web.port}/`)
 const isRunning = (pid: number): boolean => existsSync(`/proc/${pid}`)
+const isSuspended = (pid: number): boolean =>
+  readdirSync(`/proc/${pid}/task`).every((thread) =>
+    /^State:\s+T/m.test(readFileSync(`/proc/${pid}/task/${thread}/status`, 'utf8')),
+  )
 
 before(async () => {
   peerSupervisor = await start(peer)
@@ -147,7 +154,24 @@ after(async () => {
   rmSync(root, { recursive: true, force: true })
 })
 
-test('two upgrades and a restart under load fail no request and keep every connection', async () => {
+test('the successor accepts the clients in the queue of the old process', async () => {
+  oldest = await restart({ version: 'next', workers: 2 })
+  // Not through a tunnel, which the peer closes if this process is silent for long.
+  oldestClient = await openEcho(local, services.other)
+  process.kill(oldest, 'SIGSTOP')
+  try {
+    await waitFor('every thread has stopped', () => isSuspended(oldest))
+    const queued = Array.from({ length: 16 }, () => tasks.client(local.host, services.other.port))
+    await Promise.all(queued.map((socket) => once(socket, 'connect')))
+    await takeOver()
+    for (const socket of queued) assert.equal(await roundTrip(socket, 'queued'), 'queued')
+  } finally {
+    process.kill(oldest, 'SIGCONT')
+  }
+  await assertEchoes(oldestClient)
+})
+
+test('another upgrade and a restart under load fail no request and keep every connection', async () => {
   const held = [
     await openEcho(local, services.near),
     await openEcho(local, services.far),
@@ -164,15 +188,12 @@ test('two upgrades and a restart under load fail no request and keep every conne
     timeoutMs: 60_000,
   })
   try {
-    const first = await restart({ version: 'next', workers: 2 })
+    const old = await restart({ version: 'next', workers: 2 })
     await takeOver()
-    const second = await restart({ version: 'next', workers: 2 })
-    await takeOver()
-    // The peer and the clients leave the second process, although the load never pauses.
-    await waitFor('the second ingress has exited', () => !isRunning(second))
-    const third = await restart({ workers: 2 })
+    const active = await restart({ workers: 2 })
     configure(supervisor, local)
-    assert.deepEqual([supervisor.pid, supervisor.predecessorPids], [third, [first]])
+    assert.equal(supervisor.pid, active)
+    assert.deepEqual(new Set(supervisor.predecessorPids), new Set([oldest, old]))
     for (const socket of held) await assertEchoes(socket)
     const response = readAll(idle)
     idle.write(request)
@@ -194,37 +215,27 @@ test('two upgrades and a restart under load fail no request and keep every conne
     assert.equal(isDrained, false)
     for (const socket of held) assert.equal(await roundTrip(socket, 'last'), 'last')
     await waitFor('the task has drained', () => isDrained)
-    await waitFor('the first ingress has exited', () => supervisor.predecessorPids.length === 0)
+    // The peer and the clients leave the old process, although the load never pauses.
+    await waitFor('the old ingress has exited', () => !supervisor.predecessorPids.includes(old))
   } finally {
     await load.end()
   }
   assert.deepEqual([load.failed, load.closedConnections], [[], []])
-  const sockets = readdirSync(local.dataDir).filter((name) => name.endsWith('.sock'))
-  assert.deepEqual(sockets, ['ingress.sock'])
 })
 
-test('the successor accepts the clients in the queue of the old process', async () => {
-  const old = await restart({ version: 'next', workers: 2 })
-  const held = await openEcho(local, services.far)
-  process.kill(old, 'SIGSTOP')
-  try {
-    const queued = Array.from({ length: 16 }, () => tasks.client(local.host, services.far.port))
-    await Promise.all(queued.map((socket) => once(socket, 'connect')))
-    await takeOver()
-    for (const socket of queued) assert.equal(await roundTrip(socket, 'queued'), 'queued')
-  } finally {
-    process.kill(old, 'SIGCONT')
-  }
-  await assertEchoes(held)
-
-  // A real stop ends both processes.
+test('a stop ends the active ingress and the old ones', async () => {
+  await assertEchoes(oldestClient)
+  const pids = [oldest, supervisor.pid ?? assert.fail()]
   await supervisor.stop({ leaveRunning: true })
   const stopped = stopIngresses({ ...supervisorOptions, dataDir: local.dataDir })
   await waitFor('the port is closed', async () => {
-    return (await connectResult(tasks.client(local.host, services.far.port))) === 'ECONNREFUSED'
+    return (await connectResult(tasks.client(local.host, services.other.port))) === 'ECONNREFUSED'
   })
-  held.end()
-  await closeReason(held)
+  oldestClient.destroy()
   await stopped
-  await waitFor('the old ingress has exited', () => !isRunning(old))
+  await waitFor('both have exited', () => !pids.some(isRunning))
+  assert.deepEqual(
+    readdirSync(local.dataDir).filter((name) => name.endsWith('.sock')),
+    [],
+  )
 })
