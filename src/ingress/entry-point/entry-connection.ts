@@ -189,7 +189,7 @@ export class EntryConnection implements StreamHandler {
     const { acceptors, credentials } = this.#deps
     const isChallenge = protocols.length === 1 && protocols[0] === acmeProtocol
     const challenge = isChallenge ? acceptors.forChallenge(serverName) : null
-    if (challenge !== null) return this.#answerChallenge(challenge)
+    if (challenge !== null) return this.#respondToChallenge(challenge)
     const facts = { serverName, protocols, clientHost: this.#clientHost }
     const tcp = this.#isPostgres ? this.#routes.matchTcpTls(facts) : this.#routes.matchTls(facts)
     if (this.#isPostgres && tcp === undefined) return this.#refuse(alerts.unrecognizedName)
@@ -211,7 +211,7 @@ export class EntryConnection implements StreamHandler {
     this.#cleanups.push(this.#deps.credentials.onceReplaced(() => this.#routeTls(hello)))
   }
 
-  #answerChallenge(acceptor: TlsAcceptor): void {
+  #respondToChallenge(acceptor: TlsAcceptor): void {
     this.#terminate(acceptor, acmeProtocol, (stream) => {
       stream.close()
       this.#handler.onClosed(false)

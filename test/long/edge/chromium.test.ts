@@ -41,7 +41,7 @@ function respond(request: IncomingMessage, response: ServerResponse): void {
 }
 
 /** Accepts a WebSocket (RFC 6455 §4.2.2), and sends one text frame. */
-function greet({ headers }: IncomingMessage, socket: Duplex): void {
+function acceptWebSocket({ headers }: IncomingMessage, socket: Duplex): void {
   const key = `${headers['sec-websocket-key']}258EAFA5-E914-47DA-95CA-C5AB0DC85B11`
   const accept = `Sec-WebSocket-Accept: ${hash('sha1', key, 'base64')}`
   const head = `HTTP/1.1 101 OK\r\nConnection: Upgrade\r\nUpgrade: websocket\r\n${accept}\r\n\r\n`
@@ -55,7 +55,7 @@ test('Chromium loads a site over HTTP/2, with events and a WebSocket', async (t)
     if (path === '/report') report.resolve(decodeURIComponent(query))
     if (path === '/wait') void report.promise.then(() => response.end())
     else respond(request, response)
-  }).on('upgrade', greet)
+  }).on('upgrade', acceptWebSocket)
   const edge = await EntryFixture.open(t)
   const tasks = { site: await edge.tasks.serve((socket) => server.emit('connection', socket)) }
   edge.setCredentials(testCredentials(certificate))

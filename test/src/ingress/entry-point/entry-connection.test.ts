@@ -6,7 +6,6 @@ import { TLSSocket } from 'node:tls'
 import { FakeClock } from '../../../support/fakes/fake-clock.ts'
 import { serverFirstDelayMs } from '../../../../src/ingress/entry-point/entry-connection.ts'
 import { waitFor } from '../../../support/eventually.ts'
-import '../../../support/io/test-loop.ts'
 import { closeReason, readAll, roundTrip, UdpClient } from '../test-tasks.ts'
 import { waitForTunnels } from '../two-nodes.ts'
 import { EntryFixture, labelOf } from './entry-fixture.ts'
@@ -69,7 +68,7 @@ test('beside TLS routes, a silent client takes the plain route after a delay', a
   const silent = readAll(edge.plain())
   assert.equal(await roundTrip(edge.plain(), 'hello'), 'plain')
   assert.equal(String(await readAll(await edge.tls('a.test'))), 'secure')
-  await clock.advance(serverFirstDelayMs)
+  clock.advance(serverFirstDelayMs)
   assert.equal(String(await silent), 'plain')
 })
 

@@ -103,11 +103,11 @@ test('a table counts as applied once every worker has applied it', () => {
   assert.deepEqual(events, [['applied', version]])
 })
 
-test('credentials count as applied once every worker has them, also a successor', async () => {
+test('credentials count as applied once every worker has them, also a successor', () => {
   pool.setEdgeCredentials({ kind: 'edge-credentials', version: 7, credentials: null })
   worker(0).emit({ kind: 'credentials-applied', version: 7 })
   worker(1).events.onExit('crashed')
-  await clock.advance(1000)
+  clock.advance(1000)
   assert.deepEqual(events, [])
   assert.equal(worker(2).kinds()[0], 'edge-credentials')
   worker(2).emit({ kind: 'credentials-applied', version: 7 })
