@@ -34,8 +34,6 @@ export interface ClusterSnapshot {
   readonly index: number
   readonly takenAtMs: number
   readonly objects: readonly NewObject[]
-  /** The version of meshd that took it. It is in the header, where version 0.3 ignores it. */
-  readonly version?: string
 }
 
 const jsonObject = z.custom<JsonObject>(
@@ -56,23 +54,42 @@ const snapshotSchema: z.ZodType<ClusterSnapshot> = z.strictObject({
   ),
 })
 
-/** Copies the objects of `snapshotKinds` from the catalog. */
+/** Finds the version of meshd in a snapshot whose other content may be unknown to this one. */
+const versionedSnapshot = z.object({
+  objects: z.tuple(
+    [z.object({ body: z.object({ MeshVersion: z.string().max(64) }) })],
+    z.unknown(),
+  ),
+})
+
+/**
+ * Copies the objects of `snapshotKinds` from the catalog.
+ *
+ * @param version - That of this meshd. It is saved in the cluster object, because version 0.3
+ *   accepts no further field elsewhere.
+ */
 export function takeSnapshot(
   catalog: CatalogReader,
-  metadata: { readonly clusterId: string; readonly takenAtMs: number; readonly version?: string },
+  metadata: { readonly clusterId: string; readonly takenAtMs: number },
+  version?: string,
 ): ClusterSnapshot {
-  const objects = snapshotKinds.flatMap((kind) =>
-    catalog.list(kind).map(({ id, claims, body }) => ({ kind, id, claims, body })),
-  )
+  const objects = snapshotKinds.flatMap((kind) => {
+    const extra = kind === 'cluster' && version !== undefined && { MeshVersion: version }
+    return catalog.list(kind).map(({ id, claims, body }) => ({
+      kind,
+      id,
+      claims,
+      body: extra ? { ...(body as JsonObject), ...extra } : body,
+    }))
+  })
   return { ...metadata, index: catalog.index, objects }
 }
 
 /**
- * Encodes a header line, `<magic> <format> <SHA-256 of the payload> <version>`, and a JSON payload.
+ * Encodes a header line, `<magic> <format version> <SHA-256 of the payload>`, and a JSON payload.
  * It yields to the event loop between chunks, because configs can make the payload large.
  */
-export async function encodeSnapshot(snapshot: ClusterSnapshot): Promise<Buffer[]> {
-  const { objects, version, ...metadata } = snapshot
+export async function encodeSnapshot({ objects, ...metadata }: ClusterSnapshot): Promise<Buffer[]> {
   const sha256 = createHash('sha256')
   const chunks: Buffer[] = []
   let text = `${JSON.stringify(metadata).slice(0, -1)},"objects":[`
@@ -90,22 +107,21 @@ export async function encodeSnapshot(snapshot: ClusterSnapshot): Promise<Buffer[
   }
   text += ']}'
   flush()
-  const header = [magic, formatVersion, sha256.digest('hex'), version ?? []].flat()
-  return [Buffer.from(`${header.join(' ')}\n`), ...chunks]
+  return [Buffer.from(`${magic} ${formatVersion} ${sha256.digest('hex')}\n`), ...chunks]
 }
 
 /**
  * Verifies and parses a snapshot file.
  *
  * @throws ApiError 400 if the file is damaged, truncated or of another format.
- * @param checkVersion - Gets the version of meshd that took it, before the content is read.
+ * @param checkVersion - Gets the version of meshd that took it, before the content is validated.
  */
 export function decodeSnapshot(
   file: Buffer,
   checkVersion?: (version: string) => void,
 ): ClusterSnapshot {
   const end = file.subarray(0, maxHeaderBytes).indexOf('\n')
-  const [name, fileVersion, sha256, version] = file.toString('utf8', 0, Math.max(0, end)).split(' ')
+  const [name, fileVersion, sha256] = file.toString('utf8', 0, Math.max(0, end)).split(' ')
   if (name !== magic) {
     throw badRequest('the file is not a cluster snapshot', `it does not begin with ${magic}`)
   }
@@ -116,7 +132,6 @@ export function decodeSnapshot(
       'use the version of meshd that took it, or a newer one',
     )
   }
-  if (version !== undefined) checkVersion?.(version)
   const payload = file.subarray(end + 1)
   if (digest(payload) !== sha256) {
     throw badRequest(
@@ -125,7 +140,10 @@ export function decodeSnapshot(
       'use another copy of it; nothing was changed',
     )
   }
-  const decoded = snapshotSchema.safeParse(JSON.parse(payload.toString('utf8')))
+  const json: unknown = JSON.parse(payload.toString('utf8'))
+  const version = versionedSnapshot.safeParse(json).data?.objects[0].body.MeshVersion
+  if (version !== undefined) checkVersion?.(version)
+  const decoded = snapshotSchema.safeParse(json)
   if (decoded.success) return decoded.data
   throw badRequest('the snapshot cannot be read', z.prettifyError(decoded.error).slice(0, 500))
 }

@@ -16,8 +16,8 @@ const maxSnapshotBytes = 160 * 1024 * 1024
 export async function saveSnapshot(context: ApiContext, request: RequestContext): Promise<void> {
   const { catalog } = await context.linearizableView()
   const { node, clock, log, version } = context.deps
-  const metadata = { version, clusterId: node.clusterId, takenAtMs: clock.nowMs() }
-  const snapshot = takeSnapshot(catalog, metadata)
+  const metadata = { clusterId: node.clusterId, takenAtMs: clock.nowMs() }
+  const snapshot = takeSnapshot(catalog, metadata, version)
   const chunks = await encodeSnapshot(snapshot)
   const bytes = chunks.reduce((sum, chunk) => sum + chunk.length, 0)
   log.info({ index: snapshot.index, bytes }, 'saved a cluster snapshot')

@@ -63,7 +63,7 @@ export async function restoreSnapshot(
 function hasValidChecksum(file: Buffer): boolean {
   const end = file.indexOf('\n')
   const rest = createHash('sha256').update(file.subarray(end + 1))
-  return file.toString('utf8', 0, end).split(' ')[2] === rest.digest('hex')
+  return file.toString('utf8', 0, end).split(' ').at(-1) === rest.digest('hex')
 }
 
 async function writePrivateFile(path: string, file: Buffer): Promise<void> {

@@ -68,8 +68,8 @@ test('a node that is older than every manager is not promoted', async () => {
 test('a snapshot is restored only when every manager has the version that took it', async () => {
   await using server = await startApi()
   setVersions(server, '0.5.0', '0.4.0', '0.4.0')
-  const metadata = { clusterId: server.mesh.clusterId, takenAtMs: 0, version: '0.5.1' }
-  const snapshot = takeSnapshot(server.mesh.view().catalog, metadata)
+  const metadata = { clusterId: server.mesh.clusterId, takenAtMs: 0 }
+  const snapshot = takeSnapshot(server.mesh.view().catalog, metadata, '0.5.1')
   const file = Buffer.concat(await encodeSnapshot(snapshot))
   const { status, text } = await server.call('POST', '/mesh/snapshot', file)
   assert.equal(status, 409)
