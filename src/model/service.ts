@@ -14,6 +14,7 @@ export interface ServiceView {
   readonly updatedAtMs: number
   readonly name: string
   readonly labels: Readonly<Record<string, string>>
+  /** A stopped service counts as replicated, with no replicas. */
   readonly mode: ModeView
   readonly template: TaskSpecView
   readonly specVersion: number
@@ -53,6 +54,7 @@ export const serviceView: (object: StoredObject) => ServiceView = memoize(buildS
 function buildServiceView(object: StoredObject): ServiceView {
   const body = typedBody('service', object)
   const labels = body.Spec.Labels ?? {}
+  const mesh = parseMeshLabels(labels)
   return {
     id: object.id,
     version: object.version,
@@ -60,13 +62,13 @@ function buildServiceView(object: StoredObject): ServiceView {
     updatedAtMs: object.updatedAtMs,
     name: body.Spec.Name,
     labels,
-    mode: modeView(body.Spec.Mode),
+    mode: mesh.isStopped ? { kind: 'replicated', replicas: 0 } : modeView(body.Spec.Mode),
     template: taskSpecView(body.Spec.TaskTemplate, body.Endpoint.Ports),
     specVersion: body.SpecVersion.Index,
     rollout: rolloutView(isRollback(body) ? rollbackConfigOf(body) : body.Spec.UpdateConfig),
     updateStatus: body.UpdateStatus ?? null,
     ports: (body.Endpoint.Ports ?? []).map(portView),
-    mesh: parseMeshLabels(labels),
+    mesh,
     body,
   }
 }

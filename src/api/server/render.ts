@@ -169,7 +169,7 @@ export function countServiceTasks(view: ClusterView): (service: Stored<Service>)
     const fixed = mode.kind === 'replicated' ? mode.replicas : Mode?.ReplicatedJob?.MaxConcurrent
     return {
       RunningTasks: running.get(id) ?? 0,
-      DesiredTasks: fixed ?? desired.get(id) ?? 0,
+      DesiredTasks: isStopped(body.Spec.Labels) ? 0 : (fixed ?? desired.get(id) ?? 0),
       ...(isJob(Mode) && { CompletedTasks: completed.get(id)?.size ?? 0 }),
     }
   }

@@ -171,7 +171,7 @@ async function printPretty(session: Session, services: readonly ApiService[]): P
   }
 }
 
-async function findService(
+export async function findService(
   { client }: Session,
   name: string,
   insertDefaults = false,

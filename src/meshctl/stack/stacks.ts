@@ -1,6 +1,6 @@
 // `stack ls`, `ps`, `services` and `rm`. A stack is the set of objects that have its label.
 import { isTransient } from '../../client/client-error.ts'
-import type { ListFilters } from '../../client/types.ts'
+import type { ApiService, ListFilters } from '../../client/types.ts'
 import { namespaceLabel } from '../../compose/stack/container-spec.ts'
 import { taskStates } from '../../model/docker.ts'
 import { dataKinds } from '../../model/secrets/data-object.ts'
@@ -29,10 +29,11 @@ export async function listStacks({ client, io }: Session, flags: ListingOptions)
   printListing(io, { Name: 'NAME', Services: 'SERVICES' }, rows, flags)
 }
 
-async function serviceIdsOf({ client }: Session, stack: string): Promise<string[]> {
+/** @throws CommandError (not found) if the stack has no service. */
+export async function servicesOfStack({ client }: Session, stack: string): Promise<ApiService[]> {
   const services = await client.services(filterFor(stack))
   if (services.length === 0) throw noSuchStack(stack)
-  return services.map(({ ID }) => ID)
+  return services
 }
 
 /** `stack services`. */
@@ -41,7 +42,7 @@ export async function listStackServices(
   stack: string,
   flags: ListingOptions,
 ): Promise<void> {
-  await serviceIdsOf(session, stack)
+  await servicesOfStack(session, stack)
   const filter = [...(flags.filter ?? []), `label=${namespaceLabel}=${stack}`]
   await listServices(session, { ...flags, filter })
 }
@@ -52,7 +53,8 @@ export async function listStackTasks(
   stack: string,
   flags: TaskListingOptions,
 ): Promise<void> {
-  await listServiceTasks(session, await serviceIdsOf(session, stack), flags)
+  const ids = (await servicesOfStack(session, stack)).map(({ ID }) => ID)
+  await listServiceTasks(session, ids, flags)
 }
 
 /** `stack rm`. As in Swarm, volumes stay. */

@@ -31,6 +31,8 @@ export interface MeshLabels {
   readonly updateDeadlineMs: number | null
   readonly container: ContainerOptions
   readonly schedule: Schedule | null
+  /** `mesh.stopped`: the service keeps its spec and its ports, and has no tasks. */
+  readonly isStopped: boolean
   /** The API rejects a spec that has any. */
   readonly problems: readonly LabelProblem[]
 }
@@ -48,6 +50,13 @@ export interface LabelProblem {
 
 /** Default of `mesh.update.deadline`, as `progressDeadlineSeconds` in Kubernetes. */
 export const defaultUpdateDeadlineMs = 600_000
+
+/** `meshctl import` and `service stop` set this label, and `service start` removes it. */
+export const stoppedLabel = 'mesh.stopped'
+
+/** Whether a service with these labels is stopped. */
+export const isStopped = (labels: Readonly<Record<string, string>> = {}): boolean =>
+  labels[stoppedLabel] === 'true'
 
 const prefix = 'mesh.'
 const drainLabel = 'mesh.drain'
@@ -71,6 +80,7 @@ export function parseMeshLabels(labels: Readonly<Record<string, string>>): MeshL
   let container: ContainerOptions = {}
   for (const [label, value] of Object.entries(labels)) {
     if (!label.startsWith(prefix) || scheduleLabels.includes(label)) continue
+    if (label === stoppedLabel && ['true', 'false'].includes(value)) continue
     if (label === routeLabel) {
       problems.push(...findRouteProblem(value))
       continue
@@ -95,7 +105,15 @@ export function parseMeshLabels(labels: Readonly<Record<string, string>>): MeshL
   if (invalid !== null) problems.push({ kind: 'malformed', ...invalid })
   const drainMs = durations.get(drainLabel) ?? null
   const updateDeadlineMs = durations.get(deadlineLabel) ?? null
-  return { ingress, drainMs, updateDeadlineMs, container, schedule, problems }
+  return {
+    ingress,
+    drainMs,
+    updateDeadlineMs,
+    container,
+    schedule,
+    isStopped: isStopped(labels),
+    problems,
+  }
 }
 
 /**
@@ -175,6 +193,7 @@ function currentNameOf(label: string): string {
 
 function parseLabel(label: string, value: string): ParsedLabel {
   if (durationLabels.includes(label)) return parseDurationLabel(label, value)
+  if (label === stoppedLabel) return malformedLabel(label, value, ['true', 'false'])
   const spec = containerOptions.get(label)
   if (spec === undefined) return parseIngressLabel(label, value)
   const options = spec.parse(value)
@@ -235,6 +254,7 @@ function unknownLabel(label: string): ParsedLabel {
       : [
           ...durationLabels,
           routeLabel,
+          stoppedLabel,
           ...containerOptions.keys(),
           ...scheduleLabels,
           ...portLabels,
