@@ -122,8 +122,8 @@ export interface MeshPolicy {
   bootstrap(secrets: ClusterSecrets, node: JoiningNode, atMs: number): readonly Change[]
   /** Returns why a node with this description may not join, or null. */
   explainRefusal?(catalog: CatalogReader, role: NodeRole, description: JsonObject): string | null
-  /** Returns the changes that add a node. */
-  admit(node: JoiningNode, atMs: number): readonly Change[]
+  /** Returns the changes that add a node. `catalog` may hold settings that were prepared for it. */
+  admit(node: JoiningNode, atMs: number, catalog?: CatalogReader): readonly Change[]
   /** Returns the changes that make `survivor` the only manager, under a new Raft id. */
   forceNewCluster(
     catalog: CatalogReader,

@@ -10,6 +10,7 @@ import {
   renewCertificate,
 } from './certificates/certificates.ts'
 import { leaveSwarm } from './cluster/leave.ts'
+import { listNodePresets, putNodePreset } from './cluster/node-presets.ts'
 import { inspectNode, listNodes, removeNode, updateNode } from './cluster/nodes.ts'
 import { restoreSnapshot, saveSnapshot } from './cluster/snapshot.ts'
 import {
@@ -94,6 +95,8 @@ export const routes: readonly ApiRoute[] = [
   { method: 'GET', path: '/mesh/routes', handle: listRoutes },
   { method: 'GET', path: '/mesh/ingress', handle: listIngress },
   { method: 'GET', path: '/mesh/ingress/self', handle: reportIngress },
+  { method: 'GET', path: '/mesh/node-presets', handle: listNodePresets },
+  { method: 'POST', path: '/mesh/node-presets/{}', handle: putNodePreset },
   { method: 'GET', path: '/mesh/users', handle: listUsers },
   { method: 'POST', path: '/mesh/users/create', handle: createUser },
   { method: 'DELETE', path: '/mesh/users/{}', handle: removeUser },

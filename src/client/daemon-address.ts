@@ -27,21 +27,20 @@ export interface SshAddress {
   readonly path: string
 }
 
-/** The socket of an installed daemon. */
-export const defaultSocketPath = '/run/meshd.sock'
-const controlPort = 2377
+/** What an address may omit. These are the defaults of meshd, and Docker has others. */
+const meshdDefaults = { port: 2377, path: '/run/meshd.sock' }
 
 /**
  * Parses Docker's `-H` syntax: `unix:///path`, `tcp://host[:port]` or
  * `ssh://[user@]host[:port][/path]`. Returns null for other text.
  */
-export function parseDaemonAddress(text: string): DaemonAddress | null {
+export function parseDaemonAddress(text: string, defaults = meshdDefaults): DaemonAddress | null {
   const unix = /^(?:unix:\/\/)?(\/.+)$/.exec(text)
   if (unix?.[1] !== undefined) return { kind: 'unix', path: unix[1] }
-  if (text.startsWith('ssh://')) return parseSshAddress(text)
+  if (text.startsWith('ssh://')) return parseSshAddress(text, defaults.path)
   const authority = /^(?:tcp|http):\/\/([^/]+)\/?$/.exec(text)?.[1] ?? ''
   const tcp = parseHostPort(
-    /^([^:]+|\[.*\])$/.test(authority) ? `${authority}:${controlPort}` : authority,
+    /^([^:]+|\[.*\])$/.test(authority) ? `${authority}:${defaults.port}` : authority,
   )
   return tcp === null || tcp.port === 0 ? null : { kind: 'tcp', ...tcp }
 }
@@ -50,10 +49,10 @@ export function parseDaemonAddress(text: string): DaemonAddress | null {
 const sshPattern =
   /^ssh:\/\/(\w[\w.@-]*@)?(?:(\w[\w.-]*)|\[([\da-f:.]+)\])(?::(\d{1,5}))?(?:(\/[^:\s]+)|\/)?$/i
 
-function parseSshAddress(text: string): SshAddress | null {
+function parseSshAddress(text: string, defaultPath: string): SshAddress | null {
   const match = sshPattern.exec(text)
   if (match === null) return null
-  const [, user = '', name, ipv6 = '', port, path = defaultSocketPath] = match
+  const [, user = '', name, ipv6 = '', port, path = defaultPath] = match
   return {
     kind: 'ssh',
     destination: user + (name ?? ipv6),

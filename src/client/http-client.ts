@@ -15,6 +15,8 @@ export interface ApiCall {
   readonly body?: unknown
   /** A binary body, in place of `body`. */
   readonly file?: Uint8Array
+  /** Omits the version prefix, so that an engine of any age answers in its own version. */
+  readonly isUnversioned?: boolean
   /** The value of the `X-Registry-Auth` header. */
   readonly registryAuth?: string | null
   /** How long the daemon may stay silent. The default is 30 s. */
@@ -128,12 +130,15 @@ export class HttpClient implements Disposable {
   }
 }
 
-function targetOf({ method, path, query = {} }: ApiCall): { method: string; path: string } {
+function targetOf({ method, path, query = {}, isUnversioned }: ApiCall): {
+  method: string
+  path: string
+} {
   const params = Object.entries(query).flatMap(([name, value]) =>
     value === undefined ? [] : [[name, value] as [string, string]],
   )
   const search = params.length === 0 ? '' : `?${new URLSearchParams(params).toString()}`
-  return { method, path: `/v1.50${path}${search}` }
+  return { method, path: `${isUnversioned === true ? '' : '/v1.50'}${path}${search}` }
 }
 
 const headersFor = (

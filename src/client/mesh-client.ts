@@ -4,6 +4,7 @@ import split from 'split2'
 import type { EdgeSettings } from '../edge/settings.ts'
 import { LogFrameDecoder, type LogFrame } from '../formats/log-frames.ts'
 import type { CertificateReport } from '../model/certificates/certificate-report.ts'
+import type { NodeLabels } from '../model/cluster/node-preset.ts'
 import type { NodeSpec, ServiceSpec, NetworkSpec } from '../model/docker.ts'
 import type { DataKind, DataSpec } from '../model/secrets/data-object.ts'
 import { AccessClient } from './access-client.ts'
@@ -82,6 +83,16 @@ export class MeshClient implements Disposable {
   async removeNode(reference: string, isForced: boolean): Promise<void> {
     const path = `/nodes/${encodeURIComponent(reference)}`
     await this.#http.call({ method: 'DELETE', path, query: { force: flag(isForced) } })
+  }
+
+  /** Returns the labels that nodes get when they join, by host name in lower case. */
+  nodePresets(): Promise<Readonly<Record<string, NodeLabels>>> {
+    return this.#http.call({ method: 'GET', path: '/mesh/node-presets' })
+  }
+
+  async putNodePreset(hostname: string, Labels: NodeLabels): Promise<void> {
+    const path = `/mesh/node-presets/${encodeURIComponent(hostname)}`
+    await this.#http.call({ method: 'POST', path, body: { Labels } })
   }
 
   swarm(): Promise<ApiSwarm> {

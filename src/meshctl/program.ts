@@ -54,6 +54,7 @@ import {
   updateService,
   waitFlagOptions,
 } from './commands/service.ts'
+import { setServicesState, setStacksState } from './commands/start-stop.ts'
 import {
   leaveSwarm,
   rotateGossipKey,
@@ -73,6 +74,7 @@ import {
   planOptions,
   removeOptions,
 } from './flags/stack-flags.ts'
+import { addImportCommand } from './import/commands.ts'
 import { nameLister } from './name-lister.ts'
 import { addAccessCommands, addConnectionFlags, addDockerAliases } from './access/commands.ts'
 import { openClient, type ConnectionFlags } from './access/connection.ts'
@@ -165,6 +167,7 @@ export function createProgram(io: CliIo): Command {
     .option('-f, --format <format>', 'Output format: json, or a Go template')
     .action(withSession(showInfo))
   addCompletion(program, io.out, nameLister(program, io, runMeshctl))
+  addImportCommand(program, withSession)
   addAccessCommands(program, { io, connection, withSession })
   addDockerAliases(program)
   addConnectionFlags(program, connection)
@@ -284,6 +287,12 @@ function addServiceCommands(service: Command, withSession: WithSession): void {
   withWaitFlags(service.command('run <job>'))
     .description('Run a job now, without changing it')
     .action(withSession(runJob))
+  withWaitFlags(service.command('start <service...>'))
+    .description('Start services that were stopped or imported')
+    .action(withSession(setServicesState.bind(null, 'start')))
+  withWaitFlags(service.command('stop <service...>'))
+    .description('Remove the tasks of services, and keep their settings')
+    .action(withSession(setServicesState.bind(null, 'stop')))
   service
     .command('rm <service...>')
     .description('Remove services')
@@ -414,6 +423,12 @@ function addStackCommands(stack: Command, withSession: WithSession): void {
   withPsFlags(stack.command('ps <stack>').description('List the tasks of a stack')).action(
     lazy(async () => (await import('./stack/stacks.ts')).listStackTasks),
   )
+  withWaitFlags(stack.command('start <stack...>'))
+    .description('Start stacks that were stopped or imported')
+    .action(withSession(setStacksState.bind(null, 'start')))
+  withWaitFlags(stack.command('stop <stack...>'))
+    .description('Remove the tasks of stacks, and keep their services')
+    .action(withSession(setStacksState.bind(null, 'stop')))
   withOptions(stack.command('rm <stack...>'), removeOptions)
     .aliases(['remove', 'down'])
     .description('Remove the services, networks, secrets and configs of stacks')

@@ -5,7 +5,7 @@ import { routeLabel } from '../edge/mesh-route.ts'
 import { scheduleLabels } from '../model/jobs/schedule.ts'
 import { containerOptions } from '../model/labels/container-options.ts'
 import { ingressOptions, udpOptions } from '../model/labels/ingress-options.ts'
-import { durationLabels } from '../model/labels/mesh-labels.ts'
+import { durationLabels, stoppedLabel } from '../model/labels/mesh-labels.ts'
 import { markdownTable } from './command-pages.ts'
 
 const ingressPrefix = 'mesh.ingress.PORT.'
@@ -13,6 +13,7 @@ const ingressPrefix = 'mesh.ingress.PORT.'
 /** By label; for a published port, by option. */
 const descriptions: Readonly<Record<string, string>> = {
   'mesh.route': 'Publishes a site over HTTPS: HOST[/PREFIX]:PORT, or several separated by commas.',
+  'mesh.stopped': 'With true, the service has no tasks. meshctl import and service stop set it.',
   'mesh.drain': 'How long open connections may continue before a task is stopped. Default: 10s.',
   'mesh.update.deadline': 'How long a new task may take to start in an update. Default: 10m.',
 
@@ -80,7 +81,7 @@ export function labelReference(): string {
     "The [edge](../edge.md) also reads Traefik's labels.",
     markdownTable(['Label', 'Description'], [withDescription(routeLabel)]),
     '## Updates',
-    markdownTable(['Label', 'Description'], durationLabels.map(withDescription)),
+    markdownTable(['Label', 'Description'], [...durationLabels, stoppedLabel].map(withDescription)),
     '## Published ports',
     '`PORT` is the published port. See [Ingress](../ingress.md).',
     markdownTable(['Label', 'Values', 'Protocols', 'Description'], ingressRows),

@@ -117,7 +117,7 @@ async function admit(
   const { clusterId, trustedPem, gossipKeys } = ca
   // Signed first, so that a failure of an external CA leaves no node in the catalog.
   const certificatePem = await signNodeCertificate(ca, { node, clusterId, role, ...keys }, deps)
-  const result = await deps.propose(deps.policy.admit(joining, deps.clock.nowMs()))
+  const result = await deps.propose(deps.policy.admit(joining, deps.clock.nowMs(), deps.catalog()))
   if (result.kind === 'refused')
     return refuse(`the catalog rejected the node: ${result.refusal.code}`)
   deps.log.info({ node, name: request.name, role, remote: remoteHost }, 'node admitted')

@@ -6,6 +6,7 @@ import type { Node, Service, Task, TaskStatus, UpdateStatus } from '../../model/
 import { isInLatestRun, isJob, visibleDesiredState, visibleSlot } from '../../model/jobs/job.ts'
 import { nodeById } from '../../model/node.ts'
 import { isPresent, presenceOf, type ClusterView } from '../../model/observed.ts'
+import { isStopped } from '../../model/labels/mesh-labels.ts'
 import { modeView } from '../../model/service.ts'
 import { dataPathWarning } from '../../orchestrator/node-health.ts'
 import { renderAttachments, renderEndpoint } from '../networks/render-network.ts'

@@ -1,5 +1,6 @@
 import { isTransient } from '../../client/client-error.ts'
 import type { ApiService, ApiTask, ApiExplanation } from '../../client/types.ts'
+import { isStopped } from '../../model/labels/mesh-labels.ts'
 import { CommandError, exitCodes } from '../command-error.ts'
 import { createProgressView, type ProgressView } from '../output/progress-view.ts'
 import { progressOf, type ServiceProgress } from '../output/progress.ts'
@@ -36,20 +37,23 @@ export async function converge(session: Session, id: string, options: WaitOption
   const watcher = new ConvergenceWatcher(session, id, view)
   try {
     const service = await watcher.untilStable(options.timeoutMs)
-    if (service.JobStatus !== undefined)
-      return await waitForJob(session, service, { view, ...options })
+    if (isRunningJob(service)) return await waitForJob(session, service, { view, ...options })
     view.end()
     const rolledBack = options.isRollback === true ? null : rolledBackError(service, [])
     if (rolledBack !== null) throw rolledBack
     for (const warning of watcher.warnings) session.io.err(`warning: ${warning}\n`)
     if (options.isQuiet) return
-    session.io.out(`service ${service.Spec.Name} converged\n`)
+    const outcome = isStopped(service.Spec.Labels) ? 'is stopped' : 'converged'
+    session.io.out(`service ${service.Spec.Name} ${outcome}\n`)
     if (service.ServiceStatus?.DesiredTasks !== 0)
       await printUrls(session, service, await session.client.nodes())
   } finally {
     view.end()
   }
 }
+
+const isRunningJob = ({ JobStatus, Spec }: ApiService): boolean =>
+  JobStatus !== undefined && !isStopped(Spec.Labels)
 
 const silentView: ProgressView = { show: () => {}, printLine: () => {}, end: () => {} }
 
@@ -81,7 +85,7 @@ class ConvergenceWatcher {
     const { io } = this.#session
     for (;;) {
       const progress = await this.#poll()
-      if (this.#service?.JobStatus !== undefined) return this.#service
+      if (this.#service !== null && isRunningJob(this.#service)) return this.#service
       this.#watchUpdate()
       if (this.#isStable(progress) && this.#service !== null) return this.#service
       if (this.#interrupt.aborted) throw this.#interrupted()

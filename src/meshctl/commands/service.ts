@@ -3,6 +3,7 @@ import type { Option } from 'commander'
 import { isNotFound } from '../../client/client-error.ts'
 import type { ApiService, ApiTask, WriteResult } from '../../client/types.ts'
 import type { PortConfig } from '../../model/docker.ts'
+import { isStopped } from '../../model/labels/mesh-labels.ts'
 import { modeView } from '../../model/service.ts'
 import { CommandError, exitCodes, invalidValue, usageError } from '../command-error.ts'
 import { resolveData } from '../flags/data-flags.ts'
@@ -91,7 +92,8 @@ export async function listServices(session: Session, flags: ListingOptions): Pro
 function rowOf(service: ApiService, hasFullId: boolean): ListingRow {
   const { Spec, ServiceStatus: status } = service
   const maxReplicas = Spec.TaskTemplate.Placement?.MaxReplicas ?? 0
-  const replicas = `${status?.RunningTasks ?? 0}/${status?.DesiredTasks ?? 0}${jobSummary(service)}`
+  const summary = isStopped(Spec.Labels) ? ' (stopped)' : jobSummary(service)
+  const replicas = `${status?.RunningTasks ?? 0}/${status?.DesiredTasks ?? 0}${summary}`
   const fields = {
     ID: hasFullId ? service.ID : shortId(service.ID),
     Name: Spec.Name,

@@ -86,7 +86,7 @@ function assignedPort({ Spec, Endpoint }: ApiService, index: number): number {
     port.Protocol === ports[index].Protocol &&
     port.PublishMode !== 'host'
   const explicit = ports.filter(isLike).map(({ PublishedPort }) => PublishedPort)
-  const chosen = (Endpoint.Ports ?? []).filter(
+  const chosen = (Endpoint?.Ports ?? []).filter(
     (port) => isLike(port) && !explicit.includes(port.PublishedPort),
   )
   const earlier = ports.slice(0, index).filter((port) => isLike(port) && !port.PublishedPort)

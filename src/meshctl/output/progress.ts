@@ -1,4 +1,5 @@
 import type { ApiService, ApiTask } from '../../client/types.ts'
+import { isStopped } from '../../model/labels/mesh-labels.ts'
 import { slotOf } from './task-listing.ts'
 
 /** A service's progress towards its desired state, at one poll. */
@@ -30,7 +31,7 @@ export function progressOf(
   const finished = current.filter((task) => !isLive(task) && task.Status.State === 'complete')
   const failed = current.filter((task) => !isLive(task) && hasFailed(task))
   const desired =
-    service.Spec.Mode?.Global === undefined
+    service.Spec.Mode?.Global === undefined && !isStopped(service.Spec.Labels)
       ? (service.Spec.Mode?.Replicated?.Replicas ?? 1)
       : (service.ServiceStatus?.DesiredTasks ?? live.length)
   const running = live.filter(

@@ -18,6 +18,7 @@ import { clusterCa, nextRotationStep, trustBundle } from './ca-rotation.ts'
 import { clusterClaims, clusterOf, withUnlockKey } from './cluster.ts'
 import { beginKeyChange, gossipKeys, isKeyExpiring, nextKeyChangeStep } from './keyring.ts'
 import { explainJoinSkew } from './node-versions.ts'
+import { nodePresetKind, presetLabelsOf } from './node-preset.ts'
 import { project } from './projection.ts'
 
 /**
@@ -42,7 +43,7 @@ export const meshPolicy: MeshPolicy = {
   dataPathPort: (catalog) => clusterOf(catalog)?.body.DataPathPort ?? null,
   bootstrap: (ca, firstNode, atMs) => bootstrap({}, ca, firstNode, atMs),
   explainRefusal: explainJoinSkew,
-  admit,
+  admit: (joiner, _atMs, catalog) => admit(joiner, catalog),
   forceNewCluster,
   gossipKeys,
   beginKeyChange,
@@ -111,9 +112,15 @@ function newCluster({ settings, root }: NewCluster, ca: ClusterSecrets, atMs: nu
   return ca.unlockKey === undefined ? cluster : withUnlockKey(cluster, ca.unlockKey)
 }
 
-function admit(joiner: JoiningNode): Change[] {
-  const node = newNode(joiner)
-  return [createChange('node', joiner.node, nodeClaims(node), node)]
+function admit(joiner: JoiningNode, catalog?: CatalogReader): Change[] {
+  const plain = newNode(joiner)
+  const id = plain.Description.Hostname.toLowerCase()
+  const Labels = catalog && presetLabelsOf(catalog, id)
+  const node = Labels ? { ...plain, Spec: { ...plain.Spec, Labels } } : plain
+  const create = createChange('node', joiner.node, nodeClaims(node), node)
+  // A preset is used once, so that it cannot label a later machine of the same name.
+  const use = { kind: 'delete', ref: { kind: nodePresetKind, id }, ifVersion: null } as const
+  return Labels ? [create, use] : [create]
 }
 
 /** Makes the survivor the only manager. Entries that the others committed without it are lost. */
