@@ -73,7 +73,10 @@ test(
       return stdout
     }
     const page = (machine: 0 | 1 | 2): Promise<string> =>
-      shell(machine, 'docker exec $(docker ps -q -f name=shop_agent) wget -qO- -T 3 http://db/')
+      shell(
+        machine,
+        'docker exec $(docker ps -q -f name=shop_agent) timeout 5 wget -qO- http://db/',
+      )
     const deployToSwarm = async (labelled: string): Promise<void> => {
       await shell(
         0,
