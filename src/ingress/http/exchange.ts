@@ -81,6 +81,8 @@ export class Exchange
   #isIdempotent = false
   /** The client expects 100 Continue, and the task has not sent it yet. */
   #awaitsContinue = false
+  /** The request has no length and asks for trailers, as a gRPC call does. */
+  #mayBeCall = false
   #isUpstreamBlocked = false
   /** The head of the final response was sent, so a local reply is no longer possible. */
   #hasResponded = false
@@ -135,6 +137,7 @@ export class Exchange
     this.#head = this.#context.upstreamCodec.encodeHead(head, this.#forwarding)
     this.#isIdempotent = head.isIdempotent
     this.#awaitsContinue = head.expectsContinue
+    this.#mayBeCall = head.acceptsTrailers && head.framing === 'chunked'
     this.#retryBuffer.begin(head.isIdempotent || this.#upstreamScheme !== 'http')
     this.#attempts = 1
     this.#dialFailure = null
@@ -439,7 +442,9 @@ export class Exchange
     if (this.#stream === null) return 'connect'
     if (isSendBlocked) return 'downstream-drain'
     if (this.#isUpstreamBlocked) return 'upstream-drain'
-    if (!requestBody.isDone) {
+    // The client of a streaming gRPC call may be silent for as long as that of a WebSocket.
+    const isCall = this.#mayBeCall && this.#stream.isMultiplexed
+    if (!requestBody.isDone && !isCall) {
       if (!this.#awaitsContinue || requestBody.dataBytes > 0) return 'request-body'
       if (!this.#hasResponded) return 'continue'
     }

@@ -111,7 +111,8 @@ export class HttpConnectionManager {
     for (const { hosts } of this.context.upstreams.values()) {
       for (const host of hosts) {
         // A dial that was under way when the drain began may have added a shared connection.
-        if (host.isDraining || !host.isPoolable) host.pool.closeIdle(nowMs)
+        if (host.isDraining || !host.isPoolable || this.context.isDraining)
+          host.pool.closeIdle(nowMs)
         host.pool.sweep(nowMs)
         isIdle &&= host.isUnused
       }

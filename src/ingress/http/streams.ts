@@ -96,6 +96,8 @@ export interface ResponseHandler {
 
 /** The task's side of a request. It carries one request at a time, and is pooled between requests. */
 export interface UpstreamStream {
+  /** It is a stream of a `SharedConnection`. */
+  readonly isMultiplexed: boolean
   /** It has carried an earlier request, so the task may have closed it as idle in the meantime. */
   readonly isReused: boolean
   /** The response allows another request, and no unexpected bytes followed it. */

@@ -31,6 +31,7 @@ const parsers = new ObjectPool(() => new ResponseParser(), 64)
 
 /** The HTTP/1.1 client codec for one connection to a task. It carries one request at a time. */
 class UpstreamConnection implements UpstreamStream, StreamHandler {
+  readonly isMultiplexed = false
   isReused = false
   isReusable = false
   hasResponseBegun = false

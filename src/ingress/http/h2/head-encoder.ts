@@ -8,6 +8,13 @@ import { field, fieldCode } from '../known-headers.ts'
 import type { Framing, ResponseHead } from '../message.ts'
 
 const encoder = new HpackEncoder()
+/** RFC 9113 §8.2.2. A middleware may have added one. */
+const connectionFields = new Set<number>([
+  field.connection,
+  field.keepAlive,
+  field.proxyConnection,
+  field.upgrade,
+])
 const request = { block: encoder, framing: 'none' as Framing }
 
 /** Encodes a final or interim response, without the hop-by-hop fields of the upstream connection. */
@@ -71,7 +78,7 @@ function encodeLines(bytes: Uint8Array, start: number): Framing {
     const code = fieldCode(bytes, from, nameTo)
     if (code === field.contentLength) framing = parseDigits(bytes, nameTo + 2, to)
     if (code === field.transferEncoding) framing = 'chunked'
-    else if (code !== field.connection) encoder.field(bytes, from, nameTo, nameTo + 2, to)
+    else if (!connectionFields.has(code)) encoder.field(bytes, from, nameTo, nameTo + 2, to)
     from = to + 2
   }
   return framing

@@ -25,7 +25,7 @@ export interface Http2Limits {
   readonly resets: EventRate
   /**
    * Frames that carry no part of a message: PING, SETTINGS, PRIORITY, WINDOW_UPDATE, empty DATA and
-   * unknown types (CVE-2019-9512, -9513, -9515, -9518). Each frame of a message allows a few more.
+   * unknown types (CVE-2019-9512, -9513, -9515, -9518). Each sent frame of a message allows four more.
    */
   readonly controlFrames: EventRate
 }

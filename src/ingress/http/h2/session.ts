@@ -33,6 +33,8 @@ export interface SessionStream {
   onSessionClosed(error: string): void
   /** Changes the send window by `bytes`, which may be negative. False if it becomes too large. */
   growSendWindow(bytes: number): boolean
+  /** Passes on received data until the stream is paused. */
+  deliver(): void
   /** Sends one DATA frame if it can, and calls `schedule` again if it has more. */
   sendQueuedFrame(): void
 }
@@ -87,10 +89,12 @@ export abstract class Http2Session<
   readonly #input = new SliceQueue()
   readonly #receiveWindow: ReceiveWindow
   readonly #controlFrames: TokenBucket
-  /** Further control frames that the frames of messages have allowed. */
+  /** Further control frames that sent frames of messages have allowed. */
   #earnedControlFrames = 0
   /** The streams with data to send, in round-robin order. */
   readonly #scheduled = new Set<SessionStream>()
+  /** The streams that have received data in the current read. */
+  readonly #readable = new Set<SessionStream>()
   #partialBlock: PartialBlock | null = null
   /** The header blocks since the input was last empty or the session last yielded. */
   #recentBlocks = 0
@@ -160,6 +164,11 @@ export abstract class Http2Session<
     this.#scheduled.add(stream)
   }
 
+  /** Calls the stream's `deliver` after the current read, so that small frames become one write. */
+  deliverLater(stream: SessionStream): void {
+    this.#readable.add(stream)
+  }
+
   /** Returns connection credit for received bytes that have been passed on or dropped. */
   releaseWindow(bytes: number): void {
     if (bytes > 0 && !this.isClosed) this.#receiveWindow.release(bytes, this.writer, 0)
@@ -194,7 +203,8 @@ export abstract class Http2Session<
     this.#recentBlocks = 0
     while (!input.isEmpty && !this.isClosed) {
       if (this.#recentBlocks >= this.limits.maxHeaderBlocksPerIteration) {
-        this.transport.pause()
+        this.#deliverAll()
+        if (!this.isClosed) this.transport.pause()
         this.loop.defer(this.#continueReading)
         return false
       }
@@ -207,7 +217,16 @@ export abstract class Http2Session<
     input.releaseAll(this.loop)
     this.#reader.release()
     this.#isReading = false
+    this.#deliverAll()
     return true
+  }
+
+  #deliverAll(): void {
+    if (this.#readable.size === 0) return
+    for (const stream of this.#readable) {
+      this.#readable.delete(stream)
+      stream.deliver()
+    }
   }
 
   /** Handles at most one frame, and returns the position after what it has consumed. */
@@ -309,10 +328,9 @@ export abstract class Http2Session<
     if (!this.#receiveWindow.tryConsume(frame.length)) {
       return this.fail(flowControlError, 'DATA exceeds the window')
     }
-    if (frame.to > frame.from) this.countMessageFrame()
-    else if (stream === undefined || !frame.has(frameFlags.endStream)) {
-      if (!this.#allowControlFrame()) return
-    }
+    const isUseful =
+      frame.to > frame.from || (stream !== undefined && frame.has(frameFlags.endStream))
+    if (!isUseful && !this.#allowControlFrame()) return
     if (stream !== undefined) return stream.onData(frame)
     this.releaseWindow(frame.length)
     this.onDataAfterClose(frame.streamId)

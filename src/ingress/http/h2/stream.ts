@@ -87,7 +87,7 @@ export abstract class Http2Stream implements SessionStream {
     }
     if (length > to - from) this.#releaseWindow(length - (to - from))
     if (frame.has(frameFlags.endStream)) this.#onRemoteEnd(null)
-    else this.deliver()
+    else this.session.deliverLater(this)
   }
 
   onWindowUpdate(increment: number): void {
@@ -101,6 +101,18 @@ export abstract class Http2Stream implements SessionStream {
     this.#sendWindowBytes += bytes
     if (this.hasQueuedData && this.#sendWindowBytes > 0) this.session.schedule(this)
     return this.#sendWindowBytes <= maxInt31
+  }
+
+  deliver(): void {
+    if (this.#isDelivering) return
+    this.#isDelivering = true
+    while (this.body.isReadable && !this.#isPaused && this.isReceiverReady) {
+      const { dataBytes } = this.body
+      const slab = this.body.read(this.session.loop)
+      this.#releaseWindow(this.body.dataBytes - dataBytes)
+      this.onBodyData(slab)
+    }
+    this.#isDelivering = false
   }
 
   sendQueuedFrame(): void {
@@ -153,19 +165,6 @@ export abstract class Http2Stream implements SessionStream {
     const section = endsStream ? decodeTrailers(fields) : null
     if (section === null) this.onStreamError(errorCodes.protocolError, 'invalid trailers')
     else this.#onRemoteEnd(section)
-  }
-
-  /** Passes on received data until the stream is paused. */
-  protected deliver(): void {
-    if (this.#isDelivering) return
-    this.#isDelivering = true
-    while (this.body.isReadable && !this.#isPaused && this.isReceiverReady) {
-      const { dataBytes } = this.body
-      const slab = this.body.read(this.session.loop)
-      this.#releaseWindow(this.body.dataBytes - dataBytes)
-      this.onBodyData(slab)
-    }
-    this.#isDelivering = false
   }
 
   protected writeHeaders(block: ByteBuffer): void {

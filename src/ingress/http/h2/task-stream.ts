@@ -37,6 +37,7 @@ const parser = new ResponseParser()
  * form, so that the exchange encodes and retries requests in one way.
  */
 export class TaskStream extends Http2Stream implements UpstreamStream {
+  readonly isMultiplexed = true
   readonly isReused: boolean
   /** The connection is reused, but a stream never is. */
   readonly isReusable = false
@@ -194,6 +195,7 @@ export class TaskStream extends Http2Stream implements UpstreamStream {
 
   /** A complete response is still delivered, even if the task did not want the whole request. */
   #onInterrupted(reason: StreamResetReason): void {
+    this.deliver()
     if (!this.isRemoteEnded) return this.#detach(null)?.onUpstreamReset(reason)
     this.leave(null)
     this.#handler?.onUpstreamDrained()

@@ -3,7 +3,7 @@ import { once } from 'node:events'
 import { test, type TestContext } from 'node:test'
 import { promisify } from 'node:util'
 import * as grpc from '@grpc/grpc-js'
-import { Http2Fixture } from './h2-fixture.ts'
+import { Http2Fixture, replyOf, type SiteSpec } from './h2-fixture.ts'
 
 const encode = (text: string): Buffer => Buffer.from(text)
 const decode = (bytes: Buffer): string => bytes.toString()
@@ -21,7 +21,7 @@ const unary: grpc.handleUnaryCall<string, string> = ({ request, metadata }, resp
 }
 
 /** Starts a gRPC server behind the proxy. `cancelled` resolves when a streaming call is cancelled. */
-async function open(t: TestContext): Promise<{ client: grpc.Client; cancelled: Promise<void> }> {
+async function open(t: TestContext, site: SiteSpec = {}) {
   const { promise: cancelled, resolve } = Promise.withResolvers<void>()
   const chat: grpc.handleBidiStreamingCall<string, string> = (call) => {
     call.on('cancelled', resolve).pipe(call)
@@ -33,7 +33,7 @@ async function open(t: TestContext): Promise<{ client: grpc.Client; cancelled: P
   const port = await bind('127.0.0.1:0', grpc.ServerCredentials.createInsecure())
   t.after(() => server.forceShutdown())
   const fixture = await Http2Fixture.open(t)
-  fixture.route({ a: `127.0.0.1:${port}` }, { scheme: 'h2c' })
+  fixture.route({ a: `127.0.0.1:${port}` }, { scheme: 'h2c', ...site })
   const options = { 'grpc.enable_http_proxy': 0 }
   const client = new grpc.Client(
     new URL(fixture.url).host,
@@ -41,7 +41,7 @@ async function open(t: TestContext): Promise<{ client: grpc.Client; cancelled: P
     options,
   )
   t.after(() => client.close())
-  return { client, cancelled }
+  return { fixture, client, cancelled }
 }
 
 async function call(client: grpc.Client, path: string, request: string) {
@@ -81,6 +81,21 @@ test('streams in both directions, one message at a time', async (t) => {
   chat.end()
   const [status] = (await once(chat, 'status')) as [grpc.StatusObject]
   assert.equal(status.code, grpc.status.OK)
+})
+
+test('keeps a silent call open beyond body-timeout', async (t) => {
+  const { fixture, client } = await open(t, { options: { bodyTimeoutMs: 50 } })
+  const chat = client.makeBidiStreamRequest('/test/Chat', encode, decode)
+  chat.write('before')
+  await once(chat, 'data')
+  // An upload that is not a call starts later, and meets the timeout.
+  const upload = fixture
+    .connect()
+    .request({ ':method': 'POST', ':path': '/test/Chat', 'content-type': 'application/grpc' })
+  assert.equal((await replyOf(upload)).headers[':status'], 408)
+  chat.end('after')
+  assert.deepEqual(await once(chat, 'data'), ['after'])
+  await once(chat, 'status')
 })
 
 test('passes a cancellation on to the server', async (t) => {

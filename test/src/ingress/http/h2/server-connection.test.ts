@@ -1,6 +1,7 @@
 // The checks, limits and shutdown of client connections. Each limit is lowered, so inputs are small.
 import assert from 'node:assert/strict'
 import type { IncomingMessage, ServerResponse } from 'node:http'
+import { createServer } from 'node:net'
 import { describe, test, type TestContext } from 'node:test'
 import {
   errorCodes,
@@ -284,10 +285,10 @@ describe('limits', () => {
 
   test('ends a connection that sends more than its window', async (t) => {
     const { fixture, client } = await open(t, { connectionWindowBytes: 65_535 })
-    // Without a task the body is not read, so no credit returns.
-    fixture.route({})
+    // This task never opens its own window, so the proxy soon stops returning credit.
+    fixture.route({ silent: await fixture.listen(createServer()) }, { scheme: 'h2c' })
     const data = dataFrame(1, 'x'.repeat(16_384), false)
-    client.send(upload, data, data, data, data)
+    client.send(upload, ...repeat(20, () => [data]))
     assert.equal((await client.goAway()).code, errorCodes.flowControlError)
   })
 })
@@ -309,6 +310,7 @@ describe('timeouts and shutdown', () => {
     const { client } = await open(t, {}, { headTimeoutMs: 100 })
     client.send(frame(frameTypes.headers, 0, 1, literals(get())))
     assert.equal((await client.goAway()).code, errorCodes.noError)
+    client.send(frame(frameTypes.ping, frameFlags.ack, 0, Buffer.alloc(8)))
     await eventually(() => assert.ok(client.isEnded))
   })
 
@@ -323,6 +325,10 @@ describe('timeouts and shutdown', () => {
     const { fixture, client, held } = await open(t)
     client.send(headersFrame(1, hold))
     const response = await eventually(() => held[0] ?? assert.fail())
+    // Time stands still, so that the second GOAWAY waits for the PING however slow the test is.
+    const { context } = fixture.listener.manager
+    const nowMs = context.nowMs()
+    t.mock.method(context, 'nowMs', () => nowMs)
     fixture.listener.manager.drain()
     client.send(headersFrame(3, get()))
     assert.deepEqual(await client.goAway(), { lastStreamId: maxInt31, code: 0, reason: '' })
