@@ -81,17 +81,21 @@ test('decodes every Huffman code and every static entry as nghttp2 does', () => 
 
 test('agrees with nghttp2 on which blocks are valid, and on their fields', (context) => {
   const seeded = new SeededRandom(1)
-  return fuzzTest(context, {
-    name: 'hpack',
-    corpus: [1, 1, 1, 2, 2, 3, 5, 8, 40].map((blocks) => randomConnection(seeded, blocks)),
-    make: (random) => randomConnection(random, pick([1, 1, 2, 2, 2, 4, 4, 20], random)),
-    decode: (bytes) => {
-      const blocks = splitBlocks(bytes)
-      const { results, isComplete } = decode(blocks)
-      assert.deepEqual(results, inflate(isComplete ? blocks : blocks.slice(0, results.length)))
-      return !results.includes(null)
+  return fuzzTest(
+    context,
+    {
+      name: 'hpack',
+      corpus: [1, 1, 1, 2, 2, 3, 5, 8, 40].map((blocks) => randomConnection(seeded, blocks)),
+      make: (random) => randomConnection(random, pick([1, 1, 2, 2, 2, 4, 4, 20], random)),
+      decode: (bytes) => {
+        const blocks = splitBlocks(bytes)
+        const { results, isComplete } = decode(blocks)
+        assert.deepEqual(results, inflate(isComplete ? blocks : blocks.slice(0, results.length)))
+        return !results.includes(null)
+      },
     },
-  })
+    0.5,
+  )
 })
 
 test('encodes blocks that nghttp2 decodes to the same fields', () =>

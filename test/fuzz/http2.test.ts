@@ -219,49 +219,59 @@ function damage(bytes: Buffer, random: Random): Buffer {
   return frame(bytes.readUInt8(3), bytes.readUInt8(4), bytes.readUInt32BE(5), changed)
 }
 
+/** Each input runs a whole proxy, which costs more than a parser. */
+const inputsFactor = 0.2
 const llhttp = new Llhttp('request')
 const response = Buffer.from('HTTP/1.1 200 OK\r\nConnection: close\r\nContent-Length: 2\r\n\r\nok')
 
 test('survives any frames from a client, and forwards one request for each stream', (context) =>
-  fuzzTest(context, {
-    name: 'http2 client',
-    corpus: [
-      ...requestHeads(1),
-      ...laterFrames(1).map((each) => Buffer.concat([requestHeads(1)[2] ?? settings, each])),
-    ],
-    make: (random) => randomFrames(requestHeads, random),
-    decode: (bytes, random) =>
-      withProxy('http', random, (client, tasks) => {
-        const answered = new Set<MemoryStream>()
-        for (const chunk of chunked(bytes, random)) {
-          client.receive(chunk)
-          const task = tasks.find((each) => !answered.has(each))
-          if (task === undefined || random.below(2) === 0) continue
-          answered.add(task)
-          task.receive(response)
-        }
-        for (const { sent } of tasks) {
-          const request = Buffer.concat(sent)
-          // llhttp knows a fixed set of methods, and the proxy forwards any token.
-          if (!/^(GET|HEAD|PUT|POST) /.test(request.toString('latin1', 0, 5))) continue
-          const { messages, isRejected } = llhttp.read(request)
-          assert.deepEqual([isRejected, messages.length], [false, 1])
-        }
-      }),
-  }))
+  fuzzTest(
+    context,
+    {
+      name: 'http2 client',
+      corpus: [
+        ...requestHeads(1),
+        ...laterFrames(1).map((each) => Buffer.concat([requestHeads(1)[2] ?? settings, each])),
+      ],
+      make: (random) => randomFrames(requestHeads, random),
+      decode: (bytes, random) =>
+        withProxy('http', random, (client, tasks) => {
+          const answered = new Set<MemoryStream>()
+          for (const chunk of chunked(bytes, random)) {
+            client.receive(chunk)
+            const task = tasks.find((each) => !answered.has(each))
+            if (task === undefined || random.below(2) === 0) continue
+            answered.add(task)
+            task.receive(response)
+          }
+          for (const { sent } of tasks) {
+            const request = Buffer.concat(sent)
+            // llhttp knows a fixed set of methods, and the proxy forwards any token.
+            if (!/^(GET|HEAD|PUT|POST) /.test(request.toString('latin1', 0, 5))) continue
+            const { messages, isRejected } = llhttp.read(request)
+            assert.deepEqual([isRejected, messages.length], [false, 1])
+          }
+        }),
+    },
+    inputsFactor,
+  ))
 
 test('survives any frames from a task', (context) =>
-  fuzzTest(context, {
-    name: 'http2 task',
-    corpus: laterFrames(1).map((each) => Buffer.concat([responseHeads(1)[0] ?? settings, each])),
-    make: (random) => randomFrames(responseHeads, random),
-    decode: (bytes, random) =>
-      withProxy('h2c', random, (client, tasks) => {
-        client.receive(Buffer.concat([1, 3, 5].map((id) => pick(requestHeads(id), random))))
-        tasks[0]?.receive(settings)
-        for (const chunk of chunked(bytes, random)) {
-          tasks[0]?.receive(chunk)
-          if (random.below(8) === 0) client.receive(pick(laterFrames(5), random))
-        }
-      }),
-  }))
+  fuzzTest(
+    context,
+    {
+      name: 'http2 task',
+      corpus: laterFrames(1).map((each) => Buffer.concat([responseHeads(1)[0] ?? settings, each])),
+      make: (random) => randomFrames(responseHeads, random),
+      decode: (bytes, random) =>
+        withProxy('h2c', random, (client, tasks) => {
+          client.receive(Buffer.concat([1, 3, 5].map((id) => pick(requestHeads(id), random))))
+          tasks[0]?.receive(settings)
+          for (const chunk of chunked(bytes, random)) {
+            tasks[0]?.receive(chunk)
+            if (random.below(8) === 0) client.receive(pick(laterFrames(5), random))
+          }
+        }),
+    },
+    inputsFactor,
+  ))
