@@ -15,6 +15,7 @@ import {
 import type { CancelDial, DialRequest } from '../upstream/local-dialer.ts'
 import { resolveRoute, type Listener, type Route, type Upstream } from '../upstream/route-index.ts'
 import { isForwardingLoop, resolveClientAddress, type ForwardingInfo } from './forwarding.ts'
+import type { HttpDial } from './host-dialer.ts'
 import type { HttpContext } from './http-context.ts'
 import type { HttpUpstream, UpstreamHost } from './http-upstream.ts'
 import { localReplies, type DirectResponse, type LocalReply } from './local-reply.ts'
@@ -34,8 +35,6 @@ type Mutable<T> = { -readonly [Key in keyof T]: T[Key] }
 
 /** How often a request may be sent, including the first time. */
 const maxAttempts = 3
-/** Offered by ALPN to a task that speaks HTTPS. */
-const httpProtocols = ['h2', 'http/1.1']
 
 const connectFailureReplies: Readonly<Record<ConnectFailure, LocalReply>> = {
   'no-service': localReplies.noService,
@@ -255,22 +254,20 @@ export class Exchange
     request: DialRequest,
     handler: StreamDialHandler<UpstreamStream>,
   ): CancelDial {
-    const { deps, upstreamCodec } = this.#context
     const host = this.#requireHost()
-    const scheme = this.#upstreamScheme
-    const tls = scheme === 'https' && request.tls && { ...request.tls, protocols: httpProtocols }
-    return deps.dialer.dial(endpoint, tls ? { ...request, tls } : request, {
-      onOpen: (stream) =>
-        handler.onOpen(
-          scheme === 'h2c' || stream.alpnProtocol === 'h2'
-            ? upstreamCodec.createSharedStream(stream, host.pool)
-            : upstreamCodec.createStream(stream, deps.loop, host.pool),
-        ),
+    const dial: HttpDial = {
+      endpoint,
+      request,
+      scheme: this.#upstreamScheme,
+      // A retry is the first stream of its connection, which no limit on streams can refuse.
+      mayShare: host.isPoolable && this.#attempts === 1,
+      onOpen: (stream) => handler.onOpen(stream),
       onFailed: (failure) => {
         this.#recordDialFailure(host, failure)
         handler.onFailed(failure)
       },
-    })
+    }
+    return host.dialer.dial(dial, this.#context)
   }
 
   onConnected(stream: UpstreamStream): void {

@@ -8,6 +8,7 @@ import type { RouteIndex, Upstream } from '../upstream/route-index.ts'
 import { ascii } from './char-classes.ts'
 import { ConnectionPool } from './connection-pool.ts'
 import { HttpCounters } from './counters.ts'
+import { HostDialer } from './host-dialer.ts'
 
 /** Lower latencies count as this one, because differences between them are noise. */
 const latencyFloorMs = 5
@@ -18,6 +19,7 @@ export class UpstreamHost {
   readonly node: NodeId
   readonly generation: number
   readonly pool = new ConnectionPool()
+  readonly dialer = new HostDialer(this.pool)
   readonly latency = new PeakEwma()
   readonly outlierDetector = new OutlierDetector()
   readonly counters = new HttpCounters()

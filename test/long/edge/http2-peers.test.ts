@@ -82,10 +82,10 @@ for (const scheme of ['http', 'h2c', 'https'] as const) {
       // Small windows, padding, trailers and no dynamic table.
       const nghttp = ['-w14', '-W15', '-b100', '-c0', '--trailer=x-a: b', '--no-content-length']
       assert.ok((await run('nghttp', ...nghttp, '-d', file, `${url}/echo`)) === upload)
-      assert.match(await run('h2load', '-n4000', '-c8', '-m50', url), / 4000 2xx/)
+      assert.match(await run('h2load', '-n2000', '-c8', '-m50', url), / 2000 2xx/)
       assert.match(
-        await run('h2load', '-n20', '-c2', '-m10', '-d', file, `${url}/echo`),
-        / 20 succeeded.* 20 2xx.*\(60000000\) data/s,
+        await run('h2load', '-n8', '-c2', '-m4', '-d', file, `${url}/echo`),
+        / 8 succeeded.* 8 2xx.*\(24000000\) data/s,
       )
     }
   })

@@ -11,6 +11,7 @@ import {
   frame,
   headersFrame,
   RawHttp2Peer,
+  requestFields,
   uint32,
   type FieldPairs,
 } from './raw-peer.ts'
@@ -43,17 +44,43 @@ async function echoTask(fixture: Http2Fixture, maxConcurrentStreams = 100) {
   return { server, sessions, address: await fixture.listen(server) }
 }
 
-test('sends the requests of several clients over one connection', async (t) => {
+test('sends a burst of requests from several clients over one connection', async (t) => {
   const fixture = await Http2Fixture.open(t)
   const { address, sessions } = await echoTask(fixture)
   fixture.route({ a: address }, h2c)
-  await send(fixture.connect())
   const clients = [fixture.connect(), fixture.connect()]
   const bodies = Array.from({ length: 20 }, (_, at) => `body ${at}`)
   const replies = clients.flatMap((client) => bodies.map((body) => send(client, {}, body)))
   const echoed = (await Promise.all(replies)).map(({ body }) => String(body))
   assert.deepEqual(echoed, [...bodies, ...bodies])
   assert.equal(sessions.length, 1)
+})
+
+test('keeps a dial for the other requests when the first one is cancelled', async (t) => {
+  const fixture = await Http2Fixture.open(t)
+  const { address, sessions } = await echoTask(fixture)
+  fixture.route({ a: address }, h2c)
+  const client = new RawHttp2Peer(fixture.listener.client(), 'client')
+  const requests = [1, 3].map((id) => headersFrame(id, requestFields()))
+  client.send(...requests, reset(1, errorCodes.cancel))
+  assert.deepEqual([await client.outcome(3), sessions.length], ['200', 1])
+})
+
+test('moves all requests that wait for a failed dial to another task', async (t) => {
+  const fixture = await Http2Fixture.open(t)
+  const { address } = await echoTask(fixture)
+  fixture.route({ a: address, dead: '127.0.0.1:1' }, h2c)
+  const client = fixture.connect()
+  const replies = await Promise.all(Array.from({ length: 20 }, () => send(client, {}, 'body')))
+  assert.ok(replies.every(({ body }) => String(body) === 'body'))
+})
+
+test('serves a burst although the task allows one stream at a time', async (t) => {
+  const fixture = await Http2Fixture.open(t)
+  fixture.route({ a: (await echoTask(fixture, 1)).address }, h2c)
+  const client = fixture.connect()
+  const replies = await Promise.all(Array.from({ length: 10 }, () => send(client, {}, 'body')))
+  assert.ok(replies.every(({ body }) => String(body) === 'body'))
 })
 
 test("opens another connection at the task's limit on streams", async (t) => {
