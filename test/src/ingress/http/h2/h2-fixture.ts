@@ -70,7 +70,10 @@ export class Http2Fixture {
 
   /** Starts a server, and returns its `host:port`. */
   async listen(server: Server): Promise<string> {
-    server.on('connection', (socket: Socket) => this.#t.after(() => socket.destroy()))
+    server.on('connection', (socket: Socket) => {
+      socket.on('error', () => {})
+      this.#t.after(() => socket.destroy())
+    })
     this.#t.after(() => server.close())
     await once(server.listen(0, '127.0.0.1'), 'listening')
     return `127.0.0.1:${(server.address() as AddressInfo).port}`
