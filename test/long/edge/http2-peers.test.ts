@@ -70,7 +70,7 @@ for (const scheme of ['http', 'h2c', 'https'] as const) {
       http: [httpRoute('*', 'site'), httpRoute('*', 'site', { name: 'tls', isTls: true })],
       upstreams: { site: { tasks: {}, scheme, endpoints: [endpointOf('a', second.id)] } },
     })
-    first.worker.receive({ kind: 'edge-credentials', credentials: testCredentials() })
+    first.worker.receive({ kind: 'edge-credentials', version: 1, credentials: testCredentials() })
     first.worker.receive({ kind: 'routes', table: { ...table, peers: [second.peer] } })
     first.listen([{ protocol: 'tcp', host: first.address, port }])
     await waitForTunnels({ first, second })

@@ -1,6 +1,10 @@
 import assert from 'node:assert/strict'
 import { once } from 'node:events'
-import { createServer as createHttp2Server, type ServerHttp2Session } from 'node:http2'
+import {
+  createServer as createHttp2Server,
+  type ServerHttp2Session,
+  type ServerHttp2Stream,
+} from 'node:http2'
 import { createServer } from 'node:net'
 import { test } from 'node:test'
 import { errorCodes, frameFlags, frameTypes } from '../../../../../src/ingress/http/h2/frame.ts'
@@ -173,7 +177,7 @@ test('resets the client if the body does not have the declared length', async (t
 
 test('delivers a complete response although the task stops the upload', async (t) => {
   const fixture = await Http2Fixture.open(t)
-  const server = createHttp2Server().on('stream', (stream) => {
+  const server = createHttp2Server().on('stream', (stream: ServerHttp2Stream) => {
     stream.respond({ ':status': 403 })
     stream.end('no', () => stream.close())
   })
