@@ -73,12 +73,13 @@ test('stripprefix and stripprefixregex tell the task the prefix', async () => {
   }
 })
 
+const rewrite = async (middleware: Middleware, path: string): Promise<unknown[]> => {
+  edge.use([middleware])
+  const seen = await edge.seen(path)
+  return [seen.url, seen.headers['x-replaced-path']]
+}
+
 test('addprefix, replacepath and replacepathregex keep the query', async () => {
-  const rewrite = async (middleware: Middleware, path: string): Promise<unknown[]> => {
-    edge.use([middleware])
-    const seen = await edge.seen(path)
-    return [seen.url, seen.headers['x-replaced-path']]
-  }
   const regex = {
     kind: 'replace-path-regex',
     pattern: '^/old/(.*)',
@@ -175,28 +176,29 @@ test('headers answers a CORS preflight, and allows only the listed origins', asy
   assert.equal((await from('https://z.test'))['access-control-allow-origin'], undefined)
 })
 
+const proxiedStatus = (middleware: Middleware, trust: string[]): Promise<number> => {
+  edge.route({
+    http: [httpRoute('a.test', 'app', { middlewares: [middleware] })],
+    options: { trust },
+  })
+  return edge.statusOf('/', { headers: { 'x-forwarded-for': '192.0.2.1, 10.0.0.1' } })
+}
+
 test('ipallowlist believes X-Forwarded-For only with a strategy and from a trusted proxy', async () => {
   const list = { kind: 'ip-allow-list', ranges: ['192.0.2.0/24'], rejectStatus: 403 } as const
-  const statusOf = (middleware: Middleware, trust: string[]): Promise<number> => {
-    edge.route({
-      http: [httpRoute('a.test', 'app', { middlewares: [middleware] })],
-      options: { trust },
-    })
-    return edge.statusOf('/', { headers: { 'x-forwarded-for': '192.0.2.1, 10.0.0.1' } })
-  }
   const depth = (value: number): Middleware => ({
     ...list,
     ipStrategy: { depth: value, excludedRanges: [] },
   })
   const excluding = { ...list, ipStrategy: { depth: 0, excludedRanges: ['10.0.0.0/8'] } }
   const proxy = ['127.0.0.0/8']
-  assert.equal(await statusOf({ ...list, ranges: proxy }, []), 200)
-  assert.equal(await statusOf(list, proxy), 403)
-  assert.equal(await statusOf(depth(2), []), 403)
-  assert.equal(await statusOf(depth(1), proxy), 403)
-  assert.equal(await statusOf(depth(2), proxy), 200)
-  assert.equal(await statusOf(depth(3), proxy), 403)
-  assert.equal(await statusOf(excluding, proxy), 200)
+  assert.equal(await proxiedStatus({ ...list, ranges: proxy }, []), 200)
+  assert.equal(await proxiedStatus(list, proxy), 403)
+  assert.equal(await proxiedStatus(depth(2), []), 403)
+  assert.equal(await proxiedStatus(depth(1), proxy), 403)
+  assert.equal(await proxiedStatus(depth(2), proxy), 200)
+  assert.equal(await proxiedStatus(depth(3), proxy), 403)
+  assert.equal(await proxiedStatus(excluding, proxy), 200)
 })
 
 test('ratelimit answers 429 after the burst of each source, also after a new table', async () => {

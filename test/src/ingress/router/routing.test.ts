@@ -2,7 +2,6 @@ import assert from 'node:assert/strict'
 import { hostname } from 'node:os'
 import { test } from 'node:test'
 import type { Matcher } from '../../../../src/edge/route-model.ts'
-import '../../../support/io/test-loop.ts'
 import { httpRoute } from './edge-table.ts'
 import { TestEdge, type RequestSpec } from './test-edge.ts'
 
