@@ -12,7 +12,7 @@ import { ThreadResources } from '../kernel/thread-resources.ts'
 import { systemClock } from '../runtime/system-clock.ts'
 import { systemRandom } from '../runtime/system-random.ts'
 import { ConnectionLimiter } from './listener/connection-limiter.ts'
-import { RateLimiter } from './middleware/rate-limiter.ts'
+import { BucketTable } from './middleware/bucket-table.ts'
 import { IngressWorker } from './process/ingress-worker.ts'
 import type { FromThread, ToThread, WorkerData } from './process/worker-message.ts'
 import { NodeTlsChannels } from './tls/node-tls-channels.ts'
@@ -46,7 +46,7 @@ const worker = new IngressWorker(options, {
   clock: systemClock,
   random: systemRandom,
   limiter: new ConnectionLimiter(shared.limiterMemories, index, shared.limiterSeed),
-  rateLimiter: new RateLimiter(shared.rateMemory),
+  buckets: new BucketTable(shared.rateMemory),
   send,
 })
 // Save the counters before a crash. A monitor does not handle the exception, so the thread still

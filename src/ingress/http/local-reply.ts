@@ -1,7 +1,7 @@
 // The responses that the proxy generates itself, which Envoy calls local replies.
 import { STATUS_CODES } from 'node:http'
 import type { FailureKind } from '../../wire/ingress-counts.ts'
-import type { FieldList } from './message.ts'
+import type { TextFields } from './message.ts'
 
 /** A response that the proxy generates instead of forwarding one from a task. */
 export interface DirectResponse {
@@ -9,7 +9,7 @@ export interface DirectResponse {
   /** Shown to the client. It is a constant, and never contains bytes of the request. */
   readonly reason: string
   /** Further header fields, without those that describe the framing or the connection. */
-  readonly fields?: FieldList
+  readonly fields?: TextFields
   /** One character for each byte. If absent, the body is a line of text with `reason`. */
   readonly body?: string
 }
@@ -61,12 +61,12 @@ export const localReplies = {
 export function renderLocalReply(
   { status, reason, fields = [], body }: DirectResponse,
   requestId: string,
-): { readonly fields: FieldList; readonly body: string } {
+): { readonly fields: TextFields; readonly body: string } {
   // RFC 9110 §6.4.1.
   if (status === 204 || status === 304) return { fields, body: '' }
   if (body !== undefined) return { fields: [...fields, ['Content-Length', `${body.length}`]], body }
   const text = `${status} ${STATUS_CODES[status] ?? 'Error'}: ${reason} (request ${requestId})\n`
-  const defaults: FieldList = [
+  const defaults: TextFields = [
     ['Content-Type', 'text/plain; charset=utf-8'],
     ['Cache-Control', 'no-store'],
     ['Content-Length', String(text.length)],

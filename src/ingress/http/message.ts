@@ -13,7 +13,7 @@ export interface BufferSlice {
 export type Framing = number | 'none' | 'chunked' | 'until-close'
 
 /** Header fields as text, with one character for each byte. A name may occur more than once. */
-export type FieldList = readonly (readonly [name: string, value: string])[]
+export type TextFields = readonly (readonly [name: string, value: string])[]
 
 /** The validated header fields of a message. Positions refer to `bytes`, and ends are exclusive. */
 export interface HeaderFields {

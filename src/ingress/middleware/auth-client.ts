@@ -1,12 +1,12 @@
 import { Agent, request as httpRequest, type ClientRequest } from 'node:http'
 import { Agent as HttpsAgent, request as httpsRequest } from 'node:https'
-import type { FieldList } from '../http/message.ts'
+import type { TextFields } from '../http/message.ts'
 
 /** A GET without a body that the proxy sends on its own behalf. */
 export interface Subrequest {
   readonly url: URL
   /** Without Host, and without fields that describe the framing or the connection. */
-  readonly fields: FieldList
+  readonly fields: TextFields
   /** Aborts it. The result then rejects. */
   readonly signal: AbortSignal
 }
@@ -14,7 +14,7 @@ export interface Subrequest {
 /** The complete response to a `Subrequest`. Text has one character for each byte. */
 export interface SubrequestResponse {
   readonly status: number
-  readonly fields: FieldList
+  readonly fields: TextFields
   readonly body: string
 }
 
@@ -41,7 +41,7 @@ export class AuthClient {
       outgoing.on('response', (response) => {
         hasResponse = true
         const { statusCode: status = 0, rawHeaders } = response
-        const fields = rawHeaders.flatMap((name, at): FieldList => {
+        const fields = rawHeaders.flatMap((name, at): TextFields => {
           return at % 2 === 0 ? [[name, rawHeaders[at + 1] ?? '']] : []
         })
         let body = ''

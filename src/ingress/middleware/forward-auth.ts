@@ -4,7 +4,7 @@ import { errorMessage } from '../../../mesh/base/mesh-error.ts'
 import type { ForwardAuthMiddleware } from '../../edge/middleware.ts'
 import { ascii } from '../http/char-classes.ts'
 import type { DirectResponse } from '../http/local-reply.ts'
-import type { FieldList } from '../http/message.ts'
+import type { TextFields } from '../http/message.ts'
 import type { EdgeRequest } from '../router/edge-request.ts'
 import type { EdgeResponse } from '../router/edge-response.ts'
 import { FieldName } from '../router/editable-fields.ts'
@@ -64,14 +64,14 @@ export class ForwardAuth implements MiddlewareStep {
     return { result, cancel: () => abort.abort() }
   }
 
-  #fieldsOf(request: EdgeRequest): FieldList {
+  #fieldsOf(request: EdgeRequest): TextFields {
     const received = request.fields.toList()
     const trusted = (name: string): string[] =>
       this.#config.trustsForwardHeaders
         ? received.filter(([each]) => fold(each) === fold(name)).map(([, value]) => value)
         : []
     const orTrusted = (name: string, value: string) => [name, trusted(name)[0] ?? value] as const
-    const forwarded: FieldList = [
+    const forwarded: TextFields = [
       ['X-Forwarded-For', [...trusted('X-Forwarded-For'), request.peerAddress].join(', ')],
       orTrusted('X-Forwarded-Method', request.method),
       orTrusted('X-Forwarded-Proto', request.isTls ? 'https' : 'http'),

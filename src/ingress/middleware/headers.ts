@@ -3,7 +3,7 @@ import type { CorsPolicy, HeaderEdit, HeadersMiddleware } from '../../edge/middl
 import { isAuthority } from '../http/authority.ts'
 import { ascii } from '../http/char-classes.ts'
 import type { DirectResponse } from '../http/local-reply.ts'
-import type { FieldList } from '../http/message.ts'
+import type { TextFields } from '../http/message.ts'
 import type { EdgeRequest } from '../router/edge-request.ts'
 import { FieldName, fieldValue, type EditableFields } from '../router/editable-fields.ts'
 import type { MiddlewareStep } from './middleware-step.ts'
@@ -32,7 +32,7 @@ export function editHeaders(config: HeadersMiddleware): MiddlewareStep {
   const onRequest = (request: EdgeRequest): DirectResponse | null => {
     applyEdits(requestEdits, request.fields)
     if (host !== null) request.setHost(host)
-    return cors?.answerPreflight(request) ?? null
+    return cors?.respondToPreflight(request) ?? null
   }
   if (responseEdits.length + tlsEdits.length === 0 && cors === undefined) return { onRequest }
   return {
@@ -76,7 +76,7 @@ function hostOf(edits: readonly HeaderEdit[]): Uint8Array | null {
 class Cors {
   readonly #policy: CorsPolicy
   readonly #patterns: readonly RE2JS[]
-  readonly #preflightFields: FieldList
+  readonly #preflightFields: TextFields
   readonly #responseEdits: readonly CompiledEdit[]
 
   constructor(policy: CorsPolicy) {
@@ -97,12 +97,12 @@ class Cors {
     ).map(({ name, value }) => [name.text, Buffer.from(value).toString('latin1')])
   }
 
-  answerPreflight(request: EdgeRequest): DirectResponse | null {
+  respondToPreflight(request: EdgeRequest): DirectResponse | null {
     const { fields } = request
     if (!fields.has(requestMethodName) || !fields.has(originName)) return null
     if (request.method !== 'OPTIONS') return null
     const origin = this.#allowedOrigin(request)
-    const allowed: FieldList = origin === null ? [] : [[allowOriginName.text, origin]]
+    const allowed: TextFields = origin === null ? [] : [[allowOriginName.text, origin]]
     return { status: 200, reason: '', fields: [...this.#preflightFields, ...allowed], body: '' }
   }
 

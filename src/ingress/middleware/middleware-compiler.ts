@@ -10,7 +10,7 @@ import { ipAllowList } from './ip-allow-list.ts'
 import type { MiddlewareStep } from './middleware-step.ts'
 import { PasswordVerifier } from './password-verifier.ts'
 import { rateLimit } from './rate-limit.ts'
-import type { RateLimiter } from './rate-limiter.ts'
+import type { BucketTable } from './bucket-table.ts'
 import { redirectRegex, redirectScheme } from './redirect.ts'
 import {
   addPrefix,
@@ -23,7 +23,7 @@ import {
 /** What middlewares need from their worker. */
 export interface MiddlewareDeps {
   readonly clock: Clock
-  readonly rateLimiter: RateLimiter
+  readonly buckets: BucketTable
 }
 
 /** Sends a subrequest to a task of the edge upstream with this key. */

@@ -5,13 +5,13 @@ import type { EdgeRequest } from '../router/edge-request.ts'
 import { FieldName } from '../router/editable-fields.ts'
 import { compileIpStrategy } from './ip-allow-list.ts'
 import type { MiddlewareStep } from './middleware-step.ts'
-import type { RateLimiter } from './rate-limiter.ts'
+import type { BucketTable } from './bucket-table.ts'
 
 /** Traefik's `ratelimit`, for each node. As in Traefik, each route has its own buckets. A rate of 0 is no limit. */
 export function rateLimit(
   config: RateLimitMiddleware,
   route: string,
-  { rateLimiter, clock }: { readonly rateLimiter: RateLimiter; readonly clock: Clock },
+  { buckets, clock }: { readonly buckets: BucketTable; readonly clock: Clock },
 ): MiddlewareStep {
   if (config.requestsPerSecond <= 0) return { onRequest: () => null }
   const sourceOf = compileSource(config.source)
@@ -19,7 +19,7 @@ export function rateLimit(
   const prefix = `${route} ${config.id} ${config.requestsPerSecond} ${config.burst}\n`
   return {
     onRequest(request) {
-      const waitMs = rateLimiter.take(prefix + sourceOf(request), config, clock.monotonicMs())
+      const waitMs = buckets.take(prefix + sourceOf(request), config, clock.monotonicMs())
       if (waitMs === 0) return null
       const seconds = String(Math.ceil(waitMs / 1000))
       return {

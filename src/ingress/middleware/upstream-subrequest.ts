@@ -5,7 +5,7 @@ import { Exchange } from '../http/exchange.ts'
 import { describePeer } from '../http/forwarding.ts'
 import type { HttpContext } from '../http/http-context.ts'
 import type { DirectResponse } from '../http/local-reply.ts'
-import type { BodyData, BodyFormat, FieldList, ResponseHead } from '../http/message.ts'
+import type { BodyData, BodyFormat, TextFields, ResponseHead } from '../http/message.ts'
 import type { DownstreamStream } from '../http/streams.ts'
 import { EdgeRequest } from '../router/edge-request.ts'
 import { EdgeResponse } from '../router/edge-response.ts'
@@ -61,7 +61,7 @@ class SubrequestStream implements DownstreamStream {
   readonly #exchange: Exchange
   readonly #result = Promise.withResolvers<SubrequestResponse>()
   #status = 0
-  #fields: FieldList = []
+  #fields: TextFields = []
   #body = ''
 
   constructor(context: HttpContext, listener: Listener) {

@@ -24,7 +24,7 @@ import {
 } from '../listener/bind-address.ts'
 import type { ConnectionLimiter } from '../listener/connection-limiter.ts'
 import { ListenerManager } from '../listener/listener-manager.ts'
-import type { RateLimiter } from '../middleware/rate-limiter.ts'
+import type { BucketTable } from '../middleware/bucket-table.ts'
 import { PeerStatsMap, TrafficStatsMap } from '../stats/traffic-stats.ts'
 import { TcpListener } from '../tcp/tcp-listener.ts'
 import { CredentialStore } from '../tls/credential-store.ts'
@@ -56,7 +56,7 @@ export interface IngressWorkerDeps {
   readonly clock: Clock
   readonly random: Random
   readonly limiter: ConnectionLimiter
-  readonly rateLimiter: RateLimiter
+  readonly buckets: BucketTable
   /** Sends a message to the main thread. */
   readonly send: (message: FromWorker) => void
 }
@@ -149,7 +149,7 @@ export class IngressWorker {
       random,
       accessLog: this.#accessLog,
       onGatewayError: (error) => this.#warnGatewayError(error),
-      rateLimiter: deps.rateLimiter,
+      buckets: deps.buckets,
       keyAuthorizationOf: (token) => this.#credentials.keyAuthorizationOf(token),
       onRouteError: (route, error) => this.#warnRouteError(route, error),
     })

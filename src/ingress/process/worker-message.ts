@@ -91,7 +91,7 @@ export interface WorkerData {
   /** For `ConnectionLimiter`: one memory per thread, and the common hash seed. */
   readonly limiterMemories: readonly SharedArrayBuffer[]
   readonly limiterSeed: number
-  /** For `RateLimiter`. */
+  /** For `BucketTable`. */
   readonly rateMemory: SharedArrayBuffer
   /** For `ConnectionBalancer`. */
   readonly balancerMemory: SharedArrayBuffer

@@ -11,7 +11,7 @@ import { entryScripts } from '../../runtime/paths.ts'
 import { systemClock } from '../../runtime/system-clock.ts'
 import { dataPathAddress, type BindAddress } from '../listener/bind-address.ts'
 import { ConnectionLimiter } from '../listener/connection-limiter.ts'
-import { RateLimiter } from '../middleware/rate-limiter.ts'
+import { BucketTable } from '../middleware/bucket-table.ts'
 import { InheritedSockets } from './inherited-sockets.ts'
 import { ListenSockets } from './listen-sockets.ts'
 import type {
@@ -66,7 +66,7 @@ export class WorkerThreads {
       options,
       limiterMemories: Array.from({ length: count }, () => ConnectionLimiter.allocateMemory()),
       limiterSeed: randomInt(2 ** 32 - 1),
-      rateMemory: RateLimiter.allocateMemory(),
+      rateMemory: BucketTable.allocateMemory(),
       balancerMemory: ConnectionBalancer.createMemory(count),
       resourceMemory: ThreadResources.createMemory(count),
     }

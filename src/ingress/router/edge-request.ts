@@ -2,7 +2,7 @@ import { hostname } from 'node:os'
 import { ascii, colon, comma, slash, space } from '../http/char-classes.ts'
 import type { DownstreamPeer, ForwardingInfo } from '../http/forwarding.ts'
 import { field } from '../http/known-headers.ts'
-import type { FieldList, Framing, RequestHead } from '../http/message.ts'
+import type { TextFields, Framing, RequestHead } from '../http/message.ts'
 import { EditableFields, FieldName } from './editable-fields.ts'
 import { normalisePath } from './request-path.ts'
 
@@ -21,7 +21,7 @@ const defaultPorts = { http: ascii('80'), https: ascii('443') }
 const httpsScheme = ascii('https')
 const noCookies: readonly string[] = []
 const getMethod = ascii('GET')
-const questionMark = 0x3f
+const queryDelimiter = 0x3f
 const asterisk = 0x2a
 const closeBracket = 0x5d
 const dot = 0x2e
@@ -84,7 +84,7 @@ export class EdgeRequest implements RequestHead {
   }
 
   /** Makes a new instance a GET without a body. It may be called again. */
-  loadGet({ host, pathname, search }: URL, list: FieldList): void {
+  loadGet({ host, pathname, search }: URL, list: TextFields): void {
     const { fields } = this
     fields.clear()
     fields.write(getMethod, 0, getMethod.length)
@@ -196,7 +196,7 @@ export class EdgeRequest implements RequestHead {
   #loadTarget(source: Uint8Array, from: number, to: number): boolean {
     const { fields } = this
     let queryFrom = from
-    while (queryFrom < to && source[queryFrom] !== questionMark) queryFrom++
+    while (queryFrom < to && source[queryFrom] !== queryDelimiter) queryFrom++
     this.targetFrom = fields.length
     if (queryFrom > from && source[from] !== slash) fields.writeByte(asterisk)
     else {

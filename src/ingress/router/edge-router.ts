@@ -141,7 +141,7 @@ export class EdgeRouter {
   /** Returns the route of a request, or the response that the entry point itself gives. */
   resolve(request: EdgeRequest, entryPoint: EntryPoint): CompiledRoute | DirectResponse {
     if (request.isAsteriskForm) return { status: 200, reason: '', body: '' }
-    const challenge = this.#answerChallenge(request)
+    const challenge = this.#respondToChallenge(request)
     if (challenge !== null) return challenge
     const port = entryPoint.redirectToHttpsPort
     if (port !== undefined && !request.isTls && !request.isForwardedHttps) {
@@ -162,7 +162,7 @@ export class EdgeRouter {
   }
 
   /** RFC 8555 §8.3. Over TLS, an unknown token is left to the routes. */
-  #answerChallenge(request: EdgeRequest): DirectResponse | null {
+  #respondToChallenge(request: EdgeRequest): DirectResponse | null {
     const { fields, targetFrom, pathTo } = request
     if (!fields.startsWith(targetFrom, pathTo, challengePrefix)) return null
     const token = fields.text(targetFrom + challengePrefix.length, pathTo)

@@ -11,7 +11,7 @@ import {
   space,
 } from '../http/char-classes.ts'
 import { field, fieldCode } from '../http/known-headers.ts'
-import type { FieldList, HeaderFields } from '../http/message.ts'
+import type { TextFields, HeaderFields } from '../http/message.ts'
 
 /** A validated field name, encoded once. */
 export class FieldName {
@@ -236,7 +236,7 @@ export class EditableFields implements HeaderFields {
   }
 
   /** Returns the fields that are forwarded as they are: those that the proxy does not interpret. */
-  toList(): FieldList {
+  toList(): TextFields {
     const list: [string, string][] = []
     for (let index = 0; index < this.fieldCount; index++) {
       if (this.#slot(index, 3) !== field.other) continue

@@ -5,7 +5,7 @@ import { connect } from 'node:net'
 import { test } from 'node:test'
 import { Worker } from 'node:worker_threads'
 import { ConnectionLimiter } from '../../../src/ingress/listener/connection-limiter.ts'
-import { RateLimiter } from '../../../src/ingress/middleware/rate-limiter.ts'
+import { BucketTable } from '../../../src/ingress/middleware/bucket-table.ts'
 import type { WorkerData } from '../../../src/ingress/process/worker-message.ts'
 import { ConnectionBalancer } from '../../../src/io/connection-balancer.ts'
 import { Sockets } from '../../../src/kernel/sockets.ts'
@@ -28,7 +28,7 @@ const workerDataFor = (resourceMemory: SharedArrayBuffer, dataPathPort = 0): Wor
   index: 0,
   limiterMemories: [ConnectionLimiter.allocateMemory()],
   limiterSeed: 0,
-  rateMemory: RateLimiter.allocateMemory(1),
+  rateMemory: BucketTable.allocateMemory(1),
   balancerMemory: ConnectionBalancer.createMemory(1),
   resourceMemory,
 })

@@ -6,7 +6,7 @@ import { ConnectionLimiter } from '../../../src/ingress/listener/connection-limi
 import type { Engine } from '../../../src/io/engine.ts'
 import type { Loop } from '../../../src/io/loop.ts'
 import { bindKey, type BindAddress } from '../../../src/ingress/listener/bind-address.ts'
-import { RateLimiter } from '../../../src/ingress/middleware/rate-limiter.ts'
+import { BucketTable } from '../../../src/ingress/middleware/bucket-table.ts'
 import { IngressWorker } from '../../../src/ingress/process/ingress-worker.ts'
 import { NodeTlsChannels } from '../../../src/ingress/tls/node-tls-channels.ts'
 import { OpenSslChannels } from '../../../src/ingress/tls/openssl-channels.ts'
@@ -68,7 +68,7 @@ export class TestNode {
         clock,
         random: systemRandom,
         limiter: new ConnectionLimiter([ConnectionLimiter.allocateMemory()], 0, 1),
-        rateLimiter: new RateLimiter(RateLimiter.allocateMemory(64)),
+        buckets: new BucketTable(BucketTable.allocateMemory(64)),
         send: (message) => this.messages.push(message),
       },
     )

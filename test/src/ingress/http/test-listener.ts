@@ -6,7 +6,7 @@ import { AccessLog, type AccessLine } from '../../../../src/ingress/http/access-
 import { defaultHttp2Limits, type Http2Limits } from '../../../../src/ingress/http/h2/limits.ts'
 import { HttpConnectionManager } from '../../../../src/ingress/http/http-connection-manager.ts'
 import { HttpUpstream } from '../../../../src/ingress/http/http-upstream.ts'
-import { RateLimiter } from '../../../../src/ingress/middleware/rate-limiter.ts'
+import { BucketTable } from '../../../../src/ingress/middleware/bucket-table.ts'
 import { TrafficStats, TrafficStatsMap } from '../../../../src/ingress/stats/traffic-stats.ts'
 import { TrustedProxies } from '../../../../src/ingress/tcp/tcp-listener.ts'
 import { NetDatagrams } from '../../../../src/ingress/udp/net-datagrams.ts'
@@ -76,7 +76,7 @@ export class TestHttpListener {
         random: systemRandom,
         accessLog: this.#accessLog,
         onGatewayError: () => {},
-        rateLimiter: new RateLimiter(RateLimiter.allocateMemory(1)),
+        buckets: new BucketTable(BucketTable.allocateMemory(1)),
         onRouteError: () => {},
         keyAuthorizationOf: () => undefined,
         dialer: {

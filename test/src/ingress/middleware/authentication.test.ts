@@ -122,10 +122,10 @@ for (const [where, target] of Object.entries({
     const seen = await edge.seen('/a/../b?c', { method: 'POST', headers, body: 'data' })
     const copied = { 'x-user': 'ann', 'x-auth-role': 'a, b' }
     assert.partialDeepStrictEqual(seen, { body: 'data', headers: copied })
-    const asked = authRequests.at(-1)
-    assert.deepEqual([asked?.method, asked?.url], ['GET', '/verify?a=1'])
-    assert.equal(asked?.headers['content-length'], undefined)
-    assert.partialDeepStrictEqual(asked?.headers, {
+    const received = authRequests.at(-1)
+    assert.deepEqual([received?.method, received?.url], ['GET', '/verify?a=1'])
+    assert.equal(received?.headers['content-length'], undefined)
+    assert.partialDeepStrictEqual(received?.headers, {
       host: new URL(target.url).host,
       cookie: 'user',
       'x-forwarded-for': '127.0.0.1',

@@ -3,7 +3,7 @@ import { once } from 'node:events'
 import { connect } from 'node:net'
 import { test } from 'node:test'
 import type { CorsPolicy, HeadersMiddleware, Middleware } from '../../../../src/edge/middleware.ts'
-import { RateLimiter } from '../../../../src/ingress/middleware/rate-limiter.ts'
+import { BucketTable } from '../../../../src/ingress/middleware/bucket-table.ts'
 import { readUntil } from '../http/test-listener.ts'
 import { httpRoute } from '../router/edge-table.ts'
 import { TestEdge, type RequestSpec } from '../router/test-edge.ts'
@@ -219,8 +219,8 @@ test('ratelimit answers 429 after the burst of each source, also after a new tab
 })
 
 test('threads share buckets, which refill, and a full table keeps the emptiest', () => {
-  const memory = RateLimiter.allocateMemory(1)
-  const [one, other] = [new RateLimiter(memory), new RateLimiter(memory)]
+  const memory = BucketTable.allocateMemory(1)
+  const [one, other] = [new BucketTable(memory), new BucketTable(memory)]
   const limit = { requestsPerSecond: 10, burst: 2 }
   const waits = [one, other, one].map((limiter) => limiter.take('key', limit, 1000))
   assert.deepEqual(waits, [0, 0, 100])

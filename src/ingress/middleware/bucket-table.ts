@@ -25,7 +25,7 @@ export interface RateLimit {
  * I.371). The table has a fixed size. A new source takes the cell of its set that is closest to full,
  * so the sources that are being limited are forgotten last.
  */
-export class RateLimiter {
+export class BucketTable {
   readonly #cells: BigUint64Array
   /** Keeps clients from choosing their set. */
   readonly #secret: string
