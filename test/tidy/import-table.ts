@@ -6,7 +6,7 @@ export const importTable: Readonly<Record<string, readonly string[]>> = {
   'mesh/base': [],
   'mesh/catalog': ['mesh/base'],
   'mesh/discovery': ['mesh/base'],
-  'mesh/identity': ['mesh/base', 'mesh/wire'],
+  'mesh/identity': ['mesh/base', 'mesh/catalog', 'mesh/wire'],
   'mesh/membership': ['mesh/base'],
   'mesh/node': [
     'mesh/base',

@@ -54,9 +54,10 @@ test('swarm update rejects what Swarm rejects', async () => {
   }
 })
 
+const poolsOf = async (body: object) =>
+  (await newClusterOf(parseInitRequest(body), systemClock)).settings?.AddressPools
+
 test('a subnet size counts only with an address pool', async () => {
-  const poolsOf = async (body: object) =>
-    (await newClusterOf(parseInitRequest(body), systemClock)).settings?.AddressPools
   assert.equal(await poolsOf({ DefaultAddrPool: null, SubnetSize: 24 }), undefined)
   assert.deepEqual(await poolsOf({ DefaultAddrPool: ['10.20.3.0/16'], SubnetSize: 26 }), {
     Pools: ['10.20.0.0/16'],
