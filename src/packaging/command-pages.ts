@@ -27,12 +27,15 @@ interface CommandPage {
   readonly notes: string
 }
 
+const noAction = (): Promise<void> => Promise.resolve()
+
 /** Returns the pages of a program and all of its commands, in the order of the help. */
 function pagesOf(name: ProgramName): CommandPage[] {
-  const run = (): Promise<void> => Promise.resolve()
   // No command runs, so nothing uses the terminal.
   const io = { env: {} } as CliIo
-  return describe(name === 'meshd' ? createDaemonProgram({ up: run, dev: run }) : createProgram(io))
+  return describe(
+    name === 'meshd' ? createDaemonProgram({ up: noAction, dev: noAction }) : createProgram(io),
+  )
 }
 
 function describe(command: Command, parents: readonly string[] = []): CommandPage[] {

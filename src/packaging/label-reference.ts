@@ -59,9 +59,10 @@ function describe(label: string): string {
   return description
 }
 
+const withDescription = (label: string): string[] => [label, describe(label)]
+
 /** Returns the reference in Markdown. */
 export function labelReference(): string {
-  const withDescription = (label: string): string[] => [label, describe(label)]
   const ingressRows = Object.entries(ingressOptions).map(([option, { values, protocol }]) => [
     ingressPrefix + option,
     [values].flat().join(', '),

@@ -50,6 +50,9 @@ iptables -S INPUT
 getent group meshd || true
 find /proc/[0-9]*/exe -lname '*meshd*' 2>/dev/null || true`
 
+const listNodesAsUser = (groups: string): string =>
+  `HOME=/tmp setpriv --reuid 1234 --regid 1234 ${groups} meshctl node ls`
+
 const skip = machineUnavailable('man', 'zsh', 'fish', 'patchelf', 'curl', 'script') ?? false
 
 describe('the packages', { skip }, () => {
@@ -103,10 +106,8 @@ describe('the packages', { skip }, () => {
   test('the unit is valid and enabled, and only the group meshd may use the socket', async () => {
     assert.equal(await run('systemd-analyze verify meshd.service 2>&1'), '')
     assert.equal(await run('systemctl is-enabled meshd'), 'enabled')
-    const asUser = (groups: string): string =>
-      `HOME=/tmp setpriv --reuid 1234 --regid 1234 ${groups} meshctl node ls`
-    assert.match(await run(asUser('--groups meshd')), /machine1/)
-    assert.match((await machine.attempt(asUser('--clear-groups'))).stderr, /permission/i)
+    assert.match(await run(listNodesAsUser('--groups meshd')), /machine1/)
+    assert.match((await machine.attempt(listNodesAsUser('--clear-groups'))).stderr, /permission/i)
   })
 
   test('the man pages render without warnings', async () => {

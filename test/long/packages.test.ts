@@ -22,6 +22,8 @@ async function run(script: string): Promise<string> {
   return stdout.trim()
 }
 
+const property = (name: string): string => `systemctl show --property ${name} --value meshd`
+
 describe('npm run package', () => {
   before(() => run(`${online} npm run --prefix ${productRoot} package -- --out ${dir}`))
   after(() => rmSync(dir, { recursive: true }))
@@ -76,7 +78,6 @@ describe('npm run package', () => {
     await using machine = await bootMachine()
     const poll = (script: string): Promise<string> =>
       eventually(() => machine.run(script), 120_000, 500)
-    const property = (name: string): string => `systemctl show --property ${name} --value meshd`
     const request = 'curl --fail --max-time 10 10.0.0.1:8080'
     await run(`cp meshd_*_${architecture}.deb ${machine.share}`)
     await machine.run(`
