@@ -26,6 +26,28 @@ const probeScript = `
   (while echo x; do sleep 0.2; done | nc echo 7 >/dev/null; echo failed: connection) &
   while sleep 0.1; do timeout 4 wget -q -O /dev/null http://tasks.web/ && echo ok || echo failed; done`
 
+const dataDirOf = ({ daemon }: Machine): string => join(daemon.options.dir, 'data')
+const ingressOf = (machine: Machine): string =>
+  readFileSync(join(dataDirOf(machine), 'ingress.pid'), 'utf8')
+const oldIngressesOf = (machine: Machine): string[] =>
+  readdirSync(dataDirOf(machine)).filter((name) => name.startsWith('old-'))
+
+/** Does what `systemctl restart` does. */
+async function restart({ daemon }: Machine, program: string): Promise<void> {
+  process.kill(daemon.pid, 'SIGUSR2')
+  await daemon.exited()
+  daemon.program = program
+  daemon.start()
+  await waitUntilUp(daemon)
+}
+
+async function assertEchoes(socket: Socket): Promise<void> {
+  assert.ok(!socket.destroyed && !socket.readableEnded, 'the connection is open')
+  socket.write('ping\n')
+  const [reply] = await once(socket, 'data', { signal: AbortSignal.timeout(10_000) })
+  assert.equal(String(reply), 'ping\n')
+}
+
 describe('a cluster of three engines', { skip: enginesUnavailable() }, () => {
   const dir = mkdtempSync(join(tmpdir(), 'releases-'))
   let fixture: EngineFixture
@@ -40,28 +62,6 @@ describe('a cluster of three engines', { skip: enginesUnavailable() }, () => {
     const { code, stdout, stderr } = await fixture.machines[0].daemon.meshctl(...args)
     assert.equal(code, 0, stderr)
     return stdout
-  }
-
-  const dataDirOf = ({ daemon }: Machine): string => join(daemon.options.dir, 'data')
-  const ingressOf = (machine: Machine): string =>
-    readFileSync(join(dataDirOf(machine), 'ingress.pid'), 'utf8')
-  const oldIngressesOf = (machine: Machine): string[] =>
-    readdirSync(dataDirOf(machine)).filter((name) => name.startsWith('old-'))
-
-  /** Does what `systemctl restart` does. */
-  async function restart({ daemon }: Machine, program: string): Promise<void> {
-    process.kill(daemon.pid, 'SIGUSR2')
-    await daemon.exited()
-    daemon.program = program
-    daemon.start()
-    await waitUntilUp(daemon)
-  }
-
-  async function assertEchoes(socket: Socket): Promise<void> {
-    assert.ok(!socket.destroyed && !socket.readableEnded, 'the connection is open')
-    socket.write('ping\n')
-    const [reply] = await once(socket, 'data', { signal: AbortSignal.timeout(10_000) })
-    assert.equal(String(reply), 'ping\n')
   }
 
   /** Sends requests on a schedule, without retries, while `action` runs. Returns the failures. */

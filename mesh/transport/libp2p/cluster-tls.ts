@@ -101,7 +101,8 @@ export class ClusterTls implements ConnectionEncrypter {
     this.#started.add(connection.timeline)
     const identity = this.#options.identity()
     const { ALPNProtocols: _, ...tlsOptions } = serverTlsOptions(identity, { alpn: [] })
-    let distantRelease: string | null = null
+    // The cast stops TypeScript from narrowing it, as the callback assigns it.
+    let distantRelease = null as string | null
     const ALPNCallback = ({ protocols }: { readonly protocols: string[] }): string | undefined => {
       const stated = protocols.find((id) => id.startsWith(releaseAlpnPrefix))
       const release = minorRelease(stated?.slice(releaseAlpnPrefix.length) ?? '') ?? unstatedVersion

@@ -432,6 +432,8 @@ test('closes a listener that a worker cannot set up until its options change', (
   assert.deepEqual(boundAddresses().listening, ['127.0.0.1 81', '127.0.0.1 80'])
 })
 
+const hasTakenOver = (): boolean => toDaemon.some(({ kind }) => kind === 'taken-over')
+
 test('a successor opens nothing before it has routes and certificates, and then takes over', () => {
   ingress.receive({ kind: 'shutdown', graceful: false })
   toWorkers = []
@@ -450,7 +452,6 @@ test('a successor opens nothing before it has routes and certificates, and then 
   ingress.receive({ kind: 'edge-credentials', version: 1, credentials })
   const { listening, dataPath } = boundAddresses()
   assert.deepEqual([listening.length, dataPath], [1, true])
-  const hasTakenOver = (): boolean => toDaemon.some(({ kind }) => kind === 'taken-over')
   clock.advance(5000)
   assert.equal(hasTakenOver(), false)
   workers.at(-1)?.onMessage({ kind: 'applied', version: table.version })

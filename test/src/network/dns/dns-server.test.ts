@@ -369,6 +369,8 @@ describe('sockets', () => {
   })
 })
 
+const inodesOf = ({ sockets }: DnsServer) => sockets.map((it) => fstatSync(it.boundFd ?? -1).ino)
+
 test('a successor shares the sockets, and the retired server completes its queries', async () => {
   const upstream = await bindUdp(upstreams[0], port)
   const forwarded = overUdp(encodeQuery('example.com'))
@@ -378,7 +380,6 @@ test('a successor shares the sockets, and the retired server completes its queri
   const successor = resources.use(createDnsServer({ inherit: (it) => inherited.take(it) }))
   successor.setNetworks(tableWithTasks(3))
   await waitFor('the successor listens', () => successor.sockets.length === 2)
-  const inodesOf = ({ sockets }: DnsServer) => sockets.map((it) => fstatSync(it.boundFd ?? -1).ino)
   assert.deepEqual(inodesOf(successor), inodesOf(server))
   const retired = server.retire()
   upstream.send(responseTo(query, ['192.0.2.1']), from.port, from.address)
