@@ -50,7 +50,7 @@ export class OptionReader {
   readonly #errors: string[] = []
   readonly #prefix: string
   readonly #unread = new Map<string, OptionEntry>()
-  readonly #asked: string[] = []
+  readonly #knownPaths: string[] = []
 
   /** @param prefix - The path of the object, for messages. */
   constructor(prefix: string, entries: readonly OptionEntry[]) {
@@ -61,7 +61,7 @@ export class OptionReader {
   /** Returns all errors, including one for each option that no getter has asked for. */
   finish(): string[] {
     const unknown = [...this.#unread.values()].slice(0, 5).map(([path]) => {
-      const match = nearMatch(path.toLowerCase(), this.#asked)
+      const match = nearMatch(path.toLowerCase(), this.#knownPaths)
       return `${this.#name(path)} is unknown${match ? ` (did you mean ${match}?)` : ''}`
     })
     return [...unknown, ...this.#errors]
@@ -212,7 +212,7 @@ export class OptionReader {
   }
 
   #take(path: string): OptionEntry[1] | undefined {
-    this.#asked.push(path)
+    this.#knownPaths.push(path)
     const value = this.#unread.get(path)?.[1]
     this.#unread.delete(path)
     return value
