@@ -37,6 +37,8 @@ interface EdgeRow {
   readonly load: EdgeLoad
   /** The limit for the `io_uring` engine, as a ratio to Traefik. */
   readonly maxOfTraefik: number
+  /** Lengthens the warm-up: code that runs once per connection needs longer to be optimised. */
+  readonly warmFactor?: number
 }
 
 const http1: EdgeRow = {
@@ -47,7 +49,7 @@ const http1: EdgeRow = {
 const rows: readonly EdgeRow[] = [
   http1,
   { name: 'HTTP/2 request, 8 × 8 streams', load: requestLoad('-c8', '-m8'), maxOfTraefik: 0.33 },
-  { name: 'full handshake', load: handshakeLoad, maxOfTraefik: 1 },
+  { name: 'full handshake', load: handshakeLoad, maxOfTraefik: 1, warmFactor: 4 },
 ]
 const goalOfHaproxy = 0.8
 const manyRoutes = 5000
@@ -67,12 +69,9 @@ export async function measureEdge(options: EdgeBenchOptions): Promise<Result[]> 
     for (const row of rows) {
       for (const proxy of proxies) {
         if (row !== http1 && onlyHttp1.has(proxy.name)) continue
+        const warmSeconds = options.warmSeconds * (row.warmFactor ?? 1)
         const isLong = round === 0 && proxy.needsWarmUp === true
-        const sample = await row.load(
-          proxy,
-          backend,
-          isLong ? options.warmSeconds : options.seconds,
-        )
+        const sample = await row.load(proxy, backend, isLong ? warmSeconds : options.seconds)
         if (round > 0) samples.add(row, proxy.name, sample)
       }
     }

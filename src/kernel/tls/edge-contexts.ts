@@ -97,6 +97,8 @@ export class TlsClientContext extends EdgeContext {
 
 const getCallbacks = lazyNative(bindCallbacks)
 const keyPartBytes = 16
+/** OpenSSL copies the selected ALPN protocol from here. */
+const protocolName = Buffer.alloc(255)
 
 function bindCallbacks(binder: NativeBinder) {
   const { ffi } = binder
@@ -106,19 +108,14 @@ function bindCallbacks(binder: NativeBinder) {
   const cipher = calls.EVP_CIPHER_fetch(0n, 'AES-128-CBC', 0n)
   const digest = calls.EVP_MD_fetch(0n, 'SHA256', 0n)
   return {
-    selectProtocol: binder.bindCallback(
-      'selectProtocol',
-      (_session, chosen, chosenLength, offered, length) => {
-        const protocol = current?.protocol ?? null
-        if (protocol === null) return SSL_TLSEXT_ERR_NOACK
-        const list = Buffer.from(binder.view(offered, length))
-        const at = list.indexOf(protocol, 0, 'latin1')
-        if (at < 0) return SSL_TLSEXT_ERR_NOACK
-        ffi.setUint64(chosen, 0, offered + BigInt(at))
-        ffi.setUint8(chosenLength, 0, protocol.length)
-        return 0
-      },
-    ),
+    selectProtocol: binder.bindCallback('selectProtocol', (_session, chosen, chosenLength) => {
+      const protocol = current?.protocol ?? null
+      if (protocol === null) return SSL_TLSEXT_ERR_NOACK
+      const length = protocolName.write(protocol, 'latin1')
+      ffi.setUint64(chosen, 0, calls.address(protocolName, 0, length))
+      ffi.setUint8(chosenLength, 0, length)
+      return 0
+    }),
     // OpenSSL's own ticket encryption has only one key, and a format that `node:tls` cannot read.
     // The result is 0 for no ticket, 1 for a valid one, and 2 for one that should be replaced.
     ticketKey: binder.bindCallback(
