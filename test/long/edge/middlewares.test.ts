@@ -89,7 +89,7 @@ test('the threads of a node share its rate limit, and meshctl sums the nodes', a
   await eventually(
     async () => {
       const rows = await lines(manager, 'ingress', 'routes', '--format', format)
-      assert.ok(rows.includes('limit 32 10 22'), rows.join('\n'))
+      assert.ok(rows.includes('limit@websecure 32 10 22'), rows.join('\n'))
     },
     30_000,
     500,
