@@ -66,7 +66,7 @@ function accepts(variable: string, text: string): boolean {
 
 test('every setting has an environment variable that accepts some text', () => {
   const samples = ['true', '5000', '20000000', '10.0.0.1', '10.0.0.1:80', 'T@host', 'a=b', '2']
-  samples.push('docker', 'auto', 'drain', 'json', 'info', 'deny')
+  samples.push('docker', 'auto', 'drain', 'json', 'info', 'deny', '30m')
   const variables = settingNames.map(
     (name) => `MESHD_${flagName(name).slice(2).replaceAll('-', '_').toUpperCase()}`,
   )
