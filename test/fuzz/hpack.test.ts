@@ -2,7 +2,7 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { SeededRandom, type Random } from '../../mesh/base/random.ts'
-import { FieldList, maxListBytes } from '../../src/ingress/http/hpack/field-list.ts'
+import { DecodedFields, maxListBytes } from '../../src/ingress/http/hpack/decoded-fields.ts'
 import { HpackDecoder } from '../../src/ingress/http/hpack/hpack-decoder.ts'
 import { HpackEncoder } from '../../src/ingress/http/hpack/hpack-encoder.ts'
 import { staticTable } from '../../src/ingress/http/hpack/static-table.ts'
@@ -11,7 +11,7 @@ import { pick, randomBytes } from '../support/fuzz-mutations.ts'
 import { fuzzTest, withFuzzSeeds } from '../support/fuzz.ts'
 import { deflate, inflate } from './nghttp2.ts'
 
-const list = new FieldList()
+const list = new DecodedFields()
 const latin1 = (bytes: Uint8Array): string => Buffer.from(bytes).toString('latin1')
 
 /** Like `inflate`. `isComplete` is false if a block has exceeded the limits of a field list. */
@@ -44,13 +44,14 @@ function randomFields(random: Random): FieldPairs {
   })
 }
 
+const prefix = (block: Buffer): Buffer => Buffer.of(block.length >> 8, block.length & 0xff)
+
 /** A fuzz input is a sequence of blocks, each after its 16-bit length. */
 function randomConnection(random: Random, blocks: number): Buffer {
   const lists = Array.from({ length: blocks }, () => ({
     fields: randomFields(random),
     ...(random.below(12) === 0 && { tableBytes: pick([0, 100, 4096, 4096], random) }),
   }))
-  const prefix = (block: Buffer): Buffer => Buffer.of(block.length >> 8, block.length & 0xff)
   return Buffer.concat(deflate(lists).flatMap((block) => [prefix(block), block]))
 }
 

@@ -3,7 +3,7 @@
 // next call.
 import { copyBytes, type ByteBuffer } from '../../../io/byte-buffer.ts'
 import { ascii, foldedByte, slash } from '../char-classes.ts'
-import { fieldKind, maxListBytes, type FieldList } from '../hpack/field-list.ts'
+import { fieldKind, maxListBytes, type DecodedFields } from '../hpack/decoded-fields.ts'
 import { field, fieldCode } from '../known-headers.ts'
 
 const literals = {
@@ -30,7 +30,7 @@ const has = (kind: number): boolean => indexOf(kind) !== absent
  * Returns the HTTP/1.1 head of a request, or null if the request is malformed. A body of unknown
  * length is declared as chunked, and cookies are joined (§8.2.3).
  */
-export function decodeRequestHead(fields: FieldList, endsStream: boolean): ByteBuffer | null {
+export function decodeRequestHead(fields: DecodedFields, endsStream: boolean): ByteBuffer | null {
   const pseudoCount = scan(fields)
   const hasAuthority = has(fieldKind.authority)
   if (pseudoCount !== (hasAuthority ? 4 : 3) || has(fieldKind.status)) return null
@@ -60,7 +60,7 @@ export function decodeRequestHead(fields: FieldList, endsStream: boolean): ByteB
 }
 
 /** Returns the HTTP/1.1 head of a response, or null if the response is malformed. */
-export function decodeResponseHead(fields: FieldList, endsStream: boolean): ByteBuffer | null {
+export function decodeResponseHead(fields: DecodedFields, endsStream: boolean): ByteBuffer | null {
   if (scan(fields) !== 1 || !has(fieldKind.status)) return null
   if (valueLength(fields, fieldKind.status) !== 3) return null
   head.length = 0
@@ -78,7 +78,7 @@ export function decodeResponseHead(fields: FieldList, endsStream: boolean): Byte
  * fields that the proxy interprets are dropped, and those that determine framing or routing are
  * invalid.
  */
-export function decodeTrailers(fields: FieldList): Uint8Array | null {
+export function decodeTrailers(fields: DecodedFields): Uint8Array | null {
   if (fields.isTooLarge || scan(fields) !== 0) return null
   if (has(fieldKind.contentLength) || has(fieldKind.host)) return null
   head.length = 0
@@ -91,7 +91,7 @@ export function decodeTrailers(fields: FieldList): Uint8Array | null {
 }
 
 /** Fills `indexByKind`. Returns the number of pseudo-headers, or -1 if the list is malformed. */
-function scan(fields: FieldList): number {
+function scan(fields: DecodedFields): number {
   for (let kind = 0; kind < indexByKind.length; kind++) indexByKind[kind] = absent
   let pseudoCount = 0
   for (let index = 0; index < fields.count; index++) {
@@ -104,17 +104,17 @@ function scan(fields: FieldList): number {
   return pseudoCount
 }
 
-const valueLength = (fields: FieldList, kind: number): number =>
+const valueLength = (fields: DecodedFields, kind: number): number =>
   fields.valueTo(indexOf(kind)) - fields.valueFrom(indexOf(kind))
 
-function isHostTheAuthority(fields: FieldList): boolean {
+function isHostTheAuthority(fields: DecodedFields): boolean {
   const index = indexOf(fieldKind.authority)
   const authority = fields.bytes.subarray(fields.valueFrom(index), fields.valueTo(index))
   return valueEquals(fields, indexOf(fieldKind.host), authority)
 }
 
 /** Ignores case. */
-function valueEquals(fields: FieldList, index: number, expected: Uint8Array): boolean {
+function valueEquals(fields: DecodedFields, index: number, expected: Uint8Array): boolean {
   const from = fields.valueFrom(index)
   if (fields.valueTo(index) - from !== expected.length) return false
   for (let at = 0; at < expected.length; at++) {
@@ -123,7 +123,7 @@ function valueEquals(fields: FieldList, index: number, expected: Uint8Array): bo
   return true
 }
 
-function putFields(fields: FieldList, first: number): void {
+function putFields(fields: DecodedFields, first: number): void {
   if (!has(fieldKind.cookie)) return putLines(fields, first, fields.count)
   let from = first
   for (let index = first; index < fields.count; index++) {
@@ -142,11 +142,11 @@ function putFields(fields: FieldList, first: number): void {
   put(literals.endOfLine)
 }
 
-function putLines(fields: FieldList, from: number, to: number): void {
+function putLines(fields: DecodedFields, from: number, to: number): void {
   putRange(fields.bytes, fields.lineFrom(from), fields.lineFrom(to))
 }
 
-function putValue(fields: FieldList, index: number): void {
+function putValue(fields: DecodedFields, index: number): void {
   putRange(fields.bytes, fields.valueFrom(index), fields.valueTo(index))
 }
 

@@ -1,5 +1,5 @@
 // What one HTTP/2 connection may cost. A peer that exceeds a rate gets GOAWAY with ENHANCE_YOUR_CALM.
-import { maxBlockBytes } from '../hpack/field-list.ts'
+import { maxBlockBytes } from '../hpack/decoded-fields.ts'
 
 /** A number of events that may happen at once, and the rate at which that number is restored. */
 export interface EventRate {

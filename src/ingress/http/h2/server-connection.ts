@@ -4,7 +4,7 @@ import type { Slab } from '../../../io/loop.ts'
 import { ObjectPool } from '../../../io/object-pool.ts'
 import type { Listener } from '../../upstream/route-index.ts'
 import { describePeer, type DownstreamPeer } from '../forwarding.ts'
-import type { FieldList } from '../hpack/field-list.ts'
+import type { DecodedFields } from '../hpack/decoded-fields.ts'
 import type { HttpContext } from '../http-context.ts'
 import type { AcceptedHttpConnection, DownstreamCodec } from '../streams.ts'
 import { clientPreface, errorCodes, maxInt31, settingIds } from './frame.ts'
@@ -151,7 +151,7 @@ export class ServerConnection
     return this.listener.options.maxHeadBytes
   }
 
-  protected onUnknownHeaders(id: number, fields: FieldList, endsStream: boolean): void {
+  protected onUnknownHeaders(id: number, fields: DecodedFields, endsStream: boolean): void {
     if (id % 2 === 0) return this.fail(errorCodes.protocolError, 'a stream id is even')
     if (id <= this.lastStreamId) {
       if (this.#recentResets.includes(id)) return this.countReset()

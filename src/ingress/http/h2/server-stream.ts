@@ -7,7 +7,7 @@ import type { DownstreamPeer } from '../forwarding.ts'
 import { RequestParser } from '../h1/request-parser.ts'
 import { encodeLocalReply } from '../h1/response-encoder.ts'
 import { ResponseParser } from '../h1/response-parser.ts'
-import type { FieldList } from '../hpack/field-list.ts'
+import type { DecodedFields } from '../hpack/decoded-fields.ts'
 import { invalidHeadReplies, type DirectResponse, type LocalReply } from '../local-reply.ts'
 import type { BodyData, BodyFormat, ResponseHead } from '../message.ts'
 import type { DownstreamStream } from '../streams.ts'
@@ -82,7 +82,7 @@ export class ServerStream extends Http2Stream implements DownstreamStream {
   // Called by the connection.
 
   /** Validates a request head as HTTP/1.1 does, and passes it to the exchange. */
-  start(id: number, fields: FieldList, endsStream: boolean): void {
+  start(id: number, fields: DecodedFields, endsStream: boolean): void {
     const { listener } = this.#server
     this.open(id)
     this.isRemoteEnded = endsStream
@@ -113,7 +113,7 @@ export class ServerStream extends Http2Stream implements DownstreamStream {
     return this.#deadlineMs
   }
 
-  onHeaders(fields: FieldList, endsStream: boolean): void {
+  onHeaders(fields: DecodedFields, endsStream: boolean): void {
     this.receiveTrailers(fields, endsStream)
   }
 
@@ -229,7 +229,7 @@ export class ServerStream extends Http2Stream implements DownstreamStream {
   }
 
   /** Fills `requestParser`. Returns the reply if the head is invalid. */
-  #parseHead(fields: FieldList, endsStream: boolean): LocalReply | null {
+  #parseHead(fields: DecodedFields, endsStream: boolean): LocalReply | null {
     this.#isMalformed = false
     if (fields.isTooLarge) return invalidHeadReplies[431]
     const head = decodeRequestHead(fields, endsStream)

@@ -2,7 +2,7 @@ import { TokenBucket } from '../../../../mesh/base/rate-limit.ts'
 import type { ByteStream, StreamHandler } from '../../../io/byte-stream.ts'
 import type { Loop, Slab } from '../../../io/loop.ts'
 import { SliceQueue } from '../../../io/slice-queue.ts'
-import { FieldList } from '../hpack/field-list.ts'
+import { DecodedFields } from '../hpack/decoded-fields.ts'
 import { HpackDecoder } from '../hpack/hpack-decoder.ts'
 import { defaultTableBytes } from '../hpack/static-table.ts'
 import type { HttpContext } from '../http-context.ts'
@@ -26,7 +26,7 @@ import { ReceiveWindow } from './receive-window.ts'
 /** A stream as its session sees it. */
 export interface SessionStream {
   readonly id: number
-  onHeaders(fields: FieldList, endsStream: boolean): void
+  onHeaders(fields: DecodedFields, endsStream: boolean): void
   onData(frame: FrameReader): void
   onWindowUpdate(increment: number): void
   onReset(errorCode: number): void
@@ -55,7 +55,7 @@ const maxSettingsPerFrame = 32
 const maxFrameSizeSetting = 2 ** 24 - 1
 
 /** The thread's only field list. A block is handled before the next one is decoded. */
-const fields = new FieldList()
+const fields = new DecodedFields()
 
 /**
  * What both ends of an HTTP/2 connection share (RFC 9113): reading frames, header blocks, SETTINGS,
@@ -122,7 +122,7 @@ export abstract class Http2Session<
   /** The limit on the decoded size of the next header block of a stream. */
   protected abstract maxHeadBytes(streamId: number): number
   /** A header block has arrived for a stream that is not open. */
-  protected abstract onUnknownHeaders(id: number, fields: FieldList, endsStream: boolean): void
+  protected abstract onUnknownHeaders(id: number, fields: DecodedFields, endsStream: boolean): void
   protected abstract onDataAfterClose(streamId: number): void
   protected abstract onGoAway(lastStreamId: number): void
   protected abstract onPingAck(): void

@@ -1,6 +1,6 @@
 import { copyBytes, type ByteBuffer } from '../../../io/byte-buffer.ts'
 import type { Slab } from '../../../io/loop.ts'
-import type { FieldList } from '../hpack/field-list.ts'
+import type { DecodedFields } from '../hpack/decoded-fields.ts'
 import { ChunkQueue } from './chunk-queue.ts'
 import { errorCodes, frameFlags, frameTypes, maxInt31, maxPayloadBytes } from './frame.ts'
 import type { FrameReader } from './frame-reader.ts'
@@ -41,7 +41,7 @@ export abstract class Http2Stream implements SessionStream {
   }
 
   /** A HEADERS frame has arrived on the open stream. */
-  abstract onHeaders(fields: FieldList, endsStream: boolean): void
+  abstract onHeaders(fields: DecodedFields, endsStream: boolean): void
   /** The peer has reset the stream with `errorCode`. */
   abstract onReset(errorCode: number): void
   /** The connection has ended. `error` says what the peer did wrong, or is empty. */
@@ -158,7 +158,7 @@ export abstract class Http2Stream implements SessionStream {
     this.body.clear()
   }
 
-  protected receiveTrailers(fields: FieldList, endsStream: boolean): void {
+  protected receiveTrailers(fields: DecodedFields, endsStream: boolean): void {
     if (this.isRemoteEnded) {
       return this.onStreamError(errorCodes.streamClosed, 'HEADERS after END_STREAM')
     }

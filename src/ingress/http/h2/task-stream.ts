@@ -2,7 +2,7 @@ import { assert } from '../../../../mesh/base/assert.ts'
 import type { Slab } from '../../../io/loop.ts'
 import { BodyReader } from '../h1/body-reader.ts'
 import { ResponseParser } from '../h1/response-parser.ts'
-import type { FieldList } from '../hpack/field-list.ts'
+import type { DecodedFields } from '../hpack/decoded-fields.ts'
 import type { BodyData, BodyFormat } from '../message.ts'
 import type {
   EncodedHead,
@@ -112,7 +112,7 @@ export class TaskStream extends Http2Stream implements UpstreamStream {
 
   // Called by the connection.
 
-  onHeaders(fields: FieldList, endsStream: boolean): void {
+  onHeaders(fields: DecodedFields, endsStream: boolean): void {
     if (this.#isInBody) return this.receiveTrailers(fields, endsStream)
     this.hasResponseBegun = true
     const error = this.#parseHead(fields, endsStream)
@@ -168,7 +168,7 @@ export class TaskStream extends Http2Stream implements UpstreamStream {
   }
 
   /** Fills `parser`. Returns why the head is invalid, or the empty string. */
-  #parseHead(fields: FieldList, endsStream: boolean): string {
+  #parseHead(fields: DecodedFields, endsStream: boolean): string {
     if (fields.isTooLarge) return 'the response head exceeds max-header-size'
     const head = decodeResponseHead(fields, endsStream)
     if (head === null) return 'the response head is malformed'

@@ -1,6 +1,6 @@
 import { copyBytes } from '../../../io/byte-buffer.ts'
 import { ascii, colon, cr, lf, space } from '../char-classes.ts'
-import { classifyField, lineOverheadBytes, type FieldList } from './field-list.ts'
+import { classifyField, lineOverheadBytes, type DecodedFields } from './decoded-fields.ts'
 import { decodeHuffman } from './huffman.ts'
 import { defaultTableBytes, staticTable } from './static-table.ts'
 
@@ -35,7 +35,7 @@ export class HpackDecoder {
    *
    * @returns False if the block is invalid. The decoder cannot be used after that.
    */
-  decode(block: Uint8Array, from: number, to: number, fields: FieldList): boolean {
+  decode(block: Uint8Array, from: number, to: number, fields: DecodedFields): boolean {
     this.#at = from
     this.#to = to
     while (this.#at < to && ((block[this.#at] ?? 0) & 0xe0) === 0x20) {
@@ -56,7 +56,7 @@ export class HpackDecoder {
     return true
   }
 
-  #readIndexed(block: Uint8Array, fields: FieldList): boolean {
+  #readIndexed(block: Uint8Array, fields: DecodedFields): boolean {
     const entry = this.#entryAt(this.#readInteger(block, 0x7f))
     if (entry === undefined) return false
     if (fields.isTooLarge) return true
@@ -65,7 +65,7 @@ export class HpackDecoder {
     return true
   }
 
-  #readLiteral(block: Uint8Array, fields: FieldList, isAddedToTable: boolean): boolean {
+  #readLiteral(block: Uint8Array, fields: DecodedFields, isAddedToTable: boolean): boolean {
     const { bytes, length: from } = fields
     const index = this.#readInteger(block, isAddedToTable ? 0x3f : 0x0f)
     const nameTo =

@@ -27,15 +27,21 @@ function http1Caller(fixture: Http2Fixture): Caller {
   return (method, path, headers) => {
     const output = request(fixture.url + path, { method, headers: { host: 'a.test', ...headers } })
     const interim: number[] = []
-    let trailers = (): IncomingHttpHeaders => ({})
+    let received: IncomingMessage | undefined
     output.on('information', ({ statusCode }) => interim.push(statusCode)).on('error', () => {})
     output.flushHeaders()
     const response = once(output, 'response').then((values) => {
       const body = values[0] as IncomingMessage
-      trailers = () => body.trailers
+      received = body
       return { status: body.statusCode ?? 0, headers: body.headers, body }
     })
-    return { output, response, interim, trailers: () => trailers(), cancel: () => output.destroy() }
+    return {
+      output,
+      response,
+      interim,
+      trailers: () => received?.trailers ?? {},
+      cancel: () => output.destroy(),
+    }
   }
 }
 

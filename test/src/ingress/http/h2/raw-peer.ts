@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict'
 import type { Socket } from 'node:net'
 import { clientPreface, frameFlags, frameTypes } from '../../../../../src/ingress/http/h2/frame.ts'
-import { FieldList } from '../../../../../src/ingress/http/hpack/field-list.ts'
+import { DecodedFields } from '../../../../../src/ingress/http/hpack/decoded-fields.ts'
 import { HpackDecoder } from '../../../../../src/ingress/http/hpack/hpack-decoder.ts'
 import { eventually } from '../../../../support/eventually.ts'
 
@@ -60,7 +60,7 @@ export function headersFrame(streamId: number, fields: FieldPairs, endsStream = 
 export const dataFrame = (streamId: number, data: string, endsStream = true): Buffer =>
   frame(frameTypes.data, endsStream ? frameFlags.endStream : 0, streamId, Buffer.from(data))
 
-const fields = new FieldList()
+const fields = new DecodedFields()
 
 /** One end of an HTTP/2 connection that sends only what the test gives it, and records all frames. */
 export class RawHttp2Peer {

@@ -60,6 +60,7 @@ const post = (...fields: FieldPairs): FieldPairs => [...requestFields('POST'), .
 const hold = requestFields('GET', '/hold')
 const replace = (name: string, value: string): FieldPairs =>
   requestFields().map((pair) => (pair[0] === name ? [name, value] : pair))
+const cancel = (id: number): Buffer => frame(frameTypes.rstStream, 0, id, uint32(errorCodes.cancel))
 const malformed = `reset ${errorCodes.protocolError}`
 const repeat = (count: number, build: (streamId: number) => Buffer[]): Buffer[] =>
   Array.from({ length: count }, (_, at) => build(2 * at + 1)).flat()
@@ -143,8 +144,6 @@ describe('request checks', () => {
 
 describe('limits', () => {
   const few = { burst: 5, perSecond: 0 }
-  const cancel = (id: number): Buffer =>
-    frame(frameTypes.rstStream, 0, id, uint32(errorCodes.cancel))
   const unfinished = frame(frameTypes.headers, 0, 1, literals(get()))
   const upload = headersFrame(1, hold, false)
   const control = [{ controlFrames: few }, 'too many control frames'] as const

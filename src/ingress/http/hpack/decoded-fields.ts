@@ -18,9 +18,9 @@ export const fieldKind = {
 
 /** The bytes of a field line besides its name and value: `: ` and CRLF. */
 export const lineOverheadBytes = 4
-/** The largest limit on the decoded size that a `FieldList` supports. */
+/** The largest limit on the decoded size that `DecodedFields` supports. */
 export const maxListBytes = 64 * 1024
-/** The largest block that can be decoded into a `FieldList`. */
+/** The largest block that can be decoded into `DecodedFields`. */
 export const maxBlockBytes = 128 * 1024
 /** More than HTTP/1.1 allows, because each cookie may be a field of its own. */
 const maxFields = 512
@@ -29,7 +29,7 @@ const maxFields = 512
  * The decoded fields of one block, as consecutive `name: value\r\n` lines in `bytes`. It is reused
  * for each block.
  */
-export class FieldList {
+export class DecodedFields {
   /** Has room for one more field beyond the limit. Huffman coding expands by less than two. */
   readonly bytes = new Uint8Array(maxListBytes + 2 * maxBlockBytes)
   count = 0
