@@ -239,12 +239,12 @@ test('survives any frames from a client, and forwards one request for each strea
       make: (random) => randomFrames(requestHeads, random),
       decode: (bytes, random) =>
         withProxy('http', random, (client, tasks) => {
-          const answered = new Set<MemoryStream>()
+          const responded = new Set<MemoryStream>()
           for (const chunk of chunked(bytes, random)) {
             client.receive(chunk)
-            const task = tasks.find((each) => !answered.has(each))
+            const task = tasks.find((each) => !responded.has(each))
             if (task === undefined || random.below(2) === 0) continue
-            answered.add(task)
+            responded.add(task)
             task.receive(response)
           }
           for (const { sent } of tasks) {

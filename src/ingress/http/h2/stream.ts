@@ -25,11 +25,11 @@ export abstract class Http2Stream implements SessionStream {
   protected readonly body = new IncomingBody()
   readonly #receiveWindow: ReceiveWindow
   /** Data that waits for a window or for the transport. */
-  readonly #outbox = new ChunkQueue()
+  readonly #sendBuffer = new ChunkQueue()
   /** It is negative if SETTINGS has reduced it below what was already sent. */
   #sendWindowBytes = 0
   #sentBytes = 0
-  /** END_STREAM follows the outbox, with these trailers if there are any. */
+  /** END_STREAM follows the send buffer, with these trailers if there are any. */
   #isEnding = false
   #trailer: Uint8Array | null = null
   #isPaused = false
@@ -52,7 +52,7 @@ export abstract class Http2Stream implements SessionStream {
   protected abstract get isReceiverReady(): boolean
   /** The subclass now owns the slab, which `body` describes. */
   protected abstract onBodyData(slab: Slab): void
-  /** The outbox is empty again, and the message is not complete yet. */
+  /** The send buffer is empty again, and the message is not complete yet. */
   protected abstract onSendDrained(): void
   /** END_STREAM has been written. */
   protected abstract onSendEnded(): void
@@ -116,17 +116,17 @@ export abstract class Http2Stream implements SessionStream {
   }
 
   sendQueuedFrame(): void {
-    const length = this.#sendableBytes(this.#outbox.length)
+    const length = this.#sendableBytes(this.#sendBuffer.length)
     if (length <= 0) return
     const at = this.#beginData(length)
-    this.#outbox.moveTo(this.session.writer.bytes, at, length)
+    this.#sendBuffer.moveTo(this.session.writer.bytes, at, length)
     if (this.hasQueuedData) this.session.schedule(this)
     else if (this.#isEnding) this.#writeEnd()
     else this.onSendDrained()
   }
 
   protected get hasQueuedData(): boolean {
-    return this.#outbox.length > 0
+    return this.#sendBuffer.length > 0
   }
 
   /** Enters the session's table. */
@@ -146,7 +146,7 @@ export abstract class Http2Stream implements SessionStream {
   protected leave(errorCode: number | null): void {
     if (!this.isOpen) return
     this.isOpen = false
-    this.#outbox.clear()
+    this.#sendBuffer.clear()
     if (errorCode !== null) this.session.sendReset(this.id, errorCode)
     this.session.removeStream(this)
   }
@@ -173,7 +173,7 @@ export abstract class Http2Stream implements SessionStream {
     this.session.countMessageFrame()
   }
 
-  /** Copies data into frames as far as the windows allow, and the rest into the outbox. */
+  /** Copies data into frames as far as the windows allow, and the rest into the send buffer. */
   protected writeData(bytes: Uint8Array, from: number, to: number): void {
     if (!this.isOpen) return
     let next = from
@@ -185,7 +185,7 @@ export abstract class Http2Stream implements SessionStream {
       next += length
     }
     if (next === to) return
-    this.#outbox.push(bytes, next, to)
+    this.#sendBuffer.push(bytes, next, to)
     this.session.schedule(this)
   }
 

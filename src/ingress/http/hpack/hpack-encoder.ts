@@ -52,7 +52,7 @@ export class HpackEncoder implements ByteBuffer {
 
   /** Adds a field whose name is in the static table. */
   named(nameIndex: number, source: Uint8Array, valueFrom: number, valueTo: number): void {
-    this.#requireRoom(valueTo - valueFrom)
+    this.#requireCapacity(valueTo - valueFrom)
     this.#writeInteger(nameIndex, 0x0f)
     this.#writeValue(source, valueFrom, valueTo)
   }
@@ -61,7 +61,7 @@ export class HpackEncoder implements ByteBuffer {
   field(source: Uint8Array, from: number, nameTo: number, valueFrom: number, to: number): void {
     const nameIndex = findName(source, from, nameTo)
     if (nameIndex > 0) return this.named(nameIndex, source, valueFrom, to)
-    this.#requireRoom(nameTo - from + to - valueFrom)
+    this.#requireCapacity(nameTo - from + to - valueFrom)
     const { bytes } = this
     bytes[this.length++] = 0
     this.#writeInteger(nameTo - from, 0x7f)
@@ -85,7 +85,7 @@ export class HpackEncoder implements ByteBuffer {
     this.bytes[this.length++] = rest
   }
 
-  #requireRoom(length: number): void {
+  #requireCapacity(length: number): void {
     const end = this.length + length + maxFieldOverheadBytes
     assert(end <= scratchBytes, 'an encoded block fits the scratch buffer')
   }

@@ -86,12 +86,12 @@ function flood(output: Writable): { written: number; isStopped: boolean } {
   return progress
 }
 
-/** Resolves with the value once it has stayed the same for many turns of the event loop. */
+/** Resolves with the value once it has stayed the same for many iterations of the event loop. */
 async function settled(read: () => number): Promise<number> {
-  for (let last = read(), turns = 0; ; await setImmediate()) {
-    turns = read() === last ? turns + 1 : 0
+  for (let last = read(), iterations = 0; ; await setImmediate()) {
+    iterations = read() === last ? iterations + 1 : 0
     last = read()
-    if (turns === 300 && last > 0) return last
+    if (iterations === 300 && last > 0) return last
   }
 }
 

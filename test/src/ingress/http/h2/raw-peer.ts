@@ -128,9 +128,9 @@ export class RawHttp2Peer {
 
   /** Resolves when the other end has handled all that was sent before. */
   async roundTrip(): Promise<void> {
-    const answered = this.all(frameTypes.ping).length
+    const ackCount = this.all(frameTypes.ping).length
     this.send(frame(frameTypes.ping, 0, 0, Buffer.alloc(8)))
-    await this.received(frameTypes.ping, 0, answered)
+    await this.received(frameTypes.ping, 0, ackCount)
   }
 
   dataOf(streamId: number): string {
