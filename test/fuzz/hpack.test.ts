@@ -20,10 +20,9 @@ function decode(blocks: readonly Uint8Array[]) {
   const results: (FieldPairs | null)[] = []
   for (const block of blocks) {
     list.begin(maxListBytes)
-    if (!decoder.decode(block, 0, block.length, list)) {
-      return { results: [...results, null], isComplete: true }
-    }
+    const isValid = decoder.decode(block, 0, block.length, list)
     if (list.isTooLarge) return { results, isComplete: false }
+    if (!isValid) return { results: [...results, null], isComplete: true }
     results.push(
       Array.from({ length: list.count }, (_, index) => [
         latin1(list.bytes.subarray(list.lineFrom(index), list.valueFrom(index) - 2)),
@@ -78,6 +77,16 @@ test('decodes every Huffman code and every static entry as nghttp2 does', () => 
   )
   const indexes = [Uint8Array.from({ length: 61 }, (_, at) => 0x81 + at)]
   assert.deepEqual(decode(indexes).results, inflate(indexes))
+})
+
+test('gives up on a block whose literals expand far beyond any head', () => {
+  const entry = Buffer.from(`\x40\x64${'n'.repeat(100)}\0`, 'latin1')
+  const isDecoded = (references: number): boolean => {
+    const block = Buffer.concat([entry, Buffer.alloc(2 * references, Buffer.of(0x40 | 62, 0))])
+    list.begin(1024)
+    return new HpackDecoder().decode(block, 0, block.length, list)
+  }
+  assert.deepEqual([isDecoded(1000), isDecoded(3000)], [true, false])
 })
 
 test('agrees with nghttp2 on which blocks are valid, and on their fields', (context) => {

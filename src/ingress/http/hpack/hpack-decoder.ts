@@ -1,6 +1,11 @@
 import { copyBytes } from '../../../io/byte-buffer.ts'
 import { ascii, colon, cr, lf, space } from '../char-classes.ts'
-import { classifyField, lineOverheadBytes, type DecodedFields } from './decoded-fields.ts'
+import {
+  classifyField,
+  lineOverheadBytes,
+  maxBlockBytes,
+  type DecodedFields,
+} from './decoded-fields.ts'
 import { decodeHuffman } from './huffman.ts'
 import { defaultTableBytes, staticTable } from './static-table.ts'
 
@@ -16,6 +21,11 @@ interface TableEntry {
 /** What an entry counts towards the table's size besides its name and value (RFC 7541 §4.1). */
 const entryOverheadBytes = 32
 const maxEntries = defaultTableBytes / entryOverheadBytes
+/**
+ * Bounds the work for one block. Literals are decoded even beyond the limit on a head, because they
+ * may enter the table, and two bytes of a block can refer to a long name.
+ */
+const maxLiteralBytes = 2 * maxBlockBytes
 
 const staticEntries = staticTable.map(([name, value]): TableEntry => {
   const bytes = ascii(`${name}: ${value}\r\n`)
@@ -29,15 +39,17 @@ export class HpackDecoder {
   /** The position in the block that is being decoded, and the block's end. */
   #at = 0
   #to = 0
+  #literalBytes = 0
 
   /**
    * Decodes a complete block of at most `maxBlockBytes`, and adds its fields to `fields`.
    *
-   * @returns False if the block is invalid. The decoder cannot be used after that.
+   * @returns False if the block is invalid or expands too far. The decoder cannot be used after that.
    */
   decode(block: Uint8Array, from: number, to: number, fields: DecodedFields): boolean {
     this.#at = from
     this.#to = to
+    this.#literalBytes = 0
     while (this.#at < to && ((block[this.#at] ?? 0) & 0xe0) === 0x20) {
       const maxBytes = this.#readInteger(block, 0x1f)
       if (maxBytes < 0 || maxBytes > defaultTableBytes) return false
@@ -77,6 +89,8 @@ export class HpackDecoder {
     bytes[valueTo] = cr
     bytes[valueTo + 1] = lf
     const lineLength = valueTo + 2 - from
+    this.#literalBytes += lineLength
+    if (this.#literalBytes > maxLiteralBytes) return false
     const kind = classifyField(bytes, from, nameTo, valueTo + 2)
     if (isAddedToTable) this.#table.add(bytes, from, nameTo - from, lineLength, kind)
     fields.add(kind, nameTo - from, lineLength)
