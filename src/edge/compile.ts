@@ -201,7 +201,6 @@ function resolveEntryPoints(
  * its service could then get its requests, so they are closed.
  */
 function closeUnguarded(routers: LinkedRouter[]): LinkedRouter[] {
-  const scopeOf = ({ service, router }: LinkedRouter): string => `${service.id}/${router.protocol}`
   const broken = routers.filter(
     ({ router, target }) => router.matcher === null && target.kind === 'respond',
   )
@@ -215,3 +214,5 @@ function closeUnguarded(routers: LinkedRouter[]): LinkedRouter[] {
     return { ...linked, middlewares: [], target, problems: [...linked.problems, problem] }
   })
 }
+
+const scopeOf = ({ service, router }: LinkedRouter): string => `${service.id}/${router.protocol}`

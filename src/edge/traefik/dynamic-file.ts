@@ -69,13 +69,14 @@ export function readDynamicFile(document: JsonObject): FileDeclarations {
 
 /** Converts an object to the entries that its labels would give. `{}` corresponds to `true`. */
 function flatten(value: Json, path: readonly string[] = []): OptionEntry[] {
-  const toText = (item: Json): string => (typeof item === 'string' ? item : JSON.stringify(item))
   if (Array.isArray(value)) return [[path.join('.'), value.map(toText)]]
   if (!isObject(value)) return [[path.join('.'), value === null ? '' : toText(value)]]
   const entries = path.length < maxDepth ? entriesOf(value) : []
   if (entries.length === 0) return path.length === 0 ? [] : [[path.join('.'), 'true']]
   return entries.flatMap(([name, child]) => flatten(child, [...path, name]))
 }
+
+const toText = (item: Json): string => (typeof item === 'string' ? item : JSON.stringify(item))
 
 function readTransport(options: OptionReader): ServersTransport {
   const serverName = options.text('servername')

@@ -86,6 +86,7 @@ function readCors(options: OptionReader): CorsPolicy | null {
     maxAgeSeconds: options.integer('accesscontrolmaxage', -1) ?? 0,
     addsVary: options.flag('addvaryheader'),
   }
-  const isSet = (value: unknown): boolean => (Array.isArray(value) ? value.length > 0 : !!value)
   return Object.values(cors).some(isSet) ? cors : null
 }
+
+const isSet = (value: unknown): boolean => (Array.isArray(value) ? value.length > 0 : !!value)

@@ -149,15 +149,16 @@ export async function listRoutes(session: Session, flags: ListingOptions): Promi
   if (routers.length === 0 && !(await session.client.edge()).Enabled) {
     session.io.err('warning: the edge is disabled; run `meshctl edge enable`\n')
   }
-  const matches = (prefixes: readonly string[] | undefined, value = ''): boolean =>
-    prefixes?.some((prefix) => value.startsWith(prefix)) ?? true
   const rows = routers
-    .filter((router) => matches(service, router.ServiceName) && matches(name, router.Name))
+    .filter((router) => hasPrefix(service, router.ServiceName) && hasPrefix(name, router.Name))
     .filter((router) => flags.quiet !== true || router.Name !== undefined)
     .sort((left, right) => left.ServiceName.localeCompare(right.ServiceName))
     .map(rowOf)
   printListing(session.io, columns, rows, flags)
 }
+
+const hasPrefix = (prefixes: readonly string[] | undefined, value = ''): boolean =>
+  prefixes?.some((prefix) => value.startsWith(prefix)) ?? true
 
 function rowOf(router: ApiRouter): ListingRow {
   const fields = {

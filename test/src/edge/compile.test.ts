@@ -67,8 +67,9 @@ test('names the missing label if the port is not known', () => {
   assert.match(problemsOf(compiled), /set traefik.http.services.s-web.loadbalancer.server.port/)
 })
 
+const shared = (port: string) => ({ ...hostA, 's.app.loadbalancer.server.port': port })
+
 test('balances services with the same backend together, unless they define it differently', () => {
-  const shared = (port: string) => ({ ...hostA, 's.app.loadbalancer.server.port': port })
   const green = { ...shared('82'), 's.app.loadbalancer.server.scheme': 'h2c' }
   const compiled = compileLabels({ a: shared('80'), b: shared('81'), green })
   assert.deepEqual(membersOf(compiled), [['a:80', 'b:81']])
@@ -141,13 +142,14 @@ test('compiles TCP and UDP routers, and closes a TCP router whose allow list is 
   assert.match(problemsOf(compiled), /without TLS there is no server name/)
 })
 
+const cookieOf = (options: Record<string, string>) => {
+  const entries = Object.entries(options).map(
+    ([key, value]) => [`s.a.loadbalancer.${key}`, value] as const,
+  )
+  return compileLabels({ a: Object.fromEntries(entries) }).upstreams[0]?.backend.stickyCookie
+}
+
 test('reads sticky cookies, which sticky=true alone does not turn on', () => {
-  const cookieOf = (options: Record<string, string>) => {
-    const entries = Object.entries(options).map(
-      ([key, value]) => [`s.a.loadbalancer.${key}`, value] as const,
-    )
-    return compileLabels({ a: Object.fromEntries(entries) }).upstreams[0]?.backend.stickyCookie
-  }
   assert.equal(cookieOf({ sticky: 'true' }), undefined)
   assert.match(cookieOf({ 'sticky.cookie': 'true' })?.name ?? '', /^_[\da-f]{5}$/)
   assert.deepEqual(
@@ -160,9 +162,10 @@ test('reads sticky cookies, which sticky=true alone does not turn on', () => {
   )
 })
 
+const inStack = (stack: string, name: string, labels = {}, network = 'shared') =>
+  serviceWith(`${stack}_${name}`, { 'com.docker.stack.namespace': stack, ...labels }, { network })
+
 test('finds the service of a forward authentication in the stack that defines the middleware', () => {
-  const inStack = (stack: string, name: string, labels = {}, network = 'shared') =>
-    serviceWith(`${stack}_${name}`, { 'com.docker.stack.namespace': stack, ...labels }, { network })
   const compile = (stack: string, host: string, network = 'shared'): CompiledEdge => {
     const short = {
       ...hostA,
@@ -242,15 +245,17 @@ test('keeps hashes out of problems, and warns of users who cannot log in', () =>
   assert.doesNotMatch(problemsOf(compiled), /secret|qUqP/)
 })
 
+const kindAt = (depth: number) =>
+  parseRule(`${'!'.repeat(depth)}Path(\`/\`)`, { protocol: 'http', syntax: '' }).kind
+
 test('bounds the nesting of a rule', () => {
-  const kindAt = (depth: number) =>
-    parseRule(`${'!'.repeat(depth)}Path(\`/\`)`, { protocol: 'http', syntax: '' }).kind
   assert.deepEqual([kindAt(32), kindAt(33)], ['matcher', 'malformed'])
 })
 
+const isValid = (labels: Record<string, string>): boolean =>
+  problemsOf(compileViews([serviceWith('a', labels)])) === ''
+
 test('compiles mutated labels without an exception', (t) => {
-  const isValid = (labels: Record<string, string>): boolean =>
-    problemsOf(compileViews([serviceWith('a', labels)])) === ''
   const lines = allCases
     .flatMap(({ services }) =>
       Object.entries(services).map(([name, short]) => labelsOf(name, short)),

@@ -60,9 +60,10 @@ for (const { name, services, probes, shows } of allCases) {
   })
 }
 
+const meshRoute = (value: string) => ({ 'mesh.route': value, 'traefik.enable': 'false' })
+
 test('mesh.route serves whole path segments over HTTPS, and redirects HTTP', async () => {
-  const only = (value: string) => ({ 'mesh.route': value, 'traefik.enable': 'false' })
-  deploy({ a: only('A.test:80, *.w.test:80'), b: only('a.test/api/:81') })
+  deploy({ a: meshRoute('A.test:80, *.w.test:80'), b: meshRoute('a.test/api/:81') })
   const paths = ['a.test/', 'a.test/apix', 'a.test/api', 'a.test/api/x', 'x.w.test/', 'b.test/']
   const outcomes = await Promise.all(paths.map((path) => probe(proxy, `https://${path}`, ['>url'])))
   assert.deepEqual(outcomes, ['a /', 'a /apix', 'b /api', 'b /api/x', 'a /', '404 -'])

@@ -142,20 +142,24 @@ test('shows the problems of a service at deploy and in route ls, without passwor
   assert.doesNotMatch((await api.call('GET', '/mesh/routes')).text, /qUqP/)
 })
 
+const allowListFile = (range: string): string =>
+  `http:\n  routers: {}\n  middlewares:\n    office:\n      ipAllowList:\n        sourceRange: [${range}]\n`
+
 test('edge apply defines NAME@file, and refuses a file with an error as a whole', async () => {
   await using api = await startApi()
   await ok(api, 'edge enable')
   await create(api, 'web', { 'r.web.middlewares': 'office@file' })
   const state = async (): Promise<string> =>
     (await ok(api, 'route ls --format {{.State}}')).out.trim()
-  const file = (range: string): string =>
-    `http:\n  routers: {}\n  middlewares:\n    office:\n      ipAllowList:\n        sourceRange: [${range}]\n`
   assert.match(
-    (await ok(api, 'edge apply -', file('10.0.0.0/8'))).err,
+    (await ok(api, 'edge apply -', allowListFile('10.0.0.0/8'))).err,
     /http.routers is not supported/,
   )
   assert.equal(await state(), 'active')
-  assert.match((await run(api, 'edge apply -', file('office'))).err, /not applied[^]*office@file/)
+  assert.match(
+    (await run(api, 'edge apply -', allowListFile('office'))).err,
+    /not applied[^]*office@file/,
+  )
   assert.equal(await state(), 'active')
   assert.match((await ok(api, 'edge apply -', '')).err, /service web: route web answers 503/)
   assert.equal(await state(), 'closed')
