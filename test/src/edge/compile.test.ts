@@ -165,28 +165,29 @@ test('reads sticky cookies, which sticky=true alone does not turn on', () => {
 const inStack = (stack: string, name: string, labels = {}, network = 'shared') =>
   serviceWith(`${stack}_${name}`, { 'com.docker.stack.namespace': stack, ...labels }, { network })
 
-test('finds the service of a forward authentication in the stack that defines the middleware', () => {
-  const compile = (stack: string, host: string, network = 'shared'): CompiledEdge => {
-    const short = {
-      ...hostA,
-      'r.a.middlewares': 'sso',
-      'm.sso.forwardauth.address': `http://${host}:9091/v`,
-    }
-    return compileViews([
-      inStack('x', 'auth'),
-      inStack('y', 'auth'),
-      inStack(stack, 'a', labelsOf('a', short), network),
-    ])
+const compileForwardAuth = (stack: string, host: string, network = 'shared'): CompiledEdge => {
+  const short = {
+    ...hostA,
+    'r.a.middlewares': 'sso',
+    'm.sso.forwardauth.address': `http://${host}:9091/v`,
   }
-  const own = compile('y', 'auth')
+  return compileViews([
+    inStack('x', 'auth'),
+    inStack('y', 'auth'),
+    inStack(stack, 'a', labelsOf('a', short), network),
+  ])
+}
+
+test('finds the service of a forward authentication in the stack that defines the middleware', () => {
+  const own = compileForwardAuth('y', 'auth')
   assert.deepEqual(membersOf(own)[0], ['y_auth:9091'])
   const [step] = own.routes.http[0]?.middlewares ?? []
   assert.equal(step?.kind === 'forward-auth' && step.upstream, own.upstreams[0]?.key)
-  assert.deepEqual(membersOf(compile('y', 'tasks.x_auth'))[0], ['x_auth:9091'])
-  assert.deepEqual(membersOf(compile('y', 'auth.example.com')), [['y_a:8080']])
-  assert.match(problemsOf(compile('y', 'authelia')), /no service has that name/)
-  assert.deepEqual(membersOf(compile('z', 'auth', 'other')), [['z_a:8080']])
-  const ambiguous = compile('z', 'auth')
+  assert.deepEqual(membersOf(compileForwardAuth('y', 'tasks.x_auth'))[0], ['x_auth:9091'])
+  assert.deepEqual(membersOf(compileForwardAuth('y', 'auth.example.com')), [['y_a:8080']])
+  assert.match(problemsOf(compileForwardAuth('y', 'authelia')), /no service has that name/)
+  assert.deepEqual(membersOf(compileForwardAuth('z', 'auth', 'other')), [['z_a:8080']])
+  const ambiguous = compileForwardAuth('z', 'auth')
   assert.deepEqual(ambiguous.routes.http[0]?.action, { kind: 'respond', status: 503 })
   assert.match(problemsOf(ambiguous), /x_auth or y_auth/)
 })
