@@ -19,6 +19,7 @@ import { retryOnContention, type ApiContext } from '../server/api-context.ts'
 import { badRequest, conflict, notFound } from '../server/api-error.ts'
 import { decode } from '../server/decode.ts'
 import { listObjects } from '../server/lookup.ts'
+import { requireManagersOf04 } from '../server/manager-versions.ts'
 import { apiAddress } from '../server/render.ts'
 import { readJson } from '../server/request-body.ts'
 import { sendJson, type RequestContext } from '../server/request-context.ts'
@@ -68,6 +69,8 @@ export async function createUser(context: ApiContext, request: RequestContext): 
   const { Name, Role } = wanted
   const publicKey = parsePublicKey(wanted.PublicKeyPem)
   const result = await retryOnContention(context, async (view) => {
+    // Such a manager's calls to other managers would be taken for those of a user.
+    requireManagersOf04(view, 'users')
     const { catalog } = view
     if (findUser(catalog, Name) !== undefined) {
       throw conflict(

@@ -4,6 +4,7 @@ import type { ServiceSpec } from '../../model/docker.ts'
 import { isJob } from '../../model/jobs/job.ts'
 import { nodesOf, type NodeView } from '../../model/node.ts'
 import { isOutdated, type ClusterView } from '../../model/observed.ts'
+import { isStopped } from '../../model/labels/mesh-labels.ts'
 import { referencesOf } from '../../model/secrets/data-reference.ts'
 import { conflict } from './api-error.ts'
 
@@ -30,8 +31,12 @@ function refuseIfAny(outdated: readonly NodeView[], feature: string): void {
   )
 }
 
-/** Calls `requireUpgradedManagers` if a service uses a feature that version 0.2 lacks. */
-export function requireManagersFor({ Mode, TaskTemplate }: ServiceSpec, view: ClusterView): void {
+/** Refuses a service that uses a feature which a manager's version lacks. */
+export function requireManagersFor(
+  { Mode, Labels, TaskTemplate }: ServiceSpec,
+  view: ClusterView,
+): void {
+  if (isStopped(Labels)) requireManagersOf04(view, 'stopped services')
   if (isJob(Mode)) requireUpgradedManagers(view, 'jobs')
   if (TaskTemplate.Networks?.length) requireUpgradedManagers(view, 'networks')
   if (referencesOf(TaskTemplate.ContainerSpec).length > 0) {
@@ -53,8 +58,13 @@ export const nodesWithoutEdge = ({ catalog, observed }: ClusterView): NodeView[]
  * @throws ApiError 409 that names these managers.
  */
 export function requireManagersWithEdge(view: ClusterView): void {
+  requireManagersOf04(view, 'routes and certificates')
+}
+
+/** Like `requireUpgradedManagers`, for a feature of version 0.4. */
+export function requireManagersOf04(view: ClusterView, feature: string): void {
   refuseIfAny(
     nodesWithoutEdge(view).filter(({ role }) => role === 'manager'),
-    'routes and certificates',
+    feature,
   )
 }

@@ -1,4 +1,4 @@
-// `meshctl import` against the API of a fake cluster. test/long/migration.test.ts uses a real Swarm.
+// `meshctl import` against the API of a fake cluster. test/long/guides/migration.test.ts uses a real Swarm.
 import assert from 'node:assert/strict'
 import { mkdtempDisposableSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'

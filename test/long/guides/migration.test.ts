@@ -3,15 +3,15 @@ import assert from 'node:assert/strict'
 import { mkdirSync, readFileSync, symlinkSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { test } from 'node:test'
-import { DaemonCluster, runProgram, waitUntil, type Daemon } from '../support/daemon.ts'
+import { DaemonCluster, runProgram, waitUntil, type Daemon } from '../../support/daemon.ts'
 import {
   SwarmEngines,
   swarmUnavailable,
   type SwarmEngine,
-} from '../support/docker/swarm-engines.ts'
-import { lines, ok } from '../support/meshctl.ts'
+} from '../../support/docker/swarm-engines.ts'
+import { lines, ok } from '../../support/meshctl.ts'
 
-const root = join(import.meta.dirname, '../..')
+const root = join(import.meta.dirname, '../../..')
 const guide = readFileSync(join(root, 'docs/migrating.md'), 'utf8')
 const [save, reveal, pause, leaveSwarm, init, importAll, start, leaveMeshd, ...unused] = [
   ...guide.matchAll(/```sh\n([^]*?)```/g),
