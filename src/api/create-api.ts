@@ -52,7 +52,9 @@ export function createApi(deps: ApiDeps): Api {
       res.setHeader('Server', `meshd/${deps.version} (linux)`)
       const handle = async (): Promise<void> => {
         const actor = await authorize(context, caller, req, req.method ?? '')
-        await deps.audit.record(actor, req, res, () => handleRequest(context, { caller, req, res }))
+        await deps.audit.record(actor, withPath(req), res, () =>
+          handleRequest(context, { caller, req, res }),
+        )
       }
       handle().catch((error: unknown) => {
         if (res.headersSent || res.destroyed) return void res.destroy()
@@ -63,7 +65,7 @@ export function createApi(deps: ApiDeps): Api {
       socket.on('error', () => socket.destroy())
       const proxy = async (): Promise<void> => {
         const actor = await authorize(context, caller, req, 'UPGRADE')
-        await deps.audit.record(actor, req, null, () =>
+        await deps.audit.record(actor, withPath(req), null, () =>
           engineForUpgrade(context, req).upgrade(req, socket, head),
         )
       }
@@ -72,6 +74,8 @@ export function createApi(deps: ApiDeps): Api {
     close: () => context.close(),
   }
 }
+
+const withPath = (req: IncomingMessage) => ({ req, path: parseTarget(req.url ?? '/').path })
 
 async function handleRequest(
   context: ApiContext,

@@ -9,7 +9,6 @@ import type { Random } from '../../../mesh/base/random.ts'
 import type { CatalogReader, Change } from '../../../mesh/catalog/types.ts'
 import type { AuditEntry } from '../../model/cluster/user.ts'
 import { JsonLinesFile } from '../server/json-lines-file.ts'
-import { parseTarget } from '../server/request-context.ts'
 import { isAudited } from './permissions.ts'
 
 /** The sender of a request. */
@@ -68,12 +67,11 @@ export class AuditLog implements AsyncDisposable {
    */
   async record(
     actor: AuditActor | null,
-    req: IncomingMessage,
+    { req, path }: { readonly req: IncomingMessage; readonly path: string },
     res: ServerResponse | null,
     handle: () => Promise<void>,
   ): Promise<void> {
     const { method = '' } = req
-    const { path } = parseTarget(req.url ?? '/')
     if (res !== null && !isAudited(method, path)) return handle()
     if (actor !== null) {
       const { clock, random } = this.#deps

@@ -234,7 +234,7 @@ test('does not route to an entry point of its own on the host network', () => {
   assert.match(problemsOf(compiled), /cannot both listen on port 80/)
 })
 
-test('keeps hashes out of problems, and warns of users who cannot log in', () => {
+test('keeps hashes out of problems, and warns of users that cannot log in', () => {
   const compiled = compileLabels({
     a: {
       'm.a.basicauth.users': `${htpasswd},other:secret`,

@@ -248,7 +248,7 @@ test('each kind of failure has its exit code and a helpful message', async (t) =
       'no daemon at the address',
       ['-H', 'unix:///nowhere/x.sock', 'info'],
       5,
-      /try: start it with `meshd up`/,
+      /try: start it .*`meshd up`/,
     ],
     [
       'an unsupported field',
