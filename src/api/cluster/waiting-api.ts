@@ -65,7 +65,9 @@ export function waitingApi(node: WaitingNode) {
     res.setHeader('Api-Version', apiVersion)
     res.setHeader('Server', `meshd/${node.version} (linux)`)
     node.audit
-      .record(actor, req, res, () => handleRequest(node, req, res))
+      .record(actor, { req, path: parseTarget(req.url ?? '/').path }, res, () =>
+        handleRequest(node, req, res),
+      )
       .catch((error: unknown) => {
         if (res.headersSent || res.destroyed) return void res.destroy()
         sendError({ res }, toErrorBody(error) ?? internalError)
@@ -80,7 +82,9 @@ export function waitingUpgrade({ engine = null, audit }: WaitingNode) {
     const { path } = parseTarget(req.url ?? '/')
     if (engine === null || !isEnginePath(path)) return rejectUpgrade(socket, stateErrors.inactive())
     audit
-      .record(actor, req, null, () => engine.upgrade(req, socket, head))
+      .record(actor, { req, path: parseTarget(req.url ?? '/').path }, null, () =>
+        engine.upgrade(req, socket, head),
+      )
       .catch((error: unknown) => {
         if (error instanceof ApiError) rejectUpgrade(socket, error)
         else socket.destroy()
