@@ -5,7 +5,7 @@ import type { FrameWriter } from './frame-writer.ts'
  * The receive window of a stream or a connection (RFC 9113 §5.2). Credit is returned only for bytes
  * that have been passed on or dropped, so the window bounds the memory that a peer can fill.
  */
-export class ReceiveWindow {
+export class Http2ReceiveWindow {
   readonly #sizeBytes: number
   #availableBytes: number
   #releasedBytes = 0

@@ -21,7 +21,7 @@ import {
 import { FrameReader } from './frame-reader.ts'
 import { FrameWriter } from './frame-writer.ts'
 import type { Http2Limits } from './limits.ts'
-import { ReceiveWindow } from './receive-window.ts'
+import { Http2ReceiveWindow } from './receive-window.ts'
 
 /** A stream as its session sees it. */
 export interface SessionStream {
@@ -87,7 +87,7 @@ export abstract class Http2Session<
   readonly #reader = new FrameReader()
   readonly #decoder = new HpackDecoder()
   readonly #input = new SliceQueue()
-  readonly #receiveWindow: ReceiveWindow
+  readonly #receiveWindow: Http2ReceiveWindow
   readonly #controlFrames: TokenBucket
   /** Further control frames that sent frames of messages have allowed. */
   #earnedControlFrames = 0
@@ -109,7 +109,7 @@ export abstract class Http2Session<
     this.loop = context.deps.loop
     this.limits = limits
     this.writer = new FrameWriter(transport, this.loop)
-    this.#receiveWindow = new ReceiveWindow(limits.connectionWindowBytes)
+    this.#receiveWindow = new Http2ReceiveWindow(limits.connectionWindowBytes)
     this.#controlFrames = new TokenBucket(
       limits.controlFrames.burst,
       limits.controlFrames.perSecond,

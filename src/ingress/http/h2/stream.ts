@@ -7,7 +7,7 @@ import type { FrameReader } from './frame-reader.ts'
 import { decodeTrailers } from './head-decoder.ts'
 import { encodeTrailerBlock } from './head-encoder.ts'
 import { IncomingBody } from './incoming-body.ts'
-import { ReceiveWindow } from './receive-window.ts'
+import { Http2ReceiveWindow } from './receive-window.ts'
 import type { Http2Session, SessionStream } from './session.ts'
 
 /**
@@ -23,7 +23,7 @@ export abstract class Http2Stream implements SessionStream {
   protected isLocalEnded = false
   protected readonly session: Http2Session
   protected readonly body = new IncomingBody()
-  readonly #receiveWindow: ReceiveWindow
+  readonly #receiveWindow: Http2ReceiveWindow
   /** Data that waits for a window or for the transport. */
   readonly #sendBuffer = new ChunkQueue()
   /** It is negative if SETTINGS has reduced it below what was already sent. */
@@ -37,7 +37,7 @@ export abstract class Http2Stream implements SessionStream {
 
   constructor(session: Http2Session) {
     this.session = session
-    this.#receiveWindow = new ReceiveWindow(session.limits.streamWindowBytes)
+    this.#receiveWindow = new Http2ReceiveWindow(session.limits.streamWindowBytes)
   }
 
   /** A HEADERS frame has arrived on the open stream. */
