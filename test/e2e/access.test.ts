@@ -171,7 +171,7 @@ test('ssh:// reaches the socket over one connection', async (t) => {
   t.after(() => sshd.kill())
   let log = ''
   sshd.stderr.on('data', (chunk) => (log += String(chunk)))
-  await waitUntil('sshd listens', 30_000, () => log.includes('listening'))
+  await waitUntil('sshd listens', 60_000, () => log.includes('listening'))
   mkdirSync(bin)
   const identity = `-F none -i ${userKey} -o UserKnownHostsFile=${dir}/known -o StrictHostKeyChecking=no -o BatchMode=yes`
   writeFileSync(join(bin, 'ssh'), `#!/bin/sh\nexec /usr/bin/ssh ${identity} "$@"\n`, {

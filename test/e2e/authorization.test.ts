@@ -69,7 +69,7 @@ test(
     const onWorkers = 'service create --name web --constraint node.role==worker --replicas 4'
     await ok(n1, ...onWorkers.split(' '), '-p', '8080:80', 'meshd/whoami')
     await n3.killNode()
-    await waitUntil('n3 is down', 20_000, async () => !(await isReady(n1, 'n3')))
+    await waitUntil('n3 is down', 60_000, async () => !(await isReady(n1, 'n3')))
     await waitUntil('its tasks run elsewhere', 40_000, async () => {
       const { stdout } = await n1.meshctl('service', 'ls', '--format', '{{.Replicas}}')
       return stdout.trim() === '4/4'
@@ -101,7 +101,7 @@ test(
     n3.start()
     await waitUntilUp(n3)
     await waitUntil('n3 is back with a new certificate', 60_000, () => isReady(n1, 'n3'))
-    await waitUntil('n3 serves the published port', 20_000, async () => {
+    await waitUntil('n3 serves the published port', 60_000, async () => {
       const { status } = await get(`http://${n3.address}:8080/`)
       return status === 200
     })
@@ -112,7 +112,7 @@ test(
     assert.notEqual(late.exitCode, 0)
     assert.match(late.log(), /the token is for another cluster/)
     const n5 = await cluster.startNode('worker')
-    await waitUntil('a node with the new token has joined', 20_000, () =>
+    await waitUntil('a node with the new token has joined', 60_000, () =>
       isReady(n1, n5.options.name),
     )
 

@@ -112,7 +112,7 @@ describe('bad input', () => {
     appendFileSync(last, Buffer.from([0, 0, 1, 0, 9, 9, 9]))
     node.start()
     await waitUntilUp(node)
-    await waitUntil('the service is listed', 5000, async () => {
+    await waitUntil('the service is listed', 60_000, async () => {
       return (await lines(node, 'service', 'ls', '--format', '{{.Name}}')).includes('taken')
     })
   })

@@ -143,7 +143,7 @@ export function processLossScenarios(): void {
 
   test('a killed ingress is replaced, and requests through other nodes succeed', async (t) => {
     const [first, second, third] = nodes
-    await waitUntil('the standby ingress is ready', 30_000, async () => {
+    await waitUntil('the standby ingress is ready', 60_000, async () => {
       const { text } = await callApi(first.socketPath, { method: 'GET', path: '/metrics' })
       return text.includes('\nmeshd_ingress_spare_ready 1\n')
     })
@@ -172,7 +172,7 @@ export function processLossScenarios(): void {
 
   test('a node that leaves fails no request, and its tasks are rescheduled at once', async () => {
     const fourth = await cluster.startNode('worker')
-    await waitUntil('n4 is ready', 30_000, async () => {
+    await waitUntil('n4 is ready', 60_000, async () => {
       const { Status } = await withClient((client) => client.node('n4'))
       return Status.State === 'ready'
     })

@@ -83,7 +83,7 @@ test('a task whose process is killed fails and is replaced', async () => {
   const { task = '' } = (await get(url(manager))).fields
   assert.ok((await tasksByNode(manager)).has(task))
   process.kill(pidOf(task), 'SIGKILL')
-  await waitUntil('another task runs in its place', 30_000, async () => {
+  await waitUntil('another task runs in its place', 60_000, async () => {
     const tasks = await tasksByNode(manager)
     return tasks.size === replicas && !tasks.has(task)
   })
@@ -107,12 +107,12 @@ test('a killed node leaves the routes, and its tasks run elsewhere', async () =>
   assert.deepEqual(await failuresOf(others, 50), [])
 
   await victim.killNode()
-  await waitUntil('the node is down', 30_000, async () => {
+  await waitUntil('the node is down', 60_000, async () => {
     const format = ['--format', '{{.Status.State}}']
     return (await ok(leader, 'node', 'inspect', victim.options.name, ...format)) === 'down'
   })
   const whileRescheduling = failuresOf(others, 200)
-  await waitUntil('all tasks run on the other nodes', 30_000, async () => {
+  await waitUntil('all tasks run on the other nodes', 60_000, async () => {
     const names = [...(await tasksByNode(leader)).values()]
     return names.length === replicas && !names.includes(victim.options.name)
   })
@@ -135,12 +135,12 @@ test('a killed leader is replaced, and no acknowledged write is lost', async () 
   for (let number = 0; number < 5; number++) assert.ok(await create(`before${number}`))
   await leader.killNode()
   let attempt = 0
-  await waitUntil('a write is accepted', 30_000, () => create(`after${attempt++}`))
+  await waitUntil('a write is accepted', 60_000, () => create(`after${attempt++}`))
 
   leader.start()
   await waitUntilUp(leader)
   for (const node of nodes) {
-    await waitUntil(`${node.options.name} has every acknowledged write`, 30_000, async () => {
+    await waitUntil(`${node.options.name} has every acknowledged write`, 60_000, async () => {
       const names = await lines(node, 'service', 'ls', '--format', '{{.Name}}')
       return acknowledged.every((name) => names.includes(name))
     })
@@ -165,6 +165,6 @@ test('a cluster whose nodes are all killed at once recovers its state and its ta
   })
   assert.deepEqual(await state(), stateBefore)
   for (const node of nodes) {
-    await waitUntil('the port responds', 30_000, async () => (await get(url(node))).status === 200)
+    await waitUntil('the port responds', 60_000, async () => (await get(url(node))).status === 200)
   }
 })

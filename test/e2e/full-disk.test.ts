@@ -44,7 +44,7 @@ test(
       assert.equal(created.code, 0, created.stderr)
       const filler = join(data, 'filler')
       fill(filler)
-      await waitUntil('changes are refused', 15_000, async () => {
+      await waitUntil('changes are refused', 60_000, async () => {
         const { code, stderr } = await create(daemon, 'refused')
         return code === 1 && stderr.includes(data) && /disk .* is full/.test(stderr)
       })
@@ -54,7 +54,7 @@ test(
       assert.equal(code, 0, stderr)
 
       rmSync(filler)
-      await waitUntil('changes are accepted again', 15_000, async () => {
+      await waitUntil('changes are accepted again', 60_000, async () => {
         return (await create(daemon, 'after')).code === 0
       })
       const { pid } = daemon

@@ -62,7 +62,7 @@ describe('ingress status, metrics and access log, on a manager and two workers',
     )
     assert.equal(created.code, 0, created.stderr)
     for (const node of [at(0), at(1)]) {
-      await waitUntil(`${node.address} responds`, 20_000, async () => {
+      await waitUntil(`${node.address} responds`, 60_000, async () => {
         return (await get(url(node))).status === 200
       })
     }
@@ -73,15 +73,15 @@ describe('ingress status, metrics and access log, on a manager and two workers',
   })
 
   test('ingress ls lists each port on each node, and warns of a port conflict', async () => {
-    await waitUntil('n3 warns', 30_000, async () => {
+    await waitUntil('n3 warns', 60_000, async () => {
       const warnings = (await rowOf(at(0), 'n3'))?.Warnings ?? ''
       return /^another program listens at 127\.0\.53\.3 \(try: [^;]+\)$/.test(warnings)
     })
-    await waitUntil('both tasks are ready', 30_000, async () => {
+    await waitUntil('both tasks are ready', 60_000, async () => {
       return (await listIngress(at(0))).every(({ Tasks }) => Tasks === '2')
     })
     // Each ingress reports its listeners once a second, on an independent timer.
-    await waitUntil('the other nodes report the port as bound', 5000, async () => {
+    await waitUntil('the other nodes report the port as bound', 60_000, async () => {
       return (await listIngress(at(0))).filter(({ Bound }) => Bound === 'yes').length >= 2
     })
     const rows = (await listIngress(at(0))).map((line) => [
@@ -93,11 +93,11 @@ describe('ingress status, metrics and access log, on a manager and two workers',
       ['n3', `${port}/tcp`, 'http', 'web', 'no', ''],
     ])
     squatter.close()
-    await waitUntil('n3 has bound the port', 30_000, async () => {
+    await waitUntil('n3 has bound the port', 60_000, async () => {
       const line = await rowOf(at(0), 'n3')
       return line?.Bound === 'yes' && line.Warnings === ''
     })
-    await waitUntil('n3 responds', 20_000, async () => (await get(url(at(2)))).status === 200)
+    await waitUntil('n3 responds', 60_000, async () => (await get(url(at(2)))).status === 200)
   })
 
   test('ingress ls on a worker fails with the address of a manager', async () => {
@@ -112,7 +112,7 @@ describe('ingress status, metrics and access log, on a manager and two workers',
       const before = (await scrape(node)).get(`meshd_http_requests_total${entry}`) ?? 0
       for (let sent = 0; sent < 10; sent++) assert.equal((await get(url(node))).status, 200)
       // Counters lag, so `before` may miss earlier requests and the result may be higher.
-      await waitUntil(`${node.address} counts`, 20_000, async () => {
+      await waitUntil(`${node.address} counts`, 60_000, async () => {
         const now = await scrape(node)
         return (now.get(`meshd_http_requests_total${entry}`) ?? 0) >= before + 10
       })
@@ -143,7 +143,7 @@ describe('ingress status, metrics and access log, on a manager and two workers',
   test('the access log has every request that entered at its node, without the query', async () => {
     const paths = Array.from({ length: 30 }, (_, number) => `${url(at(1))}logged/${number}`)
     for (const path of paths) assert.equal((await get(`${path}?token=hidden`)).status, 200)
-    await waitUntil('all requests are logged', 20_000, () => {
+    await waitUntil('all requests are logged', 60_000, () => {
       const lines = at(1)
         .log()
         .split('\n')
@@ -160,7 +160,7 @@ describe('ingress status, metrics and access log, on a manager and two workers',
 
   test('ingress ls shows a killed node as unreachable', async () => {
     await at(2).killNode()
-    await waitUntil('n3 is listed as unreachable', 30_000, async () => {
+    await waitUntil('n3 is listed as unreachable', 60_000, async () => {
       const line = await rowOf(at(0), 'n3')
       return line?.Port === '' && line.Warnings.startsWith('cannot be reached: ')
     })

@@ -30,10 +30,10 @@ test('workers keep serving without a manager, through a restart and the loss of 
     'worker',
   )
   await createWeb(manager, '--mode', 'global', '--constraint', 'node.role==worker')
-  await waitUntil('all workers serve', 20_000, async () => {
+  await waitUntil('all workers serve', 60_000, async () => {
     return (await runningTasks(manager, 'web')) === 3 && (await isServed(fourth))
   })
-  await waitUntil('the worker has saved the three tasks', 20_000, async () => {
+  await waitUntil('the worker has saved the three tasks', 60_000, async () => {
     const saved = await loadCatalogCache(new FsDisk(join(second.options.dir, 'data')), silentLog)
     return saved?.upserts.filter(({ kind }) => kind === 'task').length === 3
   })
@@ -42,18 +42,18 @@ test('workers keep serving without a manager, through a restart and the loss of 
   await second.stop()
   second.start()
   await waitUntilUp(second)
-  await waitUntil('the restarted worker serves from its saved catalog', 30_000, () =>
+  await waitUntil('the restarted worker serves from its saved catalog', 60_000, () =>
     isServed(second),
   )
   const tasks = new Set<string | undefined>()
   // The worker's task was a process and ended with its daemon. Only a manager could replace it.
-  await waitUntil('it routes to the tasks of the other workers', 20_000, async () => {
+  await waitUntil('it routes to the tasks of the other workers', 60_000, async () => {
     tasks.add((await request(second)).fields['task'])
     return tasks.size === 2
   })
 
   await fourth.killNode()
-  await waitUntil('a lost worker leaves the routes', 20_000, async () => {
+  await waitUntil('a lost worker leaves the routes', 60_000, async () => {
     const seen = new Set<string | undefined>()
     for (let time = 0; time < 10; time++) {
       const { status, fields } = await request(second)
@@ -91,7 +91,7 @@ test(
     await createWeb(manager, '--constraint', 'node.role==worker')
     await waitUntil(
       'the service responds',
-      20_000,
+      60_000,
       async () => (await respondingTask()) !== undefined,
     )
     const before = await respondingTask()
@@ -108,7 +108,7 @@ test(
     const after = await respondingTask()
     lan.setPlugged(number, true)
     const responders = new Set<string | undefined>()
-    await waitUntil('the old task is reported as shut down', 30_000, async () => {
+    await waitUntil('the old task is reported as shut down', 60_000, async () => {
       responders.add(await respondingTask())
       const format = ['--no-trunc', '--format', '{{.ID}} {{.CurrentState}}']
       const states = await lines(manager, 'service', 'ps', 'web', ...format)

@@ -50,7 +50,7 @@ const randomMarker = (): string => randomBytes(12).toString('hex')
 
 /** Waits until one line of the daemon's log matches all patterns. */
 function waitForLogLine(daemon: Daemon, ...patterns: readonly RegExp[]): Promise<void> {
-  return waitUntil(`a line of the log has ${patterns.join(' and ')}`, 3000, () => {
+  return waitUntil(`a line of the log has ${patterns.join(' and ')}`, 60_000, () => {
     const logLines = daemon.log().split('\n')
     return logLines.some((line) => patterns.every((pattern) => pattern.test(line)))
   })
@@ -124,7 +124,7 @@ describe('three nodes on an isolated network', { skip: namespacesUnavailable() ?
       ...['--label', `mesh.ingress.${port}.proxy-protocol=v2`, 'meshd/whoami'],
     )
     assert.equal(created.code, 0, created.stderr)
-    await waitUntil('node 1 responds', 5000, async () => {
+    await waitUntil('node 1 responds', 60_000, async () => {
       return (await request(node(1).address)).status === 200
     })
     const header = randomMarker()

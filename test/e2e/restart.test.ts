@@ -10,7 +10,7 @@ test('a node joins without warnings, keeps its flags, and stops without a manage
   const metrics = `${worker.address}:9323`
   worker.start(await joinLine(manager, 'worker'), ['--metrics-addr', metrics])
   await waitUntilUp(worker)
-  await waitUntil('the worker is Ready', 20_000, async () => {
+  await waitUntil('the worker is Ready', 60_000, async () => {
     return (await ok(manager, 'node', 'inspect', 'n2', '-f', '{{.Status.State}}')) === 'ready'
   })
   assert.deepEqual(

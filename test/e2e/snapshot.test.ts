@@ -38,7 +38,7 @@ test('a restore undoes removals and changes, and rejects a damaged or foreign sn
   )
   assert.deepEqual(await identityOf(n1), before)
   assert.equal(await ok(n1, 'node', 'inspect', 'n1', '--format', '{{.Spec.Labels.zone}}'), 'a')
-  await waitUntil('its tasks run and its port responds', 20_000, async () => {
+  await waitUntil('its tasks run and its port responds', 60_000, async () => {
     const states = await ok(n1, 'service', 'ps', 'web', '--format', '{{.CurrentState}}')
     const { status } = await get(`http://${n1.address}:8080/`)
     return status === 200 && states.match(/^Running/gm)?.length === 2

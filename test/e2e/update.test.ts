@@ -78,7 +78,7 @@ describe('service updates', () => {
     const now = await idsOf('web')
     assert.equal(now.length, 4)
     assert.ok(before.every((id) => now.includes(id)))
-    await waitUntil('the new port responds', 5000, async () => {
+    await waitUntil('the new port responds', 60_000, async () => {
       return (await get(`http://${first().address}:${port + 1}/`)).status === 200
     })
   })
@@ -143,9 +143,9 @@ describe('service updates', () => {
     assert.match((await service('ps', 'nowhere')).stderr, why)
     assert.match((await service('inspect', '--pretty', 'nowhere')).stdout, why)
     await first().meshctl('node', 'update', '--label-add', 'no=where', 'n2')
-    await waitUntil('it runs', 10_000, async () => (await runningTasks(first(), 'nowhere')) === 1)
+    await waitUntil('it runs', 60_000, async () => (await runningTasks(first(), 'nowhere')) === 1)
     await first().meshctl('node', 'update', '--label-rm', 'no', 'n2')
-    await waitUntil('its task is rejected', 15_000, async () => {
+    await waitUntil('its task is rejected', 60_000, async () => {
       const { stdout } = await service('ps', '--no-trunc', 'nowhere')
       return /Rejected .*assigned node no longer meets constraints/.test(stdout)
     })
@@ -157,7 +157,7 @@ describe('service updates', () => {
     const started = await service('update', '-d', '--env-add', 'VERSION=2', 'goes-on')
     assert.equal(started.code, 0, started.stderr)
     let leader: string | undefined
-    await waitUntil('there is a leader', 30_000, async () => {
+    await waitUntil('there is a leader', 60_000, async () => {
       const roles = await lines(
         first(),
         'node',

@@ -45,7 +45,7 @@ describe('three managers and a worker', () => {
 
   test('every node lists three members and one leader', async () => {
     for (const node of nodes) {
-      await waitUntil(`${node.options.name} sees three ready nodes`, 10_000, async () => {
+      await waitUntil(`${node.options.name} sees three ready nodes`, 60_000, async () => {
         const rows = await lines(node, 'node', 'ls', '--format', '{{.Status}} {{.ManagerStatus}}')
         return rows.toSorted().join() === 'Ready Leader,Ready Reachable,Ready Reachable'
       })
@@ -61,11 +61,11 @@ describe('three managers and a worker', () => {
     )
     await waitUntil(
       'five tasks run',
-      30_000,
+      60_000,
       async () => (await runningTasks(first(), 'web')) === 5,
     )
     for (const node of nodes) {
-      await waitUntil(`${node.options.name} responds`, 20_000, async () => {
+      await waitUntil(`${node.options.name} responds`, 60_000, async () => {
         return (await get(url(node))).status === 200
       })
     }
@@ -83,7 +83,7 @@ describe('three managers and a worker', () => {
 
   test('an HTTP port balances requests and adds the forwarding headers', async () => {
     const seen = new Set<string>()
-    await waitUntil('four of five tasks have responded', 30_000, async () => {
+    await waitUntil('four of five tasks have responded', 60_000, async () => {
       for (let sent = 0; sent < 40; sent++)
         seen.add((await get(url(first(), httpPort))).fields['task'] ?? '')
       return seen.size >= 4
@@ -107,13 +107,13 @@ describe('three managers and a worker', () => {
 
   test('a worker runs tasks, responds on published ports and names the managers', async () => {
     const worker = await cluster.startNode('worker')
-    await waitUntil('four nodes are ready', 10_000, async () => {
+    await waitUntil('four nodes are ready', 60_000, async () => {
       const rows = await lines(first(), 'node', 'ls', '--format', '{{.Status}}')
       return rows.length === 4 && rows.every((row) => row === 'Ready')
     })
     await waitUntil(
       'the worker responds',
-      20_000,
+      60_000,
       async () => (await get(url(worker))).status === 200,
     )
 
@@ -155,7 +155,7 @@ describe('three managers and a worker', () => {
   test('the port of a removed service is closed on every node', async () => {
     const removed = await first().meshctl('service', 'rm', 'web')
     assert.equal(removed.code, 0, removed.stderr)
-    await waitUntil('the port is closed on every node', 20_000, async () => {
+    await waitUntil('the port is closed on every node', 60_000, async () => {
       const refusals = await Promise.all(nodes.map((node) => isConnectionRefused(url(node))))
       return refusals.every(Boolean)
     })

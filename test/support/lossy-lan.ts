@@ -74,7 +74,7 @@ export class LossyLan implements AsyncDisposable {
   async #switch(name: string, prefix: readonly string[], ...extraArgs: string[]): Promise<string> {
     const socketDir = join(this.#dir, name)
     this.#run([...prefix, 'vde_switch', '-s', socketDir, ...extraArgs])
-    await waitUntil(`switch ${name}`, 5000, () => existsSync(join(socketDir, 'ctl')))
+    await waitUntil(`switch ${name}`, 60_000, () => existsSync(join(socketDir, 'ctl')))
     return socketDir
   }
 

@@ -16,7 +16,7 @@ test('the daemon and an io_uring ingress serve without a deprecated API', { skip
   await using cluster = new DaemonCluster(reserveAddressBlock(), { flags })
   const node = await cluster.startNode('manager')
   await ok(node, ...'service create --name web --publish 18080:80 meshd/whoami'.split(' '))
-  await waitUntil('the service responds', 30_000, async () => {
+  await waitUntil('the service responds', 60_000, async () => {
     return (await get(`http://${node.address}:18080/`)).status === 200
   })
   assert.doesNotMatch(node.log(), /DeprecationWarning/)

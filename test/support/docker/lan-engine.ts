@@ -151,7 +151,7 @@ export class LanEngine {
     await eventually(() => {
       assert.match(output, /held/)
       return Promise.resolve()
-    }, 10_000)
+    })
   }
 
   async #run(): Promise<void> {
