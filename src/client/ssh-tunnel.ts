@@ -31,9 +31,13 @@ export function openSshTunnel({ destination, port, path }: SshAddress): Promise<
     'ControlPath=none',
   ]
   const child = spawn('ssh', [
-    ...['-T', '-L', `${socketPath}:${path}`, ...options.flatMap((option) => ['-o', option])],
+    '-T',
+    `-L${socketPath}:${path}`,
+    ...options.map((option) => `-o${option}`),
     ...(port === undefined ? [] : ['-p', String(port)]),
-    ...['--', destination, `echo ${readyMarker}; exec cat >/dev/null`],
+    '--',
+    destination,
+    `echo ${readyMarker}; exec cat >/dev/null`,
   ])
   let [output, errors] = ['', '']
   const tunnel: SshTunnel = {

@@ -166,7 +166,7 @@ export function createProgram(io: CliIo): Command {
     .description('Show information about the daemon and its cluster')
     .option('-f, --format <format>', 'Output format: json, or a Go template')
     .action(withSession(showInfo))
-  addCompletion(program, io.out, nameLister(program, io, runMeshctl))
+  addCompletion(program, (text) => io.out(text), nameLister(program, io, runMeshctl))
   addImportCommand(program, withSession)
   addAccessCommands(program, { io, connection, withSession })
   addDockerAliases(program)

@@ -40,7 +40,7 @@ export function addAccessCommands(
     .option(
       '--address <host>',
       'A further DNS name or IP address by which users reach the managers',
-      (host: string, hosts: readonly string[] = []) => [...hosts, host],
+      (host: string, hosts: readonly string[] | undefined) => [...(hosts ?? []), host],
     )
     .addHelpText('after', '\nExample:\n  meshctl user add ci --role deployer')
     .action(withSession(addUser))

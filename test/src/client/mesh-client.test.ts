@@ -16,8 +16,17 @@ test("parses unix, tcp and ssh addresses in Docker's syntax", () => {
   })
   assert.deepEqual(parseDaemonAddress('tcp://[::1]:1'), { kind: 'tcp', host: '::1', port: 1 })
   assert.deepEqual(parseDaemonAddress('tcp://a'), { kind: 'tcp', host: 'a', port: 2377 })
-  assert.deepEqual(parseDaemonAddress('ssh://me@a:2222/x.sock'), { kind: 'ssh', destination: 'me@a', port: 2222, path: '/x.sock' })
-  assert.deepEqual(parseDaemonAddress('ssh://a'), { kind: 'ssh', destination: 'a', path: '/run/meshd.sock' })
+  assert.deepEqual(parseDaemonAddress('ssh://me@a:2222/x.sock'), {
+    kind: 'ssh',
+    destination: 'me@a',
+    port: 2222,
+    path: '/x.sock',
+  })
+  assert.deepEqual(parseDaemonAddress('ssh://a'), {
+    kind: 'ssh',
+    destination: 'a',
+    path: '/run/meshd.sock',
+  })
   for (const bad of ['', 'unix://', 'tcp://', 'tcp://x:0', 'tcp://x:99999', 'ssh://-x', 'x:1']) {
     assert.equal(parseDaemonAddress(bad), null, bad)
   }
