@@ -12,6 +12,9 @@ import type { SshTunnel } from './ssh-tunnel.ts'
 
 const probeTimeoutMs = 5000
 
+const agentOptions = (keepAlive: boolean) => ({ keepAlive, maxSockets: keepAlive ? 4 : Infinity })
+const plainAgent = (keepAlive: boolean): Agent => new Agent(agentOptions(keepAlive))
+
 /** The connections to one daemon. */
 export class DaemonEndpoint implements Disposable {
   readonly #address: DaemonAddress
@@ -34,24 +37,22 @@ export class DaemonEndpoint implements Disposable {
 
   /** @throws ClientError if ssh cannot connect. Other addresses are dialled by the first request. */
   static async open(address: DaemonAddress): Promise<DaemonEndpoint> {
-    const options = (keepAlive: boolean) => ({ keepAlive, maxSockets: keepAlive ? 4 : Infinity })
-    const plain = (keepAlive: boolean): Agent => new Agent(options(keepAlive))
     if (address.kind === 'unix')
-      return new DaemonEndpoint(address, { socketPath: address.path }, plain, null)
+      return new DaemonEndpoint(address, { socketPath: address.path }, plainAgent, null)
     if (address.kind === 'ssh') {
       const { openSshTunnel } = await import('./ssh-tunnel.ts')
       const tunnel = await openSshTunnel(address).catch((error: Error) => {
         throw unreachable(address, error.message)
       })
-      return new DaemonEndpoint(address, { socketPath: tunnel.socketPath }, plain, tunnel)
+      return new DaemonEndpoint(address, { socketPath: tunnel.socketPath }, plainAgent, tunnel)
     }
     const { host, port, tls } = address
-    if (tls === undefined) return new DaemonEndpoint(address, { host, port }, plain, null)
+    if (tls === undefined) return new DaemonEndpoint(address, { host, port }, plainAgent, null)
     const https = await import('node:https')
     // Otherwise Node would verify the certificate against the Host header.
     const servername = isIP(host) === 0 ? host : ''
     const secure = (keepAlive: boolean): Agent =>
-      new https.Agent({ ...options(keepAlive), ...tls, servername })
+      new https.Agent({ ...agentOptions(keepAlive), ...tls, servername })
     return new DaemonEndpoint(address, { host, port, protocol: 'https:' }, secure, null)
   }
 

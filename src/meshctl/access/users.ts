@@ -57,6 +57,10 @@ export async function addUser(
   io.out(instructions(user, directory, Hosts))
 }
 
+/** Quotes a word for a POSIX shell, if it needs that. */
+const quoted = (text: string): string =>
+  /^[\w@./:=,-]+$/.test(text) ? text : `'${text.replaceAll("'", `'\\''`)}'`
+
 function instructions(
   { Name, Role, ExpiresAt, Managers }: CreatedUser,
   directory: string,
@@ -67,8 +71,6 @@ function instructions(
     hosts.length > 0 ? hosts.map((host) => formatHostPort({ host, port })) : Managers
   const endpoints = addresses.map((address) => `tcp://${address}`)
   const files = ['ca', 'cert', 'key'].map((file) => `${file}=${join(directory, `${file}.pem`)}`)
-  const quoted = (text: string): string =>
-    /^[\w@./:=,-]+$/.test(text) ? text : `'${text.replaceAll("'", `'\\''`)}'`
   return `Added ${Role} ${Name}. The certificate expires on ${ExpiresAt.slice(0, 10)}.
 Give the folder ${directory} to the user, and keep no copy: it holds the private key.
 To connect with meshctl or with docker:
