@@ -17,6 +17,9 @@ export function entryPointListeners(catalog: CatalogReader): readonly ListenerCo
   return settings === null ? [] : listenersOf(settings)
 }
 
+/** The cookies of single sign-on often exceed the 16 KiB of a published port. Traefik allows 1 MiB. */
+const maxHeadBytes = 64 * 1024
+
 const listenersOf = memoize(({ EntryPoints, Trust, AccessLogEvery }: EdgeSettings) =>
   EntryPoints.map(({ Name, Protocol, Port }): ListenerConfig => ({
     protocol: Protocol,
@@ -28,6 +31,7 @@ const listenersOf = memoize(({ EntryPoints, Trust, AccessLogEvery }: EdgeSetting
       ...(Protocol === 'tcp' && {
         protocol: 'http',
         trust: Trust,
+        maxHeadBytes,
         accessLogEvery: AccessLogEvery || null,
       }),
     },

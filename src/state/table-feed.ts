@@ -1,6 +1,8 @@
 import type { Clock } from '../../mesh/base/clock.ts'
 import type { NodeId } from '../../mesh/base/ids.ts'
 import { jsonEqual } from '../model/json-equal.ts'
+import type { ClusterView } from '../model/observed.ts'
+import { tasksOf } from '../model/task.ts'
 import { deriveNetworks, refreshNetworks } from '../routing/derive-networks.ts'
 import { deriveRoutes, type RouteInput } from '../routing/derive-routes.ts'
 import type { NetworkTable } from '../routing/network-table.ts'
@@ -17,7 +19,7 @@ export interface TableFeedDeps {
   readonly isCurrent: () => boolean
   /**
    * Delay of the first table. It lets task records arrive before an adopted ingress loses its old
-   * table.
+   * table. If it is not 0, the first route table also waits for the records of this node's tasks.
    */
   readonly initialDelayMs: number
   /** Whether the cluster has confirmed the catalog. Without a quorum, it has not. */
@@ -32,6 +34,8 @@ export interface TableFeedDeps {
 const managerTimeoutMs = 3000
 /** A confirmed catalog that stays behind for this long was restored from an earlier state. */
 const catchUpTimeoutMs = 3000
+/** How long an adopted ingress keeps its routes while the agent has not reported every task. */
+const agentTimeoutMs = 20_000
 /** Minimum time between two tables. */
 const coalesceMs = 20
 
@@ -46,6 +50,7 @@ export class TableFeed implements Disposable {
   #unsubscribe = (): void => {}
   #startAtMs = Infinity
   #managerDeadlineMs = Infinity
+  #agentDeadlineMs = 0
   /** Starts at the wall-clock time, so that it exceeds the versions that an earlier daemon sent. */
   #version: number
   readonly #health = new FlapDamper()
@@ -55,6 +60,7 @@ export class TableFeed implements Disposable {
   readonly #routeListeners = new Set<(table: RouteTable) => void>()
   #catchUpDeadlineMs: number | null = null
   #cancelRecheck = (): void => {}
+  #cancelAgentTimeout = (): void => {}
 
   constructor(deps: TableFeedDeps) {
     this.#deps = deps
@@ -66,6 +72,10 @@ export class TableFeed implements Disposable {
     const { clock, store, initialDelayMs } = this.#deps
     this.#startAtMs = clock.monotonicMs() + initialDelayMs
     this.#managerDeadlineMs = clock.monotonicMs() + managerTimeoutMs
+    if (initialDelayMs > 0) {
+      this.#agentDeadlineMs = clock.monotonicMs() + agentTimeoutMs
+      this.#cancelAgentTimeout = clock.after(agentTimeoutMs, this.#scheduleUpdate)
+    }
     this.#unsubscribe = store.onChange(this.#scheduleUpdate)
     for (const delayMs of [initialDelayMs, managerTimeoutMs])
       clock.after(delayMs, this.#scheduleUpdate)
@@ -95,6 +105,7 @@ export class TableFeed implements Disposable {
   [Symbol.dispose](): void {
     this.#unsubscribe()
     this.#cancelRecheck()
+    this.#cancelAgentTimeout()
   }
 
   #update(): void {
@@ -115,6 +126,8 @@ export class TableFeed implements Disposable {
       this.#networks = networks
       for (const listener of this.#networkListeners) listener(networks)
     }
+    if (nowMs < this.#agentDeadlineMs && hasUnreportedTask(view, self)) return
+    this.#agentDeadlineMs = 0
     const routes = this.#ifChanged('routes', deriveRoutes(input))
     if (routes !== null) for (const listener of this.#routeListeners) listener(routes)
   }
@@ -146,3 +159,13 @@ export class TableFeed implements Disposable {
     return isSame ? null : { ...table, version: ++this.#version }
   }
 }
+
+/** A restarted agent reports a task only after it has a catalog and has inspected the container. */
+const hasUnreportedTask = ({ catalog, observed }: ClusterView, self: NodeId): boolean =>
+  tasksOf(catalog).some(
+    ({ id, node, isRunnable, body }) =>
+      node === self &&
+      isRunnable &&
+      body.Status.State === 'running' &&
+      observed.tasks.get(self)?.has(id) !== true,
+  )

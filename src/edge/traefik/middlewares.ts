@@ -139,7 +139,9 @@ const hashPattern =
   /^(?:\$(?:apr1|1)\$[^$]{0,8}\$[\w./]{22}|\$2[abxy]\$\d\d\$[\w./]{53}|\{SHA\}[\w+/]{27}=)$/
 
 function readBasicAuth(options: OptionReader): Middleware[] {
-  options.refuse('usersfile')
+  if (options.text('usersfile') !== '') {
+    options.reject('usersfile', 'is not supported; list the lines of that file in users')
+  }
   const entries = options.list('users')
   const users = entries.flatMap((entry): [string, string][] => {
     const [name = '', hash = '', ...rest] = entry.split(':')

@@ -7,6 +7,9 @@ import { compileReplacement } from './replacement.ts'
 type RedirectScheme = Omit<Extract<Middleware, { kind: 'redirect-scheme' }>, 'kind'>
 
 const defaultPorts: Readonly<Record<string, number>> = { http: 80, https: 443 }
+/** The codecs have room for this beside the fields of other middlewares. */
+const maxLocationLength = 64 * 1024
+const locationTooLong = { status: 414, reason: 'the address of the redirect is too long' }
 
 /** Traefik's `redirectscheme`. A request that already has the scheme and the port passes. */
 export function redirectScheme(config: RedirectScheme): MiddlewareStep {
@@ -48,6 +51,7 @@ export function redirectRegex(
 function redirect({ method }: EdgeRequest, url: string, isPermanent: boolean): DirectResponse {
   const [forGet, forOthers] = isPermanent ? [301, 308] : [302, 307]
   const location = url.toWellFormed().replaceAll(/[^!-~]+/g, encodeURIComponent)
+  if (location.length > maxLocationLength) return locationTooLong
   return {
     status: method === 'GET' ? forGet : forOthers,
     reason: 'see the Location header',

@@ -40,6 +40,14 @@ const idsOf = (cluster: FakeCluster): string[] => cluster.runnable.map(({ id }) 
 const targetsOf = (cluster: FakeCluster): number[] | undefined =>
   tableOf(cluster).edgeUpstreams?.[0]?.endpoints.map(({ targetPort }) => targetPort)
 
+test('entry points take heads of 64 KiB, for the cookies of single sign-on', () => {
+  const { listeners } = tableOf(enable(createCluster(site)))
+  assert.deepEqual(
+    listeners.map(({ options }) => options.maxHeadBytes),
+    [65_536, 65_536],
+  )
+})
+
 test('enabling the edge opens its ports and routes to the running tasks, without replacing them', () => {
   const cluster = createCluster(site)
   const before = idsOf(cluster)

@@ -211,7 +211,7 @@ test('a container does not count on a network that is not attachable', () => {
 })
 
 /** Starts a feed that continues from the current table, with no record received. */
-function restart(savedCatalog = cluster.catalog) {
+function restart(savedCatalog = cluster.catalog, initialDelayMs = 0) {
   const inheritedNetworks = derive()
   cluster.catalog = savedCatalog
   for (const map of [cluster.records, cluster.containers, cluster.nodeRecords]) map.clear()
@@ -233,20 +233,36 @@ function restart(savedCatalog = cluster.catalog) {
     clock,
     isCurrent: () => true,
     isConfirmed: () => quorum.isPresent,
-    initialDelayMs: 0,
+    initialDelayMs,
     inheritedNetworks,
   })
   feed.start()
-  const update = () => {
+  const update = (waitMs = 60_000) => {
     for (const listener of listeners) listener()
-    clock.advance(60_000)
+    clock.advance(waitMs)
     return feed.networks?.networks
   }
   const states = () => update()?.[0]?.endpoints.map(({ id, state }) => `${id[0]} ${state}`)
-  return { inherited: inheritedNetworks.networks, update, states, quorum }
+  return { inherited: inheritedNetworks.networks, feed, update, states, quorum }
 }
 
 describe('after a restart of the daemon', () => {
+  for (const isReported of [true, false]) {
+    const until = isReported ? 'the agent has reported its tasks' : 'a timeout'
+    test(`an adopted ingress keeps its routes until ${until}`, () => {
+      addTask('own', 3, { NodeID: n1 })
+      addTask('other', 4)
+      const { feed, update } = restart(cluster.catalog, 2000)
+      let tables = 0
+      feed.onRoutes(() => tables++)
+      assert.notEqual(update(10_000), undefined)
+      assert.equal(tables, 0)
+      if (isReported) report('own', 'running')
+      update(isReported ? 100 : 60_000)
+      assert.equal(tables, 1)
+    })
+  }
+
   test('tasks and containers keep their state and names until their node reports', () => {
     addTask('one', 3, { Status: status('starting') })
     report('one', 'running')

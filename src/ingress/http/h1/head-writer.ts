@@ -4,7 +4,7 @@ import { colon, comma, cr, lf, space } from '../char-classes.ts'
 import type { HeaderFields } from '../message.ts'
 
 /** Holds the largest head that is accepted, plus everything that the proxy adds to it. */
-const scratchBytes = 160 * 1024
+const scratchBytes = 256 * 1024
 
 /** Builds an HTTP/1.1 head in a scratch buffer, from constants and ranges of a parsed head. */
 class HeadWriter implements ByteBuffer {

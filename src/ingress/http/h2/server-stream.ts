@@ -11,7 +11,8 @@ import type { DecodedFields } from '../hpack/decoded-fields.ts'
 import { invalidHeadReplies, type DirectResponse, type LocalReply } from '../local-reply.ts'
 import type { BodyData, BodyFormat, ResponseHead } from '../message.ts'
 import type { DownstreamStream } from '../streams.ts'
-import { errorCodes } from './frame.ts'
+import { errorCodes, frameFlags } from './frame.ts'
+import type { FrameReader } from './frame-reader.ts'
 import { decodeRequestHead } from './head-decoder.ts'
 import { encodeResponseBlock } from './head-encoder.ts'
 import { isBodyMissing } from './incoming-body.ts'
@@ -35,6 +36,12 @@ export interface ServerSession extends Http2Session {
 const requestFormat: BodyFormat = { keepsChunks: true, keepsTrailers: false }
 const responseFormat: BodyFormat = { keepsChunks: false, keepsTrailers: true }
 
+/**
+ * How long the reset waits after a response that ended before its request. curl 7.88 loses a
+ * response that arrives together with the reset, such as the 401 or 413 of an upload.
+ */
+const lingerMs = 1000
+
 /** A head is parsed and used in one step, so one parser of each kind serves the thread. */
 const requestParser = new RequestParser()
 const replyParser = new ResponseParser()
@@ -48,12 +55,17 @@ export class ServerStream extends Http2Stream implements DownstreamStream {
   readonly isHalfClosed = false
   readonly #server: ServerSession
   readonly #exchange: Exchange
-  /** `flushing`: the exchange has ended, and the rest of the response waits for the client. */
-  #state: 'exchange' | 'flushing' | 'aborting' | 'closed' = 'closed'
+  /**
+   * - `flushing`: the exchange has ended, and the rest of the response waits for the client.
+   * - `lingering`: the response is complete, and the rest of the request is dropped.
+   */
+  #state: 'exchange' | 'flushing' | 'lingering' | 'aborting' | 'closed' = 'closed'
   #deadlineMs = Number.POSITIVE_INFINITY
   #ackedAtLastCheck = 0
   #isHeadRequest = false
   #isMalformed = false
+  /** A gRPC call often ends before its request, and its client expects the reset at once. */
+  #mayLinger = false
   #responseTrailer: Uint8Array | null = null
 
   constructor(server: ServerSession) {
@@ -90,6 +102,7 @@ export class ServerStream extends Http2Stream implements DownstreamStream {
     this.#responseTrailer = null
     const rejection = this.#parseHead(fields, endsStream)
     this.#isHeadRequest = rejection === null && requestParser.isHead
+    this.#mayLinger = rejection === null && !requestParser.acceptsTrailers
     this.body.begin(
       rejection === null ? requestParser.framing : 'chunked',
       requestFormat,
@@ -108,16 +121,30 @@ export class ServerStream extends Http2Stream implements DownstreamStream {
     if (nowMs < this.#deadlineMs) return this.#deadlineMs
     if (this.#state === 'exchange') {
       if (!this.#exchange.checkTimeout()) this.#deadlineMs += this.#exchange.timeoutTickMs
-    } else if (this.ackedBytes === this.#ackedAtLastCheck) this.#abort(errorCodes.cancel)
+    } else if (this.#state === 'lingering') this.#finish()
+    else if (this.ackedBytes === this.#ackedAtLastCheck) this.#abort(errorCodes.cancel)
     else this.#awaitFlush()
     return this.#deadlineMs
   }
 
   onHeaders(fields: DecodedFields, endsStream: boolean): void {
-    this.receiveTrailers(fields, endsStream)
+    if (this.#state !== 'lingering') return this.receiveTrailers(fields, endsStream)
+    this.isRemoteEnded = endsStream
+    this.#finish()
+  }
+
+  override onData(frame: FrameReader): void {
+    if (this.#state !== 'lingering') return super.onData(frame)
+    this.session.releaseWindow(frame.length)
+    this.isRemoteEnded = frame.has(frameFlags.endStream)
+    if (this.isRemoteEnded) this.#finish()
   }
 
   onReset(): void {
+    if (this.#state === 'lingering') {
+      this.isRemoteEnded = true
+      return this.#finish()
+    }
     this.#exchange.abort('client-gone')
     this.#abort(null)
     this.#server.countReset()
@@ -155,7 +182,7 @@ export class ServerStream extends Http2Stream implements DownstreamStream {
     this.#state = 'flushing'
     this.discardBody()
     this.writeEnd(this.#responseTrailer)
-    if (this.isOpen) this.#awaitFlush()
+    if (this.isOpen && !this.isLocalEnded) this.#awaitFlush()
   }
 
   sendLocalReply(reply: DirectResponse, requestId: string): void {
@@ -220,9 +247,15 @@ export class ServerStream extends Http2Stream implements DownstreamStream {
   }
 
   protected onSendEnded(): void {
+    this.discardBody()
+    if (this.isRemoteEnded || !this.#mayLinger) return this.#finish()
+    this.#state = 'lingering'
+    this.#setTimeout(lingerMs)
+  }
+
+  #finish(): void {
     this.#state = 'closed'
     this.#deadlineMs = Number.POSITIVE_INFINITY
-    this.discardBody()
     // NO_ERROR asks the client to stop sending its body, and to keep the response (RFC 9113 §8.1).
     this.leave(this.isRemoteEnded ? null : errorCodes.noError)
     this.#server.recycle(this)

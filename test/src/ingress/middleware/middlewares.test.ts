@@ -56,6 +56,13 @@ test('redirectregex rewrites the whole URL, and passes what does not match', asy
   assert.equal(await edge.statusOf('/new', { host }), 200)
 })
 
+test('a redirect to an overlong address gets 414', async () => {
+  const replacement = '${1}'.repeat(70)
+  edge.use([{ kind: 'redirect-regex', pattern: '^(.*)$', replacement, isPermanent: false }])
+  assert.equal(await edge.statusOf('/short'), 302)
+  assert.equal(await edge.statusOf(`/${'a'.repeat(1000)}`), 414)
+})
+
 test('stripprefix and stripprefixregex tell the task the prefix', async () => {
   for (const middleware of [
     { kind: 'strip-prefix', prefixes: ['/v1', '/api'] },

@@ -131,6 +131,18 @@ describe('request checks', () => {
     assert.equal(await client.outcome(1), '413')
   })
 
+  test('does not send the reset of an upload together with its early response', async (t) => {
+    const { client } = await open(t, {}, { maxBodyBytes: 10 })
+    // The answer to this PING follows the response, which the proxy writes at once.
+    const ping = frame(frameTypes.ping, 0, 0, Buffer.alloc(8))
+    const tooLarge = post(['content-length', '11'])
+    client.send(headersFrame(1, tooLarge, false), ping)
+    await client.received(frameTypes.rstStream, 1)
+    const types = client.frames.map(({ type }) => type)
+    assert.equal(await client.outcome(1), '413')
+    assert.deepEqual(types.slice(-2), [frameTypes.ping, frameTypes.rstStream])
+  })
+
   test('stops an upload after an early response, and ignores its frames in transit', async (t) => {
     const { client } = await open(t)
     client.send(headersFrame(1, requestFields('POST', '/early'), false))
