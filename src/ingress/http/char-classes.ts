@@ -77,7 +77,11 @@ export function skipPrintable(words: DataView, from: number, to: number): number
 }
 
 /** Encodes `text` with one byte for each character. */
-export const ascii = (text: string): Uint8Array => Uint8Array.from(Buffer.from(text, 'latin1'))
+export function ascii(text: string): Uint8Array {
+  const bytes = new Uint8Array(text.length)
+  for (let at = 0; at < text.length; at++) bytes[at] = text.charCodeAt(at)
+  return bytes
+}
 
 /** Returns the table of the bytes that match `pattern`. */
 export function tableOf(pattern: RegExp): Uint8Array {

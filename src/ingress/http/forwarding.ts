@@ -24,8 +24,11 @@ export interface DownstreamPeer {
   readonly forwardedFor: Uint8Array
   readonly scheme: Uint8Array
   readonly isTls: boolean
-  /** The address that the peer connected to. It is the host of an HTTP/1.0 request that has none. */
-  readonly localAuthority: Uint8Array
+  /**
+   * Returns the address that the peer connected to, which may take a system call. It is the host of
+   * an HTTP/1.0 request that has none.
+   */
+  localAuthority(): Uint8Array
 }
 
 /** What a codec adds to the head of one request. */
@@ -54,7 +57,7 @@ export function describePeer(
     forwardedFor: ascii(host.includes(':') ? `for="[${host}]"` : `for=${host}`),
     scheme: encodedSchemes[client.scheme],
     isTls: client.scheme === 'https',
-    localAuthority: ascii(formatHostPort(client.localAddress)),
+    localAuthority: () => ascii(formatHostPort(client.localAddress)),
   }
 }
 

@@ -69,7 +69,7 @@ export class EdgeRequest implements RequestHead {
     fields.clear()
     fields.write(bytes, head.methodFrom, head.methodTo)
     this.methodTo = fields.length
-    if (head.hostTo === head.hostFrom) this.setHost(peer.localAuthority)
+    if (head.hostTo === head.hostFrom) this.setHost(peer.localAuthority())
     else this.setHost(bytes, head.hostFrom, head.hostTo)
     if (!this.#loadTarget(bytes, head.targetFrom, head.targetTo)) return false
     fields.copyFrom(head.fields)

@@ -75,6 +75,7 @@ class OpenSslCodec implements TlsCodec, TlsCodecState {
   }
 
   start(): void {
+    if (this.#session.isServer) return
     this.#handshake()
     this.#flush()
     if (this.error !== null) this.#events.onProgress(this)

@@ -17,8 +17,8 @@ export class TlsSession {
   error: string | null = null
   /** The peer has sent close_notify. That also sets `error`, but the session can still write. */
   hasCloseNotify = false
+  readonly isServer: boolean
   readonly #calls: OpenSsl
-  readonly #isServer: boolean
   readonly #readBio: ReadBio
   readonly #writeBio: bigint
   /** Null once it is freed. */
@@ -32,7 +32,7 @@ export class TlsSession {
     const { calls } = context
     const session = context.createSsl()
     this.#calls = calls
-    this.#isServer = isServer
+    this.isServer = isServer
     this.#session = session
     const { read, write } = bios === 'own' ? createBios(calls) : shareBios(calls)
     this.#readBio = read
@@ -152,7 +152,7 @@ export class TlsSession {
     const chain = calls.SSL_get_peer_cert_chain(session)
     const count = chain === 0n ? 0 : Math.min(calls.OPENSSL_sk_num(chain), maxChainLength)
     // On the client side, the chain also includes the leaf.
-    for (let at = this.#isServer ? 0 : 1; at < count; at++) {
+    for (let at = this.isServer ? 0 : 1; at < count; at++) {
       certificates.push(this.#toDer(calls.OPENSSL_sk_value(chain, at)))
     }
     return certificates

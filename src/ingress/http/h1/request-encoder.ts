@@ -90,7 +90,7 @@ function writeTarget({ fields, targetFrom, targetTo }: RequestHead): void {
 }
 
 function writeHost(head: RequestHead, peer: DownstreamPeer): void {
-  if (head.hostTo === head.hostFrom) writer.put(peer.localAuthority)
+  if (head.hostTo === head.hostFrom) writer.put(peer.localAuthority())
   else writer.copy(head.fields.bytes, head.hostFrom, head.hostTo)
 }
 
