@@ -65,18 +65,27 @@ export async function measureEdge(options: EdgeBenchOptions): Promise<Result[]> 
   const proxies = await startProxies(setup, options.engines)
   const onlyHttp1 = new Set(options.engines.map(manyRoutesName))
   const samples = new EdgeSamples()
-  for (let round = 0; round <= options.rounds; round++) {
+  for (const proxy of proxies) await warmUp(proxy, backend, options.warmSeconds)
+  for (let round = 0; round < options.rounds; round++) {
     for (const row of rows) {
       for (const proxy of proxies) {
         if (row !== http1 && onlyHttp1.has(proxy.name)) continue
-        const warmSeconds = options.warmSeconds * (row.warmFactor ?? 1)
-        const isLong = round === 0 && proxy.needsWarmUp === true
-        const sample = await row.load(proxy, backend, isLong ? warmSeconds : options.seconds)
-        if (round > 0) samples.add(row, proxy.name, sample)
+        samples.add(row, proxy.name, await row.load(proxy, backend, options.seconds))
       }
     }
   }
   return [...options.engines.flatMap((engine) => resultsOf(samples, engine)), ...samples.failures()]
+}
+
+/**
+ * Runs every row twice, because the first load of one row discards code that was optimised for
+ * another. Proxies that are compared with each other get the same loads.
+ */
+async function warmUp(proxy: ProxyUnderTest, backend: string, seconds: number): Promise<void> {
+  const warmRows = proxy.needsWarmUp === true ? [...rows, ...rows] : rows
+  for (const { load, warmFactor = 1 } of warmRows) {
+    await load(proxy, backend, proxy.needsWarmUp === true ? (seconds * warmFactor) / 2 : 1)
+  }
 }
 
 async function startProxies(
