@@ -9,7 +9,7 @@ import {
 } from './declarations.ts'
 import { parseHttpUrl } from './http-url.ts'
 import { MiddlewareRegistry } from './middleware-registry.ts'
-import type { Middleware } from './middleware.ts'
+import { isGuard, type Middleware } from './middleware.ts'
 import type { EdgeRoutes } from './route-model.ts'
 import {
   canonicalEntryPoint,
@@ -129,7 +129,13 @@ function linkRouter(
   // A router that restricts access keeps its place, or a lower router would get its requests.
   const fail = (problem: string): LinkedRouter => {
     problems.push(problem)
-    return link([], isGuarded ? { kind: 'respond', status: 503 } : { kind: 'none' })
+    if (!isGuarded) return link([], { kind: 'none' })
+    const closed = link([], { kind: 'respond', status: 503 })
+    // The wrong label may be `entrypoints` itself. The router would then close every HTTP site.
+    const takesAllPorts =
+      router.protocol === 'tcp' && router.tls === 'none' && router.entryPoints.length === 0
+    if (!takesAllPorts) return closed
+    return { ...closed, entryPoints: entryPoints.filter((name) => !isBuiltInEntryPoint(name)) }
   }
   if (router.problem !== undefined) return fail(router.problem)
   if (typeof steps === 'string') return fail(steps)
@@ -173,9 +179,6 @@ function findUnknownAuthService(step: Middleware): string[] {
   if (/[.:]|^localhost$/.test(host)) return []
   return [`its forward authentication asks ${host}, but no service has that name`]
 }
-
-const isGuard = ({ kind }: Middleware): boolean =>
-  kind === 'basic-auth' || kind === 'forward-auth' || kind === 'ip-allow-list'
 
 function resolveEntryPoints(
   { protocol, entryPoints: wanted }: RouterDeclaration,

@@ -116,3 +116,7 @@ export interface CompressMiddleware {
   readonly includedTypes: readonly string[]
   readonly excludedTypes: readonly string[]
 }
+
+/** Whether a middleware restricts access. */
+export const isGuard = ({ kind }: Middleware): boolean =>
+  kind === 'basic-auth' || kind === 'forward-auth' || kind === 'ip-allow-list'

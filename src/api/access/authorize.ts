@@ -1,6 +1,7 @@
 import type { IncomingMessage } from 'node:http'
+import type { CatalogReader } from '../../../mesh/catalog/types.ts'
 import { getBody } from '../../model/catalog-object.ts'
-import { userBody, userRoles } from '../../model/cluster/user.ts'
+import { userBody, userRoles, type UserRole } from '../../model/cluster/user.ts'
 import type { ApiContext } from '../server/api-context.ts'
 import { ApiError, forbidden } from '../server/api-error.ts'
 import type { Caller } from '../server/deps.ts'
@@ -41,6 +42,16 @@ export async function authorize(
   }
 }
 
+/** Whether an authorised caller has at least this role. Only users have less than an admin. */
+export function hasRole(catalog: CatalogReader, caller: Caller, role: UserRole): boolean {
+  if (caller.kind !== 'user') return true
+  const user = catalog.get('user', caller.id)
+  return user !== undefined && includesRole(userBody(user).Role, role)
+}
+
+const includesRole = (held: UserRole, needed: UserRole): boolean =>
+  userRoles.indexOf(held) >= userRoles.indexOf(needed)
+
 async function authorizeUser(
   context: ApiContext,
   { id, address }: Extract<Caller, { kind: 'user' }>,
@@ -59,7 +70,7 @@ async function authorizeUser(
     )
   }
   const needed = requiredRole(method, path)
-  if (userRoles.indexOf(user.Role) >= userRoles.indexOf(needed)) {
+  if (includesRole(user.Role, needed)) {
     return { User: user.Name, Address: address }
   }
   const request = `${method} ${path.slice(0, 200)}`

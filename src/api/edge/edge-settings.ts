@@ -9,12 +9,13 @@ import {
   type EdgeSettings,
   type EntryPointSettings,
 } from '../../edge/settings.ts'
-import { readDynamicFile } from '../../edge/traefik/dynamic-file.ts'
+import { readDynamicFile, withoutKeys } from '../../edge/traefik/dynamic-file.ts'
 import { edgeId, edgeObject, storedEdgeSettings } from '../../model/cluster/edge.ts'
 import { isJsonObject } from '../../model/json-equal.ts'
 import type { ClusterView } from '../../model/observed.ts'
 import { validatePublishedPort } from '../../model/published-ports.ts'
 import { portClaim, servicesOf } from '../../model/service.ts'
+import { hasRole } from '../access/authorize.ts'
 import { acmeChangeSchema, applyAcmeChange } from '../certificates/acme-schema.ts'
 import { retryOnContention, type ApiContext } from '../server/api-context.ts'
 import { badRequest, conflict } from '../server/api-error.ts'
@@ -61,9 +62,12 @@ const changeSchema = z.strictObject({
 
 type SettingsChange = z.infer<typeof changeSchema>
 
-/** `GET /mesh/edge`. */
+/** `GET /mesh/edge`. A reader does not get the dynamic file, which holds hashes and tokens. */
 export async function inspectEdge(context: ApiContext, request: RequestContext): Promise<void> {
-  sendJson(request, 200, storedEdgeSettings((await context.linearizableView()).catalog))
+  const { catalog } = await context.linearizableView()
+  const settings = storedEdgeSettings(catalog)
+  const isShown = hasRole(catalog, request.caller, 'deployer')
+  sendJson(request, 200, isShown ? settings : { ...settings, Dynamic: undefined })
 }
 
 /**
@@ -118,6 +122,7 @@ function applyChange(
   return {
     ...kept,
     ...others,
+    ...(others.Dynamic && { Dynamic: withoutKeys(others.Dynamic) }),
     EntryPoints: [...entryPoints.values()],
     ...(Acme && { Acme }),
   }

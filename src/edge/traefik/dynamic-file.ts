@@ -67,6 +67,18 @@ export function readDynamicFile(document: JsonObject): FileDeclarations {
   return { middlewares, transports, tlsOptions, errors, warnings }
 }
 
+/** Removes the ignored parts of `tls`, because certificates and stores may hold private keys. */
+export function withoutKeys(document: JsonObject): JsonObject {
+  const reduce = (sections: Json): JsonObject =>
+    Object.fromEntries(entriesOf(sections).filter(([name]) => name.toLowerCase() === 'options'))
+  return Object.fromEntries(
+    entriesOf(document).map(([root, sections]) => [
+      root,
+      root.toLowerCase() === 'tls' ? reduce(sections) : sections,
+    ]),
+  )
+}
+
 /** Converts an object to the entries that its labels would give. `{}` corresponds to `true`. */
 function flatten(value: Json, path: readonly string[] = []): OptionEntry[] {
   if (Array.isArray(value)) return [[path.join('.'), value.map(toText)]]

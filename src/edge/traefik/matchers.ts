@@ -2,7 +2,7 @@
 import { parseIpRange } from '../../../mesh/base/ip-address.ts'
 import { closestMatch } from '../../formats/did-you-mean.ts'
 import type { Matcher } from '../route-model.ts'
-import { findPatternError } from './options.ts'
+import { findPatternError, isToken } from './options.ts'
 
 /** What a rule is parsed for. */
 export interface RuleDialect {
@@ -57,12 +57,12 @@ const clientIp = anyOf((range) => {
 
 const header: Builder = (values) => {
   const [name, value] = pair(values)
-  return { kind: 'header', name: name.toLowerCase(), value }
+  return { kind: 'header', name: fieldName(name), value }
 }
 
 const headerRegexp: Builder = (values) => {
   const [name, pattern] = pair(values)
-  return { kind: 'header-regexp', name: name.toLowerCase(), pattern: checked(pattern) }
+  return { kind: 'header-regexp', name: fieldName(name), pattern: checked(pattern) }
 }
 
 /** v2 takes `name=value` pairs, which must all match. v3 takes a name and a value. */
@@ -134,6 +134,11 @@ function pair(values: readonly string[]): [string, string] {
   const [name, value] = values
   if (name !== undefined && value !== undefined && values.length === 2) return [name, value]
   throw new RuleError(`${name} needs exactly one value`)
+}
+
+function fieldName(name: string): string {
+  if (!isToken(name)) throw new RuleError(`${name} is not a header name`)
+  return name.toLowerCase()
 }
 
 function checked(pattern: string): string {

@@ -134,9 +134,9 @@ const readReplacement = (options: OptionReader): { pattern: string; replacement:
   replacement: options.text('replacement'),
 })
 
-/** The formats of htpasswd that Traefik verifies: MD5, bcrypt and SHA-1. */
+/** The formats of htpasswd that Traefik verifies: MD5, SHA-1, and bcrypt up to its cost of 17. */
 const hashPattern =
-  /^(?:\$(?:apr1|1)\$[^$]{0,8}\$[\w./]{22}|\$2[abxy]\$\d\d\$[\w./]{53}|\{SHA\}[\w+/]{27}=)$/
+  /^(?:\$(?:apr1|1)\$[^$]{0,8}\$[\w./]{22}|\$2[abxy]\$(?:0[4-9]|1[0-7])\$[\w./]{53}|\{SHA\}[\w+/]{27}=)$/
 
 function readBasicAuth(options: OptionReader): Middleware[] {
   if (options.text('usersfile') !== '') {

@@ -18,12 +18,32 @@ const maxPatternLength = 2048
 /** @returns Why the text is not an RE2 pattern that the ingress accepts, or null if it is one. */
 export function findPatternError(pattern: string): string | null {
   if (pattern.length > maxPatternLength) return `it is longer than ${maxPatternLength} characters`
+  if (expandedLength(pattern) > maxPatternLength) {
+    return `with its repetitions written out, it is longer than ${maxPatternLength} characters`
+  }
   try {
     RE2JS.compile(pattern)
     return null
   } catch (error) {
     return error instanceof Error ? error.message : 'it is not a regular expression'
   }
+}
+
+/** A count, an escape, a character class or one character. */
+const patternPart = /\{(\d+),?(\d*)\}|\\[pPx]\{\w*\}|\\.|\[\^?\]?(?:\\.|[^\]\\])*\]|./gs
+
+/** Estimates the size of a compiled pattern, with which the time to compile and to match it grows. */
+function expandedLength(pattern: string): number {
+  const groupStarts: number[] = []
+  let length = 0
+  let lastStart = 0
+  for (const [part, min, max] of pattern.matchAll(patternPart)) {
+    if (min !== undefined) length += (length - lastStart) * Math.max(0, Number(max || min) - 1)
+    else if (part === '(') groupStarts.push(length)
+    else lastStart = part === ')' ? (groupStarts.pop() ?? 0) : length++
+    if (length > maxPatternLength) break
+  }
+  return length
 }
 
 /** Whether the text is a token of RFC 9110 §5.6.2, such as a field name. */

@@ -153,10 +153,14 @@ export class Exchange
   /** Forwards a part of the request body, and takes ownership of the slab. Requires `isConnected`. */
   onRequestData(slab: Slab, body: BodyData): void {
     assert(this.#stream !== null, 'request data is read only while an upstream stream is connected')
-    this.#retryBuffer.append(this.#context.deps.loop.bytesOf(slab), body)
+    const { loop } = this.#context.deps
+    // Checked first, because this part may complete the request, and the task would then process it.
+    if (this.#maxBodyBytes !== null && body.dataBytes > this.#maxBodyBytes) {
+      loop.release(slab)
+      return this.fail(localReplies.bodyTooLarge)
+    }
+    this.#retryBuffer.append(loop.bytesOf(slab), body)
     if (!this.#stream.sendData(slab, body)) this.#pauseRequest()
-    const maxBodyBytes = this.#maxBodyBytes
-    if (maxBodyBytes !== null && body.dataBytes > maxBodyBytes) this.fail(localReplies.bodyTooLarge)
   }
 
   onDownstreamDrained(): void {

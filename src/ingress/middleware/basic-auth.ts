@@ -16,7 +16,11 @@ const busy: DirectResponse = {
 }
 
 /** Traefik's `basicauth` (RFC 7617). */
-export function basicAuth(config: BasicAuthMiddleware, verifier: PasswordVerifier): MiddlewareStep {
+export function basicAuth(
+  config: BasicAuthMiddleware,
+  route: string,
+  verifier: PasswordVerifier,
+): MiddlewareStep {
   const users = new Map(
     config.users.map(([name, hash]) => [name, { hash, name: fieldValue(name) }]),
   )
@@ -46,7 +50,8 @@ export function basicAuth(config: BasicAuthMiddleware, verifier: PasswordVerifie
         if (userField !== null) request.fields.set(userField, user.name)
         return null
       }
-      const result = verifier.verify(credentials.user, check, sourceKeyOf(request.peerAddress))
+      const source = sourceKeyOf(request.peerAddress)
+      const result = verifier.verify(credentials.user, check, { source, route })
       if (result === 'busy') return busy
       return result === true ? decide(true) : { result: result.then(decide), cancel: () => {} }
     },

@@ -51,7 +51,7 @@ export class MiddlewareCompiler {
       case 'headers':
         return editHeaders(config)
       case 'basic-auth':
-        return basicAuth(config, this.#passwords)
+        return basicAuth(config, route, this.#passwords)
       case 'forward-auth':
         return this.#forwardAuth(config)
       case 'rate-limit':

@@ -10,18 +10,28 @@ export interface PasswordCheck {
   readonly hash: string
 }
 
-interface QueuedCheck extends PromiseWithResolvers<boolean> {
-  readonly check: PasswordCheck
+/** Who asks for a check. Each client and each route has a share of the queue. */
+export interface CheckOrigin {
   readonly source: string
+  readonly route: string
 }
 
-/** How many checks may wait, in all and from one source. */
+interface QueuedCheck extends PromiseWithResolvers<boolean>, CheckOrigin {
+  readonly check: PasswordCheck
+}
+
+/** How many checks may wait, in all, for one route and from one source. */
 export interface VerifierLimits {
   readonly maxQueued: number
+  readonly maxQueuedPerRoute: number
   readonly maxQueuedPerSource: number
 }
 
-const defaultLimits: VerifierLimits = { maxQueued: 128, maxQueuedPerSource: 16 }
+const defaultLimits: VerifierLimits = {
+  maxQueued: 1024,
+  maxQueuedPerRoute: 128,
+  maxQueuedPerSource: 16,
+}
 const maxCachedPasswords = 1024
 /** The thread is ended after this time without an answer, or without work. */
 const threadTimeoutMs = 30_000
@@ -29,6 +39,7 @@ const threadTimeoutMs = 30_000
 /**
  * Verifies passwords in a thread of its own, one at a time, because a bcrypt hash takes tens of
  * milliseconds. Correct passwords are cached, so guessing delays only clients that are not yet known.
+ * Routes take turns, so guessing at one does not lock the users of another out.
  */
 export class PasswordVerifier {
   readonly #clock: Clock
@@ -36,7 +47,7 @@ export class PasswordVerifier {
   /** Keys are secret digests, so that a lookup's duration says nothing about a password. */
   readonly #secret = randomBytes(16).toString('hex')
   readonly #correct = new QuickLRU<string, true>({ maxSize: maxCachedPasswords })
-  /** In order of arrival. The thread is working on the first. */
+  /** The thread is working on the first. */
   readonly #queue = new Map<string, QueuedCheck>()
   #thread: Worker | null = null
   #cancelTimeout: (() => void) | null = null
@@ -48,19 +59,20 @@ export class PasswordVerifier {
 
   /**
    * @param user - Part of the cache key, so that one user's password is not known for another.
-   * @param source - Identifies the client, for its share of the queue.
    * @returns True if the password is known to be correct, and `busy` if the queue is full. The
    *   promise rejects if the thread fails.
    */
-  verify(user: string, check: PasswordCheck, source: string): true | 'busy' | Promise<boolean> {
+  verify(
+    user: string,
+    check: PasswordCheck,
+    origin: CheckOrigin,
+  ): true | 'busy' | Promise<boolean> {
     const key = digest('sha256', JSON.stringify([this.#secret, user, check.hash, check.password]))
     if (this.#correct.get(key) === true) return true
     const queued = this.#queue.get(key)
     if (queued !== undefined) return queued.promise
-    const { maxQueued, maxQueuedPerSource } = this.#limits
-    const ofSource = [...this.#queue.values()].filter((each) => each.source === source)
-    if (this.#queue.size >= maxQueued || ofSource.length >= maxQueuedPerSource) return 'busy'
-    const added = { ...Promise.withResolvers<boolean>(), check, source }
+    if (!this.#hasRoomFor(origin)) return 'busy'
+    const added = { ...Promise.withResolvers<boolean>(), check, ...origin }
     this.#queue.set(key, added)
     if (this.#queue.size === 1) this.#startNext()
     return added.promise
@@ -70,6 +82,25 @@ export class PasswordVerifier {
   stop(): void {
     this.#queue.clear()
     this.#endThread()
+  }
+
+  #hasRoomFor({ source, route }: CheckOrigin): boolean {
+    const { maxQueued, maxQueuedPerRoute, maxQueuedPerSource } = this.#limits
+    const queued = [...this.#queue.values()]
+    return (
+      queued.length < maxQueued &&
+      queued.filter((each) => each.route === route).length < maxQueuedPerRoute &&
+      queued.filter((each) => each.source === source).length < maxQueuedPerSource
+    )
+  }
+
+  /** Removes a check, and moves the others of its route to the end of the queue. */
+  #dequeue([key, { route }]: readonly [string, QueuedCheck]): void {
+    this.#queue.delete(key)
+    for (const [other, queued] of [...this.#queue].filter(([, each]) => each.route === route)) {
+      this.#queue.delete(other)
+      this.#queue.set(other, queued)
+    }
   }
 
   #startNext(): void {
@@ -93,7 +124,7 @@ export class PasswordVerifier {
       const [first] = this.#queue
       if (thread !== this.#thread || first === undefined) return
       const [key, { resolve }] = first
-      this.#queue.delete(key)
+      this.#dequeue(first)
       if (isCorrect) this.#correct.set(key, true)
       resolve(isCorrect)
       this.#startNext()
@@ -109,7 +140,7 @@ export class PasswordVerifier {
     this.#endThread()
     const [first] = this.#queue
     if (first === undefined) return
-    this.#queue.delete(first[0])
+    this.#dequeue(first)
     first[1].reject(cause)
     this.#startNext()
   }

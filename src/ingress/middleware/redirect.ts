@@ -41,8 +41,8 @@ export function redirectRegex(
     onRequest(request) {
       const url = `${request.isTls ? 'https' : 'http'}://${request.host}${request.target}`
       const location = replace(url)
-      if (location === null || location === url) return null
-      return redirect(request, location, config.isPermanent)
+      if (typeof location !== 'string') return location
+      return location === url ? null : redirect(request, location, config.isPermanent)
     },
   }
 }

@@ -58,7 +58,7 @@ export function replacePathRegex(pattern: string, replacement: string): Middlewa
   return {
     onRequest(request) {
       const path = rewrite(decodePath(request.path))
-      return path === null ? null : replace(request, path)
+      return typeof path === 'string' ? replace(request, path) : path
     },
   }
 }

@@ -1,5 +1,6 @@
 import { InvariantError } from '../../../mesh/base/assert.ts'
 import { errorMessage } from '../../../mesh/base/mesh-error.ts'
+import { isGuard } from '../../edge/middleware.ts'
 import type { EdgeRoutes, EntryPoint, HttpRoute } from '../../edge/route-model.ts'
 import { unroutedId } from '../../wire/ingress-counts.ts'
 import { ascii } from '../http/char-classes.ts'
@@ -75,7 +76,9 @@ export class CompiledRoute implements IndexedRoute {
 
   #compilePredicate(): RequestPredicate {
     try {
-      return compileMatcher(this.config.matcher)
+      const { matcher, middlewares, action } = this.config
+      const isClosed = action.kind === 'respond' && action.status === 503
+      return compileMatcher(matcher, isClosed || middlewares.some(isGuard))
     } catch (cause) {
       this.#router.reportFailure(this, cause)
       return () => false

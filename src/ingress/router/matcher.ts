@@ -12,20 +12,30 @@ export type RequestPredicate = (request: EdgeRequest) => boolean
 
 const dot = 0x2e
 
-/** @throws Error if a pattern, a header name or an address range is invalid. */
-export function compileMatcher(matcher: Matcher): RequestPredicate {
+/**
+ * @param isGuarded - The route restricts access. Its host patterns then also see a name without its
+ *   trailing dot, as `Host` does, so that the dot does not lead to a lower route.
+ * @throws Error if a pattern, a header name or an address range is invalid.
+ */
+export function compileMatcher(matcher: Matcher, isGuarded = false): RequestPredicate {
   switch (matcher.kind) {
     case 'and':
     case 'or':
-      return matchOperands(matcher.operands.map(compileMatcher), matcher.kind === 'or')
+      return matchOperands(
+        matcher.operands.map((operand) => compileMatcher(operand, isGuarded)),
+        matcher.kind === 'or',
+      )
     case 'not': {
-      const operand = compileMatcher(matcher.operand)
+      const operand = compileMatcher(matcher.operand, isGuarded)
       return (request) => !operand(request)
     }
     case 'host':
       return matchHost(matcher.name)
     case 'host-regexp':
-      return matchPattern(matcher.pattern, ({ hostname }) => [hostname.toLowerCase()])
+      return matchPattern(matcher.pattern, ({ hostname }) => {
+        const name = hostname.toLowerCase()
+        return isGuarded && name.endsWith('.') ? [name, name.slice(0, -1)] : [name]
+      })
     case 'path':
     case 'path-prefix':
     case 'path-segments':

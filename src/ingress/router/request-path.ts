@@ -1,5 +1,6 @@
 // The normal form of a request's path, as in Traefik 3. Rules match this form and tasks receive it,
 // so a task cannot resolve a path differently from the route that let it pass.
+import { isUtf8 } from 'node:buffer'
 import { ascii, hexValue, slash, tableOf } from '../http/char-classes.ts'
 
 const percent = 0x25
@@ -79,13 +80,18 @@ export function encodePath(path: string): string {
   })
 }
 
-/** Returns a normalised path as patterns see it. Reserved characters and `%` stay escaped. */
+/** The escapes of one character in UTF-8, unless it is ASCII and reserved, `%` or a control. */
+const decodedEscapes =
+  /%(?:2[02]|3[CE]|5[CE]|60|7[B-D]|[CD].%[89AB].|E.(?:%[89AB].){2}|F.(?:%[89AB].){3})/g
+
+/**
+ * Returns a normalised path as patterns see it. Reserved characters and `%` stay escaped. So do
+ * control characters, because `.` does not match a line feed, and bytes that are not UTF-8.
+ */
 export function decodePath(path: string): string {
   if (!path.includes('%')) return path
-  try {
-    return decodeURI(path.replaceAll(/%(2[15789A]|5B|5D)/g, '%25$1'))
-  } catch {
-    // The escapes are not UTF-8.
-    return path
-  }
+  return path.replaceAll(decodedEscapes, (escapes) => {
+    const bytes = Buffer.from(escapes.replaceAll('%', ''), 'hex')
+    return isUtf8(bytes) ? bytes.toString() : escapes
+  })
 }

@@ -281,3 +281,21 @@ test('compiles mutated labels without an exception', (t) => {
     0.2,
   )
 })
+
+test('rejects a pattern that is too long with its repetitions, and an invalid header name', () => {
+  const kindOf = (rule: string): string => parseRule(rule, { protocol: 'http', syntax: '' }).kind
+  assert.equal(kindOf('HostRegexp(`^([a-z(){9}]{1,63}\\.){1,10}\\x{1000}$`)'), 'matcher')
+  assert.equal(kindOf('PathRegexp(`(a(bc)d){600}`)'), 'malformed')
+  assert.equal(kindOf('Header(`X Key`, `1`)'), 'malformed')
+})
+
+test('a closed TCP router without entry points leaves the HTTP ports alone', () => {
+  const labels = {
+    'traefik.tcp.routers.db.rule': 'HostSNI(`*`)',
+    'traefik.tcp.routers.db.entrypoint': 'db',
+    'traefik.tcp.routers.db.middlewares': 'office',
+    'traefik.tcp.middlewares.office.ipallowlist.sourcerange': '192.0.2.0/24',
+  }
+  const [route] = compileLabels({ db: labels }, { EntryPoints }).routes.tcp
+  assert.deepEqual([route?.entryPoints, route?.allowLists], [['db'], [[]]])
+})

@@ -9,12 +9,15 @@ const chunks = new ObjectPool(() => new Uint8Array(chunkBytes), 256)
  * the frames were in which they arrived.
  */
 export class ChunkQueue {
+  /** The bytes in all queues of this thread. */
+  static totalBytes = 0
   length = 0
   readonly #chunks: Uint8Array<ArrayBuffer>[] = []
   /** The position of the first byte in the first chunk. */
   #start = 0
 
   push(bytes: Uint8Array, from: number, to: number): void {
+    ChunkQueue.totalBytes += to - from
     for (let at = from; at < to;) {
       const end = this.#start + this.length
       const chunk = (this.#chunks[Math.floor(end / chunkBytes)] ??= chunks.acquire())
@@ -32,6 +35,7 @@ export class ChunkQueue {
       copyBytes(chunk, this.#start, this.#start + length, target, at + moved)
       moved += length
       this.length -= length
+      ChunkQueue.totalBytes -= length
       this.#start += length
       if (this.#start < chunkBytes && this.length > 0) return
       this.#chunks.shift()
@@ -43,6 +47,7 @@ export class ChunkQueue {
   clear(): void {
     if (this.length === 0) return
     for (const chunk of this.#chunks.splice(0)) chunks.release(chunk)
+    ChunkQueue.totalBytes -= this.length
     this.length = 0
     this.#start = 0
   }

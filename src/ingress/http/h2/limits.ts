@@ -13,6 +13,12 @@ export interface Http2Limits {
   /** The received body bytes that may wait, for each stream and for all. At least 65,535. */
   readonly streamWindowBytes: number
   readonly connectionWindowBytes: number
+  /**
+   * A stream whose client does not read holds up to a window of its response. While all streams of
+   * the thread hold more than `thresholdBytes`, a connection's further such streams are reset
+   * (CVE-2019-9517).
+   */
+  readonly blockedStreams: { readonly thresholdBytes: number; readonly max: number }
   /** The size of an encoded header block, and the frames that it may take (CVE-2024-27316). */
   readonly maxHeaderBlockBytes: number
   readonly maxContinuationFrames: number
@@ -34,6 +40,7 @@ export const defaultHttp2Limits: Http2Limits = {
   maxConcurrentStreams: 100,
   streamWindowBytes: 512 * 1024,
   connectionWindowBytes: 2 * 1024 * 1024,
+  blockedStreams: { thresholdBytes: 128 * 1024 * 1024, max: 4 },
   maxHeaderBlockBytes: maxBlockBytes,
   maxContinuationFrames: 16,
   maxHeaderBlocksPerIteration: 32,

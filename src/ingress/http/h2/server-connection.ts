@@ -7,6 +7,7 @@ import { describePeer, type DownstreamPeer } from '../forwarding.ts'
 import type { DecodedFields } from '../hpack/decoded-fields.ts'
 import type { HttpContext } from '../http-context.ts'
 import type { AcceptedHttpConnection, DownstreamCodec } from '../streams.ts'
+import { ChunkQueue } from './chunk-queue.ts'
 import { clientPreface, errorCodes, maxInt31, settingIds } from './frame.ts'
 import type { Http2Limits } from './limits.ts'
 import { ServerStream, type ServerSession } from './server-stream.ts'
@@ -133,6 +134,14 @@ export class ServerConnection
   countReset(): void {
     if (this.#resets.take(this.context.nowMs())) return
     this.fail(errorCodes.enhanceYourCalm, 'too many streams were reset')
+  }
+
+  get hasTooManyBlockedStreams(): boolean {
+    const { thresholdBytes, max } = this.limits.blockedStreams
+    if (ChunkQueue.totalBytes <= thresholdBytes) return false
+    let count = 0
+    for (const stream of this.streams.values()) if (stream.isSendBlocked) count++
+    return count > max
   }
 
   recycle(stream: ServerStream): void {

@@ -24,6 +24,8 @@ export interface ServerSession extends Http2Session {
   readonly client: ClientStream
   readonly peer: DownstreamPeer
   readonly listener: Listener
+  /** It exceeds `Http2Limits.blockedStreams`. */
+  readonly hasTooManyBlockedStreams: boolean
   /** Makes sure that the streams' `checkDeadline` is called at this monotonic time. */
   wakeAt(deadlineMs: number): void
   /** Counts a stream that the client has cancelled or made invalid. It may end the connection. */
@@ -174,7 +176,12 @@ export class ServerStream extends Http2Stream implements DownstreamStream {
     }
     loop.release(slab)
     this.#responseTrailer = trailer
-    return !this.hasQueuedData
+    if (!this.hasQueuedData) return true
+    if (this.#server.hasTooManyBlockedStreams) {
+      this.#exchange.abort('client-timeout')
+      this.#abort(errorCodes.enhanceYourCalm)
+    }
+    return false
   }
 
   end(): void {

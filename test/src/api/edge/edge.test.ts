@@ -164,3 +164,10 @@ test('edge apply defines NAME@file, and refuses a file with an error as a whole'
   assert.match((await ok(api, 'edge apply -', '')).err, /service web: route web answers 503/)
   assert.equal(await state(), 'closed')
 })
+
+test('edge apply stores no private key of the file', async () => {
+  await using api = await startApi()
+  await ok(api, 'edge apply -', 'tls:\n  options: { modern: {} }\n  certificates: [keyFile: KEY]\n')
+  const { Dynamic } = storedEdgeSettings(api.mesh.view().catalog)
+  assert.deepEqual(Dynamic, { tls: { options: { modern: {} } } })
+})

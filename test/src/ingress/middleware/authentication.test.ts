@@ -74,10 +74,14 @@ test("basicauth can replace the field by the user's name, and forgets a changed 
 })
 
 test('bounds the passwords that wait, and still admits a known one', async (t) => {
-  const verifier = new PasswordVerifier(systemClock, { maxQueued: 3, maxQueuedPerSource: 2 })
+  const verifier = new PasswordVerifier(systemClock, {
+    maxQueued: 3,
+    maxQueuedPerRoute: 3,
+    maxQueuedPerSource: 2,
+  })
   t.after(() => verifier.stop())
   const verify = (text: string, source: string) =>
-    verifier.verify('u', { password: text, hash }, source)
+    verifier.verify('u', { password: text, hash }, { source, route: 'r' })
   const hash = hashSync('right', 4)
   assert.equal(await verify('right', 'a'), true)
   const results = [
@@ -86,6 +90,19 @@ test('bounds the passwords that wait, and still admits a known one', async (t) =
   ]
   const settled = await Promise.all(results.map(async (result) => result))
   assert.deepEqual(settled, [false, false, false, 'busy', false, 'busy', true])
+})
+
+test('gives each route a share of the password queue, and a turn', async (t) => {
+  const limits = { maxQueued: 9, maxQueuedPerRoute: 3, maxQueuedPerSource: 9 }
+  const verifier = new PasswordVerifier(systemClock, limits)
+  t.after(() => verifier.stop())
+  const order: string[] = []
+  const checks = ['a1', 'a2', 'a3', 'a4', 'b1'].map(async (password) => {
+    const origin = { source: 's', route: password.charAt(0) }
+    order.push(`${password} ${await verifier.verify('u', { password, hash: '' }, origin)}`)
+  })
+  await Promise.all(checks)
+  assert.deepEqual(order, ['a4 busy', 'a1 false', 'b1 false', 'a2 false', 'a3 false'])
 })
 
 const authRequests: IncomingMessage[] = []

@@ -105,7 +105,7 @@ test('addprefix, replacepath and replacepathregex keep the query', async () => {
 })
 
 test('rejects a head that the middlewares have made too large', async () => {
-  edge.use([{ kind: 'replace-path-regex', pattern: '.+', replacement: '$0'.repeat(200) }])
+  edge.use(Array.from({ length: 150 }, () => ({ kind: 'add-prefix', path: '/b' })))
   assert.equal(await edge.statusOf(`/${'a'.repeat(1000)}`), 431)
   assert.equal(await edge.statusOf('/a'), 200)
 })
@@ -274,4 +274,27 @@ test('upgrades a WebSocket through middlewares', async () => {
   await once(socket, 'readable')
   socket.write('ping')
   assert.match(await readUntil(socket, 'ping'), /^HTTP\/1.1 101 .*X-Edge: yes.*\/chat http ping$/s)
+})
+
+test('a replacement that grows too long, or searches too often, gets 414', async () => {
+  const path = `/${'a'.repeat(1000)}`
+  const growing = { pattern: '^.*$', replacement: '$0'.repeat(40) }
+  for (const middleware of [
+    { kind: 'redirect-regex', ...growing, isPermanent: false },
+    { kind: 'replace-path-regex', ...growing },
+    { kind: 'replace-path-regex', pattern: 'a', replacement: 'b' },
+  ] as const) {
+    edge.use([middleware])
+    assert.equal(await edge.statusOf(path), 414)
+    assert.notEqual(await edge.statusOf('/aaa'), 414)
+  }
+})
+
+test('the host pattern of a route with an allow list covers a trailing dot', async () => {
+  const guarded = httpRoute('guarded', 'app', {
+    matcher: { kind: 'host-regexp', pattern: '^a\\.test$' },
+    middlewares: [{ kind: 'ip-allow-list', ranges: ['192.0.2.0/24'], rejectStatus: 403 }],
+  })
+  edge.route({ http: [guarded, httpRoute('a.test', 'app')] })
+  assert.equal(await edge.statusOf('/', { host: 'a.test.' }), 403)
 })

@@ -34,3 +34,8 @@ test('restores a normalised path from the form that patterns see', () => {
   }
   assert.equal(encodePath('/ſ ?\r%'), '/%C5%BF%20%3F%0D%25')
 })
+
+test('decodes each character on its own for patterns, but no control character', () => {
+  assert.equal(decodePath('/%C3%A4%20%E2%82%AC/%FF%C3%C3%A4%C0%80'), '/ä €/%FF%C3ä%C0%80')
+  assert.equal(decodePath('/a%0A%2F%2520'), '/a%0A%2F%2520')
+})

@@ -3,6 +3,7 @@ import assert from 'node:assert/strict'
 import type { IncomingMessage, ServerResponse } from 'node:http'
 import { createServer } from 'node:net'
 import { describe, test, type TestContext } from 'node:test'
+import { ChunkQueue } from '../../../../../src/ingress/http/h2/chunk-queue.ts'
 import {
   errorCodes,
   frameFlags,
@@ -126,9 +127,12 @@ describe('request checks', () => {
   })
 
   test('applies max-body-size to a body of unknown length', async (t) => {
-    const { client } = await open(t, {}, { maxBodyBytes: 3 })
+    const { client, requests } = await open(t, {}, { maxBodyBytes: 3 })
     client.send(headersFrame(1, post(), false), dataFrame(1, 'four'))
     assert.equal(await client.outcome(1), '413')
+    client.send(headersFrame(3, get()))
+    assert.equal(await client.outcome(3), '200')
+    assert.equal(requests.length, 1)
   })
 
   test('does not send the reset of an upload together with its early response', async (t) => {
@@ -278,6 +282,20 @@ describe('limits', () => {
       assert.equal(client.dataOf(id), '0123')
     }
     await eventually(() => assert.ok(response.destroyed))
+  })
+
+  test('resets further blocked streams while all streams hold too much', async (t) => {
+    const { client } = await open(t, { blockedStreams: { thresholdBytes: 15, max: 1 } })
+    client.send(settingsFrame(settingIds.initialWindowSize, 4))
+    for (const id of [1, 3]) {
+      client.send(headersFrame(id, get()))
+      await eventually(() => assert.equal(client.dataOf(id), '0123'))
+    }
+    client.send(headersFrame(5, get()))
+    await eventually(() => assert.equal(client.all(frameTypes.rstStream, 5).length, 1))
+    client.send(settingsFrame(settingIds.initialWindowSize, 100))
+    for (const id of [1, 3]) await eventually(() => assert.equal(client.dataOf(id), '0123456789'))
+    assert.equal(ChunkQueue.totalBytes, 0)
   })
 
   test('sends as much as each change of the window allows', async (t) => {
