@@ -1,7 +1,7 @@
 // The cluster's account at one CA. acme-client signs the requests and handles the directory and the
 // nonces. Its high-level calls are not used: they sleep through a Retry-After of any length, cannot
 // be cancelled, and drop the type of a problem.
-import type * as AcmeLibrary from 'acme-client'
+import library from 'acme-client'
 import * as z from 'zod'
 import type { Clock } from '../../mesh/base/clock.ts'
 import { describeProblem, type CaOrder } from '../model/certificates/order-machine.ts'
@@ -59,29 +59,19 @@ const badNonce = 'urn:ietf:params:acme:error:badNonce'
 export interface AcmeSessionOptions {
   readonly acme: AcmeSettings
   readonly accountKeyPem: string
-  readonly clock: Clock
+  readonly clock: Pick<Clock, 'nowMs'>
   readonly signal: AbortSignal
 }
 
 /** The calls of RFC 8555 that an order needs. Each rejects with MeshError `acme/failed`. */
 export class AcmeSession {
   readonly #options: AcmeSessionOptions
-  readonly #crypto: typeof AcmeLibrary.crypto
-  readonly #client: AcmeLibrary.Client
+  readonly #client: library.Client
   readonly #api: ClientLayers['api']
   #registration: Promise<void> | null = null
 
-  /** Loads the library, which a daemon that orders nothing never needs. */
-  static async open(options: AcmeSessionOptions): Promise<AcmeSession> {
-    return new AcmeSession((await import('acme-client')).default, options)
-  }
-
-  private constructor(
-    library: Pick<typeof AcmeLibrary, 'Client' | 'crypto'>,
-    options: AcmeSessionOptions,
-  ) {
+  constructor(options: AcmeSessionOptions) {
     this.#options = options
-    this.#crypto = library.crypto
     const directoryUrl = directoryOf(options.acme)
     this.#client = new library.Client({ directoryUrl, accountKey: options.accountKeyPem })
     const { http, api } = this.#client as unknown as ClientLayers
@@ -122,8 +112,8 @@ export class AcmeSession {
 
   /** Returns the self-signed certificate of a TLS-ALPN-01 challenge (RFC 8737 §3). */
   async alpnCertificate(name: string, keyAuthorization: string, keyPem: string): Promise<string> {
-    const authorization = { identifier: { type: 'dns', value: name } } as AcmeLibrary.Authorization
-    const [, chain] = await this.#crypto.createAlpnCertificate(
+    const authorization = { identifier: { type: 'dns', value: name } } as library.Authorization
+    const [, chain] = await library.crypto.createAlpnCertificate(
       authorization,
       keyAuthorization,
       keyPem,
@@ -141,9 +131,9 @@ export class AcmeSession {
 
   /** Sends the CSR. It has no common name, which could not hold more than 64 characters. */
   async finalize(url: string, name: string, keyPem: string): Promise<void> {
-    const [, csr] = await this.#crypto.createCsr({ altNames: [name] }, keyPem)
+    const [, csr] = await library.crypto.createCsr({ altNames: [name] }, keyPem)
     await this.#register()
-    const response = await this.#api.apiRequest(url, { csr: this.#crypto.getPemBodyAsB64u(csr) })
+    const response = await this.#api.apiRequest(url, { csr: library.crypto.getPemBodyAsB64u(csr) })
     // A previous leader's request may have finalized the order since it was read.
     if (!problemOf(response).type?.endsWith(':orderNotReady')) this.#accept(response)
   }

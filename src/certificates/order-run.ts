@@ -20,11 +20,11 @@ import {
 } from '../model/certificates/acme-order.ts'
 import { challengeTypeFor, directoryOf, type AcmeSettings } from '../edge/acme-settings.ts'
 import { putCertificate, renewalTimeMs } from '../model/certificates/certificate.ts'
-import type { AcmeSession } from './acme-session.ts'
 import { openDnsProvider } from './dns/open-provider.ts'
 import { challengeRecordName, waitForRecord } from './dns/propagation.ts'
 import { orderError } from './http-call.ts'
 import { keyGenerator, readKeyPair } from './key-pairs.ts'
+import type { AcmeCalls } from './session-proxy.ts'
 
 /** What a run needs from the leader. */
 export interface OrderRunDeps {
@@ -67,7 +67,7 @@ export class OrderRun {
   }
 
   /** Starts or continues the order, and stores the certificate or the failure. */
-  async run(session: AcmeSession, acme: AcmeSettings): Promise<void> {
+  async run(session: AcmeCalls, acme: AcmeSettings): Promise<void> {
     const { catalog, clock, log, signal } = this.#deps
     const settingsHash = hashSettings(catalog(), acme)
     try {
@@ -90,7 +90,7 @@ export class OrderRun {
     await this.#deps.write([deleteOrder(this.#id, this.#version)])
   }
 
-  async #begin(session: AcmeSession, acme: AcmeSettings): Promise<OrderAttempt> {
+  async #begin(session: AcmeCalls, acme: AcmeSettings): Promise<OrderAttempt> {
     const { Name, Attempt: previous } = this.#order
     const Directory = directoryOf(acme)
     const isResumed = previous?.Directory === Directory
@@ -104,7 +104,7 @@ export class OrderRun {
     return Attempt
   }
 
-  async #advance(session: AcmeSession, acme: AcmeSettings, attempt: OrderAttempt): Promise<void> {
+  async #advance(session: AcmeCalls, acme: AcmeSettings, attempt: OrderAttempt): Promise<void> {
     const { clock, signal } = this.#deps
     const { Name } = this.#order
     const type = challengeTypeFor(Name, acme)
@@ -149,7 +149,7 @@ export class OrderRun {
     throw orderError('rejected', 'the CA did not complete the order in time')
   }
 
-  async #read(session: AcmeSession, url: string): ReturnType<AcmeSession['readOrder']> {
+  async #read(session: AcmeCalls, url: string): ReturnType<AcmeCalls['readOrder']> {
     const { clock, signal } = this.#deps
     for (let failures = 0; ; failures++) {
       signal.throwIfAborted()
@@ -165,7 +165,7 @@ export class OrderRun {
   }
 
   async #buildChallenge(
-    session: AcmeSession,
+    session: AcmeCalls,
     acme: AcmeSettings,
     Token: string,
   ): Promise<PendingChallenge> {

@@ -38,6 +38,7 @@ import { systemRandom as random } from '../runtime/system-random.ts'
 import { feedAutolock } from '../state/autolock-feed.ts'
 import { ClusterStore } from '../state/cluster-store.ts'
 import { feedCredentials } from '../state/credentials-feed.ts'
+import { readEdgeLabels } from '../state/read-edge-labels.ts'
 import { TableFeed } from '../state/table-feed.ts'
 import { printBanner } from './banner.ts'
 import { startAgent } from './start-agent.ts'
@@ -193,6 +194,7 @@ async function runNode(run: NodeRun, daemon: DaemonParts): Promise<StopRequest['
     scope.use(new StandaloneContainers(config.dockerSocket, deps))
   }
 
+  await readEdgeLabels(store.view.catalog)
   const leader = new Leader({
     mesh: node,
     view: () => store.view,

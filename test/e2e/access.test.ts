@@ -131,6 +131,16 @@ test('`user rm` ends open streams and rejects the certificate, also if the name 
   assert.equal((await as('reader2', second, 'info')).code, 0)
 })
 
+test('a reader does not see the dynamic file of the edge', async () => {
+  const [first] = nodes
+  await addUser('viewer', 'reader')
+  writeFileSync(join(dir, 'dynamic.yml'), 'http: { middlewares: { gzip: { compress: {} } } }')
+  await ok(first, 'edge', 'apply', join(dir, 'dynamic.yml'))
+  const inspect = async (user: string) => (await as(user, first, 'edge inspect')).out
+  assert.match(await inspect('deployer'), /gzip/)
+  assert.match(await inspect('viewer'), /^(?![^]*gzip)[^]*websecure/)
+})
+
 test('a client without a certificate is refused, and nodes still join and call each other', async () => {
   const { ca } = readCredentials(join(dir, 'admin'))
   const [response] = (await once(

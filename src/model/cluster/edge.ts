@@ -60,7 +60,7 @@ const lastRead = new QuickLRU<string, { readonly input: object; readonly result:
 })
 
 /** The result keeps its identity across changes that the edge does not see, such as a new image. */
-const edgeServiceOf: (service: ServiceView) => EdgeService = memoize((service) => {
+export const edgeServiceOf: (service: ServiceView) => EdgeService = memoize((service) => {
   const { id, name, labels, ports, template } = service
   const edgeLabels = Object.entries(labels).filter(([label]) => isEdgeLabel(label))
   const input = { name, edgeLabels, ports, networks: template.networks }
