@@ -10,7 +10,7 @@ export interface PasswordCheck {
   readonly hash: string
 }
 
-/** Who asks for a check. Each client and each route has a share of the queue. */
+/** The origin of a check. Each client and each route has a share of the queue. */
 export interface CheckOrigin {
   readonly source: string
   readonly route: string

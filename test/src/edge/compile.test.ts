@@ -282,8 +282,9 @@ test('compiles mutated labels without an exception', (t) => {
   )
 })
 
+const kindOf = (rule: string): string => parseRule(rule, { protocol: 'http', syntax: '' }).kind
+
 test('rejects a pattern that is too long with its repetitions, and an invalid header name', () => {
-  const kindOf = (rule: string): string => parseRule(rule, { protocol: 'http', syntax: '' }).kind
   assert.equal(kindOf('HostRegexp(`^([a-z(){9}]{1,63}\\.){1,10}\\x{1000}$`)'), 'matcher')
   assert.equal(kindOf('PathRegexp(`(a(bc)d){600}`)'), 'malformed')
   assert.equal(kindOf('Header(`X Key`, `1`)'), 'malformed')
