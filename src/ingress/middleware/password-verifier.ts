@@ -71,7 +71,7 @@ export class PasswordVerifier {
     if (this.#correct.get(key) === true) return true
     const queued = this.#queue.get(key)
     if (queued !== undefined) return queued.promise
-    if (!this.#hasRoomFor(origin)) return 'busy'
+    if (!this.#hasCapacityFor(origin)) return 'busy'
     const added = { ...Promise.withResolvers<boolean>(), check, ...origin }
     this.#queue.set(key, added)
     if (this.#queue.size === 1) this.#startNext()
@@ -84,7 +84,7 @@ export class PasswordVerifier {
     this.#endThread()
   }
 
-  #hasRoomFor({ source, route }: CheckOrigin): boolean {
+  #hasCapacityFor({ source, route }: CheckOrigin): boolean {
     const { maxQueued, maxQueuedPerRoute, maxQueuedPerSource } = this.#limits
     const queued = [...this.#queue.values()]
     return (
