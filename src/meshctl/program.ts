@@ -1,6 +1,7 @@
 import { Command, CommanderError, Option } from 'commander'
 import { addCompletion } from '../completion/completion-command.ts'
 import { dataKinds, type DataKind } from '../model/secrets/data-object.ts'
+import { productVersion } from '../runtime/paths.ts'
 import { exitCodes, formatError, toCommandError } from './command-error.ts'
 import { addCertCommands } from './commands/cert.ts'
 import { restoreHelp, restoreSnapshot, saveSnapshot } from './commands/cluster.ts'
@@ -102,6 +103,7 @@ type Action<Rest extends unknown[]> = (session: Session, ...rest: Rest) => Promi
 export function createProgram(io: CliIo): Command {
   const program = new Command('meshctl')
     .description('Manage a meshd cluster and its services')
+    .version(`meshctl version ${productVersion}`, '-v, --version', 'Show the version of meshctl')
     .helpOption('-h, --help', 'Show this help')
     .helpCommand('help [command]', 'Show the help of a command')
     .enablePositionalOptions()

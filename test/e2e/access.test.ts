@@ -90,9 +90,7 @@ test('the audit log names the user and the object of each write once, on any man
   }
   const entries = await lines(nodes[1], 'audit', '--format', '{{.User}} {{.Status}} {{.Changes}}')
   assert.deepEqual(
-    entries
-      .filter((entry) => /create (service|user) /.test(entry))
-      .map((entry) => entry.split(',')[0]),
+    entries.filter((entry) => /create (service|user) /.test(entry)),
     [
       '(socket) 201 create user reader',
       '(socket) 201 create user deployer',

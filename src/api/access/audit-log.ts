@@ -7,7 +7,8 @@ import { generateId } from '../../../mesh/base/ids.ts'
 import type { Log } from '../../../mesh/base/log.ts'
 import type { Random } from '../../../mesh/base/random.ts'
 import type { CatalogReader, Change } from '../../../mesh/catalog/types.ts'
-import type { AuditEntry } from '../../model/cluster/user.ts'
+import { userCaRef, type AuditEntry } from '../../model/cluster/user.ts'
+import { dataNameKind } from '../../model/secrets/data-object.ts'
 import { JsonLinesFile } from '../server/json-lines-file.ts'
 import { isAudited } from './permissions.ts'
 
@@ -17,6 +18,8 @@ export type AuditActor = Pick<AuditEntry, 'User' | 'Address'>
 /** Two files of this size hold about 100,000 requests. */
 const maxFileBytes = 16 * 1024 * 1024
 const maxChanges = 10
+/** Bookkeeping that accompanies other changes, and that no command shows. */
+const internalKinds: ReadonlySet<string> = new Set([dataNameKind, userCaRef.kind, 'fence'])
 /** Carries a request's changes from the leader to the node that forwarded and logs it. */
 const changesHeader = 'x-mesh-changes'
 
@@ -95,7 +98,10 @@ export class AuditLog implements AsyncDisposable {
   noteChanges(changes: readonly Change[], before: CatalogReader): void {
     const res = this.#currentResponse.getStore()
     if (!res || res.headersSent) return
-    const noted = changes.slice(0, maxChanges).map((change) => describeChange(change, before))
+    const noted = changes
+      .filter((change) => !internalKinds.has(refOf(change).kind))
+      .slice(0, maxChanges)
+      .map((change) => describeChange(change, before))
     const all = [...new Set([...changesOf(res), ...noted])].slice(0, maxChanges)
     res.setHeader(changesHeader, all.join(','))
   }
@@ -132,9 +138,12 @@ interface Named {
   readonly Description?: { readonly Hostname?: string }
 }
 
+const refOf = (change: Change): { readonly kind: string; readonly id: string } =>
+  change.kind === 'delete' ? change.ref : change.object
+
 /** Such as `create service web`. */
 function describeChange(change: Change, before: CatalogReader): string {
-  const { kind, id } = change.kind === 'delete' ? change.ref : change.object
+  const { kind, id } = refOf(change)
   const body = change.kind === 'delete' ? before.get(kind, id)?.body : change.object.body
   const { Name, Spec, Description } = (body ?? {}) as Named
   const name = Spec?.Name || Name || Description?.Hostname || id

@@ -1,6 +1,7 @@
 // The requests with which a node enters a cluster: `POST /swarm/init` and `POST /swarm/join`.
 import * as z from 'zod'
 import type { Clock } from '../../../mesh/base/clock.ts'
+import { parseHostPort } from '../../../mesh/base/host-port.ts'
 import { formatIpv4Block, parseIpv4Block } from '../../../mesh/base/ipv4.ts'
 import { parseJoinToken } from '../../../mesh/identity/join-token.ts'
 import { defaultClusterSpec, type NewCluster } from '../../model/cluster/mesh-policy.ts'
@@ -57,12 +58,21 @@ export function parseJoinRequest(body: unknown): JoinSwarmRequest {
   if (request.RemoteAddrs.length === 0)
     throw badRequest('at least 1 RemoteAddr is required to join')
   const token = parseJoinToken(request.JoinToken)
-  if (!('refused' in token)) return request
+  if (!('refused' in token))
+    return { ...request, RemoteAddrs: request.RemoteAddrs.map(remoteAddressOf) }
   throw badRequest(
     'invalid join token',
     token.refused,
     'run `meshctl swarm join-token worker` (or manager) on a manager, and copy the whole token',
   )
+}
+
+/** Like Swarm, it accepts the scheme `tcp://`, and a missing port. */
+function remoteAddressOf(text: string): string {
+  const target = text.replace(/^tcp:\/\//, '')
+  const address = parseHostPort(target) ?? parseHostPort(`${target}:2377`)
+  if (address !== null && address.port !== 0 && !/[/@]/.test(target)) return target
+  throw badRequest(`invalid remote address ${text}`, undefined, 'write it as HOST or HOST:PORT')
 }
 
 /**

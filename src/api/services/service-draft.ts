@@ -24,6 +24,7 @@ import { ApiError, badRequest, conflict, notImplemented } from '../server/api-er
 import type { ApiDeps } from '../server/deps.ts'
 import type { Stored } from '../server/lookup.ts'
 import type { SubmittedSpec } from './service-schema.ts'
+import { checkVolumePin } from './volume-pin.ts'
 
 /** A validated service object that has not been written to the catalog yet. */
 export interface ServiceDraft {
@@ -62,6 +63,7 @@ export function draftUpdate(
   const current = old.body.Spec
   const spec = asStored({ ...submitted, Name: submitted.Name ?? current.Name })
   checkImmutableFields(current, spec)
+  checkVolumePin(current, spec)
   return draft(spec, old.body, context)
 }
 

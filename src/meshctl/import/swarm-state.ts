@@ -4,7 +4,13 @@ import { HttpClient } from '../../client/http-client.ts'
 import type { ApiData, ApiNetwork, ApiNode, ApiService } from '../../client/types.ts'
 import type { NetworkSpec } from '../../model/docker.ts'
 import { readCredentials } from '../access/connection.ts'
-import { CommandError, fileError, invalidValue, toCommandError } from '../command-error.ts'
+import {
+  CommandError,
+  exitCodes,
+  fileError,
+  invalidValue,
+  toCommandError,
+} from '../command-error.ts'
 
 /** A network as Docker's API lists it. */
 export type SwarmNetwork = ApiNetwork & Pick<NetworkSpec, 'ConfigFrom'>
@@ -125,6 +131,12 @@ export function saveSwarmState(path: string, state: SwarmState): void {
   try {
     writeFileSync(path, `${JSON.stringify(state, null, 2)}\n`, { mode: 0o600, flag: 'wx' })
   } catch (error) {
-    throw fileError(`cannot write ${path}`, error)
+    if ((error as { code?: string }).code !== 'EEXIST')
+      throw fileError(`cannot write ${path}`, error)
+    throw new CommandError(exitCodes.usage, {
+      what: `${path} already exists`,
+      why: 'it may be the only record of a Swarm, so it is not replaced',
+      hint: 'remove it, or choose another name',
+    })
   }
 }

@@ -119,27 +119,37 @@ function volumeConstraints(
     notes,
   }: { constraints: readonly string[]; pinsVolumes: boolean; notes: string[] },
 ): string[] {
-  const volumes = (Spec.TaskTemplate.ContainerSpec.Mounts ?? []).filter(
-    ({ Type, VolumeOptions }) => {
-      const { Name = 'local', Options = {} } = VolumeOptions?.DriverConfig ?? {}
-      return (
-        Type === 'volume' &&
-        ['', 'local'].includes(Name) &&
-        !['nfs', 'nfs4', 'cifs'].includes(Options['type'] ?? '')
-      )
-    },
-  )
+  const { Mounts = [] } = Spec.TaskTemplate.ContainerSpec
+  const volumes = Mounts.filter(({ Type, VolumeOptions }) => {
+    const { Name = 'local', Options = {} } = VolumeOptions?.DriverConfig ?? {}
+    return (
+      Type === 'volume' &&
+      ['', 'local'].includes(Name) &&
+      !['nfs', 'nfs4', 'cifs'].includes(Options['type'] ?? '')
+    )
+  })
   for (const { Source, Target } of volumes) {
     if (!Source)
       notes.push(`the anonymous volume at ${Target} starts empty, as it does for every new task`)
   }
   const names = volumes.flatMap(({ Source }) => Source || []).join(', ')
   const isPinned = constraints.some((text) => /^\s*node\.hostname\s*==/i.test(text))
-  if (names === '' || isPinned || Spec.Mode?.Replicated === undefined) return []
+  if (isPinned || Spec.Mode?.Replicated === undefined) return []
   const all = state.tasks.filter(({ ServiceID }) => ServiceID === ID)
   const current = all.filter(({ DesiredState }) => DesiredState === 'running')
   const tasks = current.length > 0 ? current : all.slice(-1)
   const hosts = [...new Set(tasks.flatMap(({ NodeID }) => hostnameOf(state, NodeID) ?? []))].sort()
+  if (names === '') {
+    // A folder may be shared between the machines, so it is not a reason for a constraint.
+    const folders = Mounts.flatMap(({ Type, ReadOnly, Source = '' }) =>
+      Type === 'bind' && ReadOnly !== true && !Source.endsWith('.sock') ? [Source] : [],
+    )
+    if (folders.length > 0 && hosts.length > 0)
+      notes.push(
+        `it can write to ${folders.join(', ')} on ${hosts.join(', ')}, and its tasks may start on any node that its constraints allow`,
+      )
+    return []
+  }
   if (hosts.length === 1 && pinsVolumes) {
     notes.push(
       `it gets the constraint node.hostname==${hosts[0]}, because its data is there (${names})`,

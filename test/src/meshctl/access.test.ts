@@ -65,6 +65,7 @@ test('`version` prints the client also without a daemon', async () => {
   const { code, out } = await run('version -H unix:///missing.sock')
   assert.equal(code, 5)
   assert.ok(out.includes(productVersion))
+  assert.equal((await run('--version')).out, `meshctl version ${productVersion}\n`)
 })
 
 test('a damaged contexts file is named, and does not affect -H', async () => {

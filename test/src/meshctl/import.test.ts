@@ -69,11 +69,20 @@ writeFileSync(
         },
         { Endpoint: { Ports: [81, 30007].map((PublishedPort) => ({ ...port, PublishedPort })) } },
       ),
+      service(
+        'files',
+        { Mounts: [{ Type: 'bind', Source: '/srv', Target: '/d' }] },
+        { Labels: {} },
+      ),
       service('agent', {}, { Mode: { Global: {} } }),
       service('once', {}, { Mode: { ReplicatedJob: {} } }),
       service('plugin', {}, { TaskTemplate: { Runtime: 'plugin' } }),
     ],
-    tasks: [{ ServiceID: 'db', NodeID: 'old', DesiredState: 'running' }],
+    tasks: ['db', 'files'].map((ServiceID) => ({
+      ServiceID,
+      NodeID: 'old',
+      DesiredState: 'running',
+    })),
   }),
 )
 
@@ -96,6 +105,7 @@ test('a dry run reports what would differ, and writes nothing', async () => {
   const { out } = await run(`import --from ${file} --dry-run`)
   assert.match(out, /network back: would be created\n {2}it gets another subnet/)
   assert.match(out, /service web: would be created, stopped/)
+  assert.match(out, /service files: .*\n {2}it can write to \/srv on Later/)
   assert.equal(server.mesh.view().catalog.index, index)
 })
 
@@ -106,7 +116,7 @@ test('a missing secret leaves out only its service, and a second run adds it', a
   writeFileSync(join(dir.path, 'token'), 'x')
   const second = await run(`import --from ${file} --secrets ${dir.path}`)
   assert.match(second.err, /not imported: service plugin\n/)
-  assert.deepEqual(modes(), { agent: 0, db: 0, once: 0, web: 0 })
+  assert.deepEqual(modes(), { agent: 0, db: 0, files: 0, once: 0, web: 0 })
   assert.equal(
     (await run('service inspect db -f {{.Spec.TaskTemplate.Placement.Constraints}}')).out,
     '[node.hostname==Later]\n',
@@ -115,13 +125,25 @@ test('a missing secret leaves out only its service, and a second run adds it', a
   assert.deepEqual((await server.call('GET', '/mesh/node-presets')).json, { later: { zone: 'a' } })
 })
 
+test('an update cannot both start a service and drop the constraint for its data', async () => {
+  const drop = 'service update -d db --label-rm mesh.stopped --constraint-rm node.hostname==Later'
+  assert.match((await run(drop)).err, /db could start on a node without its data/)
+  assert.equal(modes()['db'], 0)
+  assert.equal((await run(`${drop} --constraint-add node.labels.zone==a`)).code, 0)
+  assert.equal(modes()['db'], 2)
+})
+
+test('`--save` does not replace a file', async () => {
+  assert.match((await run(`import --from ${file} --save ${file}`)).err, /already exists\n.*\ntry: /)
+})
+
 test('`stack start` starts all but jobs, and an import then leaves them alone', async () => {
   assert.match((await run('stack start -d shop')).err, /job once stays stopped/)
   await run('service scale -d web=5')
   await run(`import --from ${file}`)
-  assert.deepEqual(modes(), { agent: 'global', db: 2, once: 0, web: 5 })
+  assert.deepEqual(modes(), { agent: 'global', db: 2, files: 0, once: 0, web: 5 })
   await run('stack stop -d shop')
-  assert.deepEqual(modes(), { agent: 0, db: 0, once: 0, web: 0 })
+  assert.deepEqual(modes(), { agent: 0, db: 0, files: 0, once: 0, web: 0 })
 })
 
 test('an unreachable Swarm and a foreign file are reported', async () => {

@@ -1,6 +1,10 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { newClusterOf, parseInitRequest } from '../../../../src/api/cluster/entry-request.ts'
+import {
+  newClusterOf,
+  parseInitRequest,
+  parseJoinRequest,
+} from '../../../../src/api/cluster/entry-request.ts'
 import { meshPolicy } from '../../../../src/model/cluster/mesh-policy.ts'
 import { systemClock } from '../../../../src/runtime/system-clock.ts'
 import { startApi, type ApiServer } from '../../../support/api-server.ts'
@@ -78,4 +82,13 @@ test('an external CA is refused while a node is too old for its certificates', a
   const { status, text } = await update(server, { CAConfig: { ExternalCAs } })
   assert.equal(status, 409)
   assert.match(text, /external CA yet.*n1/)
+})
+
+test("a manager's address may have Swarm's tcp:// scheme, and no other", () => {
+  const JoinToken = `SWMTKN-1-${'0'.repeat(50)}-${'0'.repeat(25)}`
+  const parse = (...RemoteAddrs: string[]) =>
+    parseJoinRequest({ JoinToken, RemoteAddrs }).RemoteAddrs
+  assert.deepEqual(parse('tcp://a:1', 'tcp://b', '[::1]'), ['a:1', 'b', '[::1]'])
+  for (const text of ['http://a:1', 'a:x', 'a:0', ''])
+    assert.throws(() => parse(text), /invalid remote address/)
 })
