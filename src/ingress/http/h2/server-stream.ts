@@ -130,16 +130,15 @@ export class ServerStream extends Http2Stream implements DownstreamStream {
   }
 
   onHeaders(fields: DecodedFields, endsStream: boolean): void {
-    if (this.#state !== 'lingering') return this.receiveTrailers(fields, endsStream)
-    this.isRemoteEnded = endsStream
-    this.#finish()
+    if (this.#state === 'lingering') this.#finish()
+    else this.receiveTrailers(fields, endsStream)
   }
 
   override onData(frame: FrameReader): void {
     if (this.#state !== 'lingering') return super.onData(frame)
     this.session.releaseWindow(frame.length)
-    this.isRemoteEnded = frame.has(frameFlags.endStream)
-    if (this.isRemoteEnded) this.#finish()
+    // The reset is still sent, because curl 7.88 sees the end of a stream only after more input.
+    if (frame.has(frameFlags.endStream)) this.#finish()
   }
 
   onReset(): void {

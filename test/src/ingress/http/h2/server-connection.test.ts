@@ -147,6 +147,13 @@ describe('request checks', () => {
     assert.deepEqual(types.slice(-2), [frameTypes.ping, frameTypes.rstStream])
   })
 
+  test('sends that reset also if the client then ends its upload', async (t) => {
+    const { client } = await open(t, {}, { maxBodyBytes: 10 })
+    client.send(headersFrame(1, post(['content-length', '11']), false), dataFrame(1, 'short'))
+    const reset = await client.received(frameTypes.rstStream, 1)
+    assert.deepEqual([await client.outcome(1), reset.payload.readUInt32BE()], ['413', 0])
+  })
+
   test('stops an upload after an early response, and ignores its frames in transit', async (t) => {
     const { client } = await open(t)
     client.send(headersFrame(1, requestFields('POST', '/early'), false))
