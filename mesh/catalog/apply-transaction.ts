@@ -45,12 +45,12 @@ export function applyTransaction(
 
 /** Advances the index for an entry without a transaction, such as a conf change. */
 export function advanceTo(catalog: Catalog, index: number): Catalog {
-  return new Catalog({ ...catalog.parts, index })
+  return new Catalog({ ...catalog.parts, index }, catalog.revision)
 }
 
 function recordResult(catalog: Catalog, request: string, result: ApplyResult): Catalog {
   const requests = catalog.parts.requests.record(request, result)
-  return new Catalog({ ...catalog.parts, requests })
+  return new Catalog({ ...catalog.parts, requests }, catalog.revision)
 }
 
 function unchanged(catalog: Catalog, result: ApplyResult): TransactionOutcome {
@@ -113,7 +113,11 @@ class Draft {
       tables.set(ref.kind, new KindTable(changed))
     }
     const { requests } = this.#catalog.parts
-    return new Catalog({ index: this.#stamp.index, tables, claims: this.#claims, requests })
+    const revision = this.#catalog.revision.after([...this.#touched.values()].map(({ ref }) => ref))
+    return new Catalog(
+      { index: this.#stamp.index, tables, claims: this.#claims, requests },
+      revision,
+    )
   }
 
   toDelta(): CatalogDelta {

@@ -1,5 +1,13 @@
-import { byCreation } from './catalog.ts'
-import type { CatalogDelta, CatalogReader, ObjectKind, ObjectRef, StoredObject } from './types.ts'
+import { Revision } from '../base/revision.ts'
+import { byCreation, ObjectGroups } from './object-groups.ts'
+import type {
+  CatalogDelta,
+  CatalogIndex,
+  CatalogReader,
+  ObjectKind,
+  ObjectRef,
+  StoredObject,
+} from './types.ts'
 
 /**
  * A mutable replica of the catalog that is updated by deltas. Code outside consensus reads this.
@@ -9,9 +17,15 @@ export class CatalogView implements CatalogReader {
   readonly #objects = new Map<ObjectKind, Map<string, StoredObject>>()
   readonly #sorted = new Map<ObjectKind, readonly StoredObject[]>()
   readonly #claims = new Map<string, ObjectRef>()
+  readonly #indexes = new Map<CatalogIndex, ObjectGroups>()
+  #revision = new Revision<ObjectRef>()
 
   get index(): number {
     return this.#index
+  }
+
+  get revision(): Revision<ObjectRef> {
+    return this.#revision
   }
 
   get(kind: ObjectKind, id: string): StoredObject | undefined {
@@ -24,36 +38,56 @@ export class CatalogView implements CatalogReader {
     )
   }
 
+  lookup(index: CatalogIndex, key: string): readonly StoredObject[] {
+    return this.#groups(index).get(key)
+  }
+
+  keys(index: CatalogIndex): readonly string[] {
+    return this.#groups(index).keys()
+  }
+
   holder(claim: string): ObjectRef | undefined {
     return this.#claims.get(claim)
   }
 
   apply(delta: CatalogDelta): void {
     if (delta.reset) this.#clear()
-    // Remove first, because a delta may move a claim from one object to another.
-    for (const ref of delta.removals) this.#remove(ref)
-    for (const object of delta.upserts) this.#remove(object)
-    for (const object of delta.upserts) this.#add(object)
+    const refs = [...delta.removals, ...delta.upserts].map(({ kind, id }) => ({ kind, id }))
+    // Release first, because a delta may move a claim from one object to another.
+    for (const { kind, id } of refs) {
+      for (const claim of this.get(kind, id)?.claims ?? []) this.#claims.delete(claim)
+    }
+    for (const ref of delta.removals) this.#replace(ref, undefined)
+    for (const object of delta.upserts) this.#replace(object, object)
+    this.#revision = delta.reset ? new Revision() : this.#revision.after(refs)
     this.#index = delta.index
+  }
+
+  #groups(index: CatalogIndex): ObjectGroups {
+    return this.#indexes.getOrInsertComputed(
+      index,
+      () => new ObjectGroups(index, this.#objects.get(index.kind)?.values() ?? []),
+    )
   }
 
   #clear(): void {
     this.#objects.clear()
     this.#sorted.clear()
     this.#claims.clear()
+    this.#indexes.clear()
   }
 
-  #remove(ref: ObjectRef): void {
-    const old = this.get(ref.kind, ref.id)
-    if (old === undefined) return
-    for (const claim of old.claims) this.#claims.delete(claim)
-    this.#objects.get(ref.kind)?.delete(ref.id)
-    this.#sorted.delete(ref.kind)
-  }
-
-  #add(object: StoredObject): void {
-    this.#objects.getOrInsertComputed(object.kind, () => new Map()).set(object.id, object)
-    this.#sorted.delete(object.kind)
-    for (const claim of object.claims) this.#claims.set(claim, { kind: object.kind, id: object.id })
+  /** An updated object keeps its place in the map, which so stays nearly sorted. */
+  #replace({ kind, id }: ObjectRef, after: StoredObject | undefined): void {
+    const objects = this.#objects.getOrInsertComputed(kind, () => new Map())
+    const before = objects.get(id)
+    if (before === after) return
+    if (after === undefined) objects.delete(id)
+    else objects.set(id, after)
+    this.#sorted.delete(kind)
+    for (const claim of after?.claims ?? []) this.#claims.set(claim, { kind, id })
+    for (const [index, groups] of this.#indexes) {
+      if (index.kind === kind) groups.replace(before, after)
+    }
   }
 }

@@ -1,6 +1,8 @@
 import { Map as ImmutableMap } from 'immutable'
+import { Revision } from '../base/revision.ts'
+import { byCreation, ObjectGroups } from './object-groups.ts'
 import { RequestHistory, type RecordedRequest } from './request-history.ts'
-import type { CatalogReader, ObjectKind, ObjectRef, StoredObject } from './types.ts'
+import type { CatalogIndex, CatalogReader, ObjectKind, ObjectRef, StoredObject } from './types.ts'
 
 /**
  * The replicated cluster state at one Raft index. It is immutable: `applyTransaction` returns a new
@@ -16,8 +18,11 @@ export class Catalog implements CatalogReader {
 
   readonly parts: CatalogParts
 
-  constructor(parts: CatalogParts) {
+  readonly revision: Revision<ObjectRef>
+
+  constructor(parts: CatalogParts, revision: Revision<ObjectRef> = new Revision()) {
     this.parts = parts
+    this.revision = revision
   }
 
   get index(): number {
@@ -30,6 +35,15 @@ export class Catalog implements CatalogReader {
 
   list(kind: ObjectKind): readonly StoredObject[] {
     return this.parts.tables.get(kind)?.sorted() ?? []
+  }
+
+  /** The index is rebuilt after each change of its kind. `CatalogView` updates it instead. */
+  lookup(index: CatalogIndex, key: string): readonly StoredObject[] {
+    return this.parts.tables.get(index.kind)?.groups(index).get(key) ?? []
+  }
+
+  keys(index: CatalogIndex): readonly string[] {
+    return this.parts.tables.get(index.kind)?.groups(index).keys() ?? []
   }
 
   holder(claim: string): ObjectRef | undefined {
@@ -55,6 +69,7 @@ export interface CatalogParts {
 export class KindTable {
   readonly objects: ImmutableMap<string, StoredObject>
   #sorted: readonly StoredObject[] | null = null
+  #groups: Map<CatalogIndex, ObjectGroups> | null = null
 
   constructor(objects: ImmutableMap<string, StoredObject>) {
     this.objects = objects
@@ -63,6 +78,14 @@ export class KindTable {
   sorted(): readonly StoredObject[] {
     this.#sorted ??= [...this.objects.values()].sort(byCreation)
     return this.#sorted
+  }
+
+  groups(index: CatalogIndex): ObjectGroups {
+    this.#groups ??= new Map()
+    return this.#groups.getOrInsertComputed(
+      index,
+      () => new ObjectGroups(index, this.objects.values()),
+    )
   }
 }
 
@@ -106,10 +129,4 @@ export function fromSnapshot(snapshot: CatalogSnapshot): Catalog {
   let requests = RequestHistory.empty
   for (const { request, result } of snapshot.requests) requests = requests.record(request, result)
   return new Catalog({ index: snapshot.index, tables, claims, requests })
-}
-
-/** Orders by creation time, then by id. The order is total, so it is the same on every node. */
-export function byCreation(left: StoredObject, right: StoredObject): number {
-  if (left.createdAtMs !== right.createdAtMs) return left.createdAtMs - right.createdAtMs
-  return left.id < right.id ? -1 : 1
 }

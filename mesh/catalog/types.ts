@@ -1,5 +1,6 @@
 /** The objects, transactions and results of the catalog. All are sent and stored as JSON. */
 import type { Json } from '../base/json.ts'
+import type { Revision } from '../base/revision.ts'
 
 /** The type of an object, such as `service`. Only `src/model` knows what the kinds mean. */
 export type ObjectKind = string
@@ -66,13 +67,26 @@ export interface CatalogDelta {
   readonly removals: readonly ObjectRef[]
 }
 
+/** Defines a secondary index. A catalog builds it on first use, and knows it by its identity. */
+export interface CatalogIndex {
+  readonly kind: ObjectKind
+  /** Returns undefined to leave the object out. */
+  readonly keyOf: (object: StoredObject) => string | undefined
+}
+
 /** Read access to a catalog or to a replica of it. */
 export interface CatalogReader {
   /** The last Raft index that it reflects. */
   readonly index: number
+  /** Tells which objects were created, updated or deleted since an earlier revision. */
+  readonly revision: Revision<ObjectRef>
   get(kind: ObjectKind, id: string): StoredObject | undefined
   /** Returns the objects ordered by creation time, then by id. */
   list(kind: ObjectKind): readonly StoredObject[]
+  /** Returns the objects with this key, ordered as in `list`. */
+  lookup(index: CatalogIndex, key: string): readonly StoredObject[]
+  /** Returns the keys that have an object, sorted. */
+  keys(index: CatalogIndex): readonly string[]
   /** Returns the object that holds the claim. */
   holder(claim: string): ObjectRef | undefined
 }

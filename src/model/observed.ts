@@ -1,6 +1,7 @@
 // Observed state: what nodes report by gossip and what this node measures. None of it is in Raft.
 // The field names of the records are wire names.
 import type { NodeId } from '../../mesh/base/ids.ts'
+import type { Revision } from '../../mesh/base/revision.ts'
 import type { CatalogReader } from '../../mesh/catalog/types.ts'
 import type { Member } from '../../mesh/membership/types.ts'
 import type { HostModePort, NodeDescription, TaskState } from './docker.ts'
@@ -20,7 +21,14 @@ export interface Observed {
   readonly dataPath: ReadonlyMap<NodeId, boolean>
   /** Results of the managers' probes. A node without a problem has no entry. */
   readonly contacts: ReadonlyMap<NodeId, NodeContact>
+  /** Tells which entries changed since an earlier revision. If absent, any may have. */
+  readonly revision?: Revision<ObservedKey>
 }
+
+/** Identifies an entry of `Observed`. `map` is the name of the field that holds it. */
+export type ObservedKey =
+  | { readonly map: 'members' | 'nodes' | 'dataPath' | 'contacts'; readonly node: NodeId }
+  | { readonly map: 'tasks' | 'containers'; readonly node: NodeId; readonly id: string }
 
 /** The result of a manager's probe of another node. Workers do not probe. */
 export interface NodeContact {

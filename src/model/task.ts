@@ -1,6 +1,6 @@
 // The `task` kind: its view, the order of its states, and the times in its lifecycle.
 import { nodeId, type NodeId } from '../../mesh/base/ids.ts'
-import type { CatalogReader, StoredObject } from '../../mesh/catalog/types.ts'
+import type { CatalogIndex, CatalogReader, StoredObject } from '../../mesh/catalog/types.ts'
 import { parseRfc3339 } from '../formats/rfc3339.ts'
 import { memoize, typedBody } from './catalog-object.ts'
 import type { DesiredState, StopCause, Task, TaskState } from './docker.ts'
@@ -71,6 +71,26 @@ function buildTaskView(object: StoredObject): TaskView {
 
 /** Lists all tasks in order of creation. */
 export const tasksOf = (catalog: CatalogReader): TaskView[] => catalog.list('task').map(taskView)
+
+/** Indexes tasks by the id of their service, which may have been removed. */
+export const tasksByService: CatalogIndex = {
+  kind: 'task',
+  keyOf: (object) => typedBody('task', object).ServiceID,
+}
+
+/** Indexes assigned tasks by the id of their node, which may have been removed. */
+export const tasksByNode: CatalogIndex = {
+  kind: 'task',
+  keyOf: (object) => typedBody('task', object).NodeID,
+}
+
+/** Lists the tasks of a service in order of creation. */
+export const tasksOfService = (catalog: CatalogReader, serviceId: string): TaskView[] =>
+  catalog.lookup(tasksByService, serviceId).map(taskView)
+
+/** Lists the tasks of a node in order of creation. */
+export const tasksOfNode = (catalog: CatalogReader, node: NodeId): TaskView[] =>
+  catalog.lookup(tasksByNode, node).map(taskView)
 
 /** Looks up a task by its full id. */
 export function taskById(catalog: CatalogReader, id: string): TaskView | undefined {

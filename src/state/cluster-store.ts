@@ -1,6 +1,7 @@
 import type { Clock } from '../../mesh/base/clock.ts'
 import type { NodeId } from '../../mesh/base/ids.ts'
 import type { Json } from '../../mesh/base/json.ts'
+import { Revision } from '../../mesh/base/revision.ts'
 import { CatalogView } from '../../mesh/catalog/catalog-view.ts'
 import type { DiscoveryRecord } from '../../mesh/discovery/types.ts'
 import type { Member } from '../../mesh/membership/types.ts'
@@ -10,6 +11,7 @@ import type {
   ContainerRecord,
   NodeContact,
   NodeRecord,
+  ObservedKey,
   TaskRecord,
 } from '../model/observed.ts'
 import { decodeContainerRecord, decodeNodeRecord, decodeTaskRecord } from '../wire/records.ts'
@@ -23,7 +25,8 @@ const containerKey = /^container\/[0-9a-f]{64}$/
  * This node's current view of the cluster. It combines the replicated catalog with observed state:
  * gossiped records, SWIM membership, and data path and manager probes.
  *
- * It is level-triggered: listeners learn only that something changed, and read `view` again.
+ * It is level-triggered: listeners learn only that something changed, and read `view` again. Its
+ * revisions tell them what.
  */
 export class ClusterStore implements Disposable {
   readonly #catalog = new CatalogView()
@@ -36,6 +39,7 @@ export class ClusterStore implements Disposable {
   readonly #contacts = new Map<NodeId, NodeContact>()
   readonly #listeners = new Set<() => void>()
   readonly #unsubscribes: readonly (() => void)[]
+  #revision = new Revision<ObservedKey>()
 
   constructor(node: Pick<MeshNode, 'watchCatalog' | 'watchMembers' | 'watchRecords'>) {
     this.#unsubscribes = [
@@ -45,11 +49,10 @@ export class ClusterStore implements Disposable {
       }),
       node.watchMembers((members) => {
         for (const member of members) this.#members.set(member.id, member)
-        this.#notify()
+        this.#notify(members.map(({ id }) => ({ map: 'members', node: id })))
       }),
       node.watchRecords((records) => {
-        for (const record of records) this.#applyRecord(record)
-        this.#notify()
+        this.#notify(records.flatMap((record) => this.#applyRecord(record) ?? []))
       }),
     ]
   }
@@ -65,6 +68,7 @@ export class ClusterStore implements Disposable {
         nodes: this.#nodes,
         dataPath: this.#dataPath,
         contacts: this.#contacts,
+        revision: this.#revision,
       },
     }
   }
@@ -79,13 +83,13 @@ export class ClusterStore implements Disposable {
   setDataPath(node: NodeId, isReachable: boolean): void {
     if (this.#dataPath.get(node) === isReachable) return
     this.#dataPath.set(node, isReachable)
-    this.#notify()
+    this.#notify([{ map: 'dataPath', node }])
   }
 
   /** Records the results of this node's probes of other nodes. */
   setContacts(changed: readonly (NodeContact & { readonly node: NodeId })[]): void {
     for (const { node, ...contact } of changed) this.#contacts.set(node, contact)
-    if (changed.length > 0) this.#notify()
+    if (changed.length > 0) this.#notify(changed.map(({ node }) => ({ map: 'contacts', node })))
   }
 
   [Symbol.dispose](): void {
@@ -93,39 +97,48 @@ export class ClusterStore implements Disposable {
     this.#listeners.clear()
   }
 
-  #applyRecord(record: DiscoveryRecord): void {
-    if (record.key === 'node/status') return this.#applyNodeRecord(record)
-    if (record.key.startsWith(taskPrefix)) {
-      applyKeyed(this.#tasks, record, taskPrefix, decodeTaskRecord)
-    } else if (containerKey.test(record.key)) {
-      applyKeyed(this.#containers, record, containerPrefix, decodeContainerRecord)
+  #applyRecord(record: DiscoveryRecord): ObservedKey | null {
+    const { node, key } = record
+    if (key === 'node/status') return this.#applyNodeRecord(record)
+    if (key.startsWith(taskPrefix)) {
+      return {
+        map: 'tasks',
+        node,
+        id: applyKeyed(this.#tasks, record, taskPrefix, decodeTaskRecord),
+      }
     }
+    if (!containerKey.test(key)) return null
+    const id = applyKeyed(this.#containers, record, containerPrefix, decodeContainerRecord)
+    return { map: 'containers', node, id }
   }
 
-  #applyNodeRecord(record: DiscoveryRecord): void {
+  #applyNodeRecord(record: DiscoveryRecord): ObservedKey {
     const decoded = record.value === null ? null : decodeNodeRecord(record.value)
     if (decoded === null) this.#nodes.delete(record.node)
     else this.#nodes.set(record.node, decoded)
+    return { map: 'nodes', node: record.node }
   }
 
-  #notify(): void {
+  #notify(changed: readonly ObservedKey[] = []): void {
+    this.#revision = this.#revision.after(changed)
     for (const listener of this.#listeners) listener()
   }
 }
 
-/** Stores a record under its node and the id after `prefix`, or deletes it if it has no valid value. */
+/** Stores a record under its node and the id after `prefix`, or deletes it if it has no valid value. Returns that id. */
 function applyKeyed<Value>(
   byNode: Map<NodeId, Map<string, Value>>,
   { node, key, value }: DiscoveryRecord,
   prefix: string,
   decode: (json: Json) => Value | null,
-): void {
+): string {
   const id = key.slice(prefix.length)
   const decoded = value === null ? null : decode(value)
   const ofNode = byNode.getOrInsertComputed(node, () => new Map())
   if (decoded === null) ofNode.delete(id)
   else ofNode.set(id, decoded)
   if (ofNode.size === 0) byNode.delete(node)
+  return id
 }
 
 /**
