@@ -10,6 +10,7 @@ export interface BenchArguments {
   readonly rounds?: number
   readonly seconds?: number
   readonly warmSeconds?: number
+  readonly services?: number
   readonly rows: readonly Row[]
   readonly engines: readonly Engine[]
 }
@@ -27,6 +28,7 @@ const options = z
     rounds: positiveInteger(100),
     seconds: positiveInteger(60),
     'warm-seconds': positiveInteger(60),
+    services: positiveInteger(20_000),
     rows: listOf(rows.map(({ id }) => id)),
     engines: listOf(['io_uring', 'node']),
   })
@@ -49,7 +51,14 @@ export function parseArguments(
   const { values, positionals: names } = parseArgs({
     args: [...args],
     allowPositionals: true,
-    options: { rounds: text, seconds: text, 'warm-seconds': text, rows: text, engines: text },
+    options: {
+      rounds: text,
+      seconds: text,
+      'warm-seconds': text,
+      services: text,
+      rows: text,
+      engines: text,
+    },
   })
   const unknown = names.filter((name) => !benchmarks.includes(name))
   if (unknown.length > 0) throw new Error(`unknown benchmark: ${unknown.join(', ')}`)
@@ -59,6 +68,6 @@ export function parseArguments(
 }
 
 export const usage = (benchmarks: readonly string[]): string =>
-  `npm run bench [-- name … [--rounds N] [--seconds N] [--warm-seconds N] [--engines io_uring,node] [--rows …]]
+  `npm run bench [-- name … [--rounds N] [--seconds N] [--warm-seconds N] [--services N] [--engines io_uring,node] [--rows …]]
   names: ${benchmarks.join(', ')} (default: all)
   rows of ingress: ${rows.map(({ id }) => id).join(', ')}`

@@ -16,6 +16,7 @@ import { measureLostDaemon, measureLostNode, measureSilentNode } from './lost-no
 import { measureOpenLoop } from './open-loop.ts'
 import { measureOverlay } from './overlay.ts'
 import { measureProposals } from './proposals.ts'
+import { measureScale } from './scale/measure-scale.ts'
 import { measureStack } from './stack.ts'
 
 type BenchOptions = Omit<BenchArguments, 'names'>
@@ -34,6 +35,7 @@ const benchmarks: Readonly<Record<string, (options: BenchOptions) => Promise<Res
   'open-loop': (options) => measureOpenLoop({ rounds: 7, seconds: 2, warmSeconds: 5, ...options }),
   'idle-connections': (options) => measureIdleConnections({ rounds: 7, ...options }),
   overlay: (options) => measureOverlay({ rounds: 5, seconds: 2, warmSeconds: 2, ...options }),
+  scale: (options) => measureScale({ services: 2000, ...options }),
   stack: (options) => measureStack({ rounds: 5, ...options }),
 }
 

@@ -1,0 +1,56 @@
+// The cost of a large cluster state: against a real Swarm, and against the size of the cluster.
+import { readFileSync } from 'node:fs'
+import { join } from 'node:path'
+import { buildRelease } from '../../src/packaging/release.ts'
+import { productVersion } from '../../src/runtime/paths.ts'
+import { DaemonCluster } from '../../test/support/daemon.ts'
+import { SwarmEngine, swarmUnavailable } from '../../test/support/docker/swarm-engines.ts'
+import { Lan } from '../../test/support/namespaces.ts'
+import { Sandbox } from '../ingress/sandbox.ts'
+import { formatNumber, type Result } from '../result.ts'
+import { loadManager, type LoadCost } from './engine-load.ts'
+
+const address = '198.18.91.1'
+
+const rows = [
+  { field: 'loadCpuSeconds', name: 'CPU to take them in', unit: 's', atMost: 0.25 },
+  { field: 'oneMoreCpuMs', name: 'CPU for one more service', unit: 'ms', atMost: 0.1 },
+  { field: 'slowestPingMs', name: 'slowest /_ping', unit: 'ms', atMost: 1 },
+  { field: 'residentMiB', name: 'RSS of the daemon', unit: 'MiB', atMost: 0.5 },
+] as const
+
+/** Loads a packaged meshd and then a Swarm manager with the same services of ten replicas. */
+export async function measureScale({ services }: { readonly services: number }): Promise<Result[]> {
+  const ours = await loadMeshd(services)
+  const problem = swarmUnavailable()
+  if (problem !== null) console.log(`  not compared with Swarm: ${problem}`)
+  const theirs = problem === null ? await loadSwarm(services) : null
+  return rows.map(({ field, name: what, unit, atMost }) => {
+    const name = `${services} services, ${what}`
+    if (theirs === null) return { name, value: ours[field], unit }
+    const spread = `${formatNumber(ours[field])} against ${formatNumber(theirs[field])} ${unit}`
+    return { name, value: ours[field] / theirs[field], unit: '× Swarm', target: { atMost }, spread }
+  })
+}
+
+async function loadMeshd(services: number): Promise<LoadCost> {
+  await using sandbox = new Sandbox()
+  const directory = join(sandbox.folder, 'release')
+  await buildRelease({ directory, version: productVersion })
+  await using cluster = new DaemonCluster()
+  const daemon = await cluster.startNode('manager', { program: join(directory, 'bin/meshd') })
+  return await loadManager(daemon, services)
+}
+
+async function loadSwarm(services: number): Promise<LoadCost> {
+  await using scope = new AsyncDisposableStack()
+  const dir = join(scope.use(new Sandbox()).folder, 'n1')
+  const [host] = scope.use(new Lan('scale', [[address]])).hosts
+  if (host === undefined) throw new Error('the LAN has no host')
+  const engine = new SwarmEngine({ name: 'n1', address, host, dir, kind: 'current' })
+  scope.defer(() => engine.stop())
+  await engine.start()
+  await engine.docker('swarm', 'init', '--advertise-addr', address)
+  const pid = Number(readFileSync(join(dir, 'docker.pid'), 'utf8'))
+  return await loadManager({ socketPath: engine.socket, pid }, services)
+}
