@@ -1,5 +1,6 @@
 import { Map as ImmutableMap } from 'immutable'
 import { Revision } from '../base/revision.ts'
+import { FieldPool } from './field-pool.ts'
 import { byCreation, ObjectGroups } from './object-groups.ts'
 import { RequestHistory, type RecordedRequest } from './request-history.ts'
 import type { CatalogIndex, CatalogReader, ObjectKind, ObjectRef, StoredObject } from './types.ts'
@@ -50,6 +51,11 @@ export class Catalog implements CatalogReader {
     return this.parts.claims.get(claim)
   }
 
+  /** Yields all objects in no particular order, without the cost of sorting them. */
+  *objects(): Generator<StoredObject> {
+    for (const table of this.parts.tables.values()) yield* table.objects.values()
+  }
+
   /** Returns all objects, ordered by kind and then as in `list`. */
   all(): StoredObject[] {
     const kinds = [...this.parts.tables.keys()].sort()
@@ -71,8 +77,10 @@ export class KindTable {
   #sorted: readonly StoredObject[] | null = null
   #groups: Map<CatalogIndex, ObjectGroups> | null = null
 
-  constructor(objects: ImmutableMap<string, StoredObject>) {
+  /** @param listed - The same objects, if they are at hand in order, as those of a snapshot are. */
+  constructor(objects: ImmutableMap<string, StoredObject>, listed?: StoredObject[]) {
     this.objects = objects
+    this.#sorted = listed?.sort(byCreation) ?? null
   }
 
   sorted(): readonly StoredObject[] {
@@ -98,35 +106,68 @@ export interface CatalogSnapshot {
 
 /**
  * Yields the JSON text of a `CatalogSnapshot` in chunks, so that the caller can yield to the event
- * loop while it serialises a large catalog.
+ * loop while it serialises a large catalog. Each object has a line of its own, and there are no
+ * other line breaks, so that the text can be decoded in slices too.
  */
 export function* serializeSnapshot(catalog: Catalog): Generator<string> {
   yield `{"index":${catalog.index},"objects":[`
-  yield* serializeList(catalog.all())
-  yield '],"requests":['
-  yield* serializeList(catalog.parts.requests.entries())
+  let separator = '\n'
+  for (const [, table] of [...catalog.parts.tables].sort(([a], [b]) => (a < b ? -1 : 1))) {
+    // Sorting a large table at once would take too long. The objects of one time are few.
+    const byTime = new Map<number, StoredObject[]>()
+    for (const object of table.objects.values()) {
+      byTime.getOrInsertComputed(object.createdAtMs, () => []).push(object)
+      yield ''
+    }
+    for (const atMs of Float64Array.from(byTime.keys()).sort()) {
+      for (const object of byTime.get(atMs)?.sort(byCreation) ?? []) {
+        yield separator + JSON.stringify(object)
+        separator = '\n,'
+      }
+    }
+  }
+  yield '\n],"requests":['
+  separator = ''
+  for (const request of catalog.parts.requests.entries()) {
+    yield separator + JSON.stringify(request)
+    separator = ','
+  }
   yield ']}'
 }
 
-function* serializeList(items: Iterable<StoredObject | RecordedRequest>): Generator<string> {
-  let separator = ''
-  for (const item of items) {
-    yield separator + JSON.stringify(item)
-    separator = ','
-  }
-}
+/** Rebuilds a catalog, including its claims, from objects that arrive in slices. */
+export class CatalogBuilder {
+  readonly #kinds = new Map<
+    ObjectKind,
+    { readonly objects: ImmutableMap<string, StoredObject>; readonly listed: StoredObject[] }
+  >()
+  readonly #claims = ImmutableMap<string, ObjectRef>().asMutable()
+  readonly #fields = new FieldPool()
 
-/** Rebuilds a catalog, including its claims, from a snapshot. */
-export function fromSnapshot(snapshot: CatalogSnapshot): Catalog {
-  const tables = new Map<ObjectKind, KindTable>()
-  let claims = ImmutableMap<string, ObjectRef>()
-  for (const object of snapshot.objects) {
-    const ofKind = tables.get(object.kind)?.objects ?? ImmutableMap<string, StoredObject>()
-    tables.set(object.kind, new KindTable(ofKind.set(object.id, object)))
-    const ref = { kind: object.kind, id: object.id }
-    for (const claim of object.claims) claims = claims.set(claim, ref)
+  add(objects: readonly StoredObject[]): void {
+    for (const decoded of objects) {
+      const object = this.#fields.share(decoded)
+      const { kind, id } = object
+      const ofKind = this.#kinds.getOrInsertComputed(kind, () => ({
+        objects: ImmutableMap<string, StoredObject>().asMutable(),
+        listed: [],
+      }))
+      ofKind.objects.set(id, object)
+      ofKind.listed.push(object)
+      for (const claim of object.claims) this.#claims.set(claim, { kind, id })
+    }
   }
-  let requests = RequestHistory.empty
-  for (const { request, result } of snapshot.requests) requests = requests.record(request, result)
-  return new Catalog({ index: snapshot.index, tables, claims, requests })
+
+  /** Adds the objects of `snapshot` as the last slice, and returns the catalog. */
+  finish(snapshot: CatalogSnapshot): Catalog {
+    this.add(snapshot.objects)
+    const tables = new Map<ObjectKind, KindTable>()
+    for (const [kind, { objects, listed }] of this.#kinds) {
+      tables.set(kind, new KindTable(objects.asImmutable(), listed))
+    }
+    let requests = RequestHistory.empty
+    for (const { request, result } of snapshot.requests) requests = requests.record(request, result)
+    const claims = this.#claims.asImmutable()
+    return new Catalog({ index: snapshot.index, tables, claims, requests })
+  }
 }

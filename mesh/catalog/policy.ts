@@ -1,7 +1,7 @@
 /** The interface through which the mesh reads nodes, the CA and gossip keys from the catalog. */
 import type { NodeId, NodeRole } from '../base/ids.ts'
 import type { JsonObject } from '../base/json.ts'
-import type { CatalogReader, Change, StoredObject } from './types.ts'
+import type { CatalogReader, Change, ObjectRef, StoredObject } from './types.ts'
 
 /** The secrets that a cluster is bootstrapped with. Managers need them to admit nodes. */
 export interface ClusterSecrets {
@@ -96,6 +96,14 @@ export interface MemberAddress {
   readonly keyDigest?: string
 }
 
+/** The worker for which an object is projected. */
+export interface Viewer {
+  readonly catalog: CatalogReader
+  readonly worker: NodeId
+  /** Whether `grantsOf` names the object for this worker. */
+  readonly isGranted: boolean
+}
+
 /**
  * Interprets catalog objects for the mesh, which does not know their bodies. All methods are pure.
  * `src/model` implements it.
@@ -141,6 +149,10 @@ export interface MeshPolicy {
   isKeyExpiring(catalog: CatalogReader, nowMs: number): boolean
   /** Returns the objects that a worker may see, with their bodies reduced to the allowed fields. */
   project(catalog: CatalogReader, worker: NodeId): readonly StoredObject[]
+  /** Returns one object as `project` does, or undefined if the worker may not see it. */
+  projectObject(object: StoredObject, viewer: Viewer): StoredObject | undefined
+  /** Returns the objects that the worker may see only because of this one, such as a task's secrets. */
+  grantsOf(object: StoredObject, worker: NodeId): readonly ObjectRef[]
   /** The kinds that a worker keeps only in memory, and leaves out of its saved projection. */
   readonly unsavedKinds: readonly string[]
 }

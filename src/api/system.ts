@@ -1,7 +1,8 @@
 // The system endpoints, which every node serves without a leader.
 import { formatRfc3339 } from '../formats/rfc3339.ts'
-import type { Node, NodeDescription, Task } from '../model/docker.ts'
+import type { Node, NodeDescription } from '../model/docker.ts'
 import type { ClusterView } from '../model/observed.ts'
+import { tasksOfNode } from '../model/task.ts'
 import { specWarnings } from './cluster/swarm-spec.ts'
 import { findCluster, renderCluster } from './cluster/swarm.ts'
 import { mergedInfo, mergedVersion, sendPing } from './engine/system-info.ts'
@@ -52,9 +53,7 @@ export async function getInfo(context: ApiContext, request: RequestContext): Pro
   const { deps } = context
   const view = context.localView()
   const description = descriptionOf(context, view)
-  const tasks = listObjects<Task>(view.catalog, 'task').filter(
-    ({ body }) => body.NodeID === deps.node.self,
-  )
+  const tasks = tasksOfNode(view.catalog, deps.node.self)
   const running = tasks.filter(({ body }) => body.Status.State === 'running').length
   const { leader } = deps.node.leader()
   const meshdFields = {

@@ -96,7 +96,7 @@ export async function startAgent(options: StartAgentOptions): Promise<RunningAge
     stopMs: () => {
       // Containers outlive the daemon; only processes are stopped.
       if (engine.kind !== 'process') return 0
-      const tasks = tasksOf(store.view.catalog).filter((task) => task.node === node.self)
+      const tasks = tasksOfNode(store.view.catalog, node.self)
       return agent.drainMs + Math.max(0, ...tasks.map(({ spec }) => spec.stopGraceMs))
     },
     retire: () => agent.retire(),

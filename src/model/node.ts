@@ -2,7 +2,7 @@
 import { nodeId, type NodeId } from '../../mesh/base/ids.ts'
 import type { Json, JsonObject } from '../../mesh/base/json.ts'
 import type { JoiningNode } from '../../mesh/catalog/policy.ts'
-import type { CatalogReader, StoredObject } from '../../mesh/catalog/types.ts'
+import type { CatalogIndex, CatalogReader, StoredObject } from '../../mesh/catalog/types.ts'
 import { memoize, typedBody } from './catalog-object.ts'
 import type { Node, NodeDescription } from './docker.ts'
 import { isJsonObject } from './json-equal.ts'
@@ -68,6 +68,15 @@ function buildNodeView(object: StoredObject): NodeView {
 
 /** Lists all nodes in order of creation. */
 export const nodesOf = (catalog: CatalogReader): NodeView[] => catalog.list('node').map(nodeView)
+
+const nodesByRole: CatalogIndex = {
+  kind: 'node',
+  keyOf: (object) => typedBody('node', object).Spec.Role,
+}
+
+/** Lists the managers in order of creation. */
+export const managersOf = (catalog: CatalogReader): NodeView[] =>
+  catalog.lookup(nodesByRole, 'manager').map(nodeView)
 
 /** A node claims its Raft id, which must be unique. Swarm allows duplicate node names. */
 export const nodeClaims = (node: Node): string[] => [`raft/${node.Mesh.RaftId}`]

@@ -1,12 +1,13 @@
 // Validates and allocates the published ports of a service, like SwarmKit's port allocator.
 import { parseHostPort } from '../../mesh/base/host-port.ts'
 import type { Random } from '../../mesh/base/random.ts'
-import type { CatalogReader } from '../../mesh/catalog/types.ts'
+import type { CatalogIndex, CatalogReader, StoredObject } from '../../mesh/catalog/types.ts'
 import type { PortConfig } from './docker.ts'
+import { memoize, typedBody } from './catalog-object.ts'
 import { describePortHolder } from './cluster/edge.ts'
 import { dnsPort } from './network.ts'
-import { nodesOf, type NodeView } from './node.ts'
-import { portClaim, servicesOf } from './service.ts'
+import { nodesOf, nodeView, type NodeView } from './node.ts'
+import { portClaim, serviceView } from './service.ts'
 
 /** Swarm's range for dynamically allocated ports. */
 const firstDynamicPort = 30_000
@@ -73,9 +74,18 @@ interface IndexedRequest extends PortRequest {
 const groupByClaim = (ports: readonly PortConfig[]): Map<string, PortConfig[]> =>
   Map.groupBy(ports, (port) => portClaim(port.Protocol || 'tcp', port.PublishedPort ?? 0))
 
+const servicesWithHostPorts: CatalogIndex = {
+  kind: 'service',
+  keyOf: (object) => {
+    const { Ports = [] } = typedBody('service', object).Endpoint
+    return Ports.some(({ PublishMode }) => PublishMode === 'host') ? 'host' : undefined
+  },
+}
+
 function indexRequest(request: PortRequest): IndexedRequest {
   const hostModeOwners = new Map<string, string>()
-  for (const { name, template } of servicesOf(request.catalog)) {
+  for (const object of request.catalog.lookup(servicesWithHostPorts, 'host')) {
+    const { name, template } = serviceView(object)
     for (const { protocol, publishedPort } of template.hostPorts) {
       hostModeOwners.set(portClaim(protocol, publishedPort), name)
     }
@@ -101,12 +111,21 @@ export function validatePublishedPort(
 ): string | null {
   if (!Number.isInteger(port) || port < 1 || port > 65_535) return `${port} is not a port`
   if (port === dnsPort) return `port ${port} is the port of the DNS server for overlay networks`
+  if (!portsOfNodes(catalog.list('node')).has(port)) return null
   for (const node of nodesOf(catalog)) {
     const use = findReservedUse(node, port, protocol)
     if (use !== null) return `port ${port} is the ${use} of node ${node.name} itself`
   }
   return null
 }
+
+/** The ports for which `findReservedUse` may find a use on one of the nodes. */
+const portsOfNodes = memoize((nodes: readonly StoredObject[]) => {
+  const addresses = nodes
+    .map(nodeView)
+    .flatMap(({ mesh, apiAddress }) => [mesh.GossipAddress, apiAddress, mesh.DataPathAddress])
+  return new Set(addresses.map((address) => parseHostPort(address)?.port))
+})
 
 /** Host-mode ports have no claim, so a conflict with an ingress port must be detected here. */
 function validateHostModePort(

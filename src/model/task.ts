@@ -3,7 +3,7 @@ import { nodeId, type NodeId } from '../../mesh/base/ids.ts'
 import type { CatalogIndex, CatalogReader, StoredObject } from '../../mesh/catalog/types.ts'
 import { parseRfc3339 } from '../formats/rfc3339.ts'
 import { memoize, typedBody } from './catalog-object.ts'
-import type { DesiredState, StopCause, Task, TaskState } from './docker.ts'
+import type { DesiredState, StopCause, Task, TaskSpec, TaskState } from './docker.ts'
 import { visibleSlot } from './jobs/job.ts'
 import { withoutPrivileges, type ContainerOptions } from './labels/container-options.ts'
 import { defaultUpdateDeadlineMs, parseMeshLabels } from './labels/mesh-labels.ts'
@@ -42,9 +42,21 @@ export interface TaskView {
 /** Returns the cached view of a task. In a worker's projection, other nodes' tasks have no spec. */
 export const taskView: (object: StoredObject) => TaskView = memoize(buildTaskView)
 
+// The tasks of a service share their spec and labels (see `FieldPool`), and so these views too.
+const noLabels = {}
+const labelsOf = memoize(parseMeshLabels)
+const unprivileged = memoize(withoutPrivileges)
+const specWithoutPorts = memoize((spec: TaskSpec) => taskSpecView(spec))
+const noSpec = taskSpecView(undefined)
+
+function specOf({ Spec, HostPorts = [] }: Partial<Task>): TaskSpecView {
+  if (HostPorts.length > 0) return taskSpecView(Spec, HostPorts)
+  return Spec === undefined ? noSpec : specWithoutPorts(Spec)
+}
+
 function buildTaskView(object: StoredObject): TaskView {
   const body = typedBody('task', object)
-  const mesh = parseMeshLabels(body.Labels ?? {})
+  const mesh = labelsOf(body.Labels ?? noLabels)
   return {
     id: object.id,
     version: object.version,
@@ -60,11 +72,11 @@ function buildTaskView(object: StoredObject): TaskView {
     isRunnable: isRunnable(body.DesiredState),
     hasEnded: hasEnded(body.Status.State),
     stopCause: body.StopCause ?? null,
-    spec: taskSpecView(body.Spec, body.HostPorts),
+    spec: specOf(body),
     specVersion: body.SpecVersion?.Index ?? 0,
     drainMs: mesh.drainMs,
     updateDeadlineMs: mesh.updateDeadlineMs ?? defaultUpdateDeadlineMs,
-    containerOptions: body.AllowsPrivileged ? mesh.container : withoutPrivileges(mesh.container),
+    containerOptions: body.AllowsPrivileged ? mesh.container : unprivileged(mesh.container),
     body,
   }
 }

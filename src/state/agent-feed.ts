@@ -7,7 +7,7 @@ import { issuerOfNode, type NodeIdentity } from '../../mesh/identity/node-identi
 import type { MeshNode } from '../../mesh/node/mesh-node.ts'
 import type { Agent } from '../agent/agent.ts'
 import type { TlsInfo } from '../model/docker.ts'
-import { taskView } from '../model/task.ts'
+import { tasksByNode } from '../model/task.ts'
 import { coalesce, type ClusterStore } from './cluster-store.ts'
 
 /** Dependencies of `feedAgent`. */
@@ -34,8 +34,8 @@ const managerTimeoutMs = 4000
  */
 export async function feedAgent(agent: Agent, deps: AgentFeedDeps): Promise<void> {
   const { node, store, clock, signal } = deps
-  const assignedTasks = (): StoredObject[] =>
-    store.view.catalog.list('task').filter((task) => taskView(task).node === node.self)
+  const assignedTasks = (): readonly StoredObject[] =>
+    store.view.catalog.lookup(tasksByNode, node.self)
   const cancel = clock.after(managerTimeoutMs, () => agent.resume(assignedTasks()))
   await waitForCurrentCatalog(deps)
   cancel()

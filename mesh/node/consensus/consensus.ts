@@ -92,7 +92,8 @@ export class Consensus {
       { ...options, raftId: this.#raftId, catalog: () => this.#state.catalog },
       storage.initialState().confState,
     )
-    this.#restore(storage.snapshot())
+    const snapshot = storage.snapshot()
+    if (snapshot !== null) this.#onRestored(snapshot, this.#state.restore(snapshot.data))
     this.#raft = createRaftNode(options, this.#raftId, this.#applied.index)
     this.#leaderDiscovery = new LeaderDiscovery(options)
     this.#removedCheck = new RemovedCheck({
@@ -187,7 +188,7 @@ export class Consensus {
     return passed
   }
 
-  catalog(): CatalogReader {
+  catalog(): Catalog {
     return this.#state.catalog
   }
 
@@ -346,7 +347,8 @@ export class Consensus {
     await this.#persist(ready)
     if (this.#isStopped) return false
     this.#sendAll(ready.messages.filter(({ kind }) => requiresPersistence(kind)))
-    if (ready.snapshot !== null) this.#install(ready.snapshot)
+    if (ready.snapshot !== null) await this.#install(ready.snapshot)
+    if (this.#isStopped) return false
     for (const entry of ready.committed) this.#apply(entry)
     this.#reads.onReadStates(ready.readStates)
     this.#raft.advance()
@@ -377,16 +379,17 @@ export class Consensus {
     this.#wake()
   }
 
-  #restore(snapshot: Snapshot | null): void {
-    if (snapshot === null) return
-    const { index, term, confState } = snapshot.meta
-    for (const peer of this.#state.restore(snapshot.data)) this.#group.peers.learn(peer)
+  #onRestored({ meta }: Snapshot, peers: readonly NodeId[]): void {
+    const { index, term, confState } = meta
+    for (const peer of peers) this.#group.peers.learn(peer)
     this.#group.confState = confState
     this.#applied = { index, term }
   }
 
-  #install(snapshot: Snapshot): void {
-    this.#restore(snapshot)
+  async #install(snapshot: Snapshot): Promise<void> {
+    const peers = await this.#state.restoreInSlices(snapshot.data)
+    if (this.#isStopped) return
+    this.#onRestored(snapshot, peers)
     this.#catalogWatchers.emit([this.#state.toDelta()])
     this.#proposals.retryPending()
   }

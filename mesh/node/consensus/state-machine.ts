@@ -3,12 +3,13 @@ import * as z from 'zod'
 import type { NodeId } from '../../base/ids.ts'
 import { MeshError } from '../../base/mesh-error.ts'
 import { advanceTo, applyTransaction } from '../../catalog/apply-transaction.ts'
-import { Catalog, fromSnapshot, serializeSnapshot } from '../../catalog/catalog.ts'
-import type { ApplyResult, CatalogDelta, Transaction } from '../../catalog/types.ts'
+import { Catalog, CatalogBuilder, serializeSnapshot } from '../../catalog/catalog.ts'
+import { FieldPool } from '../../catalog/field-pool.ts'
+import type { ApplyResult, CatalogDelta, StoredObject, Transaction } from '../../catalog/types.ts'
 import type { Entry } from '../../raft/types.ts'
 import { decodeJson, isRefused } from '../../wire/frames.ts'
 import { nodeIdText } from '../../wire/member-address.ts'
-import { catalogSnapshot, decodeTransaction } from '../../wire/transaction.ts'
+import { catalogSnapshot, decodeTransaction, storedObject } from '../../wire/transaction.ts'
 
 /** The effect of applying one Raft entry. */
 export interface AppliedEntry {
@@ -27,6 +28,13 @@ const snapshotData = z.object({
 
 /** Serialising this many characters takes a millisecond or two. */
 const chunkLength = 64 * 1024
+/** Bounds the steps of the serialiser that produce no text. */
+const maxChunkParts = 10_000
+/** Decoding this many bytes takes a few milliseconds. */
+const sliceBytes = 256 * 1024
+const lineFeed = 0x0a
+const comma = 0x2c
+const objectList = z.array(storedObject)
 
 /** Raft's replicated state machine: it applies entries to the catalog, and encodes snapshots. */
 export class StateMachine {
@@ -65,7 +73,8 @@ export class StateMachine {
       const reason = transaction.refused
       throw new MeshError({ code: 'raft/unknown-entry', index: entry.index, reason })
     }
-    const { catalog, result, delta } = applyTransaction(this.#catalog, transaction, entry.index)
+    const shared = shareFields(transaction, this.#catalog)
+    const { catalog, result, delta } = applyTransaction(this.#catalog, shared, entry.index)
     this.#catalog = catalog
     return { delta, outcome: { request: transaction.request, result } }
   }
@@ -80,9 +89,10 @@ export class StateMachine {
   async encode(peers: readonly NodeId[]): Promise<Uint8Array> {
     const chunks: Uint8Array[] = []
     let text = `{"version":1,"peers":${JSON.stringify(peers)},"catalog":`
+    let parts = 0
     for (const part of serializeSnapshot(this.#catalog)) {
       text += part
-      if (text.length < chunkLength) continue
+      if (text.length < chunkLength && ++parts % maxChunkParts !== 0) continue
       chunks.push(Buffer.from(text))
       text = ''
       await setImmediate()
@@ -97,11 +107,26 @@ export class StateMachine {
    * @throws MeshError `raft/unknown-snapshot` if it cannot be decoded.
    */
   restore(data: Uint8Array): readonly NodeId[] {
-    const state = decodeJson(snapshotData, data)
-    if (isRefused(state)) {
-      throw new MeshError({ code: 'raft/unknown-snapshot', reason: state.refused })
+    const { slices, rest } = splitSnapshot(data)
+    const builder = new CatalogBuilder()
+    for (const slice of slices) builder.add(decodeObjects(slice))
+    return this.#finishRestore(builder, rest)
+  }
+
+  /** Like `restore`, but it yields to the event loop between slices. The state changes at the end. */
+  async restoreInSlices(data: Uint8Array): Promise<readonly NodeId[]> {
+    const { slices, rest } = splitSnapshot(data)
+    const builder = new CatalogBuilder()
+    for (const slice of slices) {
+      builder.add(decodeObjects(slice))
+      if (slices.length > 1) await setImmediate()
     }
-    this.#catalog = fromSnapshot(state.catalog)
+    return this.#finishRestore(builder, rest)
+  }
+
+  #finishRestore(builder: CatalogBuilder, rest: Uint8Array): readonly NodeId[] {
+    const state = decodePart(snapshotData, rest)
+    this.#catalog = builder.finish(state.catalog)
     return state.peers
   }
 
@@ -109,4 +134,39 @@ export class StateMachine {
     this.#catalog = advanceTo(this.#catalog, index)
     return { delta: { index, reset: false, upserts: [], removals: [] }, outcome: null }
   }
+}
+
+function shareFields(transaction: Transaction, catalog: Catalog): Transaction {
+  const fields = new FieldPool()
+  const changes = transaction.changes.map((change) => {
+    if (change.kind === 'delete') return change
+    const { object } = change
+    return { ...change, object: fields.share(object, catalog.get(object.kind, object.id)) }
+  })
+  return { ...transaction, changes }
+}
+
+/**
+ * Cuts the lines of the objects out of a snapshot, in slices. The rest is a snapshot too. Before
+ * version 0.4 a snapshot was one line, so that its objects stay in the rest.
+ */
+function splitSnapshot(data: Uint8Array): { slices: Uint8Array[]; rest: Uint8Array } {
+  const [first, last] = [data.indexOf(lineFeed), data.lastIndexOf(lineFeed)]
+  if (first === last) return { slices: [], rest: data }
+  const slices: Uint8Array[] = []
+  for (let start = first; start < last;) {
+    const end = data.indexOf(lineFeed, Math.min(start + sliceBytes, last))
+    slices.push(data.subarray(start + (data[start + 1] === comma ? 2 : 1), end))
+    start = end
+  }
+  return { slices, rest: Buffer.concat([data.subarray(0, first), data.subarray(last)]) }
+}
+
+const decodeObjects = (slice: Uint8Array): StoredObject[] =>
+  decodePart(objectList, Buffer.concat([Buffer.from('['), slice, Buffer.from(']')]))
+
+function decodePart<Value>(schema: z.ZodType<Value>, bytes: Uint8Array): Value {
+  const value = decodeJson(schema, bytes)
+  if (!isRefused(value)) return value
+  throw new MeshError({ code: 'raft/unknown-snapshot', reason: value.refused })
 }

@@ -1,4 +1,6 @@
-import type { CatalogDelta, CatalogReader, ObjectRef, StoredObject } from '../../catalog/types.ts'
+import type { Catalog } from '../../catalog/catalog.ts'
+import { Projection, type ProjectedDelta } from '../../catalog/projection.ts'
+import type { CatalogDelta, StoredObject } from '../../catalog/types.ts'
 import type { FrameStream, Transport } from '../../transport/transport.ts'
 import { feedCodec, feedProtocol, type FeedMessage } from '../../wire/catalog-feed-message.ts'
 import type { MeshNodeDeps } from '../mesh-node-options.ts'
@@ -14,7 +16,7 @@ const targetPartBytes = 256 * 1024
 
 export interface CatalogFeedDeps extends Pick<MeshNodeDeps, 'policy' | 'clock' | 'log'> {
   readonly transport: Transport
-  readonly catalog: () => CatalogReader
+  readonly catalog: () => Catalog
   readonly watchCatalog: (listener: (delta: CatalogDelta) => void) => () => void
   /**
    * Whether this manager knows a leader. If not, it stops heartbeats, and its workers switch
@@ -79,19 +81,21 @@ export class CatalogFeed {
 class WorkerFeed {
   readonly #stream: FrameStream
   readonly #deps: CatalogFeedDeps
-  readonly #sent = new Map<string, StoredObject>()
+  readonly #projection: Projection
   /** The parts of the delta in progress. They are encoded only as fast as the stream takes them. */
   #parts: Iterator<FeedMessage, undefined> | null = null
   /** The part that the stream has refused. */
   #frame: Uint8Array | null = null
   #sentIndex = -1
   #isBehind = false
+  #isClosed = false
   #progressAtMs: number
   #cancelFlush: (() => void) | null = null
 
   constructor(stream: FrameStream, deps: CatalogFeedDeps) {
     this.#stream = stream
     this.#deps = deps
+    this.#projection = new Projection(deps.policy, stream.peer)
     this.#progressAtMs = deps.clock.monotonicMs()
   }
 
@@ -100,6 +104,7 @@ class WorkerFeed {
    * changes are coalesced.
    */
   update(): void {
+    if (this.#isClosed) return
     if (this.#parts !== null) {
       this.#isBehind = true
       return
@@ -111,12 +116,10 @@ class WorkerFeed {
       this.#deps.log.info({ node: peer }, 'closed the feed of a node that was removed')
       return this.close()
     }
-    const { upserts, removals } = this.#diff(catalog)
-    const reset = this.#sentIndex < 0
-    const delta = { index: catalog.index, reset, upserts, removals }
+    const delta = this.#projection.advance(catalog)
     this.#sentIndex = catalog.index
-    if (!reset && upserts.length === 0 && removals.length === 0) return
-    this.#parts = splitDelta(delta)
+    if (delta === null) return
+    this.#parts = splitDelta(catalog.index, delta)
     this.#progressAtMs = this.#deps.clock.monotonicMs()
     this.#flush()
   }
@@ -145,7 +148,7 @@ class WorkerFeed {
 
   heartbeat(): void {
     this.update()
-    if (this.#parts !== null) return
+    if (this.#parts !== null || this.#isClosed) return
     this.#stream.send(feedCodec.encode({ kind: 'heartbeat', index: this.#sentIndex }))
   }
 
@@ -162,33 +165,15 @@ class WorkerFeed {
     this.#parts = null
     this.#frame = null
     this.#isBehind = false
+    this.#isClosed = true
     this.#stream.close()
-  }
-
-  /**
-   * Comparing versions is enough, because a projected object depends only on the object and the
-   * worker.
-   */
-  #diff(catalog: CatalogReader): { upserts: StoredObject[]; removals: ObjectRef[] } {
-    const stale = new Map(this.#sent)
-    const upserts: StoredObject[] = []
-    for (const object of this.#deps.policy.project(catalog, this.#stream.peer)) {
-      const key = `${object.kind}/${object.id}`
-      stale.delete(key)
-      if (this.#sent.get(key)?.version === object.version) continue
-      this.#sent.set(key, object)
-      upserts.push(object)
-    }
-    for (const key of stale.keys()) this.#sent.delete(key)
-    const removals = [...stale.values()].map(({ kind, id }) => ({ kind, id }))
-    return { upserts, removals }
   }
 }
 
 /**
  * Splits a delta into one or more parts, so that it does not delay other streams on the connection.
  */
-function* splitDelta({ index, ...delta }: CatalogDelta): Generator<FeedMessage, undefined> {
+function* splitDelta(index: number, delta: ProjectedDelta): Generator<FeedMessage, undefined> {
   let part = { ...delta, upserts: [] as StoredObject[] }
   let bytes = 0
   for (const object of delta.upserts) {

@@ -1,7 +1,7 @@
 import type { Clock } from '../../../mesh/base/clock.ts'
 import { nodeId } from '../../../mesh/base/ids.ts'
 import type { MeshNode } from '../../../mesh/node/mesh-node.ts'
-import { nodesOf } from '../../model/node.ts'
+import { managersOf } from '../../model/node.ts'
 import type { ClusterView } from '../../model/observed.ts'
 import { EventJournal, type ClusterEvent, type ManagerState } from './journal.ts'
 
@@ -94,12 +94,10 @@ export class EventLog implements Disposable {
     const { view, node, clock } = this.#deps
     const { leader } = node.leader()
     const { catalog, observed } = view()
-    const managers = nodesOf(catalog)
-      .filter(({ role }) => role === 'manager')
-      .map(({ id, name }): [string, ManagerState] => {
-        const isReachable = observed.members.get(nodeId(id))?.state !== 'dead'
-        return [id, { name, isLeader: id === leader, isReachable }]
-      })
+    const managers = managersOf(catalog).map(({ id, name }): [string, ManagerState] => {
+      const isReachable = observed.members.get(nodeId(id))?.state !== 'dead'
+      return [id, { name, isLeader: id === leader, isReachable }]
+    })
     this.#add(this.#journal.readManagers(new Map(managers), clock.nowMs()), this.#index)
   }
 

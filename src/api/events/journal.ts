@@ -22,11 +22,6 @@ export interface ClusterEvent {
   readonly timeNano: number
 }
 
-interface TrackedObject {
-  readonly version: number
-  readonly attributes: EventAttributes
-}
-
 /** The observed state of a manager, which is not in the catalog. */
 export interface ManagerState {
   readonly name: string
@@ -34,23 +29,28 @@ export interface ManagerState {
   readonly isReachable: boolean
 }
 
-/** Turns catalog deltas into events, by comparing each object with its previous attributes. */
+/** Turns catalog deltas into events, by comparing each object with its previous version. */
 export class EventJournal {
-  readonly #objects = new Map<string, TrackedObject>()
+  /** By kind, then by id. The catalog holds the same objects, so they cost no memory here. */
+  readonly #objects = new Map<ObjectKind, Map<string, StoredObject>>()
   #managers: ReadonlyMap<string, ManagerState> | null = null
   #isPrimed = false
 
   /** Returns the events for a delta. The initial load of the catalog produces none. */
   read(delta: CatalogDelta, nowMs: number): ClusterEvent[] {
-    const shouldEmit = this.#isPrimed && !(delta.reset && this.#objects.size === 0)
+    const isEmpty = this.#objects.values().every(({ size }) => size === 0)
+    const shouldEmit = this.#isPrimed && !(delta.reset && isEmpty)
+    this.#isPrimed = true
     const upserts = delta.upserts.filter(({ kind }) => hasEvents(kind))
+    if (!shouldEmit) {
+      for (const object of upserts) this.#objectsOf(object.kind).set(object.id, object)
+      return []
+    }
     const removals = [...delta.removals, ...(delta.reset ? this.#missingFrom(upserts) : [])]
-    const events = [
+    return [
       ...removals.flatMap((ref) => this.#onRemoved(ref, nowMs)),
       ...upserts.flatMap((object) => this.#onUpserted(object)),
     ]
-    this.#isPrimed = true
-    return shouldEmit ? events : []
   }
 
   /**
@@ -70,34 +70,40 @@ export class EventJournal {
     })
   }
 
+  #objectsOf(kind: ObjectKind): Map<string, StoredObject> {
+    return this.#objects.getOrInsertComputed(kind, () => new Map())
+  }
+
   #missingFrom(upserts: readonly StoredObject[]): ObjectRef[] {
-    const present = new Set(upserts.map(keyOf))
-    return [...this.#objects.keys()]
-      .filter((key) => !present.has(key))
-      .map((key) => ({ kind: key.split('/')[0] ?? '', id: key.split('/')[1] ?? '' }))
+    const present = new Set(upserts.map(({ kind, id }) => this.#objectsOf(kind).get(id)))
+    return [...this.#objects.values()].flatMap((objects) =>
+      [...objects.values()].filter((object) => !present.has(object)),
+    )
   }
 
   #onRemoved(ref: ObjectRef, nowMs: number): ClusterEvent[] {
-    const before = this.#objects.get(keyOf(ref))
-    if (before === undefined) return []
-    this.#objects.delete(keyOf(ref))
-    return [createEvent(ref, 'remove', before.attributes.identity, nowMs)]
+    const before = this.#objects.get(ref.kind)?.get(ref.id)
+    const attributes = before && attributeReaders[ref.kind]?.(before)
+    if (attributes === undefined) return []
+    this.#objectsOf(ref.kind).delete(ref.id)
+    return [createEvent(ref, 'remove', attributes.identity, nowMs)]
   }
 
   #onUpserted(object: StoredObject): ClusterEvent[] {
-    const attributes = attributeReaders[object.kind]?.(object)
-    if (attributes === undefined) return []
-    const before = this.#objects.get(keyOf(object))
-    this.#objects.set(keyOf(object), { version: object.version, attributes })
+    const attributesOf = attributeReaders[object.kind]
+    if (attributesOf === undefined) return []
+    const objects = this.#objectsOf(object.kind)
+    const before = objects.get(object.id)
+    objects.set(object.id, object)
     if (before?.version === object.version) return []
     // A network's spec never changes. Its updates are the allocator's bookkeeping.
     if (before !== undefined && object.kind === 'network') return []
-    const { identity, tracked, reason } = attributes
+    const { identity, tracked, reason } = attributesOf(object)
     if (before === undefined) {
       const initial = object.kind === 'task' ? { ...identity, ...tracked, ...reason } : identity
       return [createEvent(object, 'create', initial, object.updatedAtMs)]
     }
-    const differences = diffAttributes(before.attributes.tracked, tracked)
+    const differences = diffAttributes(attributesOf(before).tracked, tracked)
     // Most task updates are the leader's bookkeeping and of no interest to clients.
     if (object.kind === 'task' && Object.keys(differences).length === 0) return []
     const changed = { ...identity, ...differences, ...reason }
@@ -109,8 +115,6 @@ const managerAttributes = ({ isLeader, isReachable }: ManagerState): Attributes 
   leader: String(isLeader),
   reachability: isReachable ? 'reachable' : 'unreachable',
 })
-
-const keyOf = ({ kind, id }: ObjectRef): string => `${kind}/${id}`
 
 /** Returns `<name>.old` and `<name>.new` for each attribute that changed. */
 function diffAttributes(before: Attributes, current: Attributes): Attributes {

@@ -5,7 +5,7 @@ import type { LogQuery } from '../../model/container-status.ts'
 import type { TaskSpec } from '../../model/docker.ts'
 import { nodeById } from '../../model/node.ts'
 import { taskRecordOf, type ClusterView } from '../../model/observed.ts'
-import { compareTaskStates, taskById, tasksOf, type TaskView } from '../../model/task.ts'
+import { compareTaskStates, taskById, tasksOfService, type TaskView } from '../../model/task.ts'
 import type { ApiContext } from '../server/api-context.ts'
 import type { ApiDeps } from '../server/deps.ts'
 import { queryFlag, type RequestContext } from '../server/request-context.ts'
@@ -33,7 +33,7 @@ export async function serviceLogs(context: ApiContext, request: RequestContext):
   await streamLogs(context, request, {
     query,
     isRaw: hasTerminal(body.Spec.TaskTemplate),
-    includesTask: (task) => task.serviceId === id,
+    tasks: ({ catalog }) => tasksOfService(catalog, id),
     isActive: ({ catalog }) => catalog.get('service', id) !== undefined,
   })
 }
@@ -45,7 +45,7 @@ export async function taskLogs(context: ApiContext, request: RequestContext): Pr
   await streamLogs(context, request, {
     query,
     isRaw: hasTerminal(body.Spec),
-    includesTask: (task) => task.id === id,
+    tasks: ({ catalog }) => [taskById(catalog, id) ?? []].flat(),
     isActive: ({ catalog }) => taskById(catalog, id)?.hasEnded === false,
   })
 }
@@ -56,7 +56,7 @@ interface LogSelection {
   readonly query: LogQuery
   /** A task with a TTY has a single stream, which Docker sends without frames. */
   readonly isRaw: boolean
-  readonly includesTask: (task: TaskView) => boolean
+  readonly tasks: (view: ClusterView) => readonly TaskView[]
   /** Whether more tasks can still appear. */
   readonly isActive: (view: ClusterView) => boolean
 }
@@ -146,8 +146,8 @@ class LogReader {
   #addNewTasks(query: LogQuery): void {
     const view = this.#deps.view()
     const byNode = new Map<NodeId, string[]>()
-    for (const task of tasksOf(view.catalog)) {
-      if (this.#taskDetails.has(task.id) || !this.#selection.includesTask(task)) continue
+    for (const task of this.#selection.tasks(view)) {
+      if (this.#taskDetails.has(task.id)) continue
       if (task.node === null || !mayHaveOutput(task, view)) continue
       this.#taskDetails.set(task.id, formatDetails(task, task.node))
       byNode.set(task.node, [...(byNode.get(task.node) ?? []), task.id])

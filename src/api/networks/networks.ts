@@ -3,7 +3,7 @@ import { MeshError } from '../../../mesh/base/mesh-error.ts'
 import type { Network } from '../../model/docker.ts'
 import { overlayLabel, predefinedNetworks } from '../../model/network.ts'
 import type { ClusterView } from '../../model/observed.ts'
-import { tasksOf, type TaskView } from '../../model/task.ts'
+import { tasksOfNode, type TaskView } from '../../model/task.ts'
 import type { ApiContext } from '../server/api-context.ts'
 import { badRequest, notFound } from '../server/api-error.ts'
 import {
@@ -44,7 +44,7 @@ export async function listNetworks(context: ApiContext, request: RequestContext)
     canMatchEngine ? listEngineNetworks(context, request.req.url) : [],
   ])
   if (local === null && !context.isManager) return context.engine?.forward(request.req, request.res)
-  const ownTasks = tasksOf(view.catalog).filter(({ node }) => node === context.deps.node.self)
+  const ownTasks = tasksOfNode(view.catalog, context.deps.node.self)
   const cluster = clusterNetworksOf(view.catalog)
     .filter((network) => context.isManager || isUsable(network, ownTasks))
     .filter((network) => matchesFilters(network, filters, view))

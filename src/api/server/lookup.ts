@@ -6,12 +6,12 @@ export type Stored<Body> = Omit<StoredObject, 'body'> & { readonly body: Body }
 
 /** Casts the body of a catalog object. The caller must know the object's kind. */
 export function asStored<Body>(object: StoredObject): Stored<Body> {
-  return { ...object, body: object.body as Body }
+  return object as Stored<Body>
 }
 
 /** Returns all objects of `kind`, with typed bodies. */
-export function listObjects<Body>(catalog: CatalogReader, kind: string): Stored<Body>[] {
-  return catalog.list(kind).map((object) => asStored<Body>(object))
+export function listObjects<Body>(catalog: CatalogReader, kind: string): readonly Stored<Body>[] {
+  return catalog.list(kind) as readonly Stored<Body>[]
 }
 
 /**

@@ -2,7 +2,7 @@
 // start its tasks without their networks or files, or run a job as a service.
 import type { ServiceSpec } from '../../model/docker.ts'
 import { isJob } from '../../model/jobs/job.ts'
-import { nodesOf, type NodeView } from '../../model/node.ts'
+import { managersOf, nodesOf, type NodeView } from '../../model/node.ts'
 import { isOutdated, type ClusterView } from '../../model/observed.ts'
 import { referencesOf } from '../../model/secrets/data-reference.ts'
 import { conflict } from './api-error.ts'
@@ -15,9 +15,7 @@ import { conflict } from './api-error.ts'
  * @throws ApiError 409 that names these managers.
  */
 export function requireUpgradedManagers({ catalog, observed }: ClusterView, feature: string): void {
-  const outdated = nodesOf(catalog).filter(
-    ({ id, role }) => role === 'manager' && isOutdated(observed.nodes.get(id)),
-  )
+  const outdated = managersOf(catalog).filter(({ id }) => isOutdated(observed.nodes.get(id)))
   refuseIfAny(outdated, feature)
 }
 

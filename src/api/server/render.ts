@@ -1,17 +1,18 @@
 // Renders catalog objects as Docker's JSON, adding live state and removing credentials.
 import { nodeId, type NodeId } from '../../../mesh/base/ids.ts'
 import { formatRfc3339 } from '../../formats/rfc3339.ts'
-import { getBody } from '../../model/catalog-object.ts'
+import { typedBody } from '../../model/catalog-object.ts'
 import type { Node, Service, Task, TaskStatus, UpdateStatus } from '../../model/docker.ts'
 import { isInLatestRun, isJob, visibleDesiredState, visibleSlot } from '../../model/jobs/job.ts'
 import { nodeById } from '../../model/node.ts'
 import { isPresent, presenceOf, type ClusterView } from '../../model/observed.ts'
 import { isStopped } from '../../model/labels/mesh-labels.ts'
 import { modeView } from '../../model/service.ts'
+import { isRunnable, tasksByService } from '../../model/task.ts'
 import { dataPathWarning } from '../../orchestrator/node-health.ts'
 import { renderAttachments, renderEndpoint } from '../networks/render-network.ts'
 import { withoutServiceAuth, withoutTaskAuth } from '../services/registry-auth.ts'
-import { listObjects, type Stored } from './lookup.ts'
+import type { Stored } from './lookup.ts'
 
 /** Renders the fields that every Swarm object has: its id, version and timestamps. */
 export function renderMeta(stored: Stored<unknown>): object {
@@ -145,34 +146,27 @@ export interface ServiceStatus {
   readonly CompletedTasks?: number
 }
 
-/**
- * Counts the tasks of all services in one pass, and returns a function that looks up one service.
- */
-export function countServiceTasks(view: ClusterView): (service: Stored<Service>) => ServiceStatus {
-  const running = new Map<string, number>()
-  const desired = new Map<string, number>()
-  const completed = new Map<string, Set<unknown>>()
-  for (const { body } of listObjects<Task>(view.catalog, 'task')) {
-    if (body.JobIteration !== undefined) {
-      if (!isInLatestRun(body, getBody(view.catalog, 'service', body.ServiceID))) continue
-      if (body.Status.State === 'complete') {
-        completed.getOrInsertComputed(body.ServiceID, () => new Set()).add(body.Slot ?? body.NodeID)
-      }
+/** Counts the tasks of a service. */
+export function countServiceTasks({ id, body }: Stored<Service>, view: ClusterView): ServiceStatus {
+  let [running, desired] = [0, 0]
+  const completed = new Set<unknown>()
+  for (const object of view.catalog.lookup(tasksByService, id)) {
+    const task = typedBody('task', object)
+    if (task.JobIteration !== undefined) {
+      if (!isInLatestRun(task, body)) continue
+      if (task.Status.State === 'complete') completed.add(task.Slot ?? task.NodeID)
     }
-    if (body.DesiredState !== 'running' && body.DesiredState !== 'ready') continue
-    increment(desired, body.ServiceID)
-    if (body.Status.State === 'running' && isNodeUp(body.NodeID, view))
-      increment(running, body.ServiceID)
+    if (!isRunnable(task.DesiredState)) continue
+    desired++
+    if (task.Status.State === 'running' && isNodeUp(task.NodeID, view)) running++
   }
-  return ({ id, body }) => {
-    const { Mode } = body.Spec
-    const mode = modeView(Mode)
-    const fixed = mode.kind === 'replicated' ? mode.replicas : Mode?.ReplicatedJob?.MaxConcurrent
-    return {
-      RunningTasks: running.get(id) ?? 0,
-      DesiredTasks: isStopped(body.Spec.Labels) ? 0 : (fixed ?? desired.get(id) ?? 0),
-      ...(isJob(Mode) && { CompletedTasks: completed.get(id)?.size ?? 0 }),
-    }
+  const { Mode } = body.Spec
+  const mode = modeView(Mode)
+  const fixed = mode.kind === 'replicated' ? mode.replicas : Mode?.ReplicatedJob?.MaxConcurrent
+  return {
+    RunningTasks: running,
+    DesiredTasks: isStopped(body.Spec.Labels) ? 0 : (fixed ?? desired),
+    ...(isJob(Mode) && { CompletedTasks: completed.size }),
   }
 }
 
@@ -180,8 +174,4 @@ function isNodeUp(id: string | undefined, view: ClusterView): boolean {
   if (id === undefined) return true
   const presence = presenceOf(view.observed, nodeId(id))
   return presence !== 'dead' && presence !== 'left' && nodeById(view.catalog, id)?.state !== 'down'
-}
-
-function increment(counts: Map<string, number>, key: string): void {
-  counts.set(key, (counts.get(key) ?? 0) + 1)
 }

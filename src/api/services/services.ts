@@ -4,7 +4,7 @@ import { toJson } from '../../model/catalog-object.ts'
 import type { Service, ServiceSpec } from '../../model/docker.ts'
 import { jsonEqual } from '../../model/json-equal.ts'
 import type { ClusterView } from '../../model/observed.ts'
-import { modeView, serviceById, serviceView } from '../../model/service.ts'
+import { modeView, serviceById, serviceByName, serviceView } from '../../model/service.ts'
 import { explainPending, startFirstWarning } from '../../orchestrator/dry-run.ts'
 import { routeWarnings } from '../edge/route-list.ts'
 import { attachService, resolveServiceNetworks } from '../networks/service-networks.ts'
@@ -41,11 +41,13 @@ const filterKeys = ['id', 'name', 'label', 'mode', 'runtime']
 export async function listServices(context: ApiContext, request: RequestContext): Promise<void> {
   const filters = parseFilters(request.query, filterKeys)
   const view = await context.linearizableView()
-  const statusOf = queryFlag(request.query, 'status') ? countServiceTasks(view) : () => null
+  const hasCounts = queryFlag(request.query, 'status')
   const services = listObjects<Service>(view.catalog, 'service').filter((service) =>
     matchesFilters(service, filters),
   )
-  await sendList(request, services, (service) => renderService(service, statusOf(service), view))
+  await sendList(request, services, (service) =>
+    renderService(service, hasCounts ? countServiceTasks(service, view) : null, view),
+  )
 }
 
 function matchesFilters({ id, body }: Stored<Service>, filters: Filters): boolean {
@@ -64,7 +66,15 @@ function matchesFilters({ id, body }: Stored<Service>, filters: Filters): boolea
  * @throws ApiError 404 if no service matches, or 400 if several do.
  */
 export function findService(view: ClusterView, reference: string): Stored<Service> {
-  return findObject<Service>(view.catalog, 'service', reference, ({ body }) => body.Spec.Name)
+  const named = serviceByName(view.catalog, reference)
+  // The claim spares the search, unless the name is also the id of a service.
+  const isName = named?.name === reference && view.catalog.get('service', reference) === undefined
+  return findObject<Service>(
+    view.catalog,
+    'service',
+    isName ? named.id : reference,
+    ({ body }) => body.Spec.Name,
+  )
 }
 
 /** `GET /services/{id}`. */
@@ -75,7 +85,7 @@ export async function inspectService(context: ApiContext, request: RequestContex
     ? withDefaults(service.body.Spec)
     : service.body.Spec
   const withSpec = { ...service, body: { ...service.body, Spec: spec } }
-  sendJson(request, 200, renderService(withSpec, countServiceTasks(view)(service), view))
+  sendJson(request, 200, renderService(withSpec, countServiceTasks(service, view), view))
 }
 
 /** `POST /services/create`. It responds once the service is stored, before any task runs. */

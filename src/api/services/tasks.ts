@@ -1,17 +1,18 @@
 // Handlers for `/tasks`.
+import { byCreation } from '../../../mesh/catalog/object-groups.ts'
 import { getBody } from '../../model/catalog-object.ts'
 import type { Task } from '../../model/docker.ts'
 import { isInLatestRun, visibleDesiredState, visibleSlot } from '../../model/jobs/job.ts'
 import { nodeById } from '../../model/node.ts'
 import type { ClusterView } from '../../model/observed.ts'
 import { serviceById } from '../../model/service.ts'
-import { taskById } from '../../model/task.ts'
+import { taskById, tasksByNode, tasksByService } from '../../model/task.ts'
 import { needsNewTask } from '../../orchestrator/task-dirty.ts'
 import { findNode } from '../cluster/nodes.ts'
 import type { ApiContext } from '../server/api-context.ts'
 import { hasStatus } from '../server/api-error.ts'
 import { matchesFilter, matchesLabelFilter, parseFilters, type Filters } from '../server/filters.ts'
-import { findObject, listObjects, type Stored } from '../server/lookup.ts'
+import { asStored, findObject, listObjects, type Stored } from '../server/lookup.ts'
 import { renderTask } from '../server/render.ts'
 import { sendJson, type RequestContext } from '../server/request-context.ts'
 import { sendList } from '../server/streaming.ts'
@@ -33,10 +34,22 @@ export async function listTasks(context: ApiContext, request: RequestContext): P
   const filters = parseFilters(request.query, filterKeys)
   const view = await context.linearizableView()
   const resolved = resolveNames(filters, view, context.deps.node.self)
-  const tasks = listObjects<Task>(view.catalog, 'task').filter((task) =>
-    matchesFilters(task, resolved, view),
-  )
+  const tasks = candidatesOf(resolved, view).filter((task) => matchesFilters(task, resolved, view))
   await sendList(request, tasks, (task) => renderTask(task, view))
+}
+
+/** Returns the tasks that may match, in order of creation. It uses an index if a filter has one. */
+function candidatesOf(filters: Filters, { catalog }: ClusterView): readonly Stored<Task>[] {
+  for (const [key, index] of [
+    ['service', tasksByService] as const,
+    ['node', tasksByNode] as const,
+  ]) {
+    const ids = [...new Set(filters.get(key))]
+    if (ids.length === 0) continue
+    const tasks = ids.flatMap((id) => catalog.lookup(index, id))
+    return tasks.sort(byCreation).map((task) => asStored<Task>(task))
+  }
+  return listObjects<Task>(catalog, 'task')
 }
 
 /** `GET /tasks/{id}`. */
@@ -83,7 +96,7 @@ function matchesFilters(task: Stored<Task>, filters: Filters, view: ClusterView)
     matchesFilter(filters, 'name', (prefix) => taskName(task).startsWith(prefix)) &&
     matchesFilter(filters, 'desired-state', (state) => state === visibleDesiredState(body)) &&
     matchesFilter(filters, '_up-to-date', (value) => isTrue(value) === isUpToDate(task, view)) &&
-    matchesLabelFilter(filters, 'label', labelsOf(body, view))
+    (!filters.has('label') || matchesLabelFilter(filters, 'label', labelsOf(body, view)))
   )
 }
 

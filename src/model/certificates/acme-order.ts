@@ -94,11 +94,9 @@ export const deleteOrder = (id: string, version: number | null): Change => ({
   ifVersion: version,
 })
 
-/** Returns what a worker may see of the orders: the challenges to which it must respond. */
-export function projectOrders(catalog: CatalogReader): StoredObject[] {
-  return catalog.list(orderKind).flatMap((object) => {
-    const { Name, Challenge } = orderView(object).body
-    if (Challenge === undefined || Challenge.Type === 'dns-01') return []
-    return [{ ...object, body: toJson({ Name, Challenge }) }]
-  })
+/** Returns what a worker may see of an order: a challenge to which it must respond. */
+export function projectOrder(object: StoredObject): StoredObject | undefined {
+  const { Name, Challenge } = orderView(object).body
+  if (Challenge === undefined || Challenge.Type === 'dns-01') return undefined
+  return { ...object, body: toJson({ Name, Challenge }) }
 }

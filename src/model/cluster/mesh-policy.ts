@@ -19,7 +19,7 @@ import { clusterClaims, clusterOf, withUnlockKey } from './cluster.ts'
 import { beginKeyChange, gossipKeys, isKeyExpiring, nextKeyChangeStep } from './keyring.ts'
 import { explainJoinSkew } from './node-versions.ts'
 import { nodePresetKind, presetLabelsOf } from './node-preset.ts'
-import { project } from './projection.ts'
+import { grantsOf, project, projectObject } from './projection.ts'
 
 /**
  * Interprets Docker's objects for the mesh layer, which treats catalog bodies as opaque: which
@@ -50,6 +50,8 @@ export const meshPolicy: MeshPolicy = {
   nextKeyChangeStep,
   isKeyExpiring,
   project,
+  projectObject,
+  grantsOf,
   // A worker's storage key is never locked, so a copy of its disk would reveal the secrets.
   unsavedKinds: dataKinds,
 }

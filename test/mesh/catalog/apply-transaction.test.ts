@@ -8,7 +8,7 @@ import {
 import { CatalogView } from '../../../mesh/catalog/catalog-view.ts'
 import {
   Catalog,
-  fromSnapshot,
+  CatalogBuilder,
   serializeSnapshot,
   type CatalogSnapshot,
 } from '../../../mesh/catalog/catalog.ts'
@@ -44,6 +44,8 @@ function applyAll(
   }
   return steps
 }
+
+const fromSnapshot = (snapshot: CatalogSnapshot): Catalog => new CatalogBuilder().finish(snapshot)
 
 const toSnapshot = (catalog: Catalog): CatalogSnapshot =>
   JSON.parse([...serializeSnapshot(catalog)].join('')) as CatalogSnapshot

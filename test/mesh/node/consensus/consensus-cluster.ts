@@ -62,6 +62,11 @@ export const testPolicy: MeshPolicy = {
     ...catalog.list('service'),
     ...catalog.list('task').filter((task) => (task.body as { node: string }).node === worker),
   ],
+  projectObject: (object, { worker }) => {
+    const isOwnTask = object.kind === 'task' && (object.body as { node: string }).node === worker
+    return object.kind === 'service' || isOwnTask ? object : undefined
+  },
+  grantsOf: () => [],
 }
 
 function addressOf(id: string, body: unknown): MemberAddress {

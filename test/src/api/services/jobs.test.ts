@@ -89,7 +89,7 @@ function runAndRender(spec: Partial<ServiceSpec>, ...outcomes: TaskState[]) {
   const { view, catalog } = cluster
   const [service] = catalog.list('service').map((object) => {
     const stored = asStored<Service>(object)
-    return renderService(stored, countServiceTasks(view)(stored), view) as ApiService
+    return renderService(stored, countServiceTasks(stored, view), view) as ApiService
   })
   const tasks = catalog
     .list('task')
