@@ -218,8 +218,11 @@ export class IngressLink {
     const previous = this.#sentTable
     this.#pendingTable = null
     this.#sentTable = table
-    if (previous === null) this.send({ kind: 'routes', table })
-    else this.send({ kind: 'routes-changed', change: diffRoutes(previous, table) })
+    if (previous === null) return void this.send({ kind: 'routes', table })
+    // A predecessor of an earlier revision needs both lists in every delta.
+    const complete = { peers: table.peers, localTasks: table.localTasks }
+    const change = { ...diffRoutes(previous, table), ...(this.revision < 3 && complete) }
+    this.send({ kind: 'routes-changed', change })
   }
 
   #flushNetworks(): void {

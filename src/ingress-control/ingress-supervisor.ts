@@ -194,11 +194,13 @@ export class IngressSupervisor {
   }
 
   setRoutes(table: RouteTable): void {
-    this.#table = table
-    const peers = new Set(table.peers.map((peer) => peer.node))
-    for (const node of this.#peerStatus.keys()) {
-      if (!peers.has(node)) this.#peerStatus.delete(node)
+    if (table.peers !== this.#table?.peers) {
+      const peers = new Set(table.peers.map((peer) => peer.node))
+      for (const node of this.#peerStatus.keys()) {
+        if (!peers.has(node)) this.#peerStatus.delete(node)
+      }
     }
+    this.#table = table
     for (const link of this.#configuredLinks) link.sendRoutes(table)
   }
 

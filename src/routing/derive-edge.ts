@@ -1,15 +1,15 @@
 // The edge's part of a route table: its listeners, and the tasks behind its upstreams.
 import type { CatalogReader } from '../../mesh/catalog/types.ts'
+import type { CompiledEdge } from '../edge/compile.ts'
 import type { EdgeSettings } from '../edge/settings.ts'
 import type { EdgeUpstream } from '../edge/upstreams.ts'
 import { memoize } from '../model/catalog-object.ts'
 import { compiledEdgeOf, edgeSettingsOf } from '../model/cluster/edge.ts'
 import { jsonEqual } from '../model/json-equal.ts'
 import { defaultIngressOptions, type IngressOptions } from '../model/labels/ingress-options.ts'
+import { reuse } from './change-tracker.ts'
 import type { EdgeUpstreamConfig, Endpoint, ListenerConfig, RouteTable } from './route-table.ts'
-import { targetState, type ServingTask } from './serving-tasks.ts'
-
-type ServingTasks = ReadonlyMap<string, readonly ServingTask[]>
+import { targetState, type ServingTasks } from './serving-tasks.ts'
 
 /** Returns one listener for each entry point, or none while the edge is disabled. */
 export function entryPointListeners(catalog: CatalogReader): readonly ListenerConfig[] {
@@ -36,26 +36,51 @@ const listenersOf = memoize(({ EntryPoints, Trust, AccessLogEvery }: EdgeSetting
   })),
 )
 
-/** An unchanged upstream keeps its identity, so that two tables are compared quickly. */
-const lastConfigs = new WeakMap<EdgeUpstream, EdgeUpstreamConfig>()
+type EdgePart = Pick<RouteTable, 'edge' | 'edgeUpstreams'>
 
-/** Returns the routes, which keep their identity while only tasks change, and their upstreams. */
-export function deriveEdge(
-  catalog: CatalogReader,
-  serving: ServingTasks,
-): Pick<RouteTable, 'edge' | 'edgeUpstreams'> {
-  const compiled = compiledEdgeOf(catalog)
-  if (compiled === null) return {}
-  const edgeUpstreams = compiled.upstreams.map((upstream) => {
-    const { open, closed } = endpointsOf(upstream, serving)
-    const endpoints = open.length > 0 ? open : closed
-    const last = lastConfigs.get(upstream)
-    if (last !== undefined && jsonEqual(last.endpoints, endpoints)) return last
-    const config = configOf(upstream, endpoints)
-    lastConfigs.set(upstream, config)
-    return config
-  })
-  return { edge: compiled.routes, edgeUpstreams }
+/** Keeps the routes and their upstreams current. Whatever did not change keeps its identity. */
+export class EdgeDeriver {
+  #compiled: CompiledEdge | null = null
+  #part: EdgePart = {}
+  /** By service id: the positions of the upstreams that have it as a member. */
+  #positions = new Map<string, number[]>()
+
+  /** @param services - Those whose serving tasks may have changed since the last call. */
+  derive(catalog: CatalogReader, services: ReadonlySet<string>, serving: ServingTasks): EdgePart {
+    const compiled = compiledEdgeOf(catalog)
+    if (compiled !== this.#compiled) this.#adopt(compiled, serving)
+    const before = this.#part.edgeUpstreams ?? []
+    let configs: EdgeUpstreamConfig[] | undefined
+    for (const at of new Set([...services].flatMap((id) => this.#positions.get(id) ?? []))) {
+      const upstream = compiled?.upstreams[at]
+      const config = upstream && reuse(before[at], configOf(upstream, serving))
+      if (config === undefined || config === before[at]) continue
+      configs ??= [...before]
+      configs[at] = config
+    }
+    if (configs !== undefined) this.#part = { ...this.#part, edgeUpstreams: configs }
+    return this.#part
+  }
+
+  /** Takes over newly compiled routes. An upstream that is defined as before keeps its endpoints. */
+  #adopt(compiled: CompiledEdge | null, serving: ServingTasks): void {
+    const { edge, edgeUpstreams: configs = [] } = this.#part
+    const earlier = this.#compiled?.upstreams ?? []
+    const positions = new Map(earlier.map(({ key }, at) => [key, at]))
+    this.#compiled = compiled
+    this.#positions = new Map()
+    this.#part = {}
+    if (compiled === null) return
+    const edgeUpstreams = compiled.upstreams.map((upstream, at) => {
+      for (const { serviceId } of upstream.members) {
+        this.#positions.getOrInsert(serviceId, []).push(at)
+      }
+      const was = positions.get(upstream.key) ?? -1
+      const kept = jsonEqual(earlier[was], upstream) ? configs[was] : undefined
+      return kept ?? configOf(upstream, serving)
+    })
+    this.#part = { edge: reuse(edge, compiled.routes), edgeUpstreams }
+  }
 }
 
 /** Sorts the tasks of an upstream by whether their port has accepted a connection. */
@@ -66,7 +91,7 @@ export function endpointsOf(
   const protocol = backend.protocol === 'udp' ? 'udp' : 'tcp'
   const endpoints = { open: [] as Endpoint[], closed: [] as Endpoint[] }
   for (const { serviceId, port } of members) {
-    for (const task of serving.get(serviceId) ?? []) {
+    for (const task of serving(serviceId)) {
       // During an update, an old task is dialled at the port of its own spec.
       const targetPort = task.ports.routes.get(key)?.TargetPort ?? port
       const state = targetState(task, protocol, targetPort)
@@ -76,7 +101,8 @@ export function endpointsOf(
   return endpoints
 }
 
-function configOf(upstream: EdgeUpstream, endpoints: readonly Endpoint[]): EdgeUpstreamConfig {
+function configOf(upstream: EdgeUpstream, serving: ServingTasks): EdgeUpstreamConfig {
+  const { open, closed } = endpointsOf(upstream, serving)
   const { key, backend, transport, members } = upstream
   const { serviceId = '', serviceName = '', port = backend.port } = members[0] ?? {}
   const { skipsVerification, serverName, caPem } = transport
@@ -90,7 +116,7 @@ function configOf(upstream: EdgeUpstream, endpoints: readonly Endpoint[]): EdgeU
     scheme: backend.scheme,
     ...(backend.scheme === 'https' && !skipsVerification && { verification }),
     options: optionsOf(upstream),
-    endpoints,
+    endpoints: open.length > 0 ? open : closed,
   }
 }
 

@@ -5,14 +5,24 @@ import {
   parseIpv4Block,
   parseIpv4Blocks,
 } from '../../mesh/base/ipv4.ts'
+import { byCreation } from '../../mesh/catalog/object-groups.ts'
 import type { CatalogReader } from '../../mesh/catalog/types.ts'
+import { getBody } from '../model/catalog-object.ts'
 import { containerName, taskHostname } from '../model/container-template.ts'
-import { addressOn, hostOf, networksOf, type NetworkView } from '../model/network.ts'
+import { jsonEqual } from '../model/json-equal.ts'
+import {
+  addressOn,
+  hostOf,
+  isNodeLocal,
+  networksOf,
+  networkView,
+  type NetworkView,
+} from '../model/network.ts'
 import { nodeById } from '../model/node.ts'
 import { taskRecordOf, type ClusterView, type TaskRecord } from '../model/observed.ts'
-import { servicesOf } from '../model/service.ts'
-import { hasEnded, tasksOf, type TaskView } from '../model/task.ts'
-import type { RouteInput } from './derive-routes.ts'
+import { serviceById, type ServiceView } from '../model/service.ts'
+import { hasEnded, taskById, tasksByNode, tasksOfNode, type TaskView } from '../model/task.ts'
+import { ChangeTracker, type InputChanges, type RouteInput } from './change-tracker.ts'
 import type {
   EndpointState,
   NetworkEndpoint,
@@ -21,6 +31,7 @@ import type {
   OverlayNetwork,
 } from './network-table.ts'
 import { observedHealth } from './node-health.ts'
+import { compareText } from './sorted-list.ts'
 
 /** A task that has a node, with its address on one network. */
 interface Attachment {
@@ -44,36 +55,158 @@ const shortIdLength = 12
  * Derives the network table of one node from the catalog, the gossiped records and membership. The
  * same input always gives the same table, in the same order. An address has at most one holder.
  *
- * @param previous - The last table, which stands in for missing records. After a restart of either
- *   daemon they arrive late or, from a daemon that is down, not at all, while containers keep running.
+ * It recomputes only the networks that the changes since its last input affect, and in them only
+ * the endpoints of the affected tasks. Whatever did not change keeps its identity.
  */
-export function deriveNetworks(
+export class NetworkDeriver {
+  readonly #tracker = new ChangeTracker()
+  readonly #tasks = new NetworkMembers()
+  readonly #services = new NetworkMembers()
+  /** The networks of the last table, by id. */
+  readonly #derived: Map<string, OverlayNetwork>
+  #networks: readonly OverlayNetwork[] = []
+  #hasOverlays = false
+
+  /**
+   * @param previous - The last table, which stands in for missing records. After a restart of either
+   *   daemon they arrive late or, from a daemon that is down, not at all, while containers keep running.
+   */
+  constructor(previous: NetworkTable | null = null) {
+    this.#derived = new Map(previous?.networks.map((network) => [network.id, network]))
+  }
+
+  derive(input: RouteInput): NetworkTable {
+    const { view, self, version } = input
+    const tracked = this.#tracker.read(input)
+    // This node's runtime decides whether it has any network.
+    const hasOverlays = nodeById(view.catalog, self)?.runtime !== 'process'
+    const changes = hasOverlays === this.#hasOverlays ? tracked : null
+    this.#hasOverlays = hasOverlays
+    let hasChanged = changes === null
+    for (const id of changes === null ? this.#reset(view) : this.#affected(view, changes)) {
+      const before = this.#derived.get(id)
+      const after = hasOverlays ? this.#deriveNetwork(input, id, changes) : undefined
+      if (jsonEqual(before, after)) continue
+      hasChanged = true
+      if (after === undefined) this.#derived.delete(id)
+      else this.#derived.set(id, after)
+    }
+    if (hasChanged) {
+      this.#networks = [...this.#derived.values()].sort((a, b) => compareText(a.name, b.name))
+    }
+    return { version, catalogIndex: view.catalog.index, self, networks: this.#networks }
+  }
+
+  /** Returns the ids of all networks. */
+  #reset({ catalog }: ClusterView): Set<string> {
+    this.#tasks.clear()
+    this.#services.clear()
+    const ids = networksOf(catalog).map(({ id }) => id)
+    if (this.#hasOverlays) {
+      for (const { id } of catalog.list('task')) this.#tasks.set(id, networksOfTask(catalog, id))
+      for (const { id } of catalog.list('service')) {
+        this.#services.set(id, networksOfService(catalog, id))
+      }
+    }
+    return new Set([...this.#derived.keys(), ...ids])
+  }
+
+  /** Returns the ids of the networks to recompute. It adds the tasks of changed nodes to `changes`. */
+  #affected({ catalog }: ClusterView, changes: InputChanges): Set<string> {
+    const ids = new Set(changes.networks)
+    if (!this.#hasOverlays) return ids
+    for (const node of changes.nodes) {
+      for (const { id } of catalog.lookup(tasksByNode, node)) changes.tasks.add(id)
+    }
+    for (const task of changes.tasks) {
+      for (const id of this.#tasks.set(task, networksOfTask(catalog, task))) ids.add(id)
+    }
+    for (const service of changes.services) {
+      for (const id of this.#services.set(service, networksOfService(catalog, service))) ids.add(id)
+    }
+    if (changes.nodes.size === 0 && !changes.hasContainers) return ids
+    for (const { id, isAttachable } of this.#derived.values()) {
+      if (isAttachable || getBody(catalog, 'network', id)?.NodeRanges !== undefined) ids.add(id)
+    }
+    return ids
+  }
+
+  /** Returns undefined unless this node needs the network. */
+  #deriveNetwork(
+    input: RouteInput,
+    id: string,
+    changes: InputChanges | null,
+  ): OverlayNetwork | undefined {
+    const { catalog } = input.view
+    const object = catalog.get('network', id)
+    const network = object && networkView(object)
+    if (network === undefined || network.isIngress || isNodeLocal(network.body)) return undefined
+    const taskIds = this.#tasks.on(id)
+    const isLocal = (task: TaskView): boolean => !task.hasEnded && taskIds.has(task.id)
+    if (!network.isAttachable && !tasksOfNode(catalog, input.self).some(isLocal)) return undefined
+    const tasks = [...taskIds].flatMap((task) => taskById(catalog, task) ?? []).sort(byCreation)
+    const services = [...this.#services.on(id)].flatMap((one) => serviceById(catalog, one) ?? [])
+    const context = contextOf(input, this.#derived.get(id))
+    const endpointOf = (attachment: Attachment): NetworkEndpoint => {
+      const last = context.previous.get(attachment.task.id)
+      const isKept = changes?.tasks.has(attachment.task.id) === false
+      return isKept && last?.address === attachment.address
+        ? last
+        : taskEndpoint(attachment, context)
+    }
+    const members = { tasks, services: services.sort(byCreation), endpointOf }
+    return deriveNetwork(network, members, context)
+  }
+}
+
+/** Derives a network table from nothing but its input and the last table. */
+export const deriveNetworks = (
   input: RouteInput,
   previous: NetworkTable | null = null,
-): NetworkTable {
-  const {
-    view: { catalog },
-    self,
-    version,
-  } = input
-  const header = { version, catalogIndex: catalog.index, self }
-  const candidates = networksOf(catalog).filter((network) => !network.isIngress)
-  if (candidates.length === 0 || nodeById(catalog, self)?.runtime === 'process') {
-    return { ...header, networks: [] }
+): NetworkTable => new NetworkDeriver(previous).derive(input)
+
+/** Which tasks, or which services, are on which networks. */
+class NetworkMembers {
+  readonly #networksOf = new Map<string, readonly string[]>()
+  readonly #membersOf = new Map<string, Set<string>>()
+
+  on(network: string): ReadonlySet<string> {
+    return this.#membersOf.get(network) ?? new Set()
   }
-  const attachments = attachmentsByNetwork(catalog)
-  const isLocal = ({ node, task }: Attachment): boolean => node === self && !task.hasEnded
-  const networks = candidates
-    .filter(({ id, isAttachable }) => isAttachable || attachments.get(id)?.some(isLocal))
-    .sort((left, right) => (left.name < right.name ? -1 : 1))
-    .map((network) => {
-      const context = contextOf(
-        input,
-        previous?.networks.find(({ id }) => id === network.id),
-      )
-      return deriveNetwork(network, attachments.get(network.id) ?? [], context)
-    })
-  return { ...header, networks }
+
+  /** Replaces the networks of a member. Returns those that it was on, and those that it is on. */
+  set(member: string, networks: readonly string[]): string[] {
+    const before = this.#networksOf.get(member) ?? []
+    for (const network of before) {
+      const members = this.#membersOf.get(network)
+      members?.delete(member)
+      if (members?.size === 0) this.#membersOf.delete(network)
+    }
+    for (const id of networks) this.#membersOf.getOrInsertComputed(id, () => new Set()).add(member)
+    if (networks.length === 0) this.#networksOf.delete(member)
+    else this.#networksOf.set(member, networks)
+    return [...before, ...networks]
+  }
+
+  clear(): void {
+    this.#networksOf.clear()
+    this.#membersOf.clear()
+  }
+}
+
+function networksOfTask(catalog: CatalogReader, id: string): string[] {
+  const { NodeID, Addresses } = getBody(catalog, 'task', id) ?? {}
+  if (NodeID === undefined || Addresses === undefined) return []
+  // A process has no interface on the network, so nothing would respond at its address.
+  if (nodeById(catalog, NodeID)?.runtime === 'process') return []
+  return Addresses.map(({ NetworkID }) => NetworkID)
+}
+
+function networksOfService(catalog: CatalogReader, id: string): string[] {
+  const service = getBody(catalog, 'service', id)
+  // A worker's projection may lack the task template.
+  const targets = service?.Spec.TaskTemplate?.Networks?.map(({ Target }) => Target) ?? []
+  return [...targets, ...(service?.Endpoint.VirtualIPs ?? []).map(({ NetworkID }) => NetworkID)]
 }
 
 /**
@@ -94,13 +227,13 @@ export function refreshNetworks(input: RouteInput, table: NetworkTable): Network
   return { ...table, version: input.version, networks }
 }
 
-function contextOf({ view, self, healthOf }: RouteInput, previous?: OverlayNetwork): Context {
+function contextOf({ view, self, health }: RouteInput, previous?: OverlayNetwork): Context {
   const { observed } = view
   const isDown = (node: NodeId): boolean => {
     if (node === self) return false
     // After a restart, membership never learns of a node that was already dead.
     if (!observed.members.has(node)) return observed.dataPath.get(node) === false
-    return (healthOf?.(node) ?? observedHealth(observed, node)) === 'down'
+    return (health?.healthOf(node) ?? observedHealth(observed, node)) === 'down'
   }
   const endpoints = new Map(previous?.endpoints.map((endpoint) => [endpoint.id, endpoint]))
   return { view, self, isDown, previous: endpoints }
@@ -108,9 +241,16 @@ function contextOf({ view, self, healthOf }: RouteInput, previous?: OverlayNetwo
 
 const isTask = ({ serviceId }: NetworkEndpoint): boolean => serviceId !== undefined
 
+/** The tasks and services of one network, each in order of creation. */
+interface Members {
+  readonly tasks: readonly TaskView[]
+  readonly services: readonly ServiceView[]
+  readonly endpointOf: (attachment: Attachment) => NetworkEndpoint
+}
+
 function deriveNetwork(
   { id, name, subnet, gateway, isInternal, isAttachable, body }: NetworkView,
-  attachments: readonly Attachment[],
+  members: Members,
   context: Context,
 ): OverlayNetwork {
   const { catalog } = context.view
@@ -120,13 +260,13 @@ function deriveNetwork(
       return node === undefined ? [] : { node: node.id, range }
     })
     .sort((left, right) => (left.node < right.node ? -1 : 1))
-  const services = deriveServices(catalog, id)
+  const services = deriveServices(members.services, id)
   const settings = { id, name, subnet, gateway, isInternal, isAttachable, ranges, services }
 
   // A lost task's address may already belong to a newer one, so the newest task comes first.
-  const newest = attachments.toReversed()
+  const newest = attachmentsOn(id, members.tasks).reverse()
   const endpointsOf = (isEnded: boolean): NetworkEndpoint[] =>
-    newest.filter(({ task }) => task.hasEnded === isEnded).map((one) => taskEndpoint(one, context))
+    newest.filter(({ task }) => task.hasEnded === isEnded).map(members.endpointOf)
   return withContainers({ ...settings, endpoints: endpointsOf(false) }, endpointsOf(true), context)
 }
 
@@ -144,22 +284,15 @@ function withContainers(
   return { ...network, endpoints }
 }
 
-/** Lists the tasks of each network in order of creation. */
-function attachmentsByNetwork(catalog: CatalogReader): Map<string, Attachment[]> {
-  const attachments = new Map<string, Attachment[]>()
-  for (const task of tasksOf(catalog)) {
+const attachmentsOn = (networkId: string, tasks: readonly TaskView[]): Attachment[] =>
+  tasks.flatMap((task) => {
     const { node, body } = task
-    // A process has no interface on the network, so nothing would respond at its address.
-    if (node === null || nodeById(catalog, node)?.runtime === 'process') continue
-    for (const held of body.Addresses ?? []) {
-      attachments.getOrInsert(held.NetworkID, []).push({ task, node, address: hostOf(held) })
-    }
-  }
-  return attachments
-}
+    const held = body.Addresses?.filter(({ NetworkID }) => NetworkID === networkId) ?? []
+    return node === null ? [] : held.map((one) => ({ task, node, address: hostOf(one) }))
+  })
 
-function deriveServices(catalog: CatalogReader, networkId: string): NetworkService[] {
-  return servicesOf(catalog).flatMap(({ id, name, body }) => {
+function deriveServices(services: readonly ServiceView[], networkId: string): NetworkService[] {
+  return services.flatMap(({ id, name, body }) => {
     // A worker's projection may lack the task template.
     const config = body.Spec.TaskTemplate?.Networks?.find(({ Target }) => Target === networkId)
     const vip = addressOn(body.Endpoint.VirtualIPs, networkId)

@@ -1,19 +1,16 @@
-import type { NodeId } from '../../mesh/base/ids.ts'
+import { nodeId, type NodeId } from '../../mesh/base/ids.ts'
+import type { CatalogReader } from '../../mesh/catalog/types.ts'
+import { jsonEqual } from '../model/json-equal.ts'
 import { defaultIngressOptions, type IngressOptions } from '../model/labels/ingress-options.ts'
 import { malformedLabelOf } from '../model/labels/mesh-labels.ts'
-import { nodesOf, type NodeView } from '../model/node.ts'
-import type { ClientAddressMode, ClusterView } from '../model/observed.ts'
+import { nodeById, nodesOf, type NodeView } from '../model/node.ts'
+import { taskRecordOf, type ClientAddressMode, type ClusterView } from '../model/observed.ts'
 import { findReservedUse } from '../model/published-ports.ts'
-import {
-  ingressPortsOf,
-  serviceById,
-  servicesOf,
-  type PortView,
-  type ServiceView,
-} from '../model/service.ts'
+import { ingressPortsOf, serviceById, type PortView, type ServiceView } from '../model/service.ts'
 import { portKey, portsOfRecord, portsOfTask } from '../model/task-ports.ts'
-import { hasEnded, taskById } from '../model/task.ts'
-import { deriveEdge, entryPointListeners } from './derive-edge.ts'
+import { hasEnded, taskById, tasksOfNode } from '../model/task.ts'
+import { ChangeTracker, reuse, type InputChanges, type RouteInput } from './change-tracker.ts'
+import { EdgeDeriver, entryPointListeners } from './derive-edge.ts'
 import { observedHealth, type NodeHealth } from './node-health.ts'
 import {
   isTransparent,
@@ -25,48 +22,161 @@ import {
 } from './route-table.ts'
 import {
   canBeTransparent,
-  servingTasksByService,
+  servingTasksOf,
   targetState,
   type ServingTask,
+  type ServingTasks,
 } from './serving-tasks.ts'
+import { compareText, updateSorted } from './sorted-list.ts'
 
-/** The input of `deriveRoutes` and `deriveNetworks`. */
-export interface RouteInput {
-  readonly view: ClusterView
-  readonly self: NodeId
-  /** Must increase with every table. */
-  readonly version: number
-  /** Returns the damped health of another node. The default is its currently observed health. */
-  readonly healthOf?: (node: NodeId) => NodeHealth
-}
+/** The entry points count as the listeners of a service with this id. */
+const edgeOwner = ''
 
 /**
  * Derives the route table of one node from the catalog, the gossiped task records and membership.
  * The same input always gives the same table, in the same order.
+ *
+ * It recomputes only the services that the changes since its last input affect. The parts of the
+ * table that did not change keep their identity.
  */
-export function deriveRoutes({ view, self, version, healthOf }: RouteInput): RouteTable {
-  const nodeHealth = healthOf ?? ((node: NodeId): NodeHealth => observedHealth(view.observed, node))
-  const serving = servingTasksByService(view, (node) =>
-    node === self ? 'healthy' : nodeHealth(node),
-  )
-  const localNode = nodesOf(view.catalog).find(({ id }) => id === self)
-  const listeners = servicesOf(view.catalog).flatMap((service) =>
-    deriveListeners(service, serving.get(service.id) ?? [], localNode),
-  )
-  for (const listener of entryPointListeners(view.catalog)) {
-    listeners.push({
+export class RouteDeriver {
+  readonly #tracker = new ChangeTracker()
+  readonly #edge = new EdgeDeriver()
+  /** By service id. */
+  readonly #listenersOf = new Map<string, readonly ListenerConfig[]>()
+  /** The service of each task that was found serving, for when the task is deleted. */
+  readonly #serviceOf = new Map<string, string>()
+  /** What the endpoints depend on, for each node. Other changes of a node affect no service. */
+  readonly #nodeStates = new Map<string, string>()
+  #localNode: NodeView | undefined
+  #listeners: readonly ListenerConfig[] = []
+  #peers: readonly Peer[] = []
+  #localTasks: readonly LocalTask[] = []
+
+  /** @param rechecked - Services to recompute although nothing is known to have changed. */
+  derive(input: RouteInput, rechecked: Iterable<string> = []): RouteTable {
+    const { view, self, version } = input
+    const { catalog, observed } = view
+    const healthOf = (node: NodeId): NodeHealth =>
+      node === self ? 'healthy' : (input.health?.healthOf(node) ?? observedHealth(observed, node))
+    const localNode = nodeById(catalog, self)
+    const tracked = this.#tracker.read(input)
+    const changes = hasSamePorts(this.#localNode, localNode) ? tracked : null
+    this.#localNode = localNode
+    const services =
+      changes === null ? this.#allServices(view) : this.#affectedServices(view, changes, healthOf)
+    for (const id of rechecked) services.add(id)
+
+    const serving: ServingTasks = (id) => {
+      const tasks = servingTasksOf(view, id, healthOf)
+      for (const { endpoint } of tasks) this.#serviceOf.set(endpoint.task, id)
+      return tasks
+    }
+    this.#updateListeners(catalog, services, serving)
+    if (changes === null || changes.nodes.size > 0) {
+      this.#peers = reuse(this.#peers, derivePeers(view, self))
+    }
+    if (changes === null || this.#affectsLocalTasks(input, changes)) {
+      this.#localTasks = reuse(this.#localTasks, deriveLocalTasks(view, self))
+    }
+    return {
+      version,
+      self,
+      listeners: this.#listeners,
+      peers: this.#peers,
+      localTasks: this.#localTasks,
+      ...this.#edge.derive(catalog, services, serving),
+    }
+  }
+
+  #allServices({ catalog }: ClusterView): Set<string> {
+    this.#serviceOf.clear()
+    this.#nodeStates.clear()
+    const stored = catalog.list('service').map(({ id }) => id)
+    return new Set([edgeOwner, ...this.#listenersOf.keys(), ...stored])
+  }
+
+  #affectedServices(
+    { catalog, observed }: ClusterView,
+    changes: InputChanges,
+    healthOf: (node: NodeId) => NodeHealth,
+  ): Set<string> {
+    const services = new Set(changes.services)
+    if (changes.hasEdge) services.add(edgeOwner)
+    for (const id of changes.tasks) {
+      const served = this.#serviceOf.get(id)
+      if (served !== undefined) services.add(served)
+      this.#serviceOf.delete(id)
+      const task = taskById(catalog, id)
+      if (task !== undefined && taskRecordOf(observed, task)?.serving) services.add(task.serviceId)
+    }
+    for (const id of changes.nodes) {
+      const node = nodeId(id)
+      const state = `${healthOf(node)} ${observed.nodes.get(node)?.keepsClientAddresses}`
+      if (this.#nodeStates.get(node) === state) continue
+      if (catalog.get('node', node) === undefined) this.#nodeStates.delete(node)
+      else this.#nodeStates.set(node, state)
+      for (const { serviceId } of tasksOfNode(catalog, node)) services.add(serviceId)
+    }
+    return services
+  }
+
+  #updateListeners(catalog: CatalogReader, ids: ReadonlySet<string>, serving: ServingTasks): void {
+    const removed: ListenerConfig[] = []
+    const added: ListenerConfig[] = []
+    for (const id of ids) {
+      const before = this.#listenersOf.get(id) ?? []
+      const after = listenersOf(catalog, id, serving, this.#localNode).map((listener, at) =>
+        reuse(before[at], listener),
+      )
+      if (after.length === 0) this.#listenersOf.delete(id)
+      else this.#listenersOf.set(id, after)
+      for (const [at, listener] of before.entries())
+        if (listener !== after[at]) removed.push(listener)
+      for (const [at, listener] of after.entries())
+        if (listener !== before[at]) added.push(listener)
+    }
+    this.#listeners = updateSorted(this.#listeners, { removed, added }, byPort)
+  }
+
+  #affectsLocalTasks({ view, self }: RouteInput, changes: InputChanges): boolean {
+    const records = view.observed.tasks.get(self)
+    return (
+      changes.nodes.has(self) ||
+      (records !== undefined && changes.services.size > 0) ||
+      changes.tasks.values().some((id) => records?.has(id)) ||
+      this.#localTasks.some(({ task }) => changes.tasks.has(task))
+    )
+  }
+}
+
+/** Derives a route table from nothing but its input. */
+export const deriveRoutes = (input: RouteInput): RouteTable => new RouteDeriver().derive(input)
+
+/** Whether the node reserves the same ports for the cluster. */
+const hasSamePorts = (before: NodeView | undefined, after: NodeView | undefined): boolean =>
+  before?.apiAddress === after?.apiAddress && jsonEqual(before?.mesh, after?.mesh)
+
+const byPort = (left: ListenerConfig, right: ListenerConfig): number =>
+  left.port - right.port ||
+  compareText(left.protocol, right.protocol) ||
+  compareText(left.serviceId, right.serviceId)
+
+function listenersOf(
+  catalog: CatalogReader,
+  id: string,
+  serving: ServingTasks,
+  node: NodeView | undefined,
+): ListenerConfig[] {
+  if (id === edgeOwner) {
+    return entryPointListeners(catalog).map((listener) => ({
       ...listener,
-      ...reservedPortError(localNode, listener.port, listener.protocol),
-    })
+      ...reservedPortError(node, listener.port, listener.protocol),
+    }))
   }
-  return {
-    version,
-    self,
-    listeners: listeners.sort((left, right) => left.port - right.port),
-    peers: derivePeers(view, self),
-    localTasks: deriveLocalTasks(view, self),
-    ...deriveEdge(view.catalog, serving),
-  }
+  const service = serviceById(catalog, id)
+  if (service === undefined || ingressPortsOf(service).length === 0) return []
+  return deriveListeners(service, serving(id), node)
 }
 
 /** Every published port gets a listener, even if no task accepts connections. */

@@ -1,6 +1,7 @@
 import { backoffMs } from '../../mesh/base/backoff.ts'
 import type { NodeId } from '../../mesh/base/ids.ts'
-import type { Observed } from '../model/observed.ts'
+import { Revision } from '../../mesh/base/revision.ts'
+import type { Observed, ObservedKey } from '../model/observed.ts'
 
 /** Tasks on a `degraded` node are a last resort. Tasks on a node that is `down` get no traffic. */
 export type NodeHealth = 'healthy' | 'degraded' | 'down'
@@ -49,6 +50,15 @@ interface NodeHistory {
  */
 export class FlapDamper {
   readonly #histories = new Map<NodeId, NodeHistory>()
+  /** The nodes whose history can change without a new observation. */
+  readonly #pending = new Set<NodeId>()
+  #observed: Revision<ObservedKey> | undefined
+  #revision = new Revision<NodeId>()
+
+  /** Tells for which nodes the damped health changed. */
+  get revision(): Revision<NodeId> {
+    return this.#revision
+  }
 
   /**
    * Applies the current observations.
@@ -57,13 +67,26 @@ export class FlapDamper {
    */
   update(observed: Observed, nowMs: number): number | null {
     let nextMs: number | null = null
-    for (const node of this.#histories.keys()) {
+    const keys = observed.revision?.since(this.#observed) ?? null
+    this.#observed = observed.revision
+    const nodes = keys?.map(({ node }) => node) ?? [
+      ...this.#histories.keys(),
+      ...observed.members.keys(),
+    ]
+    const changed: NodeId[] = []
+    for (const node of new Set([...this.#pending, ...nodes])) {
+      const before = this.healthOf(node)
       if (!observed.members.has(node)) this.#histories.delete(node)
-    }
-    for (const node of observed.members.keys()) {
-      const waitMs = this.#updateNode(node, observedHealth(observed, node), nowMs)
+      const waitMs = observed.members.has(node)
+        ? this.#updateNode(node, observedHealth(observed, node), nowMs)
+        : null
       if (waitMs !== null) nextMs = Math.min(waitMs, nextMs ?? waitMs)
+      if (this.healthOf(node) !== before) changed.push(node)
+      const { health, flaps = 0 } = this.#histories.get(node) ?? {}
+      if (waitMs !== null || (health === 'healthy' && flaps > 0)) this.#pending.add(node)
+      else this.#pending.delete(node)
     }
+    this.#revision = this.#revision.after(changed)
     return nextMs
   }
 

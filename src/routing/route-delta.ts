@@ -1,11 +1,12 @@
 import { jsonEqual } from '../model/json-equal.ts'
 import type { EdgeUpstreamConfig, ListenerConfig, RouteTable } from './route-table.ts'
+import { diffByKey } from './sorted-list.ts'
 
 type ListenerPort = Pick<ListenerConfig, 'protocol' | 'port'>
 
 /**
  * The difference between two route tables. Listeners and the edge's upstreams are deltas, because
- * few of thousands change at once. All other fields are complete.
+ * few of thousands change at once. The other fields are complete, or marked as kept.
  */
 export interface RouteDelta extends RouteTable {
   /** The listeners that were added or changed. */
@@ -18,6 +19,10 @@ export interface RouteDelta extends RouteTable {
   readonly removedUpstreams?: readonly string[]
   /** `edge` is left out, because it did not change. */
   readonly keepsEdge?: boolean
+  /** `peers` is empty, because it did not change. */
+  readonly keepsPeers?: boolean
+  /** `localTasks` is empty, because it did not change. */
+  readonly keepsLocalTasks?: boolean
 }
 
 /** Returns the delta that turns `before` into `after`. */
@@ -25,7 +30,16 @@ export function diffRoutes(before: RouteTable, after: RouteTable): RouteDelta {
   const { edge, edgeUpstreams = [], ...others } = after
   const listeners = diffByKey(before.listeners, after.listeners, portKeyOf)
   const closed = listeners.removed.map(({ protocol, port }) => ({ protocol, port }))
-  const delta = { ...others, listeners: listeners.changed, closed }
+  const delta = {
+    ...others,
+    listeners: listeners.changed,
+    closed,
+    ...(jsonEqual(before.peers, after.peers) && { peers: [], keepsPeers: true }),
+    ...(jsonEqual(before.localTasks, after.localTasks) && {
+      localTasks: [],
+      keepsLocalTasks: true,
+    }),
+  }
   if (edge === undefined) return delta
   const upstreams = diffByKey(before.edgeUpstreams ?? [], edgeUpstreams, ({ key }) => key)
   return {
@@ -36,25 +50,19 @@ export function diffRoutes(before: RouteTable, after: RouteTable): RouteDelta {
   }
 }
 
-function diffByKey<Item>(
-  before: readonly Item[],
-  after: readonly Item[],
-  keyOf: (item: Item) => unknown,
-): { readonly changed: Item[]; readonly removed: Item[] } {
-  const previous = new Map(before.map((item) => [keyOf(item), item]))
-  const changed = after.filter((item) => !jsonEqual(previous.get(keyOf(item)), item))
-  for (const item of after) previous.delete(keyOf(item))
-  return { changed, removed: [...previous.values()] }
-}
-
 /** Returns the table after the delta. Whatever did not change keeps its object identity. */
 export function applyRouteDelta(
   before: RouteTable | null,
-  { closed, removedUpstreams = [], keepsEdge, ...change }: RouteDelta,
+  { closed, removedUpstreams = [], keepsEdge, keepsPeers, keepsLocalTasks, ...change }: RouteDelta,
 ): RouteTable {
   const replaced = new Set([...closed, ...change.listeners].map(portKeyOf))
   const kept = before?.listeners.filter((listener) => !replaced.has(portKeyOf(listener))) ?? []
-  const table = { ...change, listeners: [...kept, ...change.listeners] }
+  const table = {
+    ...change,
+    listeners: [...kept, ...change.listeners],
+    ...(keepsPeers === true && { peers: before?.peers ?? [] }),
+    ...(keepsLocalTasks === true && { localTasks: before?.localTasks ?? [] }),
+  }
   const edge = keepsEdge === true ? before?.edge : change.edge
   if (edge === undefined) return table
   const changed = change.edgeUpstreams ?? []

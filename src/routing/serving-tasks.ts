@@ -1,8 +1,13 @@
 // Which tasks take traffic, for published ports and for the edge alike.
 import type { NodeId } from '../../mesh/base/ids.ts'
-import type { ClusterView, Observed, TaskRecord } from '../model/observed.ts'
+import {
+  taskRecordOf,
+  type ClusterView,
+  type Observed,
+  type TaskRecord,
+} from '../model/observed.ts'
 import { portsOfRecord, portsOfTask, type TaskPorts } from '../model/task-ports.ts'
-import { taskById } from '../model/task.ts'
+import { tasksOfService } from '../model/task.ts'
 import type { NodeHealth } from './node-health.ts'
 import type { Endpoint } from './route-table.ts'
 
@@ -34,43 +39,34 @@ export function targetState(
 export const canBeTransparent = (observed: Observed, node: NodeId, record: TaskRecord): boolean =>
   record.subnets !== undefined && observed.nodes.get(node)?.keepsClientAddresses === true
 
-/** Filters early, because most tasks of a cluster may have no port at all. */
 const hasTargets = ({ targets }: TaskRecord): boolean => Object.keys(targets).length > 0
 
-/** Lists the tasks that may get traffic, by service id and in the order of their ids. */
-export function servingTasksByService(
-  view: ClusterView,
+/** Returns the tasks of a service that may get traffic. */
+export type ServingTasks = (serviceId: string) => readonly ServingTask[]
+
+/** Lists the tasks of a service that may get traffic, in the order of their ids. */
+export function servingTasksOf(
+  { catalog, observed }: ClusterView,
+  serviceId: string,
   nodeHealth: (node: NodeId) => NodeHealth,
-): Map<string, ServingTask[]> {
-  const serving = new Map<string, ServingTask[]>()
-  const tasks = [...view.observed.tasks]
-    .flatMap(([node, records]) =>
-      [...records].map(([id, record]) => [id, { node, record }] as const),
-    )
-    .filter(([, { record }]) => record.serving && !record.draining && hasTargets(record))
-    .sort(([left], [right]) => (left < right ? -1 : 1))
-  for (const [id, { node, record }] of tasks) {
-    // A record may be stale. The catalog decides the task's service, node and generation, and
-    // whether it should still run.
-    const task = taskById(view.catalog, id)
-    if (task === undefined || task.node !== node || !task.isRunnable) continue
-    if (task.generation !== record.generation) continue
+): ServingTask[] {
+  const serving: ServingTask[] = []
+  // A record may be stale. The catalog decides the task's service, node and generation, and
+  // whether it should still run.
+  for (const task of tasksOfService(catalog, serviceId)) {
+    const { id, node, generation, slot } = task
+    const record = taskRecordOf(observed, task)
+    if (node === null || !task.isRunnable || record?.generation !== generation) continue
+    if (!record.serving || record.draining || !hasTargets(record)) continue
     const health = nodeHealth(node)
     if (health === 'down') continue
-    const { generation, slot } = task
-    const endpoint = {
-      task: id,
-      node,
-      generation,
-      preferred: health === 'healthy',
-      ...(slot > 0 && { slot }),
-    }
-    serving.getOrInsert(task.serviceId, []).push({
-      endpoint,
+    const preferred = health === 'healthy'
+    serving.push({
+      endpoint: { task: id, node, generation, preferred, ...(slot > 0 && { slot }) },
       ports: portsOfTask(task.body),
       record,
-      canBeTransparent: canBeTransparent(view.observed, node, record),
+      canBeTransparent: canBeTransparent(observed, node, record),
     })
   }
-  return serving
+  return serving.sort((left, right) => (left.endpoint.task < right.endpoint.task ? -1 : 1))
 }

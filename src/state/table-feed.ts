@@ -1,8 +1,9 @@
 import type { Clock } from '../../mesh/base/clock.ts'
 import type { NodeId } from '../../mesh/base/ids.ts'
 import { jsonEqual } from '../model/json-equal.ts'
-import { deriveNetworks, refreshNetworks } from '../routing/derive-networks.ts'
-import { deriveRoutes, type RouteInput } from '../routing/derive-routes.ts'
+import type { RouteInput } from '../routing/change-tracker.ts'
+import { NetworkDeriver, refreshNetworks } from '../routing/derive-networks.ts'
+import { RouteDeriver } from '../routing/derive-routes.ts'
 import type { NetworkTable } from '../routing/network-table.ts'
 import { FlapDamper } from '../routing/node-health.ts'
 import type { RouteTable } from '../routing/route-table.ts'
@@ -34,6 +35,9 @@ const managerTimeoutMs = 3000
 const catchUpTimeoutMs = 3000
 /** Minimum time between two tables. */
 const coalesceMs = 20
+/** As a safety net, the routes of this many services are recomputed in each period, in turn. */
+const resyncServices = 100
+const resyncPeriodMs = 10_000
 
 /**
  * Derives the route table and the network table after every change of the store, and passes each on
@@ -49,6 +53,13 @@ export class TableFeed implements Disposable {
   /** Starts at the wall-clock time, so that it exceeds the versions that an earlier daemon sent. */
   #version: number
   readonly #health = new FlapDamper()
+  readonly #routeDeriver = new RouteDeriver()
+  /** Null until the catalog has caught up with the last network table. */
+  #networkDeriver: NetworkDeriver | null = null
+  /** The services that the next update recomputes in any case. */
+  #rechecked: readonly string[] = []
+  #recheckedUpTo = 0
+  #cancelResync = (): void => {}
   readonly #last: Partial<Record<'routes' | 'networks', object>> = {}
   #networks: NetworkTable | null = null
   readonly #networkListeners = new Set<(table: NetworkTable) => void>()
@@ -67,6 +78,7 @@ export class TableFeed implements Disposable {
     this.#startAtMs = clock.monotonicMs() + initialDelayMs
     this.#managerDeadlineMs = clock.monotonicMs() + managerTimeoutMs
     this.#unsubscribe = store.onChange(this.#scheduleUpdate)
+    this.#cancelResync = clock.every(resyncPeriodMs, () => this.#resync())
     for (const delayMs of [initialDelayMs, managerTimeoutMs])
       clock.after(delayMs, this.#scheduleUpdate)
   }
@@ -95,6 +107,15 @@ export class TableFeed implements Disposable {
   [Symbol.dispose](): void {
     this.#unsubscribe()
     this.#cancelRecheck()
+    this.#cancelResync()
+  }
+
+  #resync(): void {
+    const services = this.#deps.store.view.catalog.list('service')
+    const from = this.#recheckedUpTo < services.length ? this.#recheckedUpTo : 0
+    this.#recheckedUpTo = from + resyncServices
+    this.#rechecked = services.slice(from, this.#recheckedUpTo).map(({ id }) => id)
+    if (this.#rechecked.length > 0) this.#scheduleUpdate()
   }
 
   #update(): void {
@@ -107,15 +128,15 @@ export class TableFeed implements Disposable {
     // The damper may hold a change of health back, which then needs another update.
     const waitMs = this.#health.update(view.observed, nowMs)
     if (waitMs !== null) this.#cancelRecheck = clock.after(waitMs, this.#scheduleUpdate)
-    const healthOf = (node: NodeId) => this.#health.healthOf(node)
-    const input = { view, self, version: 0, healthOf }
+    const input = { view, self, version: 0, health: this.#health }
     // Networks come first: a route may lead to a task on a network that is new to this node.
     const networks = this.#ifChanged('networks', this.#deriveNetworks(input))
     if (networks !== null) {
       this.#networks = networks
       for (const listener of this.#networkListeners) listener(networks)
     }
-    const routes = this.#ifChanged('routes', deriveRoutes(input))
+    const routes = this.#ifChanged('routes', this.#routeDeriver.derive(input, this.#rechecked))
+    this.#rechecked = []
     if (routes !== null) for (const listener of this.#routeListeners) listener(routes)
   }
 
@@ -126,15 +147,18 @@ export class TableFeed implements Disposable {
   #deriveNetworks(input: RouteInput): NetworkTable {
     const { self, clock, isConfirmed, inheritedNetworks: inherited } = this.#deps
     const previous = this.#networks ?? (inherited?.self === self ? inherited : null)
-    if (previous === null || input.view.catalog.index >= (previous.catalogIndex ?? 0)) {
-      return deriveNetworks(input, previous)
-    }
+    const derive = (): NetworkTable =>
+      (this.#networkDeriver ??= new NetworkDeriver(previous)).derive(input)
+    if (previous === null || input.view.catalog.index >= (previous.catalogIndex ?? 0))
+      return derive()
     if (this.#catchUpDeadlineMs === null && isConfirmed()) {
       this.#catchUpDeadlineMs = clock.monotonicMs() + catchUpTimeoutMs
       clock.after(catchUpTimeoutMs, this.#scheduleUpdate)
     }
     const isRestored = clock.monotonicMs() >= (this.#catchUpDeadlineMs ?? Infinity)
-    return isRestored ? deriveNetworks(input, previous) : refreshNetworks(input, previous)
+    if (isRestored) return derive()
+    this.#networkDeriver = null
+    return refreshNetworks(input, previous)
   }
 
   /** Returns the table with the next version, or null if it equals the last one of its kind. */

@@ -22,10 +22,10 @@ import { networkTableSchema } from './network-table-schema.ts'
 
 /**
  * Increases when the daemon gains a message that older ingresses reject. The daemon replaces an
- * ingress of another revision, even of the same version. Revision 1 added `networks`, and
- * revision 2 the edge.
+ * ingress of another revision, even of the same version. Revision 1 added `networks`,
+ * revision 2 the edge, and revision 3 deltas of peers, local tasks and networks.
  */
-export const controlRevision = 2
+export const controlRevision = 3
 
 /** The control socket of the active ingress, in the data directory. */
 export const controlSocketName = 'ingress.sock'
@@ -260,6 +260,8 @@ const change: z.ZodType<RouteDelta> = table.extend({
   closed: z.array(z.object({ protocol, port })),
   removedUpstreams: z.array(z.string()).exactOptional(),
   keepsEdge: z.boolean().exactOptional(),
+  keepsPeers: z.boolean().exactOptional(),
+  keepsLocalTasks: z.boolean().exactOptional(),
 })
 
 /** Validates a message from the daemon. */

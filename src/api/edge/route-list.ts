@@ -10,7 +10,7 @@ import type { ClusterView } from '../../model/observed.ts'
 import { serviceById, servicesOf, type ServiceView } from '../../model/service.ts'
 import { endpointsOf } from '../../routing/derive-edge.ts'
 import { observedHealth } from '../../routing/node-health.ts'
-import { servingTasksByService, type ServingTask } from '../../routing/serving-tasks.ts'
+import { servingTasksOf, type ServingTasks } from '../../routing/serving-tasks.ts'
 import type { ApiContext } from '../server/api-context.ts'
 import type { RequestContext } from '../server/request-context.ts'
 import { sendList } from '../server/streaming.ts'
@@ -27,7 +27,8 @@ export async function listRoutes(context: ApiContext, request: RequestContext): 
   const view = await context.linearizableView()
   const [compiled, settings] = [compiledEdgeOf(view.catalog), edgeSettingsOf(view.catalog)]
   if (compiled === null || settings === null) return sendList(request, [], (entry) => entry)
-  const serving = servingTasksByService(view, (node) => observedHealth(view.observed, node))
+  const serving: ServingTasks = (id) =>
+    servingTasksOf(view, id, (node) => observedHealth(view.observed, node))
   const entries = [
     ...compiled.routers.map((linked) => () => renderRouter(linked, settings, serving)),
     ...[...compiled.problems].map(([id, problems]) => () => ({
@@ -39,11 +40,7 @@ export async function listRoutes(context: ApiContext, request: RequestContext): 
   await sendList(request, entries, (render) => render())
 }
 
-function renderRouter(
-  linked: LinkedRouter,
-  settings: EdgeSettings,
-  serving: ReadonlyMap<string, readonly ServingTask[]>,
-): object {
+function renderRouter(linked: LinkedRouter, settings: EdgeSettings, serving: ServingTasks): object {
   const { service, router, name, entryPoints, target } = linked
   const upstream = target.kind === 'forward' ? target.upstream : null
   const { open = [], closed = [] } = upstream === null ? {} : endpointsOf(upstream, serving)

@@ -119,12 +119,15 @@ export class RouteIndex {
 
   /** Replaces the table, and notifies the clients that are waiting for a task. */
   replace(table: RouteTable): void {
+    const before = this.#table
     this.#table = table
     this.#updateListeners(table)
     this.#addresses.clear()
     this.#sourcePolicies.clear()
     this.#localTasks = new Map(table.localTasks.map((task) => [task.task, task]))
-    this.#peers = new Map(table.peers.map((peer) => [peer.node, peer]))
+    if (table.peers !== before?.peers) {
+      this.#peers = new Map(table.peers.map((peer) => [peer.node, peer]))
+    }
     this.#nodeByTask = null
     for (const task of this.#draining) {
       if (!this.#localTasks.has(task) && this.#nodeOf(task) === undefined)

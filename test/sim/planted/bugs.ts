@@ -83,8 +83,8 @@ export const plantedBugs: readonly PlantedBug[] = [
   {
     name: 'snapshots omit the request history',
     file: 'mesh/catalog/catalog.ts',
-    find: 'yield* serializeList(catalog.parts.requests.entries())',
-    replace: 'yield* serializeList([])',
+    find: 'for (const request of catalog.parts.requests.entries()) {',
+    replace: 'for (const request of []) {',
   },
   {
     name: 'a stale snapshot is restored',
