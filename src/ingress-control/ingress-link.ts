@@ -9,6 +9,7 @@ import {
   FrameSplitter,
   isRefused,
 } from '../../mesh/wire/frames.ts'
+import { diffNetworks } from '../routing/network-delta.ts'
 import type { NetworkTable } from '../routing/network-table.ts'
 import { diffRoutes } from '../routing/route-delta.ts'
 import type { RouteTable } from '../routing/route-table.ts'
@@ -58,6 +59,8 @@ const watchdogTickMs = 100
 const highWaterBytes = 1024 * 1024
 /** Keeps a message below `maxIngressMessageBytes`, even with chains of 64 KiB. */
 const maxCertificatesPerMessage = 200
+/** The first `controlRevision` with deltas of peers, local tasks and networks. */
+const deltaRevision = 3
 
 /**
  * The daemon's end of the control socket. It performs the handshake, sends route tables as deltas,
@@ -71,6 +74,7 @@ export class IngressLink {
   #pendingMessages: FromIngress[] = []
   #handler: IngressLinkHandler | null = null
   #pendingTable: RouteTable | null = null
+  #sentNetworks: NetworkTable | null = null
   #pendingNetworks: NetworkTable | null = null
   #pendingCredentials: EdgeCredentialsMessage | null = null
   /** The table that the ingress has once it has read everything sent so far. */
@@ -221,14 +225,21 @@ export class IngressLink {
     if (previous === null) return void this.send({ kind: 'routes', table })
     // A predecessor of an earlier revision needs both lists in every delta.
     const complete = { peers: table.peers, localTasks: table.localTasks }
-    const change = { ...diffRoutes(previous, table), ...(this.revision < 3 && complete) }
+    const change = {
+      ...diffRoutes(previous, table),
+      ...(this.revision < deltaRevision && complete),
+    }
     this.send({ kind: 'routes-changed', change })
   }
 
   #flushNetworks(): void {
     const table = this.#pendingNetworks
     this.#pendingNetworks = null
-    if (table !== null) this.send({ kind: 'networks', table })
+    if (table === null) return
+    const previous = this.#sentNetworks
+    this.#sentNetworks = table
+    if (previous === null || this.revision < deltaRevision) this.send({ kind: 'networks', table })
+    else this.send({ kind: 'networks-changed', change: diffNetworks(previous, table) })
   }
 
   #flushCredentials(): void {

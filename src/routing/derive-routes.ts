@@ -144,7 +144,7 @@ export class RouteDeriver {
     return (
       changes.nodes.has(self) ||
       (records !== undefined && changes.services.size > 0) ||
-      changes.tasks.values().some((id) => records?.has(id)) ||
+      [...changes.tasks].some((id) => records?.has(id)) ||
       this.#localTasks.some(({ task }) => changes.tasks.has(task))
     )
   }

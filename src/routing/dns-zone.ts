@@ -50,10 +50,12 @@ export class DnsZone {
   /** By the client's address on any of its networks. */
   readonly #clients = new Map<string, DnsClient>()
 
-  constructor({ self, networks }: NetworkTable) {
+  /** @param earlier - The zone of the same node's last table. Its unchanged networks are reused. */
+  constructor({ self, networks }: NetworkTable, earlier: DnsZone | null = null) {
+    const known = new Map(earlier && earlier.#networks.map((names) => [names.network, names]))
     this.#networks = networks
       .toSorted((left, right) => Number(left.isInternal) - Number(right.isInternal))
-      .map((network) => new NetworkNames(network, self))
+      .map((network) => known.get(network) ?? new NetworkNames(network, self))
     const networksById = new Map<string, NetworkNames[]>()
     for (const names of this.#networks) {
       for (const endpoint of names.network.endpoints) {

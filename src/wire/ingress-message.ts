@@ -11,6 +11,7 @@ import { canonicalIp } from '../../mesh/base/ip-address.ts'
 import type { EdgeCertificate, EdgeCredentials } from '../edge/credentials.ts'
 import type { EdgeRoutes } from '../edge/route-model.ts'
 import { defaultIngressOptions } from '../model/labels/ingress-options.ts'
+import type { NetworkDelta } from '../routing/network-delta.ts'
 import type { NetworkTable } from '../routing/network-table.ts'
 import type { RouteDelta } from '../routing/route-delta.ts'
 import type { EdgeUpstreamConfig, ListenerConfig, RouteTable } from '../routing/route-table.ts'
@@ -18,7 +19,7 @@ import { edgeCertificateSchema, edgeCredentialsSchema } from './edge-credentials
 import { ingressCountsSchema, type IngressCounts } from './ingress-counts.ts'
 import { heldAddressSchema, type HeldAddress } from './ingress-handover.ts'
 import { startupSettingsSchema, type StartupSettings } from './ingress-settings.ts'
-import { networkTableSchema } from './network-table-schema.ts'
+import { networkDeltaSchema, networkTableSchema } from './network-table-schema.ts'
 
 /**
  * Increases when the daemon gains a message that older ingresses reject. The daemon replaces an
@@ -55,6 +56,8 @@ export type ToIngress =
   /** A delta against the table that was last sent on this connection. */
   | { readonly kind: 'routes-changed'; readonly change: RouteDelta }
   | { readonly kind: 'networks'; readonly table: NetworkTable }
+  /** A delta against the network table that was last sent on this connection. */
+  | { readonly kind: 'networks-changed'; readonly change: NetworkDelta }
   /** Certificates that precede those of the next `edge-credentials`, as all may not fit a message. */
   | { readonly kind: 'edge-certificates'; readonly certificates: readonly EdgeCertificate[] }
   /** It holds private keys, and is never saved or logged. Null while the edge is disabled. */
@@ -271,6 +274,7 @@ export const toIngressSchema: z.ZodType<ToIngress> = z.discriminatedUnion('kind'
   z.object({ kind: z.literal('routes'), table }),
   z.object({ kind: z.literal('routes-changed'), change }),
   z.object({ kind: z.literal('networks'), table: networkTableSchema }),
+  z.object({ kind: z.literal('networks-changed'), change: networkDeltaSchema }),
   z.object({ kind: z.literal('edge-certificates'), certificates: z.array(edgeCertificateSchema) }),
   z.object({
     kind: z.literal('edge-credentials'),

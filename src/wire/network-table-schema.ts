@@ -2,6 +2,7 @@
 
 import * as z from 'zod'
 import { nodeId } from '../../mesh/base/ids.ts'
+import type { NetworkDelta } from '../routing/network-delta.ts'
 import type { NetworkTable, OverlayNetwork } from '../routing/network-table.ts'
 
 const node = z.string().transform((text) => nodeId(text))
@@ -53,4 +54,11 @@ export const networkTableSchema: z.ZodType<NetworkTable> = z.object({
   catalogIndex: z.int().min(0).exactOptional(),
   self: node,
   networks: validItems(network),
+})
+
+/** Validates a `NetworkDelta`, and leaves out invalid items too. */
+export const networkDeltaSchema: z.ZodType<NetworkDelta> = z.object({
+  table: networkTableSchema,
+  removed: z.array(z.string()),
+  released: z.record(z.string(), z.array(z.string())),
 })

@@ -13,7 +13,7 @@ import {
   settingIds,
 } from '../../src/ingress/http/h2/frame.ts'
 import { HttpConnectionManager } from '../../src/ingress/http/http-connection-manager.ts'
-import { RateLimiter } from '../../src/ingress/middleware/rate-limiter.ts'
+import { BucketTable } from '../../src/ingress/middleware/bucket-table.ts'
 import { RouteIndex } from '../../src/ingress/upstream/route-index.ts'
 import type { ClientStream, StreamHandler } from '../../src/io/byte-stream.ts'
 import type { Loop, Slab } from '../../src/io/loop.ts'
@@ -102,7 +102,7 @@ function withProxy(
     ...{ loop: loop as unknown as Loop, routes, clock: systemClock, random },
     accessLog: new AccessLog(systemClock, () => {}),
     onGatewayError: () => {},
-    rateLimiter,
+    buckets,
     onRouteError: () => {},
     keyAuthorizationOf: () => undefined,
     dialer: {
@@ -152,7 +152,7 @@ const tableOf = (scheme: 'http' | 'h2c') =>
     http: [httpRoute('a.test', 'site')],
     upstreams: { site: { tasks: { a: '192.0.2.2:80' }, scheme } },
   })
-const rateLimiter = new RateLimiter(RateLimiter.allocateMemory(1))
+const buckets = new BucketTable(BucketTable.allocateMemory(1))
 const tables = { http: tableOf('http'), h2c: tableOf('h2c') }
 const settings = frame(frameTypes.settings, 0, 0)
 const { endHeaders, endStream, padded, priority } = frameFlags
@@ -239,12 +239,12 @@ test('survives any frames from a client, and forwards one request for each strea
       make: (random) => randomFrames(requestHeads, random),
       decode: (bytes, random) =>
         withProxy('http', random, (client, tasks) => {
-          const answered = new Set<MemoryStream>()
+          const responded = new Set<MemoryStream>()
           for (const chunk of chunked(bytes, random)) {
             client.receive(chunk)
-            const task = tasks.find((each) => !answered.has(each))
+            const task = tasks.find((each) => !responded.has(each))
             if (task === undefined || random.below(2) === 0) continue
-            answered.add(task)
+            responded.add(task)
             task.receive(response)
           }
           for (const { sent } of tasks) {

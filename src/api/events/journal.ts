@@ -38,7 +38,7 @@ export class EventJournal {
 
   /** Returns the events for a delta. The initial load of the catalog produces none. */
   read(delta: CatalogDelta, nowMs: number): ClusterEvent[] {
-    const isEmpty = this.#objects.values().every(({ size }) => size === 0)
+    const isEmpty = [...this.#objects.values()].every(({ size }) => size === 0)
     const shouldEmit = this.#isPrimed && !(delta.reset && isEmpty)
     this.#isPrimed = true
     const upserts = delta.upserts.filter(({ kind }) => hasEvents(kind))

@@ -4,6 +4,7 @@ import type { Clock } from '../../../mesh/base/clock.ts'
 import type { Log, LogFields } from '../../../mesh/base/log.ts'
 import type { EdgeCertificate } from '../../edge/credentials.ts'
 import type { DnsServer } from '../../network/dns/dns-server.ts'
+import { applyNetworkDelta } from '../../routing/network-delta.ts'
 import type { NetworkTable } from '../../routing/network-table.ts'
 import { applyRouteDelta } from '../../routing/route-delta.ts'
 import type { ListenerConfig, RouteTable } from '../../routing/route-table.ts'
@@ -200,6 +201,8 @@ export class IngressMain {
         return this.#setRoutes(applyRouteDelta(this.#table, message.change), message)
       case 'networks':
         return this.#setNetworks(message.table)
+      case 'networks-changed':
+        return this.#setNetworks(applyNetworkDelta(this.#networks, message.change))
       case 'edge-certificates':
         return void this.#stagedCertificates.push(...message.certificates)
       case 'edge-credentials':

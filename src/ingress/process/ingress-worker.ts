@@ -7,6 +7,8 @@ import { LogThrottle } from '../../../mesh/base/rate-limit.ts'
 import type { Loop } from '../../io/loop.ts'
 import { exhaustionAdvice, type ResourceExhaustion } from '../../io/resource-exhaustion.ts'
 import { Overlay } from '../../network/overlay/overlay.ts'
+import { applyNetworkDelta } from '../../routing/network-delta.ts'
+import type { NetworkTable } from '../../routing/network-table.ts'
 import { applyRouteDelta } from '../../routing/route-delta.ts'
 import type { RouteTable } from '../../routing/route-table.ts'
 import { listenerKey } from '../../wire/ingress-counts.ts'
@@ -96,6 +98,7 @@ export class IngressWorker {
   /** Null until the main thread has found the data path address free. */
   #dataPath: BindAddress | null = null
   #isListeningForPeers = false
+  #networks: NetworkTable | null = null
   #isFinishing = false
   #cancelFinishPoll = (): void => {}
 
@@ -173,7 +176,9 @@ export class IngressWorker {
       case 'routes-changed':
         return this.#setRoutes(applyRouteDelta(this.#routes.table, message.change))
       case 'networks':
-        return this.#overlay.setNetworks(message.table)
+        return this.#setNetworks(message.table)
+      case 'networks-changed':
+        return this.#setNetworks(applyNetworkDelta(this.#networks, message.change))
       case 'edge-credentials':
         if (message.credentials === null) this.#acceptors.clear()
         this.#credentials.replace(message.credentials)
@@ -319,6 +324,11 @@ export class IngressWorker {
     this.#tunnelServer.recheckPeers()
     this.#dialPeers()
     this.#deps.send({ kind: 'applied', version: table.version })
+  }
+
+  #setNetworks(table: NetworkTable): void {
+    this.#networks = table
+    this.#overlay.setNetworks(table)
   }
 
   #onRoutesChanged(): void {

@@ -6,6 +6,7 @@ import type { Handoff } from '../../io/node/node-listeners.ts'
 import type { Engine } from '../../io/engine.ts'
 import type { AccessBatch } from '../http/access-log.ts'
 import type { BindAddress, BindChange } from '../listener/bind-address.ts'
+import type { NetworkDelta } from '../../routing/network-delta.ts'
 import type { NetworkTable } from '../../routing/network-table.ts'
 import type { ListenerConfig } from '../../routing/route-table.ts'
 import type { IngressCounts } from '../../wire/ingress-counts.ts'
@@ -25,6 +26,7 @@ export type ToWorker =
   | RoutesMessage
   | EdgeCredentialsMessage
   | { readonly kind: 'networks'; readonly table: NetworkTable }
+  | { readonly kind: 'networks-changed'; readonly change: NetworkDelta }
   /** Addresses to start and stop listening on, for published ports and the data path. */
   | ({ readonly kind: 'ports' } & BindChange)
   | { readonly kind: 'drain'; readonly task: string }

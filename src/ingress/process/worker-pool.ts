@@ -3,6 +3,7 @@ import { backoffMs } from '../../../mesh/base/backoff.ts'
 import { Watchdog, type Clock } from '../../../mesh/base/clock.ts'
 import type { NodeId } from '../../../mesh/base/ids.ts'
 import type { Log } from '../../../mesh/base/log.ts'
+import { diffNetworks } from '../../routing/network-delta.ts'
 import type { NetworkTable } from '../../routing/network-table.ts'
 import type { ListenerConfig, RouteTable } from '../../routing/route-table.ts'
 import type { IngressCounts } from '../../wire/ingress-counts.ts'
@@ -150,9 +151,11 @@ export class WorkerPool {
   }
 
   setNetworks(table: NetworkTable): void {
+    const before = this.#networks
     this.#networks = table
     this.#stats.setNetworks(table)
-    this.#broadcast({ kind: 'networks', table })
+    if (before === null) this.#broadcast({ kind: 'networks', table })
+    else this.#broadcast({ kind: 'networks-changed', change: diffNetworks(before, table) })
   }
 
   setEdgeCredentials(message: EdgeCredentialsMessage): void {

@@ -66,7 +66,7 @@ export class DnsResolver {
   }
 
   setNetworks(table: NetworkTable): void {
-    this.#zone = new DnsZone(table)
+    this.#zone = new DnsZone(table, this.#zone)
   }
 
   /** Whether the address is that of a container of this node. */

@@ -44,6 +44,8 @@ export class Overlay {
   readonly #deps: OverlayDeps
   readonly #laneDeps: PeerLanesDeps
   readonly #networks = new Map<string, AttachedNetwork>()
+  /** A network keeps its identity across tables until it changes. */
+  readonly #addressMaps = new WeakMap<OverlayNetwork, AddressMap>()
   /** By `hashTag`. */
   #forwarders = new Map<number, Forwarder[]>()
   #peers = new Map<NodeId, PeerLanes>()
@@ -70,7 +72,10 @@ export class Overlay {
       tap.close()
     }
     for (const network of networks) {
-      const addresses = new AddressMap(network, self)
+      const addresses = this.#addressMaps.getOrInsertComputed(
+        network,
+        () => new AddressMap(network, self),
+      )
       const known = this.#networks.get(network.id)
       if (known === undefined) this.#networks.set(network.id, this.#attach(network, addresses))
       else known.forwarder.addresses = addresses

@@ -6,7 +6,7 @@ import { defaultEdgeSettings } from '../../../src/edge/settings.ts'
 import { edgeObject, edgeSettingsOf } from '../../../src/model/cluster/edge.ts'
 import { meshPolicy } from '../../../src/model/cluster/mesh-policy.ts'
 import { portsOfTask } from '../../../src/model/task-ports.ts'
-import { deriveRoutes } from '../../../src/routing/derive-routes.ts'
+import { deriveRoutes, RouteDeriver } from '../../../src/routing/derive-routes.ts'
 import { applyRouteDelta, diffRoutes } from '../../../src/routing/route-delta.ts'
 import type { RouteTable } from '../../../src/routing/route-table.ts'
 import { toIngressSchema } from '../../../src/wire/ingress-message.ts'
@@ -148,7 +148,7 @@ test('a change of tasks compiles nothing, and sends only its upstream to the ing
   }
   const first = tableOf(cluster)
   const { edge: _edge, edgeUpstreams: _upstreams, ...disabled } = { ...first, listeners: [] }
-  const { table } = transmit(null, disabled, first)
+  const { table } = transmit(disabled, disabled, first)
   assert.deepEqual(table, first)
 
   cluster.report(
@@ -174,11 +174,14 @@ test('a change of tasks compiles nothing, and sends only its upstream to the ing
 
 test('an update that leaves the labels alone compiles nothing, and other routes keep their identity', () => {
   const cluster = enable(createCluster(site))
-  const first = tableOf(cluster)
+  const deriver = new RouteDeriver()
+  const derive = (): RouteTable =>
+    deriver.derive({ view: cluster.view, self: idOf('n1'), version: 1 })
+  const first = derive()
   cluster.setImage('web', 'v2')
   assert.equal(tableOf(cluster).edge, first.edge)
   cluster.addService('other', { Labels: { 'mesh.route': 'b.test:80' } })
-  const second = tableOf(cluster)
+  const second = derive()
   assert.equal(second.edge?.http.length, 4)
   assert.equal(second.edge.http[0], first.edge?.http[0])
   assert.ok(second.edgeUpstreams?.some((upstream) => upstream === first.edgeUpstreams?.[0]))
