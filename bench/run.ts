@@ -16,7 +16,7 @@ import { measureLostDaemon, measureLostNode, measureSilentNode } from './lost-no
 import { measureOpenLoop } from './open-loop.ts'
 import { measureOverlay } from './overlay.ts'
 import { measureProposals } from './proposals.ts'
-import { measureScale } from './scale/measure-scale.ts'
+import { measureChangeCost, measureLoad } from './scale/measure-scale.ts'
 import { measureStack } from './stack.ts'
 
 type BenchOptions = Omit<BenchArguments, 'names'>
@@ -35,14 +35,16 @@ const benchmarks: Readonly<Record<string, (options: BenchOptions) => Promise<Res
   'open-loop': (options) => measureOpenLoop({ rounds: 7, seconds: 2, warmSeconds: 5, ...options }),
   'idle-connections': (options) => measureIdleConnections({ rounds: 7, ...options }),
   overlay: (options) => measureOverlay({ rounds: 5, seconds: 2, warmSeconds: 2, ...options }),
-  scale: (options) => measureScale({ services: 2000, ...options }),
+  scale: (options) => measureLoad({ services: 2000, ...options }),
+  'scale-change': measureChangeCost,
   stack: (options) => measureStack({ rounds: 5, ...options }),
 }
 
 const { names, ...options } = readArguments()
 const missed: Result[] = []
 for (const [name, measure] of Object.entries(benchmarks)) {
-  if (names.length > 0 && !names.includes(name)) continue
+  const isPartOfScale = name.startsWith('scale-') && names.includes('scale')
+  if (names.length > 0 && !names.includes(name) && !isPartOfScale) continue
   const load = loadavg().map((each) => each.toFixed(1))
   console.log(`${name} (load average before: ${load.join(' ')})`)
   const { notes, canRun } = missingPrograms(name)

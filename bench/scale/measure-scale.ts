@@ -9,6 +9,7 @@ import { Lan } from '../../test/support/namespaces.ts'
 import { Sandbox } from '../ingress/sandbox.ts'
 import { formatNumber, type Result } from '../result.ts'
 import { loadManager, type LoadCost } from './engine-load.ts'
+import { measureOneChange } from './one-change.ts'
 
 const address = '198.18.91.1'
 
@@ -19,8 +20,25 @@ const rows = [
   { field: 'residentMiB', name: 'RSS of the daemon', unit: 'MiB', atMost: 0.5 },
 ] as const
 
+/** The sizes in tasks for the chart of cost against size. The target compares the last with the first. */
+const sizes = [1000, 10_000, 30_000, 100_000]
+
+/** Measures the cost of one change at each size. */
+export async function measureChangeCost(): Promise<Result[]> {
+  // The first run would also pay for the compiler's work.
+  for (let run = 0; run < 3; run++) await measureOneChange(1000)
+  const points: Result[] = []
+  for (const tasks of sizes) {
+    const value = await measureOneChange(tasks)
+    points.push({ name: `one change with ${tasks} tasks`, value, unit: 'ms of CPU' })
+  }
+  const value = (points.at(-1)?.value ?? Number.NaN) / (points[0]?.value ?? Number.NaN)
+  const name = `one change with ${sizes.at(-1)} tasks, from the API to the route table`
+  return [...points, { name, value, unit: `× that with ${sizes[0]}`, target: { atMost: 2 } }]
+}
+
 /** Loads a packaged meshd and then a Swarm manager with the same services of ten replicas. */
-export async function measureScale({ services }: { readonly services: number }): Promise<Result[]> {
+export async function measureLoad({ services }: { readonly services: number }): Promise<Result[]> {
   const ours = await loadMeshd(services)
   const problem = swarmUnavailable()
   if (problem !== null) console.log(`  not compared with Swarm: ${problem}`)

@@ -1,6 +1,11 @@
 // The `edge` kind, and the routes and task ports that follow from it and from the services' labels.
 import QuickLRU from 'quick-lru'
-import type { CatalogReader, NewObject, StoredObject } from '../../../mesh/catalog/types.ts'
+import type {
+  CatalogReader,
+  NewObject,
+  ObjectRef,
+  StoredObject,
+} from '../../../mesh/catalog/types.ts'
 import { compileEdge, type CompiledEdge } from '../../edge/compile.ts'
 import { hasSameItems, noDeclarations, type EdgeService } from '../../edge/declarations.ts'
 import { declareMeshRoutes, parseMeshRoutes, routeLabel } from '../../edge/mesh-route.ts'
@@ -111,16 +116,48 @@ export const compileServices = (
   services: readonly ServiceView[],
 ): CompiledEdge => compilerFor(settings)(services.map(edgeServiceOf))
 
+interface StoredCompilation {
+  readonly settings: EdgeSettings
+  /** Its input, by service id. */
+  readonly services: ReadonlyMap<string, EdgeService>
+  readonly result: CompiledEdge
+}
+
 const compileStored = memoize((settings: EdgeSettings) =>
-  memoize((services: readonly StoredObject[]) =>
-    compileServices(settings, services.map(serviceView)),
-  ),
+  memoize((objects: readonly StoredObject[]): StoredCompilation => {
+    const services = objects.map((object) => edgeServiceOf(serviceView(object)))
+    const result = compilerFor(settings)(services)
+    return { settings, services: new Map(services.map((one) => [one.id, one])), result }
+  }),
 )
 
-/** Returns null unless the edge is enabled. The result is cached until its input changes. */
+/** For each replica, the last compilation and the revision up to which it is known to hold. */
+const lastCompiled = new WeakMap<
+  CatalogReader,
+  { readonly revision: CatalogReader['revision']; readonly compilation: StoredCompilation }
+>()
+
+/**
+ * Returns null unless the edge is enabled. The result is cached until its input changes, and only
+ * the services that changed are checked for that.
+ */
 export function compiledEdgeOf(catalog: CatalogReader): CompiledEdge | null {
   const settings = edgeSettingsOf(catalog)
-  return settings && compileStored(settings)(catalog.list('service'))
+  if (settings === null) return null
+  const last = lastCompiled.get(catalog)
+  const isUnchanged = ({ kind, id }: ObjectRef): boolean => {
+    if (kind !== 'service') return true
+    const object = catalog.get(kind, id)
+    return (object && edgeServiceOf(serviceView(object))) === last?.compilation.services.get(id)
+  }
+  const { revision } = catalog
+  const isCurrent =
+    last?.compilation.settings === settings && revision.since(last.revision)?.every(isUnchanged)
+  const compilation = isCurrent
+    ? last.compilation
+    : compileStored(settings)(catalog.list('service'))
+  lastCompiled.set(catalog, { revision, compilation })
+  return compilation.result
 }
 
 const routePort = (Name: string, TargetPort: number): RoutePort => ({

@@ -96,7 +96,8 @@ class History {
 
   #spec(): Partial<ServiceSpec> {
     const number = ++this.#created
-    const Secrets = [{ SecretID: `s${this.#random.below(3)}`, SecretName: 'key' }]
+    const File = { Name: 'key', UID: '0', GID: '0', Mode: 0o444 }
+    const Secrets = [{ SecretID: `s${this.#random.below(3)}`, SecretName: 'key', File }]
     const Networks = this.#networks.filter(() => this.#isOneIn(2)).map((Target) => ({ Target }))
     const Ports = (['udp', 'tcp'] as const)
       .filter(() => this.#isOneIn(2))
@@ -185,13 +186,17 @@ class Mirror {
 const overWire = (message: object) => toIngressSchema.parse(JSON.parse(JSON.stringify(message)))
 const asJson = (value: unknown): unknown => JSON.parse(JSON.stringify(value))
 
-/** The ingress keeps listeners and upstreams in no particular order. */
-const unordered = ({ listeners, edgeUpstreams = [], ...others }: RouteTable): unknown =>
-  asJson({
+/** The ingress is sent no fields for diagnosis, and keeps listeners and upstreams in any order. */
+function unordered(table: RouteTable): unknown {
+  const message = overWire({ kind: 'routes', table })
+  assert.ok(message.kind === 'routes')
+  const { listeners, edgeUpstreams = [], ...others } = message.table
+  return {
     ...others,
     listeners: Object.fromEntries(listeners.map((it) => [`${it.port}/${it.protocol}`, it])),
     edgeUpstreams: Object.fromEntries(edgeUpstreams.map((it) => [it.key, it])),
-  })
+  }
+}
 
 const byKey = (objects: readonly StoredObject[]): object =>
   Object.fromEntries(objects.map((object) => [`${object.kind}/${object.id}`, object]))
