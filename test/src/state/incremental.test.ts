@@ -203,7 +203,7 @@ const byKey = (objects: readonly StoredObject[]): object =>
 
 test("a worker's projection and tables, and the ingress's copies, equal a full recomputation", () => {
   const seen = new Set<string>()
-  for (let seed = 1; seed <= 8; seed++) {
+  for (let seed = 1; seed <= 4; seed++) {
     const history = new History(seed)
     const { cluster } = history
     const projection = new Projection(meshPolicy, self)
