@@ -7,17 +7,26 @@ import {
   parseIpv4Block,
   type Ipv4Block,
 } from '../../mesh/base/ipv4.ts'
-import type { CatalogReader, Change } from '../../mesh/catalog/types.ts'
-import { getBody, toJson } from '../model/catalog-object.ts'
+import { byCreation } from '../../mesh/catalog/object-groups.ts'
+import type { CatalogIndex, CatalogReader, Change } from '../../mesh/catalog/types.ts'
+import { getBody, toJson, typedBody } from '../model/catalog-object.ts'
 import type { Network, NetworkAddress, Service } from '../model/docker.ts'
 import { addressClaim, addressOn, networksOf, overlayIdsOf } from '../model/network.ts'
 import type { NodeView } from '../model/node.ts'
-import { tasksOf } from '../model/task.ts'
 import { addressSpaceOf, isAssignable } from './address-space.ts'
 import { withNodeRanges } from './node-ranges.ts'
 
 /** Network id → the address, as a number, that a task got last. */
 export type AddressCursors = ReadonlyMap<string, number>
+
+/** The key is the ids of the networks on which a task has an address, separated by spaces. */
+const tasksByNetworks: CatalogIndex = {
+  kind: 'task',
+  keyOf: (object) =>
+    typedBody('task', object)
+      .Addresses?.map(({ NetworkID }) => NetworkID)
+      .join(' '),
+}
 
 /**
  * The allocations of one transaction. An address is in use while an object of the catalog claims
@@ -135,10 +144,14 @@ export class Allocator {
 
   /** Cursors are not replicated, so a new leader continues after the newest task. */
   #newestTaskAddress(networkId: string): number | undefined {
-    const newest = tasksOf(this.#catalog).findLast(({ body }) =>
-      addressOn(body.Addresses, networkId),
-    )
-    return parseIpv4Block(addressOn(newest?.body.Addresses, networkId) ?? '')?.first
+    const newest = this.#catalog
+      .keys(tasksByNetworks)
+      .filter((key) => key.split(' ').includes(networkId))
+      .flatMap((key) => this.#catalog.lookup(tasksByNetworks, key).at(-1) ?? [])
+      .sort(byCreation)
+      .at(-1)
+    const addresses = newest && typedBody('task', newest).Addresses
+    return parseIpv4Block(addressOn(addresses, networkId) ?? '')?.first
   }
 
   #findFree(networkId: string, last: number | undefined, step: 1 | -1): number | null {

@@ -11,6 +11,7 @@ export interface AllocatorStore {
   services(): ServiceView[]
   tasks(): TaskView[]
   tasksOf(serviceId: string): TaskView[]
+  waitFor(serviceId: string, dependency: 'addresses'): void
   removeAddresses(task: TaskView): void
   replaceService(service: ServiceView, body: Service, claims: readonly string[]): ServiceView
 }
@@ -39,6 +40,11 @@ export function reconcileVirtualIps(store: AllocatorStore): void {
       store.tasksOf(service.id).some((task) => hasAddressOn(task, networkId)),
     )
     if (after !== body) store.replaceService(service, after, serviceClaims(after))
+    const held = after.Endpoint.VirtualIPs ?? []
+    const isMissing = (id: string): boolean => !held.some(({ NetworkID }) => NetworkID === id)
+    if (body.Spec.EndpointSpec?.Mode !== 'dnsrr' && template.overlayIds.some(isMissing)) {
+      store.waitFor(service.id, 'addresses')
+    }
   }
 }
 

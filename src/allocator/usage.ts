@@ -1,7 +1,7 @@
 // Counts how many addresses of a network are in use, and how many its services need.
 import type { CatalogReader } from '../../mesh/catalog/types.ts'
 import { servicesOf, type ServiceView } from '../model/service.ts'
-import { tasksOf } from '../model/task.ts'
+import { tasksOf, tasksOfService } from '../model/task.ts'
 
 /** Above this share of a network's addresses, the API warns when a service is created or updated. */
 export const usageWarningRatio = 0.8
@@ -25,12 +25,11 @@ export function addressDemandOn(
   catalog: CatalogReader,
   networkId: string,
 ): (service: ServiceView | undefined) => number {
-  const runnable = tasksOf(catalog).filter(({ isRunnable }) => isRunnable)
-  const tasks = Map.groupBy(runnable, ({ serviceId }) => serviceId)
   return (service) => {
     if (service === undefined || !service.template.overlayIds.includes(networkId)) return 0
     const { id, mode, body } = service
     const virtualIps = body.Spec.EndpointSpec?.Mode === 'dnsrr' ? 0 : 1
-    return virtualIps + (mode.kind === 'replicated' ? mode.replicas : (tasks.get(id)?.length ?? 0))
+    if (mode.kind === 'replicated') return virtualIps + mode.replicas
+    return virtualIps + tasksOfService(catalog, id).filter(({ isRunnable }) => isRunnable).length
   }
 }

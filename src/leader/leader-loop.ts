@@ -7,7 +7,7 @@ import type { LeaderView, MeshNode } from '../../mesh/node/mesh-node.ts'
 import type { ClusterView } from '../model/observed.ts'
 import { withFencing } from '../orchestrator/change-set.ts'
 import { initialLeaderState, type LeaderState } from '../orchestrator/lost-nodes.ts'
-import { reconcile, type ReconcileResult } from '../orchestrator/reconcile.ts'
+import { Reconciler, type ReconcileResult } from '../orchestrator/reconcile.ts'
 import type { Explanation } from '../scheduler/explain.ts'
 
 /** What the leader needs from the daemon. */
@@ -20,13 +20,16 @@ export interface LeaderDeps {
   readonly clock: Clock
   readonly random: Random
   readonly log: Log
+  /** Called once per term. The simulation supplies one that checks each pass. */
+  readonly createReconciler?: () => Reconciler
 }
 
-/** The minimum time between two writes. Events within it are batched into the next pass. */
+/** The time between two passes, unless the first left work. Events within it are batched into the next pass. */
 const passPeriodMs = 100
 const maxBackoffMs = 2_000
 /**
- * Deadlines are wall-clock times and that clock can jump, so the loop wakes at least this often.
+ * Deadlines are wall-clock times and that clock can jump, so the loop wakes at least this often. The
+ * periodic full pass relies on that too.
  */
 const maxSleepMs = 60_000
 
@@ -38,10 +41,11 @@ export class LeaderLoop {
   readonly #leaderView: LeaderView
   readonly #deps: LeaderDeps
   #state: LeaderState = initialLeaderState
-  #explanations: ReadonlyMap<string, Explanation> = new Map()
+  readonly #reconciler: Reconciler
   /** The view must include the last write before the next pass, or that pass would repeat it. */
   #writtenIndex = 0
   #hasChanges = true
+  #hasMoreWork = false
   #requeueAtMs: number | null = null
   #resume: (() => void) | null = null
   #isStopped = false
@@ -49,6 +53,7 @@ export class LeaderLoop {
   constructor(view: LeaderView, deps: LeaderDeps) {
     this.#leaderView = view
     this.#deps = deps
+    this.#reconciler = deps.createReconciler?.() ?? new Reconciler()
   }
 
   get term(): number {
@@ -56,7 +61,7 @@ export class LeaderLoop {
   }
 
   get explanations(): ReadonlyMap<string, Explanation> {
-    return this.#explanations
+    return this.#reconciler.explanations()
   }
 
   /** Requests another pass, because the view has changed. */
@@ -80,8 +85,12 @@ export class LeaderLoop {
       const outcome: Outcome = isCurrent ? await this.#pass() : 'stale'
       isCurrent &&= outcome !== 'stale'
       failures = outcome === 'done' ? 0 : failures + 1
-      // Without a failure, this is `passPeriodMs`.
-      await sleep(this.#deps.clock, backoffMs(failures - 1, passPeriodMs, maxBackoffMs))
+      // Without a failure, the back-off is `passPeriodMs`. A pause of 0 still lets Raft run.
+      const isBusy = outcome === 'done' && this.#hasMoreWork
+      await sleep(
+        this.#deps.clock,
+        isBusy ? 0 : backoffMs(failures - 1, passPeriodMs, maxBackoffMs),
+      )
       if (outcome === 'done') await this.#waitForChange()
     }
   }
@@ -100,9 +109,15 @@ export class LeaderLoop {
   async #pass(): Promise<Outcome> {
     const { view, clock, random, mesh, log } = this.#deps
     const current = view()
-    if (this.#isStopped || current.catalog.index < this.#writtenIndex) return 'done'
     this.#hasChanges = false
-    const pass = reconcile({ view: current, nowMs: clock.nowMs(), random, state: this.#state })
+    this.#requeueAtMs = null
+    if (this.#isStopped || current.catalog.index < this.#writtenIndex) return 'done'
+    const pass = this.#reconciler.pass({
+      view: current,
+      nowMs: clock.nowMs(),
+      random,
+      state: this.#state,
+    })
     this.#record(pass)
     if (pass.changes.length === 0) return 'done'
     try {
@@ -129,7 +144,8 @@ export class LeaderLoop {
       this.#deps.log.warn({ node }, 'node lost; rescheduling its tasks')
     }
     this.#state = pass.state
-    this.#explanations = pass.explanations
+    this.#hasMoreWork = pass.hasMoreWork
+    this.#hasChanges ||= pass.hasMoreWork
     this.#requeueAtMs = pass.requeueAtMs
   }
 
@@ -149,8 +165,8 @@ export class LeaderLoop {
         cancel?.()
         resolve()
       }
-      if (this.#requeueAtMs === null) return
-      const sleepMs = Math.min(maxSleepMs, Math.max(0, this.#requeueAtMs - clock.nowMs()))
+      const dueInMs = (this.#requeueAtMs ?? Infinity) - clock.nowMs()
+      const sleepMs = Math.min(maxSleepMs, Math.max(0, dueInMs))
       cancel = clock.after(sleepMs, () => this.#resume?.())
     })
   }

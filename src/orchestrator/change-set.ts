@@ -3,21 +3,30 @@ import { assert } from '../../mesh/base/assert.ts'
 import { generateId, type NodeId } from '../../mesh/base/ids.ts'
 import type { Json } from '../../mesh/base/json.ts'
 import type { Random } from '../../mesh/base/random.ts'
+import { byCreation } from '../../mesh/catalog/object-groups.ts'
 import type { CatalogReader, Change, StoredObject } from '../../mesh/catalog/types.ts'
 import { Allocator, type AddressCursors } from '../allocator/allocator.ts'
 import { toJson } from '../model/catalog-object.ts'
 import type { Node, Service, Task } from '../model/docker.ts'
 import { jsonEqual } from '../model/json-equal.ts'
 import { addressClaims } from '../model/network.ts'
-import { nodeView, type NodeView } from '../model/node.ts'
+import { nodeById, nodeView, type NodeView } from '../model/node.ts'
 import {
   taskRecordOf,
   type ClusterView,
   type Observed,
   type TaskRecord,
 } from '../model/observed.ts'
-import { serviceView, type ServiceView } from '../model/service.ts'
-import { taskView, type TaskView } from '../model/task.ts'
+import { serviceById, serviceView, type ServiceView } from '../model/service.ts'
+import {
+  buildTaskView,
+  taskById,
+  tasksOfNode,
+  tasksOfService,
+  type TaskView,
+} from '../model/task.ts'
+import type { ClusterLoad } from '../scheduler/cluster-load.ts'
+import type { Dependency } from './queue/work-queue.ts'
 
 /** Keeps each transaction small. The next pass does the rest. */
 export const maxChangesPerPass = 500
@@ -32,15 +41,17 @@ const maxPassLength = 640 * 1024
 export interface ChangeSetOptions {
   readonly nowMs: number
   readonly random: Random
+  /** It must have followed the catalog of the pass. */
+  readonly load: ClusterLoad
   readonly addressCursors?: AddressCursors | undefined
 }
 
 type EditableKind = 'node' | 'service' | 'task'
-type Versioned = Pick<StoredObject, 'version' | 'createdAtMs' | 'updatedAtMs'>
 
 /**
- * A mutable working copy of the nodes, services and tasks for one reconciliation pass. Later steps
- * see the edits of earlier ones. `changes` returns the differences to the catalog, each conditional
+ * A mutable working copy of the nodes, and of the services in its scope with their tasks, for one
+ * reconciliation pass. Later steps see the edits of earlier ones.
+ * `changes` returns the differences to the catalog, each conditional
  * on the version that was read.
  */
 export class ChangeSet {
@@ -48,53 +59,91 @@ export class ChangeSet {
   readonly random: Random
   readonly catalog: CatalogReader
   readonly allocator: Allocator
+  readonly load: ClusterLoad
   readonly #observed: Observed
-  readonly #nodes = new Map<string, NodeView>()
+  readonly #editedNodes = new Map<string, NodeView>()
+  #nodes: readonly NodeView[] | null = null
   readonly #services = new Map<string, ServiceView>()
   /** The new claims of services whose ports or virtual IPs change in this pass. */
   readonly #claims = new Map<string, readonly string[]>()
-  readonly #tasks = new Map<string, TaskView>()
-  readonly #byService = new Map<string, Set<string>>()
+  /** The tasks of the services in scope. A deleted one is undefined. */
+  readonly #tasks = new Map<string, TaskView | undefined>()
+  readonly #byService = new Map<string, Map<string, TaskView>>()
+  #scope: readonly string[] = []
   /** The objects that were edited, in order of their first edit. */
   readonly #touched = new Map<string, EditableKind>()
-  #requeueAtMs: number | null = null
+  readonly #editedServices = new Set<string>()
+  readonly #timers = new Map<string | null, number>()
+  readonly #dependencies = new Map<string, Set<Dependency>>()
+  #isTruncated = false
 
   constructor(
     { catalog, observed }: ClusterView,
-    { nowMs, random, addressCursors }: ChangeSetOptions,
+    { nowMs, random, load, addressCursors }: ChangeSetOptions,
   ) {
     this.allocator = new Allocator(catalog, addressCursors)
     this.#observed = observed
     this.catalog = catalog
+    this.load = load
     this.nowMs = nowMs
     this.random = random
-    for (const object of catalog.list('node')) this.#nodes.set(object.id, nodeView(object))
-    for (const object of catalog.list('service')) this.#services.set(object.id, serviceView(object))
-    for (const object of catalog.list('task')) this.#index(taskView(object))
   }
 
-  nodes(): NodeView[] {
-    return [...this.#nodes.values()]
+  /** Adds services to the scope. They may have been removed. */
+  include(serviceIds: readonly string[]): void {
+    if (serviceIds.length === 0) return
+    for (const id of serviceIds) {
+      const service = serviceById(this.catalog, id)
+      if (service !== undefined) this.#services.set(id, service)
+      this.#byService.set(id, new Map())
+      for (const task of tasksOfService(this.catalog, id)) this.#index(task)
+    }
+    this.#scope = [...this.#byService.keys()]
+      .map((id) => this.#services.get(id) ?? { id, createdAtMs: 0 })
+      .sort(byCreation)
+      .map(({ id }) => id)
+  }
+
+  includes(serviceId: string): boolean {
+    return this.#byService.has(serviceId)
+  }
+
+  /** All nodes of the cluster, oldest first. */
+  nodes(): readonly NodeView[] {
+    return (this.#nodes ??= this.catalog
+      .list('node')
+      .map((object) => this.#editedNodes.get(object.id) ?? nodeView(object)))
   }
 
   node(id: NodeId): NodeView | undefined {
-    return this.#nodes.get(id)
+    return this.#editedNodes.get(id) ?? nodeById(this.catalog, id)
   }
 
+  /** The services in scope, oldest first. */
   services(): ServiceView[] {
-    return [...this.#services.values()]
+    return this.#scope.flatMap((id) => this.#services.get(id) ?? [])
   }
 
   service(id: string): ServiceView | undefined {
-    return this.#services.get(id)
+    return this.#services.get(id) ?? serviceById(this.catalog, id)
   }
 
+  /** The tasks of the services in scope. */
   tasks(): TaskView[] {
-    return [...this.#tasks.values()]
+    const tasks: TaskView[] = []
+    for (const id of this.#scope) {
+      for (const task of this.#byService.get(id)?.values() ?? []) tasks.push(task)
+    }
+    return tasks
   }
 
   task(id: string): TaskView | undefined {
-    return this.#tasks.get(id)
+    return this.#tasks.has(id) ? this.#tasks.get(id) : taskById(this.catalog, id)
+  }
+
+  /** The tasks of all services that the catalog assigns to a node, oldest first. */
+  tasksOn(node: NodeId): TaskView[] {
+    return tasksOfNode(this.catalog, node).flatMap(({ id }) => this.task(id) ?? [])
   }
 
   /** Returns what the task's node reports about this assignment, if anything. */
@@ -103,14 +152,24 @@ export class ChangeSet {
     return record?.generation === task.generation ? record : undefined
   }
 
+  /** The tasks of a service in scope, oldest first. */
   tasksOf(serviceId: string): TaskView[] {
-    const ids = this.#byService.get(serviceId) ?? []
-    return [...ids].flatMap((id) => this.#tasks.get(id) ?? [])
+    return [...(this.#byService.get(serviceId)?.values() ?? [])]
   }
 
-  /** The ids of all services that have tasks, including services that were removed. */
-  serviceIds(): string[] {
-    return [...this.#byService.keys()]
+  /** The ids of the services in scope, including those that were removed. */
+  serviceIds(): readonly string[] {
+    return this.#scope
+  }
+
+  /** Whether the pass has edited this node, or this service or one of its tasks. */
+  isEdited(id: string): boolean {
+    return this.#touched.has(id) || this.#editedServices.has(id)
+  }
+
+  /** Whether `changes` has left out edits. */
+  get isTruncated(): boolean {
+    return this.#isTruncated
   }
 
   /** Whether the pass has reached its limit, so that further tasks would not be written. */
@@ -118,54 +177,61 @@ export class ChangeSet {
     return this.#touched.size >= maxChangesPerPass
   }
 
-  /** The earliest time passed to `requeueAt`, or null if no timer is pending. */
-  get requeueAtMs(): number | null {
-    return this.#requeueAtMs
+  /** The earliest time passed to `requeueAt` for this service, or for the nodes if it is null. */
+  timerOf(serviceId: string | null): number | undefined {
+    return this.#timers.get(serviceId)
   }
 
-  /** Requests another pass no later than `atMs`, when a delay or a timeout ends. */
-  requeueAt(atMs: number): void {
-    this.#requeueAtMs = Math.min(this.#requeueAtMs ?? atMs, atMs)
+  /** Requests another pass for a service, or for the nodes, when a delay or a timeout ends. */
+  requeueAt(serviceId: string | null, atMs: number): void {
+    this.#timers.set(serviceId, Math.min(this.#timers.get(serviceId) ?? atMs, atMs))
   }
 
-  createTask(body: Task): TaskView {
+  dependenciesOf(serviceId: string): ReadonlySet<Dependency> | undefined {
+    return this.#dependencies.get(serviceId)
+  }
+
+  /** Requests another pass for a service when `dependency` changes. */
+  waitFor(serviceId: string, dependency: Dependency): void {
+    this.#dependencies.getOrInsertComputed(serviceId, () => new Set()).add(dependency)
+  }
+
+  /** @param similar - A task whose parsed spec may be reused. */
+  createTask(body: Task, similar?: TaskView): TaskView {
+    const { nowMs: createdAtMs } = this
     const id = generateId(this.random)
-    const created = taskView(this.#toObject('task', id, body))
-    this.#index(created)
-    this.#touched.set(id, 'task')
-    return created
+    const stamp = { id, version: 0, createdAtMs, updatedAtMs: createdAtMs }
+    return this.#editTask(buildTaskView(stamp, body, similar))
   }
 
   patchTask(task: TaskView, patch: Partial<Task>): TaskView {
     const before = this.#tasks.get(task.id)
     assert(before !== undefined, 'the task to patch is in the change set')
-    const body = { ...before.body, ...patch }
-    const after = taskView(this.#toObject('task', task.id, body, before))
-    this.#tasks.set(task.id, after)
-    this.#touched.set(task.id, 'task')
-    return after
+    return this.#editTask(buildTaskView(before, { ...before.body, ...patch }, before))
   }
 
   removeAddresses(task: TaskView): void {
     const { Addresses: _released, ...body } = task.body
-    this.#tasks.set(task.id, taskView(this.#toObject('task', task.id, body, task)))
-    this.#touched.set(task.id, 'task')
+    this.#editTask(buildTaskView(task, body, task))
   }
 
-  deleteTask(task: TaskView): void {
-    this.#tasks.delete(task.id)
-    this.#byService.get(task.serviceId)?.delete(task.id)
-    this.#touched.set(task.id, 'task')
+  deleteTask({ id, serviceId }: TaskView): void {
+    this.#tasks.set(id, undefined)
+    this.#byService.get(serviceId)?.delete(id)
+    this.#touched.set(id, 'task')
+    this.#editedServices.add(serviceId)
+    this.load.edit(id, undefined)
   }
 
   replaceNode(node: NodeView, body: Node): void {
-    this.#nodes.set(node.id, nodeView(this.#toObject('node', node.id, body, node)))
+    this.#editedNodes.set(node.id, nodeView(toObject('node', node, body)))
+    this.#nodes = null
     this.#touched.set(node.id, 'node')
   }
 
   /** @param claims - Required only if the change adds or releases claims. */
   replaceService(service: ServiceView, body: Service, claims?: readonly string[]): ServiceView {
-    const after = serviceView(this.#toObject('service', service.id, body, service))
+    const after = serviceView(toObject('service', service, body))
     this.#services.set(service.id, after)
     if (claims !== undefined) this.#claims.set(service.id, claims)
     this.#touched.set(service.id, 'service')
@@ -179,10 +245,11 @@ export class ChangeSet {
     const changes: Change[] = []
     let length = 0
     for (const change of this.#allChanges()) {
-      if (changes.length === maxChangesPerPass) break
       if (change === null) continue
       length += JSON.stringify(change).length
-      if (length > maxPassLength && changes.length > 0) break
+      this.#isTruncated =
+        changes.length === maxChangesPerPass || (length > maxPassLength && changes.length > 0)
+      if (this.#isTruncated) break
       changes.push(change)
     }
     return changes
@@ -195,7 +262,7 @@ export class ChangeSet {
 
   /** Returns the difference between an object and its stored version, or null if they are equal. */
   #changeOf(kind: EditableKind, id: string): Change | null {
-    const views = { node: this.#nodes, service: this.#services, task: this.#tasks }[kind]
+    const views = { node: this.#editedNodes, service: this.#services, task: this.#tasks }[kind]
     const after = views.get(id)?.body
     const body = after && toJson(after)
     const before = this.catalog.get(kind, id)
@@ -214,14 +281,22 @@ export class ChangeSet {
 
   #index(task: TaskView): void {
     this.#tasks.set(task.id, task)
-    this.#byService.getOrInsertComputed(task.serviceId, () => new Set()).add(task.id)
+    this.#byService.get(task.serviceId)?.set(task.id, task)
   }
 
-  /** Wraps a body for its view. An edited object keeps the version and times of `before`. */
-  #toObject(kind: EditableKind, id: string, body: object, before?: Versioned): StoredObject {
-    const { version = 0, createdAtMs = this.nowMs, updatedAtMs = this.nowMs } = before ?? {}
-    return { kind, id, claims: [], body: toJson(body), version, createdAtMs, updatedAtMs }
+  #editTask(task: TaskView): TaskView {
+    this.#index(task)
+    this.#touched.set(task.id, 'task')
+    this.#editedServices.add(task.serviceId)
+    this.load.edit(task.id, task)
+    return task
   }
+}
+
+/** Wraps a body for its view. An edited object keeps the version and times of `before`. */
+function toObject(kind: EditableKind, before: NodeView | ServiceView, body: object): StoredObject {
+  const { id, version, createdAtMs, updatedAtMs } = before
+  return { kind, id, claims: [], body: toJson(body), version, createdAtMs, updatedAtMs }
 }
 
 /**

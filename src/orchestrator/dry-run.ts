@@ -1,7 +1,10 @@
 // Dry runs for the API: they run the scheduler on a change set that is then discarded.
 import { SeededRandom } from '../../mesh/base/random.ts'
+import { memoize } from '../model/catalog-object.ts'
 import type { ClusterView } from '../model/observed.ts'
 import type { ServiceView } from '../model/service.ts'
+import { tasksOfService } from '../model/task.ts'
+import { ClusterLoad } from '../scheduler/cluster-load.ts'
 import type { Explanation } from '../scheduler/explain.ts'
 import { Scheduler } from '../scheduler/scheduler.ts'
 import { ChangeSet } from './change-set.ts'
@@ -28,7 +31,8 @@ export function startFirstWarning(view: ClusterView, service: ServiceView): stri
 }
 
 function lacksCapacity(view: ClusterView, service: ServiceView): boolean {
-  const changeSet = scratchChangeSet(view)
+  if (tasksOfService(view.catalog, service.id).length === 0) return false
+  const changeSet = scratchChangeSet(view, service)
   const scheduler = new Scheduler(changeSet, view.observed)
   return changeSet.tasksOf(service.id).some((old) => {
     if (!old.isRunnable || old.node === null) return false
@@ -41,8 +45,16 @@ function lacksCapacity(view: ClusterView, service: ServiceView): boolean {
 }
 
 /** The result of a dry run depends neither on the time nor on the random choice between nodes. */
-const scratchChangeSet = (view: ClusterView): ChangeSet =>
-  new ChangeSet(view, { nowMs: 0, random: new SeededRandom(0) })
+function scratchChangeSet(view: ClusterView, service: ServiceView): ChangeSet {
+  const load = loadOf(view.catalog)
+  load.follow(view.catalog)
+  const changeSet = new ChangeSet(view, { nowMs: 0, random: new SeededRandom(0), load })
+  changeSet.include([service.id])
+  return changeSet
+}
+
+/** Dry runs on one replica share a load, so that only the first reads all tasks. */
+const loadOf = memoize((_catalog: ClusterView['catalog']) => new ClusterLoad())
 
 /**
  * Explains why a service has fewer assigned tasks than it should. It works on any manager, from
@@ -51,15 +63,18 @@ const scratchChangeSet = (view: ClusterView): ChangeSet =>
  * @returns Null if no task is missing, or if the leader is about to assign the missing ones.
  */
 export function explainPending(view: ClusterView, service: ServiceView): Explanation | null {
-  const changeSet = scratchChangeSet(view)
-  const scheduler = new Scheduler(changeSet, view.observed)
-  if (service.mode.kind === 'global') return reconcileGlobal(changeSet, service, scheduler)
-  if (service.mode.kind === 'global-job') return reconcileJob(changeSet, service, scheduler)
-  const runnable = changeSet.tasksOf(service.id).filter((task) => task.isRunnable)
+  const { kind } = service.mode
+  if (kind === 'global' || kind === 'global-job') {
+    const changeSet = scratchChangeSet(view, service)
+    const reconcileMode = kind === 'global' ? reconcileGlobal : reconcileJob
+    return reconcileMode(changeSet, service, new Scheduler(changeSet, view.observed))
+  }
+  const runnable = tasksOfService(view.catalog, service.id).filter((task) => task.isRunnable)
   const waiting = runnable.find((task) => task.node === null)
   const slots = new Set(runnable.map((task) => task.slot))
   const replicas = service.mode.kind === 'replicated' ? service.mode.replicas : 0
   if (waiting === undefined && slots.size >= replicas) return null
+  const scheduler = new Scheduler(scratchChangeSet(view, service), view.observed)
   const selection =
     waiting === undefined
       ? scheduler.selectNode(requirementsOf(service))

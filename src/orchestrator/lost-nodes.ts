@@ -1,6 +1,7 @@
 // Decides when the tasks of a failed node are rescheduled.
 import type { NodeId } from '../../mesh/base/ids.ts'
 import type { AddressCursors } from '../allocator/allocator.ts'
+import type { NodeView } from '../model/node.ts'
 import { isPresent, presenceOf, type Observed } from '../model/observed.ts'
 import type { ChangeSet } from './change-set.ts'
 import { unhealthyTimeoutMs, type NodeFaults } from './node-health.ts'
@@ -14,6 +15,14 @@ const gracefulTimeoutMs = 30_000
 /** The wait for a node that this leader has never seen. The whole cluster may be starting. */
 export const unseenTimeoutMs = 10_000
 const budgetPeriodMs = 60_000
+
+/** The input of the steps that check nodes. */
+export interface NodeCheck {
+  /** At least the nodes that changed, those that are failing and those that were, oldest first. */
+  readonly nodes: readonly NodeView[]
+  readonly state: LeaderState
+  readonly faults: NodeFaults
+}
 
 /** The lost nodes, and the timers for the next pass. */
 export interface LostNodes {
@@ -29,10 +38,9 @@ export interface LostNodes {
 export function findLostNodes(
   changeSet: ChangeSet,
   observed: Observed,
-  { state, faults }: { readonly state: LeaderState; readonly faults: NodeFaults },
+  { nodes, state, faults }: NodeCheck,
 ): LostNodes {
   const { nowMs } = changeSet
-  const nodes = changeSet.nodes()
   const absent = new Map(
     nodes
       .filter(({ id }) => !isPresent(presenceOf(observed, id)))
@@ -49,23 +57,23 @@ export function findLostNodes(
   const failing = new Map([...unhealthy, ...absent])
   const evicted = new Set([...state.evicted].filter((node) => failing.has(node)))
   const recent = state.evictedAtMs.filter((atMs) => nowMs - atMs < budgetPeriodMs)
-  const busy = busyNodes(changeSet)
   const lost = new Set(evicted)
-  const budget = Math.max(1, Math.floor(nodes.length / 4))
+  const budget = Math.max(1, Math.floor(changeSet.load.nodeCount / 4))
   for (const [node, sinceMs] of oldestFirst(failing)) {
     if (evicted.has(node)) continue
     const dueAtMs =
       sinceMs + (absent.has(node) ? absenceTimeoutMs(observed, node) : unhealthyTimeoutMs)
     if (nowMs < dueAtMs) {
-      changeSet.requeueAt(dueAtMs)
-    } else if (!busy.has(node)) {
+      changeSet.requeueAt(null, dueAtMs)
+    } else if (!changeSet.load.infoOf(node).isBusy) {
+      // Only nodes with a runnable task count against the rate limit.
       lost.add(node)
     } else if (recent.length < budget) {
       lost.add(node)
       evicted.add(node)
       recent.push(nowMs)
     } else {
-      changeSet.requeueAt((recent[0] ?? nowMs) + budgetPeriodMs)
+      changeSet.requeueAt(null, (recent[0] ?? nowMs) + budgetPeriodMs)
     }
   }
   const since = { absentSinceMs: absent, unhealthySinceMs: unhealthy }
@@ -76,12 +84,6 @@ function absenceTimeoutMs(observed: Observed, node: NodeId): number {
   const presence = presenceOf(observed, node)
   if (presence === 'left' || observed.dataPath.get(node) === true) return gracefulTimeoutMs
   return presence === 'unseen' ? unseenTimeoutMs : deadTimeoutMs
-}
-
-/** Nodes with a runnable task. Only these count against the eviction rate limit. */
-function busyNodes(changeSet: ChangeSet): Set<NodeId> {
-  const runnable = changeSet.tasks().filter((task) => task.isRunnable)
-  return new Set(runnable.flatMap((task) => task.node ?? []))
 }
 
 const oldestFirst = (absent: ReadonlyMap<NodeId, number>): [NodeId, number][] =>

@@ -11,8 +11,8 @@ import {
   type Presence,
 } from '../model/observed.ts'
 import type { ChangeSet } from './change-set.ts'
-import { unseenTimeoutMs, type LeaderState } from './lost-nodes.ts'
-import { engineFaultOf, unhealthyTimeoutMs, type NodeFaults } from './node-health.ts'
+import { unseenTimeoutMs, type NodeCheck } from './lost-nodes.ts'
+import { engineFaultOf, unhealthyTimeoutMs } from './node-health.ts'
 
 /**
  * Copies the observed state of each node into its catalog object: status, description and
@@ -21,9 +21,9 @@ import { engineFaultOf, unhealthyTimeoutMs, type NodeFaults } from './node-healt
 export function updateNodes(
   changeSet: ChangeSet,
   observed: Observed,
-  { state, faults }: { readonly state: LeaderState; readonly faults: NodeFaults },
+  { nodes, state, faults }: NodeCheck,
 ): void {
-  for (const node of changeSet.nodes()) {
+  for (const node of nodes) {
     const presence = presenceOf(observed, node.id)
     const unseenMs = changeSet.nowMs - (state.absentSinceMs.get(node.id) ?? changeSet.nowMs)
     const unhealthyMs = changeSet.nowMs - (state.unhealthySinceMs.get(node.id) ?? changeSet.nowMs)

@@ -43,10 +43,8 @@ export function reconcileReplicated(changeSet: ChangeSet, service: ServiceView):
 }
 
 function slotsOf(changeSet: ChangeSet, service: ServiceView, occupied: Slots): SlotInProgress[] {
-  const draining = changeSet.nodes().filter((node) => node.availability === 'drain')
-  const drained = new Set(draining.map((node) => node.id))
   return [...occupied].map(([number, tasks]) => {
-    const slot = buildSlot(changeSet, service, { slot: number, tasks, drained })
+    const slot = buildSlot(changeSet, service, { slot: number, tasks, drains: true })
     return { slot, progress: slotProgress(slot, service, changeSet.nowMs) }
   })
 }

@@ -111,12 +111,16 @@ function restartBackoffMs(failures: number): number {
  * termination may never be reported.
  */
 export function startDelayedTasks(changeSet: ChangeSet, lost: ReadonlySet<NodeId>): void {
-  for (const task of changeSet.tasks()) {
-    if (task.desired !== 'ready') continue
-    const dueAtMs = notBeforeMs(task)
-    if (changeSet.nowMs < dueAtMs) changeSet.requeueAt(dueAtMs)
-    else if (!mustWait(changeSet, task, lost)) {
-      changeSet.patchTask(task, { DesiredState: 'running' })
+  for (const serviceId of changeSet.serviceIds()) {
+    const tasks = changeSet.tasksOf(serviceId)
+    const stopping = tasks.filter((task) => isStopping(task, lost))
+    for (const task of tasks) {
+      if (task.desired !== 'ready') continue
+      const dueAtMs = notBeforeMs(task)
+      if (changeSet.nowMs < dueAtMs) changeSet.requeueAt(serviceId, dueAtMs)
+      else if (!mustWait(changeSet, task, stopping)) {
+        changeSet.patchTask(task, { DesiredState: 'running' })
+      }
     }
   }
 }
@@ -125,14 +129,13 @@ export function startDelayedTasks(changeSet: ChangeSet, lost: ReadonlySet<NodeId
  * A task waits for its stop-first predecessor. Unless the service is start-first, it also waits for
  * any task of its slot that is still stopping.
  */
-function mustWait(changeSet: ChangeSet, task: TaskView, lost: ReadonlySet<NodeId>): boolean {
-  const predecessor = changeSet.task(task.body.StartsAfter ?? '')
-  if (predecessor !== undefined && (predecessor.isRunnable || isStopping(predecessor, lost)))
-    return true
-  if (changeSet.service(task.serviceId)?.rollout.order === 'start-first') return false
-  return changeSet
-    .tasksOf(task.serviceId)
-    .some((other) => isStopping(other, lost) && sharesSlot(other, task))
+function mustWait(changeSet: ChangeSet, task: TaskView, stopping: readonly TaskView[]): boolean {
+  const { StartsAfter } = task.body
+  if (StartsAfter !== undefined && changeSet.task(StartsAfter)?.isRunnable === true) return true
+  const mayOverlap = changeSet.service(task.serviceId)?.rollout.order === 'start-first'
+  return stopping.some(
+    (other) => other.id === StartsAfter || (!mayOverlap && sharesSlot(other, task)),
+  )
 }
 
 /** Whether a task should stop but is still running on a node that is not lost. */

@@ -1,5 +1,4 @@
 // Reconciles one slot to one up-to-date task. Replicated and global services share this logic.
-import type { NodeId } from '../../mesh/base/ids.ts'
 import type { StopCause } from '../model/docker.ts'
 import type { ServiceView } from '../model/service.ts'
 import { compareTaskStates, newestFirst, notBeforeMs, type TaskView } from '../model/task.ts'
@@ -26,10 +25,11 @@ export function buildSlot(
   input: {
     readonly slot: number
     readonly tasks: readonly TaskView[]
-    readonly drained?: ReadonlySet<NodeId>
+    /** Tasks on drained nodes are replaced by successors. */
+    readonly drains?: boolean
   },
 ): Slot {
-  const { slot, tasks, drained } = input
+  const { slot, tasks, drains = false } = input
   const runnable = tasks.filter((task) => task.isRunnable)
   const isDirty = (task: TaskView): boolean =>
     needsNewTask(
@@ -39,7 +39,7 @@ export function buildSlot(
       task.node === null ? undefined : changeSet.node(task.node),
     )
   const isDraining = (task: TaskView): boolean =>
-    task.node !== null && drained?.has(task.node) === true
+    drains && task.node !== null && changeSet.node(task.node)?.availability === 'drain'
   const current = runnable.filter((task) => !isDirty(task))
   const successor = mostAdvancedTask(current.filter((task) => !isDraining(task)))
   // Of the tasks that must be replaced, one keeps serving until then.
@@ -82,7 +82,7 @@ export function reconcileSlot(
   } else if (outgoing.length === 0) {
     const isUpdate = isUpdating(service) && awaitsFirstAttempt(slot.tasks, service)
     const start = decideRestart(slot.tasks, service, changeSet.nowMs)
-    startTask(changeSet, plan, start, { isUpdate, history: slot.tasks })
+    startTask(changeSet, service, plan, start, { isUpdate, history: slot.tasks })
   } else if (mayReplace || mustStop) {
     replaceOutgoing(changeSet, service, slot, plan)
   }
@@ -126,17 +126,18 @@ function replaceOutgoing(
     return
   }
   if (!keepsServing) for (const task of outgoing) stopOutgoing(changeSet, service, slot, task)
-  startTask(changeSet, plan, start, { isUpdate, history: slot.tasks, startsAfter })
+  startTask(changeSet, service, plan, start, { isUpdate, history: slot.tasks, startsAfter })
 }
 
 function startTask(
   changeSet: ChangeSet,
+  service: ServiceView,
   { create }: SlotPlan,
   start: RestartDecision,
   options: Omit<NewTaskOptions, 'slot' | 'start'>,
 ): void {
   if (start.kind === 'never') return
-  if (start.kind === 'later') changeSet.requeueAt(start.atMs)
+  if (start.kind === 'later') changeSet.requeueAt(service.id, start.atMs)
   else create({ ...options, start })
 }
 

@@ -48,7 +48,7 @@ export function selectSlotsToReplace(
   }
   const isOverdue = (slot: Slot): boolean => nowMs >= dueAtMs(slot)
   for (const [slot, sinceMs] of waits) {
-    if (sinceMs !== null && !isOverdue(slot)) changeSet.requeueAt(dueAtMs(slot))
+    if (sinceMs !== null && !isOverdue(slot)) changeSet.requeueAt(service.id, dueAtMs(slot))
   }
   // If one successor finds no node, the others would not either, so they do not wait in turn.
   const isUnschedulable = all.some(
@@ -56,6 +56,7 @@ export function selectSlotsToReplace(
       successor?.node === null && nowMs >= successor.createdAtMs + successorTimeoutMs,
   )
   const draining = all.flatMap(({ slot }) => (slot.draining.length > 0 ? [slot] : []))
+  if (draining.length > 0) requeueForDrain(changeSet, service, all)
   const mustStop = new Set(draining.filter((slot) => isUnschedulable || isOverdue(slot)))
   const isReplacing = (slot: Slot): boolean =>
     slot.successor !== null && waits.get(slot) !== null && !isOverdue(slot)
@@ -65,6 +66,23 @@ export function selectSlotsToReplace(
     .filter(({ slot }) => needsReplacement(slot, service, nowMs) && !mustStop.has(slot))
     .sort(byPriority)
   return { mayReplace: new Set(waiting.slice(0, free).map(({ slot }) => slot)), mustStop }
+}
+
+/** A drain also depends on the timers of other slots, even while no update is in progress. */
+function requeueForDrain(
+  changeSet: ChangeSet,
+  { id }: ServiceView,
+  all: readonly SlotInProgress[],
+): void {
+  for (const {
+    slot: { successor },
+    progress,
+  } of all) {
+    const givesUpAtMs = successor?.node === null ? successor.createdAtMs + successorTimeoutMs : null
+    for (const atMs of [givesUpAtMs, progress.freeAtMs, progress.deadlineAtMs]) {
+      if (atMs !== null && atMs > changeSet.nowMs) changeSet.requeueAt(id, atMs)
+    }
+  }
 }
 
 function needsReplacement(slot: Slot, service: ServiceView, nowMs: number): boolean {

@@ -25,10 +25,10 @@ export function advanceUpdate(
   if (dueAtMs !== null && dueAtMs <= changeSet.nowMs) return completeUpdate(changeSet, service)
   for (const { freeAtMs, deadlineAtMs } of slots) {
     for (const atMs of [freeAtMs, deadlineAtMs]) {
-      if (atMs !== null && atMs > changeSet.nowMs) changeSet.requeueAt(atMs)
+      if (atMs !== null && atMs > changeSet.nowMs) changeSet.requeueAt(service.id, atMs)
     }
   }
-  if (dueAtMs !== null) changeSet.requeueAt(dueAtMs)
+  if (dueAtMs !== null) changeSet.requeueAt(service.id, dueAtMs)
   return service
 }
 

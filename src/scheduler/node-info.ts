@@ -6,19 +6,32 @@ import { endedAtMs, type TaskView } from '../model/task.ts'
 /** How long a failure counts against a node, as in SwarmKit's scheduler. */
 const failureWindowMs = 5 * 60_000
 
-/** The load of one node. It is updated as a pass assigns more tasks to the node. */
+/** The load of one node. It is updated as tasks are added and removed. */
 export class NodeInfo {
   #nanoCpus = 0
   #memoryBytes = 0
   #runnable = 0
+  /** Unlike `#runnable`, it includes terminated tasks. */
+  #desired = 0
   /** Ids of the tasks that have not terminated. */
   readonly #live = new Set<string>()
   /** Ids of the tasks that hold each port. */
   readonly #hostPorts = new Map<string, readonly string[]>()
   /** The generic resources of the live tasks that have any, by task id. */
   readonly #generic = new Map<string, readonly GenericResource[]>()
-  readonly #slotsByService = new Map<string, Set<number>>()
-  readonly #failuresByService = new Map<string, number>()
+  /** The number of runnable tasks in each slot. */
+  readonly #slotsByService = new Map<string, Map<number, number>>()
+  /** When each failed task ended. */
+  readonly #failuresByService = new Map<string, readonly number[]>()
+
+  get isEmpty(): boolean {
+    return this.#live.size + this.#failuresByService.size + this.#desired === 0
+  }
+
+  /** Whether any task should run here, even one that has terminated. */
+  get isBusy(): boolean {
+    return this.#desired > 0
+  }
 
   /** The reservations of all tasks but `except`, including tasks that are shutting down. */
   reservedWithout(except: TaskView | undefined): ResourceAmounts {
@@ -62,34 +75,54 @@ export class NodeInfo {
   /**
    * Counts the service's tasks that failed here within five minutes and are still in the history.
    */
-  failureCount(serviceId: string): number {
-    return this.#failuresByService.get(serviceId) ?? 0
+  failureCount(serviceId: string, nowMs: number): number {
+    const endedAt = this.#failuresByService.get(serviceId)
+    return endedAt?.filter((atMs) => nowMs - atMs < failureWindowMs).length ?? 0
   }
 
   /** Accounts for a task that is assigned to this node. */
-  add(task: TaskView, nowMs: number): void {
+  add(task: TaskView): void {
+    this.#count(task, 1)
+  }
+
+  /** Reverses `add` for the same view. */
+  remove(task: TaskView): void {
+    this.#count(task, -1)
+  }
+
+  #count(task: TaskView, by: 1 | -1): void {
+    const { id, serviceId, slot, spec, body } = task
+    if (task.isRunnable) this.#desired += by
     if (task.hasEnded) {
-      if (isRecentFailure(task, nowMs)) {
-        this.#failuresByService.set(task.serviceId, this.failureCount(task.serviceId) + 1)
-      }
+      if (isFailure(task)) updateList(this.#failuresByService, serviceId, endedAtMs(task), by)
       return
     }
-    this.#live.add(task.id)
-    if (task.body.GenericResources) this.#generic.set(task.id, task.body.GenericResources)
-    this.#nanoCpus += task.spec.reservations.nanoCpus
-    this.#memoryBytes += task.spec.reservations.memoryBytes
-    for (const port of task.spec.hostPorts) {
-      if (port.publishedPort === 0) continue
-      const key = portKey(port.protocol, port.publishedPort)
-      this.#hostPorts.set(key, [...(this.#hostPorts.get(key) ?? []), task.id])
+    if (by > 0) this.#live.add(id)
+    else this.#live.delete(id)
+    if (body.GenericResources && by > 0) this.#generic.set(id, body.GenericResources)
+    else if (body.GenericResources) this.#generic.delete(id)
+    this.#nanoCpus += by * spec.reservations.nanoCpus
+    this.#memoryBytes += by * spec.reservations.memoryBytes
+    for (const { protocol, publishedPort } of spec.hostPorts) {
+      if (publishedPort > 0) updateList(this.#hostPorts, portKey(protocol, publishedPort), id, by)
     }
     if (!task.isRunnable) return
-    this.#runnable++
-    this.#slotsByService.getOrInsertComputed(task.serviceId, () => new Set()).add(task.slot)
+    this.#runnable += by
+    const slots = this.#slotsByService.getOrInsertComputed(serviceId, () => new Map())
+    const count = (slots.get(slot) ?? 0) + by
+    if (count > 0) slots.set(slot, count)
+    else slots.delete(slot)
+    if (slots.size === 0) this.#slotsByService.delete(serviceId)
   }
 }
 
-function isRecentFailure(task: TaskView, nowMs: number): boolean {
-  if (task.state !== 'failed' && task.state !== 'rejected') return false
-  return task.stopCause === null && nowMs - endedAtMs(task) < failureWindowMs
+/** Adds an item to the list of a key, or removes one occurrence of it. */
+function updateList<T>(lists: Map<string, readonly T[]>, key: string, item: T, by: 1 | -1): void {
+  const before = lists.get(key) ?? []
+  const after = by > 0 ? [...before, item] : before.toSpliced(before.indexOf(item), 1)
+  if (after.length === 0) lists.delete(key)
+  else lists.set(key, after)
 }
+
+const isFailure = ({ state, stopCause }: TaskView): boolean =>
+  (state === 'failed' || state === 'rejected') && stopCause === null

@@ -1,11 +1,13 @@
 import type { NodeId } from '../../mesh/base/ids.ts'
-import type { Random } from '../../mesh/base/random.ts'
+import { SeededRandom, type Random } from '../../mesh/base/random.ts'
 import type { Allocator } from '../allocator/allocator.ts'
 import { formatRfc3339 } from '../formats/rfc3339.ts'
 import type { Task } from '../model/docker.ts'
+import { jsonEqual } from '../model/json-equal.ts'
 import type { NodeView } from '../model/node.ts'
 import { presenceOf, type Observed } from '../model/observed.ts'
 import type { TaskView } from '../model/task.ts'
+import type { ClusterLoad } from './cluster-load.ts'
 import { explain, formatPendingError, type Explanation, type NodeRejection } from './explain.ts'
 import {
   claimOnNode,
@@ -15,12 +17,11 @@ import {
   type TaskRequirements,
 } from './filters.ts'
 import { NodeInfo } from './node-info.ts'
+import { NodeRanking, rankOf } from './node-ranking.ts'
 import { applySpreadPreferences } from './spread.ts'
 
-/**
- * A node on which a service failed this often within five minutes is chosen last for that service.
- */
-const maxRecentFailures = 5
+/** A pass stops assigning after it has compared this many nodes one by one, to bound its time. */
+const maxComparedNodes = 30_000
 
 /** The state that the scheduler reads and edits. The orchestrator's `ChangeSet` implements it. */
 export interface SchedulerStore {
@@ -28,10 +29,13 @@ export interface SchedulerStore {
   readonly random: Random
   readonly catalog: { readonly index: number }
   readonly allocator: Allocator
-  nodes(): NodeView[]
-  tasks(): TaskView[]
+  /** It includes the edits made through this store. */
+  readonly load: ClusterLoad
+  nodes(): readonly NodeView[]
+  node(id: NodeId): NodeView | undefined
+  tasks(): readonly TaskView[]
   task(id: string): TaskView | undefined
-  tasksOf(serviceId: string): TaskView[]
+  tasksOf(serviceId: string): readonly TaskView[]
   patchTask(task: TaskView, patch: Partial<Task>): TaskView
 }
 
@@ -43,40 +47,79 @@ export type NodeSelection =
 
 /**
  * Assigns tasks to nodes: filters the nodes, applies spread preferences, and picks the least
- * loaded. One instance serves one pass. It computes each node's load once and updates it on each
- * assignment.
+ * loaded. One instance serves one pass.
  */
 export class Scheduler {
   readonly #store: SchedulerStore
-  readonly #candidates: ReadonlyMap<NodeId, Candidate>
+  readonly #observed: Observed
+  readonly #seed: number
+  #assignments = 0
+  #comparedNodes = 0
+  #timestamp: string | undefined
 
   constructor(store: SchedulerStore, observed: Observed) {
     this.#store = store
-    const { allocator } = store
-    this.#candidates = new Map(
-      store.nodes().map((node) => {
-        const presence = presenceOf(observed, node.id)
-        const record = observed.nodes.get(node.id)
-        const isFollowing = observed.contacts.get(node.id)?.isFollowing !== false
-        return [node.id, { node, presence, record, isFollowing, info: new NodeInfo(), allocator }]
-      }),
-    )
-    for (const task of store.tasks()) this.#addLoad(task)
+    this.#observed = observed
+    this.#seed = store.random.below(2 ** 32)
   }
 
-  /** Selects the best node without assigning anything. */
+  /** Whether the pass has used up its time, so that unassigned tasks may remain. */
+  get isExhausted(): boolean {
+    return this.#comparedNodes >= maxComparedNodes
+  }
+
+  /** Selects the best node without assigning anything. Ties break at random. */
   selectNode(requirements: TaskRequirements): NodeSelection {
+    const all = this.#store.nodes().flatMap(({ id }) => this.#candidate(id) ?? [])
     const rejections: NodeRejection[] = []
     const eligible: Candidate[] = []
-    for (const candidate of this.#candidates.values()) {
+    for (const candidate of all) {
       const rejection = runFilters(candidate, requirements, filters)
       if (rejection === null) eligible.push(candidate)
       else rejections.push(rejection)
     }
-    const spread = applySpreadPreferences(eligible, requirements, [...this.#candidates.values()])
-    const best = leastLoaded(spread, requirements, this.#store.random)
-    if (best !== null) return { kind: 'node', node: best.node.id }
-    return { kind: 'none', explanation: explain(rejections) }
+    const spread = applySpreadPreferences(eligible, requirements, all)
+    const ranks = spread.map(({ info }) => rankOf(info, requirements, this.#store.nowMs))
+    const lowest = Math.min(...ranks)
+    const best = spread.filter((_, at) => ranks[at] === lowest)
+    const chosen = best[this.#tieBreaker().below(Math.max(1, best.length))]
+    if (chosen === undefined) return { kind: 'none', explanation: explain(rejections) }
+    // Only a success counts, so that tasks which fit nowhere cannot keep others from their turn.
+    this.#comparedNodes += all.length
+    return { kind: 'node', node: chosen.node.id }
+  }
+
+  /** Whether a task fits any node. */
+  fitsAnyNode(requirements: TaskRequirements): boolean {
+    return this.#store.nodes().some(({ id }) => this.checkNode(id, requirements) === null)
+  }
+
+  /**
+   * Returns a function that selects a node for each of a series of tasks like `task`. They must
+   * replace no task, and each must be assigned before the next call.
+   */
+  selectNodesLike({ serviceId, spec }: TaskView): () => NodeSelection {
+    const { load, nowMs } = this.#store
+    const requirements = { serviceId, spec, slot: -1 }
+    const ranking = new NodeRanking(load, {
+      rank: (node) => rankOf(load.infoOf(node), requirements, nowMs),
+      fits: (node) => this.checkNode(node, requirements) === null,
+      random: this.#tieBreaker(),
+    })
+    let failure: NodeSelection | undefined
+    return () => {
+      if (failure !== undefined) return failure
+      const node = spec.spreadDescriptors.length === 0 ? ranking.next() : null
+      if (node !== null) return { kind: 'node', node }
+      const selection = this.selectNode(requirements)
+      if (selection.kind === 'none') failure = selection
+      return selection
+    }
+  }
+
+  /** A choice does not depend on how many selections without an assignment preceded it. */
+  #tieBreaker(): Random {
+    return new SeededRandom(this.#seed + this.#assignments)
   }
 
   /**
@@ -100,12 +143,12 @@ export class Scheduler {
   }
 
   #isLive({ node, hasEnded }: TaskView): boolean {
-    return !hasEnded && node !== null && this.#candidates.get(node)?.presence === 'alive'
+    return !hasEnded && node !== null && this.#candidate(node)?.presence === 'alive'
   }
 
   /** Returns why a task does not fit on this node, or null if it does. */
   checkNode(node: NodeId, requirements: TaskRequirements): NodeRejection | null {
-    const candidate = this.#candidates.get(node)
+    const candidate = this.#candidate(node)
     if (candidate === undefined) return { filter: 'readiness', reason: 'removed' }
     return runFilters(candidate, requirements, filters)
   }
@@ -121,25 +164,31 @@ export class Scheduler {
       ...(Addresses.length > 0 && { Addresses }),
       Generation: this.#store.catalog.index + 1,
       Status: {
-        Timestamp: formatRfc3339(this.#store.nowMs),
+        Timestamp: (this.#timestamp ??= formatRfc3339(this.#store.nowMs)),
         State: 'assigned',
         Message: 'assigned to a node',
       },
     })
-    this.#addLoad(assigned)
+    this.#assignments++
     return assigned
   }
 
   #claimGenericResources({ id, spec }: TaskView, node: NodeId): Pick<Task, 'GenericResources'> {
-    const [candidate, task] = [this.#candidates.get(node), this.#store.task(id)]
+    const [candidate, task] = [this.#candidate(node), this.#store.task(id)]
     if (candidate === undefined || spec.genericResources.size === 0) return {}
     const predecessor = task?.desired === 'ready' ? task.body.StartsAfter : undefined
     const claim = claimOnNode(candidate, spec, this.#store.task(predecessor ?? ''))
     return claim.kind === 'claimed' ? { GenericResources: claim.resources } : {}
   }
 
-  #addLoad(task: TaskView): void {
-    if (task.node !== null) this.#candidates.get(task.node)?.info.add(task, this.#store.nowMs)
+  #candidate(id: NodeId): Candidate | undefined {
+    const { allocator, load } = this.#store
+    const node = this.#store.node(id)
+    if (node === undefined) return undefined
+    const presence = presenceOf(this.#observed, id)
+    const record = this.#observed.nodes.get(id)
+    const isFollowing = this.#observed.contacts.get(id)?.isFollowing !== false
+    return { node, presence, record, isFollowing, info: load.infoOf(id), allocator }
   }
 }
 
@@ -154,18 +203,22 @@ function willFreeCapacity(live: readonly TaskView[]): boolean {
 }
 
 /**
- * Assigns every unassigned runnable task, and marks those that fit nowhere as pending.
+ * Assigns the unassigned runnable tasks, oldest first, and marks those that fit nowhere as pending.
  *
- * @returns The explanations for pending tasks, by task id and by service id.
+ * @param onPending - Receives each task that fits nowhere.
  */
 export function scheduleTasks(
   store: SchedulerStore,
   scheduler: Scheduler,
-): Map<string, Explanation> {
-  const explanations = new Map<string, Explanation>()
-  for (const task of store.tasks()) {
-    if (task.node !== null || !task.isRunnable) continue
-    const selection = scheduler.selectNodeFor(task)
+  onPending: (task: TaskView, explanation: Explanation) => void,
+): void {
+  const tasks = store.tasks().filter((task) => task.isRunnable)
+  const unassigned = tasks.filter((task) => task.node === null)
+  if (unassigned.length === 0) return
+  const select = seriesSelector(scheduler, tasks)
+  for (const task of unassigned.sort((left, right) => left.createdAtMs - right.createdAtMs)) {
+    if (scheduler.isExhausted) return
+    const selection = select(task)
     if (selection.kind === 'node') {
       const StartsAfter = selection.startsAfter?.id
       if (StartsAfter !== undefined) store.patchTask(task, { StartsAfter, DesiredState: 'ready' })
@@ -173,11 +226,38 @@ export function scheduleTasks(
       continue
     }
     markPending(store, task, formatPendingError(selection.explanation))
-    explanations.set(task.id, selection.explanation)
-    explanations.set(task.serviceId, selection.explanation)
+    onPending(task, selection.explanation)
   }
-  return explanations
 }
+
+/** Lets successive tasks with one spec share a ranking of the nodes, if each has its slot to itself. */
+function seriesSelector(
+  scheduler: Scheduler,
+  runnable: readonly TaskView[],
+): (task: TaskView) => NodeSelection {
+  const tasksInSlot = new Map<string, Map<number, number>>()
+  for (const { serviceId, slot } of runnable) {
+    const counts = tasksInSlot.getOrInsertComputed(serviceId, () => new Map())
+    counts.set(slot, (counts.get(slot) ?? 0) + 1)
+  }
+  let series: { readonly first: TaskView; readonly next: () => NodeSelection } | null = null
+  return (task) => {
+    const isAlone = tasksInSlot.get(task.serviceId)?.get(task.slot) === 1
+    if (!isAlone || task.body.StartsAfter !== undefined) {
+      series = null
+      return scheduler.selectNodeFor(task)
+    }
+    if (series === null || !hasSameRequirements(series.first, task)) {
+      series = { first: task, next: scheduler.selectNodesLike(task) }
+    }
+    return series.next()
+  }
+}
+
+const hasSameRequirements = (left: TaskView, right: TaskView): boolean =>
+  left.serviceId === right.serviceId &&
+  jsonEqual(left.body.Spec, right.body.Spec) &&
+  jsonEqual(left.body.HostPorts, right.body.HostPorts)
 
 function markPending(store: SchedulerStore, task: TaskView, err: string): void {
   const { State, Timestamp, Err } = task.body.Status
@@ -194,9 +274,10 @@ export function checkStaticFilters(
   requirements: TaskRequirements,
 ): NodeRejection | null {
   const healthy = { presence: 'alive', record: undefined, isFollowing: true } as const
-  return runFilters({ node, ...healthy, info: new NodeInfo() }, requirements, staticFilters)
+  return runFilters({ node, ...healthy, info: idleNode }, requirements, staticFilters)
 }
 
+const idleNode = new NodeInfo()
 const staticFilters = filters.filter((filter) => filter.isStatic)
 
 function runFilters(
@@ -209,32 +290,4 @@ function runFilters(
     if (reason !== null) return { filter: filter.name, reason }
   }
   return null
-}
-
-/**
- * Swarm's spread strategy: fewest tasks of the service, then fewest overall. Ties break at random.
- */
-function leastLoaded(
-  candidates: readonly Candidate[],
-  requirements: TaskRequirements,
-  random: Random,
-): Candidate | null {
-  let best: Candidate[] = []
-  for (const candidate of candidates) {
-    const order = best[0] === undefined ? -1 : compareLoad(candidate, best[0], requirements)
-    if (order < 0) best = [candidate]
-    else if (order === 0) best.push(candidate)
-  }
-  return best.length === 0 ? null : (best[random.below(best.length)] ?? null)
-}
-
-function compareLoad(left: Candidate, right: Candidate, requirements: TaskRequirements): number {
-  const { serviceId, slot, replaces } = requirements
-  const failingRank = ({ info }: Candidate): number =>
-    Number(info.failureCount(serviceId) >= maxRecentFailures)
-  return (
-    failingRank(left) - failingRank(right) ||
-    left.info.slotCount(serviceId, slot) - right.info.slotCount(serviceId, slot) ||
-    left.info.runnableWithout(replaces) - right.info.runnableWithout(replaces)
-  )
 }

@@ -16,8 +16,11 @@ export function applySpreadPreferences(
   const path: string[] = []
   for (const descriptor of requirements.spec.spreadDescriptors) {
     path.push(descriptor)
-    const branchOf = ({ node }: Candidate): string =>
-      JSON.stringify(path.map((label) => labelOf(node, label) ?? ''))
+    const branches = new Map<Candidate, string>()
+    const branchOf = (candidate: Candidate): string =>
+      branches.getOrInsertComputed(candidate, ({ node }) =>
+        JSON.stringify(path.map((label) => labelOf(node, label) ?? '')),
+      )
     const counts = new Map<string, number>()
     for (const candidate of all) {
       const count = candidate.info.slotCount(requirements.serviceId, requirements.slot)

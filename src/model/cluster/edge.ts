@@ -173,15 +173,17 @@ const declaredPortsOf: (service: ServiceView) => readonly RoutePort[] = memoize(
   return backends.map(({ protocol, name, port }) => routePort(upstreamKey(protocol, name), port))
 })
 
-const usedPortsByService = memoize(({ upstreams }: CompiledEdge) => {
-  const ports = new Map<string, RoutePort[]>()
-  for (const { key, members } of upstreams) {
-    for (const { serviceId, port } of members) {
-      ports.getOrInsert(serviceId, []).push(routePort(key, port))
+/** By service id, the ports to which the edge sends traffic. */
+export const usedPortsByService: (edge: CompiledEdge) => ReadonlyMap<string, readonly RoutePort[]> =
+  memoize(({ upstreams }: CompiledEdge) => {
+    const ports = new Map<string, RoutePort[]>()
+    for (const { key, members } of upstreams) {
+      for (const { serviceId, port } of members) {
+        ports.getOrInsert(serviceId, []).push(routePort(key, port))
+      }
     }
-  }
-  return ports
-})
+    return ports
+  })
 
 /** The ports of a service to which the edge sends traffic now. */
 export function usedRoutePorts(catalog: CatalogReader, serviceId: string): readonly RoutePort[] {

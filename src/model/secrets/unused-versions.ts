@@ -1,8 +1,8 @@
 // Finds the earlier versions of secrets and configs that nothing needs any more.
-import type { CatalogReader, Change } from '../../../mesh/catalog/types.ts'
+import type { CatalogIndex, CatalogReader, Change } from '../../../mesh/catalog/types.ts'
+import { typedBody } from '../catalog-object.ts'
 import type { TaskSpec } from '../docker.ts'
-import { servicesOf } from '../service.ts'
-import { tasksOf } from '../task.ts'
+import { taskView } from '../task.ts'
 import { dataKinds, dataNameKind, touchName, versionsByName } from './data-object.ts'
 import { referencesOf } from './data-reference.ts'
 
@@ -19,7 +19,7 @@ export function deleteUnusedVersions(catalog: CatalogReader): Change[] {
   )
   if (earlier.length === 0) return []
   const used = new Set(
-    specsInUse(catalog).flatMap((spec) => referencesOf(spec.ContainerSpec).map(({ id }) => id)),
+    userIndexes.flatMap((index) => catalog.keys(index)).flatMap((key) => key.split(' ')),
   )
   const unused = earlier.filter(({ id }) => !used.has(id))
   const onePerName = new Map(unused.map((version) => [version.body.NameID, version]))
@@ -32,11 +32,24 @@ export function deleteUnusedVersions(catalog: CatalogReader): Change[] {
   })
 }
 
-function specsInUse(catalog: CatalogReader): TaskSpec[] {
-  const ofServices = servicesOf(catalog).flatMap(({ body: { Spec, PreviousSpec = Spec } }) => [
-    Spec.TaskTemplate,
-    PreviousSpec.TaskTemplate,
-  ])
-  const live = tasksOf(catalog).filter((task) => task.isRunnable && !task.hasEnded)
-  return [...ofServices, ...live.map(({ body }) => body.Spec)]
-}
+const keyOfSpecs = (specs: readonly TaskSpec[]): string | undefined =>
+  specs.flatMap((spec) => referencesOf(spec.ContainerSpec).map(({ id }) => id)).join(' ') ||
+  undefined
+
+/** Services and live tasks by the ids of the versions that they refer to, separated by spaces. */
+const userIndexes: readonly CatalogIndex[] = [
+  {
+    kind: 'service',
+    keyOf: (object) => {
+      const { Spec, PreviousSpec = Spec } = typedBody('service', object)
+      return keyOfSpecs([Spec.TaskTemplate, PreviousSpec.TaskTemplate])
+    },
+  },
+  {
+    kind: 'task',
+    keyOf: (object) => {
+      const { isRunnable, hasEnded, body } = taskView(object)
+      return isRunnable && !hasEnded ? keyOfSpecs([body.Spec]) : undefined
+    },
+  },
+]

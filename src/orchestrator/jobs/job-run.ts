@@ -116,7 +116,7 @@ function settleSlot({ changeSet, service }: RunContext, tasks: readonly TaskView
   if (isComplete) return { kind: 'complete' }
   if (isActive) return { kind: 'active' }
   const decision = decideRestart(tasks, service, changeSet.nowMs)
-  if (decision.kind === 'later') changeSet.requeueAt(decision.atMs)
+  if (decision.kind === 'later') changeSet.requeueAt(service.id, decision.atMs)
   else if (decision.kind !== 'never') return { kind: 'due', start: decision }
   const [task] = newestFirst(tasks)
   return decision.kind === 'never' && task ? { kind: 'failed', task } : { kind: 'active' }

@@ -41,7 +41,7 @@ export function reconcileJob(
   }
   // The status is written before the tasks of its run, because a full pass drops its last changes.
   const { status, explanation } = reconcileRuns(changeSet, scheduler, save(stored), stored)
-  const next = followSchedule(changeSet, status, service.mesh.schedule)
+  const next = followSchedule(changeSet, status, service)
   const saved = save(next)
   return next === status ? explanation : reconcileJob(changeSet, saved, scheduler)
 }
@@ -82,13 +82,13 @@ function reconcileRuns(
 function followSchedule(
   changeSet: ChangeSet,
   status: JobStatus,
-  schedule: Schedule | null,
+  { id, mesh: { schedule } }: ServiceView,
 ): JobStatus {
   const { nowMs } = changeSet
   const dueMs = parseRfc3339(status.NextExecution ?? '')
   if (schedule === null || dueMs === null) return status
   if (nowMs < dueMs) {
-    changeSet.requeueAt(dueMs)
+    changeSet.requeueAt(id, dueMs)
     return status
   }
   const advanced = withNextExecution(status, schedule, nowMs)

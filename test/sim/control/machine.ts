@@ -10,7 +10,9 @@ import { feedAgent } from '../../../src/state/agent-feed.ts'
 import { ClusterStore } from '../../../src/state/cluster-store.ts'
 import type { FakeClock } from '../../support/fakes/fake-clock.ts'
 import { MachineClock } from '../raft/machine-clock.ts'
+import type { ReportViolation } from '../seed-search.ts'
 import type { CatalogFeeds } from './catalog-feeds.ts'
+import { CheckedReconciler } from './checked-reconciler.ts'
 import type { ControlChecker } from './checker.ts'
 import type { CommittedLog } from './committed-log.ts'
 import type { Connectivity } from './connectivity.ts'
@@ -33,6 +35,7 @@ interface MachineEnvironment {
   readonly membership: SimulatedMembership
   readonly raft: SimulatedRaft
   readonly machines: readonly ControlMachine[]
+  readonly report: ReportViolation
 }
 
 /** One run of the daemon: the real store, leader and agent on a simulated mesh and engine. */
@@ -124,6 +127,7 @@ export class ControlMachine {
       clock,
       random,
       log: silentLog,
+      createReconciler: () => new CheckedReconciler((detail) => world.report('passes', detail)),
     })
     leader.start()
     return leader

@@ -27,7 +27,7 @@ import type {
 import { serviceByName, serviceClaims, type ServiceView } from '../../../src/model/service.ts'
 import { compareTaskStates, taskById, tasksOf, type TaskView } from '../../../src/model/task.ts'
 import { initialLeaderState, type LeaderState } from '../../../src/orchestrator/lost-nodes.ts'
-import { reconcile, type ReconcileResult } from '../../../src/orchestrator/reconcile.ts'
+import { reconcile, type FullPassResult } from '../../../src/orchestrator/reconcile.ts'
 
 /** The properties of a node that tests vary. */
 export interface FakeNodeOptions {
@@ -49,7 +49,7 @@ export class FakeCluster {
   catalog: Catalog = Catalog.empty
   nowMs = 1_700_000_000_000
   leaderState: LeaderState = initialLeaderState
-  lastPass: ReconcileResult | null = null
+  lastPass: FullPassResult | null = null
   readonly members = new Map<NodeId, Member>()
   readonly records = new Map<string, { readonly node: NodeId; readonly record: TaskRecord }>()
   readonly containers = new Map<NodeId, Map<string, ContainerRecord>>()
@@ -218,7 +218,7 @@ export class FakeCluster {
   }
 
   /** Runs one reconciliation pass and applies its changes. */
-  pass(): ReconcileResult {
+  pass(): FullPassResult {
     const { view, nowMs, leaderState } = this
     const result = reconcile({ view, nowMs, random: this.#random, state: leaderState })
     this.leaderState = result.state
