@@ -6,6 +6,7 @@ import type { Random } from '../../mesh/base/random.ts'
 import { byCreation } from '../../mesh/catalog/object-groups.ts'
 import type { CatalogReader, Change, StoredObject } from '../../mesh/catalog/types.ts'
 import { Allocator, type AddressCursors } from '../allocator/allocator.ts'
+import { formatRfc3339 } from '../formats/rfc3339.ts'
 import { toJson } from '../model/catalog-object.ts'
 import type { Node, Service, Task } from '../model/docker.ts'
 import { jsonEqual } from '../model/json-equal.ts'
@@ -56,6 +57,8 @@ type EditableKind = 'node' | 'service' | 'task'
  */
 export class ChangeSet {
   readonly nowMs: number
+  /** `nowMs` as RFC 3339. */
+  readonly timestamp: string
   readonly random: Random
   readonly catalog: CatalogReader
   readonly allocator: Allocator
@@ -76,6 +79,7 @@ export class ChangeSet {
   readonly #timers = new Map<string | null, number>()
   readonly #dependencies = new Map<string, Set<Dependency>>()
   #isTruncated = false
+  #lastCreated: TaskView | undefined
 
   constructor(
     { catalog, observed }: ClusterView,
@@ -86,6 +90,7 @@ export class ChangeSet {
     this.catalog = catalog
     this.load = load
     this.nowMs = nowMs
+    this.timestamp = formatRfc3339(nowMs)
     this.random = random
   }
 
@@ -196,12 +201,12 @@ export class ChangeSet {
     this.#dependencies.getOrInsertComputed(serviceId, () => new Set()).add(dependency)
   }
 
-  /** @param similar - A task whose parsed spec may be reused. */
-  createTask(body: Task, similar?: TaskView): TaskView {
+  createTask(body: Task): TaskView {
     const { nowMs: createdAtMs } = this
     const id = generateId(this.random)
     const stamp = { id, version: 0, createdAtMs, updatedAtMs: createdAtMs }
-    return this.#editTask(buildTaskView(stamp, body, similar))
+    this.#lastCreated = buildTaskView(stamp, body, this.#lastCreated)
+    return this.#editTask(this.#lastCreated)
   }
 
   patchTask(task: TaskView, patch: Partial<Task>): TaskView {

@@ -51,8 +51,8 @@ export interface FullPassResult extends ReconcileResult {
   readonly explanations: ReadonlyMap<string, Explanation>
 }
 
-/** The work of one pass, in tasks that it reads. It takes about 10 ms. */
-const defaultMaxWork = 1500
+/** The work of one pass, in tasks that it reads. It takes 10 to 20 ms. */
+const defaultMaxWork = 1200
 
 /** How often everything is looked at, in case a change was not tracked. */
 const fullPassPeriodMs = 5 * 60_000

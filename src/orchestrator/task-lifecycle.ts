@@ -1,6 +1,7 @@
 // Creates, stops and removes tasks in a change set.
 import { routeLabel } from '../edge/mesh-route.ts'
 import { formatRfc3339 } from '../formats/rfc3339.ts'
+import { memoize } from '../model/catalog-object.ts'
 import { clusterOf } from '../model/cluster/cluster.ts'
 import type { JobRun, StopCause, Task } from '../model/docker.ts'
 import { routePortsOf } from '../model/cluster/edge.ts'
@@ -48,7 +49,7 @@ export function createTask(
     ...(needsPrivileges(service) &&
       clusterOf(changeSet.catalog)?.allowsPrivileged && { AllowsPrivileged: true }),
     Spec: service.body.Spec.TaskTemplate,
-    Status: { Timestamp: formatRfc3339(changeSet.nowMs), State: 'new', Message: 'created' },
+    Status: { Timestamp: changeSet.timestamp, State: 'new', Message: 'created' },
     DesiredState: 'ready',
     ...(run !== undefined && { JobIteration: run.JobIteration }),
     ServiceName: service.name,
@@ -82,10 +83,10 @@ function afterFailure(
   }
 }
 
-function portsOf(service: ServiceView): Pick<Task, 'HostPorts' | 'IngressPorts'> {
+const portsOf = memoize((service: ServiceView): Pick<Task, 'HostPorts' | 'IngressPorts'> => {
   const host = hostPortsOf(service)
   return { ...(host.length > 0 && { HostPorts: host }), IngressPorts: portRangesOf(service) }
-}
+})
 
 /** The labels are copied only if a template uses them, which is rare. */
 function labelsForTemplates(
@@ -106,12 +107,12 @@ function labelsForTemplates(
  * A task needs its own copy of the `mesh.*` labels, because it outlives its service while it
  * drains. It does not need the routes, which can be long.
  */
-function meshLabels(service: ServiceView): Record<string, string> {
+const meshLabels = memoize((service: ServiceView): Record<string, string> => {
   const entries = Object.entries(service.labels).filter(
     ([label]) => label.startsWith('mesh.') && label !== routeLabel,
   )
   return Object.fromEntries(entries)
-}
+})
 
 /**
  * Returns the published and routed TCP ports on which a new task must accept connections before it counts as

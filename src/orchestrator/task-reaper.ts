@@ -14,13 +14,21 @@ interface ReaperOptions {
  * Deletes terminated tasks that are marked for removal, and each slot's history beyond the limit.
  */
 export function reapTasks(changeSet: ChangeSet, options: ReaperOptions): void {
+  for (const id of changeSet.serviceIds()) {
+    const tasks = changeSet.tasksOf(id)
+    const hasHistory = tasks.some((task) => !task.isRunnable || hasNoSlot(changeSet, task))
+    if (hasHistory) reapService(changeSet, tasks, options)
+  }
+}
+
+function reapService(changeSet: ChangeSet, all: readonly TaskView[], options: ReaperOptions): void {
   const slots = new Map<string, TaskView[]>()
-  for (const task of changeSet.tasks()) {
+  for (const task of all) {
     if (task.desired === 'remove' || hasNoSlot(changeSet, task)) {
       if (isGone(task, options.lost)) changeSet.deleteTask(task)
       continue
     }
-    const slot = `${task.serviceId} ${task.slot === 0 ? task.node : task.slot} ${overlappedRunOf(changeSet, task)}`
+    const slot = `${task.slot === 0 ? task.node : task.slot} ${overlappedRunOf(changeSet, task)}`
     slots.getOrInsertComputed(slot, () => []).push(task)
   }
   for (const tasks of slots.values()) reapHistory(changeSet, tasks, options)

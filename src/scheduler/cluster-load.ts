@@ -1,6 +1,7 @@
 import { nodeId, type NodeId } from '../../mesh/base/ids.ts'
 import type { Revision } from '../../mesh/base/revision.ts'
 import type { CatalogReader, ObjectRef } from '../../mesh/catalog/types.ts'
+import { jsonEqual } from '../model/json-equal.ts'
 import { taskById, tasksByNode, tasksOfNode, type TaskView } from '../model/task.ts'
 import { NodeInfo } from './node-info.ts'
 
@@ -88,10 +89,11 @@ export class ClusterLoad {
     if (before === after) return
     if (after === undefined) this.#tasks.delete(id)
     else this.#tasks.set(id, after)
-    if (resourcesKey(before) !== resourcesKey(after)) this.#changed.add('resources')
     if (before?.body.Addresses?.length !== after?.body.Addresses?.length) {
       this.#changed.add('addresses')
     }
+    if (before !== undefined && after !== undefined && addsSameLoad(before, after)) return
+    if (resourcesKey(before) !== resourcesKey(after)) this.#changed.add('resources')
     if (before?.node) this.#infos.get(before.node)?.remove(before)
     if (after?.node) this.#infos.getOrInsertComputed(after.node, () => new NodeInfo()).add(after)
     if (before?.node && before.node !== after?.node) this.#updateNode(before.node)
@@ -125,6 +127,15 @@ export class ClusterLoad {
 }
 
 const idleNode = new NodeInfo()
+
+/** Most changes of a task are steps towards `running`, which do not affect its node. */
+const addsSameLoad = (left: TaskView, right: TaskView): boolean =>
+  !left.hasEnded &&
+  !right.hasEnded &&
+  left.node === right.node &&
+  left.isRunnable === right.isRunnable &&
+  left.specVersion === right.specVersion &&
+  jsonEqual(left.body.GenericResources, right.body.GenericResources)
 
 /** Equal for two versions of a task that hold the same. Empty if it holds nothing. */
 function resourcesKey(task: TaskView | undefined): string {

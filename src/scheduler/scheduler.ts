@@ -1,7 +1,6 @@
 import type { NodeId } from '../../mesh/base/ids.ts'
 import { SeededRandom, type Random } from '../../mesh/base/random.ts'
 import type { Allocator } from '../allocator/allocator.ts'
-import { formatRfc3339 } from '../formats/rfc3339.ts'
 import type { Task } from '../model/docker.ts'
 import { jsonEqual } from '../model/json-equal.ts'
 import type { NodeView } from '../model/node.ts'
@@ -26,6 +25,8 @@ const maxComparedNodes = 30_000
 /** The state that the scheduler reads and edits. The orchestrator's `ChangeSet` implements it. */
 export interface SchedulerStore {
   readonly nowMs: number
+  /** `nowMs` as RFC 3339. */
+  readonly timestamp: string
   readonly random: Random
   readonly catalog: { readonly index: number }
   readonly allocator: Allocator
@@ -55,7 +56,6 @@ export class Scheduler {
   readonly #seed: number
   #assignments = 0
   #comparedNodes = 0
-  #timestamp: string | undefined
 
   constructor(store: SchedulerStore, observed: Observed) {
     this.#store = store
@@ -164,7 +164,7 @@ export class Scheduler {
       ...(Addresses.length > 0 && { Addresses }),
       Generation: this.#store.catalog.index + 1,
       Status: {
-        Timestamp: (this.#timestamp ??= formatRfc3339(this.#store.nowMs)),
+        Timestamp: this.#store.timestamp,
         State: 'assigned',
         Message: 'assigned to a node',
       },
@@ -262,7 +262,7 @@ const hasSameRequirements = (left: TaskView, right: TaskView): boolean =>
 function markPending(store: SchedulerStore, task: TaskView, err: string): void {
   const { State, Timestamp, Err } = task.body.Status
   if (State === 'pending' && Err === err) return
-  const since = State === 'pending' ? Timestamp : formatRfc3339(store.nowMs)
+  const since = State === 'pending' ? Timestamp : store.timestamp
   store.patchTask(task, {
     Status: { Timestamp: since, State: 'pending', Message: 'waiting for a node', Err: err },
   })

@@ -183,7 +183,7 @@ export const importTable: Readonly<Record<string, readonly string[]>> = {
   ],
   'src/routing': ['mesh/base', 'mesh/catalog', 'src/edge', 'src/model'],
   'src/runtime': ['mesh/base'],
-  'src/scheduler': ['mesh/base', 'src/allocator', 'src/formats', 'src/model'],
+  'src/scheduler': ['mesh/base', 'mesh/catalog', 'src/allocator', 'src/model'],
   'src/state': [
     'mesh/base',
     'mesh/catalog',
