@@ -17,6 +17,7 @@ import { measureOpenLoop } from './open-loop.ts'
 import { measureOverlay } from './overlay.ts'
 import { measureProposals } from './proposals.ts'
 import { measureChangeCost, measureLoad } from './scale/measure-scale.ts'
+import { measureScheduling } from './scale/scheduling.ts'
 import { measureStack } from './stack.ts'
 
 type BenchOptions = Omit<BenchArguments, 'names'>
@@ -37,6 +38,7 @@ const benchmarks: Readonly<Record<string, (options: BenchOptions) => Promise<Res
   overlay: (options) => measureOverlay({ rounds: 5, seconds: 2, warmSeconds: 2, ...options }),
   scale: (options) => measureLoad({ services: 2000, ...options }),
   'scale-change': measureChangeCost,
+  'scale-scheduling': () => measureScheduling(),
   stack: (options) => measureStack({ rounds: 5, ...options }),
 }
 

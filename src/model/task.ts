@@ -40,7 +40,9 @@ export interface TaskView {
 }
 
 /** Returns the cached view of a task. In a worker's projection, other nodes' tasks have no spec. */
-export const taskView: (object: StoredObject) => TaskView = memoize(buildTaskView)
+export const taskView: (object: StoredObject) => TaskView = memoize((object) =>
+  buildTaskView(object, typedBody('task', object)),
+)
 
 // The tasks of a service share their spec and labels (see `FieldPool`), and so these views too.
 const noLabels = {}
@@ -54,8 +56,11 @@ function specOf({ Spec, HostPorts = [] }: Partial<Task>): TaskSpecView {
   return Spec === undefined ? noSpec : specWithoutPorts(Spec)
 }
 
-function buildTaskView(object: StoredObject): TaskView {
-  const body = typedBody('task', object)
+/** Builds a view without caching it, for a body that is not stored. */
+export function buildTaskView(
+  object: Pick<StoredObject, 'id' | 'version' | 'createdAtMs' | 'updatedAtMs'>,
+  body: Task,
+): TaskView {
   const mesh = labelsOf(body.Labels ?? noLabels)
   return {
     id: object.id,

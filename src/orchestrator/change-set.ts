@@ -79,7 +79,6 @@ export class ChangeSet {
   readonly #timers = new Map<string | null, number>()
   readonly #dependencies = new Map<string, Set<Dependency>>()
   #isTruncated = false
-  #lastCreated: TaskView | undefined
 
   constructor(
     { catalog, observed }: ClusterView,
@@ -205,19 +204,18 @@ export class ChangeSet {
     const { nowMs: createdAtMs } = this
     const id = generateId(this.random)
     const stamp = { id, version: 0, createdAtMs, updatedAtMs: createdAtMs }
-    this.#lastCreated = buildTaskView(stamp, body, this.#lastCreated)
-    return this.#editTask(this.#lastCreated)
+    return this.#editTask(buildTaskView(stamp, body))
   }
 
   patchTask(task: TaskView, patch: Partial<Task>): TaskView {
     const before = this.#tasks.get(task.id)
     assert(before !== undefined, 'the task to patch is in the change set')
-    return this.#editTask(buildTaskView(before, { ...before.body, ...patch }, before))
+    return this.#editTask(buildTaskView(before, { ...before.body, ...patch }))
   }
 
   removeAddresses(task: TaskView): void {
     const { Addresses: _released, ...body } = task.body
-    this.#editTask(buildTaskView(task, body, task))
+    this.#editTask(buildTaskView(task, body))
   }
 
   deleteTask({ id, serviceId }: TaskView): void {
