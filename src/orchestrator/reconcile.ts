@@ -16,7 +16,7 @@ import { reconcileGlobal } from './global.ts'
 import { reconcileJob } from './jobs/reconcile-job.ts'
 import { findLostNodes, type LeaderState } from './lost-nodes.ts'
 import { updateNodes } from './node-status.ts'
-import { ChangeTracker } from './queue/change-tracker.ts'
+import { DirtyTracker } from './queue/dirty-tracker.ts'
 import { dependencies } from './queue/work-queue.ts'
 import { reconcileReplicated } from './replicated.ts'
 import { startDelayedTasks } from './restart.ts'
@@ -73,7 +73,7 @@ export function reconcile(input: ReconcileInput): FullPassResult {
 export class Reconciler {
   readonly #maxWork: number
   readonly #load = new ClusterLoad()
-  readonly #tracker = new ChangeTracker()
+  readonly #tracker = new DirtyTracker()
   /** By service id, then by the id of that service or of a task. */
   readonly #explanations = new Map<string, Map<string, Explanation>>()
   #work = 0

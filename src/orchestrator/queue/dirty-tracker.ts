@@ -16,7 +16,7 @@ import { findNodeFaults, type NodeFaults } from '../node-health.ts'
 import { WorkQueue, type Dependency } from './work-queue.ts'
 
 /** Decides which nodes and services a pass must look at. It knows what the rules read. */
-export class ChangeTracker {
+export class DirtyTracker {
   readonly queue: WorkQueue = new WorkQueue()
   #catalogRevision: Revision<ObjectRef> | undefined
   #observedRevision: Revision<ObservedKey> | undefined
