@@ -42,7 +42,9 @@ export class Projection {
     }
     const changed = new Map(refs.map((ref) => [keyOf(ref), ref]))
     const wasGranted = new Map<string, boolean>()
-    for (const ref of [...changed.values()]) {
+    // The loop adds to `changed`, so it reads a copy.
+    const written = [...changed.values()]
+    for (const ref of written) {
       const [old, current] = [before.get(ref.kind, ref.id), catalog.get(ref.kind, ref.id)]
       for (const [object, step] of [[old, -1] as const, [current, 1] as const]) {
         for (const granted of object ? this.#rules.grantsOf(object, this.#worker) : []) {

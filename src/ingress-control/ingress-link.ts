@@ -222,7 +222,7 @@ export class IngressLink {
     const previous = this.#sentTable
     this.#pendingTable = null
     this.#sentTable = table
-    if (previous === null) return void this.send({ kind: 'routes', table })
+    if (previous === null) return this.send({ kind: 'routes', table })
     // A predecessor of an earlier revision needs both lists in every delta.
     const complete = { peers: table.peers, localTasks: table.localTasks }
     const change = {

@@ -38,9 +38,9 @@ export class EventLog implements Disposable {
   readonly #journal = new EventJournal()
   readonly #listeners = new Set<() => void>()
   readonly #cleanups: readonly (() => void)[]
-  #events: StoredEvent[]
-  /** The sequence number of `#events[0]`. */
-  #first = 0
+  /** A ring buffer, indexed by the sequence number modulo `maxEvents`. */
+  readonly #events: StoredEvent[]
+  #next: number
   /** The catalog index up to which events have been recorded. */
   #index: number
 
@@ -48,6 +48,7 @@ export class EventLog implements Disposable {
   constructor(past: readonly StoredEvent[], deps: EventLogDeps) {
     this.#deps = deps
     this.#events = past.slice(-maxEvents)
+    this.#next = this.#events.length
     this.#index = this.#events.at(-1)?.index ?? 0
     const check = (): void => this.#checkManagers()
     this.#cleanups = [
@@ -63,16 +64,17 @@ export class EventLog implements Disposable {
 
   /** The sequence number that the next event will have. */
   get next(): number {
-    return this.#first + this.#events.length
+    return this.#next
   }
 
   /** The sequence number of the oldest retained event. */
   get first(): number {
-    return this.#first
+    return this.#next - this.#events.length
   }
 
   at(sequence: number): ClusterEvent | undefined {
-    return this.#events[sequence - this.#first]?.event
+    if (sequence < this.first || sequence >= this.#next) return undefined
+    return this.#events[sequence % maxEvents]?.event
   }
 
   /** Calls `listener` after new events were added. Returns a function that unsubscribes. */
@@ -106,12 +108,7 @@ export class EventLog implements Disposable {
     this.#index = index
     if (events.length === 0 || this.#deps.node.role !== 'manager') return
     const stored = events.map((event) => ({ index, event }))
-    this.#events.push(...stored)
-    const surplus = this.#events.length - maxEvents
-    if (surplus > 0) {
-      this.#events.splice(0, surplus)
-      this.#first += surplus
-    }
+    for (const event of stored) this.#events[this.#next++ % maxEvents] = event
     this.#deps.store.append(stored)
     for (const listener of this.#listeners) listener()
   }

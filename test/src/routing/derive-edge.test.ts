@@ -136,16 +136,17 @@ test("tasks get the port that another service's forward authentication names", (
   assert.deepEqual(targetsOf(cluster), [80, 80])
 })
 
+const transmit = (ingress: RouteTable | null, before: RouteTable, after: RouteTable) => {
+  const json = JSON.stringify({ kind: 'routes-changed', change: diffRoutes(before, after) })
+  const message = toIngressSchema.parse(JSON.parse(json))
+  assert.ok(message.kind === 'routes-changed')
+  return { change: message.change, table: applyRouteDelta(ingress, message.change) }
+}
+
 test('a change of tasks compiles nothing, and sends only its upstream to the ingress', () => {
   const cluster = enable(createCluster(site))
   cluster.addService('other', { Labels: { 'mesh.route': 'b.test:80' } })
   cluster.converge()
-  const transmit = (ingress: RouteTable | null, before: RouteTable, after: RouteTable) => {
-    const json = JSON.stringify({ kind: 'routes-changed', change: diffRoutes(before, after) })
-    const message = toIngressSchema.parse(JSON.parse(json))
-    assert.ok(message.kind === 'routes-changed')
-    return { change: message.change, table: applyRouteDelta(ingress, message.change) }
-  }
   const first = tableOf(cluster)
   const { edge: _edge, edgeUpstreams: _upstreams, ...disabled } = { ...first, listeners: [] }
   const { table } = transmit(disabled, disabled, first)

@@ -143,6 +143,8 @@ class History {
   }
 }
 
+const noop = (): void => {}
+
 /** A real store, which is told only what changed in a fake cluster. */
 class Mirror {
   readonly store: ClusterStore
@@ -152,7 +154,6 @@ class Mirror {
   #records = new Map<string, DiscoveryRecord>()
 
   constructor() {
-    const noop = (): void => {}
     this.store = new ClusterStore({
       watchCatalog: (listener) => ((this.#emitDelta = listener), noop),
       watchMembers: (listener) => ((this.#emitMembers = listener), noop),

@@ -88,3 +88,18 @@ test('a restarted manager continues its event history without duplicates', async
   create('two')
   assert.deepEqual(second.names(), ['one', 'two'])
 })
+
+test('the log keeps the latest 10,000 events, by their sequence numbers', () => {
+  const mesh = new FakeMesh(systemClock, ['n1'])
+  const deps = { node: mesh, view: mesh.view, watchView: () => () => {}, clock: systemClock }
+  using log = new EventLog([], { ...deps, store: { append() {} } })
+  const ids = Array.from({ length: 10_005 }, (_, at) => `net${at}`)
+  mesh.apply(
+    ids.map((id) => ({ kind: 'create', object: { kind: 'network', id, claims: [], body: {} } })),
+  )
+  assert.deepEqual([log.first, log.next], [5, 10_005])
+  assert.deepEqual(
+    [4, 5, 10_004, 10_005].map((sequence) => log.at(sequence)?.Actor.ID),
+    [undefined, 'net5', 'net10004', undefined],
+  )
+})
