@@ -246,6 +246,10 @@ test('the successor of a killed ingress gets the network table', async () => {
   process.kill(supervisor.pid ?? assert.fail('no ingress'), 'SIGKILL')
   setNetwork('second')
   await eventually(() => assert.deepEqual(counted(), ['second']))
+  // Later tables reach the workers as deltas, which leave out the networks that did not change.
+  const networks = [networkOf('second', '10.60.0', {}), networkOf('third', '10.61.0', {})]
+  supervisor.setNetworks({ version: 2, self: identity.nodeId, networks })
+  await eventually(() => assert.deepEqual(counted(), ['second', 'third']))
 })
 
 test('certificates reach the workers, also those of a successor, and no file', async () => {
