@@ -6,6 +6,7 @@ import { loadavg } from 'node:os'
 import { parseArguments, usage, type BenchArguments } from './arguments.ts'
 import { measureEdge } from './edge/measure-edge.ts'
 import { measureFailover } from './failover.ts'
+import { measureFootprint } from './footprint.ts'
 import { formatResult, isMissed, type Result } from './result.ts'
 import { measureGrowth } from './growth.ts'
 import { measureIdleConnections } from './idle-connections.ts'
@@ -25,6 +26,8 @@ type BenchOptions = Omit<BenchArguments, 'names'>
 const benchmarks: Readonly<Record<string, (options: BenchOptions) => Promise<Result[]>>> = {
   proposals: measureProposals,
   idle: measureIdle,
+  footprint: (options) =>
+    measureFootprint({ rounds: 15, seconds: 30, warmSeconds: 45, ...options }),
   failover: measureFailover,
   'lost-node': measureLostNode,
   'silent-node': measureSilentNode,

@@ -1,5 +1,5 @@
 import { X509Certificate } from 'node:crypto'
-import forge from 'node-forge'
+import asn1 from 'node-forge/lib/asn1.js'
 import { fromBytes, oids, type Der } from './der.ts'
 
 /** The fields of a CA certificate that issuing needs and that `node:crypto` does not expose. */
@@ -45,7 +45,7 @@ function readExtensions(fields: readonly Der[]): Map<string, Der> {
     const [name] = parts
     const value = parts.at(-1)
     if (name === undefined || value === undefined) continue
-    extensions.set(forge.asn1.derToOid(binaryOf(name)), fromBytes(contentOf(value)))
+    extensions.set(asn1.derToOid(binaryOf(name)), fromBytes(contentOf(value)))
   }
   return extensions
 }
@@ -58,7 +58,7 @@ function pathLengthOf(constraints: Der | undefined): number | null {
 
 /** Returns the number of a context-specific tag, or null for any other class. */
 function contextTag(item: Der | undefined): number | null {
-  return item?.tagClass === forge.asn1.Class.CONTEXT_SPECIFIC ? item.type : null
+  return item?.tagClass === asn1.Class.CONTEXT_SPECIFIC ? item.type : null
 }
 
 const children = (item: Der | undefined): readonly Der[] =>

@@ -1,11 +1,12 @@
 // Builders for the DER values (ITU-T X.690) that a certificate needs, on top of node-forge's ASN.1
 // codec. Keys, signatures and verification are left to `node:crypto`.
-import forge from 'node-forge'
+import type forge from 'node-forge'
+// The rest of the library is ten times as large, and every ingress thread would load it.
+import asn1 from 'node-forge/lib/asn1.js'
 
 /** An ASN.1 value. */
 export type Der = forge.asn1.Asn1
 
-const { asn1 } = forge
 const { Class, Type } = asn1
 
 /** Object identifiers of the algorithms, name attributes and extensions in our certificates. */

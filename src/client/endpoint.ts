@@ -35,7 +35,9 @@ export class DaemonEndpoint implements Disposable {
   /** @throws ClientError if ssh cannot connect. Other addresses are dialled by the first request. */
   static async open(address: DaemonAddress): Promise<DaemonEndpoint> {
     const options = (keepAlive: boolean) => ({ keepAlive, maxSockets: keepAlive ? 4 : Infinity })
-    const plain = (keepAlive: boolean): Agent => new Agent(options(keepAlive))
+    // Without `servername`, Node derives one with a regular expression that is slow to compile.
+    const unnamed = { servername: '' }
+    const plain = (keepAlive: boolean): Agent => new Agent({ ...options(keepAlive), ...unnamed })
     if (address.kind === 'unix')
       return new DaemonEndpoint(address, { socketPath: address.path }, plain, null)
     if (address.kind === 'ssh') {

@@ -13,7 +13,7 @@ const msPerUnit: Readonly<Record<string, number>> = {
   d: 86_400_000,
 }
 
-const durationTerm = /(\d+(?:\.\d*)?|\.\d+)(ns|us|µs|μs|ms|s|m|h|d)/gy
+const durationTerm = /(\d+(?:\.\d*)?|\.\d+)(ns|us|\u00b5s|\u03bcs|ms|s|m|h|d)/gy
 
 /**
  * Parses a duration such as `1m30s` or `-1.5h`, with the grammar of Go's `time.ParseDuration`.

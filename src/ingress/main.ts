@@ -13,6 +13,7 @@ import { NodeLoop } from '../io/node/node-loop.ts'
 import { dnsPort } from '../model/network.ts'
 import { DnsServer } from '../network/dns/dns-server.ts'
 import { displayNames, type RouteTable } from '../routing/route-table.ts'
+import { releaseMemoryWhenIdle } from '../runtime/idle-memory.ts'
 import { createLog } from '../runtime/logger.ts'
 import { watchNameServers } from '../runtime/name-servers.ts'
 import { productVersion } from '../runtime/paths.ts'
@@ -125,6 +126,7 @@ const control = new ControlServer(log, {
   onMessage: (message) => ingress.receive(message),
   onDisconnect: () => ingress.onDaemonDisconnect(),
 })
+releaseMemoryWhenIdle(systemClock)
 // No signal handler is installed yet, so a signal simply ends a standby.
 // The input ends without any text if the daemon exits first.
 const activation = await text(process.stdin).catch(() => '')

@@ -9,6 +9,7 @@ import { createWorkerLoop } from '../io/engine.ts'
 import { ConnectionHandoff } from '../io/node/node-listeners.ts'
 import { trackResources } from '../kernel/syscalls.ts'
 import { ThreadResources } from '../kernel/thread-resources.ts'
+import { releaseMemoryWhenIdle } from '../runtime/idle-memory.ts'
 import { systemClock } from '../runtime/system-clock.ts'
 import { systemRandom } from '../runtime/system-random.ts'
 import { ConnectionLimiter } from './listener/connection-limiter.ts'
@@ -62,5 +63,6 @@ port.on('message', (message: ToThread) => {
   else resources.transferToNode(client)
   loop.adopt(client)
 })
+releaseMemoryWhenIdle(systemClock)
 flushCompileCache()
 send({ kind: 'loaded', fallbackReason })

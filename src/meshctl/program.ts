@@ -82,7 +82,7 @@ import type { CliIo, Session, WithSession } from './session.ts'
 
 /** Runs one meshctl command line, and resolves with its exit code. */
 export async function runMeshctl(args: readonly string[], io: CliIo): Promise<number> {
-  const program = createProgram(io)
+  const program = createProgram(io, args)
   try {
     await program.parseAsync(args, { from: 'user' })
     return 0
@@ -98,8 +98,12 @@ export async function runMeshctl(args: readonly string[], io: CliIo): Promise<nu
 const listFormatHelp = "Output format: table, json, a Go template, or 'table TEMPLATE'"
 type Action<Rest extends unknown[]> = (session: Session, ...rest: Rest) => Promise<void>
 
-/** Defines the command line. Its help, man page, completion and reference come from here. */
-export function createProgram(io: CliIo): Command {
+/**
+ * Defines the command line. Its help, man page, completion and reference come from here.
+ *
+ * @param args - The line that will be parsed. Groups that it does not name stay empty, to save time.
+ */
+export function createProgram(io: CliIo, args?: readonly string[]): Command {
   const program = new Command('meshctl')
     .description('Manage a meshd cluster and its services')
     .helpOption('-h, --help', 'Show this help')
@@ -116,21 +120,18 @@ export function createProgram(io: CliIo): Command {
       using client = openClient(connection, io.env)
       await action({ io, client }, ...rest)
     }
-  addNodeCommands(program.command('node').description('Manage nodes'), withSession)
-  addServiceCommands(program.command('service').description('Manage services'), withSession)
-  addStackCommands(program.command('stack').description('Deploy Compose files'), withSession)
-  addNetworkCommands(program.command('network').description('Manage networks'), withSession)
-  for (const kind of dataKinds) {
-    addDataCommands(kind, program.command(kind).description(`Manage ${kind}s`), withSession)
+  const addGroup = (name: string, description: string, addCommands: typeof addNodeCommands) => {
+    const group = program.command(name).description(description)
+    const isUsed = args === undefined || args.includes(name) || args.includes('__complete')
+    if (isUsed) addCommands(group, withSession)
   }
-  addSwarmCommands(
-    program.command('swarm').description('Manage membership, keys and certificates'),
-    withSession,
-  )
-  addClusterCommands(
-    program.command('cluster').description('Back up and restore the cluster'),
-    withSession,
-  )
+  addGroup('node', 'Manage nodes', addNodeCommands)
+  addGroup('service', 'Manage services', addServiceCommands)
+  addGroup('stack', 'Deploy Compose files', addStackCommands)
+  addGroup('network', 'Manage networks', addNetworkCommands)
+  for (const kind of dataKinds) addGroup(kind, `Manage ${kind}s`, addDataCommands.bind(null, kind))
+  addGroup('swarm', 'Manage membership, keys and certificates', addSwarmCommands)
+  addGroup('cluster', 'Back up and restore the cluster', addClusterCommands)
   addEdgeCommands(program, withSession)
   addCertCommands(program, withSession)
   const ingress = program.command('ingress').description('Inspect published ports and traffic')

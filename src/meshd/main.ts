@@ -10,6 +10,8 @@ import { parseConfig, parseDataDir } from '../config/config.ts'
 import { loadSettings } from '../config/saved-settings.ts'
 import { runDev } from '../dev/run-dev.ts'
 import { explainFault } from '../lifecycle/explain-fault.ts'
+import { releaseMemoryWhenIdle } from '../runtime/idle-memory.ts'
+import { systemClock } from '../runtime/system-clock.ts'
 import { runDaemon } from './run-daemon.ts'
 
 /** After the daemon has stopped, pending output gets this long before the process is ended. */
@@ -31,11 +33,13 @@ async function runUp(flags: Record<string, unknown>): Promise<void> {
   const sources = { ...given, file: await readConfigFile(given) }
   const saved = await loadSettings(new FsDisk(parseDataDir(sources)))
   const config = parseConfig({ ...sources, saved: saved?.flags ?? {} })
+  const stopReleasing = releaseMemoryWhenIdle(systemClock)
   try {
     await runDaemon(config, sources)
   } catch (error) {
     throw await diagnoseSwarmConflict(error, config.dockerSocket)
   } finally {
+    stopReleasing()
     // A leftover timer or socket must not keep a stopped daemon alive.
     setTimeout(() => process.exit(), exitDelayMs).unref()
   }

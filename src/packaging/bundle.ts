@@ -3,7 +3,7 @@
 import { globSync, readFileSync, writeFileSync } from 'node:fs'
 import { isBuiltin } from 'node:module'
 import { join } from 'node:path'
-import { build, type BuildOptions, type Plugin } from 'esbuild'
+import { build, type BuildOptions, type Metafile, type Plugin } from 'esbuild'
 import { bundledPath, entrySources, productRoot, whoamiSource } from '../runtime/paths.ts'
 
 /** CommonJS libraries expect these, and an ES module does not have them. */
@@ -33,20 +33,62 @@ const namedDynamicImports: Plugin = {
 }
 
 /**
- * Writes `lib` and `THIRD-PARTY-LICENSES` into `directory`. Code that several scripts use, or that
- * is imported on demand, goes into chunks, so each process loads only what it uses. Nothing is
- * minified, so stack traces stay readable.
+ * Loads a built-in module when one of its exports is first used. An `import` would load it at the
+ * start and read all of its lazy exports: `node:http` alone then loads WebSocket and `fetch`.
+ */
+const lazyBuiltins: Plugin = {
+  name: 'lazy-builtins',
+  setup(bundler) {
+    const namespace = 'builtin'
+    bundler.onResolve({ filter: /^[a-z]/ }, ({ kind, path }) =>
+      kind === 'import-statement' && isBuiltin(path) ? { namespace, path } : undefined,
+    )
+    bundler.onLoad({ filter: /./, namespace }, ({ path }) => {
+      const load = `process.getBuiltinModule('${path}')`
+      const builtin = process.getBuiltinModule(path)
+      // Their default exports are called or changed, so they must be the real objects.
+      if (typeof builtin === 'function' || builtin === process) {
+        return { contents: `module.exports = ${load}` }
+      }
+      // esbuild gives each importer an object with this prototype. An export that has been read
+      // becomes a property of that object, so later reads cost nothing.
+      const get = `(_, name, importer) => {
+        const value = ${load}[name]
+        Object.defineProperty(importer, name, { value })
+        return value
+      }`
+      return { contents: `module.exports = Object.create(new Proxy({}, { get: ${get} }))` }
+    })
+  },
+}
+
+/**
+ * Leaves out dockerode's SSH transport and its gRPC client for BuildKit, which it loads at its
+ * start. meshd reaches the engine only through a Unix socket, and builds no images.
+ */
+const withoutUnusedDockerode: Plugin = {
+  name: 'without-unused-dockerode',
+  setup(bundler) {
+    const filter = /\/(?:docker-modem\/lib\/ssh|dockerode\/lib\/(?:session|buildkit))\.js$/
+    bundler.onLoad({ filter }, () => ({
+      contents: `module.exports = () => { throw new Error('this part of dockerode is not bundled') }`,
+    }))
+  },
+}
+
+/**
+ * Writes `lib` and `THIRD-PARTY-LICENSES` into `directory`. Each script is bundled by itself, so it
+ * holds only the code that it uses, and what it imports on demand goes into chunks. V8 keeps the
+ * source text in memory, so comments and white space are removed. Names stay, for stack traces.
  *
+ * @returns esbuild's description of the files, by the source of their script.
  * @throws Error if esbuild reports an error or a warning.
  */
-export async function writeBundle(directory: string): Promise<void> {
-  const bundle = async (sources: readonly string[], options: BuildOptions): Promise<string[]> => {
+export async function writeBundle(directory: string): Promise<Map<string, Metafile>> {
+  const bundle = async (source: string, options: BuildOptions): Promise<Metafile> => {
     const { metafile, warnings } = await build({
       ...options,
-      entryPoints: sources.map((source) => ({
-        in: source,
-        out: bundledPath(source).slice(0, -'.js'.length),
-      })),
+      entryPoints: [{ in: source, out: bundledPath(source).slice(0, -'.js'.length) }],
       absWorkingDir: productRoot,
       outdir: directory,
       bundle: true,
@@ -57,18 +99,25 @@ export async function writeBundle(directory: string): Promise<void> {
       logLevel: 'warning',
     })
     if (warnings.length > 0) throw new Error(`esbuild: ${warnings[0]?.text}`)
-    return Object.keys(metafile.inputs)
+    return metafile
   }
-  const inputs = await bundle(Object.values(entrySources), {
-    splitting: true,
-    plugins: [namedDynamicImports],
-    chunkNames: 'lib/[name]-[hash]',
-    banner: { js: commonJsGlobals },
-    // The optional addons of ssh2, which dockerode imports. It works without them.
-    external: ['*.node', 'cpu-features'],
-  })
-  await bundle([whoamiSource], {})
+  const metafiles = new Map<string, Metafile>()
+  for (const source of Object.values(entrySources)) {
+    const metafile = await bundle(source, {
+      splitting: true,
+      minifyWhitespace: true,
+      lineLimit: 200,
+      legalComments: 'linked',
+      plugins: [namedDynamicImports, lazyBuiltins, withoutUnusedDockerode],
+      chunkNames: 'lib/[name]-[hash]',
+      banner: { js: commonJsGlobals },
+    })
+    metafiles.set(source, metafile)
+  }
+  await bundle(whoamiSource, {})
+  const inputs = [...metafiles.values()].flatMap((metafile) => Object.keys(metafile.inputs))
   writeFileSync(join(directory, 'THIRD-PARTY-LICENSES'), licensesOf(inputs))
+  return metafiles
 }
 
 function licensesOf(inputs: readonly string[]): string {

@@ -182,7 +182,7 @@ export const importTable: Readonly<Record<string, readonly string[]>> = {
     'src/runtime',
   ],
   'src/routing': ['mesh/base', 'mesh/catalog', 'src/edge', 'src/model'],
-  'src/runtime': ['mesh/base'],
+  'src/runtime': ['mesh/base', 'src/kernel'],
   'src/scheduler': ['mesh/base', 'mesh/catalog', 'src/allocator', 'src/model'],
   'src/state': [
     'mesh/base',

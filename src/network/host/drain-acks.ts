@@ -1,4 +1,4 @@
-import { z } from 'zod'
+import * as z from 'zod'
 import type { NodeId } from '../../../mesh/base/ids.ts'
 import type { Json } from '../../../mesh/base/json.ts'
 import type { NetworkTable, OverlayNetwork } from '../../routing/network-table.ts'

@@ -2,32 +2,32 @@ import assert from 'node:assert/strict'
 import { globSync, mkdtempSync, readFileSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
-import { after, before, test } from 'node:test'
+import { after, test } from 'node:test'
 import { writeBundle } from '../../../src/packaging/bundle.ts'
 import { bundledPath, entrySources } from '../../../src/runtime/paths.ts'
 
 const dir = mkdtempSync(join(tmpdir(), 'meshd-bundle-'))
-before(() => writeBundle(dir))
+const metafiles = await writeBundle(dir)
 after(() => rmSync(dir, { recursive: true }))
 
 /** Returns those of some large libraries that a script loads at its start. */
 function librariesOf(source: string): string[] {
-  const files = new Set([bundledPath(source)])
-  let code = ''
+  const outputs = metafiles.get(source)?.outputs ?? {}
+  const files = new Set(Object.keys(outputs).filter((file) => file.endsWith(bundledPath(source))))
+  assert.equal(files.size, 1)
+  const inputs: string[] = []
   for (const file of files) {
-    const text = readFileSync(join(dir, file), 'utf8')
-    for (const [, chunk] of text.matchAll(/^(?:import|.* from) "\.\/(.+)";$/gm))
-      files.add(`lib/${chunk}`)
-    code += text
+    for (const { kind, path } of outputs[file]?.imports ?? []) {
+      if (kind === 'import-statement') files.add(path)
+    }
+    inputs.push(...Object.keys(outputs[file]?.inputs ?? {}))
   }
-  // esbuild starts each module with a comment that names it.
-  return ['commander', 'dockerode', 'libp2p', 'yaml'].filter((name) =>
-    code.includes(`// node_modules/${name}/`),
-  )
+  const large = ['@grpc', 'commander', 'dockerode', 'libp2p', 'node-forge/lib/rsa', 'ssh2', 'yaml']
+  return large.filter((name) => inputs.some((input) => input.includes(`node_modules/${name}`)))
 }
 
 test('each script loads only the libraries that it uses', () => {
-  assert.ok(librariesOf(entrySources.meshd).includes('libp2p'))
+  assert.deepEqual(librariesOf(entrySources.meshd), ['commander', 'dockerode', 'libp2p'])
   assert.deepEqual(librariesOf(entrySources.meshctl), ['commander'])
   for (const name of ['ingressMain', 'ingressWorker', 'socketRelay'] as const) {
     assert.deepEqual(librariesOf(entrySources[name]), [], name)

@@ -1,0 +1,116 @@
+// Compares the memory, idle CPU and `meshctl` start of the packaged build with an earlier commit.
+
+import { execFileSync, spawnSync } from 'node:child_process'
+import { mkdtempDisposableSync, mkdirSync, readdirSync, readFileSync, symlinkSync } from 'node:fs'
+import { tmpdir } from 'node:os'
+import { join } from 'node:path'
+import { buildRelease } from '../src/packaging/release.ts'
+import { productRoot } from '../src/runtime/paths.ts'
+import { DaemonCluster, sleep, type Daemon } from '../test/support/daemon.ts'
+import { formatNumber, quantile, type Result } from './result.ts'
+
+/** The last commit before the footprint was reduced. It has no packaged build. */
+const peerCommit = '5d562d3'
+
+interface FootprintOptions {
+  /** The number of `meshctl` calls. */
+  readonly rounds: number
+  /** The period over which CPU is measured. */
+  readonly seconds: number
+  /** How long the nodes are idle before that. */
+  readonly warmSeconds: number
+}
+
+/** The running nodes of one build. */
+interface Build {
+  readonly root: string
+  readonly managers: readonly Daemon[]
+  /** A cluster of its own, with `--ingress-workers 16`. */
+  readonly large: Daemon
+}
+
+/** Runs both builds side by side, and reports each figure as a ratio. */
+export async function measureFootprint(options: FootprintOptions): Promise<Result[]> {
+  using folder = mkdtempDisposableSync(join(tmpdir(), 'meshd-footprint-'))
+  await using clusters = new AsyncDisposableStack()
+  const release = join(folder.path, 'release')
+  await buildRelease({ directory: release })
+  const builds = [await startBuild(release, clusters)]
+  const peer = join(folder.path, 'peer')
+  if (checkOutPeer(peer)) builds.push(await startBuild(peer, clusters))
+
+  await sleep(options.warmSeconds * 1000)
+  const cpuOf = ({ managers }: Build): number => mean(managers.map(nodeCpuSeconds))
+  const before = builds.map(cpuOf)
+  await sleep(options.seconds * 1000)
+  const cpu = builds.map((each, at) => ((cpuOf(each) - (before[at] ?? 0)) / options.seconds) * 100)
+  const memory = builds.map(({ managers }) => mean(managers.map(nodeAnonymousMiB)))
+  const largeMemory = builds.map(({ large }) => nodeAnonymousMiB(large))
+  const rounds = Array.from({ length: options.rounds }, () => builds.map(timeNodeLs))
+  const medianOf = (at: number): number =>
+    quantile(
+      rounds.map((round) => round[at] ?? Number.NaN),
+      0.5,
+    )
+  const startMs = builds.map((_, at) => medianOf(at))
+  return [
+    compare('anonymous memory of an idle manager, all processes', memory, 'MiB', 0.5),
+    compare('the same with --ingress-workers 16', largeMemory, 'MiB', 0.5),
+    compare('CPU of an idle manager of three, all processes', cpu, '% of a core', 0.5),
+    compare('meshctl node ls, whole process', startMs, 'ms', 0.4),
+  ]
+}
+
+function compare(name: string, values: readonly number[], unit: string, atMost: number): Result {
+  const [ours = Number.NaN, theirs] = values
+  if (theirs === undefined) return { name, value: ours, unit, spread: `git lacks ${peerCommit}` }
+  const spread = `${formatNumber(ours)} against ${formatNumber(theirs)} ${unit}`
+  return { name, value: ours / theirs, unit: `of ${peerCommit}`, target: { atMost }, spread }
+}
+
+/** Unpacks the peer, with this checkout's libraries. Returns false if git does not have it. */
+function checkOutPeer(directory: string): boolean {
+  const archive = spawnSync('git', ['archive', peerCommit], { cwd: productRoot, maxBuffer: 1e9 })
+  if (archive.status !== 0) return false
+  mkdirSync(directory)
+  execFileSync('tar', ['-x', '-C', directory], { input: archive.stdout })
+  symlinkSync(join(productRoot, 'node_modules'), join(directory, 'node_modules'))
+  return true
+}
+
+async function startBuild(root: string, clusters: AsyncDisposableStack): Promise<Build> {
+  const program = join(root, 'bin/meshd')
+  const withWorkers = (count: string): DaemonCluster =>
+    clusters.use(new DaemonCluster(undefined, { program, flags: ['--ingress-workers', count] }))
+  const managers = await withWorkers('2').startManagers(3)
+  return { root, managers, large: await withWorkers('16').startNode('manager') }
+}
+
+function timeNodeLs({ root, large }: Build): number {
+  const env = { ...process.env, MESH_HOST: `unix://${large.socketPath}` }
+  const startedMs = performance.now()
+  execFileSync(join(root, 'bin/meshctl'), ['node', 'ls'], { env })
+  return performance.now() - startedMs
+}
+
+const readProc = (path: string): string => readFileSync(`/proc/${path}`, 'utf8')
+const sum = (values: readonly number[]): number => values.reduce((total, each) => total + each, 0)
+const mean = (values: readonly number[]): number => sum(values) / values.length
+
+/** The daemon and its children, which are the ingress processes. */
+const processesOf = ({ pid }: Daemon): string[] =>
+  `${pid} ${readProc(`${pid}/task/${pid}/children`)}`.trim().split(' ')
+
+function nodeAnonymousMiB(daemon: Daemon): number {
+  const kibOf = (pid: string): number =>
+    Number(/^RssAnon:\s+(\d+)/m.exec(readProc(`${pid}/status`))?.[1])
+  return sum(processesOf(daemon).map(kibOf)) / 1024
+}
+
+/** Reads `schedstat`, because the 10 ms ticks of `stat` are too coarse for an idle process. */
+function nodeCpuSeconds(daemon: Daemon): number {
+  const threads = processesOf(daemon).flatMap((pid) =>
+    readdirSync(`/proc/${pid}/task`).map((thread) => `${pid}/task/${thread}`),
+  )
+  return sum(threads.map((thread) => Number.parseInt(readProc(`${thread}/schedstat`)))) / 1e9
+}
