@@ -1,7 +1,7 @@
 // Bundles the entry scripts with their libraries, and collects the licences of those libraries.
 
 import { globSync, readFileSync, writeFileSync } from 'node:fs'
-import { isBuiltin } from 'node:module'
+import { builtinModules, isBuiltin } from 'node:module'
 import { join } from 'node:path'
 import { build, type BuildOptions, type Metafile, type Plugin } from 'esbuild'
 import { bundledPath, entrySources, productRoot, whoamiSource } from '../runtime/paths.ts'
@@ -40,8 +40,9 @@ const lazyBuiltins: Plugin = {
   name: 'lazy-builtins',
   setup(bundler) {
     const namespace = 'builtin'
-    bundler.onResolve({ filter: /^[a-z]/ }, ({ kind, path }) =>
-      kind === 'import-statement' && isBuiltin(path) ? { namespace, path } : undefined,
+    const filter = new RegExp(`^(?:node:.+|${builtinModules.join('|')})$`)
+    bundler.onResolve({ filter }, ({ kind, path }) =>
+      kind === 'import-statement' ? { namespace, path } : undefined,
     )
     bundler.onLoad({ filter: /./, namespace }, ({ path }) => {
       const load = `process.getBuiltinModule('${path}')`
@@ -101,8 +102,7 @@ export async function writeBundle(directory: string): Promise<Map<string, Metafi
     if (warnings.length > 0) throw new Error(`esbuild: ${warnings[0]?.text}`)
     return metafile
   }
-  const metafiles = new Map<string, Metafile>()
-  for (const source of Object.values(entrySources)) {
+  const builds = Object.values(entrySources).map(async (source) => {
     const metafile = await bundle(source, {
       splitting: true,
       minifyWhitespace: true,
@@ -112,8 +112,9 @@ export async function writeBundle(directory: string): Promise<Map<string, Metafi
       chunkNames: 'lib/[name]-[hash]',
       banner: { js: commonJsGlobals },
     })
-    metafiles.set(source, metafile)
-  }
+    return [source, metafile] as const
+  })
+  const metafiles = new Map(await Promise.all(builds))
   await bundle(whoamiSource, {})
   const inputs = [...metafiles.values()].flatMap((metafile) => Object.keys(metafile.inputs))
   writeFileSync(join(directory, 'THIRD-PARTY-LICENSES'), licensesOf(inputs))
