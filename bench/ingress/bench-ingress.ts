@@ -32,6 +32,8 @@ export async function startIngress(
     publishAddr: host,
     dataPathPort,
     workers: null,
+    // Like the other proxies, so that no thread starts during a measurement.
+    minWorkers: 256,
     engine,
     logFormat: 'json',
     logLevel: 'warn',

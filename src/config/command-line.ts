@@ -139,7 +139,7 @@ flags of a node. Use meshctl, or docker -H, to manage a running cluster.`,
       'Whether --runtime process may run commands other than the built-in image (default: allow)',
       once,
     )
-    .option('--ingress-workers <n>', 'Number of ingress threads (default: one per core)', once)
+    .option('--ingress-workers <n>', 'Most ingress threads (default: one per core)', once)
     .option(
       '--ingress-engine <auto|io_uring|node>',
       'I/O engine of the ingress (default: auto, which uses io_uring where it is available)',

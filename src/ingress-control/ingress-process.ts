@@ -10,6 +10,8 @@ import type { StartupSettings } from '../wire/ingress-settings.ts'
 /** Everything that is passed to an ingress process on its command line. */
 export interface IngressSettings extends StartupSettings {
   readonly dataDir: string
+  /** How many workers start without waiting for load. Default: 1. */
+  readonly minWorkers?: number
   readonly logFormat: 'json' | 'pretty'
   readonly logLevel: 'debug' | 'info' | 'warn' | 'error'
   /** The node's name, for its log lines. */
@@ -100,6 +102,7 @@ export function ingressArguments(settings: IngressSettings): string[] {
     'listen-addr': settings.listenAddr,
     'publish-addr': settings.publishAddr,
     'data-path-port': String(settings.dataPathPort),
+    'min-workers': String(settings.minWorkers ?? 1),
     engine: settings.engine,
     'log-format': settings.logFormat,
     'log-level': settings.logLevel,

@@ -40,6 +40,7 @@ const flags = z.strictObject({
   'publish-addr': z.union([z.ipv4(), z.ipv6()]),
   'data-path-port': z.coerce.number().int().min(1).max(65_535),
   workers: z.coerce.number().int().min(1).max(256).nullable().default(null),
+  'min-workers': z.coerce.number().int().min(1).default(1),
   engine: z.enum(['auto', 'io_uring', 'node']).default('auto'),
   'log-format': z.enum(['json', 'pretty']).default('json'),
   'log-level': z.enum(['debug', 'info', 'warn', 'error']).default('info'),
@@ -94,6 +95,7 @@ const ingress = new IngressMain(
   {
     ...workerOptions,
     workers,
+    minWorkers: settings['min-workers'],
     settings: {
       listenAddr: settings['listen-addr'],
       publishAddr: settings['publish-addr'],

@@ -9,7 +9,7 @@ import { createWorkerLoop } from '../io/engine.ts'
 import { ConnectionHandoff } from '../io/node/node-listeners.ts'
 import { trackResources } from '../kernel/syscalls.ts'
 import { ThreadResources } from '../kernel/thread-resources.ts'
-import { releaseMemoryWhenIdle } from '../runtime/idle-memory.ts'
+import { releaseMemoryWhenIdle, threadCpuMs } from '../runtime/idle-memory.ts'
 import { systemClock } from '../runtime/system-clock.ts'
 import { systemRandom } from '../runtime/system-random.ts'
 import { ConnectionLimiter } from './listener/connection-limiter.ts'
@@ -21,6 +21,8 @@ import { nodeTlsProvider } from './tls/node-tls-codec.ts'
 import { OpenSslChannels } from './tls/openssl-channels.ts'
 import { openSslProvider } from './tls/openssl-codec.ts'
 import { NetDatagrams } from './udp/net-datagrams.ts'
+
+const loadPeriodMs = 1000
 
 const port = parentPort
 assert(port !== null, 'runs as a worker thread')
@@ -62,6 +64,12 @@ port.on('message', (message: ToThread) => {
   if (engine === 'io_uring') resources.trackFd(client)
   else resources.transferToNode(client)
   loop.adopt(client)
+})
+let last = { atMs: systemClock.monotonicMs(), cpuMs: threadCpuMs() }
+systemClock.every(loadPeriodMs, () => {
+  const now = { atMs: systemClock.monotonicMs(), cpuMs: threadCpuMs() }
+  send({ kind: 'load', utilization: (now.cpuMs - last.cpuMs) / (now.atMs - last.atMs) })
+  last = now
 })
 releaseMemoryWhenIdle(systemClock)
 flushCompileCache()

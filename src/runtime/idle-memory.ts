@@ -3,7 +3,7 @@ import { trimMalloc } from '../kernel/malloc.ts'
 
 const periodMs = 10_000
 /** A thread that used less of a core than this during a period is idle. */
-const maxIdleShare = 0.02
+const maxIdleShare = 0.04
 /** After a collection, the next one is due when the thread has been busy for this much CPU time. */
 const busyMsPerCollection = 2000
 /** A larger heap is left to V8, because collecting it in one go would block the thread too long. */

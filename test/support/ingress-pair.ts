@@ -38,7 +38,7 @@ export class IngressPair implements AsyncDisposable {
 
   static async start(
     hosts: readonly [string, string],
-    settings: Pick<IngressSettings, 'engine' | 'workers'>,
+    settings: Pick<IngressSettings, 'engine' | 'workers' | 'minWorkers'>,
   ): Promise<IngressPair> {
     const dir = mkdtempSync(join(tmpdir(), 'ingress-pair-'))
     const cluster = new TestCluster()
@@ -46,6 +46,7 @@ export class IngressPair implements AsyncDisposable {
     const members = [await cluster.member(), await cluster.member()] as const
     const start = async (own: 0 | 1, other: 0 | 1): Promise<PairNode> => {
       const supervisor = await IngressSupervisor.start({
+        minWorkers: 256,
         ...settings,
         ...{ dataDir: mkdtempSync(join(dir, 'node-')), listenAddr: hosts[own], dataPathPort },
         publishAddr: hosts[own],

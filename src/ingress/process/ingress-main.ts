@@ -35,7 +35,10 @@ import { WorkerPool, type WorkerEvents, type WorkerHandle } from './worker-pool.
 export interface IngressMainOptions {
   readonly listenAddress: string
   readonly dataPathPort: number
+  /** The largest number of workers. */
   readonly workers: number
+  /** How many of them start without waiting for load. Default: 1. */
+  readonly minWorkers?: number
   /** The settings as the daemon requested them, reported back in `ready`. */
   readonly settings: StartupSettings
   readonly version: string
@@ -164,7 +167,7 @@ export class IngressMain {
   }
 
   /**
-   * Activates a standby: starts the remaining workers, binds the data path and begins to report.
+   * Activates a standby: binds the data path and begins to report.
    *
    * @param inherited - The addresses of the ingress that this one replaces, if there is one.
    */
@@ -174,7 +177,9 @@ export class IngressMain {
     this.#deps.inherited.set(inherited ?? [])
     this.#control = control
     this.#updateBinds()
-    this.#pool.startAll()
+    // Every socket of the predecessor needs a worker, or the clients in its queue would be reset.
+    const sockets = (inherited ?? []).map(({ fds }) => fds.length)
+    this.#pool.growTo(sockets.reduce((a, b) => Math.max(a, b), this.#options.minWorkers ?? 1))
     this.#restartOrphanTimeout()
     this.#cancelTimers.push(
       clock.every(countersPeriodMs, () => {
@@ -317,6 +322,7 @@ export class IngressMain {
   #onHello(): void {
     this.#stagedCertificates = []
     this.#cancelOrphanTimeout()
+    this.#pool.pauseGrowth()
     this.#sendReady()
     this.#send({ kind: 'applied', version: this.#pool.applied })
     this.#lastBindStates = ''

@@ -190,6 +190,9 @@ export class IngressWorker {
         this.#onRoutesChanged()
         this.#tunnelServer.drain(message.task)
         return this.#drains.watch(message.task)
+      case 'rebalance':
+        this.#tunnelServer.requestRedial()
+        return this.#overlay.renew()
       case 'finish':
         return this.#finish()
       case 'retire':

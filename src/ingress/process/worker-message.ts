@@ -30,6 +30,8 @@ export type ToWorker =
   /** Addresses to start and stop listening on, for published ports and the data path. */
   | ({ readonly kind: 'ports' } & BindChange)
   | { readonly kind: 'drain'; readonly task: string }
+  /** Workers were added. Peers should dial again, so that their connections spread over all. */
+  | { readonly kind: 'rebalance' }
   /** Stop accepting, and send `finished` once the last connection has closed. */
   | { readonly kind: 'finish' }
   /** Like `finish`, but a successor serves the same sockets, and no connection is hurried. */
@@ -67,6 +69,8 @@ export type FromWorker =
   | { readonly kind: 'open-connections'; readonly task: string; readonly open: number }
   /** This worker's complete counters. Cardinality limits apply later, to the sum of all workers. */
   | { readonly kind: 'counters'; readonly counts: IngressCounts }
+  /** The share of a core that the thread has used since its last report. */
+  | { readonly kind: 'load'; readonly utilization: number }
   | { readonly kind: 'access'; readonly batch: AccessBatch }
   | { readonly kind: 'warning'; readonly message: string; readonly fields: WarningFields }
   | { readonly kind: 'finished' }

@@ -35,6 +35,7 @@ export interface WorkerEvents {
 
 /** Settings and dependencies of a `WorkerPool`. */
 export interface WorkerPoolOptions {
+  /** The largest number of workers. */
   readonly size: number
   readonly clock: Clock
   readonly log: Log
@@ -66,6 +67,10 @@ interface PoolWorker {
   handle: WorkerHandle
   /** True between a death and the start of the replacement. */
   isDead: boolean
+  /** False while a worker that was added for load has no bind addresses yet. */
+  isListening: boolean
+  /** The share of a core in the latest report. */
+  utilization: number
   /** Why the worker could not use io_uring as requested, or null. */
   fallbackReason: string | null
   applied: number
@@ -88,12 +93,16 @@ const stableUptimeMs = 60_000
 const watchdogTickMs = 1000
 /** Every worker sends its counters once a second. One that misses this many reports is hung. */
 const hangTimeoutMs = 14 * watchdogTickMs
+/** Above this mean share of a core, the pool doubles. It is low, because a start takes time. */
+const growthUtilization = 0.3
+/** The time that added workers get to listen on the data path, before peers dial again. */
+const rebalanceDelayMs = 500
 
 /**
  * Presents the worker threads as one worker. It broadcasts configuration, replays it to new
  * workers, merges their reports, and replaces workers that die or hang.
  *
- * It starts with a single worker, which keeps a standby process small.
+ * It starts with a single worker, and adds others when the load asks for them. None is ever removed.
  */
 export class WorkerPool {
   readonly #options: WorkerPoolOptions
@@ -107,16 +116,26 @@ export class WorkerPool {
   readonly #draining = new Set<string>()
   readonly #peerStatus = new Map<NodeId, boolean>()
   #isFinishing = false
+  #isGrowthPaused = false
   #appliedByAll = 0
 
   constructor(options: WorkerPoolOptions) {
     this.#options = options
-    this.#workers.push(this.#addWorker())
+    this.#addWorkers(1, true)
   }
 
-  /** Starts the remaining workers, when the process is activated. */
-  startAll(): void {
-    while (this.#workers.length < this.#options.size) this.#workers.push(this.#addWorker())
+  /** Starts workers until there are `count`, or as many as allowed. They listen at once. */
+  growTo(count: number): void {
+    this.#addWorkers(count, true)
+    for (const worker of this.#workers) if (!worker.isListening) this.#listen(worker)
+  }
+
+  /**
+   * Keeps the set of listen sockets as it is until the next route table. A daemon that sends none is
+   * replacing this process, and the successor inherits only the sockets that were reported.
+   */
+  pauseGrowth(): void {
+    this.#isGrowthPaused = true
   }
 
   /** The version of the last route table that every worker has applied; 0 before the first. */
@@ -148,6 +167,11 @@ export class WorkerPool {
       if (!peers.has(node)) this.#peerStatus.delete(node)
     }
     this.#broadcast(message)
+    this.#isGrowthPaused = false
+    // A further socket on a UDP port would move open flows to a worker that does not know them.
+    const canGrow = this.#workers.filter((each) => each.isListening).length < this.#options.size
+    if (canGrow && table.listeners.some(({ protocol }) => protocol === 'udp')) this.growTo(Infinity)
+    this.#completeGrowth()
   }
 
   setNetworks(table: NetworkTable): void {
@@ -166,7 +190,9 @@ export class WorkerPool {
   changeAddresses(change: BindChange): void {
     for (const address of change.closed) this.#addresses.delete(bindKey(address))
     for (const address of change.opened) this.#addresses.set(bindKey(address), address)
-    this.#broadcast({ kind: 'ports', ...change })
+    for (const { isListening, handle } of this.#workers) {
+      if (isListening) handle.post({ kind: 'ports', ...change })
+    }
   }
 
   drain(task: string): void {
@@ -195,10 +221,44 @@ export class WorkerPool {
     return this.#stats.sum()
   }
 
-  #addWorker(): PoolWorker {
+  #addWorkers(total: number, isListening: boolean): void {
+    while (!this.#isFinishing && this.#workers.length < Math.min(total, this.#options.size)) {
+      this.#workers.push(this.#addWorker(isListening))
+    }
+  }
+
+  #growIfBusy(): void {
+    const workers = this.#workers
+    if (this.#isGrowthPaused || workers.length >= this.#options.size) return
+    if (workers.some(({ watchdog, isListening }) => watchdog === null || !isListening)) return
+    const total = workers.reduce((sum, { utilization }) => sum + utilization, 0)
+    if (total / workers.length > growthUtilization) this.#addWorkers(workers.length * 2, false)
+  }
+
+  /** Added workers listen only once they have loaded, or clients would queue for them meanwhile. */
+  #completeGrowth(): void {
+    if (this.#isGrowthPaused || this.#isFinishing) return
+    const added = this.#workers.filter(({ isListening }) => !isListening)
+    if (added.length === 0 || added.some(({ watchdog }) => watchdog === null)) return
+    const earlier = this.#workers.filter(({ isListening }) => isListening)
+    for (const worker of added) this.#listen(worker)
+    this.#options.log.info({ workers: this.#workers.length }, 'added ingress workers for the load')
+    this.#options.clock.after(rebalanceDelayMs, () => {
+      if (!this.#isFinishing) for (const { handle } of earlier) handle.post({ kind: 'rebalance' })
+    })
+  }
+
+  #listen(worker: PoolWorker): void {
+    worker.isListening = true
+    worker.handle.post({ kind: 'ports', closed: [], opened: [...this.#addresses.values()] })
+  }
+
+  #addWorker(isListening: boolean): PoolWorker {
     const worker: PoolWorker = {
       handle: noopHandle,
       isDead: false,
+      isListening,
+      utilization: 0,
       fallbackReason: null,
       applied: 0,
       credentialsVersion: 0,
@@ -225,7 +285,7 @@ export class WorkerPool {
     if (this.#table !== null) worker.handle.post({ kind: 'routes', table: this.#table })
     if (this.#networks !== null) worker.handle.post({ kind: 'networks', table: this.#networks })
     for (const task of this.#draining) worker.handle.post({ kind: 'drain', task })
-    worker.handle.post({ kind: 'ports', closed: [], opened: [...this.#addresses.values()] })
+    if (worker.isListening) this.#listen(worker)
   }
 
   /**
@@ -236,6 +296,8 @@ export class WorkerPool {
     const uptimeMs = clock.monotonicMs() - worker.startedAtMs
     worker.failures = uptimeMs > stableUptimeMs ? 1 : worker.failures + 1
     worker.isDead = true
+    // Its successor may get the slot of any dead worker, and with it that worker's sockets.
+    worker.isListening = true
     worker.watchdog?.[Symbol.dispose]()
     worker.watchdog = null
     worker.peerStatus.clear()
@@ -267,7 +329,11 @@ export class WorkerPool {
     switch (message.kind) {
       case 'loaded':
         worker.fallbackReason = message.fallbackReason
+        this.#completeGrowth()
         return events.onLoaded(this.#fallbackReason)
+      case 'load':
+        worker.utilization = message.utilization
+        return this.#growIfBusy()
       case 'applied':
         worker.applied = message.version
         return this.#reportApplied()

@@ -76,7 +76,8 @@ export class WorkerThreads {
       resources: new ThreadResources(this.#shared.resourceMemory, index),
       worker: null,
     }))
-    this.#freeSlots = [...this.#slots]
+    // Slots are used from index 0 up, because a predecessor's sockets are inherited by index.
+    this.#freeSlots = this.#slots.toReversed()
   }
 
   /** The listen sockets of all slots, each with its descriptor. */
@@ -130,7 +131,7 @@ export class WorkerThreads {
     }
   }
 
-  /** The worker listens next, because its bind addresses are already in its message queue. */
+  /** A replacement listens next, because its bind addresses are already in its message queue. */
   #onLoaded(slot: WorkerSlot, worker: Worker): void {
     slot.worker = worker
     slot.sockets.stopAccepting()

@@ -146,9 +146,14 @@ export class TunnelServer implements ChannelAcceptor {
   }
 
   /** Asks every peer to move to a new tunnel. Until it has, its new streams are still served. */
+  requestRedial(): void {
+    for (const { tunnel } of this.#tunnels) tunnel.drain(goawayTask)
+  }
+
+  /** Like `requestRedial`, but also for the tunnels that are accepted later. */
   retire(): void {
     this.#isRetired = true
-    for (const { tunnel } of this.#tunnels) tunnel.drain(goawayTask)
+    this.requestRedial()
   }
 
   /** Refuses new tunnels and answers new streams with GONE. Open streams continue. */

@@ -95,7 +95,7 @@ async function start(size: number, task = tasks.named('a')): Promise<void> {
       onFinished: noop,
     },
   })
-  pool.startAll()
+  pool.growTo(Infinity)
   const localTasks = [taskAt('a', await task)]
   // Bind first, so that a worker that has applied the table is already listening.
   pool.changeAddresses({ closed: [], opened: [{ protocol: 'tcp', host, port }] })

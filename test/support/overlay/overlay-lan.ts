@@ -62,7 +62,7 @@ export class OverlayNode {
   async start(engine: Engine, workers: number | null): Promise<void> {
     const dataDir = this.#dataDir
     const flags = ingressArguments({
-      ...{ dataDir, engine, workers, dataPathPort },
+      ...{ dataDir, engine, workers, minWorkers: 256, dataPathPort },
       ...{ listenAddr: this.address, publishAddr: this.address },
       ...{ logFormat: 'json', logLevel: 'error', logName: '' },
     })

@@ -43,7 +43,7 @@ beforeEach(() => {
   workers = []
   events = []
   pool = new WorkerPool(options())
-  pool.startAll()
+  pool.growTo(Infinity)
 })
 
 function options(): WorkerPoolOptions {
@@ -85,14 +85,69 @@ function worker(at: number): FakeWorker {
 const web = { protocol: 'tcp', host: '127.0.0.1', port: 80 } as const
 const dataPath = { ...web, port: 4789 }
 
-test('starts with one worker, and starts the others on activation', () => {
+test('starts with one worker, and starts the others on request', () => {
   const standby = new WorkerPool(options())
   assert.equal(workers.length, 3)
   worker(2).emit({ kind: 'loaded', fallbackReason: null })
   assert.deepEqual(events, [['loaded', null]])
-  standby.startAll()
-  standby.startAll()
+  standby.growTo(Infinity)
+  standby.growTo(Infinity)
   assert.equal(workers.length, 4)
+})
+
+/** Replaces the pool by one of up to five workers, whose first has loaded and listens on `web`. */
+function startSmallPool(): void {
+  workers = []
+  pool = new WorkerPool({ ...options(), size: 5 })
+  pool.changeAddresses({ closed: [], opened: [web] })
+  load(0)
+}
+const load = (at: number): void => worker(at).emit({ kind: 'loaded', fallbackReason: null })
+const reportLoad = (utilization: number): void => {
+  for (const each of workers.slice()) each.emit({ kind: 'load', utilization })
+}
+
+test('load doubles the workers up to the limit, and they listen once they have loaded', () => {
+  startSmallPool()
+  reportLoad(0.1)
+  assert.equal(workers.length, 1)
+  reportLoad(0.9)
+  worker(0).emit({ kind: 'load', utilization: 1 })
+  pool.changeAddresses({ closed: [], opened: [dataPath] })
+  assert.equal(workers.length, 2)
+  assert.deepEqual(worker(1).kinds(), [])
+  load(1)
+  assert.deepEqual(worker(1).received, [{ kind: 'ports', closed: [], opened: [web, dataPath] }])
+  clock.advance(1000)
+  assert.equal(worker(0).kinds().at(-1), 'rebalance')
+  reportLoad(0.9)
+  assert.equal(workers.length, 4)
+  for (const at of [2, 3]) load(at)
+  reportLoad(0.9)
+  load(4)
+  reportLoad(0.9)
+  reportLoad(0)
+  assert.equal(workers.filter(({ isTerminated }) => !isTerminated).length, 5)
+})
+
+test('no socket is added while the process may be replaced, or after it has retired', () => {
+  startSmallPool()
+  reportLoad(0.9)
+  pool.pauseGrowth()
+  load(1)
+  assert.deepEqual(worker(1).kinds(), [])
+  pool.setRoutes(buildTable(self, { port: 80 }))
+  assert.deepEqual(worker(1).kinds(), ['routes', 'ports'])
+  pool.finish('retire')
+  reportLoad(0.9)
+  assert.equal(workers.length, 2)
+})
+
+test('a UDP port starts all workers', () => {
+  startSmallPool()
+  pool.setRoutes(buildTable(self, { port: 53, protocol: 'udp' }))
+  assert.equal(workers.length, 5)
+  assert.deepEqual(worker(4).kinds(), ['routes', 'ports'])
 })
 
 test('a table counts as applied once every worker has applied it', () => {
