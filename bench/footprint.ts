@@ -87,7 +87,9 @@ async function startBuild(root: string, clusters: AsyncDisposableStack): Promise
 }
 
 function timeNodeLs({ root, large }: Build): number {
-  const env = { ...process.env, MESH_HOST: `unix://${large.socketPath}` }
+  // A login has a runtime directory, in which meshctl caches its compiled code.
+  const login = { ...process.env, XDG_RUNTIME_DIR: large.options.dir }
+  const env = { ...login, MESH_HOST: `unix://${large.socketPath}` }
   const startedMs = performance.now()
   execFileSync(join(root, 'bin/meshctl'), ['node', 'ls'], { env })
   return performance.now() - startedMs

@@ -6,6 +6,8 @@ const periodMs = 10_000
 const maxIdleShare = 0.04
 /** After a collection, the next one is due when the thread has been busy for this much CPU time. */
 const busyMsPerCollection = 2000
+/** It then also waits for this many idle periods, so that bursts of traffic find a warm heap. */
+const quietPeriods = 12
 /** A larger heap is left to V8, because collecting it in one go would block the thread too long. */
 const maxHeapBytes = 32 * 2 ** 20
 
@@ -49,13 +51,20 @@ const currentThread: CollectedThread = {
 export function releaseMemoryWhenIdle(clock: Clock, thread = currentThread): () => void {
   let lastCpuMs = thread.cpuMs()
   let busyMs = busyMsPerCollection
+  let idlePeriods = 0
+  let neededPeriods = 1
   return clock.every(periodMs, () => {
     const usedMs = thread.cpuMs() - lastCpuMs
     lastCpuMs += usedMs
-    if (usedMs > maxIdleShare * periodMs) busyMs += usedMs
-    else if (busyMs >= busyMsPerCollection && thread.heapBytes() <= maxHeapBytes) {
-      busyMs = 0
-      thread.collect()
+    if (usedMs > maxIdleShare * periodMs) {
+      busyMs += usedMs
+      idlePeriods = 0
+      return
     }
+    if (++idlePeriods < neededPeriods || busyMs < busyMsPerCollection) return
+    if (thread.heapBytes() > maxHeapBytes) return
+    busyMs = 0
+    neededPeriods = quietPeriods
+    thread.collect()
   })
 }

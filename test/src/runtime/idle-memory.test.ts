@@ -17,8 +17,9 @@ test('a small heap is collected once when idle after the start, and once after h
   }
   assert.equal(countAfter(500, 500), 0)
   assert.equal(countAfter(10, 10, 500, 10), 1)
-  assert.equal(countAfter(3000), 1)
-  assert.equal(countAfter(10, 10), 2)
+  const twoMinutes = Array.from({ length: 12 }, () => 10)
+  assert.equal(countAfter(...twoMinutes, 3000, 10, 10), 1)
+  assert.equal(countAfter(...twoMinutes), 2)
   heapBytes = 2 ** 30
-  assert.equal(countAfter(3000, 10), 2)
+  assert.equal(countAfter(3000, ...twoMinutes), 2)
 })
