@@ -40,7 +40,6 @@ export async function measureFootprint(options: FootprintOptions): Promise<Resul
   if (checkOutPeer(peer)) builds.push(await startBuild(peer, clusters))
 
   await sleep(options.warmSeconds * 1000)
-  const cpuOf = ({ managers }: Build): number => mean(managers.map(nodeCpuSeconds))
   const before = builds.map(cpuOf)
   await sleep(options.seconds * 1000)
   const cpu = builds.map((each, at) => ((cpuOf(each) - (before[at] ?? 0)) / options.seconds) * 100)
@@ -60,6 +59,8 @@ export async function measureFootprint(options: FootprintOptions): Promise<Resul
     compare('meshctl node ls, whole process', startMs, 'ms', 0.4),
   ]
 }
+
+const cpuOf = ({ managers }: Build): number => mean(managers.map(nodeCpuSeconds))
 
 function compare(name: string, values: readonly number[], unit: string, atMost: number): Result {
   const [ours = Number.NaN, theirs] = values
@@ -103,11 +104,11 @@ const mean = (values: readonly number[]): number => sum(values) / values.length
 const processesOf = ({ pid }: Daemon): string[] =>
   `${pid} ${readProc(`${pid}/task/${pid}/children`)}`.trim().split(' ')
 
-function nodeAnonymousMiB(daemon: Daemon): number {
-  const kibOf = (pid: string): number =>
-    Number(/^RssAnon:\s+(\d+)/m.exec(readProc(`${pid}/status`))?.[1])
-  return sum(processesOf(daemon).map(kibOf)) / 1024
-}
+const anonymousKiB = (pid: string): number =>
+  Number(/^RssAnon:\s+(\d+)/m.exec(readProc(`${pid}/status`))?.[1])
+
+const nodeAnonymousMiB = (daemon: Daemon): number =>
+  sum(processesOf(daemon).map(anonymousKiB)) / 1024
 
 /** Reads `schedstat`, because the 10 ms ticks of `stat` are too coarse for an idle process. */
 function nodeCpuSeconds(daemon: Daemon): number {
