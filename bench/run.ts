@@ -6,6 +6,7 @@ import { loadavg } from 'node:os'
 import { parseArguments, usage, type BenchArguments } from './arguments.ts'
 import { measureEdge } from './edge/measure-edge.ts'
 import { measureFailover } from './failover.ts'
+import { measureFootprint } from './footprint.ts'
 import { formatResult, isMissed, type Result } from './result.ts'
 import { measureGrowth } from './growth.ts'
 import { measureIdleConnections } from './idle-connections.ts'
@@ -16,6 +17,8 @@ import { measureLostDaemon, measureLostNode, measureSilentNode } from './lost-no
 import { measureOpenLoop } from './open-loop.ts'
 import { measureOverlay } from './overlay.ts'
 import { measureProposals } from './proposals.ts'
+import { measureChangeCost, measureLoad } from './scale/measure-scale.ts'
+import { measureScheduling } from './scale/scheduling.ts'
 import { measureStack } from './stack.ts'
 
 type BenchOptions = Omit<BenchArguments, 'names'>
@@ -23,6 +26,8 @@ type BenchOptions = Omit<BenchArguments, 'names'>
 const benchmarks: Readonly<Record<string, (options: BenchOptions) => Promise<Result[]>>> = {
   proposals: measureProposals,
   idle: measureIdle,
+  footprint: (options) =>
+    measureFootprint({ rounds: 15, seconds: 30, warmSeconds: 45, ...options }),
   failover: measureFailover,
   'lost-node': measureLostNode,
   'silent-node': measureSilentNode,
@@ -34,13 +39,17 @@ const benchmarks: Readonly<Record<string, (options: BenchOptions) => Promise<Res
   'open-loop': (options) => measureOpenLoop({ rounds: 7, seconds: 2, warmSeconds: 5, ...options }),
   'idle-connections': (options) => measureIdleConnections({ rounds: 7, ...options }),
   overlay: (options) => measureOverlay({ rounds: 5, seconds: 2, warmSeconds: 2, ...options }),
+  scale: (options) => measureLoad({ services: 2000, ...options }),
+  'scale-change': measureChangeCost,
+  'scale-scheduling': () => measureScheduling(),
   stack: (options) => measureStack({ rounds: 5, ...options }),
 }
 
 const { names, ...options } = readArguments()
 const missed: Result[] = []
 for (const [name, measure] of Object.entries(benchmarks)) {
-  if (names.length > 0 && !names.includes(name)) continue
+  const isPartOfScale = name.startsWith('scale-') && names.includes('scale')
+  if (names.length > 0 && !names.includes(name) && !isPartOfScale) continue
   const load = loadavg().map((each) => each.toFixed(1))
   console.log(`${name} (load average before: ${load.join(' ')})`)
   const { notes, canRun } = missingPrograms(name)

@@ -13,7 +13,10 @@ import type { SshTunnel } from './ssh-tunnel.ts'
 const probeTimeoutMs = 5000
 
 const agentOptions = (keepAlive: boolean) => ({ keepAlive, maxSockets: keepAlive ? 4 : Infinity })
-const plainAgent = (keepAlive: boolean): Agent => new Agent(agentOptions(keepAlive))
+/** Without `servername`, Node derives one with a regular expression that is slow to compile. */
+const unnamed = { servername: '' }
+const plainAgent = (keepAlive: boolean): Agent =>
+  new Agent({ ...agentOptions(keepAlive), ...unnamed })
 
 /** The connections to one daemon. */
 export class DaemonEndpoint implements Disposable {

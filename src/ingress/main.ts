@@ -13,6 +13,7 @@ import { NodeLoop } from '../io/node/node-loop.ts'
 import { dnsPort } from '../model/network.ts'
 import { DnsServer } from '../network/dns/dns-server.ts'
 import { displayNames, type RouteTable } from '../routing/route-table.ts'
+import { releaseMemoryWhenIdle } from '../runtime/idle-memory.ts'
 import { createLog } from '../runtime/logger.ts'
 import { watchNameServers } from '../runtime/name-servers.ts'
 import { productVersion } from '../runtime/paths.ts'
@@ -39,6 +40,7 @@ const flags = z.strictObject({
   'publish-addr': z.union([z.ipv4(), z.ipv6()]),
   'data-path-port': z.coerce.number().int().min(1).max(65_535),
   workers: z.coerce.number().int().min(1).max(256).nullable().default(null),
+  'min-workers': z.coerce.number().int().min(1).default(1),
   engine: z.enum(['auto', 'io_uring', 'node']).default('auto'),
   'log-format': z.enum(['json', 'pretty']).default('json'),
   'log-level': z.enum(['debug', 'info', 'warn', 'error']).default('info'),
@@ -93,6 +95,7 @@ const ingress = new IngressMain(
   {
     ...workerOptions,
     workers,
+    minWorkers: settings['min-workers'],
     settings: {
       listenAddr: settings['listen-addr'],
       publishAddr: settings['publish-addr'],
@@ -125,6 +128,7 @@ const control = new ControlServer(log, {
   onMessage: (message) => ingress.receive(message),
   onDisconnect: () => ingress.onDaemonDisconnect(),
 })
+releaseMemoryWhenIdle(systemClock)
 // No signal handler is installed yet, so a signal simply ends a standby.
 // The input ends without any text if the daemon exits first.
 const activation = await text(process.stdin).catch(() => '')

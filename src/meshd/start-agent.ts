@@ -14,7 +14,7 @@ import { watchIngressStatus } from '../ingress-control/ingress-status.ts'
 import type { IngressSupervisor } from '../ingress-control/ingress-supervisor.ts'
 import { networksOf } from '../model/network.ts'
 import { nodesOf } from '../model/node.ts'
-import { taskById, tasksOf } from '../model/task.ts'
+import { taskById, tasksOfNode } from '../model/task.ts'
 import { TaskNetworks } from '../network/host/task-networks.ts'
 import { productVersion } from '../runtime/paths.ts'
 import { systemClock as clock } from '../runtime/system-clock.ts'
@@ -96,7 +96,7 @@ export async function startAgent(options: StartAgentOptions): Promise<RunningAge
     stopMs: () => {
       // Containers outlive the daemon; only processes are stopped.
       if (engine.kind !== 'process') return 0
-      const tasks = tasksOf(store.view.catalog).filter((task) => task.node === node.self)
+      const tasks = tasksOfNode(store.view.catalog, node.self)
       return agent.drainMs + Math.max(0, ...tasks.map(({ spec }) => spec.stopGraceMs))
     },
     retire: () => agent.retire(),

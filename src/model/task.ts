@@ -1,9 +1,9 @@
 // The `task` kind: its view, the order of its states, and the times in its lifecycle.
 import { nodeId, type NodeId } from '../../mesh/base/ids.ts'
-import type { CatalogReader, StoredObject } from '../../mesh/catalog/types.ts'
+import type { CatalogIndex, CatalogReader, StoredObject } from '../../mesh/catalog/types.ts'
 import { parseRfc3339 } from '../formats/rfc3339.ts'
 import { memoize, typedBody } from './catalog-object.ts'
-import type { DesiredState, StopCause, Task, TaskState } from './docker.ts'
+import type { DesiredState, StopCause, Task, TaskSpec, TaskState } from './docker.ts'
 import { visibleSlot } from './jobs/job.ts'
 import { withoutPrivileges, type ContainerOptions } from './labels/container-options.ts'
 import { defaultUpdateDeadlineMs, parseMeshLabels } from './labels/mesh-labels.ts'
@@ -40,11 +40,28 @@ export interface TaskView {
 }
 
 /** Returns the cached view of a task. In a worker's projection, other nodes' tasks have no spec. */
-export const taskView: (object: StoredObject) => TaskView = memoize(buildTaskView)
+export const taskView: (object: StoredObject) => TaskView = memoize((object) =>
+  buildTaskView(object, typedBody('task', object)),
+)
 
-function buildTaskView(object: StoredObject): TaskView {
-  const body = typedBody('task', object)
-  const mesh = parseMeshLabels(body.Labels ?? {})
+// The tasks of a service share their spec and labels (see `FieldPool`), and so these views too.
+const noLabels = {}
+const labelsOf = memoize(parseMeshLabels)
+const unprivileged = memoize(withoutPrivileges)
+const specWithoutPorts = memoize((spec: TaskSpec) => taskSpecView(spec))
+const noSpec = taskSpecView(undefined)
+
+function specOf({ Spec, HostPorts = [] }: Partial<Task>): TaskSpecView {
+  if (HostPorts.length > 0) return taskSpecView(Spec, HostPorts)
+  return Spec === undefined ? noSpec : specWithoutPorts(Spec)
+}
+
+/** Builds a view without caching it, for a body that is not stored. */
+export function buildTaskView(
+  object: Pick<StoredObject, 'id' | 'version' | 'createdAtMs' | 'updatedAtMs'>,
+  body: Task,
+): TaskView {
+  const mesh = labelsOf(body.Labels ?? noLabels)
   return {
     id: object.id,
     version: object.version,
@@ -60,17 +77,37 @@ function buildTaskView(object: StoredObject): TaskView {
     isRunnable: isRunnable(body.DesiredState),
     hasEnded: hasEnded(body.Status.State),
     stopCause: body.StopCause ?? null,
-    spec: taskSpecView(body.Spec, body.HostPorts),
+    spec: specOf(body),
     specVersion: body.SpecVersion?.Index ?? 0,
     drainMs: mesh.drainMs,
     updateDeadlineMs: mesh.updateDeadlineMs ?? defaultUpdateDeadlineMs,
-    containerOptions: body.AllowsPrivileged ? mesh.container : withoutPrivileges(mesh.container),
+    containerOptions: body.AllowsPrivileged ? mesh.container : unprivileged(mesh.container),
     body,
   }
 }
 
 /** Lists all tasks in order of creation. */
 export const tasksOf = (catalog: CatalogReader): TaskView[] => catalog.list('task').map(taskView)
+
+/** Indexes tasks by the id of their service, which may have been removed. */
+export const tasksByService: CatalogIndex = {
+  kind: 'task',
+  keyOf: (object) => typedBody('task', object).ServiceID,
+}
+
+/** Indexes assigned tasks by the id of their node, which may have been removed. */
+export const tasksByNode: CatalogIndex = {
+  kind: 'task',
+  keyOf: (object) => typedBody('task', object).NodeID,
+}
+
+/** Lists the tasks of a service in order of creation. */
+export const tasksOfService = (catalog: CatalogReader, serviceId: string): TaskView[] =>
+  catalog.lookup(tasksByService, serviceId).map(taskView)
+
+/** Lists the tasks of a node in order of creation. */
+export const tasksOfNode = (catalog: CatalogReader, node: NodeId): TaskView[] =>
+  catalog.lookup(tasksByNode, node).map(taskView)
 
 /** Looks up a task by its full id. */
 export function taskById(catalog: CatalogReader, id: string): TaskView | undefined {

@@ -1,7 +1,7 @@
 import type { Clock } from '../../../mesh/base/clock.ts'
 import { nodeId } from '../../../mesh/base/ids.ts'
 import type { MeshNode } from '../../../mesh/node/mesh-node.ts'
-import { nodesOf } from '../../model/node.ts'
+import { managersOf } from '../../model/node.ts'
 import type { ClusterView } from '../../model/observed.ts'
 import { EventJournal, type ClusterEvent, type ManagerState } from './journal.ts'
 
@@ -38,9 +38,9 @@ export class EventLog implements Disposable {
   readonly #journal = new EventJournal()
   readonly #listeners = new Set<() => void>()
   readonly #cleanups: readonly (() => void)[]
-  #events: StoredEvent[]
-  /** The sequence number of `#events[0]`. */
-  #first = 0
+  /** A ring buffer, indexed by the sequence number modulo `maxEvents`. */
+  readonly #events: StoredEvent[]
+  #next: number
   /** The catalog index up to which events have been recorded. */
   #index: number
 
@@ -48,6 +48,7 @@ export class EventLog implements Disposable {
   constructor(past: readonly StoredEvent[], deps: EventLogDeps) {
     this.#deps = deps
     this.#events = past.slice(-maxEvents)
+    this.#next = this.#events.length
     this.#index = this.#events.at(-1)?.index ?? 0
     const check = (): void => this.#checkManagers()
     this.#cleanups = [
@@ -63,16 +64,17 @@ export class EventLog implements Disposable {
 
   /** The sequence number that the next event will have. */
   get next(): number {
-    return this.#first + this.#events.length
+    return this.#next
   }
 
   /** The sequence number of the oldest retained event. */
   get first(): number {
-    return this.#first
+    return this.#next - this.#events.length
   }
 
   at(sequence: number): ClusterEvent | undefined {
-    return this.#events[sequence - this.#first]?.event
+    if (sequence < this.first || sequence >= this.#next) return undefined
+    return this.#events[sequence % maxEvents]?.event
   }
 
   /** Calls `listener` after new events were added. Returns a function that unsubscribes. */
@@ -94,12 +96,10 @@ export class EventLog implements Disposable {
     const { view, node, clock } = this.#deps
     const { leader } = node.leader()
     const { catalog, observed } = view()
-    const managers = nodesOf(catalog)
-      .filter(({ role }) => role === 'manager')
-      .map(({ id, name }): [string, ManagerState] => {
-        const isReachable = observed.members.get(nodeId(id))?.state !== 'dead'
-        return [id, { name, isLeader: id === leader, isReachable }]
-      })
+    const managers = managersOf(catalog).map(({ id, name }): [string, ManagerState] => {
+      const isReachable = observed.members.get(nodeId(id))?.state !== 'dead'
+      return [id, { name, isLeader: id === leader, isReachable }]
+    })
     this.#add(this.#journal.readManagers(new Map(managers), clock.nowMs()), this.#index)
   }
 
@@ -108,12 +108,7 @@ export class EventLog implements Disposable {
     this.#index = index
     if (events.length === 0 || this.#deps.node.role !== 'manager') return
     const stored = events.map((event) => ({ index, event }))
-    this.#events.push(...stored)
-    const surplus = this.#events.length - maxEvents
-    if (surplus > 0) {
-      this.#events.splice(0, surplus)
-      this.#first += surplus
-    }
+    for (const event of stored) this.#events[this.#next++ % maxEvents] = event
     this.#deps.store.append(stored)
     for (const listener of this.#listeners) listener()
   }

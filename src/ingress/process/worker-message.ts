@@ -6,6 +6,7 @@ import type { Handoff } from '../../io/node/node-listeners.ts'
 import type { Engine } from '../../io/engine.ts'
 import type { AccessBatch } from '../http/access-log.ts'
 import type { BindAddress, BindChange } from '../listener/bind-address.ts'
+import type { NetworkDelta } from '../../routing/network-delta.ts'
 import type { NetworkTable } from '../../routing/network-table.ts'
 import type { ListenerConfig } from '../../routing/route-table.ts'
 import type { IngressCounts } from '../../wire/ingress-counts.ts'
@@ -25,9 +26,12 @@ export type ToWorker =
   | RoutesMessage
   | EdgeCredentialsMessage
   | { readonly kind: 'networks'; readonly table: NetworkTable }
+  | { readonly kind: 'networks-changed'; readonly change: NetworkDelta }
   /** Addresses to start and stop listening on, for published ports and the data path. */
   | ({ readonly kind: 'ports' } & BindChange)
   | { readonly kind: 'drain'; readonly task: string }
+  /** Workers were added. Peers should dial again, so that their connections spread over all. */
+  | { readonly kind: 'rebalance' }
   /** Stop accepting, and send `finished` once the last connection has closed. */
   | { readonly kind: 'finish' }
   /** Like `finish`, but a successor serves the same sockets, and no connection is hurried. */
@@ -65,6 +69,8 @@ export type FromWorker =
   | { readonly kind: 'open-connections'; readonly task: string; readonly open: number }
   /** This worker's complete counters. Cardinality limits apply later, to the sum of all workers. */
   | { readonly kind: 'counters'; readonly counts: IngressCounts }
+  /** The share of a core that the thread has used since its last report. */
+  | { readonly kind: 'load'; readonly utilization: number }
   | { readonly kind: 'access'; readonly batch: AccessBatch }
   | { readonly kind: 'warning'; readonly message: string; readonly fields: WarningFields }
   | { readonly kind: 'finished' }
