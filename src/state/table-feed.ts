@@ -2,7 +2,7 @@ import type { Clock } from '../../mesh/base/clock.ts'
 import type { NodeId } from '../../mesh/base/ids.ts'
 import { jsonEqual } from '../model/json-equal.ts'
 import type { ClusterView } from '../model/observed.ts'
-import { tasksOf } from '../model/task.ts'
+import { tasksOfNode } from '../model/task.ts'
 import type { RouteInput } from '../routing/change-tracker.ts'
 import { NetworkDeriver, refreshNetworks } from '../routing/derive-networks.ts'
 import { RouteDeriver } from '../routing/derive-routes.ts'
@@ -186,10 +186,7 @@ export class TableFeed implements Disposable {
 
 /** A restarted agent reports a task only after it has a catalog and has inspected the container. */
 const hasUnreportedTask = ({ catalog, observed }: ClusterView, self: NodeId): boolean =>
-  tasksOf(catalog).some(
-    ({ id, node, isRunnable, body }) =>
-      node === self &&
-      isRunnable &&
-      body.Status.State === 'running' &&
-      observed.tasks.get(self)?.has(id) !== true,
+  tasksOfNode(catalog, self).some(
+    ({ id, isRunnable, body }) =>
+      isRunnable && body.Status.State === 'running' && observed.tasks.get(self)?.has(id) !== true,
   )
