@@ -64,7 +64,13 @@ const bootstrapped = (): Catalog =>
 test("bootstrap creates the CA, the first manager and Docker's default settings", () => {
   const catalog = bootstrapped()
   const pem = secrets.caCertificatePem
-  const present = { signerPem: pem, trustedPem: [pem], chainPem: [] }
+  const present = {
+    signerPem: pem,
+    trustedPem: [pem],
+    chainPem: [],
+    lifetimeMs: 90 * 24 * 3600 * 1000,
+    servers: [],
+  }
   assert.deepEqual(meshPolicy.clusterCa(catalog), { ...secrets, ...present })
   assert.equal(meshPolicy.roleOf(catalog, joiningNode('initial').node), 'manager')
   assert.deepEqual(meshPolicy.members(catalog), [
