@@ -1,5 +1,6 @@
 // Bundles the entry scripts with their libraries, and collects the licences of those libraries.
 
+import { EventEmitter } from 'node:events'
 import { globSync, readFileSync, writeFileSync } from 'node:fs'
 import { builtinModules, isBuiltin } from 'node:module'
 import { join } from 'node:path'
@@ -47,8 +48,8 @@ const lazyBuiltins: Plugin = {
     bundler.onLoad({ filter: /./, namespace }, ({ path }) => {
       const load = `process.getBuiltinModule('${path}')`
       const builtin = process.getBuiltinModule(path)
-      // Their default exports are called or changed, so they must be the real objects.
-      if (typeof builtin === 'function' || builtin === process) {
+      // A function, `process` or `cluster` is called or changed, so it must be the real object.
+      if (typeof builtin === 'function' || builtin instanceof EventEmitter) {
         return { contents: `module.exports = ${load}` }
       }
       // esbuild gives each importer an object with this prototype. An export that has been read

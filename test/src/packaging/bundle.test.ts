@@ -40,6 +40,12 @@ test('a CommonJS library that is imported on demand has its named exports', asyn
   assert.equal(typeof pack, 'function')
 })
 
+test('node:cluster is not loaded lazily, because libp2p adds a listener to it', () => {
+  const scripts = globSync(join(dir, 'lib/*.js')).map((file) => readFileSync(file, 'utf8'))
+  const text = scripts.join('').replaceAll(/\\?\n/g, '')
+  assert.ok(text.includes('module.exports=process.getBuiltinModule("node:cluster")'))
+})
+
 test('the licences of the bundled libraries are included', () => {
   const text = readFileSync(join(dir, 'THIRD-PARTY-LICENSES'), 'utf8')
   assert.match(text, /^== commander [\d.]+ MIT ==\n\n.*\n*Copyright/m)
