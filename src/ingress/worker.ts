@@ -68,7 +68,8 @@ port.on('message', (message: ToThread) => {
 let last = { atMs: systemClock.monotonicMs(), cpuMs: threadCpuMs() }
 systemClock.every(loadPeriodMs, () => {
   const now = { atMs: systemClock.monotonicMs(), cpuMs: threadCpuMs() }
-  send({ kind: 'load', utilization: (now.cpuMs - last.cpuMs) / (now.atMs - last.atMs) })
+  const utilization = (now.cpuMs - last.cpuMs) / (now.atMs - last.atMs)
+  send({ kind: 'load', utilization, connections: worker.openConnections })
   last = now
 })
 releaseMemoryWhenIdle(systemClock)

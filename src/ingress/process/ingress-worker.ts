@@ -204,6 +204,11 @@ export class IngressWorker {
     }
   }
 
+  /** The connections of clients, and the streams that peers have opened for theirs. */
+  get openConnections(): number {
+    return this.#listeners.openConnections + this.#tunnelServer.openStreams
+  }
+
   /** Sends all counters to the main thread. Call it before an exit too, or the latest counts are lost. */
   reportCounters(): void {
     const counts = {
@@ -455,9 +460,8 @@ export class IngressWorker {
     let busyAtMs = clock.monotonicMs()
     this.#cancelFinishPoll()
     this.#cancelFinishPoll = clock.every(Math.max(finishPollMs, quietMs / 8), () => {
-      const open = this.#listeners.openConnections + this.#tunnelServer.openStreams
       // A connection counts as ended while the loop may still be sending its last bytes.
-      if (open > 0 || loop.hasUnsent()) return void (busyAtMs = clock.monotonicMs())
+      if (this.openConnections > 0 || loop.hasUnsent()) return void (busyAtMs = clock.monotonicMs())
       if (clock.monotonicMs() - busyAtMs < quietMs) return
       this.#cancelFinishPoll()
       this.#accessLog.flush()

@@ -69,8 +69,8 @@ export type FromWorker =
   | { readonly kind: 'open-connections'; readonly task: string; readonly open: number }
   /** This worker's complete counters. Cardinality limits apply later, to the sum of all workers. */
   | { readonly kind: 'counters'; readonly counts: IngressCounts }
-  /** The share of a core that the thread has used since its last report. */
-  | { readonly kind: 'load'; readonly utilization: number }
+  /** `utilization` is the share of a core that the thread has used since its last report. */
+  | { readonly kind: 'load'; readonly utilization: number; readonly connections: number }
   | { readonly kind: 'access'; readonly batch: AccessBatch }
   | { readonly kind: 'warning'; readonly message: string; readonly fields: WarningFields }
   | { readonly kind: 'finished' }

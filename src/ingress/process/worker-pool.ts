@@ -69,7 +69,7 @@ interface PoolWorker {
   isDead: boolean
   /** False while a worker that was added for load has no bind addresses yet. */
   isListening: boolean
-  /** The share of a core in the latest report. */
+  /** The share of a core, or of `fullConnections` if that is larger, in the latest report. */
   utilization: number
   /** Why the worker could not use io_uring as requested, or null. */
   fallbackReason: string | null
@@ -95,6 +95,8 @@ const watchdogTickMs = 1000
 const hangTimeoutMs = 14 * watchdogTickMs
 /** Above this mean share of a core, the pool doubles. It is low, because a start takes time. */
 const growthUtilization = 0.3
+/** Idle connections are load too, because a worker takes only this many streams from one peer. */
+const fullConnections = 16_384
 /** The time that added workers get to listen on the data path, before peers dial again. */
 const rebalanceDelayMs = 500
 
@@ -332,7 +334,7 @@ export class WorkerPool {
         this.#completeGrowth()
         return events.onLoaded(this.#fallbackReason)
       case 'load':
-        worker.utilization = message.utilization
+        worker.utilization = Math.max(message.utilization, message.connections / fullConnections)
         return this.#growIfBusy()
       case 'applied':
         worker.applied = message.version

@@ -103,8 +103,8 @@ function startSmallPool(): void {
   load(0)
 }
 const load = (at: number): void => worker(at).emit({ kind: 'loaded', fallbackReason: null })
-const reportLoad = (utilization: number): void => {
-  for (const each of workers.slice()) each.emit({ kind: 'load', utilization })
+const reportLoad = (utilization: number, connections = 0): void => {
+  for (const each of workers.slice()) each.emit({ kind: 'load', utilization, connections })
 }
 
 test('load doubles the workers up to the limit, and they listen once they have loaded', () => {
@@ -112,7 +112,7 @@ test('load doubles the workers up to the limit, and they listen once they have l
   reportLoad(0.1)
   assert.equal(workers.length, 1)
   reportLoad(0.9)
-  worker(0).emit({ kind: 'load', utilization: 1 })
+  worker(0).emit({ kind: 'load', utilization: 1, connections: 0 })
   pool.changeAddresses({ closed: [], opened: [dataPath] })
   assert.equal(workers.length, 2)
   assert.deepEqual(worker(1).kinds(), [])
@@ -128,6 +128,14 @@ test('load doubles the workers up to the limit, and they listen once they have l
   reportLoad(0.9)
   reportLoad(0)
   assert.equal(workers.filter(({ isTerminated }) => !isTerminated).length, 5)
+})
+
+test('many idle connections add workers too', () => {
+  startSmallPool()
+  reportLoad(0, 1000)
+  assert.equal(workers.length, 1)
+  reportLoad(0, 6000)
+  assert.equal(workers.length, 2)
 })
 
 test('no socket is added while the process may be replaced, or after it has retired', () => {
