@@ -16,6 +16,7 @@ import type { ServiceView } from '../../model/service.ts'
 import type { Explanation } from '../../scheduler/explain.ts'
 import type { Scheduler } from '../../scheduler/scheduler.ts'
 import type { ChangeSet } from '../change-set.ts'
+import { dependencies } from '../queue/work-queue.ts'
 import { removeTask, stopTask } from '../task-lifecycle.ts'
 import { reconcileRun } from './job-run.ts'
 
@@ -72,6 +73,10 @@ function reconcileRuns(
   const updated = runs.map((run): JobRun => {
     if (!open.includes(run)) return run
     const progress = reconcileRun({ changeSet, scheduler, service, run }, tasksByRun.get(run) ?? [])
+    if (explanation !== null && progress.explanation !== null) {
+      // The service waits for what its explanation names, and that covers only one run.
+      for (const dependency of dependencies) changeSet.waitFor(service.id, dependency)
+    }
     explanation ??= progress.explanation
     return progress.run
   })

@@ -136,3 +136,31 @@ test('a new service does not make a pass read the other services, also if they a
     [true, false, false],
   )
 })
+
+test('an earlier run of a global job gets freed resources while the latest waits for a node', () => {
+  const cluster = new TrackedCluster(1, new CheckedReconciler(assert.fail))
+  const Resources = { Reservations: { MemoryBytes: 2 } }
+  const TaskTemplate = { ContainerSpec: { Image: 'v1' }, Resources }
+  const settle = (): void => {
+    for (let round = 0; round < 5; round++) {
+      cluster.step()
+      cluster.runAgents()
+    }
+  }
+  cluster.setMember('n1', 'suspect')
+  const Mode = { Global: {} }
+  const holders = ['a', 'b'].map((name) => cluster.addService(name, { Mode, TaskTemplate }))
+  settle()
+  const Labels = { 'mesh.schedule': '* * * * *', 'mesh.schedule.concurrency': 'allow' }
+  cluster.addService('job', { Mode: { GlobalJob: {} }, Labels, TaskTemplate })
+  for (let minute = 0; minute < 2; minute++) {
+    settle()
+    cluster.advance(60_000)
+  }
+  settle()
+  for (const id of holders) {
+    cluster.remove('service', id)
+    settle()
+  }
+  assert.equal(cluster.running.length, 6)
+})
