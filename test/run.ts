@@ -4,7 +4,9 @@
  * The last line of the output is `N passed, N failed, N skipped`.
  */
 import { randomInt } from 'node:crypto'
-import { relative, resolve } from 'node:path'
+import { mkdtempSync, rmSync } from 'node:fs'
+import { tmpdir } from 'node:os'
+import { join, relative, resolve } from 'node:path'
 import { parseArgs } from 'node:util'
 import { ciPlan, defaultPlan, longPlan, root, soakPlan, type TestLane } from './runner/plan.ts'
 import { runJob, type JobResult } from './runner/run-job.ts'
@@ -46,6 +48,15 @@ async function runLane({ jobs, concurrency }: TestLane): Promise<void> {
   await Promise.all(Array.from({ length: concurrency }, work))
 }
 
+/** The daemons of the scenarios then run the code that users install, which also starts sooner. */
+async function useRelease(): Promise<void> {
+  const { buildRelease } = await import('../src/packaging/release.ts')
+  const directory = mkdtempSync(join(tmpdir(), 'meshd-release-'))
+  process.once('exit', () => rmSync(directory, { recursive: true, force: true }))
+  await buildRelease({ directory })
+  process.env['MESH_TEST_DAEMON'] = join(directory, 'bin/meshd')
+}
+
 function timing({ job, seconds, cpuSeconds }: JobResult): string {
   const over = seconds > job.budgetSeconds ? ` (over its budget of ${job.budgetSeconds} s)` : ''
   const figures = [seconds, cpuSeconds].map((figure) => figure.toFixed(1).padStart(6))
@@ -56,7 +67,10 @@ function timing({ job, seconds, cpuSeconds }: JobResult): string {
 for (const signal of ['SIGINT', 'SIGTERM']) process.once(signal, () => process.exit(1))
 
 if (isLong) console.log(`seed ${values.seed}`)
-for (const lanes of plan()) await Promise.all(lanes.map(runLane))
+const stages = plan()
+const jobs = stages.flat().flatMap((lane) => lane.jobs)
+if (values.ci && jobs.some(({ name }) => name.startsWith('test/e2e/'))) await useRelease()
+for (const lanes of stages) await Promise.all(lanes.map(runLane))
 
 const slowest = results
   .toSorted((a, b) => b.seconds - a.seconds)

@@ -65,7 +65,7 @@ export class Daemon {
 
   constructor(options: DaemonOptions) {
     this.options = options
-    this.program = options.program ?? join(root, 'bin/meshd')
+    this.program = options.program ?? process.env['MESH_TEST_DAEMON'] ?? join(root, 'bin/meshd')
     mkdirSync(options.dir, { recursive: true })
     this.socketPath = join(options.dir, 'meshd.sock')
     this.logPath = join(options.dir, 'meshd.log')

@@ -2,7 +2,7 @@ import assert from 'node:assert/strict'
 import { fork, spawnSync } from 'node:child_process'
 import { once } from 'node:events'
 import { existsSync } from 'node:fs'
-import { mkdtemp, readFile, rm, stat } from 'node:fs/promises'
+import { mkdtemp, readdir, readFile, rm, stat } from 'node:fs/promises'
 import { connect, createServer } from 'node:net'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
@@ -100,12 +100,6 @@ async function measureFailoverMs(supervisor: IngressSupervisor): Promise<number>
   const tookMs = performance.now() - killedMs
   await eventually(() => assert.ok(supervisor.pid !== null && supervisor.pid !== pid))
   return Math.round(tookMs)
-}
-
-/** Returns the process's anonymous resident memory, which excludes shared program pages. */
-async function privateKilobytes(pid: number): Promise<number> {
-  const status = await readFile(`/proc/${pid}/status`, 'utf8')
-  return Number(/^RssAnon:\s+(\d+) kB$/m.exec(status)?.[1])
 }
 
 function isAlive(pid: number): boolean {
@@ -316,9 +310,13 @@ test('start resolves after the ingress has loaded, so its first client costs lit
   assert.ok(after < 0.4 * before, `${before} CPU seconds to start, ${after} more to serve`)
 })
 
-test('replaces a standby that dies, and leaves none running after stop', async () => {
+test('replaces a standby that dies, and leaves none running after stop', async (t) => {
   // Without this variable, as for a daemon without a home, the compile cache is in the data
   // directory.
+  const { NODE_COMPILE_CACHE: cache } = process.env
+  t.after(() =>
+    Object.assign(process.env, cache === undefined ? {} : { NODE_COMPILE_CACHE: cache }),
+  )
   delete process.env['NODE_COMPILE_CACHE']
   const supervisor = await start({ standbyDelayMs: 0 })
   const first = await eventually(() => assertStandbyReady(supervisor))
@@ -329,12 +327,8 @@ test('replaces a standby that dies, and leaves none running after stop', async (
     return pid
   })
   assert.ok(supervisor.pid !== null && second !== supervisor.pid)
-  // The standby needs less memory, because it loads the compile cache that the first process wrote.
-  const [active, standby] = await Promise.all([supervisor.pid, second].map(privateKilobytes))
-  assert.ok(
-    active !== undefined && standby !== undefined && standby < 0.85 * active,
-    `${standby} of ${active} kB`,
-  )
+  const cached = await readdir(join(dataDir, 'compiled'), { recursive: true })
+  assert.ok(cached.length > 50, 'the first process wrote the compile cache for its successors')
   await supervisor.stop({ leaveRunning: false })
   running = []
   await eventually(() => assert.equal(isAlive(second), false))

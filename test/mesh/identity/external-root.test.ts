@@ -117,7 +117,7 @@ test('rejects an unusable external CA with the reason, and never reveals the key
   const refusals: readonly (readonly [string, string, RegExp, number?])[] = [
     ['', file('root.key'), /no certificate/],
     ['-----BEGIN CERTIFICATE-----\nAAAA\n-----END CERTIFICATE-----', file('root.key'), /be read/],
-    [file('root.pem'), '', /key cannot be read/],
+    [file('root.pem'), 'not a key', /key cannot be read/],
     [file('root.pem'), file('rsa.key'), /does not match the first/],
     [both, file('root.key'), /does not match the first/],
     [both + file('rsa.pem'), file('between.key'), /3 certificates/],
