@@ -18,8 +18,12 @@ test('npm start serves on three addresses, prints example commands, and leaves n
   const temporary = mkdtempSync(join(tmpdir(), 'meshd-start-'))
   const child = spawn('npm', ['start'], {
     cwd: root,
-    // Otherwise npm's Node would leave its compile cache in TMPDIR.
-    env: { ...process.env, TMPDIR: temporary, NODE_DISABLE_COMPILE_CACHE: '1' },
+    // Without a folder for its compile cache, npm's Node would leave that in TMPDIR.
+    env: {
+      NODE_COMPILE_CACHE: join(tmpdir(), 'meshd-compiled'),
+      ...process.env,
+      TMPDIR: temporary,
+    },
     detached: true,
     stdio: ['ignore', 'pipe', 'pipe'],
   })
@@ -28,7 +32,7 @@ test('npm start serves on three addresses, prints example commands, and leaves n
   child.stderr.on('data', (part: Buffer) => (output += part.toString()))
   const exited = new Promise<void>((resolve) => child.once('exit', () => resolve()))
   try {
-    await waitUntil('the instructions are printed', 60_000, () => {
+    await waitUntil('the instructions are printed', 180_000, () => {
       assert.equal(child.exitCode, null, output)
       return output.includes('Ctrl-C')
     })

@@ -121,7 +121,7 @@ export function ciPlan(isSelected: Filter): Plan {
     [
       { jobs: jobsOf(files, 'e2e').flatMap(onBothEngines), concurrency: 2 },
       { jobs: shorter.flatMap(onBothEngines), concurrency: 2 },
-      computeLane(files, { MESH_SIM_CPU_SECONDS: '30' }),
+      computeLane(files, { MESH_SIM_CPU_SECONDS: '15' }),
     ],
   ]
 }

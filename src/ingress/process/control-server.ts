@@ -76,6 +76,7 @@ export class ControlServer {
   stopListening(): void {
     // Closing removes the path. In a handover the socket was renamed, and the path is another's.
     if (this.#hasOwnPath()) this.#server.close()
+    else this.#server.unref()
   }
 
   #accept(socket: Socket): void {

@@ -74,6 +74,7 @@ async function deploy(fixture: EngineFixture, marker: string): Promise<void> {
 export const applicationScenarios: readonly Scenario[] = [
   {
     name: 'nginx, an application, PostgreSQL and Redis go through an update and a node loss, encrypted',
+    isLong: true,
     async run(fixture) {
       const [n1, n2, n3] = fixture.machines
       const marker = `marker-${randomUUID()}`

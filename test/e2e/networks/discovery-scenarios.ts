@@ -59,6 +59,7 @@ const prometheusConfig = JSON.stringify({
 export const discoveryScenarios: readonly Scenario[] = [
   {
     name: 'Prometheus discovers nodes, services and tasks, and scrapes them on other nodes',
+    isLong: true,
     async run(fixture) {
       const [first] = fixture.machines
       const contents = { programs: ['prometheus'], files: { '/prometheus.yml': prometheusConfig } }

@@ -30,7 +30,7 @@ class RotationFixture {
     for (const id of nodes) this.#put('node', id, { Spec: {}, Description: {}, Status: {} })
     const JoinSecrets = { Manager: 'm0', Worker: 'w0' }
     const Secrets = { CaKeyPem: 'key 0', JoinSecrets, GossipKeys: ['g'] }
-    this.#put('cluster', 'c', { CaCertificatePem: 'root 0', Secrets })
+    this.#put('cluster', 'c', { Spec: {}, CaCertificatePem: 'root 0', Secrets })
   }
 
   get cluster(): Cluster {

@@ -65,6 +65,7 @@ test('ignores labels without the mesh prefix', () => {
     updateDeadlineMs: null,
     container: {},
     schedule: null,
+    isStopped: false,
     problems: [],
   })
 })
