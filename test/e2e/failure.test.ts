@@ -9,6 +9,7 @@ import {
   sleep,
   type Daemon,
 } from '../support/daemon.ts'
+import { eventually } from '../support/eventually.ts'
 import { get } from '../support/http.ts'
 import { lines, ok, runningTasks } from '../support/meshctl.ts'
 
@@ -31,7 +32,9 @@ before(async () => {
 
 after(() => cluster[Symbol.asyncDispose]())
 
-async function findLeader(): Promise<Daemon> {
+const findLeader = (): Promise<Daemon> => eventually(currentLeader)
+
+async function currentLeader(): Promise<Daemon> {
   const rows = await lines(nodes[0], 'node', 'ls', '--format', '{{.Hostname}} {{.ManagerStatus}}')
   const name = rows.find((row) => row.endsWith(' Leader'))?.split(' ')[0]
   const leader = nodes.find((node) => node.options.name === name)
@@ -68,7 +71,7 @@ async function failuresOf(through: readonly Daemon[], count: number): Promise<st
 function pidOf(task: string): number {
   const pid = readdirSync('/proc').find((name) => {
     try {
-      if (readlinkSync(`/proc/${name}/exe`) !== process.execPath) return false
+      if (!readlinkSync(`/proc/${name}/exe`).endsWith('/node')) return false
       return readFileSync(`/proc/${name}/environ`, 'utf8').split('\0').includes(`MESH_TASK=${task}`)
     } catch {
       return false

@@ -94,6 +94,12 @@ function onBothEngines(job: Job): Job[] {
   return [job, { ...job, name: `${job.name} (node)`, env }]
 }
 
+/** These files cost much and depend little on the engine, so their second run is in the long tier. */
+const slowOnBothEngines = ['test/integration/ingress/ingress-supervisor.test.ts']
+
+const onEnginesOfCi = (job: Job): Job[] =>
+  slowOnBothEngines.includes(job.name) ? [job] : onBothEngines(job)
+
 function computeLane(files: readonly string[], env: Env): TestLane {
   const pure = files.filter((file) => pureTests.test(file))
   const others = files.filter((file) => kindOf(file) === 'compute' && !pureTests.test(file))
@@ -120,7 +126,7 @@ export function ciPlan(isSelected: Filter): Plan {
   return [
     [
       { jobs: jobsOf(files, 'e2e').flatMap(onBothEngines), concurrency: 2 },
-      { jobs: shorter.flatMap(onBothEngines), concurrency: 2 },
+      { jobs: shorter.flatMap(onEnginesOfCi), concurrency: 2 },
       computeLane(files, { MESH_SIM_CPU_SECONDS: '15' }),
     ],
   ]
@@ -139,7 +145,7 @@ export function longPlan(seed: string, isSelected: Filter): Plan {
   const jobs = (files: readonly string[]): Job[] =>
     files.filter(isSelected).flatMap((file) => onBothEngines(jobOf(file, env, 'long')))
   const computed = ['test/sim/raft.test.ts', 'test/sim/control.test.ts', ...fuzzFiles]
-  const alone = allFiles.filter((file) => kindOf(file) === 'long')
+  const alone = [...allFiles.filter((file) => kindOf(file) === 'long'), ...slowOnBothEngines]
   return [[{ jobs: jobs(computed), concurrency: 2 }], [{ jobs: jobs(alone), concurrency: 1 }]]
 }
 

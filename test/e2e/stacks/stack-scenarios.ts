@@ -278,6 +278,7 @@ configs:
 
 const failures: Scenario = {
   name: 'a stack deployment stops at a failed job, reports a rollback, prunes, and follows a removal',
+  isLong: true,
   async run(fixture) {
     const [n1] = fixture.machines
     const deploy = async (text: string, ...flags: string[]) => {
