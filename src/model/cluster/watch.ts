@@ -1,0 +1,130 @@
+// The bodies of `GET /mesh/watch` and `GET /mesh/whoami`. They are summaries for display, built from
+// an allow-list of fields: no environment, command, label, secret or credential is part of them.
+import type { DesiredState, Node, NodeSpec, TaskState, UpdateStatus } from '../docker.ts'
+import type { UserRole } from './user.ts'
+
+/** The caller of a request. The local socket is `(socket)`, an admin. */
+export interface CallerIdentity {
+  readonly User: string
+  readonly Role: UserRole
+}
+
+/**
+ * The data of one server-sent event. A `snapshot` event has every field and replaces all that the
+ * client knows. A `delta` event has the objects that changed, each in full.
+ */
+export interface WatchEvent {
+  readonly Cluster?: ClusterSummary
+  readonly Nodes?: readonly NodeSummary[]
+  readonly Services?: readonly ServiceSummary[]
+  readonly Networks?: readonly NetworkSummary[]
+  readonly Tasks?: readonly TaskSummary[]
+  /** The ids of removed objects of any kind. The client may not know some of them. */
+  readonly Removed?: readonly string[]
+}
+
+/** The cluster, as the responding manager sees it. */
+export interface ClusterSummary {
+  readonly ID: string
+  /** The responding manager. */
+  readonly NodeID: string
+  readonly Version: string
+  /** False while it knows no leader. Writes then fail, and the objects may be out of date. */
+  readonly HasQuorum: boolean
+}
+
+/** A node. `Message` says why it is not ready, or names a problem of its data path. */
+export interface NodeSummary {
+  readonly ID: string
+  readonly Name: string
+  readonly Role: NodeSpec['Role']
+  readonly Availability: NodeSpec['Availability']
+  readonly State: Node['Status']['State']
+  readonly Message?: string
+  /** Only for a manager. */
+  readonly ManagerStatus?: 'leader' | 'reachable' | 'unreachable'
+  readonly Addr: string
+  /** The host for links to its published ports. */
+  readonly PublishAddr: string
+  readonly NanoCPUs: number
+  readonly MemoryBytes: number
+  readonly Runtime: 'docker' | 'process'
+  readonly EngineVersion: string
+  /** The version of meshd. Absent before 0.4. */
+  readonly Version?: string
+  /** Ports that it could not bind, and why it takes no tasks with networks or secrets. */
+  readonly Problems: readonly string[]
+}
+
+/** A service. The task counts are those of `docker service ls`. */
+export interface ServiceSummary {
+  readonly ID: string
+  readonly Name: string
+  readonly Stack?: string
+  readonly Image: string
+  readonly Mode: 'replicated' | 'global' | 'replicated-job' | 'global-job'
+  readonly RunningTasks: number
+  readonly DesiredTasks: number
+  /** Only for a job. */
+  readonly CompletedTasks?: number
+  /** The running tasks that already have the current spec: the progress of a rollout. */
+  readonly UpToDateTasks: number
+  readonly UpdateStatus?: UpdateStatus
+  /** `meshctl service stop` stopped it. */
+  readonly IsStopped: boolean
+  readonly CanRollBack: boolean
+  readonly Ports: readonly PortSummary[]
+  /** The ids of its overlay networks. */
+  readonly Networks: readonly string[]
+  /** Network id → IPv4 address. */
+  readonly VirtualIPs: Readonly<Record<string, string>>
+  /** RFC 3339. */
+  readonly UpdatedAt: string
+}
+
+/** A published port. `Mode` is how the ingress proxies it, or `host` if it bypasses the ingress. */
+export interface PortSummary {
+  readonly PublishedPort: number
+  readonly TargetPort: number
+  readonly Protocol: 'tcp' | 'udp' | 'sctp'
+  readonly Mode: 'http' | 'tcp' | 'udp' | 'host'
+}
+
+/** A task. Those that have ended stay for as long as the cluster keeps its task history. */
+export interface TaskSummary {
+  readonly ID: string
+  readonly ServiceID: string
+  /** Absent for a global service. */
+  readonly Slot?: number
+  /** Absent until it is scheduled. */
+  readonly NodeID?: string
+  readonly State: TaskState
+  readonly DesiredState: DesiredState
+  /** Progress or the reason for waiting. Absent while it runs. */
+  readonly Message?: string
+  readonly Err?: string
+  readonly ExitCode?: number
+  readonly Image: string
+  /** Its reservations, if any. */
+  readonly NanoCPUs?: number
+  readonly MemoryBytes?: number
+  /** Network id → IPv4 address. Absent without overlay networks. */
+  readonly Addresses?: Readonly<Record<string, string>>
+  /** Milliseconds since the epoch. */
+  readonly CreatedAtMs: number
+  readonly UpdatedAtMs: number
+}
+
+/** An overlay network. Its used addresses are those of the tasks and the services' virtual IPs. */
+export interface NetworkSummary {
+  readonly ID: string
+  readonly Name: string
+  readonly Stack?: string
+  readonly Subnet: string
+  readonly Internal: boolean
+  readonly Attachable: boolean
+  /** The number of addresses for tasks and virtual IPs. */
+  readonly Capacity: number
+  /** The stand-alone containers on it. Their addresses are not part of `Capacity`. */
+  readonly Containers: readonly { readonly Name: string; readonly NodeID: string }[]
+}
