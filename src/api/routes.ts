@@ -52,6 +52,7 @@ import {
 } from './services/services.ts'
 import { inspectTask, listTasks } from './services/tasks.ts'
 import { validateService } from './services/validate-service.ts'
+import { getClusterStats, getServiceHistory, reportHistory, reportStats } from './stats/stats.ts'
 import { getInfo, getVersion, handlePing, inspectDistribution } from './system.ts'
 
 type Handler = (context: ApiContext, request: RequestContext) => Promise<void> | void
@@ -95,6 +96,10 @@ export const routes: readonly ApiRoute[] = [
   { method: 'GET', path: '/mesh/routes', handle: listRoutes },
   { method: 'GET', path: '/mesh/ingress', handle: listIngress },
   { method: 'GET', path: '/mesh/ingress/self', handle: reportIngress },
+  { method: 'GET', path: '/mesh/stats', handle: getClusterStats },
+  { method: 'GET', path: '/mesh/stats/self', handle: reportStats },
+  { method: 'GET', path: '/mesh/stats/self/{}', handle: reportHistory },
+  { method: 'GET', path: '/mesh/stats/services/{}', handle: getServiceHistory },
   { method: 'GET', path: '/mesh/node-presets', handle: listNodePresets },
   { method: 'POST', path: '/mesh/node-presets/{}', handle: putNodePreset },
   { method: 'GET', path: '/mesh/users', handle: listUsers },

@@ -35,6 +35,9 @@ export interface IngressSupervisorOptions
   readonly handoverTimeoutMs?: number
 }
 
+/** `source` identifies the connection to one process. `counts` is null once it has closed. */
+type CountsListener = (source: object, counts: IngressCounts | null) => void
+
 const startTimeoutMs = 15_000
 const connectRetryMs = 25
 const initialRestartMs = 100
@@ -65,6 +68,7 @@ export class IngressSupervisor {
   readonly #drains: IngressDrains
   readonly #peerListeners: ((node: NodeId, isReachable: boolean) => void)[] = []
   readonly #statusListeners: (() => void)[] = []
+  readonly #countsListeners: CountsListener[] = []
   readonly #stopListeners: (() => void)[] = []
   readonly #peerStatus = new Map<NodeId, boolean>()
   #conflicts: readonly string[] = []
@@ -89,7 +93,8 @@ export class IngressSupervisor {
       },
       onRetired: (link) => this.#sendState(link),
       onOpenConnections: (link, task, open) => this.#drains.reportOpenConnections(link, task, open),
-      onClosed: (link) => this.#drains.removeSource(link),
+      onCounts: (link, counts) => this.#notifyCounts(link, counts),
+      onClosed: (link) => this.#removeSource(link),
     })
   }
 
@@ -184,6 +189,11 @@ export class IngressSupervisor {
   /** The pid of the standby, or null if none is ready to take over. */
   get standbyPid(): number | null {
     return this.#standby.isReady ? this.#standby.pid : null
+  }
+
+  /** Subscribes to the counters of every ingress process, including those that were replaced. */
+  onCounts(listener: CountsListener): void {
+    this.#countsListeners.push(listener)
   }
 
   setIdentity(identity: NodeIdentity): void {
@@ -377,6 +387,15 @@ export class IngressSupervisor {
     for (const task of this.#drains.tasks) link.send({ kind: 'drain', task })
   }
 
+  #removeSource(link: IngressLink): void {
+    this.#drains.removeSource(link)
+    this.#notifyCounts(link, null)
+  }
+
+  #notifyCounts(link: IngressLink, counts: IngressCounts | null): void {
+    for (const listener of this.#countsListeners) listener(link, counts)
+  }
+
   #notifyStatus(): void {
     for (const listener of this.#statusListeners) listener()
   }
@@ -404,7 +423,7 @@ export class IngressSupervisor {
         return this.#drains.reportOpenConnections(link, message.task, message.open)
       case 'counters':
         this.#counts = message.counts
-        return
+        return this.#notifyCounts(link, message.counts)
       case 'taken-over':
         return this.#predecessors.retire(
           this.#options.handoverTimeoutMs ?? defaultHandoverTimeoutMs,
@@ -433,7 +452,7 @@ export class IngressSupervisor {
   #onLinkClosed(link: IngressLink, reason: string): void {
     if (this.#link !== link) return
     this.#link = null
-    this.#drains.removeSource(link)
+    this.#removeSource(link)
     if (this.#isStopping) return this.#exited.resolve()
     // Uptime ends at the last message, so that the time of a hang does not count.
     const uptimeMs = link.lastMessageAtMs - this.#attachedAtMs

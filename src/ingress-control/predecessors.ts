@@ -2,6 +2,7 @@ import { linkSync, readdirSync, renameSync, rmSync } from 'node:fs'
 import { join } from 'node:path'
 import { withTimeout } from '../../mesh/base/clock.ts'
 import { productVersion } from '../runtime/paths.ts'
+import type { IngressCounts } from '../wire/ingress-counts.ts'
 import type { InheritedAddress } from '../wire/ingress-handover.ts'
 import {
   controlSocketName,
@@ -16,6 +17,7 @@ export interface PredecessorEvents {
   /** From now on the process needs the identity and the tables. */
   onRetired(link: IngressLink): void
   onOpenConnections(link: IngressLink, task: string, open: number): void
+  onCounts?(link: IngressLink, counts: IngressCounts): void
   onClosed(link: IngressLink): void
 }
 
@@ -137,6 +139,8 @@ export class Predecessors {
     const onMessage = (message: FromIngress): void => {
       if (message.kind === 'open-connections') {
         this.#events.onOpenConnections(link, message.task, message.open)
+      } else if (message.kind === 'counters') {
+        this.#events.onCounts?.(link, message.counts)
       } else if (message.kind === 'places') {
         const bound = message.places
           .filter((each) => each.state === 'bound')

@@ -16,6 +16,7 @@ import {
   maxOperatorHeaderBytes,
 } from '../api/server/api-listener.ts'
 import type { ApiDeps, Caller } from '../api/server/deps.ts'
+import { TrafficRecorder } from '../api/stats/traffic-recorder.ts'
 import type { Config } from '../config/config.ts'
 import type { IngressSupervisor } from '../ingress-control/ingress-supervisor.ts'
 import { listIngressPorts } from '../ingress-control/port-status.ts'
@@ -60,6 +61,8 @@ export async function startApi(options: StartApiOptions): Promise<AsyncDisposabl
   const eventFile = scope.use(await EventFile.open(config.dataDir, log.child('events')))
   const shared = { node, view, watchView, clock }
   const events = scope.use(new EventLog(eventFile.past, { ...shared, store: eventFile }))
+  const traffic = new TrafficRecorder(shared)
+  ingress.onCounts((source, counts) => traffic.record(source, counts))
   const api = createApi({
     ...shared,
     random,
@@ -80,6 +83,8 @@ export async function startApi(options: StartApiOptions): Promise<AsyncDisposabl
     eventLoopDelayMs: options.eventLoopDelayMs,
     ingressMetrics: () => ingressMetrics(ingress, store.view),
     ingressPorts: () => (ingress.pid === null ? null : listIngressPorts(ingress)),
+    traffic,
+    routeTable: () => ingress.table,
     routeCounts: () => ingress.counts.routes ?? [],
   })
 

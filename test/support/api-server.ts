@@ -7,6 +7,7 @@ import { AuditLog } from '../../src/api/access/audit-log.ts'
 import { createApi, type Api } from '../../src/api/create-api.ts'
 import { EventLog } from '../../src/api/events/event-log.ts'
 import type { ApiDeps, Caller } from '../../src/api/server/deps.ts'
+import { TrafficRecorder } from '../../src/api/stats/traffic-recorder.ts'
 import { systemClock } from '../../src/runtime/system-clock.ts'
 import { systemRandom } from '../../src/runtime/system-random.ts'
 import { FakeMesh } from './fakes/fake-mesh.ts'
@@ -61,6 +62,8 @@ export async function startApi(
     version: '0.1.0',
     eventLoopDelayMs: () => 12.5,
     ingressMetrics: () => [],
+    traffic: new TrafficRecorder({ view: mesh.view, clock: systemClock }),
+    routeTable: () => null,
     routeCounts: () => [],
     ingressPorts: () => [],
     advertiseAddress: '127.0.0.1',

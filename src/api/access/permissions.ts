@@ -11,6 +11,7 @@ const readerPaths = anyOf(
   `(?:nodes|services|tasks|networks|secrets|configs|volumes)(?:/${name})?`,
   `(?:services|tasks)/${name}/logs`,
   `services/${name}/explanation`,
+  `mesh/stats(?:/services/${name})?`,
   `containers/(?:json|${name}/(?:json|logs|top|stats))`,
   `images/(?:json|(?:${name}/)+(?:json|history))`,
   `mesh/(?:ingress|edge|routes|certificates(?:/[\\w*%.-]+)?)`,

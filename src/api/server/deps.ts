@@ -5,10 +5,12 @@ import type { Random } from '../../../mesh/base/random.ts'
 import type { MeshNode } from '../../../mesh/node/mesh-node.ts'
 import type { LogLine, LogQuery } from '../../model/container-status.ts'
 import type { ClusterView, IngressPort } from '../../model/observed.ts'
+import type { RouteTable } from '../../routing/route-table.ts'
 import type { KeyedHttpCount } from '../../wire/ingress-counts.ts'
 import type { AuditLog } from '../access/audit-log.ts'
 import type { EventLog } from '../events/event-log.ts'
 import type { Metric } from '../metrics/exposition.ts'
+import type { TrafficRecorder } from '../stats/traffic-recorder.ts'
 import type { NodeEndpoint } from './api-dialer.ts'
 
 /** Commands that stop this node. Both resolve after this API has been closed. */
@@ -58,6 +60,10 @@ export interface ApiDeps {
   readonly ingressPorts: () => readonly IngressPort[] | null
   /** The request counters of the edge's routes on this node. */
   readonly routeCounts: () => readonly KeyedHttpCount[]
+  /** The recent traffic of this node's ingress. */
+  readonly traffic: TrafficRecorder
+  /** The route table of this node's ingress. Null until it has one. */
+  readonly routeTable: () => RouteTable | null
   /** The address at which other nodes reach this one. */
   readonly advertiseAddress: string
   readonly dataPathPort: number

@@ -13,7 +13,7 @@ export interface HttpRates {
 export interface TrafficRates {
   /** Null for a service that has neither an HTTP port nor an HTTP route. */
   readonly Http: HttpRates | null
-  /** Open TCP connections and UDP flows. */
+  /** Open TCP connections and UDP flows to tasks. HTTP clients share pooled connections. */
   readonly Connections: number
   readonly ConnectionsPerSecond: number
   /** From clients towards tasks. */
@@ -22,7 +22,7 @@ export interface TrafficRates {
 }
 
 /** CPU and memory in use. */
-export interface ResourceUsage {
+export interface UsageStats {
   /** 1 is one fully used CPU. Null until there are two samples. */
   readonly Cpus: number | null
   /** Without reclaimable page cache, as in `docker stats`. */
@@ -36,8 +36,13 @@ export interface ServiceStats {
   readonly RunningTasks: number
   /** Null if the ingress carries nothing for the service: it has no published port and no route. */
   readonly Traffic: TrafficRates | null
+  /**
+   * For a sparkline: the last 5 minutes in 30 steps, oldest first. It is in requests per second for
+   * an HTTP service, and in bytes per second for another. Empty if there was no traffic.
+   */
+  readonly Trend: readonly number[]
   /** Null if no task was measured. */
-  readonly Usage: ResourceUsage | null
+  readonly Usage: UsageStats | null
 }
 
 /** The current load of a running task. `Traffic` and `Usage` are null as for its service. */
@@ -48,7 +53,7 @@ export interface TaskStats {
   /** `web.1`, or `web.<node name>` for a global service. */
   readonly Name: string
   readonly Traffic: TrafficRates | null
-  readonly Usage: ResourceUsage | null
+  readonly Usage: UsageStats | null
 }
 
 /** The load of a node's machine, including what does not run in tasks. */
@@ -56,7 +61,7 @@ export interface NodeStats {
   readonly NodeID: string
   readonly Name: string
   /** Null if the node is among `Missing`. */
-  readonly Usage: ResourceUsage | null
+  readonly Usage: UsageStats | null
   readonly Capacity: { readonly Cpus: number; readonly MemoryBytes: number } | null
 }
 
@@ -68,7 +73,7 @@ export interface MissingNode {
   readonly Error: string
 }
 
-/** `GET /mesh/stats`. Rates are averages over about the last ten seconds. */
+/** `GET /mesh/stats`. Rates are averages over the last 12 seconds. */
 export interface ClusterStats {
   /** Every service, or the one that `?service=` names. */
   readonly Services: readonly ServiceStats[]

@@ -1,0 +1,154 @@
+// Sums the reports of all nodes into the responses of `/mesh/stats`.
+import { nodeById, nodesOf } from '../../model/node.ts'
+import type { ClusterView } from '../../model/observed.ts'
+import { servicesOf } from '../../model/service.ts'
+import { addLoad, loadField, ratesOf, rounded, type Load } from '../../model/stats/load.ts'
+import type {
+  ClusterStats,
+  NodeStats,
+  ServiceHistory,
+  ServiceStats,
+  TaskStats,
+  TrafficRates,
+  UsageStats,
+} from '../../model/stats/stats-api.ts'
+import { taskById, tasksOfService, type TaskView } from '../../model/task.ts'
+import type { RouteTable } from '../../routing/route-table.ts'
+import { latencyBoundsMs } from '../../wire/ingress-counts.ts'
+import type { NodeReports } from './fan-out.ts'
+import type { StatsReport } from './node-report.ts'
+import { historySteps, stepMs } from './traffic-recorder.ts'
+
+/** What the ingress carries for a service. With any HTTP port or route it is `http`. */
+type TrafficKind = 'http' | 'connections'
+
+/** Merges the current figures, for all services and their running tasks. */
+export function mergeStats(
+  { reports, missing }: NodeReports<StatsReport>,
+  view: ClusterView,
+  table: RouteTable | null,
+): ClusterStats {
+  const all = [...reports.values()]
+  const kinds = trafficKinds(table, view)
+  const serviceLoads = sumById(all.flatMap(({ Services }) => Services))
+  const taskLoads = sumById(all.flatMap(({ Tasks }) => Tasks))
+  const trends = all.flatMap(({ Trends }) => Trends)
+  const requestTrends = sumById(trends.map(([id, { Requests }]) => [id, Requests]))
+  const byteTrends = sumById(trends.map(([id, { Bytes }]) => [id, Bytes]))
+  const usages = new Map([...reports].map(([node, { TaskUsage }]) => [node, new Map(TaskUsage)]))
+  const hasAllServices = all.every(({ Overflow }) => !Overflow.Services)
+  const hasAllTasks = all.every(({ Overflow }) => !Overflow.Tasks)
+
+  const toTaskStats = (task: TaskView, serviceName: string): TaskStats => ({
+    TaskID: task.id,
+    ServiceID: task.serviceId,
+    NodeID: task.node ?? '',
+    Name: `${serviceName}.${task.slot || nodeById(view.catalog, task.node ?? '')?.name}`,
+    Traffic: trafficOf(taskLoads.get(task.id), kinds.get(task.serviceId), hasAllTasks),
+    Usage: (task.node && usages.get(task.node)?.get(task.id)) ?? null,
+  })
+  const services = servicesOf(view.catalog).map(({ id, name }) => {
+    const tasks = tasksOfService(view.catalog, id)
+      .filter(({ state, node }) => state === 'running' && isUp(view, node))
+      .map((task) => toTaskStats(task, name))
+    const trend = (kinds.get(id) === 'http' ? requestTrends : byteTrends).get(id) ?? []
+    const service: ServiceStats = {
+      ServiceID: id,
+      Name: name,
+      RunningTasks: tasks.length,
+      Traffic: trafficOf(serviceLoads.get(id), kinds.get(id), hasAllServices),
+      Trend: trend.some((value) => value > 0) ? trend.map(rounded) : [],
+      Usage: sumUsage(tasks.flatMap(({ Usage }) => Usage ?? [])),
+    }
+    return { service, tasks }
+  })
+  return {
+    Services: services.map(({ service }) => service),
+    Tasks: services.flatMap(({ tasks }) => tasks),
+    Nodes: nodesOf(view.catalog).map(({ id, name }): NodeStats => {
+      const { Usage = null, Capacity = null } = reports.get(id)?.Machine ?? {}
+      return { NodeID: id, Name: name, Usage, Capacity }
+    }),
+    Missing: missing,
+  }
+}
+
+/** Merges the history of one service. Steps are matched by their age, never by a node's clock. */
+export function mergeHistory(
+  { reports, missing }: NodeReports<readonly Load[]>,
+  serviceId: string,
+  view: ClusterView,
+  table: RouteTable | null,
+): ServiceHistory {
+  const sums = sumById(
+    [...reports.values()].flatMap((steps) => steps.map((load, step) => [String(step), load])),
+  )
+  const steps = Array.from({ length: historySteps }, (_, step) =>
+    ratesOf(sums.get(String(step)) ?? [], latencyBoundsMs),
+  )
+  const http = {
+    RequestsPerSecond: steps.map(({ Http }) => Http?.RequestsPerSecond ?? 0),
+    ErrorRate: steps.map(({ Http }) => Http?.ErrorRate ?? null),
+    P95Ms: steps.map(({ Http }) => Http?.P95Ms ?? null),
+  }
+  return {
+    ServiceID: serviceId,
+    StepSeconds: stepMs / 1000,
+    Http: trafficKinds(table, view).get(serviceId) === 'http' ? http : null,
+    Connections: steps.map((step) => step.Connections),
+    ConnectionsPerSecond: steps.map((step) => step.ConnectionsPerSecond),
+    ReceivedBytesPerSecond: steps.map((step) => step.ReceivedBytesPerSecond),
+    SentBytesPerSecond: steps.map((step) => step.SentBytesPerSecond),
+    Missing: missing,
+  }
+}
+
+function sumById(loads: readonly (readonly [string, Load])[]): Map<string, Load> {
+  const sums = new Map<string, number[]>()
+  for (const [id, load] of loads) addLoad(sums, id, load)
+  return sums
+}
+
+const isUp = ({ catalog }: ClusterView, node: string | null): boolean =>
+  (nodeById(catalog, node ?? '')?.state ?? 'down') !== 'down'
+
+/** @param isComplete - If false, the absence of requests may only mean that they were not counted. */
+function trafficOf(
+  load: Load = [],
+  kind: TrafficKind | undefined,
+  isComplete: boolean,
+): TrafficRates | null {
+  if (kind === undefined) return null
+  const isKnown = isComplete || (load[loadField.requests] ?? 0) > 0
+  return ratesOf(load, kind === 'http' && isKnown ? latencyBoundsMs : null)
+}
+
+function sumUsage(usages: readonly UsageStats[]): UsageStats | null {
+  if (usages.length === 0) return null
+  const cpus = usages.flatMap(({ Cpus }) => Cpus ?? [])
+  return {
+    Cpus: cpus.length === 0 ? null : rounded(cpus.reduce((sum, each) => sum + each)),
+    MemoryBytes: usages.reduce((sum, { MemoryBytes }) => sum + MemoryBytes, 0),
+  }
+}
+
+function trafficKinds(table: RouteTable | null, view: ClusterView): Map<string, TrafficKind> {
+  const kinds = new Map<string, TrafficKind>()
+  const note = (serviceId: string | undefined, isHttp: boolean): void => {
+    if (serviceId === undefined || kinds.get(serviceId) === 'http') return
+    kinds.set(serviceId, isHttp ? 'http' : 'connections')
+  }
+  for (const { serviceId, protocol, options } of table?.listeners ?? []) {
+    note(serviceId, protocol === 'tcp' && options.protocol === 'http')
+  }
+  const httpUpstreams = new Set(
+    table?.edge?.http.flatMap(({ action }) => (action.kind === 'forward' ? action.upstream : [])),
+  )
+  for (const { key, serviceId, endpoints } of table?.edgeUpstreams ?? []) {
+    const isHttp = httpUpstreams.has(key)
+    note(serviceId, isHttp)
+    // Several services can share one Traefik service.
+    for (const { task } of endpoints) note(taskById(view.catalog, task)?.serviceId, isHttp)
+  }
+  return kinds
+}

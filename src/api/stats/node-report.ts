@@ -1,0 +1,55 @@
+// One node's part of the statistics, as it sends it to a manager. All field names are wire names.
+import * as z from 'zod'
+import { loadField, rounded, type Load } from '../../model/stats/load.ts'
+import type { TrafficRecorder } from './traffic-recorder.ts'
+import type { NodeUsage } from './usage-sampler.ts'
+
+/** The steps of the history that `ServiceStats.Trend` has. */
+const trendSteps = 30
+
+const amount = z.number().min(0)
+const amounts = z.array(amount).max(64).readonly()
+const usage = z.object({ Cpus: amount.nullable(), MemoryBytes: amount })
+const byId = <Value extends z.ZodType>(value: Value) =>
+  z.array(z.tuple([z.string(), value]).readonly()).readonly()
+
+/** Validates `StatsReport`. */
+export const statsReportSchema = z.object({
+  /** A `Load` per second for each service and task that has traffic now. */
+  Services: byId(amounts),
+  Tasks: byId(amounts),
+  Trends: byId(z.object({ Requests: amounts, Bytes: amounts })),
+  /** Whether requests of some services or tasks are absent, because there are too many of them. */
+  Overflow: z.object({ Services: z.boolean(), Tasks: z.boolean() }),
+  TaskUsage: byId(usage),
+  Machine: z
+    .object({ Usage: usage, Capacity: z.object({ Cpus: amount, MemoryBytes: amount }) })
+    .nullable(),
+})
+
+/** The response of `GET /mesh/stats/self`. */
+export type StatsReport = z.infer<typeof statsReportSchema>
+
+/** Validates the response of `GET /mesh/stats/self/{service id}`: a `Load` for each step. */
+export const historyReportSchema = z.array(amounts).max(1024).readonly()
+
+/** Builds this node's report. */
+export function toStatsReport(traffic: TrafficRecorder, usage: NodeUsage): StatsReport {
+  const { services, tasks } = traffic.current()
+  const entriesOf = (loads: ReadonlyMap<string, Load>) =>
+    [...loads].map(([id, load]) => [id, load.map(rounded)] as const)
+  const { overflow } = traffic
+  return {
+    Services: entriesOf(services),
+    Tasks: entriesOf(tasks),
+    Trends: traffic.activeServices().map((id) => [id, trendOf(traffic.history(id, trendSteps))]),
+    Overflow: { Services: overflow.services, Tasks: overflow.tasks },
+    TaskUsage: [...usage.tasks],
+    Machine: usage.machine,
+  }
+}
+
+const trendOf = (steps: readonly Load[]) => ({
+  Requests: steps.map((load) => load[loadField.requests] ?? 0),
+  Bytes: steps.map((load) => (load[loadField.bytesIn] ?? 0) + (load[loadField.bytesOut] ?? 0)),
+})

@@ -1,0 +1,85 @@
+// Handlers for `/mesh/stats`, the data behind `meshctl top` and the dashboard. None needs a leader.
+import type { Service } from '../../model/docker.ts'
+import type { ClusterStats } from '../../model/stats/stats-api.ts'
+import type { ApiContext } from '../server/api-context.ts'
+import { findObject } from '../server/lookup.ts'
+import { queryFlag, sendJson, type RequestContext } from '../server/request-context.ts'
+import { FanOut } from './fan-out.ts'
+import { mergeHistory, mergeStats } from './merge-reports.ts'
+import {
+  historyReportSchema,
+  statsReportSchema,
+  toStatsReport,
+  type StatsReport,
+} from './node-report.ts'
+import { historySteps } from './traffic-recorder.ts'
+import { UsageSampler } from './usage-sampler.ts'
+
+/** `GET /mesh/stats`: the current figures. `tasks` adds all tasks; `service` selects a service. */
+export async function getClusterStats(context: ApiContext, request: RequestContext): Promise<void> {
+  context.requireManager()
+  const reference = request.query.get('service')
+  const serviceId = reference === null ? null : findServiceId(context, reference)
+  const hasTasks = serviceId !== null || queryFlag(request.query, 'tasks')
+  const stats = await stateOf(context).fanOut.ask(
+    { path: '/mesh/stats/self', schema: statsReportSchema, local: () => localReport(context) },
+    (reports) => mergeStats(reports, context.localView(), context.deps.routeTable()),
+  )
+  const isSelected = ({ ServiceID }: { readonly ServiceID: string }): boolean =>
+    serviceId === null || ServiceID === serviceId
+  sendJson(request, 200, {
+    ...stats,
+    Services: stats.Services.filter(isSelected),
+    Tasks: hasTasks ? stats.Tasks.filter(isSelected) : [],
+  } satisfies ClusterStats)
+}
+
+/** `GET /mesh/stats/services/{id}`: the traffic of one service in the last 15 minutes. */
+export async function getServiceHistory(
+  context: ApiContext,
+  request: RequestContext,
+): Promise<void> {
+  context.requireManager()
+  const id = findServiceId(context, request.reference)
+  const { traffic, routeTable } = context.deps
+  const local = () => traffic.history(id, historySteps)
+  const history = await stateOf(context).fanOut.ask(
+    { path: `/mesh/stats/self/${id}`, schema: historyReportSchema, local },
+    (reports) => mergeHistory(reports, id, context.localView(), routeTable()),
+  )
+  sendJson(request, 200, history)
+}
+
+/** `GET /mesh/stats/self`: this node's part of the current figures. Managers call it. */
+export async function reportStats(context: ApiContext, request: RequestContext): Promise<void> {
+  sendJson(request, 200, await localReport(context))
+}
+
+/** `GET /mesh/stats/self/{service id}`: this node's part of a service's history. */
+export function reportHistory({ deps }: ApiContext, request: RequestContext): void {
+  sendJson(request, 200, deps.traffic.history(request.reference, historySteps))
+}
+
+async function localReport(context: ApiContext): Promise<StatsReport> {
+  return toStatsReport(context.deps.traffic, await stateOf(context).sampler.read())
+}
+
+const findServiceId = (context: ApiContext, reference: string): string =>
+  findObject<Service>(
+    context.localView().catalog,
+    'service',
+    reference,
+    ({ body }) => body.Spec.Name,
+  ).id
+
+/** Created by the first request, so that a node that nobody watches has none of it. */
+const states = new WeakMap<ApiContext, { fanOut: FanOut; sampler: UsageSampler }>()
+
+function stateOf(context: ApiContext): { fanOut: FanOut; sampler: UsageSampler } {
+  const state = states.get(context) ?? {
+    fanOut: new FanOut(context.deps),
+    sampler: new UsageSampler(context.deps, context.engine),
+  }
+  states.set(context, state)
+  return state
+}

@@ -1,0 +1,138 @@
+// Reads CPU time and memory from proc(5) and from cgroups. These files are in memory, and a
+// synchronous read costs a fraction of an asynchronous one.
+import { readdirSync, readFileSync } from 'node:fs'
+import { setImmediate as yieldToLoop } from 'node:timers/promises'
+import * as z from 'zod'
+
+/** The totals of a container or a process group. */
+export interface UsageCounters {
+  readonly cpuMs: number
+  readonly memoryBytes: number
+}
+
+/** The totals of a machine. Its CPU time is in ticks, summed over all CPUs. */
+export interface MachineCounters {
+  readonly busyTicks: number
+  readonly allTicks: number
+  readonly cpus: number
+  readonly memoryBytes: number
+  readonly totalMemoryBytes: number
+}
+
+/** `USER_HZ` is 100 on every architecture that meshd supports. */
+const tickMs = 10
+/** How many processes or containers are read between two turns of the event loop. */
+const batchSize = 16
+
+/** Calls `visit` for each item, without holding up the event loop. */
+export async function visitInBatches<T>(items: Iterable<T>, visit: (item: T) => void) {
+  let visited = 0
+  for (const item of items) {
+    if (++visited % batchSize === 0) await yieldToLoop()
+    visit(item)
+  }
+}
+
+/** Returns null if proc(5) is not available. */
+export function readMachine(root = ''): MachineCounters | null {
+  const [stat, meminfo] = [read(`${root}/proc/stat`), read(`${root}/proc/meminfo`)]
+  // user, nice, system, idle, iowait, irq, softirq and steal. Guest time is part of the first two.
+  const ticks = stat.split(/\s+/, 9).slice(1).map(Number)
+  const allTicks = ticks.reduce((sum, each) => sum + each, 0)
+  const totalMemoryBytes = fieldOf(meminfo, 'MemTotal:') * 1024
+  const memoryBytes = totalMemoryBytes - fieldOf(meminfo, 'MemAvailable:') * 1024
+  if (Number.isNaN(allTicks + memoryBytes)) return null
+  const busyTicks = allTicks - (ticks[3] ?? 0) - (ticks[4] ?? 0)
+  const cpus = stat.match(/^cpu\d/gm)?.length ?? 1
+  return { busyTicks, allTicks, cpus, memoryBytes, totalMemoryBytes }
+}
+
+/**
+ * Reads the cgroup (version 1 or 2) of the container whose main process is `pid`. Memory excludes
+ * inactive page cache, as in `docker stats`.
+ *
+ * @returns Null if the container has ended, or if the daemon does not see its process or cgroup.
+ */
+export function readContainer(pid: number, containerId: string, root = ''): UsageCounters | null {
+  const lines = read(`${root}/proc/${pid}/cgroup`).split('\n')
+  /** The process may be in a cgroup below that of its container, as systemd in a container is. */
+  const directoryOf = (controller: string): string | null => {
+    const [, controllers, path = ''] =
+      lines
+        .map((line) => line.split(':'))
+        .find(([, names]) => names?.split(',').includes(controller)) ?? []
+    const segments = path.split('/')
+    const depth = segments.findIndex((segment) => segment.includes(containerId))
+    return depth < 0
+      ? null
+      : `${root}/sys/fs/cgroup/${controllers}${segments.slice(0, depth + 1).join('/')}`
+  }
+  const [cpu, memory, unified] = ['cpuacct', 'memory', ''].map(directoryOf)
+  if (cpu && memory) {
+    return checked(
+      parseInt(read(`${cpu}/cpuacct.usage`)) / 1e6,
+      parseInt(read(`${memory}/memory.usage_in_bytes`)) -
+        fieldOf(read(`${memory}/memory.stat`), 'total_inactive_file'),
+    )
+  }
+  if (!unified) return null
+  return checked(
+    fieldOf(read(`${unified}/cpu.stat`), 'usage_usec') / 1000,
+    parseInt(read(`${unified}/memory.current`)) -
+      fieldOf(read(`${unified}/memory.stat`), 'inactive_file'),
+  )
+}
+
+const engineStatsSchema = z.object({
+  cpu_stats: z.object({ cpu_usage: z.object({ total_usage: z.number() }) }),
+  memory_stats: z.object({ usage: z.number(), stats: z.record(z.string(), z.number()) }),
+})
+
+/** Reads a response of the engine's `GET /containers/{id}/stats`. Null if it has no figures. */
+export function parseEngineStats(response: unknown): UsageCounters | null {
+  const { data } = engineStatsSchema.safeParse(response)
+  if (data === undefined) return null
+  const { usage, stats } = data.memory_stats
+  const inactive = stats['total_inactive_file'] ?? stats['inactive_file'] ?? 0
+  return checked(data.cpu_stats.cpu_usage.total_usage / 1e6, usage - inactive)
+}
+
+/**
+ * Sums the processes of each session in `leaders`, with the children that they have waited for.
+ * Memory is the resident set, so pages that they share count more than once.
+ */
+export async function readSessions(
+  leaders: ReadonlySet<number>,
+): Promise<Map<number, UsageCounters>> {
+  const sums = new Map<number, UsageCounters>()
+  if (leaders.size === 0) return sums
+  const pids = readdirSync('/proc').filter((name) => /^\d+$/.test(name))
+  await visitInBatches(pids, (pid) => {
+    const stat = read(`/proc/${pid}/stat`)
+    // The fields after the command name; see proc_pid_stat(5).
+    const fields = stat.slice(stat.lastIndexOf(')') + 2).split(' ', 15)
+    const session = Number(fields[3])
+    if (!leaders.has(session)) return
+    const ticks = fields.slice(11).reduce((sum, each) => sum + Number(each), 0)
+    const residentBytes = fieldOf(read(`/proc/${pid}/status`), 'VmRSS:') * 1024 || 0
+    const { cpuMs = 0, memoryBytes = 0 } = sums.get(session) ?? {}
+    sums.set(session, { cpuMs: cpuMs + ticks * tickMs, memoryBytes: memoryBytes + residentBytes })
+  })
+  return sums
+}
+
+const checked = (cpuMs: number, memoryBytes: number): UsageCounters | null =>
+  Number.isNaN(cpuMs + memoryBytes) ? null : { cpuMs, memoryBytes: Math.max(0, memoryBytes) }
+
+/** Returns the number after `name` at the start of a line, or NaN. */
+const fieldOf = (text: string, name: string): number =>
+  Number(new RegExp(`^${name}\\s+(\\d+)`, 'm').exec(text)?.[1])
+
+function read(path: string): string {
+  try {
+    return readFileSync(path, 'utf8')
+  } catch {
+    // The process or cgroup has gone, or the daemon may not see it.
+    return ''
+  }
+}
