@@ -17,7 +17,7 @@ export interface SourceFile {
   /** Packages and Node modules that it imports. */
   readonly packages: readonly string[]
   readonly identifiers: ReadonlySet<string>
-  /** Its comments and the contents of its string and template literals. */
+  /** Its comments, its JSX text and the contents of its string and template literals. */
   readonly prose: readonly string[]
 }
 
@@ -33,6 +33,8 @@ function readSource(path: string): SourceFile {
   new Visitor({
     Identifier: ({ name }) => void identifiers.add(name),
     PrivateIdentifier: ({ name }) => void identifiers.add(name),
+    JSXIdentifier: ({ name }) => void identifiers.add(name),
+    JSXText: ({ value }) => void prose.push(value),
     Literal: ({ value }) => void (typeof value === 'string' && prose.push(value)),
     TemplateElement: ({ value }) => void prose.push(value.raw),
     ImportDeclaration: addImport,
@@ -54,7 +56,7 @@ function readSource(path: string): SourceFile {
 const isRelative = (specifier: string): boolean => specifier.startsWith('.')
 
 /** Every TypeScript file of the product, the benchmarks and the tests, except the list of banned words. */
-export const allFiles: readonly SourceFile[] = globSync('{mesh,src,bench,test}/**/*.ts', {
+export const allFiles: readonly SourceFile[] = globSync('{mesh,src,bench,test}/**/*.{ts,tsx}', {
   cwd: root,
 })
   .filter((path) => path !== 'test/tidy/vocabulary.ts')

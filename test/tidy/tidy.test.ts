@@ -37,6 +37,8 @@ test('the checks see the sources, and detect what they look for', () => {
   assert.ok(productFiles.length > 300)
   const self = allFiles.find(({ path }) => path === 'test/tidy/tidy.test.ts')
   assert.ok(self?.identifiers.has('findCycles') && self.imports.includes('test/tidy/sources.ts'))
+  const app = allFiles.find(({ path }) => path === 'src/dashboard/ui/app.tsx')
+  assert.ok(app?.prose.some((text) => text.includes('Skip to content')))
   assert.deepEqual(findCycles(new Map(Object.entries({ a: ['b'], b: ['a'] }))), ['a → b → a'])
   assert.deepEqual(findBannedWords('startCrewTask'), ['"crew" in startCrewTask: use worker pool'])
 })
@@ -113,8 +115,11 @@ describe('layout', () => {
   test('source files have kebab-case names and at most 600 lines, and none is a barrel', () => {
     for (const { path, lineCount } of productFiles) {
       assert.ok(lineCount <= 600, `${path} is longer than 600 lines`)
-      assert.match(path, /^(?:[a-z0-9]+(?:-[a-z0-9]+)*\/)+[a-z0-9]+(?:-[a-z0-9]+)*\.ts$/)
-      assert.ok(!path.endsWith('/index.ts'), `${path} is a barrel`)
+      assert.match(
+        path,
+        /^(?:[a-z0-9]+(?:-[a-z0-9]+)*\/)+[a-z0-9]+(?:-[a-z0-9]+)*\.(?:d\.ts|tsx?)$/,
+      )
+      assert.ok(!/\/index\.tsx?$/.test(path), `${path} is a barrel`)
     }
   })
 

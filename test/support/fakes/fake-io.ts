@@ -23,6 +23,8 @@ export interface FakeIoOptions {
   /** The content of standard input. */
   readonly input?: string | Uint8Array
   readonly interrupt?: AbortSignal
+  /** Receives standard output while the command runs. */
+  readonly onOutput?: (text: string) => void
 }
 
 /** Runs meshctl in this process with a fake terminal, and captures its output. */
@@ -36,7 +38,10 @@ export async function meshctl(
   let out = ''
   let err = ''
   const io: CliIo = {
-    out: (text) => void (out += text),
+    out: (text) => {
+      out += text
+      options.onOutput?.(text)
+    },
     err: (text) => void (err += text),
     readSecret: () => Promise.resolve(options.secret ?? ''),
     readLine: () => Promise.resolve(options.line ?? ''),

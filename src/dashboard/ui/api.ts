@@ -1,0 +1,97 @@
+// Requests to the public API, through the proxy of `meshctl dashboard`.
+import { signal } from '@preact/signals'
+
+const sessionKey = 'meshd.session'
+const requestTimeoutMs = 20_000
+/** The watch stream has a heartbeat every 5 s. */
+const maxSilenceMs = 15_000
+
+/** Whether the proxy rejected the session, so that the user needs a new address. */
+export const isSignedOut = signal(false)
+
+/** Exchanges the one-time token for a session. If that fails, an earlier session stays in use. */
+export async function redeemToken(Token: string): Promise<void> {
+  try {
+    const response = await send('/session', AbortSignal.timeout(requestTimeoutMs), { Token })
+    const { Session } = (await response.json()) as { readonly Session: string }
+    localStorage.setItem(sessionKey, Session)
+  } catch {
+    // The next request shows whether there is a session, and reports a lost connection.
+  }
+  isSignedOut.value = false
+}
+
+/** @throws Error with a message for the user, if the request fails or its status is not 2xx. */
+async function send(path: string, signal: AbortSignal, body?: object): Promise<Response> {
+  const authorization = `Bearer ${localStorage.getItem(sessionKey) ?? ''}`
+  const options =
+    body === undefined
+      ? { headers: { authorization } }
+      : {
+          method: 'POST',
+          headers: { authorization, 'content-type': 'application/json' },
+          body: JSON.stringify(body),
+        }
+  const response = await fetch(path, { ...options, signal }).catch((cause: unknown) => {
+    throw new Error('meshctl dashboard does not respond. Check that it is still running', { cause })
+  })
+  if (response.ok) return response
+  if (response.status === 401 && path !== '/session') isSignedOut.value = true
+  const error = (await response.json().catch(() => ({}))) as { readonly message?: string }
+  throw new Error(error.message ?? `The request failed with status ${response.status}`)
+}
+
+/** Reads a whole response. It has a timeout besides `signal`. */
+export async function getText(path: string, signal: AbortSignal): Promise<string> {
+  const bounded = AbortSignal.any([signal, AbortSignal.timeout(requestTimeoutMs)])
+  return (await send(`/api${path}`, bounded)).text()
+}
+
+/** Sends a change, and returns the API's warnings. */
+export async function post(path: string, body: object): Promise<readonly string[]> {
+  const response = await send(`/api${path}`, AbortSignal.timeout(requestTimeoutMs), body)
+  return ((await response.json()) as { readonly Warnings?: string[] | null }).Warnings ?? []
+}
+
+/** The callbacks of `readStream`. */
+interface StreamReader {
+  /** Whether silence means that the connection is lost. */
+  readonly hasHeartbeat: boolean
+  readonly onOpen?: () => void
+  readonly onChunk: (chunk: Uint8Array) => void
+}
+
+/** Reads a response until it ends. `EventSource` cannot be used, as it sends no `Authorization`. */
+export async function readStream(
+  path: string,
+  signal: AbortSignal,
+  { hasHeartbeat, onOpen, onChunk }: StreamReader,
+): Promise<void> {
+  const closing = new AbortController()
+  let timer: ReturnType<typeof setTimeout> | undefined
+  const expectData = (): void => {
+    clearTimeout(timer)
+    if (hasHeartbeat) timer = setTimeout(() => closing.abort(), maxSilenceMs)
+  }
+  try {
+    expectData()
+    const { body } = await send(`/api${path}`, AbortSignal.any([signal, closing.signal]))
+    onOpen?.()
+    const reader = (body as ReadableStream<Uint8Array>).getReader()
+    for (;;) {
+      const { value } = await reader.read().catch((cause: unknown) => {
+        throw new Error('The connection was lost', { cause })
+      })
+      if (value === undefined) return
+      expectData()
+      onChunk(value)
+    }
+  } finally {
+    clearTimeout(timer)
+    closing.abort()
+  }
+}
+
+/** Returns the text to show for a failed request. */
+export const failureText = (error: unknown): string =>
+  error instanceof Error ? error.message : String(error)

@@ -1,0 +1,138 @@
+// The frame around every page: navigation, connection state, and the states without a cluster.
+import type { JSX } from 'preact'
+import { useEffect, useRef } from 'preact/hooks'
+import { isSignedOut } from './api.ts'
+import { sections, type PageLocation } from './logic/location.ts'
+import { caller, cluster, connectionError, page } from './store.ts'
+import { theme, toggleTheme } from './theme.ts'
+import { ClusterPage } from './views/cluster-page.tsx'
+import { Empty, Loading, Notice, Status } from './views/elements.tsx'
+import { IngressPage } from './views/ingress-page.tsx'
+import { NetworksPage } from './views/networks-page.tsx'
+import { ServicePage } from './views/service-page.tsx'
+import { ServicesPage } from './views/services-page.tsx'
+
+/** The root component. */
+export function App(): JSX.Element {
+  const main = useRef<HTMLElement>(null)
+  const shown = useRef<PageLocation | null>(null)
+  const current = page.value
+  useEffect(() => {
+    const section = sections.find(({ name }) => name === current?.section)
+    document.title = `${current?.service ?? section?.title ?? 'Dashboard'} · meshd`
+    // As after a page load, the keyboard and screen readers continue at the new content.
+    if (shown.current !== null) {
+      main.current?.focus({ preventScroll: true })
+      scrollTo(0, 0)
+    }
+    shown.current = current
+  }, [current])
+  return (
+    <>
+      <header class="top-bar">
+        <button class="button skip" type="button" onClick={() => main.current?.focus()}>
+          Skip to content
+        </button>
+        <span class="brand">
+          <img src="/icon.svg" alt="" width="26" height="26" />
+          meshd
+        </span>
+        <nav aria-label="Sections">
+          {sections.map(({ name, title, href }) => (
+            <a key={name} href={href} aria-current={name === current?.section ? 'page' : undefined}>
+              {title}
+            </a>
+          ))}
+        </nav>
+        <SessionState />
+      </header>
+      <main ref={main} tabIndex={-1}>
+        <Content />
+      </main>
+    </>
+  )
+}
+
+function SessionState(): JSX.Element {
+  const isDark = theme.value === 'dark'
+  const { User, Role } = caller.value ?? {}
+  return (
+    <div class="session">
+      <span role="status">
+        {isSignedOut.value || connectionError.value !== null ? (
+          <Status tone="bad">Disconnected</Status>
+        ) : cluster.value === null ? (
+          <Status tone="idle">Connecting</Status>
+        ) : (
+          <Status tone="good">Live</Status>
+        )}
+      </span>
+      {Role !== undefined && (
+        <span class="badge user" title={`User ${User}, role ${Role}`}>
+          {Role === 'reader' ? 'read-only' : Role}
+        </span>
+      )}
+      <button
+        class="icon-button"
+        type="button"
+        aria-label={`Use the ${isDark ? 'light' : 'dark'} theme`}
+        onClick={toggleTheme}
+      >
+        <svg viewBox="0 0 20 20" aria-hidden="true">
+          <circle cx="10" cy="10" r="7" fill="none" stroke="currentColor" stroke-width="1.5" />
+          <path d="M10 3a7 7 0 0 1 0 14z" fill="currentColor" />
+        </svg>
+      </button>
+    </div>
+  )
+}
+
+function Content(): JSX.Element {
+  const error = connectionError.value
+  if (isSignedOut.value) {
+    return (
+      <Empty level="h1" title="This browser is not signed in">
+        Each address works once. Open the last address that the terminal of{' '}
+        <code>meshctl dashboard</code> shows.
+      </Empty>
+    )
+  }
+  if (cluster.value === null || page.value === null) {
+    if (error === null) return <Loading what="the cluster" />
+    return (
+      <Empty level="h1" title="The cluster cannot be reached">
+        {error}. This page keeps trying.
+      </Empty>
+    )
+  }
+  return (
+    <>
+      {error !== null && (
+        <Notice tone="bad" title="Disconnected. This is the last known state." isAlert>
+          {error}. This page keeps trying.
+        </Notice>
+      )}
+      {error === null && !cluster.value.HasQuorum && (
+        <Notice tone="bad" title="The cluster has no leader." isAlert>
+          Tasks keep running and receive traffic, but nothing can be changed, and this state may be
+          out of date. More than half of the managers must be reachable.
+        </Notice>
+      )}
+      <div class={error === null ? 'page' : 'page stale'}>{renderPage(page.value)}</div>
+    </>
+  )
+}
+
+function renderPage({ section, service }: PageLocation): JSX.Element {
+  if (service !== undefined) return <ServicePage name={service} />
+  switch (section) {
+    case 'cluster':
+      return <ClusterPage />
+    case 'services':
+      return <ServicesPage />
+    case 'ingress':
+      return <IngressPage />
+    case 'networks':
+      return <NetworksPage />
+  }
+}

@@ -1,0 +1,61 @@
+// Numbers and times for display. An unknown value is a dash.
+
+type Measured = number | null | undefined
+
+const unknown = '–'
+const integers = new Intl.NumberFormat('en', { maximumFractionDigits: 0 })
+const isKnown = (value: Measured): value is number => value !== null && value !== undefined
+
+/** Formats a count or a rate: `0.25`, `7.5`, `1,204`. */
+export function formatNumber(value: Measured): string {
+  if (!isKnown(value)) return unknown
+  return value >= 10 ? integers.format(value) : String(Number(value.toFixed(value < 1 ? 2 : 1)))
+}
+
+/** Formats milliseconds: `12 ms`, `1.5 s`. */
+export function formatLatency(ms: Measured): string {
+  if (!isKnown(ms)) return unknown
+  return ms < 1000 ? `${formatNumber(ms)} ms` : `${formatNumber(ms / 1000)} s`
+}
+
+/** Formats a share from 0 to 1. One that is not zero is never shown as `0%`. */
+export function formatPercent(share: Measured): string {
+  if (!isKnown(share)) return unknown
+  return share > 0 && share < 0.0001 ? '<0.01%' : `${formatNumber(share * 100)}%`
+}
+
+const byteUnits = ['B', 'KiB', 'MiB', 'GiB', 'TiB']
+
+/** Formats bytes in binary units. */
+export function formatSize(bytes: Measured): string {
+  if (!isKnown(bytes)) return unknown
+  const unit = Math.min(Math.floor(Math.log2(Math.max(bytes, 1)) / 10), byteUnits.length - 1)
+  return `${formatNumber(bytes / 1024 ** unit)} ${byteUnits[unit]}`
+}
+
+/** Formats bytes per second. */
+export const formatThroughput = (bytes: Measured): string =>
+  isKnown(bytes) ? `${formatSize(bytes)}/s` : unknown
+
+/** Formats a count with its noun: `1 task`, `2 tasks`. */
+export const countOf = (count: number, noun: string): string =>
+  `${integers.format(count)} ${noun}${count === 1 ? '' : 's'}`
+
+/** Formats the distance of a time from now: `5 minutes ago`, `in 60 days`. */
+export function formatRelative(atMs: number, nowMs: number): string {
+  const minutes = Math.floor(Math.abs(atMs - nowMs) / 60_000)
+  if (minutes === 0) return 'just now'
+  const text =
+    minutes < 120
+      ? countOf(minutes, 'minute')
+      : minutes < 48 * 60
+        ? countOf(Math.floor(minutes / 60), 'hour')
+        : countOf(Math.floor(minutes / (24 * 60)), 'day')
+  return atMs < nowMs ? `${text} ago` : `in ${text}`
+}
+
+/** Formats the local time of day as `HH:MM:SS`. */
+export const formatClock = (atMs: number): string => new Date(atMs).toTimeString().slice(0, 8)
+
+/** Removes the digest from an image reference. */
+export const withoutDigest = (image: string): string => image.split('@')[0] ?? ''

@@ -1,0 +1,28 @@
+// The entry point of the dashboard in the browser.
+import { render } from 'preact'
+import { redeemToken } from './api.ts'
+import { App } from './app.tsx'
+import { parseLocation } from './logic/location.ts'
+import { followCluster, page } from './store.ts'
+import './styles/base.css'
+import './styles/components.css'
+import './styles/views.css'
+
+let stopFollowing: (() => void) | null = null
+
+/** Shows the page that the address names. An address with a token starts a session first. */
+async function navigate(): Promise<void> {
+  const token = new URLSearchParams(location.hash.slice(1)).get('token')
+  if (token !== null) {
+    history.replaceState(null, '', '#/')
+    await redeemToken(token)
+    stopFollowing?.()
+    stopFollowing = null
+  }
+  stopFollowing ??= followCluster()
+  page.value = parseLocation(location.hash)
+}
+
+addEventListener('hashchange', () => void navigate())
+void navigate()
+render(<App />, document.getElementById('app') as HTMLElement)

@@ -1,0 +1,202 @@
+// The small components from which the pages are built.
+import type { ComponentChildren, JSX } from 'preact'
+import { useState } from 'preact/hooks'
+import { formatNumber, formatRelative } from '../logic/format.ts'
+import type { HealthLabel, Tone } from '../logic/health.ts'
+import type { EndpointLink } from '../logic/links.ts'
+import { sparklinePoints } from '../logic/traffic.ts'
+import type { Polled } from '../polling.ts'
+
+interface Parent {
+  readonly children?: ComponentChildren
+}
+
+/** A coloured dot with a text. */
+export const Status = ({ tone, children }: Parent & { tone: Tone }): JSX.Element => (
+  <span class={`status ${tone}`}>{children}</span>
+)
+
+/** The state of an object. */
+export const Health = ({ of }: { of: HealthLabel }): JSX.Element => (
+  <Status tone={of.tone}>{of.text}</Status>
+)
+
+/** A message that stands out. With `isAlert`, a screen reader announces it. */
+export function Notice(props: Parent & { tone: Tone; title: string; isAlert?: boolean }) {
+  return (
+    <div class={`notice ${props.tone}`} role={props.isAlert ? 'alert' : undefined}>
+      <strong>{props.title}</strong> {props.children}
+    </div>
+  )
+}
+
+/** Takes the place of content that does not exist, and says how to get some. */
+export function Empty(props: Parent & { title: string; level?: 'h1' }): JSX.Element {
+  const Title = props.level ?? 'strong'
+  return (
+    <div class="empty">
+      <Title>{props.title}</Title>
+      <p>{props.children}</p>
+    </div>
+  )
+}
+
+/** Takes the place of content that has not arrived. */
+export const Loading = ({ what }: { what: string }): JSX.Element => (
+  <div class="empty loading" role="status">
+    Loading {what}…
+  </div>
+)
+
+/** Renders polled data. After a failed request, the earlier data stays below the error. */
+export function Loaded<T>(props: {
+  from: Polled<T>
+  what: string
+  children: (data: T) => ComponentChildren
+}): JSX.Element {
+  const { data, error } = props.from
+  return (
+    <>
+      {error !== undefined && (
+        <Notice tone="warn" title={`Cannot load ${props.what}.`}>
+          {error}
+        </Notice>
+      )}
+      {data !== undefined ? props.children(data) : !error && <Loading what={props.what} />}
+    </>
+  )
+}
+
+/** The title of a page, with a line below it and controls beside it. */
+export function PageHeader(props: Parent & { title: ComponentChildren; note: ComponentChildren }) {
+  return (
+    <div class="page-header">
+      <div>
+        <h1>{props.title}</h1>
+        <div class="note">{props.note}</div>
+      </div>
+      {props.children}
+    </div>
+  )
+}
+
+/** A titled part of a page. */
+export function Panel(props: Parent & { title: string; aside?: ComponentChildren }): JSX.Element {
+  return (
+    <section class="card panel">
+      <div class="panel-header">
+        <h2>{props.title}</h2>
+        <div class="aside">{props.aside}</div>
+      </div>
+      {props.children}
+    </section>
+  )
+}
+
+/** A large number with its name. */
+export function Figure(props: Parent & { label: string; value: string; note?: ComponentChildren }) {
+  return (
+    <div class="figure">
+      <div>
+        <div class="figure-label">{props.label}</div>
+        <div class="figure-value">{props.value}</div>
+        <div class="note">{props.note}</div>
+      </div>
+      {props.children}
+    </div>
+  )
+}
+
+/** A bar that is filled to `share`, from 0 to 1. It only repeats a text next to it. */
+export function Bar({ share, tone }: { share: number; tone?: Tone }): JSX.Element {
+  const level = tone ?? (share >= 0.95 ? 'bad' : share >= 0.8 ? 'warn' : '')
+  return (
+    <span class={`bar ${level}`} aria-hidden="true">
+      <span style={{ width: `${Math.min(share || 0, 1) * 100}%` }} />
+    </span>
+  )
+}
+
+/** A small line chart without axes. */
+export function Sparkline({ values = [] }: { values: readonly number[] | undefined }): JSX.Element {
+  const points = sparklinePoints(values)
+  return (
+    <svg class="sparkline" viewBox="0 0 100 30" preserveAspectRatio="none" aria-hidden="true">
+      {values.length > 1 && <polygon points={`0,30 ${points} 100,30`} />}
+      {values.length > 1 && <polyline points={points} />}
+    </svg>
+  )
+}
+
+/** A port or a route. A link opens in a new tab, which learns nothing about the dashboard. */
+export function Endpoint({ link: { text, href } }: { link: EndpointLink }): JSX.Element {
+  if (href === undefined) return <span class="endpoint">{text}</span>
+  return (
+    <a class="endpoint" href={href} title={href} target="_blank" rel="noreferrer">
+      {text}
+    </a>
+  )
+}
+
+/** A time relative to now, with the exact one as its tooltip. */
+export const RelativeTime = ({ atMs }: { atMs: number }): JSX.Element => (
+  <span title={new Date(atMs).toLocaleString()}>{formatRelative(atMs, Date.now())}</span>
+)
+
+/** A column of a `Table`. */
+export interface TableColumn<Row> {
+  readonly title: string
+  /** `number` aligns right, `wide` hides the column on a phone, `wrap` allows line breaks. */
+  readonly class?: string
+  readonly cell: (row: Row) => ComponentChildren
+}
+
+/** A table that scrolls sideways if it must, and shows a long list page by page. */
+export function Table<Row>(props: {
+  label: string
+  class?: string
+  columns: readonly TableColumn<Row>[]
+  rows: readonly Row[]
+  keyOf: (row: Row) => string
+  pageSize?: number
+}): JSX.Element {
+  const { columns, rows, pageSize = 50 } = props
+  const [limit, setLimit] = useState(pageSize)
+  return (
+    <>
+      <div class="scroller" role="group" aria-label={props.label} tabIndex={0}>
+        <table class={props.class}>
+          <thead>
+            <tr>
+              {columns.map((column) => (
+                <th scope="col" class={column.class}>
+                  {column.title}
+                </th>
+              ))}
+            </tr>
+          </thead>
+          <tbody>
+            {rows.slice(0, limit).map((row) => (
+              <tr key={props.keyOf(row)}>
+                {columns.map((column) => (
+                  <td class={column.class}>{column.cell(row)}</td>
+                ))}
+              </tr>
+            ))}
+          </tbody>
+        </table>
+      </div>
+      <ShowMore remaining={rows.length - limit} onClick={() => setLimit(limit + 100)} />
+    </>
+  )
+}
+
+/** The button below a list that is cut off. */
+export function ShowMore(props: { remaining: number; onClick: () => void }): JSX.Element | null {
+  if (props.remaining <= 0) return null
+  return (
+    <button class="show-more" type="button" onClick={props.onClick}>
+      Show more ({formatNumber(props.remaining)} not shown)
+    </button>
+  )
+}
