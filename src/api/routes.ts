@@ -1,6 +1,6 @@
 import { dataKinds, type DataKind } from '../model/secrets/data-object.ts'
 import { listAudit, reportAudit } from './access/audit.ts'
-import { createUser, listUsers, removeUser } from './access/users.ts'
+import { createUser, inspectCaller, listUsers, removeUser } from './access/users.ts'
 import { reinitSwarm, rejectJoin } from './cluster/entry-request.ts'
 import {
   addCertificate,
@@ -54,6 +54,7 @@ import { inspectTask, listTasks } from './services/tasks.ts'
 import { validateService } from './services/validate-service.ts'
 import { getClusterStats, getServiceHistory, reportHistory, reportStats } from './stats/stats.ts'
 import { getInfo, getVersion, handlePing, inspectDistribution } from './system.ts'
+import { watchCluster } from './watch/watch.ts'
 
 type Handler = (context: ApiContext, request: RequestContext) => Promise<void> | void
 
@@ -102,6 +103,8 @@ export const routes: readonly ApiRoute[] = [
   { method: 'GET', path: '/mesh/stats/services/{}', handle: getServiceHistory },
   { method: 'GET', path: '/mesh/node-presets', handle: listNodePresets },
   { method: 'POST', path: '/mesh/node-presets/{}', handle: putNodePreset },
+  { method: 'GET', path: '/mesh/watch', handle: watchCluster },
+  { method: 'GET', path: '/mesh/whoami', handle: inspectCaller },
   { method: 'GET', path: '/mesh/users', handle: listUsers },
   { method: 'POST', path: '/mesh/users/create', handle: createUser },
   { method: 'DELETE', path: '/mesh/users/{}', handle: removeUser },

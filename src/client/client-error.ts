@@ -1,7 +1,12 @@
 /** Why an API call failed. */
 export type ClientFault =
-  /** The connection failed, or the server is not a meshd. */
-  | { readonly kind: 'unreachable'; readonly host: string; readonly reason: string }
+  /** The connection failed, or the server is not a meshd. `hint` replaces the usual advice. */
+  | {
+      readonly kind: 'unreachable'
+      readonly host: string
+      readonly reason: string
+      readonly hint?: string
+    }
   /** The daemon sent an error response. `code` is stable, and the texts are for the user. */
   | {
       readonly kind: 'refused'
@@ -36,3 +41,16 @@ export const isOutOfSequence = (error: unknown): boolean =>
 /** Whether the cluster is unavailable, which a later attempt may find resolved. */
 export const isTransient = (error: unknown): boolean =>
   error instanceof ClientError && (error.fault.kind === 'unreachable' || error.fault.status === 503)
+
+const maxAttempts = 4
+
+/** Repeats a read-modify-write while it loses to a concurrent update, at most 4 times. */
+export async function retryOutOfSequence<T>(write: () => Promise<T>): Promise<T> {
+  for (let attempt = 1; ; attempt++) {
+    try {
+      return await write()
+    } catch (error) {
+      if (attempt === maxAttempts || !isOutOfSequence(error)) throw error
+    }
+  }
+}

@@ -59,6 +59,11 @@ export class DaemonEndpoint implements Disposable {
     return new DaemonEndpoint(address, { host, port, protocol: 'https:' }, secure, null)
   }
 
+  /** Whether its ssh process has ended, so that no request can succeed any more. */
+  get hasLostTunnel(): boolean {
+    return this.#tunnel?.hasEnded() === true
+  }
+
   /** Starts a request. A stream gets a connection of its own. */
   request(
     kind: 'call' | 'stream',
@@ -101,6 +106,11 @@ export class DaemonEndpoint implements Disposable {
         address,
         'the connection was closed; a manager needs a certificate (--tls-dir)',
       )
+    }
+    if (code === 'EACCES' && address.kind === 'unix') {
+      const hint =
+        'use sudo, or join the group meshd (`sudo usermod -aG meshd $USER`) and log in again'
+      return unreachable(address, 'this user has no permission to open the socket', hint)
     }
     return unreachable(address, knownReasons[code] ?? error.message)
   }
@@ -145,15 +155,19 @@ export async function selectEndpoint(addresses: readonly DaemonAddress[]): Promi
   })
 }
 
-const unreachable = (address: DaemonAddress, reason: string): ClientError =>
-  new ClientError({ kind: 'unreachable', host: formatDaemonAddress(address), reason })
+const unreachable = (address: DaemonAddress, reason: string, hint?: string): ClientError =>
+  new ClientError({
+    kind: 'unreachable',
+    host: formatDaemonAddress(address),
+    reason,
+    ...(hint && { hint }),
+  })
 
 const foreignServer = 'it is not a manager of the cluster that issued this certificate'
 
 const knownReasons: Readonly<Record<string, string>> = {
   ENOENT: 'the socket does not exist',
   ECONNREFUSED: 'the connection was refused',
-  EACCES: 'this user has no permission to open the socket; use sudo, or join the group meshd',
   ABORT_ERR: `no response within ${probeTimeoutMs / 1000} s`,
   SELF_SIGNED_CERT_IN_CHAIN: foreignServer,
   UNABLE_TO_GET_ISSUER_CERT_LOCALLY: foreignServer,

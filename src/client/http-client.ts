@@ -19,8 +19,10 @@ export interface ApiCall {
   readonly isUnversioned?: boolean
   /** The value of the `X-Registry-Auth` header. */
   readonly registryAuth?: string | null
-  /** How long the daemon may stay silent. The default is 30 s. */
+  /** How long the daemon may stay silent. The default is 30 s, and no limit for a stream. */
   readonly timeoutMs?: number
+  /** Ends a stream, also while it is idle. */
+  readonly signal?: AbortSignal
 }
 
 /** A response whose body is read incrementally. */
@@ -31,12 +33,14 @@ export interface HttpStream {
 
 /**
  * The HTTP transport of `MeshClient`. It keeps connections to one daemon alive between calls. When
- * that daemon fails, the next call selects one of the addresses again.
+ * that daemon fails or is no manager, it closes them, and the next call selects an address again.
  */
 export class HttpClient implements Disposable {
   readonly #addresses: readonly DaemonAddress[]
-  readonly #opened = new DisposableStack()
   #selected: Promise<DaemonEndpoint> | null = null
+  /** The value of `#selected`, once it has one. */
+  #current: DaemonEndpoint | null = null
+  #isDisposed = false
 
   constructor(addresses: readonly DaemonAddress[]) {
     this.#addresses = addresses
@@ -55,7 +59,7 @@ export class HttpClient implements Disposable {
       endpoint = await this.#endpoint()
       return this.#send(endpoint, call)
     })
-    if (status < 200 || status >= 300) throw toClientError(status, text)
+    if (status < 200 || status >= 300) throw this.#onRefusal(endpoint, status, text)
     try {
       return (text.trim() === '' ? null : JSON.parse(text)) as T
     } catch {
@@ -65,26 +69,32 @@ export class HttpClient implements Disposable {
     }
   }
 
-  /** Opens a streaming response, on a separate connection and without a timeout. */
+  /** Opens a streaming response, on a separate connection. */
   async stream(call: ApiCall): Promise<HttpStream> {
     const endpoint = await this.#endpoint()
     const { promise, resolve, reject } = Promise.withResolvers<IncomingMessage>()
-    const req = endpoint.request('stream', { ...targetOf(call), headers: headersFor() }, resolve)
-    req.on('error', (error) => reject(this.#onFailure(endpoint, error))).end()
+    const { signal, timeoutMs: timeout } = call
+    const options = { ...targetOf(call), headers: headersFor(), signal, timeout }
+    const fail = (error: Error): ClientError =>
+      signal?.aborted === true ? endpoint.toClientError(error) : this.#onFailure(endpoint, error)
+    const req = endpoint.request('stream', options, resolve)
+    req.on('timeout', () => req.destroy(timeoutError(timeout ?? 0)))
+    req.on('error', (error) => reject(fail(error))).end()
     const res = await promise
     const status = res.statusCode ?? 0
-    if (status !== 200) throw toClientError(status, await readAll(res))
-    return { contentType: res.headers['content-type'] ?? '', chunks: this.#chunks(endpoint, res) }
+    if (status !== 200) throw this.#onRefusal(endpoint, status, await readAll(res))
+    return { contentType: res.headers['content-type'] ?? '', chunks: chunksOf(res, fail) }
   }
 
   [Symbol.dispose](): void {
-    this.#opened.dispose()
+    this.#isDisposed = true
+    this.#current?.[Symbol.dispose]()
   }
 
   #endpoint(): Promise<DaemonEndpoint> {
     return (this.#selected ??= selectEndpoint(this.#addresses).then(
       (endpoint) => {
-        if (!this.#opened.disposed) return this.#opened.use(endpoint)
+        if (!this.#isDisposed) return (this.#current = endpoint)
         endpoint[Symbol.dispose]()
         throw endpoint.toClientError(new Error('the client was closed'))
       },
@@ -95,19 +105,22 @@ export class HttpClient implements Disposable {
     ))
   }
 
+  /** A single address is opened again only if its ssh has ended, because ssh may prompt. */
   #onFailure(endpoint: DaemonEndpoint, error: Error): ClientError {
-    if (this.#addresses.length > 1) this.#selected = null
+    if (this.#addresses.length > 1 || endpoint.hasLostTunnel) this.#drop(endpoint)
     return endpoint.toClientError(error)
   }
 
-  async *#chunks(endpoint: DaemonEndpoint, res: IncomingMessage): AsyncGenerator<Buffer> {
-    try {
-      for await (const chunk of res) yield chunk as Buffer
-    } catch (error) {
-      throw this.#onFailure(endpoint, error instanceof Error ? error : new Error(String(error)))
-    } finally {
-      res.destroy()
-    }
+  #onRefusal(endpoint: DaemonEndpoint, status: number, text: string): ClientError {
+    const isWorker = parseErrorBody(text)['code'] === 'api/not-a-manager'
+    if (isWorker && this.#addresses.length > 1) this.#drop(endpoint)
+    return toClientError(status, text)
+  }
+
+  #drop(endpoint: DaemonEndpoint): void {
+    if (endpoint !== this.#current) return
+    this.#selected = this.#current = null
+    endpoint[Symbol.dispose]()
   }
 
   #send(endpoint: DaemonEndpoint, call: ApiCall): Promise<{ status: number; text: string }> {
@@ -124,9 +137,24 @@ export class HttpClient implements Disposable {
       readAll(res).then((text) => resolve({ status: res.statusCode ?? 0, text }), fail)
     })
     req.on('error', fail)
-    req.on('timeout', () => req.destroy(new Error(`no response within ${timeoutMs / 1000} s`)))
+    req.on('timeout', () => req.destroy(timeoutError(timeoutMs)))
     req.end(body)
     return promise
+  }
+}
+
+const timeoutError = (ms: number): Error => new Error(`no response within ${ms / 1000} s`)
+
+async function* chunksOf(
+  res: IncomingMessage,
+  fail: (error: Error) => ClientError,
+): AsyncGenerator<Buffer> {
+  try {
+    for await (const chunk of res) yield chunk as Buffer
+  } catch (error) {
+    throw fail(error instanceof Error ? error : new Error(String(error)))
+  } finally {
+    res.destroy()
   }
 }
 

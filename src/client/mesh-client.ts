@@ -54,6 +54,11 @@ export class MeshClient implements Disposable {
     this.#http = new HttpClient(addresses)
   }
 
+  /** The transport, for callers that pass responses on without reading them. */
+  get http(): HttpClient {
+    return this.#http
+  }
+
   get access(): AccessClient {
     return new AccessClient(this.#http)
   }

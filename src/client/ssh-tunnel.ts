@@ -9,6 +9,8 @@ export interface SshTunnel extends Disposable {
   readonly socketPath: string
   /** The last line of ssh's standard error. */
   lastError(): string
+  /** Whether the ssh process has exited. */
+  hasEnded(): boolean
 }
 
 const readyMarker = 'meshctl-tunnel-ready'
@@ -43,6 +45,7 @@ export function openSshTunnel({ destination, port, path }: SshAddress): Promise<
   const tunnel: SshTunnel = {
     socketPath,
     lastError: () => errors.trim().split('\n').at(-1) ?? '',
+    hasEnded: () => child.exitCode !== null || child.signalCode !== null,
     [Symbol.dispose]() {
       child.kill()
       for (const stream of [child.stdin, child.stdout, child.stderr]) stream.destroy()

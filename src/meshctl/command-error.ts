@@ -69,7 +69,9 @@ function fromFault(fault: ClientFault): CommandError {
     return new CommandError(exitCodes.unreachable, {
       what: `cannot reach meshd at ${fault.host}`,
       why: fault.reason,
-      hint: 'start it (`systemctl start meshd` or `meshd up`), or select another daemon with -H or --context',
+      hint:
+        fault.hint ??
+        'start it (`systemctl start meshd` or `meshd up`), or select another daemon with -H or --context',
     })
   }
   const { status, code, what, why, hint } = fault

@@ -5,6 +5,7 @@ import { productVersion } from '../runtime/paths.ts'
 import { exitCodes, formatError, toCommandError } from './command-error.ts'
 import { addCertCommands } from './commands/cert.ts'
 import { restoreHelp, restoreSnapshot, saveSnapshot } from './commands/cluster.ts'
+import { addDashboardCommand } from './commands/dashboard.ts'
 import {
   createData,
   inspectData,
@@ -171,6 +172,7 @@ export function createProgram(io: CliIo, args?: readonly string[]): Command {
     .action(withSession(showInfo))
   addCompletion(program, (text) => io.out(text), nameLister(program, io, runMeshctl))
   addImportCommand(program, withSession)
+  addDashboardCommand(program, withSession)
   addAccessCommands(program, { io, connection, withSession })
   addDockerAliases(program)
   addConnectionFlags(program, connection)

@@ -1,5 +1,4 @@
 import type { Readable } from 'node:stream'
-import { isOutOfSequence } from '../client/client-error.ts'
 import type { MeshClient } from '../client/mesh-client.ts'
 import type { ApiNode, ListFilters, WriteResult } from '../client/types.ts'
 import { formatError, toCommandError, invalidValue, type CommandError } from './command-error.ts'
@@ -55,19 +54,6 @@ export async function forEachItem<T>(
   if (first === undefined) return
   for (const other of others) session.io.err(formatError(other))
   throw first
-}
-
-const maxAttempts = 4
-
-/** Repeats a read-modify-write while it loses to a concurrent update, at most 4 times. */
-export async function retryOutOfSequence<T>(write: () => Promise<T>): Promise<T> {
-  for (let attempt = 1; ; attempt++) {
-    try {
-      return await write()
-    } catch (error) {
-      if (attempt === maxAttempts || !isOutOfSequence(error)) throw error
-    }
-  }
 }
 
 /** Prints the warnings of a response to standard error. */

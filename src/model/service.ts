@@ -1,10 +1,20 @@
 // The `service` kind: its view, its claims and the rule for its name.
 import type { CatalogReader, StoredObject } from '../../mesh/catalog/types.ts'
 import { memoize, nameClaim, typedBody } from './catalog-object.ts'
-import type { PortConfig, Service, ServiceMode, UpdateConfig, UpdateStatus } from './docker.ts'
+import type {
+  PortConfig,
+  Service,
+  ServiceMode,
+  ServiceSpec,
+  UpdateConfig,
+  UpdateStatus,
+} from './docker.ts'
 import { parseMeshLabels, type MeshLabels } from './labels/mesh-labels.ts'
 import { addressClaims } from './network.ts'
 import { taskSpecView, type TaskSpecView } from './task-spec.ts'
+
+/** The label that names the stack of a service, container, network, volume, secret or config. */
+export const namespaceLabel = 'com.docker.stack.namespace'
 
 /** A service of the catalog, with Swarm's defaults filled in and its labels parsed. */
 export interface ServiceView {
@@ -108,6 +118,16 @@ export function modeView(mode: ServiceMode | undefined): ModeView {
     return { kind: 'replicated-job', completions, maxConcurrent: MaxConcurrent || completions }
   }
   return { kind: 'replicated', replicas: mode?.Replicated?.Replicas ?? 1 }
+}
+
+/** Sets the replicas of a service, or the completions of a job. Returns null for a global mode. */
+export function withReplicas(spec: ServiceSpec, count: number): ServiceSpec | null {
+  const { Mode } = spec
+  const { kind } = modeView(Mode)
+  if (kind === 'replicated') return { ...spec, Mode: { ...Mode, Replicated: { Replicas: count } } }
+  if (kind !== 'replicated-job') return null
+  const ReplicatedJob = { ...Mode?.ReplicatedJob, TotalCompletions: count }
+  return { ...spec, Mode: { ...Mode, ReplicatedJob } }
 }
 
 function portView(port: PortConfig): PortView {

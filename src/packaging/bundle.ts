@@ -78,6 +78,14 @@ const withoutUnusedDockerode: Plugin = {
   },
 }
 
+/** Leaves out the builder of the dashboard's browser code, which only a checkout loads. */
+const withoutUiBuilder: Plugin = {
+  name: 'without-ui-builder',
+  setup(bundler) {
+    bundler.onResolve({ filter: /\/build-ui\.ts$/ }, () => ({ external: true }))
+  },
+}
+
 /**
  * Writes `lib` and `THIRD-PARTY-LICENSES` into `directory`. Each script is bundled by itself, so it
  * holds only the code that it uses, and what it imports on demand goes into chunks. V8 keeps the
@@ -109,7 +117,7 @@ export async function writeBundle(directory: string): Promise<Map<string, Metafi
       minifyWhitespace: true,
       lineLimit: 200,
       legalComments: 'linked',
-      plugins: [namedDynamicImports, lazyBuiltins, withoutUnusedDockerode],
+      plugins: [namedDynamicImports, lazyBuiltins, withoutUnusedDockerode, withoutUiBuilder],
       chunkNames: 'lib/[name]-[hash]',
       banner: { js: commonJsGlobals },
     })

@@ -29,6 +29,12 @@ export const entrySources = {
 /** How to call meshctl, for hints. A checkout is not on the `PATH`. */
 export const meshctlCommand: string = isBundled ? 'meshctl' : 'bin/meshctl'
 
+/** Where a release has the dashboard's browser code. */
+export const dashboardPath = 'lib/dashboard'
+
+/** The absolute form of `dashboardPath`. Null in a checkout, which builds that code on demand. */
+export const builtDashboard: string | null = isBundled ? join(productRoot, dashboardPath) : null
+
 /** The server of the built-in image `meshd/whoami`. A release has it as one file. */
 export const whoamiSource = 'src/containers/whoami/whoami.ts'
 

@@ -12,6 +12,7 @@ const readerPaths = anyOf(
   `(?:services|tasks)/${name}/logs`,
   `services/${name}/explanation`,
   `mesh/stats(?:/services/${name})?`,
+  'mesh/(?:watch|whoami)',
   `containers/(?:json|${name}/(?:json|logs|top|stats))`,
   `images/(?:json|(?:${name}/)+(?:json|history))`,
   `mesh/(?:ingress|edge|routes|certificates(?:/[\\w*%.-]+)?)`,

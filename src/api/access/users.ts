@@ -14,9 +14,11 @@ import {
   type User,
   type UserCa,
 } from '../../model/cluster/user.ts'
+import type { CallerIdentity } from '../../model/cluster/watch.ts'
 import type { Node } from '../../model/docker.ts'
 import { retryOnContention, type ApiContext } from '../server/api-context.ts'
 import { badRequest, conflict, notFound } from '../server/api-error.ts'
+import type { Caller } from '../server/deps.ts'
 import { decode } from '../server/decode.ts'
 import { listObjects } from '../server/lookup.ts'
 import { requireManagersOf04 } from '../server/manager-versions.ts'
@@ -147,4 +149,23 @@ function putUserCa(catalog: CatalogReader, ca: UserCa): Change {
   return existing
     ? { kind: 'update', object, ifVersion: existing.version }
     : { kind: 'create', object }
+}
+
+/**
+ * `GET /mesh/whoami`: the caller's name and role. It needs no quorum.
+ *
+ * @throws ApiError 503 on a worker.
+ */
+export function inspectCaller(context: ApiContext, request: RequestContext): void {
+  context.requireManager()
+  sendJson(request, 200, identityOf(request.caller, context.localView().catalog))
+}
+
+function identityOf(caller: Caller, catalog: CatalogReader): CallerIdentity {
+  if (caller.kind === 'peer') return { User: `(node ${caller.node})`, Role: 'admin' }
+  if (caller.kind !== 'user') return { User: '(socket)', Role: 'admin' }
+  const object = catalog.get('user', caller.id)
+  if (object === undefined) throw notFound('user', caller.id)
+  const { Name: User, Role } = userBody(object)
+  return { User, Role }
 }

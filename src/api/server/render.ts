@@ -49,7 +49,7 @@ export function renderNode(stored: Stored<Node>, view: ClusterView, leader: Node
 }
 
 /** A partial or recent failure of the data path is not in the catalog, so it is added here. */
-function nodeStatus(stored: Stored<Node>, view: ClusterView): Node['Status'] {
+export function nodeStatus(stored: Stored<Node>, view: ClusterView): Node['Status'] {
   const { Status } = stored.body
   const Message = Status.Message ?? dataPathWarning(view.observed, nodeId(stored.id))
   return { ...Status, State: nodeState(stored, view), ...(Message !== null && { Message }) }
@@ -82,16 +82,23 @@ export const isDaemonUp = (stored: Stored<Node>, view: ClusterView): boolean =>
 
 /** Renders a task, without its registry credentials. */
 export function renderTask(stored: Stored<Task>, view: ClusterView): object {
-  const { Status, Addresses: _stored, ...body } = withoutTaskAuth(stored.body)
+  const { Addresses: _stored, ...body } = withoutTaskAuth(stored.body)
   return {
     ...renderMeta(stored),
     ...body,
     ...renderAttachments(stored, view.catalog),
     Slot: visibleSlot(stored.body),
     DesiredState: visibleDesiredState(stored.body),
-    Status: { ...Status, ...restartReason(stored.body), ...liveStatus(stored, view) },
+    Status: taskStatus(stored, view),
   }
 }
+
+/** Returns a task's status as clients see it. */
+export const taskStatus = (stored: Stored<Task>, view: ClusterView): TaskStatus => ({
+  ...stored.body.Status,
+  ...restartReason(stored.body),
+  ...liveStatus(stored, view),
+})
 
 /** Docker's progress display shows only the newest task of a slot, so that one carries the error. */
 function restartReason({ PreviousErr, DesiredState, Status }: Task): Partial<TaskStatus> {

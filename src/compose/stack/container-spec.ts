@@ -1,6 +1,7 @@
 // Converts a service to the ContainerSpec that `docker stack deploy` sends. Lists have the same order
 // as there, because another order would replace the tasks when a user changes from one CLI to the other.
 import type { ContainerSpec, FileTarget, Healthcheck, Mount } from '../../model/container-spec.ts'
+import { namespaceLabel } from '../../model/service.ts'
 import type { ComposeProject } from '../project.ts'
 import type { ComposeService } from '../schema/compose-file.ts'
 import { entryOf, positionOf } from '../schema/shape.ts'
@@ -9,9 +10,6 @@ import { reject, type Diagnostics } from '../syntax/diagnostics.ts'
 import { cleanPath } from '../../formats/posix-path.ts'
 import { parseByteSize } from '../../formats/units.ts'
 import { environmentTemplates } from './swarm-limits.ts'
-
-/** The label that names the stack of a service, container, network, volume, secret or config. */
-export const namespaceLabel = 'com.docker.stack.namespace'
 
 /** Adds the stack's label. */
 export const withNamespace = (

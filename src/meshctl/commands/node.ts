@@ -1,4 +1,5 @@
 // The `node` commands.
+import { retryOutOfSequence } from '../../client/client-error.ts'
 import type { ApiNode } from '../../client/types.ts'
 import type { NodeSpec } from '../../model/docker.ts'
 import { oneOf, parsePairs } from '../flags/value-parsers.ts'
@@ -10,13 +11,7 @@ import {
   type ListingRow,
 } from '../output/listing.ts'
 import { printTasks, type TaskListingOptions } from '../output/task-listing.ts'
-import {
-  forEachItem,
-  nodeName,
-  parseFilterFlags,
-  retryOutOfSequence,
-  type Session,
-} from '../session.ts'
+import { forEachItem, nodeName, parseFilterFlags, type Session } from '../session.ts'
 
 const columns = {
   ID: 'ID',

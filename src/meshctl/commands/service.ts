@@ -1,15 +1,14 @@
 // The `service` commands, except for `logs`.
 import type { Option } from 'commander'
-import { isNotFound } from '../../client/client-error.ts'
+import { isNotFound, retryOutOfSequence } from '../../client/client-error.ts'
 import type { ApiService, ApiTask, WriteResult } from '../../client/types.ts'
 import type { PortConfig } from '../../model/docker.ts'
 import { isStopped } from '../../model/labels/mesh-labels.ts'
-import { modeView } from '../../model/service.ts'
+import { modeView, withReplicas } from '../../model/service.ts'
 import { CommandError, exitCodes, invalidValue, usageError } from '../command-error.ts'
 import { resolveData } from '../flags/data-flags.ts'
 import { booleanOptions, FlagValues, valueOption } from '../flags/flag-values.ts'
 import { changeNetworks } from '../flags/network-flags.ts'
-import { withReplicas } from '../flags/service-flags.ts'
 import { applyFlags, buildSpec } from '../flags/service-spec.ts'
 import { parseCount, parseDurationNs } from '../flags/value-parsers.ts'
 import { shortId, shortImage } from '../output/format.ts'
@@ -23,13 +22,7 @@ import {
 import { prettyService, waitingLines } from '../output/service-pretty.ts'
 import { unboundPortLines } from '../output/service-urls.ts'
 import { printTasks, type TaskListingOptions } from '../output/task-listing.ts'
-import {
-  forEachItem,
-  parseFilterFlags,
-  printWarnings,
-  retryOutOfSequence,
-  type Session,
-} from '../session.ts'
+import { forEachItem, parseFilterFlags, printWarnings, type Session } from '../session.ts'
 import { converge, type WaitOptions } from './converge.ts'
 import { pinImage } from './image-pin.ts'
 

@@ -1,7 +1,8 @@
 // `service start|stop` and `stack start|stop`, which remove and set the label `mesh.stopped`.
+import { retryOutOfSequence } from '../../client/client-error.ts'
 import { isJob, scheduleOf } from '../../model/jobs/job.ts'
 import { isStopped, stoppedLabel } from '../../model/labels/mesh-labels.ts'
-import { forEachItem, printWarnings, retryOutOfSequence, type Session } from '../session.ts'
+import { forEachItem, printWarnings, type Session } from '../session.ts'
 import { converge } from './converge.ts'
 import { findService, waitOptions, type WaitFlags } from './service.ts'
 

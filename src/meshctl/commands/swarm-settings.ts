@@ -1,11 +1,12 @@
 // `swarm init`, `join` and `update`, and the flags that change the swarm's spec.
 import { readFile } from 'node:fs/promises'
 import { Option, type Command } from 'commander'
+import { retryOutOfSequence } from '../../client/client-error.ts'
 import type { ApiSwarm } from '../../client/types.ts'
 import { allowPrivilegedLabel } from '../../model/labels/container-options.ts'
 import { fileError, invalidValue, usageError } from '../command-error.ts'
 import { oneOf, parseCount, parseDurationNs, parsePairs, splitCsv } from '../flags/value-parsers.ts'
-import { retryOutOfSequence, type Session, type WithSession } from '../session.ts'
+import { type Session, type WithSession } from '../session.ts'
 
 type Spec = ApiSwarm['Spec']
 

@@ -1,9 +1,10 @@
 // The `swarm` commands and `info`.
+import { retryOutOfSequence } from '../../client/client-error.ts'
 import type { ApiInfo } from '../../client/types.ts'
 import { CommandError, exitCodes, invalidValue, usageError } from '../command-error.ts'
 import { humanBytes } from '../output/format.ts'
 import { printObjects } from '../output/listing.ts'
-import { retryOutOfSequence, type Session } from '../session.ts'
+import { type Session } from '../session.ts'
 import {
   applySpecFlags,
   describeUnlockKey,

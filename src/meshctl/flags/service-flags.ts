@@ -1,7 +1,7 @@
 // The flags that describe a service as a whole, as opposed to its container.
-import type { GenericResource, ServiceMode, ServiceSpec } from '../../model/docker.ts'
+import type { GenericResource, ServiceMode } from '../../model/docker.ts'
 import { scheduleLabel } from '../../model/jobs/schedule.ts'
-import { modeView } from '../../model/service.ts'
+import { withReplicas } from '../../model/service.ts'
 import { invalidValue, usageError } from '../command-error.ts'
 import {
   listFlag,
@@ -138,14 +138,6 @@ const modeFlags: FlagSpec = {
       ? scaled
       : withValue(scaled, ['Mode', 'ReplicatedJob', 'MaxConcurrent'], MaxConcurrent)
   },
-}
-
-/** Sets the replicas of a service or the completions of a job. Returns null for a global mode. */
-export function withReplicas(spec: ServiceSpec, count: number): ServiceSpec | null {
-  const { kind } = modeView(spec.Mode)
-  if (kind === 'replicated') return withValue(spec, ['Mode', 'Replicated', 'Replicas'], count)
-  if (kind !== 'replicated-job') return null
-  return withValue(spec, ['Mode', 'ReplicatedJob', 'TotalCompletions'], count)
 }
 
 /** Setting a log driver discards the options of the previous one. */

@@ -1,8 +1,8 @@
 import { readFileSync } from 'node:fs'
 import { join } from 'node:path'
-import { ClientError } from '../../client/client-error.ts'
+import { ClientError, retryOutOfSequence } from '../../client/client-error.ts'
 import type { ApiData, ApiNode, ApiService, NetworkCreateBody } from '../../client/types.ts'
-import { namespaceLabel } from '../../compose/stack/container-spec.ts'
+import { namespaceLabel } from '../../model/service.ts'
 import type { ServiceSpec } from '../../model/docker.ts'
 import { jsonEqual } from '../../model/json-equal.ts'
 import { isStopped } from '../../model/labels/mesh-labels.ts'
@@ -10,7 +10,7 @@ import type { DataKind } from '../../model/secrets/data-object.ts'
 import { referencesOf } from '../../model/secrets/data-reference.ts'
 import { CommandError, exitCodes, toCommandError } from '../command-error.ts'
 import { registryLogin } from '../commands/image-pin.ts'
-import { retryOutOfSequence, type Session } from '../session.ts'
+import { type Session } from '../session.ts'
 import {
   readSwarmState,
   saveSwarmState,

@@ -1,7 +1,7 @@
 // `stack deploy` and `stack diff`: read the cluster, plan, and apply the plan.
 import { isNotFound } from '../../client/client-error.ts'
 import type { ApiService } from '../../client/types.ts'
-import { namespaceLabel } from '../../compose/stack/container-spec.ts'
+import { namespaceLabel } from '../../model/service.ts'
 import {
   describePlan,
   planDeployment,

@@ -1,14 +1,14 @@
 // Submits the services of a plan in the order of their dependencies, and waits for them.
-import { isTransient } from '../../client/client-error.ts'
+import { isTransient, retryOutOfSequence } from '../../client/client-error.ts'
 import type { ApiService, WriteResult } from '../../client/types.ts'
-import { namespaceLabel } from '../../compose/stack/container-spec.ts'
+import { namespaceLabel } from '../../model/service.ts'
 import type { ServiceStep } from '../../compose/stack/plan.ts'
 import type { ServiceDependency } from '../../compose/stack/stack.ts'
 import { CommandError, exitCodes, formatError, toCommandError } from '../command-error.ts'
 import { defaultTimeoutFor, stableMs, type WaitOptions } from '../commands/converge.ts'
 import { LiveLines } from '../output/progress-view.ts'
 import { printUrls } from '../output/service-urls.ts'
-import { retryOutOfSequence, type Session } from '../session.ts'
+import { type Session } from '../session.ts'
 import { failedState, stateOf, timedOutState, type StackServiceState } from './service-state.ts'
 
 /** How to roll out a stack. The timeout applies to each service from its submission. */

@@ -1,7 +1,7 @@
 // `stack ls`, `ps`, `services` and `rm`. A stack is the set of objects that have its label.
 import { isTransient } from '../../client/client-error.ts'
 import type { ApiService, ListFilters } from '../../client/types.ts'
-import { namespaceLabel } from '../../compose/stack/container-spec.ts'
+import { namespaceLabel } from '../../model/service.ts'
 import { taskStates } from '../../model/docker.ts'
 import { dataKinds } from '../../model/secrets/data-object.ts'
 import { CommandError, exitCodes } from '../command-error.ts'

@@ -16,13 +16,12 @@ import { upstreamKey } from '../../edge/upstreams.ts'
 import { memoize, toJson, typedBody } from '../catalog-object.ts'
 import type { RoutePort } from '../docker.ts'
 import { jsonEqual } from '../json-equal.ts'
-import { portClaim, serviceView, type ServiceView } from '../service.ts'
+import { namespaceLabel, portClaim, serviceView, type ServiceView } from '../service.ts'
 
 /** The id of the only `edge` object. */
 export const edgeId = 'default'
 
 /** The label with which `stack deploy` marks the services of a stack. */
-const namespaceLabel = 'com.docker.stack.namespace'
 
 /** Returns the stored settings, also of a disabled edge. */
 export function storedEdgeSettings(catalog: CatalogReader): EdgeSettings {

@@ -99,7 +99,8 @@ export interface TaskSummary {
   /** Absent until it is scheduled. */
   readonly NodeID?: string
   readonly State: TaskState
-  readonly DesiredState: DesiredState
+  /** `complete` for the task of a job that should run. */
+  readonly DesiredState: DesiredState | 'complete'
   /** Progress or the reason for waiting. Absent while it runs. */
   readonly Message?: string
   readonly Err?: string

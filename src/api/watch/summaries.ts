@@ -1,0 +1,153 @@
+// Renders the objects of `GET /mesh/watch`. Every field is named here, so that a new field of a
+// spec cannot reach a browser by itself.
+import type { NodeId } from '../../../mesh/base/ids.ts'
+import type { StoredObject } from '../../../mesh/catalog/types.ts'
+import { capacityOf } from '../../allocator/address-space.ts'
+import { formatRfc3339 } from '../../formats/rfc3339.ts'
+import type {
+  NetworkSummary,
+  NodeSummary,
+  PortSummary,
+  ServiceSummary,
+  TaskSummary,
+} from '../../model/cluster/watch.ts'
+import type { NetworkAddress, Node, Service, Task } from '../../model/docker.ts'
+import { visibleDesiredState, visibleSlot } from '../../model/jobs/job.ts'
+import { hostOf, type NetworkView } from '../../model/network.ts'
+import { nodeById, nodeView } from '../../model/node.ts'
+import type { ClusterView } from '../../model/observed.ts'
+import {
+  modeView,
+  namespaceLabel,
+  serviceView,
+  type PortView,
+  type ServiceView,
+} from '../../model/service.ts'
+import { tasksOfService, taskView } from '../../model/task.ts'
+import { needsNewTask } from '../../orchestrator/task-dirty.ts'
+import { containersOn } from '../networks/network-users.ts'
+import { asStored } from '../server/lookup.ts'
+import { countServiceTasks, isDaemonUp, nodeStatus, taskStatus } from '../server/render.ts'
+
+/** Summarises a node, with its observed state. */
+export function summarizeNode(
+  object: StoredObject,
+  view: ClusterView,
+  leader: NodeId | null,
+): NodeSummary {
+  const [node, stored] = [nodeView(object), asStored<Node>(object)]
+  const { State, Message } = nodeStatus(stored, view)
+  const { Engine, MeshVersion } = node.body.Description
+  const record = view.observed.nodes.get(node.id)
+  const { publishAddr = '::', portConflicts = {}, networkError, secretsError } = record ?? {}
+  const reachability = isDaemonUp(stored, view) ? 'reachable' : 'unreachable'
+  return {
+    ID: node.id,
+    Name: node.name,
+    Role: node.role,
+    Availability: node.availability,
+    State,
+    ...(Message && { Message }),
+    ...(node.role === 'manager' && { ManagerStatus: node.id === leader ? 'leader' : reachability }),
+    Addr: node.address,
+    PublishAddr: ['::', '0.0.0.0'].includes(publishAddr) ? node.address : publishAddr,
+    NanoCPUs: node.resources.nanoCpus,
+    MemoryBytes: node.resources.memoryBytes,
+    Runtime: node.runtime,
+    EngineVersion: Engine.EngineVersion,
+    ...(MeshVersion && { Version: MeshVersion }),
+    Problems: [
+      ...Object.entries(portConflicts).map(([port, why]) => `port ${port} is closed: ${why}`),
+      // The process runtime never has networks or secrets, which is not a problem of the node.
+      ...(node.runtime === 'docker' ? [networkError || [], secretsError || []].flat() : []),
+    ],
+  }
+}
+
+/** Summarises a service. Its cost is proportional to the number of its tasks. */
+export function summarizeService(object: StoredObject, view: ClusterView): ServiceSummary {
+  const { catalog } = view
+  const service = serviceView(object)
+  const { body, template, updateStatus } = service
+  const Stack = service.labels[namespaceLabel]
+  const upToDate = tasksOfService(catalog, service.id).filter(
+    (task) =>
+      task.isRunnable &&
+      task.state === 'running' &&
+      !needsNewTask(catalog, task, service, nodeById(catalog, task.node ?? '')),
+  )
+  return {
+    ID: service.id,
+    Name: service.name,
+    ...(Stack && { Stack }),
+    Image: template.image,
+    Mode: modeView(body.Spec.Mode).kind,
+    ...countServiceTasks(asStored<Service>(object), view),
+    UpToDateTasks: upToDate.length,
+    ...(updateStatus && { UpdateStatus: updateStatus }),
+    IsStopped: service.mesh.isStopped,
+    CanRollBack: body.PreviousSpec !== undefined,
+    Ports: service.ports.map((port) => summarizePort(port, service)),
+    Networks: template.overlayIds,
+    VirtualIPs: byNetwork(body.Endpoint.VirtualIPs ?? []),
+    UpdatedAt: formatRfc3339(service.updatedAtMs),
+  }
+}
+
+function summarizePort(port: PortView, { mesh }: ServiceView): PortSummary {
+  const { publishedPort, targetPort, protocol, publishMode } = port
+  const proxied = protocol === 'udp' ? 'udp' : (mesh.ingress.get(publishedPort)?.protocol ?? 'tcp')
+  return {
+    PublishedPort: publishedPort,
+    TargetPort: targetPort,
+    Protocol: protocol,
+    Mode: publishMode === 'host' ? 'host' : proxied,
+  }
+}
+
+/** Summarises a task, with the progress that its node gossips. */
+export function summarizeTask(object: StoredObject, view: ClusterView): TaskSummary {
+  const task = taskView(object)
+  const { body, spec } = task
+  const { State, Message, Err, ContainerStatus } = taskStatus(asStored<Task>(object), view)
+  const { nanoCpus, memoryBytes } = spec.reservations
+  const [Slot, ExitCode] = [visibleSlot(body), ContainerStatus?.ExitCode]
+  return {
+    ID: task.id,
+    ServiceID: task.serviceId,
+    ...(Slot !== undefined && { Slot }),
+    ...(task.node !== null && { NodeID: task.node }),
+    State,
+    DesiredState: visibleDesiredState(body),
+    ...(State !== 'running' && Message && { Message }),
+    ...(Err && { Err }),
+    ...(task.hasEnded && ExitCode !== undefined && { ExitCode }),
+    Image: spec.image.replace(/@sha256:.*/, ''),
+    ...(nanoCpus > 0 && { NanoCPUs: nanoCpus }),
+    ...(memoryBytes > 0 && { MemoryBytes: memoryBytes }),
+    ...(body.Addresses !== undefined && { Addresses: byNetwork(body.Addresses) }),
+    CreatedAtMs: task.createdAtMs,
+    UpdatedAtMs: task.updatedAtMs,
+  }
+}
+
+/** Summarises an overlay network. */
+export function summarizeNetwork(network: NetworkView, view: ClusterView): NetworkSummary {
+  const Stack = network.body.Spec.Labels?.[namespaceLabel]
+  return {
+    ID: network.id,
+    Name: network.name,
+    ...(Stack && { Stack }),
+    Subnet: network.subnet,
+    Internal: network.isInternal,
+    Attachable: network.isAttachable,
+    Capacity: capacityOf(network.body),
+    Containers: containersOn(view, network.id).map(({ name, node }) => ({
+      Name: name,
+      NodeID: node,
+    })),
+  }
+}
+
+const byNetwork = (addresses: readonly NetworkAddress[]): Record<string, string> =>
+  Object.fromEntries(addresses.map((address) => [address.NetworkID, hostOf(address)]))

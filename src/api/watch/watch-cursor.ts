@@ -1,0 +1,137 @@
+import type { NodeId } from '../../../mesh/base/ids.ts'
+import type { Revision } from '../../../mesh/base/revision.ts'
+import type { ObjectRef } from '../../../mesh/catalog/types.ts'
+import type { ClusterSummary, WatchEvent } from '../../model/cluster/watch.ts'
+import { networksOf } from '../../model/network.ts'
+import type { ClusterView, ObservedKey } from '../../model/observed.ts'
+import { summarizeNetwork, summarizeNode, summarizeService, summarizeTask } from './summaries.ts'
+
+/** The state from which an event is rendered. */
+export interface WatchInput {
+  readonly view: ClusterView
+  readonly leader: NodeId | null
+  readonly cluster: ClusterSummary
+}
+
+/** One event, whose objects are rendered as they are read. */
+export interface PendingEvent {
+  readonly name: 'snapshot' | 'delta'
+  /** A field and the JSON of one of its values, grouped by field. Null for an unchanged object. */
+  readonly items: Iterable<readonly [field: keyof WatchEvent, json: string | null]>
+}
+
+/** The ids of the objects that may have changed. Nodes and networks are few, so all are compared. */
+interface Candidates {
+  readonly services: Set<string>
+  readonly tasks: Set<string>
+  readonly removed: Set<string>
+  hasNodes: boolean
+  hasNetworks: boolean
+}
+
+/** What one client of `GET /mesh/watch` has received. */
+export class WatchCursor {
+  /** Id → the JSON that was sent, for all objects but tasks. */
+  readonly #sent = new Map<string, string>()
+  /** Task id → service id, so that a removed task changes the counts of its service. */
+  readonly #serviceOfTask = new Map<string, string>()
+  #catalog: Revision<ObjectRef> | undefined
+  #observed: Revision<ObservedKey> | undefined
+  #leader: NodeId | null = null
+
+  /**
+   * Returns the changes since the last call, or a snapshot if they are not known. Its items must be
+   * read before the next call. The view may change meanwhile; the next call then covers that.
+   */
+  advance(input: WatchInput): PendingEvent {
+    const { catalog, observed } = input.view
+    const refs = catalog.revision.since(this.#catalog)
+    const keys = observed.revision?.since(this.#observed) ?? null
+    const hasNewLeader = input.leader !== this.#leader
+    this.#catalog = catalog.revision
+    this.#observed = observed.revision
+    this.#leader = input.leader
+    if (refs !== null && keys !== null) {
+      const candidates = candidatesOf(input.view, refs, keys)
+      candidates.hasNodes ||= hasNewLeader
+      return { name: 'delta', items: this.#render(input, candidates) }
+    }
+    this.#sent.clear()
+    this.#serviceOfTask.clear()
+    const tasks = new Set(catalog.list('task').map(({ id }) => id))
+    const services = new Set(catalog.list('service').map(({ id }) => id))
+    const all = { services, tasks, removed: new Set<string>(), hasNodes: true, hasNetworks: true }
+    return { name: 'snapshot', items: this.#render(input, all) }
+  }
+
+  *#render({ view, leader, cluster }: WatchInput, candidates: Candidates): PendingEvent['items'] {
+    const { catalog } = view
+    const { services, tasks, removed } = candidates
+    yield ['Cluster', this.#ifChanged(cluster)]
+    let hasChangedNode = false
+    for (const node of candidates.hasNodes ? [...catalog.list('node')] : []) {
+      const json = this.#ifChanged(summarizeNode(node, view, leader))
+      hasChangedNode ||= json !== null
+      yield ['Nodes', json]
+    }
+    // The tasks of a node that is down do not count as running.
+    if (hasChangedNode) for (const { id } of catalog.list('service')) services.add(id)
+    for (const network of candidates.hasNetworks ? networksOf(catalog) : []) {
+      if (!network.isIngress) yield ['Networks', this.#ifChanged(summarizeNetwork(network, view))]
+    }
+    for (const id of tasks) {
+      const object = catalog.get('task', id)
+      if (object === undefined) continue
+      const task = summarizeTask(object, view)
+      this.#serviceOfTask.set(id, task.ServiceID)
+      services.add(task.ServiceID)
+      yield ['Tasks', JSON.stringify(task)]
+    }
+    for (const id of removed) {
+      const service = this.#serviceOfTask.get(id)
+      if (service !== undefined) services.add(service)
+      const wasSent = this.#serviceOfTask.delete(id) || this.#sent.delete(id)
+      if (wasSent) yield ['Removed', JSON.stringify(id)]
+    }
+    for (const id of services) {
+      const object = catalog.get('service', id)
+      if (object !== undefined) yield ['Services', this.#ifChanged(summarizeService(object, view))]
+    }
+  }
+
+  #ifChanged(summary: { readonly ID: string }): string | null {
+    const json = JSON.stringify(summary)
+    if (this.#sent.get(summary.ID) === json) return null
+    this.#sent.set(summary.ID, json)
+    return json
+  }
+}
+
+const watchedKinds = new Set(['node', 'service', 'network', 'task'])
+
+function candidatesOf(
+  { catalog }: ClusterView,
+  refs: readonly ObjectRef[],
+  keys: readonly ObservedKey[],
+): Candidates {
+  const found: Candidates = {
+    services: new Set(),
+    tasks: new Set(),
+    removed: new Set(),
+    hasNodes: false,
+    hasNetworks: false,
+  }
+  for (const { kind, id } of refs) {
+    if (!watchedKinds.has(kind)) continue
+    if (catalog.get(kind, id) === undefined) found.removed.add(id)
+    else if (kind === 'task') found.tasks.add(id)
+    else if (kind === 'service') found.services.add(id)
+    else if (kind === 'node') found.hasNodes = true
+    else found.hasNetworks = true
+  }
+  for (const key of keys) {
+    if (key.map === 'tasks') found.tasks.add(key.id)
+    else found.hasNodes = found.hasNetworks = true
+  }
+  return found
+}
