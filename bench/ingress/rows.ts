@@ -55,7 +55,7 @@ export const rows: readonly Row[] = [
     name: 'HTTP keep-alive 1 kB, 64 connections',
     path: 'http',
     ...small,
-    maxRatio: { io_uring: 0.9, node: 1.8 },
+    maxRatio: { io_uring: 0.85, node: 1.8 },
   },
   {
     id: 'far-tcp',
