@@ -1,4 +1,5 @@
 import { randomBytes } from 'node:crypto'
+import { parseHostPort } from '../base/host-port.ts'
 import { generateId, type NodeId, type NodeRole } from '../base/ids.ts'
 import type { Json } from '../base/json.ts'
 import type { MemberAddress } from '../catalog/policy.ts'
@@ -13,6 +14,7 @@ import type { JoinReply, JoinRequest } from '../wire/join-message.ts'
 import type { RenewalReply, RenewalRequest } from '../wire/renewal-message.ts'
 import type { DiscoveryDriver } from './gossip/discovery-driver.ts'
 import type { MembershipDriver } from './gossip/membership-driver.ts'
+import { probeGossipPorts, type UdpProbeTarget } from './gossip/udp-probe.ts'
 import { ManagerProbe, type ProbeResult } from './manager-probe.ts'
 import type { MemberRegistry } from './member-registry.ts'
 import type { MeshNodeDeps } from './mesh-node-options.ts'
@@ -183,6 +185,17 @@ export class LocalMeshNode implements MeshNode {
 
   watchProbeResults(listener: (results: readonly ProbeResult[]) => void): () => void {
     return this.#managerProbe.watch(listener)
+  }
+
+  probeGossipPorts(targets: readonly UdpProbeTarget[]): Promise<ReadonlySet<NodeId>> {
+    const { membership, datagrams } = this.#components
+    return probeGossipPorts(targets, {
+      ...this.#deps,
+      self: this.self,
+      meta: membership.meta,
+      host: parseHostPort(datagrams.address)?.host ?? '0.0.0.0',
+      keys: this.#gossipKeys.map((key) => Buffer.from(key, 'base64')),
+    })
   }
 
   /** Starts a rotation of the gossip key. It resolves when the first step is committed. */

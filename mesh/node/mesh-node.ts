@@ -8,6 +8,7 @@ import type { PeerIdentity } from '../identity/verify-peer.ts'
 import type { Member, MemberMeta } from '../membership/types.ts'
 import type { JoinReply, JoinRequest } from '../wire/join-message.ts'
 import type { RenewalReply, RenewalRequest } from '../wire/renewal-message.ts'
+import type { UdpProbeTarget } from './gossip/udp-probe.ts'
 import type { ProbeResult } from './manager-probe.ts'
 
 export type { NodeRole } from '../base/ids.ts'
@@ -89,6 +90,8 @@ export interface MeshNode {
   watchMembers(listener: (members: readonly Member[]) => void): () => void
   /** Emits the results of this manager's probes of other nodes, and then changes. */
   watchProbeResults(listener: (results: readonly ProbeResult[]) => void): () => void
+  /** Pings the gossip port of other nodes over UDP, and resolves with those that acked in 4 s. */
+  probeGossipPorts(targets: readonly UdpProbeTarget[]): Promise<ReadonlySet<NodeId>>
   /** Gossips new addresses of this node. The leader then writes them to the catalog. */
   advertise(meta: MemberMeta): void
 

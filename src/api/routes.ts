@@ -20,6 +20,7 @@ import {
   rotateGossipKey,
   updateSwarm,
 } from './cluster/swarm.ts'
+import { doctorHandlers } from './doctor/handlers.ts'
 import { inspectEdge, updateEdge } from './edge/edge-settings.ts'
 import { listRoutes } from './edge/route-list.ts'
 import { streamEvents } from './events/events.ts'
@@ -101,6 +102,10 @@ export const routes: readonly ApiRoute[] = [
   { method: 'GET', path: '/mesh/stats/self', handle: reportStats },
   { method: 'GET', path: '/mesh/stats/self/{}', handle: reportHistory },
   { method: 'GET', path: '/mesh/stats/services/{}', handle: getServiceHistory },
+  { method: 'GET', path: '/mesh/doctor', handle: doctorHandlers.report },
+  { method: 'GET', path: '/mesh/doctor/self', handle: doctorHandlers.observation },
+  { method: 'GET', path: '/mesh/debug/state', handle: doctorHandlers.state },
+  { method: 'GET', path: '/mesh/debug/nodes/{}', handle: doctorHandlers.nodeFiles },
   { method: 'GET', path: '/mesh/node-presets', handle: listNodePresets },
   { method: 'POST', path: '/mesh/node-presets/{}', handle: putNodePreset },
   { method: 'GET', path: '/mesh/watch', handle: watchCluster },

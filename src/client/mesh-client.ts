@@ -9,6 +9,7 @@ import type { NodeSpec, ServiceSpec, NetworkSpec } from '../model/docker.ts'
 import type { DataKind, DataSpec } from '../model/secrets/data-object.ts'
 import { AccessClient } from './access-client.ts'
 import type { DaemonAddress } from './daemon-address.ts'
+import { DoctorClient } from './doctor-client.ts'
 import { HttpClient } from './http-client.ts'
 import type {
   ApiData,
@@ -61,6 +62,10 @@ export class MeshClient implements Disposable {
 
   get access(): AccessClient {
     return new AccessClient(this.#http)
+  }
+
+  get doctor(): DoctorClient {
+    return new DoctorClient(this.#http)
   }
 
   version(): Promise<ApiVersion> {

@@ -8,6 +8,7 @@ import type { NodeIdentity } from '../../mesh/identity/node-identity.ts'
 import type { EdgeCredentials } from '../edge/credentials.ts'
 import { countLocalContainers, type NetworkTable } from '../routing/network-table.ts'
 import type { RouteTable } from '../routing/route-table.ts'
+import { LogTail } from '../runtime/log-tail.ts'
 import { productVersion } from '../runtime/paths.ts'
 import { defaultHandoverTimeoutMs } from '../wire/ingress-handover.ts'
 import type { DrainCounts, IngressCounts, FailoverCounts } from '../wire/ingress-counts.ts'
@@ -51,6 +52,8 @@ const stableUptimeMs = 5000
  * Every new ingress receives the latest of that state.
  */
 export class IngressSupervisor {
+  /** The recent log of the ingress, and of those that failed before it. */
+  readonly logTail = new LogTail()
   readonly #options: IngressSupervisorOptions
   readonly #log: Log
   #link: IngressLink | null = null
@@ -423,6 +426,7 @@ export class IngressSupervisor {
         return this.#drains.reportOpenConnections(link, message.task, message.open)
       case 'counters':
         this.#counts = message.counts
+        for (const line of message.log ?? []) this.logTail.add(line)
         return this.#notifyCounts(link, message.counts)
       case 'taken-over':
         return this.#predecessors.retire(

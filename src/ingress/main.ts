@@ -14,6 +14,7 @@ import { dnsPort } from '../model/network.ts'
 import { DnsServer } from '../network/dns/dns-server.ts'
 import { displayNames, type RouteTable } from '../routing/route-table.ts'
 import { releaseMemoryWhenIdle } from '../runtime/idle-memory.ts'
+import { LogTail } from '../runtime/log-tail.ts'
 import { createLog } from '../runtime/logger.ts'
 import { watchNameServers } from '../runtime/name-servers.ts'
 import { productVersion } from '../runtime/paths.ts'
@@ -62,8 +63,9 @@ const logOptions = {
       .get(id)
   },
 }
+const unsentLog = new LogTail()
 // This also ignores errors of the terminal or pipe, which may close when the daemon exits.
-const log = createLog(logOptions).child('ingress')
+const log = createLog({ ...logOptions, tail: unsentLog }).child('ingress')
 const accessLog = new StreamedLog({ ...logOptions, area: 'access', message: 'request' })
 
 // Several workers need a kernel that balances connections across SO_REUSEPORT listeners.
@@ -114,6 +116,7 @@ const ingress = new IngressMain(
     localAddresses,
     clock: systemClock,
     log,
+    takeLogLines: () => unsentLog.take(),
     accessLog: (lines) => accessLog.write(lines),
     pid: process.pid,
     spawn: (events) => threads.spawn(events),

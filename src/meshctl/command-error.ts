@@ -9,6 +9,7 @@ export const exitCodes = {
   unreachable: 5,
   notConverged: 6,
   rolledBack: 7,
+  unhealthy: 8,
   interrupted: 130,
 } as const
 

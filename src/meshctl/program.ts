@@ -67,6 +67,7 @@ import {
   unlock,
 } from './commands/swarm.ts'
 import { addSwarmSettingCommands, withCaOptions } from './commands/swarm-settings.ts'
+import { addDoctorCommands } from './doctor/commands.ts'
 import { booleanOptions } from './flags/flag-values.ts'
 import { withSpecFlags } from './flags/service-spec.ts'
 import {
@@ -173,6 +174,7 @@ export function createProgram(io: CliIo, args?: readonly string[]): Command {
   addCompletion(program, (text) => io.out(text), nameLister(program, io, runMeshctl))
   addImportCommand(program, withSession)
   addDashboardCommand(program, withSession)
+  addDoctorCommands(program, withSession)
   addAccessCommands(program, { io, connection, withSession })
   addDockerAliases(program)
   addConnectionFlags(program, connection)

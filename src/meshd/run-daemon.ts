@@ -31,6 +31,7 @@ import { LogNames } from '../model/log-names.ts'
 import { nodeById } from '../model/node.ts'
 import { lockDataDir, writePidFile } from '../runtime/data-dir.ts'
 import { watchEventLoopDelay } from '../runtime/event-loop-delay.ts'
+import { LogTail } from '../runtime/log-tail.ts'
 import { createLog } from '../runtime/logger.ts'
 import { closeTimeoutMs, ShutdownSteps, waitForSignal } from '../runtime/shutdown.ts'
 import { systemClock as clock } from '../runtime/system-clock.ts'
@@ -85,7 +86,8 @@ export async function runDaemon(config: Config, sources: ConfigSources): Promise
   const name = config.name ?? hostname()
   const names = new LogNames()
   const nameOf = (id: string): string | undefined => names.nameOf(id)
-  const log = createLog({ format: config.logFormat, level: config.logLevel, name, nameOf })
+  const tail = new LogTail()
+  const log = createLog({ format: config.logFormat, level: config.logLevel, name, nameOf, tail })
   const flags = inheritedFlags(config)
   if (flags.length > 0) log.info({ flags }, 'using saved settings')
   await using scope = new AsyncDisposableStack()
@@ -97,7 +99,7 @@ export async function runDaemon(config: Config, sources: ConfigSources): Promise
   // A daemon that is locked or in no cluster has not adopted what an earlier one left running.
   const stopIngress = () => stopIngresses({ dataDir: config.dataDir, clock, log })
   const audit = scope.use(await AuditLog.open(config.dataDir, { clock, random, log }))
-  const daemon = { name, names, runtime, disk, audit, log, stopped: stopped.promise }
+  const daemon = { name, names, runtime, disk, audit, log, tail, stopped: stopped.promise }
   const lifecycle = scope.use(
     new Lifecycle({
       ...daemon,
@@ -121,6 +123,7 @@ interface DaemonParts {
   readonly disk: AutolockDisk
   readonly audit: AuditLog
   readonly log: Log
+  readonly tail: LogTail
   readonly stopped: Promise<StopRequest>
 }
 
@@ -264,6 +267,7 @@ async function runNode(run: NodeRun, daemon: DaemonParts): Promise<StopRequest['
     membership: run.commands,
     socket: run.socket,
     audit: daemon.audit,
+    logTail: daemon.tail,
   })
   scope.use(shutdown.withDeadline('api', api))
 

@@ -23,6 +23,7 @@ import { listIngressPorts } from '../ingress-control/port-status.ts'
 import type { OperatorSocket } from '../lifecycle/operator-socket.ts'
 import { nodeById } from '../model/node.ts'
 import type { ClusterView } from '../model/observed.ts'
+import type { LogTail } from '../runtime/log-tail.ts'
 import { productVersion } from '../runtime/paths.ts'
 import { systemClock as clock } from '../runtime/system-clock.ts'
 import { systemRandom as random } from '../runtime/system-random.ts'
@@ -39,6 +40,7 @@ export interface StartApiOptions {
   readonly membership: ApiDeps['membership']
   readonly audit: ApiDeps['audit']
   readonly socket: OperatorSocket
+  readonly logTail: LogTail
   readonly eventLoopDelayMs: () => number
   readonly ingress: IngressSupervisor
   readonly log: Log
@@ -80,6 +82,14 @@ export async function startApi(options: StartApiOptions): Promise<AsyncDisposabl
     dialApi: (to) => dialer.endpoint(to, controlAddressOf(store, to)),
     dialStream: (to) => streamDialer.endpoint(to, controlAddressOf(store, to)),
     membership: options.membership,
+    diagnostics: {
+      dataDir: config.dataDir,
+      settings: config,
+      routes: () => ingress.table,
+      networks: () => ingress.networks,
+      logs: () => ({ daemon: options.logTail.lines, ingress: ingress.logTail.lines }),
+      probeGossipPorts: (targets) => node.probeGossipPorts(targets),
+    },
     eventLoopDelayMs: options.eventLoopDelayMs,
     ingressMetrics: () => ingressMetrics(ingress, store.view),
     ingressPorts: () => (ingress.pid === null ? null : listIngressPorts(ingress)),

@@ -3,6 +3,7 @@
 import { pino, type Logger } from 'pino'
 import { isId } from '../../mesh/base/ids.ts'
 import type { Log, LogFields } from '../../mesh/base/log.ts'
+import type { LogTail } from './log-tail.ts'
 import { formatPrettyLine } from './pretty-line.ts'
 import { redact } from './redact.ts'
 
@@ -13,6 +14,8 @@ export interface LoggerOptions {
   /** The node's name, written as `hostname` in every line. Empty: the field is omitted. */
   readonly name: string
   readonly nameOf?: NameResolver
+  /** Also receives every line, as JSON. */
+  readonly tail?: LogTail
 }
 
 /** Returns the name of the node, service or task with this id, or undefined if there is none. */
@@ -27,6 +30,7 @@ export function createLog(options: LoggerOptions): Log {
     if (stream.listenerCount('error', ignore) === 0) stream.on('error', ignore)
   }
   const write = (line: string): void => {
+    options.tail?.add(line)
     process.stderr.write(options.format === 'json' ? line : formatPrettyLine(line))
   }
   const base = options.name === '' ? {} : { hostname: options.name }

@@ -108,7 +108,8 @@ export type FromIngress =
   | { readonly kind: 'peer-status'; readonly node: NodeId; readonly answers: boolean }
   /** The open connections of a draining task. First sent once no node routes to it any more. */
   | { readonly kind: 'open-connections'; readonly task: string; readonly open: number }
-  | { readonly kind: 'counters'; readonly counts: IngressCounts }
+  /** `log` has the JSON lines that the ingress logged since the last message, if any. */
+  | { readonly kind: 'counters'; readonly counts: IngressCounts; readonly log?: readonly string[] }
   /** The ingress has stopped accepting and exits soon. Unless the daemon asked, a signal did. */
   | { readonly kind: 'stopping' }
   /** The ingress has already logged the warning, with `facts` as its fields. */
@@ -318,7 +319,11 @@ export const fromIngressSchema: z.ZodType<FromIngress> = z.discriminatedUnion('k
   z.object({ kind: z.literal('places'), places: z.array(bindState) }),
   z.object({ kind: z.literal('peer-status'), node, answers: z.boolean() }),
   z.object({ kind: z.literal('open-connections'), task: z.string(), open: count }),
-  z.object({ kind: z.literal('counters'), counts: ingressCountsSchema }),
+  z.object({
+    kind: z.literal('counters'),
+    counts: ingressCountsSchema,
+    log: z.array(z.string()).exactOptional(),
+  }),
   z.object({ kind: z.literal('stopping') }),
   z.object({
     kind: z.literal('warning'),

@@ -13,6 +13,7 @@ const readerPaths = anyOf(
   `services/${name}/explanation`,
   `mesh/stats(?:/services/${name})?`,
   'mesh/(?:watch|whoami)',
+  'mesh/doctor',
   `containers/(?:json|${name}/(?:json|logs|top|stats))`,
   `images/(?:json|(?:${name}/)+(?:json|history))`,
   `mesh/(?:ingress|edge|routes|certificates(?:/[\\w*%.-]+)?)`,
@@ -36,10 +37,10 @@ export function requiredRole(method: string, path: string): UserRole {
   return deployerPaths.test(path) && !hasDotSegment ? 'deployer' : 'admin'
 }
 
-/** Whether a request belongs in the audit log: it may change something, or it reveals keys. */
+/** Whether a request belongs in the audit log: it may change something, or it reveals keys or logs. */
 export const isAudited = (method: string, path: string): boolean =>
   isRead(method)
-    ? /^\/(?:mesh\/snapshot|swarm\/unlockkey)\/?$/.test(path)
+    ? /^\/(?:mesh\/snapshot|swarm\/unlockkey|mesh\/debug\/(?:state|nodes\/[^/]+))\/?$/.test(path)
     : !/^\/mesh\/\w+\/validate$/.test(path)
 
 const isRead = (method: string): boolean => method === 'GET' || method === 'HEAD'

@@ -8,18 +8,22 @@ import { formatMetrics, expositionContentType, scalar, type Metric } from './exp
 
 /** `GET /metrics`: this node's Prometheus metrics. Every node serves it, also without a leader. */
 export function getMetrics(context: ApiContext, { res }: RequestContext): void {
-  const text = formatMetrics([
-    ...daemonGauges(context),
-    ...addressGauges(context),
-    ...certificateMetrics(context.localView().catalog),
-    ...context.deps.ingressMetrics(),
-  ])
+  const text = formatNodeMetrics(context)
   res.writeHead(200, {
     'content-type': expositionContentType,
     'content-length': Buffer.byteLength(text),
   })
   res.end(text)
 }
+
+/** Returns this node's metrics in Prometheus's text format. */
+export const formatNodeMetrics = (context: ApiContext): string =>
+  formatMetrics([
+    ...daemonGauges(context),
+    ...addressGauges(context),
+    ...certificateMetrics(context.localView().catalog),
+    ...context.deps.ingressMetrics(),
+  ])
 
 function daemonGauges(context: ApiContext): Metric[] {
   const { deps } = context

@@ -171,9 +171,10 @@ const reportTimeoutMs = 4_000
 export function fetchFromNode<T>(
   node: NodeEndpoint,
   schema: z.ZodType<T>,
-  options: NodeRequest,
+  options: NodeRequest & { readonly timeoutMs?: number },
 ): Promise<{ readonly value: T } | { readonly error: string }> {
-  const result = withAbortTimeout(options.clock, reportTimeoutMs, async (timeout) => {
+  const { timeoutMs = reportTimeoutMs } = options
+  const result = withAbortTimeout(options.clock, timeoutMs, async (timeout) => {
     const signal = AbortSignal.any([options.signal, timeout])
     const response = await requestFromNode(node, { ...options, signal })
     if (response.statusCode !== 200) {

@@ -3,6 +3,7 @@ import type { NodeId } from '../../../mesh/base/ids.ts'
 import type { Log } from '../../../mesh/base/log.ts'
 import type { Random } from '../../../mesh/base/random.ts'
 import type { MeshNode } from '../../../mesh/node/mesh-node.ts'
+import type { DiagnosticSources } from '../../doctor/node-parts.ts'
 import type { LogLine, LogQuery } from '../../model/container-status.ts'
 import type { ClusterView, IngressPort } from '../../model/observed.ts'
 import type { RouteTable } from '../../routing/route-table.ts'
@@ -72,6 +73,7 @@ export interface ApiDeps {
   /** Like `dialApi`, with a separate pool, so that long streams do not block short requests. */
   readonly dialStream: (node: NodeId) => NodeEndpoint
   readonly membership: MembershipCommands
+  readonly diagnostics: DiagnosticSources
   readonly clock: Clock
   readonly random: Random
   readonly log: Log

@@ -64,6 +64,10 @@ export class ControlServer {
     this.#hasOwnPath = () => statSync(path, { throwIfNoEntry: false })?.ino === ino
   }
 
+  get isConnected(): boolean {
+    return this.#current !== null
+  }
+
   /** Sends to the current daemon. Without one, the message is dropped. */
   send(message: FromIngress): void {
     const socket = this.#current

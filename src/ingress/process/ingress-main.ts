@@ -58,6 +58,8 @@ export interface IngressMainDeps {
   readonly localAddresses: () => readonly string[]
   readonly clock: Clock
   readonly log: Log
+  /** Returns the lines that were logged since the last call, for the daemon to keep. */
+  readonly takeLogLines?: () => readonly string[]
   /** Writes access log lines. It never rejects; lines that cannot be written are dropped. */
   readonly accessLog: (lines: readonly LogFields[]) => Promise<void>
   readonly pid: number
@@ -184,7 +186,8 @@ export class IngressMain {
     this.#cancelTimers.push(
       clock.every(countersPeriodMs, () => {
         const counts = { ...this.#pool.counts(), dns: this.#deps.dns.counts }
-        this.#send({ kind: 'counters', counts })
+        const log = control.isConnected ? (this.#deps.takeLogLines?.() ?? []) : []
+        this.#send({ kind: 'counters', counts, ...(log.length > 0 && { log }) })
         this.#sendBindStates()
       }),
       clock.every(addressesPeriodMs, () => {

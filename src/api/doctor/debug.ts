@@ -1,0 +1,47 @@
+// Handlers for `/mesh/debug`, the parts of `meshctl debug bundle`.
+import * as z from 'zod'
+import { redactObject } from '../../diagnosis/redaction.ts'
+import { collectNodeFiles } from '../../doctor/node-files.ts'
+import { nodeById } from '../../model/node.ts'
+import { formatNodeMetrics } from '../metrics/metrics.ts'
+import type { ApiContext } from '../server/api-context.ts'
+import { notFound } from '../server/api-error.ts'
+import { sendJson, type RequestContext } from '../server/request-context.ts'
+import { sendList } from '../server/streaming.ts'
+import { fetchSlowJson, isMissingEndpoint, observedPartsOf, sendSlowJson } from './node-access.ts'
+
+const bundledKinds = 'cluster node service task network secret config edge certificate'.split(' ')
+
+/** File names become paths in an archive, so those of another node are checked. */
+const filesSchema = z.object({ Files: z.record(z.string().regex(/^\w[\w.-]{0,63}$/), z.string()) })
+
+/** `GET /mesh/debug/state`. */
+export function sendState(context: ApiContext, request: RequestContext): Promise<void> {
+  const { catalog } = context.localView()
+  const objects = bundledKinds.flatMap((kind) => catalog.list(kind))
+  return sendList(request, objects, redactObject)
+}
+
+/**
+ * `GET /mesh/debug/nodes/{id}`.
+ *
+ * @throws ApiError 404 for an unknown node.
+ */
+export async function sendNodeFiles(context: ApiContext, request: RequestContext): Promise<void> {
+  const node = nodeById(context.localView().catalog, request.reference)
+  if (node === undefined) throw notFound('node', request.reference)
+  if (node.id === context.deps.node.self) {
+    const files = collectNodeFiles(observedPartsOf(context), formatNodeMetrics(context))
+    return sendSlowJson(
+      request,
+      files.then((Files) => ({ Files })),
+    )
+  }
+  if (!context.isManager) {
+    return sendJson(request, 200, { Error: 'can be read only through a manager' })
+  }
+  const result = await fetchSlowJson(context, node, `/mesh/debug/nodes/${node.id}`, filesSchema)
+  if ('value' in result) return sendJson(request, 200, result.value)
+  const isOutdated = isMissingEndpoint(result.error)
+  sendJson(request, 200, { Error: isOutdated ? 'runs a version before 0.5' : result.error })
+}

@@ -1,0 +1,184 @@
+// Handlers for `/mesh/doctor`.
+import { X509Certificate } from 'node:crypto'
+import * as z from 'zod'
+import { diagnose } from '../../diagnosis/diagnose.ts'
+import {
+  clusterPortKinds,
+  type Examination,
+  type NodeObservation,
+  type NodeResult,
+} from '../../diagnosis/observations.ts'
+import { observeNode } from '../../doctor/observe-node.ts'
+import { reportCertificates } from '../../model/certificates/certificate-report.ts'
+import { demandOf } from '../../model/certificates/order-plan.ts'
+import { clusterOf } from '../../model/cluster/cluster.ts'
+import { meshVersionOf } from '../../model/cluster/node-versions.ts'
+import { networksOf } from '../../model/network.ts'
+import { nodesOf, type NodeView } from '../../model/node.ts'
+import { servicesOf } from '../../model/service.ts'
+import type { ApiContext } from '../server/api-context.ts'
+import { sendJson, type RequestContext } from '../server/request-context.ts'
+import { fetchSlowJson, isMissingEndpoint, observedPartsOf, sendSlowJson } from './node-access.ts'
+
+const text = z.string().max(4096)
+const error = text.nullable()
+
+const observationSchema: z.ZodType<NodeObservation> = z.object({
+  version: text,
+  engine: z.object({ version: text, error }).nullable(),
+  kernel: z.object({
+    overlayError: error,
+    secretsError: error,
+    lacksForwarding: z.boolean(),
+    conntrackUsage: z.number(),
+  }),
+  disks: z.array(
+    z.object({
+      use: z.enum(['meshd', 'engine']),
+      path: text,
+      freeBytes: z.number(),
+      totalBytes: z.number(),
+      freeInodes: z.number().nullable(),
+    }),
+  ),
+  raft: z.object({ isLeader: z.boolean(), appliedIndex: z.number() }),
+  certificate: z.object({ notBeforeMs: z.int().min(0), notAfterMs: z.int().min(0).max(8e15) }),
+  peers: z
+    .array(z.object({ node: text, kind: z.enum(clusterPortKinds), port: text, error }))
+    .max(1024),
+  ports: z
+    .array(
+      z.object({
+        port: text,
+        service: text,
+        bindError: error,
+        connectError: error,
+        tasks: z.number(),
+        closedTarget: z.number().nullable(),
+        taskError: error,
+      }),
+    )
+    .nullable(),
+  peerPorts: z.array(z.object({ node: text, port: text, error })),
+  overlays: z.array(
+    z.object({
+      network: text,
+      skipped: error,
+      dnsError: error,
+      vipError: error,
+      paths: z.array(z.object({ node: text, error })),
+    }),
+  ),
+})
+
+/** The times are the node's wall clock when it received the request, and when it responded. */
+const responseSchema = z.object({
+  startedAtMs: z.number(),
+  endedAtMs: z.number(),
+  observation: observationSchema,
+})
+
+/** Returns a function whose concurrent calls for one API share the result of the first. */
+function shared<T, Rest extends unknown[]>(
+  run: (context: ApiContext, ...rest: Rest) => Promise<T>,
+) {
+  const running = new WeakMap<ApiContext, Promise<T>>()
+  return (context: ApiContext, ...rest: Rest): Promise<T> =>
+    running.getOrInsertComputed(context, () =>
+      run(context, ...rest).finally(() => running.delete(context)),
+    )
+}
+
+const observe = shared((context, appliedIndex: number) =>
+  observeNode(observedPartsOf(context), appliedIndex),
+)
+
+const report = shared(async (context) => diagnose(await examine(context)))
+
+/** `GET /mesh/doctor`. */
+export async function sendReport(context: ApiContext, request: RequestContext): Promise<void> {
+  sendJson(request, 200, await report(context))
+}
+
+/** `GET /mesh/doctor/self?index=N`. A manager first tries to reach the Raft index N. */
+export function sendObservation(context: ApiContext, request: RequestContext): Promise<void> {
+  const { clock } = context.deps
+  const startedAtMs = clock.nowMs()
+  const observed = observe(context, Number(request.query.get('index')) || 0)
+  return sendSlowJson(
+    request,
+    observed.then((observation) => ({ startedAtMs, endedAtMs: clock.nowMs(), observation })),
+  )
+}
+
+async function examine(context: ApiContext): Promise<Examination> {
+  const { catalog, observed } = context.localView()
+  const nodes = nodesOf(catalog).map(async (node) => {
+    const { id, name, role, address } = node
+    const isFollowing = observed.contacts.get(id)?.isFollowing !== false
+    const result = await examineNode(context, node, catalog.index)
+    return { id, name, role, address, isFollowing, result }
+  })
+  const quorum = context.isManager ? hasQuorum(context) : null
+  const examined = await Promise.all(nodes)
+  const nowMs = context.deps.clock.nowMs()
+  const cluster = clusterOf(catalog)?.body
+  const authorities = [cluster?.CaCertificatePem, cluster?.CaIntermediatePem].flatMap((pem) =>
+    pem === undefined ? [] : new X509Certificate(pem).validToDate.getTime(),
+  )
+  // A worker's projection has only parts of services and certificates.
+  const services = context.isManager ? servicesOf(catalog) : []
+  return {
+    nowMs,
+    self: context.deps.node.self,
+    nodes: examined.sort((a, b) => a.name.localeCompare(b.name, 'en', { numeric: true })),
+    hasQuorum: await quorum,
+    appliedIndex: catalog.index,
+    caNotAfterMs: Math.min(...authorities),
+    edgeCertificates: context.isManager
+      ? reportCertificates(catalog, demandOf(catalog), nowMs)
+      : [],
+    networks: networksOf(catalog).flatMap(({ name, isIngress }) => (isIngress ? [] : name)),
+    activeServices: services
+      .filter(({ mode }) => mode.kind === 'global' || ('replicas' in mode && mode.replicas > 0))
+      .map(({ name }) => name),
+  }
+}
+
+/** Tries twice, because an ordinary election can fail one read. */
+function hasQuorum(context: ApiContext): Promise<boolean> {
+  return context
+    .linearizableView()
+    .catch(() => context.linearizableView())
+    .then(
+      () => true,
+      () => false,
+    )
+}
+
+async function examineNode(
+  context: ApiContext,
+  node: NodeView,
+  index: number,
+): Promise<NodeResult> {
+  if (node.id === context.deps.node.self) {
+    const observation = await observe(context, 0)
+    return { kind: 'observed', observation, clock: { aheadMs: 0, uncertaintyMs: 0 } }
+  }
+  if (!context.isManager) return { kind: 'skipped' }
+  const path = `/mesh/doctor/self?index=${index}`
+  const result = await fetchSlowJson(context, node, path, responseSchema)
+  if ('error' in result) {
+    return isMissingEndpoint(result.error)
+      ? { kind: 'outdated', version: meshVersionOf(node.body) }
+      : { kind: 'silent', error: result.error }
+  }
+  // The offset and the round-trip delay, as in NTP (RFC 5905 §8).
+  const { startedAtMs, endedAtMs, observation } = result.value
+  const [outboundMs, inboundMs] = [startedAtMs - result.sentAtMs, result.receivedAtMs - endedAtMs]
+  const clock = {
+    aheadMs: (outboundMs - inboundMs) / 2,
+    uncertaintyMs: (outboundMs + inboundMs) / 2,
+  }
+  return { kind: 'observed', observation, clock }
+}

@@ -1,0 +1,17 @@
+import type { ApiContext } from '../server/api-context.ts'
+import type { RequestContext } from '../server/request-context.ts'
+
+type Handler = (context: ApiContext, request: RequestContext) => Promise<void>
+
+const lazily =
+  (load: () => Promise<Handler>): Handler =>
+  async (context, request) =>
+    (await load())(context, request)
+
+/** The handlers of this folder. Their code is loaded on first use, so an idle node stays small. */
+export const doctorHandlers = {
+  report: lazily(async () => (await import('./doctor.ts')).sendReport),
+  observation: lazily(async () => (await import('./doctor.ts')).sendObservation),
+  state: lazily(async () => (await import('./debug.ts')).sendState),
+  nodeFiles: lazily(async () => (await import('./debug.ts')).sendNodeFiles),
+}

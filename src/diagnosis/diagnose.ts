@@ -1,0 +1,90 @@
+import { checkCertificates, checkRaft } from './cluster-rules.ts'
+import { checkClocks, checkMachines } from './node-rules.ts'
+import { observedNodes, type Examination } from './observations.ts'
+import { checkReachability } from './reachability-rules.ts'
+import { checkNames, countOf, listOf, namesOf } from './report.ts'
+import type { CheckName, DoctorReport, Finding } from './report.ts'
+import { checkNetworks, checkPublishedPorts } from './traffic-rules.ts'
+
+/** Applies all rules. */
+export function diagnose(examination: Examination): DoctorReport {
+  const reachability = checkReachability(examination)
+  const findings = [
+    ...reachability.findings,
+    ...checkMachines(examination),
+    ...checkClocks(examination),
+    ...checkRaft(examination, reachability),
+    ...checkCertificates(examination),
+    ...checkPublishedPorts(examination, reachability),
+    ...checkNetworks(examination, reachability),
+  ]
+  const summaries = summarize(examination)
+  return {
+    Status: statusOf(findings),
+    Checks: checkNames.map((Name) => {
+      const [isChecked, Summary] = summaries[Name]
+      const status = statusOf(findings.filter(({ Check }) => Check === Name))
+      return { Name, Status: status === 'ok' && !isChecked ? 'skipped' : status, Summary }
+    }),
+    Findings: findings.toSorted((a, b) => rankOf(a) - rankOf(b)),
+    Nodes: examination.nodes.map(({ id, name, result }) => {
+      return { ID: id, Name: name, IsChecked: result.kind === 'observed' }
+    }),
+  }
+}
+
+const rankOf = ({ Severity, Check }: Finding): number =>
+  checkNames.indexOf(Check) + (Severity === 'error' ? 0 : checkNames.length)
+
+function statusOf(findings: readonly Finding[]): DoctorReport['Status'] {
+  if (findings.some(({ Severity }) => Severity === 'error')) return 'error'
+  return findings.length > 0 ? 'warning' : 'ok'
+}
+
+type Summary = readonly [isChecked: boolean, text: string]
+
+function summarize(examination: Examination): Record<CheckName, Summary> {
+  const { nodes, hasQuorum, networks, edgeCertificates } = examination
+  const observed = observedNodes(examination)
+  const all = observed.map(({ observation }) => observation)
+  const onNodes = countOf(all.length, 'node')
+  const unless = (isSkipped: boolean, reason: string, text: string): Summary =>
+    isSkipped ? [false, reason] : [true, text]
+  const unchecked = namesOf(nodes.filter(({ result }) => result.kind !== 'observed'))
+  const versions = `meshd ${listOf(all.map(({ version }) => version))}`
+  const scope =
+    hasQuorum === null
+      ? `only this worker, ${versions}; run the command on a manager to check all nodes`
+      : `${all.length} of ${nodes.length} checked, ${versions}${unchecked.length > 0 ? `; not checked: ${listOf(unchecked)}` : ''}`
+  const engines = all.flatMap(({ engine }) => engine ?? [])
+  const engineVersions = listOf(engines.flatMap(({ version }) => version || []))
+  const noEngine = 'the process runtime needs none'
+  const probes = all.reduce((sum, { peers }) => sum + peers.length, 0)
+  const leader = observed.find(({ observation }) => observation.raft.isLeader)?.name ?? 'no node'
+  const managers = countOf(nodes.filter(({ role }) => role === 'manager').length, 'manager')
+  const edge = edgeCertificates.filter(({ ID }) => ID !== '').length
+  const ports = new Set(all.flatMap(({ ports }) => ports ?? []).map(({ port }) => port)).size
+  const probed = new Set(
+    all.flatMap(({ overlays }) =>
+      overlays.flatMap((it) => (it.skipped === null ? it.network : [])),
+    ),
+  )
+  const idle = networks.filter((name) => !probed.has(name))
+  const idleText = idle.length > 0 ? `; no container to probe from on ${listOf(idle)}` : ''
+  return {
+    nodes: [true, scope],
+    engine: unless(engines.length === 0, noEngine, `Docker ${engineVersions}`.trim()),
+    kernel: unless(engines.length === 0, noEngine, 'TAP devices, nftables, forwarding, conntrack'),
+    'cluster-ports': unless(probes === 0, 'a single node', `${probes} probes from ${onNodes}`),
+    clocks: unless(all.length < 2, 'no second node to compare with', onNodes),
+    disk: [true, onNodes],
+    raft: unless(hasQuorum === null, 'needs a manager', `${managers}, led by ${leader}`),
+    certificates: [true, `the CA, ${onNodes}${edge > 0 ? `, ${edge} of the edge` : ''}`],
+    'published-ports': unless(ports === 0, 'none', `${countOf(ports, 'port')} on ${onNodes}`),
+    networks: unless(
+      probed.size === 0,
+      idleText.slice(2) || 'none',
+      `traffic and DNS on ${countOf(probed.size, 'network')}${idleText}`,
+    ),
+  }
+}

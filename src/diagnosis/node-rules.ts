@@ -1,0 +1,129 @@
+// The rules that judge each node by itself: engine, kernel, disk and clock.
+import {
+  observedNodes,
+  type DiskObservation,
+  type Examination,
+  type ObservedNode,
+} from './observations.ts'
+import { mergeProblems, splitRemedy, type Finding, type NodeProblem } from './report.ts'
+
+const mebibyte = 2 ** 20
+/** Twice the reserve below which a manager rejects changes. */
+const fullBytes = 32 * mebibyte
+/** A disk is low if it has less than this, and also less than `lowShare` of its size. */
+const lowBytes = 2048 * mebibyte
+const lowShare = 0.1
+const minFreeInodes = 100
+const maxConntrackUsage = 0.9
+const warnSkewMs = 2000
+/** A join is refused beyond this difference. */
+const maxSkewMs = 5000
+
+type Problem = Omit<NodeProblem, 'node'>
+
+/** Checks the engine, the kernel and the disks of every node. */
+export function checkMachines(examination: Examination): Finding[] {
+  const hasOverlays = examination.networks.length > 0
+  return mergeProblems(
+    observedNodes(examination).flatMap((node) =>
+      [
+        ...engineProblems(node),
+        ...kernelProblems(node, hasOverlays),
+        ...node.observation.disks.flatMap(diskProblems),
+      ].map((problem) => ({ ...problem, node: node.name })),
+    ),
+  )
+}
+
+function* engineProblems({ observation: { engine } }: ObservedNode): Generator<Problem> {
+  if (engine === null || engine.error === null) return
+  yield {
+    Check: 'engine',
+    Severity: 'error',
+    Problem: `the container engine does not respond (${engine.error}), so no task can start or stop`,
+    Remedy: 'read `journalctl -u docker` there, and run `systemctl restart docker`',
+  }
+}
+
+function* kernelProblems({ observation }: ObservedNode, hasOverlays: boolean): Generator<Problem> {
+  const { overlayError, secretsError, lacksForwarding, conntrackUsage } = observation.kernel
+  const Check = 'kernel'
+  if (overlayError !== null) {
+    const [reason, Remedy] = splitRemedy(overlayError, 'read `journalctl -u meshd` there')
+    const Severity = hasOverlays ? 'error' : 'warning'
+    yield { Check, Severity, Problem: `overlay networks are not available: ${reason}`, Remedy }
+  }
+  if (secretsError !== null) {
+    const [reason, Remedy] = splitRemedy(secretsError, 'start meshd with --secrets-dir on a tmpfs')
+    const Problem = `tasks with secrets or configs cannot run: ${reason}`
+    yield { Check, Severity: 'warning', Problem, Remedy }
+  }
+  if (lacksForwarding) {
+    yield {
+      Check,
+      Severity: 'error',
+      Problem: 'IP forwarding is off, so containers cannot use overlay networks',
+      Remedy: 'run `sysctl -w net.ipv4.ip_forward=1`, and remove what resets it in /etc/sysctl.d',
+    }
+  }
+  if (conntrackUsage > maxConntrackUsage) {
+    yield {
+      Check,
+      Severity: 'warning',
+      Problem: 'the connection tracking table is nearly full; a full one drops new connections',
+      Remedy: 'raise the sysctl net.netfilter.nf_conntrack_max',
+    }
+  }
+}
+
+/** Whether a disk is so full that writes fail, or soon will. */
+export const isDiskFull = ({ freeBytes, freeInodes }: DiskObservation): boolean =>
+  freeBytes < fullBytes || (freeInodes ?? Infinity) < minFreeInodes
+
+function diskProblems(disk: DiskObservation): Problem[] {
+  const { use, path, freeBytes, totalBytes, freeInodes } = disk
+  const isFull = isDiskFull(disk)
+  if (!isFull && freeBytes >= Math.min(lowBytes, totalBytes * lowShare)) return []
+  const left =
+    (freeInodes ?? Infinity) < minFreeInodes
+      ? `${freeInodes} inodes`
+      : `${Math.floor(freeBytes / mebibyte)} of ${Math.floor(totalBytes / mebibyte)} MiB`
+  const effect =
+    use === 'meshd' ? 'a manager with a full disk rejects changes' : 'the engine needs it for tasks'
+  return [
+    {
+      Check: 'disk',
+      Severity: isFull ? 'error' : 'warning',
+      Problem: `the disk of ${path} has only ${left} free; ${effect}`,
+      Remedy: 'free space there, for example with `docker image prune -a`, or enlarge the disk',
+    },
+  ]
+}
+
+/** Compares each clock with the median, so that a coordinator with a wrong clock names itself. */
+export function checkClocks({ nodes, self }: Examination): Finding[] {
+  const clocks = nodes.flatMap(({ id, name, result }) =>
+    result.kind === 'observed' ? { id, name, ...result.clock } : [],
+  )
+  const sorted = clocks.toSorted((a, b) => a.aheadMs - b.aheadMs)
+  const middle = sorted.slice((sorted.length - 1) >> 1, (sorted.length >> 1) + 1)
+  const median = middle.find(({ id }) => id === self) ?? middle[0]
+  if (median === undefined) return []
+  return mergeProblems(
+    clocks.flatMap(({ name, aheadMs, uncertaintyMs }): NodeProblem[] => {
+      const skewMs = aheadMs - median.aheadMs
+      const certainMs = Math.abs(skewMs) - uncertaintyMs - median.uncertaintyMs
+      if (certainMs <= warnSkewMs) return []
+      const amount = `${Math.round(Math.abs(skewMs) / 1000)} s ${skewMs > 0 ? 'ahead of' : 'behind'}`
+      return [
+        {
+          node: name,
+          Check: 'clocks',
+          Severity: certainMs > maxSkewMs ? 'error' : 'warning',
+          Problem: `the clock is ${amount} that of ${median.name}; certificates, schedules and logs depend on it`,
+          Remedy: 'turn on time synchronisation on every node: `timedatectl set-ntp true`',
+        },
+      ]
+    }),
+  )
+}

@@ -1,0 +1,152 @@
+// Nodes that do not respond, and cluster ports that are blocked.
+import {
+  observedNodes,
+  type ClusterPortKind,
+  type Examination,
+  type ExaminedNode,
+  type PeerProbe,
+} from './observations.ts'
+import {
+  groupFailedPaths,
+  listOf,
+  mergeProblems,
+  type Finding,
+  type NodeProblem,
+} from './report.ts'
+
+/** The findings, and what they explain, so that later rules do not report the consequences. */
+export interface Reachability {
+  readonly findings: readonly Finding[]
+  /** The ids of nodes that are off, stopped or hung. */
+  readonly down: ReadonlySet<string>
+  /** Whether a finding covers this port between two nodes, in either direction. */
+  isBlocked(kind: ClusterPortKind, one: string, other: string): boolean
+}
+
+interface SentProbe extends PeerProbe {
+  readonly from: ExaminedNode
+}
+
+const uses: Readonly<Record<ClusterPortKind, string>> = {
+  control: 'joins, certificate renewals, logs and forwarded commands',
+  'gossip-tcp': 'Raft, task assignments and gossip',
+  'gossip-udp': 'failure detection',
+  'data-path': 'published ports and overlay networks',
+}
+
+const readLog = 'read `journalctl -u meshd` there'
+
+/** Judges the probes between nodes. */
+export function checkReachability(examination: Examination): Reachability {
+  const observed = observedNodes(examination)
+  const probes = observed.flatMap((from) =>
+    from.observation.peers.map((probe): SentProbe => ({ ...probe, from })),
+  )
+  const byTarget = Map.groupBy(probes, ({ node }) => node)
+  const problems: NodeProblem[] = []
+  const down = new Set<string>()
+  for (const node of examination.nodes) {
+    const received = byTarget.get(node.id) ?? []
+    const outage = node.result.kind === 'observed' ? null : explainOutage(node, received)
+    if (outage !== null) down.add(node.id)
+    const problem = outage ?? explainUnchecked(node, received, examination.self)
+    if (problem !== null) problems.push({ Check: 'nodes', node: node.name, ...problem })
+  }
+  const withoutIngress = new Set(
+    observed.filter(({ observation }) => observation.ports === null).map(({ id }) => id),
+  )
+  const judged = probes.filter(
+    ({ node, kind }) => !down.has(node) && !(kind === 'data-path' && withoutIngress.has(node)),
+  )
+  const blocked = new Set(
+    probes.flatMap(({ kind, from, node, error }) =>
+      error === null ? [] : [`${kind} ${from.id} ${node}`, `${kind} ${node} ${from.id}`],
+    ),
+  )
+  return {
+    findings: [...mergeProblems(problems), ...blockedPorts(judged, examination)],
+    down,
+    isBlocked: (kind, one, other) => blocked.has(`${kind} ${one} ${other}`),
+  }
+}
+
+type Explanation = Pick<Finding, 'Severity' | 'Problem' | 'Remedy'>
+
+/** Distinguishes a machine that is off from a daemon that is stopped, and from one that hangs. */
+function explainOutage(node: ExaminedNode, received: readonly SentProbe[]): Explanation | null {
+  const daemonProbes = received.filter(({ kind }) => kind !== 'data-path')
+  if (daemonProbes.length === 0 || node.result.kind === 'outdated') return null
+  const error = (Problem: string, Remedy: string): Explanation => {
+    return { Severity: 'error', Problem, Remedy }
+  }
+  if (daemonProbes.every((probe) => probe.error !== null)) {
+    const isMachineUp = received.some((it) => it.error === null || it.error === 'ECONNREFUSED')
+    return isMachineUp
+      ? error(
+          'the machine responds, but meshd does not: it is stopped, locked or in no cluster',
+          'run `meshctl doctor` there, and `systemctl start meshd` if it is stopped',
+        )
+      : error(
+          'no response on any cluster port: the machine is off, or cut off from the network',
+          'start it and check its firewall; if it is gone for good, remove it with `meshctl node rm`',
+        )
+  }
+  // The kernel completes TCP handshakes for a process that does not run. A ping needs the process.
+  const isHung =
+    node.result.kind === 'silent' &&
+    daemonProbes.every(({ kind, error }) => (kind === 'gossip-udp') === (error !== null))
+  if (!isHung) return null
+  return error(
+    'meshd accepts connections but does not respond: it is suspended, or the machine is overloaded',
+    `check the load and free memory of the machine, ${readLog}, and restart meshd`,
+  )
+}
+
+function explainUnchecked(
+  { result }: ExaminedNode,
+  received: readonly SentProbe[],
+  self: string,
+): Explanation | null {
+  if (result.kind === 'outdated') {
+    const Problem = `not checked, because meshd ${result.version} has no doctor`
+    return { Severity: 'warning', Problem, Remedy: 'upgrade meshd there' }
+  }
+  const isControlBlocked = received.some(
+    ({ from, kind, error }) => from.id === self && kind === 'control' && error !== null,
+  )
+  if (result.kind !== 'silent' || isControlBlocked) return null
+  return {
+    Severity: 'error',
+    Problem: `not checked, because it ${result.error}`,
+    Remedy: `run \`meshctl doctor\` there, which checks its certificate, and compare its clock`,
+  }
+}
+
+function blockedPorts(probes: readonly SentProbe[], { nodes }: Examination): Finding[] {
+  const names = new Map(nodes.map(({ id, name }) => [id, name]))
+  const groups = [...Map.groupBy(probes, ({ kind }) => kind)].flatMap(([kind, ofKind]) => {
+    const paths = ofKind.map(({ from, node, port, error }) => {
+      return { from: from.name, to: names.get(node) ?? node, port, error }
+    })
+    return groupFailedPaths(paths).map((group) => {
+      const ports = paths.filter(({ to }) => group.to.includes(to)).map(({ port }) => port)
+      return { ...group, kind, ports }
+    })
+  })
+  // One firewall often blocks several ports between the same nodes.
+  const byNodes = Map.groupBy(groups, ({ from, to }) => `${from.join()} ${to.join()}`)
+  return [...byNodes.values()].map((same) => {
+    const { from = [], to = [] } = same[0] ?? {}
+    const ports = [...new Set(same.flatMap((group) => group.ports))]
+    const errors = listOf(same.flatMap((group) => group.errors))
+    const purposes = same.map(({ kind }) => uses[kind]).join('; ')
+    const verb = ports.length === 1 ? 'is' : 'are'
+    return {
+      Check: 'cluster-ports',
+      Severity: 'error',
+      Nodes: [...new Set([...to, ...from])],
+      Problem: `${listOf(ports)} ${verb} blocked from ${listOf(from)} to ${listOf(to)} (${errors}); needed for ${purposes}`,
+      Remedy: `allow ${listOf(ports)} into ${listOf(to)} and out of ${listOf(from)}, in the firewalls of the machines and of your provider`,
+    }
+  })
+}
