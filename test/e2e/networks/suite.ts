@@ -1,5 +1,6 @@
 import type { ScenarioSuite } from '../engines/run-scenarios.ts'
 import { dnsFailureScenarios, dnsScenarios } from './dns-scenarios.ts'
+import { doctorScenarios } from './doctor-scenarios.ts'
 import { apiScenarios } from './api-scenarios.ts'
 import { applicationScenarios } from './application-scenarios.ts'
 import { clientAddressScenarios } from './client-address-scenarios.ts'
@@ -19,6 +20,7 @@ export const networkSuite: ScenarioSuite = {
     ...apiScenarios,
   ],
   exclusive: [
+    ...doctorScenarios,
     ...standaloneFailureScenarios,
     ...discoveryFailureScenarios,
     ...dnsFailureScenarios,

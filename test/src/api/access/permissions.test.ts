@@ -13,6 +13,7 @@ const expected = {
     'GET /containers/web.1.x/logs',
     'GET /images/team/app:1/json',
     'GET /mesh/routes',
+    'GET /mesh/doctor',
   ],
   deployer: [
     'POST /services/create',
@@ -35,6 +36,9 @@ const expected = {
     'GET /mesh/users',
     'GET /mesh/audit',
     'GET /mesh/logs',
+    'GET /mesh/doctor/self',
+    'GET /mesh/debug/state',
+    'GET /mesh/debug/nodes/a',
     'POST /swarm/update',
     'POST /nodes/a/update',
     'DELETE /nodes/a',
@@ -54,6 +58,14 @@ for (const [role, requests] of Object.entries(expected)) {
     )
   })
 }
+
+test('the parts of a debug bundle are audited, and the doctor is not', () => {
+  const paths = ['/mesh/debug/state', '/mesh/debug/nodes/a', '/mesh/doctor']
+  assert.deepEqual(
+    paths.map((path) => isAudited('GET', path)),
+    [true, true, false],
+  )
+})
 
 test('no write of the routing table is open to a reader, and all but dry runs are audited', () => {
   const writes = routes.filter(({ method }) => method !== 'GET')

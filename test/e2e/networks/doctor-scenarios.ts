@@ -1,0 +1,58 @@
+// `meshctl doctor` and `debug bundle` on real engines. test/long/doctor breaks every check in turn.
+import assert from 'node:assert/strict'
+import type { EngineFixture, Machine } from '../../support/docker/engine-fixture.ts'
+import { expectFindings, findLeaks, saveBundle } from '../../support/doctor.ts'
+import { createService, waitForSpread, type Scenario } from '../engines/scenario-context.ts'
+import { createOverlay, onHost, removeAll } from './echo-service.ts'
+
+/** Adds nftables rules to a machine until the result is disposed. */
+export async function addFirewall(
+  machine: Machine,
+  hook: 'input' | 'output' | 'forward',
+  ...rules: string[]
+): Promise<AsyncDisposable> {
+  const chain = `chain c { type filter hook ${hook} priority -20; ${rules.join('; ')}; }`
+  await onHost(machine, `echo 'table inet fault { ${chain}; }' | nft -f -`)
+  return {
+    [Symbol.asyncDispose]: async () => void (await onHost(machine, 'nft delete table inet fault')),
+  }
+}
+
+/** Starts the service `checked` with a task on each machine, a network and the port 18400. */
+export async function startChecked(fixture: EngineFixture): Promise<void> {
+  await createOverlay(fixture, 'checked')
+  const flags = ['--mode', 'global', '--network', 'checked', '-p', '18400:80', '-e', 'A=MARKER']
+  await createService(fixture, 'checked', flags, fixture.web)
+  await waitForSpread(fixture, 'checked', [1, 1, 1])
+}
+
+export const doctorScenarios: readonly Scenario[] = [
+  {
+    name: 'the doctor finds a blocked port and broken DNS, and the bundle has every node',
+    async run(fixture) {
+      const [{ daemon }, second, third] = fixture.machines
+      await startChecked(fixture)
+      {
+        await using _port = await addFirewall(second, 'input', 'tcp dport 4789 tcp flags syn drop')
+        await using _dns = await addFirewall(third, 'input', 'udp dport 7953 drop')
+        await expectFindings(daemon, [
+          /^cluster-ports error: 4789\/tcp is blocked from n1 and n3 to n2 /,
+          /^networks error: n3: containers cannot resolve service names on checked /,
+        ])
+      }
+      const { Checks } = await expectFindings(daemon, [])
+      assert.deepEqual(
+        Checks.filter(({ Status }) => Status === 'skipped'),
+        [],
+      )
+      const { files } = await saveBundle(daemon)
+      for (const { name } of fixture.machines) {
+        assert.match(files.get(`nodes/${name}/daemon.log`) ?? '', /task state changed/)
+        assert.match(files.get(`nodes/${name}/ingress.log`) ?? '', /ingress is up/)
+        assert.match(files.get(`nodes/${name}/routes.json`) ?? '', /"serviceName":"checked"/)
+      }
+      assert.deepEqual(findLeaks(files, ['MARKER', 'SWMTKN', 'PRIVATE KEY']), [])
+      await removeAll(fixture, ['checked'], ['checked'])
+    },
+  },
+]
