@@ -109,7 +109,6 @@ export interface ExaminedNode {
   readonly id: string
   readonly name: string
   readonly role: 'manager' | 'worker'
-  readonly address: string
   /** False if the managers' own probes find that it gets no catalog updates. */
   readonly isFollowing: boolean
   readonly result: NodeResult

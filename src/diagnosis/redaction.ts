@@ -25,7 +25,7 @@ const allowedFields = setOf(`
   Step AddressPools Pools EntryPoints Trust Failure
 
   self node id name names listeners peers localTasks edge edgeUpstreams entryPoints entryPoint http
-  tcp udp middlewares action kind upstream key scheme protocol serviceId serviceName options balance
+  tcp udp action kind upstream key scheme protocol serviceId serviceName options balance
   prefer proxyProtocol listen trust endpoints task hostname address clientAddress closedTargets
   networks subnet gateway ranges range state services aliases vip dnsServers members meta
   gossipAddress controlAddress dataPathAddress
@@ -58,6 +58,7 @@ const mapValues = (
  */
 export function redactValue(value: unknown, depth = 0): unknown {
   if (depth > maxDepth) return withheld
+  if (typeof value === 'string') return redactUrls(value)
   if (Array.isArray(value)) return value.map((item) => redactValue(item, depth + 1))
   return isObject(value) ? mapValues(value, (name, it) => redactField(name, it, depth)) : value
 }
@@ -65,6 +66,9 @@ export function redactValue(value: unknown, depth = 0): unknown {
 function redactField(name: string, value: unknown, depth: number): unknown {
   if (typeof value !== 'string' && (typeof value !== 'object' || value === null)) return value
   if (/^(?:Service)?Labels$/i.test(name) && isObject(value)) return mapValues(value, redactLabel)
+  if (name === 'middlewares' && Array.isArray(value)) {
+    return value.map((each) => (isObject(each) ? each['kind'] : withheld))
+  }
   if (name === 'Env' && Array.isArray(value)) {
     return value.map((entry) => `${/^[\w.-]*=/.exec(String(entry))?.[0] ?? ''}${withheld}`)
   }
@@ -86,7 +90,7 @@ export const redactObject = ({ kind, id, version, body }: StoredObject): unknown
 })
 
 const knownCauses =
-  /\bE[A-Z]{4,12}\b(?=$|[:,])|no such file or directory|executable file not found|permission denied|no space left on device|address already in use|port is already allocated|connection refused|no such image|manifest unknown|pull access denied|unauthorized|out of memory|unhealthy|non-zero exit \(\d+\)|insufficient resources|scheduling constraints not satisfied/gi
+  /\bE(?:NOENT|ACCES|PERM|NOSPC|NOMEM|CONNREFUSED|NOTFOUND|TIMEDOUT)\b|no such file or directory|executable file not found|permission denied|no space left on device|address already in use|port is already allocated|connection refused|no such image|manifest unknown|pull access denied|unauthorized|out of memory|unhealthy|non-zero exit \(\d+\)|insufficient resources|scheduling constraints not satisfied/gi
 
 /**
  * Shortens the error of a task. An engine's error may quote the command, mount options or the output
@@ -95,9 +99,7 @@ const knownCauses =
 export function redactTaskError(text: string): string {
   const [start = ''] = /^[A-Z]?[a-z ,']*(?=$|[:(;])|^[A-Z]?[a-z]*(?= )/.exec(text) ?? []
   if (start === text) return text
-  const causes = (text.slice(start.length).match(knownCauses) ?? []).filter(
-    (cause) => !/^e[a-z]+$/i.test(cause) || /^E(?:NOENT|ACCES|PERM|NOSPC|NOMEM)$/.test(cause),
-  )
+  const causes = text.slice(start.length).match(knownCauses) ?? []
   return [start.trim(), withheld, ...new Set(causes)].join(' ').trim()
 }
 

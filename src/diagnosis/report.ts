@@ -122,7 +122,11 @@ export function groupFailedPaths(paths: readonly ProbedPath[]): PathGroup[] {
     groups.push([...largest])
     failed = failed.filter((path) => !largest.has(path))
   }
-  const bySources = Map.groupBy(groups, (group) => toGroup(group).from.join())
+  // A node does not probe itself, so it counts as one of its own sources.
+  const bySources = Map.groupBy(groups, (group) => {
+    const { from, to } = toGroup(group)
+    return [...new Set([...from, ...(to.length === 1 && from.length > 1 ? to : [])])].sort().join()
+  })
   return [...bySources.values()].map((same) => toGroup(same.flat()))
 }
 

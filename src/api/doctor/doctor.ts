@@ -114,10 +114,10 @@ export function sendObservation(context: ApiContext, request: RequestContext): P
 async function examine(context: ApiContext): Promise<Examination> {
   const { catalog, observed } = context.localView()
   const nodes = nodesOf(catalog).map(async (node) => {
-    const { id, name, role, address } = node
+    const { id, name, role } = node
     const isFollowing = observed.contacts.get(id)?.isFollowing !== false
     const result = await examineNode(context, node, catalog.index)
-    return { id, name, role, address, isFollowing, result }
+    return { id, name, role, isFollowing, result }
   })
   const quorum = context.isManager ? hasQuorum(context) : null
   const examined = await Promise.all(nodes)
