@@ -1,4 +1,4 @@
 import { plannedChangeScenarios, updateScenario } from './drain-scenarios.ts'
 
 plannedChangeScenarios()
-updateScenario(3, 2000)
+updateScenario(1, 1000)

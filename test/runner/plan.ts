@@ -95,10 +95,44 @@ function onBothEngines(job: Job): Job[] {
 }
 
 /** These files cost much and depend little on the engine, so their second run is in the long tier. */
-const slowOnBothEngines = ['test/integration/ingress/ingress-supervisor.test.ts']
+const slowOnBothEngines = [
+  'test/integration/ingress/ingress-supervisor.test.ts',
+  'test/integration/ingress/worker-threads.test.ts',
+  'test/smoke/cluster.test.ts',
+  'test/src/ingress/http/allocations.test.ts',
+]
 
 const onEnginesOfCi = (job: Job): Job[] =>
   slowOnBothEngines.includes(job.name) ? [job] : onBothEngines(job)
+
+/** Folders whose code takes longer to load than most of their test files take to run. */
+const batchedFolders =
+  /^test\/(mesh\/(identity|node|transport)|src\/(agent|api|compose|config|edge|ingress|meshctl|state))\//
+/** These tests measure or limit the memory or the file descriptors of their process. */
+const needsOwnProcess = /\/(allocations|resource-exhaustion|slow-clients|udp\/flow)\.test\.ts$/
+const topLevelAwait = /^(const .* = |for )?await /m
+const maxBatchFiles = 10
+
+const isBatched = (file: string): boolean =>
+  batchedFolders.test(file) &&
+  !needsOwnProcess.test(file) &&
+  !topLevelAwait.test(readFileSync(join(root, file), 'utf8'))
+
+/** Merges the jobs of a folder that can share a process; see `batch.ts`. */
+function inBatches(jobs: readonly Job[]): Job[] {
+  const groups = Map.groupBy(jobs, ({ name, files: [file = ''] }) =>
+    isBatched(file) ? file.split('/', 3).join('/') + name.slice(file.length) : name,
+  )
+  return [...groups].flatMap(([name, group]) =>
+    group.flatMap((job, index) => {
+      if (index % maxBatchFiles !== 0) return []
+      const files = group.slice(index, index + maxBatchFiles).flatMap((member) => member.files)
+      if (files.length === 1) return [job]
+      const part = `${name}, files ${index + 1} to ${index + files.length}`
+      return [{ ...job, name: part, files, budgetSeconds: job.budgetSeconds * files.length }]
+    }),
+  )
+}
 
 function computeLane(files: readonly string[], env: Env): TestLane {
   const pure = files.filter((file) => pureTests.test(file))
@@ -115,7 +149,7 @@ const jobsOf = (files: readonly string[], kind: Kind): Job[] =>
 /** `npm test`: unit tests, short simulations and fuzzing, and one cluster of three nodes. */
 export function defaultPlan(): Plan {
   const smoke = allFiles.filter((file) => file.startsWith('test/smoke/'))
-  const jobs = [...jobsOf(smoke, 'e2e'), ...jobsOf(allFiles, 'unit')]
+  const jobs = [...jobsOf(smoke, 'e2e'), ...inBatches(jobsOf(allFiles, 'unit'))]
   return [[{ jobs, concurrency: 3 }, computeLane(allFiles, {})]]
 }
 
@@ -125,8 +159,8 @@ export function ciPlan(isSelected: Filter): Plan {
   const shorter = [...jobsOf(files, 'integration'), ...jobsOf(files, 'unit')]
   return [
     [
-      { jobs: jobsOf(files, 'e2e').flatMap(onBothEngines), concurrency: 2 },
-      { jobs: shorter.flatMap(onEnginesOfCi), concurrency: 2 },
+      { jobs: jobsOf(files, 'e2e').flatMap(onEnginesOfCi), concurrency: 2 },
+      { jobs: inBatches(shorter.flatMap(onEnginesOfCi)), concurrency: 2 },
       computeLane(files, { MESH_SIM_CPU_SECONDS: '15' }),
     ],
   ]

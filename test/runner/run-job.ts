@@ -76,7 +76,7 @@ async function runProcess(
     ...['--test-reporter=spec', '--test-reporter-destination=stdout'],
     `--test-reporter=${join(import.meta.dirname, 'reporter.ts')}`,
     `--test-reporter-destination=${summaryPath}`,
-    ...(paths.length === 1 ? paths : ['--test', '--test-isolation=none', ...paths]),
+    ...(paths.length === 1 ? paths : [join(import.meta.dirname, 'batch.ts'), ...paths]),
   ]
   const output = openSync(outputPath, 'a')
   const child = spawn('env', [...prefix, ...args], {
