@@ -4,10 +4,12 @@ import { join } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { MeshError } from '../../mesh/base/mesh-error.ts'
 import { MeshClient } from '../client/mesh-client.ts'
+import { startDashboard } from '../dashboard/server/dashboard-server.ts'
 import { waitForSignal } from '../runtime/shutdown.ts'
 import { meshctlCommand } from '../runtime/paths.ts'
 import { fetchTaskName, createDemo, demoPort } from './demo-service.ts'
 import { createDemoSites, demoEdgePorts, demoHosts, isSiteUp } from './demo-sites.ts'
+import { sendDemoTraffic } from './demo-traffic.ts'
 import { DevNode, type DevFlags } from './dev-node.ts'
 import { checkPorts, type RequiredPort } from './port-check.ts'
 
@@ -38,10 +40,34 @@ export async function runDev(flags: DevFlags): Promise<void> {
   const isStarted = await Promise.race([started.then(() => true), signal.then(() => false)])
   // A signal during the start stops the nodes. The error that this causes is of no interest.
   started.catch(() => {})
-  if (isStarted)
-    print(`${formatSuggestions(nodes)}\nPress Ctrl-C to stop the nodes and delete their data.`)
+  if (isStarted) {
+    const suggestions = formatSuggestions(nodes, await serveDashboard(nodes, scope))
+    print(`${suggestions}\nPress Ctrl-C to stop the nodes and delete their data.`)
+  }
   await signal
   print('\nstopping ...')
+}
+
+/** Serves the dashboard and sends traffic until `scope` is disposed. Returns the address to open. */
+async function serveDashboard(
+  nodes: readonly DevNode[],
+  scope: AsyncDisposableStack,
+): Promise<string> {
+  const dashboard = await startDashboard({
+    client: scope.use(clientOf(...nodes)),
+    port: 0,
+    isReadOnly: false,
+    onSignIn: (next) => print(`A browser signed in to the dashboard. For another one: ${next}`),
+  })
+  scope.use(dashboard)
+  const stopping = new AbortController()
+  const addresses = nodes.map(({ address }) => address)
+  const traffic = sendDemoTraffic(addresses, stopping.signal)
+  scope.defer(() => {
+    stopping.abort()
+    return traffic
+  })
+  return dashboard.address()
 }
 
 /** The TCP ports that `count` nodes bind. Checking them finds another cluster on this machine. */
@@ -103,8 +129,8 @@ function waitForAllTasks(node: DevNode, tasks: number): Promise<void> {
   })
 }
 
-const clientOf = (node: DevNode): MeshClient =>
-  new MeshClient({ kind: 'unix', path: node.socketPath })
+const clientOf = (...nodes: DevNode[]): MeshClient =>
+  new MeshClient(...nodes.map(({ socketPath: path }) => ({ kind: 'unix', path }) as const))
 
 const isMember = async (client: MeshClient): Promise<boolean> =>
   (await client.info()).Swarm.LocalNodeState === 'active'
@@ -139,7 +165,7 @@ async function waitUntil(
   throw new MeshError({ code: 'dev/not-started', reason, logTail: node.logTail() })
 }
 
-function formatSuggestions(nodes: readonly DevNode[]): string {
+function formatSuggestions(nodes: readonly DevNode[], dashboardAddress: string): string {
   const [first] = nodes as [DevNode]
   return [
     '',
@@ -148,6 +174,9 @@ function formatSuggestions(nodes: readonly DevNode[]): string {
     '',
     'Two sites share one port of the edge, with a self-signed certificate:',
     ...demoHosts.map((host) => `  https://${host}:${demoEdgePorts.websecure}`),
+    '',
+    'The dashboard shows the cluster, with a few requests a second that this command sends:',
+    `  ${dashboardAddress}`,
     '',
     'Try these in another terminal:',
     `  export MESH_HOST=unix://${first.socketPath}`,

@@ -37,6 +37,7 @@ export function printBanner(node: NodeSummary, store: ClusterStore): void {
     `  API:      unix://${node.socketPath}`,
     `  Try:      meshctl -H unix://${node.socketPath} ${node.role === 'manager' ? 'node ls' : 'info'}`,
   )
+  if (node.role === 'manager') print(`            meshctl -H unix://${node.socketPath} dashboard`)
   if (node.mode !== 'bootstrapped') return
   if (!process.stdout.isTTY) {
     print(

@@ -8,7 +8,7 @@ import { createDaemonProgram } from '../config/command-line.ts'
 import { readConfigFile } from '../config/config-file.ts'
 import { parseConfig, parseDataDir } from '../config/config.ts'
 import { loadSettings } from '../config/saved-settings.ts'
-import { runDev } from '../dev/run-dev.ts'
+import type { DevFlags } from '../dev/dev-node.ts'
 import { explainFault } from '../lifecycle/explain-fault.ts'
 import { releaseMemoryWhenIdle } from '../runtime/idle-memory.ts'
 import { systemClock } from '../runtime/system-clock.ts'
@@ -17,7 +17,10 @@ import { runDaemon } from './run-daemon.ts'
 /** After the daemon has stopped, pending output gets this long before the process is ended. */
 const exitDelayMs = 500
 
-const program = createDaemonProgram({ up: runUp, dev: runDev })
+const program = createDaemonProgram({
+  up: runUp,
+  dev: async (flags: DevFlags) => (await import('../dev/run-dev.ts')).runDev(flags),
+})
 
 // Every user of the machine can read a process's command line, so hide the join token.
 process.title = process.argv.join(' ').replace(/SWMTKN-[^@\s]*/g, 'SWMTKN-…')

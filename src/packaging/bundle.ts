@@ -1,11 +1,18 @@
 // Bundles the entry scripts with their libraries, and collects the licences of those libraries.
 
 import { EventEmitter } from 'node:events'
-import { globSync, readFileSync, writeFileSync } from 'node:fs'
+import { globSync, mkdirSync, readFileSync, writeFileSync } from 'node:fs'
 import { builtinModules, isBuiltin } from 'node:module'
 import { join } from 'node:path'
 import { build, type BuildOptions, type Metafile, type Plugin } from 'esbuild'
-import { bundledPath, entrySources, productRoot, whoamiSource } from '../runtime/paths.ts'
+import { buildUi } from '../dashboard/server/build-ui.ts'
+import {
+  bundledPath,
+  dashboardPath,
+  entrySources,
+  productRoot,
+  whoamiSource,
+} from '../runtime/paths.ts'
 
 /** CommonJS libraries expect these, and an ES module does not have them. */
 const commonJsGlobals = `import { createRequire as __createRequire } from 'node:module';
@@ -125,8 +132,11 @@ export async function writeBundle(directory: string): Promise<Map<string, Metafi
   })
   const metafiles = new Map(await Promise.all(builds))
   await bundle(whoamiSource, {})
+  const ui = await buildUi()
+  mkdirSync(join(directory, dashboardPath), { recursive: true })
+  for (const [name, data] of ui.files) writeFileSync(join(directory, dashboardPath, name), data)
   const inputs = [...metafiles.values()].flatMap((metafile) => Object.keys(metafile.inputs))
-  writeFileSync(join(directory, 'THIRD-PARTY-LICENSES'), licensesOf(inputs))
+  writeFileSync(join(directory, 'THIRD-PARTY-LICENSES'), licensesOf([...inputs, ...ui.inputs]))
   return metafiles
 }
 

@@ -8,8 +8,11 @@ import type { IncomingMessage } from 'node:http'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { after, before, test } from 'node:test'
+import { MeshClient } from '../../src/client/mesh-client.ts'
+import { startDashboard } from '../../src/dashboard/server/dashboard-server.ts'
 import { readCredentials } from '../../src/meshctl/access/connection.ts'
 import { DaemonCluster, runProgram, waitUntil, type Daemon } from '../support/daemon.ts'
+import { DashboardSession, nextEvent, readWatch } from '../support/dashboard-session.ts'
 import { meshctl } from '../support/fakes/fake-io.ts'
 import { lines, ok } from '../support/meshctl.ts'
 
@@ -78,6 +81,30 @@ test('each role may do only its part', async () => {
   assert.deepEqual(await allowed('reader'), [true, false, false, false, false])
   assert.deepEqual(await allowed('deployer'), [true, true, false, false, false])
   assert.deepEqual(await allowed('admin'), [true, true, true, true, true])
+})
+
+test('the dashboard shows the cluster to a reader, and lets only a deployer change it', async () => {
+  for (const [Role, status] of [
+    ['reader', 403],
+    ['deployer', 200],
+  ] as const) {
+    const tls = readCredentials(join(dir, Role))
+    using client = new MeshClient({ kind: 'tcp', host: nodes[1].address, port: 2377, tls })
+    const options = { client, port: 0, isReadOnly: false, onSignIn: () => {} }
+    await using dashboard = await startDashboard(options)
+    const browser = new DashboardSession(dashboard.address())
+    await browser.signIn()
+    const identity: unknown = JSON.parse((await browser.call('/api/mesh/whoami')).body)
+    assert.deepEqual(identity, { User: Role, Role })
+    const stream = readWatch(await browser.open('/api/mesh/watch'))
+    assert.match(JSON.stringify(await nextEvent(stream)), /^(?!.*hunter2).*"Name":"web"/)
+    const scaled = await browser.call('/api/services/web/scale', { body: { Replicas: 3 } })
+    assert.equal(scaled.status, status)
+    for (let running = 0; status === 200 && running < 3;) {
+      running = (await nextEvent(stream)).data.Services?.[0]?.RunningTasks ?? running
+    }
+    await stream.return()
+  }
 })
 
 test('the audit log names the user and the object of each write once, on any manager', async () => {
@@ -199,4 +226,23 @@ test('ssh:// reaches the socket over one connection', async (t) => {
   const missing = await run('/missing.sock')
   assert.equal(missing.code, 5)
   assert.match(missing.stderr, /check that meshd runs there/)
+
+  // A long-lived client starts ssh again after it has ended.
+  const pidFile = join(dir, 'ssh.pid')
+  writeFileSync(
+    join(bin, 'ssh'),
+    `#!/bin/sh\necho $$ >${pidFile}\nexec /usr/bin/ssh ${identity} "$@"\n`,
+  )
+  const { PATH } = process.env
+  process.env['PATH'] = `${bin}:${PATH}`
+  t.after(() => (process.env['PATH'] = PATH))
+  const address = { destination: 'root@127.0.0.1', port: 2222, path: nodes[0].socketPath }
+  using client = new MeshClient({ kind: 'ssh', ...address })
+  await client.version()
+  const pid = readFileSync(pidFile, 'utf8')
+  process.kill(Number(pid), 'SIGKILL')
+  await waitUntil('a new ssh is in use', 60_000, async () => {
+    const isUp = await client.version().then(Boolean, () => false)
+    return isUp && readFileSync(pidFile, 'utf8') !== pid
+  })
 })

@@ -8,7 +8,9 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { text } from 'node:stream/consumers'
 import { test } from 'node:test'
+import type { ClusterStats } from '../../src/model/stats/stats-api.ts'
 import { waitUntil, runProgram } from '../support/daemon.ts'
+import { DashboardSession, nextEvent, readWatch } from '../support/dashboard-session.ts'
 import { get, isConnectionRefused } from '../support/http.ts'
 
 const root = join(import.meta.dirname, '../..')
@@ -36,6 +38,7 @@ test('npm start serves on three addresses, prints example commands, and leaves n
       assert.equal(child.exitCode, null, output)
       return output.includes('Ctrl-C')
     })
+    await assertDashboardShowsTraffic(output)
     await assertServesAsPrinted(output)
     await assertServesTwoSites(output)
     await assertHostCommandsDenied(output)
@@ -49,6 +52,21 @@ test('npm start serves on three addresses, prints example commands, and leaves n
   assert.deepEqual(readdirSync(temporary), [], 'a temporary folder is left')
   rmSync(temporary, { recursive: true, force: true })
 })
+
+async function assertDashboardShowsTraffic(output: string): Promise<void> {
+  const browser = new DashboardSession(/http:\S+#token=\S+/.exec(output)?.[0] ?? '')
+  assert.equal(await browser.signIn(), 200)
+  const stream = readWatch(await browser.open('/api/mesh/watch'))
+  const { Nodes, Services } = (await nextEvent(stream)).data
+  await stream.return()
+  assert.deepEqual([Nodes?.length, Services?.length], [3, 3])
+  // The start sends each site too few requests for this rate.
+  await waitUntil('both sites have traffic', 120_000, async () => {
+    const stats = JSON.parse((await browser.call('/api/mesh/stats')).body) as ClusterStats
+    const rates = stats.Services.map(({ Traffic }) => Traffic?.Http?.RequestsPerSecond ?? 0)
+    return rates.filter((rate) => rate > 0.4).length === 2
+  })
+}
 
 async function assertServesAsPrinted(output: string): Promise<void> {
   const nodes = new Set<string>()

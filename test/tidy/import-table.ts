@@ -78,7 +78,7 @@ export const importTable: Readonly<Record<string, readonly string[]>> = {
   ],
   'src/containers': ['mesh/base', 'src/formats', 'src/model', 'src/runtime'],
   'src/dashboard': ['src/client', 'src/model', 'src/runtime'],
-  'src/dev': ['mesh/base', 'src/client', 'src/runtime'],
+  'src/dev': ['mesh/base', 'src/client', 'src/dashboard', 'src/runtime'],
   'src/diagnosis': ['mesh/catalog', 'src/formats', 'src/model'],
   'src/doctor': [
     'mesh/base',
@@ -190,6 +190,7 @@ export const importTable: Readonly<Record<string, readonly string[]>> = {
     'mesh/base',
     'src/completion',
     'src/config',
+    'src/dashboard',
     'src/edge',
     'src/meshctl',
     'src/model',

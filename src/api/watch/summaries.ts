@@ -64,18 +64,23 @@ export function summarizeNode(
   }
 }
 
-/** Summarises a service. Its cost is proportional to the number of its tasks. */
-export function summarizeService(object: StoredObject, view: ClusterView): ServiceSummary {
+const tasksPerSlice = 250
+
+/** Summarises a service. It compares every task with the spec, and yields between slices of them. */
+export function* summarizeService(
+  object: StoredObject,
+  view: ClusterView,
+): Generator<void, ServiceSummary> {
   const { catalog } = view
   const service = serviceView(object)
   const { body, template, updateStatus } = service
   const Stack = service.labels[namespaceLabel]
-  const upToDate = tasksOfService(catalog, service.id).filter(
-    (task) =>
-      task.isRunnable &&
-      task.state === 'running' &&
-      !needsNewTask(catalog, task, service, nodeById(catalog, task.node ?? '')),
-  )
+  let UpToDateTasks = 0
+  for (const [index, task] of tasksOfService(catalog, service.id).entries()) {
+    if (index % tasksPerSlice === 0) yield
+    if (!task.isRunnable || task.state !== 'running') continue
+    if (!needsNewTask(catalog, task, service, nodeById(catalog, task.node ?? ''))) UpToDateTasks++
+  }
   return {
     ID: service.id,
     Name: service.name,
@@ -83,7 +88,7 @@ export function summarizeService(object: StoredObject, view: ClusterView): Servi
     Image: template.image,
     Mode: modeView(body.Spec.Mode).kind,
     ...countServiceTasks(asStored<Service>(object), view),
-    UpToDateTasks: upToDate.length,
+    UpToDateTasks,
     ...(updateStatus && { UpdateStatus: updateStatus }),
     IsStopped: service.mesh.isStopped,
     CanRollBack: body.PreviousSpec !== undefined,

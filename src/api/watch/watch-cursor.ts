@@ -16,7 +16,7 @@ export interface WatchInput {
 /** One event, whose objects are rendered as they are read. */
 export interface PendingEvent {
   readonly name: 'snapshot' | 'delta'
-  /** A field and the JSON of one of its values, grouped by field. Null for an unchanged object. */
+  /** A field and the JSON of one of its values, grouped by field. Null: work without a value. */
   readonly items: Iterable<readonly [field: keyof WatchEvent, json: string | null]>
 }
 
@@ -95,7 +95,11 @@ export class WatchCursor {
     }
     for (const id of services) {
       const object = catalog.get('service', id)
-      if (object !== undefined) yield ['Services', this.#ifChanged(summarizeService(object, view))]
+      if (object === undefined) continue
+      const steps = summarizeService(object, view)
+      let step = steps.next()
+      for (; step.done !== true; step = steps.next()) yield ['Services', null]
+      yield ['Services', this.#ifChanged(step.value)]
     }
   }
 

@@ -111,7 +111,10 @@ describe('the packages', { skip }, () => {
     assert.equal(await run('systemd-analyze verify meshd.service 2>&1'), '')
     assert.equal(await run('systemctl is-enabled meshd'), 'enabled')
     assert.match(await run(listNodesAsUser('--groups meshd')), /machine1/)
-    assert.match((await machine.attempt(listNodesAsUser('--clear-groups'))).stderr, /permission/i)
+    assert.match(
+      (await machine.attempt(listNodesAsUser('--clear-groups'))).stderr,
+      /permission.*\ntry: use sudo/,
+    )
   })
 
   test('the man pages render without warnings', async () => {

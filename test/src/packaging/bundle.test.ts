@@ -1,10 +1,14 @@
 import assert from 'node:assert/strict'
-import { globSync, mkdtempSync, readFileSync, rmSync } from 'node:fs'
+import { spawn } from 'node:child_process'
+import { once } from 'node:events'
+import { globSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { after, test } from 'node:test'
 import { writeBundle } from '../../../src/packaging/bundle.ts'
 import { bundledPath, entrySources } from '../../../src/runtime/paths.ts'
+import { startApi } from '../../support/api-server.ts'
+import { DashboardSession } from '../../support/dashboard-session.ts'
 
 const dir = mkdtempSync(join(tmpdir(), 'meshd-bundle-'))
 const metafiles = await writeBundle(dir)
@@ -50,4 +54,23 @@ test('the licences of the bundled libraries are included', () => {
   const text = readFileSync(join(dir, 'THIRD-PARTY-LICENSES'), 'utf8')
   assert.match(text, /^== commander [\d.]+ MIT ==\n\n.*\n*Copyright/m)
   assert.match(text, /^== @libp2p\/gossipsub /m)
+  for (const name of ['preact', 'uplot']) assert.ok(text.includes(`\n== ${name} `), name)
+  assert.doesNotMatch(text, /^== esbuild /m)
+})
+
+test('the bundled meshctl serves the dashboard without the checkout', async () => {
+  await using api = await startApi()
+  writeFileSync(join(dir, 'package.json'), '{ "type": "module", "version": "1.0.0" }')
+  const args = ['dashboard', '--no-open', '-H', `unix://${api.socketPath}`]
+  using child = spawn(process.execPath, [join(dir, bundledPath(entrySources.meshctl)), ...args])
+  const exited = once(child, 'exit')
+  const [output] = (await Promise.race([once(child.stdout, 'data'), exited])) as unknown[]
+  const browser = new DashboardSession(/http:\S+/.exec(String(output))?.[0] ?? '')
+  const references: string[] =
+    (await browser.call('/')).body.match(/(?<=(?:src|href)=")[^"]+/g) ?? []
+  assert.ok(references.includes('/main.js'))
+  for (const path of references) assert.equal((await browser.call(path)).status, 200, path)
+  assert.equal((await browser.call('/../../package.json')).status, 404)
+  child.kill('SIGINT')
+  assert.deepEqual(await exited, [0, null])
 })

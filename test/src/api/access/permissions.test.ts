@@ -14,6 +14,8 @@ const expected = {
     'GET /images/team/app:1/json',
     'GET /mesh/routes',
     'GET /mesh/doctor',
+    'GET /mesh/watch',
+    'GET /mesh/whoami',
   ],
   deployer: [
     'POST /services/create',
