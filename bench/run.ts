@@ -40,8 +40,9 @@ const benchmarks: Readonly<Record<string, (options: BenchOptions) => Promise<Res
   'idle-connections': (options) => measureIdleConnections({ rounds: 7, ...options }),
   overlay: (options) => measureOverlay({ rounds: 5, seconds: 2, warmSeconds: 2, ...options }),
   scale: (options) => measureLoad({ services: 2000, ...options }),
-  'scale-change': measureChangeCost,
+  // In this order, or the passes would pay for collecting the 100,000 tasks of `scale-change`.
   'scale-scheduling': () => measureScheduling(),
+  'scale-change': measureChangeCost,
   stack: (options) => measureStack({ rounds: 5, ...options }),
 }
 

@@ -9,18 +9,21 @@ export type NodeRole = 'manager' | 'worker'
 const idLength = 25
 /** A call to `Random` is expensive, so each one yields several characters. */
 const charsPerCall = 5
+const digits = '0123456789abcdefghijklmnopqrstuvwxyz'
 const idPattern = /^[0-9a-z]{25}$/
 
 /** Generates a random id of 25 base-36 characters, the form that Swarm gives to every object. */
 export function generateId(random: Random): string {
-  let id = ''
-  while (id.length < idLength) {
-    id += random
-      .below(36 ** charsPerCall)
-      .toString(36)
-      .padStart(charsPerCall, '0')
+  const codes = new Array<number>(idLength)
+  for (let start = 0; start < idLength; start += charsPerCall) {
+    let rest = random.below(36 ** charsPerCall)
+    for (let at = start + charsPerCall - 1; at >= start; at--) {
+      codes[at] = digits.charCodeAt(rest % 36)
+      rest = Math.floor(rest / 36)
+    }
   }
-  return id
+  // Concatenation would give a rope, which is slower as the key of a map.
+  return String.fromCharCode(...codes)
 }
 
 /** Whether `text` has the form of an id. */

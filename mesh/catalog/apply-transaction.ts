@@ -6,6 +6,7 @@ import type {
   CatalogDelta,
   Change,
   NewObject,
+  ObjectKind,
   ObjectRef,
   TransactionRefusal,
   StoredObject,
@@ -72,7 +73,9 @@ interface TouchedObject {
 class Draft {
   readonly #catalog: Catalog
   readonly #stamp: { readonly index: number; readonly atMs: number }
-  readonly #touched = new Map<string, TouchedObject>()
+  /** In order of the first change. */
+  readonly #touched: TouchedObject[] = []
+  readonly #byKind = new Map<ObjectKind, Map<string, TouchedObject>>()
   #claims: ImmutableMap<string, ObjectRef>
 
   constructor(catalog: Catalog, stamp: { readonly index: number; readonly atMs: number }) {
@@ -90,10 +93,10 @@ class Draft {
   }
 
   applyClaims(): TransactionRefusal | null {
-    for (const { before } of this.#touched.values()) {
+    for (const { before } of this.#touched) {
       for (const claim of before?.claims ?? []) this.#claims = this.#claims.delete(claim)
     }
-    for (const { ref, after } of this.#touched.values()) {
+    for (const { ref, after } of this.#touched) {
       for (const claim of after?.claims ?? []) {
         const holder = this.#claims.get(claim)
         if (holder !== undefined && !isSameRef(holder, ref)) {
@@ -107,13 +110,18 @@ class Draft {
 
   toCatalog(): Catalog {
     const tables = new Map(this.#catalog.parts.tables)
-    for (const { ref, after } of this.#touched.values()) {
-      const objects = tables.get(ref.kind)?.objects ?? ImmutableMap<string, StoredObject>()
-      const changed = after === undefined ? objects.delete(ref.id) : objects.set(ref.id, after)
-      tables.set(ref.kind, new KindTable(changed))
+    for (const [kind, touched] of this.#byKind) {
+      const objects = tables.get(kind)?.objects ?? ImmutableMap<string, StoredObject>()
+      const changed = objects.withMutations((draft) => {
+        for (const { ref, after } of touched.values()) {
+          if (after === undefined) draft.delete(ref.id)
+          else draft.set(ref.id, after)
+        }
+      })
+      tables.set(kind, new KindTable(changed))
     }
     const { requests } = this.#catalog.parts
-    const revision = this.#catalog.revision.after([...this.#touched.values()].map(({ ref }) => ref))
+    const revision = this.#catalog.revision.after(this.#touched.map(({ ref }) => ref))
     return new Catalog(
       { index: this.#stamp.index, tables, claims: this.#claims, requests },
       revision,
@@ -121,11 +129,12 @@ class Draft {
   }
 
   toDelta(): CatalogDelta {
-    const touched = [...this.#touched.values()]
-    const upserts = touched.flatMap(({ after }) => (after === undefined ? [] : [after]))
-    const removals = touched.flatMap(({ ref, before, after }) =>
-      before !== undefined && after === undefined ? [ref] : [],
-    )
+    const upserts: StoredObject[] = []
+    const removals: ObjectRef[] = []
+    for (const { ref, before, after } of this.#touched) {
+      if (after !== undefined) upserts.push(after)
+      else if (before !== undefined) removals.push(ref)
+    }
     return { index: this.#stamp.index, reset: false, upserts, removals }
   }
 
@@ -168,12 +177,13 @@ class Draft {
   }
 
   #touch(ref: ObjectRef): TouchedObject {
-    const key = `${ref.kind}/${ref.id}`
-    const existing = this.#touched.get(key)
+    const ofKind = this.#byKind.getOrInsertComputed(ref.kind, () => new Map())
+    const existing = ofKind.get(ref.id)
     if (existing !== undefined) return existing
     const before = this.#catalog.get(ref.kind, ref.id)
     const touched = { ref, before, after: before }
-    this.#touched.set(key, touched)
+    ofKind.set(ref.id, touched)
+    this.#touched.push(touched)
     return touched
   }
 

@@ -53,10 +53,6 @@ export class CatalogView implements CatalogReader {
   apply(delta: CatalogDelta): void {
     if (delta.reset) this.#clear()
     const refs = [...delta.removals, ...delta.upserts].map(({ kind, id }) => ({ kind, id }))
-    // Release first, because a delta may move a claim from one object to another.
-    for (const { kind, id } of refs) {
-      for (const claim of this.get(kind, id)?.claims ?? []) this.#claims.delete(claim)
-    }
     for (const ref of delta.removals) this.#replace(ref, undefined)
     for (const object of delta.upserts) this.#replace(object, object)
     this.#revision = delta.reset ? new Revision() : this.#revision.after(refs)
@@ -85,6 +81,11 @@ export class CatalogView implements CatalogReader {
     if (after === undefined) objects.delete(id)
     else objects.set(id, after)
     this.#sorted.delete(kind)
+    for (const claim of before?.claims ?? []) {
+      // The same delta may already have moved the claim to another object.
+      const holder = this.#claims.get(claim)
+      if (holder?.id === id && holder.kind === kind) this.#claims.delete(claim)
+    }
     for (const claim of after?.claims ?? []) this.#claims.set(claim, { kind, id })
     for (const [index, groups] of this.#indexes) {
       if (index.kind === kind) groups.replace(before, after)

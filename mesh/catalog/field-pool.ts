@@ -11,6 +11,8 @@ const maxFields = 20_000
 export class FieldPool {
   /** By JSON text. */
   readonly #fields = new Map<string, Json>()
+  /** By field name. Successive objects are often alike, and comparing is cheaper than serialising. */
+  readonly #latest = new Map<string, Json>()
 
   /**
    * Returns an object that has the same JSON text.
@@ -24,14 +26,18 @@ export class FieldPool {
     for (const name of Object.keys(body)) {
       const [value, old] = [body[name], stored[name]]
       if (typeof value !== 'object' || value === null) continue
-      body[name] = old !== undefined && isIdentical(value, old) ? old : this.#intern(value)
+      body[name] = old !== undefined && isIdentical(value, old) ? old : this.#intern(name, value)
     }
     return { ...object, body, claims: object.claims.length === 0 ? noClaims : object.claims }
   }
 
-  #intern(value: Json): Json {
+  #intern(name: string, value: Json): Json {
+    const latest = this.#latest.get(name)
+    if (latest !== undefined && isIdentical(value, latest)) return latest
     if (this.#fields.size >= maxFields) this.#fields.clear()
-    return this.#fields.getOrInsert(JSON.stringify(value), value)
+    const shared = this.#fields.getOrInsert(JSON.stringify(value), value)
+    this.#latest.set(name, shared)
+    return shared
   }
 }
 
@@ -40,5 +46,17 @@ const noClaims: readonly string[] = []
 const isObject = (value: Json | undefined): value is JsonObject =>
   typeof value === 'object' && value !== null && !Array.isArray(value)
 
-const isIdentical = (left: Json, right: Json): boolean =>
-  JSON.stringify(left) === JSON.stringify(right)
+/** Whether two values have the same JSON text, so the order of their keys matters. */
+function isIdentical(left: Json | undefined, right: Json | undefined): boolean {
+  if (left === right) return true
+  if (Array.isArray(left) && Array.isArray(right)) {
+    return left.length === right.length && left.every((item, at) => isIdentical(item, right[at]))
+  }
+  if (!isObject(left) || !isObject(right)) return false
+  const names = Object.keys(right)
+  let at = 0
+  for (const name in left) {
+    if (name !== names[at++] || !isIdentical(left[name], right[name])) return false
+  }
+  return at === names.length
+}

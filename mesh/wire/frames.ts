@@ -151,5 +151,8 @@ export const isRefused = (result: unknown): result is FrameRefused =>
 export function isNestedWithin(value: unknown, levels: number): boolean {
   if (typeof value !== 'object' || value === null) return true
   if (levels === 0) return false
-  return Object.values(value).every((inner) => isNestedWithin(inner, levels - 1))
+  for (const inner of Array.isArray(value) ? value : Object.values(value)) {
+    if (typeof inner === 'object' && !isNestedWithin(inner, levels - 1)) return false
+  }
+  return true
 }

@@ -47,6 +47,9 @@ export interface ChangeSetOptions {
   readonly addressCursors?: AddressCursors | undefined
 }
 
+/** The version of a task that the pass has created. Stored objects have a Raft index. */
+const newVersion = 0
+
 type EditableKind = 'node' | 'service' | 'task'
 
 /**
@@ -64,7 +67,8 @@ export class ChangeSet {
   readonly allocator: Allocator
   readonly load: ClusterLoad
   readonly #observed: Observed
-  readonly #editedNodes = new Map<string, NodeView>()
+  /** The nodes that were read or edited. */
+  readonly #nodeViews = new Map<string, NodeView | undefined>()
   #nodes: readonly NodeView[] | null = null
   readonly #services = new Map<string, ServiceView>()
   /** The new claims of services whose ports or virtual IPs change in this pass. */
@@ -116,11 +120,11 @@ export class ChangeSet {
   nodes(): readonly NodeView[] {
     return (this.#nodes ??= this.catalog
       .list('node')
-      .map((object) => this.#editedNodes.get(object.id) ?? nodeView(object)))
+      .map((object) => this.#nodeViews.get(object.id) ?? nodeView(object)))
   }
 
   node(id: NodeId): NodeView | undefined {
-    return this.#editedNodes.get(id) ?? nodeById(this.catalog, id)
+    return this.#nodeViews.getOrInsertComputed(id, () => nodeById(this.catalog, id))
   }
 
   /** The services in scope, oldest first. */
@@ -203,8 +207,9 @@ export class ChangeSet {
   createTask(body: Task): TaskView {
     const { nowMs: createdAtMs } = this
     const id = generateId(this.random)
-    const stamp = { id, version: 0, createdAtMs, updatedAtMs: createdAtMs }
-    return this.#editTask(buildTaskView(stamp, body))
+    const stamp = { id, version: newVersion, createdAtMs, updatedAtMs: createdAtMs }
+    const task = buildTaskView(stamp, body)
+    return task.node === null ? this.#record(task) : this.#editTask(task)
   }
 
   patchTask(task: TaskView, patch: Partial<Task>): TaskView {
@@ -227,7 +232,7 @@ export class ChangeSet {
   }
 
   replaceNode(node: NodeView, body: Node): void {
-    this.#editedNodes.set(node.id, nodeView(toObject('node', node, body)))
+    this.#nodeViews.set(node.id, nodeView(toObject('node', node, body)))
     this.#nodes = null
     this.#touched.set(node.id, 'node')
   }
@@ -265,10 +270,10 @@ export class ChangeSet {
 
   /** Returns the difference between an object and its stored version, or null if they are equal. */
   #changeOf(kind: EditableKind, id: string): Change | null {
-    const views = { node: this.#editedNodes, service: this.#services, task: this.#tasks }[kind]
-    const after = views.get(id)?.body
-    const body = after && toJson(after)
-    const before = this.catalog.get(kind, id)
+    const views = { node: this.#nodeViews, service: this.#services, task: this.#tasks }[kind]
+    const after = views.get(id)
+    const body = after && toJson(after.body)
+    const before = after?.version === newVersion ? undefined : this.catalog.get(kind, id)
     const claims =
       kind === 'task'
         ? addressClaims(this.#tasks.get(id)?.body.Addresses)
@@ -288,10 +293,14 @@ export class ChangeSet {
   }
 
   #editTask(task: TaskView): TaskView {
+    this.load.edit(task.id, task)
+    return this.#record(task)
+  }
+
+  #record(task: TaskView): TaskView {
     this.#index(task)
     this.#touched.set(task.id, 'task')
     this.#editedServices.add(task.serviceId)
-    this.load.edit(task.id, task)
     return task
   }
 }

@@ -3,6 +3,7 @@ import type { ServiceView } from '../model/service.ts'
 import type { TaskView } from '../model/task.ts'
 import { maxChangesPerPass, type ChangeSet } from './change-set.ts'
 import { buildSlot, mostAdvancedTask, reconcileSlot } from './slot.ts'
+import { needsNewTask } from './task-dirty.ts'
 import { createTask, removeTask } from './task-lifecycle.ts'
 import { selectSlotsToReplace, type SlotInProgress } from './update-parallelism.ts'
 import { slotProgress } from './update-progress.ts'
@@ -42,11 +43,21 @@ export function reconcileReplicated(changeSet: ChangeSet, service: ServiceView):
   }
 }
 
+/** Returns no slots if all are settled, which is the usual case. */
 function slotsOf(changeSet: ChangeSet, service: ServiceView, occupied: Slots): SlotInProgress[] {
+  if (occupied.values().every((tasks) => isSettled(changeSet, service, tasks))) return []
   return [...occupied].map(([number, tasks]) => {
     const slot = buildSlot(changeSet, service, { slot: number, tasks, drains: true })
     return { slot, progress: slotProgress(slot, service, changeSet.nowMs) }
   })
+}
+
+/** Whether a slot has just one task, which needs no replacement and has no part in an update. */
+function isSettled(changeSet: ChangeSet, service: ServiceView, tasks: readonly TaskView[]): boolean {
+  const task = tasks[0]
+  if (tasks.length > 1 || task?.isRunnable !== true || task.body.IsUpdate === true) return false
+  const node = task.node === null ? undefined : changeSet.node(task.node)
+  return node?.availability !== 'drain' && !needsNewTask(changeSet.catalog, task, service, node)
 }
 
 /** The tasks of each occupied slot, by slot number. */
@@ -63,6 +74,7 @@ function lowestFreeSlots(occupied: Slots, count: number): number[] {
  * Picks slots to scale down: those not running, then those on the fullest node, then the highest.
  */
 function pickSlotsToRemove(occupied: Slots, count: number): number[] {
+  if (count <= 0) return []
   const onNode = new Map<NodeId, number>()
   const remaining = new Map([...occupied].map(([slot, tasks]) => [slot, mostAdvancedTask(tasks)]))
   for (const task of remaining.values()) if (task?.node) add(onNode, task.node, 1)

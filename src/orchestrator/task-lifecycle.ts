@@ -46,7 +46,7 @@ export function createTask(
     ServiceID: service.id,
     ...(slot > 0 && { Slot: slot }),
     Labels: meshLabels(service),
-    ...(needsPrivileges(service) &&
+    ...(traitsOf(service).needsPrivileges &&
       clusterOf(changeSet.catalog)?.allowsPrivileged && { AllowsPrivileged: true }),
     Spec: service.body.Spec.TaskTemplate,
     Status: { Timestamp: changeSet.timestamp, State: 'new', Message: 'created' },
@@ -67,7 +67,10 @@ export function createTask(
   return changeSet.createTask(body)
 }
 
-const needsPrivileges = ({ labels }: ServiceView): boolean => privilegedLabelsIn(labels).length > 0
+const traitsOf = memoize(({ body, labels }: ServiceView) => ({
+  needsPrivileges: privilegedLabelsIn(labels).length > 0,
+  usesLabels: usesLabels(JSON.stringify(body.Spec.TaskTemplate)),
+}))
 
 /** A template can also reach the labels in steps, as in `{{with .Service}}{{.Labels}}`. */
 const usesLabels = (text: string): boolean => text.includes('{{') && text.includes('.Labels')
@@ -90,11 +93,12 @@ const portsOf = memoize((service: ServiceView): Pick<Task, 'HostPorts' | 'Ingres
 
 /** The labels are copied only if a template uses them, which is rare. */
 function labelsForTemplates(
-  { body, labels, template }: ServiceView,
+  service: ServiceView,
   catalog: CatalogReader,
 ): Pick<Task, 'ServiceLabels'> {
+  const { labels, template } = service
   const isUsed =
-    usesLabels(JSON.stringify(body.Spec.TaskTemplate)) ||
+    traitsOf(service).usesLabels ||
     referencesOf(template.settings).some(({ kind, id }) => {
       const version = dataById(catalog, kind, id)
       // A restore writes services before their secrets.
@@ -126,6 +130,7 @@ function awaitedPorts(
   history: readonly TaskView[],
   isUpdate: boolean,
 ): Pick<Task, 'AwaitedPorts' | 'AwaitedRoutes'> {
+  if (history.length === 0) return {}
   const running = history.find((task) => task.isRunnable && task.state === 'running')
   const predecessor = running ?? newestFirst(history)[0]
   if (predecessor === undefined) return {}

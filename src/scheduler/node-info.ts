@@ -19,8 +19,8 @@ export class NodeInfo {
   readonly #hostPorts = new Map<string, readonly string[]>()
   /** The generic resources of the live tasks that have any, by task id. */
   readonly #generic = new Map<string, readonly GenericResource[]>()
-  /** The number of runnable tasks in each slot. */
-  readonly #slotsByService = new Map<string, Map<number, number>>()
+  /** The number of runnable tasks in each slot. A lone task, the usual case, is just its slot. */
+  readonly #slotsByService = new Map<string, Map<number, number> | number>()
   /** When each failed task ended. */
   readonly #failuresByService = new Map<string, readonly number[]>()
 
@@ -69,6 +69,7 @@ export class NodeInfo {
   slotCount(serviceId: string, except: number): number {
     const slots = this.#slotsByService.get(serviceId)
     if (slots === undefined) return 0
+    if (typeof slots === 'number') return Number(slots !== except)
     return slots.size - Number(slots.has(except))
   }
 
@@ -108,11 +109,18 @@ export class NodeInfo {
     }
     if (!task.isRunnable) return
     this.#runnable += by
-    const slots = this.#slotsByService.getOrInsertComputed(serviceId, () => new Map())
+    this.#countSlot(serviceId, slot, by)
+  }
+
+  #countSlot(serviceId: string, slot: number, by: 1 | -1): void {
+    const before = this.#slotsByService.get(serviceId)
+    if (before === undefined) return void this.#slotsByService.set(serviceId, slot)
+    const slots = typeof before === 'number' ? new Map([[before, 1]]) : before
     const count = (slots.get(slot) ?? 0) + by
     if (count > 0) slots.set(slot, count)
     else slots.delete(slot)
     if (slots.size === 0) this.#slotsByService.delete(serviceId)
+    else this.#slotsByService.set(serviceId, slots)
   }
 }
 

@@ -174,8 +174,9 @@ export class Scheduler {
   }
 
   #claimGenericResources({ id, spec }: TaskView, node: NodeId): Pick<Task, 'GenericResources'> {
+    if (spec.genericResources.size === 0) return {}
     const [candidate, task] = [this.#candidate(node), this.#store.task(id)]
-    if (candidate === undefined || spec.genericResources.size === 0) return {}
+    if (candidate === undefined) return {}
     const predecessor = task?.desired === 'ready' ? task.body.StartsAfter : undefined
     const claim = claimOnNode(candidate, spec, this.#store.task(predecessor ?? ''))
     return claim.kind === 'claimed' ? { GenericResources: claim.resources } : {}

@@ -1,5 +1,6 @@
 import * as z from 'zod'
 import type { JsonObject } from '../../../mesh/base/json.ts'
+import { memoize } from '../../model/catalog-object.ts'
 import { ApiError, badRequest, notImplemented } from './api-error.ts'
 
 /**
@@ -110,7 +111,7 @@ function normalizeKeys(schema: z.core.$ZodType, input: unknown): unknown {
   }
   if (!(inner instanceof z.ZodObject) || Array.isArray(input)) return input
   const shape = inner.shape as Readonly<Record<string, z.core.$ZodType>>
-  const canonicalNames = new Map(Object.keys(shape).map((name) => [name.toLowerCase(), name]))
+  const canonicalNames = namesByLowerCase(shape)
   const entries = Object.entries(input).flatMap(([key, value]): [string, unknown][] => {
     if (value === null) return []
     const name = canonicalNames.get(key.toLowerCase()) ?? key
@@ -120,6 +121,10 @@ function normalizeKeys(schema: z.core.$ZodType, input: unknown): unknown {
   })
   return Object.fromEntries(entries)
 }
+
+const namesByLowerCase = memoize(
+  (shape: object) => new Map(Object.keys(shape).map((name) => [name.toLowerCase(), name])),
+)
 
 /** Go clients send an empty string for a choice that is not set, such as `UpdateConfig.Order`. */
 function isUnsetChoice(field: z.core.$ZodType): boolean {
