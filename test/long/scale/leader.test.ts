@@ -1,130 +1,97 @@
-// The real leader loop on a simulated clock. Raft is not simulated: it runs on the leader's thread, so
-// load causes an election only if a pass or a commit takes about as long as the election timeout.
+// Load must cause no election. Each manager's CPU time delays its own Raft ticks and messages, so a
+// step that is too long shows as a new term.
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { sleep } from '../../../mesh/base/clock.ts'
-import { silentLog } from '../../../mesh/base/log.ts'
-import { SeededRandom } from '../../../mesh/base/random.ts'
-import type { ApplyResult, Change } from '../../../mesh/catalog/types.ts'
-import { Leader } from '../../../src/leader/leader.ts'
-import { taskById, tasksOf } from '../../../src/model/task.ts'
-import {
-  Reconciler,
-  type ReconcileInput,
-  type ReconcileResult,
-} from '../../../src/orchestrator/reconcile.ts'
-import { LargeCluster, nodeName, threadCpuMs } from '../../sim/control/large-cluster.ts'
-import { FakeClock } from '../../support/fakes/fake-clock.ts'
+import { setFlagsFromString } from 'node:v8'
+import { tasksOf } from '../../../src/model/task.ts'
+import { Reconciler } from '../../../src/orchestrator/reconcile.ts'
+import { nodeName, threadCpuMs } from '../../sim/control/large-cluster.ts'
 import { idOf } from '../../support/fakes/fake-cluster.ts'
+import { RaftCluster, type SimulatedManager } from './raft-cluster.ts'
 
-const minElectionTimeoutMs = 500
+// The managers share one heap, so each pays for collections of three times its own size. Without this
+// flag, the buffers of the simulated disks and network would start one after the other.
+setFlagsFromString('--external-memory-accounted-in-global-limit')
 
-/** A cluster whose agents start every assigned task at once. */
-class Scenario {
-  readonly cluster = new LargeCluster({ nodes: 1000, services: 1000, replicas: 100 })
-  readonly clock = new FakeClock()
-  /** The CPU time of each pass and each commit. */
-  readonly stepMs: number[] = []
-  commits = 0
-  notify: () => void = () => {}
-  #leader: Leader | null = null
-  #term = 0
+const leaderOf = (cluster: RaftCluster): SimulatedManager =>
+  cluster.leader ?? assert.fail('there is no leader')
 
-  /** The new leader knows nothing but the catalog and the observed state. */
-  changeLeader(): void {
-    this.#leader?.stop()
-    const view = { leader: idOf(nodeName(999)), isSelf: true, term: ++this.#term }
-    this.#leader = new Leader({
-      mesh: {
-        propose: (changes) => this.#propose(changes),
-        barrier: () => sleep(this.clock, 10),
-        watchLeader: (listener) => {
-          listener(view)
-          return () => {}
-        },
-      },
-      view: () => this.cluster.view,
-      watchView: (listener) => {
-        this.notify = listener
-        return () => {}
-      },
-      clock: this.clock,
-      random: new SeededRandom(this.#term),
-      log: silentLog,
-      createReconciler: () => new TimedReconciler(this.stepMs),
-    })
-    this.#leader.start()
-  }
-
-  async #propose(changes: readonly Change[]): Promise<ApplyResult> {
-    await sleep(this.clock, 5)
-    const startMs = threadCpuMs()
-    const result = this.cluster.commit(changes, this.clock.nowMs())
-    this.stepMs.push(threadCpuMs() - startMs)
-    this.commits++
-    for (const change of changes) {
-      const task = change.kind === 'create' && taskById(this.cluster.view.catalog, change.object.id)
-      if (task) this.cluster.reportRunning(task, this.clock.nowMs())
-    }
-    this.notify()
-    return result
-  }
-
-  /** Asserts that every slot has one running task, and returns the number of tasks on each node. */
-  tasksPerNode(): Map<string | null, number> {
-    const runnable = tasksOf(this.cluster.view.catalog).filter((task) => task.isRunnable)
-    assert.equal(runnable.length, 100_000)
-    assert.equal(new Set(runnable.map((task) => `${task.serviceId} ${task.slot}`)).size, 100_000)
-    assert.ok(runnable.every((task) => task.state === 'running' && task.desired === 'running'))
-    const byNode = Map.groupBy(runnable, (task) => task.node)
-    return new Map([...byNode].map(([node, tasks]) => [node, tasks.length]))
-  }
+/** Asserts that every slot has one running task, and returns the number of tasks on each node. */
+function tasksPerNode(cluster: RaftCluster, slots: number): Map<string | null, number> {
+  const runnable = tasksOf(leaderOf(cluster).store.view.catalog).filter((task) => task.isRunnable)
+  assert.equal(runnable.length, slots)
+  assert.equal(new Set(runnable.map((task) => `${task.serviceId} ${task.slot}`)).size, slots)
+  assert.ok(runnable.every((task) => task.state === 'running' && task.desired === 'running'))
+  const byNode = Map.groupBy(runnable, (task) => task.node)
+  return new Map([...byNode].map(([node, tasks]) => [node, tasks.length]))
 }
 
-class TimedReconciler extends Reconciler {
-  readonly #samples: number[]
-
-  constructor(samples: number[]) {
-    super()
-    this.#samples = samples
-  }
-
-  override pass(input: ReconcileInput): ReconcileResult {
-    const startMs = threadCpuMs()
-    const result = super.pass(input)
-    this.#samples.push(threadCpuMs() - startMs)
-    return result
-  }
+async function transferLeadership(cluster: RaftCluster): Promise<void> {
+  const former = leaderOf(cluster)
+  former.thread.clock.whenRunning(() => void former.consensus.transferLeadership())
+  await cluster.runUntil(() => (cluster.leader ?? former) !== former)
 }
 
-test('100,000 tasks on 1,000 nodes outlast changes of leader and the loss of 100 nodes', async (t) => {
-  const scenario = new Scenario()
-  const { clock, cluster } = scenario
-  scenario.changeLeader()
-  await clock.run(20_000)
-  assert.equal(scenario.tasksPerNode().size, 1000)
+test('100,000 tasks on 1,000 nodes cause no election, through changes of leader and the loss of 100 nodes', async (t) => {
+  using cluster = new RaftCluster()
+  await cluster.start(1000)
+  let { term } = cluster
+  const converge = async (phase: string): Promise<void> => {
+    await cluster.runUntilQuiet()
+    const steps = cluster.managers.flatMap(({ thread }) => thread.stepMs.splice(0))
+    const long = steps.filter((ms) => ms > 50).sort((left, right) => right - left)
+    const longest = long.slice(0, 5).map(Math.round).join(', ')
+    t.diagnostic(`${phase}: ${long.length} of ${steps.length} steps took over 50 ms: ${longest}`)
+    assert.equal(cluster.term, term, `an election during ${phase}`)
+  }
 
-  const { commits } = scenario
-  scenario.changeLeader()
-  await clock.run(10_000)
-  assert.equal(scenario.commits, commits, 'a new leader writes nothing in a converged cluster')
+  cluster.createServices({ services: 1000, replicas: 100 })
+  await converge('the scheduling')
+  assert.equal(tasksPerNode(cluster, 100_000).size, 1000)
+  for (const { name, storage } of cluster.managers) {
+    assert.ok((storage.snapshot()?.data.length ?? 0) > 30e6, `${name} took a large snapshot`)
+  }
 
-  const dead = Array.from({ length: 100 }, (_, at) => nodeName(at))
-  for (const name of dead) cluster.killNode(name)
-  scenario.notify()
-  // The leader changes again while the tasks are being rescheduled.
-  await clock.run(2100)
-  scenario.changeLeader()
-  await clock.run(20_000)
-  const counts = scenario.tasksPerNode()
+  const { index } = cluster
+  await transferLeadership(cluster)
+  term++
+  await converge('the start of a new leader')
+  assert.equal(cluster.index, index + 1, 'a new leader writes only the empty entry of its term')
+
+  // The leader fails last, when it has begun to reschedule the tasks of the others.
+  const dead = [...Array.from({ length: 99 }, (_, at) => nodeName(at)), leaderOf(cluster).name]
+  cluster.kill(dead.slice(0, -1))
+  await cluster.runUntil(() => cluster.index > index + 5)
+  assert.equal(cluster.term, term, 'an election after the loss of the workers')
+  cluster.kill(dead.slice(-1))
+  await cluster.runUntil(() => cluster.leader !== undefined)
+  // A split vote may have taken more than one term.
+  term = cluster.term
+  await converge('the rescheduling')
+  const counts = tasksPerNode(cluster, 100_000)
   assert.ok(dead.every((name) => !counts.has(idOf(name))))
   assert.ok(Math.max(...counts.values()) - Math.min(...counts.values()) <= 5, 'the load is even')
-
-  const sorted = scenario.stepMs.toSorted((left, right) => left - right)
-  const at = (fraction: number): number => sorted[Math.ceil(fraction * sorted.length) - 1] ?? NaN
-  t.diagnostic(
-    `${sorted.length} steps; ms of CPU: median ${at(0.5)}, 99 % ${at(0.99)}, longest ${at(1)}`,
-  )
-  assert.ok(at(0.95) < 50, `5 % of the steps took over ${at(0.95)} ms`)
-  assert.ok(at(1) < minElectionTimeoutMs / 2, `a step took ${at(1)} ms`)
 })
+
+for (const { passMs, isElected } of [
+  { passMs: 200, isElected: false },
+  { passMs: 1200, isElected: true },
+]) {
+  test(`a pass of ${passMs} ms causes ${isElected ? 'an' : 'no'} election`, async () => {
+    using cluster = new RaftCluster()
+    await cluster.start(10)
+    let slowPasses = 1
+    cluster.createReconciler = () =>
+      new (class extends Reconciler {
+        override pass(...input: Parameters<Reconciler['pass']>) {
+          const endMs = threadCpuMs() + (slowPasses-- > 0 ? passMs : 0)
+          while (threadCpuMs() < endMs);
+          return super.pass(...input)
+        }
+      })()
+    const term = cluster.term + 1
+    await transferLeadership(cluster)
+    await cluster.runUntilQuiet()
+    assert.equal(cluster.term > term, isElected)
+  })
+}

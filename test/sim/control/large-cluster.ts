@@ -1,12 +1,9 @@
-import type { NodeId } from '../../../mesh/base/ids.ts'
 import { Revision } from '../../../mesh/base/revision.ts'
 import { applyTransaction } from '../../../mesh/catalog/apply-transaction.ts'
 import { CatalogView } from '../../../mesh/catalog/catalog-view.ts'
 import type { ApplyResult, Change } from '../../../mesh/catalog/types.ts'
-import { formatRfc3339 } from '../../../src/formats/rfc3339.ts'
-import type { ClusterView, ObservedKey, TaskRecord } from '../../../src/model/observed.ts'
-import type { TaskView } from '../../../src/model/task.ts'
-import { FakeCluster, idOf } from '../../support/fakes/fake-cluster.ts'
+import type { ClusterView, ObservedKey } from '../../../src/model/observed.ts'
+import { FakeCluster } from '../../support/fakes/fake-cluster.ts'
 
 /** The shape of a `LargeCluster`. Each service has `replicas` replicas. */
 export interface ClusterSize {
@@ -22,9 +19,8 @@ export const nodeName = (at: number): string => `n${String(at).padStart(5, '0')}
 export class LargeCluster {
   readonly #cluster = new FakeCluster()
   readonly #replica = new CatalogView()
-  readonly #records = new Map<NodeId, Map<string, TaskRecord>>()
   readonly #observed = this.#cluster.view.observed
-  #revision = new Revision<ObservedKey>()
+  readonly #revision = new Revision<ObservedKey>()
 
   constructor({ nodes, services, replicas }: ClusterSize) {
     const cluster = this.#cluster
@@ -37,7 +33,7 @@ export class LargeCluster {
   }
 
   get view(): ClusterView {
-    const observed = { ...this.#observed, tasks: this.#records, revision: this.#revision }
+    const observed = { ...this.#observed, revision: this.#revision }
     return { catalog: this.#replica, observed }
   }
 
@@ -48,32 +44,6 @@ export class LargeCluster {
     this.#cluster.catalog = catalog
     this.#replica.apply(delta)
     return result
-  }
-
-  killNode(name: string): void {
-    this.#cluster.setMember(name, 'dead')
-    this.#revision = this.#revision.after([{ map: 'members', node: idOf(name) }])
-  }
-
-  reportRunning({ id, node, serviceId: service, generation }: TaskView, atMs: number): void {
-    if (node === null) throw new Error('an unassigned task cannot run')
-    this.#records
-      .getOrInsertComputed(node, () => new Map())
-      .set(id, {
-        service,
-        generation,
-        state: 'running',
-        at: formatRfc3339(atMs),
-        message: 'started',
-        err: '',
-        containerId: id,
-        exitCode: null,
-        pid: 42,
-        serving: true,
-        draining: false,
-        targets: {},
-      })
-    this.#revision = this.#revision.after([{ map: 'tasks', node, id }])
   }
 }
 
