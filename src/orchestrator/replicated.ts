@@ -45,7 +45,7 @@ export function reconcileReplicated(changeSet: ChangeSet, service: ServiceView):
 
 /** Returns no slots if all are settled, which is the usual case. */
 function slotsOf(changeSet: ChangeSet, service: ServiceView, occupied: Slots): SlotInProgress[] {
-  if (occupied.values().every((tasks) => isSettled(changeSet, service, tasks))) return []
+  if ([...occupied.values()].every((tasks) => isSettled(changeSet, service, tasks))) return []
   return [...occupied].map(([number, tasks]) => {
     const slot = buildSlot(changeSet, service, { slot: number, tasks, drains: true })
     return { slot, progress: slotProgress(slot, service, changeSet.nowMs) }
@@ -53,7 +53,11 @@ function slotsOf(changeSet: ChangeSet, service: ServiceView, occupied: Slots): S
 }
 
 /** Whether a slot has just one task, which needs no replacement and has no part in an update. */
-function isSettled(changeSet: ChangeSet, service: ServiceView, tasks: readonly TaskView[]): boolean {
+function isSettled(
+  changeSet: ChangeSet,
+  service: ServiceView,
+  tasks: readonly TaskView[],
+): boolean {
   const task = tasks[0]
   if (tasks.length > 1 || task?.isRunnable !== true || task.body.IsUpdate === true) return false
   const node = task.node === null ? undefined : changeSet.node(task.node)
