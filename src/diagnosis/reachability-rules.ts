@@ -7,7 +7,8 @@ import {
   type PeerProbe,
 } from './observations.ts'
 import {
-  groupFailedPaths,
+  distinct,
+  groupBySuspect,
   listOf,
   mergeProblems,
   type Finding,
@@ -23,8 +24,18 @@ export interface Reachability {
   isBlocked(kind: ClusterPortKind, one: string, other: string): boolean
 }
 
-interface SentProbe extends PeerProbe {
-  readonly from: ExaminedNode
+/** A probe of a node that gave no observation. `sender` is an id. */
+interface ReceivedProbe extends PeerProbe {
+  readonly sender: string
+}
+
+/** `from` and `to` are names. */
+interface FailedProbe {
+  readonly from: string
+  readonly to: string
+  readonly kind: ClusterPortKind
+  readonly port: string
+  readonly error: string
 }
 
 const uses: Readonly<Record<ClusterPortKind, string>> = {
@@ -39,10 +50,14 @@ const readLog = 'read `journalctl -u meshd` there'
 /** Judges the probes between nodes. */
 export function checkReachability(examination: Examination): Reachability {
   const observed = observedNodes(examination)
-  const probes = observed.flatMap((from) =>
-    from.observation.peers.map((probe): SentProbe => ({ ...probe, from })),
+  const observedIds = new Set(observed.map(({ id }) => id))
+  // A healthy cluster of 100 nodes has 40,000 probes, so they are filtered before they are copied.
+  const byTarget = Map.groupBy(
+    observed.flatMap(({ id: sender, observation: { peers } }) =>
+      peers.filter(({ node }) => !observedIds.has(node)).map((probe) => ({ sender, ...probe })),
+    ),
+    ({ node }) => node,
   )
-  const byTarget = Map.groupBy(probes, ({ node }) => node)
   const problems: NodeProblem[] = []
   const down = new Set<string>()
   for (const node of examination.nodes) {
@@ -55,25 +70,36 @@ export function checkReachability(examination: Examination): Reachability {
   const withoutIngress = new Set(
     observed.filter(({ observation }) => observation.ports === null).map(({ id }) => id),
   )
-  const judged = probes.filter(
-    ({ node, kind }) => !down.has(node) && !(kind === 'data-path' && withoutIngress.has(node)),
-  )
-  const blocked = new Set(
-    probes.flatMap(({ kind, from, node, error }) =>
-      error === null ? [] : [`${kind} ${from.id} ${node}`, `${kind} ${node} ${from.id}`],
-    ),
-  )
+  const names = new Map(examination.nodes.map(({ id, name }) => [id, name]))
+  const failed: FailedProbe[] = []
+  const failedBySender = new Map<string, Map<string, PeerProbe[]>>()
+  for (const { id, name: from, observation } of observed) {
+    const own = observation.peers.filter(({ error }) => error !== null)
+    failedBySender.set(
+      id,
+      Map.groupBy(own, ({ node }) => node),
+    )
+    for (const { node, kind, port, error } of own) {
+      if (down.has(node) || (kind === 'data-path' && withoutIngress.has(node))) continue
+      failed.push({ from, to: names.get(node) ?? node, kind, port, error: error ?? '' })
+    }
+  }
+  const hasFailed = (kind: ClusterPortKind, from: string, to: string): boolean =>
+    failedBySender
+      .get(from)
+      ?.get(to)
+      ?.some((probe) => probe.kind === kind) === true
   return {
-    findings: [...mergeProblems(problems), ...blockedPorts(judged, examination)],
+    findings: [...mergeProblems(problems), ...blockedPorts(failed)],
     down,
-    isBlocked: (kind, one, other) => blocked.has(`${kind} ${one} ${other}`),
+    isBlocked: (kind, one, other) => hasFailed(kind, one, other) || hasFailed(kind, other, one),
   }
 }
 
 type Explanation = Pick<Finding, 'Severity' | 'Problem' | 'Remedy'>
 
 /** Distinguishes a machine that is off from a daemon that is stopped, and from one that hangs. */
-function explainOutage(node: ExaminedNode, received: readonly SentProbe[]): Explanation | null {
+function explainOutage(node: ExaminedNode, received: readonly ReceivedProbe[]): Explanation | null {
   const daemonProbes = received.filter(({ kind }) => kind !== 'data-path')
   if (daemonProbes.length === 0 || node.result.kind === 'outdated') return null
   const error = (Problem: string, Remedy: string): Explanation => {
@@ -104,7 +130,7 @@ function explainOutage(node: ExaminedNode, received: readonly SentProbe[]): Expl
 
 function explainUnchecked(
   { result }: ExaminedNode,
-  received: readonly SentProbe[],
+  received: readonly ReceivedProbe[],
   self: string,
 ): Explanation | null {
   if (result.kind === 'outdated') {
@@ -112,7 +138,7 @@ function explainUnchecked(
     return { Severity: 'warning', Problem, Remedy: 'upgrade meshd there' }
   }
   const isControlBlocked = received.some(
-    ({ from, kind, error }) => from.id === self && kind === 'control' && error !== null,
+    ({ sender, kind, error }) => sender === self && kind === 'control' && error !== null,
   )
   if (result.kind !== 'silent' || isControlBlocked) return null
   return {
@@ -122,15 +148,18 @@ function explainUnchecked(
   }
 }
 
-function blockedPorts(probes: readonly SentProbe[], { nodes }: Examination): Finding[] {
-  const names = new Map(nodes.map(({ id, name }) => [id, name]))
-  const groups = [...Map.groupBy(probes, ({ kind }) => kind)].flatMap(([kind, ofKind]) => {
-    const paths = ofKind.map(({ from, node, port, error }) => {
-      return { from: from.name, to: names.get(node) ?? node, port, error }
+function blockedPorts(failed: readonly FailedProbe[]): Finding[] {
+  const groups = [...Map.groupBy(failed, ({ kind }) => kind)].flatMap(([kind, ofKind]) => {
+    const byFirewall = groupBySuspect(ofKind, ({ from, to }) => [`>${to}`, `<${from}`])
+    // Firewalls that block one direction among the same nodes probably have the same rules.
+    const alike = Map.groupBy(byFirewall, ([suspect, probes]) => {
+      const nodes = new Set([...distinct(probes, 'from'), ...distinct(probes, 'to')])
+      return `${suspect[0]}${[...nodes].sort().join()}`
     })
-    return groupFailedPaths(paths).map((group) => {
-      const ports = paths.filter(({ to }) => group.to.includes(to)).map(({ port }) => port)
-      return { ...group, kind, ports }
+    return [...alike.values()].map((same) => {
+      const probes = same.flatMap(([, each]) => each)
+      const [ports, errors] = [distinct(probes, 'port'), distinct(probes, 'error')]
+      return { kind, from: distinct(probes, 'from'), to: distinct(probes, 'to'), ports, errors }
     })
   })
   // One firewall often blocks several ports between the same nodes.

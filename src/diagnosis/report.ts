@@ -91,47 +91,34 @@ export function mergeProblems(problems: readonly NodeProblem[]): Finding[] {
   })
 }
 
-/** A probe from one node to another, by node name. */
-export interface ProbedPath {
-  readonly from: string
-  readonly to: string
-  readonly error: string | null
-}
-
-/** Failed paths that probably have one cause: each of `from` fails to reach some of `to`. */
-export interface PathGroup {
-  readonly from: readonly string[]
-  readonly to: readonly string[]
-  readonly errors: readonly string[]
-}
-
 /**
- * Groups the failed paths by the node that most of them share, as their target or else their source
- * (a greedy vertex cover). Groups with the same sources are merged, and so is a total failure.
+ * Groups failed probes by their likely cause. Each probe has two suspects, such as its two nodes. The
+ * suspect that most probes share comes first and takes them all (a greedy vertex cover). In a tie, a
+ * first suspect wins.
  */
-export function groupFailedPaths(paths: readonly ProbedPath[]): PathGroup[] {
-  let failed = paths.filter(({ error }) => error !== null)
-  if (failed.length > 1 && failed.length === paths.length) return [toGroup(failed)]
-  const groups: ProbedPath[][] = []
-  while (failed.length > 0) {
-    const candidates = [
-      ...Map.groupBy(failed, ({ to }) => to).values(),
-      ...Map.groupBy(failed, ({ from }) => from).values(),
-    ]
-    const largest = new Set(candidates.reduce((a, b) => (b.length > a.length ? b : a)))
-    groups.push([...largest])
-    failed = failed.filter((path) => !largest.has(path))
+export function groupBySuspect<Probe>(
+  probes: readonly Probe[],
+  suspectsOf: (probe: Probe) => readonly [string, string],
+): [suspect: string, probes: Probe[]][] {
+  const index = new Map<string, Set<Probe>>()
+  for (const side of [0, 1] as const) {
+    for (const probe of probes) {
+      index.getOrInsertComputed(suspectsOf(probe)[side], () => new Set()).add(probe)
+    }
   }
-  // A node does not probe itself, so it counts as one of its own sources.
-  const bySources = Map.groupBy(groups, (group) => {
-    const { from, to } = toGroup(group)
-    return [...new Set([...from, ...(to.length === 1 && from.length > 1 ? to : [])])].sort().join()
-  })
-  return [...bySources.values()].map((same) => toGroup(same.flat()))
+  const groups: [string, Probe[]][] = []
+  while (index.size > 0) {
+    const [suspect, shared] = [...index].reduce((a, b) => (b[1].size > a[1].size ? b : a))
+    if (shared.size === 0) break
+    index.delete(suspect)
+    groups.push([suspect, [...shared]])
+    for (const probe of shared) for (const each of suspectsOf(probe)) index.get(each)?.delete(probe)
+  }
+  return groups
 }
 
-const toGroup = (paths: readonly ProbedPath[]): PathGroup => ({
-  from: [...new Set(paths.map(({ from }) => from))].sort(),
-  to: [...new Set(paths.map(({ to }) => to))].sort(),
-  errors: [...new Set(paths.flatMap(({ error }) => error ?? []))],
-})
+/** Returns the distinct values of one field, sorted. */
+export const distinct = <Field extends string>(
+  items: readonly Readonly<Record<Field, string>>[],
+  field: Field,
+): string[] => [...new Set(items.map((item) => item[field]))].sort()

@@ -2,8 +2,8 @@
 import { dnsPort } from '../model/network.ts'
 import { observedNodes, type Examination, type ObservedNode } from './observations.ts'
 import type { Reachability } from './reachability-rules.ts'
-import { groupFailedPaths, listOf, mergeProblems, splitRemedy } from './report.ts'
-import type { Finding, NodeProblem, ProbedPath } from './report.ts'
+import { distinct, groupBySuspect, listOf, mergeProblems, splitRemedy } from './report.ts'
+import type { Finding, NodeProblem } from './report.ts'
 
 /** Checks every published port on every node. */
 export function checkPublishedPorts(examination: Examination, { down }: Reachability): Finding[] {
@@ -99,15 +99,19 @@ export function checkNetworks(examination: Examination, reachability: Reachabili
   const names = new Map(examination.nodes.map(({ id, name }) => [id, name]))
   for (const id of reachability.down) names.delete(id)
   for (const node of observed) if (!usable.includes(node)) names.delete(node.id)
-  const paths = usable.flatMap(({ id, name, observation }) =>
-    observation.overlays.flatMap(({ network, paths }) =>
-      paths.flatMap(({ node, error }) => {
+  const failed: FailedPath[] = []
+  let hasWorkingPath = false
+  for (const { id, name: from, observation } of usable) {
+    for (const { network, paths } of observation.overlays) {
+      for (const { node, error } of paths) {
         const to = names.get(node)
-        const isExplained = to === undefined || reachability.isBlocked('data-path', id, node)
-        return isExplained ? [] : { network, from: name, to, error }
-      }),
-    ),
-  )
+        if (error === null) hasWorkingPath ||= node !== id
+        else if (to !== undefined && !reachability.isBlocked('data-path', id, node)) {
+          failed.push({ network, from, to, error })
+        }
+      }
+    }
+  }
   // A virtual IP leads to any node, so its probe means something only if all direct ones succeeded.
   const broken = new Set(
     observed.flatMap(({ observation }) =>
@@ -123,36 +127,29 @@ export function checkNetworks(examination: Examination, reachability: Reachabili
       node: node.name,
     })),
   )
-  return [...brokenPaths(paths), ...mergeProblems(problems)]
+  return [...brokenPaths(failed, hasWorkingPath), ...mergeProblems(problems)]
 }
 
-/** A probe needs both directions, so the two probes of a pair count as one. */
-function brokenPaths(paths: readonly (ProbedPath & { readonly network: string })[]): Finding[] {
-  const failed = paths.filter(({ error }) => error !== null)
-  const bothWays = failed.flatMap((it) => [it, { ...it, from: it.to, to: it.from }])
-  const findings: Finding[] = []
-  let rest = bothWays
-  while (rest.length > 0) {
-    const byNode = [...Map.groupBy(rest, ({ to }) => to)]
-    const [node, shared] = byNode.reduce((a, b) => (b[1].length > a[1].length ? b : a))
-    const [{ from: others = [], errors = [] } = {}] = groupFailedPaths(shared)
-    const networks = listOf(shared.map(({ network }) => network))
-    const isTotal = findings.length === 0 && others.length > 1 && failed.length === paths.length
-    const isEverywhere = isTotal && shared.length * 2 < bothWays.length
-    const Nodes = isEverywhere ? byNode.map(([name]) => name) : [...new Set([node, ...others])]
-    const where = isEverywhere
-      ? `any of ${listOf(Nodes)}`
-      : `${node} and those on ${listOf(others)}`
-    findings.push({
+/** `from` and `to` are node names. */
+type FailedPath = Readonly<Record<'network' | 'from' | 'to' | 'error', string>>
+
+/** A probe needs both directions, so a failure may be caused at either end. */
+function brokenPaths(failed: readonly FailedPath[], hasWorkingPath: boolean): Finding[] {
+  const groups = groupBySuspect(failed, ({ from, to }) => [to, from])
+  const describe = (node: string | null, paths: readonly FailedPath[]): Finding => {
+    const nodes = [...new Set([...distinct(paths, 'from'), ...distinct(paths, 'to')])]
+    const others = nodes.filter((name) => name !== node)
+    const pair = others.length > 0 ? `${node} and those on ${listOf(others)}` : node
+    return {
       Check: 'networks',
       Severity: 'error',
-      Nodes,
-      Problem: `on ${networks}, no traffic passes between the containers on ${where} (${listOf(errors)})`,
-      Remedy: `on ${isEverywhere ? 'every node' : `${node} first`}, look in \`nft list ruleset\` for a rule that drops forwarded packets of the interfaces mb-*; after a firewall reload, restart the engine`,
-    })
-    rest = isEverywhere ? [] : rest.filter(({ from, to }) => from !== node && to !== node)
+      Nodes: node === null ? nodes : [node, ...others],
+      Problem: `on ${listOf(distinct(paths, 'network'))}, no traffic passes between the containers on ${node === null ? `any of ${listOf(nodes)}` : pair} (${listOf(distinct(paths, 'error'))})`,
+      Remedy: `on ${node === null ? 'every node' : `${node} first`}, look in \`nft list ruleset\` for a rule that drops forwarded packets of the interfaces mb-*; after a firewall reload, restart the engine`,
+    }
   }
-  return findings
+  if (groups.length > 1 && !hasWorkingPath) return [describe(null, failed)]
+  return groups.map(([node, paths]) => describe(node, paths))
 }
 
 function* overlayProblems(

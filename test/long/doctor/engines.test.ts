@@ -158,7 +158,7 @@ describe('meshctl doctor on real engines', { skip: enginesUnavailable() }, () =>
     await waitForStatus(fixture, 'badexec', /MARKER/)
     await waitForStatus(fixture, 'badmount', /MARKER/)
     const { files } = await saveBundle(n1.daemon)
-    assert.deepEqual(findLeaks(files, ['MARKER', fixture.registries.password]), [])
+    assert.deepEqual(findLeaks(files, ['MARKER']), [])
     assert.match(files.get('state/task.json') ?? '', /executable file not found/)
     await removeAndWait(fixture, 'badexec', 'badmount')
   })

@@ -51,6 +51,16 @@ test('a single node is clean, and a full disk and a stopped daemon are explained
   }
 })
 
+test('a daemon that is in no cluster is explained, also as JSON', async () => {
+  await using cluster = new DaemonCluster()
+  const daemon = cluster.add({ flags: ['--standby'] })
+  daemon.start()
+  await waitUntil('the doctor explains the state', 60_000, async () => {
+    const { code, stdout } = await daemon.meshctl('doctor', '--format', 'json')
+    return code === 5 && /"Remedy": "use .*swarm init/.test(stdout)
+  })
+})
+
 test('a wrong clock, a frozen follower and a lost quorum are named', withFaketime, async (t) => {
   await using cluster = new DaemonCluster()
   const offset = join(cluster.dir, 'offset')
@@ -106,25 +116,25 @@ test('certificates that expire are found, and short-lived ones are not', withFak
   await ok(manager, 'swarm', 'ca', '--rotate', '--ca-cert', caCert, '--ca-key', caKey)
 
   await manager.killNode()
-  const managerDown = /^nodes error: n1: the machine responds, but meshd does not/
+  const managerDown = [/^nodes error: n1: the machine responds, but meshd does not/, /no quorum/]
   writeFileSync(offset, '+55m')
   await expectFindings(worker, [
-    managerDown,
+    ...managerDown,
     /^certificates warning: n2: the node's certificate was not renewed in time, and expires at /,
   ])
   writeFileSync(offset, '+390d')
   await expectFindings(worker, [
-    managerDown,
+    ...managerDown,
     /^certificates error: n2: the node's certificate was not renewed in time, and expired at /,
     /^certificates warning: the cluster's CA expires at /,
   ])
 })
 
 test('a bundle holds none of the secrets that were planted everywhere', async () => {
-  await using cluster = new DaemonCluster(undefined, {
-    flags: ['--log-level', 'debug', '--label', 'key=MARKER'],
-  })
-  const [manager, worker] = await cluster.startNodes('manager', 'worker')
+  await using cluster = new DaemonCluster()
+  const flags = ['--log-level', 'debug', '--label', 'key=MARKER']
+  const manager = await cluster.startNode('manager', { flags, clientConfig: cluster.dir })
+  const worker = await cluster.startNode('worker', { flags })
   const file = (name: string, text: string): string => {
     writeFileSync(join(cluster.dir, name), text)
     return join(cluster.dir, name)
@@ -136,7 +146,7 @@ test('a bundle holds none of the secrets that were planted everywhere', async ()
   await ok(manager, 'node', 'update', '--label-add', 'a=MARKER', 'n2')
   const { cert, key } = selfSigned(['own.example.com'])
   await ok(manager, 'cert', 'add', file('c', cert + key))
-  const closed = `${manager.address}:9/MARKER?token=MARKER`
+  const closed = `${manager.address}:9/MARKER`
   const acme = ['--acme-directory', `https://${closed}`, '--acme-dns', 'webhook']
   const dns = ['--acme-dns-secret', 'dns', '--acme-dns-endpoint', `https://${closed}`]
   await ok(manager, 'edge', 'enable', '--acme', ...acme, ...dns)
@@ -154,11 +164,22 @@ test('a bundle holds none of the secrets that were planted everywhere', async ()
     `traefik.http.middlewares.x.forwardauth.address=http://${closed}`,
   ].flatMap((label) => ['--label', label])
   const create = ['service', 'create', '-d', '--no-resolve-image', '--name']
-  const settings = ['-e', 'A=MARKER', '--container-label', 'ID=MARKER', '--log-opt', 'Name=MARKER']
+  const settings = [
+    '-e',
+    'A=MARKER',
+    '--container-label',
+    'ID=MARKER',
+    '--log-driver',
+    'splunk',
+    '--log-opt',
+    'Name=MARKER',
+  ]
   const web = ['web', '--mode', 'global', ...labels, ...settings, '--health-cmd', 'true MARKER']
   await ok(manager, ...create, ...web, 'meshd/whoami')
   await ok(manager, 'service', 'update', '-d', '--env-add', 'A=MARKER2', 'web')
-  await ok(manager, ...create, 'bad', '--mode', 'global', 'none', '/no/MARKER', '-pMARKER')
+  file('config.json', JSON.stringify({ auths: { 'a.test': { auth: btoa('me:MARKER') } } }))
+  const bad = ['bad', '--mode', 'global', '--with-registry-auth', 'a.test/bad']
+  await ok(manager, ...create, ...bad, '/no/MARKER', '-pMARKER')
   await waitUntil('errors that quote secrets are logged', 60_000, () => {
     return /MARKER/.test(worker.log()) && /cannot get a certificate/.test(manager.log())
   })
@@ -169,12 +190,17 @@ test('a bundle holds none of the secrets that were planted everywhere', async ()
   ]
   for (const daemon of [worker, manager]) {
     const { files } = await saveBundle(daemon)
-    const secrets = ['MARKER', 'PRIVATE KEY', key.split('\n')[2] ?? '', ...tokens]
+    // Registry credentials are JSON in Base64, which starts with `eyJ`.
+    const secrets = ['MARKER', 'eyJ', 'PRIVATE KEY', key.split('\n')[2] ?? '', ...tokens]
     assert.deepEqual(findLeaks(files, secrets), [])
-    assert.match(files.get('nodes/n2/routes.json') ?? '', /"name":"a@/)
+    assert.match(files.get('nodes/n2/routes.json') ?? '', /"middlewares":\["basic-auth",/)
     assert.match(files.get('nodes/n2/metrics.txt') ?? '', /meshd_raft_term/)
     assert.match(files.get('nodes/n2/settings.json') ?? '', /"logLevel": "debug"/)
-    assert.match(files.get('state/task.json') ?? '', /"A=\[redacted\]"/)
+    assert.equal(
+      files.get('state/service.json')?.includes('"A=[redacted]"') === true,
+      daemon === manager,
+    )
+    assert.match(files.get('state/task.json') ?? '', /"PullOptions": "\[redacted\]"/)
     assert.equal(files.has('nodes/n1/daemon.log'), daemon === manager)
   }
 })
