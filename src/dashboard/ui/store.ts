@@ -23,8 +23,9 @@ export const networks = computed(() => sortByName(networksById.value.values()))
 export const tasksByServiceId = computed(() =>
   Map.groupBy(tasksById.value.values(), ({ ServiceID }) => ServiceID),
 )
+let earlierColors = new Map<string, string>()
 /** Service id → the class that sets its colour. */
-export const colors = computed(() => assignColors(services.value))
+export const colors = computed(() => (earlierColors = assignColors(services.value, earlierColors)))
 
 /** Why the watch stream is not open. Null while it is, and before the first attempt. */
 export const connectionError = signal<string | null>(null)

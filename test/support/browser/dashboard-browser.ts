@@ -78,6 +78,6 @@ export async function openTab(
 /** Goes to a page of the dashboard, such as `#/services`, and waits until all of it has loaded. */
 export async function showPage(page: Page, hash: string, heading: string): Promise<void> {
   await page.evaluate((next) => void (location.hash = next), hash)
-  await page.locator('h1', { hasText: heading }).waitFor()
+  await page.locator('h1').getByText(heading, { exact: true }).waitFor()
   await page.locator('.loading').first().waitFor({ state: 'detached' })
 }

@@ -5,26 +5,26 @@ import { hasEnded, isWanted } from './health.ts'
 /** The key of the tasks that have no node. */
 export const unscheduled = ''
 
-/** The stylesheet has the classes `color-0` to `color-9`. */
-const colorCount = 10
+/** The stylesheet defines them, with the most distinct ones first. */
+const colorClasses = Array.from({ length: 10 }, (_, at) => `color-${at}`)
 
 /**
- * Gives each service a colour class. It depends on the name, so it rarely changes when other
- * services are added, and no colour is used twice before all are used.
+ * Gives each service a colour class. A service keeps its `earlier` one, and a new service gets the
+ * first of the least used.
  */
-export function assignColors(services: readonly ServiceSummary[]): Map<string, string> {
-  const used = new Set<number>()
-  const colors = new Map<string, string>()
-  for (const { ID, Name } of services) {
-    if (used.size === colorCount) used.clear()
-    let color = 0
-    for (const character of Name) color = (color * 31 + character.charCodeAt(0)) % 65_521
-    color %= colorCount
-    while (used.has(color)) color = (color + 3) % colorCount
-    used.add(color)
-    colors.set(ID, `color-${color}`)
+export function assignColors(
+  services: readonly ServiceSummary[],
+  earlier: ReadonlyMap<string, string>,
+): Map<string, string> {
+  const uses = colorClasses.map(
+    (color) => services.filter(({ ID }) => earlier.get(ID) === color).length,
+  )
+  const pick = (): string => {
+    const at = uses.indexOf(Math.min(...uses))
+    uses[at] = (uses[at] ?? 0) + 1
+    return colorClasses[at] ?? ''
   }
-  return colors
+  return new Map(services.map(({ ID }) => [ID, earlier.get(ID) ?? pick()]))
 }
 
 /**

@@ -16,17 +16,16 @@ export function sumRequestTrends(services: readonly ServiceStats[]): number[] {
 
 /** Sums the traffic of services. The error rate is weighted by requests, and null without any. */
 export function sumTraffic(services: readonly ServiceStats[]) {
-  let [requestsPerSecond, errorsPerSecond, connections, bytesPerSecond] = [0, 0, 0, 0]
+  let [requestsPerSecond, errorsPerSecond, bytesPerSecond] = [0, 0, 0]
   for (const { Traffic } of services) {
     if (Traffic === null) continue
     const requests = Traffic.Http?.RequestsPerSecond ?? 0
     requestsPerSecond += requests
     errorsPerSecond += requests * (Traffic.Http?.ErrorRate ?? 0)
-    connections += Traffic.Connections
     bytesPerSecond += Traffic.ReceivedBytesPerSecond + Traffic.SentBytesPerSecond
   }
   const errorRate = requestsPerSecond === 0 ? null : errorsPerSecond / requestsPerSecond
-  return { requestsPerSecond, errorRate, connections, bytesPerSecond }
+  return { requestsPerSecond, errorRate, bytesPerSecond }
 }
 
 /** Returns the points of an SVG polyline in a box of 100 by 30, whose lower edge is zero. */

@@ -92,10 +92,10 @@ function NodeCard(props: { node: NodeSummary; tasks: readonly TaskSummary[]; isD
         <span>{countOf(tasks.length, 'task')}</span>
       </p>
       <Resources node={node} tasks={tasks} />
-      {problems.map((problem) => (
-        <p class="problem">{problem}</p>
-      ))}
       <Tiles tasks={tasks} isDense={props.isDense} />
+      {problems.map((problem) => (
+        <p class={`notice ${node.State === 'down' ? 'bad' : 'warn'}`}>{problem}</p>
+      ))}
     </section>
   )
 }

@@ -111,8 +111,8 @@ function LogView(
   useLayoutEffect(() => {
     if (isAtEnd.current) view.current?.scrollTo(0, view.current.scrollHeight)
   }, [log, props.filter])
-  const onScroll = (): void => {
-    const { scrollHeight, scrollTop, clientHeight } = view.current as HTMLElement
+  const onScroll = ({ currentTarget }: Event): void => {
+    const { scrollHeight, scrollTop, clientHeight } = currentTarget as HTMLElement
     isAtEnd.current = scrollHeight - scrollTop - clientHeight < 24
   }
   const sourceOf = ({ taskId }: ShownLogLine): string => {

@@ -1,0 +1,247 @@
+// The dashboard's qualities in Chromium: accessibility, keyboard, phone width, roles and size.
+import assert from 'node:assert/strict'
+import { join } from 'node:path'
+import { after, afterEach, before, test } from 'node:test'
+import axe from 'axe-core'
+import type { Browser, Page, Request } from 'playwright-core'
+import {
+  launchChromium,
+  openTab,
+  runDashboard,
+  showPage,
+  type RunningDashboard,
+} from '../../support/browser/dashboard-browser.ts'
+import { DaemonCluster, waitUntilUp, type Daemon } from '../../support/daemon.ts'
+import { eventually } from '../../support/eventually.ts'
+import { lines, ok } from '../../support/meshctl.ts'
+
+const cluster = new DaemonCluster()
+let manager: Daemon
+let browser: Browser
+let dashboard: RunningDashboard
+let page: Page
+let faults: readonly string[]
+
+const run = (line: string): Promise<string> => ok(manager, ...line.split(' '))
+const create = (flags: string): Promise<string> => run(`service create -d --name ${flags}`)
+const nowhere = '--constraint node.labels.zone==none'
+
+before(async () => {
+  ;[manager] = await cluster.startNodes('manager')
+  await run('edge enable --http-port 18180 --https-port 18143')
+  await run('network create -d overlay --subnet 10.20.0.0/24 backend')
+  await create('web --network backend --label mesh.route=web.localhost:80 meshd/whoami')
+  await create('db --publish 18125:80 --label com.docker.stack.namespace=shop meshd/whoami')
+  await create('idle --replicas 3 --update-parallelism 0 --update-monitor 1s none sleep 3600')
+  await create(`waiting ${nowhere} none sleep 3600`)
+  await create('failing --restart-condition none none false')
+  browser = await launchChromium()
+  dashboard = await runDashboard(manager.socketPath)
+  ;({ page, faults } = await openTab(browser, dashboard.address(), { reducedMotion: 'reduce' }))
+  await page.getByRole('link', { name: 'idle.3: running' }).waitFor()
+})
+
+afterEach(() => assert.deepEqual(faults, []))
+
+after(async () => {
+  await browser?.close()
+  await dashboard?.[Symbol.asyncDispose]()
+  await cluster[Symbol.asyncDispose]()
+})
+
+/** The address and the heading of each page, and a text that shows that its content is there. */
+const pages = [
+  ['#/', 'Cluster', 'Waiting for a node'],
+  ['#/services', 'Stacks and services', 'web.localhost'],
+  ['#/services/web', 'web', 'p95 latency'],
+  ['#/services/db', 'db', 'Open connections'],
+  ['#/services/waiting', 'waiting', '1 task pending'],
+  ['#/services/failing', 'failing', 'Task failing.1 failed'],
+  ['#/ingress', 'Ingress', 'self-signed'],
+  ['#/networks', 'Networks', '10.20.0.0/24'],
+] as const
+
+async function forEachPage(check: (hash: string) => Promise<void>): Promise<void> {
+  for (const [hash, heading, text] of pages) {
+    await showPage(page, hash, heading)
+    await page.getByText(text).first().waitFor({ state: 'attached' })
+    await check(hash)
+  }
+}
+
+async function findViolations(): Promise<string[]> {
+  await page.evaluate(`if (!window.axe) { ${axe.source} }`)
+  const { violations } = await page.evaluate<axe.AxeResults>('axe.run({ preload: false })')
+  return violations.flatMap(({ id, nodes }) =>
+    nodes.map(({ html, failureSummary }) => `${id}: ${html}: ${failureSummary}`),
+  )
+}
+
+const background = (): Promise<string> =>
+  page.evaluate(() => getComputedStyle(document.body).backgroundColor)
+
+test('axe-core finds no violation on any page, in either theme', async () => {
+  const backgrounds = new Set<string>()
+  for (const colorScheme of ['dark', 'light'] as const) {
+    await page.emulateMedia({ colorScheme })
+    await forEachPage(async (hash) => assert.deepEqual(await findViolations(), [], hash))
+    backgrounds.add(await background())
+  }
+  assert.equal(backgrounds.size, 2)
+})
+
+test('a chosen theme and the session survive a reload', async () => {
+  const light = await background()
+  await page.getByRole('button', { name: 'Use the dark theme' }).click()
+  await page.reload()
+  await page.getByText('Live', { exact: true }).waitFor()
+  assert.notEqual(await background(), light)
+  await page.getByRole('button', { name: 'Use the light theme' }).click()
+})
+
+test('no page is wider than a phone', async () => {
+  await page.setViewportSize({ width: 360, height: 740 })
+  await forEachPage(async (hash) => {
+    assert.equal(await page.evaluate(() => document.documentElement.scrollWidth), 360, hash)
+  })
+  await page.setViewportSize({ width: 1280, height: 800 })
+})
+
+const focusedName = (): Promise<string> =>
+  page.evaluate(
+    () => document.activeElement?.ariaLabel ?? document.activeElement?.textContent ?? '',
+  )
+
+async function pressUntilFocused(key: string, name: string): Promise<void> {
+  for (let count = 0; count < 30; count++) {
+    await page.keyboard.press(key)
+    if ((await focusedName()) === name) return
+  }
+  assert.fail(`${key} does not reach ${name}`)
+}
+
+const runningIds = async (): Promise<string[]> =>
+  lines(await run('service ps -q --filter desired-state=running idle'))
+
+test('the keyboard alone opens a service, scales it, rolls it back and restarts it', async () => {
+  await showPage(page, '#/', 'Cluster')
+  await pressUntilFocused('Tab', 'db.1: running')
+  await pressUntilFocused('ArrowRight', 'idle.2: running')
+  await page.keyboard.press('Enter')
+  await page.getByText('3/3 running').waitFor()
+  await pressUntilFocused('Tab', 'Scale')
+  await page.keyboard.press('Enter')
+  await page.getByRole('dialog').waitFor()
+  assert.deepEqual(await findViolations(), [])
+  await page.keyboard.type('4\n')
+  await page.getByText('4/4 running').waitFor()
+  assert.equal(await focusedName(), 'Scale')
+
+  const confirm = async (name: string): Promise<void> => {
+    await page.keyboard.press('Enter')
+    await page.getByRole('dialog').waitFor()
+    await pressUntilFocused('Tab', name)
+    await page.keyboard.press('Enter')
+    await page.getByRole('dialog').waitFor({ state: 'detached' })
+  }
+  await pressUntilFocused('Tab', 'Roll back')
+  await confirm('Roll back')
+  await page.getByText('3/3 running').waitFor()
+  const former = await runningIds()
+  await pressUntilFocused('Shift+Tab', 'Restart')
+  await confirm('Restart')
+  await page.getByText('Update completed').waitFor()
+  assert.equal(new Set([...former, ...(await runningIds())]).size, 6)
+})
+
+test('a pending task is explained, and a rollout shows its progress', async () => {
+  await showPage(page, '#/services/waiting', 'waiting')
+  await page.locator('.notice', { hasText: 'node.labels.zone' }).waitFor()
+  await showPage(page, '#/services/idle', 'idle')
+  await run('service update -d --update-parallelism 1 --update-delay 1h --env-add A=1 idle')
+  await page.getByText('1 of 3 tasks up to date').waitFor()
+})
+
+test('a hidden tab closes its streams, and opens them again when it is shown', async () => {
+  const open = new Set<Request>()
+  page.on('request', (request) => void (/watch|logs/.test(request.url()) && open.add(request)))
+  page.on('requestfailed', (request) => void open.delete(request))
+  page.on('requestfinished', (request) => void open.delete(request))
+  await page.reload()
+  // Headless Chromium never hides a tab.
+  const setHidden = (value: boolean): Promise<void> =>
+    page.evaluate((value) => {
+      Object.defineProperty(document, 'hidden', { value, configurable: true })
+      document.dispatchEvent(new Event('visibilitychange'))
+    }, value)
+  await eventually(() => assert.equal(open.size, 2))
+  await setHidden(true)
+  await eventually(() => assert.equal(open.size, 0))
+  await setHidden(false)
+  await eventually(() => assert.equal(open.size, 2))
+})
+
+test('a reader has no buttons and cannot write, and a used address signs in no browser', async () => {
+  const credentials = join(cluster.dir, 'reader')
+  await run(`user add reader --role reader -o ${credentials}`)
+  const args = ['-H', `tcp://${manager.address}`, '--tls-dir', credentials, 'dashboard']
+  await using remote = await runDashboard('', args, { MESH_HOST: '' })
+  const address = remote.address()
+  const { page: reader } = await openTab(browser, address)
+  await reader.getByText('read-only').waitFor()
+  await showPage(reader, '#/services/db', 'db')
+  assert.equal(await reader.locator('.actions button').count(), 0)
+  const status = await reader.evaluate(async () => {
+    const authorization = `Bearer ${localStorage.getItem('meshd.session')}`
+    const headers = { authorization, 'content-type': 'application/json' }
+    const options = { method: 'POST', headers, body: '{"Replicas":0}' }
+    return (await fetch('/api/services/db/scale', options)).status
+  })
+  assert.equal(status, 403)
+  await reader.context().close()
+
+  const { page: second } = await openTab(browser, address)
+  await second.getByText('This browser is not signed in').waitFor()
+  await second.goto(remote.address())
+  await second.getByRole('heading', { name: 'Cluster' }).waitFor()
+  await second.context().close()
+})
+
+test('the page reconnects after the manager has restarted', async () => {
+  await showPage(page, '#/', 'Cluster')
+  await manager.killDaemon()
+  await page.getByText('This is the last known state').waitFor()
+  manager.start()
+  await waitUntilUp(manager)
+  await page.getByText('Live', { exact: true }).waitFor()
+})
+
+test('with 2,000 tasks, a change costs the page less than 50 ms of CPU time', async (t) => {
+  // The tasks stay pending, so the cluster has them all without running 2,000 processes.
+  const tileCount = (count: number): Promise<unknown> =>
+    page.waitForFunction(
+      (wanted) => document.querySelector('.unscheduled .tiles')?.childElementCount === wanted,
+      count,
+      { polling: 250 },
+    )
+  await run('service scale -d waiting=2000')
+  await tileCount(2000)
+  await page.waitForFunction(() => document.querySelector('.unscheduled .is-busy') === null)
+  const devtools = await page.context().newCDPSession(page)
+  await devtools.send('Performance.enable', { timeDomain: 'threadTicks' })
+  const cpuMs = async (): Promise<number> => {
+    const { metrics } = await devtools.send('Performance.getMetrics')
+    return (metrics.find(({ name }) => name === 'TaskDuration')?.value ?? NaN) * 1000
+  }
+  const changes = 10
+  const startMs = await cpuMs()
+  for (let count = 2001; count <= 2000 + changes; count++) {
+    await run(`service scale -d waiting=${count}`)
+    await tileCount(count)
+  }
+  const costMs = ((await cpuMs()) - startMs) / changes
+  t.diagnostic(`${costMs.toFixed(1)} ms for each change`)
+  assert.ok(costMs > 0 && costMs < 50, `${costMs} ms`)
+  await showPage(page, '#/services/waiting', 'waiting')
+  await page.getByRole('button', { name: 'Show more (1,990 not shown)' }).waitFor()
+})
