@@ -90,6 +90,12 @@ test('axe-core finds no violation on any page, in either theme', async () => {
   assert.equal(backgrounds.size, 2)
 })
 
+test('a route is a link to its entry point', async () => {
+  await showPage(page, '#/services', 'Stacks and services')
+  const link = page.getByRole('link', { name: 'web.localhost' })
+  assert.equal(await link.getAttribute('href'), 'https://web.localhost:18143/')
+})
+
 test('a chosen theme and the session survive a reload', async () => {
   const light = await background()
   await page.getByRole('button', { name: 'Use the dark theme' }).click()
