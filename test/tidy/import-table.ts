@@ -77,7 +77,7 @@ export const importTable: Readonly<Record<string, readonly string[]>> = {
     'src/wire',
   ],
   'src/containers': ['mesh/base', 'src/formats', 'src/model', 'src/runtime'],
-  'src/dashboard': ['src/client', 'src/model', 'src/runtime'],
+  'src/dashboard': ['src/client', 'src/edge', 'src/formats', 'src/model', 'src/runtime'],
   'src/dev': ['mesh/base', 'src/client', 'src/dashboard', 'src/runtime'],
   'src/diagnosis': ['mesh/catalog', 'src/formats', 'src/model'],
   'src/doctor': [

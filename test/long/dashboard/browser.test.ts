@@ -127,7 +127,7 @@ async function pressUntilFocused(key: string, name: string): Promise<void> {
 }
 
 const runningIds = async (): Promise<string[]> =>
-  lines(await run('service ps -q --filter desired-state=running idle'))
+  lines(manager, 'service', 'ps', '-q', '--filter', 'desired-state=running', 'idle')
 
 test('the keyboard alone opens a service, scales it, rolls it back and restarts it', async () => {
   await showPage(page, '#/', 'Cluster')
@@ -226,7 +226,8 @@ test('with 2,000 tasks, a change costs the page less than 50 ms of CPU time', as
   // The tasks stay pending, so the cluster has them all without running 2,000 processes.
   const tileCount = (count: number): Promise<unknown> =>
     page.waitForFunction(
-      (wanted) => document.querySelector('.unscheduled .tiles')?.childElementCount === wanted,
+      (wanted) =>
+        document.querySelector('.unscheduled')?.getElementsByClassName('tile').length === wanted,
       count,
       { polling: 250 },
     )

@@ -25,11 +25,10 @@ export function portLink(port: PortSummary, address = ''): EndpointLink {
 /** Describes a router by the first host and path of its rule, or else by the whole rule. */
 export function routeLink(router: ApiRouter, edge: EdgeSettings | undefined): EndpointLink {
   const { Rule = '', EntryPoints = [], TLS = 'none' } = router
-  const host = /(?<!!\s*)\bHost\([`"]([^`"]+)/.exec(Rule)?.[1] ?? ''
+  const { host, path } = siteOfRouter(router)
   if (router.Protocol !== 'http' || !hostPattern.test(host)) {
     return { text: Rule || `${router.Protocol} on ${EntryPoints.join(', ')}` }
   }
-  const path = /(?<!!\s*)\bPath(?:Prefix)?\([`"](\/[^`"]*)/.exec(Rule)?.[1] ?? '/'
   const text = path === '/' ? host : host + path
   const isSecure = TLS !== 'none'
   const usual = isSecure ? 'websecure' : 'web'
@@ -38,4 +37,16 @@ export function routeLink(router: ApiRouter, edge: EdgeSettings | undefined): En
   if (port === undefined || router.State === 'off') return { text }
   const href = URL.parse(`${isSecure ? 'https' : 'http'}://${host}:${port}${path}`)?.href
   return href === undefined ? { text } : { text, href }
+}
+
+/** The rule of a `mesh.route` label is `HOST[/PREFIX]`. Any other is in Traefik's syntax. */
+function siteOfRouter({ Name = '', Rule = '' }: ApiRouter): { host: string; path: string } {
+  if (Name.endsWith('@mesh')) {
+    const [host = '', ...segments] = Rule.split('/')
+    return { host, path: `/${segments.join('/')}` }
+  }
+  return {
+    host: /(?<!!\s*)\bHost\([`"]([^`"]+)/.exec(Rule)?.[1] ?? '',
+    path: /(?<!!\s*)\bPath(?:Prefix)?\([`"](\/[^`"]*)/.exec(Rule)?.[1] ?? '/',
+  }
 }

@@ -21,6 +21,11 @@ import { Bar, Health, Status } from './elements.tsx'
 /** If a node has more tasks, all tiles are squares without a name. */
 const maxNamedTiles = 24
 const maxAnimatedTiles = 100
+/**
+ * The browser lays out and paints only the groups that changed. Each number of columns in the
+ * stylesheet divides this one, so the groups have full rows.
+ */
+const tilesPerGroup = 120
 
 const tiles = computed(() =>
   placeTiles(
@@ -133,25 +138,31 @@ function Resources({ node, tasks }: { node: NodeSummary; tasks: readonly TaskSum
 function Tiles({ tasks, isDense }: { tasks: readonly TaskSummary[]; isDense: boolean }) {
   if (tasks.length === 0) return <p class="tiles note">No tasks</p>
   const [serviceOf, nodeOf, colorOf] = [servicesById.value, nodesById.value, colors.value]
+  const tileOf = (task: TaskSummary): JSX.Element | null => {
+    const service = serviceOf.get(task.ServiceID)
+    if (service === undefined) return null
+    const { tone, text } = healthOfTask(task, nodeOf.get(task.NodeID ?? ''))
+    return (
+      <Tile
+        key={task.ID}
+        id={task.ID}
+        service={service.Name}
+        name={isDense ? '' : nameInStack(service)}
+        slot={task.Slot === undefined ? '' : `.${task.Slot}`}
+        state={text}
+        class={`tile ${colorOf.get(service.ID)} is-${tone}`}
+        isTabStop={task === tasks[0]}
+      />
+    )
+  }
+  const groups = Array.from({ length: Math.ceil(tasks.length / tilesPerGroup) }, (_, at) =>
+    tasks.slice(at * tilesPerGroup, (at + 1) * tilesPerGroup),
+  )
   return (
     <div class={isDense ? 'tiles dense' : 'tiles'} onKeyDown={moveFocus}>
-      {tasks.map((task, at) => {
-        const service = serviceOf.get(task.ServiceID)
-        if (service === undefined) return null
-        const { tone, text } = healthOfTask(task, nodeOf.get(task.NodeID ?? ''))
-        return (
-          <Tile
-            key={task.ID}
-            id={task.ID}
-            service={service.Name}
-            name={isDense ? '' : nameInStack(service)}
-            slot={task.Slot === undefined ? '' : `.${task.Slot}`}
-            state={text}
-            class={`tile ${colorOf.get(service.ID)} is-${tone}`}
-            isTabStop={at === 0}
-          />
-        )
-      })}
+      {groups.map((group) => (
+        <div>{group.map(tileOf)}</div>
+      ))}
     </div>
   )
 }
@@ -184,17 +195,18 @@ class Tile extends Component<TileProps> {
 }
 
 function moveFocus(event: KeyboardEvent): void {
-  const tile = event.target as HTMLElement
-  const targets: Record<string, Element | null | undefined> = {
-    ArrowRight: tile.nextElementSibling,
-    ArrowDown: tile.nextElementSibling,
-    ArrowLeft: tile.previousElementSibling,
-    ArrowUp: tile.previousElementSibling,
-    Home: tile.parentElement?.firstElementChild,
-    End: tile.parentElement?.lastElementChild,
+  const all = [...(event.currentTarget as HTMLElement).querySelectorAll<HTMLElement>('.tile')]
+  const at = all.indexOf(event.target as HTMLElement)
+  const targets: Record<string, number> = {
+    ArrowRight: at + 1,
+    ArrowDown: at + 1,
+    ArrowLeft: at - 1,
+    ArrowUp: at - 1,
+    Home: 0,
+    End: all.length - 1,
   }
-  const target = targets[event.key]
-  if (!(target instanceof HTMLElement) || event.altKey || event.metaKey) return
+  const target = all[targets[event.key] ?? -1]
+  if (target === undefined || event.altKey || event.metaKey) return
   event.preventDefault()
   target.focus()
 }

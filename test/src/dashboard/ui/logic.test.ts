@@ -143,6 +143,7 @@ describe('links', () => {
 
   test('a route links to its host and path, with the scheme of its entry point', () => {
     assert.equal(hrefOf('Host(`a.example`)'), 'http://a.example/')
+    assert.equal(hrefOf('a.example/v1', { Name: 'a.example/v1@mesh' }), 'http://a.example/v1')
     assert.equal(hrefOf('Host(`a.example`) && !PathPrefix(`/x`)'), 'http://a.example/')
     assert.equal(
       hrefOf('PathPrefix(`/v1`) && Host(`a.example`)', { TLS: 'redirect' }),
