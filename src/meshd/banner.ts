@@ -7,7 +7,7 @@ import { productVersion } from '../runtime/paths.ts'
 import type { ClusterStore } from '../state/cluster-store.ts'
 
 /** The node as the banner describes it. */
-export interface NodeSummary {
+export interface BannerNode {
   /** How this start entered the cluster. */
   readonly mode: 'bootstrapped' | 'joined' | 'resumed'
   readonly name: string
@@ -28,7 +28,7 @@ const verbs = { bootstrapped: 'created', joined: 'joined', resumed: 'rejoined' }
  * Join tokens and the unlock key are printed only on a terminal, because a file or the journal
  * would keep them.
  */
-export function printBanner(node: NodeSummary, store: ClusterStore): void {
+export function printBanner(node: BannerNode, store: ClusterStore): void {
   print(
     `meshd ${productVersion}: ${node.name} ${verbs[node.mode]} cluster ${node.clusterId} as a ${node.role}`,
     `  Node ID:  ${node.nodeId}`,

@@ -39,6 +39,8 @@ async function startFixedDaemon(name: string, listener: RequestListener) {
   return { socketPath, [Symbol.dispose]: () => server.close().closeAllConnections() }
 }
 
+const startManager = (name: string) => startApi({}, { nodes: [name] })
+
 const serviceOf = async (api: ApiServer): Promise<RenderedService> =>
   (await api.call('GET', '/services/full')).json as RenderedService
 
@@ -140,10 +142,9 @@ test('a stream is never a page, has only cluster events, and ends with its reque
 })
 
 test('moves to the next manager when one is lost or demoted', async () => {
-  const start = (name: string) => startApi({}, { nodes: [name] })
-  const lost = await start('lost')
-  await using demoted = await start('demoted')
-  await using last = await start('last')
+  const lost = await startManager('lost')
+  await using demoted = await startManager('demoted')
+  await using last = await startManager('last')
   await using browser = await signedIn([lost, demoted, last])
   const expectManager = (name: string) =>
     waitUntil(`${name} responds`, 20_000, async () => {
