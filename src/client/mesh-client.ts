@@ -4,6 +4,7 @@ import split from 'split2'
 import type { EdgeSettings } from '../edge/settings.ts'
 import { LogFrameDecoder, type LogFrame } from '../formats/log-frames.ts'
 import type { CertificateReport } from '../model/certificates/certificate-report.ts'
+import type { ClusterStats } from '../model/stats/stats-api.ts'
 import type { NodeLabels } from '../model/cluster/node-preset.ts'
 import type { NodeSpec, ServiceSpec, NetworkSpec } from '../model/docker.ts'
 import type { DataKind, DataSpec } from '../model/secrets/data-object.ts'
@@ -361,6 +362,12 @@ export class MeshClient implements Disposable {
   /** Returns the published ports of every node. An unreachable node has an `Error` instead. */
   ingress(): Promise<ApiIngress[]> {
     return this.#http.call({ method: 'GET', path: '/mesh/ingress' })
+  }
+
+  /** Returns the current traffic, CPU and memory. With `service`, it has only that one's tasks. */
+  stats(options: { service?: string | undefined; tasks?: boolean } = {}): Promise<ClusterStats> {
+    const query = { service: options.service, tasks: options.tasks === true ? '1' : undefined }
+    return this.#http.call({ method: 'GET', path: '/mesh/stats', query })
   }
 
   edge(): Promise<EdgeSettings> {

@@ -78,6 +78,7 @@ import {
   removeOptions,
 } from './flags/stack-flags.ts'
 import { addImportCommand } from './import/commands.ts'
+import { addTopCommand } from './top/commands.ts'
 import { nameLister } from './name-lister.ts'
 import { addAccessCommands, addConnectionFlags, addDockerAliases } from './access/commands.ts'
 import { openClient, type ConnectionFlags } from './access/connection.ts'
@@ -175,6 +176,7 @@ export function createProgram(io: CliIo, args?: readonly string[]): Command {
   addImportCommand(program, withSession)
   addDashboardCommand(program, withSession)
   addDoctorCommands(program, withSession)
+  addTopCommand(program, withSession)
   addAccessCommands(program, { io, connection, withSession })
   addDockerAliases(program)
   addConnectionFlags(program, connection)

@@ -1,9 +1,16 @@
 import assert from 'node:assert/strict'
+import { spawn } from 'node:child_process'
+import { once } from 'node:events'
+import { writeFile } from 'node:fs/promises'
 import { createServer, type Server } from 'node:net'
+import { dirname, join } from 'node:path'
 import { after, before, describe, test } from 'node:test'
+import type { ClusterStats, ServiceHistory } from '../../src/model/stats/stats-api.ts'
+import { selfSigned } from '../support/acme/key-pairs.ts'
 import { callApi } from '../support/api-server.ts'
 import { DaemonCluster, waitUntil, type Daemon } from '../support/daemon.ts'
 import { get } from '../support/http.ts'
+import { alertQueries, dashboardQueries, findUnknownNames } from '../support/monitoring-queries.ts'
 
 const port = 18053
 const url = (daemon: Daemon): string => `http://${daemon.address}:${port}/`
@@ -39,6 +46,12 @@ async function scrape(daemon: Daemon): Promise<Map<string, number>> {
       return [line.slice(0, at), Number(line.slice(at + 1))]
     }),
   )
+}
+
+async function getJson<Body>({ socketPath }: Daemon, path: string): Promise<Body> {
+  const { status, text } = await callApi(socketPath, { method: 'GET', path })
+  assert.equal(status, 200, text)
+  return JSON.parse(text) as Body
 }
 
 describe('ingress status, metrics and access log, on a manager and two workers', () => {
@@ -158,6 +171,80 @@ describe('ingress status, metrics and access log, on a manager and two workers',
     assert.ok(!at(0).log().includes('/logged/'))
   })
 
+  test('the history has every request once, also those that crossed a tunnel', async () => {
+    await waitUntil('the history agrees with the metrics', 60_000, async () => {
+      const name = `meshd_http_requests_total{service="web",port="${port}",protocol="tcp"}`
+      const counted = (await Promise.all(nodes.map(scrape))).map((all) => all.get(name) ?? 0)
+      const expected = counted.reduce((sum, each) => sum + each)
+      const { Http, Missing } = await getJson<ServiceHistory>(at(0), '/mesh/stats/services/web')
+      const total = (Http?.RequestsPerSecond ?? []).reduce((sum, rate) => sum + rate * 10, 0)
+      assert.deepEqual([Math.round(total), Missing], [expected, []])
+      return expected >= 60
+    })
+    await waitUntil('both tasks have requests and memory', 60_000, async () => {
+      await get(url(at(2)))
+      const { Tasks } = await getJson<ClusterStats>(at(0), '/mesh/stats?service=web')
+      const measured = Tasks.filter(
+        ({ Traffic, Usage }) => Traffic?.Http?.P95Ms && Traffic.SentBytesPerSecond && Usage,
+      )
+      return measured.length === 2
+    })
+  })
+
+  test('top draws a live table on a terminal, takes keys, and restores the terminal', async () => {
+    const meshctl = join(import.meta.dirname, '../../bin/meshctl')
+    const line = `stty cols 120 rows 20; stty -g; ${meshctl} -H unix://${at(0).socketPath} top; echo "exit $?"; stty -g`
+    const env = { ...process.env, TERM: 'xterm', SHELL: '/bin/sh' }
+    const terminal = spawn('script', ['-qc', line, '/dev/null'], { env })
+    let output = ''
+    terminal.stdout.on('data', (chunk: Buffer) => (output += chunk.toString()))
+    const closed = once(terminal, 'close')
+    const waitFor = (pattern: RegExp) => waitUntil(`${pattern}`, 60_000, () => pattern.test(output))
+    try {
+      await waitFor(/services: 1, by cpu[^]*web +2 /)
+      terminal.stdin.write('rv')
+      await waitFor(/tasks: 2, by requests[^]*web\.2 +n\d /)
+      terminal.stdin.write('q')
+      await closed
+    } finally {
+      terminal.kill()
+    }
+    const [before, after] = output.match(/\w+(:\w+){20,}/g) ?? []
+    assert.ok(before !== undefined && before === after, `${before} became ${after}`)
+    assert.ok(output.includes('\x1b[?25h\x1b[?1049lexit 0'), output.slice(-300))
+  })
+
+  test('every metric and label of the alert rules and the Grafana dashboard exists', async () => {
+    const { cert, key } = selfSigned(['own.example.com'])
+    const pem = join(dirname(at(0).socketPath), 'own.pem')
+    await writeFile(`${pem}.crt`, cert)
+    await writeFile(`${pem}.key`, key)
+    const edgePorts = ['--http-port', `${port + 1}`, '--https-port', `${port + 2}`]
+    // Nothing listens at the directory, so the order for the route fails.
+    const acme = ['--acme-email', 'ops@example.com', '--acme-directory', 'https://127.0.53.1:1/dir']
+    for (const command of [
+      ['edge', 'enable', ...edgePorts, ...acme],
+      ['cert', 'add', `${pem}.crt`, `${pem}.key`],
+      ['network', 'create', 'backend'],
+      ['service', 'update', '--detach', '--route-add', 'web.example.com:80', 'web'],
+    ]) {
+      const { code, stderr } = await at(0).meshctl(...command)
+      assert.equal(code, 0, stderr)
+    }
+    const queries = [...alertQueries(), ...dashboardQueries()]
+    let text = ''
+    await waitUntil('the leader has every metric', 60_000, async () => {
+      await get(`http://${at(0).address}:${port + 1}/`)
+      ;({ text } = await callApi(at(0).socketPath, { method: 'GET', path: '/metrics' }))
+      assert.deepEqual(findUnknownNames(queries, text), [])
+      return true
+    })
+    const expr = 'sum by (host) (meshd_node_up{role="boss"} + meshd_absent)'
+    assert.deepEqual(findUnknownNames([{ title: 'x', expr, printedLabels: ['zone'] }], text), [
+      ...['x: role="boss"', 'x: meshd_absent', 'x: host', 'x: zone'],
+    ])
+  })
+
   test('ingress ls shows a killed node as unreachable', async () => {
     await at(2).killNode()
     await waitUntil('n3 is listed as unreachable', 60_000, async () => {
@@ -166,5 +253,15 @@ describe('ingress status, metrics and access log, on a manager and two workers',
     })
     const { stdout } = await at(0).meshctl('ingress', 'ls')
     assert.match(stdout, /^n3 +- +- +- +- +unknown +- +- +cannot be reached: /m)
+  })
+
+  test('top and the metrics name the killed node', async () => {
+    await waitUntil('n3 is down', 60_000, async () => {
+      const series = [...(await scrape(at(0)))].filter(([name]) => name.includes('_node_up{'))
+      return series.map(([, value]) => value).join() === '1,1,0'
+    })
+    const { stdout, stderr } = await at(0).meshctl('top')
+    assert.match(stderr, /^warning: node n3 is down$/m)
+    assert.match(stdout, /^web +\d /m)
   })
 })

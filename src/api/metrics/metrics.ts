@@ -1,9 +1,11 @@
+import { X509Certificate } from 'node:crypto'
 import { capacityOf } from '../../allocator/address-space.ts'
 import { countUsedAddresses } from '../../allocator/usage.ts'
 import { networksOf, type NetworkView } from '../../model/network.ts'
 import { certificateMetrics } from '../certificates/certificate-metrics.ts'
 import type { ApiContext } from '../server/api-context.ts'
 import type { RequestContext } from '../server/request-context.ts'
+import { clusterMetrics } from './cluster-metrics.ts'
 import { formatMetrics, expositionContentType, scalar, type Metric } from './exposition.ts'
 
 /** `GET /metrics`: this node's Prometheus metrics. Every node serves it, also without a leader. */
@@ -20,6 +22,8 @@ export function getMetrics(context: ApiContext, { res }: RequestContext): void {
 export const formatNodeMetrics = (context: ApiContext): string =>
   formatMetrics([
     ...daemonGauges(context),
+    ...identityGauges(context),
+    ...(context.isManager ? clusterMetrics(context.localView()) : []),
     ...addressGauges(context),
     ...certificateMetrics(context.localView().catalog),
     ...context.deps.ingressMetrics(),
@@ -55,6 +59,18 @@ function daemonGauges(context: ApiContext): Metric[] {
       'meshd_task_records',
       'Gossiped task records held by this node.',
       [...observed.tasks.values()].reduce((sum, records) => sum + records.size, 0),
+    ),
+  ]
+}
+
+function identityGauges({ deps }: ApiContext): Metric[] {
+  const pem = deps.node.identity?.certificatePem
+  if (pem === undefined) return []
+  return [
+    gauge(
+      'meshd_node_certificate_expiry_timestamp_seconds',
+      'Unix time at which the certificate of this node expires.',
+      new X509Certificate(pem).validToDate.getTime() / 1000,
     ),
   ]
 }

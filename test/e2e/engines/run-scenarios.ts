@@ -11,6 +11,7 @@ import { logScenarios } from './log-scenarios.ts'
 import { nodeScenarios, webScenarios } from './node-scenarios.ts'
 import { placementScenarios } from './placement-scenarios.ts'
 import type { Scenario } from './scenario-context.ts'
+import { statsScenarios } from './stats-scenarios.ts'
 
 const isMissing = spawnSync('docker', ['--version']).error !== undefined
 const clientMissing = isMissing ? "docker's CLI is not installed" : false
@@ -70,6 +71,7 @@ const engineSuite: ScenarioSuite = {
     ...dockerCliScenarios,
     ...imageScenarios,
     ...containerScenarios,
+    ...statsScenarios,
     ...placementScenarios,
   ],
   exclusive: nodeScenarios,

@@ -16,6 +16,8 @@ const expected = {
     'GET /mesh/doctor',
     'GET /mesh/watch',
     'GET /mesh/whoami',
+    'GET /mesh/stats',
+    'GET /mesh/stats/services/web',
   ],
   deployer: [
     'POST /services/create',

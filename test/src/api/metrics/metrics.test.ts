@@ -18,7 +18,9 @@ test("serves the daemon's gauges in the Prometheus format", async () => {
   assert.equal(values.get('meshd_raft_is_leader'), '1')
   assert.equal(values.get('meshd_raft_term'), String(server.mesh.leader().term))
   assert.equal(values.get('meshd_raft_applied_index'), String(server.mesh.view().catalog.index))
-  for (const name of values.keys()) assert.ok(text.includes(`# TYPE ${name} gauge\n`), name)
+  for (const name of values.keys()) {
+    assert.ok(text.includes(`# TYPE ${name.split('{')[0]} gauge\n`), name)
+  }
 })
 
 test('a worker serves metrics too', async () => {

@@ -1,0 +1,153 @@
+# Prometheus alert rules for meshd; see ../monitoring.md. They expect one job for each cluster, which
+# scrapes every node. Rules about nodes and services use the leader's view.
+groups:
+  - name: meshd-cluster
+    rules:
+      - alert: MeshdNoLeader
+        expr: max by (job) (meshd_raft_is_leader) == 0
+        for: 1m
+        labels: { severity: critical }
+        annotations:
+          summary: The cluster has no leader.
+          description: Traffic continues, but no failed task is replaced. Start the managers that are down.
+
+      - alert: MeshdFrequentElections
+        expr: max by (job) (delta(meshd_raft_term[15m])) > 5
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: The managers held more than five elections in 15 minutes.
+          description: Check the load, the disks and the network of the managers with `meshctl doctor`.
+
+      - alert: MeshdNodeDown
+        expr: |
+          max by (job, node, node_id, role) (
+            meshd_node_up and on (job, instance) meshd_raft_is_leader == 1
+          ) == 0
+        for: 2m
+        labels: { severity: warning }
+        annotations:
+          summary: The {{ $labels.role }} {{ $labels.node }} is down.
+          description: Start it, or remove it with `meshctl node rm`.
+
+      - alert: MeshdQuorumAtRisk
+        expr: |
+          count by (job) (
+            meshd_node_up{role="manager"} == 0 and on (job, instance) meshd_raft_is_leader == 1
+          ) >= floor((count by (job) (
+            meshd_node_up{role="manager"} and on (job, instance) meshd_raft_is_leader == 1
+          ) - 1) / 2)
+        for: 5m
+        labels: { severity: critical }
+        annotations:
+          summary: The cluster loses its quorum if one more manager fails.
+          description: Start the managers that are down, or replace them.
+
+      - alert: MeshdDaemonSlow
+        expr: meshd_event_loop_delay_seconds > 1
+        for: 10m
+        labels: { severity: warning }
+        annotations:
+          summary: The daemon at {{ $labels.instance }} pauses for more than a second.
+          description: The machine may be short of CPU or memory. See `meshctl top --nodes`.
+
+      - alert: MeshdNodeCertificateExpiring
+        expr: meshd_node_certificate_expiry_timestamp_seconds - time() < 7 * 86400
+        for: 1h
+        labels: { severity: warning }
+        annotations:
+          summary: The node certificate of {{ $labels.instance }} expires within a week.
+          description: Its renewal fails. The log of the node says why.
+
+  - name: meshd-services
+    rules:
+      - alert: MeshdServiceShortOfTasks
+        expr: |
+          max by (job, service) (
+            (meshd_service_desired_tasks - meshd_service_running_tasks)
+            and on (job, instance) meshd_raft_is_leader == 1
+          ) > 0
+        for: 10m
+        labels: { severity: warning }
+        annotations:
+          summary: Service {{ $labels.service }} is short of tasks by {{ $value }}.
+          description: '`meshctl service ps {{ $labels.service }}` says why.'
+
+      - alert: MeshdServiceDown
+        expr: |
+          max by (job, service) (
+            meshd_service_running_tasks == 0
+            and meshd_service_desired_tasks > 0
+            and on (job, instance) meshd_raft_is_leader == 1
+          )
+        for: 2m
+        labels: { severity: critical }
+        annotations:
+          summary: Service {{ $labels.service }} has no running task.
+          description: '`meshctl service ps {{ $labels.service }}` says why.'
+
+      - alert: MeshdHighErrorRate
+        expr: |
+          (
+            sum by (job, service) (rate(meshd_http_responses_total{code="5xx"}[5m]))
+            + sum by (job, service) (
+              rate(meshd_http_failures_total{reason!~"bad-request|client-timeout|client-gone"}[5m])
+            )
+          ) / (sum by (job, service) (rate(meshd_http_requests_total[5m])) > 0.1) > 0.05
+        for: 5m
+        labels: { severity: critical }
+        annotations:
+          summary: '{{ $value | humanizePercentage }} of the requests to {{ $labels.service }} fail.'
+          description: '`meshctl top {{ $labels.service }}` shows which tasks fail.'
+
+      - alert: MeshdHighLatency
+        expr: |
+          histogram_quantile(0.95,
+            sum by (job, service, le) (rate(meshd_http_latency_seconds_bucket[5m]))
+          ) > 1
+        for: 10m
+        labels: { severity: warning }
+        annotations:
+          summary: The p95 latency of {{ $labels.service }} is {{ $value | humanizeDuration }}.
+          description: '`meshctl top {{ $labels.service }}` shows which tasks are slow.'
+
+  - name: meshd-ingress
+    rules:
+      - alert: MeshdTunnelDown
+        expr: meshd_tunnel_up == 0
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: The ingress at {{ $labels.instance }} cannot reach node {{ $labels.peer }}.
+          description: If that node is up, open port 4789/tcp between the two.
+
+      - alert: MeshdIngressFailingOver
+        expr: increase(meshd_ingress_take_overs_total[30m]) > 2
+        labels: { severity: warning }
+        annotations:
+          summary: The ingress at {{ $labels.instance }} keeps failing.
+          description: Each failure resets its connections. The log of the node has the cause.
+
+      - alert: MeshdCertificateExpiring
+        expr: max by (job, name) (meshd_certificate_expiry_timestamp_seconds) - time() < 14 * 86400
+        for: 1h
+        labels: { severity: warning }
+        annotations:
+          summary: The certificate for {{ $labels.name }} expires within two weeks.
+          description: '`meshctl cert ls` shows whether it is renewed, and why not.'
+
+      - alert: MeshdCertificateOrderFailing
+        expr: max by (job, name) (meshd_acme_order_failures) >= 3
+        labels: { severity: warning }
+        annotations:
+          summary: The ACME order for {{ $labels.name }} keeps failing.
+          description: '`meshctl cert ls` shows the error.'
+
+      - alert: MeshdNetworkNearlyFull
+        expr: |
+          max by (job, network) (meshd_network_addresses_used / meshd_network_addresses_capacity) > 0.9
+        for: 10m
+        labels: { severity: warning }
+        annotations:
+          summary: Network {{ $labels.network }} has used over 90 % of its addresses.
+          description: New tasks will stay pending. Move its services to a larger network.

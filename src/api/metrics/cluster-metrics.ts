@@ -1,0 +1,40 @@
+import type { Node, Service } from '../../model/docker.ts'
+import { isJob } from '../../model/jobs/job.ts'
+import { nodesOf, type NodeView } from '../../model/node.ts'
+import type { ClusterView } from '../../model/observed.ts'
+import { listObjects } from '../server/lookup.ts'
+import { countServiceTasks, isDaemonUp, type ServiceStatus } from '../server/render.ts'
+import type { Metric } from './exposition.ts'
+
+/** The state of all nodes and services, as this manager sees it. Workers lack the data. */
+export function clusterMetrics(view: ClusterView): Metric[] {
+  const services = listObjects<Service>(view.catalog, 'service')
+    .filter(({ body }) => !isJob(body.Spec.Mode))
+    .map((service) => ({ name: service.body.Spec.Name, status: countServiceTasks(service, view) }))
+  const byService = (name: string, help: string, field: keyof ServiceStatus): Metric => ({
+    ...{ name, help, type: 'gauge' },
+    samples: services.map(({ name: service, status }) => ({
+      labels: { service },
+      value: status[field] ?? 0,
+    })),
+  })
+  const labelsOf = ({ id, name, role }: NodeView) => ({ node: name, node_id: id, role })
+  const upIds = new Set(
+    listObjects<Node>(view.catalog, 'node')
+      .filter((node) => isDaemonUp(node, view))
+      .map(({ id }) => id),
+  )
+  return [
+    {
+      name: 'meshd_node_up',
+      help: 'Whether the daemon of a node is reachable.',
+      type: 'gauge',
+      samples: nodesOf(view.catalog).map((node) => ({
+        labels: labelsOf(node),
+        value: Number(upIds.has(node.id)),
+      })),
+    },
+    byService('meshd_service_desired_tasks', 'Tasks that a service should have.', 'DesiredTasks'),
+    byService('meshd_service_running_tasks', 'Running tasks of a service.', 'RunningTasks'),
+  ]
+}

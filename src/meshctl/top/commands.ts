@@ -1,0 +1,51 @@
+import { Option, type Command } from 'commander'
+import type { WithSession } from '../session.ts'
+
+/** The values of `--sort`. In the live table, the first letter of each is its key. */
+export const sortKeys = ['cpu', 'memory', 'open', 'requests', 'p95', 'errors', 'name'] as const
+
+/** One of `sortKeys`. */
+export type TopSortKey = (typeof sortKeys)[number]
+
+/** The flags of `top`. */
+export interface TopFlags {
+  readonly tasks?: boolean
+  readonly nodes?: boolean
+  readonly sort: TopSortKey
+  readonly stream: boolean
+  readonly interval?: string
+  readonly format?: string
+}
+
+const help = `
+On a terminal the table is live. Keys: c, m, o, r, p, e and n sort; v switches between services,
+tasks and nodes; the arrow keys scroll; q quits. Piped, it is printed once, or at each --interval.
+
+CPU is in percent of one CPU. Rates are means over the last 12 seconds.
+
+Examples:
+  meshctl top --sort requests
+  meshctl top web --no-stream --format '{{.Name}} {{.Memory}}'`
+
+/** Declares `top`. Its code is loaded only when it runs. */
+export function addTopCommand(program: Command, withSession: WithSession): void {
+  program
+    .command('top [service]')
+    .description('Show the live CPU, memory and traffic of services, or of the tasks of one')
+    .option('--tasks', 'Show tasks instead of services')
+    .addOption(new Option('--nodes', 'Show nodes instead of services').conflicts('tasks'))
+    .addOption(
+      new Option('--sort <column>', 'Sort by this column (open is connections)')
+        .choices(sortKeys)
+        .default('cpu'),
+    )
+    .option('--no-stream', 'Print the table once')
+    .option('--interval <duration>', 'Time between updates, at least 1s (default 2s)')
+    .option('--format <format>', "Output format: table, json, a Go template, or 'table TEMPLATE'")
+    .addHelpText('after', help)
+    .action(
+      withSession(async (session, service: string | undefined, flags: TopFlags) =>
+        (await import('./top.ts')).showTop(session, service, flags),
+      ),
+    )
+}

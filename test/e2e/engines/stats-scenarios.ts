@@ -1,0 +1,31 @@
+import assert from 'node:assert/strict'
+import { waitUntil } from '../../support/daemon.ts'
+import { createService, ok, removeServices, timeoutMs, type Scenario } from './scenario-context.ts'
+
+/** A child of the task's main process holds 8 MiB, and does a little work ten times a second. */
+const script = `sh -c 'a=$(head -c 8388608 /dev/zero | tr "\\0" x); while :; do sleep 0.1; done'; true`
+
+const usage: Scenario = {
+  name: 'top shows the CPU and memory of a task on another node, with its child processes',
+  async run(fixture) {
+    const flags = ['--constraint', 'node.hostname==n2']
+    await createService(fixture, 'measured', flags, ['busybox', 'sh', '-c', script])
+    await waitUntil('the task is measured', timeoutMs, async () => {
+      const { Tasks, Nodes } = await fixture.withClient(fixture.machines[0], (client) =>
+        client.stats({ service: 'measured' }),
+      )
+      const { Cpus = null, MemoryBytes = 0 } = Tasks[0]?.Usage ?? {}
+      assert.ok(MemoryBytes > 8 * 2 ** 20 && MemoryBytes < 64 * 2 ** 20, `${MemoryBytes} bytes`)
+      assert.ok(Cpus !== null && Cpus > 0 && Cpus < 1, `${Cpus} CPUs`)
+      return Nodes.every(
+        ({ Usage, Capacity }) => Usage && Capacity && Usage.MemoryBytes < Capacity.MemoryBytes,
+      )
+    })
+    const table = await ok(fixture.machines[0], 'top', 'measured')
+    assert.match(table, /^measured\.1 +n2 +[\d.]+% +[\d.]+MiB +- /m)
+    await removeServices(fixture, 'measured')
+  },
+}
+
+/** `meshctl top` on real containers and processes. */
+export const statsScenarios: readonly Scenario[] = [usage]

@@ -1,0 +1,86 @@
+# Cases for `promtool test rules`. Node n1 leads; n2 is cut off, and sees all others as down.
+rule_files: [../../../docs/monitoring/alerts.yaml]
+tests:
+  - name: only the leader's view of the nodes counts
+    interval: 1m
+    input_series:
+      - { series: 'meshd_raft_is_leader{job="c",instance="n1"}', values: 1x10 }
+      - { series: 'meshd_raft_is_leader{job="c",instance="n2"}', values: 0x10 }
+      - { series: 'meshd_node_up{job="c",instance="n1",node="n1",role="manager"}', values: 1x10 }
+      - { series: 'meshd_node_up{job="c",instance="n1",node="n2",role="manager"}', values: 1 0x9 }
+      - { series: 'meshd_node_up{job="c",instance="n1",node="n3",role="manager"}', values: 1x10 }
+      - { series: 'meshd_node_up{job="c",instance="n2",node="n1",role="manager"}', values: 1 0x9 }
+      - { series: 'meshd_node_up{job="c",instance="n2",node="n2",role="manager"}', values: 1x10 }
+    alert_rule_test:
+      - { eval_time: 10m, alertname: MeshdNoLeader }
+      - { eval_time: 2m, alertname: MeshdNodeDown }
+      - eval_time: 3m
+        alertname: MeshdNodeDown
+        exp_alerts:
+          - exp_labels: { severity: warning, job: c, node: n2, role: manager }
+            exp_annotations:
+              summary: The manager n2 is down.
+              description: Start it, or remove it with `meshctl node rm`.
+      - eval_time: 6m
+        alertname: MeshdQuorumAtRisk
+        exp_alerts:
+          - exp_labels: { severity: critical, job: c }
+            exp_annotations:
+              summary: The cluster loses its quorum if one more manager fails.
+              description: Start the managers that are down, or replace them.
+
+  - name: a short election raises no alert, and a lost quorum does
+    interval: 1m
+    input_series:
+      - { series: 'meshd_raft_is_leader{job="c",instance="n1"}', values: 1 0 1 1 0 0 }
+    alert_rule_test:
+      - { eval_time: 1m, alertname: MeshdNoLeader }
+      - eval_time: 5m
+        alertname: MeshdNoLeader
+        exp_alerts:
+          - exp_labels: { severity: critical, job: c }
+            exp_annotations:
+              summary: The cluster has no leader.
+              description: Traffic continues, but no failed task is replaced. Start the managers that are down.
+
+  - name: a service without tasks is down, unless it is scaled to zero
+    interval: 1m
+    input_series:
+      - { series: 'meshd_raft_is_leader{job="c",instance="n1"}', values: 1x10 }
+      - { series: 'meshd_service_desired_tasks{job="c",instance="n1",service="web"}', values: 2x10 }
+      - { series: 'meshd_service_running_tasks{job="c",instance="n1",service="web"}', values: 0x10 }
+      - { series: 'meshd_service_desired_tasks{job="c",instance="n1",service="off"}', values: 0x10 }
+      - { series: 'meshd_service_running_tasks{job="c",instance="n1",service="off"}', values: 0x10 }
+    alert_rule_test:
+      - eval_time: 2m
+        alertname: MeshdServiceDown
+        exp_alerts:
+          - exp_labels: { severity: critical, job: c, service: web }
+            exp_annotations:
+              summary: Service web has no running task.
+              description: '`meshctl service ps web` says why.'
+      - eval_time: 10m
+        alertname: MeshdServiceShortOfTasks
+        exp_alerts:
+          - exp_labels: { severity: warning, job: c, service: web }
+            exp_annotations:
+              summary: Service web is short of tasks by 2.
+              description: '`meshctl service ps web` says why.'
+
+  - name: the error rate has 5xx responses and failures, but not clients that left
+    interval: 1m
+    input_series:
+      - { series: 'meshd_http_requests_total{job="c",service="web"}', values: 0+100x10 }
+      - { series: 'meshd_http_responses_total{job="c",service="web",code="5xx"}', values: 0+4x10 }
+      - series: 'meshd_http_failures_total{job="c",service="web",reason="no-task"}'
+        values: 0+6x10
+      - series: 'meshd_http_failures_total{job="c",service="web",reason="client-gone"}'
+        values: 0+50x10
+    alert_rule_test:
+      - eval_time: 10m
+        alertname: MeshdHighErrorRate
+        exp_alerts:
+          - exp_labels: { severity: critical, job: c, service: web }
+            exp_annotations:
+              summary: 10% of the requests to web fail.
+              description: '`meshctl top web` shows which tasks fail.'

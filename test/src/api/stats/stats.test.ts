@@ -1,0 +1,182 @@
+import assert from 'node:assert/strict'
+import { Agent, createServer } from 'node:http'
+import type { AddressInfo } from 'node:net'
+import { test } from 'node:test'
+import { toStatsReport } from '../../../../src/api/stats/node-report.ts'
+import { TrafficRecorder } from '../../../../src/api/stats/traffic-recorder.ts'
+import { servicesOf } from '../../../../src/model/service.ts'
+import type { ClusterStats, ServiceHistory } from '../../../../src/model/stats/stats-api.ts'
+import { tasksOfService } from '../../../../src/model/task.ts'
+import type { RouteTable } from '../../../../src/routing/route-table.ts'
+import { systemClock } from '../../../../src/runtime/system-clock.ts'
+import { startApi } from '../../../support/api-server.ts'
+import { waitUntil } from '../../../support/daemon.ts'
+import { FakeClock } from '../../../support/fakes/fake-clock.ts'
+import { meshctl } from '../../../support/fakes/fake-io.ts'
+import { IngressTotals } from './ingress-totals.ts'
+
+/**
+ * Starts n1, which is asked, and a server for n2. Both have had 20 s of traffic, on clocks that are
+ * hours apart. The services are `web` (HTTP), `db` (TCP) and `worker`.
+ */
+async function startTwo() {
+  const view = () => server.mesh.view()
+  const nodes = [0, 7_203_456].map((offsetMs) => {
+    const clock = new FakeClock()
+    clock.advance(offsetMs)
+    return { clock, ingress: new IngressTotals(), traffic: new TrafficRecorder({ clock, view }) }
+  })
+  const [first, second] = nodes as [(typeof nodes)[0], (typeof nodes)[0]]
+  const peer = { mode: 'up' as 'up' | 'reset' | 'silent' | 'old', requests: 0 }
+  const other = createServer(({ url = '', socket }, res) => {
+    peer.requests++
+    if (peer.mode === 'silent') return
+    if (peer.mode === 'reset') return void socket.destroy()
+    if (peer.mode === 'old') return void res.writeHead(404).end('{"message":"page not found: /"}')
+    const id = url.split('/')[4]
+    const usage = { machine: null, tasks: new Map([[web2, { Cpus: 0.5, MemoryBytes: 2048 }]]) }
+    const { traffic } = second
+    res.end(JSON.stringify(id ? traffic.history(id, 90) : toStatsReport(traffic, usage)))
+  })
+  await new Promise<void>((resolve) => void other.listen(0, '127.0.0.1', resolve))
+  const agent = new Agent()
+  let nowMs = 0
+  const listener = (serviceId: string, protocol: string) => ({
+    ...{ serviceId, protocol: 'tcp' },
+    options: { protocol },
+  })
+  const server = await startApi(
+    {
+      clock: { ...systemClock, monotonicMs: () => nowMs },
+      traffic: first.traffic,
+      routeTable: () =>
+        ({ listeners: [listener(web, 'http'), listener(db, 'tcp')] }) as unknown as RouteTable,
+      dialApi: () => ({
+        target: `http://127.0.0.1:${(other.address() as AddressInfo).port}`,
+        agent,
+      }),
+    },
+    { nodes: ['n1', 'n2'] },
+  )
+  for (const [Name, Replicas] of Object.entries({ web: 2, db: 1, worker: 1 })) {
+    const TaskTemplate = { ContainerSpec: { Image: 'meshd/whoami' } }
+    const spec = { Name, TaskTemplate, Mode: { Replicated: { Replicas } } }
+    assert.equal((await server.call('POST', '/services/create', spec)).status, 201)
+  }
+  const [web = '', db = ''] = servicesOf(view().catalog).map(({ id }) => id)
+  const tasksOf = (service: string) => tasksOfService(view().catalog, service)
+  const [web1 = '', web2 = ''] = tasksOf(web)
+    .sort((a, b) => a.slot - b.slot)
+    .map(({ id }) => id)
+  const dbTask = first.ingress.tasks.of(tasksOf(db)[0]?.id ?? '')
+  for (let elapsed = 0; elapsed < 20; elapsed++) {
+    first.ingress.serve(`${web}/tcp/80`, web1, 60)
+    first.ingress.serve(`${web}/tcp/80`, web2, 30)
+    second.ingress.serve(`${web}/tcp/80`, web2, 10, { status: 500, latencyMs: 200 })
+    Object.assign(dbTask, { open: 3, bytesIn: dbTask.bytesIn + 1024 })
+    for (const { clock, ingress, traffic } of nodes) {
+      clock.advance(1000)
+      traffic.record(ingress, ingress.report())
+    }
+  }
+  const get = async <Body>(path: string) =>
+    JSON.parse((await server.call('GET', path)).text) as Body
+  return {
+    server,
+    peer,
+    get,
+    /** Lets the shared result expire, and returns the errors of the nodes that are missing. */
+    async missing() {
+      nowMs += 1100
+      return (await get<ClusterStats>('/mesh/stats')).Missing.map(
+        (one) => `${one.Name} ${one.Error}`,
+      )
+    },
+    async top(...args: string[]) {
+      const result = await meshctl(server.socketPath, ['top', ...args])
+      return { ...result, rows: result.out.trimEnd().replaceAll(/ {2,}/g, '|').split('\n') }
+    },
+    async [Symbol.asyncDispose]() {
+      agent.destroy()
+      other.close().closeAllConnections()
+      await server[Symbol.asyncDispose]()
+    },
+  }
+}
+
+test('top prints the sums of all nodes, once and without escapes when it is piped', async () => {
+  await using cluster = await startTwo()
+  assert.deepEqual((await cluster.top()).rows, [
+    'SERVICE|TASKS|CPU %|MEMORY|CONNS|REQ/S|P95|ERRORS|IN/S|OUT/S',
+    'web|2|50.0%|2KiB|0|100|175ms|10.0%|0B|0B',
+    'db|1|-|-|3|-|-|-|1KiB|0B',
+    'worker|1|-|-|-|-|-|-|-|-',
+  ])
+  const names = async (...args: string[]) =>
+    (await cluster.top(...args, '--format', '{{.Name}}')).rows.join()
+  assert.equal(await names('--sort', 'open'), 'db,web,worker')
+  assert.equal(await names('--tasks', '--sort', 'name'), 'db.1,web.1,web.2,worker.1')
+  assert.equal(await names('web', '--sort', 'errors'), 'web.2,web.1')
+  assert.equal(await names('--nodes', '--sort', 'name'), 'n1,n2')
+  const format = 'table {{.Name}}\t{{.Node}}\t{{.Requests}}'
+  assert.deepEqual((await cluster.top('web', '--sort', 'requests', '--format', format)).rows, [
+    ...['TASK|NODE|REQ/S', 'web.1|n1|60.0', 'web.2|n2|40.0'],
+  ])
+  assert.equal((await cluster.top('absent')).code, 3)
+  assert.equal((await cluster.top('--interval', '10ms')).code, 2)
+})
+
+test('the histories of nodes are merged by age, whatever their clocks say', async () => {
+  await using cluster = await startTwo()
+  const { Http, StepSeconds } = await cluster.get<ServiceHistory>('/mesh/stats/services/web')
+  assert.deepEqual([StepSeconds, Http?.RequestsPerSecond.length], [10, 90])
+  assert.deepEqual([Http?.RequestsPerSecond.at(-1), Http?.ErrorRate.at(-1)], [100, 0.1])
+  assert.deepEqual([Http?.RequestsPerSecond.at(-4), Http?.P95Ms.at(-4)], [0, null])
+  const db = await cluster.get<ServiceHistory>('/mesh/stats/services/db')
+  assert.deepEqual([db.Http, db.Connections.at(-1)], [null, 3])
+  const { Services, Tasks } = await cluster.get<ClusterStats>('/mesh/stats')
+  assert.deepEqual(
+    Services.map(({ Trend }) => Trend.at(-1)),
+    [100, 1024, undefined],
+  )
+  assert.deepEqual(Tasks, [])
+})
+
+test('many viewers share one request to each node', async () => {
+  await using cluster = await startTwo()
+  const paths = ['/mesh/stats', '/mesh/stats?tasks=1', '/mesh/stats?service=db']
+  await Promise.all([...paths, ...paths].map(cluster.get))
+  await cluster.get('/mesh/stats')
+  assert.equal(cluster.peer.requests, 1)
+  await cluster.missing()
+  assert.equal(cluster.peer.requests, 2)
+})
+
+test('a node that failed is named and not waited for, until it responds again', async () => {
+  await using cluster = await startTwo()
+  cluster.peer.mode = 'old'
+  const { rows, err } = await cluster.top('--format', '{{.Name}} {{.Requests}}')
+  assert.equal(err, 'warning: node n2 runs a version before 0.5, which has no statistics\n')
+  assert.ok(rows.includes('web 90.0'))
+  cluster.peer.mode = 'up'
+  await waitUntil('n2 is back', 30_000, async () => (await cluster.missing()).length === 0)
+
+  cluster.peer.mode = 'reset'
+  const failure = await cluster.missing()
+  assert.match(failure.join(), /^n2 cannot be reached: /)
+  // A response that waited for the silent node would report its timeout.
+  cluster.peer.mode = 'silent'
+  assert.deepEqual(await cluster.missing(), failure)
+
+  const { mesh } = cluster.server
+  mesh.setMember(mesh.nodeIds[1] ?? mesh.self, 'dead')
+  assert.deepEqual(await cluster.missing(), ['n2 is down'])
+})
+
+test('a worker reports only its own part', async () => {
+  await using cluster = await startTwo()
+  cluster.server.mesh.role = 'worker'
+  assert.equal((await cluster.server.call('GET', '/mesh/stats')).status, 503)
+  assert.equal((await cluster.server.call('GET', '/mesh/stats/self')).status, 200)
+  assert.doesNotMatch((await cluster.server.call('GET', '/metrics')).text, /meshd_node_up/)
+})

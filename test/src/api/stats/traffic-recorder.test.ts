@@ -1,0 +1,146 @@
+import assert from 'node:assert/strict'
+import { test } from 'node:test'
+import { SeededRandom } from '../../../../mesh/base/random.ts'
+import { TrafficRecorder } from '../../../../src/api/stats/traffic-recorder.ts'
+import { loadField, ratesOf } from '../../../../src/model/stats/load.ts'
+import { latencyBoundsMs, maxSeries, othersId } from '../../../../src/wire/ingress-counts.ts'
+import { FakeClock } from '../../../support/fakes/fake-clock.ts'
+import { FakeMesh } from '../../../support/fakes/fake-mesh.ts'
+import { IngressTotals } from './ingress-totals.ts'
+
+const web = 's1/tcp/80'
+
+function setUp() {
+  const clock = new FakeClock()
+  const mesh = new FakeMesh(clock, ['n1'])
+  const body = { ServiceID: 's1', DesiredState: 'running', Status: { State: 'running' } }
+  mesh.apply([{ kind: 'create', object: { kind: 'task', id: 't1', claims: [], body } }])
+  const recorder = new TrafficRecorder({ clock, view: mesh.view })
+  /** Runs `work` and reports, once a second. */
+  const run = (seconds: number, sources: readonly IngressTotals[], work = () => {}): void => {
+    for (let second = 0; second < seconds; second++) {
+      clock.advance(1000)
+      work()
+      for (const source of sources) recorder.record(source, source.report())
+    }
+  }
+  const rates = (id = 's1') => ratesOf(recorder.current().services.get(id) ?? [], latencyBoundsMs)
+  const history = (field: number) => recorder.history('s1', 90).map((load) => load[field] ?? 0)
+  /** The number of requests in the history. */
+  const total = () => Math.round(history(loadField.requests).reduce((a, b) => a + b) * 10)
+  return { clock, recorder, run, rates, history, total, ingress: new IngressTotals() }
+}
+
+test('sums the ports and routes of a service, and computes errors and p95', () => {
+  const { run, rates, recorder, ingress } = setUp()
+  run(20, [ingress], () => {
+    ingress.serve(web, 't1', 88)
+    ingress.serve('s1/edge/80', 't2', 10, { status: 503, latencyMs: 200 })
+    ingress.http(web).requests += 2
+    ingress.http(web).recordFailure('no-task')
+    ingress.http(web).recordFailure('client-gone')
+  })
+  // Of 98 responses, number 93.1 is the 5.1th of the 10 between 100 and 250 ms.
+  assert.deepEqual(rates().Http, { RequestsPerSecond: 100, ErrorRate: 0.11, P95Ms: 176.5 })
+  const { tasks } = recorder.current()
+  assert.deepEqual(
+    ['t1', 't2'].map((id) => ratesOf(tasks.get(id) ?? [], latencyBoundsMs).Http?.ErrorRate),
+    [0, 1],
+  )
+})
+
+test('a rate stays within 10 % when reports are late and their totals up to a second old', () => {
+  const { clock, recorder, rates, ingress } = setUp()
+  const random = new SeededRandom(3)
+  let served = 0
+  for (let second = 1; second <= 300; second++) {
+    const due = 50 * (second - random.below(2))
+    ingress.serve(web, 't1', Math.max(0, due - served))
+    served = Math.max(served, due)
+    const delayMs = random.below(150)
+    clock.advance(delayMs)
+    recorder.record(ingress, ingress.report())
+    clock.advance(1000 - delayMs)
+    const rate = rates().Http?.RequestsPerSecond ?? 0
+    if (second > 14) assert.ok(rate > 45 && rate < 55, `${rate} after ${second} s`)
+  }
+})
+
+test('the totals that an adopted ingress already has are not traffic', () => {
+  const { run, rates, total, ingress } = setUp()
+  ingress.serve(web, 't1', 5000)
+  run(4, [ingress], () => ingress.serve(web, 't1', 10))
+  assert.equal(rates().Http?.RequestsPerSecond, 10)
+  assert.equal(total(), 30)
+})
+
+test('during a handover both processes count, and the old one takes its connections along', () => {
+  const { run, rates, total, recorder, ingress: old } = setUp()
+  const successor = new IngressTotals()
+  old.tasks.of('t1').open = 3
+  successor.tasks.of('t1').open = 1
+  run(1, [old])
+  run(10, [old], () => old.serve(web, 't1', 10))
+  run(1, [old, successor])
+  run(15, [old, successor], () => [old, successor].forEach((one) => one.serve(web, 't1', 5)))
+  assert.deepEqual([rates().Http?.RequestsPerSecond, rates().Connections], [10, 4])
+  recorder.record(old, null)
+  assert.deepEqual([total(), rates().Connections], [250, 1])
+})
+
+test('totals that fall cause no spike, and counting continues', () => {
+  const { run, total, ingress } = setUp()
+  run(1, [ingress])
+  run(10, [ingress], () => ingress.serve(web, 't1', 100))
+  run(1, [ingress], () => (ingress.http(web).requests = 600))
+  run(2, [ingress], () => ingress.serve(web, 't1', 100))
+  assert.equal(total(), 1200)
+})
+
+test('a series that leaves the sum of the others does not count its past again', () => {
+  const { run, total, ingress } = setUp()
+  ingress.http(`${othersId}/a/b`)
+  const report = ingress.report()
+  const overflowing = Object.assign(new IngressTotals(), {
+    report: () => ({ ...report, http: report.http.map((one) => ({ ...one, id: othersId })) }),
+  })
+  run(2, [overflowing])
+  ingress.serve(web, 't1', 1000)
+  overflowing.report = () => ingress.report()
+  run(3, [overflowing], () => ingress.serve(web, 't1', 10))
+  assert.equal(total(), 20)
+})
+
+test('the history has 15 minutes, oldest first, and nothing is kept after that', () => {
+  const { clock, run, rates, history, recorder, ingress } = setUp()
+  const task = ingress.tasks.of('t1')
+  run(10, [ingress])
+  assert.deepEqual(recorder.activeServices(), [])
+  for (const rate of [1000, 2000]) run(600, [ingress], () => (task.bytesIn += rate))
+  const steps = (count: number, value: number) => new Array<number>(count).fill(value)
+  assert.deepEqual(history(loadField.bytesIn), [...steps(30, 1000), ...steps(60, 2000)])
+  run(300, [ingress])
+  assert.deepEqual(history(loadField.bytesIn), [...steps(60, 2000), ...steps(30, 0)])
+  assert.equal(rates().ReceivedBytesPerSecond, 0)
+  // The ingress need not report for the history to age.
+  clock.advance(610_000)
+  assert.deepEqual(recorder.activeServices(), [])
+})
+
+test('open connections are in the history, also while no report comes', () => {
+  const { clock, run, history, ingress } = setUp()
+  ingress.tasks.of('t1').open = 7
+  run(1, [ingress])
+  clock.advance(62_000)
+  assert.deepEqual(history(loadField.open).slice(-5), [7, 7, 7, 7, 7])
+  assert.equal(history(loadField.open).at(-8), 0)
+})
+
+test('the number of services with a history is bounded', () => {
+  const { run, recorder, ingress } = setUp()
+  run(2, [ingress], () => {
+    for (let id = 0; id < maxSeries.ports + 10; id++) ingress.http(`s${id}/tcp/80`).requests += 1
+  })
+  assert.equal(recorder.activeServices().length, maxSeries.ports)
+  assert.equal(recorder.overflow.services, true)
+})
