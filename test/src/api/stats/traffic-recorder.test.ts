@@ -98,16 +98,14 @@ test('totals that fall cause no spike, and counting continues', () => {
 })
 
 test('a series that leaves the sum of the others does not count its past again', () => {
-  const { run, total, ingress } = setUp()
-  ingress.http(`${othersId}/a/b`)
-  const report = ingress.report()
-  const overflowing = Object.assign(new IngressTotals(), {
-    report: () => ({ ...report, http: report.http.map((one) => ({ ...one, id: othersId })) }),
-  })
-  run(2, [overflowing])
+  const { run, total, recorder, ingress } = setUp()
   ingress.serve(web, 't1', 1000)
-  overflowing.report = () => ingress.report()
-  run(3, [overflowing], () => ingress.serve(web, 't1', 10))
+  const report = ingress.report()
+  recorder.record(ingress, {
+    ...report,
+    http: report.http.map((one) => ({ ...one, id: othersId })),
+  })
+  run(3, [ingress], () => ingress.serve(web, 't1', 10))
   assert.equal(total(), 20)
 })
 
