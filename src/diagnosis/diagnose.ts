@@ -43,13 +43,14 @@ function statusOf(findings: readonly Finding[]): DoctorReport['Status'] {
 
 type Summary = readonly [isChecked: boolean, text: string]
 
+const unless = (isSkipped: boolean, reason: string, text: string): Summary =>
+  isSkipped ? [false, reason] : [true, text]
+
 function summarize(examination: Examination): Record<CheckName, Summary> {
   const { nodes, hasQuorum, networks, edgeCertificates } = examination
   const observed = observedNodes(examination)
   const all = observed.map(({ observation }) => observation)
   const onNodes = countOf(all.length, 'node')
-  const unless = (isSkipped: boolean, reason: string, text: string): Summary =>
-    isSkipped ? [false, reason] : [true, text]
   const unchecked = namesOf(nodes.filter(({ result }) => result.kind !== 'observed'))
   const versions = `meshd ${listOf(all.map(({ version }) => version))}`
   const scope =

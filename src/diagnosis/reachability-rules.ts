@@ -98,21 +98,22 @@ export function checkReachability(examination: Examination): Reachability {
 
 type Explanation = Pick<Finding, 'Severity' | 'Problem' | 'Remedy'>
 
+const outageOf = (Problem: string, Remedy: string): Explanation => {
+  return { Severity: 'error', Problem, Remedy }
+}
+
 /** Distinguishes a machine that is off from a daemon that is stopped, and from one that hangs. */
 function explainOutage(node: ExaminedNode, received: readonly ReceivedProbe[]): Explanation | null {
   const daemonProbes = received.filter(({ kind }) => kind !== 'data-path')
   if (daemonProbes.length === 0 || node.result.kind === 'outdated') return null
-  const error = (Problem: string, Remedy: string): Explanation => {
-    return { Severity: 'error', Problem, Remedy }
-  }
   if (daemonProbes.every((probe) => probe.error !== null)) {
     const isMachineUp = received.some((it) => it.error === null || it.error === 'ECONNREFUSED')
     return isMachineUp
-      ? error(
+      ? outageOf(
           'the machine responds, but meshd does not: it is stopped, locked or in no cluster',
           'run `meshctl doctor` there, and `systemctl start meshd` if it is stopped',
         )
-      : error(
+      : outageOf(
           'no response on any cluster port: the machine is off, or cut off from the network',
           'start it and check its firewall; if it is gone for good, remove it with `meshctl node rm`',
         )
@@ -122,7 +123,7 @@ function explainOutage(node: ExaminedNode, received: readonly ReceivedProbe[]): 
     node.result.kind === 'silent' &&
     daemonProbes.every(({ kind, error }) => (kind === 'gossip-udp') === (error !== null))
   if (!isHung) return null
-  return error(
+  return outageOf(
     'meshd accepts connections but does not respond: it is suspended, or the machine is overloaded',
     `check the load and free memory of the machine, ${readLog}, and restart meshd`,
   )

@@ -155,18 +155,17 @@ async function probeDns(
     if (response.length < 12 || response.readUInt16BE(0) !== id) return
     resolve(response.readUInt16BE(6) > 0 ? null : 'the server knows no address')
   })
-  let stopResending = (): void => {}
+  using timers = new DisposableStack()
   try {
     const query = dnsPacket.encode({ type: 'query', id, questions: [{ type: 'A', name }] })
     inNetworkNamespace(pid, () => socket.bindSync())
     const send = (): void => socket.send(query, 53, gateway)
     send()
-    stopResending = clock.every(dnsResendMs, send)
+    timers.defer(clock.every(dnsResendMs, send))
     return await withTimeout(clock, timeoutMs, promise, () => noResponse)
   } catch (error) {
     return describe(error)
   } finally {
-    stopResending()
     socket.close()
   }
 }

@@ -33,8 +33,9 @@ export const doctorScenarios: readonly Scenario[] = [
       const [{ daemon }, second, third] = fixture.machines
       await startChecked(fixture)
       {
-        await using _port = await addFirewall(second, 'input', 'tcp dport 4789 tcp flags syn drop')
-        await using _dns = await addFirewall(third, 'input', 'udp dport 7953 drop')
+        await using faults = new AsyncDisposableStack()
+        faults.use(await addFirewall(second, 'input', 'tcp dport 4789 tcp flags syn drop'))
+        faults.use(await addFirewall(third, 'input', 'udp dport 7953 drop'))
         await expectFindings(daemon, [
           /^cluster-ports error: 4789\/tcp is blocked from n1 and n3 to n2 /,
           /^networks error: n3: containers cannot resolve service names on checked /,

@@ -98,9 +98,11 @@ describe('meshctl doctor on real engines', { skip: enginesUnavailable() }, () =>
 
   test('IP forwarding is off', async () => {
     await onHost(n2, 'echo 0 >/proc/sys/net/ipv4/ip_forward')
-    await expect(/^kernel error: n2: IP forwarding is off/).finally(() =>
-      onHost(n2, 'echo 1 >/proc/sys/net/ipv4/ip_forward'),
-    )
+    try {
+      await expect(/^kernel error: n2: IP forwarding is off/)
+    } finally {
+      await onHost(n2, 'echo 1 >/proc/sys/net/ipv4/ip_forward')
+    }
   })
 
   test('a firewall closes a published port to other machines', async () => {
@@ -122,7 +124,7 @@ describe('meshctl doctor on real engines', { skip: enginesUnavailable() }, () =>
   test('another program has a published port', async () => {
     const listen = ['busybox', 'httpd', '-f', '-p', '18401', '-h', fixture.dir]
     const [file = '', ...args] = [...(n3.engine?.host.prefix ?? []), ...listen]
-    using _holder = spawn(file, args, { stdio: 'ignore' })
+    using _ = spawn(file, args, { stdio: 'ignore' })
     await createService(fixture, 'taken', ['-p', '18401:80'], fixture.web)
     await expect(/^published-ports error: n3: cannot open 18401\/tcp \(taken\)/)
     await removeAndWait(fixture, 'taken')

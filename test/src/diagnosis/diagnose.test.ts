@@ -29,10 +29,11 @@ interface Faults extends Partial<Examination> {
   readonly uncertaintyMs?: number
 }
 
+const errorIf = (isFailed = false) => (isFailed ? 'no response' : null)
+
 /** Diagnoses the nodes n1, n2 and so on, of which the first three are managers. */
 function findingsOf({ size = 3, isBlocked, dropsPackets, ...faults }: Faults): string[] {
   const names = Array.from({ length: size }, (_, at) => `n${at + 1}`)
-  const errorIf = (isFailed = false) => (isFailed ? 'no response' : null)
   const observe = (self: string): NodeObservation => {
     const others = names.filter((name) => name !== self)
     const paths = others.map((node) => {
