@@ -131,12 +131,21 @@ test('the tiles of a killed node move to the other nodes', async () => {
     assert.ok(tiles.flat().length === 6 && tiles[2]?.length !== 0)
     return tiles.flat().sort()
   })
+  await page.emulateMedia({ reducedMotion: 'no-preference' })
+  await page.evaluate(`{
+    const { animate } = Element.prototype
+    Element.prototype.animate = function (...args) {
+      this.dataset.slid = ''
+      return animate.apply(this, args)
+    }
+  }`)
   await nodes[2].killNode()
   await cardOf('n3').getByText('Down', { exact: true }).waitFor()
   await poll(async () => {
     assert.equal(await cardOf('n3').locator('.tile').count(), 0)
     assert.deepEqual((await runningByNode()).flat().sort(), all)
   })
+  assert.notEqual(await page.locator('.tile[data-slid]').count(), 0)
 })
 
 test('without a manager, the page says so and keeps the last known state', async () => {

@@ -76,13 +76,14 @@ function Totals(): JSX.Element {
   )
 }
 
+const rankOf = (service: ServiceSummary): number => {
+  if (needsAttention(service)) return Number.MAX_SAFE_INTEGER
+  const traffic = statsByServiceId.value.get(service.ID)?.Traffic
+  return traffic ? activityOf(traffic) : -1
+}
+
 function TopServices(): JSX.Element {
   const routing = useRouting()
-  const rankOf = (service: ServiceSummary): number => {
-    if (needsAttention(service)) return Number.MAX_SAFE_INTEGER
-    const traffic = statsByServiceId.value.get(service.ID)?.Traffic
-    return traffic ? activityOf(traffic) : -1
-  }
   // The rank only selects. The rows stay in the order of their names, so they do not jump.
   const ranked = services.value.toSorted((a, b) => rankOf(b) - rankOf(a))
   const top = new Set(ranked.slice(0, maxListedServices))

@@ -137,6 +137,8 @@ const routeStates = {
   off: { tone: 'idle', text: 'not served' },
 } as const
 
+const keyOfRouter = ({ ServiceID, Protocol, Name }: ApiRouter) => `${ServiceID} ${Protocol} ${Name}`
+
 function Routes(props: {
   routers: readonly ApiRouter[]
   edge: PolledRouting['edge']
@@ -173,9 +175,12 @@ function Routes(props: {
     { title: 'Tasks', class: 'number', cell: ({ Tasks }) => Tasks },
     ...byNode,
   ]
-  const keyOf = ({ ServiceID, Protocol, Name }: ApiRouter) => `${ServiceID} ${Protocol} ${Name}`
-  return <Table label="Routes by node" columns={columns} rows={rows} keyOf={keyOf} />
+  return <Table label="Routes by node" columns={columns} rows={rows} keyOf={keyOfRouter} />
 }
+
+const timeCell = (time?: string) => (time ? <RelativeTime atMs={Date.parse(time)} /> : '–')
+
+const keyOfCertificate = ({ ID, Names }: CertificateReport): string => ID || Names.join()
 
 function Certificates({ rows }: { rows: readonly CertificateReport[] }): JSX.Element {
   if (rows.length === 0) {
@@ -185,7 +190,6 @@ function Certificates({ rows }: { rows: readonly CertificateReport[] }): JSX.Ele
       </Empty>
     )
   }
-  const timeCell = (time?: string) => (time ? <RelativeTime atMs={Date.parse(time)} /> : '–')
   const columns: TableColumn<CertificateReport>[] = [
     { title: 'Names', class: 'wrap', cell: ({ Names }) => <b>{Names.join(', ')}</b> },
     {
@@ -203,6 +207,5 @@ function Certificates({ rows }: { rows: readonly CertificateReport[] }): JSX.Ele
     { title: 'Source', cell: ({ Source }) => Source },
     { title: 'Issuer', class: 'wrap wide', cell: ({ Issuer }) => Issuer ?? '–' },
   ]
-  const keyOf = ({ ID, Names }: CertificateReport): string => ID || Names.join()
-  return <Table label="Certificates" columns={columns} rows={rows} keyOf={keyOf} />
+  return <Table label="Certificates" columns={columns} rows={rows} keyOf={keyOfCertificate} />
 }

@@ -16,6 +16,8 @@ import { theme } from '../theme.ts'
 import { Empty, Figure, Loaded } from './elements.tsx'
 
 const chartHeight = 150
+/** The distances between grid lines that give round numbers in KiB and MiB. */
+const binarySteps = Array.from({ length: 44 }, (_, power) => 2 ** power)
 
 interface ChartProps {
   readonly label: string
@@ -49,7 +51,7 @@ function TrafficCharts({ id, current }: { id: string; current: ServiceStats | un
     <Loaded from={polled} what="the traffic history">
       {({ Http, StepSeconds: stepSeconds, ...history }) => {
         const count = { stepSeconds, format: formatNumber, color: '--accent', minTop: 1 }
-        const bytes = { stepSeconds, format: formatThroughput, color: '--teal', minTop: 1000 }
+        const bytes = { stepSeconds, format: formatThroughput, color: '--teal', minTop: 1024 }
         const latency = { stepSeconds, format: formatLatency, color: '--teal', minTop: 1 }
         const share = { stepSeconds, format: formatPercent, color: '--bad', minTop: 0.01 }
         return Http === null ? (
@@ -159,6 +161,7 @@ function plotOptions(
     size: (_, labels) => 14 + 6.5 * Math.max(2, ...(labels ?? []).map(({ length }) => length)),
     grid: { stroke: style.getPropertyValue('--line'), width: 1 },
     values: (_, ticks) => ticks.map(format),
+    ...(format === formatThroughput && { incrs: binarySteps }),
   }
   const fill = `color-mix(in srgb, ${stroke} 12%, transparent)`
   return {

@@ -75,13 +75,14 @@ export function CurrentTasks(props: ServiceTasksProps & { load: ClusterStats | u
   )
 }
 
+const column = (title: string, cell: TableColumn<string>['cell']): TableColumn<TaskSummary> => ({
+  title,
+  class: 'number',
+  cell: ({ ID }) => cell(ID),
+})
+
 function loadColumns(load: ClusterStats | undefined): TableColumn<TaskSummary>[] {
   const byId = new Map(load?.Tasks.map((each) => [each.TaskID, each]))
-  const column = (title: string, cell: TableColumn<string>['cell']): TableColumn<TaskSummary> => ({
-    title,
-    class: 'number',
-    cell: ({ ID }) => cell(ID),
-  })
   const trafficOf = (id: string) => byId.get(id)?.Traffic
   const usage = [
     column('CPU', (id) => formatPercent(byId.get(id)?.Usage?.Cpus)),

@@ -66,10 +66,10 @@ describe('the watch stream', () => {
   })
 })
 
-describe('tiles', () => {
-  const place = (...tasks: TaskSummary[]) =>
-    placeTiles([service()], new Map([['web', tasks]]), (id) => id !== 'down')
+const place = (...tasks: TaskSummary[]) =>
+  placeTiles([service()], new Map([['web', tasks]]), (id) => id !== 'down')
 
+describe('tiles', () => {
   test('leave out tasks that have ended, and those given up on a node that is down', () => {
     const tiles = place(
       task('ten', { NodeID: 'a', Slot: 10 }),
@@ -105,10 +105,11 @@ describe('tiles', () => {
   })
 })
 
+const update = (State: 'updating' | 'paused') => ({
+  UpdateStatus: { State, StartedAt: '', Message: '' },
+})
+
 test('the state of a service names its worst problem', () => {
-  const update = (State: 'updating' | 'paused') => ({
-    UpdateStatus: { State, StartedAt: '', Message: '' },
-  })
   const cases: [Partial<ServiceSummary>, string][] = [
     [{}, 'Running'],
     [{ RunningTasks: 1 }, 'Degraded'],
@@ -130,17 +131,17 @@ test('a certificate expires soon in its last 14 days, unless its renewal is stil
   assert.equal(stateOn('2027-01-20', { RenewAt: '2027-01-29' }), 'valid')
 })
 
-describe('links', () => {
-  const hrefOf = (Rule: string, fields: Partial<ApiRouter> = {}): string | undefined => {
-    const router = {
-      ServiceID: '',
-      ServiceName: '',
-      Problems: [],
-      EntryPoints: ['web', 'websecure'],
-    }
-    return routeLink({ ...router, Protocol: 'http', Rule, ...fields }, defaultEdgeSettings).href
+const hrefOf = (Rule: string, fields: Partial<ApiRouter> = {}): string | undefined => {
+  const router = {
+    ServiceID: '',
+    ServiceName: '',
+    Problems: [],
+    EntryPoints: ['web', 'websecure'],
   }
+  return routeLink({ ...router, Protocol: 'http', Rule, ...fields }, defaultEdgeSettings).href
+}
 
+describe('links', () => {
   test('a route links to its host and path, with the scheme of its entry point', () => {
     assert.equal(hrefOf('Host(`a.example`)'), 'http://a.example/')
     assert.equal(hrefOf('a.example/v1', { Name: 'a.example/v1@mesh' }), 'http://a.example/v1')
@@ -171,12 +172,13 @@ describe('links', () => {
   })
 })
 
+const stats = (Http: HttpRates | null, Trend: number[]): ServiceStats => {
+  const bytes = { ReceivedBytesPerSecond: 1, SentBytesPerSecond: 2 }
+  const Traffic = { Http, Connections: 1, ConnectionsPerSecond: 0, ...bytes }
+  return { ServiceID: '', Name: '', RunningTasks: 1, Usage: null, Traffic, Trend }
+}
+
 test('totals weight errors by requests, and trends in bytes are left out', () => {
-  const stats = (Http: HttpRates | null, Trend: number[]): ServiceStats => {
-    const bytes = { ReceivedBytesPerSecond: 1, SentBytesPerSecond: 2 }
-    const Traffic = { Http, Connections: 1, ConnectionsPerSecond: 0, ...bytes }
-    return { ServiceID: '', Name: '', RunningTasks: 1, Usage: null, Traffic, Trend }
-  }
   const all = [
     stats({ RequestsPerSecond: 90, ErrorRate: 0, P95Ms: 1 }, [80, 90]),
     stats({ RequestsPerSecond: 10, ErrorRate: 0.5, P95Ms: 1 }, [5, 10]),
@@ -200,9 +202,10 @@ test("a network's used addresses are those of tasks and virtual IPs", () => {
   )
 })
 
+const line = (Type: string, Attributes: object): string =>
+  `${JSON.stringify({ Type, Action: 'update', Actor: { Attributes }, timeNano: 1e9 })}\n`
+
 test('events read as sentences, newest first, without intermediate task states', () => {
-  const line = (Type: string, Attributes: object): string =>
-    `${JSON.stringify({ Type, Action: 'update', Actor: { Attributes }, timeNano: 1e9 })}\n`
   const body = [
     line('service', { 'replicas.old': '1', 'replicas.new': '0' }),
     line('task', { name: 'web.1.abc', 'state.new': 'preparing' }),
