@@ -21,6 +21,7 @@ import {
   sendError,
   type RequestContext,
 } from './server/request-context.ts'
+import { isTaskSessionPath, TaskSessions } from './task-sessions/task-sessions.ts'
 
 /**
  * The Docker Engine API of one node. The daemon owns the listeners: it authenticates each
@@ -39,6 +40,7 @@ export interface Api {
  */
 export function createApi(deps: ApiDeps): Api {
   const context = new ApiContext(deps)
+  const sessions = new TaskSessions(context)
   const log = deps.log.child('api')
   const describeError = (error: unknown, { method, url: path }: IncomingMessage): ErrorBody => {
     const expected = toErrorBody(error)
@@ -51,10 +53,10 @@ export function createApi(deps: ApiDeps): Api {
       res.setHeader('Api-Version', apiVersion)
       res.setHeader('Server', `meshd/${deps.version} (linux)`)
       const handle = async (): Promise<void> => {
-        const actor = await authorize(context, caller, req, req.method ?? '')
-        await deps.audit.record(actor, withPath(req), res, () =>
-          handleRequest(context, { caller, req, res }),
-        )
+        const { path, query } = parseTarget(req.url ?? '/')
+        const request = { caller, req, res, method: req.method ?? 'GET', path, query }
+        const actor = await authorize(context, request, request.method)
+        await deps.audit.record(actor, request, res, () => handleRequest(context, request))
       }
       handle().catch((error: unknown) => {
         if (res.headersSent || res.destroyed) return void res.destroy()
@@ -64,31 +66,34 @@ export function createApi(deps: ApiDeps): Api {
     upgrade(caller, req, socket, head) {
       socket.on('error', () => socket.destroy())
       const proxy = async (): Promise<void> => {
-        const actor = await authorize(context, caller, req, 'UPGRADE')
-        await deps.audit.record(actor, withPath(req), null, () =>
-          engineForUpgrade(context, req).upgrade(req, socket, head),
+        const { path } = parseTarget(req.url ?? '/')
+        const request = { caller, req, socket, head, path }
+        const actor = await authorize(context, request, 'UPGRADE')
+        await deps.audit.record(actor, request, null, () =>
+          isTaskSessionPath(path)
+            ? sessions.open(request)
+            : engineForUpgrade(context, path).upgrade(req, socket, head),
         )
       }
       proxy().catch((error) => rejectUpgrade(socket, new ApiError(describeError(error, req))))
     },
-    close: () => context.close(),
+    close() {
+      sessions.close()
+      context.close()
+    },
   }
 }
 
-const withPath = (req: IncomingMessage) => ({ req, path: parseTarget(req.url ?? '/').path })
-
 async function handleRequest(
   context: ApiContext,
-  incoming: Pick<RequestContext, 'caller' | 'req' | 'res'>,
+  request: Omit<RequestContext, 'reference'>,
 ): Promise<void> {
-  const { req } = incoming
-  const { path, query } = parseTarget(req.url ?? '/')
-  const request = { ...incoming, method: req.method ?? 'GET', path, query }
+  const { req, res, path } = request
   const { engine } = context
   if (engine !== null && (await serveContainerRequest(context, engine, request))) return
   const matched = matchRoute(request.method, path)
   if (engine !== null && isEnginePath(path) && matched.kind !== 'found') {
-    return engine.forward(req, incoming.res)
+    return engine.forward(req, res)
   }
   if (engineRoots.has(rootOf(path))) throw noEngineError()
   // Paths that involve the engine accept any version, which is clamped to the engine's range.
@@ -108,9 +113,8 @@ async function handleRequest(
   }
 }
 
-/** Checks a request for a connection upgrade. Only the engine serves such requests. */
-function engineForUpgrade(context: ApiContext, req: IncomingMessage): LocalEngine {
-  const { path } = parseTarget(req.url ?? '/')
+/** Checks a request for a connection upgrade. Except for task sessions, only the engine serves them. */
+function engineForUpgrade(context: ApiContext, path: string): LocalEngine {
   if (!isEnginePath(path)) throw notImplemented(`${path} does not support a connection upgrade`)
   if (context.engine === null) throw noEngineError()
   return context.engine

@@ -55,6 +55,7 @@ import { inspectTask, listTasks } from './services/tasks.ts'
 import { validateService } from './services/validate-service.ts'
 import { getClusterStats, getServiceHistory, reportHistory, reportStats } from './stats/stats.ts'
 import { getInfo, getVersion, handlePing, inspectDistribution } from './system.ts'
+import { findRunningTask } from './task-sessions/running-task.ts'
 import { watchCluster } from './watch/watch.ts'
 
 type Handler = (context: ApiContext, request: RequestContext) => Promise<void> | void
@@ -91,6 +92,7 @@ export const routes: readonly ApiRoute[] = [
   { method: 'GET', path: '/tasks/{}/logs', handle: taskLogs },
   { method: 'POST', path: '/mesh/services/validate', handle: validateService },
   { method: 'POST', path: '/mesh/networks/validate', handle: validateNetwork },
+  { method: 'GET', path: '/mesh/running-task/{}', handle: findRunningTask },
   { method: 'GET', path: '/mesh/logs', handle: nodeLogs },
   { method: 'POST', path: '/mesh/gossip-key/rotate', handle: rotateGossipKey },
   { method: 'GET', path: '/mesh/edge', handle: inspectEdge },

@@ -1,4 +1,6 @@
 import type { IncomingMessage } from 'node:http'
+import type { Socket } from 'node:net'
+import type { Readable } from 'node:stream'
 import { ClientError } from './client-error.ts'
 import type { DaemonAddress } from './daemon-address.ts'
 import { selectEndpoint, type DaemonEndpoint } from './endpoint.ts'
@@ -84,6 +86,28 @@ export class HttpClient implements Disposable {
     const status = res.statusCode ?? 0
     if (status !== 200) throw this.#onRefusal(endpoint, status, await readAll(res))
     return { contentType: res.headers['content-type'] ?? '', chunks: chunksOf(res, fail) }
+  }
+
+  /** Upgrades a separate connection to `protocol` with a POST. The caller closes the socket. */
+  async upgrade(path: string, protocol: string): Promise<Socket> {
+    const endpoint = await this.#endpoint()
+    const { promise, resolve, reject } = Promise.withResolvers<Socket>()
+    const fail = (error: Error): void => reject(this.#onFailure(endpoint, error))
+    const headers = { ...headersFor(), connection: 'Upgrade', upgrade: protocol }
+    const options = { ...targetOf({ method: 'POST', path }), headers, timeout: idleTimeoutMs }
+    const req = endpoint.request('stream', options, (res) => {
+      readAll(res).then((text) => reject(toClientError(res.statusCode ?? 0, text)), fail)
+    })
+    req.once('upgrade', (_res, socket, head) => {
+      socket
+        .setTimeout(0)
+        .on('error', () => {})
+        .unshift(head)
+      resolve(socket)
+    })
+    req.on('timeout', () => req.destroy(new Error(`no response within ${idleTimeoutMs / 1000} s`)))
+    req.on('error', fail).end()
+    return promise
   }
 
   [Symbol.dispose](): void {
@@ -181,7 +205,8 @@ const headersFor = (
   }),
 })
 
-async function readAll(res: IncomingMessage): Promise<string> {
+/** Reads a response body as text. */
+export async function readAll(res: Readable): Promise<string> {
   const chunks: Buffer[] = []
   let length = 0
   for await (const chunk of res as AsyncIterable<Buffer>) {
@@ -192,7 +217,8 @@ async function readAll(res: IncomingMessage): Promise<string> {
   return Buffer.concat(chunks).toString('utf8')
 }
 
-function toClientError(status: number, text: string): ClientError {
+/** Converts an error response. */
+export function toClientError(status: number, text: string): ClientError {
   const message = `the daemon responded with status ${status}`
   const parts = parseErrorBody(text)
   const { code = '', what = parts['message'] ?? message, why = '', hint = '' } = parts

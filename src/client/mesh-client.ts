@@ -56,7 +56,7 @@ export class MeshClient implements Disposable {
     this.#http = new HttpClient(addresses)
   }
 
-  /** The transport, for callers that pass responses on without reading them. */
+  /** The transport, for callers that are loaded on demand or that pass responses on unread. */
   get http(): HttpClient {
     return this.#http
   }

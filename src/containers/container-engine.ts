@@ -2,6 +2,7 @@ import type { ContainerSettings, Driver } from '../model/container-spec.ts'
 import type { ContainerStatus, LogLine, LogQuery } from '../model/container-status.ts'
 import type { GenericResource, HostModePort, Task } from '../model/docker.ts'
 import type { ContainerOptions } from '../model/labels/container-options.ts'
+import type { TaskAccess } from './access/task-access.ts'
 import type { EngineNetworks } from './engine-networks.ts'
 
 /**
@@ -53,6 +54,8 @@ export interface ContainerEngine {
    * @returns A function that ends the subscription.
    */
   watch(onEvent: (id: string) => void, onReconnect?: () => void): () => void
+  /** Returns the way into a running task, for `meshctl exec` and `meshctl port-forward`. */
+  access?(taskId: string): Promise<TaskAccess>
   /** Whether the engine finds `path` as the source of a bind mount. Absent if it has no mounts. */
   canMount?(path: string): Promise<boolean>
   /** Removes what the engine keeps for this node besides containers, when it leaves its cluster. */

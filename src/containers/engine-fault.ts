@@ -30,6 +30,10 @@ export function engineFault(
   return new MeshError({ code, reason }, cause === undefined ? undefined : { cause })
 }
 
+/** The error for a task that must run, and does not. */
+export const taskNotRunning = (): Error =>
+  engineFault('engine/no-such-container', 'the task is not running')
+
 /** Whether `error` carries an `EngineFault`. */
 export const isEngineFault = (error: unknown): error is MeshError<EngineFault> =>
   error instanceof MeshError && error.fault.code.startsWith('engine/')

@@ -13,7 +13,7 @@ const getCalls = lazyNative((binder) => binder.bindFunctions('namespaces'))
  *
  * @throws If the process does not exist or its namespace cannot be entered, and what `action` throws.
  */
-export function inNetworkNamespace(pid: number, action: () => void): void {
+export function inNetworkNamespace<T>(pid: number, action: () => T): T {
   const calls = getCalls()
   using files = new DisposableStack()
   const own = files.adopt(openSync('/proc/thread-self/ns/net', 'r'), closeSync)
@@ -22,7 +22,7 @@ export function inNetworkNamespace(pid: number, action: () => void): void {
   // The first call shows that the thread is allowed to return.
   if (!enter(own) || !enter(other)) throw new Error(`cannot enter the network of process ${pid}`)
   try {
-    action()
+    return action()
   } finally {
     assert(enter(own), 'the thread returns to its own network namespace')
   }

@@ -35,6 +35,17 @@ export class CommandError extends Error {
   }
 }
 
+/** Ends meshctl with the exit code of another program, and without a message. */
+export class ExitStatus extends Error {
+  override readonly name = 'ExitStatus'
+  readonly exitCode: number
+
+  constructor(exitCode: number) {
+    super(`exit status ${exitCode}`)
+    this.exitCode = exitCode
+  }
+}
+
 /** Creates the error for a wrong command line (exit code 2). */
 export const usageError = (what: string, hint?: string): CommandError =>
   new CommandError(exitCodes.usage, hint === undefined ? { what } : { what, hint })

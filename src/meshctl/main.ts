@@ -19,6 +19,7 @@ const io: CliIo = {
     return firstLine(createInterface({ input: process.stdin, terminal: false }))
   },
   input: () => process.stdin,
+  output: (name) => process[name],
   env: process.env,
   isTerminal: process.stdout.isTTY,
   // A terminal of unknown width reports 0.

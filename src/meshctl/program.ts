@@ -2,7 +2,7 @@ import { Command, CommanderError, Option } from 'commander'
 import { addCompletion } from '../completion/completion-command.ts'
 import { dataKinds, type DataKind } from '../model/secrets/data-object.ts'
 import { productVersion } from '../runtime/paths.ts'
-import { exitCodes, formatError, toCommandError } from './command-error.ts'
+import { exitCodes, ExitStatus, formatError, toCommandError } from './command-error.ts'
 import { addCertCommands } from './commands/cert.ts'
 import { restoreHelp, restoreSnapshot, saveSnapshot } from './commands/cluster.ts'
 import { addDashboardCommand } from './commands/dashboard.ts'
@@ -83,6 +83,7 @@ import { nameLister } from './name-lister.ts'
 import { addAccessCommands, addConnectionFlags, addDockerAliases } from './access/commands.ts'
 import { openClient, type ConnectionFlags } from './access/connection.ts'
 import type { CliIo, Session, WithSession } from './session.ts'
+import { addTaskSessionCommands } from './task-sessions/commands.ts'
 
 /** Runs one meshctl command line, and resolves with its exit code. */
 export async function runMeshctl(args: readonly string[], io: CliIo): Promise<number> {
@@ -93,6 +94,7 @@ export async function runMeshctl(args: readonly string[], io: CliIo): Promise<nu
   } catch (error) {
     // Commander has already printed the help or the usage error.
     if (error instanceof CommanderError) return error.exitCode === 0 ? 0 : exitCodes.usage
+    if (error instanceof ExitStatus) return error.exitCode
     const failure = toCommandError(error)
     io.err(formatError(failure))
     return failure.exitCode
@@ -172,6 +174,7 @@ export function createProgram(io: CliIo, args?: readonly string[]): Command {
     .description('Show information about the daemon and its cluster')
     .option('-f, --format <format>', 'Output format: json, or a Go template')
     .action(withSession(showInfo))
+  addTaskSessionCommands(program, withSession)
   addCompletion(program, (text) => io.out(text), nameLister(program, io, runMeshctl))
   addImportCommand(program, withSession)
   addDashboardCommand(program, withSession)

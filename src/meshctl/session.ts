@@ -1,4 +1,4 @@
-import type { Readable } from 'node:stream'
+import type { Readable, Writable } from 'node:stream'
 import type { MeshClient } from '../client/mesh-client.ts'
 import type { ApiNode, ListFilters, WriteResult } from '../client/types.ts'
 import { formatError, toCommandError, invalidValue, type CommandError } from './command-error.ts'
@@ -71,6 +71,8 @@ export interface CliIo {
   readLine(prompt: string): Promise<string>
   /** Returns standard input. */
   input(): Readable
+  /** Returns the stream behind `out` or `err`, for bytes and back-pressure. */
+  output(name: 'stdout' | 'stderr'): Writable
   readonly env: Readonly<Record<string, string | undefined>>
   /** Progress bars are drawn only on a terminal. */
   readonly isTerminal: boolean

@@ -262,6 +262,7 @@ async function runNode(run: NodeRun, daemon: DaemonParts): Promise<StopRequest['
   const api = await startApi({
     ...parts,
     taskLogs: agent.taskLogs,
+    taskAccess: agent.taskAccess,
     advertiseAddr: () => address.current,
     eventLoopDelayMs: () => loopDelay.recentMs(),
     membership: run.commands,

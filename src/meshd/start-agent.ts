@@ -40,6 +40,7 @@ export interface StartAgentOptions {
 export interface RunningAgent extends AsyncDisposable {
   /** Reads the output of one of this node's tasks from the container engine. */
   readonly taskLogs: ContainerEngine['logs']
+  readonly taskAccess: NonNullable<ContainerEngine['access']>
   /** Returns the longest drain timeout among this node's tasks. */
   drainMs(): number
   /** Returns the longest time that disposal may spend on draining and stopping tasks. */
@@ -92,6 +93,7 @@ export async function startAgent(options: StartAgentOptions): Promise<RunningAge
   void feedAgent(agent, { node, store, clock, signal: stopped.signal })
   return {
     taskLogs: (task, query, signal) => engine.logs(task, query, signal),
+    taskAccess: (task) => engine.access(task),
     drainMs: () => agent.drainMs,
     stopMs: () => {
       // Containers outlive the daemon; only processes are stopped.
@@ -109,7 +111,9 @@ export async function startAgent(options: StartAgentOptions): Promise<RunningAge
   }
 }
 
-function createEngine(options: StartAgentOptions): ContainerEngine {
+function createEngine(
+  options: StartAgentOptions,
+): ContainerEngine & Required<Pick<ContainerEngine, 'access'>> {
   const { config, runtime, node, store, disk } = options
   const log = options.log.child(runtime)
   const hostAddress = config.publishAddr

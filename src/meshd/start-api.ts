@@ -37,6 +37,7 @@ export interface StartApiOptions {
   readonly node: MeshNode
   readonly store: ClusterStore
   readonly taskLogs: ApiDeps['taskLogs']
+  readonly taskAccess: ApiDeps['taskAccess']
   readonly membership: ApiDeps['membership']
   readonly audit: ApiDeps['audit']
   readonly socket: OperatorSocket
@@ -74,6 +75,7 @@ export async function startApi(options: StartApiOptions): Promise<AsyncDisposabl
     engine: { runtime, socketPath: runtime === 'docker' ? config.dockerSocket : null },
     hostCommands: runtime === 'process' ? config.hostCommands : 'allow',
     taskLogs: options.taskLogs,
+    taskAccess: options.taskAccess,
     version: productVersion,
     get advertiseAddress() {
       return options.advertiseAddr()

@@ -2,7 +2,15 @@
 import assert from 'node:assert/strict'
 import { spawn } from 'node:child_process'
 import { once } from 'node:events'
-import { mkdirSync, mkdtempSync, readFileSync, rmSync, statSync, writeFileSync } from 'node:fs'
+import {
+  existsSync,
+  mkdirSync,
+  mkdtempSync,
+  readFileSync,
+  rmSync,
+  statSync,
+  writeFileSync,
+} from 'node:fs'
 import { get } from 'node:https'
 import type { IncomingMessage } from 'node:http'
 import { tmpdir } from 'node:os'
@@ -15,6 +23,7 @@ import { DaemonCluster, runProgram, waitUntil, type Daemon } from '../support/da
 import { DashboardSession, nextEvent, readWatch } from '../support/dashboard-session.ts'
 import { meshctl } from '../support/fakes/fake-io.ts'
 import { lines, ok } from '../support/meshctl.ts'
+import { getPage, startPortForward } from '../support/port-forward.ts'
 
 const cluster = new DaemonCluster()
 const dir = mkdtempSync(join(tmpdir(), 'meshd-access-'))
@@ -132,6 +141,46 @@ test('the audit log names the user and the object of each write once, on any man
   }
 })
 
+test('exec and port-forward reach a worker, need a deployer, are audited, and end with the user', async () => {
+  const [first, second] = nodes
+  await ok(
+    first,
+    ...'service create --name far --constraint node.role==worker --update-monitor 1ms meshd/whoami'.split(
+      ' ',
+    ),
+  )
+  for (const line of ['exec far true', 'port-forward far :80']) {
+    const { err } = await laptop(
+      `-H tcp://${second.address} --tls-dir ${join(dir, 'reader')} ${line}`,
+    )
+    assert.match(err, /needs the role deployer/)
+  }
+  await addUser('temp', 'deployer')
+  const asTemp = { env: { MESH_HOST: `tcp://${second.address}`, MESH_TLS_DIR: join(dir, 'temp') } }
+  await using forward = await startPortForward('', 'far', [80], asTemp)
+  assert.match(await getPage(forward.ports[0]), /^slot: 1$/m)
+  let output = ''
+  const args = ['exec', '-e', 'A=hunter2', 'far.1', 'sh', '-c', 'echo $$ hunter2; exec sleep 1000']
+  const command = meshctl('', args, { ...asTemp, onOutput: (text) => (output += text) })
+  await waitUntil('the command runs', 60_000, () => output !== '')
+  assert.match(output, /^\d+ hunter2\n$/)
+  await ok(first, 'user', 'rm', 'temp')
+  assert.match((await command).err, /the connection to task far\.1\.\w+ on node n3 was lost/)
+  assert.match((await forward.result).err, /user of the certificate was removed/)
+  await waitUntil(
+    'the command has ended',
+    60_000,
+    () => !existsSync(`/proc/${Number.parseInt(output, 10)}`),
+  )
+  const task = await ok(first, 'service', 'ps', '-q', '--no-trunc', 'far')
+  const entries = await lines(first, 'audit', '--format', '{{.User}} {{.Request}}')
+  assert.deepEqual(
+    entries.filter((entry) => entry.includes('/tasks/')),
+    [`temp POST /tasks/far.1.${task}/ports/80`, `temp POST /tasks/far.1.${task}/exec`],
+  )
+  assert.doesNotMatch(await ok(first, 'audit', '--format', 'json'), /hunter2/)
+})
+
 test('`user rm` ends open streams and rejects the certificate, also if the name is added again', async () => {
   const [first, second] = nodes
   const options = {
@@ -212,17 +261,15 @@ test('ssh:// reaches the socket over one connection', async (t) => {
   writeFileSync(join(bin, 'ssh'), `#!/bin/sh\nexec /usr/bin/ssh ${identity} "$@"\n`, {
     mode: 0o755,
   })
-  const run = (socket: string) =>
-    runProgram(
-      'bin/meshctl',
-      ['service', 'ps', 'web', '-H', `ssh://root@127.0.0.1:2222${socket}`],
-      {
-        env: { ...env, PATH: `${bin}:${process.env['PATH']}` },
-      },
-    )
+  const run = (socket: string, args = ['service', 'ps', 'web']) =>
+    runProgram('bin/meshctl', ['-H', `ssh://root@127.0.0.1:2222${socket}`, ...args], {
+      env: { ...env, PATH: `${bin}:${process.env['PATH']}` },
+    })
   const { stdout, stderr } = await run(nodes[0].socketPath)
   assert.match(stdout, /web\.1/, stderr + log)
   assert.equal(log.match(/Accepted publickey/g)?.length, 1)
+  const executed = await run(nodes[0].socketPath, ['exec', 'far', 'sh', '-c', 'echo out; exit 9'])
+  assert.deepEqual(executed, { code: 9, stdout: 'out\n', stderr: '' })
   const missing = await run('/missing.sock')
   assert.equal(missing.code, 5)
   assert.match(missing.stderr, /check that meshd runs there/)

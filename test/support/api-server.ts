@@ -57,6 +57,7 @@ export async function startApi(
     events,
     audit,
     taskLogs: async function* () {},
+    taskAccess: () => Promise.reject(new Error('this test has no running task')),
     engine: { runtime: 'process', socketPath: null },
     hostCommands: 'allow',
     version: '0.1.0',

@@ -201,7 +201,8 @@ export class ControlListener {
   }
 }
 
-const remoteKeyOf = ({ remoteAddress, remotePort }: Socket): string =>
+/** Identifies a connection by its peer, which is the same for its TCP and its TLS socket. */
+export const remoteKeyOf = ({ remoteAddress, remotePort }: Socket): string =>
   `${remoteAddress} ${remotePort}`
 
 const refuse = (reason: string) => ({ kind: 'refused', reason }) as const

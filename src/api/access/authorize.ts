@@ -1,4 +1,3 @@
-import type { IncomingMessage } from 'node:http'
 import type { CatalogReader } from '../../../mesh/catalog/types.ts'
 import { getBody } from '../../model/catalog-object.ts'
 import { userBody, userRoles, type UserRole } from '../../model/cluster/user.ts'
@@ -6,7 +5,7 @@ import type { ApiContext } from '../server/api-context.ts'
 import { ApiError, forbidden } from '../server/api-error.ts'
 import type { Caller } from '../server/deps.ts'
 import { forwardedHeader } from '../server/gateway.ts'
-import { parseTarget } from '../server/request-context.ts'
+import type { RequestContext } from '../server/request-context.ts'
 import type { AuditActor } from './audit-log.ts'
 import { requiredRole } from './permissions.ts'
 
@@ -19,11 +18,9 @@ import { requiredRole } from './permissions.ts'
  */
 export async function authorize(
   context: ApiContext,
-  caller: Caller,
-  req: IncomingMessage,
+  { caller, req, path }: Pick<RequestContext, 'caller' | 'req' | 'path'>,
   method: string,
 ): Promise<AuditActor | null> {
-  const { path } = parseTarget(req.url ?? '/')
   switch (caller.kind) {
     case 'local':
       return { User: '(socket)' }

@@ -21,6 +21,7 @@ const readerPaths = anyOf(
 
 const deployerPaths = anyOf(
   '(?:services|tasks|networks|secrets|configs|volumes|containers|exec|images|distribution)/.*',
+  'mesh/running-task/[^/]+',
   'auth|commit|session|grpc|build(?:/prune|/cancel)?',
   'mesh/(?:services|networks|secrets|configs|certificates|edge)(?:/.*)?',
 )

@@ -5,7 +5,10 @@ import { createServer, type Server, type TLSSocket } from 'node:tls'
 import { parseHostPort, plainHost } from '../../../mesh/base/host-port.ts'
 import { issueTlsCertificate } from '../../../mesh/identity/certificate-authority.ts'
 import { handshakeErrorReason } from '../../../mesh/identity/tls-options.ts'
-import type { ExternalClients } from '../../../mesh/transport/control/control-listener.ts'
+import {
+  remoteKeyOf,
+  type ExternalClients,
+} from '../../../mesh/transport/control/control-listener.ts'
 import { RejectionLog } from '../../../mesh/transport/rejection-log.ts'
 import { userBody, userCaOf, type UserCa } from '../../model/cluster/user.ts'
 import { nodeById } from '../../model/node.ts'
@@ -178,6 +181,3 @@ export class UserListener implements ExternalClients, Disposable {
     )
   }
 }
-
-const remoteKeyOf = ({ remoteAddress, remotePort }: Socket): string =>
-  `${remoteAddress} ${remotePort}`

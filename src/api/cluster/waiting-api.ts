@@ -82,9 +82,7 @@ export function waitingUpgrade({ engine = null, audit }: WaitingNode) {
     const { path } = parseTarget(req.url ?? '/')
     if (engine === null || !isEnginePath(path)) return rejectUpgrade(socket, stateErrors.inactive())
     audit
-      .record(actor, { req, path: parseTarget(req.url ?? '/').path }, null, () =>
-        engine.upgrade(req, socket, head),
-      )
+      .record(actor, { req, path }, null, () => engine.upgrade(req, socket, head))
       .catch((error: unknown) => {
         if (error instanceof ApiError) rejectUpgrade(socket, error)
         else socket.destroy()

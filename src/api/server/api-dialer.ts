@@ -1,4 +1,10 @@
-import { request as requestPlain, type Agent as HttpAgent, type IncomingMessage } from 'node:http'
+import {
+  request as requestPlain,
+  type Agent as HttpAgent,
+  type ClientRequest,
+  type IncomingMessage,
+  type RequestOptions,
+} from 'node:http'
 import { Agent, request as requestSecure } from 'node:https'
 import { connect, type TLSSocket } from 'node:tls'
 import type * as z from 'zod'
@@ -111,6 +117,16 @@ interface NodeRequest {
   readonly clock: Clock
 }
 
+/** Starts a request to another node. The caller ends it, and gives it a deadline. */
+export function requestTo(
+  { target, agent }: NodeEndpoint,
+  path: string,
+  options: RequestOptions,
+): ClientRequest {
+  const url = new URL(path, target)
+  return (url.protocol === 'https:' ? requestSecure : requestPlain)(url, { ...options, agent })
+}
+
 /**
  * Sends a GET to another node, and resolves when the response headers arrive. The caller must read
  * or destroy the body.
@@ -121,11 +137,8 @@ export function requestFromNode(
   node: NodeEndpoint,
   options: NodeRequest,
 ): Promise<IncomingMessage> {
-  const { target, agent } = node
   const { path, signal, clock } = options
-  const url = new URL(path, target)
-  const request = url.protocol === 'https:' ? requestSecure : requestPlain
-  const outgoing = request(url, { agent, signal })
+  const outgoing = requestTo(node, path, { signal })
   const response = new Promise<IncomingMessage>((resolve, reject) => {
     outgoing.once('response', resolve).on('error', reject).end()
   })

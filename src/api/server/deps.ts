@@ -3,6 +3,7 @@ import type { NodeId } from '../../../mesh/base/ids.ts'
 import type { Log } from '../../../mesh/base/log.ts'
 import type { Random } from '../../../mesh/base/random.ts'
 import type { MeshNode } from '../../../mesh/node/mesh-node.ts'
+import type { TaskAccess } from '../../containers/access/task-access.ts'
 import type { DiagnosticSources } from '../../doctor/node-parts.ts'
 import type { LogLine, LogQuery } from '../../model/container-status.ts'
 import type { ClusterView, IngressPort } from '../../model/observed.ts'
@@ -52,6 +53,8 @@ export interface ApiDeps {
   readonly hostCommands: 'allow' | 'deny'
   /** Reads the log of a task that runs or ran on this node. */
   readonly taskLogs: (task: string, query: LogQuery, signal: AbortSignal) => AsyncIterable<LogLine>
+  /** Returns the way into a task that runs on this node. It rejects with an `EngineFault`. */
+  readonly taskAccess: (task: string) => Promise<TaskAccess>
   readonly version: string
   /** The largest event loop delay in the last minute. */
   readonly eventLoopDelayMs: () => number

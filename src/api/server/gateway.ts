@@ -176,8 +176,9 @@ export const engineUnreachable = (reason: string): ApiError =>
 /** Writes an error response to a connection that requested an upgrade, and closes it. */
 export function rejectUpgrade(socket: Duplex, error: ApiError): void {
   if (socket.destroyed || !socket.writable) return
-  const body = `${JSON.stringify({ message: error.message })}\n`
-  const head = `HTTP/1.1 ${error.body.status} Refused\r\ncontent-type: application/json\r\n`
+  const { status, ...parts } = error.body
+  const body = `${JSON.stringify({ message: error.message, ...parts })}\n`
+  const head = `HTTP/1.1 ${status} Refused\r\ncontent-type: application/json\r\n`
   const length = `content-length: ${Buffer.byteLength(body)}\r\nconnection: close\r\n\r\n`
   socket.resume().end(`${head}${length}${body}`)
 }

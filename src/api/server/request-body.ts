@@ -1,5 +1,6 @@
 // Reads request bodies within limits on size, nesting depth and number of entries.
 import type { IncomingMessage } from 'node:http'
+import type { Readable } from 'node:stream'
 import { maxPortsPerService } from '../../model/port-list.ts'
 import { badRequest, ApiError } from './api-error.ts'
 
@@ -64,9 +65,18 @@ function parseJson(text: string): unknown {
 export async function readBody(req: IncomingMessage, maxBytes = maxBodyBytes): Promise<Buffer> {
   const maxReadBytes = Math.max(maxBytes, maxDiscardedBytes)
   if (Number(req.headers['content-length'] ?? 0) > maxReadBytes) throw tooLarge(maxBytes)
+  return readLimited(req, maxBytes, maxReadBytes)
+}
+
+/** Like `readBody`, for any stream. It discards an oversized one up to `maxReadBytes`. */
+export async function readLimited(
+  body: Readable,
+  maxBytes: number,
+  maxReadBytes = maxBytes,
+): Promise<Buffer> {
   const chunks: Buffer[] = []
   let length = 0
-  for await (const chunk of req.iterator({ destroyOnReturn: false })) {
+  for await (const chunk of body.iterator({ destroyOnReturn: false })) {
     const bytes = chunk as Buffer
     length += bytes.length
     if (length <= maxBytes) chunks.push(bytes)

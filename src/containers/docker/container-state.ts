@@ -147,7 +147,7 @@ function hostPortsOf(info: ContainerInspectInfo): Pick<ContainerState, 'hostPort
  * Returns the address at which the ingress dials a container, or null if it has lost one of its
  * networks. On the network `none` it is ''. Containers of older releases stay on the default bridge until their task is replaced.
  */
-function addressOf(info: ContainerInspectInfo): string | null {
+export function addressOf(info: ContainerInspectInfo): string | null {
   const { Labels } = info.Config
   const networks = info.NetworkSettings.Networks ?? {}
   const attachments = attachmentsOf(info)

@@ -2,6 +2,7 @@ import { randomUUID } from 'node:crypto'
 import type Docker from 'dockerode'
 import type { ContainerInfo, ContainerInspectInfo } from 'dockerode'
 import type { LogLine, LogQuery } from '../../model/container-status.ts'
+import type { TaskAccess } from '../access/task-access.ts'
 import type {
   ContainerEngine,
   ContainerHandle,
@@ -11,7 +12,7 @@ import type {
   CreateObserver,
   EngineDescription,
 } from '../container-engine.ts'
-import { engineFault, failureReason, isUnreachable } from '../engine-fault.ts'
+import { engineFault, failureReason, isUnreachable, taskNotRunning } from '../engine-fault.ts'
 import type { SocketRelay } from '../socket-relay/socket-relay.ts'
 import {
   attachmentsOf,
@@ -258,13 +259,18 @@ export class DockerEngine implements ContainerEngine {
   async *logs(taskId: string, query: LogQuery, signal: AbortSignal): AsyncGenerator<LogLine> {
     const { clock } = this.#deps
     const openedAt = new Date(clock.nowMs()).toISOString().replace('Z', '000000Z')
-    const labelled = await this.#listLabelled(`mesh.task=${taskId}`)
-    const found = labelled.find(({ Labels, Names }) => hasTaskName(Labels, Names))
-    const info = found === undefined ? null : await this.#findOwned(found.Id)
+    const info = await this.#inspectTask(taskId)
     if (info === null || info.State.Status === 'created') return
     const container = this.#docker.getContainer(info.Id)
     const source = { container, isTerminal: info.Config.Tty, calls: this.#calls, signal, openedAt }
     yield* openDockerLog(source, query)
+  }
+
+  async access(taskId: string): Promise<TaskAccess> {
+    const info = await this.#inspectTask(taskId)
+    if (info?.State.Running !== true) throw taskNotRunning()
+    const { DockerAccess } = await import('../access/docker-access.ts')
+    return new DockerAccess(info, { ...this.#deps, client: this.#client })
   }
 
   watch(onEvent: (id: string) => void, onReconnect?: () => void): () => void {
@@ -349,6 +355,12 @@ export class DockerEngine implements ContainerEngine {
   async #findOwned(idOrName: string): Promise<ContainerInspectInfo | null> {
     const info = await this.#inspectAny(idOrName)
     return info !== null && isOwnedBy(info, this.#owner) ? info : null
+  }
+
+  async #inspectTask(taskId: string): Promise<ContainerInspectInfo | null> {
+    const labelled = await this.#listLabelled(`mesh.task=${taskId}`)
+    const found = labelled.find(({ Labels, Names }) => hasTaskName(Labels, Names))
+    return found === undefined ? null : this.#findOwned(found.Id)
   }
 
   /** Lists the containers, running or not, that have this node's labels and all of `labels`. */

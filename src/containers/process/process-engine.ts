@@ -1,4 +1,5 @@
 import { createHash } from 'node:crypto'
+import { once } from 'node:events'
 import { existsSync } from 'node:fs'
 import { arch, availableParallelism, homedir, totalmem } from 'node:os'
 import type { Clock } from '../../../mesh/base/clock.ts'
@@ -6,6 +7,7 @@ import { formatHostPort } from '../../../mesh/base/host-port.ts'
 import type { Log } from '../../../mesh/base/log.ts'
 import type { LogLine, LogQuery } from '../../model/container-status.ts'
 import type { HostModePort } from '../../model/docker.ts'
+import type { TaskAccess } from '../access/task-access.ts'
 import type {
   ContainerEngine,
   ContainerHandle,
@@ -13,7 +15,7 @@ import type {
   ContainerState,
   EngineDescription,
 } from '../container-engine.ts'
-import { engineFault } from '../engine-fault.ts'
+import { engineFault, taskNotRunning } from '../engine-fault.ts'
 import { commandLine, restrictToBuiltin, taskEnvironment, unsupportedReason } from './command.ts'
 import { findFreePort } from './free-port.ts'
 import { hasHealthCheck, ProcessHealth } from './health.ts'
@@ -36,7 +38,8 @@ interface ProcessContainer {
   readonly id: string
   readonly request: ContainerRequest
   readonly output: ProcessLog
-  readonly exitWaiters: (() => void)[]
+  /** Aborted when the process has exited. */
+  readonly ended: AbortController
   /** The task's `PORT`; 0 until it starts. */
   port: number
   startedAt: string
@@ -96,7 +99,7 @@ export class ProcessEngine implements ContainerEngine {
         id,
         request,
         output: new ProcessLog(() => this.#deps.clock.nowMs()),
-        exitWaiters: [],
+        ended: new AbortController(),
         port: 0,
         startedAt: '',
         health: null,
@@ -147,7 +150,7 @@ export class ProcessEngine implements ContainerEngine {
     const container = this.#containers.get(id)
     const child = container?.child ?? null
     if (container === undefined || child === null) return
-    const exited = new Promise<void>((resolve) => container.exitWaiters.push(resolve))
+    const exited = once(container.ended.signal, 'abort')
     const cancel = this.#deps.clock.after(graceMs, () => child.killGroup())
     child.signal(stopSignalNumber(signal))
     await exited
@@ -172,6 +175,23 @@ export class ProcessEngine implements ContainerEngine {
     const container = this.#containers.get(containerId(taskId))
     if (container === undefined || (container.child === null && container.exitCode === null)) return
     yield* container.output.read(query, signal)
+  }
+
+  async access(taskId: string): Promise<TaskAccess> {
+    const { ProcessAccess } = await import('../access/process-access.ts')
+    const container = this.#containers.get(containerId(taskId))
+    if (!container?.child) throw taskNotRunning()
+    const { request, port, child, ended } = container
+    const allowsCommands = this.#deps.hostCommands !== 'deny'
+    const baseEnv = this.#baseEnv(container)
+    return new ProcessAccess({
+      request,
+      port,
+      pid: child.pid,
+      ended: ended.signal,
+      baseEnv,
+      allowsCommands,
+    })
   }
 
   watch(listener: (id: string) => void): () => void {
@@ -219,7 +239,7 @@ export class ProcessEngine implements ContainerEngine {
     container.child = null
     container.health?.close()
     container.exitCode = exitCode
-    for (const resolve of container.exitWaiters.splice(0)) resolve()
+    container.ended.abort()
     this.#notify(container.id)
   }
 

@@ -30,6 +30,21 @@ exec 3<&-
 exec "$@"
 `
 
+/** Spawns a program as the leader of a process group that ends with this process. */
+export function spawnGroup(
+  argv: readonly string[],
+  { env, cwd, stdin }: Pick<SpawnOptions, 'env' | 'cwd'> & { readonly stdin: 'ignore' | 'pipe' },
+): ChildProcess {
+  const child = spawn('/bin/sh', ['-c', wrapper, 'sh', ...argv], {
+    env: { ...env },
+    cwd,
+    detached: true,
+    stdio: [stdin, 'pipe', 'pipe', 'pipe'],
+  })
+  child.stdio[3]?.on('error', () => child.stdio[3]?.destroy())
+  return child
+}
+
 const outputTimeoutMs = 500
 
 /** A task's process group, which never outlives this process. */
@@ -44,18 +59,12 @@ export class SupervisedChild {
 
   /** @throws MeshError `engine/start-failed` if the process cannot be spawned. */
   static spawn({ argv, env, cwd, output, clock, onExit }: SpawnOptions): Promise<SupervisedChild> {
-    const child = spawn('/bin/sh', ['-c', wrapper, 'sh', ...argv], {
-      env: { ...env },
-      cwd,
-      detached: true,
-      stdio: ['ignore', 'pipe', 'pipe', 'pipe'],
-    })
+    const child = spawnGroup(argv, { env, cwd, stdin: 'ignore' })
     for (const name of ['stdout', 'stderr'] as const) {
       const stream = child[name]
       stream?.on('data', (chunk: Buffer) => output.push(name, chunk))
       stream?.on('error', () => stream.destroy())
     }
-    child.stdio[3]?.on('error', () => child.stdio[3]?.destroy())
     return new Promise((resolve, reject) => {
       child.once('error', (cause) =>
         reject(engineFault('engine/start-failed', `cannot start: ${cause.message}`, cause)),
@@ -97,7 +106,7 @@ function afterOutput(child: ChildProcess, clock: Clock, done: () => void): void 
 }
 
 /** Kills a process group. As in a container, no process of a task outlives its main process. */
-function killGroup(pid: number): void {
+export function killGroup(pid: number): void {
   if (pid === 0) return
   try {
     process.kill(-pid, 'SIGKILL')

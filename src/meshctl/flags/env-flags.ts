@@ -33,7 +33,7 @@ export const envFlags: FlagSpec = {
 }
 
 /** A bare name takes its value from meshctl's environment. If it has none, the engine unsets it. */
-function resolveEntry(flag: string, entry: string, env: FlagValues['env']): string {
+export function resolveEntry(flag: string, entry: string, env: FlagValues['env']): string {
   if (entry.startsWith('=') || entry === '') {
     throw invalidValue(flag, entry, 'write it as NAME=value or NAME')
   }

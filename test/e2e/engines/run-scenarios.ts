@@ -6,6 +6,7 @@ import { namespacesUnavailable } from '../../support/namespaces.ts'
 import type { EngineFixture } from '../../support/docker/engine-fixture.ts'
 import { containerScenarios } from './container-scenarios.ts'
 import { dockerCliScenarios } from './docker-cli-scenarios.ts'
+import { execScenarios } from './exec-scenarios.ts'
 import { imageScenarios } from './image-scenarios.ts'
 import { logScenarios } from './log-scenarios.ts'
 import { nodeScenarios, webScenarios } from './node-scenarios.ts'
@@ -66,7 +67,11 @@ export function runSuite(
 }
 
 const engineSuite: ScenarioSuite = {
-  groups: { 'a service under load': webScenarios, logs: logScenarios },
+  groups: {
+    'a service under load': webScenarios,
+    logs: logScenarios,
+    'exec and port-forward': execScenarios,
+  },
   concurrent: [
     ...dockerCliScenarios,
     ...imageScenarios,

@@ -1,4 +1,4 @@
-import { Readable } from 'node:stream'
+import { Readable, Writable } from 'node:stream'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { runMeshctl } from '../../../src/meshctl/program.ts'
 import type { CliIo } from '../../../src/meshctl/session.ts'
@@ -23,6 +23,8 @@ export interface FakeIoOptions {
   /** The content of standard input. */
   readonly input?: string | Uint8Array
   readonly interrupt?: AbortSignal
+  /** Receives standard error while the command runs. */
+  readonly onError?: (text: string) => void
   /** Receives standard output while the command runs. */
   readonly onOutput?: (text: string) => void
 }
@@ -42,10 +44,20 @@ export async function meshctl(
       out += text
       options.onOutput?.(text)
     },
-    err: (text) => void (err += text),
+    err: (text) => {
+      err += text
+      options.onError?.(text)
+    },
     readSecret: () => Promise.resolve(options.secret ?? ''),
     readLine: () => Promise.resolve(options.line ?? ''),
     input: () => Readable.from([Buffer.from(options.input ?? '')]),
+    output: (name) =>
+      new Writable({
+        write(chunk: Buffer, _encoding, done) {
+          io[name === 'stdout' ? 'out' : 'err'](chunk.toString('latin1'))
+          done()
+        },
+      }),
     env: { MESH_HOST: `unix://${socketPath}`, ...env },
     isTerminal,
     columns: 80,

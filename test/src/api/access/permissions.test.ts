@@ -31,6 +31,9 @@ const expected = {
     'GET /images/get',
     'GET /images/a/get',
     'UPGRADE /containers/a/logs',
+    'GET /mesh/running-task/web.1',
+    'UPGRADE /tasks/web.1.a/exec',
+    'UPGRADE /tasks/web.1.a/ports/80',
     'GET /containers/a%2Fb/json',
   ],
   admin: [

@@ -1,0 +1,81 @@
+import { visibleSlot } from '../../model/jobs/job.ts'
+import { nodeById } from '../../model/node.ts'
+import { isPresent, presenceOf, taskRecordOf, type ClusterView } from '../../model/observed.ts'
+import { taskById, taskName, tasksOfService, type TaskView } from '../../model/task.ts'
+import { notRunningCode, type RunningTaskName } from '../../task-session/protocol.ts'
+import { findNode } from '../cluster/nodes.ts'
+import type { ApiContext } from '../server/api-context.ts'
+import { ApiError, hasStatus, notFound } from '../server/api-error.ts'
+import { sendJson, type RequestContext } from '../server/request-context.ts'
+import { findService } from '../services/services.ts'
+import { findTask } from '../services/tasks.ts'
+
+/**
+ * `GET /mesh/running-task/{target}`: picks the running task for `SERVICE`, `SERVICE.SLOT`,
+ * `SERVICE.NODE` or a task's id or name. Of several it prefers one that can be reached and is not
+ * being stopped, and then the lowest slot.
+ *
+ * @throws ApiError 404 if nothing has this name, or 409 if none of its tasks runs.
+ */
+export async function findRunningTask(context: ApiContext, request: RequestContext): Promise<void> {
+  context.requireManager()
+  if (context.deps.node.leader().leader !== null) await context.linearizableView().catch(() => {})
+  const view = context.localView()
+  const { reference } = request
+  const rank = ({ node, desired }: TaskView): number =>
+    (node !== null && isPresent(presenceOf(view.observed, node)) ? 0 : 2) + +(desired !== 'running')
+  const [task] = tasksFor(view, reference, context.deps.node.self)
+    .filter(
+      (each) => !each.hasEnded && (taskRecordOf(view.observed, each) ?? each).state === 'running',
+    )
+    .sort((left, right) => rank(left) - rank(right) || left.slot - right.slot)
+  if (task === undefined) throw notRunning(`${reference} has no running task`)
+  const body: RunningTaskName = { Name: fullTaskName(task), NodeName: nodeNameOf(view, task) }
+  sendJson(request, 200, body)
+}
+
+/** `service.slot.id`, or `service.node.id` for a global service. */
+export const fullTaskName = (task: TaskView): string => `${taskName(task)}.${task.id}`
+
+/** The name of a task's node, for messages. */
+export const nodeNameOf = ({ catalog }: ClusterView, { node }: TaskView): string =>
+  nodeById(catalog, node ?? '')?.name ?? node ?? ''
+
+/** 409: the task has ended, or has not started yet. */
+export const notRunning = (what: string): ApiError =>
+  new ApiError({
+    status: 409,
+    code: notRunningCode,
+    what,
+    hint: 'see the state of the tasks with `meshctl service ps`',
+  })
+
+function tasksFor(view: ClusterView, reference: string, self: string): TaskView[] {
+  const service = unlessMissing(() => findService(view, reference))
+  if (service !== undefined) return tasksOfService(view.catalog, service.id)
+  // A service's name has no dot, but that of a node may.
+  const [, name = '', place = ''] = /^([^.]+)\.(.+)$/.exec(reference) ?? []
+  const parent = unlessMissing(() => findService(view, name))
+  if (parent !== undefined) {
+    const tasks = tasksOfService(view.catalog, parent.id)
+    const { Global, GlobalJob } = parent.body.Spec.Mode ?? {}
+    if (/^\d+$/.test(place) && !Global && !GlobalJob)
+      return tasks.filter(({ body }) => visibleSlot(body) === Number(place))
+    const node = unlessMissing(() => findNode(view, place, self))
+    if (node !== undefined) return tasks.filter((task) => task.node === node.id)
+  }
+  const task = taskById(view.catalog, unlessMissing(() => findTask(view, reference))?.id ?? '')
+  if (task !== undefined) return [task]
+  throw parent === undefined
+    ? notFound('service or task', reference)
+    : notFound('node or task', place)
+}
+
+function unlessMissing<T>(find: () => T): T | undefined {
+  try {
+    return find()
+  } catch (error) {
+    if (hasStatus(error, 404)) return undefined
+    throw error
+  }
+}

@@ -1,0 +1,117 @@
+// Serves the HTTP/2 requests of one task session, on the task's node.
+import { performServerHandshake, type ServerHttp2Stream } from 'node:http2'
+import type { Socket } from 'node:net'
+import { pipeline } from 'node:stream/promises'
+import * as z from 'zod'
+import type { TaskAccess, TaskCommand } from '../../containers/access/task-access.ts'
+import { failureReason, isEngineFault, isUnreachable } from '../../containers/engine-fault.ts'
+import { encodeLogFrame } from '../../formats/log-frames.ts'
+import { joinStream, superviseSession } from '../../task-session/link.ts'
+import {
+  errorTrailer,
+  exitCodeTrailer,
+  sessionOptions,
+  type ExecSpec,
+} from '../../task-session/protocol.ts'
+import { ApiError, badRequest } from '../server/api-error.ts'
+import { decode } from '../server/decode.ts'
+import type { ApiDeps } from '../server/deps.ts'
+import { parseJsonBody, readLimited } from '../server/request-body.ts'
+import { notRunning } from './running-task.ts'
+
+/** What a session may reach. */
+interface SessionTarget {
+  readonly access: TaskAccess
+  /** The task's full name. */
+  readonly name: string
+  /** Null for a session that runs a command. */
+  readonly port: number | null
+}
+
+const maxBodyBytes = 1024 * 1024
+const cells = z.int().min(1).max(65_535)
+const sizeSchema = z.object({ Height: cells, Width: cells })
+const word = z.string().refine((text) => !text.includes('\0'), 'must not contain a NUL byte')
+const specSchema: z.ZodType<ExecSpec> = z.object({
+  Cmd: z.array(word).min(1),
+  Env: z.array(word),
+  User: word,
+  WorkingDir: word,
+  AttachStdin: z.boolean(),
+  Terminal: sizeSchema.nullable().default(null),
+})
+
+/** Serves an upgraded connection until it closes. */
+export function serveSession(
+  socket: Socket,
+  { access, name, port }: SessionTarget,
+  { clock }: Pick<ApiDeps, 'clock'>,
+): void {
+  const session = performServerHandshake(socket, sessionOptions)
+  superviseSession(session, socket, clock)
+  const what =
+    port === null ? `cannot run the command in task ${name}` : `cannot connect to task ${name}`
+  let command: Promise<TaskCommand> | null = null
+
+  async function handle(stream: ServerHttp2Stream, path: string | undefined): Promise<void> {
+    if (port !== null && path === '/connect') {
+      const upstream = await access.connect(port)
+      respond(stream, 200)
+      return joinStream(stream, upstream)
+    }
+    if (port === null && command === null && path === '/start') {
+      const closed = new AbortController()
+      stream.once('close', () => closed.abort())
+      command = readJson(stream, specSchema).then((spec) => access.exec(spec, closed.signal))
+      return sendOutput(stream, await command)
+    }
+    if (command !== null && path === '/stdin') return void stream.pipe((await command).stdin)
+    if (command !== null && path === '/resize') {
+      await (await command).resize(await readJson(stream, sizeSchema))
+      return respond(stream, 204)
+    }
+    throw badRequest('this session does not allow the request')
+  }
+
+  session.on('stream', (stream, headers) => {
+    stream.on('error', () => {})
+    handle(stream, headers[':path']).catch((error: unknown) => {
+      if (stream.headersSent || stream.destroyed) return void stream.destroy(error as Error)
+      const { status, ...parts } = toApiError(error, what).body
+      respond(stream, status)
+      stream.resume().end(JSON.stringify(parts))
+    })
+  })
+}
+
+/** Converts the failure of a `TaskAccess`. */
+export function toApiError(error: unknown, what: string): ApiError {
+  if (error instanceof ApiError) return error
+  if (isEngineFault(error) && error.fault.code === 'engine/no-such-container')
+    return notRunning(`${what}: it is not running`)
+  const status = isUnreachable(error) ? 503 : 502
+  const [why, hint] = failureReason(error).split(/ \(try: (.*)\)$/)
+  return new ApiError({ status, code: 'api/task-failed', what, why, hint })
+}
+
+function respond(stream: ServerHttp2Stream, status: number, waitForTrailers = false): void {
+  if (!stream.destroyed && !stream.closed)
+    stream.respond({ ':status': status }, { waitForTrailers })
+}
+
+const readJson = async <T>(stream: ServerHttp2Stream, schema: z.ZodType<T>): Promise<T> =>
+  decode(schema, parseJsonBody(await readLimited(stream, maxBodyBytes)), 'request')
+
+async function sendOutput(stream: ServerHttp2Stream, command: TaskCommand): Promise<void> {
+  let trailers = {}
+  async function* frames(): AsyncGenerator<Uint8Array> {
+    for await (const frame of command.output) yield encodeLogFrame(frame.stream, frame.message)
+    trailers = await command.exitCode().then(
+      (code) => ({ [exitCodeTrailer]: code }),
+      (error: unknown) => ({ [errorTrailer]: encodeURIComponent(failureReason(error)) }),
+    )
+  }
+  respond(stream, 200, true)
+  stream.once('wantTrailers', () => stream.sendTrailers(trailers))
+  await pipeline(frames, stream)
+}

@@ -1,0 +1,138 @@
+import type { IncomingMessage } from 'node:http'
+import { Socket } from 'node:net'
+import type { Duplex } from 'node:stream'
+import type { NodeId } from '../../../mesh/base/ids.ts'
+import { taskById, type TaskView } from '../../model/task.ts'
+import { destroyWhenSilent } from '../../task-session/link.ts'
+import { notRunningCode, sessionProtocol } from '../../task-session/protocol.ts'
+import type { ApiContext } from '../server/api-context.ts'
+import { readErrorMessage, requestTo, withAbortTimeout } from '../server/api-dialer.ts'
+import { ApiError, badRequest, notImplemented, unavailable } from '../server/api-error.ts'
+import type { Caller } from '../server/deps.ts'
+import { forwardedHeader } from '../server/gateway.ts'
+import { fullTaskName, nodeNameOf, notRunning } from './running-task.ts'
+
+/** A request for a connection upgrade. */
+interface UpgradeRequest {
+  readonly caller: Caller
+  readonly req: IncomingMessage
+  readonly socket: Duplex
+  readonly head: Buffer
+  readonly path: string
+}
+
+const sessionPath = /^\/tasks\/([\w.-]+)\/(?:exec|ports\/([1-9]\d{0,4}))$/
+/** Longer than a call to the engine may take, so that the node's more specific error comes first. */
+const relayTimeoutMs = 20_000
+const switchingProtocols = `HTTP/1.1 101 Switching Protocols\r\nconnection: Upgrade\r\nupgrade: ${sessionProtocol}\r\n\r\n`
+
+/** Whether an upgrade of this path opens a task session. */
+export const isTaskSessionPath = (path: string): boolean => sessionPath.test(path)
+
+/** The sessions that this node serves or relays. */
+export class TaskSessions {
+  readonly #context: ApiContext
+  readonly #maxSessions: number
+  /** Upgraded connections, which the HTTP server no longer tracks or closes. */
+  readonly #sockets = new Set<Socket>()
+
+  constructor(context: ApiContext, maxSessions = 128) {
+    this.#context = context
+    this.#maxSessions = maxSessions
+  }
+
+  /**
+   * `POST /tasks/{name}/exec` and `POST /tasks/{name}/ports/{port}`. Resolves once the connection is
+   * upgraded.
+   *
+   * @throws ApiError 400, 409 if the task does not run, 501 if its node is too old, or 503.
+   */
+  async open({ caller, req, socket, head, path }: UpgradeRequest): Promise<void> {
+    const { deps } = this.#context
+    const [, name = '', portText] = sessionPath.exec(path) ?? []
+    const port = portText === undefined ? null : Number(portText)
+    // With a request body, Node passes a wrapper and not the socket.
+    if (req.headers.upgrade !== sessionProtocol || head.length > 0 || !(socket instanceof Socket))
+      throw badRequest(`${path} needs an upgrade to ${sessionProtocol}, without a body`)
+    if (port !== null && port > 65_535) throw badRequest(`invalid port ${port}`)
+    if (caller.kind !== 'peer') this.#context.requireManager()
+    const task = taskById(deps.view().catalog, name.slice(name.lastIndexOf('.') + 1))
+    const isLocal = task?.node === deps.node.self
+    if (!task?.node || fullTaskName(task) !== name || (caller.kind === 'peer' && !isLocal))
+      throw notRunning(`task ${name} is not running`)
+    this.#track(socket)
+    if (!isLocal) return this.#relay(socket, await this.#upgradeOn(task.node, task, path))
+    const { serveSession, toApiError } = await import('./session-server.ts')
+    const access = await deps.taskAccess(task.id).catch((error: unknown) => {
+      throw toApiError(error, `cannot reach task ${name}`)
+    })
+    if (socket.destroyed) return
+    socket.write(switchingProtocols, (error) => {
+      if (!error && !socket.destroyed) serveSession(socket, { access, name, port }, deps)
+    })
+  }
+
+  /** Ends all sessions. */
+  close(): void {
+    for (const socket of this.#sockets) socket.destroy()
+  }
+
+  #track(socket: Socket): void {
+    if (this.#sockets.size >= this.#maxSessions) {
+      throw unavailable(
+        'too many sessions on this node',
+        `it serves at most ${this.#maxSessions} commands and forwarded ports at a time`,
+        'end one of them',
+      )
+    }
+    if (socket.destroyed) return
+    this.#sockets.add(socket.once('close', () => this.#sockets.delete(socket)))
+    destroyWhenSilent(socket, this.#context.deps.clock)
+  }
+
+  async #upgradeOn(node: NodeId, task: TaskView, path: string): Promise<Socket> {
+    const { deps } = this.#context
+    const name = nodeNameOf(deps.view(), task)
+    const headers = {
+      connection: 'Upgrade',
+      upgrade: sessionProtocol,
+      [forwardedHeader]: deps.node.self,
+    }
+    const send = (signal: AbortSignal): Promise<Socket> =>
+      new Promise((resolve, reject) => {
+        requestTo(deps.dialStream(node), path, { method: 'POST', headers, signal })
+          .once('upgrade', (_response, upstream, head) => {
+            upstream.on('error', () => {}).unshift(head)
+            resolve(upstream)
+          })
+          .once('response', (response) => {
+            const refuse = (message: string) =>
+              reject(refusalOf(name, response.statusCode, message))
+            readErrorMessage(response).then(refuse, reject)
+          })
+          .on('error', reject)
+          .end()
+      })
+    return withAbortTimeout(deps.clock, relayTimeoutMs, send).catch((error: Error) => {
+      if (error instanceof ApiError) throw error
+      const what = `node ${name}, which runs task ${fullTaskName(task)}, cannot be reached`
+      throw unavailable(what, error.message, 'check it with `meshctl node ls`')
+    })
+  }
+
+  #relay(client: Socket, upstream: Socket): void {
+    if (client.destroyed || upstream.destroyed) return void [client.destroy(), upstream.destroy()]
+    client.write(switchingProtocols)
+    client.once('close', () => upstream.destroy())
+    upstream.once('close', () => client.destroySoon())
+    destroyWhenSilent(upstream, this.#context.deps.clock)
+    client.setNoDelay(true).pipe(upstream.setNoDelay(true)).pipe(client)
+  }
+}
+
+function refusalOf(node: string, status: number | undefined, message: string): ApiError {
+  if (status === 409) return new ApiError({ status, code: notRunningCode, what: message })
+  if (status !== 501) return unavailable(`node ${node} rejected the request`, message)
+  const what = `node ${node} runs a version of meshd without exec and port-forward`
+  return notImplemented(what, 'upgrade it to 0.5 or later')
+}
