@@ -44,7 +44,12 @@ export class DockerAccess implements TaskAccess {
     const { Terminal, Cmd, Env, ...settings } = spec
     const Tty = Terminal !== null
     const options = {
-      ...{ ...settings, Cmd: [...Cmd], Env: [...Env], Tty, AttachStdout: true, AttachStderr: true },
+      ...settings,
+      Cmd: [...Cmd],
+      Env: [...Env],
+      Tty,
+      AttachStdout: true,
+      AttachStderr: true,
       // Engines before API 1.42 ignore it, and need the resize below.
       ...(Terminal && { ConsoleSize: [Terminal.Height, Terminal.Width] as [number, number] }),
     }

@@ -90,12 +90,12 @@ export async function dialTask(
   port: number,
   socketFor?: (host: string) => BoundSocket,
 ): Promise<Socket> {
-  let failure: unknown
+  let failure: Error | undefined
   for (const host of new Set(hosts)) {
     try {
       return await dial(host, port, socketFor?.(host))
     } catch (error) {
-      failure ??= error
+      failure ??= error as Error
     }
   }
   throw failure ?? notListening(port)

@@ -63,11 +63,12 @@ export async function execInTask(
   if (code !== 0) throw new ExitStatus(code)
 }
 
+const onHangUp = (): never => process.exit(129)
+
 /** Node itself restores the terminal on an exit, on SIGINT and on SIGTERM. */
 function enterRawMode(terminal: ReadStream): Disposable {
   // Unlike `true`, `io` also turns off the translation of output. Node's types lack it.
   terminal.setRawMode('io' as unknown as boolean)
-  const onHangUp = (): never => process.exit(129)
   process.once('SIGHUP', onHangUp)
   return {
     [Symbol.dispose]() {

@@ -62,6 +62,9 @@ async function startTask(slot: number): Promise<string> {
   return id
 }
 
+const stopTask = async (task: string): Promise<void> =>
+  engine.remove((await engine.list()).find(({ taskId }) => taskId === task)?.id ?? '')
+
 const exec = (line: string, ...more: string[]) =>
   meshctl(manager.socketPath, ['exec', ...line.split(' '), ...more])
 const openClient = () => new MeshClient({ kind: 'unix', path: manager.socketPath })
@@ -273,8 +276,6 @@ test("port-forward does not reach another program's port, and explains a bad loc
 
 test('port-forward follows a replaced task, and ends when the service is removed', async () => {
   await using forward = await startPortForward(manager.socketPath, 'web.2', [80])
-  const stopTask = async (task: string): Promise<void> =>
-    engine.remove((await engine.list()).find(({ taskId }) => taskId === task)?.id ?? '')
   const old = taskIn(2).id
   const { mesh } = manager
   const deleteTask = (slot: number) =>
