@@ -1,11 +1,14 @@
+import { existsSync } from 'node:fs'
+import { join } from 'node:path'
 import { silentLog } from '../../mesh/base/log.ts'
 import type { NodeIdentity } from '../../mesh/identity/node-identity.ts'
 import type { EdgeCredentials } from '../../src/edge/credentials.ts'
 import { IngressLink } from '../../src/ingress-control/ingress-link.ts'
-import { spawnIngress } from '../../src/ingress-control/ingress-process.ts'
+import { spawnIngress, type IngressSettings } from '../../src/ingress-control/ingress-process.ts'
 import type { Engine } from '../../src/io/engine.ts'
+import { buildRelease } from '../../src/packaging/release.ts'
 import type { RouteTable } from '../../src/routing/route-table.ts'
-import { productVersion } from '../../src/runtime/paths.ts'
+import { bundledPath, entrySources, productVersion } from '../../src/runtime/paths.ts'
 import { systemClock } from '../../src/runtime/system-clock.ts'
 import { waitUntil } from '../../test/support/daemon.ts'
 import type { Sandbox } from './sandbox.ts'
@@ -20,13 +23,16 @@ export interface BenchIngress {
   applyRoutes(table: RouteTable): Promise<void>
 }
 
+/** Starts the ingress of a release, which is the code that users run. */
 export async function startIngress(
   sandbox: Sandbox,
   identity: NodeIdentity,
   { host, engine }: { readonly host: string; readonly engine: Engine },
 ): Promise<BenchIngress> {
   const dataDir = sandbox.makeFolder(host)
-  const ingress = spawnIngress({
+  const release = join(sandbox.folder, 'release')
+  if (!existsSync(release)) await buildRelease({ directory: release, node: null })
+  const settings: IngressSettings = {
     dataDir,
     listenAddr: host,
     publishAddr: host,
@@ -38,7 +44,8 @@ export async function startIngress(
     logFormat: 'json',
     logLevel: 'warn',
     logName: '',
-  })
+  }
+  const ingress = spawnIngress(settings, join(release, bundledPath(entrySources.ingressMain)))
   sandbox.onCleanup(() => ingress.kill())
   ingress.serve()
   const link = await connectTo(dataDir)

@@ -52,9 +52,11 @@ const nodeFlags = ['--disable-warning=ExperimentalWarning']
  * Starts a standby ingress with the same Node, process group and standard error as this process.
  * The ingress reports on standard output that it has loaded, and is activated through standard
  * input.
+ *
+ * @param script - The ingress of another build; by default that of this one.
  */
-export function spawnIngress(settings: IngressSettings): IngressProcess {
-  const child = spawn(process.execPath, ingressArguments(settings), {
+export function spawnIngress(settings: IngressSettings, script?: string): IngressProcess {
+  const child = spawn(process.execPath, ingressArguments(settings, script), {
     stdio: ['pipe', 'pipe', 'inherit'],
     env: { NODE_COMPILE_CACHE: join(settings.dataDir, 'compiled'), ...process.env },
   })
@@ -96,7 +98,10 @@ export function spawnIngress(settings: IngressSettings): IngressProcess {
 }
 
 /** Returns the arguments with which Node runs an ingress process. */
-export function ingressArguments(settings: IngressSettings): string[] {
+export function ingressArguments(
+  settings: IngressSettings,
+  script = entryScripts.ingressMain,
+): string[] {
   const values: Record<string, string> = {
     'data-dir': settings.dataDir,
     'listen-addr': settings.listenAddr,
@@ -110,5 +115,5 @@ export function ingressArguments(settings: IngressSettings): string[] {
     ...(settings.workers === null ? {} : { workers: String(settings.workers) }),
   }
   const flags = Object.entries(values).flatMap(([flag, value]) => [`--${flag}`, value])
-  return [...nodeFlags, entryScripts.ingressMain, ...flags]
+  return [...nodeFlags, script, ...flags]
 }
