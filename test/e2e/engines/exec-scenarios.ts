@@ -26,6 +26,7 @@ const servers = (port: number): string[] => [
   `echo $MESH_TASK >/tmp/index.html; httpd -p 127.0.0.1:${port} -h /tmp; exec nc -ll -p ${port + 1} -e wc -c`,
 ]
 
+const meshctlPath = join(import.meta.dirname, '../../../bin/meshctl')
 const socketOf = ({ machines }: EngineFixture): string => machines[0].daemon.socketPath
 const exec = (fixture: EngineFixture, args: readonly string[], input: string | Buffer = '') =>
   meshctl(socketOf(fixture), ['exec', ...args], { input, env: { FROM_SHELL: 'b' } })
@@ -70,7 +71,7 @@ const onNetwork = (network: string, isLong: boolean): Scenario => ({
 /** Runs an interactive shell from a real terminal, which `script` provides. */
 async function checkTerminal(fixture: EngineFixture, target: string): Promise<void> {
   const ttyFile = join(fixture.dir, 'exec-tty')
-  const command = `bin/meshctl -H unix://${socketOf(fixture)} exec -it ${target} sh`
+  const command = `${meshctlPath} -H unix://${socketOf(fixture)} exec -it ${target} sh`
   const line = `tty >${ttyFile}; stty rows 31 cols 101; before=$(stty -g); ${command}; echo code=$?; [ $before = $(stty -g) ] && echo restored`
   const script = spawn('script', ['-qec', line, '/dev/null'])
   using scope = new DisposableStack()
@@ -147,7 +148,7 @@ export const execScenarios: readonly Scenario[] = [
     only: 'docker',
     async run(fixture) {
       const args = ['-H', `unix://${socketOf(fixture)}`, 'exec', 'shell.n2', 'sleep', '4321']
-      const client = spawn('bin/meshctl', args, { stdio: 'ignore' })
+      const client = spawn(meshctlPath, args, { stdio: 'ignore' })
       const isListed = async () => (await exec(fixture, ['shell.n2', 'ps'])).out.includes('4321')
       await waitUntil('the command runs', timeoutMs, isListed).finally(() => client.kill('SIGKILL'))
       await waitUntil('the command has ended', timeoutMs, async () => !(await isListed()))
