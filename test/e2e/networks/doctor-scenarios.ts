@@ -38,7 +38,7 @@ export const doctorScenarios: readonly Scenario[] = [
         faults.use(await addFirewall(third, 'input', 'udp dport 7953 drop'))
         await expectFindings(daemon, [
           /^cluster-ports error: 4789\/tcp is blocked from n1 and n3 to n2 /,
-          /^networks error: n3: containers cannot resolve service names on checked /,
+          /^networks error: n3: containers cannot resolve service names on .*\bchecked\b/,
         ])
       }
       const { Checks } = await expectFindings(daemon, [])
