@@ -26,6 +26,9 @@ import { StateMerge } from './state-merge.ts'
 import { suspicionMinMs, suspicionTimeoutMs } from './suspicion.ts'
 import type { Member, MemberMeta } from './types.ts'
 
+/** Ticks are this frequent during a suspicion, so that a late one is not mistaken for a pause. */
+const suspicionTickMs = 100
+
 export interface MembershipDeps {
   readonly self: NodeId
   readonly meta: MemberMeta
@@ -155,11 +158,12 @@ export class Membership {
         : Math.min(expiresAtMs, suspect.nextProbeMs)
     })
     const timers = [this.#nextProbeMs, this.#nextSuccessorProbeMs, this.#nextReconnectMs]
+    if (suspects.length > 0) timers.push((this.#lastTickMs ?? 0) + suspicionTickMs)
     return Math.min(broadcastMs, this.#prober.dueMs, ...timers, ...suspects)
   }
 
   /**
-   * Applies one input. The caller must send a `tick` at `dueMs`, and at least every 100 ms.
+   * Applies one input. The caller must send a `tick` at `dueMs`, and at least every 200 ms.
    *
    * @param nowMs - Monotonic time.
    */

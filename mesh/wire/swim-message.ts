@@ -82,9 +82,13 @@ export function updateLists(max: number) {
   ] as const
 }
 
-const packet: z.ZodType<SwimMessage> = z
-  .tuple([z.literal(version), body, sender, ...updateLists(maxUpdates)])
-  .transform(([, body, sender, ...lists]) => ({ ...body, sender, updates: lists.flat() }))
+/** Compiled, because even an idle member decodes about eight packets a second. */
+const packet: z.ZodType<SwimMessage> = z.compile(
+  z
+    .tuple([z.literal(version), body, sender, ...updateLists(maxUpdates)])
+    .transform(([, body, sender, ...lists]) => ({ ...body, sender, updates: lists.flat() })),
+  { strict: true },
+)
 
 /** Encodes a packet, before encryption. */
 export function encodeSwimMessage(message: SwimMessage): Uint8Array {

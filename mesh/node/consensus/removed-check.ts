@@ -72,7 +72,7 @@ export class RemovedCheck {
     }
     // While isolated, restart the delay, so that it runs from the first connection to a manager.
     const isIsolated =
-      transport.managers().length === 0 && nowMs - this.#leaderSeenAtMs > minIsolationMs
+      nowMs - this.#leaderSeenAtMs > minIsolationMs && transport.managers().length === 0
     if (isIsolated) this.#delayUntilMs = nowMs + maxCampaignDelayMs
     if (this.#isRemoved) return false
     if (nowMs >= this.#delayUntilMs) return true

@@ -50,7 +50,8 @@ export interface MembershipDriverOptions {
 
 /** Ticks happen when due, but the minimum interval batches updates that arrive close together. */
 const minTickMs = 25
-const maxTickMs = 100
+/** Half of a probe period, so that an idle member ticks only to probe. */
+const maxTickMs = 200
 const samplePeriodMs = 1000
 /** Three gossip rounds, each to three peers. */
 const leaveDelayMs = 300

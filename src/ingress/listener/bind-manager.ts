@@ -60,12 +60,13 @@ export class BindManager {
   readonly #probeQueue = new Map<string, BindAddress>()
   #hasConflictsChanged = false
   readonly #logThrottle: LogThrottle
-  readonly #cancelRetries: () => void
+  /** Null while all addresses are bound, so that an idle ingress is not woken. */
+  #cancelRetries: (() => void) | null = null
+  #isStopped = false
 
   constructor(options: BindManagerOptions) {
     this.#options = options
     this.#logThrottle = new LogThrottle(options.clock)
-    this.#cancelRetries = options.clock.every(retryMs, () => this.#retry())
   }
 
   /** Names of the ports that are invalid, or that cannot be bound on at least one address. */
@@ -117,7 +118,8 @@ export class BindManager {
   }
 
   stop(): void {
-    this.#cancelRetries()
+    this.#isStopped = true
+    this.#cancelRetries?.()
     for (const cancel of this.#probes.values()) cancel()
     this.#probes.clear()
     this.#probeQueue.clear()
@@ -146,6 +148,11 @@ export class BindManager {
   }
 
   #retry(): void {
+    if (this.#failed.size + this.#absent.size === 0) {
+      this.#cancelRetries?.()
+      this.#cancelRetries = null
+      return
+    }
     if (this.#probes.size === 0) this.#probeWhere((key) => !this.#bound.has(key))
   }
 
@@ -195,6 +202,9 @@ export class BindManager {
   }
 
   #markFailed(key: string, address: BindAddress, code: string): void {
+    if (!this.#isStopped) {
+      this.#cancelRetries ??= this.#options.clock.every(retryMs, () => this.#retry())
+    }
     if (code === 'EADDRNOTAVAIL' && !this.#options.isRequiredHost(address.host)) {
       this.#absent.set(key, address)
       if (this.#failed.delete(key)) this.#hasConflictsChanged = true

@@ -59,14 +59,13 @@ interface InboundTunnel {
 export class TunnelServer implements ChannelAcceptor {
   readonly #deps: TunnelServerDeps
   readonly #tunnels = new Set<InboundTunnel>()
-  readonly #cancelSweep: () => void
+  /** Null until the first tunnel, so that a standby or a single node is not woken. */
+  #cancelSweep: (() => void) | null = null
   #isShuttingDown = false
   #isRetired = false
 
   constructor(deps: TunnelServerDeps) {
     this.#deps = deps
-    // After a long iteration data may still be unread, so the sweep runs after the pending reads.
-    this.#cancelSweep = deps.clock.every(sweepMs, () => deps.loop.defer(() => this.#sweep()))
   }
 
   get openStreams(): number {
@@ -108,6 +107,8 @@ export class TunnelServer implements ChannelAcceptor {
     )
     const inbound: InboundTunnel = { peer, notAfterMs, tunnel, pendingDrains: new Set() }
     this.#tunnels.add(inbound)
+    // After a long iteration data may still be unread, so the sweep runs after the pending reads.
+    this.#cancelSweep ??= clock.every(sweepMs, () => loop.defer(() => this.#sweep()))
     if (this.#isRetired) loop.defer(() => tunnel.drain(goawayTask))
     return {
       onOpen: () => {},
@@ -162,7 +163,8 @@ export class TunnelServer implements ChannelAcceptor {
   }
 
   destroyAll(): void {
-    this.#cancelSweep()
+    this.#isShuttingDown = true
+    this.#cancelSweep?.()
     for (const { tunnel } of this.#tunnels) tunnel.destroy('the ingress is shutting down')
   }
 
