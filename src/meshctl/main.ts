@@ -34,6 +34,8 @@ const io: CliIo = {
 }
 
 process.exitCode = await runMeshctl(process.argv.slice(2), io)
+// Once nothing is pending, skip Node's teardown of the heap, which takes 5 ms.
+process.once('beforeExit', () => process.exit())
 
 /** Reads one line of standard input. On a terminal it prompts and does not echo. */
 async function readSecret(prompt: string): Promise<string> {

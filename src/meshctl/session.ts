@@ -9,9 +9,15 @@ export interface Session {
   readonly client: MeshClient
 }
 
+/** What a command does. `rest` is its arguments and flags, as commander passes them. */
+export type SessionAction<Rest extends unknown[]> = (
+  session: Session,
+  ...rest: Rest
+) => Promise<void>
+
 /** Turns a command into an action of commander that runs with a session. */
 export type WithSession = <Rest extends unknown[]>(
-  action: (session: Session, ...rest: Rest) => Promise<void>,
+  action: SessionAction<Rest>,
 ) => (...rest: Rest) => Promise<void>
 
 /**

@@ -15,8 +15,8 @@ import {
 } from '../runtime/paths.ts'
 
 /** CommonJS libraries expect these, and an ES module does not have them. */
-const commonJsGlobals = `import { createRequire as __createRequire } from 'node:module';
-const { url: __moduleUrl, dirname: __dirname } = import.meta, require = __createRequire(__moduleUrl);`
+const commonJsGlobals = `const { url: __moduleUrl, dirname: __dirname } = import.meta;
+const require = process.getBuiltinModule('node:module').createRequire(__moduleUrl);`
 
 /**
  * With code splitting, `import()` of a CommonJS library gives only `default`, while Node also gives
@@ -120,7 +120,8 @@ export async function writeBundle(directory: string): Promise<Map<string, Metafi
   }
   const builds = Object.values(entrySources).map(async (source) => {
     const metafile = await bundle(source, {
-      splitting: true,
+      // Each file costs meshctl a millisecond. In one file, `import()` still defers evaluation.
+      splitting: source !== entrySources.meshctl,
       minifyWhitespace: true,
       lineLimit: 200,
       legalComments: 'linked',

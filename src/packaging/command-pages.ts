@@ -27,14 +27,15 @@ interface CommandPage {
   readonly notes: string
 }
 
+// No command runs, so nothing uses the terminal.
+const meshctlProgram = await createProgram({ env: {} } as CliIo)
+
 const noAction = (): Promise<void> => Promise.resolve()
 
 /** Returns the pages of a program and all of its commands, in the order of the help. */
 function pagesOf(name: ProgramName): CommandPage[] {
-  // No command runs, so nothing uses the terminal.
-  const io = { env: {} } as CliIo
   return describe(
-    name === 'meshd' ? createDaemonProgram({ up: noAction, dev: noAction }) : createProgram(io),
+    name === 'meshd' ? createDaemonProgram({ up: noAction, dev: noAction }) : meshctlProgram,
   )
 }
 

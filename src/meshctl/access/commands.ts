@@ -1,9 +1,9 @@
-// Declares the commands of this folder, and the flags and aliases that all commands share.
+// Declares the commands of this folder.
 import { Option, type Command } from 'commander'
 import { userRoles } from '../../model/cluster/user.ts'
+import { listFormatHelp } from '../flags/common-flags.ts'
 import type { WithSession } from '../session.ts'
 import { showAudit } from './audit.ts'
-import type { ConnectionFlags } from './connection.ts'
 import {
   inspectContexts,
   listContexts,
@@ -16,13 +16,13 @@ import {
 import { addUser, listUsers, removeUsers } from './users.ts'
 import { showVersion } from './version.ts'
 
-const listFormatHelp = "Output format: table, json, a Go template, or 'table TEMPLATE'"
 const formatHelp = 'Output format: json, or a Go template'
 
 /** Adds `context`, `user`, `audit` and `version`. */
 export function addAccessCommands(
   program: Command,
-  { withSession, ...local }: LocalSession & { readonly withSession: WithSession },
+  withSession: WithSession,
+  local: LocalSession,
 ): void {
   addContextCommands(
     program.command('context').description('Manage saved connections to clusters'),
@@ -108,55 +108,4 @@ function addContextCommands(context: Command, local: LocalSession): void {
     .description('Remove contexts')
     .option('-f, --force', 'Remove even the current context')
     .action(removeContexts.bind(null, local))
-}
-
-const dockerAliases: Readonly<Record<string, string>> = { ls: 'list', rm: 'remove' }
-
-/** Gives every `ls` and `rm` below `command` the alias that it has in Docker. */
-export function addDockerAliases(command: Command): void {
-  const alias = dockerAliases[command.name()]
-  if (alias !== undefined && !command.aliases().includes(alias)) command.alias(alias)
-  for (const child of command.commands) addDockerAliases(child)
-}
-
-const connectionOptions = [
-  [
-    'host',
-    '-H',
-    '--host',
-    '<host>',
-    'Daemon to connect to: unix://, tcp:// or ssh:// (env MESH_HOST)',
-  ],
-  [
-    'context',
-    '-c',
-    '--context',
-    '<name>',
-    'Context to use (env MESH_CONTEXT, default: the current one)',
-  ],
-  [
-    'tlsDir',
-    '',
-    '--tls-dir',
-    '<folder>',
-    'Folder with ca.pem, cert.pem and key.pem, for tcp:// (env MESH_TLS_DIR)',
-  ],
-] as const
-
-/**
- * Lets the connection flags stand anywhere on the line, and stores their values in `flags`. A command
- * keeps its own meaning of a spelling, such as `service create --host` and `stack deploy -c`.
- */
-export function addConnectionFlags(command: Command, flags: ConnectionFlags): void {
-  const isTaken = (spelling: string): boolean =>
-    command.options.some(({ short, long }) => short === spelling || long === spelling)
-  for (const [key, short, long, value, help] of connectionOptions) {
-    const spellings = [short, long].filter((spelling) => spelling !== '' && !isTaken(spelling))
-    if (spellings.length === 0) continue
-    const option = new Option(`${spellings.join(', ')} ${value}`, help).hideHelp(
-      command.parent !== null,
-    )
-    command.addOption(option.argParser((text) => (flags[key] = text)))
-  }
-  for (const child of command.commands) addConnectionFlags(child, flags)
 }

@@ -1,11 +1,12 @@
 // The `service` commands, except for `logs`.
-import type { Option } from 'commander'
+import type { Command, Option } from 'commander'
 import { isNotFound, retryOutOfSequence } from '../../client/client-error.ts'
 import type { ApiService, ApiTask, WriteResult } from '../../client/types.ts'
 import type { PortConfig } from '../../model/docker.ts'
 import { isStopped } from '../../model/labels/mesh-labels.ts'
 import { modeView, withReplicas } from '../../model/service.ts'
 import { CommandError, exitCodes, invalidValue, usageError } from '../command-error.ts'
+import { withOptions } from '../flags/common-flags.ts'
 import { resolveData } from '../flags/data-flags.ts'
 import { booleanOptions, FlagValues, valueOption } from '../flags/flag-values.ts'
 import { changeNetworks } from '../flags/network-flags.ts'
@@ -42,6 +43,9 @@ export const waitFlagOptions: readonly Option[] = [
     'Maximum time to wait (default 10m, or 60s if no task can be placed)',
   ),
 ]
+
+/** Adds `waitFlagOptions` to a command. */
+export const withWaitFlags = (command: Command): Command => withOptions(command, waitFlagOptions)
 
 /** @throws CommandError (usage) if the timeout is malformed. */
 export const waitOptions = ({ quiet, timeout }: WaitFlags): WaitOptions => ({

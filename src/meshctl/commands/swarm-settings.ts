@@ -5,6 +5,7 @@ import { retryOutOfSequence } from '../../client/client-error.ts'
 import type { ApiSwarm } from '../../client/types.ts'
 import { allowPrivilegedLabel } from '../../model/labels/container-options.ts'
 import { fileError, invalidValue, usageError } from '../command-error.ts'
+import { collect } from '../flags/common-flags.ts'
 import { oneOf, parseCount, parseDurationNs, parsePairs, splitCsv } from '../flags/value-parsers.ts'
 import { type Session, type WithSession } from '../session.ts'
 
@@ -38,8 +39,6 @@ interface InitFlags extends EntryFlags, SpecFlags {
   readonly defaultAddrPoolMaskLength?: string
   readonly forceNewCluster?: boolean
 }
-
-const collect = (value: string, previous: readonly string[] = []): string[] => [...previous, value]
 
 /** Adds `init`, `join` and `update` to the `swarm` command. */
 export function addSwarmSettingCommands(swarm: Command, withSession: WithSession): void {

@@ -4,7 +4,7 @@ import { findCandidates } from '../../../src/completion/candidates.ts'
 import { createProgram } from '../../../src/meshctl/program.ts'
 import type { CliIo } from '../../../src/meshctl/session.ts'
 
-const program = createProgram({ env: {} } as CliIo)
+const program = await createProgram({ env: {} } as CliIo)
 
 /** The only name of any kind is `PLACEHOLDER@HOST`. */
 async function complete(line: string): Promise<string> {

@@ -1,0 +1,35 @@
+import type { Command, Option } from 'commander'
+
+/** The help of `--format` for a listing. */
+export const listFormatHelp = "Output format: table, json, a Go template, or 'table TEMPLATE'"
+
+/** The parser of a flag that may be repeated. */
+export const collect = (value: string, previous: readonly string[] = []): readonly string[] => [
+  ...previous,
+  value,
+]
+
+/** Adds the flags of an `ls` command. */
+export const withListFlags = (command: Command): Command =>
+  command
+    .option('-q, --quiet', 'Print only IDs')
+    .option('-f, --filter <key=value>', 'Show only entries that match this filter', collect)
+    .option('--format <format>', listFormatHelp)
+
+/** Adds the flags of a `ps` command. */
+export const withPsFlags = (command: Command): Command =>
+  withListFlags(command)
+    .option('--no-trunc', 'Print IDs, images and errors in full')
+    .option('--no-resolve', 'Print IDs instead of names')
+
+/** Adds the flags of an `inspect` command. */
+export const withInspectFlags = (command: Command): Command =>
+  command
+    .option('-f, --format <format>', 'Output format: json, or a Go template')
+    .option('--pretty', 'Print a readable summary instead of JSON')
+
+/** Adds `options` to `command`, and returns it. */
+export const withOptions = (command: Command, options: readonly Option[]): Command => {
+  for (const option of options) command.addOption(option)
+  return command
+}
