@@ -32,10 +32,35 @@ function librariesOf(source: string): string[] {
 
 test('each script loads only the libraries that it uses', () => {
   assert.deepEqual(librariesOf(entrySources.meshd), ['commander', 'dockerode', 'libp2p'])
-  assert.deepEqual(librariesOf(entrySources.meshctl), ['commander'])
   for (const name of ['ingressMain', 'ingressWorker', 'socketRelay'] as const) {
     assert.deepEqual(librariesOf(entrySources[name]), [], name)
   }
+})
+
+/** Returns the source files that meshctl evaluates when it has imported `module` on demand. */
+function meshctlFilesWith(module: string): string[] {
+  const inputs = metafiles.get(entrySources.meshctl)?.inputs ?? {}
+  const files = new Set<string>([entrySources.meshctl, module])
+  for (const file of files) {
+    for (const { kind, path } of inputs[file]?.imports ?? []) {
+      if (kind !== 'dynamic-import') files.add(path)
+    }
+  }
+  return [...files]
+}
+
+test('meshctl loads only the command that is called', () => {
+  const libraries = meshctlFilesWith('src/meshctl/groups/node.ts').flatMap(
+    (file) => /^node_modules\/([^/]+)/.exec(file)?.[1] ?? [],
+  )
+  assert.deepEqual([...new Set(libraries)].toSorted(), ['commander', 'split2'])
+  const isCommand = /^src\/(?:dashboard|compose|completion|meshctl\/(?!access|flags|output)[^/]+)\//
+  assert.deepEqual(
+    meshctlFilesWith('src/meshctl/groups/node.ts').filter((file) => isCommand.test(file)),
+    ['src/meshctl/groups/node.ts', 'src/meshctl/commands/node.ts'],
+  )
+  const service = meshctlFilesWith('src/meshctl/groups/service.ts')
+  assert.ok(service.every((file) => !/node_modules\/(?:yaml|zod)\//.test(file)))
 })
 
 test('a CommonJS library that is imported on demand has its named exports', async () => {

@@ -1,0 +1,28 @@
+import assert from 'node:assert/strict'
+import { test } from 'node:test'
+import { createProgram } from '../../../src/meshctl/program.ts'
+import type { CliIo } from '../../../src/meshctl/session.ts'
+
+async function commandsOf(...args: string[]): Promise<string[]> {
+  const program = await createProgram({ env: {} } as CliIo, args)
+  return program.commands.map((command) => command.name())
+}
+
+const all = await commandsOf()
+
+test('each command is defined without the others, except for completion', async () => {
+  for (const name of all.filter((each) => each !== 'completion' && each !== '__complete')) {
+    const defined = await commandsOf(name)
+    assert.ok(defined.includes(name) && defined.length < all.length, name)
+  }
+})
+
+test('the command is found after connection flags', async () => {
+  assert.deepEqual(await commandsOf('-H', 'service', '--tls-dir=a', 'node', 'ls'), ['node'])
+})
+
+test('the help, completion and a misspelt command get all commands', async () => {
+  for (const first of ['--help', 'help', '__complete', 'nod', '']) {
+    assert.deepEqual(await commandsOf(first, 'node'), all, first)
+  }
+})
