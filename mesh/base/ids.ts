@@ -14,7 +14,7 @@ const idPattern = /^[0-9a-z]{25}$/
 
 /** Generates a random id of 25 base-36 characters, the form that Swarm gives to every object. */
 export function generateId(random: Random): string {
-  const codes = new Array<number>(idLength)
+  const codes = Array<number>(idLength).fill(0)
   for (let start = 0; start < idLength; start += charsPerCall) {
     let rest = random.below(36 ** charsPerCall)
     for (let at = start + charsPerCall - 1; at >= start; at--) {

@@ -14,8 +14,10 @@ import type {
   ObservedKey,
   TaskRecord,
 } from '../model/observed.ts'
+import { tasksByNode, tasksByService } from '../model/task.ts'
 import { decodeContainerRecord, decodeNodeRecord, decodeTaskRecord } from '../wire/records.ts'
 
+const taskIndexes = [tasksByNode, tasksByService]
 const taskPrefix = 'task/'
 const containerPrefix = 'container/'
 /** A container id is longer than a task id, so that a record cannot pass for a task. */
@@ -45,6 +47,8 @@ export class ClusterStore implements Disposable {
     this.#unsubscribes = [
       node.watchCatalog((delta) => {
         this.#catalog.apply(delta)
+        // The first lookup builds an index in one go. That must not wait until this node leads.
+        if (delta.reset) for (const index of taskIndexes) this.#catalog.lookup(index, '')
         this.#notify()
       }),
       node.watchMembers((members) => {

@@ -40,8 +40,8 @@ test('100,000 tasks on 1,000 nodes cause no election, through changes of leader 
     await cluster.runUntilQuiet()
     const steps = cluster.managers.flatMap(({ thread }) => thread.stepMs.splice(0))
     const long = steps.filter((ms) => ms > 50).sort((left, right) => right - left)
-    const longest = long.slice(0, 5).map(Math.round).join(', ')
-    t.diagnostic(`${phase}: ${long.length} of ${steps.length} steps took over 50 ms: ${longest}`)
+    const top = long.slice(0, 5).map(Math.round).join(', ')
+    t.diagnostic(`${phase}: ${long.length} of ${steps.length} steps took over 50 ms: ${top}`)
     assert.equal(cluster.term, term, `an election during ${phase}`)
   }
 

@@ -12,6 +12,7 @@ import { bootstrapLog } from '../../../mesh/node/consensus/bootstrap-log.ts'
 import { Consensus } from '../../../mesh/node/consensus/consensus.ts'
 import { raftIdOf } from '../../../mesh/node/consensus/raft-incarnation.ts'
 import { defaultMaxLogBytes, segmentBytesOf } from '../../../mesh/node/consensus/snapshotter.ts'
+import { Watchers } from '../../../mesh/node/watchers.ts'
 import { RaftStorage } from '../../../mesh/storage/raft-storage.ts'
 import { formatRfc3339 } from '../../../src/formats/rfc3339.ts'
 import { Leader } from '../../../src/leader/leader.ts'
@@ -42,8 +43,8 @@ export interface SimulatedManager {
   readonly consensus: Consensus
   readonly storage: RaftStorage
   readonly store: ClusterStore
-  readonly onMembers: (members: readonly Member[]) => void
-  readonly onRecords: (records: readonly DiscoveryRecord[]) => void
+  readonly members: Watchers<Member>
+  readonly records: Watchers<DiscoveryRecord>
 }
 
 /** Its agents report each task as running soon after it is assigned. */
@@ -158,12 +159,11 @@ export class RaftCluster implements Disposable {
       if (index > this.index) this.#unreported.push(upserts)
       this.index = Math.max(this.index, index)
     })
-    let onMembers: SimulatedManager['onMembers'] = () => {}
-    let onRecords: SimulatedManager['onRecords'] = () => {}
+    const [members, records] = [new Watchers<Member>(), new Watchers<DiscoveryRecord>()]
     const store = new ClusterStore({
       watchCatalog: (listener) => consensus.watchCatalog(listener),
-      watchMembers: (listener) => ((onMembers = listener), () => {}),
-      watchRecords: (listener) => ((onRecords = listener), () => {}),
+      watchMembers: (listener) => members.add(listener, () => []),
+      watchRecords: (listener) => records.add(listener, () => []),
     })
     new Leader({
       ...{ clock, random, log },
@@ -176,7 +176,7 @@ export class RaftCluster implements Disposable {
       watchView: (listener) => store.onChange(listener),
       createReconciler: () => this.createReconciler(),
     }).start()
-    this.managers.push({ name, thread, consensus, storage, store, onMembers, onRecords })
+    this.managers.push({ name, thread, consensus, storage, store, members, records })
   }
 
   #creationsOf(kind: string): Change[] {
@@ -205,10 +205,11 @@ export class RaftCluster implements Disposable {
   }
 
   #gossip(members: readonly Member[], records: readonly DiscoveryRecord[]): void {
-    for (const { thread, onMembers, onRecords } of this.managers) {
-      if (members.length > 0) thread.clock.whenRunning(() => onMembers(members))
+    for (const manager of this.managers) {
+      const { clock } = manager.thread
+      if (members.length > 0) clock.whenRunning(() => manager.members.emit(members))
       for (let at = 0; at < records.length; at += recordsPerMessage) {
-        thread.clock.whenRunning(() => onRecords(records.slice(at, at + recordsPerMessage)))
+        clock.whenRunning(() => manager.records.emit(records.slice(at, at + recordsPerMessage)))
       }
     }
   }
