@@ -12,13 +12,14 @@ export function clusterMetrics(view: ClusterView): Metric[] {
     .filter(({ body }) => !isJob(body.Spec.Mode))
     .map((service) => ({ name: service.body.Spec.Name, status: countServiceTasks(service, view) }))
   const byService = (name: string, help: string, field: keyof ServiceStatus): Metric => ({
-    ...{ name, help, type: 'gauge' },
+    name,
+    help,
+    type: 'gauge',
     samples: services.map(({ name: service, status }) => ({
       labels: { service },
       value: status[field] ?? 0,
     })),
   })
-  const labelsOf = ({ id, name, role }: NodeView) => ({ node: name, node_id: id, role })
   const upIds = new Set(
     listObjects<Node>(view.catalog, 'node')
       .filter((node) => isDaemonUp(node, view))
@@ -38,3 +39,5 @@ export function clusterMetrics(view: ClusterView): Metric[] {
     byService('meshd_service_running_tasks', 'Running tasks of a service.', 'RunningTasks'),
   ]
 }
+
+const labelsOf = ({ id, name, role }: NodeView) => ({ node: name, node_id: id, role })

@@ -13,8 +13,8 @@ const freshMs = 1000
 const failureMemoryMs = 15_000
 const maxSharedResults = 16
 
-/** What to ask every node. */
-interface Question<Report> {
+/** The request to every node. */
+interface ReportRequest<Report> {
   readonly path: string
   readonly schema: z.ZodType<Report>
   /** Gives this node's own report. */
@@ -29,7 +29,7 @@ export interface NodeReports<Report> {
 
 type Outcome<Report> = { readonly value: Report } | { readonly error: string }
 
-/** Asks all nodes on behalf of any number of viewers, and waits for a silent node only once. */
+/** Queries all nodes on behalf of any number of viewers, and waits for a silent node only once. */
 export class FanOut {
   readonly #deps: ApiDeps
   readonly #shared = new QuickLRU<string, { result: Promise<unknown>; staleAtMs: number }>({
@@ -42,31 +42,31 @@ export class FanOut {
   }
 
   /** Returns the merged reports. Calls with the same path share one round and its result. */
-  ask<Report, Result>(
-    question: Question<Report>,
+  request<Report, Result>(
+    request: ReportRequest<Report>,
     merge: (reports: NodeReports<Report>) => Result,
   ): Promise<Result> {
     const { clock } = this.#deps
-    const shared = this.#shared.get(question.path)
+    const shared = this.#shared.get(request.path)
     if (shared !== undefined && clock.monotonicMs() < shared.staleAtMs) {
       return shared.result as Promise<Result>
     }
-    const result = this.#collect(question)
+    const result = this.#collect(request)
       .then(merge)
       .finally(() => (entry.staleAtMs = clock.monotonicMs() + freshMs))
     const entry = { result, staleAtMs: Infinity }
-    this.#shared.set(question.path, entry)
+    this.#shared.set(request.path, entry)
     return result
   }
 
-  async #collect<Report>(question: Question<Report>): Promise<NodeReports<Report>> {
+  async #collect<Report>(request: ReportRequest<Report>): Promise<NodeReports<Report>> {
     const nowMs = this.#deps.clock.monotonicMs()
     for (const [id, { atMs }] of this.#failures) {
       if (nowMs - atMs > failureMemoryMs) this.#failures.delete(id)
     }
     const outcomes = nodesOf(this.#deps.view().catalog).map(async (node) => ({
       node,
-      outcome: await this.#askNode(node.id, question),
+      outcome: await this.#requestNode(node.id, request),
     }))
     const reports = new Map<NodeId, Report>()
     const missing: MissingNode[] = []
@@ -77,20 +77,23 @@ export class FanOut {
     return { reports, missing }
   }
 
-  async #askNode<Report>(id: NodeId, question: Question<Report>): Promise<Outcome<Report>> {
-    if (id === this.#deps.node.self) return { value: await question.local() }
+  async #requestNode<Report>(id: NodeId, request: ReportRequest<Report>): Promise<Outcome<Report>> {
+    if (id === this.#deps.node.self) return { value: await request.local() }
     const presence = presenceOf(this.#deps.view().observed, id)
     if (presence === 'dead' || presence === 'left') return { error: 'is down' }
     const failure = this.#failures.get(id)
-    if (failure === undefined) return this.#fetch(id, question)
+    if (failure === undefined) return this.#fetch(id, request)
     if (!failure.isRetrying) {
       failure.isRetrying = true
-      void this.#fetch(id, question)
+      void this.#fetch(id, request)
     }
     return { error: failure.error }
   }
 
-  async #fetch<Report>(id: NodeId, { path, schema }: Question<Report>): Promise<Outcome<Report>> {
+  async #fetch<Report>(
+    id: NodeId,
+    { path, schema }: ReportRequest<Report>,
+  ): Promise<Outcome<Report>> {
     const { clock } = this.#deps
     // No viewer may cancel the request, because others share it. It has its own deadline.
     const options = { path, clock, signal: AbortSignal.any([]) }

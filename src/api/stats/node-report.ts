@@ -36,8 +36,6 @@ export const historyReportSchema = z.array(amounts).max(1024).readonly()
 /** Builds this node's report. */
 export function toStatsReport(traffic: TrafficRecorder, usage: NodeUsage): StatsReport {
   const { services, tasks } = traffic.current()
-  const entriesOf = (loads: ReadonlyMap<string, Load>) =>
-    [...loads].map(([id, load]) => [id, load.map(rounded)] as const)
   const { overflow } = traffic
   return {
     Services: entriesOf(services),
@@ -48,6 +46,9 @@ export function toStatsReport(traffic: TrafficRecorder, usage: NodeUsage): Stats
     Machine: usage.machine,
   }
 }
+
+const entriesOf = (loads: ReadonlyMap<string, Load>) =>
+  [...loads].map(([id, load]) => [id, load.map(rounded)] as const)
 
 const trendOf = (steps: readonly Load[]) => ({
   Requests: steps.map((load) => load[loadField.requests] ?? 0),

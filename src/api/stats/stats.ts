@@ -21,7 +21,7 @@ export async function getClusterStats(context: ApiContext, request: RequestConte
   const reference = request.query.get('service')
   const serviceId = reference === null ? null : findServiceId(context, reference)
   const hasTasks = serviceId !== null || queryFlag(request.query, 'tasks')
-  const stats = await stateOf(context).fanOut.ask(
+  const stats = await stateOf(context).fanOut.request(
     { path: '/mesh/stats/self', schema: statsReportSchema, local: () => localReport(context) },
     (reports) => mergeStats(reports, context.localView(), context.deps.routeTable()),
   )
@@ -43,7 +43,7 @@ export async function getServiceHistory(
   const id = findServiceId(context, request.reference)
   const { traffic, routeTable } = context.deps
   const local = () => traffic.history(id, historySteps)
-  const history = await stateOf(context).fanOut.ask(
+  const history = await stateOf(context).fanOut.request(
     { path: `/mesh/stats/self/${id}`, schema: historyReportSchema, local },
     (reports) => mergeHistory(reports, id, context.localView(), routeTable()),
   )
@@ -72,7 +72,7 @@ const findServiceId = (context: ApiContext, reference: string): string =>
     ({ body }) => body.Spec.Name,
   ).id
 
-/** Created by the first request, so that a node that nobody watches has none of it. */
+/** Created by the first request, so that an unwatched node has none of it. */
 const states = new WeakMap<ApiContext, { fanOut: FanOut; sampler: UsageSampler }>()
 
 function stateOf(context: ApiContext): { fanOut: FanOut; sampler: UsageSampler } {

@@ -57,7 +57,9 @@ export class TrafficRecorder {
   readonly #view: () => ClusterView
   readonly #reports = new Map<object, LastReport>()
   readonly #history = new LoadHistory({
-    ...{ bucketMs: stepMs / 2, spanMs: historySteps * stepMs, width },
+    bucketMs: stepMs / 2,
+    spanMs: historySteps * stepMs,
+    width,
     maxKeys: maxSeries.ports,
   })
   readonly #services = new LoadHistory({ ...recentShape, maxKeys: maxSeries.ports })

@@ -96,7 +96,7 @@ export class UsageSampler {
       await visitInBatches(records, ([task, { pid, containerId }]) =>
         add(task, readContainer(pid, containerId)),
       )
-      await this.#askEngine(
+      await this.#readFromEngine(
         records.filter(([task]) => !tasks.has(task)),
         add,
       )
@@ -107,7 +107,7 @@ export class UsageSampler {
   }
 
   /** The slower way, for containers whose cgroups the daemon cannot see. */
-  async #askEngine(
+  async #readFromEngine(
     records: [string, TaskRecord][],
     add: (task: string, counters: UsageCounters | null) => void,
   ): Promise<void> {

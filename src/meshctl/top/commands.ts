@@ -1,21 +1,6 @@
 import { Option, type Command } from 'commander'
 import type { WithSession } from '../session.ts'
-
-/** The values of `--sort`. In the live table, the first letter of each is its key. */
-export const sortKeys = ['cpu', 'memory', 'open', 'requests', 'p95', 'errors', 'name'] as const
-
-/** One of `sortKeys`. */
-export type TopSortKey = (typeof sortKeys)[number]
-
-/** The flags of `top`. */
-export interface TopFlags {
-  readonly tasks?: boolean
-  readonly nodes?: boolean
-  readonly sort: TopSortKey
-  readonly stream: boolean
-  readonly interval?: string
-  readonly format?: string
-}
+import { sortKeys, type TopFlags } from './flags.ts'
 
 const help = `
 On a terminal the table is live. Keys: c, m, o, r, p, e and n sort; v switches between services,

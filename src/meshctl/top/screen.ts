@@ -44,7 +44,7 @@ export class Screen implements Disposable {
   }
 
   /** Replaces the content. The line at `headerIndex` is shown in reverse video. */
-  draw(lines: readonly string[], headerIndex: number): void {
+  render(lines: readonly string[], headerIndex: number): void {
     if (this.#scope.disposed) return
     const columns = process.stdout.columns || 80
     const text = lines.slice(0, this.rows).map((line, index) => {

@@ -8,7 +8,7 @@ import type {
 import { humanBytes } from '../output/format.ts'
 import { printListing, type ListingRow } from '../output/listing.ts'
 import type { CliIo } from '../session.ts'
-import type { TopSortKey } from './commands.ts'
+import type { TopSortKey } from './flags.ts'
 
 /** What the rows of the table are. */
 export type TopView = 'services' | 'tasks' | 'nodes'

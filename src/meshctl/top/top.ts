@@ -10,7 +10,7 @@ import {
   usageError,
 } from '../command-error.ts'
 import type { CliIo, Session } from '../session.ts'
-import { sortKeys, type TopFlags } from './commands.ts'
+import { sortKeys, type TopFlags } from './flags.ts'
 import { Screen } from './screen.ts'
 import { formatTop, type TopLayout, type TopView } from './table.ts'
 
@@ -48,8 +48,8 @@ export async function showTop(
   }
   const first = await run.read(run.layout.view)
   const isTable = format === 'table' || format.startsWith('table ')
-  const canDraw = io.isTerminal && io.env['TERM'] !== 'dumb'
-  if (flags.stream && isTable && canDraw) return showLive(run, first)
+  const canRender = io.isTerminal && io.env['TERM'] !== 'dumb'
+  if (flags.stream && isTable && canRender) return showLive(run, first)
   print(run, first)
   if (flags.stream && flags.interval !== undefined) await printRepeatedly(run, isTable)
 }
@@ -137,7 +137,7 @@ class LiveTable implements Disposable {
     this.#stats = stats
     this.#screen = new Screen({
       onKey: (name) => this.#onKey(name),
-      onResize: () => this.#draw(),
+      onResize: () => this.#render(),
       onQuit: () => this.#close(),
     })
   }
@@ -161,12 +161,12 @@ class LiveTable implements Disposable {
   update(stats: ClusterStats): void {
     this.#stats = stats
     this.#failure = null
-    this.#draw()
+    this.#render()
   }
 
   showFailure(message: string): void {
     this.#failure = `warning: these figures are old: ${message}`
-    this.#draw()
+    this.#render()
   }
 
   [Symbol.dispose](): void {
@@ -191,7 +191,7 @@ class LiveTable implements Disposable {
       this.#setLayout({ view: views[views.indexOf(this.view) + 1] ?? 'services' })
       this.#wake.abort()
     }
-    this.#draw()
+    this.#render()
   }
 
   #setLayout(change: Partial<TopLayout>): void {
@@ -199,7 +199,7 @@ class LiveTable implements Disposable {
     this.#firstRow = 0
   }
 
-  #draw(): void {
+  #render(): void {
     const { view, sort } = this.#layout
     const [header = '', ...rows] = formatTop(this.#run.io, this.#stats, this.#layout)
       .trimEnd()
@@ -209,12 +209,12 @@ class LiveTable implements Disposable {
       const others = warnings.splice(maxWarningLines - 1).length
       warnings.push(`warning: the figures of ${others} more nodes are missing`)
     }
-    const room = Math.max(1, this.#screen.rows - warnings.length - 2)
-    this.#firstRow = Math.max(0, Math.min(this.#firstRow, rows.length - room))
-    const visible = rows.slice(this.#firstRow, this.#firstRow + room)
+    const maxRows = Math.max(1, this.#screen.rows - warnings.length - 2)
+    this.#firstRow = Math.max(0, Math.min(this.#firstRow, rows.length - maxRows))
+    const visible = rows.slice(this.#firstRow, this.#firstRow + maxRows)
     const range =
-      visible.length < rows.length ? `${this.#firstRow + 1}-${this.#firstRow + room} of ` : ''
+      visible.length < rows.length ? `${this.#firstRow + 1}-${this.#firstRow + maxRows} of ` : ''
     const title = `${view}: ${range}${rows.length}, by ${sort}   [c m o r p e n] sort  [v] view  [q] quit`
-    this.#screen.draw([title, ...warnings, header, ...visible], warnings.length + 1)
+    this.#screen.render([title, ...warnings, header, ...visible], warnings.length + 1)
   }
 }

@@ -81,7 +81,7 @@ class LoadRing {
   }
 
   sum(fromMs: number, toMs: number): number[] {
-    const sum = new Array<number>(this.#width).fill(0)
+    const sum = Array<number>(this.#width).fill(0)
     this.#eachBucket(fromMs, toMs, (offset, overlapMs, filledMs) => {
       for (let at = 0; at < this.#width; at++) {
         sum[at] = (sum[at] ?? 0) + ((this.#values[offset + at] ?? 0) * overlapMs) / filledMs

@@ -15,6 +15,12 @@ import { FakeClock } from '../../../support/fakes/fake-clock.ts'
 import { meshctl } from '../../../support/fakes/fake-io.ts'
 import { IngressTotals } from './ingress-totals.ts'
 
+const listener = (serviceId: string, protocol: string) => ({
+  serviceId,
+  protocol: 'tcp',
+  options: { protocol },
+})
+
 /**
  * Starts n1, which is asked, and a server for n2. Both have had 20 s of traffic, on clocks that are
  * hours apart. The services are `web` (HTTP), `db` (TCP) and `worker`.
@@ -41,10 +47,6 @@ async function startTwo() {
   await new Promise<void>((resolve) => void other.listen(0, '127.0.0.1', resolve))
   const agent = new Agent()
   let nowMs = 0
-  const listener = (serviceId: string, protocol: string) => ({
-    ...{ serviceId, protocol: 'tcp' },
-    options: { protocol },
-  })
   const server = await startApi(
     {
       clock: { ...systemClock, monotonicMs: () => nowMs },

@@ -10,6 +10,8 @@ import { IngressTotals } from './ingress-totals.ts'
 
 const web = 's1/tcp/80'
 
+const steps = (count: number, value: number) => Array<number>(count).fill(value)
+
 function setUp() {
   const clock = new FakeClock()
   const mesh = new FakeMesh(clock, ['n1'])
@@ -115,7 +117,6 @@ test('the history has 15 minutes, oldest first, and nothing is kept after that',
   run(10, [ingress])
   assert.deepEqual(recorder.activeServices(), [])
   for (const rate of [1000, 2000]) run(600, [ingress], () => (task.bytesIn += rate))
-  const steps = (count: number, value: number) => new Array<number>(count).fill(value)
   assert.deepEqual(history(loadField.bytesIn), [...steps(30, 1000), ...steps(60, 2000)])
   run(300, [ingress])
   assert.deepEqual(history(loadField.bytesIn), [...steps(60, 2000), ...steps(30, 0)])

@@ -78,7 +78,7 @@ test('asks the engine about a container that it cannot see, once for all callers
     assert.deepEqual(usage.tasks.get('t1'), expected)
   }
   await clock.run(10_000)
-  assert.equal(calls, 2, 'a pair of samples, and none while nobody asks')
+  assert.equal(calls, 2, 'a pair of samples, and none without a request')
 
   isHung = true
   const late = sampler.read()

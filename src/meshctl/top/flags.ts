@@ -1,0 +1,15 @@
+/** The values of `--sort`. In the live table, the first letter of each is its key. */
+export const sortKeys = ['cpu', 'memory', 'open', 'requests', 'p95', 'errors', 'name'] as const
+
+/** One of `sortKeys`. */
+export type TopSortKey = (typeof sortKeys)[number]
+
+/** The flags of `top`. */
+export interface TopFlags {
+  readonly tasks?: boolean
+  readonly nodes?: boolean
+  readonly sort: TopSortKey
+  readonly stream: boolean
+  readonly interval?: string
+  readonly format?: string
+}
