@@ -1,6 +1,14 @@
 // Jobs: their stored status, how a run starts, and how Swarm's API shows their tasks.
 import { formatRfc3339, parseRfc3339 } from '../../formats/rfc3339.ts'
-import type { DesiredState, JobRun, JobStatus, Service, ServiceMode, ServiceSpec, Task } from '../docker.ts'
+import type {
+  DesiredState,
+  JobRun,
+  JobStatus,
+  Service,
+  ServiceMode,
+  ServiceSpec,
+  Task,
+} from '../docker.ts'
 import { jsonEqual } from '../json-equal.ts'
 import { nextRunMs, parseSchedule, type Schedule } from './schedule.ts'
 
@@ -124,7 +132,11 @@ export const visibleSlot = ({ Slot, JobIteration }: Task): number | undefined =>
   Slot !== undefined && JobIteration !== undefined ? Slot - 1 : Slot
 
 /** A task's desired state as users see it. Swarm wants the task of a job to be `complete`. */
-export function visibleDesiredState({ DesiredState, JobIteration, Status }: Task): DesiredState | 'complete' {
+export function visibleDesiredState({
+  DesiredState,
+  JobIteration,
+  Status,
+}: Task): DesiredState | 'complete' {
   const hasCompleted = DesiredState === 'shutdown' && Status.State === 'complete'
   const isMeantToComplete = DesiredState === 'running' || hasCompleted
   return JobIteration !== undefined && isMeantToComplete ? 'complete' : DesiredState
