@@ -11,6 +11,16 @@ groups:
           summary: The cluster has no leader.
           description: Traffic continues, but no failed task is replaced. Start the managers that are down.
 
+      # The other rules need metrics, so they are silent when every node, or the only one, is down.
+      - alert: MeshdClusterUnreachable
+        expr: |
+          max by (job) (up) == 0 and max by (job) (last_over_time(meshd_raft_is_leader[7d]))
+        for: 2m
+        labels: { severity: critical }
+        annotations:
+          summary: No node of the cluster responds to Prometheus.
+          description: Check the machines, their daemons, and the route to `--metrics-addr`.
+
       - alert: MeshdFrequentElections
         expr: max by (job) (delta(meshd_raft_term[15m])) > 5
         for: 5m

@@ -42,7 +42,7 @@ export async function listCertificates(
   context: ApiContext,
   request: RequestContext,
 ): Promise<void> {
-  sendJson(request, 200, report(context, (await context.linearizableView()).catalog))
+  sendJson(request, 200, report(context, (await context.requestedView(request)).catalog))
 }
 
 /**

@@ -64,7 +64,7 @@ type SettingsChange = z.infer<typeof changeSchema>
 
 /** `GET /mesh/edge`. A reader does not get the dynamic file, which holds hashes and tokens. */
 export async function inspectEdge(context: ApiContext, request: RequestContext): Promise<void> {
-  const { catalog } = await context.linearizableView()
+  const { catalog } = await context.requestedView(request)
   const settings = storedEdgeSettings(catalog)
   const isShown = hasRole(catalog, request.caller, 'deployer')
   sendJson(request, 200, isShown ? settings : { ...settings, Dynamic: undefined })

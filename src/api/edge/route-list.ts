@@ -24,7 +24,7 @@ const maxWarnings = 20
  * other problems. The list is empty while the edge is disabled.
  */
 export async function listRoutes(context: ApiContext, request: RequestContext): Promise<void> {
-  const view = await context.linearizableView()
+  const view = await context.requestedView(request)
   const [compiled, settings] = [compiledEdgeOf(view.catalog), edgeSettingsOf(view.catalog)]
   if (compiled === null || settings === null) return sendList(request, [], (entry) => entry)
   const serving: ServingTasks = (id) =>

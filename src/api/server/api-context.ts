@@ -14,7 +14,7 @@ import type { ApiDeps } from './deps.ts'
 import { forwardedHeader, Gateway } from './gateway.ts'
 import { listObjects } from './lookup.ts'
 import { apiAddress } from './render.ts'
-import type { RequestContext } from './request-context.ts'
+import { queryFlag, type RequestContext } from './request-context.ts'
 import { StreamLimiter } from './streaming.ts'
 
 /**
@@ -61,6 +61,16 @@ export class ApiContext {
     const timeoutFault = { code: 'raft/no-leader', unreachable: [] }
     await this.#awaitConsensus(this.deps.node.barrier(), timeoutFault)
     return this.deps.view()
+  }
+
+  /**
+   * Returns `linearizableView`, or with `?stale=1` this manager's own view, which needs no quorum.
+   *
+   * @throws As `linearizableView`.
+   */
+  async requestedView({ query }: RequestContext): Promise<ClusterView> {
+    this.requireManager()
+    return queryFlag(query, 'stale') ? this.localView() : this.linearizableView()
   }
 
   /**

@@ -177,7 +177,8 @@ export function countServiceTasks({ id, body }: Stored<Service>, view: ClusterVi
   }
 }
 
-function isNodeUp(id: string | undefined, view: ClusterView): boolean {
+/** Whether the running tasks of a node count. Gossip notices its loss also without a leader. */
+export function isNodeUp(id: string | undefined, view: ClusterView): boolean {
   if (id === undefined) return true
   const presence = presenceOf(view.observed, nodeId(id))
   return presence !== 'dead' && presence !== 'left' && nodeById(view.catalog, id)?.state !== 'down'

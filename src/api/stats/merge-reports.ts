@@ -1,4 +1,5 @@
 // Sums the reports of all nodes into the responses of `/mesh/stats`.
+import { visibleSlot } from '../../model/jobs/job.ts'
 import { nodeById, nodesOf } from '../../model/node.ts'
 import type { ClusterView } from '../../model/observed.ts'
 import { servicesOf } from '../../model/service.ts'
@@ -15,6 +16,7 @@ import type {
 import { taskById, tasksOfService, type TaskView } from '../../model/task.ts'
 import type { RouteTable } from '../../routing/route-table.ts'
 import { latencyBoundsMs } from '../../wire/ingress-counts.ts'
+import { isNodeUp } from '../server/render.ts'
 import type { NodeReports } from './fan-out.ts'
 import type { StatsReport } from './node-report.ts'
 import { historySteps, stepMs } from './traffic-recorder.ts'
@@ -43,13 +45,13 @@ export function mergeStats(
     TaskID: task.id,
     ServiceID: task.serviceId,
     NodeID: task.node ?? '',
-    Name: `${serviceName}.${task.slot || nodeById(view.catalog, task.node ?? '')?.name}`,
+    Name: `${serviceName}.${visibleSlot(task.body) ?? nodeById(view.catalog, task.node ?? '')?.name}`,
     Traffic: trafficOf(taskLoads.get(task.id), kinds.get(task.serviceId), hasAllTasks),
     Usage: (task.node && usages.get(task.node)?.get(task.id)) ?? null,
   })
   const services = servicesOf(view.catalog).map(({ id, name }) => {
     const tasks = tasksOfService(view.catalog, id)
-      .filter(({ state, node }) => state === 'running' && isUp(view, node))
+      .filter(({ state, node }) => state === 'running' && node !== null && isNodeUp(node, view))
       .map((task) => toTaskStats(task, name))
     const trend = (kinds.get(id) === 'http' ? requestTrends : byteTrends).get(id) ?? []
     const service: ServiceStats = {
@@ -108,9 +110,6 @@ function sumById(loads: readonly (readonly [string, Load])[]): Map<string, Load>
   for (const [id, load] of loads) addLoad(sums, id, load)
   return sums
 }
-
-const isUp = ({ catalog }: ClusterView, node: string | null): boolean =>
-  (nodeById(catalog, node ?? '')?.state ?? 'down') !== 'down'
 
 /** @param isComplete - If false, the absence of requests may only mean that they were not counted. */
 function trafficOf(

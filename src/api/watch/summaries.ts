@@ -11,7 +11,7 @@ import type {
   ServiceSummary,
   TaskSummary,
 } from '../../model/cluster/watch.ts'
-import type { NetworkAddress, Node, Service, Task } from '../../model/docker.ts'
+import type { JobStatus, NetworkAddress, Node, Service, Task } from '../../model/docker.ts'
 import { visibleDesiredState, visibleSlot } from '../../model/jobs/job.ts'
 import { hostOf, type NetworkView } from '../../model/network.ts'
 import { nodeById, nodeView } from '../../model/node.ts'
@@ -88,6 +88,7 @@ export function* summarizeService(
     Image: template.image,
     Mode: modeView(body.Spec.Mode).kind,
     ...countServiceTasks(asStored<Service>(object), view),
+    ...(body.JobStatus && { Job: summarizeJob(body.JobStatus) }),
     UpToDateTasks,
     ...(updateStatus && { UpdateStatus: updateStatus }),
     IsStopped: service.mesh.isStopped,
@@ -98,6 +99,12 @@ export function* summarizeService(
     UpdatedAt: formatRfc3339(service.updatedAtMs),
   }
 }
+
+const summarizeJob = ({ State, Message, NextExecution }: JobStatus) => ({
+  State,
+  ...(Message && { Message }),
+  ...(NextExecution && { NextExecution }),
+})
 
 function summarizePort(port: PortView, { mesh }: ServiceView): PortSummary {
   const { publishedPort, targetPort, protocol, publishMode } = port

@@ -6,6 +6,7 @@ import { isNotFound, retryOutOfSequence } from '../../client/client-error.ts'
 import type { ApiCall } from '../../client/http-client.ts'
 import type { MeshClient } from '../../client/mesh-client.ts'
 import type { WriteResult } from '../../client/types.ts'
+import type { EdgeSettings } from '../../edge/settings.ts'
 import type { CallerIdentity } from '../../model/cluster/watch.ts'
 import type { ServiceSpec } from '../../model/docker.ts'
 import { withReplicas } from '../../model/service.ts'
@@ -59,13 +60,15 @@ export async function proxyApiCall(
   }
   if (req.method === 'GET') {
     const call = { method: 'GET', path, query } as const
+    // Like the watch stream, these reads must work without a quorum.
+    const read = { ...call, query: { ...query, stale: '1' } }
     if (path === '/mesh/whoami') return sendValue(res, 200, await readIdentity(options))
     if (path === '/mesh/edge') {
       // The other settings include the dynamic configuration, which may hold password hashes.
-      const { Enabled, EntryPoints } = await client.edge()
+      const { Enabled, EntryPoints } = await client.http.call<EdgeSettings>(read)
       return sendValue(res, 200, { Enabled, EntryPoints })
     }
-    if (documentPaths.test(path)) return sendValue(res, 200, await client.http.call(call))
+    if (documentPaths.test(path)) return sendValue(res, 200, await client.http.call(read))
     if (logPaths.test(path)) return relay(client, call, res)
     if (path === '/events') return relay(client, { ...call, query: ofCluster(query) }, res)
     if (path === '/mesh/watch') {

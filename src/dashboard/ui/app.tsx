@@ -3,7 +3,7 @@ import type { JSX } from 'preact'
 import { useEffect, useRef } from 'preact/hooks'
 import { isSignedOut } from './api.ts'
 import { sections, type PageLocation } from './logic/location.ts'
-import { caller, cluster, connectionError, page } from './store.ts'
+import { caller, cluster, connectionError, nameOfNode, page } from './store.ts'
 import { theme, toggleTheme } from './theme.ts'
 import { ClusterPage } from './views/cluster-page.tsx'
 import { Empty, Loading, Notice, Status } from './views/elements.tsx'
@@ -63,8 +63,10 @@ function SessionState(): JSX.Element {
           <Status tone="bad">Disconnected</Status>
         ) : cluster.value === null ? (
           <Status tone="idle">Connecting</Status>
-        ) : (
+        ) : cluster.value.HasQuorum ? (
           <Status tone="good">Live</Status>
+        ) : (
+          <Status tone="warn">No leader</Status>
         )}
       </span>
       {Role !== undefined && (
@@ -114,8 +116,9 @@ function Content(): JSX.Element {
       )}
       {error === null && !cluster.value.HasQuorum && (
         <Notice tone="bad" title="The cluster has no leader." isAlert>
-          Tasks keep running and receive traffic, but nothing can be changed, and this state may be
-          out of date. More than half of the managers must be reachable.
+          Tasks keep running and receive traffic, but nothing can be changed. This is the state that
+          manager {nameOfNode(cluster.value.NodeID)} knows, which may be out of date. It must reach
+          more than half of the managers, counting itself.
         </Notice>
       )}
       <div class={error === null ? 'page' : 'page stale'}>{renderPage(page.value)}</div>

@@ -55,11 +55,11 @@ export function truncate(text: string, maxLength: number): string {
   return characters.length <= maxLength ? text : `${characters.slice(0, maxLength - 1).join('')}…`
 }
 
-const minWidth = 10
-const gap = 3
-
 /** Aligns columns as Docker does: no borders, a gap of three spaces, and a minimum width of ten. */
-export function formatTable(rows: readonly (readonly string[])[]): string {
+export function formatTable(
+  rows: readonly (readonly string[])[],
+  { minWidth = 10, gap = 3 } = {},
+): string {
   const widths: number[] = []
   for (const row of rows) {
     // The last cell of a row is not padded, so that no line ends in spaces.

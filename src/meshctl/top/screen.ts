@@ -43,10 +43,14 @@ export class Screen implements Disposable {
     return process.stdout.rows || 24
   }
 
+  get columns(): number {
+    return process.stdout.columns || 80
+  }
+
   /** Replaces the content. The line at `headerIndex` is shown in reverse video. */
   render(lines: readonly string[], headerIndex: number): void {
     if (this.#scope.disposed) return
-    const columns = process.stdout.columns || 80
+    const { columns } = this
     const text = lines.slice(0, this.rows).map((line, index) => {
       const visible = truncate(line.replaceAll(/\p{Cc}/gu, '?'), columns)
       return index === headerIndex ? `\x1b[7m${visible.padEnd(columns)}\x1b[0m` : `\x1b[K${visible}`

@@ -5,7 +5,7 @@ import type {
   TrafficRates,
   UsageStats,
 } from '../../model/stats/stats-api.ts'
-import { humanBytes } from '../output/format.ts'
+import { formatTable, humanBytes } from '../output/format.ts'
 import { printListing, type ListingRow } from '../output/listing.ts'
 import type { CliIo } from '../session.ts'
 import type { TopSortKey } from './flags.ts'
@@ -18,6 +18,8 @@ export interface TopLayout {
   readonly view: TopView
   readonly sort: TopSortKey
   readonly format: string
+  /** Narrows the columns of the default table, so that more of them fit a terminal. */
+  readonly isCompact?: boolean
 }
 
 const loadColumns = {
@@ -62,6 +64,11 @@ export function formatTop(io: CliIo, stats: ClusterStats, layout: TopLayout): st
   const rows = entriesOf(stats, layout.view)
     .sort((left, right) => valueOf(right) - valueOf(left) || byName.compare(left.Name, right.Name))
     .map(rowOf)
+  if (layout.isCompact === true && layout.format === 'table') {
+    const columns = columnsOf[layout.view]
+    const cells = rows.map(({ fields }) => Object.keys(columns).map((name) => fields[name] ?? ''))
+    return formatTable([Object.values(columns), ...cells], { minWidth: 7, gap: 2 })
+  }
   let text = ''
   const capture = { ...io, out: (part: string) => void (text += part) }
   printListing(capture, columnsOf[layout.view], rows, { format: layout.format })

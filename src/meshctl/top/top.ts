@@ -17,6 +17,7 @@ import { formatTop, type TopLayout, type TopView } from './table.ts'
 const views: readonly TopView[] = ['services', 'tasks', 'nodes']
 /** Further nodes that do not respond are only counted, so that the table keeps its room. */
 const maxWarningLines = 3
+const compactBelowColumns = 120
 
 /** What `top` watches, and how it starts. */
 interface TopRun {
@@ -201,7 +202,8 @@ class LiveTable implements Disposable {
 
   #render(): void {
     const { view, sort } = this.#layout
-    const [header = '', ...rows] = formatTop(this.#run.io, this.#stats, this.#layout)
+    const layout = { ...this.#layout, isCompact: this.#screen.columns < compactBelowColumns }
+    const [header = '', ...rows] = formatTop(this.#run.io, this.#stats, layout)
       .trimEnd()
       .split('\n')
     const warnings = this.#failure === null ? warningsOf(this.#stats) : [this.#failure]

@@ -1,6 +1,6 @@
 // The bodies of `GET /mesh/watch` and `GET /mesh/whoami`. They are summaries for display, built from
 // an allow-list of fields: no environment, command, label, secret or credential is part of them.
-import type { DesiredState, Node, NodeSpec, TaskState, UpdateStatus } from '../docker.ts'
+import type { DesiredState, JobStatus, Node, NodeSpec, TaskState, UpdateStatus } from '../docker.ts'
 import type { UserRole } from './user.ts'
 
 /** The caller of a request. The local socket is `(socket)`, an admin. */
@@ -67,6 +67,8 @@ export interface ServiceSummary {
   readonly DesiredTasks: number
   /** Only for a job. */
   readonly CompletedTasks?: number
+  /** Only for a job: its latest run, and when its schedule is due next. */
+  readonly Job?: Pick<JobStatus, 'State' | 'Message' | 'NextExecution'>
   /** The running tasks that already have the current spec: the progress of a rollout. */
   readonly UpToDateTasks: number
   readonly UpdateStatus?: UpdateStatus

@@ -43,6 +43,22 @@ tests:
               summary: The cluster has no leader.
               description: Traffic continues, but no failed task is replaced. Start the managers that are down.
 
+  - name: a cluster whose only node is down raises an alert, and another job does not
+    interval: 1m
+    input_series:
+      - { series: 'meshd_raft_is_leader{job="c",instance="n1"}', values: 1 1 stale }
+      - { series: 'up{job="c",instance="n1"}', values: 1 1 0x30 }
+      - { series: 'up{job="other",instance="n1"}', values: 0x30 }
+    alert_rule_test:
+      - { eval_time: 1m, alertname: MeshdClusterUnreachable }
+      - eval_time: 30m
+        alertname: MeshdClusterUnreachable
+        exp_alerts:
+          - exp_labels: { severity: critical, job: c }
+            exp_annotations:
+              summary: No node of the cluster responds to Prometheus.
+              description: Check the machines, their daemons, and the route to `--metrics-addr`.
+
   - name: a service without tasks is down, unless it is scaled to zero
     interval: 1m
     input_series:

@@ -6,6 +6,7 @@ import type { AddressInfo } from 'node:net'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { after, test } from 'node:test'
+import { MeshError } from '../../../mesh/base/mesh-error.ts'
 import { MeshClient } from '../../../src/client/mesh-client.ts'
 import { startDashboard } from '../../../src/dashboard/server/dashboard-server.ts'
 import { startApi, type ApiServer } from '../../support/api-server.ts'
@@ -61,6 +62,16 @@ test('an address signs in once, and the next one is printed', async () => {
     assert.deepEqual(JSON.parse(body), { User: '(socket)', Role: 'admin' })
     assert.equal(headers['set-cookie'], undefined)
     assert.match(String(headers['content-security-policy']), /^default-src 'none'(?!.*unsafe)/)
+  }
+})
+
+test('routes and certificates are read without a quorum', async () => {
+  await using api = await startApi()
+  await using browser = await signedIn([api])
+  api.mesh.fault = new MeshError({ code: 'raft/no-leader', unreachable: [] })
+  for (const path of ['/mesh/routes', '/mesh/edge', '/mesh/certificates']) {
+    assert.equal((await browser.call(`/api${path}`)).status, 200, path)
+    assert.equal((await api.call('GET', path)).status, 503, path)
   }
 })
 

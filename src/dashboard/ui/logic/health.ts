@@ -28,16 +28,21 @@ export const isJobService = ({ Mode }: ServiceSummary): boolean => Mode.endsWith
 export const hasRollout = (service: ServiceSummary): boolean =>
   !isJobService(service) && service.UpdateStatus?.State.endsWith('completed') === false
 
+const jobStates = {
+  scheduled: { tone: 'idle', text: 'Scheduled' },
+  running: { tone: 'busy', text: 'Running' },
+  completed: { tone: 'idle', text: 'Completed' },
+  failed: { tone: 'bad', text: 'Failed' },
+  replaced: { tone: 'idle', text: 'Replaced' },
+} as const
+
 /** Returns the state of a service. */
 export function healthOfService(service: ServiceSummary): HealthLabel {
-  const { RunningTasks: running, DesiredTasks: desired, CompletedTasks = 0 } = service
+  const { RunningTasks: running, DesiredTasks: desired, Job } = service
   const update = service.UpdateStatus?.State
   if (service.IsStopped) return { tone: 'idle', text: 'Stopped' }
-  if (isJobService(service)) {
-    if (running > 0) return { tone: 'busy', text: 'Running' }
-    if (update === 'paused') return { tone: 'bad', text: 'Failed' }
-    return { tone: 'idle', text: CompletedTasks > 0 ? 'Completed' : 'Waiting' }
-  }
+  if (Job?.State === 'running' && running === 0) return { tone: 'warn', text: 'Waiting' }
+  if (Job !== undefined) return jobStates[Job.State]
   if (update === 'updating') return { tone: 'busy', text: 'Updating' }
   if (update === 'rollback_started') return { tone: 'busy', text: 'Rolling back' }
   if (running === 0 && desired > 0) return { tone: 'bad', text: 'Not running' }

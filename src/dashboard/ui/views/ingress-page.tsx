@@ -4,6 +4,7 @@ import type { ApiIngress, ApiIngressPort, ApiRouter } from '../../../client/type
 import type { CertificateReport } from '../../../model/certificates/certificate-report.ts'
 import { countOf, formatNumber } from '../logic/format.ts'
 import { healthOfCertificate } from '../logic/health.ts'
+import { listLabelProblems } from '../logic/label-problems.ts'
 import { routeLink } from '../logic/links.ts'
 import { usePolled } from '../polling.ts'
 import { nodes } from '../store.ts'
@@ -33,7 +34,10 @@ export function IngressPage(): JSX.Element {
   const unreachable = reports.filter(({ Error }) => Error !== undefined)
   return (
     <>
-      <PageHeader title="Ingress" note="Every published port and route is served by every node." />
+      <PageHeader
+        title="Ingress"
+        note="Every node serves these ports and routes. Host-mode ports bypass the ingress."
+      />
       {unreachable.length > 0 && (
         <Notice tone="warn" title="Some nodes did not report:">
           {unreachable.map(({ NodeName, Error }) => `${NodeName}: ${Error}`).join('; ')}
@@ -70,7 +74,7 @@ const serviceColumn: TableColumn<{ ServiceID: string; ServiceName: string }> = {
 }
 
 function LabelProblems({ routers }: { routers: readonly ApiRouter[] }): JSX.Element | null {
-  const rows = routers.flatMap((router) => router.Problems.map((text) => ({ ...router, text })))
+  const rows = listLabelProblems(routers)
   if (rows.length === 0) return null
   return (
     <Panel
@@ -80,10 +84,10 @@ function LabelProblems({ routers }: { routers: readonly ApiRouter[] }): JSX.Elem
       <Table
         label="Label problems"
         rows={rows}
-        keyOf={({ ServiceID, Name, text }) => `${ServiceID} ${Name} ${text}`}
+        keyOf={({ ServiceID, text }) => `${ServiceID} ${text}`}
         columns={[
           serviceColumn,
-          { title: 'Route', cell: ({ Name }) => Name ?? '–' },
+          { title: 'Routes', class: 'wrap wide', cell: ({ routes }) => routes.join(', ') || '–' },
           { title: 'Problem', class: 'wrap', cell: ({ text }) => text },
         ]}
       />
@@ -111,7 +115,7 @@ function Ports({ reports }: { reports: readonly ApiIngress[] }): JSX.Element {
   const columns: TableColumn<ApiIngressPort>[] = [
     { title: 'Port', cell: (port) => <b>{keyOfPort(port)}</b> },
     serviceColumn,
-    { title: 'Mode', cell: ({ Mode }) => <span class="badge">{Mode}</span> },
+    { title: 'Mode', class: 'wide', cell: ({ Mode }) => <span class="badge">{Mode}</span> },
     ...byNode,
   ]
   rows.sort((a, b) => a.Port - b.Port)
@@ -168,8 +172,8 @@ function Routes(props: {
         </span>
       ),
     },
-    serviceColumn,
     { title: 'State', cell: ({ State = 'off' }) => <Health of={routeStates[State]} /> },
+    serviceColumn,
     { title: 'Entry points', cell: ({ EntryPoints }) => EntryPoints?.join(', ') },
     { title: 'TLS', cell: ({ TLS }) => TLS },
     { title: 'Tasks', class: 'number', cell: ({ Tasks }) => Tasks },

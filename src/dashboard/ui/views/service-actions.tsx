@@ -12,6 +12,10 @@ const actions = {
     title: 'Restart',
     text: 'Every task is replaced, in the order and at the pace of the update settings.',
   },
+  run: {
+    title: 'Run now',
+    text: 'A new run of the job starts. It may replace one that is in progress.',
+  },
   rollback: {
     title: 'Roll back',
     text: 'The service returns to its spec before the last change. Scaling and restarting count as changes.',
@@ -37,7 +41,7 @@ export function ServiceActions({ service }: { service: ServiceSummary }): JSX.El
   return (
     <div class="actions">
       {service.Mode === 'replicated' && button('scale')}
-      {button('restart')}
+      {button(service.Job === undefined ? 'restart' : 'run')}
       {button('rollback', service.CanRollBack)}
       {open !== null && (
         <ActionDialog name={open} service={service} onClose={() => setOpen(null)} />
@@ -62,7 +66,9 @@ function ActionDialog(props: { name: ActionName; service: ServiceSummary; onClos
     setIsSending(true)
     try {
       const body = name === 'scale' ? { Replicas: Number(replicas) } : {}
-      const warnings = await post(`/services/${service.ID}/${name}`, body)
+      // As in Swarm, a forced update runs a job again.
+      const action = name === 'run' ? 'restart' : name
+      const warnings = await post(`/services/${service.ID}/${action}`, body)
       if (warnings.length === 0) close()
       else setResult({ warnings })
     } catch (error) {

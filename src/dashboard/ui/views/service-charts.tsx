@@ -125,7 +125,7 @@ function Chart(props: ChartProps): JSX.Element {
     const times = values.map((_, at) => endSeconds - (values.length - 1 - at) * stepSeconds)
     plot.current?.setData([times, [...values]])
   }, [values, theme.value])
-  const known = values.filter((value) => value !== null)
+  const known = [...values, props.current ?? null].filter((value) => value !== null)
   const peak = `15-minute peak: ${format(known.length === 0 ? null : Math.max(...known))}`
   const pointedAtMs = (plot.current?.data[0][pointed ?? 0] ?? 0) * 1000
   const note = pointed === null ? peak : `${formatClock(pointedAtMs)}: ${format(values[pointed])}`

@@ -2,12 +2,14 @@
 import type { JSX } from 'preact'
 import { useEffect, useLayoutEffect, useRef, useState } from 'preact/hooks'
 import { LogFrameDecoder } from '../../../formats/log-frames.ts'
+import type { ServiceSummary, TaskSummary } from '../../../model/cluster/watch.ts'
 import { readStream } from '../api.ts'
 import { parseLogFrame, type ShownLogLine } from '../logic/activity.ts'
 import { formatClock } from '../logic/format.ts'
+import { healthOfTask } from '../logic/health.ts'
 import { bySlotThenNewest } from '../logic/tiles.ts'
 import { repeatWhileVisible, type Polled } from '../polling.ts'
-import { tasksById } from '../store.ts'
+import { nodesById, tasksById } from '../store.ts'
 import { Loaded, Panel } from './elements.tsx'
 import { nameOfTask, type ServiceTasksProps } from './service-tasks.tsx'
 
@@ -41,7 +43,7 @@ export function ServiceLogs({ service, tasks }: ServiceTasksProps): JSX.Element 
         {canFollowAll && <option value="">All tasks</option>}
         {listed.map((each) => (
           <option key={each.ID} value={each.ID}>
-            {`${nameOfTask(service, each)} (${each.State})`}
+            {describeTask(service, each)}
           </option>
         ))}
       </select>
@@ -61,6 +63,12 @@ export function ServiceLogs({ service, tasks }: ServiceTasksProps): JSX.Element 
       )}
     </Panel>
   )
+}
+
+/** A slot has several tasks in its history, so the name alone does not tell them apart. */
+function describeTask(service: ServiceSummary, task: TaskSummary): string {
+  const { text } = healthOfTask(task, nodesById.value.get(task.NodeID ?? ''))
+  return `${nameOfTask(service, task)} (${text}, ${formatClock(task.CreatedAtMs)})`
 }
 
 /** Follows a log. After a reconnect, the new stream's tail replaces the lines. */

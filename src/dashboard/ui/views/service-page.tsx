@@ -8,7 +8,17 @@ import { countOf, formatClock, withoutDigest } from '../logic/format.ts'
 import { hasRollout, healthOfService, isJobService, isWanted } from '../logic/health.ts'
 import { usePolled } from '../polling.ts'
 import { colors, services, tasksByServiceId } from '../store.ts'
-import { Bar, Empty, Health, Loaded, Notice, PageHeader, Panel, Status } from './elements.tsx'
+import {
+  Bar,
+  Empty,
+  Health,
+  Loaded,
+  Notice,
+  PageHeader,
+  Panel,
+  RelativeTime,
+  Status,
+} from './elements.tsx'
 import { ServiceActions } from './service-actions.tsx'
 import { ServiceCharts } from './service-charts.tsx'
 import { ServiceLogs } from './service-logs.tsx'
@@ -44,6 +54,11 @@ function ServiceDetails({ service }: { service: ServiceSummary }): JSX.Element {
           : `${service.RunningTasks}/${service.DesiredTasks} running`}
       </span>
       <span>{service.Mode}</span>
+      {service.Job?.NextExecution !== undefined && (
+        <span>
+          next run <RelativeTime atMs={Date.parse(service.Job.NextExecution)} />
+        </span>
+      )}
       {service.Stack !== undefined && <span>stack {service.Stack}</span>}
       <span title={service.Image}>{withoutDigest(service.Image)}</span>
       <Endpoints service={service} routing={routing} max={12} />
@@ -56,10 +71,19 @@ function ServiceDetails({ service }: { service: ServiceSummary }): JSX.Element {
         <ServiceActions service={service} />
       </PageHeader>
       {hasRollout(service) && <Rollout service={service} />}
+      {service.Job?.State === 'failed' && (
+        <Notice tone="bad" title="The latest run failed.">
+          {service.Job.Message}
+        </Notice>
+      )}
       {pending.length > 0 && <WhyPending service={service} pending={pending} />}
       {problems.length > 0 && (
         <Notice tone="warn" title="Route problems:">
-          {[...new Set(problems)].slice(0, 5).join('; ')}
+          <ul>
+            {[...new Set(problems)].slice(0, 5).map((problem) => (
+              <li>{problem}</li>
+            ))}
+          </ul>
         </Notice>
       )}
       <StatsNotice />

@@ -122,7 +122,10 @@ export const ServiceLink = ({ id, name }: { id: string; name: string }): JSX.Ele
 )
 
 function Replicas({ service }: { service: ServiceSummary }): JSX.Element {
-  if (isJobService(service)) return <>{formatNumber(service.CompletedTasks ?? 0)} completed</>
+  if (isJobService(service)) {
+    const text = `${formatNumber(service.CompletedTasks ?? 0)} completed`
+    return <span class={service.Job?.State === 'failed' ? 'problem' : undefined}>{text}</span>
+  }
   const isRollout = hasRollout(service)
   const count = isRollout ? service.UpToDateTasks : service.RunningTasks
   return (
@@ -145,7 +148,8 @@ export function Endpoints(props: { service: ServiceSummary; routing: PolledRouti
   }
   const all = [
     ...(routing.routers.data ?? [])
-      .filter(({ ServiceID, Name }) => ServiceID === service.ID && Name !== undefined)
+      .filter(({ ServiceID, State = 'off' }) => ServiceID === service.ID && State !== 'off')
+      .sort((a, b) => Number(a.State === 'closed') - Number(b.State === 'closed'))
       .map((router) => routeLink(router, routing.edge)),
     ...service.Ports.map((port) =>
       portLink(port, port.Mode === 'host' ? taskNode() : anyNode?.PublishAddr),

@@ -4,6 +4,8 @@ import type { AddressInfo } from 'node:net'
 import { test } from 'node:test'
 import { toStatsReport } from '../../../../src/api/stats/node-report.ts'
 import { TrafficRecorder } from '../../../../src/api/stats/traffic-recorder.ts'
+import type { CliIo } from '../../../../src/meshctl/session.ts'
+import { formatTop } from '../../../../src/meshctl/top/table.ts'
 import { servicesOf } from '../../../../src/model/service.ts'
 import type { ClusterStats, ServiceHistory } from '../../../../src/model/stats/stats-api.ts'
 import { tasksOfService } from '../../../../src/model/task.ts'
@@ -128,6 +130,13 @@ test('top prints the sums of all nodes, once and without escapes when it is pipe
   assert.equal((await cluster.top('--interval', '10ms')).code, 2)
 })
 
+test('the compact table of top fits 80 columns', async () => {
+  await using cluster = await startTwo()
+  const stats = await cluster.get<ClusterStats>('/mesh/stats')
+  const layout = { view: 'services', sort: 'cpu', format: 'table', isCompact: true } as const
+  assert.match(formatTop({} as CliIo, stats, layout), /^(?:.{40,80}\n){4}$/)
+})
+
 test('the histories of nodes are merged by age, whatever their clocks say', async () => {
   await using cluster = await startTwo()
   const { Http, StepSeconds } = await cluster.get<ServiceHistory>('/mesh/stats/services/web')
@@ -173,6 +182,8 @@ test('a node that failed is named and not waited for, until it responds again', 
   const { mesh } = cluster.server
   mesh.setMember(mesh.nodeIds[1] ?? mesh.self, 'dead')
   assert.deepEqual(await cluster.missing(), ['n2 is down'])
+  const { Tasks, Missing } = await cluster.get<ClusterStats>('/mesh/stats?tasks=1')
+  assert.ok(Tasks.length > 0 && Tasks.every(({ NodeID }) => NodeID !== Missing[0]?.NodeID))
 })
 
 test('a worker reports only its own part', async () => {

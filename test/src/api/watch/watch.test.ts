@@ -108,6 +108,14 @@ test('reports a lost node with the counts of its services, and a lost quorum', a
   assert.equal((await nextEvent(stream)).data.Cluster?.HasQuorum, false)
 })
 
+test('a job has the state of its latest run', async () => {
+  await using server = await startWatchedApi()
+  const job = { TaskTemplate: { ContainerSpec: { Image: 'img:1' } }, Mode: { ReplicatedJob: {} } }
+  await server.call('POST', '/services/create', { ...job, Name: 'migrate' })
+  const { data } = await nextEvent(await server.watch())
+  assert.match(data.Services?.[0]?.Job?.State ?? '', /^(?:running|completed)$/)
+})
+
 test('holds no environment value, argument, label or key', async () => {
   await using server = await startWatchedApi()
   const Labels = { password: 'hunter2', 'com.docker.stack.namespace': 'shop' }

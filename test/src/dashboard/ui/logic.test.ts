@@ -15,6 +15,7 @@ import {
   formatSize,
 } from '../../../../src/dashboard/ui/logic/format.ts'
 import { healthOfCertificate, healthOfService } from '../../../../src/dashboard/ui/logic/health.ts'
+import { listLabelProblems } from '../../../../src/dashboard/ui/logic/label-problems.ts'
 import { portLink, routeLink } from '../../../../src/dashboard/ui/logic/links.ts'
 import { parseLocation, serviceHref } from '../../../../src/dashboard/ui/logic/location.ts'
 import { membersOfNetwork } from '../../../../src/dashboard/ui/logic/network-members.ts'
@@ -117,7 +118,10 @@ test('the state of a service names its worst problem', () => {
     [update('paused'), 'Update paused'],
     [{ RunningTasks: 0, ...update('paused') }, 'Not running'],
     [{ RunningTasks: 0, IsStopped: true }, 'Stopped'],
-    [{ RunningTasks: 0, Mode: 'replicated-job', CompletedTasks: 2 }, 'Completed'],
+    [{ RunningTasks: 0, CompletedTasks: 2, Job: { State: 'completed' } }, 'Completed'],
+    [{ RunningTasks: 0, CompletedTasks: 1, Job: { State: 'failed' } }, 'Failed'],
+    [{ RunningTasks: 0, CompletedTasks: 1, Job: { State: 'running' } }, 'Waiting'],
+    [{ RunningTasks: 0, Job: { State: 'scheduled' } }, 'Scheduled'],
   ]
   for (const [fields, text] of cases) assert.equal(healthOfService(service(fields)).text, text)
 })
@@ -129,6 +133,20 @@ test('a certificate expires soon in its last 14 days, unless its renewal is stil
   assert.equal(stateOn('2027-01-10'), 'valid')
   assert.equal(stateOn('2027-01-20'), 'expires soon')
   assert.equal(stateOn('2027-01-20', { RenewAt: '2027-01-29' }), 'valid')
+})
+
+test('a label problem is listed once, with the routes that it affects', () => {
+  const web = { ServiceID: 'web', ServiceName: 'web', Problems: ['bad hash'] }
+  const rows = listLabelProblems([
+    { ...web, Name: 'a' },
+    { ...web, Name: 'b' },
+    web,
+    { ...web, ServiceID: 'db' },
+  ])
+  assert.deepEqual(
+    rows.map(({ routes }) => routes),
+    [['a', 'b'], []],
+  )
 })
 
 const hrefOf = (Rule: string, fields: Partial<ApiRouter> = {}): string | undefined => {
