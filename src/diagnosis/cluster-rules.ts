@@ -23,7 +23,8 @@ export function checkRaft(examination: Examination, reachability: Reachability):
   const leader = observed.find(({ observation }) => observation.raft.isLeader)
   const isLedElsewhere = leader !== undefined && leader.id !== self
   if (managers.length - missing.length < needed || (hasQuorum === false && !isLedElsewhere)) {
-    return hasQuorum === true ? [] : [noQuorum(needed, managers.length, namesOf(missing))]
+    if (hasQuorum === true) return []
+    return [noQuorum(needed, managers.length, namesOf(missing), hasQuorum === null)]
   }
   const isExplained = ({ id, observation }: ObservedNode): boolean =>
     observation.disks.some((disk) => disk.use === 'meshd' && isDiskFull(disk)) ||
@@ -46,15 +47,22 @@ export function checkRaft(examination: Examination, reachability: Reachability):
   )
 }
 
-function noQuorum(needed: number, total: number, missing: readonly string[]): Finding {
+/** A node cannot tell a lost majority from its own isolation, in which a forced cluster is a second one. */
+function noQuorum(
+  needed: number,
+  total: number,
+  missing: readonly string[],
+  isWorker: boolean,
+): Finding {
   const cause = missing.length > 0 ? `missing: ${listOf(missing)}` : 'they have elected no leader'
   return {
     Check: 'raft',
     Severity: 'error',
     Nodes: missing,
-    Problem: `there is no quorum, which needs ${needed} of ${countOf(total, 'manager')} (${cause}); services keep running, but nothing can be changed or rescheduled`,
-    Remedy:
-      'bring the managers back and connect them; if they are lost for good, run `meshctl swarm init --force-new-cluster` on one that is left',
+    Problem: `${isWorker ? 'this worker reaches' : 'there is'} no quorum, which needs ${needed} of ${countOf(total, 'manager')} (${cause}); services keep running, but nothing can be changed or rescheduled${isWorker ? ' on it' : ''}`,
+    Remedy: isWorker
+      ? "check this node's own network and firewall, and run `meshctl doctor` on a manager"
+      : 'run `meshctl doctor` on another manager, because this one may be cut off from the rest; bring the managers back and connect them; only if they are lost for good, run `meshctl swarm init --force-new-cluster` on one that is left',
   }
 }
 

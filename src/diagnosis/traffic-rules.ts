@@ -59,7 +59,7 @@ function* portProblems(
   if (cutOff.length > 0) {
     yield {
       Severity: 'error',
-      Problem: `a task behind ${labels(cutOff)} no longer accepts connections from its node`,
+      Problem: `a task behind ${labels(cutOff)} does not accept connections from its node`,
       Remedy:
         'read `meshctl service logs`; if the program still listens, look for a firewall rule between the node and its containers',
     }

@@ -5,6 +5,7 @@ import { errorMessage } from '../../mesh/base/mesh-error.ts'
 import type { DiskObservation, NodeObservation } from '../diagnosis/observations.ts'
 import { findMissingSupport } from '../network/host/host-support.ts'
 import { countLocalContainers } from '../routing/network-table.ts'
+import { probeHostPorts } from './host-port-probes.ts'
 import type { ObservedParts } from './node-parts.ts'
 import { probeOverlays } from './overlay-probes.ts'
 import { probePeerPorts, probePeers, probePublishedPorts } from './port-probes.ts'
@@ -16,19 +17,14 @@ const catchUpPollMs = 100
 /**
  * Runs all probes of this node at the same time. Each has a timeout, and together they take at most
  * 10 s.
- *
- * @param appliedIndex - The Raft index that a manager waits for before it reports its own.
  */
-export async function observeNode(
-  parts: ObservedParts,
-  appliedIndex: number,
-): Promise<NodeObservation> {
-  const [machine, kernel, raft, peers, ports, peerPorts, overlays] = await Promise.all([
+export async function observeNode(parts: ObservedParts): Promise<Omit<NodeObservation, 'raft'>> {
+  const [machine, kernel, peers, ingressPorts, hostPorts, peerPorts, overlays] = await Promise.all([
     observeEngineAndDisks(parts),
     observeKernel(parts),
-    observeRaft(parts, appliedIndex),
     probePeers(parts),
     probePublishedPorts(parts),
+    probeHostPorts(parts),
     probePeerPorts(parts),
     probeOverlays(parts),
   ])
@@ -39,7 +35,8 @@ export async function observeNode(
     notAfterMs: leaf?.validToDate.getTime() ?? 0,
   }
   const { version } = parts
-  return { version, ...machine, kernel, raft, certificate, peers, ports, peerPorts, overlays }
+  const ports = ingressPorts && [...ingressPorts, ...hostPorts]
+  return { version, ...machine, kernel, certificate, peers, ports, peerPorts, overlays }
 }
 
 async function observeEngineAndDisks(
@@ -96,7 +93,8 @@ async function observeKernel(parts: ObservedParts): Promise<NodeObservation['ker
   }
 }
 
-async function observeRaft(
+/** Reports the Raft state. A manager first waits up to 5 s for `appliedIndex`. */
+export async function observeRaft(
   { node, view, clock }: ObservedParts,
   appliedIndex: number,
 ): Promise<NodeObservation['raft']> {

@@ -7,8 +7,12 @@ import { runMeshctl } from './program.ts'
 
 const interrupt = new AbortController()
 
-// A reader such as `head` may close the pipe early, which is not a failure.
-process.stdout.on('error', () => process.exit(0))
+process.stdout.on('error', ({ code, message }: NodeJS.ErrnoException) => {
+  // A reader such as `head` may close the pipe early, which is not a failure.
+  if (code === 'EPIPE' || code === 'ECONNRESET') process.exit(0)
+  process.stderr.write(`error: cannot write the output\nwhy: ${message}\n`)
+  process.exit(1)
+})
 
 const io: CliIo = {
   out: (text) => void process.stdout.write(text),

@@ -8,7 +8,7 @@ import {
   type NodeObservation,
   type NodeResult,
 } from '../../diagnosis/observations.ts'
-import { observeNode } from '../../doctor/observe-node.ts'
+import { observeNode, observeRaft } from '../../doctor/observe-node.ts'
 import { reportCertificates } from '../../model/certificates/certificate-report.ts'
 import { demandOf } from '../../model/certificates/order-plan.ts'
 import { clusterOf } from '../../model/cluster/cluster.ts'
@@ -89,9 +89,14 @@ function shared<T, Rest extends unknown[]>(
     )
 }
 
-const observe = shared((context, appliedIndex: number) =>
-  observeNode(observedPartsOf(context), appliedIndex),
-)
+const probe = shared((context) => observeNode(observedPartsOf(context)))
+
+/** The Raft index is not shared, because an earlier request waits for a lower one. */
+async function observe(context: ApiContext, appliedIndex: number): Promise<NodeObservation> {
+  const parts = observedPartsOf(context)
+  const [probed, raft] = await Promise.all([probe(context), observeRaft(parts, appliedIndex)])
+  return { ...probed, raft }
+}
 
 const report = shared(async (context) => diagnose(await examine(context)))
 
@@ -113,10 +118,12 @@ export function sendObservation(context: ApiContext, request: RequestContext): P
 
 async function examine(context: ApiContext): Promise<Examination> {
   const { catalog, observed } = context.localView()
+  // The catalog goes on changing while the nodes are examined.
+  const appliedIndex = catalog.index
   const nodes = nodesOf(catalog).map(async (node) => {
     const { id, name, role } = node
     const isFollowing = observed.contacts.get(id)?.isFollowing !== false
-    const result = await examineNode(context, node, catalog.index)
+    const result = await examineNode(context, node, appliedIndex)
     return { id, name, role, isFollowing, result }
   })
   const quorum = context.isManager ? hasQuorum(context) : null
@@ -133,7 +140,7 @@ async function examine(context: ApiContext): Promise<Examination> {
     self: context.deps.node.self,
     nodes: examined.sort((a, b) => a.name.localeCompare(b.name, 'en', { numeric: true })),
     hasQuorum: await quorum,
-    appliedIndex: catalog.index,
+    appliedIndex,
     caNotAfterMs: Math.min(...authorities),
     edgeCertificates: context.isManager
       ? reportCertificates(catalog, demandOf(catalog), nowMs)

@@ -13,7 +13,7 @@ import {
   sessionOptions,
   type ExecSpec,
 } from '../../task-session/protocol.ts'
-import { ApiError, badRequest } from '../server/api-error.ts'
+import { ApiError, badRequest, unavailable } from '../server/api-error.ts'
 import { decode } from '../server/decode.ts'
 import type { ApiDeps } from '../server/deps.ts'
 import { parseJsonBody, readLimited } from '../server/request-body.ts'
@@ -89,9 +89,14 @@ export function toApiError(error: unknown, what: string): ApiError {
   if (error instanceof ApiError) return error
   if (isEngineFault(error) && error.fault.code === 'engine/no-such-container')
     return notRunning(`${what}: it is not running`)
-  const status = isUnreachable(error) ? 503 : 502
   const [why, hint] = failureReason(error).split(/ \(try: (.*)\)$/)
-  return new ApiError({ status, code: 'api/task-failed', what, why, hint })
+  if (isUnreachable(error))
+    return unavailable(
+      what,
+      `the engine of its node does not respond (${why})`,
+      'run `meshctl doctor`',
+    )
+  return new ApiError({ status: 502, code: 'api/task-failed', what, why, hint })
 }
 
 function respond(stream: ServerHttp2Stream, status: number, waitForTrailers = false): void {

@@ -2,6 +2,7 @@ import type { IncomingMessage } from 'node:http'
 import { Socket } from 'node:net'
 import type { Duplex } from 'node:stream'
 import type { NodeId } from '../../../mesh/base/ids.ts'
+import { isPresent, presenceOf } from '../../model/observed.ts'
 import { taskById, type TaskView } from '../../model/task.ts'
 import { destroyWhenSilent } from '../../task-session/link.ts'
 import { notRunningCode, sessionProtocol } from '../../task-session/protocol.ts'
@@ -24,6 +25,8 @@ interface UpgradeRequest {
 const sessionPath = /^\/tasks\/([\w.-]+)\/(?:exec|ports\/([1-9]\d{0,4}))$/
 /** Longer than a call to the engine may take, so that the node's more specific error comes first. */
 const relayTimeoutMs = 20_000
+/** A node that is down is still tried, because only its gossip port may be blocked. */
+const downNodeTimeoutMs = 3000
 const switchingProtocols = `HTTP/1.1 101 Switching Protocols\r\nconnection: Upgrade\r\nupgrade: ${sessionProtocol}\r\n\r\n`
 
 /** Whether an upgrade of this path opens a task session. */
@@ -113,11 +116,14 @@ export class TaskSessions {
           .on('error', reject)
           .end()
       })
-    return withAbortTimeout(deps.clock, relayTimeoutMs, send).catch((error: Error) => {
-      if (error instanceof ApiError) throw error
-      const what = `node ${name}, which runs task ${fullTaskName(task)}, cannot be reached`
-      throw unavailable(what, error.message, 'check it with `meshctl node ls`')
-    })
+    const isUp = isPresent(presenceOf(deps.view().observed, node))
+    return withAbortTimeout(deps.clock, isUp ? relayTimeoutMs : downNodeTimeoutMs, send).catch(
+      (error: Error) => {
+        if (error instanceof ApiError) throw error
+        const what = `node ${name}, which runs task ${fullTaskName(task)}, cannot be reached`
+        throw unavailable(what, error.message, 'check it with `meshctl node ls`')
+      },
+    )
   }
 
   #relay(client: Socket, upstream: Socket): void {

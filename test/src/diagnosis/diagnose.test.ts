@@ -120,6 +120,14 @@ const cases: Readonly<Record<string, readonly [Faults, ...RegExp[]]>> = {
     /^nodes error: n2 and n3: no response on any cluster port/,
     /^raft error: there is no quorum, which needs 2 of 3 managers \(missing: n2 and n3\)/,
   ],
+  'a worker that is cut off, while the managers may have a quorum': [
+    {
+      ...{ size: 4, self: 'n4', hasQuorum: null, isBlocked: () => true },
+      results: { n1: { kind: 'skipped' }, n2: { kind: 'skipped' }, n3: { kind: 'skipped' } },
+    },
+    /^nodes error: n1, n2 and n3: no response on any cluster port/,
+    /^raft error: this worker reaches no quorum/,
+  ],
   'a node that rejects the request': [{ results: { n2: silent } }, /^nodes error: n2: not checked/],
   'a node of an earlier version': [
     { results: { n2: { kind: 'outdated', version: '0.4.0' } } },

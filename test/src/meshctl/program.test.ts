@@ -1,4 +1,6 @@
 import assert from 'node:assert/strict'
+import { spawnSync } from 'node:child_process'
+import { join } from 'node:path'
 import { test } from 'node:test'
 import { createProgram } from '../../../src/meshctl/program.ts'
 import type { CliIo } from '../../../src/meshctl/session.ts'
@@ -25,4 +27,11 @@ test('the help, completion and a misspelt command get all commands', async () =>
   for (const first of ['--help', 'help', '__complete', 'nod', '']) {
     assert.deepEqual(await commandsOf(first, 'node'), all, first)
   }
+})
+
+test('output that a full disk does not take is an error', () => {
+  const meshctl = join(import.meta.dirname, '../../../bin/meshctl')
+  const { status, stderr } = spawnSync('sh', ['-c', '"$0" exec --help >/dev/full', meshctl])
+  assert.match(String(stderr), /^error: cannot write the output\nwhy: ENOSPC/)
+  assert.equal(status, 1)
 })

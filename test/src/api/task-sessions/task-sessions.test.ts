@@ -9,8 +9,10 @@ import { after, before, test } from 'node:test'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { silentLog } from '../../../../mesh/base/log.ts'
 import type { NodeEndpoint } from '../../../../src/api/server/api-dialer.ts'
+import { toApiError } from '../../../../src/api/task-sessions/session-server.ts'
 import { MeshClient } from '../../../../src/client/mesh-client.ts'
 import { findRunningTask, TaskSession } from '../../../../src/client/task-session.ts'
+import { engineFault } from '../../../../src/containers/engine-fault.ts'
 import { ProcessEngine } from '../../../../src/containers/process/process-engine.ts'
 import { tasksOf, type TaskView } from '../../../../src/model/task.ts'
 import { systemClock } from '../../../../src/runtime/system-clock.ts'
@@ -187,6 +189,26 @@ test('a node that cannot be reached, is too old or goes silent is named', async 
   const started = session.exec({ ...plainSpec, Cmd: ['true'] })
   ownClock.advance(35_000)
   await assert.rejects(started, { message: /on node n3 was lost/ })
+})
+
+test('a node that is down is given up after 3 s', async (t) => {
+  const server = createServer((socket) => {
+    socket.on('error', () => {}).resume()
+    clock.advance(3000)
+  })
+  await once(server.listen(0, '127.0.0.1'), 'listening')
+  const { port } = server.address() as AddressInfo
+  third = { target: `http://127.0.0.1:${port}`, agent: new Agent() }
+  const { mesh } = manager
+  const node = mesh.nodeIds[2]!
+  mesh.setMember(node, 'dead')
+  t.after(() => [mesh.setMember(node, 'alive'), server.close()])
+  assert.match((await exec('web.3 true')).err, /node n3, .*\nwhy: no response within 3 s/)
+})
+
+test('an engine that does not respond is named as the cause', () => {
+  const error = toApiError(engineFault('engine/unreachable', 'timeout'), 'cannot reach task a')
+  assert.match(error.message, /engine of its node does not respond \(timeout\)/)
 })
 
 test('the session of a client that goes silent is ended', async () => {
