@@ -61,7 +61,7 @@ function summarize(examination: Examination): Record<CheckName, Summary> {
   const engineVersions = listOf(engines.flatMap(({ version }) => version || []))
   const noEngine = 'the process runtime needs none'
   const probes = all.reduce((sum, { peers }) => sum + peers.length, 0)
-  const leader = observed.find(({ observation }) => observation.raft.isLeader)?.name ?? 'no node'
+  const leader = observed.find(({ observation }) => observation.raft.isLeader)?.name
   const managers = countOf(nodes.filter(({ role }) => role === 'manager').length, 'manager')
   const edge = edgeCertificates.filter(({ ID }) => ID !== '').length
   const ports = new Set(all.flatMap(({ ports }) => ports ?? []).map(({ port }) => port)).size
@@ -79,7 +79,11 @@ function summarize(examination: Examination): Record<CheckName, Summary> {
     'cluster-ports': unless(probes === 0, 'a single node', `${probes} probes from ${onNodes}`),
     clocks: unless(all.length < 2, 'no second node to compare with', onNodes),
     disk: [true, onNodes],
-    raft: unless(hasQuorum === null, 'needs a manager', `${managers}, led by ${leader}`),
+    raft: unless(
+      hasQuorum === null,
+      'needs a manager',
+      leader === undefined ? managers : `${managers}, led by ${leader}`,
+    ),
     certificates: [true, `the CA, ${onNodes}${edge > 0 ? `, ${edge} of the edge` : ''}`],
     'published-ports': unless(ports === 0, 'none', `${countOf(ports, 'port')} on ${onNodes}`),
     networks: unless(

@@ -118,7 +118,7 @@ describe('meshctl doctor on real engines', { skip: enginesUnavailable() }, () =>
 
   test('a node cannot reach its own task', async () => {
     await using _ = await addFirewall(n2, 'output', 'tcp dport 80 reject')
-    await expect(/^published-ports error: n2: a task behind 18400\/tcp \(checked\) no longer/)
+    await expect(/^published-ports error: n2: a task behind 18400\/tcp \(checked\) does not/)
   })
 
   test('another program has a published port', async () => {
