@@ -34,7 +34,7 @@ export async function probeHostPorts(parts: ObservedParts): Promise<PortObservat
   const published = portsByContainer()
   if (published.size === 0 || !readEngine) return []
   // The check of the engine reports why this fails.
-  const listed = await withTimeout<unknown>(
+  const listed: unknown = await withTimeout(
     clock,
     listTimeoutMs,
     readEngine('/containers/json'),
