@@ -29,7 +29,7 @@ const batchDelayMs = 50
 /** `GET /services/{id}/logs`. With `follow`, tasks that start later are included. */
 export async function serviceLogs(context: ApiContext, request: RequestContext): Promise<void> {
   const query = parseLogQuery(request.query)
-  const { id, body } = findService(await context.linearizableView(), request.reference)
+  const { id, body } = findService(await context.requestedView(request), request.reference)
   await streamLogs(context, request, {
     query,
     isRaw: hasTerminal(body.Spec.TaskTemplate),
@@ -41,7 +41,7 @@ export async function serviceLogs(context: ApiContext, request: RequestContext):
 /** `GET /tasks/{id}/logs`. */
 export async function taskLogs(context: ApiContext, request: RequestContext): Promise<void> {
   const query = parseLogQuery(request.query)
-  const { id, body } = findTask(await context.linearizableView(), request.reference)
+  const { id, body } = findTask(await context.requestedView(request), request.reference)
   await streamLogs(context, request, {
     query,
     isRaw: hasTerminal(body.Spec),

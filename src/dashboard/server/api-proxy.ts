@@ -69,7 +69,7 @@ export async function proxyApiCall(
       return sendValue(res, 200, { Enabled, EntryPoints })
     }
     if (documentPaths.test(path)) return sendValue(res, 200, await client.http.call(read))
-    if (logPaths.test(path)) return relay(client, call, res)
+    if (logPaths.test(path)) return relay(client, read, res)
     if (path === '/events') return relay(client, { ...call, query: ofCluster(query) }, res)
     if (path === '/mesh/watch') {
       return relay(client, { ...call, timeoutMs: watchTimeoutMs }, res).catch(explainOldDaemon)

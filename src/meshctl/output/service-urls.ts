@@ -6,7 +6,8 @@ import { nodeName, type Session } from '../session.ts'
 const maxUrls = 10
 
 /**
- * Prints a URL for each site and for each published port on each ready node, and warns of ports that are not bound.
+ * Prints a URL for each site and for each published port on each ready node, and warns of ports that
+ * are not bound. A host-mode port is open only on the nodes that run a task.
  */
 export async function printUrls(
   session: Session,
@@ -14,7 +15,11 @@ export async function printUrls(
   nodes: readonly ApiNode[],
 ): Promise<void> {
   const { io } = session
-  const bindings = bindingsOf(service, nodes)
+  const all = bindingsOf(service, nodes)
+  const filters = { service: [service.ID], 'desired-state': ['running'] }
+  const tasks = all.some(({ isHostMode }) => isHostMode) ? await session.client.tasks(filters) : []
+  const taskNodes = new Set(tasks.map(({ NodeID }) => NodeID))
+  const bindings = all.filter(({ isHostMode, nodeId }) => !isHostMode || taskNodes.has(nodeId))
   const urls = [
     ...(await siteUrls(session, service)),
     ...new Set(bindings.flatMap((binding) => (binding.conflict === undefined ? binding.urls : []))),
@@ -46,22 +51,28 @@ export function unboundPortLines(service: ApiService, nodes: readonly ApiNode[])
 
 function bindingsOf(service: ApiService, nodes: readonly ApiNode[]): PortBinding[] {
   const ready = nodes.filter(({ Status }) => Status.State === 'ready')
-  return (service.Endpoint?.Ports ?? []).flatMap(({ PublishedPort: port, Protocol }) => {
-    if (port === undefined) return []
-    const isUdp = Protocol === 'udp'
-    const name = isUdp ? `${port}/udp` : String(port)
-    const listen = service.Spec.Labels?.[`mesh.ingress.${port}.listen`]?.split(',') ?? []
-    return ready.map((node) => ({
-      node: nodeName(node),
-      port: name,
-      urls: hostsOf(node, listen).map((host) => `${isUdp ? 'udp' : 'http'}://${host}:${port}`),
-      conflict: node.Mesh?.PortConflicts?.[name],
-    }))
-  })
+  return (service.Endpoint?.Ports ?? []).flatMap(
+    ({ PublishedPort: port, Protocol, PublishMode }) => {
+      if (port === undefined) return []
+      const isUdp = Protocol === 'udp'
+      const name = isUdp ? `${port}/udp` : String(port)
+      const listen = service.Spec.Labels?.[`mesh.ingress.${port}.listen`]?.split(',') ?? []
+      return ready.map((node) => ({
+        node: nodeName(node),
+        nodeId: node.ID,
+        port: name,
+        isHostMode: PublishMode === 'host',
+        urls: hostsOf(node, listen).map((host) => `${isUdp ? 'udp' : 'http'}://${host}:${port}`),
+        conflict: node.Mesh?.PortConflicts?.[name],
+      }))
+    },
+  )
 }
 
 interface PortBinding {
   readonly node: string
+  readonly nodeId: string
+  readonly isHostMode: boolean
   /** `80`, or `53/udp`. */
   readonly port: string
   readonly urls: readonly string[]

@@ -65,11 +65,15 @@ test('an address signs in once, and the next one is printed', async () => {
   }
 })
 
-test('routes and certificates are read without a quorum', async () => {
+test('routes, certificates and logs are read without a quorum', async () => {
   await using api = await startApi()
   await using browser = await signedIn([api])
+  const TaskTemplate = { ContainerSpec: { Image: 'img' } }
+  const Mode = { Replicated: { Replicas: 0 } }
+  await api.call('POST', '/services/create', { Name: 'web', TaskTemplate, Mode })
   api.mesh.fault = new MeshError({ code: 'raft/no-leader', unreachable: [] })
-  for (const path of ['/mesh/routes', '/mesh/edge', '/mesh/certificates']) {
+  const logs = '/services/web/logs?stdout=1'
+  for (const path of ['/mesh/routes', '/mesh/edge', '/mesh/certificates', logs]) {
     assert.equal((await browser.call(`/api${path}`)).status, 200, path)
     assert.equal((await api.call('GET', path)).status, 503, path)
   }

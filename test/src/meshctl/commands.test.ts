@@ -22,6 +22,14 @@ test('service create prints the progress of each task, and then the URLs', async
   ])
 })
 
+test('a host-mode port has a URL only on the nodes of its tasks', async () => {
+  await using server = await startApi()
+  const args = ['service', 'create', '-p', 'published=8080,target=80,mode=host', 'img']
+  const { code, out, err } = await meshctl(server.socketPath, args)
+  assert.equal(code, 0, err)
+  assert.match(out, /running on n1\n[^]*reachable at:\n {2}http:\/\/127\.0\.0\.1:8080\n$/)
+})
+
 test('warns of a port that a node could not bind, and omits its URL', async () => {
   await using server = await startApi()
   server.mesh.portConflicts['8080'] = 'another program listens there'
