@@ -7,6 +7,7 @@ import {
 } from 'node:http2'
 import type { Socket } from 'node:net'
 import type { Writable } from 'node:stream'
+import { setImmediate } from 'node:timers/promises'
 import type { Clock } from '../../mesh/base/clock.ts'
 import { LogFrameDecoder, type LogFrame } from '../formats/log-frames.ts'
 import { destroyWhenSilent, superviseSession } from '../task-session/link.ts'
@@ -70,7 +71,10 @@ export class TaskSession implements Disposable {
     clock: Clock,
   ): Promise<TaskSession> {
     const path = `/tasks/${task.Name}/${port === null ? 'exec' : `ports/${port}`}`
-    return new TaskSession(task, await http.upgrade(path, sessionProtocol), clock)
+    const session = new TaskSession(task, await http.upgrade(path, sessionProtocol), clock)
+    // Node reads what came with the upgrade in its next tick, and throws if the session is gone.
+    await setImmediate()
+    return session
   }
 
   async exec(spec: ExecSpec): Promise<RemoteCommand> {

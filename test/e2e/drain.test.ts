@@ -1,4 +1,4 @@
-import { plannedChangeScenarios, updateScenario } from './drain-scenarios.ts'
+import { updateScenario } from './drain-scenarios.ts'
 
-plannedChangeScenarios()
-updateScenario(1, 1000)
+// `test/long/drain.test.ts` has the other scenarios.
+updateScenario(2, 1500)

@@ -233,9 +233,12 @@ describe('ingress status, metrics and access log, on a manager and two workers',
     }
     const queries = [...alertQueries(), ...dashboardQueries()]
     let text = ''
-    await waitUntil('the leader has every metric', 60_000, async () => {
+    await waitUntil('some node has each metric', 60_000, async () => {
       await get(`http://${at(0).address}:${port + 1}/`)
-      ;({ text } = await callApi(at(0).socketPath, { method: 'GET', path: '/metrics' }))
+      // Only the nodes that run a task have its series.
+      const request = { method: 'GET', path: '/metrics' } as const
+      const scrapes = await Promise.all(nodes.map(({ socketPath }) => callApi(socketPath, request)))
+      text = scrapes.map((scraped) => scraped.text).join('\n')
       assert.deepEqual(findUnknownNames(queries, text), [])
       return true
     })

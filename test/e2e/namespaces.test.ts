@@ -9,7 +9,8 @@ import { createCertificateRequest } from '../../mesh/identity/certificate-reques
 import { generateJoinSecret } from '../../mesh/identity/join-token.ts'
 import { generateNodeKeys } from '../../mesh/identity/keys.ts'
 import { encodeControlMessage } from '../../mesh/transport/control/control-protocol.ts'
-import { encodeMultistream } from '../../mesh/transport/libp2p/identity-probe.ts'
+import { dialerAlpn, encodeMultistream } from '../../mesh/transport/libp2p/identity-probe.ts'
+import { productVersion } from '../../src/runtime/paths.ts'
 import { encodeCount, encodeTunnelFrame, frameType } from '../../src/wire/tunnel-frame.ts'
 import { DaemonCluster, waitUntil, joinLine, type Daemon } from '../support/daemon.ts'
 import { getOver, type TestResponse } from '../support/http.ts'
@@ -155,7 +156,7 @@ describe('three nodes on an isolated network', { skip: namespacesUnavailable() ?
   interface ClusterPort {
     readonly name: string
     readonly port: number
-    readonly alpn: string
+    readonly alpn: string | readonly string[]
     readonly payload: Uint8Array | string
     /** The log message for a rejected connection on this port. */
     readonly refusal: RegExp
@@ -173,7 +174,7 @@ describe('three nodes on an isolated network', { skip: namespacesUnavailable() ?
     {
       name: 'the mesh port',
       port: 7946,
-      alpn: 'mesh-libp2p/1',
+      alpn: dialerAlpn(productVersion),
       refusal: /peer refused/,
       payload: encodeMultistream('/multistream/1.0.0'),
       prepare: agreeOnSecurity,
@@ -190,7 +191,7 @@ describe('three nodes on an isolated network', { skip: namespacesUnavailable() ?
   async function handshake(target: ClusterPort, from: string, credentials: Credentials) {
     const socket = await connectFrom(from, node(2).address, target.port)
     await target.prepare?.(socket)
-    return dialTls(socket, { alpn: [target.alpn], credentials, payload: target.payload })
+    return dialTls(socket, { alpn: [target.alpn].flat(), credentials, payload: target.payload })
   }
 
   /** The third node's credentials. With them, the same payload gets a response. */

@@ -48,7 +48,11 @@ test('npm start serves on three addresses, prints example commands, and leaves n
   }
   for (const url of urls)
     assert.ok(await isConnectionRefused(url), `${url} still accepts connections`)
-  assert.deepEqual(processesUnder(temporary), [])
+  // A child that was told to stop may take longer than npm.
+  await waitUntil('no process is left', 30_000, () => {
+    assert.deepEqual(processesUnder(temporary), [])
+    return true
+  })
   assert.deepEqual(readdirSync(temporary), [], 'a temporary folder is left')
   rmSync(temporary, { recursive: true, force: true })
 })

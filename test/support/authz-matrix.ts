@@ -22,7 +22,7 @@ import {
 import { Libp2pTransport } from '../../mesh/transport/libp2p/libp2p-transport.ts'
 import { EncryptedUdp } from '../../mesh/transport/udp/encrypted-udp.ts'
 import type { DialTarget } from '../../mesh/transport/transport.ts'
-import { encodeMultistream } from '../../mesh/transport/libp2p/identity-probe.ts'
+import { dialerAlpn, encodeMultistream } from '../../mesh/transport/libp2p/identity-probe.ts'
 import {
   encodeSyncRequest,
   recordSumsProtocol,
@@ -32,6 +32,7 @@ import {
 import { encodeMemberSyncRequest, memberSyncProtocol } from '../../mesh/wire/member-sync-message.ts'
 import { encodeSwimMessage } from '../../mesh/wire/swim-message.ts'
 import { routes } from '../../src/api/routes.ts'
+import { productVersion } from '../../src/runtime/paths.ts'
 import { systemClock } from '../../src/runtime/system-clock.ts'
 import { systemRandom } from '../../src/runtime/system-random.ts'
 import { encodeCount, encodeTunnelFrame, frameType } from '../../src/wire/tunnel-frame.ts'
@@ -150,7 +151,7 @@ function callApi(host: string, call: ApiRequest, credentials: Credentials): Prom
 
 interface TlsProbe {
   readonly port: number
-  readonly alpn: string
+  readonly alpn: string | readonly string[]
   readonly payload: Uint8Array | string
   readonly prepare?: (socket: Socket) => Promise<void>
 }
@@ -160,7 +161,7 @@ async function sendProbe(host: string, probe: TlsProbe, credentials: Credentials
   await probe.prepare?.(socket)
   const { response } = await dialTls(socket, {
     ...probe,
-    alpn: [probe.alpn],
+    alpn: [probe.alpn].flat(),
     credentials,
   })
   return response.toString('latin1')
@@ -169,7 +170,9 @@ async function sendProbe(host: string, probe: TlsProbe, credentials: Credentials
 const outcomeOf = (response: string): Outcome => (response.length > 0 ? 'yes' : 'cut off')
 
 const libp2pProbe: TlsProbe = {
-  ...{ port: 7946, alpn: 'mesh-libp2p/1', payload: encodeMultistream('/multistream/1.0.0') },
+  port: 7946,
+  alpn: dialerAlpn(productVersion),
+  payload: encodeMultistream('/multistream/1.0.0'),
   prepare: agreeOnSecurity,
 }
 
@@ -192,7 +195,13 @@ async function tryTunnel(host: string, credentials: Credentials): Promise<Outcom
 
 async function transportAs(identity: NodeIdentity, host: string): Promise<Libp2pTransport> {
   const transport = await Libp2pTransport.create(
-    { identity, listen: { host, port: 0 }, topics: [], isMember: () => true },
+    {
+      identity,
+      listen: { host, port: 0 },
+      topics: [],
+      isMember: () => true,
+      version: productVersion,
+    },
     { clock: systemClock, random: systemRandom, log: silentLog },
   )
   await transport.start()

@@ -21,7 +21,7 @@ import {
 } from '../../identity/tls-options.ts'
 import type { PeerIdentity } from '../../identity/verify-peer.ts'
 import { AuthenticatedPeer } from '../authenticated-peer.ts'
-import { securedAlpn, securityProtocol } from './identity-probe.ts'
+import { dialerAlpn, releaseAlpnPrefix, securedAlpn, securityProtocol } from './identity-probe.ts'
 import type { CertState } from './connection-renewal.ts'
 import { SecureMessageStream } from './secure-message-stream.ts'
 import { linkDestroy, takeSocket } from './take-socket.ts'
@@ -29,12 +29,6 @@ import { setReadTimeout } from './read-timeout.ts'
 
 /** A member renews long before this, so a new connection will present a newer certificate. */
 const expiringWithinMs = 3_600_000
-
-/**
- * A dialer states its minor release in a second ALPN id with this prefix. A listener that cannot
- * work with that release selects the id, so that both sides know why the connection ends.
- */
-const releaseAlpnPrefix = 'mesh-release/'
 
 export interface ClusterTlsOptions {
   /** The version of this software. Without one, any peer is accepted. */
@@ -134,8 +128,7 @@ export class ClusterTls implements ConnectionEncrypter {
     connection: MessageStream,
     options?: SecureConnectionOptions,
   ): Promise<SecuredConnection> {
-    const release = minorRelease(this.#options.version ?? '')
-    const alpn = release === null ? [securedAlpn] : [securedAlpn, releaseAlpnPrefix + release]
+    const alpn = dialerAlpn(this.#options.version)
     const tlsOptions = clientTlsOptions(this.#options.identity(), { alpn })
     const raw = takeSocket(connection)
     const socket = connect({ ...tlsOptions, socket: raw })

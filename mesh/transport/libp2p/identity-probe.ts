@@ -3,6 +3,7 @@ import { connect, type Socket } from 'node:net'
 import { connect as connectTls } from 'node:tls'
 import { parseHostPort } from '../../base/host-port.ts'
 import type { NodeId } from '../../base/ids.ts'
+import { minorRelease } from '../../base/version-skew.ts'
 import type { NodeIdentity } from '../../identity/node-identity.ts'
 import { authenticatePeer, clientTlsOptions, trustOf } from '../../identity/tls-options.ts'
 
@@ -10,8 +11,19 @@ import { authenticatePeer, clientTlsOptions, trustOf } from '../../identity/tls-
 export const securityProtocol = '/mesh-tls/1'
 /** The ALPN id inside that TLS handshake. */
 export const securedAlpn = 'mesh-libp2p/1'
+/**
+ * A dialer states its minor release in a second ALPN id with this prefix. A listener that cannot
+ * work with that release selects the id, so that both sides know why the connection ends.
+ */
+export const releaseAlpnPrefix = 'mesh-release/'
 /** Allows for one lost SYN, which is retransmitted after 1 s (RFC 6298). */
 const probeTimeoutMs = 1500
+
+/** Returns the ALPN ids that a dialer offers. Without a version, it is taken for version 0.3. */
+export function dialerAlpn(version: string | undefined): string[] {
+  const release = minorRelease(version ?? '')
+  return release === null ? [securedAlpn] : [securedAlpn, releaseAlpnPrefix + release]
+}
 
 /**
  * Returns the id of the member whose libp2p port is at `address`, or null if none completes a
@@ -25,6 +37,7 @@ export async function probeIdentity(
   address: string,
   identity: NodeIdentity,
   nowMs: number,
+  version: string | undefined,
 ): Promise<NodeId | null> {
   const target = parseHostPort(address)
   if (target === null) return null
@@ -33,7 +46,7 @@ export async function probeIdentity(
   try {
     await once(raw, 'connect', { signal })
     await negotiateSecurity(raw, signal)
-    const tlsOptions = clientTlsOptions(identity, { alpn: [securedAlpn] })
+    const tlsOptions = clientTlsOptions(identity, { alpn: dialerAlpn(version) })
     const socket = connectTls({ ...tlsOptions, socket: raw }).on('error', () => {})
     await once(socket, 'secureConnect', { signal })
     const peer = authenticatePeer(socket, trustOf(identity, nowMs))

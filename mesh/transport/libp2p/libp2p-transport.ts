@@ -167,7 +167,8 @@ export class Libp2pTransport implements ClusterTransport {
 
   /** Returns the member that listens at `address`, even a duplicate of this node, or null. */
   probeIdentity(address: string): Promise<NodeId | null> {
-    return probeIdentity(address, this.#current.identity, this.#deps.clock.nowMs())
+    const { identity } = this.#current
+    return probeIdentity(address, identity, this.#deps.clock.nowMs(), this.#options.version)
   }
 
   send(to: NodeId, protocol: string, frame: Uint8Array): boolean {

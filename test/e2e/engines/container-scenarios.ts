@@ -209,6 +209,7 @@ export const containerScenarios: readonly Scenario[] = [
   },
   {
     name: "docker pause, rm and restart of a container show in its task's status",
+    isLong: true,
     only: 'docker',
     async run(fixture) {
       await createService(fixture, 'hand', quickRestart)

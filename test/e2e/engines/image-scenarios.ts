@@ -127,6 +127,7 @@ export const imageScenarios: readonly Scenario[] = [
   },
   {
     name: 'an image is pinned by its digest, pulled, and used though its registry is down',
+    isLong: true,
     only: 'docker',
     async run(fixture) {
       const [first] = fixture.machines

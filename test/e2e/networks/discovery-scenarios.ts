@@ -107,6 +107,7 @@ export const discoveryScenarios: readonly Scenario[] = [
 export const discoveryFailureScenarios: readonly Scenario[] = [
   {
     name: 'Traefik discovers and reaches tasks on other nodes, also after its daemon was killed',
+    isLong: true,
     async run(fixture) {
       const [first] = fixture.machines
       await ok(first, 'network', 'create', 'proxy')

@@ -117,6 +117,7 @@ export const repairScenarios: readonly Scenario[] = [
   },
   {
     name: 'a pruned network is created again, with the address range of its node',
+    isLong: true,
     async run(fixture) {
       const [first] = fixture.machines
       const docker = (...args: string[]) => first.engine?.docker(...args) ?? Promise.resolve('')
@@ -136,6 +137,7 @@ export const repairScenarios: readonly Scenario[] = [
   },
   {
     name: 'VIPs and names work without br_netfilter, and behind a firewall that drops input',
+    isLong: true,
     async run(fixture) {
       const [, second] = fixture.machines
       const setFilter = (value: string) =>

@@ -152,6 +152,7 @@ export const standaloneScenarios: readonly Scenario[] = [
   },
   {
     name: 'Compose creates an overlay network through meshd, and joins it on the socket of an engine',
+    isLong: true,
     async run(fixture) {
       const [first, second] = fixture.machines
       const declared = { name: 'composed', driver: 'overlay', attachable: true }

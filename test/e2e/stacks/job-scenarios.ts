@@ -85,6 +85,7 @@ const fails: Scenario = {
 
 const followsSchedule: Scenario = {
   name: 'a scheduled job runs by hand and at its times, but not when it is created',
+  isLong: true,
   needsDockerCli: true,
   async run(fixture) {
     const [machine] = fixture.machines
@@ -125,6 +126,7 @@ const hostConfigOf = (
 
 const appliesLabels: Scenario = {
   name: 'container labels act, survive an update by the docker CLI, and are rolled back',
+  isLong: true,
   needsDockerCli: true,
   async run(fixture) {
     const docker = dockerOn(fixture.machines[0])

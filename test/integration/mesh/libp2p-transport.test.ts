@@ -490,4 +490,10 @@ test('connects consecutive releases, and both sides log why distant ones do not'
     assert.match(current.reasons.join(), /runs another version, and this node 0.4.0/)
   })
   assert.deepEqual(distant.transport.connected(), [])
+
+  const prober = await nodeOf('0.6.0')
+  assert.equal(await prober.transport.probeIdentity(distant.target.address), distant.target.node)
+  prober.transport.setTargets([distant.target])
+  await eventually(() => assert.equal(distant.transport.connected().length, 1))
+  assert.doesNotMatch(distant.reasons.join(), /meshd 0\.3/)
 })
