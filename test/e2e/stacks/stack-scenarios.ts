@@ -63,6 +63,7 @@ async function pageOf(fixture: EngineFixture, machine: Machine): Promise<string>
 
 const example: Scenario = {
   name: 'the example stack is deployed and updated with both CLIs, fails no request, and is removed',
+  isLong: true,
   needsDockerCli: true,
   async run(fixture) {
     const [n1, n2, n3] = fixture.machines
