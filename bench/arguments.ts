@@ -1,5 +1,5 @@
 import { parseArgs } from 'node:util'
-import type { Engine } from '../src/io/engine.ts'
+import type { Engine } from '#platform/io/engine.ts'
 import { rows, type Row } from './ingress/rows.ts'
 import * as z from 'zod'
 

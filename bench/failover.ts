@@ -1,13 +1,7 @@
-import {
-  DaemonCluster,
-  waitUntil,
-  waitUntilUp,
-  sleep,
-  type Daemon,
-} from '../test/support/daemon.ts'
-import { lines } from '../test/support/meshctl.ts'
-import { cpuSeconds, MachineLoad } from '../test/support/load/process-cost.ts'
-import { RegisterClient } from '../test/support/linearizability/register-client.ts'
+import { DaemonCluster, waitUntil, waitUntilUp, sleep, type Daemon } from '#test/support/daemon.ts'
+import { lines } from '#test/support/meshctl.ts'
+import { cpuSeconds, MachineLoad } from '#test/support/load/process-cost.ts'
+import { RegisterClient } from '#test/support/linearizability/register-client.ts'
 import { formatSpread, quantile, type Result } from './result.ts'
 
 const rounds = 20

@@ -4,9 +4,9 @@ import { execFileSync, spawnSync } from 'node:child_process'
 import { mkdtempDisposableSync, mkdirSync, readdirSync, readFileSync, symlinkSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
-import { buildRelease } from '../src/packaging/release.ts'
-import { productRoot } from '../src/runtime/paths.ts'
-import { DaemonCluster, sleep, type Daemon } from '../test/support/daemon.ts'
+import { buildRelease } from '#tools/packaging/release.ts'
+import { productRoot } from '#platform/runtime/paths.ts'
+import { DaemonCluster, sleep, type Daemon } from '#test/support/daemon.ts'
 import { formatNumber, quantile, type Result } from './result.ts'
 
 /** The last commit before the footprint was reduced. It has no packaged build. */

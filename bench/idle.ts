@@ -1,6 +1,6 @@
-import { DaemonCluster, waitUntil, sleep, type Daemon } from '../test/support/daemon.ts'
-import { lines } from '../test/support/meshctl.ts'
-import { cpuSeconds, MachineLoad, residentBytes } from '../test/support/load/process-cost.ts'
+import { DaemonCluster, waitUntil, sleep, type Daemon } from '#test/support/daemon.ts'
+import { lines } from '#test/support/meshctl.ts'
+import { cpuSeconds, MachineLoad, residentBytes } from '#test/support/load/process-cost.ts'
 import { formatSpread, type Result } from './result.ts'
 
 const warmUpMs = 10_000

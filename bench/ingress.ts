@@ -1,5 +1,5 @@
-import type { Engine } from '../src/io/engine.ts'
-import { sleep, waitUntil } from '../test/support/daemon.ts'
+import type { Engine } from '#platform/io/engine.ts'
+import { sleep, waitUntil } from '#test/support/daemon.ts'
 import { readBackendCounters, type BackendCounters } from './ingress/nginx.ts'
 import { startProxies, verifyResponse, verifyResponses } from './ingress/proxy-set.ts'
 import {

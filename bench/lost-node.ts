@@ -1,12 +1,6 @@
-import {
-  DaemonCluster,
-  waitUntil,
-  waitUntilUp,
-  sleep,
-  type Daemon,
-} from '../test/support/daemon.ts'
-import { get } from '../test/support/http.ts'
-import { runningTasks } from '../test/support/meshctl.ts'
+import { DaemonCluster, waitUntil, waitUntilUp, sleep, type Daemon } from '#test/support/daemon.ts'
+import { get } from '#test/support/http.ts'
+import { runningTasks } from '#test/support/meshctl.ts'
 import { formatSpread, type Result } from './result.ts'
 
 const rounds = 20

@@ -4,17 +4,17 @@
 import assert from 'node:assert/strict'
 import { join } from 'node:path'
 import { stringify } from 'yaml'
-import type { ApiTask } from '../src/client/types.ts'
+import type { ApiTask } from '#clients/api-client/types.ts'
 import {
   DaemonCluster,
   runProgram,
   sleep,
   waitUntil,
   type ProgramOutput,
-} from '../test/support/daemon.ts'
-import { SwarmApi } from '../test/support/docker/swarm-api.ts'
-import { SwarmEngine, swarmUnavailable } from '../test/support/docker/swarm-engines.ts'
-import { Lan } from '../test/support/namespaces.ts'
+} from '#test/support/daemon.ts'
+import { SwarmApi } from '#test/support/docker/swarm-api.ts'
+import { SwarmEngine, swarmUnavailable } from '#test/support/docker/swarm-engines.ts'
+import { Lan } from '#test/support/namespaces.ts'
 import { Sandbox } from './ingress/sandbox.ts'
 import { formatNumber, formatSpread, quantile, ratiosOf, type Result } from './result.ts'
 

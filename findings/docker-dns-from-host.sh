@@ -4,7 +4,7 @@
 #
 # A container on a user-defined network looks up a name, and the server records the source address.
 # So a firewall rule or a DNS view that depends on the container's address stops matching after an
-# upgrade, unless `--dns` names the same server. src/containers/standalone/resolver-files.ts allows
+# upgrade, unless `--dns` names the same server. src/node/containers/standalone/resolver-files.ts allows
 # for this. Needs root, Debian 12, iproute2, iptables and socat. Engine 28 is from Debian's testing
 # suite, which will drop this version.
 #

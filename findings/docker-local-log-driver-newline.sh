@@ -3,7 +3,7 @@
 #
 # A container prints a line of 20,000 characters and then a short line. With `json-file`,
 # `docker logs` returns the two lines. With `local` it joins them into one, so a reader that splits
-# at newlines loses a record. src/containers/docker/log-stream.ts allows for this.
+# at newlines loses a record. src/node/containers/docker/log-stream.ts allows for this.
 # Needs root and Debian 12.
 #
 # Output seen (runs of x are squeezed, a newline is shown as |):

@@ -3,7 +3,7 @@
 #
 # Only a name without a value is documented to come from the shell. `HTTP_PROXY: ""`, written to switch
 # a proxy off, gives the containers the proxy of the machine that deploys. Compose 5.5.1 keeps it empty.
-# src/compose/project.ts warns of this.
+# src/clients/compose/project.ts warns of this.
 # Needs micromamba.
 #
 # Output seen:

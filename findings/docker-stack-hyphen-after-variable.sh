@@ -3,7 +3,7 @@
 #
 # It reads the hyphen as the operator of `${NAME-default}` although there are no braces, so
 # `$STAGE-db.internal` becomes the value of STAGE alone. Compose 5.5.1 and shells append the text.
-# src/compose/syntax/interpolate.ts warns of this.
+# src/clients/compose/syntax/interpolate.ts warns of this.
 # Needs micromamba.
 #
 # Output seen:

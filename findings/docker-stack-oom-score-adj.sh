@@ -2,7 +2,7 @@
 # Docker CLI 29.5.2: `docker stack` accepts `oom_score_adj` and drops it without a warning.
 #
 # The key is in its schema, and services have the field OomScoreAdj. `docker stack deploy` does not send
-# it, and `docker stack config` does not print it. src/compose/stack/service-spec.ts allows for this.
+# it, and `docker stack config` does not print it. src/clients/compose/stack/service-spec.ts allows for this.
 # Needs micromamba.
 #
 # Output seen:

@@ -3,7 +3,7 @@
 #
 # Each command works alone. Together, the first fails with "No such file or directory" for a table
 # that exists. A program that checks its rules with one script therefore sees them as deleted.
-# src/network/host/firewall.ts runs one command for each chain.
+# src/node/network/firewall.ts runs one command for each chain.
 # Needs root and Debian 12.
 #
 # Output seen:

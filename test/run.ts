@@ -50,7 +50,7 @@ async function runLane({ jobs, concurrency }: TestLane): Promise<void> {
 
 /** The daemons of the scenarios then run the code that users install, which also starts sooner. */
 async function useRelease(): Promise<void> {
-  const { buildRelease } = await import('../src/packaging/release.ts')
+  const { buildRelease } = await import('#tools/packaging/release.ts')
   const directory = mkdtempSync(join(tmpdir(), 'meshd-release-'))
   process.once('exit', () => rmSync(directory, { recursive: true, force: true }))
   await buildRelease({ directory })

@@ -1,5 +1,5 @@
 // The load of the edge benchmark: h2load with TLS 1.3, X25519, AES-128-GCM and a browser's fields.
-import { runProgram, sleep } from '../../test/support/daemon.ts'
+import { runProgram, sleep } from '#test/support/daemon.ts'
 import { readBackendCounters } from '../ingress/nginx.ts'
 import { cpuSecondsOf, type ProxyUnderTest } from '../ingress/proxy-under-test.ts'
 import { loadedHost } from './edge-proxies.ts'

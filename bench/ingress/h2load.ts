@@ -1,6 +1,6 @@
 import { readFileSync, rmSync } from 'node:fs'
 import { join } from 'node:path'
-import { runProgram } from '../../test/support/daemon.ts'
+import { runProgram } from '#test/support/daemon.ts'
 import { quantile } from '../result.ts'
 import type { Sandbox } from './sandbox.ts'
 

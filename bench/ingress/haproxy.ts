@@ -1,4 +1,4 @@
-import type { NodeIdentity } from '../../mesh/identity/node-identity.ts'
+import type { NodeIdentity } from '#mesh/identity/node-identity.ts'
 import { addressesAt, ports, type ProxyUnderTest } from './proxy-under-test.ts'
 import type { ProxyPath } from './rows.ts'
 import type { Sandbox } from './sandbox.ts'

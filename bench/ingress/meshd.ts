@@ -1,4 +1,4 @@
-import type { Engine } from '../../src/io/engine.ts'
+import type { Engine } from '#platform/io/engine.ts'
 import { addressesAt, type ProxyUnderTest } from './proxy-under-test.ts'
 import type { Topology } from './haproxy.ts'
 import { startIngress } from './bench-ingress.ts'

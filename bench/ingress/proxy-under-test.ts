@@ -1,5 +1,5 @@
 import { readFileSync } from 'node:fs'
-import { cpuSeconds } from '../../test/support/load/process-cost.ts'
+import { cpuSeconds } from '#test/support/load/process-cost.ts'
 import type { ProxyPath } from './rows.ts'
 
 /**

@@ -1,4 +1,4 @@
-import type { Engine } from '../../src/io/engine.ts'
+import type { Engine } from '#platform/io/engine.ts'
 
 /**
  * The way to the backend: through one proxy, or (`far-`) through two with mutual TLS between them.

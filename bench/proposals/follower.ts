@@ -2,7 +2,7 @@
  * A follower for the proposals benchmark. Usage: `follower.ts BLOCK NUMBER TOKEN`. It exits with
  * its parent process.
  */
-import { RealNodes } from '../../test/mesh/node/real-nodes.ts'
+import { RealNodes } from '#test/mesh/node/real-nodes.ts'
 
 const [block = '', number = '', token = ''] = process.argv.slice(2)
 const nodes = new RealNodes(block)

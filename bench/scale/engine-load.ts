@@ -1,9 +1,9 @@
 // Loads one manager with services through the Engine API, which meshd and Swarm both serve.
 import { Agent, request } from 'node:http'
 import { text } from 'node:stream/consumers'
-import type { ApiTask } from '../../src/client/types.ts'
-import { sleep, waitUntil } from '../../test/support/daemon.ts'
-import { cpuSeconds, residentBytes } from '../../test/support/load/process-cost.ts'
+import type { ApiTask } from '#clients/api-client/types.ts'
+import { sleep, waitUntil } from '#test/support/daemon.ts'
+import { cpuSeconds, residentBytes } from '#test/support/load/process-cost.ts'
 
 const replicas = 10
 const writers = 8

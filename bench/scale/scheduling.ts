@@ -2,18 +2,14 @@
 import { execFileSync } from 'node:child_process'
 import { symlinkSync } from 'node:fs'
 import { join } from 'node:path'
-import { SeededRandom, type Random } from '../../mesh/base/random.ts'
-import type { Change } from '../../mesh/catalog/types.ts'
-import { typedBody } from '../../src/model/catalog-object.ts'
-import type { ClusterView } from '../../src/model/observed.ts'
-import { initialLeaderState } from '../../src/orchestrator/lost-nodes.ts'
-import { Reconciler } from '../../src/orchestrator/reconcile.ts'
-import { productRoot } from '../../src/runtime/paths.ts'
-import {
-  LargeCluster,
-  threadCpuMs,
-  type ClusterSize,
-} from '../../test/sim/control/large-cluster.ts'
+import { SeededRandom, type Random } from '#mesh/base/random.ts'
+import type { Change } from '#mesh/catalog/types.ts'
+import { typedBody } from '#model/catalog-object.ts'
+import type { ClusterView } from '#model/observed.ts'
+import { initialLeaderState } from '#manager/orchestrator/lost-nodes.ts'
+import { Reconciler } from '#manager/orchestrator/reconcile.ts'
+import { productRoot } from '#platform/runtime/paths.ts'
+import { LargeCluster, threadCpuMs, type ClusterSize } from '#test/sim/control/large-cluster.ts'
 import { Sandbox } from '../ingress/sandbox.ts'
 import { formatNumber, quantile, type Result } from '../result.ts'
 

@@ -1,6 +1,6 @@
 import type { IncomingMessage, ServerResponse } from 'node:http'
 import type { Duplex } from 'node:stream'
-import { authorize } from './access/authorize.ts'
+import { authorize } from './auth/authorize.ts'
 import { serveContainerRequest } from './containers/containers.ts'
 import { isClusterPath, isEnginePath, rootOf, type LocalEngine } from './engine/local-engine.ts'
 import { matchRoute } from './routes.ts'

@@ -1,7 +1,7 @@
-import { dataKinds, type DataKind } from '../model/secrets/data-object.ts'
-import { listAudit, reportAudit } from './access/audit.ts'
-import { createUser, inspectCaller, listUsers, removeUser } from './access/users.ts'
-import { reinitSwarm, rejectJoin } from './cluster/entry-request.ts'
+import { dataKinds, type DataKind } from '#model/secrets/data-object.ts'
+import { listAudit, reportAudit } from './auth/audit.ts'
+import { createUser, inspectCaller, listUsers, removeUser } from './auth/users.ts'
+import { reinitSwarm, rejectJoin } from './cluster/join-request.ts'
 import {
   addCertificate,
   inspectCertificate,

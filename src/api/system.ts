@@ -1,8 +1,8 @@
 // The system endpoints, which every node serves without a leader.
-import { formatRfc3339 } from '../formats/rfc3339.ts'
-import type { Node, NodeDescription } from '../model/docker.ts'
-import type { ClusterView } from '../model/observed.ts'
-import { tasksOfNode } from '../model/task.ts'
+import { formatRfc3339 } from '#model/formats/rfc3339.ts'
+import type { Node, NodeDescription } from '#model/docker.ts'
+import type { ClusterView } from '#model/observed.ts'
+import { tasksOfNode } from '#model/task.ts'
 import { specWarnings } from './cluster/swarm-spec.ts'
 import { findCluster, renderCluster } from './cluster/swarm.ts'
 import { mergedInfo, mergedVersion, sendPing } from './engine/system-info.ts'

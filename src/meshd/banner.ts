@@ -1,10 +1,10 @@
 // The text that `meshd up` prints on standard output once the node is running.
 
-import { caDigest, formatJoinToken } from '../../mesh/identity/join-token.ts'
-import { unlockKeyOf } from '../model/cluster/cluster.ts'
-import { meshPolicy } from '../model/cluster/mesh-policy.ts'
-import { productVersion } from '../runtime/paths.ts'
-import type { ClusterStore } from '../state/cluster-store.ts'
+import { caDigest, formatJoinToken } from '#mesh/identity/join-token.ts'
+import { unlockKeyOf } from '#model/cluster/cluster.ts'
+import { meshPolicy } from '#model/cluster/mesh-policy.ts'
+import { productVersion } from '#platform/runtime/paths.ts'
+import type { ClusterStore } from '#node/state/cluster-store.ts'
 
 /** The node as the banner describes it. */
 export interface BannerNode {

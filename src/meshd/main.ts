@@ -1,17 +1,17 @@
 // Entry point of `meshd`: runs a subcommand and sets the exit code.
 
 import { CommanderError } from 'commander'
-import { isFault } from '../../mesh/base/mesh-error.ts'
-import { FsDisk } from '../../mesh/storage/fs-disk.ts'
-import { diagnoseSwarmConflict } from '../config/choose-runtime.ts'
-import { createDaemonProgram } from '../config/command-line.ts'
-import { readConfigFile } from '../config/config-file.ts'
-import { parseConfig, parseDataDir } from '../config/config.ts'
-import { loadSettings } from '../config/saved-settings.ts'
-import type { DevFlags } from '../dev/dev-node.ts'
-import { explainFault } from '../lifecycle/explain-fault.ts'
-import { releaseMemoryWhenIdle } from '../runtime/idle-memory.ts'
-import { systemClock } from '../runtime/system-clock.ts'
+import { isFault } from '#mesh/base/mesh-error.ts'
+import { FsDisk } from '#mesh/storage/fs-disk.ts'
+import { diagnoseSwarmConflict } from './config/choose-runtime.ts'
+import { createDaemonProgram } from './config/command-line.ts'
+import { readConfigFile } from './config/config-file.ts'
+import { parseConfig, parseDataDir } from './config/config.ts'
+import { loadSettings } from './config/saved-settings.ts'
+import type { DevFlags } from './dev/dev-node.ts'
+import { explainFault } from './lifecycle/explain-fault.ts'
+import { releaseMemoryWhenIdle } from '#platform/runtime/idle-memory.ts'
+import { systemClock } from '#platform/runtime/system-clock.ts'
 import { runDaemon } from './run-daemon.ts'
 
 /** After the daemon has stopped, pending output gets this long before the process is ended. */
@@ -19,7 +19,7 @@ const exitDelayMs = 500
 
 const program = createDaemonProgram({
   up: runUp,
-  dev: async (flags: DevFlags) => (await import('../dev/run-dev.ts')).runDev(flags),
+  dev: async (flags: DevFlags) => (await import('./dev/run-dev.ts')).runDev(flags),
 })
 
 // Every user of the machine can read a process's command line, so hide the join token.

@@ -1,9 +1,9 @@
 // Typed access to catalog objects. The catalog stores bodies as opaque JSON; this file maps each kind
 // to its Docker type, and holds what the views of all kinds share.
-import { assert } from '../../mesh/base/assert.ts'
-import type { Json } from '../../mesh/base/json.ts'
-import type { CatalogReader, StoredObject } from '../../mesh/catalog/types.ts'
-import type { EdgeSettings } from '../edge/settings.ts'
+import { assert } from '#mesh/base/assert.ts'
+import type { Json } from '#mesh/base/json.ts'
+import type { CatalogReader, StoredObject } from '#mesh/catalog/types.ts'
+import type { EdgeSettings } from './edge/settings.ts'
 import type { Cluster, Network, Node, Service, Task } from './docker.ts'
 
 /** The type of the body for each kind of object. A worker's projection omits some fields. */

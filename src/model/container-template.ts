@@ -1,6 +1,6 @@
 // Swarm's templates in a service spec, such as `--hostname '{{.Node.Hostname}}'`. The API validates
 // them, and the agent expands them when it creates the container.
-import type { CatalogReader } from '../../mesh/catalog/types.ts'
+import type { CatalogReader } from '#mesh/catalog/types.ts'
 import {
   formatGoValue,
   isRecord,
@@ -9,7 +9,7 @@ import {
   TemplateError,
   type TemplateBudget,
   type TemplateFunction,
-} from '../formats/go-template.ts'
+} from './formats/go-template.ts'
 import type { ContainerSpec, Mount } from './container-spec.ts'
 import { visibleSlot } from './jobs/job.ts'
 import { nodeById, type NodeView } from './node.ts'

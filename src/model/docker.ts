@@ -4,7 +4,7 @@
 //
 // Durations are nanoseconds and sizes are bytes. All field names and values are part of the API or
 // of the stored format. "Extension" marks a field that Docker does not have.
-import type { JsonObject } from '../../mesh/base/json.ts'
+import type { JsonObject } from '#mesh/base/json.ts'
 import type { ContainerSpec, Driver } from './container-spec.ts'
 
 export type { ContainerSpec, JsonObject }

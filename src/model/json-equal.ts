@@ -1,5 +1,5 @@
 // Structural comparison of catalog bodies, used to skip writes that would change nothing.
-import type { JsonObject } from '../../mesh/base/json.ts'
+import type { JsonObject } from '#mesh/base/json.ts'
 
 /** Deep equality of JSON values. Unlike `util.isDeepStrictEqual`, `undefined` equals absent. */
 export function jsonEqual(left: unknown, right: unknown): boolean {

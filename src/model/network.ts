@@ -1,6 +1,6 @@
 // The `network` kind: an overlay network, and the names of its devices on a node.
-import { isId } from '../../mesh/base/ids.ts'
-import type { CatalogReader, StoredObject } from '../../mesh/catalog/types.ts'
+import { isId } from '#mesh/base/ids.ts'
+import type { CatalogReader, StoredObject } from '#mesh/catalog/types.ts'
 import { getBody, memoize, nameClaim, typedBody } from './catalog-object.ts'
 import type { Network, NetworkAddress, Task, TaskSpec } from './docker.ts'
 

@@ -1,9 +1,9 @@
 // Observed state: what nodes report by gossip and what this node measures. None of it is in Raft.
 // The field names of the records are wire names.
-import type { NodeId } from '../../mesh/base/ids.ts'
-import type { Revision } from '../../mesh/base/revision.ts'
-import type { CatalogReader } from '../../mesh/catalog/types.ts'
-import type { Member } from '../../mesh/membership/types.ts'
+import type { NodeId } from '#mesh/base/ids.ts'
+import type { Revision } from '#mesh/base/revision.ts'
+import type { CatalogReader } from '#mesh/catalog/types.ts'
+import type { Member } from '#mesh/membership/types.ts'
 import type { HostModePort, NodeDescription, TaskState } from './docker.ts'
 
 /** The observed state of the cluster, as one node sees it. */

@@ -1,7 +1,7 @@
 // Validates and allocates the published ports of a service, like SwarmKit's port allocator.
-import { parseHostPort } from '../../mesh/base/host-port.ts'
-import type { Random } from '../../mesh/base/random.ts'
-import type { CatalogIndex, CatalogReader, StoredObject } from '../../mesh/catalog/types.ts'
+import { parseHostPort } from '#mesh/base/host-port.ts'
+import type { Random } from '#mesh/base/random.ts'
+import type { CatalogIndex, CatalogReader, StoredObject } from '#mesh/catalog/types.ts'
 import type { PortConfig } from './docker.ts'
 import { memoize, typedBody } from './catalog-object.ts'
 import { describePortHolder } from './cluster/edge.ts'

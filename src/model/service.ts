@@ -1,5 +1,5 @@
 // The `service` kind: its view, its claims and the rule for its name.
-import type { CatalogReader, StoredObject } from '../../mesh/catalog/types.ts'
+import type { CatalogReader, StoredObject } from '#mesh/catalog/types.ts'
 import { memoize, nameClaim, typedBody } from './catalog-object.ts'
 import type {
   PortConfig,

@@ -6,7 +6,7 @@ import {
   formatIpv4Block,
   parseIpv4Blocks,
   type Ipv4Block,
-} from '../../mesh/base/ipv4.ts'
+} from '#mesh/base/ipv4.ts'
 
 /** Docker's default pools for bridge networks, without the 172.17.0.0/16 of `docker0`. */
 const defaultPools = ['172.18.0.0/15', '172.20.0.0/14', '172.24.0.0/13', '192.168.0.0/16']

@@ -1,5 +1,5 @@
 // Task specs: their view, Swarm's defaults, and whether two specs produce the same container.
-import type { Json } from '../../mesh/base/json.ts'
+import type { Json } from '#mesh/base/json.ts'
 import { toJson } from './catalog-object.ts'
 import type { ContainerSettings, ContainerSpec, Driver } from './container-spec.ts'
 import type { HostModePort, NetworkAttachmentConfig, PortConfig, TaskSpec } from './docker.ts'

@@ -1,7 +1,7 @@
 // The `task` kind: its view, the order of its states, and the times in its lifecycle.
-import { nodeId, type NodeId } from '../../mesh/base/ids.ts'
-import type { CatalogIndex, CatalogReader, StoredObject } from '../../mesh/catalog/types.ts'
-import { parseRfc3339 } from '../formats/rfc3339.ts'
+import { nodeId, type NodeId } from '#mesh/base/ids.ts'
+import type { CatalogIndex, CatalogReader, StoredObject } from '#mesh/catalog/types.ts'
+import { parseRfc3339 } from './formats/rfc3339.ts'
 import { memoize, typedBody } from './catalog-object.ts'
 import type { DesiredState, StopCause, Task, TaskSpec, TaskState } from './docker.ts'
 import { visibleSlot } from './jobs/job.ts'

@@ -1,5 +1,5 @@
 import * as z from 'zod'
-import type { EdgeCertificate, EdgeCredentials } from '../edge/credentials.ts'
+import type { EdgeCertificate, EdgeCredentials } from '#model/edge/credentials.ts'
 
 const keyPair = z.object({ chainPem: z.string(), keyPem: z.string() })
 

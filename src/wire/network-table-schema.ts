@@ -1,9 +1,9 @@
 // The `NetworkTable` as the daemon sends it to the ingress process.
 
 import * as z from 'zod'
-import { nodeId } from '../../mesh/base/ids.ts'
-import type { NetworkDelta } from '../routing/network-delta.ts'
-import type { NetworkTable, OverlayNetwork } from '../routing/network-table.ts'
+import { nodeId } from '#mesh/base/ids.ts'
+import type { NetworkDelta } from './tables/network-delta.ts'
+import type { NetworkTable, OverlayNetwork } from './tables/network-table.ts'
 
 const node = z.string().transform((text) => nodeId(text))
 

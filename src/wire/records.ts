@@ -2,20 +2,15 @@
 // its writer may be newer than this node, or faulty, and neither may stop this node.
 
 import * as z from 'zod'
-import type { Json } from '../../mesh/base/json.ts'
-import {
-  taskStates,
-  type HostModePort,
-  type NodeDescription,
-  type TlsInfo,
-} from '../model/docker.ts'
+import type { Json } from '#mesh/base/json.ts'
+import { taskStates, type HostModePort, type NodeDescription, type TlsInfo } from '#model/docker.ts'
 import {
   maxGenericResources,
   type ContainerRecord,
   type NodeRecord,
   type TaskRecord,
-} from '../model/observed.ts'
-import { parsePortList } from '../model/port-list.ts'
+} from '#model/observed.ts'
+import { parsePortList } from '#model/port-list.ts'
 
 const maxTextLength = 1024
 const maxLabels = 256

@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { missingPrograms } from '../../bench/ingress/programs.ts'
+import { missingPrograms } from '#bench/ingress/programs.ts'
 
 const allBut = (missing: string) => (program: string) => program !== missing
 

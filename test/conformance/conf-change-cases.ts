@@ -1,8 +1,8 @@
-import { ConfChanger, type ConfChangeResult } from '../../mesh/raft/confchange/conf-changer.ts'
-import { describeConfiguration } from '../../mesh/raft/tracker/configuration.ts'
-import { getPeerStatus } from '../../mesh/raft/raft-status.ts'
-import { ProgressTracker } from '../../mesh/raft/tracker/tracker.ts'
-import type { ConfChangeKind, ConfChangeSingle } from '../../mesh/raft/types.ts'
+import { ConfChanger, type ConfChangeResult } from '#mesh/raft/confchange/conf-changer.ts'
+import { describeConfiguration } from '#mesh/raft/tracker/configuration.ts'
+import { getPeerStatus } from '#mesh/raft/raft-status.ts'
+import { ProgressTracker } from '#mesh/raft/tracker/tracker.ts'
+import type { ConfChangeKind, ConfChangeSingle } from '#mesh/raft/types.ts'
 import type { Case } from './data-driven.ts'
 import { renderPeer } from './etcd-text.ts'
 

@@ -1,6 +1,6 @@
 /** Renders Raft state and messages in the text format of etcd's transcripts. */
-import { decodeConfChange } from '../../mesh/raft/confchange/conf-change.ts'
-import type { PeerStatus } from '../../mesh/raft/raft-status.ts'
+import { decodeConfChange } from '#mesh/raft/confchange/conf-change.ts'
+import type { PeerStatus } from '#mesh/raft/raft-status.ts'
 import type {
   ConfChangeKind,
   ConfState,
@@ -13,7 +13,7 @@ import type {
   Ready,
   Role,
   Snapshot,
-} from '../../mesh/raft/types.ts'
+} from '#mesh/raft/types.ts'
 
 /** etcd's names for the roles. */
 export const roleNames: Readonly<Record<Role, string>> = {

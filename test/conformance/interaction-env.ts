@@ -1,4 +1,4 @@
-import type { Message, RaftId } from '../../mesh/raft/types.ts'
+import type { Message, RaftId } from '#mesh/raft/types.ts'
 import { renderEntry, renderMessage, renderPeer, renderReady, roleNames } from './etcd-text.ts'
 import type { InteractionMember } from './interaction-member.ts'
 

@@ -1,9 +1,9 @@
-import { decodeConfChange } from '../../mesh/raft/confchange/conf-change.ts'
-import { MemoryLog } from '../../mesh/raft/memory-log.ts'
-import { RaftNode, type StepRefusal } from '../../mesh/raft/raft-node.ts'
-import type { RaftOptions } from '../../mesh/raft/raft-options.ts'
-import type { StepResult } from '../../mesh/raft/step.ts'
-import type { Entry, LogStorage, Message, Ready, Snapshot } from '../../mesh/raft/types.ts'
+import { decodeConfChange } from '#mesh/raft/confchange/conf-change.ts'
+import { MemoryLog } from '#mesh/raft/memory-log.ts'
+import { RaftNode, type StepRefusal } from '#mesh/raft/raft-node.ts'
+import type { RaftOptions } from '#mesh/raft/raft-options.ts'
+import type { StepResult } from '#mesh/raft/step.ts'
+import type { Entry, LogStorage, Message, Ready, Snapshot } from '#mesh/raft/types.ts'
 import { renderWarning } from './etcd-text.ts'
 
 /** A node in a transcript: a Raft node, its log, and a state machine that concatenates entries. */

@@ -6,8 +6,8 @@ import {
   majorityVote,
   type AckedIndex,
   type JointVoters,
-} from '../../mesh/raft/tracker/quorum.ts'
-import type { RaftId } from '../../mesh/raft/types.ts'
+} from '#mesh/raft/tracker/quorum.ts'
+import type { RaftId } from '#mesh/raft/types.ts'
 import type { Case } from './data-driven.ts'
 
 /** Runs a `committed` or `vote` case, for a joint quorum if `cfgj` is given. */

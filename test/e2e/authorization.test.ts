@@ -3,8 +3,8 @@ import { execFileSync } from 'node:child_process'
 import { readFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { test } from 'node:test'
-import { proposeProtocol } from '../../mesh/node/consensus/proposals.ts'
-import { encodeTransaction, proposeReplyCodec } from '../../mesh/wire/transaction.ts'
+import { proposeProtocol } from '#mesh/node/consensus/proposals.ts'
+import { encodeTransaction, proposeReplyCodec } from '#mesh/wire/transaction.ts'
 import {
   sendMeshRequests,
   createPrincipals,

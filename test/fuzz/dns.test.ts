@@ -12,10 +12,10 @@ import {
   isResponseTo,
   rcodes,
   readMessages,
-} from '../../src/network/dns/dns-message.ts'
-import { DnsZone } from '../../src/routing/dns-zone.ts'
-import { SeededRandom } from '../../mesh/base/random.ts'
-import { clients, encodeQuery, tableWithTasks } from '../src/network/dns/dns-fixture.ts'
+} from '#ingress/dns/dns-message.ts'
+import { DnsZone } from '#ingress/dns/dns-zone.ts'
+import { SeededRandom } from '#mesh/base/random.ts'
+import { clients, encodeQuery, tableWithTasks } from '../src/ingress/dns/dns-fixture.ts'
 import { mutate } from '../support/fuzz-mutations.ts'
 import { chunked, fuzzTest, withFuzzSeeds } from '../support/fuzz.ts'
 

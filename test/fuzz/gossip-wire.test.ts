@@ -1,9 +1,9 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { nodeId } from '../../mesh/base/ids.ts'
-import type { VersionRange } from '../../mesh/discovery/types.ts'
-import type { MessageBody, SwimMessage } from '../../mesh/membership/message.ts'
-import { lanDefaults } from '../../mesh/membership/options.ts'
+import { nodeId } from '#mesh/base/ids.ts'
+import type { VersionRange } from '#mesh/discovery/types.ts'
+import type { MessageBody, SwimMessage } from '#mesh/membership/message.ts'
+import { lanDefaults } from '#mesh/membership/options.ts'
 import {
   decodePublishedRecords,
   decodeSyncRequest,
@@ -13,15 +13,15 @@ import {
   encodeSyncRequest,
   encodeSyncResponse,
   summaryCodec,
-} from '../../mesh/wire/discovery-message.ts'
-import { decodeJson, encodeJson } from '../../mesh/wire/frames.ts'
+} from '#mesh/wire/discovery-message.ts'
+import { decodeJson, encodeJson } from '#mesh/wire/frames.ts'
 import {
   joinReply,
   joinRequest,
   type JoinReply,
   type JoinRequest,
-} from '../../mesh/wire/join-message.ts'
-import { checkRequestCodec, checkResponseCodec } from '../../mesh/wire/manager-messages.ts'
+} from '#mesh/wire/join-message.ts'
+import { checkRequestCodec, checkResponseCodec } from '#mesh/wire/manager-messages.ts'
 import {
   decodeMemberSyncRequest,
   decodeMemberSyncResponse,
@@ -29,14 +29,14 @@ import {
   encodeMemberSyncResponse,
   type MemberSyncRequest,
   type MemberSyncResponse,
-} from '../../mesh/wire/member-sync-message.ts'
+} from '#mesh/wire/member-sync-message.ts'
 import {
   renewalReply,
   renewalRequest,
   type RenewalReply,
   type RenewalRequest,
-} from '../../mesh/wire/renewal-message.ts'
-import { decodeSwimMessage, encodeSwimMessage } from '../../mesh/wire/swim-message.ts'
+} from '#mesh/wire/renewal-message.ts'
+import { decodeSwimMessage, encodeSwimMessage } from '#mesh/wire/swim-message.ts'
 import { codecTarget, fuzzTest, type FuzzTarget } from '../support/fuzz.ts'
 
 const n1 = nodeId('1'.repeat(25))

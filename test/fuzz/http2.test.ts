@@ -2,24 +2,19 @@
 // the proxy must write only valid frames, and what reaches an HTTP/1.1 task must be valid to llhttp.
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { nodeId } from '../../mesh/base/ids.ts'
-import type { Random } from '../../mesh/base/random.ts'
-import { AccessLog } from '../../src/ingress/http/access-log.ts'
-import { FrameReader } from '../../src/ingress/http/h2/frame-reader.ts'
-import {
-  clientPreface,
-  frameFlags,
-  frameTypes,
-  settingIds,
-} from '../../src/ingress/http/h2/frame.ts'
-import { HttpConnectionManager } from '../../src/ingress/http/http-connection-manager.ts'
-import { BucketTable } from '../../src/ingress/middleware/bucket-table.ts'
-import { RouteIndex } from '../../src/ingress/upstream/route-index.ts'
-import type { ClientStream, StreamHandler } from '../../src/io/byte-stream.ts'
-import type { Loop, Slab } from '../../src/io/loop.ts'
-import { SlabTable } from '../../src/io/slab-table.ts'
-import { headroom } from '../../src/kernel/arena.ts'
-import { systemClock } from '../../src/runtime/system-clock.ts'
+import { nodeId } from '#mesh/base/ids.ts'
+import type { Random } from '#mesh/base/random.ts'
+import { AccessLog } from '#ingress/http/access-log.ts'
+import { FrameReader } from '#ingress/http/h2/frame-reader.ts'
+import { clientPreface, frameFlags, frameTypes, settingIds } from '#ingress/http/h2/frame.ts'
+import { HttpConnectionManager } from '#ingress/http/http-connection-manager.ts'
+import { BucketTable } from '#ingress/middleware/bucket-table.ts'
+import { RouteIndex } from '#ingress/upstream/route-index.ts'
+import type { ClientStream, StreamHandler } from '#platform/io/byte-stream.ts'
+import type { Loop, Slab } from '#platform/io/loop.ts'
+import { SlabTable } from '#platform/io/slab-table.ts'
+import { headroom } from '#platform/kernel/arena.ts'
+import { systemClock } from '#platform/runtime/system-clock.ts'
 import {
   dataFrame,
   frame,

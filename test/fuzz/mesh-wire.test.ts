@@ -1,23 +1,23 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import type { Random } from '../../mesh/base/random.ts'
-import type { Transaction } from '../../mesh/catalog/types.ts'
-import type { Message } from '../../mesh/raft/types.ts'
-import { feedCodec, type FeedMessage } from '../../mesh/wire/catalog-feed-message.ts'
-import { encodeFrame, FrameSplitter, isRefused } from '../../mesh/wire/frames.ts'
+import type { Random } from '#mesh/base/random.ts'
+import type { Transaction } from '#mesh/catalog/types.ts'
+import type { Message } from '#mesh/raft/types.ts'
+import { feedCodec, type FeedMessage } from '#mesh/wire/catalog-feed-message.ts'
+import { encodeFrame, FrameSplitter, isRefused } from '#mesh/wire/frames.ts'
 import {
   splitRaftMessage,
   decodeRaftMessage,
   encodeRaftMessage,
   RaftAssembler,
   maxRaftPartBytes,
-} from '../../mesh/wire/raft-message.ts'
+} from '#mesh/wire/raft-message.ts'
 import {
   decodeTransaction,
   encodeTransaction,
   proposeReplyCodec,
   type ProposeReply,
-} from '../../mesh/wire/transaction.ts'
+} from '#mesh/wire/transaction.ts'
 import { mutate, randomBytes, pick } from '../support/fuzz-mutations.ts'
 import { chunked, codecTarget, fuzzTest, type FuzzTarget } from '../support/fuzz.ts'
 

@@ -2,9 +2,9 @@
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { AddressMap } from '../../src/network/overlay/address-map.ts'
-import { Forwarder } from '../../src/network/overlay/forwarder.ts'
-import { PacketFrameDecoder } from '../../src/wire/packet-frame.ts'
+import { AddressMap } from '#ingress/overlay/address-map.ts'
+import { Forwarder } from '#ingress/overlay/forwarder.ts'
+import { PacketFrameDecoder } from '#ingress/overlay/packet-frame.ts'
 import { FakeClock } from '../support/fakes/fake-clock.ts'
 import { chunked, fuzzTest, type FuzzTarget } from '../support/fuzz.ts'
 import {

@@ -2,29 +2,25 @@
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { nodeId } from '../../mesh/base/ids.ts'
-import type { Json } from '../../mesh/base/json.ts'
-import { isFault } from '../../mesh/base/mesh-error.ts'
-import { decodeJson, encodeJson, isRefused } from '../../mesh/wire/frames.ts'
-import { defaultIngressOptions } from '../../src/model/labels/ingress-options.ts'
-import type { ContainerRecord, NodeRecord, TaskRecord } from '../../src/model/observed.ts'
-import { failureKinds, latencyBoundsMs } from '../../src/wire/ingress-counts.ts'
+import { nodeId } from '#mesh/base/ids.ts'
+import type { Json } from '#mesh/base/json.ts'
+import { isFault } from '#mesh/base/mesh-error.ts'
+import { decodeJson, encodeJson, isRefused } from '#mesh/wire/frames.ts'
+import { defaultIngressOptions } from '#model/labels/ingress-options.ts'
+import type { ContainerRecord, NodeRecord, TaskRecord } from '#model/observed.ts'
+import { failureKinds, latencyBoundsMs } from '#wire/ingress-counts.ts'
 import {
   fromIngressSchema,
   toIngressSchema,
   type FromIngress,
   type ToIngress,
-} from '../../src/wire/ingress-message.ts'
+} from '#wire/ingress-message.ts'
 import {
   decodeProxyHeader,
   encodeProxyHeader,
   type ProxyHeader,
-} from '../../src/wire/proxy-protocol.ts'
-import {
-  decodeContainerRecord,
-  decodeNodeRecord,
-  decodeTaskRecord,
-} from '../../src/wire/records.ts'
+} from '#ingress/listener/proxy-protocol.ts'
+import { decodeContainerRecord, decodeNodeRecord, decodeTaskRecord } from '#wire/records.ts'
 import {
   decodeCount,
   decodeOpen,
@@ -35,7 +31,7 @@ import {
   frameType,
   maxFramePayloadBytes,
   type OpenPayload,
-} from '../../src/wire/tunnel-frame.ts'
+} from '#ingress/tunnel/tunnel-frame.ts'
 import { chunked, fuzzTest, type FuzzTarget } from '../support/fuzz.ts'
 import { copyingDecoder, type CopiedFrame } from '../support/io/tunnel-frames.ts'
 

@@ -6,8 +6,8 @@ import { join } from 'node:path'
 import { after, before, describe, test } from 'node:test'
 import { setFlagsFromString } from 'node:v8'
 import { runInNewContext } from 'node:vm'
-import { DockerEngine } from '../../src/containers/docker/docker-engine.ts'
-import { systemClock } from '../../src/runtime/system-clock.ts'
+import { DockerEngine } from '#node/containers/docker/docker-engine.ts'
+import { systemClock } from '#platform/runtime/system-clock.ts'
 import {
   type DockerEngineHandle,
   dockerUnavailable,
@@ -15,7 +15,7 @@ import {
 } from '../support/docker/docker-engine.ts'
 import { dockerEngineDeps } from '../support/docker/docker-engine-deps.ts'
 import { eventually } from '../support/eventually.ts'
-import { containerRequest } from '../src/containers/container-request.ts'
+import { containerRequest } from '../src/node/containers/container-request.ts'
 
 const image = 'busybox:latest'
 /** Set MESH_LEAK_ROUNDS=1000 for a thorough run. */

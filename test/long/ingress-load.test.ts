@@ -11,7 +11,7 @@ import {
   encodeTunnelFrame,
   frameType,
   type FrameType,
-} from '../../src/wire/tunnel-frame.ts'
+} from '#ingress/tunnel/tunnel-frame.ts'
 import { openFrame, RawPeer } from '../support/io/raw-peer.ts'
 import { endpointOf, buildTable, taskAt } from '../src/ingress/test-routes.ts'
 import { roundTrip, freePort, TestTasks } from '../src/ingress/test-tasks.ts'

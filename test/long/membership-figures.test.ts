@@ -5,11 +5,11 @@
  */
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import type { NodeId } from '../../mesh/base/ids.ts'
-import { SeededRandom } from '../../mesh/base/random.ts'
-import { lanDefaults, type MembershipOptions } from '../../mesh/membership/options.ts'
-import { suspicionMinMs } from '../../mesh/membership/suspicion.ts'
-import type { MemberState } from '../../mesh/membership/types.ts'
+import type { NodeId } from '#mesh/base/ids.ts'
+import { SeededRandom } from '#mesh/base/random.ts'
+import { lanDefaults, type MembershipOptions } from '#mesh/membership/options.ts'
+import { suspicionMinMs } from '#mesh/membership/suspicion.ts'
+import type { MemberState } from '#mesh/membership/types.ts'
 import { MembershipCluster } from '../sim/membership-cluster.ts'
 
 const nodes = 100

@@ -11,7 +11,7 @@
  */
 import { globSync, readFileSync } from 'node:fs'
 import { dirname, join } from 'node:path'
-import { probeRing } from '../../src/kernel/uring/ring-probe.ts'
+import { probeRing } from '#platform/kernel/uring/ring-probe.ts'
 
 export const root = join(import.meta.dirname, '../..')
 
@@ -52,7 +52,7 @@ const testTimeoutMs: Partial<Record<Kind, number>> = {
 
 /** Tests of pure code. They have no hooks and no global state, so one process runs them all. */
 const pureTests =
-  /^test\/(mesh\/(base|raft|membership|catalog|discovery|wire)|src\/(formats|model|orchestrator|allocator|scheduler|task|routing|wire))\//
+  /^test\/(mesh\/(base|raft|membership|catalog|discovery|wire)|src\/(model(?!\/(edge|diagnosis))|wire|manager\/(orchestrator|allocator|scheduler)|node\/(task|routing)|ingress\/balancing))\//
 
 function kindOf(file: string): Kind {
   const [, folder] = file.split('/')
@@ -107,7 +107,7 @@ const onEnginesOfCi = (job: Job): Job[] =>
 
 /** Folders whose code takes longer to load than most of their test files take to run. */
 const batchedFolders =
-  /^test\/(mesh\/(identity|node|transport)|src\/(agent|api|compose|config|edge|ingress|meshctl|state))\//
+  /^test\/(mesh\/(identity|node|transport)|src\/(api|clients\/(compose|meshctl)|ingress(?!\/(dns|overlay))|meshd\/config|model|node\/(agent|state)))\//
 /** These tests measure or limit the memory or the file descriptors of their process. */
 const needsOwnProcess = /\/(allocations|resource-exhaustion|slow-clients|udp\/flow)\.test\.ts$/
 const topLevelAwait = /^(const .* = |for )?await /m
@@ -195,11 +195,14 @@ const soaks: Readonly<Record<string, readonly [files: readonly string[], env: En
   drain: [['test/long/drain.test.ts'], { MESH_DRAIN_REQUESTS: '200000' }],
   fuzz: [fuzzFiles, { MESH_FUZZ_INPUTS: '10000000' }],
   ring: [
-    ['test/src/io/chaos.test.ts', 'test/long/ring-soak.test.ts'],
+    ['test/src/platform/io/chaos.test.ts', 'test/long/ring-soak.test.ts'],
     { MESH_RING_CLIENTS: '300000', MESH_RING_SECONDS: '600' },
   ],
   containers: [
-    ['test/long/docker-leak.test.ts', 'test/src/containers/process/process-engine-leak.test.ts'],
+    [
+      'test/long/docker-leak.test.ts',
+      'test/src/node/containers/process/process-engine-leak.test.ts',
+    ],
     { MESH_LEAK_ROUNDS: '1000' },
   ],
 }

@@ -1,4 +1,4 @@
-import { fnv1a, fnvBasis } from '../../mesh/base/hash.ts'
+import { fnv1a, fnvBasis } from '#mesh/base/hash.ts'
 
 /** Returns the unsigned FNV-1a hash of `text`, for comparing simulation state. */
 export const digestOfText = (text: string, seed: number = fnvBasis): number =>

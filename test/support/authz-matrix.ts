@@ -7,35 +7,35 @@ import { connect, type Socket } from 'node:net'
 import { join } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { connect as connectTls } from 'node:tls'
-import type { NodeRole } from '../../mesh/base/ids.ts'
-import { silentLog } from '../../mesh/base/log.ts'
-import { issueCertificate, type SigningCa } from '../../mesh/identity/certificate-authority.ts'
-import { identityFile, type NodeIdentity } from '../../mesh/identity/node-identity.ts'
-import { createCertificateRequest } from '../../mesh/identity/certificate-request.ts'
-import { generateNodeKeys } from '../../mesh/identity/keys.ts'
-import { clientTlsOptions } from '../../mesh/identity/tls-options.ts'
+import type { NodeRole } from '#mesh/base/ids.ts'
+import { silentLog } from '#mesh/base/log.ts'
+import { issueCertificate, type SigningCa } from '#mesh/identity/certificate-authority.ts'
+import { identityFile, type NodeIdentity } from '#mesh/identity/node-identity.ts'
+import { createCertificateRequest } from '#mesh/identity/certificate-request.ts'
+import { generateNodeKeys } from '#mesh/identity/keys.ts'
+import { clientTlsOptions } from '#mesh/identity/tls-options.ts'
 import {
   encodeControlMessage,
   joinAlpn,
   renewAlpn,
-} from '../../mesh/transport/control/control-protocol.ts'
-import { Libp2pTransport } from '../../mesh/transport/libp2p/libp2p-transport.ts'
-import { EncryptedUdp } from '../../mesh/transport/udp/encrypted-udp.ts'
-import type { DialTarget } from '../../mesh/transport/transport.ts'
-import { dialerAlpn, encodeMultistream } from '../../mesh/transport/libp2p/identity-probe.ts'
+} from '#mesh/transport/control/control-protocol.ts'
+import { Libp2pTransport } from '#mesh/transport/libp2p/libp2p-transport.ts'
+import { EncryptedUdp } from '#mesh/transport/udp/encrypted-udp.ts'
+import type { DialTarget } from '#mesh/transport/transport.ts'
+import { dialerAlpn, encodeMultistream } from '#mesh/transport/libp2p/identity-probe.ts'
 import {
   encodeSyncRequest,
   recordSumsProtocol,
   recordsProtocol,
   summaryCodec,
-} from '../../mesh/wire/discovery-message.ts'
-import { encodeMemberSyncRequest, memberSyncProtocol } from '../../mesh/wire/member-sync-message.ts'
-import { encodeSwimMessage } from '../../mesh/wire/swim-message.ts'
-import { routes } from '../../src/api/routes.ts'
-import { productVersion } from '../../src/runtime/paths.ts'
-import { systemClock } from '../../src/runtime/system-clock.ts'
-import { systemRandom } from '../../src/runtime/system-random.ts'
-import { encodeCount, encodeTunnelFrame, frameType } from '../../src/wire/tunnel-frame.ts'
+} from '#mesh/wire/discovery-message.ts'
+import { encodeMemberSyncRequest, memberSyncProtocol } from '#mesh/wire/member-sync-message.ts'
+import { encodeSwimMessage } from '#mesh/wire/swim-message.ts'
+import { routes } from '#api/routes.ts'
+import { productVersion } from '#platform/runtime/paths.ts'
+import { systemClock } from '#platform/runtime/system-clock.ts'
+import { systemRandom } from '#platform/runtime/system-random.ts'
+import { encodeCount, encodeTunnelFrame, frameType } from '#ingress/tunnel/tunnel-frame.ts'
 import type { Daemon } from './daemon.ts'
 import {
   agreeOnSecurity,

@@ -3,7 +3,7 @@ import assert from 'node:assert/strict'
 import { once } from 'node:events'
 import { request, type IncomingMessage } from 'node:http'
 import { text } from 'node:stream/consumers'
-import type { WatchEvent } from '../../src/model/cluster/watch.ts'
+import type { WatchEvent } from '#model/cluster/watch.ts'
 
 /** A request to the dashboard. One with a body is a POST of that body as JSON. */
 export interface DashboardCall {

@@ -2,7 +2,7 @@
 import assert from 'node:assert/strict'
 import { globSync, mkdtempSync, readFileSync, statSync } from 'node:fs'
 import { join } from 'node:path'
-import type { CheckName, DoctorReport } from '../../src/diagnosis/report.ts'
+import type { CheckName, DoctorReport } from '#model/diagnosis/report.ts'
 import { runProgram, type Daemon } from './daemon.ts'
 import { eventually } from './eventually.ts'
 

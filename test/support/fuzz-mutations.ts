@@ -1,4 +1,4 @@
-import type { Random } from '../../mesh/base/random.ts'
+import type { Random } from '#mesh/base/random.ts'
 
 const maxLength = 256 * 1024
 const maxMutations = 6

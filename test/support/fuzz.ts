@@ -1,8 +1,8 @@
 import assert from 'node:assert/strict'
 import type { TestContext } from 'node:test'
 import { getHeapStatistics } from 'node:v8'
-import { SeededRandom, type Random } from '../../mesh/base/random.ts'
-import { isRefused } from '../../mesh/wire/frames.ts'
+import { SeededRandom, type Random } from '#mesh/base/random.ts'
+import { isRefused } from '#mesh/wire/frames.ts'
 import { failedSeeds, firstSeed, recordFailedSeed } from './failed-seeds.ts'
 import { mutate } from './fuzz-mutations.ts'
 

@@ -1,7 +1,8 @@
 // Reads and parses the project's TypeScript files for the tidy tests.
 
 import { globSync, readFileSync } from 'node:fs'
-import { dirname, join } from 'node:path'
+import { dirname, join, relative } from 'node:path'
+import { fileURLToPath } from 'node:url'
 import { parseSync, Visitor } from 'oxc-parser'
 
 /** The root of the checkout. */
@@ -14,6 +15,8 @@ export interface SourceFile {
   readonly lineCount: number
   /** Project files that it imports, including type-only imports. */
   readonly imports: readonly string[]
+  /** Those of `imports` that it names by a relative path, and not by a subpath such as `#model/…`. */
+  readonly relativeImports: readonly string[]
   /** Packages and Node modules that it imports. */
   readonly packages: readonly string[]
   readonly identifiers: ReadonlySet<string>
@@ -46,24 +49,36 @@ function readSource(path: string): SourceFile {
     path,
     text,
     lineCount: text.trimEnd().split('\n').length,
-    imports: specifiers.filter(isRelative).map((specifier) => join(dirname(path), specifier)),
-    packages: specifiers.filter((specifier) => !isRelative(specifier)),
+    imports: specifiers.filter(isProjectFile).map((specifier) => resolveImport(path, specifier)),
+    packages: specifiers.filter((specifier) => !isProjectFile(specifier)),
+    relativeImports: specifiers
+      .filter(isRelative)
+      .map((specifier) => resolveImport(path, specifier)),
     identifiers,
     prose,
   }
 }
 
 const isRelative = (specifier: string): boolean => specifier.startsWith('.')
+const isProjectFile = (specifier: string): boolean => /^[.#]/.test(specifier)
+
+const resolveImport = (importer: string, specifier: string): string =>
+  isRelative(specifier)
+    ? join(dirname(importer), specifier)
+    : relative(root, fileURLToPath(import.meta.resolve(specifier)))
 
 /** Every TypeScript file of the product, the benchmarks and the tests, except the list of banned words. */
-export const allFiles: readonly SourceFile[] = globSync('{mesh,src,bench,test}/**/*.{ts,tsx}', {
-  cwd: root,
-})
+export const allFiles: readonly SourceFile[] = globSync(
+  '{mesh,src,tools,bench,test}/**/*.{ts,tsx}',
+  {
+    cwd: root,
+  },
+)
   .filter((path) => path !== 'test/tidy/vocabulary.ts')
   .toSorted()
   .map(readSource)
 
-/** The files of `mesh/` and `src/`. */
+/** The files of `mesh/`, `src/` and `tools/`. */
 export const productFiles: readonly SourceFile[] = allFiles.filter(({ path }) =>
-  /^(?:mesh|src)\//.test(path),
+  /^(?:mesh|src|tools)\//.test(path),
 )

@@ -4,12 +4,16 @@ import assert from 'node:assert/strict'
 import { existsSync, globSync, readdirSync, readFileSync } from 'node:fs'
 import { dirname, join } from 'node:path'
 import { describe, test } from 'node:test'
-import { importTable, pureFolders, purePackages } from './import-table.ts'
+import { importTable, knownCycles, layers, pureFolders, purePackages } from './import-table.ts'
 import { allFiles, productFiles, root, type SourceFile } from './sources.ts'
 import { findBannedWords, personalPronouns, wireNames } from './vocabulary.ts'
 
-/** The folder that has a row in the import table, such as `src/api`. */
-const topFolderOf = (path: string): string => path.split('/').slice(0, 2).join('/')
+/** The folder that has a subpath of its own: `src/api` or `mesh`. */
+const groupOf = (path: string): string => path.split('/', path.startsWith('src/') ? 2 : 1).join('/')
+const layerOf = (path: string): number => layers.findIndex((layer) => layer.includes(groupOf(path)))
+/** The nearest folder above `path` that has a row in the import table, or else `.`. */
+const rowOf = (path: string): string =>
+  path in importTable || path === '.' ? path : rowOf(dirname(path))
 const read = (path: string): string => readFileSync(join(root, path), 'utf8')
 const foldersOf = (files: readonly SourceFile[]): string[] => [
   ...new Set(files.map(({ path }) => dirname(path))),
@@ -33,13 +37,41 @@ function findCycles(edges: ReadonlyMap<string, readonly string[]>): string[] {
   return cycles
 }
 
+/** Returns the sets of folders that can all reach each other by imports, each sorted. */
+function findFolderCycles(files: readonly Pick<SourceFile, 'path' | 'imports'>[]): string[][] {
+  const byFolder = Map.groupBy(files, ({ path }) => dirname(path))
+  const reachedFrom = (start: string): Set<string> => {
+    const reached = new Set([start])
+    for (const folder of reached) {
+      for (const target of byFolder.get(folder)?.flatMap(({ imports }) => imports) ?? [])
+        reached.add(dirname(target))
+    }
+    return reached
+  }
+  const folders = [...byFolder.keys()].toSorted()
+  const reach = new Map(folders.map((folder) => [folder, reachedFrom(folder)]))
+  return folders.flatMap((folder) => {
+    const cycle = folders.filter(
+      (other) => reach.get(folder)?.has(other) && reach.get(other)?.has(folder),
+    )
+    return cycle.length > 1 && cycle[0] === folder ? [cycle] : []
+  })
+}
+
 test('the checks see the sources, and detect what they look for', () => {
   assert.ok(productFiles.length > 300)
   const self = allFiles.find(({ path }) => path === 'test/tidy/tidy.test.ts')
   assert.ok(self?.identifiers.has('findCycles') && self.imports.includes('test/tidy/sources.ts'))
-  const app = allFiles.find(({ path }) => path === 'src/dashboard/ui/app.tsx')
+  const app = allFiles.find(({ path }) => path === 'src/clients/dashboard/ui/app.tsx')
   assert.ok(app?.prose.some((text) => text.includes('Skip to content')))
   assert.deepEqual(findCycles(new Map(Object.entries({ a: ['b'], b: ['a'] }))), ['a → b → a'])
+  assert.ok(app?.imports.every((path) => existsSync(join(root, path))))
+  const files = [
+    { path: 'a/x.ts', imports: ['a/b/y.ts', 'c/x.ts'] },
+    { path: 'a/b/x.ts', imports: ['a/y.ts'] },
+    { path: 'c/x.ts', imports: [] },
+  ]
+  assert.deepEqual(findFolderCycles(files), [['a', 'a/b']])
   assert.deepEqual(findBannedWords('startCrewTask'), ['"crew" in startCrewTask: use worker pool'])
 })
 
@@ -47,8 +79,8 @@ describe('imports', () => {
   test('the imports between folders are exactly those of the import table', () => {
     const used = productFiles.flatMap(({ path, imports }) =>
       imports
-        .filter((target) => topFolderOf(target) !== topFolderOf(path))
-        .map((target) => ({ path, edge: `${topFolderOf(path)} → ${topFolderOf(target)}` })),
+        .filter((target) => rowOf(target) !== rowOf(path))
+        .map((target) => ({ path, edge: `${rowOf(path)} → ${rowOf(target)}` })),
     )
     const allowed = Object.entries(importTable).flatMap(([from, targets]) =>
       targets.map((to) => `${from} → ${to}`),
@@ -59,27 +91,35 @@ describe('imports', () => {
   })
 
   test('every folder has a row in the import table', () => {
-    const folders = new Set(productFiles.map(({ path }) => topFolderOf(path)))
+    const folders = new Set(productFiles.map(({ path }) => rowOf(path)))
     assert.deepEqual([...folders].toSorted(), Object.keys(importTable).toSorted())
   })
 
-  test('mesh does not import src', () => {
-    const offenders = productFiles.filter(
-      ({ path, imports }) =>
-        path.startsWith('mesh/') && imports.some((to) => to.startsWith('src/')),
+  test('a group imports only the groups of lower layers', () => {
+    const offences = productFiles.flatMap(({ path, imports }) =>
+      imports
+        .filter((target) => groupOf(target) !== groupOf(path))
+        .filter((target) => layerOf(target) < 0 || layerOf(target) >= layerOf(path))
+        .map((target) => `${path} imports ${target}`),
     )
-    assert.deepEqual(
-      offenders.map(({ path }) => path),
-      [],
+    assert.deepEqual(offences, [])
+  })
+
+  test('an import of another group uses its subpath', () => {
+    const offences = allFiles.flatMap(({ path, relativeImports }) =>
+      relativeImports
+        .filter((target) => groupOf(target) !== groupOf(path))
+        .map((target) => `${path} imports ${target}`),
     )
+    assert.deepEqual(offences, [])
   })
 
   test('pure folders import only pure folders and pure packages', () => {
     const offences = productFiles
-      .filter(({ path }) => pureFolders.includes(topFolderOf(path)))
+      .filter(({ path }) => pureFolders.includes(rowOf(path)))
       .flatMap(({ path, imports, packages }) =>
         [
-          ...imports.filter((target) => !pureFolders.includes(topFolderOf(target))),
+          ...imports.filter((target) => !pureFolders.includes(rowOf(target))),
           ...packages.filter((name) => !purePackages.includes(name)),
         ].map((target) => `${path} imports ${target}`),
       )
@@ -89,7 +129,7 @@ describe('imports', () => {
   test('pure folders do not read the system clock through Date or Temporal', () => {
     const readers = pathsMatching(/new Date\(\)|Temporal\.Now/)
     assert.deepEqual(
-      readers.filter((path) => pureFolders.includes(topFolderOf(path))),
+      readers.filter((path) => pureFolders.includes(rowOf(path))),
       [],
     )
   })
@@ -99,14 +139,18 @@ describe('imports', () => {
     assert.deepEqual(findCycles(new Map(Object.entries(importTable))), [])
   })
 
+  test('the only cycles between subfolders are the known ones', () => {
+    assert.deepEqual(findFolderCycles(productFiles), knownCycles)
+  })
+
   test('only one file binds native functions', () => {
     const binding = /dlopen\(|dlsym\(|new DynamicLibrary|registerCallback\(/
-    assert.deepEqual(pathsMatching(binding), ['src/kernel/native.ts'])
+    assert.deepEqual(pathsMatching(binding), ['src/platform/kernel/native.ts'])
   })
 
   test('only one file locates the files of the product', () => {
     assert.deepEqual(pathsMatching(/import\.meta\.(?:dirname|filename|url)/), [
-      'src/runtime/paths.ts',
+      'src/platform/runtime/paths.ts',
     ])
   })
 })
@@ -135,8 +179,8 @@ describe('layout', () => {
     )
   })
 
-  test('src/meshd has at most 1,200 lines, because it is only wiring', () => {
-    const files = productFiles.filter(({ path }) => topFolderOf(path) === 'src/meshd')
+  test('the loose files of src/meshd have at most 1,200 lines, because they are only wiring', () => {
+    const files = productFiles.filter(({ path }) => rowOf(path) === 'src/meshd')
     const lines = files.reduce((sum, { lineCount }) => sum + lineCount, 0)
     assert.ok(lines <= 1200, `it has ${lines} lines`)
   })
@@ -179,7 +223,7 @@ describe('names and text', () => {
 })
 
 describe('documents', () => {
-  const documents = globSync(['README.md', '{docs,mesh,src}/**/*.md'], { cwd: root })
+  const documents = globSync(['README.md', '{docs,mesh,src,tools}/**/*.md'], { cwd: root })
 
   test('the README has at most 700 words', () => {
     assert.ok(read('README.md').split(/\s+/).length <= 700)
@@ -203,10 +247,12 @@ describe('documents', () => {
     )
     const texts = [...documents.map((path) => ({ path, text: read(path) })), ...allFiles]
     const mentions = texts.flatMap(({ path, text }) =>
-      [...text.matchAll(/`((?:mesh|src|test|bench|docs)\/[\w./-]+)`/g)].map(([, target = '']) => ({
-        path,
-        target,
-      })),
+      [...text.matchAll(/`((?:mesh|src|tools|test|bench|docs)\/[\w./-]+)`/g)].map(
+        ([, target = '']) => ({
+          path,
+          target,
+        }),
+      ),
     )
     const broken = [...links, ...mentions].filter(({ target }) => !existsSync(join(root, target)))
     assert.deepEqual(broken, [])

@@ -1,16 +1,16 @@
 // Validates and merges the ACME part of the edge's settings.
 import * as z from 'zod'
-import { parseHostPort } from '../../../mesh/base/host-port.ts'
-import { canonicalIp, isLoopbackIp } from '../../../mesh/base/ip-address.ts'
-import type { CatalogReader } from '../../../mesh/catalog/types.ts'
-import { readChain } from '../../../mesh/identity/pem.ts'
+import { parseHostPort } from '#mesh/base/host-port.ts'
+import { canonicalIp, isLoopbackIp } from '#mesh/base/ip-address.ts'
+import type { CatalogReader } from '#mesh/catalog/types.ts'
+import { readChain } from '#mesh/identity/pem.ts'
 import {
   challengeTypes,
   dnsProviderNames,
   type AcmeDnsSettings,
   type AcmeSettings,
-} from '../../edge/acme-settings.ts'
-import { dataByName } from '../../model/secrets/data-object.ts'
+} from '#model/edge/acme-settings.ts'
+import { dataByName } from '#model/secrets/data-object.ts'
 import { badRequest } from '../server/api-error.ts'
 
 const maxCaLength = 64 * 1024

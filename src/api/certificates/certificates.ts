@@ -1,22 +1,22 @@
 // Handlers for `/mesh/certificates`. No response has a private key.
 import * as z from 'zod'
-import { generateId } from '../../../mesh/base/ids.ts'
-import type { CatalogReader } from '../../../mesh/catalog/types.ts'
-import { readKeyPair } from '../../certificates/key-pairs.ts'
-import { formatRfc3339 } from '../../formats/rfc3339.ts'
-import { orderFor, putOrder } from '../../model/certificates/acme-order.ts'
+import { generateId } from '#mesh/base/ids.ts'
+import type { CatalogReader } from '#mesh/catalog/types.ts'
+import { readKeyPair } from '#manager/acme/key-pairs.ts'
+import { formatRfc3339 } from '#model/formats/rfc3339.ts'
+import { orderFor, putOrder } from '#model/certificates/acme-order.ts'
 import {
   reportCertificates,
   type CertificateReport,
-} from '../../model/certificates/certificate-report.ts'
+} from '#model/certificates/certificate-report.ts'
 import {
   certificatesOf,
   deleteCertificate,
   putCertificate,
   wildcardOf,
-} from '../../model/certificates/certificate.ts'
-import { forceOrder } from '../../model/certificates/order-machine.ts'
-import { demandOf } from '../../model/certificates/order-plan.ts'
+} from '#model/certificates/certificate.ts'
+import { forceOrder } from '#model/certificates/order-machine.ts'
+import { demandOf } from '#model/certificates/order-plan.ts'
 import { retryOnContention, type ApiContext } from '../server/api-context.ts'
 import { badRequest, conflict, notFound } from '../server/api-error.ts'
 import { decode } from '../server/decode.ts'

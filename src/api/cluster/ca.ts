@@ -1,19 +1,19 @@
 // Applies the `CAConfig` of `swarm init` and `swarm update`: root rotation and external CAs.
-import { assert } from '../../../mesh/base/assert.ts'
-import type { Clock } from '../../../mesh/base/clock.ts'
-import { generateId } from '../../../mesh/base/ids.ts'
-import type { JsonObject } from '../../../mesh/base/json.ts'
-import type { ClusterCa, InitialRoot } from '../../../mesh/catalog/policy.ts'
-import type { CatalogReader } from '../../../mesh/catalog/types.ts'
-import { createRootCa, crossSign } from '../../../mesh/identity/certificate-authority.ts'
-import { checkCaServers, fetchCaCertificate } from '../../../mesh/identity/external-ca.ts'
+import { assert } from '#mesh/base/assert.ts'
+import type { Clock } from '#mesh/base/clock.ts'
+import { generateId } from '#mesh/base/ids.ts'
+import type { JsonObject } from '#mesh/base/json.ts'
+import type { ClusterCa, InitialRoot } from '#mesh/catalog/policy.ts'
+import type { CatalogReader } from '#mesh/catalog/types.ts'
+import { createRootCa, crossSign } from '#mesh/identity/certificate-authority.ts'
+import { checkCaServers, fetchCaCertificate } from '#mesh/identity/external-ca.ts'
 import {
   parseExternalRoot,
   type ExternalRoot,
   type ExternalRootError,
-} from '../../../mesh/identity/external-root.ts'
-import { readChain } from '../../../mesh/identity/pem.ts'
-import { toJson } from '../../model/catalog-object.ts'
+} from '#mesh/identity/external-root.ts'
+import { readChain } from '#mesh/identity/pem.ts'
+import { toJson } from '#model/catalog-object.ts'
 import {
   beginRotation,
   caConfigOf,
@@ -21,11 +21,11 @@ import {
   type CaConfig,
   type ExternalCaSetting,
   type NextRoot,
-} from '../../model/cluster/ca-rotation.ts'
-import { meshPolicy } from '../../model/cluster/mesh-policy.ts'
-import type { Cluster } from '../../model/docker.ts'
-import { jsonEqual } from '../../model/json-equal.ts'
-import type { ClusterView } from '../../model/observed.ts'
+} from '#model/cluster/ca-rotation.ts'
+import { meshPolicy } from '#model/cluster/mesh-policy.ts'
+import type { Cluster } from '#model/docker.ts'
+import { jsonEqual } from '#model/json-equal.ts'
+import type { ClusterView } from '#model/observed.ts'
 import { badRequest, conflict } from '../server/api-error.ts'
 import type { ApiDeps } from '../server/deps.ts'
 import { nodesWithoutEdge } from '../server/manager-versions.ts'

@@ -1,5 +1,5 @@
-import { sleep } from '../../../mesh/base/clock.ts'
-import { MeshError } from '../../../mesh/base/mesh-error.ts'
+import { sleep } from '#mesh/base/clock.ts'
+import { MeshError } from '#mesh/base/mesh-error.ts'
 import type { ApiContext } from '../server/api-context.ts'
 import { ApiError, hasStatus } from '../server/api-error.ts'
 import { queryFlag, type RequestContext } from '../server/request-context.ts'

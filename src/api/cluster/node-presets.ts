@@ -1,6 +1,6 @@
 // Handlers for `/mesh/node-presets`: the labels that a node gets when it joins.
 import * as z from 'zod'
-import { nodePresetKind, presetLabelsOf } from '../../model/cluster/node-preset.ts'
+import { nodePresetKind, presetLabelsOf } from '#model/cluster/node-preset.ts'
 import type { ApiContext } from '../server/api-context.ts'
 import { conflict } from '../server/api-error.ts'
 import { decode } from '../server/decode.ts'

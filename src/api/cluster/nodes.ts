@@ -1,6 +1,6 @@
 // Handlers for `/nodes`.
-import type { Node } from '../../model/docker.ts'
-import type { ClusterView } from '../../model/observed.ts'
+import type { Node } from '#model/docker.ts'
+import type { ClusterView } from '#model/observed.ts'
 import { retryOnConflict, type ApiContext } from '../server/api-context.ts'
 import { conflict } from '../server/api-error.ts'
 import { decode } from '../server/decode.ts'

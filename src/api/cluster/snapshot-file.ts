@@ -2,9 +2,9 @@
 import { createHash } from 'node:crypto'
 import { setImmediate } from 'node:timers/promises'
 import * as z from 'zod'
-import type { JsonObject } from '../../../mesh/base/json.ts'
-import type { CatalogReader, NewObject } from '../../../mesh/catalog/types.ts'
-import { dataKinds, dataNameKind } from '../../model/secrets/data-object.ts'
+import type { JsonObject } from '#mesh/base/json.ts'
+import type { CatalogReader, NewObject } from '#mesh/catalog/types.ts'
+import { dataKinds, dataNameKind } from '#model/secrets/data-object.ts'
 import { badRequest } from '../server/api-error.ts'
 
 const magic = 'meshd-cluster-snapshot'

@@ -1,10 +1,10 @@
 // The settings of `swarm init` and `swarm update`: Docker's swarm `Spec`.
 import * as z from 'zod'
-import type { JsonObject } from '../../../mesh/base/json.ts'
-import { toJson } from '../../model/catalog-object.ts'
-import { defaultClusterSpec } from '../../model/cluster/mesh-policy.ts'
-import { jsonEqual } from '../../model/json-equal.ts'
-import { allowPrivilegedLabel } from '../../model/labels/container-options.ts'
+import type { JsonObject } from '#mesh/base/json.ts'
+import { toJson } from '#model/catalog-object.ts'
+import { defaultClusterSpec } from '#model/cluster/mesh-policy.ts'
+import { jsonEqual } from '#model/json-equal.ts'
+import { allowPrivilegedLabel } from '#model/labels/container-options.ts'
 import { int64, isZeroValue } from '../server/decode.ts'
 
 const hourNs = 3600 * 1e9

@@ -1,8 +1,8 @@
 // Handlers for `/mesh/debug`, the parts of `meshctl debug bundle`.
 import * as z from 'zod'
-import { redactObject } from '../../diagnosis/redaction.ts'
-import { collectNodeFiles } from '../../doctor/node-files.ts'
-import { nodeById } from '../../model/node.ts'
+import { redactObject } from '#model/diagnosis/redaction.ts'
+import { collectNodeFiles } from '#node/doctor/node-files.ts'
+import { nodeById } from '#model/node.ts'
 import { formatNodeMetrics } from '../metrics/metrics.ts'
 import type { ApiContext } from '../server/api-context.ts'
 import { notFound } from '../server/api-error.ts'

@@ -1,21 +1,21 @@
 // Handlers for `/mesh/doctor`.
 import { X509Certificate } from 'node:crypto'
 import * as z from 'zod'
-import { diagnose } from '../../diagnosis/diagnose.ts'
+import { diagnose } from '#model/diagnosis/diagnose.ts'
 import {
   clusterPortKinds,
   type Examination,
   type NodeObservation,
   type NodeResult,
-} from '../../diagnosis/observations.ts'
-import { observeNode, observeRaft } from '../../doctor/observe-node.ts'
-import { reportCertificates } from '../../model/certificates/certificate-report.ts'
-import { demandOf } from '../../model/certificates/order-plan.ts'
-import { clusterOf } from '../../model/cluster/cluster.ts'
-import { meshVersionOf } from '../../model/cluster/node-versions.ts'
-import { networksOf } from '../../model/network.ts'
-import { nodesOf, type NodeView } from '../../model/node.ts'
-import { servicesOf } from '../../model/service.ts'
+} from '#model/diagnosis/observations.ts'
+import { observeNode, observeRaft } from '#node/doctor/observe-node.ts'
+import { reportCertificates } from '#model/certificates/certificate-report.ts'
+import { demandOf } from '#model/certificates/order-plan.ts'
+import { clusterOf } from '#model/cluster/cluster.ts'
+import { meshVersionOf } from '#model/cluster/node-versions.ts'
+import { networksOf } from '#model/network.ts'
+import { nodesOf, type NodeView } from '#model/node.ts'
+import { servicesOf } from '#model/service.ts'
 import type { ApiContext } from '../server/api-context.ts'
 import { sendJson, type RequestContext } from '../server/request-context.ts'
 import { fetchSlowJson, isMissingEndpoint, observedPartsOf, sendSlowJson } from './node-access.ts'

@@ -1,8 +1,8 @@
 // What the doctor and the debug bundle share: this node's parts, and requests to other nodes.
 import { json } from 'node:stream/consumers'
 import type * as z from 'zod'
-import type { ObservedParts } from '../../doctor/node-parts.ts'
-import type { NodeView } from '../../model/node.ts'
+import type { ObservedParts } from '#node/doctor/node-parts.ts'
+import type { NodeView } from '#model/node.ts'
 import type { JsonFields } from '../engine/local-engine.ts'
 import type { ApiContext } from '../server/api-context.ts'
 import { fetchFromNode, withAbortTimeout } from '../server/api-dialer.ts'
@@ -14,7 +14,7 @@ const nodeTimeoutMs = 15_000
 /** A request that fails sooner is sent again, because a busy node may miss the first deadline. */
 const retryWithinMs = 4000
 
-/** Returns the parts of this node that `src/doctor` reads. */
+/** Returns the parts of this node that `src/node/doctor` reads. */
 export function observedPartsOf({ deps, engine }: ApiContext): ObservedParts {
   const { node, view, version, ingressPorts, clock } = deps
   const readEngine =

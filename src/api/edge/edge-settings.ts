@@ -1,21 +1,21 @@
 // Handlers for `/mesh/edge`.
 import * as z from 'zod'
-import { parseIpRange } from '../../../mesh/base/ip-address.ts'
-import type { JsonObject } from '../../../mesh/base/json.ts'
-import type { CatalogReader } from '../../../mesh/catalog/types.ts'
+import { parseIpRange } from '#mesh/base/ip-address.ts'
+import type { JsonObject } from '#mesh/base/json.ts'
+import type { CatalogReader } from '#mesh/catalog/types.ts'
 import {
   canonicalEntryPoint,
   isBuiltInEntryPoint,
   type EdgeSettings,
   type EntryPointSettings,
-} from '../../edge/settings.ts'
-import { readDynamicFile, withoutKeys } from '../../edge/traefik/dynamic-file.ts'
-import { edgeId, edgeObject, storedEdgeSettings } from '../../model/cluster/edge.ts'
-import { isJsonObject } from '../../model/json-equal.ts'
-import type { ClusterView } from '../../model/observed.ts'
-import { validatePublishedPort } from '../../model/published-ports.ts'
-import { portClaim, servicesOf } from '../../model/service.ts'
-import { hasRole } from '../access/authorize.ts'
+} from '#model/edge/settings.ts'
+import { readDynamicFile, withoutKeys } from '#model/edge/traefik/dynamic-file.ts'
+import { edgeId, edgeObject, storedEdgeSettings } from '#model/cluster/edge.ts'
+import { isJsonObject } from '#model/json-equal.ts'
+import type { ClusterView } from '#model/observed.ts'
+import { validatePublishedPort } from '#model/published-ports.ts'
+import { portClaim, servicesOf } from '#model/service.ts'
+import { hasRole } from '../auth/authorize.ts'
 import { acmeChangeSchema, applyAcmeChange } from '../certificates/acme-schema.ts'
 import { retryOnContention, type ApiContext } from '../server/api-context.ts'
 import { badRequest, conflict } from '../server/api-error.ts'

@@ -1,5 +1,5 @@
 import { createInterface } from 'node:readline'
-import { sleep, withTimeout, type Clock } from '../../../mesh/base/clock.ts'
+import { sleep, withTimeout, type Clock } from '#mesh/base/clock.ts'
 import { optionalTimeoutMs, type LocalEngine } from '../engine/local-engine.ts'
 
 /** One event as a line of JSON, without its newline. */

@@ -1,6 +1,6 @@
 import { join } from 'node:path'
 import * as z from 'zod'
-import type { Log } from '../../../mesh/base/log.ts'
+import type { Log } from '#mesh/base/log.ts'
 import { JsonLinesFile } from '../server/json-lines-file.ts'
 import type { EventStore, StoredEvent } from './event-log.ts'
 

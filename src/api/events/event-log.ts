@@ -1,8 +1,8 @@
-import type { Clock } from '../../../mesh/base/clock.ts'
-import { nodeId } from '../../../mesh/base/ids.ts'
-import type { MeshNode } from '../../../mesh/node/mesh-node.ts'
-import { managersOf } from '../../model/node.ts'
-import type { ClusterView } from '../../model/observed.ts'
+import type { Clock } from '#mesh/base/clock.ts'
+import { nodeId } from '#mesh/base/ids.ts'
+import type { MeshNode } from '#mesh/node/mesh-node.ts'
+import { managersOf } from '#model/node.ts'
+import type { ClusterView } from '#model/observed.ts'
 import { EventJournal, type ClusterEvent, type ManagerState } from './journal.ts'
 
 /** An event with the catalog index at which it was seen. The field names are saved to disk. */

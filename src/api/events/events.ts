@@ -1,4 +1,4 @@
-import { parseTimestampNs } from '../../formats/rfc3339.ts'
+import { parseTimestampNs } from '#model/formats/rfc3339.ts'
 import type { ApiContext } from '../server/api-context.ts'
 import { badRequest } from '../server/api-error.ts'
 import { matchesFilter, matchesLabelFilter, parseFilters, type Filters } from '../server/filters.ts'

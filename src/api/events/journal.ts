@@ -1,14 +1,9 @@
-import type {
-  CatalogDelta,
-  ObjectKind,
-  ObjectRef,
-  StoredObject,
-} from '../../../mesh/catalog/types.ts'
-import { typedBody } from '../../model/catalog-object.ts'
-import type { Node, Service, Task } from '../../model/docker.ts'
-import type { DataObject } from '../../model/secrets/data-object.ts'
-import { visibleDesiredState, visibleSlot } from '../../model/jobs/job.ts'
-import { modeView } from '../../model/service.ts'
+import type { CatalogDelta, ObjectKind, ObjectRef, StoredObject } from '#mesh/catalog/types.ts'
+import { typedBody } from '#model/catalog-object.ts'
+import type { Node, Service, Task } from '#model/docker.ts'
+import type { DataObject } from '#model/secrets/data-object.ts'
+import { visibleDesiredState, visibleSlot } from '#model/jobs/job.ts'
+import { modeView } from '#model/service.ts'
 
 /** The attributes of an event's actor, by name. */
 export type Attributes = Readonly<Record<string, string>>

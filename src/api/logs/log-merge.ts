@@ -1,5 +1,5 @@
-import type { Clock } from '../../../mesh/base/clock.ts'
-import { parseRfc3339 } from '../../formats/rfc3339.ts'
+import type { Clock } from '#mesh/base/clock.ts'
+import { parseRfc3339 } from '#model/formats/rfc3339.ts'
 import type { LogSource, TaskLine } from './log-source.ts'
 
 interface Input {

@@ -1,5 +1,5 @@
-import { formatRfc3339Nano, parseTimestampNs } from '../../formats/rfc3339.ts'
-import type { LogQuery } from '../../model/container-status.ts'
+import { formatRfc3339Nano, parseTimestampNs } from '#model/formats/rfc3339.ts'
+import type { LogQuery } from '#model/container-status.ts'
 import { badRequest } from '../server/api-error.ts'
 import { queryFlag } from '../server/request-context.ts'
 

@@ -1,6 +1,6 @@
 // The types that local and remote log readers share, and the cursor with which they resume.
-import { formatRfc3339Nano, msToNs } from '../../formats/rfc3339.ts'
-import type { LogLine } from '../../model/container-status.ts'
+import { formatRfc3339Nano, msToNs } from '#model/formats/rfc3339.ts'
+import type { LogLine } from '#model/container-status.ts'
 
 /**
  * A log line of a task. Stream `note` carries meshd's own messages, which clients get on stderr.

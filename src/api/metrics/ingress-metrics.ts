@@ -1,8 +1,8 @@
-import { nodeId } from '../../../mesh/base/ids.ts'
-import { nodeById } from '../../model/node.ts'
-import type { ClusterView } from '../../model/observed.ts'
-import { serviceById } from '../../model/service.ts'
-import { taskById } from '../../model/task.ts'
+import { nodeId } from '#mesh/base/ids.ts'
+import { nodeById } from '#model/node.ts'
+import type { ClusterView } from '#model/observed.ts'
+import { serviceById } from '#model/service.ts'
+import { taskById } from '#model/task.ts'
 import {
   dnsResults,
   dropReasons,
@@ -18,7 +18,7 @@ import {
   type PeerCount,
   type FailoverCounts,
   type TrafficCount,
-} from '../../wire/ingress-counts.ts'
+} from '#wire/ingress-counts.ts'
 import { histogram, scalar, type MetricLabels, type Metric, type Sample } from './exposition.ts'
 
 interface IngressStats {

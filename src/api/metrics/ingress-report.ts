@@ -1,6 +1,6 @@
 import * as z from 'zod'
-import type { IngressPort } from '../../model/observed.ts'
-import type { KeyedHttpCount } from '../../wire/ingress-counts.ts'
+import type { IngressPort } from '#model/observed.ts'
+import type { KeyedHttpCount } from '#wire/ingress-counts.ts'
 
 /** The JSON in which a node reports its published ports to a manager. */
 export const ingressReportSchema = z.object({

@@ -1,6 +1,6 @@
 // Handlers for `/mesh/ingress`, the data behind `meshctl ingress ls`.
-import { nodeId } from '../../../mesh/base/ids.ts'
-import type { Node } from '../../model/docker.ts'
+import { nodeId } from '#mesh/base/ids.ts'
+import type { Node } from '#model/docker.ts'
 import type { ApiContext } from '../server/api-context.ts'
 import { fetchFromNode } from '../server/api-dialer.ts'
 import { sendJson, type RequestContext } from '../server/request-context.ts'

@@ -1,16 +1,16 @@
 // Swarm's `ingress` network. meshd proxies published ports and needs no such network, but API
 // clients do: Prometheus finds a service only through its virtual IPs, and a task's published ports
 // only through its attachments. So the API derives the network and its addresses, and stores neither.
-import { hash32 } from '../../../mesh/base/hash.ts'
-import { formatIpv4Block } from '../../../mesh/base/ipv4.ts'
-import type { CatalogReader, StoredObject } from '../../../mesh/catalog/types.ts'
-import { addressSpaceOf } from '../../allocator/address-space.ts'
-import { ingressSubnet } from '../../allocator/subnets.ts'
-import { memoize } from '../../model/catalog-object.ts'
-import type { Network, NetworkAddress } from '../../model/docker.ts'
-import { networkView } from '../../model/network.ts'
-import { servicesOf, type ServiceView } from '../../model/service.ts'
-import { tasksOf } from '../../model/task.ts'
+import { hash32 } from '#mesh/base/hash.ts'
+import { formatIpv4Block } from '#mesh/base/ipv4.ts'
+import type { CatalogReader, StoredObject } from '#mesh/catalog/types.ts'
+import { addressSpaceOf } from '#manager/allocator/address-space.ts'
+import { ingressSubnet } from '#manager/allocator/subnets.ts'
+import { memoize } from '#model/catalog-object.ts'
+import type { Network, NetworkAddress } from '#model/docker.ts'
+import { networkView } from '#model/network.ts'
+import { servicesOf, type ServiceView } from '#model/service.ts'
+import { tasksOf } from '#model/task.ts'
 import { asStored, type Stored } from '../server/lookup.ts'
 
 /** The catalog object that records that an operator removed the built-in network. It has no body. */

@@ -1,9 +1,9 @@
 // Finds networks: those of the cluster, and those of this node's engine.
 import { json } from 'node:stream/consumers'
-import type { CatalogReader } from '../../../mesh/catalog/types.ts'
-import type { IpamConfig, Network } from '../../model/docker.ts'
-import { overlayLabel } from '../../model/network.ts'
-import type { ClusterView } from '../../model/observed.ts'
+import type { CatalogReader } from '#mesh/catalog/types.ts'
+import type { IpamConfig, Network } from '#model/docker.ts'
+import { overlayLabel } from '#model/network.ts'
+import type { ClusterView } from '#model/observed.ts'
 import type { ApiContext } from '../server/api-context.ts'
 import { withAbortTimeout } from '../server/api-dialer.ts'
 import { badRequest } from '../server/api-error.ts'

@@ -1,6 +1,6 @@
 // Turns the body of `POST /networks/create` into the network to store.
 import * as z from 'zod'
-import { parseIpRange } from '../../../mesh/base/ip-address.ts'
+import { parseIpRange } from '#mesh/base/ip-address.ts'
 import {
   formatIpv4,
   formatIpv4Block,
@@ -8,14 +8,14 @@ import {
   parseIpv4Block,
   parseIpv4Blocks,
   type Ipv4Block,
-} from '../../../mesh/base/ipv4.ts'
-import { withNodeRanges } from '../../allocator/node-ranges.ts'
-import { addressPoolsOf, chooseOverlaySubnet, findOverlap } from '../../allocator/subnets.ts'
-import { clusterOf } from '../../model/cluster/cluster.ts'
-import type { IpamConfig, Network, NetworkSpec } from '../../model/docker.ts'
-import { nodesOf } from '../../model/node.ts'
-import type { ClusterView } from '../../model/observed.ts'
-import { validateServiceName } from '../../model/service.ts'
+} from '#mesh/base/ipv4.ts'
+import { withNodeRanges } from '#manager/allocator/node-ranges.ts'
+import { addressPoolsOf, chooseOverlaySubnet, findOverlap } from '#manager/allocator/subnets.ts'
+import { clusterOf } from '#model/cluster/cluster.ts'
+import type { IpamConfig, Network, NetworkSpec } from '#model/docker.ts'
+import { nodesOf } from '#model/node.ts'
+import type { ClusterView } from '#model/observed.ts'
+import { validateServiceName } from '#model/service.ts'
 import { badRequest, forbidden, notImplemented } from '../server/api-error.ts'
 import { decode, supportedOnly, unsupported } from '../server/decode.ts'
 

@@ -1,9 +1,9 @@
 // Handlers that read networks. They merge the cluster's networks with those of this node's engine.
-import { MeshError } from '../../../mesh/base/mesh-error.ts'
-import type { Network } from '../../model/docker.ts'
-import { overlayLabel, predefinedNetworks } from '../../model/network.ts'
-import type { ClusterView } from '../../model/observed.ts'
-import { tasksOfNode, type TaskView } from '../../model/task.ts'
+import { MeshError } from '#mesh/base/mesh-error.ts'
+import type { Network } from '#model/docker.ts'
+import { overlayLabel, predefinedNetworks } from '#model/network.ts'
+import type { ClusterView } from '#model/observed.ts'
+import { tasksOfNode, type TaskView } from '#model/task.ts'
 import type { ApiContext } from '../server/api-context.ts'
 import { badRequest, notFound } from '../server/api-error.ts'
 import {

@@ -1,9 +1,9 @@
 // Validates the spec of a secret or config, and builds the changes that store it.
 import * as z from 'zod'
-import { generateId } from '../../../mesh/base/ids.ts'
-import type { Random } from '../../../mesh/base/random.ts'
-import type { CatalogReader, Change } from '../../../mesh/catalog/types.ts'
-import { nameClaim, toJson } from '../../model/catalog-object.ts'
+import { generateId } from '#mesh/base/ids.ts'
+import type { Random } from '#mesh/base/random.ts'
+import type { CatalogReader, Change } from '#mesh/catalog/types.ts'
+import { nameClaim, toJson } from '#model/catalog-object.ts'
 import {
   dataKinds,
   dataNameKind,
@@ -15,7 +15,7 @@ import {
   type DataObject,
   type DataSpec,
   type DataView,
-} from '../../model/secrets/data-object.ts'
+} from '#model/secrets/data-object.ts'
 import { ApiError, badRequest } from '../server/api-error.ts'
 import { decode, unsupported } from '../server/decode.ts'
 

@@ -1,6 +1,6 @@
 // Handlers for `/secrets` and `/configs`.
-import type { CatalogReader, Change } from '../../../mesh/catalog/types.ts'
-import { storedEdgeSettings } from '../../model/cluster/edge.ts'
+import type { CatalogReader, Change } from '#mesh/catalog/types.ts'
+import { storedEdgeSettings } from '#model/cluster/edge.ts'
 import {
   currentData,
   dataById,
@@ -9,7 +9,7 @@ import {
   versionsOf,
   type DataKind,
   type DataView,
-} from '../../model/secrets/data-object.ts'
+} from '#model/secrets/data-object.ts'
 import { retryOnConflict, type ApiContext } from '../server/api-context.ts'
 import { badRequest, conflict, notFound } from '../server/api-error.ts'
 import { matchesFilter, matchesLabelFilter, parseFilters, type Filters } from '../server/filters.ts'

@@ -1,17 +1,12 @@
 // Validates the references of a service spec to secrets and configs.
 import * as z from 'zod'
-import type { CatalogReader, Change, NewObject } from '../../../mesh/catalog/types.ts'
-import { typedBody } from '../../model/catalog-object.ts'
-import type { ConfigReference, ContainerSpec, SecretReference } from '../../model/container-spec.ts'
-import type { ClusterView } from '../../model/observed.ts'
-import {
-  dataById,
-  dataNameKind,
-  touchName,
-  type DataView,
-} from '../../model/secrets/data-object.ts'
-import { referencesOf, targetPath } from '../../model/secrets/data-reference.ts'
-import { servicesOf, type ServiceView } from '../../model/service.ts'
+import type { CatalogReader, Change, NewObject } from '#mesh/catalog/types.ts'
+import { typedBody } from '#model/catalog-object.ts'
+import type { ConfigReference, ContainerSpec, SecretReference } from '#model/container-spec.ts'
+import type { ClusterView } from '#model/observed.ts'
+import { dataById, dataNameKind, touchName, type DataView } from '#model/secrets/data-object.ts'
+import { referencesOf, targetPath } from '#model/secrets/data-reference.ts'
+import { servicesOf, type ServiceView } from '#model/service.ts'
 import { badRequest } from '../server/api-error.ts'
 
 const maxReferences = 1000

@@ -1,19 +1,19 @@
 // The extension behind `meshctl secret rotate` and `meshctl stack deploy`.
 import * as z from 'zod'
-import { errorMessage } from '../../../mesh/base/mesh-error.ts'
-import type { CatalogReader, Change } from '../../../mesh/catalog/types.ts'
-import { toJson } from '../../model/catalog-object.ts'
-import type { Service } from '../../model/docker.ts'
-import { jobStatusAfterRotation } from '../../model/jobs/job.ts'
-import { jsonEqual } from '../../model/json-equal.ts'
+import { errorMessage } from '#mesh/base/mesh-error.ts'
+import type { CatalogReader, Change } from '#mesh/catalog/types.ts'
+import { toJson } from '#model/catalog-object.ts'
+import type { Service } from '#model/docker.ts'
+import { jobStatusAfterRotation } from '#model/jobs/job.ts'
+import { jsonEqual } from '#model/json-equal.ts'
 import {
   dataByName,
   versionsOf,
   type DataKind,
   type DataSpec,
   type DataView,
-} from '../../model/secrets/data-object.ts'
-import { withDataVersion } from '../../model/secrets/data-reference.ts'
+} from '#model/secrets/data-object.ts'
+import { withDataVersion } from '#model/secrets/data-reference.ts'
 import { retryOnContention, type ApiContext } from '../server/api-context.ts'
 import { decode } from '../server/decode.ts'
 import { asStored } from '../server/lookup.ts'

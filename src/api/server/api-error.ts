@@ -1,4 +1,4 @@
-import { MeshError } from '../../../mesh/base/mesh-error.ts'
+import { MeshError } from '#mesh/base/mesh-error.ts'
 
 /** An error response. Clients may rely on `status` and `code`, but the texts can change. */
 export interface ErrorBody {

@@ -2,10 +2,10 @@ import { chmod, mkdir } from 'node:fs/promises'
 import { createServer, type RequestListener, type Server } from 'node:http'
 import { dirname } from 'node:path'
 import type { Duplex } from 'node:stream'
-import { MeshError } from '../../../mesh/base/mesh-error.ts'
-import type { HostPort } from '../../../mesh/base/host-port.ts'
-import { notifyReady } from '../../runtime/service-manager.ts'
-import { listenOnPath } from '../../runtime/unix-socket.ts'
+import { MeshError } from '#mesh/base/mesh-error.ts'
+import type { HostPort } from '#mesh/base/host-port.ts'
+import { notifyReady } from '#platform/runtime/service-manager.ts'
+import { listenOnPath } from '#platform/runtime/unix-socket.ts'
 
 /** Owner and group only, because access to the socket gives full control of the cluster. */
 const socketMode = 0o660

@@ -1,6 +1,6 @@
 import * as z from 'zod'
-import type { JsonObject } from '../../../mesh/base/json.ts'
-import { memoize } from '../../model/catalog-object.ts'
+import type { JsonObject } from '#mesh/base/json.ts'
+import { memoize } from '#model/catalog-object.ts'
 import { ApiError, badRequest, notImplemented } from './api-error.ts'
 
 /**

@@ -1,7 +1,7 @@
 import { request, type Agent, type IncomingMessage, type ServerResponse } from 'node:http'
 import { Readable, type Duplex } from 'node:stream'
 import httpProxy from 'http-proxy'
-import { errorMessage } from '../../../mesh/base/mesh-error.ts'
+import { errorMessage } from '#mesh/base/mesh-error.ts'
 import type { NodeEndpoint } from './api-dialer.ts'
 import { badRequest, unavailable, type ApiError } from './api-error.ts'
 import { readBody } from './request-body.ts'

@@ -1,4 +1,4 @@
-import type { CatalogReader, StoredObject } from '../../../mesh/catalog/types.ts'
+import type { CatalogReader, StoredObject } from '#mesh/catalog/types.ts'
 import { badRequest, notFound } from './api-error.ts'
 
 /** A catalog object whose body has been cast to the type of its kind. */

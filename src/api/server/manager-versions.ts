@@ -1,11 +1,11 @@
 // During an upgrade, any manager may become the leader. One that is too old for an object would
 // start its tasks without their networks or files, or run a job as a service.
-import type { ServiceSpec } from '../../model/docker.ts'
-import { isJob } from '../../model/jobs/job.ts'
-import { managersOf, nodesOf, type NodeView } from '../../model/node.ts'
-import { isOutdated, type ClusterView } from '../../model/observed.ts'
-import { isStopped } from '../../model/labels/mesh-labels.ts'
-import { referencesOf } from '../../model/secrets/data-reference.ts'
+import type { ServiceSpec } from '#model/docker.ts'
+import { isJob } from '#model/jobs/job.ts'
+import { managersOf, nodesOf, type NodeView } from '#model/node.ts'
+import { isOutdated, type ClusterView } from '#model/observed.ts'
+import { isStopped } from '#model/labels/mesh-labels.ts'
+import { referencesOf } from '#model/secrets/data-reference.ts'
 import { conflict } from './api-error.ts'
 
 /**

@@ -1,9 +1,9 @@
 import { isIP } from 'node:net'
 import { posix } from 'node:path'
 import * as z from 'zod'
-import { validateImageReference } from '../../formats/image-reference.ts'
-import type { ContainerSpec } from '../../model/container-spec.ts'
-import { validateTemplates } from '../../model/container-template.ts'
+import { validateImageReference } from '#model/formats/image-reference.ts'
+import type { ContainerSpec } from '#model/container-spec.ts'
+import { validateTemplates } from '#model/container-template.ts'
 import { configReferences, secretReferences } from '../secrets/references.ts'
 import { anyCase, choiceOrFirst, int64, supportedOnly, unsupported } from '../server/decode.ts'
 

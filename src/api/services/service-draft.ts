@@ -1,25 +1,19 @@
 // Turns a submitted spec into the service to store, with the checks that a schema cannot make.
-import type { Json } from '../../../mesh/base/json.ts'
-import { formatRfc3339 } from '../../formats/rfc3339.ts'
-import { toJson } from '../../model/catalog-object.ts'
-import type {
-  EndpointSpec,
-  PortConfig,
-  Service,
-  ServiceSpec,
-  UpdateConfig,
-} from '../../model/docker.ts'
-import { isJob, jobStatusAfterChange } from '../../model/jobs/job.ts'
-import { scheduleLabel } from '../../model/jobs/schedule.ts'
-import { findIneffectiveLabel, parseMeshLabels } from '../../model/labels/mesh-labels.ts'
-import type { ClusterView } from '../../model/observed.ts'
-import { formatPortList } from '../../model/port-list.ts'
-import { hostCommandOf, whoamiImage } from '../../model/process-runtime.ts'
-import { publishPorts } from '../../model/published-ports.ts'
-import { rollBack } from '../../model/rollback.ts'
-import { modeView, serviceClaims, validateServiceName } from '../../model/service.ts'
-import { withStoredDefaults, withTaskDefaults } from '../../model/task-spec.ts'
-import { validateConstraint } from '../../scheduler/constraint.ts'
+import type { Json } from '#mesh/base/json.ts'
+import { formatRfc3339 } from '#model/formats/rfc3339.ts'
+import { toJson } from '#model/catalog-object.ts'
+import type { EndpointSpec, PortConfig, Service, ServiceSpec, UpdateConfig } from '#model/docker.ts'
+import { isJob, jobStatusAfterChange } from '#model/jobs/job.ts'
+import { scheduleLabel } from '#model/jobs/schedule.ts'
+import { findIneffectiveLabel, parseMeshLabels } from '#model/labels/mesh-labels.ts'
+import type { ClusterView } from '#model/observed.ts'
+import { formatPortList } from '#model/port-list.ts'
+import { hostCommandOf, whoamiImage } from '#model/process-runtime.ts'
+import { publishPorts } from '#model/published-ports.ts'
+import { rollBack } from '#model/rollback.ts'
+import { modeView, serviceClaims, validateServiceName } from '#model/service.ts'
+import { withStoredDefaults, withTaskDefaults } from '#model/task-spec.ts'
+import { validateConstraint } from '#manager/scheduler/constraint.ts'
 import { ApiError, badRequest, conflict, notImplemented } from '../server/api-error.ts'
 import type { ApiDeps } from '../server/deps.ts'
 import type { Stored } from '../server/lookup.ts'

@@ -1,11 +1,6 @@
 import * as z from 'zod'
-import type {
-  NetworkAttachmentConfig,
-  NodeSpec,
-  PortConfig,
-  ServiceSpec,
-} from '../../model/docker.ts'
-import { maxPortsPerService } from '../../model/port-list.ts'
+import type { NetworkAttachmentConfig, NodeSpec, PortConfig, ServiceSpec } from '#model/docker.ts'
+import { maxPortsPerService } from '#model/port-list.ts'
 import { choiceOrFirst, int64, supportedOnly, unsupported } from '../server/decode.ts'
 import { containerSpecSchema, driverSchema } from './container-schema.ts'
 

@@ -1,10 +1,10 @@
 // Warnings for settings that Swarm accepts, but that have no effect or not the intended one.
-import { clusterOf } from '../../model/cluster/cluster.ts'
-import type { ContainerSpec } from '../../model/container-spec.ts'
-import { privilegedLabelsIn } from '../../model/labels/container-options.ts'
-import type { ClusterView } from '../../model/observed.ts'
-import { serviceById, type ServiceView } from '../../model/service.ts'
-import { isLabelDescriptor } from '../../scheduler/spread.ts'
+import { clusterOf } from '#model/cluster/cluster.ts'
+import type { ContainerSpec } from '#model/container-spec.ts'
+import { privilegedLabelsIn } from '#model/labels/container-options.ts'
+import type { ClusterView } from '#model/observed.ts'
+import { serviceById, type ServiceView } from '#model/service.ts'
+import { isLabelDescriptor } from '#manager/scheduler/spread.ts'
 import { isZeroValue } from '../server/decode.ts'
 
 /** Returns the warnings that clients print after they have created or updated a service. */

@@ -1,6 +1,6 @@
-import type { ServiceSpec } from '../../model/docker.ts'
-import { isStopped } from '../../model/labels/mesh-labels.ts'
-import { parseConstraint, type Constraint } from '../../scheduler/constraint.ts'
+import type { ServiceSpec } from '#model/docker.ts'
+import { isStopped } from '#model/labels/mesh-labels.ts'
+import { parseConstraint, type Constraint } from '#manager/scheduler/constraint.ts'
 import { badRequest } from '../server/api-error.ts'
 
 const requirementsOf = ({ TaskTemplate }: ServiceSpec): Constraint[] =>

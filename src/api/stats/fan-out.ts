@@ -1,9 +1,9 @@
 import QuickLRU from 'quick-lru'
 import type * as z from 'zod'
-import type { NodeId } from '../../../mesh/base/ids.ts'
-import { nodesOf } from '../../model/node.ts'
-import { presenceOf } from '../../model/observed.ts'
-import type { MissingNode } from '../../model/stats/stats-api.ts'
+import type { NodeId } from '#mesh/base/ids.ts'
+import { nodesOf } from '#model/node.ts'
+import { presenceOf } from '#model/observed.ts'
+import type { MissingNode } from '#model/stats/stats-api.ts'
 import { fetchFromNode } from '../server/api-dialer.ts'
 import type { ApiDeps } from '../server/deps.ts'
 

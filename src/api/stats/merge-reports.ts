@@ -1,9 +1,9 @@
 // Sums the reports of all nodes into the responses of `/mesh/stats`.
-import { visibleSlot } from '../../model/jobs/job.ts'
-import { nodeById, nodesOf } from '../../model/node.ts'
-import type { ClusterView } from '../../model/observed.ts'
-import { servicesOf } from '../../model/service.ts'
-import { addLoad, loadField, ratesOf, rounded, type Load } from '../../model/stats/load.ts'
+import { visibleSlot } from '#model/jobs/job.ts'
+import { nodeById, nodesOf } from '#model/node.ts'
+import type { ClusterView } from '#model/observed.ts'
+import { servicesOf } from '#model/service.ts'
+import { addLoad, loadField, ratesOf, rounded, type Load } from '#model/stats/load.ts'
 import type {
   ClusterStats,
   NodeStats,
@@ -12,10 +12,10 @@ import type {
   TaskStats,
   TrafficRates,
   UsageStats,
-} from '../../model/stats/stats-api.ts'
-import { taskById, tasksOfService, type TaskView } from '../../model/task.ts'
-import type { RouteTable } from '../../routing/route-table.ts'
-import { latencyBoundsMs } from '../../wire/ingress-counts.ts'
+} from '#model/stats/stats-api.ts'
+import { taskById, tasksOfService, type TaskView } from '#model/task.ts'
+import type { RouteTable } from '#wire/tables/route-table.ts'
+import { latencyBoundsMs } from '#wire/ingress-counts.ts'
 import { isNodeUp } from '../server/render.ts'
 import type { NodeReports } from './fan-out.ts'
 import type { StatsReport } from './node-report.ts'

@@ -1,6 +1,6 @@
 // Handlers for `/mesh/stats`, the data behind `meshctl top` and the dashboard. None needs a leader.
-import type { Service } from '../../model/docker.ts'
-import type { ClusterStats } from '../../model/stats/stats-api.ts'
+import type { Service } from '#model/docker.ts'
+import type { ClusterStats } from '#model/stats/stats-api.ts'
 import type { ApiContext } from '../server/api-context.ts'
 import { findObject } from '../server/lookup.ts'
 import { queryFlag, sendJson, type RequestContext } from '../server/request-context.ts'

@@ -1,8 +1,8 @@
-import type { Clock } from '../../../mesh/base/clock.ts'
-import type { ClusterView } from '../../model/observed.ts'
-import { LoadHistory } from '../../model/stats/load-history.ts'
-import { addLoad, loadField, rounded, type Load } from '../../model/stats/load.ts'
-import { taskById } from '../../model/task.ts'
+import type { Clock } from '#mesh/base/clock.ts'
+import type { ClusterView } from '#model/observed.ts'
+import { LoadHistory } from '#model/stats/load-history.ts'
+import { addLoad, loadField, rounded, type Load } from '#model/stats/load.ts'
+import { taskById } from '#model/task.ts'
 import {
   failureKinds,
   latencyBoundsMs,
@@ -13,7 +13,7 @@ import {
   type HttpCount,
   type IngressCounts,
   type TrafficCount,
-} from '../../wire/ingress-counts.ts'
+} from '#wire/ingress-counts.ts'
 
 /** The steps of a service's history: 15 minutes. */
 export const historySteps = 90

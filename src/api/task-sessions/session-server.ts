@@ -3,16 +3,16 @@ import { performServerHandshake, type ServerHttp2Stream } from 'node:http2'
 import type { Socket } from 'node:net'
 import { pipeline } from 'node:stream/promises'
 import * as z from 'zod'
-import type { TaskAccess, TaskCommand } from '../../containers/access/task-access.ts'
-import { failureReason, isEngineFault, isUnreachable } from '../../containers/engine-fault.ts'
-import { encodeLogFrame } from '../../formats/log-frames.ts'
-import { joinStream, superviseSession } from '../../task-session/link.ts'
+import type { TaskAccess, TaskCommand } from '#node/containers/exec/task-access.ts'
+import { failureReason, isEngineFault, isUnreachable } from '#node/containers/engine-fault.ts'
+import { encodeLogFrame } from '#model/formats/log-frames.ts'
+import { joinStream, superviseSession } from '#wire/task-session/link.ts'
 import {
   errorTrailer,
   exitCodeTrailer,
   sessionOptions,
   type ExecSpec,
-} from '../../task-session/protocol.ts'
+} from '#wire/task-session/protocol.ts'
 import { ApiError, badRequest, unavailable } from '../server/api-error.ts'
 import { decode } from '../server/decode.ts'
 import type { ApiDeps } from '../server/deps.ts'

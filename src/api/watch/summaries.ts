@@ -1,30 +1,30 @@
 // Renders the objects of `GET /mesh/watch`. Every field is named here, so that a new field of a
 // spec cannot reach a browser by itself.
-import type { NodeId } from '../../../mesh/base/ids.ts'
-import type { StoredObject } from '../../../mesh/catalog/types.ts'
-import { capacityOf } from '../../allocator/address-space.ts'
-import { formatRfc3339 } from '../../formats/rfc3339.ts'
+import type { NodeId } from '#mesh/base/ids.ts'
+import type { StoredObject } from '#mesh/catalog/types.ts'
+import { capacityOf } from '#manager/allocator/address-space.ts'
+import { formatRfc3339 } from '#model/formats/rfc3339.ts'
 import type {
   NetworkSummary,
   NodeSummary,
   PortSummary,
   ServiceSummary,
   TaskSummary,
-} from '../../model/cluster/watch.ts'
-import type { JobStatus, NetworkAddress, Node, Service, Task } from '../../model/docker.ts'
-import { visibleDesiredState, visibleSlot } from '../../model/jobs/job.ts'
-import { hostOf, type NetworkView } from '../../model/network.ts'
-import { nodeById, nodeView } from '../../model/node.ts'
-import type { ClusterView } from '../../model/observed.ts'
+} from '#model/cluster/watch.ts'
+import type { JobStatus, NetworkAddress, Node, Service, Task } from '#model/docker.ts'
+import { visibleDesiredState, visibleSlot } from '#model/jobs/job.ts'
+import { hostOf, type NetworkView } from '#model/network.ts'
+import { nodeById, nodeView } from '#model/node.ts'
+import type { ClusterView } from '#model/observed.ts'
 import {
   modeView,
   namespaceLabel,
   serviceView,
   type PortView,
   type ServiceView,
-} from '../../model/service.ts'
-import { tasksOfService, taskView } from '../../model/task.ts'
-import { needsNewTask } from '../../orchestrator/task-dirty.ts'
+} from '#model/service.ts'
+import { tasksOfService, taskView } from '#model/task.ts'
+import { needsNewTask } from '#manager/orchestrator/task-dirty.ts'
 import { containersOn } from '../networks/network-users.ts'
 import { asStored } from '../server/lookup.ts'
 import { countServiceTasks, isDaemonUp, nodeStatus, taskStatus } from '../server/render.ts'

@@ -1,9 +1,9 @@
-import type { NodeId } from '../../../mesh/base/ids.ts'
-import type { Revision } from '../../../mesh/base/revision.ts'
-import type { ObjectRef } from '../../../mesh/catalog/types.ts'
-import type { ClusterSummary, WatchEvent } from '../../model/cluster/watch.ts'
-import { networksOf } from '../../model/network.ts'
-import type { ClusterView, ObservedKey } from '../../model/observed.ts'
+import type { NodeId } from '#mesh/base/ids.ts'
+import type { Revision } from '#mesh/base/revision.ts'
+import type { ObjectRef } from '#mesh/catalog/types.ts'
+import type { ClusterSummary, WatchEvent } from '#model/cluster/watch.ts'
+import { networksOf } from '#model/network.ts'
+import type { ClusterView, ObservedKey } from '#model/observed.ts'
 import { summarizeNetwork, summarizeNode, summarizeService, summarizeTask } from './summaries.ts'
 
 /** The state from which an event is rendered. */

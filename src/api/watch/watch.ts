@@ -1,8 +1,8 @@
 // The handler of `GET /mesh/watch`, in the format of the HTML standard, §9.2 (server-sent events).
 import type { ServerResponse } from 'node:http'
 import { setImmediate } from 'node:timers/promises'
-import { sleep, type Clock } from '../../../mesh/base/clock.ts'
-import type { WatchEvent } from '../../model/cluster/watch.ts'
+import { sleep, type Clock } from '#mesh/base/clock.ts'
+import type { WatchEvent } from '#model/cluster/watch.ts'
 import type { ApiContext } from '../server/api-context.ts'
 import type { RequestContext } from '../server/request-context.ts'
 import { closingSignal, writeChunk } from '../server/streaming.ts'

@@ -1,7 +1,7 @@
 // Decides what an entry point does with a connection, in Traefik's order of precedence.
 import { RE2JS } from 're2js'
-import { isInRanges, parseIpRange } from '../../../mesh/base/ip-address.ts'
-import type { EdgeRoutes, Matcher, TcpRoute } from '../../edge/route-model.ts'
+import { isInRanges, parseIpRange } from '#mesh/base/ip-address.ts'
+import type { EdgeRoutes, Matcher, TcpRoute } from '#model/edge/route-model.ts'
 import { wildcardOf } from '../tls/credential-store.ts'
 import type { ClientHello } from './client-hello.ts'
 

@@ -1,6 +1,6 @@
 // A PostgreSQL client asks for TLS in clear, and sends its ClientHello after a reply of one byte
 // ("SSL Session Encryption" in PostgreSQL's manual). Traefik 3 routes such clients by SNI too.
-import type { Loop } from '../../io/loop.ts'
+import type { Loop } from '#platform/io/loop.ts'
 import type { UpstreamHandshake } from '../upstream/handshake-dial.ts'
 
 /** The SSLRequest message: its length, and the code 80877103. */

@@ -1,5 +1,5 @@
-import { canonicalIp } from '../../../mesh/base/ip-address.ts'
-import { copyBytes } from '../../io/byte-buffer.ts'
+import { canonicalIp } from '#mesh/base/ip-address.ts'
+import { copyBytes } from '#platform/io/byte-buffer.ts'
 import { colon, hexValue, isRegNameByte, skipWhile } from './char-classes.ts'
 
 const openBracket = 0x5b

@@ -3,7 +3,7 @@ import {
   latencyBoundsMs,
   type FailureKind,
   type HttpCount,
-} from '../../wire/ingress-counts.ts'
+} from '#wire/ingress-counts.ts'
 
 /** The request statistics of an upstream or of one of its hosts. Recording does not allocate. */
 export class HttpCounters {

@@ -1,8 +1,8 @@
 // What the proxy knows about the origin of a request: the input for the Forwarded, X-Forwarded-*,
 // Via and X-Request-Id headers, and what it reads from those of earlier proxies.
 import { isIP } from 'node:net'
-import { formatHostPort } from '../../../mesh/base/host-port.ts'
-import type { ClientStream } from '../../io/byte-stream.ts'
+import { formatHostPort } from '#mesh/base/host-port.ts'
+import type { ClientStream } from '#platform/io/byte-stream.ts'
 import { ascii, isTokenByte } from './char-classes.ts'
 import { field } from './known-headers.ts'
 import type { HeaderFields } from './message.ts'

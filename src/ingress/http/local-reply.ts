@@ -1,6 +1,6 @@
 // The responses that the proxy generates itself, which Envoy calls local replies.
 import { STATUS_CODES } from 'node:http'
-import type { FailureKind } from '../../wire/ingress-counts.ts'
+import type { FailureKind } from '#wire/ingress-counts.ts'
 import type { TextFields } from './message.ts'
 
 /** A response that the proxy generates instead of forwarding one from a task. */

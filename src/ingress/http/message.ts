@@ -1,6 +1,6 @@
 // HTTP messages as the proxy logic sees them, independent of the protocol version. Heads and bodies
 // are positions in received buffers, so that forwarding a request creates no strings or objects.
-import type { Slab } from '../../io/loop.ts'
+import type { Slab } from '#platform/io/loop.ts'
 
 /** A range of a slab. The holder of the slice owns the slab. */
 export interface BufferSlice {

@@ -1,4 +1,4 @@
-import type { FailureKind } from '../../wire/ingress-counts.ts'
+import type { FailureKind } from '#wire/ingress-counts.ts'
 import { describeRequest, type AccessLine } from './access-log.ts'
 import type { HttpCounters } from './counters.ts'
 import type { HttpContext } from './http-context.ts'

@@ -1,9 +1,9 @@
 // The boundary between the proxy logic and the HTTP codecs. `Exchange` uses only these interfaces,
 // and `h1/` and `h2/` implement them.
-import type { ByteBuffer } from '../../io/byte-buffer.ts'
-import type { ByteStream, ClientStream } from '../../io/byte-stream.ts'
-import type { Indexed } from '../../io/indexed-set.ts'
-import type { Loop, Slab } from '../../io/loop.ts'
+import type { ByteBuffer } from '#platform/io/byte-buffer.ts'
+import type { ByteStream, ClientStream } from '#platform/io/byte-stream.ts'
+import type { Indexed } from '#platform/io/indexed-set.ts'
+import type { Loop, Slab } from '#platform/io/loop.ts'
 import type { Listener } from '../upstream/route-index.ts'
 import type { DownstreamPeer, ForwardingInfo, TrustedAddresses } from './forwarding.ts'
 import type { DirectResponse } from './local-reply.ts'

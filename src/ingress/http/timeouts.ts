@@ -1,5 +1,5 @@
 // Selects the timeout of a request from what the request is waiting for.
-import type { ListenerOptions, RouteOptions } from '../../routing/route-table.ts'
+import type { ListenerOptions, RouteOptions } from '#wire/tables/route-table.ts'
 
 /**
  * What a request in progress is waiting for.

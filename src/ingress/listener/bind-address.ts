@@ -1,7 +1,7 @@
 // Decides which addresses a node binds for its published ports.
 import { networkInterfaces } from 'node:os'
-import type { ListenSpec } from '../../io/loop.ts'
-import type { ListenerConfig } from '../../routing/route-table.ts'
+import type { ListenSpec } from '#platform/io/loop.ts'
+import type { ListenerConfig } from '#wire/tables/route-table.ts'
 
 /**
  * An address to listen on. It may carry the descriptor of a socket that the main thread has bound.

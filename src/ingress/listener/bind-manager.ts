@@ -1,10 +1,10 @@
-import type { Clock } from '../../../mesh/base/clock.ts'
-import type { Log, LogFields } from '../../../mesh/base/log.ts'
-import { LogThrottle } from '../../../mesh/base/rate-limit.ts'
-import { explainBindError } from '../../io/bind-error.ts'
-import { exhaustionByErrno } from '../../io/resource-exhaustion.ts'
-import type { ListenerConfig } from '../../routing/route-table.ts'
-import { formatPort, type BindState } from '../../wire/ingress-message.ts'
+import type { Clock } from '#mesh/base/clock.ts'
+import type { Log, LogFields } from '#mesh/base/log.ts'
+import { LogThrottle } from '#mesh/base/rate-limit.ts'
+import { explainBindError } from '#platform/io/bind-error.ts'
+import { exhaustionByErrno } from '#platform/io/resource-exhaustion.ts'
+import type { ListenerConfig } from '#wire/tables/route-table.ts'
+import { formatPort, type BindState } from '#wire/ingress-message.ts'
 import { bindKey, type BindAddress, type BindChange, type PortKey } from './bind-address.ts'
 
 /**

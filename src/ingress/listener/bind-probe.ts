@@ -1,4 +1,4 @@
-import type { Loop } from '../../io/loop.ts'
+import type { Loop } from '#platform/io/loop.ts'
 import type { DatagramLoop } from '../udp/datagram-loop.ts'
 import type { BindProbe } from './bind-manager.ts'
 

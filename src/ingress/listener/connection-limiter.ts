@@ -1,5 +1,5 @@
-import { fmix32, fnv1a, fnvBasis } from '../../../mesh/base/hash.ts'
-import { sourceKeyOf } from '../../../mesh/base/ip-address.ts'
+import { fmix32, fnv1a, fnvBasis } from '#mesh/base/hash.ts'
+import { sourceKeyOf } from '#mesh/base/ip-address.ts'
 import type { BindAddress } from './bind-address.ts'
 
 /** Limits on the concurrent connections of one port on this node. Null means no limit. */

@@ -1,5 +1,5 @@
-import type { ListenSpec } from '../../io/loop.ts'
-import { formatPort } from '../../wire/ingress-message.ts'
+import type { ListenSpec } from '#platform/io/loop.ts'
+import { formatPort } from '#wire/ingress-message.ts'
 import { bindKey, type BindAddress, type PortKey } from './bind-address.ts'
 
 /** Serves one published TCP or UDP port, on any number of addresses. */

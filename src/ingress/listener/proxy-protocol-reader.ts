@@ -1,13 +1,9 @@
-import type { Clock } from '../../../mesh/base/clock.ts'
-import { isFault } from '../../../mesh/base/mesh-error.ts'
-import type { StreamHandler } from '../../io/byte-stream.ts'
-import type { Loop, Slab } from '../../io/loop.ts'
-import type { DownstreamSocket } from '../../io/socket-stream.ts'
-import {
-  decodeProxyHeader,
-  type ProxyDecodeResult,
-  type ProxyHeader,
-} from '../../wire/proxy-protocol.ts'
+import type { Clock } from '#mesh/base/clock.ts'
+import { isFault } from '#mesh/base/mesh-error.ts'
+import type { StreamHandler } from '#platform/io/byte-stream.ts'
+import type { Loop, Slab } from '#platform/io/loop.ts'
+import type { DownstreamSocket } from '#platform/io/socket-stream.ts'
+import { decodeProxyHeader, type ProxyDecodeResult, type ProxyHeader } from './proxy-protocol.ts'
 
 /** Options and callbacks of `ProxyProtocolReader`. At most one callback is called. */
 export interface ProxyProtocolReaderDeps {

@@ -1,5 +1,5 @@
-import { sourceKeyOf } from '../../../mesh/base/ip-address.ts'
-import type { BasicAuthMiddleware } from '../../edge/middleware.ts'
+import { sourceKeyOf } from '#mesh/base/ip-address.ts'
+import type { BasicAuthMiddleware } from '#model/edge/middleware.ts'
 import type { DirectResponse } from '../http/local-reply.ts'
 import type { EdgeRequest } from '../router/edge-request.ts'
 import { FieldName, fieldValue } from '../router/editable-fields.ts'

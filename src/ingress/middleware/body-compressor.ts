@@ -1,6 +1,6 @@
 import type { Transform } from 'node:stream'
 import { constants, createBrotliCompress, createGzip, createZstdCompress } from 'node:zlib'
-import type { Loop, Slab } from '../../io/loop.ts'
+import type { Loop, Slab } from '#platform/io/loop.ts'
 import { ascii } from '../http/char-classes.ts'
 import type { BodyData, BodyFormat } from '../http/message.ts'
 import type { DownstreamStream } from '../http/streams.ts'

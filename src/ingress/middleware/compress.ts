@@ -1,4 +1,4 @@
-import type { CompressMiddleware } from '../../edge/middleware.ts'
+import type { CompressMiddleware } from '#model/edge/middleware.ts'
 import { ascii } from '../http/char-classes.ts'
 import type { EdgeResponse } from '../router/edge-response.ts'
 import { FieldName } from '../router/editable-fields.ts'

@@ -1,5 +1,5 @@
 import { RE2JS } from 're2js'
-import type { CorsPolicy, HeaderEdit, HeadersMiddleware } from '../../edge/middleware.ts'
+import type { CorsPolicy, HeaderEdit, HeadersMiddleware } from '#model/edge/middleware.ts'
 import { isAuthority } from '../http/authority.ts'
 import { ascii } from '../http/char-classes.ts'
 import type { DirectResponse } from '../http/local-reply.ts'

@@ -1,5 +1,5 @@
-import { isInRanges } from '../../../mesh/base/ip-address.ts'
-import type { IpAllowListMiddleware, IpStrategy } from '../../edge/middleware.ts'
+import { isInRanges } from '#mesh/base/ip-address.ts'
+import type { IpAllowListMiddleware, IpStrategy } from '#model/edge/middleware.ts'
 import { forwardedNames, type EdgeRequest } from '../router/edge-request.ts'
 import { parseRanges } from '../router/matcher.ts'
 import type { MiddlewareStep } from './middleware-step.ts'

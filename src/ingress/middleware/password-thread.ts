@@ -4,7 +4,7 @@ import { hash as digest, timingSafeEqual } from 'node:crypto'
 import { parentPort } from 'node:worker_threads'
 import apacheMd5 from 'apache-md5'
 import { compareSync } from 'bcryptjs'
-import { assert } from '../../../mesh/base/assert.ts'
+import { assert } from '#mesh/base/assert.ts'
 import type { PasswordCheck } from './password-verifier.ts'
 
 /** Its types describe an ES module, but it is a CommonJS function. */

@@ -1,8 +1,8 @@
 import { hash as digest, randomBytes } from 'node:crypto'
 import { Worker } from 'node:worker_threads'
 import QuickLRU from 'quick-lru'
-import type { Clock } from '../../../mesh/base/clock.ts'
-import { entryScripts } from '../../runtime/paths.ts'
+import type { Clock } from '#mesh/base/clock.ts'
+import { entryScripts } from '#platform/runtime/paths.ts'
 
 /** A password, with one character for each byte, and the htpasswd hash to compare it with. */
 export interface PasswordCheck {

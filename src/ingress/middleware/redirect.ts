@@ -1,4 +1,4 @@
-import type { Middleware } from '../../edge/middleware.ts'
+import type { Middleware } from '#model/edge/middleware.ts'
 import type { DirectResponse } from '../http/local-reply.ts'
 import type { EdgeRequest } from '../router/edge-request.ts'
 import type { MiddlewareStep } from './middleware-step.ts'

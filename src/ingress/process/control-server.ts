@@ -1,21 +1,15 @@
 import { chmodSync, statSync } from 'node:fs'
 import { createServer, type Server, type Socket } from 'node:net'
-import { MeshError } from '../../../mesh/base/mesh-error.ts'
-import type { Log } from '../../../mesh/base/log.ts'
-import {
-  decodeJson,
-  encodeFrame,
-  encodeJson,
-  FrameSplitter,
-  isRefused,
-} from '../../../mesh/wire/frames.ts'
-import { listenOnPath } from '../../runtime/unix-socket.ts'
+import { MeshError } from '#mesh/base/mesh-error.ts'
+import type { Log } from '#mesh/base/log.ts'
+import { decodeJson, encodeFrame, encodeJson, FrameSplitter, isRefused } from '#mesh/wire/frames.ts'
+import { listenOnPath } from '#platform/runtime/unix-socket.ts'
 import {
   maxIngressMessageBytes,
   toIngressSchema,
   type FromIngress,
   type ToIngress,
-} from '../../wire/ingress-message.ts'
+} from '#wire/ingress-message.ts'
 
 /** Receives the events of a `ControlServer`. */
 export interface ControlHandler {

@@ -1,4 +1,4 @@
-import type { Clock } from '../../../mesh/base/clock.ts'
+import type { Clock } from '#mesh/base/clock.ts'
 
 /** Dependencies of a `DrainTracker`. */
 export interface DrainTrackerDeps {

@@ -1,13 +1,13 @@
 import { isIPv6 } from 'node:net'
-import { unreachable } from '../../../mesh/base/assert.ts'
-import type { Clock } from '../../../mesh/base/clock.ts'
-import type { Log, LogFields } from '../../../mesh/base/log.ts'
-import type { EdgeCertificate } from '../../edge/credentials.ts'
-import type { DnsServer } from '../../network/dns/dns-server.ts'
-import { applyNetworkDelta } from '../../routing/network-delta.ts'
-import type { NetworkTable } from '../../routing/network-table.ts'
-import { applyRouteDelta } from '../../routing/route-delta.ts'
-import type { ListenerConfig, RouteTable } from '../../routing/route-table.ts'
+import { unreachable } from '#mesh/base/assert.ts'
+import type { Clock } from '#mesh/base/clock.ts'
+import type { Log, LogFields } from '#mesh/base/log.ts'
+import type { EdgeCertificate } from '#model/edge/credentials.ts'
+import type { DnsServer } from '../dns/dns-server.ts'
+import { applyNetworkDelta } from '#wire/tables/network-delta.ts'
+import type { NetworkTable } from '#wire/tables/network-table.ts'
+import { applyRouteDelta } from '#wire/tables/route-delta.ts'
+import type { ListenerConfig, RouteTable } from '#wire/tables/route-table.ts'
 import {
   controlRevision,
   defaultShutdownTimeoutMs,
@@ -15,9 +15,9 @@ import {
   type EdgeCredentialsMessage,
   type FromIngress,
   type ToIngress,
-} from '../../wire/ingress-message.ts'
-import type { HeldAddress, InheritedAddress } from '../../wire/ingress-handover.ts'
-import type { StartupSettings } from '../../wire/ingress-settings.ts'
+} from '#wire/ingress-message.ts'
+import type { HeldAddress, InheritedAddress } from '#wire/ingress-handover.ts'
+import type { StartupSettings } from '#wire/ingress-settings.ts'
 import type { AccessBatch } from '../http/access-log.ts'
 import {
   bindAddressesOf,

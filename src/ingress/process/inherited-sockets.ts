@@ -1,5 +1,5 @@
-import { nativeSockets } from '../../io/node/node-socket.ts'
-import type { InheritedAddress } from '../../wire/ingress-handover.ts'
+import { nativeSockets } from '#platform/io/node/node-socket.ts'
+import type { InheritedAddress } from '#wire/ingress-handover.ts'
 import { bindKey, type BindAddress } from '../listener/bind-address.ts'
 
 /**

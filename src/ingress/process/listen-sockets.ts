@@ -4,7 +4,7 @@ import {
   detachFd,
   nativeSockets,
   shutDownListener,
-} from '../../io/node/node-socket.ts'
+} from '#platform/io/node/node-socket.ts'
 import { bindKey, type BindAddress } from '../listener/bind-address.ts'
 
 interface ListenSocket {

@@ -1,21 +1,21 @@
 // Messages between the ingress's main thread and its workers. Both run the same build, so unlike
 // the messages of `src/wire` these can change freely.
 
-import type { NodeId } from '../../../mesh/base/ids.ts'
-import type { Handoff } from '../../io/node/node-listeners.ts'
-import type { Engine } from '../../io/engine.ts'
+import type { NodeId } from '#mesh/base/ids.ts'
+import type { Handoff } from '#platform/io/node/node-listeners.ts'
+import type { Engine } from '#platform/io/engine.ts'
 import type { AccessBatch } from '../http/access-log.ts'
 import type { BindAddress, BindChange } from '../listener/bind-address.ts'
-import type { NetworkDelta } from '../../routing/network-delta.ts'
-import type { NetworkTable } from '../../routing/network-table.ts'
-import type { ListenerConfig } from '../../routing/route-table.ts'
-import type { IngressCounts } from '../../wire/ingress-counts.ts'
+import type { NetworkDelta } from '#wire/tables/network-delta.ts'
+import type { NetworkTable } from '#wire/tables/network-table.ts'
+import type { ListenerConfig } from '#wire/tables/route-table.ts'
+import type { IngressCounts } from '#wire/ingress-counts.ts'
 import type {
   EdgeCredentialsMessage,
   WarningFields,
   ToIngress,
   TunnelIdentity,
-} from '../../wire/ingress-message.ts'
+} from '#wire/ingress-message.ts'
 
 /** A full route table or a delta, forwarded as the daemon sent it. */
 export type RoutesMessage = Extract<ToIngress, { kind: 'routes' | 'routes-changed' }>

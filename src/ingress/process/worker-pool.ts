@@ -1,17 +1,17 @@
-import { unreachable } from '../../../mesh/base/assert.ts'
-import { backoffMs } from '../../../mesh/base/backoff.ts'
-import { Watchdog, type Clock } from '../../../mesh/base/clock.ts'
-import type { NodeId } from '../../../mesh/base/ids.ts'
-import type { Log } from '../../../mesh/base/log.ts'
-import { diffNetworks } from '../../routing/network-delta.ts'
-import type { NetworkTable } from '../../routing/network-table.ts'
-import type { ListenerConfig, RouteTable } from '../../routing/route-table.ts'
-import type { IngressCounts } from '../../wire/ingress-counts.ts'
+import { unreachable } from '#mesh/base/assert.ts'
+import { backoffMs } from '#mesh/base/backoff.ts'
+import { Watchdog, type Clock } from '#mesh/base/clock.ts'
+import type { NodeId } from '#mesh/base/ids.ts'
+import type { Log } from '#mesh/base/log.ts'
+import { diffNetworks } from '#wire/tables/network-delta.ts'
+import type { NetworkTable } from '#wire/tables/network-table.ts'
+import type { ListenerConfig, RouteTable } from '#wire/tables/route-table.ts'
+import type { IngressCounts } from '#wire/ingress-counts.ts'
 import type {
   EdgeCredentialsMessage,
   TunnelIdentity,
   WarningFields,
-} from '../../wire/ingress-message.ts'
+} from '#wire/ingress-message.ts'
 import type { AccessBatch } from '../http/access-log.ts'
 import { bindKey, type BindAddress, type BindChange } from '../listener/bind-address.ts'
 import { StatsAggregator } from '../stats/stats-aggregator.ts'

@@ -1,4 +1,4 @@
-import { copyBytes } from '../../io/byte-buffer.ts'
+import { copyBytes } from '#platform/io/byte-buffer.ts'
 import {
   ascii,
   colon,

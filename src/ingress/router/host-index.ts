@@ -1,4 +1,4 @@
-import type { Matcher } from '../../edge/route-model.ts'
+import type { Matcher } from '#model/edge/route-model.ts'
 import { ascii, foldedByte } from '../http/char-classes.ts'
 import type { EdgeRequest } from './edge-request.ts'
 import { bracketed, endOfFirstLabel } from './matcher.ts'

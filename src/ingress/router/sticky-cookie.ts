@@ -1,6 +1,6 @@
 import { hash } from 'node:crypto'
-import type { StickyCookie } from '../../edge/route-model.ts'
-import type { Endpoint } from '../../routing/route-table.ts'
+import type { StickyCookie } from '#model/edge/route-model.ts'
+import type { Endpoint } from '#wire/tables/route-table.ts'
 import { FieldName, fieldValue, type EditableFields } from './editable-fields.ts'
 
 const cookieName = new FieldName('Cookie')

@@ -1,5 +1,5 @@
-import type { NetworkTable } from '../../routing/network-table.ts'
-import type { RouteTable } from '../../routing/route-table.ts'
+import type { NetworkTable } from '#wire/tables/network-table.ts'
+import type { RouteTable } from '#wire/tables/route-table.ts'
 import {
   edgeUpstreamKey,
   maxSeries,
@@ -10,7 +10,7 @@ import {
   unknownNetworkId,
   unroutedId,
   type IngressCounts,
-} from '../../wire/ingress-counts.ts'
+} from '#wire/ingress-counts.ts'
 import { CardinalityLimiter } from './cardinality-limiter.ts'
 import { zeroGauges, sumById, type Series } from './sum-counts.ts'
 

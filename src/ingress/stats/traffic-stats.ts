@@ -1,6 +1,6 @@
 // The mutable counters that one worker thread increments on the data path.
 
-import type { PeerCount, TrafficCount } from '../../wire/ingress-counts.ts'
+import type { PeerCount, TrafficCount } from '#wire/ingress-counts.ts'
 
 /** The traffic of one listener or one local task. See `TrafficCount` for the fields. */
 export class TrafficStats implements TrafficCount {

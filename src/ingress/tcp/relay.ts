@@ -1,8 +1,13 @@
-import { BidirectionalCopy, type CopyObserver } from '../../io/bidirectional-copy.ts'
-import type { ByteStream, ClientStream, DialHandler, StreamHandler } from '../../io/byte-stream.ts'
-import type { IdleTracked } from '../../io/idle-timeout.ts'
-import type { Loop, Slab } from '../../io/loop.ts'
-import type { Endpoint } from '../../routing/route-table.ts'
+import { BidirectionalCopy, type CopyObserver } from '#platform/io/bidirectional-copy.ts'
+import type {
+  ByteStream,
+  ClientStream,
+  DialHandler,
+  StreamHandler,
+} from '#platform/io/byte-stream.ts'
+import type { IdleTracked } from '#platform/io/idle-timeout.ts'
+import type { Loop, Slab } from '#platform/io/loop.ts'
+import type { Endpoint } from '#wire/tables/route-table.ts'
 import type { ClientKey } from '../listener/connection-limiter.ts'
 import type { TrafficStats } from '../stats/traffic-stats.ts'
 import {

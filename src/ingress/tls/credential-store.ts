@@ -1,4 +1,4 @@
-import type { EdgeCertificate, EdgeCredentials, KeyPairPem } from '../../edge/credentials.ts'
+import type { EdgeCertificate, EdgeCredentials, KeyPairPem } from '#model/edge/credentials.ts'
 
 /** A worker's copy of the edge's credentials, indexed by server name and by challenge token. */
 export class CredentialStore {

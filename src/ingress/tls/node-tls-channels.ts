@@ -1,25 +1,25 @@
 import type { Socket } from 'node:net'
 import { connect, createServer, type Server, type TLSSocket } from 'node:tls'
-import { ConcurrencyLimiter, handshakeLimits } from '../../../mesh/base/admission-limits.ts'
-import { assert } from '../../../mesh/base/assert.ts'
-import type { Clock } from '../../../mesh/base/clock.ts'
-import { plainHost } from '../../../mesh/base/host-port.ts'
-import type { NodeId } from '../../../mesh/base/ids.ts'
-import type { NodeIdentity } from '../../../mesh/identity/node-identity.ts'
+import { ConcurrencyLimiter, handshakeLimits } from '#mesh/base/admission-limits.ts'
+import { assert } from '#mesh/base/assert.ts'
+import type { Clock } from '#mesh/base/clock.ts'
+import { plainHost } from '#mesh/base/host-port.ts'
+import type { NodeId } from '#mesh/base/ids.ts'
+import type { NodeIdentity } from '#mesh/identity/node-identity.ts'
 import {
   authenticatePeer,
   clientTlsOptions,
   handshakeErrorReason,
   serverTlsOptions,
   trustOf,
-} from '../../../mesh/identity/tls-options.ts'
-import type { PeerIdentity, PeerRefused } from '../../../mesh/identity/verify-peer.ts'
-import type { Address, ListenSpec } from '../../io/loop.ts'
-import { listenOn } from '../../io/node/node-socket.ts'
-import { handleOf } from '../../io/node/tcp-handle.ts'
-import { DescriptorReserve } from '../../io/resource-exhaustion.ts'
-import { keepAliveSeconds } from '../../kernel/sockets.ts'
-import type { TunnelIdentity } from '../../wire/ingress-message.ts'
+} from '#mesh/identity/tls-options.ts'
+import type { PeerIdentity, PeerRefused } from '#mesh/identity/verify-peer.ts'
+import type { Address, ListenSpec } from '#platform/io/loop.ts'
+import { listenOn } from '#platform/io/node/node-socket.ts'
+import { handleOf } from '#platform/io/node/tcp-handle.ts'
+import { DescriptorReserve } from '#platform/io/resource-exhaustion.ts'
+import { keepAliveSeconds } from '#platform/kernel/sockets.ts'
+import type { TunnelIdentity } from '#wire/ingress-message.ts'
 import {
   acceptTimeoutMs,
   channelProtocolOf,

@@ -2,7 +2,7 @@ import { constants, X509Certificate, createPrivateKey } from 'node:crypto'
 import { isIP } from 'node:net'
 import { Duplex } from 'node:stream'
 import { connect, createSecureContext, TLSSocket, type SecureContextOptions } from 'node:tls'
-import type { Loop, Slab } from '../../io/loop.ts'
+import type { Loop, Slab } from '#platform/io/loop.ts'
 import {
   edgeTlsPolicy,
   type TlsCodec,

@@ -1,18 +1,10 @@
 import { X509Certificate } from 'node:crypto'
-import { ConcurrencyLimiter, handshakeLimits } from '../../../mesh/base/admission-limits.ts'
-import { assert } from '../../../mesh/base/assert.ts'
-import type { Clock } from '../../../mesh/base/clock.ts'
-import type { NodeId } from '../../../mesh/base/ids.ts'
-import {
-  certificateChain,
-  memberCipherSuites,
-  trustOf,
-} from '../../../mesh/identity/tls-options.ts'
-import {
-  verifyPeer,
-  type PeerIdentity,
-  type PeerRefused,
-} from '../../../mesh/identity/verify-peer.ts'
+import { ConcurrencyLimiter, handshakeLimits } from '#mesh/base/admission-limits.ts'
+import { assert } from '#mesh/base/assert.ts'
+import type { Clock } from '#mesh/base/clock.ts'
+import type { NodeId } from '#mesh/base/ids.ts'
+import { certificateChain, memberCipherSuites, trustOf } from '#mesh/identity/tls-options.ts'
+import { verifyPeer, type PeerIdentity, type PeerRefused } from '#mesh/identity/verify-peer.ts'
 import type {
   Address,
   CloseCause,
@@ -23,11 +15,11 @@ import type {
   Loop,
   Slab,
   SlabOwner,
-} from '../../io/loop.ts'
-import { headroom, slabBytes } from '../../kernel/arena.ts'
-import { TlsContext } from '../../kernel/tls/tls-context.ts'
-import { TlsSession } from '../../kernel/tls/tls-session.ts'
-import type { TunnelIdentity } from '../../wire/ingress-message.ts'
+} from '#platform/io/loop.ts'
+import { headroom, slabBytes } from '#platform/kernel/arena.ts'
+import { TlsContext } from '#platform/kernel/tls/tls-context.ts'
+import { TlsSession } from '#platform/kernel/tls/tls-session.ts'
+import type { TunnelIdentity } from '#wire/ingress-message.ts'
 import {
   acceptTimeoutMs,
   channelProtocolOf,

@@ -1,8 +1,8 @@
 import { isIP } from 'node:net'
-import type { Loop, Slab } from '../../io/loop.ts'
-import { headroom, slabBytes } from '../../kernel/arena.ts'
-import { TlsClientContext, TlsServerContext } from '../../kernel/tls/edge-contexts.ts'
-import { TlsSession } from '../../kernel/tls/tls-session.ts'
+import type { Loop, Slab } from '#platform/io/loop.ts'
+import { headroom, slabBytes } from '#platform/kernel/arena.ts'
+import { TlsClientContext, TlsServerContext } from '#platform/kernel/tls/edge-contexts.ts'
+import { TlsSession } from '#platform/kernel/tls/tls-session.ts'
 import {
   edgeTlsPolicy,
   type TlsCodec,

@@ -1,7 +1,7 @@
-import type { NodeId } from '../../../mesh/base/ids.ts'
-import type { PeerIdentity } from '../../../mesh/identity/verify-peer.ts'
-import type { Address, ListenSpec } from '../../io/loop.ts'
-import type { TunnelIdentity } from '../../wire/ingress-message.ts'
+import type { NodeId } from '#mesh/base/ids.ts'
+import type { PeerIdentity } from '#mesh/identity/verify-peer.ts'
+import type { Address, ListenSpec } from '#platform/io/loop.ts'
+import type { TunnelIdentity } from '#wire/ingress-message.ts'
 
 /** The ALPN id of the tunnel protocol. */
 export const tunnelProtocol = 'mesh-tunnel/3'

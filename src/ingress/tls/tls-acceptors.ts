@@ -1,7 +1,7 @@
 import { hash } from 'node:crypto'
 import QuickLRU from 'quick-lru'
-import { errorMessage } from '../../../mesh/base/mesh-error.ts'
-import type { KeyPairPem } from '../../edge/credentials.ts'
+import { errorMessage } from '#mesh/base/mesh-error.ts'
+import type { KeyPairPem } from '#model/edge/credentials.ts'
 import type { CredentialStore } from './credential-store.ts'
 import type { TlsAcceptor, TlsProvider } from './tls-codec.ts'
 

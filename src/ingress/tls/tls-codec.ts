@@ -1,7 +1,7 @@
 import { constants } from 'node:crypto'
 import { getCACertificates } from 'node:tls'
-import type { Slab } from '../../io/loop.ts'
-import type { TlsPolicy, TlsServerOptions } from '../../kernel/tls/edge-contexts.ts'
+import type { Slab } from '#platform/io/loop.ts'
+import type { TlsPolicy, TlsServerOptions } from '#platform/kernel/tls/edge-contexts.ts'
 
 /**
  * The algorithms of the edge: forward secrecy and AEAD only. They are always set, because the

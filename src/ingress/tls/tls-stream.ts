@@ -1,6 +1,6 @@
-import type { ByteStream, ClientStream, StreamHandler } from '../../io/byte-stream.ts'
-import type { Address, CloseCause, Loop, Slab } from '../../io/loop.ts'
-import { SliceQueue } from '../../io/slice-queue.ts'
+import type { ByteStream, ClientStream, StreamHandler } from '#platform/io/byte-stream.ts'
+import type { Address, CloseCause, Loop, Slab } from '#platform/io/loop.ts'
+import { SliceQueue } from '#platform/io/slice-queue.ts'
 import type { TlsCodec, TlsCodecEvents, TlsCodecFactory, TlsCodecState } from './tls-codec.ts'
 
 /** Receives the result of a handshake. One method is called, unless the stream is reset first. */

@@ -1,8 +1,8 @@
-import { copyBytes } from '../../io/byte-buffer.ts'
-import type { Loop, Slab } from '../../io/loop.ts'
-import { BufferPool } from '../../io/object-pool.ts'
-import { SliceQueue } from '../../io/slice-queue.ts'
-import { frameHeaderBytes, writeHeader, type FrameType } from '../../wire/tunnel-frame.ts'
+import { copyBytes } from '#platform/io/byte-buffer.ts'
+import type { Loop, Slab } from '#platform/io/loop.ts'
+import { BufferPool } from '#platform/io/object-pool.ts'
+import { SliceQueue } from '#platform/io/slice-queue.ts'
+import { frameHeaderBytes, writeHeader, type FrameType } from './tunnel-frame.ts'
 import type { FrameSink } from './mux-stream.ts'
 
 /** Enough for a typical loop iteration. */

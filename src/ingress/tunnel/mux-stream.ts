@@ -1,12 +1,7 @@
-import type { Clock } from '../../../mesh/base/clock.ts'
-import type { DialFailure } from '../../io/byte-stream.ts'
-import type { CloseCause, Loop, Slab } from '../../io/loop.ts'
-import {
-  encodeTunnelFrame,
-  frameType,
-  type Frame,
-  type FrameType,
-} from '../../wire/tunnel-frame.ts'
+import type { Clock } from '#mesh/base/clock.ts'
+import type { DialFailure } from '#platform/io/byte-stream.ts'
+import type { CloseCause, Loop, Slab } from '#platform/io/loop.ts'
+import { encodeTunnelFrame, frameType, type Frame, type FrameType } from './tunnel-frame.ts'
 
 // What tunnel streams and datagram flows have in common: their interfaces towards the tunnel, and
 // the opening handshake.

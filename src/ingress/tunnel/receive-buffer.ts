@@ -1,5 +1,5 @@
-import type { SlabOwner } from '../../io/loop.ts'
-import { BufferPool } from '../../io/object-pool.ts'
+import type { SlabOwner } from '#platform/io/loop.ts'
+import { BufferPool } from '#platform/io/object-pool.ts'
 
 /** A shorter payload gets a buffer of its exact length. */
 const minPooledBytes = 4 * 1024

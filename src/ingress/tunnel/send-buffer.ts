@@ -1,6 +1,6 @@
-import type { Loop, Slab } from '../../io/loop.ts'
-import { SliceQueue } from '../../io/slice-queue.ts'
-import { frameType, maxFramePayloadBytes } from '../../wire/tunnel-frame.ts'
+import type { Loop, Slab } from '#platform/io/loop.ts'
+import { SliceQueue } from '#platform/io/slice-queue.ts'
+import { frameType, maxFramePayloadBytes } from './tunnel-frame.ts'
 import type { FrameSink } from './mux-stream.ts'
 import { maxChunks } from './receive-buffer.ts'
 

@@ -1,8 +1,8 @@
-import type { NodeId } from '../../../mesh/base/ids.ts'
-import type { Peer } from '../../routing/route-table.ts'
+import type { NodeId } from '#mesh/base/ids.ts'
+import type { Peer } from '#wire/tables/route-table.ts'
 import type { CancelDial, DialRequest } from '../upstream/local-dialer.ts'
-import type { DialHandler } from '../../io/byte-stream.ts'
-import { parseAddress } from '../../io/loop.ts'
+import type { DialHandler } from '#platform/io/byte-stream.ts'
+import { parseAddress } from '#platform/io/loop.ts'
 import type { FlowDialHandler } from '../udp/datagram-stream.ts'
 import { PeerLink, type PeerLinkDeps } from './peer-link.ts'
 

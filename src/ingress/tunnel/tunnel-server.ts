@@ -1,10 +1,15 @@
-import type { Clock } from '../../../mesh/base/clock.ts'
-import type { NodeId } from '../../../mesh/base/ids.ts'
-import type { PeerIdentity } from '../../../mesh/identity/verify-peer.ts'
-import { BidirectionalCopy } from '../../io/bidirectional-copy.ts'
-import type { ByteStream, DialFailure, DialHandler, StreamHandler } from '../../io/byte-stream.ts'
-import type { Loop } from '../../io/loop.ts'
-import { goawayTask } from '../../wire/tunnel-frame.ts'
+import type { Clock } from '#mesh/base/clock.ts'
+import type { NodeId } from '#mesh/base/ids.ts'
+import type { PeerIdentity } from '#mesh/identity/verify-peer.ts'
+import { BidirectionalCopy } from '#platform/io/bidirectional-copy.ts'
+import type {
+  ByteStream,
+  DialFailure,
+  DialHandler,
+  StreamHandler,
+} from '#platform/io/byte-stream.ts'
+import type { Loop } from '#platform/io/loop.ts'
+import { goawayTask } from './tunnel-frame.ts'
 import type { PeerStatsMap, TrafficStatsMap } from '../stats/traffic-stats.ts'
 import type { ChannelAcceptor, ChannelHandler, SecureChannel } from '../tls/secure-channel.ts'
 import { acceptInboundFlow, type TunnelFlow } from '../udp/tunnel-flow.ts'

@@ -1,8 +1,8 @@
-import { copyBytes } from '../../io/byte-buffer.ts'
-import type { ByteStream, DialHandler, StreamHandler } from '../../io/byte-stream.ts'
-import { abortIfStalled } from '../../io/connection-close.ts'
-import type { CloseCause, Slab, SlabOwner } from '../../io/loop.ts'
-import { headroom } from '../../kernel/arena.ts'
+import { copyBytes } from '#platform/io/byte-buffer.ts'
+import type { ByteStream, DialHandler, StreamHandler } from '#platform/io/byte-stream.ts'
+import { abortIfStalled } from '#platform/io/connection-close.ts'
+import type { CloseCause, Slab, SlabOwner } from '#platform/io/loop.ts'
+import { headroom } from '#platform/kernel/arena.ts'
 import {
   decodeCount,
   encodeCount,
@@ -10,7 +10,7 @@ import {
   frameType,
   payloadOf,
   type Frame,
-} from '../../wire/tunnel-frame.ts'
+} from './tunnel-frame.ts'
 import { maxWindowBytes, ReceiveWindow } from './flow-control.ts'
 import { StreamOpenState, type FrameSink, type MuxStream, type StreamHost } from './mux-stream.ts'
 import { ReceiveBuffer } from './receive-buffer.ts'

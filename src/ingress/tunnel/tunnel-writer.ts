@@ -1,5 +1,5 @@
-import { Fifo } from '../../../mesh/base/fifo.ts'
-import type { Loop } from '../../io/loop.ts'
+import { Fifo } from '#mesh/base/fifo.ts'
+import type { Loop } from '#platform/io/loop.ts'
 import type { PeerStats } from '../stats/traffic-stats.ts'
 import type { SecureChannel } from '../tls/secure-channel.ts'
 import { FrameBatch } from './frame-batch.ts'

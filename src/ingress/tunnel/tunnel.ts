@@ -1,8 +1,8 @@
-import { unreachable } from '../../../mesh/base/assert.ts'
-import type { Clock } from '../../../mesh/base/clock.ts'
-import { isFault } from '../../../mesh/base/mesh-error.ts'
-import type { DialHandler } from '../../io/byte-stream.ts'
-import type { Loop } from '../../io/loop.ts'
+import { unreachable } from '#mesh/base/assert.ts'
+import type { Clock } from '#mesh/base/clock.ts'
+import { isFault } from '#mesh/base/mesh-error.ts'
+import type { DialHandler } from '#platform/io/byte-stream.ts'
+import type { Loop } from '#platform/io/loop.ts'
 import {
   decodeCount,
   decodeOpen,
@@ -15,7 +15,7 @@ import {
   frameType,
   payloadOf,
   type Frame,
-} from '../../wire/tunnel-frame.ts'
+} from './tunnel-frame.ts'
 import type { PeerStats } from '../stats/traffic-stats.ts'
 import type { SecureChannel } from '../tls/secure-channel.ts'
 import type { FlowDialHandler } from '../udp/datagram-stream.ts'

@@ -1,4 +1,4 @@
-import type { Address, ListenSpec, TransparentSource } from '../../io/loop.ts'
+import type { Address, ListenSpec, TransparentSource } from '#platform/io/loop.ts'
 
 /** The UDP counterpart of `Loop`. No method calls a handler before it returns. */
 export interface DatagramLoop {

@@ -1,4 +1,4 @@
-import type { DialFailure } from '../../io/byte-stream.ts'
+import type { DialFailure } from '#platform/io/byte-stream.ts'
 
 /**
  * The path of one UDP flow to or from a task: a connected socket, or a flow inside a tunnel. It is

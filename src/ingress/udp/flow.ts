@@ -1,5 +1,5 @@
-import type { Address } from '../../io/loop.ts'
-import type { Endpoint } from '../../routing/route-table.ts'
+import type { Address } from '#platform/io/loop.ts'
+import type { Endpoint } from '#wire/tables/route-table.ts'
 import type { TrafficStats } from '../stats/traffic-stats.ts'
 import {
   Connector,

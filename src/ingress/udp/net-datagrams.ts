@@ -1,8 +1,8 @@
 import { createSocket, type Socket } from 'node:dgram'
 import { isIPv6 } from 'node:net'
-import { plainHost } from '../../../mesh/base/host-port.ts'
-import type { Address, ListenSpec, Loop, TransparentSource } from '../../io/loop.ts'
-import { nativeSockets, openTransparent } from '../../io/node/node-socket.ts'
+import { plainHost } from '#mesh/base/host-port.ts'
+import type { Address, ListenSpec, Loop, TransparentSource } from '#platform/io/loop.ts'
+import { nativeSockets, openTransparent } from '#platform/io/node/node-socket.ts'
 import type { DatagramHandler, DatagramLoop, DatagramSocket } from './datagram-loop.ts'
 
 /** Per socket. Datagrams queue up only while the kernel's send buffer is full. */

@@ -1,5 +1,5 @@
-import type { Address, TransparentSource } from '../../io/loop.ts'
-import { readDescriptorLimit } from '../../io/resource-exhaustion.ts'
+import type { Address, TransparentSource } from '#platform/io/loop.ts'
+import { readDescriptorLimit } from '#platform/io/resource-exhaustion.ts'
 import type { TrafficStats } from '../stats/traffic-stats.ts'
 import type { DatagramHandler, DatagramLoop, DatagramSocket } from './datagram-loop.ts'
 import type { DatagramStream, FlowHandler } from './datagram-stream.ts'

@@ -1,6 +1,6 @@
-import type { DialFailure } from '../../io/byte-stream.ts'
-import type { CloseCause } from '../../io/loop.ts'
-import { frameHeaderBytes, frameType, payloadOf, type Frame } from '../../wire/tunnel-frame.ts'
+import type { DialFailure } from '#platform/io/byte-stream.ts'
+import type { CloseCause } from '#platform/io/loop.ts'
+import { frameHeaderBytes, frameType, payloadOf, type Frame } from '../tunnel/tunnel-frame.ts'
 import type { TrafficStatsMap } from '../stats/traffic-stats.ts'
 import {
   StreamOpenState,

@@ -1,5 +1,5 @@
-import { IdleTimeout, type IdleTracked } from '../../io/idle-timeout.ts'
-import type { Address, ListenSpec } from '../../io/loop.ts'
+import { IdleTimeout, type IdleTracked } from '#platform/io/idle-timeout.ts'
+import type { Address, ListenSpec } from '#platform/io/loop.ts'
 import type { ClientKey, ConnectionLimiter } from '../listener/connection-limiter.ts'
 import type { PortListener } from '../listener/listener-manager.ts'
 import type { TrafficStatsMap } from '../stats/traffic-stats.ts'

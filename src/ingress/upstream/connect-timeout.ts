@@ -1,6 +1,6 @@
-import type { Clock } from '../../../mesh/base/clock.ts'
-import type { ByteStream, DialFailure, DialHandler } from '../../io/byte-stream.ts'
-import type { Loop } from '../../io/loop.ts'
+import type { Clock } from '#mesh/base/clock.ts'
+import type { ByteStream, DialFailure, DialHandler } from '#platform/io/byte-stream.ts'
+import type { Loop } from '#platform/io/loop.ts'
 import type { CancelDial } from './local-dialer.ts'
 
 /** Dependencies of `ConnectTimeout`. */

@@ -1,5 +1,5 @@
-import type { DialHandler } from '../../io/byte-stream.ts'
-import type { Endpoint } from '../../routing/route-table.ts'
+import type { DialHandler } from '#platform/io/byte-stream.ts'
+import type { Endpoint } from '#wire/tables/route-table.ts'
 import type { TunnelPool } from '../tunnel/tunnel-pool.ts'
 import type { FlowDialHandler } from '../udp/datagram-stream.ts'
 import { ConnectTimeout, type ConnectTimeoutDeps } from './connect-timeout.ts'

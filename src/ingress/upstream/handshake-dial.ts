@@ -1,4 +1,4 @@
-import type { ByteStream, DialHandler } from '../../io/byte-stream.ts'
+import type { ByteStream, DialHandler } from '#platform/io/byte-stream.ts'
 import { ConnectTimeout, type ConnectTimeoutDeps } from './connect-timeout.ts'
 import { defaultConnectTimeoutMs, type CancelDial, type DialRequest } from './local-dialer.ts'
 

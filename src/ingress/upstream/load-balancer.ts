@@ -1,6 +1,6 @@
-import type { Random } from '../../../mesh/base/random.ts'
-import { HostPicker, type HostCosts } from '../../routing/host-picker.ts'
-import type { Endpoint } from '../../routing/route-table.ts'
+import type { Random } from '#mesh/base/random.ts'
+import { HostPicker, type HostCosts } from '../balancing/host-picker.ts'
+import type { Endpoint } from '#wire/tables/route-table.ts'
 import type { Dialer } from './dialer.ts'
 import type { Route, RouteIndex } from './route-index.ts'
 

@@ -1,6 +1,6 @@
 // A worker's model of the route table: listener → routes → upstream → endpoints.
-import type { EntryPoint } from '../../edge/route-model.ts'
-import { parseAddress, type Address } from '../../io/loop.ts'
+import type { EntryPoint } from '#model/edge/route-model.ts'
+import { parseAddress, type Address } from '#platform/io/loop.ts'
 import {
   isTransparent,
   type EdgeUpstreamConfig,
@@ -12,8 +12,8 @@ import {
   type RouteOptions,
   type RouteTable,
   type UpstreamOptions,
-} from '../../routing/route-table.ts'
-import { edgeUpstreamKey, listenerKey, type ListenerKey } from '../../wire/ingress-counts.ts'
+} from '#wire/tables/route-table.ts'
+import { edgeUpstreamKey, listenerKey, type ListenerKey } from '#wire/ingress-counts.ts'
 import { SourcePolicy } from './source-address.ts'
 
 /** A published port and its routes. It is replaced when its entry in the route table changes. */

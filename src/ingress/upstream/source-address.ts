@@ -1,13 +1,8 @@
 // Chooses the source address of a connection to a local task. Where it can, the ingress dials from
 // the client's own address, which HAProxy calls transparent proxying and Envoy `original_src`.
-import {
-  blockContains,
-  ipv4ToNumber,
-  parseIpv4Blocks,
-  type Ipv4Block,
-} from '../../../mesh/base/ipv4.ts'
-import type { TransparentSource } from '../../io/loop.ts'
-import { transparentMark, type TransparentTargets } from '../../routing/route-table.ts'
+import { blockContains, ipv4ToNumber, parseIpv4Blocks, type Ipv4Block } from '#mesh/base/ipv4.ts'
+import type { TransparentSource } from '#platform/io/loop.ts'
+import { transparentMark, type TransparentTargets } from '#wire/tables/route-table.ts'
 
 /**
  * Addresses that a task never sends to its gateway: "this network", loopback, multicast, and the

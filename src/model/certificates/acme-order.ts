@@ -1,8 +1,8 @@
 // The kind `acme-order`: the progress of getting a certificate for one name. The object exists from
 // the first attempt until the certificate is stored.
-import type { CatalogReader, Change, StoredObject } from '../../../mesh/catalog/types.ts'
+import type { CatalogReader, Change, StoredObject } from '#mesh/catalog/types.ts'
 import { toJson } from '../catalog-object.ts'
-import type { AcmeDnsSettings } from '../../edge/acme-settings.ts'
+import type { AcmeDnsSettings } from '../edge/acme-settings.ts'
 
 /** The catalog kind. */
 export const orderKind = 'acme-order'

@@ -1,6 +1,6 @@
 // What operators see of certificates and orders. It names each field, so no key can get into it.
-import type { CatalogReader } from '../../../mesh/catalog/types.ts'
-import { formatRfc3339 } from '../../formats/rfc3339.ts'
+import type { CatalogReader } from '#mesh/catalog/types.ts'
+import { formatRfc3339 } from '../formats/rfc3339.ts'
 import { orderFor, type AcmeOrder } from './acme-order.ts'
 import {
   certificatesOf,

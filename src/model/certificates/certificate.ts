@@ -1,5 +1,5 @@
 // The kind `certificate`: a key pair that the edge serves.
-import type { CatalogReader, Change, StoredObject } from '../../../mesh/catalog/types.ts'
+import type { CatalogReader, Change, StoredObject } from '#mesh/catalog/types.ts'
 import { memoize, toJson } from '../catalog-object.ts'
 
 /** The catalog kind. */

@@ -1,8 +1,8 @@
-import type { CatalogReader } from '../../../mesh/catalog/types.ts'
+import type { CatalogReader } from '#mesh/catalog/types.ts'
 import { ordersOf } from './acme-order.ts'
 import { certificatesFor, certificatesOf, isValidAt, type CertificateView } from './certificate.ts'
 import { edgeKeysOf } from './edge-keys.ts'
-import type { EdgeCertificate, EdgeCredentials, KeyPairPem } from '../../edge/credentials.ts'
+import type { EdgeCertificate, EdgeCredentials, KeyPairPem } from '../edge/credentials.ts'
 
 /**
  * Returns the certificate that the edge serves for a name. A valid one wins over one that is not,

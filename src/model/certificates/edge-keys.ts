@@ -1,6 +1,6 @@
 // The keys that the leader generates for the edge. Each of the two kinds has one object, whose id
 // is the kind.
-import type { CatalogReader, Change } from '../../../mesh/catalog/types.ts'
+import type { CatalogReader, Change } from '#mesh/catalog/types.ts'
 import { toJson } from '../catalog-object.ts'
 import { renewalTimeMs, type CertifiedKey } from './certificate.ts'
 

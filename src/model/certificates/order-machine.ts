@@ -1,8 +1,8 @@
 // The steps of one ACME order (RFC 8555 §7.1.6). Each step follows from the stored order and from
 // what the CA reports, so a new leader continues wherever its predecessor stopped.
-import { backoffMs } from '../../../mesh/base/backoff.ts'
+import { backoffMs } from '#mesh/base/backoff.ts'
 import type { AcmeOrder, OrderFailure } from './acme-order.ts'
-import type { ChallengeType } from '../../edge/acme-settings.ts'
+import type { ChallengeType } from '../edge/acme-settings.ts'
 
 /** A problem document (RFC 8555 §6.7). */
 export interface AcmeProblem {

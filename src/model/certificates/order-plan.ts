@@ -1,8 +1,8 @@
 // Decides which names need an ACME order, and which orders and certificates are no longer needed.
-import { hash32 } from '../../../mesh/base/hash.ts'
-import type { CatalogReader } from '../../../mesh/catalog/types.ts'
+import { hash32 } from '#mesh/base/hash.ts'
+import type { CatalogReader } from '#mesh/catalog/types.ts'
 import { ordersOf, type AcmeOrder, type OrderView } from './acme-order.ts'
-import { defaultDirectory, directoryOf, type AcmeSettings } from '../../edge/acme-settings.ts'
+import { defaultDirectory, directoryOf, type AcmeSettings } from '../edge/acme-settings.ts'
 import {
   certificatesFor,
   certificatesNamed,

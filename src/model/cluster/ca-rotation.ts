@@ -7,15 +7,15 @@
 //
 // A step ends when all nodes have completed it. A node that misses the rotation can still
 // reconnect, because the chain keeps the new CA's certificate cross-signed by the old one.
-import { nodeId, type NodeId } from '../../../mesh/base/ids.ts'
+import { nodeId, type NodeId } from '#mesh/base/ids.ts'
 import type {
   CaServer,
   ClusterCa,
   RotationContext,
   RotationMark,
   TrustBundle,
-} from '../../../mesh/catalog/policy.ts'
-import type { CatalogReader, Change } from '../../../mesh/catalog/types.ts'
+} from '#mesh/catalog/policy.ts'
+import type { CatalogReader, Change } from '#mesh/catalog/types.ts'
 import type { CaRotationState, Cluster } from '../docker.ts'
 import { clusterOf, updateCluster } from './cluster.ts'
 

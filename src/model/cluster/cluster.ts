@@ -1,5 +1,5 @@
 // The `cluster` kind: the only object that holds cluster-wide settings and secrets.
-import type { CatalogReader, Change, StoredObject } from '../../../mesh/catalog/types.ts'
+import type { CatalogReader, Change, StoredObject } from '#mesh/catalog/types.ts'
 import { nameClaim, toJson, typedBody } from '../catalog-object.ts'
 import type { Cluster } from '../docker.ts'
 import { allowPrivilegedLabel } from '../labels/container-options.ts'

@@ -1,18 +1,13 @@
 // The `edge` kind, and the routes and task ports that follow from it and from the services' labels.
 import QuickLRU from 'quick-lru'
-import type {
-  CatalogReader,
-  NewObject,
-  ObjectRef,
-  StoredObject,
-} from '../../../mesh/catalog/types.ts'
-import { compileEdge, type CompiledEdge } from '../../edge/compile.ts'
-import { hasSameItems, noDeclarations, type EdgeService } from '../../edge/declarations.ts'
-import { declareMeshRoutes, parseMeshRoutes, routeLabel } from '../../edge/mesh-route.ts'
-import { defaultEdgeSettings, type EdgeSettings } from '../../edge/settings.ts'
-import { readDynamicFile } from '../../edge/traefik/dynamic-file.ts'
-import { isTraefikLabel, readTraefikLabels } from '../../edge/traefik/labels.ts'
-import { upstreamKey } from '../../edge/upstreams.ts'
+import type { CatalogReader, NewObject, ObjectRef, StoredObject } from '#mesh/catalog/types.ts'
+import { compileEdge, type CompiledEdge } from '../edge/compile.ts'
+import { hasSameItems, noDeclarations, type EdgeService } from '../edge/declarations.ts'
+import { declareMeshRoutes, parseMeshRoutes, routeLabel } from '../edge/mesh-route.ts'
+import { defaultEdgeSettings, type EdgeSettings } from '../edge/settings.ts'
+import { readDynamicFile } from '../edge/traefik/dynamic-file.ts'
+import { isTraefikLabel, readTraefikLabels } from '../edge/traefik/labels.ts'
+import { upstreamKey } from '../edge/upstreams.ts'
 import { memoize, toJson, typedBody } from '../catalog-object.ts'
 import type { RoutePort } from '../docker.ts'
 import { jsonEqual } from '../json-equal.ts'

@@ -2,8 +2,8 @@
 // install the new key for decryption (`spread`), make it the primary key that encrypts (`seal`),
 // and remove the old key. Each step lasts long enough to reach every connected node. A node that
 // was offline fetches the keyring from a manager before it gossips.
-import { assert } from '../../../mesh/base/assert.ts'
-import type { CatalogReader, Change } from '../../../mesh/catalog/types.ts'
+import { assert } from '#mesh/base/assert.ts'
+import type { CatalogReader, Change } from '#mesh/catalog/types.ts'
 import type { Cluster } from '../docker.ts'
 import { clusterOf, updateCluster, type ClusterSettings } from './cluster.ts'
 

@@ -1,15 +1,15 @@
-import { parseHostPort } from '../../../mesh/base/host-port.ts'
-import type { NodeId } from '../../../mesh/base/ids.ts'
-import type { JsonObject } from '../../../mesh/base/json.ts'
+import { parseHostPort } from '#mesh/base/host-port.ts'
+import type { NodeId } from '#mesh/base/ids.ts'
+import type { JsonObject } from '#mesh/base/json.ts'
 import type {
   ClusterSecrets,
   InitialRoot,
   JoiningNode,
   MemberAddress,
   MeshPolicy,
-} from '../../../mesh/catalog/policy.ts'
-import type { CatalogReader, Change, StoredObject } from '../../../mesh/catalog/types.ts'
-import { formatRfc3339 } from '../../formats/rfc3339.ts'
+} from '#mesh/catalog/policy.ts'
+import type { CatalogReader, Change, StoredObject } from '#mesh/catalog/types.ts'
+import { formatRfc3339 } from '../formats/rfc3339.ts'
 import { memoize, toJson, typedBody } from '../catalog-object.ts'
 import type { Cluster, Node } from '../docker.ts'
 import { nodeById, nodeClaims, nodeView, sanitizeDescription, type NodeView } from '../node.ts'

@@ -1,5 +1,5 @@
 // Labels that are prepared for a node before it joins. `meshctl import` writes them.
-import type { CatalogReader } from '../../../mesh/catalog/types.ts'
+import type { CatalogReader } from '#mesh/catalog/types.ts'
 
 /** The labels of a node's spec. */
 export type NodeLabels = Readonly<Record<string, string>>

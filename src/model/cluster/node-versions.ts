@@ -1,14 +1,14 @@
 // The versions of meshd on a cluster's nodes, and the changes that they rule out.
 
-import type { NodeRole } from '../../../mesh/base/ids.ts'
-import type { JsonObject } from '../../../mesh/base/json.ts'
+import type { NodeRole } from '#mesh/base/ids.ts'
+import type { JsonObject } from '#mesh/base/json.ts'
 import {
   isOlderRelease,
   isTooFarApart,
   skewRule,
   unstatedVersion,
-} from '../../../mesh/base/version-skew.ts'
-import type { CatalogReader } from '../../../mesh/catalog/types.ts'
+} from '#mesh/base/version-skew.ts'
+import type { CatalogReader } from '#mesh/catalog/types.ts'
 import { typedBody } from '../catalog-object.ts'
 import type { Node } from '../docker.ts'
 import { isJsonObject } from '../json-equal.ts'

@@ -1,11 +1,6 @@
-import type { NodeId } from '../../../mesh/base/ids.ts'
-import type { Viewer } from '../../../mesh/catalog/policy.ts'
-import type {
-  CatalogReader,
-  ObjectKind,
-  ObjectRef,
-  StoredObject,
-} from '../../../mesh/catalog/types.ts'
+import type { NodeId } from '#mesh/base/ids.ts'
+import type { Viewer } from '#mesh/catalog/policy.ts'
+import type { CatalogReader, ObjectKind, ObjectRef, StoredObject } from '#mesh/catalog/types.ts'
 import { toJson, typedBody } from '../catalog-object.ts'
 import { orderKind, projectOrder } from '../certificates/acme-order.ts'
 import { certificateKind } from '../certificates/certificate.ts'

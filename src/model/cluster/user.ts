@@ -1,5 +1,5 @@
 // Users of the API: remote clients with a certificate and a role. Workers never receive them.
-import type { CatalogReader, StoredObject } from '../../../mesh/catalog/types.ts'
+import type { CatalogReader, StoredObject } from '#mesh/catalog/types.ts'
 
 /** In ascending order. Each role may do all that the ones before it may. */
 export const userRoles = ['reader', 'deployer', 'admin'] as const

@@ -1,5 +1,5 @@
 // Jobs: their stored status, how a run starts, and how Swarm's API shows their tasks.
-import { formatRfc3339, parseRfc3339 } from '../../formats/rfc3339.ts'
+import { formatRfc3339, parseRfc3339 } from '../formats/rfc3339.ts'
 import type {
   DesiredState,
   JobRun,

@@ -1,7 +1,7 @@
 // The `mesh.schedule` labels of a job, and the times that they select.
 import { Cron } from 'croner'
 import QuickLRU from 'quick-lru'
-import { errorMessage } from '../../../mesh/base/mesh-error.ts'
+import { errorMessage } from '#mesh/base/mesh-error.ts'
 
 /** When a job runs. */
 export interface Schedule {

@@ -1,6 +1,6 @@
 // The `mesh.container.*` labels: options of `docker run` and Compose that a ServiceSpec lacks.
-import { canonicalIp, isBindableIp } from '../../../mesh/base/ip-address.ts'
-import { parseByteSize } from '../../formats/units.ts'
+import { canonicalIp, isBindableIp } from '#mesh/base/ip-address.ts'
+import { parseByteSize } from '../formats/units.ts'
 import type { HostModePort } from '../docker.ts'
 
 /** A device of the node in a container, as in the engine's `HostConfig.Devices`. */

@@ -1,5 +1,5 @@
-import { canonicalIp, isBindableIp, parseIpRange } from '../../../mesh/base/ip-address.ts'
-import { parseByteSize, parseGoDuration } from '../../formats/units.ts'
+import { canonicalIp, isBindableIp, parseIpRange } from '#mesh/base/ip-address.ts'
+import { parseByteSize, parseGoDuration } from '../formats/units.ts'
 
 /**
  * The options of one published port, set by the labels `mesh.ingress.<published>.<option>`.

@@ -1,7 +1,7 @@
 // Parses and validates the `mesh.*` labels of a service.
-import { parseMeshRoutes, routeLabel } from '../../edge/mesh-route.ts'
-import { closestMatch } from '../../formats/did-you-mean.ts'
-import { parseGoDuration } from '../../formats/units.ts'
+import { parseMeshRoutes, routeLabel } from '../edge/mesh-route.ts'
+import { closestMatch } from '../formats/did-you-mean.ts'
+import { parseGoDuration } from '../formats/units.ts'
 import type { PortConfig } from '../docker.ts'
 import { parseSchedule, scheduleLabels, type Schedule } from '../jobs/schedule.ts'
 import { toHostModePort } from '../task-spec.ts'

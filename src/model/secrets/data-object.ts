@@ -1,6 +1,6 @@
 // The kinds `secret` and `config`. Both are data objects: named, immutable data that tasks receive
 // as files. A catalog object is one version; the versions of a name share one `data-name` object.
-import type { CatalogReader, Change, StoredObject } from '../../../mesh/catalog/types.ts'
+import type { CatalogReader, Change, StoredObject } from '#mesh/catalog/types.ts'
 import { memoize, nameClaim } from '../catalog-object.ts'
 
 /** The catalog kinds of data objects. */

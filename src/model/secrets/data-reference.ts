@@ -1,6 +1,6 @@
 // The references of a container spec to secrets and configs.
-import type { CatalogReader } from '../../../mesh/catalog/types.ts'
-import { cleanPath } from '../../formats/posix-path.ts'
+import type { CatalogReader } from '#mesh/catalog/types.ts'
+import { cleanPath } from '../formats/posix-path.ts'
 import { memoize } from '../catalog-object.ts'
 import type { ContainerSettings, FileTarget } from '../container-spec.ts'
 import { dataById, type DataKind } from './data-object.ts'

@@ -1,5 +1,5 @@
 // Finds the earlier versions of secrets and configs that nothing needs any more.
-import type { CatalogIndex, CatalogReader, Change } from '../../../mesh/catalog/types.ts'
+import type { CatalogIndex, CatalogReader, Change } from '#mesh/catalog/types.ts'
 import { typedBody } from '../catalog-object.ts'
 import type { TaskSpec } from '../docker.ts'
 import { taskView } from '../task.ts'

@@ -8,12 +8,12 @@ import {
   runDashboard,
   showPage,
   type RunningDashboard,
-} from '../../support/browser/dashboard-browser.ts'
-import { DaemonCluster, type Daemon } from '../../support/daemon.ts'
-import { eventually } from '../../support/eventually.ts'
-import { get } from '../../support/http.ts'
-import { OpenLoopLoad } from '../../support/load/open-loop.ts'
-import { ok } from '../../support/meshctl.ts'
+} from '#test/support/browser/dashboard-browser.ts'
+import { DaemonCluster, type Daemon } from '#test/support/daemon.ts'
+import { eventually } from '#test/support/eventually.ts'
+import { get } from '#test/support/http.ts'
+import { OpenLoopLoad } from '#test/support/load/open-loop.ts'
+import { ok } from '#test/support/meshctl.ts'
 
 const port = 18124
 /** The rates of `GET /mesh/stats` are averages over this time. */

@@ -16,15 +16,15 @@ import {
   validationPorts,
   type ChallengeServer,
   type Pebble,
-} from '../../support/acme/programs.ts'
+} from '#test/support/acme/programs.ts'
 import {
   DaemonCluster,
   reserveAddressBlock,
   waitUntilUp,
   type Daemon,
-} from '../../support/daemon.ts'
-import { eventually } from '../../support/eventually.ts'
-import { ok } from '../../support/meshctl.ts'
+} from '#test/support/daemon.ts'
+import { eventually } from '#test/support/eventually.ts'
+import { ok } from '#test/support/meshctl.ts'
 
 const block = reserveAddressBlock()
 const helperAddress = `${block}.100`

@@ -1,8 +1,8 @@
 import assert from 'node:assert/strict'
 import { mkdirSync } from 'node:fs'
 import { join } from 'node:path'
-import { waitUntil } from '../../support/daemon.ts'
-import type { EngineFixture } from '../../support/docker/engine-fixture.ts'
+import { waitUntil } from '#test/support/daemon.ts'
+import type { EngineFixture } from '#test/support/docker/engine-fixture.ts'
 import {
   createService,
   execInTask,

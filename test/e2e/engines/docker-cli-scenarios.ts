@@ -1,9 +1,9 @@
 import assert from 'node:assert/strict'
 import { mkdtempSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
-import { waitUntil, runProgram } from '../../support/daemon.ts'
-import type { EngineFixture, Machine } from '../../support/docker/engine-fixture.ts'
-import { lines } from '../../support/meshctl.ts'
+import { waitUntil, runProgram } from '#test/support/daemon.ts'
+import type { EngineFixture, Machine } from '#test/support/docker/engine-fixture.ts'
+import { lines } from '#test/support/meshctl.ts'
 import {
   dockerOn,
   timeoutMs,

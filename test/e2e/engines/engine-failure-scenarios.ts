@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict'
-import type { EngineFixture, Machine } from '../../support/docker/engine-fixture.ts'
-import type { LanEngine } from '../../support/docker/lan-engine.ts'
+import type { EngineFixture, Machine } from '#test/support/docker/engine-fixture.ts'
+import type { LanEngine } from '#test/support/docker/lan-engine.ts'
 import {
   allContainers,
   createService,
@@ -16,7 +16,7 @@ import {
   waitForSpread,
   waitForPs,
 } from './scenario-context.ts'
-import { waitUntil } from '../../support/daemon.ts'
+import { waitUntil } from '#test/support/daemon.ts'
 
 const engineOf = ({ engine }: Machine): LanEngine => {
   assert.ok(engine)

@@ -5,10 +5,10 @@ import { randomBytes } from 'node:crypto'
 import { once } from 'node:events'
 import { readFileSync } from 'node:fs'
 import { join } from 'node:path'
-import { runProgram, waitUntil } from '../../support/daemon.ts'
-import type { EngineFixture } from '../../support/docker/engine-fixture.ts'
-import { meshctl } from '../../support/fakes/fake-io.ts'
-import { getPage, sendAndRead, startPortForward } from '../../support/port-forward.ts'
+import { runProgram, waitUntil } from '#test/support/daemon.ts'
+import type { EngineFixture } from '#test/support/docker/engine-fixture.ts'
+import { meshctl } from '#test/support/fakes/fake-io.ts'
+import { getPage, sendAndRead, startPortForward } from '#test/support/port-forward.ts'
 import {
   createService,
   killTask,

@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict'
 import { join } from 'node:path'
-import { waitUntil, runProgram } from '../../support/daemon.ts'
-import type { EngineFixture } from '../../support/docker/engine-fixture.ts'
+import { waitUntil, runProgram } from '#test/support/daemon.ts'
+import type { EngineFixture } from '#test/support/docker/engine-fixture.ts'
 import {
   createService,
   removeAndWait,

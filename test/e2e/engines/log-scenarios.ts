@@ -1,9 +1,9 @@
 import assert from 'node:assert/strict'
 import { spawn, type ChildProcess } from 'node:child_process'
 import { join } from 'node:path'
-import { waitUntil } from '../../support/daemon.ts'
-import type { Machine } from '../../support/docker/engine-fixture.ts'
-import { lines } from '../../support/meshctl.ts'
+import { waitUntil } from '#test/support/daemon.ts'
+import type { Machine } from '#test/support/docker/engine-fixture.ts'
+import { lines } from '#test/support/meshctl.ts'
 import {
   createService,
   ok,

@@ -1,8 +1,8 @@
 import assert from 'node:assert/strict'
-import { waitUntil, waitUntilUp } from '../../support/daemon.ts'
-import type { Machine, FailedRequest } from '../../support/docker/engine-fixture.ts'
-import { TcpEchoClients } from '../../support/load/long-lived-clients.ts'
-import { lines } from '../../support/meshctl.ts'
+import { waitUntil, waitUntilUp } from '#test/support/daemon.ts'
+import type { Machine, FailedRequest } from '#test/support/docker/engine-fixture.ts'
+import { TcpEchoClients } from '#test/support/load/long-lived-clients.ts'
+import { lines } from '#test/support/meshctl.ts'
 import { engineFailureScenarios } from './engine-failure-scenarios.ts'
 import { LogFollower, startLinesOf } from './log-scenarios.ts'
 import {

@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict'
-import type { EngineFixture } from '../../support/docker/engine-fixture.ts'
-import { lines } from '../../support/meshctl.ts'
+import type { EngineFixture } from '#test/support/docker/engine-fixture.ts'
+import { lines } from '#test/support/meshctl.ts'
 import {
   createService,
   ok,

@@ -1,8 +1,8 @@
 // The type of an engine scenario, and the helpers with which scenarios act and wait.
 import assert from 'node:assert/strict'
-import type { ApiNode, ApiTask } from '../../../src/client/types.ts'
-import { waitUntil, runProgram } from '../../support/daemon.ts'
-import type { EngineFixture, Machine } from '../../support/docker/engine-fixture.ts'
+import type { ApiNode, ApiTask } from '#clients/api-client/types.ts'
+import { waitUntil, runProgram } from '#test/support/daemon.ts'
+import type { EngineFixture, Machine } from '#test/support/docker/engine-fixture.ts'
 
 /** One end-to-end test that runs on a shared `EngineFixture`. */
 export interface Scenario {

@@ -1,5 +1,5 @@
 import assert from 'node:assert/strict'
-import { waitUntil } from '../../support/daemon.ts'
+import { waitUntil } from '#test/support/daemon.ts'
 import { createService, ok, removeServices, timeoutMs, type Scenario } from './scenario-context.ts'
 
 /** A child of the task's main process holds 8 MiB, and does a little work ten times a second. */

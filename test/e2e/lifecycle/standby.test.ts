@@ -1,7 +1,7 @@
 // A daemon that is started with --standby enters and leaves clusters through its socket.
 import assert from 'node:assert/strict'
 import { after, before, test } from 'node:test'
-import { DaemonCluster, waitUntil, waitUntilUp, type Daemon } from '../../support/daemon.ts'
+import { DaemonCluster, waitUntil, waitUntilUp, type Daemon } from '#test/support/daemon.ts'
 
 const cluster = new DaemonCluster(undefined, { flags: ['--standby'] })
 const [n1, n2] = [cluster.add(), cluster.add()]

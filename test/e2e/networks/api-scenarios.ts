@@ -3,8 +3,8 @@ import assert from 'node:assert/strict'
 import { mkdtemp, rm, writeFile } from 'node:fs/promises'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
-import { waitUntil } from '../../support/daemon.ts'
-import type { EngineFixture } from '../../support/docker/engine-fixture.ts'
+import { waitUntil } from '#test/support/daemon.ts'
+import type { EngineFixture } from '#test/support/docker/engine-fixture.ts'
 import {
   dockerOn,
   execInTask,

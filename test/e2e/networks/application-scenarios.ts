@@ -2,11 +2,11 @@
 import assert from 'node:assert/strict'
 import { randomUUID } from 'node:crypto'
 import { join } from 'node:path'
-import { runProgram, waitUntil } from '../../support/daemon.ts'
-import type { EngineFixture, Machine } from '../../support/docker/engine-fixture.ts'
-import { eventually } from '../../support/eventually.ts'
-import { getOver } from '../../support/http.ts'
-import { PacketCapture } from '../../support/namespaces.ts'
+import { runProgram, waitUntil } from '#test/support/daemon.ts'
+import type { EngineFixture, Machine } from '#test/support/docker/engine-fixture.ts'
+import { eventually } from '#test/support/eventually.ts'
+import { getOver } from '#test/support/http.ts'
+import { PacketCapture } from '#test/support/namespaces.ts'
 import {
   createService,
   nodeStateOf,

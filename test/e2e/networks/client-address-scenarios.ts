@@ -2,9 +2,9 @@
 import assert from 'node:assert/strict'
 import { once } from 'node:events'
 import { text } from 'node:stream/consumers'
-import { runProgram, waitUntil } from '../../support/daemon.ts'
-import type { EngineFixture, Machine } from '../../support/docker/engine-fixture.ts'
-import { importImage } from '../../support/docker/program-image.ts'
+import { runProgram, waitUntil } from '#test/support/daemon.ts'
+import type { EngineFixture, Machine } from '#test/support/docker/engine-fixture.ts'
+import { importImage } from '#test/support/docker/program-image.ts'
 import {
   createService,
   ok,

@@ -1,10 +1,10 @@
 // Unmodified programs that discover services through the Swarm API, as tasks with the Docker socket.
 import assert from 'node:assert/strict'
-import { condaProgram } from '../../support/conda-program.ts'
-import { waitUntil, waitUntilUp } from '../../support/daemon.ts'
-import type { EngineFixture, Machine } from '../../support/docker/engine-fixture.ts'
-import { importImage } from '../../support/docker/program-image.ts'
-import { getOver } from '../../support/http.ts'
+import { condaProgram } from '#test/support/conda-program.ts'
+import { waitUntil, waitUntilUp } from '#test/support/daemon.ts'
+import type { EngineFixture, Machine } from '#test/support/docker/engine-fixture.ts'
+import { importImage } from '#test/support/docker/program-image.ts'
+import { getOver } from '#test/support/http.ts'
 import {
   createService,
   ok,

@@ -1,10 +1,10 @@
 // Names on overlay networks, as real resolvers see them.
 import assert from 'node:assert/strict'
 import { join } from 'node:path'
-import { runProgram, waitUntil, waitUntilUp } from '../../support/daemon.ts'
-import type { EngineFixture, Machine } from '../../support/docker/engine-fixture.ts'
-import { SwarmApi } from '../../support/docker/swarm-api.ts'
-import { eventually } from '../../support/eventually.ts'
+import { runProgram, waitUntil, waitUntilUp } from '#test/support/daemon.ts'
+import type { EngineFixture, Machine } from '#test/support/docker/engine-fixture.ts'
+import { SwarmApi } from '#test/support/docker/swarm-api.ts'
+import { eventually } from '#test/support/eventually.ts'
 import {
   createService,
   dockerOn,

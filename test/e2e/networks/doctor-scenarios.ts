@@ -1,7 +1,7 @@
 // `meshctl doctor` and `debug bundle` on real engines. test/long/doctor breaks every check in turn.
 import assert from 'node:assert/strict'
-import type { EngineFixture, Machine } from '../../support/docker/engine-fixture.ts'
-import { expectFindings, findLeaks, saveBundle } from '../../support/doctor.ts'
+import type { EngineFixture, Machine } from '#test/support/docker/engine-fixture.ts'
+import { expectFindings, findLeaks, saveBundle } from '#test/support/doctor.ts'
 import { createService, waitForSpread, type Scenario } from '../engines/scenario-context.ts'
 import { createOverlay, onHost, removeAll } from './echo-service.ts'
 

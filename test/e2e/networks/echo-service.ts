@@ -1,8 +1,8 @@
 // A service that reports its name and its client's address, and helpers to act inside its tasks.
 import assert from 'node:assert/strict'
-import { runProgram, waitUntil } from '../../support/daemon.ts'
-import type { EngineFixture, Machine } from '../../support/docker/engine-fixture.ts'
-import { importImage } from '../../support/docker/program-image.ts'
+import { runProgram, waitUntil } from '#test/support/daemon.ts'
+import type { EngineFixture, Machine } from '#test/support/docker/engine-fixture.ts'
+import { importImage } from '#test/support/docker/program-image.ts'
 import {
   createService,
   execInTask,

@@ -2,7 +2,7 @@
 // of PostgreSQL or the docker CLI into three engines.
 import { chmod, mkdtemp, writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
-import type { EngineFixture } from '../../support/docker/engine-fixture.ts'
+import type { EngineFixture } from '#test/support/docker/engine-fixture.ts'
 
 /** A folder with a scenario's files, and the flags that give it to a busybox container. */
 interface HostPrograms {

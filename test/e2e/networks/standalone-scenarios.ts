@@ -2,9 +2,9 @@
 import assert from 'node:assert/strict'
 import { mkdir, writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
-import { condaProgram } from '../../support/conda-program.ts'
-import { runProgram, waitUntil, waitUntilUp } from '../../support/daemon.ts'
-import type { EngineFixture, Machine } from '../../support/docker/engine-fixture.ts'
+import { condaProgram } from '#test/support/conda-program.ts'
+import { runProgram, waitUntil, waitUntilUp } from '#test/support/daemon.ts'
+import type { EngineFixture, Machine } from '#test/support/docker/engine-fixture.ts'
 import {
   createService,
   dockerOn,

@@ -1,8 +1,8 @@
 // Traffic between tasks: reachability, isolation, virtual IPs, and the networks of a node.
 import assert from 'node:assert/strict'
 import { once } from 'node:events'
-import { waitUntil } from '../../support/daemon.ts'
-import { SwarmApi } from '../../support/docker/swarm-api.ts'
+import { waitUntil } from '#test/support/daemon.ts'
+import { SwarmApi } from '#test/support/docker/swarm-api.ts'
 import {
   createService,
   killTask,

@@ -5,14 +5,14 @@ import assert from 'node:assert/strict'
 import { writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { after, before, describe, test } from 'node:test'
-import { productRoot, productVersion } from '../../../src/runtime/paths.ts'
-import { eventually } from '../../support/eventually.ts'
-import { architecture, buildPackages, documentedCommands } from '../../support/package/documents.ts'
+import { productRoot, productVersion } from '#platform/runtime/paths.ts'
+import { eventually } from '#test/support/eventually.ts'
+import { architecture, buildPackages, documentedCommands } from '#test/support/package/documents.ts'
 import {
   bootMachine,
   machineUnavailable,
   type BootedMachine,
-} from '../../support/package/machine.ts'
+} from '#test/support/package/machine.ts'
 
 const nextVersion = productVersion.replace(/\d+$/, (patch) => String(Number(patch) + 1))
 const debOf = (version: string): string => `./meshd_${version}_${architecture}.deb`

@@ -1,8 +1,8 @@
 import assert from 'node:assert/strict'
 import { writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
-import { waitUntil } from '../../support/daemon.ts'
-import { getOver } from '../../support/http.ts'
+import { waitUntil } from '#test/support/daemon.ts'
+import { getOver } from '#test/support/http.ts'
 import {
   dockerOn,
   idsOf,

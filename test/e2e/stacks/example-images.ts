@@ -1,8 +1,8 @@
 // Stand-ins for the images `nginx` and `postgres`, made from this machine's programs.
 import assert from 'node:assert/strict'
 import { globSync } from 'node:fs'
-import type { EngineFixture } from '../../support/docker/engine-fixture.ts'
-import { importImage, type ImageContents } from '../../support/docker/program-image.ts'
+import type { EngineFixture } from '#test/support/docker/engine-fixture.ts'
+import { importImage, type ImageContents } from '#test/support/docker/program-image.ts'
 
 const nginx: ImageContents = {
   programs: ['nginx'],

@@ -1,8 +1,8 @@
 // Jobs, schedules, and the container settings that travel as labels or need the engine's support.
 import assert from 'node:assert/strict'
-import type { JobStatus } from '../../../src/model/docker.ts'
-import { waitUntil } from '../../support/daemon.ts'
-import type { EngineFixture } from '../../support/docker/engine-fixture.ts'
+import type { JobStatus } from '#model/docker.ts'
+import { waitUntil } from '#test/support/daemon.ts'
+import type { EngineFixture } from '#test/support/docker/engine-fixture.ts'
 import {
   createService,
   dockerOn,

@@ -4,10 +4,10 @@ import { hash, randomBytes } from 'node:crypto'
 import { existsSync, readdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
 import { open } from 'node:fs/promises'
 import { join } from 'node:path'
-import { isNotFound } from '../../../src/client/client-error.ts'
-import type { DataKind } from '../../../src/model/secrets/data-object.ts'
-import { runProgram, waitUntil, waitUntilUp } from '../../support/daemon.ts'
-import type { EngineFixture, Machine } from '../../support/docker/engine-fixture.ts'
+import { isNotFound } from '#clients/api-client/client-error.ts'
+import type { DataKind } from '#model/secrets/data-object.ts'
+import { runProgram, waitUntil, waitUntilUp } from '#test/support/daemon.ts'
+import type { EngineFixture, Machine } from '#test/support/docker/engine-fixture.ts'
 import {
   createService,
   dockerOn,

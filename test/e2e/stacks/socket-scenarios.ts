@@ -2,9 +2,9 @@
 import assert from 'node:assert/strict'
 import { rm, stat } from 'node:fs/promises'
 import { join } from 'node:path'
-import { waitUntil, waitUntilUp } from '../../support/daemon.ts'
-import type { EngineFixture } from '../../support/docker/engine-fixture.ts'
-import { importImage } from '../../support/docker/program-image.ts'
+import { waitUntil, waitUntilUp } from '#test/support/daemon.ts'
+import type { EngineFixture } from '#test/support/docker/engine-fixture.ts'
+import { importImage } from '#test/support/docker/program-image.ts'
 import {
   createService,
   execInTask,

@@ -1,11 +1,11 @@
 import assert from 'node:assert/strict'
 import { appendFile, cp, mkdir, readFile, writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
-import type { ApiService } from '../../../src/client/types.ts'
-import { isSameContainer } from '../../../src/model/task-spec.ts'
-import { waitUntil } from '../../support/daemon.ts'
-import type { EngineFixture, Machine } from '../../support/docker/engine-fixture.ts'
-import { getOver } from '../../support/http.ts'
+import type { ApiService } from '#clients/api-client/types.ts'
+import { isSameContainer } from '#model/task-spec.ts'
+import { waitUntil } from '#test/support/daemon.ts'
+import type { EngineFixture, Machine } from '#test/support/docker/engine-fixture.ts'
+import { getOver } from '#test/support/http.ts'
 import {
   dockerOn,
   execInTask,

@@ -2,11 +2,11 @@
 import assert from 'node:assert/strict'
 import { Resolver } from 'node:dns/promises'
 import { after, before, test } from 'node:test'
-import { rfc2136Provider } from '../../../src/certificates/dns/rfc2136.ts'
-import { systemClock } from '../../../src/runtime/system-clock.ts'
-import { AcmeCluster } from '../../support/acme/acme-cluster.ts'
-import { startKnot, startPebble, type NameServer } from '../../support/acme/programs.ts'
-import { reserveAddressBlock } from '../../support/daemon.ts'
+import { rfc2136Provider } from '#manager/acme/dns/rfc2136.ts'
+import { systemClock } from '#platform/runtime/system-clock.ts'
+import { AcmeCluster } from '#test/support/acme/acme-cluster.ts'
+import { startKnot, startPebble, type NameServer } from '#test/support/acme/programs.ts'
+import { reserveAddressBlock } from '#test/support/daemon.ts'
 
 const host = `${reserveAddressBlock()}.1`
 const context = { clock: systemClock, signal: new AbortController().signal }

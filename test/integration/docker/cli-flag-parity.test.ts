@@ -4,8 +4,8 @@ import { mkdtempSync, rmSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { after, before, describe, test } from 'node:test'
-import { meshctl } from '../../support/fakes/fake-io.ts'
-import { RecordedApi } from '../../support/recorded-api.ts'
+import { meshctl } from '#test/support/fakes/fake-io.ts'
+import { RecordedApi } from '#test/support/recorded-api.ts'
 
 /** Returns the reason to skip, or false. With MESH_REQUIRE_DOCKER=1 a missing CLI is a failure. */
 function cliMissing(): string | false {

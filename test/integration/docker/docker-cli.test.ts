@@ -1,8 +1,8 @@
 import assert from 'node:assert/strict'
 import { execFile, spawnSync } from 'node:child_process'
 import { test } from 'node:test'
-import { findCluster } from '../../../src/api/cluster/swarm.ts'
-import { startApi, type ApiServer } from '../../support/api-server.ts'
+import { findCluster } from '#api/cluster/swarm.ts'
+import { startApi, type ApiServer } from '#test/support/api-server.ts'
 
 const isMissing = spawnSync('docker', ['--version']).error !== undefined
 const skip = isMissing ? "docker's CLI is not installed" : false

@@ -4,20 +4,20 @@ import { createServer } from 'node:http'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { after, before, describe, test } from 'node:test'
-import { DockerEngine } from '../../../src/containers/docker/docker-engine.ts'
-import { withTag } from '../../../src/containers/docker/images.ts'
-import { isEngineFault, isUnreachable } from '../../../src/containers/engine-fault.ts'
-import { systemClock } from '../../../src/runtime/system-clock.ts'
+import { DockerEngine } from '#node/containers/docker/docker-engine.ts'
+import { withTag } from '#node/containers/docker/images.ts'
+import { isEngineFault, isUnreachable } from '#node/containers/engine-fault.ts'
+import { systemClock } from '#platform/runtime/system-clock.ts'
 import {
   type DockerEngineHandle,
   dockerUnavailable,
   startDockerEngine,
-} from '../../support/docker/docker-engine.ts'
-import { dockerEngineDeps } from '../../support/docker/docker-engine-deps.ts'
-import { eventually } from '../../support/eventually.ts'
-import { MemoryDisk } from '../../support/fakes/memory-disk.ts'
-import { containerRequest } from '../../src/containers/container-request.ts'
-import { engineContract } from '../../src/containers/engine-contract.ts'
+} from '#test/support/docker/docker-engine.ts'
+import { dockerEngineDeps } from '#test/support/docker/docker-engine-deps.ts'
+import { eventually } from '#test/support/eventually.ts'
+import { MemoryDisk } from '#test/support/fakes/memory-disk.ts'
+import { containerRequest } from '#test/src/node/containers/container-request.ts'
+import { engineContract } from '#test/src/node/containers/engine-contract.ts'
 
 const image = 'busybox:latest'
 const unavailable = dockerUnavailable()

@@ -2,7 +2,7 @@
 // request.
 
 import { parentPort, workerData } from 'node:worker_threads'
-import { countTls } from '../../src/kernel/count-tls.ts'
+import { countTls } from '#test/src/platform/kernel/count-tls.ts'
 
 countTls((workerData as { readonly held: Int32Array }).held)
 parentPort?.on('message', ({ kind }: { readonly kind: string }) => {
@@ -10,4 +10,4 @@ parentPort?.on('message', ({ kind }: { readonly kind: string }) => {
   while (kind === 'take all memory') hoard.push(Array.from({ length: 1000 }))
 })
 
-await import('../../../src/ingress/worker.ts')
+await import('#ingress/worker.ts')

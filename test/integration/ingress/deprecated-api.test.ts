@@ -1,10 +1,10 @@
 // Only the `node` engine may call `process.binding`, which is deprecated (DEP0111).
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { probeRing } from '../../../src/kernel/uring/ring-probe.ts'
-import { DaemonCluster, reserveAddressBlock, runProgram, waitUntil } from '../../support/daemon.ts'
-import { get } from '../../support/http.ts'
-import { ok } from '../../support/meshctl.ts'
+import { probeRing } from '#platform/kernel/uring/ring-probe.ts'
+import { DaemonCluster, reserveAddressBlock, runProgram, waitUntil } from '#test/support/daemon.ts'
+import { get } from '#test/support/http.ts'
+import { ok } from '#test/support/meshctl.ts'
 
 const skip = probeRing() ?? false
 
@@ -25,9 +25,9 @@ test('the daemon and an io_uring ingress serve without a deprecated API', { skip
 test('the node engine calls process.binding only when it opens a connection', async () => {
   const src = new URL('../../../src/', import.meta.url).href
   const source = `
-    import { noopHandler } from '${src}io/loop.ts'
-    import { NodeLoop } from '${src}io/node/node-loop.ts'
-    import { systemClock } from '${src}runtime/system-clock.ts'
+    import { noopHandler } from '${src}platform/io/loop.ts'
+    import { NodeLoop } from '${src}platform/io/node/node-loop.ts'
+    import { systemClock } from '${src}platform/runtime/system-clock.ts'
     const loop = new NodeLoop(systemClock)
     loop.listen({ host: '127.0.0.1', port: 0, reusePort: false }, {
       onListening: (address) => setImmediate(() => {

@@ -12,11 +12,11 @@ import { after, before, test } from 'node:test'
 import {
   IngressSupervisor,
   type IngressSupervisorOptions,
-} from '../../../src/ingress-control/ingress-supervisor.ts'
-import { stopIngresses } from '../../../src/ingress-control/predecessors.ts'
-import type { RouteTable } from '../../../src/routing/route-table.ts'
-import { TestCluster } from '../../mesh/identity/test-cluster.ts'
-import { buildTable, endpointOf, taskAt } from '../../src/ingress/test-routes.ts'
+} from '#node/ingress-control/ingress-supervisor.ts'
+import { stopIngresses } from '#node/ingress-control/predecessors.ts'
+import type { RouteTable } from '#wire/tables/route-table.ts'
+import { TestCluster } from '#test/mesh/identity/test-cluster.ts'
+import { buildTable, endpointOf, taskAt } from '#test/src/ingress/test-routes.ts'
 import {
   connectResult,
   freePort,
@@ -24,11 +24,11 @@ import {
   roundTrip,
   TestTasks,
   UdpClient,
-} from '../../src/ingress/test-tasks.ts'
-import { eventually, waitFor } from '../../support/eventually.ts'
-import { get } from '../../support/http.ts'
-import { testEngine } from '../../support/io/test-loop.ts'
-import { OpenLoopLoad } from '../../support/load/open-loop.ts'
+} from '#test/src/ingress/test-tasks.ts'
+import { eventually, waitFor } from '#test/support/eventually.ts'
+import { get } from '#test/support/http.ts'
+import { testEngine } from '#test/support/io/test-loop.ts'
+import { OpenLoopLoad } from '#test/support/load/open-loop.ts'
 import { supervisorOptions } from './supervisor-options.ts'
 
 const cluster = new TestCluster()

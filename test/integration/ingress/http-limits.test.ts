@@ -4,10 +4,10 @@ import assert from 'node:assert/strict'
 import { once } from 'node:events'
 import type { Socket } from 'node:net'
 import { afterEach, beforeEach, test } from 'node:test'
-import { failureKinds } from '../../../src/wire/ingress-counts.ts'
-import { readToEnd, get, ok, RawTask, sendRaw, statusOf } from '../../src/ingress/http/raw-task.ts'
-import { TestHttpListener, readUntil } from '../../src/ingress/http/test-listener.ts'
-import { eventually } from '../../support/eventually.ts'
+import { failureKinds } from '#wire/ingress-counts.ts'
+import { readToEnd, get, ok, RawTask, sendRaw, statusOf } from '#test/src/ingress/http/raw-task.ts'
+import { TestHttpListener, readUntil } from '#test/src/ingress/http/test-listener.ts'
+import { eventually } from '#test/support/eventually.ts'
 
 let proxy: TestHttpListener
 

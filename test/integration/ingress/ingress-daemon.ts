@@ -1,12 +1,12 @@
 // A minimal daemon that only supervises an ingress. The test that forks it kills it.
 
 import assert from 'node:assert/strict'
-import { silentLog } from '../../../mesh/base/log.ts'
-import type { NodeIdentity } from '../../../mesh/identity/node-identity.ts'
-import { IngressSupervisor } from '../../../src/ingress-control/ingress-supervisor.ts'
-import type { RouteTable } from '../../../src/routing/route-table.ts'
-import { systemClock } from '../../../src/runtime/system-clock.ts'
-import { eventually } from '../../support/eventually.ts'
+import { silentLog } from '#mesh/base/log.ts'
+import type { NodeIdentity } from '#mesh/identity/node-identity.ts'
+import { IngressSupervisor } from '#node/ingress-control/ingress-supervisor.ts'
+import type { RouteTable } from '#wire/tables/route-table.ts'
+import { systemClock } from '#platform/runtime/system-clock.ts'
+import { eventually } from '#test/support/eventually.ts'
 
 /** The first IPC message from the test. */
 interface DaemonSetup {

@@ -8,27 +8,27 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { connect as connectTls } from 'node:tls'
 import { afterEach, beforeEach, test } from 'node:test'
-import type { NodeIdentity } from '../../../mesh/identity/node-identity.ts'
+import type { NodeIdentity } from '#mesh/identity/node-identity.ts'
 import {
   IngressSupervisor,
   type IngressSupervisorOptions,
-} from '../../../src/ingress-control/ingress-supervisor.ts'
-import { defaultShutdownTimeoutMs } from '../../../src/wire/ingress-message.ts'
-import { TestCluster } from '../../mesh/identity/test-cluster.ts'
-import { labelOf } from '../../src/ingress/entry-point/entry-fixture.ts'
-import { entryTable } from '../../src/ingress/entry-point/entry-table.ts'
-import { testCertificate, testCredentials } from '../../src/ingress/entry-point/test-certificate.ts'
-import { endpointOf, buildTable, taskAt } from '../../src/ingress/test-routes.ts'
+} from '#node/ingress-control/ingress-supervisor.ts'
+import { defaultShutdownTimeoutMs } from '#wire/ingress-message.ts'
+import { TestCluster } from '#test/mesh/identity/test-cluster.ts'
+import { labelOf } from '#test/src/ingress/entry-point/entry-fixture.ts'
+import { entryTable } from '#test/src/ingress/entry-point/entry-table.ts'
+import { testCertificate, testCredentials } from '#test/src/ingress/entry-point/test-certificate.ts'
+import { endpointOf, buildTable, taskAt } from '#test/src/ingress/test-routes.ts'
 import {
   roundTrip,
   connectResult,
   freePort,
   TestTasks,
   UdpClient,
-} from '../../src/ingress/test-tasks.ts'
-import { eventually } from '../../support/eventually.ts'
-import { cpuSeconds } from '../../support/load/process-cost.ts'
-import { networkOf } from '../../support/overlay/frames.ts'
+} from '#test/src/ingress/test-tasks.ts'
+import { eventually } from '#test/support/eventually.ts'
+import { cpuSeconds } from '#test/support/load/process-cost.ts'
+import { networkOf } from '#test/support/overlay/frames.ts'
 import { supervisorOptions } from './supervisor-options.ts'
 
 const cluster = new TestCluster()

@@ -2,7 +2,7 @@
 // ENOMEM in the workers only, as if RLIMIT_MEMLOCK ran out after the main thread chose io_uring.
 
 import { isMainThread } from 'node:worker_threads'
-import { getSyscalls } from '../../../src/kernel/syscalls.ts'
+import { getSyscalls } from '#platform/kernel/syscalls.ts'
 
 const ENOMEM = 12
 const calls = isMainThread ? null : getSyscalls()

@@ -1,5 +1,5 @@
-import { silentLog } from '../../../mesh/base/log.ts'
-import { systemClock } from '../../../src/runtime/system-clock.ts'
+import { silentLog } from '#mesh/base/log.ts'
+import { systemClock } from '#platform/runtime/system-clock.ts'
 
 /** Default supervisor options for tests. Each test adds `dataDir` and `dataPathPort`. */
 export const supervisorOptions = {

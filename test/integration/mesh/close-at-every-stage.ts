@@ -9,10 +9,10 @@ import { setImmediate as nextIteration, setTimeout as sleep } from 'node:timers/
 import type { MessageStream, MultiaddrConnection, Upgrader } from '@libp2p/interface'
 import { tcp } from '@libp2p/tcp'
 import { multiaddr } from '@multiformats/multiaddr'
-import { ClusterTls } from '../../../mesh/transport/libp2p/cluster-tls.ts'
-import { silentLogger } from '../../../mesh/transport/libp2p/libp2p-host.ts'
-import { systemClock } from '../../../src/runtime/system-clock.ts'
-import { TestCluster } from '../../mesh/identity/test-cluster.ts'
+import { ClusterTls } from '#mesh/transport/libp2p/cluster-tls.ts'
+import { silentLogger } from '#mesh/transport/libp2p/libp2p-host.ts'
+import { systemClock } from '#platform/runtime/system-clock.ts'
+import { TestCluster } from '#test/mesh/identity/test-cluster.ts'
 
 type Raw = MultiaddrConnection & { readonly socket: Socket }
 

@@ -1,24 +1,24 @@
 import assert from 'node:assert/strict'
 import { X509Certificate } from 'node:crypto'
 import { after, before, test } from 'node:test'
-import { nodeId } from '../../../mesh/base/ids.ts'
-import { createRootCa } from '../../../mesh/identity/certificate-authority.ts'
+import { nodeId } from '#mesh/base/ids.ts'
+import { createRootCa } from '#mesh/identity/certificate-authority.ts'
 import {
   createCertificateRequest,
   verifyCertificateRequest,
-} from '../../../mesh/identity/certificate-request.ts'
+} from '#mesh/identity/certificate-request.ts'
 import {
   checkCaServers,
   fetchCaCertificate,
   signNodeCertificate,
-} from '../../../mesh/identity/external-ca.ts'
-import { generateNodeKeys } from '../../../mesh/identity/keys.ts'
-import { verifyPeer } from '../../../mesh/identity/verify-peer.ts'
-import { findCluster } from '../../../src/api/cluster/swarm.ts'
-import { systemClock } from '../../../src/runtime/system-clock.ts'
-import { startApi } from '../../support/api-server.ts'
-import { CfsslServer } from '../../support/external-ca/cfssl-server.ts'
-import { meshctl } from '../../support/fakes/fake-io.ts'
+} from '#mesh/identity/external-ca.ts'
+import { generateNodeKeys } from '#mesh/identity/keys.ts'
+import { verifyPeer } from '#mesh/identity/verify-peer.ts'
+import { findCluster } from '#api/cluster/swarm.ts'
+import { systemClock } from '#platform/runtime/system-clock.ts'
+import { startApi } from '#test/support/api-server.ts'
+import { CfsslServer } from '#test/support/external-ca/cfssl-server.ts'
+import { meshctl } from '#test/support/fakes/fake-io.ts'
 
 /** Its timers never fire, so no request times out on a busy machine. */
 const clock = { ...systemClock, after: () => () => {} }

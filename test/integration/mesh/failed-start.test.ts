@@ -3,8 +3,8 @@ import { readdirSync, readFileSync, writeFileSync } from 'node:fs'
 import { createServer } from 'node:net'
 import { join } from 'node:path'
 import { test } from 'node:test'
-import { waitFor } from '../../support/eventually.ts'
-import { RealNodes } from '../../mesh/node/real-nodes.ts'
+import { waitFor } from '#test/support/eventually.ts'
+import { RealNodes } from '#test/mesh/node/real-nodes.ts'
 
 /** Flips a bit in the first WAL record. Returns a function that restores it. */
 function damageLog(nodes: RealNodes, number: number): () => void {

@@ -2,10 +2,10 @@ import assert from 'node:assert/strict'
 import { readFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { test } from 'node:test'
-import type { MemberState } from '../../../mesh/membership/types.ts'
-import { meshPolicy } from '../../../src/model/cluster/mesh-policy.ts'
-import { waitFor } from '../../support/eventually.ts'
-import { RealNodes } from '../../mesh/node/real-nodes.ts'
+import type { MemberState } from '#mesh/membership/types.ts'
+import { meshPolicy } from '#model/cluster/mesh-policy.ts'
+import { waitFor } from '#test/support/eventually.ts'
+import { RealNodes } from '#test/mesh/node/real-nodes.ts'
 
 test('rotates the gossip key in three steps without rejecting a packet', async () => {
   await using nodes = new RealNodes()

@@ -1,8 +1,8 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import type { LocalMeshNode } from '../../../mesh/node/local-mesh-node.ts'
-import { waitUntil } from '../../support/daemon.ts'
-import { RealNodes } from '../../mesh/node/real-nodes.ts'
+import type { LocalMeshNode } from '#mesh/node/local-mesh-node.ts'
+import { waitUntil } from '#test/support/daemon.ts'
+import { RealNodes } from '#test/mesh/node/real-nodes.ts'
 
 function aliveCount(node: LocalMeshNode): number {
   let alive = 0

@@ -2,13 +2,13 @@ import assert from 'node:assert/strict'
 import { once } from 'node:events'
 import { createServer } from 'node:net'
 import { test } from 'node:test'
-import { isFault } from '../../../mesh/base/mesh-error.ts'
+import { isFault } from '#mesh/base/mesh-error.ts'
 import {
   probePort,
   probeTcpConnect,
   startReachabilityResponder,
   type PortAddress,
-} from '../../../mesh/transport/control/reachability.ts'
+} from '#mesh/transport/control/reachability.ts'
 
 const host = '127.0.39.1'
 const nonce = '0123456789abcdef0123456789abcdef'

@@ -3,12 +3,12 @@ import { X509Certificate, type KeyObject } from 'node:crypto'
 import { readdirSync, readFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { suite, test } from 'node:test'
-import { issueChain } from '../../../mesh/identity/certificate-authority.ts'
-import { saveIdentity } from '../../../mesh/node/node-state.ts'
-import { FsDisk } from '../../../mesh/storage/fs-disk.ts'
-import { meshPolicy } from '../../../src/model/cluster/mesh-policy.ts'
-import { RealNodes, type RealNode } from '../../mesh/node/real-nodes.ts'
-import { waitUntil } from '../../support/daemon.ts'
+import { issueChain } from '#mesh/identity/certificate-authority.ts'
+import { saveIdentity } from '#mesh/node/node-state.ts'
+import { FsDisk } from '#mesh/storage/fs-disk.ts'
+import { meshPolicy } from '#model/cluster/mesh-policy.ts'
+import { RealNodes, type RealNode } from '#test/mesh/node/real-nodes.ts'
+import { waitUntil } from '#test/support/daemon.ts'
 
 const dayMs = 24 * 3600 * 1000
 

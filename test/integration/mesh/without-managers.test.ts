@@ -1,9 +1,9 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import type { Json } from '../../../mesh/base/json.ts'
-import type { Member } from '../../../mesh/membership/types.ts'
-import { waitFor } from '../../support/eventually.ts'
-import { RealNodes, type RealNode } from '../../mesh/node/real-nodes.ts'
+import type { Json } from '#mesh/base/json.ts'
+import type { Member } from '#mesh/membership/types.ts'
+import { waitFor } from '#test/support/eventually.ts'
+import { RealNodes, type RealNode } from '#test/mesh/node/real-nodes.ts'
 
 /** Returns live maps of the member states and records that the node sees. */
 function observe({ node }: RealNode) {

@@ -4,7 +4,7 @@ import { mkdtempDisposableSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { describe, test } from 'node:test'
-import { alertRulesPath, dashboardQueries } from '../../support/monitoring-queries.ts'
+import { alertRulesPath, dashboardQueries } from '#test/support/monitoring-queries.ts'
 
 const isMissing = spawnSync('promtool', ['--version']).error !== undefined
 

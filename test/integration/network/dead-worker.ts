@@ -3,11 +3,11 @@
 
 import assert from 'node:assert/strict'
 import { execSync } from 'node:child_process'
-import { WorkerThreads } from '../../../src/ingress/process/worker-threads.ts'
-import type { Engine } from '../../../src/io/engine.ts'
-import { tapDevice } from '../../../src/model/network.ts'
-import { eventually } from '../../support/eventually.ts'
-import { networkOf, testNodes } from '../../support/overlay/frames.ts'
+import { WorkerThreads } from '#ingress/process/worker-threads.ts'
+import type { Engine } from '#platform/io/engine.ts'
+import { tapDevice } from '#model/network.ts'
+import { eventually } from '#test/support/eventually.ts'
+import { networkOf, testNodes } from '#test/support/overlay/frames.ts'
 
 const network = networkOf('dead', '10.62.0', {})
 const device = tapDevice(network.id)

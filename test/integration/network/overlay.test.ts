@@ -10,29 +10,29 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { test } from 'node:test'
 import { connect as connectTls } from 'node:tls'
-import { clientTlsOptions } from '../../../mesh/identity/tls-options.ts'
-import { packetProtocol } from '../../../src/ingress/tls/secure-channel.ts'
-import type { Engine } from '../../../src/io/engine.ts'
-import { bridgeDevice, remoteMac, tapDevice } from '../../../src/model/network.ts'
-import type { OverlayNetwork } from '../../../src/routing/network-table.ts'
-import { dropReasons, unknownNetworkId, type DropReason } from '../../../src/wire/ingress-counts.ts'
-import { runProgram } from '../../support/daemon.ts'
-import { eventually, waitFor } from '../../support/eventually.ts'
-import { NamespaceSockets } from '../../support/namespace-sockets.ts'
-import { namespacesUnavailable, PacketCapture, type LanHost } from '../../support/namespaces.ts'
+import { clientTlsOptions } from '#mesh/identity/tls-options.ts'
+import { packetProtocol } from '#ingress/tls/secure-channel.ts'
+import type { Engine } from '#platform/io/engine.ts'
+import { bridgeDevice, remoteMac, tapDevice } from '#model/network.ts'
+import type { OverlayNetwork } from '#wire/tables/network-table.ts'
+import { dropReasons, unknownNetworkId, type DropReason } from '#wire/ingress-counts.ts'
+import { runProgram } from '#test/support/daemon.ts'
+import { eventually, waitFor } from '#test/support/eventually.ts'
+import { NamespaceSockets } from '#test/support/namespace-sockets.ts'
+import { namespacesUnavailable, PacketCapture, type LanHost } from '#test/support/namespaces.ts'
 import {
   endpointAt,
   networkOf,
   peerFrame,
   udpDatagram,
   withHeader,
-} from '../../support/overlay/frames.ts'
+} from '#test/support/overlay/frames.ts'
 import {
   dataPathPort,
   OverlayLan,
   shellIn,
   type OverlayNode,
-} from '../../support/overlay/overlay-lan.ts'
+} from '#test/support/overlay/overlay-lan.ts'
 
 const skip = namespacesUnavailable('nft', 'ss', 'busybox') ?? false
 const workers = 2

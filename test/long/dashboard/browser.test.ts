@@ -10,10 +10,10 @@ import {
   runDashboard,
   showPage,
   type RunningDashboard,
-} from '../../support/browser/dashboard-browser.ts'
-import { DaemonCluster, waitUntilUp, type Daemon } from '../../support/daemon.ts'
-import { eventually } from '../../support/eventually.ts'
-import { lines, ok } from '../../support/meshctl.ts'
+} from '#test/support/browser/dashboard-browser.ts'
+import { DaemonCluster, waitUntilUp, type Daemon } from '#test/support/daemon.ts'
+import { eventually } from '#test/support/eventually.ts'
+import { lines, ok } from '#test/support/meshctl.ts'
 
 const cluster = new DaemonCluster()
 let manager: Daemon

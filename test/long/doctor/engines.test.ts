@@ -2,7 +2,7 @@
 import assert from 'node:assert/strict'
 import { spawn } from 'node:child_process'
 import { after, before, describe, test } from 'node:test'
-import { enginesUnavailable } from '../../e2e/engines/run-scenarios.ts'
+import { enginesUnavailable } from '#test/e2e/engines/run-scenarios.ts'
 import {
   containerRunsOf,
   createService,
@@ -10,11 +10,11 @@ import {
   removeAndWait,
   waitForSpread,
   waitForStatus,
-} from '../../e2e/engines/scenario-context.ts'
-import { addFirewall, startChecked } from '../../e2e/networks/doctor-scenarios.ts'
-import { createOverlay, onHost, vipOf } from '../../e2e/networks/echo-service.ts'
-import { EngineFixture, type Machine } from '../../support/docker/engine-fixture.ts'
-import { expectFindings, findLeaks, saveBundle } from '../../support/doctor.ts'
+} from '#test/e2e/engines/scenario-context.ts'
+import { addFirewall, startChecked } from '#test/e2e/networks/doctor-scenarios.ts'
+import { createOverlay, onHost, vipOf } from '#test/e2e/networks/echo-service.ts'
+import { EngineFixture, type Machine } from '#test/support/docker/engine-fixture.ts'
+import { expectFindings, findLeaks, saveBundle } from '#test/support/doctor.ts'
 
 describe('meshctl doctor on real engines', { skip: enginesUnavailable() }, () => {
   let fixture: EngineFixture

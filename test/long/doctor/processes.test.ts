@@ -4,10 +4,10 @@ import { execFileSync } from 'node:child_process'
 import { globSync, mkdirSync, rmSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { test } from 'node:test'
-import { dayMs, selfSigned } from '../../support/acme/key-pairs.ts'
-import { DaemonCluster, waitUntil, waitUntilUp } from '../../support/daemon.ts'
-import { expectFindings, findLeaks, saveBundle } from '../../support/doctor.ts'
-import { ok } from '../../support/meshctl.ts'
+import { dayMs, selfSigned } from '#test/support/acme/key-pairs.ts'
+import { DaemonCluster, waitUntil, waitUntilUp } from '#test/support/daemon.ts'
+import { expectFindings, findLeaks, saveBundle } from '#test/support/doctor.ts'
+import { ok } from '#test/support/meshctl.ts'
 
 const [libfaketime] = globSync('/usr/lib/*/faketime/libfaketimeMT.so.1')
 const withFaketime = { skip: libfaketime === undefined && 'libfaketime is not installed' }

@@ -7,10 +7,10 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { test } from 'node:test'
 import type { Duplex } from 'node:stream'
-import { EntryFixture } from '../../src/ingress/entry-point/entry-fixture.ts'
-import { hostRoute } from '../../src/ingress/entry-point/entry-table.ts'
-import { testCertificate, testCredentials } from '../../src/ingress/entry-point/test-certificate.ts'
-import { runProgram } from '../../support/daemon.ts'
+import { EntryFixture } from '#test/src/ingress/entry-point/entry-fixture.ts'
+import { hostRoute } from '#test/src/ingress/entry-point/entry-table.ts'
+import { testCertificate, testCredentials } from '#test/src/ingress/entry-point/test-certificate.ts'
+import { runProgram } from '#test/support/daemon.ts'
 
 const certificate = testCertificate('site', 'a.test')
 const largeBytes = 5_000_000

@@ -2,9 +2,9 @@
 import assert from 'node:assert/strict'
 import { after, before, test } from 'node:test'
 import { hashSync } from 'bcryptjs'
-import { DaemonCluster, runProgram, type Daemon } from '../../support/daemon.ts'
-import { eventually } from '../../support/eventually.ts'
-import { lines, ok } from '../../support/meshctl.ts'
+import { DaemonCluster, runProgram, type Daemon } from '#test/support/daemon.ts'
+import { eventually } from '#test/support/eventually.ts'
+import { lines, ok } from '#test/support/meshctl.ts'
 
 const [httpPort, httpsPort] = [18580, 18543]
 const cluster = new DaemonCluster()

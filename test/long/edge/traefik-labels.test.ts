@@ -1,10 +1,10 @@
 // Gives the labels of `label-cases.ts` to the Swarm provider of Traefik 3, through a stub of the
-// Docker API. `test/src/edge/label-cases.test.ts` checks the same rows against meshd.
+// Docker API. `test/src/model/edge/label-cases.test.ts` checks the same rows against meshd.
 import assert from 'node:assert/strict'
 import { after, test } from 'node:test'
-import { allCases, taskPort } from '../../src/edge/label-cases.ts'
-import { probe, startEchoTask } from '../../src/edge/probe.ts'
-import { waitFor } from '../../support/eventually.ts'
+import { allCases, taskPort } from '#test/src/model/edge/label-cases.ts'
+import { probe, startEchoTask } from '#test/src/model/edge/probe.ts'
+import { waitFor } from '#test/support/eventually.ts'
 import { startTraefik } from './traefik-swarm.ts'
 
 const names = [...new Set(['marker', ...allCases.flatMap(({ services }) => Object.keys(services))])]

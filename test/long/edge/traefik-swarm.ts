@@ -3,10 +3,10 @@ import { once } from 'node:events'
 import { createServer } from 'node:http'
 import type { AddressInfo } from 'node:net'
 import { after } from 'node:test'
-import { labelsOf, type ServiceLabels } from '../../src/edge/label-cases.ts'
-import type { ProxyAddress } from '../../src/edge/probe.ts'
-import { freePort } from '../../src/ingress/test-tasks.ts'
-import { condaProgram } from '../../support/conda-program.ts'
+import { labelsOf, type ServiceLabels } from '#test/src/model/edge/label-cases.ts'
+import type { ProxyAddress } from '#test/src/model/edge/probe.ts'
+import { freePort } from '#test/src/ingress/test-tasks.ts'
+import { condaProgram } from '#test/support/conda-program.ts'
 
 /** Returns the IP address of a service's only task. */
 type AddressOf = (service: string) => string

@@ -3,13 +3,13 @@ import assert from 'node:assert/strict'
 import { mkdirSync, readFileSync, symlinkSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { test } from 'node:test'
-import { DaemonCluster, runProgram, waitUntil, type Daemon } from '../../support/daemon.ts'
+import { DaemonCluster, runProgram, waitUntil, type Daemon } from '#test/support/daemon.ts'
 import {
   SwarmEngines,
   swarmUnavailable,
   type SwarmEngine,
-} from '../../support/docker/swarm-engines.ts'
-import { lines, ok } from '../../support/meshctl.ts'
+} from '#test/support/docker/swarm-engines.ts'
+import { lines, ok } from '#test/support/meshctl.ts'
 
 const root = join(import.meta.dirname, '../../..')
 const guide = readFileSync(join(root, 'docs/migrating.md'), 'utf8')

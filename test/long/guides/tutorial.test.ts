@@ -4,10 +4,10 @@ import assert from 'node:assert/strict'
 import { readFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { test } from 'node:test'
-import { DaemonCluster, runProgram, waitUntil } from '../../support/daemon.ts'
-import { LanEngine } from '../../support/docker/lan-engine.ts'
-import { swarmUnavailable } from '../../support/docker/swarm-engines.ts'
-import { Lan, type LanHost } from '../../support/namespaces.ts'
+import { DaemonCluster, runProgram, waitUntil } from '#test/support/daemon.ts'
+import { LanEngine } from '#test/support/docker/lan-engine.ts'
+import { swarmUnavailable } from '#test/support/docker/swarm-engines.ts'
+import { Lan, type LanHost } from '#test/support/namespaces.ts'
 
 const tutorial = readFileSync(join(import.meta.dirname, '../../../docs/tutorial.md'), 'utf8')
 const names = ['manager1', 'worker1', 'worker2']

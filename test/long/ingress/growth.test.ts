@@ -4,12 +4,12 @@
 import assert from 'node:assert/strict'
 import { once } from 'node:events'
 import { test } from 'node:test'
-import { buildTable, endpointOf, taskAt } from '../../src/ingress/test-routes.ts'
-import { freePort, roundTrip, TestTasks } from '../../src/ingress/test-tasks.ts'
-import { eventually } from '../../support/eventually.ts'
-import { IngressPair } from '../../support/ingress-pair.ts'
-import { testEngine } from '../../support/io/test-loop.ts'
-import { threadSeconds } from '../../support/load/process-cost.ts'
+import { buildTable, endpointOf, taskAt } from '#test/src/ingress/test-routes.ts'
+import { freePort, roundTrip, TestTasks } from '#test/src/ingress/test-tasks.ts'
+import { eventually } from '#test/support/eventually.ts'
+import { IngressPair } from '#test/support/ingress-pair.ts'
+import { testEngine } from '#test/support/io/test-loop.ts'
+import { threadSeconds } from '#test/support/load/process-cost.ts'
 
 test('workers are added under load, and no connection fails meanwhile', async (t) => {
   const tasks = new TestTasks()

@@ -4,8 +4,8 @@ import { X509Certificate } from 'node:crypto'
 import { readFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { after, before, test } from 'node:test'
-import { DaemonCluster, waitUntil, waitUntilUp, type Daemon } from '../../support/daemon.ts'
-import { CfsslServer } from '../../support/external-ca/cfssl-server.ts'
+import { DaemonCluster, waitUntil, waitUntilUp, type Daemon } from '#test/support/daemon.ts'
+import { CfsslServer } from '#test/support/external-ca/cfssl-server.ts'
 
 const cfssl = new CfsslServer('https')
 const cluster = new DaemonCluster(undefined, { flags: ['--standby'] })

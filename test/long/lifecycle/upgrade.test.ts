@@ -9,12 +9,12 @@ import type { Socket } from 'node:net'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { after, before, describe, test } from 'node:test'
-import { buildRelease } from '../../../src/packaging/release.ts'
-import { productVersion } from '../../../src/runtime/paths.ts'
-import { enginesUnavailable } from '../../e2e/engines/run-scenarios.ts'
-import { joinLine, runProgram, sleep, waitUntil, waitUntilUp } from '../../support/daemon.ts'
-import { EngineFixture, type Machine } from '../../support/docker/engine-fixture.ts'
-import { eventually } from '../../support/eventually.ts'
+import { buildRelease } from '#tools/packaging/release.ts'
+import { productVersion } from '#platform/runtime/paths.ts'
+import { enginesUnavailable } from '#test/e2e/engines/run-scenarios.ts'
+import { joinLine, runProgram, sleep, waitUntil, waitUntilUp } from '#test/support/daemon.ts'
+import { EngineFixture, type Machine } from '#test/support/docker/engine-fixture.ts'
+import { eventually } from '#test/support/eventually.ts'
 
 const ports = { tcp: 8080, http: 8081, echo: 8082 } as const
 const earlier = process.env['UPGRADE_FROM']

@@ -5,11 +5,11 @@ import { mkdtempSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { after, before, describe, test } from 'node:test'
-import { productRoot, productVersion } from '../../../src/runtime/paths.ts'
-import { runProgram } from '../../support/daemon.ts'
-import { eventually } from '../../support/eventually.ts'
-import { architecture, buildPackages, documentedCommands } from '../../support/package/documents.ts'
-import { bootMachine } from '../../support/package/machine.ts'
+import { productRoot, productVersion } from '#platform/runtime/paths.ts'
+import { runProgram } from '#test/support/daemon.ts'
+import { eventually } from '#test/support/eventually.ts'
+import { architecture, buildPackages, documentedCommands } from '#test/support/package/documents.ts'
+import { bootMachine } from '#test/support/package/machine.ts'
 
 const dir = mkdtempSync(join(tmpdir(), 'meshd-packages-'))
 /** The runner's network namespace, in which the registry is reachable. */

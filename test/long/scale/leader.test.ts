@@ -3,10 +3,10 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { setFlagsFromString } from 'node:v8'
-import { tasksOf } from '../../../src/model/task.ts'
-import { Reconciler } from '../../../src/orchestrator/reconcile.ts'
-import { nodeName, threadCpuMs } from '../../sim/control/large-cluster.ts'
-import { idOf } from '../../support/fakes/fake-cluster.ts'
+import { tasksOf } from '#model/task.ts'
+import { Reconciler } from '#manager/orchestrator/reconcile.ts'
+import { nodeName, threadCpuMs } from '#test/sim/control/large-cluster.ts'
+import { idOf } from '#test/support/fakes/fake-cluster.ts'
 import { RaftCluster, type SimulatedManager } from './raft-cluster.ts'
 
 // The managers share one heap, so each pays for collections of three times its own size. Without this

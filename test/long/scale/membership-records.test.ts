@@ -1,13 +1,13 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { nodeId, type NodeId } from '../../../mesh/base/ids.ts'
-import { silentLog } from '../../../mesh/base/log.ts'
-import { SeededRandom } from '../../../mesh/base/random.ts'
-import type { DiscoveryOptions } from '../../../mesh/discovery/limits.ts'
-import { DiscoveryDriver } from '../../../mesh/node/gossip/discovery-driver.ts'
-import { FakeClock, settleMicrotasks } from '../../support/fakes/fake-clock.ts'
-import { MemoryNetwork } from '../../support/fakes/memory-network.ts'
-import { fakeRecordSigner } from '../../support/fakes/record-signer.ts'
+import { nodeId, type NodeId } from '#mesh/base/ids.ts'
+import { silentLog } from '#mesh/base/log.ts'
+import { SeededRandom } from '#mesh/base/random.ts'
+import type { DiscoveryOptions } from '#mesh/discovery/limits.ts'
+import { DiscoveryDriver } from '#mesh/node/gossip/discovery-driver.ts'
+import { FakeClock, settleMicrotasks } from '#test/support/fakes/fake-clock.ts'
+import { MemoryNetwork } from '#test/support/fakes/memory-network.ts'
+import { fakeRecordSigner } from '#test/support/fakes/record-signer.ts'
 
 interface RecordClusterOptions {
   readonly nodes: number

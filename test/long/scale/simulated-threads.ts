@@ -2,9 +2,9 @@
 import { syncBuiltinESMExports } from 'node:module'
 import { mock } from 'node:test'
 import timers from 'node:timers/promises'
-import { threadCpuMs } from '../../sim/control/large-cluster.ts'
-import { MachineClock } from '../../sim/raft/machine-clock.ts'
-import { FakeClock, settleMicrotasks } from '../../support/fakes/fake-clock.ts'
+import { threadCpuMs } from '#test/sim/control/large-cluster.ts'
+import { MachineClock } from '#test/sim/raft/machine-clock.ts'
+import { FakeClock, settleMicrotasks } from '#test/support/fakes/fake-clock.ts'
 
 /** The event loop of one daemon. A step is a callback with all promise reactions that follow it. */
 export class SimulatedThread {

@@ -6,11 +6,11 @@ import { tmpdir } from 'node:os'
 import { dirname, join } from 'node:path'
 import { test } from 'node:test'
 import * as fc from 'fast-check'
-import { loadProject } from '../../../src/compose/load.ts'
-import { printProject } from '../../../src/compose/project.ts'
-import { Diagnostics, formatDiagnostic } from '../../../src/compose/syntax/diagnostics.ts'
-import { condaProgram } from '../../support/conda-program.ts'
-import { runProgram } from '../../support/daemon.ts'
+import { loadProject } from '#clients/compose/load.ts'
+import { printProject } from '#clients/compose/project.ts'
+import { Diagnostics, formatDiagnostic } from '#clients/compose/syntax/diagnostics.ts'
+import { condaProgram } from '#test/support/conda-program.ts'
+import { runProgram } from '#test/support/daemon.ts'
 
 type Text = fc.Arbitrary<string>
 

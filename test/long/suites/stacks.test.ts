@@ -1,7 +1,7 @@
 import { describe } from 'node:test'
-import { EngineFixture } from '../../support/docker/engine-fixture.ts'
-import { enginesUnavailable, runSuite } from '../../e2e/engines/run-scenarios.ts'
-import { stackSuite } from '../../e2e/stacks/suite.ts'
+import { EngineFixture } from '#test/support/docker/engine-fixture.ts'
+import { enginesUnavailable, runSuite } from '#test/e2e/engines/run-scenarios.ts'
+import { stackSuite } from '#test/e2e/stacks/suite.ts'
 
 const open = () => EngineFixture.ofEngines(['system', 'current-containerd', 'current'])
 

@@ -1,5 +1,5 @@
-import type { Precision } from '../../support/docker/swarm-snapshot.ts'
-import type { NodeScenario } from '../../support/docker/node-scenario.ts'
+import type { Precision } from '#test/support/docker/swarm-snapshot.ts'
+import type { NodeScenario } from '#test/support/docker/node-scenario.ts'
 
 const onThird = ['node.hostname==n3']
 const onFast = ['node.labels.disk==fast']

@@ -1,5 +1,5 @@
-import type { ServiceOptions } from '../../support/docker/swarm-spec.ts'
-import type { ServiceScenario } from '../../support/docker/swarm-fixture.ts'
+import type { ServiceOptions } from '#test/support/docker/swarm-spec.ts'
+import type { ServiceScenario } from '#test/support/docker/swarm-fixture.ts'
 
 /** A command that fails at once. */
 export const fails = ['sh', '-c', 'exit 3']

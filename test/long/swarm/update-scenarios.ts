@@ -1,6 +1,6 @@
-import type { Precision } from '../../support/docker/swarm-snapshot.ts'
-import type { ServiceOptions } from '../../support/docker/swarm-spec.ts'
-import type { ServiceScenario } from '../../support/docker/swarm-fixture.ts'
+import type { Precision } from '#test/support/docker/swarm-snapshot.ts'
+import type { ServiceOptions } from '#test/support/docker/swarm-spec.ts'
+import type { ServiceScenario } from '#test/support/docker/swarm-fixture.ts'
 import { fails, failsLater, finishes } from './service-scenarios.ts'
 
 /**

@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { RateLimiter, ConcurrencyLimiter } from '../../../mesh/base/admission-limits.ts'
-import { FakeClock } from '../../support/fakes/fake-clock.ts'
+import { RateLimiter, ConcurrencyLimiter } from '#mesh/base/admission-limits.ts'
+import { FakeClock } from '#test/support/fakes/fake-clock.ts'
 
 test('limits concurrent connections per address and in total', () => {
   const limiter = new ConcurrencyLimiter({ total: 3, perAddress: 2 })

@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { formatHostPort, parseHostPort, plainHost } from '../../../mesh/base/host-port.ts'
+import { formatHostPort, parseHostPort, plainHost } from '#mesh/base/host-port.ts'
 
 test('parses and formats names, IPv4 and bracketed IPv6 with a port', () => {
   assert.deepEqual(parseHostPort('[fd00::1]:80'), { host: 'fd00::1', port: 80 })

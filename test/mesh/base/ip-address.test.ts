@@ -8,7 +8,7 @@ import {
   isLoopbackIp,
   parseIpRange,
   sourceKeyOf,
-} from '../../../mesh/base/ip-address.ts'
+} from '#mesh/base/ip-address.ts'
 
 function matches(host: string, text: string): boolean {
   const range = parseIpRange(text)

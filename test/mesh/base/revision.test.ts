@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { Revision } from '../../../mesh/base/revision.ts'
+import { Revision } from '#mesh/base/revision.ts'
 
 test('lists the keys that changed between two revisions', () => {
   const first = new Revision<string>()

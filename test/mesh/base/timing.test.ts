@@ -1,9 +1,9 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { backoffMs, jitterMs } from '../../../mesh/base/backoff.ts'
-import { sleep, Watchdog, withTimeout } from '../../../mesh/base/clock.ts'
-import { LogThrottle, TokenBucket } from '../../../mesh/base/rate-limit.ts'
-import { FakeClock } from '../../support/fakes/fake-clock.ts'
+import { backoffMs, jitterMs } from '#mesh/base/backoff.ts'
+import { sleep, Watchdog, withTimeout } from '#mesh/base/clock.ts'
+import { LogThrottle, TokenBucket } from '#mesh/base/rate-limit.ts'
+import { FakeClock } from '#test/support/fakes/fake-clock.ts'
 
 test('the back-off doubles up to its maximum', () => {
   const delays = [-1, 0, 1, 2, 3, 5000].map((attempt) => backoffMs(attempt, 100, 500))

@@ -1,19 +1,16 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import * as fc from 'fast-check'
-import {
-  applyTransaction,
-  type TransactionOutcome,
-} from '../../../mesh/catalog/apply-transaction.ts'
-import { CatalogView } from '../../../mesh/catalog/catalog-view.ts'
+import { applyTransaction, type TransactionOutcome } from '#mesh/catalog/apply-transaction.ts'
+import { CatalogView } from '#mesh/catalog/catalog-view.ts'
 import {
   Catalog,
   CatalogBuilder,
   serializeSnapshot,
   type CatalogSnapshot,
-} from '../../../mesh/catalog/catalog.ts'
-import { requestWindowEntries } from '../../../mesh/catalog/request-history.ts'
-import type { CatalogReader, Change, NewObject, Transaction } from '../../../mesh/catalog/types.ts'
+} from '#mesh/catalog/catalog.ts'
+import { requestWindowEntries } from '#mesh/catalog/request-history.ts'
+import type { CatalogReader, Change, NewObject, Transaction } from '#mesh/catalog/types.ts'
 
 const object = (id: string, claims: string[] = [], body = 1): NewObject => ({
   kind: 'service',

@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import type { JsonObject } from '../../../mesh/base/json.ts'
-import { FieldPool } from '../../../mesh/catalog/field-pool.ts'
+import type { JsonObject } from '#mesh/base/json.ts'
+import { FieldPool } from '#mesh/catalog/field-pool.ts'
 
 const decode = (text: string) => ({
   ...{ kind: 'task', id: 'a', claims: [] },

@@ -1,11 +1,11 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import * as fc from 'fast-check'
-import type { Json } from '../../../mesh/base/json.ts'
-import { nodeId, type NodeId } from '../../../mesh/base/ids.ts'
-import { discoveryDefaults, type DiscoveryOptions } from '../../../mesh/discovery/limits.ts'
-import { RecordSet } from '../../../mesh/discovery/record-set.ts'
-import type { VersionRange } from '../../../mesh/discovery/types.ts'
+import type { Json } from '#mesh/base/json.ts'
+import { nodeId, type NodeId } from '#mesh/base/ids.ts'
+import { discoveryDefaults, type DiscoveryOptions } from '#mesh/discovery/limits.ts'
+import { RecordSet } from '#mesh/discovery/record-set.ts'
+import type { VersionRange } from '#mesh/discovery/types.ts'
 
 const idOf = (name: string): NodeId => nodeId(name.padEnd(25, '0'))
 const [a, b, c] = [idOf('a'), idOf('b'), idOf('c')]

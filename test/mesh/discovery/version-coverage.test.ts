@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { VersionCoverage } from '../../../mesh/discovery/version-coverage.ts'
+import { VersionCoverage } from '#mesh/discovery/version-coverage.ts'
 
 test('the high-water mark advances only when the gap is filled', () => {
   const coverage = new VersionCoverage(8)

@@ -1,19 +1,15 @@
 import assert from 'node:assert/strict'
 import { generateKeyPairSync, X509Certificate } from 'node:crypto'
 import { test } from 'node:test'
-import { SeededRandom } from '../../../mesh/base/random.ts'
-import { issueCertificate } from '../../../mesh/identity/certificate-authority.ts'
+import { SeededRandom } from '#mesh/base/random.ts'
+import { issueCertificate } from '#mesh/identity/certificate-authority.ts'
 import {
   verifyCertificateRequest,
   createCertificateRequest,
-} from '../../../mesh/identity/certificate-request.ts'
-import { generateNodeKeys } from '../../../mesh/identity/keys.ts'
-import {
-  encodeIdentity,
-  identityFile,
-  renewalTimeMs,
-} from '../../../mesh/identity/node-identity.ts'
-import { verifyPeer, type PeerTrust } from '../../../mesh/identity/verify-peer.ts'
+} from '#mesh/identity/certificate-request.ts'
+import { generateNodeKeys } from '#mesh/identity/keys.ts'
+import { encodeIdentity, identityFile, renewalTimeMs } from '#mesh/identity/node-identity.ts'
+import { verifyPeer, type PeerTrust } from '#mesh/identity/verify-peer.ts'
 import { TestCluster } from './test-cluster.ts'
 
 const dayMs = 24 * 3600 * 1000

@@ -5,14 +5,14 @@ import { mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { after, test } from 'node:test'
-import { crossSign, issueCertificate } from '../../../mesh/identity/certificate-authority.ts'
+import { crossSign, issueCertificate } from '#mesh/identity/certificate-authority.ts'
 import {
   verifyCertificateRequest,
   createCertificateRequest,
-} from '../../../mesh/identity/certificate-request.ts'
-import { parseExternalRoot, type ExternalRoot } from '../../../mesh/identity/external-root.ts'
-import { issuerOf, issuerOfNode } from '../../../mesh/identity/node-identity.ts'
-import { isIssuedBy, verifyPeer } from '../../../mesh/identity/verify-peer.ts'
+} from '#mesh/identity/certificate-request.ts'
+import { parseExternalRoot, type ExternalRoot } from '#mesh/identity/external-root.ts'
+import { issuerOf, issuerOfNode } from '#mesh/identity/node-identity.ts'
+import { isIssuedBy, verifyPeer } from '#mesh/identity/verify-peer.ts'
 import { TestCluster } from './test-cluster.ts'
 
 const dir = mkdtempSync(join(tmpdir(), 'meshd-openssl-'))

@@ -6,7 +6,7 @@ import {
   formatJoinToken,
   isSameSecret,
   parseJoinToken,
-} from '../../../mesh/identity/join-token.ts'
+} from '#mesh/identity/join-token.ts'
 import { TestCluster } from './test-cluster.ts'
 
 test('a token round-trips through its text form', () => {

@@ -1,16 +1,16 @@
-import { generateId, nodeId, type NodeId, type NodeRole } from '../../../mesh/base/ids.ts'
-import { SeededRandom } from '../../../mesh/base/random.ts'
+import { generateId, nodeId, type NodeId, type NodeRole } from '#mesh/base/ids.ts'
+import { SeededRandom } from '#mesh/base/random.ts'
 import {
   createRootCa,
   issueCertificate,
   type SigningCa,
-} from '../../../mesh/identity/certificate-authority.ts'
+} from '#mesh/identity/certificate-authority.ts'
 import {
   verifyCertificateRequest,
   createCertificateRequest,
-} from '../../../mesh/identity/certificate-request.ts'
-import { generateNodeKeys } from '../../../mesh/identity/keys.ts'
-import type { NodeIdentity } from '../../../mesh/identity/node-identity.ts'
+} from '#mesh/identity/certificate-request.ts'
+import { generateNodeKeys } from '#mesh/identity/keys.ts'
+import type { NodeIdentity } from '#mesh/identity/node-identity.ts'
 
 /**
  * A root CA that issues member identities. Equal seeds give the same cluster id but different CA

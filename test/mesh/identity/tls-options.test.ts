@@ -3,13 +3,13 @@ import { once } from 'node:events'
 import type { AddressInfo } from 'node:net'
 import { test } from 'node:test'
 import { connect, createServer, type TLSSocket } from 'node:tls'
-import type { NodeIdentity } from '../../../mesh/identity/node-identity.ts'
+import type { NodeIdentity } from '#mesh/identity/node-identity.ts'
 import {
   authenticatePeer,
   clientTlsOptions,
   serverTlsOptions,
   trustOf,
-} from '../../../mesh/identity/tls-options.ts'
+} from '#mesh/identity/tls-options.ts'
 import { TestCluster } from './test-cluster.ts'
 
 const alpn = ['mesh-test/1']

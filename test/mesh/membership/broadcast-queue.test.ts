@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { BroadcastQueue, retransmitLimit } from '../../../mesh/membership/broadcast-queue.ts'
+import { BroadcastQueue, retransmitLimit } from '#mesh/membership/broadcast-queue.ts'
 import { aliveOf, suspectOf } from './membership-fixture.ts'
 
 test('the retransmit limit grows with the cluster size', () => {

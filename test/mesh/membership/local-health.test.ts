@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { LocalHealth } from '../../../mesh/membership/local-health.ts'
+import { LocalHealth } from '#mesh/membership/local-health.ts'
 
 test('the local health score stays within its levels and scales timeouts', () => {
   const health = new LocalHealth(8, 200)

@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { RemovedNodes } from '../../../mesh/membership/member-table.ts'
+import { RemovedNodes } from '#mesh/membership/member-table.ts'
 import { idOf } from './membership-fixture.ts'
 
 test('the set of removed nodes drops the oldest id at capacity', () => {

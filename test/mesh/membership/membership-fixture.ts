@@ -1,16 +1,16 @@
-import { nodeId, type NodeId } from '../../../mesh/base/ids.ts'
-import { SeededRandom } from '../../../mesh/base/random.ts'
-import { Membership } from '../../../mesh/membership/membership.ts'
+import { nodeId, type NodeId } from '#mesh/base/ids.ts'
+import { SeededRandom } from '#mesh/base/random.ts'
+import { Membership } from '#mesh/membership/membership.ts'
 import type {
   MembershipEffect,
   MembershipInput,
   MessageBody,
   MemberUpdate,
   SwimMessage,
-} from '../../../mesh/membership/message.ts'
-import { lanDefaults, type MembershipOptions } from '../../../mesh/membership/options.ts'
-import type { Member, MemberMeta } from '../../../mesh/membership/types.ts'
-import { swimSizes } from '../../../mesh/wire/swim-message.ts'
+} from '#mesh/membership/message.ts'
+import { lanDefaults, type MembershipOptions } from '#mesh/membership/options.ts'
+import type { Member, MemberMeta } from '#mesh/membership/types.ts'
+import { swimSizes } from '#mesh/wire/swim-message.ts'
 
 /** Returns the node id for a short name. */
 export const idOf = (name: string): NodeId => nodeId(name.padEnd(25, '0'))

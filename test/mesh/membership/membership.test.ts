@@ -1,8 +1,8 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import type { SwimMessage } from '../../../mesh/membership/message.ts'
-import { lanDefaults } from '../../../mesh/membership/options.ts'
-import { encodeSwimMessage } from '../../../mesh/wire/swim-message.ts'
+import type { SwimMessage } from '#mesh/membership/message.ts'
+import { lanDefaults } from '#mesh/membership/options.ts'
+import { encodeSwimMessage } from '#mesh/wire/swim-message.ts'
 import {
   aliveOf,
   idOf,

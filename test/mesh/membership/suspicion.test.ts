@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { suspicionMinMs, suspicionTimeoutMs } from '../../../mesh/membership/suspicion.ts'
+import { suspicionMinMs, suspicionTimeoutMs } from '#mesh/membership/suspicion.ts'
 
 test('the suspicion timeout falls from its maximum to its minimum with confirmations', () => {
   const [none, one, two, many] = [0, 1, 2, 5].map((confirmations) =>

@@ -1,11 +1,11 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { nodeId, type NodeId } from '../../../mesh/base/ids.ts'
-import { MeshError } from '../../../mesh/base/mesh-error.ts'
-import type { Member, MemberState } from '../../../mesh/membership/types.ts'
-import { ManagerProbe, type ProbeResult } from '../../../mesh/node/manager-probe.ts'
-import { probeResponseCodec } from '../../../mesh/wire/manager-messages.ts'
-import { FakeClock } from '../../support/fakes/fake-clock.ts'
+import { nodeId, type NodeId } from '#mesh/base/ids.ts'
+import { MeshError } from '#mesh/base/mesh-error.ts'
+import type { Member, MemberState } from '#mesh/membership/types.ts'
+import { ManagerProbe, type ProbeResult } from '#mesh/node/manager-probe.ts'
+import { probeResponseCodec } from '#mesh/wire/manager-messages.ts'
+import { FakeClock } from '#test/support/fakes/fake-clock.ts'
 
 const [self, other] = ['self', 'other'].map((name) => nodeId(name.padEnd(25, '0'))) as [
   NodeId,

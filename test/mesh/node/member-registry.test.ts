@@ -1,9 +1,9 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { nodeId, type NodeId } from '../../../mesh/base/ids.ts'
-import type { MemberAddress, MeshPolicy } from '../../../mesh/catalog/policy.ts'
-import { CatalogView } from '../../../mesh/catalog/catalog-view.ts'
-import { MemberRegistry } from '../../../mesh/node/member-registry.ts'
+import { nodeId, type NodeId } from '#mesh/base/ids.ts'
+import type { MemberAddress, MeshPolicy } from '#mesh/catalog/policy.ts'
+import { CatalogView } from '#mesh/catalog/catalog-view.ts'
+import { MemberRegistry } from '#mesh/node/member-registry.ts'
 
 const member = (name: string): MemberAddress => ({
   node: nodeId(name.padEnd(25, '0')),

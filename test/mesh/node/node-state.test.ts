@@ -1,16 +1,16 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import type { Disk } from '../../../mesh/base/disk.ts'
-import { isFault } from '../../../mesh/base/mesh-error.ts'
+import type { Disk } from '#mesh/base/disk.ts'
+import { isFault } from '#mesh/base/mesh-error.ts'
 import {
   clearNodeState,
   protectedFiles,
   loadNodeState,
   saveNodeState,
-} from '../../../mesh/node/node-state.ts'
-import { AutolockDisk } from '../../../mesh/storage/autolock-disk.ts'
-import { FailingDisk } from '../../support/fakes/failing-disk.ts'
-import { MemoryDisk } from '../../support/fakes/memory-disk.ts'
+} from '#mesh/node/node-state.ts'
+import { AutolockDisk } from '#mesh/storage/autolock-disk.ts'
+import { FailingDisk } from '#test/support/fakes/failing-disk.ts'
+import { MemoryDisk } from '#test/support/fakes/memory-disk.ts'
 import { TestCluster } from '../identity/test-cluster.ts'
 
 async function savedState(): Promise<MemoryDisk> {

@@ -1,9 +1,9 @@
 /** Raft failure scenarios known from papers and from other implementations. */
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { noBytes } from '../../../mesh/raft/message.ts'
-import { lanRaftOptions } from '../../../mesh/raft/raft-options.ts'
-import type { ConfChange, ConfChangeSingle, Message, RaftId } from '../../../mesh/raft/types.ts'
+import { noBytes } from '#mesh/raft/message.ts'
+import { lanRaftOptions } from '#mesh/raft/raft-options.ts'
+import type { ConfChange, ConfChangeSingle, Message, RaftId } from '#mesh/raft/types.ts'
 import { bytes, NetworkNode, RaftNetwork } from './raft-network.ts'
 
 const change = (...changes: ConfChangeSingle[]): ConfChange => ({

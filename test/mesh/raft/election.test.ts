@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { makeMessage } from '../../../mesh/raft/message.ts'
+import { makeMessage } from '#mesh/raft/message.ts'
 import { bytes, RaftNetwork } from './raft-network.ts'
 
 for (const voters of [[1], [1, 2, 3], [1, 2, 3, 4, 5]]) {

@@ -1,10 +1,10 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { InvariantError } from '../../../mesh/base/assert.ts'
-import { entrySize } from '../../../mesh/raft/entry-size.ts'
-import { MemoryLog } from '../../../mesh/raft/memory-log.ts'
-import { noBytes } from '../../../mesh/raft/message.ts'
-import type { ConfState, Entry } from '../../../mesh/raft/types.ts'
+import { InvariantError } from '#mesh/base/assert.ts'
+import { entrySize } from '#mesh/raft/entry-size.ts'
+import { MemoryLog } from '#mesh/raft/memory-log.ts'
+import { noBytes } from '#mesh/raft/message.ts'
+import type { ConfState, Entry } from '#mesh/raft/types.ts'
 
 const confState: ConfState = {
   voters: [1],

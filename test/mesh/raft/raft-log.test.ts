@@ -1,10 +1,10 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { InvariantError } from '../../../mesh/base/assert.ts'
-import { MemoryLog } from '../../../mesh/raft/memory-log.ts'
-import { noBytes } from '../../../mesh/raft/message.ts'
-import { RaftLog } from '../../../mesh/raft/raft-log.ts'
-import type { Entry } from '../../../mesh/raft/types.ts'
+import { InvariantError } from '#mesh/base/assert.ts'
+import { MemoryLog } from '#mesh/raft/memory-log.ts'
+import { noBytes } from '#mesh/raft/message.ts'
+import { RaftLog } from '#mesh/raft/raft-log.ts'
+import type { Entry } from '#mesh/raft/types.ts'
 
 const entries = (first: number, ...terms: number[]): Entry[] =>
   terms.map((term, at) => ({ index: first + at, term, kind: 'normal', data: noBytes }))

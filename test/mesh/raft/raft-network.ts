@@ -1,10 +1,10 @@
 import assert from 'node:assert/strict'
-import { SeededRandom } from '../../../mesh/base/random.ts'
-import { decodeConfChange } from '../../../mesh/raft/confchange/conf-change.ts'
-import { MemoryLog } from '../../../mesh/raft/memory-log.ts'
-import { RaftNode } from '../../../mesh/raft/raft-node.ts'
-import { lanRaftOptions, type RaftOptions } from '../../../mesh/raft/raft-options.ts'
-import type { ConfState, Entry, Message, RaftId } from '../../../mesh/raft/types.ts'
+import { SeededRandom } from '#mesh/base/random.ts'
+import { decodeConfChange } from '#mesh/raft/confchange/conf-change.ts'
+import { MemoryLog } from '#mesh/raft/memory-log.ts'
+import { RaftNode } from '#mesh/raft/raft-node.ts'
+import { lanRaftOptions, type RaftOptions } from '#mesh/raft/raft-options.ts'
+import type { ConfState, Entry, Message, RaftId } from '#mesh/raft/types.ts'
 
 /** Encodes text as entry data. */
 export const bytes = (text: string): Uint8Array => new TextEncoder().encode(text)

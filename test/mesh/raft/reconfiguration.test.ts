@@ -1,8 +1,8 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { encodeConfChange } from '../../../mesh/raft/confchange/conf-change.ts'
-import { makeMessage, noBytes } from '../../../mesh/raft/message.ts'
-import type { ConfChange, ConfChangeSingle } from '../../../mesh/raft/types.ts'
+import { encodeConfChange } from '#mesh/raft/confchange/conf-change.ts'
+import { makeMessage, noBytes } from '#mesh/raft/message.ts'
+import type { ConfChange, ConfChangeSingle } from '#mesh/raft/types.ts'
 import { RaftNetwork } from './raft-network.ts'
 
 const change = (

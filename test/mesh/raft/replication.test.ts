@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { makeMessage, noBytes } from '../../../mesh/raft/message.ts'
-import type { Message } from '../../../mesh/raft/types.ts'
+import { makeMessage, noBytes } from '#mesh/raft/message.ts'
+import type { Message } from '#mesh/raft/types.ts'
 import { bytes, RaftNetwork } from './raft-network.ts'
 
 test('a proposal at a follower reaches the leader and is applied everywhere', () => {

@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { noBytes } from '../../../mesh/raft/message.ts'
+import { noBytes } from '#mesh/raft/message.ts'
 import { bytes, RaftNetwork } from './raft-network.ts'
 
 const seeds = 40

@@ -1,11 +1,11 @@
 import assert from 'node:assert/strict'
 import { randomBytes } from 'node:crypto'
 import { test } from 'node:test'
-import { isFault } from '../../../mesh/base/mesh-error.ts'
-import { generateUnlockKey, parseUnlockKey } from '../../../mesh/identity/keys.ts'
-import { AutolockDisk } from '../../../mesh/storage/autolock-disk.ts'
-import { FailingDisk } from '../../support/fakes/failing-disk.ts'
-import { MemoryDisk } from '../../support/fakes/memory-disk.ts'
+import { isFault } from '#mesh/base/mesh-error.ts'
+import { generateUnlockKey, parseUnlockKey } from '#mesh/identity/keys.ts'
+import { AutolockDisk } from '#mesh/storage/autolock-disk.ts'
+import { FailingDisk } from '#test/support/fakes/failing-disk.ts'
+import { MemoryDisk } from '#test/support/fakes/memory-disk.ts'
 
 const protectedFiles = {
   paths: ['identity.json', 'storage.key'],

@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { crc32c } from '../../../mesh/storage/crc32c.ts'
+import { crc32c } from '#mesh/storage/crc32c.ts'
 
 test('matches the check values of RFC 3720', () => {
   assert.equal(crc32c(Buffer.from('123456789')), 0xe3069283)

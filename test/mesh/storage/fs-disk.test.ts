@@ -3,10 +3,10 @@ import { mkdtemp, rm, stat } from 'node:fs/promises'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { test, type TestContext } from 'node:test'
-import type { Disk } from '../../../mesh/base/disk.ts'
-import { isFault } from '../../../mesh/base/mesh-error.ts'
-import { FsDisk } from '../../../mesh/storage/fs-disk.ts'
-import { MemoryDisk } from '../../support/fakes/memory-disk.ts'
+import type { Disk } from '#mesh/base/disk.ts'
+import { isFault } from '#mesh/base/mesh-error.ts'
+import { FsDisk } from '#mesh/storage/fs-disk.ts'
+import { MemoryDisk } from '#test/support/fakes/memory-disk.ts'
 
 async function temporaryFolder(context: TestContext): Promise<string> {
   const folder = await mkdtemp(join(tmpdir(), 'meshd-disk-'))

@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { isFault } from '../../../mesh/base/mesh-error.ts'
-import { MemoryDisk } from '../../support/fakes/memory-disk.ts'
+import { isFault } from '#mesh/base/mesh-error.ts'
+import { MemoryDisk } from '#test/support/fakes/memory-disk.ts'
 import { confState, entries, entry, open, save, snapshotAt, textsOf } from './storage-fixtures.ts'
 
 test('a snapshot removes old entries, segments and snapshots, and a restart loads it', async () => {

@@ -1,8 +1,8 @@
 /** Fixtures for the tests of `RaftStorage`. */
-import type { Disk } from '../../../mesh/base/disk.ts'
-import { silentLog, type Log } from '../../../mesh/base/log.ts'
-import type { ConfState, Entry, HardState, Snapshot } from '../../../mesh/raft/types.ts'
-import { RaftStorage } from '../../../mesh/storage/raft-storage.ts'
+import type { Disk } from '#mesh/base/disk.ts'
+import { silentLog, type Log } from '#mesh/base/log.ts'
+import type { ConfState, Entry, HardState, Snapshot } from '#mesh/raft/types.ts'
+import { RaftStorage } from '#mesh/storage/raft-storage.ts'
 
 /** A configuration with one voter. */
 export const confState: ConfState = {

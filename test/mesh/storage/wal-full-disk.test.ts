@@ -1,10 +1,10 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { silentLog } from '../../../mesh/base/log.ts'
-import type { Entry } from '../../../mesh/raft/types.ts'
-import { isDiskFull } from '../../../mesh/storage/fs-disk.ts'
-import { RaftStorage } from '../../../mesh/storage/raft-storage.ts'
-import { MemoryDisk } from '../../support/fakes/memory-disk.ts'
+import { silentLog } from '#mesh/base/log.ts'
+import type { Entry } from '#mesh/raft/types.ts'
+import { isDiskFull } from '#mesh/storage/fs-disk.ts'
+import { RaftStorage } from '#mesh/storage/raft-storage.ts'
+import { MemoryDisk } from '#test/support/fakes/memory-disk.ts'
 
 const entry = (index: number): Entry => ({
   term: 1,

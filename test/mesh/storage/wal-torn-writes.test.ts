@@ -1,10 +1,10 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { silentLog } from '../../../mesh/base/log.ts'
-import { isFault } from '../../../mesh/base/mesh-error.ts'
-import type { Entry } from '../../../mesh/raft/types.ts'
-import { RaftStorage } from '../../../mesh/storage/raft-storage.ts'
-import { MemoryDisk } from '../../support/fakes/memory-disk.ts'
+import { silentLog } from '#mesh/base/log.ts'
+import { isFault } from '#mesh/base/mesh-error.ts'
+import type { Entry } from '#mesh/raft/types.ts'
+import { RaftStorage } from '#mesh/storage/raft-storage.ts'
+import { MemoryDisk } from '#test/support/fakes/memory-disk.ts'
 
 const sectorBytes = 512
 const segmentBytes = 20_000

@@ -1,8 +1,8 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { silentLog, type Log } from '../../../mesh/base/log.ts'
-import { RejectionLog } from '../../../mesh/transport/rejection-log.ts'
-import { FakeClock } from '../../support/fakes/fake-clock.ts'
+import { silentLog, type Log } from '#mesh/base/log.ts'
+import { RejectionLog } from '#mesh/transport/rejection-log.ts'
+import { FakeClock } from '#test/support/fakes/fake-clock.ts'
 
 test('logs each address and reason once a minute', async () => {
   const clock = new FakeClock()

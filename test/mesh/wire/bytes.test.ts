@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { ByteReader, ByteWriter } from '../../../mesh/wire/bytes.ts'
+import { ByteReader, ByteWriter } from '#mesh/wire/bytes.ts'
 
 test('values round-trip whichever write makes the buffer grow', () => {
   for (let expectedBytes = 0; expectedBytes <= 16; expectedBytes++) {

@@ -1,9 +1,9 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import * as fc from 'fast-check'
-import type { Json } from '../../../mesh/base/json.ts'
-import { nodeId } from '../../../mesh/base/ids.ts'
-import type { VersionRange } from '../../../mesh/discovery/types.ts'
+import type { Json } from '#mesh/base/json.ts'
+import { nodeId } from '#mesh/base/ids.ts'
+import type { VersionRange } from '#mesh/discovery/types.ts'
 import {
   decodePublishedRecords,
   decodeSyncRequest,
@@ -13,8 +13,8 @@ import {
   encodeSyncRequest,
   encodeSyncResponse,
   summaryCodec,
-} from '../../../mesh/wire/discovery-message.ts'
-import { encodeJson, isRefused } from '../../../mesh/wire/frames.ts'
+} from '#mesh/wire/discovery-message.ts'
+import { encodeJson, isRefused } from '#mesh/wire/frames.ts'
 
 const node = nodeId('n'.repeat(25))
 const versionRange: fc.Arbitrary<VersionRange> = fc

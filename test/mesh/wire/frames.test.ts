@@ -2,7 +2,7 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import * as fc from 'fast-check'
 import * as z from 'zod'
-import { decodeJson, encodeFrame, encodeJson, FrameSplitter } from '../../../mesh/wire/frames.ts'
+import { decodeJson, encodeFrame, encodeJson, FrameSplitter } from '#mesh/wire/frames.ts'
 
 test('frames round-trip for any chunking of the stream', () => {
   const payloads = fc.array(fc.uint8Array({ maxLength: 300 }), { maxLength: 12 })

@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { decodeJson, encodeJson, isRefused } from '../../../mesh/wire/frames.ts'
-import { joinReply, joinRequest, type JoinRequest } from '../../../mesh/wire/join-message.ts'
+import { decodeJson, encodeJson, isRefused } from '#mesh/wire/frames.ts'
+import { joinReply, joinRequest, type JoinRequest } from '#mesh/wire/join-message.ts'
 
 const request: JoinRequest = {
   version: 1,

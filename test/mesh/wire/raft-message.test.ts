@@ -1,15 +1,15 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import * as fc from 'fast-check'
-import type { Message } from '../../../mesh/raft/types.ts'
-import { isRefused } from '../../../mesh/wire/frames.ts'
+import type { Message } from '#mesh/raft/types.ts'
+import { isRefused } from '#mesh/wire/frames.ts'
 import {
   splitRaftMessage,
   decodeRaftMessage,
   encodeRaftMessage,
   RaftAssembler,
   maxRaftPartBytes,
-} from '../../../mesh/wire/raft-message.ts'
+} from '#mesh/wire/raft-message.ts'
 
 const uint53 = fc.nat({ max: Number.MAX_SAFE_INTEGER })
 const bytes = fc.uint8Array({ maxLength: 40 })

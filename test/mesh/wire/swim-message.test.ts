@@ -1,10 +1,10 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import * as fc from 'fast-check'
-import { nodeId } from '../../../mesh/base/ids.ts'
-import type { MemberUpdate, SwimMessage } from '../../../mesh/membership/message.ts'
-import { isRefused } from '../../../mesh/wire/frames.ts'
-import { decodeSwimMessage, encodeSwimMessage, swimSizes } from '../../../mesh/wire/swim-message.ts'
+import { nodeId } from '#mesh/base/ids.ts'
+import type { MemberUpdate, SwimMessage } from '#mesh/membership/message.ts'
+import { isRefused } from '#mesh/wire/frames.ts'
+import { decodeSwimMessage, encodeSwimMessage, swimSizes } from '#mesh/wire/swim-message.ts'
 
 const id = fc
   .string({ unit: fc.constantFrom('a', 'b', 'z', '0', '9'), minLength: 25, maxLength: 25 })

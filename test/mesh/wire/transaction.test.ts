@@ -1,14 +1,10 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import * as fc from 'fast-check'
-import type { Transaction } from '../../../mesh/catalog/types.ts'
-import { feedCodec } from '../../../mesh/wire/catalog-feed-message.ts'
-import { isRefused } from '../../../mesh/wire/frames.ts'
-import {
-  decodeTransaction,
-  encodeTransaction,
-  proposeReplyCodec,
-} from '../../../mesh/wire/transaction.ts'
+import type { Transaction } from '#mesh/catalog/types.ts'
+import { feedCodec } from '#mesh/wire/catalog-feed-message.ts'
+import { isRefused } from '#mesh/wire/frames.ts'
+import { decodeTransaction, encodeTransaction, proposeReplyCodec } from '#mesh/wire/transaction.ts'
 
 const object = {
   kind: 'service',

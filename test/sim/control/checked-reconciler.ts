@@ -1,13 +1,13 @@
 import { isDeepStrictEqual } from 'node:util'
-import { SeededRandom } from '../../../mesh/base/random.ts'
-import type { CatalogReader, Change } from '../../../mesh/catalog/types.ts'
-import { getBody, typedBody } from '../../../src/model/catalog-object.ts'
+import { SeededRandom } from '#mesh/base/random.ts'
+import type { CatalogReader, Change } from '#mesh/catalog/types.ts'
+import { getBody, typedBody } from '#model/catalog-object.ts'
 import {
   reconcile,
   Reconciler,
   type ReconcileInput,
   type ReconcileResult,
-} from '../../../src/orchestrator/reconcile.ts'
+} from '#manager/orchestrator/reconcile.ts'
 
 /** Compares every incremental pass with a full pass on the same input and the same random numbers. */
 export class CheckedReconciler extends Reconciler {

@@ -1,6 +1,6 @@
-import { applyTransaction } from '../../../mesh/catalog/apply-transaction.ts'
-import { Catalog } from '../../../mesh/catalog/catalog.ts'
-import type { ApplyResult, CatalogDelta, Transaction } from '../../../mesh/catalog/types.ts'
+import { applyTransaction } from '#mesh/catalog/apply-transaction.ts'
+import { Catalog } from '#mesh/catalog/catalog.ts'
+import type { ApplyResult, CatalogDelta, Transaction } from '#mesh/catalog/types.ts'
 
 /** A transaction that was applied, with the catalog before and after it. */
 export interface Commit {

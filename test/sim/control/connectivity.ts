@@ -1,5 +1,5 @@
-import type { Clock } from '../../../mesh/base/clock.ts'
-import type { NodeId } from '../../../mesh/base/ids.ts'
+import type { Clock } from '#mesh/base/clock.ts'
+import type { NodeId } from '#mesh/base/ids.ts'
 
 /** Tracks which daemons can communicate: both must be up and on the same side of a partition. */
 export class Connectivity {

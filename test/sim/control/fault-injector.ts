@@ -1,5 +1,5 @@
-import { unreachable } from '../../../mesh/base/assert.ts'
-import { shuffled } from '../../../mesh/base/random.ts'
+import { unreachable } from '#mesh/base/assert.ts'
+import { shuffled } from '#mesh/base/random.ts'
 import type { ControlMachine } from './machine.ts'
 import type { FaultyEngine } from './faulty-engine.ts'
 import type { ControlWorld } from './world.ts'

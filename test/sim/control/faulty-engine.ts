@@ -1,5 +1,5 @@
-import { sleep, type Clock } from '../../../mesh/base/clock.ts'
-import type { Random } from '../../../mesh/base/random.ts'
+import { sleep, type Clock } from '#mesh/base/clock.ts'
+import type { Random } from '#mesh/base/random.ts'
 import type {
   ContainerEngine,
   ContainerHandle,
@@ -7,10 +7,10 @@ import type {
   ContainerState,
   CreateObserver,
   EngineDescription,
-} from '../../../src/containers/container-engine.ts'
-import { engineFault } from '../../../src/containers/engine-fault.ts'
-import type { LogLine } from '../../../src/model/container-status.ts'
-import { FakeEngine } from '../../support/fakes/fake-engine.ts'
+} from '#node/containers/container-engine.ts'
+import { engineFault } from '#node/containers/engine-fault.ts'
+import type { LogLine } from '#model/container-status.ts'
+import { FakeEngine } from '#test/support/fakes/fake-engine.ts'
 
 /** `onStart` is called whenever a container starts. */
 export interface FaultyEngineDeps {

@@ -1,9 +1,9 @@
-import { Revision } from '../../../mesh/base/revision.ts'
-import { applyTransaction } from '../../../mesh/catalog/apply-transaction.ts'
-import { CatalogView } from '../../../mesh/catalog/catalog-view.ts'
-import type { ApplyResult, Change } from '../../../mesh/catalog/types.ts'
-import type { ClusterView, ObservedKey } from '../../../src/model/observed.ts'
-import { FakeCluster } from '../../support/fakes/fake-cluster.ts'
+import { Revision } from '#mesh/base/revision.ts'
+import { applyTransaction } from '#mesh/catalog/apply-transaction.ts'
+import { CatalogView } from '#mesh/catalog/catalog-view.ts'
+import type { ApplyResult, Change } from '#mesh/catalog/types.ts'
+import type { ClusterView, ObservedKey } from '#model/observed.ts'
+import { FakeCluster } from '#test/support/fakes/fake-cluster.ts'
 
 /** The shape of a `LargeCluster`. Each service has `replicas` replicas. */
 export interface ClusterSize {

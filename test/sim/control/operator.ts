@@ -1,8 +1,8 @@
-import { unreachable } from '../../../mesh/base/assert.ts'
-import { generateId } from '../../../mesh/base/ids.ts'
-import type { Change, StoredObject } from '../../../mesh/catalog/types.ts'
-import { typedBody } from '../../../src/model/catalog-object.ts'
-import type { ServiceSpec } from '../../../src/model/docker.ts'
+import { unreachable } from '#mesh/base/assert.ts'
+import { generateId } from '#mesh/base/ids.ts'
+import type { Change, StoredObject } from '#mesh/catalog/types.ts'
+import { typedBody } from '#model/catalog-object.ts'
+import type { ServiceSpec } from '#model/docker.ts'
 import { createNetwork, createService, specs, updateNode, updateService } from './services.ts'
 import type { ControlWorld } from './world.ts'
 

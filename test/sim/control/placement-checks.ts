@@ -1,8 +1,8 @@
 // Placement rules, written independently of the scheduler's filters so that they can check them.
-import type { CatalogReader } from '../../../mesh/catalog/types.ts'
-import { getBody } from '../../../src/model/catalog-object.ts'
-import type { Node } from '../../../src/model/docker.ts'
-import { tasksOf, type TaskView } from '../../../src/model/task.ts'
+import type { CatalogReader } from '#mesh/catalog/types.ts'
+import { getBody } from '#model/catalog-object.ts'
+import type { Node } from '#model/docker.ts'
+import { tasksOf, type TaskView } from '#model/task.ts'
 
 /** Returns why a task must not have been assigned to its node, or null if it fits. */
 export function checkPlacement(task: TaskView, catalog: CatalogReader): string | null {

@@ -1,7 +1,7 @@
-import type { CatalogReader, Change, StoredObject } from '../../../mesh/catalog/types.ts'
-import { toJson, typedBody } from '../../../src/model/catalog-object.ts'
-import type { Node, Service, ServiceSpec } from '../../../src/model/docker.ts'
-import { serviceClaims } from '../../../src/model/service.ts'
+import type { CatalogReader, Change, StoredObject } from '#mesh/catalog/types.ts'
+import { toJson, typedBody } from '#model/catalog-object.ts'
+import type { Node, Service, ServiceSpec } from '#model/docker.ts'
+import { serviceClaims } from '#model/service.ts'
 
 const second = 1e9
 

@@ -1,8 +1,8 @@
-import type { Clock } from '../../../mesh/base/clock.ts'
-import type { NodeId } from '../../../mesh/base/ids.ts'
-import type { Json } from '../../../mesh/base/json.ts'
-import type { Random } from '../../../mesh/base/random.ts'
-import type { DiscoveryRecord } from '../../../mesh/discovery/types.ts'
+import type { Clock } from '#mesh/base/clock.ts'
+import type { NodeId } from '#mesh/base/ids.ts'
+import type { Json } from '#mesh/base/json.ts'
+import type { Random } from '#mesh/base/random.ts'
+import type { DiscoveryRecord } from '#mesh/discovery/types.ts'
 import type { Connectivity } from './connectivity.ts'
 
 /** The parts of the simulation that the gossip model uses. */

@@ -1,7 +1,7 @@
-import type { Clock } from '../../../mesh/base/clock.ts'
-import type { NodeId } from '../../../mesh/base/ids.ts'
-import type { Random } from '../../../mesh/base/random.ts'
-import type { Member, MemberState } from '../../../mesh/membership/types.ts'
+import type { Clock } from '#mesh/base/clock.ts'
+import type { NodeId } from '#mesh/base/ids.ts'
+import type { Random } from '#mesh/base/random.ts'
+import type { Member, MemberState } from '#mesh/membership/types.ts'
 import type { Connectivity } from './connectivity.ts'
 
 /** The parts of the simulation that the membership model uses. */

@@ -1,7 +1,7 @@
 // One run of the control-plane simulation: inject faults, heal, and require convergence.
-import { typedBody } from '../../../src/model/catalog-object.ts'
-import { servicesOf } from '../../../src/model/service.ts'
-import { tasksOf, type TaskView } from '../../../src/model/task.ts'
+import { typedBody } from '#model/catalog-object.ts'
+import { servicesOf } from '#model/service.ts'
+import { tasksOf, type TaskView } from '#model/task.ts'
 import type { SeedResult } from '../seed-search.ts'
 import { describeTask } from './checker.ts'
 import { FaultInjector } from './fault-injector.ts'

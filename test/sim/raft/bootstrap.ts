@@ -1,11 +1,11 @@
-import type { Change, NewObject, Transaction } from '../../../mesh/catalog/types.ts'
-import { bootstrapLog } from '../../../mesh/node/consensus/bootstrap-log.ts'
-import { raftIdOf } from '../../../mesh/node/consensus/raft-incarnation.ts'
-import { encodeConfChange } from '../../../mesh/raft/confchange/conf-change.ts'
-import type { ConfChange, ConfChangeSingle, Entry } from '../../../mesh/raft/types.ts'
-import type { RaftStorage } from '../../../mesh/storage/raft-storage.ts'
-import { encodeTransaction } from '../../../mesh/wire/transaction.ts'
-import { createNode, idOf } from '../../mesh/node/consensus/consensus-cluster.ts'
+import type { Change, NewObject, Transaction } from '#mesh/catalog/types.ts'
+import { bootstrapLog } from '#mesh/node/consensus/bootstrap-log.ts'
+import { raftIdOf } from '#mesh/node/consensus/raft-incarnation.ts'
+import { encodeConfChange } from '#mesh/raft/confchange/conf-change.ts'
+import type { ConfChange, ConfChangeSingle, Entry } from '#mesh/raft/types.ts'
+import type { RaftStorage } from '#mesh/storage/raft-storage.ts'
+import { encodeTransaction } from '#mesh/wire/transaction.ts'
+import { createNode, idOf } from '#test/mesh/node/consensus/consensus-cluster.ts'
 
 /** The keys that the simulated clients read and write. */
 export const registers: readonly string[] = ['k0', 'k1', 'k2']

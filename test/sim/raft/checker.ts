@@ -1,6 +1,6 @@
-import type { CatalogDelta, StoredObject } from '../../../mesh/catalog/types.ts'
-import type { Entry, LogStorage, Message, MessageKind } from '../../../mesh/raft/types.ts'
-import type { Persistable } from '../../../mesh/storage/raft-storage.ts'
+import type { CatalogDelta, StoredObject } from '#mesh/catalog/types.ts'
+import type { Entry, LogStorage, Message, MessageKind } from '#mesh/raft/types.ts'
+import type { Persistable } from '#mesh/storage/raft-storage.ts'
 import { digestOf, digestOfText } from '../digest.ts'
 import type { ReportViolation } from '../seed-search.ts'
 

@@ -1,5 +1,5 @@
-import type { NodeId } from '../../../mesh/base/ids.ts'
-import type { TornTail } from '../../support/fakes/memory-disk.ts'
+import type { NodeId } from '#mesh/base/ids.ts'
+import type { TornTail } from '#test/support/fakes/memory-disk.ts'
 import type { RaftClients } from './clients.ts'
 import type { RaftMachine } from './machine.ts'
 import { normalFaultRates } from './network.ts'

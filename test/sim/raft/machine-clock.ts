@@ -1,5 +1,5 @@
-import type { Clock } from '../../../mesh/base/clock.ts'
-import type { FakeClock } from '../../support/fakes/fake-clock.ts'
+import type { Clock } from '#mesh/base/clock.ts'
+import type { FakeClock } from '#test/support/fakes/fake-clock.ts'
 
 /**
  * The clock of one simulated process. It can drift from the world's clock, defers its timers while

@@ -1,10 +1,10 @@
-import type { NodeId } from '../../../mesh/base/ids.ts'
-import type { Random } from '../../../mesh/base/random.ts'
-import { raftProtocol } from '../../../mesh/node/consensus/raft-link.ts'
-import type { Message } from '../../../mesh/raft/types.ts'
-import { isRefused } from '../../../mesh/wire/frames.ts'
-import { decodeRaftMessage } from '../../../mesh/wire/raft-message.ts'
-import type { NetworkFaults, SentFrame } from '../../support/fakes/memory-transport.ts'
+import type { NodeId } from '#mesh/base/ids.ts'
+import type { Random } from '#mesh/base/random.ts'
+import { raftProtocol } from '#mesh/node/consensus/raft-link.ts'
+import type { Message } from '#mesh/raft/types.ts'
+import { isRefused } from '#mesh/wire/frames.ts'
+import { decodeRaftMessage } from '#mesh/wire/raft-message.ts'
+import type { NetworkFaults, SentFrame } from '#test/support/fakes/memory-transport.ts'
 import type { EventCounts } from '../seed-search.ts'
 
 /** What a `FaultyNetwork` needs from the simulated world. */

@@ -1,5 +1,5 @@
-import type { Change } from '../../../mesh/catalog/types.ts'
-import { createNode, idOf } from '../../mesh/node/consensus/consensus-cluster.ts'
+import type { Change } from '#mesh/catalog/types.ts'
+import { createNode, idOf } from '#test/mesh/node/consensus/consensus-cluster.ts'
 import type { RaftMachine } from './machine.ts'
 import type { RaftWorld } from './world.ts'
 

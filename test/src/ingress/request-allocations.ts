@@ -1,5 +1,5 @@
 import type { Socket } from 'node:net'
-import { sampleAllocations } from '../../support/load/allocations.ts'
+import { sampleAllocations } from '#test/support/load/allocations.ts'
 
 /** Requests in one round, from all clients together. */
 const requestsPerRound = 4000

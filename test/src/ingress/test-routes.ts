@@ -1,9 +1,6 @@
-import type { NodeId } from '../../../mesh/base/ids.ts'
-import {
-  defaultIngressOptions,
-  type IngressOptions,
-} from '../../../src/model/labels/ingress-options.ts'
-import type { Endpoint, LocalTask, Peer, RouteTable } from '../../../src/routing/route-table.ts'
+import type { NodeId } from '#mesh/base/ids.ts'
+import { defaultIngressOptions, type IngressOptions } from '#model/labels/ingress-options.ts'
+import type { Endpoint, LocalTask, Peer, RouteTable } from '#wire/tables/route-table.ts'
 
 /** The parts of a route table that a test sets. */
 export interface TableSpec {

@@ -1,8 +1,8 @@
 import assert from 'node:assert/strict'
-import type { Clock } from '../../../mesh/base/clock.ts'
-import { systemClock } from '../../../src/runtime/system-clock.ts'
-import type { TestCluster } from '../../mesh/identity/test-cluster.ts'
-import { eventually } from '../../support/eventually.ts'
+import type { Clock } from '#mesh/base/clock.ts'
+import { systemClock } from '#platform/runtime/system-clock.ts'
+import type { TestCluster } from '#test/mesh/identity/test-cluster.ts'
+import { eventually } from '#test/support/eventually.ts'
 import { TestNode } from './test-node.ts'
 import { freePort } from './test-tasks.ts'
 

@@ -5,7 +5,7 @@ import {
   expandTemplate,
   type TemplateContext,
   validateTemplate,
-} from '../../../src/model/container-template.ts'
+} from '#model/container-template.ts'
 
 const context: TemplateContext = {
   Service: { ID: 's1', Name: 'web', Labels: { tier: 'gold', 'a.b': 'c' } },

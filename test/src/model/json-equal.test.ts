@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import * as fc from 'fast-check'
-import { jsonEqual } from '../../../src/model/json-equal.ts'
+import { jsonEqual } from '#model/json-equal.ts'
 
 test('a value equals its JSON round trip', () => {
   fc.assert(

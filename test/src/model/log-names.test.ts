@@ -1,8 +1,8 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { LogNames } from '../../../src/model/log-names.ts'
-import { project } from '../../../src/model/cluster/projection.ts'
-import { FakeCluster, idOf } from '../../support/fakes/fake-cluster.ts'
+import { LogNames } from '#model/log-names.ts'
+import { project } from '#model/cluster/projection.ts'
+import { FakeCluster, idOf } from '#test/support/fakes/fake-cluster.ts'
 
 test('a worker knows the names of nodes, services and tasks, also after their removal', () => {
   const cluster = new FakeCluster()

@@ -1,10 +1,10 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { SeededRandom } from '../../../mesh/base/random.ts'
-import type { CatalogReader } from '../../../mesh/catalog/types.ts'
-import type { PortConfig } from '../../../src/model/docker.ts'
-import { validatePublishedPort, publishPorts } from '../../../src/model/published-ports.ts'
-import { FakeCluster } from '../../support/fakes/fake-cluster.ts'
+import { SeededRandom } from '#mesh/base/random.ts'
+import type { CatalogReader } from '#mesh/catalog/types.ts'
+import type { PortConfig } from '#model/docker.ts'
+import { validatePublishedPort, publishPorts } from '#model/published-ports.ts'
+import { FakeCluster } from '#test/support/fakes/fake-cluster.ts'
 
 /** Returns the published ports, or the error message. */
 function publish(

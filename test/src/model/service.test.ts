@@ -1,8 +1,8 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import type { PortConfig } from '../../../src/model/docker.ts'
-import { serviceByName, serviceClaims, validateServiceName } from '../../../src/model/service.ts'
-import { FakeCluster } from '../../support/fakes/fake-cluster.ts'
+import type { PortConfig } from '#model/docker.ts'
+import { serviceByName, serviceClaims, validateServiceName } from '#model/service.ts'
+import { FakeCluster } from '#test/support/fakes/fake-cluster.ts'
 
 /** The claims of a service with this name and these ports. */
 function claimsOf(Name: string, Ports: readonly PortConfig[] = []): string[] {

@@ -6,7 +6,7 @@ import {
   engineRange,
   quarantineMs,
   type SubnetConstraints,
-} from '../../../src/model/task-addresses.ts'
+} from '#model/task-addresses.ts'
 
 const choose = (given: Partial<SubnetConstraints>): string | null =>
   chooseSubnet({ pools: [], taken: [], previous: null, ...given })

@@ -1,8 +1,8 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import type { TaskRecord } from '../../../src/model/observed.ts'
-import { formatPortList, parsePortList } from '../../../src/model/port-list.ts'
-import { packTargets, portsOfRecord } from '../../../src/model/task-ports.ts'
+import type { TaskRecord } from '#model/observed.ts'
+import { formatPortList, parsePortList } from '#model/port-list.ts'
+import { packTargets, portsOfRecord } from '#model/task-ports.ts'
 
 test('a port list joins consecutive ports, and rejects malformed or huge ranges', () => {
   assert.equal(formatPortList([443, 81, 80, 82, 80]), '80-82,443')

@@ -1,8 +1,8 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { serviceView } from '../../../src/model/service.ts'
-import { taskName, taskView } from '../../../src/model/task.ts'
-import { FakeCluster } from '../../support/fakes/fake-cluster.ts'
+import { serviceView } from '#model/service.ts'
+import { taskName, taskView } from '#model/task.ts'
+import { FakeCluster } from '#test/support/fakes/fake-cluster.ts'
 
 test('a task keeps the drain time of its service', () => {
   const cluster = new FakeCluster()

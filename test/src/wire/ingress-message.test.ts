@@ -1,8 +1,8 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { defaultIngressOptions } from '../../../src/model/labels/ingress-options.ts'
-import { fromIngressSchema, toIngressSchema } from '../../../src/wire/ingress-message.ts'
-import { endpointAt, networkOf, testNodes } from '../../support/overlay/frames.ts'
+import { defaultIngressOptions } from '#model/labels/ingress-options.ts'
+import { fromIngressSchema, toIngressSchema } from '#wire/ingress-message.ts'
+import { endpointAt, networkOf, testNodes } from '#test/support/overlay/frames.ts'
 
 test('decodes a network table although a network and an endpoint are invalid', () => {
   const { self } = testNodes

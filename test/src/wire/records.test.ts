@@ -1,8 +1,8 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import type { Json } from '../../../mesh/base/json.ts'
-import type { NodeRecord, TaskRecord } from '../../../src/model/observed.ts'
-import { decodeNodeRecord, decodeTaskRecord } from '../../../src/wire/records.ts'
+import type { Json } from '#mesh/base/json.ts'
+import type { NodeRecord, TaskRecord } from '#model/observed.ts'
+import { decodeNodeRecord, decodeTaskRecord } from '#wire/records.ts'
 
 const task: TaskRecord = {
   service: 's1',

@@ -1,5 +1,5 @@
-import { createSelfSigned } from '../../../mesh/identity/certificate-authority.ts'
-import { generateTlsKey } from '../../../mesh/identity/keys.ts'
+import { createSelfSigned } from '#mesh/identity/certificate-authority.ts'
+import { generateTlsKey } from '#mesh/identity/keys.ts'
 
 export const dayMs = 24 * 3600 * 1000
 

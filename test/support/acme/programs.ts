@@ -6,7 +6,7 @@ import { mkdtempSync, rmSync, writeFileSync } from 'node:fs'
 import { connect } from 'node:net'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
-import { callHttp } from '../../../src/certificates/http-call.ts'
+import { callHttp } from '#manager/acme/http-call.ts'
 import { eventually } from '../eventually.ts'
 
 interface Program extends AsyncDisposable {

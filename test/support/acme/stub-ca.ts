@@ -6,8 +6,8 @@ import type { ServerResponse } from 'node:http'
 import { createServer } from 'node:https'
 import type { AddressInfo } from 'node:net'
 import { text } from 'node:stream/consumers'
-import * as der from '../../../mesh/identity/der.ts'
-import { certificatePem } from '../../../mesh/identity/pem.ts'
+import * as der from '#mesh/identity/der.ts'
+import { certificatePem } from '#mesh/identity/pem.ts'
 import { dayMs, selfSigned } from './key-pairs.ts'
 
 export interface StubOrder {

@@ -1,6 +1,6 @@
-import type { Clock } from '../../../mesh/base/clock.ts'
-import { silentLog } from '../../../mesh/base/log.ts'
-import type { DockerEngineDeps } from '../../../src/containers/docker/docker-engine.ts'
+import type { Clock } from '#mesh/base/clock.ts'
+import { silentLog } from '#mesh/base/log.ts'
+import type { DockerEngineDeps } from '#node/containers/docker/docker-engine.ts'
 import { MemoryDisk } from '../fakes/memory-disk.ts'
 
 /** Dependencies of a `DockerEngine` outside a daemon. */

@@ -4,7 +4,7 @@ import { connect } from 'node:net'
 import { createInterface } from 'node:readline'
 import { pipeline, type Duplex } from 'node:stream'
 import { buffer, json } from 'node:stream/consumers'
-import { EngineAgent } from '../../../src/containers/docker/engine-agent.ts'
+import { EngineAgent } from '#node/containers/docker/engine-agent.ts'
 
 /** An engine release with the minor numbers of its oldest and newest API version. */
 export interface EngineRelease {

@@ -1,7 +1,7 @@
 import { request } from 'node:http'
 import { text } from 'node:stream/consumers'
-import type { ApiNode, ApiService, ApiTask } from '../../../src/client/types.ts'
-import type { NodeSpec, ServiceSpec } from '../../../src/model/docker.ts'
+import type { ApiNode, ApiService, ApiTask } from '#clients/api-client/types.ts'
+import type { NodeSpec, ServiceSpec } from '#model/docker.ts'
 
 /** The API version of Docker 20.10, which meshd also serves. */
 const prefix = '/v1.41'

@@ -1,4 +1,4 @@
-import type { ApiNode } from '../../../src/client/types.ts'
+import type { ApiNode } from '#clients/api-client/types.ts'
 import { sleep } from '../daemon.ts'
 import type { InspectedService, SwarmApi } from './swarm-api.ts'
 import { isChanging, takeSnapshot, type ServiceSnapshot, type Precision } from './swarm-snapshot.ts'

@@ -1,5 +1,5 @@
-import type { ApiNode, ApiTask } from '../../../src/client/types.ts'
-import type { ServiceSpec } from '../../../src/model/docker.ts'
+import type { ApiNode, ApiTask } from '#clients/api-client/types.ts'
+import type { ServiceSpec } from '#model/docker.ts'
 import type { InspectedService } from './swarm-api.ts'
 
 /** What an operator sees of one service, without ids, times and random choices. */

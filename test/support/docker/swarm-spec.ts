@@ -1,4 +1,4 @@
-import type { ServiceSpec, UpdateConfig } from '../../../src/model/docker.ts'
+import type { ServiceSpec, UpdateConfig } from '#model/docker.ts'
 
 /** What a scenario can set for its service. The defaults are short delays and a long `sleep`. */
 export interface ServiceOptions {

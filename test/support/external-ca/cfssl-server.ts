@@ -6,7 +6,7 @@ import { mkdtempSync, rmSync, writeFileSync } from 'node:fs'
 import { createServer, type AddressInfo } from 'node:net'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
-import { probeTcpConnect } from '../../../mesh/transport/control/reachability.ts'
+import { probeTcpConnect } from '#mesh/transport/control/reachability.ts'
 import { eventually } from '../eventually.ts'
 
 const usages = ['signing', 'server auth', 'client auth']

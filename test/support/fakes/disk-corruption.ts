@@ -1,7 +1,7 @@
 /**
  * Random corruption of WAL and snapshot files, and a reference model of how recovery must react.
  */
-import type { Random } from '../../../mesh/base/random.ts'
+import type { Random } from '#mesh/base/random.ts'
 import { randomBytes, pick } from '../fuzz-mutations.ts'
 
 /** All files of a disk by path. */

@@ -1,4 +1,4 @@
-import { MeshError } from '../../../mesh/base/mesh-error.ts'
+import { MeshError } from '#mesh/base/mesh-error.ts'
 import { MemoryDisk } from './memory-disk.ts'
 
 /** Fails permanently after `writesLeft` replaces or removes, to simulate a crash at that point. */

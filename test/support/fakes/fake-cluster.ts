@@ -1,33 +1,26 @@
-import { nodeId, type NodeId } from '../../../mesh/base/ids.ts'
-import { formatIpv4, parseIpv4Block } from '../../../mesh/base/ipv4.ts'
-import { SeededRandom } from '../../../mesh/base/random.ts'
-import { applyTransaction } from '../../../mesh/catalog/apply-transaction.ts'
-import { Catalog } from '../../../mesh/catalog/catalog.ts'
-import type { Change } from '../../../mesh/catalog/types.ts'
-import type { Member, MemberState } from '../../../mesh/membership/types.ts'
-import { formatRfc3339 } from '../../../src/formats/rfc3339.ts'
-import { toJson, typedBody } from '../../../src/model/catalog-object.ts'
-import type {
-  Network,
-  NetworkSpec,
-  Node,
-  Service,
-  ServiceSpec,
-  TaskState,
-} from '../../../src/model/docker.ts'
-import { isJob, jobStatusAfterChange } from '../../../src/model/jobs/job.ts'
-import { nodeById } from '../../../src/model/node.ts'
+import { nodeId, type NodeId } from '#mesh/base/ids.ts'
+import { formatIpv4, parseIpv4Block } from '#mesh/base/ipv4.ts'
+import { SeededRandom } from '#mesh/base/random.ts'
+import { applyTransaction } from '#mesh/catalog/apply-transaction.ts'
+import { Catalog } from '#mesh/catalog/catalog.ts'
+import type { Change } from '#mesh/catalog/types.ts'
+import type { Member, MemberState } from '#mesh/membership/types.ts'
+import { formatRfc3339 } from '#model/formats/rfc3339.ts'
+import { toJson, typedBody } from '#model/catalog-object.ts'
+import type { Network, NetworkSpec, Node, Service, ServiceSpec, TaskState } from '#model/docker.ts'
+import { isJob, jobStatusAfterChange } from '#model/jobs/job.ts'
+import { nodeById } from '#model/node.ts'
 import type {
   ClusterView,
   ContainerRecord,
   NodeContact,
   NodeRecord,
   TaskRecord,
-} from '../../../src/model/observed.ts'
-import { serviceByName, serviceClaims, type ServiceView } from '../../../src/model/service.ts'
-import { compareTaskStates, taskById, tasksOf, type TaskView } from '../../../src/model/task.ts'
-import { initialLeaderState, type LeaderState } from '../../../src/orchestrator/lost-nodes.ts'
-import { reconcile, type FullPassResult } from '../../../src/orchestrator/reconcile.ts'
+} from '#model/observed.ts'
+import { serviceByName, serviceClaims, type ServiceView } from '#model/service.ts'
+import { compareTaskStates, taskById, tasksOf, type TaskView } from '#model/task.ts'
+import { initialLeaderState, type LeaderState } from '#manager/orchestrator/lost-nodes.ts'
+import { reconcile, type FullPassResult } from '#manager/orchestrator/reconcile.ts'
 
 /** The properties of a node that tests vary. */
 export interface FakeNodeOptions {

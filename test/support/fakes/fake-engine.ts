@@ -4,9 +4,9 @@ import type {
   ContainerRequest,
   ContainerState,
   EngineDescription,
-} from '../../../src/containers/container-engine.ts'
-import type { LogLine } from '../../../src/model/container-status.ts'
-import { engineFault } from '../../../src/containers/engine-fault.ts'
+} from '#node/containers/container-engine.ts'
+import type { LogLine } from '#model/container-status.ts'
+import { engineFault } from '#node/containers/engine-fault.ts'
 
 interface FakeContainer {
   readonly request: ContainerRequest

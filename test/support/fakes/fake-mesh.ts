@@ -1,33 +1,23 @@
-import type { Clock } from '../../../mesh/base/clock.ts'
-import { generateId, nodeId, type NodeId } from '../../../mesh/base/ids.ts'
-import type { Json } from '../../../mesh/base/json.ts'
-import { MeshError } from '../../../mesh/base/mesh-error.ts'
-import { SeededRandom } from '../../../mesh/base/random.ts'
-import { applyTransaction } from '../../../mesh/catalog/apply-transaction.ts'
-import { Catalog } from '../../../mesh/catalog/catalog.ts'
-import type { JoiningNode } from '../../../mesh/catalog/policy.ts'
-import type {
-  ApplyResult,
-  CatalogDelta,
-  Change,
-  StoredObject,
-} from '../../../mesh/catalog/types.ts'
-import { createRootCa } from '../../../mesh/identity/certificate-authority.ts'
-import type { Member, MemberState } from '../../../mesh/membership/types.ts'
-import { raftIdOf } from '../../../mesh/node/consensus/raft-incarnation.ts'
-import type { LeaderView, NodeRole } from '../../../mesh/node/mesh-node.ts'
-import { formatRfc3339 } from '../../../src/formats/rfc3339.ts'
-import { routePortsOf } from '../../../src/model/cluster/edge.ts'
-import { meshPolicy } from '../../../src/model/cluster/mesh-policy.ts'
-import type { Node, Service, Task } from '../../../src/model/docker.ts'
-import { nodesOf, type NodeView } from '../../../src/model/node.ts'
-import type {
-  ClusterView,
-  ContainerRecord,
-  NodeContact,
-  NodeRecord,
-} from '../../../src/model/observed.ts'
-import { serviceById } from '../../../src/model/service.ts'
+import type { Clock } from '#mesh/base/clock.ts'
+import { generateId, nodeId, type NodeId } from '#mesh/base/ids.ts'
+import type { Json } from '#mesh/base/json.ts'
+import { MeshError } from '#mesh/base/mesh-error.ts'
+import { SeededRandom } from '#mesh/base/random.ts'
+import { applyTransaction } from '#mesh/catalog/apply-transaction.ts'
+import { Catalog } from '#mesh/catalog/catalog.ts'
+import type { JoiningNode } from '#mesh/catalog/policy.ts'
+import type { ApplyResult, CatalogDelta, Change, StoredObject } from '#mesh/catalog/types.ts'
+import { createRootCa } from '#mesh/identity/certificate-authority.ts'
+import type { Member, MemberState } from '#mesh/membership/types.ts'
+import { raftIdOf } from '#mesh/node/consensus/raft-incarnation.ts'
+import type { LeaderView, NodeRole } from '#mesh/node/mesh-node.ts'
+import { formatRfc3339 } from '#model/formats/rfc3339.ts'
+import { routePortsOf } from '#model/cluster/edge.ts'
+import { meshPolicy } from '#model/cluster/mesh-policy.ts'
+import type { Node, Service, Task } from '#model/docker.ts'
+import { nodesOf, type NodeView } from '#model/node.ts'
+import type { ClusterView, ContainerRecord, NodeContact, NodeRecord } from '#model/observed.ts'
+import { serviceById } from '#model/service.ts'
 
 /**
  * An in-memory cluster for API tests, seen from its first node. It uses the real catalog and model,

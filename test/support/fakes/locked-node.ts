@@ -1,5 +1,5 @@
 import assert from 'node:assert/strict'
-import type { WaitingNode } from '../../../src/api/cluster/waiting-api.ts'
+import type { WaitingNode } from '#api/cluster/inactive-api.ts'
 
 const unexpected = (): never => assert.fail('a locked node must not run this command')
 

@@ -1,6 +1,6 @@
-import type { AppendFile, Disk, DiskSpace } from '../../../mesh/base/disk.ts'
-import { MeshError } from '../../../mesh/base/mesh-error.ts'
-import type { Random } from '../../../mesh/base/random.ts'
+import type { AppendFile, Disk, DiskSpace } from '#mesh/base/disk.ts'
+import { MeshError } from '#mesh/base/mesh-error.ts'
+import type { Random } from '#mesh/base/random.ts'
 
 interface MemoryFile {
   /** Has spare capacity, so that an append rarely copies. */

@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { nodeId } from '../../../mesh/base/ids.ts'
-import { SeededRandom } from '../../../mesh/base/random.ts'
+import { nodeId } from '#mesh/base/ids.ts'
+import { SeededRandom } from '#mesh/base/random.ts'
 import { FakeClock } from './fake-clock.ts'
 import { MemoryNetwork } from './memory-network.ts'
 

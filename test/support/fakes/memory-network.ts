@@ -1,7 +1,7 @@
-import type { Datagrams } from '../../../mesh/base/datagrams.ts'
-import type { NodeId } from '../../../mesh/base/ids.ts'
-import type { Random } from '../../../mesh/base/random.ts'
-import type { ClusterTransport } from '../../../mesh/transport/transport.ts'
+import type { Datagrams } from '#mesh/base/datagrams.ts'
+import type { NodeId } from '#mesh/base/ids.ts'
+import type { Random } from '#mesh/base/random.ts'
+import type { ClusterTransport } from '#mesh/transport/transport.ts'
 import type { FakeClock } from './fake-clock.ts'
 import {
   MemoryTransport,

@@ -1,12 +1,12 @@
-import type { NodeId } from '../../../mesh/base/ids.ts'
-import { MeshError } from '../../../mesh/base/mesh-error.ts'
+import type { NodeId } from '#mesh/base/ids.ts'
+import { MeshError } from '#mesh/base/mesh-error.ts'
 import type {
   ConnectionEvent,
   DialTarget,
   FrameStream,
   RequestHandler,
   ClusterTransport,
-} from '../../../mesh/transport/transport.ts'
+} from '#mesh/transport/transport.ts'
 import { FakeClock } from './fake-clock.ts'
 
 /** Hooks through which a simulation injects faults. Without them, streams are reliable. */

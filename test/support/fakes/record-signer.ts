@@ -1,6 +1,6 @@
-import type { NodeId } from '../../../mesh/base/ids.ts'
-import { signatureBytes } from '../../../mesh/identity/keys.ts'
-import type { RecordSigner } from '../../../mesh/node/gossip/record-signer.ts'
+import type { NodeId } from '#mesh/base/ids.ts'
+import { signatureBytes } from '#mesh/identity/keys.ts'
+import type { RecordSigner } from '#mesh/node/gossip/record-signer.ts'
 
 const signatureOf = (node: NodeId): Uint8Array => Buffer.from(node.padEnd(signatureBytes))
 

@@ -7,7 +7,7 @@ import type {
   ConnectionHandler,
   Loop,
   Slab,
-} from '../../../src/io/loop.ts'
+} from '#platform/io/loop.ts'
 
 const host = '127.0.0.1'
 

@@ -1,17 +1,17 @@
 import assert from 'node:assert/strict'
 import { once } from 'node:events'
 import { connect, type TLSSocket } from 'node:tls'
-import { clientTlsOptions } from '../../../mesh/identity/tls-options.ts'
+import { clientTlsOptions } from '#mesh/identity/tls-options.ts'
 import {
   encodeOpen,
   encodeTask,
   encodeTunnelFrame,
   frameType,
   type FrameType,
-} from '../../../src/wire/tunnel-frame.ts'
+} from '#ingress/tunnel/tunnel-frame.ts'
 import { eventually } from '../eventually.ts'
-import type { TestNode } from '../../src/ingress/test-node.ts'
-import { targetPort } from '../../src/ingress/test-routes.ts'
+import type { TestNode } from '#test/src/ingress/test-node.ts'
+import { targetPort } from '#test/src/ingress/test-routes.ts'
 import { copyingDecoder, type CopiedFrame } from './tunnel-frames.ts'
 
 /** The dialling side of a tunnel, on which a test sends raw frames. It responds to nothing. */

@@ -1,9 +1,9 @@
-import type { Clock } from '../../../mesh/base/clock.ts'
-import { chooseEngine, type Engine } from '../../../src/io/engine.ts'
-import type { Loop } from '../../../src/io/loop.ts'
-import { NodeLoop } from '../../../src/io/node/node-loop.ts'
-import { RingLoop } from '../../../src/io/uring/ring-loop.ts'
-import { systemClock } from '../../../src/runtime/system-clock.ts'
+import type { Clock } from '#mesh/base/clock.ts'
+import { chooseEngine, type Engine } from '#platform/io/engine.ts'
+import type { Loop } from '#platform/io/loop.ts'
+import { NodeLoop } from '#platform/io/node/node-loop.ts'
+import { RingLoop } from '#platform/io/uring/ring-loop.ts'
+import { systemClock } from '#platform/runtime/system-clock.ts'
 
 /**
  * The I/O engine under test: the one that a node would choose, unless MESHD_INGRESS_ENGINE is

@@ -1,4 +1,4 @@
-import { FrameDecoder, payloadOf, type FrameType } from '../../../src/wire/tunnel-frame.ts'
+import { FrameDecoder, payloadOf, type FrameType } from '#ingress/tunnel/tunnel-frame.ts'
 
 /** A frame with its own copy of the payload. */
 export interface CopiedFrame {

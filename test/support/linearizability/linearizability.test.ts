@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { SeededRandom, shuffled, type Random } from '../../../mesh/base/random.ts'
+import { SeededRandom, shuffled, type Random } from '#mesh/base/random.ts'
 import {
   checkLinearizable,
   type RegisterAction,

@@ -1,4 +1,4 @@
-import { SeededRandom } from '../../../mesh/base/random.ts'
+import { SeededRandom } from '#mesh/base/random.ts'
 import { DaemonCluster, type Daemon } from '../daemon.ts'
 import { checkLinearizable, type LinearizabilityResult } from './linearizability.ts'
 import { Nemesis, type FaultKind } from './nemesis.ts'

@@ -1,5 +1,5 @@
 import { spawnSync } from 'node:child_process'
-import type { Random } from '../../../mesh/base/random.ts'
+import type { Random } from '#mesh/base/random.ts'
 import { waitUntil, sleep, type Daemon } from '../daemon.ts'
 
 /** SIGKILL, SIGSTOP, or killing the daemon's TCP connections. */

@@ -1,4 +1,4 @@
-import type { Random } from '../../../mesh/base/random.ts'
+import type { Random } from '#mesh/base/random.ts'
 import { sleep } from '../daemon.ts'
 import type { Operation, RegisterValue } from './linearizability.ts'
 import type { RegisterState, RegisterClient, WriteOutcome } from './register-client.ts'

@@ -4,7 +4,7 @@ import assert from 'node:assert/strict'
 import { once } from 'node:events'
 import { request, type IncomingMessage } from 'node:http'
 import type { Socket } from 'node:net'
-import type { Random } from '../../../mesh/base/random.ts'
+import type { Random } from '#mesh/base/random.ts'
 import { sleep } from '../daemon.ts'
 
 /** Maximum payload sizes. The largest is big enough to be spliced in the kernel. */

@@ -2,10 +2,10 @@ import { createPublicKey, X509Certificate } from 'node:crypto'
 import { once } from 'node:events'
 import type { Socket } from 'node:net'
 import { connect } from 'node:tls'
-import { nodeId } from '../../../mesh/base/ids.ts'
-import { createRootCa, issueCertificate } from '../../../mesh/identity/certificate-authority.ts'
-import { generateTlsKey } from '../../../mesh/identity/keys.ts'
-import { negotiateSecurity as agreeWithin } from '../../../mesh/transport/libp2p/identity-probe.ts'
+import { nodeId } from '#mesh/base/ids.ts'
+import { createRootCa, issueCertificate } from '#mesh/identity/certificate-authority.ts'
+import { generateTlsKey } from '#mesh/identity/keys.ts'
+import { negotiateSecurity as agreeWithin } from '#mesh/transport/libp2p/identity-probe.ts'
 
 /** The PEM certificate and key that a client presents. Both are absent for an anonymous client. */
 export interface Credentials {

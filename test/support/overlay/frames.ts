@@ -1,11 +1,7 @@
 // Builds TAP frames and network tables for tests. It shares no code with the parser under test.
 
-import { nodeId, type NodeId } from '../../../mesh/base/ids.ts'
-import type {
-  EndpointState,
-  NetworkEndpoint,
-  OverlayNetwork,
-} from '../../../src/routing/network-table.ts'
+import { nodeId, type NodeId } from '#mesh/base/ids.ts'
+import type { EndpointState, NetworkEndpoint, OverlayNetwork } from '#wire/tables/network-table.ts'
 
 export const testNodes = {
   self: nodeId('a'.repeat(25)),

@@ -3,7 +3,7 @@
 import assert from 'node:assert/strict'
 import { readFileSync } from 'node:fs'
 import { join } from 'node:path'
-import { productRoot } from '../../../src/runtime/paths.ts'
+import { productRoot } from '#platform/runtime/paths.ts'
 import { runProgram } from '../daemon.ts'
 
 /** Debian's name of this machine's architecture. */
@@ -20,7 +20,7 @@ export function documentedCommands(path: string, heading: string): string[] {
 
 /** Runs the script of `npm run package`, with its results in `outDir`. */
 export async function buildPackages(outDir: string, ...flags: string[]): Promise<void> {
-  const args = [join(productRoot, 'src/packaging/build-packages.ts'), '--out', outDir, ...flags]
+  const args = [join(productRoot, 'tools/packaging/build-packages.ts'), '--out', outDir, ...flags]
   const { code, stderr } = await runProgram(process.execPath, args, { timeoutMs: 1_200_000 })
   assert.equal(code, 0, stderr)
 }

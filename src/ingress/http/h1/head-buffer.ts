@@ -1,4 +1,4 @@
-import { assert } from '../../../../mesh/base/assert.ts'
+import { assert } from '#mesh/base/assert.ts'
 import type { HeadParser, HeadProgress } from './head-parser.ts'
 
 interface MessageParser {

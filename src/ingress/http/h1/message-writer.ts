@@ -1,7 +1,7 @@
-import { copyFilled, type ByteBuffer } from '../../../io/byte-buffer.ts'
-import type { ByteStream } from '../../../io/byte-stream.ts'
-import type { Loop, Slab } from '../../../io/loop.ts'
-import { headroom } from '../../../kernel/arena.ts'
+import { copyFilled, type ByteBuffer } from '#platform/io/byte-buffer.ts'
+import type { ByteStream } from '#platform/io/byte-stream.ts'
+import type { Loop, Slab } from '#platform/io/loop.ts'
+import { headroom } from '#platform/kernel/arena.ts'
 import type { BodyData } from '../message.ts'
 
 /** Up to this size, copying a body costs less than a separate write for the head. */

@@ -1,6 +1,6 @@
 // Encodes request heads in HTTP/1.1 for a task, and keeps them for retries.
-import { copyFilled, copyOf, type ByteBuffer } from '../../../io/byte-buffer.ts'
-import { ObjectPool } from '../../../io/object-pool.ts'
+import { copyFilled, copyOf, type ByteBuffer } from '#platform/io/byte-buffer.ts'
+import { ObjectPool } from '#platform/io/object-pool.ts'
 import { ascii, slash, space } from '../char-classes.ts'
 import type { DownstreamPeer, ForwardingInfo } from '../forwarding.ts'
 import { field } from '../known-headers.ts'

@@ -1,4 +1,4 @@
-import type { Scheme } from '../../../io/byte-stream.ts'
+import type { Scheme } from '#platform/io/byte-stream.ts'
 import { isAuthority } from '../authority.ts'
 import { ascii, isTargetByte, isTokenByte, slash, space } from '../char-classes.ts'
 import { field } from '../known-headers.ts'

@@ -1,7 +1,7 @@
 // Encodes response heads for an HTTP/1.x client. A head is rebuilt from validated parts, without the
 // hop-by-hop fields of the upstream connection (RFC 9110 §7.6.1).
 import { STATUS_CODES } from 'node:http'
-import type { ByteBuffer } from '../../../io/byte-buffer.ts'
+import type { ByteBuffer } from '#platform/io/byte-buffer.ts'
 import { ascii, space } from '../char-classes.ts'
 import { field } from '../known-headers.ts'
 import { renderLocalReply, type DirectResponse } from '../local-reply.ts'

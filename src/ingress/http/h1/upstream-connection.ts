@@ -1,6 +1,6 @@
-import type { ByteStream, StreamHandler } from '../../../io/byte-stream.ts'
-import type { CloseCause, Loop, Slab } from '../../../io/loop.ts'
-import { ObjectPool } from '../../../io/object-pool.ts'
+import type { ByteStream, StreamHandler } from '#platform/io/byte-stream.ts'
+import type { CloseCause, Loop, Slab } from '#platform/io/loop.ts'
+import { ObjectPool } from '#platform/io/object-pool.ts'
 import type { BodyData, BufferSlice } from '../message.ts'
 import type {
   EncodedHead,

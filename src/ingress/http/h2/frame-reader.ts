@@ -1,5 +1,5 @@
-import { copyBytes } from '../../../io/byte-buffer.ts'
-import { ObjectPool } from '../../../io/object-pool.ts'
+import { copyBytes } from '#platform/io/byte-buffer.ts'
+import { ObjectPool } from '#platform/io/object-pool.ts'
 import {
   errorCodes,
   frameFlags,

@@ -1,8 +1,8 @@
-import { copyBytes, type ByteBuffer } from '../../../io/byte-buffer.ts'
-import type { ByteStream } from '../../../io/byte-stream.ts'
-import type { Loop } from '../../../io/loop.ts'
-import { ObjectPool } from '../../../io/object-pool.ts'
-import { headroom } from '../../../kernel/arena.ts'
+import { copyBytes, type ByteBuffer } from '#platform/io/byte-buffer.ts'
+import type { ByteStream } from '#platform/io/byte-stream.ts'
+import type { Loop } from '#platform/io/loop.ts'
+import { ObjectPool } from '#platform/io/object-pool.ts'
+import { headroom } from '#platform/kernel/arena.ts'
 import { emptyTableUpdate } from '../hpack/hpack-encoder.ts'
 import {
   frameFlags,

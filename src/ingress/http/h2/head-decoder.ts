@@ -1,7 +1,7 @@
 // Turns decoded HTTP/2 fields into HTTP/1.1 heads, which the HTTP/1.1 parsers then validate. Only
 // the rules that HTTP/2 adds are checked here (RFC 9113 §8.2, §8.3). Each result is valid until the
 // next call.
-import { copyBytes, type ByteBuffer } from '../../../io/byte-buffer.ts'
+import { copyBytes, type ByteBuffer } from '#platform/io/byte-buffer.ts'
 import { ascii, foldedByte, slash } from '../char-classes.ts'
 import { fieldKind, maxListBytes, type DecodedFields } from '../hpack/decoded-fields.ts'
 import { field, fieldCode } from '../known-headers.ts'

@@ -1,5 +1,5 @@
 // Encodes validated heads and trailers as HPACK blocks. Each block is valid until the next call.
-import type { ByteBuffer } from '../../../io/byte-buffer.ts'
+import type { ByteBuffer } from '#platform/io/byte-buffer.ts'
 import { colon, cr, space } from '../char-classes.ts'
 import { isForwardedResponseField } from '../h1/response-encoder.ts'
 import { HpackEncoder } from '../hpack/hpack-encoder.ts'

@@ -1,5 +1,5 @@
-import type { Loop, Slab } from '../../../io/loop.ts'
-import { headroom } from '../../../kernel/arena.ts'
+import type { Loop, Slab } from '#platform/io/loop.ts'
+import { headroom } from '#platform/kernel/arena.ts'
 import { ascii, cr, lf } from '../char-classes.ts'
 import { clearList, type BodyData, type BodyFormat, type Framing } from '../message.ts'
 import { ChunkQueue } from './chunk-queue.ts'

@@ -1,5 +1,5 @@
-import { copyBytes, type ByteBuffer } from '../../../io/byte-buffer.ts'
-import type { Slab } from '../../../io/loop.ts'
+import { copyBytes, type ByteBuffer } from '#platform/io/byte-buffer.ts'
+import type { Slab } from '#platform/io/loop.ts'
 import type { DecodedFields } from '../hpack/decoded-fields.ts'
 import { ChunkQueue } from './chunk-queue.ts'
 import { errorCodes, frameFlags, frameTypes, maxInt31, maxPayloadBytes } from './frame.ts'

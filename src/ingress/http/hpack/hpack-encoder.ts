@@ -1,5 +1,5 @@
-import { assert } from '../../../../mesh/base/assert.ts'
-import { copyBytes, type ByteBuffer } from '../../../io/byte-buffer.ts'
+import { assert } from '#mesh/base/assert.ts'
+import { copyBytes, type ByteBuffer } from '#platform/io/byte-buffer.ts'
 import { ascii } from '../char-classes.ts'
 import { staticIndex, staticTable } from './static-table.ts'
 

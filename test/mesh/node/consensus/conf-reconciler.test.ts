@@ -4,7 +4,7 @@ import {
   nextMembershipStep,
   pickSuccessor,
   type MembershipView,
-} from '../../../../mesh/node/consensus/conf-reconciler.ts'
+} from '#mesh/node/consensus/conf-reconciler.ts'
 
 interface ViewOptions {
   voters: number[]

@@ -1,22 +1,22 @@
-import { isId, nodeId, type NodeId, type NodeRole } from '../../../../mesh/base/ids.ts'
-import { silentLog, type Log } from '../../../../mesh/base/log.ts'
-import { SeededRandom } from '../../../../mesh/base/random.ts'
-import type { MemberAddress, MeshPolicy } from '../../../../mesh/catalog/policy.ts'
-import type { CatalogReader, Change } from '../../../../mesh/catalog/types.ts'
-import type { NodeIdentity } from '../../../../mesh/identity/node-identity.ts'
-import { bootstrapLog } from '../../../../mesh/node/consensus/bootstrap-log.ts'
-import { Consensus } from '../../../../mesh/node/consensus/consensus.ts'
-import { forceNewCluster } from '../../../../mesh/node/consensus/force-new-cluster.ts'
+import { isId, nodeId, type NodeId, type NodeRole } from '#mesh/base/ids.ts'
+import { silentLog, type Log } from '#mesh/base/log.ts'
+import { SeededRandom } from '#mesh/base/random.ts'
+import type { MemberAddress, MeshPolicy } from '#mesh/catalog/policy.ts'
+import type { CatalogReader, Change } from '#mesh/catalog/types.ts'
+import type { NodeIdentity } from '#mesh/identity/node-identity.ts'
+import { bootstrapLog } from '#mesh/node/consensus/bootstrap-log.ts'
+import { Consensus } from '#mesh/node/consensus/consensus.ts'
+import { forceNewCluster } from '#mesh/node/consensus/force-new-cluster.ts'
 import {
   loadRaftIncarnation,
   raftIdOf,
   saveRaftIncarnation,
-} from '../../../../mesh/node/consensus/raft-incarnation.ts'
-import { segmentBytesOf } from '../../../../mesh/node/consensus/snapshotter.ts'
-import { RaftStorage } from '../../../../mesh/storage/raft-storage.ts'
-import { FakeClock } from '../../../support/fakes/fake-clock.ts'
-import { MemoryDisk } from '../../../support/fakes/memory-disk.ts'
-import { MemoryNetwork, type MemoryHost } from '../../../support/fakes/memory-network.ts'
+} from '#mesh/node/consensus/raft-incarnation.ts'
+import { segmentBytesOf } from '#mesh/node/consensus/snapshotter.ts'
+import { RaftStorage } from '#mesh/storage/raft-storage.ts'
+import { FakeClock } from '#test/support/fakes/fake-clock.ts'
+import { MemoryDisk } from '#test/support/fakes/memory-disk.ts'
+import { MemoryNetwork, type MemoryHost } from '#test/support/fakes/memory-network.ts'
 
 /** Pads a name to a valid node id. */
 export const idOf = (name: string): NodeId => nodeId(name.padEnd(25, '0'))

@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { isFault } from '../../../../mesh/base/mesh-error.ts'
-import type { Change } from '../../../../mesh/catalog/types.ts'
+import { isFault } from '#mesh/base/mesh-error.ts'
+import type { Change } from '#mesh/catalog/types.ts'
 import { ConsensusCluster, createService, hasService, idOf } from './consensus-cluster.ts'
 
 const three = ['ann', 'bob', 'cyd']

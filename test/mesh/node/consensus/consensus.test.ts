@@ -1,12 +1,12 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { isFault } from '../../../../mesh/base/mesh-error.ts'
-import { CatalogView } from '../../../../mesh/catalog/catalog-view.ts'
-import type { CatalogDelta } from '../../../../mesh/catalog/types.ts'
-import { raftIdOf } from '../../../../mesh/node/consensus/raft-incarnation.ts'
-import { raftProtocol } from '../../../../mesh/node/consensus/raft-link.ts'
-import { makeMessage } from '../../../../mesh/raft/message.ts'
-import { splitRaftMessage, encodeRaftMessage } from '../../../../mesh/wire/raft-message.ts'
+import { isFault } from '#mesh/base/mesh-error.ts'
+import { CatalogView } from '#mesh/catalog/catalog-view.ts'
+import type { CatalogDelta } from '#mesh/catalog/types.ts'
+import { raftIdOf } from '#mesh/node/consensus/raft-incarnation.ts'
+import { raftProtocol } from '#mesh/node/consensus/raft-link.ts'
+import { makeMessage } from '#mesh/raft/message.ts'
+import { splitRaftMessage, encodeRaftMessage } from '#mesh/wire/raft-message.ts'
 import {
   ConsensusCluster,
   createNode,

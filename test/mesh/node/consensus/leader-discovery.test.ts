@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import type { Change } from '../../../../mesh/catalog/types.ts'
+import type { Change } from '#mesh/catalog/types.ts'
 import {
   ConsensusCluster,
   createNode,

@@ -1,10 +1,10 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { generateId, nodeId } from '../../../../mesh/base/ids.ts'
-import { silentLog } from '../../../../mesh/base/log.ts'
-import { isFault } from '../../../../mesh/base/mesh-error.ts'
-import { SeededRandom } from '../../../../mesh/base/random.ts'
-import { RaftPeers } from '../../../../mesh/node/consensus/raft-group.ts'
+import { generateId, nodeId } from '#mesh/base/ids.ts'
+import { silentLog } from '#mesh/base/log.ts'
+import { isFault } from '#mesh/base/mesh-error.ts'
+import { SeededRandom } from '#mesh/base/random.ts'
+import { RaftPeers } from '#mesh/node/consensus/raft-group.ts'
 import {
   clearRaftLog,
   loadRaftIncarnation,
@@ -13,8 +13,8 @@ import {
   raftIdOf,
   raftIdsOf,
   saveRaftIncarnation,
-} from '../../../../mesh/node/consensus/raft-incarnation.ts'
-import { MemoryDisk } from '../../../support/fakes/memory-disk.ts'
+} from '#mesh/node/consensus/raft-incarnation.ts'
+import { MemoryDisk } from '#test/support/fakes/memory-disk.ts'
 
 const random = new SeededRandom(5)
 const generateNodeId = () => nodeId(generateId(random))

@@ -1,8 +1,8 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { isFault } from '../../../../mesh/base/mesh-error.ts'
-import { ReadBarrier } from '../../../../mesh/node/consensus/read-barrier.ts'
-import { FakeClock } from '../../../support/fakes/fake-clock.ts'
+import { isFault } from '#mesh/base/mesh-error.ts'
+import { ReadBarrier } from '#mesh/node/consensus/read-barrier.ts'
+import { FakeClock } from '#test/support/fakes/fake-clock.ts'
 
 function setUp(bootId = 1) {
   const clock = new FakeClock()

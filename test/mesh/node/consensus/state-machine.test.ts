@@ -1,8 +1,8 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import type { Change } from '../../../../mesh/catalog/types.ts'
-import { StateMachine } from '../../../../mesh/node/consensus/state-machine.ts'
-import { encodeTransaction } from '../../../../mesh/wire/transaction.ts'
+import type { Change } from '#mesh/catalog/types.ts'
+import { StateMachine } from '#mesh/node/consensus/state-machine.ts'
+import { encodeTransaction } from '#mesh/wire/transaction.ts'
 
 /** About 1 MB in three transactions, whose times are out of order. */
 function filledMachine(): StateMachine {

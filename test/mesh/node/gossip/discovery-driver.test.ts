@@ -1,19 +1,19 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import type { Json } from '../../../../mesh/base/json.ts'
-import { nodeId, type NodeId } from '../../../../mesh/base/ids.ts'
-import { silentLog } from '../../../../mesh/base/log.ts'
-import { SeededRandom } from '../../../../mesh/base/random.ts'
-import { DiscoveryDriver } from '../../../../mesh/node/gossip/discovery-driver.ts'
+import type { Json } from '#mesh/base/json.ts'
+import { nodeId, type NodeId } from '#mesh/base/ids.ts'
+import { silentLog } from '#mesh/base/log.ts'
+import { SeededRandom } from '#mesh/base/random.ts'
+import { DiscoveryDriver } from '#mesh/node/gossip/discovery-driver.ts'
 import {
   encodePublishedRecords,
   encodeSyncRequest,
   recordsProtocol,
   recordsTopic,
-} from '../../../../mesh/wire/discovery-message.ts'
-import { FakeClock } from '../../../support/fakes/fake-clock.ts'
-import { MemoryNetwork, type MemoryHost } from '../../../support/fakes/memory-network.ts'
-import { fakeRecordSigner } from '../../../support/fakes/record-signer.ts'
+} from '#mesh/wire/discovery-message.ts'
+import { FakeClock } from '#test/support/fakes/fake-clock.ts'
+import { MemoryNetwork, type MemoryHost } from '#test/support/fakes/memory-network.ts'
+import { fakeRecordSigner } from '#test/support/fakes/record-signer.ts'
 
 const idOf = (at: number): NodeId => nodeId(`node${at}`.padEnd(25, 'x'))
 

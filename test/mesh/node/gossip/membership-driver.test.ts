@@ -1,12 +1,12 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { nodeId } from '../../../../mesh/base/ids.ts'
-import { silentLog } from '../../../../mesh/base/log.ts'
-import { SeededRandom } from '../../../../mesh/base/random.ts'
-import { MembershipDriver } from '../../../../mesh/node/gossip/membership-driver.ts'
-import { encodeSwimMessage } from '../../../../mesh/wire/swim-message.ts'
-import { FakeClock } from '../../../support/fakes/fake-clock.ts'
-import { MemoryNetwork } from '../../../support/fakes/memory-network.ts'
+import { nodeId } from '#mesh/base/ids.ts'
+import { silentLog } from '#mesh/base/log.ts'
+import { SeededRandom } from '#mesh/base/random.ts'
+import { MembershipDriver } from '#mesh/node/gossip/membership-driver.ts'
+import { encodeSwimMessage } from '#mesh/wire/swim-message.ts'
+import { FakeClock } from '#test/support/fakes/fake-clock.ts'
+import { MemoryNetwork } from '#test/support/fakes/memory-network.ts'
 
 const nameOf = (id: string): string => id.slice(0, 1)
 const seedOf = (name: string) => ({

@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { createRecordSigner } from '../../../../mesh/node/gossip/record-signer.ts'
+import { createRecordSigner } from '#mesh/node/gossip/record-signer.ts'
 import { TestCluster } from '../../identity/test-cluster.ts'
 
 test('a signature is valid only for its signer and payload, and only for a member', async () => {

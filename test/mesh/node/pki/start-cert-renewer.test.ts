@@ -1,13 +1,10 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { setImmediate as nextIteration } from 'node:timers/promises'
-import { silentLog } from '../../../../mesh/base/log.ts'
-import { SeededRandom } from '../../../../mesh/base/random.ts'
-import {
-  startCertRenewer,
-  type RenewalClientDeps,
-} from '../../../../mesh/node/pki/start-cert-renewer.ts'
-import { FakeClock } from '../../../support/fakes/fake-clock.ts'
+import { silentLog } from '#mesh/base/log.ts'
+import { SeededRandom } from '#mesh/base/random.ts'
+import { startCertRenewer, type RenewalClientDeps } from '#mesh/node/pki/start-cert-renewer.ts'
+import { FakeClock } from '#test/support/fakes/fake-clock.ts'
 import { TestCluster } from '../../identity/test-cluster.ts'
 
 /**

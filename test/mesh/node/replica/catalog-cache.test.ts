@@ -1,15 +1,15 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { silentLog } from '../../../../mesh/base/log.ts'
-import type { CatalogDelta } from '../../../../mesh/catalog/types.ts'
+import { silentLog } from '#mesh/base/log.ts'
+import type { CatalogDelta } from '#mesh/catalog/types.ts'
 import {
   loadCatalogCache,
   removeCatalogCache,
   CatalogCache,
-} from '../../../../mesh/node/replica/catalog-cache.ts'
-import { EncryptedFile } from '../../../../mesh/storage/encrypted-file.ts'
-import { FakeClock } from '../../../support/fakes/fake-clock.ts'
-import { MemoryDisk } from '../../../support/fakes/memory-disk.ts'
+} from '#mesh/node/replica/catalog-cache.ts'
+import { EncryptedFile } from '#mesh/storage/encrypted-file.ts'
+import { FakeClock } from '#test/support/fakes/fake-clock.ts'
+import { MemoryDisk } from '#test/support/fakes/memory-disk.ts'
 
 const catalogOf = (index: number, objects: number): CatalogDelta => ({
   index,

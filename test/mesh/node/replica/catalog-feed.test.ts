@@ -1,10 +1,10 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { silentLog } from '../../../../mesh/base/log.ts'
-import { SeededRandom } from '../../../../mesh/base/random.ts'
-import type { CatalogDelta, CatalogReader, Change } from '../../../../mesh/catalog/types.ts'
-import { CatalogFeed } from '../../../../mesh/node/replica/catalog-feed.ts'
-import { CatalogFollower } from '../../../../mesh/node/replica/catalog-follower.ts'
+import { silentLog } from '#mesh/base/log.ts'
+import { SeededRandom } from '#mesh/base/random.ts'
+import type { CatalogDelta, CatalogReader, Change } from '#mesh/catalog/types.ts'
+import { CatalogFeed } from '#mesh/node/replica/catalog-feed.ts'
+import { CatalogFollower } from '#mesh/node/replica/catalog-follower.ts'
 import {
   ConsensusCluster,
   createNode,

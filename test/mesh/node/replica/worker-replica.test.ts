@@ -1,14 +1,14 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { silentLog } from '../../../../mesh/base/log.ts'
-import { SeededRandom } from '../../../../mesh/base/random.ts'
-import type { MemberRegistry } from '../../../../mesh/node/member-registry.ts'
-import { loadCatalogCache } from '../../../../mesh/node/replica/catalog-cache.ts'
-import { WorkerReplica } from '../../../../mesh/node/replica/worker-replica.ts'
-import type { Transport } from '../../../../mesh/transport/transport.ts'
-import { meshPolicy as policy } from '../../../../src/model/cluster/mesh-policy.ts'
-import { FakeClock } from '../../../support/fakes/fake-clock.ts'
-import { MemoryDisk } from '../../../support/fakes/memory-disk.ts'
+import { silentLog } from '#mesh/base/log.ts'
+import { SeededRandom } from '#mesh/base/random.ts'
+import type { MemberRegistry } from '#mesh/node/member-registry.ts'
+import { loadCatalogCache } from '#mesh/node/replica/catalog-cache.ts'
+import { WorkerReplica } from '#mesh/node/replica/worker-replica.ts'
+import type { Transport } from '#mesh/transport/transport.ts'
+import { meshPolicy as policy } from '#model/cluster/mesh-policy.ts'
+import { FakeClock } from '#test/support/fakes/fake-clock.ts'
+import { MemoryDisk } from '#test/support/fakes/memory-disk.ts'
 
 test('a worker does not save secrets and configs, even encrypted', async () => {
   const [disk, clock] = [new MemoryDisk(), new FakeClock()]

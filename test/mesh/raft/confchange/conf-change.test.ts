@@ -7,9 +7,9 @@ import {
   encodeConfChangeV1,
   isLeaveJoint,
   wantsJoint,
-} from '../../../../mesh/raft/confchange/conf-change.ts'
-import { noBytes } from '../../../../mesh/raft/message.ts'
-import type { ConfChange } from '../../../../mesh/raft/types.ts'
+} from '#mesh/raft/confchange/conf-change.ts'
+import { noBytes } from '#mesh/raft/message.ts'
+import type { ConfChange } from '#mesh/raft/types.ts'
 
 const asLiteral = { noNullPrototype: true } as const
 

@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { Inflights } from '../../../../mesh/raft/tracker/inflights.ts'
-import { Progress } from '../../../../mesh/raft/tracker/progress.ts'
+import { Inflights } from '#mesh/raft/tracker/inflights.ts'
+import { Progress } from '#mesh/raft/tracker/progress.ts'
 
 const limits = { maxMessages: 2, maxBytes: 100 }
 

@@ -6,7 +6,7 @@ import {
   jointVote,
   majorityCommitted,
   majorityVote,
-} from '../../../../mesh/raft/tracker/quorum.ts'
+} from '#mesh/raft/tracker/quorum.ts'
 
 const voters = fc
   .uniqueArray(fc.integer({ min: 1, max: 9 }), { minLength: 1 })

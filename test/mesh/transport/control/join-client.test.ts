@@ -4,36 +4,29 @@ import { createServer as createHttpServer } from 'node:http'
 import type { AddressInfo } from 'node:net'
 import { afterEach, test } from 'node:test'
 import { connect, createServer, type ConnectionOptions, type TLSSocket } from 'node:tls'
-import type { Clock } from '../../../../mesh/base/clock.ts'
-import { parseHostPort } from '../../../../mesh/base/host-port.ts'
-import { silentLog, type Log, type LogFields } from '../../../../mesh/base/log.ts'
-import { MeshError } from '../../../../mesh/base/mesh-error.ts'
-import { issueCertificate } from '../../../../mesh/identity/certificate-authority.ts'
+import type { Clock } from '#mesh/base/clock.ts'
+import { parseHostPort } from '#mesh/base/host-port.ts'
+import { silentLog, type Log, type LogFields } from '#mesh/base/log.ts'
+import { MeshError } from '#mesh/base/mesh-error.ts'
+import { issueCertificate } from '#mesh/identity/certificate-authority.ts'
 import {
   verifyCertificateRequest,
   createCertificateRequest,
-} from '../../../../mesh/identity/certificate-request.ts'
-import {
-  caDigest,
-  generateJoinSecret,
-  formatJoinToken,
-} from '../../../../mesh/identity/join-token.ts'
-import type { NodeIdentity } from '../../../../mesh/identity/node-identity.ts'
-import { generateNodeKeys } from '../../../../mesh/identity/keys.ts'
-import type { PeerIdentity } from '../../../../mesh/identity/verify-peer.ts'
-import { clientTlsOptions } from '../../../../mesh/identity/tls-options.ts'
+} from '#mesh/identity/certificate-request.ts'
+import { caDigest, generateJoinSecret, formatJoinToken } from '#mesh/identity/join-token.ts'
+import type { NodeIdentity } from '#mesh/identity/node-identity.ts'
+import { generateNodeKeys } from '#mesh/identity/keys.ts'
+import type { PeerIdentity } from '#mesh/identity/verify-peer.ts'
+import { clientTlsOptions } from '#mesh/identity/tls-options.ts'
 import {
   ControlListener,
   type ControlListenerOptions,
-} from '../../../../mesh/transport/control/control-listener.ts'
-import {
-  encodeControlMessage,
-  joinAlpn,
-} from '../../../../mesh/transport/control/control-protocol.ts'
-import { requestJoin, type JoinResult } from '../../../../mesh/transport/control/join-client.ts'
-import { systemClock } from '../../../../src/runtime/system-clock.ts'
-import { eventually } from '../../../support/eventually.ts'
-import { FakeClock } from '../../../support/fakes/fake-clock.ts'
+} from '#mesh/transport/control/control-listener.ts'
+import { encodeControlMessage, joinAlpn } from '#mesh/transport/control/control-protocol.ts'
+import { requestJoin, type JoinResult } from '#mesh/transport/control/join-client.ts'
+import { systemClock } from '#platform/runtime/system-clock.ts'
+import { eventually } from '#test/support/eventually.ts'
+import { FakeClock } from '#test/support/fakes/fake-clock.ts'
 import { TestCluster } from '../../identity/test-cluster.ts'
 
 const secret = generateJoinSecret()

@@ -1,11 +1,8 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { nodeId } from '../../../../mesh/base/ids.ts'
-import {
-  ConnectionRenewal,
-  type CertState,
-} from '../../../../mesh/transport/libp2p/connection-renewal.ts'
-import { FakeClock } from '../../../support/fakes/fake-clock.ts'
+import { nodeId } from '#mesh/base/ids.ts'
+import { ConnectionRenewal, type CertState } from '#mesh/transport/libp2p/connection-renewal.ts'
+import { FakeClock } from '#test/support/fakes/fake-clock.ts'
 
 const [self, peer, smaller] = ['bbb', 'ccc', 'aaa'].map(nodeId) as [never, never, never]
 

@@ -1,14 +1,10 @@
 /** Simulates 50 redialing nodes on one machine whose CPU performs one handshake at a time. */
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { nodeId, type NodeId } from '../../../../mesh/base/ids.ts'
-import { SeededRandom, shuffled } from '../../../../mesh/base/random.ts'
-import {
-  dialTimeoutMs,
-  Redialer,
-  type DialOutcome,
-} from '../../../../mesh/transport/libp2p/redialer.ts'
-import { FakeClock, settleMicrotasks } from '../../../support/fakes/fake-clock.ts'
+import { nodeId, type NodeId } from '#mesh/base/ids.ts'
+import { SeededRandom, shuffled } from '#mesh/base/random.ts'
+import { dialTimeoutMs, Redialer, type DialOutcome } from '#mesh/transport/libp2p/redialer.ts'
+import { FakeClock, settleMicrotasks } from '#test/support/fakes/fake-clock.ts'
 
 const nodes = Array.from({ length: 50 }, (_, at) => nodeId(`n${at + 10}`.padEnd(25, 'n')))
 const pairs = (nodes.length * (nodes.length - 1)) / 2

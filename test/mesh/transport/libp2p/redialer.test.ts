@@ -1,10 +1,10 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { nodeId, type NodeId } from '../../../../mesh/base/ids.ts'
-import { SeededRandom } from '../../../../mesh/base/random.ts'
-import { Redialer, type DialOutcome } from '../../../../mesh/transport/libp2p/redialer.ts'
-import type { DialTarget } from '../../../../mesh/transport/transport.ts'
-import { FakeClock } from '../../../support/fakes/fake-clock.ts'
+import { nodeId, type NodeId } from '#mesh/base/ids.ts'
+import { SeededRandom } from '#mesh/base/random.ts'
+import { Redialer, type DialOutcome } from '#mesh/transport/libp2p/redialer.ts'
+import type { DialTarget } from '#mesh/transport/transport.ts'
+import { FakeClock } from '#test/support/fakes/fake-clock.ts'
 
 const small = nodeId('a'.repeat(25))
 const middle = nodeId('m'.repeat(25))

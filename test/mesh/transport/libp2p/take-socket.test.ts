@@ -9,9 +9,9 @@ import { TLSSocket } from 'node:tls'
 import type { MultiaddrConnection, Upgrader } from '@libp2p/interface'
 import { tcp } from '@libp2p/tcp'
 import { multiaddr } from '@multiformats/multiaddr'
-import { silentLogger } from '../../../../mesh/transport/libp2p/libp2p-host.ts'
-import { linkDestroy, takeSocket } from '../../../../mesh/transport/libp2p/take-socket.ts'
-import { eventually } from '../../../support/eventually.ts'
+import { silentLogger } from '#mesh/transport/libp2p/libp2p-host.ts'
+import { linkDestroy, takeSocket } from '#mesh/transport/libp2p/take-socket.ts'
+import { eventually } from '#test/support/eventually.ts'
 
 /** Dials a plain TCP server with libp2p's transport. Returns the raw connection and the server's end. */
 async function dial(t: TestContext): Promise<{ connection: MultiaddrConnection; peer: Socket }> {

@@ -4,7 +4,7 @@ import { test } from 'node:test'
 import type { Stream } from '@libp2p/interface'
 import { multiaddrConnectionPair } from '@libp2p/utils'
 import { yamux } from '@libp2p/yamux'
-import { batchWindowUpdates } from '../../../../mesh/transport/libp2p/window-update.ts'
+import { batchWindowUpdates } from '#mesh/transport/libp2p/window-update.ts'
 
 /** Like a yamux stream, it sends a window update for every received frame. */
 class FakeYamuxStream {

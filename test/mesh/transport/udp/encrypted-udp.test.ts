@@ -2,15 +2,11 @@ import assert from 'node:assert/strict'
 import { createSocket } from 'node:dgram'
 import { once } from 'node:events'
 import { afterEach, test } from 'node:test'
-import { parseHostPort } from '../../../../mesh/base/host-port.ts'
-import { silentLog } from '../../../../mesh/base/log.ts'
-import { EncryptedUdp } from '../../../../mesh/transport/udp/encrypted-udp.ts'
-import {
-  maxPacketBytes,
-  maxPayloadBytes,
-  PacketCipher,
-} from '../../../../mesh/transport/udp/packet-cipher.ts'
-import { ReplayWindows } from '../../../../mesh/transport/udp/replay-window.ts'
+import { parseHostPort } from '#mesh/base/host-port.ts'
+import { silentLog } from '#mesh/base/log.ts'
+import { EncryptedUdp } from '#mesh/transport/udp/encrypted-udp.ts'
+import { maxPacketBytes, maxPayloadBytes, PacketCipher } from '#mesh/transport/udp/packet-cipher.ts'
+import { ReplayWindows } from '#mesh/transport/udp/replay-window.ts'
 
 const keyOf = (byte: number): Uint8Array => new Uint8Array(32).fill(byte)
 const payload = Uint8Array.of(1, 2, 3)

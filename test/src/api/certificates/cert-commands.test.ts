@@ -4,9 +4,9 @@ import { mkdtempSync, rmSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { after, test } from 'node:test'
-import { AcmeCluster } from '../../../support/acme/acme-cluster.ts'
-import { dayMs, selfSigned } from '../../../support/acme/key-pairs.ts'
-import { waitFor } from '../../../support/eventually.ts'
+import { AcmeCluster } from '#test/support/acme/acme-cluster.ts'
+import { dayMs, selfSigned } from '#test/support/acme/key-pairs.ts'
+import { waitFor } from '#test/support/eventually.ts'
 
 const dir = mkdtempSync(join(tmpdir(), 'meshd-cert-'))
 after(() => rmSync(dir, { recursive: true }))

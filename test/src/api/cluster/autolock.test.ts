@@ -4,11 +4,11 @@ import { createServer } from 'node:http'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { test } from 'node:test'
-import { waitingApi } from '../../../../src/api/cluster/waiting-api.ts'
-import { gossipKeys } from '../../../../src/model/cluster/keyring.ts'
-import { startApi, callApi, type ApiServer } from '../../../support/api-server.ts'
-import { meshctl } from '../../../support/fakes/fake-io.ts'
-import { lockedNode } from '../../../support/fakes/locked-node.ts'
+import { waitingApi } from '#api/cluster/inactive-api.ts'
+import { gossipKeys } from '#model/cluster/keyring.ts'
+import { startApi, callApi, type ApiServer } from '#test/support/api-server.ts'
+import { meshctl } from '#test/support/fakes/fake-io.ts'
+import { lockedNode } from '#test/support/fakes/locked-node.ts'
 
 interface Swarm {
   readonly Version: { readonly Index: number }

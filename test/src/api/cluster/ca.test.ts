@@ -3,11 +3,11 @@ import { mkdtempSync, rmSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { test } from 'node:test'
-import { createRootCa } from '../../../../mesh/identity/certificate-authority.ts'
-import { issuerOf } from '../../../../mesh/identity/node-identity.ts'
-import { findCluster } from '../../../../src/api/cluster/swarm.ts'
-import { startApi, type ApiServer } from '../../../support/api-server.ts'
-import { meshctl } from '../../../support/fakes/fake-io.ts'
+import { createRootCa } from '#mesh/identity/certificate-authority.ts'
+import { issuerOf } from '#mesh/identity/node-identity.ts'
+import { findCluster } from '#api/cluster/swarm.ts'
+import { startApi, type ApiServer } from '#test/support/api-server.ts'
+import { meshctl } from '#test/support/fakes/fake-io.ts'
 
 interface Swarm {
   readonly Version: { readonly Index: number }

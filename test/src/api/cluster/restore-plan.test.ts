@@ -1,15 +1,11 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { getBody } from '../../../../src/model/catalog-object.ts'
-import { applyTransaction } from '../../../../mesh/catalog/apply-transaction.ts'
-import { Catalog } from '../../../../mesh/catalog/catalog.ts'
-import type { Change, NewObject } from '../../../../mesh/catalog/types.ts'
-import { planRestore } from '../../../../src/api/cluster/restore-plan.ts'
-import {
-  decodeSnapshot,
-  encodeSnapshot,
-  takeSnapshot,
-} from '../../../../src/api/cluster/snapshot-file.ts'
+import { getBody } from '#model/catalog-object.ts'
+import { applyTransaction } from '#mesh/catalog/apply-transaction.ts'
+import { Catalog } from '#mesh/catalog/catalog.ts'
+import type { Change, NewObject } from '#mesh/catalog/types.ts'
+import { planRestore } from '#api/cluster/restore-plan.ts'
+import { decodeSnapshot, encodeSnapshot, takeSnapshot } from '#api/cluster/snapshot-file.ts'
 
 const clusterId = 'c1'
 const target = { clusterId, nowMs: Date.parse('2025-06-10T12:00:00Z') }

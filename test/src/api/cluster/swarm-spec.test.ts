@@ -1,14 +1,10 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import {
-  newClusterOf,
-  parseInitRequest,
-  parseJoinRequest,
-} from '../../../../src/api/cluster/entry-request.ts'
-import { meshPolicy } from '../../../../src/model/cluster/mesh-policy.ts'
-import { systemClock } from '../../../../src/runtime/system-clock.ts'
-import { startApi, type ApiServer } from '../../../support/api-server.ts'
-import { meshctl } from '../../../support/fakes/fake-io.ts'
+import { newClusterOf, parseInitRequest, parseJoinRequest } from '#api/cluster/join-request.ts'
+import { meshPolicy } from '#model/cluster/mesh-policy.ts'
+import { systemClock } from '#platform/runtime/system-clock.ts'
+import { startApi, type ApiServer } from '#test/support/api-server.ts'
+import { meshctl } from '#test/support/fakes/fake-io.ts'
 
 async function swarmOf(server: ApiServer) {
   const { json } = await server.call('GET', '/swarm')

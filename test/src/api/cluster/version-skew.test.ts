@@ -1,10 +1,10 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { isTooFarApart } from '../../../../mesh/base/version-skew.ts'
-import { encodeSnapshot, takeSnapshot } from '../../../../src/api/cluster/snapshot-file.ts'
-import { toJson, typedBody } from '../../../../src/model/catalog-object.ts'
-import { explainJoinSkew } from '../../../../src/model/cluster/node-versions.ts'
-import { startApi, type ApiServer } from '../../../support/api-server.ts'
+import { isTooFarApart } from '#mesh/base/version-skew.ts'
+import { encodeSnapshot, takeSnapshot } from '#api/cluster/snapshot-file.ts'
+import { toJson, typedBody } from '#model/catalog-object.ts'
+import { explainJoinSkew } from '#model/cluster/node-versions.ts'
+import { startApi, type ApiServer } from '#test/support/api-server.ts'
 
 /** Sets the versions of n1 to n3, and makes n3 a worker. Undefined stands for version 0.3. */
 function setVersions({ mesh }: ApiServer, ...versions: (string | undefined)[]): void {

@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { startApi } from '../../../support/api-server.ts'
-import { waitFor } from '../../../support/eventually.ts'
+import { startApi } from '#test/support/api-server.ts'
+import { waitFor } from '#test/support/eventually.ts'
 import { dockerAt, startEngine } from '../fake-engine-api.ts'
 
 const bridgeId = 'b'.repeat(64)

@@ -2,12 +2,12 @@ import assert from 'node:assert/strict'
 import { once } from 'node:events'
 import { createServer, type AddressInfo } from 'node:net'
 import { test } from 'node:test'
-import type { DoctorReport } from '../../../../src/diagnosis/report.ts'
-import { probeHostPorts } from '../../../../src/doctor/host-port-probes.ts'
-import type { ObservedParts } from '../../../../src/doctor/node-parts.ts'
-import { systemClock } from '../../../../src/runtime/system-clock.ts'
-import { startApi } from '../../../support/api-server.ts'
-import { FakeMesh } from '../../../support/fakes/fake-mesh.ts'
+import type { DoctorReport } from '#model/diagnosis/report.ts'
+import { probeHostPorts } from '#node/doctor/host-port-probes.ts'
+import type { ObservedParts } from '#node/doctor/node-parts.ts'
+import { systemClock } from '#platform/runtime/system-clock.ts'
+import { startApi } from '#test/support/api-server.ts'
+import { FakeMesh } from '#test/support/fakes/fake-mesh.ts'
 
 test('a write during the examination is no Raft lag', async () => {
   const mesh = new FakeMesh(systemClock, ['n1'])

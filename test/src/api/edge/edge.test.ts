@@ -1,11 +1,11 @@
 // `meshctl edge`, `route ls` and `--route` against the API of a fake cluster.
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { defaultEdgeSettings } from '../../../../src/edge/settings.ts'
-import { storedEdgeSettings } from '../../../../src/model/cluster/edge.ts'
-import { startApi, type ApiServer } from '../../../support/api-server.ts'
-import { meshctl, type MeshctlResult } from '../../../support/fakes/fake-io.ts'
-import { htpasswd, labelsOf } from '../../edge/label-cases.ts'
+import { defaultEdgeSettings } from '#model/edge/settings.ts'
+import { storedEdgeSettings } from '#model/cluster/edge.ts'
+import { startApi, type ApiServer } from '#test/support/api-server.ts'
+import { meshctl, type MeshctlResult } from '#test/support/fakes/fake-io.ts'
+import { htpasswd, labelsOf } from '../../model/edge/label-cases.ts'
 
 const run = (api: ApiServer, line: string, input = ''): Promise<MeshctlResult> =>
   meshctl(api.socketPath, line.split(' '), { input })

@@ -3,11 +3,11 @@ import { appendFileSync, mkdtempSync, rmSync, statSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { test, type TestContext } from 'node:test'
-import { silentLog } from '../../../../mesh/base/log.ts'
-import { EventLog, type StoredEvent } from '../../../../src/api/events/event-log.ts'
-import { EventFile } from '../../../../src/api/events/event-file.ts'
-import { systemClock } from '../../../../src/runtime/system-clock.ts'
-import { FakeMesh } from '../../../support/fakes/fake-mesh.ts'
+import { silentLog } from '#mesh/base/log.ts'
+import { EventLog, type StoredEvent } from '#api/events/event-log.ts'
+import { EventFile } from '#api/events/event-file.ts'
+import { systemClock } from '#platform/runtime/system-clock.ts'
+import { FakeMesh } from '#test/support/fakes/fake-mesh.ts'
 
 function tempDir(t: TestContext): string {
   const directory = mkdtempSync(join(tmpdir(), 'meshd-events-'))

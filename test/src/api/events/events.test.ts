@@ -1,9 +1,9 @@
 import assert from 'node:assert/strict'
 import { request } from 'node:http'
 import { test } from 'node:test'
-import type { StoredObject } from '../../../../mesh/catalog/types.ts'
-import { EventJournal, type ClusterEvent } from '../../../../src/api/events/journal.ts'
-import { startApi, type ApiServer } from '../../../support/api-server.ts'
+import type { StoredObject } from '#mesh/catalog/types.ts'
+import { EventJournal, type ClusterEvent } from '#api/events/journal.ts'
+import { startApi, type ApiServer } from '#test/support/api-server.ts'
 import { webSpec } from '../service-spec.ts'
 
 interface Stream {

@@ -1,11 +1,11 @@
 import assert from 'node:assert/strict'
 import { Agent, request, type IncomingMessage } from 'node:http'
 import { test } from 'node:test'
-import type { ApiDeps } from '../../../../src/api/server/deps.ts'
-import type { LogLine, LogQuery } from '../../../../src/model/container-status.ts'
-import type { Task } from '../../../../src/model/docker.ts'
-import { startApi, type ApiServer } from '../../../support/api-server.ts'
-import { eventually } from '../../../support/eventually.ts'
+import type { ApiDeps } from '#api/server/deps.ts'
+import type { LogLine, LogQuery } from '#model/container-status.ts'
+import type { Task } from '#model/docker.ts'
+import { startApi, type ApiServer } from '#test/support/api-server.ts'
+import { eventually } from '#test/support/eventually.ts'
 import { webSpec } from '../service-spec.ts'
 
 const at = (second: number): string =>

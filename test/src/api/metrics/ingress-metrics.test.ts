@@ -1,8 +1,8 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { formatMetrics } from '../../../../src/api/metrics/exposition.ts'
-import { ingressMetrics } from '../../../../src/api/metrics/ingress-metrics.ts'
-import { systemClock } from '../../../../src/runtime/system-clock.ts'
+import { formatMetrics } from '#api/metrics/exposition.ts'
+import { ingressMetrics } from '#api/metrics/ingress-metrics.ts'
+import { systemClock } from '#platform/runtime/system-clock.ts'
 import {
   failureKinds,
   ingressCountsSchema,
@@ -10,8 +10,8 @@ import {
   maxSeries,
   type HttpCount,
   type IngressCounts,
-} from '../../../../src/wire/ingress-counts.ts'
-import { FakeMesh } from '../../../support/fakes/fake-mesh.ts'
+} from '#wire/ingress-counts.ts'
+import { FakeMesh } from '#test/support/fakes/fake-mesh.ts'
 
 const traffic = { opened: 5, open: 2, failed: 1, bytesIn: 10, bytesOut: 20, dropped: 0 }
 const http: HttpCount = {

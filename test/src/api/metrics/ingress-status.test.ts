@@ -2,11 +2,11 @@ import assert from 'node:assert/strict'
 import { Agent, createServer } from 'node:http'
 import type { AddressInfo } from 'node:net'
 import { test } from 'node:test'
-import { toIngressReport } from '../../../../src/api/metrics/ingress-report.ts'
-import { HttpCounters } from '../../../../src/ingress/http/counters.ts'
-import type { IngressPort } from '../../../../src/model/observed.ts'
-import { startApi } from '../../../support/api-server.ts'
-import { meshctl } from '../../../support/fakes/fake-io.ts'
+import { toIngressReport } from '#api/metrics/ingress-report.ts'
+import { HttpCounters } from '#ingress/http/counters.ts'
+import type { IngressPort } from '#model/observed.ts'
+import { startApi } from '#test/support/api-server.ts'
+import { meshctl } from '#test/support/fakes/fake-io.ts'
 
 const web: IngressPort = {
   ...{ port: 8080, protocol: 'tcp', mode: 'http', serviceId: 's1', serviceName: 'web', tasks: 2 },

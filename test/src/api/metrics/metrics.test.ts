@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { formatMetrics, histogram } from '../../../../src/api/metrics/exposition.ts'
-import { startApi } from '../../../support/api-server.ts'
+import { formatMetrics, histogram } from '#api/metrics/exposition.ts'
+import { startApi } from '#test/support/api-server.ts'
 
 test("serves the daemon's gauges in the Prometheus format", async () => {
   await using server = await startApi()

@@ -1,7 +1,7 @@
 // Requests that the tests of the network API share.
 import assert from 'node:assert/strict'
-import type { NetworkAddress, ServiceSpec } from '../../../../src/model/docker.ts'
-import type { ApiReply, ApiServer } from '../../../support/api-server.ts'
+import type { NetworkAddress, ServiceSpec } from '#model/docker.ts'
+import type { ApiReply, ApiServer } from '#test/support/api-server.ts'
 
 /** Requests an overlay network, with a subnet if one is given. */
 export const postNetwork = (server: ApiServer, Name: string, Subnet?: string, fields = {}) =>

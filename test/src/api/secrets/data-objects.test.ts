@@ -1,12 +1,12 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { deleteUnusedVersions } from '../../../../src/model/secrets/unused-versions.ts'
-import { maxTransactionBytes } from '../../../../mesh/wire/transaction.ts'
-import { MeshClient } from '../../../../src/client/mesh-client.ts'
-import type { ApiData } from '../../../../src/client/types.ts'
-import type { ContainerSpec } from '../../../../src/model/container-spec.ts'
-import { dataKinds, type DataKind } from '../../../../src/model/secrets/data-object.ts'
-import { startApi, type ApiReply, type ApiServer } from '../../../support/api-server.ts'
+import { deleteUnusedVersions } from '#model/secrets/unused-versions.ts'
+import { maxTransactionBytes } from '#mesh/wire/transaction.ts'
+import { MeshClient } from '#clients/api-client/mesh-client.ts'
+import type { ApiData } from '#clients/api-client/types.ts'
+import type { ContainerSpec } from '#model/container-spec.ts'
+import { dataKinds, type DataKind } from '#model/secrets/data-object.ts'
+import { startApi, type ApiReply, type ApiServer } from '#test/support/api-server.ts'
 
 const bytes = (length: number, fill = 'x'): string => Buffer.alloc(length, fill).toString('base64')
 const statusOf = ({ status, json }: ApiReply): string =>

@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import * as fc from 'fast-check'
-import { measureJson } from '../../../../src/api/server/request-body.ts'
+import { measureJson } from '#api/server/request-body.ts'
 
 const measure = (text: string) => measureJson(Buffer.from(text), 64)
 

@@ -3,7 +3,7 @@ import { createServer } from 'node:http'
 import { once } from 'node:events'
 import type { AddressInfo } from 'node:net'
 import { test } from 'node:test'
-import { sendList } from '../../../../src/api/server/streaming.ts'
+import { sendList } from '#api/server/streaming.ts'
 
 /** Fetches a list of `count` numbers, and counts the event loop iterations meanwhile. */
 async function fetchList(

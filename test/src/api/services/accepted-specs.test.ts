@@ -1,8 +1,8 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import type { ApiService, WriteResult } from '../../../../src/client/types.ts'
-import { startApi } from '../../../support/api-server.ts'
-import { acceptedSpecOf, acceptedSpecs } from '../../../support/docker/accepted-specs.ts'
+import type { ApiService, WriteResult } from '#clients/api-client/types.ts'
+import { startApi } from '#test/support/api-server.ts'
+import { acceptedSpecOf, acceptedSpecs } from '#test/support/docker/accepted-specs.ts'
 
 for (const [name, accepted] of Object.entries(acceptedSpecs)) {
   test(`accepts ${name}, and the stored spec in an update`, async () => {

@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict'
 import { connect } from 'node:net'
 import { test } from 'node:test'
-import { startApi } from '../../../support/api-server.ts'
+import { startApi } from '#test/support/api-server.ts'
 import { webSpec } from '../service-spec.ts'
 
 interface Case {

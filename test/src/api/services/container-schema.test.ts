@@ -1,9 +1,9 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { ApiError } from '../../../../src/api/server/api-error.ts'
-import { decode } from '../../../../src/api/server/decode.ts'
-import { containerSpecSchema } from '../../../../src/api/services/container-schema.ts'
-import { serviceSpecSchema } from '../../../../src/api/services/service-schema.ts'
+import { ApiError } from '#api/server/api-error.ts'
+import { decode } from '#api/server/decode.ts'
+import { containerSpecSchema } from '#api/services/container-schema.ts'
+import { serviceSpecSchema } from '#api/services/service-schema.ts'
 
 /** Returns `accepted`, or the status and message of the rejection. */
 function outcomeOf(action: () => unknown): string {

@@ -1,12 +1,12 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { asStored } from '../../../../src/api/server/lookup.ts'
-import { countServiceTasks, renderService, renderTask } from '../../../../src/api/server/render.ts'
-import type { ApiService, ApiTask } from '../../../../src/client/types.ts'
-import { templateContext } from '../../../../src/model/container-template.ts'
-import type { Service, ServiceSpec, Task, TaskState } from '../../../../src/model/docker.ts'
-import { startApi, type ApiServer } from '../../../support/api-server.ts'
-import { FakeCluster } from '../../../support/fakes/fake-cluster.ts'
+import { asStored } from '#api/server/lookup.ts'
+import { countServiceTasks, renderService, renderTask } from '#api/server/render.ts'
+import type { ApiService, ApiTask } from '#clients/api-client/types.ts'
+import { templateContext } from '#model/container-template.ts'
+import type { Service, ServiceSpec, Task, TaskState } from '#model/docker.ts'
+import { startApi, type ApiServer } from '#test/support/api-server.ts'
+import { FakeCluster } from '#test/support/fakes/fake-cluster.ts'
 
 const TaskTemplate = { ContainerSpec: { Image: 'job' } }
 const job = { Name: 'job', TaskTemplate, Mode: { ReplicatedJob: {} } }

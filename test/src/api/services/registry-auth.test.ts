@@ -6,8 +6,8 @@ import {
   registryAuthOfUpdate,
   withoutServiceAuth,
   withRegistryAuth,
-} from '../../../../src/api/services/registry-auth.ts'
-import type { Service, ServiceSpec } from '../../../../src/model/docker.ts'
+} from '#api/services/registry-auth.ts'
+import type { Service, ServiceSpec } from '#model/docker.ts'
 
 const encode = (value: unknown): string => Buffer.from(JSON.stringify(value)).toString('base64url')
 const auth = encode({ username: 'mesh', password: 'secret' })

@@ -1,8 +1,8 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { MeshError } from '../../../../mesh/base/mesh-error.ts'
-import { toJson, typedBody } from '../../../../src/model/catalog-object.ts'
-import { startApi, type ApiServer } from '../../../support/api-server.ts'
+import { MeshError } from '#mesh/base/mesh-error.ts'
+import { toJson, typedBody } from '#model/catalog-object.ts'
+import { startApi, type ApiServer } from '#test/support/api-server.ts'
 import { fullSpec, webSpec, type RenderedService } from '../service-spec.ts'
 
 async function create(server: ApiServer, spec: object): Promise<string> {

@@ -1,6 +1,6 @@
-import { HttpCounters } from '../../../../src/ingress/http/counters.ts'
-import { TrafficStatsMap } from '../../../../src/ingress/stats/traffic-stats.ts'
-import type { IngressCounts } from '../../../../src/wire/ingress-counts.ts'
+import { HttpCounters } from '#ingress/http/counters.ts'
+import { TrafficStatsMap } from '#ingress/stats/traffic-stats.ts'
+import type { IngressCounts } from '#wire/ingress-counts.ts'
 
 /** The counters of one ingress process, kept with the ingress's own classes. */
 export class IngressTotals {

@@ -3,12 +3,12 @@ import { mkdirSync, mkdtempDisposableSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { dirname, join } from 'node:path'
 import { test } from 'node:test'
-import { silentLog } from '../../../../mesh/base/log.ts'
-import { readContainer, readMachine } from '../../../../src/api/stats/usage-counters.ts'
-import { UsageSampler } from '../../../../src/api/stats/usage-sampler.ts'
-import type { TaskRecord } from '../../../../src/model/observed.ts'
-import { FakeClock } from '../../../support/fakes/fake-clock.ts'
-import { FakeMesh } from '../../../support/fakes/fake-mesh.ts'
+import { silentLog } from '#mesh/base/log.ts'
+import { readContainer, readMachine } from '#api/stats/usage-counters.ts'
+import { UsageSampler } from '#api/stats/usage-sampler.ts'
+import type { TaskRecord } from '#model/observed.ts'
+import { FakeClock } from '#test/support/fakes/fake-clock.ts'
+import { FakeMesh } from '#test/support/fakes/fake-mesh.ts'
 
 function createRoot(files: Readonly<Record<string, string>>) {
   const root = mkdtempDisposableSync(join(tmpdir(), 'mesh-usage-'))

@@ -1,10 +1,7 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import {
-  maxClientHelloBytes,
-  parseClientHello,
-} from '../../../../src/ingress/entry-point/client-hello.ts'
-import { fuzzTest } from '../../../support/fuzz.ts'
+import { maxClientHelloBytes, parseClientHello } from '#ingress/entry-point/client-hello.ts'
+import { fuzzTest } from '#test/support/fuzz.ts'
 import { recordHello, splitRecord } from './record-hello.ts'
 
 const protocols = ['h2', 'http/1.1']

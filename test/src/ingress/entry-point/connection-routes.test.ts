@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import type { HttpRoute, Matcher, TcpRoute } from '../../../../src/edge/route-model.ts'
-import { ConnectionRoutes } from '../../../../src/ingress/entry-point/connection-routes.ts'
+import type { HttpRoute, Matcher, TcpRoute } from '#model/edge/route-model.ts'
+import { ConnectionRoutes } from '#ingress/entry-point/connection-routes.ts'
 import { hostRoute, tcpRoute } from './entry-table.ts'
 
 /** Returns the upstream of the TCP route that takes each name, or `https`. */

@@ -1,7 +1,7 @@
-import type { NodeId } from '../../../../mesh/base/ids.ts'
-import type { HttpRoute, TcpRoute, UdpRoute } from '../../../../src/edge/route-model.ts'
-import type { IngressOptions } from '../../../../src/model/labels/ingress-options.ts'
-import type { Peer, RouteTable } from '../../../../src/routing/route-table.ts'
+import type { NodeId } from '#mesh/base/ids.ts'
+import type { HttpRoute, TcpRoute, UdpRoute } from '#model/edge/route-model.ts'
+import type { IngressOptions } from '#model/labels/ingress-options.ts'
+import type { Peer, RouteTable } from '#wire/tables/route-table.ts'
 import { buildEdgeTable, httpRoute, type UpstreamSpec } from '../router/edge-table.ts'
 import { endpointOf } from '../test-routes.ts'
 

@@ -1,7 +1,7 @@
 import { generateKeyPairSync, randomBytes, sign } from 'node:crypto'
-import * as der from '../../../../mesh/identity/der.ts'
-import { certificatePem } from '../../../../mesh/identity/pem.ts'
-import type { EdgeCertificate, EdgeCredentials } from '../../../../src/edge/credentials.ts'
+import * as der from '#mesh/identity/der.ts'
+import { certificatePem } from '#mesh/identity/pem.ts'
+import type { EdgeCertificate, EdgeCredentials } from '#model/edge/credentials.ts'
 
 const dayMs = 24 * 3600 * 1000
 const subjectAltName = '2.5.29.17'

@@ -3,13 +3,9 @@ import { once } from 'node:events'
 import { request, createServer, type RequestListener, type Server } from 'node:http'
 import type { AddressInfo } from 'node:net'
 import { afterEach, beforeEach, test } from 'node:test'
-import {
-  AccessLog,
-  type AccessBatch,
-  type AccessLine,
-} from '../../../../src/ingress/http/access-log.ts'
-import { eventually } from '../../../support/eventually.ts'
-import { FakeClock } from '../../../support/fakes/fake-clock.ts'
+import { AccessLog, type AccessBatch, type AccessLine } from '#ingress/http/access-log.ts'
+import { eventually } from '#test/support/eventually.ts'
+import { FakeClock } from '#test/support/fakes/fake-clock.ts'
 import { host, TestHttpListener, readUntil } from './test-listener.ts'
 
 let proxy: TestHttpListener

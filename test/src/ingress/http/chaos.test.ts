@@ -1,10 +1,10 @@
 import assert from 'node:assert/strict'
 import type { Socket } from 'node:net'
 import { test } from 'node:test'
-import { SeededRandom, type Random } from '../../../../mesh/base/random.ts'
-import { eventually } from '../../../support/eventually.ts'
-import { chunked } from '../../../support/fuzz.ts'
-import { mutate, pick } from '../../../support/fuzz-mutations.ts'
+import { SeededRandom, type Random } from '#mesh/base/random.ts'
+import { eventually } from '#test/support/eventually.ts'
+import { chunked } from '#test/support/fuzz.ts'
+import { mutate, pick } from '#test/support/fuzz-mutations.ts'
 import { TestHttpListener } from './test-listener.ts'
 
 const requests = [

@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict'
 import { afterEach, beforeEach, test } from 'node:test'
-import { eventually } from '../../../support/eventually.ts'
+import { eventually } from '#test/support/eventually.ts'
 import { freePort } from '../test-tasks.ts'
 import { get, ok, sendRaw, statusOf } from './raw-task.ts'
 import { TestHttpListener } from './test-listener.ts'

@@ -1,9 +1,6 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import {
-  ConnectionLimiter,
-  type ClientKey,
-} from '../../../../src/ingress/listener/connection-limiter.ts'
+import { ConnectionLimiter, type ClientKey } from '#ingress/listener/connection-limiter.ts'
 
 const unlimited = { maxConnections: null, maxConnectionsPerSource: null }
 const from = (source: string, port = 80, protocol: 'tcp' | 'udp' = 'tcp'): ClientKey => ({

@@ -6,7 +6,7 @@ import { connect } from 'node:net'
 import { buffer } from 'node:stream/consumers'
 import { test } from 'node:test'
 import { brotliDecompressSync, createGunzip, gunzipSync, zstdDecompressSync } from 'node:zlib'
-import type { CompressMiddleware } from '../../../../src/edge/middleware.ts'
+import type { CompressMiddleware } from '#model/edge/middleware.ts'
 import { TestEdge } from '../router/test-edge.ts'
 
 const edge = await TestEdge.open('127.0.71.4')

@@ -4,10 +4,10 @@ import { connect } from 'node:net'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { test } from 'node:test'
-import { silentLog } from '../../../../mesh/base/log.ts'
-import { encodeFrame, encodeJson } from '../../../../mesh/wire/frames.ts'
-import { ControlServer } from '../../../../src/ingress/process/control-server.ts'
-import { eventually } from '../../../support/eventually.ts'
+import { silentLog } from '#mesh/base/log.ts'
+import { encodeFrame, encodeJson } from '#mesh/wire/frames.ts'
+import { ControlServer } from '#ingress/process/control-server.ts'
+import { eventually } from '#test/support/eventually.ts'
 
 test('delivers no message before listen has resolved', async (t) => {
   const folder = await mkdtemp(join(tmpdir(), 'control-'))

@@ -1,25 +1,25 @@
 import assert from 'node:assert/strict'
 import { afterEach, beforeEach, test } from 'node:test'
-import { nodeId } from '../../../../mesh/base/ids.ts'
-import { silentLog, type LogFields } from '../../../../mesh/base/log.ts'
-import type { BindAddress } from '../../../../src/ingress/listener/bind-address.ts'
-import type { BindProbe } from '../../../../src/ingress/listener/bind-manager.ts'
-import type { ControlServer } from '../../../../src/ingress/process/control-server.ts'
-import { IngressMain, orphanTimeoutMs } from '../../../../src/ingress/process/ingress-main.ts'
-import { InheritedSockets } from '../../../../src/ingress/process/inherited-sockets.ts'
-import type { ToWorker } from '../../../../src/ingress/process/worker-message.ts'
-import type { WorkerEvents } from '../../../../src/ingress/process/worker-pool.ts'
-import { defaultIngressOptions } from '../../../../src/model/labels/ingress-options.ts'
-import { diffRoutes } from '../../../../src/routing/route-delta.ts'
-import type { ListenerConfig } from '../../../../src/routing/route-table.ts'
+import { nodeId } from '#mesh/base/ids.ts'
+import { silentLog, type LogFields } from '#mesh/base/log.ts'
+import type { BindAddress } from '#ingress/listener/bind-address.ts'
+import type { BindProbe } from '#ingress/listener/bind-manager.ts'
+import type { ControlServer } from '#ingress/process/control-server.ts'
+import { IngressMain, orphanTimeoutMs } from '#ingress/process/ingress-main.ts'
+import { InheritedSockets } from '#ingress/process/inherited-sockets.ts'
+import type { ToWorker } from '#ingress/process/worker-message.ts'
+import type { WorkerEvents } from '#ingress/process/worker-pool.ts'
+import { defaultIngressOptions } from '#model/labels/ingress-options.ts'
+import { diffRoutes } from '#wire/tables/route-delta.ts'
+import type { ListenerConfig } from '#wire/tables/route-table.ts'
 import {
   controlRevision,
   formatPort,
   type BindState,
   type FromIngress,
-} from '../../../../src/wire/ingress-message.ts'
-import type { InheritedAddress } from '../../../../src/wire/ingress-handover.ts'
-import { FakeClock } from '../../../support/fakes/fake-clock.ts'
+} from '#wire/ingress-message.ts'
+import type { InheritedAddress } from '#wire/ingress-handover.ts'
+import { FakeClock } from '#test/support/fakes/fake-clock.ts'
 import { buildTable } from '../test-routes.ts'
 
 const self = nodeId('0'.repeat(25))

@@ -1,14 +1,14 @@
 import assert from 'node:assert/strict'
 import { beforeEach, test } from 'node:test'
-import { nodeId } from '../../../../mesh/base/ids.ts'
-import { silentLog } from '../../../../mesh/base/log.ts'
+import { nodeId } from '#mesh/base/ids.ts'
+import { silentLog } from '#mesh/base/log.ts'
 import {
   WorkerPool,
   type WorkerPoolOptions,
   type WorkerEvents,
-} from '../../../../src/ingress/process/worker-pool.ts'
-import type { FromWorker, ToWorker } from '../../../../src/ingress/process/worker-message.ts'
-import { FakeClock } from '../../../support/fakes/fake-clock.ts'
+} from '#ingress/process/worker-pool.ts'
+import type { FromWorker, ToWorker } from '#ingress/process/worker-message.ts'
+import { FakeClock } from '#test/support/fakes/fake-clock.ts'
 import { buildTable, taskAt } from '../test-routes.ts'
 
 const self = nodeId('0'.repeat(25))

@@ -1,10 +1,7 @@
-import type { NodeId } from '../../../../mesh/base/ids.ts'
-import type { EdgeRoutes, HttpRoute } from '../../../../src/edge/route-model.ts'
-import {
-  defaultIngressOptions,
-  type IngressOptions,
-} from '../../../../src/model/labels/ingress-options.ts'
-import type { EdgeUpstreamConfig, RouteTable } from '../../../../src/routing/route-table.ts'
+import type { NodeId } from '#mesh/base/ids.ts'
+import type { EdgeRoutes, HttpRoute } from '#model/edge/route-model.ts'
+import { defaultIngressOptions, type IngressOptions } from '#model/labels/ingress-options.ts'
+import type { EdgeUpstreamConfig, RouteTable } from '#wire/tables/route-table.ts'
 import { endpointOf, targetPort, taskAt } from '../test-routes.ts'
 
 /** An upstream whose tasks are all local. */

@@ -1,9 +1,9 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import type { Matcher } from '../../../../src/edge/route-model.ts'
-import { EdgeRequest } from '../../../../src/ingress/router/edge-request.ts'
-import { HostIndex, type IndexedRoute } from '../../../../src/ingress/router/host-index.ts'
-import { compileMatcher } from '../../../../src/ingress/router/matcher.ts'
+import type { Matcher } from '#model/edge/route-model.ts'
+import { EdgeRequest } from '#ingress/router/edge-request.ts'
+import { HostIndex, type IndexedRoute } from '#ingress/router/host-index.ts'
+import { compileMatcher } from '#ingress/router/matcher.ts'
 
 test('tests one rule for a request among 5,000 host routes, and none for an unknown host', () => {
   const index = new HostIndex<IndexedRoute>()

@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict'
 import { hostname } from 'node:os'
 import { test } from 'node:test'
-import type { Matcher } from '../../../../src/edge/route-model.ts'
+import type { Matcher } from '#model/edge/route-model.ts'
 import { httpRoute } from './edge-table.ts'
 import { TestEdge, type RequestSpec } from './test-edge.ts'
 

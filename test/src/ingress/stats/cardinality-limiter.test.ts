@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { CardinalityLimiter } from '../../../../src/ingress/stats/cardinality-limiter.ts'
+import { CardinalityLimiter } from '#ingress/stats/cardinality-limiter.ts'
 
 interface Count {
   readonly id: string

@@ -1,9 +1,9 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { nodeId } from '../../../../mesh/base/ids.ts'
-import { StatsAggregator } from '../../../../src/ingress/stats/stats-aggregator.ts'
-import { TrafficStatsMap } from '../../../../src/ingress/stats/traffic-stats.ts'
-import { listenerKey, type IngressCounts } from '../../../../src/wire/ingress-counts.ts'
+import { nodeId } from '#mesh/base/ids.ts'
+import { StatsAggregator } from '#ingress/stats/stats-aggregator.ts'
+import { TrafficStatsMap } from '#ingress/stats/traffic-stats.ts'
+import { listenerKey, type IngressCounts } from '#wire/ingress-counts.ts'
 import { buildTable } from '../test-routes.ts'
 
 const self = nodeId('0'.repeat(25))

@@ -1,9 +1,9 @@
 import assert from 'node:assert/strict'
 import { once } from 'node:events'
 import { afterEach, beforeEach, test } from 'node:test'
-import { decodeProxyHeader } from '../../../../src/wire/proxy-protocol.ts'
-import { TestCluster } from '../../../mesh/identity/test-cluster.ts'
-import { eventually } from '../../../support/eventually.ts'
+import { decodeProxyHeader } from '#ingress/listener/proxy-protocol.ts'
+import { TestCluster } from '#test/mesh/identity/test-cluster.ts'
+import { eventually } from '#test/support/eventually.ts'
 import { TestNode } from '../test-node.ts'
 import { endpointOf, taskAt } from '../test-routes.ts'
 import {

@@ -1,8 +1,8 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { CredentialStore } from '../../../../src/ingress/tls/credential-store.ts'
-import { TlsAcceptors } from '../../../../src/ingress/tls/tls-acceptors.ts'
-import type { TlsAcceptor, TlsProvider } from '../../../../src/ingress/tls/tls-codec.ts'
+import { CredentialStore } from '#ingress/tls/credential-store.ts'
+import { TlsAcceptors } from '#ingress/tls/tls-acceptors.ts'
+import type { TlsAcceptor, TlsProvider } from '#ingress/tls/tls-codec.ts'
 import { testCredentials } from '../entry-point/test-certificate.ts'
 
 const names = ['*.w.test', ...Array.from({ length: 20 }, (_, at) => `${at}.test`)]

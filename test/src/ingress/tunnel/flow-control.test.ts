@@ -1,10 +1,6 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import {
-  maxWindowBytes,
-  ReceiveWindow,
-  WindowPool,
-} from '../../../../src/ingress/tunnel/flow-control.ts'
+import { maxWindowBytes, ReceiveWindow, WindowPool } from '#ingress/tunnel/flow-control.ts'
 
 /** Opens streams on the tunnels in rotation, and returns the window that each got at its start. */
 function openStreams(tunnels: readonly WindowPool[], streams: number): number[] {

@@ -2,16 +2,16 @@ import assert from 'node:assert/strict'
 import { once } from 'node:events'
 import { afterEach, beforeEach, test } from 'node:test'
 import { connect, type ConnectionOptions } from 'node:tls'
-import { clientTlsOptions } from '../../../../mesh/identity/tls-options.ts'
+import { clientTlsOptions } from '#mesh/identity/tls-options.ts'
 import {
   encodeCount,
   encodeTunnelFrame,
   frameType,
   type FrameType,
-} from '../../../../src/wire/tunnel-frame.ts'
-import { TestCluster } from '../../../mesh/identity/test-cluster.ts'
-import { eventually } from '../../../support/eventually.ts'
-import { openFrame, RawPeer } from '../../../support/io/raw-peer.ts'
+} from '#ingress/tunnel/tunnel-frame.ts'
+import { TestCluster } from '#test/mesh/identity/test-cluster.ts'
+import { eventually } from '#test/support/eventually.ts'
+import { openFrame, RawPeer } from '#test/support/io/raw-peer.ts'
 import { TestNode } from '../test-node.ts'
 import { endpointOf, taskAt } from '../test-routes.ts'
 import { roundTrip, TestTasks } from '../test-tasks.ts'

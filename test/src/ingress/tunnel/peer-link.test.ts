@@ -1,22 +1,18 @@
 import assert from 'node:assert/strict'
 import { afterEach, beforeEach, test } from 'node:test'
-import { nodeId } from '../../../../mesh/base/ids.ts'
-import { SeededRandom } from '../../../../mesh/base/random.ts'
-import type { PeerIdentity } from '../../../../mesh/identity/verify-peer.ts'
-import type { Loop } from '../../../../src/io/loop.ts'
-import type { DialRequest } from '../../../../src/ingress/upstream/local-dialer.ts'
-import { PeerLink } from '../../../../src/ingress/tunnel/peer-link.ts'
-import type {
-  ChannelHandler,
-  SecureChannel,
-  SecureChannels,
-} from '../../../../src/ingress/tls/secure-channel.ts'
-import { WindowPool } from '../../../../src/ingress/tunnel/flow-control.ts'
-import { PeerStatsMap, type PeerStats } from '../../../../src/ingress/stats/traffic-stats.ts'
-import { encodeCount, encodeTunnelFrame, frameType } from '../../../../src/wire/tunnel-frame.ts'
-import { FakeClock } from '../../../support/fakes/fake-clock.ts'
-import { testLoop } from '../../../support/io/test-loop.ts'
-import { copyingDecoder } from '../../../support/io/tunnel-frames.ts'
+import { nodeId } from '#mesh/base/ids.ts'
+import { SeededRandom } from '#mesh/base/random.ts'
+import type { PeerIdentity } from '#mesh/identity/verify-peer.ts'
+import type { Loop } from '#platform/io/loop.ts'
+import type { DialRequest } from '#ingress/upstream/local-dialer.ts'
+import { PeerLink } from '#ingress/tunnel/peer-link.ts'
+import type { ChannelHandler, SecureChannel, SecureChannels } from '#ingress/tls/secure-channel.ts'
+import { WindowPool } from '#ingress/tunnel/flow-control.ts'
+import { PeerStatsMap, type PeerStats } from '#ingress/stats/traffic-stats.ts'
+import { encodeCount, encodeTunnelFrame, frameType } from '#ingress/tunnel/tunnel-frame.ts'
+import { FakeClock } from '#test/support/fakes/fake-clock.ts'
+import { testLoop } from '#test/support/io/test-loop.ts'
+import { copyingDecoder } from '#test/support/io/tunnel-frames.ts'
 
 const peer: PeerIdentity = {
   nodeId: nodeId('1'.repeat(25)),

@@ -1,15 +1,15 @@
 import assert from 'node:assert/strict'
 import { afterEach, beforeEach, test } from 'node:test'
-import { nodeId } from '../../../../mesh/base/ids.ts'
-import type { PeerIdentity } from '../../../../mesh/identity/verify-peer.ts'
-import type { Loop } from '../../../../src/io/loop.ts'
-import { LocalDialer } from '../../../../src/ingress/upstream/local-dialer.ts'
-import { RouteIndex } from '../../../../src/ingress/upstream/route-index.ts'
-import type { ChannelHandler, SecureChannel } from '../../../../src/ingress/tls/secure-channel.ts'
-import { PeerStatsMap, TrafficStatsMap } from '../../../../src/ingress/stats/traffic-stats.ts'
-import { TunnelServer } from '../../../../src/ingress/tunnel/tunnel-server.ts'
-import { WindowPool } from '../../../../src/ingress/tunnel/flow-control.ts'
-import { NetDatagrams } from '../../../../src/ingress/udp/net-datagrams.ts'
+import { nodeId } from '#mesh/base/ids.ts'
+import type { PeerIdentity } from '#mesh/identity/verify-peer.ts'
+import type { Loop } from '#platform/io/loop.ts'
+import { LocalDialer } from '#ingress/upstream/local-dialer.ts'
+import { RouteIndex } from '#ingress/upstream/route-index.ts'
+import type { ChannelHandler, SecureChannel } from '#ingress/tls/secure-channel.ts'
+import { PeerStatsMap, TrafficStatsMap } from '#ingress/stats/traffic-stats.ts'
+import { TunnelServer } from '#ingress/tunnel/tunnel-server.ts'
+import { WindowPool } from '#ingress/tunnel/flow-control.ts'
+import { NetDatagrams } from '#ingress/udp/net-datagrams.ts'
 import {
   encodeCount,
   encodeOpen,
@@ -17,10 +17,10 @@ import {
   FrameDecoder,
   frameType,
   type FrameType,
-} from '../../../../src/wire/tunnel-frame.ts'
-import { FakeClock } from '../../../support/fakes/fake-clock.ts'
+} from '#ingress/tunnel/tunnel-frame.ts'
+import { FakeClock } from '#test/support/fakes/fake-clock.ts'
 import { buildTable } from '../test-routes.ts'
-import { testLoop } from '../../../support/io/test-loop.ts'
+import { testLoop } from '#test/support/io/test-loop.ts'
 
 const self = nodeId('0'.repeat(25))
 const peerNode = nodeId('1'.repeat(25))

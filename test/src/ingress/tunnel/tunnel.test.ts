@@ -1,24 +1,24 @@
 import assert from 'node:assert/strict'
 import { afterEach, beforeEach, test } from 'node:test'
-import type { DialRequest } from '../../../../src/ingress/upstream/local-dialer.ts'
+import type { DialRequest } from '#ingress/upstream/local-dialer.ts'
 import type {
   DialFailure,
   DialHandler,
   ByteStream,
   StreamHandler,
-} from '../../../../src/io/byte-stream.ts'
-import type { CloseCause, Slab, Loop } from '../../../../src/io/loop.ts'
-import type { SecureChannel } from '../../../../src/ingress/tls/secure-channel.ts'
-import { PeerStats } from '../../../../src/ingress/stats/traffic-stats.ts'
+} from '#platform/io/byte-stream.ts'
+import type { CloseCause, Slab, Loop } from '#platform/io/loop.ts'
+import type { SecureChannel } from '#ingress/tls/secure-channel.ts'
+import { PeerStats } from '#ingress/stats/traffic-stats.ts'
 import {
   Tunnel,
   tunnelLimits,
   type TunnelLimits,
   type TunnelHandler,
-} from '../../../../src/ingress/tunnel/tunnel.ts'
-import type { TunnelStream } from '../../../../src/ingress/tunnel/tunnel-stream.ts'
-import { maxWindowBytes, WindowPool } from '../../../../src/ingress/tunnel/flow-control.ts'
-import type { TunnelFlow } from '../../../../src/ingress/udp/tunnel-flow.ts'
+} from '#ingress/tunnel/tunnel.ts'
+import type { TunnelStream } from '#ingress/tunnel/tunnel-stream.ts'
+import { maxWindowBytes, WindowPool } from '#ingress/tunnel/flow-control.ts'
+import type { TunnelFlow } from '#ingress/udp/tunnel-flow.ts'
 import {
   decodeCount,
   encodeCount,
@@ -28,10 +28,10 @@ import {
   maxFramePayloadBytes,
   frameType,
   type FrameType,
-} from '../../../../src/wire/tunnel-frame.ts'
-import { FakeClock } from '../../../support/fakes/fake-clock.ts'
-import { testLoop } from '../../../support/io/test-loop.ts'
-import { decodeAll, type CopiedFrame } from '../../../support/io/tunnel-frames.ts'
+} from '#ingress/tunnel/tunnel-frame.ts'
+import { FakeClock } from '#test/support/fakes/fake-clock.ts'
+import { testLoop } from '#test/support/io/test-loop.ts'
+import { decodeAll, type CopiedFrame } from '#test/support/io/tunnel-frames.ts'
 
 const request: DialRequest = {
   task: 'task-a',

@@ -2,9 +2,9 @@ import assert from 'node:assert/strict'
 import { createSocket } from 'node:dgram'
 import { once } from 'node:events'
 import { test } from 'node:test'
-import { nativeSockets } from '../../../../src/io/node/node-socket.ts'
-import { NetDatagrams } from '../../../../src/ingress/udp/net-datagrams.ts'
-import { datagramContract } from '../../../support/io/datagram-contract.ts'
+import { nativeSockets } from '#platform/io/node/node-socket.ts'
+import { NetDatagrams } from '#ingress/udp/net-datagrams.ts'
+import { datagramContract } from '#test/support/io/datagram-contract.ts'
 
 const host = '127.0.0.1'
 const native = nativeSockets()

@@ -1,20 +1,16 @@
 import assert from 'node:assert/strict'
 import { afterEach, beforeEach, test } from 'node:test'
-import { nodeId } from '../../../../mesh/base/ids.ts'
-import { SeededRandom } from '../../../../mesh/base/random.ts'
-import { ConnectionLimiter } from '../../../../src/ingress/listener/connection-limiter.ts'
-import { TrafficStatsMap } from '../../../../src/ingress/stats/traffic-stats.ts'
-import type { DatagramHandler, DatagramLoop } from '../../../../src/ingress/udp/datagram-loop.ts'
-import type {
-  DatagramStream,
-  FlowDialHandler,
-  FlowHandler,
-} from '../../../../src/ingress/udp/datagram-stream.ts'
-import { UdpListener } from '../../../../src/ingress/udp/udp-listener.ts'
-import type { Dialer } from '../../../../src/ingress/upstream/dialer.ts'
-import { ActiveConnections, LoadBalancer } from '../../../../src/ingress/upstream/load-balancer.ts'
-import { RouteIndex } from '../../../../src/ingress/upstream/route-index.ts'
-import { FakeClock } from '../../../support/fakes/fake-clock.ts'
+import { nodeId } from '#mesh/base/ids.ts'
+import { SeededRandom } from '#mesh/base/random.ts'
+import { ConnectionLimiter } from '#ingress/listener/connection-limiter.ts'
+import { TrafficStatsMap } from '#ingress/stats/traffic-stats.ts'
+import type { DatagramHandler, DatagramLoop } from '#ingress/udp/datagram-loop.ts'
+import type { DatagramStream, FlowDialHandler, FlowHandler } from '#ingress/udp/datagram-stream.ts'
+import { UdpListener } from '#ingress/udp/udp-listener.ts'
+import type { Dialer } from '#ingress/upstream/dialer.ts'
+import { ActiveConnections, LoadBalancer } from '#ingress/upstream/load-balancer.ts'
+import { RouteIndex } from '#ingress/upstream/route-index.ts'
+import { FakeClock } from '#test/support/fakes/fake-clock.ts'
 import { endpointOf, buildTable } from '../test-routes.ts'
 
 const self = nodeId('0'.repeat(25))

@@ -1,8 +1,8 @@
 import assert from 'node:assert/strict'
 import { beforeEach, test } from 'node:test'
-import { ConnectTimeout } from '../../../../src/ingress/upstream/connect-timeout.ts'
-import type { DialFailure, ByteStream } from '../../../../src/io/byte-stream.ts'
-import { FakeClock } from '../../../support/fakes/fake-clock.ts'
+import { ConnectTimeout } from '#ingress/upstream/connect-timeout.ts'
+import type { DialFailure, ByteStream } from '#platform/io/byte-stream.ts'
+import { FakeClock } from '#test/support/fakes/fake-clock.ts'
 
 const stream: ByteStream = {
   setHandler: () => {},

@@ -1,11 +1,7 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { nodeId } from '../../../../mesh/base/ids.ts'
-import {
-  resolveRoute,
-  RouteIndex,
-  type Upstream,
-} from '../../../../src/ingress/upstream/route-index.ts'
+import { nodeId } from '#mesh/base/ids.ts'
+import { resolveRoute, RouteIndex, type Upstream } from '#ingress/upstream/route-index.ts'
 import { buildTable, endpointOf } from '../test-routes.ts'
 
 const self = nodeId('self')

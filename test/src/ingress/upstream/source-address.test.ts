@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { formatIpv4 } from '../../../../mesh/base/ipv4.ts'
-import { SourcePolicy } from '../../../../src/ingress/upstream/source-address.ts'
+import { formatIpv4 } from '#mesh/base/ipv4.ts'
+import { SourcePolicy } from '#ingress/upstream/source-address.ts'
 
 const policy = new SourcePolicy({ ports: [80], subnets: ['10.0.16.0/20', '172.18.0.0/20'] })
 

@@ -1,30 +1,15 @@
 import assert from 'node:assert/strict'
 import { describe, test } from 'node:test'
-import { applyTransaction } from '../../../../mesh/catalog/apply-transaction.ts'
-import { Catalog } from '../../../../mesh/catalog/catalog.ts'
-import type { Change } from '../../../../mesh/catalog/types.ts'
-import type { AcmeSettings } from '../../../../src/edge/acme-settings.ts'
-import { putOrder, type AcmeOrder } from '../../../../src/model/certificates/acme-order.ts'
-import {
-  putCertificate,
-  type StoredCertificate,
-} from '../../../../src/model/certificates/certificate.ts'
-import { deriveCredentials } from '../../../../src/model/certificates/derive-credentials.ts'
-import {
-  edgeKeysOf,
-  refreshKeys,
-  type KeyGenerator,
-} from '../../../../src/model/certificates/edge-keys.ts'
-import {
-  failOrder,
-  nextOrderStep,
-  type OrderFault,
-} from '../../../../src/model/certificates/order-machine.ts'
-import {
-  hashSettings,
-  planOrders,
-  whyNotOrderable,
-} from '../../../../src/model/certificates/order-plan.ts'
+import { applyTransaction } from '#mesh/catalog/apply-transaction.ts'
+import { Catalog } from '#mesh/catalog/catalog.ts'
+import type { Change } from '#mesh/catalog/types.ts'
+import type { AcmeSettings } from '#model/edge/acme-settings.ts'
+import { putOrder, type AcmeOrder } from '#model/certificates/acme-order.ts'
+import { putCertificate, type StoredCertificate } from '#model/certificates/certificate.ts'
+import { deriveCredentials } from '#model/certificates/derive-credentials.ts'
+import { edgeKeysOf, refreshKeys, type KeyGenerator } from '#model/certificates/edge-keys.ts'
+import { failOrder, nextOrderStep, type OrderFault } from '#model/certificates/order-machine.ts'
+import { hashSettings, planOrders, whyNotOrderable } from '#model/certificates/order-plan.ts'
 
 const [minuteMs, hourMs, dayMs] = [60_000, 3600_000, 24 * 3600_000]
 const directory = 'https://ca.test/dir'

@@ -1,18 +1,18 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { nodeId, type NodeId } from '../../../../mesh/base/ids.ts'
-import { SeededRandom } from '../../../../mesh/base/random.ts'
-import { CatalogView } from '../../../../mesh/catalog/catalog-view.ts'
-import type { RotationMark } from '../../../../mesh/catalog/policy.ts'
-import type { Change, StoredObject } from '../../../../mesh/catalog/types.ts'
+import { nodeId, type NodeId } from '#mesh/base/ids.ts'
+import { SeededRandom } from '#mesh/base/random.ts'
+import { CatalogView } from '#mesh/catalog/catalog-view.ts'
+import type { RotationMark } from '#mesh/catalog/policy.ts'
+import type { Change, StoredObject } from '#mesh/catalog/types.ts'
 import {
   trustBundle,
   beginRotation,
   clusterCa,
   nextRotationStep,
-} from '../../../../src/model/cluster/ca-rotation.ts'
-import type { Cluster } from '../../../../src/model/docker.ts'
-import { project } from '../../../../src/model/cluster/projection.ts'
+} from '#model/cluster/ca-rotation.ts'
+import type { Cluster } from '#model/docker.ts'
+import { project } from '#model/cluster/projection.ts'
 
 const nodes = ['a', 'b', 'c'].map((name) => nodeId(name))
 

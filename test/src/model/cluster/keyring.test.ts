@@ -1,13 +1,13 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { CatalogView } from '../../../../mesh/catalog/catalog-view.ts'
-import type { Change } from '../../../../mesh/catalog/types.ts'
+import { CatalogView } from '#mesh/catalog/catalog-view.ts'
+import type { Change } from '#mesh/catalog/types.ts'
 import {
   beginKeyChange,
   gossipKeys,
   isKeyExpiring,
   nextKeyChangeStep,
-} from '../../../../src/model/cluster/keyring.ts'
+} from '#model/cluster/keyring.ts'
 
 /** A catalog that holds only a cluster object, with the gossip key `old`. */
 class KeyringFixture {

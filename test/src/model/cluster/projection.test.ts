@@ -1,8 +1,8 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { typedBody } from '../../../../src/model/catalog-object.ts'
-import { project } from '../../../../src/model/cluster/projection.ts'
-import { FakeCluster, idOf } from '../../../support/fakes/fake-cluster.ts'
+import { typedBody } from '#model/catalog-object.ts'
+import { project } from '#model/cluster/projection.ts'
+import { FakeCluster, idOf } from '#test/support/fakes/fake-cluster.ts'
 
 test("sends registry credentials only to the nodes that run the service's tasks", () => {
   const cluster = new FakeCluster()

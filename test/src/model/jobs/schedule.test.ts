@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { nextRunMs, parseSchedule } from '../../../../src/model/jobs/schedule.ts'
-import { parseMeshLabels } from '../../../../src/model/labels/mesh-labels.ts'
+import { nextRunMs, parseSchedule } from '#model/jobs/schedule.ts'
+import { parseMeshLabels } from '#model/labels/mesh-labels.ts'
 
 /** The next `count` times in UTC, without seconds and year. */
 function timesOf(pattern: string, timeZone: string, from: string, count: number): string[] {

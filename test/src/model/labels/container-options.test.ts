@@ -1,13 +1,9 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import type { PortConfig } from '../../../../src/model/docker.ts'
-import { findIneffectiveLabel, parseMeshLabels } from '../../../../src/model/labels/mesh-labels.ts'
-import {
-  addressLabels,
-  containerLabels,
-  splitSecurityOptions,
-} from '../../../../src/model/labels/write-labels.ts'
-import { FakeCluster } from '../../../support/fakes/fake-cluster.ts'
+import type { PortConfig } from '#model/docker.ts'
+import { findIneffectiveLabel, parseMeshLabels } from '#model/labels/mesh-labels.ts'
+import { addressLabels, containerLabels, splitSecurityOptions } from '#model/labels/write-labels.ts'
+import { FakeCluster } from '#test/support/fakes/fake-cluster.ts'
 
 test('reads back the labels that it writes', () => {
   const gpus = [{ Driver: 'nvidia', DeviceIDs: ['0'], Capabilities: [['gpu']] }]

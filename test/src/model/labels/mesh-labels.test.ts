@@ -1,9 +1,9 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { defaultIngressOptions } from '../../../../src/model/labels/ingress-options.ts'
-import { findIneffectiveLabel, parseMeshLabels } from '../../../../src/model/labels/mesh-labels.ts'
-import { deriveRoutes } from '../../../../src/routing/derive-routes.ts'
-import { FakeCluster } from '../../../support/fakes/fake-cluster.ts'
+import { defaultIngressOptions } from '#model/labels/ingress-options.ts'
+import { findIneffectiveLabel, parseMeshLabels } from '#model/labels/mesh-labels.ts'
+import { deriveRoutes } from '#node/routing/derive-routes.ts'
+import { FakeCluster } from '#test/support/fakes/fake-cluster.ts'
 
 test('parses options per published port, and the drain time', () => {
   const parsed = parseMeshLabels({

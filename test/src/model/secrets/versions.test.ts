@@ -1,13 +1,13 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { SeededRandom } from '../../../../mesh/base/random.ts'
-import { draftVersion } from '../../../../src/api/secrets/data-draft.ts'
-import { requireManagersFor } from '../../../../src/api/server/manager-versions.ts'
-import { typedBody } from '../../../../src/model/catalog-object.ts'
-import { project } from '../../../../src/model/cluster/projection.ts'
-import { dataByName } from '../../../../src/model/secrets/data-object.ts'
-import { targetPath } from '../../../../src/model/secrets/data-reference.ts'
-import { FakeCluster, idOf } from '../../../support/fakes/fake-cluster.ts'
+import { SeededRandom } from '#mesh/base/random.ts'
+import { draftVersion } from '#api/secrets/data-draft.ts'
+import { requireManagersFor } from '#api/server/manager-versions.ts'
+import { typedBody } from '#model/catalog-object.ts'
+import { project } from '#model/cluster/projection.ts'
+import { dataByName } from '#model/secrets/data-object.ts'
+import { targetPath } from '#model/secrets/data-reference.ts'
+import { FakeCluster, idOf } from '#test/support/fakes/fake-cluster.ts'
 
 const random = new SeededRandom(99)
 

@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict'
 import { once } from 'node:events'
 import { afterEach, beforeEach, test } from 'node:test'
-import { eventually } from '../../../../support/eventually.ts'
+import { eventually } from '#test/support/eventually.ts'
 import { readToEnd, get, ok, RawTask, sendRaw, statusOf } from '../raw-task.ts'
 import { TestHttpListener, readUntil } from '../test-listener.ts'
 

@@ -1,9 +1,9 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { describePeer } from '../../../../../src/ingress/http/forwarding.ts'
-import { encodeRequest, saveHead } from '../../../../../src/ingress/http/h1/request-encoder.ts'
-import { RequestParser } from '../../../../../src/ingress/http/h1/request-parser.ts'
-import type { ByteBuffer } from '../../../../../src/io/byte-buffer.ts'
+import { describePeer } from '#ingress/http/forwarding.ts'
+import { encodeRequest, saveHead } from '#ingress/http/h1/request-encoder.ts'
+import { RequestParser } from '#ingress/http/h1/request-parser.ts'
+import type { ByteBuffer } from '#platform/io/byte-buffer.ts'
 
 const save = (encoded: ByteBuffer) => saveHead(encoded, { isHead: false, wantsUpgrade: false })
 

@@ -9,7 +9,7 @@ import { buffer, text } from 'node:stream/consumers'
 import { describe, test, type TestContext } from 'node:test'
 import { setImmediate } from 'node:timers/promises'
 import { gunzipSync } from 'node:zlib'
-import { eventually } from '../../../../support/eventually.ts'
+import { eventually } from '#test/support/eventually.ts'
 import { Http2Fixture, type SiteSpec } from './h2-fixture.ts'
 
 /** A request in progress, in either version. */

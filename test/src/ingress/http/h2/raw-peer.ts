@@ -1,9 +1,9 @@
 import assert from 'node:assert/strict'
 import type { Socket } from 'node:net'
-import { clientPreface, frameFlags, frameTypes } from '../../../../../src/ingress/http/h2/frame.ts'
-import { DecodedFields } from '../../../../../src/ingress/http/hpack/decoded-fields.ts'
-import { HpackDecoder } from '../../../../../src/ingress/http/hpack/hpack-decoder.ts'
-import { eventually } from '../../../../support/eventually.ts'
+import { clientPreface, frameFlags, frameTypes } from '#ingress/http/h2/frame.ts'
+import { DecodedFields } from '#ingress/http/hpack/decoded-fields.ts'
+import { HpackDecoder } from '#ingress/http/hpack/hpack-decoder.ts'
+import { eventually } from '#test/support/eventually.ts'
 
 /** Header fields in order. Names may repeat. */
 export type FieldPairs = readonly (readonly [name: string, value: string])[]

@@ -1,0 +1,43 @@
+// Handlers for `/mesh/audit`, the data behind `meshctl audit`. Both take `since` in milliseconds
+// since the epoch, and `tail`, the number of entries of each node.
+import * as z from 'zod'
+import { nodesOf } from '#model/node.ts'
+import type { ApiContext } from '../server/api-context.ts'
+import { fetchFromNode } from '../server/api-dialer.ts'
+import { decode } from '../server/decode.ts'
+import { sendJson, type RequestContext } from '../server/request-context.ts'
+import { closingSignal } from '../server/streaming.ts'
+import { auditEntrySchema } from './audit-log.ts'
+
+const querySchema = z.object({
+  since: z.coerce.number().min(0).max(1e14).default(0),
+  tail: z.coerce.number().int().min(1).max(5000).default(100),
+})
+
+const parseQuery = ({ query }: RequestContext) =>
+  decode(querySchema, Object.fromEntries(query), 'audit query')
+
+/** `GET /mesh/audit/self`: the entries of this node. Managers call it on every node. */
+export async function reportAudit({ deps }: ApiContext, request: RequestContext): Promise<void> {
+  const { since, tail } = parseQuery(request)
+  sendJson(request, 200, await deps.audit.read(since, tail))
+}
+
+/** `GET /mesh/audit`: the entries of all nodes. An unreachable one has an `Error`. */
+export async function listAudit(context: ApiContext, request: RequestContext): Promise<void> {
+  context.requireManager()
+  const { deps } = context
+  const { since, tail } = parseQuery(request)
+  const path = `/mesh/audit/self?since=${since}&tail=${tail}`
+  const options = { path, signal: closingSignal(request.req, request.res), clock: deps.clock }
+  const reports = nodesOf(context.localView().catalog).map(async ({ id, name }) => {
+    const result =
+      id === deps.node.self
+        ? { value: await deps.audit.read(since, tail) }
+        : await fetchFromNode(deps.dialApi(id), z.array(auditEntrySchema), options)
+    const report =
+      'error' in result ? { Error: result.error, Entries: [] } : { Entries: result.value }
+    return { NodeName: name, ...report }
+  })
+  sendJson(request, 200, await Promise.all(reports))
+}

@@ -1,0 +1,171 @@
+// Handlers for `/mesh/users`. The client generates its key, so the cluster never sees it.
+import { createPublicKey, X509Certificate } from 'node:crypto'
+import { isIP } from 'node:net'
+import * as z from 'zod'
+import { generateId } from '#mesh/base/ids.ts'
+import type { CatalogReader, Change } from '#mesh/catalog/types.ts'
+import { createRootCa, issueTlsCertificate } from '#mesh/identity/certificate-authority.ts'
+import { nameClaim, toJson } from '#model/catalog-object.ts'
+import {
+  userBody,
+  userCaOf,
+  userCaRef,
+  userRoles,
+  type User,
+  type UserCa,
+} from '#model/cluster/user.ts'
+import type { CallerIdentity } from '#model/cluster/watch.ts'
+import type { Node } from '#model/docker.ts'
+import { retryOnContention, type ApiContext } from '../server/api-context.ts'
+import { badRequest, conflict, notFound } from '../server/api-error.ts'
+import type { Caller } from '../server/deps.ts'
+import { decode } from '../server/decode.ts'
+import { listObjects } from '../server/lookup.ts'
+import { requireManagersOf04 } from '../server/manager-versions.ts'
+import { apiAddress } from '../server/render.ts'
+import { readJson } from '../server/request-body.ts'
+import { sendJson, type RequestContext } from '../server/request-context.ts'
+import { isDnsName } from './user-listener.ts'
+
+const maxUsers = 1000
+const maxHosts = 100
+const yearSeconds = 365 * 24 * 3600
+
+const requestSchema = z.object({
+  Name: z.string().regex(/^[a-zA-Z0-9][\w.@-]{0,63}$/, 'must be 1 to 64 letters, digits or ._@-'),
+  Role: z.enum(userRoles),
+  PublicKeyPem: z.string().max(4096),
+  ValiditySeconds: z
+    .int()
+    .min(1)
+    .max(20 * yearSeconds)
+    .default(yearSeconds),
+  Hosts: z
+    .array(
+      z
+        .string()
+        .refine(
+          (host) => isIP(host) !== 0 || isDnsName(host),
+          'must be a DNS name or an IP address, without a port',
+        ),
+    )
+    .default([]),
+})
+
+/** `GET /mesh/users`. */
+export async function listUsers(context: ApiContext, request: RequestContext): Promise<void> {
+  const { catalog } = await context.linearizableView()
+  sendJson(
+    request,
+    200,
+    catalog.list('user').map((object) => ({ ID: object.id, ...userBody(object) })),
+  )
+}
+
+/** `POST /mesh/users/create`: adds a user, and responds with its certificate. */
+export async function createUser(context: ApiContext, request: RequestContext): Promise<void> {
+  context.requireManager()
+  const { node, clock, random } = context.deps
+  const { clusterId } = node
+  const wanted = decode(requestSchema, await readJson(request.req), 'user')
+  const { Name, Role } = wanted
+  const publicKey = parsePublicKey(wanted.PublicKeyPem)
+  const result = await retryOnContention(context, async (view) => {
+    // Such a manager's calls to other managers would be taken for those of a user.
+    requireManagersOf04(view, 'users')
+    const { catalog } = view
+    if (findUser(catalog, Name) !== undefined) {
+      throw conflict(
+        `user ${Name} already exists`,
+        undefined,
+        `to replace its certificate, run \`meshctl user rm ${Name}\` first`,
+      )
+    }
+    if (catalog.list('user').length >= maxUsers)
+      throw conflict(`a cluster can have at most ${maxUsers} users`)
+    const nowMs = clock.nowMs()
+    const ca = withHosts(userCaOf(catalog) ?? createUserCa(clusterId, nowMs), wanted.Hosts)
+    const notAfterMs = nowMs + wanted.ValiditySeconds * 1000
+    const CertificatePem = issueTlsCertificate(
+      { caCertificatePem: ca.CertificatePem, caKeyPem: ca.KeyPem },
+      { clusterId, commonName: Name, publicKey, hosts: null, notAfterMs },
+      nowMs,
+    )
+    const { fingerprint256: Fingerprint, validToDate } = new X509Certificate(CertificatePem)
+    const CreatedAt = new Date(nowMs).toISOString()
+    const user: User = { Name, Role, Fingerprint, CreatedAt, ExpiresAt: validToDate.toISOString() }
+    const object = {
+      kind: 'user',
+      id: generateId(random),
+      claims: [nameClaim('user', Name)],
+      body: toJson(user),
+    }
+    await context.write([{ kind: 'create', object }, putUserCa(catalog, ca)])
+    const Managers = listObjects<Node>(catalog, 'node')
+      .filter(({ body }) => body.Spec.Role === 'manager')
+      .map(({ body }) => apiAddress(body))
+    return { ID: object.id, ...user, CertificatePem, CaCertificatePem: ca.CertificatePem, Managers }
+  })
+  sendJson(request, 201, result)
+}
+
+/** `DELETE /mesh/users/{name or id}`. Every manager then closes the user's connections. */
+export async function removeUser(context: ApiContext, request: RequestContext): Promise<void> {
+  const { catalog } = await context.linearizableView()
+  const user = catalog.get('user', request.reference) ?? findUser(catalog, request.reference)
+  if (user === undefined) throw notFound('user', request.reference)
+  await context.write([{ kind: 'delete', ref: { kind: 'user', id: user.id }, ifVersion: null }])
+  request.res.writeHead(204).end()
+}
+
+const findUser = (catalog: CatalogReader, name: string) =>
+  catalog.list('user').find((object) => userBody(object).Name.toLowerCase() === name.toLowerCase())
+
+function parsePublicKey(pem: string): Uint8Array {
+  try {
+    const key = createPublicKey(pem)
+    if (key.asymmetricKeyDetails?.namedCurve === 'prime256v1')
+      return key.export({ type: 'spki', format: 'der' })
+  } catch {
+    // It is reported below.
+  }
+  throw badRequest('invalid user: PublicKeyPem must be a P-256 public key')
+}
+
+function createUserCa(clusterId: string, nowMs: number): UserCa {
+  const { caCertificatePem, caKeyPem } = createRootCa(clusterId, nowMs, 'meshd user authority')
+  return { CertificatePem: caCertificatePem, KeyPem: caKeyPem, Hosts: [] }
+}
+
+function withHosts(ca: UserCa, added: readonly string[]): UserCa {
+  const Hosts = [...new Set([...ca.Hosts, ...added.map((host) => host.toLowerCase())])]
+  if (Hosts.length <= maxHosts) return { ...ca, Hosts }
+  throw conflict(`the managers' certificates can have at most ${maxHosts} extra names`)
+}
+
+function putUserCa(catalog: CatalogReader, ca: UserCa): Change {
+  const object = { ...userCaRef, claims: [], body: toJson(ca) }
+  const existing = catalog.get(userCaRef.kind, userCaRef.id)
+  return existing
+    ? { kind: 'update', object, ifVersion: existing.version }
+    : { kind: 'create', object }
+}
+
+/**
+ * `GET /mesh/whoami`: the caller's name and role. It needs no quorum.
+ *
+ * @throws ApiError 503 on a worker.
+ */
+export function inspectCaller(context: ApiContext, request: RequestContext): void {
+  context.requireManager()
+  sendJson(request, 200, identityOf(request.caller, context.localView().catalog))
+}
+
+function identityOf(caller: Caller, catalog: CatalogReader): CallerIdentity {
+  if (caller.kind === 'peer') return { User: `(node ${caller.node})`, Role: 'admin' }
+  if (caller.kind !== 'user') return { User: '(socket)', Role: 'admin' }
+  const object = catalog.get('user', caller.id)
+  if (object === undefined) throw notFound('user', caller.id)
+  const { Name: User, Role } = userBody(object)
+  return { User, Role }
+}

@@ -1,0 +1,206 @@
+import type { IncomingMessage, ServerResponse } from 'node:http'
+import { arch, cpus, totalmem } from 'node:os'
+import type { Duplex } from 'node:stream'
+import type { AuditLog } from '../auth/audit-log.ts'
+import { isEnginePath, type JsonFields, type LocalEngine } from '../engine/local-engine.ts'
+import { mergedInfo, mergedVersion, sendPing } from '../engine/system-info.ts'
+import { isClusterNetwork } from '../networks/create-network.ts'
+import {
+  ApiError,
+  badRequest,
+  internalError,
+  toErrorBody,
+  unavailable,
+} from '../server/api-error.ts'
+import { rejectUpgrade } from '../server/gateway.ts'
+import { readBody, readJson } from '../server/request-body.ts'
+import {
+  apiVersion,
+  checkVersion,
+  minApiVersion,
+  parseTarget,
+  queryFlag,
+  sendError,
+  sendJson,
+} from '../server/request-context.ts'
+import {
+  alreadyMemberError,
+  parseInitRequest,
+  parseJoinRequest,
+  type InitRequest,
+  type JoinSwarmRequest,
+} from './join-request.ts'
+
+/** Swarm's `LocalNodeState`, other than `active`. */
+export type WaitingState = 'inactive' | 'pending' | 'locked' | 'error'
+
+/** A daemon whose node is not running, and the commands that change that. */
+export interface WaitingNode {
+  readonly name: string
+  readonly version: string
+  readonly runtime: 'docker' | 'process'
+  /** Stays usable, as on an engine that is in no swarm. Absent with the `process` runtime. */
+  readonly engine?: LocalEngine | null
+  readonly state: () => WaitingState
+  /** Tries an unlock key. Resolves with false if it is wrong, else once the node runs. */
+  readonly unlock: (key: string) => Promise<boolean>
+  /** Like `join`, resolves with the node's id once it runs. */
+  readonly init: (request: InitRequest) => Promise<string>
+  readonly join: (request: JoinSwarmRequest) => Promise<string>
+  /** Deletes the state of a node that is locked, or was removed from its cluster. */
+  readonly leave: () => Promise<void>
+  readonly audit: Pick<AuditLog, 'record'>
+}
+
+const actor = { User: '(socket)' }
+
+const architectures: Readonly<Record<string, string>> = { x64: 'amd64' }
+
+/**
+ * Returns the request handler of a daemon whose node is not running. It serves the system
+ * endpoints, the local engine, and the `/swarm` commands that end the wait.
+ */
+export function waitingApi(node: WaitingNode) {
+  return (req: IncomingMessage, res: ServerResponse): void => {
+    res.setHeader('Api-Version', apiVersion)
+    res.setHeader('Server', `meshd/${node.version} (linux)`)
+    node.audit
+      .record(actor, { req, path: parseTarget(req.url ?? '/').path }, res, () =>
+        handleRequest(node, req, res),
+      )
+      .catch((error: unknown) => {
+        if (res.headersSent || res.destroyed) return void res.destroy()
+        sendError({ res }, toErrorBody(error) ?? internalError)
+      })
+  }
+}
+
+/** The handler of connection upgrades that goes with `waitingApi`. */
+export function waitingUpgrade({ engine = null, audit }: WaitingNode) {
+  return (req: IncomingMessage, socket: Duplex, head: Buffer): void => {
+    socket.on('error', () => socket.destroy())
+    const { path } = parseTarget(req.url ?? '/')
+    if (engine === null || !isEnginePath(path)) return rejectUpgrade(socket, stateErrors.inactive())
+    audit
+      .record(actor, { req, path }, null, () => engine.upgrade(req, socket, head))
+      .catch((error: unknown) => {
+        if (error instanceof ApiError) rejectUpgrade(socket, error)
+        else socket.destroy()
+      })
+  }
+}
+
+const removedText = 'This node was removed from its swarm'
+
+/** The response to a request that needs a cluster. */
+const stateErrors: Readonly<Record<WaitingState, () => ApiError>> = {
+  inactive: () =>
+    unavailable(
+      'This node is not a swarm manager',
+      undefined,
+      'use "docker swarm init" or "docker swarm join" to connect this node to swarm and try again.',
+    ),
+  pending: () =>
+    unavailable('This node is entering or leaving a swarm', undefined, 'try again in a moment'),
+  locked: () =>
+    unavailable(
+      'Swarm is encrypted and needs to be unlocked before it can be used',
+      undefined,
+      'use "meshctl swarm unlock" (or "docker swarm unlock") on this node',
+    ),
+  error: () => unavailable(removedText, undefined, 'use "docker swarm leave", then join again'),
+}
+
+async function handleRequest(
+  node: WaitingNode,
+  req: IncomingMessage,
+  res: ServerResponse,
+): Promise<void> {
+  const { path, query } = parseTarget(req.url ?? '/')
+  const method = req.method === 'HEAD' ? 'GET' : (req.method ?? 'GET')
+  const { engine = null } = node
+  if (engine === null) checkVersion(req.url ?? '/')
+  else if (isEnginePath(path) || path === '/events') {
+    const body = method === 'POST' && path === '/networks/create' ? await readBody(req) : undefined
+    if (body === undefined || !isClusterNetwork(body)) return engine.forward(req, res, body)
+  }
+  switch (`${method} ${path}`) {
+    case 'GET /_ping':
+      return sendPing(res, engine, node.state())
+    case 'GET /version':
+      return sendJson({ res }, 200, await mergedVersion(engine, versionOf(node)))
+    case 'GET /info':
+      return sendJson({ res }, 200, await mergedInfo(engine, req.url ?? '/info', infoOf(node)))
+    case 'POST /swarm/init': {
+      if (node.state() !== 'inactive') throw alreadyMemberError()
+      return sendJson({ res }, 200, await node.init(parseInitRequest(await readJson(req))))
+    }
+    case 'POST /swarm/join':
+      if (node.state() !== 'inactive') throw alreadyMemberError()
+      await node.join(parseJoinRequest(await readJson(req)))
+      break
+    case 'POST /swarm/leave':
+      checkLeave(node.state(), queryFlag(query, 'force'))
+      await node.leave()
+      break
+    case 'POST /swarm/unlock':
+      await unlock(node, await readJson(req))
+      break
+    default:
+      throw stateErrors[node.state()]()
+  }
+  res.writeHead(200, { 'content-length': 0 }).end()
+}
+
+function checkLeave(state: WaitingState, isForced: boolean): void {
+  if (state === 'inactive') throw unavailable('This node is not part of a swarm')
+  if (state === 'pending') throw stateErrors.pending()
+  if (state === 'locked' && !isForced) {
+    const hint = 'unlock it first, or use --force to delete its state'
+    throw unavailable('Swarm is encrypted and locked', undefined, hint)
+  }
+}
+
+async function unlock(node: WaitingNode, body: unknown): Promise<void> {
+  if (node.state() !== 'locked') throw stateErrors[node.state()]()
+  const { UnlockKey: key } = (body ?? {}) as { readonly UnlockKey?: unknown }
+  if (typeof key !== 'string' || !(await node.unlock(key))) {
+    throw badRequest('swarm could not be unlocked: invalid key provided')
+  }
+}
+
+const archOf = (): string => architectures[arch()] ?? arch()
+
+const versionOf = ({ version }: WaitingNode): JsonFields => ({
+  Platform: { Name: 'meshd' },
+  Version: version,
+  ApiVersion: apiVersion,
+  MinAPIVersion: minApiVersion,
+  Os: 'linux',
+  Arch: archOf(),
+})
+
+const infoOf = ({ name, version, runtime, state }: WaitingNode): JsonFields => ({
+  ID: '',
+  Name: name,
+  ServerVersion: version,
+  Containers: 0,
+  ContainersRunning: 0,
+  Driver: runtime,
+  OperatingSystem: 'linux',
+  OSType: 'linux',
+  Architecture: arch(),
+  NCPU: cpus().length,
+  MemTotal: totalmem(),
+  Mesh: { Version: version, Runtime: runtime },
+  Swarm: {
+    NodeID: '',
+    NodeAddr: '',
+    LocalNodeState: state(),
+    ControlAvailable: false,
+    Error: state() === 'error' ? removedText : '',
+    RemoteManagers: [],
+    Managers: 0,
+    Nodes: 0,
+  },
+})

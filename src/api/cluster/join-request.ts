@@ -1,0 +1,151 @@
+// The requests with which a node enters a cluster: `POST /swarm/init` and `POST /swarm/join`.
+import * as z from 'zod'
+import type { Clock } from '#mesh/base/clock.ts'
+import { parseHostPort } from '#mesh/base/host-port.ts'
+import { formatIpv4Block, parseIpv4Block } from '#mesh/base/ipv4.ts'
+import { parseJoinToken } from '#mesh/identity/join-token.ts'
+import { defaultClusterSpec, type NewCluster } from '#model/cluster/mesh-policy.ts'
+import type { Cluster } from '#model/docker.ts'
+import type { ApiContext } from '../server/api-context.ts'
+import { badRequest, unavailable, type ApiError } from '../server/api-error.ts'
+import { decode } from '../server/decode.ts'
+import { readJson } from '../server/request-body.ts'
+import { sendJson, type RequestContext } from '../server/request-context.ts'
+import { initialCa } from './ca.ts'
+import { requireLocalCaller } from './leave.ts'
+import { mergeSwarmSpec, swarmSpecSchema } from './swarm-spec.ts'
+
+const addressText = z.string().max(300)
+
+const entrySchema = z.object({
+  ListenAddr: addressText.optional(),
+  AdvertiseAddr: addressText.optional(),
+  DataPathAddr: addressText.optional(),
+  Availability: z.enum(['active', 'pause', 'drain']).optional(),
+})
+
+const initSchema = entrySchema.extend({
+  DataPathPort: z
+    .int()
+    .refine((port) => port === 0 || (port >= 1024 && port <= 49_151), 'must be 1024 to 49151')
+    .optional(),
+  ForceNewCluster: z.boolean().optional(),
+  AutoLockManagers: z.boolean().optional(),
+  DefaultAddrPool: z.array(z.string().max(50)).max(64).optional(),
+  SubnetSize: z.int().min(0).optional(),
+  Spec: swarmSpecSchema.optional(),
+})
+
+const joinSchema = entrySchema.extend({
+  RemoteAddrs: z.array(addressText).max(16).default([]),
+  JoinToken: z.string().max(300).default(''),
+})
+
+/** What `init` and `join` have in common. Addresses are an IP or an interface, and maybe a port. */
+export type EntryRequest = z.infer<typeof entrySchema>
+/** Docker's `InitRequest`. */
+export type InitRequest = z.infer<typeof initSchema>
+/** Docker's `JoinRequest`, with at least one manager and a well-formed token. */
+export type JoinSwarmRequest = z.infer<typeof joinSchema>
+
+/** @throws ApiError 400 */
+export const parseInitRequest = (body: unknown): InitRequest =>
+  decode(initSchema, body, 'init request')
+
+/** @throws ApiError 400 */
+export function parseJoinRequest(body: unknown): JoinSwarmRequest {
+  const request = decode(joinSchema, body, 'join request')
+  if (request.RemoteAddrs.length === 0)
+    throw badRequest('at least 1 RemoteAddr is required to join')
+  const token = parseJoinToken(request.JoinToken)
+  if (!('refused' in token))
+    return { ...request, RemoteAddrs: request.RemoteAddrs.map(remoteAddressOf) }
+  throw badRequest(
+    'invalid join token',
+    token.refused,
+    'run `meshctl swarm join-token worker` (or manager) on a manager, and copy the whole token',
+  )
+}
+
+/** Like Swarm, it accepts the scheme `tcp://`, and a missing port. */
+function remoteAddressOf(text: string): string {
+  const target = text.replace(/^tcp:\/\//, '')
+  const address = parseHostPort(target) ?? parseHostPort(`${target}:2377`)
+  if (address !== null && address.port !== 0 && !/[/@]/.test(target)) return target
+  throw badRequest(`invalid remote address ${text}`, undefined, 'write it as HOST or HOST:PORT')
+}
+
+/**
+ * Returns the settings of the cluster that a request creates.
+ *
+ * @throws ApiError 400 if they are invalid, or if an external CA cannot be identified.
+ */
+export async function newClusterOf(request: InitRequest, clock: Clock): Promise<NewCluster> {
+  const { Spec: submitted = {}, DataPathPort } = request
+  const AddressPools = addressPoolsOf(request)
+  const { spec, root } = await initialCa(
+    mergeSwarmSpec(defaultClusterSpec, submitted),
+    submitted,
+    clock,
+  )
+  return {
+    settings: {
+      Spec: spec,
+      ...(AddressPools !== undefined && { AddressPools }),
+      ...(DataPathPort ? { DataPathPort } : {}),
+    },
+    ...(root !== null && { root }),
+  }
+}
+
+/** Swarm's default and its upper limit. */
+const swarmSubnetSize = 24
+const maxSubnetSize = 29
+
+/** Docker's CLI always sends a subnet size of 24, so a size counts only together with a pool. */
+function addressPoolsOf({
+  DefaultAddrPool = [],
+  SubnetSize,
+}: InitRequest): Cluster['AddressPools'] {
+  if (DefaultAddrPool.length === 0) return undefined
+  const size = SubnetSize || swarmSubnetSize
+  if (size > maxSubnetSize) {
+    throw badRequest(`subnet size is out of range: ${size}`, `the limit is ${maxSubnetSize}`)
+  }
+  const Pools = DefaultAddrPool.map((text) => {
+    const block = text.includes('/') ? parseIpv4Block(text.trim()) : null
+    if (block === null) {
+      throw badRequest(`invalid base pool ${text}`, undefined, 'use IPv4 CIDR such as 10.20.0.0/16')
+    }
+    if (block.size >= 2 ** (32 - size)) return formatIpv4Block(block)
+    throw badRequest(`invalid base pool ${text}`, `it is smaller than one subnet of /${size}`)
+  })
+  return { Pools, SubnetSize: size }
+}
+
+/** 503, in Swarm's words. */
+export const alreadyMemberError = (): ApiError =>
+  unavailable(
+    'This node is already part of a swarm',
+    undefined,
+    'use "docker swarm leave" to leave this swarm and join another one.',
+  )
+
+/** `POST /swarm/join` on a member. */
+export function rejectJoin(): never {
+  throw alreadyMemberError()
+}
+
+/**
+ * `POST /swarm/init` on a member. With `ForceNewCluster`, this manager becomes the only one. The
+ * cluster keeps its settings, and only the addresses of the request apply.
+ *
+ * @throws ApiError 503 without `ForceNewCluster` or on a worker, or 403 for a remote caller.
+ */
+export async function reinitSwarm(context: ApiContext, request: RequestContext): Promise<void> {
+  const init = parseInitRequest(await readJson(request.req))
+  if (init.ForceNewCluster !== true) throw alreadyMemberError()
+  requireLocalCaller(request, 'recover the cluster')
+  context.requireManager()
+  sendJson(request, 200, await context.deps.membership.recover(init))
+}

@@ -1,0 +1,154 @@
+// The client of `src/wire/task-session`. It is loaded only by the commands that need it.
+import {
+  connect,
+  type ClientHttp2Session,
+  type ClientHttp2Stream,
+  type IncomingHttpHeaders,
+} from 'node:http2'
+import type { Socket } from 'node:net'
+import type { Writable } from 'node:stream'
+import { setImmediate } from 'node:timers/promises'
+import type { Clock } from '#mesh/base/clock.ts'
+import { LogFrameDecoder, type LogFrame } from '#model/formats/log-frames.ts'
+import { destroyWhenSilent, superviseSession } from '#wire/task-session/link.ts'
+import {
+  errorTrailer,
+  exitCodeTrailer,
+  sessionOptions,
+  sessionProtocol,
+  type ExecSpec,
+  type RunningTaskName,
+  type TerminalSize,
+} from '#wire/task-session/protocol.ts'
+import { ClientError } from './client-error.ts'
+import { readAll, toClientError, type HttpClient } from './http-client.ts'
+
+/** A command that has started in a task. */
+export interface RemoteCommand {
+  /** Opens the command's input. Ending it closes that input. */
+  openStdin(): Writable
+  resize(size: TerminalSize): void
+  /** Passes on the output, waiting for each call, and resolves with the exit code. */
+  run(onOutput: (frame: LogFrame) => Promise<void>): Promise<number>
+}
+
+/**
+ * Resolves `SERVICE`, `SERVICE.SLOT`, `SERVICE.NODE` or a task id.
+ *
+ * @throws ClientError 404 if nothing has this name, 409 if no such task runs, or 501.
+ */
+export async function findRunningTask(http: HttpClient, target: string): Promise<RunningTaskName> {
+  const path = `/mesh/running-task/${encodeURIComponent(target)}`
+  return http.call<RunningTaskName>({ method: 'GET', path }).catch((error: Error) => {
+    if (!error.message.startsWith('page not found')) throw error
+    const what = 'this manager runs a version of meshd without exec and port-forward'
+    throw refusal(501, what, '', 'upgrade it to 0.5 or later')
+  })
+}
+
+/** A connection to one task, for one command or one port. Every method rejects with `ClientError`. */
+export class TaskSession implements Disposable {
+  readonly task: RunningTaskName
+  /** Resolves when the session has ended, for whatever reason. */
+  readonly closed: Promise<void>
+  readonly #session: ClientHttp2Session
+  readonly #socket: Socket
+
+  private constructor(task: RunningTaskName, socket: Socket, clock: Clock) {
+    this.task = task
+    this.#socket = socket
+    this.#session = connect('http://task', { ...sessionOptions, createConnection: () => socket })
+    destroyWhenSilent(socket, clock)
+    superviseSession(this.#session, socket, clock)
+    this.closed = new Promise((resolve) => void this.#session.once('close', resolve))
+  }
+
+  /** @param port - The task's port that `connect` reaches, or null for a session for `exec`. */
+  static async open(
+    http: HttpClient,
+    task: RunningTaskName,
+    port: number | null,
+    clock: Clock,
+  ): Promise<TaskSession> {
+    const path = `/tasks/${task.Name}/${port === null ? 'exec' : `ports/${port}`}`
+    const session = new TaskSession(task, await http.upgrade(path, sessionProtocol), clock)
+    // Node reads what came with the upgrade in its next tick, and throws if the session is gone.
+    await setImmediate()
+    return session
+  }
+
+  async exec(spec: ExecSpec): Promise<RemoteCommand> {
+    const stream = this.#request('/start').end(JSON.stringify(spec))
+    let trailers: IncomingHttpHeaders = {}
+    stream.once('trailers', (received: IncomingHttpHeaders) => (trailers = received))
+    await this.#accepted(stream)
+    return {
+      openStdin: () => this.#request('/stdin'),
+      resize: (size) => {
+        if (!this.#session.destroyed) this.#request('/resize').end(JSON.stringify(size)).resume()
+      },
+      run: async (onOutput) => {
+        const decoder = new LogFrameDecoder()
+        try {
+          for await (const chunk of stream)
+            for (const frame of decoder.decode(chunk as Buffer)) await onOutput(frame)
+        } catch {
+          throw this.#lost()
+        }
+        const { [exitCodeTrailer]: code, [errorTrailer]: reason } = trailers
+        if (code !== undefined) return Number(code)
+        if (reason === undefined) throw this.#lost()
+        throw refusal(
+          502,
+          'the exit code of the command is unknown',
+          decodeURIComponent(String(reason)),
+        )
+      },
+    }
+  }
+
+  /** Opens a TCP connection to the session's port. */
+  async connect(): Promise<ClientHttp2Stream> {
+    const stream = this.#request('/connect')
+    await this.#accepted(stream)
+    return stream
+  }
+
+  /** Ends the session once its open connections have ended. */
+  close(): void {
+    this.#session.close()
+  }
+
+  [Symbol.dispose](): void {
+    this.#session.destroy()
+    this.#socket.destroy()
+  }
+
+  #request(path: string): ClientHttp2Stream {
+    if (this.#session.destroyed || this.#session.closed) throw this.#lost()
+    return this.#session.request({ ':method': 'POST', ':path': path }).on('error', () => {})
+  }
+
+  async #accepted(stream: ClientHttp2Stream): Promise<void> {
+    const status = await new Promise<number | undefined>((resolve) => {
+      stream.once('response', (headers) => resolve(headers[':status']))
+      stream.once('close', () => resolve(undefined))
+    })
+    if (status === undefined) throw this.#lost()
+    if (status !== 200) throw toClientError(status, await readAll(stream.end()).catch(() => ''))
+  }
+
+  #lost(): ClientError {
+    const { Name, NodeName } = this.task
+    return refusal(
+      503,
+      `the connection to task ${Name} on node ${NodeName} was lost`,
+      this.#socket.errored?.message ??
+        'meshd on that node or on the manager stopped, the network failed, or the user was removed',
+      'check the nodes with `meshctl node ls`',
+    )
+  }
+}
+
+const refusal = (status: number, what: string, why: string, hint = ''): ClientError =>
+  new ClientError({ kind: 'refused', status, code: '', what, why, hint })

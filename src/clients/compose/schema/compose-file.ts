@@ -1,0 +1,338 @@
+// The keys of a Compose file (Compose Specification). `docs/stacks.md` lists what happens to each.
+import type { JsonObject } from '#mesh/base/json.ts'
+import { reject } from '../syntax/diagnostics.ts'
+import { resolvePath } from '#model/formats/posix-path.ts'
+import {
+  anything,
+  byteSize,
+  choice,
+  count,
+  decimal,
+  duration,
+  environment,
+  flag,
+  formatDuration,
+  integer,
+  pairs,
+  path,
+  scalarText,
+  text,
+  textOrTexts,
+  texts,
+} from './scalars.ts'
+import {
+  dictionary,
+  ignored,
+  keepingZero,
+  listOf,
+  struct,
+  type FullShape,
+  type Shape,
+  type ShapeValue,
+} from './shape.ts'
+import {
+  attachments,
+  build,
+  command,
+  dependencies,
+  deviceRequest,
+  devices,
+  envFiles,
+  extraHosts,
+  grants,
+  healthTest,
+  mounts,
+  ports,
+  ulimits,
+  withShortForm,
+} from './short-forms.ts'
+
+const period: Shape<number> = {
+  ...duration,
+  print: (ns) => (ns === 0 ? undefined : formatDuration(ns)),
+}
+
+const rollout = struct({
+  parallelism: keepingZero(count),
+  delay: period,
+  failure_action: choice('continue', 'pause', 'rollback'),
+  monitor: period,
+  max_failure_ratio: decimal,
+  order: choice('start-first', 'stop-first'),
+})
+
+const deploy = struct({
+  mode: choice('replicated', 'global', 'replicated-job', 'global-job'),
+  replicas: keepingZero(count),
+  labels: pairs,
+  endpoint_mode: choice('vip', 'dnsrr'),
+  update_config: rollout,
+  rollback_config: rollout,
+  resources: struct({
+    limits: struct({ cpus: decimal, memory: byteSize, pids: integer }),
+    reservations: struct({
+      cpus: decimal,
+      memory: byteSize,
+      generic_resources: listOf(
+        struct({ discrete_resource_spec: struct({ kind: text, value: count }) }),
+      ),
+      devices: listOf(deviceRequest),
+    }),
+  }),
+  restart_policy: struct({
+    condition: choice('none', 'on-failure', 'any'),
+    delay: duration,
+    max_attempts: keepingZero(count),
+    window: duration,
+  }),
+  placement: struct({
+    constraints: texts,
+    preferences: listOf(struct({ spread: text })),
+    max_replicas_per_node: count,
+  }),
+})
+
+const loggingKeys = struct({ driver: text, options: pairs })
+
+/** The options of one driver do not apply to another. */
+const logging: typeof loggingKeys = {
+  ...loggingKeys,
+  merge: (earlier, later, scope) =>
+    earlier.driver && later.driver && earlier.driver !== later.driver
+      ? later
+      : loggingKeys.merge(earlier, later, scope),
+}
+
+const paths = listOf(path, { allowsSingle: true })
+const scalarTexts = listOf(scalarText)
+
+const noField = 'a service has no such setting'
+const useCpus = 'use deploy.resources.limits.cpus'
+const ownNamespaces = 'each task has its own namespaces'
+const localOnly = 'it applies only to Compose on one machine'
+const useJob = 'use a job and depends_on'
+
+/** The keys of a service. */
+export const serviceFields = {
+  cap_add: texts,
+  cap_drop: texts,
+  command,
+  configs: grants(''),
+  cpus: decimal,
+  depends_on: dependencies,
+  deploy,
+  devices,
+  dns: textOrTexts,
+  dns_opt: texts,
+  dns_search: textOrTexts,
+  entrypoint: command,
+  env_file: envFiles,
+  environment,
+  extends: withShortForm(struct({ service: text, file: path }), (service) => ({ service })),
+  extra_hosts: extraHosts,
+  gpus: listOf(deviceRequest, { allowsSingle: true }),
+  group_add: scalarTexts,
+  healthcheck: struct({
+    test: healthTest,
+    interval: duration,
+    timeout: duration,
+    retries: keepingZero(count),
+    start_period: duration,
+    start_interval: duration,
+    disable: flag,
+  }),
+  hostname: text,
+  image: text,
+  init: keepingZero(flag),
+  isolation: text,
+  label_file: paths,
+  labels: pairs,
+  logging,
+  mem_limit: byteSize,
+  mem_reservation: byteSize,
+  mem_swappiness: byteSize,
+  memswap_limit: byteSize,
+  networks: attachments,
+  oom_score_adj: integer,
+  pids_limit: integer,
+  platform: text,
+  ports,
+  privileged: flag,
+  profiles: texts,
+  read_only: flag,
+  restart: text,
+  scale: keepingZero(count),
+  secrets: grants('/run/secrets'),
+  security_opt: texts,
+  shm_size: byteSize,
+  stdin_open: flag,
+  stop_grace_period: duration,
+  stop_signal: text,
+  sysctls: pairs,
+  tmpfs: listOf(text, { allowsSingle: true, keyOf: (entry) => entry.split(':')[0] ?? '' }),
+  tty: flag,
+  ulimits,
+  user: text,
+  volumes: mounts,
+  working_dir: text,
+
+  annotations: ignored('use labels', pairs),
+  attach: ignored(localOnly, keepingZero(flag)),
+  blkio_config: ignored(noField, anything),
+  build: ignored('the nodes pull the image; build and push it first', build),
+  cgroup: ignored(ownNamespaces, text),
+  cgroup_parent: ignored(noField, text),
+  cgroupns_mode: ignored(ownNamespaces, text),
+  container_name: ignored('other services reach this one by its service name or an alias', text),
+  cpu_count: ignored(useCpus, anything),
+  cpu_percent: ignored(useCpus, anything),
+  cpu_period: ignored(useCpus, anything),
+  cpu_quota: ignored(useCpus, anything),
+  cpu_rt_period: ignored(useCpus, anything),
+  cpu_rt_runtime: ignored(useCpus, anything),
+  cpu_shares: ignored(useCpus, anything),
+  cpuset: ignored(useCpus, anything),
+  credential_spec: ignored('it applies only to Windows', anything),
+  develop: ignored(localOnly, anything),
+  device_cgroup_rules: ignored(noField, texts),
+  domainname: ignored('use hostname', text),
+  expose: ignored('all ports are open to the services on the same network', scalarTexts),
+  external_links: ignored('use an external network', texts),
+  ipc: ignored(ownNamespaces, text),
+  links: ignored('services on one network reach each other by name; use network aliases', texts),
+  mac_address: ignored(noField, text),
+  models: ignored(localOnly, anything),
+  network_mode: ignored("for the host's network, join an external network named host", text),
+  oom_kill_disable: ignored(noField, flag),
+  pid: ignored(ownNamespaces, text),
+  post_start: ignored(useJob, anything),
+  pre_start: ignored(useJob, anything),
+  pre_stop: ignored('use stop_signal and stop_grace_period', anything),
+  provider: ignored(localOnly, anything),
+  pull_policy: ignored('use --resolve-image', text),
+  pull_refresh_after: ignored('use --resolve-image', anything),
+  runtime: ignored("each node uses its engine's default runtime", text),
+  storage_opt: ignored(noField, pairs),
+  use_api_socket: ignored('mount /var/run/docker.sock', flag),
+  userns_mode: ignored(ownNamespaces, text),
+  uts: ignored(ownNamespaces, text),
+  volume_driver: ignored('set the driver of each volume', text),
+  volumes_from: ignored('mount the same named volumes', texts),
+}
+
+const serviceKeys = struct(serviceFields)
+
+/** A service in the long syntax. Durations are nanoseconds, and sizes are bytes. */
+export type ComposeService = ShapeValue<typeof serviceKeys>
+
+/** The shape of a service. */
+export const serviceShape: FullShape<ComposeService> = {
+  ...serviceKeys,
+  print(service) {
+    const replicas = service.deploy?.replicas ?? service.scale
+    const withDefaults = service.deploy && {
+      deploy: {
+        resources: {},
+        placement: {},
+        ...service.deploy,
+        ...(replicas !== undefined && { replicas }),
+      },
+    }
+    const linked = (service.links ?? []).map((link) => [
+      link.split(':')[0],
+      { condition: 'service_started', restart: true },
+    ])
+    const depends_on = { ...Object.fromEntries(linked), ...service.depends_on }
+    const printed = serviceKeys.print({ ...service, ...withDefaults, depends_on })
+    return { command: null, entrypoint: null, ...(printed as JsonObject) }
+  },
+}
+
+const externalName = struct({ name: text })
+
+/** `true`, or the older form `{name: NAME}`, which is read as that name. */
+const external: Shape<boolean | string> = {
+  read: (value, scope) =>
+    value.kind === 'mapping'
+      ? externalName.read(value, scope).name || true
+      : flag.read(value, scope),
+  print: (value) => (value === false ? undefined : true),
+}
+
+const resourceFields = { name: text, external, labels: pairs, driver: text, driver_opts: pairs }
+
+const network = struct({
+  ...resourceFields,
+  attachable: flag,
+  internal: flag,
+  enable_ipv4: ignored('overlay networks always have IPv4', keepingZero(flag)),
+  enable_ipv6: ignored('overlay networks have only IPv4', keepingZero(flag)),
+  ipam: struct({
+    driver: text,
+    options: ignored('the cluster allocates the addresses', pairs),
+    config: listOf(
+      struct({
+        subnet: text,
+        gateway: text,
+        ip_range: text,
+        aux_addresses: ignored('use ip_range to keep addresses free', pairs),
+      }),
+      { keyOf: ({ subnet = '' }) => subnet },
+    ),
+  }),
+})
+
+const volume = struct(resourceFields)
+
+const fileObject = struct({
+  ...resourceFields,
+  file: path,
+  environment: text,
+  content: text,
+  template_driver: text,
+})
+
+/** A top-level network. */
+export type ComposeNetwork = ShapeValue<typeof network>
+/** A top-level volume. */
+export type ComposeVolume = ShapeValue<typeof volume>
+/** A top-level secret or config. */
+export type ComposeFileObject = ShapeValue<typeof fileObject> & {
+  /** The value of the variable `environment`, if it is set. It is never printed. */
+  readonly variableValue?: string | undefined
+}
+
+const fileObjects = dictionary<ComposeFileObject>({
+  ...fileObject,
+  read(value, scope) {
+    const entry = fileObject.read(value, scope)
+    return entry.environment ? { ...entry, variableValue: scope.lookup(entry.environment) } : entry
+  },
+})
+
+const include = withShortForm(
+  struct({ path: paths, env_file: paths, project_directory: path }),
+  (short, at, scope) =>
+    /^[\w+]+:\/\/|^git@/.test(short)
+      ? reject(at, 'only local files can be included')
+      : { path: [resolvePath(short, scope)] },
+)
+
+/** The shape of a whole file. */
+export const fileShape = struct({
+  version: { ...anything, print: () => undefined },
+  name: text,
+  include: listOf(include),
+  services: dictionary(serviceShape),
+  networks: dictionary<ComposeNetwork>({
+    ...network,
+    print: (entry) => network.print({ ipam: {}, ...entry }),
+  }),
+  volumes: dictionary(volume),
+  secrets: fileObjects,
+  configs: fileObjects,
+  models: ignored(localOnly, anything),
+})
+
+/** One file, or several after they were merged. */
+export type ComposeFile = ShapeValue<typeof fileShape>

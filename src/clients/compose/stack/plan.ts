@@ -1,0 +1,292 @@
+// Decides what a deployment changes, from a stack and the state of the cluster.
+import type { IpamConfig, ServiceSpec } from '#model/docker.ts'
+import type { DataKind } from '#model/secrets/data-object.ts'
+import { modeView } from '#model/service.ts'
+import type { Diagnostics } from '../syntax/diagnostics.ts'
+import { namespaceLabel } from '#model/service.ts'
+import { predefinedNetworks } from './service-spec.ts'
+import { specChanges, type SpecChange } from './spec-changes.ts'
+import type { Stack, StackNetwork, StackService } from './stack.ts'
+
+/** A service of the cluster, as the API lists it. */
+export interface DeployedService {
+  readonly ID: string
+  readonly Spec: ServiceSpec
+  readonly JobStatus?: { readonly State?: string; readonly IsOutdated?: true }
+}
+
+/** A network of the cluster or of the node's engine, as the API lists it. */
+export interface DeployedNetwork {
+  readonly Id: string
+  readonly Name: string
+  readonly Scope: string
+  readonly Internal?: boolean
+  readonly Attachable?: boolean
+  readonly IPAM?: { readonly Config?: readonly IpamConfig[] | null }
+}
+
+/** A secret or config after the managers have compared its content. */
+export interface DeployedData {
+  readonly kind: DataKind
+  readonly name: string
+  /** Names are found without regard to case, but a reference must have the stored one. */
+  readonly storedName: string
+  /** The version that services are to use. Empty if it is not created yet. */
+  readonly id: string
+  readonly outcome: 'created' | 'rotated' | 'relabelled' | 'unchanged'
+  /** It would get new content, but another stack or a user has created it. */
+  readonly isForeign?: boolean
+}
+
+/** What a plan depends on. */
+export interface DeployedState {
+  /** All services, also those of other stacks. */
+  readonly services: readonly DeployedService[]
+  readonly networks: readonly DeployedNetwork[]
+  /** Those that the stack names. An external one that does not exist is absent. */
+  readonly data: readonly DeployedData[]
+}
+
+/** What happens to one service of the stack. */
+export interface ServiceStep extends StackService {
+  /** `rerun` is for an unchanged job whose last run failed, or preceded a rotation. */
+  readonly action: 'create' | 'update' | 'rerun' | 'keep'
+  /** Empty for `create`. */
+  readonly id: string
+  readonly changes: readonly SpecChange[]
+}
+
+/** The changes of a deployment, in the order in which they are made. */
+export interface StackPlan {
+  /** Services of the stack that the files no longer define. They are removed only when pruning. */
+  readonly orphans: readonly DeployedService[]
+  /** The networks to create. */
+  readonly networks: readonly StackNetwork[]
+  readonly data: readonly DeployedData[]
+  readonly services: readonly ServiceStep[]
+}
+
+/** Makes the plan. What would make the deployment fail halfway is an error in `diagnostics`. */
+export function planDeployment(
+  stack: Stack,
+  state: DeployedState,
+  options: { readonly prunes: boolean },
+  diagnostics: Diagnostics,
+): StackPlan {
+  const names = new Set(stack.services.map(({ spec }) => spec.Name))
+  const others = state.services.filter(({ Spec }) => !names.has(Spec.Name))
+  const orphans = others.filter(({ Spec }) => Spec.Labels?.[namespaceLabel] === stack.name)
+  checkPorts(
+    stack,
+    options.prunes ? others.filter((each) => !orphans.includes(each)) : others,
+    diagnostics,
+  )
+  for (const { kind, name, spec, at } of stack.data) {
+    const stored = state.data.find((each) => each.kind === kind && each.name === name)
+    if (stored?.isForeign === true)
+      diagnostics.error(
+        at,
+        `the ${kind} ${name} has other content and is not part of this stack; declare it as external, or run \`meshctl ${kind} rotate ${name} FILE\``,
+      )
+    if (spec === null && stored === undefined)
+      diagnostics.error(
+        at,
+        `the external ${kind} ${name} does not exist; run \`meshctl ${kind} create ${name} FILE\``,
+      )
+  }
+  return {
+    orphans,
+    networks: stack.networks.filter((network) => isToBeCreated(network, state, diagnostics)),
+    data: state.data,
+    services: withPortOrder(stack, state.services, diagnostics).map((service) =>
+      planService(service, stack, state, diagnostics),
+    ),
+  }
+}
+
+function isToBeCreated(
+  { name, spec, at }: StackNetwork,
+  state: DeployedState,
+  diagnostics: Diagnostics,
+): boolean {
+  const named = state.networks.filter(({ Name }) => Name === name)
+  if (spec === null) {
+    if (!named.some(({ Scope }) => Scope === 'swarm') && !predefinedNetworks.includes(name))
+      diagnostics.error(
+        at,
+        `the external network ${name} does not exist in the cluster; run \`meshctl network create ${name}\``,
+      )
+    return false
+  }
+  const current = named.find(({ Scope }) => Scope === 'swarm')
+  if (current === undefined && named.length > 0)
+    diagnostics.error(
+      at,
+      `this node has a local network named ${name}, as \`docker compose up\` creates; run \`docker network rm ${name}\` there, or give this one another name`,
+    )
+  if (current === undefined) return true
+  const subnets = current.IPAM?.Config?.map(({ Subnet }) => Subnet) ?? []
+  const isSame =
+    Boolean(current.Internal) === Boolean(spec.Internal) &&
+    Boolean(current.Attachable) === Boolean(spec.Attachable) &&
+    (spec.IPAM?.Config ?? []).every(({ Subnet }) => !Subnet || subnets.includes(Subnet))
+  if (!isSame)
+    diagnostics.warn(
+      at,
+      `the network ${name} exists with other settings, and keeps them; to change them, give it another name`,
+    )
+  return false
+}
+
+const ingressPortsOf = ({ EndpointSpec }: ServiceSpec): string[] =>
+  (EndpointSpec?.Ports ?? [])
+    .filter(({ PublishedPort, PublishMode }) => PublishedPort && PublishMode !== 'host')
+    .map(({ PublishedPort, Protocol }) => `${PublishedPort}/${Protocol || 'tcp'}`)
+
+const portHolders = (services: readonly DeployedService[]): Map<string, string> =>
+  new Map(services.flatMap(({ Spec }) => ingressPortsOf(Spec).map((port) => [port, Spec.Name])))
+
+function checkPorts(
+  stack: Stack,
+  others: readonly DeployedService[],
+  diagnostics: Diagnostics,
+): void {
+  const holders = portHolders(others)
+  for (const { spec, at } of stack.services) {
+    for (const port of ingressPortsOf(spec)) {
+      const holder = holders.getOrInsert(port, spec.Name)
+      if (holder !== spec.Name)
+        diagnostics.error(at, `port ${port} is already published by ${holder}`)
+    }
+  }
+  for (const { spec, at } of stack.services) {
+    for (const { PublishedPort, Protocol, PublishMode } of spec.EndpointSpec?.Ports ?? []) {
+      const port = `${PublishedPort}/${Protocol || 'tcp'}`
+      const holder = PublishMode === 'host' ? holders.get(port) : undefined
+      if (holder !== undefined)
+        diagnostics.error(at, `port ${port} is already published by ${holder}`)
+    }
+  }
+}
+
+/**
+ * Makes a service that takes over a port from another one of the stack wait for that one's update.
+ * That is impossible if the other one waits for it, as when two services swap their ports.
+ */
+function withPortOrder(
+  { services }: Stack,
+  deployed: readonly DeployedService[],
+  diagnostics: Diagnostics,
+): StackService[] {
+  const awaited = new Map(services.map(({ spec, dependencies }) => [spec.Name, [...dependencies]]))
+  const waitsFor = (first: string, second: string): boolean => {
+    const reached = new Set([first])
+    for (const name of reached)
+      for (const { service } of awaited.get(name) ?? []) reached.add(service)
+    return reached.has(second)
+  }
+  const holders = portHolders(deployed.filter(({ Spec }) => awaited.has(Spec.Name)))
+  return services.map((service) => {
+    const { Name } = service.spec
+    const dependencies = awaited.get(Name) ?? []
+    for (const port of ingressPortsOf(service.spec)) {
+      const holder = holders.get(port) ?? Name
+      if (holder === Name || dependencies.some((each) => each.service === holder)) continue
+      if (!waitsFor(holder, Name))
+        dependencies.push({ service: holder, condition: 'service_started', isRequired: true })
+      else
+        diagnostics.error(
+          service.at,
+          `${holder} cannot release port ${port} before ${Name} is deployed; deploy the stack without that port first`,
+        )
+    }
+    return { ...service, dependencies }
+  })
+}
+
+const modeOf = ({ Mode }: ServiceSpec): string => modeView(Mode).kind
+
+function planService(
+  service: StackService,
+  stack: Stack,
+  state: DeployedState,
+  diagnostics: Diagnostics,
+): ServiceStep {
+  const { Name } = service.spec
+  const current = state.services.find(({ Spec }) => Spec.Name === Name)
+  const spec = withReferences(service.spec, state.data, current?.Spec.TaskTemplate.ForceUpdate)
+  if (current === undefined) return { ...service, spec, action: 'create', id: '', changes: [] }
+  const remedy = `remove it first with \`meshctl service rm ${Name}\``
+  if (current.Spec.Labels?.[namespaceLabel] !== stack.name)
+    diagnostics.error(
+      service.at,
+      `the service ${Name} exists and is not part of this stack; ${remedy}`,
+    )
+  else if (modeOf(current.Spec) !== modeOf(spec))
+    diagnostics.error(
+      service.at,
+      `the mode of ${Name} cannot change from ${modeOf(current.Spec)} to ${modeOf(spec)}; ${remedy}`,
+    )
+  const changes = specChanges(
+    withNetworkNames(current.Spec, state.networks),
+    withNetworkNames(spec, state.networks),
+  )
+  const { State, IsOutdated = false } = current.JobStatus ?? {}
+  const needsRun = (State === 'failed' || IsOutdated) && !spec.Labels?.['mesh.schedule']
+  const action = changes.length > 0 ? 'update' : needsRun ? 'rerun' : 'keep'
+  return { ...service, spec, action, id: current.ID, changes }
+}
+
+/** Fills in the versions of secrets and configs, and keeps the counter of forced updates. */
+function withReferences(
+  spec: ServiceSpec,
+  data: readonly DeployedData[],
+  ForceUpdate = 0,
+): ServiceSpec {
+  const find = (kind: DataKind, name: string) =>
+    data.find((each) => each.kind === kind && each.name === name) ?? { id: '', storedName: name }
+  const container = spec.TaskTemplate.ContainerSpec
+  const Secrets = container.Secrets?.map((each) => {
+    const { id, storedName } = find('secret', each.SecretName)
+    return { ...each, SecretID: id, SecretName: storedName }
+  })
+  const Configs = container.Configs?.map((each) => {
+    const { id, storedName } = find('config', each.ConfigName)
+    return { ...each, ConfigID: id, ConfigName: storedName }
+  })
+  const ContainerSpec = { ...container, ...(Secrets && { Secrets }), ...(Configs && { Configs }) }
+  return { ...spec, TaskTemplate: { ...spec.TaskTemplate, ContainerSpec, ForceUpdate } }
+}
+
+function withNetworkNames(spec: ServiceSpec, networks: readonly DeployedNetwork[]): ServiceSpec {
+  const Networks = (spec.TaskTemplate.Networks ?? []).map((attachment) => ({
+    ...attachment,
+    Target: networks.find(({ Id }) => Id === attachment.Target)?.Name ?? attachment.Target,
+  }))
+  return { ...spec, TaskTemplate: { ...spec.TaskTemplate, Networks } }
+}
+
+const changeSigns = { added: '+', removed: '-', changed: '~' } as const
+const dataVerbs = { created: 'create', rotated: 'rotate', relabelled: 'relabel' } as const
+
+/** Describes a plan, one line for each change. It is empty if the plan changes nothing. */
+export function describePlan(plan: StackPlan, { prunes }: { readonly prunes: boolean }): string[] {
+  return [
+    ...(prunes ? plan.orphans : []).map(({ Spec }) => `remove service ${Spec.Name}`),
+    ...plan.networks.map(({ name }) => `create network ${name}`),
+    ...plan.data.flatMap(({ kind, name, outcome }) =>
+      outcome === 'unchanged' ? [] : `${dataVerbs[outcome]} ${kind} ${name}`,
+    ),
+    ...plan.services.flatMap(({ action, spec, changes }) => {
+      if (action === 'keep') return []
+      const details = changes.map(
+        ({ kind, field, detail }) =>
+          `  ${changeSigns[kind]} ${field}${detail === null ? '' : `: ${detail}`}`,
+      )
+      return [
+        `${action} ${modeOf(spec).endsWith('-job') ? 'job' : 'service'} ${spec.Name}`,
+        ...details,
+      ]
+    }),
+  ]
+}

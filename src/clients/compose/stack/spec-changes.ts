@@ -1,0 +1,122 @@
+// Compares two service specs field by field.
+import type { ServiceSpec, UpdateConfig } from '#model/docker.ts'
+import { withTaskDefaults } from '#model/task-spec.ts'
+import { formatDuration } from '../schema/scalars.ts'
+import { imageLabel } from './service-spec.ts'
+
+/** One field that differs. */
+export interface SpecChange {
+  /** Such as `Image` or `Env.TZ`. */
+  readonly field: string
+  readonly kind: 'added' | 'removed' | 'changed'
+  /** `old → new`, only for fields that cannot hold a password. */
+  readonly detail: string | null
+}
+
+/**
+ * Lists the differences. A default value equals an absent field, and the order of ports, mounts,
+ * secrets and configs does not matter. Both specs must refer to networks by name.
+ */
+export function specChanges(current: ServiceSpec, wanted: ServiceSpec): SpecChange[] {
+  const [before, after] = [fieldsOf(current), fieldsOf(wanted)]
+  if (before.get('Image') !== after.get('Image'))
+    for (const fields of [before, after]) fields.delete(`Labels.${imageLabel}`)
+  return [...new Set([...before.keys(), ...after.keys()])].sort().flatMap((field): SpecChange[] => {
+    const values = [before.get(field), after.get(field)]
+    const [old, next] = values
+    if (old === next) return []
+    const kind = old === undefined ? 'added' : next === undefined ? 'removed' : 'changed'
+    const isPublic = publicFields.test(field) || values.every((value) => typeof value !== 'string')
+    const shown = values.flatMap((value) => (value === undefined ? [] : formatValue(field, value)))
+    return [{ field, kind, detail: isPublic ? shown.join(' → ') : null }]
+  })
+}
+
+/** Variables, arguments, labels and driver options are often interpolated from passwords. */
+const publicFields =
+  /^(?:Image$|User$|Dir$|Hostname$|StopSignal$|Capability|Placement\.|Ports\.|EndpointMode|RestartPolicy\.|(?:Update|Rollback)Config\.|Networks\..*\.Aliases$|Mounts\..*\.(?:Source|Type)$|Labels\.mesh\.)/
+
+const durationFields = /(?:Delay|Monitor|Window|Interval|Timeout|Period)$/
+
+type FieldValue = string | number | boolean
+
+function formatValue(field: string, value: FieldValue): string {
+  if (typeof value !== 'number') return String(value)
+  if (field.endsWith('.Mode')) return `0${value.toString(8)}`
+  return durationFields.test(field) ? formatDuration(value) : String(value)
+}
+
+const updateDefaults: UpdateConfig = { Parallelism: 1, FailureAction: 'pause', Order: 'stop-first' }
+
+const withUpdateDefaults = (config: UpdateConfig = {}): UpdateConfig => ({
+  ...updateDefaults,
+  ...Object.fromEntries(Object.entries(config).filter(([, value]) => value !== '')),
+})
+
+const keyed = <T>(items: readonly T[] = [], entryOf: (item: T) => readonly [string, unknown]) =>
+  Object.fromEntries(items.map(entryOf))
+
+/** Makes keys of the entries whose value may be empty, and which would otherwise be dropped. */
+const quoted = (mapping: Readonly<Record<string, string>> = {}) =>
+  keyed(Object.entries(mapping), ([name, value]) => [name, JSON.stringify(value)])
+
+function fieldsOf(spec: ServiceSpec): Map<string, FieldValue> {
+  const {
+    ContainerSpec: container,
+    ForceUpdate: _count,
+    ...task
+  } = withTaskDefaults(spec.TaskTemplate)
+  const { Labels, PullOptions: _credentials, ...settings } = container
+  const normalized = {
+    ...task,
+    ...settings,
+    Labels: quoted(spec.Labels),
+    ContainerLabels: quoted(Labels),
+    Sysctls: quoted(container.Sysctls),
+    Init: container.Init === undefined ? '' : container.Init ? true : 'false',
+    Env: keyed(container.Env, (entry) => [entry.split('=')[0] ?? '', entry]),
+    Mounts: keyed(container.Mounts, ({ Target, ...mount }) => [Target, mount]),
+    Secrets: keyed(container.Secrets, ({ File: { Name, ...file }, SecretID, SecretName }) => [
+      Name,
+      { ...file, Content: `${SecretName} ${SecretID}` },
+    ]),
+    Configs: keyed(container.Configs, ({ File: { Name, ...file } = { Name: '' }, ...config }) => [
+      Name,
+      { ...file, Content: `${config.ConfigName} ${config.ConfigID}` },
+    ]),
+    Networks: keyed(task.Networks, ({ Target, Aliases = [], DriverOpts }) => [
+      Target,
+      { Aliases: Aliases.join(', ') || '(none)', DriverOpts },
+    ]),
+    RestartPolicy: { ...task.RestartPolicy, Condition: task.RestartPolicy?.Condition || 'any' },
+    UpdateConfig: withUpdateDefaults(spec.UpdateConfig),
+    RollbackConfig: withUpdateDefaults(spec.RollbackConfig),
+    EndpointMode: spec.EndpointSpec?.Mode || 'vip',
+    Ports: keyed(spec.EndpointSpec?.Ports, (port) => [
+      `${port.PublishedPort || ''}:${port.TargetPort}/${port.Protocol || 'tcp'}`,
+      [port.PublishMode || 'ingress', port.Name].filter(Boolean).join(' '),
+    ]),
+    Job: spec.Mode?.ReplicatedJob,
+  }
+  const fields = new Map<string, FieldValue>()
+  flatten(normalized, '', fields)
+  for (const name of ['SwapBytes', 'MemorySwappiness'] as const) {
+    if (task.Resources?.[name] === 0) fields.set(`Resources.${name}`, 0)
+  }
+  const { Replicated } = spec.Mode ?? {}
+  if (Replicated !== undefined) fields.set('Replicas', Replicated.Replicas ?? 1)
+  return fields
+}
+
+/** Go clients may send a zero value for an absent field, so zero values are left out. */
+function flatten(value: unknown, path: string, into: Map<string, FieldValue>): void {
+  if (!value) return
+  if (typeof value !== 'object') {
+    into.set(path, value as FieldValue)
+  } else if (Array.isArray(value) && value.every((item) => typeof item === 'string')) {
+    if (value.length > 0) into.set(path, JSON.stringify(value))
+  } else {
+    for (const [key, inner] of Object.entries(value))
+      flatten(inner, path === '' ? key : `${path}.${key}`, into)
+  }
+}

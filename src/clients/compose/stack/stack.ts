@@ -1,0 +1,226 @@
+// Converts a project to the objects of a stack.
+import type { IpamConfig, NetworkSpec, ServiceSpec } from '#model/docker.ts'
+import {
+  dataKinds,
+  maxDataBytes,
+  validateDataName,
+  type DataKind,
+  type DataSpec,
+} from '#model/secrets/data-object.ts'
+import { validateServiceName } from '#model/service.ts'
+import { usedKeys, type ComposeProject } from '../project.ts'
+import type { ComposeService } from '../schema/compose-file.ts'
+import { entryOf, positionOf } from '../schema/shape.ts'
+import { Diagnostics, reject, type SourcePosition } from '../syntax/diagnostics.ts'
+import { compact, plainMap, withNamespace } from './container-spec.ts'
+import { predefinedNetworks, toServiceSpec, type ConversionContext } from './service-spec.ts'
+import { checkNames, clusterName, serviceName } from './swarm-limits.ts'
+
+/** The objects that a project defines or needs. */
+export interface Stack {
+  readonly name: string
+  readonly networks: readonly StackNetwork[]
+  readonly data: readonly StackData[]
+  /** Each comes after its dependencies. */
+  readonly services: readonly StackService[]
+}
+
+/** A network that a service of the stack uses. */
+export interface StackNetwork {
+  readonly name: string
+  /** Null for an external network. */
+  readonly spec: NetworkSpec | null
+  readonly at: SourcePosition
+}
+
+/** A secret or config. */
+export interface StackData {
+  readonly kind: DataKind
+  readonly name: string
+  /** Null for an external one. */
+  readonly spec: DataSpec | null
+  readonly at: SourcePosition
+}
+
+/** A service. Its spec refers to networks, secrets and configs by name only. */
+export interface StackService {
+  readonly spec: ServiceSpec
+  readonly dependencies: readonly ServiceDependency[]
+  /** The keys as the files have them, for the position of an error. */
+  readonly written: ComposeService
+  readonly at: SourcePosition
+}
+
+/** What must hold before a service is created or updated. */
+export interface ServiceDependency {
+  /** The name in the cluster. */
+  readonly service: string
+  readonly condition: 'service_started' | 'service_healthy' | 'service_completed_successfully'
+  /** If not, its failure does not hold back the dependent service. */
+  readonly isRequired: boolean
+}
+
+/** Converts a project. Returns null if it has errors, which are then in the diagnostics. */
+export function toStack(context: ConversionContext): Stack | null {
+  const { project, diagnostics } = context
+  const services = Object.entries(project.services)
+  const dependencies = orderServices(project, diagnostics)
+  const awaited = new Set(
+    [...dependencies.values()]
+      .flat()
+      .filter(({ condition }) => condition === 'service_completed_successfully')
+      .map(({ service }) => service),
+  )
+  const usedNetworks = [...usedKeys(services, 'networks')]
+    .sort()
+    .flatMap((key) => entryOf(project.networks, key) ?? [])
+  const networks = usedNetworks.flatMap(
+    (network) => diagnostics.attempt(() => toNetwork(network, context)) ?? [],
+  )
+  checkNames(
+    'network',
+    usedNetworks.map((network) => ({ name: network.name, at: positionOf(network) })),
+    diagnostics,
+  )
+  checkNames(
+    'service',
+    services.map(([key, each]) => ({ name: `${project.name}_${key}`, at: positionOf(each) })),
+    diagnostics,
+  )
+  const stack: Stack = {
+    name: project.name,
+    networks: [...new Map(networks.map((network) => [network.name, network])).values()],
+    data: dataKinds.flatMap((kind) => toDataObjects(kind, context)),
+    services: [...dependencies].flatMap(([key, own]) => {
+      const service = entryOf(project.services, key) ?? {}
+      const isAwaited = awaited.has(serviceName(project, key))
+      const spec = diagnostics.attempt(() => toServiceSpec(key, service, isAwaited, context))
+      return spec === undefined
+        ? []
+        : [{ spec, dependencies: own, written: service, at: positionOf(service) }]
+    }),
+  }
+  return diagnostics.hasErrors ? null : stack
+}
+
+/**
+ * Returns the dependencies of each service by its key, dependencies first. `docker stack` accepts a
+ * cycle, so the dependency that closes one is dropped with a warning.
+ */
+function orderServices(
+  project: ComposeProject,
+  diagnostics: Diagnostics,
+): ReadonlyMap<string, readonly ServiceDependency[]> {
+  const ordered = new Map<string, readonly ServiceDependency[]>()
+  const visit = (key: string, path: readonly string[]): void => {
+    if (ordered.has(key)) return
+    const written = entryOf(project.services, key)?.depends_on ?? {}
+    const dependencies = Object.entries(written).flatMap(([other, entry]): ServiceDependency[] => {
+      const condition = entry.condition || 'service_started'
+      if (!Object.hasOwn(project.services, other)) return []
+      if (project.isSwarmCompatible && condition === 'service_started') return []
+      if (path.includes(other)) {
+        const cycle = [...path.slice(path.indexOf(other)), other].join(' → ')
+        diagnostics.warn(positionOf(written, other), `ignored: it closes the cycle ${cycle}`)
+        return []
+      }
+      visit(other, [...path, other])
+      return [
+        { service: serviceName(project, other), condition, isRequired: entry.required ?? true },
+      ]
+    })
+    ordered.set(key, dependencies)
+  }
+  for (const key of Object.keys(project.services).sort()) visit(key, [key])
+  return ordered
+}
+
+function toNetwork(
+  network: ComposeProject['networks'][string],
+  { project, diagnostics }: ConversionContext,
+): StackNetwork {
+  const { driver, ipam } = network
+  const name = clusterName(network.name)
+  const at = positionOf(network)
+  if (network.external || predefinedNetworks.includes(name)) return { name, spec: null, at }
+  const problem = validateServiceName(name)
+  if (problem !== null) reject(at, problem)
+  if (driver === 'bridge')
+    diagnostics.warn(
+      positionOf(network, 'driver'),
+      'an overlay network is created instead, so that it spans the nodes',
+    )
+  else if (driver && driver !== 'overlay')
+    reject(
+      positionOf(network, 'driver'),
+      `create the ${driver} network on each node, and declare it as external`,
+    )
+  const blocks = ipam?.config?.map(({ subnet, gateway, ip_range }) =>
+    compact<IpamConfig>({ Subnet: subnet, Gateway: gateway, IPRange: ip_range }),
+  )
+  const spec = compact<NetworkSpec>({
+    Name: name,
+    Labels: withNamespace(project, network.labels),
+    Options: driver === 'bridge' ? undefined : plainMap(network.driver_opts),
+    Internal: network.internal,
+    Attachable: network.attachable,
+    IPAM: ipam && compact({ Driver: ipam.driver, Config: blocks }),
+  })
+  return { name, spec, at }
+}
+
+/** As with `docker stack`, an unused one is created too. If that is impossible, it is skipped. */
+function toDataObjects(kind: DataKind, context: ConversionContext): StackData[] {
+  const { project, diagnostics } = context
+  const used = usedKeys(Object.entries(project.services), `${kind}s`)
+  return Object.entries(project[`${kind}s`]).flatMap(([key, entry]): StackData[] => {
+    const base = { kind, name: entry.name, at: positionOf(entry) }
+    if (entry.external) return used.has(key) ? [{ ...base, spec: null }] : []
+    const own = used.has(key) ? diagnostics : new Diagnostics()
+    const spec = own.attempt(() => toDataSpec(kind, entry, context))
+    if (spec !== undefined) return [{ ...base, spec }]
+    if (own !== diagnostics)
+      for (const error of own.errors)
+        diagnostics.warn(error, `unused, and skipped: ${error.message}`)
+    return []
+  })
+}
+
+function toDataSpec(
+  kind: DataKind,
+  entry: ComposeProject['secrets'][string],
+  context: ConversionContext,
+): DataSpec {
+  const at = positionOf(entry)
+  const problem = validateDataName(entry.name)
+  if (problem !== null) reject(at, problem)
+  if (entry.driver) reject(positionOf(entry, 'driver'), `${kind} drivers are not supported`)
+  if (entry.template_driver && entry.template_driver !== 'golang')
+    reject(positionOf(entry, 'template_driver'), 'must be golang')
+  const content = contentOf(entry, context)
+  if (content.length === 0 || content.length > maxDataBytes[kind])
+    reject(at, `has ${content.length} bytes; a ${kind} has 1 to ${maxDataBytes[kind]}`)
+  return compact<DataSpec>({
+    Name: entry.name,
+    Labels: withNamespace(context.project, entry.labels),
+    Data: Buffer.from(content).toString('base64'),
+    Templating: entry.template_driver ? { Name: entry.template_driver } : undefined,
+  })
+}
+
+function contentOf(
+  entry: ComposeProject['secrets'][string],
+  { readFile }: ConversionContext,
+): Uint8Array {
+  const { file, environment, content } = entry
+  if ([file, environment, content].filter((source) => source !== undefined).length !== 1)
+    reject(positionOf(entry), 'needs exactly one of file, environment, content and external')
+  if (file === undefined) {
+    const text = content ?? entry.variableValue
+    if (text !== undefined) return new TextEncoder().encode(text)
+    reject(positionOf(entry, 'environment'), `the variable ${environment} is not set`)
+  }
+  const bytes = readFile(file)
+  if (typeof bytes === 'string') reject(positionOf(entry, 'file'), `cannot read ${file}: ${bytes}`)
+  return bytes
+}

@@ -1,0 +1,149 @@
+// The API calls that a browser may make through the dashboard. No response on this list holds a
+// service's spec, so environment values stay out of the browser.
+import type { IncomingMessage, ServerResponse } from 'node:http'
+import { pipeline } from 'node:stream/promises'
+import { isNotFound, retryOutOfSequence } from '../../api-client/client-error.ts'
+import type { ApiCall } from '../../api-client/http-client.ts'
+import type { MeshClient } from '../../api-client/mesh-client.ts'
+import type { WriteResult } from '../../api-client/types.ts'
+import type { EdgeSettings } from '#model/edge/settings.ts'
+import type { CallerIdentity } from '#model/cluster/watch.ts'
+import type { ServiceSpec } from '#model/docker.ts'
+import { withReplicas } from '#model/service.ts'
+import { parseJson, readFields, refusal, sendValue } from './messages.ts'
+
+/** An id or a name. It cannot hold a slash, a dot or an escape. */
+const name = String.raw`\w[\w-]*`
+const anyOf = (...patterns: string[]): RegExp => new RegExp(`^/(?:${patterns.join('|')})$`)
+
+const documentPaths = anyOf(
+  `mesh/(?:ingress|routes|certificates|stats|stats/services/${name})`,
+  `services/${name}/explanation`,
+)
+const logPaths = anyOf(`(?:services|tasks)/${name}/logs`)
+const actionPaths = anyOf(`services/(${name})/(scale|restart|rollback)`)
+
+/** More than two heartbeats of the watch stream. After it, the next manager is tried. */
+const watchTimeoutMs = 12_000
+
+/** How the dashboard reaches the cluster. */
+export interface ProxyOptions {
+  readonly client: MeshClient
+  /** Refuses writes, whatever the user's role allows. */
+  readonly isReadOnly: boolean
+}
+
+/**
+ * Serves a request of a signed-in browser. None of its headers reach the cluster.
+ *
+ * @param target - The request's URL, whose path starts with `/api/`.
+ * @throws ClientError 404 if the call is not on the allow-list, or the error of the call.
+ */
+export async function proxyApiCall(
+  options: ProxyOptions,
+  target: URL,
+  req: IncomingMessage,
+  res: ServerResponse,
+): Promise<void> {
+  const { client } = options
+  const path = target.pathname.slice('/api'.length)
+  const query = Object.fromEntries(target.searchParams)
+  const [, service, action] = actionPaths.exec(path) ?? []
+  if (req.method === 'POST' && service !== undefined && action !== undefined) {
+    if (options.isReadOnly) {
+      const hint = 'start `meshctl dashboard` without --read-only'
+      throw refusal(403, 'read-only', 'this dashboard is read-only', '', hint)
+    }
+    const { Replicas } = await readFields(req)
+    const { Warnings = null } = await changeService(client, service, action, Replicas)
+    return sendValue(res, 200, { Warnings })
+  }
+  if (req.method === 'GET') {
+    const call = { method: 'GET', path, query } as const
+    // Like the watch stream, these reads must work without a quorum.
+    const read = { ...call, query: { ...query, stale: '1' } }
+    if (path === '/mesh/whoami') return sendValue(res, 200, await readIdentity(options))
+    if (path === '/mesh/edge') {
+      // The other settings include the dynamic configuration, which may hold password hashes.
+      const { Enabled, EntryPoints } = await client.http.call<EdgeSettings>(read)
+      return sendValue(res, 200, { Enabled, EntryPoints })
+    }
+    if (documentPaths.test(path)) return sendValue(res, 200, await client.http.call(read))
+    if (logPaths.test(path)) return relay(client, read, res)
+    if (path === '/events') return relay(client, { ...call, query: ofCluster(query) }, res)
+    if (path === '/mesh/watch') {
+      return relay(client, { ...call, timeoutMs: watchTimeoutMs }, res).catch(explainOldDaemon)
+    }
+  }
+  throw refusal(404, 'not-found', `the dashboard does not offer ${req.method} ${target.pathname}`)
+}
+
+/**
+ * Returns the user as the browser should see it.
+ *
+ * @throws ClientError if the daemon is unreachable or older than 0.5.
+ */
+export async function readIdentity({ client, isReadOnly }: ProxyOptions): Promise<CallerIdentity> {
+  const { User, Role } = await client.http
+    .call<CallerIdentity>({ method: 'GET', path: '/mesh/whoami' })
+    .catch(explainOldDaemon)
+  return { User, Role: isReadOnly ? 'reader' : Role }
+}
+
+/** An older daemon does not know the endpoint, and reserves unknown endpoints for admins. */
+function explainOldDaemon(error: unknown): never {
+  const isDenied = error instanceof Error && /^user \S+ may not do this$/.test(error.message)
+  if (!isNotFound(error) && !isDenied) throw error
+  const why = 'the dashboard needs meshd 0.5 or later'
+  const hint = 'upgrade the managers; `meshctl version` shows the version of the daemon'
+  throw refusal(501, 'old-daemon', 'this daemon cannot serve the dashboard', why, hint)
+}
+
+/** Leaves out the engine's events, which hold the labels of containers and the commands of execs. */
+function ofCluster(query: Record<string, string>): Record<string, string> {
+  const filters = parseJson(query['filters'] ?? '{}')
+  if (filters === null) throw refusal(400, 'bad-request', 'filters must be a JSON object')
+  return { ...query, filters: JSON.stringify({ ...filters, scope: ['swarm'] }) }
+}
+
+async function relay(client: MeshClient, call: ApiCall, res: ServerResponse): Promise<void> {
+  const closed = new AbortController()
+  res.once('close', () => closed.abort())
+  const { contentType, chunks } = await client.http.stream({ ...call, signal: closed.signal })
+  // The cluster must not be able to make the browser render a response as a page of this origin.
+  const isKnown = /^(?:text\/event-stream|application\/(?:json|vnd\.docker\.[a-z-]+))$/
+  const type = isKnown.test(contentType) ? contentType : 'application/octet-stream'
+  res.writeHead(200, { 'content-type': type }).flushHeaders()
+  await pipeline(chunks, res)
+}
+
+/** The daemon checks the user's role, and records the write in its audit log. */
+function changeService(
+  client: MeshClient,
+  reference: string,
+  action: string,
+  replicas: unknown,
+): Promise<WriteResult> {
+  return retryOutOfSequence(async () => {
+    const { ID, Version, Spec } = await client.service(reference)
+    if (action === 'rollback') return client.rollBackService(ID, Version.Index, Spec)
+    const spec = action === 'scale' ? scaled(Spec, replicas) : restarted(Spec)
+    return client.updateService(ID, Version.Index, { spec })
+  })
+}
+
+function scaled(spec: ServiceSpec, replicas: unknown): ServiceSpec {
+  if (typeof replicas !== 'number' || !Number.isSafeInteger(replicas) || replicas < 0) {
+    throw refusal(400, 'bad-request', 'the number of replicas must be a whole number, 0 or more')
+  }
+  const changed = withReplicas(spec, replicas)
+  if (changed !== null) return changed
+  const why = 'it is a global service, which runs one task on each node'
+  throw refusal(400, 'bad-request', `service ${spec.Name} cannot be scaled`, why)
+}
+
+/** As `docker service update --force`. */
+const restarted = ({ TaskTemplate: template, ...spec }: ServiceSpec): ServiceSpec => ({
+  ...spec,
+  TaskTemplate: { ...template, ForceUpdate: (template.ForceUpdate ?? 0) + 1 },
+})

@@ -1,0 +1,61 @@
+// The JSON bodies of the dashboard's requests and responses. Errors have the shape of the API's.
+import type { IncomingMessage, ServerResponse } from 'node:http'
+import { ClientError } from '../../api-client/client-error.ts'
+
+const maxBodyBytes = 1024
+
+/** Creates an error with which the dashboard itself refuses a request. */
+export const refusal = (status: number, code: string, what: string, why = '', hint = '') =>
+  new ClientError({ kind: 'refused', status, code: `dashboard/${code}`, what, why, hint })
+
+/**
+ * Reads a JSON object of at most 1 KiB.
+ *
+ * @throws ClientError 400 for any other body.
+ */
+export async function readFields(req: IncomingMessage): Promise<Record<string, unknown>> {
+  const isJson = /^application\/json\b/.test(req.headers['content-type'] ?? '')
+  if (isJson && Number(req.headers['content-length']) <= maxBodyBytes) {
+    const text = Buffer.concat((await req.toArray()) as Buffer[]).toString()
+    const value = parseJson(text)
+    if (value !== null) return value
+  }
+  throw refusal(
+    400,
+    'bad-request',
+    `the body must be a JSON object of at most ${maxBodyBytes} bytes`,
+  )
+}
+
+/** Parses a JSON object. Returns null for any other text. */
+export function parseJson(text: string): Record<string, unknown> | null {
+  try {
+    const value: unknown = JSON.parse(text)
+    return typeof value === 'object' ? (value as Record<string, unknown> | null) : null
+  } catch {
+    return null
+  }
+}
+
+/** Sends a complete JSON response. */
+export function sendValue(res: ServerResponse, status: number, value: unknown): void {
+  res.writeHead(status, { 'content-type': 'application/json' }).end(JSON.stringify(value))
+}
+
+/** Sends an error, or cuts off a response that has begun. An unreachable cluster is a 502. */
+export function sendFailure(res: ServerResponse, error: unknown): void {
+  if (res.headersSent) return void res.destroy()
+  const { status, code, what, why, hint } = describe(error)
+  sendValue(res, status, { message: why === '' ? what : `${what}: ${why}`, code, what, why, hint })
+}
+
+function describe(error: unknown) {
+  if (!(error instanceof ClientError)) {
+    const why = error instanceof Error ? error.message : String(error)
+    return { status: 500, code: 'dashboard/internal', what: 'the request failed', why, hint: '' }
+  }
+  if (error.fault.kind === 'refused') return error.fault
+  const { host, reason: why } = error.fault
+  const what = `cannot reach meshd at ${host}`
+  return { status: 502, code: 'dashboard/unreachable', what, why, hint: '' }
+}

@@ -1,0 +1,39 @@
+import { readdirSync, readFileSync } from 'node:fs'
+import type { ServerResponse } from 'node:http'
+import { extname, join } from 'node:path'
+import { builtDashboard } from '#platform/runtime/paths.ts'
+import type { UiBundle } from './build-ui.ts'
+import { refusal } from './messages.ts'
+
+const contentTypes: Readonly<Record<string, string>> = {
+  '.html': 'text/html; charset=utf-8',
+  '.js': 'text/javascript; charset=utf-8',
+  '.css': 'text/css; charset=utf-8',
+  '.svg': 'image/svg+xml',
+}
+
+/**
+ * The files of the browser code, in memory, so a request never names a path on disk. A release
+ * reads them at the start, and is not disturbed by an upgrade. A checkout builds them again for each
+ * load of the page.
+ */
+export class UiFiles {
+  #files: Promise<UiBundle['files']> | null =
+    builtDashboard === null ? null : Promise.resolve(readFolder(builtDashboard))
+
+  /** @throws ClientError 404 if there is no such file. */
+  async send(path: string, res: ServerResponse): Promise<void> {
+    if (this.#files === null || (builtDashboard === null && path === '/')) {
+      this.#files = import('./build-ui.ts').then(async ({ buildUi }) => (await buildUi()).files)
+    }
+    const name = path === '/' ? 'index.html' : path.slice(1)
+    const [content, type] = [(await this.#files).get(name), contentTypes[extname(name)]]
+    if (content === undefined || type === undefined) {
+      throw refusal(404, 'not-found', `page not found: ${path}`)
+    }
+    res.writeHead(200, { 'content-type': type, 'content-length': content.length }).end(content)
+  }
+}
+
+const readFolder = (folder: string): UiBundle['files'] =>
+  new Map(readdirSync(folder).map((name) => [name, readFileSync(join(folder, name))]))

@@ -1,0 +1,89 @@
+// Sums up the state of a node, a service, a task or a certificate in a word and a colour.
+import type { CertificateReport } from '#model/certificates/certificate-report.ts'
+import type { NodeSummary, ServiceSummary, TaskSummary } from '#model/cluster/watch.ts'
+
+/** The meaning of a colour. `busy`: a change is in progress. `idle`: off on purpose. */
+export type Tone = 'good' | 'busy' | 'warn' | 'bad' | 'idle'
+
+/** A state for display. The text always carries the meaning; the colour only repeats it. */
+export interface HealthLabel {
+  readonly tone: Tone
+  readonly text: string
+}
+
+/** Returns the state of a node. */
+export function healthOfNode(node: NodeSummary): HealthLabel {
+  if (node.State === 'down') return { tone: 'bad', text: 'Down' }
+  if (node.State !== 'ready') return { tone: 'warn', text: 'Unknown' }
+  if (node.ManagerStatus === 'unreachable') return { tone: 'warn', text: 'Unreachable' }
+  if (node.Availability === 'drain') return { tone: 'idle', text: 'Drained' }
+  if (node.Availability === 'pause') return { tone: 'idle', text: 'Paused' }
+  return { tone: node.Problems.length > 0 || node.Message ? 'warn' : 'good', text: 'Ready' }
+}
+
+/** Whether the service is a job. */
+export const isJobService = ({ Mode }: ServiceSummary): boolean => Mode.endsWith('-job')
+
+/** Whether an update or a rollback has begun and is not complete. */
+export const hasRollout = (service: ServiceSummary): boolean =>
+  !isJobService(service) && service.UpdateStatus?.State.endsWith('completed') === false
+
+const jobStates = {
+  scheduled: { tone: 'idle', text: 'Scheduled' },
+  running: { tone: 'busy', text: 'Running' },
+  completed: { tone: 'idle', text: 'Completed' },
+  failed: { tone: 'bad', text: 'Failed' },
+  replaced: { tone: 'idle', text: 'Replaced' },
+} as const
+
+/** Returns the state of a service. */
+export function healthOfService(service: ServiceSummary): HealthLabel {
+  const { RunningTasks: running, DesiredTasks: desired, Job } = service
+  const update = service.UpdateStatus?.State
+  if (service.IsStopped) return { tone: 'idle', text: 'Stopped' }
+  if (Job?.State === 'running' && running === 0) return { tone: 'warn', text: 'Waiting' }
+  if (Job !== undefined) return jobStates[Job.State]
+  if (update === 'updating') return { tone: 'busy', text: 'Updating' }
+  if (update === 'rollback_started') return { tone: 'busy', text: 'Rolling back' }
+  if (running === 0 && desired > 0) return { tone: 'bad', text: 'Not running' }
+  if (update === 'paused') return { tone: 'warn', text: 'Update paused' }
+  if (update === 'rollback_paused') return { tone: 'warn', text: 'Rollback paused' }
+  if (running < desired) return { tone: 'warn', text: 'Degraded' }
+  if (desired === 0) return { tone: 'idle', text: 'No tasks' }
+  return { tone: 'good', text: update === 'rollback_completed' ? 'Rolled back' : 'Running' }
+}
+
+const endStates = new Set(['complete', 'shutdown', 'failed', 'rejected', 'remove', 'orphaned'])
+
+/** Whether a task has terminated. */
+export const hasEnded = ({ State }: TaskSummary): boolean => endStates.has(State)
+
+/** Whether the orchestrator wants the task to run, now or after a delay. */
+export const isWanted = ({ DesiredState }: TaskSummary): boolean =>
+  DesiredState !== 'shutdown' && DesiredState !== 'remove'
+
+/** Returns the state of a task. One on a node that is down keeps its last state in the API. */
+export function healthOfTask(task: TaskSummary, node: NodeSummary | undefined): HealthLabel {
+  const { State: text } = task
+  if (text === 'failed' || text === 'rejected') return { tone: 'bad', text }
+  if (hasEnded(task)) return { tone: 'idle', text }
+  if (node?.State === 'down') return { tone: 'bad', text: 'node down' }
+  if (!isWanted(task)) return { tone: 'idle', text: 'stopping' }
+  if (text === 'running') return { tone: 'good', text }
+  return { tone: text === 'pending' || task.Err ? 'warn' : 'busy', text }
+}
+
+const expiryWarningMs = 14 * 24 * 3_600_000
+
+/** Returns the state of a certificate. It is a warning in its last 14 days, unless renewal is ahead. */
+export function healthOfCertificate(report: CertificateReport, nowMs: number): HealthLabel {
+  const { Status: text, NotAfter = '', RenewAt = '' } = report
+  if (text === 'expired' || text === 'failed') return { tone: 'bad', text }
+  if (text === 'ordering' || text === 'renewing') return { tone: 'busy', text }
+  if (text === 'unused') return { tone: 'idle', text }
+  if (text === 'none') return { tone: 'warn', text: 'no certificate' }
+  if (text === 'not yet valid') return { tone: 'warn', text }
+  const isExpiring =
+    Date.parse(NotAfter) - nowMs < expiryWarningMs && !(Date.parse(RenewAt) > nowMs)
+  return isExpiring ? { tone: 'warn', text: 'expires soon' } : { tone: 'good', text }
+}

@@ -1,0 +1,21 @@
+import type { ApiRouter } from '../../../api-client/types.ts'
+
+/** A problem in the labels of a service. */
+export interface ListedLabelProblem extends Pick<ApiRouter, 'ServiceID' | 'ServiceName'> {
+  readonly text: string
+  /** The names of the routes that it affects. */
+  readonly routes: readonly string[]
+}
+
+/** Lists each problem once. The API repeats that of a middleware for every route that uses it. */
+export function listLabelProblems(routers: readonly ApiRouter[]): ListedLabelProblem[] {
+  const problems = new Map<string, ListedLabelProblem>()
+  for (const { ServiceID, ServiceName, Name, Problems } of routers) {
+    for (const text of Problems) {
+      const key = `${ServiceID} ${text}`
+      const routes = [problems.get(key)?.routes ?? [], Name ?? []].flat()
+      problems.set(key, { ServiceID, ServiceName, text, routes })
+    }
+  }
+  return [...problems.values()]
+}

@@ -1,0 +1,103 @@
+// The first page: the cluster's totals, its nodes with their tasks, and its busiest services.
+import type { JSX } from 'preact'
+import type { ServiceSummary } from '#model/cluster/watch.ts'
+import { countOf, formatNumber, formatPercent, formatThroughput } from '../logic/format.ts'
+import { healthOfService, isJobService } from '../logic/health.ts'
+import { activityOf, sumRequestTrends, sumTraffic } from '../logic/traffic.ts'
+import { cluster, nodes, services, stats, statsByServiceId } from '../store.ts'
+import { Figure, PageHeader, Panel, Sparkline, Status } from './elements.tsx'
+import { NodeGrid } from './node-grid.tsx'
+import { NoServices, ServiceTable, StatsNotice, useRouting } from './service-table.tsx'
+
+const maxListedServices = 8
+
+/** The page. Its parts read their own signals, so new rates do not render the tiles again. */
+export function ClusterPage(): JSX.Element {
+  const managers = nodes.value.filter(({ Role }) => Role === 'manager').length
+  const workers = nodes.value.length - managers
+  const parts = [countOf(managers, 'manager'), countOf(workers, 'worker')]
+  return (
+    <>
+      <PageHeader title="Cluster" note={`${parts.join(' · ')} · meshd ${cluster.value?.Version}`} />
+      <Totals />
+      <StatsNotice />
+      <NodeGrid />
+      <TopServices />
+    </>
+  )
+}
+
+const needsAttention = (service: ServiceSummary): boolean =>
+  ['warn', 'bad'].includes(healthOfService(service).tone)
+
+function Totals(): JSX.Element {
+  const ready = nodes.value.filter(({ State }) => State === 'ready').length
+  const notReady = nodes.value.length - ready
+  const lasting = services.value.filter((service) => !isJobService(service))
+  const running = lasting.reduce((sum, { RunningTasks }) => sum + RunningTasks, 0)
+  const desired = lasting.reduce((sum, { DesiredTasks }) => sum + DesiredTasks, 0)
+  const unhealthy = services.value.filter(needsAttention).length
+  const traffic = stats.value === null ? undefined : sumTraffic(stats.value.Services)
+  return (
+    <div class="card figures totals">
+      <Figure
+        label="Nodes"
+        value={`${ready} / ${nodes.value.length}`}
+        note={
+          <Status tone={notReady > 0 ? 'bad' : 'good'}>
+            {notReady > 0 ? `${notReady} not ready` : 'All ready'}
+          </Status>
+        }
+      />
+      <Figure
+        label="Tasks"
+        value={`${formatNumber(running)} / ${formatNumber(desired)}`}
+        note={
+          <Status tone={unhealthy > 0 ? 'warn' : 'good'}>
+            {unhealthy > 0
+              ? `${countOf(unhealthy, 'service')} to check`
+              : countOf(services.value.length, 'service')}
+          </Status>
+        }
+      />
+      <Figure
+        label="Requests per second"
+        value={formatNumber(traffic?.requestsPerSecond)}
+        note={`${formatThroughput(traffic?.bytesPerSecond)} in and out`}
+      >
+        <Sparkline values={sumRequestTrends(stats.value?.Services ?? [])} />
+      </Figure>
+      <Figure
+        label="Error rate"
+        value={formatPercent(traffic?.errorRate)}
+        note="5xx or no response"
+      />
+    </div>
+  )
+}
+
+const rankOf = (service: ServiceSummary): number => {
+  if (needsAttention(service)) return Number.MAX_SAFE_INTEGER
+  const traffic = statsByServiceId.value.get(service.ID)?.Traffic
+  return traffic ? activityOf(traffic) : -1
+}
+
+function TopServices(): JSX.Element {
+  const routing = useRouting()
+  // The rank only selects. The rows stay in the order of their names, so they do not jump.
+  const ranked = services.value.toSorted((a, b) => rankOf(b) - rankOf(a))
+  const top = new Set(ranked.slice(0, maxListedServices))
+  if (top.size === 0) return <NoServices />
+  return (
+    <Panel
+      title={top.size < ranked.length ? 'Busiest and unhealthy services' : 'Services'}
+      aside={<a href="#/services">All {countOf(ranked.length, 'service')}</a>}
+    >
+      <ServiceTable
+        label="Services"
+        services={services.value.filter((service) => top.has(service))}
+        routing={routing}
+      />
+    </Panel>
+  )
+}

@@ -1,0 +1,215 @@
+// Ports and routes on each node, certificates, and the problems of labels.
+import type { JSX } from 'preact'
+import type { ApiIngress, ApiIngressPort, ApiRouter } from '../../../api-client/types.ts'
+import type { CertificateReport } from '#model/certificates/certificate-report.ts'
+import { countOf, formatNumber } from '../logic/format.ts'
+import { healthOfCertificate } from '../logic/health.ts'
+import { listLabelProblems } from '../logic/label-problems.ts'
+import { routeLink } from '../logic/links.ts'
+import { usePolled } from '../polling.ts'
+import { nodes } from '../store.ts'
+import {
+  Empty,
+  Endpoint,
+  Health,
+  Loaded,
+  Notice,
+  PageHeader,
+  Panel,
+  RelativeTime,
+  Status,
+  Table,
+  type TableColumn,
+} from './elements.tsx'
+import { ServiceLink, useRouting, type PolledRouting } from './service-table.tsx'
+
+/** The page. */
+export function IngressPage(): JSX.Element {
+  const ingress = usePolled<readonly ApiIngress[]>('/mesh/ingress', 3000)
+  const certificates = usePolled<readonly CertificateReport[]>('/mesh/certificates', 10_000)
+  const routing = useRouting()
+  const reports = nodes.value.flatMap(
+    ({ ID }) => ingress.data?.find(({ NodeID }) => NodeID === ID) ?? [],
+  )
+  const unreachable = reports.filter(({ Error }) => Error !== undefined)
+  return (
+    <>
+      <PageHeader
+        title="Ingress"
+        note="Every node serves these ports and routes. Host-mode ports bypass the ingress."
+      />
+      {unreachable.length > 0 && (
+        <Notice tone="warn" title="Some nodes did not report:">
+          {unreachable.map(({ NodeName, Error }) => `${NodeName}: ${Error}`).join('; ')}
+        </Notice>
+      )}
+      <LabelProblems routers={routing.routers.data ?? []} />
+      <Panel title="Ports">
+        <Loaded from={ingress} what="the ports">
+          {() => <Ports reports={reports} />}
+        </Loaded>
+      </Panel>
+      <Panel title="Routes" aside="Requests by node, since its ingress started">
+        <Loaded from={routing.routers} what="the routes">
+          {(routers) => <Routes routers={routers} edge={routing.edge} reports={reports} />}
+        </Loaded>
+      </Panel>
+      <Panel title="Certificates">
+        <Loaded from={certificates} what="the certificates">
+          {(rows) => <Certificates rows={rows} />}
+        </Loaded>
+      </Panel>
+    </>
+  )
+}
+
+const serviceColumn: TableColumn<{ ServiceID: string; ServiceName: string }> = {
+  title: 'Service',
+  cell: ({ ServiceID, ServiceName }) =>
+    ServiceID === '' ? (
+      <span class="note">{ServiceName}</span>
+    ) : (
+      <ServiceLink id={ServiceID} name={ServiceName} />
+    ),
+}
+
+function LabelProblems({ routers }: { routers: readonly ApiRouter[] }): JSX.Element | null {
+  const rows = listLabelProblems(routers)
+  if (rows.length === 0) return null
+  return (
+    <Panel
+      title="Label problems"
+      aside={<Status tone="warn">{countOf(rows.length, 'problem')}</Status>}
+    >
+      <Table
+        label="Label problems"
+        rows={rows}
+        keyOf={({ ServiceID, text }) => `${ServiceID} ${text}`}
+        columns={[
+          serviceColumn,
+          { title: 'Routes', class: 'wrap wide', cell: ({ routes }) => routes.join(', ') || '–' },
+          { title: 'Problem', class: 'wrap', cell: ({ text }) => text },
+        ]}
+      />
+    </Panel>
+  )
+}
+
+const keyOfPort = ({ Port, Protocol }: ApiIngressPort): string => `${Port}/${Protocol}`
+
+function Ports({ reports }: { reports: readonly ApiIngress[] }): JSX.Element {
+  const indexOf = (ports: readonly ApiIngressPort[]) =>
+    new Map(ports.map((port) => [keyOfPort(port), port]))
+  const rows = [...indexOf(reports.flatMap(({ Ports }) => Ports)).values()]
+  if (rows.length === 0) {
+    return (
+      <Empty title="No published ports">
+        Publish one with <code>meshctl service update --publish-add 8080:80 SERVICE</code>.
+      </Empty>
+    )
+  }
+  const byNode = reports.map(({ NodeName, Ports }): TableColumn<ApiIngressPort> => {
+    const ports = indexOf(Ports)
+    return { title: NodeName, class: 'wrap', cell: (row) => portState(ports.get(keyOfPort(row))) }
+  })
+  const columns: TableColumn<ApiIngressPort>[] = [
+    { title: 'Port', cell: (port) => <b>{keyOfPort(port)}</b> },
+    serviceColumn,
+    { title: 'Mode', class: 'wide', cell: ({ Mode }) => <span class="badge">{Mode}</span> },
+    ...byNode,
+  ]
+  rows.sort((a, b) => a.Port - b.Port)
+  return <Table label="Ports by node" columns={columns} rows={rows} keyOf={keyOfPort} />
+}
+
+function portState(port: ApiIngressPort | undefined): JSX.Element {
+  if (port === undefined) return <Status tone="idle">unknown</Status>
+  const { Bound, Warnings, Listening } = port
+  return (
+    <div title={Listening.join(', ')}>
+      <Status tone={!Bound ? 'bad' : Warnings.length > 0 ? 'warn' : 'good'}>
+        {Bound ? 'listening' : 'closed'}
+      </Status>
+      {Warnings.length > 0 && <div class="note">{Warnings.join('; ')}</div>}
+    </div>
+  )
+}
+
+const routeStates = {
+  active: { tone: 'good', text: 'active' },
+  closed: { tone: 'bad', text: 'closed' },
+  off: { tone: 'idle', text: 'not served' },
+} as const
+
+const keyOfRouter = ({ ServiceID, Protocol, Name }: ApiRouter) => `${ServiceID} ${Protocol} ${Name}`
+
+function Routes(props: {
+  routers: readonly ApiRouter[]
+  edge: PolledRouting['edge']
+  reports: readonly ApiIngress[]
+}): JSX.Element {
+  const rows = props.routers.filter(({ Name }) => Name !== undefined)
+  if (rows.length === 0) {
+    return (
+      <Empty title={props.edge?.Enabled === false ? 'The edge is off' : 'No routes'}>
+        After <code>meshctl edge enable</code>, a <code>mesh.route</code> label or Traefik's labels
+        route a host name to a service.
+      </Empty>
+    )
+  }
+  const byNode = props.reports.map(({ NodeName, Routes = [], Error }): TableColumn<ApiRouter> => {
+    const requests = new Map(Routes.map(({ Name, Requests }) => [Name, Requests]))
+    const cell = ({ Name = '', Protocol }: ApiRouter): string =>
+      formatNumber(Error === undefined && Protocol === 'http' ? (requests.get(Name) ?? 0) : null)
+    return { title: NodeName, class: 'number', cell }
+  })
+  const columns: TableColumn<ApiRouter>[] = [
+    {
+      title: 'Route',
+      cell: (router) => (
+        <span title={`${router.Name}: ${router.Rule}`}>
+          <Endpoint link={routeLink(router, props.edge)} />
+        </span>
+      ),
+    },
+    { title: 'State', cell: ({ State = 'off' }) => <Health of={routeStates[State]} /> },
+    serviceColumn,
+    { title: 'Entry points', cell: ({ EntryPoints }) => EntryPoints?.join(', ') },
+    { title: 'TLS', cell: ({ TLS }) => TLS },
+    { title: 'Tasks', class: 'number', cell: ({ Tasks }) => Tasks },
+    ...byNode,
+  ]
+  return <Table label="Routes by node" columns={columns} rows={rows} keyOf={keyOfRouter} />
+}
+
+const timeCell = (time?: string) => (time ? <RelativeTime atMs={Date.parse(time)} /> : '–')
+
+const keyOfCertificate = ({ ID, Names }: CertificateReport): string => ID || Names.join()
+
+function Certificates({ rows }: { rows: readonly CertificateReport[] }): JSX.Element {
+  if (rows.length === 0) {
+    return (
+      <Empty title="No certificates">
+        Routes with TLS get theirs by ACME, or from <code>meshctl cert add</code>.
+      </Empty>
+    )
+  }
+  const columns: TableColumn<CertificateReport>[] = [
+    { title: 'Names', class: 'wrap', cell: ({ Names }) => <b>{Names.join(', ')}</b> },
+    {
+      title: 'State',
+      class: 'wrap',
+      cell: (report) => (
+        <>
+          <Health of={healthOfCertificate(report, Date.now())} />
+          {report.LastError && <div class="note">{report.LastError}</div>}
+        </>
+      ),
+    },
+    { title: 'Expires', cell: ({ NotAfter }) => timeCell(NotAfter) },
+    { title: 'Renews', cell: ({ RenewAt, NextAttemptAt }) => timeCell(NextAttemptAt ?? RenewAt) },
+    { title: 'Source', cell: ({ Source }) => Source },
+    { title: 'Issuer', class: 'wrap wide', cell: ({ Issuer }) => Issuer ?? '–' },
+  ]
+  return <Table label="Certificates" columns={columns} rows={rows} keyOf={keyOfCertificate} />
+}

@@ -1,0 +1,177 @@
+// The last 15 minutes of a service's traffic.
+import type { JSX } from 'preact'
+import { useEffect, useRef, useState } from 'preact/hooks'
+import uPlot from 'uplot'
+import 'uplot/dist/uPlot.min.css'
+import type { ServiceHistory, ServiceStats } from '#model/stats/stats-api.ts'
+import {
+  formatClock,
+  formatLatency,
+  formatNumber,
+  formatPercent,
+  formatThroughput,
+} from '../logic/format.ts'
+import { usePolled } from '../polling.ts'
+import { theme } from '../theme.ts'
+import { Empty, Figure, Loaded } from './elements.tsx'
+
+const chartHeight = 150
+/** The distances between grid lines that give round numbers in KiB and MiB. */
+const binarySteps = Array.from({ length: 44 }, (_, power) => 2 ** power)
+
+interface ChartProps {
+  readonly label: string
+  readonly current: number | null | undefined
+  readonly values: readonly (number | null)[]
+  readonly stepSeconds: number
+  readonly format: (value: number | null | undefined) => string
+  /** The custom property that holds the colour of the line. */
+  readonly color: string
+  /** The top of the axis is at least this value. */
+  readonly minTop: number
+}
+
+/** Requests, latency and errors for HTTP; connections and bytes for TCP and UDP. */
+export function ServiceCharts(props: { id: string; current: ServiceStats | undefined }) {
+  if (props.current?.Traffic !== null) return <TrafficCharts {...props} />
+  return (
+    <div class="card">
+      <Empty title="No traffic through the ingress">
+        This service has no route and no port that the ingress publishes. Traffic on overlay
+        networks and host-mode ports is not measured.
+      </Empty>
+    </div>
+  )
+}
+
+function TrafficCharts({ id, current }: { id: string; current: ServiceStats | undefined }) {
+  const polled = usePolled<ServiceHistory>(`/mesh/stats/services/${id}`, 5000)
+  const now = current?.Traffic
+  return (
+    <Loaded from={polled} what="the traffic history">
+      {({ Http, StepSeconds: stepSeconds, ...history }) => {
+        const count = { stepSeconds, format: formatNumber, color: '--accent', minTop: 1 }
+        const bytes = { stepSeconds, format: formatThroughput, color: '--teal', minTop: 1024 }
+        const latency = { stepSeconds, format: formatLatency, color: '--teal', minTop: 1 }
+        const share = { stepSeconds, format: formatPercent, color: '--bad', minTop: 0.01 }
+        return Http === null ? (
+          <div class="charts" key="connections">
+            <Chart
+              {...count}
+              label="Open connections"
+              current={now?.Connections}
+              values={history.Connections}
+            />
+            <Chart
+              {...bytes}
+              label="Received"
+              current={now?.ReceivedBytesPerSecond}
+              values={history.ReceivedBytesPerSecond}
+            />
+            <Chart
+              {...bytes}
+              label="Sent"
+              current={now?.SentBytesPerSecond}
+              values={history.SentBytesPerSecond}
+            />
+          </div>
+        ) : (
+          <div class="charts" key="requests">
+            <Chart
+              {...count}
+              label="Requests per second"
+              current={now?.Http?.RequestsPerSecond}
+              values={Http.RequestsPerSecond}
+            />
+            <Chart
+              {...latency}
+              label="p95 latency"
+              current={now?.Http?.P95Ms}
+              values={Http.P95Ms}
+            />
+            <Chart
+              {...share}
+              label="Error rate"
+              current={now?.Http?.ErrorRate}
+              values={Http.ErrorRate}
+            />
+          </div>
+        )
+      }}
+    </Loaded>
+  )
+}
+
+function Chart(props: ChartProps): JSX.Element {
+  const { label, values, stepSeconds, format } = props
+  const container = useRef<HTMLDivElement>(null)
+  const plot = useRef<uPlot | null>(null)
+  const [pointed, setPointed] = useState<number | null>(null)
+  useEffect(() => {
+    const element = container.current as HTMLElement
+    const created = new uPlot(plotOptions(props, element, setPointed), [[], []], element)
+    const resizer = new ResizeObserver(() =>
+      created.setSize({ width: element.clientWidth, height: chartHeight }),
+    )
+    resizer.observe(element)
+    plot.current = created
+    return () => {
+      resizer.disconnect()
+      created.destroy()
+    }
+  }, [theme.value])
+  useEffect(() => {
+    const endSeconds = Date.now() / 1000
+    const times = values.map((_, at) => endSeconds - (values.length - 1 - at) * stepSeconds)
+    plot.current?.setData([times, [...values]])
+  }, [values, theme.value])
+  const known = [...values, props.current ?? null].filter((value) => value !== null)
+  const peak = `15-minute peak: ${format(known.length === 0 ? null : Math.max(...known))}`
+  const pointedAtMs = (plot.current?.data[0][pointed ?? 0] ?? 0) * 1000
+  const note = pointed === null ? peak : `${formatClock(pointedAtMs)}: ${format(values[pointed])}`
+  return (
+    <div class="card chart">
+      <Figure label={label} value={format(props.current)} note={note} />
+      <div class="plot" ref={container} role="img" aria-label={`${label}. ${peak}`} />
+    </div>
+  )
+}
+
+function plotOptions(
+  { format, color, minTop }: ChartProps,
+  element: HTMLElement,
+  onPoint: (index: number | null) => void,
+): uPlot.Options {
+  const style = getComputedStyle(element)
+  const stroke = style.getPropertyValue(color)
+  const axis = {
+    stroke: style.getPropertyValue('--muted'),
+    font: `11px ${style.fontFamily}`,
+    ticks: { show: false },
+  }
+  const timeAxis: uPlot.Axis = {
+    ...axis,
+    size: 24,
+    space: 64,
+    grid: { show: false },
+    values: (_, ticks) => ticks.map((seconds) => formatClock(seconds * 1000).slice(0, 5)),
+  }
+  const valueAxis: uPlot.Axis = {
+    ...axis,
+    size: (_, labels) => 14 + 6.5 * Math.max(2, ...(labels ?? []).map(({ length }) => length)),
+    grid: { stroke: style.getPropertyValue('--line'), width: 1 },
+    values: (_, ticks) => ticks.map(format),
+    ...(format === formatThroughput && { incrs: binarySteps }),
+  }
+  const fill = `color-mix(in srgb, ${stroke} 12%, transparent)`
+  return {
+    width: element.clientWidth,
+    height: chartHeight,
+    legend: { show: false },
+    cursor: { y: false, drag: { x: false, y: false } },
+    scales: { y: { range: (_, _min, max) => [0, Math.max((max ?? 0) * 1.1, minTop)] } },
+    axes: [timeAxis, valueAxis],
+    series: [{}, { stroke, fill, width: 1.75, points: { show: false } }],
+    hooks: { setCursor: [({ cursor }) => onPoint(cursor.idx ?? null)] },
+  }
+}

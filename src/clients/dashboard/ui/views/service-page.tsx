@@ -1,0 +1,165 @@
+// The page of one service.
+import type { JSX } from 'preact'
+import type { ApiExplanation } from '../../../api-client/types.ts'
+import type { ServiceSummary, TaskSummary } from '#model/cluster/watch.ts'
+import type { ClusterStats } from '#model/stats/stats-api.ts'
+import { parseEventEntries } from '../logic/activity.ts'
+import { countOf, formatClock, withoutDigest } from '../logic/format.ts'
+import { hasRollout, healthOfService, isJobService, isWanted } from '../logic/health.ts'
+import { usePolled } from '../polling.ts'
+import { colors, services, tasksByServiceId } from '../store.ts'
+import {
+  Bar,
+  Empty,
+  Health,
+  Loaded,
+  Notice,
+  PageHeader,
+  Panel,
+  RelativeTime,
+  Status,
+} from './elements.tsx'
+import { ServiceActions } from './service-actions.tsx'
+import { ServiceCharts } from './service-charts.tsx'
+import { ServiceLogs } from './service-logs.tsx'
+import { Endpoints, StatsNotice, useRouting } from './service-table.tsx'
+import { CurrentTasks, TaskHistory } from './service-tasks.tsx'
+
+/** The page of the service with this name. */
+export function ServicePage({ name }: { name: string }): JSX.Element {
+  const service = services.value.find(({ Name }) => Name === name)
+  if (service !== undefined) return <ServiceDetails key={service.ID} service={service} />
+  return (
+    <Empty level="h1" title={`There is no service ${name}`}>
+      It may have been removed. <a href="#/services">See all services</a>.
+    </Empty>
+  )
+}
+
+function ServiceDetails({ service }: { service: ServiceSummary }): JSX.Element {
+  const routing = useRouting()
+  const polled = usePolled<ClusterStats>(`/mesh/stats?service=${service.ID}`, 2000)
+  const load = polled.error === undefined ? polled.data : undefined
+  const tasks = tasksByServiceId.value.get(service.ID) ?? []
+  const pending = tasks.filter((task) => task.State === 'pending' && isWanted(task))
+  const problems = (routing.routers.data ?? [])
+    .filter(({ ServiceID }) => ServiceID === service.ID)
+    .flatMap(({ Problems }) => Problems)
+  const facts = (
+    <div class="facts">
+      <Health of={healthOfService(service)} />
+      <span>
+        {isJobService(service)
+          ? `${service.CompletedTasks ?? 0} completed`
+          : `${service.RunningTasks}/${service.DesiredTasks} running`}
+      </span>
+      <span>{service.Mode}</span>
+      {service.Job?.NextExecution !== undefined && (
+        <span>
+          next run <RelativeTime atMs={Date.parse(service.Job.NextExecution)} />
+        </span>
+      )}
+      {service.Stack !== undefined && <span>stack {service.Stack}</span>}
+      <span title={service.Image}>{withoutDigest(service.Image)}</span>
+      <Endpoints service={service} routing={routing} max={12} />
+    </div>
+  )
+  const title = <span class={`service-link ${colors.value.get(service.ID)}`}>{service.Name}</span>
+  return (
+    <>
+      <PageHeader title={title} note={facts}>
+        <ServiceActions service={service} />
+      </PageHeader>
+      {hasRollout(service) && <Rollout service={service} />}
+      {service.Job?.State === 'failed' && (
+        <Notice tone="bad" title="The latest run failed.">
+          {service.Job.Message}
+        </Notice>
+      )}
+      {pending.length > 0 && <WhyPending service={service} pending={pending} />}
+      {problems.length > 0 && (
+        <Notice tone="warn" title="Route problems:">
+          <ul>
+            {[...new Set(problems)].slice(0, 5).map((problem) => (
+              <li>{problem}</li>
+            ))}
+          </ul>
+        </Notice>
+      )}
+      <StatsNotice />
+      <ServiceCharts id={service.ID} current={load?.Services[0]} />
+      <CurrentTasks service={service} tasks={tasks} load={load} />
+      <ServiceLogs service={service} tasks={tasks} />
+      <div class="columns">
+        <TaskHistory service={service} tasks={tasks} />
+        <Events service={service} tasks={tasks} />
+      </div>
+    </>
+  )
+}
+
+function Rollout({ service }: { service: ServiceSummary }): JSX.Element {
+  const { UpToDateTasks: done, DesiredTasks: desired, UpdateStatus } = service
+  const isPaused = UpdateStatus?.State.endsWith('paused') === true
+  const kind = UpdateStatus?.State.startsWith('rollback') ? 'Rollback' : 'Update'
+  const tone = isPaused ? 'warn' : 'busy'
+  return (
+    <Notice tone={tone} title={`${kind} ${isPaused ? 'paused' : 'in progress'}.`}>
+      {done} of {countOf(desired, 'task')} up to date. {isPaused && UpdateStatus?.Message}
+      <Bar share={done / desired} tone={tone} />
+    </Notice>
+  )
+}
+
+function WhyPending(props: { service: ServiceSummary; pending: readonly TaskSummary[] }) {
+  const { service, pending } = props
+  const { data } = usePolled<ApiExplanation>(`/services/${service.ID}/explanation`, 3000)
+  const reported = new Set(pending.flatMap(({ Err, Message }) => Err ?? Message ?? []))
+  const lines = data?.Lines.length ? data.Lines : [...reported].slice(0, 5)
+  return (
+    <Notice tone="warn" title={`${countOf(pending.length, 'task')} pending.`}>
+      <ul>
+        {lines.map((line) => (
+          <li>{line}</li>
+        ))}
+      </ul>
+      {data?.Hint && <p>Try: {data.Hint}</p>}
+    </Notice>
+  )
+}
+
+function Events({ service, tasks }: { service: ServiceSummary; tasks: readonly TaskSummary[] }) {
+  // The response ends at `until`. That is the cluster's time of the latest change, because the
+  // browser's clock may be ahead.
+  const untilMs = tasks.reduce(
+    (latest, { UpdatedAtMs }) => Math.max(latest, UpdatedAtMs),
+    Date.parse(service.UpdatedAt),
+  )
+  const query = new URLSearchParams({
+    until: new Date(untilMs + 1).toISOString(),
+    filters: JSON.stringify({ scope: ['swarm'], service: [service.ID] }),
+  })
+  const events = usePolled(`/events?${query}`, 3000, parseEventEntries)
+  return (
+    <Panel title="Events">
+      <Loaded from={events} what="events">
+        {(entries) =>
+          entries.length === 0 ? (
+            <Empty title="No events">The manager has no recent events of this service.</Empty>
+          ) : (
+            <ol class="events" tabIndex={0} aria-label="Events, newest first">
+              {entries.map(({ atMs, tone, text }) => (
+                <li>
+                  <span class="note" title={new Date(atMs).toLocaleString()}>
+                    {formatClock(atMs)}
+                  </span>
+                  <Status tone={tone}>{text}</Status>
+                </li>
+              ))}
+            </ol>
+          )
+        }
+      </Loaded>
+    </Panel>
+  )
+}

@@ -1,0 +1,199 @@
+// The table of services, and the parts of it that a service's page shows too.
+import type { JSX } from 'preact'
+import type { ApiRouter } from '../../../api-client/types.ts'
+import type { EdgeSettings } from '#model/edge/settings.ts'
+import type { ServiceSummary } from '#model/cluster/watch.ts'
+import type { TrafficRates } from '#model/stats/stats-api.ts'
+import {
+  formatLatency,
+  formatNumber,
+  formatPercent,
+  formatThroughput,
+  withoutDigest,
+} from '../logic/format.ts'
+import { hasRollout, healthOfService, isJobService } from '../logic/health.ts'
+import { portLink, routeLink } from '../logic/links.ts'
+import { serviceHref } from '../logic/location.ts'
+import { usePolled, type Polled } from '../polling.ts'
+import {
+  colors,
+  connectionError,
+  nodes,
+  nodesById,
+  stats,
+  statsByServiceId,
+  statsError,
+  tasksByServiceId,
+} from '../store.ts'
+import { Bar, Empty, Endpoint, Health, Notice, Sparkline, Table } from './elements.tsx'
+import type { TableColumn } from './elements.tsx'
+
+/** The edge's routers and settings, from which links are built. */
+export interface PolledRouting {
+  readonly routers: Polled<readonly ApiRouter[]>
+  readonly edge: EdgeSettings | undefined
+}
+
+/** Polls the routing of the edge. */
+export const useRouting = (): PolledRouting => ({
+  routers: usePolled<readonly ApiRouter[]>('/mesh/routes', 5000),
+  edge: usePolled<EdgeSettings>('/mesh/edge', 15_000).data,
+})
+
+/** A row for each service, with its state and its traffic. */
+export function ServiceTable(props: {
+  label: string
+  services: readonly ServiceSummary[]
+  routing: PolledRouting
+}): JSX.Element {
+  const [statsOf, colorOf] = [statsByServiceId.value, colors.value]
+  const trafficOf = ({ ID }: ServiceSummary) => statsOf.get(ID)?.Traffic
+  const columns: TableColumn<ServiceSummary>[] = [
+    {
+      title: 'Service',
+      cell: ({ ID, Name, Image }) => (
+        <>
+          <ServiceLink id={ID} name={Name} /> <span class="note wide">{withoutDigest(Image)}</span>
+        </>
+      ),
+    },
+    { title: 'State', class: 'wide', cell: (service) => <Health of={healthOfService(service)} /> },
+    { title: 'Replicas', cell: (service) => <Replicas service={service} /> },
+    {
+      title: 'Ports and routes',
+      class: 'wide',
+      cell: (service) => <Endpoints service={service} routing={props.routing} max={3} />,
+    },
+    {
+      title: 'Traffic',
+      class: 'number',
+      cell: (service) => {
+        const traffic = trafficOf(service)
+        if (!traffic) return <span class="note">–</span>
+        return (
+          <span class={`traffic ${colorOf.get(service.ID)}`}>
+            <Sparkline values={statsOf.get(service.ID)?.Trend} />
+            <span>
+              <b>{formatNumber(traffic.Http?.RequestsPerSecond ?? traffic.Connections)}</b>{' '}
+              <span class="note">{traffic.Http === null ? 'conn.' : 'req/s'}</span>
+            </span>
+          </span>
+        )
+      },
+    },
+    { title: 'p95', class: 'number wide', cell: (service) => latencyCell(trafficOf(service)) },
+    { title: 'Errors', class: 'number wide', cell: (service) => errorCell(trafficOf(service)) },
+  ]
+  const { label, services } = props
+  return <Table label={label} class="services" columns={columns} rows={services} keyOf={idOf} />
+}
+
+const idOf = ({ ID }: ServiceSummary): string => ID
+
+/** TCP and UDP have no latency and no errors, so these two cells show their bytes. */
+function latencyCell(traffic: TrafficRates | null | undefined): JSX.Element | string {
+  if (traffic?.Http) return formatLatency(traffic.Http.P95Ms)
+  return (
+    <span class="note">
+      {traffic ? `${formatThroughput(traffic.ReceivedBytesPerSecond)} in` : '–'}
+    </span>
+  )
+}
+
+function errorCell(traffic: TrafficRates | null | undefined): JSX.Element {
+  if (traffic?.Http) return <ErrorRate share={traffic.Http.ErrorRate} />
+  return (
+    <span class="note">
+      {traffic ? `${formatThroughput(traffic.SentBytesPerSecond)} out` : '–'}
+    </span>
+  )
+}
+
+/** An error rate, in red from 1 %. */
+export const ErrorRate = ({ share }: { share: number | null | undefined }): JSX.Element => (
+  <span class={(share ?? 0) >= 0.01 ? 'problem' : undefined}>{formatPercent(share)}</span>
+)
+
+/** A service's colour and name, as a link to its page. */
+export const ServiceLink = ({ id, name }: { id: string; name: string }): JSX.Element => (
+  <a class={`service-link ${colors.value.get(id) ?? ''}`} href={serviceHref(name)}>
+    {name}
+  </a>
+)
+
+function Replicas({ service }: { service: ServiceSummary }): JSX.Element {
+  if (isJobService(service)) {
+    const text = `${formatNumber(service.CompletedTasks ?? 0)} completed`
+    return <span class={service.Job?.State === 'failed' ? 'problem' : undefined}>{text}</span>
+  }
+  const isRollout = hasRollout(service)
+  const count = isRollout ? service.UpToDateTasks : service.RunningTasks
+  return (
+    <span class="replicas">
+      <Bar share={count / service.DesiredTasks} tone={healthOfService(service).tone} />
+      {count}/{service.DesiredTasks}
+      {isRollout && <span class="note">updated</span>}
+      {!isRollout && service.Mode === 'global' && <span class="note wide">global</span>}
+    </span>
+  )
+}
+
+/** The routes and published ports of a service, at most `max`. */
+export function Endpoints(props: { service: ServiceSummary; routing: PolledRouting; max: number }) {
+  const { service, routing, max } = props
+  const anyNode = nodes.value.find(({ State }) => State === 'ready')
+  const taskNode = (): string | undefined => {
+    const task = tasksByServiceId.value.get(service.ID)?.find(({ State }) => State === 'running')
+    return nodesById.value.get(task?.NodeID ?? '')?.PublishAddr
+  }
+  const all = [
+    ...(routing.routers.data ?? [])
+      .filter(({ ServiceID, State = 'off' }) => ServiceID === service.ID && State !== 'off')
+      .sort((a, b) => Number(a.State === 'closed') - Number(b.State === 'closed'))
+      .map((router) => routeLink(router, routing.edge)),
+    ...service.Ports.map((port) =>
+      portLink(port, port.Mode === 'host' ? taskNode() : anyNode?.PublishAddr),
+    ),
+  ]
+  // Traefik's labels often declare one router for HTTP and one for HTTPS.
+  const links = [...Map.groupBy(all, ({ text }) => text).values()].flatMap(
+    (same) => same.find(({ href }) => href?.startsWith('https:')) ?? same.slice(0, 1),
+  )
+  return (
+    <span class="endpoints">
+      {links.slice(0, max).map((link) => (
+        <Endpoint key={link.text} link={link} />
+      ))}
+      {links.length > max && <span class="note">+{links.length - max}</span>}
+    </span>
+  )
+}
+
+/** Says why rates are missing or incomplete. */
+export function StatsNotice(): JSX.Element | null {
+  if (connectionError.value !== null) return null
+  if (statsError.value !== null) {
+    return (
+      <Notice tone="warn" title="Cannot load traffic and resource usage.">
+        {statsError.value}
+      </Notice>
+    )
+  }
+  const missing = stats.value?.Missing ?? []
+  if (missing.length === 0) return null
+  return (
+    <Notice tone="warn" title="Some nodes are missing from the figures:">
+      {missing.map(({ Name, Error }) => `${Name} ${Error}`).join('; ')}.
+    </Notice>
+  )
+}
+
+/** The empty state of a list of services. */
+export const NoServices = (): JSX.Element => (
+  <div class="card">
+    <Empty title="No services yet">
+      Deploy a stack with <code>meshctl stack deploy -c compose.yaml NAME</code>, or try{' '}
+      <code>meshctl service create --name web --publish 8080:80 meshd/whoami</code>.
+    </Empty>
+  </div>
+)

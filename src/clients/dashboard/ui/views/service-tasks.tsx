@@ -1,0 +1,134 @@
+// The tables of a service's current and former tasks.
+import type { JSX } from 'preact'
+import type { ServiceSummary, TaskSummary } from '#model/cluster/watch.ts'
+import type { ClusterStats } from '#model/stats/stats-api.ts'
+import {
+  countOf,
+  formatLatency,
+  formatNumber,
+  formatPercent,
+  formatSize,
+  formatThroughput,
+  withoutDigest,
+} from '../logic/format.ts'
+import { hasEnded, healthOfTask, isWanted } from '../logic/health.ts'
+import { bySlotThenNewest } from '../logic/tiles.ts'
+import { activityOf } from '../logic/traffic.ts'
+import { nameOfNode, nodesById } from '../store.ts'
+import { Bar, Empty, Health, Panel, RelativeTime, Table, type TableColumn } from './elements.tsx'
+import { ErrorRate } from './service-table.tsx'
+
+/** The properties of the components that show a service's tasks. */
+export interface ServiceTasksProps {
+  readonly service: ServiceSummary
+  readonly tasks: readonly TaskSummary[]
+}
+
+/** Returns `web.1`, or `web.<node name>` for a global service. */
+export const nameOfTask = ({ Name }: ServiceSummary, { Slot, NodeID = '' }: TaskSummary): string =>
+  `${Name}.${Slot ?? nameOfNode(NodeID)}`
+
+const isCurrent = (task: TaskSummary): boolean => isWanted(task) && !hasEnded(task)
+const idOf = ({ ID }: TaskSummary): string => ID
+
+const identityColumns = (service: ServiceSummary): TableColumn<TaskSummary>[] => [
+  {
+    title: 'Task',
+    cell: (task) => <b title={`${task.ID}\n${task.Image}`}>{nameOfTask(service, task)}</b>,
+  },
+  { title: 'Node', cell: ({ NodeID }) => (NodeID === undefined ? '–' : nameOfNode(NodeID)) },
+  { title: 'State', class: 'wrap', cell: (task) => <TaskState task={task} service={service} /> },
+]
+
+function TaskState({ task, service }: { task: TaskSummary; service: ServiceSummary }): JSX.Element {
+  const detail = task.Err ?? (isCurrent(task) ? task.Message : undefined)
+  return (
+    <>
+      <Health of={healthOfTask(task, nodesById.value.get(task.NodeID ?? ''))} />
+      {detail && <div class="note">{detail}</div>}
+      {task.Image !== service.Image && <div class="note">{withoutDigest(task.Image)}</div>}
+    </>
+  )
+}
+
+/** The tasks that should run, each with its traffic and resource usage. */
+export function CurrentTasks(props: ServiceTasksProps & { load: ClusterStats | undefined }) {
+  const { service, load } = props
+  const rows = props.tasks.filter(isCurrent).sort(bySlotThenNewest)
+  const columns: TableColumn<TaskSummary>[] = [
+    ...identityColumns(service),
+    ...loadColumns(load),
+    {
+      title: 'Created',
+      class: 'number wide',
+      cell: ({ CreatedAtMs }) => <RelativeTime atMs={CreatedAtMs} />,
+    },
+  ]
+  return (
+    <Panel title="Tasks" aside={countOf(rows.length, 'task')}>
+      {rows.length === 0 ? (
+        <Empty title="No tasks">No task of this service is meant to run now.</Empty>
+      ) : (
+        <Table label="Tasks" columns={columns} rows={rows} keyOf={idOf} pageSize={20} />
+      )}
+    </Panel>
+  )
+}
+
+const column = (title: string, cell: TableColumn<string>['cell']): TableColumn<TaskSummary> => ({
+  title,
+  class: 'number',
+  cell: ({ ID }) => cell(ID),
+})
+
+function loadColumns(load: ClusterStats | undefined): TableColumn<TaskSummary>[] {
+  const byId = new Map(load?.Tasks.map((each) => [each.TaskID, each]))
+  const trafficOf = (id: string) => byId.get(id)?.Traffic
+  const usage = [
+    column('CPU', (id) => formatPercent(byId.get(id)?.Usage?.Cpus)),
+    column('Memory', (id) => formatSize(byId.get(id)?.Usage?.MemoryBytes)),
+  ]
+  const total = load?.Services[0]?.Traffic
+  if (!total) return usage
+  const share = column(total.Http === null ? 'Connections' : 'Requests/s', (id) => {
+    const traffic = trafficOf(id)
+    return (
+      <span class="traffic">
+        <Bar share={traffic ? activityOf(traffic) / activityOf(total) : 0} tone="busy" />
+        <b>{formatNumber(traffic && activityOf(traffic))}</b>
+      </span>
+    )
+  })
+  const details =
+    total.Http === null
+      ? [
+          column('Received', (id) => formatThroughput(trafficOf(id)?.ReceivedBytesPerSecond)),
+          column('Sent', (id) => formatThroughput(trafficOf(id)?.SentBytesPerSecond)),
+        ]
+      : [
+          column('p95', (id) => formatLatency(trafficOf(id)?.Http?.P95Ms)),
+          column('Errors', (id) => <ErrorRate share={trafficOf(id)?.Http?.ErrorRate} />),
+        ]
+  return [share, ...details, ...usage]
+}
+
+/** The tasks that have ended or are stopping, newest first. */
+export function TaskHistory({ service, tasks }: ServiceTasksProps): JSX.Element {
+  const rows = tasks
+    .filter((task) => !isCurrent(task))
+    .sort((a, b) => b.UpdatedAtMs - a.UpdatedAtMs)
+  const columns: TableColumn<TaskSummary>[] = [
+    ...identityColumns(service),
+    { title: 'Exit code', class: 'number wide', cell: ({ ExitCode }) => ExitCode ?? '–' },
+    { title: 'When', class: 'number', cell: (task) => <RelativeTime atMs={task.UpdatedAtMs} /> },
+  ]
+  return (
+    <Panel title="Task history">
+      {rows.length === 0 ? (
+        <Empty title="No former tasks">Tasks that fail or are replaced appear here.</Empty>
+      ) : (
+        <Table label="Task history" columns={columns} rows={rows} keyOf={idOf} pageSize={8} />
+      )}
+    </Panel>
+  )
+}

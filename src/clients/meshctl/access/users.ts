@@ -1,0 +1,111 @@
+// `meshctl user`.
+import { generateKeyPairSync } from 'node:crypto'
+import { existsSync, mkdirSync, rmdirSync, rmSync, writeFileSync } from 'node:fs'
+import { join } from 'node:path'
+import { formatHostPort, parseHostPort } from '#mesh/base/host-port.ts'
+import type { CreatedUser } from '../../api-client/access-client.ts'
+import { parseGoDuration } from '#model/formats/units.ts'
+import type { UserRole } from '#model/cluster/user.ts'
+import { fileError, invalidValue, usageError } from '../command-error.ts'
+import { capitalize, humanDuration } from '../output/format.ts'
+import { printListing, type ListingOptions } from '../output/listing.ts'
+import { forEachItem, type Session } from '../session.ts'
+
+interface AddFlags {
+  readonly role: UserRole
+  readonly expiry: string
+  readonly output?: string
+  readonly address?: readonly string[]
+}
+
+/** `user add`: writes the user's three PEM files, and prints how to use them. */
+export async function addUser(
+  { io, client }: Session,
+  name: string,
+  flags: AddFlags,
+): Promise<void> {
+  const seconds = Math.floor((parseGoDuration(flags.expiry, { allowDays: true }) ?? 0) / 1000)
+  if (seconds < 1) throw invalidValue('--expiry', flags.expiry, 'write it as 90d or 12h')
+  const directory = flags.output ?? name.replaceAll('/', '_')
+  const [caPath, certPath, keyPath] = ['ca', 'cert', 'key'].map((file) =>
+    join(directory, `${file}.pem`),
+  ) as [string, string, string]
+  const existing = [keyPath, certPath, caPath].find((path) => existsSync(path))
+  if (existing !== undefined)
+    throw usageError(`${existing} already exists`, 'choose another folder with --output')
+  const { publicKey, privateKey } = generateKeyPairSync('ec', {
+    namedCurve: 'P-256',
+    publicKeyEncoding: { type: 'spki', format: 'pem' },
+    privateKeyEncoding: { type: 'pkcs8', format: 'pem' },
+  })
+  const isNew = !existsSync(directory)
+  try {
+    mkdirSync(directory, { recursive: true, mode: 0o700 })
+    writeFileSync(keyPath, privateKey, { mode: 0o600, flag: 'wx' })
+  } catch (error) {
+    throw fileError(`cannot write ${keyPath}`, error)
+  }
+  const { role: Role, address: Hosts = [] } = flags
+  const request = { Name: name, Role, PublicKeyPem: publicKey, ValiditySeconds: seconds, Hosts }
+  const user = await client.access.createUser(request).catch((error: unknown) => {
+    rmSync(keyPath)
+    if (isNew) rmdirSync(directory)
+    throw error
+  })
+  writeFileSync(caPath, user.CaCertificatePem)
+  writeFileSync(certPath, user.CertificatePem)
+  io.out(instructions(user, directory, Hosts))
+}
+
+/** Quotes a word for a POSIX shell, if it needs that. */
+const quoted = (text: string): string =>
+  /^[\w@./:=,-]+$/.test(text) ? text : `'${text.replaceAll("'", `'\\''`)}'`
+
+function instructions(
+  { Name, Role, ExpiresAt, Managers }: CreatedUser,
+  directory: string,
+  hosts: readonly string[],
+): string {
+  const port = parseHostPort(Managers[0] ?? '')?.port ?? 2377
+  const addresses =
+    hosts.length > 0 ? hosts.map((host) => formatHostPort({ host, port })) : Managers
+  const endpoints = addresses.map((address) => `tcp://${address}`)
+  const files = ['ca', 'cert', 'key'].map((file) => `${file}=${join(directory, `${file}.pem`)}`)
+  return `Added ${Role} ${Name}. The certificate expires on ${ExpiresAt.slice(0, 10)}.
+Give the folder ${directory} to the user, and keep no copy: it holds the private key.
+To connect with meshctl or with docker:
+
+    meshctl context create meshd --tls-dir ${[directory, ...endpoints].map(quoted).join(' ')}
+    meshctl context use meshd
+
+    docker context create meshd --docker ${quoted([`host=${endpoints[0]}`, ...files].join(','))}
+    docker context use meshd
+`
+}
+
+/** `user ls`. */
+export async function listUsers({ io, client }: Session, flags: ListingOptions): Promise<void> {
+  const users = (await client.access.users()).toSorted((a, b) => a.Name.localeCompare(b.Name))
+  const rows = users.map((user) => {
+    const leftMs = Date.parse(user.ExpiresAt) - io.nowMs()
+    const tableOverrides = {
+      CreatedAt: capitalize(`${humanDuration(io.nowMs() - Date.parse(user.CreatedAt))} ago`),
+      ExpiresAt: leftMs > 0 ? `In ${humanDuration(leftMs)}` : 'Expired',
+    }
+    return { fields: { ...user }, tableOverrides }
+  })
+  printListing(
+    io,
+    { Name: 'NAME', Role: 'ROLE', CreatedAt: 'CREATED', ExpiresAt: 'EXPIRES' },
+    rows,
+    flags,
+  )
+}
+
+/** `user rm`. */
+export function removeUsers(session: Session, names: readonly string[]): Promise<void> {
+  return forEachItem(names, session, async (name) => {
+    await session.client.access.removeUser(name)
+    session.io.out(`${name}\n`)
+  })
+}

@@ -1,0 +1,164 @@
+// `meshctl cert`.
+import { readFile } from 'node:fs/promises'
+import { text } from 'node:stream/consumers'
+import type { Command } from 'commander'
+import { parseAcmeJson } from '#model/formats/acme-json.ts'
+import type { CertificateReport } from '#model/certificates/certificate-report.ts'
+import { CommandError, exitCodes, fileError, toCommandError } from '../command-error.ts'
+import { humanDuration, shortId } from '../output/format.ts'
+import { printListing, printObjects, type ListingOptions } from '../output/listing.ts'
+import { forEachItem, printWarnings, type Session, type WithSession } from '../session.ts'
+
+/** Adds `cert` and its subcommands. */
+export function addCertCommands(program: Command, withSession: WithSession): void {
+  const cert = program.command('cert').description('Manage the TLS certificates of the edge')
+  cert
+    .command('add <certificate> [key]')
+    .description('Add or replace your own certificate, from PEM files or one file with both')
+    .option('--default', 'Also serve it for names without a certificate')
+    .addHelpText('after', '\nExample:\n  meshctl cert add fullchain.pem privkey.pem')
+    .action(withSession(addCertificate))
+  cert
+    .command('import <acme.json>')
+    .description("Import the certificates of Traefik's acme.json; meshd then renews them")
+    .action(withSession(importCertificates))
+  cert
+    .command('ls')
+    .alias('list')
+    .description('List certificates and orders, with issuer, expiry and the last error')
+    .option('-q, --quiet', 'Print only IDs')
+    .option('--format <format>', "Output format: table, json, a Go template, or 'table TEMPLATE'")
+    .action(withSession(listCertificates))
+  cert
+    .command('inspect <certificate...>')
+    .description('Show details of certificates, by ID or name')
+    .option('-f, --format <format>', 'Output format: json, or a Go template')
+    .action(withSession(inspectCertificates))
+  cert
+    .command('renew <certificate...>')
+    .description('Order certificates now, also before they are due or after a failure')
+    .action(withSession(renewCertificates))
+  cert
+    .command('rm <certificate...>')
+    .alias('remove')
+    .description('Remove certificates (a name that a route requests is ordered again)')
+    .action(withSession(removeCertificates))
+}
+
+const readText = ({ io }: Session, file: string): Promise<string> =>
+  (file === '-' ? text(io.input()) : readFile(file, 'utf8')).catch((error: unknown) => {
+    throw fileError(`cannot read ${file}`, error)
+  })
+
+async function addCertificate(
+  session: Session,
+  chainFile: string,
+  keyFile: string | undefined,
+  flags: { readonly default?: boolean },
+): Promise<void> {
+  const ChainPem = await readText(session, chainFile)
+  const KeyPem = keyFile === undefined ? ChainPem : await readText(session, keyFile)
+  const IsDefault = flags.default === true
+  const { ID } = await session.client.addCertificate({ ChainPem, KeyPem, IsDefault })
+  session.io.out(`${ID}\n`)
+}
+
+const decode = (base64: string): string => Buffer.from(base64, 'base64').toString()
+
+/** Traefik never removes an expired certificate from its file, so those are skipped, not errors. */
+async function importCertificates(session: Session, file: string): Promise<void> {
+  const { client, io } = session
+  const entries = parseAcmeJson(await readText(session, file))
+  if (entries === null) {
+    const hint = "give the file that Traefik's option acme.storage names"
+    throw new CommandError(exitCodes.error, {
+      what: `${file} is not an acme.json of Traefik`,
+      hint,
+    })
+  }
+  if (entries.length === 0) return io.out(`${file} has no certificates\n`)
+  await forEachItem(entries, session, async ({ name, certificate, key }) => {
+    try {
+      const pair = { ChainPem: decode(certificate), KeyPem: decode(key) }
+      const { Names } = await client.addCertificate({ ...pair, Source: 'imported' })
+      io.out(`imported ${Names.join(', ')}\n`)
+    } catch (error) {
+      const { exitCode, text: details } = toCommandError(error)
+      if (details.why?.startsWith('it expired')) return io.out(`skipped ${name}: ${details.why}\n`)
+      throw new CommandError(exitCode, { ...details, what: `${name}: ${details.what}` })
+    }
+  })
+  const { Acme } = await client.edge()
+  if (Acme !== undefined) return
+  io.err('warning: ACME is off; to renew them, run: meshctl edge enable --acme-email ADDRESS\n')
+}
+
+const columns = {
+  ID: 'ID',
+  Names: 'NAMES',
+  Source: 'SOURCE',
+  Status: 'STATUS',
+  Issuer: 'ISSUER',
+  Expires: 'EXPIRES',
+  Error: 'ERROR',
+}
+
+async function listCertificates({ client, io }: Session, flags: ListingOptions): Promise<void> {
+  const reports = (await client.certificates()).filter(({ ID }) => !flags.quiet || ID !== '')
+  const rows = reports.map((report) => ({
+    fields: {
+      ID: shortId(report.ID),
+      Names: [...report.Names, ...(report.IsDefault ? ['(default)'] : [])].join(','),
+      Source: report.Source,
+      Status: describeStatus(report, io.nowMs()),
+      Issuer: report.Issuer ?? '',
+      Expires: report.NotAfter === undefined ? '' : relativeTime(report.NotAfter, io.nowMs()),
+      NotAfter: report.NotAfter ?? '',
+      Error: report.LastError ?? '',
+    },
+  }))
+  printListing(io, columns, rows, flags)
+}
+
+function describeStatus({ Status, NextAttemptAt = '' }: CertificateReport, nowMs: number): string {
+  const isWaiting = Date.parse(NextAttemptAt) > nowMs
+  return isWaiting ? `${Status}, retry ${relativeTime(NextAttemptAt, nowMs)}` : Status
+}
+
+function relativeTime(time: string, nowMs: number): string {
+  const aheadMs = Date.parse(time) - nowMs
+  const days = Math.floor(Math.abs(aheadMs) / (24 * 3600 * 1000))
+  const duration = days >= 2 ? `${days} days` : humanDuration(Math.abs(aheadMs)).toLowerCase()
+  return aheadMs > 0 ? `in ${duration}` : `${duration} ago`
+}
+
+async function inspectCertificates(
+  session: Session,
+  references: readonly string[],
+  flags: { readonly format?: string },
+): Promise<void> {
+  const found: CertificateReport[] = []
+  try {
+    await forEachItem(references, session, async (reference) => {
+      found.push(await session.client.certificate(reference))
+    })
+  } finally {
+    const optional = ['Issuer', 'NotAfter', 'RenewAt', 'LastError', 'NextAttemptAt']
+    printObjects(session.io, found, { ...flags, optional })
+  }
+}
+
+async function renewCertificates(session: Session, references: readonly string[]): Promise<void> {
+  await forEachItem(references, session, async (reference) => {
+    const result = await session.client.renewCertificate(reference)
+    printWarnings(session, result)
+    session.io.out(`ordering ${result.Names.join(', ')}; see meshctl cert ls\n`)
+  })
+}
+
+async function removeCertificates(session: Session, references: readonly string[]): Promise<void> {
+  await forEachItem(references, session, async (reference) => {
+    await session.client.removeCertificate(reference)
+    session.io.out(`${reference}\n`)
+  })
+}

@@ -1,0 +1,97 @@
+import { ClientError, type ClientFault } from '../api-client/client-error.ts'
+
+/** The exit codes of meshctl. Scripts rely on them. */
+export const exitCodes = {
+  error: 1,
+  usage: 2,
+  notFound: 3,
+  conflict: 4,
+  unreachable: 5,
+  notConverged: 6,
+  rolledBack: 7,
+  unhealthy: 8,
+  interrupted: 130,
+} as const
+
+/** One of `exitCodes`. */
+export type ExitCode = (typeof exitCodes)[keyof typeof exitCodes]
+
+interface ErrorText {
+  readonly what: string
+  readonly why?: string
+  readonly hint?: string
+}
+
+/** The failure of a command: the message for the user, and the exit code. */
+export class CommandError extends Error {
+  override readonly name = 'CommandError'
+  readonly exitCode: ExitCode
+  readonly text: ErrorText
+
+  constructor(exitCode: ExitCode, text: ErrorText) {
+    super(text.what)
+    this.exitCode = exitCode
+    this.text = text
+  }
+}
+
+/** Ends meshctl with the exit code of another program, and without a message. */
+export class ExitStatus extends Error {
+  override readonly name = 'ExitStatus'
+  readonly exitCode: number
+
+  constructor(exitCode: number) {
+    super(`exit status ${exitCode}`)
+    this.exitCode = exitCode
+  }
+}
+
+/** Creates the error for a wrong command line (exit code 2). */
+export const usageError = (what: string, hint?: string): CommandError =>
+  new CommandError(exitCodes.usage, hint === undefined ? { what } : { what, hint })
+
+/** Creates the usage error for a malformed flag value. */
+export const invalidValue = (flag: string, text: string, hint?: string): CommandError =>
+  usageError(`invalid ${flag} ${JSON.stringify(text)}`, hint)
+
+/** Creates the usage error for a file that cannot be read or written. */
+export const fileError = (what: string, cause: unknown): CommandError =>
+  new CommandError(exitCodes.usage, { what, why: toCommandError(cause).message })
+
+/** Converts any thrown value. API errors get the exit code that matches their status. */
+export function toCommandError(error: unknown): CommandError {
+  if (error instanceof CommandError) return error
+  if (error instanceof ClientError) return fromFault(error.fault)
+  const what = error instanceof Error ? error.message : String(error)
+  return new CommandError(exitCodes.error, { what })
+}
+
+/** Formats an error as `error:`, `why:` and `try:` lines. */
+export function formatError({ text }: CommandError): string {
+  const { what, why, hint } = text
+  const lines = [`error: ${what}`, ...labelled('why', why), ...labelled('try', hint)]
+  return `${lines.join('\n')}\n`
+}
+
+const labelled = (label: string, text: string | undefined): string[] =>
+  text === undefined || text === '' ? [] : [`${label}: ${text}`]
+
+function fromFault(fault: ClientFault): CommandError {
+  if (fault.kind === 'unreachable') {
+    return new CommandError(exitCodes.unreachable, {
+      what: `cannot reach meshd at ${fault.host}`,
+      why: fault.reason,
+      hint:
+        fault.hint ??
+        'start it (`systemctl start meshd` or `meshd up`), or select another daemon with -H or --context',
+    })
+  }
+  const { status, code, what, why, hint } = fault
+  return new CommandError(exitCodeOf(status, code), { what, why, hint })
+}
+
+function exitCodeOf(status: number, code: string): ExitCode {
+  if (status === 404) return exitCodes.notFound
+  if (status === 409 || code === 'api/out-of-sequence') return exitCodes.conflict
+  return status === 503 ? exitCodes.unreachable : exitCodes.error
+}

@@ -1,0 +1,178 @@
+// The `secret` and `config` commands.
+import { createReadStream } from 'node:fs'
+import type { Readable } from 'node:stream'
+import type { ApiData } from '../../api-client/types.ts'
+import { maxDataBytes, type DataKind } from '#model/secrets/data-object.ts'
+import { CommandError, exitCodes, fileError, usageError } from '../command-error.ts'
+import { parsePairs } from '../flags/value-parsers.ts'
+import { capitalize, humanDuration, labelLines } from '../output/format.ts'
+import { printListing, printObjects, type ListingOptions } from '../output/listing.ts'
+import { forEachItem, parseFilterFlags, type Session } from '../session.ts'
+import { converge } from '../service/converge.ts'
+import { waitOptions, type WaitFlags } from '../service/service.ts'
+
+/** A session for the commands of one kind. */
+export interface DataSession extends Session {
+  readonly kind: DataKind
+}
+
+/** `secret create`. */
+export async function createData(
+  session: DataSession,
+  name: string,
+  file: string,
+  flags: { readonly label?: readonly string[]; readonly templateDriver?: string },
+): Promise<void> {
+  const { ID } = await session.client.createData(session.kind, {
+    Name: name,
+    Labels: parsePairs('--label', flags.label ?? []),
+    Data: await readData(session, file),
+    ...(flags.templateDriver && { Templating: { Name: flags.templateDriver } }),
+  })
+  session.io.out(`${ID}\n`)
+}
+
+/** Returns the content of a file, or of standard input for `-`, as Base64. */
+async function readData({ io, kind }: DataSession, file: string): Promise<string> {
+  const source = file === '-' ? 'standard input' : file
+  const data = await readAtMost(
+    file === '-' ? io.input() : createReadStream(file),
+    maxDataBytes[kind],
+  ).catch((error: unknown) => {
+    throw fileError(`cannot read ${source}`, error)
+  })
+  if (data !== null && data.length > 0) return data.toString('base64')
+  throw new CommandError(exitCodes.error, {
+    what: `${source} is ${data === null ? 'too large' : 'empty'}`,
+    why: `${kind} data must be larger than 0 and less than ${maxDataBytes[kind] + 1} bytes`,
+  })
+}
+
+/** Returns null as soon as the stream exceeds `maxBytes`. */
+async function readAtMost(stream: Readable, maxBytes: number): Promise<Buffer | null> {
+  const chunks: Buffer[] = []
+  let length = 0
+  for await (const chunk of stream as AsyncIterable<Buffer>) {
+    length += chunk.length
+    if (length > maxBytes) return null
+    chunks.push(chunk)
+  }
+  return Buffer.concat(chunks)
+}
+
+/**
+ * `secret rotate`. It waits for every updated service except jobs, also after one has failed.
+ *
+ * @throws CommandError if a service could not be updated, or did not converge.
+ */
+export async function rotateData(
+  session: DataSession,
+  name: string,
+  file: string,
+  flags: WaitFlags & { readonly dryRun?: boolean },
+): Promise<void> {
+  const { client, io, kind } = session
+  const options = waitOptions(flags)
+  const isDryRun = flags.dryRun === true
+  const { Spec } = await client.data(kind, name)
+  const spec = { ...Spec, Data: await readData(session, file) }
+  const result = await client.putData(kind, spec, { isDryRun })
+  const { Name, Revision, Services, Errors } = result
+  const state = result.Outcome !== 'rotated' ? 'is unchanged at' : isDryRun ? 'would get' : 'has'
+  io.out(`${kind} ${Name} ${state} version ${Revision}\n`)
+  const verb = isDryRun ? 'would update' : 'updating'
+  for (const service of Services) io.out(`${verb} service ${service}\n`)
+  const failures = Errors.map((what) => async () => {
+    const hint = 'run the same command again to update the remaining services'
+    throw new CommandError(exitCodes.error, { what, hint })
+  })
+  const waits = Services.map((service) => async () => {
+    const { ID, JobStatus } = await client.service(service)
+    if (JobStatus === undefined) await converge(session, ID, options)
+  })
+  const steps = isDryRun || flags.detach === true ? failures : [...failures, ...waits]
+  await forEachItem(steps, session, (step) => step())
+}
+
+const columns = {
+  ID: 'ID',
+  Name: 'NAME',
+  Version: 'VERSION',
+  CreatedAt: 'CREATED',
+  UpdatedAt: 'UPDATED',
+}
+
+/** `secret ls`. */
+export async function listData(session: DataSession, flags: ListingOptions): Promise<void> {
+  const { client, io, kind } = session
+  const ago = (time: string): string =>
+    `${capitalize(humanDuration(io.nowMs() - Date.parse(time)))} ago`
+  const rows = (await client.listData(kind, parseFilterFlags(flags.filter)))
+    .toSorted((left, right) =>
+      left.Spec.Name.localeCompare(right.Spec.Name, 'en', { numeric: true }),
+    )
+    .map(({ ID, Spec: { Name, Labels = {} }, Mesh, CreatedAt, UpdatedAt }) => ({
+      fields: {
+        ID,
+        Name,
+        Version: String(Mesh?.Revision ?? 1),
+        Driver: '',
+        CreatedAt: ago(CreatedAt),
+        UpdatedAt: ago(UpdatedAt),
+        Labels: Object.entries(Labels)
+          .map(([key, value]) => `${key}=${value}`)
+          .join(','),
+      },
+    }))
+  printListing(io, columns, rows, flags)
+}
+
+/**
+ * `secret inspect`. The objects that exist are printed even if others are not found.
+ *
+ * @throws CommandError (usage) if `--pretty` is combined with `--format`.
+ */
+export async function inspectData(
+  session: DataSession,
+  names: readonly string[],
+  flags: { readonly format?: string; readonly pretty?: boolean },
+): Promise<void> {
+  const { client, io, kind } = session
+  if (flags.pretty === true && flags.format !== undefined) {
+    throw usageError('--pretty cannot be combined with --format')
+  }
+  const found: ApiData[] = []
+  try {
+    await forEachItem(
+      names,
+      session,
+      async (name) => void found.push(await client.data(kind, name)),
+    )
+  } finally {
+    if (flags.pretty === true) io.out(found.map(prettyData).join('\n'))
+    else printObjects(io, found, flags)
+  }
+}
+
+function prettyData({ ID, Spec, Mesh, CreatedAt, UpdatedAt }: ApiData): string {
+  const { Name, Labels, Templating, Data } = Spec
+  const lines = [
+    `ID:\t\t\t${ID}`,
+    `Name:\t\t\t${Name}`,
+    `Version:\t\t${Mesh?.Revision ?? 1}`,
+    ...labelLines('Labels:', Labels),
+    ...(Templating === undefined ? [] : [`Template driver:\t${Templating.Name ?? ''}`]),
+    `Created at:\t\t${CreatedAt}`,
+    `Updated at:\t\t${UpdatedAt}`,
+    ...(Data === undefined ? [] : ['Data:', Buffer.from(Data, 'base64').toString().trimEnd()]),
+  ]
+  return `${lines.join('\n')}\n`
+}
+
+/** `secret rm`. */
+export async function removeData(session: DataSession, names: readonly string[]): Promise<void> {
+  await forEachItem(names, session, async (name) => {
+    await session.client.removeData(session.kind, name)
+    session.io.out(`${name}\n`)
+  })
+}

@@ -1,0 +1,73 @@
+import { ClientError, isNotFound, isTransient } from '../../api-client/client-error.ts'
+import { countOf, type DoctorReport } from '#model/diagnosis/report.ts'
+import { CommandError, exitCodes, toCommandError } from '../command-error.ts'
+import { formatTable } from '../output/format.ts'
+import type { Session } from '../session.ts'
+
+/** The flags of `doctor`. */
+export interface DoctorFlags {
+  readonly format?: 'text' | 'json'
+  readonly strict?: boolean
+}
+
+/**
+ * `doctor`.
+ *
+ * @throws CommandError with exit code 8 after errors, and 5 if the daemon gives no report.
+ */
+export async function runDoctor(session: Session, flags: DoctorFlags): Promise<void> {
+  const print = (report: DoctorReport): void =>
+    session.io.out(
+      flags.format === 'json' ? `${JSON.stringify(report, null, 2)}\n` : formatReport(report),
+    )
+  const report = await fetchReport(session).catch((error: unknown) => {
+    if (!isTransient(error)) throw error
+    print(reportOfFailure(error))
+    throw new CommandError(exitCodes.unreachable, { what: 'no node was checked' })
+  })
+  print(report)
+  const errors = report.Findings.filter(({ Severity }) => Severity === 'error').length
+  const warnings = report.Findings.length - errors
+  const what = `found ${countOf(errors, 'error')} and ${countOf(warnings, 'warning')}`
+  if (errors > 0 || (flags.strict === true && warnings > 0)) {
+    throw new CommandError(exitCodes.unhealthy, { what })
+  }
+}
+
+/** @throws CommandError if the daemon has no doctor, and otherwise ClientError. */
+export function fetchReport({ client }: Session): Promise<DoctorReport> {
+  return client.doctor.report().catch((error: unknown) => {
+    if (!isNotFound(error)) throw error
+    const what = 'this daemon has no doctor'
+    throw new CommandError(exitCodes.error, { what, hint: 'use a meshd of version 0.5 or later' })
+  })
+}
+
+/** The daemon is stopped, hung, locked or in no cluster. */
+function reportOfFailure(error: unknown): DoctorReport {
+  const { what, why, hint } = toCommandError(error).text
+  const isSilent = error instanceof ClientError && error.fault.kind === 'unreachable'
+  const more = '; `systemctl status meshd` and `journalctl -u meshd -n 50` show why it stopped'
+  const Problem = why ? `${what}: ${why}` : what
+  const Remedy = `${hint ?? ''}${isSilent ? more : ''}`
+  return {
+    Status: 'error',
+    Checks: [{ Name: 'nodes', Status: 'error', Summary: 'none checked' }],
+    Findings: [{ Check: 'nodes', Severity: 'error', Nodes: [], Problem, Remedy }],
+    Nodes: [],
+  }
+}
+
+/** Replaces control characters, because the text comes from other nodes. */
+export const printable = (text: string): string => text.replace(/\p{Cc}/gu, ' ')
+
+/** Formats the checks as a table, and each finding with its remedy below. */
+export function formatReport({ Checks, Findings }: DoctorReport): string {
+  const rows = Checks.map(({ Name, Status, Summary }) => [Name, Status, printable(Summary)])
+  const findings = Findings.map(
+    ({ Severity, Problem, Remedy }) =>
+      `\n${Severity}: ${printable(Problem)}\n  try: ${printable(Remedy)}\n`,
+  )
+  const table = formatTable([['CHECK', 'STATUS', 'SCOPE'], ...rows])
+  return table + (findings.join('') || '\nNo problems found.\n')
+}

@@ -1,0 +1,182 @@
+// `meshctl edge` and `meshctl route`.
+import { readFile } from 'node:fs/promises'
+import { text } from 'node:stream/consumers'
+import type { Option } from 'commander'
+import type { JsonObject } from '#mesh/base/json.ts'
+import type { ApiRouter } from '../../api-client/types.ts'
+import { httpEntryPoint, httpsEntryPoint, type EntryPointSettings } from '#model/edge/settings.ts'
+import { isJsonObject } from '#model/json-equal.ts'
+import { fileError, invalidValue, usageError } from '../command-error.ts'
+import { acmeChangeOf, acmeOptions } from '../flags/acme-flags.ts'
+import { booleanOptions, FlagValues, repeatedOption, valueOption } from '../flags/flag-values.ts'
+import {
+  printListing,
+  printObjects,
+  type ListingOptions,
+  type ListingRow,
+} from '../output/listing.ts'
+import { parseFilterFlags, printWarnings, type Session } from '../session.ts'
+
+/** The flags of `edge enable`. */
+export const edgeOptions: readonly Option[] = [
+  ...acmeOptions,
+  ...booleanOptions('--redirect-https', 'Redirect every request on web to HTTPS'),
+  ...booleanOptions('--tls-default', 'Use TLS on websecure for routers without a tls label'),
+  ...booleanOptions('--exposed-by-default', 'Expose services without traefik.enable=true'),
+  ...booleanOptions('--insecure-skip-verify', 'Do not verify the certificates of HTTPS tasks'),
+  valueOption('--http-port <port>', 'Port of the entry point web (default 80)'),
+  valueOption('--https-port <port>', 'Port of the entry point websecure (default 443)'),
+  repeatedOption('--entrypoint <name=port[/udp]>', 'Add an entry point, or change its port'),
+  repeatedOption('--entrypoint-rm <name>', 'Remove an entry point'),
+  repeatedOption(
+    '--trust <cidr>',
+    'Accept client addresses from these proxies (none: from no proxy)',
+  ),
+  valueOption('--access-log <share>', 'Log requests: all, a share such as 1/100, or off'),
+]
+
+const switches = {
+  'redirect-https': 'RedirectHttps',
+  'tls-default': 'TlsDefault',
+  'exposed-by-default': 'ExposedByDefault',
+  'insecure-skip-verify': 'InsecureSkipVerify',
+} as const
+
+/** `edge enable`. Settings without a flag stay as they are. */
+export async function enableEdge(session: Session, options: object): Promise<void> {
+  const flags = new FlagValues(options, session.io.env)
+  const trust = flags.texts('trust')?.flatMap((list) => list.split(','))
+  const accessLog = flags.text('access-log')
+  const result = await session.client.updateEdge({
+    Enabled: true,
+    ...Object.fromEntries(Object.entries(switches).map(([flag, key]) => [key, flags.isOn(flag)])),
+    EntryPoints: entryPointsOf(flags),
+    RemovedEntryPoints: flags.texts('entrypoint-rm') ?? [],
+    ...(trust && { Trust: trust.filter((range) => range !== 'none') }),
+    ...(accessLog !== undefined && { AccessLogEvery: parseShare(accessLog) }),
+    ...(await acmeChangeOf(flags)),
+  })
+  printWarnings(session, result)
+  const ports = result.Settings.EntryPoints.map(
+    ({ Name, Port, Protocol }) => `${Name} ${Port}/${Protocol}`,
+  )
+  session.io.out(`The edge is enabled on every node: ${ports.join(', ')}\n`)
+}
+
+function entryPointsOf(flags: FlagValues): EntryPointSettings[] {
+  const builtIn = Object.entries({ 'http-port': httpEntryPoint, 'https-port': httpsEntryPoint })
+  const changed = builtIn.flatMap(([flag, Name]): EntryPointSettings[] => {
+    const port = flags.text(flag)
+    if (port === undefined) return []
+    if (!/^\d{1,5}$/.test(port)) throw invalidValue(`--${flag}`, port, 'give a port number')
+    return [{ Name, Protocol: 'tcp', Port: Number(port) }]
+  })
+  return [...changed, ...(flags.texts('entrypoint') ?? []).map(parseEntryPoint)]
+}
+
+function parseEntryPoint(value: string): EntryPointSettings {
+  const [, Name, port, protocol] = /^([^=]+)=:?(\d{1,5})(?:\/(tcp|udp))?$/.exec(value) ?? []
+  if (Name === undefined) {
+    throw invalidValue('--entrypoint', value, 'write it as postgres=5432 or syslog=514/udp')
+  }
+  return { Name, Protocol: protocol === 'udp' ? 'udp' : 'tcp', Port: Number(port) }
+}
+
+function parseShare(value: string): number {
+  if (value === 'off' || value === 'all') return value === 'all' ? 1 : 0
+  const every = /^1\/([1-9]\d{0,6})$/.exec(value)?.[1]
+  if (every === undefined) throw invalidValue('--access-log', value, 'use all, 1/100 or off')
+  return Number(every)
+}
+
+/** `edge disable`. */
+export async function disableEdge({ client, io }: Session): Promise<void> {
+  await client.updateEdge({ Enabled: false })
+  io.out('The edge is disabled. Its settings and certificates are kept.\n')
+}
+
+/** `edge inspect`. */
+export async function inspectEdge(
+  { client, io }: Session,
+  flags: { readonly format?: string },
+): Promise<void> {
+  printObjects(io, [await client.edge()], { ...flags, optional: ['Acme', 'Dynamic'] })
+}
+
+/** `edge apply`: replaces all `NAME@file` objects with those of a file. */
+export async function applyDynamicFile(session: Session, file: string): Promise<void> {
+  const result = await session.client.updateEdge({ Dynamic: await readDynamicFile(session, file) })
+  printWarnings(session, result)
+  session.io.out(`Applied ${file === '-' ? 'standard input' : file}\n`)
+}
+
+async function readDynamicFile({ io }: Session, file: string): Promise<JsonObject> {
+  const reading = file === '-' ? text(io.input()) : readFile(file, 'utf8')
+  const content = await reading.catch((error: unknown) => {
+    throw fileError(`cannot read ${file}`, error)
+  })
+  // The parser is loaded on demand, so that other commands do not pay for it.
+  const { parse } = await import('yaml')
+  let document: unknown
+  try {
+    document = parse(content) ?? {}
+  } catch (error) {
+    throw fileError(`cannot parse ${file}`, error)
+  }
+  if (isJsonObject(document)) return document
+  throw usageError(`${file} is not in Traefik's dynamic file format`, 'begin it with http:')
+}
+
+const columns = {
+  Name: 'NAME',
+  Service: 'SERVICE',
+  Rule: 'RULE',
+  EntryPoints: 'ENTRY POINTS',
+  TLS: 'TLS',
+  Middlewares: 'MIDDLEWARES',
+  Target: 'TARGET',
+  Tasks: 'TASKS',
+  State: 'STATE',
+  Problems: 'PROBLEMS',
+}
+
+/** `route ls`: one row for each router, and one for the other problems of a service. */
+export async function listRoutes(session: Session, flags: ListingOptions): Promise<void> {
+  const { service, name, ...unknown } = parseFilterFlags(flags.filter)
+  const [key] = Object.keys(unknown)
+  if (key !== undefined) throw invalidValue('--filter', key, 'filter by service or name')
+  const routers = await session.client.routes()
+  if (routers.length === 0 && !(await session.client.edge()).Enabled) {
+    session.io.err('warning: the edge is disabled; run `meshctl edge enable`\n')
+  }
+  const rows = routers
+    .filter((router) => hasPrefix(service, router.ServiceName) && hasPrefix(name, router.Name))
+    .filter((router) => flags.quiet !== true || router.Name !== undefined)
+    .sort((left, right) => left.ServiceName.localeCompare(right.ServiceName))
+    .map(rowOf)
+  printListing(session.io, columns, rows, flags)
+}
+
+const hasPrefix = (prefixes: readonly string[] | undefined, value = ''): boolean =>
+  prefixes?.some((prefix) => value.startsWith(prefix)) ?? true
+
+function rowOf(router: ApiRouter): ListingRow {
+  const fields = {
+    ID: router.Name ?? '',
+    Name: router.Name ?? '',
+    Service: router.ServiceName,
+    ServiceID: router.ServiceID,
+    Protocol: router.Protocol ?? '',
+    Rule: router.Rule ?? '',
+    Priority: String(router.Priority ?? ''),
+    EntryPoints: router.EntryPoints?.join(',') ?? '',
+    TLS: router.TLS ?? '',
+    Middlewares: router.Middlewares?.join(',') ?? '',
+    Target: router.Targets?.join(',') ?? '',
+    Tasks: String(router.Tasks ?? ''),
+    State: router.State ?? '',
+    Problems: router.Problems.join('; '),
+  }
+  const empty = Object.entries(fields).filter(([key, value]) => value === '' && key !== 'Problems')
+  return { fields, tableOverrides: Object.fromEntries(empty.map(([key]) => [key, '-'])) }
+}

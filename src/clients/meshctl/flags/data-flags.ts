@@ -1,0 +1,96 @@
+// `--secret` and `--config`, with their `-add` and `-rm` forms.
+import type { MeshClient } from '../../api-client/mesh-client.ts'
+import type { ConfigReference, FileTarget, SecretReference } from '#model/container-spec.ts'
+import type { ServiceSpec } from '#model/docker.ts'
+import type { DataKind } from '#model/secrets/data-object.ts'
+import { CommandError, exitCodes, invalidValue } from '../command-error.ts'
+import { containerPath, listFlag, withValue, type FlagSpec } from './flag-specs.ts'
+import { splitCsv } from './value-parsers.ts'
+
+const syntax = 'NAME, or source=NAME,target=PATH,uid=0,gid=0,mode=0444'
+
+/** The flags leave the ids of new references empty, and `resolveData` fills them in. */
+export const dataFlags: readonly FlagSpec[] = [
+  listFlag<SecretReference>('--secret <secret>', `a secret: ${syntax}`, {
+    path: containerPath('Secrets'),
+    removeArgument: '<name>',
+    parse(flag, text) {
+      const { source, File } = parseReference(flag, text)
+      return [{ File, SecretID: '', SecretName: source }]
+    },
+    merge: ({ before, added, removed }) => [
+      ...before.filter(({ SecretName }) => !removed.includes(SecretName)),
+      ...added,
+    ],
+  }),
+  listFlag<ConfigReference>('--config <config>', `a config: ${syntax}`, {
+    path: containerPath('Configs'),
+    removeArgument: '<name>',
+    parse(flag, text) {
+      const { source, File } = parseReference(flag, text)
+      return [{ File, ConfigID: '', ConfigName: source }]
+    },
+    merge: ({ before, added, removed }) => [
+      ...before.filter(({ ConfigName }) => !removed.includes(ConfigName)),
+      ...added,
+    ],
+  }),
+]
+
+/**
+ * Points each new reference to the current version of its name. The others keep their version.
+ *
+ * @throws CommandError (not found) for an unknown name.
+ */
+export async function resolveData(
+  client: Pick<MeshClient, 'listData'>,
+  spec: ServiceSpec,
+): Promise<ServiceSpec> {
+  const { Secrets, Configs } = spec.TaskTemplate.ContainerSpec
+  const find = async (kind: DataKind, name: string): Promise<readonly [string, string]> => {
+    // By name only: a mistyped name must not select another secret as a prefix of its id.
+    const [found] = await client.listData(kind, { names: [name] })
+    if (found !== undefined) return [found.ID, found.Spec.Name]
+    const hint = `list the names with \`meshctl ${kind} ls\``
+    throw new CommandError(exitCodes.notFound, { what: `${kind} not found: ${name}`, hint })
+  }
+  const secrets = Secrets?.map(async (one) => {
+    if (one.SecretID !== '') return one
+    const [SecretID, SecretName] = await find('secret', one.SecretName)
+    return { ...one, SecretID, SecretName }
+  })
+  const configs = Configs?.map(async (one) => {
+    if (one.ConfigID !== '') return one
+    const [ConfigID, ConfigName] = await find('config', one.ConfigName)
+    return { ...one, ConfigID, ConfigName }
+  })
+  const lists = await Promise.all(
+    [secrets, configs].map(async (list) => list && Promise.all<object>(list)),
+  )
+  const withSecrets = withValue(spec, containerPath('Secrets'), lists[0])
+  return withValue(withSecrets, containerPath('Configs'), lists[1])
+}
+
+const fieldNames = ['source', 'src', 'target', 'uid', 'gid', 'mode']
+
+function parseReference(flag: string, text: string): { source: string; File: FileTarget } {
+  const parts = text.includes('=') ? splitCsv(flag, text) : [`source=${text}`]
+  const fields = new Map(
+    parts.map((part) => {
+      const [, key = '', value = ''] = /^([^=]*)=(.*)$/s.exec(part) ?? []
+      const name = key.toLowerCase()
+      if (!fieldNames.includes(name)) throw invalidValue(flag, text, `write it as ${syntax}`)
+      return [name === 'src' ? 'source' : name, value]
+    }),
+  )
+  const source = fields.get('source')
+  if (!source) throw invalidValue(flag, text, 'add source=NAME')
+  // As in Go, a leading 0 makes a number octal.
+  const mode = fields.get('mode') ?? '0444'
+  const Mode = /^(?:0[box]?)?[\da-f]{1,12}$/i.test(mode)
+    ? Number(mode.replace(/^0(?=\d)/, '0o'))
+    : NaN
+  if (!Number.isInteger(Mode)) throw invalidValue(flag, text, 'write the mode as 0440')
+  const [UID, GID] = [fields.get('uid') ?? '0', fields.get('gid') ?? '0']
+  return { source, File: { Name: fields.get('target') || source, UID, GID, Mode } }
+}

@@ -1,0 +1,164 @@
+// Turns the objects of a Swarm into specs for meshd. Ids become names, because no id carries over.
+import type { ApiService, NetworkCreateBody } from '../../api-client/types.ts'
+import type { ServiceSpec } from '#model/docker.ts'
+import { isJob } from '#model/jobs/job.ts'
+import { stoppedLabel } from '#model/labels/mesh-labels.ts'
+import { attachmentsOf, type SwarmNetwork, type SwarmState } from './swarm-state.ts'
+
+/** A spec, and what will differ from the Swarm, as phrases for the operator. */
+export interface Translated<Spec> {
+  readonly spec: Spec
+  readonly notes: readonly string[]
+}
+
+/** Whether an import creates this network. The others exist in every cluster. */
+export const isImported = ({ Name, Ingress }: SwarmNetwork): boolean =>
+  Ingress !== true && !['host', 'bridge', 'none'].includes(Name)
+
+/** Keeps the subnet, because configurations may name it, such as a list of trusted proxies. */
+export function translateNetwork(network: SwarmNetwork): Translated<NetworkCreateBody> {
+  const { Name, Driver, Internal = false, Attachable = false, ConfigFrom } = network
+  const { 'com.docker.network.driver.overlay.vxlanid_list': _, ...Options } = network.Options ?? {}
+  const common = { Name, Driver, Scope: 'swarm', Attachable, Labels: network.Labels ?? {} }
+  if (ConfigFrom?.Network) return { spec: { ...common, ConfigFrom }, notes: [] }
+  const Config = network.IPAM?.Config ?? []
+  const notes =
+    network.EnableIPv6 === true && Driver === 'overlay' ? ['it will carry only IPv4'] : []
+  return {
+    spec: { ...common, Internal, Options, ...(Config.length > 0 && { IPAM: { Config } }) },
+    notes,
+  }
+}
+
+/**
+ * Returns the spec of a stopped service. Its references to secrets and configs keep the Swarm's ids.
+ *
+ * @param pinsVolumes - Constrains a service whose local volumes are on one node to that node.
+ */
+export function translateService(
+  service: ApiService,
+  state: SwarmState,
+  pinsVolumes: boolean,
+): Translated<ServiceSpec> {
+  const { Networks: _, ...spec } = service.Spec as ServiceSpec & { readonly Networks?: unknown }
+  const notes: string[] = []
+  const Networks = attachmentsOf(service.Spec).map((one) => ({
+    ...one,
+    Target: state.networks.find(({ Id }) => Id === one.Target)?.Name ?? one.Target,
+  }))
+  const constraints = (spec.TaskTemplate.Placement?.Constraints ?? []).map((text) =>
+    withHostname(text, state, notes),
+  )
+  const Constraints = [
+    ...constraints,
+    ...volumeConstraints(service, state, { constraints, pinsVolumes, notes }),
+  ]
+  // A port that the Swarm chose stays the same.
+  const Ports = spec.EndpointSpec?.Ports?.map((port, index) => {
+    const PublishedPort =
+      port.PublishedPort || (port.PublishMode === 'host' ? 0 : assignedPort(service, index))
+    return PublishedPort ? { ...port, PublishedPort } : port
+  })
+  if (isJob(spec.Mode))
+    notes.push('it is a job, and runs again when `meshctl service start` starts it')
+  return {
+    notes,
+    spec: {
+      ...spec,
+      Labels: { ...spec.Labels, [stoppedLabel]: 'true' },
+      ...(Ports && { EndpointSpec: { ...spec.EndpointSpec, Ports } }),
+      TaskTemplate: {
+        ...spec.TaskTemplate,
+        ...(Networks.length > 0 && { Networks }),
+        ...(Constraints.length > 0 && {
+          Placement: { ...spec.TaskTemplate.Placement, Constraints },
+        }),
+      },
+    },
+  }
+}
+
+/** Returns the port that the Swarm chose for the spec's port at `index`, or 0. */
+function assignedPort({ Spec, Endpoint }: ApiService, index: number): number {
+  const ports = Spec.EndpointSpec?.Ports ?? []
+  const isLike = (port: (typeof ports)[number]): boolean =>
+    port.TargetPort === ports[index]?.TargetPort &&
+    port.Protocol === ports[index].Protocol &&
+    port.PublishMode !== 'host'
+  const explicit = ports.filter(isLike).map(({ PublishedPort }) => PublishedPort)
+  const chosen = (Endpoint?.Ports ?? []).filter(
+    (port) => isLike(port) && !explicit.includes(port.PublishedPort),
+  )
+  const earlier = ports.slice(0, index).filter((port) => isLike(port) && !port.PublishedPort)
+  return chosen[earlier.length]?.PublishedPort ?? 0
+}
+
+const hostnameOf = ({ nodes }: SwarmState, id: string): string | undefined =>
+  nodes.find(({ ID }) => ID === id)?.Description.Hostname
+
+function withHostname(constraint: string, state: SwarmState, notes: string[]): string {
+  const [, operator, id] = /^\s*node\.id\s*([=!]=)\s*(\S+)\s*$/i.exec(constraint) ?? []
+  if (id === undefined) return constraint
+  const hostname = hostnameOf(state, id)
+  const replaced = hostname === undefined ? constraint : `node.hostname${operator}${hostname}`
+  notes.push(
+    hostname === undefined
+      ? `the constraint ${constraint} names no node`
+      : `the constraint ${constraint} becomes ${replaced}`,
+  )
+  return replaced
+}
+
+/** On another node, a service would start with an empty volume of the same name. */
+function volumeConstraints(
+  { ID, Spec }: ApiService,
+  state: SwarmState,
+  {
+    constraints,
+    pinsVolumes,
+    notes,
+  }: { constraints: readonly string[]; pinsVolumes: boolean; notes: string[] },
+): string[] {
+  const { Mounts = [] } = Spec.TaskTemplate.ContainerSpec
+  const volumes = Mounts.filter(({ Type, VolumeOptions }) => {
+    const { Name = 'local', Options = {} } = VolumeOptions?.DriverConfig ?? {}
+    return (
+      Type === 'volume' &&
+      ['', 'local'].includes(Name) &&
+      !['nfs', 'nfs4', 'cifs'].includes(Options['type'] ?? '')
+    )
+  })
+  for (const { Source, Target } of volumes) {
+    if (!Source)
+      notes.push(`the anonymous volume at ${Target} starts empty, as it does for every new task`)
+  }
+  const names = volumes.flatMap(({ Source }) => Source || []).join(', ')
+  const isPinned = constraints.some((text) => /^\s*node\.hostname\s*==/i.test(text))
+  if (isPinned || Spec.Mode?.Replicated === undefined) return []
+  const all = state.tasks.filter(({ ServiceID }) => ServiceID === ID)
+  const current = all.filter(({ DesiredState }) => DesiredState === 'running')
+  const tasks = current.length > 0 ? current : all.slice(-1)
+  const hosts = [...new Set(tasks.flatMap(({ NodeID }) => hostnameOf(state, NodeID) ?? []))].sort()
+  if (names === '') {
+    // A folder may be shared between the machines, so it is not a reason for a constraint.
+    const folders = Mounts.flatMap(({ Type, ReadOnly, Source = '' }) =>
+      Type === 'bind' && ReadOnly !== true && !Source.endsWith('.sock') ? [Source] : [],
+    )
+    if (folders.length > 0 && hosts.length > 0)
+      notes.push(
+        `it can write to ${folders.join(', ')} on ${hosts.join(', ')}, and its tasks may start on any node that its constraints allow`,
+      )
+    return []
+  }
+  if (hosts.length === 1 && pinsVolumes) {
+    notes.push(
+      `it gets the constraint node.hostname==${hosts[0]}, because its data is there (${names})`,
+    )
+    return [`node.hostname==${hosts[0]}`]
+  }
+  if (hosts.length > 0)
+    notes.push(
+      `its data (${names}) is on ${hosts.join(', ')}, and its tasks may start on other nodes`,
+    )
+  return []
+}

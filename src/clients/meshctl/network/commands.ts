@@ -1,0 +1,75 @@
+import type { Command } from 'commander'
+import {
+  connectContainer,
+  createNetwork,
+  disconnectContainer,
+  inspectNetworks,
+  listNetworks,
+  pruneNetworks,
+  removeNetworks,
+} from './network.ts'
+import { collect, withListFlags, withOptions } from '../flags/common-flags.ts'
+import { booleanOptions } from '../flags/flag-values.ts'
+import type { WithSession } from '../session.ts'
+
+/** Adds `network`. */
+export function addNetworkCommands(program: Command, withSession: WithSession): void {
+  const network = program.command('network').description('Manage networks')
+  withOptions(network.command('create <network>').description('Create a network'), [
+    ...booleanOptions('--attachable', 'Let stand-alone containers (docker run) join it'),
+    ...booleanOptions('--internal', 'Give its containers no route to the outside'),
+    ...booleanOptions('--ingress', 'Create the ingress network, which exists only for API clients'),
+    ...booleanOptions(
+      '--config-only',
+      'Create only a configuration on this node, for --config-from',
+    ),
+    ...booleanOptions('--ipv6', 'Enable IPv6 (local networks only)'),
+  ])
+    .option(
+      '-d, --driver <driver>',
+      'overlay spans all nodes; bridge is local to this one (default overlay)',
+    )
+    .option('--scope <scope>', 'Scope of the network: swarm or local')
+    .option('--subnet <cidr>', 'Subnet (default: a free one from the address pool)', collect)
+    .option('--gateway <address>', 'Gateway address in the subnet', collect)
+    .option('--ip-range <cidr>', 'Allocate addresses only from this part of the subnet', collect)
+    .option('--aux-address <name=address>', 'Never allocate this address', collect)
+    .option('--config-from <network>', 'Use the configuration of this name on each node')
+    .option('--label <key=value>', 'Add a network label', collect)
+    .option('-o, --opt <key=value>', 'Set a driver option', collect)
+    .addHelpText('after', '\nExample:\n  meshctl network create --attachable backend')
+    .action(withSession(createNetwork))
+  withListFlags(network.command('ls').alias('list').description('List networks'))
+    .option('--no-trunc', 'Print IDs in full')
+    .action(withSession(listNetworks))
+  network
+    .command('inspect <network...>')
+    .description('Show details of networks')
+    .option('-f, --format <format>', 'Output format: json, or a Go template')
+    .option('-v, --verbose', 'Include the services and tasks of all nodes')
+    .action(withSession(inspectNetworks))
+  network
+    .command('rm <network...>')
+    .alias('remove')
+    .description('Remove networks')
+    .option('-f, --force', 'Do not fail if a network does not exist')
+    .action(withSession(removeNetworks))
+  network
+    .command('prune')
+    .description('Remove all networks that are not in use')
+    .option('-f, --force', 'Do not prompt for confirmation')
+    .option('--filter <key=value>', 'Remove only matching networks (label, until)', collect)
+    .action(withSession(pruneNetworks))
+  network
+    .command('connect <network> <container>')
+    .description('Connect a container on this node to a network')
+    .option('--alias <name>', 'Add a DNS name for the container on this network', collect)
+    .option('--ip <address>', 'IPv4 address of the container')
+    .option('--driver-opt <key=value>', 'Set a driver option for the connection', collect)
+    .action(withSession(connectContainer))
+  network
+    .command('disconnect <network> <container>')
+    .description('Disconnect a container on this node from a network')
+    .option('-f, --force', 'Disconnect it even if the engine no longer has the container')
+    .action(withSession(disconnectContainer))
+}

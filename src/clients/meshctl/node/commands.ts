@@ -1,0 +1,44 @@
+import type { Command } from 'commander'
+import {
+  changeRole,
+  inspectNodes,
+  listNodeTasks,
+  listNodes,
+  removeNodes,
+  updateNode,
+} from './node.ts'
+import { collect, withInspectFlags, withListFlags, withPsFlags } from '../flags/common-flags.ts'
+import type { WithSession } from '../session.ts'
+
+/** Adds `node`. */
+export function addNodeCommands(program: Command, withSession: WithSession): void {
+  const node = program.command('node').description('Manage nodes')
+  withListFlags(node.command('ls').description('List nodes')).action(withSession(listNodes))
+  withInspectFlags(node.command('inspect <node...>').description('Show details of nodes')).action(
+    withSession(inspectNodes),
+  )
+  withPsFlags(
+    node.command('ps [node...]').description('List the tasks on nodes (default: this node)'),
+  ).action(withSession(listNodeTasks))
+  node
+    .command('update <node>')
+    .description('Change the role, availability or labels of a node')
+    .option('--availability <availability>', 'Scheduling availability: active, pause or drain')
+    .option('--label-add <key=value>', 'Add a node label, or change its value', collect)
+    .option('--label-rm <key>', 'Remove a node label', collect)
+    .option('--role <role>', 'New role: manager or worker')
+    .action(withSession(updateNode))
+  node
+    .command('promote <node...>')
+    .description('Promote workers to managers')
+    .action(withSession((session, names: string[]) => changeRole(session, names, 'manager')))
+  node
+    .command('demote <node...>')
+    .description('Demote managers to workers')
+    .action(withSession((session, names: string[]) => changeRole(session, names, 'worker')))
+  node
+    .command('rm <node...>')
+    .description('Remove nodes from the cluster')
+    .option('-f, --force', 'Remove a node even if it is not down')
+    .action(withSession(removeNodes))
+}

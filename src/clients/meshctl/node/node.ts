@@ -1,0 +1,209 @@
+// The `node` commands.
+import { retryOutOfSequence } from '../../api-client/client-error.ts'
+import type { ApiNode } from '../../api-client/types.ts'
+import type { NodeSpec } from '#model/docker.ts'
+import { oneOf, parsePairs } from '../flags/value-parsers.ts'
+import { capitalize, genericResourceLines, humanBytes, labelLines } from '../output/format.ts'
+import {
+  printListing,
+  printObjects,
+  type ListingOptions,
+  type ListingRow,
+} from '../output/listing.ts'
+import { printTasks, type TaskListingOptions } from '../output/task-listing.ts'
+import { forEachItem, nodeName, parseFilterFlags, type Session } from '../session.ts'
+
+const columns = {
+  ID: 'ID',
+  Hostname: 'HOSTNAME',
+  Status: 'STATUS',
+  Availability: 'AVAILABILITY',
+  ManagerStatus: 'MANAGER STATUS',
+  Runtime: 'RUNTIME',
+  EngineVersion: 'ENGINE VERSION',
+}
+
+/** `node ls`. The MESSAGE column appears only if a node has a status message. */
+export async function listNodes(session: Session, flags: ListingOptions): Promise<void> {
+  const { client, io } = session
+  const [nodes, info] = await Promise.all([
+    client.nodes(parseFilterFlags(flags.filter)),
+    client.info(),
+  ])
+  const sorted = [...nodes].sort((left, right) => (nodeName(left) < nodeName(right) ? -1 : 1))
+  const rows = sorted.map((node) => rowOf(node, node.ID === info.Swarm.NodeID))
+  const hasMessage = nodes.some(({ Status }) => Status.Message)
+  printListing(io, hasMessage ? { ...columns, Message: 'MESSAGE' } : columns, rows, flags)
+}
+
+function rowOf(node: ApiNode, isSelf: boolean): ListingRow {
+  const { ManagerStatus: manager } = node
+  const fields = {
+    ID: node.ID,
+    Self: String(isSelf),
+    Hostname: nodeName(node),
+    Status: capitalize(node.Status.State),
+    Availability: capitalize(node.Spec.Availability),
+    ManagerStatus: manager?.Leader === true ? 'Leader' : capitalize(manager?.Reachability ?? ''),
+    Runtime: node.Description.Runtime ?? '',
+    EngineVersion: node.Description.Engine?.EngineVersion ?? '',
+    Address: node.Status.Addr,
+    Message: node.Status.Message ?? '',
+  }
+  // Make it obvious that such a node runs tasks directly on the host.
+  const Runtime = fields.Runtime === 'process' ? 'process (no containers)' : fields.Runtime
+  return { fields, tableOverrides: { ID: isSelf ? `${node.ID} *` : node.ID, Runtime } }
+}
+/** `node inspect`. The nodes that exist are printed even if others are not found. */
+export async function inspectNodes(
+  session: Session,
+  names: readonly string[],
+  flags: { readonly pretty?: boolean; readonly format?: string },
+): Promise<void> {
+  const nodes: ApiNode[] = []
+  try {
+    await forEachItem(names, session, async (name) => {
+      nodes.push(await session.client.node(name))
+    })
+  } finally {
+    if (flags.pretty === true) for (const node of nodes) session.io.out(prettyNode(node))
+    else printObjects(session.io, nodes, flags)
+  }
+}
+
+function prettyNode(node: ApiNode): string {
+  const { Description: description, ManagerStatus: manager, Spec: spec } = node
+  const lines = [
+    `ID:\t\t\t${node.ID}`,
+    ...(spec.Name ? [`Name:\t\t\t${spec.Name}`] : []),
+    ...labelLines('Labels:', spec.Labels),
+    `Hostname:\t\t${description.Hostname}`,
+    `Joined at:\t\t${node.CreatedAt}`,
+    'Status:',
+    ` State:\t\t\t${capitalize(node.Status.State)}`,
+    ...(node.Status.Message ? [` Message:\t\t${node.Status.Message}`] : []),
+    ` Availability:\t\t${capitalize(spec.Availability)}`,
+    ` Address:\t\t${node.Status.Addr}`,
+    ...(manager === undefined
+      ? []
+      : [
+          'Manager Status:',
+          ` Address:\t\t${manager.Addr}`,
+          ` Raft Status:\t\t${capitalize(manager.Reachability)}`,
+          ` Leader:\t\t${manager.Leader === true ? 'Yes' : 'No'}`,
+        ]),
+    'Platform:',
+    ` Operating System:\t${description.Platform.OS}`,
+    ` Architecture:\t\t${description.Platform.Architecture}`,
+    'Resources:',
+    ` CPUs:\t\t\t${(description.Resources?.NanoCPUs ?? 0) / 1e9}`,
+    ` Memory:\t\t${humanBytes(description.Resources?.MemoryBytes ?? 0)}`,
+    ...genericResourceLines(' Generic:\t\t', description.Resources?.GenericResources),
+    `Runtime:\t\t${description.Runtime ?? ''}`,
+    `Engine Version:\t\t${description.Engine?.EngineVersion ?? ''}`,
+    ...labelLines('Engine Labels:', description.Engine?.Labels),
+    ...(node.Mesh?.IngressEngine ? [`Ingress Engine:\t\t${node.Mesh.IngressEngine}`] : []),
+    ...(node.Mesh?.NetworkError ? [`Networks:\t\tunavailable: ${node.Mesh.NetworkError}`] : []),
+    ...(node.Mesh?.SecretsError ? [`Secrets:\t\tunavailable: ${node.Mesh.SecretsError}`] : []),
+    ...conflictLines(node),
+    ...(node.Mesh?.UdpBlocked === true ? ['UDP:\t\t\tblocked, reached by TCP'] : []),
+  ]
+  return `${lines.join('\n')}\n`
+}
+
+/** Published ports that this node could not bind. */
+function conflictLines({ Mesh }: ApiNode): string[] {
+  const conflicts = Object.entries(Mesh?.PortConflicts ?? {})
+  if (conflicts.length === 0) return []
+  return ['Closed Ports:', ...conflicts.map(([port, reason]) => ` ${port}: ${reason}`)]
+}
+
+/** `node ps`. */
+export async function listNodeTasks(
+  session: Session,
+  names: readonly string[],
+  flags: TaskListingOptions,
+): Promise<void> {
+  const ids: string[] = []
+  const references = names.length === 0 ? ['self'] : names
+  await forEachItem(references, session, async (name) => {
+    ids.push((await session.client.node(name)).ID)
+  })
+  const tasks = await session.client.tasks({ ...parseFilterFlags(flags.filter), node: ids })
+  await printTasks(session, tasks, flags)
+}
+
+interface UpdateFlags {
+  readonly role?: string
+  readonly availability?: string
+  readonly labelAdd?: readonly string[]
+  readonly labelRm?: readonly string[]
+}
+
+const availabilities = ['active', 'pause', 'drain'] as const
+
+/** `node update`. */
+export async function updateNode(
+  session: Session,
+  name: string,
+  flags: UpdateFlags,
+): Promise<void> {
+  const { labelAdd = [], labelRm = [] } = flags
+  const availability =
+    flags.availability === undefined
+      ? undefined
+      : oneOf('--availability', flags.availability, availabilities)
+  const role =
+    flags.role === undefined ? undefined : oneOf('--role', flags.role, ['manager', 'worker'])
+  const added = parsePairs('--label-add', labelAdd)
+  await retryOutOfSequence(async () => {
+    const node = await session.client.node(name)
+    const kept = Object.entries(node.Spec.Labels ?? {}).filter(([key]) => !labelRm.includes(key))
+    const spec: NodeSpec = {
+      ...node.Spec,
+      Labels: { ...Object.fromEntries(kept), ...added },
+      ...(availability === undefined ? {} : { Availability: availability }),
+      ...(role === undefined ? {} : { Role: role }),
+    }
+    await session.client.updateNode(node.ID, node.Version.Index, spec)
+  })
+  session.io.out(`${name}\n`)
+}
+
+/**
+ * `node promote` and `node demote`. A node adopts its role once it has the matching certificate.
+ */
+export async function changeRole(
+  session: Session,
+  names: readonly string[],
+  role: 'manager' | 'worker',
+): Promise<void> {
+  await forEachItem(names, session, async (name) => {
+    const isUnchanged = await retryOutOfSequence(async () => {
+      const node = await session.client.node(name)
+      if (node.Spec.Role === role) return true
+      await session.client.updateNode(node.ID, node.Version.Index, { ...node.Spec, Role: role })
+      return false
+    })
+    session.io.out(
+      isUnchanged ? `Node ${name} is already a ${role}.\n` : roleChangedMessage(name, role),
+    )
+  })
+}
+
+const roleChangedMessage = (name: string, role: 'manager' | 'worker'): string =>
+  role === 'manager'
+    ? `Node ${name} promoted to a manager in the swarm.\n`
+    : `Manager ${name} demoted in the swarm.\n`
+
+/** `node rm`. */
+export async function removeNodes(
+  session: Session,
+  names: readonly string[],
+  flags: { readonly force?: boolean },
+): Promise<void> {
+  await forEachItem(names, session, async (name) => {
+    await session.client.removeNode(name, flags.force === true)
+    session.io.out(`${name}\n`)
+  })
+}

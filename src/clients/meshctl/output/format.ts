@@ -1,0 +1,92 @@
+// Formats durations, sizes, ids and tables in the style of Docker's CLI.
+import type { GenericResource } from '#model/docker.ts'
+
+const second = 1000
+const minute = 60 * second
+const hour = 60 * minute
+const day = 24 * hour
+
+/** Formats a duration approximately, such as `about an hour`. */
+export function humanDuration(ms: number): string {
+  if (ms < second) return 'less than a second'
+  if (ms < 2 * second) return '1 second'
+  if (ms < minute) return `${Math.floor(ms / second)} seconds`
+  if (ms < 2 * minute) return 'about a minute'
+  if (ms < hour) return `${Math.floor(ms / minute)} minutes`
+  if (ms < 1.5 * hour) return 'about an hour'
+  if (ms < 2 * day) return `${Math.round(ms / hour)} hours`
+  if (ms < 14 * day) return `${Math.floor(ms / day)} days`
+  if (ms < 60 * day) return `${Math.floor(ms / (7 * day))} weeks`
+  if (ms < 730 * day) return `${Math.floor(ms / (30 * day))} months`
+  return `${Math.floor(ms / (365 * day))} years`
+}
+
+const units = ['B', 'KiB', 'MiB', 'GiB', 'TiB', 'PiB']
+
+/** Formats a size in binary units with four significant digits, such as `1.5KiB`. */
+export function humanBytes(bytes: number): string {
+  let value = bytes
+  let unit = 0
+  while (value >= 1024 && unit < units.length - 1) {
+    value /= 1024
+    unit++
+  }
+  return `${Number(value.toPrecision(4))}${units[unit]}`
+}
+
+/** Converts the first character to upper case. */
+export const capitalize = (text: string): string => text.charAt(0).toUpperCase() + text.slice(1)
+
+/** Returns the 12 characters of an id that listings show. */
+export const shortId = (id: string): string => id.slice(0, 12)
+
+/** Removes the digest from an image reference. */
+export const shortImage = (image: string): string => image.replace(/@sha256:[0-9a-f]+$/, '')
+
+/** Formats the labels section of `inspect --pretty`. It is empty if there are no labels. */
+export function labelLines(title: string, labels: Readonly<Record<string, string>> = {}): string[] {
+  const entries = Object.entries(labels)
+  return entries.length === 0 ? [] : [title, ...entries.map(([key, value]) => ` - ${key}=${value}`)]
+}
+
+/** Shortens `text` to `maxLength` code points, ending with an ellipsis. */
+export function truncate(text: string, maxLength: number): string {
+  const characters = Array.from(text)
+  return characters.length <= maxLength ? text : `${characters.slice(0, maxLength - 1).join('')}…`
+}
+
+/** Aligns columns as Docker does: no borders, a gap of three spaces, and a minimum width of ten. */
+export function formatTable(
+  rows: readonly (readonly string[])[],
+  { minWidth = 10, gap = 3 } = {},
+): string {
+  const widths: number[] = []
+  for (const row of rows) {
+    // The last cell of a row is not padded, so that no line ends in spaces.
+    row.slice(0, -1).forEach((cell, column) => {
+      widths[column] = Math.max(widths[column] ?? minWidth, displayWidth(cell) + gap)
+    })
+  }
+  const line = (row: readonly string[]): string =>
+    row
+      .map((cell, column) => (column === row.length - 1 ? cell : pad(cell, widths[column] ?? 0)))
+      .join('')
+      .trimEnd()
+  return rows.map((row) => `${line(row)}\n`).join('')
+}
+
+const pad = (cell: string, width: number): string =>
+  cell + ' '.repeat(Math.max(0, width - displayWidth(cell)))
+
+const displayWidth = (text: string): number => Array.from(text).length
+
+/** Formats generic resources as one line, `gpu=a gpu=b ssd=2`, or as none if there are none. */
+export function genericResourceLines(
+  title: string,
+  resources: readonly GenericResource[] = [],
+): string[] {
+  const units = resources.flatMap((one) => one.NamedResourceSpec ?? one.DiscreteResourceSpec ?? [])
+  return units.length === 0
+    ? []
+    : [title + units.map(({ Kind, Value }) => `${Kind}=${Value}`).join(' ')]
+}

@@ -1,0 +1,127 @@
+import type { ApiTask } from '../../api-client/types.ts'
+import { truncate } from './format.ts'
+import type { CliIo } from '../session.ts'
+import type { ServiceProgress } from './progress.ts'
+import { taskName } from './task-listing.ts'
+
+/** Displays the progress of a service while it converges. */
+export interface ProgressView {
+  show(progress: ServiceProgress, nodes: ReadonlyMap<string, string>): void
+  /** Prints a permanent line, such as why tasks are pending. */
+  printLine(line: string): void
+  end(): void
+}
+
+/** Returns progress bars on a terminal, and plain lines otherwise. */
+export function createProgressView(io: CliIo): ProgressView {
+  return io.isTerminal ? new BarsView(io) : new LinesView(io)
+}
+
+/** For logs and CI: prints one line whenever a task changes state. */
+class LinesView implements ProgressView {
+  readonly #io: CliIo
+  readonly #seen = new Map<string, string>()
+
+  constructor(io: CliIo) {
+    this.#io = io
+  }
+
+  show({ tasks }: ServiceProgress, nodes: ReadonlyMap<string, string>): void {
+    for (const task of tasks) {
+      const line = stateLine(task, nodes)
+      if (this.#seen.get(task.ID) === line) continue
+      this.#seen.set(task.ID, line)
+      this.#io.out(`${line}\n`)
+    }
+  }
+
+  printLine(line: string): void {
+    this.#io.out(`${line}\n`)
+  }
+
+  end(): void {
+    this.#seen.clear()
+  }
+}
+
+const maxBars = 20
+const barWidth = 30
+
+/** Lines at the bottom of a terminal that are redrawn in place. */
+export class LiveLines {
+  readonly #io: CliIo
+  #lineCount = 0
+  #lastText = ''
+
+  constructor(io: CliIo) {
+    this.#io = io
+  }
+
+  render(lines: readonly string[]): void {
+    const width = Math.max(20, this.#io.columns - 1)
+    const text = lines.map((line) => `${truncate(line, width)}\x1b[K\n`).join('')
+    if (text === this.#lastText) return
+    this.#io.out(`${this.#cursorToTop()}\x1b[J${text}`)
+    this.#lineCount = lines.length
+    this.#lastText = text
+  }
+
+  /** Prints a permanent line above them. */
+  printLine(line: string): void {
+    this.#io.out(`${this.#cursorToTop()}\x1b[J${line}\n${this.#lastText}`)
+  }
+
+  end(): void {
+    this.#lineCount = 0
+    this.#lastText = ''
+  }
+
+  #cursorToTop(): string {
+    return this.#lineCount === 0 ? '' : `\x1b[${this.#lineCount}A\r`
+  }
+}
+
+/** For a terminal: one bar per task. */
+class BarsView extends LiveLines implements ProgressView {
+  show(progress: ServiceProgress, nodes: ReadonlyMap<string, string>): void {
+    const { running, desired, tasks } = progress
+    const visible = tasks.slice(0, maxBars)
+    const width = Math.max(0, ...visible.map((task) => taskName(task).length))
+    this.render([
+      `overall progress: ${running} out of ${desired} tasks`,
+      ...visible.map((task) => barLine(task, width, nodes)),
+    ])
+  }
+}
+
+const stages = [
+  'new',
+  'pending',
+  'assigned',
+  'accepted',
+  'preparing',
+  'ready',
+  'starting',
+  'running',
+  'complete',
+]
+
+function barLine(task: ApiTask, width: number, nodes: ReadonlyMap<string, string>): string {
+  const { State, Err = '' } = task.Status
+  const name = taskName(task).padEnd(width)
+  const stage = Math.min(stages.indexOf(State), stages.indexOf('running'))
+  if (stage < 0 || Err !== '') return `${name}  ${State.padEnd(10)} ${Err}`
+  const filled = Math.round((stage / stages.indexOf('running')) * barWidth)
+  const bar = `${'='.repeat(Math.max(0, filled - 1))}${filled > 0 ? '>' : ''}`.padEnd(barWidth)
+  return `${name}  ${State.padEnd(10)} [${bar}] ${nodeNameOf(task, nodes)}`.trimEnd()
+}
+
+function stateLine(task: ApiTask, nodes: ReadonlyMap<string, string>): string {
+  const { State, Err = '' } = task.Status
+  const node = nodeNameOf(task, nodes)
+  const on = node === '' ? '' : ` on ${node}`
+  return `${taskName(task)}: ${State}${on}${Err === '' ? '' : `: ${Err}`}`
+}
+
+const nodeNameOf = ({ NodeID = '' }: ApiTask, nodes: ReadonlyMap<string, string>): string =>
+  nodes.get(NodeID) ?? NodeID

@@ -1,0 +1,94 @@
+import type { ApiService, ApiTask } from '../../api-client/types.ts'
+import { isStopped } from '#model/labels/mesh-labels.ts'
+import { slotOf } from './task-listing.ts'
+
+/** A service's progress towards its desired state, at one poll. */
+export interface ServiceProgress {
+  readonly desired: number
+  readonly running: number
+  /** The current task of each slot or node, in order. */
+  readonly tasks: readonly ApiTask[]
+  readonly isDone: boolean
+  /** Whether tasks have failed and the restart policy will not replace them. */
+  readonly hasFailedPermanently: boolean
+  /** Whether no task has been assigned to a node. */
+  readonly isUnplaced: boolean
+}
+
+/**
+ * Computes the progress of a service from its tasks.
+ *
+ * @param upToDate - The ids of the tasks that match the current spec. Only those count as
+ *   running.
+ */
+export function progressOf(
+  service: ApiService,
+  tasks: readonly ApiTask[],
+  upToDate: ReadonlySet<string>,
+): ServiceProgress {
+  const current = newestPerSlot(tasks)
+  const live = current.filter(isLive)
+  const finished = current.filter((task) => !isLive(task) && task.Status.State === 'complete')
+  const failed = current.filter((task) => !isLive(task) && hasFailed(task))
+  const desired =
+    service.Spec.Mode?.Global === undefined && !isStopped(service.Spec.Labels)
+      ? (service.Spec.Mode?.Replicated?.Replicas ?? 1)
+      : (service.ServiceStatus?.DesiredTasks ?? live.length)
+  const running = live.filter(
+    (task) => task.Status.State === 'running' && upToDate.has(task.ID),
+  ).length
+  // Surplus tasks must be shutting down. A task that completed and is not restarted counts as done.
+  const isComplete = finished.length > 0 && running + finished.length >= desired
+  const restartCondition = service.Spec.TaskTemplate.RestartPolicy?.Condition ?? 'any'
+  return {
+    desired,
+    running,
+    tasks: [...live, ...finished, ...failed].sort(bySlot),
+    isDone: live.length === running && (running === desired || isComplete),
+    hasFailedPermanently:
+      restartCondition === 'none' && failed.length > 0 && live.length === running,
+    isUnplaced: desired > 0 && live.every((task) => task.NodeID === undefined),
+  }
+}
+
+/** Computes the progress of one run of a job. Its completed tasks count as `running`. */
+export function jobProgressOf({ Spec }: ApiService, tasks: readonly ApiTask[]): ServiceProgress {
+  const current = newestPerSlot(tasks).sort(bySlot)
+  const desired = Spec.Mode?.ReplicatedJob?.TotalCompletions ?? current.length
+  const completed = current.filter(({ Status }) => Status.State === 'complete').length
+  return {
+    desired,
+    running: completed,
+    tasks: current,
+    isDone: completed >= desired,
+    hasFailedPermanently: false,
+    isUnplaced: current.every((task) => task.NodeID === undefined),
+  }
+}
+
+const isLive = ({ DesiredState }: ApiTask): boolean =>
+  DesiredState !== 'shutdown' && DesiredState !== 'remove'
+
+const hasFailed = (task: ApiTask): boolean =>
+  task.Status.State === 'failed' || task.Status.State === 'rejected'
+
+function newestPerSlot(tasks: readonly ApiTask[]): ApiTask[] {
+  const newest = new Map<string, ApiTask>()
+  for (const task of tasks) {
+    const other = newest.get(slotOf(task))
+    if (other === undefined || isNewer(task, other)) newest.set(slotOf(task), task)
+  }
+  return [...newest.values()]
+}
+
+/** A task that is meant to run wins over one that is not, regardless of their age. */
+function isNewer(task: ApiTask, other: ApiTask): boolean {
+  if (isLive(task) !== isLive(other)) return isLive(task)
+  if (task.CreatedAt !== other.CreatedAt) return task.CreatedAt > other.CreatedAt
+  return task.Version.Index > other.Version.Index
+}
+
+function bySlot(left: ApiTask, right: ApiTask): number {
+  if ((left.Slot ?? 0) !== (right.Slot ?? 0)) return (left.Slot ?? 0) - (right.Slot ?? 0)
+  return slotOf(left) < slotOf(right) ? -1 : 1
+}

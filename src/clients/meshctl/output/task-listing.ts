@@ -1,0 +1,87 @@
+import type { ApiTask } from '../../api-client/types.ts'
+import { capitalize, humanDuration, shortId, shortImage, truncate } from './format.ts'
+import { printListing, type ListingOptions, type ListingRow } from './listing.ts'
+import { nodeName, type Session } from '../session.ts'
+
+/** The flags of `service ps` and `node ps`. */
+export interface TaskListingOptions extends ListingOptions {
+  readonly trunc: boolean
+  readonly resolve: boolean
+}
+
+const columns = {
+  ID: 'ID',
+  Name: 'NAME',
+  Image: 'IMAGE',
+  Node: 'NODE',
+  DesiredState: 'DESIRED STATE',
+  CurrentState: 'CURRENT STATE',
+  Error: 'ERROR',
+  Ports: 'PORTS',
+}
+
+/** Prints the table of `service ps` and `node ps`, with earlier tasks indented below their slot. */
+export async function printTasks(
+  session: Session,
+  tasks: readonly ApiTask[],
+  options: TaskListingOptions,
+): Promise<void> {
+  const names = options.resolve ? await loadNodeNames(session) : new Map<string, string>()
+  const sorted = [...tasks].sort(bySlotThenNewest)
+  const rows = sorted.map((task, index) => {
+    const isOlder = index > 0 && slotOf(sorted[index - 1] as ApiTask) === slotOf(task)
+    return rowOf(task, { names, isOlder, options, nowMs: session.io.nowMs() })
+  })
+  printListing(session.io, columns, rows, options)
+}
+
+/** Returns the names of all nodes by id. */
+export async function loadNodeNames({ client }: Session): Promise<Map<string, string>> {
+  const nodes = await client.nodes()
+  return new Map(nodes.map((node) => [node.ID, nodeName(node)]))
+}
+
+interface RowContext {
+  readonly names: ReadonlyMap<string, string>
+  readonly isOlder: boolean
+  readonly options: TaskListingOptions
+  readonly nowMs: number
+}
+
+function rowOf(task: ApiTask, { names, isOlder, options, nowMs }: RowContext): ListingRow {
+  const { NodeID = '', Status } = task
+  const { Image } = task.Spec.ContainerSpec
+  const ago = humanDuration(nowMs - Date.parse(Status.Timestamp))
+  const name = taskName(task)
+  const error = Status.Err ?? ''
+  const errorText = options.trunc ? truncate(error, 30) : error
+  const fields = {
+    ID: options.trunc ? shortId(task.ID) : task.ID,
+    Name: name,
+    Image: options.trunc ? shortImage(Image) : Image,
+    Node: names.get(NodeID) ?? NodeID,
+    DesiredState: capitalize(task.DesiredState),
+    CurrentState: `${capitalize(Status.State)} ${ago} ago`,
+    Error: error === '' ? '' : JSON.stringify(errorText),
+    Ports: '',
+  }
+  return { fields, tableOverrides: isOlder ? { Name: ` \\_ ${name}` } : {} }
+}
+
+/** Returns `service.slot`, or `service.node` for a global service. */
+export function taskName(task: ApiTask): string {
+  return `${task.ServiceName}.${task.Slot ?? task.NodeID ?? ''}`
+}
+
+/** Returns a key that is the same for a task and its replacements. */
+export const slotOf = (task: ApiTask): string =>
+  `${task.ServiceID}/${task.Slot ?? task.NodeID ?? ''}`
+
+function bySlotThenNewest(left: ApiTask, right: ApiTask): number {
+  if (left.ServiceName !== right.ServiceName) return left.ServiceName < right.ServiceName ? -1 : 1
+  const [slot, other] = [left.Slot ?? 0, right.Slot ?? 0]
+  if (slot !== other) return slot - other
+  if (slotOf(left) !== slotOf(right)) return slotOf(left) < slotOf(right) ? -1 : 1
+  if (left.CreatedAt !== right.CreatedAt) return left.CreatedAt > right.CreatedAt ? -1 : 1
+  return right.Version.Index - left.Version.Index
+}

@@ -1,0 +1,98 @@
+import { Command, CommanderError } from 'commander'
+import { productVersion } from '#platform/runtime/paths.ts'
+import { openClient, type ConnectionFlags } from './access/connection.ts'
+import type { LocalSession } from './access/contexts.ts'
+import { addConnectionFlags, addDockerAliases, firstWord } from './access/global-flags.ts'
+import { exitCodes, ExitStatus, formatError, toCommandError } from './command-error.ts'
+import { nameLister } from './name-lister.ts'
+import type { CliIo, SessionAction, WithSession } from './session.ts'
+
+type AddCommands = (program: Command, withSession: WithSession, local: LocalSession) => void
+type CommandModule = readonly [names: readonly string[], load: () => Promise<AddCommands>]
+
+/** The top-level commands, in the order of the help. A command loads only its own module. */
+const commandModules: readonly CommandModule[] = [
+  [['node'], async () => (await import('./node/commands.ts')).addNodeCommands],
+  [['service'], async () => (await import('./service/commands.ts')).addServiceCommands],
+  [['stack'], async () => (await import('./stack/commands.ts')).addStackCommands],
+  [['network'], async () => (await import('./network/commands.ts')).addNetworkCommands],
+  [['secret', 'config'], async () => (await import('./data/commands.ts')).addDataCommands],
+  [['swarm'], async () => (await import('./swarm/commands.ts')).addSwarmCommands],
+  [['cluster'], async () => (await import('./cluster/commands.ts')).addClusterCommands],
+  [['edge', 'route'], async () => (await import('./edge/commands.ts')).addEdgeCommands],
+  [['cert'], async () => (await import('./cert/cert.ts')).addCertCommands],
+  [
+    ['ingress', 'events', 'info'],
+    async () => (await import('./status/commands.ts')).addStatusCommands,
+  ],
+  [
+    ['exec', 'port-forward'],
+    async () => (await import('./task-sessions/commands.ts')).addTaskSessionCommands,
+  ],
+  // Completion needs all commands, which an unlisted name gets.
+  [[], loadCompletion],
+  [['import'], async () => (await import('./import/commands.ts')).addImportCommand],
+  [['dashboard'], async () => (await import('./dashboard/dashboard.ts')).addDashboardCommand],
+  [['doctor', 'debug'], async () => (await import('./doctor/commands.ts')).addDoctorCommands],
+  [['top'], async () => (await import('./top/commands.ts')).addTopCommand],
+  [
+    ['context', 'user', 'audit', 'version'],
+    async () => (await import('./access/commands.ts')).addAccessCommands,
+  ],
+]
+
+/** Runs one meshctl command line, and resolves with its exit code. */
+export async function runMeshctl(args: readonly string[], io: CliIo): Promise<number> {
+  const program = await createProgram(io, args)
+  try {
+    await program.parseAsync(args, { from: 'user' })
+    return 0
+  } catch (error) {
+    // Commander has already printed the help or the usage error.
+    if (error instanceof CommanderError) return error.exitCode === 0 ? 0 : exitCodes.usage
+    if (error instanceof ExitStatus) return error.exitCode
+    const failure = toCommandError(error)
+    io.err(formatError(failure))
+    return failure.exitCode
+  }
+}
+
+/**
+ * Defines the command line. Its help, man page, completion and reference come from here.
+ *
+ * @param args - The line that will be parsed. If it names a command, others are left out.
+ */
+export async function createProgram(io: CliIo, args: readonly string[] = []): Promise<Command> {
+  const program = new Command('meshctl')
+    .description('Manage a meshd cluster and its services')
+    .version(`meshctl version ${productVersion}`, '-v, --version', 'Show the version of meshctl')
+    .helpOption('-h, --help', 'Show this help')
+    .helpCommand('help [command]', 'Show the help of a command')
+    .enablePositionalOptions()
+    .configureOutput({ writeOut: (text) => io.out(text), writeErr: (text) => io.err(text) })
+    .exitOverride()
+    .showHelpAfterError('(run with --help for usage)')
+  const connection: ConnectionFlags = {}
+  /** Wraps an action so that it runs with a client for the selected daemon. */
+  const withSession =
+    <Rest extends unknown[]>(action: SessionAction<Rest>) =>
+    async (...rest: Rest): Promise<void> => {
+      using client = openClient(connection, io.env)
+      await action({ io, client }, ...rest)
+    }
+  const name = firstWord(args) ?? ''
+  const named = commandModules.filter(([names]) => names.includes(name))
+  for (const [, load] of named.length > 0 ? named : commandModules) {
+    const addCommands = await load()
+    addCommands(program, withSession, { io, connection })
+  }
+  addDockerAliases(program)
+  addConnectionFlags(program, connection)
+  return program
+}
+
+async function loadCompletion(): Promise<AddCommands> {
+  const { addCompletion } = await import('#platform/completion/completion-command.ts')
+  return (program, _, { io }) =>
+    addCompletion(program, (text) => io.out(text), nameLister(program, io, runMeshctl))
+}

@@ -1,0 +1,88 @@
+import type { Command } from 'commander'
+import { imageOptions } from './image-pin.ts'
+import { showLogs } from './logs.ts'
+import {
+  createService,
+  inspectServices,
+  listServiceTasks,
+  listServices,
+  removeServices,
+  rollBackService,
+  runJob,
+  scaleServices,
+  updateOptions,
+  updateService,
+  withWaitFlags,
+} from './service.ts'
+import { setServicesState } from './start-stop.ts'
+import { withInspectFlags, withListFlags, withOptions, withPsFlags } from '../flags/common-flags.ts'
+import { withSpecFlags } from '../flags/service-spec.ts'
+import type { WithSession } from '../session.ts'
+
+/** Adds `service`. */
+export function addServiceCommands(program: Command, withSession: WithSession): void {
+  const service = program.command('service').description('Manage services')
+  service.enablePositionalOptions()
+  const create = service
+    .command('create <image> [args...]')
+    .description('Create a service (arguments after the image go to the container)')
+    .passThroughOptions()
+  withWaitFlags(withOptions(withSpecFlags(create, 'create'), imageOptions))
+    .addHelpText('after', '\nExample:\n  meshctl service create --name web -p 8080:80 nginx:1')
+    .action(withSession(createService))
+  withListFlags(service.command('ls').description('List services')).action(
+    withSession(listServices),
+  )
+  withPsFlags(service.command('ps <service...>').description('List the tasks of services')).action(
+    withSession(listServiceTasks),
+  )
+  service
+    .command('logs <service|task>')
+    .description('Print the logs of a service or task')
+    .option('-f, --follow', 'Keep streaming new output, including that of new tasks')
+    .option('-n, --tail <lines>', 'Print only this many final lines of each task (default all)')
+    .option(
+      '--since <time>',
+      'Skip lines before this time (a timestamp, or a duration such as 10m)',
+    )
+    .option('--until <time>', 'Skip lines after this time')
+    .option('-t, --timestamps', 'Prefix each line with its timestamp')
+    .option('--details', 'Include the attributes added by the log driver')
+    .option('--raw', 'Print lines unchanged, without the task prefix')
+    .option('--no-resolve', 'Print IDs instead of names')
+    .option('--no-task-ids', 'Omit task IDs from the prefix')
+    .option('--no-trunc', 'Print task IDs in full')
+    .action(withSession(showLogs))
+  withInspectFlags(
+    service.command('inspect <service...>').description('Show details of services'),
+  ).action(withSession(inspectServices))
+  withWaitFlags(
+    service
+      .command('scale <service=replicas...>')
+      .description('Set the number of replicas of services'),
+  )
+    .addHelpText('after', '\nExample:\n  meshctl service scale web=5 api=2')
+    .action(withSession(scaleServices))
+  const update = service
+    .command('update <service>')
+    .description('Change a service and roll out the change')
+  withWaitFlags(withOptions(withSpecFlags(update, 'update'), [...updateOptions, ...imageOptions]))
+    .addHelpText('after', '\nExample:\n  meshctl service update --image nginx:2 web')
+    .action(withSession(updateService))
+  withWaitFlags(service.command('rollback <service>'))
+    .description('Revert a service to its previous spec')
+    .action(withSession(rollBackService))
+  withWaitFlags(service.command('run <job>'))
+    .description('Run a job now, without changing it')
+    .action(withSession(runJob))
+  withWaitFlags(service.command('start <service...>'))
+    .description('Start services that were stopped or imported')
+    .action(withSession(setServicesState.bind(null, 'start')))
+  withWaitFlags(service.command('stop <service...>'))
+    .description('Remove the tasks of services, and keep their settings')
+    .action(withSession(setServicesState.bind(null, 'stop')))
+  service
+    .command('rm <service...>')
+    .description('Remove services')
+    .action(withSession(removeServices))
+}

@@ -1,0 +1,171 @@
+import { execFileSync } from 'node:child_process'
+import { readFileSync } from 'node:fs'
+import { join } from 'node:path'
+import type { Option } from 'commander'
+import { ClientError } from '../../api-client/client-error.ts'
+import type { ImageDistribution } from '../../api-client/types.ts'
+import type { ServiceSpec } from '#model/docker.ts'
+import { withDefaultTag } from '#model/task-spec.ts'
+import { booleanOptions, type FlagValues } from '../flags/flag-values.ts'
+import type { Session } from '../session.ts'
+
+/** The flags of `service create` and `service update` that control image resolution. */
+export const imageOptions: readonly Option[] = [
+  ...booleanOptions(
+    '--with-registry-auth',
+    'Pass your registry credentials to the nodes that pull the image',
+  ),
+  ...booleanOptions(
+    '--no-resolve-image',
+    'Skip looking up the image digest and platforms in the registry',
+  ),
+]
+
+/** A spec and its registry credentials, ready to submit. */
+export interface PinnedSpec {
+  readonly spec: ServiceSpec
+  /** Null if no credentials are to be sent. */
+  readonly registryAuth: string | null
+}
+
+/**
+ * Adds the digest to the spec's image, as Docker's CLI does, so that every node runs the same
+ * image. If the registry cannot be queried, it keeps the name.
+ */
+export function pinImage(
+  session: Session,
+  spec: ServiceSpec,
+  flags: FlagValues,
+): Promise<PinnedSpec> {
+  return resolveImage(session, spec, {
+    sendsAuth: flags.isOn('with-registry-auth') === true,
+    queriesRegistry: flags.isOn('no-resolve-image') !== true,
+  })
+}
+
+/** Like `pinImage`, for a command with other flags. */
+export async function resolveImage(
+  session: Session,
+  spec: ServiceSpec,
+  {
+    sendsAuth,
+    queriesRegistry,
+  }: { readonly sendsAuth: boolean; readonly queriesRegistry: boolean },
+): Promise<PinnedSpec> {
+  const { Image } = spec.TaskTemplate.ContainerSpec
+  const login = sendsAuth || queriesRegistry ? registryLogin(Image, session.io.env) : null
+  const registryAuth = sendsAuth ? login : null
+  if (!queriesRegistry || Image.includes('@')) return { spec, registryAuth }
+  try {
+    const { Descriptor, Platforms } = await session.client.distribution(Image, login)
+    return { spec: withPinnedImage(spec, `${Image}@${Descriptor.digest}`, Platforms), registryAuth }
+  } catch (error) {
+    if (!(error instanceof ClientError) || error.fault.kind !== 'refused') throw error
+    // `api/no-registry` is expected for the built-in image and on a node without an engine.
+    if (error.fault.code !== 'api/no-registry') {
+      session.io.err(
+        `image ${Image} could not be accessed on a registry to record its digest; ` +
+          'each node will pull it by name, so nodes may run different versions\n',
+      )
+    }
+    return { spec, registryAuth }
+  }
+}
+
+/** Returns a reference as Docker's CLI submits it: with a tag, and without the default registry. */
+export function normalizeImage(image: string): string {
+  const hasDefaultHost = registryOf(image) === dockerHub && /^[^/]*\.[^/]*\//.test(image)
+  const path = hasDefaultHost ? image.slice(image.indexOf('/') + 1) : image
+  return withDefaultTag(path.replace(/^library\/(?=[^/]+$)/, ''))
+}
+
+function withPinnedImage(
+  spec: ServiceSpec,
+  Image: string,
+  platforms: ImageDistribution['Platforms'],
+): ServiceSpec {
+  const { TaskTemplate: task } = spec
+  const Platforms = (platforms ?? []).map(({ architecture = '', os = '' }) => ({
+    Architecture: architecture,
+    OS: os,
+  }))
+  return {
+    ...spec,
+    TaskTemplate: {
+      ...task,
+      ContainerSpec: { ...task.ContainerSpec, Image },
+      ...(Platforms.length > 0 && { Placement: { ...task.Placement, Platforms } }),
+    },
+  }
+}
+
+interface DockerConfig {
+  readonly auths?: Readonly<
+    Record<string, { readonly auth?: string; readonly identitytoken?: string }>
+  >
+  readonly credsStore?: string
+  readonly credHelpers?: Readonly<Record<string, string>>
+}
+
+const dockerHub = 'https://index.docker.io/v1/'
+const helperTimeoutMs = 10_000
+
+/**
+ * Returns the credentials that `docker login` saved for the image's registry, encoded for the
+ * `X-Registry-Auth` header. Returns null if there are none.
+ */
+export function registryLogin(
+  image: string,
+  env: Readonly<Record<string, string | undefined>>,
+): string | null {
+  const config = readConfig(env['DOCKER_CONFIG'] ?? join(env['HOME'] ?? '', '.docker'))
+  const registry = registryOf(image)
+  const helper = config.credHelpers?.[registry] ?? config.credsStore
+  const login = helper === undefined ? storedLogin(config, registry) : helperLogin(helper, registry)
+  if (login === null) return null
+  const encoded = Buffer.from(JSON.stringify({ ...login, serveraddress: registry }))
+  // base64url with padding, because the engine ignores credentials without it.
+  return encoded.toString('base64').replaceAll('+', '-').replaceAll('/', '_')
+}
+
+/**
+ * Returns an image's registry. As in Docker, the first path segment counts if it looks like a host.
+ */
+export function registryOf(image: string): string {
+  const slash = image.indexOf('/')
+  const host = slash < 0 ? '' : image.slice(0, slash)
+  const isHost = /[.:]/.test(host) || host === 'localhost'
+  return isHost && host !== 'docker.io' ? host : dockerHub
+}
+
+function readConfig(directory: string): DockerConfig {
+  try {
+    return JSON.parse(readFileSync(join(directory, 'config.json'), 'utf8')) as DockerConfig
+  } catch {
+    return {}
+  }
+}
+
+function storedLogin({ auths = {} }: DockerConfig, registry: string): object | null {
+  const entry = auths[registry] ?? auths[`https://${registry}`]
+  if (entry?.identitytoken) return { identitytoken: entry.identitytoken }
+  if (!entry?.auth) return null
+  const [username = '', ...rest] = Buffer.from(entry.auth, 'base64').toString('utf8').split(':')
+  return { username, password: rest.join(':') }
+}
+
+/** Runs a Docker credential helper, which reads the registry on stdin and prints JSON. */
+function helperLogin(helper: string, registry: string): object | null {
+  if (!/^[\w.-]+$/.test(helper)) return null
+  try {
+    const options = { input: registry, encoding: 'utf8', timeout: helperTimeoutMs } as const
+    const output: unknown = JSON.parse(
+      execFileSync(`docker-credential-${helper}`, ['get'], options),
+    )
+    const { Username, Secret } = output as { readonly Username: string; readonly Secret: string }
+    if (Username === '<token>') return { identitytoken: Secret }
+    return { username: Username, password: Secret }
+  } catch {
+    return null
+  }
+}

@@ -1,0 +1,146 @@
+import { StringDecoder } from 'node:string_decoder'
+import { isNotFound } from '../../api-client/client-error.ts'
+import type { LogSubject } from '../../api-client/types.ts'
+import { CommandError, exitCodes, invalidValue, usageError } from '../command-error.ts'
+import { parseTimestamp } from '../flags/value-parsers.ts'
+import { shortId } from '../output/format.ts'
+import { nodeName, type Session } from '../session.ts'
+
+interface LogFlags {
+  readonly follow?: boolean
+  readonly tail?: string
+  readonly since?: string
+  readonly until?: string
+  readonly timestamps?: boolean
+  readonly details?: boolean
+  readonly raw?: boolean
+  readonly resolve: boolean
+  readonly taskIds: boolean
+  readonly trunc: boolean
+}
+
+/**
+ * `service logs`: prints lines in Docker's format, `web.1.<task>@<node>    | line`.
+ *
+ * @throws CommandError (usage) if `--tail` is invalid, or a service with a TTY is read without `--raw`.
+ */
+export async function showLogs(
+  session: Session,
+  reference: string,
+  flags: LogFlags,
+): Promise<void> {
+  const { io, client } = session
+  const { tail = 'all', raw: isRaw = false, timestamps = false } = flags
+  if (!/^(?:all|\d{1,9})$/.test(tail))
+    throw invalidValue('--tail', tail, 'use a number of lines, or all')
+  const subject = await findSubject(session, reference)
+  if (subject.hasTerminal && !isRaw) {
+    throw usageError(
+      'the logs of a service with a TTY cannot be prefixed with task names',
+      'add --raw',
+    )
+  }
+  const frames = client.logs(subject, {
+    follow: flags.follow ?? false,
+    timestamps,
+    details: flags.details === true || !isRaw,
+    tail,
+    since: parseTimestamp(io, 'since', flags.since),
+    until: parseTimestamp(io, 'until', flags.until),
+  })
+  const names = new TaskNames(session, flags, subject.padding)
+  // A chunk or a message can end in the middle of a character.
+  const decoders = { stdout: new StringDecoder('utf8'), stderr: new StringDecoder('utf8') }
+  for await (const { stream, message } of frames) {
+    const text = isRaw ? message : await prefixTaskName(Buffer.from(message), names, flags)
+    if (stream === 'stderr') io.err(decoders.stderr.write(text))
+    else io.out(decoders.stdout.write(text))
+  }
+}
+
+interface ResolvedSubject extends LogSubject {
+  readonly hasTerminal: boolean
+  /** The number of digits of the highest slot. */
+  readonly padding: number
+}
+
+async function findSubject({ client }: Session, reference: string): Promise<ResolvedSubject> {
+  try {
+    const { ID, Spec } = await client.service(reference)
+    const { TTY } = Spec.TaskTemplate.ContainerSpec
+    const padding = String(
+      Spec.Mode?.Replicated?.Replicas ?? Spec.Mode?.ReplicatedJob?.TotalCompletions ?? 0,
+    ).length
+    return { kind: 'service', id: ID, hasTerminal: TTY === true, padding }
+  } catch (error) {
+    if (!isNotFound(error)) throw error
+  }
+  try {
+    const { ID, Spec, Slot } = await client.task(reference)
+    const { TTY } = Spec.ContainerSpec
+    return { kind: 'task', id: ID, hasTerminal: TTY === true, padding: String(Slot ?? 0).length }
+  } catch (error) {
+    if (!isNotFound(error)) throw error
+    throw new CommandError(exitCodes.notFound, { what: `no such task or service: ${reference}` })
+  }
+}
+
+/** `time details text` becomes `time name    | details text`. */
+async function prefixTaskName(message: Buffer, names: TaskNames, flags: LogFlags): Promise<Buffer> {
+  const { timestamps = false, details = false } = flags
+  const timeEnd = timestamps ? message.indexOf(' ') + 1 : 0
+  const detailsEnd = message.indexOf(' ', timeEnd) + 1
+  const rawDetails = message.toString('utf8', timeEnd, detailsEnd - 1)
+  const { name, rest } = await names.resolve(rawDetails)
+  const extraDetails = details && rest !== '' ? `${rest} ` : ''
+  return Buffer.concat([
+    message.subarray(0, timeEnd),
+    Buffer.from(`${name}    | ${extraDetails}`),
+    message.subarray(detailsEnd),
+  ])
+}
+
+/** Builds line prefixes from the ids in a message's details. Each task is looked up once. */
+class TaskNames {
+  readonly #session: Session
+  readonly #flags: LogFlags
+  readonly #padding: number
+  readonly #cache = new Map<string, Promise<string>>()
+
+  constructor(session: Session, flags: LogFlags, padding: number) {
+    this.#session = session
+    this.#flags = flags
+    this.#padding = padding
+  }
+
+  /** `rest` holds the details that are not part of the name. */
+  async resolve(details: string): Promise<{ readonly name: string; readonly rest: string }> {
+    const context = new Map<string, string>()
+    const rest: string[] = []
+    for (const part of details.split(',')) {
+      const [, key, value] = /^com\.docker\.swarm\.(\w+\.id)=(.*)$/.exec(part) ?? []
+      if (key === undefined || value === undefined) rest.push(part)
+      else context.set(key, decodeURIComponent(value))
+    }
+    const name = this.#cache.get(details) ?? this.#fetchName(context)
+    if (this.#cache.size < maxCachedNames) this.#cache.set(details, name)
+    return { name: await name, rest: rest.join(',') }
+  }
+
+  async #fetchName(context: ReadonlyMap<string, string>): Promise<string> {
+    const { client } = this.#session
+    const id = context.get('task.id') ?? ''
+    const node = context.get('node.id') ?? ''
+    const task = await client.task(id).catch(() => null)
+    const slot = String(task?.Slot ?? 0)
+    const service = this.#flags.resolve ? task?.ServiceName : context.get('service.id')
+    const nodeLabel = this.#flags.resolve
+      ? await client.node(node).then(nodeName, () => node)
+      : node
+    const idSuffix = this.#flags.taskIds ? `.${this.#flags.trunc ? shortId(id) : id}` : ''
+    const padding = ' '.repeat(Math.max(0, this.#padding - slot.length))
+    return `${service ?? context.get('service.id')}.${slot}${idSuffix}@${nodeLabel}${padding}`
+  }
+}
+
+const maxCachedNames = 10_000

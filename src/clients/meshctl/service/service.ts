@@ -1,0 +1,311 @@
+// The `service` commands, except for `logs`.
+import type { Command, Option } from 'commander'
+import { isNotFound, retryOutOfSequence } from '../../api-client/client-error.ts'
+import type { ApiService, ApiTask, WriteResult } from '../../api-client/types.ts'
+import type { PortConfig } from '#model/docker.ts'
+import { isStopped } from '#model/labels/mesh-labels.ts'
+import { modeView, withReplicas } from '#model/service.ts'
+import { CommandError, exitCodes, invalidValue, usageError } from '../command-error.ts'
+import { withOptions } from '../flags/common-flags.ts'
+import { resolveData } from '../flags/data-flags.ts'
+import { booleanOptions, FlagValues, valueOption } from '../flags/flag-values.ts'
+import { changeNetworks } from '../flags/network-flags.ts'
+import { applyFlags, buildSpec } from '../flags/service-spec.ts'
+import { parseCount, parseDurationNs } from '../flags/value-parsers.ts'
+import { shortId, shortImage } from '../output/format.ts'
+import { jobSummary } from '../output/job-status.ts'
+import {
+  printListing,
+  printObjects,
+  type ListingOptions,
+  type ListingRow,
+} from '../output/listing.ts'
+import { prettyService, waitingLines } from '../output/service-pretty.ts'
+import { unboundPortLines } from '../output/service-urls.ts'
+import { printTasks, type TaskListingOptions } from '../output/task-listing.ts'
+import { forEachItem, parseFilterFlags, printWarnings, type Session } from '../session.ts'
+import { converge, type WaitOptions } from './converge.ts'
+import { pinImage } from './image-pin.ts'
+
+/** The values of `waitFlagOptions`. */
+export interface WaitFlags {
+  readonly detach?: boolean
+  readonly quiet?: boolean
+  readonly timeout?: string
+}
+
+/** The flags of the commands that wait for a service to converge. */
+export const waitFlagOptions: readonly Option[] = [
+  ...booleanOptions('-d, --detach', 'Return without waiting for the service to converge'),
+  ...booleanOptions('-q, --quiet', 'Do not print progress while waiting'),
+  valueOption(
+    '--timeout <duration>',
+    'Maximum time to wait (default 10m, or 60s if no task can be placed)',
+  ),
+]
+
+/** Adds `waitFlagOptions` to a command. */
+export const withWaitFlags = (command: Command): Command => withOptions(command, waitFlagOptions)
+
+/** @throws CommandError (usage) if the timeout is malformed. */
+export const waitOptions = ({ quiet, timeout }: WaitFlags): WaitOptions => ({
+  isQuiet: quiet === true,
+  timeoutMs: timeout === undefined ? null : parseDurationNs('--timeout', timeout) / 1e6,
+})
+
+/** `service create`. */
+export async function createService(
+  session: Session,
+  image: string,
+  args: readonly string[],
+  flags: WaitFlags,
+): Promise<void> {
+  const options = waitOptions(flags)
+  const flagValues = new FlagValues(flags, session.io.env)
+  const requested = await resolveData(session.client, buildSpec(image, args, flagValues))
+  const { spec, registryAuth } = await pinImage(session, requested, flagValues)
+  const { ID, ...response } = await session.client.createService(spec, registryAuth)
+  printWarnings(session, response)
+  session.io.out(`${ID}\n`)
+  if (flags.detach !== true) await converge(session, ID, options)
+}
+
+const columns = {
+  ID: 'ID',
+  Name: 'NAME',
+  Mode: 'MODE',
+  Replicas: 'REPLICAS',
+  Image: 'IMAGE',
+  Ports: 'PORTS',
+}
+
+/** `service ls`. */
+export async function listServices(session: Session, flags: ListingOptions): Promise<void> {
+  const services = await session.client.services(parseFilterFlags(flags.filter))
+  const rows = [...services].sort(byName).map((service) => rowOf(service, flags.quiet === true))
+  printListing(session.io, columns, rows, flags)
+}
+
+function rowOf(service: ApiService, hasFullId: boolean): ListingRow {
+  const { Spec, ServiceStatus: status } = service
+  const maxReplicas = Spec.TaskTemplate.Placement?.MaxReplicas ?? 0
+  const summary = isStopped(Spec.Labels) ? ' (stopped)' : jobSummary(service)
+  const replicas = `${status?.RunningTasks ?? 0}/${status?.DesiredTasks ?? 0}${summary}`
+  const fields = {
+    ID: hasFullId ? service.ID : shortId(service.ID),
+    Name: Spec.Name,
+    Mode: modeView(Spec.Mode).kind.replace('-', ' '),
+    Replicas: maxReplicas === 0 ? replicas : `${replicas} (max ${maxReplicas} per node)`,
+    Image: shortImage(Spec.TaskTemplate.ContainerSpec.Image),
+    Ports: (service.Endpoint?.Ports ?? []).map(portText).join(', '),
+  }
+  return { fields }
+}
+
+const portText = ({ PublishedPort, TargetPort, Protocol }: PortConfig): string =>
+  `*:${PublishedPort ?? ''}->${TargetPort}/${Protocol ?? 'tcp'}`
+
+const byName = (left: ApiService, right: ApiService): number =>
+  left.Spec.Name < right.Spec.Name ? -1 : 1
+
+/** `service ps`. It also explains why tasks are pending. */
+export async function listServiceTasks(
+  session: Session,
+  names: readonly string[],
+  flags: TaskListingOptions,
+): Promise<void> {
+  const tasks: ApiTask[] = []
+  const waiting: string[] = []
+  let foundCount = 0
+  const filters = parseFilterFlags(flags.filter)
+  const collect = async (name: string): Promise<void> => {
+    const { ID } = await findService(session, name)
+    foundCount++
+    const serviceTasks = await session.client.tasks({ ...filters, service: [ID] })
+    tasks.push(...serviceTasks)
+    if (!serviceTasks.some(isWaiting)) return
+    waiting.push(...waitingLines(await session.client.explain(ID)))
+  }
+  try {
+    await forEachItem(names, session, collect)
+  } finally {
+    if (foundCount > 0) await printTasks(session, tasks, flags)
+    // The explanation goes to stderr, and is left out when a script is likely to read the output.
+    if (flags.quiet !== true && flags.format === undefined) {
+      for (const line of waiting) session.io.err(`${line}\n`)
+    }
+  }
+}
+
+const isWaiting = ({ NodeID, DesiredState }: ApiTask): boolean =>
+  NodeID === undefined && ['running', 'ready', 'complete'].includes(DesiredState)
+
+/** `service inspect`. The services that exist are printed even if others are not found. */
+export async function inspectServices(
+  session: Session,
+  names: readonly string[],
+  flags: { readonly pretty?: boolean; readonly format?: string },
+): Promise<void> {
+  const services: ApiService[] = []
+  const insertDefaults = flags.pretty === true
+  try {
+    await forEachItem(names, session, async (name) => {
+      services.push(await findService(session, name, insertDefaults))
+    })
+  } finally {
+    if (flags.pretty === true) await printPretty(session, services)
+    else
+      printObjects(session.io, services, { ...flags, optional: ['UpdateStatus', 'PreviousSpec'] })
+  }
+}
+
+async function printPretty(session: Session, services: readonly ApiService[]): Promise<void> {
+  const nodes = services.length === 0 ? [] : await session.client.nodes()
+  const hasNetworks = services.some(({ Spec }) => Spec.TaskTemplate.Networks?.length)
+  const networks = hasNetworks ? await session.client.networks({ scope: ['swarm'] }) : []
+  for (const service of services) {
+    const explanation = await session.client.explain(service.ID)
+    const closed = unboundPortLines(service, nodes)
+    session.io.out(prettyService(service, { explanation, closed, networks }))
+  }
+}
+
+export async function findService(
+  { client }: Session,
+  name: string,
+  insertDefaults = false,
+): Promise<ApiService> {
+  try {
+    return await client.service(name, { insertDefaults })
+  } catch (error) {
+    if (!isNotFound(error)) throw error
+    throw new CommandError(exitCodes.notFound, {
+      what: `no such service: ${name}`,
+      hint: 'list the services with `meshctl service ls`',
+    })
+  }
+}
+
+/** `service scale`. All services are updated before it waits for any. */
+export async function scaleServices(
+  session: Session,
+  args: readonly string[],
+  flags: WaitFlags,
+): Promise<void> {
+  const options = waitOptions(flags)
+  const parsed = args.map(parseScale)
+  const scaled: string[] = []
+  await forEachItem(parsed, session, async ({ name, replicas }) => {
+    scaled.push(await scaleOne(session, name, replicas))
+    session.io.out(`${name} scaled to ${replicas}\n`)
+  })
+  if (flags.detach === true) return
+  for (const id of scaled) await converge(session, id, options)
+}
+
+function parseScale(arg: string): { name: string; replicas: number } {
+  const match = /^([^=]+)=(\d+)$/.exec(arg)
+  if (match?.[1] === undefined) throw invalidValue('scale', arg, 'write it as SERVICE=REPLICAS')
+  return { name: match[1], replicas: parseCount('scale', match[2] ?? '') }
+}
+
+async function scaleOne(session: Session, name: string, replicas: number): Promise<string> {
+  return retryOutOfSequence(async () => {
+    const { ID, Version, Spec } = await findService(session, name)
+    const spec = withReplicas(Spec, replicas)
+    if (spec === null) {
+      throw new CommandError(exitCodes.error, {
+        what: `service ${name} cannot be scaled`,
+        why: 'it is a global service, which runs one task on each node',
+      })
+    }
+    await session.client.updateService(ID, Version.Index, { spec })
+    return ID
+  })
+}
+
+/** `service run`: starts a run of a job, and waits for its outcome unless `--detach` is set. */
+export async function runJob(session: Session, name: string, flags: WaitFlags): Promise<void> {
+  await submitAndWait(session, name, flags, async ({ ID }) => {
+    await session.client.runJob(ID)
+    return {}
+  })
+}
+
+/** `service rm`. */
+export async function removeServices(session: Session, names: readonly string[]): Promise<void> {
+  await forEachItem(names, session, async (name) => {
+    const { ID } = await findService(session, name)
+    await session.client.removeService(ID)
+    session.io.out(`${name}\n`)
+  })
+}
+
+/** The flags that only `service update` has and that do not change a field of the spec. */
+export const updateOptions = booleanOptions('--rollback', 'Revert to the previous spec')
+
+/** The flags that may be combined with `--rollback`. */
+const nonSpecFlags: ReadonlySet<string> = new Set([
+  'rollback',
+  'detach',
+  'quiet',
+  'timeout',
+  'no-resolve-image',
+  'with-registry-auth',
+])
+
+/**
+ * `service update`.
+ *
+ * @throws CommandError (usage) if `--rollback` is combined with other flags.
+ */
+export async function updateService(
+  session: Session,
+  name: string,
+  flags: WaitFlags,
+): Promise<void> {
+  const flagValues = new FlagValues(flags, session.io.env)
+  if (flagValues.isOn('rollback') === true) {
+    if (flagValues.namesExcept(nonSpecFlags).length > 0)
+      throw usageError('other flags may not be combined with --rollback')
+    return rollBackService(session, name, flags)
+  }
+  await submitAndWait(session, name, flags, async ({ ID, Version, Spec }) => {
+    const changed = await resolveData(session.client, applyFlags(Spec, flagValues))
+    const spec = await changeNetworks(session.client, changed, flagValues)
+    // Without --image, the service keeps the digest that it runs.
+    const shouldPin = flagValues.has('image') || flagValues.isOn('with-registry-auth') === true
+    const change = shouldPin ? await pinImage(session, spec, flagValues) : { spec }
+    return session.client.updateService(ID, Version.Index, change)
+  })
+}
+
+/** `service rollback`. */
+export async function rollBackService(
+  session: Session,
+  name: string,
+  flags: WaitFlags,
+): Promise<void> {
+  await submitAndWait(session, name, { ...flags, isRollback: true }, ({ ID, Version, Spec }) =>
+    session.client.rollBackService(ID, Version.Index, Spec),
+  )
+}
+
+/**
+ * Reads a service, submits a change to it, and waits for it to converge unless `--detach` is set.
+ */
+async function submitAndWait(
+  session: Session,
+  name: string,
+  flags: WaitFlags & { readonly isRollback?: boolean },
+  submit: (service: ApiService) => Promise<WriteResult>,
+): Promise<void> {
+  const options = { ...waitOptions(flags), isRollback: flags.isRollback === true }
+  const id = await retryOutOfSequence(async () => {
+    const service = await findService(session, name)
+    printWarnings(session, await submit(service))
+    return service.ID
+  })
+  session.io.out(`${name}\n`)
+  if (flags.detach !== true) await converge(session, id, options)
+}

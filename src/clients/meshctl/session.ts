@@ -1,0 +1,91 @@
+import type { Readable, Writable } from 'node:stream'
+import type { MeshClient } from '../api-client/mesh-client.ts'
+import type { ApiNode, ListFilters, WriteResult } from '../api-client/types.ts'
+import { formatError, toCommandError, invalidValue, type CommandError } from './command-error.ts'
+
+/** The context of one command: the terminal, and the client for the selected daemon. */
+export interface Session {
+  readonly io: CliIo
+  readonly client: MeshClient
+}
+
+/** What a command does. `rest` is its arguments and flags, as commander passes them. */
+export type SessionAction<Rest extends unknown[]> = (
+  session: Session,
+  ...rest: Rest
+) => Promise<void>
+
+/** Turns a command into an action of commander that runs with a session. */
+export type WithSession = <Rest extends unknown[]>(
+  action: SessionAction<Rest>,
+) => (...rest: Rest) => Promise<void>
+
+/**
+ * Parses repeated `--filter key=value` flags. Values of the same key are alternatives.
+ *
+ * @throws CommandError (usage) if a flag is malformed.
+ */
+export function parseFilterFlags(flags: readonly string[] = []): ListFilters {
+  const filters: Record<string, string[]> = {}
+  for (const flag of flags) {
+    const separator = flag.indexOf('=')
+    if (separator < 1) throw invalidValue('--filter', flag, 'write it as key=value')
+    const key = flag.slice(0, separator).trim()
+    filters[key] = [...(filters[key] ?? []), flag.slice(separator + 1).trim()]
+  }
+  return filters
+}
+
+/** Returns the name that the operator gave a node, or else its hostname. */
+export const nodeName = (node: ApiNode): string => node.Spec.Name || node.Description.Hostname
+
+/**
+ * Runs `action` for every item, continuing after failures. It then prints all errors but the first,
+ * and throws that one, which decides the exit code.
+ */
+export async function forEachItem<T>(
+  items: readonly T[],
+  session: Session,
+  action: (item: T) => Promise<void>,
+): Promise<void> {
+  const failures: CommandError[] = []
+  for (const item of items) {
+    try {
+      await action(item)
+    } catch (error) {
+      failures.push(toCommandError(error))
+    }
+  }
+  const [first, ...others] = failures
+  if (first === undefined) return
+  for (const other of others) session.io.err(formatError(other))
+  throw first
+}
+
+/** Prints the warnings of a response to standard error. */
+export function printWarnings({ io }: Session, { Warnings }: WriteResult): void {
+  for (const warning of Warnings ?? []) io.err(`warning: ${warning}\n`)
+}
+
+/** The terminal, the environment and the clock, which tests replace with fakes. */
+export interface CliIo {
+  out(text: string): void
+  err(text: string): void
+  /** Reads one line from the terminal without echo, or from a pipe. */
+  readSecret(prompt: string): Promise<string>
+  /** Prints `prompt` to standard error, and reads one line. */
+  readLine(prompt: string): Promise<string>
+  /** Returns standard input. */
+  input(): Readable
+  /** Returns the stream behind `out` or `err`, for bytes and back-pressure. */
+  output(name: 'stdout' | 'stderr'): Writable
+  readonly env: Readonly<Record<string, string | undefined>>
+  /** Progress bars are drawn only on a terminal. */
+  readonly isTerminal: boolean
+  readonly columns: number
+  nowMs(): number
+  /** Resolves after `ms`, or as soon as the user interrupts. */
+  sleep(ms: number): Promise<void>
+  /** After this call, Ctrl-C aborts the returned signal instead of killing the process. */
+  watchInterrupt(): AbortSignal
+}

@@ -1,0 +1,60 @@
+import type { Command, Option } from 'commander'
+import { waitFlagOptions, withWaitFlags } from '../service/service.ts'
+import { setStacksState } from '../service/start-stop.ts'
+import { listFormatHelp, withListFlags, withOptions, withPsFlags } from '../flags/common-flags.ts'
+import {
+  configOptions,
+  deployOptions,
+  fileOptions,
+  planOptions,
+  removeOptions,
+} from '../flags/stack-flags.ts'
+import type { SessionAction, WithSession } from '../session.ts'
+
+/** Adds `stack`. Most actions are imported on demand, because the Compose parser is large. */
+export function addStackCommands(program: Command, withSession: WithSession): void {
+  const stack = program.command('stack').description('Deploy Compose files')
+  const lazy = <Rest extends unknown[]>(load: () => Promise<SessionAction<Rest>>) =>
+    withSession(async (session, ...rest: Rest) => (await load())(session, ...rest))
+  const withFiles = (usage: string, description: string, options: readonly Option[]): Command =>
+    withOptions(stack.command(usage).description(description), [...fileOptions, ...options])
+  withFiles('deploy [stack]', 'Create or update a stack', [
+    ...planOptions,
+    ...deployOptions,
+    ...waitFlagOptions,
+  ])
+    .alias('up')
+    .addHelpText(
+      'after',
+      '\nExample:\n  meshctl stack deploy -c compose.yaml -c production.yaml shop',
+    )
+    .action(lazy(async () => (await import('./deploy.ts')).deployStack))
+  withFiles('diff [stack]', 'Show what a deployment would change', planOptions).action(
+    lazy(async () => (await import('./deploy.ts')).diffStack),
+  )
+  withFiles('config [stack]', 'Print the merged and interpolated files', configOptions).action(
+    lazy(async () => (await import('./stack-files.ts')).showConfig),
+  )
+  stack
+    .command('ls')
+    .alias('list')
+    .description('List stacks')
+    .option('--format <format>', listFormatHelp)
+    .action(lazy(async () => (await import('./stacks.ts')).listStacks))
+  withListFlags(
+    stack.command('services <stack>').description('List the services of a stack'),
+  ).action(lazy(async () => (await import('./stacks.ts')).listStackServices))
+  withPsFlags(stack.command('ps <stack>').description('List the tasks of a stack')).action(
+    lazy(async () => (await import('./stacks.ts')).listStackTasks),
+  )
+  withWaitFlags(stack.command('start <stack...>'))
+    .description('Start stacks that were stopped or imported')
+    .action(withSession(setStacksState.bind(null, 'start')))
+  withWaitFlags(stack.command('stop <stack...>'))
+    .description('Remove the tasks of stacks, and keep their services')
+    .action(withSession(setStacksState.bind(null, 'stop')))
+  withOptions(stack.command('rm <stack...>'), removeOptions)
+    .aliases(['remove', 'down'])
+    .description('Remove the services, networks, secrets and configs of stacks')
+    .action(lazy(async () => (await import('./stacks.ts')).removeStacks))
+}

@@ -1,0 +1,170 @@
+// `stack deploy` and `stack diff`: read the cluster, plan, and apply the plan.
+import { isNotFound } from '../../api-client/client-error.ts'
+import type { ApiService } from '../../api-client/types.ts'
+import { namespaceLabel } from '#model/service.ts'
+import {
+  describePlan,
+  planDeployment,
+  type DeployedData,
+  type DeployedState,
+  type StackPlan,
+} from '../../compose/stack/plan.ts'
+import { imageLabel } from '../../compose/stack/service-spec.ts'
+import type { Stack, StackData } from '../../compose/stack/stack.ts'
+import { Diagnostics } from '../../compose/syntax/diagnostics.ts'
+import type { ServiceSpec } from '#model/docker.ts'
+import { CommandError, exitCodes } from '../command-error.ts'
+import { normalizeImage, resolveImage, type PinnedSpec } from '../service/image-pin.ts'
+import { waitOptions } from '../service/service.ts'
+import { FlagValues } from '../flags/flag-values.ts'
+import { oneOf } from '../flags/value-parsers.ts'
+import type { Session } from '../session.ts'
+import { rollOut } from './rollout.ts'
+import { loadStack, orFail } from './stack-files.ts'
+import { validatePlan } from './validate-plan.ts'
+
+/** `stack diff`. */
+export const diffStack = (
+  session: Session,
+  name: string | undefined,
+  options: object,
+): Promise<void> => deployStack(session, name, { ...options, 'dry-run': true })
+
+/** `stack deploy`. */
+export async function deployStack(
+  session: Session,
+  name: string | undefined,
+  options: object,
+): Promise<void> {
+  const { io, client } = session
+  const flags = new FlagValues(options, io.env)
+  const wait = waitOptions(options)
+  const prunes = flags.isOn('prune') === true
+  const loaded = await loadStack(io, name, flags)
+  const [services, networks, data] = await Promise.all([
+    client.services(),
+    client.networks(),
+    putData(session, loaded, { isDryRun: true }),
+  ])
+  const { stack, registryAuths } = await resolveImages(session, loaded, services, flags)
+  const state: DeployedState = { services, networks, data }
+  const diagnostics = new Diagnostics()
+  const plan = orFail(io, diagnostics, planDeployment(stack, state, { prunes }, diagnostics))
+  await validatePlan(session, plan, prunes)
+  for (const { Spec } of prunes ? [] : plan.orphans)
+    io.err(`warning: the files no longer define ${Spec.Name}; --prune removes it\n`)
+  const lines = describePlan(plan, { prunes })
+  const isDryRun = flags.isOn('dry-run') === true
+  if (isDryRun || !wait.isQuiet) io.out(`${lines.join('\n') || 'no changes'}\n`)
+  if (isDryRun) return
+
+  await prepare(session, plan, prunes)
+  const changed = stack.data.filter(({ kind, name }) =>
+    data.some((each) => each.kind === kind && each.name === name && each.outcome !== 'unchanged'),
+  )
+  const stored = [
+    ...data.filter(({ outcome }) => outcome === 'unchanged'),
+    ...(await putData(session, { ...stack, data: changed }, { isDryRun: false })),
+  ]
+  // The second plan has the ids of the versions that were just created.
+  const final = planDeployment(stack, { ...state, data: stored }, { prunes }, new Diagnostics())
+  const isDetached = flags.isOn('detach') === true
+  await rollOut(session, stack.name, final.services, { ...wait, isDetached, registryAuths })
+}
+
+/** Services are removed first, because their ports may now belong to others. */
+async function prepare({ client, io }: Session, plan: StackPlan, prunes: boolean): Promise<void> {
+  for (const { ID } of prunes ? plan.orphans : []) await client.removeService(ID)
+  for (const { spec } of plan.networks) {
+    if (spec === null) continue
+    const { Warning } = await client.createNetwork({ ...spec, Driver: 'overlay' })
+    if (Warning) io.err(`warning: ${spec.Name}: ${Warning}\n`)
+  }
+}
+
+/** Stores the secrets and configs. Services outside the stack that use one are updated too. */
+async function putData(
+  { client, io }: Session,
+  stack: Stack,
+  { isDryRun }: { readonly isDryRun: boolean },
+): Promise<DeployedData[]> {
+  const skipServices = stack.services.map(({ spec }) => spec.Name)
+  const put = async ({ kind, name, spec }: StackData): Promise<DeployedData[]> => {
+    if (spec === null) {
+      const found = await client.data(kind, name).catch((error: unknown) => {
+        if (isNotFound(error)) return null
+        throw error
+      })
+      // A name can also be the prefix of another object's id.
+      if (found?.Spec.Name.toLowerCase() !== name.toLowerCase()) return []
+      return [{ kind, name, storedName: found.Spec.Name, id: found.ID, outcome: 'unchanged' }]
+    }
+    const result = await client.putData(kind, spec, { isDryRun, skipServices })
+    const former = isDryRun && result.Outcome === 'rotated' ? await client.data(kind, name) : null
+    const isForeign = former !== null && former.Spec.Labels?.[namespaceLabel] !== stack.name
+    const isAnnounced = isDryRun && !isForeign && result.Outcome !== 'unchanged'
+    for (const service of isAnnounced ? result.Services : [])
+      io.err(`warning: ${service} also uses the ${kind} ${name}, and gets its new version\n`)
+    if (result.Errors.length > 0) {
+      const what = `some services did not get the new version of the ${kind} ${name}`
+      throw new CommandError(exitCodes.error, { what, why: result.Errors.join('; ') })
+    }
+    return [
+      { kind, name, storedName: result.Name, id: result.ID, outcome: result.Outcome, isForeign },
+    ]
+  }
+  const results: DeployedData[] = []
+  for (const entry of stack.data) results.push(...(await put(entry)))
+  return results
+}
+
+/** Pins each image to its digest. A service whose image is not looked up keeps the one that it has. */
+async function resolveImages(
+  session: Session,
+  stack: Stack,
+  deployed: readonly ApiService[],
+  flags: FlagValues,
+): Promise<{ readonly stack: Stack; readonly registryAuths: ReadonlyMap<string, string | null> }> {
+  const when = oneOf('--resolve-image', flags.text('resolve-image') ?? 'always', [
+    'always',
+    'changed',
+    'never',
+  ])
+  const sendsAuth = flags.isOn('with-registry-auth') === true
+  const lookups = new Map<string, Promise<PinnedSpec>>()
+  const registryAuths = new Map<string, string | null>()
+  const resolve = async (spec: ServiceSpec): Promise<ServiceSpec> => {
+    const Image = normalizeImage(spec.TaskTemplate.ContainerSpec.Image)
+    const current = deployed.find(({ Spec }) => Spec.Name === spec.Name)?.Spec
+    const isUnchanged = current?.Labels?.[imageLabel] === spec.Labels?.[imageLabel]
+    const queriesRegistry = when === 'always' || (when === 'changed' && !isUnchanged)
+    const bare = { Name: spec.Name, TaskTemplate: { ContainerSpec: { Image } } }
+    const pinned = await lookups.getOrInsertComputed(`${queriesRegistry} ${Image}`, () =>
+      resolveImage(session, bare, { sendsAuth, queriesRegistry }),
+    )
+    registryAuths.set(spec.Name, pinned.registryAuth)
+    const wasResolved = pinned.spec.TaskTemplate.ContainerSpec.Image !== Image
+    const running = current?.TaskTemplate.ContainerSpec.Image ?? ''
+    const isSameName = [running, running.split('@')[0] ?? ''].map(normalizeImage).includes(Image)
+    return withImageOf(
+      current !== undefined && isSameName && !wasResolved ? current : pinned.spec,
+      spec,
+    )
+  }
+  const services = await Promise.all(
+    stack.services.map(async (service) => ({ ...service, spec: await resolve(service.spec) })),
+  )
+  return { stack: { ...stack, services }, registryAuths }
+}
+
+/** Copies the image, and its platforms unless the file names one. */
+function withImageOf({ TaskTemplate: source }: ServiceSpec, spec: ServiceSpec): ServiceSpec {
+  const task = spec.TaskTemplate
+  const { Image } = source.ContainerSpec
+  const Platforms = Image.includes('@') ? source.Placement?.Platforms : undefined
+  const Placement = { ...(Platforms && { Platforms }), ...task.Placement }
+  return {
+    ...spec,
+    TaskTemplate: { ...task, Placement, ContainerSpec: { ...task.ContainerSpec, Image } },
+  }
+}

@@ -1,0 +1,306 @@
+// Submits the services of a plan in the order of their dependencies, and waits for them.
+import { isTransient, retryOutOfSequence } from '../../api-client/client-error.ts'
+import type { ApiService, WriteResult } from '../../api-client/types.ts'
+import { namespaceLabel } from '#model/service.ts'
+import type { ServiceStep } from '../../compose/stack/plan.ts'
+import type { ServiceDependency } from '../../compose/stack/stack.ts'
+import { CommandError, exitCodes, formatError, toCommandError } from '../command-error.ts'
+import { defaultTimeoutFor, stableMs, type WaitOptions } from '../service/converge.ts'
+import { LiveLines } from '../output/progress-view.ts'
+import { printUrls } from '../output/service-urls.ts'
+import { type Session } from '../session.ts'
+import { failedState, stateOf, timedOutState, type StackServiceState } from './service-state.ts'
+
+/** How to roll out a stack. The timeout applies to each service from its submission. */
+export interface RolloutOptions extends WaitOptions {
+  /** Ends once all services are submitted. It still waits for the conditions of `depends_on`. */
+  readonly isDetached: boolean
+  /** By service name. */
+  readonly registryAuths: ReadonlyMap<string, string | null>
+}
+
+/**
+ * Applies the steps. A failure holds back only the services that depend on the failed one.
+ *
+ * @throws CommandError for the first service that failed, after printing the other failures.
+ */
+export const rollOut = (
+  session: Session,
+  stack: string,
+  steps: readonly ServiceStep[],
+  options: RolloutOptions,
+): Promise<void> => new Rollout(session, stack, withIndirectDependencies(steps), options).run()
+
+const keyOf = ({ service, condition, isRequired }: ServiceDependency): string =>
+  `${service} ${condition} ${isRequired}`
+
+/** An unchanged service waits for nothing, so its dependents wait for the changes that it needs. */
+function withIndirectDependencies(steps: readonly ServiceStep[]): ServiceStep[] {
+  const byName = new Map(steps.map((step) => [step.spec.Name, step]))
+  const isKept = ({ service }: ServiceDependency): boolean => byName.get(service)?.action === 'keep'
+  return steps.map((step) => {
+    const reached = new Map(step.dependencies.map((each) => [keyOf(each), each]))
+    for (const outer of reached.values()) {
+      for (const inner of isKept(outer) ? (byName.get(outer.service)?.dependencies ?? []) : []) {
+        const indirect = { ...inner, isRequired: outer.isRequired && inner.isRequired }
+        reached.getOrInsert(keyOf(indirect), indirect)
+      }
+    }
+    const dependencies = [...reached.values()].filter(
+      (each) => step.dependencies.includes(each) || !isKept(each),
+    )
+    return { ...step, dependencies }
+  })
+}
+
+const pollMs = 200
+/** Swarm ignores `depends_on`, so a dependency that does not start must not block for long. */
+const maxStartWaitMs = 30_000
+const maxLiveLines = 20
+
+interface Entry {
+  readonly step: ServiceStep
+  id: string
+  /** Null until the service is submitted. */
+  submittedMs: number | null
+  doneSinceMs: number | null
+  state: StackServiceState | null
+  service: ApiService | null
+  /** The dependency whose failure kept the service from being submitted. */
+  blockedBy: string | null
+  printedText: string
+}
+
+class Rollout {
+  readonly #session: Session
+  readonly #stack: string
+  readonly #options: RolloutOptions
+  readonly #entries: ReadonlyMap<string, Entry>
+  readonly #routeWarnings: [Entry, string][] = []
+  readonly #live: LiveLines | null
+
+  constructor(
+    session: Session,
+    stack: string,
+    steps: readonly ServiceStep[],
+    options: RolloutOptions,
+  ) {
+    this.#session = session
+    this.#stack = stack
+    this.#options = options
+    const initial = {
+      submittedMs: null,
+      doneSinceMs: null,
+      state: null,
+      service: null,
+      blockedBy: null,
+    }
+    this.#entries = new Map(
+      steps.map((step) => [step.spec.Name, { ...initial, step, id: step.id, printedText: '' }]),
+    )
+    this.#live = session.io.isTerminal && !options.isQuiet ? new LiveLines(session.io) : null
+  }
+
+  async run(): Promise<void> {
+    const { io, client } = this.#session
+    const interrupt = io.watchInterrupt()
+    const entries = [...this.#entries.values()]
+    for (;;) {
+      for (const entry of entries) await this.#advance(entry)
+      if (this.#options.isDetached && !entries.some(isPending)) break
+      await this.#poll(
+        entries.filter(({ submittedMs, state }) => submittedMs !== null && !state?.failure),
+      )
+      this.#show(entries)
+      if (entries.every((entry) => this.#isSettled(entry))) break
+      if (interrupt.aborted) throw this.#interrupted(entries)
+      await io.sleep(pollMs)
+    }
+    await this.#printRouteWarnings()
+    this.#live?.end()
+    this.#failIfIncomplete(entries)
+    if (this.#options.isQuiet || this.#options.isDetached) return
+    io.out(`stack ${this.#stack} converged\n`)
+    const nodes = await client.nodes()
+    for (const { service } of entries)
+      if (service !== null) await printUrls(this.#session, service, nodes)
+  }
+
+  /** Prints those that still hold. A later service of the stack may define a missing middleware. */
+  async #printRouteWarnings(): Promise<void> {
+    if (this.#routeWarnings.length === 0) return
+    const routers = await this.#session.client.routes()
+    for (const [{ step }, warning] of this.#routeWarnings) {
+      const problems = routers.flatMap(({ ServiceName, Problems }) =>
+        ServiceName === step.spec.Name ? Problems : [],
+      )
+      if (problems.some((problem) => warning.endsWith(problem))) {
+        this.#warn(`${step.spec.Name}: ${warning}`)
+      }
+    }
+  }
+
+  /** Submits a service if its dependencies allow it. */
+  async #advance(entry: Entry): Promise<void> {
+    if (!isPending(entry)) return
+    const dependencies = entry.step.action === 'keep' ? [] : entry.step.dependencies
+    entry.blockedBy = dependencies.find((each) => this.#check(each) === 'failed')?.service ?? null
+    if (dependencies.some((each) => this.#check(each) !== 'met')) return
+    try {
+      const { Warnings } = await this.#submit(entry)
+      for (const warning of Warnings ?? []) {
+        if (warning.startsWith('route ')) this.#routeWarnings.push([entry, warning])
+        else this.#warn(`${entry.step.spec.Name}: ${warning}`)
+      }
+    } catch (error) {
+      const { exitCode, text } = toCommandError(error)
+      const what = `service ${entry.step.spec.Name}: ${text.what}`
+      entry.state = failedState('rejected', new CommandError(exitCode, { ...text, what }))
+    }
+    entry.submittedMs = this.#session.io.nowMs()
+  }
+
+  #check({ service, condition, isRequired }: ServiceDependency): 'met' | 'waiting' | 'failed' {
+    const entry = this.#entries.get(service)
+    if (entry === undefined) return 'met'
+    const { state, submittedMs, blockedBy } = entry
+    const isStart = condition === 'service_started'
+    if (blockedBy !== null) return isRequired ? 'failed' : 'met'
+    if (state?.failure) return isRequired && !isStart ? 'failed' : 'met'
+    if (submittedMs === null) return 'waiting'
+    // A new global service looks done until the leader has created its tasks.
+    const isDone = entry.step.spec.Mode?.Global ? this.#isSettled(entry) : state?.isDone === true
+    if (!isStart) return isDone ? 'met' : 'waiting'
+    const isOverdue = this.#session.io.nowMs() - submittedMs >= maxStartWaitMs
+    return state?.hasStarted === true || isOverdue || this.#options.isDetached ? 'met' : 'waiting'
+  }
+
+  async #submit(entry: Entry): Promise<WriteResult> {
+    const { client } = this.#session
+    const { spec, action } = entry.step
+    const registryAuth = this.#options.registryAuths.get(spec.Name) ?? null
+    if (action === 'keep') {
+      // Credentials expire, and deploying again is the usual way to renew them.
+      if (registryAuth !== null)
+        await retryOutOfSequence(() => client.renewRegistryAuth(entry.id, registryAuth))
+      return {}
+    }
+    if (action === 'create') {
+      const created = await client.createService(spec, registryAuth)
+      entry.id = created.ID
+      return created
+    }
+    return retryOutOfSequence(async () => {
+      const { Version } = await client.service(entry.id)
+      return client.updateService(entry.id, Version.Index, { spec, registryAuth })
+    })
+  }
+
+  async #poll(entries: readonly Entry[]): Promise<void> {
+    const { client, io } = this.#session
+    const label = [`${namespaceLabel}=${this.#stack}`]
+    try {
+      // Tasks are read first: after a rollback they match the spec, and the service then shows why.
+      const [tasks, current] = await Promise.all([
+        client.tasks({ label }),
+        client.tasks({ label, '_up-to-date': ['true'] }),
+      ])
+      const services = await client.services({ label })
+      const upToDate = new Set(current.map(({ ID }) => ID))
+      const tasksByService = Map.groupBy(tasks, ({ ServiceID }) => ServiceID)
+      for (const entry of entries) {
+        const { spec, action } = entry.step
+        entry.service = services.find(({ ID }) => ID === entry.id) ?? null
+        const what = `service ${spec.Name} was removed during the deployment`
+        entry.state =
+          entry.service === null
+            ? failedState('removed', new CommandError(exitCodes.notFound, { what }))
+            : stateOf(
+                entry.service,
+                tasksByService.get(entry.id) ?? [],
+                upToDate,
+                action !== 'keep',
+              )
+      }
+    } catch (error) {
+      if (!isTransient(error)) throw error
+    }
+    const nowMs = io.nowMs()
+    for (const entry of entries) {
+      if (entry.state?.isWorking === true && this.#options.timeoutMs === null)
+        entry.submittedMs = nowMs
+      const { state, submittedMs } = entry
+      entry.doneSinceMs = state?.isDone === true ? (entry.doneSinceMs ?? nowMs) : null
+      const timeoutMs = this.#options.timeoutMs ?? defaultTimeoutFor(state)
+      if (state?.isDone === true || state?.failure || nowMs - (submittedMs ?? nowMs) < timeoutMs)
+        continue
+      const last = state?.text ?? 'the cluster is not responding'
+      entry.state = timedOutState(entry.step.spec.Name, last, timeoutMs)
+    }
+  }
+
+  /** New tasks must stay up for a moment, so that one that exits at once is noticed. */
+  #isSettled({ step, state, service, blockedBy, doneSinceMs }: Entry): boolean {
+    if (blockedBy !== null || state?.failure) return true
+    if (doneSinceMs === null) return false
+    const wasMonitored = service?.JobStatus !== undefined || service?.UpdateStatus !== undefined
+    return (
+      step.action === 'keep' || wasMonitored || this.#session.io.nowMs() - doneSinceMs >= stableMs
+    )
+  }
+
+  #show(entries: readonly Entry[]): void {
+    if (this.#options.isQuiet) return
+    if (this.#live !== null) {
+      const width = Math.max(...entries.map(({ step }) => step.spec.Name.length))
+      const visible =
+        entries.length > maxLiveLines ? entries.filter(({ state }) => !state?.isDone) : entries
+      const lineOf = (entry: Entry) =>
+        `${entry.step.spec.Name.padEnd(width)}  ${this.#textOf(entry)}`
+      return this.#live.render(visible.slice(0, maxLiveLines).map(lineOf))
+    }
+    for (const entry of entries) {
+      const text = this.#textOf(entry)
+      if (text !== entry.printedText) this.#session.io.out(`${entry.step.spec.Name}: ${text}\n`)
+      entry.printedText = text
+    }
+  }
+
+  #textOf({ step, state, submittedMs, blockedBy }: Entry): string {
+    if (blockedBy !== null) return `skipped, because ${blockedBy} is not ready`
+    if (submittedMs !== null) return state?.text ?? 'submitted'
+    const awaited = step.dependencies.filter((each) => this.#check(each) !== 'met')
+    if (awaited.length === 0) return 'submitting'
+    return `waiting for ${[...new Set(awaited.map(({ service }) => service))].join(', ')}`
+  }
+
+  #warn(text: string): void {
+    if (this.#live === null) this.#session.io.err(`warning: ${text}\n`)
+    else this.#live.printLine(`warning: ${text}`)
+  }
+
+  /** The failure of a service that others need only optionally still fails the command. */
+  #failIfIncomplete(entries: readonly Entry[]): void {
+    for (const { step, blockedBy } of entries) {
+      if (blockedBy !== null)
+        this.#session.io.err(
+          `warning: ${step.spec.Name} was not ${step.action === 'create' ? 'created' : 'updated'}, because it depends on ${blockedBy}\n`,
+        )
+    }
+    const [first, ...others] = entries.flatMap(({ state }) => state?.failure ?? [])
+    for (const other of others) this.#session.io.err(formatError(other))
+    if (first !== undefined) throw first
+  }
+
+  #interrupted(entries: readonly Entry[]): CommandError {
+    const pending = entries.filter(isPending).map(({ step }) => step.spec.Name)
+    return new CommandError(exitCodes.interrupted, {
+      what: 'stopped waiting; the submitted changes continue in the background',
+      why: pending.length === 0 ? '' : `not submitted yet: ${pending.join(', ')}`,
+      hint: 'deploy the stack again to continue',
+    })
+  }
+}
+
+const isPending = ({ submittedMs, blockedBy }: Entry): boolean =>
+  submittedMs === null && blockedBy === null

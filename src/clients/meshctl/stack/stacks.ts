@@ -1,0 +1,145 @@
+// `stack ls`, `ps`, `services` and `rm`. A stack is the set of objects that have its label.
+import { isTransient } from '../../api-client/client-error.ts'
+import type { ApiService, ListFilters } from '../../api-client/types.ts'
+import { namespaceLabel } from '#model/service.ts'
+import { taskStates } from '#model/docker.ts'
+import { dataKinds } from '#model/secrets/data-object.ts'
+import { CommandError, exitCodes } from '../command-error.ts'
+import { defaultTimeoutFor } from '../service/converge.ts'
+import { listServices, listServiceTasks, waitOptions, type WaitFlags } from '../service/service.ts'
+import { printListing, type ListingOptions } from '../output/listing.ts'
+import type { TaskListingOptions } from '../output/task-listing.ts'
+import { forEachItem, type Session } from '../session.ts'
+
+const filterFor = (stack: string): ListFilters => ({ label: [`${namespaceLabel}=${stack}`] })
+
+const noSuchStack = (stack: string): CommandError =>
+  new CommandError(exitCodes.notFound, {
+    what: `nothing found in stack: ${stack}`,
+    hint: 'list the stacks with `meshctl stack ls`',
+  })
+
+/** `stack ls`. */
+export async function listStacks({ client, io }: Session, flags: ListingOptions): Promise<void> {
+  const services = await client.services({ label: [namespaceLabel] })
+  const stacks = Map.groupBy(services, ({ Spec }) => Spec.Labels?.[namespaceLabel] ?? '')
+  const rows = [...stacks.keys()]
+    .sort()
+    .map((Name) => ({ fields: { Name, Services: String(stacks.get(Name)?.length) } }))
+  printListing(io, { Name: 'NAME', Services: 'SERVICES' }, rows, flags)
+}
+
+/** @throws CommandError (not found) if the stack has no service. */
+export async function servicesOfStack({ client }: Session, stack: string): Promise<ApiService[]> {
+  const services = await client.services(filterFor(stack))
+  if (services.length === 0) throw noSuchStack(stack)
+  return services
+}
+
+/** `stack services`. */
+export async function listStackServices(
+  session: Session,
+  stack: string,
+  flags: ListingOptions,
+): Promise<void> {
+  await servicesOfStack(session, stack)
+  const filter = [...(flags.filter ?? []), `label=${namespaceLabel}=${stack}`]
+  await listServices(session, { ...flags, filter })
+}
+
+/** `stack ps`. */
+export async function listStackTasks(
+  session: Session,
+  stack: string,
+  flags: TaskListingOptions,
+): Promise<void> {
+  const ids = (await servicesOfStack(session, stack)).map(({ ID }) => ID)
+  await listServiceTasks(session, ids, flags)
+}
+
+/** `stack rm`. As in Swarm, volumes stay. */
+export async function removeStacks(
+  session: Session,
+  stacks: readonly string[],
+  flags: WaitFlags,
+): Promise<void> {
+  const timeoutMs = waitOptions(flags).timeoutMs ?? defaultTimeoutFor(null)
+  await forEachItem(stacks, session, (stack) =>
+    removeStack(session, stack, flags.detach === true ? null : timeoutMs),
+  )
+}
+
+async function removeStack(
+  session: Session,
+  stack: string,
+  timeoutMs: number | null,
+): Promise<void> {
+  const { client, io } = session
+  const filters = filterFor(stack)
+  const [services, networks, ...data] = await Promise.all([
+    client.services(filters),
+    client.networks(filters),
+    ...dataKinds.map(async (kind) =>
+      (await client.listData(kind, filters)).map(({ ID, Spec }) => ({
+        what: `${kind} ${Spec.Name}`,
+        remove: () => client.removeData(kind, ID),
+      })),
+    ),
+  ])
+  const others = [
+    ...data.flat(),
+    ...networks.map(({ Id, Name }) => ({
+      what: `network ${Name}`,
+      remove: () => client.removeNetwork(Id),
+    })),
+  ]
+  if (services.length + others.length === 0) throw noSuchStack(stack)
+  for (const { ID, Spec } of services) {
+    await client.removeService(ID)
+    io.out(`removed service ${Spec.Name}\n`)
+  }
+  if (timeoutMs !== null && services.length > 0)
+    await waitForTasks(
+      session,
+      stack,
+      services.map(({ ID }) => ID),
+      timeoutMs,
+    )
+  await forEachItem(others, session, async ({ what, remove }) => {
+    await remove()
+    io.out(`removed ${what}\n`)
+  })
+}
+
+const pollMs = 100
+
+/** Waits until the tasks have stopped, except on nodes that are down and cannot report it. */
+async function waitForTasks(
+  { client, io }: Session,
+  stack: string,
+  service: readonly string[],
+  timeoutMs: number,
+): Promise<void> {
+  const deadlineMs = io.nowMs() + timeoutMs
+  for (;;) {
+    try {
+      const [tasks, nodes] = await Promise.all([client.tasks({ service }), client.nodes()])
+      const reporting = nodes.filter(({ Status }) => Status.State !== 'down').map(({ ID }) => ID)
+      const isStopping = tasks.some(
+        ({ NodeID = '', Status }) =>
+          reporting.includes(NodeID) &&
+          taskStates.indexOf(Status.State) <= taskStates.indexOf('running'),
+      )
+      if (!isStopping) return
+    } catch (error) {
+      if (!isTransient(error)) throw error
+    }
+    if (io.nowMs() >= deadlineMs) {
+      throw new CommandError(exitCodes.notConverged, {
+        what: `the tasks of stack ${stack} did not stop within ${timeoutMs / 1000} s`,
+        hint: `run \`meshctl stack rm ${stack}\` again to remove its networks, secrets and configs`,
+      })
+    }
+    await io.sleep(pollMs)
+  }
+}

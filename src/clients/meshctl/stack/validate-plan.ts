@@ -1,0 +1,53 @@
+// Lets the API check a plan before anything is changed.
+import { ClientError, isTransient } from '../../api-client/client-error.ts'
+import { positionOfError } from '../../compose/stack/error-position.ts'
+import type { StackPlan } from '../../compose/stack/plan.ts'
+import { Diagnostics, type SourcePosition } from '../../compose/syntax/diagnostics.ts'
+import type { ServiceSpec } from '#model/docker.ts'
+import type { Session } from '../session.ts'
+import { orFail } from './stack-files.ts'
+
+/**
+ * Validates the new networks, and the new and changed services.
+ *
+ * @throws CommandError that lists the API's errors, each with its position in the files.
+ */
+export async function validatePlan(
+  { client, io }: Session,
+  plan: StackPlan,
+  prunes: boolean,
+): Promise<void> {
+  const diagnostics = new Diagnostics()
+  const report = (error: unknown, locate: (what: string) => SourcePosition): void => {
+    if (!(error instanceof ClientError) || error.fault.kind !== 'refused' || isTransient(error))
+      throw error
+    const { what, why, hint } = error.fault
+    diagnostics.error(locate(what), [what, why, hint].filter(Boolean).join('; '))
+  }
+  for (const { spec, at } of plan.networks) {
+    if (spec !== null) await client.validateNetwork(spec).catch((error) => report(error, () => at))
+  }
+  const changed = plan.services.filter(({ action }) => action !== 'keep')
+  const removed = prunes ? plan.orphans.map(({ ID }) => ID) : []
+  const others = {
+    NewNetworks: plan.networks.map(({ name }) => name),
+    ChangedServices: [...removed, ...changed.map(({ id }) => id)],
+  }
+  for (const { spec, written } of changed) {
+    await client
+      .validateService(withPlaceholderIds(spec), others)
+      .catch((error) => report(error, (what) => positionOfError(written, what)))
+  }
+  orFail(io, diagnostics, plan)
+}
+
+/** A reference needs an id, which a secret or config does not have before it is created. */
+function withPlaceholderIds(spec: ServiceSpec): ServiceSpec {
+  const container = spec.TaskTemplate.ContainerSpec
+  const ContainerSpec = {
+    ...container,
+    Secrets: (container.Secrets ?? []).map((each) => ({ ...each, SecretID: 'new' })),
+    Configs: (container.Configs ?? []).map((each) => ({ ...each, ConfigID: 'new' })),
+  }
+  return { ...spec, TaskTemplate: { ...spec.TaskTemplate, ContainerSpec } }
+}

@@ -1,0 +1,55 @@
+import type { ApiEvent } from '../../api-client/types.ts'
+import { parseTemplate } from '../output/template.ts'
+import { parseTimestamp } from '../flags/value-parsers.ts'
+import { parseFilterFlags, type Session } from '../session.ts'
+
+interface EventFlags {
+  readonly since?: string
+  readonly until?: string
+  readonly filter?: readonly string[]
+  readonly format?: string
+}
+
+/**
+ * With one of these filters the user selects the sources. Otherwise only cluster events are shown.
+ */
+const scopingFilters = [
+  'scope',
+  'type',
+  'container',
+  'image',
+  'volume',
+  'network',
+  'plugin',
+  'daemon',
+]
+
+/** `events`: prints one line per cluster event. Filters can also select the engine's events. */
+export async function showEvents({ io, client }: Session, flags: EventFlags): Promise<void> {
+  const render = rendererOf(flags.format)
+  const filters = parseFilterFlags(flags.filter)
+  const isScoped = scopingFilters.some((key) => key in filters)
+  const events = client.events({
+    since: parseTimestamp(io, 'since', flags.since),
+    until: parseTimestamp(io, 'until', flags.until),
+    filters: isScoped ? filters : { ...filters, scope: ['swarm'] },
+  })
+  for await (const event of events) io.out(`${render(event)}\n`)
+}
+
+function rendererOf(format: string | undefined): (event: ApiEvent) => string {
+  if (format === undefined || format === '') return formatEvent
+  if (format === 'json') return JSON.stringify
+  const template = parseTemplate(format)
+  // Docker's templates also offer `.ID` and `.Scope`.
+  return (event) => template.render({ ...event, ID: event.Actor.ID, Scope: event.scope })
+}
+
+/** The default format of `docker events`. */
+function formatEvent({ timeNano, Type, Action, Actor }: ApiEvent): string {
+  const attributes = Object.entries(Actor.Attributes)
+    .toSorted(([left], [right]) => (left < right ? -1 : 1))
+    .map(([name, value]) => `${name}=${value}`)
+  const time = `${new Date(timeNano / 1e6).toISOString().slice(0, -1)}000000Z`
+  return `${time} ${Type} ${Action} ${Actor.ID} (${attributes.join(', ')})`
+}

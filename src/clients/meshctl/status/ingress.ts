@@ -1,0 +1,127 @@
+import type { ApiIngress, ApiIngressPort, ApiRouteTraffic } from '../../api-client/types.ts'
+import { printListing, type ListingOptions, type ListingRow } from '../output/listing.ts'
+import type { Session } from '../session.ts'
+
+const columns = {
+  Node: 'NODE',
+  Port: 'PORT',
+  Mode: 'MODE',
+  Service: 'SERVICE',
+  Tasks: 'TASKS',
+  Bound: 'BOUND',
+  Listening: 'LISTENING',
+  ClientAddress: 'CLIENT ADDRESS',
+  Warnings: 'WARNINGS',
+}
+
+/**
+ * `ingress ls`: one row for each published port on each node, and one for each unreachable node.
+ */
+export async function listIngress(session: Session, flags: ListingOptions): Promise<void> {
+  const nodes = [...(await session.client.ingress())].sort((left, right) =>
+    left.NodeName < right.NodeName ? -1 : 1,
+  )
+  const ports = nodes.flatMap((node) => node.Ports.map((port) => ({ node, port })))
+  // Sorted by port and then by node, which makes it easy to see where a port is missing.
+  const sorted = ports.sort((left, right) => left.port.Port - right.port.Port)
+  const rows = sorted.map(({ node, port }) => rowOf(node, port))
+  const failed = nodes.filter(({ Error: reason }) => reason !== undefined)
+  if (flags.quiet !== true) rows.push(...failed.map(failedRow))
+  else for (const node of failed) session.io.err(`warning: node ${node.NodeName} ${node.Error}\n`)
+  printListing(session.io, columns, rows, flags)
+}
+
+function rowOf({ NodeID, NodeName }: ApiIngress, port: ApiIngressPort): ListingRow {
+  const name = `${port.Port}/${port.Protocol}`
+  const fields = {
+    ID: `${NodeID}/${name}`,
+    Node: NodeName,
+    NodeID,
+    Port: name,
+    Mode: port.Mode,
+    Service: port.ServiceName,
+    ServiceID: port.ServiceID,
+    Tasks: String(port.Tasks),
+    Bound: formatBound(port),
+    Listening: port.Listening.join(','),
+    ClientAddress: port.ClientAddress ?? '',
+    Warnings: port.Warnings.join('; '),
+  }
+  return {
+    fields,
+    tableOverrides: {
+      Listening: fields.Listening || '-',
+      ClientAddress: fields.ClientAddress || '-',
+    },
+  }
+}
+
+const formatBound = ({ Bound, Listening }: ApiIngressPort): string => {
+  if (Bound) return 'yes'
+  return Listening.length > 0 ? 'partly' : 'no'
+}
+
+function failedRow({ NodeID, NodeName, Error: reason = '' }: ApiIngress): ListingRow {
+  const fields = {
+    ...{ ID: NodeID, Node: NodeName, NodeID, Port: '', Mode: '', Service: '', ServiceID: '' },
+    ...{ Tasks: '', Bound: 'unknown', Listening: '', ClientAddress: '', Warnings: reason },
+  }
+  return {
+    fields,
+    tableOverrides: {
+      Port: '-',
+      Mode: '-',
+      Service: '-',
+      Tasks: '-',
+      Listening: '-',
+      ClientAddress: '-',
+    },
+  }
+}
+
+const routeColumns = {
+  Route: 'ROUTE',
+  Requests: 'REQUESTS',
+  InFlight: 'IN FLIGHT',
+  Status2xx: '2XX',
+  Status3xx: '3XX',
+  Status4xx: '4XX',
+  Status5xx: '5XX',
+  Retries: 'RETRIES',
+  Latency: 'MEAN LATENCY',
+}
+
+/** `ingress routes`: one row for each route of the edge that has had a request on any node. */
+export async function listRouteTraffic(session: Session, flags: ListingOptions): Promise<void> {
+  const nodes = await session.client.ingress()
+  for (const { NodeName, Error: reason } of nodes) {
+    if (reason !== undefined) session.io.err(`warning: node ${NodeName} ${reason}\n`)
+  }
+  const byName = Map.groupBy(
+    nodes.flatMap(({ Routes = [] }) => Routes),
+    ({ Name }) => Name,
+  )
+  const rows = [...byName.keys()].sort().map((name) => routeRow(name, byName.get(name) ?? []))
+  printListing(session.io, routeColumns, rows, flags)
+}
+
+function routeRow(name: string, ofNodes: readonly ApiRouteTraffic[]): ListingRow {
+  const sum = (valueOf: (traffic: ApiRouteTraffic) => number): number =>
+    ofNodes.reduce((total, traffic) => total + valueOf(traffic), 0)
+  const statusCount = (digit: number): number => sum(({ Responses }) => Responses[digit - 1] ?? 0)
+  const responses = [1, 2, 3, 4, 5].reduce((total, digit) => total + statusCount(digit), 0)
+  const latencyMs = sum(({ LatencySumMs }) => LatencySumMs) / Math.max(1, responses)
+  const fields = {
+    ID: name,
+    Route: name,
+    Requests: String(sum(({ Requests }) => Requests)),
+    InFlight: String(sum(({ InFlight }) => InFlight)),
+    Status2xx: String(statusCount(2)),
+    Status3xx: String(statusCount(3)),
+    Status4xx: String(statusCount(4)),
+    Status5xx: String(statusCount(5)),
+    Retries: String(sum(({ Retries }) => Retries)),
+    Latency: `${latencyMs.toFixed(1)}ms`,
+  }
+  return { fields }
+}

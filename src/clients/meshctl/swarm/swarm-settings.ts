@@ -1,0 +1,241 @@
+// `swarm init`, `join` and `update`, and the flags that change the swarm's spec.
+import { readFile } from 'node:fs/promises'
+import { Option, type Command } from 'commander'
+import { retryOutOfSequence } from '../../api-client/client-error.ts'
+import type { ApiSwarm } from '../../api-client/types.ts'
+import { allowPrivilegedLabel } from '#model/labels/container-options.ts'
+import { fileError, invalidValue, usageError } from '../command-error.ts'
+import { collect } from '../flags/common-flags.ts'
+import { oneOf, parseCount, parseDurationNs, parsePairs, splitCsv } from '../flags/value-parsers.ts'
+import { type Session, type WithSession } from '../session.ts'
+
+type Spec = ApiSwarm['Spec']
+
+/** The flags of `swarm ca` that also exist on `init` and `update`. */
+export interface CaSettingFlags {
+  readonly certExpiry?: string
+  readonly externalCa?: readonly string[]
+}
+
+interface SpecFlags extends CaSettingFlags {
+  readonly autolock?: string
+  readonly allowPrivileged?: string
+  readonly taskHistoryLimit?: string
+  readonly dispatcherHeartbeat?: string
+  readonly maxSnapshots?: string
+  readonly snapshotInterval?: string
+}
+
+interface EntryFlags {
+  readonly advertiseAddr?: string
+  readonly listenAddr?: string
+  readonly dataPathAddr?: string
+  readonly availability?: string
+}
+
+interface InitFlags extends EntryFlags, SpecFlags {
+  readonly dataPathPort?: string
+  readonly defaultAddrPool?: readonly string[]
+  readonly defaultAddrPoolMaskLength?: string
+  readonly forceNewCluster?: boolean
+}
+
+/** Adds `init`, `join` and `update` to the `swarm` command. */
+export function addSwarmSettingCommands(swarm: Command, withSession: WithSession): void {
+  const init = swarm.command('init').description('Create a swarm, with this node as its manager')
+  withSpecOptions(withEntryOptions(init))
+    .option('--data-path-port <port>', 'TCP port for service traffic between nodes (default: 4789)')
+    .option('--default-addr-pool <cidr>', 'Address pool for overlay networks (repeatable)', collect)
+    .option(
+      '--default-addr-pool-mask-length <bits>',
+      'Subnet size within --default-addr-pool (default: 24)',
+    )
+    .option('--force-new-cluster', 'Recover from a lost quorum: continue as the only manager')
+    .action(withSession(initSwarm))
+  withEntryOptions(swarm.command('join <host:port>').description('Join a swarm through a manager'))
+    .requiredOption('--token <token>', 'Join token; it decides whether this node becomes a manager')
+    .action(withSession(joinSwarm))
+  withSpecOptions(swarm.command('update').description('Change swarm settings')).action(
+    withSession(updateSwarm),
+  )
+}
+
+const withEntryOptions = (command: Command): Command =>
+  command
+    .option('--advertise-addr <ip|interface[:port]>', 'Address at which other nodes reach this one')
+    .option('--listen-addr <ip|interface[:port]>', 'Address to listen on (default: 0.0.0.0:2377)')
+    .option('--data-path-addr <ip|interface>', 'Address for service traffic between nodes')
+    .option('--availability <active|pause|drain>', 'Whether the node accepts tasks')
+
+/** Adds the options of `CaSettingFlags`. */
+export const withCaOptions = (command: Command): Command =>
+  command
+    .option('--cert-expiry <duration>', 'Validity period of node certificates (at first: 2160h)')
+    .option(
+      '--external-ca <spec>',
+      'Server that signs node certificates: protocol=cfssl,url=URL[,cacert=FILE] (repeatable)',
+      collect,
+    )
+
+const switchOption = (flag: string, help: string): Option =>
+  new Option(`${flag} [bool]`, `${help}: true or false`).preset('true')
+
+const withSpecOptions = (command: Command): Command =>
+  withCaOptions(command)
+    .addOption(switchOption('--autolock', 'Require an unlock key when a manager restarts'))
+    .addOption(
+      switchOption('--allow-privileged', 'Let services use devices, GPUs and privileged mode'),
+    )
+    .option('--task-history-limit <n>', 'Tasks kept per replica; negative keeps all (at first: 5)')
+    .option('--dispatcher-heartbeat <duration>', 'Stored for compatibility; it has no effect')
+    .option('--max-snapshots <n>', 'Stored for compatibility; it has no effect')
+    .option('--snapshot-interval <n>', 'Stored for compatibility; it has no effect')
+
+async function initSwarm(session: Session, flags: InitFlags): Promise<void> {
+  const { client, io } = session
+  const { dataPathPort = '0', defaultAddrPool = [], defaultAddrPoolMaskLength: maskLength } = flags
+  if (maskLength !== undefined && defaultAddrPool.length === 0) {
+    io.err('Warning: --default-addr-pool-mask-length counts only with --default-addr-pool\n')
+  }
+  const id = await client.initSwarm({
+    ...entryFields(flags),
+    DataPathPort: parseCount('--data-path-port', dataPathPort),
+    DefaultAddrPool: defaultAddrPool.flatMap((text) => text.split(',')),
+    SubnetSize: parseCount('--default-addr-pool-mask-length', maskLength ?? '0'),
+    ForceNewCluster: flags.forceNewCluster === true,
+    Spec: await applySpecFlags({}, flags),
+  })
+  io.out(`Swarm initialized: current node (${id}) is now a manager.\n\n`)
+  await printJoinCommand(session, 'worker', (await client.swarm()).JoinTokens.Worker)
+  io.out(
+    "To add a manager to this swarm, run 'meshctl swarm join-token manager' and follow the instructions.\n",
+  )
+  const { Warnings } = await client.info()
+  for (const warning of Warnings ?? [])
+    if (warning.includes('swarm setting')) io.err(`${warning}\n`)
+  const key = await client.unlockKey()
+  if (key !== '') io.out(`\n${describeUnlockKey(key)}`)
+}
+
+async function joinSwarm(
+  { client, io }: Session,
+  manager: string,
+  flags: EntryFlags & { readonly token: string },
+): Promise<void> {
+  await client.joinSwarm({ ...entryFields(flags), RemoteAddrs: [manager], JoinToken: flags.token })
+  const role = (await client.info()).Swarm.ControlAvailable ? 'manager' : 'worker'
+  io.out(`This node joined a swarm as a ${role}.\n`)
+}
+
+const entryFields = (flags: EntryFlags): object => ({
+  ListenAddr: flags.listenAddr,
+  AdvertiseAddr: flags.advertiseAddr,
+  DataPathAddr: flags.dataPathAddr,
+  Availability: ifGiven(flags.availability, (text) =>
+    oneOf('--availability', text, ['active', 'pause', 'drain']),
+  ),
+})
+
+/** @throws CommandError (usage) if no flag is given. */
+async function updateSwarm({ client, io }: Session, flags: SpecFlags): Promise<void> {
+  if (Object.keys(flags).length === 0) {
+    throw usageError('nothing to change', 'add a flag; `meshctl swarm update --help` lists them')
+  }
+  const keyBefore = await client.unlockKey()
+  let warnings: readonly string[] = []
+  await retryOutOfSequence(async () => {
+    const swarm = await client.swarm()
+    warnings = await client.updateSwarm(swarm, await applySpecFlags(swarm.Spec, flags))
+  })
+  for (const warning of warnings) io.err(`Warning: ${warning}\n`)
+  io.out('Swarm updated.\n')
+  const key = keyBefore === '' ? await client.unlockKey() : ''
+  if (key !== '') io.out(describeUnlockKey(key))
+}
+
+/** Returns `spec` with the settings that the flags name. */
+export async function applySpecFlags(spec: Spec, flags: SpecFlags): Promise<Spec> {
+  const { externalCa } = flags
+  const changes = {
+    Labels: {
+      [allowPrivilegedLabel]: parseSwitch('--allow-privileged', flags.allowPrivileged)?.toString(),
+    },
+    EncryptionConfig: { AutoLockManagers: parseSwitch('--autolock', flags.autolock) },
+    Orchestration: {
+      TaskHistoryRetentionLimit: ifGiven(flags.taskHistoryLimit, parseHistoryLimit),
+    },
+    Dispatcher: {
+      HeartbeatPeriod: ifGiven(flags.dispatcherHeartbeat, (text) =>
+        parseDurationNs('--dispatcher-heartbeat', text),
+      ),
+    },
+    Raft: {
+      KeepOldSnapshots: ifGiven(flags.maxSnapshots, (text) => parseCount('--max-snapshots', text)),
+      SnapshotInterval: ifGiven(flags.snapshotInterval, (text) =>
+        parseCount('--snapshot-interval', text),
+      ),
+    },
+    CAConfig: {
+      NodeCertExpiry: ifGiven(flags.certExpiry, (text) => parseDurationNs('--cert-expiry', text)),
+      ExternalCAs:
+        externalCa && (await Promise.all(externalCa.filter(Boolean).map(parseExternalCa))),
+    },
+  }
+  const sections = Object.entries(changes).map(([name, fields]) => {
+    const given = Object.entries(fields).filter(([, value]) => value !== undefined)
+    return [name, { ...(spec[name] as object | undefined), ...Object.fromEntries(given) }] as const
+  })
+  return { ...spec, ...Object.fromEntries(sections) }
+}
+
+const ifGiven = <T>(text: string | undefined, parse: (text: string) => T): T | undefined =>
+  text === undefined ? undefined : parse(text)
+
+const parseSwitch = (flag: string, value: string | undefined): boolean | undefined =>
+  ifGiven(value, (text) => {
+    if (text !== 'true' && text !== 'false') throw invalidValue(flag, text, 'use true or false')
+    return text === 'true'
+  })
+
+function parseHistoryLimit(text: string): number {
+  if (/^-?\d{1,9}$/.test(text)) return Number(text)
+  throw invalidValue('--task-history-limit', text, 'use a whole number')
+}
+
+/** As in Docker, keys other than `protocol`, `url` and `cacert` are options of the protocol. */
+async function parseExternalCa(text: string): Promise<object> {
+  const flag = '--external-ca'
+  const { protocol, url, cacert, ...Options } = parsePairs(flag, splitCsv(flag, text))
+  if (protocol?.toLowerCase() !== 'cfssl' || !url) {
+    throw invalidValue(flag, text, 'write it as protocol=cfssl,url=https://HOST/api/v1/cfssl/sign')
+  }
+  return { Protocol: 'cfssl', URL: url, Options, CACert: cacert && (await readPem(cacert)) }
+}
+
+/** @throws CommandError if the file cannot be read. */
+export const readPem = (path: string): Promise<string> =>
+  readFile(path, 'utf8').catch((error: unknown) => {
+    throw fileError(`cannot read ${path}`, error)
+  })
+
+/** Prints how a node joins through the connected manager. */
+export async function printJoinCommand(
+  { client, io }: Session,
+  role: string,
+  token: string,
+): Promise<void> {
+  const { Swarm } = await client.info()
+  const self = Swarm.RemoteManagers.find(({ NodeID }) => NodeID === Swarm.NodeID)
+  const address = self?.Addr ?? `${Swarm.NodeAddr}:2377`
+  io.out(`To add a ${role} to this swarm, run the following command:\n\n`)
+  io.out(`    meshctl swarm join --token ${token} ${address}\n\n`)
+  io.out('Or, where meshd is not running yet:\n\n')
+  io.out(`    meshd up --join ${token}@${address}\n\n`)
+}
+
+/** The text that presents an unlock key. */
+export const describeUnlockKey = (key: string): string =>
+  'To unlock a swarm manager after it restarts, run the `meshctl swarm unlock`\n' +
+  `command and provide the following key:\n\n    ${key}\n\n` +
+  'Remember to store this key in a safe place: without it you will not be able\n' +
+  'to restart the manager.\n'

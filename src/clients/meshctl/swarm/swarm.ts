@@ -1,0 +1,204 @@
+// The `swarm` commands and `info`.
+import { retryOutOfSequence } from '../../api-client/client-error.ts'
+import type { ApiInfo } from '../../api-client/types.ts'
+import { CommandError, exitCodes, invalidValue, usageError } from '../command-error.ts'
+import { humanBytes } from '../output/format.ts'
+import { printObjects } from '../output/listing.ts'
+import { type Session } from '../session.ts'
+import {
+  applySpecFlags,
+  describeUnlockKey,
+  printJoinCommand,
+  readPem,
+  type CaSettingFlags,
+} from './swarm-settings.ts'
+
+/**
+ * `swarm join-token`: prints the join command, after rotating the token if `--rotate` is set.
+ *
+ * @throws CommandError (usage) if the role is unknown.
+ */
+export async function showJoinToken(
+  session: Session,
+  role: string,
+  flags: { readonly quiet?: boolean; readonly rotate?: boolean },
+): Promise<void> {
+  if (role !== 'manager' && role !== 'worker') {
+    throw invalidValue('role', role, 'use manager or worker')
+  }
+  const { client, io } = session
+  if (flags.rotate === true) {
+    await retryOutOfSequence(async () => client.rotateJoinToken(await client.swarm(), role))
+  }
+  const { JoinTokens } = await client.swarm()
+  const token = role === 'manager' ? JoinTokens.Manager : JoinTokens.Worker
+  if (flags.quiet === true) return io.out(`${token}\n`)
+  if (flags.rotate === true) io.out(`Successfully rotated ${role} join token.\n\n`)
+  await printJoinCommand(session, role, token)
+}
+
+/** `swarm rotate-gossip-key`. */
+export async function rotateGossipKey({ client, io }: Session): Promise<void> {
+  await client.rotateGossipKey()
+  io.out('Rotating the gossip key. All nodes will use the new one in about half a minute.\n')
+}
+
+/** `swarm leave`. */
+export async function leaveSwarm(
+  { client, io }: Session,
+  flags: { readonly force?: boolean },
+): Promise<void> {
+  await client.leaveSwarm(flags.force === true)
+  io.out('Node left the swarm.\n')
+}
+
+/** `info`. */
+export async function showInfo(
+  session: Session,
+  flags: { readonly format?: string },
+): Promise<void> {
+  const info = await session.client.info()
+  if (flags.format !== undefined) return printObjects(session.io, [info], { format: flags.format })
+  session.io.out(prettyInfo(info))
+}
+
+function prettyInfo(info: ApiInfo): string {
+  const { Swarm: swarm, Mesh: mesh } = info
+  const membership = [
+    ` Is Manager: ${swarm.ControlAvailable}`,
+    ...(swarm.Cluster === undefined ? [] : [` ClusterID: ${swarm.Cluster.ID}`]),
+    ` Managers: ${swarm.Managers}`,
+    ` Nodes: ${swarm.Nodes}`,
+    ` Leader: ${mesh?.Leader ?? 'none known'}`,
+    ` Node Address: ${swarm.NodeAddr}`,
+    ' Manager Addresses:',
+    ...swarm.RemoteManagers.map(({ Addr }) => `  ${Addr}`),
+  ]
+  const lines = [
+    `Name: ${info.Name}`,
+    `Node ID: ${swarm.NodeID}`,
+    `Server Version: ${mesh?.Version ?? info.ServerVersion}`,
+    `Runtime: ${mesh?.Runtime ?? ''}`,
+    `Tasks: ${mesh?.Tasks ?? 0} (${mesh?.TasksRunning ?? 0} running)`,
+    `Operating System: ${info.OperatingSystem}`,
+    `Architecture: ${info.Architecture}`,
+    `CPUs: ${info.NCPU}`,
+    `Total Memory: ${humanBytes(info.MemTotal)}`,
+    `Swarm: ${swarm.LocalNodeState}`,
+    ...(swarm.LocalNodeState === 'active' ? membership : []),
+  ]
+  return `${lines.join('\n')}\n`
+}
+
+/**
+ * `swarm unlock-key`: prints the unlock key, after rotating it if `--rotate` is set.
+ *
+ * @throws CommandError if autolock is off.
+ */
+export async function showUnlockKey(
+  session: Session,
+  flags: { readonly rotate?: boolean; readonly quiet?: boolean },
+): Promise<void> {
+  const { client, io } = session
+  const before = await client.unlockKey()
+  if (before === '') throw noUnlockKeyError()
+  if (flags.rotate === true) {
+    await retryOutOfSequence(async () => client.rotateUnlockKey(await client.swarm()))
+  }
+  const key = flags.rotate === true ? await client.unlockKey() : before
+  if (flags.quiet === true) return io.out(`${key}\n`)
+  if (flags.rotate === true) io.out('Successfully rotated manager unlock key.\n\n')
+  io.out(describeUnlockKey(key))
+}
+
+/**
+ * `swarm unlock`. The key is read from stdin, because an argument would show in the process list.
+ *
+ * @throws CommandError if the node is not locked or the key is empty.
+ */
+export async function unlock({ client, io }: Session): Promise<void> {
+  const { Swarm } = await client.info()
+  if (Swarm.LocalNodeState !== 'locked') {
+    throw new CommandError(exitCodes.conflict, { what: 'swarm is not locked' })
+  }
+  const key = await io.readSecret('Enter unlock key: ')
+  if (key === '') throw usageError('the unlock key is empty', 'type it, or pipe it to stdin')
+  await client.unlock(key)
+}
+
+const noUnlockKeyError = (): CommandError =>
+  new CommandError(exitCodes.error, {
+    what: 'no unlock key is set',
+    hint: 'turn on autolock with `meshctl swarm update --autolock=true`',
+  })
+
+interface CaFlags extends CaSettingFlags {
+  readonly rotate?: boolean
+  readonly caCert?: string
+  readonly caKey?: string
+  readonly detach?: boolean
+  readonly quiet?: boolean
+}
+
+const pollMs = 500
+
+/**
+ * `swarm ca`: prints the root certificate, after rotating it if `--rotate` is set.
+ *
+ * @throws CommandError (usage) if a rotation flag is given without `--rotate`.
+ */
+export async function showOrRotateCa(session: Session, flags: CaFlags): Promise<void> {
+  const { client, io } = session
+  if (flags.rotate === true) {
+    await startRotation(session, flags)
+    if (flags.detach === true) return
+    if (!(await waitForRotation(session, flags.quiet === true))) return
+  } else if (Object.keys(flags).some((name) => name !== 'quiet')) {
+    throw usageError('all flags except --quiet need --rotate', 'add --rotate')
+  }
+  const { TLSInfo } = await client.swarm()
+  io.out(`${TLSInfo.TrustRoot.trim()}\n`)
+}
+
+/**
+ * The certificate and key are read from files, so that the key never appears in the process list.
+ */
+async function startRotation({ client, io }: Session, flags: CaFlags): Promise<void> {
+  const { caCert, caKey, externalCa: servers } = flags
+  if ((caCert === undefined) !== (caKey === undefined && servers === undefined)) {
+    throw usageError(
+      '--ca-cert must be used together with --ca-key or --external-ca',
+      'give both, or neither to generate a new CA',
+    )
+  }
+  const externalCa = {
+    SigningCACert: caCert === undefined ? '' : await readPem(caCert),
+    SigningCAKey: caKey === undefined ? '' : await readPem(caKey),
+  }
+  await retryOutOfSequence(async () => {
+    const swarm = await client.swarm()
+    const spec = await applySpecFlags(swarm.Spec, flags)
+    const current = spec.CAConfig
+    const CAConfig = { ...current, ...externalCa, ForceRotate: (current?.ForceRotate ?? 0) + 1 }
+    const warnings = await client.updateSwarm(swarm, { ...spec, CAConfig })
+    for (const warning of warnings) io.err(`Warning: ${warning}\n`)
+  })
+}
+
+/** Returns false if the user interrupts the wait. */
+async function waitForRotation({ client, io }: Session, isQuiet: boolean): Promise<boolean> {
+  const interrupt = io.watchInterrupt()
+  const report = (text: string): void => {
+    if (!isQuiet) io.err(text)
+  }
+  report('rotating the root CA: all nodes get new certificates …\n')
+  while ((await client.swarm()).RootRotationInProgress) {
+    if (interrupt.aborted) {
+      report('stopped waiting; the rotation continues in the background\n')
+      return false
+    }
+    await io.sleep(pollMs)
+  }
+  report('rotation complete; the join tokens have changed\n')
+  return true
+}

@@ -1,0 +1,79 @@
+import { ReadStream, WriteStream } from 'node:tty'
+import { findRunningTask, TaskSession } from '../../api-client/task-session.ts'
+import { systemClock } from '#platform/runtime/system-clock.ts'
+import type { TerminalSize } from '#wire/task-session/protocol.ts'
+import { ExitStatus, usageError } from '../command-error.ts'
+import { resolveEntry } from '../flags/env-flags.ts'
+import type { Session } from '../session.ts'
+
+interface ExecFlags {
+  readonly interactive?: boolean
+  readonly tty?: boolean
+  readonly env?: readonly string[]
+  readonly user?: string
+  readonly workdir?: string
+}
+
+/**
+ * `exec`: runs a command in a task, as `docker exec` does in a local container.
+ *
+ * @throws ExitStatus with the command's exit code, unless that is 0.
+ */
+export async function execInTask(
+  { io, client }: Session,
+  target: string,
+  argv: readonly string[],
+  { interactive = false, tty = false, env = [], user = '', workdir = '' }: ExecFlags,
+): Promise<void> {
+  const input = interactive ? io.input() : null
+  if (tty && input !== null && !(input instanceof ReadStream))
+    throw usageError(
+      'the input device is not a TTY',
+      'leave out -t when the input is a pipe or a file',
+    )
+  const Env = env.map((entry) => resolveEntry('--env', entry, io.env))
+  const outputs = { stdout: io.output('stdout'), stderr: io.output('stderr') }
+  const screen = Object.values(outputs).find((stream) => stream instanceof WriteStream)
+  // A terminal of unknown size reports 0.
+  const size = (): TerminalSize => ({ Height: screen?.rows || 24, Width: screen?.columns || 80 })
+
+  const task = await findRunningTask(client.http, target)
+  using session = await TaskSession.open(client.http, task, null, systemClock)
+  const Terminal = tty ? size() : null
+  const settings = { Env, User: user, WorkingDir: workdir, AttachStdin: interactive, Terminal }
+  const command = await session.exec({ Cmd: argv, ...settings })
+  using scope = new DisposableStack()
+  if (tty) {
+    const resize = (): void => command.resize(size())
+    screen?.on('resize', resize)
+    scope.defer(() => screen?.off('resize', resize))
+    if (JSON.stringify(size()) !== JSON.stringify(Terminal)) resize()
+  }
+  if (input !== null) {
+    const stdin = command.openStdin()
+    input.once('error', () => stdin.end()).pipe(stdin)
+    // An open input would keep the process alive.
+    scope.defer(() => input.destroy())
+    if (tty && input instanceof ReadStream) scope.use(enterRawMode(input))
+  }
+  const code = await command.run(
+    ({ stream, message }) =>
+      new Promise((resolve) => outputs[stream].write(message, () => resolve())),
+  )
+  if (code !== 0) throw new ExitStatus(code)
+}
+
+const onHangUp = (): never => process.exit(129)
+
+/** Node itself restores the terminal on an exit, on SIGINT and on SIGTERM. */
+function enterRawMode(terminal: ReadStream): Disposable {
+  // Unlike `true`, `io` also turns off the translation of output. Node's types lack it.
+  terminal.setRawMode('io' as unknown as boolean)
+  process.once('SIGHUP', onHangUp)
+  return {
+    [Symbol.dispose]() {
+      process.off('SIGHUP', onHangUp)
+      terminal.setRawMode(false)
+    },
+  }
+}

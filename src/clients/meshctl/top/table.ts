@@ -1,0 +1,114 @@
+// Turns the statistics into the rows of `meshctl top`.
+import type { ClusterStats, NodeStats, TrafficRates, UsageStats } from '#model/stats/stats-api.ts'
+import { formatTable, humanBytes } from '../output/format.ts'
+import { printListing, type ListingRow } from '../output/listing.ts'
+import type { CliIo } from '../session.ts'
+import type { TopSortKey } from './flags.ts'
+
+/** What the rows of the table are. */
+export type TopView = 'services' | 'tasks' | 'nodes'
+
+/** What to show, and how. */
+export interface TopLayout {
+  readonly view: TopView
+  readonly sort: TopSortKey
+  readonly format: string
+  /** Narrows the columns of the default table, so that more of them fit a terminal. */
+  readonly isCompact?: boolean
+}
+
+const loadColumns = {
+  CPU: 'CPU %',
+  Memory: 'MEMORY',
+  Connections: 'CONNS',
+  Requests: 'REQ/S',
+  P95: 'P95',
+  Errors: 'ERRORS',
+  Received: 'IN/S',
+  Sent: 'OUT/S',
+}
+
+const columnsOf = {
+  services: { Name: 'SERVICE', Tasks: 'TASKS', ...loadColumns },
+  tasks: { Name: 'TASK', Node: 'NODE', ...loadColumns },
+  nodes: { Name: 'NODE', CPU: 'CPU %', CPUs: 'CPUS', Memory: 'MEMORY', TotalMemory: 'TOTAL' },
+} as const
+
+interface TopEntry {
+  readonly Name: string
+  readonly Usage: UsageStats | null
+  readonly Traffic?: TrafficRates | null
+  readonly fields: Readonly<Record<string, string>>
+}
+
+const sortValues: Record<TopSortKey, (entry: TopEntry) => number | null | undefined> = {
+  cpu: ({ Usage }) => Usage?.Cpus,
+  memory: ({ Usage }) => Usage?.MemoryBytes,
+  open: ({ Traffic }) => Traffic?.Connections,
+  requests: ({ Traffic }) => Traffic?.Http?.RequestsPerSecond,
+  p95: ({ Traffic }) => Traffic?.Http?.P95Ms,
+  errors: ({ Traffic }) => Traffic?.Http?.ErrorRate,
+  name: () => 0,
+}
+
+const byName = new Intl.Collator('en', { numeric: true })
+
+/** Formats the table. Figures sort from high to low, and a figure that is not known shows as `-`. */
+export function formatTop(io: CliIo, stats: ClusterStats, layout: TopLayout): string {
+  const valueOf = (entry: TopEntry): number => sortValues[layout.sort](entry) ?? -1
+  const rows = entriesOf(stats, layout.view)
+    .sort((left, right) => valueOf(right) - valueOf(left) || byName.compare(left.Name, right.Name))
+    .map(rowOf)
+  if (layout.isCompact === true && layout.format === 'table') {
+    const columns = columnsOf[layout.view]
+    const cells = rows.map(({ fields }) => Object.keys(columns).map((name) => fields[name] ?? ''))
+    return formatTable([Object.values(columns), ...cells], { minWidth: 7, gap: 2 })
+  }
+  let text = ''
+  const capture = { ...io, out: (part: string) => void (text += part) }
+  printListing(capture, columnsOf[layout.view], rows, { format: layout.format })
+  return text
+}
+
+function entriesOf({ Services, Tasks, Nodes }: ClusterStats, view: TopView): TopEntry[] {
+  if (view === 'nodes') return Nodes.map((node) => ({ ...node, fields: nodeFields(node) }))
+  if (view === 'services') {
+    return Services.map((service) => ({
+      ...service,
+      fields: { ID: service.ServiceID, Tasks: String(service.RunningTasks) },
+    }))
+  }
+  const nodeNames = new Map(Nodes.map(({ NodeID, Name }) => [NodeID, Name]))
+  return Tasks.map((task) => ({
+    ...task,
+    fields: { ID: task.TaskID, Node: nodeNames.get(task.NodeID) ?? task.NodeID },
+  }))
+}
+
+const nodeFields = ({ NodeID, Capacity }: NodeStats): TopEntry['fields'] => ({
+  ID: NodeID,
+  CPUs: show(Capacity?.Cpus, String),
+  TotalMemory: show(Capacity?.MemoryBytes, humanBytes),
+})
+
+function rowOf({ Name, Usage, Traffic, fields }: TopEntry): ListingRow {
+  const traffic = Traffic !== undefined && {
+    Connections: show(Traffic?.Connections, String),
+    Requests: show(Traffic?.Http?.RequestsPerSecond, decimal),
+    P95: show(Traffic?.Http?.P95Ms, (ms) =>
+      ms < 1000 ? `${decimal(ms)}ms` : `${decimal(ms / 1000)}s`,
+    ),
+    Errors: show(Traffic?.Http?.ErrorRate, percent),
+    Received: show(Traffic?.ReceivedBytesPerSecond, wholeBytes),
+    Sent: show(Traffic?.SentBytesPerSecond, wholeBytes),
+  }
+  const usage = { CPU: show(Usage?.Cpus, percent), Memory: show(Usage?.MemoryBytes, humanBytes) }
+  return { fields: { ...fields, Name, ...usage, ...traffic } }
+}
+
+const show = (value: number | null | undefined, format: (value: number) => string): string =>
+  value === null || value === undefined ? '-' : format(value)
+
+const decimal = (value: number): string => value.toFixed(value < 100 ? 1 : 0)
+const percent = (share: number): string => `${(share * 100).toFixed(1)}%`
+const wholeBytes = (bytes: number): string => humanBytes(Math.round(bytes))

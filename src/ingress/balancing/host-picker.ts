@@ -1,0 +1,126 @@
+import { fmix32, fnv1a } from '#mesh/base/hash.ts'
+import type { NodeId } from '#mesh/base/ids.ts'
+import type { Random } from '#mesh/base/random.ts'
+import type { Endpoint, RouteOptions } from '#wire/tables/route-table.ts'
+
+type Balance = RouteOptions['balance']
+
+/** The load measure that `HostPicker` compares. */
+export interface HostCosts {
+  /** Returns the cost of sending one more connection or request to a task. Lower is better. */
+  costOf(task: string, balance: Balance): number
+}
+
+/**
+ * The load-balancing algorithms. Call `begin`, `offer` each eligible endpoint, then `pick`.
+ *
+ * Endpoints fall into priority levels, and only the best level is used. From worst to least bad, an
+ * endpoint is demoted for being ejected, for being on a degraded node and, with `prefer=local`, for
+ * being remote. A demoted endpoint is still picked if there is no better one.
+ *
+ * It runs for every request, so it is reused and does not allocate.
+ */
+export class HostPicker {
+  readonly #costs: HostCosts
+  readonly #random: Random
+  /** The first `#count` entries are the endpoints of the best level. The rest are stale. */
+  readonly #candidates: Endpoint[] = []
+  #count = 0
+  /** The priority level of the candidates. Lower is better. */
+  #rank = 0
+  #preferredNode: NodeId | null = null
+  #balance: Balance = 'draws'
+
+  constructor(costs: HostCosts, random: Random) {
+    this.#costs = costs
+    this.#random = random
+  }
+
+  /** Starts a new selection on the node `self`. */
+  begin(self: NodeId, { prefer, balance }: Pick<RouteOptions, 'prefer' | 'balance'>): void {
+    this.#count = 0
+    this.#preferredNode = prefer === 'local' ? self : null
+    this.#balance = balance
+  }
+
+  offer(endpoint: Endpoint, isEjected: boolean): void {
+    const isRemote = this.#preferredNode !== null && endpoint.node !== this.#preferredNode
+    const rank = (isEjected ? 4 : 0) + (endpoint.preferred ? 0 : 2) + (isRemote ? 1 : 0)
+    if (this.#count > 0 && rank > this.#rank) return
+    if (rank < this.#rank) this.#count = 0
+    this.#rank = rank
+    this.#candidates[this.#count] = endpoint
+    this.#count += 1
+  }
+
+  /**
+   * Returns an endpoint, or null if none was offered.
+   *
+   * @param source - The client's address, for `source-hash`.
+   * @param sequence - The number of earlier picks, for `round-robin`.
+   */
+  pick(source: string, sequence: number): Endpoint | null {
+    if (this.#count < 2) return this.#candidateAt(0)
+    switch (this.#balance) {
+      case 'draws':
+        return this.#pickPowerOfTwo()
+      case 'least':
+        return this.#pickLeastLoaded()
+      case 'round-robin':
+        return this.#candidateAt(sequence % this.#count)
+      case 'source-hash':
+        return this.#pickRendezvous(source)
+    }
+  }
+
+  #candidateAt(index: number): Endpoint | null {
+    return index < this.#count ? (this.#candidates[index] ?? null) : null
+  }
+
+  #costOf({ task }: Endpoint): number {
+    return this.#costs.costOf(task, this.#balance)
+  }
+
+  /** Power of two choices (Mitzenmacher 2001): almost as even as comparing all hosts. */
+  #pickPowerOfTwo(): Endpoint | null {
+    const firstIndex = this.#random.below(this.#count)
+    // The second index skips the first, so that all pairs of distinct hosts are equally likely.
+    const otherIndex = this.#random.below(this.#count - 1)
+    const first = this.#candidateAt(firstIndex)
+    const second = this.#candidateAt(otherIndex < firstIndex ? otherIndex : otherIndex + 1)
+    if (first === null || second === null) return null
+    return this.#costOf(second) < this.#costOf(first) ? second : first
+  }
+
+  /** Starts at a random index, so that hosts with equal cost share the load. */
+  #pickLeastLoaded(): Endpoint | null {
+    const start = this.#random.below(this.#count)
+    let best: Endpoint | null = null
+    let bestCost = Number.POSITIVE_INFINITY
+    for (let step = 0; step < this.#count; step++) {
+      const endpoint = this.#candidateAt((start + step) % this.#count)
+      if (endpoint === null) continue
+      const cost = this.#costOf(endpoint)
+      if (cost >= bestCost) continue
+      best = endpoint
+      bestCost = cost
+    }
+    return best
+  }
+
+  /** Rendezvous hashing: a client keeps its task, and only the clients of a removed task move. */
+  #pickRendezvous(source: string): Endpoint | null {
+    const sourceHash = fnv1a(' ', fnv1a(source))
+    let best: Endpoint | null = null
+    let bestHash = -1
+    for (let index = 0; index < this.#count; index++) {
+      const endpoint = this.#candidateAt(index)
+      if (endpoint === null) continue
+      const hash = fmix32(fnv1a(endpoint.task, sourceHash))
+      if (hash <= bestHash) continue
+      best = endpoint
+      bestHash = hash
+    }
+    return best
+  }
+}

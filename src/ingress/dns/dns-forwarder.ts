@@ -1,0 +1,129 @@
+import { createSocket } from 'node:dgram'
+import { connect, isIPv6 } from 'node:net'
+import type { Clock } from '#mesh/base/clock.ts'
+import type { HostPort } from '#mesh/base/host-port.ts'
+import type { Random } from '#mesh/base/random.ts'
+import { inNetworkNamespace } from '#platform/kernel/network-namespace.ts'
+import {
+  frameMessage,
+  isResponseTo,
+  rcodeOf,
+  rcodes,
+  readMessages,
+  withMessageId,
+  type DnsQuery,
+} from './dns-message.ts'
+
+/** The transport over which a query arrived. It is forwarded over the same one. */
+export type DnsTransport = 'udp' | 'tcp'
+
+/** One query to forward. */
+export interface ForwardRequest {
+  readonly query: DnsQuery
+  readonly transport: DnsTransport
+  /** In order of preference. */
+  readonly servers: readonly HostPort[]
+  /** The time for all servers together. */
+  readonly timeoutMs: number
+  /** UDP only: the query is sent in the network namespace of this process. */
+  readonly pid?: number
+}
+
+/** A query in flight to one server. It ends with `onDone`, which gets null after a socket error. */
+interface Exchange {
+  readonly server: HostPort
+  readonly pid: number | undefined
+  readonly message: Buffer
+  readonly isResponse: (message: Buffer) => boolean
+  readonly onDone: (response: Buffer | null) => void
+}
+
+/** glibc and the engine also use only this many servers (MAXNS in resolv.conf(5)). */
+const maxServers = 3
+/** After these, a resolver tries its next server. */
+const serverFailures: readonly number[] = [rcodes.servFail, rcodes.notImp, rcodes.refused]
+
+/** Whether a response says that the server could not or would not resolve the name. */
+export const isServerFailure = (response: Buffer): boolean =>
+  serverFailures.includes(rcodeOf(response))
+
+/**
+ * Forwards a query. The next server is tried when one fails, or in parallel when one is slow. Each
+ * attempt has a random id and its own socket, and so a random port (RFC 5452).
+ *
+ * @returns The first useful response, or else the last failure, with the client's id. Null if no
+ *   server responded. It never rejects.
+ */
+export function forwardQuery(
+  { query, transport, servers, timeoutMs, pid }: ForwardRequest,
+  { clock, random }: { readonly clock: Clock; readonly random: Random },
+): Promise<Buffer | null> {
+  const { promise, resolve } = Promise.withResolvers<Buffer | null>()
+  const untried = servers.slice(0, maxServers)
+  const resources = new DisposableStack()
+  let inFlight = 0
+  let lastResponse: Buffer | null = null
+
+  function finish(): void {
+    resources.dispose()
+    resolve(lastResponse && withMessageId(lastResponse, query.bytes.readUInt16BE(0)))
+  }
+
+  function tryNext(): void {
+    const server = untried.shift()
+    if (server === undefined) return inFlight === 0 ? finish() : undefined
+    const id = random.below(2 ** 16)
+    let isDone = false
+    inFlight++
+    const close = (transport === 'udp' ? exchangeOverUdp : exchangeOverTcp)({
+      server,
+      pid,
+      message: withMessageId(query.bytes, id),
+      isResponse: (message) => isResponseTo(message, query, id),
+      onDone: (response) => {
+        if (isDone || resources.disposed) return
+        isDone = true
+        inFlight--
+        lastResponse = response ?? lastResponse
+        if (response === null || isServerFailure(response)) tryNext()
+        else finish()
+      },
+    })
+    resources.defer(close)
+  }
+
+  resources.defer(clock.after(timeoutMs, finish))
+  resources.defer(clock.every(timeoutMs / (maxServers + 1), tryNext))
+  tryNext()
+  return promise
+}
+
+/** Returns a function that closes the socket. The socket is connected, so only the server reaches it. */
+function exchangeOverUdp({ server, pid, message, isResponse, onDone }: Exchange): () => void {
+  const socket = createSocket(isIPv6(server.host) ? 'udp6' : 'udp4')
+  socket.on('error', () => onDone(null))
+  socket.on('message', (response) => {
+    if (isResponse(response)) onDone(response)
+  })
+  try {
+    if (pid !== undefined) inNetworkNamespace(pid, () => socket.bindSync())
+    socket.once('connect', () => socket.send(message))
+    socket.connect(server.port, server.host)
+  } catch {
+    queueMicrotask(() => onDone(null))
+  }
+  return () => void socket.close()
+}
+
+function exchangeOverTcp({ server, message, isResponse, onDone }: Exchange): () => void {
+  const socket = connect({ ...server, noDelay: true })
+  socket.on('error', () => onDone(null))
+  socket.write(frameMessage(message))
+  readMessages(socket)
+    .next()
+    .then(
+      (first) => onDone(first.done !== true && isResponse(first.value) ? first.value : null),
+      () => onDone(null),
+    )
+  return () => void socket.destroy()
+}

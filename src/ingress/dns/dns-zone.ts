@@ -1,0 +1,224 @@
+// Service discovery: the names of overlay networks, as Swarm's embedded DNS server resolves them.
+import type { NodeId } from '#mesh/base/ids.ts'
+import { isLoopbackIp } from '#mesh/base/ip-address.ts'
+import { isInCidr } from '#mesh/base/ipv4.ts'
+import type { NetworkEndpoint, NetworkTable, OverlayNetwork } from '#wire/tables/network-table.ts'
+
+/** The result of a lookup. */
+export type Resolution =
+  /** The data of the records of the requested type. It is empty if the name has only other types. */
+  | {
+      readonly kind: 'records'
+      readonly type: 'A' | 'PTR'
+      readonly data: readonly string[]
+      readonly ttlSeconds: number
+    }
+  | { readonly kind: 'nxdomain' }
+  /** The client's own name servers cannot be reached from the host. It must query them itself. */
+  | { readonly kind: 'refused' }
+  | {
+      readonly kind: 'forward'
+      /** Empty for the host's servers. */
+      readonly servers: readonly string[]
+      /**
+       * The name has the form of a service's, or is an address of the network. Few name servers know
+       * such names, so the client should get NXDOMAIN soon even if no server responds.
+       */
+      readonly isLocalName: boolean
+      /** The servers are in the network namespace of this process, and not in the host's. */
+      readonly pid?: number
+    }
+
+/** A container of this node that sends queries. */
+export interface DnsClient {
+  /** In the order of Swarm's search: internal networks last, and otherwise by name. */
+  readonly networks: readonly NetworkNames[]
+  /** Absent for a stand-alone container that has not been reported yet. */
+  readonly endpoint?: NetworkEndpoint
+}
+
+/** Swarm's TTL is 600 s, for which a client that caches keeps dialling a task that is gone. */
+const taskTtlSeconds = 5
+const vipTtlSeconds = 30
+/** Swarm forwards these types even for its own names. */
+const forwardedTypes: ReadonlySet<string> = new Set(['TXT', 'SRV'])
+const reverseName = /^(\d{1,3})\.(\d{1,3})\.(\d{1,3})\.(\d{1,3})\.in-addr\.arpa$/
+
+/** The names that one node serves. It is immutable: a new table needs a new zone. */
+export class DnsZone {
+  readonly #networks: readonly NetworkNames[]
+  /** By the client's address on any of its networks. */
+  readonly #clients = new Map<string, DnsClient>()
+
+  /** @param earlier - The zone of the same node's last table. Its unchanged networks are reused. */
+  constructor({ self, networks }: NetworkTable, earlier: DnsZone | null = null) {
+    const known = new Map(earlier && earlier.#networks.map((names) => [names.network, names]))
+    this.#networks = networks
+      .toSorted((left, right) => Number(left.isInternal) - Number(right.isInternal))
+      .map((network) => known.get(network) ?? new NetworkNames(network, self))
+    const networksById = new Map<string, NetworkNames[]>()
+    for (const names of this.#networks) {
+      for (const endpoint of names.network.endpoints) {
+        if (endpoint.node !== self || endpoint.state === 'down') continue
+        const joined = networksById.getOrInsert(endpoint.id, [])
+        joined.push(names)
+        this.#clients.set(endpoint.address, { networks: joined, endpoint })
+      }
+    }
+  }
+
+  /**
+   * Identifies a client by the source address of its query, because a container on two networks may
+   * query either gateway from either address. Returns null if it is no container of this node.
+   */
+  clientAt(address: string): DnsClient | null {
+    const known = this.#clients.get(address)
+    if (known !== undefined) return known
+    // A stand-alone container sends its first query before the daemon learns that it has started.
+    const names = this.#networks.find((each) => each.contains(address))
+    return names?.isAvailable(address) === true ? { networks: [names] } : null
+  }
+
+  /**
+   * Looks up a name on the client's networks. Only the first network that has it counts.
+   *
+   * @param name - In any letter case, without a trailing dot.
+   * @param type - The mnemonic of the query type, such as `AAAA`.
+   */
+  resolve(client: DnsClient, name: string, type: string): Resolution {
+    const key = name.toLowerCase()
+    const reversed = reverseName.exec(key)
+    if (reversed !== null) {
+      return this.#resolveAddress(client, reversed.slice(1).reverse().join('.'), type)
+    }
+    const entries = [
+      ...client.networks.flatMap((names) => names.lookUp(key) ?? []),
+      ...client.networks.flatMap((names) => names.lookUpQualified(key) ?? []),
+    ]
+    const found = entries.find(({ addresses }) => addresses.size > 0)
+    if (found === undefined) {
+      // Start-up scripts wait for a service until its name resolves.
+      if (entries.length > 0) return { kind: 'nxdomain' }
+      return this.#forward(client, /^(?:tasks\.)?[^.]+$/.test(key))
+    }
+    if (forwardedTypes.has(type)) return this.#forward(client, true)
+    // musl and nginx fail the whole lookup if the query for AAAA gets an error.
+    const data = type === 'A' || type === 'ANY' ? [...found.addresses] : []
+    return { kind: 'records', type: 'A', data, ttlSeconds: found.ttlSeconds }
+  }
+
+  #resolveAddress(client: DnsClient, address: string, type: string): Resolution {
+    const names = client.networks.find((each) => each.contains(address))
+    const name = names?.nameOf(address)
+    if (name === undefined) return this.#forward(client, names !== undefined)
+    const data = type === 'PTR' || type === 'ANY' ? [name] : []
+    return { kind: 'records', type: 'PTR', data, ttlSeconds: taskTtlSeconds }
+  }
+
+  #forward({ networks, endpoint }: DnsClient, isLocalName: boolean): Resolution {
+    const chosen = (endpoint?.dnsServers ?? []).filter((server) => !this.isGateway(server))
+    if (endpoint?.resolverPid !== undefined && chosen.length > 0) {
+      return { kind: 'forward', servers: chosen, isLocalName, pid: endpoint.resolverPid }
+    }
+    // The host has another loopback interface than the container, and is on no overlay network.
+    const servers = chosen.filter(
+      (server) => !isLoopbackIp(server) && !this.#networks.some((each) => each.contains(server)),
+    )
+    if (servers.length === 0 && chosen.length > 0) return { kind: 'refused' }
+    // Queries would be a way out of an internal network (CVE-2024-29018).
+    const isIsolated = networks.every(({ network }) => network.isInternal)
+    if (isIsolated && endpoint?.hasOtherNetworks !== true) return { kind: 'nxdomain' }
+    return { kind: 'forward', servers, isLocalName }
+  }
+
+  /** Whether this node's DNS server has the address. A query that is forwarded there would loop. */
+  isGateway(address: string): boolean {
+    return this.#networks.some(({ network }) => network.gateway === address)
+  }
+}
+
+/** The addresses of one name. A service without ready tasks has none. */
+interface NameEntry {
+  readonly addresses: Set<string>
+  ttlSeconds: number
+}
+
+/** The names of one network. They are indexed on first use, because tables change often. */
+class NetworkNames {
+  readonly network: OverlayNetwork
+  readonly #self: NodeId
+  readonly #suffix: string
+  #byName: ReadonlyMap<string, NameEntry> | null = null
+  #byAddress: ReadonlyMap<string, NetworkEndpoint> | null = null
+
+  constructor(network: OverlayNetwork, self: NodeId) {
+    this.network = network
+    this.#self = self
+    this.#suffix = `.${network.name.toLowerCase()}`
+  }
+
+  contains(address: string): boolean {
+    return isInCidr(address, this.network.subnet)
+  }
+
+  /** Whether a stand-alone container of this node could have this address of the subnet. */
+  isAvailable(address: string): boolean {
+    const { isAttachable, gateway, services, ranges } = this.network
+    if (!isAttachable || address === gateway) return false
+    if (services.some(({ vip }) => vip === address)) return false
+    if (ranges.some(({ node, range }) => node !== this.#self && isInCidr(address, range)))
+      return false
+    return (this.#endpointAt(address)?.state ?? 'down') === 'down'
+  }
+
+  /** @param name - In lower case. */
+  lookUp(name: string): NameEntry | undefined {
+    this.#byName ??= indexNames(this.network)
+    return this.#byName.get(name)
+  }
+
+  /** Looks up a name of the form `NAME.NETWORK`. */
+  lookUpQualified(name: string): NameEntry | undefined {
+    if (!name.endsWith(this.#suffix)) return undefined
+    return this.lookUp(name.slice(0, -this.#suffix.length))
+  }
+
+  /** Returns `CONTAINER.NETWORK` for the address of a ready endpoint. */
+  nameOf(address: string): string | undefined {
+    const endpoint = this.#endpointAt(address)
+    const name = endpoint?.state === 'ready' ? endpoint.names[0] : undefined
+    return name === undefined ? undefined : `${name}.${this.network.name}`
+  }
+
+  #endpointAt(address: string): NetworkEndpoint | undefined {
+    this.#byAddress ??= new Map(this.network.endpoints.map((each) => [each.address, each]))
+    return this.#byAddress.get(address)
+  }
+}
+
+function indexNames({ endpoints, services }: OverlayNetwork): Map<string, NameEntry> {
+  const entries = new Map<string, NameEntry>()
+  const add = (name: string, addresses: readonly string[], ttlSeconds: number): void => {
+    const entry = entries.getOrInsertComputed(name.toLowerCase(), () => ({
+      addresses: new Set(),
+      ttlSeconds: vipTtlSeconds,
+    }))
+    for (const address of addresses) entry.addresses.add(address)
+    // All records of one name have the same TTL (RFC 2181 §5.2).
+    entry.ttlSeconds = Math.min(entry.ttlSeconds, ttlSeconds)
+  }
+  const ready = endpoints.filter(({ state }) => state === 'ready')
+  for (const { names, address } of ready) {
+    for (const name of names) add(name, [address], taskTtlSeconds)
+  }
+  const byService = Map.groupBy(ready, ({ serviceId }) => serviceId)
+  for (const { id, name, aliases, vip } of services) {
+    const tasks = (byService.get(id) ?? []).map(({ address }) => address)
+    for (const each of [name, ...aliases]) {
+      add(`tasks.${each}`, tasks, taskTtlSeconds)
+      if (vip === undefined) add(each, tasks, taskTtlSeconds)
+      else add(each, tasks.length > 0 ? [vip] : [], vipTtlSeconds)
+    }
+  }
+  return entries
+}

@@ -1,0 +1,304 @@
+import { assert } from '#mesh/base/assert.ts'
+import type { ClientStream, Scheme } from '#platform/io/byte-stream.ts'
+import type { Address, Slab } from '#platform/io/loop.ts'
+import type { Listener } from '../../upstream/route-index.ts'
+import { Exchange } from '../exchange.ts'
+import type { DownstreamPeer } from '../forwarding.ts'
+import { RequestParser } from '../h1/request-parser.ts'
+import { encodeLocalReply } from '../h1/response-encoder.ts'
+import { ResponseParser } from '../h1/response-parser.ts'
+import type { DecodedFields } from '../hpack/decoded-fields.ts'
+import { invalidHeadReplies, type DirectResponse, type LocalReply } from '../local-reply.ts'
+import type { BodyData, BodyFormat, ResponseHead } from '../message.ts'
+import type { DownstreamStream } from '../streams.ts'
+import { errorCodes, frameFlags } from './frame.ts'
+import type { FrameReader } from './frame-reader.ts'
+import { decodeRequestHead } from './head-decoder.ts'
+import { encodeResponseBlock } from './head-encoder.ts'
+import { isBodyMissing } from './incoming-body.ts'
+import type { Http2Session } from './session.ts'
+import { Http2Stream } from './stream.ts'
+
+/** The connection of a `ServerStream`. */
+export interface ServerSession extends Http2Session {
+  readonly client: ClientStream
+  readonly peer: DownstreamPeer
+  readonly listener: Listener
+  /** It exceeds `Http2Limits.blockedStreams`. */
+  readonly hasTooManyBlockedStreams: boolean
+  /** Makes sure that the streams' `checkDeadline` is called at this monotonic time. */
+  wakeAt(deadlineMs: number): void
+  /** Counts a stream that the client has cancelled or made invalid. It may end the connection. */
+  countReset(): void
+  /** The stream has ended normally, and can carry another request. */
+  recycle(stream: ServerStream): void
+}
+
+/** As with HTTP/1.1, the trailers of a request are validated and dropped. */
+const requestFormat: BodyFormat = { keepsChunks: true, keepsTrailers: false }
+const responseFormat: BodyFormat = { keepsChunks: false, keepsTrailers: true }
+
+/**
+ * How long the reset waits after a response that ended before its request. curl 7.88 loses a
+ * response that arrives together with the reset, such as the 401 or 413 of an upload.
+ */
+const lingerMs = 1000
+
+/** A head is parsed and used in one step, so one parser of each kind serves the thread. */
+const requestParser = new RequestParser()
+const replyParser = new ResponseParser()
+
+/** One request of an HTTP/2 client. Its connection reuses it, together with its `Exchange`. */
+export class ServerStream extends Http2Stream implements DownstreamStream {
+  readonly connection = this
+  readonly peer: DownstreamPeer
+  readonly requestBody: BodyData = this.body
+  /** END_STREAM is not a FIN: a client that leaves sends RST_STREAM. */
+  readonly isHalfClosed = false
+  readonly #server: ServerSession
+  readonly #exchange: Exchange
+  /**
+   * - `flushing`: the exchange has ended, and the rest of the response waits for the client.
+   * - `lingering`: the response is complete, and the rest of the request is dropped.
+   */
+  #state: 'exchange' | 'flushing' | 'lingering' | 'aborting' | 'closed' = 'closed'
+  #deadlineMs = Number.POSITIVE_INFINITY
+  #ackedAtLastCheck = 0
+  #isHeadRequest = false
+  #isMalformed = false
+  /** A gRPC call often ends before its request, and its client expects the reset at once. */
+  #mayLinger = false
+  #responseTrailer: Uint8Array | null = null
+
+  constructor(server: ServerSession) {
+    super(server)
+    this.#server = server
+    this.peer = server.peer
+    this.#exchange = new Exchange(this, server.listener, server.context)
+  }
+
+  get remoteAddress(): Address {
+    return this.#server.client.remoteAddress
+  }
+
+  get localAddress(): Address {
+    return this.#server.client.localAddress
+  }
+
+  get scheme(): Scheme {
+    return this.#server.client.scheme
+  }
+
+  get isSendBlocked(): boolean {
+    return this.hasQueuedData
+  }
+
+  // Called by the connection.
+
+  /** Validates a request head as HTTP/1.1 does, and passes it to the exchange. */
+  start(id: number, fields: DecodedFields, endsStream: boolean): void {
+    const { listener } = this.#server
+    this.open(id)
+    this.isRemoteEnded = endsStream
+    this.#state = 'exchange'
+    this.#responseTrailer = null
+    const rejection = this.#parseHead(fields, endsStream)
+    this.#isHeadRequest = rejection === null && requestParser.isHead
+    this.#mayLinger = rejection === null && !requestParser.acceptsTrailers
+    this.body.begin(
+      rejection === null ? requestParser.framing : 'chunked',
+      requestFormat,
+      endsStream,
+    )
+    if (rejection === null) this.#exchange.onRequestHead(requestParser, listener)
+    else {
+      this.#exchange.onInvalidRequest(rejection, listener)
+      this.#server.countReset()
+    }
+    this.restartTimeout()
+  }
+
+  /** Handles the timeout if it is due. Returns the monotonic time of the next one. */
+  checkDeadline(nowMs: number): number {
+    if (nowMs < this.#deadlineMs) return this.#deadlineMs
+    if (this.#state === 'exchange') {
+      if (!this.#exchange.checkTimeout()) this.#deadlineMs += this.#exchange.timeoutTickMs
+    } else if (this.#state === 'lingering') this.#finish()
+    else if (this.ackedBytes === this.#ackedAtLastCheck) this.#abort(errorCodes.cancel)
+    else this.#awaitFlush()
+    return this.#deadlineMs
+  }
+
+  onHeaders(fields: DecodedFields, endsStream: boolean): void {
+    if (this.#state === 'lingering') this.#finish()
+    else this.receiveTrailers(fields, endsStream)
+  }
+
+  override onData(frame: FrameReader): void {
+    if (this.#state !== 'lingering') return super.onData(frame)
+    this.session.releaseWindow(frame.length)
+    // The reset is still sent, because curl 7.88 sees the end of a stream only after more input.
+    if (frame.has(frameFlags.endStream)) this.#finish()
+  }
+
+  onReset(): void {
+    if (this.#state === 'lingering') {
+      this.isRemoteEnded = true
+      return this.#finish()
+    }
+    this.#exchange.abort('client-gone')
+    this.#abort(null)
+    this.#server.countReset()
+  }
+
+  onSessionClosed(): void {
+    this.#exchange.abort('client-gone')
+    this.#abort(null)
+  }
+
+  // Called by the exchange.
+
+  sendInterim(head: ResponseHead): void {
+    this.writeHeaders(encodeResponseBlock(head))
+  }
+
+  sendHead(head: ResponseHead): BodyFormat {
+    this.writeHeaders(encodeResponseBlock(head))
+    return responseFormat
+  }
+
+  sendData(slab: Slab, { ranges, trailer }: BodyData): boolean {
+    const { loop } = this.session
+    const bytes = loop.bytesOf(slab)
+    for (let at = 0; at < ranges.length; at += 2) {
+      this.writeData(bytes, ranges[at] ?? 0, ranges[at + 1] ?? 0)
+    }
+    loop.release(slab)
+    this.#responseTrailer = trailer
+    if (!this.hasQueuedData) return true
+    if (this.#server.hasTooManyBlockedStreams) {
+      this.#exchange.abort('client-timeout')
+      this.#abort(errorCodes.enhanceYourCalm)
+    }
+    return false
+  }
+
+  end(): void {
+    if (this.#state !== 'exchange') return
+    this.#state = 'flushing'
+    this.discardBody()
+    this.writeEnd(this.#responseTrailer)
+    if (this.isOpen && !this.isLocalEnded) this.#awaitFlush()
+  }
+
+  sendLocalReply(reply: DirectResponse, requestId: string): void {
+    if (this.#isMalformed) return this.#abort(errorCodes.protocolError)
+    const bytes = encodeLocalReply(reply, { requestId, isHead: this.#isHeadRequest }, null)
+    replyParser.begin(bytes.length, this.#isHeadRequest)
+    if (replyParser.parse(bytes, 0, bytes.length) !== 'complete') return this.reset()
+    this.sendHead(replyParser)
+    this.writeData(bytes, replyParser.fields.length, bytes.length)
+    this.end()
+  }
+
+  upgrade(): void {
+    assert(false, 'an HTTP/2 request cannot ask for an upgrade')
+  }
+
+  override resume(): void {
+    if (this.#state !== 'exchange') return
+    super.resume()
+    this.restartTimeout()
+  }
+
+  restartTimeout(): void {
+    if (this.#state !== 'exchange') return
+    this.#exchange.markActive()
+    this.#setTimeout(this.#exchange.timeoutTickMs)
+  }
+
+  reset(): void {
+    this.#exchange.abort('client-gone')
+    this.#abort(errorCodes.internalError)
+  }
+
+  resetAfterFlush(): void {
+    if (!this.hasQueuedData) return this.reset()
+    this.#state = 'aborting'
+    this.discardBody()
+    this.#awaitFlush()
+  }
+
+  // Called by the base class.
+
+  protected get isReceiverReady(): boolean {
+    return this.#state === 'exchange' && this.#exchange.isConnected
+  }
+
+  protected onStreamError(errorCode: number): void {
+    this.#exchange.abort('bad-request')
+    this.#abort(errorCode)
+    this.#server.countReset()
+  }
+
+  protected onBodyData(slab: Slab): void {
+    this.#exchange.onRequestData(slab, this.body)
+    this.restartTimeout()
+  }
+
+  protected onSendDrained(): void {
+    if (this.#state === 'aborting') return this.reset()
+    this.#exchange.onDownstreamDrained()
+    this.restartTimeout()
+  }
+
+  protected onSendEnded(): void {
+    this.discardBody()
+    if (this.isRemoteEnded || !this.#mayLinger) return this.#finish()
+    this.#state = 'lingering'
+    this.#setTimeout(lingerMs)
+  }
+
+  #finish(): void {
+    this.#state = 'closed'
+    this.#deadlineMs = Number.POSITIVE_INFINITY
+    // NO_ERROR asks the client to stop sending its body, and to keep the response (RFC 9113 §8.1).
+    this.leave(this.isRemoteEnded ? null : errorCodes.noError)
+    this.#server.recycle(this)
+  }
+
+  /** Fills `requestParser`. Returns the reply if the head is invalid. */
+  #parseHead(fields: DecodedFields, endsStream: boolean): LocalReply | null {
+    this.#isMalformed = false
+    if (fields.isTooLarge) return invalidHeadReplies[431]
+    const head = decodeRequestHead(fields, endsStream)
+    if (head !== null) {
+      requestParser.begin(head.length, this.scheme)
+      if (requestParser.parse(head.bytes, 0, head.length) !== 'complete') {
+        return invalidHeadReplies[requestParser.errorStatus || 400]
+      }
+      if (!isBodyMissing(requestParser.framing, endsStream)) return null
+    }
+    this.#isMalformed = true
+    return invalidHeadReplies[400]
+  }
+
+  #awaitFlush(): void {
+    this.#ackedAtLastCheck = this.ackedBytes
+    this.#setTimeout(this.#server.listener.options.bodyTimeoutMs)
+  }
+
+  #setTimeout(delayMs: number): void {
+    this.#deadlineMs = this.session.context.nowMs() + delayMs
+    this.#server.wakeAt(this.#deadlineMs)
+  }
+
+  #abort(errorCode: number | null): void {
+    if (this.#state === 'closed') return
+    this.#state = 'closed'
+    this.#deadlineMs = Number.POSITIVE_INFINITY
+    this.#exchange.onDownstreamClosed(false)
+    this.discardBody()
+    this.leave(errorCode)
+  }
+}

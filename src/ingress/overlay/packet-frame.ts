@@ -1,0 +1,109 @@
+// Frames of the packet protocol, which carries overlay packets between two ingresses over one TLS
+// connection. A frame is a big-endian header followed by its payload:
+//
+// type (1 byte) | payload length (3) | payload
+//
+// The payload of PACKET is a frame of the sender's TAP device, in which the first 12 characters of
+// the network's id have replaced the two MAC addresses:
+//
+// virtio_net_hdr (10 bytes, little-endian) | network (12) | EtherType (2) | IPv4 packet
+
+import { copyBytes } from '#platform/io/byte-buffer.ts'
+import { maxTapFrameBytes } from '#platform/io/tap-reader.ts'
+
+/** The size of a frame's header. */
+export const packetHeaderBytes = 4
+
+/**
+ * The type codes. KEEPALIVE and GOAWAY have no payload. GOAWAY announces that the connection closes
+ * soon, so that both sides send further packets on another one.
+ */
+export const packetFrameType = { packet: 1, keepalive: 2, goaway: 3 } as const
+
+/** A value of `packetFrameType`. */
+export type PacketFrameType = (typeof packetFrameType)[keyof typeof packetFrameType]
+
+/** Writes a frame header at offset `at`. */
+export function writePacketHeader(
+  into: Uint8Array,
+  at: number,
+  type: PacketFrameType,
+  length: number,
+): void {
+  into[at] = type
+  into[at + 1] = length >>> 16
+  into[at + 2] = length >>> 8
+  into[at + 3] = length
+}
+
+/** Receives the frames of a `PacketFrameDecoder`. */
+export interface PacketFrameHandler {
+  /** The payload is not validated. It may be changed, and is valid only during the call. */
+  onPacket(bytes: Uint8Array, offset: number, length: number): void
+  onGoaway(): void
+}
+
+/** Splits a byte stream into frames. It copies only a frame that spans two chunks. */
+export class PacketFrameDecoder {
+  readonly #handler: PacketFrameHandler
+  /** The start of an incomplete frame. Most connections never need it. */
+  #partial: Uint8Array | null = null
+  #partialBytes = 0
+  #isBroken = false
+
+  constructor(handler: PacketFrameHandler) {
+    this.#handler = handler
+  }
+
+  /** Decodes the first `length` bytes. Returns false from the first invalid header on. */
+  push(bytes: Uint8Array, length: number): boolean {
+    let at = this.#partialBytes > 0 ? this.#appendPartial(bytes, 0, length) : 0
+    while (length - at >= packetHeaderBytes && !this.#isBroken) {
+      const frameBytes = this.#readHeader(bytes, at)
+      if (this.#isBroken || length - at < frameBytes) break
+      this.#deliver(bytes, at, frameBytes)
+      at += frameBytes
+    }
+    if (at < length) this.#appendPartial(bytes, at, length)
+    return !this.#isBroken
+  }
+
+  /** Adds to the incomplete frame, and delivers it once it is whole. Returns the next offset. */
+  #appendPartial(bytes: Uint8Array, start: number, end: number): number {
+    const partial = (this.#partial ??= new Uint8Array(packetHeaderBytes + maxTapFrameBytes))
+    let at = start
+    for (;;) {
+      const hasHeader = this.#partialBytes >= packetHeaderBytes
+      const wanted = hasHeader ? this.#readHeader(partial, 0) : packetHeaderBytes
+      if (this.#isBroken) return end
+      if (this.#partialBytes === wanted) {
+        this.#partialBytes = 0
+        this.#deliver(partial, 0, wanted)
+        return at
+      }
+      if (at === end) return end
+      const count = Math.min(wanted - this.#partialBytes, end - at)
+      copyBytes(bytes, at, at + count, partial, this.#partialBytes)
+      this.#partialBytes += count
+      at += count
+    }
+  }
+
+  /** Validates a header, and returns the size of its frame. */
+  #readHeader(bytes: Uint8Array, at: number): number {
+    const type = bytes[at]
+    const length = ((bytes[at + 1] ?? 0) << 16) | ((bytes[at + 2] ?? 0) << 8) | (bytes[at + 3] ?? 0)
+    const isValid =
+      type === packetFrameType.packet
+        ? length <= maxTapFrameBytes
+        : length === 0 && (type === packetFrameType.keepalive || type === packetFrameType.goaway)
+    if (!isValid) this.#isBroken = true
+    return packetHeaderBytes + length
+  }
+
+  #deliver(bytes: Uint8Array, at: number, frameBytes: number): void {
+    if (bytes[at] === packetFrameType.packet) {
+      this.#handler.onPacket(bytes, at + packetHeaderBytes, frameBytes - packetHeaderBytes)
+    } else if (bytes[at] === packetFrameType.goaway) this.#handler.onGoaway()
+  }
+}

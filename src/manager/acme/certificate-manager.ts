@@ -1,0 +1,195 @@
+import { sleep } from '#mesh/base/clock.ts'
+import { MeshError } from '#mesh/base/mesh-error.ts'
+import type { Random } from '#mesh/base/random.ts'
+import type { CatalogReader, Change } from '#mesh/catalog/types.ts'
+import type { MeshNode } from '#mesh/node/mesh-node.ts'
+import {
+  hashSettings,
+  planOrders,
+  demandOf,
+  type OrderPlan,
+} from '#model/certificates/order-plan.ts'
+import { orderKind } from '#model/certificates/acme-order.ts'
+import type { AcmeSettings } from '#model/edge/acme-settings.ts'
+import { deleteCertificate } from '#model/certificates/certificate.ts'
+import { accountKeyOf, refreshKeys } from '#model/certificates/edge-keys.ts'
+import { edgeSettingsOf } from '#model/cluster/edge.ts'
+import { SerialLoop } from '#platform/runtime/serial-loop.ts'
+import { waitForReceipts, type ReceiptDeps } from './challenge-receipts.ts'
+import { keyGenerator } from './key-pairs.ts'
+import { OrderRun } from './order-run.ts'
+import { openSession, type AcmeCalls } from './session-proxy.ts'
+
+/** Dependencies of `manageCertificates`. */
+export interface CertificateManagerDeps extends ReceiptDeps {
+  readonly node: Pick<
+    MeshNode,
+    'propose' | 'barrier' | 'watchLeader' | 'watchCatalog' | 'watchRecords'
+  >
+  readonly random: Random
+}
+
+const maxConcurrentOrders = 4
+const maxRemovalsPerPass = 100
+const minPassIntervalMs = 250
+/** Retries and renewals become due with time. They start at the next of these passes. */
+const resyncPeriodMs = 5000
+const writeRetryMs = 1000
+
+/** Generates the edge's keys, and orders and renews certificates, whenever this node leads. */
+export function manageCertificates(deps: CertificateManagerDeps): Disposable {
+  let current: { readonly term: number; readonly loop: CertificateLoop } | null = null
+  const stopWatching = deps.node.watchLeader(({ isSelf, term }) => {
+    if (isSelf && current?.term === term) return
+    current?.loop.stop()
+    current = isSelf ? { term, loop: new CertificateLoop(deps) } : null
+  })
+  return {
+    [Symbol.dispose]: () => {
+      stopWatching()
+      current?.loop.stop()
+    },
+  }
+}
+
+/** The account for one version of the settings. Aborting it also ends the orders that use it. */
+interface OpenAccount {
+  readonly settingsHash: number
+  readonly abort: AbortController
+  readonly session: AcmeCalls
+}
+
+/** The work of one Raft term. */
+class CertificateLoop {
+  readonly #deps: CertificateManagerDeps
+  readonly #passes: SerialLoop
+  readonly #stops: readonly (() => void)[]
+  /** By name. An entry without an account is a cancellation. */
+  readonly #runs = new Map<string, { abort: AbortController; account: OpenAccount | null }>()
+  #account: OpenAccount | null = null
+  /** Whether the local catalog is known to include all writes of the leaders so far. */
+  #isCurrent = false
+  #isStopped = false
+
+  constructor(deps: CertificateManagerDeps) {
+    this.#deps = deps
+    this.#passes = new SerialLoop(deps.clock, minPassIntervalMs, () =>
+      this.#pass().catch((error: unknown) => this.#onWriteFailure(error)),
+    )
+    this.#stops = [
+      deps.clock.every(resyncPeriodMs, () => this.#schedule()),
+      deps.node.watchCatalog(({ reset, upserts, removals }) => {
+        const isRelevant = [...upserts, ...removals].some(({ kind }) => kind !== 'task')
+        if (reset || isRelevant) this.#schedule()
+      }),
+    ]
+  }
+
+  stop(): void {
+    this.#isStopped = true
+    for (const stop of this.#stops) stop()
+    for (const { abort } of this.#runs.values()) abort.abort()
+    this.#account?.abort.abort()
+  }
+
+  #schedule(): void {
+    if (!this.#isStopped && !this.#isIdle()) void this.#passes.run()
+  }
+
+  #isIdle(): boolean {
+    const { catalog } = this.#deps.view()
+    return edgeSettingsOf(catalog) === null && catalog.list(orderKind).length === 0
+  }
+
+  async #pass(): Promise<void> {
+    const { node, view, clock } = this.#deps
+    // A run that ends during the barrier may have written after it.
+    while (!this.#isCurrent && !this.#isStopped) {
+      this.#isCurrent = true
+      await node.barrier()
+    }
+    if (this.#isStopped) return
+    const { catalog } = view()
+    const demand = demandOf(catalog)
+    const plan = planOrders(catalog, demand, clock.nowMs())
+    this.#cancelOrders(plan)
+    if (edgeSettingsOf(catalog) === null) return
+    if (demand.acme !== null) this.#startOrders(plan, demand.acme, catalog)
+    const changes = [
+      ...refreshKeys(catalog, clock.nowMs(), keyGenerator),
+      ...plan.removals.slice(0, maxRemovalsPerPass).map(deleteCertificate),
+    ]
+    if (changes.length > 0) await this.#write(changes)
+  }
+
+  #cancelOrders({ obsolete }: OrderPlan): void {
+    for (const { body } of obsolete) {
+      const running = this.#runs.get(body.Name)
+      if (running === undefined) this.#start(body.Name, null, (run) => run.cancel())
+      else if (running.account !== null) running.abort.abort()
+    }
+  }
+
+  #startOrders({ due }: OrderPlan, acme: AcmeSettings, catalog: CatalogReader): void {
+    const settingsHash = hashSettings(catalog, acme)
+    if (this.#account?.settingsHash !== settingsHash) {
+      this.#account?.abort.abort()
+      this.#account = null
+    }
+    const accountKeyPem = accountKeyOf(catalog)
+    if (accountKeyPem === undefined || due.length === 0) return
+    if (this.#account === null) {
+      const abort = new AbortController()
+      const options = { acme, accountKeyPem, clock: this.#deps.clock, signal: abort.signal }
+      this.#account = { settingsHash, abort, session: openSession(options) }
+    }
+    const account = this.#account
+    for (const name of due) {
+      this.#start(name, account, (run) => run.run(account.session, acme))
+    }
+  }
+
+  /** Does nothing if the name has a run, or if the limit of runs is reached. */
+  #start(name: string, account: OpenAccount | null, work: (run: OrderRun) => Promise<void>): void {
+    if (this.#runs.has(name) || this.#runs.size >= maxConcurrentOrders) return
+    const { view, clock, random, log } = this.#deps
+    const abort = new AbortController()
+    const signal = AbortSignal.any([abort.signal, ...(account ? [account.abort.signal] : [])])
+    const run = new OrderRun(name, {
+      catalog: () => view().catalog,
+      write: (changes) => this.#write(changes),
+      waitForNodes: waitForReceipts.bind(null, this.#deps),
+      clock,
+      random,
+      log,
+      signal,
+    })
+    this.#runs.set(name, { abort, account })
+    // An aborted run frees its place at once. It writes nothing after its pending request.
+    const aborted = new Promise((resolve) => abort.signal.addEventListener('abort', resolve))
+    // It rejects only on a bug, and the unhandled rejection then ends the process.
+    void Promise.race([work(run), aborted])
+      .catch((error: unknown) => {
+        if (!signal.aborted) this.#onWriteFailure(error)
+        return sleep(clock, writeRetryMs, signal)
+      })
+      .then(() => {
+        this.#runs.delete(name)
+        this.#isCurrent = false
+        this.#schedule()
+      })
+  }
+
+  async #write(changes: readonly Change[]): Promise<number> {
+    const result = await this.#deps.node.propose(changes)
+    if (result.kind === 'refused') throw new MeshError({ code: result.refusal.code })
+    return result.index
+  }
+
+  /** The next pass starts again from what the catalog has. */
+  #onWriteFailure(error: unknown): void {
+    if (!(error instanceof MeshError)) throw error
+    this.#isCurrent = false
+    this.#deps.log.debug({ fault: error.fault }, 'cannot store the state of certificates')
+  }
+}

@@ -1,0 +1,52 @@
+import { sleep, type Clock } from '#mesh/base/clock.ts'
+import type { NodeId } from '#mesh/base/ids.ts'
+import type { Log } from '#mesh/base/log.ts'
+import type { MeshNode } from '#mesh/node/mesh-node.ts'
+import { nodesOf } from '#model/node.ts'
+import { isPresent, presenceOf, type ClusterView } from '#model/observed.ts'
+import { challengesRecordKey } from '#wire/records.ts'
+
+/** Dependencies of `waitForReceipts`. */
+export interface ReceiptDeps {
+  readonly node: Pick<MeshNode, 'watchRecords'>
+  readonly view: () => ClusterView
+  readonly clock: Clock
+  readonly log: Log
+}
+
+const checkPeriodMs = 100
+/** One node that hangs, or that runs a version without the edge, must not stop all orders. */
+const maxWaitMs = 30_000
+
+/**
+ * Waits until every live node gossips that its ingress serves the challenge with `token`, because
+ * the CA may connect to any of them. After 30 s it logs the missing nodes and returns.
+ */
+export async function waitForReceipts(
+  { node, view, clock, log }: ReceiptDeps,
+  token: string,
+  signal: AbortSignal,
+): Promise<void> {
+  const confirmed = new Set<NodeId>()
+  const stop = node.watchRecords((records) => {
+    for (const { node: writer, key, value } of records) {
+      if (key !== challengesRecordKey) continue
+      if (Array.isArray(value) && value.includes(token)) confirmed.add(writer)
+      else confirmed.delete(writer)
+    }
+  })
+  const findMissing = (): string[] => {
+    const { catalog, observed } = view()
+    const live = nodesOf(catalog).filter(({ id }) => isPresent(presenceOf(observed, id)))
+    return live.filter(({ id }) => !confirmed.has(id)).map(({ name }) => name)
+  }
+  try {
+    for (let waitedMs = 0; waitedMs < maxWaitMs; waitedMs += checkPeriodMs) {
+      if (signal.aborted || findMissing().length === 0) return
+      await sleep(clock, checkPeriodMs, signal)
+    }
+    log.warn({ nodes: findMissing() }, 'validating a challenge that some nodes have not confirmed')
+  } finally {
+    stop()
+  }
+}

@@ -1,0 +1,25 @@
+import type { Clock } from '#mesh/base/clock.ts'
+
+/**
+ * Writes the TXT records of DNS-01 challenges. Both calls are idempotent, because a new leader
+ * repeats them, and leave other values alone: `a.test` and `*.a.test` share one record name. They
+ * reject with MeshError `acme/failed`, whose message never has the credentials.
+ */
+export interface DnsProvider {
+  /** @param fqdn - Without the final dot. */
+  present(fqdn: string, value: string): Promise<void>
+  cleanUp(fqdn: string, value: string): Promise<void>
+}
+
+/** The clock, and the signal that cancels a call. */
+export interface DnsCallContext {
+  readonly clock: Clock
+  readonly signal: AbortSignal
+}
+
+/** Short, so that a resolver's cache does not hide the next challenge. */
+export const recordTtlSeconds = 60
+
+/** Lists a name and its parents, the longest first: the zones that may hold it. */
+export const enclosingNames = (fqdn: string): string[] =>
+  fqdn.split('.').map((_label, at, labels) => labels.slice(at).join('.'))

@@ -1,0 +1,89 @@
+// HTTP requests to the CA and to DNS providers.
+import { request as httpRequest, type IncomingHttpHeaders, type IncomingMessage } from 'node:http'
+import { request as httpsRequest } from 'node:https'
+import { errorMessage, MeshError } from '#mesh/base/mesh-error.ts'
+import type { OrderFault } from '#model/certificates/order-machine.ts'
+import { productVersion } from '#platform/runtime/paths.ts'
+
+/** A request. `json` becomes its body. */
+export interface HttpCall {
+  readonly method: string
+  readonly url: string
+  readonly headers?: Readonly<Record<string, string>>
+  readonly json?: unknown
+  /** The roots to trust. The default is the public roots. */
+  readonly caPem?: string | undefined
+  readonly signal: AbortSignal
+}
+
+/** A complete response. `data` is parsed if it is JSON, and otherwise text. */
+export interface HttpCallResult {
+  readonly status: number
+  readonly headers: IncomingHttpHeaders
+  readonly data: unknown
+}
+
+const timeoutMs = 30_000
+const maxResponseBytes = 256 * 1024
+
+/** Creates the error that ends an attempt of an order. */
+export const orderError = (
+  reason: OrderFault['reason'],
+  message: string,
+  retryAfterMs: number | null = null,
+): MeshError<OrderFault> =>
+  new MeshError({
+    code: 'acme/failed',
+    reason,
+    message,
+    ...(retryAfterMs !== null && { retryAfterMs }),
+  })
+
+/**
+ * Sends a request, and follows no redirect.
+ *
+ * @throws MeshError `acme/failed` if no complete response arrives within 30 s.
+ */
+export async function callHttp(call: HttpCall): Promise<HttpCallResult> {
+  const timeout = AbortSignal.timeout(timeoutMs)
+  try {
+    const response = await send(call, AbortSignal.any([call.signal, timeout]))
+    const chunks: Buffer[] = []
+    let length = 0
+    for await (const chunk of response as AsyncIterable<Buffer>) {
+      length += chunk.length
+      if (length > maxResponseBytes) throw new Error('the response is too large')
+      chunks.push(chunk)
+    }
+    const data = parseBody(Buffer.concat(chunks).toString())
+    return { status: response.statusCode ?? 0, headers: response.headers, data }
+  } catch (error) {
+    // A failure to connect to several addresses is an AggregateError without a message.
+    const cause: unknown = error instanceof AggregateError ? error.errors[0] : error
+    const why = timeout.aborted ? `no response in ${timeoutMs / 1000} s` : errorMessage(cause)
+    throw orderError('unavailable', `the request to ${URL.parse(call.url)?.host} failed: ${why}`)
+  }
+}
+
+function send(call: HttpCall, signal: AbortSignal): Promise<IncomingMessage> {
+  const { method, url, json, caPem } = call
+  const headers = {
+    'user-agent': `meshd/${productVersion}`,
+    ...(json !== undefined && { 'content-type': 'application/json' }),
+    ...call.headers,
+  }
+  const request = url.startsWith('http:') ? httpRequest : httpsRequest
+  return new Promise((resolve, reject) => {
+    request(url, { method, headers, signal, ...(caPem && { ca: caPem }) }, resolve)
+      .on('error', reject)
+      .end(json === undefined ? undefined : JSON.stringify(json))
+  })
+}
+
+function parseBody(text: string): unknown {
+  try {
+    return JSON.parse(text)
+  } catch {
+    return text
+  }
+}

@@ -1,0 +1,94 @@
+// Reads and generates the edge's keys and certificates.
+import { createPrivateKey, randomBytes, type KeyObject, type X509Certificate } from 'node:crypto'
+import { createSecureContext } from 'node:tls'
+import { assert } from '#mesh/base/assert.ts'
+import { errorMessage } from '#mesh/base/mesh-error.ts'
+import { createSelfSigned } from '#mesh/identity/certificate-authority.ts'
+import { generateTlsKey } from '#mesh/identity/keys.ts'
+import { readChain } from '#mesh/identity/pem.ts'
+import type { CertifiedKey } from '#model/certificates/certificate.ts'
+import type { KeyGenerator } from '#model/certificates/edge-keys.ts'
+
+const maxChainLength = 10
+const minRsaBits = 2048
+const ticketKeyBytes = 80
+const defaultLifetimeMs = 365 * 24 * 3600 * 1000
+const servableName = /^(?:\*\.)?[\w-]+(?:\.[\w-]+)*$/
+
+/**
+ * Checks that a chain and a key can be served, and reads the leaf. Other text around the PEM blocks
+ * is dropped, so one file may hold both.
+ *
+ * @returns The key pair, or the reason for refusing it, which never quotes the input.
+ */
+export function readKeyPair(
+  chainText: string,
+  keyText: string,
+): CertifiedKey | { readonly refused: string } {
+  const chain = readChain(chainText)
+  const leaf = chain?.[0]
+  if (chain === null || leaf === undefined) return { refused: 'the certificate is not valid PEM' }
+  if (chain.length > maxChainLength) {
+    return { refused: `the chain has more than ${maxChainLength} certificates` }
+  }
+  const key = readPrivateKey(keyText)
+  if (key === null) return { refused: 'the key is not an unencrypted private key in PEM' }
+  if (!leaf.checkPrivateKey(key)) {
+    return { refused: 'the key does not belong to the first certificate of the chain' }
+  }
+  if ((key.asymmetricKeyDetails?.modulusLength ?? minRsaBits) < minRsaBits) {
+    return { refused: `the RSA key has fewer than ${minRsaBits} bits` }
+  }
+  const ChainPem = chain.map(String).join('')
+  const KeyPem = key.export({ type: 'pkcs8', format: 'pem' })
+  try {
+    createSecureContext({ cert: ChainPem, key: KeyPem })
+  } catch (error) {
+    return { refused: `OpenSSL does not accept it: ${errorMessage(error)}` }
+  }
+  return {
+    ChainPem,
+    KeyPem,
+    Names: namesOf(leaf),
+    Issuer: [...new Set(['O', 'CN'].flatMap((type) => attribute(leaf.issuer, type)))].join(' '),
+    NotBeforeMs: leaf.validFromDate.getTime(),
+    NotAfterMs: leaf.validToDate.getTime(),
+    Fingerprint: leaf.fingerprint256,
+  }
+}
+
+function readPrivateKey(text: string): KeyObject | null {
+  try {
+    return createPrivateKey(text)
+  } catch {
+    return null
+  }
+}
+
+/** The common name counts only without DNS names (RFC 6125 §6.4.4). */
+function namesOf({ subjectAltName = '', subject }: X509Certificate): string[] {
+  const entries = subjectAltName.split(', ').filter((entry) => entry.startsWith('DNS:'))
+  const names = entries.length > 0 ? entries.map((dns) => dns.slice(4)) : attribute(subject, 'CN')
+  const lowerCase = new Set(names.map((name) => name.toLowerCase()))
+  return [...lowerCase].filter((name) => servableName.test(name)).sort()
+}
+
+/** @param name - Node reports an empty distinguished name as undefined, despite its types. */
+const attribute = (name: string | undefined, type: string): string[] =>
+  (name ?? '')
+    .split('\n')
+    .filter((line) => line.startsWith(`${type}=`))
+    .map((line) => line.slice(type.length + 1).replaceAll('\\', ''))
+
+/** Generates ECDSA P-256 keys, ticket keys and the self-signed certificate. */
+export const keyGenerator: KeyGenerator = {
+  privateKey: generateTlsKey,
+  ticketKey: () => randomBytes(ticketKeyBytes).toString('base64'),
+  defaultCertificate(nowMs) {
+    const keyPem = generateTlsKey()
+    const subject = { commonName: 'meshd default certificate', names: ['meshd.invalid'] }
+    const pair = readKeyPair(createSelfSigned(keyPem, subject, nowMs, defaultLifetimeMs), keyPem)
+    assert(!('refused' in pair), 'a generated certificate can be served')
+    return pair
+  },
+}

@@ -1,0 +1,249 @@
+// Performs the steps of one order, and stores its progress before each step that depends on it.
+import { createHash } from 'node:crypto'
+import { backoffMs } from '#mesh/base/backoff.ts'
+import { sleep, type Clock } from '#mesh/base/clock.ts'
+import { generateId } from '#mesh/base/ids.ts'
+import type { Log } from '#mesh/base/log.ts'
+import { InvariantError } from '#mesh/base/assert.ts'
+import { errorMessage, isFault, MeshError } from '#mesh/base/mesh-error.ts'
+import type { Random } from '#mesh/base/random.ts'
+import type { CatalogReader, Change } from '#mesh/catalog/types.ts'
+import { failOrder, nextOrderStep, type OrderFault } from '#model/certificates/order-machine.ts'
+import { hashSettings } from '#model/certificates/order-plan.ts'
+import {
+  deleteOrder,
+  orderFor,
+  putOrder,
+  type AcmeOrder,
+  type OrderAttempt,
+  type PendingChallenge,
+} from '#model/certificates/acme-order.ts'
+import { challengeTypeFor, directoryOf, type AcmeSettings } from '#model/edge/acme-settings.ts'
+import { putCertificate, renewalTimeMs } from '#model/certificates/certificate.ts'
+import { openDnsProvider } from './dns/open-provider.ts'
+import { challengeRecordName, waitForRecord } from './dns/propagation.ts'
+import { orderError } from './http-call.ts'
+import { keyGenerator, readKeyPair } from './key-pairs.ts'
+import type { AcmeCalls } from './session-proxy.ts'
+
+/** What a run needs from the leader. */
+export interface OrderRunDeps {
+  readonly catalog: () => CatalogReader
+  /**
+   * Commits a transaction, and returns its index.
+   *
+   * @throws MeshError if it was refused, or if its outcome is unknown.
+   */
+  readonly write: (changes: readonly Change[]) => Promise<number>
+  /** Resolves when every reachable node serves the challenge with this token. */
+  readonly waitForNodes: (token: string, signal: AbortSignal) => Promise<void>
+  readonly clock: Clock
+  readonly random: Random
+  readonly log: Log
+  readonly signal: AbortSignal
+}
+
+/** How long the CA may take to validate and to issue. */
+const maxPollingMs = 10 * 60_000
+const maxPollIntervalMs = 60_000
+const maxSteps = 200
+/** Failed reads of the order that are tolerated, so that the challenge is not withdrawn at once. */
+const maxFailedPolls = 3
+
+/** One attempt at the order for a name. Its methods reject if the catalog cannot be written. */
+export class OrderRun {
+  readonly #deps: OrderRunDeps
+  readonly #id: string
+  /** Every write requires it, so the writes of two leaders cannot interleave. */
+  #version: number | null
+  #order: AcmeOrder
+
+  constructor(name: string, deps: OrderRunDeps) {
+    const stored = orderFor(deps.catalog(), name)
+    this.#deps = deps
+    this.#id = stored?.id ?? generateId(deps.random)
+    this.#version = stored?.version ?? null
+    this.#order = stored?.body ?? { Name: name }
+  }
+
+  /** Starts or continues the order, and stores the certificate or the failure. */
+  async run(session: AcmeCalls, acme: AcmeSettings): Promise<void> {
+    const { catalog, clock, log, signal } = this.#deps
+    const settingsHash = hashSettings(catalog(), acme)
+    try {
+      await this.#advance(session, acme, await this.#begin(session, acme))
+    } catch (error) {
+      signal.throwIfAborted()
+      const fault = toOrderFault(error)
+      await this.#removeDnsRecord()
+      const context = { nowMs: clock.nowMs(), settingsHash, directory: directoryOf(acme) }
+      await this.#store(failOrder(this.#order, fault, context))
+      const { Name: domain, Failure } = this.#order
+      const retryAt = new Date(Failure?.RetryAtMs ?? 0).toISOString()
+      log.warn({ domain, reason: Failure?.Message, retryAt }, 'cannot get a certificate')
+    }
+  }
+
+  /** Removes an order that is no longer needed. The CA lets its side expire. */
+  async cancel(): Promise<void> {
+    await this.#removeDnsRecord()
+    await this.#deps.write([deleteOrder(this.#id, this.#version)])
+  }
+
+  async #begin(session: AcmeCalls, acme: AcmeSettings): Promise<OrderAttempt> {
+    const { Name, Attempt: previous } = this.#order
+    const Directory = directoryOf(acme)
+    const isResumed = previous?.Directory === Directory
+    // This write proves that this node still leads, and makes a previous leader's next write fail.
+    await this.#store(this.#order)
+    this.#deps.log.info({ domain: Name, isResumed }, 'ordering a certificate')
+    if (isResumed) return previous
+    const Url = await session.createOrder(Name)
+    const Attempt = { Directory, Url, KeyPem: keyGenerator.privateKey() }
+    await this.#store({ ...this.#order, Attempt })
+    return Attempt
+  }
+
+  async #advance(session: AcmeCalls, acme: AcmeSettings, attempt: OrderAttempt): Promise<void> {
+    const { clock, signal } = this.#deps
+    const { Name } = this.#order
+    const type = challengeTypeFor(Name, acme)
+    let hasRequestedValidation = false
+    let polls = 0
+    let polledMs = 0
+    for (let steps = 0; steps < maxSteps && polledMs < maxPollingMs; steps++) {
+      const atCa = await this.#read(session, attempt.Url)
+      const step = nextOrderStep(this.#order, atCa, type, hasRequestedValidation)
+      switch (step.kind) {
+        case 'publish': {
+          const Challenge = await this.#buildChallenge(session, acme, step.token)
+          await this.#removeDnsRecord()
+          await this.#store({ ...this.#order, Challenge })
+          break
+        }
+        case 'validate':
+          await this.#present()
+          signal.throwIfAborted()
+          await session.validate(step.url)
+          hasRequestedValidation = true
+          break
+        case 'finalize':
+          await session.finalize(step.url, Name, attempt.KeyPem)
+          polls = 0
+          break
+        case 'download':
+          return this.#complete(await session.download(step.url), attempt)
+        case 'poll': {
+          const waitMs = atCa.retryAfterMs ?? backoffMs(polls++, 250, 10_000)
+          if (waitMs > maxPollIntervalMs) {
+            throw orderError('unavailable', 'the CA is still processing the order', waitMs)
+          }
+          await sleep(clock, waitMs, signal)
+          polledMs += waitMs
+          break
+        }
+        case 'fail':
+          throw orderError('rejected', step.message)
+      }
+    }
+    throw orderError('rejected', 'the CA did not complete the order in time')
+  }
+
+  async #read(session: AcmeCalls, url: string): ReturnType<AcmeCalls['readOrder']> {
+    const { clock, signal } = this.#deps
+    for (let failures = 0; ; failures++) {
+      signal.throwIfAborted()
+      try {
+        return await session.readOrder(url)
+      } catch (error) {
+        const { reason, retryAfterMs } = toOrderFault(error)
+        const mayRetry = reason === 'unavailable' && retryAfterMs === undefined
+        if (!mayRetry || failures === maxFailedPolls) throw error
+      }
+      await sleep(clock, backoffMs(failures, 500, 4000), signal)
+    }
+  }
+
+  async #buildChallenge(
+    session: AcmeCalls,
+    acme: AcmeSettings,
+    Token: string,
+  ): Promise<PendingChallenge> {
+    const { Name } = this.#order
+    const { Dns } = acme
+    const Type = challengeTypeFor(Name, acme)
+    const KeyAuthorization = await session.keyAuthorization(Token)
+    if (Type === 'http-01') return { Type, Token, KeyAuthorization }
+    if (Type === 'tls-alpn-01') {
+      const KeyPem = keyGenerator.privateKey()
+      const ChainPem = await session.alpnCertificate(Name, KeyAuthorization, KeyPem)
+      return { Type, Token, ChainPem, KeyPem }
+    }
+    if (Dns === undefined) throw orderError('rejected', 'dns-01 needs a DNS provider')
+    const Value = createHash('sha256').update(KeyAuthorization).digest('base64url')
+    return { Type, Token, Fqdn: await challengeRecordName(Name, Dns), Value, Dns }
+  }
+
+  /** Resolves when the CA can find the response to the challenge. */
+  async #present(): Promise<void> {
+    const { Challenge } = this.#order
+    const { catalog, clock, signal, waitForNodes } = this.#deps
+    if (Challenge?.Type !== 'dns-01') return waitForNodes(Challenge?.Token ?? '', signal)
+    const { Fqdn, Value, Dns } = Challenge
+    await openDnsProvider(Dns, catalog(), { clock, signal }).present(Fqdn, Value)
+    await waitForRecord(Fqdn, Value, Dns, { clock, signal })
+  }
+
+  /** A record that stays is harmless, so a failure is only logged. */
+  async #removeDnsRecord(): Promise<void> {
+    const { Challenge } = this.#order
+    if (Challenge?.Type !== 'dns-01') return
+    const { catalog, clock, signal, log } = this.#deps
+    const { Fqdn, Value, Dns } = Challenge
+    try {
+      await openDnsProvider(Dns, catalog(), { clock, signal }).cleanUp(Fqdn, Value)
+    } catch (error) {
+      signal.throwIfAborted()
+      const reason = toOrderFault(error).message
+      log.warn({ record: Fqdn, reason }, 'cannot remove the TXT record of a challenge')
+    }
+  }
+
+  async #complete(chainPem: string, { KeyPem, Directory }: OrderAttempt): Promise<void> {
+    const { catalog, write, clock, random, log } = this.#deps
+    const { Name } = this.#order
+    const pair = readKeyPair(chainPem, KeyPem)
+    if ('refused' in pair) throw unusable(pair.refused)
+    if (!pair.Names.includes(Name)) throw unusable(`it is not for ${Name}`)
+    // It would be ordered again at once, without a back-off.
+    if (renewalTimeMs(pair) <= clock.nowMs()) {
+      throw unusable("it is already due for renewal; check the leader's clock")
+    }
+    await this.#removeDnsRecord()
+    const certificate = { ...pair, Source: 'acme', Directory } as const
+    const { change } = putCertificate(catalog(), certificate, generateId(random))
+    this.#deps.signal.throwIfAborted()
+    await write([change, deleteOrder(this.#id, this.#version)])
+    const expires = new Date(pair.NotAfterMs).toISOString()
+    log.info({ domain: Name, issuer: pair.Issuer, expires }, 'got a certificate')
+  }
+
+  async #store(order: AcmeOrder): Promise<void> {
+    this.#deps.signal.throwIfAborted()
+    this.#version = await this.#deps.write([putOrder(this.#id, this.#version, order)])
+    this.#order = order
+  }
+}
+
+const unusable = (why: string) => orderError('rejected', `the CA's certificate is unusable: ${why}`)
+
+/**
+ * The library throws plain errors, for example if the directory lacks a URL.
+ *
+ * @throws `error` if it is a bug or a failure to write the catalog.
+ */
+function toOrderFault(error: unknown): OrderFault {
+  if (isFault(error, 'acme/failed')) return error.fault as OrderFault
+  if (error instanceof MeshError || error instanceof InvariantError) throw error
+  return orderError('rejected', errorMessage(error)).fault
+}

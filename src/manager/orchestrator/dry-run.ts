@@ -1,0 +1,83 @@
+// Dry runs for the API: they run the scheduler on a change set that is then discarded.
+import { SeededRandom } from '#mesh/base/random.ts'
+import { memoize } from '#model/catalog-object.ts'
+import type { ClusterView } from '#model/observed.ts'
+import type { ServiceView } from '#model/service.ts'
+import { tasksOfService } from '#model/task.ts'
+import { ClusterLoad } from '../scheduler/cluster-load.ts'
+import type { Explanation } from '../scheduler/explain.ts'
+import { Scheduler } from '../scheduler/scheduler.ts'
+import { ChangeSet } from './change-set.ts'
+import { reconcileGlobal, requirementsOf } from './global.ts'
+import { reconcileJob } from './jobs/reconcile-job.ts'
+import { needsNewTask } from './task-dirty.ts'
+
+/**
+ * Warns the operator if `start-first` is not possible for this spec and falls back to stop-first.
+ *
+ * @param service - The service as it will be stored; `view` still holds its previous state.
+ * @returns The warning, or null if old and new tasks can run side by side.
+ */
+export function startFirstWarning(view: ClusterView, service: ServiceView): string | null {
+  if (service.rollout.order !== 'start-first') return null
+  const port = service.template.hostPorts.find(({ publishedPort }) => publishedPort > 0)
+  if (port !== undefined) {
+    const where = service.mode.kind === 'global' ? '' : ' unless another node is free'
+    const name = `${port.publishedPort}/${port.protocol}`
+    return `start-first falls back to stop-first${where}: two tasks on one node cannot share host-mode port ${name}. Publish it in ingress mode to update without a gap`
+  }
+  if (!lacksCapacity(view, service)) return null
+  return 'start-first falls back to stop-first: the reservations leave no capacity for a new task beside the old one. Lower them or add a node to update without a gap'
+}
+
+function lacksCapacity(view: ClusterView, service: ServiceView): boolean {
+  if (tasksOfService(view.catalog, service.id).length === 0) return false
+  const changeSet = scratchChangeSet(view, service)
+  const scheduler = new Scheduler(changeSet, view.observed)
+  return changeSet.tasksOf(service.id).some((old) => {
+    if (!old.isRunnable || old.node === null) return false
+    if (!needsNewTask(changeSet.catalog, old, service, changeSet.node(old.node))) return false
+    const requirements = { ...requirementsOf(service), slot: old.slot }
+    if (scheduler.checkNode(old.node, requirements) === null) return false
+    if (scheduler.checkNode(old.node, { ...requirements, replaces: old }) !== null) return false
+    return service.mode.kind === 'global' || scheduler.selectNode(requirements).kind === 'none'
+  })
+}
+
+/** The result of a dry run depends neither on the time nor on the random choice between nodes. */
+function scratchChangeSet(view: ClusterView, service: ServiceView): ChangeSet {
+  const load = loadOf(view.catalog)
+  load.follow(view.catalog)
+  const changeSet = new ChangeSet(view, { nowMs: 0, random: new SeededRandom(0), load })
+  changeSet.include([service.id])
+  return changeSet
+}
+
+/** Dry runs on one replica share a load, so that only the first reads all tasks. */
+const loadOf = memoize((_catalog: ClusterView['catalog']) => new ClusterLoad())
+
+/**
+ * Explains why a service has fewer assigned tasks than it should. It works on any manager, from
+ * that manager's view.
+ *
+ * @returns Null if no task is missing, or if the leader is about to assign the missing ones.
+ */
+export function explainPending(view: ClusterView, service: ServiceView): Explanation | null {
+  const { kind } = service.mode
+  if (kind === 'global' || kind === 'global-job') {
+    const changeSet = scratchChangeSet(view, service)
+    const reconcileMode = kind === 'global' ? reconcileGlobal : reconcileJob
+    return reconcileMode(changeSet, service, new Scheduler(changeSet, view.observed))
+  }
+  const runnable = tasksOfService(view.catalog, service.id).filter((task) => task.isRunnable)
+  const waiting = runnable.find((task) => task.node === null)
+  const slots = new Set(runnable.map((task) => task.slot))
+  const replicas = service.mode.kind === 'replicated' ? service.mode.replicas : 0
+  if (waiting === undefined && slots.size >= replicas) return null
+  const scheduler = new Scheduler(scratchChangeSet(view, service), view.observed)
+  const selection =
+    waiting === undefined
+      ? scheduler.selectNode(requirementsOf(service))
+      : scheduler.selectNodeFor(waiting)
+  return selection.kind === 'none' ? selection.explanation : null
+}

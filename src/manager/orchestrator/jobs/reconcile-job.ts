@@ -1,0 +1,113 @@
+// Reconciles the runs of a job, and starts those that its schedule makes due.
+import { formatRfc3339, parseRfc3339 } from '#model/formats/rfc3339.ts'
+import type { JobRun, JobStatus } from '#model/docker.ts'
+import {
+  isRunning,
+  jobStatusAfterChange,
+  mayOverlapRuns,
+  runsOf,
+  startRun,
+  withNextExecution,
+  withRuns,
+} from '#model/jobs/job.ts'
+import { nextRunMs, type Schedule } from '#model/jobs/schedule.ts'
+import { jsonEqual } from '#model/json-equal.ts'
+import type { ServiceView } from '#model/service.ts'
+import type { Explanation } from '../../scheduler/explain.ts'
+import type { Scheduler } from '../../scheduler/scheduler.ts'
+import type { ChangeSet } from '../change-set.ts'
+import { dependencies } from '../queue/work-queue.ts'
+import { removeTask, stopTask } from '../task-lifecycle.ts'
+import { reconcileRun } from './job-run.ts'
+
+/** A run that starts later than this counts as missed. It is far longer than an election. */
+const missedAfterMs = 60_000
+
+/**
+ * Reconciles a service in one of the job modes.
+ *
+ * @returns Why nodes of a global job lack a task, or null.
+ */
+export function reconcileJob(
+  changeSet: ChangeSet,
+  service: ServiceView,
+  scheduler: Scheduler,
+): Explanation | null {
+  const { nowMs } = changeSet
+  const { Spec, JobStatus: stored = jobStatusAfterChange(Spec, null, { nowMs }) } = service.body
+  const save = (JobStatus: JobStatus): ServiceView => {
+    const current = changeSet.service(service.id) ?? service
+    if (jsonEqual(current.body.JobStatus, JobStatus)) return current
+    return changeSet.replaceService(current, { ...current.body, JobStatus })
+  }
+  // The status is written before the tasks of its run, because a full pass drops its last changes.
+  const { status, explanation } = reconcileRuns(changeSet, scheduler, save(stored), stored)
+  const next = followSchedule(changeSet, status, service)
+  const saved = save(next)
+  return next === status ? explanation : reconcileJob(changeSet, saved, scheduler)
+}
+
+function reconcileRuns(
+  changeSet: ChangeSet,
+  scheduler: Scheduler,
+  service: ServiceView,
+  status: JobStatus,
+): { readonly status: JobStatus; readonly explanation: Explanation | null } {
+  const { mode } = service
+  const lastSlot = mode.kind === 'replicated-job' ? mode.completions : 0
+  for (const task of changeSet.tasksOf(service.id)) {
+    if (task.slot > lastSlot) removeTask(changeSet, task)
+  }
+  const reachesLaterNodes =
+    mode.kind === 'global-job' && status.IsRequested === true && service.mesh.schedule === null
+  const runs = runsOf(status)
+  const open = runs.filter((run, at) => isRunning(run) || (at === 0 && reachesLaterNodes))
+  const tasksByRun = Map.groupBy(
+    changeSet.tasksOf(service.id).filter((task) => task.desired !== 'remove'),
+    (task) => open.find(({ JobIteration }) => JobIteration.Index === task.body.JobIteration?.Index),
+  )
+  for (const task of tasksByRun.get(undefined) ?? []) {
+    if (task.isRunnable) stopTask(changeSet, task, 'updated')
+  }
+  let explanation: Explanation | null = null
+  const updated = runs.map((run): JobRun => {
+    if (!open.includes(run)) return run
+    const progress = reconcileRun({ changeSet, scheduler, service, run }, tasksByRun.get(run) ?? [])
+    if (explanation !== null && progress.explanation !== null) {
+      // The service waits for what its explanation names, and that covers only one run.
+      for (const dependency of dependencies) changeSet.waitFor(service.id, dependency)
+    }
+    explanation ??= progress.explanation
+    return progress.run
+  })
+  return { status: withRuns(status, updated), explanation }
+}
+
+/** Starts or skips the run that is due. Returns `status` itself if none is. */
+function followSchedule(
+  changeSet: ChangeSet,
+  status: JobStatus,
+  { id, mesh: { schedule } }: ServiceView,
+): JobStatus {
+  const { nowMs } = changeSet
+  const dueMs = parseRfc3339(status.NextExecution ?? '')
+  if (schedule === null || dueMs === null) return status
+  if (nowMs < dueMs) {
+    changeSet.requeueAt(id, dueMs)
+    return status
+  }
+  const advanced = withNextExecution(status, schedule, nowMs)
+  const Reason = reasonToSkip(status, schedule, nowMs)
+  if (Reason === null) return startRun(advanced, { nowMs, schedule, isRequested: false })
+  const Count = (status.Skipped?.Count ?? 0) + 1
+  return { ...advanced, Skipped: { Count, At: formatRfc3339(dueMs), Reason } }
+}
+
+function reasonToSkip(status: JobStatus, schedule: Schedule, nowMs: number): string | null {
+  if (schedule.missed === 'skip') {
+    const recentMs = nextRunMs(schedule, nowMs - missedAfterMs)
+    if (recentMs === null || recentMs > nowMs) return 'the cluster had no leader at that time'
+  }
+  if (schedule.concurrency === 'replace' || mayOverlapRuns(status, schedule)) return null
+  return runsOf(status).some(isRunning) ? 'an earlier run was still running' : null
+}

@@ -1,0 +1,187 @@
+// Turns changes of the catalog and of the observed state into work for the next pass.
+import { nodeId, type NodeId } from '#mesh/base/ids.ts'
+import type { Revision } from '#mesh/base/revision.ts'
+import { byCreation } from '#mesh/catalog/object-groups.ts'
+import type { CatalogReader, ObjectRef } from '#mesh/catalog/types.ts'
+import type { CompiledEdge } from '#model/edge/compile.ts'
+import { getBody, typedBody } from '#model/catalog-object.ts'
+import { compiledEdgeOf, usedPortsByService } from '#model/cluster/edge.ts'
+import { jsonEqual } from '#model/json-equal.ts'
+import type { NodeView } from '#model/node.ts'
+import type { ClusterView, Observed, ObservedKey } from '#model/observed.ts'
+import { tasksByNode, tasksByService, type TaskView } from '#model/task.ts'
+import type { ChangeSet } from '../change-set.ts'
+import type { LeaderState } from '../lost-nodes.ts'
+import { findNodeFaults, type NodeFaults } from '../node-health.ts'
+import { WorkQueue, type Dependency } from './work-queue.ts'
+
+/** Decides which nodes and services a pass must look at. It knows what the rules read. */
+export class DirtyTracker {
+  readonly queue: WorkQueue = new WorkQueue()
+  #catalogRevision: Revision<ObjectRef> | undefined
+  #observedRevision: Revision<ObservedKey> | undefined
+  readonly #dirtyNodes = new Set<NodeId>()
+  /** The nodes as the latest pass saw them, with its edits. */
+  readonly #nodes = new Map<NodeId, NodeView>()
+  /** The service of each task that a pass has seen, because a deleted task no longer tells. */
+  readonly #serviceOfTask = new Map<string, string>()
+  #lost: ReadonlySet<NodeId> = new Set()
+  #faults: NodeFaults | null = null
+  #edge: CompiledEdge | null = null
+  #areRangesDirty = true
+  #isStarting = true
+
+  /** Queues the work that follows from the changes since the last call. */
+  follow({ catalog, observed }: ClusterView): void {
+    const objects = catalog.revision.since(this.#catalogRevision)
+    const entries = observed.revision?.since(this.#observedRevision) ?? null
+    this.#catalogRevision = catalog.revision
+    this.#observedRevision = observed.revision
+    if (objects === null || entries === null) this.addAll(catalog)
+    if (objects === null) this.#forgetDeletedTasks(catalog)
+    const events: Events = new Set()
+    for (const ref of objects ?? []) this.#onObject(catalog, ref, events)
+    for (const key of entries ?? []) this.#onObserved(catalog, key, events)
+    for (const event of events) {
+      if (event === 'all') this.addAll(catalog)
+      else this.#notify(event)
+    }
+    this.#followEdge(catalog)
+  }
+
+  /** Starts a full pass, which the following passes do in slices. */
+  addAll(catalog: CatalogReader): void {
+    for (const { id } of catalog.list('service')) this.queue.addToBacklog(id)
+    for (const id of catalog.keys(tasksByService)) this.queue.addToBacklog(id)
+    // This finds removed services without tasks, whose explanations must go.
+    for (const id of this.queue.waitingFor('nodes')) this.queue.addToBacklog(id)
+    for (const { id } of catalog.list('node')) this.#dirtyNodes.add(nodeId(id))
+    for (const id of this.#nodes.keys()) this.#dirtyNodes.add(id)
+    this.#faults = null
+    this.#areRangesDirty = true
+  }
+
+  faultsOf(observed: Observed): NodeFaults {
+    return (this.#faults ??= findNodeFaults(observed))
+  }
+
+  /** The nodes that changed, and those that are failing, because their timers run. Oldest first. */
+  nodesToCheck(changeSet: ChangeSet, state: LeaderState, faults: NodeFaults): NodeView[] {
+    for (const failing of [state.absentSinceMs, state.unhealthySinceMs, faults]) {
+      for (const id of failing.keys()) this.#dirtyNodes.add(id)
+    }
+    return [...this.#dirtyNodes].flatMap((id) => changeSet.node(id) ?? []).sort(byCreation)
+  }
+
+  /** Queues the services that depend on the checked nodes, after the pass has edited those. */
+  onNodesChecked(changeSet: ChangeSet): void {
+    let hasChanged = false
+    for (const id of this.#dirtyNodes) {
+      const [before, after] = [this.#nodes.get(id), changeSet.node(id)]
+      // An edited node stays dirty, because the edit may not be committed.
+      if (!changeSet.isEdited(id)) this.#dirtyNodes.delete(id)
+      if (before === after) continue
+      if (after === undefined) this.#nodes.delete(id)
+      else this.#nodes.set(id, after)
+      hasChanged = true
+      const isSameForTasks =
+        jsonEqual(before?.body.Spec, after?.body.Spec) &&
+        jsonEqual(before?.body.Description, after?.body.Description)
+      if (isSameForTasks) continue
+      // In the first pass, the backlog has the services of all nodes.
+      if (!this.#isStarting) this.#addServicesOn(changeSet.catalog, id)
+    }
+    this.#isStarting = false
+    if (hasChanged) this.#notify('nodes')
+  }
+
+  /** Returns the services with tasks on nodes that became lost, or ceased to be, since the last call. */
+  servicesAffectedBy(catalog: CatalogReader, lost: ReadonlySet<NodeId>): Set<string> {
+    const changed = [...lost, ...this.#lost].filter((id) => lost.has(id) !== this.#lost.has(id))
+    this.#lost = lost
+    const affected = changed.flatMap((id) => catalog.lookup(tasksByNode, id))
+    return new Set(affected.map((task) => typedBody('task', task).ServiceID))
+  }
+
+  /** Returns the services that wait for what tasks have taken or released since the last call. */
+  servicesAffectedByLoad({ load }: ChangeSet): string[] {
+    return load.takeChanges().flatMap((capacity) => {
+      this.#areRangesDirty ||= capacity === 'addresses'
+      return [...this.queue.waitingFor(capacity)]
+    })
+  }
+
+  /** Updates the nodes' address ranges if nodes, networks or addresses have changed. */
+  updateNodeRanges(changeSet: ChangeSet): void {
+    if (!this.#areRangesDirty) return
+    changeSet.allocator.updateNodeRanges(changeSet.nodes())
+    this.#areRangesDirty = changeSet.allocator.changes().length > 0
+  }
+
+  /** Must be called with the tasks of a service that leaves the queue. */
+  onServiceConverged(tasks: readonly TaskView[]): void {
+    for (const { id, serviceId } of tasks) this.#serviceOfTask.set(id, serviceId)
+  }
+
+  #onObject(catalog: CatalogReader, { kind, id }: ObjectRef, events: Events): void {
+    if (kind === 'task') {
+      const task = getBody(catalog, 'task', id)
+      const serviceId = task?.ServiceID ?? this.#serviceOfTask.get(id)
+      if (serviceId !== undefined) this.queue.add(serviceId)
+      if (task === undefined) this.#serviceOfTask.delete(id)
+    } else if (kind === 'service') {
+      this.queue.add(id)
+      // It may have released a virtual IP.
+      if (this.queue.waitingFor('addresses').size > 0) events.add('addresses')
+    } else if (kind === 'node') {
+      this.#dirtyNodes.add(nodeId(id))
+    } else if (kind === 'network') {
+      events.add(catalog.get(kind, id) === undefined ? 'all' : 'addresses')
+    } else if (kind === 'cluster') {
+      events.add('all')
+    }
+  }
+
+  #onObserved(catalog: CatalogReader, key: ObservedKey, events: Events): void {
+    if (key.map === 'containers') return
+    if (key.map === 'tasks') {
+      const task = getBody(catalog, 'task', key.id)
+      if (task?.NodeID === key.node) this.queue.add(task.ServiceID)
+      return
+    }
+    this.#dirtyNodes.add(key.node)
+    if (key.map === 'dataPath') return
+    this.#faults = null
+    events.add('nodes')
+  }
+
+  /** The labels of one service can route to a port of another. */
+  #followEdge(catalog: CatalogReader): void {
+    const edge = compiledEdgeOf(catalog)
+    if (edge === this.#edge) return
+    const [before, after] = [this.#edge, edge].map((one) => one && usedPortsByService(one))
+    this.#edge = edge
+    for (const id of [...(before?.keys() ?? []), ...(after?.keys() ?? [])]) {
+      if (!jsonEqual(before?.get(id), after?.get(id))) this.queue.add(id)
+    }
+  }
+
+  #notify(dependency: Dependency): void {
+    this.#areRangesDirty ||= dependency !== 'resources'
+    for (const id of this.queue.waitingFor(dependency)) this.queue.add(id)
+  }
+
+  #addServicesOn(catalog: CatalogReader, node: NodeId): void {
+    for (const task of catalog.lookup(tasksByNode, node))
+      this.queue.add(typedBody('task', task).ServiceID)
+  }
+
+  #forgetDeletedTasks(catalog: CatalogReader): void {
+    for (const id of this.#serviceOfTask.keys()) {
+      if (catalog.get('task', id) === undefined) this.#serviceOfTask.delete(id)
+    }
+  }
+}
+
+/** What has happened since the last pass. `all` requires a full pass. */
+type Events = Set<Dependency | 'all'>

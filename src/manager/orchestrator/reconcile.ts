@@ -1,0 +1,290 @@
+import type { NodeId } from '#mesh/base/ids.ts'
+import type { Random } from '#mesh/base/random.ts'
+import type { CatalogReader, Change } from '#mesh/catalog/types.ts'
+import { reconcileVirtualIps, releaseAddresses } from '../allocator/reconcile-addresses.ts'
+import { clusterOf, defaultTaskHistoryLimit } from '#model/cluster/cluster.ts'
+import { isPresent, presenceOf, type ClusterView, type Observed } from '#model/observed.ts'
+import { deleteUnusedVersions } from '#model/secrets/unused-versions.ts'
+import { serviceById } from '#model/service.ts'
+import { tasksByService, type TaskView } from '#model/task.ts'
+import { ClusterLoad } from '../scheduler/cluster-load.ts'
+import type { Explanation } from '../scheduler/explain.ts'
+import { Scheduler, scheduleTasks } from '../scheduler/scheduler.ts'
+import { ChangeSet } from './change-set.ts'
+import { enforcePlacement } from './constraint-enforcer.ts'
+import { reconcileGlobal } from './global.ts'
+import { reconcileJob } from './jobs/reconcile-job.ts'
+import { findLostNodes, type LeaderState } from './lost-nodes.ts'
+import { updateNodes } from './node-status.ts'
+import { DirtyTracker } from './queue/dirty-tracker.ts'
+import { dependencies } from './queue/work-queue.ts'
+import { reconcileReplicated } from './replicated.ts'
+import { startDelayedTasks } from './restart.ts'
+import { syncIngressPorts } from './task-dirty.ts'
+import { removeTask, stopTask } from './task-lifecycle.ts'
+import { reapTasks } from './task-reaper.ts'
+import { adoptObservedStatus } from './task-status.ts'
+
+/** Everything that a pass depends on. */
+export interface ReconcileInput {
+  readonly view: ClusterView
+  /** The leader's wall clock. */
+  readonly nowMs: number
+  readonly random: Random
+  readonly state: LeaderState
+}
+
+/** The outcome of one pass. */
+export interface ReconcileResult {
+  /** One transaction. Empty if the cluster has converged. */
+  readonly changes: readonly Change[]
+  /** When to run the next pass even if nothing changes. Null if no timer is pending. */
+  readonly requeueAtMs: number | null
+  readonly state: LeaderState
+  /** The pass reached a limit, so the next one should follow at once. */
+  readonly hasMoreWork: boolean
+}
+
+/** The outcome of a pass that looked at everything. */
+export interface FullPassResult extends ReconcileResult {
+  /** Why tasks are pending, by task id and by service id. */
+  readonly explanations: ReadonlyMap<string, Explanation>
+}
+
+/** The work of one pass, in tasks that it reads. It takes 10 to 20 ms. */
+const defaultMaxWork = 1200
+
+/** How often everything is looked at, in case a change was not tracked. */
+const fullPassPeriodMs = 5 * 60_000
+
+/**
+ * Runs one pass over the whole cluster. It is pure and level-triggered. The same input gives the same
+ * result, and once its changes are applied, another pass changes nothing.
+ */
+export function reconcile(input: ReconcileInput): FullPassResult {
+  const reconciler = new Reconciler(Infinity)
+  return { ...reconciler.pass(input), explanations: reconciler.explanations() }
+}
+
+/**
+ * Runs successive passes that together have the effect of `reconcile`. Each looks only at what has
+ * changed since the one before, and does a bounded amount of work. It reads no clock and does no I/O.
+ */
+export class Reconciler {
+  readonly #maxWork: number
+  readonly #load = new ClusterLoad()
+  readonly #tracker = new DirtyTracker()
+  /** By service id, then by the id of that service or of a task. */
+  readonly #explanations = new Map<string, Map<string, Explanation>>()
+  #work = 0
+  #hasLeftWork = false
+  #fullPassAtMs: number | null = null
+
+  constructor(maxWork: number = defaultMaxWork) {
+    this.#maxWork = maxWork
+  }
+
+  /** Why tasks are pending, by task id and by service id. */
+  explanations(): ReadonlyMap<string, Explanation> {
+    return new Map([...this.#explanations.values()].flatMap((ofService) => [...ofService]))
+  }
+
+  /**
+   * Computes the changes that move the cluster towards its desired state. They need not be committed,
+   * but if they are, the view of the next pass must include them.
+   */
+  pass({ view, nowMs, random, state }: ReconcileInput): ReconcileResult {
+    if (!this.#follow(view, nowMs))
+      return { changes: [], requeueAtMs: null, state, hasMoreWork: true }
+    const { addressCursors } = state
+    const changeSet = new ChangeSet(view, { nowMs, random, load: this.#load, addressCursors })
+    const scheduler = new Scheduler(changeSet, view.observed)
+    const next = this.#runSteps(changeSet, scheduler, view.observed, state)
+    const edits = changeSet.changes()
+    const isCutShort = changeSet.isFull || scheduler.isExhausted
+    const hasMoreWork =
+      this.#hasLeftWork || changeSet.isTruncated || (isCutShort && edits.length > 0)
+    this.#requeue(changeSet, isCutShort)
+    const requeueAtMs = Math.min(
+      changeSet.timerOf(null) ?? Infinity,
+      this.#tracker.queue.nextTimerMs,
+    )
+    return {
+      // An edit can add a reference, so versions are collected only in a pass without any.
+      changes: edits.length > 0 || hasMoreWork ? edits : deleteUnusedVersions(view.catalog),
+      requeueAtMs: requeueAtMs === Infinity ? null : requeueAtMs,
+      state: { ...next, addressCursors: changeSet.allocator.cursors },
+      hasMoreWork,
+    }
+  }
+
+  /** Returns false while the load of the nodes is still being read. */
+  #follow(view: ClusterView, nowMs: number): boolean {
+    if (!this.#load.follow(view.catalog, 2 * this.#maxWork)) return false
+    this.#tracker.follow(view)
+    this.#fullPassAtMs ??= nowMs
+    if (Math.abs(nowMs - this.#fullPassAtMs) >= fullPassPeriodMs) {
+      this.#fullPassAtMs = nowMs
+      this.#tracker.addAll(view.catalog)
+    }
+    this.#tracker.queue.fireTimers(nowMs)
+    return true
+  }
+
+  #runSteps(
+    changeSet: ChangeSet,
+    scheduler: Scheduler,
+    observed: Observed,
+    state: LeaderState,
+  ): LeaderState {
+    const { catalog } = changeSet
+    const tracker = this.#tracker
+    const faults = tracker.faultsOf(observed)
+    const nodes = tracker.nodesToCheck(changeSet, state, faults)
+    const found = findLostNodes(changeSet, observed, { nodes, state, faults })
+    updateNodes(changeSet, observed, { nodes, state: found.state, faults })
+    tracker.onNodesChecked(changeSet)
+    this.#fillScope(changeSet, found.lost)
+    adoptObservedStatus(changeSet)
+    this.#widenScope(changeSet, tracker.servicesAffectedByLoad(changeSet))
+    retireTasks(changeSet, scheduler, observed, found.lost)
+    removeTasksWithoutService(changeSet)
+    enforcePlacement(changeSet, (id) => this.#widenScope(changeSet, [id]))
+    syncIngressPorts(changeSet)
+    tracker.updateNodeRanges(changeSet)
+    for (const id of changeSet.serviceIds()) this.#explanations.delete(id)
+    reconcileServices(changeSet, scheduler, (serviceId, id, explanation) => {
+      this.#explanations
+        .getOrInsertComputed(serviceId, () => new Map())
+        .set(id, explanation)
+        .set(serviceId, explanation)
+      waitForCauses(changeSet, serviceId, explanation)
+    })
+    const reconciled = changeSet.serviceIds()
+    // An absent node that this pass left without runnable tasks now counts as lost too.
+    const final = findLostNodes(changeSet, observed, { nodes, state: found.state, faults })
+    this.#widenScope(changeSet, tracker.servicesAffectedBy(catalog, final.lost))
+    startDelayedTasks(changeSet, final.lost)
+    const historyLimit = clusterOf(catalog)?.taskHistoryLimit ?? defaultTaskHistoryLimit
+    reapTasks(changeSet, { lost: final.lost, historyLimit })
+    releaseAddresses(changeSet, final.lost)
+    reconcileVirtualIps(changeSet)
+    for (const id of reconciled) {
+      tracker.queue.setWaits(id, changeSet.dependenciesOf(id), changeSet.timerOf(id))
+    }
+    return final.state
+  }
+
+  #fillScope(changeSet: ChangeSet, lost: ReadonlySet<NodeId>): void {
+    const { catalog } = changeSet
+    const tracker = this.#tracker
+    const { queue } = tracker
+    for (const id of tracker.servicesAffectedBy(catalog, lost)) queue.add(id)
+    for (const id of tracker.servicesAffectedByLoad(changeSet)) queue.add(id)
+    this.#work = 0
+    changeSet.include(queue.take((id, isFirst) => this.#reserveWork(catalog, id) || isFirst))
+    this.#hasLeftWork = !queue.isEmpty
+  }
+
+  /**
+   * Queues services that an edit of this pass affects. One that was not queued had nothing to do in
+   * the earlier steps, so it also joins this pass if there is time.
+   */
+  #widenScope(changeSet: ChangeSet, serviceIds: Iterable<string>): void {
+    const { queue } = this.#tracker
+    const joining: string[] = []
+    for (const id of serviceIds) {
+      if (changeSet.includes(id) || queue.has(id)) continue
+      queue.add(id)
+      if (this.#reserveWork(changeSet.catalog, id)) joining.push(id)
+      else this.#hasLeftWork = true
+    }
+    changeSet.include(joining)
+  }
+
+  /** Adds an estimate for a service to the work of this pass. Returns false if it has enough. */
+  #reserveWork(catalog: CatalogReader, serviceId: string): boolean {
+    if (this.#work >= this.#maxWork) return false
+    const mode = serviceById(catalog, serviceId)?.mode
+    const { nodeCount } = this.#load
+    const tasks = catalog.lookup(tasksByService, serviceId).length
+    const replicas = mode?.kind === 'replicated' ? mode.replicas : 0
+    const missing = Math.max(0, (mode?.kind.startsWith('global') ? nodeCount : replicas) - tasks)
+    const mayScanNodes = missing > 0 || this.#tracker.queue.waitingFor('nodes').has(serviceId)
+    this.#work += 2 + tasks + 3 * missing + (mayScanNodes ? nodeCount / 20 : 0)
+    return true
+  }
+
+  #requeue(changeSet: ChangeSet, isCutShort: boolean): void {
+    for (const id of changeSet.serviceIds()) {
+      if (isCutShort || changeSet.isEdited(id)) this.#tracker.queue.add(id)
+      else this.#tracker.onServiceConverged(changeSet.tasksOf(id))
+    }
+  }
+}
+
+/** Any change of a node can alter an explanation, but a change of the load only some. */
+function waitForCauses(changeSet: ChangeSet, serviceId: string, { lines }: Explanation): void {
+  changeSet.waitFor(serviceId, 'nodes')
+  for (const { filter } of lines) {
+    if (filter === 'addresses') changeSet.waitFor(serviceId, 'addresses')
+    else if (loadFilters.has(filter)) changeSet.waitFor(serviceId, 'resources')
+  }
+}
+
+/** The filter `resources` and those after it, whose rejections it can take over. */
+const loadFilters: ReadonlySet<string> = new Set(['resources', 'host-port', 'max-replicas'])
+
+/**
+ * Stops terminated tasks and those of lost nodes. On a lost node that is still alive, a task that
+ * no other node could take is kept: it may still serve, and stopping it would gain nothing.
+ */
+function retireTasks(
+  changeSet: ChangeSet,
+  scheduler: Scheduler,
+  observed: Observed,
+  lost: ReadonlySet<NodeId>,
+): void {
+  const mustMove = (task: TaskView): boolean => {
+    if (task.node === null || !lost.has(task.node)) return false
+    if (!isPresent(presenceOf(observed, task.node))) return true
+    for (const dependency of dependencies) changeSet.waitFor(task.serviceId, dependency)
+    return task.slot > 0 && scheduler.fitsAnyNode(task)
+  }
+  for (const task of changeSet.tasks()) {
+    if (!task.isRunnable) continue
+    if (task.state === 'orphaned' || mustMove(task)) stopTask(changeSet, task, 'node-lost')
+    else if (task.hasEnded) changeSet.patchTask(task, { DesiredState: 'shutdown' })
+    else if (lacksAddresses(task)) stopTask(changeSet, task, 'updated')
+  }
+}
+
+/** During an upgrade, a leader without overlay networks assigns tasks and gives them no address. */
+const lacksAddresses = ({ node, spec, body }: TaskView): boolean =>
+  node !== null && spec.overlayIds.length > 0 && body.Addresses === undefined
+
+function removeTasksWithoutService(changeSet: ChangeSet): void {
+  for (const id of changeSet.serviceIds()) {
+    if (changeSet.service(id) !== undefined) continue
+    for (const task of changeSet.tasksOf(id)) removeTask(changeSet, task)
+  }
+}
+
+/** @param onPending - Receives why a task or, if `id` is its own, a service lacks a node. */
+function reconcileServices(
+  changeSet: ChangeSet,
+  scheduler: Scheduler,
+  onPending: (serviceId: string, id: string, explanation: Explanation) => void,
+): void {
+  const others = changeSet.services().filter(({ mode }) => mode.kind !== 'replicated')
+  for (const service of changeSet.services()) {
+    if (service.mode.kind === 'replicated') reconcileReplicated(changeSet, service)
+  }
+  for (const service of others) {
+    if (service.mode.kind !== 'replicated-job') changeSet.waitFor(service.id, 'nodes')
+    const reconcileMode = service.mode.kind === 'global' ? reconcileGlobal : reconcileJob
+    const explanation = reconcileMode(changeSet, service, scheduler)
+    if (explanation !== null) onPending(service.id, service.id, explanation)
+  }
+  scheduleTasks(changeSet, scheduler, (task, why) => onPending(task.serviceId, task.id, why))
+}

@@ -1,0 +1,114 @@
+import type { NodeId } from '#mesh/base/ids.ts'
+import type { ServiceView } from '#model/service.ts'
+import type { TaskView } from '#model/task.ts'
+import { maxChangesPerPass, type ChangeSet } from './change-set.ts'
+import { buildSlot, mostAdvancedTask, reconcileSlot } from './slot.ts'
+import { needsNewTask } from './task-dirty.ts'
+import { createTask, removeTask } from './task-lifecycle.ts'
+import { selectSlotsToReplace, type SlotInProgress } from './update-parallelism.ts'
+import { slotProgress } from './update-progress.ts'
+import { advanceUpdate } from './update.ts'
+
+/** Scales a replicated service to its number of slots, and reconciles each slot to one task. */
+export function reconcileReplicated(changeSet: ChangeSet, service: ServiceView): void {
+  const replicas = service.mode.kind === 'replicated' ? service.mode.replicas : 0
+  // Terminated tasks hold their slot too, until they are marked for removal.
+  const occupied = Map.groupBy(
+    changeSet.tasksOf(service.id).filter((task) => task.desired !== 'remove'),
+    (task) => task.slot,
+  )
+  for (const slot of pickSlotsToRemove(occupied, occupied.size - replicas)) {
+    for (const task of occupied.get(slot) ?? []) removeTask(changeSet, task)
+    occupied.delete(slot)
+  }
+  const slots = slotsOf(changeSet, service, occupied)
+  const after = advanceUpdate(
+    changeSet,
+    service,
+    slots.map(({ progress }) => progress),
+  )
+  // A rollback changed the spec, so the replica count and the dirty tasks must be determined again.
+  if (after.specVersion !== service.specVersion) return reconcileReplicated(changeSet, after)
+  const selected = selectSlotsToReplace(changeSet, after, slots)
+  for (const { slot } of slots) {
+    reconcileSlot(changeSet, after, slot, {
+      mayReplace: selected.mayReplace.has(slot),
+      mustStop: selected.mustStop.has(slot),
+      create: (options) => createTask(changeSet, after, { ...options, slot: slot.number }),
+    })
+  }
+  for (const slot of lowestFreeSlots(occupied, replicas - occupied.size)) {
+    if (changeSet.isFull) break
+    createTask(changeSet, after, { slot, start: { kind: 'now' } })
+  }
+}
+
+/** Returns no slots if all are settled, which is the usual case. */
+function slotsOf(changeSet: ChangeSet, service: ServiceView, occupied: Slots): SlotInProgress[] {
+  if ([...occupied.values()].every((tasks) => isSettled(changeSet, service, tasks))) return []
+  return [...occupied].map(([number, tasks]) => {
+    const slot = buildSlot(changeSet, service, { slot: number, tasks, drains: true })
+    return { slot, progress: slotProgress(slot, service, changeSet.nowMs) }
+  })
+}
+
+/** Whether a slot has just one task, which needs no replacement and has no part in an update. */
+function isSettled(
+  changeSet: ChangeSet,
+  service: ServiceView,
+  tasks: readonly TaskView[],
+): boolean {
+  const task = tasks[0]
+  if (tasks.length > 1 || task?.isRunnable !== true || task.body.IsUpdate === true) return false
+  const node = task.node === null ? undefined : changeSet.node(task.node)
+  return node?.availability !== 'drain' && !needsNewTask(changeSet.catalog, task, service, node)
+}
+
+/** The tasks of each occupied slot, by slot number. */
+type Slots = ReadonlyMap<number, readonly TaskView[]>
+
+function lowestFreeSlots(occupied: Slots, count: number): number[] {
+  const free: number[] = []
+  for (let slot = 1; free.length < Math.min(count, maxChangesPerPass); slot++)
+    if (!occupied.has(slot)) free.push(slot)
+  return free
+}
+
+/**
+ * Picks slots to scale down: those not running, then those on the fullest node, then the highest.
+ */
+function pickSlotsToRemove(occupied: Slots, count: number): number[] {
+  if (count <= 0) return []
+  const onNode = new Map<NodeId, number>()
+  const remaining = new Map([...occupied].map(([slot, tasks]) => [slot, mostAdvancedTask(tasks)]))
+  for (const task of remaining.values()) if (task?.node) add(onNode, task.node, 1)
+  const chosen: number[] = []
+  while (chosen.length < Math.min(count, maxChangesPerPass)) {
+    const slot = leastValuableSlot(remaining, onNode)
+    if (slot === null) break
+    const task = remaining.get(slot)
+    if (task?.node) add(onNode, task.node, -1)
+    remaining.delete(slot)
+    chosen.push(slot)
+  }
+  return chosen
+}
+
+function leastValuableSlot(
+  slots: ReadonlyMap<number, TaskView | null>,
+  onNode: ReadonlyMap<NodeId, number>,
+): number | null {
+  let worst = { slot: -1, isRunning: true, nodeLoad: -1 }
+  for (const [slot, task] of slots) {
+    const isRunning = task?.state === 'running'
+    const nodeLoad = task?.node ? (onNode.get(task.node) ?? 0) : 0
+    const order =
+      Number(worst.isRunning) - Number(isRunning) || nodeLoad - worst.nodeLoad || slot - worst.slot
+    if (order > 0) worst = { slot, isRunning, nodeLoad }
+  }
+  return worst.slot < 0 ? null : worst.slot
+}
+
+function add(counts: Map<NodeId, number>, node: NodeId, by: number): void {
+  counts.set(node, (counts.get(node) ?? 0) + by)
+}

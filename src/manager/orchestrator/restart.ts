@@ -1,0 +1,146 @@
+// Restart policy, back-off and delayed starts, like SwarmKit's restart supervisor.
+import { backoffMs } from '#mesh/base/backoff.ts'
+import type { NodeId } from '#mesh/base/ids.ts'
+import type { ServiceView } from '#model/service.ts'
+import {
+  endedAtMs,
+  hasEndedByItself,
+  newestFirst,
+  notBeforeMs,
+  runTimeMs,
+  type TaskView,
+} from '#model/task.ts'
+import type { ChangeSet } from './change-set.ts'
+import { hasCurrentContainer } from './task-dirty.ts'
+
+/** When a new task may start. */
+export type TaskStart =
+  | { readonly kind: 'now' }
+  /** The task is created and assigned now, so that its image is pulled during the delay. */
+  | {
+      readonly kind: 'after'
+      readonly delayMs: number
+      readonly failures: number
+      /** The error of the previous task. */
+      readonly err?: string
+    }
+
+/** Whether and when a slot gets a new task. */
+export type RestartDecision =
+  | TaskStart
+  /** No task is created before `atMs`. */
+  | { readonly kind: 'later'; readonly atMs: number }
+  | { readonly kind: 'never' }
+
+/**
+ * Attempts are counted from the retained history. A higher `MaxAttempts` is treated as unlimited.
+ */
+export const maxCountedAttempts = 1000
+
+/**
+ * Applies the restart policy to a slot.
+ *
+ * @param history - All tasks of the slot. The newest one decides.
+ */
+export function decideRestart(
+  history: readonly TaskView[],
+  service: ServiceView,
+  nowMs: number,
+): RestartDecision {
+  const [last, ...earlier] = newestFirst(history)
+  if (last === undefined || !hasEndedByItself(last)) return { kind: 'now' }
+  // A changed spec gets a new task, regardless of the restart policy.
+  if (!hasCurrentContainer(last, service)) return { kind: 'now' }
+  const { condition, delayMs } = service.template.restart
+  if (condition === 'none') return { kind: 'never' }
+  if (condition === 'on-failure' && last.state === 'complete') return { kind: 'never' }
+  if (hasExhaustedAttempts(last, earlier, service)) return { kind: 'never' }
+  // The task was rejected before its delay ended. Replacing it at once would create a tight loop.
+  if (nowMs < notBeforeMs(last)) return { kind: 'later', atMs: notBeforeMs(last) }
+  const failures = countQuickFailures(last)
+  const { Err: err } = last.body.Status
+  return {
+    kind: 'after',
+    delayMs: delayMs + restartBackoffMs(failures),
+    failures,
+    ...(err !== undefined && { err }),
+  }
+}
+
+/** The window ends at the last termination and not at the current time, so the result is stable. */
+function hasExhaustedAttempts(
+  last: TaskView,
+  earlier: readonly TaskView[],
+  service: ServiceView,
+): boolean {
+  const { maxAttempts, windowMs } = service.template.restart
+  if (maxAttempts === 0 || maxAttempts > maxCountedAttempts) return false
+  const sinceMs = windowMs === 0 ? Number.NEGATIVE_INFINITY : endedAtMs(last) - windowMs
+  const attempts = earlier.filter(
+    (task) =>
+      hasEndedByItself(task) && endedAtMs(task) >= sinceMs && hasCurrentContainer(task, service),
+  )
+  return attempts.length >= maxAttempts
+}
+
+/** A task that ran at least this long did not fail quickly, and so resets the back-off. */
+const minStableRunMs = 60_000
+/** This many consecutive quick failures wait only for the restart delay, as in Swarm. */
+const failuresWithoutBackoff = 3
+const initialBackoffMs = 1_000
+/** Kept short, because the cause of a failure is often fixed outside the service. */
+const maxBackoffMs = 60_000
+
+/** Counts the consecutive quick failures in a slot, up to and including `last`. */
+function countQuickFailures(last: TaskView): number {
+  const isFailure = last.state === 'failed' || last.state === 'rejected'
+  return isFailure && runTimeMs(last) < minStableRunMs ? (last.body.Restarts ?? 0) + 1 : 0
+}
+
+/**
+ * The delay on top of the restart delay: none for three failures, then 1 s, 2 s, 4 s … up to 1 min.
+ */
+function restartBackoffMs(failures: number): number {
+  if (failures <= failuresWithoutBackoff) return 0
+  return backoffMs(failures - failuresWithoutBackoff - 1, initialBackoffMs, maxBackoffMs)
+}
+
+/**
+ * Moves tasks from desired state `ready` to `running` once their restart delay has passed and the
+ * previous task of their slot has terminated. A task on a lost node is not waited for, because its
+ * termination may never be reported.
+ */
+export function startDelayedTasks(changeSet: ChangeSet, lost: ReadonlySet<NodeId>): void {
+  for (const serviceId of changeSet.serviceIds()) {
+    const tasks = changeSet.tasksOf(serviceId)
+    const stopping = tasks.filter((task) => isStopping(task, lost))
+    for (const task of tasks) {
+      if (task.desired !== 'ready') continue
+      const dueAtMs = notBeforeMs(task)
+      if (changeSet.nowMs < dueAtMs) changeSet.requeueAt(serviceId, dueAtMs)
+      else if (!mustWait(changeSet, task, stopping)) {
+        changeSet.patchTask(task, { DesiredState: 'running' })
+      }
+    }
+  }
+}
+
+/**
+ * A task waits for its stop-first predecessor. Unless the service is start-first, it also waits for
+ * any task of its slot that is still stopping.
+ */
+function mustWait(changeSet: ChangeSet, task: TaskView, stopping: readonly TaskView[]): boolean {
+  const { StartsAfter } = task.body
+  if (StartsAfter !== undefined && changeSet.task(StartsAfter)?.isRunnable === true) return true
+  const mayOverlap = changeSet.service(task.serviceId)?.rollout.order === 'start-first'
+  return stopping.some(
+    (other) => other.id === StartsAfter || (!mayOverlap && sharesSlot(other, task)),
+  )
+}
+
+/** Whether a task should stop but is still running on a node that is not lost. */
+const isStopping = (task: TaskView, lost: ReadonlySet<NodeId>): boolean =>
+  !task.isRunnable && !task.hasEnded && task.node !== null && !lost.has(task.node)
+
+const sharesSlot = (one: TaskView, other: TaskView): boolean =>
+  one.slot === other.slot && (one.slot > 0 || one.node === other.node)

@@ -1,0 +1,88 @@
+import type { CatalogReader } from '#mesh/catalog/types.ts'
+import type { PortConfig, RoutePort } from '#model/docker.ts'
+import { routePortsOf, usedRoutePorts } from '#model/cluster/edge.ts'
+import { hasSameContainerLabels } from '#model/labels/container-options.ts'
+import type { NodeView } from '#model/node.ts'
+import { isSameContainer } from '#model/task-spec.ts'
+import { jsonEqual } from '#model/json-equal.ts'
+import type { ServiceView } from '#model/service.ts'
+import { mappingsOf, portRangesOf, portsOfTask } from '#model/task-ports.ts'
+import type { TaskView } from '#model/task.ts'
+import { findUnsatisfied } from '../scheduler/constraint.ts'
+import type { ChangeSet } from './change-set.ts'
+
+/**
+ * Whether a task must be replaced to match its service, like SwarmKit's `IsTaskDirty`. These
+ * changes need no new container: replicas, most service labels, update settings, restart policy,
+ * constraints that the node satisfies, and published ports whose target port the task already has.
+ *
+ * @param node - The task's node. If undefined, constraints are not checked.
+ */
+export function isTaskDirty(
+  task: TaskView,
+  service: ServiceView,
+  node: NodeView | undefined,
+): boolean {
+  if (task.specVersion === service.specVersion) return false
+  if (!hasCurrentContainer(task, service)) return true
+  if (lacksPorts(task, service)) return true
+  return node !== undefined && findUnsatisfied(node, service.template.constraints) !== undefined
+}
+
+/**
+ * Whether a task must be replaced: it is dirty, or the edge routes to a port that it lacks. The
+ * latter needs no change of its spec, because another service's middleware can name that port.
+ */
+export const needsNewTask = (
+  catalog: CatalogReader,
+  task: TaskView,
+  service: ServiceView,
+  node: NodeView | undefined,
+): boolean =>
+  isTaskDirty(task, service, node) || !hasTargets(task, usedRoutePorts(catalog, service.id))
+
+const hasTargets = ({ body }: TaskView, ports: readonly RoutePort[]): boolean =>
+  ports.every(({ TargetPort }) => portsOfTask(body).targetPorts.has(TargetPort))
+
+/** Whether a new task of the service would get the same container as `task`, apart from ports. */
+export const hasCurrentContainer = ({ body }: TaskView, service: ServiceView): boolean =>
+  isSameContainer(body.Spec, service.body.Spec.TaskTemplate) &&
+  hasSameContainerLabels(body.Labels, service.labels)
+
+/**
+ * Host-mode ports are part of a container. An ingress port needs a new task if its target port
+ * changes, or if it is new and leads to a target port that the task does not have.
+ */
+function lacksPorts({ body }: TaskView, service: ServiceView): boolean {
+  if (!jsonEqual(body.HostPorts ?? [], hostPortsOf(service))) return true
+  const ranges = portRangesOf(service)
+  if (body.IngressPorts === undefined || jsonEqual(body.IngressPorts, ranges)) return false
+  const { mappings, targetPorts } = portsOfTask(body)
+  return [...mappingsOf(ranges)].some(([key, { targetPort }]) => {
+    const current = mappings.get(key)
+    return current === undefined ? !targetPorts.has(targetPort) : current.targetPort !== targetPort
+  })
+}
+
+/**
+ * Copies port changes that need no new container to the runnable tasks. A dirty task keeps its
+ * ports, so it is dialled as before until it is replaced.
+ */
+export function syncIngressPorts(changeSet: ChangeSet): void {
+  for (const service of changeSet.services()) {
+    const IngressPorts = portRangesOf(service)
+    const RoutePorts = routePortsOf(changeSet.catalog, service)
+    for (const task of changeSet.tasksOf(service.id)) {
+      if (!task.isRunnable) continue
+      const hasNewRoutes =
+        !jsonEqual(task.body.RoutePorts ?? [], RoutePorts) && hasTargets(task, RoutePorts)
+      if (!hasNewRoutes && jsonEqual(task.body.IngressPorts, IngressPorts)) continue
+      if (needsNewTask(changeSet.catalog, task, service, undefined)) continue
+      changeSet.patchTask(task, { IngressPorts, ...(hasNewRoutes && { RoutePorts }) })
+    }
+  }
+}
+
+/** The ports that a service publishes in host mode. */
+export const hostPortsOf = ({ body }: ServiceView): readonly PortConfig[] =>
+  (body.Endpoint.Ports ?? []).filter(({ PublishMode }) => PublishMode === 'host')

@@ -1,0 +1,92 @@
+import { formatRfc3339 } from '#model/formats/rfc3339.ts'
+import type { HostModePort, PortConfig, TaskStatus } from '#model/docker.ts'
+import type { TaskRecord } from '#model/observed.ts'
+import { portKey } from '#model/task-ports.ts'
+import { compareTaskStates, hasEnded, type TaskView } from '#model/task.ts'
+import type { ChangeSet } from './change-set.ts'
+
+/**
+ * Copies task states from the gossiped records into the catalog, and marks the tasks of removed
+ * nodes as orphaned. A record may be stale or come from the wrong node, so it counts only if it is
+ * from the assigned node, is about this assignment, and moves the state forward.
+ */
+export function adoptObservedStatus(changeSet: ChangeSet): void {
+  for (const task of changeSet.tasks()) {
+    const record = task.hasEnded ? undefined : changeSet.recordOf(task)
+    if (record === undefined) continue
+    if (compareTaskStates(record.state, task.state) <= 0) continue
+    changeSet.patchTask(task, {
+      Status: statusFrom(record, task),
+      ...(record.state === 'running' && { RunningAt: record.at }),
+    })
+  }
+  for (const task of changeSet.tasks()) {
+    if (!task.hasEnded && isOrphaned(changeSet, task)) orphan(changeSet, task)
+  }
+}
+
+function statusFrom(record: TaskRecord, task: TaskView): TaskStatus {
+  const isRejected = task.stopCause === 'not-eligible' && hasEnded(record.state)
+  return {
+    Timestamp: record.at,
+    ...(isRejected ? rejection : reportedStatus(record)),
+    ContainerStatus: {
+      ContainerID: record.containerId,
+      PID: record.pid,
+      ...(record.exitCode !== null && { ExitCode: record.exitCode }),
+    },
+    ...(record.hostPorts !== undefined && {
+      PortStatus: { Ports: hostPortStatus(record.hostPorts, task) },
+    }),
+  }
+}
+
+const keyOf = ({ publishedPort, protocol }: HostModePort): string =>
+  portKey(protocol, publishedPort)
+
+/** A record lists only the first host ports of a large range; the spec has the fixed ones. */
+function hostPortStatus(reported: readonly HostModePort[], task: TaskView): PortConfig[] {
+  const known = new Set(reported.map(keyOf))
+  const rest = task.spec.hostPorts.filter(
+    (port) => port.publishedPort > 0 && !known.has(keyOf(port)),
+  )
+  return [...reported, ...rest].map(toPortConfig)
+}
+
+/**
+ * The error of a live task may be transient, so only a final one is stored. The API adds the
+ * others.
+ */
+const reportedStatus = ({ state, message, err }: TaskRecord): Omit<TaskStatus, 'Timestamp'> => ({
+  State: state,
+  Message: message,
+  ...(err !== '' && hasEnded(state) && { Err: err }),
+})
+
+/** Swarm's wording. Unlike in Swarm, it is set only after the container has stopped. */
+const rejection: Omit<TaskStatus, 'Timestamp'> = {
+  State: 'rejected',
+  Message: 'task rejected by constraint enforcer',
+  Err: 'assigned node no longer meets constraints',
+}
+
+const toPortConfig = ({ protocol, targetPort, publishedPort }: HostModePort): PortConfig => ({
+  Protocol: protocol,
+  TargetPort: targetPort,
+  PublishedPort: publishedPort,
+  PublishMode: 'host',
+})
+
+/** The task's node was removed from the cluster, so its final state will never be reported. */
+const isOrphaned = (changeSet: ChangeSet, task: TaskView): boolean =>
+  task.node !== null && changeSet.node(task.node) === undefined
+
+function orphan(changeSet: ChangeSet, task: TaskView): void {
+  const Status: TaskStatus = {
+    ...task.body.Status,
+    Timestamp: formatRfc3339(changeSet.nowMs),
+    State: 'orphaned',
+    Message: 'its node was removed',
+  }
+  changeSet.patchTask(task, { Status })
+}

@@ -1,0 +1,166 @@
+// Derives the progress of an update in one slot from its tasks alone, so any leader can continue.
+import { parseRfc3339 } from '#model/formats/rfc3339.ts'
+import { defaultUpdateDeadlineMs } from '#model/labels/mesh-labels.ts'
+import type { ServiceView } from '#model/service.ts'
+import {
+  endedAtMs,
+  hasEndedByItself,
+  interruptedErr,
+  newestFirst,
+  runningAtMs,
+  runTimeMs,
+  type TaskView,
+} from '#model/task.ts'
+import { isTaskDirty } from './task-dirty.ts'
+
+/** The progress of an update in one slot. For a global service, a node is a slot. */
+export interface UpdateProgress {
+  /** The slot's dirty task, running or terminated, has yet to be replaced. */
+  readonly isWaiting: boolean
+  /** The slot is or was part of this update. */
+  readonly isIncluded: boolean
+  /** The slot counts against the parallelism. */
+  readonly isBusy: boolean
+  /** When the slot stops counting against the parallelism. Null if that is not known yet. */
+  readonly freeAtMs: number | null
+  /** When the update no longer waits for this slot. Null if that is not known yet. */
+  readonly doneAtMs: number | null
+  readonly failure: UpdateFailure | null
+  /** When the slot fails for lack of progress. */
+  readonly deadlineAtMs: number | null
+}
+
+/** A new task terminated within the monitor period, or did not run before the deadline. */
+export interface UpdateFailure {
+  readonly kind: 'ended-early' | 'no-progress'
+  readonly task: TaskView
+}
+
+/** The tasks of a slot, classified for an update. */
+export interface SlotTasks {
+  readonly tasks: readonly TaskView[]
+  /** Runnable tasks that must be replaced. */
+  readonly dirty: readonly TaskView[]
+  /** The task that replaces or has replaced them. */
+  readonly successor: TaskView | null
+  /** No successor can be created now. */
+  readonly isBlocked?: boolean
+}
+
+/** Whether an update or a rollback is in progress and not paused. */
+export function isUpdating({ updateStatus }: ServiceView): boolean {
+  return updateStatus?.State === 'updating' || updateStatus?.State === 'rollback_started'
+}
+
+/** Computes the progress of the service's update in one slot. */
+export function slotProgress(slot: SlotTasks, service: ServiceView, nowMs: number): UpdateProgress {
+  const { tasks, dirty, successor } = slot
+  const created = tasks.filter((task) => isCreatedByUpdate(task, service))
+  const isEmpty = tasks.every((task) => !task.isRunnable)
+  const isVacant = isEmpty && awaitsFirstAttempt(tasks, service)
+  // A dirty task beside a running successor is stopped in this same pass.
+  const isWaiting = isVacant || (dirty.length > 0 && successor?.state !== 'running')
+  const isChanging = isWaiting && successor !== null
+  // This also holds after a later spec change, such as a scale, that left the successor clean.
+  const isStarting = successor?.body.IsUpdate === true && successor.state !== 'running'
+  const hasStarted = created.length > 0 || isVacant || isChanging || isStarting
+  const pending = pendingSince(slot, service, { hasStarted, isVacant })
+  const deadlineAtMs = pending === null ? null : pending.sinceMs + deadlineMs(service)
+  const failure = failureOf(created, service) ?? missedDeadline(pending, deadlineAtMs, nowMs)
+  const isRetrying = isChanging && failure?.kind === 'ended-early'
+  const { delayMs, monitorMs } = service.rollout
+  // When a wait ends that begins with the slot's outcome. Null until there is an outcome.
+  const afterOutcome = (afterFailureMs: number, afterRunningMs: number): number | null => {
+    if (!hasStarted) return 0
+    if (failure !== null) return failedAtMs(failure) + afterFailureMs
+    if (successor === null) return isVacant ? null : 0
+    return successor.state === 'running' ? runningSinceMs(successor) + afterRunningMs : null
+  }
+  const freeAtMs = afterOutcome(delayMs, delayMs)
+  return {
+    isWaiting,
+    isIncluded: hasStarted || isWaiting,
+    isBusy: freeAtMs === null || nowMs < freeAtMs || isRetrying,
+    freeAtMs,
+    doneAtMs: isWaiting ? null : afterOutcome(monitorMs, Math.max(delayMs, monitorMs)),
+    failure,
+    deadlineAtMs: failure === null ? deadlineAtMs : null,
+  }
+}
+
+const isCreatedByUpdate = (task: TaskView, service: ServiceView): boolean =>
+  task.body.IsUpdate === true && task.specVersion === service.specVersion
+
+/** An engine restart or a reboot ended the task, which is no evidence against its spec. */
+const wasInterrupted = (task: TaskView): boolean => task.body.Status.Err === interruptedErr
+
+/** Whether a task shows that the update failed in its slot. The reaper keeps one such task. */
+export const isFailedAttempt = (task: TaskView, service: ServiceView): boolean =>
+  isCreatedByUpdate(task, service) &&
+  hasEndedByItself(task) &&
+  !wasInterrupted(task) &&
+  (runningAtMs(task) === null || runTimeMs(task) < service.rollout.monitorMs)
+
+/**
+ * Whether the slot's next task is the first real attempt with the current spec: the last task was
+ * replaced by the update, was interrupted, or is dirty.
+ */
+export function awaitsFirstAttempt(tasks: readonly TaskView[], service: ServiceView): boolean {
+  const [newest] = newestFirst(tasks)
+  if (newest === undefined) return false
+  if (isUpdating(service) && isCreatedByUpdate(newest, service) && wasInterrupted(newest))
+    return true
+  return newest.stopCause === 'updated' || isTaskDirty(newest, service, undefined)
+}
+
+interface Pending {
+  readonly task: TaskView
+  readonly sinceMs: number
+}
+
+/** Returns the task on which the slot is waiting, and since when. Null if it is not waiting. */
+function pendingSince(
+  { tasks, dirty, successor, isBlocked = false }: SlotTasks,
+  service: ServiceView,
+  { hasStarted, isVacant }: { readonly hasStarted: boolean; readonly isVacant: boolean },
+): Pending | null {
+  const [newest] = newestFirst(tasks)
+  if (isVacant && newest !== undefined) {
+    return { task: newest, sinceMs: Math.max(newest.updatedAtMs, startedAtMs(service)) }
+  }
+  if (hasStarted && successor !== null && successor.state !== 'running') {
+    return { task: successor, sinceMs: successor.createdAtMs }
+  }
+  const [first] = dirty
+  if (!isBlocked || first === undefined || successor !== null) return null
+  return { task: first, sinceMs: startedAtMs(service) }
+}
+
+/** How long a new task of `service` may take to run. */
+export const deadlineMs = (service: ServiceView): number =>
+  service.mesh.updateDeadlineMs ?? defaultUpdateDeadlineMs
+
+function failureOf(created: readonly TaskView[], service: ServiceView): UpdateFailure | null {
+  const task = created.find((one) => isFailedAttempt(one, service))
+  return task === undefined ? null : { kind: 'ended-early', task }
+}
+
+function missedDeadline(
+  pending: Pending | null,
+  deadlineAtMs: number | null,
+  nowMs: number,
+): UpdateFailure | null {
+  if (pending === null || deadlineAtMs === null || nowMs < deadlineAtMs) return null
+  return { kind: 'no-progress', task: pending.task }
+}
+
+/** A task that missed its deadline delays the update no further. */
+const failedAtMs = ({ kind, task }: UpdateFailure): number =>
+  kind === 'ended-early' ? endedAtMs(task) : Number.NEGATIVE_INFINITY
+
+const runningSinceMs = (task: TaskView): number => runningAtMs(task) ?? task.createdAtMs
+
+function startedAtMs(service: ServiceView): number {
+  const started = parseRfc3339(service.updateStatus?.StartedAt ?? '')
+  return started ?? service.updatedAtMs
+}

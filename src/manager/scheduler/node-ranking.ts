@@ -1,0 +1,87 @@
+// The order in which nodes are chosen, and a way to follow it without comparing all nodes per task.
+import type { NodeId } from '#mesh/base/ids.ts'
+import { shuffled, type Random } from '#mesh/base/random.ts'
+import { partitionPoint, type ClusterLoad } from './cluster-load.ts'
+import type { TaskRequirements } from './filters.ts'
+import type { NodeInfo } from './node-info.ts'
+
+/**
+ * A node on which a service failed this often within five minutes is chosen last for that service.
+ */
+const maxRecentFailures = 5
+
+/** Exceeds the number of tasks on any node, so that the criteria of a rank do not overlap. */
+const rankBase = 2 ** 24
+
+/** Swarm's spread strategy: fewest tasks of the service, then fewest overall. Lower is better. */
+export function rankOf(info: NodeInfo, requirements: TaskRequirements, nowMs: number): number {
+  const { serviceId, slot, replaces } = requirements
+  const isFailing = info.failureCount(serviceId, nowMs) >= maxRecentFailures
+  const ofService = Number(isFailing) * rankBase + info.slotCount(serviceId, slot)
+  return ofService * rankBase + info.runnableWithout(replaces)
+}
+
+/** How a `NodeRanking` judges nodes. */
+export interface RankingRules {
+  readonly rank: (node: NodeId) => number
+  readonly fits: (node: NodeId) => boolean
+  readonly random: Random
+}
+
+/**
+ * Yields the best node for each of a series of equal tasks. Between two calls, the only change may
+ * be the assignment of a task to the node that was returned.
+ *
+ * A node without a task of the service beats all that have one, so the least loaded nodes are probed
+ * for such a node first. If that fails or takes long, all nodes are sorted once.
+ */
+export class NodeRanking {
+  readonly #load: ClusterLoad
+  readonly #rules: RankingRules
+  /** No node below this level is both eligible and free of the service. */
+  #level = 0
+  #probes = 0
+  /** The best node is last. */
+  #sorted: { readonly node: NodeId; readonly rank: number }[] | null = null
+  #previous: NodeId | null = null
+
+  constructor(load: ClusterLoad, rules: RankingRules) {
+    this.#load = load
+    this.#rules = rules
+  }
+
+  /** Returns null if the task fits no node. */
+  next(): NodeId | null {
+    return (this.#sorted === null ? this.#probe() : null) ?? this.#takeSorted()
+  }
+
+  #probe(): NodeId | null {
+    const { levels, nodeCount } = this.#load
+    const { rank, fits, random } = this.#rules
+    for (; this.#level < levels.length && this.#probes < nodeCount; this.#level++) {
+      const nodes = levels[this.#level] ?? []
+      const start = nodes.length === 0 ? 0 : random.below(nodes.length)
+      for (let at = 0; at < nodes.length; at++) {
+        const node = nodes[(start + at) % nodes.length]
+        if (node !== undefined && rank(node) < rankBase && fits(node)) return node
+        this.#probes++
+      }
+    }
+    return null
+  }
+
+  #takeSorted(): NodeId | null {
+    const { rank, fits, random } = this.#rules
+    this.#sorted ??= shuffled(this.#load.levels.flat().filter(fits), random)
+      .map((node) => ({ node, rank: rank(node) }))
+      .sort((left, right) => right.rank - left.rank)
+    if (this.#previous !== null) {
+      const entry = { node: this.#previous, rank: rank(this.#previous) }
+      const at = partitionPoint(this.#sorted, (other) => other.rank > entry.rank)
+      this.#sorted.splice(at, 0, entry)
+    }
+    do this.#previous = this.#sorted.pop()?.node ?? null
+    while (this.#previous !== null && !fits(this.#previous))
+    return this.#previous
+  }
+}

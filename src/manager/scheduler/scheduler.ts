@@ -1,0 +1,294 @@
+import type { NodeId } from '#mesh/base/ids.ts'
+import { SeededRandom, type Random } from '#mesh/base/random.ts'
+import type { Allocator } from '../allocator/allocator.ts'
+import type { Task } from '#model/docker.ts'
+import { jsonEqual } from '#model/json-equal.ts'
+import type { NodeView } from '#model/node.ts'
+import { presenceOf, type Observed } from '#model/observed.ts'
+import type { TaskView } from '#model/task.ts'
+import type { ClusterLoad } from './cluster-load.ts'
+import { explain, formatPendingError, type Explanation, type NodeRejection } from './explain.ts'
+import {
+  claimOnNode,
+  filters,
+  type Candidate,
+  type Filter,
+  type TaskRequirements,
+} from './filters.ts'
+import { NodeInfo } from './node-info.ts'
+import { NodeRanking, rankOf } from './node-ranking.ts'
+import { applySpreadPreferences } from './spread.ts'
+
+/** A pass stops assigning after it has compared this many nodes one by one, to bound its time. */
+const maxComparedNodes = 30_000
+
+/** The state that the scheduler reads and edits. The orchestrator's `ChangeSet` implements it. */
+export interface SchedulerStore {
+  readonly nowMs: number
+  /** `nowMs` as RFC 3339. */
+  readonly timestamp: string
+  readonly random: Random
+  readonly catalog: { readonly index: number }
+  readonly allocator: Allocator
+  /** It includes the edits made through this store. */
+  readonly load: ClusterLoad
+  nodes(): readonly NodeView[]
+  node(id: NodeId): NodeView | undefined
+  tasks(): readonly TaskView[]
+  task(id: string): TaskView | undefined
+  tasksOf(serviceId: string): readonly TaskView[]
+  patchTask(task: TaskView, patch: Partial<Task>): TaskView
+}
+
+/** The node for a task, or why there is none. */
+export type NodeSelection =
+  /** With `startsAfter`, the task fits only once that task has terminated. */
+  | { readonly kind: 'node'; readonly node: NodeId; readonly startsAfter?: TaskView }
+  | { readonly kind: 'none'; readonly explanation: Explanation }
+
+/**
+ * Assigns tasks to nodes: filters the nodes, applies spread preferences, and picks the least
+ * loaded. One instance serves one pass.
+ */
+export class Scheduler {
+  readonly #store: SchedulerStore
+  readonly #observed: Observed
+  readonly #seed: number
+  #assignments = 0
+  #comparedNodes = 0
+
+  constructor(store: SchedulerStore, observed: Observed) {
+    this.#store = store
+    this.#observed = observed
+    this.#seed = store.random.below(2 ** 32)
+  }
+
+  /** Whether the pass has used up its time, so that unassigned tasks may remain. */
+  get isExhausted(): boolean {
+    return this.#comparedNodes >= maxComparedNodes
+  }
+
+  /** Selects the best node without assigning anything. Ties break at random. */
+  selectNode(requirements: TaskRequirements): NodeSelection {
+    const all = this.#store.nodes().flatMap(({ id }) => this.#candidate(id) ?? [])
+    const rejections: NodeRejection[] = []
+    const eligible: Candidate[] = []
+    for (const candidate of all) {
+      const rejection = runFilters(candidate, requirements, filters)
+      if (rejection === null) eligible.push(candidate)
+      else rejections.push(rejection)
+    }
+    const spread = applySpreadPreferences(eligible, requirements, all)
+    const ranks = spread.map(({ info }) => rankOf(info, requirements, this.#store.nowMs))
+    const lowest = Math.min(...ranks)
+    const best = spread.filter((_, at) => ranks[at] === lowest)
+    const chosen = best[this.#tieBreaker().below(Math.max(1, best.length))]
+    if (chosen === undefined) return { kind: 'none', explanation: explain(rejections) }
+    // Only a success counts, so that tasks which fit nowhere cannot keep others from their turn.
+    this.#comparedNodes += all.length
+    return { kind: 'node', node: chosen.node.id }
+  }
+
+  /** Whether a task fits any node. */
+  fitsAnyNode(requirements: TaskRequirements): boolean {
+    return this.#store.nodes().some(({ id }) => this.checkNode(id, requirements) === null)
+  }
+
+  /**
+   * Returns a function that selects a node for each of a series of tasks like `task`. They must
+   * replace no task, and each must be assigned before the next call.
+   */
+  selectNodesLike({ serviceId, spec }: TaskView): () => NodeSelection {
+    const { load, nowMs } = this.#store
+    const requirements = { serviceId, spec, slot: -1 }
+    const ranking = new NodeRanking(load, {
+      rank: (node) => rankOf(load.infoOf(node), requirements, nowMs),
+      fits: (node) => this.checkNode(node, requirements) === null,
+      random: this.#tieBreaker(),
+    })
+    let failure: NodeSelection | undefined
+    return () => {
+      if (failure !== undefined) return failure
+      const node = spec.spreadDescriptors.length === 0 ? ranking.next() : null
+      if (node !== null) return { kind: 'node', node }
+      const selection = this.selectNode(requirements)
+      if (selection.kind === 'none') failure = selection
+      return selection
+    }
+  }
+
+  /** A choice does not depend on how many selections without an assignment preceded it. */
+  #tieBreaker(): Random {
+    return new SeededRandom(this.#seed + this.#assignments)
+  }
+
+  /**
+   * Selects a node for a task of a replicated service. A start-first successor that fits nowhere
+   * beside its predecessor falls back to stop-first, unless another slot is about to free capacity.
+   */
+  selectNodeFor(task: TaskView): NodeSelection {
+    const { serviceId, spec, slot } = task
+    // A task that may already start no longer waits for its predecessor, which can reappear when a
+    // lost node returns.
+    const isWaiting = task.desired === 'ready'
+    const replaces = isWaiting ? this.#store.task(task.body.StartsAfter ?? '') : undefined
+    const selection = this.selectNode({ serviceId, spec, slot, replaces })
+    if (selection.kind === 'node' || replaces !== undefined || task.body.IsUpdate !== true)
+      return selection
+    const live = this.#store.tasksOf(serviceId).filter((other) => this.#isLive(other))
+    const old = live.find((other) => other.slot === slot && other.isRunnable)
+    if (old === undefined || willFreeCapacity(live)) return selection
+    const stopFirst = this.selectNode({ serviceId, spec, slot, replaces: old })
+    return stopFirst.kind === 'node' ? { ...stopFirst, startsAfter: old } : selection
+  }
+
+  #isLive({ node, hasEnded }: TaskView): boolean {
+    return !hasEnded && node !== null && this.#candidate(node)?.presence === 'alive'
+  }
+
+  /** Returns why a task does not fit on this node, or null if it does. */
+  checkNode(node: NodeId, requirements: TaskRequirements): NodeRejection | null {
+    const candidate = this.#candidate(node)
+    if (candidate === undefined) return { filter: 'readiness', reason: 'removed' }
+    return runFilters(candidate, requirements, filters)
+  }
+
+  /** Assigns a task to a node that passed the filters, with its addresses, and adds it to the load. */
+  assign(task: TaskView, node: NodeId): TaskView {
+    const Addresses = task.spec.overlayIds.map((id) =>
+      this.#store.allocator.allocateTaskAddress(id),
+    )
+    const assigned = this.#store.patchTask(task, {
+      NodeID: node,
+      ...this.#claimGenericResources(task, node),
+      ...(Addresses.length > 0 && { Addresses }),
+      Generation: this.#store.catalog.index + 1,
+      Status: {
+        Timestamp: this.#store.timestamp,
+        State: 'assigned',
+        Message: 'assigned to a node',
+      },
+    })
+    this.#assignments++
+    return assigned
+  }
+
+  #claimGenericResources({ id, spec }: TaskView, node: NodeId): Pick<Task, 'GenericResources'> {
+    if (spec.genericResources.size === 0) return {}
+    const [candidate, task] = [this.#candidate(node), this.#store.task(id)]
+    if (candidate === undefined) return {}
+    const predecessor = task?.desired === 'ready' ? task.body.StartsAfter : undefined
+    const claim = claimOnNode(candidate, spec, this.#store.task(predecessor ?? ''))
+    return claim.kind === 'claimed' ? { GenericResources: claim.resources } : {}
+  }
+
+  #candidate(id: NodeId): Candidate | undefined {
+    const { allocator, load } = this.#store
+    const node = this.#store.node(id)
+    if (node === undefined) return undefined
+    const presence = presenceOf(this.#observed, id)
+    const record = this.#observed.nodes.get(id)
+    const isFollowing = this.#observed.contacts.get(id)?.isFollowing !== false
+    return { node, presence, record, isFollowing, info: load.infoOf(id), allocator }
+  }
+}
+
+/** Whether a task is stopping, or will be when its start-first successor runs. */
+function willFreeCapacity(live: readonly TaskView[]): boolean {
+  const replaced = new Set(live.map((task) => task.body.StartsAfter))
+  const remaining = live.filter((task) => !replaced.has(task.id))
+  return (
+    remaining.some((task) => !task.isRunnable) ||
+    new Set(remaining.map(({ slot }) => slot)).size < remaining.length
+  )
+}
+
+/**
+ * Assigns the unassigned runnable tasks, oldest first, and marks those that fit nowhere as pending.
+ *
+ * @param onPending - Receives each task that fits nowhere.
+ */
+export function scheduleTasks(
+  store: SchedulerStore,
+  scheduler: Scheduler,
+  onPending: (task: TaskView, explanation: Explanation) => void,
+): void {
+  const tasks = store.tasks().filter((task) => task.isRunnable)
+  const unassigned = tasks.filter((task) => task.node === null)
+  if (unassigned.length === 0) return
+  const select = seriesSelector(scheduler, tasks)
+  for (const task of unassigned.sort((left, right) => left.createdAtMs - right.createdAtMs)) {
+    if (scheduler.isExhausted) return
+    const selection = select(task)
+    if (selection.kind === 'node') {
+      const StartsAfter = selection.startsAfter?.id
+      if (StartsAfter !== undefined) store.patchTask(task, { StartsAfter, DesiredState: 'ready' })
+      scheduler.assign(task, selection.node)
+      continue
+    }
+    markPending(store, task, formatPendingError(selection.explanation))
+    onPending(task, selection.explanation)
+  }
+}
+
+/** Lets successive tasks with one spec share a ranking of the nodes, if each has its slot to itself. */
+function seriesSelector(
+  scheduler: Scheduler,
+  runnable: readonly TaskView[],
+): (task: TaskView) => NodeSelection {
+  const tasksInSlot = new Map<string, Map<number, number>>()
+  for (const { serviceId, slot } of runnable) {
+    const counts = tasksInSlot.getOrInsertComputed(serviceId, () => new Map())
+    counts.set(slot, (counts.get(slot) ?? 0) + 1)
+  }
+  let series: { readonly first: TaskView; readonly next: () => NodeSelection } | null = null
+  return (task) => {
+    const isAlone = tasksInSlot.get(task.serviceId)?.get(task.slot) === 1
+    if (!isAlone || task.body.StartsAfter !== undefined) {
+      series = null
+      return scheduler.selectNodeFor(task)
+    }
+    if (series === null || !hasSameRequirements(series.first, task)) {
+      series = { first: task, next: scheduler.selectNodesLike(task) }
+    }
+    return series.next()
+  }
+}
+
+const hasSameRequirements = (left: TaskView, right: TaskView): boolean =>
+  left.serviceId === right.serviceId &&
+  jsonEqual(left.body.Spec, right.body.Spec) &&
+  jsonEqual(left.body.HostPorts, right.body.HostPorts)
+
+function markPending(store: SchedulerStore, task: TaskView, err: string): void {
+  const { State, Timestamp, Err } = task.body.Status
+  if (State === 'pending' && Err === err) return
+  const since = State === 'pending' ? Timestamp : store.timestamp
+  store.patchTask(task, {
+    Status: { Timestamp: since, State: 'pending', Message: 'waiting for a node', Err: err },
+  })
+}
+
+/** Runs only the filters that ignore a node's health and load. Returns null if the node passes. */
+export function checkStaticFilters(
+  node: NodeView,
+  requirements: TaskRequirements,
+): NodeRejection | null {
+  const healthy = { presence: 'alive', record: undefined, isFollowing: true } as const
+  return runFilters({ node, ...healthy, info: idleNode }, requirements, staticFilters)
+}
+
+const idleNode = new NodeInfo()
+const staticFilters = filters.filter((filter) => filter.isStatic)
+
+function runFilters(
+  candidate: Candidate,
+  requirements: TaskRequirements,
+  pipeline: readonly Filter[],
+): NodeRejection | null {
+  for (const filter of pipeline) {
+    const reason = filter.check(candidate, requirements)
+    if (reason !== null) return { filter: filter.name, reason }
+  }
+  return null
+}

@@ -1,0 +1,216 @@
+// Chooses the address that other nodes use to reach this one, and follows it when the machine is
+// renumbered.
+
+import { networkInterfaces } from 'node:os'
+import type { Clock } from '#mesh/base/clock.ts'
+import { parseHostPort } from '#mesh/base/host-port.ts'
+import type { NodeId } from '#mesh/base/ids.ts'
+import { isLoopbackIp } from '#mesh/base/ip-address.ts'
+import type { Log } from '#mesh/base/log.ts'
+import { MeshError } from '#mesh/base/mesh-error.ts'
+import type { MemberAddress } from '#mesh/catalog/policy.ts'
+import { isLocalAddress, sourceAddressFor } from '#mesh/transport/local-address.ts'
+import type { Config } from './config.ts'
+
+/** This machine's addresses and routes, as an interface so that tests can fake them. */
+export interface HostNetwork {
+  /** Returns whether `address` is assigned to this machine. */
+  has(address: string): Promise<boolean>
+  /** The source address of the route to `target`; null if there is no route. */
+  sourceFor(target: string): Promise<string | null>
+  /** IPv4 addresses of its interfaces, without loopback and the bridges of containers. */
+  addresses(): readonly string[]
+}
+
+/** The real network configuration of this machine. */
+export const hostNetwork: HostNetwork = {
+  has: isLocalAddress,
+  sourceFor: sourceAddressFor,
+  addresses: () => hostAddressesOf(networkInterfaces()).map(({ address }) => address),
+}
+
+/** Lists the IPv4 addresses of the interfaces, without loopback and the bridges of containers. */
+export const hostAddressesOf = (
+  interfaces: NodeJS.Dict<readonly { address: string; family: string; internal: boolean }[]>,
+): { readonly name: string; readonly address: string }[] =>
+  Object.entries(interfaces)
+    .filter(([name]) => !/^(?:docker|br-|veth|virbr|cni|podman|mesh|m[bt]-)/.test(name))
+    .flatMap(([name, addresses = []]) => addresses.map((each) => ({ ...each, name })))
+    .filter(({ family, internal }) => family === 'IPv4' && !internal)
+
+/** The inputs of `chooseAdvertiseAddress`. All addresses are IP addresses without a port. */
+export interface AddressInputs {
+  /** From `--advertise-addr` or a specific `--listen-addr`. */
+  readonly configured: string | null
+  /** The address that the node was given or chose at its first start. */
+  readonly preferred: string | null
+  /** The address that the node advertised last. */
+  readonly current: string | null
+  /** Hosts of the other members, managers first; for a joining node, the host of `--join`. */
+  readonly peers: readonly string[]
+}
+
+/** A documentation address (RFC 5737), which only the default route matches. */
+const internetHost = '192.0.2.1'
+const maxPeersTried = 5
+const checkPeriodMs = 2000
+
+/** The cluster's members as this node knows them, and its own id. */
+interface KnownMembers {
+  readonly members: readonly MemberAddress[]
+  readonly self: NodeId
+}
+
+/** Extracts this node's host and the other members' hosts from the cluster's member list. */
+function knownHosts({ members, self }: KnownMembers): Pick<AddressInputs, 'current' | 'peers'> {
+  const selfMember = members.find(({ node }) => node === self)
+  const peers = members
+    .filter((member) => member !== selfMember)
+    .sort((left, right) => left.role.localeCompare(right.role))
+    .map(({ gossipAddress }) => parseHostPort(gossipAddress)?.host ?? gossipAddress)
+  return { current: parseHostPort(selfMember?.gossipAddress ?? '')?.host ?? null, peers }
+}
+
+/**
+ * Chooses the address that the other nodes use for this one: the configured one, else the preferred
+ * one while the machine has it, else the source of the route to a member. A member without such a
+ * route, as early in a boot, keeps its last address. Only a node that is alone falls back to the
+ * default route, any interface and at last loopback.
+ *
+ * @throws MeshError `config/invalid` if a loopback address would cut the node off from its cluster.
+ */
+export async function chooseAdvertiseAddress(
+  { configured, preferred, current, peers }: AddressInputs,
+  network: HostNetwork,
+): Promise<string> {
+  const remotePeers = peers.filter((peer) => !isLoopbackIp(peer))
+  const last = current === null || isLoopbackIp(current) ? null : current
+  if (configured !== null) {
+    if (!isLoopbackIp(configured) || last === null || remotePeers.length === 0) return configured
+    const reason = `--advertise-addr or --listen-addr is ${configured}, which the other nodes cannot reach; they know this node as ${last}`
+    throw new MeshError({ code: 'config/invalid', reason })
+  }
+  if (preferred !== null && !isLoopbackIp(preferred) && (await network.has(preferred))) {
+    return preferred
+  }
+  for (const peer of (remotePeers.length > 0 ? remotePeers : peers).slice(0, maxPeersTried)) {
+    const source = await network.sourceFor(peer)
+    if (source !== null) return source
+  }
+  if (last !== null && (peers.length > 0 || (await network.has(last)))) return last
+  return (await network.sourceFor(internetHost)) ?? network.addresses()[0] ?? last ?? '127.0.0.1'
+}
+
+/** Dependencies of `watchAdvertiseAddress`. */
+export interface AddressWatchDeps {
+  readonly inputs: () => AddressInputs
+  readonly onChange: (address: string) => void
+  readonly network: HostNetwork
+  readonly clock: Clock
+  readonly log: Log
+}
+
+/**
+ * Repeats the choice while the daemon runs, and reports another address once two checks in a row
+ * agree on it. A configured address never changes; its loss is logged.
+ *
+ * @returns The function that stops the checks.
+ */
+export function watchAdvertiseAddress(deps: AddressWatchDeps): () => void {
+  const { network, log } = deps
+  let candidate: string | null = null
+  let wasLocal = false
+  let isStopped = false
+  const check = async (): Promise<void> => {
+    const inputs = deps.inputs()
+    if (inputs.configured !== null) {
+      const isLocal = await network.has(inputs.configured)
+      if (wasLocal && !isLocal) {
+        const message = 'this machine lost its configured address; restart meshd with the new one'
+        log.warn({ address: inputs.configured }, message)
+      }
+      wasLocal = isLocal
+      return
+    }
+    const chosen = await chooseAdvertiseAddress(inputs, network)
+    if (chosen === candidate && chosen !== inputs.current && !isStopped) deps.onChange(chosen)
+    candidate = chosen
+  }
+  const cancel = deps.clock.every(checkPeriodMs, () => {
+    check().catch((error: unknown) =>
+      log.warn({ err: error }, 'cannot check the advertise address'),
+    )
+  })
+  return () => {
+    isStopped = true
+    cancel()
+  }
+}
+
+/** Tracks the address that a daemon advertises: chosen at start, then checked periodically. */
+export class AdvertiseAddress {
+  readonly #configured: string | null
+  readonly #preferred: string
+  readonly #log: Log
+  #current: string
+
+  private constructor(inputs: AddressInputs, address: string, log: Log) {
+    this.#configured = inputs.configured
+    this.#preferred = inputs.preferred ?? address
+    this.#current = address
+    this.#log = log
+    this.#logChange(inputs.current)
+  }
+
+  /**
+   * Makes the choice at start.
+   *
+   * @param membership - The members that the data directory lists. Null on a node's first start.
+   * @param savedPreference - The preferred address of the saved settings, if there is one.
+   * @throws MeshError `config/invalid`, as `chooseAdvertiseAddress` does.
+   */
+  static async choose(
+    config: Pick<Config, 'advertiseAddr' | 'join'>,
+    membership: KnownMembers | null,
+    savedPreference: string | null,
+    log: Log,
+  ): Promise<AdvertiseAddress> {
+    const known =
+      membership === null
+        ? { current: null, peers: config.join === null ? [] : [config.join.host] }
+        : knownHosts(membership)
+    const preferred = membership === null ? null : (savedPreference ?? known.current)
+    const inputs = { ...known, configured: config.advertiseAddr, preferred }
+    return new AdvertiseAddress(inputs, await chooseAdvertiseAddress(inputs, hostNetwork), log)
+  }
+
+  get current(): string {
+    return this.#current
+  }
+
+  /** Updates `current` when the address changes, then calls `onChange`. Returns a stop function. */
+  watch(node: KnownMembers, clock: Clock, onChange: () => void): () => void {
+    return watchAdvertiseAddress({
+      inputs: () => ({
+        peers: knownHosts(node).peers,
+        current: this.#current,
+        configured: this.#configured,
+        preferred: this.#preferred,
+      }),
+      onChange: (address) => {
+        const from = this.#current
+        this.#current = address
+        onChange()
+        this.#logChange(from)
+      },
+      network: hostNetwork,
+      clock,
+      log: this.#log,
+    })
+  }
+
+  #logChange(from: string | null): void {
+    if (from === null || from === this.#current) return
+    this.#log.warn({ from, to: this.#current }, 'the advertise address has changed')
+  }
+}

@@ -1,0 +1,210 @@
+// The commands and flags of `meshd`. Its help, man page, completion and reference come from here.
+
+import { Command, InvalidArgumentError, Option } from 'commander'
+import { addCompletion } from '#platform/completion/completion-command.ts'
+import { productVersion } from '#platform/runtime/paths.ts'
+import { defaultConfigFile } from './config-file.ts'
+
+/** What the commands do. Each gets the flags that were given, by camelCase name. */
+export interface DaemonActions<DevFlags> {
+  readonly up: (flags: Record<string, unknown>) => Promise<void>
+  readonly dev: (flags: DevFlags) => Promise<void>
+}
+
+/** Parser of a single-valued flag. It rejects a repeated flag instead of silently using one value. */
+function once(value: string, previous: string | undefined): string {
+  if (previous !== undefined) throw new InvalidArgumentError('The flag was given twice.')
+  return value
+}
+
+/** Parser of a repeatable flag. */
+const collect = (value: string, values: readonly string[] = []): string[] => [...values, value]
+
+/** Defines the command line. Parsing throws a `CommanderError` instead of ending the process. */
+export function createDaemonProgram<DevFlags>(actions: DaemonActions<DevFlags>): Command {
+  const program = new Command('meshd')
+    .description('Run a node of a cluster that schedules containers and routes traffic to them')
+    .version(productVersion, '-V, --version', 'Print the version')
+    .helpOption('-h, --help', 'Show help')
+    .helpCommand('help [command]', 'Show help for a command')
+    .addHelpText(
+      'after',
+      `
+Run "meshd dev" to try a cluster on this machine, and "meshd up --help" for the
+flags of a node. Use meshctl, or docker -H, to manage a running cluster.`,
+    )
+    .configureHelp({ minWidthToWrap: 30 })
+    .enablePositionalOptions()
+    .exitOverride()
+
+  // Defaults are only named in the texts: `parseConfig` must know which flags were really given.
+  program
+    .command('up')
+    .summary('Start this node: create, join or rejoin a cluster')
+    .description(
+      'Start this node. The first start creates a cluster, or joins one with --join. Later starts ' +
+        'rejoin that cluster and need no flags.',
+    )
+    .optionsGroup('Cluster:')
+    .option(
+      '--standby',
+      'Without a cluster, wait for "swarm init" or "swarm join" instead of creating one',
+    )
+    .option(
+      '--join <token@host:port>',
+      'Join an existing cluster; "meshctl swarm join-token" on a manager prints the value',
+      once,
+    )
+    .option(
+      '--autolock',
+      'Encrypt the keys of managers on disk, so that a restarted manager waits for "meshctl swarm ' +
+        'unlock" (new cluster only)',
+    )
+    .option(
+      '--force-new-cluster',
+      'Recover from a lost quorum: keep the cluster state and continue as the only manager. Use it ' +
+        'once, on one manager',
+    )
+    .optionsGroup('Node:')
+    .option(
+      '--config <file>',
+      `YAML file of settings (default: ${defaultConfigFile}, if it exists and --data-dir is not given)`,
+      once,
+    )
+    .option('--name <name>', 'Node name (default: the host name)', once)
+    .option('--label <key=value>', 'Engine label for placement constraints (repeatable)', collect)
+    .option(
+      '--availability <active|pause|drain>',
+      'Whether the node accepts tasks (first start only; default: active)',
+      once,
+    )
+    .option('--data-dir <dir>', "Directory for the node's state (default: /var/lib/meshd)", once)
+    .option(
+      '--max-log-bytes <n>',
+      "Maximum size of a manager's Raft log, not counting two snapshots (default: 67108864)",
+      once,
+    )
+    .option('--reset-settings', 'Discard the saved settings and use defaults for absent flags')
+    .optionsGroup('Network:')
+    .option('--socket <path>', 'Unix socket of the API (default: /run/meshd.sock)', once)
+    .option('--socket-group <group>', "Group that may use the socket (default: the daemon's)", once)
+    .option(
+      '--listen-addr <ip>',
+      'Address to listen on for traffic from other nodes (default: 0.0.0.0)',
+      once,
+    )
+    .option(
+      '--advertise-addr <ip>',
+      'Address that other nodes use to reach this one (default: --listen-addr if it is a single ' +
+        "address, otherwise chosen from the machine's routes)",
+      once,
+    )
+    .option('--advertise-port <port>', 'Port at which other nodes reach --port, behind NAT', once)
+    .option(
+      '--data-path-addr <ip>',
+      'Address that other nodes use for service traffic (default: the advertise address)',
+      once,
+    )
+    .option(
+      '--publish-addr <ip>',
+      'Address of published ports, including host mode (default: all IPv4 and IPv6 addresses, or ' +
+        '--listen-addr if that is loopback)',
+      once,
+    )
+    .option('--port <port>', 'TCP port for joins and API calls between nodes (default: 2377)', once)
+    .option('--gossip-port <port>', 'TCP and UDP port for Raft and gossip (default: 7946)', once)
+    .option(
+      '--data-path-port <port>',
+      'TCP port for service traffic between nodes (default: 4789)',
+      once,
+    )
+    .optionsGroup('Tasks and ingress:')
+    .option(
+      '--runtime <docker|process>',
+      'Run tasks as Docker containers or as plain processes (default: docker)',
+      once,
+    )
+    .option(
+      '--docker-socket <path>',
+      'Unix socket of the Docker engine (default: /var/run/docker.sock)',
+      once,
+    )
+    .option(
+      '--secrets-dir <path>',
+      'A tmpfs for the secrets and configs of tasks (default: /run or /dev/shm)',
+      once,
+    )
+    .option(
+      '--host-commands <allow|deny>',
+      'Whether --runtime process may run commands other than the built-in image (default: allow)',
+      once,
+    )
+    .option('--ingress-workers <n>', 'Most ingress threads (default: one per core)', once)
+    .option(
+      '--ingress-engine <auto|io_uring|node>',
+      'I/O engine of the ingress (default: auto, which uses io_uring where it is available)',
+      once,
+    )
+    .option(
+      '--ingress-handover-timeout <duration>',
+      'How long the old ingress keeps its open connections after an upgrade (default: 1h)',
+      once,
+    )
+    .optionsGroup('Monitoring:')
+    .option(
+      '--metrics-addr <ip:port>',
+      'Serve Prometheus metrics at /metrics, without TLS or authentication (default: off)',
+      once,
+    )
+    .option(
+      '--log-format <json|pretty>',
+      'Log format (default: pretty on a terminal, otherwise json)',
+      once,
+    )
+    .option('--log-level <debug|info|warn|error>', 'Minimum log level (default: info)', once)
+    .addHelpText(
+      'after',
+      `
+Every flag is also an environment variable, such as MESHD_DATA_DIR=/srv/meshd,
+MESHD_AUTOLOCK=true or MESHD_LABEL=a=1,b=2, and a key of the configuration
+file, such as "data-dir: /srv/meshd". A flag overrides its variable, and both
+override the file.
+
+Flags and variables are saved in the data directory and apply to later starts,
+except --config, --join, --force-new-cluster, --autolock, --availability,
+--log-format and --log-level.
+
+Signals:
+  SIGTERM, SIGINT  Stop the daemon and its ingress, after connections drain
+  SIGUSR2          Stop only the daemon; the next one adopts the running ingress
+
+Examples:
+  meshd up                                    Create or rejoin a cluster
+  meshd up --join SWMTKN-1-...@10.0.0.1:2377  Join a cluster`,
+    )
+    .action(actions.up)
+
+  program
+    .command('dev')
+    .summary('Run a local cluster with a demo service')
+    .description(
+      'Run a cluster on this machine, with one node per loopback address and a demo service. ' +
+        'Ctrl-C stops it and deletes its data.',
+    )
+    .option('--nodes <n>', 'Number of nodes, 1 to 9', '3')
+    .addOption(
+      new Option('--runtime <runtime>', 'Run tasks as Docker containers or as plain processes')
+        .choices(['docker', 'process'])
+        .default('process'),
+    )
+    .option('--docker-socket <path>', 'Unix socket of the Docker engine', '/var/run/docker.sock')
+    .option(
+      '--allow-host-commands',
+      'Let services run their commands on this machine, as the current user and without isolation',
+    )
+    .option('--verbose', "Show the nodes' logs")
+    .action(actions.dev)
+
+  addCompletion(program, (text) => void process.stdout.write(text))
+  return program
+}

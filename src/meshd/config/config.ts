@@ -1,0 +1,289 @@
+// Parses and validates the settings of `meshd up`: flags, `MESHD_*` variables, the configuration
+// file and saved settings.
+
+import { isIPv6 } from 'node:net'
+import * as z from 'zod'
+import { parseHostPort, type HostPort } from '#mesh/base/host-port.ts'
+import { canonicalIp, isBindableIp, isLoopbackIp } from '#mesh/base/ip-address.ts'
+import { MeshError } from '#mesh/base/mesh-error.ts'
+import { isWildcard } from '#mesh/transport/local-address.ts'
+import { parseGoDuration } from '#model/formats/units.ts'
+import { defaultHandoverTimeoutMs } from '#wire/ingress-handover.ts'
+import { currentEngineName } from '#wire/ingress-settings.ts'
+
+type RawSettings = Readonly<Record<string, unknown>>
+
+/**
+ * The settings that `parseConfig` converts or renames. All others pass into `Config` as they are.
+ */
+type ConvertedName = 'socket' | 'port' | 'join' | 'label' | 'publishAddr' | 'logFormat'
+
+/** The settings of `meshd up`, validated and with all defaults applied. */
+export interface Config extends Readonly<Omit<Settings, ConvertedName | 'resetSettings'>> {
+  /**
+   * The flags and variables of this start, unparsed, by camelCase name. May hold the join token.
+   */
+  readonly explicit: RawSettings
+  /** The saved flags of earlier starts that this one does not override. */
+  readonly inherited: RawSettings
+  /** The settings of the configuration file, unparsed. They are never saved. */
+  readonly file: RawSettings
+  readonly socketPath: string
+  readonly controlPort: number
+  /** The cluster to join on the first start. */
+  readonly join: JoinSetting | null
+  readonly labels: Readonly<Record<string, string>>
+  /** Bind address of published ports, in canonical form. `0.0.0.0` includes all IPv6 addresses. */
+  readonly publishAddr: string
+  readonly logFormat: 'json' | 'pretty'
+}
+
+/** The parsed value of `--join`: a join token and the control address of a manager. */
+export interface JoinSetting extends HostPort {
+  readonly token: string
+}
+
+/** Accepts decimal digits only: `0x10` and `1e3` are more likely typing errors than numbers. */
+const integer = (min: number, max: number) =>
+  z
+    .string()
+    .regex(/^\d{1,9}$/, `must be a number from ${min} to ${max}`)
+    .transform(Number)
+    .pipe(z.int().min(min).max(max))
+const port = integer(1, 65_535)
+const ip = z.union([z.ipv4(), z.ipv6()], { error: 'must be an IP address' })
+
+/** A flag without a value is `true`; its environment variable is text. */
+const toggle = z
+  .union([z.boolean(), z.stringbool()], { error: 'must be true or false' })
+  .default(false)
+
+/** A Go duration of up to a week, in milliseconds. */
+const duration = z
+  .string()
+  .transform((text) => parseGoDuration(text) ?? -1)
+  .refine((ms) => ms >= 0 && ms <= 168 * 3_600_000, 'must be a duration such as 30m, at most 168h')
+
+const keyValue = z.string().regex(/^[^=\s]+=.*$/, 'must be KEY=VALUE')
+const nodeName = z.string().regex(/^[a-zA-Z0-9](?:[a-zA-Z0-9.-]{0,61}[a-zA-Z0-9])?$/)
+
+const ingressEngine = z.enum(['auto', 'io_uring', 'node'], {
+  error: ({ input }) =>
+    currentEngineName(input) === input
+      ? 'must be auto, io_uring or node'
+      : `${String(input)} was renamed to ${String(currentEngineName(input))}`,
+})
+
+const settings = z.strictObject({
+  /** The configuration file; see `config-file.ts`. */
+  config: z.string().min(1).nullable().default(null),
+  dataDir: z.string().min(1).default('/var/lib/meshd'),
+  socket: z.string().min(1).max(100).default('/run/meshd.sock'),
+  socketGroup: z.string().min(1).nullable().default(null),
+  join: z.string().nullable().default(null),
+  /** Recover from the permanent loss of a quorum by continuing as the only manager. */
+  forceNewCluster: toggle,
+  resetSettings: toggle,
+  /** Without a cluster, wait for `swarm init` or `swarm join` instead of creating one. */
+  standby: toggle,
+  /** Enable autolock. It applies only when this start creates a cluster. */
+  autolock: toggle,
+  /** Disk quota of a manager's Raft log, not counting its two snapshots. */
+  maxLogBytes: integer(16 << 20, 999_999_999).default(64 << 20),
+  /** Bind address of the control, gossip and data path ports. */
+  listenAddr: ip.default('0.0.0.0'),
+  publishAddr: ip
+    .refine(isBindableIp, 'must be a unicast address, and not IPv6 link-local')
+    .nullable()
+    .default(null),
+  /** Null: chosen from the machine's routes; see `chooseAdvertiseAddress`. */
+  advertiseAddr: ip
+    .refine((address) => !isWildcard(address), 'must be an address of this machine')
+    .nullable()
+    .default(null),
+  /** Null: `port`. */
+  advertisePort: port.nullable().default(null),
+  /** The address that other nodes use for the data path. Null: the advertise address. */
+  dataPathAddr: ip
+    .refine((address) => !isWildcard(address), 'must be an address of this machine')
+    .nullable()
+    .default(null),
+  port: port.default(2377),
+  gossipPort: port.default(7946),
+  dataPathPort: port.default(4789),
+  /** Where `/metrics` is served without TLS or authentication. Null: only through the API. */
+  metricsAddr: z.string().transform(parseMetricsAddr).nullable().default(null),
+  /** Null: `docker` if the engine responds, otherwise the start fails. */
+  runtime: z.enum(['docker', 'process']).nullable().default(null),
+  /** `deny`: the `process` runtime runs only the built-in image. */
+  hostCommands: z.enum(['allow', 'deny']).default('allow'),
+  dockerSocket: z.string().min(1).default('/var/run/docker.sock'),
+  /** A tmpfs for the secrets and configs of tasks. Null: `/run`, or else `/dev/shm`. */
+  secretsDir: z.string().min(1).nullable().default(null),
+  label: z.array(keyValue).max(100).default([]),
+  /** Null: one per core. */
+  ingressWorkers: integer(1, 256).nullable().default(null),
+  ingressEngine: ingressEngine.default('auto'),
+  /** How long a replaced ingress keeps its connections, in milliseconds. */
+  ingressHandoverTimeout: duration.default(defaultHandoverTimeoutMs),
+  availability: z.enum(['active', 'pause', 'drain']).default('active'),
+  logFormat: z.enum(['json', 'pretty']).nullable().default(null),
+  logLevel: z.enum(['debug', 'info', 'warn', 'error']).default('info'),
+  /** Null: the machine's host name. */
+  name: nodeName.nullable().default(null),
+})
+
+type Settings = z.infer<typeof settings>
+
+/** The camelCase names of all settings. */
+export const settingNames: readonly string[] = Object.keys(settings.shape)
+
+/** Returns what is wrong with an unparsed value of one of `settingNames`, or null if it is valid. */
+export const findSettingProblem = (name: string, value: unknown): string | null =>
+  settings.shape[name as keyof Settings].safeParse(value).error?.issues[0]?.message ?? null
+
+/** The places that settings come from. */
+export interface ConfigSources {
+  /** The flags that were given, by camelCase name, as commander returns them. */
+  readonly flags: RawSettings
+  /** `MESHD_DATA_DIR=…` and so on; unknown `MESHD_` names are errors. */
+  readonly env: Readonly<Record<string, string | undefined>>
+  /** Whether standard error is a terminal, which selects the default log format. */
+  readonly isTerminal: boolean
+  /** The result of `readConfigFile`. */
+  readonly file?: RawSettings
+  /** Flags of earlier starts; see `saved-settings.ts`. */
+  readonly saved?: RawSettings
+}
+
+/**
+ * Parses only the data directory, which holds the saved settings that `parseConfig` needs.
+ *
+ * @throws MeshError `config/invalid`
+ */
+export const parseDataDir = (sources: ConfigSources): string =>
+  parseConfig({
+    flags: { dataDir: explicitSettings(sources)['dataDir'] ?? sources.file?.['dataDir'] },
+    env: {},
+    isTerminal: false,
+  }).dataDir
+
+/** Returns the flags and variables of this start, unparsed, by camelCase name. */
+export const explicitSettings = ({ env, flags }: ConfigSources): RawSettings => ({
+  ...fromEnvironment(env),
+  ...flags,
+})
+
+/**
+ * Parses all settings. Precedence, highest first: flags, environment, configuration file, saved
+ * settings, defaults.
+ *
+ * @throws MeshError `config/invalid`
+ */
+export function parseConfig(sources: ConfigSources): Config {
+  const explicit = explicitSettings(sources)
+  const isReset = toggle.safeParse(explicit['resetSettings']).data === true
+  const saved = Object.entries(isReset ? {} : (sources.saved ?? {}))
+  const { file = {} } = sources
+  const inherited = Object.fromEntries(saved.filter(([key]) => !(key in explicit || key in file)))
+  const result = settings.safeParse({ ...inherited, ...file, ...explicit })
+  if (!result.success) throw invalid(result.error.issues.map(describeIssue).join('; '))
+  const { socket, port: controlPort, join, label, resetSettings: _, ...values } = result.data
+  if (new Set([controlPort, values.gossipPort, values.dataPathPort]).size < 3) {
+    throw invalid('--port, --gossip-port and --data-path-port must differ')
+  }
+  if (values.forceNewCluster && join !== null) {
+    throw invalid(
+      '--force-new-cluster cannot be combined with --join: it recovers the cluster in this data directory',
+    )
+  }
+  if (values.autolock && join !== null) {
+    throw invalid(
+      '--autolock cannot be combined with --join: a joining node follows the setting of its cluster',
+    )
+  }
+  const { advertiseAddr, listenAddr } = values
+  return {
+    ...values,
+    explicit,
+    inherited,
+    file,
+    socketPath: socket,
+    controlPort,
+    join: join === null ? null : parseJoin(join),
+    labels: Object.fromEntries(label.map(splitLabel)),
+    publishAddr: publishAddrOf(result.data),
+    advertiseAddr: advertiseAddr ?? (isWildcard(listenAddr) ? null : listenAddr),
+    logFormat: values.logFormat ?? (sources.isTerminal ? 'pretty' : 'json'),
+  }
+}
+
+/** Returns the address that the data path binds to. */
+export const dataPathHostOf = ({ listenAddr, dataPathAddr }: Config): string =>
+  isWildcard(listenAddr) ? listenAddr : (dataPathAddr ?? listenAddr)
+
+/** Returns whether a setting has a value from any source other than its default. */
+export const isSettingGiven = ({ explicit, file, inherited }: Config, name: string): boolean =>
+  name in explicit || name in file || name in inherited
+
+/** A node on loopback is for local use and may share its machine, so its ports stay on that address. */
+function publishAddrOf({ publishAddr, listenAddr }: Settings): string {
+  const address = canonicalIp(publishAddr ?? (isLoopbackIp(listenAddr) ? listenAddr : '::'))
+  return address === null || isWildcard(address) ? '0.0.0.0' : address
+}
+
+/**
+ * Reads `MESHD_*` variables. An empty one counts as unset, because unit and Compose templates leave
+ * them so.
+ */
+function fromEnvironment(env: ConfigSources['env']): Record<string, unknown> {
+  const values: Record<string, unknown> = {}
+  for (const [name, value] of Object.entries(env)) {
+    if (!name.startsWith('MESHD_') || value === undefined || value === '') continue
+    const key = camelCase(name.slice('MESHD_'.length))
+    values[key] = key === 'label' ? value.split(',') : value
+  }
+  return values
+}
+
+const camelCase = (name: string): string =>
+  name.toLowerCase().replace(/_([a-z])/g, (_, letter: string) => letter.toUpperCase())
+
+const kebabCase = (name: string): string =>
+  name.replace(/[A-Z]/g, (letter) => `-${letter.toLowerCase()}`)
+
+/** Converts a setting's name to its flag: `dataDir` becomes `--data-dir`. */
+export const flagName = (setting: string): string => `--${kebabCase(setting)}`
+
+function splitLabel(text: string): [key: string, value: string] {
+  const at = text.indexOf('=')
+  return [text.slice(0, at), text.slice(at + 1)]
+}
+
+/** Parses `IP:PORT`, with an IPv6 address in brackets. */
+function parseMetricsAddr(text: string, context: z.RefinementCtx): HostPort {
+  const address = parseHostPort(text)
+  if (address !== null && address.port > 0 && ip.safeParse(address.host).success) return address
+  context.addIssue({ code: 'custom', message: 'must be IP:PORT such as 127.0.0.1:9323' })
+  return z.NEVER
+}
+
+/** Parses `TOKEN@HOST[:PORT]`, with an IPv6 address in brackets. */
+function parseJoin(text: string): JoinSetting {
+  const [, token, target = ''] = /^([^@\s]+)@(\S+)$/.exec(text) ?? []
+  const address = parseHostPort(target) ?? parseHostPort(`${target}:2377`)
+  const isHostValid = address !== null && (!/[[\]]/.test(target) || isIPv6(address.host))
+  // The text is not quoted in the error, because it holds a secret.
+  if (token === undefined || !isHostValid || address.port === 0) {
+    throw invalid('--join must be TOKEN@HOST:PORT')
+  }
+  return { token, ...address }
+}
+
+function describeIssue(issue: z.core.$ZodIssue): string {
+  return issue.code === 'unrecognized_keys'
+    ? `unknown setting ${issue.keys.map(kebabCase).join(', ')}`
+    : `${flagName(String(issue.path[0]))}: ${issue.message}`
+}
+
+const invalid = (reason: string): MeshError => new MeshError({ code: 'config/invalid', reason })

@@ -1,0 +1,28 @@
+// The file `version` in the data directory: the newest version of meshd that has written to it.
+
+import type { Disk } from '#mesh/base/disk.ts'
+import { MeshError } from '#mesh/base/mesh-error.ts'
+import { isOlderRelease, isTooFarApart, unstatedVersion } from '#mesh/base/version-skew.ts'
+import { protectedFiles } from '#mesh/node/node-state.ts'
+
+const path = 'version'
+
+/**
+ * Checks that `version` can use the cluster state on `disk`, and records it. After a downgrade the
+ * newer version stays on record, because its objects are still in the log.
+ *
+ * @param disk - Without autolock, so that the check precedes the unlock.
+ * @throws MeshError `daemon/version-skew`
+ */
+export async function checkDataDirVersion(disk: Disk, version: string): Promise<void> {
+  const bytes = await disk.read(path)
+  const written = bytes === null ? unstatedVersion : new TextDecoder().decode(bytes).trim()
+  const isMember = (await disk.read(protectedFiles.anchor)) !== null
+  if (isMember && isTooFarApart(written, version)) {
+    const direction = isOlderRelease(written, version) ? 'upgrade' : 'downgrade'
+    throw new MeshError({ code: 'daemon/version-skew', written, version, direction })
+  }
+  if (written === version || (isMember && isOlderRelease(version, written))) return
+  // A full disk must not stop a start. The next one writes the file.
+  await disk.replace(path, new TextEncoder().encode(`${version}\n`)).catch(() => {})
+}

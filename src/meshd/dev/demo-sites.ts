@@ -1,0 +1,42 @@
+// Two sites that `meshd dev` serves on one port of the edge.
+
+import { request } from 'node:https'
+import type { MeshClient } from '#clients/api-client/mesh-client.ts'
+
+/** The entry points of the demo. They need no privileges. */
+export const demoEdgePorts = { web: 8000, websecure: 8443 } as const
+
+const names = ['blog', 'shop']
+
+/** curl and browsers resolve names under `localhost` to this machine (RFC 6761 §6.3). */
+export const demoHosts = names.map((name) => `${name}.localhost`)
+
+/** Enables the edge, and creates a service with one route for each site. */
+export async function createDemoSites(client: MeshClient): Promise<void> {
+  const EntryPoints = Object.entries(demoEdgePorts).map(
+    ([Name, Port]) => ({ Name, Protocol: 'tcp', Port }) as const,
+  )
+  await client.updateEdge({ Enabled: true, EntryPoints })
+  for (const [at, Name] of names.entries()) {
+    await client.createService({
+      Name,
+      Labels: { 'mesh.route': `${demoHosts[at]}:80` },
+      TaskTemplate: { ContainerSpec: { Image: 'meshd/whoami' } },
+    })
+  }
+}
+
+/** Whether the site responds with 200 at `address`. Its certificate is self-signed. */
+export function isSiteUp(address: string, host: string): Promise<boolean> {
+  return new Promise((resolve) => {
+    const target = { host: address, port: demoEdgePorts.websecure, headers: { host } }
+    const options = { ...target, rejectUnauthorized: false, timeout: 2000, agent: false } as const
+    const outgoing = request(options, (response) => {
+      response.resume()
+      resolve(response.statusCode === 200)
+    })
+    outgoing.once('timeout', () => outgoing.destroy())
+    outgoing.once('error', () => resolve(false))
+    outgoing.end()
+  })
+}

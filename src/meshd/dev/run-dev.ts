@@ -1,0 +1,194 @@
+import { mkdtempSync, rmSync } from 'node:fs'
+import { tmpdir } from 'node:os'
+import { join } from 'node:path'
+import { setTimeout as sleep } from 'node:timers/promises'
+import { MeshError } from '#mesh/base/mesh-error.ts'
+import { MeshClient } from '#clients/api-client/mesh-client.ts'
+import { startDashboard } from '#clients/dashboard/server/dashboard-server.ts'
+import { waitForSignal } from '#platform/runtime/shutdown.ts'
+import { meshctlCommand } from '#platform/runtime/paths.ts'
+import { fetchTaskName, createDemo, demoPort } from './demo-service.ts'
+import { createDemoSites, demoEdgePorts, demoHosts, isSiteUp } from './demo-sites.ts'
+import { sendDemoTraffic } from './demo-traffic.ts'
+import { DevNode, type DevFlags } from './dev-node.ts'
+import { checkPorts, type RequiredPort } from './port-check.ts'
+
+const startTimeoutMs = 60_000
+const stopGraceMs = 15_000
+
+/**
+ * Runs `meshd dev`: starts several nodes and a demo service on this machine, and waits for a
+ * signal. It then stops the nodes and deletes their data.
+ *
+ * @throws MeshError `config/invalid`, `daemon/port-taken` or `dev/not-started`.
+ */
+export async function runDev(flags: DevFlags): Promise<void> {
+  const count = Number(flags.nodes)
+  if (!Number.isInteger(count) || count < 1 || count > 9) {
+    throw new MeshError({ code: 'config/invalid', reason: '--nodes must be 1 to 9' })
+  }
+  await checkPorts(requiredPorts(count))
+  const signal = waitForSignal(['SIGINT', 'SIGTERM', 'SIGHUP'])
+  await using scope = new AsyncDisposableStack()
+  const baseDir = mkdtempSync(join(tmpdir(), 'meshd-dev-'))
+  scope.defer(() => rmSync(baseDir, { recursive: true, force: true, maxRetries: 5 }))
+  const nodes: DevNode[] = []
+  scope.defer(async () => {
+    await Promise.all(nodes.map((node) => node.stop(stopGraceMs)))
+  })
+  const started = startCluster(count, flags, baseDir, nodes)
+  const isStarted = await Promise.race([started.then(() => true), signal.then(() => false)])
+  // A signal during the start stops the nodes. The error that this causes is of no interest.
+  started.catch(() => {})
+  if (isStarted) {
+    const suggestions = formatSuggestions(nodes, await serveDashboard(nodes, scope))
+    print(`${suggestions}\nPress Ctrl-C to stop the nodes and delete their data.`)
+  }
+  await signal
+  print('\nstopping ...')
+}
+
+/** Serves the dashboard and sends traffic until `scope` is disposed. Returns the address to open. */
+async function serveDashboard(
+  nodes: readonly DevNode[],
+  scope: AsyncDisposableStack,
+): Promise<string> {
+  const dashboard = await startDashboard({
+    client: scope.use(clientOf(...nodes)),
+    port: 0,
+    isReadOnly: false,
+    onSignIn: (next) => print(`A browser signed in to the dashboard. For another one: ${next}`),
+  })
+  scope.use(dashboard)
+  const stopping = new AbortController()
+  const addresses = nodes.map(({ address }) => address)
+  const traffic = sendDemoTraffic(addresses, stopping.signal)
+  scope.defer(() => {
+    stopping.abort()
+    return traffic
+  })
+  return dashboard.address()
+}
+
+/** The TCP ports that `count` nodes bind. Checking them finds another cluster on this machine. */
+const requiredPorts = (count: number): RequiredPort[] =>
+  Array.from({ length: count }, (_, at) => `127.0.0.${at + 1}`).flatMap((host) => [
+    { host, port: 2377, purpose: 'API between nodes' },
+    { host, port: 7946, purpose: 'gossip' },
+    { host, port: 4789, purpose: 'traffic between nodes' },
+    { host, port: demoPort, purpose: 'the demo service' },
+    ...Object.values(demoEdgePorts).map((port) => ({ host, port, purpose: 'the demo sites' })),
+  ])
+
+/** Adds each node to `nodes` as soon as it is spawned, so that a failed start can stop them all. */
+async function startCluster(
+  count: number,
+  flags: DevFlags,
+  baseDir: string,
+  nodes: DevNode[],
+): Promise<void> {
+  const startNode = async (index: number, joinValue: string | null): Promise<DevNode> => {
+    const node = new DevNode({ ...flags, baseDir, index, join: joinValue })
+    nodes.push(node)
+    print(`starting ${node.name} on ${node.address} ...`)
+    await waitUntil(node, 'it to become a member', isMember)
+    return node
+  }
+  const first = await startNode(1, null)
+  using client = clientOf(first)
+  await waitUntil(first, 'a leader to be elected', async (api) => (await api.nodes()).length > 0)
+  const { JoinTokens } = await client.swarm()
+  const others = Array.from({ length: count - 1 }, (_, at) => at + 2)
+  await Promise.all(
+    others.map((index) => startNode(index, `${JoinTokens[roleOf(index)]}@${first.address}:2377`)),
+  )
+  await waitUntil(
+    first,
+    'all nodes to be ready',
+    async (api) => (await countReadyNodes(api)) === count,
+  )
+  await createDemo(client, count)
+  await createDemoSites(client)
+  print('starting the demo services ...')
+  await Promise.all(nodes.map((node) => waitForAllTasks(node, count)))
+  for (const host of demoHosts) {
+    await waitUntil(first, `${host} to respond`, () => isSiteUp(first.address, host))
+  }
+}
+
+/**
+ * Waits until every task has responded through `node`, so that the first requests show load
+ * balancing.
+ */
+function waitForAllTasks(node: DevNode, tasks: number): Promise<void> {
+  const seenTasks = new Set<string>()
+  return waitUntil(node, `all tasks to respond at ${node.address}:${demoPort}`, async () => {
+    const task = await fetchTaskName(node.address)
+    if (task !== null) seenTasks.add(task)
+    return seenTasks.size >= tasks
+  })
+}
+
+const clientOf = (...nodes: DevNode[]): MeshClient =>
+  new MeshClient(...nodes.map(({ socketPath: path }) => ({ kind: 'unix', path }) as const))
+
+const isMember = async (client: MeshClient): Promise<boolean> =>
+  (await client.info()).Swarm.LocalNodeState === 'active'
+
+/** The first three nodes are managers. More managers would only slow down writes. */
+const roleOf = (index: number): 'Manager' | 'Worker' => (index <= 3 ? 'Manager' : 'Worker')
+
+async function countReadyNodes(client: MeshClient): Promise<number> {
+  const nodes = await client.nodes()
+  return nodes.filter(({ Status }) => Status.State === 'ready').length
+}
+
+/**
+ * Polls `condition` every 50 ms. A rejection counts as false, because the API may not be up yet.
+ *
+ * @throws MeshError `dev/not-started` if the node exits or the start timeout passes.
+ */
+async function waitUntil(
+  node: DevNode,
+  description: string,
+  condition: (client: MeshClient) => Promise<boolean>,
+): Promise<void> {
+  using client = clientOf(node)
+  const deadlineMs = performance.now() + startTimeoutMs
+  while (performance.now() < deadlineMs) {
+    if (node.hasExited) break
+    if (await condition(client).catch(() => false)) return
+    await sleep(50)
+  }
+  const outcome = node.hasExited ? 'exited' : `timed out after ${startTimeoutMs / 1000} s`
+  const reason = `${node.name} ${outcome} while waiting for ${description}`
+  throw new MeshError({ code: 'dev/not-started', reason, logTail: node.logTail() })
+}
+
+function formatSuggestions(nodes: readonly DevNode[], dashboardAddress: string): string {
+  const [first] = nodes as [DevNode]
+  return [
+    '',
+    `${nodes.length} nodes are up; the service "demo" is published on each of them:`,
+    ...nodes.map((node) => `  http://${node.address}:${demoPort}`),
+    '',
+    'Two sites share one port of the edge, with a self-signed certificate:',
+    ...demoHosts.map((host) => `  https://${host}:${demoEdgePorts.websecure}`),
+    '',
+    'The dashboard shows the cluster, with a few requests a second that this command sends:',
+    `  ${dashboardAddress}`,
+    '',
+    'Try these in another terminal:',
+    `  export MESH_HOST=unix://${first.socketPath}`,
+    `  curl http://${first.address}:${demoPort}`,
+    `  curl -k https://${demoHosts[0]}:${demoEdgePorts.websecure}`,
+    `  ${meshctlCommand} route ls`,
+    `  ${meshctlCommand} node ls`,
+    `  ${meshctlCommand} service ps demo`,
+    `  ${meshctlCommand} service scale demo=9`,
+    '  docker -H "$MESH_HOST" service ls',
+    '',
+  ].join('\n')
+}
+
+const print = (text: string): void => void process.stdout.write(`${text}\n`)

@@ -1,0 +1,246 @@
+// Turns the errors that keep a node from running into three lines for the operator: error, why, try.
+
+import { errorMessage, MeshError, type Fault } from '#mesh/base/mesh-error.ts'
+import { ApiError } from '#api/server/api-error.ts'
+import { explainBindError } from '#platform/io/bind-error.ts'
+
+interface Explanation {
+  /** What failed, in the operator's terms. */
+  readonly error: string
+  readonly why: string
+  /** The next step, usually a command or a flag. */
+  readonly remedy: string
+}
+
+/** Returns a field of the fault as text. */
+type FieldReader = (name: string, fallback?: string) => string
+
+const printToken = 'run `meshctl swarm join-token worker` (or manager) on a manager'
+
+/** By fault code. */
+const explanations: Readonly<Record<string, (field: FieldReader) => Explanation>> = {
+  'ca/unavailable': (field) => ({
+    error: 'cannot get a node certificate',
+    why: field('reason'),
+    remedy: 'check that the cfssl server runs, and that the URL is its /api/v1/cfssl/sign',
+  }),
+  'config/invalid': (field) => ({
+    error: 'invalid settings',
+    why: field('reason'),
+    remedy:
+      'correct the flag, its MESHD_ variable or its key in the configuration file; `meshd up --help` lists them',
+  }),
+  'daemon/data-dir-in-use': (field) => ({
+    error: 'another meshd is already running on this data directory',
+    why: `a running process holds the lock in ${field('dataDir')}`,
+    remedy: 'stop it (its pid is in meshd.pid there), or use a different --data-dir',
+  }),
+  'daemon/version-skew': (field) => ({
+    error: `meshd ${field('version')} cannot use this data directory`,
+    why: `meshd ${field('written')} wrote it, and that is more than one minor release away`,
+    remedy:
+      field('direction') === 'upgrade'
+        ? 'install the minor releases in between, one after the other, on all nodes'
+        : `install meshd ${field('written')} again, or empty the directory and join the cluster again`,
+  }),
+  'daemon/data-dir-unusable': (field) => ({
+    error: `cannot use the data directory ${field('dataDir')}`,
+    why: field('reason'),
+    remedy: 'set --data-dir to a path that this user can write to, of at most 100 characters',
+  }),
+  'daemon/engine-missing': (field) => ({
+    error: 'cannot reach the Docker engine',
+    why: `${field('socket')}: ${field('reason')}`,
+    remedy:
+      'start Docker or set --docker-socket; to try meshd without Docker, use --runtime process',
+  }),
+  'daemon/engine-in-swarm': (field) => ({
+    error: `cannot listen on port ${field('port')}`,
+    why: "this machine's Docker engine is in a Swarm, and dockerd holds Swarm's ports",
+    remedy: `run "docker -H unix://${field('socket')} swarm leave" (--force on a manager), which stops the Swarm tasks here; or start meshd beside it with --port 2378 --gossip-port 7947`,
+  }),
+  'daemon/port-taken': (field) => ({
+    error: `cannot listen on ${field('address')} (${field('purpose')})`,
+    why: field('reason'),
+    remedy: `stop the program that holds the port (\`ss -lntup\` shows it), or change ${
+      field('purpose') === 'metrics'
+        ? '--metrics-addr'
+        : '--port, --gossip-port, --data-path-port or --listen-addr'
+    }`,
+  }),
+  'daemon/removed': (field) => ({
+    error: 'this node was removed from its cluster',
+    why: `a manager reports that node ${field('node')} is no longer a member; its tasks were stopped`,
+    remedy: 'to become a member again, empty the data directory and start with --join',
+  }),
+  'dev/not-started': (field) => ({
+    error: 'the local cluster did not start',
+    why: `${field('reason')}; its log ends with:\n${field('logTail')}`,
+    remedy:
+      'check that nothing else uses ports 2377, 7946, 4789 and 8080 on 127.0.0.1; --verbose shows all logs',
+  }),
+  'ingress/not-started': (field) => ({
+    error: 'the ingress process did not start',
+    why:
+      field('exit') === 'null' ? 'it did not respond in time' : `it exited with ${field('exit')}`,
+    remedy: 'look for its own error in the log above',
+  }),
+  'join/bad-reply': (field) => ({
+    error: 'the manager sent an invalid response to the join request',
+    why: field('reason'),
+    remedy: 'check that both machines run the same version (`meshd --version`)',
+  }),
+  'join/clocks-differ': (field) => ({
+    error: "this machine's clock and the manager's are too far apart",
+    why: field('reason'),
+    remedy: 'correct the wrong clock (`timedatectl set-ntp true`), then join again',
+  }),
+  'join/member-elsewhere': (field) => ({
+    error: 'this node is already a member of another cluster',
+    why: `its data directory holds the identity of node ${field('node')}, and the token is not for that node's cluster`,
+    remedy: 'start without --join to stay in that cluster, or join with an empty --data-dir',
+  }),
+  'join/not-now': (field) => ({
+    error: 'the cluster cannot admit a node right now',
+    why: field('reason'),
+    remedy:
+      'join again later with the same token; a majority of the managers, and any external CA, must be running',
+  }),
+  'join/other-cluster': () => ({
+    error: 'the token is for another cluster than the one at this address',
+    why: "the token's digest does not match that cluster's CA; a CA rotation also invalidates tokens",
+    remedy: `${printToken}, and compare both the token and the address`,
+  }),
+  'join/refused': (field) => ({
+    error: 'the manager refused the join',
+    why: field('reason'),
+    remedy: `correct that and join again; for a valid token, ${printToken}`,
+  }),
+  'join/server-not-trusted': (field) => ({
+    error: 'the server at this address cannot prove that it is a manager',
+    why: field('reason'),
+    remedy: 'check the address, and that no proxy between the machines intercepts TLS',
+  }),
+  'join/token-malformed': (field) => ({
+    error: 'the join token is malformed',
+    why: field('reason'),
+    remedy: `${printToken}, and copy the whole token`,
+  }),
+  'join/unreachable': (field) => ({
+    error: 'cannot reach the manager',
+    why: field('reason'),
+    remedy: `check that meshd is running there, that its --port (default 2377) is ${field('port')}, and that no firewall blocks it`,
+  }),
+  'membership/identity-in-use': (field) => ({
+    error: `node ${field('node')} is already running on another machine`,
+    why: `a process at ${field('at')} has the same identity, so one data directory is a copy of the other`,
+    remedy: 'stop the other node, or empty this data directory and start with --join',
+  }),
+  'recovery/no-state': () => ({
+    error: 'there is no cluster state to recover on this node',
+    why: "the data directory does not hold a manager's Raft log",
+    remedy:
+      'use --force-new-cluster on a surviving manager, or run `meshctl cluster snapshot restore` on a new cluster',
+  }),
+  'recovery/not-a-manager': () => ({
+    error: 'a worker cannot recover the cluster',
+    why: 'only managers hold the cluster state',
+    remedy: 'use --force-new-cluster on a surviving manager',
+  }),
+  'recovery/too-often': () => ({
+    error: 'this node cannot be recovered as a manager again',
+    why: 'each recovery needs a new Raft id, and this node has used all of its ids',
+    remedy: 'recover on another manager, or restore a snapshot on a new cluster',
+  }),
+  'storage/corrupt': (field) => ({
+    error: "this node's data directory is damaged",
+    why: `${field('path')}: ${field('what')}`,
+    remedy: field(
+      'remedy',
+      'restore the file, or remove this node, empty its data directory and join again',
+    ),
+  }),
+  'storage/io': (field) => ({
+    error: `cannot ${field('operation')} ${field('path')} in the data directory`,
+    why: field('reason'),
+    remedy:
+      'check that the disk has free space (ENOSPC) and that this user can write to it (EACCES)',
+  }),
+  'storage/key-missing': (field) => ({
+    error: "the key that decrypts this node's data is missing",
+    why: `there is no ${field('path')} in the data directory`,
+    remedy: field('remedy'),
+  }),
+  'storage/newer-format': (field) => ({
+    error: 'this version of meshd cannot read the Raft log',
+    why: `${field('path')} was written by a newer version`,
+    remedy: 'start the version that last ran on this node, or a newer one',
+  }),
+  'storage/sync-failed': (field) => ({
+    error: 'fsync failed, so recent writes may not be on the disk',
+    why: field('reason'),
+    remedy: 'check the disk, then start meshd again; it continues from what the disk really holds',
+  }),
+  'storage/wrong-key': (field) => ({
+    error: 'cannot decrypt the Raft log',
+    why: `${field('path')} was encrypted with a different storage.key`,
+    remedy:
+      'restore the storage.key that belongs to this log; or remove this node, empty its data directory and join again',
+  }),
+  'transport/cannot-listen': (field) => ({
+    error: `cannot listen on ${field('host')}:${field('port')}/${field('protocol')}`,
+    why: field('reason'),
+    remedy: field('reason').includes('EADDRNOTAVAIL')
+      ? missingAddressRemedy('--listen-addr')
+      : 'stop the program that holds the port (`ss -lntup` shows it), or change --port, --gossip-port or --listen-addr',
+  }),
+}
+
+/**
+ * Formats an error for the operator. A fault with a known code gives three lines (`error:`, `why:`,
+ * `try:`); any other error gives one line with its message.
+ */
+export function explainFault(cause: unknown): string {
+  const explanation = explanationOf(cause)
+  if (explanation === null) return `error: ${errorMessage(cause)}`
+  const { error, why, remedy } = explanation
+  return `error: ${error}\n  why: ${why}\n  try: ${remedy}`
+}
+
+/** Faults that the request itself causes. The others may pass, and get status 503. */
+const requestFaults = /^config\/|^join\/(?:refused|other-cluster|token-malformed)$/
+
+/** Converts a fault with a known code to an API error. Any other error is returned as it is. */
+export function explainToClient(cause: unknown): unknown {
+  const explanation = explanationOf(cause)
+  if (explanation === null || !(cause instanceof MeshError)) return cause
+  const { code } = cause.fault
+  const { error: what, why, remedy } = explanation
+  const hint = code === 'config/invalid' ? undefined : remedy
+  return new ApiError({ status: requestFaults.test(code) ? 400 : 503, code, what, why, hint })
+}
+
+function explanationOf(cause: unknown): Explanation | null {
+  if (!(cause instanceof MeshError)) return null
+  const { fault } = cause
+  const found = explanations[fault.code]?.((name, fallback) => asText(fault[name] ?? fallback))
+  return found === undefined ? null : { ...found, remedy: bindRemedyOf(fault) ?? found.remedy }
+}
+
+/** Returns the errno-specific remedy for a failed bind, or null if the fault's general one applies. */
+function bindRemedyOf(fault: Fault): string | null {
+  if (fault.code !== 'transport/cannot-listen' && fault.code !== 'daemon/port-taken') return null
+  const code = /\b(?:listen|bind) (E[A-Z]+)\b/.exec(asText(fault['reason']))?.[1]
+  if (code === undefined || code === 'EADDRINUSE') return null
+  if (code === 'EADDRNOTAVAIL') {
+    return missingAddressRemedy(fault['purpose'] === 'metrics' ? '--metrics-addr' : '--listen-addr')
+  }
+  const port = Number(fault['port'] ?? asText(fault['address']).split(':').at(-1))
+  return explainBindError(code, { host: asText(fault['host']), port }).remedy
+}
+
+const missingAddressRemedy = (flag: string): string =>
+  `this machine does not have that address; use another ${flag}, or 0.0.0.0 for all addresses`
+
+const asText = (value: unknown): string =>
+  typeof value === 'string' ? value : value === undefined ? 'unknown' : JSON.stringify(value)

@@ -1,0 +1,364 @@
+// Moves a daemon between its states: locked, in no cluster, and a running member.
+
+import { rm } from 'node:fs/promises'
+import { networkInterfaces } from 'node:os'
+import { join } from 'node:path'
+import { sleep } from '#mesh/base/clock.ts'
+import type { Log } from '#mesh/base/log.ts'
+import { isFault, MeshError } from '#mesh/base/mesh-error.ts'
+import { parseUnlockKey } from '#mesh/identity/keys.ts'
+import { clearNodeState, loadNodeState } from '#mesh/node/node-state.ts'
+import type { AutolockDisk } from '#mesh/storage/autolock-disk.ts'
+import type { AuditLog } from '#api/auth/audit-log.ts'
+import {
+  alreadyMemberError,
+  newClusterOf,
+  type InitRequest,
+  type JoinSwarmRequest,
+} from '#api/cluster/join-request.ts'
+import {
+  waitingApi,
+  waitingUpgrade,
+  type WaitingNode,
+  type WaitingState,
+} from '#api/cluster/inactive-api.ts'
+import { LocalEngine } from '#api/engine/local-engine.ts'
+import { unavailable } from '#api/server/api-error.ts'
+import type { MembershipCommands } from '#api/server/deps.ts'
+import { checkEngine } from '../config/choose-runtime.ts'
+import { parseConfig, type Config, type ConfigSources } from '../config/config.ts'
+import { loadSettings, saveStandbySettings, type SavedSettings } from '../config/saved-settings.ts'
+import type { NewCluster } from '#model/cluster/mesh-policy.ts'
+import { productVersion } from '#platform/runtime/paths.ts'
+import { systemClock as clock } from '#platform/runtime/system-clock.ts'
+import { entryFlags, requireSingleAddress } from './join-flags.ts'
+import { explainToClient } from './explain-fault.ts'
+import { OperatorSocket } from './operator-socket.ts'
+import { removeLeftovers } from './remove-leftovers.ts'
+
+/** One period in which the daemon runs as a member of a cluster. */
+export interface NodeRun {
+  readonly config: Config
+  /** The settings of the previous start, or null on the first one. */
+  readonly saved: SavedSettings | null
+  /** The operator's choices, if this run creates a cluster. */
+  readonly newCluster: NewCluster
+  readonly wasLocked: boolean
+  readonly socket: OperatorSocket
+  readonly commands: MembershipCommands
+  /** Resolves when a command needs the run to end. */
+  readonly interrupted: Promise<'leave' | 'restart'>
+  /** Must be called once the node serves its API. */
+  readonly onStarted: (node: StartedMember) => void
+}
+
+interface StartedMember {
+  readonly id: string
+  /** Whether the cluster lists the node as ready. */
+  readonly isReady: () => boolean
+}
+
+/** The parts of the daemon that outlive a membership. */
+export interface LifecycleDeps {
+  readonly sources: ConfigSources
+  readonly config: Config
+  readonly name: string
+  readonly runtime: 'docker' | 'process'
+  readonly disk: AutolockDisk
+  readonly audit: AuditLog
+  readonly log: Log
+  /** Resolves when the daemon is asked to stop. */
+  readonly stopped: Promise<unknown>
+  /** Stops any ingress process that still runs. */
+  readonly stopIngress: () => Promise<void>
+  /** Runs the node until it stops, and returns what became of its membership. */
+  readonly runNode: (run: NodeRun) => Promise<'kept' | 'left' | 'removed'>
+}
+
+type Flags = ConfigSources['flags']
+
+/** A start of the node that an API request waits for. */
+interface Entry {
+  readonly flags: Flags
+  readonly newCluster?: NewCluster
+  readonly started: PromiseWithResolvers<StartedMember>
+}
+
+/** These flags of `meshd up` describe its first start only. */
+const laterFlags: Flags = { join: null, forceNewCluster: false, resetSettings: false }
+
+/** `swarm init` and `swarm join` wait this long for a ready node, and then succeed anyway. */
+const readyTimeoutMs = 5000
+const readyPollMs = 50
+
+/** Runs the node whenever it has a cluster, and serves `waitingApi` in between. */
+export class Lifecycle implements AsyncDisposable {
+  readonly #deps: LifecycleDeps
+  readonly #engine: LocalEngine | null
+  readonly #socket: OperatorSocket
+  #state: WaitingState = 'pending'
+  #baseFlags: Flags = {}
+  #entry: Entry | null = null
+  /** The pending `swarm leave`. */
+  #left: PromiseWithResolvers<void> | null = null
+  /** Ends the current wait or run. */
+  #interrupt = Promise.withResolvers<'leave' | 'restart'>()
+  #isEntering = false
+  #wasLocked = false
+  #isStopped = false
+
+  constructor(deps: LifecycleDeps) {
+    this.#deps = deps
+    const { config, name, runtime } = deps
+    this.#engine = runtime === 'docker' ? new LocalEngine(config.dockerSocket, clock) : null
+    const node: WaitingNode = {
+      name,
+      runtime,
+      version: productVersion,
+      engine: this.#engine,
+      state: () => this.#state,
+      unlock: (key) => this.#unlock(key),
+      init: (request) => this.#exclusive(() => this.#init(request)),
+      join: (request) => this.#exclusive(() => this.#join(request)),
+      leave: () => (this.#state === 'locked' ? this.#leaveLocked() : this.#leave()),
+      audit: deps.audit,
+    }
+    const waiting = { request: waitingApi(node), upgrade: waitingUpgrade(node) }
+    this.#socket = new OperatorSocket(config, waiting)
+    void deps.stopped.then(() => (this.#isStopped = true))
+  }
+
+  /**
+   * Returns when the daemon is to exit.
+   *
+   * @throws MeshError if the node cannot start, unless a request started it and gets the error.
+   */
+  async run(): Promise<void> {
+    const { disk, config } = this.#deps
+    this.#wasLocked = disk.isLocked
+    let mayCreate = !config.standby || config.join !== null || config.forceNewCluster
+    if (disk.isLocked) {
+      await this.#wait('locked')
+      mayCreate = false
+      if (this.#left !== null) await this.#finishLeaving(this.#left)
+    }
+    while (!this.#isStopped) {
+      const isMember = (await loadNodeState(disk)) !== null
+      if (!isMember && !mayCreate && this.#entry === null) await this.#wait('inactive')
+      if (this.#isStopped) return
+      const outcome = await this.#runNode(isMember)
+      mayCreate = false
+      this.#baseFlags = laterFlags
+      if (outcome === 'kept' && this.#entry === null) return
+      if (outcome === 'removed' && this.#left === null) await this.#wait('error')
+      if (this.#left !== null) await this.#finishLeaving(this.#left)
+    }
+  }
+
+  async [Symbol.asyncDispose](): Promise<void> {
+    this.#engine?.close()
+    await this.#socket[Symbol.asyncDispose]()
+  }
+
+  async #wait(state: Exclude<WaitingState, 'pending'>): Promise<void> {
+    const { config, log, stopped } = this.#deps
+    // A request that is still trying other managers keeps its turn.
+    if (state !== 'inactive' || !this.#isEntering) this.#state = state
+    this.#interrupt = Promise.withResolvers()
+    await this.#socket.open()
+    const [level, message, command] = waitingMessages[state]
+    log[level]({ run: `meshctl -H unix://${config.socketPath} swarm ${command}` }, message)
+    await Promise.race([this.#interrupt.promise, stopped])
+    this.#state = 'pending'
+  }
+
+  async #runNode(isMember: boolean): Promise<'kept' | 'left' | 'removed' | 'failed'> {
+    const { log, runNode } = this.#deps
+    const entry = this.#entry
+    const { config, saved } = await this.#configure(entry?.flags ?? {})
+    let member: StartedMember | undefined
+    this.#interrupt = Promise.withResolvers()
+    try {
+      const outcome = await runNode({
+        config,
+        saved,
+        newCluster: entry?.newCluster ?? {},
+        wasLocked: this.#wasLocked,
+        socket: this.#socket,
+        commands: { leave: () => this.#leave(), recover: (request) => this.#recover(request) },
+        interrupted: this.#interrupt.promise,
+        onStarted: (started) => {
+          member = started
+          this.#entry = null
+          entry?.started.resolve(started)
+        },
+      })
+      if (outcome !== 'removed' || config.standby) return outcome
+      throw new MeshError({ code: 'daemon/removed', node: member?.id ?? '' })
+    } catch (error) {
+      if (member !== undefined) throw error
+      const { port } = isFault(error, 'join/data-path-port') ? error.fault : { port: undefined }
+      if (typeof port === 'number' && port !== config.dataPathPort) {
+        const flags = { ...entry?.flags, dataPathPort: String(port) }
+        if (entry === null) this.#baseFlags = { ...this.#baseFlags, ...flags }
+        else this.#entry = { ...entry, flags }
+        return await this.#runNode(isMember)
+      }
+      // Only a failed recovery is followed by another start; the same start would fail again.
+      if (entry === null || (isMember && !config.forceNewCluster)) throw error
+      log.warn({ err: error }, 'cannot enter the cluster')
+      if (!isMember) await this.#clearState()
+      this.#entry = null
+      entry.started.reject(error)
+      return 'failed'
+    }
+  }
+
+  /** @throws MeshError `config/invalid` */
+  async #configure(flags: Flags): Promise<Pick<NodeRun, 'config' | 'saved'>> {
+    const { sources, disk } = this.#deps
+    const saved = await loadSettings(disk)
+    const allFlags = { ...sources.flags, ...this.#baseFlags, ...flags }
+    return {
+      saved,
+      config: parseConfig({ ...sources, flags: allFlags, saved: saved?.flags ?? {} }),
+    }
+  }
+
+  /** Runs one `init` or `join` at a time. */
+  async #exclusive(enter: () => Promise<StartedMember>): Promise<string> {
+    if (this.#state !== 'inactive') throw alreadyMemberError()
+    this.#state = 'pending'
+    this.#isEntering = true
+    try {
+      return await waitUntilReady(await enter())
+    } catch (error) {
+      this.#state = 'inactive'
+      throw explainToClient(error)
+    } finally {
+      this.#isEntering = false
+    }
+  }
+
+  async #init(request: InitRequest): Promise<StartedMember> {
+    const { DataPathPort, AutoLockManagers, Spec } = request
+    const isLocked = AutoLockManagers === true || Spec?.EncryptionConfig?.AutoLockManagers === true
+    const flags = {
+      ...entryFlags(request, networkInterfaces()),
+      ...(DataPathPort ? { dataPathPort: String(DataPathPort) } : {}),
+      ...(isLocked && { autolock: true }),
+    }
+    const config = await this.#check(flags)
+    if (config.advertiseAddr === null) requireSingleAddress(networkInterfaces())
+    return this.#start({ flags, newCluster: await newClusterOf(request, clock) })
+  }
+
+  /** Tries the managers in order, until one responds. */
+  async #join(request: JoinSwarmRequest): Promise<StartedMember> {
+    const [address, ...others] = request.RemoteAddrs
+    const target = `${request.JoinToken}@${address}`
+    const flags = { ...entryFlags(request, networkInterfaces()), join: target, autolock: false }
+    await this.#check(flags)
+    return this.#start({ flags }).catch((error: unknown) => {
+      if (others.length === 0 || !isFault(error, 'join/unreachable')) throw error
+      return this.#join({ ...request, RemoteAddrs: others })
+    })
+  }
+
+  async #recover(request: InitRequest): Promise<string> {
+    try {
+      const { availability: _, ...addresses } = entryFlags(request, networkInterfaces())
+      const flags = { ...addresses, join: null, forceNewCluster: true }
+      await this.#configure(flags)
+      return await waitUntilReady(await this.#start({ flags }))
+    } catch (error) {
+      throw explainToClient(error)
+    }
+  }
+
+  async #check(flags: Flags): Promise<Config> {
+    const { config } = await this.#configure(flags)
+    if (this.#deps.runtime === 'docker') await checkEngine(config)
+    return config
+  }
+
+  #start(entry: Omit<Entry, 'started'>): Promise<StartedMember> {
+    if (this.#entry !== null || this.#left !== null) throw busyError()
+    const started = Promise.withResolvers<StartedMember>()
+    this.#entry = { ...entry, started }
+    this.#state = 'pending'
+    this.#interrupt.resolve('restart')
+    return started.promise
+  }
+
+  async #unlock(text: string): Promise<boolean> {
+    const { disk, log } = this.#deps
+    const key = parseUnlockKey(text)
+    if (key === null || !disk.unlock(key)) {
+      log.warn({}, 'rejected an invalid unlock key')
+      return false
+    }
+    log.info({}, 'unlocked')
+    await this.#start({ flags: {} })
+    return true
+  }
+
+  async #leave(): Promise<void> {
+    if (this.#entry !== null) throw busyError()
+    this.#left ??= Promise.withResolvers()
+    this.#interrupt.resolve('leave')
+    await this.#left.promise
+  }
+
+  /** For a manager whose unlock key is lost. Its tasks cannot drain, because no agent runs. */
+  async #leaveLocked(): Promise<void> {
+    this.#state = 'pending'
+    try {
+      const node = (await loadSettings(this.#deps.disk))?.nodeId
+      if (this.#engine !== null && node !== undefined) await removeLeftovers(this.#engine, node)
+    } catch (error) {
+      this.#state = 'locked'
+      throw explainToClient(error)
+    }
+    await this.#leave()
+  }
+
+  /** The settings go first: after a crash in between, the daemon must not create a cluster. */
+  async #finishLeaving(left: PromiseWithResolvers<void>): Promise<void> {
+    await saveStandbySettings(this.#deps.disk)
+    await this.#clearState()
+    await this.#deps.stopIngress()
+    this.#baseFlags = laterFlags
+    this.#left = null
+    this.#state = 'inactive'
+    left.resolve()
+  }
+
+  async #clearState(): Promise<void> {
+    const { disk, config } = this.#deps
+    await clearNodeState(disk)
+    await disk.erase()
+    await rm(join(config.dataDir, 'events'), { recursive: true, force: true })
+    this.#wasLocked = false
+  }
+}
+
+/** By state: the log level, the message, and the `swarm` command that ends the wait. */
+const waitingMessages = {
+  inactive: ['info', 'this node is in no cluster; waiting for swarm init or swarm join', 'init'],
+  locked: ['warn', 'this manager is locked; waiting for the unlock key', 'unlock'],
+  error: ['error', 'this node was removed from its cluster; waiting for swarm leave', 'leave'],
+} as const
+
+const busyError = (): Error =>
+  unavailable(
+    'this node is already entering or leaving a swarm',
+    undefined,
+    'try again in a moment',
+  )
+
+async function waitUntilReady({ id, isReady }: StartedMember): Promise<string> {
+  const deadlineMs = clock.monotonicMs() + readyTimeoutMs
+  while (!isReady() && clock.monotonicMs() < deadlineMs) await sleep(clock, readyPollMs)
+  return id
+}

@@ -1,0 +1,133 @@
+// The rules for Raft and for certificates.
+import { formatRfc3339, parseRfc3339 } from '../formats/rfc3339.ts'
+import type { CertificateReport } from '../certificates/certificate-report.ts'
+import { isDiskFull } from './node-rules.ts'
+import { observedNodes, type Examination, type ObservedNode } from './observations.ts'
+import type { Reachability } from './reachability-rules.ts'
+import { countOf, listOf, mergeProblems, namesOf } from './report.ts'
+import type { Finding, NodeProblem } from './report.ts'
+
+const dayMs = 86_400_000
+const caWarnMs = 30 * dayMs
+const edgeWarnMs = 14 * dayMs
+/** A node renews its certificate before 80 % of the lifetime have passed. */
+const overdueShare = 0.85
+
+/** Checks the quorum, and that every node keeps up with the leader. */
+export function checkRaft(examination: Examination, reachability: Reachability): Finding[] {
+  const { nodes, self, hasQuorum, appliedIndex } = examination
+  const observed = observedNodes(examination)
+  const managers = nodes.filter(({ role }) => role === 'manager')
+  const missing = managers.filter(({ id }) => reachability.down.has(id))
+  const needed = (managers.length >> 1) + 1
+  const leader = observed.find(({ observation }) => observation.raft.isLeader)
+  const isLedElsewhere = leader !== undefined && leader.id !== self
+  if (managers.length - missing.length < needed || (hasQuorum === false && !isLedElsewhere)) {
+    if (hasQuorum === true) return []
+    return [noQuorum(needed, managers.length, namesOf(missing), hasQuorum === null)]
+  }
+  const isExplained = ({ id, observation }: ObservedNode): boolean =>
+    observation.disks.some((disk) => disk.use === 'meshd' && isDiskFull(disk)) ||
+    managers.some((manager) => reachability.isBlocked('gossip-tcp', id, manager.id))
+  const lagOf = (node: ObservedNode): string | null => {
+    const lag = appliedIndex - node.observation.raft.appliedIndex
+    if (node.role === 'manager' && lag > 0) return `its Raft log lags the leader's by ${lag}`
+    const isCutOff = node.id === self ? hasQuorum === false : !node.isFollowing
+    return isCutOff ? 'it gets no updates from the leader' : null
+  }
+  return mergeProblems(
+    observed.flatMap((node): NodeProblem[] => {
+      const lag = isExplained(node) ? null : lagOf(node)
+      if (lag === null) return []
+      const Problem = `${lag}, so it misses changes to services and tasks`
+      const Remedy =
+        'check the speed of its disk, and its link to the managers for packet loss and a wrong MTU; `journalctl -u meshd` there may name the cause'
+      return [{ node: node.name, Check: 'raft', Severity: 'error', Problem, Remedy }]
+    }),
+  )
+}
+
+/** A node cannot tell a lost majority from its own isolation, in which a forced cluster is a second one. */
+function noQuorum(
+  needed: number,
+  total: number,
+  missing: readonly string[],
+  isWorker: boolean,
+): Finding {
+  const cause = missing.length > 0 ? `missing: ${listOf(missing)}` : 'they have elected no leader'
+  return {
+    Check: 'raft',
+    Severity: 'error',
+    Nodes: missing,
+    Problem: `${isWorker ? 'this worker reaches' : 'there is'} no quorum, which needs ${needed} of ${countOf(total, 'manager')} (${cause}); services keep running, but nothing can be changed or rescheduled${isWorker ? ' on it' : ''}`,
+    Remedy: isWorker
+      ? "check this node's own network and firewall, and run `meshctl doctor` on a manager"
+      : 'run `meshctl doctor` on another manager, because this one may be cut off from the rest; bring the managers back and connect them; only if they are lost for good, run `meshctl swarm init --force-new-cluster` on one that is left',
+  }
+}
+
+/** Checks the expiry of the CA, and of the certificates of the nodes and of the edge. */
+export function checkCertificates(examination: Examination): Finding[] {
+  const { nowMs, caNotAfterMs, edgeCertificates } = examination
+  const Check = 'certificates'
+  const findings: Finding[] = []
+  const isCaExpiring = caNotAfterMs - nowMs < caWarnMs
+  if (isCaExpiring) {
+    const { Severity, text } = describeExpiry(caNotAfterMs, nowMs)
+    const Problem = `the cluster's CA ${text}; nodes cannot connect to each other after that`
+    findings.push({
+      Check,
+      Severity,
+      Nodes: [],
+      Problem,
+      Remedy: 'run `meshctl swarm ca --rotate`',
+    })
+  }
+  const overdue = observedNodes(examination).flatMap(({ name, observation }): NodeProblem[] => {
+    const { notBeforeMs, notAfterMs } = observation.certificate
+    if (nowMs < notBeforeMs + (notAfterMs - notBeforeMs) * overdueShare) return []
+    if (isCaExpiring && notAfterMs >= caNotAfterMs) return []
+    const { Severity, text } = describeExpiry(notAfterMs, nowMs)
+    const Problem = `the node's certificate was not renewed in time, and ${text}`
+    const Remedy =
+      'a renewal needs a quorum, the control port of a manager, and the external CA if there is one; `journalctl -u meshd` there has the last error'
+    return [{ node: name, Check, Severity, Problem, Remedy }]
+  })
+  return [...findings, ...mergeProblems(overdue), ...edgeFindings(edgeCertificates, nowMs)]
+}
+
+function describeExpiry(notAfterMs: number, nowMs: number) {
+  const time = formatRfc3339(notAfterMs).replace(/\.\d+/, '')
+  return nowMs >= notAfterMs
+    ? ({ Severity: 'error', text: `expired at ${time}` } as const)
+    : ({ Severity: 'warning', text: `expires at ${time}` } as const)
+}
+
+/** Certificates with the same remedy give one finding, with the earliest expiry. */
+function edgeFindings(certificates: readonly CertificateReport[], nowMs: number): Finding[] {
+  const affected = certificates.flatMap(({ Names, Source, Status, ...report }) => {
+    const notAfterMs = parseRfc3339(report.NotAfter ?? '') ?? Infinity
+    const isUsed = Source === 'own' || report.OrderedNames.length > 0 || 'LastError' in report
+    // ACME certificates may be valid for a few days only, so they count once their renewal fails.
+    const isDue =
+      Source === 'own'
+        ? notAfterMs - nowMs < edgeWarnMs
+        : Status === 'expired' || (Status !== 'none' && report.LastError !== undefined)
+    return isUsed && isDue ? { name: Names[0] ?? '', Source, notAfterMs } : []
+  })
+  const groups = Map.groupBy(affected, (it) => `${it.Source} ${it.notAfterMs <= nowMs}`)
+  return [...groups.values()].map((group) => {
+    const names = listOf(namesOf(group))
+    const firstMs = group.reduce((min, { notAfterMs }) => Math.min(min, notAfterMs), Infinity)
+    const { Severity, text } =
+      firstMs === Infinity
+        ? ({ Severity: 'warning', text: 'could not be ordered' } as const)
+        : describeExpiry(firstMs, nowMs)
+    const Remedy =
+      group[0]?.Source === 'own'
+        ? 'add a new one with `meshctl cert add`, or remove it with `meshctl cert rm`'
+        : '`meshctl cert ls` shows why the order failed; correct that, and run `meshctl cert renew`'
+    const Problem = `the edge's certificate for ${names} ${text}`
+    return { Check: 'certificates', Severity, Nodes: [], Problem, Remedy }
+  })
+}

@@ -1,0 +1,144 @@
+// What nodes observe for `meshctl doctor`. `NodeObservation` travels between nodes as JSON, so its
+// field names are wire names. In every probe, `error` is null after a success, and otherwise an
+// errno name or a short phrase.
+import type { CertificateReport } from '../certificates/certificate-report.ts'
+
+/** The `error` of a probe that timed out. */
+export const noResponse = 'no response'
+
+/** The four cluster ports, by default 2377/tcp, 7946/tcp, 7946/udp and 4789/tcp. */
+export const clusterPortKinds = ['control', 'gossip-tcp', 'gossip-udp', 'data-path'] as const
+
+/** One of `clusterPortKinds`. */
+export type ClusterPortKind = (typeof clusterPortKinds)[number]
+
+/** A probe of one cluster port of another node. */
+export interface PeerProbe {
+  readonly node: string
+  readonly kind: ClusterPortKind
+  /** Such as `7946/udp`. */
+  readonly port: string
+  readonly error: string | null
+}
+
+/** The file system of a directory. */
+export interface DiskObservation {
+  readonly use: 'meshd' | 'engine'
+  readonly path: string
+  readonly freeBytes: number
+  readonly totalBytes: number
+  /** Null if the file system has no limit. */
+  readonly freeInodes: number | null
+}
+
+/** One published port on the observing node. */
+export interface PortObservation {
+  /** Such as `8080/tcp`. */
+  readonly port: string
+  /** The name of its service. Empty for an entry point of the edge. */
+  readonly service: string
+  /** Why it is not bound, with a remedy. */
+  readonly bindError: string | null
+  /** Of a connection from the node itself. UDP is not probed, because it has no handshake. */
+  readonly connectError: string | null
+  /** The number of tasks that can receive traffic, on any node. */
+  readonly tasks: number
+  /** The target port that running tasks have never opened. */
+  readonly closedTarget: number | null
+  /** Of a connection to a task on this node, by the way that the ingress uses. */
+  readonly taskError: string | null
+}
+
+/** The probes from inside one container on an overlay network. */
+export interface OverlayObservation {
+  readonly network: string
+  /** Why the container's network namespace could not be entered. Nothing was probed then. */
+  readonly skipped: string | null
+  readonly dnsError: string | null
+  readonly vipError: string | null
+  /** One probe for each node with containers on the network, which may include this one. */
+  readonly paths: readonly { readonly node: string; readonly error: string | null }[]
+}
+
+/** Everything that one node observes. */
+export interface NodeObservation {
+  readonly version: string
+  /** Null with the `process` runtime. */
+  readonly engine: { readonly version: string; readonly error: string | null } | null
+  readonly kernel: {
+    /** Why the node cannot run overlay networks, with a remedy. */
+    readonly overlayError: string | null
+    readonly secretsError: string | null
+    /** The node has overlay networks, but `net.ipv4.ip_forward` is 0. */
+    readonly lacksForwarding: boolean
+    /** The used share of the connection tracking table, from 0 to 1. */
+    readonly conntrackUsage: number
+  }
+  readonly disks: readonly DiskObservation[]
+  readonly raft: { readonly isLeader: boolean; readonly appliedIndex: number }
+  readonly certificate: { readonly notBeforeMs: number; readonly notAfterMs: number }
+  readonly peers: readonly PeerProbe[]
+  /** Null while the ingress is not running. */
+  readonly ports: readonly PortObservation[] | null
+  /** Connections to the published TCP ports of one other node. */
+  readonly peerPorts: readonly {
+    readonly node: string
+    readonly port: string
+    readonly error: string | null
+  }[]
+  readonly overlays: readonly OverlayObservation[]
+}
+
+/** The result of the request for a node's observation. */
+export type NodeResult =
+  | {
+      readonly kind: 'observed'
+      readonly observation: NodeObservation
+      /** How far its wall clock is ahead of the coordinator's, give or take `uncertaintyMs`. */
+      readonly clock: { readonly aheadMs: number; readonly uncertaintyMs: number }
+    }
+  /** `error` completes a sentence about the node. */
+  | { readonly kind: 'silent'; readonly error: string }
+  /** Its version has no doctor. */
+  | { readonly kind: 'outdated'; readonly version: string }
+  /** The coordinator is a worker, which may not call other nodes. */
+  | { readonly kind: 'skipped' }
+
+/** A member of the cluster, and what is known of it. */
+export interface ExaminedNode {
+  readonly id: string
+  readonly name: string
+  readonly role: 'manager' | 'worker'
+  /** False if the managers' own probes find that it gets no catalog updates. */
+  readonly isFollowing: boolean
+  readonly result: NodeResult
+}
+
+/** The input of the rules. */
+export interface Examination {
+  readonly nowMs: number
+  /** The id of the coordinator: the node that received the request. */
+  readonly self: string
+  readonly nodes: readonly ExaminedNode[]
+  /** Whether a linearizable read succeeded. Null on a worker. */
+  readonly hasQuorum: boolean | null
+  /** The coordinator's applied index at the start. Every manager had time to reach it. */
+  readonly appliedIndex: number
+  readonly caNotAfterMs: number
+  readonly edgeCertificates: readonly CertificateReport[]
+  /** The names of all overlay networks. */
+  readonly networks: readonly string[]
+  /** The names of the services that are meant to have tasks now. */
+  readonly activeServices: readonly string[]
+}
+
+/** A node that responded. */
+export interface ObservedNode extends ExaminedNode {
+  readonly observation: NodeObservation
+}
+
+/** Lists the nodes that responded. */
+export const observedNodes = ({ nodes }: Examination): ObservedNode[] =>
+  nodes.flatMap((node) =>
+    node.result.kind === 'observed' ? { ...node, observation: node.result.observation } : [],
+  )

@@ -1,0 +1,189 @@
+// The rules for published ports and overlay networks.
+import { dnsPort } from '../network.ts'
+import { observedNodes, type Examination, type ObservedNode } from './observations.ts'
+import type { Reachability } from './reachability-rules.ts'
+import { distinct, groupBySuspect, listOf, mergeProblems, splitRemedy } from './report.ts'
+import type { Finding, NodeProblem } from './report.ts'
+
+/** Checks every published port on every node. */
+export function checkPublishedPorts(examination: Examination, { down }: Reachability): Finding[] {
+  const observed = observedNodes(examination)
+  const fromPeers = Map.groupBy(
+    observed.flatMap(({ observation }) => observation.peerPorts),
+    ({ node }) => node,
+  )
+  const problems = observed.flatMap((node) => {
+    const failed = (fromPeers.get(node.id) ?? []).filter(({ error }) => error !== null)
+    return [...portProblems(node, new Set(failed.map(({ port }) => port)))].map(
+      (problem): NodeProblem => ({ ...problem, Check: 'published-ports', node: node.name }),
+    )
+  })
+  return [...mergeProblems(problems), ...portsWithoutTasks(examination, down.size > 0)]
+}
+
+function* portProblems(
+  { observation: { ports } }: ObservedNode,
+  closedToPeer: ReadonlySet<string>,
+): Generator<Omit<NodeProblem, 'node' | 'Check'>> {
+  if (ports === null) {
+    const Problem = 'the ingress is not running, so published ports and overlay networks are down'
+    return yield { Severity: 'error', Problem, Remedy: 'read `journalctl -u meshd` there' }
+  }
+  const labels = (list: typeof ports): string =>
+    listOf(list.map(({ port, service }) => `${port} (${service || 'the edge'})`))
+  // The text of a bind error names the port, so a range of ports is grouped without the numbers.
+  const unbound = ports.filter(({ bindError }) => bindError !== null)
+  for (const same of Map.groupBy(unbound, (it) => it.bindError?.replace(/\d+/g, '')).values()) {
+    const [reason, Remedy] = splitRemedy(same[0]?.bindError ?? '', 'see `meshctl ingress ls`')
+    yield { Severity: 'error', Problem: `cannot open ${labels(same)}: ${reason}`, Remedy }
+  }
+  const bound = ports.filter(({ bindError }) => bindError === null)
+  const closed = bound.filter(({ connectError }) => connectError !== null)
+  if (closed.length > 0) {
+    yield {
+      Severity: 'error',
+      Problem: `connections to ${labels(closed)} fail, even from the node itself`,
+      Remedy: 'look for a rule that drops or redirects them in `nft list ruleset`',
+    }
+  }
+  const filtered = bound.filter((it) => it.connectError === null && closedToPeer.has(it.port))
+  if (filtered.length > 0) {
+    yield {
+      Severity: 'warning',
+      Problem: `connections to ${labels(filtered)} succeed from the node itself, but not from another node`,
+      Remedy:
+        "unless that is intended, allow them in the firewall; unlike Swarm's, published ports pass the INPUT chain",
+    }
+  }
+  const cutOff = bound.filter(({ taskError }) => taskError !== null)
+  if (cutOff.length > 0) {
+    yield {
+      Severity: 'error',
+      Problem: `a task behind ${labels(cutOff)} does not accept connections from its node`,
+      Remedy:
+        'read `meshctl service logs`; if the program still listens, look for a firewall rule between the node and its containers',
+    }
+  }
+}
+
+/** Every node routes to the same tasks, so this is one finding for the cluster. */
+function portsWithoutTasks(examination: Examination, hasOutage: boolean): Finding[] {
+  const own = observedNodes(examination).find(({ id }) => id === examination.self)
+  const active = new Set(examination.activeServices)
+  const idle = (own?.observation.ports ?? []).filter(
+    ({ service, tasks }) => tasks === 0 && active.has(service),
+  )
+  return [...Map.groupBy(idle, ({ closedTarget }) => closedTarget !== null)].map(
+    ([isListenerMissing, ports]) => {
+      const services = listOf(ports.map(({ service }) => service))
+      const targets = listOf(ports.map(({ closedTarget }) => String(closedTarget)))
+      const cause = isListenerMissing
+        ? `the tasks of ${services} do not listen on port ${targets}`
+        : `there is no ready task of ${services}`
+      const Remedy = isListenerMissing
+        ? 'correct the target port, and let the program listen on all addresses, not on 127.0.0.1'
+        : `${hasOutage ? 'bring the missing nodes back, or ' : ''}see why in \`meshctl service ps --no-trunc ${ports[0]?.service}\``
+      const Problem = `nothing serves ${listOf(ports.map(({ port }) => port))}: ${cause}`
+      return { Check: 'published-ports', Severity: 'error', Nodes: [], Problem, Remedy }
+    },
+  )
+}
+
+/** Checks traffic and DNS on the overlay networks, where no other finding explains a failure. */
+export function checkNetworks(examination: Examination, reachability: Reachability): Finding[] {
+  const observed = observedNodes(examination)
+  const usable = observed.filter(
+    ({ observation: { ports, kernel } }) =>
+      ports !== null && !kernel.lacksForwarding && kernel.overlayError === null,
+  )
+  const names = new Map(examination.nodes.map(({ id, name }) => [id, name]))
+  for (const id of reachability.down) names.delete(id)
+  for (const node of observed) if (!usable.includes(node)) names.delete(node.id)
+  const failed: FailedPath[] = []
+  let hasWorkingPath = false
+  for (const { id, name: from, observation } of usable) {
+    for (const { network, paths } of observation.overlays) {
+      for (const { node, error } of paths) {
+        const to = names.get(node)
+        if (error === null) hasWorkingPath ||= node !== id
+        else if (to !== undefined && !reachability.isBlocked('data-path', id, node)) {
+          failed.push({ network, from, to, error })
+        }
+      }
+    }
+  }
+  // A virtual IP leads to any node, so its probe means something only if all direct ones succeeded.
+  const broken = new Set(
+    observed.flatMap(({ observation }) =>
+      observation.overlays
+        .filter((overlay) => overlay.paths.some(({ error }) => error !== null))
+        .map(({ network }) => network),
+    ),
+  )
+  const problems = usable.flatMap((node) =>
+    [...overlayProblems(node, broken)].map((problem): NodeProblem => ({
+      ...problem,
+      Check: 'networks',
+      node: node.name,
+    })),
+  )
+  return [...brokenPaths(failed, hasWorkingPath), ...mergeProblems(problems)]
+}
+
+/** `from` and `to` are node names. */
+type FailedPath = Readonly<Record<'network' | 'from' | 'to' | 'error', string>>
+
+/** A probe needs both directions, so a failure may be caused at either end. */
+function brokenPaths(failed: readonly FailedPath[], hasWorkingPath: boolean): Finding[] {
+  const groups = groupBySuspect(failed, ({ from, to }) => [to, from])
+  const describe = (node: string | null, paths: readonly FailedPath[]): Finding => {
+    const nodes = [...new Set([...distinct(paths, 'from'), ...distinct(paths, 'to')])]
+    const others = nodes.filter((name) => name !== node)
+    const pair = others.length > 0 ? `${node} and those on ${listOf(others)}` : node
+    return {
+      Check: 'networks',
+      Severity: 'error',
+      Nodes: node === null ? nodes : [node, ...others],
+      Problem: `on ${listOf(distinct(paths, 'network'))}, no traffic passes between the containers on ${node === null ? `any of ${listOf(nodes)}` : pair} (${listOf(distinct(paths, 'error'))})`,
+      Remedy: `on ${node === null ? 'every node' : `${node} first`}, look in \`nft list ruleset\` for a rule that drops forwarded packets of the interfaces mb-*; after a firewall reload, restart the engine`,
+    }
+  }
+  if (groups.length > 1 && !hasWorkingPath) return [describe(null, failed)]
+  return groups.map(([node, paths]) => describe(node, paths))
+}
+
+function* overlayProblems(
+  { observation: { overlays } }: ObservedNode,
+  broken: ReadonlySet<string>,
+): Generator<Omit<NodeProblem, 'node' | 'Check'>> {
+  const describe = (field: 'skipped' | 'dnsError' | 'vipError'): string | null => {
+    const failed = overlays.filter(
+      (it) => it[field] !== null && !(field === 'vipError' && broken.has(it.network)),
+    )
+    if (failed.length === 0) return null
+    const reasons = listOf(failed.flatMap((it) => it[field] ?? []))
+    return `${listOf(failed.map(({ network }) => network))} (${reasons})`
+  }
+  const [skipped, dns, vip] = [describe('skipped'), describe('dnsError'), describe('vipError')]
+  if (dns !== null) {
+    yield {
+      Severity: 'error',
+      Problem: `containers cannot resolve service names on ${dns}`,
+      Remedy: `allow ${dnsPort}/udp and ${dnsPort}/tcp from the interfaces mb-* in the firewall's input chain`,
+    }
+  }
+  if (vip !== null) {
+    yield {
+      Severity: 'error',
+      Problem: `containers reach each other, but not a service's virtual IP, on ${vip}`,
+      Remedy: 'look in `nft list ruleset` for a rule that drops or translates it before `ip mesh`',
+    }
+  }
+  if (skipped !== null) {
+    yield {
+      Severity: 'warning',
+      Problem: `traffic and DNS were not checked on ${skipped}`,
+      Remedy: "run meshd as root with CAP_SYS_ADMIN, and in the engine's PID namespace",
+    }
+  }
+}

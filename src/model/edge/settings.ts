@@ -1,0 +1,69 @@
+// The cluster's edge settings. They are stored and served as JSON, so field names are wire names.
+import type { JsonObject } from '#mesh/base/json.ts'
+import type { AcmeSettings } from './acme-settings.ts'
+
+/** What `meshctl edge enable` and `edge apply` set. It corresponds to Traefik's static settings. */
+export interface EdgeSettings {
+  /** A disabled edge keeps its settings, but holds no ports. */
+  readonly Enabled: boolean
+  /** Always includes `web` and `websecure`. */
+  readonly EntryPoints: readonly EntryPointSettings[]
+  /** Redirects all cleartext requests on `web` to `websecure`. */
+  readonly RedirectHttps: boolean
+  /** Routers without a `tls` label use TLS on `websecure`. */
+  readonly TlsDefault: boolean
+  /** Services without `traefik.enable` are exposed. */
+  readonly ExposedByDefault: boolean
+  /** The certificates of tasks are not verified, unless a servers transport asks for it. */
+  readonly InsecureSkipVerify: boolean
+  /** Addresses or CIDRs of proxies that may state the client's address. */
+  readonly Trust: readonly string[]
+  /** One request in this many is logged. 0 or absent: none. */
+  readonly AccessLogEvery?: number
+  /** Absent while ACME is off. Workers do not get it. */
+  readonly Acme?: AcmeSettings
+  /** A document in Traefik's dynamic file format, which defines the `NAME@file` objects. */
+  readonly Dynamic?: JsonObject
+}
+
+/** A port that the edge opens on every node. */
+export interface EntryPointSettings {
+  readonly Name: string
+  readonly Protocol: 'tcp' | 'udp'
+  readonly Port: number
+}
+
+/** The entry point for cleartext HTTP. */
+export const httpEntryPoint = 'web'
+/** The entry point for HTTPS. */
+export const httpsEntryPoint = 'websecure'
+
+const aliases: ReadonlyMap<string, string> = new Map([
+  ['http', httpEntryPoint],
+  ['https', httpsEntryPoint],
+])
+
+/** Maps `http` and `https` to `web` and `websecure`. Other names are returned unchanged. */
+export const canonicalEntryPoint = (name: string): string => aliases.get(name) ?? name
+
+/** Whether the name is `web` or `websecure`, which always exist. */
+export const isBuiltInEntryPoint = (name: string): boolean =>
+  name === httpEntryPoint || name === httpsEntryPoint
+
+/** The settings of a cluster whose edge was never enabled. */
+export const defaultEdgeSettings: EdgeSettings = {
+  Enabled: false,
+  EntryPoints: [
+    { Name: httpEntryPoint, Protocol: 'tcp', Port: 80 },
+    { Name: httpsEntryPoint, Protocol: 'tcp', Port: 443 },
+  ],
+  RedirectHttps: false,
+  TlsDefault: false,
+  ExposedByDefault: false,
+  InsecureSkipVerify: false,
+  Trust: [],
+}
+
+/** The port of `websecure`, to which redirects lead. */
+export const httpsPortOf = ({ EntryPoints }: EdgeSettings): number =>
+  EntryPoints.find(({ Name }) => Name === httpsEntryPoint)?.Port ?? 443

@@ -1,0 +1,304 @@
+import type { NodeId } from '#mesh/base/ids.ts'
+import type { Json } from '#mesh/base/json.ts'
+import type { StoredObject } from '#mesh/catalog/types.ts'
+import type { ContainerEngine, ContainerSummary } from '../containers/container-engine.ts'
+import { templateContext } from '#model/container-template.ts'
+import { portsOfTask } from '#model/task-ports.ts'
+import { taskView } from '#model/task.ts'
+import { containerRequest } from './container-request.ts'
+import { EngineMonitor } from './engine-monitor.ts'
+import type { TlsInfo } from '#model/docker.ts'
+import type { IngressStatus } from '#model/observed.ts'
+import { NodeStatusReporter } from './node-status.ts'
+import type { SecretsDir } from './secrets-dir.ts'
+import { TaskController, type Publish, type TaskServices } from './task-controller.ts'
+
+/** Identifies the node that an `Agent` runs on. */
+export interface AgentOptions {
+  readonly cluster: string
+  readonly node: NodeId
+  readonly hostname: string
+  /** The `host:port` at which this node serves the API and joins. */
+  readonly apiAddress: string
+  /** The version of meshd. */
+  readonly version?: string
+  /** Engine labels from `--label`. */
+  readonly labels: Readonly<Record<string, string>>
+}
+
+/** The agent's connections to the engine, gossip and the ingress. */
+export interface AgentDeps extends TaskServices {
+  readonly engine: ContainerEngine
+  /** Absent if the node takes no tasks with secrets or configs. */
+  readonly secrets?: Pick<SecretsDir, 'check' | 'deliver' | 'prune'>
+}
+
+/** Stop grace period of an orphan, whose spec is no longer known. */
+const orphanGraceMs = 10_000
+const secretsRetryMs = 30_000
+/** How often the processes of tasks are checked while the engine is unreachable. */
+const processCheckPeriodMs = 500
+
+/**
+ * Runs the tasks that are assigned to this node and publishes their status, like SwarmKit's agent.
+ *
+ * It is level-triggered: whenever the assignments or the containers change, it compares the two. It
+ * keeps one `TaskController` per task, adopts existing containers, and removes orphans: containers
+ * of this node whose task no longer exists.
+ */
+export class Agent {
+  readonly #options: AgentOptions
+  readonly #deps: AgentDeps
+  readonly #monitor: EngineMonitor
+  readonly #status: NodeStatusReporter
+  readonly #controllers = new Map<string, TaskController>()
+  /** Listed containers without a controller, by task id. Null until the first listing. */
+  #unclaimed: Map<string, ContainerSummary> | null = null
+  /** Ids of the orphans that are being removed. */
+  readonly #removing = new Set<string>()
+  /**
+   * Null until the catalog has been read. Until then, every container would look like an orphan.
+   */
+  #tasks: readonly StoredObject[] | null = null
+  #unwatch = (): void => {}
+  #stopProcessChecks: (() => void) | null = null
+  #isStopping = false
+  #isRetiring = false
+  #secretsCheckDueMs = 0
+  #waiter: { readonly condition: () => boolean; readonly resolve: () => void } | null = null
+
+  constructor(options: AgentOptions, deps: AgentDeps) {
+    this.#options = options
+    this.#deps = deps
+    this.#status = new NodeStatusReporter({ ...options, runtime: deps.engine.kind }, deps.publish)
+    this.#monitor = new EngineMonitor(deps, {
+      onHealthy: (description) => {
+        this.#status.setEngineReady(description)
+        this.#stopProcessChecks?.()
+        this.#stopProcessChecks = null
+        void this.#checkSecretsDir()
+      },
+      onUnhealthy: (reason) => {
+        this.#status.setEngineDown(reason)
+        this.#secretsCheckDueMs = 0
+        this.#startProcessChecks()
+      },
+      onListed: (containers) => this.#onListed(containers),
+    })
+  }
+
+  /** Resolves after the first attempt to reach the engine, even if that failed. */
+  async start(): Promise<void> {
+    this.#unwatch = this.#deps.engine.watch(
+      (id) => this.#onEngineEvent(id),
+      () => this.#monitor.resync(),
+    )
+    this.#deps.overlays?.start((status) => this.#status.setNetworks(status))
+    await this.#monitor.start()
+  }
+
+  /**
+   * Sets the complete list of this node's tasks, in any state. Containers of other tasks are
+   * removed, so the list must come from a current catalog.
+   */
+  update(tasks: readonly StoredObject[]): void {
+    if (this.#isStopping) return
+    this.#tasks = tasks
+    const assigned = new Set(tasks.map((task) => task.id))
+    for (const task of tasks) this.#updateTask(task)
+    for (const controller of this.#controllers.values()) {
+      if (!assigned.has(controller.id)) controller.unassign()
+    }
+    if (this.#monitor.isReady) this.#removeOrphans()
+  }
+
+  /**
+   * Runs the tasks of a saved catalog after a restart, until `update` is first called. Nothing is
+   * removed, because newer tasks may be missing from the list.
+   */
+  resume(tasks: readonly StoredObject[]): void {
+    if (this.#isStopping || this.#tasks !== null) return
+    for (const task of tasks) this.#updateTask(task)
+  }
+
+  setIngress(ingress: IngressStatus): void {
+    this.#status.setIngress(ingress)
+  }
+
+  setCertificate(info: TlsInfo): void {
+    this.#status.setCertificate(info)
+  }
+
+  /** The longest drain timeout of any task on this node. */
+  get drainMs(): number {
+    return Math.max(0, ...Array.from(this.#controllers.values(), ({ drainMs }) => drainMs))
+  }
+
+  /**
+   * Stops the agent. Docker containers keep running for the next daemon to adopt. Processes are
+   * drained and stopped.
+   */
+  async stop(): Promise<void> {
+    this.#isStopping = true
+    this.#status.setStopping()
+    if (this.#deps.engine.kind === 'process') {
+      for (const controller of this.#controllers.values()) controller.stopWithDaemon()
+      await this.#waitUntil(() => this.#isIdle)
+    }
+    this.#unwatch()
+    this.#monitor.close()
+    this.#stopProcessChecks?.()
+    this.#deps.overlays?.close()
+    for (const controller of this.#controllers.values()) controller.close()
+  }
+
+  /**
+   * Drains, stops and removes every task and the task network, because the node leaves its cluster.
+   */
+  async retire(): Promise<void> {
+    this.#isRetiring = true
+    this.#status.setStopping()
+    this.update([])
+    this.#isStopping = true
+    // The wait does not end if the engine is down. Running containers keep the files they mounted.
+    await this.#deps.secrets?.prune(() => true)
+    await this.#waitUntil(() => this.#controllers.size === 0 && this.#removing.size === 0)
+    await this.#deps.overlays?.leave()
+    await this.#deps.secrets?.prune(() => true)
+    const result = await this.#monitor.call(async (engine) => engine.leave?.())
+    if (result.kind !== 'done') {
+      this.#deps.log.warn({ reason: result.reason }, 'cannot remove the task network')
+    }
+  }
+
+  #updateTask(object: StoredObject): void {
+    const task = taskView(object)
+    const existing = this.#controllers.get(task.id)
+    if (existing !== undefined) return existing.update(task)
+    const { cluster, node, hostname } = this.#options
+    const targetPorts = [...portsOfTask(task.body).targetPorts]
+    const controller = new TaskController(task, {
+      ...this.#deps,
+      request: (overlays) => {
+        const { platform } = this.#status
+        return containerRequest(task, { cluster, node, hostname, platform, targetPorts, overlays })
+      },
+      deliverFiles: async (request) => {
+        const context = templateContext(task, { node, hostname, platform: this.#status.platform })
+        return (await this.#deps.secrets?.deliver(request, context)) ?? request
+      },
+      deleteFiles: () => void this.#deps.secrets?.prune((id) => id === task.id),
+      nodeName: hostname,
+      monitor: this.#monitor,
+      publish: (key, value) => this.#publish(key, value),
+      onStep: (controller) => this.#onTaskStep(controller),
+    })
+    this.#controllers.set(task.id, controller)
+    if (this.#unclaimed === null || !this.#monitor.isReady) return
+    controller.onListed(this.#unclaimed.get(task.id) ?? null)
+    this.#unclaimed.delete(task.id)
+  }
+
+  /** A node that leaves keeps its task records, so that the leader learns that the tasks ended. */
+  #publish(key: string, value: Json | null): ReturnType<Publish> {
+    const { publish } = this.#deps
+    if (value === null && this.#isRetiring) return null
+    const refusal = publish(key, value)
+    if (refusal !== 'full') return refusal
+    // The catalog already has the final state of these tasks, so their records can be dropped.
+    for (const task of (this.#tasks ?? []).map(taskView)) {
+      if (task.hasEnded) publish(`task/${task.id}`, null)
+    }
+    return publish(key, value)
+  }
+
+  /**
+   * Corrects every task from a listing. This also finds containers that the engine created after
+   * the request for them had timed out, or after the requesting daemon had ended.
+   */
+  #onListed(containers: readonly ContainerSummary[]): void {
+    const byId = new Map(containers.map((container) => [container.id, container]))
+    const byTask = new Map(containers.map((container) => [container.taskId, container]))
+    for (const controller of this.#controllers.values()) {
+      const container = byId.get(controller.containerId ?? '') ?? byTask.get(controller.id)
+      controller.onListed(container ?? null)
+      byTask.delete(controller.id)
+    }
+    this.#unclaimed = byTask
+    void this.#deps.secrets?.prune(
+      (id) => this.#controllers.get(id)?.hasEnded ?? this.#tasks !== null,
+    )
+    if (this.#tasks !== null && (this.#isRetiring || !this.#isStopping)) this.#removeOrphans()
+  }
+
+  /** An engine that stops takes its containers with it, but one that hangs or crashes does not. */
+  #startProcessChecks(): void {
+    if (this.#stopProcessChecks !== null) return
+    const check = (): void => {
+      for (const controller of this.#controllers.values()) void controller.checkProcess()
+    }
+    this.#stopProcessChecks = this.#deps.clock.every(processCheckPeriodMs, check)
+    check()
+  }
+
+  /** Checks at the start, after an outage of the engine, and repeatedly while the check fails. */
+  async #checkSecretsDir(): Promise<void> {
+    const { secrets, clock, log } = this.#deps
+    if (secrets === undefined || clock.monotonicMs() < this.#secretsCheckDueMs) return
+    this.#secretsCheckDueMs = Infinity
+    const reason = await secrets.check()
+    if (reason !== '') this.#secretsCheckDueMs = clock.monotonicMs() + secretsRetryMs
+    if (this.#isStopping || !this.#status.setSecretsError(reason) || reason === '') return
+    const hint = 'set --secrets-dir to a tmpfs that the engine sees under the same path'
+    log.warn({ reason, hint }, 'this node takes no tasks with secrets or configs')
+  }
+
+  #removeOrphans(): void {
+    for (const container of this.#unclaimed?.values() ?? []) void this.#removeOrphan(container)
+    this.#unclaimed?.clear()
+  }
+
+  async #removeOrphan({ id, taskId }: ContainerSummary): Promise<void> {
+    if (this.#removing.has(id)) return
+    const { log } = this.#deps
+    log.info({ task: taskId, container: id }, 'removing orphaned container')
+    this.#removing.add(id)
+    const result = await this.#monitor.call(async (engine) => {
+      await engine.stop(id, { signal: null, graceMs: orphanGraceMs })
+      await engine.remove(id)
+    })
+    this.#removing.delete(id)
+    this.#checkWaiter()
+    // The next listing causes another attempt.
+    if (result.kind === 'failed') {
+      log.warn({ task: taskId, reason: result.reason }, 'cannot remove orphaned container')
+    }
+  }
+
+  #onEngineEvent(containerId: string): void {
+    for (const controller of this.#controllers.values()) {
+      if (controller.containerId === containerId) void controller.refresh()
+    }
+  }
+
+  #onTaskStep(controller: TaskController): void {
+    const { id, isRemoved } = controller
+    if (isRemoved && this.#controllers.get(id) === controller) this.#controllers.delete(id)
+    this.#checkWaiter()
+  }
+
+  #checkWaiter(): void {
+    if (this.#waiter?.condition() === true) this.#waiter.resolve()
+  }
+
+  get #isIdle(): boolean {
+    return [...this.#controllers.values()].every((controller) => !controller.isActive)
+  }
+
+  #waitUntil(condition: () => boolean): Promise<void> {
+    if (condition()) return Promise.resolve()
+    return new Promise((resolve) => {
+      this.#waiter = { condition, resolve }
+    })
+  }
+}

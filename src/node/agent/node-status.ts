@@ -1,0 +1,122 @@
+import type { Json } from '#mesh/base/json.ts'
+import type { EngineDescription } from '../containers/container-engine.ts'
+import type { NodeDescription, TlsInfo } from '#model/docker.ts'
+import { jsonEqual } from '#model/json-equal.ts'
+import {
+  maxGenericResources,
+  nodeStoppingMessage,
+  type IngressStatus,
+  type NetworkStatus,
+  type NodeRecord,
+} from '#model/observed.ts'
+
+/** The parts of a node's description that do not come from its engine. */
+export interface NodeStatusOptions {
+  readonly hostname: string
+  readonly apiAddress: string
+  /** The version of meshd. */
+  readonly version?: string
+  readonly runtime: 'docker' | 'process'
+  /** Labels from `--label`. They are added to the engine's labels and override them. */
+  readonly labels: Readonly<Record<string, string>>
+}
+
+const recordKey = 'node/status'
+const maxMessageLength = 500
+
+/** Maintains this node's `node/status` record, and publishes it whenever it changes. */
+export class NodeStatusReporter {
+  readonly #publish: (key: string, value: Json) => void
+  readonly #labels: Readonly<Record<string, string>>
+  #record: NodeRecord
+  #published: NodeRecord | null = null
+  #isStopping = false
+
+  constructor(options: NodeStatusOptions, publish: (key: string, value: Json) => void) {
+    this.#publish = publish
+    this.#labels = options.labels
+    this.#record = {
+      description: {
+        Hostname: options.hostname,
+        Platform: { Architecture: '', OS: '' },
+        Resources: { NanoCPUs: 0, MemoryBytes: 0 },
+        Engine: { EngineVersion: '' },
+        Runtime: options.runtime,
+        ApiAddress: options.apiAddress,
+        ...(options.version !== undefined && { MeshVersion: options.version }),
+      },
+      engineReady: false,
+      message: 'the container engine has not responded yet',
+      secretsError: options.runtime === 'process' ? 'runtime process' : 'not checked yet',
+      hasEdge: true,
+      ingressReady: false,
+      portConflicts: {},
+    }
+  }
+
+  /** The engine's platform. Its strings are empty until the engine has responded. */
+  get platform(): NodeDescription['Platform'] {
+    return this.#record.description.Platform
+  }
+
+  setEngineReady(engine: EngineDescription): void {
+    const GenericResources = engine.genericResources?.slice(0, maxGenericResources)
+    const description: NodeDescription = {
+      ...this.#record.description,
+      Platform: { Architecture: engine.architecture, OS: engine.os },
+      Resources: {
+        NanoCPUs: engine.nanoCpus,
+        MemoryBytes: engine.memoryBytes,
+        ...(GenericResources && { GenericResources }),
+      },
+      Engine: { EngineVersion: engine.version, Labels: { ...engine.labels, ...this.#labels } },
+    }
+    this.#update({ description, engineReady: true, message: '' })
+  }
+
+  /** Sets the trust root and the issuer of the node's current certificate. */
+  setCertificate(TLSInfo: TlsInfo): void {
+    this.#update({ description: { ...this.#record.description, TLSInfo } })
+  }
+
+  /** Keeps the last known description, because the node's tasks may still be running. */
+  setEngineDown(reason: string): void {
+    const message = `the container engine does not respond: ${reason}`.slice(0, maxMessageLength)
+    this.#update({ engineReady: false, message })
+  }
+
+  /**
+   * Sets why the node takes no tasks with secrets or configs; empty if it does.
+   *
+   * @returns Whether that is a change.
+   */
+  setSecretsError(reason: string): boolean {
+    const before = this.#record.secretsError
+    this.#update({ secretsError: reason.slice(0, maxMessageLength) })
+    return this.#record.secretsError !== before
+  }
+
+  setIngress(status: IngressStatus): void {
+    this.#update(status)
+  }
+
+  setNetworks(status: NetworkStatus): void {
+    const { networkError: _error, usableNetworks: _usable, ...record } = this.#record
+    this.#record = record
+    this.#update(status)
+  }
+
+  /** Reports the node as not ready for new tasks from now on, whatever the state of its engine. */
+  setStopping(): void {
+    this.#isStopping = true
+    this.#update({})
+  }
+
+  #update(fields: Partial<NodeRecord>): void {
+    const stopping = { engineReady: false, message: nodeStoppingMessage }
+    this.#record = { ...this.#record, ...fields, ...(this.#isStopping && stopping) }
+    if (jsonEqual(this.#published, this.#record)) return
+    this.#published = this.#record
+    this.#publish(recordKey, this.#record as unknown as Json)
+  }
+}

@@ -1,0 +1,216 @@
+// Keeps the secrets and configs of this node's tasks on a tmpfs, from which the engine mounts them.
+import { randomUUID } from 'node:crypto'
+import {
+  chmod,
+  chown,
+  lstat,
+  mkdir,
+  open,
+  readdir,
+  rename,
+  rm,
+  rmdir,
+  statfs,
+} from 'node:fs/promises'
+import { join, resolve } from 'node:path'
+import { SerialQueue } from '#mesh/base/fifo.ts'
+import type { Log } from '#mesh/base/log.ts'
+import { errorMessage } from '#mesh/base/mesh-error.ts'
+import type { ContainerEngine, ContainerRequest } from '../containers/container-engine.ts'
+import { engineFault, failureReason, isEngineFault } from '../containers/engine-fault.ts'
+import type { Mount } from '#model/container-spec.ts'
+import { targetPath } from '#model/secrets/data-reference.ts'
+import { buildFile, referencesByPath, type TaskFile, type TaskFileSource } from './task-files.ts'
+
+/** Where a `SecretsDir` may be, and what it needs. */
+export interface SecretsDirOptions {
+  /** The value of `--secrets-dir`. Null selects the first usable one of `/run` and `/dev/shm`. */
+  readonly parent: string | null
+  readonly node: string
+  readonly engine: Pick<ContainerEngine, 'describe' | 'canMount'>
+  readonly catalog: () => TaskFileSource['catalog']
+  readonly log: Log
+}
+
+/**
+ * The same kind of mount as Swarm's. With the recursive default of Engine 25 and later, a file would
+ * inherit the options of `/run`, and a config with mode 0555 could not be an entrypoint script.
+ */
+const readOnlyBind = {
+  Type: 'bind',
+  ReadOnly: true,
+  BindOptions: { ReadOnlyNonRecursive: true },
+} as const
+
+/** `TMPFS_MAGIC` and `RAMFS_MAGIC`; see statfs(2). */
+const memoryFileSystems: readonly number[] = [0x01021994, 0x858458f6]
+
+/**
+ * The folder `meshd-secrets-<node id>`, with one subfolder per task. Its name keeps the daemons of
+ * one machine apart. It exists only while it has content, and it outlives the daemon, so that
+ * adopted containers keep their files. Operations run one at a time.
+ */
+export class SecretsDir {
+  readonly #options: SecretsDirOptions
+  readonly #candidates: readonly string[]
+  #path: string | null = null
+  /** What the engine adds to ids in containers; not 0 with `userns-remap`. */
+  #idOffsets = { uid: 0, gid: 0 }
+  readonly #queue = new SerialQueue()
+
+  constructor(options: SecretsDirOptions) {
+    this.#options = options
+    const parents = options.parent === null ? ['/run', '/dev/shm'] : [options.parent]
+    this.#candidates = parents.map((parent) => resolve(parent, `meshd-secrets-${options.node}`))
+  }
+
+  /**
+   * Selects a folder that is on a tmpfs and that the engine sees.
+   *
+   * @returns Why there is none, or an empty string.
+   */
+  check(): Promise<string> {
+    return this.#queue.run(async () => {
+      const problems: string[] = []
+      for (const path of this.#candidates) {
+        const problem = await this.#probe(path).catch(failureReason)
+        if (problem === null) {
+          this.#path = path
+          return ''
+        }
+        problems.push(problem)
+      }
+      return problems.join(', ')
+    })
+  }
+
+  /**
+   * Writes the files of a task unless they exist, and returns the request with their mounts. These
+   * replace other mounts on the same paths.
+   *
+   * @throws MeshError as `buildFile` does, or `engine/refused` if the files cannot be written.
+   */
+  async deliver(
+    request: ContainerRequest,
+    context: TaskFileSource['context'],
+  ): Promise<ContainerRequest> {
+    const references = referencesByPath(request)
+    if (references.size === 0) return request
+    const source = { request, context, catalog: this.#options.catalog() }
+    const files = [...references.values()].map((reference) => () => buildFile(reference, source))
+    const folder = await this.#queue
+      .run(() => this.#write(request.taskId, files))
+      .catch((error) => {
+        if (isEngineFault(error)) throw error
+        throw engineFault(
+          'engine/refused',
+          `cannot write secrets or configs: ${errorMessage(error)}`,
+        )
+      })
+    const kept = (request.settings.Mounts ?? []).filter(
+      ({ Target }) => !references.has(targetPath('config', Target)),
+    )
+    const added = [...references.keys()].map((Target, at): Mount => {
+      return { ...readOnlyBind, Source: join(folder, String(at)), Target }
+    })
+    return { ...request, settings: { ...request.settings, Mounts: [...kept, ...added] } }
+  }
+
+  /**
+   * Deletes the files of the tasks for which `isUnused` is true. Never rejects: the agent calls it
+   * again after every listing.
+   */
+  prune(isUnused: (taskId: string) => boolean): Promise<void> {
+    return this.#queue
+      .run(async () => {
+        for (const path of this.#candidates) {
+          if (!(await isPrivateFolder(path))) continue
+          for (const name of await readdir(path)) {
+            // A name with a dot was left by an interrupted operation.
+            if (name.includes('.') || isUnused(name))
+              await rm(join(path, name), { recursive: true })
+          }
+          await removeIfEmpty(path)
+        }
+      })
+      .catch((error: unknown) => {
+        this.#options.log.warn({ reason: errorMessage(error) }, 'cannot delete the files of a task')
+      })
+  }
+
+  /** A new name shows that the engine sees this very folder, and not another of the same path. */
+  async #probe(path: string): Promise<string | null> {
+    const { engine } = this.#options
+    const parent = join(path, '..')
+    const { type } = await statfs(parent)
+    if (!memoryFileSystems.includes(type)) return `${parent} is not a tmpfs`
+    this.#idOffsets = (await engine.describe()).idOffsets ?? { uid: 0, gid: 0 }
+    await this.#createFolder(path)
+    const marker = join(path, `${randomUUID()}.check`)
+    try {
+      await mkdir(marker)
+      return (await engine.canMount?.(marker)) === true ? null : `the engine cannot see ${parent}`
+    } finally {
+      await rm(marker, { recursive: true, force: true })
+      await removeIfEmpty(path)
+    }
+  }
+
+  /** Any user can create a name in `/dev/shm`, so an existing folder is not trusted. */
+  async #createFolder(path: string): Promise<void> {
+    const { type } = await statfs(join(path, '..'))
+    if (!memoryFileSystems.includes(type)) throw new Error(`${path} is no longer on a tmpfs`)
+    await mkdir(path, { mode: 0o700, recursive: true })
+    if (!(await isPrivateFolder(path))) throw new Error(`${path} belongs to another user`)
+    // A remapped root must be able to pass. It owns the subfolders, which are private.
+    if (this.#idOffsets.uid !== 0) await chmod(path, 0o711)
+  }
+
+  /**
+   * Returns the path of the task's subfolder, which appears complete or not at all. Files are built
+   * only if it is missing, because a worker has no data after a restart until a manager responds.
+   */
+  async #write(taskId: string, files: readonly (() => TaskFile)[]): Promise<string> {
+    if (this.#path === null) throw new Error('this node has no usable --secrets-dir')
+    const folder = join(this.#path, taskId)
+    await this.#createFolder(this.#path)
+    if ((await lstat(folder).catch(() => null)) !== null) return folder
+    const partial = `${folder}.partial`
+    const { uid, gid } = this.#idOffsets
+    try {
+      await mkdir(partial, { mode: 0o700, recursive: true })
+      for (const [at, build] of files.entries()) {
+        const file = build()
+        const owner = { uid: file.uid + uid, gid: file.gid + gid }
+        await writeTaskFile(join(partial, String(at)), { ...file, ...owner })
+      }
+      if (uid !== 0) await chown(partial, uid, gid)
+      await rename(partial, folder)
+    } finally {
+      await rm(partial, { recursive: true, force: true })
+    }
+    return folder
+  }
+}
+
+/** A daemon that is not root cannot give files away. That matters only if the mode restricts them. */
+async function writeTaskFile(path: string, { data, uid, gid, mode }: TaskFile): Promise<void> {
+  await rm(path, { force: true })
+  await using file = await open(path, 'wx', 0o600)
+  await file.writeFile(data)
+  await file.chown(uid, gid).catch((error: NodeJS.ErrnoException) => {
+    if (error.code !== 'EPERM') throw error
+    if ((mode & 0o004) === 0) throw new Error(`meshd must run as root to set owner ${uid}:${gid}`)
+  })
+  await file.chmod(mode)
+}
+
+/** Whether the path is a folder, not a link, that only this daemon's user can change. */
+async function isPrivateFolder(path: string): Promise<boolean> {
+  const stats = await lstat(path).catch(() => null)
+  return stats?.isDirectory() === true && stats.uid === process.geteuid?.() && !(stats.mode & 0o022)
+}
+
+async function removeIfEmpty(path: string): Promise<void> {
+  if ((await readdir(path)).length === 0) await rmdir(path)
+}

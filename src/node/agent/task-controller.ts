@@ -1,0 +1,520 @@
+import { connect } from 'node:net'
+import { unreachable } from '#mesh/base/assert.ts'
+import type { Clock } from '#mesh/base/clock.ts'
+import { parseHostPort } from '#mesh/base/host-port.ts'
+import type { Json } from '#mesh/base/json.ts'
+import type { Log } from '#mesh/base/log.ts'
+import type {
+  ContainerRequest,
+  ContainerState,
+  ContainerSummary,
+  OverlayAttachment,
+} from '../containers/container-engine.ts'
+import { formatRfc3339 } from '#model/formats/rfc3339.ts'
+import { jsonEqual } from '#model/json-equal.ts'
+import type { TaskRecord } from '#model/observed.ts'
+import { formatPortList } from '#model/port-list.ts'
+import { portsOfTask, type TaskPorts } from '#model/task-ports.ts'
+import { referencesOf } from '#model/secrets/data-reference.ts'
+import { hasEnded, type TaskView } from '#model/task.ts'
+import type { TaskEffect, TaskInput, TaskReport } from '../task/task-io.ts'
+import { TaskMachine } from '../task/task-machine.ts'
+import type { ContainerProcess } from './container-process.ts'
+import type { ContainerRequestResult } from './container-request.ts'
+import type { EngineMonitor } from './engine-monitor.ts'
+import type { OverlaysResult, TaskOverlays } from './task-overlays.ts'
+
+/** Publishes a record of this node, or withdraws it (null). Returns why it was refused, or null. */
+export type Publish = (
+  key: string,
+  value: Json | null,
+) => 'key-too-long' | 'value-too-long' | 'full' | null
+
+/** The parts of the daemon that all tasks use: gossip, the ingress and the network. */
+export interface TaskServices {
+  readonly clock: Clock
+  readonly log: Log
+  readonly publish: Publish
+  /**
+   * Resolves when no node routes to the task and its connections have ended, or after `deadlineMs`.
+   */
+  readonly drain: (taskId: string, deadlineMs: number) => Promise<void>
+  /** Resolves with whether a TCP connection to `host:port` is accepted. */
+  readonly probe: (address: string) => Promise<boolean>
+  /** Finds the main process of a running container; null if it is not visible. */
+  readonly findProcess?: (pid: number, containerId: string) => Promise<ContainerProcess | null>
+  /** Absent if the engine ignores networks. */
+  readonly overlays?: TaskOverlays | undefined
+}
+
+/** What the agent gives each `TaskController`. */
+export interface TaskControllerDeps extends TaskServices {
+  /** Builds the container request. Called late, because templates need the engine's platform. */
+  readonly request: (overlays: readonly OverlayAttachment[]) => ContainerRequestResult
+  /** Writes the task's secrets and configs unless they exist, and adds their mounts. */
+  readonly deliverFiles: (request: ContainerRequest) => Promise<ContainerRequest>
+  readonly deleteFiles: () => void
+  readonly nodeName: string
+  readonly monitor: EngineMonitor
+  /** Called after every step of the task's state machine. */
+  readonly onStep: (controller: TaskController) => void
+}
+
+const noOverlays: OverlaysResult = { kind: 'ready', overlays: [] }
+const defaultDrainMs = 10_000
+const drainMarginMs = 5_000
+/** Delay before a request is repeated. Retries continue for as long as the task exists. */
+const retryMs = 2_000
+/** After this time in `start`, the task's message reports the delay. */
+const slowStartMs = 15_000
+/** Minimum time between reports of pull progress, because each one is gossiped to all nodes. */
+const progressPeriodMs = 1_000
+/** Pauses between the samples of the ports that a running task listens on. */
+const portSamplePausesMs = [0, 500, 1000, 2000, 4000, 8000, 16_000, 32_000, 64_000, 128_000]
+const maxListeningPorts = 16
+
+/**
+ * Drives one `TaskMachine`, like SwarmKit's controller: performs its effects on the engine and the
+ * ingress, feeds their results back, and publishes the task's status.
+ */
+export class TaskController {
+  readonly id: string
+  readonly #task: TaskView
+  readonly #deps: TaskControllerDeps
+  readonly #machine: TaskMachine
+  /** Null if the task has no overlay network. */
+  readonly #overlays: TaskOverlays | null
+  /** Aborted when the task is to stop, which ends its waits for overlay networks. */
+  readonly #wanted = new AbortController()
+  #listening: Pick<TaskRecord, 'listeningPorts'> = {}
+  #ports: TaskPorts
+  #isRepublishing = false
+  #containerId: string | null = null
+  /** Revision of the last inspection; null if it found no container. */
+  #revision: string | null = null
+  /** Null unless the last inspection found the container running. */
+  #process: { readonly pid: number; readonly found: Promise<ContainerProcess | null> } | null = null
+  #isListed = false
+  #lastRetryReason = ''
+  #record: TaskRecord | null = null
+  #isRemoved = false
+  #isClosed = false
+  #isProbing = false
+  #isRefreshing = false
+  #shouldRefreshAgain = false
+  #creation = new AbortController()
+  #progressAtMs = Number.NEGATIVE_INFINITY
+  readonly #timers = new Set<() => void>()
+
+  constructor(task: TaskView, deps: TaskControllerDeps) {
+    this.id = task.id
+    this.#task = task
+    this.#deps = deps
+    this.#ports = portsOfTask(task.body)
+    this.#overlays = task.body.Addresses?.length ? (deps.overlays ?? null) : null
+    this.#machine = new TaskMachine({
+      desired: task.desired,
+      lastState: task.state,
+      hasPorts: this.#ports.targetPorts.size > 0,
+      hasOverlays: this.#overlays !== null,
+      hasSecrets: (task.body.Spec.ContainerSpec.Secrets ?? []).length > 0,
+      probedPorts: this.#ports.probedPorts,
+      awaitedPorts: this.#ports.awaitedPorts,
+      // The leader fails an update at its deadline. A node drain continues without the ports.
+      maxAwaitMs: task.body.IsUpdate === true ? Number.POSITIVE_INFINITY : task.updateDeadlineMs,
+    })
+  }
+
+  get containerId(): string | null {
+    return this.#containerId
+  }
+
+  get isActive(): boolean {
+    return this.#machine.isActive
+  }
+
+  /** How long the task's connections may stay open once it is to stop. */
+  get drainMs(): number {
+    return this.#task.drainMs ?? defaultDrainMs
+  }
+
+  /** Whether the task is in a terminal state, according to this daemon or an earlier one. */
+  get hasEnded(): boolean {
+    return hasEnded(this.#record?.state ?? this.#task.state)
+  }
+
+  /** Whether the container is removed and the record withdrawn. */
+  get isRemoved(): boolean {
+    return this.#isRemoved
+  }
+
+  /** Follows the task's object in the catalog. */
+  update({ desired, isRunnable, body }: TaskView): void {
+    if (!isRunnable) this.#wanted.abort()
+    this.#step({ kind: 'desired', desired })
+    const ports = portsOfTask(body)
+    if (ports === this.#ports) return
+    const { probedPorts, awaitedPorts } = ports
+    const isSame =
+      jsonEqual(probedPorts, this.#ports.probedPorts) &&
+      jsonEqual(awaitedPorts, this.#ports.awaitedPorts)
+    this.#ports = ports
+    if (!isSame) this.#step({ kind: 'ports-changed', probedPorts, awaitedPorts })
+  }
+
+  /** Stops and removes the task, because it was deleted from the catalog. */
+  unassign(): void {
+    this.#wanted.abort()
+    this.#step({ kind: 'unassigned' })
+  }
+
+  stopWithDaemon(): void {
+    this.#step({ kind: 'daemon-stopping' })
+  }
+
+  /**
+   * Compares the task with its entry in a listing, or with null if it has none. The first call
+   * starts the task's machine. A listing can be older than the last inspection, so a difference
+   * only causes a new inspection.
+   */
+  onListed(container: ContainerSummary | null): void {
+    this.#containerId ??= container?.id ?? null
+    if (!this.#isListed) {
+      this.#isListed = true
+      void this.#inspect('resync')
+    } else if ((container?.revision ?? null) !== this.#revision) void this.refresh()
+  }
+
+  /** Inspects the container again. Calls during an inspection are merged into one more. */
+  async refresh(): Promise<void> {
+    if (this.#isRefreshing) {
+      this.#shouldRefreshAgain = true
+      return
+    }
+    this.#isRefreshing = true
+    do {
+      this.#shouldRefreshAgain = false
+      await this.#inspect('inspected')
+    } while (this.#shouldRefreshAgain && !this.#isClosed)
+    this.#isRefreshing = false
+  }
+
+  /** Takes the task out of service if its process has ended. It needs no engine. */
+  async checkProcess(): Promise<void> {
+    const watched = this.#process
+    const hasExited = await (await watched?.found)?.hasExited()
+    if (hasExited !== true || watched !== this.#process) return
+    this.#process = null
+    this.#deps.log.warn({ task: this.id }, 'task process ended while the engine is unreachable')
+    this.#step({ kind: 'process-exited' })
+  }
+
+  /** Stops controlling the task, and leaves its container as it is. */
+  close(): void {
+    this.#isClosed = true
+    this.#wanted.abort()
+    this.#creation.abort()
+    for (const cancel of this.#timers) cancel()
+    this.#timers.clear()
+  }
+
+  #step(input: TaskInput): void {
+    if (this.#isClosed) return
+    const effects = this.#machine.step(input, this.#deps.clock.monotonicMs())
+    for (const effect of effects) this.#perform(effect)
+    this.#deps.onStep(this)
+  }
+
+  #perform(effect: TaskEffect): void {
+    switch (effect.kind) {
+      case 'report':
+        return this.#report(effect.report)
+      case 'withdraw':
+        this.#isRemoved = true
+        return void this.#deps.publish(this.#key, null)
+      case 'create':
+        return void this.#create()
+      case 'cancel-create':
+        return this.#creation.abort()
+      case 'retry-create':
+        return void this.#retryCreate(effect.delayMs)
+      case 'start':
+        return void this.#start(effect.containerId)
+      case 'probe-ports':
+        return void this.#probe()
+      case 'drain':
+        return void this.#drain()
+      case 'stop':
+        return void this.#stop(effect.containerId)
+      case 'remove':
+        return void this.#remove(effect.containerId)
+      default:
+        return unreachable(effect)
+    }
+  }
+
+  get #hasFiles(): boolean {
+    return referencesOf(this.#task.spec.settings).length > 0
+  }
+
+  get #key(): string {
+    return `task/${this.id}`
+  }
+
+  #report(report: TaskReport): void {
+    const isNewState = report.state !== this.#record?.state
+    const at = isNewState ? formatRfc3339(this.#deps.clock.nowMs()) : (this.#record?.at ?? '')
+    const { serviceId, generation } = this.#task
+    this.#record = { service: serviceId, generation, at, ...report, ...this.#listening }
+    void this.#publish()
+    const { state, err } = report
+    if (!isNewState) return
+    if (state === 'running' && this.#overlays !== null) void this.#watchListening()
+    if (this.hasEnded && this.#hasFiles) this.#deps.deleteFiles()
+    this.#deps.log.info({ task: this.id, state, ...(err && { err }) }, 'task state changed')
+  }
+
+  /**
+   * A record that is too large fails the task. If the record store is full, publishing is retried.
+   */
+  async #publish(): Promise<void> {
+    const refusal = this.#deps.publish(this.#key, this.#record as unknown as Json)
+    if (refusal === null || this.#isRepublishing) return
+    this.#isRepublishing = true
+    await this.#sleep(refusal === 'full' ? retryMs : 0)
+    this.#isRepublishing = false
+    if (refusal !== 'full') this.#step({ kind: 'record-too-large' })
+    else if (!this.#isRemoved) void this.#publish()
+  }
+
+  async #create(): Promise<void> {
+    this.#creation = new AbortController()
+    const { signal } = this.#creation
+    const prepared = this.#overlays === null ? noOverlays : await this.#prepare(this.#overlays)
+    if (prepared.kind === 'failed') return this.#onCreateFailed(prepared.reason, false)
+    const built = this.#deps.request(prepared.overlays)
+    if (built.kind === 'malformed') return this.#onCreateFailed(built.problem, false)
+    const observer = { signal, onProgress: (text: string) => this.#onProgress(text) }
+    const result = await this.#deps.monitor.call(async (engine) => {
+      const request = this.#hasFiles ? await this.#deps.deliverFiles(built.request) : built.request
+      return engine.create(request, observer)
+    })
+    if (result.kind === 'no-response') return this.#retry(result.reason)
+    if (result.kind === 'failed') return this.#onCreateFailed(result.reason, result.isRetryable)
+    this.#containerId = result.value.id
+    await this.#inspect('created')
+  }
+
+  /** Never resolves once the controller is closed, which halts the effect. */
+  async #prepare(overlays: TaskOverlays): Promise<OverlaysResult> {
+    const result = await overlays.prepare(this.#task, this.#wanted.signal)
+    if (this.#isClosed) await this.#sleep(0)
+    return result
+  }
+
+  #onCreateFailed(cause: string, isRetryable: boolean): void {
+    const reason = `${cause} (on node ${this.#deps.nodeName})`
+    this.#step({ kind: 'create-failed', reason, isRetryable })
+  }
+
+  async #retryCreate(delayMs: number): Promise<void> {
+    await this.#sleep(delayMs)
+    this.#step({ kind: 'retry-due' })
+  }
+
+  #onProgress(text: string): void {
+    const nowMs = this.#deps.clock.monotonicMs()
+    if (nowMs - this.#progressAtMs < progressPeriodMs) return
+    this.#progressAtMs = nowMs
+    this.#step({ kind: 'progress', text })
+  }
+
+  async #start(containerId: string): Promise<void> {
+    if (this.#overlays !== null) {
+      // The networks may have been pruned since the container was created.
+      const prepared = await this.#prepare(this.#overlays)
+      if (prepared.kind === 'failed') return this.#step({ ...prepared, kind: 'start-failed' })
+    }
+    const slow = this.#timer(slowStartMs)
+    void slow.expired.then(() => this.#step({ kind: 'start-slow' }))
+    const result = await this.#deps.monitor.call(async (engine) => {
+      // A reboot since the container was created has emptied the tmpfs.
+      const built = this.#hasFiles ? this.#deps.request([]) : null
+      if (built?.kind === 'request') await this.#deps.deliverFiles(built.request)
+      await engine.start(containerId)
+    })
+    slow.cancel()
+    if (result.kind === 'no-response') return this.#retry(result.reason)
+    if (result.kind === 'failed') return this.#step({ kind: 'start-failed', reason: result.reason })
+    if (this.#overlays !== null) await this.#waitForListening(this.#overlays, containerId)
+    await this.#inspect('started')
+  }
+
+  /** Without a health check, only its sockets show whether a task can take its share of a VIP. */
+  async #waitForListening(overlays: TaskOverlays, containerId: string): Promise<void> {
+    const result = await this.#deps.monitor.call((engine) => engine.inspect(containerId))
+    const container = result.kind === 'done' ? result.value : null
+    if (container?.running !== true || container.health !== 'none') return
+    await overlays.waitForPorts(this.#task, container.pid, this.#wanted.signal)
+  }
+
+  async #watchListening(): Promise<void> {
+    for (const pauseMs of portSamplePausesMs) {
+      await this.#sleep(pauseMs)
+      if (this.#record?.state !== 'running') return
+      await this.#sampleListening()
+    }
+  }
+
+  async #sampleListening(): Promise<void> {
+    const ports = await this.#overlays?.listeningPorts(this.#task, this.#record?.pid ?? 0)
+    // A task that got its stop signal may have closed its ports already.
+    if (!ports || this.#record?.state !== 'running' || this.#isClosed) return
+    if (ports.length === 0 && this.#record.draining) return
+    const listeningPorts = formatPortList(ports.slice(0, maxListeningPorts))
+    if (listeningPorts === this.#listening.listeningPorts) return
+    this.#listening = { listeningPorts }
+    this.#record = { ...this.#record, listeningPorts }
+    await this.#publish()
+  }
+
+  /** Runs at most one probe loop, which ends when no port is left to probe. */
+  async #probe(): Promise<void> {
+    if (this.#isProbing) return
+    this.#isProbing = true
+    while (this.#machine.shouldProbe && !this.#isClosed) {
+      const accepted: number[] = []
+      const refused: number[] = []
+      const probes = this.#machine.probeTargets.map(async ([port, address]) => {
+        if (address !== undefined && (await this.#deps.probe(address))) accepted.push(port)
+        else refused.push(port)
+      })
+      await Promise.all(probes)
+      this.#step({ kind: 'probed', accepted, refused })
+      const pauseMs = this.#machine.probePauseMs(this.#deps.clock.monotonicMs())
+      if (this.#machine.shouldProbe) await this.#sleep(pauseMs)
+    }
+    this.#isProbing = false
+  }
+
+  /** The ingress enforces the drain deadline. If it does not respond, the task stops undrained. */
+  async #drain(): Promise<void> {
+    const deadlineMs = this.drainMs
+    const timeout = this.#timer(deadlineMs + drainMarginMs)
+    try {
+      const drains = Promise.all([
+        portsOfTask(this.#task.body).targetPorts.size > 0
+          ? this.#deps.drain(this.id, deadlineMs)
+          : null,
+        this.#overlays?.drain(this.#task, this.#record?.pid ?? 0, deadlineMs),
+        this.#sampleListening(),
+      ])
+      await Promise.race([drains, timeout.expired])
+    } catch (error) {
+      this.#deps.log.warn({ task: this.id, error }, 'drain failed, stopping the task anyway')
+    }
+    timeout.cancel()
+    this.#step({ kind: 'drained' })
+  }
+
+  async #stop(containerId: string): Promise<void> {
+    const { stopSignal: signal, stopGraceMs: graceMs } = this.#task.spec
+    const result = await this.#deps.monitor.call((engine) =>
+      engine.stop(containerId, { signal, graceMs }),
+    )
+    if (result.kind !== 'done') return this.#retry(result.reason)
+    await this.#inspect('stopped')
+  }
+
+  async #remove(containerId: string): Promise<void> {
+    const result = await this.#deps.monitor.call((engine) => engine.remove(containerId))
+    if (result.kind === 'done') this.#step({ kind: 'removed' })
+    else await this.#retry(result.reason)
+  }
+
+  /**
+   * Inspects the container after a delay. The machine then repeats the effect if it is still due.
+   */
+  async #retry(reason: string): Promise<void> {
+    await this.#backOff(reason)
+    await this.#inspect('resync')
+  }
+
+  /** Inspects the container until the engine responds, and passes the result to the machine. */
+  async #inspect(kind: 'resync' | 'inspected' | 'created' | 'started' | 'stopped'): Promise<void> {
+    const id = this.#containerId
+    let container: ContainerState | null = null
+    if (id !== null) {
+      const request = () => this.#deps.monitor.call((engine) => engine.inspect(id))
+      let result = await request()
+      while (result.kind !== 'done') {
+        await this.#backOff(result.reason)
+        result = await request()
+      }
+      container = result.value
+    }
+    // The replacement should not be scheduled on an engine that is shutting down.
+    if (container?.isInterrupted === true) this.#deps.monitor.checkNow()
+    this.#revision = container?.revision ?? null
+    this.#trackProcess(container)
+    this.#step({ kind, container })
+  }
+
+  /** The process is identified now, because its pid may be reused by the time it is checked. */
+  #trackProcess(container: ContainerState | null): void {
+    const { findProcess } = this.#deps
+    if (container?.running !== true || findProcess === undefined) this.#process = null
+    else if (container.pid !== this.#process?.pid) {
+      this.#process = { pid: container.pid, found: findProcess(container.pid, container.id) }
+    }
+  }
+
+  /** Waits before a request is repeated, and then for as long as the whole engine is down. */
+  async #backOff(reason: string): Promise<void> {
+    const { monitor, log } = this.#deps
+    await this.#sleep(retryMs)
+    if (monitor.isReady && reason !== this.#lastRetryReason) {
+      log.warn({ task: this.id, reason }, 'engine request for a task failed, retrying')
+      this.#lastRetryReason = reason
+    }
+    while (!monitor.isReady) await this.#sleep(retryMs)
+  }
+
+  #sleep(delayMs: number): Promise<void> {
+    return this.#timer(delayMs).expired
+  }
+
+  /** Once the controller is closed its timers never expire, which halts the waiting effects. */
+  #timer(delayMs: number): { readonly expired: Promise<void>; readonly cancel: () => void } {
+    const { promise: expired, resolve } = Promise.withResolvers<void>()
+    if (this.#isClosed) return { expired, cancel: () => {} }
+    const stop = this.#deps.clock.after(delayMs, () => {
+      this.#timers.delete(cancel)
+      resolve()
+    })
+    const cancel = (): void => {
+      this.#timers.delete(cancel)
+      stop()
+    }
+    this.#timers.add(cancel)
+    return { expired, cancel }
+  }
+}
+
+const probeTimeoutMs = 1000
+
+/** Resolves with whether a TCP connection to `host:port` is accepted within one second. */
+export function probe(address: string): Promise<boolean> {
+  const target = parseHostPort(address)
+  if (target === null) return Promise.resolve(false)
+  return new Promise((resolve) => {
+    const socket = connect({ ...target, timeout: probeTimeoutMs })
+    const finish = (isAccepted: boolean): void => {
+      socket.destroy()
+      resolve(isAccepted)
+    }
+    socket.once('connect', () => finish(true))
+    socket.once('timeout', () => finish(false))
+    socket.once('error', () => finish(false))
+  })
+}

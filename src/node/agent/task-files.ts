@@ -1,0 +1,128 @@
+// Turns a task's references to secrets and configs into the files that its container receives.
+import { isUtf8 } from 'node:buffer'
+import type { CatalogReader } from '#mesh/catalog/types.ts'
+import type { ContainerRequest } from '../containers/container-engine.ts'
+import { engineFault } from '../containers/engine-fault.ts'
+import type { FileTarget } from '#model/container-spec.ts'
+import { expandTemplate, type TemplateContext } from '#model/container-template.ts'
+import { dataById, isTemplate, type DataKind } from '#model/secrets/data-object.ts'
+import { referencesOf, targetPath, type DataReference } from '#model/secrets/data-reference.ts'
+
+/** A reference with a target. */
+export type FileReference = DataReference & { readonly file: FileTarget }
+
+/** The content and attributes of one file. The owner is as the container sees it. */
+export interface TaskFile {
+  readonly data: Uint8Array
+  readonly uid: number
+  readonly gid: number
+  readonly mode: number
+}
+
+/** What the files of a task are built from. */
+export interface TaskFileSource {
+  /** Its environment is already expanded. */
+  readonly request: Pick<ContainerRequest, 'settings' | 'env'>
+  readonly context: TemplateContext
+  readonly catalog: CatalogReader
+}
+
+const fileReferences = ({ settings }: TaskFileSource['request']): FileReference[] =>
+  referencesOf(settings).filter((one): one is FileReference => one.file !== undefined)
+
+/** Returns the references by their path in the container. As in Swarm, a config hides a secret. */
+export const referencesByPath = (request: TaskFileSource['request']): Map<string, FileReference> =>
+  new Map(fileReferences(request).map((one) => [targetPath(one.kind, one.file.Name), one]))
+
+/**
+ * Builds one file. No error quotes the data of a secret, because errors become the task's status.
+ *
+ * @throws MeshError `engine/data-missing` if a version is not in the catalog, or `engine/refused`
+ *   for an invalid owner or template.
+ */
+export function buildFile(reference: FileReference, source: TaskFileSource): TaskFile {
+  const { data, isExpanded } = load(reference, source.catalog)
+  return {
+    uid: ownerOf(reference, 'UID'),
+    gid: ownerOf(reference, 'GID'),
+    mode: (reference.file.Mode ?? 0) & 0o777,
+    data: isExpanded ? expand(reference, data, source) : data,
+  }
+}
+
+function load({ kind, id, name }: DataReference, catalog: CatalogReader) {
+  const spec = dataById(catalog, kind, id)?.body.Spec
+  if (spec !== undefined) {
+    return { data: Buffer.from(spec.Data ?? '', 'base64'), isExpanded: isTemplate(spec) }
+  }
+  const reason = `${kind} ${name} was removed, or has not arrived from a manager yet`
+  throw engineFault('engine/data-missing', reason)
+}
+
+const maxOwnerId = 2 ** 31 - 1
+
+function ownerOf({ kind, name, file }: FileReference, field: 'UID' | 'GID'): number {
+  const text = file[field] ?? ''
+  if (/^\d{1,10}$/.test(text) && Number(text) <= maxOwnerId) return Number(text)
+  const reason = `the ${field} of ${kind} ${name} must be a number, not ${JSON.stringify(text)}`
+  throw engineFault('engine/refused', reason)
+}
+
+/** Thrown out of a template that meets data which is not UTF-8. */
+class BinaryDataError extends Error {}
+
+/** Go copies any bytes. Latin-1 does the same here, at the price of counting bytes as characters. */
+function expand(reference: FileReference, template: Buffer, source: TaskFileSource): Buffer {
+  try {
+    return expandAs('utf8', reference, template, source)
+  } catch (error) {
+    if (!(error instanceof BinaryDataError)) throw error
+    return expandAs('latin1', reference, template, source)
+  }
+}
+
+/**
+ * Expands a template of the driver `golang`. `secret` and `config` take the target of one of the
+ * task's references, and return its data unexpanded. `env` returns nothing for an unset variable.
+ */
+function expandAs(
+  encoding: 'utf8' | 'latin1',
+  { kind, name }: FileReference,
+  template: Buffer,
+  { request, context, catalog }: TaskFileSource,
+): Buffer {
+  const fail = (reason: string): never => {
+    throw engineFault('engine/refused', `cannot expand the template of ${kind} ${name}: ${reason}`)
+  }
+  const decode = (bytes: Buffer): string => {
+    if (encoding === 'utf8' && !isUtf8(bytes)) throw new BinaryDataError()
+    return bytes.toString(encoding)
+  }
+  const recode = (text: string): string => Buffer.from(text).toString(encoding)
+  const read = (wanted: DataKind) => (target: unknown) => {
+    if (typeof target !== 'string') return null
+    const candidates = fileReferences(request).filter((one) => one.kind === wanted)
+    const path = targetPath(wanted, target)
+    const found = candidates.find(({ file }) => targetPath(wanted, file.Name) === path)
+    if (found !== undefined) return decode(load(found, catalog).data)
+    // The argument is not quoted, because a template can compute it from a secret.
+    const targets = candidates.map(({ file }) => file.Name).join(', ') || 'none'
+    return fail(`${wanted} target not found; the ${wanted} targets of this service are: ${targets}`)
+  }
+  const env = (variable: unknown): string | null => {
+    if (typeof variable !== 'string') return null
+    const entry = request.env.findLast((one) => one.startsWith(`${variable}=`))
+    return recode(entry?.slice(variable.length + 1) ?? '')
+  }
+  const text = decode(template)
+  const expanded = expandTemplate(text, JSON.parse(recode(JSON.stringify(context))), {
+    secret: { arity: 1, call: read('secret') },
+    config: { arity: 1, call: read('config') },
+    env: { arity: 1, call: env },
+  })
+  if (expanded.kind === 'text') return Buffer.from(expanded.text, encoding)
+  const { action, message } = expanded.error
+  if (action === null) return fail(message)
+  const line = text.slice(0, Math.max(0, text.indexOf(action))).split('\n').length
+  return fail(`line ${line}: ${kind === 'config' ? message.slice(0, 300) : 'invalid action'}`)
+}

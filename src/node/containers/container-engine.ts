@@ -1,0 +1,179 @@
+import type { ContainerSettings, Driver } from '#model/container-spec.ts'
+import type { ContainerStatus, LogLine, LogQuery } from '#model/container-status.ts'
+import type { GenericResource, HostModePort, Task } from '#model/docker.ts'
+import type { ContainerOptions } from '#model/labels/container-options.ts'
+import type { TaskAccess } from './exec/task-access.ts'
+import type { EngineNetworks } from './engine-networks.ts'
+
+/**
+ * Runs a node's containers; SwarmKit calls this the executor. `DockerEngine` and `ProcessEngine`
+ * implement it, and one contract test runs on both.
+ *
+ * Every method fails with a `MeshError` that carries an `EngineFault`.
+ */
+export interface ContainerEngine {
+  readonly kind: 'docker' | 'process'
+  /** Absent if the engine ignores networks. */
+  readonly networks?: EngineNetworks
+  /** Returns the engine's version and resources. The agent also uses it as a health check. */
+  describe(): Promise<EngineDescription>
+  /**
+   * Creates a task's container without starting it. Idempotent per task id. An image tag is pulled
+   * every time, and a digest only if it is missing.
+   */
+  create(request: ContainerRequest, observer?: CreateObserver): Promise<ContainerHandle>
+  /** Starts a container. Does nothing if it was started before, because a task runs only once. */
+  start(id: string): Promise<void>
+  /**
+   * Sends the stop signal (null for the default), then SIGKILL after `graceMs`. Resolves when the
+   * container has exited.
+   */
+  stop(
+    id: string,
+    options: { readonly signal: string | null; readonly graceMs: number },
+  ): Promise<void>
+  /** Removes a container. Succeeds if it does not exist. */
+  remove(id: string): Promise<void>
+  /** Returns null if there is no such container. */
+  inspect(id: string): Promise<ContainerState | null>
+  /**
+   * Lists the containers of this node's tasks, running or not. It is one request, and a container
+   * that is blocked in the engine does not delay it.
+   */
+  list(): Promise<readonly ContainerSummary[]>
+  /**
+   * Reads the log of a task's container, oldest line first. The log is empty if the container does
+   * not exist or never ran. A followed log ends when the container exits.
+   */
+  logs(taskId: string, query: LogQuery, signal: AbortSignal): AsyncIterable<LogLine>
+  /**
+   * Subscribes to the engine's events, which are hints and can be lost.
+   *
+   * @param onEvent - Called with the id of a container that may have changed.
+   * @param onReconnect - Called when the event stream (re)connects: any container may have changed.
+   * @returns A function that ends the subscription.
+   */
+  watch(onEvent: (id: string) => void, onReconnect?: () => void): () => void
+  /** Returns the way into a running task, for `meshctl exec` and `meshctl port-forward`. */
+  access?(taskId: string): Promise<TaskAccess>
+  /** Whether the engine finds `path` as the source of a bind mount. Absent if it has no mounts. */
+  canMount?(path: string): Promise<boolean>
+  /** Removes what the engine keeps for this node besides containers, when it leaves its cluster. */
+  leave?(): Promise<void>
+  /** Releases the engine client. Docker containers keep running; processes are killed. */
+  close(): Promise<void>
+}
+
+/** Follows and cancels the image pull of a `create` call. */
+export interface CreateObserver {
+  /** Receives a line of text for the operator whenever the pull advances. */
+  readonly onProgress: (text: string) => void
+  /** Cancels the call. The pull is aborted unless another task also waits for it. */
+  readonly signal: AbortSignal
+}
+
+/** What an engine reports about itself and its machine, for `node inspect` and the scheduler. */
+export interface EngineDescription {
+  readonly version: string
+  readonly architecture: string
+  readonly os: string
+  readonly nanoCpus: number
+  readonly memoryBytes: number
+  readonly genericResources?: readonly GenericResource[]
+  readonly labels: Readonly<Record<string, string>>
+  /** The ids that a container's root has on the host. Present only with `userns-remap`. */
+  readonly idOffsets?: { readonly uid: number; readonly gid: number }
+}
+
+/** Everything that an engine needs to create the container of one task. */
+export interface ContainerRequest {
+  readonly taskId: string
+  /** `service.slot.taskid`, Swarm's naming. */
+  readonly name: string
+  readonly image: string
+  readonly command: readonly string[]
+  readonly args: readonly string[]
+  readonly env: readonly string[]
+  /** The spec's container labels, plus the `mesh.*` and `com.docker.swarm.*` labels. */
+  readonly labels: Readonly<Record<string, string>>
+  /** CPU limit in billionths of a CPU. For this and the next two limits, 0 means unlimited. */
+  readonly nanoCpus: number
+  readonly memoryBytes: number
+  readonly pidsLimit: number
+  /** Swap in addition to `memoryBytes`. Null selects the engine's default, and -1 is unlimited. */
+  readonly swapBytes: number | null
+  readonly swappiness: number | null
+  /** The rest of the container spec, with its templates expanded. */
+  readonly settings: ContainerSettings
+  /** What the `mesh.container.*` labels add. */
+  readonly options?: ContainerOptions
+  readonly stopSignal: string | null
+  readonly logDriver: Driver | null
+  /** The client's `X-Registry-Auth` header. It holds credentials and must not be logged. */
+  readonly registryAuth: string | null
+  /** Host-mode ports. The process engine passes the first one to the task as `PORT`. */
+  readonly hostPorts: readonly HostModePort[]
+  /** Container ports that the ingress dials. The process engine maps all of them to `PORT`. */
+  readonly targetPorts: readonly number[]
+  readonly overlays?: readonly OverlayAttachment[]
+  /** Networks that the engine has by itself, such as `host`. The process engine ignores both kinds. */
+  readonly localNetworks?: readonly {
+    readonly name: string
+    readonly aliases?: readonly string[]
+    readonly driverOpts?: Readonly<Record<string, string>>
+    readonly isScoped?: true
+  }[]
+  /** Those of `localNetworks` that the engine must create if it lacks them. */
+  readonly scopedNetworks?: Task['LocalNetworks']
+  /** Passed to the task as environment variables; see `identityEnv`. */
+  readonly identity: Readonly<Record<'task' | 'slot' | 'node' | 'service', string>>
+}
+
+/** A task's place on an overlay network, whose bridge network the engine already has. */
+export interface OverlayAttachment {
+  readonly id: string
+  readonly name: string
+  /** CIDR. */
+  readonly subnet: string
+  readonly gateway: string
+  readonly isInternal: boolean
+  /** IPv4, without a prefix length. */
+  readonly address: string
+}
+
+/** The result of `create`. */
+export interface ContainerHandle {
+  readonly id: string
+}
+
+/** A container as a listing shows it. */
+export interface ContainerSummary {
+  readonly id: string
+  readonly taskId: string
+  /**
+   * An opaque value that changes with the container's run state, health or network attachment.
+   * `list` and `inspect` give the same value for the same state.
+   */
+  readonly revision: string
+}
+
+/** A container as an inspection shows it. */
+export interface ContainerState extends ContainerStatus, ContainerSummary {}
+
+/** Returns the `MESH_*` variables that tell a task its id, slot, node and service. */
+export function identityEnv({ identity }: ContainerRequest): Readonly<Record<string, string>> {
+  return {
+    MESH_TASK: identity.task,
+    MESH_SLOT: identity.slot,
+    MESH_NODE: identity.node,
+    MESH_SERVICE: identity.service,
+  }
+}
+
+const maxLastLineLength = 200
+
+/** Returns the last non-blank line of a container's output, shortened to fit a table, or null. */
+export function lastLineOf(text: string): string | null {
+  const line = text.trimEnd().split('\n').at(-1)?.trim() ?? ''
+  return line === '' ? null : line.slice(0, maxLastLineLength)
+}

@@ -1,0 +1,117 @@
+// Which of the engine's networks a task's container joins, and where the ingress dials it.
+import type { ContainerInspectInfo, EndpointSettings } from 'dockerode'
+import { formatIpv4Block, parseIpv4Blocks } from '#mesh/base/ipv4.ts'
+import { predefinedNetworks } from '#model/network.ts'
+import type { ContainerRequest } from '../container-engine.ts'
+
+/** A container's place on one network. It is stored in a label, so the field names are fixed. */
+export interface NetworkAttachment {
+  /** The network's name on the engine. */
+  readonly network: string
+  /** IPv4. Absent if the engine chooses it. */
+  readonly address?: string
+  readonly aliases?: readonly string[]
+  readonly driverOpts?: Readonly<Record<string, string>>
+  /** The daemon created the network for its tasks; see `ScopedNetworks`. */
+  readonly isScoped?: true
+}
+
+/** The networks of a container. */
+export interface AttachmentPlan {
+  /** The first is its `NetworkMode`, and is where the ingress dials it. */
+  readonly attachments: readonly [NetworkAttachment, ...NetworkAttachment[]]
+  /** Its address on the task bridge, if it has one. */
+  readonly bridgeAddress?: string
+  readonly labels: Readonly<Record<string, string>>
+}
+
+const attachmentsLabel = 'mesh.attachments'
+/** Marks a task that may only reply over the task bridge, because its networks are internal. */
+export const replyOnlyLabel = 'mesh.reply-only'
+/** Engine 28 and later order interfaces at random without it. Older ones ignore it. */
+const interfaceOption = 'com.docker.network.endpoint.ifname'
+
+/**
+ * Whether a task joins the task bridge: if it has no network, or if it has ports and none of its
+ * networks is sure to carry them. The host cannot reach a macvlan network, for example.
+ */
+export function needsTaskBridge(request: ContainerRequest): boolean {
+  const { overlays = [], localNetworks = [], targetPorts, hostPorts } = request
+  if (overlays.some(({ isInternal }) => !isInternal)) return false
+  if (localNetworks.some(({ name }) => name === 'host' || name === 'none')) return false
+  if (localNetworks.length > 0) return targetPorts.length > 0
+  return overlays.length === 0 || targetPorts.length + hostPorts.length > 0
+}
+
+/**
+ * Orders a task's networks. The engine gives the default route to the first by name that is not
+ * internal, and replies to a client's own address must return over the network that was dialled.
+ *
+ * @param bridge - Its attachment to the task bridge if it needs one, else null.
+ */
+export function planAttachments(
+  { overlays = [], localNetworks = [] }: ContainerRequest,
+  bridge: { readonly network: string; readonly address: string } | null,
+): AttachmentPlan {
+  const ordered = overlays.toSorted(
+    (left, right) => +left.isInternal - +right.isInternal || (left.name < right.name ? -1 : 1),
+  )
+  // Overlays get no aliases: the engine's resolver would return the local task alone for them.
+  const all: NetworkAttachment[] = [
+    ...(bridge === null ? [] : [bridge]),
+    ...ordered.map(({ name, address }) => ({ network: name, address })),
+    ...localNetworks.map(({ name, ...settings }) => ({
+      network: name,
+      // The engine refuses aliases on these, and a stack gives every service one.
+      ...(!predefinedNetworks.includes(name) && settings),
+    })),
+  ]
+  const named = all.map((attachment, at) => {
+    if (all.length === 1) return attachment
+    return {
+      ...attachment,
+      driverOpts: { [interfaceOption]: `eth${at}`, ...attachment.driverOpts },
+    }
+  })
+  const [first = { network: 'none' }, ...others] = named
+  const isReplyOnly = bridge !== null && overlays.length > 0 && localNetworks.length === 0
+  return {
+    attachments: [first, ...others],
+    ...(bridge !== null && { bridgeAddress: bridge.address }),
+    labels: { [attachmentsLabel]: JSON.stringify(named), [replyOnlyLabel]: String(isReplyOnly) },
+  }
+}
+
+/** Returns Docker's `EndpointSettings` for an attachment. */
+export const endpointOf = ({
+  address,
+  aliases,
+  driverOpts,
+}: NetworkAttachment): EndpointSettings => ({
+  ...(address !== undefined && { IPAMConfig: { IPv4Address: address } }),
+  ...(aliases !== undefined && { Aliases: [...aliases] }),
+  ...(driverOpts !== undefined && { DriverOpts: driverOpts }),
+})
+
+/** Reads the attachments from a container's labels. Those of version 0.2.0 and older have none. */
+export const attachmentsIn = (
+  labels: Readonly<Record<string, string>>,
+): readonly NetworkAttachment[] =>
+  JSON.parse(labels[attachmentsLabel] ?? '[]') as NetworkAttachment[]
+
+/** Like `attachmentsIn`, for an inspected container. */
+export const attachmentsOf = ({ Config }: ContainerInspectInfo): readonly NetworkAttachment[] =>
+  attachmentsIn(Config.Labels)
+
+/** Returns `ContainerStatus.subnets` of a running container. */
+export function subnetsOf(info: ContainerInspectInfo): string[] {
+  const cidrs = Object.values(info.NetworkSettings.Networks ?? {}).map(
+    ({ IPAddress, IPPrefixLen }) => `${IPAddress}/${IPPrefixLen}`,
+  )
+  const [dialled, ...others] = attachmentsOf(info)
+  // A node-local network that comes first by name may hold the default route.
+  const hasOtherRoute = others.some(
+    ({ network, address }) => address === undefined && network < (dialled?.network ?? ''),
+  )
+  return hasOtherRoute ? ['0.0.0.0/0'] : parseIpv4Blocks(cidrs).map(formatIpv4Block)
+}

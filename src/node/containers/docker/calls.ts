@@ -1,0 +1,129 @@
+import { pipeline } from 'node:stream'
+import split from 'split2'
+import type { Clock } from '#mesh/base/clock.ts'
+import { engineFault, isEngineFault } from '../engine-fault.ts'
+
+/** Timeout of a request that does not wait for a container. */
+const callTimeoutMs = 15_000
+const maxJsonLineLength = 1024 * 1024
+
+/** Gives each Docker API call a timeout, and converts dockerode's errors to `EngineFault`s. */
+export class DockerCalls {
+  readonly #clock: Clock
+
+  constructor(clock: Clock) {
+    this.#clock = clock
+  }
+
+  /**
+   * Runs a call with a timeout.
+   *
+   * @throws MeshError `engine/unreachable` on a timeout; otherwise as `toEngineFault`.
+   */
+  async run<T>(
+    action: (signal: AbortSignal) => Promise<T>,
+    timeoutMs: number = callTimeoutMs,
+  ): Promise<T> {
+    const deadline = new AbortController()
+    const cancel = this.#clock.after(timeoutMs, () =>
+      deadline.abort(engineFault('engine/unreachable', `no response within ${timeoutMs / 1000} s`)),
+    )
+    try {
+      return await this.runUntil(deadline.signal, action)
+    } finally {
+      cancel()
+    }
+  }
+
+  /** Runs a call without a timeout. Rejects with the reason of `deadline` if that aborts first. */
+  async runUntil<T>(
+    deadline: AbortSignal,
+    action: (signal: AbortSignal) => Promise<T>,
+  ): Promise<T> {
+    const { promise: aborted, reject } = Promise.withResolvers<never>()
+    deadline.addEventListener('abort', () => reject(deadline.reason), { once: true })
+    try {
+      return await Promise.race([action(deadline), aborted])
+    } catch (error) {
+      throw toEngineFault(error)
+    }
+  }
+
+  /** Like `run`, but returns null for status 404. */
+  async find<T>(
+    action: (signal: AbortSignal) => Promise<T>,
+    timeoutMs?: number,
+  ): Promise<T | null> {
+    try {
+      return await this.run(action, timeoutMs)
+    } catch (error) {
+      if (isEngineFault(error) && error.fault.code === 'engine/no-such-container') return null
+      throw error
+    }
+  }
+}
+
+/** For a streaming request, dockerode keeps the engine's message only behind this prefix. */
+const modemPrefix = /^\(HTTP code \d+\) .*? - /
+
+/**
+ * Converts an error of dockerode: status 404 to `engine/no-such-container`, any other status to
+ * `engine/refused`, and no status to `engine/unreachable`.
+ */
+export function toEngineFault(error: unknown): Error {
+  if (isEngineFault(error)) return error
+  if (!(error instanceof Error)) return engineFault('engine/refused', String(error))
+  const { statusCode, json } = error as Error & { statusCode?: number; json?: unknown }
+  if (statusCode === undefined) return engineFault('engine/unreachable', error.message, error)
+  const reason = messageIn(json) ?? error.message.replace(modemPrefix, '').trim()
+  if (statusCode === 404) return engineFault('engine/no-such-container', reason, error)
+  return engineFault('engine/refused', explainMissingChain(reason), error)
+}
+
+/** The engine creates its chains only when it starts. It needs them for bridges and host ports. */
+function explainMissingChain(reason: string): string {
+  if (!/iptables.*DOCKER.*(?:No chain\/target\/match|does not exist)/s.test(reason)) return reason
+  const cause = "the engine's iptables chains are missing, as after nft flush ruleset"
+  return `${cause} (try: restart the engine): ${reason.replaceAll(/\s+/g, ' ')}`
+}
+
+/** Returns the HTTP status behind a fault of `DockerCalls`, if the engine responded. */
+export const httpStatusOf = (error: unknown): number | undefined =>
+  isEngineFault(error)
+    ? (error.cause as { statusCode?: number } | undefined)?.statusCode
+    : undefined
+
+function messageIn(json: unknown): string | null {
+  if (typeof json !== 'object' || json === null || !('message' in json)) return null
+  return String(json.message)
+}
+
+/**
+ * Parses a response of newline-delimited JSON objects, such as Docker's events and pull progress.
+ *
+ * @throws MeshError `engine/refused` if a line is not JSON or exceeds 1 MiB; errors of the stream.
+ */
+export async function* readJsonLines(
+  stream: NodeJS.ReadableStream,
+): AsyncGenerator<Readonly<Record<string, unknown>>> {
+  const lines = split({ maxLength: maxJsonLineLength })
+  try {
+    // `pipeline` passes an error on to `lines`, and closes the response if the reader leaves early.
+    for await (const line of pipeline(stream, lines, () => {}) as AsyncIterable<string>) {
+      if (line.trim() !== '') yield parseObject(line)
+    }
+  } catch (error) {
+    // split2 sets `overflow` when a line exceeds `maxLength`.
+    const isOverlong = 'overflow' in lines && lines.overflow === true
+    throw isOverlong ? engineFault('engine/refused', 'the engine sent an overlong line') : error
+  }
+}
+
+function parseObject(line: string): Readonly<Record<string, unknown>> {
+  try {
+    const value: unknown = JSON.parse(line)
+    return typeof value === 'object' && value !== null ? { ...value } : {}
+  } catch (cause) {
+    throw engineFault('engine/refused', 'the engine sent a line that is not JSON', cause)
+  }
+}

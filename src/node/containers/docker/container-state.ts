@@ -1,0 +1,182 @@
+// The labels that mark a node's containers, and the translation of Docker's responses about them.
+import type { ContainerInfo, ContainerInspectInfo } from 'dockerode'
+import type { LogLine } from '#model/container-status.ts'
+import type { HostModePort } from '#model/docker.ts'
+import {
+  lastLineOf,
+  type ContainerRequest,
+  type ContainerState,
+  type ContainerSummary,
+} from '../container-engine.ts'
+import { attachmentsOf, subnetsOf } from './attachments.ts'
+
+/** The cluster and node that a container belongs to. Several daemons may share one engine. */
+export interface ContainerOwner {
+  readonly cluster: string
+  readonly node: string
+}
+
+const portsLabel = 'mesh.ports'
+const addressLabel = 'mesh.address'
+const neverStarted = '0001-01-01T00:00:00Z'
+
+/** Returns the labels that mark ownership, and that record the address and the target ports. */
+export function ownerLabels(
+  owner: ContainerOwner,
+  request: ContainerRequest,
+  address: string | undefined,
+): Record<string, string> {
+  return {
+    'mesh.cluster': owner.cluster,
+    'mesh.node': owner.node,
+    'mesh.task': request.taskId,
+    // The image may have the label too, so it is always set.
+    [addressLabel]: address ?? '',
+    [portsLabel]: request.targetPorts.join(','),
+  }
+}
+
+/** Name of the node's task network. Daemons that share an engine have one each. */
+export const bridgeNameOf = ({ node }: Pick<ContainerOwner, 'node'>): string =>
+  `meshd-${node.slice(0, 12)}`
+
+/** Returns a container's address on the task network. Those of older releases, and most with other networks, have none. */
+export const allocatedAddress = (labels: Readonly<Record<string, string>>): string | undefined =>
+  labels[addressLabel] || undefined
+
+/** Returns the values of a Docker `label` filter that selects the owner's containers. */
+export const ownerFilter = ({ cluster, node }: ContainerOwner): string[] => [
+  `mesh.cluster=${cluster}`,
+  `mesh.node=${node}`,
+]
+
+/** Whether an inspected container is a task of this owner. */
+export function isOwnedBy(info: ContainerInspectInfo, { cluster, node }: ContainerOwner): boolean {
+  const labels = info.Config.Labels ?? {}
+  return (
+    labels['mesh.cluster'] === cluster &&
+    labels['mesh.node'] === node &&
+    hasTaskName(labels, [info.Name])
+  )
+}
+
+/**
+ * Whether a container has the name of the task in its labels. `docker commit` copies a task's
+ * labels into the image, and from there into the operator's containers, which must be left alone.
+ */
+export function hasTaskName(
+  labels: Readonly<Record<string, string>>,
+  names: readonly string[],
+): boolean {
+  const name = labels['com.docker.swarm.task.name']
+  return name === undefined || names.includes(`/${name}`)
+}
+
+/** Converts the response of `GET /containers/{id}/json`. */
+export function stateOf(info: ContainerInspectInfo, lastLine: string | null): ContainerState {
+  const { State } = info
+  const hasExited = State.Status === 'exited' || State.Status === 'dead'
+  return {
+    id: info.Id,
+    taskId: info.Config.Labels?.['mesh.task'] ?? '',
+    revision: revisionOf(State.Status, State.Health?.Status, info.NetworkSettings.Networks),
+    running: State.Running,
+    ...(State.Paused && { paused: true }),
+    ...(State.StartedAt !== neverStarted && { startedAt: State.StartedAt }),
+    started: State.StartedAt !== neverStarted,
+    pid: State.Pid,
+    exitCode: hasExited ? State.ExitCode : null,
+    isOutOfMemory: State.OOMKilled,
+    ...(info.HostConfig.Memory && { memoryLimitBytes: info.HostConfig.Memory }),
+    ...(State.Running && addressOf(info) === null && { isDisconnected: true }),
+    ...(State.Running && info.HostConfig.NetworkMode !== 'host' && { subnets: subnetsOf(info) }),
+    health: healthOf(State.Health?.Status),
+    targets: State.Running ? targetsOf(info) : {},
+    ...(State.Health?.Status === 'unhealthy' && lastHealthOutput(State.Health.Log)),
+    ...(State.Running && hostPortsOf(info)),
+    ...(lastLine !== null && { lastLine }),
+  }
+}
+
+/** Converts an entry of `GET /containers/json`, which has the health only in its status text. */
+export function summaryOf(info: ContainerInfo): ContainerSummary {
+  const health = /\((?:health: )?(starting|healthy|unhealthy)\)/.exec(info.Status)?.[1]
+  return {
+    id: info.Id,
+    taskId: info.Labels['mesh.task'] ?? '',
+    revision: revisionOf(info.State, health, info.NetworkSettings?.Networks),
+  }
+}
+
+/** Endpoint ids are new at every start and every `network connect`, so they reveal both. */
+function revisionOf(
+  status: string,
+  health: string | undefined,
+  networks: Readonly<Record<string, { readonly EndpointID: string }>> | undefined,
+): string {
+  if (status !== 'running') return status
+  const endpoints = Object.values(networks ?? {}).map(({ EndpointID }) => EndpointID)
+  return [status, healthOf(health), ...endpoints.sort()].join(' ')
+}
+
+function healthOf(status: string | undefined): ContainerState['health'] {
+  return status === 'starting' || status === 'healthy' || status === 'unhealthy' ? status : 'none'
+}
+
+function lastHealthOutput(
+  log: readonly { readonly Output: string }[] | undefined,
+): Pick<ContainerState, 'healthOutput'> {
+  const line = lastLineOf(log?.at(-1)?.Output ?? '')
+  return line === null ? {} : { healthOutput: line }
+}
+
+/** Docker lists a binding once for IPv4 and once for IPv6, so duplicates are merged. */
+function hostPortsOf(info: ContainerInspectInfo): Pick<ContainerState, 'hostPorts'> {
+  const found = new Map<string, HostModePort>()
+  for (const [key, bindings] of Object.entries(info.NetworkSettings.Ports ?? {})) {
+    const [target, protocol] = key.split('/') as [string, HostModePort['protocol']]
+    for (const { HostPort } of bindings ?? []) {
+      const port = { protocol, targetPort: Number(target), publishedPort: Number(HostPort) }
+      found.set(`${key} ${HostPort}`, port)
+    }
+  }
+  return found.size === 0 ? {} : { hostPorts: [...found.values()] }
+}
+
+/**
+ * Returns the address at which the ingress dials a container, or null if it has lost one of its
+ * networks. On the network `none` it is ''. Containers of older releases stay on the default bridge until their task is replaced.
+ */
+export function addressOf(info: ContainerInspectInfo): string | null {
+  const { Labels } = info.Config
+  const networks = info.NetworkSettings.Networks ?? {}
+  const attachments = attachmentsOf(info)
+  const [first] = attachments
+  if (first !== undefined) {
+    const isIntact = attachments.every(({ network, address }) =>
+      address === undefined ? network in networks : networks[network]?.IPAddress === address,
+    )
+    if (!isIntact) return null
+    return first.network === 'host' ? '127.0.0.1' : (first.address ?? '')
+  }
+  const allocated = allocatedAddress(Labels)
+  if (allocated === undefined) return networks['bridge']?.IPAddress || null
+  const network = networks[bridgeNameOf({ node: Labels['mesh.node'] ?? '' })]
+  return network?.IPAddress === allocated ? allocated : null
+}
+
+/** Docker publishes nothing for these ports: the ingress dials the container directly. */
+function targetsOf(info: ContainerInspectInfo): Record<string, string> {
+  const address = addressOf(info)
+  const ports = info.Config.Labels?.[portsLabel] ?? ''
+  if (!address || ports === '') return {}
+  return Object.fromEntries(ports.split(',').map((port) => [port, `${address}:${port}`]))
+}
+
+/** The last line on stderr, where programs report errors; otherwise the last line of any stream. */
+export function lastLineOfLog(lines: readonly LogLine[]): string | null {
+  return lastOf(lines.filter(({ stream }) => stream === 'stderr')) ?? lastOf(lines)
+}
+
+const lastOf = (lines: readonly LogLine[]): string | null =>
+  lastLineOf(Buffer.concat(lines.map(({ text }) => text)).toString('utf8'))

@@ -1,0 +1,472 @@
+import { randomUUID } from 'node:crypto'
+import type Docker from 'dockerode'
+import type { ContainerInfo, ContainerInspectInfo } from 'dockerode'
+import type { LogLine, LogQuery } from '#model/container-status.ts'
+import type { TaskAccess } from '../exec/task-access.ts'
+import type {
+  ContainerEngine,
+  ContainerHandle,
+  ContainerRequest,
+  ContainerState,
+  ContainerSummary,
+  CreateObserver,
+  EngineDescription,
+} from '../container-engine.ts'
+import { engineFault, failureReason, isUnreachable, taskNotRunning } from '../engine-fault.ts'
+import type { SocketRelay } from '../socket-relay/socket-relay.ts'
+import {
+  attachmentsOf,
+  endpointOf,
+  needsTaskBridge,
+  planAttachments,
+  type AttachmentPlan,
+} from './attachments.ts'
+import { DockerCalls, httpStatusOf } from './calls.ts'
+import {
+  allocatedAddress,
+  hasTaskName,
+  isOwnedBy,
+  lastLineOfLog,
+  ownerFilter,
+  ownerLabels,
+  stateOf,
+  summaryOf,
+  type ContainerOwner,
+} from './container-state.ts'
+import { createOptions } from './create-options.ts'
+import { DockerClient } from './docker-client.ts'
+import { DockerNetworks } from './docker-networks.ts'
+import { DockerEvents } from './events.ts'
+import { DockerImages } from './images.ts'
+import {
+  isShuttingDown,
+  liveRestoreLabel,
+  wasInterrupted,
+  type InterruptionDeps,
+} from './interruption.ts'
+import { openDockerLog, readDockerLogOnce } from './log.ts'
+import { apiRequirements } from './min-api-version.ts'
+import { ResolvConfFiles, withOverlayDns } from './resolv-conf.ts'
+import { ScopedNetworks } from './scoped-networks.ts'
+import { TaskBridge, type TaskBridgeDeps } from './task-bridge.ts'
+
+/** Selects the engine, and the node whose containers are managed on it. */
+export interface DockerEngineOptions extends ContainerOwner {
+  readonly socketPath: string
+  /** Where host-mode ports are bound; empty for all addresses. */
+  readonly hostAddress?: string
+  /** A folder for files that tasks mount. Without it, the engine writes their resolv.conf. */
+  readonly dataDir?: string
+}
+
+/** What a `DockerEngine` needs from the daemon. */
+export type DockerEngineDeps = Omit<TaskBridgeDeps, 'docker' | 'calls'> & {
+  /** Without it, a task that mounts the Docker socket gets the engine's. */
+  readonly relay?: SocketRelay
+}
+
+/** Time that Docker gets to stop a container, in addition to the grace period. */
+const stopMarginMs = 15_000
+/** Create and start mount volumes, which can take minutes. Aborting a start can make it fail. */
+const mountTimeoutMs = 600_000
+/** The last log line is only a diagnosis: a blocked log driver must not hold back the exit. */
+const lastLineTimeoutMs = 3_000
+/** Short, because `describe` is the health check: this bounds the time to detect a hung engine. */
+const describeTimeoutMs = 5_000
+/** More than one line is read, because Docker may interleave stdout and stderr out of order. */
+const lastLinesQuery: LogQuery = {
+  stdout: true,
+  stderr: true,
+  follow: false,
+  tail: 5,
+  since: null,
+  until: null,
+}
+
+const noObserver: CreateObserver = { onProgress: () => {}, signal: new AbortController().signal }
+
+/**
+ * The `ContainerEngine` for Docker Engine 20.10 (API 1.41) and later. It sees and changes only
+ * containers that carry the labels of its cluster and node. They outlive the daemon, and Docker
+ * never restarts them.
+ */
+export class DockerEngine implements ContainerEngine {
+  readonly kind = 'docker'
+  readonly networks: DockerNetworks
+  readonly #resolvConfs: ResolvConfFiles | null
+  readonly #owner: ContainerOwner
+  readonly #hostAddress: string
+  readonly #client: DockerClient
+  readonly #docker: Docker
+  readonly #calls: DockerCalls
+  readonly #images: DockerImages
+  readonly #bridge: TaskBridge
+  readonly #scoped: ScopedNetworks
+  readonly #relay: SocketRelay | undefined
+  readonly #deps: InterruptionDeps
+  readonly #events: readonly DockerEvents[]
+  readonly #watchers = new Set<Watcher>()
+  #hasListed = false
+  #hasLiveRestore = false
+
+  constructor(
+    { socketPath, hostAddress = '', dataDir, cluster, node }: DockerEngineOptions,
+    { clock, log, disk, clusterAddresses, relay }: DockerEngineDeps,
+  ) {
+    this.#owner = { cluster, node }
+    this.#hostAddress = hostAddress
+    this.#relay = relay
+    this.#client = new DockerClient(socketPath)
+    this.#docker = this.#client.docker
+    this.#calls = new DockerCalls(clock)
+    this.#images = new DockerImages(this.#docker, this.#calls, { clock, log })
+    this.networks = new DockerNetworks(this.#owner, this.#docker, this.#calls)
+    this.#scoped = new ScopedNetworks(this.#docker, this.#calls)
+    this.#resolvConfs = dataDir === undefined ? null : new ResolvConfFiles(dataDir)
+    const shared = { docker: this.#docker, calls: this.#calls, clock }
+    this.#bridge = new TaskBridge(this.#owner, { ...shared, log, disk, clusterAddresses })
+    this.#deps = { ...shared, socketPath }
+    const follow = (filters: Record<string, string[]>): DockerEvents =>
+      new DockerEvents({
+        client: this.#client,
+        filters,
+        clock,
+        log,
+        onEvent: (id) => this.#watchers.forEach(({ onEvent }) => onEvent(id)),
+        onNetworkRemoved: () => this.networks.notify(),
+        onConnect: () => {
+          this.#watchers.forEach(({ onReconnect }) => onReconnect?.())
+          this.networks.notify()
+        },
+      })
+    // Network events carry no labels, so they need a separate stream.
+    this.#events = [
+      follow({ type: ['container'], label: ownerFilter(this.#owner) }),
+      follow({ type: ['network'], event: ['disconnect', 'destroy'] }),
+    ]
+  }
+
+  async describe(): Promise<EngineDescription> {
+    const info = await this.#calls.run(async (signal) => {
+      const response = (await this.#docker.info()) as EngineInfo
+      await this.#requireAccepting(signal)
+      return response
+    }, describeTimeoutMs)
+    this.#hasLiveRestore = info.LiveRestoreEnabled === true
+    return {
+      version: info.ServerVersion,
+      architecture: info.Architecture,
+      os: info.OSType,
+      nanoCpus: info.NCPU * 1e9,
+      memoryBytes: info.MemTotal,
+      ...(info.GenericResources?.length && { genericResources: info.GenericResources }),
+      labels: Object.fromEntries((info.Labels ?? []).map(splitLabel)),
+      ...idOffsetsOf(info),
+    }
+  }
+
+  async create(request: ContainerRequest, observer = noObserver): Promise<ContainerHandle> {
+    const existing = await this.#findByTask(request)
+    if (existing !== null) return existing
+    await this.#requireApiSupport(request)
+    await this.#images.ensure(request, observer)
+    request = (await this.#relay?.redirect(request)) ?? request
+    await this.#scoped.ensure(request.scopedNetworks ?? [])
+    // The listing shows which addresses are in use.
+    if (!this.#hasListed) await this.list()
+    try {
+      if (!needsTaskBridge(request))
+        return await this.#createOn(planAttachments(request, null), request)
+      return await this.#bridge.withAddress((bridge) =>
+        this.#createOn(planAttachments(request, bridge), request),
+      )
+    } catch (error) {
+      // An earlier request that timed out may have succeeded since.
+      const created = isUnreachable(error) ? null : await this.#findByTask(request)
+      if (created !== null) return created
+      // The engine reserves the name first. If no container has it, a create is still in progress.
+      if (isNameConflict(error) && (await this.#inspectAny(request.name)) === null) {
+        throw engineFault('engine/unreachable', 'an earlier create is still in progress', error)
+      }
+      throw error
+    }
+  }
+
+  async start(id: string): Promise<void> {
+    // A task runs once, also if a start that timed out has succeeded since.
+    const info = await this.#findOwned(id)
+    if (info === null) throw engineFault('engine/no-such-container', `no such container: ${id}`)
+    if (stateOf(info, null).started) return
+    await this.#calls.run((signal) => this.#requireAccepting(signal))
+    // A network is pruned even if containers wait to start on it.
+    if (allocatedAddress(info.Config.Labels) !== undefined) await this.#bridge.ensure()
+    for (const attachment of attachmentsOf(info)) {
+      if (attachment.network in info.NetworkSettings.Networks) continue
+      const options = { Container: id, EndpointConfig: endpointOf(attachment) }
+      await this.#calls.run(() => this.#docker.getNetwork(attachment.network).connect(options))
+    }
+    await this.#calls.run(
+      (abortSignal) => this.#docker.getContainer(id).start({ abortSignal }),
+      mountTimeoutMs,
+    )
+  }
+
+  async stop(
+    id: string,
+    { signal, graceMs }: { readonly signal: string | null; readonly graceMs: number },
+  ): Promise<void> {
+    const info = await this.#findOwned(id)
+    if (info === null || !info.State.Running) return
+    if (signal === null) return this.#stopByDefault(id, graceMs)
+    // Docker's stop endpoint takes no signal before API 1.42.
+    await this.#kill(id, signal)
+    if (await this.#waitForExit(id, graceMs)) return
+    await this.#kill(id, 'SIGKILL')
+    if (await this.#waitForExit(id, stopMarginMs)) return
+    throw engineFault('engine/refused', 'the container survived SIGKILL')
+  }
+
+  async remove(id: string): Promise<void> {
+    const info = await this.#findOwned(id)
+    if (info === null) return
+    await this.#calls.find((abortSignal) =>
+      this.#docker.getContainer(id).remove({ force: true, v: true, abortSignal }),
+    )
+    await this.#scoped.release(attachmentsOf(info))
+  }
+
+  async inspect(id: string): Promise<ContainerState | null> {
+    const info = await this.#findOwned(id)
+    if (info === null) return null
+    const state = stateOf(info, null)
+    if (state.running && (await this.#relay?.isLost(info.Config.Labels)))
+      return { ...state, hasLostSocket: true }
+    if (state.exitCode === null) return state
+    if (state.exitCode !== 0) return stateOf(info, await this.#readLastLine(id, info.Config.Tty))
+    return { ...state, isInterrupted: await wasInterrupted(info, this.#deps) }
+  }
+
+  async list(): Promise<readonly ContainerSummary[]> {
+    const found = await this.#listLabelled()
+    const live = found.filter(({ State }) => State !== 'exited')
+    await this.#bridge.observe(live.flatMap(({ Labels }) => allocatedAddress(Labels) ?? []))
+    this.#hasListed = true
+    for (const id of (await this.#relay?.observe(live)) ?? [])
+      this.#watchers.forEach(({ onEvent }) => onEvent(id))
+    return found.filter(({ Labels, Names }) => hasTaskName(Labels, Names)).map(summaryOf)
+  }
+
+  async *logs(taskId: string, query: LogQuery, signal: AbortSignal): AsyncGenerator<LogLine> {
+    const { clock } = this.#deps
+    const openedAt = new Date(clock.nowMs()).toISOString().replace('Z', '000000Z')
+    const info = await this.#inspectTask(taskId)
+    if (info === null || info.State.Status === 'created') return
+    const container = this.#docker.getContainer(info.Id)
+    const source = { container, isTerminal: info.Config.Tty, calls: this.#calls, signal, openedAt }
+    yield* openDockerLog(source, query)
+  }
+
+  async access(taskId: string): Promise<TaskAccess> {
+    const info = await this.#inspectTask(taskId)
+    if (info?.State.Running !== true) throw taskNotRunning()
+    const { DockerAccess } = await import('../exec/docker-access.ts')
+    return new DockerAccess(info, { ...this.#deps, client: this.#client })
+  }
+
+  watch(onEvent: (id: string) => void, onReconnect?: () => void): () => void {
+    const watcher = { onEvent, onReconnect }
+    this.#watchers.add(watcher)
+    return () => void this.#watchers.delete(watcher)
+  }
+
+  /**
+   * Requests a container of an image that does not exist. The engine validates mounts first, so the
+   * status shows whether it found the path, and nothing is created.
+   */
+  async canMount(path: string): Promise<boolean> {
+    const HostConfig = { Mounts: [{ Type: 'bind' as const, Source: path, Target: '/check' }] }
+    const options = { Image: `meshd/mount-check:${randomUUID()}`, HostConfig }
+    try {
+      await this.#calls.find((abortSignal) =>
+        this.#docker.createContainer({ ...options, abortSignal }),
+      )
+      return true
+    } catch (error) {
+      if (httpStatusOf(error) === 400) return false
+      throw error
+    }
+  }
+
+  async leave(): Promise<void> {
+    await this.#relay?.stop()
+    await this.#resolvConfs?.removeAll()
+    return this.#bridge.remove()
+  }
+
+  /** Ends the event streams. The containers keep running. */
+  close(): Promise<void> {
+    this.#watchers.clear()
+    for (const events of this.#events) events.close()
+    return Promise.resolve()
+  }
+
+  async #createOn(plan: AttachmentPlan, request: ContainerRequest): Promise<ContainerHandle> {
+    const labels = {
+      ...ownerLabels(this.#owner, request, plan.bridgeAddress),
+      ...plan.labels,
+      [liveRestoreLabel]: String(this.#hasLiveRestore),
+    }
+    const { minor: apiMinor } = await this.#calls.run((signal) => this.#client.api(signal))
+    const [attachment] = plan.attachments
+    const context = { labels, hostAddress: this.#hostAddress, attachment, apiMinor }
+    const create = async (resolvConf: string | null): Promise<ContainerHandle> => {
+      const options = createOptions(withOverlayDns(request, resolvConf), context)
+      const { id } = await this.#calls.run(
+        (abortSignal) => this.#docker.createContainer({ ...options, abortSignal }),
+        mountTimeoutMs,
+      )
+      return { id }
+    }
+    const path = (await this.#resolvConfs?.write(request)) ?? null
+    try {
+      return await create(path)
+    } catch (error) {
+      // The engine does not see the data directory if the daemon runs in a container.
+      if (path !== null && failureReason(error).includes(path)) return create(null)
+      throw error
+    }
+  }
+
+  async #requireAccepting(signal: AbortSignal): Promise<void> {
+    if (await isShuttingDown(this.#deps.socketPath, signal)) {
+      throw engineFault('engine/unreachable', 'the engine is shutting down')
+    }
+  }
+
+  #inspectAny(idOrName: string): Promise<ContainerInspectInfo | null> {
+    return this.#calls.find((abortSignal) =>
+      this.#docker.getContainer(idOrName).inspect({ abortSignal }),
+    )
+  }
+
+  /**
+   * Inspects a container. One that belongs to another node or to the operator counts as missing.
+   */
+  async #findOwned(idOrName: string): Promise<ContainerInspectInfo | null> {
+    const info = await this.#inspectAny(idOrName)
+    return info !== null && isOwnedBy(info, this.#owner) ? info : null
+  }
+
+  async #inspectTask(taskId: string): Promise<ContainerInspectInfo | null> {
+    const labelled = await this.#listLabelled(`mesh.task=${taskId}`)
+    const found = labelled.find(({ Labels, Names }) => hasTaskName(Labels, Names))
+    return found === undefined ? null : this.#findOwned(found.Id)
+  }
+
+  /** Lists the containers, running or not, that have this node's labels and all of `labels`. */
+  #listLabelled(...labels: string[]): Promise<ContainerInfo[]> {
+    const filters = { label: [...ownerFilter(this.#owner), ...labels] }
+    return this.#calls.run((abortSignal) =>
+      this.#docker.listContainers({ all: true, filters, abortSignal }),
+    )
+  }
+
+  /** Rejects a request with a field that this engine's API version would silently ignore. */
+  async #requireApiSupport({ settings }: ContainerRequest): Promise<void> {
+    const requirements = apiRequirements(settings)
+    if (requirements.length === 0) return
+    const api = await this.#calls.run((signal) => this.#client.negotiate(signal))
+    const missing = requirements.find(({ minor }) => minor > api.minor)
+    if (missing === undefined) return
+    const reason = `Docker ${api.engineVersion} with its API 1.${api.minor} would ignore it`
+    const { field, minor } = missing
+    throw engineFault('engine/refused', `${field} needs Docker's API 1.${minor}: ${reason}`)
+  }
+
+  async #findByTask({ name, taskId }: ContainerRequest): Promise<ContainerHandle | null> {
+    const info = await this.#findOwned(name)
+    if (info === null || info.Config.Labels['mesh.task'] !== taskId) return null
+    return { id: info.Id }
+  }
+
+  async #stopByDefault(id: string, graceMs: number): Promise<void> {
+    const t = Math.ceil(graceMs / 1000)
+    await this.#calls.find(
+      (abortSignal) => this.#docker.getContainer(id).stop({ t, abortSignal }),
+      graceMs + stopMarginMs,
+    )
+  }
+
+  /** Sends a signal. Succeeds if the container has exited in the meantime. */
+  async #kill(id: string, signal: string): Promise<void> {
+    try {
+      await this.#calls.find((abortSignal) =>
+        this.#docker.getContainer(id).kill({ signal, abortSignal }),
+      )
+    } catch (error) {
+      if (isUnreachable(error) || (await this.#findOwned(id))?.State.Running === true) throw error
+    }
+  }
+
+  /** Returns whether the container has exited within `timeoutMs`. */
+  async #waitForExit(id: string, timeoutMs: number): Promise<boolean> {
+    try {
+      await this.#calls.find((abortSignal) => {
+        return this.#docker.getContainer(id).wait({ condition: 'not-running', abortSignal })
+      }, timeoutMs)
+      return true
+    } catch (error) {
+      if (!isUnreachable(error)) throw error
+      // Either the container still runs or the engine is down. An inspection shows which.
+      return (await this.#findOwned(id))?.State.Running !== true
+    }
+  }
+
+  /** Returns the last line of the log, or null if there is none or the log driver is write-only. */
+  async #readLastLine(id: string, hasTty: boolean): Promise<string | null> {
+    try {
+      // Not dockerode's `logs`: it returns a parsed value if a terminal's output is valid JSON.
+      const container = this.#docker.getContainer(id)
+      return await this.#calls.run(async (signal) => {
+        const source = { container, isTerminal: hasTty, calls: this.#calls, signal }
+        const lines: LogLine[] = []
+        for await (const line of readDockerLogOnce(source, lastLinesQuery)) lines.push(line)
+        return lastLineOfLog(lines)
+      }, lastLineTimeoutMs)
+    } catch {
+      return null
+    }
+  }
+}
+
+interface Watcher {
+  readonly onEvent: (id: string) => void
+  readonly onReconnect: (() => void) | undefined
+}
+
+const isNameConflict = (error: unknown): boolean => httpStatusOf(error) === 409
+
+interface EngineInfo {
+  readonly ServerVersion: string
+  readonly Architecture: string
+  readonly OSType: string
+  readonly NCPU: number
+  readonly MemTotal: number
+  readonly GenericResources?: EngineDescription['genericResources'] | null
+  readonly Labels: readonly string[] | null
+  readonly LiveRestoreEnabled?: boolean
+  readonly SecurityOptions?: readonly string[] | null
+  readonly DockerRootDir?: string
+}
+
+/** With `userns-remap`, the engine's data directory is named after the ids of the remapped root. */
+function idOffsetsOf(info: EngineInfo): Pick<EngineDescription, 'idOffsets'> {
+  const ids = /\/(\d+)\.(\d+)$/.exec(info.DockerRootDir ?? '')
+  if (ids === null || info.SecurityOptions?.includes('name=userns') !== true) return {}
+  return { idOffsets: { uid: Number(ids[1]), gid: Number(ids[2]) } }
+}
+
+function splitLabel(label: string): [string, string] {
+  const at = label.indexOf('=')
+  return at < 0 ? [label, ''] : [label.slice(0, at), label.slice(at + 1)]
+}

@@ -1,0 +1,110 @@
+import type Docker from 'dockerode'
+import type { NetworkInspectInfo } from 'dockerode'
+import { bridgeDevice, overlayLabel } from '#model/network.ts'
+import type { BridgeNetwork, EngineNetwork, EngineNetworks } from '../engine-networks.ts'
+import { replyOnlyLabel } from './attachments.ts'
+import type { DockerCalls } from './calls.ts'
+import { allocatedAddress, ownerFilter, type ContainerOwner } from './container-state.ts'
+
+const deviceOption = 'com.docker.network.bridge.name'
+const hostBindingOption = 'com.docker.network.bridge.host_binding_ipv4'
+
+/** The `EngineNetworks` of a Docker engine. */
+export class DockerNetworks implements EngineNetworks {
+  readonly #owner: ContainerOwner
+  readonly #docker: Docker
+  readonly #calls: DockerCalls
+  readonly #listeners = new Set<() => void>()
+  /** The engine's `--ip` applies only to its default bridge; tasks keep it. */
+  #hostBinding: string | undefined
+
+  constructor(owner: ContainerOwner, docker: Docker, calls: DockerCalls) {
+    this.#owner = owner
+    this.#docker = docker
+    this.#calls = calls
+  }
+
+  async list(): Promise<readonly EngineNetwork[]> {
+    const found = await this.#calls.run((abortSignal) => this.#docker.listNetworks({ abortSignal }))
+    this.#hostBinding = found.find(({ Name }) => Name === 'bridge')?.Options?.[hostBindingOption]
+    return found.map(networkOf).sort((left, right) => (left.id < right.id ? -1 : 1))
+  }
+
+  async create(network: BridgeNetwork): Promise<EngineNetwork> {
+    const { overlayId, name, subnet, gateway, range, isInternal } = network
+    const { cluster, node } = this.#owner
+    const device = bridgeDevice(overlayId)
+    const { id } = await this.#calls.run(() =>
+      this.#docker.createNetwork({
+        Name: name,
+        Driver: 'bridge',
+        CheckDuplicate: true,
+        EnableIPv6: false,
+        Internal: isInternal,
+        IPAM: { Driver: 'default', Config: [{ Subnet: subnet, IPRange: range, Gateway: gateway }] },
+        Options: {
+          [deviceOption]: device,
+          'com.docker.network.driver.mtu': '1500',
+          'com.docker.network.bridge.enable_icc': 'true',
+          ...(this.#hostBinding !== undefined && { [hostBindingOption]: this.#hostBinding }),
+        },
+        Labels: { 'mesh.cluster': cluster, 'mesh.node': node, [overlayLabel]: overlayId },
+      }),
+    )
+    return { id, name, subnets: [subnet], device, overlay: { ...network, node } }
+  }
+
+  async isInUse(id: string): Promise<boolean> {
+    return (await this.#containersOn(id)).length > 0
+  }
+
+  async remove(id: string, { shouldDisconnect }: { shouldDisconnect: boolean }): Promise<boolean> {
+    const network = this.#docker.getNetwork(id)
+    const containers = await this.#containersOn(id)
+    if (containers.length > 0 && !shouldDisconnect) return false
+    for (const Container of containers) {
+      await this.#calls.find(() => network.disconnect({ Container, Force: true }))
+    }
+    await this.#calls.find(() => network.remove())
+    return true
+  }
+
+  async replyOnlyAddresses(): Promise<readonly string[]> {
+    const filters = { label: [...ownerFilter(this.#owner), `${replyOnlyLabel}=true`] }
+    const found = await this.#calls.run((abortSignal) =>
+      this.#docker.listContainers({ all: true, filters, abortSignal }),
+    )
+    return found.flatMap(({ State, Labels }) =>
+      State === 'exited' ? [] : (allocatedAddress(Labels) ?? []),
+    )
+  }
+
+  watch(onChange: () => void): () => void {
+    this.#listeners.add(onChange)
+    return () => void this.#listeners.delete(onChange)
+  }
+
+  /** Calls the listeners of `watch`. */
+  notify(): void {
+    for (const listener of this.#listeners) listener()
+  }
+
+  async #containersOn(id: string): Promise<string[]> {
+    const info = await this.#calls.find(() => this.#docker.getNetwork(id).inspect())
+    return Object.keys(info?.Containers ?? {})
+  }
+}
+
+function networkOf(info: NetworkInspectInfo): EngineNetwork {
+  const { Id: id, Name: name, Labels: labels, Options: options } = info
+  const configs = info.IPAM?.Config ?? []
+  const device =
+    info.Driver === 'bridge' ? options?.[deviceOption] || `br-${id.slice(0, 12)}` : null
+  const network = { id, name, subnets: configs.flatMap(({ Subnet }) => Subnet ?? []), device }
+  const overlayId = labels?.[overlayLabel]
+  if (overlayId === undefined || device !== bridgeDevice(overlayId)) return network
+  const { Subnet: subnet = '', Gateway: gateway = '', IPRange: range = '' } = configs[0] ?? {}
+  const node = labels?.['mesh.node'] ?? ''
+  const isInternal = info.Internal
+  return { ...network, overlay: { overlayId, name, subnet, gateway, range, isInternal, node } }
+}

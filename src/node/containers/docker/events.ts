@@ -1,0 +1,82 @@
+import { backoffMs } from '#mesh/base/backoff.ts'
+import { type Clock, sleep } from '#mesh/base/clock.ts'
+import type { Log } from '#mesh/base/log.ts'
+import type { DockerClient } from './docker-client.ts'
+import { failureReason } from '../engine-fault.ts'
+import { readJsonLines } from './calls.ts'
+
+/** Selects the events of a `DockerEvents` stream, and receives them. */
+export interface DockerEventsOptions {
+  readonly client: DockerClient
+  /** Docker's event filters, for events of type `container` or `network`. */
+  readonly filters: Readonly<Record<string, string[]>>
+  readonly clock: Clock
+  readonly log: Log
+  /** Called with the id of the container that an event concerns. */
+  readonly onEvent: (id: string) => void
+  /** Called when a network is removed, if the filters select that event. */
+  readonly onNetworkRemoved?: () => void
+  /** Called whenever the stream opens. Events before that may have been missed. */
+  readonly onConnect: () => void
+}
+
+interface EngineEvent {
+  readonly Type?: unknown
+  readonly Action?: unknown
+  readonly Actor?: { readonly ID?: unknown; readonly Attributes?: { readonly container?: unknown } }
+}
+
+const initialRetryMs = 250
+const maxRetryMs = 5_000
+
+/** Follows Docker's `GET /events`, and reconnects with back-off until it is closed. */
+export class DockerEvents {
+  readonly #options: DockerEventsOptions
+  readonly #controller = new AbortController()
+  #failures = 0
+
+  constructor(options: DockerEventsOptions) {
+    this.#options = options
+    void this.#run()
+  }
+
+  close(): void {
+    this.#controller.abort()
+  }
+
+  get #isClosed(): boolean {
+    return this.#controller.signal.aborted
+  }
+
+  async #run(): Promise<void> {
+    while (!this.#isClosed) {
+      try {
+        await this.#follow()
+      } catch (error) {
+        const reason = failureReason(error)
+        if (!this.#isClosed) this.#options.log.debug({ reason }, 'docker event stream failed')
+      }
+      if (this.#isClosed) return
+      // With socket activation, the end of this stream is the only sign of an engine restart.
+      this.#options.client.resetVersion()
+      const delayMs = backoffMs(this.#failures++, initialRetryMs, maxRetryMs)
+      await sleep(this.#options.clock, delayMs, this.#controller.signal)
+    }
+  }
+
+  async #follow(): Promise<void> {
+    const { client, filters, onEvent, onNetworkRemoved, onConnect } = this.#options
+    const stream = await client.docker.getEvents({ filters, abortSignal: this.#controller.signal })
+    this.#failures = 0
+    onConnect()
+    for await (const event of readJsonLines(stream)) {
+      // The top-level `id` is gone from API 1.52; every supported version has `Actor.ID`.
+      const { Type, Actor, Action } = event as EngineEvent
+      if (Type === 'network' && Action === 'destroy') onNetworkRemoved?.()
+      const id = Type === 'network' ? Actor?.Attributes?.container : Actor?.ID
+      // Each health check emits three `exec_*` events. A change of health is a separate event.
+      const isExec = typeof Action === 'string' && Action.startsWith('exec_')
+      if (typeof id === 'string' && !isExec) onEvent(id)
+    }
+  }
+}

@@ -1,0 +1,219 @@
+import type Docker from 'dockerode'
+import { type Clock, Watchdog } from '#mesh/base/clock.ts'
+import type { Log } from '#mesh/base/log.ts'
+import { isWhoami, whoamiImage } from '#model/process-runtime.ts'
+import { isImmutableImage } from '#model/formats/image-reference.ts'
+import type { CreateObserver } from '../container-engine.ts'
+import { type DockerCalls, readJsonLines } from './calls.ts'
+import { failureReason, engineFault, isUnreachable } from '../engine-fault.ts'
+import { PullProgress } from './pull-progress.ts'
+import { buildWhoamiImage, isWhoamiCurrent } from '../whoami/whoami-image.ts'
+
+/** Upper bound of a pull, even if it keeps making progress. */
+const transferTimeoutMs = 30 * 60_000
+const stallCheckMs = 5_000
+
+/** How long a transfer may go without progress. */
+interface StallTimeouts {
+  /** Until the registry has sent the manifest. */
+  readonly responseMs: number
+  /** Afterwards, while layers are downloaded and extracted. */
+  readonly progressMs: number
+}
+
+const withoutLocalImage: StallTimeouts = { responseMs: 3 * 60_000, progressMs: 3 * 60_000 }
+/**
+ * Shorter, because the task could start at once. The engine's own timeouts are too long for that:
+ * 25 s for a silent registry with the classic image store, over a minute with the containerd store.
+ */
+const withLocalImage: StallTimeouts = { responseMs: 10_000, progressMs: 60_000 }
+
+/** An image reference, and the `X-Registry-Auth` value to pull it with. */
+export interface ImagePullOptions {
+  readonly image: string
+  readonly registryAuth: string | null
+}
+
+/** A pull or a build in progress, shared by all tasks that wait for it. */
+interface Transfer {
+  readonly done: Promise<void>
+  readonly controller: AbortController
+  readonly observers: Set<CreateObserver>
+  /** True once the engine has resolved the reference to a manifest. */
+  isResolved: boolean
+}
+
+interface TransferObserver extends CreateObserver {
+  readonly onResolved: () => void
+}
+
+/** Makes images available on the engine: pulls them, or builds the built-in image. */
+export class DockerImages {
+  readonly #docker: Docker
+  readonly #calls: DockerCalls
+  readonly #clock: Clock
+  readonly #log: Log
+  /** Keyed by image and credentials: tasks share a transfer only if both are equal. */
+  readonly #transfers = new Map<string, Transfer>()
+
+  constructor(docker: Docker, calls: DockerCalls, { clock, log }: { clock: Clock; log: Log }) {
+    this.#docker = docker
+    this.#calls = calls
+    this.#clock = clock
+    this.#log = log
+  }
+
+  /**
+   * Makes the image available, by Swarm's rules: a digest or an id is pulled only if it is missing.
+   * A tag is pulled every time, and the local image is used if that pull fails.
+   *
+   * @throws MeshError `engine/image-missing` or `engine/registry-silent` if there is no local image
+   *   and the pull fails; `engine/unreachable`; `engine/refused` if `observer.signal` aborts.
+   */
+  async ensure(options: ImagePullOptions, observer: CreateObserver): Promise<void> {
+    const transfer = this.#join(options)
+    // The tag may have been pushed again since a running pull resolved it.
+    const mayBeStale = transfer.isResolved && !isImmutableImage(options.image)
+    await this.#waitFor(transfer, observer)
+    if (mayBeStale) await this.#waitFor(this.#join(options), observer)
+  }
+
+  async #waitFor(transfer: Transfer, observer: CreateObserver): Promise<void> {
+    transfer.observers.add(observer)
+    const { promise: cancelled, reject } = Promise.withResolvers<never>()
+    const cancel = (): void => reject(engineFault('engine/refused', 'the image pull was cancelled'))
+    observer.signal.addEventListener('abort', cancel, { once: true })
+    try {
+      if (observer.signal.aborted) cancel()
+      await Promise.race([transfer.done, cancelled])
+    } finally {
+      observer.signal.removeEventListener('abort', cancel)
+      transfer.observers.delete(observer)
+      if (transfer.observers.size === 0) transfer.controller.abort()
+    }
+  }
+
+  /** Returns the transfer in progress for these options, or starts one. */
+  #join(options: ImagePullOptions): Transfer {
+    const key = `${options.image} ${options.registryAuth ?? ''}`
+    const running = this.#transfers.get(key)
+    if (running !== undefined && !running.controller.signal.aborted) return running
+    const controller = new AbortController()
+    const observers = new Set<CreateObserver>()
+    const done = this.#fetch(options, {
+      signal: controller.signal,
+      onProgress: (text) => observers.forEach(({ onProgress }) => onProgress(text)),
+      onResolved: () => void (transfer.isResolved = true),
+    })
+    const transfer: Transfer = { done, controller, observers, isResolved: false }
+    this.#transfers.set(key, transfer)
+    const unregister = (): void => {
+      if (this.#transfers.get(key) === transfer) this.#transfers.delete(key)
+    }
+    // This also handles the rejection, in case no task waits any more.
+    done.then(unregister, unregister)
+    return transfer
+  }
+
+  async #fetch(options: ImagePullOptions, observer: TransferObserver): Promise<void> {
+    const { image } = options
+    const found = await this.#calls.find(() => this.#docker.getImage(encodeURI(image)).inspect())
+    if (isWhoami(image)) {
+      if (found === null || !isWhoamiCurrent(found.Config.Labels ?? {})) await this.#build(observer)
+      return
+    }
+    if (found !== null && isImmutableImage(image)) return
+    try {
+      await this.#pull(options, observer, found === null ? withoutLocalImage : withLocalImage)
+    } catch (error) {
+      if (isUnreachable(error)) throw error
+      const reason = failureReason(error)
+      if (found === null) {
+        const code = isPermanent(reason) ? 'engine/image-missing' : 'engine/registry-silent'
+        const message = `No such image: ${image}, and it cannot be pulled: ${reason}`
+        throw engineFault(code, message, error)
+      }
+      this.#log.warn({ image, id: found.Id, reason }, 'pull failed, using the local image')
+    }
+  }
+
+  #build(observer: TransferObserver): Promise<void> {
+    this.#log.info({ image: whoamiImage }, 'building the built-in image')
+    const onProgress = (): void => observer.onProgress('building the built-in image')
+    const request = (signal: AbortSignal) => buildWhoamiImage(this.#docker, signal)
+    return this.#transfer(whoamiImage, request, { ...observer, onProgress }, withoutLocalImage)
+  }
+
+  #pull(
+    { image, registryAuth }: ImagePullOptions,
+    observer: TransferObserver,
+    timeouts: StallTimeouts,
+  ): Promise<void> {
+    this.#log.info({ image }, 'pulling image')
+    const auth = registryAuth === null ? {} : { authconfig: { base64: registryAuth } }
+    const request = (abortSignal: AbortSignal) =>
+      this.#docker.createImage({ fromImage: withTag(image), ...auth, abortSignal })
+    return this.#transfer(image, request, observer, timeouts)
+  }
+
+  /**
+   * Reads a progress stream to its end. Docker responds with 200 first and reports errors in the
+   * stream. A timeout is attributed to the registry, so that the engine stays healthy.
+   */
+  async #transfer(
+    image: string,
+    request: (signal: AbortSignal) => Promise<NodeJS.ReadableStream>,
+    { signal: cancelled, onProgress, onResolved }: TransferObserver,
+    { responseMs, progressMs }: StallTimeouts,
+  ): Promise<void> {
+    const summary = new PullProgress(image)
+    const deadline = new AbortController()
+    const timeOut = (reason: string): void =>
+      deadline.abort(engineFault('engine/registry-silent', reason))
+    using watchdog = new Watchdog(this.#clock, stallCheckMs, (silentMs) => {
+      const stalled = `no progress for ${silentMs / 1000} s`
+      if (silentMs >= progressMs) timeOut(stalled)
+      else if (silentMs > 0) onProgress(`${summary.text}: ${stalled}`)
+    })
+    const cancelResponseTimer = this.#clock.after(responseMs, () =>
+      timeOut(`no response from the registry within ${responseMs / 1000} s`),
+    )
+    const cancelTransferTimer = this.#clock.after(transferTimeoutMs, () =>
+      timeOut(`not done after ${transferTimeoutMs / 60_000} minutes`),
+    )
+    try {
+      await this.#calls.runUntil(deadline.signal, async (signal) => {
+        const stream = await request(AbortSignal.any([signal, cancelled]))
+        for await (const line of readJsonLines(stream)) {
+          cancelResponseTimer()
+          onResolved()
+          if (typeof line['error'] === 'string') throw engineFault('engine/refused', line['error'])
+          if (!summary.add(line)) continue
+          watchdog.feed()
+          onProgress(summary.text)
+        }
+      })
+    } finally {
+      cancelResponseTimer()
+      cancelTransferTimer()
+    }
+  }
+}
+
+/** Errors of a pull that a retry would only repeat. The engine reports most of them as status 500. */
+const permanentErrors = [
+  // Both image stores.
+  /denied|unauthorized|no basic auth|invalid reference|no matching manifest|does not exist/i,
+  // The classic store.
+  /manifest unknown|name unknown|manifest for .* not found|not found: |HTTP 40[134] response/i,
+  // The containerd store.
+  /: not found$|: 403 Forbidden/,
+]
+
+const isPermanent = (reason: string): boolean => permanentErrors.some((each) => each.test(reason))
+
+/** Adds `:latest` to a reference without a tag or digest. Docker would otherwise pull every tag. */
+export function withTag(image: string): string {
+  const name = image.slice(image.lastIndexOf('/') + 1)
+  return name.includes(':') || name.includes('@') ? image : `${image}:latest`
+}

@@ -1,0 +1,97 @@
+import type { ContainerSettings, Mount } from '#model/container-spec.ts'
+
+/** A container setting that an engine with an older API version silently ignores. */
+export interface ApiRequirement {
+  readonly field: string
+  /** The field was introduced in API version `1.<minor>`. */
+  readonly minor: number
+}
+
+/**
+ * Returns the settings in use that need a newer API than 1.41, the oldest that meshd supports, and
+ * that `mountSettings` cannot emulate. `Healthcheck.StartInterval` is not listed: without it, a task
+ * only takes longer to become healthy.
+ */
+export const apiRequirements = ({ Mounts = [] }: ContainerSettings): readonly ApiRequirement[] =>
+  Mounts.flatMap(mountRequirements)
+
+const createMountpointMinor = 42
+const tmpfsOptionsMinor = 46
+
+function mountRequirements(mount: Mount): ApiRequirement[] {
+  const { BindOptions: bind, VolumeOptions } = mount
+  const requirements: (ApiRequirement & { readonly isUsed: boolean })[] = [
+    {
+      field: 'CreateMountpoint',
+      minor: createMountpointMinor,
+      isUsed: bind?.CreateMountpoint === true && legacyBind(mount) === null,
+    },
+    // `ReadOnlyNonRecursive` is not listed, because it selects what older engines always do.
+    { field: 'ReadOnlyForceRecursive', minor: 44, isUsed: bind?.ReadOnlyForceRecursive === true },
+    { field: 'Subpath', minor: 45, isUsed: (VolumeOptions?.Subpath ?? '') !== '' },
+    {
+      field: 'Options',
+      minor: tmpfsOptionsMinor,
+      isUsed: tmpfsFlags(mount).length > 0 && legacyTmpfs(mount) === null,
+    },
+  ]
+  return requirements
+    .filter(({ isUsed }) => isUsed)
+    .map(({ field, minor }) => ({ field: `Mounts.${field}`, minor }))
+}
+
+/**
+ * Returns the fields of `HostConfig` for `mounts`. A mount with an option that `Mounts` lacks in API
+ * `1.<apiMinor>` goes into the older `Binds` or `Tmpfs`, which have the same effect.
+ */
+export function mountSettings(mounts: readonly Mount[], apiMinor: number): object {
+  const Mounts: object[] = []
+  const Binds: string[] = []
+  const Tmpfs: Record<string, string> = {}
+  for (const mount of mounts) {
+    const bind = apiMinor < createMountpointMinor ? legacyBind(mount) : null
+    const tmpfs = apiMinor < tmpfsOptionsMinor ? legacyTmpfs(mount) : null
+    if (bind !== null) Binds.push(bind)
+    else if (tmpfs !== null) Tmpfs[mount.Target] = tmpfs
+    else Mounts.push(toMount(mount))
+  }
+  return {
+    Mounts,
+    ...(Binds.length > 0 && { Binds }),
+    ...(Object.keys(Tmpfs).length > 0 && { Tmpfs }),
+  }
+}
+
+/** A container's mount has the shape of a service's mount, but a `Type` and no empty `Source`. */
+const toMount = ({ Source, ...rest }: Mount): object => ({
+  ...rest,
+  Type: rest.Type || 'bind',
+  ...(Source && { Source }),
+})
+
+/** The entry of `Binds` for a mount that creates its source, or null if none can express it. */
+function legacyBind({ Source = '', Target, ReadOnly, BindOptions = {} }: Mount): string | null {
+  const { CreateMountpoint, NonRecursive, Propagation } = BindOptions
+  if (CreateMountpoint !== true || NonRecursive === true) return null
+  // A colon separates the fields, and a relative source would name a volume.
+  if (!Source.startsWith('/') || `${Source}${Target}`.includes(':')) return null
+  return `${Source}:${Target}:${ReadOnly === true ? 'ro' : 'rw'}${Propagation ? `,${Propagation}` : ''}`
+}
+
+const tmpfsFlags = ({ TmpfsOptions }: Mount): string[] =>
+  (TmpfsOptions?.Options ?? []).map((option) => option.join('='))
+
+/** The value in `Tmpfs` for a mount with options. Null for those that newer engines refuse. */
+function legacyTmpfs(mount: Mount): string | null {
+  const flags = tmpfsFlags(mount)
+  if (flags.length === 0 || flags.some((flag) => flag !== 'exec' && flag !== 'noexec')) return null
+  const { SizeBytes, Mode } = mount.TmpfsOptions ?? {}
+  if (mount.ReadOnly === true) flags.push('ro')
+  if (SizeBytes) flags.push(`size=${SizeBytes}`)
+  if (Mode) flags.push(`mode=${Mode.toString(8)}`)
+  return flags.join(',')
+}
+
+/** Returns the minor number of an API version such as `1.41`, or 0 if it is malformed. */
+export const minorOf = (apiVersion: string): number =>
+  Number(/^1\.(\d+)$/.exec(apiVersion)?.[1] ?? 0)

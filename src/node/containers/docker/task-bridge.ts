@@ -1,0 +1,220 @@
+import { getServers } from 'node:dns'
+import { networkInterfaces } from 'node:os'
+import type Docker from 'dockerode'
+import type { NetworkInspectInfo } from 'dockerode'
+import * as z from 'zod'
+import type { Clock } from '#mesh/base/clock.ts'
+import type { Disk } from '#mesh/base/disk.ts'
+import type { Log } from '#mesh/base/log.ts'
+import { AddressAllocator, chooseSubnet, engineRange } from '#model/task-addresses.ts'
+import { readHostRoutes } from '#platform/runtime/host-routes.ts'
+import { type DockerCalls, httpStatusOf } from './calls.ts'
+import { bridgeNameOf, type ContainerOwner } from './container-state.ts'
+import { failureReason, engineFault, isUnreachable } from '../engine-fault.ts'
+
+/** What a `TaskBridge` needs: the engine, and a disk for the allocated addresses. */
+export interface TaskBridgeDeps {
+  readonly docker: Docker
+  readonly calls: DockerCalls
+  readonly disk: Pick<Disk, 'read' | 'replace' | 'remove'>
+  readonly clock: Clock
+  readonly log: Log
+  /** The addresses of the nodes and the subnets of overlay networks, which the bridge must not cover. */
+  readonly clusterAddresses: () => readonly string[]
+}
+
+/** The bridge's name on the engine, and a container's IPv4 address on it. */
+interface BridgeAddress {
+  readonly network: string
+  readonly address: string
+}
+
+const statePath = 'task-addresses.json'
+const stateSchema = z.object({
+  subnet: z.string().nullable(),
+  last: z.string().nullable(),
+  held: z.array(z.string()),
+})
+/** Other daemons on the same engine may take the chosen subnet first. */
+const maxCreateAttempts = 8
+/** The engine's `--mtu`, `--ip` and `--ip-masq` apply only to its default bridge; tasks keep them. */
+const inheritedOptions = new Set([
+  'com.docker.network.driver.mtu',
+  'com.docker.network.bridge.host_binding_ipv4',
+  'com.docker.network.bridge.enable_ip_masquerade',
+])
+
+/**
+ * The Docker bridge network of one node's tasks, and their addresses on it.
+ *
+ * Traffic between its containers is forbidden. An operator can remove the network whenever no
+ * container runs on it (`docker network prune`), so it is looked up before every use.
+ */
+export class TaskBridge {
+  readonly #owner: ContainerOwner
+  readonly #name: string
+  readonly #deps: TaskBridgeDeps
+  readonly #loaded: Promise<void>
+  #allocator = new AddressAllocator()
+  #subnet: string | null = null
+  #ensuring: Promise<string> | null = null
+  #lastSave: Promise<void> = Promise.resolve()
+  #isSaveQueued = false
+
+  constructor(owner: ContainerOwner, deps: TaskBridgeDeps) {
+    this.#owner = owner
+    this.#name = bridgeNameOf(owner)
+    this.#deps = deps
+    this.#loaded = this.#load()
+  }
+
+  /** Reports the addresses of the containers that run or have yet to start. */
+  async observe(inUse: readonly string[]): Promise<void> {
+    await this.#loaded
+    this.#allocator.observe(inUse, this.#deps.clock.monotonicMs())
+  }
+
+  /**
+   * Allocates an address, and calls `create` to create the container that gets it.
+   *
+   * @throws MeshError `engine/refused` if there is no network or no free address.
+   */
+  async withAddress<T>(create: (attachment: BridgeAddress) => Promise<T>): Promise<T> {
+    const subnet = await this.ensure()
+    const address = this.#allocator.allocate(subnet)
+    if (address === null) {
+      const reason = `network ${this.#name} (${subnet}) has no free address`
+      const hint = 'addresses of ended tasks are released after 2 minutes'
+      throw engineFault('engine/refused', `${reason}: ${hint}`)
+    }
+    try {
+      await this.#save()
+      return await create({ network: this.#name, address })
+    } finally {
+      this.#allocator.markCreated(address)
+    }
+  }
+
+  /**
+   * Creates the network unless it exists.
+   *
+   * @returns Its subnet as CIDR.
+   * @throws MeshError `engine/refused` if it cannot be created.
+   */
+  ensure(): Promise<string> {
+    this.#ensuring ??= this.#findOrCreate().finally(() => (this.#ensuring = null))
+    return this.#ensuring
+  }
+
+  /** Removes the network and the saved addresses. */
+  async remove(): Promise<void> {
+    const { docker, calls, disk } = this.#deps
+    await this.#lastSave
+    await disk.remove(statePath)
+    const network = await this.#find()
+    if (network !== null) await calls.find(() => docker.getNetwork(network.Id).remove())
+  }
+
+  async #findOrCreate(): Promise<string> {
+    await this.#loaded
+    const refused: string[] = []
+    for (;;) {
+      const existing = (await this.#find())?.IPAM?.Config?.[0]?.Subnet
+      if (existing !== undefined) return (this.#subnet = existing)
+      const { subnet, options } = await this.#plan(refused)
+      try {
+        await this.#create(subnet, options)
+        return (this.#subnet = subnet)
+      } catch (error) {
+        if (isUnreachable(error)) throw error
+        const reason = failureReason(error)
+        const isRace = httpStatusOf(error) === 409 || /overlap/i.test(reason)
+        if (isRace && refused.push(subnet) < maxCreateAttempts) continue
+        throw engineFault('engine/refused', `cannot create network ${this.#name}: ${reason}`, error)
+      }
+    }
+  }
+
+  async #find(): Promise<NetworkInspectInfo | null> {
+    const { docker, calls } = this.#deps
+    const network = await calls.find(() => docker.getNetwork(this.#name).inspect())
+    if (network === null || network.Labels?.['mesh.node'] === this.#owner.node) return network
+    const reason = `network ${this.#name} exists, but meshd did not create it`
+    throw engineFault('engine/refused', `${reason}: remove it with docker network rm`)
+  }
+
+  /** Chooses a free subnet, and the options to inherit from the default bridge. */
+  async #plan(refused: readonly string[]): Promise<{ subnet: string; options: object }> {
+    const { docker, calls, clusterAddresses } = this.#deps
+    const networks = await calls.run(() => docker.listNetworks())
+    const info = (await calls.run(() => docker.info())) as {
+      DefaultAddressPools?: readonly { Base: string }[]
+    }
+    const subnets = networks
+      .flatMap(({ IPAM }) => IPAM?.Config ?? [])
+      .flatMap(({ Subnet }) => Subnet ?? [])
+    const subnet = chooseSubnet({
+      pools: (info.DefaultAddressPools ?? []).map(({ Base }) => Base),
+      taken: [...subnets, ...refused, ...(await hostNetworks()), ...clusterAddresses()],
+      previous: this.#subnet,
+    })
+    if (subnet === null) {
+      const remedy = "remove unused networks, or extend the engine's default-address-pools"
+      throw engineFault('engine/refused', `no free subnet for network ${this.#name}: ${remedy}`)
+    }
+    const defaults = Object.entries(networks.find(({ Name }) => Name === 'bridge')?.Options ?? {})
+    const options = Object.fromEntries(defaults.filter(([name]) => inheritedOptions.has(name)))
+    return { subnet, options }
+  }
+
+  async #create(subnet: string, options: object): Promise<void> {
+    const { docker, calls, log } = this.#deps
+    const { gateway, range } = engineRange(subnet)
+    await calls.run(() =>
+      docker.createNetwork({
+        Name: this.#name,
+        Driver: 'bridge',
+        CheckDuplicate: true,
+        EnableIPv6: false,
+        IPAM: { Driver: 'default', Config: [{ Subnet: subnet, IPRange: range, Gateway: gateway }] },
+        Options: { ...options, 'com.docker.network.bridge.enable_icc': 'false' },
+        Labels: { 'mesh.cluster': this.#owner.cluster, 'mesh.node': this.#owner.node },
+      }),
+    )
+    log.info({ network: this.#name, subnet }, 'created the task network')
+  }
+
+  async #load(): Promise<void> {
+    try {
+      const bytes = await this.#deps.disk.read(statePath)
+      if (bytes === null) return
+      const state = stateSchema.parse(JSON.parse(Buffer.from(bytes).toString()))
+      this.#subnet = state.subnet
+      this.#allocator = new AddressAllocator(state)
+    } catch (error) {
+      this.#deps.log.warn({ path: statePath, error }, 'cannot read the saved task addresses')
+    }
+  }
+
+  /** Allocations that arrive during a write share the next one. A full disk does not stop tasks. */
+  #save(): Promise<void> {
+    if (this.#isSaveQueued) return this.#lastSave
+    this.#isSaveQueued = true
+    const write = (): Promise<void> => {
+      this.#isSaveQueued = false
+      const state = { subnet: this.#subnet, ...this.#allocator.saved }
+      return this.#deps.disk.replace(statePath, Buffer.from(JSON.stringify(state)))
+    }
+    this.#lastSave = this.#lastSave.then(write).catch((error: unknown) => {
+      this.#deps.log.warn({ path: statePath, error }, 'cannot save the task addresses')
+    })
+    return this.#lastSave
+  }
+}
+
+/** Returns what a new bridge must not cover: the host's networks, routes and name servers. */
+async function hostNetworks(): Promise<string[]> {
+  const interfaces = Object.values(networkInterfaces()).flatMap((addresses) => addresses ?? [])
+  const routes = (await readHostRoutes()).map(({ destination }) => destination)
+  return [...interfaces.flatMap(({ cidr }) => cidr ?? []), ...routes, ...getServers()]
+}

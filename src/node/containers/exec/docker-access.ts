@@ -1,0 +1,181 @@
+import { readFile } from 'node:fs/promises'
+import { request } from 'node:http'
+import { BoundSocket, isIPv6, type Socket } from 'node:net'
+import { text } from 'node:stream/consumers'
+import type { ContainerInspectInfo, Exec } from 'dockerode'
+import { InvariantError } from '#mesh/base/assert.ts'
+import { backoffMs } from '#mesh/base/backoff.ts'
+import { sleep, type Clock } from '#mesh/base/clock.ts'
+import { LogFrameDecoder, type LogFrame } from '#model/formats/log-frames.ts'
+import { inNetworkNamespace } from '#platform/kernel/network-namespace.ts'
+import type { ExecSpec, TerminalSize } from '#wire/task-session/protocol.ts'
+import type { DockerCalls } from '../docker/calls.ts'
+import { addressOf } from '../docker/container-state.ts'
+import type { DockerClient } from '../docker/docker-client.ts'
+import { EngineAgent } from '../docker/engine-agent.ts'
+import { engineFault, taskNotRunning } from '../engine-fault.ts'
+import { dialTask, listenersOn, notListening, TaskProcesses } from './listeners.ts'
+import type { TaskAccess, TaskCommand } from './task-access.ts'
+
+interface DockerAccessDeps {
+  readonly client: DockerClient
+  readonly calls: DockerCalls
+  readonly socketPath: string
+  readonly clock: Clock
+}
+
+const maxExitPolls = 30
+
+/** A task in a Docker container. */
+export class DockerAccess implements TaskAccess {
+  readonly #info: ContainerInspectInfo
+  readonly #deps: DockerAccessDeps
+  readonly #processes: TaskProcesses
+
+  /** @param info - The inspection of the running container. */
+  constructor(info: ContainerInspectInfo, deps: DockerAccessDeps) {
+    this.#info = info
+    this.#deps = deps
+    this.#processes = new TaskProcesses(info.State.Pid, (pid) => this.#contains(pid))
+  }
+
+  async exec(spec: ExecSpec, signal: AbortSignal): Promise<TaskCommand> {
+    const { client, calls } = this.#deps
+    const { Terminal, Cmd, Env, ...settings } = spec
+    const Tty = Terminal !== null
+    const options = {
+      ...settings,
+      Cmd: [...Cmd],
+      Env: [...Env],
+      Tty,
+      AttachStdout: true,
+      AttachStderr: true,
+      // Engines before API 1.42 ignore it, and need the resize below.
+      ...(Terminal && { ConsoleSize: [Terminal.Height, Terminal.Width] as [number, number] }),
+    }
+    const exec = await calls.run((abortSignal) =>
+      client.docker.getContainer(this.#info.Id).exec({ ...options, abortSignal }),
+    )
+    const socket = await calls.run((deadline) => this.#start(exec, Tty, deadline))
+    const hangUp = (): void => void this.#hangUp(exec, socket).catch(() => {})
+    if (signal.aborted) hangUp()
+    else signal.addEventListener('abort', hangUp)
+    const resize = async ({ Height: h, Width: w }: TerminalSize): Promise<void> => {
+      // It fails if the command has ended.
+      await calls.run((abortSignal) => exec.resize({ h, w, abortSignal })).catch(() => {})
+    }
+    if (Terminal !== null) void resize(Terminal)
+    let firstOutput: string | undefined
+    async function* output(): AsyncGenerator<LogFrame> {
+      const decoder = new LogFrameDecoder()
+      for await (const chunk of readToEnd(socket)) {
+        firstOutput ??= chunk.toString('latin1', 0, 4096)
+        yield* Tty ? [{ stream: 'stdout' as const, message: chunk }] : decoder.decode(chunk)
+      }
+    }
+    const exitCode = async (): Promise<number> => {
+      const { ExitCode, Pid } = await this.#waitForExit(exec)
+      signal.removeEventListener('abort', hangUp)
+      // Engine 20.10 gives 126 for a missing program too.
+      const isMissing = Pid === 0 && /exec: ".*(?:not found|no such file)/.test(firstOutput ?? '')
+      return isMissing ? 127 : ExitCode
+    }
+    return { stdin: socket, output: output(), resize, exitCode }
+  }
+
+  async connect(port: number): Promise<Socket> {
+    const { State, HostConfig, Id } = this.#info
+    const isVisible = await this.#contains(State.Pid)
+    const isOnHost = HostConfig.NetworkMode === 'host'
+    if (isVisible && isOnHost) return dialTask(await this.#processes.findHosts(port), port)
+    // A sandbox such as gVisor has its own network stack, so proc(5) shows no listener.
+    const hosts = isVisible ? (await listenersOn(State.Pid, port)).map(({ host }) => host) : []
+    if (hosts.length > 0 && canEnter(State.Pid))
+      return dialTask(hosts, port, (host) => socketInNamespace(State.Pid, host))
+    const { calls, client } = this.#deps
+    const current = await calls.run((abortSignal) =>
+      client.docker.getContainer(Id).inspect({ abortSignal }),
+    )
+    if (!current.State.Running) throw taskNotRunning()
+    if (isVisible && hosts.length === 0 && HostConfig.Runtime === 'runc') throw notListening(port)
+    const address = isOnHost ? null : addressOf(current)
+    if (address) return dialTask([address], port)
+    const reason =
+      "the task has no address of its own, and meshd cannot enter the engine's containers"
+    throw engineFault('engine/refused', reason)
+  }
+
+  /** False for every pid if the daemon does not see the engine's processes. */
+  async #contains(pid: number): Promise<boolean> {
+    return (await readFile(`/proc/${pid}/cgroup`, 'latin1').catch(() => '')).includes(this.#info.Id)
+  }
+
+  /** Not dockerode's `start`: its socket loses the last output if the command leaves input unread. */
+  async #start({ id }: Exec, Tty: boolean, signal: AbortSignal): Promise<Socket> {
+    const { minor } = await this.#deps.client.api(signal)
+    const agent = new EngineAgent(this.#deps.socketPath)
+    const headers = { connection: 'Upgrade', upgrade: 'tcp', 'content-type': 'application/json' }
+    const path = `/v1.${minor}/exec/${id}/start`
+    return new Promise((resolve, reject) => {
+      request({ agent, host: 'docker', method: 'POST', path, headers, signal })
+        .once('upgrade', (_response, socket, head) => {
+          socket.on('error', () => {}).unshift(head)
+          resolve(socket)
+        })
+        .once('response', (response) => {
+          text(response).then((body) => reject(engineFault('engine/refused', body.trim())), reject)
+        })
+        .on('error', reject)
+        .end(JSON.stringify({ Detach: false, Tty }))
+    })
+  }
+
+  /** The engine may close the output shortly before it records the exit. */
+  async #waitForExit(exec: Exec): Promise<{ readonly ExitCode: number; readonly Pid: number }> {
+    const { calls, clock } = this.#deps
+    for (let poll = 0; poll < maxExitPolls; poll++) {
+      const { Running, ExitCode, Pid } = await calls.run((abortSignal) =>
+        exec.inspect({ abortSignal }),
+      )
+      if (!Running && ExitCode !== null) return { ExitCode, Pid }
+      await sleep(clock, backoffMs(poll, 10, 1000))
+    }
+    throw engineFault('engine/refused', 'the engine closed the output of a command that still runs')
+  }
+
+  /** The engine has no call that ends a command, and would leave a shell running for ever. */
+  async #hangUp(exec: Exec, socket: Socket): Promise<void> {
+    socket.destroy()
+    const { calls, clock } = this.#deps
+    for (let poll = 0; poll < maxExitPolls; poll++) {
+      const { ExitCode, Pid } = await calls.run((abortSignal) => exec.inspect({ abortSignal }))
+      if (ExitCode !== null) return
+      // The runtime makes the command the leader of a process group.
+      if (Pid > 0) return void ((await this.#contains(Pid)) && process.kill(-Pid, 'SIGHUP'))
+      await sleep(clock, backoffMs(poll, 10, 1000))
+    }
+  }
+}
+
+/** The engine resets the connection if input is left unread. What it sent before that still counts. */
+async function* readToEnd(socket: Socket): AsyncGenerator<Buffer> {
+  try {
+    yield* socket
+  } catch {
+    while (socket.readableLength > 0) yield socket.read() as Buffer
+  }
+}
+
+/** False for a daemon without CAP_SYS_ADMIN. */
+function canEnter(pid: number): boolean {
+  try {
+    inNetworkNamespace(pid, () => {})
+    return true
+  } catch (error) {
+    if (error instanceof InvariantError) throw error
+    return false
+  }
+}
+
+const socketInNamespace = (pid: number, host: string): BoundSocket =>
+  inNetworkNamespace(pid, () => new BoundSocket({ host: isIPv6(host) ? '::' : '0.0.0.0' }))

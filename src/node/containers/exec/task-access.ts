@@ -1,0 +1,26 @@
+import type { Socket } from 'node:net'
+import type { Writable } from 'node:stream'
+import type { LogFrame } from '#model/formats/log-frames.ts'
+import type { ExecSpec, TerminalSize } from '#wire/task-session/protocol.ts'
+
+/**
+ * A running task. Its methods fail with an `EngineFault`, which is `engine/no-such-container` once
+ * the task has ended.
+ */
+export interface TaskAccess {
+  /** Starts a command beside the task's own. It is ended when `signal` aborts. */
+  exec(spec: ExecSpec, signal: AbortSignal): Promise<TaskCommand>
+  /** Connects to a TCP port of the task. The socket allows half-close. */
+  connect(port: number): Promise<Socket>
+}
+
+/** A command that runs in a task. */
+export interface TaskCommand {
+  /** Its end is the end of the command's input. It discards what the command no longer reads. */
+  readonly stdin: Writable
+  /** With a terminal, everything is on `stdout`. */
+  readonly output: AsyncIterable<LogFrame>
+  resize(size: TerminalSize): Promise<void>
+  /** Call after the output has ended. 126: the command cannot be run; 127: it was not found. */
+  exitCode(): Promise<number>
+}

@@ -1,0 +1,64 @@
+// Entry point of the socket relay: main.ts LISTEN_PATH DAEMON_PATH. It reports on standard output
+// that it listens.
+
+import { once } from 'node:events'
+import { statSync } from 'node:fs'
+import { connect, createServer, type Socket } from 'node:net'
+import { setTimeout as sleep } from 'node:timers/promises'
+import { listenOnPath } from '#platform/runtime/unix-socket.ts'
+
+const maxConnections = 4096
+const retryMs = 200
+/** A request waits 10 s for the daemon, which covers a restart. */
+const maxAttempts = 50
+const fileCheckPeriodMs = 1000
+
+const [listenPath = '', daemonPath = ''] = process.argv.slice(2)
+process.title = 'meshd-socket-relay'
+// The daemon sets the group and the mode before a container mounts the socket.
+process.umask(0o177)
+
+// A half-close must pass: it is the end of standard input in `docker exec -i`.
+const server = createServer({ allowHalfOpen: true }, (client) => {
+  client.on('error', () => client.destroy())
+  client.once('readable', () => void relay(client))
+})
+server.maxConnections = maxConnections
+if (!(await listenOnPath(server, listenPath))) process.exit(1)
+// Such as EMFILE on accept. The socket must stay open.
+server.on('error', () => {})
+
+const inode = inodeOfSocket()
+setInterval(() => inodeOfSocket() === inode || process.exit(0), fileCheckPeriodMs)
+process.stdout.on('error', () => {}).write('listening\n')
+
+function inodeOfSocket(): number | undefined {
+  return statSync(listenPath, { throwIfNoEntry: false })?.ino
+}
+
+async function relay(client: Socket): Promise<void> {
+  // A client that closes without a request only probes the socket.
+  const daemon = client.readableLength === 0 ? null : await connectToDaemon(client)
+  if (daemon === null || client.destroyed) {
+    daemon?.destroy()
+    return void client.destroy()
+  }
+  daemon.on('error', () => client.destroy())
+  client.once('close', () => daemon.destroySoon())
+  // Input that the daemon will not read is discarded, so that the client can close.
+  daemon.once('close', () => client.unpipe().resume().destroySoon())
+  client.pipe(daemon).pipe(client)
+}
+
+async function connectToDaemon(client: Socket): Promise<Socket | null> {
+  for (let attempt = 0; attempt < maxAttempts && !client.destroyed; attempt++) {
+    const daemon = connect({ path: daemonPath, allowHalfOpen: true })
+    try {
+      await once(daemon, 'connect')
+      return daemon
+    } catch {
+      await sleep(retryMs)
+    }
+  }
+  return null
+}

@@ -1,0 +1,170 @@
+import { spawn } from 'node:child_process'
+import { once } from 'node:events'
+import { chmod, chown, readlink, rm, stat, symlink } from 'node:fs/promises'
+import { connect } from 'node:net'
+import { resolve } from 'node:path'
+import { SerialQueue } from '#mesh/base/fifo.ts'
+import { withTimeout, type Clock } from '#mesh/base/clock.ts'
+import { errorMessage } from '#mesh/base/mesh-error.ts'
+import type { Mount } from '#model/container-spec.ts'
+import { entryScripts } from '#platform/runtime/paths.ts'
+import type { ContainerRequest } from '../container-engine.ts'
+import { engineFault } from '../engine-fault.ts'
+
+/** The paths that a `SocketRelay` works with. */
+export interface SocketRelayOptions {
+  readonly dataDir: string
+  /** The daemon's API socket. */
+  readonly socketPath: string
+  /** The engine's socket. */
+  readonly dockerSocket: string
+}
+
+type Labels = Readonly<Record<string, string>>
+
+/** The identity of the relay's socket when the container was created. */
+const identityLabel = 'mesh.relay'
+const defaultEngineSockets = ['/var/run/docker.sock', '/run/docker.sock']
+const startTimeoutMs = 15_000
+/** An unused relay stays this long, since a listing does not show a container that is being created. */
+const lingerMs = 60_000
+
+/** The daemon's side of the relay through which tasks reach the API; see the README. */
+export class SocketRelay {
+  readonly #options: SocketRelayOptions
+  readonly #clock: Clock
+  readonly #path: string
+  /** A symbolic link to the daemon's socket, whose path may change while the relay runs. */
+  readonly #daemonLink: string
+  #lastUsedMs = -lingerMs
+  /** Starts and stops run one at a time. */
+  readonly #queue = new SerialQueue()
+
+  constructor(options: SocketRelayOptions, clock: Clock) {
+    this.#options = options
+    this.#clock = clock
+    this.#path = resolve(options.dataDir, 'relay.sock')
+    this.#daemonLink = resolve(options.dataDir, 'api.sock')
+  }
+
+  /**
+   * Replaces the request's bind mounts of the engine's or the daemon's socket by the relay's, and
+   * starts the relay if necessary. Other requests are returned unchanged.
+   *
+   * @throws MeshError `engine/refused` if the relay does not start.
+   */
+  async redirect(request: ContainerRequest): Promise<ContainerRequest> {
+    const { settings, labels } = request
+    const { dockerSocket, socketPath } = this.#options
+    const engineSockets =
+      request.options?.keepsEngineSocket === true ? [] : [...defaultEngineSockets, dockerSocket]
+    const sources = [...engineSockets, socketPath].map(canonicalPath)
+    const isApiSocket = ({ Type = 'bind', Source = '' }: Mount): boolean =>
+      Type === 'bind' && sources.includes(canonicalPath(Source))
+    if (settings.Mounts?.some(isApiSocket) !== true) return request
+    const identity = await this.#queue
+      .run(() => this.#ensure())
+      .catch((error: unknown) => {
+        const reason = `cannot provide the mounted Docker socket: ${errorMessage(error)}`
+        throw engineFault('engine/refused', reason, error)
+      })
+    const Mounts = settings.Mounts.map((mount) =>
+      isApiSocket(mount) ? { ...mount, Source: this.#path } : mount,
+    )
+    return {
+      ...request,
+      settings: { ...settings, Mounts },
+      labels: { ...labels, [identityLabel]: identity },
+    }
+  }
+
+  /** Whether a container with these labels has a socket that no longer listens. */
+  async isLost(labels: Labels): Promise<boolean> {
+    const identity = labels[identityLabel]
+    return identity !== undefined && identity !== (await this.#identity())
+  }
+
+  /**
+   * Takes the node's containers that have not exited, and stops the relay if none of them uses it.
+   *
+   * @returns The ids of those whose socket is lost.
+   */
+  observe(containers: readonly { Id: string; Labels: Labels }[]): Promise<string[]> {
+    const users = containers.filter(({ Labels }) => identityLabel in Labels)
+    return this.#queue.run(async () => {
+      if (users.length === 0) {
+        if (this.#clock.monotonicMs() - this.#lastUsedMs >= lingerMs) await this.#removeFiles()
+        return []
+      }
+      // On a full disk, the former link is better than a failed listing.
+      await this.#linkDaemon().catch(() => {})
+      const identity = await this.#identity()
+      return users.filter(({ Labels }) => Labels[identityLabel] !== identity).map(({ Id }) => Id)
+    })
+  }
+
+  /** Makes the relay exit. */
+  stop(): Promise<void> {
+    return this.#queue.run(() => this.#removeFiles())
+  }
+
+  async #ensure(): Promise<string> {
+    this.#lastUsedMs = this.#clock.monotonicMs()
+    await this.#linkDaemon()
+    const identity = (await this.#identity()) ?? (await this.#start())
+    // Images name the engine's group in `user` or `group_add` to get access.
+    const { uid, gid, mode } = await stat(this.#options.dockerSocket)
+    await chown(this.#path, process.getuid?.() === 0 ? uid : -1, gid)
+    await chmod(this.#path, mode & 0o777)
+    return identity
+  }
+
+  async #start(): Promise<string> {
+    // In a session of its own, so that a signal to the daemon's process group does not reach it.
+    const args = [entryScripts.socketRelay, this.#path, this.#daemonLink]
+    const child = spawn(process.execPath, args, {
+      detached: true,
+      cwd: '/',
+      env: {},
+      stdio: ['ignore', 'pipe', 'ignore'],
+    })
+    try {
+      const started = Promise.race([once(child.stdout, 'data'), once(child, 'exit')])
+      await withTimeout(this.#clock, startTimeoutMs, started, () => [child.kill('SIGKILL')])
+    } finally {
+      child.stdout.destroy()
+      child.unref()
+    }
+    const identity = await this.#identity()
+    if (identity === null) throw new Error(`the relay does not listen on ${this.#path}`)
+    return identity
+  }
+
+  /** Null if nothing listens. The time is part of it, because file systems reuse inode numbers. */
+  async #identity(): Promise<string | null> {
+    const socket = connect(this.#path)
+    const code = await once(socket, 'connect').then(
+      () => null,
+      (error: NodeJS.ErrnoException) => error.code,
+    )
+    socket.destroy()
+    // Any other error, such as a full backlog, is no reason to replace tasks.
+    if (code === 'ENOENT' || code === 'ECONNREFUSED') return null
+    const file = await stat(this.#path, { bigint: true }).catch(() => null)
+    return file && `${file.ino}-${file.mtimeNs}`
+  }
+
+  async #linkDaemon(): Promise<void> {
+    const target = resolve(this.#options.socketPath)
+    if ((await readlink(this.#daemonLink).catch(() => null)) === target) return
+    await rm(this.#daemonLink, { force: true })
+    await symlink(target, this.#daemonLink)
+  }
+
+  async #removeFiles(): Promise<void> {
+    for (const path of [this.#path, this.#daemonLink]) await rm(path, { force: true })
+  }
+}
+
+/** `/var/run` is a link to `/run` on every supported system. */
+const canonicalPath = (path: string): string => resolve(path).replace(/^\/var\/run\//, '/run/')

@@ -1,0 +1,29 @@
+import type { Clock } from '#mesh/base/clock.ts'
+import type { MeshNode } from '#mesh/node/mesh-node.ts'
+import type { ClusterView, IngressPort } from '#model/observed.ts'
+import type { NetworkTable } from '#wire/tables/network-table.ts'
+import type { RouteTable } from '#wire/tables/route-table.ts'
+
+/** What only the doctor and the debug bundle need from the daemon. */
+export interface DiagnosticSources {
+  readonly dataDir: string
+  /** The daemon's settings. They may hold secrets. */
+  readonly settings: object
+  readonly routes: () => RouteTable | null
+  readonly networks: () => NetworkTable | null
+  /** Returns the recent JSON lines of each process. */
+  readonly logs: () => Readonly<Record<'daemon' | 'ingress', readonly string[]>>
+  readonly probeGossipPorts: MeshNode['probeGossipPorts']
+}
+
+/** The running parts of a node that are observed. */
+export interface ObservedParts extends DiagnosticSources {
+  readonly node: Pick<MeshNode, 'self' | 'role' | 'leader'> & Partial<Pick<MeshNode, 'identity'>>
+  readonly view: () => ClusterView
+  readonly version: string
+  /** Null while the ingress is not running. */
+  readonly ingressPorts: () => readonly IngressPort[] | null
+  /** Resolves with the engine's response to a GET, or rejects. Null with the `process` runtime. */
+  readonly readEngine: ((path: string) => Promise<Readonly<Record<string, unknown>>>) | null
+  readonly clock: Clock
+}

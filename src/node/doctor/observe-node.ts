@@ -1,0 +1,106 @@
+import { X509Certificate } from 'node:crypto'
+import { readFile, stat, statfs } from 'node:fs/promises'
+import { sleep, withTimeout } from '#mesh/base/clock.ts'
+import { errorMessage } from '#mesh/base/mesh-error.ts'
+import type { DiskObservation, NodeObservation } from '#model/diagnosis/observations.ts'
+import { findMissingSupport } from '../network/host-support.ts'
+import { countLocalContainers } from '#wire/tables/network-table.ts'
+import { probeHostPorts } from './host-port-probes.ts'
+import type { ObservedParts } from './node-parts.ts'
+import { probeOverlays } from './overlay-probes.ts'
+import { probePeerPorts, probePeers, probePublishedPorts } from './port-probes.ts'
+
+const diskTimeoutMs = 2000
+const catchUpTimeoutMs = 5000
+const catchUpPollMs = 100
+
+/**
+ * Runs all probes of this node at the same time. Each has a timeout, and together they take at most
+ * 10 s.
+ */
+export async function observeNode(parts: ObservedParts): Promise<Omit<NodeObservation, 'raft'>> {
+  const [machine, kernel, peers, ingressPorts, hostPorts, peerPorts, overlays] = await Promise.all([
+    observeEngineAndDisks(parts),
+    observeKernel(parts),
+    probePeers(parts),
+    probePublishedPorts(parts),
+    probeHostPorts(parts),
+    probePeerPorts(parts),
+    probeOverlays(parts),
+  ])
+  const pem = parts.node.identity?.certificatePem
+  const leaf = pem === undefined ? null : new X509Certificate(pem)
+  const certificate = {
+    notBeforeMs: leaf?.validFromDate.getTime() ?? 0,
+    notAfterMs: leaf?.validToDate.getTime() ?? 0,
+  }
+  const { version } = parts
+  const ports = ingressPorts && [...ingressPorts, ...hostPorts]
+  return { version, ...machine, kernel, certificate, peers, ports, peerPorts, overlays }
+}
+
+async function observeEngineAndDisks(
+  parts: ObservedParts,
+): Promise<Pick<NodeObservation, 'engine' | 'disks'>> {
+  const paths: [DiskObservation['use'], string][] = [['meshd', parts.dataDir]]
+  let engine: NodeObservation['engine'] = null
+  try {
+    const info = await parts.readEngine?.('/info')
+    if (info !== undefined) {
+      engine = { version: String(info['ServerVersion']), error: null }
+      paths.push(['engine', String(info['DockerRootDir'])])
+    }
+  } catch (error) {
+    engine = { version: '', error: (error as NodeJS.ErrnoException).code ?? errorMessage(error) }
+  }
+  // The engine's directory may be hidden from the daemon, and a network file system may hang.
+  const [own = null, other = null] = await Promise.all(
+    paths.map(([use, path]) =>
+      withTimeout(parts.clock, diskTimeoutMs, observeDisk(use, path), () => null).catch(() => null),
+    ),
+  )
+  const distinct = own?.device === other?.device ? [own] : [own, other]
+  return { engine, disks: distinct.flatMap((each) => each?.disk ?? []) }
+}
+
+async function observeDisk(use: DiskObservation['use'], path: string) {
+  const [{ dev: device }, space] = await Promise.all([stat(path), statfs(path)])
+  const [freeBytes, totalBytes] = [space.bavail * space.bsize, space.blocks * space.bsize]
+  const freeInodes = space.files === 0 ? null : space.ffree
+  return { device, disk: { use, path, freeBytes, totalBytes, freeInodes } }
+}
+
+const readSysctl = (name: string): Promise<number> =>
+  readFile(`/proc/sys/net/${name}`, 'latin1').then(Number, () => Number.NaN)
+
+async function observeKernel(parts: ObservedParts): Promise<NodeObservation['kernel']> {
+  if (parts.readEngine === null) {
+    return { overlayError: null, secretsError: null, lacksForwarding: false, conntrackUsage: 0 }
+  }
+  const record = parts.view().observed.nodes.get(parts.node.self)
+  const [missing, forwarding, tracked, maxTracked] = await Promise.all([
+    findMissingSupport(),
+    readSysctl('ipv4/ip_forward'),
+    readSysctl('netfilter/nf_conntrack_count'),
+    readSysctl('netfilter/nf_conntrack_max'),
+  ])
+  return {
+    overlayError: missing ?? record?.networkError ?? null,
+    // The agent can check its directory for secrets only through the engine.
+    secretsError: (record?.engineReady === true && record.secretsError) || null,
+    lacksForwarding: forwarding === 0 && countLocalContainers(parts.networks()) > 0,
+    conntrackUsage: maxTracked > 0 ? tracked / maxTracked || 0 : 0,
+  }
+}
+
+/** Reports the Raft state. A manager first waits up to 5 s for `appliedIndex`. */
+export async function observeRaft(
+  { node, view, clock }: ObservedParts,
+  appliedIndex: number,
+): Promise<NodeObservation['raft']> {
+  for (let waitedMs = 0; waitedMs < catchUpTimeoutMs; waitedMs += catchUpPollMs) {
+    if (node.role !== 'manager' || view().catalog.index >= appliedIndex) break
+    await sleep(clock, catchUpPollMs)
+  }
+  return { isLeader: node.leader().isSelf, appliedIndex: view().catalog.index }
+}

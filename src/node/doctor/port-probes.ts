@@ -1,0 +1,126 @@
+// Probes of the cluster ports of other nodes, and of published ports.
+import { sleep } from '#mesh/base/clock.ts'
+import { formatHostPort, parseHostPort } from '#mesh/base/host-port.ts'
+import { isLoopbackIp } from '#mesh/base/ip-address.ts'
+import { probeTcpConnect } from '#mesh/transport/control/reachability.ts'
+import {
+  noResponse,
+  type ClusterPortKind,
+  type NodeObservation,
+  type PeerProbe,
+  type PortObservation,
+} from '#model/diagnosis/observations.ts'
+import { nodesOf, type NodeView } from '#model/node.ts'
+import { presenceOf, type IngressPort } from '#model/observed.ts'
+import type { ListenerConfig } from '#wire/tables/route-table.ts'
+import type { ObservedParts } from './node-parts.ts'
+
+/** Up to this size every pair of nodes is probed. Beyond it, each node probes its successors. */
+const maxPeers = 128
+/** Further ports are judged by their bind state alone. */
+const maxProbedPorts = 256
+/** Spreads the connections, so that they stay below the limits for unauthenticated peers. */
+const peerIntervalMs = 20
+const portIntervalMs = 5
+
+/** Lists the other nodes, starting after this one, so that the nodes do not all probe the same. */
+function successorsOf({ view, node }: ObservedParts): NodeView[] {
+  const nodes = nodesOf(view().catalog)
+  const at = nodes.findIndex(({ id }) => id === node.self)
+  return [...nodes.slice(at + 1), ...nodes.slice(0, Math.max(at, 0))]
+}
+
+/** Probes the four cluster ports of the other nodes. */
+export async function probePeers(parts: ObservedParts): Promise<PeerProbe[]> {
+  const peers = successorsOf(parts).slice(0, maxPeers)
+  const acked = parts.probeGossipPorts(
+    peers.map(({ id, mesh }) => ({ node: id, address: mesh.GossipAddress })),
+  )
+  const probes = peers.map(async ({ id: node, mesh }, at) => {
+    const probe = async (kind: ClusterPortKind, address: string): Promise<PeerProbe> => {
+      const port = parseHostPort(address)?.port ?? 0
+      if (kind !== 'gossip-udp') {
+        return { node, kind, port: `${port}/tcp`, error: await probeTcpConnect(address) }
+      }
+      return { node, kind, port: `${port}/udp`, error: (await acked).has(node) ? null : noResponse }
+    }
+    await sleep(parts.clock, at * peerIntervalMs)
+    return Promise.all([
+      probe('control', mesh.ControlAddress),
+      probe('gossip-tcp', mesh.GossipAddress),
+      probe('gossip-udp', mesh.GossipAddress),
+      probe('data-path', mesh.DataPathAddress),
+    ])
+  })
+  const [results] = await Promise.all([Promise.all(probes), acked])
+  return results.flat()
+}
+
+const nameOf = ({ port, protocol }: IngressPort | ListenerConfig): string => `${port}/${protocol}`
+
+/** Reports this node's published ports, and connects to each TCP port and to a task behind it. */
+export async function probePublishedPorts(parts: ObservedParts): Promise<PortObservation[] | null> {
+  const ports = parts.ingressPorts()
+  if (ports === null) return null
+  const listeners = new Map(parts.routes()?.listeners.map((it) => [nameOf(it), it]))
+  const probed = ports.filter(({ protocol }) => protocol === 'tcp').slice(0, maxProbedPorts)
+  const probes = probed.map(async (port, at) => {
+    await sleep(parts.clock, at * portIntervalMs)
+    const errors = [connectLocally(port), connectToTask(parts, listeners.get(nameOf(port)))]
+    return [port, await Promise.all(errors)] as const
+  })
+  const results = new Map(await Promise.all(probes))
+  // A service may have been removed meanwhile.
+  const remaining = new Set(parts.routes()?.listeners.map(nameOf))
+  return ports
+    .filter((port) => remaining.has(nameOf(port)))
+    .map((port) => ({
+      port: nameOf(port),
+      service: listeners.get(nameOf(port))?.entryPoint === undefined ? port.serviceName : '',
+      bindError: port.errors[0] ?? null,
+      connectError: results.get(port)?.[0] ?? null,
+      tasks: port.tasks,
+      closedTarget: port.closedTargets?.targetPort ?? null,
+      taskError: results.get(port)?.[1] ?? null,
+    }))
+}
+
+async function connectLocally({ port, addresses }: IngressPort): Promise<string | null> {
+  const bound = addresses.find(({ state }) => state === 'bound')?.host
+  if (bound === undefined) return null
+  const host = bound === '::' || bound === '0.0.0.0' ? '127.0.0.1' : bound
+  return probeTcpConnect(formatHostPort({ host, port }))
+}
+
+async function connectToTask(
+  { node, routes }: ObservedParts,
+  listener: ListenerConfig | undefined,
+): Promise<string | null> {
+  const endpoint = listener?.endpoints.find((each) => each.node === node.self)
+  if (endpoint === undefined || listener?.closedTargets?.isFallback === true) return null
+  const findTarget = (): string | undefined =>
+    routes()?.localTasks.find(({ task, draining }) => task === endpoint.task && !draining)?.targets[
+      endpoint.targetPort
+    ]
+  const target = findTarget()
+  const error = target === undefined ? null : await probeTcpConnect(target)
+  return findTarget() === undefined ? null : error
+}
+
+/** Connects to the published TCP ports of the next live node, which shows what its firewall admits. */
+export async function probePeerPorts(parts: ObservedParts): Promise<NodeObservation['peerPorts']> {
+  const { observed } = parts.view()
+  const peer = successorsOf(parts).find(({ id }) => presenceOf(observed, id) === 'alive')
+  if (peer === undefined) return []
+  const host = observed.nodes.get(peer.id)?.publishAddr ?? peer.address
+  if (isLoopbackIp(host) && !isLoopbackIp(peer.address)) return []
+  const listeners = (parts.routes()?.listeners ?? [])
+    .filter(({ protocol, options }) => protocol === 'tcp' && options.listen.length === 0)
+    .slice(0, maxProbedPorts)
+  const probes = listeners.map(async (listener, at) => {
+    await sleep(parts.clock, at * portIntervalMs)
+    const error = await probeTcpConnect(formatHostPort({ host, port: listener.port }))
+    return { node: peer.id, port: nameOf(listener), error }
+  })
+  return Promise.all(probes)
+}

@@ -1,0 +1,296 @@
+import { connect, type Socket } from 'node:net'
+import { join } from 'node:path'
+import { Watchdog, type Clock } from '#mesh/base/clock.ts'
+import type { Log } from '#mesh/base/log.ts'
+import { decodeJson, encodeFrame, encodeJson, FrameSplitter, isRefused } from '#mesh/wire/frames.ts'
+import { diffNetworks } from '#wire/tables/network-delta.ts'
+import type { NetworkTable } from '#wire/tables/network-table.ts'
+import { diffRoutes } from '#wire/tables/route-delta.ts'
+import type { RouteTable } from '#wire/tables/route-table.ts'
+import type { HeldAddress } from '#wire/ingress-handover.ts'
+import {
+  controlSocketName,
+  fromIngressSchema,
+  maxIngressMessageBytes,
+  type EdgeCredentialsMessage,
+  type FromIngress,
+  type ToIngress,
+} from '#wire/ingress-message.ts'
+import type { StartupSettings } from '#wire/ingress-settings.ts'
+import { peerPidOf } from '#platform/io/node/node-socket.ts'
+
+/** Options of `IngressLink.connect`. */
+export interface IngressLinkOptions {
+  readonly dataDir: string
+  /** The daemon's version, sent in `hello`. */
+  readonly version: string
+  readonly clock: Clock
+  readonly log: Log
+  /**
+   * An ingress that is silent for this long is killed. A healthy one sends counters every second.
+   */
+  readonly hangTimeoutMs?: number
+}
+
+/** Receives the events of an `IngressLink`. */
+export interface IngressLinkHandler {
+  onMessage(message: FromIngress): void
+  onClosed(reason: string): void
+}
+
+/**
+ * Generous, because a stalled disk or log reader can block the main thread without affecting
+ * clients.
+ */
+const defaultHangTimeoutMs = 10_000
+/** Time for a process to disappear after SIGKILL. */
+const killTimeoutMs = 5000
+/**
+ * Equal to the period of the event-loop delay timer, so that an idle process wakes once for both.
+ */
+const watchdogTickMs = 100
+/** Above this many unsent bytes, route tables are held back and only the newest one is sent. */
+const highWaterBytes = 1024 * 1024
+/** Keeps a message below `maxIngressMessageBytes`, even with chains of 64 KiB. */
+const maxCertificatesPerMessage = 200
+/** The first `controlRevision` with deltas of peers, local tasks and networks. */
+const deltaRevision = 3
+
+/**
+ * The daemon's end of the control socket. It performs the handshake, sends route tables as deltas,
+ * and kills an ingress that hangs.
+ */
+export class IngressLink {
+  readonly #socket: Socket
+  readonly #options: IngressLinkOptions
+  readonly #watchdog: Watchdog
+  readonly #splitter = new FrameSplitter(maxIngressMessageBytes)
+  #pendingMessages: FromIngress[] = []
+  #handler: IngressLinkHandler | null = null
+  #pendingTable: RouteTable | null = null
+  #sentNetworks: NetworkTable | null = null
+  #pendingNetworks: NetworkTable | null = null
+  #pendingCredentials: EdgeCredentialsMessage | null = null
+  /** The table that the ingress has once it has read everything sent so far. */
+  #sentTable: RouteTable | null = null
+  #closeReason: string | null = null
+  #cancelClose = (): void => {}
+  /** Monotonic time of the last data from the ingress. */
+  lastMessageAtMs: number
+  // These come from the ingress's `ready` message.
+  version = ''
+  revision = 0
+  pid = 0
+  engine = ''
+  /** Null if the ingress is of a build that does not report them. */
+  settings: StartupSettings | null = null
+  networks: NetworkTable | null = null
+  /** Null if the ingress is of a build that cannot hand over its sockets. */
+  sockets: readonly HeldAddress[] | null = null
+  isRetired = false
+
+  private constructor(socket: Socket, options: IngressLinkOptions) {
+    this.#socket = socket
+    this.#options = options
+    this.lastMessageAtMs = options.clock.monotonicMs()
+    this.#watchdog = watchForHang(options.clock, options.hangTimeoutMs ?? defaultHangTimeoutMs, {
+      onSuspect: () => this.#warnSilent(),
+      onHung: () => this.#killHung(),
+    })
+    socket.on('data', (chunk: Buffer) => this.#receive(chunk))
+    socket.on('drain', () => {
+      this.#flushCredentials()
+      this.#flushTable()
+      this.#flushNetworks()
+    })
+    socket.on('error', (error) => {
+      this.#closeReason ??= error.message
+    })
+  }
+
+  /**
+   * Connects and waits for `ready`. Resolves with null if no ingress responds; a hung one is killed
+   * first.
+   */
+  static connect(
+    options: IngressLinkOptions,
+    socketName = controlSocketName,
+  ): Promise<IngressLink | null> {
+    return new Promise((resolve) => {
+      const socket = connect(join(options.dataDir, socketName))
+      const link = new IngressLink(socket, options)
+      socket.once('connect', () => link.send({ kind: 'hello', version: options.version }))
+      socket.once('close', () => {
+        link.#watchdog[Symbol.dispose]()
+        link.#cancelClose()
+        resolve(null)
+        link.#handler?.onClosed(link.#closeReason ?? 'closed')
+      })
+      link.#handler = {
+        onMessage: (message) => {
+          if (message.kind !== 'ready') return link.#fail('the first message was not "ready"')
+          link.version = message.version
+          link.revision = message.revision ?? 0
+          link.pid = message.pid
+          link.engine = message.engine ?? ''
+          link.settings = message.settings ?? null
+          link.networks = message.networks ?? null
+          link.sockets = message.sockets ?? null
+          link.isRetired = message.isRetired ?? false
+          link.#handler = null
+          resolve(link)
+        },
+        onClosed: () => {},
+      }
+    })
+  }
+
+  /** Delivers events to `handler`, starting with those that arrived since the handshake. */
+  setHandler(handler: IngressLinkHandler): void {
+    this.#handler = handler
+    for (const message of this.#pendingMessages.splice(0)) handler.onMessage(message)
+    if (this.#socket.destroyed) handler.onClosed(this.#closeReason ?? 'closed')
+  }
+
+  send(message: ToIngress): void {
+    if (this.#socket.writable) this.#socket.write(encodeFrame(encodeJson(message)))
+  }
+
+  /** Sends a route table. While the ingress is slow to read, only the newest table is kept. */
+  sendRoutes(table: RouteTable): void {
+    this.#pendingTable = table
+    if (this.#socket.writableLength < highWaterBytes) this.#flushTable()
+  }
+
+  /** Sends a network table. While the ingress is slow to read, only the newest table is kept. */
+  sendNetworks(table: NetworkTable): void {
+    this.#pendingNetworks = table
+    if (this.#socket.writableLength < highWaterBytes) this.#flushNetworks()
+  }
+
+  /** Sends the edge's credentials. While the ingress is slow to read, only the newest are kept. */
+  sendEdgeCredentials(message: EdgeCredentialsMessage): void {
+    this.#pendingCredentials = message
+    if (this.#socket.writableLength < highWaterBytes) this.#flushCredentials()
+  }
+
+  close(): void {
+    this.#socket.destroy()
+  }
+
+  kill(): void {
+    kill(this.pid)
+    this.close()
+  }
+
+  #warnSilent(): void {
+    const message = 'the ingress is not responding; it will be killed if this continues'
+    this.#options.log.warn({ pid: this.#knownPid }, message)
+  }
+
+  /**
+   * Leaves the socket open: it closes when the process has exited, and the ports are free by then.
+   */
+  #killHung(): void {
+    const { clock, log } = this.#options
+    const pid = this.#knownPid
+    this.#closeReason = 'killed after a hang'
+    if (pid === null) {
+      log.error({}, 'the ingress is hung and its pid is unknown; kill it manually')
+      return this.close()
+    }
+    const tip = 'unless the process was suspended, this is a bug in meshd; please report it'
+    log.error({ pid, tip }, 'the ingress is hung; killing it')
+    this.#cancelClose = clock.after(killTimeoutMs, () => this.close())
+    kill(pid)
+  }
+
+  /** The pid from `ready`, or before that the one that the kernel reports for the socket's peer. */
+  get #knownPid(): number | null {
+    return this.pid > 0 ? this.pid : peerPidOf(this.#socket)
+  }
+
+  #flushTable(): void {
+    const table = this.#pendingTable
+    if (table === null) return
+    const previous = this.#sentTable
+    this.#pendingTable = null
+    this.#sentTable = table
+    if (previous === null) return this.send({ kind: 'routes', table })
+    // A predecessor of an earlier revision needs both lists in every delta.
+    const complete = { peers: table.peers, localTasks: table.localTasks }
+    const change = {
+      ...diffRoutes(previous, table),
+      ...(this.revision < deltaRevision && complete),
+    }
+    this.send({ kind: 'routes-changed', change })
+  }
+
+  #flushNetworks(): void {
+    const table = this.#pendingNetworks
+    this.#pendingNetworks = null
+    if (table === null) return
+    const previous = this.#sentNetworks
+    this.#sentNetworks = table
+    if (previous === null || this.revision < deltaRevision) this.send({ kind: 'networks', table })
+    else this.send({ kind: 'networks-changed', change: diffNetworks(previous, table) })
+  }
+
+  #flushCredentials(): void {
+    const message = this.#pendingCredentials
+    this.#pendingCredentials = null
+    if (message === null) return
+    const { credentials } = message
+    const all = credentials?.certificates ?? []
+    for (let at = 0; at < all.length; at += maxCertificatesPerMessage) {
+      const certificates = all.slice(at, at + maxCertificatesPerMessage)
+      this.send({ kind: 'edge-certificates', certificates })
+    }
+    const rest = credentials && { ...credentials, certificates: [] }
+    this.send({ ...message, credentials: rest })
+  }
+
+  #receive(chunk: Buffer): void {
+    this.lastMessageAtMs = this.#options.clock.monotonicMs()
+    this.#watchdog.feed()
+    const payloads = this.#splitter.push(chunk)
+    if (isRefused(payloads)) return this.#fail(payloads.refused)
+    for (const payload of payloads) {
+      const message = decodeJson(fromIngressSchema, payload)
+      if (isRefused(message)) this.#fail(message.refused)
+      else if (this.#handler === null) this.#pendingMessages.push(message)
+      else this.#handler.onMessage(message)
+    }
+  }
+
+  #fail(reason: string): void {
+    this.#closeReason = reason
+    this.#socket.destroy()
+  }
+}
+
+/**
+ * Calls `onSuspect` after half of `timeoutMs` without a `feed`, and `onHung` after all of it, once
+ * each. Time in which this process was blocked or suspended does not count.
+ */
+export function watchForHang(
+  clock: Clock,
+  timeoutMs: number,
+  events: { onSuspect(): void; onHung(): void },
+): Watchdog {
+  const watchdog = new Watchdog(clock, watchdogTickMs, (silentMs) => {
+    const hasJustReached = (ms: number): boolean => silentMs >= ms && silentMs - watchdogTickMs < ms
+    if (hasJustReached(timeoutMs)) events.onHung()
+    else if (hasJustReached(timeoutMs / 2)) events.onSuspect()
+  })
+  watchdog.feed()
+  return watchdog
+}
+
+function kill(pid: number): void {
+  try {
+    process.kill(pid, 'SIGKILL')
+  } catch {
+    // The process has already exited.
+  }
+}

@@ -1,0 +1,517 @@
+import { unreachable } from '#mesh/base/assert.ts'
+import { backoffMs } from '#mesh/base/backoff.ts'
+import { sleep, withTimeout } from '#mesh/base/clock.ts'
+import type { NodeId } from '#mesh/base/ids.ts'
+import type { Log } from '#mesh/base/log.ts'
+import { MeshError } from '#mesh/base/mesh-error.ts'
+import type { NodeIdentity } from '#mesh/identity/node-identity.ts'
+import type { EdgeCredentials } from '#model/edge/credentials.ts'
+import { countLocalContainers, type NetworkTable } from '#wire/tables/network-table.ts'
+import type { RouteTable } from '#wire/tables/route-table.ts'
+import { LogTail } from '#platform/runtime/log-tail.ts'
+import { productVersion } from '#platform/runtime/paths.ts'
+import { defaultHandoverTimeoutMs } from '#wire/ingress-handover.ts'
+import type { DrainCounts, IngressCounts, FailoverCounts } from '#wire/ingress-counts.ts'
+import {
+  controlRevision,
+  defaultShutdownTimeoutMs,
+  type BindState,
+  type EdgeCredentialsMessage,
+  type FromIngress,
+  type TunnelIdentity,
+} from '#wire/ingress-message.ts'
+import { startupSettingsSchema, type StartupSettings } from '#wire/ingress-settings.ts'
+import { IngressDrains, type DrainTarget } from './ingress-drains.ts'
+import { IngressLink, type IngressLinkOptions } from './ingress-link.ts'
+import { cleanExitStatuses, type IngressProcess } from './ingress-process.ts'
+import { Predecessors, stopMarginMs } from './predecessors.ts'
+import { StandbyIngress, type StandbyIngressOptions } from './standby-ingress.ts'
+
+/** Options of `IngressSupervisor.start`. */
+export interface IngressSupervisorOptions
+  extends StandbyIngressOptions, Omit<IngressLinkOptions, 'version'> {
+  /** An ingress of any other version is replaced. Default: this build's version. */
+  readonly version?: string
+  /** How long a replaced ingress may keep its connections. */
+  readonly handoverTimeoutMs?: number
+}
+
+/** `source` identifies the connection to one process. `counts` is null once it has closed. */
+type CountsListener = (source: object, counts: IngressCounts | null) => void
+
+const startTimeoutMs = 15_000
+const connectRetryMs = 25
+const initialRestartMs = 100
+const maxRestartMs = 5000
+/** An ingress that ran this long resets the restart back-off. */
+const stableUptimeMs = 5000
+
+/**
+ * Supervises this node's ingress process on behalf of the daemon. It adopts a running ingress or
+ * starts one, sends it the identity, routes, networks and drains, and fails over to a standby when it dies.
+ * Every new ingress receives the latest of that state.
+ */
+export class IngressSupervisor {
+  /** The recent log of the ingress, and of those that failed before it. */
+  readonly logTail = new LogTail()
+  readonly #options: IngressSupervisorOptions
+  readonly #log: Log
+  #link: IngressLink | null = null
+  #process: IngressProcess | null = null
+  readonly #standby: StandbyIngress
+  readonly #predecessors: Predecessors
+  #attachedAtMs = 0
+  #failovers = 0
+  #identity: TunnelIdentity | null = null
+  #table: RouteTable | null = null
+  #networks: NetworkTable | null = null
+  /** Null until it is set, so that an adopted ingress keeps the credentials that it has. */
+  #credentials: EdgeCredentialsMessage | null = null
+  #credentialsApplied = Promise.withResolvers<void>()
+  readonly #drains: IngressDrains
+  readonly #peerListeners: ((node: NodeId, isReachable: boolean) => void)[] = []
+  readonly #statusListeners: (() => void)[] = []
+  readonly #countsListeners: CountsListener[] = []
+  readonly #stopListeners: (() => void)[] = []
+  readonly #peerStatus = new Map<NodeId, boolean>()
+  #conflicts: readonly string[] = []
+  #counts: IngressCounts = { ports: [], tasks: [], http: [], httpTasks: [], peers: [] }
+  #bindStates: readonly BindState[] = []
+  #appliedVersion = 0
+  #restarts = 0
+  #isAdopted = false
+  #isStopping = false
+  #shutdownTimeoutMs = defaultShutdownTimeoutMs
+  #exited = Promise.withResolvers<void>()
+
+  private constructor(options: IngressSupervisorOptions) {
+    this.#options = options
+    this.#log = options.log
+    this.#drains = new IngressDrains(options.clock)
+    this.#standby = new StandbyIngress(options)
+    this.#predecessors = new Predecessors(this.#linkOptions, {
+      onAdded: (link) => {
+        if (!link.isRetired) this.#networks ??= link.networks
+        this.#addDrainSource(link)
+      },
+      onRetired: (link) => this.#sendState(link),
+      onOpenConnections: (link, task, open) => this.#drains.reportOpenConnections(link, task, open),
+      onCounts: (link, counts) => this.#notifyCounts(link, counts),
+      onClosed: (link) => this.#removeSource(link),
+    })
+  }
+
+  /**
+   * Adopts or starts an ingress, and resolves once it can serve.
+   *
+   * @throws MeshError `ingress/not-started` if the process exits or does not respond in time.
+   */
+  static async start(options: IngressSupervisorOptions): Promise<IngressSupervisor> {
+    const supervisor = new IngressSupervisor(options)
+    await supervisor.#predecessors.discover()
+    supervisor.#isAdopted = await supervisor.#adopt()
+    if (supervisor.#isAdopted) return supervisor
+    // An ingress responds before its workers have loaded. Wait for them, or the node would get
+    // tasks that no client can reach.
+    await supervisor.#standby.load(startTimeoutMs)
+    await supervisor.#spawn().catch((error: unknown) => {
+      // A predecessor keeps serving, for a daemon that can start.
+      supervisor.#predecessors.detach()
+      throw error
+    })
+    return supervisor
+  }
+
+  /** Whether the ingress was left by an earlier daemon, and so already had a route table. */
+  get isAdopted(): boolean {
+    return this.#isAdopted
+  }
+
+  /** Whether an ingress serves the tables of an earlier daemon: an adopted one, or a predecessor. */
+  get isServing(): boolean {
+    return this.#isAdopted || this.#predecessors.inherited !== null
+  }
+
+  /** The pids of the replaced ingress processes that still run. */
+  get predecessorPids(): number[] {
+    return this.#predecessors.links.map(({ pid }) => pid)
+  }
+
+  /** The version of the last route table that all workers of the ingress have applied. */
+  get appliedVersion(): number {
+    return this.#appliedVersion
+  }
+
+  /** The ports (`80`, `53/udp`) that the ingress cannot bind. */
+  get portConflicts(): readonly string[] {
+    return this.#conflicts
+  }
+
+  /** The latest counters, at most a second old. */
+  get counts(): IngressCounts {
+    return this.#counts
+  }
+
+  /** The state of every bind address, at most a second old. Empty while no ingress is connected. */
+  get bindStates(): readonly BindState[] {
+    return this.#link === null ? [] : this.#bindStates
+  }
+
+  get table(): RouteTable | null {
+    return this.#table
+  }
+
+  /** The latest network table. At first it is that of the ingress that an earlier daemon left. */
+  get networks(): NetworkTable | null {
+    return this.#networks
+  }
+
+  /** How many containers of this node need the ingress for DNS and overlay traffic. */
+  get overlayContainerCount(): number {
+    return countLocalContainers(this.#networks)
+  }
+
+  get failover(): FailoverCounts {
+    return { failovers: this.#failovers, isStandbyReady: this.#standby.isReady }
+  }
+
+  get drains(): DrainCounts {
+    return this.#drains.counts
+  }
+
+  /** The I/O engine and why it was chosen. Empty while no ingress is connected. */
+  get engine(): string {
+    return this.#link?.engine ?? ''
+  }
+
+  /** Null while no ingress is connected. */
+  get pid(): number | null {
+    return this.#link?.pid ?? null
+  }
+
+  /** The pid of the standby, or null if none is ready to take over. */
+  get standbyPid(): number | null {
+    return this.#standby.isReady ? this.#standby.pid : null
+  }
+
+  /** Subscribes to the counters of every ingress process, including those that were replaced. */
+  onCounts(listener: CountsListener): void {
+    this.#countsListeners.push(listener)
+  }
+
+  setIdentity(identity: NodeIdentity): void {
+    const { libp2pPrivateKey: _, ...tunnelIdentity } = identity
+    this.#identity = tunnelIdentity
+    for (const link of this.#configuredLinks)
+      link.send({ kind: 'identity', identity: tunnelIdentity })
+  }
+
+  setRoutes(table: RouteTable): void {
+    if (table.peers !== this.#table?.peers) {
+      const peers = new Set(table.peers.map((peer) => peer.node))
+      for (const node of this.#peerStatus.keys()) {
+        if (!peers.has(node)) this.#peerStatus.delete(node)
+      }
+    }
+    this.#table = table
+    for (const link of this.#configuredLinks) link.sendRoutes(table)
+  }
+
+  /**
+   * Sets the edge's certificates, ticket keys and challenges. They are kept in memory only. Resolves
+   * once all workers use them, when newer ones are set, or after a timeout.
+   */
+  setEdgeCredentials(credentials: EdgeCredentials | null): Promise<void> {
+    const version = (this.#credentials?.version ?? 0) + 1
+    this.#credentials = { kind: 'edge-credentials', version, credentials }
+    this.#credentialsApplied.resolve()
+    this.#credentialsApplied = Promise.withResolvers()
+    this.#link?.sendEdgeCredentials(this.#credentials)
+    const applied = this.#credentialsApplied.promise
+    return withTimeout(this.#options.clock, startTimeoutMs, applied, () => {})
+  }
+
+  /** Sets the overlay networks whose packets the ingress forwards and whose names it serves. */
+  setNetworks(table: NetworkTable): void {
+    this.#networks = table
+    for (const link of this.#configuredLinks) link.sendNetworks(table)
+  }
+
+  /**
+   * Drains one of this node's tasks. Resolves once no node routes to it, and its connections have
+   * closed or `deadlineMs` has passed.
+   */
+  drain(target: DrainTarget, deadlineMs: number): Promise<void> {
+    const links = [this.#link ?? [], this.#predecessors.links].flat()
+    // Without an ingress there are no connections either.
+    if (links.length === 0) return Promise.resolve()
+    for (const link of links) link.send({ kind: 'drain', task: target.task })
+    return this.#drains.begin(target, deadlineMs)
+  }
+
+  /**
+   * Reports whether each peer's data path is reachable: first the current state, then every change.
+   */
+  onPeerStatus(listener: (node: NodeId, isReachable: boolean) => void): void {
+    this.#peerListeners.push(listener)
+    for (const [node, isReachable] of this.#peerStatus) listener(node, isReachable)
+  }
+
+  /** Calls `listener` when an ingress connects, and when `engine` or `portConflicts` change. */
+  onStatusChange(listener: () => void): void {
+    this.#statusListeners.push(listener)
+  }
+
+  /**
+   * Calls `listener` when a signal stops the ingress. That is taken as a request to stop the node.
+   */
+  onStopRequested(listener: () => void): void {
+    this.#stopListeners.push(listener)
+  }
+
+  /**
+   * Makes the ingress stop accepting. It exits when its connections have closed, or at a timeout.
+   *
+   * @param drainMs - Extends that timeout if it is longer than the default.
+   */
+  beginShutdown(drainMs = 0): void {
+    this.#isStopping = true
+    this.#shutdownTimeoutMs = Math.max(this.#shutdownTimeoutMs, drainMs)
+    this.#link?.send({ kind: 'shutdown', graceful: true, limitMs: this.#shutdownTimeoutMs })
+    this.#predecessors.beginShutdown(this.#shutdownTimeoutMs)
+  }
+
+  /**
+   * Shuts the ingress down and waits for it, or with `leaveRunning` leaves it for the next daemon.
+   */
+  async stop(options: { readonly leaveRunning: boolean }): Promise<void> {
+    this.#drains.endAll()
+    this.#standby.stop()
+    this.#credentialsApplied.resolve()
+    if (options.leaveRunning) this.#predecessors.detach()
+    await Promise.all([this.#stopActive(options), this.#predecessors.stop(this.#shutdownTimeoutMs)])
+  }
+
+  async #stopActive(options: { readonly leaveRunning: boolean }): Promise<void> {
+    const link = this.#link
+    if (options.leaveRunning || link === null) {
+      this.#isStopping = true
+      link?.close()
+      if (!options.leaveRunning) this.#process?.kill()
+      this.#process?.detach()
+      return
+    }
+    this.beginShutdown()
+    const timeoutMs = this.#shutdownTimeoutMs + stopMarginMs
+    await withTimeout(this.#options.clock, timeoutMs, this.#exited.promise, () => {
+      this.#log.warn({ pid: link.pid }, 'the ingress did not exit in time; killing it')
+      link.kill()
+    })
+  }
+
+  /**
+   * Attaches to a running ingress, or makes an outdated one a predecessor. Returns whether it was
+   * adopted.
+   */
+  async #adopt(): Promise<boolean> {
+    const link = await this.#connect()
+    if (link === null) return false
+    // A successor serves these networks until the daemon has derived its first table.
+    this.#networks ??= link.networks
+    const running = { ...link.settings, version: link.version, revision: link.revision }
+    const desired = { ...this.#options, version: this.#version, revision: controlRevision }
+    const changes = diffSettings(running, desired)
+    if (Object.keys(changes).length === 0) {
+      this.#log.info({ pid: link.pid }, 'adopted the running ingress')
+      this.#attach(link)
+      return true
+    }
+    const fields = { pid: link.pid, ...changes }
+    this.#log.info(fields, 'the running ingress has a different version or settings; replacing it')
+    await this.#predecessors.add(link)
+    return false
+  }
+
+  get #version(): string {
+    return this.#options.version ?? productVersion
+  }
+
+  get #linkOptions(): IngressLinkOptions {
+    return { ...this.#options, version: this.#version }
+  }
+
+  /** A predecessor that still accepts keeps its tables, so that the sockets it listed stay open. */
+  get #configuredLinks(): IngressLink[] {
+    return [this.#link ?? [], this.#predecessors.retiredLinks].flat()
+  }
+
+  async #spawn(): Promise<void> {
+    const { clock } = this.#options
+    const child = this.#standby.take()
+    this.#process = child
+    child.serve(this.#predecessors.inherited)
+    const deadlineMs = clock.monotonicMs() + startTimeoutMs
+    while (clock.monotonicMs() < deadlineMs && child.exitStatus === null) {
+      const link = await this.#connect()
+      if (link !== null) return this.#attach(link)
+      await sleep(clock, connectRetryMs)
+    }
+    child.kill()
+    throw new MeshError({ code: 'ingress/not-started', exit: child.exitStatus })
+  }
+
+  #connect(): Promise<IngressLink | null> {
+    return IngressLink.connect(this.#linkOptions)
+  }
+
+  #attach(link: IngressLink): void {
+    this.#link = link
+    this.#attachedAtMs = this.#options.clock.monotonicMs()
+    this.#standby.schedule()
+    this.#appliedVersion = 0
+    link.setHandler({
+      onMessage: (message) => this.#receive(link, message),
+      onClosed: (reason) => this.#onLinkClosed(link, reason),
+    })
+    if (this.#credentials !== null) link.sendEdgeCredentials(this.#credentials)
+    this.#sendState(link)
+    if (this.#link === link) this.#addDrainSource(link)
+    this.#notifyStatus()
+  }
+
+  #sendState(link: IngressLink): void {
+    if (this.#identity !== null) link.send({ kind: 'identity', identity: this.#identity })
+    if (this.#table !== null) link.sendRoutes(this.#table)
+    if (this.#networks !== null) link.sendNetworks(this.#networks)
+  }
+
+  #addDrainSource(link: IngressLink): void {
+    this.#drains.addSource(link)
+    for (const task of this.#drains.tasks) link.send({ kind: 'drain', task })
+  }
+
+  #removeSource(link: IngressLink): void {
+    this.#drains.removeSource(link)
+    this.#notifyCounts(link, null)
+  }
+
+  #notifyCounts(link: IngressLink, counts: IngressCounts | null): void {
+    for (const listener of this.#countsListeners) listener(link, counts)
+  }
+
+  #notifyStatus(): void {
+    for (const listener of this.#statusListeners) listener()
+  }
+
+  #receive(link: IngressLink, message: FromIngress): void {
+    switch (message.kind) {
+      case 'ready':
+        if (this.#link !== null) this.#link.engine = message.engine ?? ''
+        return this.#notifyStatus()
+      case 'applied':
+        this.#appliedVersion = message.version
+        return
+      case 'edge-credentials-applied':
+        if (message.version === this.#credentials?.version) this.#credentialsApplied.resolve()
+        return
+      case 'port-conflicts':
+        this.#conflicts = message.ports
+        return this.#notifyStatus()
+      case 'places':
+        this.#bindStates = message.places
+        return
+      case 'peer-status':
+        return this.#onPeerStatus(message.node, message.answers)
+      case 'open-connections':
+        return this.#drains.reportOpenConnections(link, message.task, message.open)
+      case 'counters':
+        this.#counts = message.counts
+        for (const line of message.log ?? []) this.logTail.add(line)
+        return this.#notifyCounts(link, message.counts)
+      case 'taken-over':
+        return this.#predecessors.retire(
+          this.#options.handoverTimeoutMs ?? defaultHandoverTimeoutMs,
+        )
+      case 'stopping':
+        return this.#onStopping()
+      case 'warning':
+        // The ingress has already logged it, to the same standard error.
+        return
+      default:
+        return unreachable(message)
+    }
+  }
+
+  #onPeerStatus(node: NodeId, isReachable: boolean): void {
+    this.#peerStatus.set(node, isReachable)
+    for (const listener of this.#peerListeners) listener(node, isReachable)
+  }
+
+  #onStopping(): void {
+    if (this.#isStopping) return
+    this.#isStopping = true
+    for (const listener of this.#stopListeners) listener()
+  }
+
+  #onLinkClosed(link: IngressLink, reason: string): void {
+    if (this.#link !== link) return
+    this.#link = null
+    this.#removeSource(link)
+    if (this.#isStopping) return this.#exited.resolve()
+    // Uptime ends at the last message, so that the time of a hang does not count.
+    const uptimeMs = link.lastMessageAtMs - this.#attachedAtMs
+    if (uptimeMs >= stableUptimeMs) this.#restarts = 0
+    const fields = { reason, pid: link.pid, standby: this.standbyPid }
+    this.#log.error(fields, 'lost the ingress; failing over')
+    void this.#restart()
+  }
+
+  async #restart(): Promise<void> {
+    this.#standby.startNow()
+    await this.#waitBeforeRestart()
+    if (this.#isStopping) return
+    // A clean exit means a signal for the node, whose `stopping` message was lost or never sent.
+    if (cleanExitStatuses.includes(this.#process?.exitStatus ?? null)) return this.#onStopping()
+    try {
+      // The process may still be running, with only the connection lost.
+      if (await this.#adopt()) return
+      await this.#spawn()
+      this.#failovers += 1
+    } catch (error) {
+      this.#log.error({ error: String(error) }, 'the ingress did not start')
+      void this.#restart()
+    }
+    if (this.#isStopping) this.beginShutdown()
+  }
+
+  /**
+   * Waits for the back-off. The first restart waits only until the old process's exit status is
+   * known.
+   */
+  async #waitBeforeRestart(): Promise<void> {
+    const isFirst = this.#restarts === 0
+    const delayMs = backoffMs(this.#restarts++, initialRestartMs, maxRestartMs)
+    const delay = sleep(this.#options.clock, delayMs)
+    const exited = this.#process?.exited
+    await (isFirst && exited !== undefined ? Promise.race([exited, delay]) : delay)
+  }
+}
+
+/** The properties of an ingress process that cannot change while it runs. */
+interface FixedProperties extends StartupSettings {
+  readonly version: string
+  readonly revision: number
+}
+
+const comparedSettings = ['version', 'revision', ...startupSettingsSchema.keyof().options] as const
+
+/**
+ * Returns each property in which a running ingress differs from the desired one, as `old -> new`.
+ */
+function diffSettings(
+  running: Partial<FixedProperties>,
+  desired: FixedProperties,
+): Record<string, string> {
+  const changed = comparedSettings.filter((name) => running[name] !== desired[name])
+  return Object.fromEntries(changed.map((name) => [name, `${running[name]} -> ${desired[name]}`]))
+}

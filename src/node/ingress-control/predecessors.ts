@@ -1,0 +1,215 @@
+import { linkSync, readdirSync, renameSync, rmSync } from 'node:fs'
+import { join } from 'node:path'
+import { withTimeout } from '#mesh/base/clock.ts'
+import { productVersion } from '#platform/runtime/paths.ts'
+import type { IngressCounts } from '#wire/ingress-counts.ts'
+import type { InheritedAddress } from '#wire/ingress-handover.ts'
+import {
+  controlSocketName,
+  defaultShutdownTimeoutMs,
+  type FromIngress,
+} from '#wire/ingress-message.ts'
+import { IngressLink, type IngressLinkOptions } from './ingress-link.ts'
+
+/** Receives the events of `Predecessors`. */
+export interface PredecessorEvents {
+  onAdded(link: IngressLink): void
+  /** From now on the process needs the identity and the tables. */
+  onRetired(link: IngressLink): void
+  onOpenConnections(link: IngressLink, task: string, open: number): void
+  onCounts?(link: IngressLink, counts: IngressCounts): void
+  onClosed(link: IngressLink): void
+}
+
+interface Predecessor {
+  readonly link: IngressLink
+  /** `serving`: it still accepts clients. `stopping`: it was told to shut down. */
+  state: 'serving' | 'retired' | 'stopping'
+  addresses: InheritedAddress[]
+  readonly closed: Promise<void>
+}
+
+const socketPattern = /^old-\d+\.sock$/
+/** Each costs the memory of an ingress. Beyond this many, the oldest are shut down. */
+const maxRetired = 8
+/** Time for an ingress to exit after its drain timeout, before it is killed. */
+export const stopMarginMs = 2000
+
+/**
+ * The ingress processes that the active one replaces or has replaced. Each listens on
+ * `old-PID.sock` in the data directory, where the next daemon finds it again.
+ */
+export class Predecessors {
+  readonly #options: IngressLinkOptions
+  readonly #events: PredecessorEvents
+  readonly #all = new Set<Predecessor>()
+
+  constructor(options: IngressLinkOptions, events: PredecessorEvents) {
+    this.#options = options
+    this.#events = events
+  }
+
+  /** The addresses of those that still accept clients. Null if none does. */
+  get inherited(): InheritedAddress[] | null {
+    const serving = this.#inState('serving')
+    return serving.length === 0 ? null : serving.flatMap(({ addresses }) => addresses)
+  }
+
+  get links(): IngressLink[] {
+    return [...this.#all].map(({ link }) => link)
+  }
+
+  /** The links of those that only serve the connections that they have. */
+  get retiredLinks(): IngressLink[] {
+    return this.#inState('retired').map(({ link }) => link)
+  }
+
+  /** Connects to the predecessors that earlier daemons left. */
+  async discover(): Promise<void> {
+    const { dataDir } = this.#options
+    for (const name of readdirSync(dataDir).filter((each) => socketPattern.test(each))) {
+      const link = await IngressLink.connect(this.#options, name)
+      if (link === null) rmSync(join(dataDir, name), { force: true })
+      else await this.#watch(link, join(dataDir, name))
+    }
+  }
+
+  /** Adds the ingress at the active control socket, and frees that path for its successor. */
+  add(link: IngressLink): Promise<void> {
+    const path = join(this.#options.dataDir, `old-${link.pid}.sock`)
+    ignoreFileError(() => renameSync(join(this.#options.dataDir, controlSocketName), path))
+    return this.#watch(link, path)
+  }
+
+  /** Makes all stop accepting. Each exits when its connections have closed, or after `limitMs`. */
+  retire(limitMs: number): void {
+    for (const predecessor of this.#inState('serving')) {
+      const { link } = predecessor
+      if (link.sockets === null) {
+        this.#shutDownLegacy(predecessor)
+        continue
+      }
+      this.#options.log.info(
+        { pid: link.pid, limitMs },
+        'the new ingress has taken over; the old one keeps its open connections',
+      )
+      predecessor.state = 'retired'
+      link.send({ kind: 'retire', limitMs })
+      this.#events.onRetired(link)
+    }
+    for (const oldest of this.#inState('retired').slice(0, -maxRetired)) {
+      shutDown(oldest, defaultShutdownTimeoutMs)
+    }
+  }
+
+  /** Starts a graceful shutdown of all. */
+  beginShutdown(limitMs: number): void {
+    for (const predecessor of this.#all) shutDown(predecessor, limitMs)
+  }
+
+  /** Shuts all down and waits for them. One that takes longer than `limitMs` is killed. */
+  async stop(limitMs: number): Promise<void> {
+    this.beginShutdown(limitMs)
+    const closed = Promise.all([...this.#all].map((each) => each.closed)).then(() => {})
+    await withTimeout(this.#options.clock, limitMs + stopMarginMs, closed, () => {
+      for (const link of this.links) link.kill()
+    })
+  }
+
+  /** Leaves all running, for the next daemon. */
+  detach(): void {
+    const { links } = this
+    this.#all.clear()
+    for (const link of links) link.close()
+  }
+
+  #inState(state: Predecessor['state']): Predecessor[] {
+    return [...this.#all].filter((each) => each.state === state)
+  }
+
+  /** Resolves once the addresses of the process are known. They follow its `ready` at once. */
+  #watch(link: IngressLink, path: string): Promise<void> {
+    const [known, closed] = [Promise.withResolvers<void>(), Promise.withResolvers<void>()]
+    const { pid } = link
+    const sockets = (link.sockets ?? []).map((address) => ({ ...address, pid }))
+    const state = link.isRetired ? 'retired' : 'serving'
+    const predecessor: Predecessor = { link, state, addresses: sockets, closed: closed.promise }
+    this.#all.add(predecessor)
+    this.#events.onAdded(link)
+    const onMessage = (message: FromIngress): void => {
+      if (message.kind === 'open-connections') {
+        this.#events.onOpenConnections(link, message.task, message.open)
+      } else if (message.kind === 'counters') {
+        this.#events.onCounts?.(link, message.counts)
+      } else if (message.kind === 'places') {
+        const bound = message.places
+          .filter((each) => each.state === 'bound')
+          .map(({ protocol, host, port }) => ({ protocol, host, port, pid, fds: [] }))
+        predecessor.addresses = [...sockets, ...bound]
+      } else if (message.kind === 'stopping') {
+        predecessor.state = 'stopping'
+        if (link.sockets === null) this.#restoreControlSocket()
+      }
+      if (message.kind === 'port-conflicts' || message.kind === 'counters') known.resolve()
+    }
+    const onClosed = (): void => {
+      known.resolve()
+      closed.resolve()
+      if (!this.#all.delete(predecessor)) return
+      ignoreFileError(() => rmSync(path))
+      this.#options.log.info({ pid }, 'the old ingress has exited')
+      this.#events.onClosed(link)
+    }
+    link.setHandler({ onMessage, onClosed })
+    return known.promise
+  }
+
+  /**
+   * An ingress before version 0.4 can only shut down. It then removes the path that it first
+   * listened on, which is its successor's by now. So that socket gets a second name meanwhile.
+   */
+  #shutDownLegacy(predecessor: Predecessor): void {
+    const [active, spare] = this.#controlPaths
+    ignoreFileError(() => rmSync(spare))
+    ignoreFileError(() => linkSync(active, spare))
+    shutDown(predecessor, defaultShutdownTimeoutMs)
+  }
+
+  #restoreControlSocket(): void {
+    const [active, spare] = this.#controlPaths
+    ignoreFileError(() => linkSync(spare, active))
+    ignoreFileError(() => rmSync(spare))
+  }
+
+  get #controlPaths(): [active: string, spare: string] {
+    const { dataDir } = this.#options
+    return [join(dataDir, controlSocketName), join(dataDir, 'spare.sock')]
+  }
+}
+
+/**
+ * Shuts down every ingress process of a data directory, and waits for them. It is for a daemon that
+ * is stopped before it has an `IngressSupervisor`.
+ */
+export async function stopIngresses(options: Omit<IngressLinkOptions, 'version'>): Promise<void> {
+  const linkOptions = { ...options, version: productVersion }
+  const events = { onAdded() {}, onRetired() {}, onOpenConnections() {}, onClosed() {} }
+  const all = new Predecessors(linkOptions, events)
+  await all.discover()
+  const active = await IngressLink.connect(linkOptions)
+  if (active !== null) await all.add(active)
+  await all.stop(defaultShutdownTimeoutMs)
+}
+
+function shutDown(predecessor: Predecessor, limitMs: number): void {
+  predecessor.state = 'stopping'
+  predecessor.link.send({ kind: 'shutdown', graceful: true, limitMs })
+}
+
+function ignoreFileError(action: () => void): void {
+  try {
+    action()
+  } catch {
+    // The process removed the file itself, or another one has taken the path.
+  }
+}

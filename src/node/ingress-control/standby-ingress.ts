@@ -1,0 +1,122 @@
+import { backoffMs } from '#mesh/base/backoff.ts'
+import { withTimeout, type Clock } from '#mesh/base/clock.ts'
+import type { Log } from '#mesh/base/log.ts'
+import {
+  cleanExitStatuses,
+  spawnIngress,
+  type IngressProcess,
+  type IngressSettings,
+} from './ingress-process.ts'
+
+/** Options of a `StandbyIngress`. */
+export interface StandbyIngressOptions extends IngressSettings {
+  readonly log: Log
+  readonly clock: Clock
+  /**
+   * Delay before a standby is started, so that it does not compete with the start of the active
+   * ingress.
+   */
+  readonly standbyDelayMs?: number
+}
+
+const defaultDelayMs = 1000
+const initialRetryMs = 1000
+const maxRetryMs = 60_000
+/** A standby that ran this long resets the back-off. */
+const stableUptimeMs = 60_000
+
+/**
+ * Keeps a second ingress process loaded, so that a failover skips the second that a start takes.
+ *
+ * The standby holds no socket, secret or route table. It receives all of them when it takes over,
+ * so nothing in it can be stale. Keeping the listen sockets open across ingresses would be no
+ * better: clients would queue for a process that is not running yet, an io_uring could not take
+ * them over, and the daemon would have to know every port.
+ */
+export class StandbyIngress {
+  readonly #options: StandbyIngressOptions
+  #process: IngressProcess | null = null
+  #cancelStart = (): void => {}
+  #isScheduled = false
+  #isStopped = false
+  #failures = 0
+
+  constructor(options: StandbyIngressOptions) {
+    this.#options = options
+  }
+
+  /** Whether a standby has loaded and could serve at once. */
+  get isReady(): boolean {
+    return this.#process?.isLoaded ?? false
+  }
+
+  get pid(): number | null {
+    return this.#process?.pid ?? null
+  }
+
+  /** Starts a standby after `standbyDelayMs`, and restarts it whenever it crashes. */
+  schedule(): void {
+    this.#failures = 0
+    this.#scheduleStart(this.#options.standbyDelayMs ?? defaultDelayMs)
+  }
+
+  /** Starts a standby without delay, unless there is one. */
+  startNow(): void {
+    if (!this.#isStopped && this.#process === null) this.#start()
+  }
+
+  /** Starts a standby if there is none, and waits up to `timeoutMs` for it to load. */
+  async load(timeoutMs: number): Promise<void> {
+    this.startNow()
+    if (this.#process === null) return
+    await withTimeout(this.#options.clock, timeoutMs, this.#process.loaded, () => {})
+  }
+
+  /**
+   * Returns the standby, or a new process if there is none. No other is started until `schedule`.
+   */
+  take(): IngressProcess {
+    this.#unschedule()
+    const process = this.#process ?? spawnIngress(this.#options)
+    this.#process = null
+    return process
+  }
+
+  stop(): void {
+    this.#isStopped = true
+    this.#cancelStart()
+    const process = this.#process
+    this.#process = null
+    process?.kill()
+    process?.detach()
+  }
+
+  #scheduleStart(delayMs: number): void {
+    if (this.#isStopped || this.#isScheduled || this.#process !== null) return
+    this.#isScheduled = true
+    this.#cancelStart = this.#options.clock.after(delayMs, () => this.#start())
+  }
+
+  #unschedule(): void {
+    this.#cancelStart()
+    this.#isScheduled = false
+  }
+
+  #start(): void {
+    this.#unschedule()
+    const { clock, log } = this.#options
+    const startedMs = clock.monotonicMs()
+    const process = spawnIngress(this.#options)
+    this.#process = process
+    void process.exited.then((exit) => {
+      if (this.#process !== process) return
+      this.#process = null
+      // A terminal signals the whole process group, so the standby may exit just before the daemon.
+      if (this.#isStopped || cleanExitStatuses.includes(exit)) return
+      const wasShortLived = clock.monotonicMs() - startedMs < stableUptimeMs
+      this.#failures = wasShortLived ? this.#failures + 1 : 1
+      log.warn({ exit, failures: this.#failures }, 'the standby ingress exited; restarting it')
+      this.#scheduleStart(backoffMs(this.#failures - 1, initialRetryMs, maxRetryMs))
+    })
+  }
+}

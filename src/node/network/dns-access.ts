@@ -1,0 +1,48 @@
+// Lets containers reach the DNS server on a host that drops unknown incoming packets.
+//
+// An `accept` in one nftables table does not override a `drop` in another, so the exception has to
+// be in the firewall's own chain. firewalld needs none: the engine puts its bridges in an open zone.
+import type { Log } from '#mesh/base/log.ts'
+import { dnsPort } from '#model/network.ts'
+import type { RunCommand } from './host-command.ts'
+
+/** In the form in which `iptables -S` prints them. */
+const rules = ['udp', 'tcp'].map(
+  (protocol) => `INPUT -i mb-+ -p ${protocol} -m ${protocol} --dport ${dnsPort} -j ACCEPT`,
+)
+
+/**
+ * Plans the changes to iptables' INPUT chain, which ufw uses. A chain that drops nothing stays as
+ * it is.
+ *
+ * @param listing - The output of `iptables -S INPUT`.
+ * @param isNeeded - Whether the node has overlay networks.
+ */
+export function planDnsAccess(listing: string, isNeeded: boolean): string[] {
+  const lines = listing.split('\n')
+  const present = rules.filter((rule) => lines.includes(`-A ${rule}`))
+  if (!isNeeded) return present.map((rule) => `-D ${rule}`)
+  const mayDrop = lines.some((line) => line !== '' && !line.endsWith(' ACCEPT'))
+  return mayDrop ? rules.filter((rule) => !present.includes(rule)).map((rule) => `-I ${rule}`) : []
+}
+
+/** Adds or removes the exception. On a host without iptables, it does nothing. */
+export async function syncDnsAccess(isNeeded: boolean, run: RunCommand, log: Log): Promise<void> {
+  const { output } = await run('iptables', ['-w', '1', '-S', 'INPUT'])
+  for (const change of planDnsAccess(output, isNeeded)) {
+    const { error } = await run('iptables', ['-w', '1', ...change.split(' ')])
+    if (error === null) log.info({ change }, 'changed an iptables rule for the DNS of containers')
+    else log.warn({ change, reason: error }, 'cannot change an iptables rule')
+  }
+}
+
+/** Warns if a native nftables firewall drops incoming packets by default. That one is not changed. */
+export async function warnOfInputPolicy(run: RunCommand, log: Log): Promise<void> {
+  const { output } = await run('nft', ['list', 'chains'])
+  for (const text of output.split(/^table /m)) {
+    const table = /^(?:inet \S+|ip (?!filter )\S+)/.exec(text)?.[0]
+    if (table === undefined || !/hook input .*policy drop/.test(text)) continue
+    const rule = `iifname "mb-*" meta l4proto { tcp, udp } th dport ${dnsPort} accept`
+    log.warn({ table, rule }, 'containers can resolve no names unless this firewall has the rule')
+  }
+}

@@ -1,0 +1,88 @@
+// Which bridge networks the engine must create and remove for a network table. Pure.
+import { blocksOverlap, parseIpv4Blocks } from '#mesh/base/ipv4.ts'
+import type { BridgeNetwork, EngineNetwork } from '../containers/engine-networks.ts'
+import type { NetworkTable, OverlayNetwork } from '#wire/tables/network-table.ts'
+
+/** Returns the bridge network that stands for an overlay network on the node `self`. */
+export function bridgeNetworkOf(network: OverlayNetwork, self: string): BridgeNetwork {
+  const { id, name, subnet, gateway, isInternal, ranges } = network
+  // Without a range, the engine would give a stand-alone container the address of a remote task.
+  // The gateway's address is taken, so it makes an empty range.
+  const range = ranges.find(({ node }) => node === self)?.range ?? `${gateway}/32`
+  return { overlayId: id, name, subnet, gateway, range, isInternal }
+}
+
+/** Lists the networks that need a bridge. An attachable one waits for its range or for a task. */
+export const neededNetworks = ({ self, networks }: NetworkTable): OverlayNetwork[] =>
+  networks.filter(({ ranges, endpoints }) =>
+    [...ranges, ...endpoints].some(({ node }) => node === self),
+  )
+
+/** Lists the engine's overlay bridges that the table does not need, or needs with another range. */
+export function outdatedNetworks(
+  table: NetworkTable,
+  existing: readonly EngineNetwork[],
+): EngineNetwork[] {
+  const { self } = table
+  const ranges = new Map(
+    neededNetworks(table).map((each) => [each.id, bridgeNetworkOf(each, self).range]),
+  )
+  return existing.filter(
+    ({ overlay }) =>
+      overlay !== undefined &&
+      (overlay.node !== self || ranges.get(overlay.overlayId) !== overlay.range),
+  )
+}
+
+/** Why a network cannot be set up on this node. */
+export interface NetworkFailure {
+  readonly reason: string
+  /** It may end without the operator, so a task waits for a while before it fails. */
+  readonly isTransient: boolean
+  /** A task waits for as long as the engine does not respond, as in every other step. */
+  readonly isEngineDown?: boolean
+}
+
+/** Finds a network of the engine that has the name of `network` or overlaps its subnet. */
+export function findClash(
+  network: OverlayNetwork,
+  existing: readonly EngineNetwork[],
+): NetworkFailure | null {
+  const other =
+    existing.find(({ name }) => name === network.name) ??
+    existing.find(({ subnets }) => overlaps(subnets, network.subnet))
+  if (other === undefined) return null
+  if (other.overlay !== undefined) {
+    const reason = `containers still use the removed network ${other.name}, which has its name or subnet`
+    return { reason: `${reason} (try: stop them)`, isTransient: true }
+  }
+  const reason =
+    other.name === network.name
+      ? 'the engine has a local network of the same name (try: remove that one on the node, or use another name)'
+      : `its subnet ${network.subnet} overlaps the engine's local network ${other.name} (try: remove that one on the node, or use another --subnet)`
+  return { reason, isTransient: false }
+}
+
+/**
+ * Returns the networks that need rules: those of the table that have a bridge, and bridges that
+ * wait for their last container to stop. The engine ensures that their subnets do not overlap.
+ */
+export function bridgedNetworks(
+  { networks }: NetworkTable,
+  existing: readonly EngineNetwork[],
+): OverlayNetwork[] {
+  const byId = new Map(networks.map((network) => [network.id, network]))
+  return existing.flatMap(({ overlay }) => {
+    if (overlay === undefined) return []
+    const { overlayId: id, name, subnet, gateway, isInternal } = overlay
+    const members = { ranges: [], endpoints: [], services: [] }
+    return (
+      byId.get(id) ?? { id, name, subnet, gateway, isInternal, isAttachable: false, ...members }
+    )
+  })
+}
+
+function overlaps(subnets: readonly string[], subnet: string): boolean {
+  const blocks = parseIpv4Blocks(subnets)
+  return parseIpv4Blocks([subnet]).some((own) => blocks.some((other) => blocksOverlap(own, other)))
+}

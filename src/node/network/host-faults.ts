@@ -1,0 +1,70 @@
+// Which faults keep new tasks with overlay networks off this node. Pure.
+import { dnsPort } from '#model/network.ts'
+import type { NetworkStatus } from '#model/observed.ts'
+import type { OverlayNetwork } from '#wire/tables/network-table.ts'
+
+/** The kernel may reject a change once, for example while a bridge is being removed. */
+const minKernelFaultMs = 7000
+/** Limits of the node's record. */
+const maxErrorLength = 600
+const maxUsableNetworks = 64
+
+/** The reason for which no DNS server can start. */
+export const dnsPortTaken: string = `another program has port ${dnsPort}, which the DNS server needs (try: find it with ss -tulpn sport = ${dnsPort}, and stop it)`
+
+/**
+ * The faults of a node that has everything that overlay networks need.
+ *
+ * A node that reports a fault gets no tasks, and so soon needs no network. That must not count as
+ * a repair, so each fault ends only when the step that failed has succeeded.
+ */
+export class HostFaults {
+  isDnsPortTaken = false
+  #kernel: { readonly reason: string; readonly sinceMs: number } | null = null
+  #isKernelFaultLasting = false
+  #refused: { readonly network: OverlayNetwork; readonly reason: string } | null = null
+
+  /** The network whose bridge to create again, to find out whether the engine is repaired. */
+  get refusedNetwork(): OverlayNetwork | null {
+    return this.#refused?.network ?? null
+  }
+
+  /** Whether a bridge must stay, so that the rules and devices that failed are tried again. */
+  get hasKernelFault(): boolean {
+    return this.#isKernelFaultLasting
+  }
+
+  /** Records an attempt to set up rules and devices. `reason` is null if it succeeded. */
+  recordKernel(reason: string | null, nowMs: number): void {
+    this.#kernel = reason === null ? null : (this.#kernel ?? { reason, sinceMs: nowMs })
+    this.#isKernelFaultLasting = nowMs - (this.#kernel?.sinceMs ?? nowMs) >= minKernelFaultMs
+  }
+
+  /**
+   * Records an attempt to create a bridge. `reason` is null if it succeeded. Only a fault of the
+   * engine's firewall concerns other networks too.
+   */
+  recordBridge(network: OverlayNetwork, reason: string | null): void {
+    if (reason !== null && /iptables/i.test(reason)) this.#refused ??= { network, reason }
+    else if (reason === null || network.id === this.#refused?.network.id) this.#refused = null
+  }
+
+  /** @param bridged - The ids of the overlay networks that have a bridge. */
+  status(bridged: readonly string[]): Pick<NetworkStatus, 'networkError' | 'usableNetworks'> {
+    if (this.isDnsPortTaken) return { networkError: dnsPortTaken }
+    if (this.#kernel !== null && this.#isKernelFaultLasting) {
+      const remedy = 'check that the kernel has nftables, NAT and TAP devices, or reboot the node'
+      return {
+        networkError: `cannot set up rules and devices: ${this.#kernel.reason} (try: ${remedy})`,
+      }
+    }
+    if (this.#refused === null) return {}
+    return {
+      networkError: `the engine creates no bridge: ${this.#refused.reason}`.slice(
+        0,
+        maxErrorLength,
+      ),
+      usableNetworks: bridged.toSorted().slice(0, maxUsableNetworks),
+    }
+  }
+}

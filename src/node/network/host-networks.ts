@@ -1,0 +1,401 @@
+import type { Server } from 'node:net'
+import type { Clock } from '#mesh/base/clock.ts'
+import type { NodeId } from '#mesh/base/ids.ts'
+import type { Log } from '#mesh/base/log.ts'
+import { failureReason, isUnreachable } from '../containers/engine-fault.ts'
+import type { EngineNetwork, EngineNetworks } from '../containers/engine-networks.ts'
+import { jsonEqual } from '#model/json-equal.ts'
+import type { NetworkStatus } from '#model/observed.ts'
+import type { NetworkTable, OverlayNetwork } from '#wire/tables/network-table.ts'
+import { readHostRoutes, type HostRoute } from '#platform/runtime/host-routes.ts'
+import { readNameServers } from '#platform/runtime/name-servers.ts'
+import { SerialLoop } from '#platform/runtime/serial-loop.ts'
+import {
+  bridgedNetworks,
+  bridgeNetworkOf,
+  findClash,
+  neededNetworks,
+  outdatedNetworks,
+  type NetworkFailure,
+} from './engine-plan.ts'
+import { syncDnsAccess, warnOfInputPolicy } from './dns-access.ts'
+import { Firewall } from './firewall.ts'
+import type { RunCommand } from './host-command.ts'
+import {
+  findMissingSupport,
+  isDnsPortTaken,
+  isEngineLocal,
+  localSubnetsOf,
+  lockOverlays,
+} from './host-support.ts'
+import { syncLinks } from './links.ts'
+import { dnsPortTaken, HostFaults } from './host-faults.ts'
+import { overlayRules, virtualIpsOf } from './overlay-rules.ts'
+import { ReturnPath } from './return-path.ts'
+import { StaleFlows } from './stale-flows.ts'
+
+/** What `HostNetworks` needs from the daemon. */
+export interface HostNetworksDeps {
+  readonly self: NodeId
+  readonly engine: EngineNetworks
+  readonly run: RunCommand
+  readonly clock: Clock
+  readonly log: Log
+  /** Receives the result of every check of the machine. */
+  readonly onStatus: (status: NetworkStatus) => void
+  /** Called when the rules of a table are in force. */
+  readonly onApplied: (table: NetworkTable) => void
+}
+
+const checkPeriodMs = 4000
+/** Each pass may run programs, which takes about 15 ms of CPU time. */
+const minPassIntervalMs = 100
+
+/**
+ * Makes this node's engine and kernel match its network table, and repairs them.
+ *
+ * It has three level-triggered loops, so that a slow engine does not delay a change of a VIP: for
+ * the engine's bridge networks, for rules and devices, and for the `ReturnPath`. None changes
+ * anything before the first table, and what they set up outlives the daemon.
+ */
+export class HostNetworks implements Disposable {
+  readonly #deps: HostNetworksDeps
+  readonly #firewall: Firewall
+  readonly #flows: StaleFlows
+  readonly #returnPath: ReturnPath
+  readonly #returnLoop: SerialLoop
+  readonly #engineLoop: SerialLoop
+  readonly #kernelLoop: SerialLoop
+  readonly #faults = new HostFaults()
+  readonly #stops: (() => void)[] = []
+  #table: NetworkTable | null = null
+  /** Held while this daemon owns the machine's overlay networks. */
+  #lock: Server | null = null
+  #supportError: string | null = null
+  /** Null until the engine has been brought in line with a table. */
+  #existing: readonly EngineNetwork[] | null = null
+  #replyOnly: readonly string[] = []
+  #nameServers: readonly string[] = []
+  /** By network id. */
+  #failures: ReadonlyMap<string, NetworkFailure> = new Map()
+  #engineFailure: NetworkFailure | null = null
+  #kernelError: string | null = null
+  #missingBridges: readonly string[] = []
+  /** What the links were last set up for; null if that is unknown. */
+  #linksKey: string | null = null
+  #hadNetworks = false
+  #status: NetworkStatus = {}
+  /** Null before the first route table. */
+  #hasPorts: boolean | null = null
+  #returnError: string | null = null
+  #isCheckDue = false
+  #isLeaving = false
+  #isClosed = false
+
+  constructor(deps: HostNetworksDeps) {
+    this.#deps = deps
+    this.#firewall = new Firewall(deps.run)
+    this.#flows = new StaleFlows(deps.run, deps.log)
+    this.#returnPath = new ReturnPath(deps.run)
+    this.#returnLoop = new SerialLoop(deps.clock, minPassIntervalMs, () => this.#returnPass())
+    this.#engineLoop = new SerialLoop(deps.clock, minPassIntervalMs, () => this.#enginePass())
+    this.#kernelLoop = new SerialLoop(deps.clock, minPassIntervalMs, () => this.#kernelPass())
+  }
+
+  /** The latest table, or null before the first. */
+  get table(): NetworkTable | null {
+    return this.#table
+  }
+
+  /** Begins the periodic checks. */
+  start(): void {
+    const { clock, engine } = this.#deps
+    const check = (): void => {
+      this.#isCheckDue = true
+      void this.#engineLoop.run()
+      void this.#kernelLoop.run()
+    }
+    this.#stops.push(clock.every(checkPeriodMs, check), engine.watch(check))
+    this.#stops.push(clock.every(checkPeriodMs, () => void this.#returnLoop.run()))
+    check()
+  }
+
+  setTable(table: NetworkTable): void {
+    if (this.#isLeaving) return
+    if (bridgesKey(table) !== bridgesKey(this.#table)) void this.#engineLoop.run()
+    this.#table = table
+    void this.#kernelLoop.run()
+  }
+
+  /** The return path for client addresses is kept up while the cluster publishes a port. */
+  setHasPorts(hasPorts: boolean): void {
+    if (hasPorts === this.#hasPorts) return
+    this.#hasPorts = hasPorts
+    void this.#returnLoop.run()
+  }
+
+  /**
+   * Reconciles the engine and the kernel now.
+   *
+   * @returns Why one of `networks` is not usable, or null if all are.
+   */
+  async ensure(networks: readonly OverlayNetwork[]): Promise<NetworkFailure | null> {
+    await this.#engineLoop.run()
+    await this.#kernelLoop.run()
+    if (this.#supportError !== null) return { reason: this.#supportError, isTransient: false }
+    if (this.#engineFailure !== null) return this.#engineFailure
+    if (this.#kernelError !== null) return { reason: this.#kernelError, isTransient: true }
+    if (this.#faults.isDnsPortTaken) return { reason: dnsPortTaken, isTransient: true }
+    for (const { id, name } of networks) {
+      const hasBridge =
+        this.#existing?.some(({ overlay }) => overlay?.overlayId === id) === true &&
+        !this.#missingBridges.includes(id)
+      if (hasBridge) continue
+      const { reason, isTransient } = this.#failures.get(id) ?? noBridge
+      return { reason: `network ${name}: ${reason}`, isTransient }
+    }
+    return null
+  }
+
+  /** Removes every bridge, TAP device and rule, because the node leaves its cluster. */
+  async leave(): Promise<void> {
+    this.setTable({ version: 0, self: this.#deps.self, networks: [] })
+    this.#isLeaving = true
+    await this.#engineLoop.run()
+    // The rest goes even if the engine is down.
+    this.#existing = []
+    await this.#kernelLoop.run()
+    await this.#returnLoop.run()
+    this[Symbol.dispose]()
+  }
+
+  [Symbol.dispose](): void {
+    this.#isClosed = true
+    for (const stop of this.#stops.splice(0)) stop()
+    this.#lock?.close()
+    this.#lock = null
+  }
+
+  async #enginePass(): Promise<void> {
+    if (this.#isClosed) return
+    const { engine, log } = this.#deps
+    try {
+      const existing = await engine.list()
+      const routes = await readHostRoutes()
+      this.#nameServers = await readNameServers()
+      this.#supportError = await this.#checkSupport(existing, routes)
+      this.#faults.isDnsPortTaken = this.#lock !== null && (await isDnsPortTaken())
+      const localSubnets = localSubnetsOf(existing, routes, this.#nameServers)
+      this.#setStatus({ ...this.#status, localSubnets })
+      if (this.#lock !== null && this.#table !== null) await this.#syncEngine(this.#table, existing)
+      this.#setStatus(this.#status)
+      this.#engineFailure = null
+    } catch (error) {
+      const reason = failureReason(error)
+      // The agent reports an engine that is down.
+      if (reason !== this.#engineFailure?.reason && !isUnreachable(error)) {
+        log.warn({ reason }, "cannot update the engine's networks")
+      }
+      this.#engineFailure = { reason, isTransient: true, isEngineDown: isUnreachable(error) }
+    }
+  }
+
+  /** Without published ports the rules stay, because connections may still use them. */
+  async #returnPass(): Promise<void> {
+    if (this.#lock === null) return
+    let reason: string | null = null
+    try {
+      if (this.#isLeaving) await this.#returnPath.remove()
+      // After a restart, the first route table must not turn client addresses off.
+      else if (this.#hasPorts ?? (await this.#returnPath.exists())) await this.#returnPath.ensure()
+      else return this.#setStatus({ ...this.#status, keepsClientAddresses: false })
+    } catch (error) {
+      reason = failureReason(error)
+    }
+    if (reason !== null && reason !== this.#returnError) {
+      this.#deps.log.warn({ reason }, 'cannot set up the rules that keep client addresses')
+    }
+    this.#returnError = reason
+    this.#setStatus({ ...this.#status, keepsClientAddresses: reason === null && !this.#isLeaving })
+  }
+
+  /** Reports a status, with the current faults in place of those that it has. */
+  #setStatus({ networkError: _error, usableNetworks: _usable, ...status }: NetworkStatus): void {
+    const { log, onStatus } = this.#deps
+    const support = this.#supportError
+    const bridged = (this.#existing ?? []).flatMap(({ overlay }) => overlay?.overlayId ?? [])
+    const fault = support === null ? this.#faults.status(bridged) : { networkError: support }
+    const reason = fault.networkError
+    if (reason !== this.#status.networkError) {
+      const level = support === null ? 'warn' : 'info'
+      if (reason === undefined) log.info({}, 'this node takes tasks with overlay networks again')
+      else log[level]({ reason }, 'this node takes no tasks with overlay networks')
+    }
+    this.#status = { ...status, ...fault }
+    onStatus(this.#status)
+  }
+
+  /** Returns `NodeRecord.networkError`. If there is none, this daemon holds the lock. */
+  async #checkSupport(
+    existing: readonly EngineNetwork[],
+    routes: readonly HostRoute[],
+  ): Promise<string | null> {
+    const { self, engine } = this.#deps
+    const missing = await findMissingSupport()
+    if (missing !== null || this.#lock !== null) return missing
+    if (!isEngineLocal(existing, routes)) {
+      return "the engine runs in another network namespace (try: run meshd on the engine's host network, and not with a rootless engine)"
+    }
+    const shared = 'another meshd on this machine has the overlay networks (try: one per machine)'
+    // The owner of these may only be restarting.
+    for (const { id, overlay } of existing) {
+      const isForeign = overlay !== undefined && overlay.node !== self
+      if (isForeign && (await engine.isInUse(id))) return shared
+    }
+    this.#lock = await lockOverlays()
+    void this.#returnLoop.run()
+    return this.#lock === null ? shared : null
+  }
+
+  async #syncEngine(table: NetworkTable, listed: readonly EngineNetwork[]): Promise<void> {
+    const { engine, log } = this.#deps
+    let existing = listed
+    const needed = neededNetworks(table)
+    const keepsBridges = this.#faults.hasKernelFault && needed.length === 0 && !this.#isLeaving
+    for (const network of keepsBridges ? [] : outdatedNetworks(table, listed)) {
+      if (await this.#remove(network)) existing = existing.filter((other) => other !== network)
+    }
+    const failures = new Map<string, NetworkFailure>()
+    for (const network of needed) {
+      if (existing.some(({ overlay }) => overlay?.overlayId === network.id)) continue
+      const result = findClash(network, existing) ?? (await this.#create(network))
+      if (!('reason' in result)) existing = [...existing, result]
+      else failures.set(network.id, result)
+    }
+    await this.#retryRefused(existing)
+    for (const { id, name } of table.networks) {
+      const reason = failures.get(id)?.reason
+      if (reason === undefined || reason === this.#failures.get(id)?.reason) continue
+      log.warn({ network: name, reason }, 'cannot create the bridge of an overlay network')
+    }
+    const hasInternal = existing.some(({ overlay }) => overlay?.isInternal)
+    const replyOnly = hasInternal ? await engine.replyOnlyAddresses() : []
+    const hasChanged = !jsonEqual([existing, replyOnly], [this.#existing, this.#replyOnly])
+    this.#replyOnly = replyOnly
+    this.#existing = existing
+    this.#failures = failures
+    if (hasChanged) void this.#kernelLoop.run()
+  }
+
+  /** Finds out whether the engine can create bridges again, although the node may need none. */
+  async #retryRefused(existing: readonly EngineNetwork[]): Promise<void> {
+    const network = this.#faults.refusedNetwork
+    if (network === null || this.#isLeaving) return
+    if (findClash(network, existing) !== null) return this.#faults.recordBridge(network, null)
+    const result = await this.#create(network)
+    if (!('reason' in result)) await this.#remove(result)
+  }
+
+  /** A container may start on the network at any time. The next pass then tries again. */
+  async #remove({ id, name }: EngineNetwork): Promise<boolean> {
+    const { engine, log } = this.#deps
+    try {
+      const isGone = await engine.remove(id, { shouldDisconnect: this.#isLeaving })
+      if (isGone) log.info({ network: name }, 'removed the bridge of an overlay network')
+      return isGone
+    } catch (error) {
+      if (isUnreachable(error)) throw error
+      const facts = { network: name, reason: failureReason(error) }
+      log[this.#isLeaving ? 'warn' : 'debug'](
+        facts,
+        'cannot remove the bridge of an overlay network',
+      )
+      return false
+    }
+  }
+
+  async #create(network: OverlayNetwork): Promise<EngineNetwork | NetworkFailure> {
+    const { self, engine, log } = this.#deps
+    try {
+      const created = await engine.create(bridgeNetworkOf(network, self))
+      const { name, subnet } = network
+      log.info({ network: name, subnet }, 'created the bridge of an overlay network')
+      this.#faults.recordBridge(network, null)
+      return created
+    } catch (error) {
+      if (isUnreachable(error)) throw error
+      const reason = failureReason(error)
+      this.#faults.recordBridge(network, reason)
+      return { reason, isTransient: true }
+    }
+  }
+
+  async #kernelPass(): Promise<void> {
+    const [table, existing] = [this.#table, this.#existing]
+    if (this.#lock === null || table === null || existing === null) return
+    const { log } = this.#deps
+    const networks = bridgedNetworks(table, existing)
+    const isCheck = this.#isCheckDue && networks.length > 0
+    this.#isCheckDue = false
+    // A fault of one step must not hold back the other.
+    let reason: string | null = null
+    const onError = (error: unknown): void => void (reason = failureReason(error))
+    await this.#syncLinks(networks, existing, isCheck).catch(onError)
+    await this.#syncRules(table, networks, isCheck).catch(onError)
+    if (reason !== null && reason !== this.#kernelError) {
+      log.warn({ reason }, 'cannot set up overlay networks, retrying')
+    }
+    this.#kernelError = reason
+    this.#faults.recordKernel(reason, this.#deps.clock.monotonicMs())
+    this.#setStatus(this.#status)
+  }
+
+  async #syncLinks(
+    networks: readonly OverlayNetwork[],
+    existing: readonly EngineNetwork[],
+    isCheck: boolean,
+  ): Promise<void> {
+    const { self, run } = this.#deps
+    const wanted = networks.map(({ id, services, endpoints }) => ({
+      id,
+      vips: services.flatMap(({ vip }) => vip ?? []),
+      // A task's bridge port needs its settings before the task is behind a VIP.
+      ports: endpoints.flatMap(({ id, node, state }) =>
+        node === self && state === 'ready' ? id : [],
+      ),
+    }))
+    const key = JSON.stringify([wanted, existing.flatMap(({ id, overlay }) => (overlay ? id : []))])
+    if (key === this.#linksKey && !isCheck) return
+    this.#linksKey = null
+    this.#missingBridges = await syncLinks(wanted, run)
+    if (this.#missingBridges.length === 0) this.#linksKey = key
+  }
+
+  async #syncRules(
+    table: NetworkTable,
+    networks: readonly OverlayNetwork[],
+    isCheck: boolean,
+  ): Promise<void> {
+    const { self, run, log, onApplied } = this.#deps
+    if (isCheck && !(await this.#firewall.verify())) {
+      log.warn({}, 'another program changed the nftables rules of overlay networks; restoring them')
+    }
+    const input = { self, networks, replyOnly: this.#replyOnly, nameServers: this.#nameServers }
+    const wasReplaced = await this.#firewall.apply(overlayRules(input))
+    const vips = virtualIpsOf(networks)
+    this.#flows.update(vips)
+    if (wasReplaced) void this.#flows.sweep(vips)
+    onApplied(table)
+    const hasNetworks = networks.length > 0
+    const isNew = hasNetworks !== this.#hadNetworks
+    this.#hadNetworks = hasNetworks
+    if (isNew || isCheck) await syncDnsAccess(hasNetworks, run, log)
+    if (isNew && hasNetworks) void warnOfInputPolicy(run, log)
+  }
+}
+
+/** The part of a table that the engine's networks depend on. */
+const bridgesKey = (of: NetworkTable | null): string =>
+  JSON.stringify(of && neededNetworks(of).map((network) => bridgeNetworkOf(network, of.self)))
+
+const noBridge: NetworkFailure = { reason: 'its bridge does not exist yet', isTransient: true }

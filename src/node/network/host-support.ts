@@ -1,0 +1,107 @@
+// Whether this daemon can run overlay networks, and which subnets its machine uses otherwise.
+import { createSocket } from 'node:dgram'
+import { once } from 'node:events'
+import { access, readFile } from 'node:fs/promises'
+import { createServer, type Server } from 'node:net'
+import { blockContains, formatIpv4Block, isDefaultRoute, parseIpv4Blocks } from '#mesh/base/ipv4.ts'
+import type { EngineNetwork } from '../containers/engine-networks.ts'
+import { dnsPort } from '#model/network.ts'
+import type { HostRoute } from '#platform/runtime/host-routes.ts'
+import { hostPrograms, programPath } from './host-command.ts'
+
+/** Bit number in `CapEff` (capabilities(7)). */
+const capNetAdmin = 12n
+/** The limit of `NodeRecord.localSubnets`. */
+const maxSubnets = 256
+
+/** Names what the machine lacks for overlay networks, with a remedy. Null if it has everything. */
+export async function findMissingSupport(): Promise<string | null> {
+  const status = await readFile('/proc/self/status', 'latin1').catch(() => '')
+  const capabilities = BigInt(`0x${/^CapEff:\s*(\w+)/m.exec(status)?.[1] ?? 0}`)
+  if (process.getuid?.() !== 0 || ((capabilities >> capNetAdmin) & 1n) === 0n) {
+    return 'meshd does not run as root with CAP_NET_ADMIN (try: start it as root)'
+  }
+  try {
+    await access('/dev/net/tun')
+  } catch {
+    return '/dev/net/tun is missing (try: modprobe tun)'
+  }
+  const { default: which } = await import('which')
+  const missing: [program: string, debianPackage: string][] = []
+  for (const entry of Object.entries(hostPrograms)) {
+    if ((await which(entry[0], { path: programPath(), nothrow: true })) === null)
+      missing.push(entry)
+  }
+  if (missing.length === 0) return null
+  const programs = missing.map(([program]) => program).join(' and ')
+  const packages = missing.map(([, name]) => name).join(' ')
+  return `${programs} ${missing.length > 1 ? 'are' : 'is'} not installed (try: apt install ${packages})`
+}
+
+/** Whether the engine's bridges, if it has any, are in this process's network namespace. */
+export function isEngineLocal(
+  networks: readonly EngineNetwork[],
+  routes: readonly HostRoute[],
+): boolean {
+  const bridges = networks.filter(({ device, subnets }) => device !== null && subnets.length > 0)
+  const isRouted = ({ device, subnets }: EngineNetwork): boolean =>
+    routes.some((route) => route.device === device && subnets.includes(route.destination))
+  return bridges.length === 0 || bridges.some(isRouted)
+}
+
+/**
+ * Takes the lock of the overlay devices and tables. It is an abstract unix socket, which belongs to
+ * the network namespace, as they do, and ends with the process.
+ *
+ * @returns Null if another daemon holds it.
+ */
+export async function lockOverlays(): Promise<Server | null> {
+  const server = createServer((socket) => socket.destroy())
+  try {
+    await once(server.listen('\0meshd-overlay'), 'listening')
+    return server.unref()
+  } catch {
+    return null
+  }
+}
+
+/**
+ * Whether another program listens on the DNS server's port on all addresses. The server binds only
+ * gateways, so binding a loopback address does not conflict with it, and needs no network.
+ */
+export async function isDnsPortTaken(port: number = dnsPort): Promise<boolean> {
+  const host = '127.0.79.53'
+  const udp = createSocket({ type: 'udp4', reusePort: true })
+  const tcp = createServer((socket) => socket.destroy())
+  try {
+    await once(udp.bind(port, host), 'listening')
+    await once(tcp.listen({ port, host, reusePort: true }), 'listening')
+    return false
+  } catch (error) {
+    return (error as NodeJS.ErrnoException).code === 'EADDRINUSE'
+  } finally {
+    udp.close()
+    tcp.close()
+  }
+}
+
+/** Returns `NodeRecord.localSubnets`: the widest blocks, in order of address. */
+export function localSubnetsOf(
+  networks: readonly EngineNetwork[],
+  routes: readonly HostRoute[],
+  nameServers: readonly string[],
+): string[] {
+  const blocks = parseIpv4Blocks([
+    ...networks.flatMap(({ overlay, subnets }) => (overlay === undefined ? subnets : [])),
+    ...routes.flatMap(({ device, destination }) => (/^m[bt]-/.test(device) ? [] : destination)),
+    ...nameServers,
+  ])
+    .filter((block) => !isDefaultRoute(block))
+    .sort((left, right) => left.first - right.first || right.size - left.size)
+  const widest: typeof blocks = []
+  for (const block of blocks) {
+    const last = widest.at(-1)
+    if (last === undefined || !blockContains(last, block.first)) widest.push(block)
+  }
+  return widest.slice(0, maxSubnets).map(formatIpv4Block)
+}

@@ -1,0 +1,218 @@
+// The nftables rules of a node's overlay networks: virtual IPs, DNS and isolation. Pure.
+import type { NodeId } from '#mesh/base/ids.ts'
+import { formatIpv4, parseIpv4Blocks } from '#mesh/base/ipv4.ts'
+import { bridgeDevice, bridgeMac, dnsPort, remoteMac, tapDevice } from '#model/network.ts'
+import type { NetworkEndpoint, OverlayNetwork } from '#wire/tables/network-table.ts'
+import type { NftChain, NftTable, Ruleset } from './nft-script.ts'
+
+/** The input of `overlayRules`. */
+export interface OverlayRulesInput {
+  readonly self: NodeId
+  /** Their subnets must not overlap. */
+  readonly networks: readonly OverlayNetwork[]
+  /** The addresses on the task bridge of tasks that have only internal networks. */
+  readonly replyOnly: readonly string[]
+  /** The IPv4 servers to which the engine forwards the queries of a container without `--dns`. */
+  readonly nameServers: readonly string[]
+}
+
+/** A virtual IP with the endpoints of its service that are not down. */
+export interface VirtualIp {
+  readonly network: OverlayNetwork
+  readonly address: string
+  readonly backends: readonly NetworkEndpoint[]
+}
+
+const anyBridge = '"mb-*"'
+const anyTap = '"mt-*"'
+const bridgeOf = ({ id }: OverlayNetwork): string => `"${bridgeDevice(id)}"`
+const toPort = (port: number): string => `meta l4proto { tcp, udp } th dport ${port}`
+const isReply = 'ct state established,related'
+
+/** Lists the virtual IPs of the networks. */
+export function virtualIpsOf(networks: readonly OverlayNetwork[]): VirtualIp[] {
+  return networks.flatMap((network) => {
+    const live = network.endpoints.filter(({ state }) => state !== 'down')
+    const byService = Map.groupBy(live, ({ serviceId }) => serviceId)
+    return network.services.flatMap(({ id, vip }) =>
+      vip === undefined ? [] : { network, address: vip, backends: byService.get(id) ?? [] },
+    )
+  })
+}
+
+/** Builds the tables `ip mesh` and `bridge mesh`. Without networks, neither exists. */
+export function overlayRules(input: OverlayRulesInput): Ruleset {
+  if (input.networks.length === 0) return { 'ip mesh': null, 'bridge mesh': null }
+  const vips = virtualIpsOf(input.networks)
+  const localBackends = vips
+    .flatMap(({ backends }) => backends)
+    .filter(({ node }) => node === input.self)
+    .map(({ address }) => address)
+  return {
+    'ip mesh': ipTable(input, vips, localBackends),
+    'bridge mesh': bridgeTable(input.networks, localBackends),
+  }
+}
+
+function ipTable(
+  { self, networks, replyOnly, nameServers }: OverlayRulesInput,
+  vips: readonly VirtualIp[],
+  localBackends: readonly string[],
+): NftTable {
+  const balancers: Record<string, NftChain> = {}
+  const jumps: string[] = []
+  for (const { network, address, backends } of vips) {
+    const ready = backends.filter(({ state }) => state === 'ready')
+    if (ready.length === 0) continue
+    const chain = `vip_${address.replaceAll('.', '_')}`
+    const slots = ready.map((backend, slot) => `${slot} : ${backend.address}`).join(', ')
+    // Round robin, as Swarm's IPVS.
+    balancers[chain] = { rules: [`dnat to numgen inc mod ${ready.length} map { ${slots} }`] }
+    jumps.push(`${bridgeOf(network)} . ${address} : goto ${chain}`)
+  }
+  const ranges = networks.flatMap(({ ranges }) => ranges.filter(({ node }) => node === self))
+  const internal = networks.filter(({ isInternal }) => isInternal)
+  return {
+    sets: {
+      // The key includes the bridge, so that a VIP works only on its own network.
+      vips: { type: 'ifname . ipv4_addr : verdict', elements: jumps },
+      self_calls: { type: 'ipv4_addr . ipv4_addr', elements: localBackends.map(paired) },
+      same_bridge: { type: 'ifname . ifname', elements: networks.map(bridgeOf).map(paired) },
+      internal: { type: 'ifname', elements: internal.map(bridgeOf) },
+      gateways: { type: 'ipv4_addr', elements: networks.map(({ gateway }) => gateway) },
+      name_servers: { type: 'ipv4_addr', elements: nameServers },
+      reply_only: { type: 'ipv4_addr', elements: replyOnly },
+      ranges: prefixSet(ranges.map(({ range }) => range)),
+      subnets: prefixSet(networks.map(({ subnet }) => subnet)),
+    },
+    chains: { ...natChains, ...filterChains, dns_clients: dnsClients(networks), ...balancers },
+  }
+}
+
+/**
+ * The DNS server identifies a client by its source address. With that of another network, a
+ * container on an internal one could have its queries forwarded to the outside.
+ */
+const dnsClients = (networks: readonly OverlayNetwork[]): NftChain => ({
+  rules: [
+    ...networks.map((each) => `iifname ${bridgeOf(each)} ip saddr ${each.subnet} accept`),
+    'drop',
+  ],
+})
+
+const paired = (value: string): string => `${value} . ${value}`
+
+const prefixSet = (elements: readonly string[]): NftTable['sets'][string] => ({
+  type: 'ipv4_addr',
+  hasIntervals: true,
+  elements,
+})
+
+/** The engine's NAT chains have the priorities -100 and 100. The first translation wins. */
+const natChains: NftTable['chains'] = {
+  nat_prerouting: {
+    hook: 'type nat hook prerouting priority -105',
+    rules: [
+      'iifname . ip daddr vmap @vips',
+      `iifname ${anyBridge} ip daddr @gateways ${toPort(53)} redirect to :${dnsPort}`,
+      // A container that was started on the engine's own socket knows only the host's servers.
+      `iifname ${anyBridge} ip saddr @ranges ip daddr @name_servers ${toPort(53)} redirect to :${dnsPort}`,
+    ],
+  },
+  nat_postrouting: {
+    hook: 'type nat hook postrouting priority 105',
+    rules: [
+      // A task that its own VIP picks would drop a packet that has its own address as the source.
+      'ct status dnat ip saddr . ip daddr @self_calls masquerade',
+      // The engine has the same rule, but does not restore it after a flush of the ruleset.
+      `iifname ${anyBridge} oifname != ${anyBridge} ip saddr @subnets masquerade`,
+    ],
+  },
+}
+
+/** An `accept` ends only its own chain, so the engine's and the operator's rules still apply. */
+const filterChains: NftTable['chains'] = {
+  refuse: { rules: ['meta l4proto tcp reject with tcp reset', 'reject'] },
+  input: {
+    hook: 'type filter hook input priority -10',
+    rules: [
+      `iifname != "lo" ip daddr @gateways ${toPort(dnsPort)} goto dns_clients`,
+      `${isReply} accept`,
+      'iifname @internal ip daddr @gateways icmp type echo-request accept',
+      'iifname @internal goto refuse',
+      'ip saddr @reply_only goto refuse',
+    ],
+  },
+  forward: {
+    hook: 'type filter hook forward priority -10',
+    rules: [
+      'iifname . oifname @same_bridge accept',
+      // Only VIPs are routed to a TAP device, and only one without a ready task is not translated.
+      `oifname ${anyTap} goto refuse`,
+      'iifname @internal goto refuse',
+      'oifname @internal drop',
+      // The host's own link may have a smaller MTU than the bridge.
+      `iifname ${anyBridge} tcp flags & (syn | rst) == syn tcp option maxseg size set rt mtu`,
+      `${isReply} accept`,
+      'ip saddr @reply_only goto refuse',
+      // The engine translates the destination of a host-mode port.
+      `oifname ${anyBridge} ct status dnat accept`,
+      `oifname ${anyBridge} drop`,
+    ],
+  },
+  output: {
+    hook: 'type filter hook output priority -10',
+    rules: [
+      // The host routes packets back to the bridge that they came from. `send_redirects` would have
+      // to be 0 for all interfaces.
+      `oifname ${anyBridge} icmp type redirect drop`,
+      // While the ingress process is replaced, a resolver must repeat its query, and not give up
+      // because the port is unreachable.
+      `oifname ${anyBridge} meta l4proto icmp ct protocol udp ct reply proto-src ${dnsPort} drop`,
+    ],
+  },
+}
+
+const guardOf = ({ subnet }: OverlayNetwork): string => `tap_${subnet.replaceAll(/\D/g, '_')}`
+
+function bridgeTable(
+  networks: readonly OverlayNetwork[],
+  localBackends: readonly string[],
+): NftTable {
+  const jumps = networks.map((each) => `"${tapDevice(each.id)}" : goto ${guardOf(each)}`)
+  const toHost = `ether daddr set ${bridgeMac} meta pkttype set host`
+  return {
+    sets: {
+      taps: { type: 'ifname : verdict', elements: jumps },
+      backends: { type: 'ipv4_addr', elements: localBackends },
+      subnets: prefixSet(networks.map(({ subnet }) => subnet)),
+    },
+    chains: {
+      prerouting: {
+        hook: 'type filter hook prerouting priority -300',
+        rules: [
+          'iifname vmap @taps',
+          `iifname ${anyTap} drop`,
+          // A backend's reply to a client on the same bridge must pass conntrack, which restores
+          // the VIP. The bridge alone would deliver it directly.
+          `ip saddr @backends ip daddr @subnets meta pkttype other ether daddr != ${remoteMac} ${toHost}`,
+        ],
+      },
+      ...Object.fromEntries(networks.map((network) => [guardOf(network), tapGuard(network)])),
+    },
+  }
+}
+
+/** The host routes frames from a TAP device, so they may have only container addresses. */
+function tapGuard({ subnet, gateway }: OverlayNetwork): NftChain {
+  const [{ first, size } = { first: 0, size: 1 }] = parseIpv4Blocks([subnet])
+  const hosts = `${formatIpv4(first + 1)}-${formatIpv4(first + size - 2)}`
+  const isContainer = (field: string): string => `ip ${field} ${hosts} ip ${field} != ${gateway}`
+  return {
+    rules: [
+      `${isContainer('saddr')} ${isContainer('daddr')} accept`,
+      'ether type arp accept',
+      'drop',
+    ],
+  }
+}

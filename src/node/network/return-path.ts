@@ -1,0 +1,99 @@
+// The return path of connections that the ingress opens from a client's address. A task sends its
+// replies to that address, and the host would forward them. These rules deliver them to the
+// ingress's socket instead (Linux: Documentation/networking/tproxy.rst).
+import { transparentMark } from '#wire/tables/route-table.ts'
+import { Firewall } from './firewall.ts'
+import type { RunCommand } from './host-command.ts'
+import type { NftTable } from './nft-script.ts'
+
+const tableName = 'ip mesh_return'
+const mark = `0x${transparentMark.toString(16)}`
+const routingTable = 7946
+
+/** The connection carries the mark from the ingress's packets to the task's. */
+const table: NftTable = {
+  sets: {},
+  chains: {
+    output: {
+      hook: 'type filter hook output priority -150',
+      rules: [`meta mark ${mark} ct mark set ${mark}`],
+    },
+    prerouting: {
+      hook: 'type filter hook prerouting priority -150',
+      rules: [`ct mark ${mark} meta mark set ${mark}`],
+    },
+  },
+}
+
+/**
+ * As `ip rule show` and `ip route show` print them. The first rule routes the ingress's own packets
+ * normally, and also the reverse path check if `src_valid_mark` is set.
+ */
+const routing = [
+  { kind: 'rule', preference: 79, text: `from all fwmark ${mark} iif lo lookup main` },
+  { kind: 'rule', preference: 80, text: `from all fwmark ${mark} lookup ${routingTable}` },
+  { kind: 'route', text: `local default dev lo table ${routingTable}` },
+] as const
+
+type RoutingEntry = (typeof routing)[number]
+
+/** systemd-networkd deletes foreign rules and routes, except those with `protocol kernel`. */
+const commandFor = (verb: 'add' | 'delete', entry: RoutingEntry): string =>
+  `${entry.kind} ${verb} ${entry.text} protocol kernel${entry.kind === 'rule' ? ` pref ${entry.preference}` : ''}\n`
+
+/** Installs, repairs and removes the return path. Calls must not overlap. */
+export class ReturnPath {
+  readonly #run: RunCommand
+  readonly #firewall: Firewall
+
+  constructor(run: RunCommand) {
+    this.#run = run
+    this.#firewall = new Firewall(run)
+  }
+
+  /**
+   * Adds whatever is missing.
+   *
+   * @throws Error with the message of `nft` or `ip`.
+   */
+  async ensure(): Promise<void> {
+    const present = await this.#listRouting()
+    await this.#change(
+      'add',
+      routing.filter((entry) => !present.includes(entry)),
+    )
+    await this.#firewall.verify()
+    await this.#firewall.apply({ [tableName]: table })
+  }
+
+  /**
+   * Whether this daemon or an earlier one has installed it.
+   *
+   * @throws Error with the message of `ip`.
+   */
+  async exists(): Promise<boolean> {
+    return (await this.#listRouting()).length > 0
+  }
+
+  /** @throws Error with the message of `nft` or `ip`. */
+  async remove(): Promise<void> {
+    await this.#firewall.apply({ [tableName]: null })
+    await this.#change('delete', await this.#listRouting())
+  }
+
+  async #listRouting(): Promise<RoutingEntry[]> {
+    // Listing a table that does not exist is an error, so all are listed.
+    const script = 'rule show\nroute show table all type local dev lo\n'
+    const { output, error } = await this.#run('ip', ['-4', '-batch', '-'], script)
+    if (error !== null) throw new Error(error)
+    // The listing omits what the filter fixes.
+    return routing.filter(({ text }) => output.includes(text.replace(' dev lo', '')))
+  }
+
+  async #change(verb: 'add' | 'delete', entries: readonly RoutingEntry[]): Promise<void> {
+    if (entries.length === 0) return
+    const script = entries.map((entry) => commandFor(verb, entry)).join('')
+    const { error } = await this.#run('ip', ['-4', '-batch', '-'], script)
+    if (error !== null) throw new Error(error)
+  }
+}

@@ -1,0 +1,139 @@
+// The two waits that keep a rolling update from failing connections between services.
+import { sleep, type Clock } from '#mesh/base/clock.ts'
+import { isInCidr } from '#mesh/base/ipv4.ts'
+import type { Observed } from '#model/observed.ts'
+import { parsePortList } from '#model/port-list.ts'
+import type { NetworkTable, OverlayNetwork } from '#wire/tables/network-table.ts'
+import type { RunCommand } from './host-command.ts'
+import { parseFlows } from './stale-flows.ts'
+import type { TaskSockets } from './task-sockets.ts'
+
+/** A network of a task, and its address there. */
+export interface TaskPlace {
+  readonly network: OverlayNetwork
+  readonly address: string
+}
+
+/** One running task, as the waits observe it. */
+export interface ObservedTask {
+  readonly id: string
+  readonly serviceId: string
+  /** Returns its places in the latest table. */
+  readonly places: () => readonly TaskPlace[]
+  /** Resolves with null once the task has ended. */
+  readonly sockets: () => Promise<TaskSockets | null>
+}
+
+/** What `drainTask` needs. */
+export interface DrainDeps {
+  readonly clock: Clock
+  readonly run: RunCommand
+  /** Whether all nodes with clients on these networks have taken the task out of their VIPs. */
+  readonly isConfirmed: (taskId: string, networks: readonly OverlayNetwork[]) => boolean
+}
+
+/** A node whose daemon is down never confirms. */
+const maxConfirmWaitMs = 4000
+const confirmPollMs = 25
+const socketPollMs = 200
+/** The 5 s TTL of task addresses, and one more second because nginx counts in whole seconds. */
+const dnsCacheMs = 6000
+/** As for a published port. The service may have changed so that it listens on nothing. */
+const maxListenWaitMs = 30_000
+/** Once a task listens at all, its other ports get this long. The service may have changed them. */
+const maxOtherPortsWaitMs = 2000
+
+/** Finds a task's addresses in a table. */
+export const placesOf = (table: NetworkTable | null, taskId: string): TaskPlace[] =>
+  (table?.networks ?? []).flatMap((network) => {
+    const endpoint = network.endpoints.find(({ id }) => id === taskId)
+    return endpoint === undefined ? [] : { network, address: endpoint.address }
+  })
+
+/** Returns the ports that the service's newest task listens on, or its last one did. */
+export function expectedPorts({ tasks }: Observed, serviceId: string): readonly number[] {
+  const records = [...tasks.values()]
+    .flatMap((ofNode) => [...ofNode.values()])
+    .filter(({ service, listeningPorts }) => service === serviceId && listeningPorts !== undefined)
+  const running = records.filter(({ state }) => state === 'running')
+  const [newest] = (running.length > 0 ? running : records).toSorted(
+    (left, right) => Date.parse(right.at) - Date.parse(left.at),
+  )
+  return parsePortList(newest?.listeningPorts ?? '') ?? []
+}
+
+/** Waits until a task that has just started listens on `ports`, for at most 30 s. */
+export async function waitForPorts(
+  task: Pick<ObservedTask, 'sockets'>,
+  ports: readonly number[],
+  { clock, signal }: { readonly clock: Clock; readonly signal: AbortSignal },
+): Promise<void> {
+  let deadlineMs = clock.monotonicMs() + maxListenWaitMs
+  while (!signal.aborted && clock.monotonicMs() < deadlineMs) {
+    const sockets = await task.sockets()
+    if (sockets === null || new Set(ports).isSubsetOf(new Set(sockets.ports))) return
+    if (sockets.ports.length > 0) {
+      deadlineMs = Math.min(deadlineMs, clock.monotonicMs() + maxOtherPortsWaitMs)
+    }
+    await sleep(clock, socketPollMs, signal)
+  }
+}
+
+/**
+ * Waits until a draining task gets no new connections from other containers and has no open ones,
+ * or for `timeoutMs`. The timeout does not cut the wait for other nodes short.
+ *
+ * It returns at once if the task listens on nothing, or if its service was removed.
+ */
+export async function drainTask(
+  task: ObservedTask,
+  timeoutMs: number,
+  { clock, run, isConfirmed }: DrainDeps,
+): Promise<void> {
+  const startMs = clock.monotonicMs()
+  const served = (): TaskPlace[] =>
+    task.places().filter(({ network }) => network.services.some(({ id }) => id === task.serviceId))
+  const first = await task.sockets()
+  if (first?.ports.length === 0) return
+  const networks = (): OverlayNetwork[] => served().map(({ network }) => network)
+  while (!isConfirmed(task.id, networks()) && clock.monotonicMs() < startMs + maxConfirmWaitMs) {
+    await sleep(clock, confirmPollMs)
+  }
+  const confirmedMs = clock.monotonicMs()
+  let isCached = false
+  for (const place of served()) isCached ||= await mayBeCached(task, place, first, run)
+  while (served().length > 0 && clock.monotonicMs() < startMs + timeoutMs) {
+    if (!isCached || clock.monotonicMs() >= confirmedMs + dnsCacheMs) {
+      const open = (await task.sockets())?.connections.filter(({ isOpen }) => isOpen) ?? []
+      const clients = [...new Set(open.map(({ client }) => client))]
+      const all = networks()
+      if (!clients.some((client) => all.some((network) => isContainer(client, network)))) return
+    }
+    await sleep(clock, socketPollMs)
+  }
+}
+
+/** The ingress dials from the gateway's address, and drains its own connections. */
+const isContainer = (client: string, { subnet, gateway }: OverlayNetwork): boolean =>
+  client !== gateway && isInCidr(client, subnet)
+
+/**
+ * Whether clients may have the task's own address from DNS, and would get another one later. A
+ * connection does not show whether its client resolved `tasks.NAME` or the VIP, so any recent one
+ * counts.
+ */
+async function mayBeCached(
+  task: ObservedTask,
+  { network, address }: TaskPlace,
+  sockets: TaskSockets | null,
+  run: RunCommand,
+): Promise<boolean> {
+  const others = network.endpoints.filter(({ id, state }) => id !== task.id && state === 'ready')
+  if (!others.some(({ serviceId }) => serviceId === task.serviceId)) return false
+  if (network.services.find(({ id }) => id === task.serviceId)?.vip === undefined) return true
+  if (sockets?.connections.some(({ client }) => isContainer(client, network))) return true
+  const { output } = await run('conntrack', ['-L', '--reply-src', address])
+  return parseFlows(output.slice(0, 1024 * 1024)).some(
+    ({ client, port }) => isContainer(client, network) && sockets?.ports.includes(port) !== false,
+  )
+}

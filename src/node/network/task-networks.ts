@@ -1,0 +1,142 @@
+import { backoffMs } from '#mesh/base/backoff.ts'
+import { sleep, type Clock } from '#mesh/base/clock.ts'
+import type { Log } from '#mesh/base/log.ts'
+import type { OverlaysResult, TaskOverlays } from '../agent/task-overlays.ts'
+import type { EngineNetworks } from '../containers/engine-networks.ts'
+import { dnsPort, hostOf } from '#model/network.ts'
+import type { ClusterView, NetworkStatus } from '#model/observed.ts'
+import type { TaskView } from '#model/task.ts'
+import type { NetworkTable } from '#wire/tables/network-table.ts'
+import { DrainAcks, type Gossip } from './drain-acks.ts'
+import type { RouteTable } from '#wire/tables/route-table.ts'
+import type { NetworkFailure } from './engine-plan.ts'
+import { runCommand } from './host-command.ts'
+import { HostNetworks } from './host-networks.ts'
+import {
+  drainTask,
+  expectedPorts,
+  placesOf,
+  waitForPorts,
+  type ObservedTask,
+} from './task-drain.ts'
+import { readTaskSockets } from './task-sockets.ts'
+
+/** What `TaskNetworks` needs from the daemon. */
+export interface TaskNetworksDeps {
+  readonly node: Gossip
+  readonly store: { readonly view: ClusterView }
+  readonly engine: EngineNetworks
+  readonly tables: {
+    onNetworks(listener: (table: NetworkTable) => void): () => void
+    onRoutes(listener: (table: RouteTable) => void): () => void
+  }
+  /** Resolves with whether a TCP connection to `host:port` is accepted. */
+  readonly probe: (address: string) => Promise<boolean>
+  readonly clock: Clock
+  readonly log: Log
+}
+
+/** After this time, a task whose networks are not usable fails, so that another node can run it. */
+const prepareTimeoutMs = 30_000
+const initialRetryMs = 50
+const maxRetryMs = 2000
+
+/** The agent's side of overlay networks: it runs `HostNetworks`, and serves each task's life cycle. */
+export class TaskNetworks implements TaskOverlays {
+  readonly #deps: TaskNetworksDeps
+  readonly #host: HostNetworks
+  readonly #acks: DrainAcks
+  #onStatus: (status: NetworkStatus) => void = () => {}
+  #unsubscribe = (): void => {}
+
+  constructor(deps: TaskNetworksDeps) {
+    this.#deps = deps
+    this.#acks = new DrainAcks(deps.node)
+    this.#host = new HostNetworks({
+      ...deps,
+      self: deps.node.self,
+      run: runCommand,
+      onStatus: (status) => this.#onStatus(status),
+      onApplied: (table) => this.#acks.confirm(table),
+    })
+  }
+
+  start(onStatus: (status: NetworkStatus) => void): void {
+    this.#onStatus = onStatus
+    this.#unsubscribe = this.#deps.tables.onNetworks((table) => this.#host.setTable(table))
+    this.#deps.tables.onRoutes(({ listeners }) => this.#host.setHasPorts(listeners.length > 0))
+    this.#host.start()
+  }
+
+  async prepare(task: TaskView, signal: AbortSignal): Promise<OverlaysResult> {
+    const { clock } = this.#deps
+    let deadlineMs = clock.monotonicMs() + prepareTimeoutMs
+    for (let attempt = 0; ; attempt++) {
+      const result = await this.#tryPrepare(task)
+      if ('overlays' in result) return result
+      if (result.isEngineDown === true) deadlineMs = clock.monotonicMs() + prepareTimeoutMs
+      if (!result.isTransient || signal.aborted || clock.monotonicMs() >= deadlineMs) {
+        return { kind: 'failed', reason: `cannot attach to its networks: ${result.reason}` }
+      }
+      await sleep(clock, backoffMs(attempt, initialRetryMs, maxRetryMs), signal)
+    }
+  }
+
+  async listeningPorts(task: TaskView, pid: number): Promise<readonly number[] | null> {
+    return (await this.#observe(task, pid).sockets())?.ports ?? null
+  }
+
+  waitForPorts(task: TaskView, pid: number, signal: AbortSignal): Promise<void> {
+    const { store, clock } = this.#deps
+    const ports = expectedPorts(store.view.observed, task.serviceId)
+    if (ports.length === 0) return Promise.resolve()
+    return waitForPorts(this.#observe(task, pid), ports, { clock, signal })
+  }
+
+  drain(task: TaskView, pid: number, timeoutMs: number): Promise<void> {
+    return drainTask(this.#observe(task, pid), timeoutMs, {
+      clock: this.#deps.clock,
+      run: runCommand,
+      isConfirmed: (taskId, networks) => this.#acks.isConfirmed(taskId, networks),
+    })
+  }
+
+  leave(): Promise<void> {
+    return this.#host.leave()
+  }
+
+  close(): void {
+    this.#unsubscribe()
+    this.#acks[Symbol.dispose]()
+    this.#host[Symbol.dispose]()
+  }
+
+  #observe({ id, serviceId, body }: TaskView, pid: number): ObservedTask {
+    const [address = ''] = (body.Addresses ?? []).map(hostOf)
+    const places = () => placesOf(this.#host.table, id)
+    return { id, serviceId, places, sockets: () => readTaskSockets(pid, address) }
+  }
+
+  async #tryPrepare(
+    task: TaskView,
+  ): Promise<(OverlaysResult & { kind: 'ready' }) | NetworkFailure> {
+    const found = placesOf(this.#host.table, task.id)
+    if (found.length < (task.body.Addresses?.length ?? 0)) {
+      return { reason: 'one of them was removed', isTransient: true }
+    }
+    const failure = await this.#host.ensure(found.map(({ network }) => network))
+    if (failure !== null) return failure
+    for (const { network } of found) {
+      const server = `${network.gateway}:${dnsPort}`
+      if (await this.#deps.probe(server)) continue
+      const reason = `the DNS server does not listen on ${server} (try: read the node's log)`
+      return { reason, isTransient: true }
+    }
+    const overlays = found.map(
+      ({ network: { id, name, subnet, gateway, isInternal }, address }) => {
+        return { id, name, subnet, gateway, isInternal, address }
+      },
+    )
+    return { kind: 'ready', overlays }
+  }
+}

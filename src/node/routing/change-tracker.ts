@@ -1,0 +1,74 @@
+import type { NodeId } from '#mesh/base/ids.ts'
+import type { Revision } from '#mesh/base/revision.ts'
+import type { ObjectRef } from '#mesh/catalog/types.ts'
+import { jsonEqual } from '#model/json-equal.ts'
+import type { ClusterView, ObservedKey } from '#model/observed.ts'
+import type { NodeHealth } from './node-health.ts'
+
+/** The input from which the route table and the network table are derived. */
+export interface RouteInput {
+  readonly view: ClusterView
+  readonly self: NodeId
+  /** Must increase with every table. */
+  readonly version: number
+  /** The damped health of other nodes. The default is their currently observed health. */
+  readonly health?: {
+    readonly revision: Revision<NodeId>
+    healthOf(node: NodeId): NodeHealth
+  }
+}
+
+/** The ids of everything in a `RouteInput` that may have changed. */
+export interface InputChanges {
+  /** Their object or one of their records. */
+  readonly tasks: Set<string>
+  readonly services: Set<string>
+  readonly networks: Set<string>
+  /** Their object, record, membership, data path or health. */
+  readonly nodes: Set<string>
+  hasContainers: boolean
+  hasEdge: boolean
+}
+
+/** Tells a deriver what changed between its inputs. */
+export class ChangeTracker {
+  #catalog: Revision<ObjectRef> | undefined
+  #observed: Revision<ObservedKey> | undefined
+  #health: Revision<NodeId> | undefined
+
+  /** Returns the changes since the last call, or null if anything may have changed. */
+  read({ view: { catalog, observed }, health }: RouteInput): InputChanges | null {
+    const refs = catalog.revision.since(this.#catalog)
+    const keys = observed.revision?.since(this.#observed) ?? null
+    const damped = health === undefined ? [] : health.revision.since(this.#health)
+    this.#catalog = catalog.revision
+    this.#observed = observed.revision
+    this.#health = health?.revision
+    if (refs === null || keys === null || damped === null) return null
+    const changes: InputChanges = {
+      tasks: new Set(),
+      services: new Set(),
+      networks: new Set(),
+      nodes: new Set(damped),
+      hasContainers: false,
+      hasEdge: false,
+    }
+    for (const { kind, id } of refs) {
+      if (kind === 'task') changes.tasks.add(id)
+      else if (kind === 'service') changes.services.add(id)
+      else if (kind === 'network') changes.networks.add(id)
+      else if (kind === 'node') changes.nodes.add(id)
+      else if (kind === 'edge') changes.hasEdge = true
+    }
+    for (const key of keys) {
+      if (key.map === 'tasks') changes.tasks.add(key.id)
+      else if (key.map === 'containers') changes.hasContainers = true
+      else if (key.map !== 'contacts') changes.nodes.add(key.node)
+    }
+    return changes
+  }
+}
+
+/** Returns `previous` if it is equal, so that later comparisons end at its identity. */
+export const reuse = <Value>(previous: Value | undefined, next: Value): Value =>
+  previous !== undefined && jsonEqual(previous, next) ? previous : next

@@ -1,0 +1,146 @@
+// The edge's part of a route table: its listeners, and the tasks behind its upstreams.
+import type { CatalogReader } from '#mesh/catalog/types.ts'
+import type { CompiledEdge } from '#model/edge/compile.ts'
+import type { EdgeSettings } from '#model/edge/settings.ts'
+import type { EdgeUpstream } from '#model/edge/upstreams.ts'
+import { memoize } from '#model/catalog-object.ts'
+import { compiledEdgeOf, edgeSettingsOf } from '#model/cluster/edge.ts'
+import { jsonEqual } from '#model/json-equal.ts'
+import { defaultIngressOptions, type IngressOptions } from '#model/labels/ingress-options.ts'
+import { reuse } from './change-tracker.ts'
+import type {
+  EdgeUpstreamConfig,
+  Endpoint,
+  ListenerConfig,
+  RouteTable,
+} from '#wire/tables/route-table.ts'
+import { targetState, type ServingTasks } from './serving-tasks.ts'
+
+/** Returns one listener for each entry point, or none while the edge is disabled. */
+export function entryPointListeners(catalog: CatalogReader): readonly ListenerConfig[] {
+  const settings = edgeSettingsOf(catalog)
+  return settings === null ? [] : listenersOf(settings)
+}
+
+/** The cookies of single sign-on often exceed the 16 KiB of a published port. Traefik allows 1 MiB. */
+const maxHeadBytes = 64 * 1024
+
+const listenersOf = memoize(({ EntryPoints, Trust, AccessLogEvery }: EdgeSettings) =>
+  EntryPoints.map(({ Name, Protocol, Port }): ListenerConfig => ({
+    protocol: Protocol,
+    port: Port,
+    serviceId: '',
+    serviceName: 'edge',
+    options: {
+      ...defaultIngressOptions,
+      ...(Protocol === 'tcp' && {
+        protocol: 'http',
+        trust: Trust,
+        maxHeadBytes,
+        accessLogEvery: AccessLogEvery || null,
+      }),
+    },
+    endpoints: [],
+    entryPoint: Name,
+  })),
+)
+
+type EdgePart = Pick<RouteTable, 'edge' | 'edgeUpstreams'>
+
+/** Keeps the routes and their upstreams current. Whatever did not change keeps its identity. */
+export class EdgeDeriver {
+  #compiled: CompiledEdge | null = null
+  #part: EdgePart = {}
+  /** By service id: the positions of the upstreams that have it as a member. */
+  #positions = new Map<string, number[]>()
+
+  /** @param services - Those whose serving tasks may have changed since the last call. */
+  derive(catalog: CatalogReader, services: ReadonlySet<string>, serving: ServingTasks): EdgePart {
+    const compiled = compiledEdgeOf(catalog)
+    if (compiled !== this.#compiled) this.#adopt(compiled, serving)
+    const before = this.#part.edgeUpstreams ?? []
+    let configs: EdgeUpstreamConfig[] | undefined
+    for (const at of new Set([...services].flatMap((id) => this.#positions.get(id) ?? []))) {
+      const upstream = compiled?.upstreams[at]
+      const config = upstream && reuse(before[at], configOf(upstream, serving))
+      if (config === undefined || config === before[at]) continue
+      configs ??= [...before]
+      configs[at] = config
+    }
+    if (configs !== undefined) this.#part = { ...this.#part, edgeUpstreams: configs }
+    return this.#part
+  }
+
+  /** Takes over newly compiled routes. An upstream that is defined as before keeps its endpoints. */
+  #adopt(compiled: CompiledEdge | null, serving: ServingTasks): void {
+    const { edge, edgeUpstreams: configs = [] } = this.#part
+    const earlier = this.#compiled?.upstreams ?? []
+    const positions = new Map(earlier.map(({ key }, at) => [key, at]))
+    this.#compiled = compiled
+    this.#positions = new Map()
+    this.#part = {}
+    if (compiled === null) return
+    const edgeUpstreams = compiled.upstreams.map((upstream, at) => {
+      for (const { serviceId } of upstream.members) {
+        this.#positions.getOrInsert(serviceId, []).push(at)
+      }
+      const was = positions.get(upstream.key) ?? -1
+      const kept = jsonEqual(earlier[was], upstream) ? configs[was] : undefined
+      return kept ?? configOf(upstream, serving)
+    })
+    this.#part = { edge: reuse(edge, compiled.routes), edgeUpstreams }
+  }
+}
+
+/** Sorts the tasks of an upstream by whether their port has accepted a connection. */
+export function endpointsOf(
+  { key, backend, members }: EdgeUpstream,
+  serving: ServingTasks,
+): { readonly open: Endpoint[]; readonly closed: Endpoint[] } {
+  const protocol = backend.protocol === 'udp' ? 'udp' : 'tcp'
+  const endpoints = { open: [] as Endpoint[], closed: [] as Endpoint[] }
+  for (const { serviceId, port } of members) {
+    for (const task of serving(serviceId)) {
+      // During an update, an old task is dialled at the port of its own spec.
+      const targetPort = task.ports.routes.get(key)?.TargetPort ?? port
+      const state = targetState(task, protocol, targetPort)
+      if (state !== 'unavailable') endpoints[state].push({ ...task.endpoint, targetPort })
+    }
+  }
+  return endpoints
+}
+
+function configOf(upstream: EdgeUpstream, serving: ServingTasks): EdgeUpstreamConfig {
+  const { open, closed } = endpointsOf(upstream, serving)
+  const { key, backend, transport, members } = upstream
+  const { serviceId = '', serviceName = '', port = backend.port } = members[0] ?? {}
+  const { skipsVerification, serverName, caPem } = transport
+  const verification = { ...(serverName && { serverName }), ...(caPem && { caPem }) }
+  return {
+    key,
+    protocol: backend.protocol === 'udp' ? 'udp' : 'tcp',
+    serviceId,
+    serviceName,
+    port,
+    scheme: backend.scheme,
+    ...(backend.scheme === 'https' && !skipsVerification && { verification }),
+    options: optionsOf(upstream),
+    endpoints: open.length > 0 ? open : closed,
+  }
+}
+
+const httpOptions: IngressOptions = { ...defaultIngressOptions, protocol: 'http' }
+/** As with Traefik, a task does not see the client's address as the source of a connection. */
+const streamOptions: IngressOptions = { ...defaultIngressOptions, hidesClientAddress: true }
+
+/** Most upstreams share one object, which makes the comparison of two tables cheap. */
+function optionsOf({ backend, transport }: EdgeUpstream): IngressOptions {
+  const defaults = backend.protocol === 'http' ? httpOptions : streamOptions
+  const { connectTimeoutMs, responseTimeoutMs } = transport
+  const changes = {
+    ...(backend.proxyProtocol && { proxyProtocol: backend.proxyProtocol }),
+    ...(connectTimeoutMs && { connectTimeoutMs }),
+    ...(responseTimeoutMs && { answerTimeoutMs: responseTimeoutMs }),
+  }
+  return Object.keys(changes).length === 0 ? defaults : { ...defaults, ...changes }
+}

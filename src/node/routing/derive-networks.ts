@@ -1,0 +1,425 @@
+import type { NodeId } from '#mesh/base/ids.ts'
+import { blockContains, ipv4ToNumber, parseIpv4Block, parseIpv4Blocks } from '#mesh/base/ipv4.ts'
+import { byCreation } from '#mesh/catalog/object-groups.ts'
+import type { CatalogReader } from '#mesh/catalog/types.ts'
+import { getBody } from '#model/catalog-object.ts'
+import { containerName, taskHostname } from '#model/container-template.ts'
+import { jsonEqual } from '#model/json-equal.ts'
+import {
+  addressOn,
+  hostOf,
+  isNodeLocal,
+  networksOf,
+  networkView,
+  type NetworkView,
+} from '#model/network.ts'
+import { nodeById } from '#model/node.ts'
+import { taskRecordOf, type ClusterView, type TaskRecord } from '#model/observed.ts'
+import { serviceById, type ServiceView } from '#model/service.ts'
+import { hasEnded, taskById, tasksByNode, tasksOfNode, type TaskView } from '#model/task.ts'
+import { ChangeTracker, type InputChanges, type RouteInput } from './change-tracker.ts'
+import type {
+  EndpointState,
+  NetworkEndpoint,
+  NetworkService,
+  NetworkTable,
+  OverlayNetwork,
+} from '#wire/tables/network-table.ts'
+import { observedHealth } from './node-health.ts'
+import { compareText } from '#wire/tables/sorted-list.ts'
+
+/** A task that has a node, with its address on one network. */
+interface Attachment {
+  readonly task: TaskView
+  readonly node: NodeId
+  readonly address: string
+}
+
+interface Context {
+  readonly view: ClusterView
+  readonly self: NodeId
+  readonly isDown: (node: NodeId) => boolean
+  /** The network's endpoints in the last table, by id. */
+  readonly previous: ReadonlyMap<string, NetworkEndpoint>
+}
+
+/** Docker abbreviates container ids to this length. The result is the default hostname. */
+const shortIdLength = 12
+
+/**
+ * Derives the network table of one node from the catalog, the gossiped records and membership. The
+ * same input always gives the same table, in the same order. An address has at most one holder.
+ *
+ * It recomputes only the networks that the changes since its last input affect, and in them only
+ * the endpoints of the affected tasks. Whatever did not change keeps its identity.
+ */
+export class NetworkDeriver {
+  readonly #tracker = new ChangeTracker()
+  readonly #tasks = new NetworkMembers()
+  readonly #services = new NetworkMembers()
+  /** The networks of the last table, by id. */
+  readonly #derived: Map<string, OverlayNetwork>
+  #networks: readonly OverlayNetwork[] = []
+  #hasOverlays = false
+
+  /**
+   * @param previous - The last table, which stands in for missing records. After a restart of either
+   *   daemon they arrive late or, from a daemon that is down, not at all, while containers keep running.
+   */
+  constructor(previous: NetworkTable | null = null) {
+    this.#derived = new Map(previous?.networks.map((network) => [network.id, network]))
+  }
+
+  derive(input: RouteInput): NetworkTable {
+    const { view, self, version } = input
+    const tracked = this.#tracker.read(input)
+    // This node's runtime decides whether it has any network.
+    const hasOverlays = nodeById(view.catalog, self)?.runtime !== 'process'
+    const changes = hasOverlays === this.#hasOverlays ? tracked : null
+    this.#hasOverlays = hasOverlays
+    let hasChanged = changes === null
+    for (const id of changes === null ? this.#reset(view) : this.#affected(view, changes)) {
+      const before = this.#derived.get(id)
+      const after = hasOverlays ? this.#deriveNetwork(input, id, changes) : undefined
+      if (jsonEqual(before, after)) continue
+      hasChanged = true
+      if (after === undefined) this.#derived.delete(id)
+      else this.#derived.set(id, after)
+    }
+    if (hasChanged) {
+      this.#networks = [...this.#derived.values()].sort((a, b) => compareText(a.name, b.name))
+    }
+    return { version, catalogIndex: view.catalog.index, self, networks: this.#networks }
+  }
+
+  /** Returns the ids of all networks. */
+  #reset({ catalog }: ClusterView): Set<string> {
+    this.#tasks.clear()
+    this.#services.clear()
+    const ids = networksOf(catalog).map(({ id }) => id)
+    if (this.#hasOverlays) {
+      for (const { id } of catalog.list('task')) this.#tasks.set(id, networksOfTask(catalog, id))
+      for (const { id } of catalog.list('service')) {
+        this.#services.set(id, networksOfService(catalog, id))
+      }
+    }
+    return new Set([...this.#derived.keys(), ...ids])
+  }
+
+  /** Returns the ids of the networks to recompute. It adds the tasks of changed nodes to `changes`. */
+  #affected({ catalog }: ClusterView, changes: InputChanges): Set<string> {
+    const ids = new Set(changes.networks)
+    if (!this.#hasOverlays) return ids
+    for (const node of changes.nodes) {
+      for (const { id } of catalog.lookup(tasksByNode, node)) changes.tasks.add(id)
+    }
+    for (const task of changes.tasks) {
+      for (const id of this.#tasks.set(task, networksOfTask(catalog, task))) ids.add(id)
+    }
+    for (const service of changes.services) {
+      for (const id of this.#services.set(service, networksOfService(catalog, service))) ids.add(id)
+    }
+    if (changes.nodes.size === 0 && !changes.hasContainers) return ids
+    for (const { id, isAttachable } of this.#derived.values()) {
+      if (isAttachable || getBody(catalog, 'network', id)?.NodeRanges !== undefined) ids.add(id)
+    }
+    return ids
+  }
+
+  /** Returns undefined unless this node needs the network. */
+  #deriveNetwork(
+    input: RouteInput,
+    id: string,
+    changes: InputChanges | null,
+  ): OverlayNetwork | undefined {
+    const { catalog } = input.view
+    const object = catalog.get('network', id)
+    const network = object && networkView(object)
+    if (network === undefined || network.isIngress || isNodeLocal(network.body)) return undefined
+    const taskIds = this.#tasks.on(id)
+    const isLocal = (task: TaskView): boolean => !task.hasEnded && taskIds.has(task.id)
+    if (!network.isAttachable && !tasksOfNode(catalog, input.self).some(isLocal)) return undefined
+    const tasks = [...taskIds].flatMap((task) => taskById(catalog, task) ?? []).sort(byCreation)
+    const services = [...this.#services.on(id)].flatMap((one) => serviceById(catalog, one) ?? [])
+    const context = contextOf(input, this.#derived.get(id))
+    const endpointOf = (attachment: Attachment): NetworkEndpoint => {
+      const last = context.previous.get(attachment.task.id)
+      const isKept = changes?.tasks.has(attachment.task.id) === false
+      return isKept && last?.address === attachment.address
+        ? last
+        : taskEndpoint(attachment, context)
+    }
+    const members = { tasks, services: services.sort(byCreation), endpointOf }
+    return deriveNetwork(network, members, context)
+  }
+}
+
+/** Derives a network table from nothing but its input and the last table. */
+export const deriveNetworks = (
+  input: RouteInput,
+  previous: NetworkTable | null = null,
+): NetworkTable => new NetworkDeriver(previous).derive(input)
+
+/** Which tasks, or which services, are on which networks. */
+class NetworkMembers {
+  readonly #networksOf = new Map<string, readonly string[]>()
+  readonly #membersOf = new Map<string, Set<string>>()
+
+  on(network: string): ReadonlySet<string> {
+    return this.#membersOf.get(network) ?? new Set()
+  }
+
+  /** Replaces the networks of a member. Returns those that it was on, and those that it is on. */
+  set(member: string, networks: readonly string[]): string[] {
+    const before = this.#networksOf.get(member) ?? []
+    for (const network of before) {
+      const members = this.#membersOf.get(network)
+      members?.delete(member)
+      if (members?.size === 0) this.#membersOf.delete(network)
+    }
+    for (const id of networks) this.#membersOf.getOrInsertComputed(id, () => new Set()).add(member)
+    if (networks.length === 0) this.#networksOf.delete(member)
+    else this.#networksOf.set(member, networks)
+    return [...before, ...networks]
+  }
+
+  clear(): void {
+    this.#networksOf.clear()
+    this.#membersOf.clear()
+  }
+}
+
+function networksOfTask(catalog: CatalogReader, id: string): string[] {
+  const { NodeID, Addresses } = getBody(catalog, 'task', id) ?? {}
+  if (NodeID === undefined || Addresses === undefined) return []
+  // A process has no interface on the network, so nothing would respond at its address.
+  if (nodeById(catalog, NodeID)?.runtime === 'process') return []
+  return Addresses.map(({ NetworkID }) => NetworkID)
+}
+
+function networksOfService(catalog: CatalogReader, id: string): string[] {
+  const service = getBody(catalog, 'service', id)
+  // A worker's projection may lack the task template.
+  const targets = service?.Spec.TaskTemplate?.Networks?.map(({ Target }) => Target) ?? []
+  return [...targets, ...(service?.Endpoint.VirtualIPs ?? []).map(({ NetworkID }) => NetworkID)]
+}
+
+/**
+ * Updates a table from the records and membership alone, for a catalog that is older than the table.
+ * Networks, services and the addresses of tasks stay as they are.
+ */
+export function refreshNetworks(input: RouteInput, table: NetworkTable): NetworkTable {
+  const networks = table.networks.map((network) => {
+    const context = contextOf(input, network)
+    const tasks = network.endpoints.filter(isTask).map((endpoint): NetworkEndpoint => {
+      const record = taskRecordOf(input.view.observed, endpoint)
+      if (context.isDown(endpoint.node)) return { ...endpoint, state: 'down' }
+      if (record === undefined) return endpoint
+      return { ...endpoint, state: reportedState(record, endpoint.state !== 'draining') }
+    })
+    return withContainers({ ...network, endpoints: tasks }, [], context)
+  })
+  return { ...table, version: input.version, networks }
+}
+
+function contextOf({ view, self, health }: RouteInput, previous?: OverlayNetwork): Context {
+  const { observed } = view
+  const isDown = (node: NodeId): boolean => {
+    if (node === self) return false
+    // After a restart, membership never learns of a node that was already dead.
+    if (!observed.members.has(node)) return observed.dataPath.get(node) === false
+    return (health?.healthOf(node) ?? observedHealth(observed, node)) === 'down'
+  }
+  const endpoints = new Map(previous?.endpoints.map((endpoint) => [endpoint.id, endpoint]))
+  return { view, self, isDown, previous: endpoints }
+}
+
+const isTask = ({ serviceId }: NetworkEndpoint): boolean => serviceId !== undefined
+
+/** The tasks and services of one network, each in order of creation. */
+interface Members {
+  readonly tasks: readonly TaskView[]
+  readonly services: readonly ServiceView[]
+  readonly endpointOf: (attachment: Attachment) => NetworkEndpoint
+}
+
+function deriveNetwork(
+  { id, name, subnet, gateway, isInternal, isAttachable, body }: NetworkView,
+  members: Members,
+  context: Context,
+): OverlayNetwork {
+  const { catalog } = context.view
+  const ranges = Object.entries(body.NodeRanges ?? {})
+    .flatMap(([nodeId, range]) => {
+      const node = nodeById(catalog, nodeId)
+      return node === undefined ? [] : { node: node.id, range }
+    })
+    .sort((left, right) => (left.node < right.node ? -1 : 1))
+  const services = deriveServices(members.services, id)
+  const settings = { id, name, subnet, gateway, isInternal, isAttachable, ranges, services }
+
+  // A lost task's address may already belong to a newer one, so the newest task comes first.
+  const newest = attachmentsOn(id, members.tasks).reverse()
+  const endpointsOf = (isEnded: boolean): NetworkEndpoint[] =>
+    newest.filter(({ task }) => task.hasEnded === isEnded).map(members.endpointOf)
+  return withContainers({ ...settings, endpoints: endpointsOf(false) }, endpointsOf(true), context)
+}
+
+/** Adds the stand-alone containers and then `ended` to a network, as far as their addresses are free. */
+function withContainers(
+  network: OverlayNetwork,
+  ended: readonly NetworkEndpoint[],
+  context: Context,
+): OverlayNetwork {
+  const containers = network.isAttachable ? containerEndpoints(network, context) : []
+  const held = new Set([network.gateway, ...network.services.map(({ vip }) => vip)])
+  const endpoints = [...network.endpoints, ...containers, ...ended]
+    .filter(({ address }) => !held.has(address) && held.add(address))
+    .sort((left, right) => (left.id < right.id ? -1 : 1))
+  return { ...network, endpoints }
+}
+
+const attachmentsOn = (networkId: string, tasks: readonly TaskView[]): Attachment[] =>
+  tasks.flatMap((task) => {
+    const { node, body } = task
+    const held = body.Addresses?.filter(({ NetworkID }) => NetworkID === networkId) ?? []
+    return node === null ? [] : held.map((one) => ({ task, node, address: hostOf(one) }))
+  })
+
+function deriveServices(services: readonly ServiceView[], networkId: string): NetworkService[] {
+  return services.flatMap(({ id, name, body }) => {
+    // A worker's projection may lack the task template.
+    const config = body.Spec.TaskTemplate?.Networks?.find(({ Target }) => Target === networkId)
+    const vip = addressOn(body.Endpoint.VirtualIPs, networkId)
+    if (config === undefined && vip === undefined) return []
+    return { id, name, aliases: config?.Aliases ?? [], ...(vip !== undefined && { vip }) }
+  })
+}
+
+function taskEndpoint({ task, node, address }: Attachment, context: Context): NetworkEndpoint {
+  const { catalog, observed } = context.view
+  const reported = taskRecordOf(observed, task)
+  const record = reported?.generation === task.generation ? reported : undefined
+  const previous = context.previous.get(task.id)
+  const state = context.isDown(node) ? 'down' : taskState(task, record, previous?.state)
+  const containerId = record?.containerId || task.body.Status.ContainerStatus?.ContainerID
+  const names = [
+    containerName(task),
+    taskHostname(catalog, task),
+    ...(containerId ? [containerId.slice(0, shortIdLength)] : (previous?.names ?? [])),
+  ]
+  const isLocal = node === context.self
+  const { Spec, Addresses = [] } = task.body
+  return {
+    id: task.id,
+    node,
+    address,
+    state,
+    serviceId: task.serviceId,
+    names: distinct(names),
+    ...(isLocal &&
+      resolverSettings({
+        dnsServers: task.spec.settings.DNSConfig?.Nameservers ?? [],
+        hasOtherNetworks: (Spec.Networks?.length ?? 0) > Addresses.length,
+      })),
+  }
+}
+
+type ResolverSettings = Pick<NetworkEndpoint, 'dnsServers' | 'hasOtherNetworks' | 'resolverPid'>
+
+/** Omits the defaults, to keep the table small. */
+const resolverSettings = ({
+  dnsServers = [],
+  hasOtherNetworks,
+  resolverPid,
+}: ResolverSettings): ResolverSettings => ({
+  ...(dnsServers.length > 0 && { dnsServers }),
+  ...(hasOtherNetworks === true && { hasOtherNetworks }),
+  ...(resolverPid !== undefined && { resolverPid }),
+})
+
+/** The catalog decides whether a task should run, and its record whether it does. */
+function taskState(task: TaskView, record?: TaskRecord, previous?: EndpointState): EndpointState {
+  if (task.hasEnded) return 'down'
+  if (record !== undefined) return reportedState(record, task.isRunnable)
+  if (!task.isRunnable || previous === 'draining') return 'draining'
+  return task.state === 'running' || previous === 'ready' ? 'ready' : 'starting'
+}
+
+function reportedState(
+  { state, serving, draining, pid }: TaskRecord,
+  isRunnable: boolean,
+): EndpointState {
+  if (hasEnded(state) || (state === 'running' && !serving && pid === 0)) return 'down'
+  if (!isRunnable || draining) return 'draining'
+  return state === 'running' && serving ? 'ready' : 'starting'
+}
+
+/**
+ * Returns the stand-alone containers of a network. Any node can publish any record, so a container
+ * gets no address outside the subnet or in another node's range, and no name of a task or service.
+ * The caller drops those whose address has another holder.
+ */
+function containerEndpoints(network: OverlayNetwork, context: Context): NetworkEndpoint[] {
+  const { view, self, isDown } = context
+  const { containers, nodes } = view.observed
+  const endpoints = [...context.previous.values()].filter(
+    (endpoint) => !isTask(endpoint) && !nodes.has(endpoint.node) && !containers.has(endpoint.node),
+  )
+  const subnet = parseIpv4Block(network.subnet)
+  const ranges = network.ranges.flatMap(({ node, range }) =>
+    parseIpv4Blocks([range]).map((block) => ({ node, block })),
+  )
+  const mayHold = (node: NodeId, address: number | null): boolean =>
+    address !== null &&
+    subnet !== null &&
+    blockContains(subnet, address) &&
+    !ranges.some((range) => range.node !== node && blockContains(range.block, address))
+  for (const [node, records] of containers) {
+    for (const [id, record] of records) {
+      const { name, hostname, attachments } = record
+      const attachment = attachments.find(({ networkId }) => networkId === network.id)
+      if (attachment === undefined) continue
+      const { address, aliases } = attachment
+      if (!mayHold(node, ipv4ToNumber(address))) continue
+      const names = distinct([name, hostname, id.slice(0, shortIdLength), ...aliases])
+      endpoints.push({
+        id,
+        node,
+        address,
+        state: 'ready',
+        names,
+        ...(node === self && resolverSettings(record)),
+      })
+    }
+  }
+  if (endpoints.length === 0) return []
+  const isReserved = reservedNames(network)
+  return endpoints
+    .filter(({ node }) => nodeById(view.catalog, node) !== undefined)
+    .map((endpoint): NetworkEndpoint => ({
+      ...endpoint,
+      state: isDown(endpoint.node) ? 'down' : 'ready',
+      names: endpoint.names.filter((name) => !isReserved(name)),
+    }))
+    .sort((left, right) => (rankOf(left) < rankOf(right) ? -1 : 1))
+}
+
+/** A sort key. Of two containers with one static address, one that can be reached gets it. */
+const rankOf = ({ state, id, node }: NetworkEndpoint): string =>
+  `${Number(state === 'down')}${id}${node}`
+
+/** Returns a test for the names, in every form, under which DNS finds a task or a service. */
+function reservedNames({ name, services, endpoints }: OverlayNetwork): (name: string) => boolean {
+  const serviceNames = services.flatMap((service) => [service.name, ...service.aliases])
+  const names = [
+    ...serviceNames.flatMap((each) => [each, `tasks.${each}`]),
+    ...endpoints.flatMap((endpoint) => (endpoint.state === 'down' ? [] : endpoint.names)),
+  ].flatMap((each) => [each, `${each}.${name}`])
+  const reserved = new Set(names.map((each) => each.toLowerCase()))
+  return (candidate) => reserved.has(candidate.toLowerCase())
+}
+
+const distinct = (names: readonly (string | null | undefined)[]): string[] => [
+  ...new Set(names.flatMap((name) => name || [])),
+]

@@ -1,0 +1,332 @@
+import { nodeId, type NodeId } from '#mesh/base/ids.ts'
+import type { CatalogReader } from '#mesh/catalog/types.ts'
+import { jsonEqual } from '#model/json-equal.ts'
+import { defaultIngressOptions, type IngressOptions } from '#model/labels/ingress-options.ts'
+import { malformedLabelOf } from '#model/labels/mesh-labels.ts'
+import { nodeById, nodesOf, type NodeView } from '#model/node.ts'
+import { taskRecordOf, type ClientAddressMode, type ClusterView } from '#model/observed.ts'
+import { findReservedUse } from '#model/published-ports.ts'
+import { ingressPortsOf, serviceById, type PortView, type ServiceView } from '#model/service.ts'
+import { portKey, portsOfRecord, portsOfTask } from '#model/task-ports.ts'
+import { hasEnded, taskById, tasksOfNode } from '#model/task.ts'
+import { ChangeTracker, reuse, type InputChanges, type RouteInput } from './change-tracker.ts'
+import { EdgeDeriver, entryPointListeners } from './derive-edge.ts'
+import { observedHealth, type NodeHealth } from './node-health.ts'
+import {
+  isTransparent,
+  type Endpoint,
+  type ListenerConfig,
+  type LocalTask,
+  type Peer,
+  type RouteTable,
+} from '#wire/tables/route-table.ts'
+import {
+  canBeTransparent,
+  servingTasksOf,
+  targetState,
+  type ServingTask,
+  type ServingTasks,
+} from './serving-tasks.ts'
+import { compareText, updateSorted } from '#wire/tables/sorted-list.ts'
+
+/** The entry points count as the listeners of a service with this id. */
+const edgeOwner = ''
+
+/**
+ * Derives the route table of one node from the catalog, the gossiped task records and membership.
+ * The same input always gives the same table, in the same order.
+ *
+ * It recomputes only the services that the changes since its last input affect. The parts of the
+ * table that did not change keep their identity.
+ */
+export class RouteDeriver {
+  readonly #tracker = new ChangeTracker()
+  readonly #edge = new EdgeDeriver()
+  /** By service id. */
+  readonly #listenersOf = new Map<string, readonly ListenerConfig[]>()
+  /** The service of each task that was found serving, for when the task is deleted. */
+  readonly #serviceOf = new Map<string, string>()
+  /** What the endpoints depend on, for each node. Other changes of a node affect no service. */
+  readonly #nodeStates = new Map<string, string>()
+  #localNode: NodeView | undefined
+  #listeners: readonly ListenerConfig[] = []
+  #peers: readonly Peer[] = []
+  #localTasks: readonly LocalTask[] = []
+
+  /** @param rechecked - Services to recompute although nothing is known to have changed. */
+  derive(input: RouteInput, rechecked: Iterable<string> = []): RouteTable {
+    const { view, self, version } = input
+    const { catalog, observed } = view
+    const healthOf = (node: NodeId): NodeHealth =>
+      node === self ? 'healthy' : (input.health?.healthOf(node) ?? observedHealth(observed, node))
+    const localNode = nodeById(catalog, self)
+    const tracked = this.#tracker.read(input)
+    const changes = hasSamePorts(this.#localNode, localNode) ? tracked : null
+    this.#localNode = localNode
+    const services =
+      changes === null ? this.#allServices(view) : this.#affectedServices(view, changes, healthOf)
+    for (const id of rechecked) services.add(id)
+
+    const serving: ServingTasks = (id) => {
+      const tasks = servingTasksOf(view, id, healthOf)
+      for (const { endpoint } of tasks) this.#serviceOf.set(endpoint.task, id)
+      return tasks
+    }
+    this.#updateListeners(catalog, services, serving)
+    if (changes === null || changes.nodes.size > 0) {
+      this.#peers = reuse(this.#peers, derivePeers(view, self))
+    }
+    if (changes === null || this.#affectsLocalTasks(input, changes)) {
+      this.#localTasks = reuse(this.#localTasks, deriveLocalTasks(view, self))
+    }
+    return {
+      version,
+      self,
+      listeners: this.#listeners,
+      peers: this.#peers,
+      localTasks: this.#localTasks,
+      ...this.#edge.derive(catalog, services, serving),
+    }
+  }
+
+  #allServices({ catalog }: ClusterView): Set<string> {
+    this.#serviceOf.clear()
+    this.#nodeStates.clear()
+    const stored = catalog.list('service').map(({ id }) => id)
+    return new Set([edgeOwner, ...this.#listenersOf.keys(), ...stored])
+  }
+
+  #affectedServices(
+    { catalog, observed }: ClusterView,
+    changes: InputChanges,
+    healthOf: (node: NodeId) => NodeHealth,
+  ): Set<string> {
+    const services = new Set(changes.services)
+    if (changes.hasEdge) services.add(edgeOwner)
+    for (const id of changes.tasks) {
+      const served = this.#serviceOf.get(id)
+      if (served !== undefined) services.add(served)
+      this.#serviceOf.delete(id)
+      const task = taskById(catalog, id)
+      if (task !== undefined && taskRecordOf(observed, task)?.serving) services.add(task.serviceId)
+    }
+    for (const id of changes.nodes) {
+      const node = nodeId(id)
+      const state = `${healthOf(node)} ${observed.nodes.get(node)?.keepsClientAddresses}`
+      if (this.#nodeStates.get(node) === state) continue
+      if (catalog.get('node', node) === undefined) this.#nodeStates.delete(node)
+      else this.#nodeStates.set(node, state)
+      for (const { serviceId } of tasksOfNode(catalog, node)) services.add(serviceId)
+    }
+    return services
+  }
+
+  #updateListeners(catalog: CatalogReader, ids: ReadonlySet<string>, serving: ServingTasks): void {
+    const removed: ListenerConfig[] = []
+    const added: ListenerConfig[] = []
+    for (const id of ids) {
+      const before = this.#listenersOf.get(id) ?? []
+      const after = listenersOf(catalog, id, serving, this.#localNode).map((listener, at) =>
+        reuse(before[at], listener),
+      )
+      if (after.length === 0) this.#listenersOf.delete(id)
+      else this.#listenersOf.set(id, after)
+      for (const [at, listener] of before.entries())
+        if (listener !== after[at]) removed.push(listener)
+      for (const [at, listener] of after.entries())
+        if (listener !== before[at]) added.push(listener)
+    }
+    this.#listeners = updateSorted(this.#listeners, { removed, added }, byPort)
+  }
+
+  #affectsLocalTasks({ view, self }: RouteInput, changes: InputChanges): boolean {
+    const records = view.observed.tasks.get(self)
+    return (
+      changes.nodes.has(self) ||
+      (records !== undefined && changes.services.size > 0) ||
+      [...changes.tasks].some((id) => records?.has(id)) ||
+      this.#localTasks.some(({ task }) => changes.tasks.has(task))
+    )
+  }
+}
+
+/** Derives a route table from nothing but its input. */
+export const deriveRoutes = (input: RouteInput): RouteTable => new RouteDeriver().derive(input)
+
+/** Whether the node reserves the same ports for the cluster. */
+const hasSamePorts = (before: NodeView | undefined, after: NodeView | undefined): boolean =>
+  before?.apiAddress === after?.apiAddress && jsonEqual(before?.mesh, after?.mesh)
+
+const byPort = (left: ListenerConfig, right: ListenerConfig): number =>
+  left.port - right.port ||
+  compareText(left.protocol, right.protocol) ||
+  compareText(left.serviceId, right.serviceId)
+
+function listenersOf(
+  catalog: CatalogReader,
+  id: string,
+  serving: ServingTasks,
+  node: NodeView | undefined,
+): ListenerConfig[] {
+  if (id === edgeOwner) {
+    return entryPointListeners(catalog).map((listener) => ({
+      ...listener,
+      ...reservedPortError(node, listener.port, listener.protocol),
+    }))
+  }
+  const service = serviceById(catalog, id)
+  if (service === undefined || ingressPortsOf(service).length === 0) return []
+  return deriveListeners(service, serving(id), node)
+}
+
+/** Every published port gets a listener, even if no task accepts connections. */
+function deriveListeners(
+  service: ServiceView,
+  serving: readonly ServingTask[],
+  node: NodeView | undefined,
+): ListenerConfig[] {
+  return ingressPortsOf(service)
+    .filter(isPublished)
+    .map((port) => ({
+      ...deriveListener(service, port, serving),
+      ...labelError(service, port),
+      ...reservedPortError(node, port.publishedPort, port.protocol),
+    }))
+}
+
+/**
+ * A task is dialled at the target port of its own spec, and only once that port has accepted a
+ * connection. If no task's port has, running tasks are tried anyway: some programs, such as passive
+ * FTP, listen too briefly for a probe to notice.
+ */
+function deriveListener(
+  service: ServiceView,
+  port: PortView,
+  serving: readonly ServingTask[],
+): ListenerConfig {
+  const protocol = port.protocol === 'udp' ? 'udp' : 'tcp'
+  const options = service.mesh.ingress.get(port.publishedPort) ?? defaultIngressOptions
+  const key = portKey(protocol, port.publishedPort)
+  const current = { targetPort: port.targetPort, proxyProtocol: options.proxyProtocol }
+  const open: Endpoint[] = []
+  const closed: Endpoint[] = []
+  let transparentTasks = 0
+  for (const task of serving) {
+    const { targetPort, proxyProtocol } = task.ports.mappings.get(key) ?? current
+    if (portsOfRecord(task.record).targets[targetPort] === undefined) continue
+    const endpoint = {
+      ...task.endpoint,
+      targetPort,
+      ...(proxyProtocol !== options.proxyProtocol && { proxyProtocol }),
+    }
+    if (task.canBeTransparent) transparentTasks++
+    const state = targetState(task, protocol, targetPort)
+    if (state === 'open') open.push(endpoint)
+    else if (state === 'closed') closed.push(endpoint)
+  }
+  const isFallback = open.length === 0
+  return {
+    protocol,
+    port: port.publishedPort,
+    serviceId: service.id,
+    serviceName: service.name,
+    options,
+    endpoints: isFallback ? closed : open,
+    ...(serving.length > 0 && {
+      clientAddress: clientAddressMode(options, transparentTasks, open.length + closed.length),
+    }),
+    ...(closed[0] !== undefined && {
+      closedTargets: { tasks: closed.length, targetPort: closed[0].targetPort, isFallback },
+    }),
+  }
+}
+
+function clientAddressMode(
+  options: IngressOptions,
+  transparentTasks: number,
+  tasks: number,
+): ClientAddressMode {
+  if (options.protocol === 'http') return 'header'
+  if (options.proxyProtocol !== 'none') return 'proxy-protocol'
+  if (!isTransparent(options) || transparentTasks === 0) return 'hidden'
+  return transparentTasks < tasks ? 'partly' : 'source'
+}
+
+/** Bounds the label text in an error, because a label value can be as long as a spec. */
+const maxLabelTextLength = 300
+
+/**
+ * A port with a malformed label stays closed: without its `listen` label, for example, it would open
+ * on addresses that it must not listen on.
+ */
+function labelError(
+  service: ServiceView,
+  { publishedPort }: PortView,
+): Pick<ListenerConfig, 'error'> {
+  const text = malformedLabelOf(service.mesh, publishedPort)?.text.slice(0, maxLabelTextLength)
+  if (text === undefined) return {}
+  return { error: `invalid label ${text} (try: service update --label-add or --label-rm)` }
+}
+
+/** A port that the node needs for the cluster stays closed. */
+function reservedPortError(
+  node: NodeView | undefined,
+  port: number,
+  protocol: string,
+): Pick<ListenerConfig, 'error'> {
+  const use = node === undefined ? null : findReservedUse(node, port, protocol)
+  return use === null ? {} : { error: `it is the ${use} of this node (try: publish another port)` }
+}
+
+const isPublished = (port: PortView): boolean => port.publishedPort > 0
+
+/** Includes dead nodes, because the ingress checks whether their data path still responds. */
+function derivePeers({ catalog, observed }: ClusterView, self: NodeId): Peer[] {
+  return nodesOf(catalog)
+    .filter((node) => node.id !== self)
+    .map((node) => {
+      const member = observed.members.get(node.id)
+      const isDead = member?.state === 'dead' || member?.state === 'left'
+      const address = member?.meta.dataPathAddress || node.mesh.DataPathAddress
+      return { node: node.id, hostname: node.hostname, address, ...(isDead && { isDead }) }
+    })
+    .sort((left, right) => (left.node < right.node ? -1 : 1))
+}
+
+/**
+ * Uses only the local agent's records: the node that runs a task decides on a peer's OPEN frame.
+ */
+function deriveLocalTasks({ catalog, observed }: ClusterView, self: NodeId): LocalTask[] {
+  const local: LocalTask[] = []
+  for (const [task, record] of observed.tasks.get(self) ?? []) {
+    if (hasEnded(record.state)) continue
+    if (!record.serving && !record.draining) continue
+    const { generation, draining, subnets = [] } = record
+    const ports = canBeTransparent(observed, self, record) ? transparentPorts(catalog, task) : []
+    local.push({
+      task,
+      generation,
+      draining,
+      targets: portsOfRecord(record).targets,
+      ...(ports.length > 0 && { transparent: { ports, subnets } }),
+    })
+  }
+  return local.sort((left, right) => (left.task < right.task ? -1 : 1))
+}
+
+/**
+ * Lists the target ports at which a task sees its clients' addresses. They do not depend on whether
+ * it is an endpoint, because other nodes still dial a task that has just begun to drain.
+ */
+function transparentPorts(catalog: ClusterView['catalog'], taskId: string): number[] {
+  const task = taskById(catalog, taskId)
+  const service = task && serviceById(catalog, task.serviceId)
+  if (task === undefined || service === undefined) return []
+  const { mappings } = portsOfTask(task.body)
+  const ports = ingressPortsOf(service).flatMap(({ protocol, publishedPort, targetPort }) => {
+    if (!isTransparent(service.mesh.ingress.get(publishedPort) ?? defaultIngressOptions)) return []
+    const key = portKey(protocol === 'udp' ? 'udp' : 'tcp', publishedPort)
+    return mappings.get(key)?.targetPort ?? targetPort
+  })
+  return [...new Set(ports)]
+}

@@ -1,0 +1,67 @@
+// Which tasks take traffic, for published ports and for the edge alike.
+import type { NodeId } from '#mesh/base/ids.ts'
+import { taskRecordOf, type ClusterView, type Observed, type TaskRecord } from '#model/observed.ts'
+import { portsOfRecord, portsOfTask, type TaskPorts } from '#model/task-ports.ts'
+import { tasksOfService } from '#model/task.ts'
+import type { NodeHealth } from './node-health.ts'
+import type { Endpoint } from '#wire/tables/route-table.ts'
+
+/** A task that runs, or is about to, on a node that is not down. */
+export interface ServingTask {
+  readonly endpoint: Omit<Endpoint, 'targetPort'>
+  readonly ports: TaskPorts
+  readonly record: TaskRecord
+  readonly canBeTransparent: boolean
+}
+
+/**
+ * Returns the state of a task's target port. `closed` means that the task runs, but the port has not
+ * accepted a connection yet. UDP cannot be probed, so its ports are open as soon as the task runs.
+ */
+export function targetState(
+  { record }: ServingTask,
+  protocol: 'tcp' | 'udp',
+  targetPort: number,
+): 'open' | 'closed' | 'unavailable' {
+  const { targets, closed } = portsOfRecord(record)
+  if (targets[targetPort] === undefined) return 'unavailable'
+  const isRunning = record.state === 'running'
+  if (protocol === 'udp' ? isRunning : !closed.has(targetPort)) return 'open'
+  return isRunning ? 'closed' : 'unavailable'
+}
+
+/** Whether the task can be dialled from a client's own address. */
+export const canBeTransparent = (observed: Observed, node: NodeId, record: TaskRecord): boolean =>
+  record.subnets !== undefined && observed.nodes.get(node)?.keepsClientAddresses === true
+
+const hasTargets = ({ targets }: TaskRecord): boolean => Object.keys(targets).length > 0
+
+/** Returns the tasks of a service that may get traffic. */
+export type ServingTasks = (serviceId: string) => readonly ServingTask[]
+
+/** Lists the tasks of a service that may get traffic, in the order of their ids. */
+export function servingTasksOf(
+  { catalog, observed }: ClusterView,
+  serviceId: string,
+  nodeHealth: (node: NodeId) => NodeHealth,
+): ServingTask[] {
+  const serving: ServingTask[] = []
+  // A record may be stale. The catalog decides the task's service, node and generation, and
+  // whether it should still run.
+  for (const task of tasksOfService(catalog, serviceId)) {
+    const { id, node, generation, slot } = task
+    const record = taskRecordOf(observed, task)
+    if (node === null || !task.isRunnable || record?.generation !== generation) continue
+    if (!record.serving || record.draining || !hasTargets(record)) continue
+    const health = nodeHealth(node)
+    if (health === 'down') continue
+    const preferred = health === 'healthy'
+    serving.push({
+      endpoint: { task: id, node, generation, preferred, ...(slot > 0 && { slot }) },
+      ports: portsOfTask(task.body),
+      record,
+      canBeTransparent: canBeTransparent(observed, node, record),
+    })
+  }
+  return serving.sort((left, right) => (left.endpoint.task < right.endpoint.task ? -1 : 1))
+}

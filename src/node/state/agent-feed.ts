@@ -1,0 +1,82 @@
+// Supplies this node's agent with its assigned tasks and its certificate.
+
+import { sleep, type Clock } from '#mesh/base/clock.ts'
+import { MeshError } from '#mesh/base/mesh-error.ts'
+import type { StoredObject } from '#mesh/catalog/types.ts'
+import { issuerOfNode, type NodeIdentity } from '#mesh/identity/node-identity.ts'
+import type { MeshNode } from '#mesh/node/mesh-node.ts'
+import type { Agent } from '../agent/agent.ts'
+import type { TlsInfo } from '#model/docker.ts'
+import { tasksByNode } from '#model/task.ts'
+import { coalesce, type ClusterStore } from './cluster-store.ts'
+
+/** Dependencies of `feedAgent`. */
+export interface AgentFeedDeps {
+  readonly node: Pick<MeshNode, 'self' | 'role' | 'barrier' | 'isCurrent'>
+  readonly store: ClusterStore
+  readonly clock: Clock
+  /** Aborts the wait for a current catalog, which never ends without a quorum. */
+  readonly signal?: AbortSignal
+}
+
+/** Minimum time between two updates of the agent. */
+const coalesceMs = 10
+const barrierRetryMs = 500
+/** A reachable manager has responded within this time. */
+const managerTimeoutMs = 4000
+
+/**
+ * Passes this node's tasks to the agent once the catalog is current, and again after every change.
+ *
+ * A catalog that was only read from disk must not be used for that: the containers of newer tasks
+ * would look orphaned and be removed. If no manager responds in time, the agent only resumes the
+ * tasks that were known before the restart.
+ */
+export async function feedAgent(agent: Agent, deps: AgentFeedDeps): Promise<void> {
+  const { node, store, clock, signal } = deps
+  const assignedTasks = (): readonly StoredObject[] =>
+    store.view.catalog.lookup(tasksByNode, node.self)
+  const cancel = clock.after(managerTimeoutMs, () => agent.resume(assignedTasks()))
+  await waitForCurrentCatalog(deps)
+  cancel()
+  if (signal?.aborted === true) return
+  const update = coalesce(clock, coalesceMs, () => agent.update(assignedTasks()))
+  store.onChange(update)
+  update()
+}
+
+async function waitForCurrentCatalog({ node, store, clock, signal }: AgentFeedDeps): Promise<void> {
+  while (signal?.aborted !== true) {
+    try {
+      if (node.role === 'manager') await node.barrier()
+      if (node.isCurrent && store.view.catalog.index > 0) return
+    } catch (error) {
+      if (!(error instanceof MeshError)) throw error
+    }
+    await sleep(clock, barrierRetryMs)
+  }
+}
+
+/** Passes the issuer of this node's certificate to the agent, now and after every renewal. */
+export function feedCertificate(
+  agent: Agent,
+  node: Pick<MeshNode, 'identity' | 'onIdentity'>,
+): void {
+  agent.setCertificate(tlsInfoOf(node.identity))
+  node.onIdentity((identity) => agent.setCertificate(tlsInfoOf(identity)))
+}
+
+/**
+ * Returns the `TLSInfo` of Docker's node description: the trust root and the certificate's issuer.
+ */
+function tlsInfoOf(identity: NodeIdentity): TlsInfo {
+  const issuer = issuerOfNode(identity)
+  return {
+    TrustRoot: identity.caCertificatesPem.join(''),
+    CertIssuerSubject: base64(issuer?.subject),
+    CertIssuerPublicKey: base64(issuer?.publicKey),
+  }
+}
+
+const base64 = (bytes: Uint8Array | undefined): string =>
+  bytes === undefined ? '' : Buffer.from(bytes).toString('base64')

@@ -1,0 +1,166 @@
+import type { Clock } from '#mesh/base/clock.ts'
+import type { NodeId } from '#mesh/base/ids.ts'
+import type { Json } from '#mesh/base/json.ts'
+import { Revision } from '#mesh/base/revision.ts'
+import { CatalogView } from '#mesh/catalog/catalog-view.ts'
+import type { DiscoveryRecord } from '#mesh/discovery/types.ts'
+import type { Member } from '#mesh/membership/types.ts'
+import type { MeshNode } from '#mesh/node/mesh-node.ts'
+import type {
+  ClusterView,
+  ContainerRecord,
+  NodeContact,
+  NodeRecord,
+  ObservedKey,
+  TaskRecord,
+} from '#model/observed.ts'
+import { tasksByNode, tasksByService } from '#model/task.ts'
+import { decodeContainerRecord, decodeNodeRecord, decodeTaskRecord } from '#wire/records.ts'
+
+const taskIndexes = [tasksByNode, tasksByService]
+const taskPrefix = 'task/'
+const containerPrefix = 'container/'
+/** A container id is longer than a task id, so that a record cannot pass for a task. */
+const containerKey = /^container\/[0-9a-f]{64}$/
+
+/**
+ * This node's current view of the cluster. It combines the replicated catalog with observed state:
+ * gossiped records, SWIM membership, and data path and manager probes.
+ *
+ * It is level-triggered: listeners learn only that something changed, and read `view` again. Its
+ * revisions tell them what.
+ */
+export class ClusterStore implements Disposable {
+  readonly #catalog = new CatalogView()
+  readonly #members = new Map<NodeId, Member>()
+  /** By publishing node, then by task id, so that no node can overwrite another node's record. */
+  readonly #tasks = new Map<NodeId, Map<string, TaskRecord>>()
+  readonly #containers = new Map<NodeId, Map<string, ContainerRecord>>()
+  readonly #nodes = new Map<NodeId, NodeRecord>()
+  readonly #dataPath = new Map<NodeId, boolean>()
+  readonly #contacts = new Map<NodeId, NodeContact>()
+  readonly #listeners = new Set<() => void>()
+  readonly #unsubscribes: readonly (() => void)[]
+  #revision = new Revision<ObservedKey>()
+
+  constructor(node: Pick<MeshNode, 'watchCatalog' | 'watchMembers' | 'watchRecords'>) {
+    this.#unsubscribes = [
+      node.watchCatalog((delta) => {
+        this.#catalog.apply(delta)
+        // The first lookup builds an index in one go. That must not wait until this node leads.
+        if (delta.reset) for (const index of taskIndexes) this.#catalog.lookup(index, '')
+        this.#notify()
+      }),
+      node.watchMembers((members) => {
+        for (const member of members) this.#members.set(member.id, member)
+        this.#notify(members.map(({ id }) => ({ map: 'members', node: id })))
+      }),
+      node.watchRecords((records) => {
+        this.#notify(records.flatMap((record) => this.#applyRecord(record) ?? []))
+      }),
+    ]
+  }
+
+  /** A live view, not a snapshot: its maps change with the store. */
+  get view(): ClusterView {
+    return {
+      catalog: this.#catalog,
+      observed: {
+        members: this.#members,
+        tasks: this.#tasks,
+        containers: this.#containers,
+        nodes: this.#nodes,
+        dataPath: this.#dataPath,
+        contacts: this.#contacts,
+        revision: this.#revision,
+      },
+    }
+  }
+
+  /** Calls `listener` after each change. Returns a function that unsubscribes it. */
+  onChange(listener: () => void): () => void {
+    this.#listeners.add(listener)
+    return () => this.#listeners.delete(listener)
+  }
+
+  /** Records whether this node's ingress reaches the data path of `node`. */
+  setDataPath(node: NodeId, isReachable: boolean): void {
+    if (this.#dataPath.get(node) === isReachable) return
+    this.#dataPath.set(node, isReachable)
+    this.#notify([{ map: 'dataPath', node }])
+  }
+
+  /** Records the results of this node's probes of other nodes. */
+  setContacts(changed: readonly (NodeContact & { readonly node: NodeId })[]): void {
+    for (const { node, ...contact } of changed) this.#contacts.set(node, contact)
+    if (changed.length > 0) this.#notify(changed.map(({ node }) => ({ map: 'contacts', node })))
+  }
+
+  [Symbol.dispose](): void {
+    for (const unsubscribe of this.#unsubscribes) unsubscribe()
+    this.#listeners.clear()
+  }
+
+  #applyRecord(record: DiscoveryRecord): ObservedKey | null {
+    const { node, key } = record
+    if (key === 'node/status') return this.#applyNodeRecord(record)
+    if (key.startsWith(taskPrefix)) {
+      return {
+        map: 'tasks',
+        node,
+        id: applyKeyed(this.#tasks, record, taskPrefix, decodeTaskRecord),
+      }
+    }
+    if (!containerKey.test(key)) return null
+    const id = applyKeyed(this.#containers, record, containerPrefix, decodeContainerRecord)
+    return { map: 'containers', node, id }
+  }
+
+  #applyNodeRecord(record: DiscoveryRecord): ObservedKey {
+    const decoded = record.value === null ? null : decodeNodeRecord(record.value)
+    if (decoded === null) this.#nodes.delete(record.node)
+    else this.#nodes.set(record.node, decoded)
+    return { map: 'nodes', node: record.node }
+  }
+
+  #notify(changed: readonly ObservedKey[] = []): void {
+    this.#revision = this.#revision.after(changed)
+    for (const listener of this.#listeners) listener()
+  }
+}
+
+/** Stores a record under its node and the id after `prefix`, or deletes it if it has no valid value. Returns that id. */
+function applyKeyed<Value>(
+  byNode: Map<NodeId, Map<string, Value>>,
+  { node, key, value }: DiscoveryRecord,
+  prefix: string,
+  decode: (json: Json) => Value | null,
+): string {
+  const id = key.slice(prefix.length)
+  const decoded = value === null ? null : decode(value)
+  const ofNode = byNode.getOrInsertComputed(node, () => new Map())
+  if (decoded === null) ofNode.delete(id)
+  else ofNode.set(id, decoded)
+  if (ofNode.size === 0) byNode.delete(node)
+  return id
+}
+
+/**
+ * Returns a function that schedules `action` and merges calls. The action runs on a timer, never
+ * synchronously. A pause of `minIntervalMs` follows each run, so a slow action leaves time for others.
+ */
+export function coalesce(clock: Clock, minIntervalMs: number, action: () => void): () => void {
+  let lastRunMs = -minIntervalMs
+  let isWaiting = false
+  return () => {
+    if (isWaiting) return
+    isWaiting = true
+    const waitMs = Math.max(0, lastRunMs + minIntervalMs - clock.monotonicMs())
+    clock.after(waitMs, () => {
+      isWaiting = false
+      lastRunMs = clock.monotonicMs()
+      action()
+      lastRunMs = clock.monotonicMs()
+    })
+  }
+}

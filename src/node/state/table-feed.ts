@@ -1,0 +1,192 @@
+import type { Clock } from '#mesh/base/clock.ts'
+import type { NodeId } from '#mesh/base/ids.ts'
+import { jsonEqual } from '#model/json-equal.ts'
+import type { ClusterView } from '#model/observed.ts'
+import { tasksOfNode } from '#model/task.ts'
+import type { RouteInput } from '../routing/change-tracker.ts'
+import { NetworkDeriver, refreshNetworks } from '../routing/derive-networks.ts'
+import { RouteDeriver } from '../routing/derive-routes.ts'
+import type { NetworkTable } from '#wire/tables/network-table.ts'
+import { FlapDamper } from '../routing/node-health.ts'
+import type { RouteTable } from '#wire/tables/route-table.ts'
+import { coalesce, type ClusterStore } from './cluster-store.ts'
+
+/** Dependencies of a `TableFeed`. */
+export interface TableFeedDeps {
+  readonly self: NodeId
+  readonly store: ClusterStore
+  readonly clock: Clock
+  /** Whether the catalog was updated since this daemon started, and not only read from disk. */
+  readonly isCurrent: () => boolean
+  /**
+   * Delay of the first table. It lets task records arrive before an adopted ingress loses its old
+   * table. If it is not 0, the first route table also waits for the records of this node's tasks.
+   */
+  readonly initialDelayMs: number
+  /** Whether the cluster has confirmed the catalog. Without a quorum, it has not. */
+  readonly isConfirmed: () => boolean
+  /** The last network table of the previous daemon, if its ingress was still running. */
+  readonly inheritedNetworks: NetworkTable | null
+}
+
+/**
+ * After this time without a manager, routes are derived from the catalog that was read from disk.
+ */
+const managerTimeoutMs = 3000
+/** A confirmed catalog that stays behind for this long was restored from an earlier state. */
+const catchUpTimeoutMs = 3000
+/** How long an adopted ingress keeps its routes while the agent has not reported every task. */
+const agentTimeoutMs = 20_000
+/** Minimum time between two tables. */
+const coalesceMs = 20
+/** As a safety net, the routes of this many services are recomputed in each period, in turn. */
+const resyncServices = 100
+const resyncPeriodMs = 10_000
+
+/**
+ * Derives the route table and the network table after every change of the store, and passes each on
+ * if it differs. It sends nothing before there is a catalog, so an ingress that outlived its daemon
+ * keeps its tables.
+ */
+export class TableFeed implements Disposable {
+  readonly #deps: TableFeedDeps
+  readonly #scheduleUpdate: () => void
+  #unsubscribe = (): void => {}
+  #startAtMs = Infinity
+  #managerDeadlineMs = Infinity
+  #agentDeadlineMs = 0
+  /** Starts at the wall-clock time, so that it exceeds the versions that an earlier daemon sent. */
+  #version: number
+  readonly #health = new FlapDamper()
+  readonly #routeDeriver = new RouteDeriver()
+  /** Null until the catalog has caught up with the last network table. */
+  #networkDeriver: NetworkDeriver | null = null
+  /** The services that the next update recomputes in any case. */
+  #rechecked: readonly string[] = []
+  #recheckedUpTo = 0
+  #cancelResync = (): void => {}
+  readonly #last: Partial<Record<'routes' | 'networks', object>> = {}
+  #networks: NetworkTable | null = null
+  readonly #networkListeners = new Set<(table: NetworkTable) => void>()
+  readonly #routeListeners = new Set<(table: RouteTable) => void>()
+  #catchUpDeadlineMs: number | null = null
+  #cancelRecheck = (): void => {}
+  #cancelAgentTimeout = (): void => {}
+
+  constructor(deps: TableFeedDeps) {
+    this.#deps = deps
+    this.#version = deps.clock.nowMs()
+    this.#scheduleUpdate = coalesce(deps.clock, coalesceMs, () => this.#update())
+  }
+
+  start(): void {
+    const { clock, store, initialDelayMs } = this.#deps
+    this.#startAtMs = clock.monotonicMs() + initialDelayMs
+    this.#managerDeadlineMs = clock.monotonicMs() + managerTimeoutMs
+    if (initialDelayMs > 0) {
+      this.#agentDeadlineMs = clock.monotonicMs() + agentTimeoutMs
+      this.#cancelAgentTimeout = clock.after(agentTimeoutMs, this.#scheduleUpdate)
+    }
+    this.#unsubscribe = store.onChange(this.#scheduleUpdate)
+    this.#cancelResync = clock.every(resyncPeriodMs, () => this.#resync())
+    for (const delayMs of [initialDelayMs, managerTimeoutMs])
+      clock.after(delayMs, this.#scheduleUpdate)
+  }
+
+  /** The latest network table, or null before the first. */
+  get networks(): NetworkTable | null {
+    return this.#networks
+  }
+
+  /**
+   * Calls `listener` with the latest network table, if there is one, and then with every new one.
+   * Returns a function that unsubscribes it.
+   */
+  onNetworks(listener: (table: NetworkTable) => void): () => void {
+    this.#networkListeners.add(listener)
+    if (this.#networks !== null) listener(this.#networks)
+    return () => void this.#networkListeners.delete(listener)
+  }
+
+  /** Calls `listener` with every new route table. Subscribe before `start`. */
+  onRoutes(listener: (table: RouteTable) => void): () => void {
+    this.#routeListeners.add(listener)
+    return () => void this.#routeListeners.delete(listener)
+  }
+
+  [Symbol.dispose](): void {
+    this.#unsubscribe()
+    this.#cancelRecheck()
+    this.#cancelAgentTimeout()
+    this.#cancelResync()
+  }
+
+  #resync(): void {
+    const services = this.#deps.store.view.catalog.list('service')
+    const from = this.#recheckedUpTo < services.length ? this.#recheckedUpTo : 0
+    this.#recheckedUpTo = from + resyncServices
+    this.#rechecked = services.slice(from, this.#recheckedUpTo).map(({ id }) => id)
+    if (this.#rechecked.length > 0) this.#scheduleUpdate()
+  }
+
+  #update(): void {
+    const { store, self, clock, isCurrent } = this.#deps
+    const { view } = store
+    const nowMs = clock.monotonicMs()
+    if (view.catalog.index === 0 || nowMs < this.#startAtMs) return
+    if (!isCurrent() && nowMs < this.#managerDeadlineMs) return
+    this.#cancelRecheck()
+    // The damper may hold a change of health back, which then needs another update.
+    const waitMs = this.#health.update(view.observed, nowMs)
+    if (waitMs !== null) this.#cancelRecheck = clock.after(waitMs, this.#scheduleUpdate)
+    const input = { view, self, version: 0, health: this.#health }
+    // Networks come first: a route may lead to a task on a network that is new to this node.
+    const networks = this.#ifChanged('networks', this.#deriveNetworks(input))
+    if (networks !== null) {
+      this.#networks = networks
+      for (const listener of this.#networkListeners) listener(networks)
+    }
+    if (nowMs < this.#agentDeadlineMs && hasUnreportedTask(view, self)) return
+    this.#agentDeadlineMs = 0
+    const routes = this.#ifChanged('routes', this.#routeDeriver.derive(input, this.#rechecked))
+    this.#rechecked = []
+    if (routes !== null) for (const listener of this.#routeListeners) listener(routes)
+  }
+
+  /**
+   * The catalog on disk lacks the last changes before a crash, and without a quorum it stays so. The
+   * previous table then knows more, and only its states are updated.
+   */
+  #deriveNetworks(input: RouteInput): NetworkTable {
+    const { self, clock, isConfirmed, inheritedNetworks: inherited } = this.#deps
+    const previous = this.#networks ?? (inherited?.self === self ? inherited : null)
+    const derive = (): NetworkTable =>
+      (this.#networkDeriver ??= new NetworkDeriver(previous)).derive(input)
+    if (previous === null || input.view.catalog.index >= (previous.catalogIndex ?? 0))
+      return derive()
+    if (this.#catchUpDeadlineMs === null && isConfirmed()) {
+      this.#catchUpDeadlineMs = clock.monotonicMs() + catchUpTimeoutMs
+      clock.after(catchUpTimeoutMs, this.#scheduleUpdate)
+    }
+    const isRestored = clock.monotonicMs() >= (this.#catchUpDeadlineMs ?? Infinity)
+    if (isRestored) return derive()
+    this.#networkDeriver = null
+    return refreshNetworks(input, previous)
+  }
+
+  /** Returns the table with the next version, or null if it equals the last one of its kind. */
+  #ifChanged<Table extends object>(kind: 'routes' | 'networks', table: Table): Table | null {
+    // The comparison skips parts that kept their identity, such as thousands of routes.
+    const comparable = { ...table, catalogIndex: undefined }
+    const isSame = jsonEqual(this.#last[kind], comparable)
+    this.#last[kind] = comparable
+    return isSame ? null : { ...table, version: ++this.#version }
+  }
+}
+
+/** A restarted agent reports a task only after it has a catalog and has inspected the container. */
+const hasUnreportedTask = ({ catalog, observed }: ClusterView, self: NodeId): boolean =>
+  tasksOfNode(catalog, self).some(
+    ({ id, isRunnable, body }) =>
+      isRunnable && body.Status.State === 'running' && observed.tasks.get(self)?.has(id) !== true,
+  )

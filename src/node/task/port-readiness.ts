@@ -1,0 +1,129 @@
+import { formatPortList, type PortList } from '#model/port-list.ts'
+
+/** Connects in flight at once for one task. */
+const maxBatchSize = 64
+const minPauseMs = 100
+/** Longest pause between two sweeps, per batch in a sweep and in total. */
+const maxPausePerBatchMs = 5_000
+const maxPauseMs = 60_000
+/** The pause grows with the task's age, so a port is noticed at most 5 % late. */
+const pausePerAge = 1 / 20
+const maxListedLength = 60
+/** A port is part of a closed range if this many ports within that distance of it are closed too. */
+const rangeNeighbors = 3
+
+/**
+ * Tracks which TCP target ports of one task have accepted a connection. A port is probed until it
+ * accepts once, and never again: later failures are for the ingress and the health check to handle.
+ *
+ * A range of closed ports beside an open port may be opened on demand, for one connection each, as
+ * in passive FTP. Such a port must accept twice in a row, and `stopProbingRanges` ends its probes.
+ */
+export class PortReadiness {
+  /** In the order in which they are probed next. */
+  readonly #closed: Set<number>
+  /** Closed ports that are no longer probed. */
+  readonly #onDemand = new Set<number>()
+  readonly #acceptedOnce = new Set<number>()
+  #awaited: readonly number[]
+  #hasOpenPort = false
+  #probedInSweep = 0
+
+  /**
+   * @param probed - All TCP target ports.
+   * @param awaited - The ports that must accept before the task is `running`.
+   */
+  constructor(probed: readonly number[], awaited: readonly number[]) {
+    this.#closed = new Set(probed)
+    this.#awaited = awaited
+  }
+
+  get hasClosedPort(): boolean {
+    return this.#closed.size > 0
+  }
+
+  get hasPortToProbe(): boolean {
+    return this.#closed.size > this.#onDemand.size
+  }
+
+  get hasOpenPort(): boolean {
+    return this.#hasOpenPort
+  }
+
+  /** Whether a port that the task's predecessor served is still closed. */
+  get isAwaiting(): boolean {
+    return this.#awaited.some((port) => this.#closed.has(port))
+  }
+
+  get closedPorts(): PortList {
+    return formatPortList(this.#closed)
+  }
+
+  /** The ports to probe next. */
+  get batch(): number[] {
+    return [...this.#closed].filter((port) => !this.#onDemand.has(port)).slice(0, maxBatchSize)
+  }
+
+  /** Names the closed ports for the operator; empty if there are none. */
+  get warning(): string {
+    if (this.#closed.size === 0) return ''
+    const list = this.closedPorts
+    if (this.#closed.size === 1) {
+      return `target port ${list} is closed: nothing in the task listens on 0.0.0.0:${list}`
+    }
+    const cut = list.lastIndexOf(',', maxListedLength)
+    const listed = list.length <= maxListedLength ? list : `${list.slice(0, cut)},…`
+    return `target ports ${listed} are closed: nothing in the task listens on them`
+  }
+
+  /** Follows a change of the spec: ports that are no longer published are not probed or awaited. */
+  retain(probed: readonly number[], awaited: readonly number[]): void {
+    const kept = new Set(probed)
+    for (const ports of [this.#closed, this.#onDemand]) {
+      for (const port of ports) if (!kept.has(port)) ports.delete(port)
+    }
+    this.#awaited = awaited
+  }
+
+  /** Records the result of one batch. Ports that refused move to the end of the queue. */
+  record(accepted: readonly number[], refused: readonly number[]): void {
+    if (this.#isSweepComplete) this.#probedInSweep = 0
+    const open = accepted.filter(
+      (port) => refused.length === 0 || this.#acceptedOnce.has(port) || !this.#mayBeOnDemand(port),
+    )
+    this.#acceptedOnce.clear()
+    for (const port of open) if (this.#closed.delete(port)) this.#hasOpenPort = true
+    // These stay at the front of the queue, so the next batch repeats them.
+    for (const port of accepted) if (this.#closed.has(port)) this.#acceptedOnce.add(port)
+    for (const port of refused) if (this.#closed.delete(port)) this.#closed.add(port)
+    this.#probedInSweep += refused.length
+  }
+
+  /** Stops probing closed ranges, because a probe would consume a listener meant for a client. */
+  stopProbingRanges(): void {
+    // Wait for the end of the sweep, or some ports that listen would never be probed.
+    if (!this.#isSweepComplete) return
+    for (const port of this.#closed) if (this.#mayBeOnDemand(port)) this.#onDemand.add(port)
+  }
+
+  /** How long to wait before the next batch, `ageMs` after the container started. */
+  pauseMs(ageMs: number): number {
+    if (!this.#isSweepComplete) return minPauseMs
+    const batches = Math.ceil(this.#closed.size / maxBatchSize)
+    const limitMs = Math.min(maxPauseMs, batches * maxPausePerBatchMs)
+    return Math.max(minPauseMs, Math.min(limitMs, Math.round(ageMs * pausePerAge)))
+  }
+
+  get #isSweepComplete(): boolean {
+    return this.#probedInSweep >= this.#closed.size - this.#onDemand.size
+  }
+
+  #mayBeOnDemand(port: number): boolean {
+    if (!this.#hasOpenPort) return false
+    let closed = 0
+    for (let near = port - rangeNeighbors; near <= port + rangeNeighbors; near++) {
+      if (near !== port && this.#closed.has(near)) closed++
+    }
+    return closed >= rangeNeighbors
+  }
+}

@@ -1,0 +1,547 @@
+import { unreachable } from '#mesh/base/assert.ts'
+import { backoffMs } from '#mesh/base/backoff.ts'
+import type { ContainerStatus } from '#model/container-status.ts'
+import type { DesiredState, TaskState } from '#model/docker.ts'
+import { jsonEqual } from '#model/json-equal.ts'
+import { packTargets } from '#model/task-ports.ts'
+import { compareTaskStates, hasEnded, isRunnable } from '#model/task.ts'
+import { PortReadiness } from './port-readiness.ts'
+import type { TaskEffect, TaskInput, TaskReport } from './task-io.ts'
+import {
+  containerRemoved,
+  disconnected,
+  failed,
+  rejected,
+  restarted,
+  socketLost,
+  resultOfExit,
+  shutdown,
+  unhealthy,
+  withoutOutput,
+  type TaskResult,
+} from './task-result.ts'
+
+/**
+ * The machine's internal state, which is finer than the published `TaskState`. `creating`,
+ * `starting`, `draining`, `stopping` and `removing` wait for the result of an effect. A change of
+ * the desired state during that wait is acted on when the result arrives.
+ */
+type Phase =
+  /** The container has not been inspected yet. */
+  | 'unknown'
+  | 'creating'
+  /** The image could not be pulled, and a retry is scheduled. */
+  | 'backing-off'
+  | 'created'
+  | 'starting'
+  /** The container runs, but its health check or its ports are not ready. */
+  | 'awaiting-ready'
+  | 'running'
+  | 'draining'
+  | 'stopping'
+  /** The task is in a terminal state. Its container is kept until the task is deleted. */
+  | 'terminated'
+  | 'removing'
+  | 'removed'
+
+/** What a `TaskMachine` needs to know of its task. */
+export interface TaskMachineOptions {
+  readonly desired: DesiredState
+  /** The task's state in the catalog, which may have been reported by an earlier daemon. */
+  readonly lastState: TaskState
+  /** Whether the ingress dials the task, which must then be drained before it stops. */
+  readonly hasPorts: boolean
+  /** Whether other containers can connect to the task, which must then be drained too. */
+  readonly hasOverlays?: boolean
+  /** Whether the task receives secrets. Its output then stays out of its status. */
+  readonly hasSecrets?: boolean
+  /** The TCP target ports. Each gets traffic once it has accepted a connection. */
+  readonly probedPorts: readonly number[]
+  /** The ports that the predecessor served. The task is not `running` until all of them accept. */
+  readonly awaitedPorts: readonly number[]
+  /** After this time the task is `running` although `awaitedPorts` are closed. May be infinite. */
+  readonly maxAwaitMs: number
+}
+
+const pausedMessage = 'container is paused'
+const slowStartMessage = 'the engine is still starting the container; a volume may be slow to mount'
+
+/** After these retries the task is rejected, because another node may reach the registry. */
+const maxCreateRetries = 4
+const initialCreateRetryMs = 1_000
+
+/** After this time a task is `running` although its ports are closed, unless it awaits some. */
+const maxPortWaitMs = 30_000
+/** A starting task reports its closed ports after this time; a running one does so at once. */
+const portWarningAfterMs = 5_000
+/** Bounds the size of a record. The leader takes the remaining ones from the task's spec. */
+const maxReportedHostPorts = 64
+
+/**
+ * The life cycle of one task on its node, as a pure state machine: `step` takes an event and
+ * returns effects.
+ *
+ * As in SwarmKit, a task is created once, started once and never restarted. The machine saves
+ * nothing: a new daemon recovers the state from the catalog and the container, which it adopts.
+ */
+export class TaskMachine {
+  readonly #options: TaskMachineOptions
+  readonly #ports: PortReadiness
+  /** When this daemon first saw the container running. */
+  #startedAtMs = 0
+  #isSlowToListen = false
+  #isRecordTooLarge = false
+  #hasProcessExited = false
+  #desired: DesiredState
+  #isUnassigned = false
+  #isDaemonStopping = false
+  #phase: Phase = 'unknown'
+  #container: ContainerStatus | null = null
+  #createFailures = 0
+  #state: TaskState
+  #message = ''
+  #err = ''
+  /**
+   * The result to report once the container has stopped; null unless the machine is stopping it.
+   */
+  #pendingResult: TaskResult | null = null
+  #lastReport: TaskReport | null = null
+
+  constructor(options: TaskMachineOptions) {
+    this.#options = options
+    this.#ports = new PortReadiness(options.probedPorts, options.awaitedPorts)
+    this.#desired = options.desired
+    this.#state = options.lastState
+  }
+
+  /** Whether a container of the task runs, or a request for one is in progress. */
+  get isActive(): boolean {
+    return !['unknown', 'backing-off', 'created', 'terminated', 'removed'].includes(this.#phase)
+  }
+
+  /**
+   * Whether there are closed ports to probe. With a health check, probing begins once it passes.
+   */
+  get shouldProbe(): boolean {
+    return this.#isUp && this.#isHealthy && !this.#hasProcessExited && this.#ports.hasPortToProbe
+  }
+
+  /** The next ports to probe, each with its `host:port`, or undefined if it has no address. */
+  get probeTargets(): readonly (readonly [port: number, address: string | undefined])[] {
+    return this.#ports.batch.map((port) => [port, this.#container?.targets[port]])
+  }
+
+  /** How long to wait before the next probes. */
+  probePauseMs(nowMs: number): number {
+    return this.#ports.pauseMs(nowMs - this.#startedAtMs)
+  }
+
+  /**
+   * Applies one event at the monotonic time `nowMs`. A result that arrives after its phase has
+   * ended is ignored.
+   */
+  step(input: TaskInput, nowMs: number): TaskEffect[] {
+    switch (input.kind) {
+      case 'desired':
+        this.#desired = input.desired
+        return this.#reconcile()
+      case 'unassigned':
+        this.#isUnassigned = true
+        return this.#reconcile()
+      case 'daemon-stopping':
+        this.#isDaemonStopping = true
+        return this.#reconcile()
+      case 'resync':
+        return this.#resync(input.container, nowMs)
+      case 'inspected':
+        return this.#onInspection(input.container, nowMs)
+      case 'process-exited':
+        return this.#onProcessExited()
+      case 'created':
+        return this.#phase === 'creating' ? this.#onCreated(input.container) : []
+      case 'progress':
+        return this.#phase === 'creating' ? this.#report('preparing', input.text) : []
+      case 'create-failed':
+        return this.#phase === 'creating' ? this.#onCreateFailed(input) : []
+      case 'retry-due':
+        return this.#phase === 'backing-off' ? this.#create() : []
+      case 'started':
+        return this.#phase === 'starting' ? this.#onStarted(input.container, nowMs) : []
+      case 'start-slow':
+        return this.#phase === 'starting' ? this.#report('starting', slowStartMessage) : []
+      case 'start-failed':
+        return this.#phase === 'starting' ? this.#terminate(failed(input.reason)) : []
+      case 'probed':
+        if (!this.shouldProbe) return []
+        this.#ports.record(input.accepted, input.refused)
+        return this.#checkPorts(nowMs)
+      case 'ports-changed':
+        this.#ports.retain(input.probedPorts, input.awaitedPorts)
+        return this.#isUp && this.#isHealthy ? this.#checkPorts(nowMs) : []
+      case 'record-too-large':
+        return this.#onRecordTooLarge()
+      case 'drained':
+        return this.#phase === 'draining' ? this.#stop() : []
+      case 'stopped':
+        return this.#phase === 'stopping' ? this.#onStopped(input.container) : []
+      case 'removed':
+        return this.#phase === 'removing' ? this.#withdraw() : []
+      default:
+        return unreachable(input)
+    }
+  }
+
+  get #isUp(): boolean {
+    return this.#phase === 'awaiting-ready' || this.#phase === 'running'
+  }
+
+  /** Also true without a health check. */
+  get #isHealthy(): boolean {
+    return this.#container?.health === 'none' || this.#container?.health === 'healthy'
+  }
+
+  /** A starting task already serves the ports that are open. */
+  get #isServing(): boolean {
+    if (this.#hasProcessExited) return false
+    return (
+      this.#phase === 'running' || (this.#phase === 'awaiting-ready' && this.#ports.hasOpenPort)
+    )
+  }
+
+  get #shouldStop(): boolean {
+    return this.#isUnassigned || this.#isDaemonStopping || !isRunnable(this.#desired)
+  }
+
+  /** Takes the next step towards the desired state, unless an effect is in progress. */
+  #reconcile(): TaskEffect[] {
+    switch (this.#phase) {
+      case 'created':
+        if (this.#shouldStop) return this.#isDaemonStopping ? [] : this.#terminate(shutdown)
+        return this.#desired === 'running' ? this.#start() : []
+      case 'awaiting-ready':
+      case 'running':
+        return this.#shouldStop ? this.#drainAndStop(this.#requestedResult()) : []
+      case 'terminated':
+        return this.#isUnassigned ? this.#remove() : []
+      case 'creating':
+        return this.#shouldStop ? [{ kind: 'cancel-create' }] : []
+      case 'backing-off':
+        return this.#shouldStop ? this.#terminate(this.#requestedResult()) : []
+      case 'unknown':
+      case 'starting':
+      case 'draining':
+      case 'stopping':
+      case 'removing':
+      case 'removed':
+        return []
+      default:
+        return unreachable(this.#phase)
+    }
+  }
+
+  /** A task that stops with its daemon is reported as failed, so that the leader replaces it. */
+  #requestedResult(): TaskResult {
+    const needsReplacement =
+      this.#isDaemonStopping && !this.#isUnassigned && isRunnable(this.#desired)
+    return needsReplacement ? failed('the daemon of its node was stopped') : shutdown
+  }
+
+  /** Repeats the effect that got no response, unless the container shows that it succeeded. */
+  #resync(container: ContainerStatus | null, nowMs: number): TaskEffect[] {
+    switch (this.#phase) {
+      case 'unknown':
+        return this.#adopt(container, nowMs)
+      case 'creating':
+        return container === null ? [{ kind: 'create' }] : this.#onCreated(container)
+      case 'starting':
+        if (container === null || container.started) return this.#onStarted(container, nowMs)
+        return [{ kind: 'start', containerId: container.id }]
+      case 'stopping':
+        if (container?.running !== true) return this.#onStopped(container)
+        return [{ kind: 'stop', containerId: container.id }]
+      case 'removing':
+        this.#container = container
+        return this.#remove()
+      case 'backing-off':
+        return container === null ? [] : this.#onCreated(container)
+      case 'awaiting-ready':
+      case 'created':
+      case 'running':
+      case 'draining':
+      case 'terminated':
+      case 'removed':
+        return this.#onInspection(container, nowMs)
+      default:
+        return unreachable(this.#phase)
+    }
+  }
+
+  #onInspection(container: ContainerStatus | null, nowMs: number): TaskEffect[] {
+    switch (this.#phase) {
+      case 'created':
+        // `docker container prune` removes containers that wait to start. The task has not failed.
+        if (container === null) return this.#recreate()
+        return container.started ? this.#onStarted(container, nowMs) : []
+      case 'awaiting-ready':
+      case 'running':
+      case 'draining':
+        return this.#checkContainer(container)
+      case 'terminated':
+        return this.#checkTerminated(container)
+      case 'unknown':
+      case 'creating':
+      case 'backing-off':
+      case 'starting':
+      case 'stopping':
+      case 'removing':
+      case 'removed':
+        return []
+      default:
+        return unreachable(this.#phase)
+    }
+  }
+
+  /** Handles the first inspection, which may find a container from an earlier daemon. */
+  #adopt(container: ContainerStatus | null, nowMs: number): TaskEffect[] {
+    const { lastState } = this.#options
+    this.#container = container
+    if (hasEnded(lastState)) {
+      this.#phase = 'terminated'
+      return this.#checkTerminated(container)
+    }
+    if (container === null) return this.#adoptMissing()
+    if (!container.started) return this.#onCreated(container)
+    // A task that was running must stay in the routes while its daemon is replaced.
+    const isIntact =
+      container.health !== 'unhealthy' && !container.isDisconnected && !container.hasLostSocket
+    if (container.running && isIntact && lastState === 'running') return this.#adoptRunning(nowMs)
+    return this.#onStarted(container, nowMs)
+  }
+
+  /** The former daemon's record stays in force until the first probes show which ports are open. */
+  #adoptRunning(nowMs: number): TaskEffect[] {
+    this.#startedAtMs = nowMs
+    this.#phase = 'running'
+    this.#message = 'started'
+    if (this.#shouldStop) return this.#reconcile()
+    return this.shouldProbe ? [{ kind: 'probe-ports' }] : this.#enterRunning()
+  }
+
+  /**
+   * A terminal state is final, so a container that was started again by `docker start` is stopped.
+   */
+  #checkTerminated(container: ContainerStatus | null): TaskEffect[] {
+    this.#container = container
+    if (container?.running !== true) return this.#reconcile()
+    this.#phase = 'stopping'
+    return [{ kind: 'stop', containerId: container.id }]
+  }
+
+  /** There is no container: the task is new, or its container was removed while no daemon ran. */
+  #adoptMissing(): TaskEffect[] {
+    if (this.#shouldStop) return this.#terminate(this.#requestedResult())
+    if (compareTaskStates(this.#options.lastState, 'starting') >= 0) return this.#onMissing()
+    return [...this.#report('accepted', 'accepted'), ...this.#create()]
+  }
+
+  #create(): TaskEffect[] {
+    this.#phase = 'creating'
+    return [...this.#report('preparing', 'preparing'), { kind: 'create' }]
+  }
+
+  #recreate(): TaskEffect[] {
+    this.#container = null
+    if (this.#shouldStop) return this.#terminate(this.#requestedResult())
+    this.#phase = 'creating'
+    return [{ kind: 'create' }]
+  }
+
+  #onCreateFailed({ reason, isRetryable }: { reason: string; isRetryable: boolean }): TaskEffect[] {
+    if (!isRetryable || this.#shouldStop || this.#createFailures >= maxCreateRetries) {
+      return this.#terminate(rejected(reason))
+    }
+    const delayMs = backoffMs(this.#createFailures++, initialCreateRetryMs, Infinity)
+    this.#phase = 'backing-off'
+    this.#err = rejected(reason).err
+    const reports = this.#report('preparing', `retrying in ${delayMs / 1000} s`)
+    return [...reports, { kind: 'retry-create', delayMs }]
+  }
+
+  #onCreated(container: ContainerStatus | null): TaskEffect[] {
+    if (container === null) return this.#onMissing()
+    this.#container = container
+    this.#err = ''
+    this.#phase = 'created'
+    return [...this.#report('ready', 'prepared'), ...this.#reconcile()]
+  }
+
+  #start(): TaskEffect[] {
+    if (this.#container === null) return this.#onMissing()
+    this.#phase = 'starting'
+    const { id } = this.#container
+    return [...this.#report('starting', 'starting'), { kind: 'start', containerId: id }]
+  }
+
+  #onStarted(container: ContainerStatus | null, nowMs: number): TaskEffect[] {
+    if (container === null) return this.#onMissing()
+    this.#phase = 'awaiting-ready'
+    this.#startedAtMs = nowMs
+    const reports = container.running ? this.#report('starting', 'starting') : []
+    return [...reports, ...this.#checkContainer(container)]
+  }
+
+  /** The container runs. The task is ready once it is healthy and its ports have been probed. */
+  #checkReadiness(): TaskEffect[] {
+    if (this.#shouldStop) return this.#reconcile()
+    if (!this.#isHealthy) return []
+    return this.shouldProbe ? [{ kind: 'probe-ports' }] : this.#enterRunning()
+  }
+
+  /** Handles an inspection of a container that has been started. */
+  #checkContainer(container: ContainerStatus | null): TaskEffect[] {
+    if (container === null) return this.#onMissing()
+    const isRestarted = wasRestarted(this.#container, container)
+    this.#container = container
+    const shown = this.#options.hasSecrets === true ? withoutOutput(container) : container
+    if (!container.running) {
+      const result = this.#shouldStop ? this.#requestedResult() : resultOfExit(shown)
+      return this.#terminate(this.#pendingResult ?? result)
+    }
+    if (this.#phase === 'draining') return []
+    if (isRestarted) return this.#drainAndStop(restarted)
+    if (container.isDisconnected === true) return this.#drainAndStop(disconnected)
+    if (container.hasLostSocket === true) return this.#drainAndStop(socketLost)
+    if (container.health === 'unhealthy') return this.#drainAndStop(unhealthy(shown))
+    return this.#phase === 'awaiting-ready' ? this.#checkReadiness() : this.#enterRunning()
+  }
+
+  /** Reports the state of the ports, and moves a starting task to `running` if they allow it. */
+  #checkPorts(nowMs: number): TaskEffect[] {
+    const ageMs = nowMs - this.#startedAtMs
+    if (this.#phase === 'running' && ageMs >= maxPortWaitMs) this.#ports.stopProbingRanges()
+    if (this.#phase === 'running' || this.#isReady(ageMs)) return this.#enterRunning()
+    this.#isSlowToListen = ageMs >= portWarningAfterMs
+    return this.#report('starting', 'starting')
+  }
+
+  #isReady(ageMs: number): boolean {
+    const ports = this.#ports
+    if (ports.isAwaiting) return ageMs >= this.#options.maxAwaitMs
+    if (ports.hasOpenPort || !ports.hasClosedPort) return true
+    return this.#container?.health === 'healthy' || ageMs >= maxPortWaitMs
+  }
+
+  #enterRunning(): TaskEffect[] {
+    this.#phase = 'running'
+    return this.#report('running', this.#container?.paused === true ? pausedMessage : 'started')
+  }
+
+  /** Takes the task out of service. Its state stays, because only the engine has the exit code. */
+  #onProcessExited(): TaskEffect[] {
+    if (!this.isActive || hasEnded(this.#state)) return []
+    this.#hasProcessExited = true
+    return this.#report(this.#state, this.#message)
+  }
+
+  /** Fails the task. Later reports omit the ports, so that the failure itself can be published. */
+  #onRecordTooLarge(): TaskEffect[] {
+    if (this.#isRecordTooLarge) return []
+    this.#isRecordTooLarge = true
+    const reason = 'its ports do not fit into a task record: publish ranges of consecutive ports'
+    return this.#isUp
+      ? this.#drainAndStop(failed(reason))
+      : this.#report(this.#state, this.#message)
+  }
+
+  /** Stops a running container. If the task gets traffic, it is drained first. */
+  #drainAndStop(result: TaskResult): TaskEffect[] {
+    this.#pendingResult = result
+    const { hasPorts, hasOverlays = false } = this.#options
+    if (!this.#isServing || !(hasPorts || hasOverlays)) return this.#stop()
+    this.#phase = 'draining'
+    return [...this.#report(this.#state, this.#message), { kind: 'drain' }]
+  }
+
+  #stop(): TaskEffect[] {
+    if (this.#container === null) return this.#onMissing()
+    this.#phase = 'stopping'
+    const { id } = this.#container
+    return [...this.#report(this.#state, this.#message), { kind: 'stop', containerId: id }]
+  }
+
+  #onStopped(container: ContainerStatus | null): TaskEffect[] {
+    this.#container = container
+    return this.#terminate(this.#pendingResult)
+  }
+
+  #onMissing(): TaskEffect[] {
+    const result = this.#shouldStop ? this.#requestedResult() : containerRemoved
+    this.#container = null
+    return this.#terminate(this.#pendingResult ?? result)
+  }
+
+  /** Enters a terminal state. With null, the task was terminal before and keeps its status. */
+  #terminate(result: TaskResult | null): TaskEffect[] {
+    this.#phase = 'terminated'
+    const wasCancelled = result?.state === 'rejected' && this.#shouldStop
+    const reported = wasCancelled ? shutdown : result
+    this.#err = reported?.err ?? ''
+    const effects = reported === null ? [] : this.#report(reported.state, reported.message)
+    return [...effects, ...this.#reconcile()]
+  }
+
+  #remove(): TaskEffect[] {
+    if (this.#container === null) return this.#withdraw()
+    this.#phase = 'removing'
+    return [{ kind: 'remove', containerId: this.#container.id }]
+  }
+
+  #withdraw(): TaskEffect[] {
+    this.#phase = 'removed'
+    return [{ kind: 'withdraw' }]
+  }
+
+  get #portWarning(): string {
+    const isDue =
+      this.#phase === 'running' || (this.#phase === 'awaiting-ready' && this.#isSlowToListen)
+    return isDue ? this.#ports.warning : ''
+  }
+
+  get #reportedPorts(): Pick<TaskReport, 'targets' | 'subnets' | 'closedPorts' | 'hostPorts'> {
+    if (this.#isRecordTooLarge || this.#container === null) return { targets: {} }
+    const { targets, subnets, hostPorts } = this.#container
+    return {
+      targets: packTargets(targets),
+      ...(subnets !== undefined && Object.keys(targets).length > 0 && { subnets }),
+      ...(this.#ports.hasClosedPort && { closedPorts: this.#ports.closedPorts }),
+      ...(hostPorts !== undefined && { hostPorts: hostPorts.slice(0, maxReportedHostPorts) }),
+    }
+  }
+
+  /** Sets the status, and returns a `report` effect unless the status is unchanged. */
+  #report(state: TaskState, message: string): TaskEffect[] {
+    this.#state = state
+    if (message !== pausedMessage) this.#message = message
+    const container = this.#container
+    const report: TaskReport = {
+      state,
+      message,
+      err: this.#err || this.#portWarning,
+      containerId: container?.id ?? this.#lastReport?.containerId ?? '',
+      exitCode: container?.exitCode ?? null,
+      pid: this.#hasProcessExited ? 0 : (container?.pid ?? 0),
+      serving: this.#isServing && container?.paused !== true,
+      draining: this.#phase === 'draining' || this.#phase === 'stopping',
+      ...this.#reportedPorts,
+    }
+    if (jsonEqual(this.#lastReport, report)) return []
+    this.#lastReport = report
+    return [{ kind: 'report', report }]
+  }
+}
+
+/** Detects a restart that was so quick that no inspection saw the container stopped. */
+function wasRestarted(previous: ContainerStatus | null, current: ContainerStatus): boolean {
+  if (previous?.startedAt === undefined || current.startedAt === undefined) return false
+  return previous.startedAt !== current.startedAt
+}

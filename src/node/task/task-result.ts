@@ -1,0 +1,85 @@
+import type { ContainerStatus } from '#model/container-status.ts'
+import { interruptedErr } from '#model/task.ts'
+
+/**
+ * The terminal status of a task. States and messages are Swarm's, because users search for them.
+ */
+export interface TaskResult {
+  readonly state: 'complete' | 'shutdown' | 'failed' | 'rejected'
+  readonly message: string
+  readonly err: string
+}
+
+/** `service ps` shows the error on one line. */
+const maxErrLength = 500
+const sigkillExitCode = 137
+
+/** The task was stopped on request. */
+export const shutdown: TaskResult = { state: 'shutdown', message: 'shutdown', err: '' }
+
+/** The task's container could not be created. */
+export const rejected = (reason: string): TaskResult => ({
+  state: 'rejected',
+  message: 'preparing',
+  err: reason.slice(0, maxErrLength),
+})
+
+/** The task's container could not be started, or ended abnormally. */
+export const failed = (reason: string): TaskResult => ({
+  state: 'failed',
+  message: 'started',
+  err: reason.slice(0, maxErrLength),
+})
+
+/** The health check failed too often. The error includes the last line of its output. */
+export const unhealthy = ({ healthOutput }: ContainerStatus): TaskResult =>
+  failed(`unhealthy container${healthOutput === undefined ? '' : `: ${healthOutput}`}`)
+
+/**
+ * Replaces what a container printed by a note on where to read it. A task's status reaches events
+ * and logs, and a filter could not recognise a secret that was encoded or cut.
+ */
+export const withoutOutput = (container: ContainerStatus): ContainerStatus => ({
+  ...container,
+  ...(container.lastLine !== undefined && { lastLine: 'see `meshctl service logs`' }),
+  ...(container.healthOutput !== undefined && { healthOutput: 'see `docker inspect` on its node' }),
+})
+
+/** The container is missing, and the agent did not remove it. */
+export const containerRemoved: TaskResult = failed('its container was removed outside of meshd')
+
+/** The container was started a second time, for example through `docker restart`. */
+export const restarted: TaskResult = failed('its container was restarted outside of meshd')
+
+/** The container lost its address, for example through `docker network disconnect`. */
+export const disconnected: TaskResult = failed(
+  'its container was disconnected from the task network',
+)
+
+/** Only a new container can mount the socket that replaced it. */
+export const socketLost: TaskResult = failed('the Docker socket that it had mounted was closed')
+
+/**
+ * Returns the result for a container that exited although the agent did not stop it. A container
+ * that the engine is removing has no exit code.
+ */
+export function resultOfExit(container: ContainerStatus): TaskResult {
+  if (container.exitCode === null) return containerRemoved
+  if (container.isInterrupted === true) return failed(interruptedErr)
+  if (container.exitCode === 0) return { state: 'complete', message: 'finished', err: '' }
+  const reason = exitReason(container)
+  const suffix = reason === undefined ? '' : `: ${reason}`
+  return failed(`task: non-zero exit (${container.exitCode})${suffix}`)
+}
+
+/**
+ * Explains a non-zero exit. Docker misses an OOM kill within milliseconds of the start, so a
+ * SIGKILL under a memory limit is reported as a possible one.
+ */
+function exitReason(container: ContainerStatus): string | undefined {
+  const { isOutOfMemory, exitCode, memoryLimitBytes, lastLine } = container
+  if (isOutOfMemory) return 'out of memory'
+  if (exitCode !== sigkillExitCode || memoryLimitBytes === undefined) return lastLine
+  const mebibytes = Math.round(memoryLimitBytes / 2 ** 20)
+  return `killed, perhaps out of memory: its limit is ${mebibytes} MiB`
+}

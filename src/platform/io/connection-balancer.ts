@@ -1,0 +1,118 @@
+import type { Clock } from '#mesh/base/clock.ts'
+
+const portCount = 2 ** 16
+/** The time constant for counting recent closes. A shorter connection is not worth a hand-off. */
+const churnDecayMs = 100
+/** Up to this many recent closes may be one client renewing its pool, so hand-offs continue. */
+const minChurn = 64
+
+/**
+ * Balances long-lived connections over worker threads, using per-port counts in shared memory.
+ * SO_REUSEPORT alone spreads them by hash: of 64 connections, one of two threads may get 42.
+ * Compare Envoy's `exact_balance`.
+ */
+export class ConnectionBalancer {
+  readonly #threads: number
+  readonly #thread: number
+  /** Each thread's ring descriptor, to which hand-offs are sent, or 0. */
+  readonly #ringFds: Int32Array
+  /** Connection counts, indexed by port and then by thread. */
+  readonly #clients: Int32Array
+  /** Whether the thread accepts on the port, indexed in the same way. */
+  readonly #isOpen: Uint8Array
+  readonly #clock: Clock
+  /** For each port, this thread's decayed count of closes at the time of the last one. */
+  readonly #recentCloses = new Map<number, { readonly count: number; readonly atMs: number }>()
+
+  constructor(memory: SharedArrayBuffer, thread: number, clock: Clock) {
+    this.#threads = memory.byteLength / memoryBytes(1)
+    this.#thread = thread
+    this.#ringFds = new Int32Array(memory, 0, this.#threads)
+    this.#clients = new Int32Array(memory, this.#ringFds.byteLength, this.#threads * portCount)
+    this.#isOpen = new Uint8Array(memory, this.#ringFds.byteLength + this.#clients.byteLength)
+    this.#clock = clock
+  }
+
+  /** Allocates the shared memory. Most of its pages are never touched and cost nothing. */
+  static createMemory(threads: number): SharedArrayBuffer {
+    return new SharedArrayBuffer(memoryBytes(threads))
+  }
+
+  /** Makes this thread a target for hand-offs on `port`. */
+  open(port: number, ringFd = 0): void {
+    Atomics.store(this.#ringFds, this.#thread, ringFd)
+    Atomics.store(this.#isOpen, port * this.#threads + this.#thread, 1)
+  }
+
+  close(port: number): void {
+    Atomics.store(this.#isOpen, port * this.#threads + this.#thread, 0)
+  }
+
+  /** Resets the entries of a thread that has exited. */
+  clear(): void {
+    for (let at = this.#thread; at < this.#clients.length; at += this.#threads) {
+      if (this.#isOpen[at] !== 0) this.#isOpen[at] = 0
+      if (this.#clients[at] !== 0) this.#clients[at] = 0
+    }
+  }
+
+  countOpened(port: number): void {
+    this.#add(port, this.#thread, 1)
+  }
+
+  countClosed(port: number): void {
+    this.#add(port, this.#thread, -1)
+    const nowMs = this.#clock.monotonicMs()
+    this.#recentCloses.set(port, { count: this.#countRecentCloses(port, nowMs) + 1, atMs: nowMs })
+  }
+
+  /**
+   * Returns the least loaded thread if it should take a new connection, or null to keep it here. A
+   * hand-off has a cost, so an imbalance of up to an eighth is tolerated. If more connections
+   * closed recently than are open, the new one is probably short-lived too, and is kept.
+   */
+  pickThread(port: number): number | null {
+    const first = port * this.#threads
+    const ownCount = this.#clients[first + this.#thread] ?? 0
+    if (this.#countRecentCloses(port, this.#clock.monotonicMs()) > Math.max(ownCount, minChurn))
+      return null
+    let minCount = ownCount - (ownCount >> 3)
+    let target = null
+    for (let thread = 0; thread < this.#threads; thread++) {
+      const clients = this.#clients[first + thread] ?? 0
+      if (clients >= minCount || this.#isOpen[first + thread] === 0) continue
+      minCount = clients
+      target = thread
+    }
+    return target
+  }
+
+  /**
+   * Counts a connection for `thread` while it is being handed off. Returns that thread's ring, or
+   * 0.
+   */
+  reserve(port: number, thread: number): number {
+    this.#add(port, thread, 1)
+    return this.#ringFds[thread] ?? 0
+  }
+
+  /**
+   * Undoes another thread's `reserve` when the connection arrives. `countOpened` counts it again.
+   */
+  releaseReservation(port: number): void {
+    this.#add(port, this.#thread, -1)
+  }
+
+  /** Each close decays exponentially. */
+  #countRecentCloses(port: number, nowMs: number): number {
+    const closes = this.#recentCloses.get(port)
+    return closes === undefined ? 0 : closes.count * Math.exp((closes.atMs - nowMs) / churnDecayMs)
+  }
+
+  #add(port: number, thread: number, change: 1 | -1): void {
+    Atomics.add(this.#clients, port * this.#threads + thread, change)
+  }
+}
+
+/** Per thread: a ring descriptor, and for each port a 4-byte count and a 1-byte flag. */
+const memoryBytes = (threads: number): number => threads * (4 + portCount * 5)

@@ -1,0 +1,68 @@
+import type { Clock } from '#mesh/base/clock.ts'
+import { IndexedSet, type Indexed } from './indexed-set.ts'
+
+/** A connection or flow that `IdleTimeout` can watch. */
+export interface IdleTracked extends Indexed {
+  /** Called once per tick. Returns the number of consecutive ticks without activity, up to now. */
+  countIdleTicks(): number
+}
+
+/** More ticks would detect an idle member sooner after its timeout. */
+const ticksPerTimeout = 4
+
+/**
+ * Reports members that have been idle for `idleMs`, at most a quarter late, using a single timer.
+ */
+export class IdleTimeout<T extends IdleTracked> {
+  readonly #clock: Clock
+  readonly #onIdle: (member: T) => void
+  readonly #members = new IndexedSet<T>()
+  #idleMs: number
+  #cancelTimer: () => void
+
+  /** @param idleMs - 0 switches the timeout off. */
+  constructor(clock: Clock, idleMs: number, onIdle: (member: T) => void) {
+    this.#clock = clock
+    this.#onIdle = onIdle
+    this.#idleMs = idleMs
+    this.#cancelTimer = this.#startTimer()
+  }
+
+  get size(): number {
+    return this.#members.size
+  }
+
+  add(member: T): void {
+    this.#members.add(member)
+  }
+
+  delete(member: T): void {
+    this.#members.delete(member)
+  }
+
+  [Symbol.iterator](): Iterator<T> {
+    return this.#members[Symbol.iterator]()
+  }
+
+  /** Restarts the timer. Idle ticks that members have already accumulated still count. */
+  setIdleMs(idleMs: number): void {
+    if (idleMs === this.#idleMs) return
+    this.#idleMs = idleMs
+    this.#cancelTimer()
+    this.#cancelTimer = this.#startTimer()
+  }
+
+  stop(): void {
+    this.#cancelTimer()
+  }
+
+  #startTimer(): () => void {
+    if (this.#idleMs === 0) return () => {}
+    return this.#clock.every(this.#idleMs / ticksPerTimeout, () => this.#tick())
+  }
+
+  #tick(): void {
+    for (const member of this.#members)
+      if (member.countIdleTicks() >= ticksPerTimeout) this.#onIdle(member)
+  }
+}

@@ -1,0 +1,226 @@
+import { parseHostPort, plainHost, type HostPort } from '#mesh/base/host-port.ts'
+import type { ListenSpec, TransparentSource } from '../kernel/sockets.ts'
+import type { TapQueue } from '../kernel/tap.ts'
+import type { TapHandler, TapReader } from './tap-reader.ts'
+import { exhaustionByErrno, type ResourceExhaustion } from './resource-exhaustion.ts'
+
+export type { ListenSpec, TransparentSource }
+
+/**
+ * The event loop for TCP sockets. The TCP relay, the HTTP proxy and the tunnels are written once
+ * against this interface. `RingLoop` implements it with io_uring, and `NodeLoop` with Node's
+ * sockets.
+ *
+ * - A connection is a number that includes a generation, so a late event of a closed connection
+ *   cannot reach the next connection in the same slot.
+ * - Received bytes are in slabs that the loop owns. Each slab is returned exactly once, by `send`
+ *   or by `release`.
+ * - No method calls a handler before it returns. Events are delivered from loop iterations.
+ */
+export interface Loop {
+  listen(spec: ListenSpec, handler: ListenerHandler): ListenerId
+  /** Closes the listening socket. Connections that it accepted stay open. */
+  unlisten(listener: ListenerId): void
+  /**
+   * Closes this thread's descriptors of all listeners, and leaves queued clients to the other
+   * holders of the sockets. Clients that are already accepted or in transit still reach a handler.
+   */
+  stopAccepting(): void
+  /** Takes over a socket that another thread accepted. It is reset if its port has no listener. */
+  adopt(fd: number): void
+  /**
+   * Opens a connection, which starts paused. Its first event is `onConnected` or `onClosed`.
+   *
+   * @param source - The address to connect from. It is ignored if the process may not bind it.
+   */
+  connect(
+    to: Address,
+    handler: ConnectionHandler,
+    timeoutMs: number,
+    source?: TransparentSource,
+  ): Conn
+  /** Takes ownership of a TAP queue, and delivers its frames until the reader is closed. */
+  readTap(queue: TapQueue, handler: TapHandler): TapReader
+  /** Returns the memory of a slab. It is valid until the slab is sent or released. */
+  bytesOf(slab: Slab): Uint8Array
+  release(slab: Slab): void
+  /**
+   * Wraps bytes that did not come from this loop in a slab. They must not change afterwards.
+   *
+   * @param owner - Notified when the slab is released or the kernel has taken its bytes.
+   */
+  wrap(bytes: Uint8Array, owner?: SlabOwner): Slab
+  /**
+   * Allocates an uninitialised slab for `length` bytes, which start at offset `headroom`. The
+   * caller must fill it at once. The loop sends it without a copy.
+   *
+   * @param owner - Notified of `length` bytes, as for `wrap`.
+   */
+  allocate(length: number, owner?: SlabOwner): Slab
+  /**
+   * Takes ownership of the slab and sends a slice of it.
+   *
+   * @returns False above the high-water mark: the source should pause until `onDrained`. If it
+   *   keeps sending, the connection is reset with the cause `overflow`.
+   */
+  send(conn: Conn, slab: Slab, offset: number, length: number): boolean
+  /**
+   * Forwards what `from` receives to `to` inside the kernel, with splice(2). Nothing else may send
+   * to `to` meanwhile. `onReceive` resumes when the bulk transfer ends. Only `RingLoop` has this
+   * method.
+   */
+  splice?(from: Conn, to: Conn, onSpliced: (bytes: number) => void): void
+  /** Stops `onReceive`. After a peer reset, the first unread bytes are delivered even so. */
+  pause(conn: Conn): void
+  resume(conn: Conn): void
+  /** Half-closes: sends FIN after everything that is queued. Receiving continues. */
+  shutdown(conn: Conn): void
+  /** Sends RST at once. No event follows. */
+  reset(conn: Conn): void
+  /**
+   * Sends RST when the peer has acknowledged all that was sent, or has stopped reading. Further
+   * input is discarded, and no event follows.
+   */
+  resetAfterFlush(conn: Conn): void
+  /** Sends what is queued, then FIN. Further input is discarded, and no event follows. */
+  close(conn: Conn): void
+  /**
+   * Returns a counter that grows as the peer acknowledges sent bytes. It distinguishes a slow
+   * reader from a stalled one long before `onDrained`. It costs a system call.
+   */
+  ackedBytes(conn: Conn): number
+  /** Whether any peer would lose sent data if this thread ended now. It checks every connection. */
+  hasUnsent(): boolean
+  remoteAddress(conn: Conn): Address
+  localAddress(conn: Conn): Address
+  /**
+   * Runs `action` once, after all events of the current loop iteration. Use it to flush batches.
+   */
+  defer(action: () => void): void
+  /**
+   * Lets Node's event loop run after this iteration. Call it after scheduling work there, because a
+   * busy `RingLoop` yields only at intervals.
+   */
+  yieldToNode(): void
+  /** Resets every connection and closes every listener and TAP queue. */
+  stop(): void
+}
+
+/** A connection id. It is not reused while events for it can still arrive. */
+export type Conn = number & { readonly __brand: 'Conn' }
+/** A handle to a buffer that the loop tracks. */
+export type Slab = number & { readonly __brand: 'Slab' }
+/** A handle to a listening socket. */
+export type ListenerId = number & { readonly __brand: 'ListenerId' }
+
+/** Learns when the loop no longer needs a slab, for example to return flow-control credit. */
+export interface SlabOwner {
+  /** True if the owner is blocked until `onFreed`. The loop then reports the send without delay. */
+  readonly isWaiting?: boolean
+  /** May be called by `send` or `release`, before they return. */
+  onFreed(bytes: number): void
+}
+
+/** The address of a socket. Its host is an IP address, never a name. */
+export type Address = HostPort
+
+/** Receives the events of a listening socket. */
+export interface ListenerHandler {
+  onListening(at: Address): void
+  onListenFailed(code: string): void
+  /** The connection starts paused. Returning null rejects it with a reset. */
+  onAccept(conn: Conn): ConnectionHandler | null
+  /**
+   * `accept` failed for lack of a resource. With io_uring clients wait; with Node they are reset.
+   */
+  onExhausted?(resource: ResourceExhaustion): void
+}
+
+/** Why a connection closed. `ended` is the orderly close, after a FIN in each direction. */
+export type CloseCause =
+  | 'ended'
+  | 'reset'
+  | 'refused'
+  | 'timed-out'
+  | 'unreachable'
+  | 'overflow'
+  | 'failed'
+  | ResourceExhaustion
+
+/** Receives the events of a connection. */
+export interface ConnectionHandler {
+  onConnected(conn: Conn): void
+  /** The handler now owns the whole slab, and may write to it. */
+  onReceive(conn: Conn, slab: Slab, offset: number, length: number): void
+  /** The peer has half-closed. */
+  onEnd(conn: Conn): void
+  /** The send queue has space again after `send` returned false. */
+  onDrained(conn: Conn): void
+  /** The last event. It follows all data that the peer sent, and `conn` is invalid afterwards. */
+  onClosed(conn: Conn, cause: CloseCause): void
+}
+
+/** Parses `host:port` or `[ipv6]:port` as an address to connect to. Null if malformed or port 0. */
+export function parseAddress(text: string): Address | null {
+  const address = parseHostPort(text)
+  return address?.port === 0 ? null : address
+}
+
+/** Unmaps an IPv4-mapped host. A missing address becomes an empty host with port 0. */
+export function normalizeAddress(address: Address | null): Address {
+  return { host: plainHost(address?.host), port: address?.port ?? 0 }
+}
+
+/** The listener that accepted a connection. */
+export interface AcceptTarget {
+  readonly port: number
+  readonly handler: ListenerHandler
+}
+
+/** The limits of a loop. They are the same for both engines. */
+export const loopLimits = {
+  /** `send` returns false from this many queued bytes on. */
+  highWaterBytes: 256 * 1024,
+  /** A connection with more than this queued is reset. */
+  maxQueuedBytes: 1024 * 1024,
+  maxConnections: 65_536,
+}
+
+/**
+ * Above this many connections reads are smaller: memory per connection then matters more than
+ * speed.
+ */
+export const highLoadConnections = 256
+/** The size of a read under high load. */
+export const highLoadReadBytes = 8 * 1024
+
+/** The `listen` backlog. Clients beyond it would wait a second to retransmit their SYN. */
+export const acceptBacklog = 4096
+
+const causeByErrno: Readonly<Record<string, CloseCause>> = {
+  ...exhaustionByErrno,
+  ECONNREFUSED: 'refused',
+  ETIMEDOUT: 'timed-out',
+  EHOSTUNREACH: 'unreachable',
+  ENETUNREACH: 'unreachable',
+  ENOTFOUND: 'unreachable',
+  ECONNRESET: 'reset',
+  EPIPE: 'reset',
+}
+
+/**
+ * Maps an errno name to a close cause. A reset before the connection is established is a refusal.
+ */
+export function closeCauseOf(code: string | undefined, isConnected: boolean): CloseCause {
+  const cause = causeByErrno[code ?? ''] ?? 'failed'
+  return cause === 'reset' && !isConnected ? 'refused' : cause
+}
+
+/** The handler of an accepted connection until its listener has supplied one. */
+export const noopHandler: ConnectionHandler = {
+  onConnected: () => {},
+  onReceive: () => {},
+  onEnd: () => {},
+  onDrained: () => {},
+  onClosed: () => {},
+}

@@ -1,0 +1,95 @@
+import { createServer, type Server, type Socket } from 'node:net'
+import { assert } from '#mesh/base/assert.ts'
+import { keepAliveSeconds, Sockets, type TransparentSource } from '../../kernel/sockets.ts'
+import { getSyscalls } from '../../kernel/syscalls.ts'
+import { acceptBacklog, type Address, type ListenSpec } from '../loop.ts'
+import { handleOf, type TcpHandle } from './tcp-handle.ts'
+
+// Helpers for listening with `node:net`, and for the socket calls that it lacks.
+
+/** Undefined until the first call of `nativeSockets`. */
+let cachedSockets: Sockets | null | undefined
+
+/** Makes `server` listen at the address of `spec`, on a duplicate of `spec.boundFd` if there is one. */
+export function listenOn(server: Server, spec: ListenSpec): Server {
+  const { host, port, reusePort, isV6Only = false, boundFd } = spec
+  const fd =
+    boundFd === undefined ? null : (nativeSockets()?.duplicateBoundTcp(boundFd, port) ?? null)
+  const where = fd === null ? { host, port, reusePort, ipv6Only: isV6Only } : { fd }
+  // Node ignores a `backlog` option next to `fd`, so the backlog is a separate argument.
+  return server.listen({ ...where, exclusive: true }, acceptBacklog)
+}
+
+/**
+ * Closes the handle and returns a duplicate of its descriptor. Null, with no effect, if that fails.
+ */
+export function detachFd(handle: TcpHandle): number | null {
+  const fd = nativeSockets()?.duplicate(handle.fd) ?? null
+  if (fd !== null) handle.close()
+  return fd
+}
+
+/** Returns a socket that is bound to `source`. Null if there is no source or it cannot be bound. */
+export function openTransparent(
+  source: TransparentSource | undefined,
+  protocol: 'tcp' | 'udp',
+): number | null {
+  return source === undefined ? null : (nativeSockets()?.openTransparent(source, protocol) ?? null)
+}
+
+/** Stops a socket from listening, also for all other descriptors that refer to it. */
+export function shutDownListener(fd: number): void {
+  nativeSockets()?.shutdown(fd)
+}
+
+/**
+ * Socket calls that `node:net` lacks (`dup`, SO_LINGER, peer pid). Null without `node:ffi` or
+ * Linux.
+ */
+export function nativeSockets(): Sockets | null {
+  if (cachedSockets !== undefined) return cachedSockets
+  const calls = process.platform === 'linux' ? getSyscalls() : null
+  cachedSockets = calls === null ? null : new Sockets(calls)
+  return cachedSockets
+}
+
+/** Receives the events of `createRawServer`. */
+export interface AcceptHandler {
+  onListening(at: Address): void
+  onListenFailed(code: string): void
+  onClient(client: TcpHandle): void
+}
+
+/**
+ * Creates a server that passes on the handles of accepted sockets, without a `net.Socket` for each.
+ */
+export function createRawServer(spec: ListenSpec, handler: AcceptHandler): Server {
+  const server = createServer()
+  server.on('listening', () => {
+    const listener = handleOf(server)
+    assert(listener !== null, 'a listening server has a handle')
+    // Accepted sockets inherit both options, which saves five system calls for each.
+    listener.setNoDelay(true)
+    listener.setKeepAlive(true, keepAliveSeconds)
+    listener.onconnection = (errno, client) => {
+      if (!errno) handler.onClient(client)
+    }
+    const address = server.address()
+    assert(address !== null && typeof address === 'object', 'a TCP listener has a port')
+    handler.onListening({ host: address.address, port: address.port })
+  })
+  // While the server listens, an error concerns only one connection that could not be accepted.
+  server.on('error', (error: NodeJS.ErrnoException) => {
+    if (!server.listening) handler.onListenFailed(error.code ?? error.message)
+  })
+  return listenOn(server, spec)
+}
+
+/**
+ * Returns the pid of the process at the other end of a unix socket (SO_PEERCRED, unix(7)). Null if
+ * the socket is closed, or if native calls are not available.
+ */
+export function peerPidOf(socket: Socket): number | null {
+  const handle = handleOf(socket)
+  return handle === null ? null : (nativeSockets()?.peerPid(handle.fd) ?? null)
+}

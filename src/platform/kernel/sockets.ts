@@ -1,0 +1,423 @@
+import { isIPv4, isIPv6 } from 'node:net'
+import type { HostPort } from '#mesh/base/host-port.ts'
+import { errorName, O_NONBLOCK_CLOEXEC, type Syscalls } from './syscalls.ts'
+import { mapAnonymous, type Mapping } from './mapping.ts'
+import { Pipe } from './pipe.ts'
+
+const AF_INET = 2
+const AF_INET6 = 10
+const SOCK_STREAM = 1
+const SOCK_DGRAM = 2
+const SOL_SOCKET = 1
+const IPPROTO_IP = 0
+const IPPROTO_TCP = 6
+const IPPROTO_IPV6 = 41
+const SO_REUSEADDR = 2
+const SO_TYPE = 3
+const SO_ERROR = 4
+const SO_KEEPALIVE = 9
+const SO_LINGER = 13
+const SO_REUSEPORT = 15
+const SO_PEERCRED = 17
+const SO_MARK = 36
+const IP_TRANSPARENT = 19
+const IP_BIND_ADDRESS_NO_PORT = 24
+const TCP_NODELAY = 1
+const TCP_KEEPIDLE = 4
+const TCP_KEEPINTVL = 5
+const TCP_KEEPCNT = 6
+const TCP_INFO = 11
+const IPV6_V6ONLY = 26
+/** Size of and offsets in `struct tcp_info`, in 64-bit words. `tcpi_state` is its first byte. */
+const tcpInfo = { words: 19, unacked: 3, acked: 15, notSent: 18 } as const
+const TCP_CLOSE = 7
+const low32Bits = 0xffff_ffffn
+const EINPROGRESS = 115
+const F_SETPIPE_SZ = 1031
+const F_DUPFD_CLOEXEC = 1030
+/** The same numbers on every architecture. */
+const SYS_pidfd_open = 434
+const SYS_pidfd_getfd = 438
+const pipeBytes = 1024 * 1024
+/** The size that a pipe keeps if the user has exceeded the limit on pipe memory. */
+const defaultPipeBytes = 65_536
+const EAFNOSUPPORT = 97
+/** Idle time before the first TCP keepalive probe. */
+export const keepAliveSeconds = 15
+/** Encoded addresses are cached, because the same tasks are dialled repeatedly. */
+const maxCachedHosts = 1024
+const keepAliveIntervalSeconds = 1
+const keepAliveCount = 10
+
+/** Where and how to listen. */
+export interface ListenSpec extends HostPort {
+  /** Sets SO_REUSEPORT: the kernel spreads connections over the listeners of several threads. */
+  readonly reusePort: boolean
+  /** Sets IPV6_V6ONLY for the host `::`. By default the listener also accepts IPv4 clients. */
+  readonly isV6Only?: boolean
+  /** A socket that is already bound to the address. A duplicate is used if it is still open. */
+  readonly boundFd?: number
+}
+
+/** A source address that this machine need not have (`IP_TRANSPARENT`, ip(7)). */
+export interface TransparentSource {
+  /** IPv4, as a number. */
+  readonly address: number
+  /** The `SO_MARK` by which the firewall recognises the connection and brings its replies back. */
+  readonly mark: number
+}
+
+/** A descriptor, or the errno name of the failure. */
+export type OpenResult = { readonly fd: number } | { readonly code: string }
+
+/** Non-blocking socket calls on raw descriptors. All sockets are TCP, except in `…Udp` methods. */
+export class Sockets {
+  readonly #calls: Syscalls
+  /**
+   * Argument memory: a sockaddr at 0, an option value at 64, its length at 68, `tcp_info` at 128.
+   */
+  readonly #scratch: Mapping
+  readonly #address: Uint8Array
+  readonly #words: Int32Array
+  readonly #info: BigUint64Array
+  /** Pointers to the option value (also used for a sockaddr's length) and to the value's length. */
+  readonly #value: bigint
+  readonly #length: bigint
+  readonly #sockaddrByHost = new Map<string, Uint8Array>()
+
+  constructor(calls: Syscalls) {
+    this.#calls = calls
+    this.#scratch = mapAnonymous(calls, 4096)
+    this.#address = new Uint8Array(this.#scratch.buffer, 0, 28)
+    this.#words = new Int32Array(this.#scratch.buffer, 64, 4)
+    this.#info = new BigUint64Array(this.#scratch.buffer, 128, tcpInfo.words)
+    this.#value = this.#scratch.address + 64n
+    this.#length = this.#scratch.address + 68n
+  }
+
+  listen(spec: ListenSpec, backlog: number): OpenResult {
+    const { host, port, reusePort, isV6Only, boundFd } = spec
+    const duplicate = boundFd === undefined ? null : this.duplicateBoundTcp(boundFd, port)
+    if (duplicate !== null) {
+      this.#calls.tracker?.trackFd(duplicate)
+      return this.#listenOn(duplicate, backlog)
+    }
+    const length = this.#writeSockaddr(spec)
+    const opened = this.#open(length)
+    if ('code' in opened) return opened
+    const { fd } = opened
+    this.#setOption(fd, SOL_SOCKET, SO_REUSEADDR, 1)
+    if (reusePort) this.#setOption(fd, SOL_SOCKET, SO_REUSEPORT, 1)
+    if (isIPv6(host)) this.#setOption(fd, IPPROTO_IPV6, IPV6_V6ONLY, isV6Only ? 1 : 0)
+    if (this.#calls.bind(fd, this.#scratch.address, length) < 0) return this.#closeAfterError(fd)
+    return this.#listenOn(fd, backlog)
+  }
+
+  /** Binds a UDP socket. Datagrams queue in it until a thread reads from a duplicate. */
+  bindUdp(address: HostPort, reusePort = false): OpenResult {
+    const length = this.#writeSockaddr(address)
+    const opened = this.#open(length, SOCK_DGRAM)
+    if ('code' in opened) return opened
+    const { fd } = opened
+    if (reusePort) this.enableReusePort(fd)
+    if (isIPv6(address.host)) this.#setOption(fd, IPPROTO_IPV6, IPV6_V6ONLY, 1)
+    if (this.#calls.bind(fd, this.#scratch.address, length) < 0) return this.#closeAfterError(fd)
+    return opened
+  }
+
+  /**
+   * Duplicates a bound socket. Null if `boundFd` was closed or reused for something else meanwhile.
+   */
+  duplicateBoundTcp(boundFd: number, port: number): number | null {
+    return this.#duplicateBound(boundFd, port, SOCK_STREAM)
+  }
+
+  duplicateBoundUdp(boundFd: number, port: number): number | null {
+    return this.#duplicateBound(boundFd, port, SOCK_DGRAM)
+  }
+
+  /**
+   * Duplicates a bound socket of another process (pidfd_getfd(2), Linux 5.6). Returns null without
+   * the permission to trace that process, or if `fd` is not a socket of that protocol and port.
+   */
+  duplicateFromProcess(
+    pid: number,
+    fd: number,
+    { protocol, port }: { readonly protocol: 'tcp' | 'udp'; readonly port: number },
+  ): number | null {
+    const pidfd = this.#calls.pidfd(SYS_pidfd_open, pid, 0, 0)
+    if (pidfd < 0) return null
+    const copy = this.#calls.pidfd(SYS_pidfd_getfd, pidfd, fd, 0)
+    this.#calls.close(pidfd)
+    const type = protocol === 'tcp' ? SOCK_STREAM : SOCK_DGRAM
+    return copy < 0 ? null : this.#keepIfBound(copy, port, type)
+  }
+
+  /** Sets SO_REUSEPORT. On a bound socket, it lets other sockets join it at its address. */
+  enableReusePort(fd: number): void {
+    this.#setOption(fd, SOL_SOCKET, SO_REUSEPORT, 1)
+  }
+
+  /** Duplicates a descriptor. Returns null if the process is out of descriptors. */
+  duplicate(fd: number): number | null {
+    const duplicate = this.#calls.fcntl(fd, F_DUPFD_CLOEXEC, 0)
+    return duplicate < 0 ? null : duplicate
+  }
+
+  /**
+   * Accepts a connection for Node to own, so it is not tracked. Null if there is none, or on error.
+   */
+  accept(listener: number): number | null {
+    const client = this.#calls.accept4(listener, 0n, 0n, O_NONBLOCK_CLOEXEC)
+    return client < 0 ? null : client
+  }
+
+  /** Clears SO_REUSEADDR, so that no other socket can bind to the same address. */
+  disableReuseAddress(fd: number): void {
+    this.#setOption(fd, SOL_SOCKET, SO_REUSEADDR, 0)
+  }
+
+  close(fd: number): void {
+    this.#calls.close(fd)
+  }
+
+  /**
+   * Creates a socket for Node to own, bound to `source`. Returns null if that fails, for example
+   * without `CAP_NET_ADMIN`.
+   */
+  openTransparent(source: TransparentSource, protocol: 'tcp' | 'udp'): number | null {
+    const type = protocol === 'tcp' ? SOCK_STREAM : SOCK_DGRAM
+    const fd = this.#calls.socket(AF_INET, type | O_NONBLOCK_CLOEXEC, 0)
+    if (fd < 0) return null
+    this.#setOption(fd, IPPROTO_IP, IP_TRANSPARENT, 1)
+    // `connect` then picks the port, which has to be unique only for this client and task.
+    if (protocol === 'tcp') this.#setOption(fd, IPPROTO_IP, IP_BIND_ADDRESS_NO_PORT, 1)
+    const { address, mark } = source
+    this.#address.fill(0)
+    this.#address[0] = AF_INET
+    for (let at = 0; at < 4; at++) this.#address[4 + at] = address >>> (24 - 8 * at)
+    const isMarked = this.#setOption(fd, SOL_SOCKET, SO_MARK, mark)
+    if (isMarked && this.#calls.bind(fd, this.#scratch.address, 16) === 0) return fd
+    this.#calls.close(fd)
+    return null
+  }
+
+  /**
+   * Starts to connect. When the socket becomes writable, `pendingError` gives the result.
+   *
+   * @param source - Ignored if it cannot be bound.
+   */
+  connect(to: HostPort, source?: TransparentSource): OpenResult {
+    const fd = source === undefined ? null : this.openTransparent(source, 'tcp')
+    if (fd !== null) this.#calls.tracker?.trackFd(fd)
+    const length = this.#writeSockaddr(to)
+    const opened = fd === null ? this.#open(length) : { fd }
+    if ('code' in opened) return opened
+    const result = this.#calls.connect(opened.fd, this.#scratch.address, length)
+    const isStarted = result === 0 || this.#calls.errno() === EINPROGRESS
+    return isStarted ? opened : this.#closeAfterError(opened.fd)
+  }
+
+  /** Disables Nagle's algorithm. */
+  setNoDelay(fd: number): void {
+    this.#setOption(fd, IPPROTO_TCP, TCP_NODELAY, 1)
+  }
+
+  enableKeepAlive(fd: number): void {
+    this.#setOption(fd, SOL_SOCKET, SO_KEEPALIVE, 1)
+    this.#setOption(fd, IPPROTO_TCP, TCP_KEEPIDLE, keepAliveSeconds)
+    this.#setOption(fd, IPPROTO_TCP, TCP_KEEPINTVL, keepAliveIntervalSeconds)
+    this.#setOption(fd, IPPROTO_TCP, TCP_KEEPCNT, keepAliveCount)
+  }
+
+  /** Sets SO_LINGER to zero: `close` then sends RST instead of FIN and discards unsent data. */
+  setResetOnClose(fd: number, isOn: boolean): void {
+    // `struct linger { l_onoff, l_linger }`
+    this.#words.set([Number(isOn), 0])
+    this.#calls.setsockopt(fd, SOL_SOCKET, SO_LINGER, this.#value, 8)
+  }
+
+  /** Returns the errno name from SO_ERROR, or null if there is no error. */
+  pendingError(fd: number): string | null {
+    const errno = this.#getOption(fd, SO_ERROR) ?? this.#calls.errno()
+    return errno === 0 ? null : errorName(errno)
+  }
+
+  /** Returns the number of bytes that the peer has acknowledged (`tcpi_bytes_acked`). */
+  ackedBytes(fd: number): number {
+    return this.#readTcpInfo(fd) ? Number(this.#info[tcpInfo.acked]) : 0
+  }
+
+  /** Whether the peer has acknowledged everything that was written, or the connection is closed. */
+  isFullyAcked(fd: number): boolean {
+    if (!this.#readTcpInfo(fd)) return true
+    const [first = 0n] = this.#info
+    const unacked = (this.#info[tcpInfo.unacked] ?? 0n) & low32Bits
+    const notSent = (this.#info[tcpInfo.notSent] ?? 0n) & low32Bits
+    return (first & 0xffn) === BigInt(TCP_CLOSE) || (unacked === 0n && notSent === 0n)
+  }
+
+  localAddress(fd: number): HostPort | null {
+    return this.#readName(this.#calls.getsockname, fd)
+  }
+
+  remoteAddress(fd: number): HostPort | null {
+    return this.#readName(this.#calls.getpeername, fd)
+  }
+
+  /** Returns the pid of a unix socket's peer, or null if it is outside this pid namespace. */
+  peerPid(fd: number): number | null {
+    // The first word of `struct ucred`.
+    const pid = this.#getOption(fd, SO_PEERCRED) ?? 0
+    return pid > 0 ? pid : null
+  }
+
+  /** Sends FIN (`SHUT_WR`). */
+  shutdownWrite(fd: number): void {
+    this.#calls.shutdown(fd, 1)
+  }
+
+  /**
+   * `SHUT_RDWR`: sends FIN and completes pending operations. A listener starts to refuse clients.
+   */
+  shutdown(fd: number): void {
+    this.#calls.shutdown(fd, 2)
+  }
+
+  /**
+   * Sends RST at once, even if other references to the socket exist, by connecting to `AF_UNSPEC`.
+   */
+  disconnect(fd: number): void {
+    this.#address.fill(0)
+    this.#calls.connect(fd, this.#scratch.address, 16)
+  }
+
+  /** Creates a pipe for splicing. Returns null if the process is out of descriptors. */
+  createPipe(): Pipe | null {
+    if (this.#calls.pipe2(this.#value, O_NONBLOCK_CLOEXEC) < 0) return null
+    const [readFd = -1, writeFd = -1] = this.#words
+    const size = this.#calls.fcntl(writeFd, F_SETPIPE_SZ, pipeBytes)
+    return new Pipe(this.#calls, { readFd, writeFd, capacity: size > 0 ? size : defaultPipeBytes })
+  }
+
+  #listenOn(fd: number, backlog: number): OpenResult {
+    // Accepted sockets inherit both options.
+    this.setNoDelay(fd)
+    this.enableKeepAlive(fd)
+    return this.#calls.listen(fd, backlog) === 0 ? { fd } : this.#closeAfterError(fd)
+  }
+
+  #duplicateBound(boundFd: number, port: number, type: number): number | null {
+    const fd = this.duplicate(boundFd)
+    return fd === null ? null : this.#keepIfBound(fd, port, type)
+  }
+
+  #keepIfBound(fd: number, port: number, type: number): number | null {
+    if (this.#getOption(fd, SO_TYPE) === type && this.localAddress(fd)?.port === port) return fd
+    this.#calls.close(fd)
+    return null
+  }
+
+  /** Creates a socket of the family of the sockaddr in the scratch memory. */
+  #open(length: number, type = SOCK_STREAM): OpenResult {
+    if (length === 0) return { code: errorName(EAFNOSUPPORT) }
+    const fd = this.#calls.socket(this.#address[0] ?? 0, type | O_NONBLOCK_CLOEXEC, 0)
+    if (fd < 0) return { code: errorName(this.#calls.errno()) }
+    this.#calls.tracker?.trackFd(fd)
+    return { fd }
+  }
+
+  #closeAfterError(fd: number): OpenResult {
+    const code = errorName(this.#calls.errno())
+    this.#calls.close(fd)
+    return { code }
+  }
+
+  #setOption(fd: number, level: number, name: number, value: number): boolean {
+    this.#words[0] = value
+    return this.#calls.setsockopt(fd, level, name, this.#value, 4) === 0
+  }
+
+  /** Fills `#info`. Returns false if `getsockopt` fails. */
+  #readTcpInfo(fd: number): boolean {
+    this.#words[1] = this.#info.byteLength
+    const into = this.#scratch.address + 128n
+    return this.#calls.getsockopt(fd, IPPROTO_TCP, TCP_INFO, into, this.#length) === 0
+  }
+
+  /** Reads an integer option of level SOL_SOCKET. Returns null if `getsockopt` fails. */
+  #getOption(fd: number, name: number): number | null {
+    this.#words[0] = 0
+    this.#words[1] = 4
+    const result = this.#calls.getsockopt(fd, SOL_SOCKET, name, this.#value, this.#length)
+    return result < 0 ? null : (this.#words[0] ?? null)
+  }
+
+  #readName(getName: Syscalls['getsockname'], fd: number): HostPort | null {
+    this.#words[0] = 28
+    return getName(fd, this.#scratch.address, this.#value) < 0 ? null : readAddress(this.#address)
+  }
+
+  /** Writes the sockaddr to the scratch memory. Returns its length, or 0 if `host` is not an IP. */
+  #writeSockaddr({ host, port }: HostPort): number {
+    let sockaddr = this.#sockaddrByHost.get(host)
+    if (sockaddr === undefined) {
+      if (!isIPv4(host) && !isIPv6(host)) return 0
+      const bytes = new Uint8Array(28)
+      sockaddr = bytes.subarray(0, writeAddress(bytes, { host, port: 0 }))
+      if (this.#sockaddrByHost.size >= maxCachedHosts) this.#sockaddrByHost.clear()
+      this.#sockaddrByHost.set(host, sockaddr)
+    }
+    this.#address.set(sockaddr)
+    this.#address[2] = port >> 8
+    this.#address[3] = port & 0xff
+    return sockaddr.length
+  }
+}
+
+/** Encodes a `struct sockaddr_in` or `sockaddr_in6` and returns its length. */
+export function writeAddress(into: Uint8Array, { host, port }: HostPort): number {
+  into.fill(0)
+  into[2] = port >> 8
+  into[3] = port & 0xff
+  if (isIPv4(host)) {
+    into[0] = AF_INET
+    into.set(host.split('.').map(Number), 4)
+    return 16
+  }
+  into[0] = AF_INET6
+  groupsOf(host).forEach((group, at) => {
+    into[8 + at * 2] = group >> 8
+    into[9 + at * 2] = group & 0xff
+  })
+  return 28
+}
+
+/** Decodes a `struct sockaddr_in` or `sockaddr_in6`. */
+export function readAddress(from: Uint8Array): HostPort {
+  const port = ((from[2] ?? 0) << 8) | (from[3] ?? 0)
+  if (from[0] === AF_INET) return { host: `${from[4]}.${from[5]}.${from[6]}.${from[7]}`, port }
+  const groups = Array.from({ length: 8 }, (_, at) =>
+    (((from[8 + at * 2] ?? 0) << 8) | (from[9 + at * 2] ?? 0)).toString(16),
+  )
+  const isMapped = groups.slice(0, 6).join(':') === '0:0:0:0:0:ffff'
+  if (isMapped) return { host: `::ffff:${from.subarray(20, 24).join('.')}`, port }
+  return { host: canonicalV6(groups.join(':')), port }
+}
+
+/** Returns the canonical text of an IPv6 address (RFC 5952), using the URL parser. */
+function canonicalV6(host: string): string {
+  return new URL(`http://[${host}]`).hostname.slice(1, -1)
+}
+
+function groupsOf(host: string): number[] {
+  const [zoneless = ''] = host.split('%')
+  const [left = '', right = ''] = canonicalV6(zoneless).split('::')
+  const [first, last] = [hexGroups(left), hexGroups(right)]
+  const between = Array.from({ length: 8 - first.length - last.length }, () => 0)
+  return [...first, ...between, ...last]
+}
+
+function hexGroups(text: string): number[] {
+  return text === '' ? [] : text.split(':').map((group) => Number.parseInt(group, 16))
+}

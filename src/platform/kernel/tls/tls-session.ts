@@ -1,0 +1,275 @@
+import { assert } from '#mesh/base/assert.ts'
+import type { OpenSsl } from './openssl-calls.ts'
+import { protocolList, takeError, type SslContext } from './tls-context.ts'
+
+const SSL_CTRL_SET_TLSEXT_HOSTNAME = 55
+const SSL_ERROR_WANT_READ = 2
+const SSL_ERROR_ZERO_RETURN = 6
+const maxCertificateBytes = 16 * 1024
+const maxChainLength = 16
+
+/**
+ * One TLS connection over memory BIOs, independent of any socket. Ciphertext goes in through `feed`
+ * and out through `readCiphertext`. Plaintext goes through `read` and `write`.
+ */
+export class TlsSession {
+  /** Why the session can no longer read or write. Null while it works. */
+  error: string | null = null
+  /** The peer has sent close_notify. That also sets `error`, but the session can still write. */
+  hasCloseNotify = false
+  readonly isServer: boolean
+  readonly #calls: OpenSsl
+  readonly #readBio: ReadBio
+  readonly #writeBio: bigint
+  /** Null once it is freed. */
+  #session: bigint | null
+
+  /**
+   * @param bios - A memory BIO never shrinks, so `shared` uses one pair for the whole thread. The
+   *   caller must then consume or discard all input, and take all ciphertext, after every call.
+   */
+  constructor(context: SslContext, isServer: boolean, bios: 'own' | 'shared' = 'own') {
+    const { calls } = context
+    const session = context.createSsl()
+    this.#calls = calls
+    this.isServer = isServer
+    this.#session = session
+    const { read, write } = bios === 'own' ? createBios(calls) : shareBios(calls)
+    this.#readBio = read
+    this.#writeBio = write
+    // The session takes over one reference to each.
+    calls.SSL_set_bio(session, this.#readBio.bio, this.#writeBio)
+    if (isServer) calls.SSL_set_accept_state(session)
+    else calls.SSL_set_connect_state(session)
+  }
+
+  /** Makes a client offer these ALPN protocols. Call it before the handshake. */
+  offerProtocols(protocols: readonly string[]): void {
+    const list = protocolList(protocols).subarray(1)
+    this.#calls.SSL_set_alpn_protos(this.#ssl(), list, list.length)
+  }
+
+  /** Sets the name or address that a verifying client requires in the server's certificate. */
+  expectServer(name: string, sendsSni: boolean): void {
+    const session = this.#ssl()
+    // An empty name would turn the check off.
+    const isSet = name !== '' && !name.includes('\0') && this.#calls.SSL_set1_host(session, name)
+    if (isSet !== 1) this.error = 'invalid server name'
+    if (!sendsSni) return
+    this.#calls.SSL_ctrl(session, SSL_CTRL_SET_TLSEXT_HOSTNAME, 0n, Buffer.from(`${name}\0`))
+  }
+
+  /** Whether some of the bytes from `feed` are unread. */
+  get hasInput(): boolean {
+    return !this.#readBio.isEmpty
+  }
+
+  /** Drops the bytes from `feed` that follow an error or a close_notify. */
+  discardInput(): void {
+    this.#readBio.clear()
+  }
+
+  /** How much `readCiphertext` can take. */
+  get pendingCiphertextBytes(): number {
+    this.#ssl()
+    return this.#calls.BIO_ctrl_pending(this.#writeBio)
+  }
+
+  /** Writes a close_notify alert. Call it at most once. The session can still read. */
+  shutdown(): void {
+    if (this.#calls.SSL_shutdown(this.#ssl()) < 0) this.#calls.ERR_clear_error()
+  }
+
+  /**
+   * Supplies ciphertext from the peer. It is not copied, and must not change until `read` returns
+   * 0.
+   */
+  feed(ciphertext: Uint8Array, offset: number, length: number): void {
+    this.#ssl()
+    this.#readBio.setBuffer(ciphertext, offset, length)
+  }
+
+  /**
+   * Takes up to `maxBytes` of the ciphertext for the peer. Returns the count, 0 if none is pending.
+   */
+  readCiphertext(into: Uint8Array, offset: number, maxBytes: number): number {
+    this.#ssl()
+    const address = this.#calls.address(into, offset, maxBytes)
+    return Math.max(0, this.#calls.BIO_read(this.#writeBio, address, maxBytes))
+  }
+
+  /** Advances the handshake. Returns true when it is complete. A failure sets `error`. */
+  handshake(): boolean {
+    const session = this.#sslWithoutErrors()
+    const result = this.#calls.SSL_do_handshake(session)
+    if (result !== 1) this.#recordError(session, result)
+    return result === 1
+  }
+
+  /** Decrypts as much as is available and fits. Returns the byte count. A failure sets `error`. */
+  read(into: Uint8Array, offset = 0, maxBytes = into.length): number {
+    const session = this.#sslWithoutErrors()
+    let length = 0
+    while (length < maxBytes) {
+      const capacity = maxBytes - length
+      const address = this.#calls.address(into, offset + length, capacity)
+      const count = this.#calls.SSL_read(session, address, capacity)
+      if (count <= 0) {
+        this.#recordError(session, count)
+        break
+      }
+      length += count
+      // Skip the call that would only fail with SSL_ERROR_WANT_READ, which is expensive.
+      if (this.#readBio.isEmpty) break
+    }
+    return length
+  }
+
+  write(bytes: Uint8Array, offset: number, length: number): void {
+    const session = this.#ssl()
+    const count = this.#calls.SSL_write(session, this.#calls.address(bytes, offset, length), length)
+    // A memory BIO accepts everything, so a short write is an error.
+    if (count !== length) this.error ??= takeError(this.#calls)
+  }
+
+  /** The protocol that ALPN selected, or null. */
+  get protocol(): string | null {
+    const name = new BigUint64Array(1)
+    const length = new Uint32Array(1)
+    this.#calls.SSL_get0_alpn_selected(this.#ssl(), name, length)
+    if (length[0] === 0) return null
+    return Buffer.from(this.#calls.view(name[0] ?? 0n, length[0] ?? 0)).toString('latin1')
+  }
+
+  /** The peer's certificates in DER, leaf first. They are not verified. */
+  get peerCertificates(): readonly Uint8Array[] {
+    const session = this.#ssl()
+    const calls = this.#calls
+    const leaf = calls.SSL_get1_peer_certificate(session)
+    if (leaf === 0n) return []
+    const certificates = [this.#toDer(leaf)]
+    calls.X509_free(leaf)
+    const chain = calls.SSL_get_peer_cert_chain(session)
+    const count = chain === 0n ? 0 : Math.min(calls.OPENSSL_sk_num(chain), maxChainLength)
+    // On the client side, the chain also includes the leaf.
+    for (let at = this.isServer ? 0 : 1; at < count; at++) {
+      certificates.push(this.#toDer(calls.OPENSSL_sk_value(chain, at)))
+    }
+    return certificates
+  }
+
+  free(): void {
+    if (this.#session !== null) this.#calls.SSL_free(this.#session)
+    this.#session = null
+  }
+
+  #ssl(): bigint {
+    assert(this.#session !== null, 'the session is not freed')
+    return this.#session
+  }
+
+  /** Use before a call whose error is inspected: Node shares this thread's OpenSSL error queue. */
+  #sslWithoutErrors(): bigint {
+    // Peeking costs a fifth as much as clearing.
+    if (this.#calls.ERR_peek_error() !== 0) this.#calls.ERR_clear_error()
+    return this.#ssl()
+  }
+
+  #recordError(session: bigint, result: number): void {
+    const code = this.#calls.SSL_get_error(session, result)
+    if (code === SSL_ERROR_WANT_READ && this.#readBio.isEmpty) return
+    if (code === SSL_ERROR_ZERO_RETURN) this.hasCloseNotify = true
+    this.error ??= this.hasCloseNotify ? 'closed by the peer' : this.#describeError(session)
+  }
+
+  #describeError(session: bigint): string {
+    const calls = this.#calls
+    const reason = takeError(calls)
+    if (reason !== 'certificate verify failed') return reason
+    return calls.readString(
+      calls.X509_verify_cert_error_string(calls.SSL_get_verify_result(session)),
+    )
+  }
+
+  #toDer(certificate: bigint): Uint8Array {
+    const calls = this.#calls
+    const der = Buffer.alloc(maxCertificateBytes)
+    const bio = calls.BIO_new(calls.BIO_s_mem())
+    calls.i2d_X509_bio(bio, certificate)
+    const length = calls.BIO_read(bio, der, der.length)
+    calls.BIO_free(bio)
+    return der.subarray(0, Math.max(0, length))
+  }
+}
+
+const BIO_C_GET_BUF_MEM_PTR = 115
+const BIO_C_SET_BUF_MEM_EOF_RETURN = 130
+const retryAtEof = -1n
+/**
+ * `BUF_MEM` of <openssl/buffer.h>. `length` and `max` index 32-bit words, and `data` 64-bit words.
+ */
+const bufMem = { bytes: 24, length: 0, data: 1, max: 4 } as const
+const emptyBuffer: Uint8Array = new Uint8Array(1)
+
+interface BioPair {
+  readonly read: ReadBio
+  readonly write: bigint
+}
+
+let sharedBios: BioPair | undefined
+
+const createBios = (calls: OpenSsl): BioPair => ({
+  read: new ReadBio(calls),
+  write: calls.BIO_new(calls.BIO_s_mem()),
+})
+
+/** Returns the thread's pair, with one more reference to each BIO. */
+function shareBios(calls: OpenSsl): BioPair {
+  sharedBios ??= createBios(calls)
+  calls.BIO_up_ref(sharedBios.read.bio)
+  calls.BIO_up_ref(sharedBios.write)
+  return sharedBios
+}
+
+/**
+ * A read-only memory BIO that is pointed at received bytes, so that OpenSSL reads them in place.
+ * Writing to an ordinary memory BIO would cost a call, a `memset` and a copy.
+ */
+class ReadBio {
+  /** The session takes ownership and frees it. This object must not be used after that. */
+  readonly bio: bigint
+  readonly #calls: OpenSsl
+  readonly #words: Int32Array
+  readonly #pointers: BigUint64Array
+  /** Keeps the bytes alive while OpenSSL has their address. */
+  #buffer = emptyBuffer
+
+  constructor(calls: OpenSsl) {
+    this.#calls = calls
+    this.bio = calls.BIO_new_mem_buf(this.#buffer, 0)
+    assert(this.bio !== 0n, 'OpenSSL allocated the BIO')
+    calls.BIO_ctrl(this.bio, BIO_C_SET_BUF_MEM_EOF_RETURN, retryAtEof, 0n)
+    const pointer = new BigUint64Array(1)
+    calls.BIO_ctrl(this.bio, BIO_C_GET_BUF_MEM_PTR, 0n, pointer)
+    const memory = calls.view(pointer[0] ?? 0n, bufMem.bytes)
+    this.#words = new Int32Array(memory)
+    this.#pointers = new BigUint64Array(memory)
+  }
+
+  get isEmpty(): boolean {
+    return this.#words[bufMem.length] === 0
+  }
+
+  clear(): void {
+    this.#words[bufMem.length] = 0
+    this.#buffer = emptyBuffer
+  }
+
+  setBuffer(bytes: Uint8Array, offset: number, length: number): void {
+    assert(this.isEmpty, 'the previous input was consumed')
+    this.#buffer = bytes
+    this.#pointers[bufMem.data] = this.#calls.address(bytes, offset, length)
+    this.#words[bufMem.length] = length
+    this.#words[bufMem.max] = length
+  }
+}

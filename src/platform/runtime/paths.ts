@@ -1,0 +1,67 @@
+// The only module that locates the product's own files, in a checkout and in a release. A release
+// has all of its JavaScript in one folder, `lib`; see `tools/packaging`.
+
+import { readFileSync } from 'node:fs'
+import { basename, dirname, join } from 'node:path'
+
+const isBundled = import.meta.filename.endsWith('.js')
+
+/** The folder that holds `package.json`. */
+export const productRoot: string = join(import.meta.dirname, isBundled ? '..' : '../../..')
+
+/** The scripts that are started as a process or a worker thread. Each is bundled into a release. */
+export const entrySources = {
+  /** The daemon. `meshd dev` starts one for each node. */
+  meshd: 'src/meshd/main.ts',
+  meshctl: 'src/clients/meshctl/main.ts',
+  /** The main thread of the ingress process. */
+  ingressMain: 'src/ingress/main.ts',
+  /** One worker thread of the ingress process. */
+  ingressWorker: 'src/ingress/worker.ts',
+  /** The thread in which an ingress worker checks passwords. */
+  passwordThread: 'src/ingress/middleware/password-thread.ts',
+  /** The thread in which the leader talks to an ACME server. */
+  acmeThread: 'src/manager/acme/acme-thread.ts',
+  /** The process behind the Docker socket that tasks mount. */
+  socketRelay: 'src/node/containers/socket-relay/main.ts',
+} as const
+
+/** How to call meshctl, for hints. A checkout is not on the `PATH`. */
+export const meshctlCommand: string = isBundled ? 'meshctl' : 'bin/meshctl'
+
+/** Where a release has the dashboard's browser code. */
+export const dashboardPath = 'lib/dashboard'
+
+/** The absolute form of `dashboardPath`. Null in a checkout, which builds that code on demand. */
+export const builtDashboard: string | null = isBundled ? join(productRoot, dashboardPath) : null
+
+/** The server of the built-in image `meshd/whoami`. A release has it as one file. */
+export const whoamiSource = 'src/node/containers/whoami/whoami.ts'
+
+/** Returns a script's path in a release: `src/ingress/main.ts` becomes `lib/ingress-main.js`. */
+export const bundledPath = (source: string): string =>
+  `lib/${basename(dirname(source))}-${basename(source, '.ts')}.js`
+
+const locate = (source: string): string =>
+  join(productRoot, isBundled ? bundledPath(source) : source)
+
+/** The absolute paths of `entrySources`. */
+export const entryScripts = Object.fromEntries(
+  Object.entries(entrySources).map(([name, source]) => [name, locate(source)]),
+) as Readonly<Record<keyof typeof entrySources, string>>
+
+/** The absolute paths of all files of the whoami server. The first is the one to start. */
+export const whoamiFiles: readonly [main: string, ...imported: string[]] = [
+  locate(whoamiSource),
+  ...(isBundled ? [] : [locate('src/node/containers/whoami/proxy-protocol.ts')]),
+]
+
+/**
+ * The version in `package.json`. It is read once at start, so a process keeps reporting the version
+ * of its own code after an upgrade has replaced the files.
+ */
+export const productVersion: string = (
+  JSON.parse(readFileSync(join(productRoot, 'package.json'), 'utf8')) as {
+    readonly version: string
+  }
+).version

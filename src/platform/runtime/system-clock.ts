@@ -1,0 +1,52 @@
+import type { Clock } from '#mesh/base/clock.ts'
+
+/** `setTimeout` replaces a longer delay (24.8 days) by 1 ms. */
+const maxTimeoutMs = 2 ** 31 - 1
+/** Upper bound of what alignment adds to one period. */
+const maxAlignStepMs = 100
+
+/** The real clock. A timer keeps the process alive until it fires or is cancelled. */
+export const systemClock: Clock = {
+  nowMs: () => Date.now(),
+  monotonicMs: () => performance.now(),
+  after,
+  every(periodMs, action) {
+    const roundedMs = Math.max(1, Math.ceil(periodMs))
+    let dueMs = Math.ceil(performance.now()) + roundedMs
+    const tick = (): void => {
+      const nowMs = performance.now()
+      dueMs = nextTickMs(roundedMs, dueMs, nowMs)
+      cancel = after(Math.ceil(dueMs - nowMs), tick)
+      action()
+    }
+    let cancel = after(roundedMs, tick)
+    return () => cancel()
+  },
+}
+
+function after(delayMs: number, action: () => void): () => void {
+  let timer: NodeJS.Timeout
+  const wait = (leftMs: number): void => {
+    timer =
+      leftMs > maxTimeoutMs
+        ? setTimeout(() => wait(leftMs - maxTimeoutMs), maxTimeoutMs)
+        : setTimeout(action, Math.max(0, leftMs))
+  }
+  wait(delayMs)
+  return () => clearTimeout(timer)
+}
+
+/**
+ * Returns when a periodic timer fires next, after the tick that was due at `dueMs` and ran at
+ * `nowMs`.
+ *
+ * Ticks move towards multiples of the period, by at most a tenth of it each, so that the timers of
+ * an idle process wake it together. Ticks that were missed are skipped, not made up for.
+ */
+export function nextTickMs(periodMs: number, dueMs: number, nowMs: number): number {
+  const toMultipleMs = (periodMs - (dueMs % periodMs)) % periodMs
+  const nextMs =
+    dueMs + periodMs + Math.min(toMultipleMs, Math.floor(periodMs / 10), maxAlignStepMs)
+  const missed = Math.max(0, Math.ceil((nowMs + periodMs / 4 - nextMs) / periodMs))
+  return nextMs + missed * periodMs
+}

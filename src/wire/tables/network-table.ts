@@ -1,0 +1,85 @@
+import type { NodeId } from '#mesh/base/ids.ts'
+
+/**
+ * The overlay networks of one node. It is derived from the cluster state and is immutable.
+ *
+ * The daemon builds bridges and nftables rules from it, and the ingress process forwards packets
+ * and serves DNS from it. It travels as JSON, so all field names in this file are wire names.
+ */
+export interface NetworkTable {
+  /** Increases with every table that this daemon derives. */
+  readonly version: number
+  /** The index of the catalog that its networks, services and tasks come from. */
+  readonly catalogIndex?: number
+  readonly self: NodeId
+  /** The networks that this node needs: those of its tasks, and all attachable ones. By name. */
+  readonly networks: readonly OverlayNetwork[]
+}
+
+/** One overlay network with all its members, on any node. */
+export interface OverlayNetwork {
+  readonly id: string
+  readonly name: string
+  /** IPv4 CIDR. */
+  readonly subnet: string
+  readonly gateway: string
+  readonly isInternal: boolean
+  readonly isAttachable: boolean
+  /** Every address in a node's range belongs to that node, even before it is in `endpoints`. */
+  readonly ranges: readonly NodeRange[]
+  readonly endpoints: readonly NetworkEndpoint[]
+  readonly services: readonly NetworkService[]
+}
+
+/** The block from which a node's engine gives addresses to stand-alone containers. */
+export interface NodeRange {
+  readonly node: NodeId
+  /** CIDR. */
+  readonly range: string
+}
+
+/**
+ * Packets are forwarded to and from an endpoint in every state but `down`. Only a `ready` one is in
+ * DNS and behind a virtual IP.
+ *
+ * - `starting`: the task is assigned, but does not run yet or is not healthy.
+ * - `draining`: the task is about to stop. Its open connections continue.
+ * - `down`: the task has terminated, or its node is dead. Its connections are to be dropped.
+ */
+export type EndpointState = 'starting' | 'ready' | 'draining' | 'down'
+
+/** A task or a stand-alone container on one network. */
+export interface NetworkEndpoint {
+  /** The task id, or the container id of a stand-alone container. The same on all its networks. */
+  readonly id: string
+  readonly node: NodeId
+  /** IPv4, without a prefix length. */
+  readonly address: string
+  readonly state: EndpointState
+  /** Absent for a stand-alone container. */
+  readonly serviceId?: string
+  /** Its DNS names. The first is the container's name, which PTR queries return. */
+  readonly names: readonly string[]
+  /** Local endpoints only: the servers for other names (`--dns`). Default: those of the host. */
+  readonly dnsServers?: readonly string[]
+  /** Local endpoints only: it is also on a node-local network, which may be a way out. */
+  readonly hasOtherNetworks?: boolean
+  /** Local endpoints only: a process in whose network namespace `dnsServers` are to be queried. */
+  readonly resolverPid?: number
+}
+
+/** A service that is attached to a network. */
+export interface NetworkService {
+  readonly id: string
+  readonly name: string
+  readonly aliases: readonly string[]
+  /** The virtual IP, without a prefix length. Absent in endpoint mode `dnsrr`. */
+  readonly vip?: string
+}
+
+/** Counts the containers of the table's own node that are on an overlay network. */
+export function countLocalContainers(table: NetworkTable | null): number {
+  const endpoints = table?.networks.flatMap((network) => network.endpoints) ?? []
+  const local = endpoints.filter(({ node, state }) => node === table?.self && state !== 'down')
+  return new Set(local.map(({ id }) => id)).size
+}

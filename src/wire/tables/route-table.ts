@@ -1,0 +1,160 @@
+import type { NodeId } from '#mesh/base/ids.ts'
+import type { EdgeRoutes } from '#model/edge/route-model.ts'
+import type { IngressOptions } from '#model/labels/ingress-options.ts'
+import type { ClientAddressMode } from '#model/observed.ts'
+
+/**
+ * The configuration of one node's ingress. It is derived from the cluster state and is immutable.
+ *
+ * The table is saved to disk and sent to the ingress process as JSON, so all field names in this
+ * file are wire names. Each worker builds its listeners, routes and upstreams from it.
+ */
+export interface RouteTable {
+  /** Increases with every table that this daemon derives. */
+  readonly version: number
+  readonly self: NodeId
+  readonly listeners: readonly ListenerConfig[]
+  /** All other nodes. */
+  readonly peers: readonly Peer[]
+  /** The tasks on this node, which local clients and the OPEN frames of peers may reach. */
+  readonly localTasks: readonly LocalTask[]
+  /** Absent while the edge is disabled. Each entry point also has an entry in `listeners`. */
+  readonly edge?: EdgeRoutes
+  /** The upstreams that the edge's routes name. */
+  readonly edgeUpstreams?: readonly EdgeUpstreamConfig[]
+}
+
+/** The tasks behind routes of the edge. */
+export interface EdgeUpstreamConfig {
+  /** Identifies it across tables. It differs from the key of every published port. */
+  readonly key: string
+  readonly protocol: 'tcp' | 'udp'
+  /** If several services share a Traefik service name, the oldest of them. */
+  readonly serviceId: string
+  readonly serviceName: string
+  /** The target port of the current spec. Each endpoint has its own. */
+  readonly port: number
+  /** How HTTP requests are sent to the tasks. */
+  readonly scheme: 'http' | 'https' | 'h2c'
+  /** For `https`. Absent if the task's certificate is not verified. */
+  readonly verification?: { readonly serverName?: string; readonly caPem?: string }
+  /** Only the route and upstream options apply. */
+  readonly options: IngressOptions
+  readonly endpoints: readonly Endpoint[]
+}
+
+/** One published port, with the service and the tasks behind it. */
+export interface ListenerConfig {
+  readonly protocol: 'tcp' | 'udp'
+  readonly port: number
+  readonly serviceId: string
+  readonly serviceName: string
+  readonly options: IngressOptions
+  readonly endpoints: readonly Endpoint[]
+  /** Set if the port is this entry point of the edge. It then has no service and no endpoints. */
+  readonly entryPoint?: string
+  /** Why the port must stay closed, for operators. Other listeners are not affected. */
+  readonly error?: string
+  /** For diagnosis. Absent if every running task has accepted a connection. */
+  readonly closedTargets?: ClosedTargets
+  /** For diagnosis. Where the tasks find the client's address. */
+  readonly clientAddress?: ClientAddressMode
+}
+
+/** The running tasks whose target port has not accepted a connection yet. */
+export interface ClosedTargets {
+  readonly tasks: number
+  readonly targetPort: number
+  /** No task has accepted on this port, so `endpoints` holds these tasks as a last resort. */
+  readonly isFallback: boolean
+}
+
+/** The options that apply once a route is chosen. `answerTimeoutMs` is `response-timeout`. */
+export type RouteOptions = Pick<
+  IngressOptions,
+  'balance' | 'prefer' | 'answerTimeoutMs' | 'maxBodyBytes'
+>
+
+/** The options for connections to the tasks of an upstream. */
+export type UpstreamOptions = Pick<
+  IngressOptions,
+  'proxyProtocol' | 'connectTimeoutMs' | 'hidesClientAddress'
+>
+
+/** The options that apply to a client's connection, whatever route it takes. */
+export type ListenerOptions = Omit<IngressOptions, keyof RouteOptions | keyof UpstreamOptions>
+
+/** A task that accepts connections: one host of an upstream. */
+export interface Endpoint {
+  readonly task: string
+  readonly node: NodeId
+  /** Identifies the task's assignment. The task's node rejects a dial for another generation. */
+  readonly generation: number
+  readonly targetPort: number
+  /** Overrides the listener's option for a task of an older spec. */
+  readonly proxyProtocol?: UpstreamOptions['proxyProtocol']
+  /** False while its node is degraded: suspect, or dead with a data path that still responds. */
+  readonly preferred: boolean
+  /** For its name in logs; absent for a task of a global service. */
+  readonly slot?: number
+}
+
+/** Another node, to which the ingress keeps tunnels. */
+export interface Peer {
+  readonly node: NodeId
+  /** For logs. */
+  readonly hostname?: string
+  /** `host:port` of its data path. */
+  readonly address: string
+  /** Membership reports the node dead. If its tunnels are silent too, their streams are reset. */
+  readonly isDead?: boolean
+}
+
+/** A task on this node, and the addresses at which it is dialled. */
+export interface LocalTask {
+  readonly task: string
+  readonly generation: number
+  /** The task gets no new connections. Open ones continue. */
+  readonly draining: boolean
+  /** Target port → `host:port`. */
+  readonly targets: Readonly<Record<string, string>>
+  /** Absent if the task is always dialled from the address of its gateway. */
+  readonly transparent?: TransparentTargets
+}
+
+/** Where a task may be dialled from the client's own address. */
+export interface TransparentTargets {
+  /** Target ports. */
+  readonly ports: readonly number[]
+  /** The CIDRs of the task's networks. A client in one of them cannot keep its address. */
+  readonly subnets: readonly string[]
+}
+
+/**
+ * The firewall mark of connections that the ingress opens from a client's address. The daemon's
+ * rules deliver their replies to the ingress instead of forwarding them to the client.
+ */
+export const transparentMark = 0x6d
+
+/** Whether a port keeps client addresses. An HTTP port cannot: clients share its connections. */
+export const isTransparent = (options: IngressOptions): boolean =>
+  options.protocol === 'tcp' && options.hidesClientAddress !== true
+
+/** Maps the ids of a table's nodes, services and tasks to their names, for logs. */
+export function displayNames(
+  table: RouteTable,
+  localHostname: string,
+): ReadonlyMap<string, string> {
+  const names = new Map<string, string>([[table.self, localHostname || table.self]])
+  for (const { node, hostname } of table.peers) if (hostname) names.set(node, hostname)
+  for (const { serviceId, serviceName, endpoints } of [
+    ...table.listeners,
+    ...(table.edgeUpstreams ?? []),
+  ]) {
+    names.set(serviceId, serviceName)
+    for (const { task, slot, node } of endpoints) {
+      names.set(task, `${serviceName}.${slot ?? names.get(node) ?? node}`)
+    }
+  }
+  return names
+}

@@ -1,0 +1,217 @@
+import assert from 'node:assert/strict'
+import { once } from 'node:events'
+import { mkdtempSync, readFileSync, existsSync, rmSync, writeFileSync } from 'node:fs'
+import { createServer, type RequestListener } from 'node:http'
+import type { AddressInfo } from 'node:net'
+import { tmpdir } from 'node:os'
+import { join } from 'node:path'
+import { after, test } from 'node:test'
+import { MeshError } from '#mesh/base/mesh-error.ts'
+import { MeshClient } from '#clients/api-client/mesh-client.ts'
+import { startDashboard } from '#clients/dashboard/server/dashboard-server.ts'
+import { startApi, type ApiServer } from '#test/support/api-server.ts'
+import { waitUntil } from '#test/support/daemon.ts'
+import { DashboardSession, nextEvent, readWatch } from '#test/support/dashboard-session.ts'
+import { meshctl } from '#test/support/fakes/fake-io.ts'
+import { fullSpec, type RenderedService } from '../../api/service-spec.ts'
+
+const dir = mkdtempSync(join(tmpdir(), 'meshd-dashboard-'))
+after(() => rmSync(dir, { recursive: true }))
+
+/** Starts a dashboard for these daemons, and signs in. */
+async function signedIn(daemons: readonly { socketPath: string }[], isReadOnly = false) {
+  const scope = new AsyncDisposableStack()
+  const addresses = daemons.map(({ socketPath: path }) => ({ kind: 'unix', path }) as const)
+  const client = scope.use(new MeshClient(...addresses))
+  const printed: string[] = []
+  const onSignIn = (address: string): void => void printed.push(address)
+  const dashboard = scope.use(await startDashboard({ client, port: 0, isReadOnly, onSignIn }))
+  printed.push(dashboard.address())
+  const browser = new DashboardSession(dashboard.address())
+  assert.equal(await browser.signIn(), 200)
+  return Object.assign(browser, { printed, [Symbol.asyncDispose]: () => scope.disposeAsync() })
+}
+
+/** Starts a daemon that gives fixed responses. */
+async function startFixedDaemon(name: string, listener: RequestListener) {
+  const socketPath = join(dir, name)
+  const server = createServer(listener)
+  await once(server.listen(socketPath), 'listening')
+  return { socketPath, [Symbol.dispose]: () => server.close().closeAllConnections() }
+}
+
+const startManager = (name: string) => startApi({}, { nodes: [name] })
+
+const serviceOf = async (api: ApiServer): Promise<RenderedService> =>
+  (await api.call('GET', '/services/full')).json as RenderedService
+
+test('an address signs in once, and the next one is printed', async () => {
+  await using api = await startApi()
+  await using first = await signedIn([api])
+  const [used = '', next = ''] = first.printed
+  assert.match(used, /^http:\/\/127\.0\.0\.1:\d+\/#token=[\w-]{32}$/)
+  const late = new DashboardSession(used)
+  assert.equal(await late.signIn(), 401)
+  assert.equal((await late.call('/api/mesh/whoami')).status, 401)
+  const token = { authorization: `Bearer ${next.split('=')[1]}` }
+  assert.equal((await late.call('/api/mesh/whoami', { headers: token })).status, 401)
+  const second = new DashboardSession(next)
+  assert.equal(await second.signIn(), 200)
+  for (const browser of [first, second]) {
+    const { body, headers } = await browser.call('/api/mesh/whoami')
+    assert.deepEqual(JSON.parse(body), { User: '(socket)', Role: 'admin' })
+    assert.equal(headers['set-cookie'], undefined)
+    assert.match(String(headers['content-security-policy']), /^default-src 'none'(?!.*unsafe)/)
+  }
+})
+
+test('routes, certificates and logs are read without a quorum', async () => {
+  await using api = await startApi()
+  await using browser = await signedIn([api])
+  const TaskTemplate = { ContainerSpec: { Image: 'img' } }
+  const Mode = { Replicated: { Replicas: 0 } }
+  await api.call('POST', '/services/create', { Name: 'web', TaskTemplate, Mode })
+  api.mesh.fault = new MeshError({ code: 'raft/no-leader', unreachable: [] })
+  const logs = '/services/web/logs?stdout=1'
+  for (const path of ['/mesh/routes', '/mesh/edge', '/mesh/certificates', logs]) {
+    assert.equal((await browser.call(`/api${path}`)).status, 200, path)
+    assert.equal((await api.call('GET', path)).status, 503, path)
+  }
+})
+
+test('refuses a foreign Host or Origin, also with a session', async () => {
+  await using api = await startApi()
+  await using browser = await signedIn([api])
+  const { origin } = new URL(browser.printed[0] ?? '')
+  const statusWith = async (headers: Record<string, string>) =>
+    (await browser.call('/api/mesh/whoami', { headers })).status
+  assert.equal(await statusWith({ origin }), 200)
+  assert.equal(await statusWith({ host: 'localhost:7', origin: 'http://localhost:7' }), 200)
+  for (const host of ['example.com', 'localhost.example.com', '127.0.0.1.example.com:80']) {
+    assert.equal(await statusWith({ host }), 403, host)
+    assert.equal((await browser.call('/', { headers: { host } })).status, 403)
+  }
+  for (const other of ['http://example.com', 'http://127.0.0.1:1', 'null']) {
+    assert.equal(await statusWith({ origin: other }), 403, other)
+  }
+})
+
+test('passes on only the listed calls', async () => {
+  await using api = await startApi()
+  await api.call('POST', '/services/create', fullSpec)
+  await using browser = await signedIn([api])
+  for (const path of ['services/full/explanation', 'mesh/routes', 'mesh/certificates']) {
+    assert.equal((await browser.call(`/api/${path}`)).status, 200, path)
+  }
+  const edge = JSON.parse((await browser.call('/api/mesh/edge')).body) as object
+  assert.deepEqual(Object.keys(edge), ['Enabled', 'EntryPoints'])
+  const refused = [
+    ...['services', 'services/full', 'tasks', 'swarm', 'configs', 'mesh/snapshot', 'mesh/users'],
+    ...['v1.50/swarm', 'mesh/routes/../snapshot', 'services/a%2Fb/logs', 'containers/json'],
+  ].map((path) => `GET ${path}`)
+  refused.push('DELETE services/full', 'POST services/full/update', 'POST mesh/edge')
+  refused.push('GET services/full/restart')
+  for (const request of refused) {
+    const [method = '', path] = request.split(' ')
+    const { status, body } = await browser.call(`/api/${path}`, { method })
+    assert.deepEqual([status, body.includes('dashboard/not-found')], [404, true], request)
+  }
+})
+
+test('scales, restarts and rolls back, and keeps the rest of the spec', async () => {
+  await using api = await startApi()
+  await api.call('POST', '/services/create', fullSpec)
+  const { Spec } = await serviceOf(api)
+  await using browser = await signedIn([api])
+  const act = async (action: string, body: unknown = {}) =>
+    (await browser.call(`/api/services/full/${action}`, { body })).status
+  assert.equal(await act('scale', { Replicas: 4 }), 200)
+  const scaled = { ...Spec, Mode: { Replicated: { Replicas: 4 } } }
+  assert.deepEqual((await serviceOf(api)).Spec, scaled)
+  assert.equal(await act('restart'), 200)
+  const TaskTemplate = { ...Spec.TaskTemplate, ForceUpdate: 1 }
+  assert.deepEqual((await serviceOf(api)).Spec, { ...scaled, TaskTemplate })
+  assert.equal(await act('rollback'), 200)
+  const tooLong = { Replicas: 1, more: 'a'.repeat(1024) }
+  for (const body of [{}, { Replicas: -1 }, { Replicas: 1.5 }, { Replicas: '1' }, null, tooLong]) {
+    assert.equal(await act('scale', body), 400)
+  }
+  await using viewer = await signedIn([api], true)
+  assert.match((await viewer.call('/api/mesh/whoami')).body, /"Role":"reader"/)
+  assert.equal((await viewer.call('/api/services/full/restart', { body: {} })).status, 403)
+  assert.deepEqual((await serviceOf(api)).Spec, scaled)
+})
+
+test('a stream is never a page, has only cluster events, and ends with its request', async () => {
+  const closed = Promise.withResolvers<string>()
+  using daemon = await startFixedDaemon('streams', (req, res) => {
+    if (req.url?.endsWith('/whoami')) return void res.end('{}')
+    res.writeHead(200, { 'content-type': 'text/html' }).flushHeaders()
+    res.once('close', () => closed.resolve(decodeURIComponent(req.url ?? '')))
+  })
+  await using browser = await signedIn([daemon])
+  const res = await browser.open('/api/events?filters={"scope":["local"],"service":["a"]}')
+  assert.equal(res.headers['content-type'], 'application/octet-stream')
+  res.destroy()
+  assert.equal(await closed.promise, '/v1.50/events?filters={"scope":["swarm"],"service":["a"]}')
+})
+
+test('moves to the next manager when one is lost or demoted', async () => {
+  const lost = await startManager('lost')
+  await using demoted = await startManager('demoted')
+  await using last = await startManager('last')
+  await using browser = await signedIn([lost, demoted, last])
+  const expectManager = (name: string) =>
+    waitUntil(`${name} responds`, 20_000, async () => {
+      const res = await browser.open('/api/mesh/watch')
+      res.on('error', () => {})
+      const event = res.statusCode === 200 ? await nextEvent(readWatch(res)) : null
+      res.destroy()
+      return event?.data.Nodes?.[0]?.Name === name
+    })
+  await expectManager('lost')
+  await lost[Symbol.asyncDispose]()
+  await expectManager('demoted')
+  demoted.mesh.role = 'worker'
+  await expectManager('last')
+})
+
+test('`meshctl dashboard` opens the address that it prints, and ends on Ctrl-C', async () => {
+  await using api = await startApi()
+  const [BROWSER, opened] = [join(dir, 'browser'), join(dir, 'opened')]
+  const script = `#!/bin/sh\nprintf %s "$1" >${opened}.new && mv ${opened}.new ${opened}\n`
+  writeFileSync(BROWSER, script, { mode: 0o755 })
+  const interrupt = new AbortController()
+  const options = { env: { BROWSER }, interrupt: interrupt.signal }
+  const running = meshctl(api.socketPath, ['dashboard'], options)
+  try {
+    await waitUntil('the browser is started', 20_000, () => existsSync(opened))
+    assert.equal(await new DashboardSession(readFileSync(opened, 'utf8')).signIn(), 200)
+  } finally {
+    interrupt.abort()
+  }
+  const { code, out } = await running
+  assert.equal(code, 0)
+  const [first, next] = out.match(/http:\S+/g) ?? []
+  assert.equal(first, readFileSync(opened, 'utf8'))
+  assert.ok(next !== undefined && next !== first)
+})
+
+test('`meshctl dashboard` explains a taken port, a worker and an old daemon', async () => {
+  await using api = await startApi()
+  await using other = createServer().listen(0, '127.0.0.1')
+  await once(other, 'listening')
+  const port = String((other.address() as AddressInfo).port)
+  assert.match((await meshctl(api.socketPath, ['dashboard', '-p', port])).err, /port is in use/)
+  api.mesh.role = 'worker'
+  assert.match((await meshctl(api.socketPath, ['dashboard'])).err, /run the command on a manager/)
+  for (const [status, what] of [
+    [404, 'page not found: /mesh/whoami'],
+    [403, 'user ci may not do this'],
+  ] as const) {
+    using old = await startFixedDaemon(`old-${status}`, (_, res) => {
+      res.writeHead(status).end(JSON.stringify({ what }))
+    })
+    assert.match((await meshctl(old.socketPath, ['dashboard'])).err, /needs meshd 0\.5 or later/)
+  }
+})

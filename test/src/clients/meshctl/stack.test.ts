@@ -1,0 +1,272 @@
+import assert from 'node:assert/strict'
+import { mkdtempSync, rmSync, writeFileSync } from 'node:fs'
+import { tmpdir } from 'node:os'
+import { join } from 'node:path'
+import { test } from 'node:test'
+import { listObjects } from '#api/server/lookup.ts'
+import type { ApiService, ApiTask } from '#clients/api-client/types.ts'
+import { normalizeImage } from '#clients/meshctl/service/image-pin.ts'
+import { stateOf } from '#clients/meshctl/stack/service-state.ts'
+import type { Service } from '#model/docker.ts'
+import { isSameContainer } from '#model/task-spec.ts'
+import { startApi, type ApiServer } from '#test/support/api-server.ts'
+import { meshctl, type FakeIoOptions } from '#test/support/fakes/fake-io.ts'
+
+const deploy = (
+  server: ApiServer,
+  input: string,
+  flags: string[] = [],
+  options: FakeIoOptions = {},
+) =>
+  meshctl(server.socketPath, ['stack', 'deploy', '-c', '-', ...flags, 's'], { input, ...options })
+
+const servicesOf = (server: ApiServer): Service[] =>
+  listObjects<Service>(server.mesh.view().catalog, 'service').map(({ body }) => body)
+
+test('stack deploy prints the plan, the progress and the URLs', async () => {
+  await using server = await startApi()
+  const file = 'services: {web: {image: i, ports: [8080:80], depends_on: [db]}, db: {image: i}}'
+  const { code, out, err } = await deploy(server, file)
+  assert.equal(code, 0, err)
+  assert.match(out, /^create network s_default\ncreate service s_db\ncreate service s_web\n/)
+  assert.match(
+    out,
+    /s_db: 1\/1 running\n[^]*s_web: 1\/1 running\nstack s converged\nreachable at:\n {2}http:/,
+  )
+  const again = await deploy(server, file, [], { isTerminal: true })
+  assert.ok(again.out.startsWith('no changes\n\x1b[Js_db   1/1 running\x1b[K\n'), again.out)
+})
+
+test('errors and a dry run change nothing', async () => {
+  await using server = await startApi()
+  const { index } = server.mesh.view().catalog
+  const invalid = await deploy(
+    server,
+    'services:\n  a: {image: i, prots: []}\n  b: {image: i, user: 1}',
+  )
+  assert.equal(invalid.code, 1)
+  assert.match(
+    invalid.err,
+    /^error: -:2: services\.a\.prots: .*ports\?\nerror: -:3: services\.b\.user: /,
+  )
+  const file = 'services: {a: {image: i, secrets: [p]}}\nsecrets: {p: {environment: P}}'
+  const { out } = await deploy(server, file, ['--dry-run'], { env: { P: 'hidden' } })
+  assert.equal(out, 'create network s_default\ncreate secret s_p\ncreate service s_a\n')
+  assert.equal(server.mesh.view().catalog.index, index)
+})
+
+test('an unchanged service keeps its rollback target, also when its credentials are renewed', async (t) => {
+  await using server = await startApi()
+  const dir = mkdtempSync(join(tmpdir(), 'stack-'))
+  t.after(() => rmSync(dir, { recursive: true }))
+  const deployAs = async (user: string, tag: string): Promise<Service | undefined> => {
+    const auths = { 'registry.test': { auth: btoa(`${user}:password`) } }
+    writeFileSync(join(dir, 'config.json'), JSON.stringify({ auths }))
+    const file = `services: {a: {image: "registry.test/a:${tag}"}}`
+    const { code, err } = await deploy(server, file, ['-d', '--with-registry-auth'], {
+      env: { DOCKER_CONFIG: dir },
+    })
+    assert.equal(code, 0, err)
+    return servicesOf(server)[0]
+  }
+  await deployAs('old', '1')
+  const before = await deployAs('old', '2')
+  assert.deepEqual(await deployAs('old', '2'), before)
+  const after = await deployAs('new', '2')
+  assert.match(
+    atob(after?.Spec.TaskTemplate.ContainerSpec.PullOptions?.RegistryAuth ?? ''),
+    /"new"/,
+  )
+  assert.deepEqual(
+    [after?.PreviousSpec, after?.SpecVersion],
+    [before?.PreviousSpec, before?.SpecVersion],
+  )
+})
+
+test('a service that is not placed times out, and holds back only those that need it healthy', async () => {
+  await using server = await startApi()
+  server.mesh.pendingServices.set('s_db', 'no suitable node')
+  const file = `services:
+  db: {image: i}
+  app: {image: i, depends_on: {db: {condition: service_healthy}}}
+  optional: {image: i, depends_on: {db: {condition: service_healthy, required: false}}}
+  started: {image: i, depends_on: [db]}`
+  const { code, err } = await deploy(server, file, [], { speedup: 100 })
+  assert.equal(code, 6)
+  assert.match(
+    err,
+    /s_app was not created[^]*s_db did not converge within 60 s\nwhy: 0\/1 running: no suitable node/,
+  )
+  assert.deepEqual(
+    servicesOf(server)
+      .map(({ Spec }) => Spec.Name)
+      .sort(),
+    ['s_db', 's_optional', 's_started'],
+  )
+})
+
+const config = (input: string, ...flags: string[]) =>
+  meshctl('/none', ['stack', 'config', '-c', '-', ...flags, 's'], { input })
+
+test('a deployment does not overwrite a secret that is not part of the stack', async () => {
+  await using server = await startApi()
+  await server.call('POST', '/secrets/create', { Name: 'shared', Data: btoa('one') })
+  const file =
+    'services: {a: {image: i, secrets: [p]}}\nsecrets: {p: {name: shared, environment: P}}'
+  const deployWith = (P: string) => deploy(server, file, ['-d'], { env: { P } })
+  const { index } = server.mesh.view().catalog
+  const { code, err } = await deployWith('two')
+  assert.deepEqual([code, server.mesh.view().catalog.index], [1, index])
+  assert.match(
+    err,
+    /-:2: secrets\.p: the secret shared has other content and is not part of this stack/,
+  )
+  assert.match((await deployWith('one')).out, /relabel secret shared/)
+  assert.match((await deployWith('two')).out, /rotate secret shared/)
+})
+
+test('a port moves between two services in any order, and a swap changes nothing', async () => {
+  await using server = await startApi()
+  const deployPorts = (a: string, b: string) =>
+    deploy(server, `services: {a: {image: i, ports: [${a}]}, b: {image: i, ports: [${b}]}}`, ['-d'])
+  for (const [a, b] of [
+    ['81:80', ''],
+    ['', '81:80'],
+    ['81:80', '82:80'],
+  ] as const) {
+    const { code, err } = await deployPorts(a, b)
+    assert.equal(code, 0, err)
+  }
+  const { index } = server.mesh.view().catalog
+  const { err } = await deployPorts('82:80', '81:80')
+  assert.match(err, /s_a cannot release port 81\/tcp before s_b is deployed/)
+  assert.equal(server.mesh.view().catalog.index, index)
+})
+
+test('a deployment that removes the schedule of a job does not wait for a run', async () => {
+  await using server = await startApi()
+  for (const [labels, text] of [
+    ['mesh.schedule=@yearly', /s_a: scheduled/],
+    ['', /s_a: not started/],
+  ] as const) {
+    const file = `services: {a: {image: i, deploy: {mode: replicated-job, labels: [${labels}]}}}`
+    const { code, out, err } = await deploy(server, file, ['--timeout', '30s'], { speedup: 10 })
+    assert.equal(code, 0, err)
+    assert.match(out, text)
+  }
+})
+
+test('the YAML of stack config loads as the same project', async () => {
+  const values = ['0440', '0o17', '1_000', 'yes', '1e3', '22:22', '089', '~', '$$x', '<<']
+  const file = `services: {a: {image: i, command: ${JSON.stringify(values)}}}`
+  const { out, err } = await config((await config(file)).out, '--format', 'json')
+  assert.equal(err, '')
+  assert.deepEqual(JSON.parse(out).services.a.command, values)
+})
+
+const withMounts = (...targets: string[]) => ({
+  ContainerSpec: { Image: 'i', Mounts: targets.map((Target) => ({ Target })) },
+})
+
+test('an image is named as by the docker CLI, and the order of mounts replaces no task', () => {
+  assert.deepEqual(
+    ['nginx', 'library/nginx:1', 'library/a/b', 'registry.test:5000/library/a'].map(normalizeImage),
+    ['nginx:latest', 'nginx:1', 'library/a/b:latest', 'registry.test:5000/library/a:latest'],
+  )
+  assert.ok(isSameContainer(withMounts('/a', '/b'), withMounts('/b', '/a')))
+  assert.ok(!isSameContainer(withMounts('/a', '/b'), withMounts('/a', '/c')))
+})
+
+test('what the API refuses is reported with its key before anything is changed', async () => {
+  await using server = await startApi()
+  const mistakes = [
+    ['deploy: {labels: {mesh.schedule: "@daily"}}', 'deploy.labels.mesh.schedule', 'needs a job'],
+    ['deploy: {labels: {mesh.drian: 1s}}', 'deploy.labels.mesh.drian', 'did you mean mesh.drain'],
+    ['deploy: {placement: {constraints: [x]}}', 'deploy.placement.constraints', 'key==value'],
+    ['deploy: {update_config: {max_failure_ratio: 2}}', 'deploy.update_config', 'MaxFailureRatio'],
+    ['mem_limit: 1m', 'mem_limit', '4 MiB'],
+    ['cpus: 0.0001', 'cpus', '0.001'],
+    ['healthcheck: {test: "true", interval: 1us}', 'healthcheck', '1 ms'],
+    ['hostname: "{{x"', 'hostname', 'not closed'],
+    ['networks: [h, default]', 'networks', 'cannot be combined'],
+    ['ports: ["2377:80"]', 'ports', 'API and join port'],
+    ['ports: ["9001:80/sctp"]', 'ports', 'Protocol'],
+    ['volumes: ["/tmp:/a/{{x"]', 'volumes', 'not closed'],
+    ['tmpfs: [/x, /x/]', 'tmpfs', 'duplicate mount point'],
+    ['dns: [dns.test]', 'dns', 'IP address'],
+    ['secrets: [{source: p, target: /}]', 'secrets', 'over /'],
+  ]
+  const file = [
+    'services:',
+    ...mistakes.map(([keys], at) => `  z${at}: {image: i, ${keys}}`),
+    '  upper: {image: UPPER}',
+    '  a: {image: i, secrets: [p], networks: [n]}',
+    'networks: {h: {external: true, name: host}, n: {ipam: {config: [{subnet: x}]}}}',
+    'secrets: {p: {content: x}}',
+  ].join('\n')
+  const { index } = server.mesh.view().catalog
+  for (const flag of ['-d', '--dry-run']) {
+    const { code, err } = await deploy(server, file, [flag])
+    const errors = err.split('\n').filter((line) => line.startsWith('error: '))
+    assert.deepEqual([code, errors.length], [1, mistakes.length + 2], err)
+    for (const [at, [, key, text = '']] of mistakes.entries()) {
+      const line = errors[at] ?? ''
+      assert.ok(line.startsWith(`error: -:${at + 2}: services.z${at}.${key}: `), err)
+      assert.ok(line.includes(text), line)
+    }
+    assert.match(err, /services\.upper\.image: .*\n.*networks\.n: /)
+  }
+  assert.equal(server.mesh.view().catalog.index, index)
+})
+
+test('a port that the deployment frees can be published in the other mode', async () => {
+  await using server = await startApi()
+  const [a, b] = [
+    'a: {image: i, ports: [81:80]}',
+    'b: {image: i, ports: [{target: 80, published: 81, mode: host}]}',
+  ]
+  const both = await deploy(server, `services: {${a}, ${b}}`, ['-d'])
+  assert.match(both.err, /services\.b: port 81\/tcp is already published by s_a/)
+  for (const service of [a, b, a]) {
+    const { code, err } = await deploy(server, `services: {${service}}`, ['-d', '--prune'])
+    assert.equal(code, 0, err)
+  }
+})
+
+test('a service waits for a changed dependency of its unchanged dependency', async () => {
+  await using server = await startApi()
+  const file = `services:
+  db: {image: "i:$V"}
+  api: {image: i, depends_on: {db: {condition: service_healthy}}}
+  worker: {image: "i:$V", depends_on: {api: {condition: service_healthy}}}`
+  assert.equal((await deploy(server, file, ['-d'], { env: { V: '1' } })).code, 0)
+  server.mesh.pendingServices.set('s_db', 'no suitable node')
+  const { err } = await deploy(server, file, [], { env: { V: '2' }, speedup: 100 })
+  assert.match(err, /s_worker was not updated, because it depends on s_db/)
+})
+
+test('a hosts entry without an address, and a port that loses its address, get a warning', async () => {
+  await using server = await startApi()
+  const file = 'services: {a: {image: i, extra_hosts: ["db:$UNSET"], ports: ["${A}81:80"]}}'
+  const deployOn = (A: string) => deploy(server, file, ['-d', '--compat', 'swarm'], { env: { A } })
+  const first = await deployOn('127.0.0.1:')
+  assert.equal(first.code, 0, first.err)
+  assert.match(first.err, /the hosts entry " db" is ignored/)
+  assert.doesNotMatch((await deployOn('127.0.0.2:')).err, /no longer restricted/)
+  assert.match((await deployOn('')).err, /port 81 is no longer restricted to 127\.0\.0\.2/)
+})
+
+const failureOf = (State: string, upToDate: string[]) => {
+  const service = {
+    Spec: { Name: 'a', TaskTemplate: { RestartPolicy: { Condition: 'none' } } },
+    UpdateStatus: { State: 'paused', Message: '' },
+  } as ApiService
+  const task = { ID: 't', Slot: 1, DesiredState: 'shutdown', Status: { State } } as ApiTask
+  return stateOf(service, [task], new Set(upToDate), false).failure
+}
+
+test('a paused update is no failure if every task of the new spec has completed', () => {
+  assert.equal(failureOf('complete', ['t']), null)
+  assert.notEqual(failureOf('complete', []), null)
+  assert.notEqual(failureOf('failed', ['t']), null)
+})

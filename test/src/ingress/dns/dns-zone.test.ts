@@ -1,0 +1,263 @@
+// The expected results are those of a real Swarm (Engine 28.5 and 29.7), except for the TTLs and for
+// NXDOMAIN in place of forwarding the name of a service without ready tasks.
+import assert from 'node:assert/strict'
+import { describe, test } from 'node:test'
+import { DnsZone } from '#ingress/dns/dns-zone.ts'
+import type { NetworkEndpoint, OverlayNetwork } from '#wire/tables/network-table.ts'
+import { idOf } from '#test/support/fakes/fake-cluster.ts'
+
+const [self, other] = [idOf('self'), idOf('other')]
+
+/** Builds the network `10.0.N.0/24`. Endpoints and virtual IPs are given by their last byte. */
+function network(
+  name: string,
+  third: number,
+  endpoints: Record<number, Partial<NetworkEndpoint>>,
+  services: Record<string, { vip?: number; aliases?: string[] }> = {},
+): OverlayNetwork {
+  const at = (host: number | string): string => `10.0.${third}.${host}`
+  return {
+    id: name,
+    name,
+    subnet: at('0/24'),
+    gateway: at(1),
+    isInternal: name.startsWith('internal'),
+    isAttachable: name === 'na',
+    ranges: [
+      { node: self, range: at('224/28') },
+      { node: other, range: at('240/28') },
+    ],
+    endpoints: Object.entries(endpoints).map(([host, endpoint]) => ({
+      id: at(host),
+      node: other,
+      address: at(host),
+      state: 'ready',
+      names: [],
+      ...endpoint,
+    })),
+    services: Object.entries(services).map(([service, { vip, aliases = [] }]) => ({
+      id: `id-${service}`,
+      name: service,
+      aliases,
+      ...(vip !== undefined && { vip: at(vip) }),
+    })),
+  }
+}
+
+const task = (service: string, ...names: string[]) => ({ serviceId: `id-${service}`, names })
+const client = { id: 'client', node: self, state: 'starting', names: ['unhealthy'] } as const
+const api1 = task('api', 'api.1.task1', 'h-1', 'aaaaaaaaaaaa')
+const api2 = task('api', 'api.2.task2', 'h-2')
+const standAlone = { names: ['tool', 'tool-host', 'bbbbbbbbbbbb'] }
+
+const zone = new DnsZone({
+  version: 1,
+  self,
+  networks: [
+    network(
+      'internal',
+      0,
+      {
+        2: client,
+        3: { node: self },
+        4: { node: self, hasOtherNetworks: true },
+        11: api1,
+        12: task('private'),
+      },
+      { api: { vip: 100 }, private: { vip: 101 } },
+    ),
+    network(
+      'na',
+      1,
+      {
+        2: client,
+        3: { node: self, dnsServers: ['10.0.1.1', '192.0.2.53'] },
+        4: { node: self, dnsServers: ['127.0.0.1', '10.0.1.100'] },
+        5: { node: self, state: 'down' },
+        11: api1,
+        12: api2,
+        13: { ...task('api', 'api.3.task3'), state: 'draining' },
+        14: { ...task('api'), state: 'down' },
+        20: task('My_Svc'),
+        21: task('rr', 'shared-host'),
+        22: task('rr', 'shared-host'),
+        23: task('st_db'),
+        24: task('agent', 'agent.node1.task4'),
+        25: task('cache', 'cache.1.task5', 'cache'),
+        26: { ...task('slow', 'slow.1.task6', 'slow-host'), state: 'starting' },
+        241: { names: [...standAlone.names, 'tool-alias'] },
+      },
+      {
+        api: { vip: 100, aliases: ['backend', 'both'] },
+        My_Svc: { vip: 101, aliases: ['both'] },
+        rr: { aliases: ['rr-alias'] },
+        st_db: { vip: 102, aliases: ['db'] },
+        agent: { vip: 103 },
+        cache: { vip: 104 },
+        slow: { vip: 105, aliases: ['both'] },
+        empty: { vip: 106, aliases: ['moved'] },
+      },
+    ),
+    network(
+      'nb',
+      2,
+      { 2: client, 11: api1, 12: api2, 13: task('moved'), 241: standAlone },
+      { api: { vip: 100 }, moved: { vip: 101 } },
+    ),
+    network('nc', 3, { 11: task('hidden', 'hidden.1.task7') }, { hidden: { vip: 100 } }),
+  ],
+})
+
+/** Resolves `NAME [TYPE]`, and describes the result without the `10.0.` of its addresses. */
+function resolve(query: string, source = '10.0.1.2'): string {
+  const [name = '', type = 'A'] = query.split(' ')
+  const found = zone.clientAt(source)
+  if (found === null) return 'unknown client'
+  const result = zone.resolve(found, name, type)
+  if (result.kind === 'forward') return ['forward', ...result.servers].join(' ')
+  if (result.kind !== 'records') return result.kind
+  if (result.data.length === 0) return 'empty'
+  return `${result.data.toSorted().join(' ').replaceAll('10.0.', '')} ttl ${result.ttlSeconds}`
+}
+
+const rules: Readonly<Record<string, Readonly<Record<string, string>>>> = {
+  'a service resolves on one network: internal ones last, then by name': {
+    api: '1.100 ttl 30',
+    private: '0.101 ttl 30',
+  },
+  '`tasks.` lists the ready tasks on that network': { 'tasks.api': '1.11 1.12 ttl 5' },
+  'a suffix selects the network': {
+    'api.nb': '2.100 ttl 30',
+    'api.internal': '0.100 ttl 30',
+    'tasks.api.nb': '2.11 2.12 ttl 5',
+    'h-2.nb': '2.12 ttl 5',
+    'api.1.task1.nb': '2.11 ttl 5',
+    'tool.nb': '2.241 ttl 5',
+  },
+  'letter case does not matter': {
+    API: '1.100 ttl 30',
+    'TASKS.api': '1.11 1.12 ttl 5',
+    my_svc: '1.101 ttl 30',
+    'api.NB': '2.100 ttl 30',
+  },
+  'an alias resolves like the name, for every service with ready tasks that has it': {
+    backend: '1.100 ttl 30',
+    'tasks.backend': '1.11 1.12 ttl 5',
+    both: '1.100 1.101 ttl 30',
+    'tasks.both': '1.11 1.12 1.20 ttl 5',
+    'backend.nb': 'forward',
+  },
+  'endpoint mode dnsrr gives task addresses': {
+    rr: '1.21 1.22 ttl 5',
+    'rr-alias': '1.21 1.22 ttl 5',
+    'tasks.rr': '1.21 1.22 ttl 5',
+    'tasks.rr-alias': '1.21 1.22 ttl 5',
+  },
+  "a stack's service has a long and a short name": {
+    st_db: '1.102 ttl 30',
+    db: '1.102 ttl 30',
+    'tasks.st_db': '1.23 ttl 5',
+    'tasks.db': '1.23 ttl 5',
+  },
+  "a task's name, hostname and short container id resolve": {
+    'api.1.task1': '1.11 ttl 5',
+    'agent.node1.task4': '1.24 ttl 5',
+    'h-2': '1.12 ttl 5',
+    'shared-host': '1.21 1.22 ttl 5',
+    aaaaaaaaaaaa: '1.11 ttl 5',
+  },
+  "a hostname that equals the service's name gives the virtual IP and the tasks": {
+    cache: '1.104 1.25 ttl 5',
+  },
+  'a stand-alone container resolves, and its alias only on one network': {
+    tool: '1.241 ttl 5',
+    'tool-host': '1.241 ttl 5',
+    bbbbbbbbbbbb: '1.241 ttl 5',
+    'tool-alias': '1.241 ttl 5',
+    'tool-alias.nb': 'forward',
+  },
+  'slots, ids and `tasks.` of a container are not names': {
+    'api.1': 'forward',
+    task1: 'forward',
+    'id-api': 'forward',
+    'tasks.tool': 'forward',
+  },
+  'other networks are not visible': {
+    hidden: 'forward',
+    'hidden.nc': 'forward',
+    'hidden.1.task7': 'forward',
+    '11.3.0.10.in-addr.arpa PTR': 'forward',
+  },
+  'a service without ready tasks does not exist': {
+    empty: 'nxdomain',
+    'tasks.empty': 'nxdomain',
+    'empty.na': 'nxdomain',
+    'slow AAAA': 'nxdomain',
+    'slow SRV': 'nxdomain',
+    moved: '2.101 ttl 30',
+  },
+  'a task that is not ready has no names, even for itself': {
+    'slow-host': 'forward',
+    'slow.1.task6': 'forward',
+    'api.3.task3': 'forward',
+    unhealthy: 'forward',
+    '26.1.0.10.in-addr.arpa PTR': 'forward',
+  },
+  'other types of a known name are empty': {
+    'api AAAA': 'empty',
+    'tasks.api MX': 'empty',
+    'h-1 UNKNOWN_65': 'empty',
+  },
+  'TXT and SRV are forwarded': {
+    'api TXT': 'forward',
+    'api SRV': 'forward',
+    '_http._tcp.api SRV': 'forward',
+  },
+  'PTR gives the container and the network, and nothing for a virtual IP': {
+    '12.1.0.10.in-addr.arpa PTR': 'api.2.task2.na ttl 5',
+    '241.2.0.10.IN-ADDR.ARPA PTR': 'tool.nb ttl 5',
+    '100.1.0.10.in-addr.arpa PTR': 'forward',
+  },
+}
+
+for (const [rule, expected] of Object.entries(rules)) {
+  test(rule, () => {
+    const actual = Object.keys(expected).map((query) => [query, resolve(query)])
+    assert.deepEqual(Object.fromEntries(actual), expected)
+  })
+}
+
+describe('clients', () => {
+  test('a container gets the same results from each of its addresses', () => {
+    for (const source of ['10.0.0.2', '10.0.2.2']) {
+      assert.equal(resolve('api', source), '1.100 ttl 30')
+      assert.equal(resolve('example.com', source), 'forward')
+    }
+  })
+
+  test('a stand-alone container gets results before it is in the table', () => {
+    for (const source of ['10.0.1.225', '10.0.1.77', '10.0.1.5']) {
+      assert.equal(resolve('api', source), '1.100 ttl 30')
+      assert.equal(resolve('api.nb', source), 'forward')
+    }
+  })
+
+  test('no address of another node, a gateway, a service or the outside is a client', () => {
+    const sources = ['10.0.1.11', '10.0.1.242', '10.0.1.1', '10.0.1.100', '10.0.2.225', '192.0.2.1']
+    for (const source of sources) assert.equal(resolve('api', source), 'unknown client', source)
+  })
+
+  test('nothing is forwarded for a client that has only internal networks', () => {
+    assert.equal(resolve('private', '10.0.0.3'), '0.101 ttl 30')
+    assert.equal(resolve('example.com', '10.0.0.3'), 'nxdomain')
+    assert.equal(resolve('private TXT', '10.0.0.3'), 'nxdomain')
+    assert.equal(resolve('1.2.0.192.in-addr.arpa PTR', '10.0.0.3'), 'nxdomain')
+    assert.equal(resolve('example.com', '10.0.0.4'), 'forward')
+  })
+
+  test("a client's own servers are used, unless the host cannot reach them", () => {
+    assert.equal(resolve('example.com', '10.0.1.3'), 'forward 192.0.2.53')
+    assert.equal(resolve('example.com', '10.0.1.4'), 'refused')
+    assert.equal(resolve('api', '10.0.1.4'), '1.100 ttl 30')
+  })
+})

@@ -1,0 +1,206 @@
+import assert from 'node:assert/strict'
+import { X509Certificate } from 'node:crypto'
+import { test, type TestContext } from 'node:test'
+import { setTimeout as sleep } from 'node:timers/promises'
+import { MeshError } from '#mesh/base/mesh-error.ts'
+import { ordersOf } from '#model/certificates/acme-order.ts'
+import { accountKeyOf } from '#model/certificates/edge-keys.ts'
+import { project } from '#model/cluster/projection.ts'
+import { AcmeCluster, ShiftedClock } from '#test/support/acme/acme-cluster.ts'
+import { dayMs, selfSigned } from '#test/support/acme/key-pairs.ts'
+import { StubCa } from '#test/support/acme/stub-ca.ts'
+import { waitFor } from '#test/support/eventually.ts'
+
+async function setUp(t: TestContext, acme: object = {}) {
+  const clock = new ShiftedClock()
+  const ca = new StubCa(clock.nowMs)
+  const cluster = await AcmeCluster.start(clock)
+  t.after(async () => {
+    await cluster[Symbol.asyncDispose]()
+    await ca[Symbol.asyncDispose]()
+  })
+  await cluster.post('/mesh/edge', { Enabled: true, Acme: { ...(await ca.listen()), ...acme } })
+  const catalog = () => cluster.api.mesh.view().catalog
+  return { clock, ca, cluster, catalog }
+}
+
+/** Holds the CA's responses for a resource until the returned function is called. */
+function hold(ca: StubCa, held: string): () => void {
+  const { promise, resolve } = Promise.withResolvers<void>()
+  ca.intercept = (resource) => (resource === held ? promise : undefined)
+  return resolve
+}
+
+/** Long enough for several passes, in which nothing must happen. */
+const idle = (): Promise<void> => sleep(450)
+
+test('gets a certificate with an empty subject, and renews it at two thirds', async (t) => {
+  const { clock, ca, cluster } = await setUp(t)
+  ca.validate = ({ token }, type) =>
+    type === 'http-01' && cluster.credentials?.httpChallenges[0]?.token === token
+  await cluster.route('web', 'a.test')
+  const first = await cluster.waitFor('a.test', { Status: 'valid', Issuer: 'Stub CA' })
+  await waitFor('it is served', () => cluster.credentials?.certificates.length === 1)
+  const [served] = cluster.credentials?.certificates ?? []
+  assert.equal(new X509Certificate(served?.chainPem ?? '').subject, undefined)
+  assert.deepEqual(cluster.credentials?.httpChallenges, [])
+
+  clock.aheadMs = 59 * dayMs
+  await idle()
+  assert.equal(ca.orders.length, 1)
+  clock.aheadMs = 61 * dayMs
+  await waitFor('a new key is served', () => {
+    const [current] = cluster.credentials?.certificates ?? []
+    assert.deepEqual(current?.names, ['a.test'])
+    return current.keyPem !== served?.keyPem
+  })
+  assert.deepEqual(
+    (await cluster.reports()).map(({ ID }) => ID),
+    [first.ID],
+  )
+  assert.equal(ca.count('newAccount'), 1)
+})
+
+for (const resource of ['order', 'authorization', 'challenge', 'finalize', 'certificate']) {
+  test(`a new leader continues an order that was interrupted at its ${resource}`, async (t) => {
+    const { ca, cluster } = await setUp(t)
+    const release = hold(ca, resource)
+    await cluster.route('web', 'a.test')
+    await waitFor('the request is held', () => ca.count(resource) === 1)
+    cluster.changeLeader()
+    release()
+    await cluster.waitFor('a.test', { Status: 'valid' })
+    assert.equal(ca.orders.length, 1)
+  })
+}
+
+test('an order continues after a time without quorum', async (t) => {
+  const { ca, cluster } = await setUp(t)
+  const release = hold(ca, 'certificate')
+  await cluster.route('web', 'a.test')
+  await waitFor('the download is held', () => ca.count('certificate') === 1)
+  cluster.api.mesh.fault = new MeshError({ code: 'raft/no-leader', unreachable: [] })
+  release()
+  await waitFor('the write fails', () => cluster.logged.join().includes('raft/no-leader'))
+  cluster.api.mesh.fault = null
+  await cluster.waitFor('a.test', { Status: 'valid' })
+  assert.equal(ca.orders.length, 1)
+})
+
+test('requests a validation only when every live node has the challenge', async (t) => {
+  const { ca, cluster, catalog } = await setUp(t, { Challenge: 'tls-alpn-01' })
+  const [, slow, dead] = cluster.api.mesh.nodeIds
+  assert.ok(slow && dead)
+  cluster.silentNodes.add(slow).add(dead)
+  cluster.api.mesh.setMember(dead, 'dead')
+  const hasConfirmed = () => !cluster.silentNodes.has(slow)
+  const hasTimedOut = () => cluster.logged.join().includes('not confirmed')
+  ca.validate = () => hasConfirmed() || hasTimedOut()
+  await cluster.route('web', 'a.test')
+  await waitFor('it is published', () => cluster.credentials?.alpnChallenges.length === 1)
+
+  const projection = JSON.stringify(project(catalog(), slow))
+  const [{ Attempt, Challenge } = {}] = ordersOf(catalog()).map(({ body }) => body)
+  const has = (pem: string | undefined) => projection.includes(JSON.stringify(pem ?? assert.fail()))
+  assert.ok(Challenge?.Type === 'tls-alpn-01' && has(Challenge.KeyPem))
+  assert.ok(!has(Attempt?.KeyPem) && !has(accountKeyOf(catalog())))
+
+  await sleep(100)
+  cluster.silentNodes.delete(slow)
+  cluster.gossip()
+  await cluster.waitFor('a.test', { Status: 'valid' })
+  assert.doesNotMatch(cluster.logged.join(), /n3|PRIVATE KEY/)
+})
+
+test('a name that fails backs off, shows its error, and affects no other name', async (t) => {
+  const { clock, ca, cluster } = await setUp(t)
+  ca.validate = ({ name }) => name !== 'bad.test'
+  await cluster.route('web', 'bad.test', 'good.test')
+  await cluster.waitFor('good.test', { Status: 'valid' })
+  await cluster.waitFor('bad.test', { Status: 'failed', LastError: 'unauthorized: wrong response' })
+  assert.match(
+    await cluster.ok('cert', 'ls'),
+    /bad\.test +self-signed +failed, retry in .*unauthorized/,
+  )
+  const metrics = (await cluster.api.call('GET', '/metrics')).text
+  assert.match(metrics, /^meshd_acme_order_failures\{name="bad.test"\} 1$/m)
+
+  await cluster.route('other', 'good.test')
+  cluster.changeLeader()
+  await idle()
+  assert.equal(ca.orders.length, 2)
+  clock.aheadMs = 121_000
+  await waitFor('it is retried', () => ca.orders[2]?.status === 'invalid')
+  await cluster.waitFor('bad.test', { Status: 'failed' })
+
+  ca.validate = () => true
+  await cluster.ok('cert', 'renew', 'bad.test')
+  await cluster.waitFor('bad.test', { Status: 'valid' })
+  assert.equal(ca.orders.length, 4)
+})
+
+test('waits for the Retry-After of a rate limit, even after `cert renew`', async (t) => {
+  const { clock, ca, cluster } = await setUp(t)
+  const limit = { status: 429, type: 'rateLimited', retryAfter: '7200' }
+  ca.intercept = (resource) => (resource === 'newOrder' ? limit : undefined)
+  await cluster.route('web', 'a.test')
+  await cluster.waitFor('a.test', { Status: 'failed', LastError: 'rateLimited: stub' })
+  ca.intercept = () => {}
+  assert.match((await cluster.meshctl('cert', 'renew', 'a.test')).err, /accepts no order/)
+  clock.aheadMs = 6000 * 1000
+  await idle()
+  assert.equal(ca.count('newOrder'), 1)
+  clock.aheadMs = 7200 * 1000
+  await cluster.waitFor('a.test', { Status: 'valid' })
+})
+
+test('keeps an order through an outage of the CA, and retries rejected nonces', async (t) => {
+  const { clock, ca, cluster } = await setUp(t)
+  ca.intercept = (resource) => {
+    if (ca.requests.length <= 8) return { status: 400, type: 'badNonce' }
+    return resource === 'certificate' ? { status: 503, type: 'serverInternal' } : undefined
+  }
+  await cluster.route('web', 'a.test')
+  await cluster.waitFor('a.test', { LastError: 'serverInternal: stub' })
+  ca.intercept = () => {}
+  clock.aheadMs = 3600 * 1000
+  await cluster.waitFor('a.test', { Status: 'valid' })
+  assert.equal(ca.orders.length, 1)
+})
+
+test('reports a directory whose certificate is not trusted', async (t) => {
+  const { ca, cluster } = await setUp(t, { CaPem: selfSigned(['other.test']).cert })
+  await cluster.route('web', 'a.test')
+  const { LastError } = await cluster.waitFor('a.test', { Status: 'failed' })
+  assert.match(LastError ?? '', /the request to localhost:\d+ failed: self.signed certificate/)
+  assert.deepEqual(ca.requests, [])
+})
+
+test('runs at most four orders at once, and cancels those of a removed service', async (t) => {
+  const { ca, cluster, catalog } = await setUp(t)
+  const release = hold(ca, 'challenge')
+  await cluster.route('web', ...Array.from({ length: 6 }, (_, at) => `n${at}.test`))
+  await waitFor('four are held', () => ca.count('challenge') === 4)
+  await idle()
+  assert.equal(ca.orders.length, 4)
+  await cluster.ok('service', 'rm', 'web')
+  await waitFor('the challenges are gone', () => cluster.credentials?.httpChallenges.length === 0)
+  await waitFor('the orders are gone', () => ordersOf(catalog()).length === 0)
+  release()
+  assert.deepEqual(await cluster.reports(), [])
+})
+
+test('renews an imported certificate name by name, and then removes it', async (t) => {
+  const { clock, ca, cluster } = await setUp(t)
+  const { cert, key } = selfSigned(['a.test', 'b.test'])
+  await cluster.post('/mesh/certificates', { ChainPem: cert, KeyPem: key, Source: 'imported' })
+  await cluster.route('web', 'a.test', 'b.test')
+  await idle()
+  assert.deepEqual(ca.requests, [])
+  clock.aheadMs = 61 * dayMs
+  await cluster.waitFor('a.test', { Source: 'acme' })
+  await waitFor('two ordered ones are left', async () => {
+    const sources = (await cluster.reports()).map(({ Source, Names }) => [Source, ...Names].join())
+    return sources.join(' ') === 'acme,a.test acme,b.test'
+  })
+})

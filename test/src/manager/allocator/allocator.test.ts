@@ -1,0 +1,223 @@
+import assert from 'node:assert/strict'
+import { test } from 'node:test'
+import { capacityOf } from '#manager/allocator/address-space.ts'
+import { getBody } from '#model/catalog-object.ts'
+import type { NetworkSpec, ServiceSpec, TaskSpec } from '#model/docker.ts'
+import { initialLeaderState } from '#manager/orchestrator/lost-nodes.ts'
+import { FakeCluster, idOf } from '#test/support/fakes/fake-cluster.ts'
+
+function clusterWith(subnet: string, spec: Partial<NetworkSpec> = {}, nodes = ['n1', 'n2']) {
+  const cluster = new FakeCluster()
+  for (const name of nodes) cluster.addNode(name)
+  const id = cluster.addNetwork('back', subnet, spec)
+  return { cluster, id, network: () => getBody(cluster.catalog, 'network', id)! }
+}
+
+const templateOn = (...ids: string[]): TaskSpec => ({
+  ContainerSpec: { Image: 'nginx' },
+  Networks: ids.map((Target) => ({ Target })),
+})
+
+const specOn = (id: string, Replicas: number): Partial<ServiceSpec> => ({
+  TaskTemplate: templateOn(id),
+  Mode: { Replicated: { Replicas } },
+})
+
+/** The last bytes of the addresses that tasks hold, in ascending order. */
+const hostsOf = (cluster: FakeCluster): number[] =>
+  cluster.tasks
+    .flatMap(({ body }) => body.Addresses ?? [])
+    .map(({ Addr }) => Number(/(\d+)\//.exec(Addr)?.[1]))
+    .toSorted((left, right) => left - right)
+
+const vipsOf = (cluster: FakeCluster, name: string): string[] =>
+  (cluster.service(name).body.Endpoint.VirtualIPs ?? []).map(({ Addr }) => Addr)
+
+const pendingErrorOf = (cluster: FakeCluster): string | undefined =>
+  cluster.tasks.find(({ state }) => state === 'pending')?.body.Status.Err
+
+test('gives a task one address on each overlay network, together with its node', () => {
+  const { cluster, id } = clusterWith('10.9.0.0/24')
+  const front = cluster.addNetwork('front', '10.8.0.0/20')
+  cluster.addService('web', { TaskTemplate: templateOn(front, 'bridge', id), Mode: { Global: {} } })
+  cluster.pass()
+  assert.deepEqual(
+    cluster.tasks.map(({ body }) => body.Addresses?.map(({ Addr }) => Addr).join() ?? '').sort(),
+    ['10.8.0.2/20,10.9.0.2/24', '10.8.0.3/20,10.9.0.3/24'],
+  )
+  assert.deepEqual(vipsOf(cluster, 'web'), ['10.8.15.254/20', '10.9.0.254/24'])
+})
+
+test('keeps to the IP range, and skips the gateway and auxiliary addresses', () => {
+  const Config = [{ IPRange: '10.9.0.0/29', AuxiliaryAddresses: { router: '10.9.0.3' } }]
+  const { cluster, id, network } = clusterWith('10.9.0.0/24', { IPAM: { Config } })
+  cluster.addService('web', { ...specOn(id, 9), EndpointSpec: { Mode: 'dnsrr' } })
+  cluster.converge()
+  assert.deepEqual(hostsOf(cluster), [2, 4, 5, 6, 7])
+  assert.equal(capacityOf(network()), 5)
+  assert.deepEqual(vipsOf(cluster, 'web'), [])
+})
+
+test('rotates through the subnet before it reuses an address, also under a new leader', () => {
+  const { cluster, id } = clusterWith('10.9.0.0/29')
+  cluster.addService('web', specOn(id, 1))
+  const seen = [1, 2, 3, 4, 5, 6].flatMap((round) => {
+    cluster.setImage('web', `image-${round}`)
+    if (round === 3) cluster.leaderState = initialLeaderState
+    cluster.converge()
+    cluster.advance(10_000)
+    return hostsOf(cluster)
+  })
+  assert.deepEqual(seen, [2, 3, 4, 5, 2, 3])
+})
+
+test('does not give the addresses of a removed service to the next one', () => {
+  const { cluster, id } = clusterWith('10.9.0.0/24')
+  const old = cluster.addService('old', specOn(id, 2))
+  cluster.converge()
+  cluster.remove('service', old)
+  cluster.converge()
+  cluster.addService('new', specOn(id, 2))
+  cluster.converge()
+  assert.deepEqual([hostsOf(cluster), vipsOf(cluster, 'new')], [[4, 5], ['10.9.0.253/24']])
+})
+
+test('a task on a full network is pending with the reason, until an address is released', () => {
+  const { cluster, id } = clusterWith('10.9.0.0/29')
+  cluster.addService('first', specOn(id, 4))
+  cluster.converge()
+  cluster.addService('second', specOn(id, 1))
+  cluster.converge()
+  assert.match(pendingErrorOf(cluster) ?? '', /network back has no free address/)
+  cluster.scale('first', 2)
+  cluster.pass()
+  cluster.pass()
+  assert.ok(pendingErrorOf(cluster), 'a task that is still stopping keeps its address')
+  cluster.converge()
+  assert.equal(cluster.running.length, 3)
+  assert.equal(vipsOf(cluster, 'second').length, 1)
+})
+
+test('releases the address of a task on a dead node only once it is replaced', () => {
+  const { cluster, id } = clusterWith('10.9.0.0/24')
+  cluster.addService('web', specOn(id, 2))
+  cluster.converge()
+  const lost = cluster.tasks.find(({ node }) => node === idOf('n2'))!
+  cluster.setMember('n2', 'dead')
+  cluster.converge()
+  assert.deepEqual(hostsOf(cluster), [2, 3])
+  cluster.advance(3_000)
+  cluster.converge()
+  assert.equal(cluster.task(lost.id)?.body.Addresses, undefined)
+  assert.deepEqual(cluster.catalog.get('task', lost.id)?.claims, [])
+  assert.equal(hostsOf(cluster).length, 2)
+})
+
+test('a change of networks replaces the tasks, and the old virtual IP outlasts them', () => {
+  const { cluster, id } = clusterWith('10.9.0.0/24')
+  const front = cluster.addNetwork('front', '10.8.0.0/24')
+  cluster.addService('web', specOn(id, 1))
+  cluster.converge()
+  cluster.patchSpec('web', { TaskTemplate: templateOn(front) })
+  cluster.pass()
+  assert.deepEqual(vipsOf(cluster, 'web'), ['10.9.0.254/24', '10.8.0.254/24'])
+  cluster.converge()
+  assert.deepEqual(vipsOf(cluster, 'web'), ['10.8.0.254/24'])
+  assert.deepEqual(
+    cluster.running.map(({ body }) => body.Addresses?.[0]?.NetworkID),
+    [front],
+  )
+})
+
+test('replaces a task that an older leader assigned without an address', () => {
+  const { cluster, id } = clusterWith('10.9.0.0/24')
+  cluster.addService('web', specOn(id, 1))
+  cluster.converge()
+  const [old] = cluster.catalog.list('task')
+  const { Addresses: _dropped, ...body } = old!.body as Record<string, never>
+  cluster.apply([{ kind: 'update', object: { ...old!, claims: [], body }, ifVersion: null }])
+  cluster.converge()
+  assert.deepEqual([hostsOf(cluster), cluster.running.length], [[3], 1])
+})
+
+for (const [fields, reason] of [
+  [{ networkError: 'nft is missing' }, 'no overlay networks (nft is missing)'],
+  [{ networkError: 'no bridge', usableNetworks: ['other'] }, 'no overlay networks (no bridge)'],
+  [{}, 'overlay networks not set up'],
+  [{ localSubnets: ['10.9.0.128/25'] }, 'network back overlaps the local subnet 10.9.0.128/25'],
+] as const) {
+  test(`a node takes only tasks without networks, for the reason "${reason}"`, () => {
+    const { cluster, id } = clusterWith('10.9.0.0/24', {}, ['n1'])
+    const { localSubnets: _none, ...record } = cluster.nodeRecords.get(idOf('n1'))!
+    cluster.nodeRecords.set(idOf('n1'), { ...record, ...fields })
+    cluster.addService('web', specOn(id, 1))
+    cluster.addService('plain')
+    cluster.converge()
+    assert.equal(pendingErrorOf(cluster), `no suitable node (${reason} on 1 node)`)
+    assert.deepEqual([cluster.running.length, hostsOf(cluster)], [1, []])
+  })
+}
+
+test('a node whose engine creates no bridge takes tasks on the networks that it has', () => {
+  const { cluster, id } = clusterWith('10.9.0.0/24', {}, ['n1'])
+  const fault = { networkError: 'no bridge', usableNetworks: [id] }
+  cluster.nodeRecords.set(idOf('n1'), { ...cluster.nodeRecords.get(idOf('n1'))!, ...fault })
+  cluster.addService('web', specOn(id, 1))
+  cluster.converge()
+  assert.equal(cluster.running.length, 1)
+})
+
+test('a node of version 0.2 takes no task with a node-local network', () => {
+  const { cluster } = clusterWith('10.9.0.0/24', {}, ['n1'])
+  const { secretsError: _none, ...record } = cluster.nodeRecords.get(idOf('n1'))!
+  cluster.nodeRecords.set(idOf('n1'), record)
+  cluster.addService('web', specOn('host', 1))
+  cluster.converge()
+  const reason = 'no networks (meshd is too old)'
+  assert.equal(pendingErrorOf(cluster), `no suitable node (${reason} on 1 node)`)
+})
+
+test('gives each engine a range, keeps it, and releases it with its node', () => {
+  const { cluster, network } = clusterWith('10.9.0.0/20', { Attachable: true })
+  cluster.addNode('n3', { runtime: 'process' })
+  cluster.converge()
+  assert.deepEqual(Object.values(network().NodeRanges ?? {}), ['10.9.15.128/25', '10.9.15.64/26'])
+  cluster.remove('node', idOf('n1'))
+  cluster.addNode('n4')
+  cluster.converge()
+  const expected = { [idOf('n2')]: '10.9.15.64/26', [idOf('n4')]: '10.9.15.0/26' }
+  assert.deepEqual(network().NodeRanges, expected)
+})
+
+test('tasks use the part of a /24 that no node has, and a later range avoids them', () => {
+  const { cluster, id, network } = clusterWith('10.9.0.0/24', { Attachable: true })
+  cluster.addService('web', specOn(id, 210))
+  cluster.converge()
+  assert.equal(cluster.running.length, 210)
+  cluster.addNode('n3')
+  cluster.converge()
+  const ranges = ['10.9.0.240/28', '10.9.0.224/28', '10.9.0.216/29']
+  assert.deepEqual(Object.values(network().NodeRanges ?? {}), ranges)
+  cluster.scale('web', 250)
+  cluster.converge()
+  assert.equal(cluster.running.length + 1, capacityOf(network()))
+  assert.equal(hostsOf(cluster).at(-1), 215)
+})
+
+test('a /20 has ranges for 90 nodes that join one by one', () => {
+  const { cluster, network } = clusterWith('10.9.0.0/20', { Attachable: true }, [])
+  for (let at = 100; at < 190; at++) {
+    cluster.addNode(`n${at}`)
+    cluster.pass()
+  }
+  assert.equal(new Set(Object.values(network().NodeRanges ?? {})).size, 90)
+})
+
+test('allocates with a few look-ups for each task, also beyond the lower half', (context) => {
+  const { cluster, id } = clusterWith('10.9.0.0/21', { Attachable: true })
+  const holder = context.mock.method(Object.getPrototypeOf(cluster.catalog), 'holder')
+  cluster.addService('web', specOn(id, 1500))
+  while (cluster.pass().changes.length > 0);
+  assert.equal(new Set(cluster.tasks.map(({ body }) => body.Addresses?.[0]?.Addr)).size, 1500)
+  assert.ok(holder.mock.callCount() < 5 * 1500, `${holder.mock.callCount()} look-ups`)
+})

@@ -1,0 +1,187 @@
+import assert from 'node:assert/strict'
+import { test } from 'node:test'
+import { nodeById } from '#model/node.ts'
+import { FakeCluster, idOf } from '#test/support/fakes/fake-cluster.ts'
+
+/** A converged cluster of the nodes `n1`, `n2` … that runs the service `web`. */
+function createCluster(nodes: number, replicas: number): FakeCluster {
+  const cluster = new FakeCluster()
+  for (let at = 1; at <= nodes; at++) cluster.addNode(`n${at}`)
+  cluster.addService('web', { Mode: { Replicated: { Replicas: replicas } } })
+  cluster.converge()
+  assert.equal(cluster.running.length, replicas)
+  return cluster
+}
+
+const stateOf = (cluster: FakeCluster, name: string): string | undefined =>
+  nodeById(cluster.catalog, idOf(name))?.state
+
+test('marks a dead node down at once, and reschedules its tasks after two seconds', () => {
+  const cluster = createCluster(3, 3)
+  cluster.setMember('n1', 'dead')
+  const { requeueAtMs } = cluster.pass()
+  assert.equal(stateOf(cluster, 'n1'), 'down')
+  assert.equal(requeueAtMs, cluster.nowMs + 2000)
+  cluster.advance(1999)
+  cluster.pass()
+  assert.ok(cluster.runnable.some((task) => task.node === idOf('n1')))
+  cluster.advance(1)
+  cluster.pass()
+  assert.equal(cluster.runnable.length, 3)
+  assert.ok(
+    cluster.runnable.every((task) => task.node !== idOf('n1') && task.desired === 'running'),
+  )
+  assert.equal(cluster.tasks.find((task) => task.node === idOf('n1'))?.stopCause, 'node-lost')
+})
+
+test('a suspect node keeps its tasks and gets no new ones', () => {
+  const cluster = createCluster(2, 2)
+  cluster.setMember('n1', 'suspect')
+  cluster.advance(60_000)
+  cluster.scale('web', 4)
+  cluster.converge()
+  assert.equal(stateOf(cluster, 'n1'), 'ready')
+  assert.equal(cluster.runnable.filter((task) => task.node === idOf('n1')).length, 1)
+})
+
+for (const cause of ['data path', 'left'] as const) {
+  test(`waits thirty seconds for a node that left or still serves: ${cause}`, () => {
+    const cluster = createCluster(3, 3)
+    cluster.setMember('n1', cause === 'left' ? 'left' : 'dead')
+    cluster.dataPath.set(idOf('n1'), cause === 'data path')
+    cluster.pass()
+    cluster.advance(29_999)
+    assert.deepEqual(cluster.pass().changes, [])
+    cluster.advance(1)
+    cluster.converge()
+    assert.ok(cluster.runnable.every((task) => task.node !== idOf('n1')))
+    assert.equal(cluster.running.length, 3)
+  })
+}
+
+test('stops waiting for a dead daemon when its data path fails too', () => {
+  const cluster = createCluster(3, 3)
+  cluster.setMember('n1', 'dead')
+  cluster.dataPath.set(idOf('n1'), true)
+  cluster.pass()
+  cluster.advance(10_000)
+  cluster.dataPath.set(idOf('n1'), false)
+  cluster.converge()
+  assert.ok(cluster.runnable.every((task) => task.node !== idOf('n1')))
+})
+
+test('a lost node that returns stops the tasks that were rescheduled', () => {
+  const cluster = createCluster(3, 3)
+  cluster.setMember('n1', 'dead')
+  cluster.pass()
+  cluster.advance(2000)
+  cluster.converge()
+  const moved = cluster.tasks.find((task) => task.node === idOf('n1'))
+  assert.equal(moved?.state, 'running', 'its termination has not been reported')
+  cluster.setMember('n1', 'alive')
+  cluster.converge()
+  assert.equal(stateOf(cluster, 'n1'), 'ready')
+  assert.equal(cluster.tasks.find((task) => task.id === moved?.id)?.state, 'shutdown')
+  assert.equal(cluster.running.length, 3)
+})
+
+test('a node that comes back in time keeps its tasks', () => {
+  const cluster = createCluster(3, 3)
+  const before = cluster.tasks.map(({ id }) => id)
+  cluster.setMember('n1', 'dead')
+  cluster.pass()
+  cluster.advance(1000)
+  cluster.setMember('n1', 'alive')
+  cluster.converge()
+  cluster.advance(60_000)
+  cluster.converge()
+  assert.deepEqual(
+    cluster.tasks.map(({ id }) => id),
+    before,
+  )
+})
+
+test('evicts at most a quarter of the nodes per minute', () => {
+  const cluster = createCluster(8, 8)
+  for (const name of ['n1', 'n2', 'n3']) cluster.setMember(name, 'dead')
+  cluster.pass()
+  cluster.advance(2000)
+  const { requeueAtMs } = cluster.pass()
+  cluster.converge()
+  const lostOf = (): number =>
+    ['n1', 'n2', 'n3'].filter((name) => !cluster.runnable.some((task) => task.node === idOf(name)))
+      .length
+  assert.equal(lostOf(), 2)
+  assert.equal(requeueAtMs, cluster.nowMs + 60_000)
+  cluster.advance(60_000)
+  cluster.converge()
+  assert.equal(lostOf(), 3)
+  assert.equal(cluster.running.length, 8)
+})
+
+test('orphans and replaces the tasks of a removed node at once', () => {
+  const cluster = createCluster(2, 2)
+  cluster.remove('node', idOf('n1'))
+  cluster.members.delete(idOf('n1'))
+  cluster.converge()
+  assert.equal(cluster.running.length, 2)
+  assert.ok(cluster.runnable.every((task) => task.node === idOf('n2')))
+  assert.equal(cluster.tasks.find((task) => task.node === idOf('n1'))?.state, 'orphaned')
+})
+
+test('waits ten seconds for an unseen node, because the cluster may be starting', () => {
+  const cluster = createCluster(3, 3)
+  cluster.members.delete(idOf('n1'))
+  assert.equal(cluster.pass().requeueAtMs, cluster.nowMs + 10_000)
+  assert.equal(stateOf(cluster, 'n1'), 'ready')
+  cluster.advance(10_000)
+  cluster.converge()
+  assert.equal(stateOf(cluster, 'n1'), 'down')
+  assert.equal(cluster.running.filter((task) => task.node !== idOf('n1')).length, 3)
+})
+
+test('deletes the tasks of a removed service on a dead node once the node is lost', () => {
+  const cluster = createCluster(2, 2)
+  cluster.setMember('n1', 'dead')
+  cluster.remove('service', 'serviceweb'.padEnd(25, '0'))
+  cluster.converge()
+  assert.equal(cluster.tasks.length, 1)
+  cluster.advance(2000)
+  cluster.converge()
+  assert.deepEqual(cluster.tasks, [])
+})
+
+test('stores the description and the engine message that a node reports', () => {
+  const cluster = createCluster(1, 1)
+  const record = cluster.nodeRecords.get(idOf('n1'))
+  assert.ok(record !== undefined)
+  const description = { ...record.description, Hostname: 'renamed' }
+  cluster.nodeRecords.set(idOf('n1'), {
+    ...record,
+    description,
+    engineReady: false,
+    message: 'gone',
+  })
+  cluster.pass()
+  const node = nodeById(cluster.catalog, idOf('n1'))
+  assert.equal(node?.hostname, 'renamed')
+  assert.equal(node?.message, 'gone')
+  assert.deepEqual(cluster.pass().changes, [])
+})
+
+test('stores the new addresses of a node that moved', () => {
+  const cluster = createCluster(1, 1)
+  const member = cluster.members.get(idOf('n1'))
+  assert.ok(member !== undefined)
+  const meta = {
+    ...member.meta,
+    controlAddress: '10.9.9.9:2377',
+    gossipAddress: '10.9.9.9:7946',
+    dataPathAddress: '10.9.9.9:4789',
+  }
+  cluster.members.set(idOf('n1'), { ...member, meta })
+  cluster.converge()
+  const node = nodeById(cluster.catalog, idOf('n1'))
+  assert.deepEqual([node?.address, node?.apiAddress], ['10.9.9.9', '10.9.9.9:2377'])
+  assert.equal(node?.mesh.DataPathAddress, '10.9.9.9:4789')
+})

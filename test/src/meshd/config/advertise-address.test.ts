@@ -1,0 +1,106 @@
+import assert from 'node:assert/strict'
+import { test } from 'node:test'
+import { setImmediate } from 'node:timers/promises'
+import { silentLog } from '#mesh/base/log.ts'
+import {
+  chooseAdvertiseAddress,
+  hostNetwork,
+  watchAdvertiseAddress,
+  type AddressInputs,
+  type HostNetwork,
+} from '#meshd/config/advertise-address.ts'
+import { FakeClock } from '#test/support/fakes/fake-clock.ts'
+
+const [original, renumbered, peer, outer] = ['10.0.0.2', '10.0.0.9', '10.0.0.1', '203.0.113.5']
+
+const subnetOf = (address: string): string => address.replace(/\d+$/, '')
+
+/** Fakes a machine with /24 networks. The address `outer` has the default route. */
+const fakeNetwork = (addresses: readonly string[]): HostNetwork => ({
+  has: (address) => Promise.resolve([...addresses, '127.0.0.1'].includes(address)),
+  sourceFor: (target) =>
+    Promise.resolve(
+      [...addresses, '127.0.0.1'].find((address) => subnetOf(address) === subnetOf(target)) ??
+        (addresses.includes(outer) ? outer : null),
+    ),
+  addresses: () => addresses,
+})
+
+const fresh: AddressInputs = { configured: null, preferred: null, current: null, peers: [] }
+const member: AddressInputs = {
+  configured: null,
+  preferred: original,
+  current: original,
+  peers: [peer],
+}
+const onLoopback = { preferred: '127.0.0.1', current: '127.0.0.1' }
+
+const cases: readonly [string, AddressInputs, string[], string][] = [
+  ['a new cluster takes the default route', fresh, [original, outer], outer],
+  ['a new cluster without a default route takes an interface', fresh, [original], original],
+  ['a new cluster without an interface takes loopback', fresh, [], '127.0.0.1'],
+  [
+    'a joining node takes the route to the manager',
+    { ...fresh, peers: [peer] },
+    [outer, original],
+    original,
+  ],
+  ['a member keeps its address', member, [outer, renumbered, original], original],
+  ['the only member keeps its address', { ...member, peers: [] }, [outer, original], original],
+  ['a renumbered member takes the route to a member', member, [outer, renumbered], renumbered],
+  ['a member without a network keeps its address', member, [], original],
+  ['a member ignores an address that reaches no member', member, ['172.16.0.1'], original],
+  ['a member returns to its address', { ...member, current: outer }, [outer, original], original],
+  ['a member leaves loopback', { ...member, ...onLoopback }, [original], original],
+  ['a node that is alone leaves loopback', { ...fresh, ...onLoopback }, [original], original],
+  ['a cluster on loopback stays there', { ...fresh, peers: ['127.0.0.2'] }, [outer], '127.0.0.1'],
+  ['a configured address may be behind NAT', { ...member, configured: outer }, [original], outer],
+]
+for (const [name, inputs, addresses, expected] of cases) {
+  test(`advertise address: ${name}`, async () => {
+    assert.equal(await chooseAdvertiseAddress(inputs, fakeNetwork(addresses)), expected)
+  })
+}
+
+test('a member refuses a configured loopback address', async () => {
+  const inputs = { ...member, configured: '127.0.0.1' }
+  await assert.rejects(
+    chooseAdvertiseAddress(inputs, fakeNetwork([original])),
+    /other nodes cannot reach/,
+  )
+})
+
+test('a running node follows a lasting change of its address and ignores a brief one', async () => {
+  const clock = new FakeClock()
+  const addresses = [outer, original]
+  const changes: string[] = []
+  const stop = watchAdvertiseAddress({
+    inputs: () => ({ ...member, current: changes.at(-1) ?? original }),
+    onChange: (address) => changes.push(address),
+    network: fakeNetwork(addresses),
+    clock,
+    log: silentLog,
+  })
+  for (const address of [
+    original,
+    outer,
+    original,
+    renumbered,
+    renumbered,
+    renumbered,
+    original,
+    original,
+  ]) {
+    addresses[1] = address
+    clock.advance(2000)
+    await setImmediate()
+  }
+  stop()
+  assert.deepEqual(changes, [renumbered, original])
+})
+
+test("hostNetwork distinguishes this machine's addresses from others", async () => {
+  assert.equal(await hostNetwork.has('127.0.0.1'), true)
+  assert.equal(await hostNetwork.has('192.0.2.99'), false)
+  assert.equal(await hostNetwork.sourceFor('127.0.0.1'), '127.0.0.1')
+})

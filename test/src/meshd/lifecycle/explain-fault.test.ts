@@ -1,0 +1,34 @@
+import assert from 'node:assert/strict'
+import { test } from 'node:test'
+import { MeshError } from '#mesh/base/mesh-error.ts'
+import { explainFault } from '#meshd/lifecycle/explain-fault.ts'
+
+test("gives a failed bind of the daemon's own ports the remedy for its errno", () => {
+  const control = { code: 'transport/cannot-listen', host: '10.0.0.1', port: 80, protocol: 'tcp' }
+  const metrics = { code: 'daemon/port-taken', address: '10.0.0.1:80', purpose: 'metrics' }
+  for (const [fault, errno, hint] of [
+    [control, 'EACCES', /try: .*CAP_NET_BIND_SERVICE/],
+    [metrics, 'EACCES', /try: .*CAP_NET_BIND_SERVICE/],
+    [control, 'EADDRNOTAVAIL', /try: .*another --listen-addr/],
+    [metrics, 'EADDRNOTAVAIL', /try: .*another --metrics-addr/],
+    [control, 'EADDRINUSE', /try: stop the program/],
+  ] as const) {
+    assert.match(explainFault(new MeshError({ ...fault, reason: `listen ${errno}: …` })), hint)
+  }
+})
+
+test('explains an unreadable Raft log with its path and a remedy', () => {
+  const remedies = { 'storage/wrong-key': /storage\.key/, 'storage/newer-format': /version/ }
+  for (const [code, remedy] of Object.entries(remedies)) {
+    const [what, why, hint] = explainFault(new MeshError({ code, path: 'raft/wal/7' })).split('\n')
+    assert.match(what ?? '', /^error: .* log/)
+    assert.match(why ?? '', /^ {2}why: raft\/wal\/7 /)
+    assert.match(hint ?? '', /^ {2}try: /)
+    assert.match(hint ?? '', remedy)
+  }
+})
+
+test('gives a remedy for a damaged file whose fault names none', () => {
+  const fault = { code: 'storage/corrupt', path: 'catalog', what: 'not an encrypted file' }
+  assert.match(explainFault(new MeshError(fault)), /try: restore the file/)
+})

@@ -1,0 +1,187 @@
+import assert from 'node:assert/strict'
+import { test } from 'node:test'
+import { diagnose } from '#model/diagnosis/diagnose.ts'
+import {
+  clusterPortKinds,
+  type ClusterPortKind,
+  type Examination,
+  type NodeObservation,
+  type NodeResult,
+} from '#model/diagnosis/observations.ts'
+import type { CertificateReport } from '#model/certificates/certificate-report.ts'
+
+const dayMs = 86_400_000
+const nowMs = 1000 * dayMs
+const ports = {
+  control: '2377/tcp',
+  'gossip-tcp': '7946/tcp',
+  'gossip-udp': '7946/udp',
+  'data-path': '4789/tcp',
+}
+
+interface Faults extends Partial<Examination> {
+  readonly size?: number
+  readonly isBlocked?: (from: string, to: string, kind: ClusterPortKind) => boolean
+  readonly dropsPackets?: (from: string, to: string) => boolean
+  readonly results?: Readonly<Record<string, NodeResult>>
+  readonly observations?: Readonly<Record<string, Partial<NodeObservation>>>
+  readonly aheadMs?: Readonly<Record<string, number>>
+  readonly uncertaintyMs?: number
+}
+
+const errorIf = (isFailed = false) => (isFailed ? 'no response' : null)
+
+/** Diagnoses the nodes n1, n2 and so on, of which the first three are managers. */
+function findingsOf({ size = 3, isBlocked, dropsPackets, ...faults }: Faults): string[] {
+  const names = Array.from({ length: size }, (_, at) => `n${at + 1}`)
+  const observe = (self: string): NodeObservation => {
+    const others = names.filter((name) => name !== self)
+    const paths = others.map((node) => {
+      const isCut = [isBlocked?.(self, node, 'data-path'), dropsPackets?.(self, node)]
+      return { node, error: errorIf(isCut.includes(true)) }
+    })
+    return {
+      version: '0.5.0',
+      engine: { version: '28.0.0', error: null },
+      kernel: { overlayError: null, secretsError: null, lacksForwarding: false, conntrackUsage: 0 },
+      disks: [],
+      raft: { isLeader: self === 'n1', appliedIndex: 10 },
+      certificate: { notBeforeMs: nowMs - 70 * dayMs, notAfterMs: nowMs + 20 * dayMs },
+      peers: others.flatMap((node) =>
+        clusterPortKinds.map((kind) => {
+          return { node, kind, port: ports[kind], error: errorIf(isBlocked?.(self, node, kind)) }
+        }),
+      ),
+      ports: [],
+      peerPorts: [],
+      overlays: [{ network: 'net', skipped: null, dnsError: null, vipError: null, paths }],
+      ...faults.observations?.[self],
+    }
+  }
+  const nodes = names.map((name, at) => {
+    const clock = { aheadMs: faults.aheadMs?.[name] ?? 0, uncertaintyMs: faults.uncertaintyMs ?? 1 }
+    const result = faults.results?.[name] ?? { kind: 'observed', observation: observe(name), clock }
+    const role = at < 3 ? 'manager' : 'worker'
+    return { id: name, name, role, isFollowing: true, result } as const
+  })
+  const { Findings } = diagnose({
+    ...{ nowMs, self: 'n1', nodes, hasQuorum: true, appliedIndex: 10, activeServices: [] },
+    ...{ caNotAfterMs: nowMs + 999 * dayMs, edgeCertificates: [], networks: ['net'] },
+    ...faults,
+  })
+  return Findings.map(({ Check, Severity, Problem }) => `${Check} ${Severity}: ${Problem}`)
+}
+
+const silent = { kind: 'silent', error: 'cannot be reached: timeout' } as const
+const lagging = { raft: { isLeader: false, appliedIndex: 4 } }
+const disk = (freeGib: number, totalGib: number) => {
+  const [freeBytes, totalBytes] = [freeGib * 2 ** 30, totalGib * 2 ** 30]
+  return { disks: [{ use: 'meshd', path: '/d', freeBytes, totalBytes, freeInodes: null }] } as const
+}
+const certificate = (days: number, fields: Partial<CertificateReport>): CertificateReport => {
+  const NotAfter = new Date(nowMs + days * dayMs).toISOString()
+  return {
+    ID: 'a',
+    Names: ['a.test'],
+    Source: 'own',
+    Status: 'valid',
+    OrderedNames: [],
+    NotAfter,
+    ...fields,
+  }
+}
+const acme = { Source: 'acme', OrderedNames: ['a.test'] } as const
+
+const cases: Readonly<Record<string, readonly [Faults, ...RegExp[]]>> = {
+  'a healthy cluster': [{}],
+  'a single node': [{ size: 1 }],
+  'one port into one of 100 nodes, which also breaks its overlay traffic': [
+    { size: 100, isBlocked: (_, to, kind) => to === 'n7' && kind === 'data-path' },
+    /^cluster-ports error: 4789\/tcp is blocked from n1, .* and 94 more to n7 /,
+  ],
+  'one port between all of 100 nodes': [
+    { size: 100, isBlocked: (_from, _to, kind) => kind === 'gossip-udp' },
+    /^cluster-ports error: 7946\/udp is blocked from .* 95 more to .* 95 more /,
+  ],
+  'two ports out of one node': [
+    { isBlocked: (from, _, kind) => from === 'n2' && kind.startsWith('gossip') },
+    /^cluster-ports error: 7946\/tcp and 7946\/udp are blocked from n2 to n1 and n3 /,
+  ],
+  'one port into several nodes': [
+    { size: 20, isBlocked: (_, to, kind) => /^n[4-8]$/.test(to) && kind === 'gossip-udp' },
+    /^cluster-ports error: 7946\/udp is blocked from .* to n4, n5, n6, n7 and n8 /,
+  ],
+  'the control port of a node that therefore is not checked': [
+    { results: { n3: silent }, isBlocked: (_, to, kind) => to === 'n3' && kind === 'control' },
+    /^cluster-ports error: 2377\/tcp is blocked from n1 and n2 to n3 /,
+  ],
+  'two machines that are off, and no quorum': [
+    { results: { n2: silent, n3: silent }, isBlocked: () => true, hasQuorum: false },
+    /^nodes error: n2 and n3: no response on any cluster port/,
+    /^raft error: there is no quorum, which needs 2 of 3 managers \(missing: n2 and n3\)/,
+  ],
+  'a worker that is cut off, while the managers may have a quorum': [
+    {
+      ...{ size: 4, self: 'n4', hasQuorum: null, isBlocked: () => true },
+      results: { n1: { kind: 'skipped' }, n2: { kind: 'skipped' }, n3: { kind: 'skipped' } },
+    },
+    /^nodes error: n1, n2 and n3: no response on any cluster port/,
+    /^raft error: this worker reaches no quorum/,
+  ],
+  'a node that rejects the request': [{ results: { n2: silent } }, /^nodes error: n2: not checked/],
+  'a node of an earlier version': [
+    { results: { n2: { kind: 'outdated', version: '0.4.0' } } },
+    /^nodes warning: n2: not checked, because meshd 0.4.0 has no doctor/,
+  ],
+  'an ingress that does not run, which also closes its data path': [
+    {
+      observations: { n2: { ports: null } },
+      isBlocked: (_, to, kind) => to === 'n2' && kind === 'data-path',
+    },
+    /^published-ports error: n2: the ingress is not running/,
+  ],
+  'a follower that lags': [{ observations: { n2: lagging } }, /^raft error: n2: .* by 6/],
+  'a follower that lags behind a full disk': [
+    { observations: { n2: { ...lagging, ...disk(0.01, 10) } } },
+    /^disk error: n2: /,
+  ],
+  'a low disk, and a large one with a small share free': [
+    { observations: { n1: disk(0.5, 10), n2: disk(50, 1000) } },
+    /^disk warning: n1: /,
+  ],
+  "the coordinator's own clock": [
+    { aheadMs: { n2: 60_000, n3: 60_000 } },
+    /^clocks error: n1: the clock is 60 s behind/,
+  ],
+  'an offset that slow responses explain': [{ aheadMs: { n2: 3000 }, uncertaintyMs: 2500 }],
+  'overlay packets of one node': [
+    { size: 10, dropsPackets: (from, to) => from === 'n4' || to === 'n4' },
+    /^networks error: on net, no traffic passes between the containers on n4 and /,
+  ],
+  'overlay packets of all nodes': [
+    { size: 10, dropsPackets: () => true },
+    /^networks error: on net, no traffic passes between the containers on any of /,
+  ],
+  'a CA that expires': [{ caNotAfterMs: nowMs + dayMs }, /^certificates warning: the cluster's CA/],
+  'a short-lived ACME certificate, and an unused one that expired': [
+    {
+      edgeCertificates: [
+        certificate(3, acme),
+        certificate(-1, { Source: 'acme', Status: 'expired' }),
+      ],
+    },
+  ],
+  'an own certificate that expired, and a renewal that fails': [
+    { edgeCertificates: [certificate(-1, {}), certificate(9, { ...acme, LastError: 'refused' })] },
+    /^certificates error: the edge's certificate for a.test expired at/,
+    /^certificates warning: the edge's certificate for a.test expires at/,
+  ],
+}
+
+for (const [name, [faults, ...expected]] of Object.entries(cases)) {
+  test(`${name}: ${expected.length} findings`, () => {
+    const findings = findingsOf(faults)
+    assert.equal(findings.length, expected.length, findings.join('\n'))
+    for (const [at, pattern] of expected.entries()) assert.match(findings[at] ?? '', pattern)
+  })
+}

@@ -1,0 +1,55 @@
+import assert from 'node:assert/strict'
+import { mkdir, mkdtempDisposable, rm, writeFile } from 'node:fs/promises'
+import { tmpdir } from 'node:os'
+import { join } from 'node:path'
+import { test } from 'node:test'
+import { findContainerProcess } from '#node/agent/container-process.ts'
+import { startAgent } from './agent-fixture.ts'
+
+test('while the engine is unreachable, only a task whose process ended stops serving', async () => {
+  const fixture = await startAgent()
+  const { engine, clock } = fixture
+  await fixture.assign('t1')
+  await fixture.assign('t2')
+  const status = () =>
+    ['t1', 't2'].map((id) => fixture.task(id)).map((it) => `${it?.state} ${it?.serving} ${it?.pid}`)
+  engine.isUp = false
+  await clock.run(6000)
+  assert.deepEqual(status(), ['running true 7', 'running true 7'])
+
+  fixture.exited.add('c1')
+  await clock.run(1000)
+  assert.deepEqual(status(), ['running false 0', 'running true 7'])
+
+  engine.exit('c1', 3)
+  engine.isUp = true
+  await clock.run(10_000)
+  assert.deepEqual(status(), ['failed false 0', 'running true 7'])
+  assert.equal(fixture.task('t1')?.exitCode, 3)
+})
+
+test('a process is identified by its cgroup and its start time', async () => {
+  await using proc = await mkdtempDisposable(join(tmpdir(), 'proc-'))
+  const dir = join(proc.path, '7')
+  const writeStat = (state: string, threads: number, startTime: number) =>
+    writeFile(
+      join(dir, 'stat'),
+      `7 (a) b) ${state} ${'0 '.repeat(16)}${threads} 0 ${startTime} 0\n`,
+    )
+  await mkdir(dir)
+  await writeStat('S', 1, 500)
+  await writeFile(join(dir, 'cgroup'), '0::/system.slice/docker-abc123.scope\n')
+  assert.equal(await findContainerProcess(7, 'def456', proc.path), null, 'another pid namespace')
+  assert.equal(await findContainerProcess(8, 'abc123', proc.path), null, 'not visible')
+
+  const found = await findContainerProcess(7, 'abc123', proc.path)
+  assert.equal(await found?.hasExited(), false)
+  await writeStat('Z', 2, 500)
+  assert.equal(await found?.hasExited(), false, 'another thread still runs')
+  await writeStat('Z', 1, 500)
+  assert.equal(await found?.hasExited(), true, 'a zombie')
+  await writeStat('S', 1, 900)
+  assert.equal(await found?.hasExited(), true, 'the pid was reused')
+  await rm(dir, { recursive: true })
+  assert.equal(await found?.hasExited(), true)
+})

@@ -1,0 +1,35 @@
+import assert from 'node:assert/strict'
+import { PassThrough, Readable } from 'node:stream'
+import { test } from 'node:test'
+import { readJsonLines } from '#node/containers/docker/calls.ts'
+import { eventually } from '#test/support/eventually.ts'
+
+const byteByByte = (text: string): Readable =>
+  Readable.from([...Buffer.from(text)].map((byte) => Buffer.from([byte])))
+
+test('parses JSON lines that arrive byte by byte', async () => {
+  const objects = await Readable.from(readJsonLines(byteByByte('{"a":"é"}\n\n{"b":2}'))).toArray()
+  assert.deepEqual(objects, [{ a: 'é' }, { b: 2 }])
+  await assert.rejects(readJsonLines(byteByByte('{"a":\n')).next(), /not JSON/)
+})
+
+test('rejects a line of more than 1 MiB', async () => {
+  const response = Readable.from([Buffer.alloc(2 ** 20 + 1, 'x')])
+  await assert.rejects(readJsonLines(response).next(), /engine\/refused.*overlong/)
+})
+
+test('passes on an error of the response', async () => {
+  const response = new PassThrough()
+  const next = readJsonLines(response).next()
+  response.destroy(new Error('reset'))
+  await assert.rejects(next, /reset/)
+})
+
+test('closes the response when the reader leaves early', async () => {
+  const response = new PassThrough()
+  response.write('{}\n')
+  const reader = readJsonLines(response)
+  await reader.next()
+  await reader.return(undefined)
+  await eventually(() => assert.ok(response.destroyed))
+})

@@ -1,0 +1,112 @@
+import assert from 'node:assert/strict'
+import { test } from 'node:test'
+import type { EngineNetwork } from '#node/containers/engine-networks.ts'
+import { bridgeMac } from '#model/network.ts'
+import {
+  bridgedNetworks,
+  bridgeNetworkOf,
+  findClash,
+  neededNetworks,
+  outdatedNetworks,
+} from '#node/network/engine-plan.ts'
+import { planDnsAccess } from '#node/network/dns-access.ts'
+import { isEngineLocal, localSubnetsOf } from '#node/network/host-support.ts'
+import { planLinks, type HostLink } from '#node/network/link-plan.ts'
+import type { OverlayNetwork } from '#wire/tables/network-table.ts'
+import { network, peer, self, table } from './test-network.ts'
+
+const [bridge, tap] = ['mb-aaaaaaaaaaaa', 'mt-aaaaaaaaaaaa']
+const local = (name: string, subnet: string): EngineNetwork => ({
+  id: name,
+  name,
+  subnets: [subnet],
+  device: `br-${name}`,
+})
+const bridgeOf = (overlay: OverlayNetwork): EngineNetwork => ({
+  ...local(overlay.name, overlay.subnet),
+  overlay: { ...bridgeNetworkOf(overlay, self), node: self },
+})
+
+test('the engine gets the range of its node, or else one without a free address', () => {
+  const ranges = [
+    { node: peer, range: '10.0.1.128/28' },
+    { node: self, range: '10.0.1.144/28' },
+  ]
+  assert.equal(bridgeNetworkOf(network({ ranges }), self).range, '10.0.1.144/28')
+  assert.equal(bridgeNetworkOf(network({ ranges: ranges.slice(0, 1) }), self).range, '10.0.1.1/32')
+  const existing = [local('other', '10.9.0.0/24'), bridgeOf(network())]
+  assert.deepEqual(outdatedNetworks(table(network()), existing), [])
+  assert.deepEqual(outdatedNetworks(table(network({ ranges })), existing), existing.slice(1))
+  assert.deepEqual(outdatedNetworks(table(), existing), existing.slice(1))
+  assert.deepEqual(neededNetworks(table(network({ endpoints: [] }))), [])
+  assert.equal(neededNetworks(table(network({ endpoints: [], ranges }))).length, 1)
+})
+
+test('a clash names the local network, and one with a removed overlay is transient', () => {
+  assert.equal(findClash(network(), [local('other', '10.0.2.0/24')]), null)
+  assert.match(findClash(network(), [local('front', '10.0.2.0/24')])?.reason ?? '', /same name/)
+  const overlap = findClash(network(), [local('wide', '10.0.0.0/16')])
+  assert.match(overlap?.reason ?? '', /overlaps the engine's local network wide/)
+  assert.equal(overlap?.isTransient, false)
+  assert.equal(findClash(network(), [bridgeOf(network({ id: 'old' }))])?.isTransient, true)
+})
+
+test('a bridge keeps its isolation rules until the engine has removed it', () => {
+  const old = bridgeOf(network({ id: 'old', isInternal: true }))
+  const [only, ...others] = bridgedNetworks(table(network()), [old])
+  assert.deepEqual([only?.id, only?.isInternal, only?.services, others], ['old', true, [], []])
+})
+
+const link = (ifname: string, fields = {}): HostLink => ({ ifname, flags: ['UP'], ...fields })
+
+test('links are planned from what exists, and foreign devices are left alone', () => {
+  const wanted = [{ id: network().id, vips: ['10.0.1.2'] }]
+  const others = [link('mt-bbbbbbbbbbbb'), link('mt-vpn'), link('veth9', { master: 'docker0' })]
+  assert.deepEqual(
+    planLinks(wanted, [link(bridge), link('veth1', { master: bridge }), ...others], []).commands,
+    [
+      'link delete mt-bbbbbbbbbbbb',
+      `link set ${bridge} address ${bridgeMac}`,
+      `tuntap add dev ${tap} mode tap multi_queue vnet_hdr`,
+      `link set ${tap} master ${bridge} up`,
+      'link set veth1 type bridge_slave hairpin on',
+      `route replace 10.0.1.2/32 dev ${tap}`,
+    ],
+  )
+  const complete = [link(bridge, { address: bridgeMac }), link(tap, { master: bridge })]
+  const routes = ['10.0.1.2/32', '10.0.1.9/32'].map((destination) => ({ device: tap, destination }))
+  assert.deepEqual(planLinks(wanted, complete, routes).commands, [
+    `route delete 10.0.1.9/32 dev ${tap}`,
+  ])
+})
+
+test("local subnets leave out overlay networks and default routes, and show the engine's place", () => {
+  const networks = [local('a', '172.18.0.0/16'), local('v6', 'fd00::/64'), bridgeOf(network())]
+  const routes = [
+    { device: 'eth0', destination: '0.0.0.0/0' },
+    { device: 'eth0', destination: '192.168.1.0/24' },
+    { device: bridge, destination: '10.0.1.0/24' },
+    { device: tap, destination: '10.0.1.2/32' },
+  ]
+  assert.deepEqual(localSubnetsOf(networks, routes, ['192.168.1.1', '10.0.0.2']), [
+    '10.0.0.2/32',
+    '172.18.0.0/16',
+    '192.168.1.0/24',
+  ])
+  assert.equal(isEngineLocal(networks, routes), false)
+  assert.equal(isEngineLocal(networks, [{ device: 'br-a', destination: '172.18.0.0/16' }]), true)
+})
+
+test('DNS gets an iptables rule only behind a firewall, and only while there are networks', () => {
+  const open = '-P INPUT ACCEPT\n'
+  assert.deepEqual(planDnsAccess(open, true), [])
+  const added = planDnsAccess('-P INPUT DROP\n', true)
+  assert.equal(added[0], '-I INPUT -i mb-+ -p udp -m udp --dport 7953 -j ACCEPT')
+  assert.deepEqual(planDnsAccess(`${open}-A INPUT -j ufw-before-input\n`, true), added)
+  const listing = `-P INPUT DROP\n${added.join('\n').replaceAll('-I ', '-A ')}\n`
+  assert.deepEqual(planDnsAccess(listing, true), [])
+  assert.deepEqual(
+    planDnsAccess(listing, false),
+    added.map((rule) => rule.replace('-I', '-D')),
+  )
+})

@@ -1,0 +1,158 @@
+import assert from 'node:assert/strict'
+import { once } from 'node:events'
+import { connect, createServer } from 'node:net'
+import { test } from 'node:test'
+import type { Json } from '#mesh/base/json.ts'
+import { DrainAcks, type Gossip } from '#node/network/drain-acks.ts'
+import { drainTask, placesOf, waitForPorts } from '#node/network/task-drain.ts'
+import { readTaskSockets, type TaskSockets } from '#node/network/task-sockets.ts'
+import { reserveAddressBlock } from '#test/support/daemon.ts'
+import { FakeClock } from '#test/support/fakes/fake-clock.ts'
+import { endpoint, network, peer, self, table } from './test-network.ts'
+
+const endpoints = [endpoint(3, 'draining'), endpoint(4, 'ready', peer)]
+const client = (isOpen: boolean, host = 4) => [{ client: `10.0.1.${host}`, isOpen }]
+
+/** Drains `task3` with a timeout of 10 s. The test changes what the drain sees. */
+class DrainFixture {
+  readonly clock = new FakeClock()
+  network = network({ endpoints })
+  sockets: TaskSockets | null = { ports: [80], connections: [] }
+  isConfirmed = true
+  flows = ''
+  readonly task = {
+    id: 'task3',
+    serviceId: 'web',
+    places: () => placesOf(table(this.network), 'task3'),
+    sockets: () => Promise.resolve(this.sockets),
+  }
+
+  /** Returns the whole seconds of fake time that `wait` takes. */
+  async secondsOf(wait: Promise<void> = this.#drain()): Promise<number> {
+    let isDone = false
+    void wait.then(() => (isDone = true))
+    while (!isDone) await this.clock.run(100)
+    return Math.floor(this.clock.monotonicMs() / 1000)
+  }
+
+  #drain(): Promise<void> {
+    return drainTask(this.task, 10_000, {
+      clock: this.clock,
+      run: () => Promise.resolve({ output: this.flows, error: null }),
+      isConfirmed: () => this.isConfirmed,
+    })
+  }
+}
+
+const dnsrr = [{ id: 'web', name: 'web', aliases: [] }]
+const drains: readonly [name: string, seconds: number, fields: Partial<DrainFixture>][] = [
+  ['an idle task stops at once', 0, {}],
+  ['a node that does not confirm delays it for a bounded time', 4, { isConfirmed: false }],
+  [
+    'a task that listens on nothing needs no confirmation',
+    0,
+    { isConfirmed: false, sockets: { ports: [], connections: [] } },
+  ],
+  [
+    'an open connection holds it until the timeout',
+    10,
+    { sockets: { ports: [80], connections: client(true) } },
+  ],
+  [
+    "the ingress's connections do not hold it",
+    0,
+    { sockets: { ports: [80], connections: client(true, 1) } },
+  ],
+  [
+    'a recent client may have cached its address',
+    6,
+    { sockets: { ports: [80], connections: client(false) } },
+  ],
+  [
+    'so may a client that only conntrack has seen',
+    6,
+    { flows: 'udp 17 9 src=10.0.1.4 dst=10.0.1.3 sport=1 dport=80 src=10.0.1.3' },
+  ],
+  ['so may any client of a dnsrr service', 6, { network: network({ endpoints, services: dnsrr }) }],
+  [
+    'the last task does not wait for DNS caches',
+    0,
+    { network: network({ endpoints: endpoints.slice(0, 1), services: dnsrr }) },
+  ],
+  [
+    'the task of a removed service stops at once',
+    0,
+    {
+      network: network({ endpoints, services: [] }),
+      sockets: { ports: [80], connections: client(true) },
+    },
+  ],
+]
+for (const [name, seconds, fields] of drains) {
+  test(`drain: ${name}`, async () => {
+    assert.equal(await Object.assign(new DrainFixture(), fields).secondsOf(), seconds)
+  })
+}
+
+const secondsUntil = (sockets: TaskSockets | null): Promise<number> => {
+  const fixture = new DrainFixture()
+  const { clock, task } = fixture
+  fixture.sockets = { ports: [], connections: [] }
+  clock.after(3000, () => (fixture.sockets = sockets))
+  return fixture.secondsOf(
+    waitForPorts(task, [80], { clock, signal: new AbortController().signal }),
+  )
+}
+
+test("a new task waits for its predecessor's ports, and not long for one that has changed", async () => {
+  assert.equal(await secondsUntil({ ports: [80, 81], connections: [] }), 3)
+  assert.equal(await secondsUntil({ ports: [81], connections: [] }), 5)
+  assert.equal(await secondsUntil(null), 3)
+  assert.equal(await secondsUntil({ ports: [], connections: [] }), 30)
+})
+
+test('a drain is confirmed once every node with a live endpoint has listed the task', () => {
+  const published: Json[] = []
+  const listeners: Parameters<Gossip['watchRecords']>[0][] = []
+  const receive = (value: Json) => listeners[0]?.([{ node: peer, key: 'network/drained', value }])
+  using acks = new DrainAcks({
+    self,
+    publish: (_key, value) => published.push(value),
+    watchRecords: (listener) => {
+      listeners.push(listener)
+      return () => void listeners.pop()
+    },
+  })
+  const networks = [network({ endpoints: [...endpoints, endpoint(5, 'starting')] })]
+  receive(['task3'])
+  assert.equal(acks.isConfirmed('task3', networks), false)
+  acks.confirm(table(...networks))
+  acks.confirm(table(...networks))
+  assert.equal(acks.isConfirmed('task3', networks), true)
+  receive({ malformed: true })
+  assert.equal(acks.isConfirmed('task3', networks), false)
+  assert.equal(
+    acks.isConfirmed('task3', [network({ endpoints: [endpoint(4, 'down', peer)] })]),
+    true,
+  )
+  acks.confirm(table())
+  assert.deepEqual(published, [['task3'], null])
+})
+
+test("reads a process's ports and clients, without loopback listeners", async () => {
+  const block = reserveAddressBlock()
+  const port = 21_000 + Number(block.split('.')[2])
+  await using reachable = createServer().listen(port, '0.0.0.0')
+  await using hidden = createServer().listen(port + 256, '127.0.0.1')
+  await Promise.all([once(reachable, 'listening'), once(hidden, 'listening')])
+  const socket = connect({ port, host: '127.0.0.1', localAddress: `${block}.9` })
+  await once(reachable, 'connection')
+  const sockets = await readTaskSockets(process.pid, '127.0.0.1')
+  socket.destroy()
+  assert.deepEqual(
+    [sockets?.ports.includes(port), sockets?.ports.includes(port + 256)],
+    [true, false],
+  )
+  assert.ok(sockets?.connections.some((each) => each.isOpen && each.client === `${block}.9`))
+  assert.equal(await readTaskSockets(process.pid, '192.0.2.77'), null)
+})

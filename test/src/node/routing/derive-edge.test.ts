@@ -1,0 +1,212 @@
+// The edge from the catalog to the ingress: route ports of tasks, the projection, and deltas.
+import assert from 'node:assert/strict'
+import { test } from 'node:test'
+import { CatalogView } from '#mesh/catalog/catalog-view.ts'
+import { defaultEdgeSettings } from '#model/edge/settings.ts'
+import { edgeObject, edgeSettingsOf } from '#model/cluster/edge.ts'
+import { meshPolicy } from '#model/cluster/mesh-policy.ts'
+import { portsOfTask } from '#model/task-ports.ts'
+import { deriveRoutes, RouteDeriver } from '#node/routing/derive-routes.ts'
+import { applyRouteDelta, diffRoutes } from '#wire/tables/route-delta.ts'
+import type { RouteTable } from '#wire/tables/route-table.ts'
+import { toIngressSchema } from '#wire/ingress-message.ts'
+import { FakeCluster, idOf } from '#test/support/fakes/fake-cluster.ts'
+import { labelsOf } from '../../model/edge/label-cases.ts'
+
+const site = { 'mesh.route': 'a.test:80' }
+
+/** Two nodes, with a task of `web` on each. The edge is disabled. */
+function createCluster(Labels: Record<string, string>): FakeCluster {
+  const cluster = new FakeCluster()
+  for (const name of ['n1', 'n2']) cluster.addNode(name)
+  const UpdateConfig = { Order: 'start-first', Monitor: 0 } as const
+  cluster.addService('web', { Labels, Mode: { Replicated: { Replicas: 2 } }, UpdateConfig })
+  cluster.converge()
+  return cluster
+}
+
+function enable(cluster: FakeCluster): FakeCluster {
+  const settings = { ...defaultEdgeSettings, Enabled: true, Trust: ['10.0.0.0/8'] }
+  const object = edgeObject({ ...settings, Acme: { Email: 'ops@example.com' } })
+  cluster.apply([{ kind: 'create', object }])
+  return cluster
+}
+
+const tableOf = ({ view }: FakeCluster): RouteTable =>
+  deriveRoutes({ view, self: idOf('n1'), version: 1 })
+
+const idsOf = (cluster: FakeCluster): string[] => cluster.runnable.map(({ id }) => id)
+
+const targetsOf = (cluster: FakeCluster): number[] | undefined =>
+  tableOf(cluster).edgeUpstreams?.[0]?.endpoints.map(({ targetPort }) => targetPort)
+
+test('entry points take heads of 64 KiB, for the cookies of single sign-on', () => {
+  const { listeners } = tableOf(enable(createCluster(site)))
+  assert.deepEqual(
+    listeners.map(({ options }) => options.maxHeadBytes),
+    [65_536, 65_536],
+  )
+})
+
+test('enabling the edge opens its ports and routes to the running tasks, without replacing them', () => {
+  const cluster = createCluster(site)
+  const before = idsOf(cluster)
+  assert.deepEqual([tableOf(cluster).edge, tableOf(cluster).listeners], [undefined, []])
+  enable(cluster).converge()
+  assert.deepEqual(idsOf(cluster), before)
+  assert.deepEqual(targetsOf(cluster), [80, 80])
+  assert.deepEqual(
+    tableOf(cluster).listeners.map(({ port, entryPoint, options }) => [
+      port,
+      entryPoint,
+      options.trust,
+    ]),
+    [
+      [80, 'web', ['10.0.0.0/8']],
+      [443, 'websecure', ['10.0.0.0/8']],
+    ],
+  )
+})
+
+test('a worker derives the same table from its projection, which lacks the ACME settings', () => {
+  const cluster = enable(createCluster(labelsOf('web', { 's.web.loadbalancer.server.port': '80' })))
+  const catalog = new CatalogView()
+  const upserts = meshPolicy.project(cluster.catalog, idOf('n1'))
+  catalog.apply({ index: cluster.catalog.index, reset: true, upserts, removals: [] })
+  const table = deriveRoutes({ view: { ...cluster.view, catalog }, self: idOf('n1'), version: 1 })
+  assert.deepEqual(table, tableOf(cluster))
+  assert.deepEqual(targetsOf(cluster), [80, 80])
+  assert.equal(edgeSettingsOf(catalog)?.Acme, undefined)
+})
+
+test('a task whose route port is closed, or that drains, gets no requests', () => {
+  for (const patch of [{ closedPorts: '80' }, { draining: true }]) {
+    const cluster = enable(createCluster(site))
+    const [[id, entry] = assert.fail()] = cluster.records
+    cluster.records.set(id, { ...entry, record: { ...entry.record, ...patch } })
+    assert.deepEqual(targetsOf(cluster), [80])
+  }
+})
+
+test('a service without tasks keeps its routes', () => {
+  const cluster = enable(createCluster(site))
+  cluster.scale('web', 0)
+  cluster.converge()
+  assert.deepEqual([tableOf(cluster).edge?.http.length, targetsOf(cluster)], [2, []])
+})
+
+test('another name for a routed port replaces no task', () => {
+  const cluster = enable(createCluster(site))
+  const before = idsOf(cluster)
+  cluster.patchSpec('web', { Labels: { 'mesh.route': 'b.test:80,a.test:80' } })
+  assert.deepEqual(targetsOf(cluster), [80, 80])
+  cluster.converge()
+  assert.deepEqual(idsOf(cluster), before)
+})
+
+test('after a change of the port, old tasks serve at theirs, and a new task awaits its own', () => {
+  const cluster = enable(createCluster(site))
+  const before = idsOf(cluster)
+  cluster.patchSpec('web', { Labels: { 'mesh.route': 'a.test:81' } })
+  cluster.pass()
+  assert.deepEqual(targetsOf(cluster), [80, 80])
+  const created = cluster.runnable.filter(({ id }) => !before.includes(id))
+  assert.deepEqual(
+    created.map(({ body }) => portsOfTask(body).awaitedPorts),
+    [[81]],
+  )
+})
+
+test('new route labels replace tasks only while the edge is enabled', () => {
+  const cluster = createCluster({})
+  const before = idsOf(cluster)
+  cluster.patchSpec('web', { Labels: site })
+  cluster.converge()
+  assert.deepEqual(idsOf(cluster), before)
+  enable(cluster).converge()
+  assert.deepEqual(
+    cluster.runnable.map(({ body }) => portsOfTask(body).probedPorts),
+    [[80], [80]],
+  )
+  assert.ok(idsOf(cluster).every((id) => !before.includes(id)))
+})
+
+test("tasks get the port that another service's forward authentication names", () => {
+  const cluster = enable(createCluster({}))
+  const short = { 'r.app.middlewares': 'sso', 'm.sso.forwardauth.address': 'http://web/verify' }
+  cluster.addService('app', { Labels: labelsOf('app', short) })
+  cluster.converge()
+  const tasks = cluster.runnable.filter(({ serviceName }) => serviceName === 'web')
+  assert.deepEqual(
+    tasks.map(({ body }) => portsOfTask(body).probedPorts),
+    [[80], [80]],
+  )
+  assert.deepEqual(targetsOf(cluster), [80, 80])
+})
+
+const transmit = (ingress: RouteTable | null, before: RouteTable, after: RouteTable) => {
+  const json = JSON.stringify({ kind: 'routes-changed', change: diffRoutes(before, after) })
+  const message = toIngressSchema.parse(JSON.parse(json))
+  assert.ok(message.kind === 'routes-changed')
+  return { change: message.change, table: applyRouteDelta(ingress, message.change) }
+}
+
+test('a change of tasks compiles nothing, and sends only its upstream to the ingress', () => {
+  const cluster = enable(createCluster(site))
+  cluster.addService('other', { Labels: { 'mesh.route': 'b.test:80' } })
+  cluster.converge()
+  const first = tableOf(cluster)
+  const { edge: _edge, edgeUpstreams: _upstreams, ...disabled } = { ...first, listeners: [] }
+  const { table } = transmit(disabled, disabled, first)
+  assert.deepEqual(table, first)
+
+  cluster.report(
+    cluster.running.find((task) => task.serviceName === 'other') ?? assert.fail(),
+    'failed',
+  )
+  cluster.pass()
+  const second = tableOf(cluster)
+  assert.equal(second.edge, first.edge)
+  const next = transmit(table, first, second)
+  assert.equal(next.change.edge, undefined)
+  assert.deepEqual(
+    next.change.edgeUpstreams?.map(({ serviceName }) => serviceName),
+    ['other'],
+  )
+  assert.equal(next.table.edge, table.edge)
+
+  cluster.remove('service', cluster.service('other').id)
+  const third = transmit(next.table, second, tableOf(cluster)).table
+  assert.deepEqual(third, tableOf(cluster))
+  assert.deepEqual(transmit(third, tableOf(cluster), disabled).table, disabled)
+})
+
+test('an update that leaves the labels alone compiles nothing, and other routes keep their identity', () => {
+  const cluster = enable(createCluster(site))
+  const deriver = new RouteDeriver()
+  const derive = (): RouteTable =>
+    deriver.derive({ view: cluster.view, self: idOf('n1'), version: 1 })
+  const first = derive()
+  cluster.setImage('web', 'v2')
+  assert.equal(tableOf(cluster).edge, first.edge)
+  cluster.addService('other', { Labels: { 'mesh.route': 'b.test:80' } })
+  const second = derive()
+  assert.equal(second.edge?.http.length, 4)
+  assert.equal(second.edge.http[0], first.edge?.http[0])
+  assert.ok(second.edgeUpstreams?.some((upstream) => upstream === first.edgeUpstreams?.[0]))
+})
+
+test("a route follows a change of another service's middleware", () => {
+  const cluster = enable(createCluster(labelsOf('web', { 'r.web.middlewares': 'm' })))
+  const seen = (): unknown[] => {
+    const route = tableOf(cluster).edge?.http.find(({ name }) => name === 'web')
+    return [route?.action.kind, ...(route?.middlewares.map(({ kind }) => kind) ?? [])]
+  }
+  assert.deepEqual(seen(), ['respond'])
+  cluster.addService('other', { Labels: labelsOf('other', { 'm.m.compress': 'true' }) })
+  assert.deepEqual(seen(), ['forward', 'compress'])
+  cluster.patchSpec('other', {
+    Labels: labelsOf('other', { 'm.m.ipallowlist.sourcerange': '::1' }),
+  })
+  assert.deepEqual(seen(), ['forward', 'ip-allow-list'])
+})

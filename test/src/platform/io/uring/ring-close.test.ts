@@ -1,0 +1,97 @@
+import assert from 'node:assert/strict'
+import { once } from 'node:events'
+import { connect, createServer, type AddressInfo, type Socket } from 'node:net'
+import { test } from 'node:test'
+import { TrafficStats } from '#ingress/stats/traffic-stats.ts'
+import { BidirectionalCopy } from '#platform/io/bidirectional-copy.ts'
+import type { CloseCause } from '#platform/io/loop.ts'
+import { RingLoop } from '#platform/io/uring/ring-loop.ts'
+import { DownstreamSocket, UpstreamSocket } from '#platform/io/socket-stream.ts'
+import { probeRing } from '#platform/kernel/uring/ring-probe.ts'
+import { eventually } from '#test/support/eventually.ts'
+import { FakeClock } from '#test/support/fakes/fake-clock.ts'
+
+const host = '127.0.0.1'
+
+test(
+  'stops draining a reset client if the task reads nothing',
+  { skip: probeRing() ?? false },
+  async () => {
+    const clock = new FakeClock()
+    const loop = new RingLoop(clock)
+    const server = createServer().listen(0, host)
+    let client: Socket | null = null
+    let task: Socket | null = null
+    let finished: CloseCause | null = null
+    try {
+      await once(server, 'listening')
+      const accepted = once(server, 'connection') as Promise<[Socket]>
+      const port = await relay(loop, server.address() as AddressInfo, (cause) => (finished = cause))
+      client = connect({ host, port })
+      client.on('error', () => {})
+      ;[task] = await accepted
+      task.on('error', () => {})
+      task.pause()
+      await fillBuffers(client)
+      client.resetAndDestroy()
+      const taskSocket = task
+      await eventually(() => {
+        taskSocket.write('to a reset client')
+        assert.ok(taskSocket.bytesWritten > 1000)
+      })
+      assert.equal(finished, null)
+      clock.advance(61_000)
+      assert.equal(finished, 'reset')
+    } finally {
+      client?.destroy()
+      task?.destroy()
+      server.close()
+      loop.stop()
+    }
+  },
+)
+
+/** Listens, and relays the client to the task. Returns the port. */
+function relay(
+  loop: RingLoop,
+  address: AddressInfo,
+  onFinished: (cause: CloseCause) => void,
+): Promise<number> {
+  const traffic = new TrafficStats()
+  const to = { host, port: address.port }
+  const dialOptions = {
+    address: to,
+    timeoutMs: 5000,
+    preface: null,
+    traffic,
+    onExhausted: assert.fail,
+  }
+  return new Promise((resolve) => {
+    loop.listen(
+      { host, port: 0, reusePort: false },
+      {
+        onListening: ({ port }) => resolve(port),
+        onListenFailed: assert.fail,
+        onAccept: (conn) => {
+          const left = new DownstreamSocket(loop, conn, traffic)
+          const onOpen = (right: UpstreamSocket): void =>
+            new BidirectionalCopy({ left, right }, { onFinished }).start()
+          loop.defer(
+            () => new UpstreamSocket(loop, dialOptions, { onOpen, onFailed: () => assert.fail() }),
+          )
+          return left
+        },
+      },
+    )
+  })
+}
+
+/** Writes until all buffers on the path are full. */
+async function fillBuffers(socket: Socket): Promise<void> {
+  for (let queued = -1; queued !== socket.writableLength;) {
+    queued = socket.writableLength
+    socket.write(Buffer.alloc(8 * 1024 * 1024))
+    await new Promise((resolve) => setTimeout(resolve, 200))
+    queued += 8 * 1024 * 1024
+  }
+}

@@ -1,0 +1,127 @@
+import assert from 'node:assert/strict'
+import { once } from 'node:events'
+import { fstatSync, openSync, readFileSync } from 'node:fs'
+import { connect, createServer, type AddressInfo } from 'node:net'
+import { test, type TestContext } from 'node:test'
+import { handleOf } from '#platform/io/node/tcp-handle.ts'
+import { getSyscalls } from '#platform/kernel/syscalls.ts'
+import { probeRing } from '#platform/kernel/uring/ring-probe.ts'
+import { cqEntries } from '#platform/kernel/uring/ring-setup.ts'
+import { noopRingEvents, Ring } from '#platform/kernel/uring/ring.ts'
+
+const skip = probeRing() ?? false
+const slabs = { small: 512, large: 16 }
+/** -EBADF. */
+const badDescriptor = -9
+
+test('posts a CQE for a successful send only if it is large', { skip }, async () => {
+  const server = createServer((socket) => socket.resume()).listen(0, '127.0.0.1')
+  await once(server, 'listening')
+  const socket = connect((server.address() as AddressInfo).port, '127.0.0.1')
+  await once(socket, 'connect')
+  const fd = handleOf(socket)?.fd ?? -1
+  const sent: number[] = []
+  const onSent = (_slot: number, _generation: number, result: number): number => sent.push(result)
+  const ring = new Ring(slabs, { ...noopRingEvents, onSent })
+  const slab = ring.arena.acquireLarge() ?? -1
+  for (const length of [1000, 100_000, 2000]) {
+    ring.iovecs.add(slab, 0, length)
+    ring.send({ fd, slot: 0, generation: 1 })
+    ring.runOnce()
+    assert.equal(ring.isSubmitted, true)
+  }
+  assert.deepEqual(sent, [100_000])
+  ring.close()
+  socket.destroy()
+  server.close()
+})
+
+/** Simulates Linux before 6.6, which rejects IORING_SETUP_NO_SQARRAY like any unknown flag. */
+function useOldKernel(t: TestContext): void {
+  const calls = getSyscalls()
+  assert.ok(calls !== null)
+  const { setup } = calls
+  const [flagsAt, IORING_SETUP_NO_SQARRAY, unknown] = [2, 1 << 16, 1 << 31]
+  t.mock.method(calls, 'setup', (number: number, entries: number, params: bigint) => {
+    const words = new Int32Array(calls.view(params, 12))
+    const flags = words[flagsAt] ?? 0
+    if ((flags & IORING_SETUP_NO_SQARRAY) !== 0) words[flagsAt] = flags | unknown
+    return setup(number, entries, params)
+  })
+}
+
+test('fills the SQ index array on kernels before 6.6', { skip }, (t) => {
+  useOldKernel(t)
+  const completed: number[] = []
+  const ring = new Ring(slabs, { ...noopRingEvents, onWritable: (slot) => completed.push(slot) })
+  for (const slot of [1, 2, 3]) ring.pollConnected({ fd: -1, slot, generation: 0 })
+  ring.runOnce()
+  ring.close()
+  assert.deepEqual(completed, [1, 2, 3])
+})
+
+test('the probe rejects a ring that completes nothing', { skip }, (t) => {
+  const calls = getSyscalls()
+  assert.ok(calls !== null)
+  t.mock.method(calls, 'enter', (_number: number, _ring: number, count: number) => count)
+  assert.match(probeRing() ?? '', /does not complete its operations/)
+})
+
+/** The kernel keeps a ring alive for as long as it is mapped. */
+const countRingMappings = (): number =>
+  readFileSync('/proc/self/maps', 'utf8').split('anon_inode:[io_uring]').length - 1
+
+test('close unmaps the ring, and later operations are ignored', { skip }, () => {
+  const before = countRingMappings()
+  const ring = new Ring(slabs, noopRingEvents)
+  assert.ok(countRingMappings() > before)
+  ring.close()
+  assert.equal(countRingMappings(), before)
+  ring.pollConnected({ fd: -1, slot: 1, generation: 0 })
+  assert.equal(ring.runOnce(), 'when-woken')
+})
+
+test('unmaps a ring whose registration fails', { skip }, (t) => {
+  const calls = getSyscalls()
+  assert.ok(calls !== null)
+  const before = countRingMappings()
+  const { register } = calls
+  t.mock.method(calls, 'register', (number: number) => register(number, -1, 0, 0n, 0))
+  assert.throws(() => new Ring(slabs, noopRingEvents), /io_uring_register/)
+  assert.equal(countRingMappings(), before)
+})
+
+test('isSubmitted waits for the CQEs that overflowed the queue', { skip }, () => {
+  const sent: number[] = []
+  const onSent = (_slot: number, _generation: number, result: number): number => sent.push(result)
+  const ring = new Ring(slabs, { ...noopRingEvents, onSent })
+  const badTarget = { fd: -1, slot: 0, generation: 0 }
+  for (let at = 0; at < cqEntries; at++) ring.pollConnected(badTarget)
+  ring.iovecs.add(ring.arena.acquire() ?? -1, 0, 1000)
+  ring.send(badTarget)
+  let iterations = 0
+  do ring.runOnce()
+  while (!ring.isSubmitted && ++iterations < 10)
+  ring.close()
+  assert.deepEqual(sent, [badDescriptor])
+})
+
+test('close also closes a client whose hand-off failed', { skip }, () => {
+  const client = openSync('/dev/null', 'r')
+  const ring = new Ring(slabs, noopRingEvents)
+  ring.handOff(client, -1)
+  ring.close()
+  assert.throws(() => fstatSync(client), { code: 'EBADF' })
+})
+
+test('close also closes a client whose CQE overflowed the queue', { skip }, () => {
+  const clients = [0, 1].map(() => openSync('/dev/null', 'r'))
+  const ring = new Ring(slabs, noopRingEvents)
+  const badTarget = { fd: -1, slot: 0, generation: 0 }
+  for (const client of clients) {
+    ring.handOff(client, -1)
+    for (let at = 0; at < cqEntries; at++) ring.pollConnected(badTarget)
+  }
+  ring.close()
+  for (const client of clients) assert.throws(() => fstatSync(client), { code: 'EBADF' })
+})

@@ -1,0 +1,43 @@
+import assert from 'node:assert/strict'
+import { test } from 'node:test'
+import { nodeId } from '#mesh/base/ids.ts'
+import { defaultIngressOptions } from '#model/labels/ingress-options.ts'
+import { applyRouteDelta, diffRoutes } from '#wire/tables/route-delta.ts'
+import type { ListenerConfig, RouteTable } from '#wire/tables/route-table.ts'
+
+const self = nodeId('1'.repeat(25))
+
+const listener = (
+  port: number,
+  generation: number,
+  protocol: 'tcp' | 'udp' = 'tcp',
+): ListenerConfig => ({
+  ...{ protocol, port, serviceId: `s${port}`, serviceName: `web${port}` },
+  options: { ...defaultIngressOptions },
+  endpoints: [{ task: `t${port}`, node: self, generation, targetPort: 80, preferred: true }],
+})
+
+const table = (version: number, ...listeners: ListenerConfig[]): RouteTable => ({
+  ...{ version, self, listeners },
+  peers: [{ node: self, address: `10.0.0.${version}:4789` }],
+  localTasks: [],
+})
+
+test('a delta holds only the changed listeners and reproduces the next table', () => {
+  const before = table(1, listener(80, 1), listener(81, 1), listener(82, 1), listener(53, 1, 'udp'))
+  const after = table(2, listener(80, 1), listener(81, 2), listener(83, 1), listener(53, 1, 'udp'))
+  const delta = diffRoutes(before, after)
+  assert.deepEqual(delta.listeners, [listener(81, 2), listener(83, 1)])
+  assert.deepEqual(delta.closed, [{ protocol: 'tcp', port: 82 }])
+  const { listeners, ...others } = applyRouteDelta(before, delta)
+  const { listeners: expectedListeners, ...expectedOthers } = after
+  assert.deepEqual(others, expectedOthers)
+  assert.deepEqual(new Set(listeners), new Set(expectedListeners))
+  assert.equal(listeners[0], before.listeners[0])
+})
+
+test('distinguishes the TCP and UDP listeners of one port', () => {
+  const before = table(1, listener(53, 1), listener(53, 1, 'udp'))
+  const after = table(2, listener(53, 1))
+  assert.deepEqual(applyRouteDelta(before, diffRoutes(before, after)), after)
+})

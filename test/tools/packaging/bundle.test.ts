@@ -1,0 +1,102 @@
+import assert from 'node:assert/strict'
+import { spawn } from 'node:child_process'
+import { once } from 'node:events'
+import { globSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
+import { tmpdir } from 'node:os'
+import { join } from 'node:path'
+import { after, test } from 'node:test'
+import { writeBundle } from '#tools/packaging/bundle.ts'
+import { bundledPath, entrySources } from '#platform/runtime/paths.ts'
+import { startApi } from '#test/support/api-server.ts'
+import { DashboardSession } from '#test/support/dashboard-session.ts'
+
+const dir = mkdtempSync(join(tmpdir(), 'meshd-bundle-'))
+const metafiles = await writeBundle(dir)
+after(() => rmSync(dir, { recursive: true }))
+
+/** Returns those of some large libraries that a script loads at its start. */
+function librariesOf(source: string): string[] {
+  const outputs = metafiles.get(source)?.outputs ?? {}
+  const files = new Set(Object.keys(outputs).filter((file) => file.endsWith(bundledPath(source))))
+  assert.equal(files.size, 1)
+  const inputs: string[] = []
+  for (const file of files) {
+    for (const { kind, path } of outputs[file]?.imports ?? []) {
+      if (kind === 'import-statement') files.add(path)
+    }
+    inputs.push(...Object.keys(outputs[file]?.inputs ?? {}))
+  }
+  const large = ['@grpc', 'commander', 'dockerode', 'libp2p', 'node-forge/lib/rsa', 'ssh2', 'yaml']
+  return large.filter((name) => inputs.some((input) => input.includes(`node_modules/${name}`)))
+}
+
+test('each script loads only the libraries that it uses', () => {
+  assert.deepEqual(librariesOf(entrySources.meshd), ['commander', 'dockerode', 'libp2p'])
+  for (const name of ['ingressMain', 'ingressWorker', 'socketRelay'] as const) {
+    assert.deepEqual(librariesOf(entrySources[name]), [], name)
+  }
+})
+
+/** Returns the source files that meshctl evaluates when it has imported `module` on demand. */
+function meshctlFilesWith(module: string): string[] {
+  const inputs = metafiles.get(entrySources.meshctl)?.inputs ?? {}
+  const files = new Set<string>([entrySources.meshctl, module])
+  for (const file of files) {
+    for (const { kind, path } of inputs[file]?.imports ?? []) {
+      if (kind !== 'dynamic-import') files.add(path)
+    }
+  }
+  return [...files]
+}
+
+test('meshctl loads only the command that is called', () => {
+  const libraries = meshctlFilesWith('src/clients/meshctl/node/commands.ts').flatMap(
+    (file) => /^node_modules\/([^/]+)/.exec(file)?.[1] ?? [],
+  )
+  assert.deepEqual([...new Set(libraries)].toSorted(), ['commander', 'split2'])
+  const isCommand =
+    /^src\/(?:platform\/completion|clients\/(?:dashboard|compose|meshctl\/(?!access|flags|output)[^/]+))\//
+  assert.deepEqual(
+    meshctlFilesWith('src/clients/meshctl/node/commands.ts').filter((file) => isCommand.test(file)),
+    ['src/clients/meshctl/node/commands.ts', 'src/clients/meshctl/node/node.ts'],
+  )
+  const service = meshctlFilesWith('src/clients/meshctl/service/commands.ts')
+  assert.ok(service.every((file) => !/node_modules\/(?:yaml|zod)\//.test(file)))
+})
+
+test('a CommonJS library that is imported on demand has its named exports', async () => {
+  const [chunk = ''] = globSync(join(dir, 'lib/tar-stream-*.js'))
+  const { pack } = (await import(chunk)) as { pack: unknown }
+  assert.equal(typeof pack, 'function')
+})
+
+test('node:cluster is not loaded lazily, because libp2p adds a listener to it', () => {
+  const scripts = globSync(join(dir, 'lib/*.js')).map((file) => readFileSync(file, 'utf8'))
+  const text = scripts.join('').replaceAll(/\\?\n/g, '')
+  assert.ok(text.includes('module.exports=process.getBuiltinModule("node:cluster")'))
+})
+
+test('the licences of the bundled libraries are included', () => {
+  const text = readFileSync(join(dir, 'THIRD-PARTY-LICENSES'), 'utf8')
+  assert.match(text, /^== commander [\d.]+ MIT ==\n\n.*\n*Copyright/m)
+  assert.match(text, /^== @libp2p\/gossipsub /m)
+  for (const name of ['preact', 'uplot']) assert.ok(text.includes(`\n== ${name} `), name)
+  assert.doesNotMatch(text, /^== esbuild /m)
+})
+
+test('the bundled meshctl serves the dashboard without the checkout', async () => {
+  await using api = await startApi()
+  writeFileSync(join(dir, 'package.json'), '{ "type": "module", "version": "1.0.0" }')
+  const args = ['dashboard', '--no-open', '-H', `unix://${api.socketPath}`]
+  using child = spawn(process.execPath, [join(dir, bundledPath(entrySources.meshctl)), ...args])
+  const exited = once(child, 'exit')
+  const [output] = (await Promise.race([once(child.stdout, 'data'), exited])) as unknown[]
+  const browser = new DashboardSession(/http:\S+/.exec(String(output))?.[0] ?? '')
+  const references: string[] =
+    (await browser.call('/')).body.match(/(?<=(?:src|href)=")[^"]+/g) ?? []
+  assert.ok(references.includes('/main.js'))
+  for (const path of references) assert.equal((await browser.call(path)).status, 200, path)
+  assert.equal((await browser.call('/../../package.json')).status, 404)
+  child.kill('SIGINT')
+  assert.deepEqual(await exited, [0, null])
+})

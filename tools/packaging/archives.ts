@@ -1,0 +1,227 @@
+// Packs a release as a tarball, a Debian package and an npm package.
+
+import { execFile } from 'node:child_process'
+import {
+  cpSync,
+  existsSync,
+  globSync,
+  mkdirSync,
+  readFileSync,
+  renameSync,
+  rmSync,
+  statSync,
+} from 'node:fs'
+import { basename, join } from 'node:path'
+import { promisify } from 'node:util'
+import { gzipSync } from 'node:zlib'
+import { completionScripts } from '#platform/completion/completion-command.ts'
+import { hostPrograms } from '#node/network/host-command.ts'
+import { transparentMark } from '#wire/tables/route-table.ts'
+import { productRoot } from '#platform/runtime/paths.ts'
+import { manPage, manSections, programNames } from './command-pages.ts'
+import { linkOrCopy, nodePath, readSourceFile, writeTreeFile } from './release.ts'
+
+/** By Debian's name: the npm package with the pinned Node, and the GNU triplet. */
+export const architectures = {
+  amd64: { cpu: 'x64', triplet: 'x86_64-linux-gnu' },
+  arm64: { cpu: 'arm64', triplet: 'aarch64-linux-gnu' },
+} as const
+
+/** Debian's name of an architecture. */
+export type Architecture = keyof typeof architectures
+
+/** What every archive is made from. */
+export interface ArchiveInputs {
+  /** A result of `buildRelease` without Node. It is not changed. */
+  readonly release: string
+  readonly version: string
+  /** A temporary folder, which the caller removes. */
+  readonly workDir: string
+  readonly outDir: string
+  /** False stores the files as they are, which is much faster. */
+  readonly isCompressed: boolean
+}
+
+interface ProductManifest {
+  readonly description: string
+  readonly license: string
+  readonly bin: object
+  readonly optionalDependencies: Readonly<Record<string, string>>
+}
+
+const manifest = JSON.parse(readSourceFile('package.json')) as ProductManifest
+const template = (name: string): string => readSourceFile(`tools/packaging/files/${name}`)
+
+async function run(program: string, args: readonly string[], cwd?: string): Promise<string> {
+  try {
+    return (await promisify(execFile)(program, args, { cwd })).stdout
+  } catch (error) {
+    if ((error as NodeJS.ErrnoException).code !== 'ENOENT') throw error
+    throw new Error(`${program} is not installed; see docs/contributing.md`, { cause: error })
+  }
+}
+
+/**
+ * Returns the folder of the npm package with the pinned Node. That of another architecture is
+ * downloaded, and checked against the lockfile.
+ */
+async function nodePackage(architecture: Architecture, workDir: string): Promise<string> {
+  const name = `node-linux-${architectures[architecture].cpu}`
+  const folder = join(workDir, name)
+  const present = [join(productRoot, 'node_modules', name), folder].find(existsSync)
+  if (present !== undefined) return present
+  const { packages } = JSON.parse(readSourceFile('package-lock.json')) as {
+    packages: Record<string, { version: string; integrity: string }>
+  }
+  const locked = packages[`node_modules/${name}`]
+  const output = await run('npm', ['pack', '--json', `${name}@${locked?.version}`], workDir)
+  const [packed] = JSON.parse(output) as [{ filename: string; integrity: string }]
+  if (packed.integrity !== locked?.integrity) {
+    throw new Error(`the checksum of ${name} is not the one in package-lock.json`)
+  }
+  mkdirSync(folder)
+  await run('tar', ['-xzf', packed.filename, '-C', folder, '--strip-components=1'], workDir)
+  return folder
+}
+
+/** Writes man pages and completion scripts below a `share` folder, where Debian has them. */
+function writeShared(share: string, version: string): void {
+  const write = (path: string, text: string | Buffer): void =>
+    writeTreeFile(join(share, path), text)
+  for (const name of programNames) {
+    const section = manSections[name]
+    write(`man/man${section}/${name}.${section}.gz`, gzipSync(manPage(name, version), { level: 9 }))
+    write(`bash-completion/completions/${name}`, completionScripts.bash(name))
+    write(`zsh/vendor-completions/_${name}`, completionScripts.zsh(name))
+    write(`fish/vendor_completions.d/${name}.fish`, completionScripts.fish(name))
+  }
+}
+
+function copyDocuments(folder: string): void {
+  for (const path of ['README.md', 'docs']) {
+    cpSync(join(productRoot, path), join(folder, path), { recursive: true })
+  }
+}
+
+/**
+ * Builds `meshd-VERSION-linux-ARCH.tar.gz`, and returns its path.
+ *
+ * Node needs libatomic, which minimal systems lack. So the tarball has the one of the build
+ * machine, and its Node is patched to look in its own folder.
+ */
+export async function buildTarball(
+  { release, version, workDir, outDir, isCompressed }: ArchiveInputs,
+  architecture: Architecture,
+): Promise<string> {
+  const { triplet } = architectures[architecture]
+  const libatomic = [`/usr/lib/${triplet}`, `/usr/${triplet}/lib`]
+    .map((folder) => join(folder, 'libatomic.so.1'))
+    .find(existsSync)
+  if (libatomic === undefined) {
+    throw new Error(`libatomic1-${architecture}-cross is not installed; see docs/contributing.md`)
+  }
+  const name = `meshd-${version}-linux-${architecture}`
+  const root = join(workDir, name)
+  const node = await nodePackage(architecture, workDir)
+  cpSync(release, root, { recursive: true })
+  writeTreeFile(join(root, 'libexec/libatomic.so.1'), readFileSync(libatomic))
+  cpSync('/usr/share/doc/libatomic1/copyright', join(root, 'libexec/LICENSE.libatomic'))
+  cpSync(join(node, 'LICENSE'), join(root, 'libexec/LICENSE.node'))
+  cpSync(join(node, 'bin/node'), join(root, nodePath))
+  await run('patchelf', ['--set-rpath', '$ORIGIN', join(root, nodePath)])
+  writeShared(join(root, 'share'), version)
+  copyDocuments(root)
+  writeTreeFile(join(root, 'share/config.yaml'), template('config.yaml'))
+  const unit = template('meshd.service').replace('/usr/bin/', '/usr/local/bin/')
+  writeTreeFile(join(root, 'share/meshd.service'), unit)
+  const archive = join(outDir, `${name}.tar${isCompressed ? '.gz' : ''}`)
+  const flags = ['--owner=0', '--group=0', '--mode=u=rwX,go=rX', '--sort=name', '--auto-compress']
+  await run('tar', [...flags, '-cf', archive, name], workDir)
+  rmSync(root, { recursive: true })
+  return archive
+}
+
+/** Builds `meshd_VERSION_ARCH.deb`, and returns its path. */
+export async function buildDeb(
+  { release, version, workDir, outDir, isCompressed }: ArchiveInputs,
+  architecture: Architecture,
+): Promise<string> {
+  // In Debian, a tilde sorts before the release (deb-version(7)).
+  const debVersion = version.replace('-', '~')
+  const archive = join(outDir, `meshd_${debVersion}_${architecture}.deb`)
+  const root = join(workDir, basename(archive, '.deb'))
+  const write = (path: string, text: string): void => writeTreeFile(join(root, path), text)
+  const expand = (name: string): string =>
+    template(name)
+      .replaceAll('@VERSION@', version)
+      .replaceAll('@MARK@', `0x${transparentMark.toString(16)}`)
+  const node = await nodePackage(architecture, workDir)
+  const current = join(root, 'usr/lib/meshd/current')
+  const documents = join(root, 'usr/share/doc/meshd')
+  cpSync(release, current, { recursive: true })
+  linkOrCopy(join(node, 'bin/node'), join(current, nodePath))
+  cpSync(join(node, 'LICENSE'), join(current, 'libexec/LICENSE.node'))
+  copyDocuments(documents)
+  renameSync(join(current, 'LICENSE'), join(documents, 'copyright'))
+  writeShared(join(root, 'usr/share'), version)
+  for (const name of programNames) {
+    write(`usr/bin/${name}`, expand('launcher').replace('@PROGRAM@', name))
+  }
+  write('lib/systemd/system/meshd.service', template('meshd.service'))
+  write('etc/meshd/config.yaml', template('config.yaml'))
+  const bytes = globSync('**', { cwd: root }).map((path) => statSync(join(root, path)).size)
+  const depends = [
+    'libc6 (>= 2.28)',
+    'libstdc++6',
+    'libgcc-s1',
+    'libatomic1',
+    ...Object.values(hostPrograms),
+    'passwd',
+    'init-system-helpers (>= 1.52)',
+  ]
+  write(
+    'DEBIAN/control',
+    `Package: meshd
+Version: ${debVersion}
+Architecture: ${architecture}
+Maintainer: The meshd authors <meshd@localhost>
+Installed-Size: ${Math.ceil(bytes.reduce((sum, size) => sum + size, 0) / 1024)}
+Depends: ${depends.join(', ')}
+Recommends: docker-ce | docker.io | moby-engine
+Suggests: bash-completion, openssh-client
+Section: admin
+Priority: optional
+Description: container orchestrator for Docker Swarm users
+ meshd runs services on a cluster of Docker hosts, and serves their published
+ ports on every node through its own TCP, UDP and HTTP ingress. It is operated
+ with meshctl or with the docker CLI.
+`,
+  )
+  write('DEBIAN/conffiles', '/etc/meshd/config.yaml\n')
+  for (const name of ['preinst', 'postinst', 'prerm', 'postrm'])
+    write(`DEBIAN/${name}`, expand(name))
+  const compression = isCompressed ? '-Zxz' : '-Znone'
+  await run('dpkg-deb', ['--root-owner-group', compression, '--build', root, archive])
+  rmSync(root, { recursive: true })
+  return archive
+}
+
+/** Builds `meshd-VERSION.tgz`, and returns its path. Its only dependency is the pinned Node. */
+export async function buildNpmPackage(inputs: ArchiveInputs): Promise<string> {
+  const { release, version, workDir, outDir } = inputs
+  const root = join(workDir, 'package')
+  const { description, license, bin, optionalDependencies } = manifest
+  const fields = { description, license, bin, type: 'module', os: ['linux'], optionalDependencies }
+  cpSync(release, root, { recursive: true })
+  cpSync(join(productRoot, 'README.md'), join(root, 'README.md'))
+  writeTreeFile(join(root, nodePath), template('npm-node'))
+  const man = programNames.map((name) => `man/${name}.${manSections[name]}`)
+  for (const name of programNames) {
+    writeTreeFile(join(root, `man/${name}.${manSections[name]}`), manPage(name, version))
+  }
+  const text = JSON.stringify({ name: 'meshd', version, ...fields, man }, null, 2)
+  writeTreeFile(join(root, 'package.json'), `${text}\n`)
+  const name = await run('npm', ['pack', '--silent', '--pack-destination', outDir], root)
+  rmSync(root, { recursive: true })
+  return join(outDir, name.trim())
+}

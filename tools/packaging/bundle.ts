@@ -1,0 +1,159 @@
+// Bundles the entry scripts with their libraries, and collects the licences of those libraries.
+
+import { EventEmitter } from 'node:events'
+import { globSync, mkdirSync, readFileSync, writeFileSync } from 'node:fs'
+import { builtinModules, isBuiltin } from 'node:module'
+import { join } from 'node:path'
+import { build, type BuildOptions, type Metafile, type Plugin } from 'esbuild'
+import { buildUi } from '#clients/dashboard/server/build-ui.ts'
+import {
+  bundledPath,
+  dashboardPath,
+  entrySources,
+  productRoot,
+  whoamiSource,
+} from '#platform/runtime/paths.ts'
+
+/** CommonJS libraries expect these, and an ES module does not have them. */
+const commonJsGlobals = `const { url: __moduleUrl, dirname: __dirname } = import.meta;
+const require = process.getBuiltinModule('node:module').createRequire(__moduleUrl);`
+
+/**
+ * With code splitting, `import()` of a CommonJS library gives only `default`, while Node also gives
+ * its named exports. So such an import goes through a module that lists the names that Node finds.
+ */
+const namedDynamicImports: Plugin = {
+  name: 'named-dynamic-imports',
+  setup(bundler) {
+    const namespace = 'dynamic-import'
+    bundler.onResolve({ filter: /^[^.#]/ }, ({ kind, path, importer }) =>
+      kind === 'dynamic-import' && !isBuiltin(path) && !importer.includes('/node_modules/')
+        ? { namespace, path: `${path}.mjs`, pluginData: path }
+        : undefined,
+    )
+    bundler.onLoad({ filter: /./, namespace }, async ({ pluginData }) => {
+      const library = String(pluginData)
+      const names = Object.keys((await import(library)) as object)
+      const list = names.filter((name) => /^[\w$]+$/.test(name)).join(', ')
+      return { contents: `export { ${list} } from '${library}'`, resolveDir: productRoot }
+    })
+  },
+}
+
+/**
+ * Loads a built-in module when one of its exports is first used. An `import` would load it at the
+ * start and read all of its lazy exports: `node:http` alone then loads WebSocket and `fetch`.
+ */
+const lazyBuiltins: Plugin = {
+  name: 'lazy-builtins',
+  setup(bundler) {
+    const namespace = 'builtin'
+    const filter = new RegExp(`^(?:node:.+|${builtinModules.join('|')})$`)
+    bundler.onResolve({ filter }, ({ kind, path }) =>
+      kind === 'import-statement' ? { namespace, path } : undefined,
+    )
+    bundler.onLoad({ filter: /./, namespace }, ({ path }) => {
+      const load = `process.getBuiltinModule('${path}')`
+      const builtin = process.getBuiltinModule(path)
+      // A function, `process` or `cluster` is called or changed, so it must be the real object.
+      if (typeof builtin === 'function' || builtin instanceof EventEmitter) {
+        return { contents: `module.exports = ${load}` }
+      }
+      // esbuild gives each importer an object with this prototype. An export that has been read
+      // becomes a property of that object, so later reads cost nothing.
+      const get = `(_, name, importer) => {
+        const value = ${load}[name]
+        Object.defineProperty(importer, name, { value })
+        return value
+      }`
+      return { contents: `module.exports = Object.create(new Proxy({}, { get: ${get} }))` }
+    })
+  },
+}
+
+/**
+ * Leaves out dockerode's SSH transport and its gRPC client for BuildKit, which it loads at its
+ * start. meshd reaches the engine only through a Unix socket, and builds no images.
+ */
+const withoutUnusedDockerode: Plugin = {
+  name: 'without-unused-dockerode',
+  setup(bundler) {
+    const filter = /\/(?:docker-modem\/lib\/ssh|dockerode\/lib\/(?:session|buildkit))\.js$/
+    bundler.onLoad({ filter }, () => ({
+      contents: `module.exports = () => { throw new Error('this part of dockerode is not bundled') }`,
+    }))
+  },
+}
+
+/** Leaves out the builder of the dashboard's browser code, which only a checkout loads. */
+const withoutUiBuilder: Plugin = {
+  name: 'without-ui-builder',
+  setup(bundler) {
+    bundler.onResolve({ filter: /\/build-ui\.ts$/ }, () => ({ external: true }))
+  },
+}
+
+/**
+ * Writes `lib` and `THIRD-PARTY-LICENSES` into `directory`. Each script is bundled by itself, so it
+ * holds only the code that it uses, and what it imports on demand goes into chunks. V8 keeps the
+ * source text in memory, so comments and white space are removed. Names stay, for stack traces.
+ *
+ * @returns esbuild's description of the files, by the source of their script.
+ * @throws Error if esbuild reports an error or a warning.
+ */
+export async function writeBundle(directory: string): Promise<Map<string, Metafile>> {
+  const bundle = async (source: string, options: BuildOptions): Promise<Metafile> => {
+    const { metafile, warnings } = await build({
+      ...options,
+      entryPoints: [{ in: source, out: bundledPath(source).slice(0, -'.js'.length) }],
+      absWorkingDir: productRoot,
+      outdir: directory,
+      bundle: true,
+      platform: 'node',
+      format: 'esm',
+      target: 'esnext',
+      metafile: true,
+      logLevel: 'warning',
+    })
+    if (warnings.length > 0) throw new Error(`esbuild: ${warnings[0]?.text}`)
+    return metafile
+  }
+  const builds = Object.values(entrySources).map(async (source) => {
+    const metafile = await bundle(source, {
+      // Each file costs meshctl a millisecond. In one file, `import()` still defers evaluation.
+      splitting: source !== entrySources.meshctl,
+      minifyWhitespace: true,
+      lineLimit: 200,
+      legalComments: 'linked',
+      plugins: [namedDynamicImports, lazyBuiltins, withoutUnusedDockerode, withoutUiBuilder],
+      chunkNames: 'lib/[name]-[hash]',
+      banner: { js: commonJsGlobals },
+    })
+    return [source, metafile] as const
+  })
+  const metafiles = new Map(await Promise.all(builds))
+  await bundle(whoamiSource, {})
+  const ui = await buildUi()
+  mkdirSync(join(directory, dashboardPath), { recursive: true })
+  for (const [name, data] of ui.files) writeFileSync(join(directory, dashboardPath, name), data)
+  const inputs = [...metafiles.values()].flatMap((metafile) => Object.keys(metafile.inputs))
+  writeFileSync(join(directory, 'THIRD-PARTY-LICENSES'), licensesOf([...inputs, ...ui.inputs]))
+  return metafiles
+}
+
+function licensesOf(inputs: readonly string[]): string {
+  const folders = inputs.flatMap(
+    (input) => /^.*node_modules\/(?:@[^/]+\/)?[^/]+/.exec(input)?.[0] ?? [],
+  )
+  return [...new Set(folders)]
+    .toSorted()
+    .map((folder) => {
+      const cwd = join(productRoot, folder)
+      const read = (file: string): string => readFileSync(join(cwd, file), 'utf8')
+      const { name, version, license } = JSON.parse(read('package.json')) as Record<string, unknown>
+      const title = [name, version, license].filter((part) => typeof part === 'string').join(' ')
+      const texts = globSync('{LICEN[SC]E,[Ll]icen[sc]e,NOTICE}*', { cwd }).toSorted().map(read)
+      return [`== ${title} ==`, ...texts].join('\n\n')
+    })
+    .join('\n\n')
+}
