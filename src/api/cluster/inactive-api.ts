@@ -32,16 +32,16 @@ import {
 } from './join-request.ts'
 
 /** Swarm's `LocalNodeState`, other than `active`. */
-export type WaitingState = 'inactive' | 'pending' | 'locked' | 'error'
+export type InactiveState = 'inactive' | 'pending' | 'locked' | 'error'
 
 /** A daemon whose node is not running, and the commands that change that. */
-export interface WaitingNode {
+export interface InactiveNode {
   readonly name: string
   readonly version: string
   readonly runtime: 'docker' | 'process'
   /** Stays usable, as on an engine that is in no swarm. Absent with the `process` runtime. */
   readonly engine?: LocalEngine | null
-  readonly state: () => WaitingState
+  readonly state: () => InactiveState
   /** Tries an unlock key. Resolves with false if it is wrong, else once the node runs. */
   readonly unlock: (key: string) => Promise<boolean>
   /** Like `join`, resolves with the node's id once it runs. */
@@ -60,7 +60,7 @@ const architectures: Readonly<Record<string, string>> = { x64: 'amd64' }
  * Returns the request handler of a daemon whose node is not running. It serves the system
  * endpoints, the local engine, and the `/swarm` commands that end the wait.
  */
-export function waitingApi(node: WaitingNode) {
+export function inactiveApi(node: InactiveNode) {
   return (req: IncomingMessage, res: ServerResponse): void => {
     res.setHeader('Api-Version', apiVersion)
     res.setHeader('Server', `meshd/${node.version} (linux)`)
@@ -75,8 +75,8 @@ export function waitingApi(node: WaitingNode) {
   }
 }
 
-/** The handler of connection upgrades that goes with `waitingApi`. */
-export function waitingUpgrade({ engine = null, audit }: WaitingNode) {
+/** The handler of connection upgrades that goes with `inactiveApi`. */
+export function inactiveUpgrade({ engine = null, audit }: InactiveNode) {
   return (req: IncomingMessage, socket: Duplex, head: Buffer): void => {
     socket.on('error', () => socket.destroy())
     const { path } = parseTarget(req.url ?? '/')
@@ -93,7 +93,7 @@ export function waitingUpgrade({ engine = null, audit }: WaitingNode) {
 const removedText = 'This node was removed from its swarm'
 
 /** The response to a request that needs a cluster. */
-const stateErrors: Readonly<Record<WaitingState, () => ApiError>> = {
+const stateErrors: Readonly<Record<InactiveState, () => ApiError>> = {
   inactive: () =>
     unavailable(
       'This node is not a swarm manager',
@@ -112,7 +112,7 @@ const stateErrors: Readonly<Record<WaitingState, () => ApiError>> = {
 }
 
 async function handleRequest(
-  node: WaitingNode,
+  node: InactiveNode,
   req: IncomingMessage,
   res: ServerResponse,
 ): Promise<void> {
@@ -152,7 +152,7 @@ async function handleRequest(
   res.writeHead(200, { 'content-length': 0 }).end()
 }
 
-function checkLeave(state: WaitingState, isForced: boolean): void {
+function checkLeave(state: InactiveState, isForced: boolean): void {
   if (state === 'inactive') throw unavailable('This node is not part of a swarm')
   if (state === 'pending') throw stateErrors.pending()
   if (state === 'locked' && !isForced) {
@@ -161,7 +161,7 @@ function checkLeave(state: WaitingState, isForced: boolean): void {
   }
 }
 
-async function unlock(node: WaitingNode, body: unknown): Promise<void> {
+async function unlock(node: InactiveNode, body: unknown): Promise<void> {
   if (node.state() !== 'locked') throw stateErrors[node.state()]()
   const { UnlockKey: key } = (body ?? {}) as { readonly UnlockKey?: unknown }
   if (typeof key !== 'string' || !(await node.unlock(key))) {
@@ -171,7 +171,7 @@ async function unlock(node: WaitingNode, body: unknown): Promise<void> {
 
 const archOf = (): string => architectures[arch()] ?? arch()
 
-const versionOf = ({ version }: WaitingNode): JsonFields => ({
+const versionOf = ({ version }: InactiveNode): JsonFields => ({
   Platform: { Name: 'meshd' },
   Version: version,
   ApiVersion: apiVersion,
@@ -180,7 +180,7 @@ const versionOf = ({ version }: WaitingNode): JsonFields => ({
   Arch: archOf(),
 })
 
-const infoOf = ({ name, version, runtime, state }: WaitingNode): JsonFields => ({
+const infoOf = ({ name, version, runtime, state }: InactiveNode): JsonFields => ({
   ID: '',
   Name: name,
   ServerVersion: version,

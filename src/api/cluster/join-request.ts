@@ -17,14 +17,14 @@ import { mergeSwarmSpec, swarmSpecSchema } from './swarm-spec.ts'
 
 const addressText = z.string().max(300)
 
-const entrySchema = z.object({
+const sharedSchema = z.object({
   ListenAddr: addressText.optional(),
   AdvertiseAddr: addressText.optional(),
   DataPathAddr: addressText.optional(),
   Availability: z.enum(['active', 'pause', 'drain']).optional(),
 })
 
-const initSchema = entrySchema.extend({
+const initSchema = sharedSchema.extend({
   DataPathPort: z
     .int()
     .refine((port) => port === 0 || (port >= 1024 && port <= 49_151), 'must be 1024 to 49151')
@@ -36,13 +36,13 @@ const initSchema = entrySchema.extend({
   Spec: swarmSpecSchema.optional(),
 })
 
-const joinSchema = entrySchema.extend({
+const joinSchema = sharedSchema.extend({
   RemoteAddrs: z.array(addressText).max(16).default([]),
   JoinToken: z.string().max(300).default(''),
 })
 
 /** What `init` and `join` have in common. Addresses are an IP or an interface, and maybe a port. */
-export type EntryRequest = z.infer<typeof entrySchema>
+export type InitOrJoinRequest = z.infer<typeof sharedSchema>
 /** Docker's `InitRequest`. */
 export type InitRequest = z.infer<typeof initSchema>
 /** Docker's `JoinRequest`, with at least one manager and a well-formed token. */

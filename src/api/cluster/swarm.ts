@@ -143,7 +143,7 @@ function requireCluster(view: ClusterView): Stored<Cluster> {
 }
 
 /**
- * `POST /swarm/unlock` on a node that is not locked. A locked node runs `waitingApi` instead.
+ * `POST /swarm/unlock` on a node that is not locked. A locked node runs `inactiveApi` instead.
  *
  * @throws ApiError 409 always.
  */

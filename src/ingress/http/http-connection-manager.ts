@@ -5,8 +5,8 @@ import { EdgeRouter } from '../router/edge-router.ts'
 import { DownstreamConnection } from './h1/downstream-connection.ts'
 import { h1UpstreamCodec } from './h1/upstream-connection.ts'
 import { defaultHttp2Limits, type Http2Limits } from './h2/limits.ts'
-import { ServerConnection } from './h2/downstream-connection.ts'
-import { TaskConnection } from './h2/upstream-connection.ts'
+import { Http2DownstreamConnection } from './h2/downstream-connection.ts'
+import { Http2UpstreamConnection } from './h2/upstream-connection.ts'
 import { HttpContext, type HttpDeps } from './http-context.ts'
 import type { AcceptedHttpConnection, DownstreamCodec, UpstreamCodec } from './streams.ts'
 
@@ -28,7 +28,12 @@ export class HttpConnectionManager {
     const codec: UpstreamCodec = {
       ...h1UpstreamCodec,
       createSharedStream: (connection, owner) =>
-        new TaskConnection(connection, this.context, defaultHttp2Limits, owner).openStream(),
+        new Http2UpstreamConnection(
+          connection,
+          this.context,
+          defaultHttp2Limits,
+          owner,
+        ).openStream(),
     }
     const edge = new EdgeRouter(deps, (key, request) => sendToUpstream(this.context, key, request))
     this.context = new HttpContext(deps, codec, edge)
@@ -46,7 +51,7 @@ export class HttpConnectionManager {
     }
     const connection: DownstreamCodec =
       client.isHttp2 === true
-        ? new ServerConnection(client, this.context, this.#http2Limits, remove)
+        ? new Http2DownstreamConnection(client, this.context, this.#http2Limits, remove)
         : new DownstreamConnection(client, this.context, remove)
     this.#connections.add(connection)
     this.#cancelSweep ??= this.context.deps.clock.every(sweepIntervalMs, () => this.#sweep())

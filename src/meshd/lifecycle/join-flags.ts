@@ -5,7 +5,7 @@ import { isIP } from 'node:net'
 import type { NetworkInterfaceInfo } from 'node:os'
 import { parseHostPort } from '#mesh/base/host-port.ts'
 import { isWildcard } from '#mesh/transport/local-address.ts'
-import type { EntryRequest } from '#api/cluster/join-request.ts'
+import type { InitOrJoinRequest } from '#api/cluster/join-request.ts'
 import { badRequest } from '#api/server/api-error.ts'
 import { hostAddressesOf } from '../config/advertise-address.ts'
 
@@ -20,7 +20,10 @@ const swarmPort = '2377'
  *
  * @throws ApiError 400 if an address is malformed, or names an interface with several addresses.
  */
-export function entryFlags(request: EntryRequest, interfaces: Interfaces): Record<string, string> {
+export function joinFlags(
+  request: InitOrJoinRequest,
+  interfaces: Interfaces,
+): Record<string, string> {
   const flags: Record<string, string> = {}
   const { ListenAddr, AdvertiseAddr, DataPathAddr, Availability } = request
   if (ListenAddr) {

@@ -17,10 +17,10 @@ import {
   type JoinSwarmRequest,
 } from '#api/cluster/join-request.ts'
 import {
-  waitingApi,
-  waitingUpgrade,
-  type WaitingNode,
-  type WaitingState,
+  inactiveApi,
+  inactiveUpgrade,
+  type InactiveNode,
+  type InactiveState,
 } from '#api/cluster/inactive-api.ts'
 import { LocalEngine } from '#api/engine/local-engine.ts'
 import { unavailable } from '#api/server/api-error.ts'
@@ -31,7 +31,7 @@ import { loadSettings, saveStandbySettings, type SavedSettings } from '../config
 import type { NewCluster } from '#model/cluster/mesh-policy.ts'
 import { productVersion } from '#platform/runtime/paths.ts'
 import { systemClock as clock } from '#platform/runtime/system-clock.ts'
-import { entryFlags, requireSingleAddress } from './join-flags.ts'
+import { joinFlags, requireSingleAddress } from './join-flags.ts'
 import { explainToClient } from './explain-fault.ts'
 import { OperatorSocket } from './operator-socket.ts'
 import { removeLeftovers } from './remove-leftovers.ts'
@@ -91,12 +91,12 @@ const laterFlags: Flags = { join: null, forceNewCluster: false, resetSettings: f
 const readyTimeoutMs = 5000
 const readyPollMs = 50
 
-/** Runs the node whenever it has a cluster, and serves `waitingApi` in between. */
+/** Runs the node whenever it has a cluster, and serves `inactiveApi` in between. */
 export class Lifecycle implements AsyncDisposable {
   readonly #deps: LifecycleDeps
   readonly #engine: LocalEngine | null
   readonly #socket: OperatorSocket
-  #state: WaitingState = 'pending'
+  #state: InactiveState = 'pending'
   #baseFlags: Flags = {}
   #entry: Entry | null = null
   /** The pending `swarm leave`. */
@@ -111,7 +111,7 @@ export class Lifecycle implements AsyncDisposable {
     this.#deps = deps
     const { config, name, runtime } = deps
     this.#engine = runtime === 'docker' ? new LocalEngine(config.dockerSocket, clock) : null
-    const node: WaitingNode = {
+    const node: InactiveNode = {
       name,
       runtime,
       version: productVersion,
@@ -123,7 +123,7 @@ export class Lifecycle implements AsyncDisposable {
       leave: () => (this.#state === 'locked' ? this.#leaveLocked() : this.#leave()),
       audit: deps.audit,
     }
-    const waiting = { request: waitingApi(node), upgrade: waitingUpgrade(node) }
+    const waiting = { request: inactiveApi(node), upgrade: inactiveUpgrade(node) }
     this.#socket = new OperatorSocket(config, waiting)
     void deps.stopped.then(() => (this.#isStopped = true))
   }
@@ -160,7 +160,7 @@ export class Lifecycle implements AsyncDisposable {
     await this.#socket[Symbol.asyncDispose]()
   }
 
-  async #wait(state: Exclude<WaitingState, 'pending'>): Promise<void> {
+  async #wait(state: Exclude<InactiveState, 'pending'>): Promise<void> {
     const { config, log, stopped } = this.#deps
     // A request that is still trying other managers keeps its turn.
     if (state !== 'inactive' || !this.#isEntering) this.#state = state
@@ -244,7 +244,7 @@ export class Lifecycle implements AsyncDisposable {
     const { DataPathPort, AutoLockManagers, Spec } = request
     const isLocked = AutoLockManagers === true || Spec?.EncryptionConfig?.AutoLockManagers === true
     const flags = {
-      ...entryFlags(request, networkInterfaces()),
+      ...joinFlags(request, networkInterfaces()),
       ...(DataPathPort ? { dataPathPort: String(DataPathPort) } : {}),
       ...(isLocked && { autolock: true }),
     }
@@ -257,7 +257,7 @@ export class Lifecycle implements AsyncDisposable {
   async #join(request: JoinSwarmRequest): Promise<StartedMember> {
     const [address, ...others] = request.RemoteAddrs
     const target = `${request.JoinToken}@${address}`
-    const flags = { ...entryFlags(request, networkInterfaces()), join: target, autolock: false }
+    const flags = { ...joinFlags(request, networkInterfaces()), join: target, autolock: false }
     await this.#check(flags)
     return this.#start({ flags }).catch((error: unknown) => {
       if (others.length === 0 || !isFault(error, 'join/unreachable')) throw error
@@ -267,7 +267,7 @@ export class Lifecycle implements AsyncDisposable {
 
   async #recover(request: InitRequest): Promise<string> {
     try {
-      const { availability: _, ...addresses } = entryFlags(request, networkInterfaces())
+      const { availability: _, ...addresses } = joinFlags(request, networkInterfaces())
       const flags = { ...addresses, join: null, forceNewCluster: true }
       await this.#configure(flags)
       return await waitUntilReady(await this.#start({ flags }))

@@ -9,7 +9,7 @@ import { parseFlows } from './stale-flows.ts'
 import type { TaskSockets } from './task-sockets.ts'
 
 /** A network of a task, and its address there. */
-export interface TaskPlace {
+export interface TaskAttachment {
   readonly network: OverlayNetwork
   readonly address: string
 }
@@ -18,8 +18,8 @@ export interface TaskPlace {
 export interface ObservedTask {
   readonly id: string
   readonly serviceId: string
-  /** Returns its places in the latest table. */
-  readonly places: () => readonly TaskPlace[]
+  /** Returns its attachments in the latest table. */
+  readonly attachments: () => readonly TaskAttachment[]
   /** Resolves with null once the task has ended. */
   readonly sockets: () => Promise<TaskSockets | null>
 }
@@ -44,7 +44,7 @@ const maxListenWaitMs = 30_000
 const maxOtherPortsWaitMs = 2000
 
 /** Finds a task's addresses in a table. */
-export const placesOf = (table: NetworkTable | null, taskId: string): TaskPlace[] =>
+export const attachmentsOf = (table: NetworkTable | null, taskId: string): TaskAttachment[] =>
   (table?.networks ?? []).flatMap((network) => {
     const endpoint = network.endpoints.find(({ id }) => id === taskId)
     return endpoint === undefined ? [] : { network, address: endpoint.address }
@@ -91,8 +91,10 @@ export async function drainTask(
   { clock, run, isConfirmed }: DrainDeps,
 ): Promise<void> {
   const startMs = clock.monotonicMs()
-  const served = (): TaskPlace[] =>
-    task.places().filter(({ network }) => network.services.some(({ id }) => id === task.serviceId))
+  const served = (): TaskAttachment[] =>
+    task
+      .attachments()
+      .filter(({ network }) => network.services.some(({ id }) => id === task.serviceId))
   const first = await task.sockets()
   if (first?.ports.length === 0) return
   const networks = (): OverlayNetwork[] => served().map(({ network }) => network)
@@ -124,7 +126,7 @@ const isContainer = (client: string, { subnet, gateway }: OverlayNetwork): boole
  */
 async function mayBeCached(
   task: ObservedTask,
-  { network, address }: TaskPlace,
+  { network, address }: TaskAttachment,
   sockets: TaskSockets | null,
   run: RunCommand,
 ): Promise<boolean> {

@@ -15,7 +15,7 @@ import { HostNetworks } from './host-networks.ts'
 import {
   drainTask,
   expectedPorts,
-  placesOf,
+  attachmentsOf,
   waitForPorts,
   type ObservedTask,
 } from './task-drain.ts'
@@ -113,14 +113,14 @@ export class TaskNetworks implements TaskOverlays {
 
   #observe({ id, serviceId, body }: TaskView, pid: number): ObservedTask {
     const [address = ''] = (body.Addresses ?? []).map(hostOf)
-    const places = () => placesOf(this.#host.table, id)
-    return { id, serviceId, places, sockets: () => readTaskSockets(pid, address) }
+    const attachments = () => attachmentsOf(this.#host.table, id)
+    return { id, serviceId, attachments, sockets: () => readTaskSockets(pid, address) }
   }
 
   async #tryPrepare(
     task: TaskView,
   ): Promise<(OverlaysResult & { kind: 'ready' }) | NetworkFailure> {
-    const found = placesOf(this.#host.table, task.id)
+    const found = attachmentsOf(this.#host.table, task.id)
     if (found.length < (task.body.Addresses?.length ?? 0)) {
       return { reason: 'one of them was removed', isTransient: true }
     }

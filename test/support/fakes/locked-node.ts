@@ -1,10 +1,10 @@
 import assert from 'node:assert/strict'
-import type { WaitingNode } from '#api/cluster/inactive-api.ts'
+import type { InactiveNode } from '#api/cluster/inactive-api.ts'
 
 const unexpected = (): never => assert.fail('a locked node must not run this command')
 
 /** A manager that stays locked, whatever `unlock` returns. */
-export const lockedNode = (unlock: (key: string) => boolean): WaitingNode => ({
+export const lockedNode = (unlock: (key: string) => boolean): InactiveNode => ({
   name: 'n1',
   version: '0.1.0',
   runtime: 'process',

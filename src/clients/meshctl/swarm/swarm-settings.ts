@@ -26,14 +26,14 @@ interface SpecFlags extends CaSettingFlags {
   readonly snapshotInterval?: string
 }
 
-interface EntryFlags {
+interface JoinFlags {
   readonly advertiseAddr?: string
   readonly listenAddr?: string
   readonly dataPathAddr?: string
   readonly availability?: string
 }
 
-interface InitFlags extends EntryFlags, SpecFlags {
+interface InitFlags extends JoinFlags, SpecFlags {
   readonly dataPathPort?: string
   readonly defaultAddrPool?: readonly string[]
   readonly defaultAddrPoolMaskLength?: string
@@ -120,14 +120,14 @@ async function initSwarm(session: Session, flags: InitFlags): Promise<void> {
 async function joinSwarm(
   { client, io }: Session,
   manager: string,
-  flags: EntryFlags & { readonly token: string },
+  flags: JoinFlags & { readonly token: string },
 ): Promise<void> {
   await client.joinSwarm({ ...entryFields(flags), RemoteAddrs: [manager], JoinToken: flags.token })
   const role = (await client.info()).Swarm.ControlAvailable ? 'manager' : 'worker'
   io.out(`This node joined a swarm as a ${role}.\n`)
 }
 
-const entryFields = (flags: EntryFlags): object => ({
+const entryFields = (flags: JoinFlags): object => ({
   ListenAddr: flags.listenAddr,
   AdvertiseAddr: flags.advertiseAddr,
   DataPathAddr: flags.dataPathAddr,

@@ -10,7 +10,7 @@ import type { AcceptedHttpConnection, DownstreamCodec } from '../streams.ts'
 import { ChunkQueue } from './chunk-queue.ts'
 import { clientPreface, errorCodes, maxInt31, settingIds } from './frame.ts'
 import type { Http2Limits } from './limits.ts'
-import { ServerStream, type ServerSession } from './downstream-stream.ts'
+import { Http2DownstreamStream, type DownstreamSession } from './downstream-stream.ts'
 import { Http2Session } from './session.ts'
 
 /**
@@ -37,9 +37,9 @@ const maxRememberedResets = 256
 const drainPing = new Uint8Array(8)
 
 /** The HTTP/2 server codec for one client connection. Each stream has an `Exchange` of its own. */
-export class ServerConnection
-  extends Http2Session<ServerStream>
-  implements ServerSession, DownstreamCodec
+export class Http2DownstreamConnection
+  extends Http2Session<Http2DownstreamStream>
+  implements DownstreamSession, DownstreamCodec
 {
   setIndex = 0
   deadlineMs = Number.POSITIVE_INFINITY
@@ -48,7 +48,7 @@ export class ServerConnection
   /** As of the last request. It stays in use if the port leaves the route table. */
   listener: Listener
   readonly #onClosed: () => void
-  readonly #freeStreams = new ObjectPool(() => new ServerStream(this), maxFreeStreams)
+  readonly #freeStreams = new ObjectPool(() => new Http2DownstreamStream(this), maxFreeStreams)
   readonly #resets: TokenBucket
   readonly #recentResets: number[] = []
   #state: State = 'open'
@@ -144,7 +144,7 @@ export class ServerConnection
     return count > max
   }
 
-  recycle(stream: ServerStream): void {
+  recycle(stream: Http2DownstreamStream): void {
     this.#resets.add(0.5)
     this.#freeStreams.release(stream)
   }

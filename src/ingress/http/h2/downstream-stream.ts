@@ -19,8 +19,8 @@ import { isBodyMissing } from './incoming-body.ts'
 import type { Http2Session } from './session.ts'
 import { Http2Stream } from './stream.ts'
 
-/** The connection of a `ServerStream`. */
-export interface ServerSession extends Http2Session {
+/** The connection of a `Http2DownstreamStream`. */
+export interface DownstreamSession extends Http2Session {
   readonly client: ClientStream
   readonly peer: DownstreamPeer
   readonly listener: Listener
@@ -31,7 +31,7 @@ export interface ServerSession extends Http2Session {
   /** Counts a stream that the client has cancelled or made invalid. It may end the connection. */
   countReset(): void
   /** The stream has ended normally, and can carry another request. */
-  recycle(stream: ServerStream): void
+  recycle(stream: Http2DownstreamStream): void
 }
 
 /** As with HTTP/1.1, the trailers of a request are validated and dropped. */
@@ -49,13 +49,13 @@ const requestParser = new RequestParser()
 const replyParser = new ResponseParser()
 
 /** One request of an HTTP/2 client. Its connection reuses it, together with its `Exchange`. */
-export class ServerStream extends Http2Stream implements DownstreamStream {
+export class Http2DownstreamStream extends Http2Stream implements DownstreamStream {
   readonly connection = this
   readonly peer: DownstreamPeer
   readonly requestBody: BodyData = this.body
   /** END_STREAM is not a FIN: a client that leaves sends RST_STREAM. */
   readonly isHalfClosed = false
-  readonly #server: ServerSession
+  readonly #server: DownstreamSession
   readonly #exchange: Exchange
   /**
    * - `flushing`: the exchange has ended, and the rest of the response waits for the client.
@@ -70,7 +70,7 @@ export class ServerStream extends Http2Stream implements DownstreamStream {
   #mayLinger = false
   #responseTrailer: Uint8Array | null = null
 
-  constructor(server: ServerSession) {
+  constructor(server: DownstreamSession) {
     super(server)
     this.#server = server
     this.peer = server.peer

@@ -4,7 +4,7 @@ import type { ConnectionOwner, SharedConnection, UpstreamStream } from '../strea
 import { clientPreface, errorCodes, settingIds } from './frame.ts'
 import type { Http2Limits } from './limits.ts'
 import { Http2Session } from './session.ts'
-import { TaskStream, type ClientSession } from './upstream-stream.ts'
+import { Http2UpstreamStream, type UpstreamSession } from './upstream-stream.ts'
 
 /** Longer than for HTTP/1.1, because a task that closes first says which requests it did not take. */
 const maxIdleMs = 15_000
@@ -21,9 +21,9 @@ const maxStreamId = 2 ** 30
 const maxCancelledStreams = 100
 
 /** The HTTP/2 client codec for one connection to a task. The requests of all clients share it. */
-export class TaskConnection
-  extends Http2Session<TaskStream>
-  implements ClientSession, SharedConnection
+export class Http2UpstreamConnection
+  extends Http2Session<Http2UpstreamStream>
+  implements UpstreamSession, SharedConnection
 {
   readonly #pool: ConnectionOwner
   /** It takes no new stream, and closes after the last one. */
@@ -62,7 +62,7 @@ export class TaskConnection
   }
 
   openStream(): UpstreamStream {
-    return new TaskStream(this, this.#pool, this.lastStreamId > 0)
+    return new Http2UpstreamStream(this, this.#pool, this.lastStreamId > 0)
   }
 
   drain(): void {

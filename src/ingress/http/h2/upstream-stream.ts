@@ -19,8 +19,8 @@ import { isBodyMissing } from './incoming-body.ts'
 import type { Http2Session } from './session.ts'
 import { Http2Stream } from './stream.ts'
 
-/** The connection of a `TaskStream`. */
-export interface ClientSession extends Http2Session {
+/** The connection of a `Http2UpstreamStream`. */
+export interface UpstreamSession extends Http2Session {
   /** Returns the id for a stream whose HEADERS frame is written next. */
   nextStreamId(): number
 }
@@ -36,7 +36,7 @@ const parser = new ResponseParser()
  * One request to a task over HTTP/2. Like an HTTP/1.1 connection it takes the request in HTTP/1.1
  * form, so that the exchange encodes and retries requests in one way.
  */
-export class TaskStream extends Http2Stream implements UpstreamStream {
+export class Http2UpstreamStream extends Http2Stream implements UpstreamStream {
   readonly isMultiplexed = true
   readonly isReused: boolean
   /** The connection is reused, but a stream never is. */
@@ -46,7 +46,7 @@ export class TaskStream extends Http2Stream implements UpstreamStream {
   hasResponseBegun = false
   protocolError = ''
   maxHeadBytes = 0
-  readonly #client: ClientSession
+  readonly #client: UpstreamSession
   readonly #idleHandler: IdleStreamHandler
   readonly #requestBody = new BodyReader()
   /** Null before the request, and after its last event. */
@@ -55,7 +55,7 @@ export class TaskStream extends Http2Stream implements UpstreamStream {
   #interimResponses = 0
   #isInBody = false
 
-  constructor(client: ClientSession, idleHandler: IdleStreamHandler, isReused: boolean) {
+  constructor(client: UpstreamSession, idleHandler: IdleStreamHandler, isReused: boolean) {
     super(client)
     this.#client = client
     this.#idleHandler = idleHandler

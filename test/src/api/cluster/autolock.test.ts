@@ -4,7 +4,7 @@ import { createServer } from 'node:http'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { test } from 'node:test'
-import { waitingApi } from '#api/cluster/inactive-api.ts'
+import { inactiveApi } from '#api/cluster/inactive-api.ts'
 import { gossipKeys } from '#model/cluster/keyring.ts'
 import { startApi, callApi, type ApiServer } from '#test/support/api-server.ts'
 import { meshctl } from '#test/support/fakes/fake-io.ts'
@@ -84,7 +84,7 @@ test('a locked node serves only the system endpoints and unlock', async () => {
   const socketPath = join(directory, 'meshd.sock')
   const tried: string[] = []
   const unlock = (key: string): boolean => tried.push(key) > 0 && key === 'right'
-  const server = createServer(waitingApi(lockedNode(unlock)))
+  const server = createServer(inactiveApi(lockedNode(unlock)))
   await new Promise<void>((resolve) => server.listen(socketPath, resolve))
   try {
     const call = (method: string, path: string, body?: unknown) =>

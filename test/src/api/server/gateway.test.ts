@@ -7,7 +7,7 @@ import { test } from 'node:test'
 import type { Clock } from '#mesh/base/clock.ts'
 import { nodeId } from '#mesh/base/ids.ts'
 import { MeshError } from '#mesh/base/mesh-error.ts'
-import { waitingApi, waitingUpgrade } from '#api/cluster/inactive-api.ts'
+import { inactiveApi, inactiveUpgrade } from '#api/cluster/inactive-api.ts'
 import { LocalEngine } from '#api/engine/local-engine.ts'
 import { systemClock } from '#platform/runtime/system-clock.ts'
 import { callApi, startApi } from '#test/support/api-server.ts'
@@ -356,10 +356,14 @@ test('forwards a request for an explanation to the leader', async () => {
 test('a locked manager still passes calls and upgrades to its engine', async (t) => {
   await using fake = await startEngine()
   const engine = new LocalEngine(fake.socketPath, systemClock)
-  const server = createServer(waitingApi({ ...lockedNode(() => false), runtime: 'docker', engine }))
+  const server = createServer(
+    inactiveApi({ ...lockedNode(() => false), runtime: 'docker', engine }),
+  )
   const socketPath = `${fake.socketPath}.locked`
   await once(
-    server.on('upgrade', waitingUpgrade({ ...lockedNode(() => false), engine })).listen(socketPath),
+    server
+      .on('upgrade', inactiveUpgrade({ ...lockedNode(() => false), engine }))
+      .listen(socketPath),
     'listening',
   )
   t.after(() => server.close())

@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { entryFlags, requireSingleAddress } from '#meshd/lifecycle/join-flags.ts'
+import { joinFlags, requireSingleAddress } from '#meshd/lifecycle/join-flags.ts'
 
 const v4 = (address: string) => ({ address, family: 'IPv4', internal: false }) as const
 const v6 = (address: string) => ({ address, family: 'IPv6', internal: false }) as const
@@ -20,7 +20,7 @@ test("Swarm's addresses become flags, except for the docker CLI's defaults", () 
     [{ AdvertiseAddr: '203.0.113.9:80' }, { advertiseAddr: '203.0.113.9', advertisePort: '80' }],
     [{ DataPathAddr: 'eth0' }, { dataPathAddr: '192.0.2.1' }],
   ] as const
-  for (const [request, flags] of cases) assert.deepEqual(entryFlags(request, interfaces), flags)
+  for (const [request, flags] of cases) assert.deepEqual(joinFlags(request, interfaces), flags)
 })
 
 test("an unusable address gets Swarm's error", () => {
@@ -31,7 +31,7 @@ test("an unusable address gets Swarm's error", () => {
     [{ AdvertiseAddr: 'eth1' }, /interface eth1 has more than one IPv4 address/],
     [{ DataPathAddr: '192.0.2.1:4789' }, /without a port number/],
   ] as const
-  for (const [request, error] of cases) assert.throws(() => entryFlags(request, interfaces), error)
+  for (const [request, error] of cases) assert.throws(() => joinFlags(request, interfaces), error)
 })
 
 test('a new cluster needs a choice between addresses, but bridges do not count', () => {

@@ -4,7 +4,7 @@ import { connect, createServer } from 'node:net'
 import { test } from 'node:test'
 import type { Json } from '#mesh/base/json.ts'
 import { DrainAcks, type Gossip } from '#node/network/drain-acks.ts'
-import { drainTask, placesOf, waitForPorts } from '#node/network/task-drain.ts'
+import { drainTask, attachmentsOf, waitForPorts } from '#node/network/task-drain.ts'
 import { readTaskSockets, type TaskSockets } from '#node/network/task-sockets.ts'
 import { reserveAddressBlock } from '#test/support/daemon.ts'
 import { FakeClock } from '#test/support/fakes/fake-clock.ts'
@@ -23,7 +23,7 @@ class DrainFixture {
   readonly task = {
     id: 'task3',
     serviceId: 'web',
-    places: () => placesOf(table(this.network), 'task3'),
+    attachments: () => attachmentsOf(table(this.network), 'task3'),
     sockets: () => Promise.resolve(this.sockets),
   }
 
