@@ -1,0 +1,36 @@
+# Runs .ci/run, which holds every check. This file only provides what that script needs.
+name: CI
+
+on:
+  push:
+    branches: [main]
+  pull_request:
+
+permissions:
+  contents: read
+
+jobs:
+  ci:
+    runs-on: ubuntu-24.04
+    timeout-minutes: 60
+    # The script installs Debian's packages, and the tests need root. They create namespaces and
+    # cgroups, and start Docker engines, whose data in /tmp cannot be on the container's overlay.
+    container:
+      image: node:20-bookworm
+      options: --privileged --init
+      volumes:
+        - /tmp
+    steps:
+      - uses: actions/checkout@v4
+        with:
+          # The number of commits selects the part of the long tier that runs.
+          fetch-depth: 0
+          persist-credentials: false
+      - name: Let root read the history of the runner's checkout
+        run: git config --system --add safe.directory "$GITHUB_WORKSPACE"
+      # Traefik and Compose come from conda-forge.
+      - uses: mamba-org/setup-micromamba@v2
+        with:
+          micromamba-binary-path: /usr/local/bin/micromamba
+          init-shell: none
+      - run: .ci/run
