@@ -1,8 +1,9 @@
 import type { IncomingMessage, ServerResponse } from 'node:http'
 import type { Duplex } from 'node:stream'
 import { authorize } from './auth/authorize.ts'
+import { isAudited } from './auth/permissions.ts'
 import { serveContainerRequest } from './containers/containers.ts'
-import { isClusterPath, isEnginePath, rootOf, type LocalEngine } from './engine/local-engine.ts'
+import { isClusterPath, isEnginePath, rootOf, type LocalEngine } from './server/local-engine.ts'
 import { matchRoute } from './routes.ts'
 import { ApiContext } from './server/api-context.ts'
 import {
@@ -56,6 +57,7 @@ export function createApi(deps: ApiDeps): Api {
         const { path, query } = parseTarget(req.url ?? '/')
         const request = { caller, req, res, method: req.method ?? 'GET', path, query }
         const actor = await authorize(context, request, request.method)
+        if (!isAudited(request.method, path)) return handleRequest(context, request)
         await deps.audit.record(actor, request, res, () => handleRequest(context, request))
       }
       handle().catch((error: unknown) => {

@@ -54,7 +54,7 @@ import {
 import { inspectTask, listTasks } from './services/tasks.ts'
 import { validateService } from './services/validate-service.ts'
 import { getClusterStats, getServiceHistory, reportHistory, reportStats } from './stats/stats.ts'
-import { getInfo, getVersion, handlePing, inspectDistribution } from './system.ts'
+import { getInfo, getVersion, handlePing, inspectDistribution } from './system/system.ts'
 import { findRunningTask } from './task-sessions/running-task.ts'
 import { watchCluster } from './watch/watch.ts'
 

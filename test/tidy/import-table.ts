@@ -298,20 +298,6 @@ export const importTable: Readonly<Record<string, readonly string[]>> = {
 export const knownCycles: readonly (readonly string[])[] = [
   ['mesh/node', 'mesh/node/consensus', 'mesh/node/gossip', 'mesh/node/pki', 'mesh/node/replica'],
   ['mesh/raft', 'mesh/raft/confchange', 'mesh/raft/tracker'],
-  [
-    'src/api/auth',
-    'src/api/certificates',
-    'src/api/cluster',
-    'src/api/edge',
-    'src/api/engine',
-    'src/api/events',
-    'src/api/metrics',
-    'src/api/networks',
-    'src/api/secrets',
-    'src/api/server',
-    'src/api/services',
-    'src/api/stats',
-  ],
   ['src/clients/dashboard/ui', 'src/clients/dashboard/ui/views'],
   [
     'src/clients/meshctl',

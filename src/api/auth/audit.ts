@@ -7,7 +7,7 @@ import { fetchFromNode } from '../server/api-dialer.ts'
 import { decode } from '../server/decode.ts'
 import { sendJson, type RequestContext } from '../server/request-context.ts'
 import { closingSignal } from '../server/streaming.ts'
-import { auditEntrySchema } from './audit-log.ts'
+import { auditEntrySchema } from '../recorders/audit-log.ts'
 
 const querySchema = z.object({
   since: z.coerce.number().min(0).max(1e14).default(0),

@@ -6,7 +6,7 @@ import { ApiError, forbidden } from '../server/api-error.ts'
 import type { Caller } from '../server/deps.ts'
 import { forwardedHeader } from '../server/gateway.ts'
 import type { RequestContext } from '../server/request-context.ts'
-import type { AuditActor } from './audit-log.ts'
+import type { AuditActor } from '../recorders/audit-log.ts'
 import { requiredRole } from './permissions.ts'
 
 /**

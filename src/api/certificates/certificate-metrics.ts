@@ -1,7 +1,7 @@
 import type { CatalogReader } from '#mesh/catalog/types.ts'
 import { ordersOf } from '#model/certificates/acme-order.ts'
 import { certificatesOf } from '#model/certificates/certificate.ts'
-import type { Metric } from '../metrics/exposition.ts'
+import type { Metric } from '../server/exposition.ts'
 
 /** The expiry of each certificate and, on managers, the failures of each order. */
 export function certificateMetrics(catalog: CatalogReader): Metric[] {

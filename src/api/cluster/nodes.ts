@@ -1,5 +1,6 @@
 // Handlers for `/nodes`.
-import type { Node } from '#model/docker.ts'
+import * as z from 'zod'
+import type { Node, NodeSpec } from '#model/docker.ts'
 import type { ClusterView } from '#model/observed.ts'
 import { retryOnConflict, type ApiContext } from '../server/api-context.ts'
 import { conflict } from '../server/api-error.ts'
@@ -14,11 +15,20 @@ import {
   sendJson,
   type RequestContext,
 } from '../server/request-context.ts'
-import { nodeSpecSchema } from '../services/service-schema.ts'
 import { nodeNameOf, rejectManagerRemoval, updateNodeSpec } from './node-role.ts'
 import { gossipKeyRotationChanges } from './swarm.ts'
 
 const filterKeys = ['id', 'name', 'label', 'node.label', 'membership', 'role']
+
+/** Validates Docker's `NodeSpec`. */
+const nodeSpecSchema: z.ZodType<NodeSpec> = z.strictObject({
+  Name: z.string().max(256).exactOptional(),
+  Labels: z
+    .record(z.string().min(1, 'a label needs a name'), z.string().max(64 * 1024))
+    .exactOptional(),
+  Role: z.enum(['manager', 'worker']),
+  Availability: z.enum(['active', 'pause', 'drain']),
+})
 
 /** `GET /nodes`. */
 export async function listNodes(context: ApiContext, request: RequestContext): Promise<void> {

@@ -1,7 +1,7 @@
 import { sleep } from '#mesh/base/clock.ts'
 import { isInCidr } from '#mesh/base/ipv4.ts'
 import { networksOf, overlayLabel, type NetworkView } from '#model/network.ts'
-import type { LocalEngine } from '../engine/local-engine.ts'
+import type { LocalEngine } from '../server/local-engine.ts'
 import { findEngineNetwork, type EngineNetworkSummary } from '../networks/lookup.ts'
 import type { ApiContext } from '../server/api-context.ts'
 import {

@@ -1,6 +1,6 @@
 import { createInterface } from 'node:readline'
 import { sleep, withTimeout, type Clock } from '#mesh/base/clock.ts'
-import { optionalTimeoutMs, type LocalEngine } from '../engine/local-engine.ts'
+import { optionalTimeoutMs, type LocalEngine } from '../server/local-engine.ts'
 
 /** One event as a line of JSON, without its newline. */
 export interface EventLine {

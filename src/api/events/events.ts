@@ -5,8 +5,8 @@ import { matchesFilter, matchesLabelFilter, parseFilters, type Filters } from '.
 import type { RequestContext } from '../server/request-context.ts'
 import { closingSignal, writeChunk } from '../server/streaming.ts'
 import { EngineEvents, type EventLine } from './engine-events.ts'
-import type { EventLog } from './event-log.ts'
-import type { Attributes, ClusterEvent } from './journal.ts'
+import type { EventLog } from '../recorders/event-log.ts'
+import type { Attributes, ClusterEvent } from '../recorders/journal.ts'
 
 const clusterKinds = ['service', 'node', 'task', 'network', 'secret', 'config'] as const
 /** Filters that only the engine's events can match. */

@@ -4,7 +4,7 @@ import { nodesOf, type NodeView } from '#model/node.ts'
 import type { ClusterView } from '#model/observed.ts'
 import { listObjects } from '../server/lookup.ts'
 import { countServiceTasks, isDaemonUp, type ServiceStatus } from '../server/render.ts'
-import type { Metric } from './exposition.ts'
+import type { Metric } from '../server/exposition.ts'
 
 /** The state of all nodes and services, as this manager sees it. Workers lack the data. */
 export function clusterMetrics(view: ClusterView): Metric[] {

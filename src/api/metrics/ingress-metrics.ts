@@ -19,7 +19,13 @@ import {
   type FailoverCounts,
   type TrafficCount,
 } from '#wire/ingress-counts.ts'
-import { histogram, scalar, type MetricLabels, type Metric, type Sample } from './exposition.ts'
+import {
+  histogram,
+  scalar,
+  type MetricLabels,
+  type Metric,
+  type Sample,
+} from '../server/exposition.ts'
 
 interface IngressStats {
   readonly counts: IngressCounts

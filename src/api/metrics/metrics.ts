@@ -6,7 +6,7 @@ import { certificateMetrics } from '../certificates/certificate-metrics.ts'
 import type { ApiContext } from '../server/api-context.ts'
 import type { RequestContext } from '../server/request-context.ts'
 import { clusterMetrics } from './cluster-metrics.ts'
-import { formatMetrics, expositionContentType, scalar, type Metric } from './exposition.ts'
+import { formatMetrics, expositionContentType, scalar, type Metric } from '../server/exposition.ts'
 
 /** `GET /metrics`: this node's Prometheus metrics. Every node serves it, also without a leader. */
 export function getMetrics(context: ApiContext, { res }: RequestContext): void {

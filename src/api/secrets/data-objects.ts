@@ -18,7 +18,7 @@ import { readJson } from '../server/request-body.ts'
 import { requiredVersion, sendJson, type RequestContext } from '../server/request-context.ts'
 import { sendList } from '../server/streaming.ts'
 import { decodeDataSpec, draftVersion, relabel } from './data-draft.ts'
-import { servicesUsing } from './references.ts'
+import { servicesUsing } from '../services/references.ts'
 
 /** A handler that serves both `/secrets` and `/configs`. */
 export type DataHandler = (

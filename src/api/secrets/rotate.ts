@@ -23,7 +23,7 @@ import { draftUpdate } from '../services/service-draft.ts'
 import { writeService } from '../services/services.ts'
 import { decodeDataSpec, draftVersion, relabel } from './data-draft.ts'
 import type { DataHandler } from './data-objects.ts'
-import { servicesUsing } from './references.ts'
+import { servicesUsing } from '../services/references.ts'
 
 const putSchema = z.strictObject({
   Spec: z.unknown(),

@@ -8,13 +8,13 @@ import {
 import { Agent, request as requestSecure } from 'node:https'
 import { connect, type TLSSocket } from 'node:tls'
 import type * as z from 'zod'
+import { parseJsonObject } from '#model/formats/json-object.ts'
 import { withTimeout, type Clock } from '#mesh/base/clock.ts'
 import type { HostPort } from '#mesh/base/host-port.ts'
 import type { NodeId } from '#mesh/base/ids.ts'
 import type { NodeIdentity } from '#mesh/identity/node-identity.ts'
 import { authenticatePeer, clientTlsOptions, trustOf } from '#mesh/identity/tls-options.ts'
 import { memberApiAlpn } from '#mesh/transport/control/control-protocol.ts'
-import { parseJsonObject } from './decode.ts'
 
 /** The address of another node's API, and the agent that holds the connections to it. */
 export interface NodeEndpoint {

@@ -1,5 +1,4 @@
 import * as z from 'zod'
-import type { JsonObject } from '#mesh/base/json.ts'
 import { memoize } from '#model/catalog-object.ts'
 import { ApiError, badRequest, notImplemented } from './api-error.ts'
 
@@ -36,16 +35,6 @@ export const choiceOrFirst = <const Value extends string>(
   ...values: [Value, ...Value[]]
 ): z.ZodType<Value> =>
   z.string().transform((text) => values.find((value) => value === text.toLowerCase()) ?? values[0])
-
-/** Parses a JSON object. Returns null for malformed text and for any other JSON value. */
-export function parseJsonObject(text: string): Readonly<Record<string, unknown>> | null {
-  try {
-    const value: unknown = JSON.parse(text)
-    return typeof value === 'object' && !Array.isArray(value) ? (value as JsonObject | null) : null
-  } catch {
-    return null
-  }
-}
 
 /** A schema that reports the values that fail `isSupported` as unsupported (501), not malformed. */
 const supportedIf = <T>(isSupported: (value: unknown) => boolean, error = 'is not supported yet') =>

@@ -1,5 +1,5 @@
+import { parseJsonObject } from '#model/formats/json-object.ts'
 import { badRequest } from './api-error.ts'
-import { parseJsonObject } from './decode.ts'
 
 /** Docker's `filters` parameter. An object must match every key, and any one value of each key. */
 export type Filters = ReadonlyMap<string, readonly string[]>

@@ -1,17 +1,15 @@
-// Renders catalog objects as Docker's JSON, adding live state and removing credentials.
+// Renders nodes as Docker's JSON, and derives the live state of nodes, services and tasks.
 import { nodeId, type NodeId } from '#mesh/base/ids.ts'
 import { formatRfc3339 } from '#model/formats/rfc3339.ts'
 import { typedBody } from '#model/catalog-object.ts'
-import type { Node, Service, Task, TaskStatus, UpdateStatus } from '#model/docker.ts'
-import { isInLatestRun, isJob, visibleDesiredState, visibleSlot } from '#model/jobs/job.ts'
+import type { Node, Service, Task, TaskStatus } from '#model/docker.ts'
+import { isInLatestRun, isJob } from '#model/jobs/job.ts'
 import { nodeById } from '#model/node.ts'
 import { isPresent, presenceOf, type ClusterView } from '#model/observed.ts'
 import { isStopped } from '#model/labels/mesh-labels.ts'
 import { modeView } from '#model/service.ts'
 import { isRunnable, tasksByService } from '#model/task.ts'
 import { dataPathWarning } from '#manager/orchestrator/node-health.ts'
-import { renderAttachments, renderEndpoint } from '../networks/render-network.ts'
-import { withoutServiceAuth, withoutTaskAuth } from '../services/registry-auth.ts'
 import type { Stored } from './lookup.ts'
 
 /** Renders the fields that every Swarm object has: its id, version and timestamps. */
@@ -80,19 +78,6 @@ export const apiAddress = ({ ManagerStatus, Mesh }: Node): string =>
 export const isDaemonUp = (stored: Stored<Node>, view: ClusterView): boolean =>
   isPresent(presenceOf(view.observed, nodeId(stored.id))) || nodeState(stored, view) !== 'down'
 
-/** Renders a task, without its registry credentials. */
-export function renderTask(stored: Stored<Task>, view: ClusterView): object {
-  const { Addresses: _stored, ...body } = withoutTaskAuth(stored.body)
-  return {
-    ...renderMeta(stored),
-    ...body,
-    ...renderAttachments(stored, view.catalog),
-    Slot: visibleSlot(stored.body),
-    DesiredState: visibleDesiredState(stored.body),
-    Status: taskStatus(stored, view),
-  }
-}
-
 /** Returns a task's status as clients see it. */
 export const taskStatus = (stored: Stored<Task>, view: ClusterView): TaskStatus => ({
   ...stored.body.Status,
@@ -115,34 +100,6 @@ function liveStatus({ id, body }: Stored<Task>, { observed }: ClusterView): Part
   const { state, generation, message, err } = record
   if (generation !== body.Generation || state !== body.Status.State) return {}
   return { Message: message, ...(err !== '' && { Err: err }) }
-}
-
-/** Renders a service, without its registry credentials. */
-export function renderService(
-  stored: Stored<Service>,
-  status: ServiceStatus | null,
-  view: ClusterView,
-): object {
-  const UpdateStatus = jobUpdateStatus(stored.body, formatRfc3339(stored.updatedAtMs))
-  const statuses = {
-    ...(status !== null && { ServiceStatus: status }),
-    ...(UpdateStatus !== null && { UpdateStatus }),
-  }
-  const Endpoint = renderEndpoint(stored, view.catalog)
-  return { ...renderMeta(stored), ...withoutServiceAuth(stored.body), Endpoint, ...statuses }
-}
-
-/**
- * Docker's CLI follows a job until all of its tasks are complete, or until `UpdateStatus` is
- * `paused` or `completed`. This returns that status if the tasks alone would never end the wait.
- */
-function jobUpdateStatus({ JobStatus: job }: Service, updatedAt: string): UpdateStatus | null {
-  if (job === undefined) return null
-  const { State, Message, LastExecution: StartedAt = updatedAt } = job
-  const completed = { State: 'completed', StartedAt, CompletedAt: updatedAt } as const
-  if (job.IsRequested !== true) return { ...completed, Message: 'the update did not start a run' }
-  if (State === 'failed') return { State: 'paused', StartedAt, Message: `job failed: ${Message}` }
-  return State === 'completed' && Message !== undefined ? { ...completed, Message } : null
 }
 
 /** The task counts that `docker service ls` shows as REPLICAS. */

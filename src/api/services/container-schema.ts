@@ -4,7 +4,7 @@ import * as z from 'zod'
 import { validateImageReference } from '#model/formats/image-reference.ts'
 import type { ContainerSpec } from '#model/container-spec.ts'
 import { validateTemplates } from '#model/container-template.ts'
-import { configReferences, secretReferences } from '../secrets/references.ts'
+import { configReferences, secretReferences } from './references.ts'
 import { anyCase, choiceOrFirst, int64, supportedOnly, unsupported } from '../server/decode.ts'
 
 const text = z.string().max(64 * 1024)

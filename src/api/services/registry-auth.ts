@@ -1,8 +1,8 @@
 // Registry credentials are stored inside a service's spec and removed from every response.
 import type { IncomingMessage } from 'node:http'
 import type { Service, ServiceSpec, Task, TaskSpec } from '#model/docker.ts'
+import { parseJsonObject } from '#model/formats/json-object.ts'
 import { badRequest } from '../server/api-error.ts'
-import { parseJsonObject } from '../server/decode.ts'
 
 const maxHeaderLength = 64 * 1024
 

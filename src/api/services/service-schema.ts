@@ -1,5 +1,5 @@
 import * as z from 'zod'
-import type { NetworkAttachmentConfig, NodeSpec, PortConfig, ServiceSpec } from '#model/docker.ts'
+import type { NetworkAttachmentConfig, PortConfig, ServiceSpec } from '#model/docker.ts'
 import { maxPortsPerService } from '#model/port-list.ts'
 import { choiceOrFirst, int64, supportedOnly, unsupported } from '../server/decode.ts'
 import { containerSpecSchema, driverSchema } from './container-schema.ts'
@@ -157,12 +157,4 @@ export const serviceSpecSchema: z.ZodType<SubmittedSpec> = z.strictObject({
       Ports: z.array(portConfig).max(maxPortsPerService, tooManyPorts).exactOptional(),
     })
     .exactOptional(),
-})
-
-/** Validates Docker's `NodeSpec`. */
-export const nodeSpecSchema: z.ZodType<NodeSpec> = z.strictObject({
-  Name: z.string().max(256).exactOptional(),
-  Labels: textMap.exactOptional(),
-  Role: z.enum(['manager', 'worker']),
-  Availability: z.enum(['active', 'pause', 'drain']),
 })

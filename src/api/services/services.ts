@@ -7,15 +7,15 @@ import type { ClusterView } from '#model/observed.ts'
 import { modeView, serviceById, serviceByName, serviceView } from '#model/service.ts'
 import { explainPending, startFirstWarning } from '#manager/orchestrator/dry-run.ts'
 import { routeWarnings } from '../edge/route-list.ts'
-import { attachService, resolveServiceNetworks } from '../networks/service-networks.ts'
-import { checkReferences } from '../secrets/references.ts'
+import { attachService, resolveServiceNetworks } from './service-networks.ts'
+import { checkReferences } from './references.ts'
 import { retryOnContention, type ApiContext } from '../server/api-context.ts'
 import { badRequest, hasStatus } from '../server/api-error.ts'
 import { decode } from '../server/decode.ts'
 import { matchesFilter, matchesLabelFilter, parseFilters, type Filters } from '../server/filters.ts'
 import { findObject, listObjects, type Stored } from '../server/lookup.ts'
 import { requireManagersFor } from '../server/manager-versions.ts'
-import { countServiceTasks, renderService } from '../server/render.ts'
+import { countServiceTasks } from '../server/render.ts'
 import { readJson } from '../server/request-body.ts'
 import {
   queryFlag,
@@ -24,6 +24,7 @@ import {
   type RequestContext,
 } from '../server/request-context.ts'
 import { sendList } from '../server/streaming.ts'
+import { renderService } from './render-service.ts'
 import { registryAuthOf, registryAuthOfUpdate, withRegistryAuth } from './registry-auth.ts'
 import {
   draftRollback,

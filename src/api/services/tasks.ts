@@ -13,9 +13,9 @@ import type { ApiContext } from '../server/api-context.ts'
 import { hasStatus } from '../server/api-error.ts'
 import { matchesFilter, matchesLabelFilter, parseFilters, type Filters } from '../server/filters.ts'
 import { asStored, findObject, listObjects, type Stored } from '../server/lookup.ts'
-import { renderTask } from '../server/render.ts'
 import { sendJson, type RequestContext } from '../server/request-context.ts'
 import { sendList } from '../server/streaming.ts'
+import { renderTask } from './render-service.ts'
 import { findService } from './services.ts'
 
 const filterKeys = [

@@ -1,7 +1,7 @@
 // One node's part of the statistics, as it sends it to a manager. All field names are wire names.
 import * as z from 'zod'
 import { loadField, rounded, type Load } from '#model/stats/load.ts'
-import type { TrafficRecorder } from './traffic-recorder.ts'
+import type { TrafficRecorder } from '../recorders/traffic-recorder.ts'
 import type { NodeUsage } from './usage-sampler.ts'
 
 /** The steps of the history that `ServiceStats.Trend` has. */

@@ -12,7 +12,7 @@ import {
   toStatsReport,
   type StatsReport,
 } from './node-report.ts'
-import { historySteps } from './traffic-recorder.ts'
+import { historySteps } from '../recorders/traffic-recorder.ts'
 import { UsageSampler } from './usage-sampler.ts'
 
 /** `GET /mesh/stats`: the current figures. `tasks` adds all tasks; `service` selects a service. */

@@ -2,7 +2,7 @@ import { sleep, withTimeout } from '#mesh/base/clock.ts'
 import type { TaskRecord } from '#model/observed.ts'
 import { rounded } from '#model/stats/load.ts'
 import type { NodeStats, UsageStats } from '#model/stats/stats-api.ts'
-import type { LocalEngine } from '../engine/local-engine.ts'
+import type { LocalEngine } from '../server/local-engine.ts'
 import type { ApiDeps } from '../server/deps.ts'
 import {
   parseEngineStats,

@@ -9,7 +9,7 @@ import { isFault, MeshError } from '#mesh/base/mesh-error.ts'
 import { parseUnlockKey } from '#mesh/identity/keys.ts'
 import { clearNodeState, loadNodeState } from '#mesh/node/node-state.ts'
 import type { AutolockDisk } from '#mesh/storage/autolock-disk.ts'
-import type { AuditLog } from '#api/auth/audit-log.ts'
+import type { AuditLog } from '#api/recorders/audit-log.ts'
 import {
   alreadyMemberError,
   newClusterOf,
@@ -21,8 +21,8 @@ import {
   inactiveUpgrade,
   type InactiveNode,
   type InactiveState,
-} from '#api/cluster/inactive-api.ts'
-import { LocalEngine } from '#api/engine/local-engine.ts'
+} from '#api/inactive-api.ts'
+import { LocalEngine } from '#api/server/local-engine.ts'
 import { unavailable } from '#api/server/api-error.ts'
 import type { MembershipCommands } from '#api/server/deps.ts'
 import { checkEngine } from '../config/choose-runtime.ts'

@@ -1,5 +1,5 @@
 import { errorMessage } from '#mesh/base/mesh-error.ts'
-import type { LocalEngine } from '#api/engine/local-engine.ts'
+import type { LocalEngine } from '#api/server/local-engine.ts'
 import { unavailable } from '#api/server/api-error.ts'
 
 /**

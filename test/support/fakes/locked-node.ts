@@ -1,5 +1,5 @@
 import assert from 'node:assert/strict'
-import type { InactiveNode } from '#api/cluster/inactive-api.ts'
+import type { InactiveNode } from '#api/inactive-api.ts'
 
 const unexpected = (): never => assert.fail('a locked node must not run this command')
 

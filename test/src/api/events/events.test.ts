@@ -2,7 +2,7 @@ import assert from 'node:assert/strict'
 import { request } from 'node:http'
 import { test } from 'node:test'
 import type { StoredObject } from '#mesh/catalog/types.ts'
-import { EventJournal, type ClusterEvent } from '#api/events/journal.ts'
+import { EventJournal, type ClusterEvent } from '#api/recorders/journal.ts'
 import { startApi, type ApiServer } from '#test/support/api-server.ts'
 import { webSpec } from '../service-spec.ts'
 

@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { formatMetrics } from '#api/metrics/exposition.ts'
+import { formatMetrics } from '#api/server/exposition.ts'
 import { ingressMetrics } from '#api/metrics/ingress-metrics.ts'
 import { systemClock } from '#platform/runtime/system-clock.ts'
 import {

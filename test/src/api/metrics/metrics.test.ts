@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { formatMetrics, histogram } from '#api/metrics/exposition.ts'
+import { formatMetrics, histogram } from '#api/server/exposition.ts'
 import { startApi } from '#test/support/api-server.ts'
 
 test("serves the daemon's gauges in the Prometheus format", async () => {

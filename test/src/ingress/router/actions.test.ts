@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { formatMetrics } from '#api/metrics/exposition.ts'
+import { formatMetrics } from '#api/server/exposition.ts'
 import { ingressMetrics } from '#api/metrics/ingress-metrics.ts'
 import type { HttpRoute } from '#model/edge/route-model.ts'
 import { StatsAggregator } from '#ingress/stats/stats-aggregator.ts'

@@ -1,19 +1,20 @@
 import type { IncomingMessage, ServerResponse } from 'node:http'
 import { arch, cpus, totalmem } from 'node:os'
 import type { Duplex } from 'node:stream'
-import type { AuditLog } from '../auth/audit-log.ts'
-import { isEnginePath, type JsonFields, type LocalEngine } from '../engine/local-engine.ts'
-import { mergedInfo, mergedVersion, sendPing } from '../engine/system-info.ts'
-import { isClusterNetwork } from '../networks/create-network.ts'
+import { isAudited } from './auth/permissions.ts'
+import type { AuditLog } from './recorders/audit-log.ts'
+import { isEnginePath, type JsonFields, type LocalEngine } from './server/local-engine.ts'
+import { mergedInfo, mergedVersion, sendPing } from './system/system-info.ts'
+import { isClusterNetwork } from './networks/create-network.ts'
 import {
   ApiError,
   badRequest,
   internalError,
   toErrorBody,
   unavailable,
-} from '../server/api-error.ts'
-import { rejectUpgrade } from '../server/gateway.ts'
-import { readBody, readJson } from '../server/request-body.ts'
+} from './server/api-error.ts'
+import { rejectUpgrade } from './server/gateway.ts'
+import { readBody, readJson } from './server/request-body.ts'
 import {
   apiVersion,
   checkVersion,
@@ -22,14 +23,14 @@ import {
   queryFlag,
   sendError,
   sendJson,
-} from '../server/request-context.ts'
+} from './server/request-context.ts'
 import {
   alreadyMemberError,
   parseInitRequest,
   parseJoinRequest,
   type InitRequest,
   type JoinSwarmRequest,
-} from './join-request.ts'
+} from './cluster/join-request.ts'
 
 /** Swarm's `LocalNodeState`, other than `active`. */
 export type InactiveState = 'inactive' | 'pending' | 'locked' | 'error'
@@ -64,14 +65,15 @@ export function inactiveApi(node: InactiveNode) {
   return (req: IncomingMessage, res: ServerResponse): void => {
     res.setHeader('Api-Version', apiVersion)
     res.setHeader('Server', `meshd/${node.version} (linux)`)
-    node.audit
-      .record(actor, { req, path: parseTarget(req.url ?? '/').path }, res, () =>
-        handleRequest(node, req, res),
-      )
-      .catch((error: unknown) => {
-        if (res.headersSent || res.destroyed) return void res.destroy()
-        sendError({ res }, toErrorBody(error) ?? internalError)
-      })
+    const { path } = parseTarget(req.url ?? '/')
+    const handle = (): Promise<void> => handleRequest(node, req, res)
+    const handled = isAudited(req.method ?? '', path)
+      ? node.audit.record(actor, { req, path }, res, handle)
+      : handle()
+    handled.catch((error: unknown) => {
+      if (res.headersSent || res.destroyed) return void res.destroy()
+      sendError({ res }, toErrorBody(error) ?? internalError)
+    })
   }
 }
 

@@ -12,14 +12,14 @@ import type { ClusterView } from '#model/observed.ts'
 import { serviceById, serviceClaims, servicesOf, type ServiceView } from '#model/service.ts'
 import type { ApiContext } from '../server/api-context.ts'
 import { badRequest, conflict, notFound } from '../server/api-error.ts'
-import type { ServiceDraft } from '../services/service-draft.ts'
-import type { SubmittedSpec } from '../services/service-schema.ts'
+import type { ServiceDraft } from './service-draft.ts'
+import type { SubmittedSpec } from './service-schema.ts'
 import {
   findEngineNetwork,
   findNetwork,
   findNetworkByPrefix,
   listEngineNetworks,
-} from './lookup.ts'
+} from '../networks/lookup.ts'
 
 /**
  * Returns a spec with its networks as they are stored: in the task template, an overlay network by

@@ -3,19 +3,19 @@ import { formatRfc3339 } from '#model/formats/rfc3339.ts'
 import type { Node, NodeDescription } from '#model/docker.ts'
 import type { ClusterView } from '#model/observed.ts'
 import { tasksOfNode } from '#model/task.ts'
-import { specWarnings } from './cluster/swarm-spec.ts'
-import { findCluster, renderCluster } from './cluster/swarm.ts'
-import { mergedInfo, mergedVersion, sendPing } from './engine/system-info.ts'
-import type { ApiContext } from './server/api-context.ts'
-import { ApiError } from './server/api-error.ts'
-import { asStored, listObjects } from './server/lookup.ts'
-import { apiAddress } from './server/render.ts'
+import { specWarnings } from '../cluster/swarm-spec.ts'
+import { findCluster, renderCluster } from '../cluster/swarm.ts'
+import { mergedInfo, mergedVersion, sendPing } from './system-info.ts'
+import type { ApiContext } from '../server/api-context.ts'
+import { ApiError } from '../server/api-error.ts'
+import { asStored, listObjects } from '../server/lookup.ts'
+import { apiAddress } from '../server/render.ts'
 import {
   apiVersion,
   minApiVersion,
   sendJson,
   type RequestContext,
-} from './server/request-context.ts'
+} from '../server/request-context.ts'
 
 const architectures: Readonly<Record<string, string>> = { x86_64: 'amd64', aarch64: 'arm64' }
 

@@ -1,7 +1,7 @@
 // Combines the engine's and meshd's parts of `/_ping`, `/version` and `/info`.
 import type { ServerResponse } from 'node:http'
 import { minorOf, maxApiMinor } from '../server/request-context.ts'
-import type { JsonFields, LocalEngine } from './local-engine.ts'
+import type { JsonFields, LocalEngine } from '../server/local-engine.ts'
 
 /**
  * The version that clients negotiate. It is never newer than the engine's: a client that took the

@@ -9,8 +9,7 @@ import type { Random } from '#mesh/base/random.ts'
 import type { CatalogReader, Change } from '#mesh/catalog/types.ts'
 import { userCaRef, type AuditEntry } from '#model/cluster/user.ts'
 import { dataNameKind } from '#model/secrets/data-object.ts'
-import { JsonLinesFile } from '../server/json-lines-file.ts'
-import { isAudited } from './permissions.ts'
+import { JsonLinesFile } from './json-lines-file.ts'
 
 /** The sender of a request. */
 export type AuditActor = Pick<AuditEntry, 'User' | 'Address'>
@@ -64,7 +63,7 @@ export class AuditLog implements AsyncDisposable {
   }
 
   /**
-   * Runs `handle`, and records the request if it is a write.
+   * Records a request, and runs `handle`.
    *
    * @param res - Null for a connection upgrade, which gets no result.
    */
@@ -75,7 +74,6 @@ export class AuditLog implements AsyncDisposable {
     handle: () => Promise<void>,
   ): Promise<void> {
     const { method = '' } = req
-    if (res !== null && !isAudited(method, path)) return handle()
     if (actor !== null) {
       const { clock, random } = this.#deps
       const Time = new Date(clock.nowMs()).toISOString()

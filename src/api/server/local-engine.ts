@@ -8,10 +8,10 @@ import type { Duplex } from 'node:stream'
 import { json } from 'node:stream/consumers'
 import type { Clock } from '#mesh/base/clock.ts'
 import { EngineAgent } from '#node/containers/docker/engine-agent.ts'
-import { withAbortTimeout } from '../server/api-dialer.ts'
-import { ApiError, badRequest } from '../server/api-error.ts'
-import { engineUnreachable, Gateway } from '../server/gateway.ts'
-import { maxApiMinor, minorOf, requestedMinor, withoutVersion } from '../server/request-context.ts'
+import { withAbortTimeout } from './api-dialer.ts'
+import { ApiError, badRequest } from './api-error.ts'
+import { engineUnreachable, Gateway } from './gateway.ts'
+import { maxApiMinor, minorOf, requestedMinor, withoutVersion } from './request-context.ts'
 
 /** The engine's API range and ping headers. Versions are minor numbers: 41 is API 1.41. */
 export interface EngineStatus {

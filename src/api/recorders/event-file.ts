@@ -1,7 +1,7 @@
 import { join } from 'node:path'
 import * as z from 'zod'
 import type { Log } from '#mesh/base/log.ts'
-import { JsonLinesFile } from '../server/json-lines-file.ts'
+import { JsonLinesFile } from './json-lines-file.ts'
 import type { EventStore, StoredEvent } from './event-log.ts'
 
 const maxFileBytes = 4 * 1024 * 1024
