@@ -3,7 +3,7 @@
 import type { Command } from 'commander'
 import { createDaemonProgram } from '#meshd/config/command-line.ts'
 import { createProgram } from '#clients/meshctl/program.ts'
-import type { CliIo } from '#clients/meshctl/session.ts'
+import type { CliIo } from '#clients/meshctl/session/session.ts'
 
 /** The programs, with the section of the manual that each belongs to. */
 export const manSections = { meshd: 8, meshctl: 1 } as const

@@ -2,7 +2,7 @@
 import { createInterface, type Interface } from 'node:readline/promises'
 import { Writable } from 'node:stream'
 import { setTimeout as sleep } from 'node:timers/promises'
-import type { CliIo } from './session.ts'
+import type { CliIo } from './session/session.ts'
 import { runMeshctl } from './program.ts'
 
 const interrupt = new AbortController()

@@ -2,7 +2,7 @@
 
 import type { Command } from 'commander'
 import type { NameLister } from '#platform/completion/candidates.ts'
-import type { CliIo } from './session.ts'
+import type { CliIo } from './session/session.ts'
 
 /** The global flags that select the daemon. */
 const daemonFlags = ['--host', '--context']

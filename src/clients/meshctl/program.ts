@@ -1,11 +1,10 @@
 import { Command, CommanderError } from 'commander'
 import { productVersion } from '#platform/runtime/paths.ts'
-import { openClient, type ConnectionFlags } from './access/connection.ts'
-import type { LocalSession } from './access/contexts.ts'
-import { addConnectionFlags, addDockerAliases, firstWord } from './access/global-flags.ts'
-import { exitCodes, ExitStatus, formatError, toCommandError } from './command-error.ts'
+import { openClient, type ConnectionFlags, type LocalSession } from './session/connection.ts'
+import { addConnectionFlags, addDockerAliases, firstWord } from './global-flags.ts'
+import { exitCodes, ExitStatus, formatError, toCommandError } from './session/command-error.ts'
 import { nameLister } from './name-lister.ts'
-import type { CliIo, SessionAction, WithSession } from './session.ts'
+import type { CliIo, SessionAction, WithSession } from './session/session.ts'
 
 type AddCommands = (program: Command, withSession: WithSession, local: LocalSession) => void
 type CommandModule = readonly [names: readonly string[], load: () => Promise<AddCommands>]
@@ -20,11 +19,9 @@ const commandModules: readonly CommandModule[] = [
   [['swarm'], async () => (await import('./swarm/commands.ts')).addSwarmCommands],
   [['cluster'], async () => (await import('./cluster/commands.ts')).addClusterCommands],
   [['edge', 'route'], async () => (await import('./edge/commands.ts')).addEdgeCommands],
-  [['cert'], async () => (await import('./cert/cert.ts')).addCertCommands],
-  [
-    ['ingress', 'events', 'info'],
-    async () => (await import('./status/commands.ts')).addStatusCommands,
-  ],
+  [['cert'], async () => (await import('./cert/commands.ts')).addCertCommands],
+  [['ingress'], async () => (await import('./ingress/commands.ts')).addIngressCommands],
+  [['events', 'info'], async () => (await import('./system/commands.ts')).addSystemCommands],
   [
     ['exec', 'port-forward'],
     async () => (await import('./task-sessions/commands.ts')).addTaskSessionCommands,
@@ -32,13 +29,12 @@ const commandModules: readonly CommandModule[] = [
   // Completion needs all commands, which an unlisted name gets.
   [[], loadCompletion],
   [['import'], async () => (await import('./import/commands.ts')).addImportCommand],
-  [['dashboard'], async () => (await import('./dashboard/dashboard.ts')).addDashboardCommand],
+  [['dashboard'], async () => (await import('./dashboard/commands.ts')).addDashboardCommand],
   [['doctor', 'debug'], async () => (await import('./doctor/commands.ts')).addDoctorCommands],
   [['top'], async () => (await import('./top/commands.ts')).addTopCommand],
-  [
-    ['context', 'user', 'audit', 'version'],
-    async () => (await import('./access/commands.ts')).addAccessCommands,
-  ],
+  [['context'], async () => (await import('./context/commands.ts')).addContextCommands],
+  [['user', 'audit'], async () => (await import('./user/commands.ts')).addUserCommands],
+  [['version'], async () => (await import('./system/commands.ts')).addVersionCommand],
 ]
 
 /** Runs one meshctl command line, and resolves with its exit code. */

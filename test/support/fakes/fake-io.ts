@@ -1,7 +1,7 @@
 import { Readable, Writable } from 'node:stream'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { runMeshctl } from '#clients/meshctl/program.ts'
-import type { CliIo } from '#clients/meshctl/session.ts'
+import type { CliIo } from '#clients/meshctl/session/session.ts'
 
 /** The exit code and the output of a command. */
 export interface MeshctlResult {

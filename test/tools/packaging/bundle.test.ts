@@ -55,7 +55,7 @@ test('meshctl loads only the command that is called', () => {
   )
   assert.deepEqual([...new Set(libraries)].toSorted(), ['commander', 'split2'])
   const isCommand =
-    /^src\/(?:platform\/completion|clients\/(?:dashboard|compose|meshctl\/(?!access|flags|output)[^/]+))\//
+    /^src\/(?:platform\/completion|clients\/(?:dashboard|compose|meshctl\/(?!session|flags|output)[^/]+))\//
   assert.deepEqual(
     meshctlFilesWith('src/clients/meshctl/node/commands.ts').filter((file) => isCommand.test(file)),
     ['src/clients/meshctl/node/commands.ts', 'src/clients/meshctl/node/node.ts'],

@@ -1,56 +1,19 @@
 // `meshctl cert`.
 import { readFile } from 'node:fs/promises'
 import { text } from 'node:stream/consumers'
-import type { Command } from 'commander'
 import { parseAcmeJson } from '#model/formats/acme-json.ts'
 import type { CertificateReport } from '#model/certificates/certificate-report.ts'
-import { CommandError, exitCodes, fileError, toCommandError } from '../command-error.ts'
+import { CommandError, exitCodes, fileError, toCommandError } from '../session/command-error.ts'
 import { humanDuration, shortId } from '../output/format.ts'
 import { printListing, printObjects, type ListingOptions } from '../output/listing.ts'
-import { forEachItem, printWarnings, type Session, type WithSession } from '../session.ts'
-
-/** Adds `cert` and its subcommands. */
-export function addCertCommands(program: Command, withSession: WithSession): void {
-  const cert = program.command('cert').description('Manage the TLS certificates of the edge')
-  cert
-    .command('add <certificate> [key]')
-    .description('Add or replace your own certificate, from PEM files or one file with both')
-    .option('--default', 'Also serve it for names without a certificate')
-    .addHelpText('after', '\nExample:\n  meshctl cert add fullchain.pem privkey.pem')
-    .action(withSession(addCertificate))
-  cert
-    .command('import <acme.json>')
-    .description("Import the certificates of Traefik's acme.json; meshd then renews them")
-    .action(withSession(importCertificates))
-  cert
-    .command('ls')
-    .alias('list')
-    .description('List certificates and orders, with issuer, expiry and the last error')
-    .option('-q, --quiet', 'Print only IDs')
-    .option('--format <format>', "Output format: table, json, a Go template, or 'table TEMPLATE'")
-    .action(withSession(listCertificates))
-  cert
-    .command('inspect <certificate...>')
-    .description('Show details of certificates, by ID or name')
-    .option('-f, --format <format>', 'Output format: json, or a Go template')
-    .action(withSession(inspectCertificates))
-  cert
-    .command('renew <certificate...>')
-    .description('Order certificates now, also before they are due or after a failure')
-    .action(withSession(renewCertificates))
-  cert
-    .command('rm <certificate...>')
-    .alias('remove')
-    .description('Remove certificates (a name that a route requests is ordered again)')
-    .action(withSession(removeCertificates))
-}
+import { forEachItem, printWarnings, type Session } from '../session/session.ts'
 
 const readText = ({ io }: Session, file: string): Promise<string> =>
   (file === '-' ? text(io.input()) : readFile(file, 'utf8')).catch((error: unknown) => {
     throw fileError(`cannot read ${file}`, error)
   })
 
-async function addCertificate(
+export async function addCertificate(
   session: Session,
   chainFile: string,
   keyFile: string | undefined,
@@ -66,7 +29,7 @@ async function addCertificate(
 const decode = (base64: string): string => Buffer.from(base64, 'base64').toString()
 
 /** Traefik never removes an expired certificate from its file, so those are skipped, not errors. */
-async function importCertificates(session: Session, file: string): Promise<void> {
+export async function importCertificates(session: Session, file: string): Promise<void> {
   const { client, io } = session
   const entries = parseAcmeJson(await readText(session, file))
   if (entries === null) {
@@ -103,7 +66,10 @@ const columns = {
   Error: 'ERROR',
 }
 
-async function listCertificates({ client, io }: Session, flags: ListingOptions): Promise<void> {
+export async function listCertificates(
+  { client, io }: Session,
+  flags: ListingOptions,
+): Promise<void> {
   const reports = (await client.certificates()).filter(({ ID }) => !flags.quiet || ID !== '')
   const rows = reports.map((report) => ({
     fields: {
@@ -132,7 +98,7 @@ function relativeTime(time: string, nowMs: number): string {
   return aheadMs > 0 ? `in ${duration}` : `${duration} ago`
 }
 
-async function inspectCertificates(
+export async function inspectCertificates(
   session: Session,
   references: readonly string[],
   flags: { readonly format?: string },
@@ -148,7 +114,10 @@ async function inspectCertificates(
   }
 }
 
-async function renewCertificates(session: Session, references: readonly string[]): Promise<void> {
+export async function renewCertificates(
+  session: Session,
+  references: readonly string[],
+): Promise<void> {
   await forEachItem(references, session, async (reference) => {
     const result = await session.client.renewCertificate(reference)
     printWarnings(session, result)
@@ -156,7 +125,10 @@ async function renewCertificates(session: Session, references: readonly string[]
   })
 }
 
-async function removeCertificates(session: Session, references: readonly string[]): Promise<void> {
+export async function removeCertificates(
+  session: Session,
+  references: readonly string[],
+): Promise<void> {
   await forEachItem(references, session, async (reference) => {
     await session.client.removeCertificate(reference)
     session.io.out(`${reference}\n`)

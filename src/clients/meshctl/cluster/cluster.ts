@@ -1,20 +1,8 @@
 // The `cluster snapshot` commands.
 import { createHash } from 'node:crypto'
 import { readFile, rename, rm, writeFile } from 'node:fs/promises'
-import { CommandError, exitCodes, fileError } from '../command-error.ts'
-import type { Session } from '../session.ts'
-
-/** Appended to the help of `cluster snapshot restore`. */
-export const restoreHelp = `
-Restored: services, networks, secrets, configs, certificates, cluster settings,
-join tokens, and the labels and availability of nodes that are still members.
-Services and other objects that were created after the snapshot are removed.
-
-Not restored: membership and roles (nodes that left must join again), the
-cluster's CA, and the contents of volumes.
-
-The file is verified before anything is changed. A snapshot of another cluster
-needs --force and an empty cluster, which keeps its own ID, tokens and nodes.`
+import { CommandError, exitCodes, fileError } from '../session/command-error.ts'
+import type { Session } from '../session/session.ts'
 
 /**
  * `cluster snapshot save`. The file is written atomically, and only its owner can read it.

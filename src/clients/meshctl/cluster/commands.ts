@@ -1,8 +1,19 @@
 import type { Command } from 'commander'
-import { restoreHelp, restoreSnapshot, saveSnapshot } from './cluster.ts'
-import type { WithSession } from '../session.ts'
+import { restoreSnapshot, saveSnapshot } from './cluster.ts'
+import type { WithSession } from '../session/session.ts'
 
-/** Adds `cluster`. */
+const restoreHelp = `
+Restored: services, networks, secrets, configs, certificates, cluster settings,
+join tokens, and the labels and availability of nodes that are still members.
+Services and other objects that were created after the snapshot are removed.
+
+Not restored: membership and roles (nodes that left must join again), the
+cluster's CA, and the contents of volumes.
+
+The file is verified before anything is changed. A snapshot of another cluster
+needs --force and an empty cluster, which keeps its own ID, tokens and nodes.`
+
+/** Declares `cluster`. */
 export function addClusterCommands(program: Command, withSession: WithSession): void {
   const cluster = program.command('cluster').description('Back up and restore the cluster')
   const snapshot = cluster

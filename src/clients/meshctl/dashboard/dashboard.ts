@@ -1,9 +1,8 @@
 // `meshctl dashboard`. Its server is loaded only when the command runs.
 import { spawn } from 'node:child_process'
 import { once } from 'node:events'
-import type { Command } from 'commander'
-import { CommandError, exitCodes, invalidValue } from '../command-error.ts'
-import type { CliIo, Session, WithSession } from '../session.ts'
+import { CommandError, exitCodes, invalidValue } from '../session/command-error.ts'
+import type { CliIo, Session } from '../session/session.ts'
 
 interface DashboardFlags {
   readonly port?: string
@@ -11,18 +10,11 @@ interface DashboardFlags {
   readonly readOnly?: boolean
 }
 
-/** Declares `dashboard`. */
-export function addDashboardCommand(program: Command, withSession: WithSession): void {
-  program
-    .command('dashboard')
-    .description('Open the dashboard in a browser, and serve it until Ctrl-C')
-    .option('-p, --port <port>', 'Port on 127.0.0.1 (default: any free port)')
-    .option('--no-open', 'Only print the address')
-    .option('--read-only', 'Allow no scaling, restart or rollback, whatever your role')
-    .action(withSession(serveDashboard))
-}
-
-async function serveDashboard({ io, client }: Session, flags: DashboardFlags): Promise<void> {
+/** `dashboard`: serves it on 127.0.0.1 until Ctrl-C. */
+export async function serveDashboard(
+  { io, client }: Session,
+  flags: DashboardFlags,
+): Promise<void> {
   const { port = '0' } = flags
   if (!/^\d+$/.test(port) || Number(port) > 65_535) {
     throw invalidValue('--port', port, 'use a number up to 65535')

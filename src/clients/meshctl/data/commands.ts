@@ -8,11 +8,11 @@ import {
   rotateData,
   type DataSession,
 } from './data.ts'
-import { withWaitFlags } from '../service/service.ts'
+import { withWaitFlags } from '../rollout/wait.ts'
 import { collect, withInspectFlags, withListFlags } from '../flags/common-flags.ts'
-import type { WithSession } from '../session.ts'
+import type { WithSession } from '../session/session.ts'
 
-/** Adds `secret` and `config`. */
+/** Declares `secret` and `config`. */
 export function addDataCommands(program: Command, withSession: WithSession): void {
   for (const kind of dataKinds) addGroup(kind, program, withSession)
 }

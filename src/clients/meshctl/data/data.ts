@@ -3,13 +3,13 @@ import { createReadStream } from 'node:fs'
 import type { Readable } from 'node:stream'
 import type { ApiData } from '../../api-client/types.ts'
 import { maxDataBytes, type DataKind } from '#model/secrets/data-object.ts'
-import { CommandError, exitCodes, fileError, usageError } from '../command-error.ts'
+import { CommandError, exitCodes, fileError, usageError } from '../session/command-error.ts'
 import { parsePairs } from '../flags/value-parsers.ts'
 import { capitalize, humanDuration, labelLines } from '../output/format.ts'
 import { printListing, printObjects, type ListingOptions } from '../output/listing.ts'
-import { forEachItem, parseFilterFlags, type Session } from '../session.ts'
-import { converge } from '../service/converge.ts'
-import { waitOptions, type WaitFlags } from '../service/service.ts'
+import { forEachItem, parseFilterFlags, type Session } from '../session/session.ts'
+import { converge } from '../rollout/converge.ts'
+import { waitOptions, type WaitFlags } from '../rollout/wait.ts'
 
 /** A session for the commands of one kind. */
 export interface DataSession extends Session {

@@ -5,8 +5,8 @@ import { pack } from 'tar-stream'
 import type { NodeFiles } from '../../api-client/doctor-client.ts'
 import { countOf, type DoctorReport } from '#model/diagnosis/report.ts'
 import { productVersion } from '#platform/runtime/paths.ts'
-import { fileError, toCommandError } from '../command-error.ts'
-import type { Session } from '../session.ts'
+import { fileError, toCommandError } from '../session/command-error.ts'
+import type { Session } from '../session/session.ts'
 import { fetchReport, formatReport, printable } from './doctor.ts'
 
 /** The number of nodes that are read at the same time. */

@@ -1,5 +1,5 @@
 import { Option, type Command } from 'commander'
-import type { WithSession } from '../session.ts'
+import type { WithSession } from '../session/session.ts'
 import type { DoctorFlags } from './doctor.ts'
 
 const doctorHelp = `

@@ -1,8 +1,8 @@
 import { ClientError, isNotFound, isTransient } from '../../api-client/client-error.ts'
 import { countOf, type DoctorReport } from '#model/diagnosis/report.ts'
-import { CommandError, exitCodes, toCommandError } from '../command-error.ts'
+import { CommandError, exitCodes, toCommandError } from '../session/command-error.ts'
 import { formatTable } from '../output/format.ts'
-import type { Session } from '../session.ts'
+import type { Session } from '../session/session.ts'
 
 /** The flags of `doctor`. */
 export interface DoctorFlags {

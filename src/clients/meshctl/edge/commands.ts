@@ -1,19 +1,31 @@
-import type { Command } from 'commander'
-import {
-  applyDynamicFile,
-  disableEdge,
-  edgeOptions,
-  enableEdge,
-  inspectEdge,
-  listRoutes,
-} from './edge.ts'
-import { withListFlags, withOptions } from '../flags/common-flags.ts'
-import type { WithSession } from '../session.ts'
+import type { Command, Option } from 'commander'
+import { applyDynamicFile, disableEdge, enableEdge, inspectEdge, listRoutes } from './edge.ts'
+import { acmeOptions } from '../flags/acme-flags.ts'
+import { objectFormatHelp, withListFlags, withOptions } from '../flags/common-flags.ts'
+import { booleanOptions, repeatedOption, valueOption } from '../flags/flag-values.ts'
+import type { WithSession } from '../session/session.ts'
 
-/** Adds `edge` and `route`. */
+const enableOptions: readonly Option[] = [
+  ...acmeOptions,
+  ...booleanOptions('--redirect-https', 'Redirect every request on web to HTTPS'),
+  ...booleanOptions('--tls-default', 'Use TLS on websecure for routers without a tls label'),
+  ...booleanOptions('--exposed-by-default', 'Expose services without traefik.enable=true'),
+  ...booleanOptions('--insecure-skip-verify', 'Do not verify the certificates of HTTPS tasks'),
+  valueOption('--http-port <port>', 'Port of the entry point web (default 80)'),
+  valueOption('--https-port <port>', 'Port of the entry point websecure (default 443)'),
+  repeatedOption('--entrypoint <name=port[/udp]>', 'Add an entry point, or change its port'),
+  repeatedOption('--entrypoint-rm <name>', 'Remove an entry point'),
+  repeatedOption(
+    '--trust <cidr>',
+    'Accept client addresses from these proxies (none: from no proxy)',
+  ),
+  valueOption('--access-log <share>', 'Log requests: all, a share such as 1/100, or off'),
+]
+
+/** Declares `edge` and `route`. */
 export function addEdgeCommands(program: Command, withSession: WithSession): void {
   const edge = program.command('edge').description('Manage host routing and HTTPS')
-  withOptions(edge.command('enable'), edgeOptions)
+  withOptions(edge.command('enable'), enableOptions)
     .description('Open the entry points on every node, or change their settings')
     .addHelpText('after', '\nExample:\n  meshctl edge enable --acme-email ops@example.com')
     .action(withSession(enableEdge))
@@ -21,7 +33,7 @@ export function addEdgeCommands(program: Command, withSession: WithSession): voi
   edge
     .command('inspect')
     .description('Show the settings of the edge')
-    .option('-f, --format <format>', 'Output format: json, or a Go template')
+    .option('-f, --format <format>', objectFormatHelp)
     .action(withSession(inspectEdge))
   edge
     .command('apply <file>')

@@ -1,39 +1,20 @@
 // `meshctl edge` and `meshctl route`.
 import { readFile } from 'node:fs/promises'
 import { text } from 'node:stream/consumers'
-import type { Option } from 'commander'
 import type { JsonObject } from '#mesh/base/json.ts'
 import type { ApiRouter } from '../../api-client/types.ts'
 import { httpEntryPoint, httpsEntryPoint, type EntryPointSettings } from '#model/edge/settings.ts'
 import { isJsonObject } from '#model/json-equal.ts'
-import { fileError, invalidValue, usageError } from '../command-error.ts'
-import { acmeChangeOf, acmeOptions } from '../flags/acme-flags.ts'
-import { booleanOptions, FlagValues, repeatedOption, valueOption } from '../flags/flag-values.ts'
+import { fileError, invalidValue, usageError } from '../session/command-error.ts'
+import { acmeChangeOf } from '../flags/acme-flags.ts'
+import { FlagValues } from '../flags/flag-values.ts'
 import {
   printListing,
   printObjects,
   type ListingOptions,
   type ListingRow,
 } from '../output/listing.ts'
-import { parseFilterFlags, printWarnings, type Session } from '../session.ts'
-
-/** The flags of `edge enable`. */
-export const edgeOptions: readonly Option[] = [
-  ...acmeOptions,
-  ...booleanOptions('--redirect-https', 'Redirect every request on web to HTTPS'),
-  ...booleanOptions('--tls-default', 'Use TLS on websecure for routers without a tls label'),
-  ...booleanOptions('--exposed-by-default', 'Expose services without traefik.enable=true'),
-  ...booleanOptions('--insecure-skip-verify', 'Do not verify the certificates of HTTPS tasks'),
-  valueOption('--http-port <port>', 'Port of the entry point web (default 80)'),
-  valueOption('--https-port <port>', 'Port of the entry point websecure (default 443)'),
-  repeatedOption('--entrypoint <name=port[/udp]>', 'Add an entry point, or change its port'),
-  repeatedOption('--entrypoint-rm <name>', 'Remove an entry point'),
-  repeatedOption(
-    '--trust <cidr>',
-    'Accept client addresses from these proxies (none: from no proxy)',
-  ),
-  valueOption('--access-log <share>', 'Log requests: all, a share such as 1/100, or off'),
-]
+import { parseFilterFlags, printWarnings, type Session } from '../session/session.ts'
 
 const switches = {
   'redirect-https': 'RedirectHttps',

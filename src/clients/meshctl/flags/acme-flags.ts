@@ -7,7 +7,7 @@ import {
   dnsProviderNames,
   type AcmeDnsSettings,
 } from '#model/edge/acme-settings.ts'
-import { fileError, usageError } from '../command-error.ts'
+import { fileError, usageError } from '../session/command-error.ts'
 import { booleanOptions, repeatedOption, valueOption, type FlagValues } from './flag-values.ts'
 import { oneOf, parseDurationNs } from './value-parsers.ts'
 

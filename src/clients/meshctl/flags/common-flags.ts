@@ -3,6 +3,9 @@ import type { Command, Option } from 'commander'
 /** The help of `--format` for a listing. */
 export const listFormatHelp = "Output format: table, json, a Go template, or 'table TEMPLATE'"
 
+/** The help of `--format` for whole objects. */
+export const objectFormatHelp = 'Output format: json, or a Go template'
+
 /** The parser of a flag that may be repeated. */
 export const collect = (value: string, previous: readonly string[] = []): readonly string[] => [
   ...previous,
@@ -25,7 +28,7 @@ export const withPsFlags = (command: Command): Command =>
 /** Adds the flags of an `inspect` command. */
 export const withInspectFlags = (command: Command): Command =>
   command
-    .option('-f, --format <format>', 'Output format: json, or a Go template')
+    .option('-f, --format <format>', objectFormatHelp)
     .option('--pretty', 'Print a readable summary instead of JSON')
 
 /** Adds `options` to `command`, and returns it. */

@@ -2,7 +2,7 @@
 import { isIP } from 'node:net'
 import type { Ulimit } from '#model/container-spec.ts'
 import type { ServiceSpec } from '#model/docker.ts'
-import { invalidValue } from '../command-error.ts'
+import { invalidValue } from '../session/command-error.ts'
 import { capitalize } from '../output/format.ts'
 import { envFlags } from './env-flags.ts'
 import {

@@ -3,7 +3,7 @@ import type { MeshClient } from '../../api-client/mesh-client.ts'
 import type { ConfigReference, FileTarget, SecretReference } from '#model/container-spec.ts'
 import type { ServiceSpec } from '#model/docker.ts'
 import type { DataKind } from '#model/secrets/data-object.ts'
-import { CommandError, exitCodes, invalidValue } from '../command-error.ts'
+import { CommandError, exitCodes, invalidValue } from '../session/command-error.ts'
 import { containerPath, listFlag, withValue, type FlagSpec } from './flag-specs.ts'
 import { splitCsv } from './value-parsers.ts'
 

@@ -1,5 +1,5 @@
 import { readFileSync } from 'node:fs'
-import { invalidValue, fileError } from '../command-error.ts'
+import { invalidValue, fileError } from '../session/command-error.ts'
 import { containerPath, listFlag, valueAt, withValue, type FlagSpec } from './flag-specs.ts'
 import { repeatedOption, type FlagValues } from './flag-values.ts'
 

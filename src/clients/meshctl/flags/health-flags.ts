@@ -1,4 +1,4 @@
-import { usageError } from '../command-error.ts'
+import { usageError } from '../session/command-error.ts'
 import { containerPath, valueAt, valueFlags, withValue, type FlagSpec } from './flag-specs.ts'
 import { booleanOptions } from './flag-values.ts'
 import { parseCount, parseDurationNs } from './value-parsers.ts'

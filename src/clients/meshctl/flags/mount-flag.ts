@@ -1,6 +1,6 @@
 import { resolve } from 'node:path'
 import type { Mount } from '#model/container-spec.ts'
-import { invalidValue, usageError } from '../command-error.ts'
+import { invalidValue, usageError } from '../session/command-error.ts'
 import type { ListChange } from './flag-specs.ts'
 import { parseSizeBytes, splitCsv } from './value-parsers.ts'
 

@@ -2,7 +2,7 @@
 import { isNotFound } from '../../api-client/client-error.ts'
 import type { MeshClient } from '../../api-client/mesh-client.ts'
 import type { NetworkAttachmentConfig, ServiceSpec } from '#model/docker.ts'
-import { CommandError, exitCodes, invalidValue } from '../command-error.ts'
+import { CommandError, exitCodes, invalidValue } from '../session/command-error.ts'
 import { withValue, type FlagSpec } from './flag-specs.ts'
 import { repeatedOption, type FlagValues } from './flag-values.ts'
 import { parsePairs, splitCsv } from './value-parsers.ts'

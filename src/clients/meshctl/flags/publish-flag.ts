@@ -1,5 +1,5 @@
 import type { PortConfig } from '#model/docker.ts'
-import { invalidValue } from '../command-error.ts'
+import { invalidValue } from '../session/command-error.ts'
 import type { ListChange } from './flag-specs.ts'
 import { splitCsv } from './value-parsers.ts'
 

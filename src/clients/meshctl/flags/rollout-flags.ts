@@ -1,5 +1,5 @@
 import type { UpdateConfig } from '#model/docker.ts'
-import { invalidValue } from '../command-error.ts'
+import { invalidValue } from '../session/command-error.ts'
 import { valueFlags, type FlagParser, type FlagSpec } from './flag-specs.ts'
 import { oneOf, parseCount, parseDurationNs } from './value-parsers.ts'
 

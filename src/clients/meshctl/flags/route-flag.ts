@@ -1,5 +1,5 @@
 import { parseMeshRoutes, routeLabel, siteOf, type MeshRoute } from '#model/edge/mesh-route.ts'
-import { invalidValue } from '../command-error.ts'
+import { invalidValue } from '../session/command-error.ts'
 import { withValue, type FlagSpec } from './flag-specs.ts'
 import { repeatedOption } from './flag-values.ts'
 

@@ -2,7 +2,7 @@
 import type { GenericResource, ServiceMode } from '#model/docker.ts'
 import { scheduleLabel } from '#model/jobs/schedule.ts'
 import { withReplicas } from '#model/service.ts'
-import { invalidValue, usageError } from '../command-error.ts'
+import { invalidValue, usageError } from '../session/command-error.ts'
 import {
   listFlag,
   mapFlag,

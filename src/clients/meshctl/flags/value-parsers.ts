@@ -2,8 +2,8 @@
 // if the value is malformed.
 import { splitShellWords } from '#model/formats/shell-words.ts'
 import { parseByteSize, parseGoDuration } from '#model/formats/units.ts'
-import { invalidValue, usageError } from '../command-error.ts'
-import type { CliIo } from '../session.ts'
+import { invalidValue, usageError } from '../session/command-error.ts'
+import type { CliIo } from '../session/session.ts'
 
 /**
  * Parses a Go duration without a sign, such as `1m30s`, to nanoseconds.

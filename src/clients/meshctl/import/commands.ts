@@ -1,5 +1,5 @@
 import type { Command } from 'commander'
-import type { WithSession } from '../session.ts'
+import type { WithSession } from '../session/session.ts'
 import type { ImportFlags } from './import.ts'
 
 /** Declares `import`. Its code is loaded only when it runs. */

@@ -8,9 +8,9 @@ import { jsonEqual } from '#model/json-equal.ts'
 import { isStopped } from '#model/labels/mesh-labels.ts'
 import type { DataKind } from '#model/secrets/data-object.ts'
 import { referencesOf } from '#model/secrets/data-reference.ts'
-import { CommandError, exitCodes, toCommandError } from '../command-error.ts'
-import { registryLogin } from '../service/image-pin.ts'
-import { type Session } from '../session.ts'
+import { CommandError, exitCodes, toCommandError } from '../session/command-error.ts'
+import { registryLogin } from '../rollout/image-pin.ts'
+import { type Session } from '../session/session.ts'
 import {
   readSwarmState,
   saveSwarmState,

@@ -3,14 +3,14 @@ import { parseDaemonAddress } from '../../api-client/daemon-address.ts'
 import { HttpClient } from '../../api-client/http-client.ts'
 import type { ApiData, ApiNetwork, ApiNode, ApiService } from '../../api-client/types.ts'
 import type { NetworkSpec } from '#model/docker.ts'
-import { readCredentials } from '../access/connection.ts'
+import { readCredentials } from '../session/connection.ts'
 import {
   CommandError,
   exitCodes,
   fileError,
   invalidValue,
   toCommandError,
-} from '../command-error.ts'
+} from '../session/command-error.ts'
 
 /** A network as Docker's API lists it. */
 export type SwarmNetwork = ApiNetwork & Pick<NetworkSpec, 'ConfigFrom'>

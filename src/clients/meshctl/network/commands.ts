@@ -8,11 +8,11 @@ import {
   pruneNetworks,
   removeNetworks,
 } from './network.ts'
-import { collect, withListFlags, withOptions } from '../flags/common-flags.ts'
+import { collect, objectFormatHelp, withListFlags, withOptions } from '../flags/common-flags.ts'
 import { booleanOptions } from '../flags/flag-values.ts'
-import type { WithSession } from '../session.ts'
+import type { WithSession } from '../session/session.ts'
 
-/** Adds `network`. */
+/** Declares `network`. */
 export function addNetworkCommands(program: Command, withSession: WithSession): void {
   const network = program.command('network').description('Manage networks')
   withOptions(network.command('create <network>').description('Create a network'), [
@@ -45,7 +45,7 @@ export function addNetworkCommands(program: Command, withSession: WithSession): 
   network
     .command('inspect <network...>')
     .description('Show details of networks')
-    .option('-f, --format <format>', 'Output format: json, or a Go template')
+    .option('-f, --format <format>', objectFormatHelp)
     .option('-v, --verbose', 'Include the services and tasks of all nodes')
     .action(withSession(inspectNetworks))
   network

@@ -3,7 +3,7 @@ import { isInRanges, parseIpRange } from '#mesh/base/ip-address.ts'
 import { isNotFound } from '../../api-client/client-error.ts'
 import type { ApiNetwork } from '../../api-client/types.ts'
 import type { IpamConfig } from '#model/docker.ts'
-import { CommandError, exitCodes, invalidValue, usageError } from '../command-error.ts'
+import { CommandError, exitCodes, invalidValue, usageError } from '../session/command-error.ts'
 import { parsePairs } from '../flags/value-parsers.ts'
 import { shortId } from '../output/format.ts'
 import {
@@ -12,7 +12,7 @@ import {
   type ListingOptions,
   type ListingRow,
 } from '../output/listing.ts'
-import { forEachItem, parseFilterFlags, printWarnings, type Session } from '../session.ts'
+import { forEachItem, parseFilterFlags, printWarnings, type Session } from '../session/session.ts'
 
 interface CreateFlags {
   readonly driver?: string

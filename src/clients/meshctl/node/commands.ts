@@ -8,9 +8,9 @@ import {
   updateNode,
 } from './node.ts'
 import { collect, withInspectFlags, withListFlags, withPsFlags } from '../flags/common-flags.ts'
-import type { WithSession } from '../session.ts'
+import type { WithSession } from '../session/session.ts'
 
-/** Adds `node`. */
+/** Declares `node`. */
 export function addNodeCommands(program: Command, withSession: WithSession): void {
   const node = program.command('node').description('Manage nodes')
   withListFlags(node.command('ls').description('List nodes')).action(withSession(listNodes))

@@ -11,7 +11,7 @@ import {
   type ListingRow,
 } from '../output/listing.ts'
 import { printTasks, type TaskListingOptions } from '../output/task-listing.ts'
-import { forEachItem, nodeName, parseFilterFlags, type Session } from '../session.ts'
+import { forEachItem, nodeName, parseFilterFlags, type Session } from '../session/session.ts'
 
 const columns = {
   ID: 'ID',

@@ -1,5 +1,5 @@
 import { parseTemplate } from './template.ts'
-import type { CliIo } from '../session.ts'
+import type { CliIo } from '../session/session.ts'
 import { formatTable } from './format.ts'
 
 /** The values of a row by Docker's template names, such as `CurrentState`. */

@@ -1,6 +1,6 @@
 import type { ApiTask } from '../../api-client/types.ts'
 import { truncate } from './format.ts'
-import type { CliIo } from '../session.ts'
+import type { CliIo } from '../session/session.ts'
 import type { ServiceProgress } from './progress.ts'
 import { taskName } from './task-listing.ts'
 

@@ -1,7 +1,7 @@
 import type { ApiNode, ApiService } from '../../api-client/types.ts'
 import { parseMeshRoutes, routeLabel } from '#model/edge/mesh-route.ts'
 import { httpsPortOf } from '#model/edge/settings.ts'
-import { nodeName, type Session } from '../session.ts'
+import { nodeName, type Session } from '../session/session.ts'
 
 const maxUrls = 10
 

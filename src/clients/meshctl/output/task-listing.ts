@@ -1,7 +1,7 @@
 import type { ApiTask } from '../../api-client/types.ts'
 import { capitalize, humanDuration, shortId, shortImage, truncate } from './format.ts'
 import { printListing, type ListingOptions, type ListingRow } from './listing.ts'
-import { nodeName, type Session } from '../session.ts'
+import { nodeName, type Session } from '../session/session.ts'
 
 /** The flags of `service ps` and `node ps`. */
 export interface TaskListingOptions extends ListingOptions {

@@ -6,7 +6,7 @@ import {
   TemplateError,
   type TemplateFunction,
 } from '#model/formats/go-template.ts'
-import { usageError } from '../command-error.ts'
+import { usageError } from '../session/command-error.ts'
 
 /** A parsed `--format` value. */
 export interface Template {

@@ -1,5 +1,6 @@
 import type { Command } from 'commander'
-import { imageOptions } from './image-pin.ts'
+import { imageOptions } from '../rollout/image-pin.ts'
+import { withWaitFlags } from '../rollout/wait.ts'
 import { showLogs } from './logs.ts'
 import {
   createService,
@@ -10,16 +11,18 @@ import {
   rollBackService,
   runJob,
   scaleServices,
-  updateOptions,
   updateService,
-  withWaitFlags,
 } from './service.ts'
 import { setServicesState } from './start-stop.ts'
 import { withInspectFlags, withListFlags, withOptions, withPsFlags } from '../flags/common-flags.ts'
+import { booleanOptions } from '../flags/flag-values.ts'
 import { withSpecFlags } from '../flags/service-spec.ts'
-import type { WithSession } from '../session.ts'
+import type { WithSession } from '../session/session.ts'
 
-/** Adds `service`. */
+/** The flags that only `service update` has and that do not change a field of the spec. */
+const updateOptions = booleanOptions('--rollback', 'Revert to the previous spec')
+
+/** Declares `service`. */
 export function addServiceCommands(program: Command, withSession: WithSession): void {
   const service = program.command('service').description('Manage services')
   service.enablePositionalOptions()

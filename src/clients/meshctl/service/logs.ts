@@ -1,10 +1,10 @@
 import { StringDecoder } from 'node:string_decoder'
 import { isNotFound } from '../../api-client/client-error.ts'
 import type { LogSubject } from '../../api-client/types.ts'
-import { CommandError, exitCodes, invalidValue, usageError } from '../command-error.ts'
+import { CommandError, exitCodes, invalidValue, usageError } from '../session/command-error.ts'
 import { parseTimestamp } from '../flags/value-parsers.ts'
 import { shortId } from '../output/format.ts'
-import { nodeName, type Session } from '../session.ts'
+import { nodeName, type Session } from '../session/session.ts'
 
 interface LogFlags {
   readonly follow?: boolean

@@ -1,17 +1,15 @@
 // The `service` commands, except for `logs`.
-import type { Command, Option } from 'commander'
 import { isNotFound, retryOutOfSequence } from '../../api-client/client-error.ts'
 import type { ApiService, ApiTask, WriteResult } from '../../api-client/types.ts'
 import type { PortConfig } from '#model/docker.ts'
 import { isStopped } from '#model/labels/mesh-labels.ts'
 import { modeView, withReplicas } from '#model/service.ts'
-import { CommandError, exitCodes, invalidValue, usageError } from '../command-error.ts'
-import { withOptions } from '../flags/common-flags.ts'
+import { CommandError, exitCodes, invalidValue, usageError } from '../session/command-error.ts'
 import { resolveData } from '../flags/data-flags.ts'
-import { booleanOptions, FlagValues, valueOption } from '../flags/flag-values.ts'
+import { FlagValues } from '../flags/flag-values.ts'
 import { changeNetworks } from '../flags/network-flags.ts'
 import { applyFlags, buildSpec } from '../flags/service-spec.ts'
-import { parseCount, parseDurationNs } from '../flags/value-parsers.ts'
+import { parseCount } from '../flags/value-parsers.ts'
 import { shortId, shortImage } from '../output/format.ts'
 import { jobSummary } from '../output/job-status.ts'
 import {
@@ -23,35 +21,10 @@ import {
 import { prettyService, waitingLines } from '../output/service-pretty.ts'
 import { unboundPortLines } from '../output/service-urls.ts'
 import { printTasks, type TaskListingOptions } from '../output/task-listing.ts'
-import { forEachItem, parseFilterFlags, printWarnings, type Session } from '../session.ts'
-import { converge, type WaitOptions } from './converge.ts'
-import { pinImage } from './image-pin.ts'
-
-/** The values of `waitFlagOptions`. */
-export interface WaitFlags {
-  readonly detach?: boolean
-  readonly quiet?: boolean
-  readonly timeout?: string
-}
-
-/** The flags of the commands that wait for a service to converge. */
-export const waitFlagOptions: readonly Option[] = [
-  ...booleanOptions('-d, --detach', 'Return without waiting for the service to converge'),
-  ...booleanOptions('-q, --quiet', 'Do not print progress while waiting'),
-  valueOption(
-    '--timeout <duration>',
-    'Maximum time to wait (default 10m, or 60s if no task can be placed)',
-  ),
-]
-
-/** Adds `waitFlagOptions` to a command. */
-export const withWaitFlags = (command: Command): Command => withOptions(command, waitFlagOptions)
-
-/** @throws CommandError (usage) if the timeout is malformed. */
-export const waitOptions = ({ quiet, timeout }: WaitFlags): WaitOptions => ({
-  isQuiet: quiet === true,
-  timeoutMs: timeout === undefined ? null : parseDurationNs('--timeout', timeout) / 1e6,
-})
+import { forEachItem, parseFilterFlags, printWarnings, type Session } from '../session/session.ts'
+import { converge } from '../rollout/converge.ts'
+import { waitOptions, type WaitFlags } from '../rollout/wait.ts'
+import { pinImage } from '../rollout/image-pin.ts'
 
 /** `service create`. */
 export async function createService(
@@ -240,9 +213,6 @@ export async function removeServices(session: Session, names: readonly string[])
     session.io.out(`${name}\n`)
   })
 }
-
-/** The flags that only `service update` has and that do not change a field of the spec. */
-export const updateOptions = booleanOptions('--rollback', 'Revert to the previous spec')
 
 /** The flags that may be combined with `--rollback`. */
 const nonSpecFlags: ReadonlySet<string> = new Set([

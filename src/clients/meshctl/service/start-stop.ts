@@ -1,16 +1,14 @@
-// `service start|stop` and `stack start|stop`, which remove and set the label `mesh.stopped`.
+// `service start|stop`, which remove and set the label `mesh.stopped`.
 import { retryOutOfSequence } from '../../api-client/client-error.ts'
-import { isJob, scheduleOf } from '#model/jobs/job.ts'
 import { isStopped, stoppedLabel } from '#model/labels/mesh-labels.ts'
-import { forEachItem, printWarnings, type Session } from '../session.ts'
-import { converge } from './converge.ts'
-import { findService, waitOptions, type WaitFlags } from './service.ts'
-
-type Action = 'start' | 'stop'
+import { forEachItem, printWarnings, type Session } from '../session/session.ts'
+import { converge } from '../rollout/converge.ts'
+import { waitOptions, type WaitFlags } from '../rollout/wait.ts'
+import { findService } from './service.ts'
 
 /** Starts or stops all services, and then waits for them unless `--detach` is set. */
 export async function setServicesState(
-  action: Action,
+  action: 'start' | 'stop',
   session: Session,
   names: readonly string[],
   flags: WaitFlags,
@@ -33,26 +31,4 @@ export async function setServicesState(
     }),
   )
   if (flags.detach !== true) await forEachItem(ids, session, (id) => converge(session, id, options))
-}
-
-/** Starting a job without a schedule would run it again, so such a job is left as it is. */
-export async function setStacksState(
-  action: Action,
-  session: Session,
-  stacks: readonly string[],
-  flags: WaitFlags,
-): Promise<void> {
-  const { servicesOfStack } = await import('../stack/stacks.ts')
-  const names: string[] = []
-  for (const stack of stacks) {
-    for (const { Spec } of await servicesOfStack(session, stack)) {
-      const isSkipped = action === 'start' && isJob(Spec.Mode) && scheduleOf(Spec) === null
-      if (!isSkipped) names.push(Spec.Name)
-      else if (isStopped(Spec.Labels))
-        session.io.err(
-          `job ${Spec.Name} stays stopped; \`meshctl service start ${Spec.Name}\` runs it\n`,
-        )
-    }
-  }
-  await setServicesState(action, session, names, flags)
 }

@@ -1,17 +1,10 @@
 import type { Command, Option } from 'commander'
-import { waitFlagOptions, withWaitFlags } from '../service/service.ts'
-import { setStacksState } from '../service/start-stop.ts'
+import { waitFlagOptions, withWaitFlags } from '../rollout/wait.ts'
 import { listFormatHelp, withListFlags, withOptions, withPsFlags } from '../flags/common-flags.ts'
-import {
-  configOptions,
-  deployOptions,
-  fileOptions,
-  planOptions,
-  removeOptions,
-} from '../flags/stack-flags.ts'
-import type { SessionAction, WithSession } from '../session.ts'
+import { configOptions, deployOptions, fileOptions, planOptions, removeOptions } from './flags.ts'
+import type { SessionAction, WithSession } from '../session/session.ts'
 
-/** Adds `stack`. Most actions are imported on demand, because the Compose parser is large. */
+/** Declares `stack`. Its actions are imported on demand, because the Compose parser is large. */
 export function addStackCommands(program: Command, withSession: WithSession): void {
   const stack = program.command('stack').description('Deploy Compose files')
   const lazy = <Rest extends unknown[]>(load: () => Promise<SessionAction<Rest>>) =>
@@ -49,10 +42,10 @@ export function addStackCommands(program: Command, withSession: WithSession): vo
   )
   withWaitFlags(stack.command('start <stack...>'))
     .description('Start stacks that were stopped or imported')
-    .action(withSession(setStacksState.bind(null, 'start')))
+    .action(lazy(async () => (await import('./stacks.ts')).setStacksState.bind(null, 'start')))
   withWaitFlags(stack.command('stop <stack...>'))
     .description('Remove the tasks of stacks, and keep their services')
-    .action(withSession(setStacksState.bind(null, 'stop')))
+    .action(lazy(async () => (await import('./stacks.ts')).setStacksState.bind(null, 'stop')))
   withOptions(stack.command('rm <stack...>'), removeOptions)
     .aliases(['remove', 'down'])
     .description('Remove the services, networks, secrets and configs of stacks')

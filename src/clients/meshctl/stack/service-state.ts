@@ -1,9 +1,9 @@
 // How far one service of a stack has come, from one poll.
 import type { ApiService, ApiTask } from '../../api-client/types.ts'
 import { taskStates } from '#model/docker.ts'
-import { CommandError, exitCodes } from '../command-error.ts'
-import { pausedError, restartError, rolledBackError } from '../service/converge.ts'
-import { isFirstAttemptRunning, jobFailure } from '../service/job.ts'
+import { CommandError, exitCodes } from '../session/command-error.ts'
+import { pausedError, restartError, rolledBackError } from '../rollout/converge.ts'
+import { isFirstAttemptRunning, jobFailure } from '../rollout/job.ts'
 import { jobProgressOf, progressOf } from '../output/progress.ts'
 
 /** The state of a service that was submitted. */

@@ -6,10 +6,10 @@ import { loadProject } from '../../compose/load.ts'
 import { printProject, type ComposeProject, type ReadFile } from '../../compose/project.ts'
 import { toStack, type Stack } from '../../compose/stack/stack.ts'
 import { Diagnostics, formatDiagnostic } from '../../compose/syntax/diagnostics.ts'
-import { CommandError, exitCodes, toCommandError, usageError } from '../command-error.ts'
+import { CommandError, exitCodes, toCommandError, usageError } from '../session/command-error.ts'
 import { FlagValues } from '../flags/flag-values.ts'
 import { oneOf } from '../flags/value-parsers.ts'
-import type { CliIo, Session } from '../session.ts'
+import type { CliIo, Session } from '../session/session.ts'
 
 /** `stack config`. It needs no daemon. */
 export async function showConfig(

@@ -1,15 +1,19 @@
-// `stack ls`, `ps`, `services` and `rm`. A stack is the set of objects that have its label.
+// `stack ls`, `ps`, `services`, `start`, `stop` and `rm`. A stack is the objects with its label.
 import { isTransient } from '../../api-client/client-error.ts'
 import type { ApiService, ListFilters } from '../../api-client/types.ts'
 import { namespaceLabel } from '#model/service.ts'
 import { taskStates } from '#model/docker.ts'
+import { isJob, scheduleOf } from '#model/jobs/job.ts'
+import { isStopped } from '#model/labels/mesh-labels.ts'
 import { dataKinds } from '#model/secrets/data-object.ts'
-import { CommandError, exitCodes } from '../command-error.ts'
-import { defaultTimeoutFor } from '../service/converge.ts'
-import { listServices, listServiceTasks, waitOptions, type WaitFlags } from '../service/service.ts'
+import { CommandError, exitCodes } from '../session/command-error.ts'
+import { defaultTimeoutFor } from '../rollout/converge.ts'
+import { waitOptions, type WaitFlags } from '../rollout/wait.ts'
+import { listServices, listServiceTasks } from '../service/service.ts'
+import { setServicesState } from '../service/start-stop.ts'
 import { printListing, type ListingOptions } from '../output/listing.ts'
 import type { TaskListingOptions } from '../output/task-listing.ts'
-import { forEachItem, type Session } from '../session.ts'
+import { forEachItem, type Session } from '../session/session.ts'
 
 const filterFor = (stack: string): ListFilters => ({ label: [`${namespaceLabel}=${stack}`] })
 
@@ -30,7 +34,7 @@ export async function listStacks({ client, io }: Session, flags: ListingOptions)
 }
 
 /** @throws CommandError (not found) if the stack has no service. */
-export async function servicesOfStack({ client }: Session, stack: string): Promise<ApiService[]> {
+async function servicesOfStack({ client }: Session, stack: string): Promise<ApiService[]> {
   const services = await client.services(filterFor(stack))
   if (services.length === 0) throw noSuchStack(stack)
   return services
@@ -55,6 +59,27 @@ export async function listStackTasks(
 ): Promise<void> {
   const ids = (await servicesOfStack(session, stack)).map(({ ID }) => ID)
   await listServiceTasks(session, ids, flags)
+}
+
+/** `stack start|stop`. A job without a schedule is not started, because it would run again. */
+export async function setStacksState(
+  action: 'start' | 'stop',
+  session: Session,
+  stacks: readonly string[],
+  flags: WaitFlags,
+): Promise<void> {
+  const names: string[] = []
+  for (const stack of stacks) {
+    for (const { Spec } of await servicesOfStack(session, stack)) {
+      const isSkipped = action === 'start' && isJob(Spec.Mode) && scheduleOf(Spec) === null
+      if (!isSkipped) names.push(Spec.Name)
+      else if (isStopped(Spec.Labels))
+        session.io.err(
+          `job ${Spec.Name} stays stopped; \`meshctl service start ${Spec.Name}\` runs it\n`,
+        )
+    }
+  }
+  await setServicesState(action, session, names, flags)
 }
 
 /** `stack rm`. As in Swarm, volumes stay. */

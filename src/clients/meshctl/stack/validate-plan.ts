@@ -4,7 +4,7 @@ import { positionOfError } from '../../compose/stack/error-position.ts'
 import type { StackPlan } from '../../compose/stack/plan.ts'
 import { Diagnostics, type SourcePosition } from '../../compose/syntax/diagnostics.ts'
 import type { ServiceSpec } from '#model/docker.ts'
-import type { Session } from '../session.ts'
+import type { Session } from '../session/session.ts'
 import { orFail } from './stack-files.ts'
 
 /**

@@ -1,5 +1,6 @@
-import type { Command } from 'commander'
-import { addSwarmSettingCommands, withCaOptions } from './swarm-settings.ts'
+import { Option, type Command } from 'commander'
+import { collect } from '../flags/common-flags.ts'
+import { initSwarm, joinSwarm, updateSwarm } from './swarm-settings.ts'
 import {
   leaveSwarm,
   rotateGossipKey,
@@ -8,12 +9,27 @@ import {
   showUnlockKey,
   unlock,
 } from './swarm.ts'
-import type { WithSession } from '../session.ts'
+import type { WithSession } from '../session/session.ts'
 
-/** Adds `swarm`. */
+/** Declares `swarm`. */
 export function addSwarmCommands(program: Command, withSession: WithSession): void {
   const swarm = program.command('swarm').description('Manage membership, keys and certificates')
-  addSwarmSettingCommands(swarm, withSession)
+  const init = swarm.command('init').description('Create a swarm, with this node as its manager')
+  withSpecOptions(withJoinOptions(init))
+    .option('--data-path-port <port>', 'TCP port for service traffic between nodes (default: 4789)')
+    .option('--default-addr-pool <cidr>', 'Address pool for overlay networks (repeatable)', collect)
+    .option(
+      '--default-addr-pool-mask-length <bits>',
+      'Subnet size within --default-addr-pool (default: 24)',
+    )
+    .option('--force-new-cluster', 'Recover from a lost quorum: continue as the only manager')
+    .action(withSession(initSwarm))
+  withJoinOptions(swarm.command('join <host:port>').description('Join a swarm through a manager'))
+    .requiredOption('--token <token>', 'Join token; it decides whether this node becomes a manager')
+    .action(withSession(joinSwarm))
+  withSpecOptions(swarm.command('update').description('Change swarm settings')).action(
+    withSession(updateSwarm),
+  )
   swarm
     .command('join-token <role>')
     .description('Print the command that joins a node as a manager or worker')
@@ -51,3 +67,33 @@ export function addSwarmCommands(program: Command, withSession: WithSession): vo
     .option('-f, --force', 'Leave even if this node is a manager')
     .action(withSession(leaveSwarm))
 }
+
+const withJoinOptions = (command: Command): Command =>
+  command
+    .option('--advertise-addr <ip|interface[:port]>', 'Address at which other nodes reach this one')
+    .option('--listen-addr <ip|interface[:port]>', 'Address to listen on (default: 0.0.0.0:2377)')
+    .option('--data-path-addr <ip|interface>', 'Address for service traffic between nodes')
+    .option('--availability <active|pause|drain>', 'Whether the node accepts tasks')
+
+const withCaOptions = (command: Command): Command =>
+  command
+    .option('--cert-expiry <duration>', 'Validity period of node certificates (at first: 2160h)')
+    .option(
+      '--external-ca <spec>',
+      'Server that signs node certificates: protocol=cfssl,url=URL[,cacert=FILE] (repeatable)',
+      collect,
+    )
+
+const switchOption = (flag: string, help: string): Option =>
+  new Option(`${flag} [bool]`, `${help}: true or false`).preset('true')
+
+const withSpecOptions = (command: Command): Command =>
+  withCaOptions(command)
+    .addOption(switchOption('--autolock', 'Require an unlock key when a manager restarts'))
+    .addOption(
+      switchOption('--allow-privileged', 'Let services use devices, GPUs and privileged mode'),
+    )
+    .option('--task-history-limit <n>', 'Tasks kept per replica; negative keeps all (at first: 5)')
+    .option('--dispatcher-heartbeat <duration>', 'Stored for compatibility; it has no effect')
+    .option('--max-snapshots <n>', 'Stored for compatibility; it has no effect')
+    .option('--snapshot-interval <n>', 'Stored for compatibility; it has no effect')

@@ -1,13 +1,11 @@
 // `swarm init`, `join` and `update`, and the flags that change the swarm's spec.
 import { readFile } from 'node:fs/promises'
-import { Option, type Command } from 'commander'
 import { retryOutOfSequence } from '../../api-client/client-error.ts'
 import type { ApiSwarm } from '../../api-client/types.ts'
 import { allowPrivilegedLabel } from '#model/labels/container-options.ts'
-import { fileError, invalidValue, usageError } from '../command-error.ts'
-import { collect } from '../flags/common-flags.ts'
+import { fileError, invalidValue, usageError } from '../session/command-error.ts'
 import { oneOf, parseCount, parseDurationNs, parsePairs, splitCsv } from '../flags/value-parsers.ts'
-import { type Session, type WithSession } from '../session.ts'
+import type { Session } from '../session/session.ts'
 
 type Spec = ApiSwarm['Spec']
 
@@ -40,58 +38,8 @@ interface InitFlags extends JoinFlags, SpecFlags {
   readonly forceNewCluster?: boolean
 }
 
-/** Adds `init`, `join` and `update` to the `swarm` command. */
-export function addSwarmSettingCommands(swarm: Command, withSession: WithSession): void {
-  const init = swarm.command('init').description('Create a swarm, with this node as its manager')
-  withSpecOptions(withEntryOptions(init))
-    .option('--data-path-port <port>', 'TCP port for service traffic between nodes (default: 4789)')
-    .option('--default-addr-pool <cidr>', 'Address pool for overlay networks (repeatable)', collect)
-    .option(
-      '--default-addr-pool-mask-length <bits>',
-      'Subnet size within --default-addr-pool (default: 24)',
-    )
-    .option('--force-new-cluster', 'Recover from a lost quorum: continue as the only manager')
-    .action(withSession(initSwarm))
-  withEntryOptions(swarm.command('join <host:port>').description('Join a swarm through a manager'))
-    .requiredOption('--token <token>', 'Join token; it decides whether this node becomes a manager')
-    .action(withSession(joinSwarm))
-  withSpecOptions(swarm.command('update').description('Change swarm settings')).action(
-    withSession(updateSwarm),
-  )
-}
-
-const withEntryOptions = (command: Command): Command =>
-  command
-    .option('--advertise-addr <ip|interface[:port]>', 'Address at which other nodes reach this one')
-    .option('--listen-addr <ip|interface[:port]>', 'Address to listen on (default: 0.0.0.0:2377)')
-    .option('--data-path-addr <ip|interface>', 'Address for service traffic between nodes')
-    .option('--availability <active|pause|drain>', 'Whether the node accepts tasks')
-
-/** Adds the options of `CaSettingFlags`. */
-export const withCaOptions = (command: Command): Command =>
-  command
-    .option('--cert-expiry <duration>', 'Validity period of node certificates (at first: 2160h)')
-    .option(
-      '--external-ca <spec>',
-      'Server that signs node certificates: protocol=cfssl,url=URL[,cacert=FILE] (repeatable)',
-      collect,
-    )
-
-const switchOption = (flag: string, help: string): Option =>
-  new Option(`${flag} [bool]`, `${help}: true or false`).preset('true')
-
-const withSpecOptions = (command: Command): Command =>
-  withCaOptions(command)
-    .addOption(switchOption('--autolock', 'Require an unlock key when a manager restarts'))
-    .addOption(
-      switchOption('--allow-privileged', 'Let services use devices, GPUs and privileged mode'),
-    )
-    .option('--task-history-limit <n>', 'Tasks kept per replica; negative keeps all (at first: 5)')
-    .option('--dispatcher-heartbeat <duration>', 'Stored for compatibility; it has no effect')
-    .option('--max-snapshots <n>', 'Stored for compatibility; it has no effect')
-    .option('--snapshot-interval <n>', 'Stored for compatibility; it has no effect')
-
-async function initSwarm(session: Session, flags: InitFlags): Promise<void> {
+/** `swarm init`. */
+export async function initSwarm(session: Session, flags: InitFlags): Promise<void> {
   const { client, io } = session
   const { dataPathPort = '0', defaultAddrPool = [], defaultAddrPoolMaskLength: maskLength } = flags
   if (maskLength !== undefined && defaultAddrPool.length === 0) {
@@ -117,7 +65,8 @@ async function initSwarm(session: Session, flags: InitFlags): Promise<void> {
   if (key !== '') io.out(`\n${describeUnlockKey(key)}`)
 }
 
-async function joinSwarm(
+/** `swarm join`. */
+export async function joinSwarm(
   { client, io }: Session,
   manager: string,
   flags: JoinFlags & { readonly token: string },
@@ -137,7 +86,7 @@ const entryFields = (flags: JoinFlags): object => ({
 })
 
 /** @throws CommandError (usage) if no flag is given. */
-async function updateSwarm({ client, io }: Session, flags: SpecFlags): Promise<void> {
+export async function updateSwarm({ client, io }: Session, flags: SpecFlags): Promise<void> {
   if (Object.keys(flags).length === 0) {
     throw usageError('nothing to change', 'add a flag; `meshctl swarm update --help` lists them')
   }

@@ -1,10 +1,7 @@
-// The `swarm` commands and `info`.
+// The `swarm` commands for tokens, keys and the CA, and `swarm leave`.
 import { retryOutOfSequence } from '../../api-client/client-error.ts'
-import type { ApiInfo } from '../../api-client/types.ts'
-import { CommandError, exitCodes, invalidValue, usageError } from '../command-error.ts'
-import { humanBytes } from '../output/format.ts'
-import { printObjects } from '../output/listing.ts'
-import { type Session } from '../session.ts'
+import { CommandError, exitCodes, invalidValue, usageError } from '../session/command-error.ts'
+import { type Session } from '../session/session.ts'
 import {
   applySpecFlags,
   describeUnlockKey,
@@ -50,44 +47,6 @@ export async function leaveSwarm(
 ): Promise<void> {
   await client.leaveSwarm(flags.force === true)
   io.out('Node left the swarm.\n')
-}
-
-/** `info`. */
-export async function showInfo(
-  session: Session,
-  flags: { readonly format?: string },
-): Promise<void> {
-  const info = await session.client.info()
-  if (flags.format !== undefined) return printObjects(session.io, [info], { format: flags.format })
-  session.io.out(prettyInfo(info))
-}
-
-function prettyInfo(info: ApiInfo): string {
-  const { Swarm: swarm, Mesh: mesh } = info
-  const membership = [
-    ` Is Manager: ${swarm.ControlAvailable}`,
-    ...(swarm.Cluster === undefined ? [] : [` ClusterID: ${swarm.Cluster.ID}`]),
-    ` Managers: ${swarm.Managers}`,
-    ` Nodes: ${swarm.Nodes}`,
-    ` Leader: ${mesh?.Leader ?? 'none known'}`,
-    ` Node Address: ${swarm.NodeAddr}`,
-    ' Manager Addresses:',
-    ...swarm.RemoteManagers.map(({ Addr }) => `  ${Addr}`),
-  ]
-  const lines = [
-    `Name: ${info.Name}`,
-    `Node ID: ${swarm.NodeID}`,
-    `Server Version: ${mesh?.Version ?? info.ServerVersion}`,
-    `Runtime: ${mesh?.Runtime ?? ''}`,
-    `Tasks: ${mesh?.Tasks ?? 0} (${mesh?.TasksRunning ?? 0} running)`,
-    `Operating System: ${info.OperatingSystem}`,
-    `Architecture: ${info.Architecture}`,
-    `CPUs: ${info.NCPU}`,
-    `Total Memory: ${humanBytes(info.MemTotal)}`,
-    `Swarm: ${swarm.LocalNodeState}`,
-    ...(swarm.LocalNodeState === 'active' ? membership : []),
-  ]
-  return `${lines.join('\n')}\n`
 }
 
 /**

@@ -1,12 +1,12 @@
 import type { Command } from 'commander'
-import { usageError } from '../command-error.ts'
+import { usageError } from '../session/command-error.ts'
 import { repeatedOption } from '../flags/flag-values.ts'
-import type { WithSession } from '../session.ts'
+import type { WithSession } from '../session/session.ts'
 
 const targetHelp = `
 The task is chosen by SERVICE (its lowest running slot), SERVICE.SLOT, SERVICE.NODE or a task ID.`
 
-/** Adds `exec` and `port-forward`. */
+/** Declares `exec` and `port-forward`. */
 export function addTaskSessionCommands(program: Command, withSession: WithSession): void {
   const exec = program
     .command('exec <service|task> <command...>')

@@ -2,9 +2,9 @@ import { ReadStream, WriteStream } from 'node:tty'
 import { findRunningTask, TaskSession } from '../../api-client/task-session.ts'
 import { systemClock } from '#platform/runtime/system-clock.ts'
 import type { TerminalSize } from '#wire/task-session/protocol.ts'
-import { ExitStatus, usageError } from '../command-error.ts'
+import { ExitStatus, usageError } from '../session/command-error.ts'
 import { resolveEntry } from '../flags/env-flags.ts'
-import type { Session } from '../session.ts'
+import type { Session } from '../session/session.ts'
 
 interface ExecFlags {
   readonly interactive?: boolean

@@ -8,8 +8,8 @@ import { findRunningTask, TaskSession } from '../../api-client/task-session.ts'
 import { systemClock } from '#platform/runtime/system-clock.ts'
 import { joinStream } from '#wire/task-session/link.ts'
 import { maxSessionStreams, notRunningCode } from '#wire/task-session/protocol.ts'
-import { CommandError, exitCodes, invalidValue, toCommandError } from '../command-error.ts'
-import type { Session } from '../session.ts'
+import { CommandError, exitCodes, invalidValue, toCommandError } from '../session/command-error.ts'
+import type { Session } from '../session/session.ts'
 
 /** How long it looks for a running task, or for a way to it, before the command fails. */
 const reconnectTimeoutMs = 120_000

@@ -2,7 +2,7 @@
 import type { ClusterStats, NodeStats, TrafficRates, UsageStats } from '#model/stats/stats-api.ts'
 import { formatTable, humanBytes } from '../output/format.ts'
 import { printListing, type ListingRow } from '../output/listing.ts'
-import type { CliIo } from '../session.ts'
+import type { CliIo } from '../session/session.ts'
 import type { TopSortKey } from './flags.ts'
 
 /** What the rows of the table are. */

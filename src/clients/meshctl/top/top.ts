@@ -8,8 +8,8 @@ import {
   invalidValue,
   toCommandError,
   usageError,
-} from '../command-error.ts'
-import type { CliIo, Session } from '../session.ts'
+} from '../session/command-error.ts'
+import type { CliIo, Session } from '../session/session.ts'
 import { sortKeys, type TopFlags } from './flags.ts'
 import { Screen } from './screen.ts'
 import { formatTop, type TopLayout, type TopView } from './table.ts'

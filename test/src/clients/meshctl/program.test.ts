@@ -3,7 +3,7 @@ import { spawnSync } from 'node:child_process'
 import { join } from 'node:path'
 import { test } from 'node:test'
 import { createProgram } from '#clients/meshctl/program.ts'
-import type { CliIo } from '#clients/meshctl/session.ts'
+import type { CliIo } from '#clients/meshctl/session/session.ts'
 
 async function commandsOf(...args: string[]): Promise<string[]> {
   const program = await createProgram({ env: {} } as CliIo, args)

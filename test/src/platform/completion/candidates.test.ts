@@ -2,7 +2,7 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { findCandidates } from '#platform/completion/candidates.ts'
 import { createProgram } from '#clients/meshctl/program.ts'
-import type { CliIo } from '#clients/meshctl/session.ts'
+import type { CliIo } from '#clients/meshctl/session/session.ts'
 
 const program = await createProgram({ env: {} } as CliIo)
 

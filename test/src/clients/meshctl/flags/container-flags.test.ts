@@ -4,7 +4,7 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { test } from 'node:test'
 import type { ServiceSpec } from '#model/docker.ts'
-import { registryLogin, registryOf } from '#clients/meshctl/service/image-pin.ts'
+import { registryLogin, registryOf } from '#clients/meshctl/rollout/image-pin.ts'
 import { meshctl } from '#test/support/fakes/fake-io.ts'
 import { RecordedApi } from '#test/support/recorded-api.ts'
 

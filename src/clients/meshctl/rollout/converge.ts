@@ -1,13 +1,14 @@
 import { isTransient } from '../../api-client/client-error.ts'
 import type { ApiService, ApiTask, ApiExplanation } from '../../api-client/types.ts'
 import { isStopped } from '#model/labels/mesh-labels.ts'
-import { CommandError, exitCodes } from '../command-error.ts'
+import { CommandError, exitCodes } from '../session/command-error.ts'
 import { createProgressView, type ProgressView } from '../output/progress-view.ts'
 import { progressOf, type ServiceProgress } from '../output/progress.ts'
 import { loadNodeNames } from '../output/task-listing.ts'
-import type { Session } from '../session.ts'
+import type { Session } from '../session/session.ts'
 import { waitForJob } from './job.ts'
 import { printUrls } from '../output/service-urls.ts'
+import type { WaitOptions } from './wait.ts'
 
 const pollMs = 200
 /** How long all tasks must stay up before the service counts as converged. */
@@ -16,15 +17,6 @@ const explainAfterMs = 2_000
 const defaultTimeoutMs = 600_000
 /** The shorter default timeout while no task can be placed, which waiting is unlikely to change. */
 const unplacedTimeoutMs = 60_000
-
-/** How to wait for a service. */
-export interface WaitOptions {
-  /** Null selects the default timeouts. */
-  readonly timeoutMs: number | null
-  readonly isQuiet: boolean
-  /** Set if the user requested a rollback, which then does not count as a failure. */
-  readonly isRollback?: boolean
-}
 
 /**
  * Waits until a service's tasks match its spec, and prints the progress and finally its URLs.

@@ -1,21 +1,14 @@
 // `meshctl context`. These commands need no daemon.
-import { CommandError, exitCodes, invalidValue, usageError } from '../command-error.ts'
+import { CommandError, exitCodes, invalidValue, usageError } from '../session/command-error.ts'
 import { printListing, printObjects, type ListingOptions } from '../output/listing.ts'
-import type { CliIo } from '../session.ts'
-import { addressesOf, readCredentials, type ConnectionFlags } from './connection.ts'
+import { addressesOf, readCredentials, type LocalSession } from '../session/connection.ts'
 import {
   defaultContext,
   findContext,
   readContexts,
   writeContexts,
   type CliContext,
-} from './context-store.ts'
-
-/** What the context commands get in place of a session. */
-export interface LocalSession {
-  readonly io: CliIo
-  readonly connection: ConnectionFlags
-}
+} from '../session/context-store.ts'
 
 const currentName = ({ io, connection }: LocalSession): string =>
   connection.context ?? (io.env['MESH_CONTEXT'] || readContexts(io.env).current)

@@ -1,6 +1,6 @@
 import type { Readable, Writable } from 'node:stream'
-import type { MeshClient } from '../api-client/mesh-client.ts'
-import type { ApiNode, ListFilters, WriteResult } from '../api-client/types.ts'
+import type { MeshClient } from '../../api-client/mesh-client.ts'
+import type { ApiNode, ListFilters, WriteResult } from '../../api-client/types.ts'
 import { formatError, toCommandError, invalidValue, type CommandError } from './command-error.ts'
 
 /** The context of one command: the terminal, and the client for the selected daemon. */

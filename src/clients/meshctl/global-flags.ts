@@ -1,6 +1,6 @@
 // The flags and aliases that all commands share.
 import { Option, type Command } from 'commander'
-import type { ConnectionFlags } from './connection.ts'
+import type { ConnectionFlags } from './session/connection.ts'
 
 const dockerAliases: Readonly<Record<string, string>> = { ls: 'list', rm: 'remove' }
 

@@ -3,11 +3,11 @@ import { isTransient } from '../../api-client/client-error.ts'
 import type { ApiService, ApiTask } from '../../api-client/types.ts'
 import type { JobRun } from '#model/docker.ts'
 import { runsOf } from '#model/jobs/job.ts'
-import { CommandError, exitCodes } from '../command-error.ts'
+import { CommandError, exitCodes } from '../session/command-error.ts'
 import type { ProgressView } from '../output/progress-view.ts'
 import { jobProgressOf, type ServiceProgress } from '../output/progress.ts'
 import { loadNodeNames } from '../output/task-listing.ts'
-import type { Session } from '../session.ts'
+import type { Session } from '../session/session.ts'
 
 const pollMs = 200
 /** Without `--timeout`, a job may run for any time, but not be without a running task for longer. */

@@ -1,7 +1,7 @@
-import { invalidValue } from '../command-error.ts'
+import { invalidValue } from '../session/command-error.ts'
 import { parseTimestamp } from '../flags/value-parsers.ts'
 import { printListing, type ListingOptions } from '../output/listing.ts'
-import type { Session } from '../session.ts'
+import type { Session } from '../session/session.ts'
 
 interface AuditFlags extends ListingOptions {
   readonly since?: string

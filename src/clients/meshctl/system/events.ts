@@ -1,7 +1,7 @@
 import type { ApiEvent } from '../../api-client/types.ts'
 import { parseTemplate } from '../output/template.ts'
 import { parseTimestamp } from '../flags/value-parsers.ts'
-import { parseFilterFlags, type Session } from '../session.ts'
+import { parseFilterFlags, type Session } from '../session/session.ts'
 
 interface EventFlags {
   readonly since?: string

@@ -1,6 +1,6 @@
 // The flags of the `stack` commands.
 import type { Option } from 'commander'
-import { booleanOptions, repeatedOption, valueOption } from './flag-values.ts'
+import { booleanOptions, repeatedOption, valueOption } from '../flags/flag-values.ts'
 
 /** The flags of the commands that read Compose files. */
 export const fileOptions: readonly Option[] = [

@@ -1,6 +1,6 @@
 import type { ApiIngress, ApiIngressPort, ApiRouteTraffic } from '../../api-client/types.ts'
 import { printListing, type ListingOptions, type ListingRow } from '../output/listing.ts'
-import type { Session } from '../session.ts'
+import type { Session } from '../session/session.ts'
 
 const columns = {
   Node: 'NODE',

@@ -1,4 +1,4 @@
-import { ClientError, type ClientFault } from '../api-client/client-error.ts'
+import { ClientError, type ClientFault } from '../../api-client/client-error.ts'
 
 /** The exit codes of meshctl. Scripts rely on them. */
 export const exitCodes = {

@@ -1,7 +1,47 @@
+// `info` and `version`.
 import { productVersion } from '#platform/runtime/paths.ts'
-import { formatTable } from '../output/format.ts'
+import type { ApiInfo } from '../../api-client/types.ts'
+import { formatTable, humanBytes } from '../output/format.ts'
 import { printObjects } from '../output/listing.ts'
-import type { Session } from '../session.ts'
+import type { Session } from '../session/session.ts'
+
+/** `info`. */
+export async function showInfo(
+  session: Session,
+  flags: { readonly format?: string },
+): Promise<void> {
+  const info = await session.client.info()
+  if (flags.format !== undefined) return printObjects(session.io, [info], { format: flags.format })
+  session.io.out(prettyInfo(info))
+}
+
+function prettyInfo(info: ApiInfo): string {
+  const { Swarm: swarm, Mesh: mesh } = info
+  const membership = [
+    ` Is Manager: ${swarm.ControlAvailable}`,
+    ...(swarm.Cluster === undefined ? [] : [` ClusterID: ${swarm.Cluster.ID}`]),
+    ` Managers: ${swarm.Managers}`,
+    ` Nodes: ${swarm.Nodes}`,
+    ` Leader: ${mesh?.Leader ?? 'none known'}`,
+    ` Node Address: ${swarm.NodeAddr}`,
+    ' Manager Addresses:',
+    ...swarm.RemoteManagers.map(({ Addr }) => `  ${Addr}`),
+  ]
+  const lines = [
+    `Name: ${info.Name}`,
+    `Node ID: ${swarm.NodeID}`,
+    `Server Version: ${mesh?.Version ?? info.ServerVersion}`,
+    `Runtime: ${mesh?.Runtime ?? ''}`,
+    `Tasks: ${mesh?.Tasks ?? 0} (${mesh?.TasksRunning ?? 0} running)`,
+    `Operating System: ${info.OperatingSystem}`,
+    `Architecture: ${info.Architecture}`,
+    `CPUs: ${info.NCPU}`,
+    `Total Memory: ${humanBytes(info.MemTotal)}`,
+    `Swarm: ${swarm.LocalNodeState}`,
+    ...(swarm.LocalNodeState === 'active' ? membership : []),
+  ]
+  return `${lines.join('\n')}\n`
+}
 
 /** `version`. As in Docker, the client's part is printed even if the daemon cannot be reached. */
 export async function showVersion(

@@ -2,8 +2,8 @@ import { mkdirSync, readFileSync, renameSync, writeFileSync } from 'node:fs'
 import { homedir } from 'node:os'
 import { dirname, join } from 'node:path'
 import type { ClientCredentials } from '../../api-client/daemon-address.ts'
-import { CommandError, exitCodes, fileError } from '../command-error.ts'
-import type { CliIo } from '../session.ts'
+import { CommandError, exitCodes, fileError } from './command-error.ts'
+import type { CliIo } from './session.ts'
 
 /** A saved way to reach a cluster. */
 export interface CliContext {

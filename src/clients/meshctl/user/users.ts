@@ -6,10 +6,10 @@ import { formatHostPort, parseHostPort } from '#mesh/base/host-port.ts'
 import type { CreatedUser } from '../../api-client/access-client.ts'
 import { parseGoDuration } from '#model/formats/units.ts'
 import type { UserRole } from '#model/cluster/user.ts'
-import { fileError, invalidValue, usageError } from '../command-error.ts'
+import { fileError, invalidValue, usageError } from '../session/command-error.ts'
 import { capitalize, humanDuration } from '../output/format.ts'
 import { printListing, type ListingOptions } from '../output/listing.ts'
-import { forEachItem, type Session } from '../session.ts'
+import { forEachItem, type Session } from '../session/session.ts'
 
 interface AddFlags {
   readonly role: UserRole

@@ -6,8 +6,8 @@ import {
   type DaemonAddress,
 } from '../../api-client/daemon-address.ts'
 import { MeshClient } from '../../api-client/mesh-client.ts'
-import { fileError, invalidValue, usageError } from '../command-error.ts'
-import type { CliIo } from '../session.ts'
+import { fileError, invalidValue, usageError } from './command-error.ts'
+import type { CliIo } from './session.ts'
 import { findContext, readContexts, type CliContext } from './context-store.ts'
 
 /** The flags that select a daemon. They are filled in while the command line is parsed. */
@@ -15,6 +15,12 @@ export interface ConnectionFlags {
   host?: string
   context?: string
   tlsDir?: string
+}
+
+/** What a command that needs no daemon gets in place of a session. */
+export interface LocalSession {
+  readonly io: CliIo
+  readonly connection: ConnectionFlags
 }
 
 /**

@@ -7,7 +7,7 @@ import type { ImageDistribution } from '../../api-client/types.ts'
 import type { ServiceSpec } from '#model/docker.ts'
 import { withDefaultTag } from '#model/task-spec.ts'
 import { booleanOptions, type FlagValues } from '../flags/flag-values.ts'
-import type { Session } from '../session.ts'
+import type { Session } from '../session/session.ts'
 
 /** The flags of `service create` and `service update` that control image resolution. */
 export const imageOptions: readonly Option[] = [

@@ -1,0 +1,47 @@
+import type { Command } from 'commander'
+import { listFormatHelp, objectFormatHelp } from '../flags/common-flags.ts'
+import type { WithSession } from '../session/session.ts'
+import {
+  addCertificate,
+  importCertificates,
+  inspectCertificates,
+  listCertificates,
+  removeCertificates,
+  renewCertificates,
+} from './cert.ts'
+
+/** Declares `cert`. */
+export function addCertCommands(program: Command, withSession: WithSession): void {
+  const cert = program.command('cert').description('Manage the TLS certificates of the edge')
+  cert
+    .command('add <certificate> [key]')
+    .description('Add or replace your own certificate, from PEM files or one file with both')
+    .option('--default', 'Also serve it for names without a certificate')
+    .addHelpText('after', '\nExample:\n  meshctl cert add fullchain.pem privkey.pem')
+    .action(withSession(addCertificate))
+  cert
+    .command('import <acme.json>')
+    .description("Import the certificates of Traefik's acme.json; meshd then renews them")
+    .action(withSession(importCertificates))
+  cert
+    .command('ls')
+    .alias('list')
+    .description('List certificates and orders, with issuer, expiry and the last error')
+    .option('-q, --quiet', 'Print only IDs')
+    .option('--format <format>', listFormatHelp)
+    .action(withSession(listCertificates))
+  cert
+    .command('inspect <certificate...>')
+    .description('Show details of certificates, by ID or name')
+    .option('-f, --format <format>', objectFormatHelp)
+    .action(withSession(inspectCertificates))
+  cert
+    .command('renew <certificate...>')
+    .description('Order certificates now, also before they are due or after a failure')
+    .action(withSession(renewCertificates))
+  cert
+    .command('rm <certificate...>')
+    .alias('remove')
+    .description('Remove certificates (a name that a route requests is ordered again)')
+    .action(withSession(removeCertificates))
+}

@@ -1,0 +1,46 @@
+import { Option, type Command } from 'commander'
+import { userRoles } from '#model/cluster/user.ts'
+import { collect, listFormatHelp } from '../flags/common-flags.ts'
+import type { WithSession } from '../session/session.ts'
+import { showAudit } from './audit.ts'
+import { addUser, listUsers, removeUsers } from './users.ts'
+
+/** Declares `user` and `audit`. */
+export function addUserCommands(program: Command, withSession: WithSession): void {
+  const user = program.command('user').description('Manage remote users of the API')
+  user
+    .command('add <name>')
+    .description('Add a user, and write its certificate for meshctl and docker')
+    .addOption(
+      new Option('--role <role>', 'What the user may do').choices(userRoles).makeOptionMandatory(),
+    )
+    .option('--expiry <duration>', 'Validity of the certificate', '365d')
+    .option('-o, --output <folder>', 'Folder for ca.pem, cert.pem and key.pem (default: the name)')
+    .option(
+      '--address <host>',
+      'A further DNS name or IP address by which users reach the managers',
+      collect,
+    )
+    .addHelpText('after', '\nExample:\n  meshctl user add ci --role deployer')
+    .action(withSession(addUser))
+  user
+    .command('ls')
+    .description('List users')
+    .option('-q, --quiet', 'Print only IDs')
+    .option('--format <format>', listFormatHelp)
+    .action(withSession(listUsers))
+  user
+    .command('rm <name...>')
+    .description('Remove users, which revokes their certificates at once')
+    .action(withSession(removeUsers))
+  program
+    .command('audit')
+    .description('List the latest writes to the API of all nodes')
+    .option(
+      '--since <time>',
+      'Skip entries before this time (a timestamp, or a duration such as 10m)',
+    )
+    .option('-n, --tail <entries>', 'Print only this many final entries', '100')
+    .option('--format <format>', listFormatHelp)
+    .action(withSession(showAudit))
+}
