@@ -4,7 +4,7 @@
 import assert from 'node:assert/strict'
 import { join } from 'node:path'
 import { stringify } from 'yaml'
-import type { ApiTask } from '#clients/api-client/types.ts'
+import type { ApiTask } from '#model/responses/objects.ts'
 import {
   DaemonCluster,
   runProgram,

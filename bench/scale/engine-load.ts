@@ -1,7 +1,7 @@
 // Loads one manager with services through the Engine API, which meshd and Swarm both serve.
 import { Agent, request } from 'node:http'
 import { text } from 'node:stream/consumers'
-import type { ApiTask } from '#clients/api-client/types.ts'
+import type { ApiTask } from '#model/responses/objects.ts'
 import { sleep, waitUntil } from '#test/support/daemon.ts'
 import { cpuSeconds, residentBytes } from '#test/support/load/process-cost.ts'
 

@@ -1,9 +1,10 @@
 import * as z from 'zod'
 import type { IngressPort } from '#model/observed.ts'
+import type { ApiIngressPort, IngressReport } from '#model/responses/extensions.ts'
 import type { KeyedHttpCount } from '#wire/ingress-counts.ts'
 
 /** The JSON in which a node reports its published ports to a manager. */
-export const ingressReportSchema = z.object({
+export const ingressReportSchema: z.ZodType<IngressReport> = z.object({
   Error: z.string().exactOptional(),
   Ports: z.array(
     z.object({
@@ -19,7 +20,6 @@ export const ingressReportSchema = z.object({
       Warnings: z.array(z.string()),
     }),
   ),
-  /** Totals since the ingress started. Absent unless the edge has had a request. */
   Routes: z
     .array(
       z.object({
@@ -27,16 +27,12 @@ export const ingressReportSchema = z.object({
         Requests: z.number(),
         InFlight: z.number(),
         Retries: z.number(),
-        /** By the first digit of the status, from 1xx to 5xx. */
         Responses: z.array(z.number()),
         LatencySumMs: z.number(),
       }),
     )
     .exactOptional(),
 })
-
-/** A node's published ports, or an `Error` that explains why they are unknown. */
-export type IngressReport = z.infer<typeof ingressReportSchema>
 
 /** Converts the ingress's ports to the API's form. Null means that the ingress is not running. */
 export function toIngressReport(
@@ -55,7 +51,7 @@ export function toIngressReport(
   return { Ports: ports.map(describePort), ...(routes.length > 0 && { Routes: described }) }
 }
 
-function describePort(ingressPort: IngressPort): IngressReport['Ports'][number] {
+function describePort(ingressPort: IngressPort): ApiIngressPort {
   const { port, protocol, mode, serviceId, serviceName, tasks, addresses } = ingressPort
   const bound = addresses.filter(({ state }) => state === 'bound')
   const available = addresses.filter(({ state }) => state !== 'absent')

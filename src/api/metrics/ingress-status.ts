@@ -1,10 +1,11 @@
 // Handlers for `/mesh/ingress`, the data behind `meshctl ingress ls`.
 import { nodeId } from '#mesh/base/ids.ts'
 import type { Node } from '#model/docker.ts'
+import type { IngressReport } from '#model/responses/extensions.ts'
 import type { ApiContext } from '../server/api-context.ts'
 import { fetchFromNode } from '../server/api-dialer.ts'
 import { sendJson, type RequestContext } from '../server/request-context.ts'
-import { ingressReportSchema, toIngressReport, type IngressReport } from './ingress-report.ts'
+import { ingressReportSchema, toIngressReport } from './ingress-report.ts'
 import { listObjects, type Stored } from '../server/lookup.ts'
 import { nodeNameOf } from '../cluster/node-role.ts'
 import { closingSignal } from '../server/streaming.ts'

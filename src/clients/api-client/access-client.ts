@@ -1,8 +1,6 @@
-import type { AuditEntry, User, UserRole } from '#model/cluster/user.ts'
+import type { UserRole } from '#model/cluster/user.ts'
+import type { ApiUser, AuditReport, CreatedUser } from '#model/responses/extensions.ts'
 import type { HttpClient } from './http-client.ts'
-
-/** A user as the API lists it. */
-export type ApiUser = User & { readonly ID: string }
 
 /** The body of `POST /mesh/users/create`. */
 export interface UserRequest {
@@ -12,20 +10,6 @@ export interface UserRequest {
   readonly ValiditySeconds: number
   /** Names and addresses to add to the managers' certificates. */
   readonly Hosts: readonly string[]
-}
-
-/** A new user with its certificate. `Managers` are `host:port`. */
-export interface CreatedUser extends ApiUser {
-  readonly CertificatePem: string
-  readonly CaCertificatePem: string
-  readonly Managers: readonly string[]
-}
-
-/** The audit entries of one node, or why they are missing. */
-export interface AuditReport {
-  readonly NodeName: string
-  readonly Error?: string
-  readonly Entries: readonly AuditEntry[]
 }
 
 /** The calls for users and the audit log. Every method rejects with `ClientError`. */

@@ -1,13 +1,10 @@
 import type { DoctorReport } from '#model/diagnosis/report.ts'
+import type { NodeFiles } from '#model/responses/extensions.ts'
+import type { RedactedObject } from '#model/diagnosis/redaction.ts'
 import type { HttpClient } from './http-client.ts'
 
 /** Longer than the daemon waits for a quorum and for other nodes. */
 const timeoutMs = 45_000
-
-/** One node's files of a debug bundle, by name. `Error` completes a sentence about the node. */
-export type NodeFiles =
-  | { readonly Files: Readonly<Record<string, string>> }
-  | { readonly Error: string }
 
 /** The calls of `meshctl doctor` and `meshctl debug bundle`. They reject with `ClientError`. */
 export class DoctorClient {
@@ -22,7 +19,7 @@ export class DoctorClient {
   }
 
   /** The objects of the daemon's catalog, without secrets. */
-  state(): Promise<{ readonly Kind: string }[]> {
+  state(): Promise<RedactedObject[]> {
     return this.#http.call({ method: 'GET', path: '/mesh/debug/state' })
   }
 

@@ -1,6 +1,7 @@
 import type { IncomingMessage } from 'node:http'
 import type { Socket } from 'node:net'
 import type { Readable } from 'node:stream'
+import type { ErrorResponse } from '#model/responses/system.ts'
 import { ClientError } from './client-error.ts'
 import type { DaemonAddress } from './daemon-address.ts'
 import { selectEndpoint, type DaemonEndpoint } from './endpoint.ts'
@@ -136,7 +137,7 @@ export class HttpClient implements Disposable {
   }
 
   #onRefusal(endpoint: DaemonEndpoint, status: number, text: string): ClientError {
-    const isWorker = parseErrorBody(text)['code'] === 'api/not-a-manager'
+    const isWorker = parseErrorBody(text).code === 'api/not-a-manager'
     if (isWorker && this.#addresses.length > 1) this.#drop(endpoint)
     return toClientError(status, text)
   }
@@ -221,16 +222,16 @@ export async function readAll(res: Readable): Promise<string> {
 export function toClientError(status: number, text: string): ClientError {
   const message = `the daemon responded with status ${status}`
   const parts = parseErrorBody(text)
-  const { code = '', what = parts['message'] ?? message, why = '', hint = '' } = parts
+  const { code = '', what = parts.message ?? message, why = '', hint = '' } = parts
   return new ClientError({ kind: 'refused', status, code, what, why, hint })
 }
 
-function parseErrorBody(text: string): Readonly<Record<string, string | undefined>> {
+function parseErrorBody(text: string): Partial<ErrorResponse> {
   try {
     const parsed: unknown = JSON.parse(text)
     if (typeof parsed !== 'object' || parsed === null) return {}
     const entries = Object.entries(parsed).filter(([, value]) => typeof value === 'string')
-    return Object.fromEntries(entries) as Record<string, string>
+    return Object.fromEntries(entries)
   } catch {
     return {}
   }

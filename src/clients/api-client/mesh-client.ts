@@ -13,33 +13,41 @@ import type { DaemonAddress } from './daemon-address.ts'
 import { DoctorClient } from './doctor-client.ts'
 import { HttpClient } from './http-client.ts'
 import type {
-  ApiData,
-  ApiEvent,
+  AddedCertificate,
   ApiExplanation,
-  ApiInfo,
   ApiIngress,
+  ApiRouter,
+  EdgeResult,
+  NodePresets,
+  PutDataResult,
+  RenewalResult,
+  RestoreResult,
+} from '#model/responses/extensions.ts'
+import type {
+  ApiData,
   ApiNetwork,
   ApiNode,
-  ApiRouter,
   ApiService,
   ApiSwarm,
   ApiTask,
-  ApiVersion,
+  ApiUnlockKey,
+  CreateResult,
+  CreatedNetwork,
+  PrunedNetworks,
+  WriteResult,
+} from '#model/responses/objects.ts'
+import type { ApiEvent, ApiInfo, ApiVersion, ImageDistribution } from '#model/responses/system.ts'
+import type {
   ConnectOptions,
   EdgeChange,
-  EdgeResult,
   EventOptions,
-  ImageDistribution,
   ListFilters,
   LogOptions,
   LogSubject,
   NetworkCreateBody,
   NewCertificate,
   PutDataOptions,
-  PutDataResult,
-  RestoreResult,
-  WriteResult,
-} from './types.ts'
+} from './requests.ts'
 
 /** Entering and leaving a cluster wait for tasks and connections to drain. */
 const slowCall = { timeoutMs: 180_000 }
@@ -97,7 +105,7 @@ export class MeshClient implements Disposable {
   }
 
   /** Returns the labels that nodes get when they join, by host name in lower case. */
-  nodePresets(): Promise<Readonly<Record<string, NodeLabels>>> {
+  nodePresets(): Promise<NodePresets> {
     return this.#http.call({ method: 'GET', path: '/mesh/node-presets' })
   }
 
@@ -140,13 +148,13 @@ export class MeshClient implements Disposable {
   async updateSwarm(swarm: ApiSwarm, spec: ApiSwarm['Spec']): Promise<readonly string[]> {
     const query = { version: String(swarm.Version.Index) }
     const call = { method: 'POST', path: '/swarm/update', query, body: spec } as const
-    return (await this.#http.call<{ Warnings: string[] } | null>(call))?.Warnings ?? []
+    return (await this.#http.call<WriteResult | null>(call))?.Warnings ?? []
   }
 
   /** Returns '' while autolock is off. */
   async unlockKey(): Promise<string> {
     const path = '/swarm/unlockkey'
-    return (await this.#http.call<{ UnlockKey: string }>({ method: 'GET', path })).UnlockKey
+    return (await this.#http.call<ApiUnlockKey>({ method: 'GET', path })).UnlockKey
   }
 
   async rotateUnlockKey(swarm: ApiSwarm): Promise<void> {
@@ -190,7 +198,7 @@ export class MeshClient implements Disposable {
   createService(
     spec: ServiceSpec,
     registryAuth: string | null = null,
-  ): Promise<WriteResult & { readonly ID: string }> {
+  ): Promise<CreateResult & WriteResult> {
     return this.#http.call({ method: 'POST', path: '/services/create', body: spec, registryAuth })
   }
 
@@ -265,7 +273,7 @@ export class MeshClient implements Disposable {
     return this.#http.call({ method: 'GET', path: `/${kind}s/${encodeURIComponent(reference)}` })
   }
 
-  createData(kind: DataKind, spec: DataSpec): Promise<{ readonly ID: string }> {
+  createData(kind: DataKind, spec: DataSpec): Promise<CreateResult> {
     return this.#http.call({ method: 'POST', path: `/${kind}s/create`, body: spec })
   }
 
@@ -302,9 +310,7 @@ export class MeshClient implements Disposable {
     return this.#http.call({ method: 'GET', path: networkPath(reference), query })
   }
 
-  createNetwork(
-    network: NetworkCreateBody,
-  ): Promise<{ readonly Id: string; readonly Warning?: string }> {
+  createNetwork(network: NetworkCreateBody): Promise<CreatedNetwork> {
     // Before API 1.44, an engine allows two networks of one name unless this is set.
     const body = { ...network, CheckDuplicate: true }
     return this.#http.call({ method: 'POST', path: '/networks/create', body })
@@ -317,9 +323,7 @@ export class MeshClient implements Disposable {
   /** Removes the networks that are not in use, and returns their names. */
   async pruneNetworks(filters: ListFilters = {}): Promise<readonly string[]> {
     const call = { method: 'POST', path: '/networks/prune', query: filterQuery(filters) } as const
-    return (
-      (await this.#http.call<{ NetworksDeleted?: string[] | null }>(call)).NetworksDeleted ?? []
-    )
+    return (await this.#http.call<PrunedNetworks>(call)).NetworksDeleted ?? []
   }
 
   /** Connects a stand-alone container of the connected node to a network. */
@@ -383,12 +387,12 @@ export class MeshClient implements Disposable {
     return this.#http.call({ method: 'GET', path: certificatePath(reference) })
   }
 
-  addCertificate(body: NewCertificate): Promise<{ ID: string; Names: string[] }> {
+  addCertificate(body: NewCertificate): Promise<AddedCertificate> {
     return this.#http.call({ method: 'POST', path: '/mesh/certificates', body })
   }
 
   /** Resolves with the names that are being ordered, without waiting for the CA. */
-  renewCertificate(reference: string): Promise<WriteResult & { Names: string[] }> {
+  renewCertificate(reference: string): Promise<RenewalResult> {
     return this.#http.call({ method: 'POST', path: `${certificatePath(reference)}/renew` })
   }
 

@@ -81,8 +81,16 @@ function redactField(name: string, value: unknown, depth: number): unknown {
 const redactLabel = (key: string, value: unknown): unknown =>
   allowedLabel.test(key) || (ruleLabel.test(key) && hostRule.test(String(value))) ? value : withheld
 
+/** An entry of `GET /mesh/debug/state`. */
+export interface RedactedObject {
+  readonly Kind: string
+  readonly ID: string
+  readonly Version: number
+  readonly Body: unknown
+}
+
 /** Copies an object of the catalog. */
-export const redactObject = ({ kind, id, version, body }: StoredObject): unknown => ({
+export const redactObject = ({ kind, id, version, body }: StoredObject): RedactedObject => ({
   Kind: kind,
   ID: id,
   Version: version,

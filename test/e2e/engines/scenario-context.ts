@@ -1,6 +1,6 @@
 // The type of an engine scenario, and the helpers with which scenarios act and wait.
 import assert from 'node:assert/strict'
-import type { ApiNode, ApiTask } from '#clients/api-client/types.ts'
+import type { ApiNode, ApiTask } from '#model/responses/objects.ts'
 import { waitUntil, runProgram } from '#test/support/daemon.ts'
 import type { EngineFixture, Machine } from '#test/support/docker/engine-fixture.ts'
 

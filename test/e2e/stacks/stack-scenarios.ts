@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict'
 import { appendFile, cp, mkdir, readFile, writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
-import type { ApiService } from '#clients/api-client/types.ts'
+import type { ApiService } from '#model/responses/objects.ts'
 import { isSameContainer } from '#model/task-spec.ts'
 import { waitUntil } from '#test/support/daemon.ts'
 import type { EngineFixture, Machine } from '#test/support/docker/engine-fixture.ts'

@@ -1,6 +1,6 @@
 import { request } from 'node:http'
 import { text } from 'node:stream/consumers'
-import type { ApiNode, ApiService, ApiTask } from '#clients/api-client/types.ts'
+import type { ApiNode, ApiService, ApiTask } from '#model/responses/objects.ts'
 import type { NodeSpec, ServiceSpec } from '#model/docker.ts'
 
 /** The API version of Docker 20.10, which meshd also serves. */
@@ -18,7 +18,7 @@ export class SwarmApi {
     await this.call('POST', '/services/create', spec)
   }
 
-  service(name: string): Promise<InspectedService> {
+  service(name: string): Promise<ApiService> {
     return this.#get(`/services/${name}`)
   }
 
@@ -69,9 +69,4 @@ export class SwarmApi {
   async #get<T>(path: string): Promise<T> {
     return JSON.parse(await this.call('GET', path)) as T
   }
-}
-
-/** A service as `GET /services/{id}` returns it. */
-export interface InspectedService extends ApiService {
-  readonly PreviousSpec?: ServiceSpec | null
 }

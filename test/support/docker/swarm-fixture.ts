@@ -1,6 +1,6 @@
-import type { ApiNode } from '#clients/api-client/types.ts'
+import type { ApiNode, ApiService } from '#model/responses/objects.ts'
 import { sleep } from '../daemon.ts'
-import type { InspectedService, SwarmApi } from './swarm-api.ts'
+import type { SwarmApi } from './swarm-api.ts'
 import { isChanging, takeSnapshot, type ServiceSnapshot, type Precision } from './swarm-snapshot.ts'
 import { specOf, type ServiceOptions } from './swarm-spec.ts'
 
@@ -107,7 +107,7 @@ export class SwarmFixture {
     await this.#side.api.removeService(this.#service)
   }
 
-  #inspect(): Promise<InspectedService> {
+  #inspect(): Promise<ApiService> {
     return this.#side.api.service(this.#service)
   }
 

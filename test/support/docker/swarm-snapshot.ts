@@ -1,6 +1,5 @@
-import type { ApiNode, ApiTask } from '#clients/api-client/types.ts'
+import type { ApiNode, ApiService, ApiTask } from '#model/responses/objects.ts'
 import type { ServiceSpec } from '#model/docker.ts'
-import type { InspectedService } from './swarm-api.ts'
 
 /** What an operator sees of one service, without ids, times and random choices. */
 export interface ServiceSnapshot {
@@ -28,7 +27,7 @@ export interface Precision {
 
 /** The API responses from which a snapshot is built. */
 export interface ServiceResponses {
-  readonly service: InspectedService
+  readonly service: ApiService
   readonly tasks: readonly ApiTask[]
   readonly nodes: readonly ApiNode[]
 }

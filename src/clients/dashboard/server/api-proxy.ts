@@ -5,11 +5,12 @@ import { pipeline } from 'node:stream/promises'
 import { isNotFound, retryOutOfSequence } from '../../api-client/client-error.ts'
 import type { ApiCall } from '../../api-client/http-client.ts'
 import type { MeshClient } from '../../api-client/mesh-client.ts'
-import type { WriteResult } from '../../api-client/types.ts'
+import type { WriteResult } from '#model/responses/objects.ts'
 import type { EdgeSettings } from '#model/edge/settings.ts'
 import type { CallerIdentity } from '#model/cluster/watch.ts'
 import type { ServiceSpec } from '#model/docker.ts'
 import { withReplicas } from '#model/service.ts'
+import type { EdgeSummary } from '#model/responses/extensions.ts'
 import { parseJson, readFields, refusal, sendValue } from './messages.ts'
 
 /** An id or a name. It cannot hold a slash, a dot or an escape. */
@@ -55,8 +56,8 @@ export async function proxyApiCall(
       throw refusal(403, 'read-only', 'this dashboard is read-only', '', hint)
     }
     const { Replicas } = await readFields(req)
-    const { Warnings = null } = await changeService(client, service, action, Replicas)
-    return sendValue(res, 200, { Warnings })
+    const { Warnings } = await changeService(client, service, action, Replicas)
+    return sendValue(res, 200, { Warnings } satisfies WriteResult)
   }
   if (req.method === 'GET') {
     const call = { method: 'GET', path, query } as const
@@ -66,7 +67,7 @@ export async function proxyApiCall(
     if (path === '/mesh/edge') {
       // The other settings include the dynamic configuration, which may hold password hashes.
       const { Enabled, EntryPoints } = await client.http.call<EdgeSettings>(read)
-      return sendValue(res, 200, { Enabled, EntryPoints })
+      return sendValue(res, 200, { Enabled, EntryPoints } satisfies EdgeSummary)
     }
     if (documentPaths.test(path)) return sendValue(res, 200, await client.http.call(read))
     if (logPaths.test(path)) return relay(client, read, res)

@@ -1,5 +1,6 @@
 // The JSON bodies of the dashboard's requests and responses. Errors have the shape of the API's.
 import type { IncomingMessage, ServerResponse } from 'node:http'
+import type { ErrorResponse } from '#model/responses/system.ts'
 import { ClientError } from '../../api-client/client-error.ts'
 
 const maxBodyBytes = 1024
@@ -46,7 +47,8 @@ export function sendValue(res: ServerResponse, status: number, value: unknown): 
 export function sendFailure(res: ServerResponse, error: unknown): void {
   if (res.headersSent) return void res.destroy()
   const { status, code, what, why, hint } = describe(error)
-  sendValue(res, status, { message: why === '' ? what : `${what}: ${why}`, code, what, why, hint })
+  const message = why === '' ? what : `${what}: ${why}`
+  sendValue(res, status, { message, code, what, why, hint } satisfies ErrorResponse)
 }
 
 function describe(error: unknown) {

@@ -1,5 +1,7 @@
 // Requests to the public API, through the proxy of `meshctl dashboard`.
 import { signal } from '@preact/signals'
+import type { WriteResult } from '#model/responses/objects.ts'
+import type { ErrorResponse } from '#model/responses/system.ts'
 
 const sessionKey = 'meshd.session'
 const requestTimeoutMs = 20_000
@@ -37,7 +39,7 @@ async function send(path: string, signal: AbortSignal, body?: object): Promise<R
   })
   if (response.ok) return response
   if (response.status === 401 && path !== '/session') isSignedOut.value = true
-  const error = (await response.json().catch(() => ({}))) as { readonly message?: string }
+  const error = (await response.json().catch(() => ({}))) as Partial<ErrorResponse>
   throw new Error(error.message ?? `The request failed with status ${response.status}`)
 }
 
@@ -50,7 +52,7 @@ export async function getText(path: string, signal: AbortSignal): Promise<string
 /** Sends a change, and returns the API's warnings. */
 export async function post(path: string, body: object): Promise<readonly string[]> {
   const response = await send(`/api${path}`, AbortSignal.timeout(requestTimeoutMs), body)
-  return ((await response.json()) as { readonly Warnings?: string[] | null }).Warnings ?? []
+  return ((await response.json()) as WriteResult).Warnings ?? []
 }
 
 /** The callbacks of `readStream`. */

@@ -1,7 +1,7 @@
 // The `secret` and `config` commands.
 import { createReadStream } from 'node:fs'
 import type { Readable } from 'node:stream'
-import type { ApiData } from '../../api-client/types.ts'
+import type { ApiData } from '#model/responses/objects.ts'
 import { maxDataBytes, type DataKind } from '#model/secrets/data-object.ts'
 import { CommandError, exitCodes, fileError, usageError } from '../session/command-error.ts'
 import { parsePairs } from '../flags/value-parsers.ts'

@@ -1,7 +1,7 @@
 // The ACME flags of `edge enable`.
 import { readFile } from 'node:fs/promises'
 import type { Option } from 'commander'
-import type { EdgeChange } from '../../api-client/types.ts'
+import type { EdgeChange } from '../../api-client/requests.ts'
 import {
   challengeTypes,
   dnsProviderNames,

@@ -1,7 +1,7 @@
 import { readFileSync, statSync, writeFileSync } from 'node:fs'
 import { parseDaemonAddress } from '../../api-client/daemon-address.ts'
 import { HttpClient } from '../../api-client/http-client.ts'
-import type { ApiData, ApiNetwork, ApiNode, ApiService } from '../../api-client/types.ts'
+import type { ApiData, ApiNetwork, ApiNode, ApiService } from '#model/responses/objects.ts'
 import type { NetworkSpec } from '#model/docker.ts'
 import { readCredentials } from '../session/connection.ts'
 import {

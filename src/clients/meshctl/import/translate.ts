@@ -1,5 +1,6 @@
 // Turns the objects of a Swarm into specs for meshd. Ids become names, because no id carries over.
-import type { ApiService, NetworkCreateBody } from '../../api-client/types.ts'
+import type { ApiService } from '#model/responses/objects.ts'
+import type { NetworkCreateBody } from '../../api-client/requests.ts'
 import type { ServiceSpec } from '#model/docker.ts'
 import { isJob } from '#model/jobs/job.ts'
 import { stoppedLabel } from '#model/labels/mesh-labels.ts'

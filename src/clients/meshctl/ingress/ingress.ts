@@ -1,4 +1,4 @@
-import type { ApiIngress, ApiIngressPort, ApiRouteTraffic } from '../../api-client/types.ts'
+import type { ApiIngress, ApiIngressPort, ApiRouteTraffic } from '#model/responses/extensions.ts'
 import { printListing, type ListingOptions, type ListingRow } from '../output/listing.ts'
 import type { Session } from '../session/session.ts'
 

@@ -1,7 +1,7 @@
 // The `network` commands.
 import { isInRanges, parseIpRange } from '#mesh/base/ip-address.ts'
 import { isNotFound } from '../../api-client/client-error.ts'
-import type { ApiNetwork } from '../../api-client/types.ts'
+import type { ApiNetwork } from '#model/responses/objects.ts'
 import type { IpamConfig } from '#model/docker.ts'
 import { CommandError, exitCodes, invalidValue, usageError } from '../session/command-error.ts'
 import { parsePairs } from '../flags/value-parsers.ts'

@@ -1,6 +1,6 @@
 // The `node` commands.
 import { retryOutOfSequence } from '../../api-client/client-error.ts'
-import type { ApiNode } from '../../api-client/types.ts'
+import type { ApiNode } from '#model/responses/objects.ts'
 import type { NodeSpec } from '#model/docker.ts'
 import { oneOf, parsePairs } from '../flags/value-parsers.ts'
 import { capitalize, genericResourceLines, humanBytes, labelLines } from '../output/format.ts'

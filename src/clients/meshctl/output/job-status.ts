@@ -1,5 +1,5 @@
 // The status of a job in `service ls` and `service inspect --pretty`.
-import type { ApiService } from '../../api-client/types.ts'
+import type { ApiService } from '#model/responses/objects.ts'
 import type { JobRun } from '#model/docker.ts'
 import { runsOf } from '#model/jobs/job.ts'
 

@@ -1,4 +1,4 @@
-import type { ApiTask } from '../../api-client/types.ts'
+import type { ApiTask } from '#model/responses/objects.ts'
 import { truncate } from './format.ts'
 import type { CliIo } from '../session/session.ts'
 import type { ServiceProgress } from './progress.ts'

@@ -1,4 +1,4 @@
-import type { ApiService, ApiTask } from '../../api-client/types.ts'
+import type { ApiService, ApiTask } from '#model/responses/objects.ts'
 import { isStopped } from '#model/labels/mesh-labels.ts'
 import { slotOf } from './task-listing.ts'
 

@@ -1,4 +1,5 @@
-import type { ApiExplanation, ApiNetwork, ApiService } from '../../api-client/types.ts'
+import type { ApiExplanation } from '#model/responses/extensions.ts'
+import type { ApiNetwork, ApiService } from '#model/responses/objects.ts'
 import type { UpdateConfig } from '#model/docker.ts'
 import { dataKinds } from '#model/secrets/data-object.ts'
 import { referencesOf } from '#model/secrets/data-reference.ts'

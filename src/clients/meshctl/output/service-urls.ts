@@ -1,4 +1,4 @@
-import type { ApiNode, ApiService } from '../../api-client/types.ts'
+import type { ApiNode, ApiService } from '#model/responses/objects.ts'
 import { parseMeshRoutes, routeLabel } from '#model/edge/mesh-route.ts'
 import { httpsPortOf } from '#model/edge/settings.ts'
 import { nodeName, type Session } from '../session/session.ts'

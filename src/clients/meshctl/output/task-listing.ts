@@ -1,4 +1,4 @@
-import type { ApiTask } from '../../api-client/types.ts'
+import type { ApiTask } from '#model/responses/objects.ts'
 import { capitalize, humanDuration, shortId, shortImage, truncate } from './format.ts'
 import { printListing, type ListingOptions, type ListingRow } from './listing.ts'
 import { nodeName, type Session } from '../session/session.ts'

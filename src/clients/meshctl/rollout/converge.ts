@@ -1,5 +1,6 @@
 import { isTransient } from '../../api-client/client-error.ts'
-import type { ApiService, ApiTask, ApiExplanation } from '../../api-client/types.ts'
+import type { ApiExplanation } from '#model/responses/extensions.ts'
+import type { ApiService, ApiTask } from '#model/responses/objects.ts'
 import { isStopped } from '#model/labels/mesh-labels.ts'
 import { CommandError, exitCodes } from '../session/command-error.ts'
 import { createProgressView, type ProgressView } from '../output/progress-view.ts'

@@ -1,6 +1,6 @@
 // Waits for a run of a job, and reports its outcome.
 import { isTransient } from '../../api-client/client-error.ts'
-import type { ApiService, ApiTask } from '../../api-client/types.ts'
+import type { ApiService, ApiTask } from '#model/responses/objects.ts'
 import type { JobRun } from '#model/docker.ts'
 import { runsOf } from '#model/jobs/job.ts'
 import { CommandError, exitCodes } from '../session/command-error.ts'

@@ -1,6 +1,6 @@
 import { StringDecoder } from 'node:string_decoder'
 import { isNotFound } from '../../api-client/client-error.ts'
-import type { LogSubject } from '../../api-client/types.ts'
+import type { LogSubject } from '../../api-client/requests.ts'
 import { CommandError, exitCodes, invalidValue, usageError } from '../session/command-error.ts'
 import { parseTimestamp } from '../flags/value-parsers.ts'
 import { shortId } from '../output/format.ts'

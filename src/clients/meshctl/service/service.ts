@@ -1,6 +1,6 @@
 // The `service` commands, except for `logs`.
 import { isNotFound, retryOutOfSequence } from '../../api-client/client-error.ts'
-import type { ApiService, ApiTask, WriteResult } from '../../api-client/types.ts'
+import type { ApiService, ApiTask, WriteResult } from '#model/responses/objects.ts'
 import type { PortConfig } from '#model/docker.ts'
 import { isStopped } from '#model/labels/mesh-labels.ts'
 import { modeView, withReplicas } from '#model/service.ts'
@@ -201,7 +201,7 @@ async function scaleOne(session: Session, name: string, replicas: number): Promi
 export async function runJob(session: Session, name: string, flags: WaitFlags): Promise<void> {
   await submitAndWait(session, name, flags, async ({ ID }) => {
     await session.client.runJob(ID)
-    return {}
+    return { Warnings: null }
   })
 }
 

@@ -1,6 +1,7 @@
 import type { Readable, Writable } from 'node:stream'
 import type { MeshClient } from '../../api-client/mesh-client.ts'
-import type { ApiNode, ListFilters, WriteResult } from '../../api-client/types.ts'
+import type { ApiNode, WriteResult } from '#model/responses/objects.ts'
+import type { ListFilters } from '../../api-client/requests.ts'
 import { formatError, toCommandError, invalidValue, type CommandError } from './command-error.ts'
 
 /** The context of one command: the terminal, and the client for the selected daemon. */

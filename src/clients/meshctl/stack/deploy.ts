@@ -1,6 +1,6 @@
 // `stack deploy` and `stack diff`: read the cluster, plan, and apply the plan.
 import { isNotFound } from '../../api-client/client-error.ts'
-import type { ApiService } from '../../api-client/types.ts'
+import type { ApiService } from '#model/responses/objects.ts'
 import { namespaceLabel } from '#model/service.ts'
 import {
   describePlan,

@@ -1,6 +1,6 @@
 // Submits the services of a plan in the order of their dependencies, and waits for them.
 import { isTransient, retryOutOfSequence } from '../../api-client/client-error.ts'
-import type { ApiService, WriteResult } from '../../api-client/types.ts'
+import type { ApiService, WriteResult } from '#model/responses/objects.ts'
 import { namespaceLabel } from '#model/service.ts'
 import type { ServiceStep } from '../../compose/stack/plan.ts'
 import type { ServiceDependency } from '../../compose/stack/stack.ts'
@@ -184,7 +184,7 @@ class Rollout {
       // Credentials expire, and deploying again is the usual way to renew them.
       if (registryAuth !== null)
         await retryOutOfSequence(() => client.renewRegistryAuth(entry.id, registryAuth))
-      return {}
+      return { Warnings: null }
     }
     if (action === 'create') {
       const created = await client.createService(spec, registryAuth)

@@ -1,5 +1,5 @@
 // How far one service of a stack has come, from one poll.
-import type { ApiService, ApiTask } from '../../api-client/types.ts'
+import type { ApiService, ApiTask } from '#model/responses/objects.ts'
 import { taskStates } from '#model/docker.ts'
 import { CommandError, exitCodes } from '../session/command-error.ts'
 import { pausedError, restartError, rolledBackError } from '../rollout/converge.ts'

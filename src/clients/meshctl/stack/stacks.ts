@@ -1,6 +1,7 @@
 // `stack ls`, `ps`, `services`, `start`, `stop` and `rm`. A stack is the objects with its label.
 import { isTransient } from '../../api-client/client-error.ts'
-import type { ApiService, ListFilters } from '../../api-client/types.ts'
+import type { ApiService } from '#model/responses/objects.ts'
+import type { ListFilters } from '../../api-client/requests.ts'
 import { namespaceLabel } from '#model/service.ts'
 import { taskStates } from '#model/docker.ts'
 import { isJob, scheduleOf } from '#model/jobs/job.ts'

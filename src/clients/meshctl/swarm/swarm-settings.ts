@@ -1,7 +1,7 @@
 // `swarm init`, `join` and `update`, and the flags that change the swarm's spec.
 import { readFile } from 'node:fs/promises'
 import { retryOutOfSequence } from '../../api-client/client-error.ts'
-import type { ApiSwarm } from '../../api-client/types.ts'
+import type { ApiSwarm } from '#model/responses/objects.ts'
 import { allowPrivilegedLabel } from '#model/labels/container-options.ts'
 import { fileError, invalidValue, usageError } from '../session/command-error.ts'
 import { oneOf, parseCount, parseDurationNs, parsePairs, splitCsv } from '../flags/value-parsers.ts'

@@ -1,4 +1,4 @@
-import type { ApiEvent } from '../../api-client/types.ts'
+import type { ApiEvent } from '#model/responses/system.ts'
 import { parseTemplate } from '../output/template.ts'
 import { parseTimestamp } from '../flags/value-parsers.ts'
 import { parseFilterFlags, type Session } from '../session/session.ts'

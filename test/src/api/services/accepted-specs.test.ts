@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import type { ApiService, WriteResult } from '#clients/api-client/types.ts'
+import type { ApiService, WriteResult } from '#model/responses/objects.ts'
 import { startApi } from '#test/support/api-server.ts'
 import { acceptedSpecOf, acceptedSpecs } from '#test/support/docker/accepted-specs.ts'
 

@@ -1,5 +1,5 @@
 // Turns a service's events and log frames into lines for display.
-import type { ApiEvent } from '../../../api-client/types.ts'
+import type { ApiEvent } from '#model/responses/system.ts'
 import type { LogFrame } from '#model/formats/log-frames.ts'
 import { withoutDigest } from './format.ts'
 import type { HealthLabel, Tone } from './health.ts'

@@ -1,4 +1,4 @@
-import type { ApiRouter } from '../../../api-client/types.ts'
+import type { ApiRouter } from '#model/responses/extensions.ts'
 
 /** A problem in the labels of a service. */
 export interface ListedLabelProblem extends Pick<ApiRouter, 'ServiceID' | 'ServiceName'> {

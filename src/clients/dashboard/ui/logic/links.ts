@@ -1,7 +1,6 @@
 // The addresses at which a service can be opened. Rules come from labels, so a link is built only
 // from a fixed scheme, a checked host and a path.
-import type { ApiRouter } from '../../../api-client/types.ts'
-import type { EdgeSettings } from '#model/edge/settings.ts'
+import type { ApiRouter, EdgeSummary } from '#model/responses/extensions.ts'
 import type { PortSummary } from '#model/cluster/watch.ts'
 
 /** A port or a route. It has no `href` if a browser cannot open it. */
@@ -23,7 +22,7 @@ export function portLink(port: PortSummary, address = ''): EndpointLink {
 }
 
 /** Describes a router by the first host and path of its rule, or else by the whole rule. */
-export function routeLink(router: ApiRouter, edge: EdgeSettings | undefined): EndpointLink {
+export function routeLink(router: ApiRouter, edge: EdgeSummary | undefined): EndpointLink {
   const { Rule = '', EntryPoints = [], TLS = 'none' } = router
   const { host, path } = siteOfRouter(router)
   if (router.Protocol !== 'http' || !hostPattern.test(host)) {

@@ -1,6 +1,6 @@
 // Ports and routes on each node, certificates, and the problems of labels.
 import type { JSX } from 'preact'
-import type { ApiIngress, ApiIngressPort, ApiRouter } from '../../../api-client/types.ts'
+import type { ApiIngress, ApiIngressPort, ApiRouter } from '#model/responses/extensions.ts'
 import type { CertificateReport } from '#model/certificates/certificate-report.ts'
 import { countOf, formatNumber } from '../logic/format.ts'
 import { healthOfCertificate } from '../logic/health.ts'

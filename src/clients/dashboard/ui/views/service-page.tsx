@@ -1,6 +1,6 @@
 // The page of one service.
 import type { JSX } from 'preact'
-import type { ApiExplanation } from '../../../api-client/types.ts'
+import type { ApiExplanation } from '#model/responses/extensions.ts'
 import type { ServiceSummary, TaskSummary } from '#model/cluster/watch.ts'
 import type { ClusterStats } from '#model/stats/stats-api.ts'
 import { parseEventEntries } from '../logic/activity.ts'

@@ -1,7 +1,6 @@
 // The table of services, and the parts of it that a service's page shows too.
 import type { JSX } from 'preact'
-import type { ApiRouter } from '../../../api-client/types.ts'
-import type { EdgeSettings } from '#model/edge/settings.ts'
+import type { ApiRouter, EdgeSummary } from '#model/responses/extensions.ts'
 import type { ServiceSummary } from '#model/cluster/watch.ts'
 import type { TrafficRates } from '#model/stats/stats-api.ts'
 import {
@@ -31,13 +30,13 @@ import type { TableColumn } from './elements.tsx'
 /** The edge's routers and settings, from which links are built. */
 export interface PolledRouting {
   readonly routers: Polled<readonly ApiRouter[]>
-  readonly edge: EdgeSettings | undefined
+  readonly edge: EdgeSummary | undefined
 }
 
 /** Polls the routing of the edge. */
 export const useRouting = (): PolledRouting => ({
   routers: usePolled<readonly ApiRouter[]>('/mesh/routes', 5000),
-  edge: usePolled<EdgeSettings>('/mesh/edge', 15_000).data,
+  edge: usePolled<EdgeSummary>('/mesh/edge', 15_000).data,
 })
 
 /** A row for each service, with its state and its traffic. */

@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict'
 import { describe, test } from 'node:test'
-import type { ApiRouter } from '#clients/api-client/types.ts'
+import type { ApiRouter } from '#model/responses/extensions.ts'
 import { parseEventEntries, parseLogFrame } from '#clients/dashboard/ui/logic/activity.ts'
 import {
   applyWatchEvent,

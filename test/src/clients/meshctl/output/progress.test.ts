@@ -1,14 +1,16 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import type { ApiService, ApiTask } from '#clients/api-client/types.ts'
+import type { ApiService, ApiTask } from '#model/responses/objects.ts'
 import { progressOf, type ServiceProgress } from '#clients/meshctl/output/progress.ts'
 
-const meta = { Version: { Index: 1 }, UpdatedAt: '' }
+const meta = { Version: { Index: 1 }, UpdatedAt: '', SpecVersion: { Index: 1 } }
 
 function serviceOf(replicas: number, condition: 'any' | 'none' = 'any'): ApiService {
   const TaskTemplate = { ContainerSpec: { Image: 'i' }, RestartPolicy: { Condition: condition } }
   const Mode = { Replicated: { Replicas: replicas } }
-  return { ...meta, ID: 's', CreatedAt: '', Spec: { Name: 'web', TaskTemplate, Mode } }
+  const Spec = { Name: 'web', TaskTemplate, Mode }
+  const status = { Endpoint: {}, ServiceStatus: undefined, UpdateStatus: undefined }
+  return { ...meta, ...status, ID: 's', CreatedAt: '', Spec }
 }
 
 function taskOf(
@@ -24,6 +26,8 @@ function taskOf(
     ServiceName: 'web',
     Slot: slot,
     NodeID: 'n',
+    Generation: 1,
+    NetworksAttachments: undefined,
     Spec: { ContainerSpec: { Image: 'i' } },
     Status: { State: state, Timestamp: '' },
     DesiredState: ['failed', 'complete', 'shutdown'].includes(state) ? 'shutdown' : 'running',

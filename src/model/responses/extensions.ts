@@ -1,0 +1,144 @@
+// The responses of the endpoints that Docker does not have.
+import type { NodeLabels } from '../cluster/node-preset.ts'
+import type { AuditEntry, User } from '../cluster/user.ts'
+import type { RouterDeclaration } from '../edge/declarations.ts'
+import type { EdgeSettings } from '../edge/settings.ts'
+import type { CreateResult, WriteResult } from './objects.ts'
+
+/** An entry of `GET /mesh/ingress`: the published ports of one node. */
+export interface ApiIngress extends IngressReport {
+  readonly NodeID: string
+  readonly NodeName: string
+}
+
+/** The response of `GET /mesh/ingress/self`. */
+export interface IngressReport {
+  /** Why the ports are unknown. Absent if the node reported them. */
+  readonly Error?: string
+  readonly Ports: readonly ApiIngressPort[]
+  /** Absent unless the node's edge has had a request. */
+  readonly Routes?: readonly ApiRouteTraffic[]
+}
+
+/** The requests of one route of the edge on one node, since its ingress started. */
+export interface ApiRouteTraffic {
+  readonly Name: string
+  readonly Requests: number
+  readonly InFlight: number
+  readonly Retries: number
+  /** By the first digit of the status, from 1xx to 5xx. */
+  readonly Responses: readonly number[]
+  /** The total time from request heads to response heads. */
+  readonly LatencySumMs: number
+}
+
+/** One published port on one node. */
+export interface ApiIngressPort {
+  readonly Port: number
+  readonly Protocol: string
+  readonly Mode: string
+  /** Where tasks find the client's address; see `ClientAddressMode`. Absent if no task runs. */
+  readonly ClientAddress?: string
+  readonly ServiceID: string
+  readonly ServiceName: string
+  /** The addresses on which the port is bound. */
+  readonly Listening: readonly string[]
+  /** Whether it is bound on all requested addresses that the node has. */
+  readonly Bound: boolean
+  /** The number of tasks that can receive traffic. */
+  readonly Tasks: number
+  readonly Warnings: readonly string[]
+}
+
+/** An entry of `GET /mesh/routes`. Without a `Name`, it holds only problems of a service. */
+export interface ApiRouter {
+  readonly Name?: string
+  readonly ServiceID: string
+  readonly ServiceName: string
+  readonly Protocol?: RouterDeclaration['protocol']
+  readonly Rule?: string
+  readonly Priority?: number
+  readonly EntryPoints?: readonly string[]
+  /** `default`: on `websecure` only. `redirect`: on `websecure`, with a redirect from `web`. */
+  readonly TLS?: RouterDeclaration['tls'] | 'default'
+  readonly Middlewares?: readonly string[]
+  /** `SERVICE:PORT`. */
+  readonly Targets?: readonly string[]
+  /** The number of tasks that accept connections. */
+  readonly Tasks?: number
+  /** `closed`: it answers 503. `off`: it is not served. */
+  readonly State?: 'active' | 'closed' | 'off'
+  readonly Problems: readonly string[]
+}
+
+/** What the dashboard's proxy passes on of `GET /mesh/edge`. */
+export type EdgeSummary = Pick<EdgeSettings, 'Enabled' | 'EntryPoints'>
+
+/** The response of `POST /mesh/edge`. */
+export interface EdgeResult {
+  readonly Settings: EdgeSettings
+  readonly Warnings: readonly string[]
+}
+
+/** Why tasks of a service are pending: one line per scheduling filter, and a suggestion. */
+export interface ApiExplanation {
+  readonly Lines: readonly string[]
+  readonly Hint: string
+}
+
+/** The numbers of objects that a restore changed. */
+export interface RestoreResult {
+  readonly Created: number
+  readonly Updated: number
+  readonly Removed: number
+  /** Names of nodes that are in the snapshot and not in the cluster. */
+  readonly MissingNodes: readonly string[]
+}
+
+/** What `POST /mesh/secrets/put` or `POST /mesh/configs/put` did, or would do. */
+export interface PutDataResult {
+  /** The id of the current version. Empty if a dry run would create it. */
+  readonly ID: string
+  readonly Name: string
+  readonly Revision: number
+  readonly Outcome: 'created' | 'rotated' | 'relabelled' | 'unchanged'
+  /** The names of the services that were updated to the current version. */
+  readonly Services: readonly string[]
+  /** One message for each service that could not be updated. */
+  readonly Errors: readonly string[]
+}
+
+/** An entry of `GET /mesh/users`. */
+export type ApiUser = User & { readonly ID: string }
+
+/** A new user with its certificate. `Managers` are `host:port`. */
+export interface CreatedUser extends ApiUser {
+  readonly CertificatePem: string
+  readonly CaCertificatePem: string
+  readonly Managers: readonly string[]
+}
+
+/** The audit entries of one node, or why they are missing. */
+export interface AuditReport {
+  readonly NodeName: string
+  readonly Error?: string
+  readonly Entries: readonly AuditEntry[]
+}
+
+/** One node's files of a debug bundle, by name. `Error` completes a sentence about the node. */
+export type NodeFiles =
+  | { readonly Files: Readonly<Record<string, string>> }
+  | { readonly Error: string }
+
+/** The response of `GET /mesh/node-presets`: labels by host name in lower case. */
+export type NodePresets = Readonly<Record<string, NodeLabels>>
+
+/** The response of `POST /mesh/certificates`. */
+export interface AddedCertificate extends CreateResult {
+  readonly Names: readonly string[]
+}
+
+/** The response of `POST /mesh/certificates/{id}/renew`: the names that are being ordered. */
+export interface RenewalResult extends WriteResult {
+  readonly Names: readonly string[]
+}

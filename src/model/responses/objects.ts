@@ -1,0 +1,131 @@
+// Docker's objects as the API renders them: the stored body, with live state and without credentials.
+import type { DesiredState, IpamConfig, Node, Service, Task, TlsInfo } from '../docker.ts'
+import type { DataSpec } from '../secrets/data-object.ts'
+
+type Labels = Readonly<Record<string, string>>
+
+/** The fields that every Swarm object has. An update must name `Version.Index`. */
+export interface ApiObject {
+  readonly ID: string
+  readonly Version: { readonly Index: number }
+  readonly CreatedAt: string
+  readonly UpdatedAt: string
+}
+
+/** A node, from `GET /nodes`. */
+export interface ApiNode extends ApiObject, Omit<Node, 'ManagerStatus'> {
+  readonly ManagerStatus: ApiManagerStatus | undefined
+  readonly Mesh: Node['Mesh'] & {
+    /** Published ports that the node could not bind, with the reason. */
+    readonly PortConflicts: Readonly<Record<string, string>>
+    /** Why the node takes no tasks with overlay networks. */
+    readonly NetworkError: string | undefined
+    /** Why the node takes no tasks with secrets or configs. */
+    readonly SecretsError: string | undefined
+    /** The address of its published ports; absent if they listen on all addresses. */
+    readonly PublishAddr: string | undefined
+    /** Whether the responding node can reach it over TCP only. */
+    readonly UdpBlocked: boolean
+    /** The I/O engine that its ingress uses, and the reason. */
+    readonly IngressEngine: string
+  }
+}
+
+/** A manager, as the responding node sees it. */
+export interface ApiManagerStatus {
+  readonly Leader: true | undefined
+  readonly Reachability: 'reachable' | 'unreachable'
+  readonly Addr: string
+}
+
+/** A service, from `GET /services`. */
+export interface ApiService extends ApiObject, Omit<Service, 'UpdateStatus'> {
+  /** A list has it only with `?status=true`. */
+  readonly ServiceStatus: ApiServiceStatus | undefined
+  readonly UpdateStatus: Service['UpdateStatus']
+}
+
+/** The task counts that `docker service ls` shows as REPLICAS. */
+export interface ApiServiceStatus {
+  readonly RunningTasks: number
+  readonly DesiredTasks: number
+  /** Only for a job. Like the other counts, it covers only the latest run. */
+  readonly CompletedTasks: number | undefined
+}
+
+/** A task, from `GET /tasks`. */
+export interface ApiTask extends ApiObject, Omit<Task, 'Addresses' | 'Slot' | 'DesiredState'> {
+  /** The slots of a job count from 0. */
+  readonly Slot: Task['Slot']
+  readonly DesiredState: DesiredState | 'complete'
+  /** `Network` is in SwarmKit's form, which differs from that of `/networks`. */
+  readonly NetworksAttachments:
+    | readonly { readonly Network: ApiObject; readonly Addresses: readonly string[] }[]
+    | undefined
+}
+
+/** A network, from `GET /networks`: one of the cluster (scope `swarm`), or of the node's engine. */
+export interface ApiNetwork {
+  readonly Id: string
+  readonly Name: string
+  readonly Created: string
+  readonly Driver: string
+  readonly Scope: string
+  readonly EnableIPv6: boolean
+  readonly Internal: boolean
+  readonly Attachable: boolean
+  readonly Ingress: boolean
+  readonly IPAM: { readonly Config?: readonly IpamConfig[] | null }
+  readonly Options: Labels | null
+  readonly Labels: Labels | null
+}
+
+/** The response of `POST /networks/create`. */
+export interface CreatedNetwork {
+  readonly Id: string
+  readonly Warning: string
+}
+
+/** The response of `POST /networks/prune`. An engine sends null for none. */
+export interface PrunedNetworks {
+  readonly NetworksDeleted: readonly string[] | null
+}
+
+/** A version of a secret or config. A secret has no `Spec.Data`. */
+export interface ApiData extends ApiObject {
+  readonly Spec: DataSpec
+  /** `Revision` is the version number, from 1. */
+  readonly Mesh: { readonly Revision: number }
+}
+
+/** The cluster object without its secrets, from `GET /info`. */
+export interface ApiCluster extends ApiObject {
+  readonly Spec: Readonly<Record<string, unknown>> & {
+    readonly Labels?: Labels
+    readonly CAConfig?: { readonly ForceRotate?: number }
+    readonly EncryptionConfig?: { readonly AutoLockManagers: boolean }
+  }
+  readonly TLSInfo: TlsInfo
+  readonly RootRotationInProgress: boolean
+  readonly DefaultAddrPool: readonly string[]
+  readonly SubnetSize: number
+  readonly DataPathPort: number
+}
+
+/** The response of `GET /swarm`. */
+export interface ApiSwarm extends ApiCluster {
+  readonly JoinTokens: { readonly Worker: string; readonly Manager: string }
+}
+
+/** The response of `GET /swarm/unlockkey`. The key is empty while autolock is off. */
+export interface ApiUnlockKey {
+  readonly UnlockKey: string
+}
+
+/** The response to an accepted change. */
+export interface WriteResult {
+  readonly Warnings: readonly string[] | null
+}
+
+/** The response to the creation of a service, a secret or a config. */
+export type CreateResult = Pick<ApiObject, 'ID'>
