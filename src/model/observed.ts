@@ -130,18 +130,9 @@ export interface NodeRecord extends IngressStatus, NetworkStatus {
   /** The node accepts tasks: its container engine responds, and it is not shutting down. */
   readonly engineReady: boolean
   readonly message: string
-  /**
-   * Why the node takes no tasks with secrets or configs; empty if it does. Absent in the record of a
-   * version without them, which would start such a task without its files.
-   */
-  readonly secretsError?: string
-  /** Absent in the record of version 0.3 or earlier, which has no edge. */
-  readonly hasEdge?: boolean
+  /** Why the node takes no tasks with secrets or configs; empty if it does. */
+  readonly secretsError: string
 }
-
-/** Whether a node reports version 0.2 or earlier, which has no networks, secrets or jobs. */
-export const isOutdated = (record: NodeRecord | undefined): boolean =>
-  record !== undefined && record.secretsError === undefined
 
 /** The part of a node's record that describes its networks. */
 export interface NetworkStatus {

@@ -275,6 +275,7 @@ const nodeRecord: NodeRecord = {
     Runtime: 'docker',
     ApiAddress: '10.0.0.1:2377',
   },
+  secretsError: '',
   ...{ engineReady: true, message: '', ingressReady: true, portConflicts: { '80': 'in use' } },
 }
 

@@ -21,7 +21,6 @@ import { badRequest, conflict, notFound } from '../server/api-error.ts'
 import type { Caller } from '../server/deps.ts'
 import { decode } from '../server/decode.ts'
 import { listObjects } from '../server/lookup.ts'
-import { requireManagersOf04 } from '../server/manager-versions.ts'
 import { apiAddress } from '../server/render.ts'
 import { readJson } from '../server/request-body.ts'
 import { sendJson, type RequestContext } from '../server/request-context.ts'
@@ -70,10 +69,7 @@ export async function createUser(context: ApiContext, request: RequestContext): 
   const wanted = decode(requestSchema, await readJson(request.req), 'user')
   const { Name, Role } = wanted
   const publicKey = parsePublicKey(wanted.PublicKeyPem)
-  const result = await retryOnContention(context, async (view) => {
-    // Such a manager's calls to other managers would be taken for those of a user.
-    requireManagersOf04(view, 'users')
-    const { catalog } = view
+  const result = await retryOnContention(context, async ({ catalog }) => {
     if (findUser(catalog, Name) !== undefined) {
       throw conflict(
         `user ${Name} already exists`,

@@ -20,7 +20,6 @@ import { demandOf } from '#model/certificates/order-plan.ts'
 import { retryOnContention, type ApiContext } from '../server/api-context.ts'
 import { badRequest, conflict, notFound } from '../server/api-error.ts'
 import { decode } from '../server/decode.ts'
-import { requireManagersWithEdge } from '../server/manager-versions.ts'
 import { readJson } from '../server/request-body.ts'
 import { sendJson, type RequestContext } from '../server/request-context.ts'
 
@@ -92,9 +91,7 @@ export async function addCertificate(context: ApiContext, request: RequestContex
   if (pair.NotAfterMs <= clock.nowMs()) {
     throw badRequest(what, `it expired at ${formatRfc3339(pair.NotAfterMs)}`)
   }
-  const ID = await retryOnContention(context, async (view) => {
-    requireManagersWithEdge(view)
-    const { catalog } = view
+  const ID = await retryOnContention(context, async ({ catalog }) => {
     const certificate = { ...pair, Source, ...(IsDefault && { IsDefault }) }
     const { id, change } = putCertificate(catalog, certificate, generateId(random))
     if (change.kind === 'create' && certificatesOf(catalog).length >= maxCertificates) {

@@ -28,7 +28,6 @@ import { jsonEqual } from '#model/json-equal.ts'
 import type { ClusterView } from '#model/observed.ts'
 import { badRequest, conflict } from '../server/api-error.ts'
 import type { ApiDeps } from '../server/deps.ts'
-import { nodesWithoutEdge } from '../server/manager-versions.ts'
 import type { SubmittedSwarmSpec } from './swarm-spec.ts'
 
 type SubmittedCaConfig = NonNullable<SubmittedSwarmSpec['CAConfig']>
@@ -137,7 +136,7 @@ async function rotate(
 async function checkServers(
   spec: JsonObject,
   { rootPem, signerPem, keyPem }: Pick<NextRoot, 'rootPem' | 'signerPem' | 'keyPem'>,
-  { deps, view }: CaUpdateContext,
+  { deps }: CaUpdateContext,
 ): Promise<string[]> {
   const servers = caServersOf(spec, [signerPem, rootPem])
   if (servers.length === 0) {
@@ -152,12 +151,6 @@ async function checkServers(
     return unused.map(
       ({ URL }) => `the external CA at ${URL} is not used: it is for another root CA`,
     )
-  }
-  // Version 0.3 has no edge, and cannot read the certificates of an external CA either.
-  const outdated = nodesWithoutEdge(view).map(({ name }) => name)
-  if (outdated.length > 0) {
-    const why = `these nodes run a version of meshd without it: ${outdated.join(', ')}`
-    throw conflict('the cluster cannot use an external CA yet', why, 'upgrade all nodes first')
   }
   const problem = await checkCaServers(
     { servers, signerPem, trustedPem: [rootPem] },

@@ -65,8 +65,7 @@ const versionedSnapshot = z.object({
 /**
  * Copies the objects of `snapshotKinds` from the catalog.
  *
- * @param version - That of this meshd. It is saved in the cluster object, because version 0.3
- *   accepts no further field elsewhere.
+ * @param version - That of this meshd. It is saved in the cluster object.
  */
 export function takeSnapshot(
   catalog: CatalogReader,

@@ -8,7 +8,7 @@ import type { ApiContext } from '../server/api-context.ts'
 import { notFound } from '../server/api-error.ts'
 import { sendJson, type RequestContext } from '../server/request-context.ts'
 import { sendList } from '../server/streaming.ts'
-import { fetchSlowJson, isMissingEndpoint, observedPartsOf, sendSlowJson } from './node-access.ts'
+import { fetchSlowJson, observedPartsOf, sendSlowJson } from './node-access.ts'
 
 const bundledKinds = 'cluster node service task network secret config edge certificate'.split(' ')
 
@@ -42,6 +42,5 @@ export async function sendNodeFiles(context: ApiContext, request: RequestContext
   }
   const result = await fetchSlowJson(context, node, `/mesh/debug/nodes/${node.id}`, filesSchema)
   if ('value' in result) return sendJson(request, 200, result.value)
-  const isOutdated = isMissingEndpoint(result.error)
-  sendJson(request, 200, { Error: isOutdated ? 'runs a version before 0.5' : result.error })
+  sendJson(request, 200, { Error: result.error })
 }

@@ -12,13 +12,12 @@ import { observeNode, observeRaft } from '#node/doctor/observe-node.ts'
 import { reportCertificates } from '#model/certificates/certificate-report.ts'
 import { demandOf } from '#model/certificates/order-plan.ts'
 import { clusterOf } from '#model/cluster/cluster.ts'
-import { meshVersionOf } from '#model/cluster/node-versions.ts'
 import { networksOf } from '#model/network.ts'
 import { nodesOf, type NodeView } from '#model/node.ts'
 import { servicesOf } from '#model/service.ts'
 import type { ApiContext } from '../server/api-context.ts'
 import { sendJson, type RequestContext } from '../server/request-context.ts'
-import { fetchSlowJson, isMissingEndpoint, observedPartsOf, sendSlowJson } from './node-access.ts'
+import { fetchSlowJson, observedPartsOf, sendSlowJson } from './node-access.ts'
 
 const text = z.string().max(4096)
 const error = text.nullable()
@@ -175,11 +174,7 @@ async function examineNode(
   if (!context.isManager) return { kind: 'skipped' }
   const path = `/mesh/doctor/self?index=${index}`
   const result = await fetchSlowJson(context, node, path, responseSchema)
-  if ('error' in result) {
-    return isMissingEndpoint(result.error)
-      ? { kind: 'outdated', version: meshVersionOf(node.body) }
-      : { kind: 'silent', error: result.error }
-  }
+  if ('error' in result) return { kind: 'silent', error: result.error }
   // The offset and the round-trip delay, as in NTP (RFC 5905 §8).
   const { startedAtMs, endedAtMs, observation } = result.value
   const [outboundMs, inboundMs] = [startedAtMs - result.sentAtMs, result.receivedAtMs - endedAtMs]

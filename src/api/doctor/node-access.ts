@@ -51,6 +51,3 @@ export async function fetchSlowJson<T>(
     if (attempt === 2 || receivedAtMs - sentAtMs > retryWithinMs) return result
   }
 }
-
-/** Whether the `error` of `fetchSlowJson` comes from a version without the endpoint. */
-export const isMissingEndpoint = (error: string): boolean => error.includes('page not found')

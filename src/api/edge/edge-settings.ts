@@ -20,7 +20,6 @@ import { acmeChangeSchema, applyAcmeChange } from '../certificates/acme-schema.t
 import { retryOnContention, type ApiContext } from '../server/api-context.ts'
 import { badRequest, conflict } from '../server/api-error.ts'
 import { decode } from '../server/decode.ts'
-import { nodesWithoutEdge, requireManagersWithEdge } from '../server/manager-versions.ts'
 import { readJson } from '../server/request-body.ts'
 import { sendJson, type RequestContext } from '../server/request-context.ts'
 import { allRouteWarnings } from './route-list.ts'
@@ -79,10 +78,8 @@ export async function updateEdge(context: ApiContext, request: RequestContext): 
   context.requireManager()
   const change = decode(changeSchema, await readJson(request.req), 'edge settings')
   const fileWarnings = change.Dynamic === undefined ? [] : checkDynamicFile(change.Dynamic)
-  const write = async (view: ClusterView): Promise<EdgeSettings> => {
-    const { catalog } = view
+  const write = async ({ catalog }: ClusterView): Promise<EdgeSettings> => {
     const settings = applyChange(storedEdgeSettings(catalog), change, catalog)
-    if (change.Enabled !== false) requireManagersWithEdge(view)
     checkEntryPoints(settings, catalog)
     const object = edgeObject(settings)
     const ifVersion = catalog.get('edge', edgeId)?.version
@@ -92,18 +89,10 @@ export async function updateEdge(context: ApiContext, request: RequestContext): 
     return settings
   }
   const Settings = await retryOnContention(context, write)
-  const routeWarnings = Settings.Enabled ? edgeWarnings(context.localView(), Settings) : []
+  const routeWarnings = Settings.Enabled ? allRouteWarnings(context.localView(), Settings) : []
   const Warnings = [...fileWarnings, ...routeWarnings]
   sendJson(request, 200, { Settings, Warnings })
 }
-
-const edgeWarnings = (view: ClusterView, settings: EdgeSettings): string[] => [
-  ...nodesWithoutEdge(view).map(
-    ({ name }) =>
-      `node ${name} runs a version of meshd without the edge, and its tasks get no routed requests; upgrade it, then update their services with --force`,
-  ),
-  ...allRouteWarnings(view, settings),
-]
 
 function applyChange(
   current: EdgeSettings,

@@ -7,7 +7,6 @@ import type { ClusterView } from '#model/observed.ts'
 import { parseJsonObject } from '#model/formats/json-object.ts'
 import { retryOnContention, type ApiContext } from '../server/api-context.ts'
 import { conflict, notImplemented } from '../server/api-error.ts'
-import { requireUpgradedManagers } from '../server/manager-versions.ts'
 import { parseJsonBody, readBody } from '../server/request-body.ts'
 import { sendJson, type RequestContext } from '../server/request-context.ts'
 import { ingressNetworkOf } from './ingress-network.ts'
@@ -32,7 +31,6 @@ export async function createNetwork(context: ApiContext, request: RequestContext
   if (local?.some(({ Name }) => Name === spec.Name)) throw nameConflict(spec.Name)
   const id = generateId(context.deps.random)
   await retryOnContention(context, async (view) => {
-    requireUpgradedManagers(view, 'networks')
     checkUnique(spec, view)
     const claims = [nameClaim('network', spec.Name)]
     const object = { kind: 'network', id, claims, body: toJson(draftNetwork(spec, view)) }
@@ -46,7 +44,6 @@ export async function validateNetwork(context: ApiContext, request: RequestConte
   context.requireManager()
   const { spec } = parseNetworkRequest(parseJsonBody(await readBody(request.req)))
   const view = await context.linearizableView()
-  requireUpgradedManagers(view, 'networks')
   checkUnique(spec, view)
   draftNetwork(spec, view)
   sendJson(request, 200, {})

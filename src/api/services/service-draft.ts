@@ -98,7 +98,7 @@ function draft(spec: ServiceSpec, current: Service | null, context: DraftContext
   if (context.deps.hostCommands === 'deny') checkHostCommand(spec)
   const ports = allocatePorts(spec, current, context)
   checkPortRanges(ports)
-  checkLabels(spec, current, ports)
+  checkLabels(spec, ports)
   const endpoint: EndpointSpec = { Mode: 'vip', ...spec.EndpointSpec }
   const { VirtualIPs } = current?.Endpoint ?? {}
   const body: Service = {
@@ -146,21 +146,8 @@ function checkPortRanges(ports: readonly PortConfig[]): void {
   )
 }
 
-/**
- * A former option name that the service already has stays valid. During an upgrade, older nodes
- * know only that name, so the operator must be able to keep it until all nodes are upgraded.
- */
-function checkLabels(
-  { Labels: labels = {} }: ServiceSpec,
-  current: Service | null,
-  ports: readonly PortConfig[],
-): void {
-  const problems = parseMeshLabels(labels).problems.filter(
-    ({ kind, label }) => kind !== 'renamed' || current?.Spec.Labels?.[label] === undefined,
-  )
-  const renamed = problems.filter(({ kind }) => kind === 'renamed').map(({ text }) => text)
-  if (renamed.length > 0) throw notImplemented(`label ${renamed.join('; ')}`)
-  const text = problems[0]?.text ?? findIneffectiveLabel(labels, ports)
+function checkLabels({ Labels: labels = {} }: ServiceSpec, ports: readonly PortConfig[]): void {
+  const text = parseMeshLabels(labels).problems[0]?.text ?? findIneffectiveLabel(labels, ports)
   if (text !== null) throw notImplemented(`label ${text}`)
 }
 

@@ -14,7 +14,6 @@ import { badRequest, hasStatus } from '../server/api-error.ts'
 import { decode } from '../server/decode.ts'
 import { matchesFilter, matchesLabelFilter, parseFilters, type Filters } from '../server/filters.ts'
 import { findObject, listObjects, type Stored } from '../server/lookup.ts'
-import { requireManagersFor } from '../server/manager-versions.ts'
 import { countServiceTasks } from '../server/render.ts'
 import { readJson } from '../server/request-body.ts'
 import {
@@ -124,7 +123,6 @@ export async function writeService(
 ): Promise<string[] | null> {
   const unstored = { version: 0, createdAtMs: 0, updatedAtMs: 0 }
   const service = serviceView({ kind: 'service', id, ...draft, ...unstored })
-  requireManagersFor(service.body.Spec, view)
   const attached = attachService(service, view)
   const object = { kind: 'service', id, ...attached.draft }
   const warnings = [

@@ -11,7 +11,6 @@ import type { ApiContext } from '../server/api-context.ts'
 import { conflict } from '../server/api-error.ts'
 import { decode } from '../server/decode.ts'
 import { listObjects } from '../server/lookup.ts'
-import { requireManagersFor } from '../server/manager-versions.ts'
 import { readJson } from '../server/request-body.ts'
 import { sendJson, type RequestContext } from '../server/request-context.ts'
 import { draftService, draftUpdate } from './service-draft.ts'
@@ -49,7 +48,6 @@ export async function validateService(context: ApiContext, request: RequestConte
   const draft = old ? draftUpdate(old, spec, draftContext) : draftService(spec, draftContext)
   const unstored = { version: 0, createdAtMs: 0, updatedAtMs: 0 }
   const service = serviceView({ kind: 'service', id, ...draft, ...unstored })
-  requireManagersFor(spec, view)
   attachService(service, view)
   checkTargets(spec.TaskTemplate.ContainerSpec)
   checkPortClaims(service, changed, view)

@@ -102,8 +102,7 @@ export class FanOut {
       this.#failures.delete(id)
       return outcome
     }
-    const isOutdated = outcome.error.includes('page not found')
-    const error = isOutdated ? 'runs a version before 0.5, which has no statistics' : outcome.error
+    const { error } = outcome
     this.#failures.set(id, { error, atMs: clock.monotonicMs(), isRetrying: false })
     return { error }
   }

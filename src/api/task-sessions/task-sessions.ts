@@ -8,7 +8,7 @@ import { destroyWhenSilent } from '#wire/task-session/link.ts'
 import { notRunningCode, sessionProtocol } from '#wire/task-session/protocol.ts'
 import type { ApiContext } from '../server/api-context.ts'
 import { readErrorMessage, requestTo, withAbortTimeout } from '../server/api-dialer.ts'
-import { ApiError, badRequest, notImplemented, unavailable } from '../server/api-error.ts'
+import { ApiError, badRequest, unavailable } from '../server/api-error.ts'
 import type { Caller } from '../server/deps.ts'
 import { forwardedHeader } from '../server/gateway.ts'
 import { fullTaskName, nodeNameOf, notRunning } from './running-task.ts'
@@ -48,7 +48,7 @@ export class TaskSessions {
    * `POST /tasks/{name}/exec` and `POST /tasks/{name}/ports/{port}`. Resolves once the connection is
    * upgraded.
    *
-   * @throws ApiError 400, 409 if the task does not run, 501 if its node is too old, or 503.
+   * @throws ApiError 400, 409 if the task does not run, or 503.
    */
   async open({ caller, req, socket, head, path }: UpgradeRequest): Promise<void> {
     const { deps } = this.#context
@@ -138,7 +138,5 @@ export class TaskSessions {
 
 function refusalOf(node: string, status: number | undefined, message: string): ApiError {
   if (status === 409) return new ApiError({ status, code: notRunningCode, what: message })
-  if (status !== 501) return unavailable(`node ${node} rejected the request`, message)
-  const what = `node ${node} runs a version of meshd without exec and port-forward`
-  return notImplemented(what, 'upgrade it to 0.5 or later')
+  return unavailable(`node ${node} rejected the request`, message)
 }

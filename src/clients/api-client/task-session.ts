@@ -35,15 +35,11 @@ export interface RemoteCommand {
 /**
  * Resolves `SERVICE`, `SERVICE.SLOT`, `SERVICE.NODE` or a task id.
  *
- * @throws ClientError 404 if nothing has this name, 409 if no such task runs, or 501.
+ * @throws ClientError 404 if nothing has this name, or 409 if no such task runs.
  */
-export async function findRunningTask(http: HttpClient, target: string): Promise<RunningTaskName> {
+export function findRunningTask(http: HttpClient, target: string): Promise<RunningTaskName> {
   const path = `/mesh/running-task/${encodeURIComponent(target)}`
-  return http.call<RunningTaskName>({ method: 'GET', path }).catch((error: Error) => {
-    if (!error.message.startsWith('page not found')) throw error
-    const what = 'this manager runs a version of meshd without exec and port-forward'
-    throw refusal(501, what, '', 'upgrade it to 0.5 or later')
-  })
+  return http.call<RunningTaskName>({ method: 'GET', path })
 }
 
 /** A connection to one task, for one command or one port. Every method rejects with `ClientError`. */

@@ -68,7 +68,6 @@ function hintOf({ filter, reason }: ExplanationLine): string {
         ? 'give the command to run after the image, or start nodes with --runtime docker'
         : 'start nodes with --runtime docker'
     case 'network':
-      if (reason.includes('too old')) return 'upgrade meshd on these nodes'
       return reason.includes(' overlaps ')
         ? 'create the network again with another subnet, or remove that route or network from the node'
         : 'overlay networks need a meshd that runs as root, /dev/net/tun, nftables and conntrack'
@@ -77,9 +76,7 @@ function hintOf({ filter, reason }: ExplanationLine): string {
         ? 'take the network off the service with meshctl service update --network-rm'
         : 'scale a service on that network down, or move it to a network with a larger subnet'
     case 'secrets':
-      return reason.includes('too old')
-        ? 'upgrade meshd on these nodes'
-        : 'start meshd with --secrets-dir set to a tmpfs that the engine sees under the same path'
+      return 'start meshd with --secrets-dir set to a tmpfs that the engine sees under the same path'
     case 'resources':
       if (reason.includes('generic'))
         return "reserve less, or add it to node-generic-resources in an engine's daemon.json"

@@ -3,7 +3,7 @@ import { addressSpaceOf } from '../allocator/address-space.ts'
 import type { Allocator } from '../allocator/allocator.ts'
 import { findLocalOverlap } from '../allocator/subnets.ts'
 import type { NodeView } from '#model/node.ts'
-import { isOutdated, nodeStoppingMessage, type NodeRecord, type Presence } from '#model/observed.ts'
+import { nodeStoppingMessage, type NodeRecord, type Presence } from '#model/observed.ts'
 import { findUnsupportedSetting } from '#model/process-runtime.ts'
 import { referencesOf } from '#model/secrets/data-reference.ts'
 import type { Platform, TaskSpecView } from '#model/task-spec.ts'
@@ -136,9 +136,8 @@ function checkNetworks(
   { node, record, allocator }: Candidate,
   { spec }: TaskRequirements,
 ): string | null {
-  if (spec.networks.length === 0 || node.runtime === 'process' || record === undefined) return null
-  if (isOutdated(record)) return 'no networks (meshd is too old)'
-  if (spec.overlayIds.length === 0) return null
+  if (spec.overlayIds.length === 0 || node.runtime === 'process' || record === undefined)
+    return null
   const { networkError, usableNetworks = [] } = record
   if (networkError !== undefined && !spec.overlayIds.every((id) => usableNetworks.includes(id))) {
     return `no overlay networks (${networkError})`
@@ -162,7 +161,7 @@ function checkAddresses({ allocator }: Candidate, { spec }: TaskRequirements): s
 
 function checkSecrets({ record }: Candidate, { spec }: TaskRequirements): string | null {
   if (record?.secretsError === '' || referencesOf(spec.settings).length === 0) return null
-  return `no secrets or configs (${record?.secretsError ?? 'meshd is too old'})`
+  return `no secrets or configs (${record?.secretsError ?? 'not checked yet'})`
 }
 
 function checkResources(

@@ -9,7 +9,6 @@ import { MeshError } from '#mesh/base/mesh-error.ts'
 import { isWildcard } from '#mesh/transport/local-address.ts'
 import { parseGoDuration } from '#model/formats/units.ts'
 import { defaultHandoverTimeoutMs } from '#wire/ingress-handover.ts'
-import { currentEngineName } from '#wire/ingress-settings.ts'
 
 type RawSettings = Readonly<Record<string, unknown>>
 
@@ -67,12 +66,7 @@ const duration = z
 const keyValue = z.string().regex(/^[^=\s]+=.*$/, 'must be KEY=VALUE')
 const nodeName = z.string().regex(/^[a-zA-Z0-9](?:[a-zA-Z0-9.-]{0,61}[a-zA-Z0-9])?$/)
 
-const ingressEngine = z.enum(['auto', 'io_uring', 'node'], {
-  error: ({ input }) =>
-    currentEngineName(input) === input
-      ? 'must be auto, io_uring or node'
-      : `${String(input)} was renamed to ${String(currentEngineName(input))}`,
-})
+const ingressEngine = z.enum(['auto', 'io_uring', 'node'], 'must be auto, io_uring or node')
 
 const settings = z.strictObject({
   /** The configuration file; see `config-file.ts`. */

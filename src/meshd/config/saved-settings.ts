@@ -8,7 +8,6 @@ import type { Log } from '#mesh/base/log.ts'
 import { MeshError } from '#mesh/base/mesh-error.ts'
 import { decodeJson, encodeJson, isRefused } from '#mesh/wire/frames.ts'
 import { jsonEqual } from '#model/json-equal.ts'
-import { currentEngineName } from '#wire/ingress-settings.ts'
 import { flagName, settingNames, type Config } from './config.ts'
 import * as z from 'zod'
 
@@ -67,7 +66,7 @@ export async function loadSettings(disk: Disk): Promise<SavedSettings | null> {
   const bytes = await disk.read(path).catch(() => null)
   if (bytes === null) return null
   const saved = decodeJson(savedSettings, bytes)
-  if (!isRefused(saved)) return { ...saved, flags: pickSavable(migrate(saved.flags)) }
+  if (!isRefused(saved)) return { ...saved, flags: pickSavable(saved.flags) }
   const remedy = `delete ${path} from the data directory, and start with all of this node's flags`
   throw new MeshError({ code: 'storage/corrupt', path, what: saved.refused, remedy })
 }
@@ -94,12 +93,6 @@ export async function saveStandbySettings(disk: Disk): Promise<void> {
   const last = saved?.last ?? { name: '', logFormat: '', logLevel: '' }
   await disk.replace(path, encodeJson({ flags, preferredAddress: null, last }))
 }
-
-/** Translates values that an earlier version saved under another name. */
-const migrate = (flags: SavedSettings['flags']): SavedSettings['flags'] =>
-  'ingressEngine' in flags
-    ? { ...flags, ingressEngine: currentEngineName(flags['ingressEngine']) }
-    : flags
 
 const pickSavable = (flags: Readonly<Record<string, unknown>>): Record<string, unknown> =>
   Object.fromEntries(

@@ -99,8 +99,6 @@ export type NodeResult =
     }
   /** `error` completes a sentence about the node. */
   | { readonly kind: 'silent'; readonly error: string }
-  /** Its version has no doctor. */
-  | { readonly kind: 'outdated'; readonly version: string }
   /** The coordinator is a worker, which may not call other nodes. */
   | { readonly kind: 'skipped' }
 

@@ -105,7 +105,7 @@ const outageOf = (Problem: string, Remedy: string): Explanation => {
 /** Distinguishes a machine that is off from a daemon that is stopped, and from one that hangs. */
 function explainOutage(node: ExaminedNode, received: readonly ReceivedProbe[]): Explanation | null {
   const daemonProbes = received.filter(({ kind }) => kind !== 'data-path')
-  if (daemonProbes.length === 0 || node.result.kind === 'outdated') return null
+  if (daemonProbes.length === 0) return null
   if (daemonProbes.every((probe) => probe.error !== null)) {
     const isMachineUp = received.some((it) => it.error === null || it.error === 'ECONNREFUSED')
     return isMachineUp
@@ -134,10 +134,6 @@ function explainUnchecked(
   received: readonly ReceivedProbe[],
   self: string,
 ): Explanation | null {
-  if (result.kind === 'outdated') {
-    const Problem = `not checked, because meshd ${result.version} has no doctor`
-    return { Severity: 'warning', Problem, Remedy: 'upgrade meshd there' }
-  }
   const isControlBlocked = received.some(
     ({ sender, kind, error }) => sender === self && kind === 'control' && error !== null,
   )

@@ -231,14 +231,3 @@ export const udpOptions: readonly string[] = [
   'max-connections',
   'max-connections-per-source',
 ]
-
-/**
- * Former option names, with their replacements. The API rejects them in new labels, but they stay
- * in effect for a service that already has them.
- */
-export const renamedOptions: ReadonlyMap<string, string> = new Map([
-  ['answer-timeout', 'response-timeout'],
-  ['head-timeout', 'header-timeout'],
-  ['max-head', 'max-header-size'],
-  ['max-body', 'max-body-size'],
-])

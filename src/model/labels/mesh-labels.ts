@@ -14,7 +14,6 @@ import {
 import {
   defaultIngressOptions,
   ingressOptions,
-  renamedOptions,
   udpOptions,
   type IngressOptions,
 } from './ingress-options.ts'
@@ -39,8 +38,8 @@ export interface MeshLabels {
 
 /** An invalid label. */
 export interface LabelProblem {
-  /** `no-effect`: the option does not apply to the port's protocol. `renamed`: a former name. */
-  readonly kind: 'no-effect' | 'unknown' | 'malformed' | 'renamed'
+  /** `no-effect`: the option does not apply to the port's protocol. */
+  readonly kind: 'no-effect' | 'unknown' | 'malformed'
   readonly label: string
   /**
    * The error message. It is built on access, because finding the closest valid label is costly.
@@ -84,12 +83,6 @@ export function parseMeshLabels(labels: Readonly<Record<string, string>>): MeshL
     if (label === routeLabel) {
       problems.push(...findRouteProblem(value))
       continue
-    }
-    const currentName = currentNameOf(label)
-    if (currentName !== label) {
-      const text = `${label} was renamed to ${currentName}; use the new name`
-      problems.push({ kind: 'renamed', label, text })
-      if (Object.hasOwn(labels, currentName)) continue
     }
     const parsed = parseLabel(label, value)
     if (parsed.kind === 'container') container = { ...container, ...parsed.options }
@@ -184,13 +177,6 @@ type ParsedLabel =
   | { readonly kind: 'option'; readonly port: number; readonly options: Partial<IngressOptions> }
   | { readonly kind: 'problem'; readonly problem: LabelProblem }
 
-/** Returns the label with a former option name replaced. Other labels are returned unchanged. */
-function currentNameOf(label: string): string {
-  const [, port, option = ''] = ingressPattern.exec(label) ?? []
-  const replacement = renamedOptions.get(option)
-  return replacement === undefined ? label : `mesh.ingress.${port}.${replacement}`
-}
-
 function parseLabel(label: string, value: string): ParsedLabel {
   if (durationLabels.includes(label)) return parseDurationLabel(label, value)
   if (label === stoppedLabel) return malformedLabel(label, value, ['true', 'false'])
@@ -217,8 +203,7 @@ function parseDurationLabel(label: string, value: string): ParsedLabel {
 function parseIngressLabel(label: string, value: string): ParsedLabel {
   const match = ingressPattern.exec(label)
   const port = Number(match?.[1])
-  const name = match?.[2] ?? ''
-  const option = renamedOptions.get(name) ?? name
+  const option = match?.[2] ?? ''
   if (match === null || port > 65_535) return unknownLabel(label)
   const spec = Object.hasOwn(ingressOptions, option) ? ingressOptions[option] : undefined
   if (spec === undefined) return unknownLabel(label)

@@ -48,7 +48,6 @@ export class NodeStatusReporter {
       engineReady: false,
       message: 'the container engine has not responded yet',
       secretsError: options.runtime === 'process' ? 'runtime process' : 'not checked yet',
-      hasEdge: true,
       ingressReady: false,
       portConflicts: {},
     }

@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { defaultIngressOptions } from '#model/labels/ingress-options.ts'
-import { fromIngressSchema, toIngressSchema } from '#wire/ingress-message.ts'
+import { toIngressSchema } from '#wire/ingress-message.ts'
 import { endpointAt, networkOf, testNodes } from '#test/support/overlay/frames.ts'
 
 test('decodes a network table although a network and an endpoint are invalid', () => {
@@ -32,22 +32,4 @@ test('decodes a route table although some of its listeners are invalid', () => {
     { ...good, port: 81, error: 'invalid route: options.listen.0: not an IP address' },
     good,
   ])
-})
-
-test('decodes the ready message of an ingress that predates --publish-addr', () => {
-  const settings = { listenAddr: '0.0.0.0', dataPathPort: 4789, workers: null, engine: 'auto' }
-  const message = fromIngressSchema.parse({ kind: 'ready', version: '1', pid: 1, settings })
-  assert.equal(message.kind === 'ready' && message.settings?.publishAddr, '')
-})
-
-test('reads the former engine name from an ingress of an older build', () => {
-  const settings = { listenAddr: '::', publishAddr: '::', dataPathPort: 4789, workers: null }
-  const ready = { kind: 'ready', version: '1', pid: 1 }
-  assert.deepEqual(
-    fromIngressSchema.parse({ ...ready, settings: { ...settings, engine: 'ring' } }),
-    {
-      ...ready,
-      settings: { ...settings, engine: 'io_uring' },
-    },
-  )
 })

@@ -29,6 +29,7 @@ const node: NodeRecord = {
     ApiAddress: '10.0.0.1:2377',
   },
   engineReady: true,
+  secretsError: '',
   message: '',
   ingressReady: true,
   portConflicts: { '80': 'in use', '53/udp': 'in use' },

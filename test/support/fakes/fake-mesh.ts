@@ -39,8 +39,6 @@ export class FakeMesh {
   readonly containers = new Map<NodeId, Map<string, ContainerRecord>>()
   /** What every node reports as `localSubnets`. */
   localSubnets: readonly string[] = []
-  /** Makes every node report like version 0.2. */
-  isOutdated = false
   /** What every node reports as `networkError`. */
   networkError: string | null = null
   readonly contacts = new Map<NodeId, NodeContact>()
@@ -136,7 +134,7 @@ export class FakeMesh {
       description: body.Description,
       engineReady: true,
       message: '',
-      ...(!this.isOutdated && { secretsError: '', hasEdge: true }),
+      secretsError: '',
       ingressReady: true,
       ingressEngine: 'node (requested)',
       localSubnets: this.localSubnets,

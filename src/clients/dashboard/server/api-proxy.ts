@@ -2,7 +2,7 @@
 // service's spec, so environment values stay out of the browser.
 import type { IncomingMessage, ServerResponse } from 'node:http'
 import { pipeline } from 'node:stream/promises'
-import { isNotFound, retryOutOfSequence } from '../../api-client/client-error.ts'
+import { retryOutOfSequence } from '../../api-client/client-error.ts'
 import type { ApiCall } from '../../api-client/http-client.ts'
 import type { MeshClient } from '../../api-client/mesh-client.ts'
 import type { WriteResult } from '#model/responses/objects.ts'
@@ -73,7 +73,7 @@ export async function proxyApiCall(
     if (logPaths.test(path)) return relay(client, read, res)
     if (path === '/events') return relay(client, { ...call, query: ofCluster(query) }, res)
     if (path === '/mesh/watch') {
-      return relay(client, { ...call, timeoutMs: watchTimeoutMs }, res).catch(explainOldDaemon)
+      return relay(client, { ...call, timeoutMs: watchTimeoutMs }, res)
     }
   }
   throw refusal(404, 'not-found', `the dashboard does not offer ${req.method} ${target.pathname}`)
@@ -82,22 +82,14 @@ export async function proxyApiCall(
 /**
  * Returns the user as the browser should see it.
  *
- * @throws ClientError if the daemon is unreachable or older than 0.5.
+ * @throws ClientError if the daemon is unreachable.
  */
 export async function readIdentity({ client, isReadOnly }: ProxyOptions): Promise<CallerIdentity> {
-  const { User, Role } = await client.http
-    .call<CallerIdentity>({ method: 'GET', path: '/mesh/whoami' })
-    .catch(explainOldDaemon)
+  const { User, Role } = await client.http.call<CallerIdentity>({
+    method: 'GET',
+    path: '/mesh/whoami',
+  })
   return { User, Role: isReadOnly ? 'reader' : Role }
-}
-
-/** An older daemon does not know the endpoint, and reserves unknown endpoints for admins. */
-function explainOldDaemon(error: unknown): never {
-  const isDenied = error instanceof Error && /^user \S+ may not do this$/.test(error.message)
-  if (!isNotFound(error) && !isDenied) throw error
-  const why = 'the dashboard needs meshd 0.5 or later'
-  const hint = 'upgrade the managers; `meshctl version` shows the version of the daemon'
-  throw refusal(501, 'old-daemon', 'this daemon cannot serve the dashboard', why, hint)
 }
 
 /** Leaves out the engine's events, which hold the labels of containers and the commands of execs. */

@@ -50,7 +50,7 @@ export interface DashboardServer extends AsyncDisposable {
 /**
  * Serves the dashboard on a loopback port.
  *
- * @throws ClientError if the daemon is unreachable, is not a manager, or is older than 0.5.
+ * @throws ClientError if the daemon is unreachable or is not a manager.
  * @throws Error with the code of `listen`, such as `EADDRINUSE`.
  */
 export async function startDashboard(options: DashboardOptions): Promise<DashboardServer> {

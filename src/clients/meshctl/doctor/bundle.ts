@@ -7,7 +7,7 @@ import { countOf, type DoctorReport } from '#model/diagnosis/report.ts'
 import { productVersion } from '#platform/runtime/paths.ts'
 import { fileError, toCommandError } from '../session/command-error.ts'
 import type { Session } from '../session/session.ts'
-import { fetchReport, formatReport, printable } from './doctor.ts'
+import { formatReport, printable } from './doctor.ts'
 
 /** The number of nodes that are read at the same time. */
 const concurrency = 16
@@ -28,11 +28,8 @@ export async function saveBundle(
   const root = `meshd-debug-${now.toISOString().replace(/[-:]|\.\d+/g, '')}`
   const path = output ?? `${root}.tar.gz`
   // The state comes first, because it needs a higher role and no waiting.
-  const state = await client.doctor.state().catch(async (error: unknown) => {
-    await fetchReport(session)
-    throw error
-  })
-  const report = await fetchReport(session)
+  const state = await client.doctor.state()
+  const report = await client.doctor.report()
   let collected = 0
   async function* listFiles(): AsyncGenerator<BundleFile> {
     yield ['bundle.json', toJson({ CreatedAt: now, MeshctlVersion: productVersion })]

@@ -1,4 +1,4 @@
-import { ClientError, isNotFound, isTransient } from '../../api-client/client-error.ts'
+import { ClientError, isTransient } from '../../api-client/client-error.ts'
 import { countOf, type DoctorReport } from '#model/diagnosis/report.ts'
 import { CommandError, exitCodes, toCommandError } from '../session/command-error.ts'
 import { formatTable } from '../output/format.ts'
@@ -20,7 +20,7 @@ export async function runDoctor(session: Session, flags: DoctorFlags): Promise<v
     session.io.out(
       flags.format === 'json' ? `${JSON.stringify(report, null, 2)}\n` : formatReport(report),
     )
-  const report = await fetchReport(session).catch((error: unknown) => {
+  const report = await session.client.doctor.report().catch((error: unknown) => {
     if (!isTransient(error)) throw error
     print(reportOfFailure(error))
     throw new CommandError(exitCodes.unreachable, { what: 'no node was checked' })
@@ -32,15 +32,6 @@ export async function runDoctor(session: Session, flags: DoctorFlags): Promise<v
   if (errors > 0 || (flags.strict === true && warnings > 0)) {
     throw new CommandError(exitCodes.unhealthy, { what })
   }
-}
-
-/** @throws CommandError if the daemon has no doctor, and otherwise ClientError. */
-export function fetchReport({ client }: Session): Promise<DoctorReport> {
-  return client.doctor.report().catch((error: unknown) => {
-    if (!isNotFound(error)) throw error
-    const what = 'this daemon has no doctor'
-    throw new CommandError(exitCodes.error, { what, hint: 'use a meshd of version 0.5 or later' })
-  })
 }
 
 /** The daemon is stopped, hung, locked or in no cluster. */

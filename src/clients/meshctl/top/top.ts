@@ -1,14 +1,8 @@
 import { setTimeout as sleep } from 'node:timers/promises'
-import { isNotFound, isTransient } from '../../api-client/client-error.ts'
+import { isTransient } from '../../api-client/client-error.ts'
 import { parseGoDuration } from '#model/formats/units.ts'
 import type { ClusterStats } from '#model/stats/stats-api.ts'
-import {
-  CommandError,
-  exitCodes,
-  invalidValue,
-  toCommandError,
-  usageError,
-} from '../session/command-error.ts'
+import { invalidValue, toCommandError, usageError } from '../session/command-error.ts'
 import type { CliIo, Session } from '../session/session.ts'
 import { sortKeys, type TopFlags } from './flags.ts'
 import { Screen } from './screen.ts'
@@ -39,7 +33,7 @@ export async function showTop(
   const hasTasks = flags.tasks === true || service !== undefined
   const run: TopRun = {
     io,
-    read: (view) => readStats(session, { service, tasks: view === 'tasks' }),
+    read: (view) => session.client.stats({ service, tasks: view === 'tasks' }),
     layout: {
       view: flags.nodes === true ? 'nodes' : hasTasks ? 'tasks' : 'services',
       sort,
@@ -59,22 +53,6 @@ function parseInterval(text: string): number {
   const ms = parseGoDuration(text) ?? 0
   if (ms >= 1000 && ms <= 3_600_000) return ms
   throw invalidValue('--interval', text, 'give a duration from 1s to 1h, such as 5s')
-}
-
-async function readStats(
-  { client }: Session,
-  query: Parameters<Session['client']['stats']>[0],
-): Promise<ClusterStats> {
-  try {
-    return await client.stats(query)
-  } catch (error) {
-    if (!isNotFound(error) || !String(error).includes('page not found')) throw error
-    throw new CommandError(exitCodes.error, {
-      what: 'this manager has no statistics',
-      why: 'it runs a version before 0.5',
-      hint: 'upgrade it, or connect to a manager that is upgraded',
-    })
-  }
 }
 
 const warningsOf = ({ Missing }: ClusterStats): string[] =>

@@ -71,15 +71,6 @@ test('a subnet size counts only with an address pool', async () => {
   await assert.rejects(poolsOf({ DefaultAddrPool: ['2001:db8::/32'] }), /invalid base pool/)
 })
 
-test('an external CA is refused while a node is too old for its certificates', async () => {
-  await using server = await startApi()
-  server.mesh.isOutdated = true
-  const ExternalCAs = [{ Protocol: 'cfssl', URL: 'https://127.0.0.1:1' }]
-  const { status, text } = await update(server, { CAConfig: { ExternalCAs } })
-  assert.equal(status, 409)
-  assert.match(text, /external CA yet.*n1/)
-})
-
 test("a manager's address may have Swarm's tcp:// scheme, and no other", () => {
   const JoinToken = `SWMTKN-1-${'0'.repeat(50)}-${'0'.repeat(25)}`
   const parse = (...RemoteAddrs: string[]) =>

@@ -66,8 +66,6 @@ test('refuses invalid settings, and stores nothing', async () => {
   await fails(api, 'edge enable --trust 10.0.0/8', 1, /address or a CIDR/)
   await fails(api, 'edge enable --entrypoint-rm https', 1, /websecure cannot be removed/)
   await fails(api, 'edge enable --entrypoint db', 2, /postgres=5432/)
-  api.mesh.isOutdated = true
-  await fails(api, 'edge enable', 4, /without them: (?:n\d, ){2}n\d/)
   assert.equal(storedEdgeSettings(api.mesh.view().catalog), defaultEdgeSettings)
 })
 

@@ -283,20 +283,6 @@ test('Traefik is not shown the ingress network, on which no task responds', asyn
   assert.deepEqual(names, ['proxy'])
 })
 
-test('networks and jobs are refused until all managers are upgraded', async () => {
-  await using server = await startApi()
-  server.mesh.isOutdated = true
-  const refusal = /cannot use networks yet.*managers run a version/s
-  assertError(await postNetwork(server, 'back'), 409, refusal)
-  assertError(await postService(server, 'web', ['host']), 409, refusal)
-  const job = { Mode: { ReplicatedJob: {} } }
-  assertError(await postService(server, 'job', [], job), 409, /cannot use jobs yet/)
-  assert.equal((await postService(server, 'plain', [])).status, 201)
-  server.mesh.isOutdated = false
-  await addNetwork(server, 'back')
-  assert.equal((await postService(server, 'job', [], job)).status, 201)
-})
-
 test('a node shows why it takes no tasks with overlay networks', async () => {
   await using server = await startApi()
   server.mesh.networkError = 'nft is not installed'

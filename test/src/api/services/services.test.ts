@@ -1,7 +1,6 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { MeshError } from '#mesh/base/mesh-error.ts'
-import { toJson, typedBody } from '#model/catalog-object.ts'
 import { startApi, type ApiServer } from '#test/support/api-server.ts'
 import { fullSpec, webSpec, type RenderedService } from '../service-spec.ts'
 
@@ -310,32 +309,4 @@ test('where host commands are denied, create and update accept only the built-in
       assert.match(text, /--allow-host-commands/)
     }
   }
-})
-
-test('a service keeps a former label name in updates, but cannot gain one', async () => {
-  await using server = await startApi()
-  const id = await create(server, webSpec)
-  // Stores the label as an earlier version did.
-  const stored = server.mesh.view().catalog.get('service', id) ?? assert.fail()
-  const body = typedBody('service', stored)
-  const Spec = {
-    ...body.Spec,
-    Labels: { 'mesh.ingress.8080.protocol': 'http', 'mesh.ingress.8080.max-body': '1m' },
-  }
-  const object = { ...stored, body: toJson({ ...body, Spec }) }
-  server.mesh.apply([{ kind: 'update', object, ifVersion: null }])
-
-  const { Version } = await inspect(server, id)
-  const path = `/v1.50/services/${id}/update?version=${Version.Index}`
-  const added = { 'mesh.ingress.8080.max-head': '8k', 'mesh.ingress.8080.head-timeout': '5s' }
-  const rejected = await server.call('POST', path, {
-    ...Spec,
-    Labels: { ...Spec.Labels, ...added },
-  })
-  assert.equal(rejected.status, 501)
-  assert.match(messageOf(rejected.json), /renamed to \S+max-header-size;.* to \S+header-timeout;/)
-  assert.doesNotMatch(messageOf(rejected.json), /max-body/)
-
-  const scaled = { ...Spec, Mode: { Replicated: { Replicas: 2 } } }
-  assert.equal((await server.call('POST', path, scaled)).status, 200)
 })

@@ -35,12 +35,12 @@ async function startTwo() {
     return { clock, ingress: new IngressTotals(), traffic: new TrafficRecorder({ clock, view }) }
   })
   const [first, second] = nodes as [(typeof nodes)[0], (typeof nodes)[0]]
-  const peer = { mode: 'up' as 'up' | 'reset' | 'silent' | 'old', requests: 0 }
+  const peer = { mode: 'up' as 'up' | 'reset' | 'silent' | 'failing', requests: 0 }
   const other = createServer(({ url = '', socket }, res) => {
     peer.requests++
     if (peer.mode === 'silent') return
     if (peer.mode === 'reset') return void socket.destroy()
-    if (peer.mode === 'old') return void res.writeHead(404).end('{"message":"page not found: /"}')
+    if (peer.mode === 'failing') return void res.writeHead(500).end('{"message":"out of order"}')
     const id = url.split('/')[4]
     const usage = { machine: null, tasks: new Map([[web2, { Cpus: 0.5, MemoryBytes: 2048 }]]) }
     const { traffic } = second
@@ -165,9 +165,9 @@ test('many viewers share one request to each node', async () => {
 
 test('a node that failed is named and not waited for, until it responds again', async () => {
   await using cluster = await startTwo()
-  cluster.peer.mode = 'old'
+  cluster.peer.mode = 'failing'
   const { rows, err } = await cluster.top('--format', '{{.Name}} {{.Requests}}')
-  assert.equal(err, 'warning: node n2 runs a version before 0.5, which has no statistics\n')
+  assert.match(err, /^warning: node n2 .*out of order\n$/)
   assert.ok(rows.includes('web 90.0'))
   cluster.peer.mode = 'up'
   await waitUntil('n2 is back', 30_000, async () => (await cluster.missing()).length === 0)

@@ -161,7 +161,7 @@ test('a reader that waits stops the command, and a session outlasts any quiet ti
   assert.equal(received, size)
 })
 
-test('a node that cannot be reached, is too old or goes silent is named', async (t) => {
+test('a node that cannot be reached, rejects the request or goes silent is named', async (t) => {
   assert.match(
     (await exec('web.3 true')).err,
     /node n3, which runs task web\.3\.\w+, cannot be reached/,
@@ -180,7 +180,7 @@ test('a node that cannot be reached, is too old or goes silent is named', async 
     target: `http://127.0.0.1:${(server.address() as AddressInfo).port}`,
     agent: new Agent(),
   }
-  assert.match((await exec('web.3 true')).err, /node n3 runs a version of meshd without exec/)
+  assert.match((await exec('web.3 true')).err, /node n3 rejected the request/)
   status = '101 Switching Protocols\r\nconnection: Upgrade\r\nupgrade: mesh-task/1'
   using client = openClient()
   const ownClock = new FakeClock()

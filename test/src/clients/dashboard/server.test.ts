@@ -197,7 +197,7 @@ test('`meshctl dashboard` opens the address that it prints, and ends on Ctrl-C',
   assert.ok(next !== undefined && next !== first)
 })
 
-test('`meshctl dashboard` explains a taken port, a worker and an old daemon', async () => {
+test('`meshctl dashboard` explains a taken port and a worker', async () => {
   await using api = await startApi()
   await using other = createServer().listen(0, '127.0.0.1')
   await once(other, 'listening')
@@ -205,13 +205,4 @@ test('`meshctl dashboard` explains a taken port, a worker and an old daemon', as
   assert.match((await meshctl(api.socketPath, ['dashboard', '-p', port])).err, /port is in use/)
   api.mesh.role = 'worker'
   assert.match((await meshctl(api.socketPath, ['dashboard'])).err, /run the command on a manager/)
-  for (const [status, what] of [
-    [404, 'page not found: /mesh/whoami'],
-    [403, 'user ci may not do this'],
-  ] as const) {
-    using old = await startFixedDaemon(`old-${status}`, (_, res) => {
-      res.writeHead(status).end(JSON.stringify({ what }))
-    })
-    assert.match((await meshctl(old.socketPath, ['dashboard'])).err, /needs meshd 0\.5 or later/)
-  }
 })

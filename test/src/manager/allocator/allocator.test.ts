@@ -167,16 +167,6 @@ test('a node whose engine creates no bridge takes tasks on the networks that it 
   assert.equal(cluster.running.length, 1)
 })
 
-test('a node of version 0.2 takes no task with a node-local network', () => {
-  const { cluster } = clusterWith('10.9.0.0/24', {}, ['n1'])
-  const { secretsError: _none, ...record } = cluster.nodeRecords.get(idOf('n1'))!
-  cluster.nodeRecords.set(idOf('n1'), record)
-  cluster.addService('web', specOn('host', 1))
-  cluster.converge()
-  const reason = 'no networks (meshd is too old)'
-  assert.equal(pendingErrorOf(cluster), `no suitable node (${reason} on 1 node)`)
-})
-
 test('gives each engine a range, keeps it, and releases it with its node', () => {
   const { cluster, network } = clusterWith('10.9.0.0/20', { Attachable: true })
   cluster.addNode('n3', { runtime: 'process' })

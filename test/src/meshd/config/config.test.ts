@@ -138,8 +138,3 @@ test('does not quote an invalid --join value, which may hold a secret', () => {
     (error) => error instanceof Error && !error.message.includes('SECRET'),
   )
 })
-
-test('rejects a former ingress engine name and gives the current one', () => {
-  assert.throws(() => parse({ ingressEngine: 'ring' }), /ring was renamed to io_uring/)
-  assert.throws(() => parse({}, { MESHD_INGRESS_ENGINE: 'net' }), /net was renamed to node/)
-})

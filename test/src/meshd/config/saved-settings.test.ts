@@ -133,19 +133,3 @@ test('damaged settings stop the start', async () => {
   await disk.replace('settings.json', Buffer.from('{"flags":'))
   await assert.rejects(loadSettings(disk), /storage\/corrupt/)
 })
-
-test('reads an ingress engine that was saved under its former name', async () => {
-  for (const [former, current] of [
-    ['ring', 'io_uring'],
-    ['net', 'node'],
-  ]) {
-    const disk = new MemoryDisk()
-    await start(disk, { ingressEngine: current })
-    const text = new TextDecoder().decode((await disk.read('settings.json')) ?? undefined)
-    assert.ok(text.includes(`"${current}"`))
-    await disk.replace('settings.json', Buffer.from(text.replace(`"${current}"`, `"${former}"`)))
-    const { config, warnings } = await start(disk, {})
-    assert.equal(config.ingressEngine, current)
-    assert.deepEqual(warnings, [])
-  }
-})

@@ -129,10 +129,6 @@ const cases: Readonly<Record<string, readonly [Faults, ...RegExp[]]>> = {
     /^raft error: this worker reaches no quorum/,
   ],
   'a node that rejects the request': [{ results: { n2: silent } }, /^nodes error: n2: not checked/],
-  'a node of an earlier version': [
-    { results: { n2: { kind: 'outdated', version: '0.4.0' } } },
-    /^nodes warning: n2: not checked, because meshd 0.4.0 has no doctor/,
-  ],
   'an ingress that does not run, which also closes its data path': [
     {
       observations: { n2: { ports: null } },

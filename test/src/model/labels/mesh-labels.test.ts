@@ -2,8 +2,6 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { defaultIngressOptions } from '#model/labels/ingress-options.ts'
 import { findIneffectiveLabel, parseMeshLabels } from '#model/labels/mesh-labels.ts'
-import { deriveRoutes } from '#node/routing/derive-routes.ts'
-import { FakeCluster } from '#test/support/fakes/fake-cluster.ts'
 
 test('parses options per published port, and the drain time', () => {
   const parsed = parseMeshLabels({
@@ -239,41 +237,4 @@ test('reads 0 as no timeout, and durations beyond a day', () => {
     assert.equal(ingress.get(80)?.idleTimeoutMs, ms)
     assert.equal(ingress.get(80)?.answerTimeoutMs, ms === 0 ? null : ms)
   }
-})
-
-for (const [oldName, newName, value] of [
-  ['answer-timeout', 'response-timeout', '30s'],
-  ['head-timeout', 'header-timeout', '3s'],
-  ['max-head', 'max-header-size', '32k'],
-  ['max-body', 'max-body-size', '1m'],
-] as const) {
-  test(`reports ${oldName} as renamed to ${newName}, and still applies it`, () => {
-    const http = { 'mesh.ingress.80.protocol': 'http' }
-    const former = parseMeshLabels({ ...http, [`mesh.ingress.80.${oldName}`]: value })
-    const current = parseMeshLabels({ ...http, [`mesh.ingress.80.${newName}`]: value })
-    assert.deepEqual(former.ingress, current.ingress)
-    assert.deepEqual(
-      former.problems.map(({ kind }) => kind),
-      ['renamed'],
-    )
-    assert.ok(former.problems[0]?.text.includes(`renamed to mesh.ingress.80.${newName};`))
-  })
-}
-
-test('prefers the current name of an option to its former one', () => {
-  const labels = { 'mesh.ingress.80.max-body-size': '2', 'mesh.ingress.80.max-body': '1' }
-  assert.equal(parseMeshLabels(labels).ingress.get(80)?.maxBodyBytes, 2)
-})
-
-test('routes a service that was stored with a former option name', () => {
-  const cluster = new FakeCluster()
-  const self = cluster.addNode('n1')
-  cluster.addService('web', {
-    Labels: { 'mesh.ingress.80.protocol': 'http', 'mesh.ingress.80.answer-timeout': '30s' },
-    EndpointSpec: { Ports: [{ TargetPort: 80, PublishedPort: 80 }] },
-  })
-  cluster.converge()
-  const [listener] = deriveRoutes({ view: cluster.view, self, version: 1 }).listeners
-  assert.equal(listener?.options.answerTimeoutMs, 30_000)
-  assert.equal(listener.endpoints.length, 1)
 })

@@ -2,8 +2,6 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { SeededRandom } from '#mesh/base/random.ts'
 import { draftVersion } from '#api/secrets/data-draft.ts'
-import { requireManagersFor } from '#api/server/manager-versions.ts'
-import { typedBody } from '#model/catalog-object.ts'
 import { project } from '#model/cluster/projection.ts'
 import { dataByName } from '#model/secrets/data-object.ts'
 import { targetPath } from '#model/secrets/data-reference.ts'
@@ -20,11 +18,6 @@ function store(cluster: FakeCluster, Data: string, Constraints: string[] = []) {
   cluster.apply(changes)
   const Secrets = [{ SecretID: id, SecretName: 'pw', File: { Name: 'pw' } }]
   return { TaskTemplate: { ContainerSpec: { Image: 'a', Secrets }, Placement: { Constraints } } }
-}
-
-function makeOutdated(cluster: FakeCluster, name: string): void {
-  const { secretsError: _, ...record } = cluster.nodeRecords.get(idOf(name)) ?? assert.fail()
-  cluster.nodeRecords.set(idOf(name), record)
 }
 
 test('resolves targets as Swarm does', () => {
@@ -76,9 +69,8 @@ test('an earlier version is kept for a rollback, and then collected', () => {
 
 test('nodes that cannot deliver files take no such task, and the task names the reasons', () => {
   const cluster = new FakeCluster()
-  for (const name of ['old', 'disk']) cluster.addNode(name, { role: 'worker' })
+  cluster.addNode('disk', { role: 'worker' })
   cluster.addNode('proc', { runtime: 'process' })
-  makeOutdated(cluster, 'old')
   const record = cluster.nodeRecords.get(idOf('disk')) ?? assert.fail()
   cluster.nodeRecords.set(idOf('disk'), { ...record, secretsError: '/x is not a tmpfs' })
   const {
@@ -87,21 +79,11 @@ test('nodes that cannot deliver files take no such task, and the task names the 
   cluster.addService('web', { TaskTemplate: { ContainerSpec: { ...ContainerSpec, Args: ['x'] } } })
   cluster.converge()
   const err = cluster.tasks[0]?.body.Status.Err ?? ''
-  for (const reason of [/process has no Secrets/, /\/x is not a tmpfs/, /too old/])
-    assert.match(err, reason)
+  for (const reason of [/process has no Secrets/, /\/x is not a tmpfs/]) assert.match(err, reason)
   cluster.nodeRecords.set(idOf('disk'), record)
   cluster.converge()
   assert.deepEqual(
     cluster.running.map(({ node }) => node),
     [idOf('disk')],
   )
-})
-
-test('references are refused while a manager of an earlier version could become the leader', () => {
-  const cluster = new FakeCluster()
-  cluster.addNode('old', { role: 'manager' })
-  makeOutdated(cluster, 'old')
-  const id = cluster.addService('web', store(cluster, 'AAAA'))
-  const { Spec } = typedBody('service', cluster.catalog.get('service', id) ?? assert.fail())
-  assert.throws(() => requireManagersFor(Spec, cluster.view), /old\. Upgrade all managers/)
 })

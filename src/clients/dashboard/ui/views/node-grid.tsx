@@ -82,7 +82,7 @@ function NodeCard(props: { node: NodeSummary; tasks: readonly TaskSummary[]; isD
   const { node, tasks } = props
   const health = healthOfNode(node)
   const problems = [node.Message ?? [], node.Problems].flat()
-  const versions = `meshd ${node.Version ?? 'before 0.4'}, ${node.Runtime} ${node.EngineVersion}`
+  const versions = `meshd ${node.Version ?? 'unknown'}, ${node.Runtime} ${node.EngineVersion}`
   return (
     <section class={node.State === 'down' ? 'card node down' : 'card node'} id={`node-${node.ID}`}>
       <div class="node-title">
