@@ -3,7 +3,7 @@
 #
 # Once its retries are used up, the response interceptor in src/axios.js validates the response's
 # status even if there is no response. A refused connection, an unknown host and an untrusted
-# certificate all end that way. src/manager/acme/acme-session.ts sends the requests itself.
+# certificate all end that way. meshd does not use this library.
 #
 # Output seen:
 #   TypeError: Cannot read properties of undefined (reading 'config')

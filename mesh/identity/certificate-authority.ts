@@ -127,15 +127,15 @@ export function issueCertificate(
     notBeforeMs: sinceMs - backdatedMs,
     notAfterMs: Math.min(nowMs + (ca.lifetimeMs ?? leafDays * dayMs), issuer.validToDate.getTime()),
     extensions: [
-      criticalExtension(der.oids.basicConstraints, der.sequence()),
-      criticalExtension(der.oids.keyUsage, der.bits(Uint8Array.of(0b1000_0000), 7)),
-      nonCriticalExtension(
+      der.criticalExtension(der.oids.basicConstraints, der.sequence()),
+      der.criticalExtension(der.oids.keyUsage, der.bits(Uint8Array.of(0b1000_0000), 7)),
+      der.nonCriticalExtension(
         der.oids.extendedKeyUsage,
         der.sequence(der.oid(der.oids.serverAuth), der.oid(der.oids.clientAuth)),
       ),
       subjectKeyIdentifier(keyIdentifier(subject.publicKey)),
       ...issuerKeyIdentifier(issuer),
-      nonCriticalExtension(
+      der.nonCriticalExtension(
         der.oids.subjectAltName,
         der.sequence(...names.map((name) => der.taggedBytes(uriTag, Buffer.from(name)))),
       ),
@@ -160,7 +160,8 @@ export function issueTlsCertificate(ca: SigningCa, subject: TlsSubject, nowMs: n
   const issuer = new X509Certificate(ca.caCertificatePem)
   const usage = hosts === null ? der.oids.clientAuth : der.oids.serverAuth
   const altNames =
-    hosts && nonCriticalExtension(der.oids.subjectAltName, der.sequence(...hosts.map(generalName)))
+    hosts &&
+    der.nonCriticalExtension(der.oids.subjectAltName, der.sequence(...hosts.map(generalName)))
   return signCertificate({
     signer: createPrivateKey(ca.caKeyPem),
     issuer: readCertificateParts(issuer).subject,
@@ -169,9 +170,9 @@ export function issueTlsCertificate(ca: SigningCa, subject: TlsSubject, nowMs: n
     notBeforeMs: nowMs - backdatedMs,
     notAfterMs: Math.min(subject.notAfterMs, issuer.validToDate.getTime()),
     extensions: [
-      criticalExtension(der.oids.basicConstraints, der.sequence()),
-      criticalExtension(der.oids.keyUsage, der.bits(Uint8Array.of(0b1000_0000), 7)),
-      nonCriticalExtension(der.oids.extendedKeyUsage, der.sequence(der.oid(usage))),
+      der.criticalExtension(der.oids.basicConstraints, der.sequence()),
+      der.criticalExtension(der.oids.keyUsage, der.bits(Uint8Array.of(0b1000_0000), 7)),
+      der.nonCriticalExtension(der.oids.extendedKeyUsage, der.sequence(der.oid(usage))),
       subjectKeyIdentifier(keyIdentifier(publicKey)),
       ...issuerKeyIdentifier(issuer),
       ...(altNames === null ? [] : [altNames]),
@@ -205,16 +206,22 @@ export function issueChain(
   return [issueCertificate(signer, subject, nowMs, sinceMs), ...chainPem].join('')
 }
 
+/** What a self-signed certificate states. */
+export interface SelfSignedContent {
+  readonly commonName: string
+  readonly names: readonly string[]
+  /** In addition to the names and the extended key usage. */
+  readonly extensions?: readonly der.Der[]
+}
+
 /** Creates a self-signed server certificate for DNS names, for a P-256 or RSA key. */
 export function createSelfSigned(
   keyPem: string,
-  { commonName, names }: { readonly commonName: string; readonly names: readonly string[] },
+  { commonName, names, extensions = [] }: SelfSignedContent,
   nowMs: number,
   lifetimeMs: number,
 ): string {
-  const dnsNameTag = 2
   const subject = der.sequence(attribute(der.oids.commonName, commonName))
-  const altNames = names.map((name) => der.taggedBytes(dnsNameTag, Buffer.from(name)))
   return signCertificate({
     signer: createPrivateKey(keyPem),
     issuer: subject,
@@ -223,8 +230,12 @@ export function createSelfSigned(
     notBeforeMs: nowMs - backdatedMs,
     notAfterMs: nowMs + lifetimeMs,
     extensions: [
-      nonCriticalExtension(der.oids.extendedKeyUsage, der.sequence(der.oid(der.oids.serverAuth))),
-      nonCriticalExtension(der.oids.subjectAltName, der.sequence(...altNames)),
+      der.nonCriticalExtension(
+        der.oids.extendedKeyUsage,
+        der.sequence(der.oid(der.oids.serverAuth)),
+      ),
+      der.dnsNamesExtension(names),
+      ...extensions,
     ],
   })
 }
@@ -261,12 +272,15 @@ function signCertificate(template: CertificateTemplate): string {
 
 /** `CA:TRUE, pathlen:0`, with the key usages `keyCertSign` and `cRLSign`. */
 const caExtensions: readonly der.Der[] = [
-  criticalExtension(der.oids.basicConstraints, der.sequence(der.boolean(true), smallInteger(0))),
-  criticalExtension(der.oids.keyUsage, der.bits(Uint8Array.of(0b0000_0110), 1)),
+  der.criticalExtension(
+    der.oids.basicConstraints,
+    der.sequence(der.boolean(true), smallInteger(0)),
+  ),
+  der.criticalExtension(der.oids.keyUsage, der.bits(Uint8Array.of(0b0000_0110), 1)),
 ]
 
 const subjectKeyIdentifier = (identifier: Uint8Array): der.Der =>
-  nonCriticalExtension(der.oids.subjectKeyIdentifier, der.octets(identifier))
+  der.nonCriticalExtension(der.oids.subjectKeyIdentifier, der.octets(identifier))
 
 /**
  * Copies the identifier from the issuer's certificate, because an external CA may derive it
@@ -276,16 +290,7 @@ function issuerKeyIdentifier(issuer: X509Certificate): der.Der[] {
   const { keyIdentifier: identifier } = readCertificateParts(issuer)
   if (identifier === null) return []
   const value = der.sequence(der.taggedBytes(0, identifier))
-  return [nonCriticalExtension(der.oids.authorityKeyIdentifier, value)]
-}
-
-function criticalExtension(id: string, value: der.Der): der.Der {
-  return der.sequence(der.oid(id), der.boolean(true), der.octets(der.toBytes(value)))
-}
-
-/** A verifier may ignore a non-critical extension that it does not know. */
-function nonCriticalExtension(id: string, value: der.Der): der.Der {
-  return der.sequence(der.oid(id), der.octets(der.toBytes(value)))
+  return [der.nonCriticalExtension(der.oids.authorityKeyIdentifier, value)]
 }
 
 /** The serial is positive and has no leading zero byte, so DER always encodes it in 16 bytes. */

@@ -13,6 +13,7 @@ const { Class, Type } = asn1
 export const oids = {
   ecdsaWithSha256: '1.2.840.10045.4.3.2',
   sha256WithRsa: '1.2.840.113549.1.1.11',
+  extensionRequest: '1.2.840.113549.1.9.14',
   commonName: '2.5.4.3',
   organization: '2.5.4.10',
   organizationalUnit: '2.5.4.11',
@@ -22,6 +23,7 @@ export const oids = {
   basicConstraints: '2.5.29.19',
   authorityKeyIdentifier: '2.5.29.35',
   extendedKeyUsage: '2.5.29.37',
+  acmeIdentifier: '1.3.6.1.5.5.7.1.31',
   serverAuth: '1.3.6.1.5.5.7.3.1',
   clientAuth: '1.3.6.1.5.5.7.3.2',
 } as const
@@ -82,6 +84,20 @@ export function time(atMs: number): Der {
   const type = isGeneralized ? Type.GENERALIZEDTIME : Type.UTCTIME
   const text = isGeneralized ? asn1.dateToGeneralizedTime(date) : asn1.dateToUtcTime(date)
   return asn1.create(Class.UNIVERSAL, type, false, text)
+}
+
+/** An extension that a verifier must know to accept the certificate (RFC 5280 §4.2). */
+export const criticalExtension = (id: string, value: Der): Der =>
+  sequence(oid(id), boolean(true), octets(toBytes(value)))
+
+/** An extension that a verifier may ignore. */
+export const nonCriticalExtension = (id: string, value: Der): Der =>
+  sequence(oid(id), octets(toBytes(value)))
+
+/** A subjectAltName extension of `dNSName` entries (RFC 5280 §4.2.1.6). */
+export function dnsNamesExtension(names: readonly string[]): Der {
+  const entries = names.map((name) => taggedBytes(2, Buffer.from(name)))
+  return nonCriticalExtension(oids.subjectAltName, sequence(...entries))
 }
 
 /** Parses encoded DER, such as a key exported by `node:crypto`. */

@@ -1,32 +1,18 @@
-// The cluster's account at one CA. acme-client signs the requests and handles the directory and the
-// nonces. Its high-level calls are not used: they sleep through a Retry-After of any length, cannot
-// be cancelled, and drop the type of a problem.
-import library from 'acme-client'
+// The cluster's account at one CA, and the requests that it signs (RFC 8555). jose is imported at
+// its first use, so that a daemon that orders no certificate does not load it.
+import { createPrivateKey, createPublicKey, type KeyObject } from 'node:crypto'
 import * as z from 'zod'
 import type { Clock } from '#mesh/base/clock.ts'
 import { describeProblem, type CaOrder } from '#model/certificates/order-machine.ts'
 import { directoryOf, type AcmeSettings } from '#model/edge/acme-settings.ts'
 import { callHttp, orderError, type HttpCallResult } from './http-call.ts'
 
-/** The layers below acme-client's `Client`, which its types omit. */
-interface ClientLayers {
-  readonly http: {
-    maxBadNonceRetries: number
-    request(url: string, method: string, options?: { data?: unknown }): Promise<HttpCallResult>
-  }
-  readonly api: {
-    accountUrl: string | null
-    apiRequest(url: string, payload: object | null): Promise<HttpCallResult>
-    apiResourceRequest(
-      resource: string,
-      payload: object,
-      validStatusCodes?: number[],
-      options?: { includeJwsKid: boolean },
-    ): Promise<HttpCallResult>
-  }
-}
-
 const problem = z.object({ type: z.string().optional(), detail: z.string().optional() })
+const directorySchema = z.object({
+  newNonce: z.string(),
+  newAccount: z.string(),
+  newOrder: z.string(),
+})
 const orderSchema = z.object({
   status: z.string(),
   finalize: z.string(),
@@ -51,13 +37,17 @@ const authorizationSchema = z.object({
 })
 const accountSchema = z.object({ contact: z.array(z.string()).nullish() })
 
-/** A CA may reject any nonce. The library's five retries fail too often if half are rejected. */
+type CaDirectory = z.infer<typeof directorySchema>
+
+const maxDirectoryAgeMs = 24 * 3600 * 1000
+/** A CA may reject any nonce. Five retries would fail too often if half are rejected. */
 const maxBadNonceRetries = 20
 const badNonce = 'urn:ietf:params:acme:error:badNonce'
 
 /** What a session needs. Aborting `signal` ends its requests. */
 export interface AcmeSessionOptions {
   readonly acme: AcmeSettings
+  /** P-256, PKCS#8. */
   readonly accountKeyPem: string
   readonly clock: Pick<Clock, 'nowMs'>
   readonly signal: AbortSignal
@@ -66,120 +56,141 @@ export interface AcmeSessionOptions {
 /** The calls of RFC 8555 that an order needs. Each rejects with MeshError `acme/failed`. */
 export class AcmeSession {
   readonly #options: AcmeSessionOptions
-  readonly #client: library.Client
-  readonly #api: ClientLayers['api']
-  #registration: Promise<void> | null = null
+  readonly #key: KeyObject
+  #directory: { readonly urls: CaDirectory; readonly readAtMs: number } | null = null
+  /** The unused nonce of the last response. */
+  #nonce: string | null = null
+  #accountUrl: Promise<string> | null = null
 
   constructor(options: AcmeSessionOptions) {
     this.#options = options
-    const directoryUrl = directoryOf(options.acme)
-    this.#client = new library.Client({ directoryUrl, accountKey: options.accountKeyPem })
-    const { http, api } = this.#client as unknown as ClientLayers
-    http.maxBadNonceRetries = maxBadNonceRetries
-    http.request = (url, method, { data } = {}) => this.#send(url, method.toUpperCase(), data)
-    this.#api = api
+    this.#key = createPrivateKey(options.accountKeyPem)
   }
 
   /** Returns the URL of a new order for one name. */
   async createOrder(name: string): Promise<string> {
-    await this.#register()
+    const { newOrder } = await this.#readDirectory()
     const identifiers = [{ type: 'dns', value: name }]
-    const { headers } = this.#accept(
-      await this.#api.apiResourceRequest('newOrder', { identifiers }),
-    )
+    const { headers } = this.#accept(await this.#post(newOrder, { identifiers }))
     if (headers.location !== undefined) return headers.location
     throw orderError('rejected', 'the CA created an order without a URL')
   }
 
   /** Reads an order. `retryAfterMs` is the CA's advice on when to read it again. */
   async readOrder(url: string): Promise<CaOrder & { readonly retryAfterMs: number | null }> {
-    const response = await this.#post(url, null)
+    const response = await this.#get(url)
     const order = parse(orderSchema, response)
     const [authorizationUrl] = order.authorizations
     if (authorizationUrl === undefined || !['pending', 'invalid'].includes(order.status)) {
       return { ...order, retryAfterMs: this.#retryAfterMs(response) }
     }
-    const second = await this.#post(authorizationUrl, null)
+    const second = await this.#get(authorizationUrl)
     const authorization = parse(authorizationSchema, second)
     return { ...order, authorization, retryAfterMs: this.#retryAfterMs(second) }
   }
 
   /** Returns the key authorization for a token (RFC 8555 §8.1). */
-  keyAuthorization(token: string): Promise<string> {
-    const challenge = { type: 'http-01', token, url: '', status: 'pending' } as const
-    return this.#client.getChallengeKeyAuthorization(challenge)
-  }
-
-  /** Returns the self-signed certificate of a TLS-ALPN-01 challenge (RFC 8737 §3). */
-  async alpnCertificate(name: string, keyAuthorization: string, keyPem: string): Promise<string> {
-    const authorization = { identifier: { type: 'dns', value: name } } as library.Authorization
-    const [, chain] = await library.crypto.createAlpnCertificate(
-      authorization,
-      keyAuthorization,
-      keyPem,
-    )
-    return chain.toString()
+  async keyAuthorization(token: string): Promise<string> {
+    const { calculateJwkThumbprint } = await import('jose/jwk/thumbprint')
+    return `${token}.${await calculateJwkThumbprint(createPublicKey(this.#key))}`
   }
 
   /** Requests the validation of a challenge. */
   async validate(url: string): Promise<void> {
-    await this.#register()
-    const response = await this.#api.apiRequest(url, {})
+    const response = await this.#post(url, {})
     // A previous leader's request may have completed the challenge since it was read.
     if (!problemOf(response).type?.endsWith(':malformed')) this.#accept(response)
   }
 
-  /** Sends the CSR. It has no common name, which could not hold more than 64 characters. */
-  async finalize(url: string, name: string, keyPem: string): Promise<void> {
-    const [, csr] = await library.crypto.createCsr({ altNames: [name] }, keyPem)
-    await this.#register()
-    const response = await this.#api.apiRequest(url, { csr: library.crypto.getPemBodyAsB64u(csr) })
+  /** Sends the CSR, which is DER. */
+  async finalize(url: string, csr: Uint8Array): Promise<void> {
+    const response = await this.#post(url, { csr: Buffer.from(csr).toString('base64url') })
     // A previous leader's request may have finalized the order since it was read.
     if (!problemOf(response).type?.endsWith(':orderNotReady')) this.#accept(response)
   }
 
   /** Returns the chain as PEM. */
   async download(url: string): Promise<string> {
-    return parse(z.string(), await this.#post(url, null))
+    return parse(z.string(), await this.#get(url))
   }
 
-  /** Finds or creates the account. For a known key, the CA returns the existing one (§7.3.1). */
-  #register(): Promise<void> {
-    this.#registration ??= this.#createAccount().catch((error: unknown) => {
-      this.#registration = null
-      throw error
-    })
-    return this.#registration
+  async #readDirectory(): Promise<CaDirectory> {
+    const { acme, clock } = this.#options
+    if (this.#directory === null || clock.nowMs() - this.#directory.readAtMs > maxDirectoryAgeMs) {
+      const response = this.#accept(await this.#send('GET', directoryOf(acme)))
+      this.#directory = { urls: parse(directorySchema, response), readAtMs: clock.nowMs() }
+    }
+    return this.#directory.urls
   }
 
-  async #createAccount(): Promise<void> {
+  /** Returns the account's URL. For a known key, the CA returns the existing account (§7.3.1). */
+  async #register(): Promise<string> {
     const { Email } = this.#options.acme
     const contact = Email === undefined ? [] : [`mailto:${Email}`]
     const payload = { termsOfServiceAgreed: true, ...(contact.length > 0 && { contact }) }
-    const response = this.#accept(
-      await this.#api.apiResourceRequest('newAccount', payload, [], { includeJwsKid: false }),
-    )
+    const { newAccount } = await this.#readDirectory()
+    const response = this.#accept(await this.#sendSigned(newAccount, payload, null))
     const url = response.headers.location
     if (url === undefined) throw orderError('rejected', 'the CA created an account without a URL')
-    this.#api.accountUrl = url
     const known = accountSchema.safeParse(response.data).data?.contact ?? []
     if (response.status === 200 && contact.length > 0 && known.join() !== contact.join()) {
-      this.#accept(await this.#api.apiRequest(url, { contact }))
+      this.#accept(await this.#sendSigned(url, { contact }, url))
     }
+    return url
+  }
+
+  /** POST-as-GET (§6.3). */
+  async #get(url: string): Promise<HttpCallResult> {
+    return this.#accept(await this.#post(url, null))
   }
 
   async #post(url: string, payload: object | null): Promise<HttpCallResult> {
-    await this.#register()
-    return this.#accept(await this.#api.apiRequest(url, payload))
+    this.#accountUrl ??= this.#register().catch((error: unknown) => {
+      this.#accountUrl = null
+      throw error
+    })
+    return this.#sendSigned(url, payload, await this.#accountUrl)
   }
 
-  async #send(url: string, method: string, json: unknown): Promise<HttpCallResult> {
+  /**
+   * Sends a JWS (§6.2), and repeats it with a new nonce while the CA rejects the nonce (§6.5).
+   *
+   * @param kid - The account's URL. Without it, the request carries the public key.
+   */
+  async #sendSigned(
+    url: string,
+    payload: object | null,
+    kid: string | null,
+  ): Promise<HttpCallResult> {
+    const { FlattenedSign } = await import('jose/jws/flattened/sign')
+    const signer =
+      kid === null ? { jwk: createPublicKey(this.#key).export({ format: 'jwk' }) } : { kid }
+    const bytes = Buffer.from(payload === null ? '' : JSON.stringify(payload))
+    let nonce = this.#nonce
+    this.#nonce = null
+    for (let retries = 0; ; retries++) {
+      const header = { alg: 'ES256', url, nonce: nonce ?? (await this.#fetchNonce()), ...signer }
+      const jws = await new FlattenedSign(bytes).setProtectedHeader(header).sign(this.#key)
+      const response = await this.#send('POST', url, jws)
+      nonce = nonceOf(response)
+      if (problemOf(response).type === badNonce && retries < maxBadNonceRetries) continue
+      this.#nonce = nonce
+      return response
+    }
+  }
+
+  async #fetchNonce(): Promise<string> {
+    const { newNonce } = await this.#readDirectory()
+    const nonce = nonceOf(this.#accept(await this.#send('HEAD', newNonce)))
+    if (nonce === null) throw orderError('rejected', 'the CA sent no nonce')
+    return nonce
+  }
+
+  async #send(method: string, url: string, json?: object): Promise<HttpCallResult> {
     const { acme, signal } = this.#options
     if (!url.startsWith('https:')) throw orderError('rejected', `the CA's URL ${url} is not HTTPS`)
     const headers = json === undefined ? {} : { 'content-type': 'application/jose+json' }
-    const response = await callHttp({ method, url, headers, json, caPem: acme.CaPem, signal })
-    // The library reads the directory and nonces itself, and would hide why that failed.
-    return method === 'POST' ? response : this.#accept(response)
+    return callHttp({ method, url, headers, json, caPem: acme.CaPem, signal })
   }
 
   #accept(response: HttpCallResult): HttpCallResult {
@@ -191,7 +202,7 @@ export class AcmeSession {
     if (status === 429 || found.type?.endsWith(':rateLimited')) {
       throw orderError('rate-limited', message, retryAfterMs)
     }
-    if (found.type?.endsWith(':accountDoesNotExist')) this.#registration = null
+    if (found.type?.endsWith(':accountDoesNotExist')) this.#accountUrl = null
     const isTransient = status >= 500 || found.type === badNonce
     throw orderError(isTransient ? 'unavailable' : 'rejected', message, retryAfterMs)
   }
@@ -204,6 +215,9 @@ export class AcmeSession {
     return waitMs > 0 ? waitMs : null
   }
 }
+
+const nonceOf = ({ headers }: HttpCallResult): string | null =>
+  headers['replay-nonce']?.toString() || null
 
 const problemOf = ({ status, data }: HttpCallResult): z.infer<typeof problem> =>
   (status >= 400 ? problem.safeParse(data).data : undefined) ?? {}

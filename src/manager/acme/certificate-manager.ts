@@ -15,10 +15,10 @@ import { deleteCertificate } from '#model/certificates/certificate.ts'
 import { accountKeyOf, refreshKeys } from '#model/certificates/edge-keys.ts'
 import { edgeSettingsOf } from '#model/cluster/edge.ts'
 import { SerialLoop } from '#platform/runtime/serial-loop.ts'
+import { AcmeSession } from './acme-session.ts'
 import { waitForReceipts, type ReceiptDeps } from './challenge-receipts.ts'
 import { keyGenerator } from './key-pairs.ts'
 import { OrderRun } from './order-run.ts'
-import { openSession, type AcmeCalls } from './session-proxy.ts'
 
 /** Dependencies of `manageCertificates`. */
 export interface CertificateManagerDeps extends ReceiptDeps {
@@ -56,7 +56,7 @@ export function manageCertificates(deps: CertificateManagerDeps): Disposable {
 interface OpenAccount {
   readonly settingsHash: number
   readonly abort: AbortController
-  readonly session: AcmeCalls
+  readonly session: AcmeSession
 }
 
 /** The work of one Raft term. */
@@ -141,7 +141,7 @@ class CertificateLoop {
     if (this.#account === null) {
       const abort = new AbortController()
       const options = { acme, accountKeyPem, clock: this.#deps.clock, signal: abort.signal }
-      this.#account = { settingsHash, abort, session: openSession(options) }
+      this.#account = { settingsHash, abort, session: new AcmeSession(options) }
     }
     const account = this.#account
     for (const name of due) {

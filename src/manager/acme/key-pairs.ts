@@ -1,9 +1,18 @@
-// Reads and generates the edge's keys and certificates.
-import { createPrivateKey, randomBytes, type KeyObject, type X509Certificate } from 'node:crypto'
+// Reads and generates the edge's keys, certificates and certificate signing requests.
+import {
+  createHash,
+  createPrivateKey,
+  createPublicKey,
+  randomBytes,
+  sign,
+  type KeyObject,
+  type X509Certificate,
+} from 'node:crypto'
 import { createSecureContext } from 'node:tls'
 import { assert } from '#mesh/base/assert.ts'
 import { errorMessage } from '#mesh/base/mesh-error.ts'
 import { createSelfSigned } from '#mesh/identity/certificate-authority.ts'
+import * as der from '#mesh/identity/der.ts'
 import { generateTlsKey } from '#mesh/identity/keys.ts'
 import { readChain } from '#mesh/identity/pem.ts'
 import type { CertifiedKey } from '#model/certificates/certificate.ts'
@@ -91,4 +100,32 @@ export const keyGenerator: KeyGenerator = {
     assert(!('refused' in pair), 'a generated certificate can be served')
     return pair
   },
+}
+
+/** Creates the self-signed certificate of a TLS-ALPN-01 challenge (RFC 8737 §3), as PEM. */
+export function createAlpnCertificate(
+  name: string,
+  keyAuthorization: string,
+  keyPem: string,
+  nowMs: number,
+): string {
+  const digest = createHash('sha256').update(keyAuthorization).digest()
+  const extensions = [der.criticalExtension(der.oids.acmeIdentifier, der.octets(digest))]
+  const content = { commonName: 'meshd ACME challenge', names: [name], extensions }
+  return createSelfSigned(keyPem, content, nowMs, defaultLifetimeMs)
+}
+
+/**
+ * Creates a PKCS#10 request (RFC 2986 §4) for one DNS name and a P-256 key, as DER. Its subject is
+ * empty, because a common name cannot hold more than 64 characters.
+ */
+export function createCsr(name: string, keyPem: string): Uint8Array {
+  const version1 = der.integer(Uint8Array.of(0))
+  const spki = der.fromBytes(createPublicKey(keyPem).export({ type: 'spki', format: 'der' }))
+  const extensions = der.set(der.sequence(der.dnsNamesExtension([name])))
+  const attributes = der.tagged(0, der.sequence(der.oid(der.oids.extensionRequest), extensions))
+  const info = der.sequence(version1, der.sequence(), spki, attributes)
+  const algorithm = der.sequence(der.oid(der.oids.ecdsaWithSha256))
+  const signature = der.bits(sign('sha256', der.toBytes(info), keyPem))
+  return der.toBytes(der.sequence(info, algorithm, signature))
 }

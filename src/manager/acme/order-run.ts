@@ -20,11 +20,11 @@ import {
 } from '#model/certificates/acme-order.ts'
 import { challengeTypeFor, directoryOf, type AcmeSettings } from '#model/edge/acme-settings.ts'
 import { putCertificate, renewalTimeMs } from '#model/certificates/certificate.ts'
+import type { AcmeSession } from './acme-session.ts'
 import { openDnsProvider } from './dns/open-provider.ts'
 import { challengeRecordName, waitForRecord } from './dns/propagation.ts'
 import { orderError } from './http-call.ts'
-import { keyGenerator, readKeyPair } from './key-pairs.ts'
-import type { AcmeCalls } from './session-proxy.ts'
+import { createAlpnCertificate, createCsr, keyGenerator, readKeyPair } from './key-pairs.ts'
 
 /** What a run needs from the leader. */
 export interface OrderRunDeps {
@@ -67,7 +67,7 @@ export class OrderRun {
   }
 
   /** Starts or continues the order, and stores the certificate or the failure. */
-  async run(session: AcmeCalls, acme: AcmeSettings): Promise<void> {
+  async run(session: AcmeSession, acme: AcmeSettings): Promise<void> {
     const { catalog, clock, log, signal } = this.#deps
     const settingsHash = hashSettings(catalog(), acme)
     try {
@@ -90,7 +90,7 @@ export class OrderRun {
     await this.#deps.write([deleteOrder(this.#id, this.#version)])
   }
 
-  async #begin(session: AcmeCalls, acme: AcmeSettings): Promise<OrderAttempt> {
+  async #begin(session: AcmeSession, acme: AcmeSettings): Promise<OrderAttempt> {
     const { Name, Attempt: previous } = this.#order
     const Directory = directoryOf(acme)
     const isResumed = previous?.Directory === Directory
@@ -104,7 +104,7 @@ export class OrderRun {
     return Attempt
   }
 
-  async #advance(session: AcmeCalls, acme: AcmeSettings, attempt: OrderAttempt): Promise<void> {
+  async #advance(session: AcmeSession, acme: AcmeSettings, attempt: OrderAttempt): Promise<void> {
     const { clock, signal } = this.#deps
     const { Name } = this.#order
     const type = challengeTypeFor(Name, acme)
@@ -128,7 +128,7 @@ export class OrderRun {
           hasRequestedValidation = true
           break
         case 'finalize':
-          await session.finalize(step.url, Name, attempt.KeyPem)
+          await session.finalize(step.url, createCsr(Name, attempt.KeyPem))
           polls = 0
           break
         case 'download':
@@ -149,7 +149,7 @@ export class OrderRun {
     throw orderError('rejected', 'the CA did not complete the order in time')
   }
 
-  async #read(session: AcmeCalls, url: string): ReturnType<AcmeCalls['readOrder']> {
+  async #read(session: AcmeSession, url: string): ReturnType<AcmeSession['readOrder']> {
     const { clock, signal } = this.#deps
     for (let failures = 0; ; failures++) {
       signal.throwIfAborted()
@@ -165,7 +165,7 @@ export class OrderRun {
   }
 
   async #buildChallenge(
-    session: AcmeCalls,
+    session: AcmeSession,
     acme: AcmeSettings,
     Token: string,
   ): Promise<PendingChallenge> {
@@ -176,7 +176,12 @@ export class OrderRun {
     if (Type === 'http-01') return { Type, Token, KeyAuthorization }
     if (Type === 'tls-alpn-01') {
       const KeyPem = keyGenerator.privateKey()
-      const ChainPem = await session.alpnCertificate(Name, KeyAuthorization, KeyPem)
+      const ChainPem = createAlpnCertificate(
+        Name,
+        KeyAuthorization,
+        KeyPem,
+        this.#deps.clock.nowMs(),
+      )
       return { Type, Token, ChainPem, KeyPem }
     }
     if (Dns === undefined) throw orderError('rejected', 'dns-01 needs a DNS provider')
@@ -238,7 +243,7 @@ export class OrderRun {
 const unusable = (why: string) => orderError('rejected', `the CA's certificate is unusable: ${why}`)
 
 /**
- * The library throws plain errors, for example if the directory lacks a URL.
+ * A plain error, such as a failure to load a library, counts as a rejection.
  *
  * @throws `error` if it is a bug or a failure to write the catalog.
  */

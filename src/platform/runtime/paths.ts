@@ -20,8 +20,6 @@ export const entrySources = {
   ingressWorker: 'src/ingress/worker.ts',
   /** The thread in which an ingress worker checks passwords. */
   passwordThread: 'src/ingress/middleware/password-thread.ts',
-  /** The thread in which the leader talks to an ACME server. */
-  acmeThread: 'src/manager/acme/acme-thread.ts',
   /** The process behind the Docker socket that tasks mount. */
   socketRelay: 'src/node/containers/socket-relay/main.ts',
 } as const

@@ -26,7 +26,16 @@ function librariesOf(source: string): string[] {
     }
     inputs.push(...Object.keys(outputs[file]?.inputs ?? {}))
   }
-  const large = ['@grpc', 'commander', 'dockerode', 'libp2p', 'node-forge/lib/rsa', 'ssh2', 'yaml']
+  const large = [
+    '@grpc',
+    'commander',
+    'dockerode',
+    'jose',
+    'libp2p',
+    'node-forge/lib/rsa',
+    'ssh2',
+    'yaml',
+  ]
   return large.filter((name) => inputs.some((input) => input.includes(`node_modules/${name}`)))
 }
 
