@@ -175,6 +175,7 @@ const archOf = (): string => architectures[arch()] ?? arch()
 
 const versionOf = ({ version }: InactiveNode): JsonFields => ({
   Platform: { Name: 'meshd' },
+  Components: [{ Name: 'meshd', Version: version }],
   Version: version,
   ApiVersion: apiVersion,
   MinAPIVersion: minApiVersion,

@@ -91,6 +91,8 @@ test('a locked node serves only the system endpoints and unlock', async () => {
       callApi(socketPath, { method, path, body })
     assert.equal((await call('GET', '/v1.41/_ping')).text, 'OK')
     assert.equal((await call('GET', '/version')).status, 200)
+    const version = await meshctl(socketPath, ['version', '-f', '{{.Server.Version}}'])
+    assert.deepEqual([version.out, version.err], ['0.1.0\n', ''])
     const info = (await call('GET', '/v1.41/info')).json as { Swarm: { LocalNodeState: string } }
     assert.equal(info.Swarm.LocalNodeState, 'locked')
     for (const path of ['/swarm', '/nodes', '/services', '/mesh/snapshot', '/swarm/unlockkey']) {
