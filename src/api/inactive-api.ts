@@ -1,6 +1,7 @@
 import type { IncomingMessage, ServerResponse } from 'node:http'
 import { arch, cpus, totalmem } from 'node:os'
 import type { Duplex } from 'node:stream'
+import type { ApiInfo, ApiVersion } from '#model/responses/system.ts'
 import { isAudited } from './auth/permissions.ts'
 import type { AuditLog } from './recorders/audit-log.ts'
 import { isEnginePath, type JsonFields, type LocalEngine } from './server/local-engine.ts'
@@ -130,12 +131,16 @@ async function handleRequest(
     case 'GET /_ping':
       return sendPing(res, engine, node.state())
     case 'GET /version':
-      return sendJson({ res }, 200, await mergedVersion(engine, versionOf(node)))
+      return sendJson<ApiVersion>({ res }, 200, await mergedVersion(engine, versionOf(node)))
     case 'GET /info':
-      return sendJson({ res }, 200, await mergedInfo(engine, req.url ?? '/info', infoOf(node)))
+      return sendJson<ApiInfo>(
+        { res },
+        200,
+        await mergedInfo(engine, req.url ?? '/info', infoOf(node)),
+      )
     case 'POST /swarm/init': {
       if (node.state() !== 'inactive') throw alreadyMemberError()
-      return sendJson({ res }, 200, await node.init(parseInitRequest(await readJson(req))))
+      return sendJson<string>({ res }, 200, await node.init(parseInitRequest(await readJson(req))))
     }
     case 'POST /swarm/join':
       if (node.state() !== 'inactive') throw alreadyMemberError()
@@ -173,7 +178,7 @@ async function unlock(node: InactiveNode, body: unknown): Promise<void> {
 
 const archOf = (): string => architectures[arch()] ?? arch()
 
-const versionOf = ({ version }: InactiveNode): JsonFields => ({
+const versionOf = ({ version }: InactiveNode): ApiVersion => ({
   Platform: { Name: 'meshd' },
   Components: [{ Name: 'meshd', Version: version }],
   Version: version,
@@ -183,7 +188,7 @@ const versionOf = ({ version }: InactiveNode): JsonFields => ({
   Arch: archOf(),
 })
 
-const infoOf = ({ name, version, runtime, state }: InactiveNode): JsonFields => ({
+const infoOf = ({ name, version, runtime, state }: InactiveNode): ApiInfo & JsonFields => ({
   ID: '',
   Name: name,
   ServerVersion: version,
@@ -205,5 +210,6 @@ const infoOf = ({ name, version, runtime, state }: InactiveNode): JsonFields => 
     RemoteManagers: [],
     Managers: 0,
     Nodes: 0,
+    Cluster: undefined,
   },
 })

@@ -2,6 +2,8 @@
 // since the epoch, and `tail`, the number of entries of each node.
 import * as z from 'zod'
 import { nodesOf } from '#model/node.ts'
+import type { AuditReport } from '#model/responses/extensions.ts'
+import type { AuditEntry } from '#model/cluster/user.ts'
 import type { ApiContext } from '../server/api-context.ts'
 import { fetchFromNode } from '../server/api-dialer.ts'
 import { decode } from '../server/decode.ts'
@@ -20,7 +22,7 @@ const parseQuery = ({ query }: RequestContext) =>
 /** `GET /mesh/audit/self`: the entries of this node. Managers call it on every node. */
 export async function reportAudit({ deps }: ApiContext, request: RequestContext): Promise<void> {
   const { since, tail } = parseQuery(request)
-  sendJson(request, 200, await deps.audit.read(since, tail))
+  sendJson<readonly AuditEntry[]>(request, 200, await deps.audit.read(since, tail))
 }
 
 /** `GET /mesh/audit`: the entries of all nodes. An unreachable one has an `Error`. */
@@ -30,14 +32,15 @@ export async function listAudit(context: ApiContext, request: RequestContext): P
   const { since, tail } = parseQuery(request)
   const path = `/mesh/audit/self?since=${since}&tail=${tail}`
   const options = { path, signal: closingSignal(request.req, request.res), clock: deps.clock }
-  const reports = nodesOf(context.localView().catalog).map(async ({ id, name }) => {
-    const result =
-      id === deps.node.self
-        ? { value: await deps.audit.read(since, tail) }
-        : await fetchFromNode(deps.dialApi(id), z.array(auditEntrySchema), options)
-    const report =
-      'error' in result ? { Error: result.error, Entries: [] } : { Entries: result.value }
-    return { NodeName: name, ...report }
-  })
-  sendJson(request, 200, await Promise.all(reports))
+  const reports = nodesOf(context.localView().catalog).map(
+    async ({ id, name }): Promise<AuditReport> => {
+      const result =
+        id === deps.node.self
+          ? { value: await deps.audit.read(since, tail) }
+          : await fetchFromNode(deps.dialApi(id), z.array(auditEntrySchema), options)
+      if ('error' in result) return { NodeName: name, Error: result.error, Entries: [] }
+      return { NodeName: name, Entries: result.value }
+    },
+  )
+  sendJson<AuditReport[]>(request, 200, await Promise.all(reports))
 }

@@ -9,6 +9,7 @@ import { remoteKeyOf, type ExternalClients } from '#mesh/transport/control/contr
 import { RejectionLog } from '#mesh/transport/rejection-log.ts'
 import { userBody, userCaOf, type UserCa } from '#model/cluster/user.ts'
 import { nodeById } from '#model/node.ts'
+import type { ErrorResponse } from '#model/responses/system.ts'
 import type { ApiDeps, Caller } from '../server/deps.ts'
 
 const dayMs = 24 * 3600 * 1000
@@ -167,7 +168,8 @@ export class UserListener implements ExternalClients, Disposable {
   #refuse(socket: TLSSocket, reason: string): void {
     this.#log(socket, reason)
     // A client shows an HTTP error, but can only guess why a connection was closed.
-    const body = JSON.stringify({ message: `meshd refused this client: ${reason}` })
+    const message = `meshd refused this client: ${reason}`
+    const body = JSON.stringify({ message } satisfies Partial<ErrorResponse>)
     const head = 'HTTP/1.1 403 Forbidden\r\ncontent-type: application/json\r\nconnection: close'
     socket.once('data', () =>
       socket.end(`${head}\r\ncontent-length: ${body.length}\r\n\r\n${body}`),

@@ -16,6 +16,7 @@ import {
 } from '#model/cluster/user.ts'
 import type { CallerIdentity } from '#model/cluster/watch.ts'
 import type { Node } from '#model/docker.ts'
+import type { ApiUser, CreatedUser } from '#model/responses/extensions.ts'
 import { retryOnContention, type ApiContext } from '../server/api-context.ts'
 import { badRequest, conflict, notFound } from '../server/api-error.ts'
 import type { Caller } from '../server/deps.ts'
@@ -54,11 +55,8 @@ const requestSchema = z.object({
 /** `GET /mesh/users`. */
 export async function listUsers(context: ApiContext, request: RequestContext): Promise<void> {
   const { catalog } = await context.linearizableView()
-  sendJson(
-    request,
-    200,
-    catalog.list('user').map((object) => ({ ID: object.id, ...userBody(object) })),
-  )
+  const users = catalog.list('user').map((object) => ({ ID: object.id, ...userBody(object) }))
+  sendJson<ApiUser[]>(request, 200, users)
 }
 
 /** `POST /mesh/users/create`: adds a user, and responds with its certificate. */
@@ -102,7 +100,7 @@ export async function createUser(context: ApiContext, request: RequestContext): 
       .map(({ body }) => apiAddress(body))
     return { ID: object.id, ...user, CertificatePem, CaCertificatePem: ca.CertificatePem, Managers }
   })
-  sendJson(request, 201, result)
+  sendJson<CreatedUser>(request, 201, result)
 }
 
 /** `DELETE /mesh/users/{name or id}`. Every manager then closes the user's connections. */
@@ -154,7 +152,7 @@ function putUserCa(catalog: CatalogReader, ca: UserCa): Change {
  */
 export function inspectCaller(context: ApiContext, request: RequestContext): void {
   context.requireManager()
-  sendJson(request, 200, identityOf(request.caller, context.localView().catalog))
+  sendJson<CallerIdentity>(request, 200, identityOf(request.caller, context.localView().catalog))
 }
 
 function identityOf(caller: Caller, catalog: CatalogReader): CallerIdentity {

@@ -17,6 +17,7 @@ import {
 } from '#model/certificates/certificate.ts'
 import { forceOrder } from '#model/certificates/order-machine.ts'
 import { demandOf } from '#model/certificates/order-plan.ts'
+import type { AddedCertificate, RenewalResult } from '#model/responses/extensions.ts'
 import { retryOnContention, type ApiContext } from '../server/api-context.ts'
 import { badRequest, conflict, notFound } from '../server/api-error.ts'
 import { decode } from '../server/decode.ts'
@@ -41,7 +42,11 @@ export async function listCertificates(
   context: ApiContext,
   request: RequestContext,
 ): Promise<void> {
-  sendJson(request, 200, report(context, (await context.requestedView(request)).catalog))
+  sendJson<CertificateReport[]>(
+    request,
+    200,
+    report(context, (await context.requestedView(request)).catalog),
+  )
 }
 
 /**
@@ -73,7 +78,7 @@ export async function inspectCertificate(
   const { catalog } = await context.linearizableView()
   const found = findReport(report(context, catalog), request.reference)
   const ChainPem = certificatesOf(catalog).find(({ id }) => id === found.ID)?.body.ChainPem
-  sendJson(request, 200, { ...found, ChainPem })
+  sendJson<CertificateReport>(request, 200, ChainPem === undefined ? found : { ...found, ChainPem })
 }
 
 /** `POST /mesh/certificates`. It replaces a certificate with the same source and names. */
@@ -100,7 +105,7 @@ export async function addCertificate(context: ApiContext, request: RequestContex
     await context.write([change])
     return id
   })
-  sendJson(request, 201, { ID, Names: pair.Names })
+  sendJson<AddedCertificate>(request, 201, { ID, Names: pair.Names })
 }
 
 /** `DELETE /mesh/certificates/{id or name}`. A name that a route requests is ordered again. */
@@ -150,5 +155,5 @@ export async function renewCertificate(
     if (changes.length > 0) await context.write(changes)
     return { Names: OrderedNames, Warnings }
   })
-  sendJson(request, 202, result)
+  sendJson<RenewalResult>(request, 202, result)
 }

@@ -147,5 +147,5 @@ export async function reinitSwarm(context: ApiContext, request: RequestContext):
   if (init.ForceNewCluster !== true) throw alreadyMemberError()
   requireLocalCaller(request, 'recover the cluster')
   context.requireManager()
-  sendJson(request, 200, await context.deps.membership.recover(init))
+  sendJson<string>(request, 200, await context.deps.membership.recover(init))
 }

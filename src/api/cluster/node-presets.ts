@@ -1,6 +1,8 @@
 // Handlers for `/mesh/node-presets`: the labels that a node gets when it joins.
 import * as z from 'zod'
 import { nodePresetKind, presetLabelsOf } from '#model/cluster/node-preset.ts'
+import type { NodePresets } from '#model/responses/extensions.ts'
+import type { EmptyResult } from '#model/responses/objects.ts'
 import type { ApiContext } from '../server/api-context.ts'
 import { conflict } from '../server/api-error.ts'
 import { decode } from '../server/decode.ts'
@@ -18,8 +20,10 @@ const presetSchema = z.strictObject({
 /** `GET /mesh/node-presets`: the labels by host name. */
 export async function listNodePresets(context: ApiContext, request: RequestContext): Promise<void> {
   const { catalog } = await context.linearizableView()
-  const entries = catalog.list(nodePresetKind).map(({ id }) => [id, presetLabelsOf(catalog, id)])
-  sendJson(request, 200, Object.fromEntries(entries))
+  const entries = catalog
+    .list(nodePresetKind)
+    .map(({ id }) => [id, presetLabelsOf(catalog, id) ?? {}] as const)
+  sendJson<NodePresets>(request, 200, Object.fromEntries(entries))
 }
 
 /** `POST /mesh/node-presets/{hostname}`: replaces the labels. It does not affect a current member. */
@@ -36,5 +40,5 @@ export async function putNodePreset(context: ApiContext, request: RequestContext
   await context.write([
     isNew ? { kind: 'create', object } : { kind: 'update', object, ifVersion: null },
   ])
-  sendJson(request, 200, {})
+  sendJson<EmptyResult>(request, 200, {})
 }

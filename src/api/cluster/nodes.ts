@@ -2,6 +2,7 @@
 import * as z from 'zod'
 import type { Node, NodeSpec } from '#model/docker.ts'
 import type { ClusterView } from '#model/observed.ts'
+import type { ApiNode } from '#model/responses/objects.ts'
 import { retryOnConflict, type ApiContext } from '../server/api-context.ts'
 import { conflict } from '../server/api-error.ts'
 import { decode } from '../server/decode.ts'
@@ -38,7 +39,7 @@ export async function listNodes(context: ApiContext, request: RequestContext): P
   const nodes = listObjects<Node>(view.catalog, 'node')
     .filter((node) => matchesFilters(node, filters))
     .map((node) => renderNode(node, view, leader))
-  sendJson(request, 200, nodes)
+  sendJson<ApiNode[]>(request, 200, nodes)
 }
 
 function matchesFilters({ id, body }: Stored<Node>, filters: Filters): boolean {
@@ -66,7 +67,7 @@ export function findNode(view: ClusterView, reference: string, self: string): St
 export async function inspectNode(context: ApiContext, request: RequestContext): Promise<void> {
   const view = await context.linearizableView()
   const node = findNode(view, request.reference, context.deps.node.self)
-  sendJson(request, 200, renderNode(node, view, context.deps.node.leader().leader))
+  sendJson<ApiNode>(request, 200, renderNode(node, view, context.deps.node.leader().leader))
 }
 
 /** `POST /nodes/{id}/update`: changes the role, availability, name or labels. */

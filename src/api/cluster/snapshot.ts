@@ -1,6 +1,7 @@
 import { errorMessage, isFault } from '#mesh/base/mesh-error.ts'
 import type { CatalogReader } from '#mesh/catalog/types.ts'
 import { managersOlderThan } from '#model/cluster/node-versions.ts'
+import type { RestoreResult } from '#model/responses/extensions.ts'
 import type { ApiContext } from '../server/api-context.ts'
 import { conflict, unavailable } from '../server/api-error.ts'
 import { readBody } from '../server/request-body.ts'
@@ -50,7 +51,7 @@ export async function restoreSnapshot(context: ApiContext, request: RequestConte
   const { batches, created, updated, removed, missingNodes } = plan
   const fields = { created, updated, removed, takenFromIndex: snapshot.index }
   log.warn({ ...fields, transactions: batches.length }, 'restored the cluster from a snapshot')
-  sendJson(request, 200, {
+  sendJson<RestoreResult>(request, 200, {
     Created: created,
     Updated: updated,
     Removed: removed,

@@ -9,8 +9,9 @@ import { addressPoolsOf } from '#manager/allocator/subnets.ts'
 import { toJson } from '#model/catalog-object.ts'
 import { withUnlockKey } from '#model/cluster/cluster.ts'
 import { beginKeyChange } from '#model/cluster/keyring.ts'
-import type { Cluster } from '#model/docker.ts'
+import type { Cluster, TlsInfo } from '#model/docker.ts'
 import type { ClusterView } from '#model/observed.ts'
+import type { ApiCluster, ApiSwarm, ApiUnlockKey, WriteResult } from '#model/responses/objects.ts'
 import type { ApiContext } from '../server/api-context.ts'
 import { conflict, notFound } from '../server/api-error.ts'
 import { decode } from '../server/decode.ts'
@@ -33,7 +34,7 @@ export function findCluster(view: ClusterView): Stored<Cluster> | null {
 }
 
 /** Renders the public part of the cluster object. It contains no secrets. */
-export function renderCluster(stored: Stored<Cluster>, deps: ApiDeps): object {
+export function renderCluster(stored: Stored<Cluster>, deps: ApiDeps): ApiCluster {
   const { Pools, SubnetSize } = addressPoolsOf(stored.body)
   return {
     ...renderMeta(stored),
@@ -49,7 +50,7 @@ export function renderCluster(stored: Stored<Cluster>, deps: ApiDeps): object {
 /**
  * During a CA rotation the issuer is already the new CA, while the trust root is still the old one.
  */
-function renderTlsInfo({ CaCertificatePem, CaIntermediatePem, CaRotation }: Cluster): object {
+function renderTlsInfo({ CaCertificatePem, CaIntermediatePem, CaRotation }: Cluster): TlsInfo {
   const current = CaIntermediatePem ?? CaCertificatePem
   const next = CaRotation?.CaIntermediatePem ?? CaRotation?.CaCertificatePem
   const { subject, publicKey } = issuerOf(next ?? current)
@@ -65,7 +66,7 @@ export async function inspectSwarm(context: ApiContext, request: RequestContext)
   const cluster = requireCluster(await context.linearizableView())
   const { CaCertificatePem: pem, Secrets } = cluster.body
   const joinToken = (secret: string): string => formatJoinToken({ caDigest: caDigest(pem), secret })
-  sendJson(request, 200, {
+  sendJson<ApiSwarm>(request, 200, {
     ...renderCluster(cluster, context.deps),
     JoinTokens: {
       Worker: joinToken(Secrets.JoinSecrets.Worker),
@@ -110,14 +111,14 @@ export async function updateSwarm(context: ApiContext, request: RequestContext):
     ...updated.warnings,
   ]
   for (const warning of Warnings) deps.log.warn({}, warning)
-  if (Warnings.length > 0) return sendJson(request, 200, { Warnings })
+  if (Warnings.length > 0) return sendJson<WriteResult>(request, 200, { Warnings })
   request.res.writeHead(200, { 'content-length': 0 }).end()
 }
 
 /** `GET /swarm/unlockkey`. As in Docker, the key is empty while autolock is off. */
 export async function getUnlockKey(context: ApiContext, request: RequestContext): Promise<void> {
   const cluster = requireCluster(await context.linearizableView())
-  sendJson(request, 200, { UnlockKey: cluster.body.Secrets.UnlockKey?.Key ?? '' })
+  sendJson<ApiUnlockKey>(request, 200, { UnlockKey: cluster.body.Secrets.UnlockKey?.Key ?? '' })
 }
 
 /** Returns the changes that start a rotation of the gossip key. The leader completes it. */

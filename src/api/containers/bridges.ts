@@ -1,8 +1,9 @@
 import { sleep } from '#mesh/base/clock.ts'
 import { isInCidr } from '#mesh/base/ipv4.ts'
 import { networksOf, overlayLabel, type NetworkView } from '#model/network.ts'
+import type { ApiNetwork } from '#model/responses/objects.ts'
 import type { LocalEngine } from '../server/local-engine.ts'
-import { findEngineNetwork, type EngineNetworkSummary } from '../networks/lookup.ts'
+import { findEngineNetwork } from '../networks/lookup.ts'
 import type { ApiContext } from '../server/api-context.ts'
 import {
   ApiError,
@@ -35,8 +36,7 @@ const rangeTimeoutMs = 3000
 const bridgeTimeoutMs = 15_000
 
 /** Returns the id of the overlay that a network of the engine is part of, if any. */
-export const overlayIdOf = ({ Labels }: EngineNetworkSummary): string | undefined =>
-  Labels?.[overlayLabel]
+export const overlayIdOf = ({ Labels }: ApiNetwork): string | undefined => Labels?.[overlayLabel]
 
 /** Finds an overlay by its id, its name, or a prefix of its id, in this node's view. */
 export function findOverlay(context: ApiContext, reference: string): NetworkView | undefined {
@@ -95,16 +95,14 @@ export async function resolveForJoin(
  *
  * @throws ApiError 503 if the engine does not respond.
  */
-export async function listAllEngineNetworks(
-  engine: LocalEngine,
-): Promise<readonly EngineNetworkSummary[]> {
-  return (await engine.json('/networks')) as readonly EngineNetworkSummary[]
+export async function listAllEngineNetworks(engine: LocalEngine): Promise<readonly ApiNetwork[]> {
+  return (await engine.json('/networks')) as readonly ApiNetwork[]
 }
 
 function requireJoinable(
   context: ApiContext,
   { id, name, isAttachable }: NetworkView,
-  networks: readonly EngineNetworkSummary[],
+  networks: readonly ApiNetwork[],
 ): void {
   if (!isAttachable) {
     throw forbidden(

@@ -3,6 +3,7 @@ import * as z from 'zod'
 import { redactObject } from '#model/diagnosis/redaction.ts'
 import { collectNodeFiles } from '#node/doctor/node-files.ts'
 import { nodeById } from '#model/node.ts'
+import type { NodeFiles } from '#model/responses/extensions.ts'
 import { formatNodeMetrics } from '../metrics/metrics.ts'
 import type { ApiContext } from '../server/api-context.ts'
 import { notFound } from '../server/api-error.ts'
@@ -34,13 +35,12 @@ export async function sendNodeFiles(context: ApiContext, request: RequestContext
     const files = collectNodeFiles(observedPartsOf(context), formatNodeMetrics(context))
     return sendSlowJson(
       request,
-      files.then((Files) => ({ Files })),
+      files.then((Files): NodeFiles => ({ Files })),
     )
   }
   if (!context.isManager) {
-    return sendJson(request, 200, { Error: 'can be read only through a manager' })
+    return sendJson<NodeFiles>(request, 200, { Error: 'can be read only through a manager' })
   }
   const result = await fetchSlowJson(context, node, `/mesh/debug/nodes/${node.id}`, filesSchema)
-  if ('value' in result) return sendJson(request, 200, result.value)
-  sendJson(request, 200, { Error: result.error })
+  sendJson<NodeFiles>(request, 200, 'value' in result ? result.value : { Error: result.error })
 }

@@ -15,6 +15,7 @@ import { clusterOf } from '#model/cluster/cluster.ts'
 import { networksOf } from '#model/network.ts'
 import { nodesOf, type NodeView } from '#model/node.ts'
 import { servicesOf } from '#model/service.ts'
+import type { DoctorReport } from '#model/diagnosis/report.ts'
 import type { ApiContext } from '../server/api-context.ts'
 import { sendJson, type RequestContext } from '../server/request-context.ts'
 import { fetchSlowJson, observedPartsOf, sendSlowJson } from './node-access.ts'
@@ -101,7 +102,7 @@ const report = shared(async (context) => diagnose(await examine(context)))
 
 /** `GET /mesh/doctor`. */
 export async function sendReport(context: ApiContext, request: RequestContext): Promise<void> {
-  sendJson(request, 200, await report(context))
+  sendJson<DoctorReport>(request, 200, await report(context))
 }
 
 /** `GET /mesh/doctor/self?index=N`. A manager first tries to reach the Raft index N. */

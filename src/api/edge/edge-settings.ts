@@ -15,6 +15,7 @@ import { isJsonObject } from '#model/json-equal.ts'
 import type { ClusterView } from '#model/observed.ts'
 import { validatePublishedPort } from '#model/published-ports.ts'
 import { portClaim, servicesOf } from '#model/service.ts'
+import type { EdgeResult } from '#model/responses/extensions.ts'
 import { hasRole } from '../auth/authorize.ts'
 import { acmeChangeSchema, applyAcmeChange } from '../certificates/acme-schema.ts'
 import { retryOnContention, type ApiContext } from '../server/api-context.ts'
@@ -65,8 +66,9 @@ type SettingsChange = z.infer<typeof changeSchema>
 export async function inspectEdge(context: ApiContext, request: RequestContext): Promise<void> {
   const { catalog } = await context.requestedView(request)
   const settings = storedEdgeSettings(catalog)
+  const { Dynamic: _secret, ...withoutFile } = settings
   const isShown = hasRole(catalog, request.caller, 'deployer')
-  sendJson(request, 200, isShown ? settings : { ...settings, Dynamic: undefined })
+  sendJson<EdgeSettings>(request, 200, isShown ? settings : withoutFile)
 }
 
 /**
@@ -91,7 +93,7 @@ export async function updateEdge(context: ApiContext, request: RequestContext): 
   const Settings = await retryOnContention(context, write)
   const routeWarnings = Settings.Enabled ? allRouteWarnings(context.localView(), Settings) : []
   const Warnings = [...fileWarnings, ...routeWarnings]
-  sendJson(request, 200, { Settings, Warnings })
+  sendJson<EdgeResult>(request, 200, { Settings, Warnings })
 }
 
 function applyChange(

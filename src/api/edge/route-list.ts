@@ -8,6 +8,7 @@ import { isTraefikLabel } from '#model/edge/traefik/labels.ts'
 import { compiledEdgeOf, compileServices, edgeSettingsOf } from '#model/cluster/edge.ts'
 import type { ClusterView } from '#model/observed.ts'
 import { serviceById, servicesOf, type ServiceView } from '#model/service.ts'
+import type { ApiRouter } from '#model/responses/extensions.ts'
 import { endpointsOf } from '#node/routing/derive-edge.ts'
 import { observedHealth } from '#node/routing/node-health.ts'
 import { servingTasksOf, type ServingTasks } from '#node/routing/serving-tasks.ts'
@@ -31,7 +32,7 @@ export async function listRoutes(context: ApiContext, request: RequestContext): 
     servingTasksOf(view, id, (node) => observedHealth(view.observed, node))
   const entries = [
     ...compiled.routers.map((linked) => () => renderRouter(linked, settings, serving)),
-    ...[...compiled.problems].map(([id, problems]) => () => ({
+    ...[...compiled.problems].map(([id, problems]) => (): ApiRouter => ({
       ServiceID: id,
       ServiceName: serviceById(view.catalog, id)?.name ?? id,
       Problems: problems.map(shorten),
@@ -40,7 +41,11 @@ export async function listRoutes(context: ApiContext, request: RequestContext): 
   await sendList(request, entries, (render) => render())
 }
 
-function renderRouter(linked: LinkedRouter, settings: EdgeSettings, serving: ServingTasks): object {
+function renderRouter(
+  linked: LinkedRouter,
+  settings: EdgeSettings,
+  serving: ServingTasks,
+): Required<ApiRouter> {
   const { service, router, name, entryPoints, target } = linked
   const upstream = target.kind === 'forward' ? target.upstream : null
   const { open = [], closed = [] } = upstream === null ? {} : endpointsOf(upstream, serving)
@@ -69,7 +74,7 @@ function renderRouter(linked: LinkedRouter, settings: EdgeSettings, serving: Ser
   }
 }
 
-function stateOf({ router, target, entryPoints }: LinkedRouter): string {
+function stateOf({ router, target, entryPoints }: LinkedRouter): Required<ApiRouter>['State'] {
   if (router.matcher === null || target.kind === 'none' || entryPoints.length === 0) return 'off'
   return target.kind === 'respond' && target.status === 503 ? 'closed' : 'active'
 }
@@ -125,7 +130,9 @@ const closedBehaviour: Readonly<Record<RouteProtocol, string>> = {
 function describeProblems(linked: LinkedRouter): string[] {
   const { router, problems } = linked
   const state = stateOf(linked)
-  const effect = { off: ' is not served', closed: closedBehaviour[router.protocol] }[state] ?? ''
+  const effect = { active: '', off: ' is not served', closed: closedBehaviour[router.protocol] }[
+    state
+  ]
   return problems.map((problem) => `route ${router.name}${effect}: ${shorten(problem)}`)
 }
 

@@ -2,8 +2,9 @@ import type { Node, Service } from '#model/docker.ts'
 import { isJob } from '#model/jobs/job.ts'
 import { nodesOf, type NodeView } from '#model/node.ts'
 import type { ClusterView } from '#model/observed.ts'
+import type { ApiServiceStatus } from '#model/responses/objects.ts'
 import { listObjects } from '../server/lookup.ts'
-import { countServiceTasks, isDaemonUp, type ServiceStatus } from '../server/render.ts'
+import { countServiceTasks, isDaemonUp } from '../server/render.ts'
 import type { Metric } from '../server/exposition.ts'
 
 /** The state of all nodes and services, as this manager sees it. Workers lack the data. */
@@ -11,7 +12,7 @@ export function clusterMetrics(view: ClusterView): Metric[] {
   const services = listObjects<Service>(view.catalog, 'service')
     .filter(({ body }) => !isJob(body.Spec.Mode))
     .map((service) => ({ name: service.body.Spec.Name, status: countServiceTasks(service, view) }))
-  const byService = (name: string, help: string, field: keyof ServiceStatus): Metric => ({
+  const byService = (name: string, help: string, field: keyof ApiServiceStatus): Metric => ({
     name,
     help,
     type: 'gauge',

@@ -11,7 +11,7 @@ export const ingressReportSchema: z.ZodType<IngressReport> = z.object({
       Port: z.int(),
       Protocol: z.string(),
       Mode: z.string(),
-      ClientAddress: z.string().exactOptional(),
+      ClientAddress: z.string().optional(),
       ServiceID: z.string(),
       ServiceName: z.string(),
       Listening: z.array(z.string()),
@@ -48,7 +48,8 @@ export function toIngressReport(
     Responses: count.statusClasses.slice(1),
     LatencySumMs: count.latencySumMs,
   }))
-  return { Ports: ports.map(describePort), ...(routes.length > 0 && { Routes: described }) }
+  const Ports = ports.map(describePort)
+  return routes.length > 0 ? { Ports, Routes: described } : { Ports }
 }
 
 function describePort(ingressPort: IngressPort): ApiIngressPort {
@@ -59,7 +60,7 @@ function describePort(ingressPort: IngressPort): ApiIngressPort {
     Port: port,
     Protocol: protocol,
     Mode: mode,
-    ...(ingressPort.clientAddress !== undefined && { ClientAddress: ingressPort.clientAddress }),
+    ClientAddress: ingressPort.clientAddress,
     ServiceID: serviceId,
     ServiceName: serviceName,
     Listening: bound.map(({ host }) => host),

@@ -1,7 +1,7 @@
 // Handlers for `/mesh/ingress`, the data behind `meshctl ingress ls`.
 import { nodeId } from '#mesh/base/ids.ts'
 import type { Node } from '#model/docker.ts'
-import type { IngressReport } from '#model/responses/extensions.ts'
+import type { ApiIngress, IngressReport } from '#model/responses/extensions.ts'
 import type { ApiContext } from '../server/api-context.ts'
 import { fetchFromNode } from '../server/api-dialer.ts'
 import { sendJson, type RequestContext } from '../server/request-context.ts'
@@ -12,7 +12,7 @@ import { closingSignal } from '../server/streaming.ts'
 
 /** `GET /mesh/ingress/self`: the published ports of this node. Managers call it on every node. */
 export function reportIngress({ deps }: ApiContext, request: RequestContext): void {
-  sendJson(request, 200, toIngressReport(deps.ingressPorts(), deps.routeCounts()))
+  sendJson<IngressReport>(request, 200, toIngressReport(deps.ingressPorts(), deps.routeCounts()))
 }
 
 /** `GET /mesh/ingress`: the published ports of all nodes. An unreachable one has an `Error`. */
@@ -25,7 +25,7 @@ export async function listIngress(context: ApiContext, request: RequestContext):
     NodeName: nodeNameOf(node),
     ...(await fetchReport(node, context, signal)),
   }))
-  sendJson(request, 200, await Promise.all(reports))
+  sendJson<ApiIngress[]>(request, 200, await Promise.all(reports))
 }
 
 async function fetchReport(

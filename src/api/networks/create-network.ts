@@ -5,6 +5,7 @@ import { nameClaim, toJson } from '#model/catalog-object.ts'
 import type { NetworkSpec } from '#model/docker.ts'
 import type { ClusterView } from '#model/observed.ts'
 import { parseJsonObject } from '#model/formats/json-object.ts'
+import type { CreatedNetwork, EmptyResult } from '#model/responses/objects.ts'
 import { retryOnContention, type ApiContext } from '../server/api-context.ts'
 import { conflict, notImplemented } from '../server/api-error.ts'
 import { parseJsonBody, readBody } from '../server/request-body.ts'
@@ -36,7 +37,7 @@ export async function createNetwork(context: ApiContext, request: RequestContext
     const object = { kind: 'network', id, claims, body: toJson(draftNetwork(spec, view)) }
     await context.write([fenceSubnets(view.catalog), { kind: 'create', object }])
   })
-  sendJson(request, 201, { Id: id, Warning: warnings.join('; ') })
+  sendJson<CreatedNetwork>(request, 201, { Id: id, Warning: warnings.join('; ') })
 }
 
 /** `POST /mesh/networks/validate`: checks the request for an overlay network, and stores nothing. */
@@ -46,7 +47,7 @@ export async function validateNetwork(context: ApiContext, request: RequestConte
   const view = await context.linearizableView()
   checkUnique(spec, view)
   draftNetwork(spec, view)
-  sendJson(request, 200, {})
+  sendJson<EmptyResult>(request, 200, {})
 }
 
 /** Whether the body of a create request describes a network of the cluster, not of the engine. */

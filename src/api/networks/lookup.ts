@@ -1,9 +1,10 @@
 // Finds networks: those of the cluster, and those of this node's engine.
 import { json } from 'node:stream/consumers'
 import type { CatalogReader } from '#mesh/catalog/types.ts'
-import type { IpamConfig, Network } from '#model/docker.ts'
+import type { Network } from '#model/docker.ts'
 import { overlayLabel } from '#model/network.ts'
 import type { ClusterView } from '#model/observed.ts'
+import type { ApiNetwork } from '#model/responses/objects.ts'
 import type { ApiContext } from '../server/api-context.ts'
 import { withAbortTimeout } from '../server/api-dialer.ts'
 import { badRequest } from '../server/api-error.ts'
@@ -41,15 +42,6 @@ export function findNetworkByPrefix(
   throw badRequest(`network ${prefix} is ambiguous`, why, 'use the full ID')
 }
 
-/** The fields that meshd reads of a network in the engine's API. */
-export interface EngineNetworkSummary {
-  readonly Id: string
-  readonly Name: string
-  readonly Driver: string
-  readonly Labels?: Readonly<Record<string, string>> | null
-  readonly IPAM?: { readonly Config?: readonly IpamConfig[] | null }
-}
-
 const engineTimeoutMs = 15_000
 
 /**
@@ -61,10 +53,10 @@ const engineTimeoutMs = 15_000
 export async function listEngineNetworks(
   { engine, deps }: ApiContext,
   url = '/networks',
-): Promise<EngineNetworkSummary[] | null> {
+): Promise<ApiNetwork[] | null> {
   if (engine === null) return []
-  const read = async (signal: AbortSignal): Promise<EngineNetworkSummary[]> => {
-    const networks = (await json(await engine.get(url, signal))) as EngineNetworkSummary[] | null
+  const read = async (signal: AbortSignal): Promise<ApiNetwork[]> => {
+    const networks = (await json(await engine.get(url, signal))) as ApiNetwork[] | null
     return (networks ?? []).filter(({ Labels }) => Labels?.[overlayLabel] === undefined)
   }
   return withAbortTimeout(deps.clock, engineTimeoutMs, read).catch(() => null)
@@ -72,8 +64,8 @@ export async function listEngineNetworks(
 
 /** Looks up one of the engine's networks by its name, its id or a prefix of its id. */
 export const findEngineNetwork = (
-  networks: readonly EngineNetworkSummary[] | null,
+  networks: readonly ApiNetwork[] | null,
   reference: string,
-): EngineNetworkSummary | undefined =>
+): ApiNetwork | undefined =>
   networks?.find(({ Name }) => Name === reference) ??
   networks?.find(({ Id }) => reference !== '' && Id.startsWith(reference))

@@ -4,6 +4,7 @@ import type { Network } from '#model/docker.ts'
 import { overlayLabel, predefinedNetworks } from '#model/network.ts'
 import type { ClusterView } from '#model/observed.ts'
 import { tasksOfNode, type TaskView } from '#model/task.ts'
+import type { ApiNetwork } from '#model/responses/objects.ts'
 import type { ApiContext } from '../server/api-context.ts'
 import { badRequest, notFound } from '../server/api-error.ts'
 import {
@@ -14,6 +15,7 @@ import {
   type Filters,
 } from '../server/filters.ts'
 import type { Stored } from '../server/lookup.ts'
+import type { JsonFields } from '../server/local-engine.ts'
 import { queryFlag, sendJson, type RequestContext } from '../server/request-context.ts'
 import { sendList } from '../server/streaming.ts'
 import {
@@ -22,7 +24,6 @@ import {
   findNetwork,
   findNetworkByPrefix,
   listEngineNetworks,
-  type EngineNetworkSummary,
 } from './lookup.ts'
 import { inUseError, isAttached } from './network-users.ts'
 import { renderNetwork, renderNetworkDetails } from './render-network.ts'
@@ -51,7 +52,7 @@ export async function listNetworks(context: ApiContext, request: RequestContext)
     .filter(({ body }) => body.Spec.Ingress !== true || !isTraefik(request))
   // An instance that was created with `--config-from` has no label that would hide it.
   const own = (local ?? []).filter(({ Name }) => !findNetwork(view, Name)?.body.Spec.Driver)
-  await sendList<object>(request, [...cluster.map(renderNetwork), ...own], (one) => one)
+  await sendList<ApiNetwork>(request, [...cluster.map(renderNetwork), ...own], (one) => one)
 }
 
 /**
@@ -120,7 +121,7 @@ function matchesPattern(text: string, pattern: string): boolean {
 export type ResolvedNetwork =
   | { readonly kind: 'cluster'; readonly network: Stored<Network>; readonly view: ClusterView }
   /** Without `network`, the engine did not list it. */
-  | { readonly kind: 'engine'; readonly network: EngineNetworkSummary | undefined }
+  | { readonly kind: 'engine'; readonly network: ApiNetwork | undefined }
 
 /**
  * Resolves a name, an id or an id prefix. The engine's networks are found without a quorum, and the
@@ -154,7 +155,14 @@ export async function inspectNetwork(context: ApiContext, request: RequestContex
   const { req, res, query, reference } = request
   const scope = query.get('scope') ?? ''
   const sendNodeLocal = (Name: string, Driver: string): void =>
-    sendJson(request, 200, { Name, Id: Name, Scope: 'swarm', Driver, Labels: {}, Options: {} })
+    sendJson<Partial<ApiNetwork>>(request, 200, {
+      Name,
+      Id: Name,
+      Scope: 'swarm',
+      Driver,
+      Labels: {},
+      Options: {},
+    })
   if (scope === 'swarm' && predefinedNetworks.includes(reference)) {
     return sendNodeLocal(reference, reference)
   }
@@ -172,7 +180,7 @@ export async function inspectNetwork(context: ApiContext, request: RequestContex
   const { network, view } = found
   const { Name, Driver } = network.body.Spec
   if (scope === 'swarm' && Driver !== undefined) return sendNodeLocal(Name, Driver)
-  sendJson(request, 200, {
+  sendJson<ApiNetwork & JsonFields>(request, 200, {
     ...renderNetwork(network),
     ...renderNetworkDetails(network, view, queryFlag(query, 'verbose')),
     Containers: await localContainers(context, network),

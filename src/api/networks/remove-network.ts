@@ -7,6 +7,7 @@ import type { Network } from '#model/docker.ts'
 import { overlayLabel } from '#model/network.ts'
 import type { ClusterView } from '#model/observed.ts'
 import { tasksOf } from '#model/task.ts'
+import type { PrunedNetworks } from '#model/responses/objects.ts'
 import type { JsonFields } from '../server/local-engine.ts'
 import { retryOnContention, type ApiContext } from '../server/api-context.ts'
 import { badRequest, hasStatus, notFound } from '../server/api-error.ts'
@@ -98,7 +99,7 @@ export async function pruneNetworks(context: ApiContext, request: RequestContext
       if (!hasStatus(error, 400) && !hasStatus(error, 404)) throw error
     }
   }
-  sendJson(request, 200, { NetworksDeleted: deleted })
+  sendJson<PrunedNetworks>(request, 200, { NetworksDeleted: deleted })
 }
 
 /**

@@ -9,12 +9,15 @@ import { nodeById } from '#model/node.ts'
 import type { ClusterView } from '#model/observed.ts'
 import { servicesOf } from '#model/service.ts'
 import { tasksOf, type TaskView } from '#model/task.ts'
+import type { ApiNetwork, ApiService, ApiTask } from '#model/responses/objects.ts'
+import type { JsonFields } from '../server/local-engine.ts'
 import { asStored, type Stored } from '../server/lookup.ts'
+import { renderMeta } from '../server/render.ts'
 import { ingressAddressesOf, ingressNetworkOf } from './ingress-network.ts'
 import { containersOn } from './network-users.ts'
 
 /** Renders a network as `GET /networks` lists it. */
-export function renderNetwork({ id, createdAtMs, body }: Stored<Network>) {
+export function renderNetwork({ id, createdAtMs, body }: Stored<Network>): ApiNetwork & JsonFields {
   const { Name, Labels = {}, Options = {}, IPAM, Internal, Attachable, Ingress } = body.Spec
   const config = { ...IPAM?.Config?.[0], Subnet: body.Subnet, Gateway: body.Gateway }
   return {
@@ -46,7 +49,7 @@ export function renderNetworkDetails(
   { id, body }: Stored<Network>,
   view: ClusterView,
   isVerbose: boolean,
-): object {
+): JsonFields {
   if (isNodeLocal(body)) return {}
   const { catalog } = view
   const members = tasksOf(catalog).flatMap((task) => {
@@ -70,7 +73,7 @@ function renderServices(
   catalog: CatalogReader,
   networkId: string,
   members: readonly { readonly task: TaskView; readonly address: string }[],
-): object {
+): JsonFields {
   const running = members.filter(({ task }) => task.state === 'running')
   const byService = Map.groupBy(running, ({ task }) => task.serviceId)
   const services = servicesOf(catalog).filter(
@@ -105,37 +108,41 @@ function ingressOf(catalog: CatalogReader): ReturnType<typeof readIngress> {
 }
 
 /** Renders a service's `Endpoint`. As in Swarm, the virtual IP on the ingress network is first. */
-export function renderEndpoint({ id, body }: Stored<Service>, catalog: CatalogReader): object {
+export function renderEndpoint(
+  { id, body }: Stored<Service>,
+  catalog: CatalogReader,
+): ApiService['Endpoint'] {
   const ingress = ingressOf(catalog).addresses.get(id)
   if (ingress === undefined) return body.Endpoint
   return { ...body.Endpoint, VirtualIPs: [ingress, ...(body.Endpoint.VirtualIPs ?? [])] }
 }
 
-/** Renders a task's `NetworksAttachments`, or nothing if it has no address. */
-export function renderAttachments({ id, body }: Stored<Task>, catalog: CatalogReader): object {
+/** Renders a task's `NetworksAttachments`. A task without an address has none. */
+export function renderAttachments(
+  { id, body }: Stored<Task>,
+  catalog: CatalogReader,
+): ApiTask['NetworksAttachments'] {
   const ingress = ingressOf(catalog)
   const addresses = [ingress.addresses.get(id) ?? [], body.Addresses ?? []].flat()
-  const NetworksAttachments = addresses.flatMap(({ NetworkID, Addr }) => {
+  const attachments = addresses.flatMap(({ NetworkID, Addr }) => {
     const object = catalog.get('network', NetworkID)
     const network = object === undefined ? ingress.network : asStored<Network>(object)
     if (network?.id !== NetworkID) return []
     return [{ Network: renderSwarmNetwork(network), Addresses: [Addr] }]
   })
-  return NetworksAttachments.length === 0 ? {} : { NetworksAttachments }
+  return attachments.length === 0 ? undefined : attachments
 }
 
 /** A task embeds its networks in SwarmKit's form, which differs from that of `/networks`. */
-function renderSwarmNetwork({ id, version, createdAtMs, updatedAtMs, body }: Stored<Network>) {
+function renderSwarmNetwork(stored: Stored<Network>) {
+  const { body } = stored
   const { Options = {}, IPAM, Labels = {}, ...spec } = body.Spec
   const driver = { Name: 'overlay', Options }
   const Range = IPAM?.Config?.[0]?.IPRange
   const config = { Subnet: body.Subnet, Gateway: body.Gateway, ...(Range && { Range }) }
   const IPAMOptions = { Driver: { Name: 'default' }, Configs: [config] }
   return {
-    ID: id,
-    Version: { Index: version },
-    CreatedAt: formatRfc3339(createdAtMs),
-    UpdatedAt: formatRfc3339(updatedAtMs),
+    ...renderMeta(stored),
     Spec: { ...spec, Labels, DriverConfiguration: driver, IPAMOptions, Scope: 'swarm' },
     DriverState: driver,
     IPAMOptions,

@@ -4,17 +4,14 @@ import type { Node, Service, Task } from '#model/docker.ts'
 import type { DataObject } from '#model/secrets/data-object.ts'
 import { visibleDesiredState, visibleSlot } from '#model/jobs/job.ts'
 import { modeView } from '#model/service.ts'
+import type { ApiEvent } from '#model/responses/system.ts'
 
 /** The attributes of an event's actor, by name. */
 export type Attributes = Readonly<Record<string, string>>
 /** A cluster event in the JSON format of Docker's `/events`. */
-export interface ClusterEvent {
-  readonly Type: string
+export interface ClusterEvent extends ApiEvent {
   readonly Action: 'create' | 'update' | 'remove'
-  readonly Actor: { readonly ID: string; readonly Attributes: Attributes }
   readonly scope: 'swarm'
-  readonly time: number
-  readonly timeNano: number
 }
 
 /** The observed state of a manager, which is not in the catalog. */

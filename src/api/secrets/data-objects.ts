@@ -10,6 +10,7 @@ import {
   type DataKind,
   type DataView,
 } from '#model/secrets/data-object.ts'
+import type { ApiData, CreateResult } from '#model/responses/objects.ts'
 import { retryOnConflict, type ApiContext } from '../server/api-context.ts'
 import { badRequest, conflict, notFound } from '../server/api-error.ts'
 import { matchesFilter, matchesLabelFilter, parseFilters, type Filters } from '../server/filters.ts'
@@ -45,7 +46,7 @@ function matchesFilters({ id, name, body }: DataView, filters: Filters): boolean
   )
 }
 
-function renderData({ kind, object, body }: DataView): object {
+function renderData({ kind, object, body }: DataView): ApiData {
   const { Data: _data, ...withoutData } = body.Spec
   const Spec = kind === 'secret' ? withoutData : body.Spec
   return { ...renderMeta(object), Spec, Mesh: { Revision: body.Revision } }
@@ -69,7 +70,7 @@ function findData(catalog: CatalogReader, kind: DataKind, reference: string): Da
 /** `GET /secrets/{id}`. */
 export const inspectData: DataHandler = async (kind, context, request) => {
   const { catalog } = await context.linearizableView()
-  sendJson(request, 200, renderData(findData(catalog, kind, request.reference)))
+  sendJson<ApiData>(request, 200, renderData(findData(catalog, kind, request.reference)))
 }
 
 /** `POST /secrets/create`. */
@@ -83,7 +84,7 @@ export const createData: DataHandler = async (kind, context, request) => {
     throw conflict(`${kind} ${spec.Name} already exists`, undefined, hint)
   }
   await context.write(changes)
-  sendJson(request, 201, { ID: id })
+  sendJson<CreateResult>(request, 201, { ID: id })
 }
 
 /**

@@ -14,6 +14,7 @@ import {
   type DataView,
 } from '#model/secrets/data-object.ts'
 import { withDataVersion } from '#model/secrets/data-reference.ts'
+import type { PutDataResult } from '#model/responses/extensions.ts'
 import { retryOnContention, type ApiContext } from '../server/api-context.ts'
 import { decode } from '../server/decode.ts'
 import { asStored } from '../server/lookup.ts'
@@ -32,7 +33,7 @@ const putSchema = z.strictObject({
 })
 
 interface PutPlan {
-  readonly outcome: 'created' | 'rotated' | 'relabelled' | 'unchanged'
+  readonly outcome: PutDataResult['Outcome']
   readonly id: string
   /** As it was first spelled. */
   readonly name: string
@@ -67,7 +68,7 @@ export const putData: DataHandler = async (kind, context, request) => {
   }
   const isStored = !isDryRun || outcome === 'relabelled' || outcome === 'unchanged'
   const version = { ID: isStored ? id : '', Name: name, Revision: revision }
-  sendJson(request, 200, { ...version, Outcome: outcome, Services, Errors })
+  sendJson<PutDataResult>(request, 200, { ...version, Outcome: outcome, Services, Errors })
 }
 
 async function planPut(context: ApiContext, kind: DataKind, spec: DataSpec): Promise<PutPlan> {

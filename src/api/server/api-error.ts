@@ -1,15 +1,9 @@
 import { MeshError } from '#mesh/base/mesh-error.ts'
+import type { ErrorParts, ErrorResponse } from '#model/responses/system.ts'
 
-/** An error response. Clients may rely on `status` and `code`, but the texts can change. */
-export interface ErrorBody {
-  /** The HTTP status. It is not repeated in the JSON body. */
+/** An error with its HTTP status, which is not repeated in the JSON body. */
+export interface ErrorBody extends ErrorParts {
   readonly status: number
-  readonly code: string
-  /** What went wrong. */
-  readonly what: string
-  readonly why?: string | undefined
-  /** What the user can try. */
-  readonly hint?: string | undefined
 }
 
 /** Thrown by a handler to send an error response. */
@@ -24,9 +18,15 @@ export class ApiError extends Error {
 }
 
 /** Joins the parts into the single `message` that Docker's clients show. */
-export function formatErrorMessage({ what, why, hint }: ErrorBody): string {
+function formatErrorMessage({ what, why, hint }: ErrorBody): string {
   const reasons = [why, hint].filter((part) => part !== undefined && part !== '')
   return [what, ...reasons.map(capitalize)].join('. ')
+}
+
+/** Returns the JSON body of an error response. */
+export function renderError(error: ErrorBody): ErrorResponse {
+  const { status: _status, ...parts } = error
+  return { message: formatErrorMessage(error), ...parts }
 }
 
 const capitalize = (text = ''): string => text.charAt(0).toUpperCase() + text.slice(1)

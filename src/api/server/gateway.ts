@@ -3,7 +3,7 @@ import { Readable, type Duplex } from 'node:stream'
 import httpProxy from 'http-proxy'
 import { errorMessage } from '#mesh/base/mesh-error.ts'
 import type { NodeEndpoint } from './api-dialer.ts'
-import { badRequest, unavailable, type ApiError } from './api-error.ts'
+import { badRequest, renderError, unavailable, type ApiError } from './api-error.ts'
 import { readBody } from './request-body.ts'
 import { sendError } from './request-context.ts'
 
@@ -176,9 +176,8 @@ export const engineUnreachable = (reason: string): ApiError =>
 /** Writes an error response to a connection that requested an upgrade, and closes it. */
 export function rejectUpgrade(socket: Duplex, error: ApiError): void {
   if (socket.destroyed || !socket.writable) return
-  const { status, ...parts } = error.body
-  const body = `${JSON.stringify({ message: error.message, ...parts })}\n`
-  const head = `HTTP/1.1 ${status} Refused\r\ncontent-type: application/json\r\n`
+  const body = `${JSON.stringify(renderError(error.body))}\n`
+  const head = `HTTP/1.1 ${error.body.status} Refused\r\ncontent-type: application/json\r\n`
   const length = `content-length: ${Buffer.byteLength(body)}\r\nconnection: close\r\n\r\n`
   socket.resume().end(`${head}${length}${body}`)
 }

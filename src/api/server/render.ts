@@ -9,11 +9,17 @@ import { isPresent, presenceOf, type ClusterView } from '#model/observed.ts'
 import { isStopped } from '#model/labels/mesh-labels.ts'
 import { modeView } from '#model/service.ts'
 import { isRunnable, tasksByService } from '#model/task.ts'
+import type {
+  ApiManagerStatus,
+  ApiNode,
+  ApiObject,
+  ApiServiceStatus,
+} from '#model/responses/objects.ts'
 import { dataPathWarning } from '#manager/orchestrator/node-health.ts'
 import type { Stored } from './lookup.ts'
 
 /** Renders the fields that every Swarm object has: its id, version and timestamps. */
-export function renderMeta(stored: Stored<unknown>): object {
+export function renderMeta(stored: Stored<unknown>): ApiObject {
   return {
     ID: stored.id,
     Version: { Index: stored.version },
@@ -23,12 +29,14 @@ export function renderMeta(stored: Stored<unknown>): object {
 }
 
 /** Renders a node, with its observed state and meshd's extensions under `Mesh`. */
-export function renderNode(stored: Stored<Node>, view: ClusterView, leader: NodeId | null): object {
+export function renderNode(
+  stored: Stored<Node>,
+  view: ClusterView,
+  leader: NodeId | null,
+): ApiNode {
   const { body } = stored
   const { ManagerStatus: _stored, ...rest } = body
   const record = view.observed.nodes.get(nodeId(stored.id))
-  const manager =
-    body.Spec.Role === 'manager' ? { ManagerStatus: managerStatus(stored, view, leader) } : {}
   return {
     ...renderMeta(stored),
     ...rest,
@@ -42,7 +50,7 @@ export function renderNode(stored: Stored<Node>, view: ClusterView, leader: Node
       UdpBlocked: view.observed.members.get(nodeId(stored.id))?.isUdpBlocked === true,
       IngressEngine: record?.ingressEngine ?? '',
     },
-    ...manager,
+    ManagerStatus: body.Spec.Role === 'manager' ? managerStatus(stored, view, leader) : undefined,
   }
 }
 
@@ -61,11 +69,16 @@ export function nodeState(stored: Stored<Node>, view: ClusterView): Node['Status
   return stored.body.Status.State
 }
 
-function managerStatus(stored: Stored<Node>, view: ClusterView, leader: NodeId | null): object {
-  const address = apiAddress(stored.body)
-  const isLeader = stored.id === leader
-  const reachability = isDaemonUp(stored, view) ? 'reachable' : 'unreachable'
-  return { ...(isLeader ? { Leader: true } : {}), Reachability: reachability, Addr: address }
+function managerStatus(
+  stored: Stored<Node>,
+  view: ClusterView,
+  leader: NodeId | null,
+): ApiManagerStatus {
+  return {
+    Leader: stored.id === leader || undefined,
+    Reachability: isDaemonUp(stored, view) ? 'reachable' : 'unreachable',
+    Addr: apiAddress(stored.body),
+  }
 }
 
 /** Returns the `host:port` of a manager's API. */
@@ -102,16 +115,11 @@ function liveStatus({ id, body }: Stored<Task>, { observed }: ClusterView): Part
   return { Message: message, ...(err !== '' && { Err: err }) }
 }
 
-/** The task counts that `docker service ls` shows as REPLICAS. */
-export interface ServiceStatus {
-  readonly RunningTasks: number
-  readonly DesiredTasks: number
-  /** Only for a job. Like the other counts, it covers only the latest run. */
-  readonly CompletedTasks?: number
-}
-
 /** Counts the tasks of a service. */
-export function countServiceTasks({ id, body }: Stored<Service>, view: ClusterView): ServiceStatus {
+export function countServiceTasks(
+  { id, body }: Stored<Service>,
+  view: ClusterView,
+): ApiServiceStatus {
   let [running, desired] = [0, 0]
   const completed = new Set<unknown>()
   for (const object of view.catalog.lookup(tasksByService, id)) {
@@ -130,7 +138,7 @@ export function countServiceTasks({ id, body }: Stored<Service>, view: ClusterVi
   return {
     RunningTasks: running,
     DesiredTasks: isStopped(body.Spec.Labels) ? 0 : (fixed ?? desired),
-    ...(isJob(Mode) && { CompletedTasks: completed.size }),
+    CompletedTasks: isJob(Mode) ? completed.size : undefined,
   }
 }
 

@@ -1,5 +1,6 @@
 import type { IncomingMessage, ServerResponse } from 'node:http'
-import { badRequest, formatErrorMessage, type ErrorBody } from './api-error.ts'
+import type { ErrorResponse } from '#model/responses/system.ts'
+import { badRequest, renderError, type ErrorBody } from './api-error.ts'
 import type { Caller } from './deps.ts'
 
 /** One API request and its response, as passed to a handler. */
@@ -63,19 +64,20 @@ export function checkVersion(url: string): void {
   }
 }
 
-/** Sends a complete JSON response. */
-export function sendJson({ res }: { res: ServerResponse }, status: number, value: unknown): void {
+/** Sends a complete JSON response. The caller must name its type, as in `sendJson<ApiNode>`. */
+export function sendJson<Body = never>(
+  { res }: { res: ServerResponse },
+  status: number,
+  value: NoInfer<Body>,
+): void {
   const body = Buffer.from(`${JSON.stringify(value)}\n`)
   res.writeHead(status, { 'content-type': 'application/json', 'content-length': body.length })
   res.end(body)
 }
 
-/**
- * Sends an error response. Docker's clients read `message`, and meshctl reads the separate parts.
- */
+/** Sends a complete error response. */
 export function sendError(request: Pick<RequestContext, 'res'>, error: ErrorBody): void {
-  const { status, ...parts } = error
-  sendJson(request, status, { message: formatErrorMessage(error), ...parts })
+  sendJson<ErrorResponse>(request, error.status, renderError(error))
 }
 
 /** Reads a boolean query parameter as Docker does: all but a few values mean true. */

@@ -65,11 +65,11 @@ const chunkLength = 256 * 1024
 export async function sendList<T>(
   request: Pick<RequestContext, 'res'>,
   items: readonly T[],
-  render: (item: T) => unknown,
+  render: (item: T) => object,
   { hasLargeItems = false } = {},
 ): Promise<void> {
   const isShort = items.length <= maxUnchunkedItems && !hasLargeItems
-  if (isShort) return sendJson(request, 200, items.map(render))
+  if (isShort) return sendJson<object[]>(request, 200, items.map(render))
   const { res } = request
   res.writeHead(200, { 'content-type': 'application/json' })
   let chunk = '['

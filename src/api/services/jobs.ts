@@ -1,5 +1,5 @@
 import { toJson } from '#model/catalog-object.ts'
-import type { Service } from '#model/docker.ts'
+import type { JobRun, Service } from '#model/docker.ts'
 import { isRunning, mayOverlapRuns, runsOf, scheduleOf, startRun } from '#model/jobs/job.ts'
 import type { ApiContext } from '../server/api-context.ts'
 import { badRequest, conflict } from '../server/api-error.ts'
@@ -32,5 +32,5 @@ export async function runJob(context: ApiContext, request: RequestContext): Prom
   const { id, claims, version } = service
   const object = { kind: 'service', id, claims, body: toJson({ ...service.body, JobStatus }) }
   await context.write([{ kind: 'update', object, ifVersion: version }])
-  sendJson(request, 200, { JobIteration: JobStatus.JobIteration })
+  sendJson<Pick<JobRun, 'JobIteration'>>(request, 200, { JobIteration: JobStatus.JobIteration })
 }

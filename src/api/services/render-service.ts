@@ -3,24 +3,26 @@ import { formatRfc3339 } from '#model/formats/rfc3339.ts'
 import type { Service, Task, UpdateStatus } from '#model/docker.ts'
 import { visibleDesiredState, visibleSlot } from '#model/jobs/job.ts'
 import type { ClusterView } from '#model/observed.ts'
+import type { ApiService, ApiServiceStatus, ApiTask } from '#model/responses/objects.ts'
 import { renderAttachments, renderEndpoint } from '../networks/render-network.ts'
 import type { Stored } from '../server/lookup.ts'
-import { renderMeta, taskStatus, type ServiceStatus } from '../server/render.ts'
+import { renderMeta, taskStatus } from '../server/render.ts'
 import { withoutServiceAuth, withoutTaskAuth } from './registry-auth.ts'
 
 /** Renders a service, without its registry credentials. */
 export function renderService(
   stored: Stored<Service>,
-  status: ServiceStatus | null,
+  status: ApiServiceStatus | null,
   view: ClusterView,
-): object {
-  const UpdateStatus = jobUpdateStatus(stored.body, formatRfc3339(stored.updatedAtMs))
-  const statuses = {
-    ...(status !== null && { ServiceStatus: status }),
-    ...(UpdateStatus !== null && { UpdateStatus }),
+): ApiService {
+  const { body, updatedAtMs } = stored
+  return {
+    ...renderMeta(stored),
+    ...withoutServiceAuth(body),
+    Endpoint: renderEndpoint(stored, view.catalog),
+    ServiceStatus: status ?? undefined,
+    UpdateStatus: jobUpdateStatus(body, formatRfc3339(updatedAtMs)) ?? body.UpdateStatus,
   }
-  const Endpoint = renderEndpoint(stored, view.catalog)
-  return { ...renderMeta(stored), ...withoutServiceAuth(stored.body), Endpoint, ...statuses }
 }
 
 /**
@@ -37,12 +39,12 @@ function jobUpdateStatus({ JobStatus: job }: Service, updatedAt: string): Update
 }
 
 /** Renders a task, without its registry credentials. */
-export function renderTask(stored: Stored<Task>, view: ClusterView): object {
+export function renderTask(stored: Stored<Task>, view: ClusterView): ApiTask {
   const { Addresses: _stored, ...body } = withoutTaskAuth(stored.body)
   return {
     ...renderMeta(stored),
     ...body,
-    ...renderAttachments(stored, view.catalog),
+    NetworksAttachments: renderAttachments(stored, view.catalog),
     Slot: visibleSlot(stored.body),
     DesiredState: visibleDesiredState(stored.body),
     Status: taskStatus(stored, view),

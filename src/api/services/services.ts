@@ -5,6 +5,13 @@ import type { Service, ServiceSpec } from '#model/docker.ts'
 import { jsonEqual } from '#model/json-equal.ts'
 import type { ClusterView } from '#model/observed.ts'
 import { modeView, serviceById, serviceByName, serviceView } from '#model/service.ts'
+import type {
+  ApiService,
+  CreateResult,
+  EmptyResult,
+  WriteResult,
+} from '#model/responses/objects.ts'
+import type { ApiExplanation } from '#model/responses/extensions.ts'
 import { explainPending, startFirstWarning } from '#manager/orchestrator/dry-run.ts'
 import { routeWarnings } from '../edge/route-list.ts'
 import { attachService, resolveServiceNetworks } from './service-networks.ts'
@@ -85,7 +92,11 @@ export async function inspectService(context: ApiContext, request: RequestContex
     ? withDefaults(service.body.Spec)
     : service.body.Spec
   const withSpec = { ...service, body: { ...service.body, Spec: spec } }
-  sendJson(request, 200, renderService(withSpec, countServiceTasks(service, view), view))
+  sendJson<ApiService>(
+    request,
+    200,
+    renderService(withSpec, countServiceTasks(service, view), view),
+  )
 }
 
 /** `POST /services/create`. It responds once the service is stored, before any task runs. */
@@ -101,7 +112,7 @@ export async function createService(context: ApiContext, request: RequestContext
     return writeService(context, view, { id, draft, ifVersion: null })
   }
   const Warnings = await retryOnPortConflict(spec, () => retryOnContention(context, create))
-  sendJson(request, 201, { ID: id, Warnings })
+  sendJson<CreateResult & WriteResult>(request, 201, { ID: id, Warnings })
 }
 
 interface ServiceWrite {
@@ -181,7 +192,7 @@ export async function updateService(context: ApiContext, request: RequestContext
     return writeService(context, view, { id: old.id, draft, ifVersion: version })
   }
   const Warnings = await retryOnContention(context, update, () => isCurrent)
-  sendJson(request, 200, { Warnings })
+  sendJson<WriteResult>(request, 200, { Warnings })
 }
 
 /**
@@ -203,7 +214,7 @@ export async function renewRegistryAuth(
     const object = { kind: 'service', id, claims, body: toJson(renewed) }
     await context.write([{ kind: 'update', object, ifVersion: version }])
   }
-  sendJson(request, 200, {})
+  sendJson<EmptyResult>(request, 200, {})
 }
 
 /** The body of a rollback request is ignored, since clients send the current spec in it. */
@@ -230,7 +241,7 @@ export async function explainService(context: ApiContext, request: RequestContex
   if (context.forwardToLeader(request)) return
   const service = serviceById(view.catalog, id)
   const explanation = service === undefined ? null : explainPending(view, service)
-  sendJson(request, 200, {
+  sendJson<ApiExplanation>(request, 200, {
     Lines: explanation?.lines.map((line) => line.text) ?? [],
     Hint: explanation?.hint ?? '',
   })

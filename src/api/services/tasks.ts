@@ -7,6 +7,7 @@ import { nodeById } from '#model/node.ts'
 import type { ClusterView } from '#model/observed.ts'
 import { serviceById } from '#model/service.ts'
 import { taskById, tasksByNode, tasksByService } from '#model/task.ts'
+import type { ApiTask } from '#model/responses/objects.ts'
 import { needsNewTask } from '#manager/orchestrator/task-dirty.ts'
 import { findNode } from '../cluster/nodes.ts'
 import type { ApiContext } from '../server/api-context.ts'
@@ -55,7 +56,7 @@ function candidatesOf(filters: Filters, { catalog }: ClusterView): readonly Stor
 /** `GET /tasks/{id}`. */
 export async function inspectTask(context: ApiContext, request: RequestContext): Promise<void> {
   const view = await context.linearizableView()
-  sendJson(request, 200, renderTask(findTask(view, request.reference), view))
+  sendJson<ApiTask>(request, 200, renderTask(findTask(view, request.reference), view))
 }
 
 /**

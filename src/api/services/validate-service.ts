@@ -5,6 +5,7 @@ import { describePortHolder } from '#model/cluster/edge.ts'
 import type { ClusterView } from '#model/observed.ts'
 import type { Service } from '#model/docker.ts'
 import { portClaim, serviceById, serviceView, type ServiceView } from '#model/service.ts'
+import type { EmptyResult } from '#model/responses/objects.ts'
 import { attachService, resolveServiceNetworks } from './service-networks.ts'
 import { checkTargets } from './references.ts'
 import type { ApiContext } from '../server/api-context.ts'
@@ -51,7 +52,7 @@ export async function validateService(context: ApiContext, request: RequestConte
   attachService(service, view)
   checkTargets(spec.TaskTemplate.ContainerSpec)
   checkPortClaims(service, changed, view)
-  sendJson(request, 200, {})
+  sendJson<EmptyResult>(request, 200, {})
 }
 
 /** For a write, the catalog makes this check. */

@@ -1,6 +1,7 @@
 // Handlers for `/mesh/stats`, the data behind `meshctl top` and the dashboard. None needs a leader.
 import type { Service } from '#model/docker.ts'
-import type { ClusterStats } from '#model/stats/stats-api.ts'
+import type { ClusterStats, ServiceHistory } from '#model/stats/stats-api.ts'
+import type { Load } from '#model/stats/load.ts'
 import type { ApiContext } from '../server/api-context.ts'
 import { findObject } from '../server/lookup.ts'
 import { queryFlag, sendJson, type RequestContext } from '../server/request-context.ts'
@@ -27,11 +28,11 @@ export async function getClusterStats(context: ApiContext, request: RequestConte
   )
   const isSelected = ({ ServiceID }: { readonly ServiceID: string }): boolean =>
     serviceId === null || ServiceID === serviceId
-  sendJson(request, 200, {
+  sendJson<ClusterStats>(request, 200, {
     ...stats,
     Services: stats.Services.filter(isSelected),
     Tasks: hasTasks ? stats.Tasks.filter(isSelected) : [],
-  } satisfies ClusterStats)
+  })
 }
 
 /** `GET /mesh/stats/services/{id}`: the traffic of one service in the last 15 minutes. */
@@ -47,17 +48,17 @@ export async function getServiceHistory(
     { path: `/mesh/stats/self/${id}`, schema: historyReportSchema, local },
     (reports) => mergeHistory(reports, id, context.localView(), routeTable()),
   )
-  sendJson(request, 200, history)
+  sendJson<ServiceHistory>(request, 200, history)
 }
 
 /** `GET /mesh/stats/self`: this node's part of the current figures. Managers call it. */
 export async function reportStats(context: ApiContext, request: RequestContext): Promise<void> {
-  sendJson(request, 200, await localReport(context))
+  sendJson<StatsReport>(request, 200, await localReport(context))
 }
 
 /** `GET /mesh/stats/self/{service id}`: this node's part of a service's history. */
 export function reportHistory({ deps }: ApiContext, request: RequestContext): void {
-  sendJson(request, 200, deps.traffic.history(request.reference, historySteps))
+  sendJson<Load[]>(request, 200, deps.traffic.history(request.reference, historySteps))
 }
 
 async function localReport(context: ApiContext): Promise<StatsReport> {

@@ -1,7 +1,8 @@
 // Combines the engine's and meshd's parts of `/_ping`, `/version` and `/info`.
 import type { ServerResponse } from 'node:http'
+import type { ApiInfo, ApiVersion } from '#model/responses/system.ts'
 import { minorOf, maxApiMinor } from '../server/request-context.ts'
-import type { JsonFields, LocalEngine } from '../server/local-engine.ts'
+import type { LocalEngine } from '../server/local-engine.ts'
 
 /**
  * The version that clients negotiate. It is never newer than the engine's: a client that took the
@@ -39,16 +40,16 @@ export async function sendPing(
  */
 export async function mergedVersion(
   engine: LocalEngine | null,
-  meshdFields: JsonFields,
-): Promise<object> {
-  const version = (await engine?.optionalJson('/version')) ?? null
+  meshdFields: ApiVersion,
+): Promise<ApiVersion> {
+  const version = ((await engine?.optionalJson('/version')) ?? null) as ApiVersion | null
   if (version === null) return meshdFields
   return {
     ...version,
-    Platform: meshdFields['Platform'],
-    ApiVersion: advertisedVersion(minorOf(version['ApiVersion'])),
-    MinAPIVersion: meshdFields['MinAPIVersion'],
-    Components: [...listOf(version['Components']), ...listOf(meshdFields['Components'])],
+    Platform: meshdFields.Platform,
+    ApiVersion: advertisedVersion(minorOf(version.ApiVersion)),
+    MinAPIVersion: meshdFields.MinAPIVersion,
+    Components: [...listOf(version.Components), ...listOf(meshdFields.Components)],
   }
 }
 
@@ -58,12 +59,12 @@ export async function mergedVersion(
 export async function mergedInfo(
   engine: LocalEngine | null,
   url: string,
-  meshdFields: JsonFields,
-): Promise<object> {
+  meshdFields: ApiInfo,
+): Promise<ApiInfo> {
   if (engine === null) return meshdFields
-  const info = await engine.optionalJson(url)
-  const fromEngine = info === null ? [engineWarning] : listOf(info['Warnings'])
-  const warnings = [...listOf(meshdFields['Warnings']), ...fromEngine]
+  const info = (await engine.optionalJson(url)) as Omit<ApiInfo, 'Swarm' | 'Mesh'> | null
+  const fromEngine = info === null ? [engineWarning] : listOf(info.Warnings)
+  const warnings = [...listOf(meshdFields.Warnings), ...fromEngine]
   const { Name, Swarm, Mesh } = meshdFields
   return {
     ...(info ?? meshdFields),
@@ -77,4 +78,5 @@ export async function mergedInfo(
 const engineWarning =
   "WARNING: this node's container engine does not respond; its part of this information is missing"
 
-const listOf = (value: unknown): readonly unknown[] => (Array.isArray(value) ? value : [])
+const listOf = <T>(value: readonly T[] | null | undefined): readonly T[] =>
+  Array.isArray(value) ? value : []

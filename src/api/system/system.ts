@@ -3,6 +3,7 @@ import { formatRfc3339 } from '#model/formats/rfc3339.ts'
 import type { Node, NodeDescription } from '#model/docker.ts'
 import type { ClusterView } from '#model/observed.ts'
 import { tasksOfNode } from '#model/task.ts'
+import type { ApiInfo, ApiVersion, MeshInfo } from '#model/responses/system.ts'
 import { specWarnings } from '../cluster/swarm-spec.ts'
 import { findCluster, renderCluster } from '../cluster/swarm.ts'
 import { mergedInfo, mergedVersion, sendPing } from './system-info.ts'
@@ -45,7 +46,7 @@ export async function getVersion(context: ApiContext, request: RequestContext): 
     KernelVersion: '',
     BuildTime: '',
   }
-  sendJson(request, 200, await mergedVersion(context.engine, meshdFields))
+  sendJson<ApiVersion>(request, 200, await mergedVersion(context.engine, meshdFields))
 }
 
 /** `GET /info`, from this node's local view. `Mesh.Stale` marks it as possibly out of date. */
@@ -86,10 +87,14 @@ export async function getInfo(context: ApiContext, request: RequestContext): Pro
       CatalogIndex: view.catalog.index,
       Leader: leader,
       Runtime: deps.engine.runtime,
-    },
+    } satisfies MeshInfo,
     Warnings: clusterWarnings(view),
   }
-  sendJson(request, 200, await mergedInfo(context.engine, request.req.url ?? '/info', meshdFields))
+  sendJson<ApiInfo>(
+    request,
+    200,
+    await mergedInfo(context.engine, request.req.url ?? '/info', meshdFields),
+  )
 }
 
 /** Warnings about settings, blocked UDP and clock skew. Null if there are none, as in Docker. */
@@ -133,7 +138,7 @@ const engineCapabilities = {
   CgroupDriver: '',
 }
 
-function renderSwarmInfo(context: ApiContext, view: ClusterView): object {
+function renderSwarmInfo(context: ApiContext, view: ClusterView): ApiInfo['Swarm'] {
   const { deps } = context
   const nodes = listObjects<Node>(view.catalog, 'node')
   const managers = nodes.filter(({ body }) => body.Spec.Role === 'manager')
@@ -147,7 +152,7 @@ function renderSwarmInfo(context: ApiContext, view: ClusterView): object {
     RemoteManagers: managers.map(({ id, body }) => ({ NodeID: id, Addr: apiAddress(body) })),
     Nodes: nodes.length,
     Managers: managers.length,
-    ...(cluster === null || !context.isManager ? {} : { Cluster: renderCluster(cluster, deps) }),
+    Cluster: cluster === null || !context.isManager ? undefined : renderCluster(cluster, deps),
   }
 }
 

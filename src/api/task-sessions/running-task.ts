@@ -30,8 +30,10 @@ export async function findRunningTask(context: ApiContext, request: RequestConte
     )
     .sort((left, right) => rank(left) - rank(right) || left.slot - right.slot)
   if (task === undefined) throw notRunning(`${reference} has no running task`)
-  const body: RunningTaskName = { Name: fullTaskName(task), NodeName: nodeNameOf(view, task) }
-  sendJson(request, 200, body)
+  sendJson<RunningTaskName>(request, 200, {
+    Name: fullTaskName(task),
+    NodeName: nodeNameOf(view, task),
+  })
 }
 
 /** `service.slot.id`, or `service.node.id` for a global service. */

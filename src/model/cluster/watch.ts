@@ -66,7 +66,7 @@ export interface ServiceSummary {
   readonly RunningTasks: number
   readonly DesiredTasks: number
   /** Only for a job. */
-  readonly CompletedTasks?: number
+  readonly CompletedTasks?: number | undefined
   /** Only for a job: its latest run, and when its schedule is due next. */
   readonly Job?: Pick<JobStatus, 'State' | 'Message' | 'NextExecution'>
   /** The running tasks that already have the current spec: the progress of a rollout. */

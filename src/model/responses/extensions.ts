@@ -38,7 +38,7 @@ export interface ApiIngressPort {
   readonly Protocol: string
   readonly Mode: string
   /** Where tasks find the client's address; see `ClientAddressMode`. Absent if no task runs. */
-  readonly ClientAddress?: string
+  readonly ClientAddress?: string | undefined
   readonly ServiceID: string
   readonly ServiceName: string
   /** The addresses on which the port is bound. */
@@ -73,6 +73,11 @@ export interface ApiRouter {
 
 /** What the dashboard's proxy passes on of `GET /mesh/edge`. */
 export type EdgeSummary = Pick<EdgeSettings, 'Enabled' | 'EntryPoints'>
+
+/** The response of the dashboard's own `POST /session`. */
+export interface SignInResult {
+  readonly Session: string
+}
 
 /** The response of `POST /mesh/edge`. */
 export interface EdgeResult {

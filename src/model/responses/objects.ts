@@ -75,7 +75,11 @@ export interface ApiNetwork {
   readonly Internal: boolean
   readonly Attachable: boolean
   readonly Ingress: boolean
-  readonly IPAM: { readonly Config?: readonly IpamConfig[] | null }
+  readonly IPAM: {
+    readonly Driver?: string
+    readonly Options?: Labels | null
+    readonly Config?: readonly IpamConfig[] | null
+  }
   readonly Options: Labels | null
   readonly Labels: Labels | null
 }
@@ -129,3 +133,6 @@ export interface WriteResult {
 
 /** The response to the creation of a service, a secret or a config. */
 export type CreateResult = Pick<ApiObject, 'ID'>
+
+/** The response `{}`. */
+export type EmptyResult = Readonly<Record<string, never>>

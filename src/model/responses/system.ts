@@ -3,6 +3,8 @@ import type { ApiCluster } from './objects.ts'
 
 /** The response of `GET /version`. `Components` has `meshd`, and those of the engine. */
 export interface ApiVersion {
+  readonly Platform: { readonly Name: string }
+  readonly Version: string
   readonly ApiVersion: string
   readonly MinAPIVersion: string
   readonly Os: string

@@ -1,6 +1,7 @@
 import { once } from 'node:events'
 import { createServer, type IncomingMessage, type ServerResponse } from 'node:http'
 import type { AddressInfo } from 'node:net'
+import type { SignInResult } from '#model/responses/extensions.ts'
 import { proxyApiCall, readIdentity, type ProxyOptions } from './api-proxy.ts'
 import { readFields, refusal, sendFailure, sendValue } from './messages.ts'
 import { DashboardSessions } from './sessions.ts'
@@ -70,7 +71,7 @@ export async function startDashboard(options: DashboardOptions): Promise<Dashboa
       const Session = typeof Token === 'string' ? sessions.signIn(Token) : null
       if (Session === null) throw unauthorized('this address is wrong, or it was already used')
       options.onSignIn(address())
-      return sendValue(res, 200, { Session })
+      return sendValue(res, 200, { Session } satisfies SignInResult)
     }
     if (req.method === 'GET' || req.method === 'HEAD') return files.send(target.pathname, res)
     throw refusal(405, 'method-not-allowed', `${req.method} is not allowed on ${target.pathname}`)

@@ -1,5 +1,6 @@
 // Requests to the public API, through the proxy of `meshctl dashboard`.
 import { signal } from '@preact/signals'
+import type { SignInResult } from '#model/responses/extensions.ts'
 import type { WriteResult } from '#model/responses/objects.ts'
 import type { ErrorResponse } from '#model/responses/system.ts'
 
@@ -15,7 +16,7 @@ export const isSignedOut = signal(false)
 export async function redeemToken(Token: string): Promise<void> {
   try {
     const response = await send('/session', AbortSignal.timeout(requestTimeoutMs), { Token })
-    const { Session } = (await response.json()) as { readonly Session: string }
+    const { Session } = (await response.json()) as SignInResult
     localStorage.setItem(sessionKey, Session)
   } catch {
     // The next request shows whether there is a session, and reports a lost connection.
