@@ -14,12 +14,13 @@ import {
 import { basename, join } from 'node:path'
 import { promisify } from 'node:util'
 import { gzipSync } from 'node:zlib'
+import which from 'which'
 import { completionScripts } from '#platform/completion/completion-command.ts'
 import { hostPrograms } from '#node/network/host-command.ts'
 import { transparentMark } from '#wire/tables/route-table.ts'
 import { productRoot } from '#platform/runtime/paths.ts'
 import { manPage, manSections, programNames } from './command-pages.ts'
-import { linkOrCopy, nodePath, readSourceFile, writeTreeFile } from './release.ts'
+import { nodePath, readSourceFile, writeTreeFile } from './release.ts'
 
 /** By Debian's name: the npm package with the pinned Node, and the GNU triplet. */
 export const architectures = {
@@ -52,13 +53,32 @@ interface ProductManifest {
 const manifest = JSON.parse(readSourceFile('package.json')) as ProductManifest
 const template = (name: string): string => readSourceFile(`tools/packaging/files/${name}`)
 
-async function run(program: string, args: readonly string[], cwd?: string): Promise<string> {
-  try {
-    return (await promisify(execFile)(program, args, { cwd })).stdout
-  } catch (error) {
-    if ((error as NodeJS.ErrnoException).code !== 'ENOENT') throw error
-    throw new Error(`${program} is not installed; see docs/contributing.md`, { cause: error })
+const run = async (program: string, args: readonly string[], cwd?: string): Promise<string> =>
+  (await promisify(execFile)(program, args, { cwd })).stdout
+
+/** The architecture of this machine. */
+export const hostArchitecture: Architecture = process.arch === 'arm64' ? 'arm64' : 'amd64'
+
+/** Where Debian's `libatomic1` has the library, or for another architecture its cross package. */
+function libatomicPath(architecture: Architecture): string {
+  const { triplet } = architectures[architecture]
+  const native = `/usr/lib/${triplet}/libatomic.so.1`
+  return existsSync(native) ? native : `/usr/${triplet}/lib/libatomic.so.1`
+}
+
+/** Returns the Debian packages that a build needs and this machine lacks. */
+export function missingPackages(
+  formats: readonly string[],
+  targets: readonly Architecture[],
+): string[] {
+  const lacks = (program: string): boolean => which.sync(program, { nothrow: true }) === null
+  const missing = formats.includes('deb') && lacks('dpkg-deb') ? ['dpkg'] : []
+  if (!formats.includes('tar')) return missing
+  if (lacks('patchelf')) missing.push('patchelf')
+  for (const target of targets.filter((each) => !existsSync(libatomicPath(each)))) {
+    missing.push(target === hostArchitecture ? 'libatomic1' : `libatomic1-${target}-cross`)
   }
+  return missing
 }
 
 /**
@@ -98,8 +118,10 @@ function writeShared(share: string, version: string): void {
 }
 
 function copyDocuments(folder: string): void {
+  // The example stack's instructions create this file.
+  const filter = (path: string): boolean => basename(path) !== 'db_password.txt'
   for (const path of ['README.md', 'docs']) {
-    cpSync(join(productRoot, path), join(folder, path), { recursive: true })
+    cpSync(join(productRoot, path), join(folder, path), { recursive: true, filter })
   }
 }
 
@@ -113,18 +135,11 @@ export async function buildTarball(
   { release, version, workDir, outDir, isCompressed }: ArchiveInputs,
   architecture: Architecture,
 ): Promise<string> {
-  const { triplet } = architectures[architecture]
-  const libatomic = [`/usr/lib/${triplet}`, `/usr/${triplet}/lib`]
-    .map((folder) => join(folder, 'libatomic.so.1'))
-    .find(existsSync)
-  if (libatomic === undefined) {
-    throw new Error(`libatomic1-${architecture}-cross is not installed; see docs/contributing.md`)
-  }
   const name = `meshd-${version}-linux-${architecture}`
   const root = join(workDir, name)
   const node = await nodePackage(architecture, workDir)
   cpSync(release, root, { recursive: true })
-  writeTreeFile(join(root, 'libexec/libatomic.so.1'), readFileSync(libatomic))
+  writeTreeFile(join(root, 'libexec/libatomic.so.1'), readFileSync(libatomicPath(architecture)))
   cpSync('/usr/share/doc/libatomic1/copyright', join(root, 'libexec/LICENSE.libatomic'))
   cpSync(join(node, 'LICENSE'), join(root, 'libexec/LICENSE.node'))
   cpSync(join(node, 'bin/node'), join(root, nodePath))
@@ -159,7 +174,7 @@ export async function buildDeb(
   const current = join(root, 'usr/lib/meshd/current')
   const documents = join(root, 'usr/share/doc/meshd')
   cpSync(release, current, { recursive: true })
-  linkOrCopy(join(node, 'bin/node'), join(current, nodePath))
+  cpSync(join(node, 'bin/node'), join(current, nodePath))
   cpSync(join(node, 'LICENSE'), join(current, 'libexec/LICENSE.node'))
   copyDocuments(documents)
   renameSync(join(current, 'LICENSE'), join(documents, 'copyright'))
@@ -200,6 +215,8 @@ Description: container orchestrator for Docker Swarm users
   write('DEBIAN/conffiles', '/etc/meshd/config.yaml\n')
   for (const name of ['preinst', 'postinst', 'prerm', 'postrm'])
     write(`DEBIAN/${name}`, expand(name))
+  // A copy has the mode of its source, which depends on the umask of the checkout.
+  await run('chmod', ['-R', 'u=rwX,go=rX', root])
   const compression = isCompressed ? '-Zxz' : '-Znone'
   await run('dpkg-deb', ['--root-owner-group', compression, '--build', root, archive])
   rmSync(root, { recursive: true })

@@ -1,4 +1,4 @@
-// `npm run package`: builds the tarballs, the Debian packages and the npm package.
+// `npm run package`: builds this machine's Debian package, or any other packages of a release.
 
 import { createHash } from 'node:crypto'
 import { mkdirSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
@@ -12,19 +12,26 @@ import {
   buildDeb,
   buildNpmPackage,
   buildTarball,
+  hostArchitecture,
+  missingPackages,
   type Architecture,
 } from './archives.ts'
 import { buildRelease } from './release.ts'
 
-const listOption = (flags: string, help: string, choices: readonly string[]): Option =>
-  new Option(flags, help).choices(choices).default(choices, 'all')
+const all = { format: ['deb', 'tar', 'npm'], arch: Object.keys(architectures) }
+const dist = join(productRoot, 'dist')
+const listOption = (name: keyof typeof all, help: string, initial: string): Option =>
+  new Option(`--${name} <${name}...>`, help).choices(all[name]).default([initial], initial)
 
 const program: Command = new Command('npm run package --')
-  .description('Build the packages of a release')
-  .addOption(listOption('--format <format...>', 'Formats to build', ['deb', 'tar', 'npm']))
-  .addOption(listOption('--arch <arch...>', 'Architectures to build', Object.keys(architectures)))
+  .description('Build packages of meshd')
+  .addOption(listOption('format', 'Formats to build', 'deb'))
+  .addOption(listOption('arch', 'Architectures to build', hostArchitecture))
+  .addOption(
+    new Option('--all', 'Build a full release: every format and architecture').implies(all),
+  )
   .option('--version <version>', 'Version of the packages', productVersion)
-  .option('--out <dir>', 'Folder for the results', join(productRoot, 'dist'))
+  .option('--out <dir>', 'Folder for the results; the default one is emptied first', dist)
   .option('--no-compress', 'Do not compress, which is much faster')
   .parse()
 const { format, arch, version, out, compress } = program.opts<{
@@ -36,6 +43,10 @@ const { format, arch, version, out, compress } = program.opts<{
 }>()
 if (!/^\d+\.\d+\.\d+(?:-[\da-z.]+)?$/i.test(version)) {
   program.error('error: --version must be a semantic version such as 1.2.3 or 1.2.3-rc.1')
+}
+const missing = missingPackages(format, arch)
+if (missing.length > 0) {
+  program.error(`error: this build needs more packages\ntry: apt install ${missing.join(' ')}`)
 }
 
 // The modes in the archives must not depend on the user's settings.
@@ -53,6 +64,9 @@ function report(archive: string): void {
 }
 
 try {
+  // The README installs `dist/meshd_*.deb`, which must not match an earlier build.
+  if (program.getOptionValueSource('out') === 'default')
+    rmSync(dist, { recursive: true, force: true })
   mkdirSync(outDir, { recursive: true })
   await buildRelease({ directory: release, version, node: null })
   for (const architecture of arch) {
