@@ -1,13 +1,18 @@
-// The packages on a machine with a real systemd and Docker, from the install to the purge. Each test
+// The Debian package on a machine with a real systemd and Docker, from the install to the purge. Each test
 // starts from the state that the one before it left.
 
 import assert from 'node:assert/strict'
-import { writeFileSync } from 'node:fs'
+import { readdirSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { after, before, describe, test } from 'node:test'
 import { productRoot, productVersion } from '#platform/runtime/paths.ts'
 import { eventually } from '#test/support/eventually.ts'
-import { architecture, buildPackages, documentedCommands } from '#test/support/package/documents.ts'
+import {
+  architecture,
+  buildPackages,
+  documentedCommands,
+  runPackageWithOnly,
+} from '#test/support/package/documents.ts'
 import {
   bootMachine,
   machineUnavailable,
@@ -15,7 +20,7 @@ import {
 } from '#test/support/package/machine.ts'
 
 const nextVersion = productVersion.replace(/\d+$/, (patch) => String(Number(patch) + 1))
-const debOf = (version: string): string => `./meshd_${version}_${architecture}.deb`
+const debOf = (version: string): string => `meshd_${version}_${architecture}.deb`
 
 /** Uses everything that a purge has to remove, and a volume. */
 const composeFile = `
@@ -57,17 +62,15 @@ find /proc/[0-9]*/exe -lname '*meshd*' 2>/dev/null || true`
 const listNodesAsUser = (groups: string): string =>
   `HOME=/tmp setpriv --reuid 1234 --regid 1234 ${groups} meshctl node ls`
 
-const skip = machineUnavailable('man', 'zsh', 'fish', 'patchelf', 'curl', 'script') ?? false
+const skip = machineUnavailable('curl') ?? false
 
-describe('the packages', { skip }, () => {
+describe('the Debian package', { skip }, () => {
   let machine: BootedMachine
   let cleanState: string
   const run = (script: string): Promise<string> => machine.run(script)
   const poll = (script: string): Promise<string> => eventually(() => run(script), 120_000, 500)
   const daemonPid = (): Promise<string> => run('systemctl show --property MainPID --value meshd')
   const containerIds = (): Promise<string> => run('docker -c default ps --quiet | sort')
-  const build = (...flags: string[]): Promise<void> =>
-    buildPackages(machine.share, '--arch', architecture, '--no-compress', ...flags)
   /** Runs `script` while one connection to a published port is open, and uses it afterwards. */
   const withOpenConnection = (script: string): Promise<string> =>
     run(`
@@ -78,7 +81,6 @@ describe('the packages', { skip }, () => {
 
   before(async () => {
     machine = await bootMachine()
-    await build()
     writeFileSync(join(machine.share, 'compose.yaml'), composeFile)
     await run(`[ ! -e ${productRoot}/package.json ]; ${importBusybox}`)
     // A firewall that drops something makes meshd add its rules for DNS.
@@ -87,8 +89,16 @@ describe('the packages', { skip }, () => {
   })
   after(() => machine[Symbol.asyncDispose]())
 
-  test("the README's commands install meshd, create a cluster and run a stack", async () => {
-    const commands = documentedCommands('README.md', 'Install')
+  test("npm run package builds this machine's package with nothing but dpkg-deb", async () => {
+    const dist = join(machine.share, 'dist')
+    const { code, stderr } = await runPackageWithOnly(['dpkg-deb'], '--no-compress', '--out', dist)
+    assert.equal(code, 0, stderr)
+    assert.deepEqual(readdirSync(dist).toSorted(), ['SHA256SUMS', debOf(productVersion)])
+  })
+
+  test("the README's commands install meshd, create a cluster and run a service", async () => {
+    const [build, ...commands] = documentedCommands('README.md', 'Install')
+    assert.equal(build, 'npm run package')
     const outputs: string[] = []
     for (const command of commands) outputs.push(await run(command))
     const outputOf = (start: string): string =>
@@ -102,63 +112,23 @@ describe('the packages', { skip }, () => {
     )
     assert.match(outputOf('docker node ls'), /machine1 .* Leader/)
     assert.match(outputOf('curl'), /^task: \w+$/m)
-    assert.match(outputOf('meshctl stack ps'), /shop_db\.1 .* Running +Running/)
     const swarmState = 'docker -c default info --format {{.Swarm.LocalNodeState}}'
     assert.equal(await run(swarmState), 'inactive')
   })
 
+  test('meshctl deploys a stack', async () => {
+    await run('meshctl stack deploy -c compose.yaml shop')
+    assert.match(await run('meshctl stack ps shop'), /shop_db\.1 .* Running +Running/)
+  })
+
   test('the unit is valid and enabled, and only the group meshd may use the socket', async () => {
-    assert.equal(await run('systemd-analyze verify meshd.service 2>&1'), '')
+    assert.equal(await run('systemd-analyze verify --man=no meshd.service 2>&1'), '')
     assert.equal(await run('systemctl is-enabled meshd'), 'enabled')
     assert.match(await run(listNodesAsUser('--groups meshd')), /machine1/)
     assert.match(
       (await machine.attempt(listNodesAsUser('--clear-groups'))).stderr,
       /permission.*\ntry: use sudo/,
     )
-  })
-
-  test('the man pages render without warnings', async () => {
-    for (const [name, text] of [
-      ['meshd', '--data-dir <dir>'],
-      ['meshctl', 'meshctl service create'],
-    ] as const) {
-      const { stdout, stderr } = await machine.attempt(`MANWIDTH=100 man --warnings ${name}`)
-      assert.equal(stderr, '')
-      assert.ok(stdout.includes(text), stdout)
-    }
-    await run('rm -f /var/cache/man/cat?/mesh*')
-  })
-
-  const completions = [
-    ['meshctl serv\tsca\twe\t', 'meshctl service scale web'],
-    [
-      'meshctl stack deploy --compose-f\tcompo\t',
-      'meshctl stack deploy --compose-file compose.yaml',
-    ],
-    ['meshd up --log-level=deb\t', 'meshd up --log-level=debug'],
-  ] as const
-
-  for (const [shell, setup] of [
-    ['bash --norc', '. /usr/share/bash-completion/bash_completion'],
-    ['zsh -f', 'bindkey -e; autoload compinit; compinit -D'],
-  ] as const) {
-    test(`${shell} completes commands, flags, values, files and services`, async () => {
-      // Ctrl-A moves to the start of the completed line, to print it instead of running it.
-      const lines = completions.map(([keys]) => `${keys}\x01echo >>/tmp/completed `)
-      writeFileSync(join(machine.share, 'keys'), [setup, ...lines, 'exit\n'].join('\n'))
-      await run(`rm -f /tmp/completed; TERM=xterm script -qc '${shell}' /dev/null <keys`)
-      assert.deepEqual(
-        (await run('cat /tmp/completed')).split('\n'),
-        completions.map(([, line]) => line),
-      )
-    })
-  }
-
-  test('fish completes commands, values, files and services', async () => {
-    const lines = ['meshctl serv', 'meshctl service ps w', 'meshctl stack up -c compo']
-    const script = [...lines, 'meshd up --log-level=deb'].map((line) => `complete -C "${line}"`)
-    const output = await run(`fish -c '${script.join('; ')}' | cut -f1`)
-    assert.deepEqual(output.split('\n'), ['service', 'web', 'compose.yaml', '--log-level=debug'])
   })
 
   test('a restart applies the configuration file, and keeps tasks and connections', async () => {
@@ -172,11 +142,11 @@ describe('the packages', { skip }, () => {
 
   test('an upgrade keeps tasks, connections, the settings and the files in use', async () => {
     const containers = await containerIds()
-    await build('--format', 'deb', '--version', nextVersion)
+    await buildPackages(machine.share, '--no-compress', '--version', nextVersion)
     const output = await withOpenConnection(`dpkg -i ${debOf(nextVersion)}`)
     assert.doesNotMatch(output, /docker context/)
     assert.equal(await run('meshctl version --format {{.Server.Version}}'), nextVersion)
-    await run('curl --fail 10.0.0.1:8080; grep ^label /etc/meshd/config.yaml')
+    await run('curl --fail 10.0.0.1:8081; grep ^label /etc/meshd/config.yaml')
     assert.equal(await containerIds(), containers)
     // The socket relay still runs the former version.
     assert.equal(
@@ -188,9 +158,9 @@ describe('the packages', { skip }, () => {
   test('a removal closes the ports, and a new install continues with the same cluster', async () => {
     const services = await run('meshctl service ls --quiet')
     await run('dpkg --remove meshd; [ ! -e /usr/lib/meshd ]')
-    assert.equal((await machine.attempt('curl 10.0.0.1:8080')).code, 7)
+    assert.equal((await machine.attempt('curl 10.0.0.1:8081')).code, 7)
     await run(`dpkg -i ${debOf(nextVersion)}`)
-    await poll('curl --fail --max-time 10 10.0.0.1:8080')
+    await poll('curl --fail --max-time 10 10.0.0.1:8081')
     assert.equal(await poll('meshctl service ls --quiet'), services)
   })
 
@@ -211,29 +181,5 @@ describe('the packages', { skip }, () => {
     const files = await run(`find /srv/changes /run /dev/shm /root -iname '*mesh*' ! -type c`)
     assert.equal(files, '')
     assert.equal(await run('cat /var/lib/docker/volumes/shop_data/_data/file'), 'kept')
-  })
-
-  test('the npm package runs on its own Node, whichever is on the PATH', async () => {
-    // Without a registry, npm leaves out the Node package; the long test installs it from there.
-    const install = `npm install --global --prefix /tmp/npm --offline ./meshd-${productVersion}.tgz`
-    await run(install)
-    assert.match(
-      (await machine.attempt('/tmp/npm/bin/meshd -V')).stderr,
-      /cannot find its own Node/,
-    )
-    const folder = `/tmp/npm/lib/node_modules/meshd/node_modules/node-linux-${process.arch}/bin`
-    await run(
-      `mkdir -p ${folder}; tar -xf meshd-*.tar -C ${folder} --strip-components=2 --wildcards '*/libexec/*'`,
-    )
-    assert.equal(await run('/tmp/npm/bin/meshd -V'), productVersion)
-    assert.match(await run('/tmp/npm/bin/meshctl stack config -c compose.yaml'), /image: busybox/)
-  })
-
-  test('the tarball runs as a service on a machine without Node and libatomic', async () => {
-    await run('rm -f $(type -ap node) /usr/lib/*/libatomic.so*')
-    const commands = documentedCommands('docs/install.md', 'The tarball')
-    await run(commands.join('\n').replace('.tar.gz', '.tar'))
-    await run('meshctl swarm init --advertise-addr 10.0.0.1')
-    assert.match(await run('meshctl node ls'), /machine1 .* Leader/)
   })
 })

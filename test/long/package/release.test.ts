@@ -24,8 +24,8 @@ async function run(script: string): Promise<string> {
 
 const property = (name: string): string => `systemctl show --property ${name} --value meshd`
 
-describe('npm run package', () => {
-  before(() => run(`${online} npm run --prefix ${productRoot} package -- --out ${dir}`))
+describe('npm run package -- --all', () => {
+  before(() => run(`${online} npm run --prefix ${productRoot} package -- --all --out ${dir}`))
   after(() => rmSync(dir, { recursive: true }))
 
   test('builds five packages with their checksums', async () => {
@@ -98,8 +98,7 @@ describe('npm run package', () => {
     // An upgrade leaves a stopped service stopped, and deletes the release that no process uses.
     await machine.run('systemctl stop meshd')
     assert.equal((await machine.attempt(request)).code, 7)
-    const flags = ['--arch', architecture, '--format', 'deb', '--version', '99.0.0-rc.1']
-    await buildPackages(machine.share, ...flags, '--no-compress')
+    await buildPackages(machine.share, '--version', '99.0.0-rc.1', '--no-compress')
     await machine.run('apt install ./meshd_99*.deb')
     assert.equal(await machine.run(property('ActiveState')), 'inactive')
     assert.equal(await machine.run('ls /usr/lib/meshd/releases'), '99.0.0-rc.1')
