@@ -1,20 +1,28 @@
 // Typed access to catalog objects. The catalog stores bodies as opaque JSON; this file maps each kind
-// to its Docker type, and holds what the views of all kinds share.
+// to its type, and holds what the views of all kinds share.
 import { assert } from '#mesh/base/assert.ts'
 import type { Json } from '#mesh/base/json.ts'
 import type { CatalogReader, StoredObject } from '#mesh/catalog/types.ts'
 import type { EdgeSettings } from './edge/settings.ts'
 import type { Cluster, Network, Node, Service, Task } from './docker.ts'
 
-/** The type of the body for each kind of object. A worker's projection omits some fields. */
+/**
+ * The type of the body for each kind of object. A worker's projection omits some fields. Any other
+ * kind adds itself in its own file, with `declare module`. Each kind needs a row in `kinds.ts`.
+ */
 export interface BodyByKind {
   readonly cluster: Cluster
   readonly edge: EdgeSettings
+  /** Every creation of a network writes this object, so that two cannot get one subnet. */
+  readonly fence: Record<string, never>
   readonly network: Network
   readonly node: Node
   readonly service: Service
   readonly task: Task
 }
+
+/** The name of a kind, such as `service`. */
+export type CatalogKind = keyof BodyByKind
 
 /**
  * Returns the body of an object with the type of its kind. The body is not validated here, because
@@ -22,7 +30,7 @@ export interface BodyByKind {
  *
  * @throws InvariantError if the object is of another kind.
  */
-export function typedBody<Kind extends keyof BodyByKind>(
+export function typedBody<Kind extends CatalogKind>(
   kind: Kind,
   object: Pick<StoredObject, 'kind' | 'body'>,
 ): BodyByKind[Kind] {
@@ -31,7 +39,7 @@ export function typedBody<Kind extends keyof BodyByKind>(
 }
 
 /** Looks up an object by id, and returns its typed body. */
-export function getBody<Kind extends keyof BodyByKind>(
+export function getBody<Kind extends CatalogKind>(
   catalog: CatalogReader,
   kind: Kind,
   id: string,

@@ -15,7 +15,6 @@ import {
   type UserCa,
 } from '#model/cluster/user.ts'
 import type { CallerIdentity } from '#model/cluster/watch.ts'
-import type { Node } from '#model/docker.ts'
 import type { ApiUser, CreatedUser } from '#model/responses/extensions.ts'
 import { retryOnContention, type ApiContext } from '../server/api-context.ts'
 import { badRequest, conflict, notFound } from '../server/api-error.ts'
@@ -95,7 +94,7 @@ export async function createUser(context: ApiContext, request: RequestContext): 
       body: toJson(user),
     }
     await context.write([{ kind: 'create', object }, putUserCa(catalog, ca)])
-    const Managers = listObjects<Node>(catalog, 'node')
+    const Managers = listObjects(catalog, 'node')
       .filter(({ body }) => body.Spec.Role === 'manager')
       .map(({ body }) => apiAddress(body))
     return { ID: object.id, ...user, CertificatePem, CaCertificatePem: ca.CertificatePem, Managers }

@@ -118,7 +118,7 @@ export interface RemainingManagers {
 
 /** Counts the managers other than `leavingId`, by reachability. */
 export function remainingManagers(leavingId: string, view: ClusterView): RemainingManagers {
-  const others = listObjects<Node>(view.catalog, 'node').filter(
+  const others = listObjects(view.catalog, 'node').filter(
     ({ id, body }) => body.Spec.Role === 'manager' && id !== leavingId,
   )
   return {

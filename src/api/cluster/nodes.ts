@@ -36,7 +36,7 @@ export async function listNodes(context: ApiContext, request: RequestContext): P
   const filters = parseFilters(request.query, filterKeys)
   const view = await context.linearizableView()
   const { leader } = context.deps.node.leader()
-  const nodes = listObjects<Node>(view.catalog, 'node')
+  const nodes = listObjects(view.catalog, 'node')
     .filter((node) => matchesFilters(node, filters))
     .map((node) => renderNode(node, view, leader))
   sendJson<ApiNode[]>(request, 200, nodes)
@@ -60,7 +60,7 @@ function matchesFilters({ id, body }: Stored<Node>, filters: Filters): boolean {
  */
 export function findNode(view: ClusterView, reference: string, self: string): Stored<Node> {
   const resolved = reference === 'self' ? self : reference
-  return findObject<Node>(view.catalog, 'node', resolved, nodeNameOf)
+  return findObject(view.catalog, 'node', resolved, nodeNameOf)
 }
 
 /** `GET /nodes/{id}`. */

@@ -4,19 +4,12 @@ import { getBody, toJson, typedBody } from '#model/catalog-object.ts'
 import type { Service } from '#model/docker.ts'
 import { scheduleOf, withNextExecution } from '#model/jobs/job.ts'
 import { jsonEqual } from '#model/json-equal.ts'
-import { dataKinds, dataNameKind } from '#model/secrets/data-object.ts'
+import { isInternalKind, kindsWhere } from '#model/kinds.ts'
 import { serviceClaims } from '#model/service.ts'
 import type { ClusterSnapshot } from './snapshot-file.ts'
 
 /** The kinds that a restore creates and deletes. It never adds or removes a node. */
-export const restoredKinds = [
-  'certificate',
-  'edge',
-  'service',
-  'network',
-  dataNameKind,
-  ...dataKinds,
-] as const
+export const restoredKinds = kindsWhere(({ snapshot }) => snapshot === 'restored')
 
 const maxBatchChanges = 256
 const maxBatchBytes = 512 * 1024
@@ -75,13 +68,11 @@ export function planRestore(
   }
 }
 
-/** The operator does not see the object that holds the name of a secret or config. */
 const countVisible = (changes: readonly Change[]): number =>
-  changes.filter((one) => (one.kind === 'delete' ? one.ref : one.object).kind !== dataNameKind)
+  changes.filter((one) => !isInternalKind((one.kind === 'delete' ? one.ref : one.object).kind))
     .length
 
-const isRestored = ({ kind }: NewObject): boolean =>
-  restoredKinds.some((restored) => restored === kind)
+const isRestored = ({ kind }: NewObject): boolean => restoredKinds.includes(kind)
 
 /**
  * The virtual IPs and node ranges in a snapshot may have gone to others since. An object that still

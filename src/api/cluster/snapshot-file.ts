@@ -4,7 +4,7 @@ import { setImmediate } from 'node:timers/promises'
 import * as z from 'zod'
 import type { JsonObject } from '#mesh/base/json.ts'
 import type { CatalogReader, NewObject } from '#mesh/catalog/types.ts'
-import { dataKinds, dataNameKind } from '#model/secrets/data-object.ts'
+import { kindsWhere } from '#model/kinds.ts'
 import { badRequest } from '../server/api-error.ts'
 
 const magic = 'meshd-cluster-snapshot'
@@ -12,20 +12,7 @@ const formatVersion = 1
 const maxHeaderBytes = 200
 const chunkLength = 256 * 1024
 
-/**
- * The kinds in a snapshot, in the order in which they are restored. Services precede secrets, whose
- * earlier versions would otherwise be collected as unused. The orchestrator recreates the tasks.
- */
-export const snapshotKinds = [
-  'cluster',
-  'node',
-  'certificate',
-  'edge',
-  'service',
-  'network',
-  dataNameKind,
-  ...dataKinds,
-] as const
+const snapshotKinds = kindsWhere(({ snapshot }) => snapshot !== 'omitted')
 
 /** A backup of the catalog. It is saved as JSON, so the field names are part of the file format. */
 export interface ClusterSnapshot {

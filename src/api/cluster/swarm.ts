@@ -30,7 +30,7 @@ import { mergeSwarmSpec, specWarnings, swarmSpecSchema } from './swarm-spec.ts'
 
 /** Returns the cluster object, or null if this node's catalog does not have it. */
 export function findCluster(view: ClusterView): Stored<Cluster> | null {
-  return listObjects<Cluster>(view.catalog, 'cluster')[0] ?? null
+  return listObjects(view.catalog, 'cluster')[0] ?? null
 }
 
 /** Renders the public part of the cluster object. It contains no secrets. */

@@ -1,6 +1,7 @@
 // Handlers for `/mesh/debug`, the parts of `meshctl debug bundle`.
 import * as z from 'zod'
 import { redactObject } from '#model/diagnosis/redaction.ts'
+import { kindsWhere } from '#model/kinds.ts'
 import { collectNodeFiles } from '#node/doctor/node-files.ts'
 import { nodeById } from '#model/node.ts'
 import type { NodeFiles } from '#model/responses/extensions.ts'
@@ -11,7 +12,7 @@ import { sendJson, type RequestContext } from '../server/request-context.ts'
 import { sendList } from '../server/streaming.ts'
 import { fetchSlowJson, observedPartsOf, sendSlowJson } from './node-access.ts'
 
-const bundledKinds = 'cluster node service task network secret config edge certificate'.split(' ')
+const bundledKinds = kindsWhere(({ debug }) => debug === 'bundled')
 
 /** File names become paths in an archive, so those of another node are checked. */
 const filesSchema = z.object({ Files: z.record(z.string().regex(/^\w[\w.-]{0,63}$/), z.string()) })

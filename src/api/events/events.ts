@@ -1,4 +1,6 @@
+import type { Attributes } from '#model/cluster/event-attributes.ts'
 import { parseTimestampNs } from '#model/formats/rfc3339.ts'
+import { eventKinds } from '#model/kinds.ts'
 import type { ApiContext } from '../server/api-context.ts'
 import { badRequest } from '../server/api-error.ts'
 import { matchesFilter, matchesLabelFilter, parseFilters, type Filters } from '../server/filters.ts'
@@ -6,12 +8,11 @@ import type { RequestContext } from '../server/request-context.ts'
 import { closingSignal, writeChunk } from '../server/streaming.ts'
 import { EngineEvents, type EventLine } from './engine-events.ts'
 import type { EventLog } from '../recorders/event-log.ts'
-import type { Attributes, ClusterEvent } from '../recorders/journal.ts'
+import type { ClusterEvent } from '../recorders/journal.ts'
 
-const clusterKinds = ['service', 'node', 'task', 'network', 'secret', 'config'] as const
 /** Filters that only the engine's events can match. */
 const engineKeys = ['container', 'image', 'volume', 'plugin', 'daemon']
-const filterKeys = ['type', 'event', 'scope', 'label', ...clusterKinds, ...engineKeys]
+const filterKeys = ['type', 'event', 'scope', 'label', ...eventKinds, ...engineKeys]
 
 /**
  * `GET /events`: streams one JSON object per line, from this node's engine and, on a manager, from
@@ -75,7 +76,7 @@ const canMatchCluster = (filters: Filters): boolean =>
   matchesFilter(filters, 'scope', (scope) => scope === 'swarm') &&
   matchesFilter(filters, 'type', isClusterKind)
 
-const isClusterKind = (type: string): boolean => clusterKinds.some((kind) => kind === type)
+const isClusterKind = (type: string): boolean => eventKinds.includes(type)
 
 /** A cursor into the event log that advances at the client's pace. */
 class EventFollower {
@@ -133,7 +134,7 @@ function matchesFilters({ Type, Action, Actor, scope }: ClusterEvent, filters: F
     matchesFilter(filters, 'event', (action) => action === Action) &&
     matchesFilter(filters, 'scope', (value) => value === scope) &&
     matchesLabelFilter(filters, 'label', Attributes) &&
-    clusterKinds.every((kind) => matchesFilter(filters, kind, isActor(kind)))
+    eventKinds.every((kind) => matchesFilter(filters, kind, isActor(kind)))
   )
 }
 

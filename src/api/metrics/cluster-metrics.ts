@@ -1,4 +1,3 @@
-import type { Node, Service } from '#model/docker.ts'
 import { isJob } from '#model/jobs/job.ts'
 import { nodesOf, type NodeView } from '#model/node.ts'
 import type { ClusterView } from '#model/observed.ts'
@@ -9,7 +8,7 @@ import type { Metric } from '../server/exposition.ts'
 
 /** The state of all nodes and services, as this manager sees it. Workers lack the data. */
 export function clusterMetrics(view: ClusterView): Metric[] {
-  const services = listObjects<Service>(view.catalog, 'service')
+  const services = listObjects(view.catalog, 'service')
     .filter(({ body }) => !isJob(body.Spec.Mode))
     .map((service) => ({ name: service.body.Spec.Name, status: countServiceTasks(service, view) }))
   const byService = (name: string, help: string, field: keyof ApiServiceStatus): Metric => ({
@@ -22,7 +21,7 @@ export function clusterMetrics(view: ClusterView): Metric[] {
     })),
   })
   const upIds = new Set(
-    listObjects<Node>(view.catalog, 'node')
+    listObjects(view.catalog, 'node')
       .filter((node) => isDaemonUp(node, view))
       .map(({ id }) => id),
   )

@@ -19,7 +19,7 @@ export function reportIngress({ deps }: ApiContext, request: RequestContext): vo
 export async function listIngress(context: ApiContext, request: RequestContext): Promise<void> {
   context.requireManager()
   const signal = closingSignal(request.req, request.res)
-  const nodes = listObjects<Node>(context.localView().catalog, 'node')
+  const nodes = listObjects(context.localView().catalog, 'node')
   const reports = nodes.map(async (node) => ({
     NodeID: node.id,
     NodeName: nodeNameOf(node),

@@ -45,7 +45,7 @@ const builtInOf = memoize(({ id, createdAtMs }: StoredObject): Stored<Network> =
 /** Returns the network that was created with `--ingress`, or else the built-in one. */
 export function ingressNetworkOf(catalog: CatalogReader): Stored<Network> | undefined {
   const custom = catalog.list('network').find(isIngress)
-  return custom === undefined ? builtInIngressOf(catalog) : asStored(custom)
+  return custom === undefined ? builtInIngressOf(catalog) : asStored('network', custom)
 }
 
 /** Whether Swarm would attach a service to the ingress network. */

@@ -14,7 +14,7 @@ import { builtInIngressOf } from './ingress-network.ts'
 /** Returns the networks of the cluster, including the built-in `ingress`. */
 export function clusterNetworksOf(catalog: CatalogReader): Stored<Network>[] {
   const builtIn = builtInIngressOf(catalog)
-  return [...(builtIn === undefined ? [] : [builtIn]), ...listObjects<Network>(catalog, 'network')]
+  return [...(builtIn === undefined ? [] : [builtIn]), ...listObjects(catalog, 'network')]
 }
 
 /** Looks up a network of the cluster by its full id or its name. */

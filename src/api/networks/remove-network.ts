@@ -87,7 +87,7 @@ export async function pruneNetworks(context: ApiContext, request: RequestContext
   const untilMs = untilOf(filters, context.deps.clock.nowMs())
   const view = context.isManager ? await context.linearizableView() : null
   const deleted = await pruneEngine(context, filters)
-  for (const network of view === null ? [] : listObjects<Network>(view.catalog, 'network')) {
+  for (const network of view === null ? [] : listObjects(view.catalog, 'network')) {
     const { Name, Labels = {}, Ingress } = network.body.Spec
     const isExcluded = filters.has('label!') && matchesLabelFilter(filters, 'label!', Labels)
     if (Ingress || isExcluded || network.createdAtMs > untilMs) continue

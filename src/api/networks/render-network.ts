@@ -126,7 +126,7 @@ export function renderAttachments(
   const addresses = [ingress.addresses.get(id) ?? [], body.Addresses ?? []].flat()
   const attachments = addresses.flatMap(({ NetworkID, Addr }) => {
     const object = catalog.get('network', NetworkID)
-    const network = object === undefined ? ingress.network : asStored<Network>(object)
+    const network = object === undefined ? ingress.network : asStored('network', object)
     if (network?.id !== NetworkID) return []
     return [{ Network: renderSwarmNetwork(network), Addresses: [Addr] }]
   })

@@ -7,8 +7,8 @@ import { generateId } from '#mesh/base/ids.ts'
 import type { Log } from '#mesh/base/log.ts'
 import type { Random } from '#mesh/base/random.ts'
 import type { CatalogReader, Change } from '#mesh/catalog/types.ts'
-import { userCaRef, type AuditEntry } from '#model/cluster/user.ts'
-import { dataNameKind } from '#model/secrets/data-object.ts'
+import type { AuditEntry } from '#model/cluster/user.ts'
+import { isInternalKind } from '#model/kinds.ts'
 import { JsonLinesFile } from './json-lines-file.ts'
 
 /** The sender of a request. */
@@ -17,8 +17,6 @@ export type AuditActor = Pick<AuditEntry, 'User' | 'Address'>
 /** Two files of this size hold about 100,000 requests. */
 const maxFileBytes = 16 * 1024 * 1024
 const maxChanges = 10
-/** Bookkeeping that accompanies other changes, and that no command shows. */
-const internalKinds: ReadonlySet<string> = new Set([dataNameKind, userCaRef.kind, 'fence'])
 /** Carries a request's changes from the leader to the node that forwarded and logs it. */
 const changesHeader = 'x-mesh-changes'
 
@@ -97,7 +95,7 @@ export class AuditLog implements AsyncDisposable {
     const res = this.#currentResponse.getStore()
     if (!res || res.headersSent) return
     const noted = changes
-      .filter((change) => !internalKinds.has(refOf(change).kind))
+      .filter((change) => !isInternalKind(refOf(change).kind))
       .slice(0, maxChanges)
       .map((change) => describeChange(change, before))
     const all = [...new Set([...changesOf(res), ...noted])].slice(0, maxChanges)

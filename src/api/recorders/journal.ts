@@ -1,13 +1,8 @@
 import type { CatalogDelta, ObjectKind, ObjectRef, StoredObject } from '#mesh/catalog/types.ts'
-import { typedBody } from '#model/catalog-object.ts'
-import type { Node, Service, Task } from '#model/docker.ts'
-import type { DataObject } from '#model/secrets/data-object.ts'
-import { visibleDesiredState, visibleSlot } from '#model/jobs/job.ts'
-import { modeView } from '#model/service.ts'
+import type { Attributes } from '#model/cluster/event-attributes.ts'
+import { eventAttributesOf, eventKinds } from '#model/kinds.ts'
 import type { ApiEvent } from '#model/responses/system.ts'
 
-/** The attributes of an event's actor, by name. */
-export type Attributes = Readonly<Record<string, string>>
 /** A cluster event in the JSON format of Docker's `/events`. */
 export interface ClusterEvent extends ApiEvent {
   readonly Action: 'create' | 'update' | 'remove'
@@ -33,7 +28,7 @@ export class EventJournal {
     const isEmpty = [...this.#objects.values()].every(({ size }) => size === 0)
     const shouldEmit = this.#isPrimed && !(delta.reset && isEmpty)
     this.#isPrimed = true
-    const upserts = delta.upserts.filter(({ kind }) => hasEvents(kind))
+    const upserts = delta.upserts.filter(({ kind }) => eventKinds.includes(kind))
     if (!shouldEmit) {
       for (const object of upserts) this.#objectsOf(object.kind).set(object.id, object)
       return []
@@ -75,27 +70,27 @@ export class EventJournal {
 
   #onRemoved(ref: ObjectRef, nowMs: number): ClusterEvent[] {
     const before = this.#objects.get(ref.kind)?.get(ref.id)
-    const attributes = before && attributeReaders[ref.kind]?.(before)
+    const attributes = before && eventAttributesOf(before)
     if (attributes === undefined) return []
     this.#objectsOf(ref.kind).delete(ref.id)
     return [createEvent(ref, 'remove', attributes.identity, nowMs)]
   }
 
   #onUpserted(object: StoredObject): ClusterEvent[] {
-    const attributesOf = attributeReaders[object.kind]
-    if (attributesOf === undefined) return []
+    const attributes = eventAttributesOf(object)
+    if (attributes === undefined) return []
     const objects = this.#objectsOf(object.kind)
     const before = objects.get(object.id)
     objects.set(object.id, object)
     if (before?.version === object.version) return []
     // A network's spec never changes. Its updates are the allocator's bookkeeping.
     if (before !== undefined && object.kind === 'network') return []
-    const { identity, tracked, reason } = attributesOf(object)
+    const { identity, tracked, reason } = attributes
     if (before === undefined) {
       const initial = object.kind === 'task' ? { ...identity, ...tracked, ...reason } : identity
       return [createEvent(object, 'create', initial, object.updatedAtMs)]
     }
-    const differences = diffAttributes(attributesOf(before).tracked, tracked)
+    const differences = diffAttributes(eventAttributesOf(before)?.tracked ?? {}, tracked)
     // Most task updates are the leader's bookkeeping and of no interest to clients.
     if (object.kind === 'task' && Object.keys(differences).length === 0) return []
     const changed = { ...identity, ...differences, ...reason }
@@ -128,85 +123,4 @@ function createEvent(
   const time = Math.floor(atMs / 1000)
   const Actor = { ID: id, Attributes }
   return { Type: kind, Action, Actor, scope: 'swarm', time, timeNano: Math.floor(atMs) * 1e6 }
-}
-
-/** The parts of an object that appear in an event's `Actor.Attributes`. */
-interface EventAttributes {
-  /** Included in every event. */
-  readonly identity: Attributes
-  /** Included as `<name>.old` and `<name>.new` when they change. */
-  readonly tracked: Attributes
-  /** Included in every event except a removal. */
-  readonly reason: Attributes
-}
-
-const hasEvents = (kind: ObjectKind): boolean => Object.hasOwn(attributeReaders, kind)
-
-const attributeReaders: Readonly<Record<ObjectKind, (object: StoredObject) => EventAttributes>> = {
-  service: (object) => serviceAttributes(typedBody('service', object)),
-  node: (object) => nodeAttributes(typedBody('node', object)),
-  task: (object) => taskAttributes(object.id, typedBody('task', object)),
-  network: nameAttribute,
-  secret: dataAttributes,
-  config: dataAttributes,
-}
-
-function serviceAttributes(service: Service): EventAttributes {
-  const { Spec, UpdateStatus, JobStatus: job } = service
-  const mode = modeView(Spec.Mode)
-  const replicas = mode.kind === 'replicated' ? { replicas: String(mode.replicas) } : {}
-  return {
-    identity: { name: Spec.Name },
-    tracked: {
-      image: Spec.TaskTemplate?.ContainerSpec.Image ?? '',
-      ...replicas,
-      ...(job !== undefined && {
-        jobiteration: String(job.JobIteration.Index),
-        jobstate: job.State,
-      }),
-      updatestate: UpdateStatus?.State ?? '',
-    },
-    reason: {},
-  }
-}
-
-function nodeAttributes({ Spec, Description, Status }: Node): EventAttributes {
-  const { Availability: availability, Role: role } = Spec
-  return {
-    identity: { name: Spec.Name || Description.Hostname },
-    tracked: { availability, role, state: Status.State },
-    reason: {},
-  }
-}
-
-/** Task events are an extension. Swarm has none. */
-function taskAttributes(id: string, task: Task): EventAttributes {
-  const { Status, ServiceName, NodeID = '' } = task
-  const { Err = '', Message = '', ContainerStatus } = Status
-  const reason = Err === '' ? Message : Err
-  const exitCode = ContainerStatus?.ExitCode
-  const hasExit = exitCode !== undefined && ['complete', 'failed'].includes(Status.State)
-  return {
-    identity: {
-      name: `${ServiceName}.${visibleSlot(task) ?? NodeID}.${id}`,
-      'service.id': task.ServiceID,
-      'service.name': ServiceName,
-    },
-    tracked: { state: Status.State, desiredstate: visibleDesiredState(task), node: NodeID },
-    reason: {
-      ...(reason === '' ? {} : { reason }),
-      ...(hasExit ? { exitCode: String(exitCode) } : {}),
-    },
-  }
-}
-
-/** A rotation creates an object with the same name, and the leader later removes the earlier one. */
-function dataAttributes({ body }: StoredObject): EventAttributes {
-  const { Spec, Revision } = body as unknown as DataObject
-  return { identity: { name: Spec.Name, version: String(Revision) }, tracked: {}, reason: {} }
-}
-
-function nameAttribute({ body }: StoredObject): EventAttributes {
-  const { Spec } = body as { readonly Spec?: { readonly Name?: string } }
-  return { identity: { name: Spec?.Name ?? '' }, tracked: {}, reason: {} }
 }

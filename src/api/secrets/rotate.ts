@@ -99,7 +99,7 @@ function moveService(context: ApiContext, id: string, data: NamedData): Promise<
   return retryOnContention(context, async (view) => {
     const stored = view.catalog.get('service', id)
     if (stored === undefined) return
-    const old = asStored<Service>(stored)
+    const old = asStored('service', stored)
     const spec = withCurrentVersion(old.body.Spec, view.catalog, data)
     if (jsonEqual(spec, old.body.Spec)) return
     const updated = draftUpdate(old, spec, { view, deps: context.deps })

@@ -4,7 +4,7 @@ import { sleep, withTimeout } from '#mesh/base/clock.ts'
 import { isFault, MeshError, type Fault } from '#mesh/base/mesh-error.ts'
 import type { Change, TransactionRefusal } from '#mesh/catalog/types.ts'
 import { RejectionLog } from '#mesh/transport/rejection-log.ts'
-import type { Node } from '#model/docker.ts'
+import { getBody } from '#model/catalog-object.ts'
 import { describePortHolder } from '#model/cluster/edge.ts'
 import type { ClusterView } from '#model/observed.ts'
 import { dataNameKind } from '#model/secrets/data-object.ts'
@@ -111,7 +111,7 @@ export class ApiContext {
   /** @throws ApiError 503 `api/not-a-manager` on a worker. The message lists the managers. */
   requireManager(): void {
     if (this.isManager) return
-    const managers = listObjects<Node>(this.localView().catalog, 'node')
+    const managers = listObjects(this.localView().catalog, 'node')
       .filter(({ body }) => body.Spec.Role === 'manager')
       .map(({ body }) => apiAddress(body))
     throw new ApiError({
@@ -192,8 +192,7 @@ function claimConflict(claim: string, holderId: string, view: ClusterView): ApiE
 }
 
 function holderName(view: ClusterView, id: string): string {
-  const body = view.catalog.get('service', id)?.body as { Spec?: { Name?: string } } | undefined
-  const name = body?.Spec?.Name
+  const name = getBody(view.catalog, 'service', id)?.Spec.Name
   return name === undefined ? id : `${name} (${id.slice(0, 12)})`
 }
 

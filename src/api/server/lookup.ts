@@ -1,17 +1,26 @@
+import { assert } from '#mesh/base/assert.ts'
 import type { CatalogReader, StoredObject } from '#mesh/catalog/types.ts'
+import type { BodyByKind, CatalogKind } from '#model/catalog-object.ts'
 import { badRequest, notFound } from './api-error.ts'
 
-/** A catalog object whose body has been cast to the type of its kind. */
+/** A catalog object with a typed body. */
 export type Stored<Body> = Omit<StoredObject, 'body'> & { readonly body: Body }
 
-/** Casts the body of a catalog object. The caller must know the object's kind. */
-export function asStored<Body>(object: StoredObject): Stored<Body> {
-  return object as Stored<Body>
+/** @throws InvariantError if the object is of another kind. */
+export function asStored<Kind extends CatalogKind>(
+  kind: Kind,
+  object: StoredObject,
+): Stored<BodyByKind[Kind]> {
+  assert(object.kind === kind, 'the object is of the expected kind')
+  return object as Stored<BodyByKind[Kind]>
 }
 
 /** Returns all objects of `kind`, with typed bodies. */
-export function listObjects<Body>(catalog: CatalogReader, kind: string): readonly Stored<Body>[] {
-  return catalog.list(kind) as readonly Stored<Body>[]
+export function listObjects<Kind extends CatalogKind>(
+  catalog: CatalogReader,
+  kind: Kind,
+): readonly Stored<BodyByKind[Kind]>[] {
+  return catalog.list(kind) as readonly Stored<BodyByKind[Kind]>[]
 }
 
 /**
@@ -19,15 +28,15 @@ export function listObjects<Body>(catalog: CatalogReader, kind: string): readonl
  *
  * @throws ApiError 404 if nothing matches, or 400 if several objects do.
  */
-export function findObject<Body>(
+export function findObject<Kind extends CatalogKind>(
   catalog: CatalogReader,
-  kind: string,
+  kind: Kind,
   reference: string,
-  nameOf: (object: Stored<Body>) => string,
-): Stored<Body> {
+  nameOf: (object: Stored<BodyByKind[Kind]>) => string,
+): Stored<BodyByKind[Kind]> {
   const exact = catalog.get(kind, reference)
-  if (exact !== undefined) return asStored(exact)
-  const objects = listObjects<Body>(catalog, kind)
+  if (exact !== undefined) return asStored(kind, exact)
+  const objects = listObjects(catalog, kind)
   const named = objects.filter((object) => nameOf(object) === reference)
   const matches =
     named.length > 0 ? named : objects.filter((object) => object.id.startsWith(reference))

@@ -1,5 +1,5 @@
 import { toJson } from '#model/catalog-object.ts'
-import type { JobRun, Service } from '#model/docker.ts'
+import type { JobRun } from '#model/docker.ts'
 import { isRunning, mayOverlapRuns, runsOf, scheduleOf, startRun } from '#model/jobs/job.ts'
 import type { ApiContext } from '../server/api-context.ts'
 import { badRequest, conflict } from '../server/api-error.ts'
@@ -12,12 +12,7 @@ import { sendJson, type RequestContext } from '../server/request-context.ts'
  */
 export async function runJob(context: ApiContext, request: RequestContext): Promise<void> {
   const { catalog } = await context.linearizableView()
-  const service = findObject<Service>(
-    catalog,
-    'service',
-    request.reference,
-    (one) => one.body.Spec.Name,
-  )
+  const service = findObject(catalog, 'service', request.reference, (one) => one.body.Spec.Name)
   const { Spec, JobStatus: status } = service.body
   if (status === undefined) {
     throw badRequest(`service ${Spec.Name} is not a job`, 'only a job runs to completion')

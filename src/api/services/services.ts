@@ -49,7 +49,7 @@ export async function listServices(context: ApiContext, request: RequestContext)
   const filters = parseFilters(request.query, filterKeys)
   const view = await context.linearizableView()
   const hasCounts = queryFlag(request.query, 'status')
-  const services = listObjects<Service>(view.catalog, 'service').filter((service) =>
+  const services = listObjects(view.catalog, 'service').filter((service) =>
     matchesFilters(service, filters),
   )
   await sendList(request, services, (service) =>
@@ -76,7 +76,7 @@ export function findService(view: ClusterView, reference: string): Stored<Servic
   const named = serviceByName(view.catalog, reference)
   // The claim spares the search, unless the name is also the id of a service.
   const isName = named?.name === reference && view.catalog.get('service', reference) === undefined
-  return findObject<Service>(
+  return findObject(
     view.catalog,
     'service',
     isName ? named.id : reference,

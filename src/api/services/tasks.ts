@@ -48,9 +48,9 @@ function candidatesOf(filters: Filters, { catalog }: ClusterView): readonly Stor
     const ids = [...new Set(filters.get(key))]
     if (ids.length === 0) continue
     const tasks = ids.flatMap((id) => catalog.lookup(index, id))
-    return tasks.sort(byCreation).map((task) => asStored<Task>(task))
+    return tasks.sort(byCreation).map((task) => asStored('task', task))
   }
-  return listObjects<Task>(catalog, 'task')
+  return listObjects(catalog, 'task')
 }
 
 /** `GET /tasks/{id}`. */
@@ -65,7 +65,7 @@ export async function inspectTask(context: ApiContext, request: RequestContext):
  * @throws ApiError 404 if no task matches, or 400 if several do.
  */
 export function findTask(view: ClusterView, reference: string): Stored<Task> {
-  return findObject<Task>(view.catalog, 'task', reference, taskName)
+  return findObject(view.catalog, 'task', reference, taskName)
 }
 
 /** `service.slot.id`, or `service.node.id` for a global service. */

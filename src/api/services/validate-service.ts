@@ -3,7 +3,6 @@ import * as z from 'zod'
 import { generateId } from '#mesh/base/ids.ts'
 import { describePortHolder } from '#model/cluster/edge.ts'
 import type { ClusterView } from '#model/observed.ts'
-import type { Service } from '#model/docker.ts'
 import { portClaim, serviceById, serviceView, type ServiceView } from '#model/service.ts'
 import type { EmptyResult } from '#model/responses/objects.ts'
 import { attachService, resolveServiceNetworks } from './service-networks.ts'
@@ -37,7 +36,7 @@ export async function validateService(context: ApiContext, request: RequestConte
   const submitted = decode(serviceSpecSchema, body.Spec, 'service spec')
   const named = { ...submitted, Name: submitted.Name ?? '' }
   const view = await context.linearizableView()
-  const services = listObjects<Service>(view.catalog, 'service')
+  const services = listObjects(view.catalog, 'service')
   const old = services.find((service) => service.body.Spec.Name === named.Name)
   const id = old?.id ?? generateId(context.deps.random)
   const changed = new Set([id, ...body.ChangedServices])

@@ -1,5 +1,4 @@
 // Handlers for `/mesh/stats`, the data behind `meshctl top` and the dashboard. None needs a leader.
-import type { Service } from '#model/docker.ts'
 import type { ClusterStats, ServiceHistory } from '#model/stats/stats-api.ts'
 import type { Load } from '#model/stats/load.ts'
 import type { ApiContext } from '../server/api-context.ts'
@@ -66,12 +65,7 @@ async function localReport(context: ApiContext): Promise<StatsReport> {
 }
 
 const findServiceId = (context: ApiContext, reference: string): string =>
-  findObject<Service>(
-    context.localView().catalog,
-    'service',
-    reference,
-    ({ body }) => body.Spec.Name,
-  ).id
+  findObject(context.localView().catalog, 'service', reference, ({ body }) => body.Spec.Name).id
 
 /** Created by the first request, so that an unwatched node has none of it. */
 const states = new WeakMap<ApiContext, { fanOut: FanOut; sampler: UsageSampler }>()

@@ -1,6 +1,6 @@
 // The system endpoints, which every node serves without a leader.
 import { formatRfc3339 } from '#model/formats/rfc3339.ts'
-import type { Node, NodeDescription } from '#model/docker.ts'
+import type { NodeDescription } from '#model/docker.ts'
 import type { ClusterView } from '#model/observed.ts'
 import { tasksOfNode } from '#model/task.ts'
 import type { ApiInfo, ApiVersion, MeshInfo } from '#model/responses/system.ts'
@@ -140,7 +140,7 @@ const engineCapabilities = {
 
 function renderSwarmInfo(context: ApiContext, view: ClusterView): ApiInfo['Swarm'] {
   const { deps } = context
-  const nodes = listObjects<Node>(view.catalog, 'node')
+  const nodes = listObjects(view.catalog, 'node')
   const managers = nodes.filter(({ body }) => body.Spec.Role === 'manager')
   const cluster = findCluster(view)
   return {
@@ -159,7 +159,7 @@ function renderSwarmInfo(context: ApiContext, view: ClusterView): ApiInfo['Swarm
 function descriptionOf(context: ApiContext, view: ClusterView): NodeDescription {
   const { self } = context.deps.node
   const stored = view.catalog.get('node', self)
-  if (stored !== undefined) return asStored<Node>(stored).body.Description
+  if (stored !== undefined) return asStored('node', stored).body.Description
   return view.observed.nodes.get(self)?.description ?? placeholderDescription(context)
 }
 

@@ -11,7 +11,7 @@ import type {
   ServiceSummary,
   TaskSummary,
 } from '#model/cluster/watch.ts'
-import type { JobStatus, NetworkAddress, Node, Service, Task } from '#model/docker.ts'
+import type { JobStatus, NetworkAddress } from '#model/docker.ts'
 import { visibleDesiredState, visibleSlot } from '#model/jobs/job.ts'
 import { hostOf, type NetworkView } from '#model/network.ts'
 import { nodeById, nodeView } from '#model/node.ts'
@@ -35,7 +35,7 @@ export function summarizeNode(
   view: ClusterView,
   leader: NodeId | null,
 ): NodeSummary {
-  const [node, stored] = [nodeView(object), asStored<Node>(object)]
+  const [node, stored] = [nodeView(object), asStored('node', object)]
   const { State, Message } = nodeStatus(stored, view)
   const { Engine, MeshVersion } = node.body.Description
   const record = view.observed.nodes.get(node.id)
@@ -87,7 +87,7 @@ export function* summarizeService(
     ...(Stack && { Stack }),
     Image: template.image,
     Mode: modeView(body.Spec.Mode).kind,
-    ...countServiceTasks(asStored<Service>(object), view),
+    ...countServiceTasks(asStored('service', object), view),
     ...(body.JobStatus && { Job: summarizeJob(body.JobStatus) }),
     UpToDateTasks,
     ...(updateStatus && { UpdateStatus: updateStatus }),
@@ -121,7 +121,7 @@ function summarizePort(port: PortView, { mesh }: ServiceView): PortSummary {
 export function summarizeTask(object: StoredObject, view: ClusterView): TaskSummary {
   const task = taskView(object)
   const { body, spec } = task
-  const { State, Message, Err, ContainerStatus } = taskStatus(asStored<Task>(object), view)
+  const { State, Message, Err, ContainerStatus } = taskStatus(asStored('task', object), view)
   const { nanoCpus, memoryBytes } = spec.reservations
   const [Slot, ExitCode] = [visibleSlot(body), ContainerStatus?.ExitCode]
   return {

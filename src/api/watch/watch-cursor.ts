@@ -2,6 +2,7 @@ import type { NodeId } from '#mesh/base/ids.ts'
 import type { Revision } from '#mesh/base/revision.ts'
 import type { ObjectRef } from '#mesh/catalog/types.ts'
 import type { ClusterSummary, WatchEvent } from '#model/cluster/watch.ts'
+import { rowOf } from '#model/kinds.ts'
 import { networksOf } from '#model/network.ts'
 import type { ClusterView, ObservedKey } from '#model/observed.ts'
 import { summarizeNetwork, summarizeNode, summarizeService, summarizeTask } from './summaries.ts'
@@ -111,8 +112,6 @@ export class WatchCursor {
   }
 }
 
-const watchedKinds = new Set(['node', 'service', 'network', 'task'])
-
 function candidatesOf(
   { catalog }: ClusterView,
   refs: readonly ObjectRef[],
@@ -126,11 +125,12 @@ function candidatesOf(
     hasNetworks: false,
   }
   for (const { kind, id } of refs) {
-    if (!watchedKinds.has(kind)) continue
+    const field = rowOf(kind)?.watch ?? 'unwatched'
+    if (field === 'unwatched') continue
     if (catalog.get(kind, id) === undefined) found.removed.add(id)
-    else if (kind === 'task') found.tasks.add(id)
-    else if (kind === 'service') found.services.add(id)
-    else if (kind === 'node') found.hasNodes = true
+    else if (field === 'Tasks') found.tasks.add(id)
+    else if (field === 'Services') found.services.add(id)
+    else if (field === 'Nodes') found.hasNodes = true
     else found.hasNetworks = true
   }
   for (const key of keys) {

@@ -1,11 +1,17 @@
 // The kind `acme-order`: the progress of getting a certificate for one name. The object exists from
 // the first attempt until the certificate is stored.
 import type { CatalogReader, Change, StoredObject } from '#mesh/catalog/types.ts'
-import { toJson } from '../catalog-object.ts'
+import { toJson, typedBody } from '../catalog-object.ts'
 import type { AcmeDnsSettings } from '../edge/acme-settings.ts'
 
 /** The catalog kind. */
 export const orderKind = 'acme-order'
+
+declare module '../catalog-object.ts' {
+  interface BodyByKind {
+    readonly [orderKind]: AcmeOrder
+  }
+}
 
 /** Body of a catalog object of kind `acme-order`. A worker receives only `Name` and `Challenge`. */
 export interface AcmeOrder {
@@ -62,10 +68,10 @@ export interface OrderView {
 /** The claim allows one order per name in the whole cluster. */
 const claimOf = (name: string): string => `${orderKind}/${name}`
 
-const orderView = ({ id, version, body }: StoredObject): OrderView => ({
-  id,
-  version,
-  body: body as unknown as AcmeOrder,
+const orderView = (object: StoredObject): OrderView => ({
+  id: object.id,
+  version: object.version,
+  body: typedBody(orderKind, object),
 })
 
 /** Lists all orders, the oldest first. */

@@ -1,9 +1,15 @@
 // The kind `certificate`: a key pair that the edge serves.
 import type { CatalogReader, Change, StoredObject } from '#mesh/catalog/types.ts'
-import { memoize, toJson } from '../catalog-object.ts'
+import { memoize, toJson, typedBody } from '../catalog-object.ts'
 
 /** The catalog kind. */
 export const certificateKind = 'certificate'
+
+declare module '../catalog-object.ts' {
+  interface BodyByKind {
+    readonly [certificateKind]: StoredCertificate
+  }
+}
 
 /** A certificate chain with its private key, and what was read from the leaf when it was stored. */
 export interface CertifiedKey {
@@ -37,7 +43,7 @@ export interface CertificateView {
 }
 
 const certificateView = memoize((object: StoredObject): CertificateView => {
-  return { id: object.id, body: object.body as unknown as StoredCertificate, object }
+  return { id: object.id, body: typedBody(certificateKind, object), object }
 })
 
 const rank = ({ body }: CertificateView): number => (body.Source === 'own' ? 0 : 1)

@@ -1,12 +1,19 @@
 // The keys that the leader generates for the edge. Each of the two kinds has one object, whose id
 // is the kind.
 import type { CatalogReader, Change } from '#mesh/catalog/types.ts'
-import { toJson } from '../catalog-object.ts'
+import { getBody, toJson } from '../catalog-object.ts'
 import { renewalTimeMs, type CertifiedKey } from './certificate.ts'
 
 /** The catalog kind of `EdgeKeys`. */
 export const edgeKeysKind = 'edge-keys'
 const accountKind = 'acme-account'
+
+declare module '../catalog-object.ts' {
+  interface BodyByKind {
+    readonly [edgeKeysKind]: EdgeKeys
+    readonly 'acme-account': { readonly KeyPem: string }
+  }
+}
 
 /** The keys that every node needs for TLS. */
 export interface EdgeKeys {
@@ -29,11 +36,11 @@ const ticketKeyPeriodMs = 12 * 3600 * 1000
 
 /** Returns the keys, or undefined until the edge has been enabled for the first time. */
 export const edgeKeysOf = (catalog: CatalogReader): EdgeKeys | undefined =>
-  catalog.get(edgeKeysKind, edgeKeysKind)?.body as EdgeKeys | undefined
+  getBody(catalog, edgeKeysKind, edgeKeysKind)
 
 /** Returns the private key of the cluster's ACME account. Only managers have it. */
 export const accountKeyOf = (catalog: CatalogReader): string | undefined =>
-  (catalog.get(accountKind, accountKind)?.body as { KeyPem: string } | undefined)?.KeyPem
+  getBody(catalog, accountKind, accountKind)?.KeyPem
 
 /**
  * Returns the changes that create missing keys and rotate old ones. A ticket key is distributed one

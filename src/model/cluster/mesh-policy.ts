@@ -12,14 +12,14 @@ import type { CatalogReader, Change, StoredObject } from '#mesh/catalog/types.ts
 import { formatRfc3339 } from '../formats/rfc3339.ts'
 import { memoize, toJson, typedBody } from '../catalog-object.ts'
 import type { Cluster, Node } from '../docker.ts'
+import { kindsWhere, project, projectObject } from '../kinds.ts'
 import { nodeById, nodeClaims, nodeView, sanitizeDescription, type NodeView } from '../node.ts'
-import { dataKinds } from '../secrets/data-object.ts'
 import { clusterCa, nextRotationStep, trustBundle } from './ca-rotation.ts'
 import { clusterClaims, clusterOf, withUnlockKey } from './cluster.ts'
 import { beginKeyChange, gossipKeys, isKeyExpiring, nextKeyChangeStep } from './keyring.ts'
 import { explainJoinSkew } from './node-versions.ts'
 import { nodePresetKind, presetLabelsOf } from './node-preset.ts'
-import { grantsOf, project, projectObject } from './projection.ts'
+import { grantsOf } from './projection.ts'
 
 /**
  * Interprets Docker's objects for the mesh layer, which treats catalog bodies as opaque: which
@@ -52,8 +52,7 @@ export const meshPolicy: MeshPolicy = {
   project,
   projectObject,
   grantsOf,
-  // A worker's storage key is never locked, so a copy of its disk would reveal the secrets.
-  unsavedKinds: dataKinds,
+  unsavedKinds: kindsWhere(({ worker }) => worker !== 'hidden' && !worker.isSaved),
 }
 
 /** What `swarm init` chose for a new cluster. */

@@ -1,51 +1,13 @@
+// What a worker receives of the kinds that it does not get in full. `kinds.ts` assigns the functions.
 import type { NodeId } from '#mesh/base/ids.ts'
 import type { Viewer } from '#mesh/catalog/policy.ts'
-import type { CatalogReader, ObjectKind, ObjectRef, StoredObject } from '#mesh/catalog/types.ts'
+import type { CatalogReader, ObjectRef, StoredObject } from '#mesh/catalog/types.ts'
 import { toJson, typedBody } from '../catalog-object.ts'
-import { orderKind, projectOrder } from '../certificates/acme-order.ts'
-import { certificateKind } from '../certificates/certificate.ts'
-import { edgeKeysKind } from '../certificates/edge-keys.ts'
 import { taskHostname } from '../container-template.ts'
 import { isEdgeLabel } from './edge.ts'
-import { dataKinds, type DataObject } from '../secrets/data-object.ts'
+import { dataView } from '../secrets/data-object.ts'
 import { referencesOf } from '../secrets/data-reference.ts'
 import { taskView } from '../task.ts'
-
-type Reducer = (object: StoredObject, viewer: Viewer) => StoredObject | undefined
-
-const inFull: Reducer = (object) => object
-
-/** This is an allow-list, so a new field or kind stays hidden until it is added here. */
-const reducers: ReadonlyMap<ObjectKind, Reducer> = new Map<ObjectKind, Reducer>([
-  ['cluster', reduceCluster],
-  ['node', reduceNode],
-  ['edge', reduceEdge],
-  ['network', inFull],
-  ['service', reduceService],
-  ['task', reduceTask],
-  ...dataKinds.map((kind) => [kind, reduceData] as const),
-  [certificateKind, inFull],
-  [edgeKeysKind, inFull],
-  [orderKind, projectOrder],
-])
-
-/**
- * Returns the part of the catalog that a worker may see: its own node and tasks in full, and of
- * other objects only what routing and display need.
- */
-export function project(catalog: CatalogReader, worker: NodeId): StoredObject[] {
-  const grants = catalog.list('task').flatMap((task) => grantsOf(task, worker))
-  const granted = new Set(grants.map(({ kind, id }) => catalog.get(kind, id)))
-  return [...reducers.keys()]
-    .flatMap((kind) => catalog.list(kind))
-    .flatMap(
-      (object) => projectObject(object, { catalog, worker, isGranted: granted.has(object) }) ?? [],
-    )
-}
-
-/** Returns one object of a worker's projection, or undefined if the worker may not see it. */
-export const projectObject = (object: StoredObject, viewer: Viewer): StoredObject | undefined =>
-  reducers.get(object.kind)?.(object, viewer)
 
 /** A worker holds a secret or config only while it runs, or is about to run, a task with it. */
 export function grantsOf(object: StoredObject, worker: NodeId): readonly ObjectRef[] {
@@ -54,13 +16,15 @@ export function grantsOf(object: StoredObject, worker: NodeId): readonly ObjectR
   return isRunnable && !hasEnded ? referencesOf(spec.settings) : []
 }
 
-function reduceData(object: StoredObject, { isGranted }: Viewer): StoredObject | undefined {
+/** Only while a task grants it; see `grantsOf`. */
+export function reduceData(object: StoredObject, { isGranted }: Viewer): StoredObject | undefined {
   if (!isGranted) return undefined
-  const { Name, Data, Templating } = (object.body as unknown as DataObject).Spec
+  const { Name, Data, Templating } = dataView(object).body.Spec
   return withBody(object, { Spec: { Name, Data, Templating } })
 }
 
-function reduceCluster(object: StoredObject): StoredObject {
+/** Omits the CA key, the join secrets and the unlock key. */
+export function reduceCluster(object: StoredObject): StoredObject {
   const cluster = typedBody('cluster', object)
   const { CreatedAt, CaCertificatePem, CaIntermediatePem, CaRotation } = cluster
   const { GossipKeys } = cluster.Secrets
@@ -74,12 +38,13 @@ function reduceCluster(object: StoredObject): StoredObject {
 }
 
 /** Only the leader speaks ACME. */
-function reduceEdge(object: StoredObject): StoredObject {
+export function reduceEdge(object: StoredObject): StoredObject {
   const { Acme: _, ...settings } = typedBody('edge', object)
   return withBody(object, settings)
 }
 
-function reduceNode(object: StoredObject, { worker }: Viewer): StoredObject {
+/** Of another node, only its name, state and addresses. */
+export function reduceNode(object: StoredObject, { worker }: Viewer): StoredObject {
   if (object.id === worker) return object
   const { Spec, Description, Status, ManagerStatus, Mesh } = typedBody('node', object)
   const { Hostname, Platform, Runtime } = Description
@@ -92,7 +57,8 @@ function reduceNode(object: StoredObject, { worker }: Viewer): StoredObject {
   })
 }
 
-function reduceService(object: StoredObject): StoredObject {
+/** Only what routing and DNS need. */
+export function reduceService(object: StoredObject): StoredObject {
   const { Spec, Endpoint, SpecVersion } = typedBody('service', object)
   const labels = Object.entries(Spec.Labels ?? {}).filter(
     ([name]) => name.startsWith('mesh.') || isEdgeLabel(name),
@@ -116,7 +82,10 @@ function reduceService(object: StoredObject): StoredObject {
 }
 
 /** An unassigned task is omitted, because no connection can be routed to it. */
-function reduceTask(object: StoredObject, { worker, catalog }: Viewer): StoredObject | undefined {
+export function reduceTask(
+  object: StoredObject,
+  { worker, catalog }: Viewer,
+): StoredObject | undefined {
   const task = typedBody('task', object)
   if (task.NodeID === undefined) return undefined
   if (task.NodeID === worker) return object

@@ -1,5 +1,13 @@
 // Users of the API: remote clients with a certificate and a role. Workers never receive them.
 import type { CatalogReader, StoredObject } from '#mesh/catalog/types.ts'
+import { getBody, typedBody } from '../catalog-object.ts'
+
+declare module '../catalog-object.ts' {
+  interface BodyByKind {
+    readonly user: User
+    readonly 'user-ca': UserCa
+  }
+}
 
 /** In ascending order. Each role may do all that the ones before it may. */
 export const userRoles = ['reader', 'deployer', 'admin'] as const
@@ -31,11 +39,11 @@ export interface UserCa {
 export const userCaRef = { kind: 'user-ca', id: 'default' } as const
 
 /** Returns the body of a `user` object. */
-export const userBody = (object: StoredObject): User => object.body as unknown as User
+export const userBody = (object: StoredObject): User => typedBody('user', object)
 
 /** Returns the CA of users. It is undefined without users, and on a worker. */
 export const userCaOf = (catalog: CatalogReader): UserCa | undefined =>
-  catalog.get(userCaRef.kind, userCaRef.id)?.body as UserCa | undefined
+  getBody(catalog, userCaRef.kind, userCaRef.id)
 
 /** One request in the audit log of a node. */
 export interface AuditEntry {

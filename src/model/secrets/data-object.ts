@@ -1,7 +1,15 @@
 // The kinds `secret` and `config`. Both are data objects: named, immutable data that tasks receive
 // as files. A catalog object is one version; the versions of a name share one `data-name` object.
 import type { CatalogReader, Change, StoredObject } from '#mesh/catalog/types.ts'
-import { memoize, nameClaim } from '../catalog-object.ts'
+import { memoize, nameClaim, typedBody } from '../catalog-object.ts'
+
+declare module '../catalog-object.ts' {
+  interface BodyByKind {
+    readonly secret: DataObject
+    readonly config: DataObject
+    readonly [dataNameKind]: Record<string, never>
+  }
+}
 
 /** The catalog kinds of data objects. */
 export const dataKinds = ['secret', 'config'] as const
@@ -52,9 +60,11 @@ export const maxDataBytes: Readonly<Record<DataKind, number>> = {
  */
 export const dataNameKind = 'data-name'
 
-const dataView = memoize((object: StoredObject): DataView => {
-  const body = object.body as unknown as DataObject
-  return { kind: object.kind as DataKind, id: object.id, name: body.Spec.Name, body, object }
+/** @throws InvariantError if the object is neither a secret nor a config. */
+export const dataView: (object: StoredObject) => DataView = memoize((object) => {
+  const kind = object.kind === 'secret' ? 'secret' : 'config'
+  const body = typedBody(kind, object)
+  return { kind, id: object.id, name: body.Spec.Name, body, object }
 })
 
 /** Looks up a version, current or not, by its full id. */

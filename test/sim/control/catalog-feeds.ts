@@ -2,7 +2,7 @@ import type { Clock } from '#mesh/base/clock.ts'
 import type { NodeId } from '#mesh/base/ids.ts'
 import type { Random } from '#mesh/base/random.ts'
 import type { CatalogDelta } from '#mesh/catalog/types.ts'
-import { project } from '#model/cluster/projection.ts'
+import { project } from '#model/kinds.ts'
 import type { CommittedLog } from './committed-log.ts'
 import type { Connectivity } from './connectivity.ts'
 

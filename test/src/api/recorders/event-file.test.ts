@@ -94,8 +94,9 @@ test('the log keeps the latest 10,000 events, by their sequence numbers', () => 
   const deps = { node: mesh, view: mesh.view, watchView: () => () => {}, clock: systemClock }
   using log = new EventLog([], { ...deps, store: { append() {} } })
   const ids = Array.from({ length: 10_005 }, (_, at) => `net${at}`)
+  const body = { Spec: { Name: 'front' } }
   mesh.apply(
-    ids.map((id) => ({ kind: 'create', object: { kind: 'network', id, claims: [], body: {} } })),
+    ids.map((id) => ({ kind: 'create', object: { kind: 'network', id, claims: [], body } })),
   )
   assert.deepEqual([log.first, log.next], [5, 10_005])
   assert.deepEqual(

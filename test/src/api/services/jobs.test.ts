@@ -5,7 +5,7 @@ import { countServiceTasks } from '#api/server/render.ts'
 import { renderService, renderTask } from '#api/services/render-service.ts'
 import type { ApiService, ApiTask } from '#model/responses/objects.ts'
 import { templateContext } from '#model/container-template.ts'
-import type { Service, ServiceSpec, Task, TaskState } from '#model/docker.ts'
+import type { ServiceSpec, TaskState } from '#model/docker.ts'
 import { startApi, type ApiServer } from '#test/support/api-server.ts'
 import { FakeCluster } from '#test/support/fakes/fake-cluster.ts'
 
@@ -89,12 +89,12 @@ function runAndRender(spec: Partial<ServiceSpec>, ...outcomes: TaskState[]) {
   }
   const { view, catalog } = cluster
   const [service] = catalog.list('service').map((object) => {
-    const stored = asStored<Service>(object)
+    const stored = asStored('service', object)
     return renderService(stored, countServiceTasks(stored, view), view) as ApiService
   })
   const tasks = catalog
     .list('task')
-    .map((object) => renderTask(asStored<Task>(object), view) as ApiTask)
+    .map((object) => renderTask(asStored('task', object), view) as ApiTask)
   return { cluster, service, tasks }
 }
 

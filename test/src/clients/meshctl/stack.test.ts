@@ -21,7 +21,7 @@ const deploy = (
   meshctl(server.socketPath, ['stack', 'deploy', '-c', '-', ...flags, 's'], { input, ...options })
 
 const servicesOf = (server: ApiServer): Service[] =>
-  listObjects<Service>(server.mesh.view().catalog, 'service').map(({ body }) => body)
+  listObjects(server.mesh.view().catalog, 'service').map(({ body }) => body)
 
 test('stack deploy prints the plan, the progress and the URLs', async () => {
   await using server = await startApi()

@@ -12,7 +12,7 @@ import {
   nextRotationStep,
 } from '#model/cluster/ca-rotation.ts'
 import type { Cluster } from '#model/docker.ts'
-import { project } from '#model/cluster/projection.ts'
+import { project } from '#model/kinds.ts'
 
 const nodes = ['a', 'b', 'c'].map((name) => nodeId(name))
 

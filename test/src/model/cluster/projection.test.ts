@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { typedBody } from '#model/catalog-object.ts'
-import { project } from '#model/cluster/projection.ts'
+import { project } from '#model/kinds.ts'
 import { FakeCluster, idOf } from '#test/support/fakes/fake-cluster.ts'
 
 test("sends registry credentials only to the nodes that run the service's tasks", () => {

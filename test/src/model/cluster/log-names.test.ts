@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { LogNames } from '#model/log-names.ts'
-import { project } from '#model/cluster/projection.ts'
+import { LogNames } from '#model/cluster/log-names.ts'
+import { project } from '#model/kinds.ts'
 import { FakeCluster, idOf } from '#test/support/fakes/fake-cluster.ts'
 
 test('a worker knows the names of nodes, services and tasks, also after their removal', () => {

@@ -1,5 +1,5 @@
 import type { CatalogDelta, StoredObject } from '#mesh/catalog/types.ts'
-import { typedBody } from './catalog-object.ts'
+import { typedBody } from '../catalog-object.ts'
 
 /** Names of removed objects are kept for the lines that are logged while they are cleaned up. */
 const maxRemoved = 1024

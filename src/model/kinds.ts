@@ -1,0 +1,128 @@
+// The kinds of the catalog, and what each part of meshd does with them. `BodyByKind` has the types of
+// their bodies. An object of a kind without a row never leaves the managers' catalog.
+import type { NodeId } from '#mesh/base/ids.ts'
+import type { Viewer } from '#mesh/catalog/policy.ts'
+import type { CatalogReader, ObjectKind, StoredObject } from '#mesh/catalog/types.ts'
+import type { CatalogKind } from './catalog-object.ts'
+import { projectOrder } from './certificates/acme-order.ts'
+import {
+  dataEvent,
+  networkEvent,
+  nodeEvent,
+  serviceEvent,
+  taskEvent,
+  type EventAttributes,
+} from './cluster/event-attributes.ts'
+import {
+  grantsOf,
+  reduceCluster,
+  reduceData,
+  reduceEdge,
+  reduceNode,
+  reduceService,
+  reduceTask,
+} from './cluster/projection.ts'
+
+/** Returns what a worker may see of an object, or undefined for nothing. */
+type Reducer = (object: StoredObject, viewer: Viewer) => StoredObject | undefined
+
+/** The decisions about one kind. None has a default. */
+export interface KindRow {
+  /** What workers receive, and whether they write it to their disks. */
+  readonly worker: 'hidden' | { readonly reduce: Reducer; readonly isSaved: boolean }
+  /**
+   * `restored`: a restore creates, updates and deletes these objects. `recorded`: they are in a
+   * snapshot, but a restore takes at most the settings that `restoreSettings` names.
+   */
+  readonly snapshot: 'omitted' | 'recorded' | 'restored'
+  /** What `GET /events` reports. */
+  readonly events: 'no-events' | ((object: StoredObject) => EventAttributes)
+  /** The list of `GET /mesh/watch` that shows these objects. */
+  readonly watch: 'unwatched' | 'Nodes' | 'Services' | 'Networks' | 'Tasks'
+  /** Whether a debug bundle has these objects. `redactObject` withholds unknown fields. */
+  readonly debug: 'private' | 'bundled'
+  /** `internal`: bookkeeping that the audit log and the counts of a restore leave out. */
+  readonly audit: 'internal' | 'audited'
+}
+
+type Columns = readonly [
+  KindRow['worker'],
+  KindRow['snapshot'],
+  KindRow['events'],
+  KindRow['watch'],
+  KindRow['debug'],
+  KindRow['audit'],
+]
+
+const inFull: Reducer = (object) => object
+const saved = (reduce: Reducer): KindRow['worker'] => ({ reduce, isSaved: true })
+/** A worker's storage key is never locked, so a copy of its disk would reveal a saved secret. */
+const unsaved = (reduce: Reducer): KindRow['worker'] => ({ reduce, isSaved: false })
+
+/**
+ * In the order in which a snapshot is restored. Services precede secrets, whose earlier versions
+ * would otherwise be collected as unused. The orchestrator recreates the tasks.
+ */
+const table: Readonly<Record<CatalogKind, Columns>> = {
+  cluster: [saved(reduceCluster), 'recorded', 'no-events', 'unwatched', 'bundled', 'audited'],
+  node: [saved(reduceNode), 'recorded', nodeEvent, 'Nodes', 'bundled', 'audited'],
+  certificate: [saved(inFull), 'restored', 'no-events', 'unwatched', 'bundled', 'audited'],
+  edge: [saved(reduceEdge), 'restored', 'no-events', 'unwatched', 'bundled', 'audited'],
+  service: [saved(reduceService), 'restored', serviceEvent, 'Services', 'bundled', 'audited'],
+  task: [saved(reduceTask), 'omitted', taskEvent, 'Tasks', 'bundled', 'audited'],
+  network: [saved(inFull), 'restored', networkEvent, 'Networks', 'bundled', 'audited'],
+  'data-name': ['hidden', 'restored', 'no-events', 'unwatched', 'private', 'internal'],
+  secret: [unsaved(reduceData), 'restored', dataEvent, 'unwatched', 'bundled', 'audited'],
+  config: [unsaved(reduceData), 'restored', dataEvent, 'unwatched', 'bundled', 'audited'],
+  'edge-keys': [saved(inFull), 'omitted', 'no-events', 'unwatched', 'private', 'audited'],
+  'acme-order': [saved(projectOrder), 'omitted', 'no-events', 'unwatched', 'private', 'audited'],
+  'acme-account': ['hidden', 'omitted', 'no-events', 'unwatched', 'private', 'audited'],
+  'node-preset': ['hidden', 'omitted', 'no-events', 'unwatched', 'private', 'audited'],
+  user: ['hidden', 'omitted', 'no-events', 'unwatched', 'private', 'audited'],
+  'user-ca': ['hidden', 'omitted', 'no-events', 'unwatched', 'private', 'internal'],
+  fence: ['hidden', 'omitted', 'no-events', 'unwatched', 'private', 'internal'],
+}
+
+const rows = new Map<ObjectKind, KindRow>()
+for (const [kind, [worker, snapshot, events, watch, debug, audit]] of Object.entries(table)) {
+  rows.set(kind, { worker, snapshot, events, watch, debug, audit })
+}
+
+/** Returns undefined for a kind that this version does not know. */
+export const rowOf = (kind: ObjectKind): KindRow | undefined => rows.get(kind)
+
+/** Lists the kinds whose row matches, in the order of the table. */
+export const kindsWhere = (matches: (row: KindRow) => boolean): readonly ObjectKind[] =>
+  [...rows].filter(([, row]) => matches(row)).map(([kind]) => kind)
+
+/** Whether no command shows the objects of this kind. */
+export const isInternalKind = (kind: ObjectKind): boolean => rowOf(kind)?.audit === 'internal'
+
+/** The kinds that `GET /events` reports. */
+export const eventKinds: readonly ObjectKind[] = kindsWhere(({ events }) => events !== 'no-events')
+
+/** Returns undefined if the object's kind has no events. */
+export function eventAttributesOf(object: StoredObject): EventAttributes | undefined {
+  const events = rowOf(object.kind)?.events ?? 'no-events'
+  return events === 'no-events' ? undefined : events(object)
+}
+
+/** Returns one object of a worker's projection, or undefined if the worker may not see it. */
+export function projectObject(object: StoredObject, viewer: Viewer): StoredObject | undefined {
+  const worker = rowOf(object.kind)?.worker ?? 'hidden'
+  return worker === 'hidden' ? undefined : worker.reduce(object, viewer)
+}
+
+/**
+ * Returns the part of the catalog that a worker may see: its own node and tasks in full, and of
+ * other objects only what routing and display need.
+ */
+export function project(catalog: CatalogReader, worker: NodeId): StoredObject[] {
+  const grants = catalog.list('task').flatMap((task) => grantsOf(task, worker))
+  const granted = new Set(grants.map(({ kind, id }) => catalog.get(kind, id)))
+  return [...rows.keys()]
+    .flatMap((kind) => catalog.list(kind))
+    .flatMap(
+      (object) => projectObject(object, { catalog, worker, isGranted: granted.has(object) }) ?? [],
+    )
+}
