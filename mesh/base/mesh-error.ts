@@ -1,16 +1,75 @@
 /**
+ * The second halves of the fault codes, by area. These are the mesh's own. A program that uses the
+ * mesh adds its areas with `declare module`.
+ */
+export interface FaultAreas {
+  readonly ca: 'unavailable'
+  readonly catalog: 'claim-taken' | 'exists' | 'not-found' | 'version-conflict'
+  readonly control: 'bad-message' | 'unreachable'
+  readonly discovery: 'bad-answer' | 'bad-question'
+  readonly join:
+    | 'bad-reply'
+    | 'clocks-differ'
+    | 'data-path-port'
+    | 'member-elsewhere'
+    | 'not-now'
+    | 'other-cluster'
+    | 'refused'
+    | 'server-not-trusted'
+    | 'token-malformed'
+    | 'unreachable'
+  readonly membership: 'bad-answer' | 'bad-question' | 'identity-in-use' | 'meta-too-long'
+  readonly raft:
+    | 'invalid-transaction'
+    | 'malformed'
+    | 'no-leader'
+    | 'not-a-manager'
+    | 'not-leader'
+    | 'outcome-unknown'
+    | 'overloaded'
+    | 'stopped'
+    | 'too-large'
+    | 'unknown-entry'
+    | 'unknown-snapshot'
+  readonly recovery: 'no-state' | 'not-a-manager' | 'refused' | 'too-often'
+  readonly renewal: 'not-trusted'
+  readonly storage:
+    | 'corrupt'
+    | 'full'
+    | 'io'
+    | 'key-missing'
+    | 'locked'
+    | 'newer-format'
+    | 'sync-failed'
+    | 'wrong-key'
+  readonly transport:
+    | 'bad-address'
+    | 'cannot-listen'
+    | 'failed'
+    | 'not-served'
+    | 'timeout'
+    | 'unreachable'
+}
+
+/** `area/what`, such as `raft/no-leader`. */
+export type FaultCode = {
+  [Area in keyof FaultAreas]: `${Area}/${FaultAreas[Area]}`
+}[keyof FaultAreas]
+
+/**
  * An expected failure of the environment (disk, network, engine, operator input), as data. The code
  * is stable API. The other fields are the details that an operator needs. The API server, `meshd`
  * and `meshctl` turn faults into messages, HTTP statuses and exit codes.
  */
 export interface Fault {
-  /** `area/what`, such as `raft/no-leader`. */
-  readonly code: string
+  readonly code: FaultCode
   readonly [fact: string]: unknown
 }
 
 /** The exception that carries a `Fault`. Its message is the code, followed by the details. */
 export class MeshError<F extends Fault = Fault> extends Error {
+  /** Without this, `instanceof` narrows to `MeshError<any>`, whose code is not checked. */
+  declare static [Symbol.hasInstance]: (value: unknown) => value is MeshError
   override readonly name = 'MeshError'
   readonly fault: F
 
@@ -21,7 +80,7 @@ export class MeshError<F extends Fault = Fault> extends Error {
 }
 
 /** Whether `error` is a `MeshError` with the given code. */
-export function isFault<Code extends string>(
+export function isFault<Code extends FaultCode>(
   error: unknown,
   code: Code,
 ): error is MeshError<Fault & { code: Code }> {

@@ -4,7 +4,7 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { nodeId } from '#mesh/base/ids.ts'
 import type { Json } from '#mesh/base/json.ts'
-import { isFault } from '#mesh/base/mesh-error.ts'
+import { isFault, type FaultCode } from '#mesh/base/mesh-error.ts'
 import { decodeJson, encodeJson, isRefused } from '#mesh/wire/frames.ts'
 import { defaultIngressOptions } from '#model/labels/ingress-options.ts'
 import type { ContainerRecord, NodeRecord, TaskRecord } from '#model/observed.ts'
@@ -36,7 +36,7 @@ import { chunked, fuzzTest, type FuzzTarget } from '../support/fuzz.ts'
 import { copyingDecoder, type CopiedFrame } from '../support/io/tunnel-frames.ts'
 
 /** Runs a decoder. Returns null if it throws the fault `code`; any other error fails the test. */
-function decodeOrNull<T>(code: string, decode: () => T): T | null {
+function decodeOrNull<T>(code: FaultCode, decode: () => T): T | null {
   try {
     return decode()
   } catch (error) {

@@ -123,7 +123,7 @@ export class ReadBarrier {
 
   #expire(waiter: Waiter): void {
     const { unreachable, stallError } = this.#deps
-    const noLeader = { code: 'raft/no-leader', unreachable: unreachable() }
+    const noLeader = { code: 'raft/no-leader', unreachable: unreachable() } as const
     this.#fail(waiter, stallError() ?? new MeshError(noLeader))
   }
 

@@ -5,7 +5,7 @@
 import type { Clock } from '../../base/clock.ts'
 import type { NodeId } from '../../base/ids.ts'
 import type { Log } from '../../base/log.ts'
-import { errorMessage, MeshError } from '../../base/mesh-error.ts'
+import { errorMessage, MeshError, type FaultCode } from '../../base/mesh-error.ts'
 import type { FrameStream, RequestHandler } from '../transport.ts'
 
 const idBytes = 4
@@ -78,7 +78,7 @@ export class RequestClient {
     this.#pending.clear()
   }
 
-  #fault(code: string, reason: string): MeshError {
+  #fault(code: FaultCode, reason: string): MeshError {
     return new MeshError({ code, node: this.#peer, protocol: this.#protocol, reason })
   }
 }

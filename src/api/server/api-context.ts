@@ -58,7 +58,7 @@ export class ApiContext {
    */
   async linearizableView(): Promise<ClusterView> {
     this.requireManager()
-    const timeoutFault = { code: 'raft/no-leader', unreachable: [] }
+    const timeoutFault: Fault = { code: 'raft/no-leader', unreachable: [] }
     await this.#awaitConsensus(this.deps.node.barrier(), timeoutFault)
     return this.deps.view()
   }

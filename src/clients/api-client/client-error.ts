@@ -1,3 +1,5 @@
+import type { ErrorResponse } from '#model/responses/system.ts'
+
 /** Why an API call failed. */
 export type ClientFault =
   /** The connection failed, or the server is not a meshd. `hint` replaces the usual advice. */
@@ -11,7 +13,7 @@ export type ClientFault =
   | {
       readonly kind: 'refused'
       readonly status: number
-      readonly code: string
+      readonly code: ErrorResponse['code']
       readonly what: string
       readonly why: string
       readonly hint: string

@@ -1,6 +1,6 @@
 // Turns the errors that keep a node from running into three lines for the operator: error, why, try.
 
-import { errorMessage, MeshError, type Fault } from '#mesh/base/mesh-error.ts'
+import { errorMessage, MeshError, type Fault, type FaultCode } from '#mesh/base/mesh-error.ts'
 import { ApiError } from '#api/server/api-error.ts'
 import { explainBindError } from '#platform/io/bind-error.ts'
 
@@ -17,8 +17,7 @@ type FieldReader = (name: string, fallback?: string) => string
 
 const printToken = 'run `meshctl swarm join-token worker` (or manager) on a manager'
 
-/** By fault code. */
-const explanations: Readonly<Record<string, (field: FieldReader) => Explanation>> = {
+const explanations: { readonly [Code in FaultCode]?: (field: FieldReader) => Explanation } = {
   'ca/unavailable': (field) => ({
     error: 'cannot get a node certificate',
     why: field('reason'),
@@ -208,7 +207,12 @@ export function explainFault(cause: unknown): string {
 }
 
 /** Faults that the request itself causes. The others may pass, and get status 503. */
-const requestFaults = /^config\/|^join\/(?:refused|other-cluster|token-malformed)$/
+const requestFaults: readonly FaultCode[] = [
+  'config/invalid',
+  'join/refused',
+  'join/other-cluster',
+  'join/token-malformed',
+]
 
 /** Converts a fault with a known code to an API error. Any other error is returned as it is. */
 export function explainToClient(cause: unknown): unknown {
@@ -217,7 +221,7 @@ export function explainToClient(cause: unknown): unknown {
   const { code } = cause.fault
   const { error: what, why, remedy } = explanation
   const hint = code === 'config/invalid' ? undefined : remedy
-  return new ApiError({ status: requestFaults.test(code) ? 400 : 503, code, what, why, hint })
+  return new ApiError({ status: requestFaults.includes(code) ? 400 : 503, code, what, why, hint })
 }
 
 function explanationOf(cause: unknown): Explanation | null {

@@ -1,22 +1,8 @@
-import { errorMessage, MeshError, type Fault } from '#mesh/base/mesh-error.ts'
+import { errorMessage, MeshError, type Fault, type FaultCode } from '#mesh/base/mesh-error.ts'
 
 /** Why a `ContainerEngine` call failed. The code decides whether the agent retries the call. */
 export interface EngineFault extends Fault {
-  readonly code:
-    /** The request got no response: the engine is down, or blocked on this one container. */
-    | 'engine/unreachable'
-    | 'engine/no-such-container'
-    | 'engine/no-such-command'
-    | 'engine/no-free-port'
-    /** The image is not on the node, and the registry refused the pull. */
-    | 'engine/image-missing'
-    /** The image is not on the node, and the registry did not respond. A retry may succeed. */
-    | 'engine/registry-silent'
-    /** A secret or config is not in this node's catalog. A retry may succeed. */
-    | 'engine/data-missing'
-    | 'engine/start-failed'
-    /** The engine responded with an error. */
-    | 'engine/refused'
+  readonly code: Extract<FaultCode, `engine/${string}`>
   /** Text for the operator. It becomes the error in the task status. */
   readonly reason: string
 }
@@ -45,7 +31,7 @@ export const isUnreachable = (error: unknown): boolean =>
 /** Whether the same call may succeed later without any change by the operator. */
 export const isRetryable = (error: unknown): boolean =>
   isEngineFault(error) &&
-  ['engine/registry-silent', 'engine/data-missing'].includes(error.fault.code)
+  (error.fault.code === 'engine/registry-silent' || error.fault.code === 'engine/data-missing')
 
 /** Returns the text that the operator sees for a failed call. */
 export function failureReason(error: unknown): string {

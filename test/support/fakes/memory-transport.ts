@@ -1,5 +1,5 @@
 import type { NodeId } from '#mesh/base/ids.ts'
-import { MeshError } from '#mesh/base/mesh-error.ts'
+import { MeshError, type FaultCode } from '#mesh/base/mesh-error.ts'
 import type {
   ConnectionEvent,
   DialTarget,
@@ -97,7 +97,7 @@ export class MemoryTransport implements ClusterTransport {
 
   request(to: NodeId, protocol: string, frame: Uint8Array, timeoutMs: number): Promise<Uint8Array> {
     const { promise, resolve, reject } = Promise.withResolvers<Uint8Array>()
-    const fail = (code: string): void => reject(new MeshError({ code, node: to, protocol }))
+    const fail = (code: FaultCode): void => reject(new MeshError({ code, node: to, protocol }))
     const isSent = this.#transfer(to, frame, (peer, copy) => {
       const handler = peer.#handlers.get(protocol)
       if (handler === undefined) return fail('transport/unreachable')

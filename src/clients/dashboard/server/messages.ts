@@ -51,7 +51,7 @@ export function sendFailure(res: ServerResponse, error: unknown): void {
   sendValue(res, status, { message, code, what, why, hint } satisfies ErrorResponse)
 }
 
-function describe(error: unknown) {
+function describe(error: unknown): Omit<ErrorResponse, 'message'> & { readonly status: number } {
   if (!(error instanceof ClientError)) {
     const why = error instanceof Error ? error.message : String(error)
     return { status: 500, code: 'dashboard/internal', what: 'the request failed', why, hint: '' }

@@ -90,7 +90,10 @@ function fromFault(fault: ClientFault): CommandError {
   return new CommandError(exitCodeOf(status, code), { what, why, hint })
 }
 
-function exitCodeOf(status: number, code: string): ExitCode {
+function exitCodeOf(
+  status: number,
+  code: Extract<ClientFault, { kind: 'refused' }>['code'],
+): ExitCode {
   if (status === 404) return exitCodes.notFound
   if (status === 409 || code === 'api/out-of-sequence') return exitCodes.conflict
   return status === 503 ? exitCodes.unreachable : exitCodes.error

@@ -4,8 +4,13 @@ import { MeshError } from '#mesh/base/mesh-error.ts'
 import { explainFault } from '#meshd/lifecycle/explain-fault.ts'
 
 test("gives a failed bind of the daemon's own ports the remedy for its errno", () => {
-  const control = { code: 'transport/cannot-listen', host: '10.0.0.1', port: 80, protocol: 'tcp' }
-  const metrics = { code: 'daemon/port-taken', address: '10.0.0.1:80', purpose: 'metrics' }
+  const control = {
+    code: 'transport/cannot-listen',
+    host: '10.0.0.1',
+    port: 80,
+    protocol: 'tcp',
+  } as const
+  const metrics = { code: 'daemon/port-taken', address: '10.0.0.1:80', purpose: 'metrics' } as const
   for (const [fault, errno, hint] of [
     [control, 'EACCES', /try: .*CAP_NET_BIND_SERVICE/],
     [metrics, 'EACCES', /try: .*CAP_NET_BIND_SERVICE/],
@@ -18,8 +23,11 @@ test("gives a failed bind of the daemon's own ports the remedy for its errno", (
 })
 
 test('explains an unreadable Raft log with its path and a remedy', () => {
-  const remedies = { 'storage/wrong-key': /storage\.key/, 'storage/newer-format': /version/ }
-  for (const [code, remedy] of Object.entries(remedies)) {
+  const remedies = [
+    ['storage/wrong-key', /storage\.key/],
+    ['storage/newer-format', /version/],
+  ] as const
+  for (const [code, remedy] of remedies) {
     const [what, why, hint] = explainFault(new MeshError({ code, path: 'raft/wal/7' })).split('\n')
     assert.match(what ?? '', /^error: .* log/)
     assert.match(why ?? '', /^ {2}why: raft\/wal\/7 /)
@@ -29,6 +37,6 @@ test('explains an unreadable Raft log with its path and a remedy', () => {
 })
 
 test('gives a remedy for a damaged file whose fault names none', () => {
-  const fault = { code: 'storage/corrupt', path: 'catalog', what: 'not an encrypted file' }
+  const fault = { code: 'storage/corrupt', path: 'catalog', what: 'not an encrypted file' } as const
   assert.match(explainFault(new MeshError(fault)), /try: restore the file/)
 })

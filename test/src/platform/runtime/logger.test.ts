@@ -21,7 +21,7 @@ test('secret fields are redacted at any depth and in any spelling', (t) => {
     privateKey SigningCAKey RegistryAuth x-registry-auth Authorization Env`.split(/\s+/)
   for (const name of names) {
     const secret = { [name]: 'hunter2' }
-    const cause = new MeshError({ code: 'test/inner', detail: { deep: secret } })
+    const cause = new MeshError({ code: 'storage/io', detail: { deep: secret } })
     const error = Object.assign(new Error('failed'), { fault: cause.fault })
     for (const fields of [secret, { a: { b: { c: [secret] } } }, { err: error }, { error }]) {
       const line = captureLine(t, fields)

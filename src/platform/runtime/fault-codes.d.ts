@@ -1,0 +1,55 @@
+// The fault codes of `src/`. The compiler merges them with those of the mesh; no file imports this one.
+import '#mesh/base/mesh-error.ts'
+
+declare module '#mesh/base/mesh-error.ts' {
+  interface FaultAreas {
+    readonly acme: 'failed'
+    /** Only in error responses. */
+    readonly api:
+      | 'bad-request'
+      | 'bug'
+      | 'conflict'
+      | 'forbidden'
+      | 'host-commands-denied'
+      | 'is-manager'
+      | 'method-not-allowed'
+      | 'no-effect-yet'
+      | 'no-registry'
+      | 'not-a-manager'
+      | 'not-admitted'
+      | 'not-found'
+      | 'out-of-sequence'
+      | 'task-failed'
+      | 'task-not-running'
+      | 'too-large'
+      | 'unavailable'
+    readonly config: 'invalid'
+    readonly daemon:
+      | 'data-dir-in-use'
+      | 'data-dir-unusable'
+      | 'engine-in-swarm'
+      | 'engine-missing'
+      | 'port-taken'
+      | 'removed'
+      | 'version-skew'
+    readonly dev: 'not-started'
+    readonly engine:
+      /** The request got no response: the engine is down, or blocked on this one container. */
+      | 'unreachable'
+      | 'no-such-container'
+      | 'no-such-command'
+      | 'no-free-port'
+      /** The image is not on the node, and the registry refused the pull. */
+      | 'image-missing'
+      /** The image is not on the node, and the registry did not respond. A retry may succeed. */
+      | 'registry-silent'
+      /** A secret or config is not in this node's catalog. A retry may succeed. */
+      | 'data-missing'
+      | 'start-failed'
+      /** The engine responded with an error. */
+      | 'refused'
+    readonly ingress: 'already-running' | 'invalid-trust' | 'not-started'
+    readonly 'proxy-protocol': 'malformed'
+    readonly tunnel: 'malformed'
+  }
+}
