@@ -3,7 +3,7 @@ import type { NodeView } from '#model/node.ts'
 import type { ServiceView } from '#model/service.ts'
 import type { TaskView } from '#model/task.ts'
 import { explain, type Explanation, type NodeRejection } from '../scheduler/explain.ts'
-import type { TaskRequirements } from '../scheduler/filters.ts'
+import { notActive, type TaskRequirements } from '../scheduler/filters.ts'
 import { checkStaticFilters, type Scheduler } from '../scheduler/scheduler.ts'
 import type { ChangeSet } from './change-set.ts'
 import { buildSlot, reconcileSlot, type CreateTask, type Slot } from './slot.ts'
@@ -111,7 +111,7 @@ export function explainNoEligibleNode(
 
 /** Returns why a node must not run this service, or null if it should. */
 export function checkEligibility(node: NodeView, service: ServiceView): NodeRejection | null {
-  if (node.availability === 'drain') return { filter: 'availability', reason: 'drained' }
+  if (node.availability === 'drain') return { filter: 'availability', ...notActive('drained') }
   return checkStaticFilters(node, requirementsOf(service))
 }
 

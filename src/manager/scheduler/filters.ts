@@ -8,7 +8,7 @@ import { findUnsupportedSetting } from '#model/process-runtime.ts'
 import { referencesOf } from '#model/secrets/data-reference.ts'
 import type { Platform, TaskSpecView } from '#model/task-spec.ts'
 import type { TaskView } from '#model/task.ts'
-import { findUnsatisfied, normalizeArchitecture } from './constraint.ts'
+import { findUnsatisfied, normalizeArchitecture, parseConstraint } from './constraint.ts'
 import { claimGenericResources, type GenericClaim } from './generic-resources.ts'
 import type { NodeInfo } from './node-info.ts'
 
@@ -49,6 +49,17 @@ export interface TaskRequirements {
   readonly replaces?: TaskView | undefined
 }
 
+/** Why a filter rejects a node. */
+export interface FilterRejection {
+  /** It names no node, so that equal reasons can be grouped. */
+  readonly reason: string
+  /** What the operator can try. */
+  readonly hint: string
+}
+
+/** Null if the node passes. */
+type CheckResult = FilterRejection | null
+
 /** One check of the pipeline. */
 export interface Filter {
   readonly name: FilterName
@@ -56,10 +67,7 @@ export interface Filter {
    * The result does not depend on the node's health or load, and running tasks must keep passing.
    */
   readonly isStatic: boolean
-  /**
-   * Returns null if the node passes. A reason names no node, so that equal reasons can be grouped.
-   */
-  readonly check: (candidate: Candidate, requirements: TaskRequirements) => string | null
+  readonly check: (candidate: Candidate, requirements: TaskRequirements) => CheckResult
 }
 
 /** The most basic checks come first, because only the first rejection of a node is reported. */
@@ -77,41 +85,64 @@ export const filters: readonly Filter[] = [
   { name: 'max-replicas', isStatic: false, check: checkMaxReplicas },
 ]
 
-function checkReadiness({ node, presence, record, isFollowing }: Candidate): string | null {
+/** The hint for a cluster that needs more nodes. */
+export const joinHint = 'add a node: meshctl swarm join-token worker prints the command for it'
+
+/** The rejection of a node that is not ready. */
+export const notReady = (reason: string): FilterRejection => ({
+  reason,
+  hint: `see meshctl node ls; or ${joinHint}`,
+})
+
+/** The rejection of a node whose availability is not `active`. */
+export const notActive = (reason: 'drained' | 'paused'): FilterRejection => ({
+  reason,
+  hint: 'meshctl node update --availability active NODE lets a node take tasks again',
+})
+
+function checkReadiness({ node, presence, record, isFollowing }: Candidate): CheckResult {
   switch (presence) {
     case 'dead':
     case 'left':
-      return 'down'
+      return notReady('down')
     case 'unseen':
-      return 'not seen yet'
+      return notReady('not seen yet')
     case 'suspect':
-      return 'not responding'
+      return notReady('not responding')
     case 'alive':
-      if (!isFollowing) return 'not connected to the managers'
-      if (record === undefined) return 'still starting'
-      if (record.engineReady) return node.state === 'down' ? 'data path does not work' : null
+      if (!isFollowing) return notReady('not connected to the managers')
+      if (record === undefined) return notReady('still starting')
+      if (record.engineReady)
+        return node.state === 'down' ? notReady('data path does not work') : null
       return record.message === nodeStoppingMessage
-        ? 'being stopped'
-        : 'container engine does not respond'
+        ? notReady('being stopped')
+        : notReady('container engine does not respond')
   }
 }
 
-function checkAvailability({ node }: Candidate): string | null {
+function checkAvailability({ node }: Candidate): CheckResult {
   if (node.availability === 'active') return null
-  return node.availability === 'drain' ? 'drained' : 'paused'
+  return notActive(node.availability === 'drain' ? 'drained' : 'paused')
 }
 
-function checkConstraints({ node }: Candidate, { spec }: TaskRequirements): string | null {
+function checkConstraints({ node }: Candidate, { spec }: TaskRequirements): CheckResult {
   const failed = findUnsatisfied(node, spec.constraints)
-  return failed === undefined ? null : `constraint ${failed} not satisfied`
+  if (failed === undefined) return null
+  const wanted = parseConstraint(failed)
+  const label = wanted?.isNegated === false && wanted.key.match(/^node\.labels\.(.+)/)?.[1]
+  const hint = label
+    ? `meshctl node update --label-add ${label}=${wanted.value} NODE makes a node fit`
+    : 'meshctl node inspect --pretty NODE shows the values that a constraint can match'
+  return { reason: `constraint ${failed} not satisfied`, hint }
 }
 
 /** The `process` runtime runs programs of the host, so the image's platform does not matter. */
-function checkPlatform({ node }: Candidate, { spec }: TaskRequirements): string | null {
+function checkPlatform({ node }: Candidate, { spec }: TaskRequirements): CheckResult {
   if (node.runtime === 'process' || spec.platforms.length === 0) return null
   if (spec.platforms.some((platform) => matchesPlatform(node, platform))) return null
   const names = spec.platforms.map(({ os, architecture }) => `${os}/${architecture}`)
-  return `image is for ${names.join(', ')}`
+  const hint = 'use an image for the platform of the nodes'
+  return { reason: `image is for ${names.join(', ')}`, hint }
 }
 
 function matchesPlatform(node: NodeView, { os, architecture }: Platform): boolean {
@@ -123,63 +154,83 @@ function matchesPlatform(node: NodeView, { os, architecture }: Platform): boolea
 const builtInImage = /^(?:docker\.io\/)?meshd\/whoami(?::[\w.-]+)?(?:@\S+)?$/
 
 /** The `process` runtime cannot run any image except the built-in one. */
-function checkRuntime({ node }: Candidate, { spec }: TaskRequirements): string | null {
+function checkRuntime({ node }: Candidate, { spec }: TaskRequirements): CheckResult {
   if (node.runtime !== 'process') return null
   const hasCommand = spec.command.length > 0 || spec.args.length > 0
-  if (!hasCommand && !builtInImage.test(spec.image)) return 'runtime process needs a command'
+  const hint = 'start nodes with --runtime docker'
+  if (!hasCommand && !builtInImage.test(spec.image)) {
+    const reason = 'runtime process needs a command'
+    return { reason, hint: `give the command to run after the image, or ${hint}` }
+  }
   const setting = findUnsupportedSetting(spec.settings, spec.logDriver)
-  return setting === null ? null : `runtime process has no ${setting}`
+  return setting === null ? null : { reason: `runtime process has no ${setting}`, hint }
 }
 
 /** The `process` runtime ignores networks, so such a node needs nothing for them. */
 function checkNetworks(
   { node, record, allocator }: Candidate,
   { spec }: TaskRequirements,
-): string | null {
+): CheckResult {
   if (spec.overlayIds.length === 0 || node.runtime === 'process' || record === undefined)
     return null
+  const hint =
+    'overlay networks need a meshd that runs as root, /dev/net/tun, nftables and conntrack'
   const { networkError, usableNetworks = [] } = record
   if (networkError !== undefined && !spec.overlayIds.every((id) => usableNetworks.includes(id))) {
-    return `no overlay networks (${networkError})`
+    return { reason: `no overlay networks (${networkError})`, hint }
   }
-  if (record.localSubnets === undefined) return 'overlay networks not set up'
+  if (record.localSubnets === undefined) return { reason: 'overlay networks not set up', hint }
   for (const id of spec.overlayIds) {
     const network = allocator?.network(id)
     const local = network && findLocalOverlap(record, addressSpaceOf(network).subnet)
-    if (network && local) return `network ${network.Spec.Name} overlaps the local subnet ${local}`
+    if (!network || !local) continue
+    return {
+      reason: `network ${network.Spec.Name} overlaps the local subnet ${local}`,
+      hint: 'create the network again with another subnet, or remove that route or network from the node',
+    }
   }
   return null
 }
 
 /** It rejects all nodes or none. As a filter, it explains a pending task in the usual way. */
-function checkAddresses({ allocator }: Candidate, { spec }: TaskRequirements): string | null {
+function checkAddresses({ allocator }: Candidate, { spec }: TaskRequirements): CheckResult {
   const full = spec.overlayIds.find((id) => allocator?.hasFreeAddress(id) === false)
   if (full === undefined) return null
   const name = allocator?.network(full)?.Spec.Name
-  return name === undefined ? `network ${full} was removed` : `network ${name} has no free address`
+  if (name === undefined) {
+    const hint = 'take the network off the service with meshctl service update --network-rm'
+    return { reason: `network ${full} was removed`, hint }
+  }
+  const hint = 'scale a service on that network down, or move it to a network with a larger subnet'
+  return { reason: `network ${name} has no free address`, hint }
 }
 
-function checkSecrets({ record }: Candidate, { spec }: TaskRequirements): string | null {
+function checkSecrets({ record }: Candidate, { spec }: TaskRequirements): CheckResult {
   if (record?.secretsError === '' || referencesOf(spec.settings).length === 0) return null
-  return `no secrets or configs (${record?.secretsError ?? 'not checked yet'})`
+  return {
+    reason: `no secrets or configs (${record?.secretsError ?? 'not checked yet'})`,
+    hint: 'start meshd with --secrets-dir set to a tmpfs that the engine sees under the same path',
+  }
 }
 
 function checkResources(
   { node, info }: Candidate,
   { spec, replaces }: TaskRequirements,
-): string | null {
+): CheckResult {
   const { nanoCpus, memoryBytes } = spec.reservations
   const { resources } = node
   const reserved = info.reservedWithout(replaces)
   if (nanoCpus > 0 && reserved.nanoCpus + nanoCpus > resources.nanoCpus) {
-    return 'insufficient CPU'
+    return { reason: 'insufficient CPU', hint: `reserve less, or ${joinHint}` }
   }
   if (memoryBytes > 0 && reserved.memoryBytes + memoryBytes > resources.memoryBytes) {
-    return 'insufficient memory'
+    return { reason: 'insufficient memory', hint: `reserve less, or ${joinHint}` }
   }
   if (spec.genericResources.size === 0) return null
   const claim = claimOnNode({ node, info }, spec, replaces)
-  return claim.kind === 'short' ? `insufficient generic resource ${claim.resource}` : null
+  if (claim.kind !== 'short') return null
+  const hint = "reserve less, or add it to node-generic-resources in an engine's daemon.json"
+  return { reason: `insufficient generic resource ${claim.resource}`, hint }
 }
 
 /** Picks the generic resources of a task on a node. Those of `replaces` count as free. */
@@ -195,17 +246,21 @@ export const claimOnNode = (
   )
 
 /** A task that is shutting down still holds its ports. */
-function checkHostPorts({ info }: Candidate, { spec, replaces }: TaskRequirements): string | null {
+function checkHostPorts({ info }: Candidate, { spec, replaces }: TaskRequirements): CheckResult {
   const taken = spec.hostPorts.find((port) => info.holdsPort(port, replaces))
   if (taken === undefined) return null
-  return `host-mode port ${taken.publishedPort}/${taken.protocol} already in use`
+  return {
+    reason: `host-mode port ${taken.publishedPort}/${taken.protocol} already in use`,
+    hint: 'publish another port, or use ingress mode, in which tasks on one node can share a port',
+  }
 }
 
 function checkMaxReplicas(
   { info }: Candidate,
   { serviceId, spec, slot }: TaskRequirements,
-): string | null {
+): CheckResult {
   const limit = spec.maxReplicasPerNode
   if (limit === 0 || info.slotCount(serviceId, slot) < limit) return null
-  return `max replicas per node (${limit}) reached`
+  const hint = `raise --replicas-max-per-node, or ${joinHint}`
+  return { reason: `max replicas per node (${limit}) reached`, hint }
 }

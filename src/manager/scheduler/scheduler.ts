@@ -11,6 +11,7 @@ import { explain, formatPendingError, type Explanation, type NodeRejection } fro
 import {
   claimOnNode,
   filters,
+  notReady,
   type Candidate,
   type Filter,
   type TaskRequirements,
@@ -149,7 +150,7 @@ export class Scheduler {
   /** Returns why a task does not fit on this node, or null if it does. */
   checkNode(node: NodeId, requirements: TaskRequirements): NodeRejection | null {
     const candidate = this.#candidate(node)
-    if (candidate === undefined) return { filter: 'readiness', reason: 'removed' }
+    if (candidate === undefined) return { filter: 'readiness', ...notReady('removed') }
     return runFilters(candidate, requirements, filters)
   }
 
@@ -287,8 +288,8 @@ function runFilters(
   pipeline: readonly Filter[],
 ): NodeRejection | null {
   for (const filter of pipeline) {
-    const reason = filter.check(candidate, requirements)
-    if (reason !== null) return { filter: filter.name, reason }
+    const rejection = filter.check(candidate, requirements)
+    if (rejection !== null) return { filter: filter.name, ...rejection }
   }
   return null
 }
