@@ -27,13 +27,13 @@ const timeZoneLabel = `${scheduleLabel}.timezone`
 const concurrencyLabel = `${scheduleLabel}.concurrency`
 const missedLabel = `${scheduleLabel}.missed`
 
-/** All labels of a schedule. */
-export const scheduleLabels: readonly string[] = [
-  scheduleLabel,
-  timeZoneLabel,
-  concurrencyLabel,
-  missedLabel,
-]
+/** All labels of a schedule, with their descriptions for the reference of labels. */
+export const scheduleLabels: ReadonlyMap<string, string> = new Map([
+  [scheduleLabel, 'When the job runs: five cron fields, six with seconds first, or @daily etc.'],
+  [timeZoneLabel, 'A time zone such as Europe/Berlin. Default: UTC.'],
+  [concurrencyLabel, 'If the last run is still active: forbid (default), replace or allow.'],
+  [missedLabel, 'If a run was missed: run (default) or skip.'],
+])
 
 const concurrencyPolicies = ['forbid', 'replace', 'allow'] as const
 const missedRules = ['run', 'skip'] as const
@@ -46,7 +46,7 @@ export function parseSchedule(labels: Readonly<Record<string, string>>): ParsedS
   })
   const { [scheduleLabel]: pattern, [timeZoneLabel]: timeZone = 'UTC' } = labels
   if (pattern === undefined) {
-    const option = scheduleLabels.find((label) => labels[label] !== undefined)
+    const option = [...scheduleLabels.keys()].find((label) => labels[label] !== undefined)
     if (option === undefined) return { schedule: null, problem: null }
     return invalid(option, `has no effect without ${scheduleLabel}`)
   }

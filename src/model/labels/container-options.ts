@@ -57,6 +57,8 @@ export const privilegedLabelsIn = (labels: Readonly<Record<string, string>>): st
 export const allowPrivilegedLabel = 'mesh.allow-privileged'
 
 interface ContainerOptionSpec {
+  /** For the reference of labels. */
+  readonly description: string
   /** Describes the valid values, for error messages. */
   readonly values: string
   /** Returns null for a malformed value. */
@@ -67,6 +69,7 @@ interface ContainerOptionSpec {
 export const containerOptions: ReadonlyMap<string, ContainerOptionSpec> = new Map(
   Object.entries<ContainerOptionSpec>({
     'shm-size': {
+      description: 'The size of /dev/shm.',
       values: 'a size such as 256m',
       parse(value) {
         const shmSizeBytes = parseByteSize(value)
@@ -74,6 +77,7 @@ export const containerOptions: ReadonlyMap<string, ContainerOptionSpec> = new Ma
       },
     },
     'security-opt': {
+      description: 'As docker run --security-opt.',
       values: 'options such as apparmor=PROFILE, separated by spaces',
       parse(value) {
         const securityOptions = value.trim().split(/\s+/)
@@ -82,6 +86,7 @@ export const containerOptions: ReadonlyMap<string, ContainerOptionSpec> = new Ma
       },
     },
     publish: {
+      description: 'Binds host-mode ports to these addresses.',
       values: 'host-mode ports with addresses, such as 127.0.0.1:8080:80,[::1]::53/udp',
       parse(value) {
         const bindings = value.split(',').map(parseBinding)
@@ -89,6 +94,7 @@ export const containerOptions: ReadonlyMap<string, ContainerOptionSpec> = new Ma
       },
     },
     devices: {
+      description: 'As docker run --device. The cluster must allow privileged services.',
       values: 'devices such as /dev/fuse,/dev/sda:/dev/xvda:r',
       parse(value) {
         const items = value.split(',').map((item) => item.trim())
@@ -98,15 +104,18 @@ export const containerOptions: ReadonlyMap<string, ContainerOptionSpec> = new Ma
       },
     },
     gpus: {
+      description: 'As docker run --gpus. The cluster must allow privileged services.',
       values: "all, a number, or a JSON list of the engine's DeviceRequests",
       parse: parseGpus,
     },
     'docker-socket': {
+      description: 'Where a mounted Docker socket leads. Default: to meshd.',
       values: 'meshd or engine',
       parse: (value) =>
         /^(?:meshd|engine)$/.test(value) ? { keepsEngineSocket: value === 'engine' } : null,
     },
     privileged: {
+      description: 'As docker run --privileged. The cluster must allow it.',
       values: 'true or false',
       parse: (value) =>
         /^(?:true|false)$/.test(value) ? { isPrivileged: value === 'true' } : null,

@@ -70,7 +70,7 @@ export const defaultIngressOptions: IngressOptions = {
 }
 
 /** How one option is parsed. */
-export interface OptionSpec {
+interface OptionParser {
   /** Returns null if the value is invalid. */
   readonly parse: (value: string) => Partial<IngressOptions> | null
   /** For error messages: the list of valid values, or a description of them. */
@@ -79,59 +79,107 @@ export interface OptionSpec {
   readonly protocol: IngressOptions['protocol'] | null
 }
 
+/** One option of a published port. */
+export interface OptionSpec extends OptionParser {
+  /** For the reference of labels. */
+  readonly description: string
+}
+
 /**
  * All options by label name. The earlier one is suggested if a misspelling is equally close to two.
  */
 export const ingressOptions: Readonly<Record<string, OptionSpec>> = {
-  protocol: enumOption({ tcp: { protocol: 'tcp' }, http: { protocol: 'http' } }),
-  prefer: enumOption({ any: { prefer: 'any' }, local: { prefer: 'local' } }),
-  balance: enumOption({
-    least: { balance: 'least' },
-    'round-robin': { balance: 'round-robin' },
-    'source-hash': { balance: 'source-hash' },
-  }),
-  'proxy-protocol': enumOption({ v1: { proxyProtocol: 'v1' }, v2: { proxyProtocol: 'v2' } }),
+  protocol: {
+    description: 'With http, the ingress balances each request. Default: tcp.',
+    ...enumOption({ tcp: { protocol: 'tcp' }, http: { protocol: 'http' } }),
+  },
+  prefer: {
+    description: 'local prefers the tasks on the node that the client connected to. Default: any.',
+    ...enumOption({ any: { prefer: 'any' }, local: { prefer: 'local' } }),
+  },
+  balance: {
+    description: 'How a task is picked. Default: the less loaded of two random tasks.',
+    ...enumOption({
+      least: { balance: 'least' },
+      'round-robin': { balance: 'round-robin' },
+      'source-hash': { balance: 'source-hash' },
+    }),
+  },
+  'proxy-protocol': {
+    description: 'Sends a PROXY protocol header to the task. Default: none.',
+    ...enumOption({ v1: { proxyProtocol: 'v1' }, v2: { proxyProtocol: 'v2' } }),
+  },
   'client-address': {
+    description: "Whether the task sees the client's address as the source. Default: keep.",
+
     ...enumOption({ keep: { hidesClientAddress: false }, hide: { hidesClientAddress: true } }),
     protocol: 'tcp',
   },
-  listen: listOption(
-    (item) => (isBindableIp(item) ? canonicalIp(item) : null),
-    'IP addresses such as 10.0.0.7,fd00::7 (unicast; no leading zeros, no IPv6 link-local)',
-    (listen) => ({ listen }),
-  ),
-  trust: listOption(
-    (item) => (parseIpRange(item) === null ? null : item),
-    'addresses or CIDRs such as 10.0.0.0/8,192.0.2.7 (no leading zeros)',
-    (trust) => ({ trust }),
-  ),
-  'connect-timeout': timeoutOption((connectTimeoutMs) => ({ connectTimeoutMs }), null),
-  'idle-timeout': optionalTimeoutOption((idleTimeoutMs) => ({ idleTimeoutMs }), null),
-  'max-connections': countOption((maxConnections) => ({ maxConnections })),
-  'max-connections-per-source': countOption((maxConnectionsPerSource) => ({
-    maxConnectionsPerSource,
-  })),
-  'header-timeout': timeoutOption((headTimeoutMs) => ({ headTimeoutMs })),
-  'body-timeout': timeoutOption((bodyTimeoutMs) => ({ bodyTimeoutMs })),
-  'response-timeout': optionalTimeoutOption(
-    (ms) => ({ answerTimeoutMs: ms === 0 ? null : ms }),
-    'http',
-  ),
-  'keep-alive-timeout': timeoutOption((keepAliveTimeoutMs) => ({ keepAliveTimeoutMs })),
-  'max-header-size': sizeOption(
-    [1024, 64 * 1024],
-    (maxHeadBytes) => ({ maxHeadBytes }),
-    '1k to 64k',
-  ),
-  'max-body-size': sizeOption(
-    [0, 2 ** 50],
-    (maxBodyBytes) => ({ maxBodyBytes }),
-    'a size such as 10m',
-  ),
-  'access-log': sampleRateOption((accessLogEvery) => ({ accessLogEvery })),
+  listen: {
+    description: 'Listens only on these addresses, on the nodes that have them.',
+    ...listOption(
+      (item) => (isBindableIp(item) ? canonicalIp(item) : null),
+      'IP addresses such as 10.0.0.7,fd00::7 (unicast; no leading zeros, no IPv6 link-local)',
+      (listen) => ({ listen }),
+    ),
+  },
+  trust: {
+    description: "Proxies that may state their client's address. Default: none.",
+    ...listOption(
+      (item) => (parseIpRange(item) === null ? null : item),
+      'addresses or CIDRs such as 10.0.0.0/8,192.0.2.7 (no leading zeros)',
+      (trust) => ({ trust }),
+    ),
+  },
+  'connect-timeout': {
+    description: 'Maximum time for a task to accept a connection. Default: 3s.',
+    ...timeoutOption((connectTimeoutMs) => ({ connectTimeoutMs }), null),
+  },
+  'idle-timeout': {
+    description: 'Closes a connection after this time without data. Default: none; 1m for UDP.',
+    ...optionalTimeoutOption((idleTimeoutMs) => ({ idleTimeoutMs }), null),
+  },
+  'max-connections': {
+    description: 'Maximum open connections or UDP flows on each node. Default: no limit.',
+    ...countOption((maxConnections) => ({ maxConnections })),
+  },
+  'max-connections-per-source': {
+    description: 'The same limit for one IPv4 address or one IPv6 /64.',
+    ...countOption((maxConnectionsPerSource) => ({
+      maxConnectionsPerSource,
+    })),
+  },
+  'header-timeout': {
+    description: 'Maximum time for a client to send the request head. Default: 10s.',
+    ...timeoutOption((headTimeoutMs) => ({ headTimeoutMs })),
+  },
+  'body-timeout': {
+    description: 'Maximum time for which a client neither sends nor reads a body. Default: 25s.',
+    ...timeoutOption((bodyTimeoutMs) => ({ bodyTimeoutMs })),
+  },
+  'response-timeout': {
+    description: "Responds with 504 if the task's headers take longer. Default: none.",
+    ...optionalTimeoutOption((ms) => ({ answerTimeoutMs: ms === 0 ? null : ms }), 'http'),
+  },
+  'keep-alive-timeout': {
+    description: 'Maximum idle time between two requests. Default: 60s.',
+    ...timeoutOption((keepAliveTimeoutMs) => ({ keepAliveTimeoutMs })),
+  },
+  'max-header-size': {
+    description: 'Maximum size of the request line and headers. Default: 16k.',
+    ...sizeOption([1024, 64 * 1024], (maxHeadBytes) => ({ maxHeadBytes }), '1k to 64k'),
+  },
+  'max-body-size': {
+    description: 'Maximum size of a request body. Default: no limit.',
+    ...sizeOption([0, 2 ** 50], (maxBodyBytes) => ({ maxBodyBytes }), 'a size such as 10m'),
+  },
+  'access-log': {
+    description: "Writes requests to the node's log. Default: off.",
+    ...sampleRateOption((accessLogEvery) => ({ accessLogEvery })),
+  },
 }
 
-function enumOption(values: Readonly<Record<string, Partial<IngressOptions>>>): OptionSpec {
+function enumOption(values: Readonly<Record<string, Partial<IngressOptions>>>): OptionParser {
   return {
     parse: (value) => (Object.hasOwn(values, value) ? (values[value] ?? null) : null),
     values: Object.keys(values),
@@ -143,7 +191,7 @@ function listOption(
   parseItem: (text: string) => string | null,
   values: string,
   toOptions: (items: readonly string[]) => Partial<IngressOptions>,
-): OptionSpec {
+): OptionParser {
   const maxItems = 64
   return {
     parse: (value) => {
@@ -157,7 +205,7 @@ function listOption(
   }
 }
 
-function countOption(toOptions: (count: number) => Partial<IngressOptions>): OptionSpec {
+function countOption(toOptions: (count: number) => Partial<IngressOptions>): OptionParser {
   const maxCount = 1_000_000
   return {
     parse: (value) =>
@@ -170,8 +218,8 @@ function countOption(toOptions: (count: number) => Partial<IngressOptions>): Opt
 /** A timeout that bounds what a connection can cost the ingress, and so cannot be switched off. */
 function timeoutOption(
   toOptions: (ms: number) => Partial<IngressOptions>,
-  protocol: OptionSpec['protocol'] = 'http',
-): OptionSpec {
+  protocol: OptionParser['protocol'] = 'http',
+): OptionParser {
   return {
     parse: (value) => {
       const ms = parseGoDuration(value)
@@ -185,8 +233,8 @@ function timeoutOption(
 /** A timeout that `0` switches off. */
 function optionalTimeoutOption(
   toOptions: (ms: number) => Partial<IngressOptions>,
-  protocol: OptionSpec['protocol'],
-): OptionSpec {
+  protocol: OptionParser['protocol'],
+): OptionParser {
   const { parse } = timeoutOption(toOptions, protocol)
   return {
     parse: (value) => (parseGoDuration(value) === 0 ? toOptions(0) : parse(value)),
@@ -199,7 +247,7 @@ function sizeOption(
   [minBytes, maxBytes]: readonly [number, number],
   toOptions: (bytes: number) => Partial<IngressOptions>,
   values: string,
-): OptionSpec {
+): OptionParser {
   return {
     parse: (value) => {
       const bytes = parseByteSize(value)
@@ -210,7 +258,7 @@ function sizeOption(
   }
 }
 
-function sampleRateOption(toOptions: (every: number) => Partial<IngressOptions>): OptionSpec {
+function sampleRateOption(toOptions: (every: number) => Partial<IngressOptions>): OptionParser {
   return {
     parse: (value) => {
       const every = value === 'all' ? '1' : /^1\/([1-9]\d{0,6})$/.exec(value)?.[1]

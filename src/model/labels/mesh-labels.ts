@@ -62,8 +62,37 @@ const drainLabel = 'mesh.drain'
 const deadlineLabel = 'mesh.update.deadline'
 const publishLabel = `${containerLabelPrefix}publish`
 
-/** The labels that are a duration for the whole service. */
-export const durationLabels: readonly string[] = [drainLabel, deadlineLabel]
+interface ServiceLabelSpec {
+  /** For the reference of labels. */
+  readonly description: string
+  readonly parse: (label: string, value: string) => ParsedLabel
+}
+
+/** The labels that belong to no port, container or schedule. */
+export const serviceLabels: ReadonlyMap<string, ServiceLabelSpec> = new Map(
+  Object.entries<ServiceLabelSpec>({
+    [drainLabel]: {
+      description: 'How long open connections may continue before a task is stopped. Default: 10s.',
+      parse: parseDurationLabel,
+    },
+    [deadlineLabel]: {
+      description: 'How long a new task may take to start in an update. Default: 10m.',
+      parse: parseDurationLabel,
+    },
+    [routeLabel]: {
+      description:
+        'Publishes a site over HTTPS: HOST[/PREFIX]:PORT, or several separated by commas.',
+      parse: checkRouteLabel,
+    },
+    [stoppedLabel]: {
+      description: 'With true, the service has no tasks. meshctl import and service stop set it.',
+      parse: (label, value) =>
+        ['true', 'false'].includes(value)
+          ? { kind: 'valid' }
+          : malformedLabel(label, value, ['true', 'false']),
+    },
+  }),
+)
 
 const ingressPattern = /^mesh\.ingress\.([1-9]\d{0,4})\.([a-z-]+)$/
 /**
@@ -78,12 +107,7 @@ export function parseMeshLabels(labels: Readonly<Record<string, string>>): MeshL
   const durations = new Map<string, number>()
   let container: ContainerOptions = {}
   for (const [label, value] of Object.entries(labels)) {
-    if (!label.startsWith(prefix) || scheduleLabels.includes(label)) continue
-    if (label === stoppedLabel && ['true', 'false'].includes(value)) continue
-    if (label === routeLabel) {
-      problems.push(...findRouteProblem(value))
-      continue
-    }
+    if (!label.startsWith(prefix) || scheduleLabels.has(label)) continue
     const parsed = parseLabel(label, value)
     if (parsed.kind === 'container') container = { ...container, ...parsed.options }
     if (parsed.kind === 'problem') problems.push(parsed.problem)
@@ -172,14 +196,16 @@ function findIneffectiveBinding(
 }
 
 type ParsedLabel =
+  /** The value is read elsewhere. */
+  | { readonly kind: 'valid' }
   | { readonly kind: 'container'; readonly options: ContainerOptions }
   | { readonly kind: 'duration'; readonly durationMs: number }
   | { readonly kind: 'option'; readonly port: number; readonly options: Partial<IngressOptions> }
   | { readonly kind: 'problem'; readonly problem: LabelProblem }
 
 function parseLabel(label: string, value: string): ParsedLabel {
-  if (durationLabels.includes(label)) return parseDurationLabel(label, value)
-  if (label === stoppedLabel) return malformedLabel(label, value, ['true', 'false'])
+  const serviceLabel = serviceLabels.get(label)
+  if (serviceLabel !== undefined) return serviceLabel.parse(label, value)
   const spec = containerOptions.get(label)
   if (spec === undefined) return parseIngressLabel(label, value)
   const options = spec.parse(value)
@@ -187,10 +213,10 @@ function parseLabel(label: string, value: string): ParsedLabel {
   return { kind: 'container', options }
 }
 
-function findRouteProblem(value: string): LabelProblem[] {
+function checkRouteLabel(label: string, value: string): ParsedLabel {
   const parsed = parseMeshRoutes(value)
-  if (parsed.kind === 'routes') return []
-  return [{ kind: 'malformed', label: routeLabel, text: `${routeLabel}: ${parsed.problem}` }]
+  if (parsed.kind === 'routes') return { kind: 'valid' }
+  return problem('malformed', label, () => `${label}: ${parsed.problem}`)
 }
 
 function parseDurationLabel(label: string, value: string): ParsedLabel {
@@ -237,11 +263,9 @@ function unknownLabel(label: string): ParsedLabel {
     const valid = label.startsWith('mesh.ingress.')
       ? portLabels
       : [
-          ...durationLabels,
-          routeLabel,
-          stoppedLabel,
+          ...serviceLabels.keys(),
           ...containerOptions.keys(),
-          ...scheduleLabels,
+          ...scheduleLabels.keys(),
           ...portLabels,
         ]
     return `${label}: unknown; did you mean ${closestMatch(label, valid)}?`
