@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { typedBody } from '#model/catalog-object.ts'
-import { project } from '#model/kinds.ts'
+import { project, projectObject } from '#model/kinds.ts'
 import { FakeCluster, idOf } from '#test/support/fakes/fake-cluster.ts'
 
 test("sends registry credentials only to the nodes that run the service's tasks", () => {
@@ -42,4 +42,12 @@ test("sends the addresses and names of other nodes' tasks, and nothing else of t
     [Addresses?.[0]?.Addr, ServiceName, Spec.ContainerSpec.Hostname],
     ['10.9.0.2/24', 'pg', 'db-1'],
   )
+})
+
+test('hides users, the keys of managers, and a kind without a row', () => {
+  const viewer = { catalog: new FakeCluster().catalog, worker: idOf('n1'), isGranted: true }
+  const object = { id: 'a', claims: [], body: {}, version: 1, createdAtMs: 0, updatedAtMs: 0 }
+  for (const kind of ['acme-account', 'user', 'user-ca', 'unknown', 'constructor']) {
+    assert.equal(projectObject({ ...object, kind }, viewer), undefined, kind)
+  }
 })
