@@ -126,6 +126,14 @@ describe('service updates', () => {
     assert.equal(await runningTasks(first(), 'pauses'), 2)
   })
 
+  test('service stop returns for a job, and service start runs it again', async () => {
+    const job = ['--name', 'once', '--mode', 'replicated-job', 'i', 'true']
+    assert.match((await service('create', ...job)).stdout, /job once completed\n$/)
+    const stopped = await service('stop', '--timeout', '30s', 'once')
+    assert.match(stopped.stdout, /service once is stopped\n$/, stopped.stderr)
+    assert.match((await service('start', 'once')).stdout, /job once completed\n$/)
+  })
+
   test('an update that makes no progress is rolled back at its deadline', async () => {
     const labels = ['--label', 'mesh.update.deadline=2s']
     await create('stuck', ...labels, '--update-failure-action', 'rollback', 'i', 'sleep', '60')

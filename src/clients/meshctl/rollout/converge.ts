@@ -1,151 +1,127 @@
-import { isTransient } from '../../api-client/client-error.ts'
+// Waits for one service or job, and prints its progress.
+import { isStopped } from '#model/labels/mesh-labels.ts'
 import type { ApiExplanation } from '#model/responses/extensions.ts'
 import type { ApiService, ApiTask } from '#model/responses/objects.ts'
-import { isStopped } from '#model/labels/mesh-labels.ts'
-import { CommandError, exitCodes } from '../session/command-error.ts'
 import { createProgressView, type ProgressView } from '../output/progress-view.ts'
-import { progressOf, type ServiceProgress } from '../output/progress.ts'
-import { loadNodeNames } from '../output/task-listing.ts'
-import type { Session } from '../session/session.ts'
-import { waitForJob } from './job.ts'
+import type { ServiceProgress } from '../output/progress.ts'
 import { printUrls } from '../output/service-urls.ts'
-import type { WaitOptions } from './wait.ts'
+import { loadNodeNames } from '../output/task-listing.ts'
+import { CommandError, exitCodes } from '../session/command-error.ts'
+import type { Session } from '../session/session.ts'
+import {
+  convergenceOf,
+  errorsOf,
+  isActiveJob,
+  runConvergenceOf,
+  withTaskError,
+  type Convergence,
+  type ServiceChange,
+} from './convergence.ts'
+import { nullIfTransient, pollUntil, WaitTimer, type WaitOptions } from './wait.ts'
 
-const pollMs = 200
-/** How long all tasks must stay up before the service counts as converged. */
-export const stableMs = 1_000
 const explainAfterMs = 2_000
-const defaultTimeoutMs = 600_000
-/** The shorter default timeout while no task can be placed, which waiting is unlikely to change. */
-const unplacedTimeoutMs = 60_000
 
 /**
  * Waits until a service's tasks match its spec, and prints the progress and finally its URLs.
- * For a job, it waits for the outcome of the run instead.
+ * For a job, it waits for the run that the latest create, update or `run` started, if there is one.
  *
- * @throws CommandError if the wait times out or is interrupted, or if the update fails.
+ * @throws CommandError if the wait times out or is interrupted, or if the update or the run fails.
  */
-export async function converge(session: Session, id: string, options: WaitOptions): Promise<void> {
-  const view = options.isQuiet ? silentView : createProgressView(session.io)
-  const watcher = new ConvergenceWatcher(session, id, view)
-  try {
-    const service = await watcher.untilStable(options.timeoutMs)
-    if (isRunningJob(service)) return await waitForJob(session, service, { view, ...options })
-    view.end()
-    const rolledBack = options.isRollback === true ? null : rolledBackError(service, [])
-    if (rolledBack !== null) throw rolledBack
-    for (const warning of watcher.warnings) session.io.err(`warning: ${warning}\n`)
-    if (options.isQuiet) return
-    const outcome = isStopped(service.Spec.Labels) ? 'is stopped' : 'converged'
-    session.io.out(`service ${service.Spec.Name} ${outcome}\n`)
-    if (service.ServiceStatus?.DesiredTasks !== 0)
-      await printUrls(session, service, await session.client.nodes())
-  } finally {
-    view.end()
-  }
-}
-
-const isRunningJob = ({ JobStatus, Spec }: ApiService): boolean =>
-  JobStatus !== undefined && !isStopped(Spec.Labels)
+export const converge = (
+  session: Session,
+  id: string,
+  options: WaitOptions,
+  change: ServiceChange = 'update',
+): Promise<void> => new ServiceWatcher(session, id, options, change).run()
 
 const silentView: ProgressView = { show: () => {}, printLine: () => {}, end: () => {} }
 
-/** Polls one service and its tasks until they are stable, or until it is known to be a job. */
-class ConvergenceWatcher {
+class ServiceWatcher {
   readonly #session: Session
   readonly #id: string
+  readonly #options: WaitOptions
+  readonly #change: ServiceChange
   readonly #view: ProgressView
   readonly #startedMs: number
   #nodeNames = new Map<string, string>()
   #service: ApiService | null = null
-  #tasks: readonly ApiTask[] = []
-  readonly #interrupt: AbortSignal
-  #doneSinceMs: number | null = null
+  #state: Convergence | null = null
+  #runTasks: readonly ApiTask[] = []
+  /** The run of a job that is awaited, also if a later one has started. */
+  #iteration: number | null = null
+  /** The last line to print for a job. */
+  #jobOutcome: string | null = null
   #lastUpdateMessage = ''
   #explanation: ApiExplanation = { Lines: [], Hint: '' }
-  /** Distinct errors of the tasks that run, such as a closed target port, at the last poll. */
-  warnings: readonly string[] = []
 
-  constructor(session: Session, id: string, view: ProgressView) {
+  constructor(session: Session, id: string, options: WaitOptions, change: ServiceChange) {
     this.#session = session
     this.#id = id
-    this.#view = view
+    this.#options = options
+    this.#change = change
+    this.#view = options.isQuiet ? silentView : createProgressView(session.io)
     this.#startedMs = session.io.nowMs()
-    this.#interrupt = session.io.watchInterrupt()
   }
 
-  async untilStable(timeoutMs: number | null): Promise<ApiService> {
+  async run(): Promise<void> {
     const { io } = this.#session
-    for (;;) {
-      const progress = await this.#poll()
-      if (this.#service !== null && isRunningJob(this.#service)) return this.#service
-      this.#watchUpdate()
-      if (this.#isStable(progress) && this.#service !== null) return this.#service
-      if (this.#interrupt.aborted) throw this.#interrupted()
-      if (progress?.hasFailedPermanently === true && !this.#isUpdating)
-        throw restartError(this.#name, progress)
-      const deadlineMs = timeoutMs ?? defaultTimeoutFor(progress)
-      if (io.nowMs() - this.#startedMs >= deadlineMs) throw this.#timedOut(deadlineMs, progress)
-      await io.sleep(pollMs)
-    }
+    const timer = new WaitTimer(this.#options, this.#startedMs)
+    const hasEnded = await pollUntil(io, async () => {
+      this.#state = await this.#poll().catch(nullIfTransient)
+      if (this.#state?.failure) throw this.#state.failure
+      if (this.#jobOutcome !== null) return true
+      timer.observe(this.#state, io.nowMs())
+      if (timer.expiredMs !== null) throw await this.#timedOut(timer.expiredMs)
+      return timer.isStable
+    }).finally(() => this.#view.end())
+    if (!hasEnded) throw this.#interrupted()
+    if (this.#jobOutcome !== null) this.#view.printLine(`job ${this.#name} ${this.#jobOutcome}`)
+    else if (this.#service !== null) await this.#report(this.#service)
   }
 
-  /** Returns null while the cluster is unavailable, for example during a leader election. */
-  async #poll(): Promise<ServiceProgress | null> {
+  async #poll(): Promise<Convergence | null> {
     const { client } = this.#session
-    try {
-      const [service, tasks, current] = await Promise.all([
-        client.service(this.#id),
-        client.tasks({ service: [this.#id] }),
-        client.tasks({ service: [this.#id], '_up-to-date': ['true'] }),
-      ])
-      this.#service = service
-      if (service.JobStatus !== undefined) return null
-      this.#tasks = tasks
-      await this.#loadNodeNames(tasks)
-      const progress = progressOf(service, tasks, new Set(current.map(({ ID }) => ID)))
-      this.warnings = warningsOf(progress)
-      this.#view.show(progress, this.#nodeNames)
-      await this.#explain(tasks, progress)
-      return progress
-    } catch (error) {
-      if (isTransient(error)) return null
-      throw error
+    // The tasks are read second, so that they show why an update or a run has failed.
+    const service = (this.#service = await client.service(this.#id))
+    if (this.#iteration !== null || isActiveJob(service)) return this.#pollRun(service)
+    const [tasks, current] = await Promise.all([
+      client.tasks({ service: [this.#id] }),
+      client.tasks({ service: [this.#id], '_up-to-date': ['true'] }),
+    ])
+    const state = convergenceOf(service, tasks, new Set(current.map(({ ID }) => ID)), this.#change)
+    await this.#show(state.progress)
+    await this.#explain(tasks, state.progress)
+    const { State, Message = '' } = service.UpdateStatus ?? {}
+    if (State === 'rollback_started' && this.#lastUpdateMessage !== Message) {
+      this.#lastUpdateMessage = Message
+      this.#view.printLine(withTaskError(Message, tasks))
     }
+    return state
   }
 
-  #isStable(progress: ServiceProgress | null): boolean {
-    const nowMs = this.#session.io.nowMs()
-    if (progress?.isDone !== true || this.#isUpdating) {
-      this.#doneSinceMs = null
-      return false
+  /** Returns null if the request started no run, because the job has a schedule. */
+  async #pollRun(job: ApiService): Promise<Convergence | null> {
+    if (job.JobStatus?.IsRequested === true) this.#iteration ??= job.JobStatus.JobIteration.Index
+    if (this.#iteration === null) {
+      const next = job.JobStatus?.NextExecution
+      this.#jobOutcome = next ? `is scheduled for ${next}` : 'is not scheduled'
+      return null
     }
-    if (progress.desired === 0) return true
-    this.#doneSinceMs ??= nowMs
-    return nowMs - this.#doneSinceMs >= stableMs
+    const tasks = await this.#session.client.tasks({ service: [this.#id] })
+    this.#runTasks = tasks.filter(({ JobIteration }) => JobIteration?.Index === this.#iteration)
+    const { run, ...state } = runConvergenceOf(job, tasks, this.#iteration)
+    await this.#show(state.progress)
+    if (state.isDone) this.#jobOutcome = run.Message ? `completed; ${run.Message}` : 'completed'
+    return state
   }
 
-  get #isUpdating(): boolean {
-    const state = this.#service?.UpdateStatus?.State
-    return state === 'updating' || state === 'rollback_started'
-  }
-
-  /** Reports a rollback when it starts, and throws if the update or rollback is paused. */
-  #watchUpdate(): void {
-    const { State = '', Message = '' } = this.#service?.UpdateStatus ?? {}
-    const paused = this.#service && pausedError(this.#service, this.#tasks)
-    if (paused !== null) throw paused
-    if (State !== 'rollback_started' || this.#lastUpdateMessage === Message) return
-    this.#lastUpdateMessage = Message
-    this.#view.printLine(withTaskError(Message, this.#tasks))
-  }
-
-  async #loadNodeNames(tasks: readonly ApiTask[]): Promise<void> {
-    if (tasks.every(({ NodeID }) => NodeID === undefined || this.#nodeNames.has(NodeID))) return
-    this.#nodeNames = await loadNodeNames(this.#session)
-    for (const { NodeID } of tasks) {
-      if (NodeID !== undefined && !this.#nodeNames.has(NodeID)) this.#nodeNames.set(NodeID, NodeID)
+  async #show(progress: ServiceProgress): Promise<void> {
+    const nodeIds = progress.tasks.flatMap(({ NodeID }) => NodeID ?? [])
+    if (nodeIds.some((id) => !this.#nodeNames.has(id))) {
+      this.#nodeNames = await loadNodeNames(this.#session)
+      for (const id of nodeIds) this.#nodeNames.getOrInsert(id, id)
     }
+    this.#view.show(progress, this.#nodeNames)
   }
 
   /** Prints why tasks are pending, whenever the explanation changes. */
@@ -162,87 +138,53 @@ class ConvergenceWatcher {
     if (explanation.Hint !== '') this.#view.printLine(`hint: ${explanation.Hint}`)
   }
 
+  async #report(service: ApiService): Promise<void> {
+    const { io, client } = this.#session
+    // A task that runs can have an error, such as a closed target port.
+    const running = this.#state?.progress.tasks.filter(({ Status }) => Status.State === 'running')
+    for (const error of errorsOf(running)) io.err(`warning: ${error}\n`)
+    if (this.#options.isQuiet) return
+    io.out(`service ${this.#name} ${isStopped(service.Spec.Labels) ? 'is stopped' : 'converged'}\n`)
+    if (service.ServiceStatus?.DesiredTasks !== 0)
+      await printUrls(this.#session, service, await client.nodes())
+  }
+
   get #name(): string {
     return this.#service?.Spec.Name ?? this.#id
   }
 
   #interrupted(): CommandError {
+    const [subject, ps] = this.#iteration === null ? ['operation', 'ps'] : ['job', 'ps --no-trunc']
     return new CommandError(exitCodes.interrupted, {
-      what: 'stopped waiting; the operation continues in the background',
-      hint: `follow it with \`meshctl service ps ${this.#name}\``,
+      what: `stopped waiting; the ${subject} continues in the background`,
+      hint: `follow it with \`meshctl service ${ps} ${this.#name}\``,
     })
   }
 
-  #timedOut(deadlineMs: number, progress: ServiceProgress | null): CommandError {
-    const state =
-      progress === null
-        ? 'the cluster is not responding'
-        : `${progress.running} out of ${progress.desired} tasks are running`
-    const lastErrors = progress?.tasks.flatMap(({ Status }) => Status.Err ?? []) ?? []
+  async #timedOut(timeoutMs: number): Promise<CommandError> {
+    const ps = `meshctl service ps --no-trunc ${this.#name}`
+    if (this.#iteration !== null) {
+      const { Lines = [] } = (await this.#session.client.explain(this.#id).catch(() => null)) ?? {}
+      const started = this.#runTasks.filter(({ Status }) => Status.State !== 'ready')
+      return new CommandError(exitCodes.notConverged, {
+        what: `job ${this.#name} did not complete within ${timeoutMs / 1000} s, and continues in the background`,
+        why: (Lines.length > 0 ? Lines : errorsOf(started)).join('; '),
+        hint: `follow it with \`${ps}\``,
+      })
+    }
+    const progress = this.#state?.progress
+    const counts = progress && `${progress.running} out of ${progress.desired} tasks are running`
     const { Lines, Hint } = this.#explanation
-    const reasons = Lines.length > 0 ? Lines : [...new Set(lastErrors)]
     return new CommandError(exitCodes.notConverged, {
-      what: `service ${this.#name} did not converge within ${deadlineMs / 1000} s: ${state}`,
-      why: reasons.join('; '),
-      hint: Hint || `meshctl service ps --no-trunc ${this.#name}`,
+      what: `service ${this.#name} did not converge within ${timeoutMs / 1000} s: ${counts ?? 'the cluster is not responding'}`,
+      why: (Lines.length > 0 ? Lines : errorsOf(progress?.tasks)).join('; '),
+      hint: Hint || ps,
     })
   }
 }
-
-/** The error for a service that was rolled back: it has converged, but not to the requested spec. */
-export function rolledBackError(
-  { Spec, UpdateStatus: status }: ApiService,
-  tasks: readonly ApiTask[],
-): CommandError | null {
-  if (status?.State !== 'rollback_completed') return null
-  return new CommandError(exitCodes.rolledBack, {
-    what: `service ${Spec.Name} was rolled back`,
-    why: withTaskError(status.Message, tasks),
-    hint: `see what failed with \`meshctl service ps --no-trunc ${Spec.Name}\``,
-  })
-}
-
-/** The error for a service whose update or rollback is paused. */
-export function pausedError(
-  { Spec: { Name }, UpdateStatus: status }: ApiService,
-  tasks: readonly ApiTask[],
-): CommandError | null {
-  if (status?.State.endsWith('paused') !== true) return null
-  return new CommandError(exitCodes.error, {
-    what: `the ${status.State === 'paused' ? 'update' : 'rollback'} of service ${Name} is paused`,
-    why: withTaskError(status.Message, tasks),
-    hint: `find the cause with \`meshctl service ps ${Name}\`, then update it again or run \`meshctl service rollback ${Name}\``,
-  })
-}
-
-/** The error for a service whose restart policy does not replace its failed tasks. */
-export function restartError(name: string, { tasks }: ServiceProgress): CommandError {
-  const errors = tasks.flatMap(({ Status }) => (Status.Err ? [Status.Err] : []))
-  return new CommandError(exitCodes.notConverged, {
-    what: `tasks of service ${name} failed and will not be restarted`,
-    why: [...new Set(errors)].join('; '),
-    hint: `meshctl service ps --no-trunc ${name}`,
-  })
-}
-
-/** Swarm's message names only the id of the task that failed an update. This adds its error. */
-function withTaskError(message: string = '', tasks: readonly ApiTask[]): string {
-  const err = tasks.find(({ ID }) => message.endsWith(`task ${ID}`))?.Status.Err
-  return err ? `${message}: ${err}` : message
-}
-
-function warningsOf({ tasks }: ServiceProgress): string[] {
-  const running = tasks.filter(({ Status }) => Status.State === 'running')
-  return [...new Set(running.flatMap(({ Status }) => Status.Err || []))]
-}
-
-/** The time to wait if the user sets none. */
-export const defaultTimeoutFor = (progress: Pick<ServiceProgress, 'isUnplaced'> | null): number =>
-  progress?.isUnplaced === true ? unplacedTimeoutMs : defaultTimeoutMs
 
 /** Falls back to the errors of the pending tasks if the leader has no explanation. */
 function withTaskErrors(explanation: ApiExplanation, tasks: readonly ApiTask[]): ApiExplanation {
   if (explanation.Lines.length > 0) return explanation
-  const waiting = tasks.filter(({ NodeID, Status }) => NodeID === undefined && Status.Err)
-  return { ...explanation, Lines: [...new Set(waiting.map(({ Status }) => Status.Err ?? ''))] }
+  return { ...explanation, Lines: errorsOf(tasks.filter(({ NodeID }) => NodeID === undefined)) }
 }

@@ -23,6 +23,7 @@ import { unboundPortLines } from '../output/service-urls.ts'
 import { printTasks, type TaskListingOptions } from '../output/task-listing.ts'
 import { forEachItem, parseFilterFlags, printWarnings, type Session } from '../session/session.ts'
 import { converge } from '../rollout/converge.ts'
+import type { ServiceChange } from '../rollout/convergence.ts'
 import { waitOptions, type WaitFlags } from '../rollout/wait.ts'
 import { pinImage } from '../rollout/image-pin.ts'
 
@@ -256,9 +257,9 @@ export async function rollBackService(
   name: string,
   flags: WaitFlags,
 ): Promise<void> {
-  await submitAndWait(session, name, { ...flags, isRollback: true }, ({ ID, Version, Spec }) =>
-    session.client.rollBackService(ID, Version.Index, Spec),
-  )
+  const submit = ({ ID, Version, Spec }: ApiService) =>
+    session.client.rollBackService(ID, Version.Index, Spec)
+  await submitAndWait(session, name, flags, submit, 'rollback')
 }
 
 /**
@@ -267,15 +268,16 @@ export async function rollBackService(
 async function submitAndWait(
   session: Session,
   name: string,
-  flags: WaitFlags & { readonly isRollback?: boolean },
+  flags: WaitFlags,
   submit: (service: ApiService) => Promise<WriteResult>,
+  change: ServiceChange = 'update',
 ): Promise<void> {
-  const options = { ...waitOptions(flags), isRollback: flags.isRollback === true }
+  const options = waitOptions(flags)
   const id = await retryOutOfSequence(async () => {
     const service = await findService(session, name)
     printWarnings(session, await submit(service))
     return service.ID
   })
   session.io.out(`${name}\n`)
-  if (flags.detach !== true) await converge(session, id, options)
+  if (flags.detach !== true) await converge(session, id, options, change)
 }

@@ -3,6 +3,7 @@ import { retryOutOfSequence } from '../../api-client/client-error.ts'
 import { isStopped, stoppedLabel } from '#model/labels/mesh-labels.ts'
 import { forEachItem, printWarnings, type Session } from '../session/session.ts'
 import { converge } from '../rollout/converge.ts'
+import type { ServiceChange } from '../rollout/convergence.ts'
 import { waitOptions, type WaitFlags } from '../rollout/wait.ts'
 import { findService } from './service.ts'
 
@@ -14,11 +15,12 @@ export async function setServicesState(
   flags: WaitFlags,
 ): Promise<void> {
   const options = waitOptions(flags)
-  const ids: string[] = []
+  const changes = new Map<string, ServiceChange>()
   await forEachItem(names, session, (name) =>
     retryOutOfSequence(async () => {
       const { ID, Version, Spec } = await findService(session, name)
-      if (isStopped(Spec.Labels) !== (action === 'stop')) {
+      const isChange = isStopped(Spec.Labels) !== (action === 'stop')
+      if (isChange) {
         const { [stoppedLabel]: _, ...others } = Spec.Labels ?? {}
         const Labels = action === 'stop' ? { ...others, [stoppedLabel]: 'true' } : others
         printWarnings(
@@ -26,9 +28,10 @@ export async function setServicesState(
           await session.client.updateService(ID, Version.Index, { spec: { ...Spec, Labels } }),
         )
       }
-      ids.push(ID)
+      changes.getOrInsert(ID, isChange ? 'update' : 'none')
       session.io.out(`${Spec.Name}\n`)
     }),
   )
-  if (flags.detach !== true) await forEachItem(ids, session, (id) => converge(session, id, options))
+  if (flags.detach === true) return
+  await forEachItem([...changes], session, ([id, change]) => converge(session, id, options, change))
 }

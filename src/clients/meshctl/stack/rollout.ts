@@ -1,12 +1,11 @@
 // Submits the services of a plan in the order of their dependencies, and waits for them.
-import { isTransient, retryOutOfSequence } from '../../api-client/client-error.ts'
+import { retryOutOfSequence } from '../../api-client/client-error.ts'
 import type { ApiService, WriteResult } from '#model/responses/objects.ts'
 import { namespaceLabel } from '#model/service.ts'
 import type { ServiceStep } from '../../compose/stack/plan.ts'
 import type { ServiceDependency } from '../../compose/stack/stack.ts'
 import { CommandError, exitCodes, formatError, toCommandError } from '../session/command-error.ts'
-import { defaultTimeoutFor, stableMs } from '../rollout/converge.ts'
-import type { WaitOptions } from '../rollout/wait.ts'
+import { nullIfTransient, pollUntil, WaitTimer, type WaitOptions } from '../rollout/wait.ts'
 import { LiveLines } from '../output/progress-view.ts'
 import { printUrls } from '../output/service-urls.ts'
 import { type Session } from '../session/session.ts'
@@ -54,7 +53,6 @@ function withIndirectDependencies(steps: readonly ServiceStep[]): ServiceStep[] 
   })
 }
 
-const pollMs = 200
 /** Swarm ignores `depends_on`, so a dependency that does not start must not block for long. */
 const maxStartWaitMs = 30_000
 const maxLiveLines = 20
@@ -64,7 +62,7 @@ interface Entry {
   id: string
   /** Null until the service is submitted. */
   submittedMs: number | null
-  doneSinceMs: number | null
+  timer: WaitTimer | null
   state: StackServiceState | null
   service: ApiService | null
   /** The dependency whose failure kept the service from being submitted. */
@@ -91,7 +89,7 @@ class Rollout {
     this.#options = options
     const initial = {
       submittedMs: null,
-      doneSinceMs: null,
+      timer: null,
       state: null,
       service: null,
       blockedBy: null,
@@ -104,19 +102,17 @@ class Rollout {
 
   async run(): Promise<void> {
     const { io, client } = this.#session
-    const interrupt = io.watchInterrupt()
     const entries = [...this.#entries.values()]
-    for (;;) {
+    const hasEnded = await pollUntil(io, async () => {
       for (const entry of entries) await this.#advance(entry)
-      if (this.#options.isDetached && !entries.some(isPending)) break
+      if (this.#options.isDetached && !entries.some(isPending)) return true
       await this.#poll(
         entries.filter(({ submittedMs, state }) => submittedMs !== null && !state?.failure),
       )
       this.#show(entries)
-      if (entries.every((entry) => this.#isSettled(entry))) break
-      if (interrupt.aborted) throw this.#interrupted(entries)
-      await io.sleep(pollMs)
-    }
+      return entries.every(isSettled)
+    })
+    if (!hasEnded) throw this.#interrupted(entries)
     await this.#printRouteWarnings()
     this.#live?.end()
     this.#failIfIncomplete(entries)
@@ -159,6 +155,7 @@ class Rollout {
       entry.state = failedState('rejected', new CommandError(exitCode, { ...text, what }))
     }
     entry.submittedMs = this.#session.io.nowMs()
+    entry.timer = new WaitTimer(this.#options, entry.submittedMs)
   }
 
   #check({ service, condition, isRequired }: ServiceDependency): 'met' | 'waiting' | 'failed' {
@@ -170,7 +167,7 @@ class Rollout {
     if (state?.failure) return isRequired && !isStart ? 'failed' : 'met'
     if (submittedMs === null) return 'waiting'
     // A new global service looks done until the leader has created its tasks.
-    const isDone = entry.step.spec.Mode?.Global ? this.#isSettled(entry) : state?.isDone === true
+    const isDone = entry.step.spec.Mode?.Global ? isSettled(entry) : state?.convergence?.isDone
     if (!isStart) return isDone ? 'met' : 'waiting'
     const isOverdue = this.#session.io.nowMs() - submittedMs >= maxStartWaitMs
     return state?.hasStarted === true || isOverdue || this.#options.isDetached ? 'met' : 'waiting'
@@ -198,56 +195,38 @@ class Rollout {
   }
 
   async #poll(entries: readonly Entry[]): Promise<void> {
-    const { client, io } = this.#session
-    const label = [`${namespaceLabel}=${this.#stack}`]
-    try {
-      // Tasks are read first: after a rollback they match the spec, and the service then shows why.
-      const [tasks, current] = await Promise.all([
-        client.tasks({ label }),
-        client.tasks({ label, '_up-to-date': ['true'] }),
-      ])
-      const services = await client.services({ label })
-      const upToDate = new Set(current.map(({ ID }) => ID))
-      const tasksByService = Map.groupBy(tasks, ({ ServiceID }) => ServiceID)
-      for (const entry of entries) {
-        const { spec, action } = entry.step
-        entry.service = services.find(({ ID }) => ID === entry.id) ?? null
-        const what = `service ${spec.Name} was removed during the deployment`
-        entry.state =
-          entry.service === null
-            ? failedState('removed', new CommandError(exitCodes.notFound, { what }))
-            : stateOf(
-                entry.service,
-                tasksByService.get(entry.id) ?? [],
-                upToDate,
-                action !== 'keep',
-              )
-      }
-    } catch (error) {
-      if (!isTransient(error)) throw error
-    }
-    const nowMs = io.nowMs()
+    await this.#read(entries).catch(nullIfTransient)
     for (const entry of entries) {
-      if (entry.state?.isWorking === true && this.#options.timeoutMs === null)
-        entry.submittedMs = nowMs
-      const { state, submittedMs } = entry
-      entry.doneSinceMs = state?.isDone === true ? (entry.doneSinceMs ?? nowMs) : null
-      const timeoutMs = this.#options.timeoutMs ?? defaultTimeoutFor(state)
-      if (state?.isDone === true || state?.failure || nowMs - (submittedMs ?? nowMs) < timeoutMs)
-        continue
+      const { step, state, timer } = entry
+      if (timer === null || state?.failure) continue
+      timer.observe(state?.convergence ?? null, this.#session.io.nowMs())
       const last = state?.text ?? 'the cluster is not responding'
-      entry.state = timedOutState(entry.step.spec.Name, last, timeoutMs)
+      if (timer.expiredMs !== null)
+        entry.state = timedOutState(step.spec.Name, last, timer.expiredMs)
     }
   }
 
-  /** New tasks must stay up for a moment, so that one that exits at once is noticed. */
-  #isSettled({ step, state, service, blockedBy, doneSinceMs }: Entry): boolean {
-    if (blockedBy !== null || state?.failure) return true
-    if (doneSinceMs === null) return false
-    const wasMonitored = service?.JobStatus !== undefined || service?.UpdateStatus !== undefined
-    return (
-      step.action === 'keep' || wasMonitored || this.#session.io.nowMs() - doneSinceMs >= stableMs
-    )
+  async #read(entries: readonly Entry[]): Promise<void> {
+    const { client } = this.#session
+    const label = [`${namespaceLabel}=${this.#stack}`]
+    // Tasks are read first: after a rollback they match the spec, and the service then shows why.
+    const [tasks, current] = await Promise.all([
+      client.tasks({ label }),
+      client.tasks({ label, '_up-to-date': ['true'] }),
+    ])
+    const services = await client.services({ label })
+    const upToDate = new Set(current.map(({ ID }) => ID))
+    const tasksByService = Map.groupBy(tasks, ({ ServiceID }) => ServiceID)
+    for (const entry of entries) {
+      const { spec, action } = entry.step
+      const change = action === 'keep' ? 'none' : 'update'
+      entry.service = services.find(({ ID }) => ID === entry.id) ?? null
+      const what = `service ${spec.Name} was removed during the deployment`
+      entry.state =
+        entry.service === null
+          ? failedState('removed', new CommandError(exitCodes.notFound, { what }))
+          : stateOf(entry.service, tasksByService.get(entry.id) ?? [], upToDate, change)
+    }
   }
 
   #show(entries: readonly Entry[]): void {
@@ -255,7 +234,9 @@ class Rollout {
     if (this.#live !== null) {
       const width = Math.max(...entries.map(({ step }) => step.spec.Name.length))
       const visible =
-        entries.length > maxLiveLines ? entries.filter(({ state }) => !state?.isDone) : entries
+        entries.length > maxLiveLines
+          ? entries.filter(({ state }) => !state?.convergence?.isDone)
+          : entries
       const lineOf = (entry: Entry) =>
         `${entry.step.spec.Name.padEnd(width)}  ${this.#textOf(entry)}`
       return this.#live.render(visible.slice(0, maxLiveLines).map(lineOf))
@@ -305,3 +286,6 @@ class Rollout {
 
 const isPending = ({ submittedMs, blockedBy }: Entry): boolean =>
   submittedMs === null && blockedBy === null
+
+const isSettled = ({ blockedBy, state, timer }: Entry): boolean =>
+  blockedBy !== null || Boolean(state?.failure) || timer?.isStable === true

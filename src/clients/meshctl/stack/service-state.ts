@@ -2,9 +2,14 @@
 import type { ApiService, ApiTask } from '#model/responses/objects.ts'
 import { taskStates } from '#model/docker.ts'
 import { CommandError, exitCodes } from '../session/command-error.ts'
-import { pausedError, restartError, rolledBackError } from '../rollout/converge.ts'
-import { isFirstAttemptRunning, jobFailure } from '../rollout/job.ts'
-import { jobProgressOf, progressOf } from '../output/progress.ts'
+import {
+  convergenceOf,
+  errorsOf,
+  isActiveJob,
+  runConvergenceOf,
+  type Convergence,
+  type ServiceChange,
+} from '../rollout/convergence.ts'
 
 /** The state of a service that was submitted. */
 export interface StackServiceState {
@@ -12,80 +17,46 @@ export interface StackServiceState {
   readonly text: string
   /** Whether a task of the current spec has been started, healthy or not. */
   readonly hasStarted: boolean
-  /** Whether all tasks run, or the job has completed or is scheduled. */
-  readonly isDone: boolean
-  /** Whether no task has a node. */
-  readonly isUnplaced: boolean
-  /** Whether a job's task is running. The default timeout does not count that time. */
-  readonly isWorking?: boolean
+  /** Null if the service was rejected or removed, or has timed out. */
+  readonly convergence: Convergence | null
   /** Set if waiting is of no use. */
   readonly failure: CommandError | null
 }
 
-/**
- * Evaluates a service.
- *
- * @param upToDate - The ids of the tasks that match the current spec.
- * @param wasChanged - If not, a rollback is that of an earlier deployment, and is no failure.
- */
+/** Adds to the `Convergence` of a service what `depends_on` and the output need. */
 export function stateOf(
   service: ApiService,
   tasks: readonly ApiTask[],
   upToDate: ReadonlySet<string>,
-  wasChanged: boolean,
+  change: ServiceChange,
 ): StackServiceState {
-  const { JobStatus: job, UpdateStatus: update } = service
-  const current = tasks.filter(({ ID, JobIteration }) =>
-    job === undefined ? upToDate.has(ID) : JobIteration?.Index === job.JobIteration.Index,
+  const job = isActiveJob(service) ? service.JobStatus : undefined
+  const hasStarted = tasks.some(
+    ({ ID, JobIteration, Status }) =>
+      (job ? JobIteration?.Index === job.JobIteration.Index : upToDate.has(ID)) &&
+      taskStates.indexOf(Status.State) >= taskStates.indexOf('starting'),
   )
-  const progress = job ? jobProgressOf(service, current) : progressOf(service, tasks, upToDate)
-  const hasStarted = current.some(
-    ({ Status }) => taskStates.indexOf(Status.State) >= taskStates.indexOf('starting'),
-  )
-  const error = progress.tasks.find(({ Status }) => Status.Err)?.Status.Err
-  const withError = (text: string): string => (error ? `${text}: ${error.split('\n')[0]}` : text)
+  const stateWith = (convergence: Convergence, text: string): StackServiceState => {
+    const { isDone, failure, progress } = convergence
+    const [error] = job && isDone ? [] : errorsOf(progress.tasks)
+    const line = error ? `${text}: ${error.split('\n')[0]}` : text
+    return { text: line, hasStarted: hasStarted || isDone, convergence, failure }
+  }
   if (job !== undefined) {
-    const isScheduled = service.Spec.Labels?.['mesh.schedule'] !== undefined
-    // Removing a schedule starts no run, so there is none to wait for.
-    const isIdle = job.IsRequested !== true && job.State !== 'running'
-    const isDone = isScheduled || isIdle || job.State === 'completed'
+    const run = runConvergenceOf(service, tasks, job.JobIteration.Index)
+    const noRun = { ...run, isDone: true, failure: null }
     const next = job.NextExecution === undefined ? '' : `, next run at ${job.NextExecution}`
-    const outcome = isIdle ? 'not started' : job.State
-    return {
-      text: isScheduled ? `scheduled${next}` : isDone ? outcome : withError(job.State),
-      hasStarted: hasStarted || isDone,
-      isDone,
-      isUnplaced: progress.isUnplaced,
-      isWorking: current.some(isFirstAttemptRunning),
-      failure: isScheduled ? null : jobFailure(service),
-    }
+    if (service.Spec.Labels?.['mesh.schedule'] !== undefined)
+      return stateWith(noRun, `scheduled${next}`)
+    // Removing a schedule starts no run, so there is none to wait for.
+    if (job.IsRequested !== true && job.State !== 'running') return stateWith(noRun, 'not started')
+    return stateWith(run, job.State)
   }
-  const phase = phases[update?.State ?? '']
-  const isUpdating = update?.State === 'updating' || update?.State === 'rollback_started'
-  const completed = progress.tasks.filter(({ Status }) => Status.State === 'complete')
-  // Just after an update, a slot may still have only the completed task of the former spec.
-  const isStale = wasChanged && completed.some(({ ID }) => !upToDate.has(ID))
-  const isDone = progress.isDone && !isUpdating && !isStale
-  // As in Swarm, even an exit with code 0 pauses an update. That is harmless after the last slot.
-  const hasCompleted =
-    isDone &&
-    completed.length > 0 &&
-    progress.tasks.every((task) => completed.includes(task) && upToDate.has(task.ID))
-  const failure =
-    (hasCompleted && update?.State === 'paused' ? null : pausedError(service, tasks)) ??
-    (wasChanged ? rolledBackError(service, tasks) : null) ??
-    (progress.hasFailedPermanently && !isUpdating
-      ? restartError(service.Spec.Name, progress)
-      : null)
+  const convergence = convergenceOf(service, tasks, upToDate, change)
+  const { progress, hasCompleted, isUpdating, failure } = convergence
   const counts = hasCompleted ? 'completed' : `${progress.running}/${progress.desired} running`
-  const isPhaseShown = phase !== undefined && (isUpdating || failure !== null)
-  return {
-    text: withError(isPhaseShown ? `${phase}, ${counts}` : counts),
-    hasStarted: hasStarted || isDone,
-    isDone,
-    isUnplaced: progress.isUnplaced,
-    failure,
-  }
+  const phase = isUpdating || failure ? phases[service.UpdateStatus?.State ?? ''] : undefined
+  return stateWith(convergence, phase === undefined ? counts : `${phase}, ${counts}`)
 }
 
 const phases: Readonly<Record<string, string>> = {
@@ -100,8 +71,7 @@ const phases: Readonly<Record<string, string>> = {
 export const failedState = (text: string, failure: CommandError): StackServiceState => ({
   text,
   hasStarted: false,
-  isDone: false,
-  isUnplaced: false,
+  convergence: null,
   failure,
 })
 

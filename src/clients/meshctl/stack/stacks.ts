@@ -8,8 +8,7 @@ import { isJob, scheduleOf } from '#model/jobs/job.ts'
 import { isStopped } from '#model/labels/mesh-labels.ts'
 import { dataKinds } from '#model/secrets/data-object.ts'
 import { CommandError, exitCodes } from '../session/command-error.ts'
-import { defaultTimeoutFor } from '../rollout/converge.ts'
-import { waitOptions, type WaitFlags } from '../rollout/wait.ts'
+import { defaultTimeoutMs, waitOptions, type WaitFlags } from '../rollout/wait.ts'
 import { listServices, listServiceTasks } from '../service/service.ts'
 import { setServicesState } from '../service/start-stop.ts'
 import { printListing, type ListingOptions } from '../output/listing.ts'
@@ -89,7 +88,7 @@ export async function removeStacks(
   stacks: readonly string[],
   flags: WaitFlags,
 ): Promise<void> {
-  const timeoutMs = waitOptions(flags).timeoutMs ?? defaultTimeoutFor(null)
+  const timeoutMs = waitOptions(flags).timeoutMs ?? defaultTimeoutMs
   await forEachItem(stacks, session, (stack) =>
     removeStack(session, stack, flags.detach === true ? null : timeoutMs),
   )

@@ -1,7 +1,8 @@
 // The `swarm` commands for tokens, keys and the CA, and `swarm leave`.
 import { retryOutOfSequence } from '../../api-client/client-error.ts'
 import { CommandError, exitCodes, invalidValue, usageError } from '../session/command-error.ts'
-import { type Session } from '../session/session.ts'
+import { pollUntil } from '../rollout/wait.ts'
+import type { Session } from '../session/session.ts'
 import {
   applySpecFlags,
   describeUnlockKey,
@@ -99,8 +100,6 @@ interface CaFlags extends CaSettingFlags {
   readonly quiet?: boolean
 }
 
-const pollMs = 500
-
 /**
  * `swarm ca`: prints the root certificate, after rotating it if `--rotate` is set.
  *
@@ -146,18 +145,12 @@ async function startRotation({ client, io }: Session, flags: CaFlags): Promise<v
 
 /** Returns false if the user interrupts the wait. */
 async function waitForRotation({ client, io }: Session, isQuiet: boolean): Promise<boolean> {
-  const interrupt = io.watchInterrupt()
   const report = (text: string): void => {
     if (!isQuiet) io.err(text)
   }
   report('rotating the root CA: all nodes get new certificates …\n')
-  while ((await client.swarm()).RootRotationInProgress) {
-    if (interrupt.aborted) {
-      report('stopped waiting; the rotation continues in the background\n')
-      return false
-    }
-    await io.sleep(pollMs)
-  }
-  report('rotation complete; the join tokens have changed\n')
-  return true
+  const isComplete = await pollUntil(io, async () => !(await client.swarm()).RootRotationInProgress)
+  if (isComplete) report('rotation complete; the join tokens have changed\n')
+  else report('stopped waiting; the rotation continues in the background\n')
+  return isComplete
 }

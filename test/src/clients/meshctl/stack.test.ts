@@ -262,7 +262,7 @@ const failureOf = (State: string, upToDate: string[]) => {
     UpdateStatus: { State: 'paused', Message: '' },
   } as ApiService
   const task = { ID: 't', Slot: 1, DesiredState: 'shutdown', Status: { State } } as ApiTask
-  return stateOf(service, [task], new Set(upToDate), false).failure
+  return stateOf(service, [task], new Set(upToDate), 'none').failure
 }
 
 test('a paused update is no failure if every task of the new spec has completed', () => {

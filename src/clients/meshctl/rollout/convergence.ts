@@ -1,0 +1,148 @@
+// The rule for "converged", as pure functions of one poll.
+import type { JobRun } from '#model/docker.ts'
+import { runsOf } from '#model/jobs/job.ts'
+import { isStopped } from '#model/labels/mesh-labels.ts'
+import type { ApiService, ApiTask } from '#model/responses/objects.ts'
+import { jobProgressOf, progressOf, type ServiceProgress } from '../output/progress.ts'
+import { CommandError, exitCodes } from '../session/command-error.ts'
+
+/** What the command did to the service that it waits for. A creation counts as an update. */
+export type ServiceChange = 'update' | 'rollback' | 'none'
+
+/** The state of a service, or of one run of a job, at one poll. */
+export interface Convergence {
+  readonly progress: ServiceProgress
+  readonly isDone: boolean
+  /** How long `isDone` must hold, so that a task that exits at once is noticed. */
+  readonly stableMs: number
+  /** Whether an update or a rollback is in progress. */
+  readonly isUpdating?: boolean
+  /** Whether it is done because all tasks have completed, and are not restarted. */
+  readonly hasCompleted?: boolean
+  /** Whether a job's task is running. The default timeout does not count that time. */
+  readonly isWorking?: boolean
+  /** Set if waiting is of no use. */
+  readonly failure: CommandError | null
+}
+
+/** Whether to wait for a run of the service. A stopped job is a service without tasks. */
+export const isActiveJob = ({ JobStatus, Spec }: ApiService): boolean =>
+  JobStatus !== undefined && !isStopped(Spec.Labels)
+
+/**
+ * Evaluates a service. It is done when no update is in progress, and every slot has an up-to-date
+ * task that runs or has completed.
+ *
+ * @param upToDate - The ids of the tasks that match the current spec.
+ * @param change - A rollback is a failure only after an update. Otherwise the user requested it,
+ *   or it belongs to an earlier command.
+ */
+export function convergenceOf(
+  service: ApiService,
+  tasks: readonly ApiTask[],
+  upToDate: ReadonlySet<string>,
+  change: ServiceChange,
+): Convergence {
+  const { Spec, UpdateStatus: update } = service
+  const progress = progressOf(service, tasks, upToDate)
+  const isUpdating = update?.State === 'updating' || update?.State === 'rollback_started'
+  // `desired` cannot show this: it is also 0 for a global service whose tasks are not created yet.
+  const wantsNoTasks = isStopped(Spec.Labels) || Spec.Mode?.Replicated?.Replicas === 0
+  const isSettling = change !== 'none' && !wantsNoTasks
+  const completed = progress.tasks.filter(({ Status }) => Status.State === 'complete')
+  const hasOutdated = completed.some(({ ID }) => !upToDate.has(ID))
+  // Just after an update, a slot may still have only the completed task of the former spec.
+  const isStale = isSettling && hasOutdated && progress.running < Math.max(1, progress.desired)
+  const isDone = progress.isDone && !isUpdating && !isStale
+  const hasCompleted =
+    isDone && !hasOutdated && completed.length > 0 && completed.length === progress.tasks.length
+  const hasFailed = progress.hasFailedPermanently && !isUpdating && !wantsNoTasks
+  // As in Swarm, even an exit with code 0 pauses an update. That is harmless after the last slot.
+  const failure =
+    (hasCompleted && update?.State === 'paused' ? null : pausedError(service, tasks)) ??
+    (change === 'update' ? rolledBackError(service, tasks) : null) ??
+    (hasFailed ? restartError(Spec.Name, progress) : null)
+  return { progress, isDone, stableMs: isSettling ? 1_000 : 0, isUpdating, hasCompleted, failure }
+}
+
+/** Evaluates one run of a job. A run that the job's status no longer lists has been replaced. */
+export function runConvergenceOf(
+  job: ApiService,
+  tasks: readonly ApiTask[],
+  iteration: number,
+): Convergence & { readonly run: JobRun } {
+  const isOwn = ({ JobIteration }: Pick<ApiTask, 'JobIteration'>): boolean =>
+    JobIteration?.Index === iteration
+  const listed = job.JobStatus && runsOf(job.JobStatus).find(isOwn)
+  const run = listed ?? { JobIteration: { Index: iteration }, State: 'replaced' }
+  const own = tasks.filter(isOwn)
+  return {
+    run,
+    progress: jobProgressOf(job, own),
+    isDone: run.State === 'completed',
+    stableMs: 0,
+    // A task that fails quickly and is restarted for ever must not keep the command waiting.
+    isWorking: own.some(
+      ({ Status, Restarts }) => Status.State === 'running' && Restarts === undefined,
+    ),
+    failure: runError(job.Spec.Name, run),
+  }
+}
+
+function runError(name: string, { State, Message = '' }: JobRun): CommandError | null {
+  if (State === 'replaced') {
+    const what = `job ${name} was replaced by a later run before it completed`
+    return new CommandError(exitCodes.error, { what })
+  }
+  if (State !== 'failed') return null
+  return new CommandError(exitCodes.error, {
+    what: `job ${name} failed`,
+    why: Message,
+    hint: `read its output with \`meshctl service logs ${name}\``,
+  })
+}
+
+/** The error for a service that was rolled back: it has converged, but not to the requested spec. */
+function rolledBackError(
+  { Spec, UpdateStatus: status }: ApiService,
+  tasks: readonly ApiTask[],
+): CommandError | null {
+  if (status?.State !== 'rollback_completed') return null
+  return new CommandError(exitCodes.rolledBack, {
+    what: `service ${Spec.Name} was rolled back`,
+    why: withTaskError(status.Message, tasks),
+    hint: `see what failed with \`meshctl service ps --no-trunc ${Spec.Name}\``,
+  })
+}
+
+function pausedError(
+  { Spec: { Name }, UpdateStatus: status }: ApiService,
+  tasks: readonly ApiTask[],
+): CommandError | null {
+  if (status?.State.endsWith('paused') !== true) return null
+  return new CommandError(exitCodes.error, {
+    what: `the ${status.State === 'paused' ? 'update' : 'rollback'} of service ${Name} is paused`,
+    why: withTaskError(status.Message, tasks),
+    hint: `find the cause with \`meshctl service ps ${Name}\`, then update it again or run \`meshctl service rollback ${Name}\``,
+  })
+}
+
+/** The error for a service whose restart policy does not replace its failed tasks. */
+function restartError(name: string, { tasks }: ServiceProgress): CommandError {
+  return new CommandError(exitCodes.notConverged, {
+    what: `tasks of service ${name} failed and will not be restarted`,
+    why: errorsOf(tasks).join('; '),
+    hint: `meshctl service ps --no-trunc ${name}`,
+  })
+}
+
+/** Swarm's message names only the id of the task that failed an update. This adds its error. */
+export function withTaskError(message: string = '', tasks: readonly ApiTask[]): string {
+  const err = tasks.find(({ ID }) => message.endsWith(`task ${ID}`))?.Status.Err
+  return err ? `${message}: ${err}` : message
+}
+
+/** Returns the distinct errors of some tasks. */
+export const errorsOf = (tasks: readonly ApiTask[] = []): string[] => [
+  ...new Set(tasks.flatMap(({ Status }) => Status.Err || [])),
+]
