@@ -1,9 +1,6 @@
 // Which versions of the software work together: those of one minor release or of two consecutive
 // ones, as in the version skew policies of etcd and Kubernetes. The patch number does not matter.
 
-/** The last minor release that states its version neither to peers nor in its files. */
-export const unstatedVersion = '0.3'
-
 /** Returns `MAJOR.MINOR` of a semantic version, or null if the text is none. */
 export const minorRelease = (version: string): string | null =>
   /^\d{1,6}\.\d{1,6}(?=$|\.)/.exec(version)?.[0] ?? null
@@ -27,6 +24,13 @@ export function isTooFarApart(left: string, right: string): boolean {
 
 /** The rule, for error messages. */
 export const skewRule = 'versions in one cluster may differ by one minor release at most'
+
+/** Whether a version precedes 0.6. Its data can be read, but its wire formats are not understood. */
+export const isObsolete = (version: string): boolean => isOlderRelease(version, '0.6')
+
+/** The rule and the remedy for an obsolete version, for error messages. */
+export const obsoleteRule =
+  'meshd 0.5 cannot share a cluster with later versions, so upgrade every node that runs it'
 
 function numbersOf(version: string): [major: number, minor: number] {
   const [major = Number.NaN, minor = Number.NaN] =

@@ -30,7 +30,7 @@ export interface VerifiedKeys {
   /** SubjectPublicKeyInfo of the TLS key, DER. */
   readonly publicKey: Uint8Array
   /** The signature for `pkcs10Pem`. The external CA verifies it. */
-  readonly pkcs10Proof?: string
+  readonly pkcs10Proof: string
 }
 
 /**
@@ -55,8 +55,7 @@ export function verifyCertificateRequest(
       return { refused: 'the request is not signed by the key of its peer id' }
     }
     const spki = tlsKey.export({ type: 'spki', format: 'der' })
-    const { pkcs10Proof } = request
-    return { peerId, publicKey: Uint8Array.from(spki), ...(pkcs10Proof && { pkcs10Proof }) }
+    return { peerId, publicKey: Uint8Array.from(spki), pkcs10Proof: request.pkcs10Proof }
   } catch {
     return { refused: 'the request cannot be read' }
   }

@@ -110,11 +110,6 @@ async function signOnServers(
   const { node, clusterId, role, peerId, publicKey, pkcs10Proof } = subject
   if (servers.length === 0)
     return { refused: 'the cluster has no CA key, and no external CA for it' }
-  if (pkcs10Proof === undefined) {
-    return {
-      refused: 'the cluster uses an external CA, which needs meshd 0.4 or later on the node',
-    }
-  }
   // `verifyPeer` and `issuedAtMs` read these names. RFC 2606 reserves the domain.
   const issued = Math.floor(sinceMs / 1000)
   const names = [`${node}.${clusterId}.node`, `${peerId}.peer`, `${role}.role`, `${issued}.issued`]

@@ -67,7 +67,7 @@ export class ManagerProbe {
 
   #encodeStatus(): Uint8Array {
     const { clock, isConnected } = this.#deps
-    return probeResponseCodec.encode({ nowMs: clock.nowMs(), isInTouch: isConnected() })
+    return probeResponseCodec.encode({ nowMs: clock.nowMs(), isFollowing: isConnected() })
   }
 
   /** Resets the result of a dead or left node, so that it starts clean when it returns. */
@@ -95,8 +95,8 @@ export class ManagerProbe {
     const nowMs = clock.monotonicMs()
     const followedAtMs = this.#followedAtMs.get(node)
     if (followedAtMs === undefined) return
-    if (response?.isInTouch === true) this.#followedAtMs.set(node, nowMs)
-    const isFollowing = response?.isInTouch === true || nowMs - followedAtMs < followTimeoutMs
+    if (response?.isFollowing === true) this.#followedAtMs.set(node, nowMs)
+    const isFollowing = response?.isFollowing === true || nowMs - followedAtMs < followTimeoutMs
     const roundTripMs = nowMs - sentAtMs
     const previous = this.#results.get(node)?.clockAheadMs ?? 0
     const clockAheadMs =

@@ -68,9 +68,7 @@ export class WalManifest {
     if (!isCurrent) await this.#enqueueWrite(segment, hardState)
   }
 
-  /**
-   * Call this before reading the WAL. The file is absent if the WAL is new or of an older version.
-   */
+  /** Call this before reading the WAL. The file is absent if the WAL is new. */
   async load(): Promise<void> {
     const file = await this.#disk.read(this.#path)
     this.#isPresent = file !== null

@@ -26,22 +26,20 @@ export const recordsProtocol = '/mesh/records/2'
 /** The size budget for the records of one publication. */
 export const maxPublishedRecordsBytes: number = 48 * 1024
 
-/**
- * The client's digest for `groups`, and the version ranges (wire name `sections`) the peer lacks.
- */
+/** The client's digest for `groups`, and the version ranges that the peer lacks. */
 export interface SyncRequest {
   readonly groups: readonly number[]
   readonly digest: Digest
-  readonly sections: readonly VersionRange[]
+  readonly ranges: readonly VersionRange[]
 }
 
-/** The server's digest, and the version ranges (wire name `sections`) that the client lacks. */
+/** The server's digest, and the version ranges that the client lacks. */
 export interface SyncResponse {
   /** The server's state after it merged the request. */
   readonly digest: Digest
-  readonly sections: readonly VersionRange[]
-  /** False if the ranges did not all fit in this response. `isWhole` is a wire name. */
-  readonly isWhole: boolean
+  readonly ranges: readonly VersionRange[]
+  /** False if the ranges did not all fit in this response. */
+  readonly isComplete: boolean
 }
 
 const maxSummaryBytes = 8 * 1024
@@ -80,10 +78,10 @@ const highWaterMark: z.ZodType<HighWaterMark> = z
   .transform(([node, epoch, through]) => ({ node, epoch, through }))
 
 const digest = z.array(highWaterMark).max(maxNodes)
-const sections = z.array(versionRange).max(maxNodes)
+const ranges = z.array(versionRange).max(maxNodes)
 const groups = z.array(z.int().min(0).max(maxGroups)).max(maxGroups)
-const syncRequest: z.ZodType<SyncRequest> = z.object({ groups, digest, sections })
-const syncResponse: z.ZodType<SyncResponse> = z.object({ digest, sections, isWhole: z.boolean() })
+const syncRequest: z.ZodType<SyncRequest> = z.object({ groups, digest, ranges })
+const syncResponse: z.ZodType<SyncResponse> = z.object({ digest, ranges, isComplete: z.boolean() })
 const summary: z.ZodType<DigestSummary> = z.object({
   salt: z.uint32(),
   sums: z.array(z.uint32()).max(maxGroups),
@@ -106,16 +104,16 @@ export function decodePublishedRecords(bytes: Uint8Array): VersionRange | FrameR
 }
 
 /** Encodes the request of `recordsProtocol`. */
-export const encodeSyncRequest = ({ groups, digest, sections }: SyncRequest): Uint8Array =>
-  encodeJson({ groups, digest: wireDigest(digest), sections: sections.map(wireVersionRange) })
+export const encodeSyncRequest = ({ groups, digest, ranges }: SyncRequest): Uint8Array =>
+  encodeJson({ groups, digest: wireDigest(digest), ranges: ranges.map(wireVersionRange) })
 
 /** Validates the request of `recordsProtocol`. */
 export const decodeSyncRequest = (bytes: Uint8Array): SyncRequest | FrameRefused =>
   decodeBounded(syncRequest, bytes, maxSyncBytes)
 
 /** Encodes the response of `recordsProtocol`. */
-export const encodeSyncResponse = ({ digest, sections, isWhole }: SyncResponse): Uint8Array =>
-  encodeJson({ digest: wireDigest(digest), sections: sections.map(wireVersionRange), isWhole })
+export const encodeSyncResponse = ({ digest, ranges, isComplete }: SyncResponse): Uint8Array =>
+  encodeJson({ digest: wireDigest(digest), ranges: ranges.map(wireVersionRange), isComplete })
 
 /** Validates the response of `recordsProtocol`. */
 export const decodeSyncResponse = (bytes: Uint8Array): SyncResponse | FrameRefused =>

@@ -23,8 +23,8 @@ export interface CertificateRequest {
   readonly publicKey: string
   readonly tlsProof: string
   readonly peerProof: string
-  /** The TLS key's signature of a PKCS#10 request, for an external CA. Absent before 0.4. */
-  readonly pkcs10Proof?: string
+  /** The TLS key's signature of a PKCS#10 request, for an external CA. */
+  readonly pkcs10Proof: string
 }
 
 /**
@@ -40,8 +40,8 @@ export interface JoinRequest {
   readonly controlAddress: string
   readonly dataPathAddress: string
   readonly availability: 'active' | 'pause' | 'drain'
-  /** A nonce of 32 hex digits that the node's ports return to reachability probes. A wire name. */
-  readonly word: string
+  /** A nonce of 32 hex digits that the node's ports return to reachability probes. */
+  readonly nonce: string
   /** The node's platform and resources, which the mesh does not interpret. */
   readonly description: JsonObject
   /** The node's wall-clock time, for detecting clock skew. */
@@ -69,14 +69,14 @@ export interface JoinAccepted {
   readonly yourAddress: string
 }
 
-/** Why a node was not admitted. The field names are wire names. */
+/** Why a node was not admitted. */
 export interface JoinRefused {
   readonly kind: 'refused'
   readonly reason: string
   /** The clock skew between the node and the manager is too large. */
-  readonly isForClock?: boolean
+  readonly isClockSkew?: boolean
   /** The failure is temporary, so the same request may be retried. */
-  readonly isForNow?: boolean
+  readonly isTemporary?: boolean
   /** The cluster's data path port, with which the node should ask again. */
   readonly dataPathPort?: number
 }
@@ -106,7 +106,7 @@ export const certificateRequest: z.ZodType<CertificateRequest> = z.object({
   publicKey: base64(400),
   tlsProof: base64(200),
   peerProof: base64(200),
-  pkcs10Proof: base64(200).exactOptional(),
+  pkcs10Proof: base64(200),
 })
 
 /** The schema of `JoinRequest`. */
@@ -122,7 +122,7 @@ export const joinRequest: z.ZodType<JoinRequest> = z.object({
   controlAddress: hostPortText,
   dataPathAddress: hostPortText,
   availability: z.enum(['active', 'pause', 'drain']),
-  word: z.string().regex(/^[0-9a-f]{32}$/),
+  nonce: z.string().regex(/^[0-9a-f]{32}$/),
   description: jsonObject,
   nowMs: z.number().exactOptional(),
   adoptsDataPathPort: z.boolean().exactOptional(),
@@ -150,8 +150,8 @@ export const joinReply: z.ZodType<JoinReply> = z.discriminatedUnion('kind', [
   z.object({
     kind: z.literal('refused'),
     reason: z.string().max(1000),
-    isForClock: z.boolean().exactOptional(),
-    isForNow: z.boolean().exactOptional(),
+    isClockSkew: z.boolean().exactOptional(),
+    isTemporary: z.boolean().exactOptional(),
     dataPathPort: z.int().min(1).max(65_535).exactOptional(),
   }),
 ])

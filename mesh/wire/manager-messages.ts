@@ -19,11 +19,11 @@ export const checkResponseCodec = jsonCodec(
 export interface ManagerProbeResponse {
   /** The node's wall-clock time. */
   readonly nowMs: number
-  /** The node is receiving catalog updates. `isInTouch` is a wire name. */
-  readonly isInTouch: boolean
+  /** The node is receiving catalog updates. */
+  readonly isFollowing: boolean
 }
 
 /** The codec of `ManagerProbeResponse`. */
 export const probeResponseCodec = jsonCodec<ManagerProbeResponse>(
-  z.object({ nowMs: z.number(), isInTouch: z.boolean() }),
+  z.object({ nowMs: z.number(), isFollowing: z.boolean() }),
 )

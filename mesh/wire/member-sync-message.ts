@@ -1,4 +1,4 @@
-/** The messages of the membership push-pull exchange. `news` and `rumours` are wire names. */
+/** The messages of the membership push-pull exchange. */
 import * as z from 'zod'
 import type { NodeId } from '../base/ids.ts'
 import type { MemberUpdate } from '../membership/message.ts'
@@ -19,12 +19,12 @@ export type MemberSyncRequest =
   /** Sends the incarnation and state of each member, so that the peer can compute differences. */
   | { readonly kind: 'digest'; readonly digest: readonly MemberVersion[] }
   /** Sends the updates that the peer asked for. */
-  | { readonly kind: 'news'; readonly rumours: readonly MemberUpdate[] }
+  | { readonly kind: 'updates'; readonly updates: readonly MemberUpdate[] }
 
-/** `news` holds the updates that the client lacks. `wanted` lists those that the server lacks. */
+/** `updates` holds the updates that the client lacks. `wanted` lists those that the server lacks. */
 export interface MemberSyncResponse {
   readonly isSame: boolean
-  readonly news: readonly MemberUpdate[]
+  readonly updates: readonly MemberUpdate[]
   readonly wanted: readonly NodeId[]
 }
 
@@ -42,12 +42,12 @@ const updates: z.ZodType<readonly MemberUpdate[]> = z
 const syncRequest: z.ZodType<MemberSyncRequest> = z.discriminatedUnion('kind', [
   z.object({ kind: z.literal('compare'), fingerprint: counter }),
   z.object({ kind: z.literal('digest'), digest: z.array(digestEntry).max(maxMembers) }),
-  z.object({ kind: z.literal('news'), rumours: updates }),
+  z.object({ kind: z.literal('updates'), updates }),
 ])
 
 const syncResponse: z.ZodType<MemberSyncResponse> = z.object({
   isSame: z.boolean(),
-  news: updates,
+  updates,
   wanted: z.array(nodeIdText).max(maxMembers),
 })
 
@@ -60,8 +60,8 @@ export function encodeMemberSyncRequest(request: MemberSyncRequest): Uint8Array 
       const digest = request.digest.map((member) => [member.node, member.incarnation, member.state])
       return encodeJson({ kind: 'digest', digest })
     }
-    case 'news':
-      return encodeJson({ kind: 'news', rumours: wireUpdates(request.rumours) })
+    case 'updates':
+      return encodeJson({ kind: 'updates', updates: wireUpdates(request.updates) })
   }
 }
 
@@ -70,8 +70,8 @@ export const decodeMemberSyncRequest = (bytes: Uint8Array): MemberSyncRequest | 
   decodeBounded(syncRequest, bytes, maxSyncBytes)
 
 /** Encodes a push-pull response as JSON. */
-export const encodeMemberSyncResponse = ({ news, ...others }: MemberSyncResponse): Uint8Array =>
-  encodeJson({ ...others, news: wireUpdates(news) })
+export const encodeMemberSyncResponse = ({ updates, ...others }: MemberSyncResponse): Uint8Array =>
+  encodeJson({ ...others, updates: wireUpdates(updates) })
 
 /** Validates a push-pull response. */
 export const decodeMemberSyncResponse = (bytes: Uint8Array): MemberSyncResponse | FrameRefused =>

@@ -2,8 +2,8 @@
 // socket `ingress.sock` in the data directory. The daemon sends `hello` and the ingress replies
 // with `ready`. If their versions or settings differ, the daemon replaces the ingress.
 //
-// An ingress outlives its daemon, also across an upgrade. Every field name and string value here is
-// therefore a wire name and must not change.
+// An ingress outlives its daemon, also across an upgrade, so two consecutive releases must
+// understand each other here.
 
 import * as z from 'zod'
 import { nodeId, type NodeId } from '#mesh/base/ids.ts'
@@ -23,10 +23,9 @@ import { networkDeltaSchema, networkTableSchema } from './network-table-schema.t
 
 /**
  * Increases when the daemon gains a message that older ingresses reject. The daemon replaces an
- * ingress of another revision, even of the same version. Revision 1 added `networks`,
- * revision 2 the edge, and revision 3 deltas of peers, local tasks and networks.
+ * ingress of another revision, even of the same version.
  */
-export const controlRevision = 3
+export const controlRevision = 4
 
 /** The control socket of the active ingress, in the data directory. */
 export const controlSocketName = 'ingress.sock'
@@ -82,17 +81,17 @@ export type FromIngress =
   | {
       readonly kind: 'ready'
       readonly version: string
-      /** The `controlRevision` of the ingress. Default: 0. */
-      readonly revision?: number
+      /** The `controlRevision` of the ingress. */
+      readonly revision: number
       readonly pid: number
       /** The I/O engine in use and why it was chosen, as text for operators. */
-      readonly engine?: string
-      readonly settings?: StartupSettings
+      readonly engine: string
+      readonly settings: StartupSettings
       /** The network table in use, from which the next daemon continues. */
       readonly networks?: NetworkTable
-      /** The sockets that a successor can take over. Absent if the build cannot `retire`. */
-      readonly sockets?: readonly HeldAddress[]
-      readonly isRetired?: boolean
+      /** The sockets that a successor can take over. */
+      readonly sockets: readonly HeldAddress[]
+      readonly isRetired: boolean
     }
   /** The ingress serves everything that it inherited, so its predecessors can retire. */
   | { readonly kind: 'taken-over' }
@@ -100,12 +99,12 @@ export type FromIngress =
   | { readonly kind: 'applied'; readonly version: number }
   /** Every worker thread uses the edge's credentials of this version. */
   | { readonly kind: 'edge-credentials-applied'; readonly version: number }
-  /** All ports (`80`, `53/udp`) that cannot be opened now. The preceding `places` has the reasons. */
+  /** All ports (`80`, `53/udp`) that cannot be opened now. The preceding `bind-states` has the reasons. */
   | { readonly kind: 'port-conflicts'; readonly ports: readonly string[] }
   /** The state of every bind address. It is sent within a second of a change. */
-  | { readonly kind: 'places'; readonly places: readonly BindState[] }
-  /** `answers` is true if the peer's data path is reachable. */
-  | { readonly kind: 'peer-status'; readonly node: NodeId; readonly answers: boolean }
+  | { readonly kind: 'bind-states'; readonly states: readonly BindState[] }
+  /** Whether the peer's data path is reachable. */
+  | { readonly kind: 'peer-status'; readonly node: NodeId; readonly isReachable: boolean }
   /** The open connections of a draining task. First sent once no node routes to it any more. */
   | { readonly kind: 'open-connections'; readonly task: string; readonly open: number }
   /** `log` has the JSON lines that the ingress logged since the last message, if any. */
@@ -136,11 +135,9 @@ const node = z.string().transform((text) => nodeId(text))
 const port = z.int().min(1).max(65_535)
 const count = z.int().min(0)
 
-// `headTimeoutMs`, `maxHeadBytes`, `answerTimeoutMs` and `draws` (power of two choices) are wire
-// names. They are older than the terms that labels and comments use.
 const options: z.ZodType<ListenerConfig['options']> = z.object({
   protocol: z.enum(['tcp', 'http']),
-  balance: z.enum(['draws', 'least', 'round-robin', 'source-hash']),
+  balance: z.enum(['p2c', 'least', 'round-robin', 'source-hash']),
   prefer: z.enum(['any', 'local']),
   proxyProtocol: z.enum(['none', 'v1', 'v2']),
   hidesClientAddress: z.boolean().exactOptional(),
@@ -153,7 +150,7 @@ const options: z.ZodType<ListenerConfig['options']> = z.object({
   headTimeoutMs: z.number().positive(),
   maxHeadBytes: count,
   bodyTimeoutMs: z.number().positive(),
-  answerTimeoutMs: z.number().positive().nullable(),
+  responseTimeoutMs: z.number().positive().nullable(),
   keepAliveTimeoutMs: z.number().positive(),
   maxBodyBytes: count.nullable(),
   accessLogEvery: z.int().min(1).nullable(),
@@ -304,20 +301,20 @@ export const fromIngressSchema: z.ZodType<FromIngress> = z.discriminatedUnion('k
   z.object({
     kind: z.literal('ready'),
     version: z.string(),
-    revision: count.exactOptional(),
+    revision: count,
     pid: z.int(),
-    engine: z.string().exactOptional(),
-    settings: startupSettingsSchema.exactOptional(),
+    engine: z.string(),
+    settings: startupSettingsSchema,
     networks: networkTableSchema.exactOptional(),
-    sockets: z.array(heldAddressSchema).exactOptional(),
-    isRetired: z.boolean().exactOptional(),
+    sockets: z.array(heldAddressSchema),
+    isRetired: z.boolean(),
   }),
   z.object({ kind: z.literal('taken-over') }),
   z.object({ kind: z.literal('applied'), version: count }),
   z.object({ kind: z.literal('edge-credentials-applied'), version: count }),
   z.object({ kind: z.literal('port-conflicts'), ports: z.array(z.string()) }),
-  z.object({ kind: z.literal('places'), places: z.array(bindState) }),
-  z.object({ kind: z.literal('peer-status'), node, answers: z.boolean() }),
+  z.object({ kind: z.literal('bind-states'), states: z.array(bindState) }),
+  z.object({ kind: z.literal('peer-status'), node, isReachable: z.boolean() }),
   z.object({ kind: z.literal('open-connections'), task: z.string(), open: count }),
   z.object({
     kind: z.literal('counters'),

@@ -248,7 +248,7 @@ describe('three nodes on an isolated network', { skip: namespacesUnavailable() ?
   test('the control port accepts only a join with a valid token from an unauthenticated peer', async () => {
     const sendJoin = async (payload: Uint8Array | string) => {
       const socket = await connectFrom(joinerAddress, node(2).address, 2377)
-      return dialTls(socket, { alpn: ['mesh-join/1'], credentials: {}, payload })
+      return dialTls(socket, { alpn: ['mesh-join/2'], credentials: {}, payload })
     }
     const keys = await generateNodeKeys()
     const joinRequest = {
@@ -259,7 +259,7 @@ describe('three nodes on an isolated network', { skip: namespacesUnavailable() ?
       gossipAddress: ':7946',
       controlAddress: ':2377',
       dataPathAddress: ':4789',
-      word: '0123456789abcdef0123456789abcdef',
+      nonce: '0123456789abcdef0123456789abcdef',
       availability: 'active',
       description: {},
     }

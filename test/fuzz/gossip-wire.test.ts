@@ -71,11 +71,11 @@ const updates = anyMessage?.updates ?? []
 const memberRequests: MemberSyncRequest[] = [
   { kind: 'compare', fingerprint: 2 ** 51 },
   { kind: 'digest', digest: [{ node: n1, incarnation: 3, state: 'suspect' }] },
-  { kind: 'news', rumours: updates },
+  { kind: 'updates', updates },
 ]
 const memberResponses: MemberSyncResponse[] = [
-  { isSame: true, news: [], wanted: [] },
-  { isSame: false, news: updates, wanted: [n2] },
+  { isSame: true, updates: [], wanted: [] },
+  { isSame: false, updates, wanted: [n2] },
 ]
 
 const range: VersionRange = {
@@ -92,7 +92,7 @@ const digest = [
 
 const certificateRequest = {
   ...{ peerId: `12D3Koo${'W'.repeat(45)}`, publicKey: 'cHVibGlj' },
-  ...{ tlsProof: 'dGxz', peerProof: 'cGVlcg==' },
+  ...{ tlsProof: 'dGxz', peerProof: 'cGVlcg==', pkcs10Proof: 'cGVlcg==' },
 }
 const joinRequests: JoinRequest[] = [
   {
@@ -101,7 +101,7 @@ const joinRequests: JoinRequest[] = [
     secret: 'a'.repeat(25),
     certificateRequest,
     availability: 'active',
-    word: '0123456789abcdef'.repeat(2),
+    nonce: '0123456789abcdef'.repeat(2),
     description: { Hostname: 'n1', Platform: { OS: 'linux' }, Labels: ['a', 1, null] },
   },
 ]
@@ -153,7 +153,7 @@ const targets: readonly FuzzTarget[] = [
     encode: encodePublishedRecords,
     decode: decodePublishedRecords,
   }),
-  codecTarget('sync request', [{ groups: [0, 63], digest, sections: [range] }], {
+  codecTarget('sync request', [{ groups: [0, 63], digest, ranges: [range] }], {
     encode: encodeSyncRequest,
     decode: decodeSyncRequest,
   }),
@@ -167,7 +167,7 @@ const targets: readonly FuzzTarget[] = [
     encode: encodeMemberSyncResponse,
     decode: decodeMemberSyncResponse,
   }),
-  codecTarget('sync response', [{ digest, sections: [range], isWhole: true }], {
+  codecTarget('sync response', [{ digest, ranges: [range], isComplete: true }], {
     encode: encodeSyncResponse,
     decode: decodeSyncResponse,
   }),

@@ -229,6 +229,9 @@ const toMessages: ToIngress[] = [
 const fromMessages: FromIngress[] = [
   {
     ...{ kind: 'ready', version: '0.1.0', pid: 7, engine: 'io_uring (requested)' },
+    revision: 4,
+    sockets: [],
+    isRetired: false,
     settings: {
       listenAddr: '::',
       publishAddr: '::1',
@@ -239,7 +242,7 @@ const fromMessages: FromIngress[] = [
   },
   { kind: 'applied', version: 3 },
   { kind: 'port-conflicts', ports: ['80', '53/udp'] },
-  { kind: 'peer-status', node: n1, answers: true },
+  { kind: 'peer-status', node: n1, isReachable: true },
   { kind: 'open-connections', task: 't1', open: 2 },
   {
     kind: 'counters',
@@ -254,8 +257,8 @@ const fromMessages: FromIngress[] = [
     },
   },
   {
-    kind: 'places',
-    places: [{ protocol: 'udp', host: '127.0.0.1', port: 53, state: 'taken' }],
+    kind: 'bind-states',
+    states: [{ protocol: 'udp', host: '127.0.0.1', port: 53, state: 'taken' }],
   },
   { kind: 'stopping' },
   { kind: 'warning', message: 'm', facts: { a: 1, b: 'x', c: true } },

@@ -216,7 +216,7 @@ function targetOf(daemon: Daemon): DialTarget {
 /** Requests that every node serves to members. */
 const meshRequests: readonly (readonly [string, Uint8Array])[] = [
   [recordSumsProtocol, summaryCodec.encode({ salt: 1, sums: [] })],
-  [recordsProtocol, encodeSyncRequest({ groups: [], digest: [], sections: [] })],
+  [recordsProtocol, encodeSyncRequest({ groups: [], digest: [], ranges: [] })],
   [memberSyncProtocol, encodeMemberSyncRequest({ kind: 'compare', fingerprint: 1 })],
 ]
 
@@ -289,7 +289,7 @@ export async function holdConnections(
 async function controlProbes(node: NodeIdentity): Promise<TlsProbe[]> {
   const certificateRequest = createCertificateRequest(await generateNodeKeys())
   const addresses = { gossipAddress: ':1', controlAddress: ':2', dataPathAddress: ':3' }
-  const machine = { name: 'n9', word: '0123456789abcdef'.repeat(2), ...addresses }
+  const machine = { name: 'n9', nonce: '0123456789abcdef'.repeat(2), ...addresses }
   const more = { availability: 'active', description: {}, secret: 'x'.repeat(25) }
   const common = { version: 1, certificateRequest }
   return [

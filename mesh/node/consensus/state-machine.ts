@@ -147,8 +147,7 @@ function shareFields(transaction: Transaction, catalog: Catalog): Transaction {
 }
 
 /**
- * Cuts the lines of the objects out of a snapshot, in slices. The rest is a snapshot too. Before
- * version 0.4 a snapshot was one line, so that its objects stay in the rest.
+ * Cuts the lines of the objects out of a snapshot, in slices. The rest is a snapshot too.
  */
 function splitSnapshot(data: Uint8Array): { slices: Uint8Array[]; rest: Uint8Array } {
   const [first, last] = [data.indexOf(lineFeed), data.lastIndexOf(lineFeed)]

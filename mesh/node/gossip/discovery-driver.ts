@@ -316,22 +316,22 @@ export class DiscoveryDriver {
     const { transport } = this.#deps
     const scope = this.#scopeOf(groups)
     const sent = new Set<string>()
-    let sections: readonly VersionRange[] = []
+    let ranges: readonly VersionRange[] = []
     for (let round = 0; round < maxRounds && !this.#isStopped; round++) {
       const digest = this.#records.digest(scope.groups)
-      const request = encodeSyncRequest({ groups, digest, sections })
+      const request = encodeSyncRequest({ groups, digest, ranges })
       const frame = await transport.request(peer, recordsProtocol, request, syncTimeoutMs)
       if (this.#isStopped) return
       const response = decodeSyncResponse(frame)
       if (isRefused(response)) throw new MeshError({ code: 'discovery/bad-answer', ...response })
-      const merged = this.#merge(response.sections, peer)
+      const merged = this.#merge(response.ranges, peer)
       this.#bumpEpochIfBehind(response.digest)
       // A peer that rejects a range keeps lacking it, so no range is sent twice.
       const missing = this.#records.deltaFor(response.digest, scope).ranges
-      sections = missing.filter((range) => !sent.has(keyOf(range)))
-      for (const range of sections) sent.add(keyOf(range))
-      const isDone = response.isWhole || merged === 0
-      if (isDone && sections.length === 0) return
+      ranges = missing.filter((range) => !sent.has(keyOf(range)))
+      for (const range of ranges) sent.add(keyOf(range))
+      const isDone = response.isComplete || merged === 0
+      if (isDone && ranges.length === 0) return
     }
   }
 
@@ -345,11 +345,11 @@ export class DiscoveryDriver {
     const request = decodeSyncRequest(frame)
     if (isRefused(request)) throw this.#refuse(from, request.refused)
     const scope = this.#scopeOf(request.groups.slice(0, writerGroups))
-    this.#merge(request.sections, from)
+    this.#merge(request.ranges, from)
     this.#bumpEpochIfBehind(request.digest)
     const { ranges, isComplete } = this.#records.deltaFor(request.digest, scope)
     const digest = this.#records.digest(scope.groups)
-    return encodeSyncResponse({ digest, sections: ranges, isWhole: isComplete })
+    return encodeSyncResponse({ digest, ranges, isComplete })
   }
 
   #refuse(node: NodeId, refused: string): MeshError {

@@ -92,12 +92,11 @@ export class PushPullDriver {
     const { isSame } = await this.#request(peer, { kind: 'compare', fingerprint })
     if (isSame || this.#isStopped) return
     const digest = membership.digest()
-    const { news, wanted } = await this.#request(peer, { kind: 'digest', digest })
+    const { updates, wanted } = await this.#request(peer, { kind: 'digest', digest })
     if (this.#isStopped) return
-    merge(news)
+    merge(updates)
     if (wanted.length === 0) return
-    // `news` and `rumours` are wire names for member updates.
-    await this.#request(peer, { kind: 'news', rumours: membership.updatesFor(wanted) })
+    await this.#request(peer, { kind: 'updates', updates: membership.updatesFor(wanted) })
   }
 
   async #request(peer: NodeId, request: MemberSyncRequest): Promise<MemberSyncResponse> {
@@ -122,15 +121,15 @@ export class PushPullDriver {
     switch (request.kind) {
       case 'compare': {
         const isSame = request.fingerprint === membership.fingerprint
-        return { isSame, news: [], wanted: [] }
+        return { isSame, updates: [], wanted: [] }
       }
       case 'digest': {
         const { updates, wanted } = membership.diffDigest(request.digest)
-        return { isSame: false, news: updates, wanted }
+        return { isSame: false, updates, wanted }
       }
-      case 'news':
-        if (!this.#isStopped) merge(request.rumours)
-        return { isSame: true, news: [], wanted: [] }
+      case 'updates':
+        if (!this.#isStopped) merge(request.updates)
+        return { isSame: true, updates: [], wanted: [] }
       default:
         return unreachable(request)
     }

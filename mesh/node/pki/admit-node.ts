@@ -49,7 +49,7 @@ export async function admitNode(
   const request = withSeenHost(received, remoteHost)
   const reply = await admit(request, remoteHost, deps).catch((error: unknown) => {
     if (!(error instanceof MeshError)) throw error
-    return { ...refuse(explainTemporaryFailure(error, received, deps)), isForNow: true }
+    return { ...refuse(explainTemporaryFailure(error, received, deps)), isTemporary: true }
   })
   if (reply.kind === 'refused' && reply.dataPathPort === undefined) {
     deps.log.warn({ remote: remoteHost, reason: reply.reason }, 'join refused')
@@ -87,7 +87,7 @@ async function admit(
   const refusal = deps.policy.explainRefusal?.(deps.catalog(), role, request.description) ?? null
   if (refusal !== null) return refuse(refusal)
   const skew = checkClockSkew(request, deps)
-  if (skew !== null) return { ...refuse(skew), isForClock: true }
+  if (skew !== null) return { ...refuse(skew), isClockSkew: true }
   const keys = verifyCertificateRequest(request.certificateRequest)
   if ('refused' in keys) return refuse(keys.refused)
   const loopback = checkLoopback(request, deps)
@@ -164,14 +164,14 @@ function roleOfSecret(secret: string, ca: ClusterSecrets): NodeRole | null {
  * voting.
  */
 async function findUnreachablePorts(request: JoinRequest): Promise<string[]> {
-  const { word, controlAddress, gossipAddress, dataPathAddress } = request
+  const { nonce, controlAddress, gossipAddress, dataPathAddress } = request
   const ports: readonly PortAddress[] = [
     { protocol: 'tcp', address: controlAddress },
     { protocol: 'tcp', address: gossipAddress },
     { protocol: 'udp', address: gossipAddress },
     { protocol: 'tcp', address: dataPathAddress },
   ]
-  const reasons = await Promise.all(ports.map((port) => probePort(port, word)))
+  const reasons = await Promise.all(ports.map((port) => probePort(port, nonce)))
   return ports.flatMap(({ protocol, address }, at) => {
     const reason = reasons[at] ?? null
     return reason === null ? [] : [`${address}/${protocol} (${reason})`]

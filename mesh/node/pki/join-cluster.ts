@@ -12,8 +12,8 @@ const maxManagersProbed = 3
 
 /** The registration as it is sent in a join request. */
 export interface JoinRegistration extends NodeRegistration {
-  /** The nonce that this node's ports reply with during the join. `word` is its wire name. */
-  readonly word: string
+  /** The nonce that this node's ports reply with during the join. */
+  readonly nonce: string
 }
 
 /**

@@ -40,7 +40,7 @@ export async function resumeJoinOrBootstrap(
   await using scope = new AsyncDisposableStack()
   scope.use(await startReachabilityResponder({ ...portsOf(options), nonce }))
   if (options.join !== null) {
-    const state = await joinCluster(options.join, { ...options.registration, word: nonce }, deps)
+    const state = await joinCluster(options.join, { ...options.registration, nonce }, deps)
     await initRaftFiles(state, deps)
     await saveNodeState(deps.disk, state)
     return { state, mode: 'joined', initialChanges: [] }

@@ -8,11 +8,13 @@ import { decodeJson, encodeFrame, encodeJson, FrameSplitter, isRefused } from '.
 import { handshakeErrorReason } from '../../identity/tls-options.ts'
 
 /** The ALPN id of the join protocol, which needs no client certificate. */
-export const joinAlpn = 'mesh-join/1'
+export const joinAlpn = 'mesh-join/2'
+/** That of meshd 0.5. Both sides negotiate it last, only to explain their refusal. */
+export const obsoleteJoinAlpn = 'mesh-join/1'
 /** The ALPN id of the renewal protocol, which also works with an expired certificate. */
 export const renewAlpn = 'mesh-renew/1'
 
-/** The ALPN ids that a node offers for the HTTP API. Version 0.3 knows only the second. */
+/** The ALPN ids of the HTTP API. The first tells a node from an external client. */
 export const memberApiAlpn = ['mesh-api/1', 'http/1.1'] as const
 
 /** Encodes a request or response as one length-prefixed JSON frame. */
@@ -69,7 +71,7 @@ export function readControlMessage<T>(
 export interface ControlDialOptions {
   readonly host: string
   readonly port: number
-  readonly alpn: string
+  readonly alpn: readonly string[]
   readonly timeoutMs: number
   readonly clock: Clock
 }
@@ -86,7 +88,7 @@ export function dialControl(options: ControlDialOptions): Promise<TLSSocket> {
     const socket = connect({
       host,
       port,
-      ALPNProtocols: [alpn],
+      ALPNProtocols: [...alpn],
       minVersion: 'TLSv1.3',
       rejectUnauthorized: false,
     })

@@ -2,6 +2,7 @@ import type { X509Certificate } from 'node:crypto'
 import type { TLSSocket } from 'node:tls'
 import type { Clock } from '../../base/clock.ts'
 import { MeshError, type Fault } from '../../base/mesh-error.ts'
+import { obsoleteRule } from '../../base/version-skew.ts'
 import { caDigest, parseJoinToken, type JoinToken } from '../../identity/join-token.ts'
 import { readChain } from '../../identity/pem.ts'
 import { peerCertificates } from '../../identity/tls-options.ts'
@@ -17,6 +18,7 @@ import {
   dialControl,
   encodeControlMessage,
   joinAlpn,
+  obsoleteJoinAlpn,
   readControlMessage,
 } from './control-protocol.ts'
 
@@ -60,7 +62,7 @@ export async function requestJoin(options: JoinOptions): Promise<JoinResult> {
   }
   const deadlineMs = clock.monotonicMs() + options.timeoutMs
   // No root is trusted yet. `checkServer` verifies the server before anything is sent.
-  const socket = await dialControl({ ...options, alpn: joinAlpn }).catch(
+  const socket = await dialControl({ ...options, alpn: [joinAlpn, obsoleteJoinAlpn] }).catch(
     rethrowAs({ code: 'join/unreachable', host, port }),
   )
   try {
@@ -94,6 +96,12 @@ function rethrowAs(fault: Fault): (error: unknown) => never {
 
 /** Verifies the server against the root that the token pins, and returns its cluster id. */
 function checkServer(socket: TLSSocket, token: JoinToken, nowMs: number): string {
+  if (socket.alpnProtocol === obsoleteJoinAlpn) {
+    throw new MeshError({
+      code: 'join/refused',
+      reason: `the manager runs meshd 0.5; ${obsoleteRule}`,
+    })
+  }
   const [leaf, ...chain] = peerCertificates(socket)
   const clusterId = leaf === undefined ? null : claimedClusterId(leaf)
   if (socket.alpnProtocol !== joinAlpn || clusterId === null || chain.length === 0) {
@@ -143,11 +151,11 @@ function checkReply(
   }
 }
 
-function toJoinError({ reason, isForClock, isForNow, dataPathPort }: JoinRefused): MeshError {
+function toJoinError({ reason, isClockSkew, isTemporary, dataPathPort }: JoinRefused): MeshError {
   if (dataPathPort !== undefined)
     return new MeshError({ code: 'join/data-path-port', port: dataPathPort })
-  if (isForClock === true) return clocksDiffer(reason)
-  return new MeshError({ code: isForNow === true ? 'join/not-now' : 'join/refused', reason })
+  if (isClockSkew === true) return clocksDiffer(reason)
+  return new MeshError({ code: isTemporary === true ? 'join/not-now' : 'join/refused', reason })
 }
 
 const clocksDiffer = (reason: string): MeshError =>

@@ -50,7 +50,7 @@ export async function requestRenewal(options: RenewalOptions): Promise<RenewalRe
   const { address, identity, clock, timeoutMs } = options
   const target = parseHostPort(address)
   if (target === null) throw new MeshError({ code: 'transport/bad-address', address })
-  const socket = await dialControl({ ...target, alpn: renewAlpn, timeoutMs, clock })
+  const socket = await dialControl({ ...target, alpn: [renewAlpn], timeoutMs, clock })
   try {
     const proof = authenticateManager(socket, options)
     socket.write(encodeControlMessage(options.request))

@@ -9,7 +9,13 @@ import {
 } from '@libp2p/interface'
 import { peerIdFromString } from '@libp2p/peer-id'
 import type { Clock } from '../../base/clock.ts'
-import { isTooFarApart, minorRelease, skewRule, unstatedVersion } from '../../base/version-skew.ts'
+import {
+  isObsolete,
+  isTooFarApart,
+  minorRelease,
+  obsoleteRule,
+  skewRule,
+} from '../../base/version-skew.ts'
 import type { NodeIdentity } from '../../identity/node-identity.ts'
 import {
   authenticatePeer,
@@ -21,7 +27,13 @@ import {
 } from '../../identity/tls-options.ts'
 import type { PeerIdentity } from '../../identity/verify-peer.ts'
 import { AuthenticatedPeer } from '../authenticated-peer.ts'
-import { dialerAlpn, releaseAlpnPrefix, securedAlpn, securityProtocol } from './identity-probe.ts'
+import {
+  dialerAlpn,
+  obsoleteAlpn,
+  releaseAlpnPrefix,
+  securedAlpn,
+  securityProtocol,
+} from './identity-probe.ts'
 import type { CertState } from './connection-renewal.ts'
 import { SecureMessageStream } from './secure-message-stream.ts'
 import { linkDestroy, takeSocket } from './take-socket.ts'
@@ -99,8 +111,9 @@ export class ClusterTls implements ConnectionEncrypter {
     let distantRelease = null as string | null
     const ALPNCallback = ({ protocols }: { readonly protocols: string[] }): string | undefined => {
       const stated = protocols.find((id) => id.startsWith(releaseAlpnPrefix))
-      const release = minorRelease(stated?.slice(releaseAlpnPrefix.length) ?? '') ?? unstatedVersion
-      if (isTooFarApart(release, this.#options.version ?? '')) distantRelease = release
+      const release = minorRelease(stated?.slice(releaseAlpnPrefix.length) ?? '') ?? ''
+      if (isObsolete(release) || isTooFarApart(release, this.#options.version ?? ''))
+        distantRelease = release
       return (distantRelease && stated) ?? protocols.find((id) => id === securedAlpn)
     }
     const raw = takeSocket(connection)
@@ -117,11 +130,11 @@ export class ClusterTls implements ConnectionEncrypter {
     } catch (error) {
       const reason = error instanceof Error ? handshakeErrorReason(error) : String(error)
       // A dialer that learns of the distance may close before the handshake is complete.
-      const skew = distantRelease && this.#explainSkew('the peer', `meshd ${distantRelease}`)
+      const skew = distantRelease && this.#explainSkew('the peer', distantRelease)
       this.#options.onRefused(connection, skew ?? reason)
       throw error
     }
-    return this.#admit(connection, socket, distantRelease && `meshd ${distantRelease}`, options)
+    return this.#admit(connection, socket, distantRelease, options)
   }
 
   async secureOutbound(
@@ -134,19 +147,22 @@ export class ClusterTls implements ConnectionEncrypter {
     const socket = connect({ ...tlsOptions, socket: raw })
     linkDestroy(raw, socket)
     await handshake(socket, connection, 'secureConnect', options?.signal)
+    if (socket.alpnProtocol === obsoleteAlpn) return this.#admit(connection, socket, '0.5', options)
     const isDistant = String(socket.alpnProtocol).startsWith(releaseAlpnPrefix)
-    return this.#admit(connection, socket, isDistant ? 'another version' : null, options)
+    return this.#admit(connection, socket, isDistant ? '' : null, options)
   }
 
-  #explainSkew(peer: string, version: string): string {
-    return `${peer} runs ${version}, and this node ${this.#options.version}; ${skewRule}`
+  #explainSkew(peer: string, release: string): string {
+    const version = release === '' ? 'another version' : `meshd ${release}`
+    const rule = isObsolete(release) ? obsoleteRule : skewRule
+    return `${peer} runs ${version}, and this node ${this.#options.version}; ${rule}`
   }
 
-  /** @param distantVersion - Describes the peer's version, if that is too far from this one. */
+  /** @param distantRelease - The peer's release if it is refused for that; empty if unknown. */
   #admit(
     connection: MessageStream,
     socket: TLSSocket,
-    distantVersion: string | null,
+    distantRelease: string | null,
     options?: SecureConnectionOptions,
   ): SecuredConnection {
     const { identity, clock, isMember, onRefused } = this.#options
@@ -157,8 +173,8 @@ export class ClusterTls implements ConnectionEncrypter {
     }
     const peer = authenticatePeer(socket, trustOf(identity(), clock.nowMs()))
     if ('refused' in peer) throw refuse(peer.refused)
-    if (distantVersion !== null) {
-      throw refuse(this.#explainSkew(`node ${peer.nodeId}`, distantVersion))
+    if (distantRelease !== null) {
+      throw refuse(this.#explainSkew(`node ${peer.nodeId}`, distantRelease))
     }
     if (socket.alpnProtocol !== securedAlpn) throw refuse('unexpected ALPN protocol')
     const remotePeer = peerIdFromString(peer.peerId)

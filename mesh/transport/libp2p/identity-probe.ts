@@ -10,7 +10,9 @@ import { authenticatePeer, clientTlsOptions, trustOf } from '../../identity/tls-
 /** The id under which multistream-select negotiates `ClusterTls`. */
 export const securityProtocol = '/mesh-tls/1'
 /** The ALPN id inside that TLS handshake. */
-export const securedAlpn = 'mesh-libp2p/1'
+export const securedAlpn = 'mesh-libp2p/2'
+/** That of meshd 0.5. A dialer offers it last, only to recognise such a listener. */
+export const obsoleteAlpn = 'mesh-libp2p/1'
 /**
  * A dialer states its minor release in a second ALPN id with this prefix. A listener that cannot
  * work with that release selects the id, so that both sides know why the connection ends.
@@ -19,10 +21,10 @@ export const releaseAlpnPrefix = 'mesh-release/'
 /** Allows for one lost SYN, which is retransmitted after 1 s (RFC 6298). */
 const probeTimeoutMs = 1500
 
-/** Returns the ALPN ids that a dialer offers. Without a version, it is taken for version 0.3. */
+/** Returns the ALPN ids that a dialer offers. */
 export function dialerAlpn(version: string | undefined): string[] {
   const release = minorRelease(version ?? '')
-  return release === null ? [securedAlpn] : [securedAlpn, releaseAlpnPrefix + release]
+  return release === null ? [securedAlpn] : [securedAlpn, releaseAlpnPrefix + release, obsoleteAlpn]
 }
 
 /**

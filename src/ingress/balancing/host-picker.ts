@@ -29,7 +29,7 @@ export class HostPicker {
   /** The priority level of the candidates. Lower is better. */
   #rank = 0
   #preferredNode: NodeId | null = null
-  #balance: Balance = 'draws'
+  #balance: Balance = 'p2c'
 
   constructor(costs: HostCosts, random: Random) {
     this.#costs = costs
@@ -62,7 +62,7 @@ export class HostPicker {
   pick(source: string, sequence: number): Endpoint | null {
     if (this.#count < 2) return this.#candidateAt(0)
     switch (this.#balance) {
-      case 'draws':
+      case 'p2c':
         return this.#pickPowerOfTwo()
       case 'least':
         return this.#pickLeastLoaded()

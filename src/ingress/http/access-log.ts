@@ -23,13 +23,13 @@ export interface AccessLine {
   readonly bytesIn: number
   readonly bytesOut: number
   /** The time until the response head. Null if there was none. */
-  readonly answeredAfterMs: number | null
+  readonly timeToHeadersMs: number | null
   readonly durationMs: number
   /** The last task that received the request. Null if none did. */
   readonly task: string | null
   readonly taskNode: string | null
   /** False if the response was incomplete. */
-  readonly isWhole: boolean
+  readonly isComplete: boolean
 }
 
 /** Lines that a worker sends to the main thread in one message. */

@@ -458,7 +458,7 @@ export class Exchange
       case 'request-body':
         return this.fail(localReplies.bodyTimeout)
       case 'continue':
-        if (this.#route.options.answerTimeoutMs !== null) return this.#onResponseTimeout()
+        if (this.#route.options.responseTimeoutMs !== null) return this.#onResponseTimeout()
         return this.fail(localReplies.bodyTimeout)
       case 'downstream-drain':
       case 'half-closed-body':
@@ -475,7 +475,7 @@ export class Exchange
 
   #onResponseTimeout(): void {
     if (this.#hasResponded) return this.fail(localReplies.responseTimeout)
-    const timeoutMs = this.#route.options.answerTimeoutMs
+    const timeoutMs = this.#route.options.responseTimeoutMs
     // Without a timeout label, only a client that has sent FIN gets here. The task is not at fault.
     const [reply, detail] =
       timeoutMs === null
@@ -581,7 +581,7 @@ export class Exchange
       port: this.#listener.port,
       client: this.#clientAddress,
       bytesIn: this.#downstream.requestBody.dataBytes,
-      isWhole: isResponseComplete,
+      isComplete: isResponseComplete,
     })
   }
 }

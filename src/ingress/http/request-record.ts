@@ -6,7 +6,10 @@ import type { UpstreamHost } from './http-upstream.ts'
 import type { RequestHead } from './message.ts'
 
 /** The part of an access log line that the exchange knows when the request ends. */
-type Outcome = Pick<AccessLine, 'requestId' | 'service' | 'port' | 'client' | 'bytesIn' | 'isWhole'>
+type Outcome = Pick<
+  AccessLine,
+  'requestId' | 'service' | 'port' | 'client' | 'bytesIn' | 'isComplete'
+>
 
 /**
  * What one request adds to the access log and to the counters of its edge route. It is reused for
@@ -19,7 +22,7 @@ export class RequestRecord {
   readonly #context: HttpContext
   #startedAtMs = 0
   #status = 0
-  #answeredAfterMs: number | null = null
+  #timeToHeadersMs: number | null = null
   /** Null if the request is not sampled for the access log. */
   #request: Pick<AccessLine, 'method' | 'path'> | null = null
   #routeName: string | null = null
@@ -42,7 +45,7 @@ export class RequestRecord {
     this.host = null
     this.responseBytes = 0
     this.#status = 0
-    this.#answeredAfterMs = null
+    this.#timeToHeadersMs = null
     this.#routeName = null
   }
 
@@ -64,7 +67,7 @@ export class RequestRecord {
   recordStatus(status: number): void {
     this.#status = status
     this.#routeCounters?.recordResponse(status, this.elapsedMs)
-    if (this.isLogged) this.#answeredAfterMs = roundToTenth(this.elapsedMs)
+    if (this.isLogged) this.#timeToHeadersMs = roundToTenth(this.elapsedMs)
   }
 
   recordFailure(kind: FailureKind): void {
@@ -82,7 +85,7 @@ export class RequestRecord {
   }
 
   /** Writes the access log line, if the request was sampled and has none yet. */
-  log({ requestId, service, port, client, bytesIn, isWhole }: Outcome): void {
+  log({ requestId, service, port, client, bytesIn, isComplete }: Outcome): void {
     if (this.#request === null) return
     const { accessLog, clock } = this.#context.deps
     const durationMs = roundToTenth(this.elapsedMs)
@@ -97,11 +100,11 @@ export class RequestRecord {
       status: this.#status,
       bytesIn,
       bytesOut: this.responseBytes,
-      answeredAfterMs: this.#answeredAfterMs,
+      timeToHeadersMs: this.#timeToHeadersMs,
       durationMs,
       task: this.host?.task ?? null,
       taskNode: this.host?.node ?? null,
-      isWhole,
+      isComplete,
     })
     this.#request = null
   }

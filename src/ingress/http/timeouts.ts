@@ -50,15 +50,15 @@ export function requestTimeoutMs(
       return listener.bodyTimeoutMs
     case 'continue':
       // Never unlimited: any client could evade the body timeout with `Expect: 100-continue`.
-      return route.answerTimeoutMs ?? listener.bodyTimeoutMs
+      return route.responseTimeoutMs ?? listener.bodyTimeoutMs
     case 'upstream-drain':
     case 'response-head':
-      return route.answerTimeoutMs ?? Number.POSITIVE_INFINITY
+      return route.responseTimeoutMs ?? Number.POSITIVE_INFINITY
     case 'half-closed-head':
-      return route.answerTimeoutMs ?? halfClosedHeadMs
+      return route.responseTimeoutMs ?? halfClosedHeadMs
     case 'response-body':
       return streamIdleTimeoutMs(listener)
     case 'half-closed-body':
-      return Math.min(route.answerTimeoutMs ?? halfClosedBodyMs, streamIdleTimeoutMs(listener))
+      return Math.min(route.responseTimeoutMs ?? halfClosedBodyMs, streamIdleTimeoutMs(listener))
   }
 }

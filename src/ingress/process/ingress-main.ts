@@ -152,8 +152,7 @@ export class IngressMain {
           this.#setupErrors.set(formatPort(listener), { fingerprint, error })
           this.#updateBinds()
         },
-        onPeerStatus: (node, isReachable) =>
-          this.#send({ kind: 'peer-status', node, answers: isReachable }),
+        onPeerStatus: (node, isReachable) => this.#send({ kind: 'peer-status', node, isReachable }),
         onOpenConnections: (task, open) => this.#send({ kind: 'open-connections', task, open }),
         onAccess: (batch) => this.#writeAccess(batch),
         onWarning: (message, fields) => {
@@ -332,7 +331,7 @@ export class IngressMain {
     this.#sendConflicts(this.#binds.conflicts)
     if (this.#takeover === 'done') this.#send({ kind: 'taken-over' })
     for (const [node, isReachable] of this.#pool.peerStatus) {
-      this.#send({ kind: 'peer-status', node, answers: isReachable })
+      this.#send({ kind: 'peer-status', node, isReachable })
     }
   }
 
@@ -411,7 +410,7 @@ export class IngressMain {
     const json = JSON.stringify(states)
     if (json === this.#lastBindStates) return
     this.#lastBindStates = json
-    this.#send({ kind: 'places', places: states })
+    this.#send({ kind: 'bind-states', states })
   }
 
   #writeAccess({ lines, dropped }: AccessBatch): Promise<void> {

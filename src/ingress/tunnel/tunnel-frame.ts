@@ -33,7 +33,7 @@ export const frameType = {
 
 /**
  * DRAIN for this name means GOAWAY: the dialling side should move to a new tunnel, and this one
- * works until then. It is no frame type, because version 0.3 closes a tunnel on an unknown one.
+ * works until then.
  */
 export const goawayTask = '.goaway'
 

@@ -1,5 +1,7 @@
 import { parseHostPort } from '#mesh/base/host-port.ts'
+import { isObsolete } from '#mesh/base/version-skew.ts'
 import type { Member } from '#mesh/membership/types.ts'
+import { meshVersionOf } from '#model/cluster/node-versions.ts'
 import type { Node, NodeDescription } from '#model/docker.ts'
 import { jsonEqual } from '#model/json-equal.ts'
 import type { NodeView } from '#model/node.ts'
@@ -64,8 +66,11 @@ function descriptionOf(
   return { ...body.Description, ...reported }
 }
 
-const disconnectedMessage =
-  'is alive, but the managers cannot connect to it: is 7946/tcp open, and is its clock right?'
+/** A node of an obsolete version still takes part in SWIM, so its tasks are not replaced. */
+const explainDisconnected = ({ body }: NodeView): string =>
+  isObsolete(meshVersionOf(body))
+    ? `was last seen with meshd ${meshVersionOf(body)}, which the managers refuse: upgrade it`
+    : 'is alive, but the managers cannot connect to it: is 7946/tcp open, and is its clock right?'
 
 interface NodeObservation {
   readonly presence: Presence
@@ -83,7 +88,7 @@ function statusOf(node: NodeView, observation: NodeObservation): Node['Status'] 
     case 'alive':
     case 'suspect':
       if (persistentFault !== undefined) return { State: 'down', Message: persistentFault, Addr }
-      if (!isFollowing) return { State: 'ready', Message: disconnectedMessage, Addr }
+      if (!isFollowing) return { State: 'ready', Message: explainDisconnected(node), Addr }
       if (record?.engineReady !== false) return { State: 'ready', Addr }
       return { State: 'ready', Message: engineFaultOf(record), Addr }
     case 'dead':

@@ -2,7 +2,7 @@
 
 import type { Disk } from '#mesh/base/disk.ts'
 import { MeshError } from '#mesh/base/mesh-error.ts'
-import { isOlderRelease, isTooFarApart, unstatedVersion } from '#mesh/base/version-skew.ts'
+import { isOlderRelease, isTooFarApart } from '#mesh/base/version-skew.ts'
 import { protectedFiles } from '#mesh/node/node-state.ts'
 
 const path = 'version'
@@ -15,8 +15,7 @@ const path = 'version'
  * @throws MeshError `daemon/version-skew`
  */
 export async function checkDataDirVersion(disk: Disk, version: string): Promise<void> {
-  const bytes = await disk.read(path)
-  const written = bytes === null ? unstatedVersion : new TextDecoder().decode(bytes).trim()
+  const written = new TextDecoder().decode((await disk.read(path)) ?? undefined).trim()
   const isMember = (await disk.read(protectedFiles.anchor)) !== null
   if (isMember && isTooFarApart(written, version)) {
     const direction = isOlderRelease(written, version) ? 'upgrade' : 'downgrade'

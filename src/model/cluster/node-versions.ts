@@ -2,20 +2,13 @@
 
 import type { NodeRole } from '#mesh/base/ids.ts'
 import type { JsonObject } from '#mesh/base/json.ts'
-import {
-  isOlderRelease,
-  isTooFarApart,
-  skewRule,
-  unstatedVersion,
-} from '#mesh/base/version-skew.ts'
+import { isOlderRelease, isTooFarApart, skewRule } from '#mesh/base/version-skew.ts'
 import type { CatalogReader } from '#mesh/catalog/types.ts'
 import { typedBody } from '../catalog-object.ts'
 import type { Node } from '../docker.ts'
-import { isJsonObject } from '../json-equal.ts'
 
 /** The version of meshd that a node reported last. */
-export const meshVersionOf = ({ Description }: Node): string =>
-  Description.MeshVersion ?? unstatedVersion
+export const meshVersionOf = ({ Description }: Node): string => Description.MeshVersion ?? 'unknown'
 
 const nodeBodies = (catalog: CatalogReader): Node[] =>
   catalog.list('node').map((object) => typedBody('node', object))
@@ -46,10 +39,8 @@ export function explainManagerTooOld(catalog: CatalogReader, version: string): s
 export function explainJoinSkew(
   catalog: CatalogReader,
   role: NodeRole,
-  { MeshVersion, Engine }: JsonObject,
+  { MeshVersion: version }: JsonObject,
 ): string | null {
-  // Before 0.4, a joining node states its version only as that of its engine.
-  const version = MeshVersion ?? (isJsonObject(Engine) ? Engine['EngineVersion'] : null)
   if (typeof version !== 'string' || version.length > 64) return null
   const distant = nodeBodies(catalog).find(
     (node) => node.Status.State !== 'down' && isTooFarApart(version, meshVersionOf(node)),

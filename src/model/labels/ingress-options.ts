@@ -3,14 +3,12 @@ import { parseByteSize, parseGoDuration } from '../formats/units.ts'
 
 /**
  * The options of one published port, set by the labels `mesh.ingress.<published>.<option>`.
- *
- * Field names and values are wire names: the route table that holds them is saved to disk and sent
- * to a running ingress process. Some therefore differ from the names of their labels.
+ * They are sent to the ingress process, so the field names and values are wire names.
  */
 export interface IngressOptions {
   readonly protocol: 'tcp' | 'http'
-  /** `draws` is the wire name of the default, power of two choices. */
-  readonly balance: 'draws' | 'least' | 'round-robin' | 'source-hash'
+  /** The default is `p2c`, power of two choices. */
+  readonly balance: 'p2c' | 'least' | 'round-robin' | 'source-hash'
   readonly prefer: 'any' | 'local'
   readonly proxyProtocol: 'none' | 'v1' | 'v2'
   /** `client-address=hide`: tasks are dialled from their gateway's address, not the client's. */
@@ -38,8 +36,8 @@ export interface IngressOptions {
   readonly maxHeadBytes: number
   /** How long a client may stall while it sends a request body or reads a response. */
   readonly bodyTimeoutMs: number
-  /** `response-timeout`: from the end of a request to the response head, or null for no limit. */
-  readonly answerTimeoutMs: number | null
+  /** From the end of a request to the response head, or null for no limit. */
+  readonly responseTimeoutMs: number | null
   /** How long a client connection may be idle between requests. */
   readonly keepAliveTimeoutMs: number
   /** `max-body-size`: the limit for a request body, or null for no limit. */
@@ -51,7 +49,7 @@ export interface IngressOptions {
 /** The options of a port that has no labels. */
 export const defaultIngressOptions: IngressOptions = {
   protocol: 'tcp',
-  balance: 'draws',
+  balance: 'p2c',
   prefer: 'any',
   proxyProtocol: 'none',
   listen: [],
@@ -63,7 +61,7 @@ export const defaultIngressOptions: IngressOptions = {
   headTimeoutMs: 10_000,
   maxHeadBytes: 16 * 1024,
   bodyTimeoutMs: 25_000,
-  answerTimeoutMs: null,
+  responseTimeoutMs: null,
   keepAliveTimeoutMs: 60_000,
   maxBodyBytes: null,
   accessLogEvery: null,
@@ -159,7 +157,7 @@ export const ingressOptions: Readonly<Record<string, OptionSpec>> = {
   },
   'response-timeout': {
     description: "Responds with 504 if the task's headers take longer. Default: none.",
-    ...optionalTimeoutOption((ms) => ({ answerTimeoutMs: ms === 0 ? null : ms }), 'http'),
+    ...optionalTimeoutOption((ms) => ({ responseTimeoutMs: ms === 0 ? null : ms }), 'http'),
   },
   'keep-alive-timeout': {
     description: 'Maximum idle time between two requests. Default: 60s.',

@@ -2,6 +2,7 @@ import { connect, type Socket } from 'node:net'
 import { join } from 'node:path'
 import { Watchdog, type Clock } from '#mesh/base/clock.ts'
 import type { Log } from '#mesh/base/log.ts'
+import { isObsolete } from '#mesh/base/version-skew.ts'
 import { decodeJson, encodeFrame, encodeJson, FrameSplitter, isRefused } from '#mesh/wire/frames.ts'
 import { diffNetworks } from '#wire/tables/network-delta.ts'
 import type { NetworkTable } from '#wire/tables/network-table.ts'
@@ -53,8 +54,6 @@ const watchdogTickMs = 100
 const highWaterBytes = 1024 * 1024
 /** Keeps a message below `maxIngressMessageBytes`, even with chains of 64 KiB. */
 const maxCertificatesPerMessage = 200
-/** The first `controlRevision` with deltas of peers, local tasks and networks. */
-const deltaRevision = 3
 
 /**
  * The daemon's end of the control socket. It performs the handshake, sends route tables as deltas,
@@ -74,6 +73,7 @@ export class IngressLink {
   /** The table that the ingress has once it has read everything sent so far. */
   #sentTable: RouteTable | null = null
   #closeReason: string | null = null
+  #isKilled = false
   #cancelClose = (): void => {}
   /** Monotonic time of the last data from the ingress. */
   lastMessageAtMs: number
@@ -82,11 +82,9 @@ export class IngressLink {
   revision = 0
   pid = 0
   engine = ''
-  /** Null if the ingress is of a build that does not report them. */
   settings: StartupSettings | null = null
   networks: NetworkTable | null = null
-  /** Null if the ingress is of a build that cannot hand over its sockets. */
-  sockets: readonly HeldAddress[] | null = null
+  sockets: readonly HeldAddress[] = []
   isRetired = false
 
   private constructor(socket: Socket, options: IngressLinkOptions) {
@@ -109,8 +107,8 @@ export class IngressLink {
   }
 
   /**
-   * Connects and waits for `ready`. Resolves with null if no ingress responds; a hung one is killed
-   * first.
+   * Connects and waits for `ready`. Resolves with null if no ingress responds. One that hangs, or
+   * is of an obsolete version, is killed first.
    */
   static connect(
     options: IngressLinkOptions,
@@ -129,14 +127,15 @@ export class IngressLink {
       link.#handler = {
         onMessage: (message) => {
           if (message.kind !== 'ready') return link.#fail('the first message was not "ready"')
+          if (isObsolete(message.version)) return link.#killObsolete(message)
           link.version = message.version
-          link.revision = message.revision ?? 0
+          link.revision = message.revision
           link.pid = message.pid
-          link.engine = message.engine ?? ''
-          link.settings = message.settings ?? null
+          link.engine = message.engine
+          link.settings = message.settings
           link.networks = message.networks ?? null
-          link.sockets = message.sockets ?? null
-          link.isRetired = message.isRetired ?? false
+          link.sockets = message.sockets
+          link.isRetired = message.isRetired
           link.#handler = null
           resolve(link)
         },
@@ -188,11 +187,13 @@ export class IngressLink {
     this.#options.log.warn({ pid: this.#knownPid }, message)
   }
 
-  /**
-   * Leaves the socket open: it closes when the process has exited, and the ports are free by then.
-   */
+  #killObsolete({ pid, version }: { readonly pid: number; readonly version: string }): void {
+    this.#options.log.warn({ pid, version }, 'the running ingress cannot hand over; killing it')
+    this.#killAndWait(pid)
+  }
+
   #killHung(): void {
-    const { clock, log } = this.#options
+    const { log } = this.#options
     const pid = this.#knownPid
     this.#closeReason = 'killed after a hang'
     if (pid === null) {
@@ -201,7 +202,13 @@ export class IngressLink {
     }
     const tip = 'unless the process was suspended, this is a bug in meshd; please report it'
     log.error({ pid, tip }, 'the ingress is hung; killing it')
-    this.#cancelClose = clock.after(killTimeoutMs, () => this.close())
+    this.#killAndWait(pid)
+  }
+
+  /** Leaves the socket open: it closes when the process has exited, which frees the ports. */
+  #killAndWait(pid: number): void {
+    this.#isKilled = true
+    this.#cancelClose = this.#options.clock.after(killTimeoutMs, () => this.close())
     kill(pid)
   }
 
@@ -217,13 +224,7 @@ export class IngressLink {
     this.#pendingTable = null
     this.#sentTable = table
     if (previous === null) return this.send({ kind: 'routes', table })
-    // A predecessor of an earlier revision needs both lists in every delta.
-    const complete = { peers: table.peers, localTasks: table.localTasks }
-    const change = {
-      ...diffRoutes(previous, table),
-      ...(this.revision < deltaRevision && complete),
-    }
-    this.send({ kind: 'routes-changed', change })
+    this.send({ kind: 'routes-changed', change: diffRoutes(previous, table) })
   }
 
   #flushNetworks(): void {
@@ -232,7 +233,7 @@ export class IngressLink {
     if (table === null) return
     const previous = this.#sentNetworks
     this.#sentNetworks = table
-    if (previous === null || this.revision < deltaRevision) this.send({ kind: 'networks', table })
+    if (previous === null) this.send({ kind: 'networks', table })
     else this.send({ kind: 'networks-changed', change: diffNetworks(previous, table) })
   }
 
@@ -256,6 +257,7 @@ export class IngressLink {
     const payloads = this.#splitter.push(chunk)
     if (isRefused(payloads)) return this.#fail(payloads.refused)
     for (const payload of payloads) {
+      if (this.#isKilled) return
       const message = decodeJson(fromIngressSchema, payload)
       if (isRefused(message)) this.#fail(message.refused)
       else if (this.#handler === null) this.#pendingMessages.push(message)

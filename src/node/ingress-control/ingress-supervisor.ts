@@ -406,7 +406,7 @@ export class IngressSupervisor {
   #receive(link: IngressLink, message: FromIngress): void {
     switch (message.kind) {
       case 'ready':
-        if (this.#link !== null) this.#link.engine = message.engine ?? ''
+        if (this.#link !== null) this.#link.engine = message.engine
         return this.#notifyStatus()
       case 'applied':
         this.#appliedVersion = message.version
@@ -417,11 +417,11 @@ export class IngressSupervisor {
       case 'port-conflicts':
         this.#conflicts = message.ports
         return this.#notifyStatus()
-      case 'places':
-        this.#bindStates = message.places
+      case 'bind-states':
+        this.#bindStates = message.states
         return
       case 'peer-status':
-        return this.#onPeerStatus(message.node, message.answers)
+        return this.#onPeerStatus(message.node, message.isReachable)
       case 'open-connections':
         return this.#drains.reportOpenConnections(link, message.task, message.open)
       case 'counters':

@@ -1,4 +1,4 @@
-import { linkSync, readdirSync, renameSync, rmSync } from 'node:fs'
+import { readdirSync, renameSync, rmSync } from 'node:fs'
 import { join } from 'node:path'
 import { withTimeout } from '#mesh/base/clock.ts'
 import { productVersion } from '#platform/runtime/paths.ts'
@@ -85,10 +85,6 @@ export class Predecessors {
   retire(limitMs: number): void {
     for (const predecessor of this.#inState('serving')) {
       const { link } = predecessor
-      if (link.sockets === null) {
-        this.#shutDownLegacy(predecessor)
-        continue
-      }
       this.#options.log.info(
         { pid: link.pid, limitMs },
         'the new ingress has taken over; the old one keeps its open connections',
@@ -131,7 +127,7 @@ export class Predecessors {
   #watch(link: IngressLink, path: string): Promise<void> {
     const [known, closed] = [Promise.withResolvers<void>(), Promise.withResolvers<void>()]
     const { pid } = link
-    const sockets = (link.sockets ?? []).map((address) => ({ ...address, pid }))
+    const sockets = link.sockets.map((address) => ({ ...address, pid }))
     const state = link.isRetired ? 'retired' : 'serving'
     const predecessor: Predecessor = { link, state, addresses: sockets, closed: closed.promise }
     this.#all.add(predecessor)
@@ -141,14 +137,13 @@ export class Predecessors {
         this.#events.onOpenConnections(link, message.task, message.open)
       } else if (message.kind === 'counters') {
         this.#events.onCounts?.(link, message.counts)
-      } else if (message.kind === 'places') {
-        const bound = message.places
+      } else if (message.kind === 'bind-states') {
+        const bound = message.states
           .filter((each) => each.state === 'bound')
           .map(({ protocol, host, port }) => ({ protocol, host, port, pid, fds: [] }))
         predecessor.addresses = [...sockets, ...bound]
       } else if (message.kind === 'stopping') {
         predecessor.state = 'stopping'
-        if (link.sockets === null) this.#restoreControlSocket()
       }
       if (message.kind === 'port-conflicts' || message.kind === 'counters') known.resolve()
     }
@@ -162,28 +157,6 @@ export class Predecessors {
     }
     link.setHandler({ onMessage, onClosed })
     return known.promise
-  }
-
-  /**
-   * An ingress before version 0.4 can only shut down. It then removes the path that it first
-   * listened on, which is its successor's by now. So that socket gets a second name meanwhile.
-   */
-  #shutDownLegacy(predecessor: Predecessor): void {
-    const [active, spare] = this.#controlPaths
-    ignoreFileError(() => rmSync(spare))
-    ignoreFileError(() => linkSync(active, spare))
-    shutDown(predecessor, defaultShutdownTimeoutMs)
-  }
-
-  #restoreControlSocket(): void {
-    const [active, spare] = this.#controlPaths
-    ignoreFileError(() => linkSync(spare, active))
-    ignoreFileError(() => rmSync(spare))
-  }
-
-  get #controlPaths(): [active: string, spare: string] {
-    const { dataDir } = this.#options
-    return [join(dataDir, controlSocketName), join(dataDir, 'spare.sock')]
   }
 }
 

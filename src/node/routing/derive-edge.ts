@@ -140,7 +140,7 @@ function optionsOf({ backend, transport }: EdgeUpstream): IngressOptions {
   const changes = {
     ...(backend.proxyProtocol && { proxyProtocol: backend.proxyProtocol }),
     ...(connectTimeoutMs && { connectTimeoutMs }),
-    ...(responseTimeoutMs && { answerTimeoutMs: responseTimeoutMs }),
+    ...(responseTimeoutMs && { responseTimeoutMs }),
   }
   return Object.keys(changes).length === 0 ? defaults : { ...defaults, ...changes }
 }

@@ -69,10 +69,10 @@ export interface ClosedTargets {
   readonly isFallback: boolean
 }
 
-/** The options that apply once a route is chosen. `answerTimeoutMs` is `response-timeout`. */
+/** The options that apply once a route is chosen. */
 export type RouteOptions = Pick<
   IngressOptions,
-  'balance' | 'prefer' | 'answerTimeoutMs' | 'maxBodyBytes'
+  'balance' | 'prefer' | 'responseTimeoutMs' | 'maxBodyBytes'
 >
 
 /** The options for connections to the tasks of an upstream. */

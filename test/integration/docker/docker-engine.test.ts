@@ -202,19 +202,6 @@ describe('with a real dockerd', { skip: unavailable ?? false }, () => {
     assert.doesNotMatch(dockerd.docker('network', 'ls'), /meshd-node-3/)
   })
 
-  test('adopts a container that an older release put on the default bridge', async (t) => {
-    const engine = connect(dockerd.socket)
-    t.after(() => engine.close())
-    const labels = ['mesh.cluster=cluster-1', 'mesh.node=node-1', 'mesh.task=o1', 'mesh.ports=80']
-    const flags = labels.map((label) => `--label=${label}`)
-    const id = dockerd.docker('run', '-d', ...flags, image, 'sleep', '60')
-    const format = '{{.NetworkSettings.Networks.bridge.IPAddress}}'
-    const state = await engine.inspect(id)
-    assert.deepEqual(state?.targets, { '80': `${dockerd.docker('inspect', '-f', format, id)}:80` })
-    assert.equal(state.isDisconnected, undefined)
-    await engine.remove(id)
-  })
-
   test('after an engine restart, events resume and the exit that it caused is an interruption', async (t) => {
     const engine = connect(dockerd.socket)
     t.after(() => engine.close())

@@ -111,7 +111,7 @@ test('response-timeout: starts only after the task has read the whole request', 
     })
     void readSlowly(socket, 5000)
   })
-  proxy.route({ task }, { answerTimeoutMs: 1500 })
+  proxy.route({ task }, { responseTimeoutMs: 1500 })
   const body = 'x'.repeat(bytes)
   const received = await sendRaw(
     proxy,
@@ -128,7 +128,7 @@ test('a client that half-closes still gets a slow response', async () => {
 })
 
 test('response-timeout: ends an idle stream to a half-closed client, as a client failure', async () => {
-  const task = await routeWith({ answerTimeoutMs: 300 }, (socket) => {
+  const task = await routeWith({ responseTimeoutMs: 300 }, (socket) => {
     socket.write('HTTP/1.1 200 OK\r\n\r\nfirst event')
   })
   const [stays, leaves] = [proxy.client(), proxy.client()]
@@ -147,7 +147,7 @@ test('response-timeout: ends an idle stream to a half-closed client, as a client
 })
 
 test('response-timeout: responds 504 if the task does not start its response', async () => {
-  const task = await routeWith({ answerTimeoutMs: 300 }, () => {})
+  const task = await routeWith({ responseTimeoutMs: 300 }, () => {})
   const received = await sendRaw(proxy, get())
   assert.equal(statusOf(received), 504)
   assert.match(
@@ -159,13 +159,13 @@ test('response-timeout: responds 504 if the task does not start its response', a
 })
 
 test('response-timeout: responds 504, not 408, if the task never sends 100 Continue', async () => {
-  await routeWith({ answerTimeoutMs: 300, bodyTimeoutMs: 300 }, () => {})
+  await routeWith({ responseTimeoutMs: 300, bodyTimeoutMs: 300 }, () => {})
   const request = get('POST / HTTP/1.1', 'Expect: 100-continue', 'Content-Length: 5')
   assert.equal(statusOf(await sendRaw(proxy, request)), 504)
 })
 
 test('response-timeout: does not apply once the response has started', async () => {
-  await routeWith({ answerTimeoutMs: 200 }, (socket) => {
+  await routeWith({ responseTimeoutMs: 200 }, (socket) => {
     socket.write('HTTP/1.1 200 OK\r\nContent-Length: 4\r\n\r\nok')
     setTimeout(() => socket.write('ok'), 600)
   })

@@ -25,7 +25,7 @@ async function requestOf(host: string): Promise<Request> {
     gossipAddress: `${host}:7946`,
     controlAddress: `${host}:2377`,
     dataPathAddress: `${host}:4789`,
-    word: nonce,
+    nonce,
     availability: 'active',
     description: {},
   }
@@ -58,7 +58,7 @@ test('refuses a false address, name, clock or CSR, and ignores a claimed role', 
   await assert.rejects(join(elsewhere), refusedFor(unreachable(1)))
   const remote = await requestOf('192.0.2.7')
   await assert.rejects(join(remote), refusedFor(/advertises the loopback address/))
-  const { word: _, ...withoutNonce } = honest
+  const { nonce: _, ...withoutNonce } = honest
   await assert.rejects(join(withoutNonce), refusedFor(/ended before a complete message/))
   await assert.rejects(join({ ...honest, name: 'n2\u001b[2J' }), refusedFor(/ended before/))
 

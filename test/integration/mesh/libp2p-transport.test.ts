@@ -456,7 +456,7 @@ test("resets a connection that presents this node's own certificate", async () =
     await agreeOnSecurity(socket)
     const credentials = { cert: self.certificatePem, key: self.tlsKeyPem }
     const result = await dialTls(socket, {
-      alpn: ['mesh-libp2p/1'],
+      alpn: ['mesh-libp2p/2'],
       credentials,
       payload: 'hello',
     })
@@ -468,16 +468,15 @@ test("resets a connection that presents this node's own certificate", async () =
 
 test('connects consecutive releases, and both sides log why distant ones do not', async () => {
   const cluster = new TestCluster()
-  const nodeOf = async (version: string | undefined) => {
+  const nodeOf = async (version: string) => {
     const identity = await cluster.member()
     const reasons: unknown[] = []
     const log: Log = { ...silentLog, warn: (fields) => reasons.push(fields['reason']) }
     const transport = await start(identity, { log, version })
     return { transport, reasons, target: targetOf(identity, transport) }
   }
-  // A node without a version dials as version 0.3 does.
   const [old, current, next, distant] = await Promise.all(
-    [undefined, '0.4.0', '0.5.1', '0.6.0'].map(nodeOf),
+    ['0.6.0', '0.7.0', '0.8.1', '0.9.0'].map(nodeOf),
   )
   assert.ok(old && current && next && distant)
   old.transport.setTargets([current.target, next.target])
@@ -485,15 +484,19 @@ test('connects consecutive releases, and both sides log why distant ones do not'
   await eventually(() => {
     const expected = [old.target.node, next.target.node].toSorted()
     assert.deepEqual(current.transport.connected().toSorted(), expected)
-    assert.match(next.reasons.join(), /runs meshd 0.3, and this node 0.5.1; versions in one/)
-    assert.match(distant.reasons.join(), /runs meshd 0.4, and this node 0.6.0/)
-    assert.match(current.reasons.join(), /runs another version, and this node 0.4.0/)
+    assert.match(next.reasons.join(), /runs meshd 0.6, and this node 0.8.1; versions in one/)
+    assert.match(distant.reasons.join(), /runs meshd 0.7, and this node 0.9.0/)
+    assert.match(current.reasons.join(), /runs another version, and this node 0.7.0/)
   })
   assert.deepEqual(distant.transport.connected(), [])
 
-  const prober = await nodeOf('0.6.0')
+  const prober = await nodeOf('0.9.0')
   assert.equal(await prober.transport.probeIdentity(distant.target.address), distant.target.node)
   prober.transport.setTargets([distant.target])
   await eventually(() => assert.equal(distant.transport.connected().length, 1))
-  assert.doesNotMatch(distant.reasons.join(), /meshd 0\.3/)
+
+  const obsolete = await nodeOf('0.5.0')
+  obsolete.transport.setTargets([old.target])
+  await eventually(() => assert.match(old.reasons.join(), /runs meshd 0.5,.*upgrade every node/))
+  assert.deepEqual(obsolete.transport.connected(), [])
 })

@@ -17,15 +17,15 @@ class ProbeHarness {
   readonly clock = new FakeClock()
   readonly results: Omit<ProbeResult, 'node'>[] = []
   /** The response of the other node, or null if it is unreachable. */
-  other: { readonly aheadMs: number; readonly isInTouch: boolean } | null = null
+  other: { readonly aheadMs: number; readonly isFollowing: boolean } | null = null
   #emitMembers: (members: readonly Member[]) => void = () => {}
 
   constructor() {
     const request = (): Promise<Uint8Array> => {
       if (this.other === null) return Promise.reject(new MeshError({ code: 'transport/timeout' }))
-      const { aheadMs, isInTouch } = this.other
+      const { aheadMs, isFollowing } = this.other
       const nowMs = this.clock.nowMs() + aheadMs
-      return Promise.resolve(probeResponseCodec.encode({ nowMs, isInTouch }))
+      return Promise.resolve(probeResponseCodec.encode({ nowMs, isFollowing }))
     }
     const watch = (listener: (members: readonly Member[]) => void): (() => void) => {
       this.#emitMembers = listener
@@ -57,10 +57,10 @@ test('a live node stops following after 20 s unreachable or without a manager', 
   assert.deepEqual(harness.results, [], 'the node may still be starting')
   await harness.clock.run(10_000)
   assert.deepEqual(harness.results, [{ isFollowing: false, clockAheadMs: 0 }])
-  harness.other = { aheadMs: 0, isInTouch: false }
+  harness.other = { aheadMs: 0, isFollowing: false }
   await harness.clock.run(10_000)
   assert.equal(harness.results.length, 1)
-  harness.other = { aheadMs: 0, isInTouch: true }
+  harness.other = { aheadMs: 0, isFollowing: true }
   await harness.clock.run(5000)
   assert.deepEqual(harness.results.at(-1), { isFollowing: true, clockAheadMs: 0 })
 })
@@ -81,12 +81,12 @@ test('resets the result of a node when it dies', async () => {
 test('reports a stable clock skew once, rounded to seconds', async () => {
   const harness = new ProbeHarness()
   harness.setState('alive')
-  harness.other = { aheadMs: 4000, isInTouch: true }
+  harness.other = { aheadMs: 4000, isFollowing: true }
   await harness.clock.run(10_000)
   assert.deepEqual(harness.results, [])
-  harness.other = { aheadMs: 3_600_300, isInTouch: true }
+  harness.other = { aheadMs: 3_600_300, isFollowing: true }
   await harness.clock.run(10_000)
-  harness.other = { aheadMs: 3_600_900, isInTouch: true }
+  harness.other = { aheadMs: 3_600_900, isFollowing: true }
   await harness.clock.run(10_000)
   assert.deepEqual(harness.results, [{ isFollowing: true, clockAheadMs: 3_600_000 }])
 })

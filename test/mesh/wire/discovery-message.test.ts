@@ -38,12 +38,12 @@ const versionRange: fc.Arbitrary<VersionRange> = fc
 
 test('version ranges, requests and responses round-trip', () => {
   fc.assert(
-    fc.property(versionRange, fc.boolean(), (range, isWhole) => {
+    fc.property(versionRange, fc.boolean(), (range, isComplete) => {
       const digest = [{ node, epoch: 5, through: 9 }]
-      const request = { groups: [0, 63], digest, sections: [range] }
+      const request = { groups: [0, 63], digest, ranges: [range] }
       assert.deepEqual(decodePublishedRecords(encodePublishedRecords(range)), range)
       assert.deepEqual(decodeSyncRequest(encodeSyncRequest(request)), request)
-      const response = { digest, sections: [range], isWhole }
+      const response = { digest, ranges: [range], isComplete }
       const summary = { salt: 7, sums: [0, 2 ** 32 - 1] }
       assert.deepEqual(summaryCodec.decode(summaryCodec.encode(summary)), summary)
       assert.deepEqual(differencesCodec.decode(differencesCodec.encode([3, 4])), [3, 4])
@@ -80,7 +80,7 @@ test('refuses deeply nested values and oversized frames', () => {
 test('decoding corrupted bytes never throws', () => {
   fc.assert(
     fc.property(versionRange, fc.nat(), fc.nat(255), (range, at, byte) => {
-      const bytes = encodeSyncRequest({ groups: [1], digest: [], sections: [range] })
+      const bytes = encodeSyncRequest({ groups: [1], digest: [], ranges: [range] })
       bytes[at % bytes.length] = byte
       assert.doesNotThrow(() => decodeSyncRequest(bytes))
     }),

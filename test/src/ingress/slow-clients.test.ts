@@ -68,7 +68,7 @@ test('clients with pipelined data do not delay other clients', async () => {
   })
   const endpoints = [endpointOf('a', first.id)]
   // No request may time out during the test, because that would free its slab.
-  const options = { protocol: 'http', answerTimeoutMs: 120_000 } as const
+  const options = { protocol: 'http', responseTimeoutMs: 120_000 } as const
   first.route({
     port,
     endpoints,

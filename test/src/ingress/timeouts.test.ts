@@ -164,7 +164,7 @@ for (const [name, status, detail, respond] of failures) {
   test(`logs the reason of a ${status} once when the task ${name}`, async () => {
     const address =
       respond && (await tasks.serve((socket) => socket.once('data', () => respond(socket))))
-    await route(address, { protocol: 'http', answerTimeoutMs: 5000 })
+    await route(address, { protocol: 'http', responseTimeoutMs: 5000 })
     assert.deepEqual([await request(), await request()], [status, status])
     const [fields, ...more] = logged()
     assert.deepEqual([fields?.['service'], fields?.['status'], more], ['web', status, []])

@@ -15,7 +15,7 @@ export interface Credentials {
 
 /** Returns the certificate that a server presents to any client. */
 export async function fetchServerCertificate(socket: Socket): Promise<X509Certificate> {
-  const tls = connect({ socket, ALPNProtocols: ['mesh-join/1'], rejectUnauthorized: false })
+  const tls = connect({ socket, ALPNProtocols: ['mesh-join/2'], rejectUnauthorized: false })
   await new Promise<void>((resolve, reject) => {
     tls.once('secureConnect', () => resolve())
     tls.once('error', reject)

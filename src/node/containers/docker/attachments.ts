@@ -93,7 +93,7 @@ export const endpointOf = ({
   ...(driverOpts !== undefined && { DriverOpts: driverOpts }),
 })
 
-/** Reads the attachments from a container's labels. Those of version 0.2.0 and older have none. */
+/** Reads the attachments from a container's labels. */
 export const attachmentsIn = (
   labels: Readonly<Record<string, string>>,
 ): readonly NetworkAttachment[] =>

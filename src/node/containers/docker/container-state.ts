@@ -40,7 +40,7 @@ export function ownerLabels(
 export const bridgeNameOf = ({ node }: Pick<ContainerOwner, 'node'>): string =>
   `meshd-${node.slice(0, 12)}`
 
-/** Returns a container's address on the task network. Those of older releases, and most with other networks, have none. */
+/** Returns a container's address on the task network. Most with other networks have none. */
 export const allocatedAddress = (labels: Readonly<Record<string, string>>): string | undefined =>
   labels[addressLabel] || undefined
 
@@ -145,24 +145,17 @@ function hostPortsOf(info: ContainerInspectInfo): Pick<ContainerState, 'hostPort
 
 /**
  * Returns the address at which the ingress dials a container, or null if it has lost one of its
- * networks. On the network `none` it is ''. Containers of older releases stay on the default bridge until their task is replaced.
+ * networks. On the network `none` it is ''.
  */
 export function addressOf(info: ContainerInspectInfo): string | null {
-  const { Labels } = info.Config
   const networks = info.NetworkSettings.Networks ?? {}
   const attachments = attachmentsOf(info)
   const [first] = attachments
-  if (first !== undefined) {
-    const isIntact = attachments.every(({ network, address }) =>
-      address === undefined ? network in networks : networks[network]?.IPAddress === address,
-    )
-    if (!isIntact) return null
-    return first.network === 'host' ? '127.0.0.1' : (first.address ?? '')
-  }
-  const allocated = allocatedAddress(Labels)
-  if (allocated === undefined) return networks['bridge']?.IPAddress || null
-  const network = networks[bridgeNameOf({ node: Labels['mesh.node'] ?? '' })]
-  return network?.IPAddress === allocated ? allocated : null
+  const isIntact = attachments.every(({ network, address }) =>
+    address === undefined ? network in networks : networks[network]?.IPAddress === address,
+  )
+  if (first === undefined || !isIntact) return null
+  return first.network === 'host' ? '127.0.0.1' : (first.address ?? '')
 }
 
 /** Docker publishes nothing for these ports: the ingress dials the container directly. */

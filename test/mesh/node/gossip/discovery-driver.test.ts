@@ -205,7 +205,7 @@ test('a worker cannot forge or relay the records of another node', async () => {
     const records = [{ version: 1, key: 'x', value: 'forged' }]
     const range = { node: idOf(3), epoch, since: 0, through: 1, isComplete: true, records }
     const digest = [{ node: idOf(3), epoch, through: 1 }]
-    const request = encodeSyncRequest({ groups: [], digest, sections: [range] })
+    const request = encodeSyncRequest({ groups: [], digest, ranges: [range] })
     for (const to of [0, 2, 3]) {
       const pending = transport.request(idOf(to), recordsProtocol, request, 1000)
       await cluster.clock.run(100)

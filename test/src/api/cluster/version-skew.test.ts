@@ -6,17 +6,15 @@ import { toJson, typedBody } from '#model/catalog-object.ts'
 import { explainJoinSkew } from '#model/cluster/node-versions.ts'
 import { startApi, type ApiServer } from '#test/support/api-server.ts'
 
-/** Sets the versions of n1 to n3, and makes n3 a worker. Undefined stands for version 0.3. */
-function setVersions({ mesh }: ApiServer, ...versions: (string | undefined)[]): void {
+/** Sets the versions of n1 to n3, and makes n3 a worker. */
+function setVersions({ mesh }: ApiServer, ...versions: string[]): void {
   for (const [at, id] of mesh.nodeIds.entries()) {
     const stored = mesh.view().catalog.get('node', id) ?? assert.fail()
     const node = typedBody('node', stored)
-    const { MeshVersion: _, ...description } = node.Description
-    const MeshVersion = versions[at]
     const body = toJson({
       ...node,
       Spec: { ...node.Spec, Role: at === 2 ? 'worker' : 'manager' },
-      Description: { ...description, ...(MeshVersion && { MeshVersion }) },
+      Description: { ...node.Description, MeshVersion: versions[at] ?? '' },
     })
     const object = { kind: 'node', id, claims: stored.claims, body }
     mesh.apply([{ kind: 'update', object, ifVersion: null }])
@@ -41,13 +39,13 @@ test('versions work together if at most one minor release separates them', () =>
 
 test('a joining node must fit every node, and a manager must not be behind all others', async () => {
   await using server = await startApi()
-  setVersions(server, '0.4.0', '0.4.1', undefined)
-  const explain = (role: 'manager' | 'worker', EngineVersion: string) =>
-    explainJoinSkew(server.mesh.view().catalog, role, { Engine: { EngineVersion } })
-  assert.deepEqual([explain('manager', '0.4.2'), explain('worker', '0.3.0')], [null, null])
-  assert.match(explain('worker', '0.2.0') ?? '', /runs meshd 0.2.0, but n[12] runs 0.4.*one minor/)
-  assert.match(explain('worker', '0.5.0') ?? '', /runs meshd 0.5.0, but n3 runs 0.3;/)
-  assert.match(explain('manager', '0.3.0') ?? '', /every manager a newer .* as a worker/)
+  setVersions(server, '0.8.0', '0.8.1', '0.7.0')
+  const explain = (role: 'manager' | 'worker', MeshVersion: string) =>
+    explainJoinSkew(server.mesh.view().catalog, role, { MeshVersion })
+  assert.deepEqual([explain('manager', '0.8.2'), explain('worker', '0.7.0')], [null, null])
+  assert.match(explain('worker', '0.6.0') ?? '', /runs meshd 0.6.0, but n[12] runs 0.8.*one minor/)
+  assert.match(explain('worker', '0.9.0') ?? '', /runs meshd 0.9.0, but n3 runs 0.7.0;/)
+  assert.match(explain('manager', '0.7.0') ?? '', /every manager a newer .* as a worker/)
 })
 
 test('a node that is older than every manager is not promoted', async () => {
@@ -57,23 +55,30 @@ test('a node that is older than every manager is not promoted', async () => {
     const spec = { Role: 'manager', Availability: 'active' }
     return server.call('POST', `/nodes/n3/update?version=${Version.Index}`, spec)
   }
-  setVersions(server, '0.4.0', '0.4.0', undefined)
+  setVersions(server, '0.8.0', '0.8.0', '0.7.0')
   const { status, text } = await promote()
   assert.equal(status, 409)
-  assert.match(text, /n3 can't be promoted.*runs meshd 0.3.*upgrade it first/s)
-  setVersions(server, '0.4.0', undefined, undefined)
+  assert.match(text, /n3 can't be promoted.*runs meshd 0.7.*upgrade it first/s)
+  setVersions(server, '0.8.0', '0.7.0', '0.7.0')
   assert.equal((await promote()).status, 200)
 })
 
 test('a snapshot is restored only when every manager has the version that took it', async () => {
   await using server = await startApi()
-  setVersions(server, '0.5.0', '0.4.0', '0.4.0')
+  setVersions(server, '0.9.0', '0.8.0', '0.8.0')
   const metadata = { clusterId: server.mesh.clusterId, takenAtMs: 0 }
-  const snapshot = takeSnapshot(server.mesh.view().catalog, metadata, '0.5.1')
+  const snapshot = takeSnapshot(server.mesh.view().catalog, metadata, '0.9.1')
   const file = Buffer.concat(await encodeSnapshot(snapshot))
   const { status, text } = await server.call('POST', '/mesh/snapshot', file)
   assert.equal(status, 409)
-  assert.match(text, /meshd 0.5.1 took it, but n2 runs 0.4.0/)
-  setVersions(server, '0.5.0', '0.5.0', '0.4.0')
+  assert.match(text, /meshd 0.9.1 took it, but n2 runs 0.8.0/)
+  setVersions(server, '0.9.0', '0.9.0', '0.8.0')
   assert.equal((await server.call('POST', '/mesh/snapshot', file)).status, 200)
+})
+
+test('versions of 0.5 that the catalog still records refuse no node of 0.6', async () => {
+  await using server = await startApi()
+  setVersions(server, '0.6.0', '0.5.0', '0.5.0')
+  const { catalog } = server.mesh.view()
+  assert.equal(explainJoinSkew(catalog, 'manager', { MeshVersion: '0.6.0' }), null)
 })

@@ -36,7 +36,7 @@ function request(endpoints: readonly Endpoint[], patch: Partial<PickRequest> = {
     endpoints,
     prefer: 'any',
     ejected: new Set(),
-    balance: 'draws',
+    balance: 'p2c',
     cost: () => 0,
     source: '192.0.2.1',
     sequence: 0,
@@ -115,7 +115,7 @@ test('picks an ejected task only if all tasks are ejected', () => {
 
 test('discards the candidates of the previous selection', () => {
   const picker = new HostPicker({ costOf: () => 0 }, new SeededRandom(1))
-  const options = { prefer: 'any', balance: 'draws' } as const
+  const options = { prefer: 'any', balance: 'p2c' } as const
   picker.begin(localNode, options)
   for (const task of ['a', 'b', 'c']) picker.offer(endpoint(task), false)
   picker.begin(localNode, options)

@@ -69,13 +69,13 @@ test('logs a request with its outcome and without its query', async () => {
   await send('/orders/7?token=secret', 'four')
   const [line] = await waitForLines(1)
   assert.ok(line !== undefined)
-  const { startedAtMs, durationMs, answeredAfterMs, ...fields } = line
+  const { startedAtMs, durationMs, timeToHeadersMs, ...fields } = line
   assert.deepEqual(fields, {
     ...{ requestId: seenId, service: 'web', port: proxy.port, client: '127.0.0.1' },
     ...{ method: 'POST', path: '/orders/7', status: 201, bytesIn: 4, bytesOut: 5 },
-    ...{ task: 'a', taskNode: 'here', isWhole: true },
+    ...{ task: 'a', taskNode: 'here', isComplete: true },
   })
-  assert.ok(durationMs >= (answeredAfterMs ?? Infinity) && startedAtMs > 0)
+  assert.ok(durationMs >= (timeToHeadersMs ?? Infinity) && startedAtMs > 0)
   assert.ok(!JSON.stringify(proxy.accessLines).includes('secret'))
 })
 
@@ -107,7 +107,7 @@ test('logs a truncated response as incomplete', async () => {
   client.write('GET /cut HTTP/1.1\r\nHost: x\r\n\r\n')
   await readUntil(client, 'never').catch(() => {})
   const [line] = await waitForLines(1)
-  assert.deepEqual([line?.status, line?.isWhole, line?.bytesOut], [200, false, 1])
+  assert.deepEqual([line?.status, line?.isComplete, line?.bytesOut], [200, false, 1])
 })
 
 test('logs pipelined requests separately, each with its task and size', async () => {

@@ -62,7 +62,7 @@ test('leaks no connection or counter under random behaviour of clients and tasks
     })
   const limits = {
     bodyTimeoutMs: 200,
-    answerTimeoutMs: 200,
+    responseTimeoutMs: 200,
     headTimeoutMs: 200,
     idleTimeoutMs: 400,
   }

@@ -339,8 +339,8 @@ const isAcknowledged = (): boolean => toWorkers.some(({ kind }) => kind === 'acc
 test('acknowledges an access log batch only after it is written', async () => {
   const line = {
     ...{ startedAtMs: 0, requestId: 'r1', service: 'web', port: 80, client: '192.0.2.1' },
-    ...{ method: 'GET', path: '/', status: 200, bytesIn: 0, bytesOut: 5, answeredAfterMs: 1 },
-    ...{ durationMs: 2, task: 'a', taskNode: 'n1', isWhole: true },
+    ...{ method: 'GET', path: '/', status: 200, bytesIn: 0, bytesOut: 5, timeToHeadersMs: 1 },
+    ...{ durationMs: 2, task: 'a', taskNode: 'n1', isComplete: true },
   }
   workers[0]?.onMessage({ kind: 'access', batch: { lines: [line], dropped: 0 } })
   const { startedAtMs: _, ...fields } = line
@@ -352,7 +352,9 @@ test('acknowledges an access log batch only after it is written', async () => {
 
 const sentBindStates = (): unknown[] =>
   toDaemon.flatMap((message) =>
-    message.kind === 'places' ? [message.places.map(({ port, state }) => `${port} ${state}`)] : [],
+    message.kind === 'bind-states'
+      ? [message.states.map(({ port, state }) => `${port} ${state}`)]
+      : [],
   )
 
 test('reports bind states when they change, at most once a second', () => {
@@ -368,7 +370,7 @@ test('reports bind states when they change, at most once a second', () => {
 })
 
 const lastBindStates = (): readonly BindState[] =>
-  toDaemon.findLast((message) => message.kind === 'places')?.places.slice(1) ?? []
+  toDaemon.findLast((message) => message.kind === 'bind-states')?.states.slice(1) ?? []
 const lastConflicts = (): readonly string[] | undefined =>
   toDaemon.findLast((message) => message.kind === 'port-conflicts')?.ports
 

@@ -153,7 +153,7 @@ test('parses the HTTP options with their units', () => {
     trust: ['10.0.0.0/8', 'fd00::/8'],
     headTimeoutMs: 3000,
     bodyTimeoutMs: 60_000,
-    answerTimeoutMs: 3_600_000,
+    responseTimeoutMs: 3_600_000,
     keepAliveTimeoutMs: 1500,
     maxHeadBytes: 32 * 1024,
     maxBodyBytes: 10 * 1024 * 1024,
@@ -235,6 +235,6 @@ test('reads 0 as no timeout, and durations beyond a day', () => {
     })
     assert.deepEqual(problems, [])
     assert.equal(ingress.get(80)?.idleTimeoutMs, ms)
-    assert.equal(ingress.get(80)?.answerTimeoutMs, ms === 0 ? null : ms)
+    assert.equal(ingress.get(80)?.responseTimeoutMs, ms === 0 ? null : ms)
   }
 })

@@ -331,7 +331,7 @@ describe('timeouts and shutdown', () => {
   })
 
   test('answers 504 to a slow task', async (t) => {
-    const { client } = await open(t, {}, { answerTimeoutMs: 100 })
+    const { client } = await open(t, {}, { responseTimeoutMs: 100 })
     client.send(headersFrame(1, hold))
     assert.equal(await client.outcome(1), '504')
   })
