@@ -41,21 +41,22 @@ export function summarizeNode(
   const record = view.observed.nodes.get(node.id)
   const { publishAddr = '::', portConflicts = {}, networkError, secretsError } = record ?? {}
   const reachability = isDaemonUp(stored, view) ? 'reachable' : 'unreachable'
+  const managerStatus = node.id === leader ? 'leader' : reachability
   return {
     ID: node.id,
     Name: node.name,
     Role: node.role,
     Availability: node.availability,
     State,
-    ...(Message && { Message }),
-    ...(node.role === 'manager' && { ManagerStatus: node.id === leader ? 'leader' : reachability }),
+    Message: Message || undefined,
+    ManagerStatus: node.role === 'manager' ? managerStatus : undefined,
     Addr: node.address,
     PublishAddr: ['::', '0.0.0.0'].includes(publishAddr) ? node.address : publishAddr,
     NanoCPUs: node.resources.nanoCpus,
     MemoryBytes: node.resources.memoryBytes,
     Runtime: node.runtime,
     EngineVersion: Engine.EngineVersion,
-    ...(MeshVersion && { Version: MeshVersion }),
+    Version: MeshVersion || undefined,
     Problems: [
       ...Object.entries(portConflicts).map(([port, why]) => `port ${port} is closed: ${why}`),
       // The process runtime never has networks or secrets, which is not a problem of the node.
@@ -74,7 +75,6 @@ export function* summarizeService(
   const { catalog } = view
   const service = serviceView(object)
   const { body, template, updateStatus } = service
-  const Stack = service.labels[namespaceLabel]
   let UpToDateTasks = 0
   for (const [index, task] of tasksOfService(catalog, service.id).entries()) {
     if (index % tasksPerSlice === 0) yield
@@ -84,13 +84,13 @@ export function* summarizeService(
   return {
     ID: service.id,
     Name: service.name,
-    ...(Stack && { Stack }),
+    Stack: service.labels[namespaceLabel] || undefined,
     Image: template.image,
     Mode: modeView(body.Spec.Mode).kind,
     ...countServiceTasks(asStored('service', object), view),
-    ...(body.JobStatus && { Job: summarizeJob(body.JobStatus) }),
+    Job: body.JobStatus && summarizeJob(body.JobStatus),
     UpToDateTasks,
-    ...(updateStatus && { UpdateStatus: updateStatus }),
+    UpdateStatus: updateStatus ?? undefined,
     IsStopped: service.mesh.isStopped,
     CanRollBack: body.PreviousSpec !== undefined,
     Ports: service.ports.map((port) => summarizePort(port, service)),
@@ -100,7 +100,7 @@ export function* summarizeService(
   }
 }
 
-const summarizeJob = ({ State, Message, NextExecution }: JobStatus) => ({
+const summarizeJob = ({ State, Message, NextExecution }: JobStatus): ServiceSummary['Job'] => ({
   State,
   ...(Message && { Message }),
   ...(NextExecution && { NextExecution }),
@@ -123,21 +123,20 @@ export function summarizeTask(object: StoredObject, view: ClusterView): TaskSumm
   const { body, spec } = task
   const { State, Message, Err, ContainerStatus } = taskStatus(asStored('task', object), view)
   const { nanoCpus, memoryBytes } = spec.reservations
-  const [Slot, ExitCode] = [visibleSlot(body), ContainerStatus?.ExitCode]
   return {
     ID: task.id,
     ServiceID: task.serviceId,
-    ...(Slot !== undefined && { Slot }),
-    ...(task.node !== null && { NodeID: task.node }),
+    Slot: visibleSlot(body),
+    NodeID: task.node ?? undefined,
     State,
     DesiredState: visibleDesiredState(body),
-    ...(State !== 'running' && Message && { Message }),
-    ...(Err && { Err }),
-    ...(task.hasEnded && ExitCode !== undefined && { ExitCode }),
+    Message: (State !== 'running' && Message) || undefined,
+    Err: Err || undefined,
+    ExitCode: task.hasEnded ? ContainerStatus?.ExitCode : undefined,
     Image: spec.image.replace(/@sha256:.*/, ''),
-    ...(nanoCpus > 0 && { NanoCPUs: nanoCpus }),
-    ...(memoryBytes > 0 && { MemoryBytes: memoryBytes }),
-    ...(body.Addresses !== undefined && { Addresses: byNetwork(body.Addresses) }),
+    NanoCPUs: nanoCpus > 0 ? nanoCpus : undefined,
+    MemoryBytes: memoryBytes > 0 ? memoryBytes : undefined,
+    Addresses: body.Addresses && byNetwork(body.Addresses),
     CreatedAtMs: task.createdAtMs,
     UpdatedAtMs: task.updatedAtMs,
   }
@@ -145,11 +144,10 @@ export function summarizeTask(object: StoredObject, view: ClusterView): TaskSumm
 
 /** Summarises an overlay network. */
 export function summarizeNetwork(network: NetworkView, view: ClusterView): NetworkSummary {
-  const Stack = network.body.Spec.Labels?.[namespaceLabel]
   return {
     ID: network.id,
     Name: network.name,
-    ...(Stack && { Stack }),
+    Stack: network.body.Spec.Labels?.[namespaceLabel] || undefined,
     Subnet: network.subnet,
     Internal: network.isInternal,
     Attachable: network.isAttachable,

@@ -31,7 +31,7 @@ export interface CertificateReport {
     | 'none'
   /** The names that routes request and that `cert renew` orders for it. */
   readonly OrderedNames: readonly string[]
-  readonly IsDefault?: boolean
+  readonly IsDefault?: true | undefined
   readonly Issuer?: string
   readonly NotBefore?: string
   readonly NotAfter?: string
@@ -39,7 +39,7 @@ export interface CertificateReport {
   readonly Fingerprint?: string
   readonly LastError?: string
   readonly LastErrorAt?: string
-  readonly NextAttemptAt?: string
+  readonly NextAttemptAt?: string | undefined
   /** Only in the report of a single certificate. */
   readonly ChainPem?: string
 }
@@ -55,7 +55,7 @@ export function reportCertificates(
     demand.names,
     (name) => servedCertificate(catalog, name, nowMs)?.id,
   )
-  const stored = certificatesOf(catalog).map((certificate) => {
+  const stored = certificatesOf(catalog).map((certificate): CertificateReport => {
     const names = byCertificate.get(certificate.id) ?? []
     const OrderedNames = names.filter((name) => orderable.has(name))
     const orders = OrderedNames.flatMap((name) => orderFor(catalog, name)?.body ?? [])
@@ -94,11 +94,14 @@ function statusOf(
   return isRequested || certificate.Source === 'own' ? 'valid' : 'unused'
 }
 
-const describe = ({ id, body }: CertificateView) => ({
+const describe = ({
+  id,
+  body,
+}: CertificateView): Omit<CertificateReport, 'Status' | 'OrderedNames'> => ({
   ID: id,
   Names: body.Names,
   Source: body.Source,
-  ...(body.IsDefault === true && { IsDefault: true }),
+  IsDefault: body.IsDefault || undefined,
   Issuer: body.Issuer,
   NotBefore: formatRfc3339(body.NotBeforeMs),
   NotAfter: formatRfc3339(body.NotAfterMs),
@@ -113,6 +116,6 @@ function describeFailure(
   return {
     LastError: failure.Message,
     LastErrorAt: formatRfc3339(failure.AtMs),
-    ...(failure.RetryAtMs > 0 && { NextAttemptAt: formatRfc3339(failure.RetryAtMs) }),
+    NextAttemptAt: failure.RetryAtMs > 0 ? formatRfc3339(failure.RetryAtMs) : undefined,
   }
 }

@@ -40,9 +40,9 @@ export interface NodeSummary {
   readonly Role: NodeSpec['Role']
   readonly Availability: NodeSpec['Availability']
   readonly State: Node['Status']['State']
-  readonly Message?: string
+  readonly Message: string | undefined
   /** Only for a manager. */
-  readonly ManagerStatus?: 'leader' | 'reachable' | 'unreachable'
+  readonly ManagerStatus: 'leader' | 'reachable' | 'unreachable' | undefined
   readonly Addr: string
   /** The host for links to its published ports. */
   readonly PublishAddr: string
@@ -51,7 +51,7 @@ export interface NodeSummary {
   readonly Runtime: 'docker' | 'process'
   readonly EngineVersion: string
   /** The version of meshd. Absent before 0.4. */
-  readonly Version?: string
+  readonly Version: string | undefined
   /** Ports that it could not bind, and why it takes no tasks with networks or secrets. */
   readonly Problems: readonly string[]
 }
@@ -60,18 +60,18 @@ export interface NodeSummary {
 export interface ServiceSummary {
   readonly ID: string
   readonly Name: string
-  readonly Stack?: string
+  readonly Stack: string | undefined
   readonly Image: string
   readonly Mode: 'replicated' | 'global' | 'replicated-job' | 'global-job'
   readonly RunningTasks: number
   readonly DesiredTasks: number
   /** Only for a job. */
-  readonly CompletedTasks?: number | undefined
+  readonly CompletedTasks: number | undefined
   /** Only for a job: its latest run, and when its schedule is due next. */
-  readonly Job?: Pick<JobStatus, 'State' | 'Message' | 'NextExecution'>
+  readonly Job: Pick<JobStatus, 'State' | 'Message' | 'NextExecution'> | undefined
   /** The running tasks that already have the current spec: the progress of a rollout. */
   readonly UpToDateTasks: number
-  readonly UpdateStatus?: UpdateStatus
+  readonly UpdateStatus: UpdateStatus | undefined
   /** `meshctl service stop` stopped it. */
   readonly IsStopped: boolean
   readonly CanRollBack: boolean
@@ -97,22 +97,22 @@ export interface TaskSummary {
   readonly ID: string
   readonly ServiceID: string
   /** Absent for a global service. */
-  readonly Slot?: number
+  readonly Slot: number | undefined
   /** Absent until it is scheduled. */
-  readonly NodeID?: string
+  readonly NodeID: string | undefined
   readonly State: TaskState
   /** `complete` for the task of a job that should run. */
   readonly DesiredState: DesiredState | 'complete'
   /** Progress or the reason for waiting. Absent while it runs. */
-  readonly Message?: string
-  readonly Err?: string
-  readonly ExitCode?: number
+  readonly Message: string | undefined
+  readonly Err: string | undefined
+  readonly ExitCode: number | undefined
   readonly Image: string
   /** Its reservations, if any. */
-  readonly NanoCPUs?: number
-  readonly MemoryBytes?: number
+  readonly NanoCPUs: number | undefined
+  readonly MemoryBytes: number | undefined
   /** Network id → IPv4 address. Absent without overlay networks. */
-  readonly Addresses?: Readonly<Record<string, string>>
+  readonly Addresses: Readonly<Record<string, string>> | undefined
   /** Milliseconds since the epoch. */
   readonly CreatedAtMs: number
   readonly UpdatedAtMs: number
@@ -122,7 +122,7 @@ export interface TaskSummary {
 export interface NetworkSummary {
   readonly ID: string
   readonly Name: string
-  readonly Stack?: string
+  readonly Stack: string | undefined
   readonly Subnet: string
   readonly Internal: boolean
   readonly Attachable: boolean

@@ -26,14 +26,43 @@ import type { NetworkSummary, ServiceSummary, TaskSummary } from '#model/cluster
 import type { HttpRates, ServiceStats } from '#model/stats/stats-api.ts'
 
 const service = (fields: Partial<ServiceSummary> = {}): ServiceSummary => ({
-  ...{ ID: 'web', Name: 'web', Image: 'web', Mode: 'replicated', UpdatedAt: '' },
-  ...{ RunningTasks: 2, DesiredTasks: 2, UpToDateTasks: 2, IsStopped: false, CanRollBack: false },
-  ...{ Ports: [], Networks: [], VirtualIPs: {}, ...fields },
+  ID: 'web',
+  Name: 'web',
+  Stack: undefined,
+  Image: 'web',
+  Mode: 'replicated',
+  UpdatedAt: '',
+  RunningTasks: 2,
+  DesiredTasks: 2,
+  CompletedTasks: undefined,
+  Job: undefined,
+  UpToDateTasks: 2,
+  UpdateStatus: undefined,
+  IsStopped: false,
+  CanRollBack: false,
+  Ports: [],
+  Networks: [],
+  VirtualIPs: {},
+  ...fields,
 })
 
 const task = (ID: string, fields: Partial<TaskSummary> = {}): TaskSummary => ({
-  ...{ ID, ServiceID: 'web', Slot: 1, State: 'running', DesiredState: 'running', Image: 'web' },
-  ...{ CreatedAtMs: 0, UpdatedAtMs: 0, ...fields },
+  ID,
+  ServiceID: 'web',
+  Slot: 1,
+  NodeID: undefined,
+  State: 'running',
+  DesiredState: 'running',
+  Message: undefined,
+  Err: undefined,
+  ExitCode: undefined,
+  Image: 'web',
+  NanoCPUs: undefined,
+  MemoryBytes: undefined,
+  Addresses: undefined,
+  CreatedAtMs: 0,
+  UpdatedAtMs: 0,
+  ...fields,
 })
 
 describe('the watch stream', () => {
