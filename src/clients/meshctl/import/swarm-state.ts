@@ -12,8 +12,10 @@ import {
   toCommandError,
 } from '../session/command-error.ts'
 
-/** A network as Docker's API lists it. */
-export type SwarmNetwork = ApiNetwork & Pick<NetworkSpec, 'ConfigFrom'>
+/** A network as Docker's API lists it. A saved file need not have every field. */
+export type SwarmNetwork = Pick<ApiNetwork, 'Id' | 'Name' | 'Driver' | 'Scope'> &
+  Partial<ApiNetwork> &
+  Pick<NetworkSpec, 'ConfigFrom'>
 
 /** What an import needs of a Swarm. `--save` writes it as JSON, so the names are a file format. */
 export interface SwarmState {

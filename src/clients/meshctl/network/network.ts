@@ -107,8 +107,8 @@ function rowOf(network: ApiNetwork, isTruncated: boolean): ListingRow {
     Name: network.Name,
     Driver: network.Driver,
     Scope: network.Scope,
-    IPv6: String(network.EnableIPv6 === true),
-    Internal: String(network.Internal === true),
+    IPv6: String(network.EnableIPv6),
+    Internal: String(network.Internal),
     Labels: labels.join(','),
     CreatedAt: network.Created,
   }

@@ -106,7 +106,7 @@ function prettyNode(node: ApiNode): string {
     ...(node.Mesh?.NetworkError ? [`Networks:\t\tunavailable: ${node.Mesh.NetworkError}`] : []),
     ...(node.Mesh?.SecretsError ? [`Secrets:\t\tunavailable: ${node.Mesh.SecretsError}`] : []),
     ...conflictLines(node),
-    ...(node.Mesh?.UdpBlocked === true ? ['UDP:\t\t\tblocked, reached by TCP'] : []),
+    ...(node.Mesh?.UdpBlocked ? ['UDP:\t\t\tblocked, reached by TCP'] : []),
   ]
   return `${lines.join('\n')}\n`
 }

@@ -3,7 +3,7 @@ import { test } from 'node:test'
 import { asStored } from '#api/server/lookup.ts'
 import { countServiceTasks } from '#api/server/render.ts'
 import { renderService, renderTask } from '#api/services/render-service.ts'
-import type { ApiService, ApiTask } from '#model/responses/objects.ts'
+import type { ApiService } from '#model/responses/objects.ts'
 import { templateContext } from '#model/container-template.ts'
 import type { ServiceSpec, TaskState } from '#model/docker.ts'
 import { startApi, type ApiServer } from '#test/support/api-server.ts'
@@ -90,11 +90,9 @@ function runAndRender(spec: Partial<ServiceSpec>, ...outcomes: TaskState[]) {
   const { view, catalog } = cluster
   const [service] = catalog.list('service').map((object) => {
     const stored = asStored('service', object)
-    return renderService(stored, countServiceTasks(stored, view), view) as ApiService
+    return renderService(stored, countServiceTasks(stored, view), view)
   })
-  const tasks = catalog
-    .list('task')
-    .map((object) => renderTask(asStored('task', object), view) as ApiTask)
+  const tasks = catalog.list('task').map((object) => renderTask(asStored('task', object), view))
   return { cluster, service, tasks }
 }
 
