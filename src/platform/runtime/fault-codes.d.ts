@@ -1,4 +1,5 @@
 // The fault codes of `src/`. The compiler merges them with those of the mesh; no file imports this one.
+// oxlint-disable-next-line import/no-unassigned-import -- Only a module can add to another module.
 import '#mesh/base/mesh-error.ts'
 
 declare module '#mesh/base/mesh-error.ts' {
