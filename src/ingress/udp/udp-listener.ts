@@ -3,7 +3,7 @@ import type { Address, ListenSpec } from '#platform/io/loop.ts'
 import type { ClientKey, ConnectionLimiter } from '../listener/connection-limiter.ts'
 import type { PortListener } from '../listener/listener-manager.ts'
 import type { TrafficStatsMap } from '../stats/traffic-stats.ts'
-import type { DatagramLoop, DatagramSocket } from './datagram-loop.ts'
+import type { DatagramLoop, DatagramSocket } from '../datagram/datagram-loop.ts'
 import { Flow, type FlowDeps } from './flow.ts'
 
 /** Dependencies of `UdpListener`. */
