@@ -1,10 +1,9 @@
 import type { IncomingMessage, ServerResponse } from 'node:http'
 import type { Duplex } from 'node:stream'
 import { authorize } from './auth/authorize.ts'
-import { isAudited } from './auth/permissions.ts'
 import { serveContainerRequest } from './containers/containers.ts'
 import { isClusterPath, isEnginePath, rootOf, type LocalEngine } from './server/local-engine.ts'
-import { matchRoute } from './routes.ts'
+import { matchRoute, upgradeRole, type RouteMatch } from './routes.ts'
 import { ApiContext } from './server/api-context.ts'
 import {
   ApiError,
@@ -56,9 +55,10 @@ export function createApi(deps: ApiDeps): Api {
       const handle = async (): Promise<void> => {
         const { path, query } = parseTarget(req.url ?? '/')
         const request = { caller, req, res, method: req.method ?? 'GET', path, query }
-        const actor = await authorize(context, request, request.method)
-        if (!isAudited(request.method, path)) return handleRequest(context, request)
-        await deps.audit.record(actor, request, res, () => handleRequest(context, request))
+        const matched = matchRoute(request.method, path)
+        const actor = await authorize(context, request, matched.role)
+        const serve = (): Promise<void> => handleRequest(context, request, matched)
+        await (matched.isAudited ? deps.audit.record(actor, request, res, serve) : serve())
       }
       handle().catch((error: unknown) => {
         if (res.headersSent || res.destroyed) return void res.destroy()
@@ -69,8 +69,8 @@ export function createApi(deps: ApiDeps): Api {
       socket.on('error', () => socket.destroy())
       const proxy = async (): Promise<void> => {
         const { path } = parseTarget(req.url ?? '/')
-        const request = { caller, req, socket, head, path }
-        const actor = await authorize(context, request, 'UPGRADE')
+        const request = { caller, req, socket, head, method: 'UPGRADE', path }
+        const actor = await authorize(context, request, upgradeRole(path))
         await deps.audit.record(actor, request, null, () =>
           isTaskSessionPath(path)
             ? sessions.open(request)
@@ -89,11 +89,11 @@ export function createApi(deps: ApiDeps): Api {
 async function handleRequest(
   context: ApiContext,
   request: Omit<RequestContext, 'reference'>,
+  matched: RouteMatch,
 ): Promise<void> {
   const { req, res, path } = request
   const { engine } = context
   if (engine !== null && (await serveContainerRequest(context, engine, request))) return
-  const matched = matchRoute(request.method, path)
   if (engine !== null && isEnginePath(path) && matched.kind !== 'found') {
     return engine.forward(req, res)
   }

@@ -2,8 +2,8 @@ import type { IncomingMessage, ServerResponse } from 'node:http'
 import { arch, cpus, totalmem } from 'node:os'
 import type { Duplex } from 'node:stream'
 import type { ApiInfo, ApiVersion } from '#model/responses/system.ts'
-import { isAudited } from './auth/permissions.ts'
 import type { AuditLog } from './recorders/audit-log.ts'
+import { matchRoute } from './routes.ts'
 import { isEnginePath, type JsonFields, type LocalEngine } from './server/local-engine.ts'
 import { mergedInfo, mergedVersion, sendPing } from './system/system-info.ts'
 import { isClusterNetwork } from './networks/create-network.ts'
@@ -24,6 +24,7 @@ import {
   queryFlag,
   sendError,
   sendJson,
+  type RequestContext,
 } from './server/request-context.ts'
 import {
   alreadyMemberError,
@@ -66,11 +67,10 @@ export function inactiveApi(node: InactiveNode) {
   return (req: IncomingMessage, res: ServerResponse): void => {
     res.setHeader('Api-Version', apiVersion)
     res.setHeader('Server', `meshd/${node.version} (linux)`)
-    const { path } = parseTarget(req.url ?? '/')
-    const handle = (): Promise<void> => handleRequest(node, req, res)
-    const handled = isAudited(req.method ?? '', path)
-      ? node.audit.record(actor, { req, path }, res, handle)
-      : handle()
+    const request = { req, res, ...parseTarget(req.url ?? '/') }
+    const serve = (): Promise<void> => handleRequest(node, request)
+    const { isAudited } = matchRoute(req.method ?? 'GET', request.path)
+    const handled = isAudited ? node.audit.record(actor, request, res, serve) : serve()
     handled.catch((error: unknown) => {
       if (res.headersSent || res.destroyed) return void res.destroy()
       sendError({ res }, toErrorBody(error) ?? internalError)
@@ -116,10 +116,8 @@ const stateErrors: Readonly<Record<InactiveState, () => ApiError>> = {
 
 async function handleRequest(
   node: InactiveNode,
-  req: IncomingMessage,
-  res: ServerResponse,
+  { req, res, path, query }: Pick<RequestContext, 'req' | 'res' | 'path' | 'query'>,
 ): Promise<void> {
-  const { path, query } = parseTarget(req.url ?? '/')
   const method = req.method === 'HEAD' ? 'GET' : (req.method ?? 'GET')
   const { engine = null } = node
   if (engine === null) checkVersion(req.url ?? '/')

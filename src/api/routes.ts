@@ -1,5 +1,7 @@
+import type { UserRole } from '#model/cluster/user.ts'
 import { dataKinds, type DataKind } from '#model/secrets/data-object.ts'
 import { listAudit, reportAudit } from './auth/audit.ts'
+import { enginePermission, readerOr, roleOn, type Permission } from './auth/permissions.ts'
 import { createUser, inspectCaller, listUsers, removeUser } from './auth/users.ts'
 import { reinitSwarm, rejectJoin } from './cluster/join-request.ts'
 import {
@@ -56,130 +58,153 @@ import { validateService } from './services/validate-service.ts'
 import { getClusterStats, getServiceHistory, reportHistory, reportStats } from './stats/stats.ts'
 import { getInfo, getVersion, handlePing, inspectDistribution } from './system/system.ts'
 import { findRunningTask } from './task-sessions/running-task.ts'
+import { isTaskSessionPath } from './task-sessions/task-sessions.ts'
 import { watchCluster } from './watch/watch.ts'
 
 type Handler = (context: ApiContext, request: RequestContext) => Promise<void> | void
 
-/** An endpoint that meshd implements itself. */
-export interface ApiRoute {
-  readonly method: string
+type Row = readonly [
+  method: 'GET' | 'POST' | 'DELETE',
   /** Has at most one parameter: `{}` matches one path segment, and `{*}` one or more. */
-  readonly path: string
-  readonly handle: Handler
-}
-
-/** The routing table. Paths have no version prefix. Those under `/mesh` are meshd's extensions. */
-export const routes: readonly ApiRoute[] = [
-  { method: 'GET', path: '/_ping', handle: handlePing },
-  { method: 'GET', path: '/version', handle: getVersion },
-  { method: 'GET', path: '/info', handle: getInfo },
-  { method: 'GET', path: '/nodes', handle: listNodes },
-  { method: 'GET', path: '/nodes/{}', handle: inspectNode },
-  { method: 'DELETE', path: '/nodes/{}', handle: removeNode },
-  { method: 'POST', path: '/nodes/{}/update', handle: updateNode },
-  { method: 'GET', path: '/services', handle: listServices },
-  { method: 'POST', path: '/services/create', handle: createService },
-  { method: 'GET', path: '/services/{}', handle: inspectService },
-  { method: 'DELETE', path: '/services/{}', handle: removeService },
-  { method: 'POST', path: '/services/{}/update', handle: updateService },
-  { method: 'POST', path: '/services/{}/registry-auth', handle: renewRegistryAuth },
-  { method: 'POST', path: '/services/{}/run', handle: runJob },
-  { method: 'GET', path: '/services/{}/explanation', handle: explainService },
-  { method: 'GET', path: '/services/{}/logs', handle: serviceLogs },
-  ...dataKinds.flatMap(dataRoutes),
-  { method: 'GET', path: '/tasks', handle: listTasks },
-  { method: 'GET', path: '/tasks/{}', handle: inspectTask },
-  { method: 'GET', path: '/tasks/{}/logs', handle: taskLogs },
-  { method: 'POST', path: '/mesh/services/validate', handle: validateService },
-  { method: 'POST', path: '/mesh/networks/validate', handle: validateNetwork },
-  { method: 'GET', path: '/mesh/running-task/{}', handle: findRunningTask },
-  { method: 'GET', path: '/mesh/logs', handle: nodeLogs },
-  { method: 'POST', path: '/mesh/gossip-key/rotate', handle: rotateGossipKey },
-  { method: 'GET', path: '/mesh/edge', handle: inspectEdge },
-  { method: 'POST', path: '/mesh/edge', handle: updateEdge },
-  { method: 'GET', path: '/mesh/routes', handle: listRoutes },
-  { method: 'GET', path: '/mesh/ingress', handle: listIngress },
-  { method: 'GET', path: '/mesh/ingress/self', handle: reportIngress },
-  { method: 'GET', path: '/mesh/stats', handle: getClusterStats },
-  { method: 'GET', path: '/mesh/stats/self', handle: reportStats },
-  { method: 'GET', path: '/mesh/stats/self/{}', handle: reportHistory },
-  { method: 'GET', path: '/mesh/stats/services/{}', handle: getServiceHistory },
-  { method: 'GET', path: '/mesh/doctor', handle: doctorHandlers.report },
-  { method: 'GET', path: '/mesh/doctor/self', handle: doctorHandlers.observation },
-  { method: 'GET', path: '/mesh/debug/state', handle: doctorHandlers.state },
-  { method: 'GET', path: '/mesh/debug/nodes/{}', handle: doctorHandlers.nodeFiles },
-  { method: 'GET', path: '/mesh/node-presets', handle: listNodePresets },
-  { method: 'POST', path: '/mesh/node-presets/{}', handle: putNodePreset },
-  { method: 'GET', path: '/mesh/watch', handle: watchCluster },
-  { method: 'GET', path: '/mesh/whoami', handle: inspectCaller },
-  { method: 'GET', path: '/mesh/users', handle: listUsers },
-  { method: 'POST', path: '/mesh/users/create', handle: createUser },
-  { method: 'DELETE', path: '/mesh/users/{}', handle: removeUser },
-  { method: 'GET', path: '/mesh/audit', handle: listAudit },
-  { method: 'GET', path: '/mesh/audit/self', handle: reportAudit },
-  { method: 'GET', path: '/mesh/certificates', handle: listCertificates },
-  { method: 'POST', path: '/mesh/certificates', handle: addCertificate },
-  { method: 'GET', path: '/mesh/certificates/{}', handle: inspectCertificate },
-  { method: 'DELETE', path: '/mesh/certificates/{}', handle: removeCertificate },
-  { method: 'POST', path: '/mesh/certificates/{}/renew', handle: renewCertificate },
-  { method: 'GET', path: '/metrics', handle: getMetrics },
-  { method: 'GET', path: '/mesh/snapshot', handle: saveSnapshot },
-  { method: 'POST', path: '/mesh/snapshot', handle: restoreSnapshot },
-  { method: 'GET', path: '/swarm', handle: inspectSwarm },
-  { method: 'POST', path: '/swarm/update', handle: updateSwarm },
-  { method: 'POST', path: '/swarm/init', handle: reinitSwarm },
-  { method: 'POST', path: '/swarm/join', handle: rejectJoin },
-  { method: 'POST', path: '/swarm/leave', handle: leaveSwarm },
-  { method: 'GET', path: '/swarm/unlockkey', handle: getUnlockKey },
-  { method: 'POST', path: '/swarm/unlock', handle: rejectUnlock },
-  { method: 'GET', path: '/events', handle: streamEvents },
-  { method: 'GET', path: '/distribution/{*}/json', handle: inspectDistribution },
-  { method: 'GET', path: '/networks', handle: listNetworks },
-  { method: 'POST', path: '/networks/create', handle: createNetwork },
-  { method: 'POST', path: '/networks/prune', handle: pruneNetworks },
-  { method: 'GET', path: '/networks/{}', handle: inspectNetwork },
-  { method: 'DELETE', path: '/networks/{}', handle: removeNetwork },
+  path: string,
+  /** The lowest role that may send the request. It can depend on the still encoded parameter. */
+  role: UserRole | ((parameter: string) => UserRole),
+  /** `audit` if the request may change something, or reveals keys or the daemon's logs. */
+  audit: 'audit' | 'no-audit',
+  handle: Handler,
 ]
 
-function dataRoutes(kind: DataKind): ApiRoute[] {
+/** The name of a certificate can have a wildcard. */
+const certificateReader = readerOr('deployer', /^[\w*%.-]+$/)
+
+/** The endpoints that meshd implements, without a version prefix. `/mesh` has its extensions. */
+const table: readonly Row[] = [
+  ['GET', '/_ping', 'reader', 'no-audit', handlePing],
+  ['GET', '/version', 'reader', 'no-audit', getVersion],
+  ['GET', '/info', 'reader', 'no-audit', getInfo],
+  ['GET', '/nodes', 'reader', 'no-audit', listNodes],
+  ['GET', '/nodes/{}', readerOr('admin'), 'no-audit', inspectNode],
+  ['DELETE', '/nodes/{}', 'admin', 'audit', removeNode],
+  ['POST', '/nodes/{}/update', 'admin', 'audit', updateNode],
+  ['GET', '/services', 'reader', 'no-audit', listServices],
+  ['POST', '/services/create', 'deployer', 'audit', createService],
+  ['GET', '/services/{}', readerOr('deployer'), 'no-audit', inspectService],
+  ['DELETE', '/services/{}', 'deployer', 'audit', removeService],
+  ['POST', '/services/{}/update', 'deployer', 'audit', updateService],
+  ['POST', '/services/{}/registry-auth', 'deployer', 'audit', renewRegistryAuth],
+  ['POST', '/services/{}/run', 'deployer', 'audit', runJob],
+  ['GET', '/services/{}/explanation', readerOr('deployer'), 'no-audit', explainService],
+  ['GET', '/services/{}/logs', readerOr('deployer'), 'no-audit', serviceLogs],
+  ...dataKinds.flatMap(dataRoutes),
+  ['GET', '/tasks', 'reader', 'no-audit', listTasks],
+  ['GET', '/tasks/{}', readerOr('deployer'), 'no-audit', inspectTask],
+  ['GET', '/tasks/{}/logs', readerOr('deployer'), 'no-audit', taskLogs],
+  ['POST', '/mesh/services/validate', 'deployer', 'no-audit', validateService],
+  ['POST', '/mesh/networks/validate', 'deployer', 'no-audit', validateNetwork],
+  ['GET', '/mesh/running-task/{}', 'deployer', 'no-audit', findRunningTask],
+  ['GET', '/mesh/logs', 'admin', 'no-audit', nodeLogs],
+  ['POST', '/mesh/gossip-key/rotate', 'admin', 'audit', rotateGossipKey],
+  ['GET', '/mesh/edge', 'reader', 'no-audit', inspectEdge],
+  ['POST', '/mesh/edge', 'deployer', 'audit', updateEdge],
+  ['GET', '/mesh/routes', 'reader', 'no-audit', listRoutes],
+  ['GET', '/mesh/ingress', 'reader', 'no-audit', listIngress],
+  ['GET', '/mesh/ingress/self', 'admin', 'no-audit', reportIngress],
+  ['GET', '/mesh/stats', 'reader', 'no-audit', getClusterStats],
+  ['GET', '/mesh/stats/self', 'admin', 'no-audit', reportStats],
+  ['GET', '/mesh/stats/self/{}', 'admin', 'no-audit', reportHistory],
+  ['GET', '/mesh/stats/services/{}', readerOr('admin'), 'no-audit', getServiceHistory],
+  ['GET', '/mesh/doctor', 'reader', 'no-audit', doctorHandlers.report],
+  ['GET', '/mesh/doctor/self', 'admin', 'no-audit', doctorHandlers.observation],
+  ['GET', '/mesh/debug/state', 'admin', 'audit', doctorHandlers.state],
+  ['GET', '/mesh/debug/nodes/{}', 'admin', 'audit', doctorHandlers.nodeFiles],
+  ['GET', '/mesh/node-presets', 'admin', 'no-audit', listNodePresets],
+  ['POST', '/mesh/node-presets/{}', 'admin', 'audit', putNodePreset],
+  ['GET', '/mesh/watch', 'reader', 'no-audit', watchCluster],
+  ['GET', '/mesh/whoami', 'reader', 'no-audit', inspectCaller],
+  ['GET', '/mesh/users', 'admin', 'no-audit', listUsers],
+  ['POST', '/mesh/users/create', 'admin', 'audit', createUser],
+  ['DELETE', '/mesh/users/{}', 'admin', 'audit', removeUser],
+  ['GET', '/mesh/audit', 'admin', 'no-audit', listAudit],
+  ['GET', '/mesh/audit/self', 'admin', 'no-audit', reportAudit],
+  ['GET', '/mesh/certificates', 'reader', 'no-audit', listCertificates],
+  ['POST', '/mesh/certificates', 'deployer', 'audit', addCertificate],
+  ['GET', '/mesh/certificates/{}', certificateReader, 'no-audit', inspectCertificate],
+  ['DELETE', '/mesh/certificates/{}', 'deployer', 'audit', removeCertificate],
+  ['POST', '/mesh/certificates/{}/renew', 'deployer', 'audit', renewCertificate],
+  ['GET', '/metrics', 'reader', 'no-audit', getMetrics],
+  ['GET', '/mesh/snapshot', 'admin', 'audit', saveSnapshot],
+  ['POST', '/mesh/snapshot', 'admin', 'audit', restoreSnapshot],
+  ['GET', '/swarm', 'admin', 'no-audit', inspectSwarm],
+  ['POST', '/swarm/update', 'admin', 'audit', updateSwarm],
+  ['POST', '/swarm/init', 'admin', 'audit', reinitSwarm],
+  ['POST', '/swarm/join', 'admin', 'audit', rejectJoin],
+  ['POST', '/swarm/leave', 'admin', 'audit', leaveSwarm],
+  ['GET', '/swarm/unlockkey', 'admin', 'audit', getUnlockKey],
+  ['POST', '/swarm/unlock', 'admin', 'audit', rejectUnlock],
+  ['GET', '/events', 'reader', 'no-audit', streamEvents],
+  ['GET', '/distribution/{*}/json', 'deployer', 'no-audit', inspectDistribution],
+  ['GET', '/networks', 'reader', 'no-audit', listNetworks],
+  ['POST', '/networks/create', 'deployer', 'audit', createNetwork],
+  ['POST', '/networks/prune', 'deployer', 'audit', pruneNetworks],
+  ['GET', '/networks/{}', readerOr('deployer'), 'no-audit', inspectNetwork],
+  ['DELETE', '/networks/{}', 'deployer', 'audit', removeNetwork],
+]
+
+function dataRoutes(kind: DataKind): Row[] {
   return [
-    { method: 'GET', path: `/${kind}s`, handle: listData.bind(null, kind) },
-    { method: 'POST', path: `/${kind}s/create`, handle: createData.bind(null, kind) },
-    { method: 'GET', path: `/${kind}s/{}`, handle: inspectData.bind(null, kind) },
-    { method: 'DELETE', path: `/${kind}s/{}`, handle: removeData.bind(null, kind) },
-    { method: 'POST', path: `/${kind}s/{}/update`, handle: updateData.bind(null, kind) },
-    { method: 'POST', path: `/mesh/${kind}s/put`, handle: putData.bind(null, kind) },
+    ['GET', `/${kind}s`, 'reader', 'no-audit', listData.bind(null, kind)],
+    ['POST', `/${kind}s/create`, 'deployer', 'audit', createData.bind(null, kind)],
+    ['GET', `/${kind}s/{}`, readerOr('deployer'), 'no-audit', inspectData.bind(null, kind)],
+    ['DELETE', `/${kind}s/{}`, 'deployer', 'audit', removeData.bind(null, kind)],
+    ['POST', `/${kind}s/{}/update`, 'deployer', 'audit', updateData.bind(null, kind)],
+    ['POST', `/mesh/${kind}s/put`, 'deployer', 'audit', putData.bind(null, kind)],
   ]
 }
 
-/** The result of looking up a request in the routing table. */
-export type RouteMatch =
-  | { readonly kind: 'found'; readonly handle: Handler; readonly reference: string }
-  | { readonly kind: 'wrong-method'; readonly allowed: readonly string[] }
-  | { readonly kind: 'not-found' }
+/** The rows of the routing table, each with the pattern of its path. */
+export const routes = table.map(([method, path, role, audit, handle]) => {
+  const pattern = new RegExp(`^${path.replace('{*}', '(.+)').replace('{}', '([^/]+)')}/?$`)
+  return { method, path, pattern, role, isAudited: audit === 'audit', handle }
+})
 
-const compiledRoutes = routes.map((route) => ({
-  ...route,
-  pattern: new RegExp(`^${route.path.replace('{*}', '(.+)').replace('{}', '([^/]+)')}/?$`),
-}))
+/** The permission that a request needs, and what the routing table has for it. */
+export type RouteMatch = Permission &
+  (
+    | { readonly kind: 'found'; readonly handle: Handler; readonly reference: string }
+    | { readonly kind: 'wrong-method'; readonly allowed: readonly string[] }
+    | { readonly kind: 'not-found' }
+  )
 
-/** Finds the handler for a request. HEAD is routed as GET, and Node omits the response body. */
+/**
+ * Looks up a request. HEAD is routed as GET, and Node omits the response body.
+ *
+ * @param path - Without the version prefix and the query, and still percent-encoded.
+ */
 export function matchRoute(method: string, path: string): RouteMatch {
-  const candidates = compiledRoutes.filter((route) => route.pattern.test(path))
+  const candidates = routes.filter((route) => route.pattern.test(path))
   const routeMethod = method === 'HEAD' ? 'GET' : method
   const route = candidates.find((candidate) => candidate.method === routeMethod)
-  if (route !== undefined) {
-    return { kind: 'found', handle: route.handle, reference: extractReference(route.pattern, path) }
+  if (route === undefined) {
+    const permission = enginePermission(routeMethod, path)
+    if (candidates.length === 0) return { kind: 'not-found', ...permission }
+    const allowed = candidates.map((candidate) => candidate.method)
+    return { kind: 'wrong-method', allowed, ...permission }
   }
-  if (candidates.length === 0) return { kind: 'not-found' }
-  return { kind: 'wrong-method', allowed: candidates.map((candidate) => candidate.method) }
+  const { pattern, isAudited, handle } = route
+  const parameter = pattern.exec(path)?.[1] ?? ''
+  const declared = typeof route.role === 'string' ? route.role : route.role(parameter)
+  const role = roleOn(path, declared)
+  return { kind: 'found', role, isAudited, handle, reference: decodeParameter(parameter) }
 }
 
-function extractReference(pattern: RegExp, path: string): string {
-  const part = pattern.exec(path)?.[1] ?? ''
+/** The lowest role that may take over a connection. Every such request is audited. */
+export const upgradeRole = (path: string): UserRole =>
+  isTaskSessionPath(path) ? roleOn(path, 'deployer') : enginePermission('UPGRADE', path).role
+
+function decodeParameter(parameter: string): string {
   try {
-    return decodeURIComponent(part)
+    return decodeURIComponent(parameter)
   } catch {
-    return part
+    return parameter
   }
 }

@@ -7,25 +7,25 @@ import type { Caller } from '../server/deps.ts'
 import { forwardedHeader } from '../server/gateway.ts'
 import type { RequestContext } from '../server/request-context.ts'
 import type { AuditActor } from '../recorders/audit-log.ts'
-import { requiredRole } from './permissions.ts'
 
 /**
  * Checks that `caller` may send a request. A certificate only authenticates. The role is read from
  * the catalog for every request, so that a demotion or removal takes effect at once.
  *
+ * @param needed - The lowest role of a user that may send it.
  * @returns The caller for the audit log. Null if the node that forwarded the request logs it.
  * @throws ApiError 403, or 404 on the metrics port.
  */
 export async function authorize(
   context: ApiContext,
-  { caller, req, path }: Pick<RequestContext, 'caller' | 'req' | 'path'>,
-  method: string,
+  { caller, req, method, path }: Pick<RequestContext, 'caller' | 'req' | 'method' | 'path'>,
+  needed: UserRole,
 ): Promise<AuditActor | null> {
   switch (caller.kind) {
     case 'local':
       return { User: '(socket)' }
     case 'user':
-      return authorizeUser(context, caller, method, path)
+      return authorizeUser(context, caller, `${method} ${path.slice(0, 200)}`, needed)
     case 'peer':
       requireManagerPeer(context, caller.node)
       return req.headers[forwardedHeader] === undefined ? { User: `(node ${caller.node})` } : null
@@ -52,8 +52,8 @@ const includesRole = (held: UserRole, needed: UserRole): boolean =>
 async function authorizeUser(
   context: ApiContext,
   { id, address }: Extract<Caller, { kind: 'user' }>,
-  method: string,
-  path: string,
+  request: string,
+  needed: UserRole,
 ): Promise<AuditActor> {
   // A follower may not have applied a removal yet. Without a quorum, users must still get in.
   if (context.deps.node.leader().leader !== null) await context.linearizableView().catch(() => {})
@@ -66,11 +66,9 @@ async function authorizeUser(
       'ask an admin for a new one (`meshctl user add`)',
     )
   }
-  const needed = requiredRole(method, path)
   if (includesRole(user.Role, needed)) {
     return { User: user.Name, Address: address }
   }
-  const request = `${method} ${path.slice(0, 200)}`
   context.denials.warn({ remoteAddress: address, reason: `user ${user.Name} may not ${request}` })
   throw forbidden(
     `user ${user.Name} may not do this`,

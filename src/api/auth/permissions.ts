@@ -1,47 +1,48 @@
-// Which role a request needs. These are allow-lists, so a new endpoint is for admins until it is
-// added here.
+// The roles of the engine's paths, and the checks of names. Those of meshd's own endpoints are a
+// column of the routing table.
 import type { UserRole } from '#model/cluster/user.ts'
+
+/** The lowest role that may send a request, and whether the request belongs in the audit log. */
+export interface Permission {
+  readonly role: UserRole
+  readonly isAudited: boolean
+}
 
 /** A name or id. It cannot hide a slash, a dot segment or a query from these patterns. */
 const name = String.raw`\w(?:[\w.:@-]|%3[Aa]|%40)*`
 const anyOf = (...patterns: string[]): RegExp => new RegExp(`^/(?:${patterns.join('|')})/?$`)
 
 const readerPaths = anyOf(
-  '_ping|version|info|events|metrics|system/df',
-  `(?:nodes|services|tasks|networks|secrets|configs|volumes)(?:/${name})?`,
-  `(?:services|tasks)/${name}/logs`,
-  `services/${name}/explanation`,
-  `mesh/stats(?:/services/${name})?`,
-  'mesh/(?:watch|whoami)',
-  'mesh/doctor',
+  'system/df',
+  `volumes(?:/${name})?`,
   `containers/(?:json|${name}/(?:json|logs|top|stats))`,
   `images/(?:json|(?:${name}/)+(?:json|history))`,
-  `mesh/(?:ingress|edge|routes|certificates(?:/[\\w*%.-]+)?)`,
 )
 
 const deployerPaths = anyOf(
-  '(?:services|tasks|networks|secrets|configs|volumes|containers|exec|images|distribution)/.*',
-  'mesh/running-task/[^/]+',
+  '(?:networks|volumes|containers|exec|images)/.*',
   'auth|commit|session|grpc|build(?:/prune|/cancel)?',
-  'mesh/(?:services|networks|secrets|configs|certificates|edge)(?:/.*)?',
 )
 
 /**
- * Returns the lowest role that may send a request.
+ * Decides on a request that has no route. The patterns are allow-lists, so an unknown path is for
+ * admins.
  *
- * @param method - `UPGRADE` for a request that takes over its connection.
+ * @param method - `GET` also for HEAD, and `UPGRADE` for a request that takes over its connection.
  * @param path - Without the version prefix and the query, and still percent-encoded.
  */
-export function requiredRole(method: string, path: string): UserRole {
-  if (isRead(method) && readerPaths.test(path)) return 'reader'
-  const hasDotSegment = /(?:\/|%2f)(?:\.|%2e){2}/i.test(path)
-  return deployerPaths.test(path) && !hasDotSegment ? 'deployer' : 'admin'
+export function enginePermission(method: string, path: string): Permission {
+  const isAudited = method !== 'GET'
+  if (method === 'GET' && readerPaths.test(path)) return { role: 'reader', isAudited }
+  return { role: deployerPaths.test(path) ? roleOn(path, 'deployer') : 'admin', isAudited }
 }
 
-/** Whether a request belongs in the audit log: it may change something, or it reveals keys or logs. */
-export const isAudited = (method: string, path: string): boolean =>
-  isRead(method)
-    ? /^\/(?:mesh\/snapshot|swarm\/unlockkey|mesh\/debug\/(?:state|nodes\/[^/]+))\/?$/.test(path)
-    : !/^\/mesh\/\w+\/validate$/.test(path)
+/** Returns `role`, or `admin` if the path has a dot segment, which may lead to another endpoint. */
+export const roleOn = (path: string, role: UserRole): UserRole =>
+  /(?:\/|%2f)(?:\.|%2e){2}/i.test(path) ? 'admin' : role
 
-const isRead = (method: string): boolean => method === 'GET' || method === 'HEAD'
+/** The role of a route that readers may call with a plain name. Other names need `otherwise`. */
+export const readerOr =
+  (otherwise: UserRole, plainName = new RegExp(`^${name}$`)) =>
+  (parameter: string): UserRole =>
+    plainName.test(parameter) ? 'reader' : otherwise

@@ -1,9 +1,13 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { isAudited, requiredRole } from '#api/auth/permissions.ts'
-import { routes } from '#api/routes.ts'
+import { matchRoute, routes, upgradeRole } from '#api/routes.ts'
 
-const roleOf = (request: string) => requiredRole(...(request.split(' ') as [string, string]))
+function roleOf(request: string): string {
+  const [method = '', path = ''] = request.split(' ')
+  return method === 'UPGRADE' ? upgradeRole(path) : matchRoute(method, path).role
+}
+
+const isAudited = (method: string, path: string): boolean => matchRoute(method, path).isAudited
 
 const expected = {
   reader: [
@@ -18,6 +22,8 @@ const expected = {
     'GET /mesh/whoami',
     'GET /mesh/stats',
     'GET /mesh/stats/services/web',
+    'GET /nodes/',
+    'GET /mesh/certificates/%2A.example.com',
   ],
   deployer: [
     'POST /services/create',
@@ -35,6 +41,8 @@ const expected = {
     'UPGRADE /tasks/web.1.a/exec',
     'UPGRADE /tasks/web.1.a/ports/80',
     'GET /containers/a%2Fb/json',
+    'GET /networks/a%2Fb',
+    'POST /networks/a/connect',
   ],
   admin: [
     'GET /swarm',
@@ -54,6 +62,12 @@ const expected = {
     'GET /unknown',
     'GET //info',
     'GET /services/..',
+    'DELETE /networks/%2e%2e%2fplugins%2fa',
+    'UPGRADE /tasks/../exec',
+    'GET /nodes/a%2Fb',
+    'GET /%73ervices',
+    'PUT /services/a',
+    'POST /mesh/services/unknown',
   ],
 }
 
@@ -79,7 +93,21 @@ test('no write of the routing table is open to a reader, and all but dry runs ar
   assert.ok(writes.length > 20)
   for (const { method, path } of writes) {
     const concrete = path.replace('{}', 'a')
-    assert.notEqual(requiredRole(method, concrete), 'reader', path)
+    assert.notEqual(matchRoute(method, concrete).role, 'reader', path)
     assert.equal(isAudited(method, concrete), !path.endsWith('/validate'), path)
   }
+})
+
+test('the reads that reveal keys or the logs of a daemon are the only audited ones', () => {
+  assert.deepEqual(
+    routes.filter((route) => route.method === 'GET' && route.isAudited).map(({ path }) => path),
+    ['/mesh/debug/state', '/mesh/debug/nodes/{}', '/mesh/snapshot', '/swarm/unlockkey'],
+  )
+})
+
+test('a write is audited if its object is named like a dry run, or if it has no route', () => {
+  assert.ok(isAudited('DELETE', '/mesh/users/validate'))
+  assert.ok(isAudited('DELETE', '/mesh/certificates/validate'))
+  assert.ok(isAudited('POST', '/containers/create'))
+  assert.ok(isAudited('PUT', '/services/a'))
 })
