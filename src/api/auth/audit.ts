@@ -1,11 +1,9 @@
 // Handlers for `/mesh/audit`, the data behind `meshctl audit`. Both take `since` in milliseconds
 // since the epoch, and `tail`, the number of entries of each node.
 import * as z from 'zod'
-import { nodesOf } from '#model/node.ts'
 import type { AuditReport } from '#model/responses/extensions.ts'
 import type { AuditEntry } from '#model/cluster/user.ts'
 import type { ApiContext } from '../server/api-context.ts'
-import { fetchFromNode } from '../server/api-dialer.ts'
 import { decode } from '../server/decode.ts'
 import { sendJson, type RequestContext } from '../server/request-context.ts'
 import { closingSignal } from '../server/streaming.ts'
@@ -28,19 +26,16 @@ export async function reportAudit({ deps }: ApiContext, request: RequestContext)
 /** `GET /mesh/audit`: the entries of all nodes. An unreachable one has an `Error`. */
 export async function listAudit(context: ApiContext, request: RequestContext): Promise<void> {
   context.requireManager()
-  const { deps } = context
   const { since, tail } = parseQuery(request)
-  const path = `/mesh/audit/self?since=${since}&tail=${tail}`
-  const options = { path, signal: closingSignal(request.req, request.res), clock: deps.clock }
-  const reports = nodesOf(context.localView().catalog).map(
-    async ({ id, name }): Promise<AuditReport> => {
-      const result =
-        id === deps.node.self
-          ? { value: await deps.audit.read(since, tail) }
-          : await fetchFromNode(deps.dialApi(id), z.array(auditEntrySchema), options)
-      if ('error' in result) return { NodeName: name, Error: result.error, Entries: [] }
-      return { NodeName: name, Entries: result.value }
-    },
-  )
-  sendJson<AuditReport[]>(request, 200, await Promise.all(reports))
+  const outcomes = await context.fanOut.queryAll({
+    path: `/mesh/audit/self?since=${since}&tail=${tail}`,
+    schema: z.array(auditEntrySchema),
+    local: () => context.deps.audit.read(since, tail),
+    signal: closingSignal(request.req, request.res),
+  })
+  const reports = outcomes.map(([{ name }, outcome]) => ({
+    NodeName: name,
+    ...('value' in outcome ? { Entries: outcome.value } : { Error: outcome.error, Entries: [] }),
+  }))
+  sendJson<AuditReport[]>(request, 200, reports)
 }

@@ -10,7 +10,7 @@ import type { ApiContext } from '../server/api-context.ts'
 import { notFound } from '../server/api-error.ts'
 import { sendJson, type RequestContext } from '../server/request-context.ts'
 import { sendList } from '../server/streaming.ts'
-import { fetchSlowJson, observedPartsOf, sendSlowJson } from './node-access.ts'
+import { observedPartsOf, sendSlowJson, slowQueryLimits } from './node-access.ts'
 
 const bundledKinds = kindsWhere(({ debug }) => debug === 'bundled')
 
@@ -39,9 +39,7 @@ export async function sendNodeFiles(context: ApiContext, request: RequestContext
       files.then((Files): NodeFiles => ({ Files })),
     )
   }
-  if (!context.isManager) {
-    return sendJson<NodeFiles>(request, 200, { Error: 'can be read only through a manager' })
-  }
-  const result = await fetchSlowJson(context, node, `/mesh/debug/nodes/${node.id}`, filesSchema)
+  const query = { ...slowQueryLimits, path: `/mesh/debug/nodes/${node.id}`, schema: filesSchema }
+  const result = await context.fanOut.queryRemote(node.id, query)
   sendJson<NodeFiles>(request, 200, 'value' in result ? result.value : { Error: result.error })
 }

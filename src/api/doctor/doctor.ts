@@ -13,12 +13,12 @@ import { reportCertificates } from '#model/certificates/certificate-report.ts'
 import { demandOf } from '#model/certificates/order-plan.ts'
 import { clusterOf } from '#model/cluster/cluster.ts'
 import { networksOf } from '#model/network.ts'
-import { nodesOf, type NodeView } from '#model/node.ts'
 import { servicesOf } from '#model/service.ts'
 import type { DoctorReport } from '#model/diagnosis/report.ts'
 import type { ApiContext } from '../server/api-context.ts'
+import type { QueryOutcome } from '../server/fan-out.ts'
 import { sendJson, type RequestContext } from '../server/request-context.ts'
-import { fetchSlowJson, observedPartsOf, sendSlowJson } from './node-access.ts'
+import { observedPartsOf, sendSlowJson, slowQueryLimits } from './node-access.ts'
 
 const text = z.string().max(4096)
 const error = text.nullable()
@@ -78,6 +78,8 @@ const responseSchema = z.object({
   observation: observationSchema,
 })
 
+type TimedObservation = z.infer<typeof responseSchema>
+
 /** Returns a function whose concurrent calls for one API share the result of the first. */
 function shared<T, Rest extends unknown[]>(
   run: (context: ApiContext, ...rest: Rest) => Promise<T>,
@@ -92,10 +94,11 @@ function shared<T, Rest extends unknown[]>(
 const probe = shared((context) => observeNode(observedPartsOf(context)))
 
 /** The Raft index is not shared, because an earlier request waits for a lower one. */
-async function observe(context: ApiContext, appliedIndex: number): Promise<NodeObservation> {
+async function observe(context: ApiContext, appliedIndex: number): Promise<TimedObservation> {
   const parts = observedPartsOf(context)
+  const startedAtMs = parts.clock.nowMs()
   const [probed, raft] = await Promise.all([probe(context), observeRaft(parts, appliedIndex)])
-  return { ...probed, raft }
+  return { startedAtMs, endedAtMs: parts.clock.nowMs(), observation: { ...probed, raft } }
 }
 
 const report = shared(async (context) => diagnose(await examine(context)))
@@ -107,27 +110,27 @@ export async function sendReport(context: ApiContext, request: RequestContext): 
 
 /** `GET /mesh/doctor/self?index=N`. A manager first tries to reach the Raft index N. */
 export function sendObservation(context: ApiContext, request: RequestContext): Promise<void> {
-  const { clock } = context.deps
-  const startedAtMs = clock.nowMs()
-  const observed = observe(context, Number(request.query.get('index')) || 0)
-  return sendSlowJson(
-    request,
-    observed.then((observation) => ({ startedAtMs, endedAtMs: clock.nowMs(), observation })),
-  )
+  return sendSlowJson(request, observe(context, Number(request.query.get('index')) || 0))
 }
 
 async function examine(context: ApiContext): Promise<Examination> {
   const { catalog, observed } = context.localView()
   // The catalog goes on changing while the nodes are examined.
   const appliedIndex = catalog.index
-  const nodes = nodesOf(catalog).map(async (node) => {
-    const { id, name, role } = node
-    const isFollowing = observed.contacts.get(id)?.isFollowing !== false
-    const result = await examineNode(context, node, appliedIndex)
-    return { id, name, role, isFollowing, result }
+  const contacts = new Map(observed.contacts)
+  const { isManager } = context
+  const outcomes = context.fanOut.queryAll({
+    ...slowQueryLimits,
+    path: `/mesh/doctor/self?index=${appliedIndex}`,
+    schema: responseSchema,
+    local: () => observe(context, 0),
   })
-  const quorum = context.isManager ? hasQuorum(context) : null
-  const examined = await Promise.all(nodes)
+  const quorum = isManager ? hasQuorum(context) : null
+  const examined = (await outcomes).map(([{ id, name, role }, outcome]) => {
+    const isSelf = id === context.deps.node.self
+    const result: NodeResult = isSelf || isManager ? resultOf(outcome, isSelf) : { kind: 'skipped' }
+    return { id, name, role, isFollowing: contacts.get(id)?.isFollowing !== false, result }
+  })
   const nowMs = context.deps.clock.nowMs()
   const cluster = clusterOf(catalog)?.body
   const authorities = [cluster?.CaCertificatePem, cluster?.CaIntermediatePem].flatMap((pem) =>
@@ -163,21 +166,11 @@ function hasQuorum(context: ApiContext): Promise<boolean> {
     )
 }
 
-async function examineNode(
-  context: ApiContext,
-  node: NodeView,
-  index: number,
-): Promise<NodeResult> {
-  if (node.id === context.deps.node.self) {
-    const observation = await observe(context, 0)
-    return { kind: 'observed', observation, clock: { aheadMs: 0, uncertaintyMs: 0 } }
-  }
-  if (!context.isManager) return { kind: 'skipped' }
-  const path = `/mesh/doctor/self?index=${index}`
-  const result = await fetchSlowJson(context, node, path, responseSchema)
+function resultOf(result: QueryOutcome<TimedObservation>, isSelf: boolean): NodeResult {
   if ('error' in result) return { kind: 'silent', error: result.error }
-  // The offset and the round-trip delay, as in NTP (RFC 5905 §8).
   const { startedAtMs, endedAtMs, observation } = result.value
+  if (isSelf) return { kind: 'observed', observation, clock: { aheadMs: 0, uncertaintyMs: 0 } }
+  // The offset and the round-trip delay, as in NTP (RFC 5905 §8).
   const [outboundMs, inboundMs] = [startedAtMs - result.sentAtMs, result.receivedAtMs - endedAtMs]
   const clock = {
     aheadMs: (outboundMs - inboundMs) / 2,

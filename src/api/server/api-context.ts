@@ -11,6 +11,7 @@ import { dataNameKind } from '#model/secrets/data-object.ts'
 import { LocalEngine } from './local-engine.ts'
 import { ApiError, conflict, notFound } from './api-error.ts'
 import type { ApiDeps } from './deps.ts'
+import { FanOut } from './fan-out.ts'
 import { forwardedHeader, Gateway } from './gateway.ts'
 import { listObjects } from './lookup.ts'
 import { apiAddress } from './render.ts'
@@ -32,11 +33,13 @@ export class ApiContext {
   readonly engine: LocalEngine | null
   /** Logs the requests that users may not send, at a limited rate. */
   readonly denials: RejectionLog
+  readonly fanOut: FanOut
   readonly #gateway = new Gateway()
 
   constructor(deps: ApiDeps) {
     this.deps = deps
     this.denials = new RejectionLog('API request denied', deps)
+    this.fanOut = new FanOut(deps)
     const { socketPath } = deps.engine
     this.engine = socketPath === null ? null : new LocalEngine(socketPath, deps.clock)
   }

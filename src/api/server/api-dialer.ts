@@ -7,7 +7,6 @@ import {
 } from 'node:http'
 import { Agent, request as requestSecure } from 'node:https'
 import { connect, type TLSSocket } from 'node:tls'
-import type * as z from 'zod'
 import { parseJsonObject } from '#model/formats/json-object.ts'
 import { withTimeout, type Clock } from '#mesh/base/clock.ts'
 import type { HostPort } from '#mesh/base/host-port.ts'
@@ -174,33 +173,4 @@ export function withAbortTimeout<T>(
     controller.abort()
     throw new Error(`no response within ${timeoutMs / 1000} s`)
   })
-}
-
-const maxReportBytes = 8 * 1024 * 1024
-/** Covers the whole request, including the response body. */
-const reportTimeoutMs = 4_000
-
-/** Reads a JSON document from another node. An `error` completes a sentence about that node. */
-export function fetchFromNode<T>(
-  node: NodeEndpoint,
-  schema: z.ZodType<T>,
-  options: NodeRequest & { readonly timeoutMs?: number },
-): Promise<{ readonly value: T } | { readonly error: string }> {
-  const { timeoutMs = reportTimeoutMs } = options
-  const result = withAbortTimeout(options.clock, timeoutMs, async (timeout) => {
-    const signal = AbortSignal.any([options.signal, timeout])
-    const response = await requestFromNode(node, { ...options, signal })
-    if (response.statusCode !== 200) {
-      return { error: `rejected the request: ${await readErrorMessage(response)}` }
-    }
-    const chunks: Buffer[] = []
-    let bytes = 0
-    for await (const chunk of response as AsyncIterable<Buffer>) {
-      bytes += chunk.length
-      if (bytes > maxReportBytes) throw new Error('its response is too large')
-      chunks.push(chunk)
-    }
-    return { value: schema.parse(JSON.parse(Buffer.concat(chunks).toString())) }
-  })
-  return result.catch((error: Error) => ({ error: `cannot be reached: ${error.message}` }))
 }

@@ -17,7 +17,7 @@ import { taskById, tasksOfService, type TaskView } from '#model/task.ts'
 import type { RouteTable } from '#wire/tables/route-table.ts'
 import { latencyBoundsMs } from '#wire/ingress-counts.ts'
 import { isNodeUp } from '../server/render.ts'
-import type { NodeReports } from './fan-out.ts'
+import type { NodeReports } from '../server/fan-out.ts'
 import type { StatsReport } from './node-report.ts'
 import { historySteps, stepMs } from '../recorders/traffic-recorder.ts'
 

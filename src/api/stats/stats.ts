@@ -4,7 +4,6 @@ import type { Load } from '#model/stats/load.ts'
 import type { ApiContext } from '../server/api-context.ts'
 import { findObject } from '../server/lookup.ts'
 import { queryFlag, sendJson, type RequestContext } from '../server/request-context.ts'
-import { FanOut } from './fan-out.ts'
 import { mergeHistory, mergeStats } from './merge-reports.ts'
 import {
   historyReportSchema,
@@ -21,7 +20,7 @@ export async function getClusterStats(context: ApiContext, request: RequestConte
   const reference = request.query.get('service')
   const serviceId = reference === null ? null : findServiceId(context, reference)
   const hasTasks = serviceId !== null || queryFlag(request.query, 'tasks')
-  const stats = await stateOf(context).fanOut.request(
+  const stats = await context.fanOut.queryShared(
     { path: '/mesh/stats/self', schema: statsReportSchema, local: () => localReport(context) },
     (reports) => mergeStats(reports, context.localView(), context.deps.routeTable()),
   )
@@ -43,7 +42,7 @@ export async function getServiceHistory(
   const id = findServiceId(context, request.reference)
   const { traffic, routeTable } = context.deps
   const local = () => traffic.history(id, historySteps)
-  const history = await stateOf(context).fanOut.request(
+  const history = await context.fanOut.queryShared(
     { path: `/mesh/stats/self/${id}`, schema: historyReportSchema, local },
     (reports) => mergeHistory(reports, id, context.localView(), routeTable()),
   )
@@ -60,21 +59,14 @@ export function reportHistory({ deps }: ApiContext, request: RequestContext): vo
   sendJson<Load[]>(request, 200, deps.traffic.history(request.reference, historySteps))
 }
 
+/** Created by the first request, so that an unwatched node has none. */
+const samplers = new WeakMap<ApiContext, UsageSampler>()
+
 async function localReport(context: ApiContext): Promise<StatsReport> {
-  return toStatsReport(context.deps.traffic, await stateOf(context).sampler.read())
+  const { deps, engine } = context
+  const sampler = samplers.getOrInsertComputed(context, () => new UsageSampler(deps, engine))
+  return toStatsReport(deps.traffic, await sampler.read())
 }
 
 const findServiceId = (context: ApiContext, reference: string): string =>
   findObject(context.localView().catalog, 'service', reference, ({ body }) => body.Spec.Name).id
-
-/** Created by the first request, so that an unwatched node has none of it. */
-const states = new WeakMap<ApiContext, { fanOut: FanOut; sampler: UsageSampler }>()
-
-function stateOf(context: ApiContext): { fanOut: FanOut; sampler: UsageSampler } {
-  const state = states.get(context) ?? {
-    fanOut: new FanOut(context.deps),
-    sampler: new UsageSampler(context.deps, context.engine),
-  }
-  states.set(context, state)
-  return state
-}

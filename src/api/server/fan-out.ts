@@ -1,0 +1,163 @@
+import type { IncomingMessage } from 'node:http'
+import QuickLRU from 'quick-lru'
+import type * as z from 'zod'
+import type { NodeId } from '#mesh/base/ids.ts'
+import { nodesOf, type NodeView } from '#model/node.ts'
+import { presenceOf } from '#model/observed.ts'
+import type { MissingNode } from '#model/stats/stats-api.ts'
+import { readErrorMessage, requestFromNode, withAbortTimeout } from './api-dialer.ts'
+import type { ApiDeps } from './deps.ts'
+
+const maxReportBytes = 8 * 1024 * 1024
+/** A shared result serves all requests that arrive within this time after it. */
+const freshMs = 1000
+/** For this long after a node has failed, no shared query waits for it. */
+const failureMemoryMs = 15_000
+const maxSharedResults = 16
+
+/** A GET of a JSON document from another node. */
+interface RemoteQuery<Report> {
+  readonly path: string
+  readonly schema: z.ZodType<Report>
+  readonly signal?: AbortSignal
+  /** Covers one whole request, including the response body. The default is 4 s. */
+  readonly timeoutMs?: number
+  /** If set, a request that fails within this time is sent once more. */
+  readonly retryWithinMs?: number
+}
+
+/** `local` gives this node's own report. */
+type NodeQuery<Report> = RemoteQuery<Report> & { readonly local: () => Report | Promise<Report> }
+
+/** The times are this node's wall clock. An `error` completes a sentence about the node. */
+export type QueryOutcome<Report> =
+  | { readonly value: Report; readonly sentAtMs: number; readonly receivedAtMs: number }
+  | { readonly error: string }
+
+/** The reports of the nodes that responded, and the other nodes. */
+export interface NodeReports<Report> {
+  readonly reports: ReadonlyMap<NodeId, Report>
+  readonly missing: readonly MissingNode[]
+}
+
+/** Queries the nodes of the cluster concurrently. It needs no leader. */
+export class FanOut {
+  readonly #deps: ApiDeps
+  readonly #shared = new QuickLRU<string, { result: Promise<unknown>; staleAtMs: number }>({
+    maxSize: maxSharedResults,
+  })
+  readonly #failures = new Map<NodeId, { error: string; atMs: number; isRetrying: boolean }>()
+
+  constructor(deps: ApiDeps) {
+    this.#deps = deps
+  }
+
+  /** Returns the outcome of every node, in order of creation. It also tries nodes that are down. */
+  queryAll<Report>(query: NodeQuery<Report>): Promise<[NodeView, QueryOutcome<Report>][]> {
+    return this.#round(query, (id) => this.queryRemote(id, query))
+  }
+
+  /**
+   * Returns the merged reports, for clients that poll. Calls with the same path share one round and
+   * its result, so none can cancel it. It waits for a silent node only once.
+   */
+  queryShared<Report, Result>(
+    query: Omit<NodeQuery<Report>, 'signal'>,
+    merge: (reports: NodeReports<Report>) => Result,
+  ): Promise<Result> {
+    const { clock } = this.#deps
+    const shared = this.#shared.get(query.path)
+    if (shared !== undefined && clock.monotonicMs() < shared.staleAtMs) {
+      return shared.result as Promise<Result>
+    }
+    const result = this.#collect(query)
+      .then(merge)
+      .finally(() => (entry.staleAtMs = clock.monotonicMs() + freshMs))
+    const entry = { result, staleAtMs: Infinity }
+    this.#shared.set(query.path, entry)
+    return result
+  }
+
+  /** Queries one other node, which only a manager may do. */
+  async queryRemote<Report>(id: NodeId, query: RemoteQuery<Report>): Promise<QueryOutcome<Report>> {
+    const { node, clock, dialApi } = this.#deps
+    if (node.role !== 'manager') return { error: 'can be read only through a manager' }
+    const { path, schema, timeoutMs = 4000, retryWithinMs = -Infinity } = query
+    for (let attempt = 1; ; attempt++) {
+      const [endpoint, sentAtMs] = [dialApi(id), clock.nowMs()]
+      const result = await withAbortTimeout(clock, timeoutMs, async (timeout) => {
+        const signal = AbortSignal.any([timeout, query.signal ?? timeout])
+        return readReport(await requestFromNode(endpoint, { path, signal, clock }), schema)
+      }).catch((error: Error) => ({ error: `cannot be reached: ${error.message}` }))
+      const receivedAtMs = clock.nowMs()
+      if ('value' in result) return { ...result, sentAtMs, receivedAtMs }
+      if (attempt === 2 || receivedAtMs - sentAtMs > retryWithinMs) return result
+    }
+  }
+
+  #round<Report>(
+    { local }: NodeQuery<Report>,
+    remote: (id: NodeId) => Promise<QueryOutcome<Report>>,
+  ): Promise<[NodeView, QueryOutcome<Report>][]> {
+    const { node: mesh, view, clock } = this.#deps
+    const sentAtMs = clock.nowMs()
+    return Promise.all(
+      nodesOf(view().catalog).map(async (node) =>
+        node.id === mesh.self
+          ? [node, { value: await local(), sentAtMs, receivedAtMs: clock.nowMs() }]
+          : [node, await remote(node.id)],
+      ),
+    )
+  }
+
+  async #collect<Report>(query: NodeQuery<Report>): Promise<NodeReports<Report>> {
+    const nowMs = this.#deps.clock.monotonicMs()
+    for (const [id, { atMs }] of this.#failures) {
+      if (nowMs - atMs > failureMemoryMs) this.#failures.delete(id)
+    }
+    const reports = new Map<NodeId, Report>()
+    const missing: MissingNode[] = []
+    for (const [node, outcome] of await this.#round(query, (id) => this.#poll(id, query))) {
+      if ('value' in outcome) reports.set(node.id, outcome.value)
+      else missing.push({ NodeID: node.id, Name: node.name, Error: outcome.error })
+    }
+    return { reports, missing }
+  }
+
+  async #poll<Report>(id: NodeId, query: RemoteQuery<Report>): Promise<QueryOutcome<Report>> {
+    const { view, clock } = this.#deps
+    const presence = presenceOf(view().observed, id)
+    if (presence === 'dead' || presence === 'left') return { error: 'is down' }
+    const send = async (): Promise<QueryOutcome<Report>> => {
+      const outcome = await this.queryRemote(id, query)
+      if ('value' in outcome) this.#failures.delete(id)
+      else this.#failures.set(id, { ...outcome, atMs: clock.monotonicMs(), isRetrying: false })
+      return outcome
+    }
+    const failure = this.#failures.get(id)
+    if (failure === undefined) return send()
+    if (!failure.isRetrying) {
+      failure.isRetrying = true
+      void send()
+    }
+    return { error: failure.error }
+  }
+}
+
+/** @throws Error if the body is too large, or does not match `schema`. */
+async function readReport<Report>(
+  response: IncomingMessage,
+  schema: z.ZodType<Report>,
+): Promise<{ readonly value: Report } | { readonly error: string }> {
+  if (response.statusCode !== 200) {
+    return { error: `rejected the request: ${await readErrorMessage(response)}` }
+  }
+  const chunks: Buffer[] = []
+  let bytes = 0
+  for await (const chunk of response as AsyncIterable<Buffer>) {
+    bytes += chunk.length
+    if (bytes > maxReportBytes) throw new Error('its response is too large')
+    chunks.push(chunk)
+  }
+  return { value: schema.parse(JSON.parse(Buffer.concat(chunks).toString())) }
+}
