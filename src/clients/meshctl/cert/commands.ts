@@ -25,7 +25,6 @@ export function addCertCommands(program: Command, withSession: WithSession): voi
     .action(withSession(importCertificates))
   cert
     .command('ls')
-    .alias('list')
     .description('List certificates and orders, with issuer, expiry and the last error')
     .option('-q, --quiet', 'Print only IDs')
     .option('--format <format>', listFormatHelp)
@@ -41,7 +40,6 @@ export function addCertCommands(program: Command, withSession: WithSession): voi
     .action(withSession(renewCertificates))
   cert
     .command('rm <certificate...>')
-    .alias('remove')
     .description('Remove certificates (a name that a route requests is ordered again)')
     .action(withSession(removeCertificates))
 }

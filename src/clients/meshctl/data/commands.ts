@@ -28,9 +28,7 @@ function addGroup(kind: DataKind, program: Command, withSession: WithSession): v
     .option('-l, --label <key=value>', `Add a ${kind} label`, collect)
     .option('--template-driver <driver>', 'golang expands the data as a template for each task')
     .action(withKind(createData))
-  withListFlags(group.command('ls').alias('list').description(`List ${kind}s`)).action(
-    withKind(listData),
-  )
+  withListFlags(group.command('ls').description(`List ${kind}s`)).action(withKind(listData))
   withInspectFlags(
     group.command(`inspect <${kind}...>`).description(`Show details of ${kind}s`),
   ).action(withKind(inspectData))
@@ -42,7 +40,6 @@ function addGroup(kind: DataKind, program: Command, withSession: WithSession): v
     .action(withKind(rotateData))
   group
     .command(`rm <${kind}...>`)
-    .alias('remove')
     .description(`Remove ${kind}s with all their versions`)
     .action(withKind(removeData))
 }

@@ -40,7 +40,7 @@ export function addEdgeCommands(program: Command, withSession: WithSession): voi
     .description("Replace the NAME@file middlewares with those of a file in Traefik's format")
     .action(withSession(applyDynamicFile))
   const route = program.command('route').description('Inspect the routes of the edge')
-  withListFlags(route.command('ls').alias('list'))
+  withListFlags(route.command('ls'))
     .description('List routes, with any problems of their labels')
     .action(withSession(listRoutes))
 }

@@ -39,7 +39,7 @@ export function addNetworkCommands(program: Command, withSession: WithSession): 
     .option('-o, --opt <key=value>', 'Set a driver option', collect)
     .addHelpText('after', '\nExample:\n  meshctl network create --attachable backend')
     .action(withSession(createNetwork))
-  withListFlags(network.command('ls').alias('list').description('List networks'))
+  withListFlags(network.command('ls').description('List networks'))
     .option('--no-trunc', 'Print IDs in full')
     .action(withSession(listNetworks))
   network
@@ -50,7 +50,6 @@ export function addNetworkCommands(program: Command, withSession: WithSession): 
     .action(withSession(inspectNetworks))
   network
     .command('rm <network...>')
-    .alias('remove')
     .description('Remove networks')
     .option('-f, --force', 'Do not fail if a network does not exist')
     .action(withSession(removeNetworks))

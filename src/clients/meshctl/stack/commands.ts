@@ -30,7 +30,6 @@ export function addStackCommands(program: Command, withSession: WithSession): vo
   )
   stack
     .command('ls')
-    .alias('list')
     .description('List stacks')
     .option('--format <format>', listFormatHelp)
     .action(lazy(async () => (await import('./stacks.ts')).listStacks))

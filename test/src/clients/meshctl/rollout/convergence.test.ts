@@ -109,12 +109,13 @@ test('a service is stable after a second without a break', () => {
   assert.ok(isStableAt(1_400, 'running'))
 })
 
+const expiredAt = (nowMs: number, state: Convergence | null, timeoutMs: number | null = null) => {
+  const timer = new WaitTimer({ timeoutMs, isQuiet: false }, 0)
+  timer.observe(state, nowMs)
+  return timer.expiredMs
+}
+
 test('the default timeout is shorter without a node, and does not count the work of a job', () => {
-  const expiredAt = (nowMs: number, state: Convergence | null, timeoutMs: number | null = null) => {
-    const timer = new WaitTimer({ timeoutMs, isQuiet: false }, 0)
-    timer.observe(state, nowMs)
-    return timer.expiredMs
-  }
   assert.equal(expiredAt(60_000, evaluate({ tasks: ['pending'] })), 60_000)
   assert.equal(expiredAt(599_999, evaluate({ tasks: ['starting'] })), null)
   assert.equal(expiredAt(600_000, null), 600_000)
