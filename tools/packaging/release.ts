@@ -16,7 +16,7 @@ export function writeTreeFile(path: string, content: string | Buffer): void {
 }
 
 /** Makes a hard link, or a copy if the paths are on different file systems. */
-function linkOrCopy(from: string, to: string): void {
+export function linkOrCopy(from: string, to: string): void {
   mkdirSync(dirname(to), { recursive: true })
   try {
     linkSync(from, to)

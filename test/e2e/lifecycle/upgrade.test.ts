@@ -4,12 +4,13 @@
 
 import assert from 'node:assert/strict'
 import { once } from 'node:events'
-import { existsSync, mkdtempSync, readdirSync, readFileSync, rmSync } from 'node:fs'
+import { cpSync, mkdtempSync, readdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
 import type { Socket } from 'node:net'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { after, before, describe, test } from 'node:test'
-import { buildRelease } from '#tools/packaging/release.ts'
+import { discoveryDefaults } from '#mesh/discovery/limits.ts'
+import { buildRelease, linkOrCopy, nodePath } from '#tools/packaging/release.ts'
 import { productVersion } from '#platform/runtime/paths.ts'
 import { enginesUnavailable } from '#test/e2e/engines/run-scenarios.ts'
 import { joinLine, runProgram, sleep, waitUntil, waitUntilUp } from '#test/support/daemon.ts'
@@ -17,6 +18,8 @@ import { EngineFixture, type Machine } from '#test/support/docker/engine-fixture
 import { eventually } from '#test/support/eventually.ts'
 
 const ports = { tcp: 8080, http: 8081, echo: 8082 } as const
+/** By then, the other nodes have dropped the records of a restarted daemon's predecessor. */
+const settleMs = discoveryDefaults.restartGraceMs + 1500
 const earlier = process.env['UPGRADE_FROM']
 const [major, minor = 0] = productVersion.split('.').map(Number)
 const versionAfter = (releases: number): string => `${major}.${minor + releases}.0`
@@ -24,7 +27,9 @@ const versionAfter = (releases: number): string => `${major}.${minor + releases}
 /** It reports each request over the overlay, which needs DNS, and the end of one long connection. */
 const probeScript = `
   (while echo x; do sleep 0.2; done | nc echo 7 >/dev/null; echo failed: connection) &
-  while sleep 0.1; do timeout 4 wget -q -O /dev/null http://tasks.web/ && echo ok || echo failed; done`
+  while sleep 0.1; do
+    why=$(timeout 4 wget -q -O /dev/null http://tasks.web/ 2>&1) && echo ok || echo $(date +%T) $HOSTNAME failed: $why
+  done`
 
 const dataDirOf = ({ daemon }: Machine): string => join(daemon.options.dir, 'data')
 const ingressOf = (machine: Machine): string =>
@@ -34,6 +39,7 @@ const oldIngressesOf = (machine: Machine): string[] =>
 
 /** Does what `systemctl restart` does. */
 async function restart({ daemon }: Machine, program: string): Promise<void> {
+  console.log(`${new Date().toISOString()} restarting ${daemon.options.name}`)
   process.kill(daemon.pid, 'SIGUSR2')
   await daemon.exited()
   daemon.program = program
@@ -52,9 +58,14 @@ describe('a cluster of three engines', { skip: enginesUnavailable() }, () => {
   const dir = mkdtempSync(join(tmpdir(), 'releases-'))
   let fixture: EngineFixture
 
-  async function release(version: string): Promise<string> {
+  const base = join(process.env['MESH_TEST_DAEMON'] ?? join(dir, 'base/bin/meshd'), '../..')
+
+  /** Copies the release of this code under another version, and returns its `meshd`. */
+  function release(version: string): string {
     const directory = join(dir, version)
-    if (!existsSync(directory)) await buildRelease({ directory, version })
+    cpSync(base, directory, { recursive: true, filter: (path) => !path.endsWith(nodePath) })
+    linkOrCopy(join(base, nodePath), join(directory, nodePath))
+    writeFileSync(join(directory, 'package.json'), JSON.stringify({ version, type: 'module' }))
     return join(directory, 'bin/meshd')
   }
 
@@ -63,6 +74,9 @@ describe('a cluster of three engines', { skip: enginesUnavailable() }, () => {
     assert.equal(code, 0, stderr)
     return stdout
   }
+
+  const versionOf = async ({ name }: Machine): Promise<string> =>
+    (await ctl('node', 'inspect', '-f', '{{.Description.MeshVersion}}', name)).trim()
 
   /** Sends requests on a schedule, without retries, while `action` runs. Returns the failures. */
   async function underOpenLoopLoad(action: () => Promise<void>): Promise<string[]> {
@@ -85,7 +99,8 @@ describe('a cluster of three engines', { skip: enginesUnavailable() }, () => {
   }
 
   before(async () => {
-    const program = earlier ?? (await release(productVersion))
+    if (process.env['MESH_TEST_DAEMON'] === undefined) await buildRelease({ directory: base })
+    const program = earlier ?? join(base, 'bin/meshd')
     const flags = ['--ingress-workers', '2']
     fixture = await EngineFixture.ofEngines(['system', 'system', 'system'], { program, flags })
     await ctl('network', 'create', '--driver', 'overlay', 'back')
@@ -93,9 +108,9 @@ describe('a cluster of three engines', { skip: enginesUnavailable() }, () => {
       ctl('service', 'create', '--name', name, '--network', 'back', ...args)
     const http = `mesh.ingress.${ports.http}.protocol=http`
     const publish = ['-p', `${ports.tcp}:80`, '-p', `${ports.http}:80`, '--label', http]
-    await create('web', '--replicas', '3', ...publish, ...fixture.web)
+    const web = create('web', '--replicas', '3', ...publish, ...fixture.web)
     const echo = ['busybox', 'nc', '-ll', '-p', '7', '-e', 'cat']
-    await create('echo', '-p', `${ports.echo}:7`, ...echo)
+    await Promise.all([web, create('echo', '-p', `${ports.echo}:7`, ...echo)])
     await create('probe', '--mode', 'global', 'busybox', 'sh', '-c', probeScript)
   })
 
@@ -106,7 +121,7 @@ describe('a cluster of three engines', { skip: enginesUnavailable() }, () => {
 
   test('is upgraded node by node without a failed request or a closed connection', async () => {
     const version = earlier === undefined ? versionAfter(1) : productVersion
-    const program = await release(version)
+    const program = release(version)
     const { machines } = fixture
     const containers = () => Promise.all(machines.map((it) => fixture.containers(it, 'web')))
     const containersBefore = await containers()
@@ -117,13 +132,15 @@ describe('a cluster of three engines', { skip: enginesUnavailable() }, () => {
         const old = ingressOf(machine)
         await restart(machine, program)
         await eventually(() => assert.notEqual(ingressOf(machine), old))
-        await sleep(8000)
+        await eventually(() => assert.match(machine.daemon.log(), /new ingress has taken over/))
+        await eventually(async () => assert.equal(await versionOf(machine), version))
+        await sleep(settleMs)
         // The mixed cluster takes writes.
         await ctl('node', 'update', '--label-add', `upgraded=${version}`, machine.name)
       }
       const active = ingressOf(machines[0])
       await restart(machines[0], program)
-      await sleep(4000)
+      await sleep(settleMs)
       assert.equal(ingressOf(machines[0]), active)
     })
     const probes = (await ctl('service', 'logs', '--raw', 'probe')).split('\n')
@@ -132,12 +149,8 @@ describe('a cluster of three engines', { skip: enginesUnavailable() }, () => {
     assert.equal(failures.length, 0, [failures.length, ...failures.slice(0, 40)].join('\n'))
     assert.ok(probes.filter((line) => line === 'ok').length > 100)
     assert.deepEqual(await containers(), containersBefore)
-    for (const { name } of machines) {
-      const reported = await ctl('node', 'inspect', '-f', '{{.Description.MeshVersion}}', name)
-      assert.equal(reported.trim(), version)
-    }
-    // The ingress of version 0.3 keeps a connection for ten seconds only.
-    if (earlier === undefined) for (const socket of held) await assertEchoes(socket)
+    for (const machine of machines) assert.equal(await versionOf(machine), version)
+    for (const socket of held) await assertEchoes(socket)
     for (const socket of held) socket.destroy()
     await waitUntil('the old ingresses have exited', 60_000, () =>
       machines.every((machine) => oldIngressesOf(machine).length === 0),
@@ -146,7 +159,7 @@ describe('a cluster of three engines', { skip: enginesUnavailable() }, () => {
 
   test('rejects a distant version as a new node, and on a data directory', async () => {
     const [first, , last] = fixture.machines
-    const program = await release(versionAfter(3))
+    const program = release(versionAfter(3))
     const up = (dataDir: string, ...flags: string[]) => {
       const [file = '', ...prefix] = last.daemon.options.prefix ?? []
       const where = ['--data-dir', dataDir, '--socket', join(dir, 'sock'), '--runtime', 'process']
