@@ -66,12 +66,13 @@ function libatomicPath(architecture: Architecture): string {
   return existsSync(native) ? native : `/usr/${triplet}/lib/libatomic.so.1`
 }
 
+const lacks = (program: string): boolean => which.sync(program, { nothrow: true }) === null
+
 /** Returns the Debian packages that a build needs and this machine lacks. */
 export function missingPackages(
   formats: readonly string[],
   targets: readonly Architecture[],
 ): string[] {
-  const lacks = (program: string): boolean => which.sync(program, { nothrow: true }) === null
   const missing = formats.includes('deb') && lacks('dpkg-deb') ? ['dpkg'] : []
   if (!formats.includes('tar')) return missing
   if (lacks('patchelf')) missing.push('patchelf')
@@ -117,11 +118,12 @@ function writeShared(share: string, version: string): void {
   }
 }
 
+/** False for the password file that the example stack's instructions create. */
+const isDocument = (path: string): boolean => basename(path) !== 'db_password.txt'
+
 function copyDocuments(folder: string): void {
-  // The example stack's instructions create this file.
-  const filter = (path: string): boolean => basename(path) !== 'db_password.txt'
   for (const path of ['README.md', 'docs']) {
-    cpSync(join(productRoot, path), join(folder, path), { recursive: true, filter })
+    cpSync(join(productRoot, path), join(folder, path), { recursive: true, filter: isDocument })
   }
 }
 
