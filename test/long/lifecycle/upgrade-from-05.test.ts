@@ -19,6 +19,8 @@ const checkout = join(cacheDir, 'meshd-test', commit)
 const oldDaemon = join(checkout, 'release/bin/meshd')
 const newDaemon = process.env['MESH_TEST_DAEMON'] ?? join(productRoot, 'bin/meshd')
 const timeoutMs = 90_000
+/** Longer than a leader waits for a node whose daemon is down. */
+const mixedPeriodMs = 40_000
 
 const buildScript = `set -e
   git -C "$1" archive ${commit} | tar -x -C "$2"
@@ -48,7 +50,11 @@ services:
     ports: ['8080:80']
     deploy:
       replicas: 3
-      labels: { mesh.route: 'app.example.com:80' }
+      labels:
+        traefik.enable: 'true'
+        traefik.http.routers.app.rule: Host(\`app.example.com\`)
+        traefik.http.routers.app.entrypoints: web
+        traefik.http.services.app.loadbalancer.server.port: '80'
 volumes: { data: {} }
 secrets:
   password: { file: ./password }
@@ -62,18 +68,22 @@ async function ctl({ daemon }: Machine, ...args: string[]): Promise<string> {
 
 /** Returns the one page that the edge and the published port of every node serve. */
 function readPage(fixture: EngineFixture): Promise<string> {
-  return eventually(async () => {
-    const pages = new Set<string>()
-    for (const machine of fixture.machines) {
-      for (const port of [80, 8080]) {
-        const socket = await fixture.connect(machine, port)
-        pages.add((await getOver(socket, { host: 'app.example.com' })).body)
+  return eventually(
+    async () => {
+      const pages = new Set<string>()
+      for (const machine of fixture.machines) {
+        for (const port of [80, 8080]) {
+          const socket = await fixture.connect(machine, port)
+          pages.add((await getOver(socket, { host: 'app.example.com' })).body)
+        }
       }
-    }
-    const page = [...pages].join()
-    assert.match(page, /^\w+\nhunter2$/)
-    return page
-  }, timeoutMs)
+      const page = [...pages].join()
+      assert.match(page, /^\w+\nhunter2$/)
+      return page
+    },
+    timeoutMs,
+    500,
+  )
 }
 
 const containersOf = (fixture: EngineFixture): Promise<string[][]> =>
@@ -87,7 +97,7 @@ async function deploy(fixture: EngineFixture): Promise<void> {
   writeFileSync(join(fixture.dir, 'password'), 'hunter2')
   const host = `unix://${fixture.machines[0].daemon.socketPath}`
   for (const args of [
-    ['edge', 'enable', '--redirect-https=false'],
+    ['edge', 'enable'],
     ['stack', 'deploy', '-c', file, 's'],
   ]) {
     const { code, stderr } = await runProgram(
@@ -122,9 +132,9 @@ async function restartUpgraded(machine: Machine): Promise<void> {
   await startUpgraded(machine)
 }
 
-describe('a cluster of 0.5', { skip: enginesUnavailable() }, () => {
-  const open = () => EngineFixture.ofEngines(['system', 'system', 'system'], { program: oldDaemon })
+const open = () => EngineFixture.ofEngines(['system', 'system', 'system'], { program: oldDaemon })
 
+describe('a cluster of 0.5', { skip: enginesUnavailable() }, () => {
   before(async () => {
     if (existsSync(join(checkout, 'built'))) return
     mkdirSync(checkout, { recursive: true })
@@ -171,20 +181,18 @@ describe('a cluster of 0.5', { skip: enginesUnavailable() }, () => {
       flags.push('--join', await joinLine(manager.daemon, 'worker'))
       return (await runProgram(file, [...prefix, program, 'up', ...flags])).stderr
     }
-    // Longer than a leader waits for a node whose daemon is down.
-    const outlastTimeouts = () => sleep(40_000)
 
     await restartUpgraded(first)
     assert.match(await tryJoin(newDaemon, second), /the manager runs meshd 0.5.*upgrade every node/)
-    await outlastTimeouts()
+    await sleep(mixedPeriodMs)
     await restartUpgraded(second)
     await eventually(async () => {
       const message = await ctl(first, 'node', 'inspect', '-f', '{{.Status.Message}}', last.name)
       assert.match(message, /meshd 0.5.0, which the managers refuse: upgrade it/)
     }, timeoutMs)
-    assert.match(first.daemon.log(), /peer refused.*runs meshd 0.5.*upgrade every node/)
+    assert.match(first.daemon.log(), /runs meshd 0.5.*upgrade every node.*peer refused/)
     assert.match(await tryJoin(oldDaemon, first), /this node runs meshd 0.5.*upgrade every node/)
-    await outlastTimeouts()
+    await sleep(mixedPeriodMs)
     await restartUpgraded(last)
     await assertUpgraded(fixture)
     assert.equal(await readPage(fixture), page)
