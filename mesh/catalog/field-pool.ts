@@ -1,4 +1,4 @@
-import type { Json, JsonObject } from '../base/json.ts'
+import { isJsonObject, type Json } from '../base/json.ts'
 import type { NewObject } from './types.ts'
 
 const maxFields = 20_000
@@ -20,8 +20,8 @@ export class FieldPool {
    * @param earlier - The stored version, whose fields are preferred.
    */
   share<Shared extends NewObject>(object: Shared, earlier?: NewObject): Shared {
-    if (!isObject(object.body)) return object
-    const stored = isObject(earlier?.body) ? earlier.body : {}
+    if (!isJsonObject(object.body)) return object
+    const stored = isJsonObject(earlier?.body) ? earlier.body : {}
     const body = { ...object.body }
     for (const name of Object.keys(body)) {
       const [value, old] = [body[name], stored[name]]
@@ -43,16 +43,13 @@ export class FieldPool {
 
 const noClaims: readonly string[] = []
 
-const isObject = (value: Json | undefined): value is JsonObject =>
-  typeof value === 'object' && value !== null && !Array.isArray(value)
-
 /** Whether two values have the same JSON text, so the order of their keys matters. */
 function isIdentical(left: Json | undefined, right: Json | undefined): boolean {
   if (left === right) return true
   if (Array.isArray(left) && Array.isArray(right)) {
     return left.length === right.length && left.every((item, at) => isIdentical(item, right[at]))
   }
-  if (!isObject(left) || !isObject(right)) return false
+  if (!isJsonObject(left) || !isJsonObject(right)) return false
   const names = Object.keys(right)
   let at = 0
   for (const name in left) {

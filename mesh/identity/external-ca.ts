@@ -9,6 +9,7 @@ import { assert } from '../base/assert.ts'
 import type { Clock } from '../base/clock.ts'
 import { nodeId } from '../base/ids.ts'
 import { isLoopbackIp } from '../base/ip-address.ts'
+import { tryParseJson } from '../base/json.ts'
 import { errorMessage, MeshError } from '../base/mesh-error.ts'
 import type { CaServer } from '../catalog/policy.ts'
 import { issueChain, type IssuingCa, type LeafSubject } from './certificate-authority.ts'
@@ -184,19 +185,11 @@ async function callServer(
       text += String(chunk)
       if (text.length > maxResponseBytes) throw new Error('the response is too large')
     }
-    const { result, errors } = parseResponse(text) ?? {}
+    const { result, errors } = responseSchema.safeParse(tryParseJson(text)).data ?? {}
     if (result) return result.certificate
     throw new Error(errors?.[0]?.message ?? `status ${response.statusCode}, and no certificate`)
   } finally {
     cancel()
     request.destroy()
-  }
-}
-
-function parseResponse(text: string): z.infer<typeof responseSchema> | undefined {
-  try {
-    return responseSchema.safeParse(JSON.parse(text)).data
-  } catch {
-    return undefined
   }
 }

@@ -1,5 +1,5 @@
 // Structural comparison of catalog bodies, used to skip writes that would change nothing.
-import type { JsonObject } from '#mesh/base/json.ts'
+import { isJsonObject } from '#mesh/base/json.ts'
 
 /** Deep equality of JSON values. Unlike `util.isDeepStrictEqual`, `undefined` equals absent. */
 export function jsonEqual(left: unknown, right: unknown): boolean {
@@ -14,7 +14,3 @@ export function jsonEqual(left: unknown, right: unknown): boolean {
     Object.keys(right).every((name) => Object.hasOwn(left, name) || right[name] === undefined)
   )
 }
-
-/** Whether a JSON value is an object, and neither null nor an array. */
-export const isJsonObject = (value: unknown): value is JsonObject =>
-  typeof value === 'object' && value !== null && !Array.isArray(value)

@@ -1,11 +1,10 @@
 // The `node` kind: its view, its claims, and the description of a joining node.
 import { nodeId, type NodeId } from '#mesh/base/ids.ts'
-import type { Json, JsonObject } from '#mesh/base/json.ts'
+import { isJsonObject, type Json, type JsonObject } from '#mesh/base/json.ts'
 import type { JoiningNode } from '#mesh/catalog/policy.ts'
 import type { CatalogIndex, CatalogReader, StoredObject } from '#mesh/catalog/types.ts'
 import { memoize, typedBody } from './catalog-object.ts'
 import type { Node, NodeDescription } from './docker.ts'
-import { isJsonObject } from './json-equal.ts'
 import type { Platform, ResourceAmounts } from './task-spec.ts'
 
 /** A node of the catalog, with defaults filled in. */

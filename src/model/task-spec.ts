@@ -1,9 +1,9 @@
 // Task specs: their view, Swarm's defaults, and whether two specs produce the same container.
-import type { Json } from '#mesh/base/json.ts'
+import { isJsonObject, type Json } from '#mesh/base/json.ts'
 import { toJson } from './catalog-object.ts'
 import type { ContainerSettings, ContainerSpec, Driver } from './container-spec.ts'
 import type { HostModePort, NetworkAttachmentConfig, PortConfig, TaskSpec } from './docker.ts'
-import { isJsonObject, jsonEqual } from './json-equal.ts'
+import { jsonEqual } from './json-equal.ts'
 import { overlayIdsOf } from './network.ts'
 
 /** An amount of CPU, in billionths of a core, and of memory. */
@@ -205,7 +205,7 @@ function normalize(spec: TaskSpec): Json {
   return toJson({ ...rest, ContainerSpec: { ...container, Mounts, Image: withDefaultTag(Image) } })
 }
 
-/** Docker's CLI adds `:latest` when it updates a service that was created without a tag. */
+/** Adds `:latest` to an image without a tag or digest, as Docker's CLI does, also in an update. */
 export function withDefaultTag(image: string): string {
   const isTagged = image.includes('@') || image.lastIndexOf(':') > image.lastIndexOf('/')
   return isTagged ? image : `${image}:latest`

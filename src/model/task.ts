@@ -39,34 +39,10 @@ export interface TaskView {
   readonly body: Task
 }
 
-/** Makes a subclass define its private fields on `target` instead of on a new object. */
-// oxlint-disable-next-line typescript/no-extraneous-class
-class FieldsOn {
-  constructor(target: object) {
-    return target
-  }
-}
-
-/**
- * Caches a view in a private field of the stored object, which copies, comparisons and JSON do not
- * see. The `WeakMap` of `memoize` is slow to read and to collect once it has an entry for each task.
- */
-class CachedView extends FieldsOn {
-  readonly #view: TaskView
-
-  private constructor(object: StoredObject) {
-    const view = buildTaskView(object, typedBody('task', object))
-    super(object)
-    this.#view = view
-  }
-
-  static of(object: StoredObject): TaskView {
-    return (#view in object ? object : new CachedView(object)).#view
-  }
-}
-
 /** Returns the cached view of a task. In a worker's projection, other nodes' tasks have no spec. */
-export const taskView = (object: StoredObject): TaskView => CachedView.of(object)
+export const taskView = memoize((object: StoredObject) =>
+  buildTaskView(object, typedBody('task', object)),
+)
 
 // The tasks of a service share their spec and labels (see `FieldPool`), and so these views too.
 const noLabels = {}

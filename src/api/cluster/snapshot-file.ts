@@ -2,7 +2,7 @@
 import { createHash } from 'node:crypto'
 import { setImmediate } from 'node:timers/promises'
 import * as z from 'zod'
-import type { JsonObject } from '#mesh/base/json.ts'
+import { isJsonObject, type JsonObject } from '#mesh/base/json.ts'
 import type { CatalogReader, NewObject } from '#mesh/catalog/types.ts'
 import { kindsWhere } from '#model/kinds.ts'
 import { badRequest } from '../server/api-error.ts'
@@ -23,9 +23,7 @@ export interface ClusterSnapshot {
   readonly objects: readonly NewObject[]
 }
 
-const jsonObject = z.custom<JsonObject>(
-  (value) => typeof value === 'object' && value !== null && !Array.isArray(value),
-)
+const jsonObject = z.custom<JsonObject>(isJsonObject)
 
 const snapshotSchema: z.ZodType<ClusterSnapshot> = z.strictObject({
   clusterId: z.string().min(1),

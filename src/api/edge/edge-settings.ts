@@ -1,7 +1,7 @@
 // Handlers for `/mesh/edge`.
 import * as z from 'zod'
 import { parseIpRange } from '#mesh/base/ip-address.ts'
-import type { JsonObject } from '#mesh/base/json.ts'
+import { isJsonObject, type JsonObject } from '#mesh/base/json.ts'
 import type { CatalogReader } from '#mesh/catalog/types.ts'
 import {
   canonicalEntryPoint,
@@ -11,7 +11,6 @@ import {
 } from '#model/edge/settings.ts'
 import { readDynamicFile, withoutKeys } from '#model/edge/traefik/dynamic-file.ts'
 import { edgeId, edgeObject, storedEdgeSettings } from '#model/cluster/edge.ts'
-import { isJsonObject } from '#model/json-equal.ts'
 import type { ClusterView } from '#model/observed.ts'
 import { validatePublishedPort } from '#model/published-ports.ts'
 import { portClaim, servicesOf } from '#model/service.ts'

@@ -1,10 +1,10 @@
 // `POST /networks/create`, and its dry run.
 import { generateId } from '#mesh/base/ids.ts'
+import { parseJsonObject } from '#mesh/base/json.ts'
 import type { CatalogReader, Change } from '#mesh/catalog/types.ts'
 import { nameClaim, toJson } from '#model/catalog-object.ts'
 import type { NetworkSpec } from '#model/docker.ts'
 import type { ClusterView } from '#model/observed.ts'
-import { parseJsonObject } from '#model/formats/json-object.ts'
 import type { CreatedNetwork, EmptyResult } from '#model/responses/objects.ts'
 import { retryOnContention, type ApiContext } from '../server/api-context.ts'
 import { conflict, notImplemented } from '../server/api-error.ts'

@@ -1,7 +1,7 @@
 import { appendFile, mkdir, open, rename, stat } from 'node:fs/promises'
 import { join } from 'node:path'
 import type * as z from 'zod'
-import { parseJsonObject } from '#model/formats/json-object.ts'
+import { parseJsonObject } from '#mesh/base/json.ts'
 
 /** Bounds memory while the disk is slow. Further lines are not saved. */
 const maxPendingLines = 10_000

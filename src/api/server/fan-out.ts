@@ -5,6 +5,7 @@ import type { NodeId } from '#mesh/base/ids.ts'
 import { nodesOf, type NodeView } from '#model/node.ts'
 import { presenceOf } from '#model/observed.ts'
 import type { MissingNode } from '#model/stats/stats-api.ts'
+import { readAtMost } from '#platform/runtime/read-at-most.ts'
 import { readErrorMessage, requestFromNode, withAbortTimeout } from './api-dialer.ts'
 import type { ApiDeps } from './deps.ts'
 
@@ -152,12 +153,7 @@ async function readReport<Report>(
   if (response.statusCode !== 200) {
     return { error: `rejected the request: ${await readErrorMessage(response)}` }
   }
-  const chunks: Buffer[] = []
-  let bytes = 0
-  for await (const chunk of response as AsyncIterable<Buffer>) {
-    bytes += chunk.length
-    if (bytes > maxReportBytes) throw new Error('its response is too large')
-    chunks.push(chunk)
-  }
-  return { value: schema.parse(JSON.parse(Buffer.concat(chunks).toString())) }
+  const body = await readAtMost(response, maxReportBytes)
+  if (body === null) throw new Error('its response is too large')
+  return { value: schema.parse(JSON.parse(body.toString())) }
 }

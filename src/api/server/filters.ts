@@ -1,4 +1,5 @@
-import { parseJsonObject } from '#model/formats/json-object.ts'
+import { isJsonObject, parseJsonObject } from '#mesh/base/json.ts'
+import { splitKeyValue } from '#model/formats/key-value.ts'
 import { badRequest } from './api-error.ts'
 
 /** Docker's `filters` parameter. An object must match every key, and any one value of each key. */
@@ -34,7 +35,7 @@ export function formatFilters(filters: Filters): string {
 
 function valuesOf(key: string, value: unknown): readonly string[] {
   if (Array.isArray(value) && value.every((item) => typeof item === 'string')) return value
-  if (typeof value === 'object' && value !== null && !Array.isArray(value)) {
+  if (isJsonObject(value)) {
     return Object.entries(value).flatMap(([name, isEnabled]) => (isEnabled === true ? [name] : []))
   }
   throw badRequest(`invalid filter '${key}'`, 'expected values such as ["web"] or {"web":true}')
@@ -59,9 +60,7 @@ export function matchesLabelFilter(
   labels: Readonly<Record<string, string>>,
 ): boolean {
   return (filters.get(key) ?? []).every((selector) => {
-    const separator = selector.indexOf('=')
-    if (separator < 0) return Object.hasOwn(labels, selector)
-    const name = selector.slice(0, separator)
-    return Object.hasOwn(labels, name) && labels[name] === selector.slice(separator + 1)
+    const [name, value] = splitKeyValue(selector)
+    return Object.hasOwn(labels, name) && (value === undefined || labels[name] === value)
   })
 }

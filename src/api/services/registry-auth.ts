@@ -1,7 +1,7 @@
 // Registry credentials are stored inside a service's spec and removed from every response.
 import type { IncomingMessage } from 'node:http'
+import { parseJsonObject } from '#mesh/base/json.ts'
 import type { Service, ServiceSpec, Task, TaskSpec } from '#model/docker.ts'
-import { parseJsonObject } from '#model/formats/json-object.ts'
 import { badRequest } from '../server/api-error.ts'
 
 const maxHeaderLength = 64 * 1024

@@ -1,8 +1,9 @@
 // Reads CPU time and memory from proc(5) and from cgroups. These files are in memory, and a
 // synchronous read costs a fraction of an asynchronous one.
-import { readdirSync, readFileSync } from 'node:fs'
+import { readdirSync } from 'node:fs'
 import { setImmediate as yieldToLoop } from 'node:timers/promises'
 import * as z from 'zod'
+import { readProcFile } from '#platform/kernel/syscalls.ts'
 
 /** The totals of a container or a process group. */
 export interface UsageCounters {
@@ -129,10 +130,6 @@ const fieldOf = (text: string, name: string): number =>
   Number(new RegExp(`^${name}\\s+(\\d+)`, 'm').exec(text)?.[1])
 
 function read(path: string): string {
-  try {
-    return readFileSync(path, 'utf8')
-  } catch {
-    // The process or cgroup has gone, or the daemon may not see it.
-    return ''
-  }
+  // The process or cgroup has gone, or the daemon may not see it.
+  return readProcFile(path) ?? ''
 }

@@ -1,7 +1,9 @@
 import type { IncomingMessage } from 'node:http'
 import type { Socket } from 'node:net'
 import type { Readable } from 'node:stream'
+import { parseJsonObject } from '#mesh/base/json.ts'
 import type { ErrorResponse } from '#model/responses/system.ts'
+import { readAtMost } from '#platform/runtime/read-at-most.ts'
 import { ClientError } from './client-error.ts'
 import type { DaemonAddress } from './daemon-address.ts'
 import { selectEndpoint, type DaemonEndpoint } from './endpoint.ts'
@@ -97,7 +99,10 @@ export class HttpClient implements Disposable {
     const headers = { ...headersFor(), connection: 'Upgrade', upgrade: protocol }
     const options = { ...targetOf({ method: 'POST', path }), headers, timeout: idleTimeoutMs }
     const req = endpoint.request('stream', options, (res) => {
-      readAll(res).then((text) => reject(toClientError(res.statusCode ?? 0, text)), fail)
+      readAll(res).then(
+        (text) => reject(this.#onRefusal(endpoint, res.statusCode ?? 0, text)),
+        fail,
+      )
     })
     req.once('upgrade', (_res, socket, head) => {
       socket
@@ -106,7 +111,7 @@ export class HttpClient implements Disposable {
         .unshift(head)
       resolve(socket)
     })
-    req.on('timeout', () => req.destroy(new Error(`no response within ${idleTimeoutMs / 1000} s`)))
+    req.on('timeout', () => req.destroy(timeoutError(idleTimeoutMs)))
     req.on('error', fail).end()
     return promise
   }
@@ -208,14 +213,9 @@ const headersFor = (
 
 /** Reads a response body as text. */
 export async function readAll(res: Readable): Promise<string> {
-  const chunks: Buffer[] = []
-  let length = 0
-  for await (const chunk of res as AsyncIterable<Buffer>) {
-    length += chunk.length
-    if (length > maxResponseBytes) throw new Error('the response is larger than 256 MB')
-    chunks.push(chunk)
-  }
-  return Buffer.concat(chunks).toString('utf8')
+  const body = await readAtMost(res, maxResponseBytes)
+  if (body === null) throw new Error('the response is larger than 256 MB')
+  return body.toString('utf8')
 }
 
 /** Converts an error response. */
@@ -227,12 +227,6 @@ export function toClientError(status: number, text: string): ClientError {
 }
 
 function parseErrorBody(text: string): Partial<ErrorResponse> {
-  try {
-    const parsed: unknown = JSON.parse(text)
-    if (typeof parsed !== 'object' || parsed === null) return {}
-    const entries = Object.entries(parsed).filter(([, value]) => typeof value === 'string')
-    return Object.fromEntries(entries)
-  } catch {
-    return {}
-  }
+  const entries = Object.entries(parseJsonObject(text) ?? {})
+  return Object.fromEntries(entries.filter(([, value]) => typeof value === 'string'))
 }

@@ -1,9 +1,11 @@
 // HTTP requests to the CA and to DNS providers.
 import { request as httpRequest, type IncomingHttpHeaders, type IncomingMessage } from 'node:http'
 import { request as httpsRequest } from 'node:https'
+import { tryParseJson } from '#mesh/base/json.ts'
 import { errorMessage, MeshError } from '#mesh/base/mesh-error.ts'
 import type { OrderFault } from '#model/certificates/order-machine.ts'
 import { productVersion } from '#platform/runtime/paths.ts'
+import { readAtMost } from '#platform/runtime/read-at-most.ts'
 
 /** A request. `json` becomes its body. */
 export interface HttpCall {
@@ -48,14 +50,10 @@ export async function callHttp(call: HttpCall): Promise<HttpCallResult> {
   const timeout = AbortSignal.timeout(timeoutMs)
   try {
     const response = await send(call, AbortSignal.any([call.signal, timeout]))
-    const chunks: Buffer[] = []
-    let length = 0
-    for await (const chunk of response as AsyncIterable<Buffer>) {
-      length += chunk.length
-      if (length > maxResponseBytes) throw new Error('the response is too large')
-      chunks.push(chunk)
-    }
-    const data = parseBody(Buffer.concat(chunks).toString())
+    const body = await readAtMost(response, maxResponseBytes)
+    if (body === null) throw new Error('the response is too large')
+    const json = tryParseJson(body.toString())
+    const data = json === undefined ? body.toString() : json
     return { status: response.statusCode ?? 0, headers: response.headers, data }
   } catch (error) {
     // A failure to connect to several addresses is an AggregateError without a message.
@@ -78,12 +76,4 @@ function send(call: HttpCall, signal: AbortSignal): Promise<IncomingMessage> {
       .on('error', reject)
       .end(json === undefined ? undefined : JSON.stringify(json))
   })
-}
-
-function parseBody(text: string): unknown {
-  try {
-    return JSON.parse(text)
-  } catch {
-    return text
-  }
 }

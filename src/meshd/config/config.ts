@@ -7,6 +7,7 @@ import { parseHostPort, type HostPort } from '#mesh/base/host-port.ts'
 import { canonicalIp, isBindableIp, isLoopbackIp } from '#mesh/base/ip-address.ts'
 import { MeshError } from '#mesh/base/mesh-error.ts'
 import { isWildcard } from '#mesh/transport/local-address.ts'
+import { keyValueMap } from '#model/formats/key-value.ts'
 import { parseGoDuration } from '#model/formats/units.ts'
 import { defaultHandoverTimeoutMs } from '#wire/ingress-handover.ts'
 
@@ -205,7 +206,7 @@ export function parseConfig(sources: ConfigSources): Config {
     socketPath: socket,
     controlPort,
     join: join === null ? null : parseJoin(join),
-    labels: Object.fromEntries(label.map(splitLabel)),
+    labels: keyValueMap(label),
     publishAddr: publishAddrOf(result.data),
     advertiseAddr: advertiseAddr ?? (isWildcard(listenAddr) ? null : listenAddr),
     logFormat: values.logFormat ?? (sources.isTerminal ? 'pretty' : 'json'),
@@ -248,11 +249,6 @@ const kebabCase = (name: string): string =>
 
 /** Converts a setting's name to its flag: `dataDir` becomes `--data-dir`. */
 export const flagName = (setting: string): string => `--${kebabCase(setting)}`
-
-function splitLabel(text: string): [key: string, value: string] {
-  const at = text.indexOf('=')
-  return [text.slice(0, at), text.slice(at + 1)]
-}
 
 /** Parses `IP:PORT`, with an IPv6 address in brackets. */
 function parseMetricsAddr(text: string, context: z.RefinementCtx): HostPort {

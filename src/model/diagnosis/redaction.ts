@@ -1,5 +1,6 @@
 // What may go into a debug bundle. These are allow-lists: the value of a field that is not named
 // here is withheld, so a new field is safe until it is added.
+import { isJsonObject } from '#mesh/base/json.ts'
 import type { StoredObject } from '#mesh/catalog/types.ts'
 
 const withheld = '[redacted]'
@@ -43,9 +44,6 @@ const allowedLabel =
 const ruleLabel = /^traefik\.(?:http|tcp)\.routers\.[^.]+\.rule$/i
 const hostRule = /^(?:Host(?:SNI)?\([\w\s`*.,-]+\)[\s|]*)+$/
 
-const isObject = (value: unknown): value is Readonly<Record<string, unknown>> =>
-  typeof value === 'object' && value !== null && !Array.isArray(value)
-
 const mapValues = (
   fields: Readonly<Record<string, unknown>>,
   convert: (name: string, value: unknown) => unknown,
@@ -60,14 +58,15 @@ export function redactValue(value: unknown, depth = 0): unknown {
   if (depth > maxDepth) return withheld
   if (typeof value === 'string') return redactUrls(value)
   if (Array.isArray(value)) return value.map((item) => redactValue(item, depth + 1))
-  return isObject(value) ? mapValues(value, (name, it) => redactField(name, it, depth)) : value
+  return isJsonObject(value) ? mapValues(value, (name, it) => redactField(name, it, depth)) : value
 }
 
 function redactField(name: string, value: unknown, depth: number): unknown {
   if (typeof value !== 'string' && (typeof value !== 'object' || value === null)) return value
-  if (/^(?:Service)?Labels$/i.test(name) && isObject(value)) return mapValues(value, redactLabel)
+  if (/^(?:Service)?Labels$/i.test(name) && isJsonObject(value))
+    return mapValues(value, redactLabel)
   if (name === 'middlewares' && Array.isArray(value)) {
-    return value.map((each) => (isObject(each) ? each['kind'] : withheld))
+    return value.map((each) => (isJsonObject(each) ? each['kind'] : withheld))
   }
   if (name === 'Env' && Array.isArray(value)) {
     return value.map((entry) => `${/^[\w.-]*=/.exec(String(entry))?.[0] ?? ''}${withheld}`)
@@ -125,7 +124,7 @@ export function redactLogLine(line: string): string {
   const visit = (value: unknown, isForeign: boolean): unknown => {
     if (typeof value === 'string') return isForeign ? redactTaskError(value) : redactUrls(value)
     if (Array.isArray(value)) return value.map((item) => visit(item, isForeign))
-    if (!isObject(value)) return value
+    if (!isJsonObject(value)) return value
     const hasForeignError = ['task', 'domain', 'record', 'image'].some((name) => name in value)
     return mapValues(value, (name, field) =>
       visit(field, isForeign || (hasForeignError && /^(?:err|error|reason)$/.test(name))),

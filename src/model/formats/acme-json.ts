@@ -1,4 +1,5 @@
 // Traefik's `acme.json`, versions 2 and 3: `{RESOLVER: {Account, Certificates: [...]}}`.
+import { tryParseJson } from '#mesh/base/json.ts'
 
 /** One certificate of the file. */
 export interface TraefikCertificate {
@@ -16,7 +17,7 @@ export interface TraefikCertificate {
  * @returns Null if the text is not such a file. It is never quoted, because it holds keys.
  */
 export function parseAcmeJson(text: string): TraefikCertificate[] | null {
-  const document = parseJson(text)
+  const document = tryParseJson(text)
   if (typeof document !== 'object' || document === null) return null
   const lists = [document, ...(Object.values(document) as unknown[])]
     .map((resolver) => field(resolver, 'certificates'))
@@ -29,14 +30,6 @@ export function parseAcmeJson(text: string): TraefikCertificate[] | null {
       certificate: textOf(field(entry, 'certificate')),
       key: textOf(field(entry, 'key')),
     }))
-}
-
-function parseJson(text: string): unknown {
-  try {
-    return JSON.parse(text)
-  } catch {
-    return null
-  }
 }
 
 function field(object: unknown, name: string): unknown {

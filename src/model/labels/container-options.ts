@@ -1,5 +1,6 @@
 // The `mesh.container.*` labels: options of `docker run` and Compose that a ServiceSpec lacks.
 import { canonicalIp, isBindableIp } from '#mesh/base/ip-address.ts'
+import { isJsonObject, tryParseJson } from '#mesh/base/json.ts'
 import { parseByteSize } from '../formats/units.ts'
 import type { HostModePort } from '../docker.ts'
 
@@ -169,12 +170,8 @@ function parseGpus(value: string): ContainerOptions | null {
   if (/^(?:all|[1-9]\d{0,3})$/.test(value)) {
     return { gpus: [{ Count: value === 'all' ? -1 : Number(value), Capabilities: [['gpu']] }] }
   }
-  try {
-    const gpus: unknown = JSON.parse(value)
-    return Array.isArray(gpus) && gpus.every(isDeviceRequest) ? { gpus } : null
-  } catch {
-    return null
-  }
+  const gpus = tryParseJson(value)
+  return Array.isArray(gpus) && gpus.every(isDeviceRequest) ? { gpus } : null
 }
 
 const isTextList = (value: unknown): boolean =>
@@ -185,12 +182,9 @@ const requestFields = new Map<string, (value: unknown) => boolean>([
   ['Count', Number.isSafeInteger],
   ['DeviceIDs', isTextList],
   ['Capabilities', (value) => Array.isArray(value) && value.every(isTextList)],
-  ['Options', (value) => isObject(value) && isTextList(Object.values(value))],
+  ['Options', (value) => isJsonObject(value) && isTextList(Object.values(value))],
 ])
 
-const isObject = (value: unknown): value is object =>
-  typeof value === 'object' && value !== null && !Array.isArray(value)
-
 const isDeviceRequest = (value: unknown): value is DeviceRequest =>
-  isObject(value) &&
+  isJsonObject(value) &&
   Object.entries(value).every(([name, inner]) => requestFields.get(name)?.(inner))

@@ -4,8 +4,8 @@ import { createServer } from 'node:http'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { after, before, describe, test } from 'node:test'
+import { withDefaultTag } from '#model/task-spec.ts'
 import { DockerEngine } from '#node/containers/docker/docker-engine.ts'
-import { withTag } from '#node/containers/docker/images.ts'
 import { isEngineFault, isUnreachable } from '#node/containers/engine-fault.ts'
 import { systemClock } from '#platform/runtime/system-clock.ts'
 import {
@@ -249,8 +249,8 @@ test('requests to an engine that accepts but never responds time out as unreacha
 })
 
 test('an image reference without a tag or digest gets the tag latest', () => {
-  assert.equal(withTag('nginx'), 'nginx:latest')
-  assert.equal(withTag('host:5000/a/b'), 'host:5000/a/b:latest')
-  assert.equal(withTag('a/b:1'), 'a/b:1')
-  assert.equal(withTag('a@sha256:00'), 'a@sha256:00')
+  assert.equal(withDefaultTag('nginx'), 'nginx:latest')
+  assert.equal(withDefaultTag('host:5000/a/b'), 'host:5000/a/b:latest')
+  assert.equal(withDefaultTag('a/b:1'), 'a/b:1')
+  assert.equal(withDefaultTag('a@sha256:00'), 'a@sha256:00')
 })

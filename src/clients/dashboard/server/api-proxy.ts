@@ -2,6 +2,7 @@
 // service's spec, so environment values stay out of the browser.
 import type { IncomingMessage, ServerResponse } from 'node:http'
 import { pipeline } from 'node:stream/promises'
+import { parseJsonObject } from '#mesh/base/json.ts'
 import { retryOutOfSequence } from '../../api-client/client-error.ts'
 import type { ApiCall } from '../../api-client/http-client.ts'
 import type { MeshClient } from '../../api-client/mesh-client.ts'
@@ -11,7 +12,7 @@ import type { CallerIdentity } from '#model/cluster/watch.ts'
 import type { ServiceSpec } from '#model/docker.ts'
 import { withReplicas } from '#model/service.ts'
 import type { EdgeSummary } from '#model/responses/extensions.ts'
-import { parseJson, readFields, refusal, sendValue } from './messages.ts'
+import { readFields, refusal, sendValue } from './messages.ts'
 
 /** An id or a name. It cannot hold a slash, a dot or an escape. */
 const name = String.raw`\w[\w-]*`
@@ -94,7 +95,7 @@ export async function readIdentity({ client, isReadOnly }: ProxyOptions): Promis
 
 /** Leaves out the engine's events, which hold the labels of containers and the commands of execs. */
 function ofCluster(query: Record<string, string>): Record<string, string> {
-  const filters = parseJson(query['filters'] ?? '{}')
+  const filters = parseJsonObject(query['filters'] ?? '{}')
   if (filters === null) throw refusal(400, 'bad-request', 'filters must be a JSON object')
   return { ...query, filters: JSON.stringify({ ...filters, scope: ['swarm'] }) }
 }

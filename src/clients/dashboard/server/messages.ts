@@ -1,5 +1,6 @@
 // The JSON bodies of the dashboard's requests and responses. Errors have the shape of the API's.
 import type { IncomingMessage, ServerResponse } from 'node:http'
+import { parseJsonObject } from '#mesh/base/json.ts'
 import type { ErrorResponse } from '#model/responses/system.ts'
 import { ClientError } from '../../api-client/client-error.ts'
 
@@ -18,7 +19,7 @@ export async function readFields(req: IncomingMessage): Promise<Record<string, u
   const isJson = /^application\/json\b/.test(req.headers['content-type'] ?? '')
   if (isJson && Number(req.headers['content-length']) <= maxBodyBytes) {
     const text = Buffer.concat((await req.toArray()) as Buffer[]).toString()
-    const value = parseJson(text)
+    const value = parseJsonObject(text)
     if (value !== null) return value
   }
   throw refusal(
@@ -26,16 +27,6 @@ export async function readFields(req: IncomingMessage): Promise<Record<string, u
     'bad-request',
     `the body must be a JSON object of at most ${maxBodyBytes} bytes`,
   )
-}
-
-/** Parses a JSON object. Returns null for any other text. */
-export function parseJson(text: string): Record<string, unknown> | null {
-  try {
-    const value: unknown = JSON.parse(text)
-    return typeof value === 'object' ? (value as Record<string, unknown> | null) : null
-  } catch {
-    return null
-  }
 }
 
 /** Sends a complete JSON response. */

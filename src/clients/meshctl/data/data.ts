@@ -1,8 +1,8 @@
 // The `secret` and `config` commands.
 import { createReadStream } from 'node:fs'
-import type { Readable } from 'node:stream'
 import type { ApiData } from '#model/responses/objects.ts'
 import { maxDataBytes, type DataKind } from '#model/secrets/data-object.ts'
+import { readAtMost } from '#platform/runtime/read-at-most.ts'
 import { CommandError, exitCodes, fileError, usageError } from '../session/command-error.ts'
 import { parsePairs } from '../flags/value-parsers.ts'
 import { capitalize, humanDuration, labelLines } from '../output/format.ts'
@@ -46,18 +46,6 @@ async function readData({ io, kind }: DataSession, file: string): Promise<string
     what: `${source} is ${data === null ? 'too large' : 'empty'}`,
     why: `${kind} data must be larger than 0 and less than ${maxDataBytes[kind] + 1} bytes`,
   })
-}
-
-/** Returns null as soon as the stream exceeds `maxBytes`. */
-async function readAtMost(stream: Readable, maxBytes: number): Promise<Buffer | null> {
-  const chunks: Buffer[] = []
-  let length = 0
-  for await (const chunk of stream as AsyncIterable<Buffer>) {
-    length += chunk.length
-    if (length > maxBytes) return null
-    chunks.push(chunk)
-  }
-  return Buffer.concat(chunks)
 }
 
 /**

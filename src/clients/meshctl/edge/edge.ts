@@ -1,10 +1,9 @@
 // `meshctl edge` and `meshctl route`.
 import { readFile } from 'node:fs/promises'
 import { text } from 'node:stream/consumers'
-import type { JsonObject } from '#mesh/base/json.ts'
+import { isJsonObject, type JsonObject } from '#mesh/base/json.ts'
 import type { ApiRouter } from '#model/responses/extensions.ts'
 import { httpEntryPoint, httpsEntryPoint, type EntryPointSettings } from '#model/edge/settings.ts'
-import { isJsonObject } from '#model/json-equal.ts'
 import { fileError, invalidValue, usageError } from '../session/command-error.ts'
 import { acmeChangeOf } from '../flags/acme-flags.ts'
 import { FlagValues } from '../flags/flag-values.ts'

@@ -2,6 +2,7 @@
 import { isIP } from 'node:net'
 import type { Ulimit } from '#model/container-spec.ts'
 import type { ServiceSpec } from '#model/docker.ts'
+import { withDefaultTag } from '#model/task-spec.ts'
 import { invalidValue } from '../session/command-error.ts'
 import { capitalize } from '../output/format.ts'
 import { envFlags } from './env-flags.ts'
@@ -169,10 +170,6 @@ export const containerFlags: readonly FlagSpec[] = [
   hostFlag,
   ...healthFlags,
 ]
-
-/** Appends `:latest` to an image without a tag or digest, as Docker does. */
-export const withDefaultTag = (image: string): string =>
-  /[:@]/.test(image.slice(image.lastIndexOf('/') + 1)) ? image : `${image}:latest`
 
 function dnsFlag(flags: string, noun: string, key: string, parse: FlagParser<string>): FlagSpec {
   return listFlag(flags, noun, {

@@ -1,5 +1,6 @@
 import { resolve } from 'node:path'
 import type { Mount } from '#model/container-spec.ts'
+import { splitKeyValue } from '#model/formats/key-value.ts'
 import { invalidValue, usageError } from '../session/command-error.ts'
 import type { ListChange } from './flag-specs.ts'
 import { parseSizeBytes, splitCsv } from './value-parsers.ts'
@@ -87,11 +88,6 @@ function readFields(flag: string, text: string): MountFields {
     else values.set(key, value ?? 'true')
   }
   return { fail, values, maps }
-}
-
-function splitKeyValue(text: string): readonly [string, string?] {
-  const separator = text.indexOf('=')
-  return separator < 0 ? [text] : [text.slice(0, separator), text.slice(separator + 1)]
 }
 
 /** Resolves `.` and `./…` against the working directory, as Docker's CLI does. */

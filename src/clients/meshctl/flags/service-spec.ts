@@ -1,6 +1,7 @@
 import type { Command } from 'commander'
 import type { ServiceSpec } from '#model/docker.ts'
-import { containerFlags, withDefaultTag } from './container-flags.ts'
+import { withDefaultTag } from '#model/task-spec.ts'
+import { containerFlags } from './container-flags.ts'
 import { dataFlags } from './data-flags.ts'
 import type { FlagSpec, ServiceVerb } from './flag-specs.ts'
 import type { FlagValues } from './flag-values.ts'

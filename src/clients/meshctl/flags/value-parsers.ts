@@ -1,5 +1,6 @@
 // Parsers for flag values. Each takes the flag's name, and throws a usage error that names the flag
 // if the value is malformed.
+import { keyValueMap, splitKeyValue } from '#model/formats/key-value.ts'
 import { splitShellWords } from '#model/formats/shell-words.ts'
 import { parseByteSize, parseGoDuration } from '#model/formats/units.ts'
 import { invalidValue, usageError } from '../session/command-error.ts'
@@ -53,13 +54,9 @@ export function parseCount(flag: string, text: string): number {
  * @throws CommandError (usage) if an entry is malformed.
  */
 export function parsePairs(flag: string, entries: readonly string[]): Record<string, string> {
-  return Object.fromEntries(
-    entries.map((entry): [string, string] => {
-      const separator = entry.indexOf('=')
-      if (separator === 0 || entry === '') throw invalidValue(flag, entry, 'write it as key=value')
-      return separator < 0 ? [entry, ''] : [entry.slice(0, separator), entry.slice(separator + 1)]
-    }),
-  )
+  const malformed = entries.find((entry) => splitKeyValue(entry)[0] === '')
+  if (malformed !== undefined) throw invalidValue(flag, malformed, 'write it as key=value')
+  return keyValueMap(entries)
 }
 
 /** Returns `items` without those in `removed`. */

@@ -1,3 +1,4 @@
+import { taskStates } from '#model/docker.ts'
 import type { ApiTask } from '#model/responses/objects.ts'
 import { truncate } from './format.ts'
 import type { CliIo } from '../session/session.ts'
@@ -94,17 +95,7 @@ class BarsView extends LiveLines implements ProgressView {
   }
 }
 
-const stages = [
-  'new',
-  'pending',
-  'assigned',
-  'accepted',
-  'preparing',
-  'ready',
-  'starting',
-  'running',
-  'complete',
-]
+const stages: readonly string[] = taskStates.slice(0, taskStates.indexOf('complete') + 1)
 
 function barLine(task: ApiTask, width: number, nodes: ReadonlyMap<string, string>): string {
   const { State, Err = '' } = task.Status

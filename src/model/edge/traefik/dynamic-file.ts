@@ -1,5 +1,5 @@
 // Reads a document in Traefik's dynamic file format, which defines the `NAME@file` objects.
-import type { Json, JsonObject } from '#mesh/base/json.ts'
+import { isJsonObject, type Json, type JsonObject } from '#mesh/base/json.ts'
 import type { FileDeclarations, MiddlewareDeclaration, ServersTransport } from '../declarations.ts'
 import { readMiddleware } from './middlewares.ts'
 import { OptionReader, type OptionEntry } from './options.ts'
@@ -7,11 +7,8 @@ import { OptionReader, type OptionEntry } from './options.ts'
 /** Deeper than any option of Traefik. */
 const maxDepth = 8
 
-const isObject = (value: Json | undefined): value is JsonObject =>
-  typeof value === 'object' && value !== null && !Array.isArray(value)
-
 const entriesOf = (value: Json | undefined): [string, Json][] =>
-  isObject(value) ? (Object.entries(value) as [string, Json][]) : []
+  isJsonObject(value) ? (Object.entries(value) as [string, Json][]) : []
 
 /** Reads the middlewares and servers transports. Other sections get a warning. It never throws. */
 export function readDynamicFile(document: JsonObject): FileDeclarations {
@@ -82,7 +79,7 @@ export function withoutKeys(document: JsonObject): JsonObject {
 /** Converts an object to the entries that its labels would give. `{}` corresponds to `true`. */
 function flatten(value: Json, path: readonly string[] = []): OptionEntry[] {
   if (Array.isArray(value)) return [[path.join('.'), value.map(toText)]]
-  if (!isObject(value)) return [[path.join('.'), value === null ? '' : toText(value)]]
+  if (!isJsonObject(value)) return [[path.join('.'), value === null ? '' : toText(value)]]
   const entries = path.length < maxDepth ? entriesOf(value) : []
   if (entries.length === 0) return path.length === 0 ? [] : [[path.join('.'), 'true']]
   return entries.flatMap(([name, child]) => flatten(child, [...path, name]))

@@ -2,6 +2,7 @@ import { randomUUID } from 'node:crypto'
 import type Docker from 'dockerode'
 import type { ContainerInfo, ContainerInspectInfo } from 'dockerode'
 import type { LogLine, LogQuery } from '#model/container-status.ts'
+import { keyValueMap } from '#model/formats/key-value.ts'
 import type { TaskAccess } from '../exec/task-access.ts'
 import type {
   ContainerEngine,
@@ -160,7 +161,7 @@ export class DockerEngine implements ContainerEngine {
       nanoCpus: info.NCPU * 1e9,
       memoryBytes: info.MemTotal,
       ...(info.GenericResources?.length && { genericResources: info.GenericResources }),
-      labels: Object.fromEntries((info.Labels ?? []).map(splitLabel)),
+      labels: keyValueMap(info.Labels ?? []),
       ...idOffsetsOf(info),
     }
   }
@@ -464,9 +465,4 @@ function idOffsetsOf(info: EngineInfo): Pick<EngineDescription, 'idOffsets'> {
   const ids = /\/(\d+)\.(\d+)$/.exec(info.DockerRootDir ?? '')
   if (ids === null || info.SecurityOptions?.includes('name=userns') !== true) return {}
   return { idOffsets: { uid: Number(ids[1]), gid: Number(ids[2]) } }
-}
-
-function splitLabel(label: string): [string, string] {
-  const at = label.indexOf('=')
-  return at < 0 ? [label, ''] : [label.slice(0, at), label.slice(at + 1)]
 }

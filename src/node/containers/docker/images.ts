@@ -3,6 +3,7 @@ import { type Clock, Watchdog } from '#mesh/base/clock.ts'
 import type { Log } from '#mesh/base/log.ts'
 import { isWhoami, whoamiImage } from '#model/process-runtime.ts'
 import { isImmutableImage } from '#model/formats/image-reference.ts'
+import { withDefaultTag } from '#model/task-spec.ts'
 import type { CreateObserver } from '../container-engine.ts'
 import { type DockerCalls, readJsonLines } from './calls.ts'
 import { failureReason, engineFault, isUnreachable } from '../engine-fault.ts'
@@ -152,7 +153,8 @@ export class DockerImages {
     this.#log.info({ image }, 'pulling image')
     const auth = registryAuth === null ? {} : { authconfig: { base64: registryAuth } }
     const request = (abortSignal: AbortSignal) =>
-      this.#docker.createImage({ fromImage: withTag(image), ...auth, abortSignal })
+      // Without a tag, Docker would pull every tag.
+      this.#docker.createImage({ fromImage: withDefaultTag(image), ...auth, abortSignal })
     return this.#transfer(image, request, observer, timeouts)
   }
 
@@ -211,9 +213,3 @@ const permanentErrors = [
 ]
 
 const isPermanent = (reason: string): boolean => permanentErrors.some((each) => each.test(reason))
-
-/** Adds `:latest` to a reference without a tag or digest. Docker would otherwise pull every tag. */
-export function withTag(image: string): string {
-  const name = image.slice(image.lastIndexOf('/') + 1)
-  return name.includes(':') || name.includes('@') ? image : `${image}:latest`
-}
