@@ -17,3 +17,18 @@ export function backoffMs(attempt: number, initialMs: number, maxMs: number): nu
 export function jitterMs(delayMs: number, random: Random): number {
   return delayMs / 2 + random.below(Math.floor(delayMs / 2) + 1)
 }
+
+/** Repeats `action` at once while it fails with a retryable error, `maxAttempts` times in all. */
+export async function retryWhile<T>(
+  isRetryable: (error: unknown) => boolean,
+  maxAttempts: number,
+  action: () => Promise<T>,
+): Promise<T> {
+  for (let attempt = 1; ; attempt++) {
+    try {
+      return await action()
+    } catch (error) {
+      if (attempt === maxAttempts || !isRetryable(error)) throw error
+    }
+  }
+}

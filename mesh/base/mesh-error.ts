@@ -96,3 +96,12 @@ function formatFault(fault: Fault): string {
 /** Returns the message of a caught value, which need not be an `Error`. */
 export const errorMessage = (error: unknown): string =>
   error instanceof Error ? error.message : String(error)
+
+/** Calls a parser that throws on malformed input, and returns null in that case. */
+export function orNull<T>(parse: () => T): T | null {
+  try {
+    return parse()
+  } catch {
+    return null
+  }
+}

@@ -1,4 +1,5 @@
 import { createPrivateKey, X509Certificate, type KeyObject } from 'node:crypto'
+import { orNull } from '../base/mesh-error.ts'
 import type { SigningCa } from './certificate-authority.ts'
 import { readCertificateParts, type CertificateParts } from './certificate-parts.ts'
 import { readChain, splitCertificates } from './pem.ts'
@@ -48,7 +49,7 @@ export function parseExternalRoot(
   }
   const chain = readSignerAndRoot(input.certificatesPem)
   if ('refused' in chain) return chain
-  const key = input.keyPem === '' ? undefined : readKey(input.keyPem)
+  const key = input.keyPem === '' ? undefined : orNull(() => createPrivateKey(input.keyPem))
   if (key === null) return { refused: 'the key cannot be read; it must be PEM and not encrypted' }
   for (const certificate of chain.certificates) {
     const problem = checkCaCertificate(certificate, nowMs)
@@ -82,14 +83,6 @@ function readSignerAndRoot(text: string): Chain | ExternalRootError {
   const [signer, root = signer] = certificates
   if (signer === undefined || root === undefined) return { refused: 'there is no certificate' }
   return { certificates, signer, root }
-}
-
-function readKey(text: string): KeyObject | null {
-  try {
-    return createPrivateKey(text)
-  } catch {
-    return null
-  }
 }
 
 /** Returns why the certificate cannot act as a CA, as a phrase to follow its name, or null. */
@@ -132,11 +125,7 @@ function checkChain(signer: X509Certificate, root: X509Certificate): string | nu
 }
 
 function tryReadParts(certificate: X509Certificate): CertificateParts | null {
-  try {
-    return readCertificateParts(certificate)
-  } catch {
-    return null
-  }
+  return orNull(() => readCertificateParts(certificate))
 }
 
 const nameOf = ({ subject }: X509Certificate): string =>

@@ -2,6 +2,7 @@ import * as z from 'zod'
 import { X509Certificate } from 'node:crypto'
 import { isId, nodeId, type NodeId, type NodeRole } from '../base/ids.ts'
 import type { JsonObject } from '../base/json.ts'
+import { orNull } from '../base/mesh-error.ts'
 import type { Random } from '../base/random.ts'
 import { readCertificateParts } from './certificate-parts.ts'
 import { toBytes } from './der.ts'
@@ -73,11 +74,7 @@ export function withTrustedRoots(
 }
 
 function isCertificate(text: string): boolean {
-  try {
-    return new X509Certificate(text).raw.length > 0
-  } catch {
-    return false
-  }
+  return orNull(() => new X509Certificate(text)) !== null
 }
 
 /** Whether the CA `signerPem` issued the node's leaf. */

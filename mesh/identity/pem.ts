@@ -1,4 +1,5 @@
 import { createHash, X509Certificate } from 'node:crypto'
+import { orNull } from '../base/mesh-error.ts'
 
 // Encodings of certificates and public keys: PEM (RFC 7468) and key digests. The ingress process
 // loads this file, so it must not import libp2p, as `keys.ts` does.
@@ -10,13 +11,8 @@ export const splitCertificates = (text: string): string[] =>
   (text.match(certificateBlock) ?? []).map((each) => `${each}\n`)
 
 /** Parses all certificates in `text`. Returns null if one is malformed. */
-export function readChain(text: string): readonly X509Certificate[] | null {
-  try {
-    return splitCertificates(text).map((each) => new X509Certificate(each))
-  } catch {
-    return null
-  }
-}
+export const readChain = (text: string): readonly X509Certificate[] | null =>
+  orNull(() => splitCertificates(text).map((each) => new X509Certificate(each)))
 
 /** Wraps a DER certificate as PEM. */
 export function certificatePem(bytes: Uint8Array): string {

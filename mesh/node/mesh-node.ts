@@ -21,16 +21,6 @@ export interface LeaderView {
   readonly term: number
 }
 
-/** The `MeshError` faults of `propose` and `barrier`. */
-export type ConsensusFault =
-  /** No leader was reached in time. Nothing was written. */
-  | { readonly code: 'raft/no-leader'; readonly unreachable: readonly string[] }
-  /** The proposal was sent, but its outcome is unknown. Retry with the same request id. */
-  | { readonly code: 'raft/outcome-unknown'; readonly request: string }
-  /** This node stopped or was demoted first. Nothing was written. */
-  | { readonly code: 'raft/stopped' }
-  | { readonly code: 'raft/not-a-manager' }
-
 /**
  * The mesh as `src/` uses it: the catalog, gossiped records, membership and this node's identity.
  *
@@ -59,14 +49,15 @@ export interface MeshNode {
    * follower forwards it to the leader once.
    *
    * @param request - An id that makes retries idempotent. The default is a random one.
-   * @throws MeshError with a `ConsensusFault`.
+   * @throws MeshError `raft/no-leader`, `raft/stopped` or `raft/not-a-manager` if nothing was
+   *   written; `raft/outcome-unknown` if the proposal was sent. Retry that with the same `request`.
    */
   propose(changes: readonly Change[], request?: string): Promise<ApplyResult>
   /**
    * A linearizable read. When it resolves, listeners have seen every write acknowledged before the
    * call.
    *
-   * @throws MeshError with a `ConsensusFault`.
+   * @throws MeshError as `propose` does.
    */
   barrier(): Promise<void>
   /**

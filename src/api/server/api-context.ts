@@ -1,5 +1,5 @@
 import { generateId } from '#mesh/base/ids.ts'
-import { backoffMs, jitterMs } from '#mesh/base/backoff.ts'
+import { backoffMs, jitterMs, retryWhile } from '#mesh/base/backoff.ts'
 import { sleep, withTimeout } from '#mesh/base/clock.ts'
 import { isFault, MeshError, type Fault } from '#mesh/base/mesh-error.ts'
 import type { Change, TransactionRefusal } from '#mesh/catalog/types.ts'
@@ -207,17 +207,12 @@ const maxConflictAttempts = 10
  *
  * @param canRetry - Returns false if the conflict must be reported to the client.
  */
-export async function retryOnConflict(
+export function retryOnConflict(
   validateAndWrite: () => Promise<void>,
   canRetry: () => boolean = () => true,
 ): Promise<void> {
-  for (let attempt = 1; ; attempt++) {
-    try {
-      return await validateAndWrite()
-    } catch (error) {
-      if (attempt === maxConflictAttempts || !isVersionConflict(error) || !canRetry()) throw error
-    }
-  }
+  const isRetryable = (error: unknown): boolean => isVersionConflict(error) && canRetry()
+  return retryWhile(isRetryable, maxConflictAttempts, validateAndWrite)
 }
 
 const maxContentionAttempts = 40

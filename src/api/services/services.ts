@@ -1,4 +1,5 @@
 // Handlers for `/services`.
+import { retryWhile } from '#mesh/base/backoff.ts'
 import { generateId } from '#mesh/base/ids.ts'
 import { toJson } from '#model/catalog-object.ts'
 import type { Service, ServiceSpec } from '#model/docker.ts'
@@ -153,15 +154,9 @@ export async function writeService(
 const maxPortAttempts = 3
 
 /** Concurrent requests can pick the same dynamic port, and only the commit detects that. */
-async function retryOnPortConflict<T>(spec: ServiceSpec, write: () => Promise<T>): Promise<T> {
+function retryOnPortConflict<T>(spec: ServiceSpec, write: () => Promise<T>): Promise<T> {
   const hasDynamicPort = (spec.EndpointSpec?.Ports ?? []).some((port) => !port.PublishedPort)
-  for (let attempt = 1; ; attempt++) {
-    try {
-      return await write()
-    } catch (error) {
-      if (!hasDynamicPort || attempt === maxPortAttempts || !hasStatus(error, 409)) throw error
-    }
-  }
+  return retryWhile((error) => hasDynamicPort && hasStatus(error, 409), maxPortAttempts, write)
 }
 
 /**

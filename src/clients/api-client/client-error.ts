@@ -1,3 +1,4 @@
+import { retryWhile } from '#mesh/base/backoff.ts'
 import type { ErrorResponse } from '#model/responses/system.ts'
 
 /** Why an API call failed. */
@@ -47,12 +48,5 @@ export const isTransient = (error: unknown): boolean =>
 const maxAttempts = 4
 
 /** Repeats a read-modify-write while it loses to a concurrent update, at most 4 times. */
-export async function retryOutOfSequence<T>(write: () => Promise<T>): Promise<T> {
-  for (let attempt = 1; ; attempt++) {
-    try {
-      return await write()
-    } catch (error) {
-      if (attempt === maxAttempts || !isOutOfSequence(error)) throw error
-    }
-  }
-}
+export const retryOutOfSequence = <T>(write: () => Promise<T>): Promise<T> =>
+  retryWhile(isOutOfSequence, maxAttempts, write)

@@ -6,30 +6,20 @@ import type { Handoff } from '#platform/io/node/node-listeners.ts'
 import type { Engine } from '#platform/io/engine.ts'
 import type { AccessBatch } from '../http/exchange/access-log.ts'
 import type { BindAddress, BindChange } from '../listener/bind-address.ts'
-import type { NetworkDelta } from '#wire/tables/network-delta.ts'
-import type { NetworkTable } from '#wire/tables/network-table.ts'
 import type { ListenerConfig } from '#wire/tables/route-table.ts'
 import type { IngressCounts } from '#wire/ingress-counts.ts'
-import type {
-  EdgeCredentialsMessage,
-  WarningFields,
-  ToIngress,
-  TunnelIdentity,
-} from '#wire/ingress-message.ts'
+import type { EdgeCredentialsMessage, WarningFields, ToIngress } from '#wire/ingress-message.ts'
 
 /** A full route table or a delta, forwarded as the daemon sent it. */
 export type RoutesMessage = Extract<ToIngress, { kind: 'routes' | 'routes-changed' }>
 
 /** A message from the main thread to an `IngressWorker`. */
 export type ToWorker =
-  | { readonly kind: 'identity'; readonly identity: TunnelIdentity }
+  | Extract<ToIngress, { kind: 'identity' | 'networks' | 'networks-changed' | 'drain' }>
   | RoutesMessage
   | EdgeCredentialsMessage
-  | { readonly kind: 'networks'; readonly table: NetworkTable }
-  | { readonly kind: 'networks-changed'; readonly change: NetworkDelta }
   /** Addresses to start and stop listening on, for published ports and the data path. */
   | ({ readonly kind: 'ports' } & BindChange)
-  | { readonly kind: 'drain'; readonly task: string }
   /** Workers were added. Peers should dial again, so that their connections spread over all. */
   | { readonly kind: 'rebalance' }
   /** Stop accepting, and send `finished` once the last connection has closed. */

@@ -5,12 +5,11 @@ import {
   createPublicKey,
   randomBytes,
   sign,
-  type KeyObject,
   type X509Certificate,
 } from 'node:crypto'
 import { createSecureContext } from 'node:tls'
 import { assert } from '#mesh/base/assert.ts'
-import { errorMessage } from '#mesh/base/mesh-error.ts'
+import { errorMessage, orNull } from '#mesh/base/mesh-error.ts'
 import { createSelfSigned } from '#mesh/identity/certificate-authority.ts'
 import * as der from '#mesh/identity/der.ts'
 import { generateTlsKey } from '#mesh/identity/keys.ts'
@@ -40,7 +39,7 @@ export function readKeyPair(
   if (chain.length > maxChainLength) {
     return { refused: `the chain has more than ${maxChainLength} certificates` }
   }
-  const key = readPrivateKey(keyText)
+  const key = orNull(() => createPrivateKey(keyText))
   if (key === null) return { refused: 'the key is not an unencrypted private key in PEM' }
   if (!leaf.checkPrivateKey(key)) {
     return { refused: 'the key does not belong to the first certificate of the chain' }
@@ -63,14 +62,6 @@ export function readKeyPair(
     NotBeforeMs: leaf.validFromDate.getTime(),
     NotAfterMs: leaf.validToDate.getTime(),
     Fingerprint: leaf.fingerprint256,
-  }
-}
-
-function readPrivateKey(text: string): KeyObject | null {
-  try {
-    return createPrivateKey(text)
-  } catch {
-    return null
   }
 }
 
