@@ -17,7 +17,6 @@ export function suspicionTimeoutMs(suspicion: Suspicion): number {
   return Math.max(minMs, Math.floor(maxMs - agreement * (maxMs - minMs)))
 }
 
-/** The inputs of `suspicionMinMs`. */
 export interface SuspicionBase {
   readonly mult: number
   readonly probePeriodMs: number

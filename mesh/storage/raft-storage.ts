@@ -20,7 +20,6 @@ import { Wal } from './wal.ts'
 const walDirectory = 'raft/wal'
 const snapshotDirectory = 'raft/snapshots'
 
-/** Options of `RaftStorage.open`. */
 export interface RaftStorageOptions {
   readonly disk: Disk
   readonly log: Log

@@ -24,7 +24,6 @@ const snapshotMeta: z.ZodType<SnapshotMeta> = z.object({
   }),
 })
 
-/** The dependencies of a `SnapshotStore`. */
 export interface SnapshotStoreOptions {
   readonly disk: Disk
   readonly directory: string

@@ -20,7 +20,7 @@ import { NodeTlsChannels } from './tls/node-tls-channels.ts'
 import { nodeTlsProvider } from './tls/node-tls-codec.ts'
 import { OpenSslChannels } from './tls/openssl-channels.ts'
 import { openSslProvider } from './tls/openssl-codec.ts'
-import { NetDatagrams } from './datagram/net-datagrams.ts'
+import { NetDatagrams } from './udp/net-datagrams.ts'
 
 const loadPeriodMs = 1000
 

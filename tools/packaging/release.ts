@@ -29,7 +29,6 @@ export function linkOrCopy(from: string, to: string): void {
 export const readSourceFile = (path: string): string =>
   readFileSync(join(productRoot, path), 'utf8')
 
-/** The settings of `buildRelease`. */
 export interface ReleaseOptions {
   /** An empty or missing folder. */
   readonly directory: string

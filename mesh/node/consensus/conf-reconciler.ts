@@ -7,7 +7,6 @@ import type { ConfChangeSingle, RaftId } from '../../raft/types.ts'
 import type { RaftPeers } from './raft-group.ts'
 import { raftIdOf } from './raft-incarnation.ts'
 
-/** The dependencies of a `ConfReconciler`. */
 export interface ConfReconcilerDeps {
   readonly raft: RaftNode
   readonly peers: RaftPeers

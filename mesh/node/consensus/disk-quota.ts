@@ -15,7 +15,6 @@ const maxCheckAgeMs = 50
 const checkTimeoutMs = 200
 const retryDelayMs = 500
 
-/** The dependencies of a `DiskQuota`. */
 export interface DiskQuotaDeps {
   readonly freeSpace: () => Promise<DiskSpace>
   readonly clock: Clock

@@ -3,7 +3,6 @@ import type { RaftStorage } from '../../storage/raft-storage.ts'
 
 const idleMs = 500
 
-/** The dependencies of an `IdleCheckpoint`. */
 export interface IdleCheckpointDeps {
   readonly storage: RaftStorage
   readonly clock: Clock

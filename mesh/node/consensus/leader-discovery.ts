@@ -5,7 +5,6 @@ import type { Transport } from '../../transport/transport.ts'
 /** Longer than an election, so that the known managers can elect a leader first. */
 const leaderTimeoutMs = 1500
 
-/** The dependencies of a `LeaderDiscovery`. */
 export interface LeaderDiscoveryDeps {
   readonly transport: Pick<Transport, 'managers'>
   readonly clock: Clock

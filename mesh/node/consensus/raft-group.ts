@@ -5,7 +5,6 @@ import type { ConfState, RaftId } from '../../raft/types.ts'
 import type { Transport } from '../../transport/transport.ts'
 import { raftIdsOf } from './raft-incarnation.ts'
 
-/** The dependencies of a `RaftGroup`. */
 export interface RaftGroupDeps {
   readonly self: NodeId
   readonly raftId: RaftId

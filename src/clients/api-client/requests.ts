@@ -44,7 +44,6 @@ export interface EventOptions {
   readonly filters?: ListFilters
 }
 
-/** The options of `MeshClient.putData`. */
 export interface PutDataOptions {
   /** Only reports what would happen. */
   readonly isDryRun?: boolean

@@ -19,7 +19,6 @@ import {
   type DnsResponse,
 } from './dns-message.ts'
 
-/** Dependencies of a `DnsResolver`. */
 export interface DnsResolverDeps {
   readonly clock: Clock
   readonly random: Random

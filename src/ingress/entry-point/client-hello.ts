@@ -9,7 +9,6 @@ export interface ClientHello {
   readonly protocols: readonly string[]
 }
 
-/** The result of `parseClientHello`. */
 export type ClientHelloResult =
   | ({ readonly kind: 'hello' } & ClientHello)
   /** The result stays the same until the input has `neededBytes`. */

@@ -1,6 +1,6 @@
 import { Agent, request as httpRequest, type ClientRequest } from 'node:http'
 import { Agent as HttpsAgent, request as httpsRequest } from 'node:https'
-import type { TextFields } from '../http/message/message.ts'
+import type { TextFields } from '../http/message.ts'
 
 /** A GET without a body that the proxy sends on its own behalf. */
 export interface Subrequest {

@@ -30,7 +30,7 @@ export interface LanePeer {
 
 /** More lanes let fewer flows wait behind a bulk transfer, but make each write smaller. */
 const lanesPerWorker = 2
-/** Two for each of the most worker threads that a peer can have. */
+/** Upper bound of the lanes to one peer: `lanesPerWorker` for each of at most 256 worker threads. */
 const maxLanes = 512
 const flowBuckets = 1024
 const initialRedialMs = 50

@@ -1,6 +1,5 @@
 import type { Clock } from '#mesh/base/clock.ts'
 
-/** Dependencies of a `DrainTracker`. */
 export interface DrainTrackerDeps {
   readonly clock: Clock
   /** Whether every peer has stopped sending new connections to the task. */

@@ -18,7 +18,7 @@ import {
 } from '#wire/ingress-message.ts'
 import type { HeldAddress, InheritedAddress } from '#wire/ingress-handover.ts'
 import type { StartupSettings } from '#wire/ingress-settings.ts'
-import type { AccessBatch } from '../http/exchange/access-log.ts'
+import type { AccessBatch } from '../http/access-log.ts'
 import {
   bindAddressesOf,
   bindKey,
@@ -31,7 +31,6 @@ import type { InheritedSockets } from './inherited-sockets.ts'
 import type { RoutesMessage } from './worker-message.ts'
 import { WorkerPool, type WorkerEvents, type WorkerHandle } from './worker-pool.ts'
 
-/** Settings of an `IngressMain`. */
 export interface IngressMainOptions {
   readonly listenAddress: string
   readonly dataPathPort: number
@@ -46,7 +45,6 @@ export interface IngressMainOptions {
   readonly engine: string
 }
 
-/** Dependencies of an `IngressMain`. */
 export interface IngressMainDeps {
   readonly probeBind: BindProbe
   /** It serves until the process exits, because tasks that drain still resolve names. */

@@ -14,9 +14,9 @@ import type { RouteTable } from '#wire/tables/route-table.ts'
 import { listenerKey } from '#wire/ingress-counts.ts'
 import type { TunnelIdentity } from '#wire/ingress-message.ts'
 import { edgeHandshakeLimits } from '../entry-point/entry-connection.ts'
-import { AccessLog } from '../http/exchange/access-log.ts'
+import { AccessLog } from '../http/access-log.ts'
 import { HttpConnectionManager } from '../http/http-connection-manager.ts'
-import type { GatewayError } from '../http/exchange/http-context.ts'
+import type { GatewayError } from '../http/http-context.ts'
 import {
   bindKey,
   dataPathAddress,
@@ -36,7 +36,7 @@ import type { TlsProvider } from '../tls/tls-codec.ts'
 import { WindowPool } from '../tunnel/flow-control.ts'
 import { TunnelPool } from '../tunnel/tunnel-pool.ts'
 import { TunnelServer } from '../tunnel/tunnel-server.ts'
-import type { DatagramLoop } from '../datagram/datagram-loop.ts'
+import type { DatagramLoop } from '../udp/datagram-loop.ts'
 import { UdpListener } from '../udp/udp-listener.ts'
 import { ClusterDialer, type Dialer } from '../upstream/dialer.ts'
 import { ActiveConnections, LoadBalancer } from '../upstream/load-balancer.ts'
@@ -46,7 +46,6 @@ import { TlsDialer } from '../upstream/tls-dialer.ts'
 import { DrainTracker } from './drain-tracker.ts'
 import type { FromWorker, IngressWorkerOptions, ToWorker } from './worker-message.ts'
 
-/** Dependencies of `IngressWorker`. */
 export interface IngressWorkerDeps {
   readonly loop: Loop
   readonly datagrams: DatagramLoop

@@ -1,17 +1,18 @@
 import type { EntryPoint, ForwardAction } from '#model/edge/route-model.ts'
-import type { Loop, Slab } from '#platform/io/loop.ts'
+import type { Slab } from '#platform/io/loop.ts'
 import { ObjectPool } from '#platform/io/object-pool.ts'
-import { ascii } from '../http/message/char-classes.ts'
-import type { ForwardingInfo } from '../http/message/forwarding.ts'
-import { localReplies, type DirectResponse } from '../http/message/local-reply.ts'
-import type { BodyData, BodyFormat, RequestHead, ResponseHead } from '../http/message/message.ts'
-import type { DownstreamStream } from '../http/message/streams.ts'
+import { ascii } from '../http/char-classes.ts'
+import type { ForwardingInfo } from '../http/forwarding.ts'
+import type { HttpContext } from '../http/http-context.ts'
+import { localReplies, type DirectResponse } from '../http/local-reply.ts'
+import type { BodyData, BodyFormat, RequestHead, ResponseHead } from '../http/message.ts'
+import type { DownstreamStream } from '../http/streams.ts'
 import { BodyCompressor } from '../middleware/body-compressor.ts'
 import type { MiddlewareStep, PendingStep } from '../middleware/middleware-step.ts'
-import type { Route, RouteIndex } from '../upstream/route-index.ts'
-import { EdgeRequest } from '../http/message/edge-request.ts'
-import { EdgeResponse } from '../http/message/edge-response.ts'
-import { CompiledRoute, edgeReplies, type EdgeRouter } from './edge-router.ts'
+import type { Route } from '../upstream/route-index.ts'
+import { EdgeRequest } from './edge-request.ts'
+import { EdgeResponse } from './edge-response.ts'
+import { CompiledRoute, edgeReplies } from './edge-router.ts'
 import { setStickyCookie, stickyTaskOf } from './sticky-cookie.ts'
 
 /** The exchange, as an `EdgeFilter` sees it. One of the first two methods ends `run`. */
@@ -22,12 +23,6 @@ export interface EdgeFilterHandler {
   onDirectResponse(response: DirectResponse): void
   /** `sendData` accepts more. */
   onDownstreamDrained(): void
-}
-
-/** The part of the worker's `HttpContext` that an `EdgeFilter` uses. */
-interface FilterContext {
-  readonly edge: EdgeRouter
-  readonly deps: { readonly loop: Loop; readonly routes: RouteIndex }
 }
 
 /** A request head may grow to this size in the middlewares. The codecs have room for it. */
@@ -46,7 +41,7 @@ const plainBody: BodyFormat = { keepsChunks: false, keepsTrailers: false }
  */
 export class EdgeFilter {
   readonly #downstream: DownstreamStream
-  readonly #context: FilterContext
+  readonly #context: HttpContext
   readonly #handler: EdgeFilterHandler
   /** Held until the response head has been sent. */
   #request: EdgeRequest | null = null
@@ -59,7 +54,7 @@ export class EdgeFilter {
   #stickyTask: string | null = null
   #compressor: BodyCompressor | null = null
 
-  constructor(downstream: DownstreamStream, context: FilterContext, handler: EdgeFilterHandler) {
+  constructor(downstream: DownstreamStream, context: HttpContext, handler: EdgeFilterHandler) {
     this.#downstream = downstream
     this.#context = context
     this.#handler = handler

@@ -3,9 +3,9 @@ import { errorMessage } from '#mesh/base/mesh-error.ts'
 import { isGuard } from '#model/edge/middleware.ts'
 import type { EdgeRoutes, EntryPoint, HttpRoute } from '#model/edge/route-model.ts'
 import { unroutedId } from '#wire/ingress-counts.ts'
-import { ascii } from '../http/message/char-classes.ts'
-import { HttpCounters } from '../stats/counters.ts'
-import type { DirectResponse } from '../http/message/local-reply.ts'
+import { ascii } from '../http/char-classes.ts'
+import { HttpCounters } from '../http/counters.ts'
+import type { DirectResponse } from '../http/local-reply.ts'
 import {
   MiddlewareCompiler,
   type MiddlewareDeps,
@@ -14,7 +14,7 @@ import {
 import type { MiddlewareStep } from '../middleware/middleware-step.ts'
 import { redirectToScheme } from '../middleware/redirect.ts'
 import type { RouteIndex } from '../upstream/route-index.ts'
-import type { EdgeRequest } from '../http/message/edge-request.ts'
+import type { EdgeRequest } from './edge-request.ts'
 import { HostIndex, type IndexedRoute } from './host-index.ts'
 import { compileMatcher, type RequestPredicate } from './matcher.ts'
 import { stickyCookieValue } from './sticky-cookie.ts'

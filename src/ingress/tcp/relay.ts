@@ -22,7 +22,6 @@ import type { ActiveConnections, LoadBalancer } from '../upstream/load-balancer.
 import type { CancelDial, DialRequest } from '../upstream/local-dialer.ts'
 import type { Route } from '../upstream/route-index.ts'
 
-/** Dependencies of `Relay`. */
 export interface RelayDeps extends ConnectorDeps {
   readonly loop: Loop
   readonly dialer: Pick<Dialer, 'dial'>

@@ -16,7 +16,6 @@ import type { TrafficStatsMap } from '../stats/traffic-stats.ts'
 import { resolveRoute, type Listener, type Route } from '../upstream/route-index.ts'
 import { Relay, type AdmittedClient, type RelayDeps } from './relay.ts'
 
-/** Dependencies of `TcpListener`. */
 export interface TcpListenerDeps extends RelayDeps, EntryConnectionDeps {
   readonly http: HttpConnectionManager
   readonly limiter: ConnectionLimiter

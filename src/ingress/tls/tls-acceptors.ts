@@ -5,7 +5,6 @@ import type { KeyPairPem } from '#model/edge/credentials.ts'
 import type { CredentialStore } from './credential-store.ts'
 import type { TlsAcceptor, TlsProvider } from './tls-codec.ts'
 
-/** Dependencies of `TlsAcceptors`. */
 export interface TlsAcceptorsDeps {
   readonly provider: TlsProvider
   readonly credentials: CredentialStore

@@ -8,7 +8,7 @@ import type { Address, Loop } from '#platform/io/loop.ts'
 import { wrongNodePrefix, type SecureChannel, type SecureChannels } from '../tls/secure-channel.ts'
 import type { PeerStatsMap, PeerStats } from '../stats/traffic-stats.ts'
 import { Tunnel } from './tunnel.ts'
-import type { FlowDialHandler } from '../datagram/datagram-stream.ts'
+import type { FlowDialHandler } from '../udp/datagram-stream.ts'
 import { goawayTask } from './tunnel-frame.ts'
 import type { WindowPool } from './flow-control.ts'
 

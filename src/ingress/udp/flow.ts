@@ -11,10 +11,9 @@ import type { Dialer } from '../upstream/dialer.ts'
 import type { ActiveConnections, LoadBalancer } from '../upstream/load-balancer.ts'
 import type { CancelDial, DialRequest } from '../upstream/local-dialer.ts'
 import { resolveRoute, type Route } from '../upstream/route-index.ts'
-import type { DatagramSocket } from '../datagram/datagram-loop.ts'
-import type { DatagramStream, FlowDialHandler, FlowHandler } from '../datagram/datagram-stream.ts'
+import type { DatagramSocket } from './datagram-loop.ts'
+import type { DatagramStream, FlowDialHandler, FlowHandler } from './datagram-stream.ts'
 
-/** Dependencies of `Flow`. */
 export interface FlowDeps extends ConnectorDeps {
   readonly dialer: Pick<Dialer, 'dialFlow'>
   readonly balancer: LoadBalancer

@@ -3,10 +3,9 @@ import type { Address, ListenSpec } from '#platform/io/loop.ts'
 import type { ClientKey, ConnectionLimiter } from '../listener/connection-limiter.ts'
 import type { PortListener } from '../listener/listener-manager.ts'
 import type { TrafficStatsMap } from '../stats/traffic-stats.ts'
-import type { DatagramLoop, DatagramSocket } from '../datagram/datagram-loop.ts'
+import type { DatagramLoop, DatagramSocket } from './datagram-loop.ts'
 import { Flow, type FlowDeps } from './flow.ts'
 
-/** Dependencies of `UdpListener`. */
 export interface UdpListenerDeps extends FlowDeps {
   readonly datagrams: Pick<DatagramLoop, 'bind'>
   readonly limiter: ConnectionLimiter

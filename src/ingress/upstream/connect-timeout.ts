@@ -3,7 +3,6 @@ import type { ByteStream, DialFailure, DialHandler } from '#platform/io/byte-str
 import type { Loop } from '#platform/io/loop.ts'
 import type { CancelDial } from './local-dialer.ts'
 
-/** Dependencies of `ConnectTimeout`. */
 export interface ConnectTimeoutDeps {
   readonly clock: Clock
   readonly loop: Pick<Loop, 'defer'>

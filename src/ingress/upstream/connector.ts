@@ -36,7 +36,6 @@ export interface ConnectorHandler<Stream> {
   onConnectFailed(failure: ConnectFailure): void
 }
 
-/** Dependencies of `Connector`. */
 export interface ConnectorDeps {
   readonly clock: Clock
   readonly routes: RouteIndex

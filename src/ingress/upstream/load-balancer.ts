@@ -4,7 +4,6 @@ import type { Endpoint } from '#wire/tables/route-table.ts'
 import type { Dialer } from './dialer.ts'
 import type { Route, RouteIndex } from './route-index.ts'
 
-/** Dependencies of `LoadBalancer`. */
 export interface LoadBalancerDeps {
   readonly routes: RouteIndex
   readonly random: Random

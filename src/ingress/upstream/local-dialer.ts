@@ -4,9 +4,9 @@ import type { ResourceExhaustion } from '#platform/io/resource-exhaustion.ts'
 import { UpstreamSocket } from '#platform/io/socket-stream.ts'
 import { encodeProxyHeader } from '../listener/proxy-protocol.ts'
 import type { TrafficStatsMap } from '../stats/traffic-stats.ts'
-import type { DatagramLoop } from '../datagram/datagram-loop.ts'
-import type { FlowDialHandler } from '../datagram/datagram-stream.ts'
-import { TaskFlow } from '../datagram/task-flow.ts'
+import type { DatagramLoop } from '../udp/datagram-loop.ts'
+import type { FlowDialHandler } from '../udp/datagram-stream.ts'
+import { TaskFlow } from '../udp/task-flow.ts'
 import type { RouteIndex } from './route-index.ts'
 
 /** How to speak TLS to a task. */
@@ -42,7 +42,6 @@ export type CancelDial = () => void
 /** Applies to dials on behalf of peers, whose OPEN frames carry no timeout. */
 export const defaultConnectTimeoutMs = 3000
 
-/** Dependencies of `LocalDialer`. */
 export interface LocalDialerDeps {
   readonly loop: Loop
   readonly datagrams: DatagramLoop

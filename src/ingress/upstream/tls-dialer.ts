@@ -9,7 +9,6 @@ import type { Dialer } from './dialer.ts'
 import { dialWithHandshake, type UpstreamHandshake } from './handshake-dial.ts'
 import type { CancelDial, DialRequest, UpstreamTls } from './local-dialer.ts'
 
-/** Dependencies of `TlsDialer`. */
 export interface TlsDialerDeps extends ConnectTimeoutDeps {
   readonly loop: Loop
   readonly provider: TlsProvider

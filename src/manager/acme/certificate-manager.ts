@@ -20,7 +20,6 @@ import { waitForReceipts, type ReceiptDeps } from './challenge-receipts.ts'
 import { keyGenerator } from './key-pairs.ts'
 import { OrderRun } from './order-run.ts'
 
-/** Dependencies of `manageCertificates`. */
 export interface CertificateManagerDeps extends ReceiptDeps {
   readonly node: Pick<
     MeshNode,

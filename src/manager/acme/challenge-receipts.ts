@@ -6,7 +6,6 @@ import { nodesOf } from '#model/node.ts'
 import { isPresent, presenceOf, type ClusterView } from '#model/observed.ts'
 import { challengesRecordKey } from '#wire/records.ts'
 
-/** Dependencies of `waitForReceipts`. */
 export interface ReceiptDeps {
   readonly node: Pick<MeshNode, 'watchRecords'>
   readonly view: () => ClusterView

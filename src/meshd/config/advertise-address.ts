@@ -101,7 +101,6 @@ export async function chooseAdvertiseAddress(
   return (await network.sourceFor(internetHost)) ?? network.addresses()[0] ?? last ?? '127.0.0.1'
 }
 
-/** Dependencies of `watchAdvertiseAddress`. */
 export interface AddressWatchDeps {
   readonly inputs: () => AddressInputs
   readonly onChange: (address: string) => void

@@ -34,7 +34,6 @@ export interface CheckResult {
   readonly Summary: string
 }
 
-/** The result of `meshctl doctor`. */
 export interface DoctorReport {
   /** The most severe finding. */
   readonly Status: 'ok' | Finding['Severity']

@@ -141,7 +141,6 @@ export interface OverlayAttachment {
   readonly address: string
 }
 
-/** The result of `create`. */
 export interface ContainerHandle {
   readonly id: string
 }

@@ -20,7 +20,6 @@ import {
 import type { StartupSettings } from '#wire/ingress-settings.ts'
 import { peerPidOf } from '#platform/io/node/node-socket.ts'
 
-/** Options of `IngressLink.connect`. */
 export interface IngressLinkOptions {
   readonly dataDir: string
   /** The daemon's version, sent in `hello`. */

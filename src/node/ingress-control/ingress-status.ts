@@ -10,7 +10,6 @@ const checkPeriodMs = 1000
 /** Consecutive failed checks before a peer is reported, so that a late PONG causes no gossip. */
 const minFailures = 3
 
-/** Dependencies of `watchIngressStatus`. */
 export interface IngressStatusDeps {
   readonly clock: Clock
   /** The address of published ports; `0.0.0.0` for all addresses. */

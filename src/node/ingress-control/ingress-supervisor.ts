@@ -27,7 +27,6 @@ import { cleanExitStatuses, type IngressProcess } from './ingress-process.ts'
 import { Predecessors, stopMarginMs } from './predecessors.ts'
 import { StandbyIngress, type StandbyIngressOptions } from './standby-ingress.ts'
 
-/** Options of `IngressSupervisor.start`. */
 export interface IngressSupervisorOptions
   extends StandbyIngressOptions, Omit<IngressLinkOptions, 'version'> {
   /** An ingress of any other version is replaced. Default: this build's version. */

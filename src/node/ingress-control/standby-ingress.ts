@@ -8,7 +8,6 @@ import {
   type IngressSettings,
 } from './ingress-process.ts'
 
-/** Options of a `StandbyIngress`. */
 export interface StandbyIngressOptions extends IngressSettings {
   readonly log: Log
   readonly clock: Clock

@@ -5,7 +5,6 @@ import { bridgeDevice, bridgeMac, dnsPort, remoteMac, tapDevice } from '#model/n
 import type { NetworkEndpoint, OverlayNetwork } from '#wire/tables/network-table.ts'
 import type { NftChain, NftTable, Ruleset } from './nft-script.ts'
 
-/** The input of `overlayRules`. */
 export interface OverlayRulesInput {
   readonly self: NodeId
   /** Their subnets must not overlap. */

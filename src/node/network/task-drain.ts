@@ -24,7 +24,6 @@ export interface ObservedTask {
   readonly sockets: () => Promise<TaskSockets | null>
 }
 
-/** What `drainTask` needs. */
 export interface DrainDeps {
   readonly clock: Clock
   readonly run: RunCommand

@@ -10,7 +10,6 @@ import type { TlsInfo } from '#model/docker.ts'
 import { tasksByNode } from '#model/task.ts'
 import { coalesce, type ClusterStore } from './cluster-store.ts'
 
-/** Dependencies of `feedAgent`. */
 export interface AgentFeedDeps {
   readonly node: Pick<MeshNode, 'self' | 'role' | 'barrier' | 'isCurrent'>
   readonly store: ClusterStore

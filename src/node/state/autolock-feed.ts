@@ -5,7 +5,6 @@ import type { AutolockDisk } from '#mesh/storage/autolock-disk.ts'
 import { unlockKeyOf } from '#model/cluster/cluster.ts'
 import type { ClusterStore } from './cluster-store.ts'
 
-/** Dependencies of `feedAutolock`. */
 export interface AutolockFeedDeps {
   readonly node: Pick<MeshNode, 'role'>
   readonly store: Pick<ClusterStore, 'view' | 'onChange'>

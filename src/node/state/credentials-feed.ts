@@ -9,7 +9,6 @@ import { jsonEqual } from '#model/json-equal.ts'
 import { challengesRecordKey } from '#wire/records.ts'
 import { coalesce, type ClusterStore } from './cluster-store.ts'
 
-/** Dependencies of `feedCredentials`. */
 export interface CredentialsFeedDeps {
   readonly node: Pick<MeshNode, 'publish' | 'watchCatalog'>
   readonly store: Pick<ClusterStore, 'view'>

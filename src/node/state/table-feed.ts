@@ -11,7 +11,6 @@ import { FlapDamper } from '../routing/node-health.ts'
 import type { RouteTable } from '#wire/tables/route-table.ts'
 import { coalesce, type ClusterStore } from './cluster-store.ts'
 
-/** Dependencies of a `TableFeed`. */
 export interface TableFeedDeps {
   readonly self: NodeId
   readonly store: ClusterStore

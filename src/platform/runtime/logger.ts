@@ -7,7 +7,6 @@ import type { LogTail } from './log-tail.ts'
 import { formatPrettyLine } from './pretty-line.ts'
 import { redact } from './redact.ts'
 
-/** Options of `createLog`. */
 export interface LoggerOptions {
   readonly format: 'json' | 'pretty'
   readonly level: 'debug' | 'info' | 'warn' | 'error'

@@ -7,7 +7,6 @@ import { withNames, type LoggerOptions } from './logger.ts'
 import { formatPrettyLine } from './pretty-line.ts'
 import { systemClock } from './system-clock.ts'
 
-/** Options of a `StreamedLog`. */
 export interface StreamedLogOptions extends Omit<LoggerOptions, 'level'> {
   readonly area: string
   /** The message of every line. Lines differ only in their fields. */

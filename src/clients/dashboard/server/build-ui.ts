@@ -6,7 +6,6 @@ import { productRoot } from '#platform/runtime/paths.ts'
 
 const sourceFolder = join(productRoot, 'src/clients/dashboard/ui')
 
-/** The result of `buildUi`. */
 export interface UiBundle {
   /** By file name, such as `main.js`. */
   readonly files: ReadonlyMap<string, Uint8Array>

@@ -34,7 +34,6 @@ const securityHeaders = new Map([
   ['x-content-type-options', 'nosniff'],
 ])
 
-/** The settings of `startDashboard`. */
 export interface DashboardOptions extends ProxyOptions {
   /** 0 takes any free port. */
   readonly port: number

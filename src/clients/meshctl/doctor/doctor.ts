@@ -4,7 +4,6 @@ import { CommandError, exitCodes, toCommandError } from '../session/command-erro
 import { formatTable } from '../output/format.ts'
 import type { Session } from '../session/session.ts'
 
-/** The flags of `doctor`. */
 export interface DoctorFlags {
   readonly format?: 'text' | 'json'
   readonly strict?: boolean

@@ -20,7 +20,6 @@ import {
 } from './swarm-state.ts'
 import { isImported, translateNetwork, translateService } from './translate.ts'
 
-/** The flags of `meshctl import`. */
 export interface ImportFlags {
   readonly from: string
   readonly fromTlsDir?: string

@@ -40,7 +40,6 @@ export const deployOptions: readonly Option[] = [
   ),
 ]
 
-/** The flags of `stack rm`. */
 export const removeOptions: readonly Option[] = [
   ...booleanOptions('-d, --detach', 'Return without waiting for the tasks to stop'),
   valueOption('--timeout <duration>', 'Maximum time to wait for the tasks (default 10m)'),

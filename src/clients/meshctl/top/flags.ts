@@ -4,7 +4,6 @@ export const sortKeys = ['cpu', 'memory', 'open', 'requests', 'p95', 'errors', '
 /** One of `sortKeys`. */
 export type TopSortKey = (typeof sortKeys)[number]
 
-/** The flags of `top`. */
 export interface TopFlags {
   readonly tasks?: boolean
   readonly nodes?: boolean

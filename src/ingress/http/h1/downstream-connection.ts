@@ -3,22 +3,18 @@ import type { ByteStream, ClientStream, StreamHandler } from '#platform/io/byte-
 import type { Loop, Slab } from '#platform/io/loop.ts'
 import { ObjectPool } from '#platform/io/object-pool.ts'
 import type { Listener } from '../../upstream/route-index.ts'
-import { Exchange } from '../exchange/exchange.ts'
-import { describePeer, type DownstreamPeer } from '../message/forwarding.ts'
-import type { HttpContext } from '../exchange/http-context.ts'
+import { Exchange } from '../exchange.ts'
+import { describePeer, type DownstreamPeer } from '../forwarding.ts'
+import type { HttpContext } from '../http-context.ts'
 import {
   invalidHeadReplies,
   localReplies,
   type DirectResponse,
   type LocalReply,
-} from '../message/local-reply.ts'
-import type { BodyData, BodyFormat, BufferSlice, ResponseHead } from '../message/message.ts'
-import type {
-  AcceptedHttpConnection,
-  DownstreamCodec,
-  DownstreamStream,
-} from '../message/streams.ts'
-import { streamIdleTimeoutMs, ticksPerTimeout } from '../exchange/timeouts.ts'
+} from '../local-reply.ts'
+import type { BodyData, BodyFormat, BufferSlice, ResponseHead } from '../message.ts'
+import type { AcceptedHttpConnection, DownstreamCodec, DownstreamStream } from '../streams.ts'
+import { streamIdleTimeoutMs, ticksPerTimeout } from '../timeouts.ts'
 import { BodyReader } from './body-reader.ts'
 import { HeadBuffer } from './head-buffer.ts'
 import { MessageWriter } from './message-writer.ts'

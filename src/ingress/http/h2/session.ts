@@ -5,7 +5,7 @@ import { SliceQueue } from '#platform/io/slice-queue.ts'
 import { DecodedFields } from '../hpack/decoded-fields.ts'
 import { HpackDecoder } from '../hpack/hpack-decoder.ts'
 import { defaultTableBytes } from '../hpack/static-table.ts'
-import type { HttpContext } from '../exchange/http-context.ts'
+import type { HttpContext } from '../http-context.ts'
 import {
   errorCodes,
   frameFlags,

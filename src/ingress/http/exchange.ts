@@ -4,42 +4,22 @@ import type { ByteStream, DialFailure } from '#platform/io/byte-stream.ts'
 import type { Slab } from '#platform/io/loop.ts'
 import type { Endpoint } from '#wire/tables/route-table.ts'
 import { unroutedId, type FailureKind } from '#wire/ingress-counts.ts'
-import { EdgeFilter, type EdgeFilterHandler } from '../../router/edge-filter.ts'
-import type { EdgeRequest } from '../message/edge-request.ts'
+import { EdgeFilter, type EdgeFilterHandler } from '../router/edge-filter.ts'
+import type { EdgeRequest } from '../router/edge-request.ts'
 import {
   Connector,
   type ConnectFailure,
   type ConnectorHandler,
   type StreamDialHandler,
-} from '../../upstream/connector.ts'
-import type { CancelDial, DialRequest } from '../../upstream/local-dialer.ts'
-import {
-  resolveRoute,
-  type Listener,
-  type Route,
-  type Upstream,
-} from '../../upstream/route-index.ts'
-import {
-  isForwardingLoop,
-  resolveClientAddress,
-  type ForwardingInfo,
-} from '../message/forwarding.ts'
+} from '../upstream/connector.ts'
+import type { CancelDial, DialRequest } from '../upstream/local-dialer.ts'
+import { resolveRoute, type Listener, type Route, type Upstream } from '../upstream/route-index.ts'
+import { isForwardingLoop, resolveClientAddress, type ForwardingInfo } from './forwarding.ts'
 import type { HttpDial } from './host-dialer.ts'
 import type { HttpContext } from './http-context.ts'
 import type { HttpUpstream, UpstreamHost } from './http-upstream.ts'
-import {
-  connectFailureReplies,
-  localReplies,
-  type DirectResponse,
-  type LocalReply,
-} from '../message/local-reply.ts'
-import type {
-  BodyData,
-  BodyFormat,
-  BufferSlice,
-  RequestHead,
-  ResponseHead,
-} from '../message/message.ts'
+import { localReplies, type DirectResponse, type LocalReply } from './local-reply.ts'
+import type { BodyData, BodyFormat, BufferSlice, RequestHead, ResponseHead } from './message.ts'
 import { RequestRecord } from './request-record.ts'
 import { RetryBuffer } from './retry-buffer.ts'
 import type {
@@ -48,13 +28,21 @@ import type {
   ResponseHandler,
   StreamResetReason,
   UpstreamStream,
-} from '../message/streams.ts'
+} from './streams.ts'
 import { requestTimeoutMs, ticksPerTimeout, type WaitState } from './timeouts.ts'
 
 type Mutable<T> = { -readonly [Key in keyof T]: T[Key] }
 
 /** How often a request may be sent, including the first time. */
 const maxAttempts = 3
+
+const connectFailureReplies: Readonly<Record<ConnectFailure, LocalReply>> = {
+  'no-service': localReplies.noService,
+  'no-task': localReplies.noTask,
+  connect: localReplies.connectFailed,
+  exhausted: localReplies.exhausted,
+  reset: localReplies.upstreamReset,
+}
 
 const resetDetails = {
   closed: 'the task closed the connection before the response head was complete',

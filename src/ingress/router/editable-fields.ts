@@ -9,9 +9,9 @@ import {
   lf,
   skipWhile,
   space,
-} from './char-classes.ts'
-import { field, fieldCode } from './known-headers.ts'
-import type { TextFields, HeaderFields } from './message.ts'
+} from '../http/char-classes.ts'
+import { field, fieldCode } from '../http/known-headers.ts'
+import type { TextFields, HeaderFields } from '../http/message.ts'
 
 /** A validated field name, encoded once. */
 export class FieldName {

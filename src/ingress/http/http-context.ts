@@ -1,13 +1,13 @@
 import type { Clock } from '#mesh/base/clock.ts'
 import type { Random } from '#mesh/base/random.ts'
 import type { Loop } from '#platform/io/loop.ts'
-import type { EdgeRouter, EdgeRouterDeps } from '../../router/edge-router.ts'
-import type { Dialer } from '../../upstream/dialer.ts'
-import type { RouteIndex, Upstream } from '../../upstream/route-index.ts'
+import type { EdgeRouter, EdgeRouterDeps } from '../router/edge-router.ts'
+import type { Dialer } from '../upstream/dialer.ts'
+import type { RouteIndex, Upstream } from '../upstream/route-index.ts'
 import type { AccessLog } from './access-log.ts'
-import { ascii } from '../message/char-classes.ts'
+import { ascii } from './char-classes.ts'
 import { HttpUpstream } from './http-upstream.ts'
-import type { UpstreamCodec } from '../message/streams.ts'
+import type { UpstreamCodec } from './streams.ts'
 
 /** What the HTTP proxy needs from its worker. */
 export interface HttpDeps extends EdgeRouterDeps {

@@ -1,6 +1,6 @@
-import { ascii } from './char-classes.ts'
-import type { DirectResponse } from './local-reply.ts'
-import type { Framing, ResponseHead } from './message.ts'
+import { ascii } from '../http/char-classes.ts'
+import type { DirectResponse } from '../http/local-reply.ts'
+import type { Framing, ResponseHead } from '../http/message.ts'
 import { EditableFields, FieldName } from './editable-fields.ts'
 
 /** A copy of a response head that middlewares change. It is reused for each response. */

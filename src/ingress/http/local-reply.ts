@@ -1,6 +1,5 @@
 // The responses that the proxy generates itself, which Envoy calls local replies.
 import { STATUS_CODES } from 'node:http'
-import type { ConnectFailure } from '../../upstream/connector.ts'
 import type { FailureKind } from '#wire/ingress-counts.ts'
 import type { TextFields } from './message.ts'
 
@@ -76,13 +75,4 @@ export function renderLocalReply(
   const names = new Set(fields.map(([name]) => name.toLowerCase()))
   const missing = defaults.filter(([name]) => !names.has(name.toLowerCase()))
   return { fields: [...missing, ...fields], body: text }
-}
-
-/** The reply to a request for which the connector got no connection. */
-export const connectFailureReplies: Readonly<Record<ConnectFailure, LocalReply>> = {
-  'no-service': localReplies.noService,
-  'no-task': localReplies.noTask,
-  connect: localReplies.connectFailed,
-  exhausted: localReplies.exhausted,
-  reset: localReplies.upstreamReset,
 }
