@@ -1,21 +1,35 @@
 /**
- * Runs the tests: `bin/node test/run.ts [--ci | --long] [--seed N] [--soak NAME] [PATH …]`.
- * `runner/plan.ts` describes the tiers. Paths restrict the run to those files or folders.
+ * Runs the tests: `bin/node test/run.ts [--ci [--rotation N] | --long [--seed N] | --soak NAME]
+ * [--record-times] [PATH …]`. `runner/plan.ts` describes the tiers. Paths restrict the run to those
+ * files or folders.
  * The last line of the output is `N passed, N failed, N skipped`.
  */
+import { spawnSync } from 'node:child_process'
 import { randomInt } from 'node:crypto'
 import { mkdtempSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join, relative, resolve } from 'node:path'
 import { parseArgs } from 'node:util'
-import { ciPlan, defaultPlan, longPlan, root, soakPlan, type TestLane } from './runner/plan.ts'
+import {
+  ciPlan,
+  defaultPlan,
+  longPlan,
+  root,
+  rotationJobs,
+  soakPlan,
+  type TestLane,
+} from './runner/plan.ts'
+import { findUntestedPromises } from './runner/promises.ts'
 import { runJob, type JobResult } from './runner/run-job.ts'
+import { recordSeconds } from './runner/times.ts'
 
 const { values, positionals } = parseArgs({
   allowPositionals: true,
   options: {
     ci: { type: 'boolean', default: false },
     long: { type: 'boolean', default: false },
+    rotation: { type: 'string' },
+    'record-times': { type: 'boolean', default: false },
     soak: { type: 'string', multiple: true, default: [] },
     seed: { type: 'string', default: String(randomInt(1000, 1_000_000_000)) },
   },
@@ -25,13 +39,29 @@ const isLong = values.long || values.soak.length > 0
 /** A developer's machine may lack root, Docker or io_uring. A machine that decides may not. */
 const allowsSkips = !values.ci && !isLong
 
+const isWholeCi = values.ci && !isLong && paths.length === 0
+const rotation = chooseRotation()
+
+function chooseRotation(): number | null {
+  if (values.rotation !== undefined) {
+    if (values.ci && /^\d{1,9}$/.test(values.rotation)) return Number(values.rotation)
+    console.error('--rotation takes a whole number, and needs --ci')
+    process.exit(2)
+  }
+  if (!isWholeCi) return null
+  const git = spawnSync('git', ['rev-list', '--count', 'HEAD'], { cwd: root, encoding: 'utf8' })
+  const commits = git.status === 0 ? Number(git.stdout) : 0
+  // Without the history the count would never change, so the day takes its place.
+  return commits > 1 ? commits : Math.floor(Date.now() / 86_400_000)
+}
+
 const isSelected = (file: string): boolean =>
   paths.length === 0 || paths.some((path) => file === path || file.startsWith(`${path}/`))
 
 function plan(): readonly (readonly TestLane[])[] {
   if (values.soak.length > 0) return soakPlan(values.soak, values.seed)
   if (values.long) return longPlan(values.seed, isSelected)
-  return values.ci || paths.length > 0 ? ciPlan(isSelected) : defaultPlan()
+  return values.ci || paths.length > 0 ? ciPlan(isSelected, rotation) : defaultPlan()
 }
 
 const results: JobResult[] = []
@@ -67,9 +97,17 @@ function timing({ job, seconds, cpuSeconds }: JobResult): string {
 for (const signal of ['SIGINT', 'SIGTERM']) process.once(signal, () => process.exit(1))
 
 if (isLong) console.log(`seed ${values.seed}`)
+if (rotation !== null) {
+  console.log(
+    `rotation ${rotation}: ${rotationJobs(rotation)
+      .map(({ name }) => name)
+      .join(', ')}`,
+  )
+}
 const stages = plan()
 const jobs = stages.flat().flatMap((lane) => lane.jobs)
-if (values.ci && jobs.some(({ name }) => name.startsWith('test/e2e/'))) await useRelease()
+const startsDaemons = jobs.some(({ name }) => /^test\/(?:e2e|long)\//.test(name))
+if (!allowsSkips && startsDaemons) await useRelease()
 for (const lanes of stages) await Promise.all(lanes.map(runLane))
 
 const slowest = results
@@ -77,15 +115,26 @@ const slowest = results
   .filter((result, rank) => rank < 10 || result.seconds > result.job.budgetSeconds)
 const skipped = results.flatMap((result) => result.skipped)
 const failed = results.flatMap((result) => result.failed)
-const passed = results.reduce((sum, result) => sum + result.passed, 0)
+const passed = results.flatMap((result) => result.passed)
+if (isWholeCi) failed.push(...findUntestedPromises(passed))
 const cpuSeconds = results.reduce((sum, result) => sum + result.cpuSeconds, 0)
+
+if (values['record-times']) {
+  const isRecorded = ({ job, failed }: JobResult): boolean =>
+    failed.length === 0 && (isLong || /^test\/(?:e2e|integration)\//.test(job.name))
+  const times = results
+    .filter(isRecorded)
+    .map(({ job, seconds }) => [job.name, Math.ceil(seconds)] as const)
+  recordSeconds(Object.fromEntries(times))
+}
 
 console.log(`\nslowest files:\n${slowest.map(timing).join('\n')}`)
 for (const skip of skipped) console.log(`${allowsSkips ? '' : 'must not be '}skipped: ${skip}`)
 // Repeated here because often only the end of a long log is kept.
 for (const failure of failed) console.log(`failed: ${failure}`)
 if (isLong && failed.length > 0) console.log(`repeat this run with --seed ${values.seed}`)
+if (rotation !== null) console.log(`repeat this run with --ci --rotation ${rotation}`)
 console.log(`${Math.round(process.uptime())} s, ${Math.round(cpuSeconds)} CPU s`)
-console.log(`${passed} passed, ${failed.length} failed, ${skipped.length} skipped`)
+console.log(`${passed.length} passed, ${failed.length} failed, ${skipped.length} skipped`)
 process.exitCode =
-  passed > 0 && failed.length === 0 && (allowsSkips || skipped.length === 0) ? 0 : 1
+  passed.length > 0 && failed.length === 0 && (allowsSkips || skipped.length === 0) ? 0 : 1

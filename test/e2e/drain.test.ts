@@ -1,4 +1,5 @@
-import { updateScenario } from './drain-scenarios.ts'
+import { plannedChangeScenarios, updateScenario } from './drain-scenarios.ts'
 
-// `test/long/drain.test.ts` has the other scenarios.
+// `test/long/drain.test.ts` also has the scenarios that lose a process.
+plannedChangeScenarios()
 updateScenario(2, 1500)

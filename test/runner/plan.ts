@@ -1,17 +1,19 @@
 /**
  * Decides which test files run, at what size and how many at a time. The folder sets the tier:
  *
- * | command             | folders                                  | needs                |
- * | ------------------- | ---------------------------------------- | -------------------- |
- * | `npm test`          | all but the three below                  | nothing              |
- * | `npm test -- --ci`  | also `integration` and `e2e`             | root, Docker         |
- * | `npm run test:long` | `long`; randomized tests at their full size | root, Docker      |
+ * | command             | folders                                             | needs        |
+ * | ------------------- | --------------------------------------------------- | ------------ |
+ * | `npm test`          | all but the three below                             | nothing      |
+ * | `npm test -- --ci`  | also `integration`, `e2e`, and a part of `long`     | root, Docker |
+ * | `npm run test:long` | `long`; randomized tests at their full size         | root, Docker |
  *
  * A plan is a list of stages that run in order. The lanes of a stage run at the same time.
  */
 import { globSync, readFileSync } from 'node:fs'
 import { dirname, join } from 'node:path'
 import { probeRing } from '#platform/kernel/uring/ring-probe.ts'
+import { filesOfRotation } from './rotation.ts'
+import { recordedSeconds } from './times.ts'
 
 export const root = join(import.meta.dirname, '../..')
 
@@ -49,6 +51,9 @@ const testTimeoutMs: Partial<Record<Kind, number>> = {
   e2e: 240_000,
   long: 6 * 3_600_000,
 }
+
+/** A long test that hangs in CI must be reported before CI itself is stopped. */
+const rotationTestTimeoutMs = 400_000
 
 /** Tests of pure code. They have no hooks and no global state, so one process runs them all. */
 const pureTests =
@@ -153,14 +158,54 @@ export function defaultPlan(): Plan {
   return [[{ jobs, concurrency: 3 }, computeLane(allFiles, {})]]
 }
 
-/** `npm test -- --ci`: everything but the `long` folder, on both ingress engines. */
-export function ciPlan(isSelected: Filter): Plan {
+/** A slow job that starts last would run alone at the end. */
+const slowestFirst = (jobs: readonly Job[]): Job[] =>
+  jobs.toSorted((a, b) => (recordedSeconds[b.name] ?? 0) - (recordedSeconds[a.name] ?? 0))
+
+/** Long files that never run in CI, with the reason. Neither does one that is too slow for a part. */
+export const notInRotation: Readonly<Record<string, string>> = {
+  'test/long/dashboard/browser.test.ts': 'it measures CPU time',
+  'test/long/loop-latency.test.ts': 'it measures latency',
+  'test/long/scale/leader.test.ts': 'it needs both cores',
+  'test/long/starvation.test.ts': 'it needs both cores',
+}
+
+const longJobsOf = (files: readonly string[], env: Env): Job[] =>
+  files.flatMap((file) => onBothEngines(jobOf(file, env, 'long')))
+
+/** The files of the `long` folder. */
+export const longFiles: readonly string[] = allFiles.filter((file) => kindOf(file) === 'long')
+
+/** Returns the jobs of the long tier that CI adds in a rotation. */
+export function rotationJobs(rotation: number): Job[] {
+  const files = [...longFiles, ...slowOnBothEngines].filter((file) => !(file in notInRotation))
+  // CI always has the first run of the files that are slow on both engines.
+  const jobs = longJobsOf(files, {}).filter(({ name }) => !slowOnBothEngines.includes(name))
+  const seconds = new Map(jobs.map(({ name }) => [name, recordedSeconds[name] ?? Infinity]))
+  const names = filesOfRotation(seconds, rotation)
+  return jobs
+    .filter(({ name }) => names.includes(name))
+    .map((job) => ({ ...job, testTimeoutMs: rotationTestTimeoutMs }))
+}
+
+/**
+ * `npm test -- --ci`: everything but the `long` folder, on both ingress engines.
+ *
+ * @param rotation - Selects a part of the long tier; see `rotation.ts`. Null adds none.
+ */
+export function ciPlan(isSelected: Filter, rotation: number | null): Plan {
   const files = allFiles.filter(isSelected)
+  const env = rotation === null ? {} : { MESH_ROTATION: String(rotation) }
+  const scenarios = jobsOf(files, 'e2e').flatMap((job) => onEnginesOfCi({ ...job, env }))
   const shorter = [...jobsOf(files, 'integration'), ...jobsOf(files, 'unit')]
+  const long = rotation === null ? [] : rotationJobs(rotation)
   return [
     [
-      { jobs: jobsOf(files, 'e2e').flatMap(onEnginesOfCi), concurrency: 2 },
-      { jobs: inBatches(shorter.flatMap(onEnginesOfCi)), concurrency: 2 },
+      { jobs: slowestFirst(scenarios), concurrency: 2 },
+      { jobs: slowestFirst(inBatches(shorter.flatMap(onEnginesOfCi))), concurrency: 2 },
+    ],
+    [
+      { jobs: long.filter(({ files }) => files.every(isSelected)), concurrency: 1 },
       computeLane(files, { MESH_SIM_CPU_SECONDS: '15' }),
     ],
   ]
@@ -176,10 +221,9 @@ export function longPlan(seed: string, isSelected: Filter): Plan {
     MESH_SIM_CONTROL_SEEDS: '30',
     MESH_FUZZ_INPUTS: '100000',
   }
-  const jobs = (files: readonly string[]): Job[] =>
-    files.filter(isSelected).flatMap((file) => onBothEngines(jobOf(file, env, 'long')))
+  const jobs = (files: readonly string[]): Job[] => longJobsOf(files.filter(isSelected), env)
   const computed = ['test/sim/raft.test.ts', 'test/sim/control.test.ts', ...fuzzFiles]
-  const alone = [...allFiles.filter((file) => kindOf(file) === 'long'), ...slowOnBothEngines]
+  const alone = [...longFiles, ...slowOnBothEngines]
   return [[{ jobs: jobs(computed), concurrency: 2 }], [{ jobs: jobs(alone), concurrency: 1 }]]
 }
 

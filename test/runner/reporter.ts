@@ -4,7 +4,8 @@ import { inspect } from 'node:util'
 
 /** What a test process reports to the runner when all its tests have ended. */
 export interface Summary {
-  passed: number
+  /** Test names. */
+  readonly passed: string[]
   /** Test names with their errors. */
   readonly failed: string[]
   /** Test names with the reasons. Includes skipped suites and `todo` tests. */
@@ -20,14 +21,15 @@ const maxErrorLength = 2000
 /** A `node:test` reporter that emits one `Summary` as JSON. */
 // oxlint-disable-next-line import/no-default-export -- `--test-reporter` loads the default export
 export default async function* summarize(events: AsyncIterable<TestEvent>): AsyncIterable<string> {
-  const summary: Summary = { passed: 0, failed: [], skipped: [], cpuSeconds: 0 }
+  const summary: Summary = { passed: [], failed: [], skipped: [], cpuSeconds: 0 }
   for await (const event of events) {
     if (event.type !== 'test:pass' && event.type !== 'test:fail') continue
     const { name, skip, todo, details } = event.data
     const reason = skip ?? todo ?? false
     if (reason !== false) summary.skipped.push(reason === true ? name : `${name} (${reason})`)
-    else if (event.type === 'test:pass') summary.passed += details.type === 'suite' ? 0 : 1
-    else {
+    else if (event.type === 'test:pass') {
+      if (details.type !== 'suite') summary.passed.push(name)
+    } else {
       const { error } = event.data.details
       const { failureType } = error as { readonly failureType?: string }
       if (failureType === 'subtestsFailed') continue

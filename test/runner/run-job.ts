@@ -44,11 +44,11 @@ export async function runJob(job: Job): Promise<JobResult> {
     const seconds = (performance.now() - startedMs) / 1000
     const output = readFileSync(outputPath, 'utf8')
     const text = existsSync(summaryPath) ? readFileSync(summaryPath, 'utf8') : ''
-    const empty = { passed: 0, failed: [], skipped: [], cpuSeconds: 0 }
+    const empty = { passed: [], failed: [], skipped: [], cpuSeconds: 0 }
     const { failed, skipped, ...counts }: Summary =
       text === '' ? empty : (JSON.parse(text) as Summary)
     if (failed.length === 0 && exit !== 0) failed.push(`ended with ${exit}\n${output.slice(-2000)}`)
-    if (counts.passed + failed.length + skipped.length === 0) failed.push('defines no test')
+    if (counts.passed.length + failed.length + skipped.length === 0) failed.push('defines no test')
     const named = (line: string): string => `${job.name}: ${line}`
     return {
       job,

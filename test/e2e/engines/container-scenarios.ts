@@ -209,7 +209,7 @@ export const containerScenarios: readonly Scenario[] = [
   },
   {
     name: "docker pause, rm and restart of a container show in its task's status",
-    isLong: true,
+    longReason: 'rule-tested-in-ci',
     only: 'docker',
     async run(fixture) {
       await createService(fixture, 'hand', quickRestart)
@@ -308,7 +308,7 @@ export const containerScenarios: readonly Scenario[] = [
   },
   {
     name: 'services can be created and removed in quick succession',
-    isLong: true,
+    longReason: 'variant-in-ci',
     async run(fixture) {
       const mount = ['--init', '--mount', 'type=volume,target=/data']
       const flags = fixture.machines[0].engine === null ? [] : mount
@@ -323,7 +323,7 @@ export const containerScenarios: readonly Scenario[] = [
   {
     name: 'the built-in image is built on each engine and sees the client address',
     only: 'docker',
-    isLong: true,
+    longReason: 'slow-program',
     async run(fixture) {
       const [, second] = fixture.machines
       const publish = ['--publish', '18082:80', '--label', 'mesh.ingress.18082.proxy-protocol=v2']

@@ -47,7 +47,7 @@ const worksOnFollower: Scenario = {
 
 const publishesPort: Scenario = {
   name: 'a port published by the docker CLI serves on every node until its service is removed',
-  isLong: true,
+  longReason: 'variant-in-ci',
   needsDockerCli: true,
   async run(fixture) {
     const docker = dockerOn(await followerOf(fixture))

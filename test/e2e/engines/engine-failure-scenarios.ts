@@ -69,7 +69,7 @@ export const engineFailureScenarios: readonly Scenario[] = [
   {
     name: 'a node whose engine hangs keeps serving, and pending tasks and logs give the reason',
     only: 'docker',
-    isLong: true,
+    longReason: 'real-timeout',
     async run(fixture) {
       const [first] = fixture.machines
       const engine = engineOf(fixture.machines[1])
@@ -103,7 +103,7 @@ export const engineFailureScenarios: readonly Scenario[] = [
   {
     name: 'an engine is upgraded under its daemon, which then uses the newer API',
     only: 'docker',
-    isLong: true,
+    longReason: 'variant-in-ci',
     async run(fixture) {
       const machine = fixture.machines.find(({ engine }) => engine?.kind === 'system')
       assert.ok(machine)
@@ -126,7 +126,7 @@ export const engineFailureScenarios: readonly Scenario[] = [
   {
     name: 'containers that were killed with their engine are replaced',
     only: 'docker',
-    isLong: true,
+    longReason: 'variant-in-ci',
     async run(fixture) {
       const engine = engineOf(fixture.machines[1])
       const flags = ['--replicas', '3', '--restart-delay', '100ms']

@@ -52,10 +52,9 @@ async function checkForwarding(
   assert.match(forward.output(), /the task does not listen on port 2377/)
 }
 
-const onNetwork = (network: string, isLong: boolean): Scenario => ({
+const onNetwork = (network: string): Scenario => ({
   name: `port-forward reaches only the task on the network ${network}`,
   only: 'docker',
-  isLong,
   async run(fixture) {
     const [first] = fixture.machines
     const isCreated = network === 'forward-internal'
@@ -138,7 +137,7 @@ export const execScenarios: readonly Scenario[] = [
   {
     name: 'exec gives a terminal on the other engines too',
     only: 'docker',
-    isLong: true,
+    longReason: 'variant-in-ci',
     async run(fixture) {
       for (const target of ['shell.n1', 'shell.n3']) await checkTerminal(fixture, target)
     },
@@ -162,13 +161,13 @@ export const execScenarios: readonly Scenario[] = [
       await removeAndWait(fixture, 'shell')
     },
   },
-  onNetwork('host', false),
-  onNetwork('none', true),
-  onNetwork('forward-internal', true),
+  onNetwork('host'),
+  { ...onNetwork('none'), longReason: 'variant-in-ci' },
+  { ...onNetwork('forward-internal'), longReason: 'variant-in-ci' },
   {
     name: 'port-forward follows a replaced container',
     only: 'docker',
-    isLong: true,
+    longReason: 'variant-in-ci',
     async run(fixture) {
       await createService(fixture, 'replaced', ['--restart-delay', '1s'], servers(80))
       await waitForServers(fixture, 'replaced', 80)

@@ -112,7 +112,7 @@ export const imageScenarios: readonly Scenario[] = [
   {
     name: 'a silent registry does not keep a local image from starting on any engine',
     only: 'docker',
-    isLong: true,
+    longReason: 'real-timeout',
     async run(fixture) {
       const image = `${fixture.registries.silent.host}/cached:1`
       for (const { engine } of fixture.machines)
@@ -127,7 +127,7 @@ export const imageScenarios: readonly Scenario[] = [
   },
   {
     name: 'an image is pinned by its digest, pulled, and used though its registry is down',
-    isLong: true,
+    longReason: 'variant-in-ci',
     only: 'docker',
     async run(fixture) {
       const [first] = fixture.machines
@@ -147,7 +147,7 @@ export const imageScenarios: readonly Scenario[] = [
   {
     name: 'meshctl pins as docker does, with its login, and keeps the tag if it cannot resolve it',
     only: 'docker',
-    isLong: true,
+    longReason: 'variant-in-ci',
     async run(fixture) {
       const [, { daemon }] = fixture.machines
       const { authenticated: closed } = fixture.registries

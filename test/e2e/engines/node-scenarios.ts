@@ -119,7 +119,7 @@ export const nodeScenarios: readonly Scenario[] = [
   },
   {
     name: 'a paused node keeps its task of a global service, and gets no new tasks',
-    isLong: true,
+    longReason: 'rule-tested-in-ci',
     async run(fixture) {
       const [first] = fixture.machines
       await createService(fixture, 'all', ['--mode', 'global'])
@@ -220,7 +220,7 @@ export const nodeScenarios: readonly Scenario[] = [
   },
   {
     name: 'every surviving manager lists the past events, also after a restart',
-    isLong: true,
+    longReason: 'rule-tested-in-ci',
     async run(fixture) {
       const [first, second] = fixture.machines
       const ofService = ['--filter', 'type=service', '--filter', 'event=create']

@@ -17,7 +17,7 @@ const updateLabel = (fixture: EngineFixture, flag: 'add' | 'rm', label: string, 
 export const placementScenarios: readonly Scenario[] = [
   {
     name: 'tasks follow a constraint as node labels are added and removed',
-    isLong: true,
+    longReason: 'rule-tested-in-ci',
     async run(fixture) {
       await createService(fixture, 'picky', [
         '--replicas',
@@ -39,7 +39,7 @@ export const placementScenarios: readonly Scenario[] = [
   },
   {
     name: 'no node gets more than --replicas-max-per-node tasks',
-    isLong: true,
+    longReason: 'rule-tested-in-ci',
     async run(fixture) {
       await createService(fixture, 'few', ['--replicas', '4', '--replicas-max-per-node', '1'])
       await waitForSpread(fixture, 'few', [1, 1, 1])
@@ -75,7 +75,7 @@ export const placementScenarios: readonly Scenario[] = [
   },
   {
     name: 'a new update supersedes a running one, and a stuck one is rolled back at its deadline',
-    isLong: true,
+    longReason: 'rule-tested-in-ci',
     async run(fixture) {
       const [first, second] = fixture.machines
       await createService(fixture, 'app', ['--replicas', '3'])

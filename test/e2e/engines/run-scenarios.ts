@@ -2,6 +2,7 @@ import { spawnSync } from 'node:child_process'
 import { after, before, describe, test } from 'node:test'
 import { dockerUnavailable } from '#test/support/docker/docker-engine.ts'
 import { registryUnavailable } from '#test/support/docker/registry.ts'
+import { scenariosOfRotation } from '#test/runner/rotation.ts'
 import { namespacesUnavailable } from '#test/support/namespaces.ts'
 import type { EngineFixture } from '#test/support/docker/engine-fixture.ts'
 import { containerScenarios } from './container-scenarios.ts'
@@ -20,7 +21,7 @@ const clientMissing = isMissing ? "docker's CLI is not installed" : false
 /** Scenarios mostly wait, and use separate services and ports, so several can run at once. */
 const concurrency = 6
 
-/** `ci` leaves out the scenarios that are marked `isLong`. */
+/** Of the scenarios that have a `longReason`, `ci` runs only those that the rotation chooses. */
 export type ScenarioTier = 'ci' | 'long'
 
 /** The scenarios that share one cluster. */
@@ -50,9 +51,17 @@ export function runSuite(
   })
   after(() => fixture?.[Symbol.asyncDispose]())
 
+  const long = [
+    ...Object.values(suite.groups ?? {}).flat(),
+    ...suite.concurrent,
+    ...suite.exclusive,
+  ].filter(({ longReason }) => longReason !== undefined)
+  const rotation = process.env['MESH_ROTATION']
+  const inRotation = rotation === undefined ? [] : scenariosOfRotation(long, Number(rotation))
   const register = (scenarios: readonly Scenario[]): void => {
-    for (const { name, only = runtime, needsDockerCli = false, isLong = false, run } of scenarios) {
-      if (isLong && tier === 'ci') continue
+    for (const scenario of scenarios) {
+      if (tier === 'ci' && long.includes(scenario) && !inRotation.includes(scenario)) continue
+      const { name, only = runtime, needsDockerCli = false, run } = scenario
       const options = { skip: needsDockerCli && clientMissing }
       if (only === runtime) test(name, options, () => run(fixture as EngineFixture))
     }

@@ -10,8 +10,16 @@ export interface Scenario {
   /** Restricts the scenario to one runtime. By default it runs on both. */
   readonly only?: 'docker' | 'process'
   readonly needsDockerCli?: boolean
-  /** Runs only in `test/long`: it waits for a real timeout, or CI covers the same elsewhere. */
-  readonly isLong?: boolean
+  /**
+   * Puts the scenario in the long tier, of which CI runs a part in rotation. The time that CI takes is
+   * no reason by itself.
+   *
+   * - `rule-tested-in-ci`: a simulation, or a test with a fake engine, proves the rule.
+   * - `variant-in-ci`: a scenario in CI takes the same path with other settings.
+   * - `real-timeout`: it has to wait for a timeout or a schedule.
+   * - `slow-program`: it starts or builds a large outside program.
+   */
+  readonly longReason?: 'rule-tested-in-ci' | 'variant-in-ci' | 'real-timeout' | 'slow-program'
   readonly run: (fixture: EngineFixture) => Promise<void>
 }
 

@@ -42,7 +42,7 @@ networks:
 export const apiScenarios: readonly Scenario[] = [
   {
     name: 'the docker CLI moves a service between networks, and sees the addresses of its container',
-    isLong: true,
+    longReason: 'variant-in-ci',
     needsDockerCli: true,
     async run(fixture) {
       const docker = dockerOn(fixture.machines[0])
@@ -75,7 +75,7 @@ export const apiScenarios: readonly Scenario[] = [
   },
   {
     name: 'a stack with a fixed subnet can be deployed again right after its removal',
-    isLong: true,
+    longReason: 'variant-in-ci',
     needsDockerCli: true,
     async run(fixture) {
       const docker = dockerOn(fixture.machines[0])

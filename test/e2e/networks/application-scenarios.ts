@@ -74,7 +74,7 @@ async function deploy(fixture: EngineFixture, marker: string): Promise<void> {
 export const applicationScenarios: readonly Scenario[] = [
   {
     name: 'nginx, an application, PostgreSQL and Redis go through an update and a node loss, encrypted',
-    isLong: true,
+    longReason: 'slow-program',
     async run(fixture) {
       const [n1, n2, n3] = fixture.machines
       const marker = `marker-${randomUUID()}`

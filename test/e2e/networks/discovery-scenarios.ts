@@ -59,7 +59,7 @@ const prometheusConfig = JSON.stringify({
 export const discoveryScenarios: readonly Scenario[] = [
   {
     name: 'Prometheus discovers nodes, services and tasks, and scrapes them on other nodes',
-    isLong: true,
+    longReason: 'slow-program',
     async run(fixture) {
       const [first] = fixture.machines
       const contents = { programs: ['prometheus'], files: { '/prometheus.yml': prometheusConfig } }
@@ -107,7 +107,7 @@ export const discoveryScenarios: readonly Scenario[] = [
 export const discoveryFailureScenarios: readonly Scenario[] = [
   {
     name: 'Traefik discovers and reaches tasks on other nodes, also after its daemon was killed',
-    isLong: true,
+    longReason: 'slow-program',
     async run(fixture) {
       const [first] = fixture.machines
       await ok(first, 'network', 'create', 'proxy')

@@ -209,7 +209,7 @@ export const dnsScenarios: readonly Scenario[] = [
 export const dnsFailureScenarios: readonly Scenario[] = [
   {
     name: 'DNS fails no lookup while all daemons are killed and one restarts without a quorum',
-    isLong: true,
+    longReason: 'variant-in-ci',
     async run(fixture) {
       const [n1, n2, n3] = fixture.machines
       await ok(n1, 'network', 'create', 'lasting')

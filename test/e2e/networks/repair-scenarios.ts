@@ -117,7 +117,7 @@ export const repairScenarios: readonly Scenario[] = [
   },
   {
     name: 'a pruned network is created again, with the address range of its node',
-    isLong: true,
+    longReason: 'variant-in-ci',
     async run(fixture) {
       const [first] = fixture.machines
       const docker = (...args: string[]) => first.engine?.docker(...args) ?? Promise.resolve('')
@@ -137,7 +137,7 @@ export const repairScenarios: readonly Scenario[] = [
   },
   {
     name: 'VIPs and names work without br_netfilter, and behind a firewall that drops input',
-    isLong: true,
+    longReason: 'variant-in-ci',
     async run(fixture) {
       const [, second] = fixture.machines
       const setFilter = (value: string) =>
@@ -166,7 +166,6 @@ export const repairScenarios: readonly Scenario[] = [
   },
   {
     name: 'traffic and names continue without quorum, also after a restart of the daemon',
-    isLong: true,
     async run(fixture) {
       const [first, second, third] = fixture.machines
       await using pair = await startPair(fixture, 'quorum')
@@ -187,7 +186,6 @@ export const repairScenarios: readonly Scenario[] = [
   },
   {
     name: 'a flushed ruleset, an engine restart and a reboot are repaired',
-    isLong: true,
     async run(fixture) {
       const [, second] = fixture.machines
       await using pair = await startPair(fixture, 'reboot')

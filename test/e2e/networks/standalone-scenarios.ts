@@ -152,7 +152,7 @@ export const standaloneScenarios: readonly Scenario[] = [
   },
   {
     name: 'Compose creates an overlay network through meshd, and joins it on the socket of an engine',
-    isLong: true,
+    longReason: 'slow-program',
     async run(fixture) {
       const [first, second] = fixture.machines
       const declared = { name: 'composed', driver: 'overlay', attachable: true }
@@ -184,7 +184,7 @@ export const standaloneScenarios: readonly Scenario[] = [
 export const standaloneFailureScenarios: readonly Scenario[] = [
   {
     name: 'the name of a stand-alone container resolves throughout a restart of its daemon',
-    isLong: true,
+    longReason: 'variant-in-ci',
     async run({ machines: [first, second] }) {
       await ok(first, 'network', 'create', '--attachable', 'kept')
       await dockerOn(first)('run', '-d', '--name', 'kept-a', '--network', 'kept', ...server('a'))

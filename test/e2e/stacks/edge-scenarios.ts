@@ -42,7 +42,6 @@ networks:
 const traefikStack: Scenario = {
   name: "a stack with Traefik's labels is served on every node, and its update fails no request",
   needsDockerCli: true,
-  isLong: true,
   async run(fixture) {
     const [n1, n2] = fixture.machines
     const file = join(fixture.dir, 'edge-stack.yaml')

@@ -85,7 +85,7 @@ const fails: Scenario = {
 
 const followsSchedule: Scenario = {
   name: 'a scheduled job runs by hand and at its times, but not when it is created',
-  isLong: true,
+  longReason: 'real-timeout',
   needsDockerCli: true,
   async run(fixture) {
     const [machine] = fixture.machines
@@ -126,7 +126,7 @@ const hostConfigOf = (
 
 const appliesLabels: Scenario = {
   name: 'container labels act, survive an update by the docker CLI, and are rolled back',
-  isLong: true,
+  longReason: 'variant-in-ci',
   needsDockerCli: true,
   async run(fixture) {
     const docker = dockerOn(fixture.machines[0])
@@ -186,7 +186,7 @@ const assignsResources: Scenario = {
 
 const leavesDrainedNode: Scenario = {
   name: 'jobs leave a drained node, which ends the wait of the docker CLI, and reach it again',
-  isLong: true,
+  longReason: 'rule-tested-in-ci',
   needsDockerCli: true,
   async run(fixture) {
     const [machine, , drained] = fixture.machines

@@ -316,8 +316,8 @@ export const secretNodeScenarios: readonly Scenario[] = [
   },
   {
     name: 'a node without a tmpfs takes no task with a secret',
-    isLong: true,
+    longReason: 'rule-tested-in-ci',
     run: explainsUnusableFolder,
   },
-  { name: 'a task gets its secret again after a reboot', isLong: true, run: survivesReboot },
+  { name: 'a task gets its secret again after a reboot', run: survivesReboot },
 ]

@@ -78,7 +78,7 @@ export const socketScenarios: readonly Scenario[] = [
 export const socketFailureScenarios: readonly Scenario[] = [
   {
     name: 'a mounted Docker socket outlives the daemon, and its task is replaced if it is lost',
-    isLong: true,
+    longReason: 'variant-in-ci',
     async run(fixture) {
       await importClient(fixture)
       const { daemon } = fixture.machines[1]

@@ -63,7 +63,6 @@ async function pageOf(fixture: EngineFixture, machine: Machine): Promise<string>
 
 const example: Scenario = {
   name: 'the example stack is deployed and updated with both CLIs, fails no request, and is removed',
-  isLong: true,
   needsDockerCli: true,
   async run(fixture) {
     const [n1, n2, n3] = fixture.machines
@@ -279,7 +278,7 @@ configs:
 
 const failures: Scenario = {
   name: 'a stack deployment stops at a failed job, reports a rollback, prunes, and follows a removal',
-  isLong: true,
+  longReason: 'rule-tested-in-ci',
   async run(fixture) {
     const [n1] = fixture.machines
     const deploy = async (text: string, ...flags: string[]) => {
@@ -331,7 +330,7 @@ const failures: Scenario = {
 const digests: Scenario = {
   name: 'a stack follows a tag in a private registry as --resolve-image selects',
   needsDockerCli: true,
-  isLong: true,
+  longReason: 'variant-in-ci',
   async run(fixture) {
     const [n1] = fixture.machines
     const image = `${fixture.registries.authenticated.host}/stack/app`

@@ -2,7 +2,7 @@ import assert from 'node:assert/strict'
 import { readdirSync, readFileSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { test } from 'node:test'
-import { callApi } from '../support/api-server.ts'
+import { callApi } from '#test/support/api-server.ts'
 import {
   DaemonCluster,
   waitUntil,
@@ -10,10 +10,10 @@ import {
   joinLine,
   sleep,
   type Daemon,
-} from '../support/daemon.ts'
-import { get } from '../support/http.ts'
-import { ok } from '../support/meshctl.ts'
-import { createWeb, identityOf } from '../e2e/recovery-fixture.ts'
+} from '#test/support/daemon.ts'
+import { get } from '#test/support/http.ts'
+import { ok } from '#test/support/meshctl.ts'
+import { createWeb, identityOf } from '../recovery-fixture.ts'
 
 const isManager = async (daemon: Daemon): Promise<boolean> =>
   (await ok(daemon, 'info', '--format', '{{.Swarm.ControlAvailable}}')) === 'true'

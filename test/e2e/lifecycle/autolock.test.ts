@@ -8,11 +8,11 @@ import {
   waitUntilUp,
   runProgram,
   type Daemon,
-} from '../support/daemon.ts'
-import { get } from '../support/http.ts'
-import { ok, runningTasks } from '../support/meshctl.ts'
+} from '#test/support/daemon.ts'
+import { get } from '#test/support/http.ts'
+import { ok, runningTasks } from '#test/support/meshctl.ts'
 
-const meshctlPath = join(import.meta.dirname, '../../bin/meshctl')
+const meshctlPath = join(import.meta.dirname, '../../../bin/meshctl')
 
 const isLocked = async (daemon: Daemon): Promise<boolean> => {
   const { code, stdout } = await daemon.meshctl('info', '--format', '{{.Swarm.LocalNodeState}}')

@@ -1,0 +1,29 @@
+/**
+ * What meshd promises, with the start of the name of a test that shows it on real processes. A CI run
+ * fails unless each of them has passed. A new feature adds a row; no row leaves to save time.
+ */
+export const promises: Readonly<Record<string, string>> = {
+  'no acknowledged write is lost': 'a killed leader is replaced, and no acknowledged write is lost',
+  'a rolling update': 'a start-first update replaces every task and fails no request',
+  'scaling down': 'scaling down fails no request',
+  'the drain of a node': 'draining a node, and its return, fail no request',
+  'the restart of a daemon': 'restarting a daemon after SIGKILL or SIGUSR2 breaks no connection',
+  'the loss of a node': 'the tasks of a lost node are rescheduled',
+  'the upgrade of a cluster': 'is upgraded node by node without a failed request',
+  'names without a quorum': 'traffic and names continue without quorum',
+  'networks after a reboot': 'a flushed ruleset, an engine restart and a reboot are repaired',
+  'secrets after a reboot': 'a task gets its secret again after a reboot',
+  autolock: 'restarted managers wait for the unlock key',
+  'forced recovery': '--force-new-cluster on one of three managers recovers the same cluster',
+  'encryption between nodes': 'a request from node to node is encrypted on the wire',
+  "a stack with Traefik's labels": "a stack with Traefik's labels is served on every node",
+  'the example stack': 'the example stack is deployed and updated with both CLIs',
+  'the dashboard in Chromium': 'scaling a service in the browser makes its tiles appear',
+  'the package': 'an upgrade keeps tasks, connections, the settings and the files in use',
+}
+
+/** Returns the promises that none of the named tests shows. */
+export const findUntestedPromises = (passedTests: readonly string[]): string[] =>
+  Object.entries(promises)
+    .filter(([, start]) => !passedTests.some((name) => name.startsWith(start)))
+    .map(([promise, start]) => `${promise}: no test named "${start}…" has passed`)
