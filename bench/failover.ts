@@ -1,4 +1,5 @@
-import { DaemonCluster, waitUntil, waitUntilUp, sleep, type Daemon } from '#test/support/daemon.ts'
+import { DaemonCluster, waitUntilUp, sleep, type Daemon } from '#test/support/daemon.ts'
+import { waitFor } from '#test/support/eventually.ts'
 import { lines } from '#test/support/meshctl.ts'
 import { cpuSeconds, MachineLoad } from '#test/support/load/process-cost.ts'
 import { RegisterClient } from '#test/support/linearizability/register-client.ts'
@@ -16,7 +17,7 @@ export async function measureFailover(): Promise<Result[]> {
   const load = new MachineLoad()
   const samples: number[] = []
   for (let round = 0; round < rounds; round++) {
-    await waitUntil('all three managers are ready', 30_000, () => areAllManagersReady(daemons))
+    await waitFor('all three managers are ready', () => areAllManagersReady(daemons), 30_000)
     await sleep(rejoinMs)
     samples.push(await killLeader(daemons, round))
   }

@@ -1,5 +1,6 @@
 import type { Engine } from '#platform/io/engine.ts'
-import { sleep, waitUntil } from '#test/support/daemon.ts'
+import { sleep } from '#test/support/daemon.ts'
+import { waitFor } from '#test/support/eventually.ts'
 import { privateBytes } from '#test/support/load/process-cost.ts'
 import { IdleClients } from './ingress/idle-clients.ts'
 import { readBackendCounters } from './ingress/nginx.ts'
@@ -62,9 +63,13 @@ async function measureAddedMemory(
   const acceptedBefore = (await readBackendCounters(backend)).connections
   using clients = new IdleClients()
   await clients.grow(addresses.tcp, connections)
-  await waitUntil(`${name} has opened all backend connections`, 30_000, async () => {
-    return (await readBackendCounters(backend)).connections - acceptedBefore >= connections
-  })
+  await waitFor(
+    `${name} has opened all backend connections`,
+    async () => {
+      return (await readBackendCounters(backend)).connections - acceptedBefore >= connections
+    },
+    30_000,
+  )
   await sleep(cooldownMs)
   const added = memory() - before
   if (clients.size < connections) throw new Error(`${name} kept only ${clients.size} connections`)

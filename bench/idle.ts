@@ -1,4 +1,5 @@
-import { DaemonCluster, waitUntil, sleep, type Daemon } from '#test/support/daemon.ts'
+import { DaemonCluster, sleep, type Daemon } from '#test/support/daemon.ts'
+import { waitFor } from '#test/support/eventually.ts'
 import { lines } from '#test/support/meshctl.ts'
 import { cpuSeconds, MachineLoad, residentBytes } from '#test/support/load/process-cost.ts'
 import { formatSpread, type Result } from './result.ts'
@@ -13,7 +14,7 @@ const periodMs = 30_000
 export async function measureIdle(): Promise<Result[]> {
   await using cluster = new DaemonCluster()
   const daemons = await cluster.startManagers(3)
-  await waitUntil('all are ready', 30_000, () => areReady(daemons))
+  await waitFor('all are ready', () => areReady(daemons), 30_000)
   await sleep(warmUpMs)
   const load = new MachineLoad()
   const before = daemons.map(({ pid }) => cpuSeconds(pid))

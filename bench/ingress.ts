@@ -1,5 +1,6 @@
 import type { Engine } from '#platform/io/engine.ts'
-import { sleep, waitUntil } from '#test/support/daemon.ts'
+import { sleep } from '#test/support/daemon.ts'
+import { waitFor } from '#test/support/eventually.ts'
 import { readBackendCounters, type BackendCounters } from './ingress/nginx.ts'
 import { startProxies, verifyResponse, verifyResponses } from './ingress/proxy-set.ts'
 import {
@@ -87,7 +88,7 @@ async function waitForConnections(
 ): Promise<void> {
   await sleep(500 + row.connections / 4)
   if (row.unit !== 'µs per request') return
-  await waitUntil(`${name} has all connections in use (${row.name})`, 60_000, async () => {
+  await waitFor(`${name} has all connections in use (${row.name})`, async () => {
     const { connections, requests } = await readBackendCounters(backend)
     // Over HTTP, clients share connections to the backend.
     const isShared = row.path.endsWith('http')

@@ -1,4 +1,5 @@
-import { DaemonCluster, waitUntil, waitUntilUp, sleep, type Daemon } from '#test/support/daemon.ts'
+import { DaemonCluster, waitUntilUp, sleep, type Daemon } from '#test/support/daemon.ts'
+import { waitFor } from '#test/support/eventually.ts'
 import { get } from '#test/support/http.ts'
 import { runningTasks } from '#test/support/meshctl.ts'
 import { formatSpread, type Result } from './result.ts'
@@ -72,8 +73,8 @@ export async function measureLostDaemon(): Promise<Result[]> {
   await cluster.startNode('worker')
   const victim = await cluster.startNode('worker')
   await createWeb(manager, '--replicas', '4', '--constraint', 'node.hostname!=n3')
-  await waitUntil('all tasks run', 60_000, async () => (await runningTasks(manager, 'web')) === 4)
-  await waitUntil('the service responds', 20_000, async () => (await sendRequest(victim)).isOk)
+  await waitFor('all tasks run', async () => (await runningTasks(manager, 'web')) === 4)
+  await waitFor('the service responds', async () => (await sendRequest(victim)).isOk, 20_000)
   let sent = 0
   let failed = 0
   for (let round = 0; round < rounds; round++) {
@@ -96,7 +97,7 @@ async function createWeb(manager: Daemon, ...flags: string[]): Promise<void> {
 
 /** Waits until the task of every node receives requests. */
 async function waitForAllTasks(manager: Daemon): Promise<void> {
-  await waitUntil('the tasks of all nodes respond', 60_000, async () => {
+  await waitFor('the tasks of all nodes respond', async () => {
     const responses = await Promise.all(
       Array.from({ length: 20 }, () => get(`http://${manager.address}:${port}/`)),
     )

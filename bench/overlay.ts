@@ -13,7 +13,8 @@ import { defaultIngressOptions } from '#model/labels/ingress-options.ts'
 import { bridgeDevice, tapDevice } from '#model/network.ts'
 import { ReturnPath } from '#node/network/return-path.ts'
 import type { OverlayNetwork } from '#wire/tables/network-table.ts'
-import { runProgram, waitUntil } from '#test/support/daemon.ts'
+import { runProgram } from '#test/support/daemon.ts'
+import { waitFor } from '#test/support/eventually.ts'
 import { exitedChildrenSeconds } from '#test/support/load/process-cost.ts'
 import { namespacesUnavailable, type LanHost } from '#test/support/namespaces.ts'
 import { endpointAt, networkOf } from '#test/support/overlay/frames.ts'
@@ -183,7 +184,10 @@ async function publishServer(
   }).ensure()
   const task = { task: 'server', generation: 1 }
   const listeners = Object.entries(publishedPorts).map(([mode, port]) => ({
-    ...{ protocol: 'tcp' as const, port, serviceId: 'server', serviceName: 'server' },
+    protocol: 'tcp' as const,
+    port,
+    serviceId: 'server',
+    serviceName: 'server',
     options: { ...defaultIngressOptions, hidesClientAddress: mode === 'hide' },
     endpoints: [{ ...task, node: node.identity.nodeId, targetPort: 80, preferred: true }],
   }))
@@ -305,7 +309,7 @@ async function runIn({ prefix }: LanHost, command: readonly string[]): Promise<s
 }
 
 const waitForPort = (host: LanHost, port: number): Promise<void> =>
-  waitUntil(`port ${port} is open`, 20_000, () => shellIn(host, `ss -Hltn sport ${port}`) !== '')
+  waitFor(`port ${port} is open`, () => shellIn(host, `ss -Hltn sport ${port}`) !== '', 20_000)
 
 /** The CPU time of all threads of a process, at nanosecond resolution. */
 const threadsSeconds = (pid: number): number =>

@@ -5,13 +5,8 @@ import assert from 'node:assert/strict'
 import { join } from 'node:path'
 import { stringify } from 'yaml'
 import type { ApiTask } from '#model/responses/objects.ts'
-import {
-  DaemonCluster,
-  runProgram,
-  sleep,
-  waitUntil,
-  type ProgramOutput,
-} from '#test/support/daemon.ts'
+import { DaemonCluster, runProgram, sleep, type ProgramOutput } from '#test/support/daemon.ts'
+import { waitFor } from '#test/support/eventually.ts'
 import { SwarmApi } from '#test/support/docker/swarm-api.ts'
 import { SwarmEngine, swarmUnavailable } from '#test/support/docker/swarm-engines.ts'
 import { Lan } from '#test/support/namespaces.ts'
@@ -157,12 +152,16 @@ async function deploy({ socket, run }: Deployer, file: string, name: string): Pr
 async function remove(socket: string, name: string, engines: readonly SwarmEngine[]) {
   const { code, stderr } = await withDockerCli(socket).run('stack', 'rm', name)
   assert.equal(code, 0, stderr)
-  await waitUntil(`${name} is removed`, timeoutMs, async () => {
-    const lists = await Promise.all([
-      new SwarmApi(socket).call('GET', '/tasks'),
-      ...engines.map(({ api }) => api.call('GET', '/containers/json?all=true')),
-      ...engines.map(({ api }) => api.call('GET', '/networks')),
-    ])
-    return lists.every((list) => !list.includes(`${name}_`))
-  })
+  await waitFor(
+    `${name} is removed`,
+    async () => {
+      const lists = await Promise.all([
+        new SwarmApi(socket).call('GET', '/tasks'),
+        ...engines.map(({ api }) => api.call('GET', '/containers/json?all=true')),
+        ...engines.map(({ api }) => api.call('GET', '/networks')),
+      ])
+      return lists.every((list) => !list.includes(`${name}_`))
+    },
+    timeoutMs,
+  )
 }

@@ -1,7 +1,7 @@
 import type { Engine } from '#platform/io/engine.ts'
 import { TestCluster } from '#test/mesh/identity/test-cluster.ts'
 import { testCertificate } from '#test/src/ingress/entry-point/test-certificate.ts'
-import { waitUntil } from '#test/support/daemon.ts'
+import { waitFor } from '#test/support/eventually.ts'
 import { startBackend } from '../ingress/nginx.ts'
 import { isInstalled } from '../ingress/programs.ts'
 import { printSettings, type ProxyUnderTest } from '../ingress/proxy-under-test.ts'
@@ -103,8 +103,7 @@ async function startProxies(
   }
   proxies.push(await startTraefik(setup))
   if (isInstalled('haproxy')) proxies.push(startHaproxyEdge(setup))
-  for (const proxy of proxies)
-    await waitUntil(`${proxy.name} serves`, 60_000, () => isServing(proxy))
+  for (const proxy of proxies) await waitFor(`${proxy.name} serves`, () => isServing(proxy))
   printSettings(proxies)
   return proxies
 }

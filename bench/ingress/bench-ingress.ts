@@ -10,7 +10,7 @@ import { buildRelease } from '#tools/packaging/release.ts'
 import type { RouteTable } from '#wire/tables/route-table.ts'
 import { bundledPath, entrySources, productVersion } from '#platform/runtime/paths.ts'
 import { systemClock } from '#platform/runtime/system-clock.ts'
-import { waitUntil } from '#test/support/daemon.ts'
+import { waitFor } from '#test/support/eventually.ts'
 import type { Sandbox } from './sandbox.ts'
 
 export const dataPathPort = 4789
@@ -73,10 +73,14 @@ export async function startIngress(
 async function connectTo(dataDir: string): Promise<IngressLink> {
   const options = { dataDir, version: productVersion, clock: systemClock, log: silentLog }
   let link: IngressLink | null = null
-  await waitUntil('the ingress accepts the control connection', 20_000, async () => {
-    link = await IngressLink.connect(options)
-    return link !== null
-  })
+  await waitFor(
+    'the ingress accepts the control connection',
+    async () => {
+      link = await IngressLink.connect(options)
+      return link !== null
+    },
+    20_000,
+  )
   const found = link as IngressLink | null
   if (found === null) throw new Error('no ingress')
   return found

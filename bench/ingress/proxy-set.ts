@@ -1,7 +1,7 @@
 import { createHash } from 'node:crypto'
 import type { Engine } from '#platform/io/engine.ts'
 import { TestCluster } from '#test/mesh/identity/test-cluster.ts'
-import { waitUntil } from '#test/support/daemon.ts'
+import { waitFor } from '#test/support/eventually.ts'
 import { startHaproxyPair, startSplicingHaproxy, type Topology } from './haproxy.ts'
 import { startMeshd } from './meshd.ts'
 import { startBackend, startNginxProxy } from './nginx.ts'
@@ -48,7 +48,7 @@ async function startAll(
   }
   if (isInstalled('nginx stream module')) {
     const nginx = startNginxProxy(sandbox, topology)
-    await waitUntil('nginx has its workers', 10_000, () => childrenOf(nginx.main).length > 0)
+    await waitFor('nginx has its workers', () => childrenOf(nginx.main).length > 0, 10_000)
     proxies.push({ ...nginx, pids: [nginx.main, ...childrenOf(nginx.main)] })
   }
   return [...proxies, ...startReferences(sandbox, topology.backend)]
@@ -60,8 +60,10 @@ export async function verifyResponses(
   file: BackendFile,
 ): Promise<void> {
   for (const address of proxies.flatMap(({ addresses }) => Object.values(addresses))) {
-    await waitUntil(`${address} responds`, 20_000, async () =>
-      (await digestOf(`http://${address}/small`)).startsWith('200 '),
+    await waitFor(
+      `${address} responds`,
+      async () => (await digestOf(`http://${address}/small`)).startsWith('200 '),
+      20_000,
     )
     await verifyResponse(address, backend, file)
   }

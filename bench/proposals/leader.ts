@@ -8,7 +8,8 @@ import { FsDisk } from '#mesh/storage/fs-disk.ts'
 import { encodeTransaction } from '#mesh/wire/transaction.ts'
 import { meshPolicy } from '#model/cluster/mesh-policy.ts'
 import { RealNodes, type RealNode } from '#test/mesh/node/real-nodes.ts'
-import { waitUntil, sleep } from '#test/support/daemon.ts'
+import { sleep } from '#test/support/daemon.ts'
+import { waitFor } from '#test/support/eventually.ts'
 import { cpuSeconds, MachineLoad } from '#test/support/load/process-cost.ts'
 import { formatSpread, quantile, formatNumber, type Result } from '../result.ts'
 
@@ -30,7 +31,7 @@ async function measure(): Promise<Result[]> {
     for (const follower of followers) follower.disconnect()
     await Promise.all(followers.map((follower) => once(follower, 'exit')))
   })
-  await waitUntil('there are three voters', 10_000, () => countVoters(leader) === 3)
+  await waitFor('there are three voters', () => countVoters(leader) === 3, 10_000)
 
   const { node } = leader
   await runConcurrently(node, warmUpMs)

@@ -2,7 +2,8 @@
 import { Agent, request } from 'node:http'
 import { text } from 'node:stream/consumers'
 import type { ApiTask } from '#model/responses/objects.ts'
-import { sleep, waitUntil } from '#test/support/daemon.ts'
+import { sleep } from '#test/support/daemon.ts'
+import { waitFor } from '#test/support/eventually.ts'
 import { cpuSeconds, residentBytes } from '#test/support/load/process-cost.ts'
 
 const replicas = 10
@@ -62,10 +63,14 @@ async function createAll(client: LoadClient, services: number): Promise<void> {
   }
   await Promise.all(Array.from({ length: writers }, write))
   for (const id of ids.slice(-writers)) {
-    await waitUntil('the last tasks are pending', timeoutMs, async () => {
-      const tasks = await client.tasks({ service: [id] })
-      return tasks.filter(({ Status }) => Status.State === 'pending').length === replicas
-    })
+    await waitFor(
+      'the last tasks are pending',
+      async () => {
+        const tasks = await client.tasks({ service: [id] })
+        return tasks.filter(({ Status }) => Status.State === 'pending').length === replicas
+      },
+      timeoutMs,
+    )
   }
 }
 
@@ -82,11 +87,15 @@ async function slowestPing(client: LoadClient, signal: AbortSignal): Promise<num
 
 /** Waits for a second in which the process uses less than a tenth of a core. */
 const waitUntilIdle = (pid: number): Promise<void> =>
-  waitUntil('the manager is idle', timeoutMs, async () => {
-    const before = cpuSeconds(pid)
-    await sleep(1000)
-    return cpuSeconds(pid) - before < 0.1
-  })
+  waitFor(
+    'the manager is idle',
+    async () => {
+      const before = cpuSeconds(pid)
+      await sleep(1000)
+      return cpuSeconds(pid) - before < 0.1
+    },
+    timeoutMs,
+  )
 
 /** Keeps one connection for each writer, and one for pings. */
 class LoadClient implements Disposable {

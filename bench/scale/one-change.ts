@@ -66,9 +66,18 @@ class InstantMesh extends FakeMesh {
       this.#nodeOfTask.set(id, node)
       const state = isRunnable ? 'running' : 'shutdown'
       return record(node, `task/${id}`, {
-        ...{ service: serviceId, generation, state, at: '2026-01-01T00:00:00Z', message: state },
-        ...{ err: '', containerId: id, exitCode: null, pid: 42 },
-        ...{ serving: isRunnable, draining: false, targets: { 80: '127.0.0.1:32001' } },
+        service: serviceId,
+        generation,
+        state,
+        at: '2026-01-01T00:00:00Z',
+        message: state,
+        err: '',
+        containerId: id,
+        exitCode: null,
+        pid: 42,
+        serving: isRunnable,
+        draining: false,
+        targets: { 80: '127.0.0.1:32001' },
       })
     })
     const withdrawals = removals.flatMap(({ id }) => {
@@ -80,7 +89,10 @@ class InstantMesh extends FakeMesh {
 }
 
 const record = (node: NodeId, key: string, value: object | null): DiscoveryRecord => ({
-  ...{ node, key, epoch: 1, version: 1 },
+  node,
+  key,
+  epoch: 1,
+  version: 1,
   value: value as Json,
 })
 
@@ -117,8 +129,13 @@ export async function measureOneChange(tasks: number): Promise<number> {
   scope.defer(() => leader.stop())
   const feed = scope.use(
     new TableFeed({
-      ...{ self: mesh.self, store, clock, initialDelayMs: 0, inheritedNetworks: null },
-      ...{ isCurrent: () => true, isConfirmed: () => true },
+      self: mesh.self,
+      store,
+      clock,
+      initialDelayMs: 0,
+      inheritedNetworks: null,
+      isCurrent: () => true,
+      isConfirmed: () => true,
     }),
   )
   let table: RouteTable | undefined

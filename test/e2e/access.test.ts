@@ -19,7 +19,8 @@ import { after, before, test } from 'node:test'
 import { MeshClient } from '#clients/api-client/mesh-client.ts'
 import { startDashboard } from '#clients/dashboard/server/dashboard-server.ts'
 import { readCredentials } from '#clients/meshctl/session/connection.ts'
-import { DaemonCluster, runProgram, waitUntil, type Daemon } from '../support/daemon.ts'
+import { DaemonCluster, runProgram, type Daemon } from '../support/daemon.ts'
+import { waitFor } from '../support/eventually.ts'
 import { DashboardSession, nextEvent, readWatch } from '../support/dashboard-session.ts'
 import { meshctl } from '../support/fakes/fake-io.ts'
 import { lines, ok } from '../support/meshctl.ts'
@@ -162,16 +163,12 @@ test('exec and port-forward reach a worker, need a deployer, are audited, and en
   let output = ''
   const args = ['exec', '-e', 'A=hunter2', 'far.1', 'sh', '-c', 'echo $$ hunter2; exec sleep 1000']
   const command = meshctl('', args, { ...asTemp, onOutput: (text) => (output += text) })
-  await waitUntil('the command runs', 60_000, () => output !== '')
+  await waitFor('the command runs', () => output !== '')
   assert.match(output, /^\d+ hunter2\n$/)
   await ok(first, 'user', 'rm', 'temp')
   assert.match((await command).err, /the connection to task far\.1\.\w+ on node n3 was lost/)
   assert.match((await forward.result).err, /user of the certificate was removed/)
-  await waitUntil(
-    'the command has ended',
-    60_000,
-    () => !existsSync(`/proc/${Number.parseInt(output, 10)}`),
-  )
+  await waitFor('the command has ended', () => !existsSync(`/proc/${Number.parseInt(output, 10)}`))
   const task = await ok(first, 'service', 'ps', '-q', '--no-trunc', 'far')
   const entries = await lines(first, 'audit', '--format', '{{.User}} {{.Request}}')
   assert.deepEqual(
@@ -255,7 +252,7 @@ test('ssh:// reaches the socket over one connection', async (t) => {
   t.after(() => sshd.kill())
   let log = ''
   sshd.stderr.on('data', (chunk) => (log += String(chunk)))
-  await waitUntil('sshd listens', 60_000, () => log.includes('listening'))
+  await waitFor('sshd listens', () => log.includes('listening'))
   mkdirSync(bin)
   const identity = `-F none -i ${userKey} -o UserKnownHostsFile=${dir}/known -o StrictHostKeyChecking=no -o BatchMode=yes`
   writeFileSync(join(bin, 'ssh'), `#!/bin/sh\nexec /usr/bin/ssh ${identity} "$@"\n`, {
@@ -288,7 +285,7 @@ test('ssh:// reaches the socket over one connection', async (t) => {
   await client.version()
   const pid = readFileSync(pidFile, 'utf8')
   process.kill(Number(pid), 'SIGKILL')
-  await waitUntil('a new ssh is in use', 60_000, async () => {
+  await waitFor('a new ssh is in use', async () => {
     const isUp = await client.version().then(Boolean, () => false)
     return isUp && readFileSync(pidFile, 'utf8') !== pid
   })

@@ -12,14 +12,8 @@ import {
   memberOf,
   buildAuthzMatrix,
 } from '../support/authz-matrix.ts'
-import {
-  DaemonCluster,
-  waitUntil,
-  waitUntilUp,
-  joinLine,
-  runProgram,
-  type Daemon,
-} from '../support/daemon.ts'
+import { DaemonCluster, waitUntilUp, joinLine, runProgram, type Daemon } from '../support/daemon.ts'
+import { waitFor } from '../support/eventually.ts'
 import { get } from '../support/http.ts'
 import { ok } from '../support/meshctl.ts'
 
@@ -69,11 +63,15 @@ test(
     const onWorkers = 'service create --name web --constraint node.role==worker --replicas 4'
     await ok(n1, ...onWorkers.split(' '), '-p', '8080:80', 'meshd/whoami')
     await n3.killNode()
-    await waitUntil('n3 is down', 60_000, async () => !(await isReady(n1, 'n3')))
-    await waitUntil('its tasks run elsewhere', 40_000, async () => {
-      const { stdout } = await n1.meshctl('service', 'ls', '--format', '{{.Replicas}}')
-      return stdout.trim() === '4/4'
-    })
+    await waitFor('n3 is down', async () => !(await isReady(n1, 'n3')))
+    await waitFor(
+      'its tasks run elsewhere',
+      async () => {
+        const { stdout } = await n1.meshctl('service', 'ls', '--format', '{{.Replicas}}')
+        return stdout.trim() === '4/4'
+      },
+      40_000,
+    )
 
     const [certFile, keyFile] = [join(cluster.dir, 'ca.pem'), join(cluster.dir, 'ca.key')]
     const opensslArgs =
@@ -91,17 +89,21 @@ test(
     await n1.killDaemon()
     n1.start()
     await waitUntilUp(n1)
-    await waitUntil('the rotation completes although a node is down', 90_000, async () => {
-      return (await ok(n1, 'swarm', 'ca')) === readFileSync(certFile, 'utf8').trim()
-    })
+    await waitFor(
+      'the rotation completes although a node is down',
+      async () => {
+        return (await ok(n1, 'swarm', 'ca')) === readFileSync(certFile, 'utf8').trim()
+      },
+      90_000,
+    )
     await new Promise((resolve) => setTimeout(resolve, 2000))
     stopTraffic.abort()
     assert.deepEqual(await traffic, [])
 
     n3.start()
     await waitUntilUp(n3)
-    await waitUntil('n3 is back with a new certificate', 60_000, () => isReady(n1, 'n3'))
-    await waitUntil('n3 serves the published port', 60_000, async () => {
+    await waitFor('n3 is back with a new certificate', () => isReady(n1, 'n3'))
+    await waitFor('n3 serves the published port', async () => {
       const { status } = await get(`http://${n3.address}:8080/`)
       return status === 200
     })
@@ -112,9 +114,7 @@ test(
     assert.notEqual(late.exitCode, 0)
     assert.match(late.log(), /the token is for another cluster/)
     const n5 = await cluster.startNode('worker')
-    await waitUntil('a node with the new token has joined', 60_000, () =>
-      isReady(n1, n5.options.name),
-    )
+    await waitFor('a node with the new token has joined', () => isReady(n1, n5.options.name))
 
     const removed = memberOf(n5)
     const held = await holdConnections(n3, removed.identity)
@@ -131,7 +131,9 @@ test(
     )
     assert.ok(caCertificatePem !== undefined && caKeyPem !== undefined)
     const callers = createPrincipals({
-      ...{ manager: memberOf(n1), worker: memberOf(n2), removed },
+      manager: memberOf(n1),
+      worker: memberOf(n2),
+      removed,
       ca: { caCertificatePem, caKeyPem },
     })
     const table = await buildAuthzMatrix(n3, callers)

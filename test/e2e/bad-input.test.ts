@@ -3,7 +3,8 @@ import { request } from 'node:http'
 import { after, before, describe, test } from 'node:test'
 import { appendFileSync, readdirSync, statSync } from 'node:fs'
 import { join } from 'node:path'
-import { DaemonCluster, waitUntil, waitUntilUp, type Daemon } from '../support/daemon.ts'
+import { DaemonCluster, waitUntilUp, type Daemon } from '../support/daemon.ts'
+import { waitFor } from '../support/eventually.ts'
 import { lines } from '../support/meshctl.ts'
 
 interface Reply {
@@ -112,7 +113,7 @@ describe('bad input', () => {
     appendFileSync(last, Buffer.from([0, 0, 1, 0, 9, 9, 9]))
     node.start()
     await waitUntilUp(node)
-    await waitUntil('the service is listed', 60_000, async () => {
+    await waitFor('the service is listed', async () => {
       return (await lines(node, 'service', 'ls', '--format', '{{.Name}}')).includes('taken')
     })
   })

@@ -10,7 +10,8 @@ import { MeshClient } from '#clients/api-client/mesh-client.ts'
 import type { ApiTask } from '#model/responses/objects.ts'
 import { callApi } from '../support/api-server.ts'
 import { loadTargetCommand } from '../support/load/load-target.ts'
-import { DaemonCluster, waitUntil, waitUntilUp, sleep, type Daemon } from '../support/daemon.ts'
+import { DaemonCluster, waitUntilUp, sleep, type Daemon } from '../support/daemon.ts'
+import { waitFor } from '../support/eventually.ts'
 import { get } from '../support/http.ts'
 import { WebSocketEchoClients, UploadClient } from '../support/load/long-lived-clients.ts'
 import { HeldConnections, OpenLoopLoad } from '../support/load/open-loop.ts'
@@ -71,9 +72,13 @@ export function plannedChangeScenarios(): void {
       await ctl('service', 'scale', 'web=8')
       const startedMs = performance.now()
       await ctl('service', 'scale', 'other=1')
-      await waitUntil('two idle tasks have stopped', longDrainMs / 2, async () => {
-        return (await runningTasksOf('other')).length === 1
-      })
+      await waitFor(
+        'two idle tasks have stopped',
+        async () => {
+          return (await runningTasksOf('other')).length === 1
+        },
+        longDrainMs / 2,
+      )
       t.diagnostic(`idle tasks stopped after ${sinceMs(startedMs)} ms`)
       await ctl('service', 'rm', 'other')
       await waitForWeb(8)
@@ -97,7 +102,7 @@ export function plannedChangeScenarios(): void {
     await underLoad(nodes, async () => {
       await ctl('node', 'update', '--availability', 'drain', 'n3')
       const third = await idOf('n3')
-      await waitUntil('no task of web is left on n3', 60_000, async () => {
+      await waitFor('no task of web is left on n3', async () => {
         return (await runningTasksOf('web')).every((task) => task.NodeID !== third)
       })
       await waitForWeb(8)
@@ -143,7 +148,7 @@ export function processLossScenarios(): void {
 
   test('a killed ingress is replaced, and requests through other nodes succeed', async (t) => {
     const [first, second, third] = nodes
-    await waitUntil('the standby ingress is ready', 60_000, async () => {
+    await waitFor('the standby ingress is ready', async () => {
       const { text } = await callApi(first.socketPath, { method: 'GET', path: '/metrics' })
       return text.includes('\nmeshd_ingress_spare_ready 1\n')
     })
@@ -172,7 +177,7 @@ export function processLossScenarios(): void {
 
   test('a node that leaves fails no request, and its tasks are rescheduled at once', async () => {
     const fourth = await cluster.startNode('worker')
-    await waitUntil('n4 is ready', 60_000, async () => {
+    await waitFor('n4 is ready', async () => {
       const { Status } = await withClient((client) => client.node('n4'))
       return Status.State === 'ready'
     })
@@ -230,7 +235,7 @@ export function updateScenario(updates: number, wantedRequests: number): void {
         const before = new Set((await runningTasksOf('web')).map((task) => task.ID))
         const order = update % 2 === 0 ? 'start-first' : 'stop-first'
         await ctl('service', 'update', '--detach', '--force', '--update-order', order, 'web')
-        await waitUntil('every task was replaced', 60_000, async () => {
+        await waitFor('every task was replaced', async () => {
           return (await runningTasksOf('web')).every((task) => !before.has(task.ID))
         })
         await waitForWeb(4)
@@ -353,7 +358,11 @@ const runningTasksOf = async (service: string): Promise<readonly ApiTask[]> =>
 
 /** Waits until exactly `count` tasks of `web` run, and none of them is about to stop. */
 const waitForWeb = (count: number, timeoutMs = 60_000): Promise<void> =>
-  waitUntil(`exactly ${count} tasks of web run`, timeoutMs, async () => {
-    const tasks = await runningTasksOf('web')
-    return tasks.length === count && tasks.every((task) => task.DesiredState === 'running')
-  })
+  waitFor(
+    `exactly ${count} tasks of web run`,
+    async () => {
+      const tasks = await runningTasksOf('web')
+      return tasks.length === count && tasks.every((task) => task.DesiredState === 'running')
+    },
+    timeoutMs,
+  )

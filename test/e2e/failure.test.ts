@@ -1,15 +1,8 @@
 import assert from 'node:assert/strict'
 import { readdirSync, readFileSync, readlinkSync } from 'node:fs'
 import { after, before, test } from 'node:test'
-import {
-  DaemonCluster,
-  waitUntil,
-  waitUntilUp,
-  joinLine,
-  sleep,
-  type Daemon,
-} from '../support/daemon.ts'
-import { eventually } from '../support/eventually.ts'
+import { DaemonCluster, waitUntilUp, joinLine, sleep, type Daemon } from '../support/daemon.ts'
+import { eventually, waitFor } from '../support/eventually.ts'
 import { get } from '../support/http.ts'
 import { lines, ok, runningTasks } from '../support/meshctl.ts'
 
@@ -86,7 +79,7 @@ test('a task whose process is killed fails and is replaced', async () => {
   const { task = '' } = (await get(url(manager))).fields
   assert.ok((await tasksByNode(manager)).has(task))
   process.kill(pidOf(task), 'SIGKILL')
-  await waitUntil('another task runs in its place', 60_000, async () => {
+  await waitFor('another task runs in its place', async () => {
     const tasks = await tasksByNode(manager)
     return tasks.size === replicas && !tasks.has(task)
   })
@@ -110,12 +103,12 @@ test('a killed node leaves the routes, and its tasks run elsewhere', async () =>
   assert.deepEqual(await failuresOf(others, 50), [])
 
   await victim.killNode()
-  await waitUntil('the node is down', 60_000, async () => {
+  await waitFor('the node is down', async () => {
     const format = ['--format', '{{.Status.State}}']
     return (await ok(leader, 'node', 'inspect', victim.options.name, ...format)) === 'down'
   })
   const whileRescheduling = failuresOf(others, 200)
-  await waitUntil('all tasks run on the other nodes', 60_000, async () => {
+  await waitFor('all tasks run on the other nodes', async () => {
     const names = [...(await tasksByNode(leader)).values()]
     return names.length === replicas && !names.includes(victim.options.name)
   })
@@ -138,12 +131,12 @@ test('a killed leader is replaced, and no acknowledged write is lost', async () 
   for (let number = 0; number < 5; number++) assert.ok(await create(`before${number}`))
   await leader.killNode()
   let attempt = 0
-  await waitUntil('a write is accepted', 60_000, () => create(`after${attempt++}`))
+  await waitFor('a write is accepted', () => create(`after${attempt++}`))
 
   leader.start()
   await waitUntilUp(leader)
   for (const node of nodes) {
-    await waitUntil(`${node.options.name} has every acknowledged write`, 60_000, async () => {
+    await waitFor(`${node.options.name} has every acknowledged write`, async () => {
       const names = await lines(node, 'service', 'ls', '--format', '{{.Name}}')
       return acknowledged.every((name) => names.includes(name))
     })
@@ -163,11 +156,11 @@ test('a cluster whose nodes are all killed at once recovers its state and its ta
   for (const node of nodes) node.start()
   for (const node of nodes) await waitUntilUp(node)
 
-  await waitUntil('all tasks run again', 60_000, async () => {
+  await waitFor('all tasks run again', async () => {
     return (await runningTasks(first, 'web')) === replicas
   })
   assert.deepEqual(await state(), stateBefore)
   for (const node of nodes) {
-    await waitUntil('the port responds', 60_000, async () => (await get(url(node))).status === 200)
+    await waitFor('the port responds', async () => (await get(url(node))).status === 200)
   }
 })

@@ -3,7 +3,8 @@ import { execFileSync } from 'node:child_process'
 import { mkdirSync, rmSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { test } from 'node:test'
-import { DaemonCluster, waitUntil, waitUntilUp, type Daemon } from '../support/daemon.ts'
+import { DaemonCluster, waitUntilUp, type Daemon } from '../support/daemon.ts'
+import { waitFor } from '../support/eventually.ts'
 import { get } from '../support/http.ts'
 
 const isRoot = process.getuid?.() === 0
@@ -44,7 +45,7 @@ test(
       assert.equal(created.code, 0, created.stderr)
       const filler = join(data, 'filler')
       fill(filler)
-      await waitUntil('changes are refused', 60_000, async () => {
+      await waitFor('changes are refused', async () => {
         const { code, stderr } = await create(daemon, 'refused')
         return code === 1 && stderr.includes(data) && /disk .* is full/.test(stderr)
       })
@@ -54,7 +55,7 @@ test(
       assert.equal(code, 0, stderr)
 
       rmSync(filler)
-      await waitUntil('changes are accepted again', 60_000, async () => {
+      await waitFor('changes are accepted again', async () => {
         return (await create(daemon, 'after')).code === 0
       })
       const { pid } = daemon

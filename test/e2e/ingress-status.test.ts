@@ -8,7 +8,8 @@ import { after, before, describe, test } from 'node:test'
 import type { ClusterStats, ServiceHistory } from '#model/stats/stats-api.ts'
 import { selfSigned } from '../support/acme/key-pairs.ts'
 import { callApi } from '../support/api-server.ts'
-import { DaemonCluster, waitUntil, type Daemon } from '../support/daemon.ts'
+import { DaemonCluster, type Daemon } from '../support/daemon.ts'
+import { waitFor } from '../support/eventually.ts'
 import { get } from '../support/http.ts'
 import { alertQueries, dashboardQueries, findUnknownNames } from '../support/monitoring-queries.ts'
 
@@ -75,7 +76,7 @@ describe('ingress status, metrics and access log, on a manager and two workers',
     )
     assert.equal(created.code, 0, created.stderr)
     for (const node of [at(0), at(1)]) {
-      await waitUntil(`${node.address} responds`, 60_000, async () => {
+      await waitFor(`${node.address} responds`, async () => {
         return (await get(url(node))).status === 200
       })
     }
@@ -86,15 +87,15 @@ describe('ingress status, metrics and access log, on a manager and two workers',
   })
 
   test('ingress ls lists each port on each node, and warns of a port conflict', async () => {
-    await waitUntil('n3 warns', 60_000, async () => {
+    await waitFor('n3 warns', async () => {
       const warnings = (await rowOf(at(0), 'n3'))?.Warnings ?? ''
       return /^another program listens at 127\.0\.53\.3 \(try: [^;]+\)$/.test(warnings)
     })
-    await waitUntil('both tasks are ready', 60_000, async () => {
+    await waitFor('both tasks are ready', async () => {
       return (await listIngress(at(0))).every(({ Tasks }) => Tasks === '2')
     })
     // Each ingress reports its listeners once a second, on an independent timer.
-    await waitUntil('the other nodes report the port as bound', 60_000, async () => {
+    await waitFor('the other nodes report the port as bound', async () => {
       return (await listIngress(at(0))).filter(({ Bound }) => Bound === 'yes').length >= 2
     })
     const rows = (await listIngress(at(0))).map((line) => [
@@ -106,11 +107,11 @@ describe('ingress status, metrics and access log, on a manager and two workers',
       ['n3', `${port}/tcp`, 'http', 'web', 'no', ''],
     ])
     squatter.close()
-    await waitUntil('n3 has bound the port', 60_000, async () => {
+    await waitFor('n3 has bound the port', async () => {
       const line = await rowOf(at(0), 'n3')
       return line?.Bound === 'yes' && line.Warnings === ''
     })
-    await waitUntil('n3 responds', 60_000, async () => (await get(url(at(2)))).status === 200)
+    await waitFor('n3 responds', async () => (await get(url(at(2)))).status === 200)
   })
 
   test('ingress ls on a worker fails with the address of a manager', async () => {
@@ -125,7 +126,7 @@ describe('ingress status, metrics and access log, on a manager and two workers',
       const before = (await scrape(node)).get(`meshd_http_requests_total${entry}`) ?? 0
       for (let sent = 0; sent < 10; sent++) assert.equal((await get(url(node))).status, 200)
       // Counters lag, so `before` may miss earlier requests and the result may be higher.
-      await waitUntil(`${node.address} counts`, 60_000, async () => {
+      await waitFor(`${node.address} counts`, async () => {
         const now = await scrape(node)
         return (now.get(`meshd_http_requests_total${entry}`) ?? 0) >= before + 10
       })
@@ -156,7 +157,7 @@ describe('ingress status, metrics and access log, on a manager and two workers',
   test('the access log has every request that entered at its node, without the query', async () => {
     const paths = Array.from({ length: 30 }, (_, number) => `${url(at(1))}logged/${number}`)
     for (const path of paths) assert.equal((await get(`${path}?token=hidden`)).status, 200)
-    await waitUntil('all requests are logged', 60_000, () => {
+    await waitFor('all requests are logged', () => {
       const lines = at(1)
         .log()
         .split('\n')
@@ -172,7 +173,7 @@ describe('ingress status, metrics and access log, on a manager and two workers',
   })
 
   test('the history has every request once, also those that crossed a tunnel', async () => {
-    await waitUntil('the history agrees with the metrics', 60_000, async () => {
+    await waitFor('the history agrees with the metrics', async () => {
       const name = `meshd_http_requests_total{service="web",port="${port}",protocol="tcp"}`
       const counted = (await Promise.all(nodes.map(scrape))).map((all) => all.get(name) ?? 0)
       const expected = counted.reduce((sum, each) => sum + each)
@@ -181,7 +182,7 @@ describe('ingress status, metrics and access log, on a manager and two workers',
       assert.deepEqual([Math.round(total), Missing], [expected, []])
       return expected >= 60
     })
-    await waitUntil('both tasks have requests and memory', 60_000, async () => {
+    await waitFor('both tasks have requests and memory', async () => {
       await get(url(at(2)))
       const { Tasks } = await getJson<ClusterStats>(at(0), '/mesh/stats?service=web')
       const measured = Tasks.filter(
@@ -199,11 +200,11 @@ describe('ingress status, metrics and access log, on a manager and two workers',
     let output = ''
     terminal.stdout.on('data', (chunk: Buffer) => (output += chunk.toString()))
     const closed = once(terminal, 'close')
-    const waitFor = (pattern: RegExp) => waitUntil(`${pattern}`, 60_000, () => pattern.test(output))
+    const waitForOutput = (pattern: RegExp) => waitFor(`${pattern}`, () => pattern.test(output))
     try {
-      await waitFor(/services: 1, by cpu[^]*web +2 /)
+      await waitForOutput(/services: 1, by cpu[^]*web +2 /)
       terminal.stdin.write('rv')
-      await waitFor(/tasks: 2, by requests[^]*web\.2 +n\d /)
+      await waitForOutput(/tasks: 2, by requests[^]*web\.2 +n\d /)
       terminal.stdin.write('q')
       await closed
     } finally {
@@ -233,7 +234,7 @@ describe('ingress status, metrics and access log, on a manager and two workers',
     }
     const queries = [...alertQueries(), ...dashboardQueries()]
     let text = ''
-    await waitUntil('some node has each metric', 60_000, async () => {
+    await waitFor('some node has each metric', async () => {
       await get(`http://${at(0).address}:${port + 1}/`)
       // Only the nodes that run a task have its series.
       const request = { method: 'GET', path: '/metrics' } as const
@@ -250,7 +251,7 @@ describe('ingress status, metrics and access log, on a manager and two workers',
 
   test('ingress ls shows a killed node as unreachable', async () => {
     await at(2).killNode()
-    await waitUntil('n3 is listed as unreachable', 60_000, async () => {
+    await waitFor('n3 is listed as unreachable', async () => {
       const line = await rowOf(at(0), 'n3')
       return line?.Port === '' && line.Warnings.startsWith('cannot be reached: ')
     })
@@ -259,7 +260,7 @@ describe('ingress status, metrics and access log, on a manager and two workers',
   })
 
   test('top and the metrics name the killed node', async () => {
-    await waitUntil('n3 is down', 60_000, async () => {
+    await waitFor('n3 is down', async () => {
       const series = [...(await scrape(at(0)))].filter(([name]) => name.includes('_node_up{'))
       return series.map(([, value]) => value).join() === '1,1,0'
     })

@@ -4,7 +4,8 @@ import { test } from 'node:test'
 import { silentLog } from '#mesh/base/log.ts'
 import { loadCatalogCache } from '#mesh/node/replica/catalog-cache.ts'
 import { FsDisk } from '#mesh/storage/fs-disk.ts'
-import { DaemonCluster, waitUntil, waitUntilUp, type Daemon } from '../support/daemon.ts'
+import { DaemonCluster, waitUntilUp, type Daemon } from '../support/daemon.ts'
+import { waitFor } from '../support/eventually.ts'
 import { get, getOver, type TestResponse } from '../support/http.ts'
 import { lines, runningTasks } from '../support/meshctl.ts'
 import { NamespaceSockets } from '../support/namespace-sockets.ts'
@@ -30,10 +31,10 @@ test('workers keep serving without a manager, through a restart and the loss of 
     'worker',
   )
   await createWeb(manager, '--mode', 'global', '--constraint', 'node.role==worker')
-  await waitUntil('all workers serve', 60_000, async () => {
+  await waitFor('all workers serve', async () => {
     return (await runningTasks(manager, 'web')) === 3 && (await isServed(fourth))
   })
-  await waitUntil('the worker has saved the three tasks', 60_000, async () => {
+  await waitFor('the worker has saved the three tasks', async () => {
     const saved = await loadCatalogCache(new FsDisk(join(second.options.dir, 'data')), silentLog)
     return saved?.upserts.filter(({ kind }) => kind === 'task').length === 3
   })
@@ -42,18 +43,16 @@ test('workers keep serving without a manager, through a restart and the loss of 
   await second.stop()
   second.start()
   await waitUntilUp(second)
-  await waitUntil('the restarted worker serves from its saved catalog', 60_000, () =>
-    isServed(second),
-  )
+  await waitFor('the restarted worker serves from its saved catalog', () => isServed(second))
   const tasks = new Set<string | undefined>()
   // The worker's task was a process and ended with its daemon. Only a manager could replace it.
-  await waitUntil('it routes to the tasks of the other workers', 60_000, async () => {
+  await waitFor('it routes to the tasks of the other workers', async () => {
     tasks.add((await request(second)).fields['task'])
     return tasks.size === 2
   })
 
   await fourth.killNode()
-  await waitUntil('a lost worker leaves the routes', 60_000, async () => {
+  await waitFor('a lost worker leaves the routes', async () => {
     const seen = new Set<string | undefined>()
     for (let time = 0; time < 10; time++) {
       const { status, fields } = await request(second)
@@ -89,26 +88,22 @@ test(
       return fields['task']
     }
     await createWeb(manager, '--constraint', 'node.role==worker')
-    await waitUntil(
-      'the service responds',
-      60_000,
-      async () => (await respondingTask()) !== undefined,
-    )
+    await waitFor('the service responds', async () => (await respondingTask()) !== undefined)
     const before = await respondingTask()
     const [node = ''] = await lines(manager, 'service', 'ps', 'web', '--format', '{{.Node}}')
     const number = Number(node.slice(1))
     assert.ok(number === 2 || number === 3, node)
 
     lan.setPlugged(number, false)
-    await waitUntil(
+    await waitFor(
       'another worker runs the service',
-      40_000,
       async () => (await respondingTask()) !== before,
+      40_000,
     )
     const after = await respondingTask()
     lan.setPlugged(number, true)
     const responders = new Set<string | undefined>()
-    await waitUntil('the old task is reported as shut down', 60_000, async () => {
+    await waitFor('the old task is reported as shut down', async () => {
       responders.add(await respondingTask())
       const format = ['--no-trunc', '--format', '{{.ID}} {{.CurrentState}}']
       const states = await lines(manager, 'service', 'ps', 'web', ...format)

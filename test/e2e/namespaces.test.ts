@@ -12,7 +12,8 @@ import { encodeControlMessage } from '#mesh/transport/control/control-protocol.t
 import { dialerAlpn, encodeMultistream } from '#mesh/transport/libp2p/identity-probe.ts'
 import { productVersion } from '#platform/runtime/paths.ts'
 import { encodeCount, encodeTunnelFrame, frameType } from '#ingress/tunnel/tunnel-frame.ts'
-import { DaemonCluster, waitUntil, joinLine, type Daemon } from '../support/daemon.ts'
+import { DaemonCluster, joinLine, type Daemon } from '../support/daemon.ts'
+import { waitFor } from '../support/eventually.ts'
 import { getOver, type TestResponse } from '../support/http.ts'
 import { lines } from '../support/meshctl.ts'
 import { NamespaceSockets } from '../support/namespace-sockets.ts'
@@ -51,7 +52,7 @@ const randomMarker = (): string => randomBytes(12).toString('hex')
 
 /** Waits until one line of the daemon's log matches all patterns. */
 function waitForLogLine(daemon: Daemon, ...patterns: readonly RegExp[]): Promise<void> {
-  return waitUntil(`a line of the log has ${patterns.join(' and ')}`, 60_000, () => {
+  return waitFor(`a line of the log has ${patterns.join(' and ')}`, () => {
     const logLines = daemon.log().split('\n')
     return logLines.some((line) => patterns.every((pattern) => pattern.test(line)))
   })
@@ -125,7 +126,7 @@ describe('three nodes on an isolated network', { skip: namespacesUnavailable() ?
       ...['--label', `mesh.ingress.${port}.proxy-protocol=v2`, 'meshd/whoami'],
     )
     assert.equal(created.code, 0, created.stderr)
-    await waitUntil('node 1 responds', 60_000, async () => {
+    await waitFor('node 1 responds', async () => {
       return (await request(node(1).address)).status === 200
     })
     const header = randomMarker()

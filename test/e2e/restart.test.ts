@@ -1,6 +1,7 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { DaemonCluster, waitUntil, waitUntilUp, joinLine } from '../support/daemon.ts'
+import { DaemonCluster, waitUntilUp, joinLine } from '../support/daemon.ts'
+import { waitFor } from '../support/eventually.ts'
 import { ok } from '../support/meshctl.ts'
 
 test('a node joins without warnings, keeps its flags, and stops without a manager', async () => {
@@ -10,7 +11,7 @@ test('a node joins without warnings, keeps its flags, and stops without a manage
   const metrics = `${worker.address}:9323`
   worker.start(await joinLine(manager, 'worker'), ['--metrics-addr', metrics])
   await waitUntilUp(worker)
-  await waitUntil('the worker is Ready', 60_000, async () => {
+  await waitFor('the worker is Ready', async () => {
     return (await ok(manager, 'node', 'inspect', 'n2', '-f', '{{.Status.State}}')) === 'ready'
   })
   assert.deepEqual(
@@ -20,7 +21,7 @@ test('a node joins without warnings, keeps its flags, and stops without a manage
 
   await Promise.all([manager.stop(), worker.stop()])
   worker.start(undefined, ['--availability', 'drain'])
-  await waitUntil('the worker warns about the flag', 60_000, () => {
+  await waitFor('the worker warns about the flag', () => {
     return worker.log().includes('--availability is ignored')
   })
   assert.equal((await fetch(`http://${metrics}/metrics`)).status, 200)

@@ -2,7 +2,8 @@ import assert from 'node:assert/strict'
 import { existsSync } from 'node:fs'
 import { join } from 'node:path'
 import { after, before, test } from 'node:test'
-import { DaemonCluster, waitUntil, joinLine, type Daemon } from '../support/daemon.ts'
+import { DaemonCluster, joinLine, type Daemon } from '../support/daemon.ts'
+import { waitFor } from '../support/eventually.ts'
 import { get } from '../support/http.ts'
 import { ok } from '../support/meshctl.ts'
 
@@ -67,10 +68,10 @@ test('nodes change their roles under traffic, and keep their tasks', async () =>
 
   assert.match(await ok(n1, 'node', 'promote', 'n2', 'n3'), /n2 promoted to a manager/)
   for (const node of [n2, n3]) {
-    await waitUntil(`${node.options.name} is a manager`, 60_000, () => isManager(node))
+    await waitFor(`${node.options.name} is a manager`, () => isManager(node))
   }
   // A pause of the leader causes an election, so any of the three may lead.
-  await waitUntil('there is one leader and two reachable managers', 60_000, async () => {
+  await waitFor('there is one leader and two reachable managers', async () => {
     return (
       Object.values(await managers(n2))
         .toSorted()
@@ -83,8 +84,8 @@ test('nodes change their roles under traffic, and keep their tasks', async () =>
   assert.match(refused.stderr, /node demote n2/)
 
   assert.match(await ok(n1, 'node', 'demote', 'n1'), /n1 demoted/)
-  await waitUntil('n1 became a worker', 60_000, async () => !(await isManager(n1)))
-  await waitUntil('another node is the leader', 60_000, async () => {
+  await waitFor('n1 became a worker', async () => !(await isManager(n1)))
+  await waitFor('another node is the leader', async () => {
     const { n1: first, ...others } = await managers(n2)
     return first === '' && Object.values(others).includes('Leader')
   })
@@ -92,12 +93,12 @@ test('nodes change their roles under traffic, and keep their tasks', async () =>
   assert.equal(await ok(n2, 'node', 'inspect', 'n1', '--format', '{{.Spec.Labels.zone}}'), 'a')
 
   await ok(n2, 'node', 'demote', 'n3')
-  await waitUntil('n3 is a worker', 60_000, async () => !(await isManager(n3)))
+  await waitFor('n3 is a worker', async () => !(await isManager(n3)))
   const last = await n2.meshctl('node', 'demote', 'n2')
   assert.equal(last.code, 4, last.stderr)
   assert.match(last.stderr, /last manager/)
   await ok(n2, 'node', 'promote', 'n1')
-  await waitUntil('it is a manager again', 60_000, () => isManager(n1))
+  await waitFor('it is a manager again', () => isManager(n1))
   await traffic[Symbol.asyncDispose]()
   assert.deepEqual(traffic.failures, [])
   assert.ok(traffic.successes > 100)
@@ -106,26 +107,26 @@ test('nodes change their roles under traffic, and keep their tasks', async () =>
 
 test('a manager leaves only with --force, and the others keep their quorum', async () => {
   await ok(n1, 'node', 'promote', 'n3')
-  await waitUntil('n3 is a manager', 60_000, () => isManager(n3))
-  await waitUntil('all three are managers', 60_000, async () =>
+  await waitFor('n3 is a manager', () => isManager(n3))
+  await waitFor('all three are managers', async () =>
     Object.values(await managers(n1)).every((status) => status !== ''),
   )
   const refused = await n1.meshctl('swarm', 'leave')
   assert.equal(refused.code, 5)
   assert.match(refused.stderr, /needs 2 of the 2 remaining managers \(reachable: \w+, \w+\)/)
   await ok(n1, 'swarm', 'leave', '--force')
-  await waitUntil('another node is the leader', 60_000, async () => {
+  await waitFor('another node is the leader', async () => {
     const { n1: former, ...others } = await managers(n2)
     return former === '' && Object.values(others).includes('Leader')
   })
   await ok(n3, 'node', 'update', '--availability', 'drain', 'n2')
-  await waitUntil('it can be removed', 60_000, async () => {
+  await waitFor('it can be removed', async () => {
     const { code } = await n2.meshctl('node', 'rm', 'n1')
     return code === 0
   })
   // One of two live managers can be demoted, because both vote on the change.
   await ok(n2, 'node', 'demote', 'n3')
-  await waitUntil('one manager is left', 60_000, async () => !(await isManager(n3)))
+  await waitFor('one manager is left', async () => !(await isManager(n3)))
   await ok(n2, 'node', 'update', '--availability', 'active', 'n2')
 })
 
@@ -135,7 +136,7 @@ test('nodes can leave, rejoin and be removed, and their tasks are rescheduled', 
     (await ok(n2, 'node', 'ls', '--format', '{{.Hostname}} {{.Status}}')).includes('n1 Ready')
   const [token = '', address = ''] = line.split('@')
   await ok(n1, 'swarm', 'join', '--token', token, address)
-  await waitUntil('the former manager is back as a worker', 60_000, isReady)
+  await waitFor('the former manager is back as a worker', isReady)
 
   const early = await n2.meshctl('node', 'rm', 'n1')
   assert.equal(early.code, 4)
@@ -146,17 +147,17 @@ test('nodes can leave, rejoin and be removed, and their tasks are rescheduled', 
   const identity = join(n1.options.dir, 'data/identity.json')
   assert.equal(existsSync(identity), false, 'the identity file is removed')
   const stateOf = (name: string) => ok(n2, 'node', 'inspect', name, '--format', '{{.Status.State}}')
-  await waitUntil('it is down', 60_000, async () => (await stateOf('n1')) === 'down')
+  await waitFor('it is down', async () => (await stateOf('n1')) === 'down')
   await ok(n2, 'node', 'rm', 'n1')
   n1.start(line)
-  await waitUntil('it is back as a new node', 60_000, isReady)
+  await waitFor('it is back as a new node', isReady)
 
-  await waitUntil('n3 runs a task', 60_000, async () => (await tasksOf(n2)).includes(' n3'))
+  await waitFor('n3 runs a task', async () => (await tasksOf(n2)).includes(' n3'))
   await ok(n2, 'node', 'rm', '--force', 'n3')
-  await waitUntil('the removed node has exited', 60_000, () => !n3.isRunning)
+  await waitFor('the removed node has exited', () => !n3.isRunning)
   assert.equal(n3.exitCode, 1)
   assert.match(n3.log(), /error: this node was removed from its cluster/)
-  await waitUntil('its task runs elsewhere', 60_000, async () => {
+  await waitFor('its task runs elsewhere', async () => {
     const lines = (await tasksOf(n2)).split('\n')
     return lines.length === 3 && lines.every((task) => !task.endsWith('n3'))
   })

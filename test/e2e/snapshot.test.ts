@@ -2,7 +2,8 @@ import assert from 'node:assert/strict'
 import { readFileSync, statSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { test } from 'node:test'
-import { DaemonCluster, waitUntil, waitUntilUp } from '../support/daemon.ts'
+import { DaemonCluster, waitUntilUp } from '../support/daemon.ts'
+import { waitFor } from '../support/eventually.ts'
 import { get } from '../support/http.ts'
 import { ok } from '../support/meshctl.ts'
 import { createWeb, identityOf } from './recovery-fixture.ts'
@@ -38,7 +39,7 @@ test('a restore undoes removals and changes, and rejects a damaged or foreign sn
   )
   assert.deepEqual(await identityOf(n1), before)
   assert.equal(await ok(n1, 'node', 'inspect', 'n1', '--format', '{{.Spec.Labels.zone}}'), 'a')
-  await waitUntil('its tasks run and its port responds', 60_000, async () => {
+  await waitFor('its tasks run and its port responds', async () => {
     const states = await ok(n1, 'service', 'ps', 'web', '--format', '{{.CurrentState}}')
     const { status } = await get(`http://${n1.address}:8080/`)
     return status === 200 && states.match(/^Running/gm)?.length === 2

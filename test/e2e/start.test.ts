@@ -9,7 +9,8 @@ import { join } from 'node:path'
 import { text } from 'node:stream/consumers'
 import { test } from 'node:test'
 import type { ClusterStats } from '#model/stats/stats-api.ts'
-import { waitUntil, runProgram } from '../support/daemon.ts'
+import { runProgram } from '../support/daemon.ts'
+import { waitFor } from '../support/eventually.ts'
 import { DashboardSession, nextEvent, readWatch } from '../support/dashboard-session.ts'
 import { get, isConnectionRefused } from '../support/http.ts'
 
@@ -34,10 +35,14 @@ test('npm start serves on three addresses, prints example commands, and leaves n
   child.stderr.on('data', (part: Buffer) => (output += part.toString()))
   const exited = new Promise<void>((resolve) => child.once('exit', () => resolve()))
   try {
-    await waitUntil('the instructions are printed', 180_000, () => {
-      assert.equal(child.exitCode, null, output)
-      return output.includes('Ctrl-C')
-    })
+    await waitFor(
+      'the instructions are printed',
+      () => {
+        assert.equal(child.exitCode, null, output)
+        return output.includes('Ctrl-C')
+      },
+      180_000,
+    )
     await assertDashboardShowsTraffic(output)
     await assertServesAsPrinted(output)
     await assertServesTwoSites(output)
@@ -49,10 +54,14 @@ test('npm start serves on three addresses, prints example commands, and leaves n
   for (const url of urls)
     assert.ok(await isConnectionRefused(url), `${url} still accepts connections`)
   // A child that was told to stop may take longer than npm.
-  await waitUntil('no process is left', 30_000, () => {
-    assert.deepEqual(processesUnder(temporary), [])
-    return true
-  })
+  await waitFor(
+    'no process is left',
+    () => {
+      assert.deepEqual(processesUnder(temporary), [])
+      return true
+    },
+    30_000,
+  )
   assert.deepEqual(readdirSync(temporary), [], 'a temporary folder is left')
   rmSync(temporary, { recursive: true, force: true })
 })
@@ -65,11 +74,15 @@ async function assertDashboardShowsTraffic(output: string): Promise<void> {
   await stream.return()
   assert.deepEqual([Nodes?.length, Services?.length], [3, 3])
   // The start sends each site too few requests for this rate.
-  await waitUntil('both sites have traffic', 120_000, async () => {
-    const stats = JSON.parse((await browser.call('/api/mesh/stats')).body) as ClusterStats
-    const rates = stats.Services.map(({ Traffic }) => Traffic?.Http?.RequestsPerSecond ?? 0)
-    return rates.filter((rate) => rate > 0.4).length === 2
-  })
+  await waitFor(
+    'both sites have traffic',
+    async () => {
+      const stats = JSON.parse((await browser.call('/api/mesh/stats')).body) as ClusterStats
+      const rates = stats.Services.map(({ Traffic }) => Traffic?.Http?.RequestsPerSecond ?? 0)
+      return rates.filter((rate) => rate > 0.4).length === 2
+    },
+    120_000,
+  )
 }
 
 async function assertServesAsPrinted(output: string): Promise<void> {

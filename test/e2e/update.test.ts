@@ -1,6 +1,7 @@
 import assert from 'node:assert/strict'
 import { after, before, describe, test } from 'node:test'
-import { DaemonCluster, waitUntil, type Daemon, type ProgramOutput } from '../support/daemon.ts'
+import { DaemonCluster, type Daemon, type ProgramOutput } from '../support/daemon.ts'
+import { waitFor } from '../support/eventually.ts'
 import { get } from '../support/http.ts'
 import { lines, runningTasks } from '../support/meshctl.ts'
 
@@ -78,7 +79,7 @@ describe('service updates', () => {
     const now = await idsOf('web')
     assert.equal(now.length, 4)
     assert.ok(before.every((id) => now.includes(id)))
-    await waitUntil('the new port responds', 60_000, async () => {
+    await waitFor('the new port responds', async () => {
       return (await get(`http://${first().address}:${port + 1}/`)).status === 200
     })
   })
@@ -151,9 +152,9 @@ describe('service updates', () => {
     assert.match((await service('ps', 'nowhere')).stderr, why)
     assert.match((await service('inspect', '--pretty', 'nowhere')).stdout, why)
     await first().meshctl('node', 'update', '--label-add', 'no=where', 'n2')
-    await waitUntil('it runs', 60_000, async () => (await runningTasks(first(), 'nowhere')) === 1)
+    await waitFor('it runs', async () => (await runningTasks(first(), 'nowhere')) === 1)
     await first().meshctl('node', 'update', '--label-rm', 'no', 'n2')
-    await waitUntil('its task is rejected', 60_000, async () => {
+    await waitFor('its task is rejected', async () => {
       const { stdout } = await service('ps', '--no-trunc', 'nowhere')
       return /Rejected .*assigned node no longer meets constraints/.test(stdout)
     })
@@ -165,7 +166,7 @@ describe('service updates', () => {
     const started = await service('update', '-d', '--env-add', 'VERSION=2', 'goes-on')
     assert.equal(started.code, 0, started.stderr)
     let leader: string | undefined
-    await waitUntil('there is a leader', 60_000, async () => {
+    await waitFor('there is a leader', async () => {
       const roles = await lines(
         first(),
         'node',
@@ -179,7 +180,7 @@ describe('service updates', () => {
     const leading = nodes.find((node) => node.options.name === leader) as Daemon
     await leading.killNode()
     const other = nodes.find((node) => node !== leading) as Daemon
-    await waitUntil('the update is completed', 60_000, async () => {
+    await waitFor('the update is completed', async () => {
       const state = ['service', 'inspect', '-f', '{{.UpdateStatus.State}}', 'goes-on']
       return (await lines(other, ...state))[0] === 'completed'
     })

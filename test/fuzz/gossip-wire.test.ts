@@ -79,7 +79,11 @@ const memberResponses: MemberSyncResponse[] = [
 ]
 
 const range: VersionRange = {
-  ...{ node: n1, epoch: 1_795_000_000_000, since: 0, through: 4, isComplete: true },
+  node: n1,
+  epoch: 1_795_000_000_000,
+  since: 0,
+  through: 4,
+  isComplete: true,
   records: [
     { version: 2, key: 'task/a', value: { state: 'running', targets: { '80': '127.0.0.1:1' } } },
     { version: 4, key: 'task/b', value: null },
@@ -91,8 +95,11 @@ const digest = [
 ]
 
 const certificateRequest = {
-  ...{ peerId: `12D3Koo${'W'.repeat(45)}`, publicKey: 'cHVibGlj' },
-  ...{ tlsProof: 'dGxz', peerProof: 'cGVlcg==', pkcs10Proof: 'cGVlcg==' },
+  peerId: `12D3Koo${'W'.repeat(45)}`,
+  publicKey: 'cHVibGlj',
+  tlsProof: 'dGxz',
+  peerProof: 'cGVlcg==',
+  pkcs10Proof: 'cGVlcg==',
 }
 const joinRequests: JoinRequest[] = [
   {
@@ -108,18 +115,27 @@ const joinRequests: JoinRequest[] = [
 const joinReplies: JoinReply[] = [
   { kind: 'refused', reason: 'bad token' },
   {
-    ...{ kind: 'accepted', nodeId: n1, clusterId: '3'.repeat(25), role: 'worker' },
-    ...{ certificatePem: 'pem', caCertificatesPem: ['pem'], gossipKeys: ['c2VjcmV0'] },
+    kind: 'accepted',
+    nodeId: n1,
+    clusterId: '3'.repeat(25),
+    role: 'worker',
+    certificatePem: 'pem',
+    caCertificatesPem: ['pem'],
+    gossipKeys: ['c2VjcmV0'],
     members: [{ ...meta, node: n2, role: 'manager', peerId: '12D3KooW' }],
-    ...{ nowMs: 1, yourAddress: '10.0.0.9' },
+    nowMs: 1,
+    yourAddress: '10.0.0.9',
   },
 ]
 
 const renewalRequests: RenewalRequest[] = [{ version: 1, node: n1, certificateRequest }]
 const renewalReplies: RenewalReply[] = [
   {
-    ...{ kind: 'issued', role: 'manager', raftId: 7 },
-    ...{ certificatePem: 'pem', caCertificatesPem: ['pem', 'pem'] },
+    kind: 'issued',
+    role: 'manager',
+    raftId: 7,
+    certificatePem: 'pem',
+    caCertificatesPem: ['pem', 'pem'],
   },
   { kind: 'removed' },
   { kind: 'wait', reason: 'no leader' },

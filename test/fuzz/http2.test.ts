@@ -94,7 +94,10 @@ function withProxy(
   routes.replace(tables[scheme])
   const tasks: MemoryStream[] = []
   const manager = new HttpConnectionManager({
-    ...{ loop: loop as unknown as Loop, routes, clock: systemClock, random },
+    loop: loop as unknown as Loop,
+    routes,
+    clock: systemClock,
+    random,
     accessLog: new AccessLog(systemClock, () => {}),
     onGatewayError: () => {},
     buckets,

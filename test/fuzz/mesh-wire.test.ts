@@ -22,11 +22,26 @@ import { mutate, randomBytes, pick } from '../support/fuzz-mutations.ts'
 import { chunked, codecTarget, fuzzTest, type FuzzTarget } from '../support/fuzz.ts'
 
 const blank: Message = {
-  ...{ kind: 'append', to: 2, from: 1, term: 3, logTerm: 3, index: 9, commit: 8, vote: 0 },
-  ...{ entries: [], snapshot: null, reject: false, rejectHint: 0, context: new Uint8Array() },
+  kind: 'append',
+  to: 2,
+  from: 1,
+  term: 3,
+  logTerm: 3,
+  index: 9,
+  commit: 8,
+  vote: 0,
+  entries: [],
+  snapshot: null,
+  reject: false,
+  rejectHint: 0,
+  context: new Uint8Array(),
 }
 const confState = {
-  ...{ voters: [1, 2], votersOutgoing: [1], learners: [3], learnersNext: [], autoLeave: true },
+  voters: [1, 2],
+  votersOutgoing: [1],
+  learners: [3],
+  learnersNext: [],
+  autoLeave: true,
 }
 const raftMessages: Message[] = [
   blank,
@@ -92,7 +107,9 @@ const numbers = [0, 1, 2 ** 32 - 1, 2 ** 32, Number.MAX_SAFE_INTEGER]
 function raftWithAnyNumbers(random: Random): Uint8Array {
   const number = (): number => pick(numbers, random)
   const entries = Array.from({ length: random.below(6) }, () => ({
-    ...{ term: number(), index: number(), kind: 'normal' as const },
+    term: number(),
+    index: number(),
+    kind: 'normal' as const,
     data: randomBytes(random, random.below(40)),
   }))
   const message = pick(raftMessages, random)

@@ -46,7 +46,10 @@ function decodeOrNull<T>(code: FaultCode, decode: () => T): T | null {
 }
 
 const open: OpenPayload = {
-  ...{ task: 'web.1.abc', generation: 77, targetPort: 80, proxyProtocol: 'v2' },
+  task: 'web.1.abc',
+  generation: 77,
+  targetPort: 80,
+  proxyProtocol: 'v2',
   client: { host: '192.0.2.7', port: 1024 },
   destination: { host: '2001:db8::1', port: 443 },
 }
@@ -184,7 +187,12 @@ function jsonTarget(
 const n1 = nodeId('1'.repeat(25))
 const traffic = { id: 's1', opened: 3, open: 1, failed: 0, bytesIn: 10, bytesOut: 20, dropped: 0 }
 const http = {
-  ...{ id: 's1/tcp/80', requests: 3, inFlight: 1, retries: 1, ejections: 1, latencySumMs: 12.5 },
+  id: 's1/tcp/80',
+  requests: 3,
+  inFlight: 1,
+  retries: 1,
+  ejections: 1,
+  latencySumMs: 12.5,
   statusClasses: [0, 0, 2, 0, 0, 0],
   latencies: [...latencyBoundsMs.map(() => 0), 2],
   failures: failureKinds.map(() => 1),
@@ -196,8 +204,13 @@ const toMessages: ToIngress[] = [
   {
     kind: 'identity',
     identity: {
-      ...{ nodeId: n1, clusterId: 'c', role: 'worker', peerId: 'p', certificatePem: 'pem' },
-      ...{ tlsKeyPem: 'pem', caCertificatesPem: ['pem'] },
+      nodeId: n1,
+      clusterId: 'c',
+      role: 'worker',
+      peerId: 'p',
+      certificatePem: 'pem',
+      tlsKeyPem: 'pem',
+      caCertificatesPem: ['pem'],
     },
   },
   {
@@ -207,7 +220,10 @@ const toMessages: ToIngress[] = [
       self: n1,
       listeners: [
         {
-          ...{ protocol: 'tcp', port: 80, serviceId: 's1', serviceName: 'web' },
+          protocol: 'tcp',
+          port: 80,
+          serviceId: 's1',
+          serviceName: 'web',
           options: { ...defaultIngressOptions, trust: ['10.0.0.0/8'] },
           endpoints: [{ task: 't1', node: n1, generation: 7, targetPort: 80, preferred: true }],
         },
@@ -221,14 +237,21 @@ const toMessages: ToIngress[] = [
   {
     kind: 'routes-changed',
     change: {
-      ...{ version: 4, self: n1, listeners: [], peers: [], localTasks: [] },
+      version: 4,
+      self: n1,
+      listeners: [],
+      peers: [],
+      localTasks: [],
       closed: [{ protocol: 'tcp', port: 80 }],
     },
   },
 ]
 const fromMessages: FromIngress[] = [
   {
-    ...{ kind: 'ready', version: '0.1.0', pid: 7, engine: 'io_uring (requested)' },
+    kind: 'ready',
+    version: '0.1.0',
+    pid: 7,
+    engine: 'io_uring (requested)',
     revision: 4,
     sockets: [],
     isRetired: false,
@@ -265,9 +288,18 @@ const fromMessages: FromIngress[] = [
 ]
 
 const taskRecord: TaskRecord = {
-  ...{ service: 's1', generation: 7, state: 'running', at: '2026-11-24T22:26:42.007Z' },
-  ...{ message: 'started', err: '', containerId: 'c1', exitCode: null, pid: 12 },
-  ...{ serving: true, draining: false, targets: { '80': '127.0.0.1:4711' } },
+  service: 's1',
+  generation: 7,
+  state: 'running',
+  at: '2026-11-24T22:26:42.007Z',
+  message: 'started',
+  err: '',
+  containerId: 'c1',
+  exitCode: null,
+  pid: 12,
+  serving: true,
+  draining: false,
+  targets: { '80': '127.0.0.1:4711' },
 }
 const nodeRecord: NodeRecord = {
   description: {
@@ -279,7 +311,10 @@ const nodeRecord: NodeRecord = {
     ApiAddress: '10.0.0.1:2377',
   },
   secretsError: '',
-  ...{ engineReady: true, message: '', ingressReady: true, portConflicts: { '80': 'in use' } },
+  engineReady: true,
+  message: '',
+  ingressReady: true,
+  portConflicts: { '80': 'in use' },
 }
 
 /** Adapts a record decoder, which receives parsed JSON of any shape, to take bytes. */

@@ -16,10 +16,16 @@ import { MemoryDisk } from '../support/fakes/memory-disk.ts'
 
 const folders = ['raft/wal', 'raft/snapshots']
 const confState: ConfState = {
-  ...{ voters: [1, 2, 3], votersOutgoing: [], learners: [4], learnersNext: [], autoLeave: false },
+  voters: [1, 2, 3],
+  votersOutgoing: [],
+  learners: [4],
+  learnersNext: [],
+  autoLeave: false,
 }
 const entry = (index: number, term: number, length = 0): Entry => ({
-  ...{ term, index, kind: 'normal' },
+  term,
+  index,
+  kind: 'normal',
   data: Buffer.from(`entry ${index} of term ${term}`.padEnd(length)),
 })
 const hardStateAt = (commit: number, term: number): HardState => ({ term, vote: 1, commit })

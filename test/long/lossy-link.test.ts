@@ -1,6 +1,7 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { DaemonCluster, waitUntil, sleep } from '../support/daemon.ts'
+import { DaemonCluster, sleep } from '../support/daemon.ts'
+import { waitFor } from '../support/eventually.ts'
 import { LossyLan } from '../support/lossy-lan.ts'
 import { lines, runningTasks } from '../support/meshctl.ts'
 import { namespacesUnavailable } from '../support/namespaces.ts'
@@ -24,7 +25,7 @@ test(
       manager,
       ...'service create --name web --replicas 6 -p 8080:80 meshd/whoami'.split(' '),
     )
-    await waitUntil('all tasks run', 60_000, async () => {
+    await waitFor('all tasks run', async () => {
       return (await runningTasks(manager, 'web')) === 6
     })
     const tasks = async (): Promise<string[]> => {

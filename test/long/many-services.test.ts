@@ -5,14 +5,14 @@ import { text } from 'node:stream/consumers'
 import { test, type TestContext } from 'node:test'
 import type { ApiTask } from '#model/responses/objects.ts'
 import type { ServiceSpec } from '#model/docker.ts'
-import { DaemonCluster, waitUntil, type Daemon } from '../support/daemon.ts'
+import { DaemonCluster, type Daemon } from '../support/daemon.ts'
+import { waitFor } from '../support/eventually.ts'
 import { SwarmApi } from '../support/docker/swarm-api.ts'
 
 const services = 200
 const replicas = 3
 const tasks = services * replicas
 const concurrency = 8
-const timeoutMs = 60_000
 /**
  * A duration that no other `sleep` on this machine uses, so that it identifies this test's tasks.
  */
@@ -35,9 +35,13 @@ test(`${services} services of ${replicas} tasks are created, updated and removed
   const [first] = managers
   assert.ok(first !== undefined)
   const api = new SwarmApi(first.socketPath)
-  await waitUntil('three are ready', 20_000, async () => {
-    return (await api.nodes()).filter(({ Status }) => Status.State === 'ready').length === 3
-  })
+  await waitFor(
+    'three are ready',
+    async () => {
+      return (await api.nodes()).filter(({ Status }) => Status.State === 'ready').length === 3
+    },
+    20_000,
+  )
   const [before] = await readGauges(managers)
   await reportUsage(context, 'at rest', managers)
 
@@ -65,7 +69,7 @@ test(`${services} services of ${replicas} tasks are created, updated and removed
     forEachConcurrently(names, (name) => api.removeService(name)),
   )
   await timed(context, 'nothing is left', () =>
-    waitUntil('no process, no task and no record', timeoutMs, async () => {
+    waitFor('no process, no task and no record', async () => {
       const left = await readGauges(managers)
       const isClean = left.every(({ task_records: records }) => records === 0)
       return isClean && taskPids().length === 0 && (await allTasks(api)).length === 0
@@ -79,7 +83,7 @@ test(`${services} services of ${replicas} tasks are created, updated and removed
 
 /** Waits until the desired tasks are exactly those of this version, and all of them are running. */
 const waitForVersion = (api: SwarmApi, version: string): Promise<void> =>
-  waitUntil(`${tasks} tasks of version ${version} run`, timeoutMs, async () => {
+  waitFor(`${tasks} tasks of version ${version} run`, async () => {
     const desired = (await allTasks(api)).filter(({ DesiredState }) => DesiredState === 'running')
     return desired.length === tasks && desired.every((task) => isRunning(task, version))
   })

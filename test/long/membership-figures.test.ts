@@ -18,7 +18,9 @@ const headerBytes = 28
 
 function startCluster(seed: number, membership?: Partial<MembershipOptions>): MembershipCluster {
   const cluster = new MembershipCluster({
-    ...{ nodes, seed, connections: false },
+    nodes,
+    seed,
+    connections: false,
     ...(membership !== undefined && { membership }),
   })
   cluster.clock.advance(3000)

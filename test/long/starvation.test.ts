@@ -1,7 +1,8 @@
 import assert from 'node:assert/strict'
 import { Agent, request } from 'node:http'
 import { test, type TestContext } from 'node:test'
-import { DaemonCluster, waitUntil, sleep, type Daemon } from '../support/daemon.ts'
+import { DaemonCluster, sleep, type Daemon } from '../support/daemon.ts'
+import { waitFor } from '../support/eventually.ts'
 
 const services = 2000
 const labelBytes = 10_000
@@ -15,8 +16,10 @@ const listMs = 8000
 test('large requests, snapshots and lists cause no election and no false failure', async (context) => {
   await using cluster = new DaemonCluster('127.0.46', { flags: ['--log-level', 'debug'] })
   const managers = [...(await cluster.startManagers(3))]
-  await waitUntil('three are alive', 20_000, async () =>
-    (await readGauges(managers)).every(seesThreeAlive),
+  await waitFor(
+    'three are alive',
+    async () => (await readGauges(managers)).every(seesThreeAlive),
+    20_000,
   )
   // Start-up may cause elections on a busy machine. After this pause none is allowed.
   await sleep(3000)
@@ -48,10 +51,14 @@ test('large requests, snapshots and lists cause no election and no false failure
   await assertStable(`${services} services of ${labelBytes} bytes`)
 
   await cluster.startNode('manager', { flags: ['--log-level', 'debug'] })
-  await waitUntil('the fourth manager has caught up', 30_000, async () => {
-    const [oldest, newest] = await readGauges([leader, cluster.daemons.at(-1) ?? leader])
-    return newest !== undefined && oldest !== undefined && newest.applied >= oldest.applied
-  })
+  await waitFor(
+    'the fourth manager has caught up',
+    async () => {
+      const [oldest, newest] = await readGauges([leader, cluster.daemons.at(-1) ?? leader])
+      return newest !== undefined && oldest !== undefined && newest.applied >= oldest.applied
+    },
+    30_000,
+  )
   await assertStable('a snapshot of 20 MB')
 
   const deadlineMs = performance.now() + listMs

@@ -2,12 +2,12 @@ import assert from 'node:assert/strict'
 import { after, before, describe, test } from 'node:test'
 import {
   DaemonCluster,
-  waitUntil,
   reserveAddressBlock,
   joinLine,
   type Daemon,
   type ProgramOutput,
 } from '../support/daemon.ts'
+import { waitFor } from '../support/eventually.ts'
 import { get, isConnectionRefused } from '../support/http.ts'
 import { lines, ok, runningTasks } from '../support/meshctl.ts'
 import { testEngine } from '../support/io/test-loop.ts'
@@ -45,7 +45,7 @@ describe('three managers and a worker', () => {
 
   test('every node lists three members and one leader', async () => {
     for (const node of nodes) {
-      await waitUntil(`${node.options.name} sees three ready nodes`, 60_000, async () => {
+      await waitFor(`${node.options.name} sees three ready nodes`, async () => {
         const rows = await lines(node, 'node', 'ls', '--format', '{{.Status}} {{.ManagerStatus}}')
         return rows.toSorted().join() === 'Ready Leader,Ready Reachable,Ready Reachable'
       })
@@ -59,13 +59,9 @@ describe('three managers and a worker', () => {
       ...['--publish', `${port}:80`, '--publish', `${httpPort}:80`],
       ...['--label', `mesh.ingress.${httpPort}.protocol=http`, 'meshd/whoami'],
     )
-    await waitUntil(
-      'five tasks run',
-      60_000,
-      async () => (await runningTasks(first(), 'web')) === 5,
-    )
+    await waitFor('five tasks run', async () => (await runningTasks(first(), 'web')) === 5)
     for (const node of nodes) {
-      await waitUntil(`${node.options.name} responds`, 60_000, async () => {
+      await waitFor(`${node.options.name} responds`, async () => {
         return (await get(url(node))).status === 200
       })
     }
@@ -83,7 +79,7 @@ describe('three managers and a worker', () => {
 
   test('an HTTP port balances requests and adds the forwarding headers', async () => {
     const seen = new Set<string>()
-    await waitUntil('four of five tasks have responded', 60_000, async () => {
+    await waitFor('four of five tasks have responded', async () => {
       for (let sent = 0; sent < 40; sent++)
         seen.add((await get(url(first(), httpPort))).fields['task'] ?? '')
       return seen.size >= 4
@@ -107,15 +103,11 @@ describe('three managers and a worker', () => {
 
   test('a worker runs tasks, responds on published ports and names the managers', async () => {
     const worker = await cluster.startNode('worker')
-    await waitUntil('four nodes are ready', 60_000, async () => {
+    await waitFor('four nodes are ready', async () => {
       const rows = await lines(first(), 'node', 'ls', '--format', '{{.Status}}')
       return rows.length === 4 && rows.every((row) => row === 'Ready')
     })
-    await waitUntil(
-      'the worker responds',
-      60_000,
-      async () => (await get(url(worker))).status === 200,
-    )
+    await waitFor('the worker responds', async () => (await get(url(worker))).status === 200)
 
     const scaled = await first().meshctl('service', 'scale', 'web=8')
     assert.equal(scaled.code, 0, scaled.stderr)
@@ -155,7 +147,7 @@ describe('three managers and a worker', () => {
   test('the port of a removed service is closed on every node', async () => {
     const removed = await first().meshctl('service', 'rm', 'web')
     assert.equal(removed.code, 0, removed.stderr)
-    await waitUntil('the port is closed on every node', 60_000, async () => {
+    await waitFor('the port is closed on every node', async () => {
       const refusals = await Promise.all(nodes.map((node) => isConnectionRefused(url(node))))
       return refusals.every(Boolean)
     })

@@ -136,10 +136,17 @@ function requestsFor(caller: string): ApiRequest[] {
 
 function callApi(host: string, call: ApiRequest, credentials: Credentials): Promise<Outcome> {
   return new Promise((resolve) => {
-    const request = httpsRequest({
-      ...{ ...call, ...credentials, host, port: 2377, agent: false, rejectUnauthorized: false },
-      ...{ ALPNProtocols: ['http/1.1'], timeout: 20_000 },
-    })
+    const options = {
+      ...call,
+      ...credentials,
+      host,
+      port: 2377,
+      agent: false,
+      rejectUnauthorized: false,
+      ALPNProtocols: ['http/1.1'],
+      timeout: 20_000,
+    }
+    const request = httpsRequest(options)
     request.once('response', (response) => {
       resolve(response.statusCode === 403 ? 'no (403)' : 'yes')
       request.destroy()

@@ -1,13 +1,12 @@
 // Real `meshd` processes for end-to-end tests: one node (`Daemon`) and a cluster on loopback
 // addresses.
 
-import assert from 'node:assert/strict'
 import { execFile, spawn, type ChildProcess } from 'node:child_process'
 import { mkdirSync, mkdtempSync, openSync, readFileSync, rmSync, closeSync } from 'node:fs'
 import { createServer } from 'node:net'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
-import { eventually as retry } from './eventually.ts'
+import { waitFor } from './eventually.ts'
 import { meshctl } from './fakes/fake-io.ts'
 
 const root = join(import.meta.dirname, '../..')
@@ -247,7 +246,7 @@ export async function joinLine(manager: Daemon, role: Role): Promise<string> {
  * Waits until the daemon is an active member. On a busy machine, loading the code can take 30 s.
  */
 export function waitUntilUp(daemon: Daemon): Promise<void> {
-  return waitUntil(`${daemon.options.name} is up`, 60_000, async () => {
+  return waitFor(`${daemon.options.name} is up`, async () => {
     if (!daemon.isRunning) throw new Error(`the daemon exited:\n${daemon.log().slice(-2000)}`)
     const { stdout, code } = await daemon.meshctl('info', '--format', '{{.Swarm.LocalNodeState}}')
     return code === 0 && stdout.trim() === 'active'
@@ -256,20 +255,3 @@ export function waitUntilUp(daemon: Daemon): Promise<void> {
 
 export const sleep = (ms: number): Promise<void> =>
   new Promise((resolve) => setTimeout(resolve, ms))
-
-/**
- * Polls `check` every 200 ms until it is true.
- *
- * @throws Error with `description` after `timeoutMs`. Its cause is the last error.
- */
-export async function waitUntil(
-  description: string,
-  timeoutMs: number,
-  check: () => Promise<boolean> | boolean,
-): Promise<void> {
-  try {
-    await retry(async () => assert.ok(await check(), description), timeoutMs, 200)
-  } catch (cause) {
-    throw new Error(`timed out after ${timeoutMs} ms: ${description}`, { cause })
-  }
-}

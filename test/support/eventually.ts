@@ -1,4 +1,4 @@
-import assert from 'node:assert/strict'
+const sleep = (ms: number): Promise<void> => new Promise((resolve) => setTimeout(resolve, ms))
 
 /** Generous on purpose: on a busy machine, one second of work has taken more than twenty. */
 const defaultTimeoutMs = 60_000
@@ -15,13 +15,33 @@ export async function eventually<T>(
       return await attempt()
     } catch (error) {
       if (performance.now() > deadline) throw error
-      await new Promise((resolve) => setTimeout(resolve, intervalMs))
+      await sleep(intervalMs)
     }
   }
 }
 
-/** Polls `check` until it is true. Fails with `description` after the default timeout. */
-export const waitFor = (
+/**
+ * Polls `check` until it is true. The interval grows from 20 ms to 200 ms, so that a long wait for a
+ * daemon does not load the machine.
+ *
+ * @throws Error with `description` after `timeoutMs`. Its cause is the last error.
+ */
+export async function waitFor(
   description: string,
   check: () => Promise<boolean> | boolean,
-): Promise<void> => eventually(async () => assert.ok(await check(), description))
+  timeoutMs = defaultTimeoutMs,
+): Promise<void> {
+  const startedMs = performance.now()
+  for (let intervalMs = 20; ; intervalMs = Math.min(200, intervalMs * 1.5)) {
+    let cause: unknown
+    try {
+      if (await check()) return
+    } catch (error) {
+      cause = error
+    }
+    if (performance.now() - startedMs > timeoutMs) {
+      throw new Error(`timed out after ${timeoutMs} ms: ${description}`, { cause })
+    }
+    await sleep(intervalMs)
+  }
+}

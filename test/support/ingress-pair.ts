@@ -48,10 +48,15 @@ export class IngressPair implements AsyncDisposable {
       const supervisor = await IngressSupervisor.start({
         minWorkers: 256,
         ...settings,
-        ...{ dataDir: mkdtempSync(join(dir, 'node-')), listenAddr: hosts[own], dataPathPort },
+        dataDir: mkdtempSync(join(dir, 'node-')),
+        listenAddr: hosts[own],
+        dataPathPort,
         publishAddr: hosts[own],
-        ...{ logFormat: 'json', logLevel: 'error', logName: '' },
-        ...{ log: silentLog, clock: systemClock },
+        logFormat: 'json',
+        logLevel: 'error',
+        logName: '',
+        log: silentLog,
+        clock: systemClock,
       })
       const identity = members[own]
       supervisor.setIdentity(identity)

@@ -3,7 +3,7 @@ import { execFileSync, spawn, type ChildProcess } from 'node:child_process'
 import { existsSync, mkdtempSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
-import { waitUntil } from './daemon.ts'
+import { waitFor } from './eventually.ts'
 import { Lan, type LanHost } from './namespaces.ts'
 
 export interface LinkFault {
@@ -74,7 +74,7 @@ export class LossyLan implements AsyncDisposable {
   async #switch(name: string, prefix: readonly string[], ...extraArgs: string[]): Promise<string> {
     const socketDir = join(this.#dir, name)
     this.#run([...prefix, 'vde_switch', '-s', socketDir, ...extraArgs])
-    await waitUntil(`switch ${name}`, 60_000, () => existsSync(join(socketDir, 'ctl')))
+    await waitFor(`switch ${name}`, () => existsSync(join(socketDir, 'ctl')))
     return socketDir
   }
 

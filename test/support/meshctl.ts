@@ -1,21 +1,42 @@
-// Shorthands for running meshctl against a real daemon.
-import type { Daemon } from './daemon.ts'
+// Shorthands for commands that must succeed.
+import assert from 'node:assert/strict'
+import type { Daemon, ProgramOutput } from './daemon.ts'
+import type { MeshctlResult } from './fakes/fake-io.ts'
 
-/** Runs a meshctl command that must succeed, and returns its trimmed output. */
-export async function ok(daemon: Daemon, ...args: string[]): Promise<string> {
-  return (await output(daemon, args)).trim()
+type CommandResult = ProgramOutput | MeshctlResult
+
+/** Asserts that a command exits with 0. */
+export async function succeeded<Result extends CommandResult>(
+  running: Promise<Result>,
+  command = 'the command',
+): Promise<Result> {
+  const result = await running
+  const stderr = 'err' in result ? result.err : result.stderr
+  assert.equal(result.code, 0, `${command} exited with ${result.code}: ${stderr}`)
+  return result
+}
+
+/** Returns the standard output of a command that must succeed. */
+export async function outputOf(running: Promise<CommandResult>, command?: string): Promise<string> {
+  const result = await succeeded(running, command)
+  return 'out' in result ? result.out : result.stdout
+}
+
+/** Runs a meshctl command that must succeed on a daemon or a machine, and returns its trimmed output. */
+export async function ok(
+  node: Daemon | { readonly daemon: Daemon },
+  ...args: string[]
+): Promise<string> {
+  return (await meshctlOutput('daemon' in node ? node.daemon : node, args)).trim()
 }
 
 /** Like `ok`, as a list of the lines that are not empty. */
 export async function lines(daemon: Daemon, ...args: string[]): Promise<string[]> {
-  return (await output(daemon, args)).split('\n').filter((line) => line !== '')
+  return (await meshctlOutput(daemon, args)).split('\n').filter((line) => line !== '')
 }
 
-async function output(daemon: Daemon, args: readonly string[]): Promise<string> {
-  const { code, stdout, stderr } = await daemon.meshctl(...args)
-  if (code !== 0) throw new Error(`meshctl ${args.join(' ')}: ${stderr}`)
-  return stdout
-}
+const meshctlOutput = (daemon: Daemon, args: readonly string[]): Promise<string> =>
+  outputOf(daemon.meshctl(...args), `meshctl ${args.join(' ')}`)
 
 /** Counts the tasks of a service that are running and meant to run. */
 export async function runningTasks(daemon: Daemon, service: string): Promise<number> {

@@ -2,7 +2,8 @@ import assert from 'node:assert/strict'
 import { execFileSync, spawn, type ChildProcess } from 'node:child_process'
 import { accessSync, constants, readFileSync } from 'node:fs'
 import { delimiter, join } from 'node:path'
-import { waitUntil, runProgram } from './daemon.ts'
+import { runProgram } from './daemon.ts'
+import { waitFor } from './eventually.ts'
 
 const programs = ['ip', 'nsenter', 'tcpdump']
 
@@ -135,7 +136,7 @@ export class PacketCapture implements AsyncDisposable {
    */
   waitForPacket(text: string): Promise<void> {
     const isCaptured = (): boolean => readFileSync(this.#options.file).includes(text)
-    return waitUntil('a packet is captured', 60_000, isCaptured)
+    return waitFor('a packet is captured', isCaptured)
   }
 
   /** Stops the capture and returns the pcap file. Throws if the kernel dropped packets. */

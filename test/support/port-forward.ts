@@ -1,7 +1,7 @@
 // Runs `meshctl port-forward` in this process, and exchanges data over its ports.
 import { connect } from 'node:net'
 import { buffer } from 'node:stream/consumers'
-import { waitUntil } from './daemon.ts'
+import { waitFor } from './eventually.ts'
 import { meshctl, type FakeIoOptions, type MeshctlResult } from './fakes/fake-io.ts'
 
 /** A running `meshctl port-forward`. Disposal interrupts it. */
@@ -34,11 +34,7 @@ export async function startPortForward(
   }).finally(() => (hasEnded = true))
   const ports = (): number[] =>
     Array.from(output.matchAll(/from 127\.0\.0\.1:(\d+)/g), ([, port]) => Number(port))
-  await waitUntil(
-    'the ports are forwarded',
-    60_000,
-    () => hasEnded || ports().length >= remotePorts.length,
-  )
+  await waitFor('the ports are forwarded', () => hasEnded || ports().length >= remotePorts.length)
   if (hasEnded) throw new Error(output)
   return {
     ports: ports(),

@@ -1,18 +1,17 @@
 import assert from 'node:assert/strict'
 import { mkdirSync } from 'node:fs'
 import { join } from 'node:path'
-import { waitUntil } from '#test/support/daemon.ts'
+import { waitFor } from '#test/support/eventually.ts'
 import type { EngineFixture } from '#test/support/docker/engine-fixture.ts'
+import { ok } from '#test/support/meshctl.ts'
 import {
   createService,
   execInTask,
   idle,
   killTask,
-  ok,
   placedTasksOf,
   removeAndWait,
   runningTasksOf,
-  timeoutMs,
   waitForPs,
   waitForSingleTask,
   waitForSpread,
@@ -201,7 +200,7 @@ export const containerScenarios: readonly Scenario[] = [
       assert.equal((await fixture.get(fixture.machines[0], healthPort)).status, 200)
       await execInTask(placed, 'rm', healthFile)
       await waitForStatus(fixture, 'well', /^failed .*unhealthy container: not well/)
-      await waitUntil('the task is replaced', timeoutMs, async () => {
+      await waitFor('the task is replaced', async () => {
         return (await placedTasksOf(fixture, 'well')).some(({ task: { ID } }) => ID !== task.ID)
       })
       await removeAndWait(fixture, 'well')
@@ -230,9 +229,9 @@ export const containerScenarios: readonly Scenario[] = [
       const third = await waitForSingleTask(fixture, 'hand')
       assert.notEqual(third.containerId, second.containerId)
       const hasStopped = async (): Promise<boolean> => !(await inspect(second)).State.Running
-      await waitUntil('the restarted container is stopped', timeoutMs, hasStopped)
+      await waitFor('the restarted container is stopped', hasStopped)
       await dockerOnTask(second, 'start')
-      await waitUntil('it is stopped again after docker start', timeoutMs, hasStopped)
+      await waitFor('it is stopped again after docker start', hasStopped)
       await dockerOnTask(third, 'pause')
       await removeAndWait(fixture, 'hand')
     },
@@ -288,7 +287,7 @@ export const containerScenarios: readonly Scenario[] = [
         new RegExp(`no suitable node .*host-mode port ${hostPort}/tcp already in use`),
       )
       for (const machine of fixture.machines) {
-        await waitUntil(`${machine.name} responds`, timeoutMs, async () => {
+        await waitFor(`${machine.name} responds`, async () => {
           return (await fixture.get(machine, hostPort)).status === 200
         })
       }
@@ -329,7 +328,7 @@ export const containerScenarios: readonly Scenario[] = [
       const publish = ['--publish', '18082:80', '--label', 'mesh.ingress.18082.proxy-protocol=v2']
       await createService(fixture, 'identity', [...publish, '--replicas', '3'], ['meshd/whoami'])
       await waitForSpread(fixture, 'identity', [1, 1, 1])
-      await waitUntil('whoami reports the client address', timeoutMs, async () => {
+      await waitFor('whoami reports the client address', async () => {
         const { task: by } = await fixture.get(second, 18_082)
         return /^client: 198\.18\.\d+\.4:\d+$/m.test(by)
       })

@@ -1,16 +1,11 @@
 import assert from 'node:assert/strict'
 import { mkdtempSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
-import { waitUntil, runProgram } from '#test/support/daemon.ts'
+import { runProgram } from '#test/support/daemon.ts'
+import { waitFor } from '#test/support/eventually.ts'
 import type { EngineFixture, Machine } from '#test/support/docker/engine-fixture.ts'
 import { lines } from '#test/support/meshctl.ts'
-import {
-  dockerOn,
-  timeoutMs,
-  placedTasksOf,
-  type Scenario,
-  waitForNoContainers,
-} from './scenario-context.ts'
+import { dockerOn, placedTasksOf, type Scenario, waitForNoContainers } from './scenario-context.ts'
 import { startLinesOf, chattyTask } from './log-scenarios.ts'
 
 const pagePort = 18_084
@@ -77,7 +72,7 @@ const publishesPort: Scenario = {
     await docker('service', 'rm', 'page')
     await waitForNoContainers(fixture, 'page')
     const isClosed = (): Promise<boolean> => fixture.isRefused(fixture.machines[0], pagePort)
-    await waitUntil('its port is closed', timeoutMs, isClosed)
+    await waitFor('its port is closed', isClosed)
   },
 }
 
@@ -105,7 +100,7 @@ const forwardsEngineCommands: Scenario = {
     assert.match(await docker('exec', 'plain', 'cat', '/copied'), /^FROM busybox/)
     await docker('stop', 'plain')
     // The CLI rounds `--until 0s` down to a whole second.
-    await waitUntil('the engine event is listed', timeoutMs, async () => {
+    await waitFor('the engine event is listed', async () => {
       return /container kill .*name=plain/.test(
         await docker('events', '--since', '1h', '--until', '0s'),
       )

@@ -6,9 +6,7 @@ import {
   createService,
   removeAndWait,
   containerRunsOf,
-  ok,
   waitForSingleTask,
-  timeoutMs,
   runningTasksOf,
   withoutFailedRequests,
   waitForEngineState,
@@ -16,7 +14,8 @@ import {
   waitForSpread,
   waitForPs,
 } from './scenario-context.ts'
-import { waitUntil } from '#test/support/daemon.ts'
+import { waitFor } from '#test/support/eventually.ts'
+import { ok } from '#test/support/meshctl.ts'
 
 const engineOf = ({ engine }: Machine): LanEngine => {
   assert.ok(engine)
@@ -116,7 +115,7 @@ export const engineFailureScenarios: readonly Scenario[] = [
       await createService(fixture, 'upgraded', flags)
       await waitForSingleTask(fixture, 'upgraded')
       const version = await engineOf(machine).docker('version', '--format', '{{.Server.Version}}')
-      await waitUntil('the node reports the new version', timeoutMs, async () => {
+      await waitFor('the node reports the new version', async () => {
         return (await ok(machine, 'node', 'inspect', machine.name)).includes(`"${version}"`)
       })
       assert.deepEqual(await containerRunsOf(fixture, 'web'), before)
@@ -136,7 +135,7 @@ export const engineFailureScenarios: readonly Scenario[] = [
       assert.ok(lost)
       await engine.kill()
       await engine.restart()
-      await waitUntil('three containers run again', timeoutMs, async () => {
+      await waitFor('three containers run again', async () => {
         const current = await allContainers(fixture, 'mortal')
         return current.length === 3 && !current.includes(lost)
       })

@@ -5,16 +5,16 @@ import { randomBytes } from 'node:crypto'
 import { once } from 'node:events'
 import { readFileSync } from 'node:fs'
 import { join } from 'node:path'
-import { runProgram, waitUntil } from '#test/support/daemon.ts'
+import { runProgram } from '#test/support/daemon.ts'
+import { waitFor } from '#test/support/eventually.ts'
 import type { EngineFixture } from '#test/support/docker/engine-fixture.ts'
 import { meshctl } from '#test/support/fakes/fake-io.ts'
 import { getPage, sendAndRead, startPortForward } from '#test/support/port-forward.ts'
+import { ok } from '#test/support/meshctl.ts'
 import {
   createService,
   killTask,
-  ok,
   removeAndWait,
-  timeoutMs,
   waitForSingleTask,
   waitForSpread,
   type Scenario,
@@ -33,7 +33,7 @@ const exec = (fixture: EngineFixture, args: readonly string[], input: string | B
 
 /** Waits until the last server of `servers` listens. */
 const waitForServers = (fixture: EngineFixture, target: string, port: number): Promise<void> =>
-  waitUntil(`${target} listens`, timeoutMs, async () =>
+  waitFor(`${target} listens`, async () =>
     (await exec(fixture, [target, 'netstat', '-ltn'])).out.includes(`:${port + 1} `),
   )
 
@@ -81,7 +81,7 @@ async function checkTerminal(fixture: EngineFixture, target: string): Promise<vo
   script.stdout.on('data', (chunk) => (screen += String(chunk)))
   /** Types `keys` until the screen matches, because a shell drops keys that come with a signal. */
   const expect = (pattern: RegExp, keys = ''): Promise<void> =>
-    waitUntil(`the terminal shows ${pattern}`, timeoutMs, () => {
+    waitFor(`the terminal shows ${pattern}`, () => {
       if (!pattern.test(screen)) script.stdin.write(keys)
       assert.match(screen, pattern)
       return true
@@ -149,8 +149,8 @@ export const execScenarios: readonly Scenario[] = [
       const args = ['-H', `unix://${socketOf(fixture)}`, 'exec', 'shell.n2', 'sleep', '4321']
       const client = spawn(meshctlPath, args, { stdio: 'ignore' })
       const isListed = async () => (await exec(fixture, ['shell.n2', 'ps'])).out.includes('4321')
-      await waitUntil('the command runs', timeoutMs, isListed).finally(() => client.kill('SIGKILL'))
-      await waitUntil('the command has ended', timeoutMs, async () => !(await isListed()))
+      await waitFor('the command runs', isListed).finally(() => client.kill('SIGKILL'))
+      await waitFor('the command has ended', async () => !(await isListed()))
     },
   },
   {
@@ -175,7 +175,7 @@ export const execScenarios: readonly Scenario[] = [
       await using forward = await startPortForward(socketOf(fixture), 'replaced.1', [80])
       assert.equal(await getPage(forward.ports[0]), `${old.task.ID}\n`)
       await killTask(old)
-      await waitUntil('the successor responds', timeoutMs, async () => {
+      await waitFor('the successor responds', async () => {
         const page = await getPage(forward.ports[0])
         return page === `${(await waitForSingleTask(fixture, 'replaced')).task.ID}\n`
       })

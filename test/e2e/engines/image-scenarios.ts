@@ -1,14 +1,14 @@
 import assert from 'node:assert/strict'
 import { join } from 'node:path'
-import { waitUntil, runProgram } from '#test/support/daemon.ts'
+import { runProgram } from '#test/support/daemon.ts'
+import { waitFor } from '#test/support/eventually.ts'
 import type { EngineFixture } from '#test/support/docker/engine-fixture.ts'
+import { ok } from '#test/support/meshctl.ts'
 import {
   createService,
   removeAndWait,
   execInTask,
-  ok,
   waitForSingleTask,
-  timeoutMs,
   placedTasksOf,
   waitForSpread,
   type Scenario,
@@ -81,7 +81,7 @@ function rejectedEverywhere(
   service: string,
   pattern: RegExp,
 ): Promise<void> {
-  return waitUntil(`${service} is rejected on every machine`, timeoutMs, async () => {
+  return waitFor(`${service} is rejected on every machine`, async () => {
     const tasks = await tasksOf(fixture, service)
     const outcomes = tasks.map(({ Status }) => `${Status.State}: ${Status.Err}`)
     assert.equal(new Set(tasks.map(({ NodeID }) => NodeID)).size, 3)
@@ -246,7 +246,7 @@ export const imageScenarios: readonly Scenario[] = [
       await createService(fixture, 'mute', [], [image, ...sleeping])
       await waitForStatus(fixture, 'mute', /^preparing \| pulling \S+mute:1: no progress for \d+ s/)
       await removeAndWait(fixture, 'mute')
-      await waitUntil('no task of the service is left', timeoutMs, async () => {
+      await waitFor('no task of the service is left', async () => {
         const tasks = await fixture.withClient(fixture.machines[0], (client) => client.tasks())
         return tasks.every(({ Spec }) => Spec.ContainerSpec.Image !== image)
       })

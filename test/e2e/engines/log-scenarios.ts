@@ -1,14 +1,12 @@
 import assert from 'node:assert/strict'
 import { spawn, type ChildProcess } from 'node:child_process'
 import { join } from 'node:path'
-import { waitUntil } from '#test/support/daemon.ts'
+import { waitFor } from '#test/support/eventually.ts'
 import type { Machine } from '#test/support/docker/engine-fixture.ts'
-import { lines } from '#test/support/meshctl.ts'
+import { lines, ok, outputOf } from '#test/support/meshctl.ts'
 import {
   createService,
-  ok,
   waitForSingleTask,
-  timeoutMs,
   removeServices,
   waitForStatus,
   type Scenario,
@@ -40,16 +38,16 @@ export class LogFollower implements Disposable {
   }
 
   waitForOutput(pattern: RegExp): Promise<void> {
-    return waitUntil(`stdout matches ${pattern}`, timeoutMs, () => pattern.test(this.out))
+    return waitFor(`stdout matches ${pattern}`, () => pattern.test(this.out))
   }
 
   waitForWarning(pattern: RegExp): Promise<void> {
-    return waitUntil(`stderr matches ${pattern}`, timeoutMs, () => pattern.test(this.err))
+    return waitFor(`stderr matches ${pattern}`, () => pattern.test(this.err))
   }
 
   async waitForMore(): Promise<void> {
     const { length } = this.out
-    await waitUntil('more lines arrive', timeoutMs, () => this.out.length > length)
+    await waitFor('more lines arrive', () => this.out.length > length)
   }
 
   assertNoDuplicates(): void {
@@ -86,7 +84,7 @@ export const logScenarios: readonly Scenario[] = [
     name: "log prefixes match the docker CLI's, and its log flags work",
     needsDockerCli: true,
     async run({ machines: [first, second] }) {
-      const ours = await ok(second, 'service', 'logs', 'chat')
+      const ours = await outputOf(second.daemon.meshctl('service', 'logs', 'chat'))
       const docker = async (...args: string[]): Promise<string> => {
         const { code, stdout, stderr } = await second.daemon.docker('service', 'logs', ...args)
         assert.equal(code, 0, stderr)
@@ -126,8 +124,10 @@ export const logScenarios: readonly Scenario[] = [
         ['busybox', 'sh', '-c', script],
       )
       await createService(fixture, 'json', once, ['busybox', 'sh', '-c', `echo '{"a":1}'; exit 3`])
-      await waitUntil('every task has printed both lines', timeoutMs, async () => {
-        const log = await ok(fixture.machines[0], 'service', 'logs', '--raw', 'wide')
+      await waitFor('every task has printed both lines', async () => {
+        const log = await outputOf(
+          fixture.machines[0].daemon.meshctl('service', 'logs', '--raw', 'wide'),
+        )
         const shortened = log.replaceAll('x'.repeat(40_000), 'X').split('\r\n').toSorted()
         assert.deepEqual(shortened, ['', 'X', 'X', 'X', 'end', 'end', 'end'])
         return true

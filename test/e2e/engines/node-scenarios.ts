@@ -1,8 +1,9 @@
 import assert from 'node:assert/strict'
-import { waitUntil, waitUntilUp } from '#test/support/daemon.ts'
+import { waitUntilUp } from '#test/support/daemon.ts'
+import { waitFor } from '#test/support/eventually.ts'
 import type { Machine, FailedRequest } from '#test/support/docker/engine-fixture.ts'
 import { TcpEchoClients } from '#test/support/load/long-lived-clients.ts'
-import { lines } from '#test/support/meshctl.ts'
+import { lines, ok } from '#test/support/meshctl.ts'
 import { engineFailureScenarios } from './engine-failure-scenarios.ts'
 import { LogFollower, startLinesOf } from './log-scenarios.ts'
 import {
@@ -14,8 +15,6 @@ import {
   containerRunsOf,
   removeServices,
   withoutFailedRequests,
-  ok,
-  timeoutMs,
   webPort,
   runningTasksOf,
   waitForSpread,
@@ -60,7 +59,7 @@ export const webScenarios: readonly Scenario[] = [
       await waitForSpread(fixture, 'web', [1, 1, 1])
       for (const machine of fixture.machines) {
         const responders = new Set<string>()
-        await waitUntil(`all three tasks respond on ${machine.name}`, timeoutMs, async () => {
+        await waitFor(`all three tasks respond on ${machine.name}`, async () => {
           responders.add((await fixture.get(machine, webPort)).task)
           return responders.size === 3
         })
@@ -102,12 +101,12 @@ export const nodeScenarios: readonly Scenario[] = [
       const [first, , third] = fixture.machines
       await withoutFailedRequests(fixture, async () => {
         await ok(first, 'node', 'update', '--availability', 'drain', 'n3')
-        await waitUntil('nothing runs on n3', timeoutMs, async () => {
+        await waitFor('nothing runs on n3', async () => {
           const tasks = await runningTasksOf(fixture, 'web')
           return tasks.length === 3 && tasks.every(({ node }) => node !== 'n3')
         })
         if (third.engine !== null) {
-          await waitUntil('n3 has no container', timeoutMs, async () => {
+          await waitFor('n3 has no container', async () => {
             return (await fixture.containers(third, 'web')).length === 0
           })
         }
@@ -169,11 +168,7 @@ export const nodeScenarios: readonly Scenario[] = [
         await daemon.killDaemon()
         const echoesBefore = echoClients.done
         // The node's ingress and containers now run without a daemon.
-        await waitUntil(
-          'the echoes continue',
-          timeoutMs,
-          async () => echoClients.done > echoesBefore + 300,
-        )
+        await waitFor('the echoes continue', async () => echoClients.done > echoesBefore + 300)
         daemon.start()
         await waitUntilUp(daemon)
         await waitForSpread(fixture, 'web', [2, 2, 2])
@@ -228,7 +223,7 @@ export const nodeScenarios: readonly Scenario[] = [
       await second.daemon.stop()
       second.daemon.start()
       await waitUntilUp(second.daemon)
-      await waitUntil('the two managers have a leader again', timeoutMs, async () => {
+      await waitFor('the two managers have a leader again', async () => {
         return (await nodeStateOf(fixture, 'n2')) === 'ready'
       })
       for (const machine of [first, second]) {
@@ -252,7 +247,7 @@ export const nodeScenarios: readonly Scenario[] = [
     async run(fixture) {
       const [first, , third] = fixture.machines
       await fixture.powerOn(third)
-      await waitUntil('n3 is ready', timeoutMs, async () => {
+      await waitFor('n3 is ready', async () => {
         return (await nodeStateOf(fixture, 'n3')) === 'ready'
       })
       // Processes end with their daemon: after the restart of n2 all may be on n1.
@@ -261,7 +256,7 @@ export const nodeScenarios: readonly Scenario[] = [
       await waitForSpread(fixture, 'web', [3, 3, 3])
       assert.equal((await fixture.get(third, webPort)).status, 200)
       await ok(first, 'service', 'rm', 'web', 'chat')
-      await waitUntil('the engines are clean', timeoutMs, async () => {
+      await waitFor('the engines are clean', async () => {
         await fixture.assertNothingLeft()
         return true
       })
@@ -277,12 +272,12 @@ export const nodeScenarios: readonly Scenario[] = [
       await ok(first, 'node', 'demote', 'n3')
       await waitForRole(fixture, third, false)
       await ok(third, 'swarm', 'leave')
-      await waitUntil('its tasks run elsewhere', timeoutMs, async () => {
+      await waitFor('its tasks run elsewhere', async () => {
         const nodes = (await runningTasksOf(fixture, 'three')).map(({ node }) => node)
         return nodes.length === 3 && !nodes.includes('n3')
       })
       if (third.engine !== null) assert.equal(await third.engine.docker('ps', '-aq'), '')
-      await waitUntil('its task network is removed', timeoutMs, async () => {
+      await waitFor('its task network is removed', async () => {
         return !(await third.engine?.docker('network', 'ls'))?.includes('meshd-')
       })
       assert.equal(await nodeStateOf(fixture, 'n3'), 'down')

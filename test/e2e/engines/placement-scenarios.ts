@@ -1,9 +1,8 @@
 import assert from 'node:assert/strict'
 import type { EngineFixture } from '#test/support/docker/engine-fixture.ts'
-import { lines } from '#test/support/meshctl.ts'
+import { lines, ok } from '#test/support/meshctl.ts'
 import {
   createService,
-  ok,
   removeServices,
   type Scenario,
   waitForSpread,

@@ -1,8 +1,10 @@
 // The type of an engine scenario, and the helpers with which scenarios act and wait.
 import assert from 'node:assert/strict'
 import type { ApiNode, ApiTask } from '#model/responses/objects.ts'
-import { waitUntil, runProgram } from '#test/support/daemon.ts'
+import { runProgram } from '#test/support/daemon.ts'
+import { waitFor } from '#test/support/eventually.ts'
 import type { EngineFixture, Machine } from '#test/support/docker/engine-fixture.ts'
+import { ok, outputOf } from '#test/support/meshctl.ts'
 
 /** One end-to-end test that runs on a shared `EngineFixture`. */
 export interface Scenario {
@@ -32,21 +34,11 @@ export const timeoutMs = 60_000
 export const idle = ['busybox', 'sleep', '1000']
 const quickFlags = ['--no-resolve-image', '--stop-signal', 'SIGKILL', '--update-monitor', '500ms']
 
-/** Runs meshctl on a machine, asserts that it succeeds, and returns its output. */
-export async function ok({ daemon }: Machine, ...args: string[]): Promise<string> {
-  const { code, stdout, stderr } = await daemon.meshctl(...args)
-  assert.equal(code, 0, `meshctl ${args.join(' ')}: ${stderr}`)
-  return stdout
-}
-
 /** Returns a function that runs the docker CLI against meshd's socket and asserts success. */
 export const dockerOn =
   ({ daemon }: Machine) =>
-  async (...args: string[]): Promise<string> => {
-    const { code, stdout, stderr } = await daemon.docker(...args)
-    assert.equal(code, 0, `docker ${args.join(' ')}: ${stderr}`)
-    return stdout
-  }
+  (...args: string[]): Promise<string> =>
+    outputOf(daemon.docker(...args), `docker ${args.join(' ')}`)
 
 /** Creates a service without waiting for it, because some of them never converge. */
 export const createService = (
@@ -63,7 +55,7 @@ export const removeServices = ({ machines }: EngineFixture, ...names: string[]):
 
 /** Waits until the output of `service ps` matches. */
 export function waitForPs(fixture: EngineFixture, name: string, pattern: RegExp): Promise<void> {
-  return waitUntil(`service ps ${name} matches ${pattern}`, timeoutMs, async () => {
+  return waitFor(`service ps ${name} matches ${pattern}`, async () => {
     assert.match(await ok(fixture.machines[0], 'service', 'ps', '--no-trunc', name), pattern)
     return true
   })
@@ -90,7 +82,7 @@ export function waitForStatus(
   service: string,
   pattern: RegExp,
 ): Promise<void> {
-  return waitUntil(`a task of ${service} matches ${pattern}`, timeoutMs, async () => {
+  return waitFor(`a task of ${service} matches ${pattern}`, async () => {
     const statuses = (await tasksOf(fixture, service)).map(({ Status }) =>
       [Status.State, Status.Message, Status.Err].join(' | '),
     )
@@ -146,7 +138,7 @@ export async function waitForSingleTask(
   service: string,
 ): Promise<PlacedTask> {
   let found: PlacedTask | null = null
-  await waitUntil(`${service} has one running task`, timeoutMs, async () => {
+  await waitFor(`${service} has one running task`, async () => {
     const [placed, ...more] = await placedTasksOf(fixture, service)
     const isRunning = placed?.task.Status.State === 'running' && more.length === 0
     found = isRunning ? placed : null
@@ -188,7 +180,7 @@ export async function waitForSpread(
   service: string,
   counts: readonly number[],
 ) {
-  await waitUntil(`${service} is spread ${counts.join()}`, timeoutMs, async () => {
+  await waitFor(`${service} is spread ${counts.join()}`, async () => {
     const tasks = await runningTasksOf(fixture, service)
     const actual = fixture.machines.map(
       ({ name }) => tasks.filter(({ node }) => node === name).length,
@@ -198,7 +190,7 @@ export async function waitForSpread(
   })
   for (const [at, machine] of fixture.machines.entries()) {
     if (machine.engine === null || counts[at] === 0) continue
-    await waitUntil(`${machine.name} has as many containers`, timeoutMs, async () => {
+    await waitFor(`${machine.name} has as many containers`, async () => {
       return (await fixture.containers(machine, service)).length === counts[at]
     })
   }
@@ -234,7 +226,7 @@ export async function waitForNoContainers(
   ...services: string[]
 ): Promise<void> {
   if (fixture.machines[0].engine === null) return
-  await waitUntil(`no container of ${services.join(', ')} is left`, timeoutMs, async () => {
+  await waitFor(`no container of ${services.join(', ')} is left`, async () => {
     const left = await Promise.all(services.map((name) => allContainers(fixture, name, 'all')))
     return left.flat().length === 0
   })
@@ -259,7 +251,7 @@ export const waitForEngineState = (
   name: string,
   isDown: boolean,
 ): Promise<void> =>
-  waitUntil(`${name} reports the state of its engine`, timeoutMs, async () => {
+  waitFor(`${name} reports the state of its engine`, async () => {
     const { Status } = await nodeOf(fixture, name)
     return (Status.Message ?? '').includes('does not respond') === isDown
   })
@@ -279,7 +271,7 @@ export function waitForRole(
   isManager: boolean,
 ): Promise<void> {
   const what = `${machine.name} is a ${isManager ? 'manager' : 'worker'}`
-  return waitUntil(what, timeoutMs, async () => {
+  return waitFor(what, async () => {
     const { Swarm } = await fixture.withClient(machine, (client) => client.info())
     return Swarm.ControlAvailable === isManager
   })

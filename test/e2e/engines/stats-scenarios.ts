@@ -1,6 +1,7 @@
 import assert from 'node:assert/strict'
-import { waitUntil } from '#test/support/daemon.ts'
-import { createService, ok, removeServices, timeoutMs, type Scenario } from './scenario-context.ts'
+import { waitFor } from '#test/support/eventually.ts'
+import { ok } from '#test/support/meshctl.ts'
+import { createService, removeServices, type Scenario } from './scenario-context.ts'
 
 /** A child of the task's main process holds 8 MiB, and does a little work ten times a second. */
 const script = `sh -c 'a=$(head -c 8388608 /dev/zero | tr "\\0" x); while :; do sleep 0.1; done'; true`
@@ -10,7 +11,7 @@ const usage: Scenario = {
   async run(fixture) {
     const flags = ['--constraint', 'node.hostname==n2']
     await createService(fixture, 'measured', flags, ['busybox', 'sh', '-c', script])
-    await waitUntil('the task is measured', timeoutMs, async () => {
+    await waitFor('the task is measured', async () => {
       const { Tasks, Nodes } = await fixture.withClient(fixture.machines[0], (client) =>
         client.stats({ service: 'measured' }),
       )

@@ -2,13 +2,8 @@ import assert from 'node:assert/strict'
 import { readdirSync, readFileSync, statSync } from 'node:fs'
 import { join } from 'node:path'
 import { test } from 'node:test'
-import {
-  DaemonCluster,
-  waitUntil,
-  waitUntilUp,
-  runProgram,
-  type Daemon,
-} from '#test/support/daemon.ts'
+import { DaemonCluster, waitUntilUp, runProgram, type Daemon } from '#test/support/daemon.ts'
+import { waitFor } from '#test/support/eventually.ts'
 import { get } from '#test/support/http.ts'
 import { ok, runningTasks } from '#test/support/meshctl.ts'
 
@@ -106,7 +101,7 @@ test('restarted managers wait for the unlock key and resume once each has receiv
   const firstKey = await ok(n2, 'swarm', 'unlock-key', '-q')
   assert.match(firstKey, /^SWMKEY-1-[A-Za-z0-9+/]{43}$/)
   assert.match(n1.log(), /meshctl swarm unlock-key/)
-  await waitUntil('all three are locked', 15_000, () => managers.every(hasLockedKeys))
+  await waitFor('all three are locked', () => managers.every(hasLockedKeys), 15_000)
   assert.equal(readLockFile(worker), '', 'a worker has no lock file')
   await ok(
     n1,
@@ -129,7 +124,7 @@ test('restarted managers wait for the unlock key and resume once each has receiv
   await Promise.all(managers.map((manager) => manager.killNode()))
   for (const manager of managers) manager.start()
   for (const manager of managers) {
-    await waitUntil('the manager reports that it is locked', 20_000, () => isLocked(manager))
+    await waitFor('the manager reports that it is locked', () => isLocked(manager), 20_000)
     assert.match(manager.log(), /swarm unlock/)
   }
   const refused = await n1.meshctl('node', 'ls')
@@ -145,12 +140,16 @@ test('restarted managers wait for the unlock key and resume once each has receiv
     assert.equal(code, 0, stderr)
   }
   for (const manager of [n1, n2]) await waitUntilUp(manager)
-  await waitUntil('the service is back with two of three managers', 40_000, async () => {
-    return (
-      (await runningTasks(n1, 'web')) === 3 &&
-      (await get(`http://${n1.address}:8080/`)).status === 200
-    )
-  })
+  await waitFor(
+    'the service is back with two of three managers',
+    async () => {
+      return (
+        (await runningTasks(n1, 'web')) === 3 &&
+        (await get(`http://${n1.address}:8080/`)).status === 200
+      )
+    },
+    40_000,
+  )
 
   // The third manager is locked while the key rotates, so it still needs the old key.
   const secondKey = await ok(n1, 'swarm', 'unlock-key', '--rotate', '-q')
@@ -159,10 +158,10 @@ test('restarted managers wait for the unlock key and resume once each has receiv
   const before = readLockFile(n3)
   assert.equal((await unlock(n3, firstKey)).code, 0)
   await waitUntilUp(n3)
-  await waitUntil('n3 has stored the new key', 20_000, () => readLockFile(n3) !== before)
+  await waitFor('n3 has stored the new key', () => readLockFile(n3) !== before, 20_000)
   await n3.killNode()
   n3.start()
-  await waitUntil('n3 is locked again', 20_000, () => isLocked(n3))
+  await waitFor('n3 is locked again', () => isLocked(n3), 20_000)
   assert.notEqual((await unlock(n3, firstKey)).code, 0)
   assert.equal((await unlock(n3, secondKey)).code, 0)
   await waitUntilUp(n3)
@@ -171,9 +170,13 @@ test('restarted managers wait for the unlock key and resume once each has receiv
   assert.match(again.stderr, /not locked/)
 
   await ok(n1, 'swarm', 'ca', '--rotate', '-q')
-  await waitUntil('the worker has received the catalog changes', 20_000, () => {
-    return readFileSync(capturePath, 'latin1').includes('private')
-  })
+  await waitFor(
+    'the worker has received the catalog changes',
+    () => {
+      return readFileSync(capturePath, 'latin1').includes('private')
+    },
+    20_000,
+  )
   const captured = readFileSync(capturePath, 'latin1')
   assert.ok(
     captured.includes('CERTIFICATE') && captured.includes('CaRotation'),
@@ -189,7 +192,7 @@ test('restarted managers wait for the unlock key and resume once each has receiv
   }
 
   await ok(n2, 'swarm', 'update', '--autolock=false')
-  await waitUntil('no manager is locked', 20_000, () => !managers.some(hasLockedKeys))
+  await waitFor('no manager is locked', () => !managers.some(hasLockedKeys), 20_000)
   await n2.killNode()
   n2.start()
   await waitUntilUp(n2)

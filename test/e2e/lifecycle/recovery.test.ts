@@ -3,14 +3,8 @@ import { readdirSync, readFileSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { test } from 'node:test'
 import { callApi } from '#test/support/api-server.ts'
-import {
-  DaemonCluster,
-  waitUntil,
-  waitUntilUp,
-  joinLine,
-  sleep,
-  type Daemon,
-} from '#test/support/daemon.ts'
+import { DaemonCluster, waitUntilUp, joinLine, sleep, type Daemon } from '#test/support/daemon.ts'
+import { waitFor } from '#test/support/eventually.ts'
 import { get } from '#test/support/http.ts'
 import { ok } from '#test/support/meshctl.ts'
 import { createWeb, identityOf } from '../recovery-fixture.ts'
@@ -46,10 +40,14 @@ test('--force-new-cluster on one of three managers recovers the same cluster', a
   const [n1, n2, n3] = await cluster.startManagers(3)
   assert.ok(n1 !== undefined && n2 !== undefined && n3 !== undefined)
   const worker = await cluster.startNode('worker')
-  await waitUntil('three managers are voters', 15_000, async () => {
-    const lines = await ok(n1, 'node', 'ls', '--format', '{{.ManagerStatus}}')
-    return lines.match(/Leader|Reachable/g)?.length === 3
-  })
+  await waitFor(
+    'three managers are voters',
+    async () => {
+      const lines = await ok(n1, 'node', 'ls', '--format', '{{.ManagerStatus}}')
+      return lines.match(/Leader|Reachable/g)?.length === 3
+    },
+    15_000,
+  )
   await createWeb(n1, '--replicas', '2', '-p', '8080:80')
   const before = await identityOf(n1)
   await Promise.all([n2.killNode(), n3.killNode()])
@@ -57,22 +55,30 @@ test('--force-new-cluster on one of three managers recovers the same cluster', a
 
   n1.start(undefined, ['--force-new-cluster'])
   await waitUntilUp(n1)
-  await waitUntil('n1 is the only manager', 15_000, async () => {
-    const { code, stdout } = await n1.meshctl('node', 'ls', '--format', '{{.ManagerStatus}}')
-    return code === 0 && stdout.replaceAll('\n', '') === 'Leader'
-  })
+  await waitFor(
+    'n1 is the only manager',
+    async () => {
+      const { code, stdout } = await n1.meshctl('node', 'ls', '--format', '{{.ManagerStatus}}')
+      return code === 0 && stdout.replaceAll('\n', '') === 'Leader'
+    },
+    15_000,
+  )
   assert.deepEqual(await identityOf(n1), before, 'ids and tokens are unchanged')
   await ok(n1, 'service', 'scale', '--detach', 'web=3')
-  await waitUntil('the worker is ready and routes', 20_000, async () => {
-    const { status } = await get(`http://${worker.address}:8080/`)
-    const lines = await ok(n1, 'node', 'ls', '--format', '{{.Hostname}} {{.Status}}')
-    return status === 200 && /n4 Ready/.test(lines)
-  })
+  await waitFor(
+    'the worker is ready and routes',
+    async () => {
+      const { status } = await get(`http://${worker.address}:8080/`)
+      const lines = await ok(n1, 'node', 'ls', '--format', '{{.Hostname}} {{.Status}}')
+      return status === 200 && /n4 Ready/.test(lines)
+    },
+    20_000,
+  )
 
   const n5 = cluster.add()
   n5.start(await joinLine(n1, 'manager'))
   await waitUntilUp(n5)
-  await waitUntil('the new node is a manager', 15_000, () => isManager(n5))
+  await waitFor('the new node is a manager', () => isManager(n5), 15_000)
 
   // Restart a majority of the old cluster together: these two could form a quorum of their own.
   n2.start()
@@ -81,7 +87,7 @@ test('--force-new-cluster on one of three managers recovers the same cluster', a
   t.after(() => writing.abort())
   const written = [n2, n3].map((manager) => createServicesUntil(manager, writing.signal))
   for (const manager of [n2, n3]) {
-    await waitUntil('a lost manager comes back as a worker', 60_000, async () => {
+    await waitFor('a lost manager comes back as a worker', async () => {
       return manager.isRunning && !(await isManager(manager))
     })
   }
@@ -91,16 +97,20 @@ test('--force-new-cluster on one of three managers recovers the same cluster', a
   assert.deepEqual(lost, [], 'the old managers acknowledged writes that were lost')
   assert.match(n2.log(), /meshctl node promote n2/)
   await ok(n1, 'node', 'promote', 'n2')
-  await waitUntil('n2 is a manager again', 20_000, () => isManager(n2))
+  await waitFor('n2 is a manager again', () => isManager(n2), 20_000)
 
   // After a restart without the flag, the recovered node is an ordinary manager.
   await n1.stop()
   n1.start()
   await waitUntilUp(n1)
-  await waitUntil('three managers are reachable', 20_000, async () => {
-    const { code, stdout } = await n1.meshctl('node', 'ls', '--format', '{{.ManagerStatus}}')
-    return code === 0 && stdout.match(/Leader|Reachable/g)?.length === 3
-  })
+  await waitFor(
+    'three managers are reachable',
+    async () => {
+      const { code, stdout } = await n1.meshctl('node', 'ls', '--format', '{{.ManagerStatus}}')
+      return code === 0 && stdout.match(/Leader|Reachable/g)?.length === 3
+    },
+    20_000,
+  )
 })
 
 test('--force-new-cluster fails on an empty data directory', async () => {
@@ -125,11 +135,15 @@ test('a manager with a corrupt WAL reports it and exits, and is then shown as do
   writeFileSync(join(folder, name), bytes)
 
   n2.start()
-  await waitUntil('n2 exits', 30_000, () => !n2.isRunning)
+  await waitFor('n2 exits', () => !n2.isRunning, 30_000)
   assert.equal(n2.exitCode, 1)
   assert.match(n2.log(), /data directory is damaged/)
-  await waitUntil('n2 is shown as down', 20_000, async () => {
-    const lines = await ok(n1, 'node', 'ls', '--format', '{{.Hostname}} {{.Status}}')
-    return /n2 Down/.test(lines)
-  })
+  await waitFor(
+    'n2 is shown as down',
+    async () => {
+      const lines = await ok(n1, 'node', 'ls', '--format', '{{.Hostname}} {{.Status}}')
+      return /n2 Down/.test(lines)
+    },
+    20_000,
+  )
 })

@@ -1,22 +1,18 @@
 // A daemon that is started with --standby enters and leaves clusters through its socket.
 import assert from 'node:assert/strict'
 import { after, before, test } from 'node:test'
-import { DaemonCluster, waitUntil, waitUntilUp, type Daemon } from '#test/support/daemon.ts'
+import { DaemonCluster, waitUntilUp, type Daemon } from '#test/support/daemon.ts'
+import { waitFor } from '#test/support/eventually.ts'
+import { ok, outputOf } from '#test/support/meshctl.ts'
 
 const cluster = new DaemonCluster(undefined, { flags: ['--standby'] })
 const [n1, n2] = [cluster.add(), cluster.add()]
 
-async function ok(result: ReturnType<Daemon['docker']>): Promise<string> {
-  const { code, stdout, stderr } = await result
-  assert.equal(code, 0, stderr)
-  return stdout.trim()
-}
-
 const info = (node: Daemon, field: string): Promise<string> =>
-  ok(node.meshctl('info', '--format', `{{.Swarm.${field}}}`))
+  ok(node, 'info', '--format', `{{.Swarm.${field}}}`)
 
 const waitUntilInactive = (node: Daemon): Promise<void> =>
-  waitUntil('it waits', 60_000, async () => (await info(node, 'LocalNodeState')) === 'inactive')
+  waitFor('it waits', async () => (await info(node, 'LocalNodeState')) === 'inactive')
 
 before(async () => {
   for (const node of [n1, n2]) node.start()
@@ -37,38 +33,38 @@ test('a waiting daemon answers as an engine that is in no swarm', async () => {
 test("docker swarm init and join apply Swarm's flags, which survive a restart", async () => {
   const addresses = ['--listen-addr', `${n1.address}:2400`, '--data-path-port', '4800']
   const settings = ['--task-history-limit', '2', '--default-addr-pool', '10.44.0.0/16']
-  const printed = await ok(n1.docker('swarm', 'init', ...addresses, ...settings))
+  const printed = await outputOf(n1.docker('swarm', 'init', ...addresses, ...settings))
   const [, token = '', manager = ''] = /docker swarm join --token (\S+) (\S+)/.exec(printed) ?? []
   assert.equal(manager, `${n1.address}:2400`)
   assert.match((await n1.docker('swarm', 'init')).stderr, /already part of a swarm/)
   assert.equal(await info(n1, 'Cluster.Spec.Orchestration.TaskHistoryRetentionLimit'), '2')
-  await ok(n1.meshctl('network', 'create', 'front'))
-  assert.match(await ok(n1.meshctl('network', 'inspect', 'front')), /"10\.44\.0\.0\/24"/)
+  await ok(n1, 'network', 'create', 'front')
+  assert.match(await ok(n1, 'network', 'inspect', 'front'), /"10\.44\.0\.0\/24"/)
 
   const wrongToken = token.replace(/[^-]+$/, '0'.repeat(25))
   const refused = await n2.docker('swarm', 'join', '--token', wrongToken, manager)
   assert.match(refused.stderr, /the manager refused the join\. The token is not valid/)
   assert.equal(await info(n2, 'LocalNodeState'), 'inactive')
   const joined = n2.docker('swarm', 'join', '--availability', 'drain', '--token', token, manager)
-  assert.equal(await ok(joined), 'This node joined a swarm as a worker.')
-  const described = await ok(n1.meshctl('node', 'inspect', 'n2'))
+  assert.equal(await outputOf(joined), 'This node joined a swarm as a worker.\n')
+  const described = await ok(n1, 'node', 'inspect', 'n2')
   assert.match(described, /"Availability": "drain"/)
 
   await n1.stop()
   n1.start()
   await waitUntilUp(n1)
-  assert.ok((await ok(n1.meshctl('swarm', 'join-token', 'worker'))).includes(manager))
+  assert.ok((await ok(n1, 'swarm', 'join-token', 'worker')).includes(manager))
 })
 
 test('init --force-new-cluster keeps the cluster, and leave deletes it', async () => {
   const id = await info(n1, 'Cluster.ID')
-  await ok(n1.docker('swarm', 'init', '--force-new-cluster'))
+  await outputOf(n1.docker('swarm', 'init', '--force-new-cluster'))
   assert.equal(await info(n1, 'Cluster.ID'), id)
-  assert.match(await ok(n1.meshctl('network', 'ls')), /front/)
-  assert.equal(await ok(n1.docker('swarm', 'leave', '--force')), 'Node left the swarm.')
+  assert.match(await ok(n1, 'network', 'ls'), /front/)
+  assert.equal(await outputOf(n1.docker('swarm', 'leave', '--force')), 'Node left the swarm.\n')
   assert.equal(await info(n1, 'LocalNodeState'), 'inactive')
-  await ok(n1.meshctl('swarm', 'init'))
+  await ok(n1, 'swarm', 'init')
   assert.notEqual(await info(n1, 'Cluster.ID'), id)
-  assert.doesNotMatch(await ok(n1.meshctl('network', 'ls')), /front/)
-  assert.ok((await ok(n1.meshctl('swarm', 'join-token', 'worker'))).includes(':2377'))
+  assert.doesNotMatch(await ok(n1, 'network', 'ls'), /front/)
+  assert.ok((await ok(n1, 'swarm', 'join-token', 'worker')).includes(':2377'))
 })

@@ -13,9 +13,9 @@ import { discoveryDefaults } from '#mesh/discovery/limits.ts'
 import { buildRelease, linkOrCopy, nodePath } from '#tools/packaging/release.ts'
 import { productVersion } from '#platform/runtime/paths.ts'
 import { enginesUnavailable } from '#test/e2e/engines/run-scenarios.ts'
-import { joinLine, runProgram, sleep, waitUntil, waitUntilUp } from '#test/support/daemon.ts'
+import { joinLine, runProgram, sleep, waitUntilUp } from '#test/support/daemon.ts'
 import { EngineFixture, type Machine } from '#test/support/docker/engine-fixture.ts'
-import { eventually } from '#test/support/eventually.ts'
+import { eventually, waitFor } from '#test/support/eventually.ts'
 
 const ports = { tcp: 8080, http: 8081, echo: 8082 } as const
 /** By then, the other nodes have dropped the records of a restarted daemon's predecessor. */
@@ -152,7 +152,7 @@ describe('a cluster of three engines', { skip: enginesUnavailable() }, () => {
     for (const machine of machines) assert.equal(await versionOf(machine), version)
     for (const socket of held) await assertEchoes(socket)
     for (const socket of held) socket.destroy()
-    await waitUntil('the old ingresses have exited', 60_000, () =>
+    await waitFor('the old ingresses have exited', () =>
       machines.every((machine) => oldIngressesOf(machine).length === 0),
     )
   })

@@ -3,14 +3,13 @@ import assert from 'node:assert/strict'
 import { mkdtemp, rm, writeFile } from 'node:fs/promises'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
-import { waitUntil } from '#test/support/daemon.ts'
+import { waitFor } from '#test/support/eventually.ts'
 import type { EngineFixture } from '#test/support/docker/engine-fixture.ts'
 import {
   dockerOn,
   execInTask,
   idle,
   removeServices,
-  timeoutMs,
   waitForSingleTask,
   type Scenario,
 } from '../engines/scenario-context.ts'
@@ -109,7 +108,7 @@ export const apiScenarios: readonly Scenario[] = [
       assert.match(await failureOf(fixture, 'network', 'rm', 'api-scoped'), /in use by service/)
       await removeServices(fixture, 'api-scoped')
       await docker('network', 'rm', 'api-scoped')
-      await waitUntil('the configuration is unused', timeoutMs, async () => {
+      await waitFor('the configuration is unused', async () => {
         return (await machine.daemon.docker('network', 'rm', 'api-config')).code === 0
       })
     },

@@ -2,15 +2,15 @@
 import assert from 'node:assert/strict'
 import { randomUUID } from 'node:crypto'
 import { join } from 'node:path'
-import { runProgram, waitUntil } from '#test/support/daemon.ts'
+import { runProgram } from '#test/support/daemon.ts'
 import type { EngineFixture, Machine } from '#test/support/docker/engine-fixture.ts'
-import { eventually } from '#test/support/eventually.ts'
+import { eventually, waitFor } from '#test/support/eventually.ts'
 import { getOver } from '#test/support/http.ts'
 import { PacketCapture } from '#test/support/namespaces.ts'
+import { ok } from '#test/support/meshctl.ts'
 import {
   createService,
   nodeStateOf,
-  ok,
   removeAndWait,
   timeoutMs,
   waitForSpread,
@@ -136,11 +136,7 @@ export const applicationScenarios: readonly Scenario[] = [
       }
 
       await fixture.powerOn(n2)
-      await waitUntil(
-        'n2 is ready',
-        timeoutMs,
-        async () => (await nodeStateOf(fixture, 'n2')) === 'ready',
-      )
+      await waitFor('n2 is ready', async () => (await nodeStateOf(fixture, 'n2')) === 'ready')
       await removeAndWait(fixture, ...services)
       await ok(n1, 'network', 'rm', 'shop_front', 'shop_data')
     },

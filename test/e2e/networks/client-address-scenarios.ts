@@ -2,14 +2,14 @@
 import assert from 'node:assert/strict'
 import { once } from 'node:events'
 import { text } from 'node:stream/consumers'
-import { runProgram, waitUntil } from '#test/support/daemon.ts'
+import { runProgram } from '#test/support/daemon.ts'
+import { waitFor } from '#test/support/eventually.ts'
 import type { EngineFixture, Machine } from '#test/support/docker/engine-fixture.ts'
 import { importImage } from '#test/support/docker/program-image.ts'
+import { ok } from '#test/support/meshctl.ts'
 import {
   createService,
-  ok,
   removeAndWait,
-  timeoutMs,
   waitForSingleTask,
   type Scenario,
 } from '../engines/scenario-context.ts'
@@ -41,7 +41,7 @@ async function waitForSource(
   expected: string,
 ): Promise<void> {
   for (const machine of fixture.machines) {
-    await waitUntil(`port ${port} of ${machine.name} shows ${expected}`, timeoutMs, async () => {
+    await waitFor(`port ${port} of ${machine.name} shows ${expected}`, async () => {
       const sources = [tcpSource, udpSource].map((source) => source(fixture, machine, port))
       assert.deepEqual(await Promise.all(sources), [expected, expected])
       return true
@@ -57,7 +57,7 @@ async function runOn({ engine }: Machine, ...argv: string[]): Promise<string> {
 }
 
 const waitForMode = ({ machines }: EngineFixture, port: number, mode: string): Promise<void> =>
-  waitUntil(`ingress ls shows ${mode}`, timeoutMs, async () => {
+  waitFor(`ingress ls shows ${mode}`, async () => {
     const rows = await ok(machines[0], 'ingress', 'ls', '--format', '{{.Port}} {{.ClientAddress}}')
     return (
       rows.split('\n').filter((row) => row === `${port}/tcp ${mode}`).length === machines.length

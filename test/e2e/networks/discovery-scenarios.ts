@@ -1,16 +1,16 @@
 // Unmodified programs that discover services through the Swarm API, as tasks with the Docker socket.
 import assert from 'node:assert/strict'
 import { condaProgram } from '#test/support/conda-program.ts'
-import { waitUntil, waitUntilUp } from '#test/support/daemon.ts'
+import { waitUntilUp } from '#test/support/daemon.ts'
+import { waitFor } from '#test/support/eventually.ts'
 import type { EngineFixture, Machine } from '#test/support/docker/engine-fixture.ts'
 import { importImage } from '#test/support/docker/program-image.ts'
 import { getOver } from '#test/support/http.ts'
+import { ok } from '#test/support/meshctl.ts'
 import {
   createService,
-  ok,
   placedTasksOf,
   removeAndWait,
-  timeoutMs,
   waitForSingleTask,
   waitForSpread,
   type Scenario,
@@ -25,7 +25,7 @@ const notOn = ({ name }: Machine): string[] => ['--constraint', `node.hostname!=
 
 /** Waits until Traefik balances over exactly the current tasks of `routed`. */
 function waitForBackends(fixture: EngineFixture, count: number): Promise<void> {
-  return waitUntil(`Traefik reaches ${count} tasks`, timeoutMs, async () => {
+  return waitFor(`Traefik reaches ${count} tasks`, async () => {
     const tasks = await placedTasksOf(fixture, 'routed')
     const reached = new Set<string>()
     for (let sent = 0; sent < 2 * count; sent++) {
@@ -80,7 +80,7 @@ export const discoveryScenarios: readonly Scenario[] = [
           '--storage.tsdb.path=/tmp/data',
         ],
       )
-      await waitUntil('Prometheus has all targets', timeoutMs, async () => {
+      await waitFor('Prometheus has all targets', async () => {
         const socket = await fixture.connect(first, prometheusPort)
         const { body } = await getOver(socket, {}, 5000, '/api/v1/targets?state=active')
         const { data } = JSON.parse(body) as { data: { activeTargets: PrometheusTarget[] } }

@@ -1,15 +1,15 @@
 // Names on overlay networks, as real resolvers see them.
 import assert from 'node:assert/strict'
 import { join } from 'node:path'
-import { runProgram, waitUntil, waitUntilUp } from '#test/support/daemon.ts'
+import { runProgram, waitUntilUp } from '#test/support/daemon.ts'
 import type { EngineFixture, Machine } from '#test/support/docker/engine-fixture.ts'
 import { SwarmApi } from '#test/support/docker/swarm-api.ts'
-import { eventually } from '#test/support/eventually.ts'
+import { eventually, waitFor } from '#test/support/eventually.ts'
+import { ok } from '#test/support/meshctl.ts'
 import {
   createService,
   dockerOn,
   execInTask,
-  ok,
   placedTasksOf,
   removeAndWait,
   timeoutMs,
@@ -224,11 +224,7 @@ export const dnsFailureScenarios: readonly Scenario[] = [
       const results = async () => (await shell(first, 'cat /tmp/results')).split('\n')
       const waitForLookups = async (count: number): Promise<void> => {
         const target = (await eventually(results)).length + count
-        await waitUntil(
-          'lookups continue',
-          timeoutMs,
-          async () => (await results()).length > target,
-        )
+        await waitFor('lookups continue', async () => (await results()).length > target)
       }
 
       await Promise.all(fixture.machines.map(({ daemon }) => daemon.killDaemon()))

@@ -1,15 +1,15 @@
 // A service that reports its name and its client's address, and helpers to act inside its tasks.
 import assert from 'node:assert/strict'
-import { runProgram, waitUntil } from '#test/support/daemon.ts'
+import { runProgram } from '#test/support/daemon.ts'
+import { waitFor } from '#test/support/eventually.ts'
 import type { EngineFixture, Machine } from '#test/support/docker/engine-fixture.ts'
 import { importImage } from '#test/support/docker/program-image.ts'
+import { ok } from '#test/support/meshctl.ts'
 import {
   createService,
   execInTask,
-  ok,
   placedTasksOf,
   removeAndWait,
-  timeoutMs,
   type PlacedTask,
 } from '../engines/scenario-context.ts'
 
@@ -57,7 +57,7 @@ export async function echoTasks(
   count: number,
 ): Promise<EchoTask[]> {
   let placed: readonly PlacedTask[] = []
-  await waitUntil(`${name} has ${count} running tasks`, timeoutMs, async () => {
+  await waitFor(`${name} has ${count} running tasks`, async () => {
     placed = await placedTasksOf(fixture, name)
     const states = placed.map(({ task }) => task.Status.State)
     assert.deepEqual(states, Array(count).fill('running'), await psOf(fixture, name))
@@ -81,7 +81,7 @@ export const sh = (task: PlacedTask, script: string): Promise<string> =>
 
 /** Waits until a script in a task prints `expected`. */
 export const waitForOutput = (task: PlacedTask, script: string, expected: string): Promise<void> =>
-  waitUntil(`\`${script}\` prints ${expected}`, timeoutMs, async () => {
+  waitFor(`\`${script}\` prints ${expected}`, async () => {
     assert.equal(await sh(task, script), expected)
     return true
   })

@@ -3,15 +3,11 @@ import assert from 'node:assert/strict'
 import { existsSync } from 'node:fs'
 import { readFile } from 'node:fs/promises'
 import { join } from 'node:path'
-import { joinLine, waitUntil, waitUntilUp } from '#test/support/daemon.ts'
+import { joinLine, waitUntilUp } from '#test/support/daemon.ts'
+import { waitFor } from '#test/support/eventually.ts'
 import type { EngineFixture, Machine } from '#test/support/docker/engine-fixture.ts'
-import {
-  nodeStateOf,
-  ok,
-  timeoutMs,
-  waitForRole,
-  type Scenario,
-} from '../engines/scenario-context.ts'
+import { ok } from '#test/support/meshctl.ts'
+import { nodeStateOf, waitForRole, type Scenario } from '../engines/scenario-context.ts'
 import {
   createOverlay,
   echoTasks,
@@ -74,12 +70,12 @@ async function restartDaemon(machine: Machine): Promise<void> {
   const handle = () => onHost(machine, 'nft --handle list table ip mesh | grep ^table')
   const before = await handle()
   machine.daemon.start()
-  await waitUntil('the rules are rewritten', timeoutMs, async () => (await handle()) !== before)
+  await waitFor('the rules are rewritten', async () => (await handle()) !== before)
   await waitUntilUp(machine.daemon)
 }
 
 const waitForNodes = (fixture: EngineFixture): Promise<void> =>
-  waitUntil('all nodes are ready', timeoutMs, async () => {
+  waitFor('all nodes are ready', async () => {
     const states = await Promise.all(fixture.machines.map(({ name }) => nodeStateOf(fixture, name)))
     return states.every((state) => state === 'ready')
   })
@@ -123,13 +119,9 @@ export const repairScenarios: readonly Scenario[] = [
       const docker = (...args: string[]) => first.engine?.docker(...args) ?? Promise.resolve('')
       await using pair = await startPair(fixture, 'pruned', '--attachable')
       const range = ['network', 'inspect', '-f', '{{(index .IPAM.Config 0).IPRange}}', 'pruned']
-      await waitUntil(
-        'it has a range',
-        timeoutMs,
-        async () => !(await docker(...range)).endsWith('/32'),
-      )
+      await waitFor('it has a range', async () => !(await docker(...range)).endsWith('/32'))
       assert.match(await docker('network', 'prune', '--force'), /^pruned$/m)
-      await waitUntil('a container reaches a remote task', timeoutMs, async () => {
+      await waitFor('a container reaches a remote task', async () => {
         const call = ['run', '--rm', '--network', 'pruned', 'test/echo', 'tcp', pair.server.address]
         return (await docker(...call, '7', '3')).startsWith(pair.server.hostname)
       })
@@ -204,7 +196,7 @@ export const repairScenarios: readonly Scenario[] = [
         `nft flush ruleset; for each in ${devices}; do ip link delete $each; done`,
       )
       await fixture.powerOn(second)
-      await waitUntil('a new task reaches the service', timeoutMs, async () => {
+      await waitFor('a new task reaches the service', async () => {
         const [client] = (await echoTasks(fixture, 'reboot-client', 1)) as [EchoTask]
         return (await sh(client, 'timeout 3 tcp reboot')).startsWith(pair.server.hostname)
       })
@@ -230,7 +222,7 @@ export const repairScenarios: readonly Scenario[] = [
       assert.equal(existsSync(join(dataDirOf(third), 'resolv')), false)
 
       await third.engine?.docker('rm', '--force', 'leave-alone')
-      await waitUntil('the node is removed', timeoutMs, async () => {
+      await waitFor('the node is removed', async () => {
         return (await first.daemon.meshctl('node', 'rm', 'n3')).code === 0
       })
       third.daemon.start(await joinLine(first.daemon, 'manager'))

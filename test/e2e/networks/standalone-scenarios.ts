@@ -3,14 +3,14 @@ import assert from 'node:assert/strict'
 import { mkdir, writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import { condaProgram } from '#test/support/conda-program.ts'
-import { runProgram, waitUntil, waitUntilUp } from '#test/support/daemon.ts'
+import { runProgram, waitUntilUp } from '#test/support/daemon.ts'
+import { waitFor } from '#test/support/eventually.ts'
 import type { EngineFixture, Machine } from '#test/support/docker/engine-fixture.ts'
+import { ok } from '#test/support/meshctl.ts'
 import {
   createService,
   dockerOn,
-  ok,
   removeAndWait,
-  timeoutMs,
   waitForSingleTask,
   type Scenario,
 } from '../engines/scenario-context.ts'
@@ -30,7 +30,7 @@ function onEngine({ engine }: Machine, ...args: string[]): Promise<string> {
 async function waitForBodies([machine, container]: Located, expected: Record<string, string>) {
   const request = String.raw`printf 'GET / HTTP/1.0\r\n\r\n' | timeout 3 nc $name 80 2>&1 | tail -1`
   const script = `for name in ${Object.keys(expected).join(' ')}; do echo "$(${request})"; done`
-  await waitUntil(`${container} reaches ${Object.keys(expected).join()}`, timeoutMs, async () => {
+  await waitFor(`${container} reaches ${Object.keys(expected).join()}`, async () => {
     const output = await onEngine(machine, 'exec', container, 'sh', '-c', script)
     assert.deepEqual(output.split('\n'), Object.values(expected))
     return true
@@ -43,7 +43,7 @@ const resolves = async ([machine, container]: Located, name: string): Promise<bo
   )
 
 const waitForBridge = (machine: Machine, network: string): Promise<void> =>
-  waitUntil(`${machine.name} has ${network}`, timeoutMs, async () => {
+  waitFor(`${machine.name} has ${network}`, async () => {
     return (await onEngine(machine, 'network', 'inspect', '-f', '{{.Name}}', network)) === network
   })
 
@@ -70,7 +70,7 @@ export const standaloneScenarios: readonly Scenario[] = [
     async run(fixture) {
       const [first, second, third] = fixture.machines
       const docker = dockerOn(second)
-      const id = (await ok(first, 'network', 'create', '--attachable', 'solo')).trim()
+      const id = await ok(first, 'network', 'create', '--attachable', 'solo')
       // At once and on another node: the API waits for the bridge.
       const flags = ['--network-alias', 'solo-alias', '--dns-opt', 'ndots:2']
       await docker('run', '-d', '--name', 'solo-a', '--network', id, ...flags, ...server('a'))
@@ -103,16 +103,14 @@ export const standaloneScenarios: readonly Scenario[] = [
       await waitForBodies([third, 'solo-b'], { 'solo-late': 'c' })
       await waitForBodies([first, 'solo-c'], { 'solo-b': 'b', 'solo-d': 'd' })
       // Unlike the C library, nslookup does not try the second server.
-      await waitUntil('nslookup finds a local name', timeoutMs, () =>
-        resolves([first, 'solo-c'], 'solo-d'),
-      )
+      await waitFor('nslookup finds a local name', () => resolves([first, 'solo-c'], 'solo-d'))
       await dockerOn(first)('network', 'disconnect', id, 'solo-c')
-      await waitUntil('its resolv.conf is restored', timeoutMs, async () => {
+      await waitFor('its resolv.conf is restored', async () => {
         return !(await onEngine(first, 'exec', 'solo-c', 'cat', '/etc/resolv.conf')).includes(
           'meshd',
         )
       })
-      await waitUntil('the name is withdrawn', timeoutMs, async () => {
+      await waitFor('the name is withdrawn', async () => {
         return !(await resolves([third, 'solo-b'], 'solo-late'))
       })
 
@@ -200,7 +198,7 @@ export const standaloneFailureScenarios: readonly Scenario[] = [
       await waitUntilUp(second.daemon)
       // 100 more queries take longer than the former daemon's records are kept.
       const count = (await results()).length + 100
-      await waitUntil('more queries', timeoutMs, async () => (await results()).length > count)
+      await waitFor('more queries', async () => (await results()).length > count)
       assert.deepEqual(new Set(await results()), new Set(['1']))
       await onEngine(first, 'rm', '-f', 'kept-a')
       await onEngine(second, 'rm', '-f', 'kept-b')

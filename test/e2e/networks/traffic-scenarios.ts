@@ -1,15 +1,14 @@
 // Traffic between tasks: reachability, isolation, virtual IPs, and the networks of a node.
 import assert from 'node:assert/strict'
 import { once } from 'node:events'
-import { waitUntil } from '#test/support/daemon.ts'
+import { waitFor } from '#test/support/eventually.ts'
 import { SwarmApi } from '#test/support/docker/swarm-api.ts'
+import { ok } from '#test/support/meshctl.ts'
 import {
   createService,
   killTask,
-  ok,
   placedTasksOf,
   removeAndWait,
-  timeoutMs,
   waitForSingleTask,
   waitForStatus,
   type Scenario,
@@ -77,7 +76,7 @@ export const trafficScenarios: readonly Scenario[] = [
         await waitForOutput(from, script, balanced.sort().join('\n'))
       })
       await Promise.all(checks)
-      await waitUntil('the packets are counted', timeoutMs, async () => {
+      await waitFor('the packets are counted', async () => {
         const metrics = await new SwarmApi(first.daemon.socketPath).call('GET', '/metrics')
         return /^meshd_network_sent_packets_total\{network="reach-a"\} [1-9]/m.test(metrics)
       })
@@ -98,7 +97,7 @@ export const trafficScenarios: readonly Scenario[] = [
       assert.doesNotMatch(queries, /10\.71\.1\.200/, "a query from another network's address")
 
       for (const [port, task] of [[18_701, other] as const, [18_702, closed] as const]) {
-        await waitUntil(`port ${port} reaches its task`, timeoutMs, async () => {
+        await waitFor(`port ${port} reaches its task`, async () => {
           const socket = await fixture.connect(first, port)
           const [data] = await once(socket, 'data', { signal: AbortSignal.timeout(5000) })
           socket.destroy()
@@ -112,7 +111,7 @@ export const trafficScenarios: readonly Scenario[] = [
 
       const networks = ['reach-a', 'reach-b', 'reach-0']
       await removeAll(fixture, ['reach', 'reach-other', 'reach-closed'], networks)
-      await waitUntil('the bridges, routes and rules are gone', timeoutMs, async () => {
+      await waitFor('the bridges, routes and rules are gone', async () => {
         return !/10\.71\.[123]\./.test(await onHost(second, 'ip route; nft list ruleset'))
       })
     },
@@ -183,7 +182,7 @@ export const trafficScenarios: readonly Scenario[] = [
         /rejected.*network clash: .*local network of the same name/,
       )
       for (const port of [18_703, 18_704]) {
-        await waitUntil(`port ${port} responds`, timeoutMs, async () => {
+        await waitFor(`port ${port} responds`, async () => {
           return (await fixture.get(second, port)).status === 404
         })
       }

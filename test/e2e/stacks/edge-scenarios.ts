@@ -1,12 +1,12 @@
 import assert from 'node:assert/strict'
 import { writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
-import { waitUntil } from '#test/support/daemon.ts'
+import { waitFor } from '#test/support/eventually.ts'
 import { getOver } from '#test/support/http.ts'
+import { ok } from '#test/support/meshctl.ts'
 import {
   dockerOn,
   idsOf,
-  ok,
   runningTasksOf,
   timeoutMs,
   type Scenario,
@@ -47,7 +47,7 @@ const traefikStack: Scenario = {
     const file = join(fixture.dir, 'edge-stack.yaml')
     await writeFile(file, stackFile)
     const waitForStatus = (host: string, expected: number): Promise<void> =>
-      waitUntil(`${host} answers ${expected} on every node`, timeoutMs, async () => {
+      waitFor(`${host} answers ${expected} on every node`, async () => {
         for (const machine of fixture.machines) {
           const socket = await fixture.connect(machine, port)
           assert.equal((await getOver(socket, { host }, timeoutMs)).status, expected)
@@ -61,7 +61,7 @@ const traefikStack: Scenario = {
     assert.match((await n2.daemon.docker(...deploy)).stderr, /route admin answers 503/)
     await waitForStatus('sso.example.com', 200)
     await waitForStatus('admin.example.com', 503)
-    await waitUntil('both tasks are routed', timeoutMs, async () => {
+    await waitFor('both tasks are routed', async () => {
       const tasks = await ok(n1, 'route', 'ls', '-f', 'name=app', '--format', '{{.Tasks}}')
       return tasks.trim() === '2' && (await runningTasksOf(fixture, 'site_app')).length === 2
     })

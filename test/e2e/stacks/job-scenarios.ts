@@ -1,16 +1,15 @@
 // Jobs, schedules, and the container settings that travel as labels or need the engine's support.
 import assert from 'node:assert/strict'
 import type { JobStatus } from '#model/docker.ts'
-import { waitUntil } from '#test/support/daemon.ts'
+import { waitFor } from '#test/support/eventually.ts'
 import type { EngineFixture } from '#test/support/docker/engine-fixture.ts'
+import { ok } from '#test/support/meshctl.ts'
 import {
   createService,
   dockerOn,
   execInTask,
-  ok,
   removeServices,
   tasksOf,
-  timeoutMs,
   waitForSingleTask,
   waitForStatus,
   type PlacedTask,
@@ -99,7 +98,7 @@ const followsSchedule: Scenario = {
     )
     assert.match(await ok(machine, 'service', 'run', 'backup'), /job backup completed/)
     await ok(machine, 'service', 'update', '--schedule', '*/2 * * * * *', 'backup')
-    await waitUntil('the schedule has completed two runs', timeoutMs, async () => {
+    await waitFor('the schedule has completed two runs', async () => {
       const pretty = await ok(machine, 'service', 'inspect', '--pretty', 'backup')
       return /Run 2:\s+\S+ completed\n Run 1:\s+\S+ completed/.test(pretty)
     })
@@ -110,11 +109,7 @@ const followsSchedule: Scenario = {
 /** Waits for the task that replaces `before`. */
 async function successorOf(fixture: EngineFixture, before: PlacedTask): Promise<PlacedTask> {
   const current = (): Promise<PlacedTask> => waitForSingleTask(fixture, before.task.ServiceName)
-  await waitUntil(
-    'the task is replaced',
-    timeoutMs,
-    async () => (await current()).task.ID !== before.task.ID,
-  )
+  await waitFor('the task is replaced', async () => (await current()).task.ID !== before.task.ID)
   return current()
 }
 
@@ -199,17 +194,17 @@ const leavesDrainedNode: Scenario = {
         .map(({ Status }) => Status.State)
         .sort()
         .join()
-    const waitFor = (wanted: string): Promise<void> =>
-      waitUntil(`the tasks are ${wanted}`, timeoutMs, async () => (await states()) === wanted)
-    await waitFor('complete,complete,running')
+    const waitForStates = (wanted: string): Promise<void> =>
+      waitFor(`the tasks are ${wanted}`, async () => (await states()) === wanted)
+    await waitForStates('complete,complete,running')
     try {
       await ok(machine, 'node', 'update', '--availability', 'drain', drained.name)
       await waiting
-      await waitFor('complete,complete,shutdown')
+      await waitForStates('complete,complete,shutdown')
     } finally {
       await ok(machine, 'node', 'update', '--availability', 'active', drained.name)
     }
-    await waitFor('complete,complete,running,shutdown')
+    await waitForStates('complete,complete,running,shutdown')
     await removeServices(fixture, 'sweep')
   },
 }

@@ -6,18 +6,18 @@ import { open } from 'node:fs/promises'
 import { join } from 'node:path'
 import { isNotFound } from '#clients/api-client/client-error.ts'
 import type { DataKind } from '#model/secrets/data-object.ts'
-import { runProgram, waitUntil, waitUntilUp } from '#test/support/daemon.ts'
+import { runProgram, waitUntilUp } from '#test/support/daemon.ts'
+import { waitFor } from '#test/support/eventually.ts'
 import type { EngineFixture, Machine } from '#test/support/docker/engine-fixture.ts'
+import { ok } from '#test/support/meshctl.ts'
 import {
   createService,
   dockerOn,
   execInTask,
   idle,
-  ok,
   placedTasksOf,
   removeAndWait,
   tasksOf,
-  timeoutMs,
   waitForNoContainers,
   waitForRole,
   waitForSingleTask,
@@ -40,7 +40,7 @@ async function create(
   data: string | Uint8Array,
 ): Promise<string> {
   const args = [kind, 'create', ...flags, name, fileWith(fixture, data)]
-  return (await ok(fixture.machines[0], ...args)).trim()
+  return ok(fixture.machines[0], ...args)
 }
 
 const shell = (task: PlacedTask, script: string): Promise<string> =>
@@ -53,7 +53,7 @@ const foldersOf = ({ task }: PlacedTask): string[] =>
     .filter((path) => existsSync(path))
 
 const waitForNoFiles = (...tasks: readonly PlacedTask[]): Promise<void> =>
-  waitUntil('the files of the tasks are deleted', timeoutMs, async () => {
+  waitFor('the files of the tasks are deleted', async () => {
     return tasks.flatMap(foldersOf).length === 0
   })
 
@@ -163,7 +163,7 @@ secrets:
   // The deploy replaces the previous spec.
   await docker(...deploy)
   const firstId = original.placed.task.Spec.ContainerSpec.Secrets?.[0]?.SecretID ?? ''
-  await waitUntil('the first version is collected', timeoutMs, () =>
+  await waitFor('the first version is collected', () =>
     fixture.withClient(first, (client) =>
       client.data('secret', firstId).then(() => false, isNotFound),
     ),
@@ -241,7 +241,7 @@ async function reachesOnlyItsWorker(fixture: EngineFixture): Promise<void> {
   const stale = join(foldersOf(placed)[0] ?? '', '../task-of-an-earlier-daemon')
   writeFileSync(stale, '')
   await restart(worker)
-  await waitUntil('stale files are deleted', timeoutMs, async () => !existsSync(stale))
+  await waitFor('stale files are deleted', async () => !existsSync(stale))
   assert.equal((await waitForSingleTask(fixture, 'w-own')).containerId, placed.containerId)
   assert.deepEqual(readdirSync(foldersOf(placed)[0] ?? ''), ['0'])
   assert.equal(await execInTask(placed, 'cat', '/run/secrets/w-pw'), value)
@@ -261,7 +261,7 @@ async function explainsUnusableFolder(fixture: EngineFixture): Promise<void> {
   for (const machine of others) await restart(machine, '--secrets-dir', '/var/lib')
   await create(fixture, ['secret', 'u-pw'], 'x')
   await createService(fixture, 'unusable', ['--mode', 'global', '--secret', 'u-pw'])
-  await waitUntil('the explanation names the folder', timeoutMs, async () => {
+  await waitFor('the explanation names the folder', async () => {
     const pretty = await ok(manager, 'service', 'inspect', '--pretty', 'unusable')
     assert.match(pretty, /2 nodes: no secrets or configs \(\/var\/lib is not a tmpfs\)/)
     return true
@@ -282,7 +282,7 @@ async function survivesReboot(fixture: EngineFixture): Promise<void> {
   await fixture.cutPower(machine)
   for (const folder of foldersOf(before)) rmSync(join(folder, '..'), { recursive: true })
   await fixture.powerOn(machine)
-  await waitUntil('a new task has the secret', timeoutMs, async () => {
+  await waitFor('a new task has the secret', async () => {
     const after = await waitForSingleTask(fixture, 'reboot')
     return (await execInTask(after, 'cat', '/run/secrets/b-pw')) === 'kept'
   })

@@ -2,14 +2,14 @@
 import assert from 'node:assert/strict'
 import { rm, stat } from 'node:fs/promises'
 import { join } from 'node:path'
-import { waitUntil, waitUntilUp } from '#test/support/daemon.ts'
+import { waitUntilUp } from '#test/support/daemon.ts'
+import { waitFor } from '#test/support/eventually.ts'
 import type { EngineFixture } from '#test/support/docker/engine-fixture.ts'
 import { importImage } from '#test/support/docker/program-image.ts'
 import {
   createService,
   execInTask,
   removeAndWait,
-  timeoutMs,
   waitForSingleTask,
   waitForStatus,
   type PlacedTask,
@@ -66,7 +66,7 @@ export const socketScenarios: readonly Scenario[] = [
       assert.equal(await shell(task, exec), '1000000')
       const events = 'docker events --since 1h --filter type=service --filter event=create'
       const firstMatch = `timeout 2 ${events} >/dev/shm/events; grep -c name=socket-engine /dev/shm/events`
-      await waitUntil('the event stream delivers', timeoutMs, async () => {
+      await waitFor('the event stream delivers', async () => {
         return (await shell(task, firstMatch)) === '1'
       })
       await removeAndWait(fixture, 'socket', 'socket-engine')
@@ -87,14 +87,14 @@ export const socketFailureScenarios: readonly Scenario[] = [
       await daemon.killDaemon()
       daemon.start()
       await waitUntilUp(daemon)
-      await waitUntil('the same task sees the cluster', timeoutMs, async () => {
+      await waitFor('the same task sees the cluster', async () => {
         return (await countNodes(task)) === '3'
       })
       assert.equal((await waitForSingleTask(fixture, 'socket-restart')).task.ID, task.task.ID)
 
       await rm(join(daemon.options.dir, 'data/relay.sock'))
       await waitForStatus(fixture, 'socket-restart', /failed.*Docker socket that it had mounted/)
-      await waitUntil('its successor sees the cluster', timeoutMs, async () => {
+      await waitFor('its successor sees the cluster', async () => {
         return (await countNodes(await waitForSingleTask(fixture, 'socket-restart'))) === '3'
       })
       await removeAndWait(fixture, 'socket-restart')

@@ -3,14 +3,14 @@ import { appendFile, cp, mkdir, readFile, writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import type { ApiService } from '#model/responses/objects.ts'
 import { isSameContainer } from '#model/task-spec.ts'
-import { waitUntil } from '#test/support/daemon.ts'
+import { waitFor } from '#test/support/eventually.ts'
 import type { EngineFixture, Machine } from '#test/support/docker/engine-fixture.ts'
 import { getOver } from '#test/support/http.ts'
+import { ok, outputOf } from '#test/support/meshctl.ts'
 import {
   dockerOn,
   execInTask,
   idsOf,
-  ok,
   runningTasksOf,
   tasksOf,
   timeoutMs,
@@ -79,11 +79,15 @@ const example: Scenario = {
     await ok(n1, 'node', 'update', '--label-add', 'notes=storage', n1.name)
 
     await docker('stack', 'deploy', ...common, 'notes')
-    await waitUntil('every node serves the notes', 2 * timeoutMs, async () => {
-      for (const machine of fixture.machines)
-        assert.equal(await pageOf(fixture, machine), 'Notes\nThe first note\n')
-      return true
-    })
+    await waitFor(
+      'every node serves the notes',
+      async () => {
+        for (const machine of fixture.machines)
+          assert.equal(await pageOf(fixture, machine), 'Notes\nThe first note\n')
+        return true
+      },
+      2 * timeoutMs,
+    )
     assert.match(await docker('stack', 'ls'), /^notes +5\b/m)
     assert.match(await docker('stack', 'ps', 'notes'), /notes_db\.1 +postgres:17 +n1 +Running/)
     assert.match(await docker('stack', 'services', 'notes'), /notes_migrate +replicated job/)
@@ -125,7 +129,10 @@ const example: Scenario = {
 
       await retitle('Second', 'Third')
       await docker('stack', 'deploy', ...common, 'notes')
-      assert.match(await ok(n1, 'stack', 'deploy', ...ordered), /^no changes\n/)
+      assert.match(
+        await outputOf(n1.daemon.meshctl('stack', 'deploy', ...ordered)),
+        /^no changes\n/,
+      )
       assert.equal(await pageOf(fixture, n2), 'Third\nThe first note\nAnother\n')
     })
     assert.deepEqual(failures, [])
@@ -242,7 +249,7 @@ const parity: Scenario = {
         JSON.stringify([own, Spec.TaskTemplate]),
       )
     }
-    assert.equal(await ok(n1, 'stack', 'diff', ...flags), 'no changes\n')
+    assert.equal(await outputOf(n1.daemon.meshctl('stack', 'diff', ...flags)), 'no changes\n')
     await dockerOn(n1)('stack', 'rm', '--detach=false', 'parity')
     await assertStackIsGone(fixture, 'parity')
   },

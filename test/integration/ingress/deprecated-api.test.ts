@@ -2,7 +2,8 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { probeRing } from '#platform/kernel/uring/ring-probe.ts'
-import { DaemonCluster, reserveAddressBlock, runProgram, waitUntil } from '#test/support/daemon.ts'
+import { DaemonCluster, reserveAddressBlock, runProgram } from '#test/support/daemon.ts'
+import { waitFor } from '#test/support/eventually.ts'
 import { get } from '#test/support/http.ts'
 import { ok } from '#test/support/meshctl.ts'
 
@@ -16,7 +17,7 @@ test('the daemon and an io_uring ingress serve without a deprecated API', { skip
   await using cluster = new DaemonCluster(reserveAddressBlock(), { flags })
   const node = await cluster.startNode('manager')
   await ok(node, ...'service create --name web --publish 18080:80 meshd/whoami'.split(' '))
-  await waitUntil('the service responds', 60_000, async () => {
+  await waitFor('the service responds', async () => {
     return (await get(`http://${node.address}:18080/`)).status === 200
   })
   assert.doesNotMatch(node.log(), /DeprecationWarning/)

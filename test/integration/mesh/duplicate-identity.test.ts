@@ -36,13 +36,16 @@ test('a copy without UDP detects the original over TCP, at the start and later',
   const listen = { host: nodes.hostOf(2), port: 7946 }
   const address = `${listen.host}:7946`
   const transport = await Libp2pTransport.create(
-    { ...{ identity: node.identity, topics: [] }, listen, isMember: () => true },
+    { identity: node.identity, topics: [], listen, isMember: () => true },
     { clock: systemClock, random: systemRandom, log: silentLog },
   )
   const clock = new FakeClock()
   const fatal = Promise.withResolvers<Error>()
   const detector = new DuplicateIdentityDetector({
-    ...{ self: node.self, address: () => address, clock, log: silentLog },
+    self: node.self,
+    address: () => address,
+    clock,
+    log: silentLog,
     knownAddress: () => `${nodes.hostOf(1)}:7946`,
     probeIdentity: (at) => transport.probeIdentity(at),
     fatal: (error) => fatal.resolve(error),

@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import type { LocalMeshNode } from '#mesh/node/local-mesh-node.ts'
-import { waitUntil } from '#test/support/daemon.ts'
+import { waitFor } from '#test/support/eventually.ts'
 import { RealNodes } from '#test/mesh/node/real-nodes.ts'
 
 function aliveCount(node: LocalMeshNode): number {
@@ -31,10 +31,10 @@ test('nodes bootstrap, join, replicate and restart as one cluster', async () => 
     ['manager', 'manager', 'manager', 'worker'],
   )
   for (const node of [first, second, third, worker]) {
-    await waitUntil('the node sees four alive members', 60_000, () => aliveCount(node) === 4)
+    await waitFor('the node sees four alive members', () => aliveCount(node) === 4)
   }
 
-  await waitUntil('a follower knows the leader', 60_000, () => second.leader().leader !== null)
+  await waitFor('a follower knows the leader', () => second.leader().leader !== null)
   const result = await second.propose([
     {
       kind: 'create',
@@ -48,21 +48,20 @@ test('nodes bootstrap, join, replicate and restart as one cluster', async () => 
   ])
   assert.equal(result.kind, 'applied')
   for (const node of [first, second, third, worker]) {
-    await waitUntil('the node has the service', 60_000, () => serviceIds(node).includes('web'))
+    await waitFor('the node has the service', () => serviceIds(node).includes('web'))
   }
   await assert.rejects(worker.propose([]), /raft\/not-a-manager/)
 
   const keys: string[] = []
   worker.watchRecords((records) => keys.push(...records.map(({ key }) => key)))
   first.publish('task/1', { state: 'running' })
-  await waitUntil('a record reaches the worker', 60_000, () => keys.includes('task/1'))
+  await waitFor('a record reaches the worker', () => keys.includes('task/1'))
 
   await cluster.get(2).stop()
   const { node: back } = await cluster.start(2)
   assert.equal(back.self, second.self)
-  await waitUntil(
+  await waitFor(
     'node 2 has rejoined',
-    60_000,
     () => serviceIds(back).includes('web') && aliveCount(first) === 4,
   )
 })

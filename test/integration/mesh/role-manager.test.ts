@@ -8,7 +8,7 @@ import { saveIdentity } from '#mesh/node/node-state.ts'
 import { FsDisk } from '#mesh/storage/fs-disk.ts'
 import { meshPolicy } from '#model/cluster/mesh-policy.ts'
 import { RealNodes, type RealNode } from '#test/mesh/node/real-nodes.ts'
-import { waitUntil } from '#test/support/daemon.ts'
+import { waitFor } from '#test/support/eventually.ts'
 
 const dayMs = 24 * 3600 * 1000
 
@@ -44,13 +44,13 @@ suite('a node follows its role in the catalog', { concurrency: 2 }, () => {
     const second = await nodes.join(2, 'worker')
     const third = await nodes.join(3, 'worker')
     await createService(first, 'before')
-    await waitUntil('the worker has the service', 60_000, () => has(second, 'before'))
+    await waitFor('the worker has the service', () => has(second, 'before'))
     const seen: number[] = []
     second.node.watchCatalog(() => seen.push(second.view.index))
 
     for (const { node } of [second, third]) await nodes.setRole(node.self, 'manager')
     for (const { node } of [second, third]) {
-      await waitUntil('the node is a manager', 60_000, () => node.role === 'manager')
+      await waitFor('the node is a manager', () => node.role === 'manager')
       assert.equal(node.identity.role, 'manager')
     }
     assert.deepEqual(
@@ -61,42 +61,34 @@ suite('a node follows its role in the catalog', { concurrency: 2 }, () => {
     assert.equal((await createService(second, 'through a promoted one')).kind, 'applied')
     const votes = () =>
       [first, second, third].every(({ node }) => first.node.isRaftMember(node.self))
-    await waitUntil('all three are in Raft', 60_000, votes)
+    await waitFor('all three are in Raft', votes)
 
     await nodes.setRole(first.node.self, 'worker')
-    await waitUntil('the leader became a worker', 60_000, () => first.node.role === 'worker')
-    await waitUntil('another manager is the leader', 60_000, () =>
+    await waitFor('the leader became a worker', () => first.node.role === 'worker')
+    await waitFor('another manager is the leader', () =>
       [second, third].some(({ node }) => node.leader().isSelf),
     )
-    await waitUntil(
-      'node 1 has left Raft',
-      60_000,
-      () => !second.node.isRaftMember(first.node.self),
-    )
+    await waitFor('node 1 has left Raft', () => !second.node.isRaftMember(first.node.self))
     assert.equal(first.node.identity.role, 'worker')
     // The role changes before the log is deleted.
-    await waitUntil('the Raft log is deleted', 60_000, () => walFiles(nodes, 1).length === 0)
+    await waitFor('the Raft log is deleted', () => walFiles(nodes, 1).length === 0)
     assert.equal(has(first, 'before'), true, 'the catalog survives the demotion')
     await assert.rejects(first.node.propose([]), /raft\/not-a-manager/)
     await createService(second, 'while it was a worker')
-    await waitUntil('the worker receives the change', 60_000, () =>
-      has(first, 'while it was a worker'),
-    )
+    await waitFor('the worker receives the change', () => has(first, 'while it was a worker'))
 
     await nodes.setRole(first.node.self, 'manager')
-    await waitUntil('node 1 is a manager again', 60_000, () => first.node.role === 'manager')
+    await waitFor('node 1 is a manager again', () => first.node.role === 'manager')
     assert.equal((await createService(first, 'after')).kind, 'applied')
-    await waitUntil('all nodes have the service', 60_000, () =>
+    await waitFor('all nodes have the service', () =>
       [first, second, third].every((node) => has(node, 'after')),
     )
 
     await first.stop()
     const again = await nodes.start(1)
-    await waitUntil('the restarted node has its new log', 60_000, () => has(again, 'after'))
+    await waitFor('the restarted node has its new log', () => has(again, 'after'))
     await createService(second, 'after its restart')
-    await waitUntil('the restarted node receives changes', 60_000, () =>
-      has(again, 'after its restart'),
-    )
+    await waitFor('the restarted node receives changes', () => has(again, 'after its restart'))
     assert.equal(again.node.role, 'manager')
   })
 
@@ -106,15 +98,15 @@ suite('a node follows its role in the catalog', { concurrency: 2 }, () => {
     for (const number of [2, 3]) await nodes.join(number, 'manager')
     const third = nodes.get(3)
     const { self } = third.node
-    await waitUntil('the node has a catalog', 60_000, () => third.view.index > 0)
+    await waitFor('the node has a catalog', () => third.view.index > 0)
     await third.stop()
     await nodes.setRole(self, 'worker')
-    await waitUntil('node 3 has left Raft', 60_000, () => !nodes.get(1).node.isRaftMember(self))
+    await waitFor('node 3 has left Raft', () => !nodes.get(1).node.isRaftMember(self))
     const back = await nodes.start(3)
     assert.equal(back.node.role, 'manager')
-    await waitUntil('node 3 is a worker', 60_000, () => back.node.role === 'worker')
+    await waitFor('node 3 is a worker', () => back.node.role === 'worker')
     await createService(nodes.get(1), 'web')
-    await waitUntil('the worker receives the change', 60_000, () => has(back, 'web'))
+    await waitFor('the worker receives the change', () => has(back, 'web'))
   })
 
   test('a removed node learns of its removal, while running or after a restart', async () => {
@@ -123,17 +115,17 @@ suite('a node follows its role in the catalog', { concurrency: 2 }, () => {
     const online = await nodes.join(2, 'worker')
     const away = await nodes.join(3, 'worker')
     for (const { view } of [online, away]) {
-      await waitUntil('the node has a catalog', 60_000, () => view.index > 0)
+      await waitFor('the node has a catalog', () => view.index > 0)
     }
     await away.stop()
     let removals = 0
     void online.node.removed.then(() => removals++)
     await nodes.removeNode(away.node.self)
     await nodes.removeNode(online.node.self)
-    await waitUntil('the running node reports its removal', 60_000, () => removals === 1)
+    await waitFor('the running node reports its removal', () => removals === 1)
     const back = await nodes.start(3)
     void back.node.removed.then(() => removals++)
-    await waitUntil('the restarted node reports its removal', 60_000, () => removals === 2)
+    await waitFor('the restarted node reports its removal', () => removals === 2)
   })
 
   test('managers and workers renew and save their certificates', async () => {
@@ -144,16 +136,11 @@ suite('a node follows its role in the catalog', { concurrency: 2 }, () => {
     await nodes.join(2, 'manager')
     await nodes.join(3, 'worker')
     const all = [1, 2, 3].map((number) => nodes.get(number))
-    for (const { view } of all)
-      await waitUntil('the node has a catalog', 60_000, () => view.index > 0)
+    for (const { view } of all) await waitFor('the node has a catalog', () => view.index > 0)
     const before = all.map(serial)
     nodes.offsetMs = 0
     for (const [at, each] of all.entries()) {
-      await waitUntil(
-        `node ${at + 1} has a new certificate`,
-        60_000,
-        () => serial(each) !== before[at],
-      )
+      await waitFor(`node ${at + 1} has a new certificate`, () => serial(each) !== before[at])
       const certificate = new X509Certificate(each.node.identity.certificatePem)
       assert.ok(certificate.validToDate.getTime() > Date.now() + 89 * dayMs)
     }
@@ -164,9 +151,7 @@ suite('a node follows its role in the catalog', { concurrency: 2 }, () => {
     await nodes.get(3).stop()
     await nodes.start(3)
     await createService(nodes.get(1), 'web')
-    await waitUntil('node 3 connects with its new certificate', 60_000, () =>
-      has(nodes.get(3), 'web'),
-    )
+    await waitFor('node 3 connects with its new certificate', () => has(nodes.get(3), 'web'))
   })
 
   test('a cluster recovers by itself after all its certificates have expired', async () => {
@@ -175,10 +160,10 @@ suite('a node follows its role in the catalog', { concurrency: 2 }, () => {
     for (const number of [2, 3]) await nodes.join(number, 'manager')
     await nodes.join(4, 'worker')
     const numbers = [1, 2, 3, 4]
-    await waitUntil('every node lists all nodes', 60_000, () =>
+    await waitFor('every node lists all nodes', () =>
       numbers.every((number) => nodes.get(number).view.list('node').length === 4),
     )
-    await waitUntil('all managers vote', 60_000, () =>
+    await waitFor('all managers vote', () =>
       [2, 3].every((number) => first.node.isRaftMember(nodes.get(number).node.self)),
     )
     const ca = meshPolicy.clusterCa(first.view)
@@ -193,12 +178,8 @@ suite('a node follows its role in the catalog', { concurrency: 2 }, () => {
       await saveIdentity(disk, { ...identity, certificatePem })
     }
     const back = await Promise.all(numbers.map((number) => nodes.start(number)))
-    await waitUntil('there is a leader', 60_000, () =>
-      back.some(({ node }) => node.leader().isSelf),
-    )
-    await waitUntil('all catalogs are current', 60_000, () =>
-      back.every(({ node }) => node.isCurrent),
-    )
+    await waitFor('there is a leader', () => back.some(({ node }) => node.leader().isSelf))
+    await waitFor('all catalogs are current', () => back.every(({ node }) => node.isCurrent))
     for (const { node } of back) {
       const { validToDate } = new X509Certificate(node.identity.certificatePem)
       assert.ok(validToDate.getTime() > Date.now())
@@ -211,7 +192,7 @@ suite('a node follows its role in the catalog', { concurrency: 2 }, () => {
     const second = await nodes.join(2, 'manager')
     const awayManager = await nodes.join(3, 'manager')
     const awayWorker = await nodes.join(4, 'worker')
-    await waitUntil('every node lists all nodes', 60_000, () =>
+    await waitFor('every node lists all nodes', () =>
       [first, second, awayManager, awayWorker].every(({ view }) => view.list('node').length === 4),
     )
     await awayManager.stop()
@@ -219,21 +200,20 @@ suite('a node follows its role in the catalog', { concurrency: 2 }, () => {
 
     for (const number of [5, 6]) {
       const { node } = await nodes.join(number, 'manager')
-      await waitUntil(
+      await waitFor(
         'the new manager is a Raft member',
-        60_000,
         () => node.isCurrent && node.isRaftMember(node.self),
       )
     }
     for (const old of [second, first]) {
       await nodes.setRole(old.node.self, 'worker')
-      await waitUntil('the old manager is a worker', 60_000, () => old.node.role === 'worker')
+      await waitFor('the old manager is a worker', () => old.node.role === 'worker')
       await old.stop()
     }
 
     for (const number of [3, 4]) {
       const { node, view } = await nodes.start(number)
-      await waitUntil(`node ${number} has caught up`, 60_000, () => {
+      await waitFor(`node ${number} has caught up`, () => {
         return node.isCurrent && view.list('node').length === 6
       })
     }

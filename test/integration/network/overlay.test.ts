@@ -176,8 +176,10 @@ const steps: Readonly<Record<string, (setup: Setup, engine: Engine) => Promise<v
   'passes TCP segments beyond the MTU through the TAP devices': async (setup) => {
     using folder = mkdtempDisposableSync(join(tmpdir(), 'overlay-capture-'))
     await using capture = await PacketCapture.start({
-      ...{ host: setup.b.host, interface: tapDevice(setup.front.id) },
-      ...{ filter: `src ${at.client} and greater 2000`, file: join(folder.path, 'tap.pcap') },
+      host: setup.b.host,
+      interface: tapDevice(setup.front.id),
+      filter: `src ${at.client} and greater 2000`,
+      file: join(folder.path, 'tap.pcap'),
     })
     await assertEchoed(await setup.connect(), Buffer.from('one segment '.repeat(1000)))
     await capture.waitForPacket('one segment')

@@ -6,7 +6,6 @@ import { enginesUnavailable } from '#test/e2e/engines/run-scenarios.ts'
 import {
   containerRunsOf,
   createService,
-  ok,
   removeAndWait,
   waitForSpread,
   waitForStatus,
@@ -15,6 +14,7 @@ import { addFirewall, startChecked } from '#test/e2e/networks/doctor-scenarios.t
 import { createOverlay, onHost, vipOf } from '#test/e2e/networks/echo-service.ts'
 import { EngineFixture, type Machine } from '#test/support/docker/engine-fixture.ts'
 import { expectFindings, findLeaks, saveBundle } from '#test/support/doctor.ts'
+import { ok } from '#test/support/meshctl.ts'
 
 describe('meshctl doctor on real engines', { skip: enginesUnavailable() }, () => {
   let fixture: EngineFixture

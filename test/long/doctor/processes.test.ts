@@ -5,7 +5,8 @@ import { globSync, mkdirSync, rmSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { test } from 'node:test'
 import { dayMs, selfSigned } from '#test/support/acme/key-pairs.ts'
-import { DaemonCluster, waitUntil, waitUntilUp } from '#test/support/daemon.ts'
+import { DaemonCluster, waitUntilUp } from '#test/support/daemon.ts'
+import { waitFor } from '#test/support/eventually.ts'
 import { expectFindings, findLeaks, saveBundle } from '#test/support/doctor.ts'
 import { ok } from '#test/support/meshctl.ts'
 
@@ -55,7 +56,7 @@ test('a daemon that is in no cluster is explained, also as JSON', async () => {
   await using cluster = new DaemonCluster()
   const daemon = cluster.add({ flags: ['--standby'] })
   daemon.start()
-  await waitUntil('the doctor explains the state', 60_000, async () => {
+  await waitFor('the doctor explains the state', async () => {
     const { code, stdout } = await daemon.meshctl('doctor', '--format', 'json')
     return code === 5 && /"Remedy": "use .*swarm init/.test(stdout)
   })
@@ -180,7 +181,7 @@ test('a bundle holds none of the secrets that were planted everywhere', async ()
   file('config.json', JSON.stringify({ auths: { 'a.test': { auth: btoa('me:MARKER') } } }))
   const bad = ['bad', '--mode', 'global', '--with-registry-auth', 'a.test/bad']
   await ok(manager, ...create, ...bad, '/no/MARKER', '-pMARKER')
-  await waitUntil('errors that quote secrets are logged', 60_000, () => {
+  await waitFor('errors that quote secrets are logged', () => {
     return /MARKER/.test(worker.log()) && /cannot get a certificate/.test(manager.log())
   })
   const tokens = [

@@ -3,7 +3,8 @@ import assert from 'node:assert/strict'
 import { mkdirSync, readFileSync, symlinkSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { test } from 'node:test'
-import { DaemonCluster, runProgram, waitUntil, type Daemon } from '#test/support/daemon.ts'
+import { DaemonCluster, runProgram, type Daemon } from '#test/support/daemon.ts'
+import { waitFor } from '#test/support/eventually.ts'
 import {
   SwarmEngines,
   swarmUnavailable,
@@ -91,8 +92,10 @@ test(
     writeFileSync(join(dir, 'stack.yml'), stack)
     writeFileSync(join(dir, 'motd'), 'hello\n')
     await deployToSwarm('n2')
-    await waitUntil('the Swarm runs the database', 120_000, async () =>
-      (await dbLog()).includes('started'),
+    await waitFor(
+      'the Swarm runs the database',
+      async () => (await dbLog()).includes('started'),
+      120_000,
     )
     await shell(
       0,
@@ -102,14 +105,14 @@ test(
     )
     for (const daemon of daemons) daemon.start()
     for (const daemon of daemons)
-      await waitUntil(
+      await waitFor(
         'meshd waits',
-        120_000,
         async () => (await daemon.meshctl('version')).code === 0,
+        120_000,
       )
 
     const versions = 'docker service inspect -f {{.Version.Index}} $(docker service ls -q)'
-    await waitUntil('the Swarm has chosen a port', 60_000, async () =>
+    await waitFor('the Swarm has chosen a port', async () =>
       /30000/.test(await shell(0, 'docker service ls')),
     )
     const before = await shell(0, versions)
@@ -149,9 +152,8 @@ test(
     )
 
     await shell(0, start)
-    await waitUntil(
+    await waitFor(
       'the database answers across the overlay',
-      60_000,
       async () => (await page(2)) === 'hunter2\nhello\nstarted\nstarted\n',
     )
     t.diagnostic(
@@ -167,8 +169,10 @@ test(
     )?.[0]
     for (const machine of [1, 2] as const) await shell(machine, swarmJoin)
     await deployToSwarm('n2')
-    await waitUntil('the Swarm runs the database on its volume again', 120_000, async () =>
-      (await dbLog()).endsWith('started\nstarted\nstarted\n'),
+    await waitFor(
+      'the Swarm runs the database on its volume again',
+      async () => (await dbLog()).endsWith('started\nstarted\nstarted\n'),
+      120_000,
     )
   },
 )

@@ -4,7 +4,8 @@ import assert from 'node:assert/strict'
 import { readFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { test } from 'node:test'
-import { DaemonCluster, runProgram, waitUntil } from '#test/support/daemon.ts'
+import { DaemonCluster, runProgram } from '#test/support/daemon.ts'
+import { waitFor } from '#test/support/eventually.ts'
 import { LanEngine } from '#test/support/docker/lan-engine.ts'
 import { swarmUnavailable } from '#test/support/docker/swarm-engines.ts'
 import { Lan, type LanHost } from '#test/support/namespaces.ts'
@@ -38,10 +39,10 @@ test('the commands of the tutorial work', { skip: swarmUnavailable() ?? false },
       await engine.start()
       for (const tag of ['1.36', '1.37']) await engine.docker('tag', 'busybox', `busybox:${tag}`)
       daemon.start()
-      await waitUntil(
+      await waitFor(
         'meshd waits',
-        120_000,
         async () => (await daemon.meshctl('version')).code === 0,
+        120_000,
       )
       return { name, host, daemon }
     }),

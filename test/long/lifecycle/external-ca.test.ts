@@ -4,27 +4,27 @@ import { X509Certificate } from 'node:crypto'
 import { readFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { after, before, test } from 'node:test'
-import { DaemonCluster, waitUntil, waitUntilUp, type Daemon } from '#test/support/daemon.ts'
+import { DaemonCluster, waitUntilUp, type Daemon } from '#test/support/daemon.ts'
+import { waitFor } from '#test/support/eventually.ts'
 import { CfsslServer } from '#test/support/external-ca/cfssl-server.ts'
+import { ok, outputOf } from '#test/support/meshctl.ts'
 
 const cfssl = new CfsslServer('https')
 const cluster = new DaemonCluster(undefined, { flags: ['--standby'] })
 const [n1, n2, n3] = [cluster.add(), cluster.add(), cluster.add()]
 const externalCa = (): string[] => ['--external-ca', `protocol=cfssl,url=${cfssl.url}`]
 
-async function ok(result: ReturnType<Daemon['docker']>): Promise<string> {
-  const { code, stdout, stderr } = await result
-  assert.equal(code, 0, stderr)
-  return stdout.trim()
-}
-
 const waitForState = (node: Daemon, state: string): Promise<void> =>
-  waitUntil(`it is ${state}`, 90_000, async () => {
-    return (await ok(node.meshctl('info', '--format', '{{.Swarm.LocalNodeState}}'))) === state
-  })
+  waitFor(
+    `it is ${state}`,
+    async () => {
+      return (await ok(node, 'info', '--format', '{{.Swarm.LocalNodeState}}')) === state
+    },
+    90_000,
+  )
 
 async function joinWorker(node: Daemon): ReturnType<Daemon['docker']> {
-  const token = await ok(n1.meshctl('swarm', 'join-token', '-q', 'worker'))
+  const token = await ok(n1, 'swarm', 'join-token', '-q', 'worker')
   return node.meshctl('swarm', 'join', '--token', token, n1.address)
 }
 
@@ -38,7 +38,7 @@ const isFromCfssl = (node: Daemon): boolean =>
 
 /** The task runs on n1, so the request crosses a tunnel between the two ingresses. */
 const waitForTraffic = (): Promise<void> =>
-  waitUntil('n2 serves the port', 60_000, async () => (await fetch(`http://${n2.address}:8080`)).ok)
+  waitFor('n2 serves the port', async () => (await fetch(`http://${n2.address}:8080`)).ok)
 
 before(async () => {
   await cfssl.start()
@@ -51,19 +51,19 @@ after(async () => {
 })
 
 test('the external CA of swarm init signs for the first node and for joining ones', async () => {
-  await ok(n1.docker('swarm', 'init', ...externalCa()))
-  await ok(joinWorker(n2))
+  await outputOf(n1.docker('swarm', 'init', ...externalCa()))
+  await outputOf(joinWorker(n2))
   assert.deepEqual([n1, n2].map(isFromCfssl), [true, true])
   const placement = ['--constraint', 'node.hostname==n1', '-p', '8080:80']
-  await ok(n1.meshctl('service', 'create', '--name', 'web', ...placement, 'meshd/whoami'))
+  await ok(n1, 'service', 'create', '--name', 'web', ...placement, 'meshd/whoami')
   await waitForTraffic()
 })
 
 test('while the CA is down, joins fail clearly and members go on, also after a restart', async () => {
   await cfssl.stop()
   assert.match((await joinWorker(n3)).stderr, /the external CA did not sign.*ECONNREFUSED/)
-  assert.doesNotMatch(await ok(n1.meshctl('node', 'ls')), /n3/)
-  await ok(n1.docker('swarm', 'update', '--task-history-limit', '1'))
+  assert.doesNotMatch(await ok(n1, 'node', 'ls'), /n3/)
+  await outputOf(n1.docker('swarm', 'update', '--task-history-limit', '1'))
   await n2.stop()
   n2.start()
   await waitUntilUp(n2)
@@ -71,30 +71,32 @@ test('while the CA is down, joins fail clearly and members go on, also after a r
 })
 
 test('a renewal waits until the CA is back', async () => {
-  await ok(n1.meshctl('node', 'promote', 'n2'))
-  await waitUntil('it is refused', 60_000, () => n2.log().includes('the external CA did not sign'))
+  await ok(n1, 'node', 'promote', 'n2')
+  await waitFor('it is refused', () => n2.log().includes('the external CA did not sign'))
   await cfssl.start()
-  await waitUntil('it is renewed', 120_000, () => certificateOf(n2).subject.includes('OU=manager'))
+  await waitFor('it is renewed', () => certificateOf(n2).subject.includes('OU=manager'), 120_000)
   assert.ok(isFromCfssl(n2))
 })
 
 test('swarm ca rotates to a CA of its own and back', async () => {
-  await ok(n1.meshctl('swarm', 'ca', '--rotate', '--cert-expiry', '48h'))
+  await ok(n1, 'swarm', 'ca', '--rotate', '--cert-expiry', '48h')
   assert.deepEqual([n1, n2].map(isFromCfssl), [false, false])
   const hoursLeft = (certificateOf(n2).validToDate.getTime() - Date.now()) / 3_600_000
   assert.equal(Math.round(hoursLeft), 48)
   await waitForTraffic()
-  await ok(n1.docker('swarm', 'ca', '--rotate', '-q', '--ca-cert', cfssl.rootFile, ...externalCa()))
-  await ok(joinWorker(n3))
+  await outputOf(
+    n1.docker('swarm', 'ca', '--rotate', '-q', '--ca-cert', cfssl.rootFile, ...externalCa()),
+  )
+  await outputOf(joinWorker(n3))
   assert.deepEqual(cluster.daemons.map(isFromCfssl), [true, true, true])
   await waitForTraffic()
 })
 
 test('a removed node reports an error until it leaves, and can then create a cluster', async () => {
-  await ok(n1.meshctl('node', 'rm', '--force', 'n3'))
+  await ok(n1, 'node', 'rm', '--force', 'n3')
   await waitForState(n3, 'error')
-  await ok(n3.docker('swarm', 'leave'))
-  assert.match(await ok(n3.meshctl('swarm', 'init', '--autolock')), /Swarm initialized[^]*SWMKEY/)
+  await outputOf(n3.docker('swarm', 'leave'))
+  assert.match(await ok(n3, 'swarm', 'init', '--autolock'), /Swarm initialized[^]*SWMKEY/)
 })
 
 test('a locked manager leaves only with --force, and every step is in the audit log', async () => {
@@ -102,7 +104,7 @@ test('a locked manager leaves only with --force, and every step is in the audit 
   n3.start()
   await waitForState(n3, 'locked')
   assert.match((await n3.docker('swarm', 'leave')).stderr, /encrypted and locked/)
-  await ok(n3.docker('swarm', 'leave', '--force'))
-  await ok(n3.docker('swarm', 'init'))
-  assert.match(await ok(n3.meshctl('audit')), /swarm\/join[^]*swarm\/leave[^]*swarm\/init/)
+  await outputOf(n3.docker('swarm', 'leave', '--force'))
+  await outputOf(n3.docker('swarm', 'init'))
+  assert.match(await ok(n3, 'audit'), /swarm\/join[^]*swarm\/leave[^]*swarm\/init/)
 })

@@ -150,7 +150,13 @@ export class RaftCluster implements Disposable {
     const { transport } = this.#network.attach(self, name)
     transport.setTargets(managerNames.map((other) => targetOf(idOf(other))))
     const consensus = new Consensus({
-      ...{ self, policy: meshPolicy, storage, transport, clock, random, log },
+      self,
+      policy: meshPolicy,
+      storage,
+      transport,
+      clock,
+      random,
+      log,
       maxLogBytes: defaultMaxLogBytes,
       fatal: (error) => assert.fail(error),
     })
@@ -166,7 +172,9 @@ export class RaftCluster implements Disposable {
       watchRecords: (listener) => records.add(listener, () => []),
     })
     new Leader({
-      ...{ clock, random, log },
+      clock,
+      random,
+      log,
       mesh: {
         propose: (changes) => this.#propose(consensus, changes),
         barrier: () => consensus.barrier(),
@@ -196,9 +204,18 @@ export class RaftCluster implements Disposable {
       const { NodeID, ServiceID, Generation, Status } = typedBody('task', object)
       if (NodeID === undefined || this.#dead.has(NodeID) || Status.State !== 'assigned') return []
       return record(idOf(NodeID), `task/${object.id}`, {
-        ...{ service: ServiceID, generation: Generation, state: 'running', at, message: 'started' },
-        ...{ err: '', containerId: object.id, exitCode: null, pid: 42 },
-        ...{ serving: true, draining: false, targets: { 80: '127.0.0.1:32001' } },
+        service: ServiceID,
+        generation: Generation,
+        state: 'running',
+        at,
+        message: 'started',
+        err: '',
+        containerId: object.id,
+        exitCode: null,
+        pid: 42,
+        serving: true,
+        draining: false,
+        targets: { 80: '127.0.0.1:32001' },
       })
     })
     this.#gossip([], reports)

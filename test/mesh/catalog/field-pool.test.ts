@@ -4,7 +4,9 @@ import type { JsonObject } from '#mesh/base/json.ts'
 import { FieldPool } from '#mesh/catalog/field-pool.ts'
 
 const decode = (text: string) => ({
-  ...{ kind: 'task', id: 'a', claims: [] },
+  kind: 'task',
+  id: 'a',
+  claims: [],
   body: JSON.parse(`{"Spec":${text}}`) as JsonObject,
 })
 

@@ -12,7 +12,10 @@ const open = (disk: MemoryDisk): Promise<RaftStorage> =>
   RaftStorage.open({ disk, log: silentLog, segmentBytes })
 
 const entry = (index: number): Entry => ({
-  ...{ term: 1, index, kind: 'normal', data: Buffer.from(`entry ${index}`) },
+  term: 1,
+  index,
+  kind: 'normal',
+  data: Buffer.from(`entry ${index}`),
 })
 
 const save = (

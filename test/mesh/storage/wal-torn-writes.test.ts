@@ -15,7 +15,10 @@ const open = (disk: MemoryDisk): Promise<RaftStorage> =>
 /** Creates entries large enough that a write spans several sectors. */
 const entries = (from: number, to: number, bytes = 3000): Entry[] =>
   Array.from({ length: to - from + 1 }, (_, at) => ({
-    ...{ term: 1, index: from + at, kind: 'normal', data: Buffer.alloc(bytes, 7) },
+    term: 1,
+    index: from + at,
+    kind: 'normal',
+    data: Buffer.alloc(bytes, 7),
   }))
 
 const save = (storage: RaftStorage, added: Entry[], mustSync = true): Promise<void> =>
@@ -98,7 +101,11 @@ test('recovery syncs the entries that it finds', async () => {
 
 test('recovery raises the commit index to that of a durable snapshot', async () => {
   const confState = {
-    ...{ voters: [1], votersOutgoing: [], learners: [], learnersNext: [], autoLeave: false },
+    voters: [1],
+    votersOutgoing: [],
+    learners: [],
+    learnersNext: [],
+    autoLeave: false,
   }
   const snapshot = { meta: { index: 4, term: 1, confState }, data: Buffer.from('state') }
   let marked = 0

@@ -17,8 +17,12 @@ test('decodes a network table although a network and an endpoint are invalid', (
 
 test('decodes a route table although some of its listeners are invalid', () => {
   const good = {
-    ...{ protocol: 'tcp', port: 80, serviceId: 's', serviceName: 'web' },
-    ...{ options: defaultIngressOptions, endpoints: [] },
+    protocol: 'tcp',
+    port: 80,
+    serviceId: 's',
+    serviceName: 'web',
+    options: defaultIngressOptions,
+    endpoints: [],
   }
   const listeners = [
     { ...good, port: 81, options: { ...defaultIngressOptions, listen: ['eth0'] } },

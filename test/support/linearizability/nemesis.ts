@@ -1,6 +1,7 @@
 import { spawnSync } from 'node:child_process'
 import type { Random } from '#mesh/base/random.ts'
-import { waitUntil, sleep, type Daemon } from '../daemon.ts'
+import { sleep, type Daemon } from '../daemon.ts'
+import { waitFor } from '../eventually.ts'
 
 /** SIGKILL, SIGSTOP, or killing the daemon's TCP connections. */
 export type FaultKind = 'kill' | 'pause' | 'cut'
@@ -74,10 +75,14 @@ export class Nemesis {
     await daemon.killNode()
     await sleep(this.#options.random.below(1500))
     daemon.start()
-    await waitUntil(`${daemon.options.name} is up again`, upWithinMs, () => {
-      if (!daemon.isRunning) throw new Error(`it ended:\n${daemon.log().slice(-2000)}`)
-      return this.#options.isActive(daemon)
-    })
+    await waitFor(
+      `${daemon.options.name} is up again`,
+      () => {
+        if (!daemon.isRunning) throw new Error(`it ended:\n${daemon.log().slice(-2000)}`)
+        return this.#options.isActive(daemon)
+      },
+      upWithinMs,
+    )
   }
 
   /** The pause can outlast an election, so that a stale leader resumes. */

@@ -122,7 +122,9 @@ export class RegisterWorkload {
     if (outcome.kind === 'unknown') {
       this.#unknown++
       this.#history.push({
-        ...{ key, calledAt, returnedAt: Infinity },
+        key,
+        calledAt,
+        returnedAt: Infinity,
         action: { ...action, isSwapped: null },
       })
       return

@@ -21,8 +21,15 @@ export const networkOf = (
   prefix: string,
   members: Partial<OverlayNetwork>,
 ): OverlayNetwork => ({
-  ...{ id: name.padEnd(25, '0'), name, subnet: `${prefix}.0/24`, gateway: `${prefix}.1` },
-  ...{ isInternal: false, isAttachable: false, ranges: [], endpoints: [], services: [] },
+  id: name.padEnd(25, '0'),
+  name,
+  subnet: `${prefix}.0/24`,
+  gateway: `${prefix}.1`,
+  isInternal: false,
+  isAttachable: false,
+  ranges: [],
+  endpoints: [],
+  services: [],
   ...members,
 })
 

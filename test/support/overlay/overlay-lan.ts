@@ -62,9 +62,16 @@ export class OverlayNode {
   async start(engine: Engine, workers: number | null): Promise<void> {
     const dataDir = this.#dataDir
     const flags = ingressArguments({
-      ...{ dataDir, engine, workers, minWorkers: 256, dataPathPort },
-      ...{ listenAddr: this.address, publishAddr: this.address },
-      ...{ logFormat: 'json', logLevel: 'error', logName: '' },
+      dataDir,
+      engine,
+      workers,
+      minWorkers: 256,
+      dataPathPort,
+      listenAddr: this.address,
+      publishAddr: this.address,
+      logFormat: 'json',
+      logLevel: 'error',
+      logName: '',
     })
     const [file = '', ...args] = [...this.host.prefix, process.execPath, ...flags]
     const child = spawn(file, args, { stdio: ['pipe', 'ignore', 'inherit'] })

@@ -63,8 +63,18 @@ const formatBound = ({ Bound, Listening }: ApiIngressPort): string => {
 
 function failedRow({ NodeID, NodeName, Error: reason = '' }: ApiIngress): ListingRow {
   const fields = {
-    ...{ ID: NodeID, Node: NodeName, NodeID, Port: '', Mode: '', Service: '', ServiceID: '' },
-    ...{ Tasks: '', Bound: 'unknown', Listening: '', ClientAddress: '', Warnings: reason },
+    ID: NodeID,
+    Node: NodeName,
+    NodeID,
+    Port: '',
+    Mode: '',
+    Service: '',
+    ServiceID: '',
+    Tasks: '',
+    Bound: 'unknown',
+    Listening: '',
+    ClientAddress: '',
+    Warnings: reason,
   }
   return {
     fields,

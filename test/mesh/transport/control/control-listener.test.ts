@@ -66,9 +66,13 @@ test('unfinished handshakes from one address do not block other addresses', asyn
     for (const each of all) void closed(each)
     await eventually(() => assert.ok(reasons.has('too many unauthenticated connections')))
     const ALPNProtocols = [joinAlpn]
-    const other = connectTls({
-      ...{ ...address, ALPNProtocols, localAddress: '127.0.0.2', rejectUnauthorized: false },
-    })
+    const options = {
+      ...address,
+      ALPNProtocols,
+      localAddress: '127.0.0.2',
+      rejectUnauthorized: false,
+    }
+    const other = connectTls(options)
     await once(other, 'secureConnect')
     other.destroy()
     for (const each of all) each.destroy()

@@ -5,16 +5,11 @@ import { defaultEdgeSettings } from '#model/edge/settings.ts'
 import { storedEdgeSettings } from '#model/cluster/edge.ts'
 import { startApi, type ApiServer } from '#test/support/api-server.ts'
 import { meshctl, type MeshctlResult } from '#test/support/fakes/fake-io.ts'
+import { succeeded } from '#test/support/meshctl.ts'
 import { htpasswd, labelsOf } from '../../model/edge/label-cases.ts'
 
 const run = (api: ApiServer, line: string, input = ''): Promise<MeshctlResult> =>
   meshctl(api.socketPath, line.split(' '), { input })
-
-async function ok(api: ApiServer, line: string, input = ''): Promise<MeshctlResult> {
-  const result = await run(api, line, input)
-  assert.equal(result.code, 0, result.err)
-  return result
-}
 
 async function fails(api: ApiServer, line: string, code: number, pattern: RegExp): Promise<void> {
   const result = await run(api, line)
@@ -40,14 +35,15 @@ async function create(
 
 test('edge enable changes only the named settings, and edge disable keeps them', async () => {
   await using api = await startApi()
-  await ok(
-    api,
-    'edge enable --redirect-https --tls-default --https-port 8443 --trust 10.0.0.0/8,::1',
+  await succeeded(
+    run(api, 'edge enable --redirect-https --tls-default --https-port 8443 --trust 10.0.0.0/8,::1'),
   )
-  await ok(api, 'edge enable --tls-default=false --entrypoint log=514/udp --entrypoint db=5432')
-  await ok(api, 'edge enable --entrypoint-rm db --entrypoint http=8000')
-  await ok(api, 'edge disable')
-  assert.deepEqual(JSON.parse((await ok(api, 'edge inspect -f json')).out), {
+  await succeeded(
+    run(api, 'edge enable --tls-default=false --entrypoint log=514/udp --entrypoint db=5432'),
+  )
+  await succeeded(run(api, 'edge enable --entrypoint-rm db --entrypoint http=8000'))
+  await succeeded(run(api, 'edge disable'))
+  assert.deepEqual(JSON.parse((await succeeded(run(api, 'edge inspect -f json'))).out), {
     ...defaultEdgeSettings,
     RedirectHttps: true,
     Trust: ['10.0.0.0/8', '::1'],
@@ -73,13 +69,13 @@ for (const mode of ['ingress', 'host']) {
   test(`a conflict with a port in mode ${mode} names the holder, in both directions`, async () => {
     await using api = await startApi()
     const createProxy = `service create -d --name proxy -p published=443,target=443,mode=${mode} x`
-    await ok(api, createProxy)
+    await succeeded(run(api, createProxy))
     await fails(api, 'edge enable', 4, /port 443\/tcp[^]*service proxy publishes it/i)
-    await ok(api, 'service rm proxy')
-    await ok(api, 'edge enable')
+    await succeeded(run(api, 'service rm proxy'))
+    await succeeded(run(api, 'edge enable'))
     await fails(api, createProxy, mode === 'host' ? 1 : 4, /the edge's entry point websecure/)
-    await ok(api, 'edge disable')
-    await ok(api, createProxy)
+    await succeeded(run(api, 'edge disable'))
+    await succeeded(run(api, createProxy))
   })
 }
 
@@ -90,15 +86,13 @@ test('--route, --route-add and --route-rm edit the label', async () => {
       (await meshctl(api.socketPath, ['service', 'inspect', '-f', '{{json .Spec.Labels}}', 'web']))
         .out,
     )
-  const { err } = await ok(
-    api,
-    'service create -d --name web --route a.test:80 --route b.test/x:81 x',
+  const { err } = await succeeded(
+    run(api, 'service create -d --name web --route a.test:80 --route b.test/x:81 x'),
   )
   assert.match(err, /no effect until you run `meshctl edge enable`/)
-  await ok(api, 'edge enable --https-port 8443')
-  const { out } = await ok(
-    api,
-    'service update --route-rm a.test --route-add b.test/x:80,c.test:81 web',
+  await succeeded(run(api, 'edge enable --https-port 8443'))
+  const { out } = await succeeded(
+    run(api, 'service update --route-rm a.test --route-add b.test/x:80,c.test:81 web'),
   )
   assert.match(out, /reachable at:\n {2}https:\/\/b.test:8443\/x\n/)
   assert.deepEqual(await labels(), { 'mesh.route': 'b.test/x:80,c.test:81' })
@@ -109,14 +103,14 @@ test('--route, --route-add and --route-rm edit the label', async () => {
     1,
     /HOST\[\/PREFIX\]:PORT/,
   )
-  await ok(api, 'service update -d --route d.test:80 web')
-  await ok(api, 'service update -d --route-rm d.test:80 web')
+  await succeeded(run(api, 'service update -d --route d.test:80 web'))
+  await succeeded(run(api, 'service update -d --route-rm d.test:80 web'))
   assert.deepEqual(await labels(), {})
 })
 
 test('shows the problems of a service at deploy and in route ls, without password hashes', async () => {
   await using api = await startApi()
-  await ok(api, 'edge enable')
+  await succeeded(run(api, 'edge enable'))
   assert.equal(
     await create(api, 'good', { 'r.good.middlewares': 'auth', 'm.auth.basicauth.users': htpasswd }),
     null,
@@ -129,14 +123,16 @@ test('shows the problems of a service at deploy and in route ls, without passwor
     String(await create(api, 'sso', { 'r.sso.middlewares': 'sso@file' })),
     /route sso answers 503.*edge apply/,
   )
-  const { out } = await ok(api, 'route ls --format {{.Service}}:{{.Name}}:{{.State}}:{{.Target}}')
+  const { out } = await succeeded(
+    run(api, 'route ls --format {{.Service}}:{{.Name}}:{{.State}}:{{.Target}}'),
+  )
   assert.deepEqual(out.trim().split('\n'), [
     'good:good:active:good:8080',
     'sso:sso:closed:',
     'typo:typo:off:',
     'typo:::',
   ])
-  assert.match((await ok(api, 'route ls -f service=typo')).out, /did you mean rule/)
+  assert.match((await succeeded(run(api, 'route ls -f service=typo'))).out, /did you mean rule/)
   assert.doesNotMatch((await api.call('GET', '/mesh/routes')).text, /qUqP/)
 })
 
@@ -145,12 +141,12 @@ const allowListFile = (range: string): string =>
 
 test('edge apply defines NAME@file, and refuses a file with an error as a whole', async () => {
   await using api = await startApi()
-  await ok(api, 'edge enable')
+  await succeeded(run(api, 'edge enable'))
   await create(api, 'web', { 'r.web.middlewares': 'office@file' })
   const state = async (): Promise<string> =>
-    (await ok(api, 'route ls --format {{.State}}')).out.trim()
+    (await succeeded(run(api, 'route ls --format {{.State}}'))).out.trim()
   assert.match(
-    (await ok(api, 'edge apply -', allowListFile('10.0.0.0/8'))).err,
+    (await succeeded(run(api, 'edge apply -', allowListFile('10.0.0.0/8')))).err,
     /http.routers is not supported/,
   )
   assert.equal(await state(), 'active')
@@ -159,13 +155,18 @@ test('edge apply defines NAME@file, and refuses a file with an error as a whole'
     /not applied[^]*office@file/,
   )
   assert.equal(await state(), 'active')
-  assert.match((await ok(api, 'edge apply -', '')).err, /service web: route web answers 503/)
+  assert.match(
+    (await succeeded(run(api, 'edge apply -', ''))).err,
+    /service web: route web answers 503/,
+  )
   assert.equal(await state(), 'closed')
 })
 
 test('edge apply stores no private key of the file', async () => {
   await using api = await startApi()
-  await ok(api, 'edge apply -', 'tls:\n  options: { modern: {} }\n  certificates: [keyFile: KEY]\n')
+  await succeeded(
+    run(api, 'edge apply -', 'tls:\n  options: { modern: {} }\n  certificates: [keyFile: KEY]\n'),
+  )
   const { Dynamic } = storedEdgeSettings(api.mesh.view().catalog)
   assert.deepEqual(Dynamic, { tls: { options: { modern: {} } } })
 })

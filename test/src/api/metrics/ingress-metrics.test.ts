@@ -15,7 +15,11 @@ import { FakeMesh } from '#test/support/fakes/fake-mesh.ts'
 
 const traffic = { opened: 5, open: 2, failed: 1, bytesIn: 10, bytesOut: 20, dropped: 0 }
 const http: HttpCount = {
-  ...{ requests: 7, inFlight: 1, retries: 2, ejections: 1, latencySumMs: 1500 },
+  requests: 7,
+  inFlight: 1,
+  retries: 2,
+  ejections: 1,
+  latencySumMs: 1500,
   statusClasses: [0, 0, 5, 0, 1, 0],
   latencies: [...latencyBoundsMs.map((_, at) => (at === 0 ? 4 : 0)), 2],
   failures: failureKinds.map((kind) => (kind === 'connect' ? 1 : 0)),
@@ -45,7 +49,13 @@ const counts: IngressCounts = {
   peers: [
     {
       id: mesh.nodeIds[1] ?? '',
-      ...{ opened: 9, open: 1, gone: 1, bytesIn: 1, bytesOut: 2, pings: 3, latePings: 1 },
+      opened: 9,
+      open: 1,
+      gone: 1,
+      bytesIn: 1,
+      bytesOut: 2,
+      pings: 3,
+      latePings: 1,
     },
   ],
 }

@@ -9,7 +9,12 @@ import { startApi } from '#test/support/api-server.ts'
 import { meshctl } from '#test/support/fakes/fake-io.ts'
 
 const web: IngressPort = {
-  ...{ port: 8080, protocol: 'tcp', mode: 'http', serviceId: 's1', serviceName: 'web', tasks: 2 },
+  port: 8080,
+  protocol: 'tcp',
+  mode: 'http',
+  serviceId: 's1',
+  serviceName: 'web',
+  tasks: 2,
   addresses: [{ host: '10.0.0.1', state: 'bound' }],
   clientAddress: 'header',
   errors: [],

@@ -12,7 +12,7 @@ import { tasksOfService } from '#model/task.ts'
 import type { RouteTable } from '#wire/tables/route-table.ts'
 import { systemClock } from '#platform/runtime/system-clock.ts'
 import { startApi } from '#test/support/api-server.ts'
-import { waitUntil } from '#test/support/daemon.ts'
+import { waitFor } from '#test/support/eventually.ts'
 import { FakeClock } from '#test/support/fakes/fake-clock.ts'
 import { meshctl } from '#test/support/fakes/fake-io.ts'
 import { IngressTotals } from './ingress-totals.ts'
@@ -170,7 +170,7 @@ test('a node that failed is named and not waited for, until it responds again', 
   assert.match(err, /^warning: node n2 .*out of order\n$/)
   assert.ok(rows.includes('web 90.0'))
   cluster.peer.mode = 'up'
-  await waitUntil('n2 is back', 30_000, async () => (await cluster.missing()).length === 0)
+  await waitFor('n2 is back', async () => (await cluster.missing()).length === 0, 30_000)
 
   cluster.peer.mode = 'reset'
   const failure = await cluster.missing()

@@ -9,7 +9,7 @@ import type { ObservedKey } from '#model/observed.ts'
 import { systemClock } from '#platform/runtime/system-clock.ts'
 import { startApi, type ApiServer } from '#test/support/api-server.ts'
 import { nextEvent, readWatch } from '#test/support/dashboard-session.ts'
-import { waitUntil } from '#test/support/daemon.ts'
+import { waitFor } from '#test/support/eventually.ts'
 import { fullSpec, webSpec, type RenderedService } from '../service-spec.ts'
 
 const speedup = 20
@@ -154,11 +154,15 @@ test('ends when the node is demoted, and does no work after a client has left', 
   const left = await server.watch()
   await nextEvent(left)
   await left.return()
-  await waitUntil('the view is no longer read', 20_000, async () => {
-    const { reads } = server.state
-    await new Promise((resolve) => setTimeout(resolve, 100))
-    return server.state.reads === reads
-  })
+  await waitFor(
+    'the view is no longer read',
+    async () => {
+      const { reads } = server.state
+      await new Promise((resolve) => setTimeout(resolve, 100))
+      return server.state.reads === reads
+    },
+    20_000,
+  )
   const stream = await server.watch()
   server.mesh.role = 'worker'
   assert.equal((await Array.fromAsync(stream))[0]?.name, 'snapshot')

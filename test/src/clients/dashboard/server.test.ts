@@ -10,7 +10,7 @@ import { MeshError } from '#mesh/base/mesh-error.ts'
 import { MeshClient } from '#clients/api-client/mesh-client.ts'
 import { startDashboard } from '#clients/dashboard/server/dashboard-server.ts'
 import { startApi, type ApiServer } from '#test/support/api-server.ts'
-import { waitUntil } from '#test/support/daemon.ts'
+import { waitFor } from '#test/support/eventually.ts'
 import { DashboardSession, nextEvent, readWatch } from '#test/support/dashboard-session.ts'
 import { meshctl } from '#test/support/fakes/fake-io.ts'
 import { fullSpec, type RenderedService } from '../../api/service-spec.ts'
@@ -162,13 +162,17 @@ test('moves to the next manager when one is lost or demoted', async () => {
   await using last = await startManager('last')
   await using browser = await signedIn([lost, demoted, last])
   const expectManager = (name: string) =>
-    waitUntil(`${name} responds`, 20_000, async () => {
-      const res = await browser.open('/api/mesh/watch')
-      res.on('error', () => {})
-      const event = res.statusCode === 200 ? await nextEvent(readWatch(res)) : null
-      res.destroy()
-      return event?.data.Nodes?.[0]?.Name === name
-    })
+    waitFor(
+      `${name} responds`,
+      async () => {
+        const res = await browser.open('/api/mesh/watch')
+        res.on('error', () => {})
+        const event = res.statusCode === 200 ? await nextEvent(readWatch(res)) : null
+        res.destroy()
+        return event?.data.Nodes?.[0]?.Name === name
+      },
+      20_000,
+    )
   await expectManager('lost')
   await lost[Symbol.asyncDispose]()
   await expectManager('demoted')
@@ -185,7 +189,7 @@ test('`meshctl dashboard` opens the address that it prints, and ends on Ctrl-C',
   const options = { env: { BROWSER }, interrupt: interrupt.signal }
   const running = meshctl(api.socketPath, ['dashboard'], options)
   try {
-    await waitUntil('the browser is started', 20_000, () => existsSync(opened))
+    await waitFor('the browser is started', () => existsSync(opened), 20_000)
     assert.equal(await new DashboardSession(readFileSync(opened, 'utf8')).signIn(), 200)
   } finally {
     interrupt.abort()

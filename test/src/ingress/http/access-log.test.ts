@@ -71,9 +71,18 @@ test('logs a request with its outcome and without its query', async () => {
   assert.ok(line !== undefined)
   const { startedAtMs, durationMs, timeToHeadersMs, ...fields } = line
   assert.deepEqual(fields, {
-    ...{ requestId: seenId, service: 'web', port: proxy.port, client: '127.0.0.1' },
-    ...{ method: 'POST', path: '/orders/7', status: 201, bytesIn: 4, bytesOut: 5 },
-    ...{ task: 'a', taskNode: 'here', isComplete: true },
+    requestId: seenId,
+    service: 'web',
+    port: proxy.port,
+    client: '127.0.0.1',
+    method: 'POST',
+    path: '/orders/7',
+    status: 201,
+    bytesIn: 4,
+    bytesOut: 5,
+    task: 'a',
+    taskNode: 'here',
+    isComplete: true,
   })
   assert.ok(durationMs >= (timeToHeadersMs ?? Infinity) && startedAtMs > 0)
   assert.ok(!JSON.stringify(proxy.accessLines).includes('secret'))

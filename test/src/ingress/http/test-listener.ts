@@ -110,13 +110,20 @@ export class TestHttpListener {
           serviceName: 'web',
           options: { ...defaultIngressOptions, protocol: 'http', ...options },
           endpoints: names.map((task) => ({
-            ...{ task, node: self, generation: 1, targetPort: 80, preferred: true },
+            task,
+            node: self,
+            generation: 1,
+            targetPort: 80,
+            preferred: true,
           })),
         },
       ],
       peers: [],
       localTasks: names.map((task) => ({
-        ...{ task, generation: 1, draining: false, targets: { 80: tasks[task] ?? '' } },
+        task,
+        generation: 1,
+        draining: false,
+        targets: { 80: tasks[task] ?? '' },
       })),
     })
     this.manager.onRoutesChanged()

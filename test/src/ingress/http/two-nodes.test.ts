@@ -89,7 +89,9 @@ test('transfers 16 MB in each direction unchanged', async () => {
 
 test('carries a WebSocket through the tunnel', async () => {
   const req = request({
-    ...{ host: entry, port, path: '/' },
+    host: entry,
+    port,
+    path: '/',
     headers: { Connection: 'Upgrade', Upgrade: 'websocket' },
   })
   req.end()

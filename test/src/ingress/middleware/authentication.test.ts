@@ -27,7 +27,9 @@ const refused = {
   sha256: '$5$saltsalt$rMjrKtdMl8vEyOemzoXQlMYH8osSYC0SQwUfd8Jf2m5',
 }
 const basicAuth: BasicAuthMiddleware = {
-  ...{ kind: 'basic-auth', realm: 'traefik', removesHeader: false },
+  kind: 'basic-auth',
+  realm: 'traefik',
+  removesHeader: false,
   users: Object.entries({ ...accepted, ...refused }),
 }
 const basic = (user: string, secret = password): string =>
@@ -123,8 +125,12 @@ for (const [where, target] of Object.entries({
 })) {
   const use = (rest: Partial<ForwardAuthMiddleware> = {}): void => {
     const middleware: ForwardAuthMiddleware = {
-      ...{ kind: 'forward-auth', trustsForwardHeaders: true, skipsVerification: false },
-      ...{ requestHeaders: [], responseHeaders: ['X-User'], responseCookies: ['s'] },
+      kind: 'forward-auth',
+      trustsForwardHeaders: true,
+      skipsVerification: false,
+      requestHeaders: [],
+      responseHeaders: ['X-User'],
+      responseCookies: ['s'],
       responseHeaderPattern: '^X-Auth-',
       ...target,
       ...rest,

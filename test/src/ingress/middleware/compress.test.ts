@@ -11,8 +11,11 @@ import { TestEdge } from '../router/test-edge.ts'
 
 const edge = await TestEdge.open('127.0.71.4')
 const compress: CompressMiddleware = {
-  ...{ kind: 'compress', encodings: ['gzip', 'br', 'zstd'], minBytes: 1024 },
-  ...{ includedTypes: [], excludedTypes: ['image/png'] },
+  kind: 'compress',
+  encodings: ['gzip', 'br', 'zstd'],
+  minBytes: 1024,
+  includedTypes: [],
+  excludedTypes: ['image/png'],
 }
 const gzip = { headers: { 'accept-encoding': 'gzip' } }
 /** The path is the size of the body, and the query holds the header fields. */

@@ -10,7 +10,10 @@ import { TestEdge, type RequestSpec } from '../router/test-edge.ts'
 
 const edge = await TestEdge.open('127.0.71.3')
 const headers = (edits: Partial<HeadersMiddleware>): Middleware => ({
-  ...{ kind: 'headers', request: [], response: [], tlsResponse: [] },
+  kind: 'headers',
+  request: [],
+  response: [],
+  tlsResponse: [],
   ...edits,
 })
 
@@ -157,8 +160,13 @@ test('headers edits responses in reverse order, also those of later middlewares'
 
 test('headers answers a CORS preflight, and allows only the listed origins', async () => {
   const cors: CorsPolicy = {
-    ...{ origins: ['https://x.test'], originPatterns: ['^https://.+\\.y\\.test$'], addsVary: true },
-    ...{ methods: ['GET', 'PUT'], headers: ['X-A'], exposedHeaders: ['X-B'], maxAgeSeconds: 9 },
+    origins: ['https://x.test'],
+    originPatterns: ['^https://.+\\.y\\.test$'],
+    addsVary: true,
+    methods: ['GET', 'PUT'],
+    headers: ['X-A'],
+    exposedHeaders: ['X-B'],
+    maxAgeSeconds: 9,
     allowsCredentials: true,
   }
   edge.use([headers({ cors })])

@@ -67,8 +67,10 @@ function arpFrame(
 }
 
 const requestMacs = {
-  ...{ to: 'ff:ff:ff:ff:ff:ff', from: containerMac },
-  ...{ sender: containerMac, target: '00:00:00:00:00:00' },
+  to: 'ff:ff:ff:ff:ff:ff',
+  from: containerMac,
+  sender: containerMac,
+  target: '00:00:00:00:00:00',
 }
 
 function setUp() {
@@ -85,7 +87,9 @@ function setUp() {
     },
   })
   return {
-    ...{ clock, written, sent },
+    clock,
+    written,
+    sent,
     fromBridge: (frame: Buffer) => forwarder.fromBridge(frame, frame.length),
     fromPeer: (frame: Buffer) =>
       forwarder.fromPeer(peer, Buffer.concat([Buffer.alloc(3), frame]), 3, frame.length),
@@ -227,7 +231,9 @@ test('reports an endpoint that is down with ICMP, at a limited rate', () => {
 })
 
 const errorAbout = (to: string, type = 3) => ({
-  ...{ from: gateway, to: remote, protocol: 1 },
+  from: gateway,
+  to: remote,
+  protocol: 1,
   body: Buffer.concat([Buffer.from([type, 1, 0, 0, 0, 0, 0, 0]), ipPacket({ from: remote, to })]),
 })
 

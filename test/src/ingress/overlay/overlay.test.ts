@@ -200,7 +200,9 @@ test('the following side replies on the lane of the request, until GOAWAY', () =
 test('accepts only members, and closes the lanes of a removed peer and of the last network', () => {
   const clock = new FakeClock()
   const overlay = new Overlay({
-    ...{ loop: new NodeLoop(clock), clock, random: new SeededRandom(1) },
+    loop: new NodeLoop(clock),
+    clock,
+    random: new SeededRandom(1),
     connect: () => assert.fail('no packet needs a lane'),
     onPeerFailed: () => {},
     onTapFailed: () => {},

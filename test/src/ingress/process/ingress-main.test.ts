@@ -338,9 +338,21 @@ const isAcknowledged = (): boolean => toWorkers.some(({ kind }) => kind === 'acc
 
 test('acknowledges an access log batch only after it is written', async () => {
   const line = {
-    ...{ startedAtMs: 0, requestId: 'r1', service: 'web', port: 80, client: '192.0.2.1' },
-    ...{ method: 'GET', path: '/', status: 200, bytesIn: 0, bytesOut: 5, timeToHeadersMs: 1 },
-    ...{ durationMs: 2, task: 'a', taskNode: 'n1', isComplete: true },
+    startedAtMs: 0,
+    requestId: 'r1',
+    service: 'web',
+    port: 80,
+    client: '192.0.2.1',
+    method: 'GET',
+    path: '/',
+    status: 200,
+    bytesIn: 0,
+    bytesOut: 5,
+    timeToHeadersMs: 1,
+    durationMs: 2,
+    task: 'a',
+    taskNode: 'n1',
+    isComplete: true,
   }
   workers[0]?.onMessage({ kind: 'access', batch: { lines: [line], dropped: 0 } })
   const { startedAtMs: _, ...fields } = line

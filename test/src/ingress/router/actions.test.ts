@@ -19,7 +19,9 @@ const forward = { kind: 'forward', upstream: 'pair', passesHostHeader: true } as
 test('answers a challenge ahead of the redirect, and the redirect ahead of routes', async () => {
   const { certificatePem: chainPem, tlsKeyPem: keyPem } = edge.node.identity
   const credentials = {
-    ...{ certificates: [], alpnChallenges: [], defaultCertificate: { chainPem, keyPem } },
+    certificates: [],
+    alpnChallenges: [],
+    defaultCertificate: { chainPem, keyPem },
     ticketKeys: [Buffer.alloc(80).toString('base64')],
     httpChallenges: [{ token: 'token', keyAuthorization: 'token.key' }],
   }

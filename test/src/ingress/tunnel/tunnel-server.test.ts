@@ -68,7 +68,11 @@ beforeEach(() => {
     peers: new PeerStatsMap(),
     windows: WindowPool.forWorker(),
     dialer: new LocalDialer({
-      ...{ loop, datagrams: new NetDatagrams(loop), routes, traffic, onExhausted },
+      loop,
+      datagrams: new NetDatagrams(loop),
+      routes,
+      traffic,
+      onExhausted,
       maxFlows: 0,
     }),
     onListenFailed: () => {},

@@ -151,7 +151,10 @@ test('moves a flow away from a killed task that is still in the routes', async (
   const sender = await client()
   assert.equal(await sender.roundTrip('one'), 'b')
   first.route({
-    ...{ port, protocol: 'udp', peers: [second.peer], localTasks: [taskAt('a', a.address)] },
+    port,
+    protocol: 'udp',
+    peers: [second.peer],
+    localTasks: [taskAt('a', a.address)],
     endpoints: [endpointOf('b', second.id), endpointOf('a', first.id)],
   })
   closeUdp(b.socket)
@@ -164,7 +167,10 @@ test('moves the flows of a lost peer', async () => {
   const sender = await client()
   assert.equal(await sender.roundTrip('one'), 'b')
   first.route({
-    ...{ port, protocol: 'udp', peers: [second.peer], localTasks: [taskAt('a', a.address)] },
+    port,
+    protocol: 'udp',
+    peers: [second.peer],
+    localTasks: [taskAt('a', a.address)],
     endpoints: [endpointOf('b', second.id), endpointOf('a', first.id)],
   })
   second.worker.stop()

@@ -65,8 +65,15 @@ function findingsOf({ size = 3, isBlocked, dropsPackets, ...faults }: Faults): s
     return { id: name, name, role, isFollowing: true, result } as const
   })
   const { Findings } = diagnose({
-    ...{ nowMs, self: 'n1', nodes, hasQuorum: true, appliedIndex: 10, activeServices: [] },
-    ...{ caNotAfterMs: nowMs + 999 * dayMs, edgeCertificates: [], networks: ['net'] },
+    nowMs,
+    self: 'n1',
+    nodes,
+    hasQuorum: true,
+    appliedIndex: 10,
+    activeServices: [],
+    caNotAfterMs: nowMs + 999 * dayMs,
+    edgeCertificates: [],
+    networks: ['net'],
     ...faults,
   })
   return Findings.map(({ Check, Severity, Problem }) => `${Check} ${Severity}: ${Problem}`)
@@ -122,7 +129,10 @@ const cases: Readonly<Record<string, readonly [Faults, ...RegExp[]]>> = {
   ],
   'a worker that is cut off, while the managers may have a quorum': [
     {
-      ...{ size: 4, self: 'n4', hasQuorum: null, isBlocked: () => true },
+      size: 4,
+      self: 'n4',
+      hasQuorum: null,
+      isBlocked: () => true,
       results: { n1: { kind: 'skipped' }, n2: { kind: 'skipped' }, n3: { kind: 'skipped' } },
     },
     /^nodes error: n1, n2 and n3: no response on any cluster port/,

@@ -12,13 +12,18 @@ const listener = (
   generation: number,
   protocol: 'tcp' | 'udp' = 'tcp',
 ): ListenerConfig => ({
-  ...{ protocol, port, serviceId: `s${port}`, serviceName: `web${port}` },
+  protocol,
+  port,
+  serviceId: `s${port}`,
+  serviceName: `web${port}`,
   options: { ...defaultIngressOptions },
   endpoints: [{ task: `t${port}`, node: self, generation, targetPort: 80, preferred: true }],
 })
 
 const table = (version: number, ...listeners: ListenerConfig[]): RouteTable => ({
-  ...{ version, self, listeners },
+  version,
+  self,
+  listeners,
   peers: [{ node: self, address: `10.0.0.${version}:4789` }],
   localTasks: [],
 })

@@ -20,7 +20,7 @@ const spec: ServiceSpec = {
     RestartPolicy: { Condition: 'any', MaxAttempts: 3 },
     Placement: { Constraints: ['node.role==worker'], MaxReplicas: 2 },
     ForceUpdate: 4,
-    ...{ Networks: [{ Target: 'kept' }] },
+    Networks: [{ Target: 'kept' }],
   },
   Mode: { Replicated: { Replicas: 2 } },
   UpdateConfig: { Parallelism: 2, Order: 'start-first' },

@@ -78,8 +78,10 @@ export class RawHttp2Peer {
       while (input.length >= at + 9 && input.length >= at + 9 + input.readUIntBE(at, 3)) {
         const end = at + 9 + input.readUIntBE(at, 3)
         const received = {
-          ...{ type: input.readUInt8(at + 3), flags: input.readUInt8(at + 4) },
-          ...{ streamId: input.readUInt32BE(at + 5), payload: input.subarray(at + 9, end) },
+          type: input.readUInt8(at + 3),
+          flags: input.readUInt8(at + 4),
+          streamId: input.readUInt32BE(at + 5),
+          payload: input.subarray(at + 9, end),
         }
         at = end
         this.frames.push(received)
