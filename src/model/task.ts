@@ -40,7 +40,7 @@ export interface TaskView {
 }
 
 /** Returns the cached view of a task. In a worker's projection, other nodes' tasks have no spec. */
-export const taskView = memoize((object: StoredObject) =>
+export const taskView: (object: StoredObject) => TaskView = memoize((object) =>
   buildTaskView(object, typedBody('task', object)),
 )
 
