@@ -12,6 +12,9 @@ import { architecture, buildPackages, documentedCommands } from '#test/support/p
 import { bootMachine } from '#test/support/package/machine.ts'
 
 const dir = mkdtempSync(join(tmpdir(), 'meshd-packages-'))
+const [major, minor] = productVersion.split('.')
+/** A release accepts only a data directory that is at most one minor release older. */
+const nextVersion = `${major}.${Number(minor) + 1}.0-rc.1`
 /** The runner's network namespace, in which the registry is reachable. */
 const online = `nsenter --target ${process.ppid} --net`
 
@@ -98,10 +101,10 @@ describe('npm run package -- --all', () => {
     // An upgrade leaves a stopped service stopped, and deletes the release that no process uses.
     await machine.run('systemctl stop meshd')
     assert.equal((await machine.attempt(request)).code, 7)
-    await buildPackages(machine.share, '--version', '99.0.0-rc.1', '--no-compress')
-    await machine.run('apt install ./meshd_99*.deb')
+    await buildPackages(machine.share, '--version', nextVersion, '--no-compress')
+    await machine.run('apt install ./meshd_*~rc.1_*.deb')
     assert.equal(await machine.run(property('ActiveState')), 'inactive')
-    assert.equal(await machine.run('ls /usr/lib/meshd/releases'), '99.0.0-rc.1')
+    assert.equal(await machine.run('ls /usr/lib/meshd/releases'), nextVersion)
 
     await machine.run('systemctl start meshd')
     await poll(request)
