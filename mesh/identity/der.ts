@@ -33,7 +33,6 @@ const binary = (bytes: Uint8Array): string => Buffer.from(bytes).toString('latin
 const primitive = (type: forge.asn1.Type, bytes: Uint8Array): Der =>
   asn1.create(Class.UNIVERSAL, type, false, binary(bytes))
 
-/** A SEQUENCE. */
 export const sequence = (...items: Der[]): Der =>
   asn1.create(Class.UNIVERSAL, Type.SEQUENCE, true, items)
 
@@ -51,7 +50,6 @@ export const integer = (bytes: Uint8Array): Der => primitive(Type.INTEGER, bytes
 export const boolean = (value: boolean): Der =>
   primitive(Type.BOOLEAN, Uint8Array.of(value ? 0xff : 0))
 
-/** The NULL value. */
 export const nullValue = (): Der => primitive(Type.NULL, new Uint8Array(0))
 
 /** An OCTET STRING. */

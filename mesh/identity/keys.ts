@@ -20,7 +20,6 @@ export interface NodeKeys {
   readonly tlsKeyPem: string
 }
 
-/** Generates the keys of a new node. */
 export async function generateNodeKeys(): Promise<NodeKeys> {
   const libp2pKey = await generateKeyPair('Ed25519')
   return {

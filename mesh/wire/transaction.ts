@@ -113,5 +113,4 @@ const proposeReply: z.ZodType<ProposeReply> = z.discriminatedUnion('kind', [
   z.object({ kind: z.literal('unknown') }),
 ])
 
-/** The codec of `ProposeReply`. */
 export const proposeReplyCodec = jsonCodec(proposeReply)

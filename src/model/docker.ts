@@ -131,7 +131,6 @@ export const taskStates = [
   'orphaned',
 ] as const
 
-/** One of `taskStates`. */
 export type TaskState = (typeof taskStates)[number]
 
 /**
@@ -395,7 +394,7 @@ export interface NodeDescription {
   readonly Runtime: 'docker' | 'process'
   /** Extension: the `host:port` on which the node serves the API and joins. */
   readonly ApiAddress?: string
-  /** The version of meshd. Absent before 0.4. */
+  /** The version of meshd. Absent until the node has reported it. */
   readonly MeshVersion?: string
 }
 

@@ -40,7 +40,6 @@ export const failureKinds = [
   'answer-timeout',
 ] as const
 
-/** One of `failureKinds`. */
 export type FailureKind = (typeof failureKinds)[number]
 
 /**
@@ -61,7 +60,6 @@ export const dnsResults = [
   'malformed',
 ] as const
 
-/** One of `dnsResults`. */
 export type DnsResult = (typeof dnsResults)[number]
 
 /** The number of queries by `DnsResult`. Another build may have other keys. */
@@ -84,7 +82,6 @@ export const dropReasons = [
   'no-device',
 ] as const
 
-/** One of `dropReasons`. */
 export type DropReason = (typeof dropReasons)[number]
 
 /** The id of the series for packets of no known network. It is not a valid network name. */

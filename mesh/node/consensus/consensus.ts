@@ -27,7 +27,6 @@ import { RemovedCheck } from './removed-check.ts'
 import { Snapshotter } from './snapshotter.ts'
 import { StateMachine } from './state-machine.ts'
 
-/** The dependencies and limits of `Consensus`. */
 export interface ConsensusOptions {
   readonly self: NodeId
   /** This node's Raft id. Defaults to that of its first incarnation. */

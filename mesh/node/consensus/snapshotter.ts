@@ -25,7 +25,6 @@ const retryMs = 60_000
 export const segmentBytesOf = (maxLogBytes: number): number =>
   Math.min(Math.floor(maxLogBytes * segmentShare), maxSegmentBytes)
 
-/** The dependencies and limits of a `Snapshotter`. */
 export interface SnapshotterDeps {
   readonly storage: RaftStorage
   readonly quota: DiskQuota

@@ -115,7 +115,6 @@ function liveStatus({ id, body }: Stored<Task>, { observed }: ClusterView): Part
   return { Message: message, ...(err !== '' && { Err: err }) }
 }
 
-/** Counts the tasks of a service. */
 export function countServiceTasks(
   { id, body }: Stored<Service>,
   view: ClusterView,

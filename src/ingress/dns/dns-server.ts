@@ -10,7 +10,6 @@ import type { DnsCounts } from '#wire/ingress-counts.ts'
 import { frameMessage, readMessages } from './dns-message.ts'
 import { ClientLimiter, DnsResolver, type DnsResolverDeps } from './dns-resolver.ts'
 
-/** Settings and dependencies of a `DnsServer`. */
 export interface DnsServerOptions extends DnsResolverDeps {
   /** The UDP and TCP port on each gateway address. */
   readonly port: number

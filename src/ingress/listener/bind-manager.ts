@@ -19,7 +19,6 @@ export interface BindProbeResult {
   readonly onFailed: (code: string) => void
 }
 
-/** Dependencies and callbacks of `BindManager`. */
 export interface BindManagerOptions {
   readonly probe: BindProbe
   readonly clock: Clock

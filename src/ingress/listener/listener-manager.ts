@@ -14,7 +14,6 @@ export interface PortListener {
   stop(): void
 }
 
-/** Dependencies and callbacks of `ListenerManager`. */
 export interface ListenerManagerOptions {
   /** Whether other threads listen on the same addresses, with SO_REUSEPORT. */
   readonly reusePort: boolean

@@ -20,7 +20,6 @@ export interface PeerLanesDeps {
   onLaneFailed(node: NodeId, reason: string): void
 }
 
-/** The peer of a `PeerLanes`. */
 export interface LanePeer {
   readonly node: NodeId
   readonly address: Address

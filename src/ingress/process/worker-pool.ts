@@ -33,7 +33,6 @@ export interface WorkerEvents {
   onExit(reason: string): void
 }
 
-/** Settings and dependencies of a `WorkerPool`. */
 export interface WorkerPoolOptions {
   /** The largest number of workers. */
   readonly size: number

@@ -9,7 +9,6 @@ export const tunnelProtocol = 'mesh-tunnel/3'
 export const packetProtocol = 'mesh-packet/1'
 /** The protocols that the data path accepts. A dialer offers exactly one of them. */
 export const channelProtocols = [tunnelProtocol, packetProtocol] as const
-/** One of `channelProtocols`. */
 export type ChannelProtocol = (typeof channelProtocols)[number]
 /** The time limit for an outbound connection and its handshake. */
 export const openTimeoutMs = 2000

@@ -26,7 +26,6 @@ import { TunnelStream } from './tunnel-stream.ts'
 import { TunnelWriter, type TunnelWriterDeps, type TunnelWriterLimits } from './tunnel-writer.ts'
 import type { WindowPool } from './flow-control.ts'
 
-/** The limits of one tunnel. */
 export interface TunnelLimits extends TunnelWriterLimits {
   readonly maxStreams: number
   /** Counted apart from streams, because a UDP sender can create any number of flows. */

@@ -11,7 +11,6 @@ declare module '../catalog-object.ts' {
 
 /** In ascending order. Each role may do all that the ones before it may. */
 export const userRoles = ['reader', 'deployer', 'admin'] as const
-/** One of `userRoles`. */
 export type UserRole = (typeof userRoles)[number]
 
 /** The body of a catalog object of the kind `user`. Times are RFC 3339. */

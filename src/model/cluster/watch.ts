@@ -50,7 +50,7 @@ export interface NodeSummary {
   readonly MemoryBytes: number
   readonly Runtime: 'docker' | 'process'
   readonly EngineVersion: string
-  /** The version of meshd. Absent before 0.4. */
+  /** The version of meshd. Absent until the node has reported it. */
   readonly Version: string | undefined
   /** Ports that it could not bind, and why it takes no tasks with networks or secrets. */
   readonly Problems: readonly string[]

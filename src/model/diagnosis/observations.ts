@@ -9,7 +9,6 @@ export const noResponse = 'no response'
 /** The four cluster ports, by default 2377/tcp, 7946/tcp, 7946/udp and 4789/tcp. */
 export const clusterPortKinds = ['control', 'gossip-tcp', 'gossip-udp', 'data-path'] as const
 
-/** One of `clusterPortKinds`. */
 export type ClusterPortKind = (typeof clusterPortKinds)[number]
 
 /** A probe of one cluster port of another node. */

@@ -14,7 +14,6 @@ export const checkNames = [
   'networks',
 ] as const
 
-/** One of `checkNames`. */
 export type CheckName = (typeof checkNames)[number]
 
 /** One problem. An `error` affects the cluster now, and a `warning` may do so later. */

@@ -3,7 +3,6 @@
 /** The ways in which the cluster can prove that it controls a name. */
 export const challengeTypes = ['http-01', 'tls-alpn-01', 'dns-01'] as const
 
-/** One of `challengeTypes`. */
 export type ChallengeType = (typeof challengeTypes)[number]
 
 /** The services through which the leader can write the TXT record of a DNS-01 challenge. */

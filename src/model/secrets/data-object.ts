@@ -14,7 +14,6 @@ declare module '../catalog-object.ts' {
 /** The catalog kinds of data objects. */
 export const dataKinds = ['secret', 'config'] as const
 
-/** One of `dataKinds`. */
 export type DataKind = (typeof dataKinds)[number]
 
 /** Docker's `SecretSpec` and `ConfigSpec`. */

@@ -225,7 +225,6 @@ const serviceKeys = struct(serviceFields)
 /** A service in the long syntax. Durations are nanoseconds, and sizes are bytes. */
 export type ComposeService = ShapeValue<typeof serviceKeys>
 
-/** The shape of a service. */
 export const serviceShape: FullShape<ComposeService> = {
   ...serviceKeys,
   print(service) {

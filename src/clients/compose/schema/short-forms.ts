@@ -129,7 +129,6 @@ function readShortPort(short: string, at: SourcePosition): ComposePort[] {
   }))
 }
 
-/** `ports`. */
 export const ports = listOf<ComposePort>(
   {
     read(value, scope) {
@@ -232,7 +231,6 @@ export function grants(directory: '/run/secrets' | ''): FullShape<readonly Compo
   return listOf({ ...grant, print }, { keyOf: targetOf, swarmKeyOf: ({ source = '' }) => source })
 }
 
-/** `env_file`. */
 export const envFiles = listOf(
   withShortForm(
     requiring('path', struct({ path, required: flag, format: choice('raw') })),
@@ -241,7 +239,6 @@ export const envFiles = listOf(
   { allowsSingle: true, keyOf: (file) => file.path ?? '' },
 )
 
-/** `devices`. */
 export const devices = listOf(
   withShortForm(
     requiring('source', struct({ source: text, target: text, permissions: text })),

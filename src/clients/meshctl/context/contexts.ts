@@ -44,7 +44,6 @@ export function saveContext(
   io.out(`${name}\n`)
 }
 
-/** `context use`. */
 export function useContext({ io }: LocalSession, name: string): void {
   const file = readContexts(io.env)
   writeContexts(io.env, { ...file, current: findContext(file, name).name })
@@ -53,7 +52,6 @@ export function useContext({ io }: LocalSession, name: string): void {
   if (override !== undefined) io.err(`warning: ${override} is set, and overrides this context\n`)
 }
 
-/** `context show`. */
 export const showContext = (session: LocalSession): void =>
   session.io.out(`${currentName(session)}\n`)
 

@@ -69,13 +69,11 @@ function parseShare(value: string): number {
   return Number(every)
 }
 
-/** `edge disable`. */
 export async function disableEdge({ client, io }: Session): Promise<void> {
   await client.updateEdge({ Enabled: false })
   io.out('The edge is disabled. Its settings and certificates are kept.\n')
 }
 
-/** `edge inspect`. */
 export async function inspectEdge(
   { client, io }: Session,
   flags: { readonly format?: string },

@@ -31,7 +31,6 @@ interface CreateFlags {
   readonly opt?: readonly string[]
 }
 
-/** `network create`. */
 export async function createNetwork(
   session: Session,
   name: string,

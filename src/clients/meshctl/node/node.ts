@@ -142,7 +142,6 @@ interface UpdateFlags {
 
 const availabilities = ['active', 'pause', 'drain'] as const
 
-/** `node update`. */
 export async function updateNode(
   session: Session,
   name: string,

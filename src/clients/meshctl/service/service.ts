@@ -27,7 +27,6 @@ import type { ServiceChange } from '../rollout/convergence.ts'
 import { waitOptions, type WaitFlags } from '../rollout/wait.ts'
 import { pinImage } from '../rollout/image-pin.ts'
 
-/** `service create`. */
 export async function createService(
   session: Session,
   image: string,

@@ -13,7 +13,6 @@ export const exitCodes = {
   interrupted: 130,
 } as const
 
-/** One of `exitCodes`. */
 export type ExitCode = (typeof exitCodes)[keyof typeof exitCodes]
 
 interface ErrorText {

@@ -23,14 +23,12 @@ import { rollOut } from './rollout.ts'
 import { loadStack, orFail } from './stack-files.ts'
 import { validatePlan } from './validate-plan.ts'
 
-/** `stack diff`. */
 export const diffStack = (
   session: Session,
   name: string | undefined,
   options: object,
 ): Promise<void> => deployStack(session, name, { ...options, 'dry-run': true })
 
-/** `stack deploy`. */
 export async function deployStack(
   session: Session,
   name: string | undefined,

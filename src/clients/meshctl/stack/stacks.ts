@@ -40,7 +40,6 @@ async function servicesOfStack({ client }: Session, stack: string): Promise<ApiS
   return services
 }
 
-/** `stack services`. */
 export async function listStackServices(
   session: Session,
   stack: string,

@@ -38,7 +38,6 @@ interface InitFlags extends JoinFlags, SpecFlags {
   readonly forceNewCluster?: boolean
 }
 
-/** `swarm init`. */
 export async function initSwarm(session: Session, flags: InitFlags): Promise<void> {
   const { client, io } = session
   const { dataPathPort = '0', defaultAddrPool = [], defaultAddrPoolMaskLength: maskLength } = flags
@@ -65,7 +64,6 @@ export async function initSwarm(session: Session, flags: InitFlags): Promise<voi
   if (key !== '') io.out(`\n${describeUnlockKey(key)}`)
 }
 
-/** `swarm join`. */
 export async function joinSwarm(
   { client, io }: Session,
   manager: string,

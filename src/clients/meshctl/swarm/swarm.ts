@@ -41,7 +41,6 @@ export async function rotateGossipKey({ client, io }: Session): Promise<void> {
   io.out('Rotating the gossip key. All nodes will use the new one in about half a minute.\n')
 }
 
-/** `swarm leave`. */
 export async function leaveSwarm(
   { client, io }: Session,
   flags: { readonly force?: boolean },

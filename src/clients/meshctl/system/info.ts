@@ -5,7 +5,6 @@ import { formatTable, humanBytes } from '../output/format.ts'
 import { printObjects } from '../output/listing.ts'
 import type { Session } from '../session/session.ts'
 
-/** `info`. */
 export async function showInfo(
   session: Session,
   flags: { readonly format?: string },

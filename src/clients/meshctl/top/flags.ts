@@ -1,7 +1,6 @@
 /** The values of `--sort`. In the live table, the first letter of each is its key. */
 export const sortKeys = ['cpu', 'memory', 'open', 'requests', 'p95', 'errors', 'name'] as const
 
-/** One of `sortKeys`. */
 export type TopSortKey = (typeof sortKeys)[number]
 
 export interface TopFlags {

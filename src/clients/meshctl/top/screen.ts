@@ -1,7 +1,6 @@
 import { emitKeypressEvents, type Key } from 'node:readline'
 import { truncate } from '../output/format.ts'
 
-/** The events of a `Screen`. */
 interface ScreenEvents {
   /** Receives Node's name of a key, such as `q` or `pagedown`. */
   onKey(name: string): void

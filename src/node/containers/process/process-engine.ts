@@ -22,7 +22,6 @@ import { hasHealthCheck, ProcessHealth } from './health.ts'
 import { ProcessLog } from './log.ts'
 import { SpawnThrottle, stopSignalNumber, SupervisedChild } from './supervised-child.ts'
 
-/** The settings and dependencies of a `ProcessEngine`. */
 export interface ProcessEngineDeps {
   readonly clock: Clock
   readonly log: Log

@@ -8,7 +8,6 @@ export const sections = [
   { name: 'networks', title: 'Networks', href: '#/networks' },
 ] as const
 
-/** A page. */
 export interface PageLocation {
   readonly section: (typeof sections)[number]['name']
   /** The name of the service whose page it is. */

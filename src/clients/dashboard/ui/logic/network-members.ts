@@ -2,7 +2,6 @@
 import type { NetworkSummary, ServiceSummary, TaskSummary } from '#model/cluster/watch.ts'
 import { bySlotThenNewest } from './tiles.ts'
 
-/** A service on a network. */
 export interface ServiceOnNetwork {
   readonly service: ServiceSummary
   /** Absent with the endpoint mode `dnsrr`. */

@@ -143,7 +143,6 @@ export const RelativeTime = ({ atMs }: { atMs: number }): JSX.Element => (
   <span title={new Date(atMs).toLocaleString()}>{formatRelative(atMs, Date.now())}</span>
 )
 
-/** A column of a `Table`. */
 export interface TableColumn<Row> {
   readonly title: string
   /** `number` aligns right, `wide` hides the column on a phone, `wrap` allows line breaks. */

@@ -23,7 +23,6 @@ import {
 } from './elements.tsx'
 import { ServiceLink, useRouting, type PolledRouting } from './service-table.tsx'
 
-/** The page. */
 export function IngressPage(): JSX.Element {
   const ingress = usePolled<readonly ApiIngress[]>('/mesh/ingress', 3000)
   const certificates = usePolled<readonly CertificateReport[]>('/mesh/certificates', 10_000)

@@ -11,7 +11,6 @@ import { ServiceLink } from './service-table.tsx'
 const networksPerPage = 20
 const maxListedAddresses = 8
 
-/** The page. */
 export function NetworksPage(): JSX.Element {
   const [limit, setLimit] = useState(networksPerPage)
   const all = networks.value

@@ -8,7 +8,6 @@ import { NoServices, ServiceTable, StatsNotice, useRouting } from './service-tab
 
 const stacksPerPage = 20
 
-/** The page. */
 export function ServicesPage(): JSX.Element {
   const routing = useRouting()
   const [filter, setFilter] = useState('')
