@@ -158,6 +158,12 @@ export function defaultPlan(): Plan {
   return [[{ jobs, concurrency: 3 }, computeLane(allFiles, {})]]
 }
 
+/**
+ * An upgrade runs up to four processes on each node. Beside other clusters on two cores, a node then
+ * gets no CPU for seconds, and requests time out.
+ */
+const runsAlone = ({ name }: Job): boolean => name === 'test/e2e/lifecycle/upgrade.test.ts'
+
 /** A slow job that starts last would run alone at the end. */
 const slowestFirst = (jobs: readonly Job[]): Job[] =>
   jobs.toSorted((a, b) => (recordedSeconds[b.name] ?? 0) - (recordedSeconds[a.name] ?? 0))
@@ -165,7 +171,9 @@ const slowestFirst = (jobs: readonly Job[]): Job[] =>
 /** Long files that never run in CI, with the reason. Neither does one that is too slow for a part. */
 export const notInRotation: Readonly<Record<string, string>> = {
   'test/long/dashboard/browser.test.ts': 'it measures CPU time',
+  'test/long/lifecycle/upgrade-from-05.test.ts': 'it needs the npm registry',
   'test/long/loop-latency.test.ts': 'it measures latency',
+  'test/long/package/release.test.ts': 'it needs the npm registry and an emulator',
   'test/long/scale/leader.test.ts': 'it needs both cores',
   'test/long/starvation.test.ts': 'it needs both cores',
 }
@@ -201,11 +209,17 @@ export function ciPlan(isSelected: Filter, rotation: number | null): Plan {
   const long = rotation === null ? [] : rotationJobs(rotation)
   return [
     [
-      { jobs: slowestFirst(scenarios), concurrency: 2 },
+      { jobs: slowestFirst(scenarios.filter((job) => !runsAlone(job))), concurrency: 2 },
       { jobs: slowestFirst(inBatches(shorter.flatMap(onEnginesOfCi))), concurrency: 2 },
     ],
     [
-      { jobs: long.filter(({ files }) => files.every(isSelected)), concurrency: 1 },
+      {
+        jobs: [
+          ...scenarios.filter(runsAlone),
+          ...long.filter(({ files }) => files.every(isSelected)),
+        ],
+        concurrency: 1,
+      },
       computeLane(files, { MESH_SIM_CPU_SECONDS: '15' }),
     ],
   ]

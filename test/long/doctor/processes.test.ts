@@ -1,7 +1,7 @@
 // The checks of `meshctl doctor` that need no engine, and the secrets of `meshctl debug bundle`.
 import assert from 'node:assert/strict'
 import { execFileSync } from 'node:child_process'
-import { globSync, mkdirSync, rmSync, writeFileSync } from 'node:fs'
+import { globSync, mkdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { test } from 'node:test'
 import { dayMs, selfSigned } from '#test/support/acme/key-pairs.ts'
@@ -115,6 +115,18 @@ test('certificates that expire are found, and short-lived ones are not', withFak
   const files = ['-days', '400', '-keyout', caKey, '-out', caCert]
   execFileSync('openssl', [...request.split(' '), ...files], { stdio: 'ignore' })
   await ok(manager, 'swarm', 'ca', '--rotate', '--ca-cert', caCert, '--ca-key', caKey)
+  // The worker gets the new root only after the rotation is complete.
+  await waitFor('the worker trusts only the new CA', async () => {
+    const root = await ok(
+      manager,
+      'node',
+      'inspect',
+      '-f',
+      '{{.Description.TLSInfo.TrustRoot}}',
+      'n2',
+    )
+    return root === readFileSync(caCert, 'utf8').trim()
+  })
 
   await manager.killNode()
   const managerDown = [/^nodes error: n1: the machine responds, but meshd does not/, /no quorum/]

@@ -138,8 +138,10 @@ describe('a cluster of 0.5', { skip: enginesUnavailable() }, () => {
   before(async () => {
     if (existsSync(join(checkout, 'built'))) return
     mkdirSync(checkout, { recursive: true })
-    const args = ['-c', buildScript, 'sh', productRoot, checkout]
-    const { code, stderr } = await runProgram('sh', args, { timeoutMs: 600_000 })
+    // The registry is reachable only in the runner's network namespace.
+    const online = ['--target', String(process.ppid), '--net']
+    const args = [...online, 'sh', '-c', buildScript, 'sh', productRoot, checkout]
+    const { code, stderr } = await runProgram('nsenter', args, { timeoutMs: 600_000 })
     assert.equal(code, 0, stderr)
   })
 
