@@ -6,7 +6,6 @@ import type { Random } from '../base/random.ts'
 import type { InitialRoot, MeshPolicy } from '../catalog/policy.ts'
 import type { MemberMeta } from '../membership/types.ts'
 
-/** The configuration of `startMeshNode`. */
 export interface MeshNodeOptions {
   readonly registration: NodeRegistration
   /** The version of this software. Peers of a distant one are refused. */
@@ -48,7 +47,6 @@ export interface JoinParams {
   readonly adoptsDataPathPort?: boolean
 }
 
-/** The injected dependencies of a mesh node. */
 export interface MeshNodeDeps {
   /** This node's data directory. */
   readonly disk: Disk

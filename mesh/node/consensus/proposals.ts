@@ -27,7 +27,6 @@ export type LeaderHint =
   | { readonly kind: 'self'; readonly term: number }
   | { readonly kind: 'other'; readonly node: NodeId }
 
-/** What `Proposals` needs from `Consensus`. */
 export interface ProposalsDeps {
   readonly transport: Transport
   readonly clock: Clock

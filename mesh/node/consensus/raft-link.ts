@@ -20,7 +20,6 @@ const partsPerBurst = 4
 /** About 30 s of bursts that the transport did not accept. */
 const maxFailedSends = 1500
 
-/** What `RaftLink` needs from `Consensus`. */
 export interface RaftLinkDeps {
   readonly raftId: RaftId
   readonly transport: Transport

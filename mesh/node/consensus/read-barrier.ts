@@ -8,7 +8,6 @@ const retryIntervalMs = 200
 const maxWaiters = 10_000
 const maxRequests = 64
 
-/** What `ReadBarrier` needs from `Consensus`. */
 export interface ReadBarrierDeps {
   readonly clock: Clock
   readonly raftId: RaftId

@@ -18,7 +18,6 @@ const maxCampaignDelayMs = 4000
 /** A forced recovery takes longer than this. A shorter isolation is treated as a restart. */
 const minIsolationMs = 15_000
 
-/** What `RemovedCheck` needs from `Consensus`. */
 export interface RemovedCheckDeps {
   readonly self: NodeId
   readonly transport: Transport

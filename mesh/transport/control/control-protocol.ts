@@ -67,7 +67,6 @@ export function readControlMessage<T>(
   })
 }
 
-/** The target of `dialControl`. */
 export interface ControlDialOptions {
   readonly host: string
   readonly port: number

@@ -25,7 +25,6 @@ export interface MembershipCommands {
 
 type AddressField = 'ListenAddr' | 'AdvertiseAddr' | 'DataPathAddr'
 
-/** What the API needs from the daemon. */
 export interface ApiDeps {
   readonly node: Pick<
     MeshNode,

@@ -18,7 +18,6 @@ export interface HttpDial extends StreamDialHandler<UpstreamStream> {
   readonly mayShare: boolean
 }
 
-/** What a `HostDialer` needs from its worker. */
 export interface HostDialerContext {
   readonly deps: { readonly loop: Loop; readonly dialer: Pick<Dialer, 'dial'> }
   readonly upstreamCodec: UpstreamCodec

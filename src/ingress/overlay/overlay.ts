@@ -18,7 +18,6 @@ import { field, hasBytes, read32 } from './packet.ts'
 import { PeerLanes, type PeerLanesDeps } from './peer-lanes.ts'
 import { TapAttachment } from './tap-attachment.ts'
 
-/** The services and callbacks of an `Overlay`. */
 export interface OverlayDeps {
   readonly loop: Loop
   readonly clock: Clock

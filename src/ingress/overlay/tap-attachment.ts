@@ -4,7 +4,6 @@ import type { Loop } from '#platform/io/loop.ts'
 import type { TapReader } from '#platform/io/tap-reader.ts'
 import { TapQueue } from '#platform/kernel/tap.ts'
 
-/** The services and callbacks of a `TapAttachment`. */
 export interface TapAttachmentDeps {
   readonly loop: Loop
   readonly clock: Clock

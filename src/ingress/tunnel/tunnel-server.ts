@@ -19,7 +19,6 @@ import type { TunnelStream } from './tunnel-stream.ts'
 import { Tunnel } from './tunnel.ts'
 import type { WindowPool } from './flow-control.ts'
 
-/** The services and callbacks of a `TunnelServer`. */
 export interface TunnelServerDeps {
   readonly loop: Loop
   readonly clock: Clock

@@ -10,7 +10,6 @@ import { initialLeaderState, type LeaderState } from '../orchestrator/lost-nodes
 import { Reconciler, type ReconcileResult } from '../orchestrator/reconcile.ts'
 import type { Explanation } from '../scheduler/explain.ts'
 
-/** What the leader needs from the daemon. */
 export interface LeaderDeps {
   readonly mesh: Pick<MeshNode, 'propose' | 'barrier' | 'watchLeader'>
   /** Returns this node's current view. After `barrier`, its catalog has every committed write. */

@@ -11,7 +11,6 @@ import {
 } from '#wire/ingress-message.ts'
 import { IngressLink, type IngressLinkOptions } from './ingress-link.ts'
 
-/** Receives the events of `Predecessors`. */
 export interface PredecessorEvents {
   onAdded(link: IngressLink): void
   /** From now on the process needs the identity and the tables. */

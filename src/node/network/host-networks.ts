@@ -34,7 +34,6 @@ import { overlayRules, virtualIpsOf } from './overlay-rules.ts'
 import { ReturnPath } from './return-path.ts'
 import { StaleFlows } from './stale-flows.ts'
 
-/** What `HostNetworks` needs from the daemon. */
 export interface HostNetworksDeps {
   readonly self: NodeId
   readonly engine: EngineNetworks

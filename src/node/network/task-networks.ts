@@ -21,7 +21,6 @@ import {
 } from './task-drain.ts'
 import { readTaskSockets } from './task-sockets.ts'
 
-/** What `TaskNetworks` needs from the daemon. */
 export interface TaskNetworksDeps {
   readonly node: Gossip
   readonly store: { readonly view: ClusterView }

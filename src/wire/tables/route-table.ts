@@ -6,8 +6,8 @@ import type { ClientAddressMode } from '#model/observed.ts'
 /**
  * The configuration of one node's ingress. It is derived from the cluster state and is immutable.
  *
- * The table is saved to disk and sent to the ingress process as JSON, so all field names in this
- * file are wire names. Each worker builds its listeners, routes and upstreams from it.
+ * The table is sent to the ingress process as JSON, so all field names in this file are wire names.
+ * Each worker builds its listeners, routes and upstreams from it.
  */
 export interface RouteTable {
   /** Increases with every table that this daemon derives. */

@@ -20,7 +20,6 @@ export interface WaitOptions {
   readonly isQuiet: boolean
 }
 
-/** The values of `waitFlagOptions`. */
 export interface WaitFlags {
   readonly detach?: boolean
   readonly quiet?: boolean

@@ -60,7 +60,6 @@ export interface DockerEngineOptions extends ContainerOwner {
   readonly dataDir?: string
 }
 
-/** What a `DockerEngine` needs from the daemon. */
 export type DockerEngineDeps = Omit<TaskBridgeDeps, 'docker' | 'calls'> & {
   /** Without it, a task that mounts the Docker socket gets the engine's. */
   readonly relay?: SocketRelay

@@ -15,7 +15,6 @@ import { engineResolver } from '../docker/resolv-conf.ts'
 import { failureReason } from '../engine-fault.ts'
 import { ResolverFile, type ResolverSettings } from './resolver-files.ts'
 
-/** What `StandaloneContainers` needs from the daemon. */
 export interface StandaloneContainersDeps {
   readonly clock: Clock
   readonly log: Log

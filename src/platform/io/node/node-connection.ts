@@ -26,7 +26,6 @@ import {
   type TcpHandle,
 } from './tcp-handle.ts'
 
-/** What a `NodeConnection` needs from its loop. */
 export interface NodeConnectionHost {
   readonly clock: Clock
   readonly readBuffers: ReadBufferPool

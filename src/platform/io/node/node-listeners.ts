@@ -6,7 +6,6 @@ import { handleOf, openHandle, type TcpHandle } from './tcp-handle.ts'
 
 const maxAcceptsPerIteration = 256
 
-/** What `NodeListeners` needs from its loop. */
 export interface NodeListenersHost {
   onClient(client: TcpHandle, target: AcceptTarget): void
   isHighLoad(): boolean

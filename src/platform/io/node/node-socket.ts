@@ -53,7 +53,6 @@ export function nativeSockets(): Sockets | null {
   return cachedSockets
 }
 
-/** Receives the events of `createRawServer`. */
 export interface AcceptHandler {
   onListening(at: Address): void
   onListenFailed(code: string): void

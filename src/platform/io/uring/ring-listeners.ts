@@ -17,7 +17,6 @@ import type { RingContext } from './ring-context.ts'
 const acceptRetryMs = 50
 const maxFinalAccepts = 64
 
-/** What `RingListeners` needs from its loop. */
 export interface RingListenersDeps extends RingContext {
   /** Null if this thread does not balance connections with others. */
   readonly balancer: ConnectionBalancer | null
