@@ -25,7 +25,7 @@ import type {
   NetworkTable,
   OverlayNetwork,
 } from '#wire/tables/network-table.ts'
-import { observedHealth } from './node-health.ts'
+import { isNodeDown } from './node-health.ts'
 import { compareText } from '#wire/tables/sorted-list.ts'
 
 /** A task that has a node, with its address on one network. */
@@ -223,13 +223,7 @@ export function refreshNetworks(input: RouteInput, table: NetworkTable): Network
 }
 
 function contextOf({ view, self, health }: RouteInput, previous?: OverlayNetwork): Context {
-  const { observed } = view
-  const isDown = (node: NodeId): boolean => {
-    if (node === self) return false
-    // After a restart, membership never learns of a node that was already dead.
-    if (!observed.members.has(node)) return observed.dataPath.get(node) === false
-    return (health?.healthOf(node) ?? observedHealth(observed, node)) === 'down'
-  }
+  const isDown = (node: NodeId): boolean => node !== self && isNodeDown(view.observed, node, health)
   const endpoints = new Map(previous?.endpoints.map((endpoint) => [endpoint.id, endpoint]))
   return { view, self, isDown, previous: endpoints }
 }

@@ -24,6 +24,16 @@ export function observedHealth(observed: Observed, node: NodeId): NodeHealth {
   }
 }
 
+/** Whether a node is down. After a restart, membership never learns of one that was already dead. */
+export function isNodeDown(
+  observed: Observed,
+  node: NodeId,
+  damper?: Pick<FlapDamper, 'healthOf'>,
+): boolean {
+  if (!observed.members.has(node)) return observed.dataPath.get(node) === false
+  return (damper?.healthOf(node) ?? observedHealth(observed, node)) === 'down'
+}
+
 /** A suspicion that is refuted within this time is attributed to packet loss and ignored. */
 const graceMs = 300
 /** How long a degraded node must be observed healthy before it counts as healthy again. */

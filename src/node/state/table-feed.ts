@@ -1,13 +1,14 @@
 import type { Clock } from '#mesh/base/clock.ts'
 import type { NodeId } from '#mesh/base/ids.ts'
 import { jsonEqual } from '#model/json-equal.ts'
+import { nodesOf } from '#model/node.ts'
 import type { ClusterView } from '#model/observed.ts'
 import { tasksOfNode } from '#model/task.ts'
 import type { RouteInput } from '../routing/change-tracker.ts'
 import { NetworkDeriver, refreshNetworks } from '../routing/derive-networks.ts'
 import { RouteDeriver } from '../routing/derive-routes.ts'
 import type { NetworkTable } from '#wire/tables/network-table.ts'
-import { FlapDamper } from '../routing/node-health.ts'
+import { FlapDamper, isNodeDown } from '../routing/node-health.ts'
 import type { RouteTable } from '#wire/tables/route-table.ts'
 import { coalesce, type ClusterStore } from './cluster-store.ts'
 
@@ -19,7 +20,7 @@ export interface TableFeedDeps {
   readonly isCurrent: () => boolean
   /**
    * Delay of the first table. It lets task records arrive before an adopted ingress loses its old
-   * table. If it is not 0, the first route table also waits for the records of this node's tasks.
+   * table. If it is not 0, the first route table also waits for the records of running tasks.
    */
   readonly initialDelayMs: number
   /** Whether the cluster has confirmed the catalog. Without a quorum, it has not. */
@@ -34,8 +35,8 @@ export interface TableFeedDeps {
 const managerTimeoutMs = 3000
 /** A confirmed catalog that stays behind for this long was restored from an earlier state. */
 const catchUpTimeoutMs = 3000
-/** How long an adopted ingress keeps its routes while the agent has not reported every task. */
-const agentTimeoutMs = 20_000
+/** How long an adopted ingress keeps its routes while records of running tasks are missing. */
+const recordsTimeoutMs = 20_000
 /** Minimum time between two tables. */
 const coalesceMs = 20
 /** As a safety net, the routes of this many services are recomputed in each period, in turn. */
@@ -53,7 +54,7 @@ export class TableFeed implements Disposable {
   #unsubscribe = (): void => {}
   #startAtMs = Infinity
   #managerDeadlineMs = Infinity
-  #agentDeadlineMs = 0
+  #recordsDeadlineMs = 0
   /** Starts at the wall-clock time, so that it exceeds the versions that an earlier daemon sent. */
   #version: number
   readonly #health = new FlapDamper()
@@ -70,7 +71,7 @@ export class TableFeed implements Disposable {
   readonly #routeListeners = new Set<(table: RouteTable) => void>()
   #catchUpDeadlineMs: number | null = null
   #cancelRecheck = (): void => {}
-  #cancelAgentTimeout = (): void => {}
+  #cancelRecordsTimeout = (): void => {}
 
   constructor(deps: TableFeedDeps) {
     this.#deps = deps
@@ -83,8 +84,8 @@ export class TableFeed implements Disposable {
     this.#startAtMs = clock.monotonicMs() + initialDelayMs
     this.#managerDeadlineMs = clock.monotonicMs() + managerTimeoutMs
     if (initialDelayMs > 0) {
-      this.#agentDeadlineMs = clock.monotonicMs() + agentTimeoutMs
-      this.#cancelAgentTimeout = clock.after(agentTimeoutMs, this.#scheduleUpdate)
+      this.#recordsDeadlineMs = clock.monotonicMs() + recordsTimeoutMs
+      this.#cancelRecordsTimeout = clock.after(recordsTimeoutMs, this.#scheduleUpdate)
     }
     this.#unsubscribe = store.onChange(this.#scheduleUpdate)
     this.#cancelResync = clock.every(resyncPeriodMs, () => this.#resync())
@@ -116,7 +117,7 @@ export class TableFeed implements Disposable {
   [Symbol.dispose](): void {
     this.#unsubscribe()
     this.#cancelRecheck()
-    this.#cancelAgentTimeout()
+    this.#cancelRecordsTimeout()
     this.#cancelResync()
   }
 
@@ -145,8 +146,8 @@ export class TableFeed implements Disposable {
       this.#networks = networks
       for (const listener of this.#networkListeners) listener(networks)
     }
-    if (nowMs < this.#agentDeadlineMs && hasUnreportedTask(view, self)) return
-    this.#agentDeadlineMs = 0
+    if (nowMs < this.#recordsDeadlineMs && awaitsRecords(view, self)) return
+    this.#recordsDeadlineMs = 0
     const routes = this.#ifChanged('routes', this.#routeDeriver.derive(input, this.#rechecked))
     this.#rechecked = []
     if (routes !== null) for (const listener of this.#routeListeners) listener(routes)
@@ -183,9 +184,17 @@ export class TableFeed implements Disposable {
   }
 }
 
-/** A restarted agent reports a task only after it has a catalog and has inspected the container. */
-const hasUnreportedTask = ({ catalog, observed }: ClusterView, self: NodeId): boolean =>
-  tasksOfNode(catalog, self).some(
-    ({ id, isRunnable, body }) =>
-      isRunnable && body.Status.State === 'running' && observed.tasks.get(self)?.has(id) !== true,
-  )
+/**
+ * Whether a route table would lack running tasks. A restarted agent reports a task only after it has
+ * inspected the container, and the records of each other node arrive with the first sync.
+ */
+function awaitsRecords({ catalog, observed }: ClusterView, self: NodeId): boolean {
+  return nodesOf(catalog).some(({ id: node }) => {
+    const records = observed.tasks.get(node)
+    if (node !== self && ((records?.size ?? 0) > 0 || isNodeDown(observed, node))) return false
+    return tasksOfNode(catalog, node).some(
+      ({ id, isRunnable, body }) =>
+        isRunnable && body.Status.State === 'running' && records?.has(id) !== true,
+    )
+  })
+}

@@ -253,12 +253,31 @@ describe('after a restart of the daemon', () => {
       addTask('own', 3, { NodeID: n1 })
       addTask('other', 4)
       const { feed, update } = restart(cluster.catalog, 2000)
+      report('other', 'running')
       let tables = 0
       feed.onRoutes(() => tables++)
       assert.notEqual(update(10_000), undefined)
       assert.equal(tables, 0)
       if (isReported) report('own', 'running')
       update(isReported ? 100 : 60_000)
+      assert.equal(tables, 1)
+    })
+  }
+
+  const endsOfWait = {
+    'the records of the other nodes have arrived': () => report('other', 'running'),
+    'a node without records is dead': () => cluster.setMember('n2', 'dead'),
+  }
+  for (const [until, endWait] of Object.entries(endsOfWait)) {
+    test(`an adopted ingress keeps its routes until ${until}`, () => {
+      addTask('other', 4)
+      const { feed, update } = restart(cluster.catalog, 2000)
+      let tables = 0
+      feed.onRoutes(() => tables++)
+      update(10_000)
+      assert.equal(tables, 0)
+      endWait()
+      update(100)
       assert.equal(tables, 1)
     })
   }
