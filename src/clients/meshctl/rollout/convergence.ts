@@ -51,8 +51,10 @@ export function convergenceOf(
   const isSettling = change !== 'none' && !wantsNoTasks
   const completed = progress.tasks.filter(({ Status }) => Status.State === 'complete')
   const hasOutdated = completed.some(({ ID }) => !upToDate.has(ID))
-  // Just after an update, a slot may still have only the completed task of the former spec.
-  const isStale = isSettling && hasOutdated && progress.running < Math.max(1, progress.desired)
+  // Just after an update, a slot may still have only the completed task of the former spec. In a
+  // global service that task may stay for good, because its node no longer fits.
+  const isStale =
+    isSettling && hasOutdated && progress.running < (Spec.Mode?.Replicated?.Replicas ?? 0)
   const isDone = progress.isDone && !isUpdating && !isStale
   const hasCompleted =
     isDone && !hasOutdated && completed.length > 0 && completed.length === progress.tasks.length

@@ -57,6 +57,11 @@ const cases: readonly (readonly [name: string, input: Case, outcome: string])[] 
   ['only the former spec completed', { tasks: ['old complete'] }, 'wait'],
   ['the same, without a change', { tasks: ['old complete'], change: 'none' }, 'done'],
   ['the same, in a surplus slot', { tasks: ['running', 'old complete'] }, 'done if stable'],
+  [
+    'the same, on a node that a global service has left',
+    { tasks: ['old complete'], replicas: 'global' },
+    'done if stable',
+  ],
   ['a task failed', { tasks: ['failed'] }, 'exit 6'],
   ['a task failed in an update', { tasks: ['failed'], update: 'updating' }, 'wait'],
   ['paused by a failure', { tasks: ['failed'], update: 'paused' }, 'exit 1'],
