@@ -1,9 +1,4 @@
-import {
-  plannedChangeScenarios,
-  processLossScenarios,
-  updateScenario,
-} from '../e2e/drain-scenarios.ts'
+import { plannedChangeScenarios, updateScenario } from '../e2e/drain-scenarios.ts'
 
 plannedChangeScenarios()
-processLossScenarios()
 updateScenario(10, Number(process.env['MESH_DRAIN_REQUESTS'] ?? 20_000))

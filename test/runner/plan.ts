@@ -12,7 +12,7 @@
 import { globSync, readFileSync } from 'node:fs'
 import { dirname, join } from 'node:path'
 import { probeRing } from '#platform/kernel/uring/ring-probe.ts'
-import { filesOfRotation } from './rotation.ts'
+import { filesOfRotation, maxPartSeconds } from './rotation.ts'
 import { recordedSeconds } from './times.ts'
 
 export const root = join(import.meta.dirname, '../..')
@@ -84,8 +84,10 @@ function imports(file: string, target: string): boolean {
   const reached = new Set([file])
   for (const path of reached) {
     const text = readFileSync(join(root, path), 'utf8')
-    for (const [, specifier = ''] of text.matchAll(/from '(\.[^']+\.ts)'/g)) {
-      const imported = join(dirname(path), specifier)
+    for (const [, specifier = ''] of text.matchAll(/from '((?:\.|#test\/)[^']+\.ts)'/g)) {
+      const imported = specifier.startsWith('#')
+        ? specifier.slice(1)
+        : join(dirname(path), specifier)
       if (imported.startsWith('test/')) reached.add(imported)
     }
   }
@@ -168,7 +170,7 @@ const runsAlone = ({ name }: Job): boolean => name === 'test/e2e/lifecycle/upgra
 const slowestFirst = (jobs: readonly Job[]): Job[] =>
   jobs.toSorted((a, b) => (recordedSeconds[b.name] ?? 0) - (recordedSeconds[a.name] ?? 0))
 
-/** Long files that never run in CI, with the reason. Neither does one that is too slow for a part. */
+/** Long files that never run in CI, with the reason. */
 export const notInRotation: Readonly<Record<string, string>> = {
   'test/long/dashboard/browser.test.ts': 'it measures CPU time',
   'test/long/lifecycle/upgrade-from-05.test.ts': 'it needs the npm registry',
@@ -181,19 +183,24 @@ export const notInRotation: Readonly<Record<string, string>> = {
 const longJobsOf = (files: readonly string[], env: Env): Job[] =>
   files.flatMap((file) => onBothEngines(jobOf(file, env, 'long')))
 
-/** The files of the `long` folder. */
-export const longFiles: readonly string[] = allFiles.filter((file) => kindOf(file) === 'long')
+const longFiles = allFiles.filter((file) => kindOf(file) === 'long')
+
+/** The jobs of the long tier that take part in the rotation. */
+export const rotatingJobs = (): Job[] =>
+  longJobsOf(
+    [...longFiles, ...slowOnBothEngines].filter((file) => !(file in notInRotation)),
+    {},
+  )
+    // CI always has the first run of the files that are slow on both engines.
+    .filter(({ name }) => !slowOnBothEngines.includes(name))
+    .map((job) => ({ ...job, testTimeoutMs: rotationTestTimeoutMs }))
 
 /** Returns the jobs of the long tier that CI adds in a rotation. */
 export function rotationJobs(rotation: number): Job[] {
-  const files = [...longFiles, ...slowOnBothEngines].filter((file) => !(file in notInRotation))
-  // CI always has the first run of the files that are slow on both engines.
-  const jobs = longJobsOf(files, {}).filter(({ name }) => !slowOnBothEngines.includes(name))
-  const seconds = new Map(jobs.map(({ name }) => [name, recordedSeconds[name] ?? Infinity]))
+  const jobs = rotatingJobs()
+  const seconds = new Map(jobs.map(({ name }) => [name, recordedSeconds[name] ?? maxPartSeconds]))
   const names = filesOfRotation(seconds, rotation)
-  return jobs
-    .filter(({ name }) => names.includes(name))
-    .map((job) => ({ ...job, testTimeoutMs: rotationTestTimeoutMs }))
+  return jobs.filter(({ name }) => names.includes(name))
 }
 
 /**

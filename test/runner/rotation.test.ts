@@ -1,13 +1,16 @@
 import assert from 'node:assert/strict'
+import { existsSync } from 'node:fs'
+import { join } from 'node:path'
 import { test } from 'node:test'
-import { longFiles, notInRotation, rotationJobs } from './plan.ts'
+import { probeRing } from '#platform/kernel/uring/ring-probe.ts'
+import { ciPlan, notInRotation, root, rotatingJobs } from './plan.ts'
 import { findUntestedPromises, promises } from './promises.ts'
 import { maxPartSeconds, packParts, scenarioPeriod, scenariosOfRotation } from './rotation.ts'
 import { recordedSeconds } from './times.ts'
 
-test('parts stay within their time, and leave out only a file that exceeds it', () => {
+test('parts stay within their time, unless one file exceeds it', () => {
   const seconds = { a: 100, b: maxPartSeconds + 1, c: 60, d: 50, e: maxPartSeconds }
-  assert.deepEqual(packParts(new Map(Object.entries(seconds))), [['e'], ['a', 'd'], ['c']])
+  assert.deepEqual(packParts(new Map(Object.entries(seconds))), [['b'], ['e'], ['a', 'd'], ['c']])
 })
 
 test('consecutive rotations choose each long scenario once', () => {
@@ -21,23 +24,31 @@ test('consecutive rotations choose each long scenario once', () => {
   )
 })
 
-test('every long file has a recorded time, and rotates unless it is too slow or has a reason', () => {
-  const untimed = longFiles.filter((file) => !(file in recordedSeconds))
-  assert.deepEqual(untimed, [], 'run: npm run test:long -- --record-times FILE')
+test('every job of the rotation has a recorded time of at most three minutes', () => {
+  const names = rotatingJobs().map(({ name }) => name)
   assert.deepEqual(
-    Object.keys(notInRotation).filter((file) => !longFiles.includes(file)),
+    names.filter((name) => (recordedSeconds[name] ?? Infinity) > 180),
     [],
+    'run `npm run test:long -- --record-times FILE`, split the file, or add it to `notInRotation`',
   )
-  const rotated = new Set(
-    longFiles.flatMap((_, rotation) => rotationJobs(rotation).flatMap(({ files }) => files)),
-  )
-  const isExempt = (file: string): boolean =>
-    file in notInRotation || (recordedSeconds[file] ?? 0) > maxPartSeconds
   assert.deepEqual(
-    longFiles.filter((file) => rotated.has(file) === isExempt(file)),
+    Object.keys(notInRotation).filter((file) => !existsSync(join(root, file))),
     [],
   )
 })
+
+test(
+  'CI runs the tests of the ingress on the node engine too',
+  { skip: probeRing() ?? false },
+  () => {
+    const jobs = ciPlan(() => true, null).flatMap((lanes) => lanes.flatMap((lane) => lane.jobs))
+    const files = jobs
+      .filter(({ env }) => env['MESHD_INGRESS_ENGINE'] === 'node')
+      .flatMap((job) => job.files)
+    assert.ok(files.length >= 40, `only ${files.length} files`)
+    assert.ok(files.includes('test/src/ingress/tcp/relay.test.ts'))
+  },
+)
 
 test('a promise without a passed test is reported', () => {
   const names = Object.values(promises).map((start) => `${start}, and more`)

@@ -10,12 +10,11 @@ export const scenarioPeriod = 7
 
 /**
  * Packs files into parts of at most `maxPartSeconds`, by first-fit decreasing. A file that takes
- * longer is in no part.
+ * longer is a part by itself.
  */
 export function packParts(secondsByFile: ReadonlyMap<string, number>): string[][] {
   const parts: { readonly files: string[]; seconds: number }[] = []
   for (const [file, seconds] of [...secondsByFile].toSorted(([, a], [, b]) => b - a)) {
-    if (seconds > maxPartSeconds) continue
     const part = parts.find((each) => each.seconds + seconds <= maxPartSeconds)
     if (part === undefined) parts.push({ files: [file], seconds })
     else {

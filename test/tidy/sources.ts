@@ -42,6 +42,7 @@ function readSource(path: string): SourceFile {
     TemplateElement: ({ value }) => void prose.push(value.raw),
     ImportDeclaration: addImport,
     ImportExpression: addImport,
+    TSImportType: addImport,
     ExportNamedDeclaration: addImport,
     ExportAllDeclaration: addImport,
   }).visit(program)

@@ -69,7 +69,7 @@ export interface TunnelHandler {
 
 /**
  * Multiplexes streams and datagram flows over one secure channel, in the manner of HTTP/2. Only the
- * side that dialled the channel opens streams. `wire/tunnel-frame.ts` defines the frames.
+ * side that dialled the channel opens streams. `tunnel-frame.ts` defines the frames.
  */
 export class Tunnel implements StreamHost {
   readonly loop: Loop

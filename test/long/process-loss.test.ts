@@ -1,0 +1,3 @@
+import { processLossScenarios } from '../e2e/drain-scenarios.ts'
+
+processLossScenarios()
