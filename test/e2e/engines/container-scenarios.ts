@@ -12,6 +12,7 @@ import {
   placedTasksOf,
   removeAndWait,
   runningTasksOf,
+  timeoutMs,
   waitForPs,
   waitForSingleTask,
   waitForSpread,
@@ -327,6 +328,9 @@ export const containerScenarios: readonly Scenario[] = [
       const [, second] = fixture.machines
       const publish = ['--publish', '18082:80', '--label', 'mesh.ingress.18082.proxy-protocol=v2']
       await createService(fixture, 'identity', [...publish, '--replicas', '3'], ['meshd/whoami'])
+      // Three engines each import the Node binary, beside five other scenarios.
+      const isBuilt = async () => (await runningTasksOf(fixture, 'identity')).length === 3
+      await waitFor('each engine has built the image', isBuilt, 3 * timeoutMs)
       await waitForSpread(fixture, 'identity', [1, 1, 1])
       await waitFor('whoami reports the client address', async () => {
         const { task: by } = await fixture.get(second, 18_082)
