@@ -344,7 +344,7 @@ const digests: Scenario = {
     const text = `services: {app: {image: "${image}", command: sleep 1000, stop_signal: SIGKILL, deploy: {mode: global}}}`
     const file = join(await folderWith(fixture, 'pinned', { 'stack.yml': text }), 'stack.yml')
     const diff = (when: string) =>
-      ok(n1, 'stack', 'diff', '--resolve-image', when, '-c', file, 'pinned')
+      outputOf(n1.daemon.meshctl('stack', 'diff', '--resolve-image', when, '-c', file, 'pinned'))
     await pushImage(fixture, image)
     await ok(n1, 'stack', 'deploy', '--with-registry-auth', '-c', file, 'pinned')
     const ids = idsOf(await runningTasksOf(fixture, 'pinned_app'))
