@@ -173,11 +173,16 @@ const slowestFirst = (jobs: readonly Job[]): Job[] =>
 /** Long files that never run in CI, with the reason. */
 export const notInRotation: Readonly<Record<string, string>> = {
   'test/long/dashboard/browser.test.ts': 'it measures CPU time',
+  'test/long/engines.test.ts': 'its long scenarios rotate one by one',
   'test/long/lifecycle/upgrade-from-05.test.ts': 'it needs the npm registry',
   'test/long/loop-latency.test.ts': 'it measures latency',
   'test/long/package/release.test.ts': 'it needs the npm registry and an emulator',
+  'test/long/planted-bugs.test.ts': 'it takes four minutes',
   'test/long/scale/leader.test.ts': 'it needs both cores',
   'test/long/starvation.test.ts': 'it needs both cores',
+  'test/long/suites/networks.test.ts': 'its long scenarios rotate one by one',
+  'test/long/suites/stacks.test.ts': 'its long scenarios rotate one by one',
+  'test/long/swarm.test.ts': 'it takes five minutes',
 }
 
 const longJobsOf = (files: readonly string[], env: Env): Job[] =>
