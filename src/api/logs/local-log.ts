@@ -71,8 +71,9 @@ export class LocalLog {
 }
 
 function reasonOf(error: unknown): string {
-  if (error instanceof MeshError) return String(error.fault['reason'] ?? error.fault.code)
-  return errorMessage(error)
+  if (!(error instanceof MeshError)) return errorMessage(error)
+  const { reason, code } = error.fault
+  return typeof reason === 'string' ? reason : code
 }
 
 /** Uses the node's task record, which is more recent than the catalog. */

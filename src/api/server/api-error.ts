@@ -71,6 +71,7 @@ export function toErrorBody(error: unknown): ErrorBody | null {
 
 function describeFault(error: MeshError): ErrorBody | null {
   const { code } = error.fault
+  // oxlint-disable-next-line typescript/switch-exhaustiveness-check -- other faults are a plain 500
   switch (code) {
     case 'raft/no-leader':
       return {
