@@ -106,7 +106,7 @@ if (rotation !== null) {
 }
 const stages = plan()
 const jobs = stages.flat().flatMap((lane) => lane.jobs)
-const startsDaemons = jobs.some(({ name }) => /^test\/(?:e2e|long)\//.test(name))
+const startsDaemons = jobs.some(({ name }) => /^test\/(?:e2e|integration|long)\//.test(name))
 if (!allowsSkips && startsDaemons) await useRelease()
 for (const lanes of stages) await Promise.all(lanes.map(runLane))
 

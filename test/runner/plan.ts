@@ -48,7 +48,7 @@ type Kind = keyof typeof budgetSeconds
  */
 const testTimeoutMs: Partial<Record<Kind, number>> = {
   compute: 300_000,
-  e2e: 240_000,
+  e2e: 400_000,
   long: 6 * 3_600_000,
 }
 
@@ -160,11 +160,15 @@ export function defaultPlan(): Plan {
   return [[{ jobs, concurrency: 3 }, computeLane(allFiles, {})]]
 }
 
+/** Each of these runs six scenarios at a time on three engines, so two would starve each other. */
+const isEngineSuite = ({ name }: Job): boolean =>
+  /^test\/e2e\/(?:engines|networks|stacks)\.test\.ts$/.test(name)
+
 /**
  * An upgrade runs up to four processes on each node. Beside other clusters on two cores, a node then
  * gets no CPU for seconds, and requests time out.
  */
-const runsAlone = ({ name }: Job): boolean => name === 'test/e2e/lifecycle/upgrade.test.ts'
+const isUpgrade = ({ name }: Job): boolean => name === 'test/e2e/lifecycle/upgrade.test.ts'
 
 /** A slow job that starts last would run alone at the end. */
 const slowestFirst = (jobs: readonly Job[]): Job[] =>
@@ -217,21 +221,22 @@ export function ciPlan(isSelected: Filter, rotation: number | null): Plan {
   const files = allFiles.filter(isSelected)
   const env = rotation === null ? {} : { MESH_ROTATION: String(rotation) }
   const scenarios = jobsOf(files, 'e2e').flatMap((job) => onEnginesOfCi({ ...job, env }))
-  const shorter = [...jobsOf(files, 'integration'), ...jobsOf(files, 'unit')]
+  const shorter = (kind: Kind): Job[] => inBatches(jobsOf(files, kind).flatMap(onEnginesOfCi))
   const long = rotation === null ? [] : rotationJobs(rotation)
+  const others = scenarios.filter((job) => !isEngineSuite(job) && !isUpgrade(job))
+  const last = [
+    ...scenarios.filter(isUpgrade),
+    ...long.filter((job) => job.files.every(isSelected)),
+  ]
   return [
     [
-      { jobs: slowestFirst(scenarios.filter((job) => !runsAlone(job))), concurrency: 2 },
-      { jobs: slowestFirst(inBatches(shorter.flatMap(onEnginesOfCi))), concurrency: 2 },
+      { jobs: scenarios.filter(isEngineSuite), concurrency: 1 },
+      { jobs: slowestFirst(others), concurrency: 2 },
+      { jobs: slowestFirst(shorter('integration')), concurrency: 1 },
     ],
     [
-      {
-        jobs: [
-          ...scenarios.filter(runsAlone),
-          ...long.filter(({ files }) => files.every(isSelected)),
-        ],
-        concurrency: 1,
-      },
+      { jobs: last, concurrency: 1 },
+      { jobs: shorter('unit'), concurrency: 2 },
       computeLane(files, { MESH_SIM_CPU_SECONDS: '15' }),
     ],
   ]

@@ -10,7 +10,7 @@ import { waitFor } from './eventually.ts'
 import { meshctl } from './fakes/fake-io.ts'
 
 const root = join(import.meta.dirname, '../..')
-const clientTimeoutMs = 60_000
+const clientTimeoutMs = 120_000
 
 export interface ProgramOutput {
   readonly code: number

@@ -19,7 +19,9 @@ const stackFile = `
 version: '3.8'
 services:
   app:
-    image: meshd/whoami
+    image: busybox
+    command: [sh, -c, 'hostname | tee /tmp/verify >/tmp/index.html && exec httpd -f -p 80 -h /tmp']
+    stop_signal: SIGKILL
     deploy:
       replicas: 2
       update_config: { monitor: 200ms }
@@ -33,7 +35,9 @@ services:
         - traefik.http.routers.admin.rule=Host(\`admin.example.com\`)
         - traefik.http.routers.admin.middlewares=missing@file
   auth:
-    image: meshd/whoami
+    image: busybox
+    command: [sh, -c, 'hostname | tee /tmp/verify >/tmp/index.html && exec httpd -f -p 80 -h /tmp']
+    stop_signal: SIGKILL
     networks: [private]
 networks:
   private: { internal: true }

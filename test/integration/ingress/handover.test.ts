@@ -29,7 +29,10 @@ import { eventually, waitFor } from '#test/support/eventually.ts'
 import { get } from '#test/support/http.ts'
 import { testEngine } from '#test/support/io/test-loop.ts'
 import { OpenLoopLoad } from '#test/support/load/open-loop.ts'
+import { useReleasedIngress } from '#test/support/package/released-ingress.ts'
 import { supervisorOptions } from './supervisor-options.ts'
+
+useReleasedIngress()
 
 const cluster = new TestCluster()
 const tasks = new TestTasks()

@@ -29,7 +29,11 @@ import {
 import { eventually } from '#test/support/eventually.ts'
 import { cpuSeconds } from '#test/support/load/process-cost.ts'
 import { networkOf } from '#test/support/overlay/frames.ts'
+import { entryScripts, entrySources, productRoot } from '#platform/runtime/paths.ts'
+import { useReleasedIngress } from '#test/support/package/released-ingress.ts'
 import { supervisorOptions } from './supervisor-options.ts'
+
+useReleasedIngress()
 
 const cluster = new TestCluster()
 const host = '127.0.0.1'
@@ -337,6 +341,8 @@ test('replaces a standby that dies, and leaves none running after stop', async (
     Object.assign(process.env, cache === undefined ? {} : { NODE_COMPILE_CACHE: cache }),
   )
   delete process.env['NODE_COMPILE_CACHE']
+  // The number of cached files below is that of the sources.
+  t.mock.property(entryScripts, 'ingressMain', join(productRoot, entrySources.ingressMain))
   const supervisor = await start({ standbyDelayMs: 0 })
   const first = await eventually(() => assertStandbyReady(supervisor))
   process.kill(first, 'SIGKILL')

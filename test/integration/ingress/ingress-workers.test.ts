@@ -12,9 +12,12 @@ import { probeRing } from '#platform/kernel/uring/ring-probe.ts'
 import { IngressSupervisor } from '#node/ingress-control/ingress-supervisor.ts'
 import { TestCluster } from '#test/mesh/identity/test-cluster.ts'
 import { eventually } from '#test/support/eventually.ts'
+import { useReleasedIngress } from '#test/support/package/released-ingress.ts'
 import { endpointOf, buildTable, taskAt } from '#test/src/ingress/test-routes.ts'
 import { roundTrip, connectResult, freePort, TestTasks } from '#test/src/ingress/test-tasks.ts'
 import { supervisorOptions } from './supervisor-options.ts'
+
+useReleasedIngress()
 
 const host = '127.0.0.1'
 const cluster = new TestCluster()

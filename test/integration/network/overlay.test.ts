@@ -33,6 +33,9 @@ import {
   shellIn,
   type OverlayNode,
 } from '#test/support/overlay/overlay-lan.ts'
+import { useReleasedIngress } from '#test/support/package/released-ingress.ts'
+
+useReleasedIngress()
 
 const skip = namespacesUnavailable('nft', 'ss', 'busybox') ?? false
 const workers = 2

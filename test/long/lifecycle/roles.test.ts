@@ -2,10 +2,10 @@ import assert from 'node:assert/strict'
 import { existsSync } from 'node:fs'
 import { join } from 'node:path'
 import { after, before, test } from 'node:test'
-import { DaemonCluster, joinLine, type Daemon } from '../support/daemon.ts'
-import { waitFor } from '../support/eventually.ts'
-import { get } from '../support/http.ts'
-import { ok } from '../support/meshctl.ts'
+import { DaemonCluster, joinLine, type Daemon } from '#test/support/daemon.ts'
+import { waitFor } from '#test/support/eventually.ts'
+import { get } from '#test/support/http.ts'
+import { ok } from '#test/support/meshctl.ts'
 
 /** Maps each hostname to its manager status in `node ls`, which is empty for a worker. */
 async function managers(daemon: Daemon): Promise<Record<string, string>> {
