@@ -60,10 +60,12 @@ export class DockerAccess implements TaskAccess {
     const hangUp = (): void => void this.#hangUp(exec, socket).catch(() => {})
     if (signal.aborted) hangUp()
     else signal.addEventListener('abort', hangUp)
-    const resize = async ({ Height: h, Width: w }: TerminalSize): Promise<void> => {
-      // It fails if the command has ended.
-      await calls.run((abortSignal) => exec.resize({ h, w, abortSignal })).catch(() => {})
-    }
+    // The engine may apply concurrent calls in any order. A call fails if the command has ended.
+    let resizing = Promise.resolve()
+    const resize = ({ Height: h, Width: w }: TerminalSize): Promise<void> =>
+      (resizing = resizing.then(async () => {
+        await calls.run((abortSignal) => exec.resize({ h, w, abortSignal })).catch(() => {})
+      }))
     if (Terminal !== null) void resize(Terminal)
     let firstOutput: string | undefined
     async function* output(): AsyncGenerator<LogFrame> {
