@@ -15,10 +15,12 @@ import {
 } from './cluster/event-attributes.ts'
 import {
   grantsOf,
+  reduceAccess,
   reduceCluster,
   reduceData,
   reduceEdge,
   reduceNode,
+  reduceRepository,
   reduceService,
   reduceTask,
 } from './cluster/projection.ts'
@@ -74,6 +76,23 @@ const table: Readonly<Record<CatalogKind, Columns>> = {
   'data-name': ['hidden', 'restored', 'no-events', 'unwatched', 'private', 'internal'],
   secret: [unsaved(reduceData), 'restored', dataEvent, 'unwatched', 'bundled', 'audited'],
   config: [unsaved(reduceData), 'restored', dataEvent, 'unwatched', 'bundled', 'audited'],
+  'backup-target': ['hidden', 'recorded', 'no-events', 'unwatched', 'private', 'audited'],
+  'backup-repository': [
+    unsaved(reduceRepository),
+    'recorded',
+    'no-events',
+    'unwatched',
+    'private',
+    'internal',
+  ],
+  'backup-access': [
+    unsaved(reduceAccess),
+    'omitted',
+    'no-events',
+    'unwatched',
+    'private',
+    'internal',
+  ],
   'edge-keys': [saved(inFull), 'omitted', 'no-events', 'unwatched', 'private', 'audited'],
   'acme-order': [saved(projectOrder), 'omitted', 'no-events', 'unwatched', 'private', 'audited'],
   'acme-account': ['hidden', 'omitted', 'no-events', 'unwatched', 'private', 'audited'],

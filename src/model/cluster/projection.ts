@@ -23,6 +23,18 @@ export function reduceData(object: StoredObject, { isGranted }: Viewer): StoredO
   return withBody(object, { Spec: { Name, Data, Templating } })
 }
 
+/** The node that stores a repository gets the list of its users, but not its password. */
+export function reduceAccess(object: StoredObject, { worker }: Viewer): StoredObject | undefined {
+  const { Nodes, Access } = typedBody('backup-access', object)
+  if (Nodes.includes(worker)) return object
+  return Access?.StoreNode === worker ? withBody(object, { Nodes }) : undefined
+}
+
+/** Only while the worker has a run to perform on the repository. */
+export function reduceRepository(object: StoredObject, viewer: Viewer): StoredObject | undefined {
+  return typedBody('backup-repository', object).Run?.Node === viewer.worker ? object : undefined
+}
+
 /** Omits the CA key, the join secrets and the unlock key. */
 export function reduceCluster(object: StoredObject): StoredObject {
   const cluster = typedBody('cluster', object)

@@ -1,0 +1,107 @@
+// The `backup-repository` kind: what is known about one restic repository on one target, and the run
+// that a node is to perform on it. It holds no password.
+import type { NodeId } from '#mesh/base/ids.ts'
+import type { CatalogReader, StoredObject } from '#mesh/catalog/types.ts'
+import { memoize, typedBody } from '../catalog-object.ts'
+
+/** The kind of the catalog objects. For the id, see `repositoryId`. */
+export const repositoryKind = 'backup-repository'
+
+declare module '../catalog-object.ts' {
+  interface BodyByKind {
+    readonly [repositoryKind]: BackupRepository
+  }
+}
+
+/** The name of the repository of the cluster's state. */
+export const stateRepositoryName = 'cluster'
+
+/**
+ * The name of a volume's repository, which is a folder of the target. It has a part of the id, so
+ * that a new volume of the same name cannot displace the backups of an earlier one.
+ */
+export const volumeRepositoryName = (name: string, id: string): string =>
+  `volume-${name}-${id.slice(0, 8)}`
+
+/** The id of a repository's objects in the catalog. */
+export const repositoryId = (target: string, name: string): string => `${target}/${name}`
+
+/** One good backup: a restic snapshot of a run that succeeded. */
+export interface Backup {
+  /** The first 8 digits of restic's snapshot id. */
+  readonly ID: string
+  /** When the data was copied. */
+  readonly AtMs: number
+  /** The size of the data before compression, if it is known. */
+  readonly Bytes?: number
+  /** The snapshot holds the file `dump`, the output of `mesh.backup.dump`, and not `_data`. */
+  readonly IsDump?: boolean
+  /** When a trial restore of it last succeeded. */
+  readonly VerifiedAtMs?: number
+}
+
+/** `verify` is a trial restore of the newest backup. */
+export type BackupAction = 'backup' | 'verify'
+
+/** Work for one node. Volumes that share a task have runs with the same id, and are copied together. */
+export interface BackupRun {
+  readonly ID: string
+  readonly Action: BackupAction
+  readonly Node: NodeId
+  readonly StartedAtMs: number
+}
+
+/** How the last run of an action ended. */
+export interface BackupOutcome {
+  readonly RunID: string
+  readonly EndedAtMs: number
+  /** `empty`: there was no data, so nothing was stored. */
+  readonly Result: 'succeeded' | 'failed' | 'empty'
+  /** What went wrong, and what to try. A run that succeeded has one if its cleanup failed. */
+  readonly Error?: string
+  /** The number of runs in a row that did not succeed, this one included. */
+  readonly Failures: number
+}
+
+/** The body of a `backup-repository` object. It outlives its volume, but not its target. */
+export interface BackupRepository {
+  readonly Target: string
+  readonly Name: string
+  /** Absent for the cluster's state. */
+  readonly Volume?: { readonly ID: string; readonly Name: string }
+  /** The good backups, newest first. A long list is cut. */
+  readonly Backups: readonly Backup[]
+  /** When the next scheduled backup is due. Absent if there is none. */
+  readonly NextAtMs?: number
+  /** The actions that an operator has asked for, and that have not started. */
+  readonly Requested?: readonly BackupAction[]
+  readonly Run?: BackupRun
+  readonly Outcomes: { readonly [Action in BackupAction]?: BackupOutcome }
+}
+
+const bodiesOf = memoize((objects: readonly StoredObject[]): readonly BackupRepository[] =>
+  objects.map((object) => typedBody(repositoryKind, object)),
+)
+
+/** Lists the repositories of all targets. A worker has only those on which it is to run. */
+export const repositoriesOf = (catalog: CatalogReader): readonly BackupRepository[] =>
+  bodiesOf(catalog.list(repositoryKind))
+
+/** Lists a volume's repositories: one on each target that it is or was backed up to. */
+export const repositoriesOfVolume = (
+  catalog: CatalogReader,
+  volumeId: string,
+): BackupRepository[] => repositoriesOf(catalog).filter(({ Volume }) => Volume?.ID === volumeId)
+
+/** The newest good backup in any of these repositories. */
+export const lastBackupOf = (repositories: readonly BackupRepository[]): Backup | undefined =>
+  newest(repositories.flatMap(({ Backups }) => Backups))
+
+/** The newest backup in any of these repositories that passed a trial restore. */
+export const lastVerifiedOf = (repositories: readonly BackupRepository[]): Backup | undefined =>
+  newest(
+    repositories.flatMap(({ Backups }) => Backups.filter((it) => it.VerifiedAtMs !== undefined)),
+  )
+
+const newest = (backups: readonly Backup[]): Backup | undefined =>
+  backups.toSorted((left, right) => right.AtMs - left.AtMs)[0]

@@ -1,0 +1,42 @@
+// The `backup-target` kind: where backups go. Only managers have these objects.
+import type { NodeId } from '#mesh/base/ids.ts'
+import type { CatalogReader } from '#mesh/catalog/types.ts'
+import { getBody, typedBody } from '../catalog-object.ts'
+
+/** The kind of the catalog objects. The id is the target's name. */
+export const targetKind = 'backup-target'
+
+declare module '../catalog-object.ts' {
+  interface BodyByKind {
+    readonly [targetKind]: BackupTarget
+  }
+}
+
+/** A place that holds one restic repository for each kept volume, and one for the cluster's state. */
+export interface BackupTarget {
+  readonly Name: string
+  /** As the operator wrote it: `s3:HOST/BUCKET`, `sftp:USER@HOST:PATH` or `node:NAME`. */
+  readonly Address: string
+  /** The node that a `node:` address named when the target was added. */
+  readonly StoreNode?: NodeId
+  /** The name of the secret with the credentials. Its current version is used. */
+  readonly Secret?: string
+  /** The keys that an SFTP server had when the target was added, as lines of `known_hosts`. */
+  readonly HostKeys?: string
+  /** The password from which that of each repository is derived. It never leaves the managers. */
+  readonly Password: string
+  /** A cron expression, as for `mesh.schedule`. */
+  readonly Schedule: string
+  /** An IANA name such as `Europe/Berlin`. */
+  readonly TimeZone: string
+}
+
+/** Lists the targets in the order in which they were added. */
+export const backupTargetsOf = (catalog: CatalogReader): BackupTarget[] =>
+  catalog.list(targetKind).map((object) => typedBody(targetKind, object))
+
+/** Looks up a target by its exact name. */
+export const backupTargetByName = (
+  catalog: CatalogReader,
+  name: string,
+): BackupTarget | undefined => getBody(catalog, targetKind, name)
