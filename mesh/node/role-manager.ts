@@ -64,6 +64,11 @@ export class RoleManager {
     return this.#runtime.role
   }
 
+  /** The role that is running or catching up. A failed promotion leaves it behind the certificate. */
+  get startedRole(): NodeRole {
+    return (this.#pending ?? this.#runtime).role
+  }
+
   get isConnected(): boolean {
     return this.#runtime.isConnected()
   }

@@ -23,6 +23,8 @@ const directoryMode = 0o700
  */
 export class FsDisk implements Disk {
   readonly #root: string
+  /** The latest unfinished `replace` of each path. */
+  readonly #replacing = new Map<string, Promise<void>>()
 
   constructor(root: string) {
     this.#root = root
@@ -32,7 +34,19 @@ export class FsDisk implements Disk {
     return this.#run('read', path, (file) => ifExists(readFile(file)))
   }
 
+  /** Calls for one path run in order, because they share its temporary file. */
   async replace(path: string, data: Uint8Array): Promise<void> {
+    const write = (): Promise<void> => this.#replace(path, data)
+    const done = this.#replacing.get(path)?.then(write, write) ?? write()
+    this.#replacing.set(path, done)
+    try {
+      await done
+    } finally {
+      if (this.#replacing.get(path) === done) this.#replacing.delete(path)
+    }
+  }
+
+  async #replace(path: string, data: Uint8Array): Promise<void> {
     await this.#run('replace', path, async (file) => {
       await this.#makeDirectory(dirname(file))
       const temporary = `${file}.tmp`

@@ -1,6 +1,7 @@
 import { createCipheriv, createDecipheriv, createHash, hkdfSync, randomBytes } from 'node:crypto'
 import * as z from 'zod'
 import type { Disk } from '../base/disk.ts'
+import { SerialQueue } from '../base/fifo.ts'
 import { MeshError } from '../base/mesh-error.ts'
 
 /** The key file, relative to the data directory. */
@@ -87,12 +88,20 @@ export class FileCipher {
 export const decryptionError = (path: string): MeshError =>
   new MeshError({ code: 'storage/corrupt', path, what: 'damaged, or encrypted with another key' })
 
+/** Concurrent first uses of a disk would each generate a key, and only one of them would be kept. */
+const openQueues = new WeakMap<Disk, SerialQueue>()
+
 /**
  * Loads the key from the data directory. If there is none and `isFirstStart`, generates it.
  *
  * @throws MeshError `storage/key-missing` or `storage/corrupt`.
  */
-export async function openStorageKey(disk: Disk, isFirstStart: boolean): Promise<StorageKey> {
+export function openStorageKey(disk: Disk, isFirstStart: boolean): Promise<StorageKey> {
+  const queue = openQueues.getOrInsertComputed(disk, () => new SerialQueue())
+  return queue.run(() => loadOrGenerateKey(disk, isFirstStart))
+}
+
+async function loadOrGenerateKey(disk: Disk, isFirstStart: boolean): Promise<StorageKey> {
   const stored = await disk.read(storageKeyPath)
   if (stored !== null) return parseKey(stored)
   if (!isFirstStart) {

@@ -22,7 +22,7 @@ export type RenewalReason = 'due' | 'role-changed' | 'issuer-changed' | 'disconn
 export interface CertRenewerDeps extends Pick<MeshNodeDeps, 'clock' | 'random' | 'log'> {
   /** The wall-clock time at which the current certificate is due for renewal. */
   readonly renewAtMs: () => number
-  /** Whether the node's role in the catalog differs from that in its certificate. */
+  /** Whether the node's role in the catalog differs from that in its certificate or in use. */
   readonly hasOtherRole: () => boolean
   /** Whether the catalog's signing CA differs from the certificate's issuer. */
   readonly hasOtherIssuer: () => boolean

@@ -53,7 +53,7 @@ function hasOtherRole({ roles, policy }: RenewalClientDeps): boolean {
   // An empty catalog says nothing about the role.
   if (policy.members(catalog).length === 0) return false
   const { nodeId, role } = roles.identity
-  return policy.roleOf(catalog, nodeId) !== role
+  return policy.roleOf(catalog, nodeId) !== role || roles.startedRole !== role
 }
 
 /**

@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict'
 import { X509Certificate, type KeyObject } from 'node:crypto'
-import { readdirSync, readFileSync } from 'node:fs'
+import { mkdirSync, readdirSync, readFileSync, rmdirSync } from 'node:fs'
 import { join } from 'node:path'
 import { suite, test } from 'node:test'
 import { issueChain } from '#mesh/identity/certificate-authority.ts'
@@ -90,6 +90,21 @@ suite('a node follows its role in the catalog', { concurrency: 2 }, () => {
     await createService(second, 'after its restart')
     await waitFor('the restarted node receives changes', () => has(again, 'after its restart'))
     assert.equal(again.node.role, 'manager')
+  })
+
+  test('a promotion that failed to create the Raft log is tried again', async () => {
+    await using nodes = new RealNodes()
+    await nodes.bootstrap()
+    const { node } = await nodes.join(2, 'worker')
+    const obstacle = join(nodes.dir, '2/raft/wal', walFiles(nodes, 1)[0] ?? '')
+    mkdirSync(obstacle, { recursive: true })
+    const certificates = new Set<string>()
+    node.onIdentity(({ certificatePem }) => certificates.add(certificatePem))
+    await nodes.setRole(node.self, 'manager')
+    await waitFor('the node has tried twice', () => certificates.size >= 2)
+    assert.equal(node.role, 'worker')
+    rmdirSync(obstacle)
+    await waitFor('the node is a manager', () => node.role === 'manager')
   })
 
   test('a manager that was demoted while it was down becomes a worker after its restart', async () => {

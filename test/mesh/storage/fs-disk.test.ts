@@ -6,6 +6,7 @@ import { test, type TestContext } from 'node:test'
 import type { Disk } from '#mesh/base/disk.ts'
 import { isFault } from '#mesh/base/mesh-error.ts'
 import { FsDisk } from '#mesh/storage/fs-disk.ts'
+import { openStorageKey } from '#mesh/storage/storage-key.ts'
 import { MemoryDisk } from '#test/support/fakes/memory-disk.ts'
 
 async function temporaryFolder(context: TestContext): Promise<string> {
@@ -25,6 +26,23 @@ for (const [name, make] of disks) {
     assert.equal(await disk.read('a/b'), null)
     assert.deepEqual(await disk.list('a'), [])
     await disk.remove('a/b')
+  })
+
+  test(`${name} keeps the last of concurrent replacements`, async (context) => {
+    const disk = await make(context)
+    const versions = ['a long first version', 'second', 'last']
+    await Promise.all(versions.map((text) => disk.replace('file', Buffer.from(text))))
+    assert.equal(Buffer.from((await disk.read('file')) ?? []).toString(), 'last')
+  })
+
+  test(`${name} gives concurrent first users the storage key that it keeps`, async (context) => {
+    const disk = await make(context)
+    const keys = await Promise.all([1, 2, 3].map(() => openStorageKey(disk, true)))
+    const { id } = await openStorageKey(disk, false)
+    assert.deepEqual(
+      keys.map((key) => key.id),
+      [id, id, id],
+    )
   })
 
   test(`${name} replaces a file entirely and lists names in order`, async (context) => {
