@@ -233,6 +233,8 @@ export interface Task {
   readonly StartsAfter?: string
   /** Extension: the error of the task that this one restarts. Shown during the restart delay. */
   readonly PreviousErr?: string
+  /** Extension: the ids of its kept volumes. It gets them with its node, which is their home. */
+  readonly Volumes?: readonly string[]
 }
 
 /** The target port of a task for one upstream of the edge. */

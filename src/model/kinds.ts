@@ -34,9 +34,10 @@ export interface KindRow {
   readonly worker: 'hidden' | { readonly reduce: Reducer; readonly isSaved: boolean }
   /**
    * `restored`: a restore creates, updates and deletes these objects. `recorded`: they are in a
-   * snapshot, but a restore takes at most the settings that `restoreSettings` names.
+   * snapshot, but a restore takes at most the settings that `restoreSettings` names. `added`: a
+   * restore creates the missing ones, and changes no other.
    */
-  readonly snapshot: 'omitted' | 'recorded' | 'restored'
+  readonly snapshot: 'omitted' | 'recorded' | 'added' | 'restored'
   /** What `GET /events` reports. */
   readonly events: 'no-events' | ((object: StoredObject) => EventAttributes)
   /** The list of `GET /mesh/watch` that shows these objects. */
@@ -70,6 +71,7 @@ const table: Readonly<Record<CatalogKind, Columns>> = {
   node: [saved(reduceNode), 'recorded', nodeEvent, 'Nodes', 'bundled', 'audited'],
   certificate: [saved(inFull), 'restored', 'no-events', 'unwatched', 'bundled', 'audited'],
   edge: [saved(reduceEdge), 'restored', 'no-events', 'unwatched', 'bundled', 'audited'],
+  volume: [saved(inFull), 'added', 'no-events', 'unwatched', 'bundled', 'audited'],
   service: [saved(reduceService), 'restored', serviceEvent, 'Services', 'bundled', 'audited'],
   task: [saved(reduceTask), 'omitted', taskEvent, 'Tasks', 'bundled', 'audited'],
   network: [saved(inFull), 'restored', networkEvent, 'Networks', 'bundled', 'audited'],

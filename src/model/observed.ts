@@ -16,6 +16,8 @@ export interface Observed {
   readonly tasks: ReadonlyMap<NodeId, ReadonlyMap<string, TaskRecord>>
   /** Stand-alone containers by the node that published them, then by container id. */
   readonly containers: ReadonlyMap<NodeId, ReadonlyMap<string, ContainerRecord>>
+  /** Named volumes by the node that has them, then by name. */
+  readonly volumes: ReadonlyMap<NodeId, ReadonlyMap<string, VolumeRecord>>
   readonly nodes: ReadonlyMap<NodeId, NodeRecord>
   /** Whether this node's ingress reaches each peer's data path. Absent if it has not tried. */
   readonly dataPath: ReadonlyMap<NodeId, boolean>
@@ -28,7 +30,7 @@ export interface Observed {
 /** Identifies an entry of `Observed`. `map` is the name of the field that holds it. */
 export type ObservedKey =
   | { readonly map: 'members' | 'nodes' | 'dataPath' | 'contacts'; readonly node: NodeId }
-  | { readonly map: 'tasks' | 'containers'; readonly node: NodeId; readonly id: string }
+  | { readonly map: 'tasks' | 'containers' | 'volumes'; readonly node: NodeId; readonly id: string }
 
 /** The result of a manager's probe of another node. Workers do not probe. */
 export interface NodeContact {
@@ -117,6 +119,35 @@ export interface ContainerRecord {
   readonly hasOtherNetworks?: boolean
   /** Its main process, if meshd is to forward other names to the engine's resolver in it. */
   readonly resolverPid?: number
+}
+
+/** The content of `meshd.json`, which says what the data beside it is a copy of. */
+export interface VolumeMarker {
+  /** The id of the catalog object. */
+  readonly id: string
+  readonly epoch: number
+  /** The node has seen that another copy became the valid one. */
+  readonly isSuperseded?: true
+}
+
+/**
+ * The value of the gossiped record `volume/<name>`. A node has one for each of its named volumes, for
+ * each volume whose home it is, and for each survey that it answers.
+ */
+export interface VolumeRecord {
+  /** The engine has a volume of this name. */
+  readonly exists: boolean
+  /** It is not empty. If it does not exist, this describes the `Device` of a survey. */
+  readonly hasData: boolean
+  readonly marker?: VolumeMarker
+  /** It lies on a network or FUSE file system, or has another driver. */
+  readonly isShared?: true
+  /** The `device` option of a local volume, such as the directory of `o=bind`. */
+  readonly device?: string
+  /** meshd cannot read the engine's data root. There is no marker, and data is assumed. */
+  readonly isOpaque?: true
+  /** The ids of the volumes without a home that the node knew of before it looked. */
+  readonly surveys?: readonly string[]
 }
 
 /**

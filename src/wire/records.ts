@@ -9,6 +9,7 @@ import {
   type ContainerRecord,
   type NodeRecord,
   type TaskRecord,
+  type VolumeRecord,
 } from '#model/observed.ts'
 import { parsePortList } from '#model/port-list.ts'
 
@@ -73,6 +74,18 @@ const containerRecord: z.ZodType<ContainerRecord> = z.object({
   dnsServers: z.array(text).max(maxNames).exactOptional(),
   hasOtherNetworks: z.boolean().exactOptional(),
   resolverPid: z.int().positive().exactOptional(),
+})
+
+const volumeRecord: z.ZodType<VolumeRecord> = z.object({
+  exists: z.boolean(),
+  hasData: z.boolean(),
+  marker: z
+    .object({ id: text, epoch: count, isSuperseded: z.literal(true).exactOptional() })
+    .exactOptional(),
+  isShared: z.literal(true).exactOptional(),
+  device: text.exactOptional(),
+  isOpaque: z.literal(true).exactOptional(),
+  surveys: z.array(text).max(maxNames).exactOptional(),
 })
 
 const maxTrustRootLength = 32_768
@@ -142,6 +155,10 @@ export const decodeNodeRecord = (json: Json): NodeRecord | null =>
  */
 export const decodeContainerRecord = (json: Json): ContainerRecord | null =>
   containerRecord.safeParse(json).data ?? null
+
+/** Decodes the value of a `volume/<name>` record, like `decodeTaskRecord`. */
+export const decodeVolumeRecord = (json: Json): VolumeRecord | null =>
+  volumeRecord.safeParse(json).data ?? null
 
 /** The key of the record that lists the tokens of the ACME challenges that a node serves. */
 export const challengesRecordKey = 'edge/challenges'

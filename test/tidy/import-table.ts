@@ -276,6 +276,7 @@ export const importTable: Readonly<Record<string, readonly string[]>> = {
     'src/wire/tables',
   ],
   'src/node/task': ['mesh/base', 'src/model'],
+  'src/node/volumes': ['src/model'],
   'src/platform/completion': [],
   'src/platform/io': ['mesh/base', 'src/platform/kernel'],
   'src/platform/kernel': ['mesh/base'],

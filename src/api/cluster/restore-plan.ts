@@ -6,10 +6,13 @@ import { scheduleOf, withNextExecution } from '#model/jobs/job.ts'
 import { jsonEqual } from '#model/json-equal.ts'
 import { isInternalKind, kindsWhere } from '#model/kinds.ts'
 import { serviceClaims } from '#model/service.ts'
+import { volumesNamed } from '#model/volumes/volume.ts'
 import type { ClusterSnapshot } from './snapshot-file.ts'
 
 /** The kinds that a restore creates and deletes. It never adds or removes a node. */
 export const restoredKinds = kindsWhere(({ snapshot }) => snapshot === 'restored')
+
+const addedKinds = kindsWhere(({ snapshot }) => snapshot === 'added')
 
 const maxBatchChanges = 256
 const maxBatchBytes = 512 * 1024
@@ -37,6 +40,7 @@ export function planRestore(
   const saved = snapshot.objects.filter(isRestored).map((one) => withCurrentAddresses(one, catalog))
   const isSameCluster = snapshot.clusterId === clusterId
   const removals = restoredKinds.flatMap((kind) => removalsOf(kind, catalog, saved))
+  const additions = snapshot.objects.flatMap((object) => additionOf(object, catalog))
   const creations: Change[] = []
   const updates: Change[] = []
   const releases: Change[] = []
@@ -60,8 +64,8 @@ export function planRestore(
   }
   const nodes = snapshot.objects.filter(({ kind }) => kind === 'node')
   return {
-    batches: [removals, releases, updates, creations].flatMap(splitIntoBatches),
-    created: countVisible(creations),
+    batches: [additions, removals, releases, updates, creations].flatMap(splitIntoBatches),
+    created: countVisible([...additions, ...creations]),
     updated: updates.length,
     removed: countVisible(removals),
     missingNodes: nodes.filter(({ id }) => catalog.get('node', id) === undefined).map(nameOfNode),
@@ -71,6 +75,20 @@ export function planRestore(
 const countVisible = (changes: readonly Change[]): number =>
   changes.filter((one) => !isInternalKind((one.kind === 'delete' ? one.ref : one.object).kind))
     .length
+
+/** These are written first, so that no restored service starts before its volumes have their homes. */
+function additionOf(saved: NewObject, catalog: CatalogReader): Change[] {
+  if (!addedKinds.includes(saved.kind) || catalog.get(saved.kind, saved.id) !== undefined) return []
+  if (saved.claims.some((claim) => catalog.holder(claim) !== undefined)) return []
+  if (saved.kind !== 'volume') return [{ kind: 'create', object: saved }]
+  const { Transfer: _outdated, ...volume } = typedBody('volume', saved)
+  // A volume that was removed and created again has a newer home.
+  const hasSuccessor = volumesNamed(catalog, volume.Name).some(
+    ({ home, body }) =>
+      home === volume.Home || body.Services.some((name) => volume.Services.includes(name)),
+  )
+  return hasSuccessor ? [] : [{ kind: 'create', object: { ...saved, body: toJson(volume) } }]
+}
 
 const isRestored = ({ kind }: NewObject): boolean => restoredKinds.includes(kind)
 

@@ -4,6 +4,7 @@ import type { JsonObject } from '#mesh/base/json.ts'
 import { toJson } from '#model/catalog-object.ts'
 import { defaultClusterSpec } from '#model/cluster/mesh-policy.ts'
 import { jsonEqual } from '#model/json-equal.ts'
+import { volumePlacementLabel } from '#model/cluster/cluster.ts'
 import { allowPrivilegedLabel } from '#model/labels/container-options.ts'
 import { int64, isZeroValue } from '../server/decode.ts'
 
@@ -26,6 +27,10 @@ export const swarmSpecSchema = z.object({
     .refine(
       (labels) => ['true', 'false'].includes(labels[allowPrivilegedLabel] ?? 'false'),
       `${allowPrivilegedLabel} must be true or false`,
+    )
+    .refine(
+      (labels) => ['home', 'swarm'].includes(labels[volumePlacementLabel] ?? 'home'),
+      `${volumePlacementLabel} must be home or swarm`,
     )
     .optional(),
   Orchestration: z.object({ TaskHistoryRetentionLimit: z.int().optional() }).optional(),

@@ -14,6 +14,8 @@ export interface ClusterSettings {
   readonly taskHistoryLimit: number
   /** Whether services may use devices, GPUs and privileged mode. Always false on a worker. */
   readonly allowsPrivileged: boolean
+  /** Whether volumes get a home. If not, tasks are placed as in Swarm. Always true on a worker. */
+  readonly keepsVolumes: boolean
   readonly caCertificatePem: string
   /** Undefined on a worker, because the projection omits it. */
   readonly secrets: Cluster['Secrets'] | undefined
@@ -22,6 +24,9 @@ export interface ClusterSettings {
 
 /** Swarm's default for `TaskHistoryRetentionLimit`. */
 export const defaultTaskHistoryLimit = 5
+
+/** The label of the cluster that is `home` (the default) or `swarm`. */
+export const volumePlacementLabel = 'mesh.volume.placement'
 
 /** A fixed name claim ensures that only one cluster object can exist. */
 export const clusterClaims: readonly string[] = [nameClaim('cluster', 'default')]
@@ -39,6 +44,7 @@ function clusterSettings(object: StoredObject): ClusterSettings {
     updatedAtMs: object.updatedAtMs,
     taskHistoryLimit: orchestration?.TaskHistoryRetentionLimit ?? defaultTaskHistoryLimit,
     allowsPrivileged: labels?.[allowPrivilegedLabel] === 'true',
+    keepsVolumes: labels?.[volumePlacementLabel] !== 'swarm',
     caCertificatePem: body.CaCertificatePem,
     secrets: body.Secrets,
     body,

@@ -57,6 +57,17 @@ export const stoppedLabel = 'mesh.stopped'
 export const isStopped = (labels: Readonly<Record<string, string>> = {}): boolean =>
   labels[stoppedLabel] === 'true'
 
+const cacheLabel = 'mesh.volume.cache'
+
+/** The mount targets whose data may be lost, without trailing slashes. */
+export function cachedTargetsOf(
+  labels: Readonly<Record<string, string>> = {},
+): 'all' | readonly string[] {
+  const value = labels[cacheLabel]
+  if (value === 'all') return value
+  return value?.split(',').map((target) => target.trim().replace(/(?<=.)\/$/, '')) ?? []
+}
+
 const prefix = 'mesh.'
 const drainLabel = 'mesh.drain'
 const deadlineLabel = 'mesh.update.deadline'
@@ -83,6 +94,14 @@ export const serviceLabels: ReadonlyMap<string, ServiceLabelSpec> = new Map(
       description:
         'Publishes a site over HTTPS: HOST[/PREFIX]:PORT, or several separated by commas.',
       parse: checkRouteLabel,
+    },
+    [cacheLabel]: {
+      description:
+        'Mounts whose data may be lost, so that they get no home: targets separated by commas, or all.',
+      parse: (label, value) =>
+        value === 'all' || value.split(',').every((target) => target.trim().startsWith('/'))
+          ? { kind: 'valid' }
+          : malformedLabel(label, value, 'all, or mount targets such as /cache,/tmp/build'),
     },
     [stoppedLabel]: {
       description: 'With true, the service has no tasks. meshctl import and service stop set it.',

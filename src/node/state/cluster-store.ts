@@ -13,12 +13,19 @@ import type {
   NodeRecord,
   ObservedKey,
   TaskRecord,
+  VolumeRecord,
 } from '#model/observed.ts'
 import { tasksByNode, tasksByService } from '#model/task.ts'
-import { decodeContainerRecord, decodeNodeRecord, decodeTaskRecord } from '#wire/records.ts'
+import {
+  decodeContainerRecord,
+  decodeNodeRecord,
+  decodeTaskRecord,
+  decodeVolumeRecord,
+} from '#wire/records.ts'
 
 const taskIndexes = [tasksByNode, tasksByService]
 const taskPrefix = 'task/'
+const volumePrefix = 'volume/'
 const containerPrefix = 'container/'
 /** A container id is longer than a task id, so that a record cannot pass for a task. */
 const containerKey = /^container\/[0-9a-f]{64}$/
@@ -36,6 +43,7 @@ export class ClusterStore implements Disposable {
   /** By publishing node, then by task id, so that no node can overwrite another node's record. */
   readonly #tasks = new Map<NodeId, Map<string, TaskRecord>>()
   readonly #containers = new Map<NodeId, Map<string, ContainerRecord>>()
+  readonly #volumes = new Map<NodeId, Map<string, VolumeRecord>>()
   readonly #nodes = new Map<NodeId, NodeRecord>()
   readonly #dataPath = new Map<NodeId, boolean>()
   readonly #contacts = new Map<NodeId, NodeContact>()
@@ -69,6 +77,7 @@ export class ClusterStore implements Disposable {
         members: this.#members,
         tasks: this.#tasks,
         containers: this.#containers,
+        volumes: this.#volumes,
         nodes: this.#nodes,
         dataPath: this.#dataPath,
         contacts: this.#contacts,
@@ -110,6 +119,10 @@ export class ClusterStore implements Disposable {
         node,
         id: applyKeyed(this.#tasks, record, taskPrefix, decodeTaskRecord),
       }
+    }
+    if (key.startsWith(volumePrefix)) {
+      const id = applyKeyed(this.#volumes, record, volumePrefix, decodeVolumeRecord)
+      return { map: 'volumes', node, id }
     }
     if (!containerKey.test(key)) return null
     const id = applyKeyed(this.#containers, record, containerPrefix, decodeContainerRecord)

@@ -13,6 +13,7 @@ import { nodeById } from '#model/node.ts'
 import type {
   ClusterView,
   ContainerRecord,
+  VolumeRecord,
   NodeContact,
   NodeRecord,
   TaskRecord,
@@ -45,6 +46,7 @@ export class FakeCluster {
   lastPass: FullPassResult | null = null
   readonly members = new Map<NodeId, Member>()
   readonly records = new Map<string, { readonly node: NodeId; readonly record: TaskRecord }>()
+  readonly volumes = new Map<NodeId, Map<string, VolumeRecord>>()
   readonly containers = new Map<NodeId, Map<string, ContainerRecord>>()
   readonly nodeRecords = new Map<NodeId, NodeRecord>()
   readonly dataPath = new Map<NodeId, boolean>()
@@ -59,12 +61,12 @@ export class FakeCluster {
   }
 
   get view(): ClusterView {
-    const { catalog, members, containers, nodeRecords: nodes, dataPath, contacts } = this
+    const { catalog, members, containers, volumes, nodeRecords: nodes, dataPath, contacts } = this
     const tasks = new Map<NodeId, Map<string, TaskRecord>>()
     for (const [id, { node, record }] of this.records) {
       tasks.set(node, (tasks.get(node) ?? new Map<string, TaskRecord>()).set(id, record))
     }
-    return { catalog, observed: { members, tasks, containers, nodes, dataPath, contacts } }
+    return { catalog, observed: { members, tasks, containers, volumes, nodes, dataPath, contacts } }
   }
 
   get tasks(): TaskView[] {

@@ -16,7 +16,13 @@ import { routePortsOf } from '#model/cluster/edge.ts'
 import { meshPolicy } from '#model/cluster/mesh-policy.ts'
 import type { Node, Service, Task } from '#model/docker.ts'
 import { nodesOf, type NodeView } from '#model/node.ts'
-import type { ClusterView, ContainerRecord, NodeContact, NodeRecord } from '#model/observed.ts'
+import type {
+  ClusterView,
+  ContainerRecord,
+  NodeContact,
+  NodeRecord,
+  VolumeRecord,
+} from '#model/observed.ts'
 import { serviceById } from '#model/service.ts'
 
 /**
@@ -36,6 +42,7 @@ export class FakeMesh {
   readonly pendingServices = new Map<string, string>()
   /** Ports that the first node could not bind, with the reason. */
   readonly portConflicts: Record<string, string> = {}
+  readonly volumes = new Map<NodeId, Map<string, VolumeRecord>>()
   readonly containers = new Map<NodeId, Map<string, ContainerRecord>>()
   /** What every node reports as `localSubnets`. */
   localSubnets: readonly string[] = []
@@ -72,6 +79,7 @@ export class FakeMesh {
       members: this.#members,
       tasks: new Map(),
       containers: this.containers,
+      volumes: this.volumes,
       nodes: new Map(nodesOf(this.#catalog).map((node) => [node.id, this.#recordOf(node)])),
       dataPath: new Map(),
       contacts: this.contacts,

@@ -143,7 +143,7 @@ export class DirtyTracker {
   }
 
   #onObserved(catalog: CatalogReader, key: ObservedKey, events: Events): void {
-    if (key.map === 'containers') return
+    if (key.map === 'containers' || key.map === 'volumes') return
     if (key.map === 'tasks') {
       const task = getBody(catalog, 'task', key.id)
       if (task?.NodeID === key.node) this.queue.add(task.ServiceID)

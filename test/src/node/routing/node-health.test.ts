@@ -40,7 +40,13 @@ class ObservedNode {
     const meta = { name: 'n', gossipAddress: '', controlAddress: '', dataPathAddress: '' }
     const member: Member = { id, state: this.state, incarnation: 1, meta, sinceMs: 0 }
     const empty = new Map<never, never>()
-    const others = { tasks: empty, containers: empty, nodes: empty, contacts: empty }
+    const others = {
+      tasks: empty,
+      containers: empty,
+      volumes: empty,
+      nodes: empty,
+      contacts: empty,
+    }
     const observed = { members: new Map([[id, member]]), ...others, dataPath: this.#dataPath }
     const waitMs = this.#damper.update(observed, this.nowMs)
     if (this.changes.at(-1) !== this.health) this.changes.push(this.health)

@@ -1,0 +1,114 @@
+// Classifies the mounts of a service by what happens to their data when a task changes its node.
+import type { Mount } from '../container-spec.ts'
+import { expandTemplate, type TemplateContext } from '../container-template.ts'
+import type { ServiceSpec } from '../docker.ts'
+import { cachedTargetsOf } from '../labels/mesh-labels.ts'
+import { modeView } from '../service.ts'
+
+/**
+ * - `kept`: a local volume with a home.
+ * - `replicated`: one local name in several replicas. Each node has a copy of its own. If the
+ *   service got a home while it had one replica, that replica stays there.
+ * - `per-node`: a local volume of a global service, or one whose name depends on the node.
+ * - `shared`: a network file system, or another driver.
+ * - `bind`: a path of the node.
+ * - `disposable`: anonymous, named after the task, tmpfs, or listed in `mesh.volume.cache`.
+ */
+export type MountClass = 'kept' | 'replicated' | 'per-node' | 'shared' | 'bind' | 'disposable'
+
+/** A mount as its spec describes it. A node may still find that a `kept` one is shared. */
+export interface ClassifiedMount {
+  readonly class: MountClass
+  /** The name of the volume or the path. Templates are expanded unless they need a task or a node. */
+  readonly source: string
+  readonly target: string
+  readonly isWritable: boolean
+  /** Each slot has another name. */
+  readonly isPerSlot: boolean
+  /** The `device` option of a local volume, such as the directory of `o=bind`. */
+  readonly device?: string
+}
+
+/** A longer name does not fit the key of a gossiped record. */
+export const maxVolumeNameLength = 240
+
+/**
+ * Classifies the mounts that the task of one slot has.
+ *
+ * @param serviceId - Needed only for a name with `{{.Service.ID}}`.
+ */
+export function classifyMounts(spec: ServiceSpec, slot = 1, serviceId = ''): ClassifiedMount[] {
+  const cached = cachedTargetsOf(spec.Labels)
+  const Service = { ID: serviceId, Name: spec.Name, Labels: spec.Labels ?? {} }
+  return (spec.TaskTemplate.ContainerSpec?.Mounts ?? []).map((mount) => {
+    const { text, scope } = expandSource(mount.Source ?? '', Service, slot)
+    const storage = storageOf(mount)
+    const isCached = cached === 'all' || cached.includes(mount.Target.replace(/(?<=.)\/$/, ''))
+    const isDisposable = isCached || text === '' || scope === 'task'
+    const local = text.length > maxVolumeNameLength ? 'per-node' : localClassOf(spec, scope)
+    const device = mount.VolumeOptions?.DriverConfig?.Options?.['device']
+    return {
+      class: isDisposable ? 'disposable' : storage === 'local' ? local : storage,
+      source: text,
+      target: mount.Target,
+      isWritable: mount.ReadOnly !== true,
+      isPerSlot: scope === 'slot',
+      ...(storage === 'local' && device && { device: expandSource(device, Service, slot).text }),
+    }
+  })
+}
+
+function storageOf({ Type, VolumeOptions }: Mount): 'local' | 'shared' | 'bind' | 'disposable' {
+  // As in Swarm, a mount without a type is a bind mount.
+  if (!Type || Type === 'bind') return 'bind'
+  if (Type !== 'volume') return 'disposable'
+  const { Name, Options } = VolumeOptions?.DriverConfig ?? {}
+  return storageOfDriver(Name || 'local', Options ?? {})
+}
+
+const diskTypes = /^(?:|none|bind|local|volume|ext[234]|xfs|btrfs|zfs|f2fs|vfat)$/
+
+/** Tells where a volume with this driver and these options keeps its data. */
+export function storageOfDriver(
+  driver: string,
+  options: Readonly<Record<string, string>>,
+): 'local' | 'shared' | 'disposable' {
+  if (driver !== 'local') return 'shared'
+  const { type = '', o = '' } = options
+  if (o.split(',').some((option) => option === 'bind' || option === 'rbind')) return 'local'
+  if (type === 'tmpfs' || type === 'ramfs') return 'disposable'
+  return diskTypes.test(type) ? 'local' : 'shared'
+}
+
+/** The smallest unit within which a template gives the same text. */
+type NameScope = 'service' | 'slot' | 'node' | 'task'
+
+function localClassOf({ Mode }: ServiceSpec, scope: NameScope): MountClass {
+  const mode = modeView(Mode)
+  if (mode.kind === 'global' || mode.kind === 'global-job' || scope === 'node') return 'per-node'
+  const concurrent =
+    mode.kind === 'replicated' ? mode.replicas : Math.min(mode.maxConcurrent, mode.completions)
+  return concurrent > 1 && scope !== 'slot' ? 'replicated' : 'kept'
+}
+
+/** Finds what a template depends on by expanding it with other values. */
+function expandSource(
+  template: string,
+  Service: TemplateContext['Service'],
+  slot: number,
+): { readonly text: string; readonly scope: NameScope } {
+  if (!template.includes('{{')) return { text: template, scope: 'service' }
+  const expand = (task: string, node: string, number: number): string | null => {
+    const [ID, Hostname] = [task.repeat(25), node.repeat(25)]
+    const expanded = expandTemplate(template, {
+      Service,
+      Node: { ID: Hostname, Hostname, Platform: { Architecture: Hostname, OS: 'linux' } },
+      Task: { ID, Name: `${Service.Name}.${number}.${ID}`, Slot: String(number) },
+    })
+    return expanded.kind === 'text' ? expanded.text : null
+  }
+  const text = expand('a', 'a', slot)
+  if (text === null || text !== expand('b', 'a', slot)) return { text: template, scope: 'task' }
+  if (text !== expand('a', 'b', slot)) return { text: template, scope: 'node' }
+  return { text, scope: text === expand('a', 'a', slot + 1) ? 'service' : 'slot' }
+}

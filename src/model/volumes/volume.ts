@@ -1,0 +1,111 @@
+// The `volume` kind: the home of a kept volume. The object outlives the services that use it.
+import type { NodeId } from '#mesh/base/ids.ts'
+import type { CatalogIndex, CatalogReader, Change, StoredObject } from '#mesh/catalog/types.ts'
+import { memoize, toJson, typedBody } from '../catalog-object.ts'
+import type { TaskView } from '../task.ts'
+
+/** The body of a `volume` object. Its id is random, because one name can have several homes. */
+export interface Volume {
+  /** The engine's name of the volume, with templates expanded. */
+  readonly Name: string
+  /**
+   * The node that has the data; it may have been removed. Null while the nodes are searched for
+   * existing data, until a task is assigned, and for a shared volume.
+   */
+  readonly Home: NodeId | null
+  /** Starts at 1, and rises whenever another copy becomes the valid one. */
+  readonly Epoch: number
+  /** The names of the services that use this home, or did. They may have been removed. */
+  readonly Services: readonly string[]
+  /** The directory or block device of a volume with mount options. Such a volume never moves. */
+  readonly Device?: string
+  /** It lies on a shared file system, or has another driver. It has no home. */
+  readonly IsShared?: true
+  /**
+   * The home has yet to write the marker of this epoch, and no new task starts before that. With
+   * `as-is` it takes the volume that it has, or creates one. With `empty` it sets existing data aside.
+   */
+  readonly Setup?: 'as-is' | 'empty'
+  /** A move or a restore in progress. */
+  readonly Transfer?: { readonly IsHolding?: true }
+}
+
+declare module '../catalog-object.ts' {
+  interface BodyByKind {
+    readonly volume: Volume
+  }
+}
+
+/** A volume of the catalog. */
+export interface VolumeView {
+  readonly id: string
+  readonly version: number
+  readonly createdAtMs: number
+  readonly updatedAtMs: number
+  readonly name: string
+  readonly home: NodeId | null
+  readonly epoch: number
+  readonly body: Volume
+}
+
+/** Builds a view without caching it, for a body that is not stored. */
+export function buildVolumeView(
+  object: Pick<StoredObject, 'id' | 'version' | 'createdAtMs' | 'updatedAtMs'>,
+  body: Volume,
+): VolumeView {
+  const { id, version, createdAtMs, updatedAtMs } = object
+  const { Name: name, Home: home, Epoch: epoch } = body
+  return { id, version, createdAtMs, updatedAtMs, name, home, epoch, body }
+}
+
+/** Returns the cached view of a volume. */
+export const volumeView: (object: StoredObject) => VolumeView = memoize((object) =>
+  buildVolumeView(object, typedBody('volume', object)),
+)
+
+/** Lists all volumes in order of creation, including shared ones and those without a home yet. */
+export const volumesOf = (catalog: CatalogReader): VolumeView[] =>
+  catalog.list('volume').map(volumeView)
+
+/** Looks up a volume by its id. */
+export function volumeById(catalog: CatalogReader, id: string): VolumeView | undefined {
+  const object = catalog.get('volume', id)
+  return object && volumeView(object)
+}
+
+const volumesByName: CatalogIndex = {
+  kind: 'volume',
+  keyOf: (object) => typedBody('volume', object).Name,
+}
+
+/** Lists the homes of one name, oldest first. There are several if constraints keep services apart. */
+export const volumesNamed = (catalog: CatalogReader, name: string): VolumeView[] =>
+  catalog.lookup(volumesByName, name).map(volumeView)
+
+/** The kept volumes of a task. An unassigned task has none yet. */
+export const volumesOfTask = (catalog: CatalogReader, task: TaskView): VolumeView[] =>
+  (task.body.Volumes ?? []).flatMap((id) => volumeById(catalog, id) ?? [])
+
+/** Whether the tasks of a volume must be stopped, and none may be assigned, created or started. */
+export const isHeld = ({ body }: VolumeView): boolean => body.Transfer?.IsHolding === true
+
+/** Builds the change that replaces a volume's body. It applies only to the version that was read. */
+export function updateVolume({ id, version }: VolumeView, body: Volume): Change {
+  const object = { kind: 'volume', id, claims: [], body: toJson(body) }
+  return { kind: 'update', object, ifVersion: version }
+}
+
+/**
+ * Returns the body with which an operator's choice of data takes effect, in a new epoch.
+ *
+ * @param home - The node whose copy becomes the valid one. With null, the scheduler chooses a node.
+ * @param setup - `empty` starts without data; it is required if `home` is null.
+ */
+export function adoptedVolume(
+  { body }: VolumeView,
+  home: NodeId | null,
+  setup: NonNullable<Volume['Setup']>,
+): Volume {
+  const { Transfer: _cancelled, IsShared: _shared, ...rest } = body
+  return { ...rest, Home: home, Epoch: body.Epoch + 1, Setup: setup }
+}

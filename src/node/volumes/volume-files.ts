@@ -1,0 +1,53 @@
+// The files of a local volume below the engine's data root: its data, and what meshd keeps beside it.
+import { open, readFile, rename } from 'node:fs/promises'
+import { join } from 'node:path'
+import type { VolumeMarker } from '#model/observed.ts'
+
+/** Absolute paths. The engine removes all of them together with the volume. */
+export interface VolumePaths {
+  /** `volumes/NAME`. */
+  readonly directory: string
+  /** What containers mount. */
+  readonly data: string
+  /** Receives a copy, and is then renamed to `data`. */
+  readonly incoming: string
+  readonly marker: string
+}
+
+/** @param dataRoot - The engine's `DockerRootDir`. */
+export function volumePaths(dataRoot: string, name: string): VolumePaths {
+  const directory = join(dataRoot, 'volumes', name)
+  const [data, incoming] = [join(directory, '_data'), join(directory, 'incoming')]
+  return { directory, data, incoming, marker: join(directory, 'meshd.json') }
+}
+
+/**
+ * Returns null if the marker is missing or malformed.
+ *
+ * @throws The error of the file system if the file exists and cannot be read.
+ */
+export async function readMarker(paths: VolumePaths): Promise<VolumeMarker | null> {
+  try {
+    const json = JSON.parse(await readFile(paths.marker, 'utf8')) as Partial<VolumeMarker> | null
+    const { id, epoch, isSuperseded } = json ?? {}
+    if (typeof id !== 'string' || typeof epoch !== 'number') return null
+    return { id, epoch, ...(isSuperseded === true && { isSuperseded }) }
+  } catch (error) {
+    const isMissing = (error as NodeJS.ErrnoException).code === 'ENOENT'
+    if (isMissing || error instanceof SyntaxError) return null
+    throw error
+  }
+}
+
+/** Replaces the marker atomically. It survives a power cut once this resolves. */
+export async function writeMarker(paths: VolumePaths, marker: VolumeMarker): Promise<void> {
+  const temporary = `${paths.marker}.new`
+  {
+    await using file = await open(temporary, 'w', 0o600)
+    await file.writeFile(`${JSON.stringify(marker)}\n`)
+    await file.sync()
+  }
+  await rename(temporary, paths.marker)
+  await using directory = await open(paths.directory, 'r')
+  await directory.sync()
+}
