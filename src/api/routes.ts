@@ -59,6 +59,7 @@ import { getClusterStats, getServiceHistory, reportHistory, reportStats } from '
 import { getInfo, getVersion, handlePing, inspectDistribution } from './system/system.ts'
 import { findRunningTask } from './task-sessions/running-task.ts'
 import { isTaskSessionPath } from './task-sessions/task-sessions.ts'
+import { inspectVolume, listVolumes } from './volumes/volumes.ts'
 import { watchCluster } from './watch/watch.ts'
 
 type Handler = (context: ApiContext, request: RequestContext) => Promise<void> | void
@@ -131,6 +132,8 @@ const table: readonly Row[] = [
   ['GET', '/mesh/certificates/{}', certificateReader, 'no-audit', inspectCertificate],
   ['DELETE', '/mesh/certificates/{}', 'deployer', 'audit', removeCertificate],
   ['POST', '/mesh/certificates/{}/renew', 'deployer', 'audit', renewCertificate],
+  ['GET', '/mesh/volumes', 'reader', 'no-audit', listVolumes],
+  ['GET', '/mesh/volumes/{}', readerOr('deployer'), 'no-audit', inspectVolume],
   ['GET', '/metrics', 'reader', 'no-audit', getMetrics],
   ['GET', '/mesh/snapshot', 'admin', 'audit', saveSnapshot],
   ['POST', '/mesh/snapshot', 'admin', 'audit', restoreSnapshot],

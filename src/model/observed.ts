@@ -140,6 +140,8 @@ export interface VolumeRecord {
   /** It is not empty. If it does not exist, this describes the `Device` of a survey. */
   readonly hasData: boolean
   readonly marker?: VolumeMarker
+  /** The space that its data takes on disk. Absent until it is measured. */
+  readonly sizeBytes?: number
   /** It lies on a network or FUSE file system, or has another driver. */
   readonly isShared?: true
   /** The `device` option of a local volume, such as the directory of `o=bind`. */

@@ -12,6 +12,7 @@ import { AccessClient } from './access-client.ts'
 import type { DaemonAddress } from './daemon-address.ts'
 import { DoctorClient } from './doctor-client.ts'
 import { HttpClient } from './http-client.ts'
+import { VolumeClient } from './volume-client.ts'
 import type {
   AddedCertificate,
   ApiExplanation,
@@ -75,6 +76,10 @@ export class MeshClient implements Disposable {
 
   get doctor(): DoctorClient {
     return new DoctorClient(this.#http)
+  }
+
+  get volumes(): VolumeClient {
+    return new VolumeClient(this.#http)
   }
 
   version(): Promise<ApiVersion> {

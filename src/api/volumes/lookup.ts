@@ -1,0 +1,72 @@
+// Resolves what an operator writes for a volume: `NAME`, `NAME@NODE`, or the id of a home.
+import { nodeId, type NodeId } from '#mesh/base/ids.ts'
+import { nodeById } from '#model/node.ts'
+import type { ClusterView } from '#model/observed.ts'
+import { volumeById, volumesNamed, type VolumeView } from '#model/volumes/volume.ts'
+import { nodeNameOf } from '../cluster/node-role.ts'
+import { ApiError, badRequest, notFound } from '../server/api-error.ts'
+import { findObject } from '../server/lookup.ts'
+
+/** What a reference selects. A name without a home selects no catalog object. */
+export interface VolumeSelection {
+  readonly name: string
+  /** The node after the `@`. */
+  readonly node: NodeId | null
+  readonly homes: readonly VolumeView[]
+}
+
+/** @throws ApiError 400 if the name is malformed, or 404 if the node is unknown. */
+export function selectVolumes({ catalog }: ClusterView, reference: string): VolumeSelection {
+  const [, name, place] = /^(\w[\w.-]*)(?:@(.+))?$/.exec(reference) ?? []
+  if (name === undefined) {
+    const hint = 'write NAME, or NAME@NODE for the volume of one node'
+    throw badRequest(`${JSON.stringify(reference)} is not the name of a volume`, undefined, hint)
+  }
+  const named = volumesNamed(catalog, name)
+  if (place === undefined) {
+    const byId = named.length === 0 ? volumeById(catalog, name) : undefined
+    return { name: byId?.name ?? name, node: null, homes: byId ? [byId] : named }
+  }
+  // A removed node has only its id.
+  const node =
+    named.find(({ home }) => home === place)?.home ??
+    nodeId(findObject(catalog, 'node', place, nodeNameOf).id)
+  return { name, node, homes: named.filter(({ home }) => home === node) }
+}
+
+/** @throws ApiError 400 if several homes are selected. */
+export function onlyHome(view: ClusterView, selection: VolumeSelection): VolumeView | undefined {
+  const { name, homes } = selection
+  if (homes.length < 2) return homes[0]
+  const choices = homes.map(({ id, home }) =>
+    home === null ? id : `${name}@${nameOfNode(view, home)}`,
+  )
+  throw badRequest(
+    `volume ${name} is ambiguous`,
+    `it has ${homes.length} homes, each with data of its own`,
+    `write ${choices.join(' or ')}`,
+  )
+}
+
+/**
+ * Resolves a reference to one catalog object. Its `home` may be null.
+ *
+ * @throws ApiError 404 if there is none, or 400 if there are several.
+ */
+export function findVolume(view: ClusterView, reference: string): VolumeView {
+  const selection = selectVolumes(view, reference)
+  const volume = onlyHome(view, selection)
+  if (volume !== undefined) return volume
+  const records = [...view.observed.volumes.values()]
+  if (!records.some((ofNode) => ofNode.has(selection.name))) throw notFound('volume', reference)
+  throw new ApiError({
+    status: 404,
+    code: 'api/not-found',
+    what: `volume ${selection.name} has no home${selection.node === null ? '' : ' on that node'}`,
+    hint: 'see `meshctl volume ls`; `meshctl volume adopt` gives a volume a home',
+  })
+}
+
+/** The name of a node, or its id if it was removed. */
+export const nameOfNode = ({ catalog }: ClusterView, id: string): string =>
+  nodeById(catalog, id)?.name ?? id

@@ -1,0 +1,35 @@
+// Handlers that read `/mesh/volumes`.
+import { reportVolumes, type VolumeReport } from '#model/volumes/report.ts'
+import type { ApiContext } from '../server/api-context.ts'
+import { notFound } from '../server/api-error.ts'
+import { matchesFilter, parseFilters } from '../server/filters.ts'
+import { sendJson, type RequestContext } from '../server/request-context.ts'
+import { selectVolumes } from './lookup.ts'
+
+/** `GET /mesh/volumes`. */
+export async function listVolumes(context: ApiContext, request: RequestContext): Promise<void> {
+  const filters = parseFilters(request.query, ['name', 'node', 'service', 'kind'])
+  const volumes = reportVolumes(await context.requestedView(request)).filter(
+    ({ Name, Home, Copies, Services, Kind }) =>
+      matchesFilter(filters, 'name', (part) => Name.includes(part)) &&
+      matchesFilter(filters, 'node', (name) =>
+        Home === '' ? Copies.some(({ Node }) => Node === name) : Home === name,
+      ) &&
+      matchesFilter(filters, 'service', (name) => Services.includes(name)) &&
+      matchesFilter(filters, 'kind', (kind) => kind === Kind),
+  )
+  sendJson<VolumeReport[]>(request, 200, volumes)
+}
+
+/** `GET /mesh/volumes/{reference}`: a list, because one name can have several homes. */
+export async function inspectVolume(context: ApiContext, request: RequestContext): Promise<void> {
+  const view = await context.requestedView(request)
+  const { name, node, homes } = selectVolumes(view, request.reference)
+  const volumes = reportVolumes(view).filter(({ ID, Name, Copies }) =>
+    homes.length > 0
+      ? homes.some(({ id }) => id === ID)
+      : Name === name && (node === null || Copies.some(({ NodeID }) => NodeID === node)),
+  )
+  if (volumes.length === 0) throw notFound('volume', request.reference)
+  sendJson<VolumeReport[]>(request, 200, volumes)
+}

@@ -1,0 +1,67 @@
+// `volume ls` and `inspect`.
+import type { VolumeReport } from '#model/volumes/report.ts'
+import { humanBytes, humanDuration } from '../output/format.ts'
+import {
+  printListing,
+  printObjects,
+  type ListingOptions,
+  type ListingRow,
+} from '../output/listing.ts'
+import { forEachItem, parseFilterFlags, type Session } from '../session/session.ts'
+
+const columns = {
+  Name: 'NAME',
+  Home: 'HOME',
+  Size: 'SIZE',
+  Services: 'SERVICES',
+  LastBackup: 'LAST BACKUP',
+  LastVerified: 'LAST VERIFIED',
+  State: 'STATE',
+}
+
+/** `volume ls`. With `--quiet`, each line is a reference that the other commands accept. */
+export async function listVolumes({ client, io }: Session, flags: ListingOptions): Promise<void> {
+  const volumes = await client.volumes.list(parseFilterFlags(flags.filter))
+  const rows = volumes.map((volume) => rowOf(volume, io.nowMs()))
+  const options = flags.quiet === true ? { format: '{{.Reference}}' } : flags
+  printListing(io, columns, rows, options)
+}
+
+function rowOf(volume: VolumeReport, nowMs: number): ListingRow {
+  const { ID, Name, Reference, Kind, Home, State, SizeBytes } = volume
+  const ageOf = (at: string | undefined): string => {
+    if (at !== undefined) return `${humanDuration(nowMs - Date.parse(at))} ago`
+    return Kind === 'kept' ? 'never' : '-'
+  }
+  const fields = {
+    ID,
+    Name,
+    Reference,
+    Kind,
+    Home,
+    Size: SizeBytes === undefined ? '-' : humanBytes(SizeBytes),
+    Services: volume.Services.join(','),
+    LastBackup: ageOf(volume.LastBackupAt),
+    LastVerified: ageOf(volume.LastVerifiedAt),
+    State,
+  }
+  const none = Kind === 'kept' ? '-' : `- (${Kind})`
+  return { fields, tableOverrides: { Home: Home || none, Services: fields.Services || '-' } }
+}
+
+/** `volume inspect`. The volumes that exist are printed even if others are not found. */
+export async function inspectVolumes(
+  session: Session,
+  references: readonly string[],
+  flags: { readonly format?: string },
+): Promise<void> {
+  const volumes: VolumeReport[] = []
+  try {
+    await forEachItem(references, session, async (reference) => {
+      volumes.push(...(await session.client.volumes.inspect(reference)))
+    })
+  } finally {
+    const optional = ['Epoch', 'Device', 'SizeBytes', 'LastBackupAt', 'LastVerifiedAt']
+    printObjects(session.io, volumes, { ...flags, optional })
+  }
+}

@@ -1,0 +1,152 @@
+// What operators see of the volumes of a cluster: the response of `GET /mesh/volumes`.
+import type { NodeId } from '#mesh/base/ids.ts'
+import { lastBackupOf, lastVerifiedOf, repositoriesOfVolume } from '../backup/repository.ts'
+import { formatRfc3339 } from '../formats/rfc3339.ts'
+import { nodeById, nodesOf } from '../node.ts'
+import type { ClusterView, VolumeRecord } from '../observed.ts'
+import { tasksOfService } from '../task.ts'
+import { usesByName, usesOfHome, type VolumeUse } from './users.ts'
+import { volumesOf, type VolumeView } from './volume.ts'
+
+/**
+ * - `kept`: it has a home, or gets one with its first task.
+ * - `shared`: it lies on a network file system, or has another driver.
+ * - `per-node`: every node that runs one of its tasks has a copy of its own.
+ * - `cache`: its data may be lost, as `mesh.volume.cache` or its options say.
+ * - `local`: it has no home, and no service mounts it.
+ */
+export type VolumeKind = 'kept' | 'shared' | 'per-node' | 'cache' | 'local'
+
+/** What one node has under the name of a volume. */
+export interface VolumeCopy {
+  readonly NodeID: string
+  readonly Node: string
+  readonly HasData: boolean
+  readonly SizeBytes: number | undefined
+}
+
+/** A home, or all that the nodes have under a name without one. */
+export interface VolumeReport {
+  /** The id of the catalog object. Empty if there is none. */
+  readonly ID: string
+  readonly Name: string
+  /** Selects this entry in commands: the name, with `@NODE` if it has several homes. */
+  readonly Reference: string
+  readonly Kind: VolumeKind
+  /** The name of the home, or its id if it was removed. Empty without one. */
+  readonly Home: string
+  readonly HomeID: string
+  readonly Epoch: number | undefined
+  readonly Device: string | undefined
+  readonly State: 'in use' | 'unused' | 'moving'
+  /** At the home, or else of all copies together. Absent until it is measured. */
+  readonly SizeBytes: number | undefined
+  /** The names of the existing services that mount it. */
+  readonly Services: readonly string[]
+  /** Those of the home and of the nodes that are no home of this name. */
+  readonly Copies: readonly VolumeCopy[]
+  readonly LastBackupAt: string | undefined
+  /** The time of the newest backup that passed a trial restore. */
+  readonly LastVerifiedAt: string | undefined
+}
+
+/** The record of a node that has a volume. */
+interface NodeCopy {
+  readonly name: string
+  readonly node: { readonly id: NodeId; readonly name: string }
+  readonly record: VolumeRecord
+}
+
+/** All that is known under one name. */
+interface Named {
+  readonly name: string
+  readonly homes: readonly VolumeView[]
+  readonly uses: readonly VolumeUse[]
+  readonly copies: readonly NodeCopy[]
+}
+
+/** Lists every named volume that the catalog, a service or a node knows, sorted by name. */
+export function reportVolumes(view: ClusterView): VolumeReport[] {
+  const homes = Map.groupBy(volumesOf(view.catalog), ({ name }) => name)
+  const uses = usesByName(view.catalog)
+  const all = nodesOf(view.catalog).flatMap((node) =>
+    [...(view.observed.volumes.get(node.id) ?? [])].flatMap(([name, record]) =>
+      record.exists ? { name, node, record } : [],
+    ),
+  )
+  const copies = Map.groupBy(all, ({ name }) => name)
+  return [...new Set([...homes.keys(), ...uses.keys(), ...copies.keys()])]
+    .sort()
+    .flatMap((name) => {
+      const named = {
+        name,
+        homes: homes.get(name) ?? [],
+        uses: uses.get(name) ?? [],
+        copies: copies.get(name) ?? [],
+      }
+      if (named.homes.length === 0) return reportWithoutHome(view, named)
+      return named.homes.map((volume) => reportHome(view, volume, named))
+    })
+}
+
+function reportWithoutHome({ catalog }: ClusterView, { name, uses, copies }: Named): VolumeReport {
+  const sizes = copies.flatMap(({ record }) => record.sizeBytes ?? [])
+  const Kind = kindOf(uses, copies)
+  const isUsed = uses.some(({ service }) =>
+    tasksOfService(catalog, service.id).some(({ isRunnable }) => isRunnable),
+  )
+  return {
+    ID: '',
+    Name: name,
+    Reference: name,
+    Kind,
+    Home: '',
+    HomeID: '',
+    Epoch: undefined,
+    Device: undefined,
+    State: isUsed ? 'in use' : 'unused',
+    SizeBytes: sizes.length === 0 ? undefined : sizes.reduce((sum, size) => sum + size),
+    Services: [...new Set(uses.map(({ service }) => service.name))].sort(),
+    Copies: copies.map(({ node, record }) => ({
+      NodeID: node.id,
+      Node: node.name,
+      HasData: record.hasData,
+      SizeBytes: record.sizeBytes,
+    })),
+    LastBackupAt: undefined,
+    LastVerifiedAt: undefined,
+  }
+}
+
+function kindOf(uses: readonly VolumeUse[], copies: readonly NodeCopy[]): VolumeKind {
+  const classes = new Set(uses.map(({ mount }) => mount.class))
+  if (classes.has('shared') || copies.some(({ record }) => record.isShared)) return 'shared'
+  if (classes.has('kept')) return 'kept'
+  if (classes.has('replicated') || classes.has('per-node')) return 'per-node'
+  return classes.has('disposable') ? 'cache' : 'local'
+}
+
+function reportHome(view: ClusterView, volume: VolumeView, named: Named): VolumeReport {
+  const { id, name, home, epoch, body } = volume
+  const otherHomes = named.homes.flatMap((other) => (other.home === home ? [] : other.home))
+  const copies = named.copies.filter(({ node }) => !otherHomes.includes(node.id))
+  const uses = usesOfHome(named.uses, volume, named.homes)
+  const report = reportWithoutHome(view, { ...named, uses, copies })
+  const Home = home === null ? '' : (nodeById(view.catalog, home)?.name ?? home)
+  const repositories = repositoriesOfVolume(view.catalog, id)
+  const [backup, verified] = [lastBackupOf(repositories), lastVerifiedOf(repositories)]
+  return {
+    ...report,
+    ID: id,
+    Reference: named.homes.length < 2 ? name : home === null ? id : `${name}@${Home}`,
+    Kind: body.IsShared ? 'shared' : 'kept',
+    Home,
+    HomeID: home ?? '',
+    Epoch: epoch,
+    Device: body.Device,
+    ...(body.Transfer !== undefined && { State: 'moving' }),
+    SizeBytes: report.Copies.find(({ NodeID }) => NodeID === home)?.SizeBytes,
+    LastBackupAt: backup && formatRfc3339(backup.AtMs),
+    LastVerifiedAt: verified && formatRfc3339(verified.AtMs),
+  }
+}

@@ -1,0 +1,52 @@
+// Which services mount a volume, according to their specs.
+import type { CatalogReader } from '#mesh/catalog/types.ts'
+import { memoize } from '../catalog-object.ts'
+import { servicesOf, type ServiceView } from '../service.ts'
+import { classifyMounts, type ClassifiedMount } from './mounts.ts'
+import type { VolumeView } from './volume.ts'
+
+/** One mount of a named volume. */
+export interface VolumeUse {
+  readonly service: ServiceView
+  readonly mount: ClassifiedMount
+}
+
+/** Bounds the work for a name with `{{.Task.Slot}}`. */
+const maxExpandedSlots = 1000
+
+/** Lists the named volumes of a service. A name that depends on the slot is listed for each slot. */
+export const namedMountsOf: (service: ServiceView) => readonly ClassifiedMount[] = memoize(
+  ({ id, body: { Spec }, mode }: ServiceView) => {
+    const mounts = Spec.TaskTemplate.ContainerSpec?.Mounts ?? []
+    const ofSlot = (slot: number): ClassifiedMount[] =>
+      classifyMounts(Spec, slot, id).filter(
+        ({ source }, index) => mounts[index]?.Type === 'volume' && /^[\w.-]+$/.test(source),
+      )
+    const all = ofSlot(1)
+    const slots = mode.kind === 'replicated' && all.some((it) => it.isPerSlot) ? mode.replicas : 1
+    for (let slot = 2; slot <= Math.min(slots, maxExpandedSlots); slot++) {
+      all.push(...ofSlot(slot).filter(({ isPerSlot }) => isPerSlot))
+    }
+    return all
+  },
+)
+
+/** Groups the mounts of all services by the name of the volume. */
+export function usesByName(catalog: CatalogReader): Map<string, VolumeUse[]> {
+  const uses = servicesOf(catalog).flatMap((service) =>
+    namedMountsOf(service).map((mount) => ({ service, mount })),
+  )
+  return Map.groupBy(uses, ({ mount }) => mount.source)
+}
+
+/**
+ * Selects the uses that belong to one home.
+ *
+ * @param named - All homes of that name. If there are several, each lists its services.
+ */
+export const usesOfHome = (
+  uses: readonly VolumeUse[],
+  volume: VolumeView,
+  named: readonly VolumeView[],
+): VolumeUse[] =>
+  uses.filter(({ service }) => named.length < 2 || volume.body.Services.includes(service.name))
