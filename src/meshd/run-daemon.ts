@@ -38,7 +38,7 @@ import { readEdgeLabels } from '#node/state/read-edge-labels.ts'
 import { TableFeed } from '#node/state/table-feed.ts'
 import { printBanner } from './banner.ts'
 import { startAgent } from './start-agent.ts'
-import { startApi } from './start-api.ts'
+import { createStreams, startApi } from './start-api.ts'
 
 /** How the daemon is to stop. */
 interface StopRequest {
@@ -245,7 +245,8 @@ async function runNode(run: NodeRun, daemon: DaemonParts): Promise<StopRequest['
   tables.onNetworks((table) => ingress.setNetworks(table))
 
   const { controlAddress } = describeNode()
-  const parts = { config, runtime, node, store, ingress, log }
+  const streams = createStreams(node, store)
+  const parts = { config, runtime, node, store, ingress, streams, log }
   const agent = await startAgent({ ...parts, name, controlAddress, disk, tables })
   scope.defer(() =>
     shutdown.run('agent', agent[Symbol.asyncDispose](), agent.stopMs() + closeTimeoutMs),

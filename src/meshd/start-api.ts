@@ -8,7 +8,7 @@ import { createApi } from '#api/create-api.ts'
 import { EventFile } from '#api/recorders/event-file.ts'
 import { EventLog } from '#api/recorders/event-log.ts'
 import { ingressMetrics } from '#api/metrics/ingress-metrics.ts'
-import { ApiDialer } from '#api/server/api-dialer.ts'
+import { ApiDialer, requestTo } from '#api/server/api-dialer.ts'
 import {
   createApiServer,
   handOver,
@@ -20,6 +20,7 @@ import { TrafficRecorder } from '#api/recorders/traffic-recorder.ts'
 import type { Config } from './config/config.ts'
 import type { IngressSupervisor } from '#node/ingress-control/ingress-supervisor.ts'
 import { listIngressPorts } from '#node/ingress-control/port-status.ts'
+import { isStreamUrl, NodeStreams } from '#node/streams/node-streams.ts'
 import type { OperatorSocket } from './lifecycle/operator-socket.ts'
 import { nodeById } from '#model/node.ts'
 import type { ClusterView } from '#model/observed.ts'
@@ -44,6 +45,7 @@ export interface StartApiOptions {
   readonly logTail: LogTail
   readonly eventLoopDelayMs: () => number
   readonly ingress: IngressSupervisor
+  readonly streams: NodeStreams
   readonly log: Log
 }
 
@@ -107,7 +109,10 @@ export async function startApi(options: StartApiOptions): Promise<AsyncDisposabl
       maxHeaderSize,
     )
     return server.on('upgrade', (req, socket, head) => {
-      api.upgrade(callerOf(req.socket), req, socket, head)
+      const caller = callerOf(req.socket)
+      if (caller.kind === 'peer' && isStreamUrl(req.url))
+        void options.streams.accept(caller.node, req, socket)
+      else api.upgrade(caller, req, socket, head)
     })
   }
   // An unauthenticated socket gets the empty node id, which is never authorised.
@@ -153,7 +158,20 @@ export async function startApi(options: StartApiOptions): Promise<AsyncDisposabl
   )
   // Runs first: a listener does not close while an upgraded connection is open.
   scope.defer(() => api.close())
+  scope.use(options.streams)
   return scope.move()
+}
+
+/** Creates this node's streams to other nodes. `startApi` accepts theirs, and ends them. */
+export function createStreams(node: MeshNode, store: ClusterStore): NodeStreams {
+  return new NodeStreams({
+    isMember: (peer) => nodeById(store.view.catalog, peer) !== undefined,
+    request: (to, path, options) => {
+      // A stream never returns its connection, so there is no pool to keep.
+      const endpoint = new ApiDialer(node, clock).endpoint(to, controlAddressOf(store, to))
+      return requestTo(endpoint, path, options)
+    },
+  })
 }
 
 function controlAddressOf(store: ClusterStore, node: NodeId): string {

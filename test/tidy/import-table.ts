@@ -166,6 +166,7 @@ export const importTable: Readonly<Record<string, readonly string[]>> = {
     'src/node/ingress-control',
     'src/node/network',
     'src/node/state',
+    'src/node/streams',
     'src/platform/runtime',
   ],
   'src/meshd/config': [
@@ -224,6 +225,7 @@ export const importTable: Readonly<Record<string, readonly string[]>> = {
     'src/platform/runtime',
     'src/wire/task-session',
   ],
+  'src/node/copy': ['mesh/base'],
   'src/node/doctor': [
     'mesh/base',
     'mesh/node',
@@ -275,6 +277,7 @@ export const importTable: Readonly<Record<string, readonly string[]>> = {
     'src/wire',
     'src/wire/tables',
   ],
+  'src/node/streams': ['mesh/base', 'src/platform/runtime'],
   'src/node/task': ['mesh/base', 'src/model'],
   'src/node/volumes': ['src/model'],
   'src/platform/completion': [],

@@ -204,7 +204,7 @@ Architecture: ${architecture}
 Maintainer: The meshd authors <meshd@localhost>
 Installed-Size: ${Math.ceil(bytes.reduce((sum, size) => sum + size, 0) / 1024)}
 Depends: ${depends.join(', ')}
-Recommends: docker-ce | docker.io | moby-engine
+Recommends: docker-ce | docker.io | moby-engine, rsync, restic, rclone
 Suggests: bash-completion, openssh-client
 Section: admin
 Priority: optional

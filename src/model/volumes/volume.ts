@@ -3,9 +3,10 @@ import type { NodeId } from '#mesh/base/ids.ts'
 import type { CatalogIndex, CatalogReader, Change, StoredObject } from '#mesh/catalog/types.ts'
 import { memoize, toJson, typedBody } from '../catalog-object.ts'
 import type { TaskView } from '../task.ts'
+import type { TransferFields } from './transfer.ts'
 
 /** The body of a `volume` object. Its id is random, because one name can have several homes. */
-export interface Volume {
+export interface Volume extends TransferFields {
   /** The engine's name of the volume, with templates expanded. */
   readonly Name: string
   /**
@@ -26,8 +27,6 @@ export interface Volume {
    * `as-is` it takes the volume that it has, or creates one. With `empty` it sets existing data aside.
    */
   readonly Setup?: 'as-is' | 'empty'
-  /** A move or a restore in progress. */
-  readonly Transfer?: { readonly IsHolding?: true }
 }
 
 declare module '../catalog-object.ts' {
@@ -87,7 +86,8 @@ export const volumesOfTask = (catalog: CatalogReader, task: TaskView): VolumeVie
   (task.body.Volumes ?? []).flatMap((id) => volumeById(catalog, id) ?? [])
 
 /** Whether the tasks of a volume must be stopped, and none may be assigned, created or started. */
-export const isHeld = ({ body }: VolumeView): boolean => body.Transfer?.IsHolding === true
+export const isHeld = ({ body }: VolumeView): boolean =>
+  body.Transfer !== undefined && body.Transfer.Phase !== 'copying'
 
 /** Builds the change that replaces a volume's body. It applies only to the version that was read. */
 export function updateVolume({ id, version }: VolumeView, body: Volume): Change {

@@ -52,5 +52,6 @@ declare module '#mesh/base/mesh-error.ts' {
     readonly ingress: 'already-running' | 'invalid-trust' | 'not-started'
     readonly 'proxy-protocol': 'malformed'
     readonly tunnel: 'malformed'
+    readonly volume: 'copy-failed'
   }
 }

@@ -22,6 +22,8 @@ export const entrySources = {
   passwordThread: 'src/ingress/middleware/password-thread.ts',
   /** The process behind the Docker socket that tasks mount. */
   socketRelay: 'src/node/containers/socket-relay/main.ts',
+  /** The program through which rsync and restic reach another node. */
+  pipe: 'src/node/streams/main.ts',
 } as const
 
 /** How to call meshctl, for hints. A checkout is not on the `PATH`. */

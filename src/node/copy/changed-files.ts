@@ -1,0 +1,128 @@
+// Finds the files that may have changed since a pre-copy began. Size and mtime cannot tell: a rewrite
+// can keep both, even to the nanosecond. A program cannot set the ctime, so that decides.
+import { mkdtempDisposable, statfs, writeFile } from 'node:fs/promises'
+import { tmpdir } from 'node:os'
+import { join } from 'node:path'
+import type { Clock } from '#mesh/base/clock.ts'
+import { runProgram, syncFileSystem } from './programs.ts'
+import type { CopyPass } from './rsync.ts'
+
+/** The state of a tree just before its pre-copy. */
+export interface CopyBaseline {
+  /** A file with an earlier ctime is unchanged. `-Infinity` if times prove nothing. */
+  readonly sinceMs: number
+  /** The wall clock minus the monotonic clock, which changes when the wall clock is set. */
+  readonly clockOffsetMs: number
+  /** `INODE PATH` of each directory. The files of a renamed directory keep their ctime. */
+  readonly directories: ReadonlySet<string>
+}
+
+/** The passes that make a pre-copy exact. Disposal deletes their lists. */
+export interface FinalCopy extends AsyncDisposable {
+  /** In their order, each with the file that has its paths for `--files-from`, if it needs one. */
+  readonly passes: ReadonlyMap<CopyPass, string>
+}
+
+/** Covers file systems that store whole seconds, and the kernel's coarse clock. */
+const marginMs = 2000
+const maxClockStepMs = 500
+/** The files of further directories count as changed. */
+const maxDirectories = 500_000
+/** With a longer list, the whole tree counts as changed. */
+const maxListLength = 16 * 1024 * 1024
+/** tmpfs and ramfs, on which a write through a mapping changes no time. */
+const memoryFileSystems: ReadonlySet<number> = new Set([0x01021994, 0x858458f6])
+
+/**
+ * Call before the pre-copy reads `root`. It flushes the file system, so that the next write to each
+ * mapped page sets the ctime again.
+ *
+ * @throws MeshError `volume/copy-failed`.
+ */
+export async function takeBaseline(
+  root: string,
+  clock: Clock,
+  signal: AbortSignal,
+): Promise<CopyBaseline> {
+  const clockOffsetMs = clock.nowMs() - clock.monotonicMs()
+  const hasTimes = !memoryFileSystems.has((await statfs(root)).type)
+  const sinceMs = hasTimes ? clock.nowMs() - marginMs : -Infinity
+  await syncFileSystem(root, signal)
+  const directories = new Set<string>()
+  // find exits with 1 if a directory disappears meanwhile.
+  await walk(root, 'd', { signal, allowedCodes: [1] }, ({ inode, path }) => {
+    if (directories.size < maxDirectories) directories.add(`${inode} ${path}`)
+  })
+  return { sinceMs, clockOffsetMs, directories }
+}
+
+/**
+ * Lists the regular files that are not clearly unchanged. Nothing may write to `root` meanwhile.
+ *
+ * @throws MeshError `volume/copy-failed`.
+ */
+export async function planFinalCopy(
+  root: string,
+  baseline: CopyBaseline,
+  clock: Clock,
+  signal: AbortSignal,
+): Promise<FinalCopy> {
+  const stepMs = Math.abs(clock.nowMs() - clock.monotonicMs() - baseline.clockOffsetMs)
+  const sinceMs = stepMs > maxClockStepMs ? -Infinity : baseline.sinceMs
+  /** The directories above the current entry, and whether each is new at its path. */
+  const isNewAtDepth: boolean[] = []
+  const lists = { changed: '', 'changed-sparse': '' }
+  await walk(root, 'd,f', { signal }, ({ type, depth, inode, ctimeMs, isSparse, path }) => {
+    const pass = isSparse ? 'changed-sparse' : 'changed'
+    if (type === 'd') isNewAtDepth[depth] = !baseline.directories.has(`${inode} ${path}`)
+    else if (lists[pass].length <= maxListLength && (ctimeMs >= sinceMs || isNewAtDepth[depth - 1]))
+      lists[pass] += `./${path}\0`
+  })
+  if (Object.values(lists).some(({ length }) => length > maxListLength))
+    Object.assign(lists, { changed: '', 'changed-sparse': '.\0' })
+  await using scope = new AsyncDisposableStack()
+  const { path: folder } = scope.use(await mkdtempDisposable(join(tmpdir(), 'meshd-copy-')))
+  const passes = new Map<CopyPass, string>()
+  for (const pass of ['changed', 'changed-sparse'] as const) {
+    if (lists[pass] === '') continue
+    await writeFile(join(folder, pass), lists[pass], 'latin1')
+    passes.set(pass, join(folder, pass))
+  }
+  return Object.assign(scope.move(), { passes: passes.set('rest', '') })
+}
+
+interface TreeEntry {
+  readonly type: string
+  readonly depth: number
+  readonly inode: string
+  readonly ctimeMs: number
+  readonly isSparse: boolean
+  /** Relative to the root, one character for each byte. */
+  readonly path: string
+}
+
+/** Visits each directory before its contents. */
+function walk(
+  root: string,
+  types: string,
+  options: { readonly signal: AbortSignal; readonly allowedCodes?: readonly number[] },
+  visit: (entry: TreeEntry) => void,
+): Promise<void> {
+  let rest = ''
+  const onOutput = (text: string): void => {
+    const lines = (rest + text).split('\0')
+    rest = lines.pop() ?? ''
+    for (const line of lines) {
+      const slash = line.indexOf('/')
+      const [type = '', depth, inode = '', ctime, blocks, size] = line.slice(0, slash).split(' ')
+      const path = line.slice(slash + 1)
+      const isSparse = Number(blocks) * 512 < Number(size)
+      visit({ type, depth: Number(depth), inode, ctimeMs: Number(ctime) * 1000, isSparse, path })
+    }
+  }
+  const format = String.raw`%y %d %i %C@ %b %s/%P\0`
+  return runProgram('find', [`${root}/`, '-type', types, '-printf', format], {
+    ...options,
+    onOutput,
+  })
+}

@@ -1,0 +1,100 @@
+// The command lines of rsync for the passes of a copy, between two folders or two nodes.
+import { runProgram } from './programs.ts'
+
+/**
+ * - `pre-copy`: everything, while tasks write.
+ * - `changed`: the files that `planFinalCopy` has listed, whatever their times. Nothing writes any more.
+ * - `changed-sparse`: those of them that have holes. Looking for holes triples the time of an update.
+ * - `rest`: deletions, links, directories and attributes.
+ */
+export type CopyPass = 'pre-copy' | 'changed' | 'changed-sparse' | 'rest'
+
+/** Where rsync reads. */
+export type CopySource =
+  | { readonly folder: string; readonly listPath?: string }
+  /** The command of a pipe to a node that runs `senderArguments`. */
+  | { readonly pipe: string }
+
+interface PassOptions {
+  readonly signal: AbortSignal
+  /** Receives the bytes of files that this pass has copied so far. */
+  readonly onProgress?: ((bytes: number) => void) | undefined
+}
+
+/** 23 and 24: a file changed or disappeared while it was read. The final copy corrects that. */
+const preCopyCodes = [23, 24]
+/** The page size of PostgreSQL, and half that of InnoDB. */
+const deltaFlags = ['--inplace', '--block-size=8192']
+
+const listFlags = ['--ignore-times', '--relative', '--from0']
+
+/** The flags on which both sides must agree. */
+const sharedFlags: Readonly<Record<CopyPass, readonly string[]>> = {
+  'pre-copy': ['--sparse'],
+  changed: listFlags,
+  'changed-sparse': ['--sparse', ...listFlags],
+  rest: ['--sparse'],
+}
+const fidelityFlags = ['-rlptgoDHAX', '--numeric-ids']
+
+const hasList = (pass: CopyPass): boolean => pass === 'changed' || pass === 'changed-sparse'
+
+/**
+ * Runs one pass into the folder `to`, which also gets the owner and mode of the source's top directory.
+ *
+ * @throws MeshError `volume/copy-failed`, or the reason of `signal`.
+ */
+export async function runPass(
+  pass: CopyPass,
+  source: CopySource,
+  to: string,
+  { signal, onProgress }: PassOptions,
+): Promise<void> {
+  // `--inplace` would write through a hard link that the source has split since.
+  if (hasList(pass))
+    await runProgram('find', [to, '!', '-type', 'd', '-links', '+1', '-delete'], { signal })
+  const isRemote = 'pipe' in source
+  const args = [
+    ...fidelityFlags,
+    ...sharedFlags[pass],
+    hasList(pass) ? `--files-from=${isRemote ? ':list' : source.listPath}` : '--delete',
+    // Compares nanoseconds, and replaces a directory that has become a file.
+    '--modify-window=-1',
+    '--force',
+    // On one machine, writing a whole file is faster than reading both.
+    ...(hasList(pass) ? (isRemote ? deltaFlags : ['--inplace']) : []),
+    ...(onProgress ? ['--info=progress2', '--no-human-readable'] : []),
+    ...(isRemote ? ['--rsh', source.pipe, 'home:./'] : [`${source.folder}/`]),
+    `${to}/`,
+  ]
+  const onOutput = (text: string): void => {
+    const bytes = [...text.matchAll(/\r\s*(\d+)\s+\d+%/g)].at(-1)?.[1]
+    if (bytes !== undefined) onProgress?.(Number(bytes))
+  }
+  const allowedCodes = pass === 'pre-copy' ? preCopyCodes : []
+  await runProgram('rsync', args, { signal, onOutput, allowedCodes })
+}
+
+/** Extracts the letters by which a client announces its protocol features, such as `iLsfxCIvu`. */
+export const featuresOf = (remoteCommand: readonly string[]): string =>
+  remoteCommand.map((word) => /^-[a-zA-Z]*e\d*\.(\w*)$/.exec(word)?.[1]).find(Boolean) ?? ''
+
+/**
+ * The arguments of the rsync that sends its working directory to `runPass` on another node.
+ *
+ * @param features - From the peer. Anything but letters is dropped.
+ */
+export const senderArguments = (pass: CopyPass, features: string, listPath = ''): string[] => [
+  '--server',
+  '--sender',
+  ...fidelityFlags,
+  `-e.${features.replaceAll(/[^a-zA-Z]/g, '').slice(0, 32)}`,
+  ...sharedFlags[pass],
+  ...(hasList(pass) ? [...deltaFlags, `--files-from=${listPath}`] : []),
+  '.',
+  './',
+]
+
+/** @throws MeshError `volume/copy-failed` if this node has no rsync. */
+export const requireRsync = (signal: AbortSignal): Promise<void> =>
+  runProgram('rsync', ['--version'], { signal })

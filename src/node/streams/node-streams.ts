@@ -1,0 +1,144 @@
+import type { ClientRequest, IncomingMessage, RequestOptions } from 'node:http'
+import { Socket } from 'node:net'
+import type { Duplex } from 'node:stream'
+import type { NodeId } from '#mesh/base/ids.ts'
+import { parseJsonObject } from '#mesh/base/json.ts'
+import { errorMessage } from '#mesh/base/mesh-error.ts'
+import { readAtMost } from '#platform/runtime/read-at-most.ts'
+
+/** A request of another node. Only `peer` is authenticated. */
+export interface StreamRequest {
+  readonly peer: NodeId
+  readonly params: Readonly<Record<string, string>>
+  /** Aborts when the connection closes. */
+  readonly signal: AbortSignal
+}
+
+/**
+ * Authorises a request from the catalog, and resolves with the function that receives the stream. The
+ * message of a rejection goes to the peer.
+ */
+export type StreamService = (request: StreamRequest) => Promise<(stream: Duplex) => void>
+
+interface NodeStreamsDeps {
+  /** Starts an HTTP request over a connection that has authenticated `node`. */
+  readonly request: (node: NodeId, path: string, options: RequestOptions) => ClientRequest
+  /** Whether the catalog has this node. */
+  readonly isMember: (node: NodeId) => boolean
+}
+
+const pathPrefix = '/mesh/streams/'
+const protocol = 'meshd-stream'
+const switchingProtocols = `HTTP/1.1 101 Switching Protocols\r\nconnection: Upgrade\r\nupgrade: ${protocol}\r\n\r\n`
+const maxStreams = 64
+const maxErrorBytes = 16 * 1024
+/** TCP keep-alive ends the stream of a lost peer. A stream may be idle for any time. */
+const keepAliveDelayMs = 10_000
+
+/** The other node has declined to serve a stream. Its message gives the reason. */
+export class StreamRefusedError extends Error {}
+
+/** Whether an upgrade of this URL opens a stream. */
+export const isStreamUrl = (url: string | undefined): boolean =>
+  url?.startsWith(pathPrefix) ?? false
+
+/**
+ * Byte streams between any two nodes, for bulk data. Each is a mutual-TLS connection of its own to the
+ * control port, so it never delays Raft or client traffic. Either direction can end first.
+ */
+export class NodeStreams implements Disposable {
+  readonly #deps: NodeStreamsDeps
+  readonly #handlers = new Map<string, StreamService>()
+  readonly #accepted = new Set<Duplex>()
+
+  constructor(deps: NodeStreamsDeps) {
+    this.#deps = deps
+  }
+
+  /** Serves the streams that name `service`, until the result is disposed. */
+  serve(service: string, handler: StreamService): Disposable {
+    this.#handlers.set(service, handler)
+    return { [Symbol.dispose]: () => void this.#handlers.delete(service) }
+  }
+
+  /**
+   * Opens a stream to a service of another node, or of this one. It has no deadline of its own;
+   * `signal` also ends the open stream.
+   *
+   * @throws StreamRefusedError, or the error of the connection.
+   */
+  open(
+    node: NodeId,
+    service: string,
+    params: Readonly<Record<string, string>>,
+    signal: AbortSignal,
+  ): Promise<Duplex> {
+    const path = `${pathPrefix}${service}?${new URLSearchParams(params).toString()}`
+    const headers = { connection: 'Upgrade', upgrade: protocol }
+    return new Promise((resolve, reject) => {
+      this.#deps
+        .request(node, path, { method: 'POST', headers, signal })
+        .once('socket', (socket) => socket.setKeepAlive(true, keepAliveDelayMs))
+        .once('upgrade', (_response, socket, head) => {
+          const abort = (): void => void socket.destroy()
+          signal.addEventListener('abort', abort, { once: true })
+          socket.once('close', () => signal.removeEventListener('abort', abort))
+          configure(socket).unshift(head)
+          resolve(socket)
+        })
+        .once('response', (response) => void readRefusal(response).then(reject, reject))
+        .on('error', reject)
+        .end()
+    })
+  }
+
+  /** Takes over an upgrade request of an authenticated node. It never rejects. */
+  async accept(peer: NodeId, req: IncomingMessage, socket: Duplex): Promise<void> {
+    socket.on('error', () => socket.destroy())
+    const closed = new AbortController()
+    socket.once('close', () => {
+      this.#accepted.delete(socket)
+      closed.abort()
+    })
+    try {
+      const url = new URL(req.url ?? '', 'https://node')
+      const handler = this.#handlers.get(url.pathname.slice(pathPrefix.length))
+      // With a request body, Node passes a wrapper and not the socket.
+      if (req.headers.upgrade !== protocol || !(socket instanceof Socket))
+        throw new Error(`the request needs an upgrade to ${protocol}, without a body`)
+      if (!this.#deps.isMember(peer)) throw new Error('the caller is not a member of the cluster')
+      if (handler === undefined) throw new Error('the node does not serve this kind of stream')
+      if (this.#accepted.size >= maxStreams) throw new Error('the node serves too many streams')
+      this.#accepted.add(configure(socket))
+      const params = Object.fromEntries(url.searchParams)
+      const receive = await handler({ peer, params, signal: closed.signal })
+      socket.write(switchingProtocols)
+      receive(socket)
+    } catch (error) {
+      const body = JSON.stringify({ message: errorMessage(error) })
+      const fields = `content-length: ${Buffer.byteLength(body)}\r\nconnection: close`
+      if (socket.writable) socket.resume().end(`HTTP/1.1 403 Refused\r\n${fields}\r\n\r\n${body}`)
+    }
+  }
+
+  [Symbol.dispose](): void {
+    this.#handlers.clear()
+    for (const socket of this.#accepted) socket.destroy()
+  }
+}
+
+function configure(socket: Socket): Socket {
+  socket.allowHalfOpen = true
+  return socket
+    .setNoDelay(true)
+    .setKeepAlive(true, keepAliveDelayMs)
+    .on('error', () => socket.destroy())
+}
+
+async function readRefusal(response: IncomingMessage): Promise<StreamRefusedError> {
+  const body = await readAtMost(response, maxErrorBytes)
+  const message = parseJsonObject(String(body))?.['message']
+  return new StreamRefusedError(
+    typeof message === 'string' ? message : `status ${response.statusCode}`,
+  )
+}

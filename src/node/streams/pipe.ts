@@ -1,0 +1,125 @@
+// Joins programs to streams: a server by its standard input and output, and a client by the pipe
+// program, which it starts in place of ssh or rclone.
+import { spawn } from 'node:child_process'
+import { once } from 'node:events'
+import { mkdtemp, rm } from 'node:fs/promises'
+import { createServer, type Socket } from 'node:net'
+import { tmpdir } from 'node:os'
+import { join } from 'node:path'
+import type { Duplex } from 'node:stream'
+import * as z from 'zod'
+import { entryScripts } from '#platform/runtime/paths.ts'
+
+/** A private unix socket, and the command line that connects to it. */
+export interface ProgramPipe extends AsyncDisposable {
+  /** For `rsync -e` and restic's `-o rclone.program=`. Both split it at spaces outside quotes. */
+  readonly command: string
+  /** The latest rejection of `connect`. The client itself sees only that its input ends. */
+  readonly error: unknown
+}
+
+const maxHeaderLength = 64 * 1024
+const maxConnections = 8
+const maxErrorLength = 2000
+
+/**
+ * Opens a pipe. Disposal ends its streams.
+ *
+ * @param connect - Called for each start of the pipe program, with the arguments that the client has
+ *   appended to `command`.
+ */
+export async function openPipe(
+  connect: (args: readonly string[]) => Promise<Duplex>,
+): Promise<ProgramPipe> {
+  const folder = await mkdtemp(join(tmpdir(), 'meshd-pipe-'))
+  const path = join(folder, 'socket')
+  const clients = new Set<Socket>()
+  let error: unknown = null
+  const server = createServer({ allowHalfOpen: true }, (client) => {
+    clients.add(client.once('close', () => clients.delete(client)))
+    client.on('error', () => client.destroy())
+    readArguments(client)
+      .then(connect)
+      .then((stream) => joinStreams(client, stream))
+      .catch((cause: unknown) => {
+        error = cause
+        client.destroy()
+      })
+  })
+  server.maxConnections = maxConnections
+  await once(server.listen(path), 'listening')
+  const words = [process.execPath, '--no-warnings', entryScripts.pipe, path]
+  return {
+    command: words.map((word) => (/\s/.test(word) ? `"${word}"` : word)).join(' '),
+    get error() {
+      return error
+    },
+    async [Symbol.asyncDispose]() {
+      server.close()
+      for (const client of clients) client.destroy()
+      await rm(folder, { recursive: true, force: true })
+    },
+  }
+}
+
+/** The pipe program sends one line of JSON, and more only after it has received one byte. */
+function readArguments(client: Socket): Promise<string[]> {
+  const line = new Promise<string>((resolve, reject) => {
+    const chunks: Buffer[] = []
+    const onData = (chunk: Buffer): void => {
+      chunks.push(chunk)
+      if (client.bytesRead > maxHeaderLength) client.destroy()
+      if (chunk.at(-1) !== 0x0a) return
+      client.off('data', onData).pause()
+      resolve(Buffer.concat(chunks).toString())
+    }
+    client.on('data', onData).once('close', () => reject(new Error('the pipe program has ended')))
+  })
+  return line.then((text) => z.array(z.string()).parse(JSON.parse(text)))
+}
+
+function joinStreams(client: Socket, stream: Duplex): void {
+  if (client.destroyed || stream.destroyed) return void [client.destroy(), stream.destroy()]
+  client.write('\n')
+  client.once('close', () => stream.destroy())
+  stream.once('close', () => client.destroySoon())
+  client.pipe(stream).pipe(client)
+}
+
+/**
+ * Runs a program with `stream` as its standard input and output. It is killed if the stream closes.
+ *
+ * @returns Null if it exited with 0, and otherwise the end of its error output. It never rejects.
+ */
+export function serveProgram(
+  stream: Duplex,
+  program: string,
+  args: readonly string[],
+  { cwd, env }: { readonly cwd?: string; readonly env?: Readonly<Record<string, string>> } = {},
+): Promise<string | null> {
+  return new Promise((resolve) => {
+    const environment = { PATH: process.env['PATH'], LC_ALL: 'C', ...env }
+    const child = spawn(program, args, { cwd, env: environment })
+    let errors = ''
+    child.once('error', ({ message }) => {
+      stream.destroy()
+      resolve(message)
+    })
+    if (child.pid === undefined) return
+    child.once('close', (code, signal) => {
+      // Input that the program did not read is discarded, so that the peer's end arrives.
+      stream.unpipe().resume()
+      resolve(code === 0 ? null : errors.trim() || `${program} ended with ${signal ?? code}`)
+    })
+    child.stderr.setEncoding('utf8').on('data', (text: string) => {
+      errors = (errors + text).slice(-maxErrorLength)
+    })
+    if (stream.destroyed) child.kill()
+    stream.once('close', () => {
+      child.stdout.destroy()
+      child.kill()
+    })
+    stream.pipe(child.stdin.on('error', () => {}))
+    child.stdout.pipe(stream)
+  })
+}
