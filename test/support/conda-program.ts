@@ -3,10 +3,10 @@ import { join } from 'node:path'
 import { runProgram } from './daemon.ts'
 
 /**
- * Returns the path of Traefik 3 or Compose 5. `conda-program.sh` pins the versions, and downloads
+ * Returns the path of Traefik 3, Compose 5 or rclone. `conda-program.sh` pins the versions, and downloads
  * each once per machine.
  */
-export async function condaProgram(name: 'traefik' | 'docker-compose'): Promise<string> {
+export async function condaProgram(name: 'traefik' | 'docker-compose' | 'rclone'): Promise<string> {
   const script = join(import.meta.dirname, 'conda-program.sh')
   const { code, stdout, stderr } = await runProgram(script, [name], { timeoutMs: 300_000 })
   assert.equal(code, 0, stderr)

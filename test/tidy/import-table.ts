@@ -217,6 +217,7 @@ export const importTable: Readonly<Record<string, readonly string[]>> = {
     'src/node/containers',
     'src/node/task',
   ],
+  'src/node/backup': ['mesh/base', 'src/model'],
   'src/node/containers': [
     'mesh/base',
     'src/model',

@@ -1,0 +1,135 @@
+// How restic reaches one repository of a target, and the passwords.
+
+import { createHmac, randomBytes } from 'node:crypto'
+import { open, unlink } from 'node:fs/promises'
+import { MeshError } from '#mesh/base/mesh-error.ts'
+import {
+  parseS3Credentials,
+  parseTargetAddress,
+  repositoryUrl,
+  type SftpAddress,
+} from '#model/backup/address.ts'
+import { requireProgram, runToEnd } from './program.ts'
+
+/** Everything that is needed to read and write one repository. Never log it. */
+export interface Repository {
+  /** The target's address; see `parseTargetAddress`. */
+  readonly address: string
+  /** The repository's path below that address. */
+  readonly name: string
+  /** Its own password; see `repositoryPassword`. */
+  readonly password: string
+  /** The content of the target's secret: S3 credentials, or a private SSH key. */
+  readonly secret: string | null
+  /** For SFTP: the result of `scanHostKeys`. */
+  readonly hostKeys?: readonly string[] | undefined
+  /** For a node: the command that connects its standard input and output to that node's rclone. */
+  readonly pipeCommand?: readonly string[] | undefined
+}
+
+/** Returns 160 random bits, as hexadecimal digits in groups that are easy to copy by hand. */
+export const newTargetPassword = (): string =>
+  Array.from({ length: 5 }, () => randomBytes(4).toString('hex')).join('-')
+
+/**
+ * Derives the password of one repository, which reveals neither the target's nor any other.
+ * Existing backups and docs/backup.md depend on this formula: HMAC-SHA-256 of the name, in hexadecimal.
+ */
+export const repositoryPassword = (targetPassword: string, name: string): string =>
+  createHmac('sha256', targetPassword).update(name).digest('hex')
+
+/**
+ * Reads the public keys of an SSH server, as `TYPE BASE64`. They are stored with the target, and later
+ * connections accept no others.
+ *
+ * @throws MeshError `backup/failed` if the server does not respond, or `backup/program-missing`.
+ */
+export async function scanHostKeys({ host, port }: SftpAddress): Promise<string[]> {
+  let output = ''
+  await runToEnd('ssh-keyscan', ['-T', '15', '-p', String(port), host], {
+    timeoutMs: 30_000,
+    onOutput: (chunk) => (output += chunk.toString()).length < 65_536,
+  })
+  const keys = [...output.matchAll(/^[^#\s]+ (\S+ \S+)$/gm)].map(([, key = '']) => key)
+  if (keys.length > 0) return keys.toSorted()
+  throw failure(`no SSH server responds on ${host}, port ${port}`)
+}
+
+/** The options and variables of restic for one repository. They are valid until disposal. */
+export interface RepositoryAccess extends AsyncDisposable {
+  readonly args: readonly string[]
+  readonly env: Readonly<Record<string, string>>
+}
+
+const failure = (reason: string): MeshError => new MeshError({ code: 'backup/failed', reason })
+
+/**
+ * Prepares one run of restic. Only `env` and files in memory hold passwords and keys.
+ *
+ * @throws MeshError `backup/failed` for an unusable address or secret, or `backup/program-missing`.
+ */
+export async function accessRepository(repository: Repository): Promise<RepositoryAccess> {
+  const { name, secret, pipeCommand } = repository
+  const address = parseTargetAddress(repository.address)
+  if ('problem' in address) throw failure(address.problem)
+  await using files = new AsyncDisposableStack()
+  const args: string[] = []
+  const env = {
+    RESTIC_PASSWORD: repository.password,
+    RESTIC_REPOSITORY: address.kind === 'node' ? `rclone:${name}` : repositoryUrl(address, name),
+  }
+  if (address.kind === 's3') {
+    // Without a secret, restic uses the role of a cloud instance.
+    const credentials = secret === null ? { variables: {} } : parseS3Credentials(secret)
+    if ('problem' in credentials) throw failure(credentials.problem)
+    Object.assign(env, credentials.variables)
+  } else if (address.kind === 'sftp') {
+    args.push(...commandOption('sftp.command', await sshCommand(address, repository, files)))
+  } else {
+    if (pipeCommand === undefined) throw failure(`there is no connection to ${address.node}`)
+    args.push(...commandOption('rclone.program', pipeCommand))
+  }
+  const kept = files.move()
+  return { args, env, [Symbol.asyncDispose]: () => kept.disposeAsync() }
+}
+
+/** restic reads `-o` as a line of CSV, and then splits the value as a shell does. */
+function commandOption(option: string, words: readonly string[]): string[] {
+  return ['-o', `"${option}=${words.map((word) => `'${word}'`).join(' ')}"`]
+}
+
+async function sshCommand(
+  { user, host, port }: SftpAddress,
+  { secret, hostKeys = [] }: Repository,
+  files: AsyncDisposableStack,
+): Promise<string[]> {
+  if (secret === null) throw failure('an SFTP target needs a secret with a private SSH key')
+  const knownHosts = hostKeys.map((key) => `target ${key}\n`).join('')
+  const options = {
+    // OpenSSH rejects a key without a final newline.
+    IdentityFile: await memoryFile(`${secret.replaceAll('\r', '').trim()}\n`, files),
+    IdentitiesOnly: 'yes',
+    UserKnownHostsFile: await memoryFile(knownHosts, files),
+    GlobalKnownHostsFile: '/dev/null',
+    HostKeyAlias: 'target',
+    StrictHostKeyChecking: 'yes',
+    UpdateHostKeys: 'no',
+    BatchMode: 'yes',
+    ConnectTimeout: '20',
+    ServerAliveInterval: '30',
+    LogLevel: 'ERROR',
+    Port: String(port),
+    ...(user !== null && { User: user }),
+  }
+  const flags = Object.entries(options).map(([key, value]) => `-o${key}=${value}`)
+  return [await requireProgram('ssh'), '-F', '/dev/null', ...flags, host, '-s', 'sftp']
+}
+
+/** Returns a path to `text`. The file is on a tmpfs and has no name, so a crash leaves nothing. */
+async function memoryFile(text: string, files: AsyncDisposableStack): Promise<string> {
+  const path = `/dev/shm/meshd-${randomBytes(12).toString('hex')}`
+  const file = files.use(await open(path, 'wx', 0o600))
+  await unlink(path)
+  await file.writeFile(text)
+  return `/proc/${process.pid}/fd/${file.fd}`
+}

@@ -1,0 +1,287 @@
+// The driver of restic, from 0.14 on. That version exits with 1 for every failure but an incomplete
+// backup, so the error output is read too. Later ones add 10 (no repository), 11 (locked) and 12 (password).
+
+import * as z from 'zod'
+import { errorMessage, isFault, MeshError, orNull } from '#mesh/base/mesh-error.ts'
+import { runToEnd, type ProgramExit } from './program.ts'
+import { accessRepository, type Repository } from './repository.ts'
+
+/** One backup in a repository. */
+export interface ResticSnapshot {
+  /** 64 hexadecimal digits. */
+  readonly id: string
+  readonly timeMs: number
+  readonly tags: readonly string[]
+  /** The absolute paths that it was taken from. */
+  readonly paths: readonly string[]
+}
+
+/** What to back up. */
+export interface ResticSource {
+  /** Names in `cwd`. A snapshot keeps the owner of a folder only if it is named from its parent. */
+  readonly paths: readonly string[]
+  readonly cwd: string
+  /** Without commas. */
+  readonly tags?: readonly string[]
+  /** Reads every file, also one whose size and times are unchanged. */
+  readonly isForced?: boolean
+  readonly onProgress?: (doneBytes: number, totalBytes: number) => void
+}
+
+/** A complete backup. */
+export interface ResticSummary {
+  /** In 0.14 only the first 8 digits of `ResticSnapshot.id`. */
+  readonly id: string
+  readonly files: number
+  readonly bytes: number
+  /** What was new to the repository, before compression. */
+  readonly addedBytes: number
+}
+
+/** The surroundings of all runs. */
+export interface ResticOptions {
+  /** Where restic caches indexes, which are encrypted. Default: no cache. */
+  readonly cacheDir?: string | undefined
+  /** Interrupts the current run, which then throws the signal's reason. */
+  readonly signal?: AbortSignal | undefined
+  /** For the commands that move no data. Default: two minutes. */
+  readonly queryTimeoutMs?: number
+}
+
+interface ResticCall {
+  readonly movesData?: boolean
+  readonly cwd?: string
+  readonly input?: readonly Uint8Array[]
+  readonly maxOutputBytes?: number
+  /** Gets each line of the output, which is then not returned. */
+  readonly onLine?: (line: string) => void
+}
+
+const dataTimeoutMs = 24 * 3600_000
+const defaultOutputBytes = 8 << 20
+const maxReasonLength = 400
+/** restic finds a backup's parent by host and path, and a volume may change its node. */
+const hostArgs = ['--host', 'meshd']
+
+const snapshotList = z.array(
+  z.object({
+    id: z.string().regex(/^[\da-f]{64}$/),
+    time: z.string(),
+    tags: z.array(z.string()).nullish(),
+    paths: z.array(z.string()),
+  }),
+)
+
+const backupLine = z.discriminatedUnion('message_type', [
+  z.object({
+    message_type: z.literal('status'),
+    bytes_done: z.number().default(0),
+    total_bytes: z.number().default(0),
+  }),
+  z.object({
+    message_type: z.literal('summary'),
+    snapshot_id: z.string().regex(/^[\da-f]{8,64}$/),
+    total_files_processed: z.number(),
+    total_bytes_processed: z.number(),
+    data_added: z.number(),
+  }),
+])
+
+/**
+ * One repository. Every method throws a MeshError with a `reason` for the operator (see
+ * `backupFailureOf`): `backup/program-missing`, `no-repository`, `wrong-password`, `locked` or `failed`.
+ */
+export class Restic {
+  readonly #repository: Repository
+  readonly #options: ResticOptions
+
+  constructor(repository: Repository, options: ResticOptions = {}) {
+    this.#repository = repository
+    this.#options = options
+  }
+
+  /** Whether the repository exists. This also checks the credentials and the password. */
+  async exists(): Promise<boolean> {
+    try {
+      await this.#run(['cat', 'config', '--no-lock'])
+      return true
+    } catch (error) {
+      if (isFault(error, 'backup/no-repository')) return false
+      throw error
+    }
+  }
+
+  /** Creates the repository if it is missing. Two nodes that do so at once break it. */
+  async ensure(): Promise<void> {
+    if (!(await this.exists())) await this.#run(['init'])
+  }
+
+  /** Removes the locks of ended processes of this host, and any lock that is 30 minutes old. */
+  async unlock(): Promise<void> {
+    await this.#run(['unlock'])
+  }
+
+  /** Takes a snapshot. If a file cannot be read, it removes the incomplete snapshot and throws. */
+  backup(source: ResticSource): Promise<ResticSummary> {
+    const args = [...(source.isForced ? ['--force'] : []), '--', ...source.paths]
+    return this.#backup(args, source, { cwd: source.cwd })
+  }
+
+  /** Takes a snapshot with one file, which never touches this node's disk. */
+  backupBytes(
+    file: string,
+    input: readonly Uint8Array[],
+    tags: readonly string[] = [],
+  ): Promise<ResticSummary> {
+    return this.#backup(['--stdin', '--stdin-filename', file], { tags }, { input })
+  }
+
+  /** Lists the snapshots, oldest first. */
+  async snapshots(): Promise<ResticSnapshot[]> {
+    const list = await this.#query(['snapshots'], snapshotList.nullable())
+    return (list ?? [])
+      .map(({ id, time, tags, paths }) => ({
+        id,
+        timeMs: Date.parse(time),
+        tags: tags ?? [],
+        paths,
+      }))
+      .toSorted((a, b) => a.timeMs - b.timeMs)
+  }
+
+  /** Returns the bytes that a restore of the snapshot writes. */
+  async sizeOf(id: string): Promise<number> {
+    return (await this.#query(['stats', id], z.object({ total_size: z.number() }))).total_size
+  }
+
+  /**
+   * Writes the paths of a snapshot into the folder `target`, and reads them back to verify them. It
+   * takes no lock, so neither a dead node's lock nor read-only credentials prevent it.
+   */
+  async restore(id: string, target: string): Promise<void> {
+    const args = ['restore', id, '--no-lock', '--verify', '--target', target]
+    await this.#run(args, { movesData: true, onLine: () => {} })
+  }
+
+  /** Returns one file of a snapshot, and fails if it is larger than `maxBytes`. */
+  readFile(id: string, file: string, maxBytes: number): Promise<Buffer> {
+    return this.#run(['dump', '--no-lock', id, file], { movesData: true, maxOutputBytes: maxBytes })
+  }
+
+  /** Removes snapshots, and the data that only they use. */
+  async forget(ids: readonly string[]): Promise<void> {
+    if (ids.length === 0) return
+    await this.#run(['forget', '--prune', ...ids], { movesData: true, onLine: () => {} })
+  }
+
+  async #backup(
+    args: readonly string[],
+    { tags = [], onProgress }: Pick<ResticSource, 'tags' | 'onProgress'>,
+    call: ResticCall,
+  ): Promise<ResticSummary> {
+    const summaries: ResticSummary[] = []
+    const onLine = (text: string): void => {
+      const line = backupLine.safeParse(orNull((): unknown => JSON.parse(text))).data
+      if (line?.message_type === 'status') onProgress?.(line.bytes_done, line.total_bytes)
+      if (line?.message_type !== 'summary') return
+      const { snapshot_id: id, total_files_processed: files, total_bytes_processed: bytes } = line
+      summaries[0] = { id, files, bytes, addedBytes: line.data_added }
+    }
+    const flags = ['--json', ...hostArgs, ...tags.map((tag) => `--tag=${tag}`)]
+    try {
+      await this.#run(['backup', ...flags, ...args], { ...call, movesData: true, onLine })
+    } catch (error) {
+      // A restore would take the incomplete snapshot for the newest good one.
+      if (summaries[0]) await this.#run(['forget', summaries[0].id]).catch(() => {})
+      throw error
+    }
+    if (summaries[0]) return summaries[0]
+    throw new MeshError({ code: 'backup/failed', reason: 'restic backup reported no snapshot' })
+  }
+
+  async #query<T>(args: readonly string[], schema: z.ZodType<T>): Promise<T> {
+    const output = await this.#run([...args, '--json', '--no-lock'])
+    const parsed = schema.safeParse(orNull((): unknown[] => [JSON.parse(output.toString())])?.[0])
+    if (parsed.success) return parsed.data
+    throw new MeshError({
+      code: 'backup/failed',
+      reason: `restic ${args[0]} printed no valid JSON`,
+    })
+  }
+
+  async #run(args: readonly string[], call: ResticCall = {}): Promise<Buffer> {
+    const { cacheDir, signal, queryTimeoutMs = 120_000 } = this.#options
+    const { onLine, cwd, input, maxOutputBytes = defaultOutputBytes } = call
+    await using access = await accessRepository(this.#repository)
+    const cache = cacheDir === undefined ? ['--no-cache'] : ['--cache-dir', cacheDir]
+    const chunks: Buffer[] = []
+    let bytes = 0
+    const collect = (chunk: Buffer): boolean => {
+      chunks.push(chunk)
+      return (bytes += chunk.length) <= maxOutputBytes
+    }
+    const timeoutMs = call.movesData ? dataTimeoutMs : queryTimeoutMs
+    const exit = await runToEnd('restic', [...cache, ...access.args, ...args], {
+      env: { ...inheritedVariables(), ...access.env, RESTIC_PROGRESS_FPS: '1' },
+      onOutput: onLine ? splitLines(onLine) : collect,
+      timeoutMs,
+      signal,
+      cwd,
+      input,
+    })
+    if (exit.code === 0) return Buffer.concat(chunks)
+    const ending = exit.isTimedOut ? `did not end within ${timeoutMs / 1000} s` : 'failed'
+    const detail = bytes > maxOutputBytes ? 'its output is too large' : detailOf(exit)
+    const reason = `restic ${args[0]} ${ending}: ${detail}`
+    throw new MeshError({ code: `backup/${classify(exit)}`, reason })
+  }
+}
+
+/** The daemon's proxy and trusted certificates also apply to a target. */
+function inheritedVariables(): Record<string, string> {
+  const entries = Object.entries(process.env).filter(([name]) =>
+    /^(?:(?:https?|no)_proxy|SSL_CERT_(?:FILE|DIR)|TMPDIR)$/i.test(name),
+  )
+  return Object.fromEntries(entries.map(([name, value = '']) => [name, value]))
+}
+
+function splitLines(onLine: (line: string) => void): (chunk: Buffer) => boolean {
+  let rest = ''
+  return (chunk) => {
+    const lines = (rest + chunk.toString('latin1')).split('\n')
+    rest = (lines.pop() ?? '').slice(0, 65_536)
+    // With progress enabled, a line may begin with a control sequence.
+    for (const line of lines) onLine(line.slice(Math.max(0, line.indexOf('{'))))
+    return true
+  }
+}
+
+function classify({
+  code,
+  errors,
+}: ProgramExit): 'no-repository' | 'locked' | 'wrong-password' | 'failed' {
+  if (code === null) return 'failed'
+  // 0.14 suggests a missing repository after any error. Creating one then could overwrite its key.
+  const isMissing = /unable to open config file: .*(?:does not exist|no such file)/.test(errors)
+  if (code === 10 || isMissing) return 'no-repository'
+  if (code === 11 || errors.includes('repository is already locked')) return 'locked'
+  return code === 12 || errors.includes('wrong password or no key') ? 'wrong-password' : 'failed'
+}
+
+/** The last lines of the error output, without the stack trace that 0.14 prints after some errors. */
+function detailOf({ errors, code }: ProgramExit): string {
+  const noise =
+    /^(?:\t|github\.com\/|main\.|runtime\.|golang\.org\/|Is there a repository|(?:s3|sftp|rclone):\S+$)/
+  const lines = errors.split(/[\r\n]+/).filter((line) => line.trim() !== '' && !noise.test(line))
+  const text = [...new Set(lines)]
+    .slice(-4)
+    .join('; ')
+    .replaceAll(/Fatal: |\p{Cc}/gu, '')
+  return text.slice(-maxReasonLength) || (code === null ? 'no response' : `exit code ${code}`)
+}
+
+/** Returns the sentence for the operator of an error of this folder. */
+export function backupFailureOf(error: unknown): string {
+  const reason = error instanceof MeshError ? error.fault['reason'] : undefined
+  return typeof reason === 'string' ? reason : errorMessage(error)
+}

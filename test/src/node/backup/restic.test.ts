@@ -1,0 +1,63 @@
+// The driver against a script in the place of restic. test/long/backup runs the real program.
+
+import assert from 'node:assert/strict'
+import { mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
+import { tmpdir } from 'node:os'
+import { join } from 'node:path'
+import { test, type TestContext } from 'node:test'
+import { repositoryPassword } from '#node/backup/repository.ts'
+import { Restic } from '#node/backup/restic.ts'
+
+const repository = { address: 's3:host/b', name: 'r', password: 'hunter2', secret: 'id:hunter3' }
+
+/** @returns A function that reads the arguments of all calls. */
+function fakeRestic(t: TestContext, script: string | null): () => string {
+  const dir = mkdtempSync(join(tmpdir(), 'meshd-restic-'))
+  const path = process.env['PATH']
+  process.env['PATH'] = dir
+  t.after(() => {
+    process.env['PATH'] = path
+    rmSync(dir, { recursive: true })
+  })
+  const text = `#!/bin/sh\necho "$@" >> ${dir}/calls\n${script}\n`
+  if (script !== null) writeFileSync(join(dir, 'restic'), text, { mode: 0o755 })
+  return () => readFileSync(join(dir, 'calls'), 'utf8')
+}
+
+test("a repository's password is the HMAC-SHA-256 of its name (RFC 4231, case 2)", () => {
+  assert.equal(
+    repositoryPassword('Jefe', 'what do ya want for nothing?'),
+    '5bdcc146bf60754e6a042426089575c75a003f089d2739839dec58b964ec3843',
+  )
+})
+
+test('a node without restic names the package', async (t) => {
+  fakeRestic(t, null)
+  await assert.rejects(new Restic(repository).exists(), /apt-get install restic/)
+})
+
+test('passwords reach restic only as variables', async (t) => {
+  const calls = fakeRestic(t, '[ "$RESTIC_PASSWORD $AWS_SECRET_ACCESS_KEY" = "hunter2 hunter3" ]')
+  assert.equal(await new Restic(repository).exists(), true)
+  assert.doesNotMatch(calls(), /hunter/)
+})
+
+test('a repository that cannot be read is not created again', async (t) => {
+  const message = 'Fatal: unable to open config file: Stat: Access Denied.\nIs there a repository'
+  const calls = fakeRestic(t, `echo "${message}" >&2; exit 1`)
+  await assert.rejects(new Restic(repository).ensure(), /Access Denied/)
+  assert.doesNotMatch(calls(), /init/)
+})
+
+test('an incomplete snapshot is removed', async (t) => {
+  const counts = { total_files_processed: 1, total_bytes_processed: 1, data_added: 1 }
+  const summary = JSON.stringify({ message_type: 'summary', snapshot_id: '0123abcd', ...counts })
+  const calls = fakeRestic(t, `echo '${summary}'; exit 3`)
+  await assert.rejects(new Restic(repository).backup({ cwd: '/', paths: ['a'] }), /exit code 3/)
+  assert.match(calls(), /forget 0123abcd/)
+})
+
+test('a run that does not end is interrupted', async (t) => {
+  fakeRestic(t, 'exec /bin/sleep 600')
+  await assert.rejects(new Restic(repository, { queryTimeoutMs: 50 }).exists(), /did not end/)
+})
