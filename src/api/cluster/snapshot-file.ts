@@ -12,6 +12,9 @@ const formatVersion = 1
 const maxHeaderBytes = 200
 const chunkLength = 256 * 1024
 
+/** The name of the snapshot file in the repository of the cluster's state. */
+export const stateFileName = 'cluster.snapshot'
+
 const snapshotKinds = kindsWhere(({ snapshot }) => snapshot !== 'omitted')
 
 /** A backup of the catalog. It is saved as JSON, so the field names are part of the file format. */

@@ -3,6 +3,7 @@
 import { createHmac, randomBytes } from 'node:crypto'
 import { open, unlink } from 'node:fs/promises'
 import { MeshError } from '#mesh/base/mesh-error.ts'
+import type { RepositoryAccess } from '#model/backup/access.ts'
 import {
   parseS3Credentials,
   parseTargetAddress,
@@ -25,6 +26,13 @@ export interface Repository {
   readonly hostKeys?: readonly string[] | undefined
   /** For a node: the command that connects its standard input and output to that node's rclone. */
   readonly pipeCommand?: readonly string[] | undefined
+}
+
+/** Converts what the catalog grants a node. */
+export function toRepository(access: RepositoryAccess): Repository {
+  const { Address: address, Repository: name, Password: password, Credentials, HostKeys } = access
+  const secret = Credentials === undefined ? null : Buffer.from(Credentials, 'base64').toString()
+  return { address, name, password, secret, hostKeys: HostKeys?.split('\n') }
 }
 
 /** Returns 160 random bits, as hexadecimal digits in groups that are easy to copy by hand. */
@@ -56,7 +64,7 @@ export async function scanHostKeys({ host, port }: SftpAddress): Promise<string[
 }
 
 /** The options and variables of restic for one repository. They are valid until disposal. */
-export interface RepositoryAccess extends AsyncDisposable {
+export interface ResticSettings extends AsyncDisposable {
   readonly args: readonly string[]
   readonly env: Readonly<Record<string, string>>
 }
@@ -68,7 +76,7 @@ const failure = (reason: string): MeshError => new MeshError({ code: 'backup/fai
  *
  * @throws MeshError `backup/failed` for an unusable address or secret, or `backup/program-missing`.
  */
-export async function accessRepository(repository: Repository): Promise<RepositoryAccess> {
+export async function prepareRestic(repository: Repository): Promise<ResticSettings> {
   const { name, secret, pipeCommand } = repository
   const address = parseTargetAddress(repository.address)
   if ('problem' in address) throw failure(address.problem)

@@ -4,7 +4,7 @@
 import * as z from 'zod'
 import { errorMessage, isFault, MeshError, orNull } from '#mesh/base/mesh-error.ts'
 import { runToEnd, type ProgramExit } from './program.ts'
-import { accessRepository, type Repository } from './repository.ts'
+import { prepareRestic, type Repository } from './repository.ts'
 
 /** One backup in a repository. */
 export interface ResticSnapshot {
@@ -212,7 +212,7 @@ export class Restic {
   async #run(args: readonly string[], call: ResticCall = {}): Promise<Buffer> {
     const { cacheDir, signal, queryTimeoutMs = 120_000 } = this.#options
     const { onLine, cwd, input, maxOutputBytes = defaultOutputBytes } = call
-    await using access = await accessRepository(this.#repository)
+    await using access = await prepareRestic(this.#repository)
     const cache = cacheDir === undefined ? ['--no-cache'] : ['--cache-dir', cacheDir]
     const chunks: Buffer[] = []
     let bytes = 0
