@@ -96,6 +96,32 @@ groups:
           summary: Service {{ $labels.service }} has no running task.
           description: '`meshctl service ps {{ $labels.service }}` says why.'
 
+      - alert: MeshdJobFailed
+        expr: |
+          max by (job, service) (meshd_job_failed and on (job, instance) meshd_raft_is_leader == 1) == 1
+        labels: { severity: critical }
+        annotations:
+          summary: Job {{ $labels.service }} fails.
+          description: '`meshctl service logs {{ $labels.service }}` has its output.'
+
+      - alert: MeshdJobOverdue
+        expr: |
+          max by (job, service) (meshd_job_overdue and on (job, instance) meshd_raft_is_leader == 1) == 1
+        for: 5m
+        labels: { severity: critical }
+        annotations:
+          summary: A run of job {{ $labels.service }} has not started.
+          description: '`meshctl doctor` says why.'
+
+      - alert: MeshdJobSkipsRuns
+        expr: |
+          max by (job, service) (meshd_job_skipped and on (job, instance) meshd_raft_is_leader == 1) == 1
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: Job {{ $labels.service }} has skipped its latest run.
+          description: '`meshctl doctor` says why.'
+
       - alert: MeshdHighErrorRate
         expr: |
           (

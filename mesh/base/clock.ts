@@ -10,6 +10,12 @@ export interface Clock {
   every(periodMs: number, action: () => void): () => void
 }
 
+/**
+ * Whether a wall-clock time that should have passed is more than a second ahead. It then comes from
+ * a wrong clock, or this clock was set back, and nothing may wait for it.
+ */
+export const isInFuture = (atMs: number, nowMs: number): boolean => atMs > nowMs + 1000
+
 /** The part of `AbortSignal` that `sleep` needs. Pure folders compile without the platform's types. */
 interface CancelSignal {
   readonly aborted: boolean

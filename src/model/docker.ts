@@ -158,9 +158,16 @@ export interface TaskStatus {
 /**
  * Why the orchestrator stopped a task whose service still needs it: its node was lost or drained,
  * its node no longer qualifies, another task holds its slot, or an update replaced it. Such a task
- * is replaced without the restart delay and does not count as a failed attempt.
+ * is replaced without the restart delay and does not count as a failed attempt. `timed-out` is the
+ * exception: it ends the run of a job.
  */
-export type StopCause = 'node-lost' | 'node-drained' | 'not-eligible' | 'superseded' | 'updated'
+export type StopCause =
+  | 'node-lost'
+  | 'node-drained'
+  | 'not-eligible'
+  | 'superseded'
+  | 'updated'
+  | 'timed-out'
 
 /** Body of a catalog object of kind `task`. */
 export interface Task {
@@ -231,6 +238,8 @@ export interface Task {
    * host ports and reservations.
    */
   readonly StartsAfter?: string
+  /** Extension: replaces the catalog's creation time, if that is later. See `correctFutureTimes`. */
+  readonly ClockCorrectedAt?: string
   /** Extension: the error of the task that this one restarts. Shown during the restart delay. */
   readonly PreviousErr?: string
   /** Extension: the ids of its kept volumes. It gets them with its node, which is their home. */
@@ -269,8 +278,18 @@ export interface Service {
   readonly SpecVersion: { readonly Index: number }
   /** Absent until the orchestrator finds that a spec change requires new tasks. */
   readonly UpdateStatus?: UpdateStatus
+  /** Extension: present if the spec has changed without ending an update. The API omits it. */
+  readonly Amendment?: Amendment
   /** Only a job has it. */
   readonly JobStatus?: JobStatus
+}
+
+/** What remains of the writes that replaced no task during an update or a rollback. */
+export interface Amendment {
+  /** The `SpecVersion` with which the update or the rollback began. */
+  readonly SinceVersion: number
+  /** These fields of `PreviousSpec` with the changes of those writes. A rollback restores them. */
+  readonly Rollback?: Pick<ServiceSpec, 'Mode' | 'Labels' | 'EndpointSpec'>
 }
 
 /** One run of a job. Times are RFC 3339. */
@@ -282,6 +301,10 @@ export interface JobRun {
   readonly State: 'scheduled' | 'running' | 'completed' | 'failed' | 'replaced'
   /** Extension: why the run failed, or that it completed without one of its nodes. */
   readonly Message?: string
+  /** Extension: when an ended run of a global job went on for a later node. */
+  readonly ResumedAt?: string
+  /** Extension: the run failed because it exceeded `mesh.job.timeout`. */
+  readonly IsTimedOut?: true
 }
 
 /** The latest run of a job. The fields that it adds to a run are extensions. */
@@ -295,7 +318,13 @@ export interface JobStatus extends JobRun {
   /** When the schedule is due next. */
   readonly NextExecution?: string
   /** How often a due run was not started, and the time and reason of the last one. */
-  readonly Skipped?: { readonly Count: number; readonly At: string; readonly Reason: string }
+  readonly Skipped?: {
+    readonly Count: number
+    readonly At: string
+    readonly Reason: string
+    /** The iteration of the latest run at that time, or -1 before the first. Absent from 0.5. */
+    readonly AfterRun?: number
+  }
 }
 
 /** The phases of an update or rollback, with Swarm's names. */

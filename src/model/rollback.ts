@@ -31,8 +31,9 @@ export interface RollbackRequest {
  * or if one of its networks was removed.
  */
 export function rollBack(service: Service, request: RollbackRequest): RollbackResult {
-  const { PreviousSpec: spec, UpdateStatus: _former, ...rest } = service
-  if (spec === undefined) return refused('there is no previous spec')
+  const { PreviousSpec, UpdateStatus: _former, Amendment, ...rest } = service
+  if (PreviousSpec === undefined) return refused('there is no previous spec')
+  const spec = { ...PreviousSpec, ...Amendment?.Rollback }
   const { id, catalog, random, status, isManual } = request
   const missing = findMissingData(catalog, spec.TaskTemplate.ContainerSpec)
   if (missing !== undefined) {

@@ -28,6 +28,8 @@ export interface ServiceView {
   readonly mode: ModeView
   readonly template: TaskSpecView
   readonly specVersion: number
+  /** The spec version with which the latest update or rollback began. */
+  readonly updateVersion: number
   /** The config in effect: `RollbackConfig` during a rollback, otherwise `UpdateConfig`. */
   readonly rollout: RolloutView
   readonly updateStatus: UpdateStatus | null
@@ -75,6 +77,7 @@ function buildServiceView(object: StoredObject): ServiceView {
     mode: mesh.isStopped ? { kind: 'replicated', replicas: 0 } : modeView(body.Spec.Mode),
     template: taskSpecView(body.Spec.TaskTemplate, body.Endpoint.Ports),
     specVersion: body.SpecVersion.Index,
+    updateVersion: body.Amendment?.SinceVersion ?? body.SpecVersion.Index,
     rollout: rolloutView(isRollback(body) ? rollbackConfigOf(body) : body.Spec.UpdateConfig),
     updateStatus: body.UpdateStatus ?? null,
     ports: (body.Endpoint.Ports ?? []).map(portView),

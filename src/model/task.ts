@@ -62,10 +62,12 @@ export function buildTaskView(
   body: Task,
 ): TaskView {
   const mesh = labelsOf(body.Labels ?? noLabels)
+  const { ClockCorrectedAt } = body
+  const correctedAtMs = ClockCorrectedAt === undefined ? null : parseRfc3339(ClockCorrectedAt)
   return {
     id: object.id,
     version: object.version,
-    createdAtMs: object.createdAtMs,
+    createdAtMs: Math.min(object.createdAtMs, correctedAtMs ?? Infinity),
     updatedAtMs: object.updatedAtMs,
     serviceId: body.ServiceID,
     serviceName: body.ServiceName ?? '',
@@ -176,9 +178,15 @@ export function runTimeMs(task: TaskView): number {
 export const hasEndedByItself = (task: TaskView): boolean =>
   task.hasEnded && task.stopCause === null
 
-/** Returns a copy sorted by creation time, newest first. Ties are broken deterministically. */
+/**
+ * Negative if `left` is the older of two tasks of one slot. The order of assignment decides, because
+ * it needs no clock. A task without a node is the newest. Ties are broken deterministically.
+ */
+export const compareTaskAges = (left: TaskView, right: TaskView): number =>
+  (left.generation || Number.MAX_SAFE_INTEGER) - (right.generation || Number.MAX_SAFE_INTEGER) ||
+  left.createdAtMs - right.createdAtMs ||
+  Number(left.id > right.id) - Number(left.id < right.id)
+
+/** Returns a sorted copy of the tasks of a slot. */
 export const newestFirst = (tasks: readonly TaskView[]): TaskView[] =>
-  [...tasks].sort((left, right) => {
-    const age = right.createdAtMs - left.createdAtMs || right.generation - left.generation
-    return age || (left.id < right.id ? 1 : -1)
-  })
+  tasks.toSorted((left, right) => compareTaskAges(right, left))

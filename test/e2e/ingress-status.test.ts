@@ -227,6 +227,7 @@ describe('ingress status, metrics and access log, on a manager and two workers',
       ['edge', 'enable', ...edgePorts, ...acme],
       ['cert', 'add', `${pem}.crt`, `${pem}.key`],
       ['network', 'create', 'backend'],
+      ['service', 'create', '--name=yearly', '--mode=replicated-job', '--schedule=@yearly', 'job'],
       ['service', 'update', '--detach', '--route-add', 'web.example.com:80', 'web'],
     ]) {
       const { code, stderr } = await at(0).meshctl(...command)

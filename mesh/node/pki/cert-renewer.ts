@@ -17,11 +17,18 @@ const disconnectedMs = 5000
 const maxIssuerDelayMs = 3000
 
 /** Why a node requests a new certificate. */
-export type RenewalReason = 'due' | 'role-changed' | 'issuer-changed' | 'disconnected'
+export type RenewalReason =
+  | 'due'
+  | 'not-yet-valid'
+  | 'role-changed'
+  | 'issuer-changed'
+  | 'disconnected'
 
 export interface CertRenewerDeps extends Pick<MeshNodeDeps, 'clock' | 'random' | 'log'> {
   /** The wall-clock time at which the current certificate is due for renewal. */
   readonly renewAtMs: () => number
+  /** Whether the certificate was issued by a clock that was ahead, so that peers refuse it. */
+  readonly isNotYetValid: () => boolean
   /** Whether the node's role in the catalog differs from that in its certificate or in use. */
   readonly hasOtherRole: () => boolean
   /** Whether the catalog's signing CA differs from the certificate's issuer. */
@@ -76,6 +83,7 @@ export class CertRenewer {
     const { clock, renewAtMs, hasOtherRole } = this.#deps
     if (hasOtherRole()) return 'role-changed'
     if (clock.nowMs() >= renewAtMs()) return 'due'
+    if (this.#deps.isNotYetValid()) return 'not-yet-valid'
     if (this.#isTimeForIssuer(nowMs)) return 'issuer-changed'
     return nowMs - this.#connectedAtMs >= disconnectedMs ? 'disconnected' : null
   }
@@ -92,7 +100,9 @@ export class CertRenewer {
     const isSuccess = await this.#request(reason)
     this.#isRequesting = false
     // A reply does not reconnect the node, so requests of a disconnected node keep backing off.
-    this.#failures = isSuccess && reason !== 'disconnected' ? 0 : this.#failures + 1
+    // Nor does it correct a local clock that is behind.
+    const mayRecur = reason === 'disconnected' || this.#deps.isNotYetValid()
+    this.#failures = isSuccess && !mayRecur ? 0 : this.#failures + 1
     const { clock, random } = this.#deps
     const delayMs = backoffMs(this.#failures - 1, initialRetryMs, maxRetryMs)
     this.#notBeforeMs = clock.monotonicMs() + jitterMs(delayMs, random)

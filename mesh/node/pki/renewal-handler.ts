@@ -22,7 +22,7 @@ export interface RenewalHandlerDeps extends Pick<MeshNodeDeps, 'policy' | 'clock
 /**
  * Handles a manager's request for its own certificate.
  *
- * If all managers' certificates have expired, they cannot connect to elect a leader. Each then
+ * If all managers' certificates have expired or are not yet valid, they cannot connect to elect a leader. Each then
  * extends its own certificate from its local catalog. The new one keeps the old issue time, so
  * peers that know of a later demotion or removal still reject it.
  */
@@ -33,9 +33,11 @@ export async function handleLocalRenewal(
 ): Promise<RenewalReply> {
   const reply = await handleRenewal(request, deps)
   const certificate = new X509Certificate(certificatePem)
-  const isExpired = certificate.validToDate.getTime() < deps.clock.nowMs()
-  return reply.kind === 'wait' && isExpired
-    ? issueFromCatalog(request, deps, issuedAtMs(certificate))
+  const nowMs = deps.clock.nowMs()
+  const isInvalid =
+    certificate.validToDate.getTime() < nowMs || nowMs < certificate.validFromDate.getTime()
+  return reply.kind === 'wait' && isInvalid
+    ? issueFromCatalog(request, deps, Math.min(issuedAtMs(certificate), nowMs))
     : reply
 }
 

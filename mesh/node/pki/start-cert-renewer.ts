@@ -1,4 +1,5 @@
 // Connects `CertRenewer` to this node: its identity, the catalog, and the managers to contact.
+import { X509Certificate } from 'node:crypto'
 import { MeshError } from '../../base/mesh-error.ts'
 import type { MemberAddress } from '../../catalog/policy.ts'
 import { createCertificateRequest } from '../../identity/certificate-request.ts'
@@ -26,17 +27,21 @@ export interface RenewalClientDeps extends Pick<
 
 /** Starts renewals, which keep this node's certificate and role in line with the catalog. */
 export function startCertRenewer(deps: RenewalClientDeps): CertRenewer {
-  const { roles, random } = deps
+  const { roles, random, clock } = deps
   const pickTime = (): number => renewalTimeMs(roles.identity.certificatePem, random)
   let renewAtMs = pickTime()
+  let validFrom = validFromOf(roles.identity)
   roles.onIdentity(() => {
     renewAtMs = pickTime()
+    validFrom = validFromOf(roles.identity)
   })
   const nextManager = managerRoundRobin(deps)
   return new CertRenewer({
     ...deps,
     log: deps.log.child('renewal'),
     renewAtMs: () => renewAtMs,
+    // Before the CA's own time it is the local clock that is wrong, as after a boot without an RTC.
+    isNotYetValid: () => validFrom.caMs <= clock.nowMs() && clock.nowMs() < validFrom.ownMs,
     hasOtherRole: () => hasOtherRole(deps),
     hasOtherIssuer: createIssuerCheck(deps),
     isConnected: () => roles.isConnected,
@@ -45,8 +50,14 @@ export function startCertRenewer(deps: RenewalClientDeps): CertRenewer {
   })
 }
 
+function validFromOf(identity: RoleManager['identity']): { ownMs: number; caMs: number } {
+  const startOf = (pem: string): number => new X509Certificate(pem).validFromDate.getTime()
+  const caMs = Math.min(...identity.caCertificatesPem.map(startOf))
+  return { ownMs: startOf(identity.certificatePem), caMs }
+}
+
 /** For these reasons a manager issues its own certificate. It may be the only manager. */
-const localReasons: ReadonlySet<RenewalReason> = new Set(['due', 'issuer-changed'])
+const localReasons: ReadonlySet<RenewalReason> = new Set(['due', 'not-yet-valid', 'issuer-changed'])
 
 function hasOtherRole({ roles, policy }: RenewalClientDeps): boolean {
   const catalog = roles.source.catalog()

@@ -15,7 +15,7 @@ import {
   putCertificate,
   wildcardOf,
 } from '#model/certificates/certificate.ts'
-import { forceOrder } from '#model/certificates/order-machine.ts'
+import { forceOrder, isBackingOff } from '#model/certificates/order-machine.ts'
 import { demandOf } from '#model/certificates/order-plan.ts'
 import type { AddedCertificate, RenewalResult } from '#model/responses/extensions.ts'
 import { retryOnContention, type ApiContext } from '../server/api-context.ts'
@@ -143,7 +143,7 @@ export async function renewCertificate(
       const order = orderFor(catalog, name)
       const failure = order?.body.Failure
       // It is running, and a write would interrupt it.
-      if (order !== undefined && nowMs >= (failure?.RetryAtMs ?? 0)) return []
+      if (order !== undefined && !isBackingOff(failure, nowMs)) return []
       if (failure?.LimitedBy !== undefined) {
         Warnings.push(
           `the CA accepts no order for ${name} before ${formatRfc3339(failure.RetryAtMs)}`,

@@ -133,7 +133,7 @@ function isSame(existing: StoredObject, saved: NewObject): boolean {
 /** Gives a service a new spec version. Tasks are compared by it, so it must not go backwards. */
 function withNewVersion(object: NewObject, catalog: CatalogReader, nowMs: number): NewObject {
   if (object.kind !== 'service') return object
-  const { UpdateStatus: _, ...service } = typedBody('service', object)
+  const { UpdateStatus: _a, Amendment: _b, ...service } = typedBody('service', object)
   const job = jobStatusOf(service, getBody(catalog, 'service', object.id), nowMs)
   const SpecVersion = { Index: catalog.index + 1 }
   return { ...object, body: toJson({ ...service, ...job, SpecVersion }) }

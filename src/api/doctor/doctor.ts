@@ -12,6 +12,7 @@ import { observeNode, observeRaft } from '#node/doctor/observe-node.ts'
 import { reportCertificates } from '#model/certificates/certificate-report.ts'
 import { demandOf } from '#model/certificates/order-plan.ts'
 import { clusterOf } from '#model/cluster/cluster.ts'
+import { problemsOfJob } from '#model/jobs/job-problems.ts'
 import { networksOf } from '#model/network.ts'
 import { servicesOf } from '#model/service.ts'
 import type { DoctorReport } from '#model/diagnosis/report.ts'
@@ -149,6 +150,10 @@ async function examine(context: ApiContext): Promise<Examination> {
       ? reportCertificates(catalog, demandOf(catalog), nowMs)
       : [],
     networks: networksOf(catalog).flatMap(({ name, isIngress }) => (isIngress ? [] : name)),
+    jobs: services.flatMap((service) => {
+      const problems = problemsOfJob(catalog, service, nowMs)
+      return problems === null ? [] : { name: service.name, problems }
+    }),
     activeServices: services
       .filter(({ mode }) => mode.kind === 'global' || ('replicas' in mode && mode.replicas > 0))
       .map(({ name }) => name),

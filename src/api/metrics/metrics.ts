@@ -6,6 +6,7 @@ import { certificateMetrics } from '../certificates/certificate-metrics.ts'
 import type { ApiContext } from '../server/api-context.ts'
 import type { RequestContext } from '../server/request-context.ts'
 import { clusterMetrics } from './cluster-metrics.ts'
+import { jobMetrics } from './job-metrics.ts'
 import { formatMetrics, expositionContentType, scalar, type Metric } from '../server/exposition.ts'
 
 /** `GET /metrics`: this node's Prometheus metrics. Every node serves it, also without a leader. */
@@ -24,6 +25,9 @@ export const formatNodeMetrics = (context: ApiContext): string =>
     ...daemonGauges(context),
     ...identityGauges(context),
     ...(context.isManager ? clusterMetrics(context.localView()) : []),
+    ...(context.isManager
+      ? jobMetrics(context.localView().catalog, context.deps.clock.nowMs())
+      : []),
     ...addressGauges(context),
     ...certificateMetrics(context.localView().catalog),
     ...context.deps.ingressMetrics(),

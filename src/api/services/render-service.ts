@@ -15,7 +15,8 @@ export function renderService(
   status: ApiServiceStatus | null,
   view: ClusterView,
 ): ApiService {
-  const { body, updatedAtMs } = stored
+  const { updatedAtMs } = stored
+  const { Amendment: _internal, ...body } = stored.body
   return {
     ...renderMeta(stored),
     ...withoutServiceAuth(body),

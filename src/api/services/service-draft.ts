@@ -5,7 +5,11 @@ import { toJson } from '#model/catalog-object.ts'
 import type { EndpointSpec, PortConfig, Service, ServiceSpec, UpdateConfig } from '#model/docker.ts'
 import { isJob, jobStatusAfterChange } from '#model/jobs/job.ts'
 import { scheduleLabel } from '#model/jobs/schedule.ts'
-import { findIneffectiveLabel, parseMeshLabels } from '#model/labels/mesh-labels.ts'
+import {
+  findIneffectiveLabel,
+  jobTimeoutLabel,
+  parseMeshLabels,
+} from '#model/labels/mesh-labels.ts'
 import type { ClusterView } from '#model/observed.ts'
 import { formatPortList } from '#model/port-list.ts'
 import { hostCommandOf, whoamiImage } from '#model/process-runtime.ts'
@@ -17,6 +21,7 @@ import { validateConstraint } from '#manager/scheduler/constraint.ts'
 import { ApiError, badRequest, conflict, notImplemented } from '../server/api-error.ts'
 import type { ApiDeps } from '../server/deps.ts'
 import type { Stored } from '../server/lookup.ts'
+import { continueUpdate } from './continue-update.ts'
 import type { SubmittedSpec } from './service-schema.ts'
 import { checkVolumePin } from './volume-pin.ts'
 
@@ -45,7 +50,7 @@ export function draftService(spec: ServiceSpec, context: DraftContext): ServiceD
 }
 
 /**
- * Builds the service after an update. It has no `UpdateStatus`, which ends any earlier update.
+ * Builds the service after an update. That ends an earlier update, unless it replaces no task.
  *
  * @throws ApiError as `draftService` does, and 501 if the name or the mode changes.
  */
@@ -58,7 +63,7 @@ export function draftUpdate(
   const spec = asStored({ ...submitted, Name: submitted.Name ?? current.Name })
   checkImmutableFields(current, spec)
   checkVolumePin(current, spec)
-  return draft(spec, old.body, context)
+  return draft(spec, old, context)
 }
 
 /**
@@ -91,7 +96,12 @@ export function draftRollback(old: Stored<Service>, context: DraftContext): Serv
   return { claims: rolledBack.claims, body: toJson(rolledBack.body) }
 }
 
-function draft(spec: ServiceSpec, current: Service | null, context: DraftContext): ServiceDraft {
+function draft(
+  spec: ServiceSpec,
+  old: Stored<Service> | null,
+  context: DraftContext,
+): ServiceDraft {
+  const current = old?.body ?? null
   checkSize(spec)
   checkPlacement(spec)
   checkJob(spec)
@@ -114,7 +124,8 @@ function draft(spec: ServiceSpec, current: Service | null, context: DraftContext
       JobStatus: jobStatusAfterChange(spec, current, { nowMs: context.deps.clock.nowMs() }),
     }),
   }
-  return { claims: serviceClaims(body), body: toJson(body) }
+  const amended = old === null ? body : continueUpdate(context.view.catalog, old.id, body)
+  return { claims: serviceClaims(amended), body: toJson(amended) }
 }
 
 function allocatePorts(
@@ -165,9 +176,10 @@ function checkJob({ Mode, UpdateConfig, Labels }: ServiceSpec): void {
       'remove update_config or the --update-* flags',
     )
   }
-  if (!isJob(Mode) && Labels?.[scheduleLabel] !== undefined) {
+  const label = [scheduleLabel, jobTimeoutLabel].find((one) => Labels?.[one] !== undefined)
+  if (!isJob(Mode) && label !== undefined) {
     throw badRequest(
-      `label ${scheduleLabel} needs a job`,
+      `label ${label} needs a job`,
       undefined,
       'use the mode replicated-job or global-job',
     )

@@ -139,6 +139,9 @@ export async function writeService(
   const object = { kind: 'service', id, ...attached.draft }
   const warnings = [
     startFirstWarning(view, service) ?? [],
+    service.updateStatus?.State.endsWith('paused') === true
+      ? `the update stays paused; \`service update ${service.name}\` without options resumes it`
+      : [],
     specWarnings(view, service),
     routeWarnings(view, service),
     attached.warnings,

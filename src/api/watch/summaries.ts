@@ -1,7 +1,7 @@
 // Renders the objects of `GET /mesh/watch`. Every field is named here, so that a new field of a
 // spec cannot reach a browser by itself.
 import type { NodeId } from '#mesh/base/ids.ts'
-import type { StoredObject } from '#mesh/catalog/types.ts'
+import type { CatalogReader, StoredObject } from '#mesh/catalog/types.ts'
 import { capacityOf } from '#manager/allocator/address-space.ts'
 import { formatRfc3339 } from '#model/formats/rfc3339.ts'
 import type {
@@ -11,7 +11,8 @@ import type {
   ServiceSummary,
   TaskSummary,
 } from '#model/cluster/watch.ts'
-import type { JobStatus, NetworkAddress } from '#model/docker.ts'
+import type { NetworkAddress } from '#model/docker.ts'
+import { problemsOfJob } from '#model/jobs/job-problems.ts'
 import { visibleDesiredState, visibleSlot } from '#model/jobs/job.ts'
 import { hostOf, type NetworkView } from '#model/network.ts'
 import { nodeById, nodeView } from '#model/node.ts'
@@ -88,7 +89,7 @@ export function* summarizeService(
     Image: template.image,
     Mode: modeView(body.Spec.Mode).kind,
     ...countServiceTasks(asStored('service', object), view),
-    Job: body.JobStatus && summarizeJob(body.JobStatus),
+    Job: summarizeJob(catalog, service),
     UpToDateTasks,
     UpdateStatus: updateStatus ?? undefined,
     IsStopped: service.mesh.isStopped,
@@ -100,11 +101,18 @@ export function* summarizeService(
   }
 }
 
-const summarizeJob = ({ State, Message, NextExecution }: JobStatus): ServiceSummary['Job'] => ({
-  State,
-  ...(Message && { Message }),
-  ...(NextExecution && { NextExecution }),
-})
+function summarizeJob(catalog: CatalogReader, service: ServiceView): ServiceSummary['Job'] {
+  if (service.body.JobStatus === undefined) return undefined
+  const { State, NextExecution } = service.body.JobStatus
+  // A summary changes only with the catalog, so its reader decides whether the job is overdue.
+  const { failed, skipped } = problemsOfJob(catalog, service, 0) ?? {}
+  return {
+    State,
+    ...(NextExecution && { NextExecution }),
+    ...(failed && { Failed: failed }),
+    ...(skipped && { Skipped: skipped }),
+  }
+}
 
 function summarizePort(port: PortView, { mesh }: ServiceView): PortSummary {
   const { publishedPort, targetPort, protocol, publishMode } = port

@@ -381,7 +381,8 @@ export class WorkerPool {
 
   #reportApplied(): void {
     const version = Math.min(...this.#workers.map((worker) => worker.applied))
-    if (version <= this.#appliedByAll) return
+    // Versions start at a daemon's wall clock, so those of a later daemon can be lower.
+    if (version === 0 || version === this.#appliedByAll) return
     this.#appliedByAll = version
     this.#options.events.onApplied(version)
   }

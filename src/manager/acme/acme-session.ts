@@ -116,7 +116,10 @@ export class AcmeSession {
 
   async #readDirectory(): Promise<CaDirectory> {
     const { acme, clock } = this.#options
-    if (this.#directory === null || clock.nowMs() - this.#directory.readAtMs > maxDirectoryAgeMs) {
+    if (
+      this.#directory === null ||
+      Math.abs(clock.nowMs() - this.#directory.readAtMs) > maxDirectoryAgeMs
+    ) {
       const response = this.#accept(await this.#send('GET', directoryOf(acme)))
       this.#directory = { urls: parse(directorySchema, response), readAtMs: clock.nowMs() }
     }

@@ -1,5 +1,5 @@
 import { backoffMs } from '#mesh/base/backoff.ts'
-import { sleep, type Clock } from '#mesh/base/clock.ts'
+import { isInFuture, sleep, type Clock } from '#mesh/base/clock.ts'
 import type { Log } from '#mesh/base/log.ts'
 import { MeshError } from '#mesh/base/mesh-error.ts'
 import type { Random } from '#mesh/base/random.ts'
@@ -46,6 +46,7 @@ export class LeaderLoop {
   #hasChanges = true
   #hasMoreWork = false
   #requeueAtMs: number | null = null
+  #lastPassAtMs = 0
   #resume: (() => void) | null = null
   #isStopped = false
 
@@ -111,9 +112,11 @@ export class LeaderLoop {
     this.#hasChanges = false
     this.#requeueAtMs = null
     if (this.#isStopped || current.catalog.index < this.#writtenIndex) return 'done'
+    const nowMs = clock.nowMs()
+    this.#followClock(nowMs)
     const pass = this.#reconciler.pass({
       view: current,
-      nowMs: clock.nowMs(),
+      nowMs,
       random,
       state: this.#state,
     })
@@ -135,6 +138,16 @@ export class LeaderLoop {
       this.#logFault(error, 'cannot commit the reconciliation')
       return 'stale'
     }
+  }
+
+  /** If the wall clock was set back, the timers begin again, as those of a new leader do. */
+  #followClock(nowMs: number): void {
+    if (isInFuture(this.#lastPassAtMs, nowMs)) {
+      const seconds = Math.round((this.#lastPassAtMs - nowMs) / 1000)
+      this.#deps.log.warn({ seconds }, 'the clock was set back; correcting schedules and delays')
+      this.#state = { ...initialLeaderState, evicted: this.#state.evicted }
+    }
+    this.#lastPassAtMs = nowMs
   }
 
   #record(pass: ReconcileResult): void {

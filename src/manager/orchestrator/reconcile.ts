@@ -1,3 +1,4 @@
+import { isInFuture } from '#mesh/base/clock.ts'
 import type { NodeId } from '#mesh/base/ids.ts'
 import type { Random } from '#mesh/base/random.ts'
 import type { CatalogReader, Change } from '#mesh/catalog/types.ts'
@@ -12,6 +13,7 @@ import type { Explanation } from '../scheduler/explain.ts'
 import { Scheduler, scheduleTasks } from '../scheduler/scheduler.ts'
 import { ChangeSet } from './change-set.ts'
 import { enforcePlacement } from './constraint-enforcer.ts'
+import { correctFutureTimes } from './future-times.ts'
 import { reconcileGlobal } from './global.ts'
 import { reconcileJob } from './jobs/reconcile-job.ts'
 import { findLostNodes, type LeaderState } from './lost-nodes.ts'
@@ -79,6 +81,7 @@ export class Reconciler {
   #work = 0
   #hasLeftWork = false
   #fullPassAtMs: number | null = null
+  #lastPassAtMs = 0
 
   constructor(maxWork: number = defaultMaxWork) {
     this.#maxWork = maxWork
@@ -123,7 +126,9 @@ export class Reconciler {
     if (!this.#load.follow(view.catalog, 2 * this.#maxWork)) return false
     this.#tracker.follow(view)
     this.#fullPassAtMs ??= nowMs
-    if (Math.abs(nowMs - this.#fullPassAtMs) >= fullPassPeriodMs) {
+    const wasClockSetBack = isInFuture(this.#lastPassAtMs, nowMs)
+    this.#lastPassAtMs = nowMs
+    if (wasClockSetBack || nowMs - this.#fullPassAtMs >= fullPassPeriodMs) {
       this.#fullPassAtMs = nowMs
       this.#tracker.addAll(view.catalog)
     }
@@ -146,6 +151,7 @@ export class Reconciler {
     tracker.onNodesChecked(changeSet)
     this.#fillScope(changeSet, found.lost)
     adoptObservedStatus(changeSet)
+    correctFutureTimes(changeSet)
     this.#widenScope(changeSet, tracker.servicesAffectedByLoad(changeSet))
     retireTasks(changeSet, scheduler, observed, found.lost)
     removeTasksWithoutService(changeSet)

@@ -75,10 +75,11 @@ function hasExhaustedAttempts(
 ): boolean {
   const { maxAttempts, windowMs } = service.template.restart
   if (maxAttempts === 0 || maxAttempts > maxCountedAttempts) return false
-  const sinceMs = windowMs === 0 ? Number.NEGATIVE_INFINITY : endedAtMs(last) - windowMs
+  // An end that a clock ahead has recorded must not stay within the window.
+  const isInWindow = (task: TaskView): boolean =>
+    windowMs === 0 || Math.abs(endedAtMs(last) - endedAtMs(task)) <= windowMs
   const attempts = earlier.filter(
-    (task) =>
-      hasEndedByItself(task) && endedAtMs(task) >= sinceMs && hasCurrentContainer(task, service),
+    (task) => hasEndedByItself(task) && isInWindow(task) && hasCurrentContainer(task, service),
   )
   return attempts.length >= maxAttempts
 }
@@ -104,6 +105,10 @@ function restartBackoffMs(failures: number): number {
   if (failures <= failuresWithoutBackoff) return 0
   return backoffMs(failures - failuresWithoutBackoff - 1, initialBackoffMs, maxBackoffMs)
 }
+
+/** The whole delay with which a task was created, if it has one. */
+export const restartDelayMs = ({ spec, body }: TaskView): number =>
+  spec.restart.delayMs + restartBackoffMs(body.Restarts ?? 0)
 
 /**
  * Moves tasks from desired state `ready` to `running` once their restart delay has passed and the

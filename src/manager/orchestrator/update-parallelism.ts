@@ -1,6 +1,6 @@
 // Decides which slots may replace their task now, during a rolling update or a node drain.
 import type { ServiceView } from '#model/service.ts'
-import { newestFirst, runningAtMs, type TaskView } from '#model/task.ts'
+import { compareTaskAges, newestFirst, runningAtMs, type TaskView } from '#model/task.ts'
 import type { ChangeSet } from './change-set.ts'
 import { decideStart, outgoingOf, type Slot } from './slot.ts'
 import { isTaskDirty } from './task-dirty.ts'
@@ -116,11 +116,9 @@ function successorSince({ tasks, draining, successor }: Slot, service: ServiceVi
   if (successor?.state === 'running') return null
   const drained = draining.length > 0 ? draining : justDrained(tasks, successor)
   if (drained.length === 0) return null
-  const drainedAtMs = Math.max(...drained.map((task) => task.createdAtMs))
   const later = tasks.filter(
     (task) =>
-      task.createdAtMs >= drainedAtMs &&
-      !drained.includes(task) &&
+      drained.every((one) => compareTaskAges(task, one) > 0) &&
       !isTaskDirty(task, service, undefined),
   )
   return later.length === 0 ? null : Math.min(...later.map((task) => task.createdAtMs))

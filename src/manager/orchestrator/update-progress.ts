@@ -89,7 +89,7 @@ export function slotProgress(slot: SlotTasks, service: ServiceView, nowMs: numbe
 }
 
 const isCreatedByUpdate = (task: TaskView, service: ServiceView): boolean =>
-  task.body.IsUpdate === true && task.specVersion === service.specVersion
+  task.body.IsUpdate === true && task.specVersion >= service.updateVersion
 
 /** An engine restart or a reboot ended the task, which is no evidence against its spec. */
 const wasInterrupted = (task: TaskView): boolean => task.body.Status.Err === interruptedErr

@@ -78,7 +78,7 @@ export class NodeInfo {
    */
   failureCount(serviceId: string, nowMs: number): number {
     const endedAt = this.#failuresByService.get(serviceId)
-    return endedAt?.filter((atMs) => nowMs - atMs < failureWindowMs).length ?? 0
+    return endedAt?.filter((atMs) => Math.abs(nowMs - atMs) < failureWindowMs).length ?? 0
   }
 
   /** Accounts for a task that is assigned to this node. */

@@ -2,7 +2,7 @@
 // is the kind.
 import type { CatalogReader, Change } from '#mesh/catalog/types.ts'
 import { getBody, toJson } from '../catalog-object.ts'
-import { renewalTimeMs, type CertifiedKey } from './certificate.ts'
+import { isValidAt, renewalTimeMs, type CertifiedKey } from './certificate.ts'
 
 /** The catalog kind of `EdgeKeys`. */
 export const edgeKeysKind = 'edge-keys'
@@ -60,7 +60,10 @@ export function refreshKeys(
   if (keys !== undefined && Math.abs(nowMs - keys.TicketKeysAtMs) < ticketKeyPeriodMs)
     return changes
   const [current, next = generate.ticketKey()] = keys?.TicketKeys ?? []
-  const isFresh = keys !== undefined && nowMs < renewalTimeMs(keys.DefaultCertificate)
+  const isFresh =
+    keys !== undefined &&
+    isValidAt(keys.DefaultCertificate, nowMs) &&
+    nowMs < renewalTimeMs(keys.DefaultCertificate)
   const rotated: EdgeKeys = {
     DefaultCertificate: isFresh ? keys.DefaultCertificate : generate.defaultCertificate(nowMs),
     TicketKeys: [next, generate.ticketKey(), ...(current === undefined ? [] : [current])],

@@ -1,6 +1,7 @@
 // The steps of one ACME order (RFC 8555 §7.1.6). Each step follows from the stored order and from
 // what the CA reports, so a new leader continues wherever its predecessor stopped.
 import { backoffMs } from '#mesh/base/backoff.ts'
+import { isInFuture } from '#mesh/base/clock.ts'
 import type { AcmeOrder, OrderFailure } from './acme-order.ts'
 import type { ChallengeType } from '../edge/acme-settings.ts'
 
@@ -121,6 +122,10 @@ export function failOrder(
   }
   return { ...rest, ...(reason !== 'rejected' && Attempt && { Attempt }), Failure }
 }
+
+/** Whether an order waits after a failure. One that a clock ahead has recorded delays nothing. */
+export const isBackingOff = (failure: OrderFailure | undefined, nowMs: number): boolean =>
+  failure !== undefined && nowMs < failure.RetryAtMs && !isInFuture(failure.AtMs, nowMs)
 
 /** Returns the order after `cert renew`. It skips the back-off, but no wait that the CA demanded. */
 export function forceOrder(name: string, order: AcmeOrder | undefined): AcmeOrder {

@@ -1,4 +1,5 @@
 // Decides which names need an ACME order, and which orders and certificates are no longer needed.
+import { isBackingOff } from './order-machine.ts'
 import { hash32 } from '#mesh/base/hash.ts'
 import type { CatalogReader } from '#mesh/catalog/types.ts'
 import { ordersOf, type AcmeOrder, type OrderView } from './acme-order.ts'
@@ -99,12 +100,13 @@ export function planOrders(
   const isPaused = [...orders.values()].some(
     ({ body: { Failure } }) =>
       Failure?.LimitedBy === directory &&
-      nowMs < Math.min(Failure.RetryAtMs, Failure.AtMs + rateLimitPauseMs),
+      isBackingOff(Failure, nowMs) &&
+      nowMs < Failure.AtMs + rateLimitPauseMs,
   )
   const mayRun = (order: AcmeOrder | undefined): boolean => {
     if (isPaused && order?.Attempt === undefined) return false
     const failure = order?.Failure
-    if (failure === undefined || nowMs >= failure.RetryAtMs) return true
+    if (failure === undefined || !isBackingOff(failure, nowMs)) return true
     return failure.LimitedBy !== directory && failure.SettingsHash !== settingsHash
   }
   const due = [...needed]

@@ -67,8 +67,11 @@ export interface ServiceSummary {
   readonly DesiredTasks: number
   /** Only for a job. */
   readonly CompletedTasks: number | undefined
-  /** Only for a job: its latest run, and when its schedule is due next. */
-  readonly Job: Pick<JobStatus, 'State' | 'Message' | 'NextExecution'> | undefined
+  /** Only for a job: its latest run, when its schedule is due next, and its `JobProblems`. */
+  readonly Job:
+    | (Pick<JobStatus, 'State' | 'NextExecution'> &
+        Partial<Readonly<Record<'Failed' | 'Skipped', string>>>)
+    | undefined
   /** The running tasks that already have the current spec: the progress of a rollout. */
   readonly UpToDateTasks: number
   readonly UpdateStatus: UpdateStatus | undefined

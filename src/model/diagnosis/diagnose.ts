@@ -1,4 +1,5 @@
 import { checkCertificates, checkRaft } from './cluster-rules.ts'
+import { checkJobs } from './job-rules.ts'
 import { checkClocks, checkMachines } from './node-rules.ts'
 import { observedNodes, type Examination } from './observations.ts'
 import { checkReachability } from './reachability-rules.ts'
@@ -17,6 +18,7 @@ export function diagnose(examination: Examination): DoctorReport {
     ...checkCertificates(examination),
     ...checkPublishedPorts(examination, reachability),
     ...checkNetworks(examination, reachability),
+    ...checkJobs(examination),
   ]
   const summaries = summarize(examination)
   return {
@@ -78,6 +80,7 @@ function summarize(examination: Examination): Record<CheckName, Summary> {
     kernel: unless(engines.length === 0, noEngine, 'TAP devices, nftables, forwarding, conntrack'),
     'cluster-ports': unless(probes === 0, 'a single node', `${probes} probes from ${onNodes}`),
     clocks: unless(all.length < 2, 'no second node to compare with', onNodes),
+    jobs: unless(hasQuorum === null, 'needs a manager', countOf(examination.jobs.length, 'job')),
     disk: [true, onNodes],
     raft: unless(
       hasQuorum === null,

@@ -1,6 +1,7 @@
 // What nodes observe for `meshctl doctor`. `NodeObservation` travels between nodes as JSON, so its
 // field names are wire names. In every probe, `error` is null after a success, and otherwise an
 // errno name or a short phrase.
+import type { JobProblems } from '../jobs/job-problems.ts'
 import type { CertificateReport } from '../certificates/certificate-report.ts'
 
 /** The `error` of a probe that timed out. */
@@ -127,6 +128,8 @@ export interface Examination {
   readonly networks: readonly string[]
   /** The names of the services that are meant to have tasks now. */
   readonly activeServices: readonly string[]
+  /** The jobs that are not stopped. */
+  readonly jobs: readonly { readonly name: string; readonly problems: JobProblems }[]
 }
 
 /** A node that responded. */

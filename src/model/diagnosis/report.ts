@@ -12,6 +12,7 @@ export const checkNames = [
   'certificates',
   'published-ports',
   'networks',
+  'jobs',
 ] as const
 
 export type CheckName = (typeof checkNames)[number]

@@ -107,6 +107,7 @@ export function jobStatusAfterChange(
   const [schedule, former] = [scheduleOf(spec), scheduleOf(before?.Spec)]
   const { IsRequested: _former, ...current } = before?.JobStatus ?? neverRun
   // Another manager's clock may have been ahead, and the same time must not be due twice.
+  // The leader corrects a time that is too far ahead.
   const afterMs = Math.max(nowMs, parseRfc3339(current.LastExecution ?? '') ?? 0)
   const isSameTimes = jsonEqual(timesOf(schedule), timesOf(former))
   const status = isSameTimes ? current : withNextExecution(current, schedule, afterMs)

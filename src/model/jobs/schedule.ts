@@ -15,11 +15,17 @@ export interface Schedule {
   readonly missed: 'run' | 'skip'
 }
 
+/** The fields of a schedule that select its times. */
+export type ScheduleTimes = Pick<Schedule, 'pattern' | 'timeZone'>
+
 /** A schedule, or an invalid label and its error message. Both are null without such labels. */
 export interface ParsedSchedule {
   readonly schedule: Schedule | null
   readonly problem: { readonly label: string; readonly text: string } | null
 }
+
+/** A run that starts later than this counts as missed. It is far longer than an election. */
+export const missedAfterMs = 60_000
 
 /** The label that holds the cron expression. */
 export const scheduleLabel = 'mesh.schedule'
@@ -70,9 +76,24 @@ const choose = <Choice>(choices: readonly Choice[], text: string | undefined): C
   choices.find((choice) => text === undefined || choice === text)
 
 /** Returns the first time of a schedule after `afterMs`, or null if there is none. */
-export function nextRunMs({ pattern, timeZone }: Schedule, afterMs: number): number | null {
+export function nextRunMs({ pattern, timeZone }: ScheduleTimes, afterMs: number): number | null {
   const cron = compile(pattern, timeZone)
   return typeof cron === 'string' ? null : (cron.nextRun(new Date(afterMs))?.getTime() ?? null)
+}
+
+/** How far the clocks of two managers may differ without a time of a schedule being due twice. */
+const maxSkewMs = 60_000
+
+/**
+ * Returns when a schedule is due: at the stored time, unless a clock that was ahead chose it. A time
+ * that is at most `maxSkewMs` away may have been taken by another manager, so the one after it is
+ * still plausible.
+ */
+export function correctedDueMs(schedule: ScheduleTimes, storedMs: number, nowMs: number): number {
+  const nextMs = nextRunMs(schedule, nowMs)
+  if (nextMs === null || storedMs <= nextMs) return storedMs
+  const isSkew = nextMs - nowMs <= maxSkewMs && storedMs === nextRunMs(schedule, nextMs)
+  return isSkew ? storedMs : nextMs
 }
 
 /** Every task of a job has the labels, and checking a time zone takes about a millisecond. */

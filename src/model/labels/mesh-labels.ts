@@ -30,6 +30,8 @@ export interface MeshLabels {
   readonly updateDeadlineMs: number | null
   readonly container: ContainerOptions
   readonly schedule: Schedule | null
+  /** `mesh.job.timeout`, or null for no limit. */
+  readonly jobTimeoutMs: number | null
   /** `mesh.stopped`: the service keeps its spec and its ports, and has no tasks. */
   readonly isStopped: boolean
   /** The API rejects a spec that has any. */
@@ -52,6 +54,9 @@ export const defaultUpdateDeadlineMs = 600_000
 
 /** `meshctl import` and `service stop` set this label, and `service start` removes it. */
 export const stoppedLabel = 'mesh.stopped'
+
+/** The label that limits the time of a job's run. */
+export const jobTimeoutLabel = 'mesh.job.timeout'
 
 /** Whether a service with these labels is stopped. */
 export const isStopped = (labels: Readonly<Record<string, string>> = {}): boolean =>
@@ -88,6 +93,10 @@ export const serviceLabels: ReadonlyMap<string, ServiceLabelSpec> = new Map(
     },
     [deadlineLabel]: {
       description: 'How long a new task may take to start in an update. Default: 10m.',
+      parse: parseDurationLabel,
+    },
+    [jobTimeoutLabel]: {
+      description: 'How long a run of a job may take, with its retries. Default: no limit.',
       parse: parseDurationLabel,
     },
     [routeLabel]: {
@@ -147,6 +156,7 @@ export function parseMeshLabels(labels: Readonly<Record<string, string>>): MeshL
     updateDeadlineMs,
     container,
     schedule,
+    jobTimeoutMs: durations.get(jobTimeoutLabel) || null,
     isStopped: isStopped(labels),
     problems,
   }

@@ -169,7 +169,7 @@ suite('a node follows its role in the catalog', { concurrency: 2 }, () => {
     await waitFor('node 3 connects with its new certificate', () => has(nodes.get(3), 'web'))
   })
 
-  test('a cluster recovers by itself after all its certificates have expired', async () => {
+  test('a cluster recovers by itself if its certificates have expired or are not yet valid', async () => {
     await using nodes = new RealNodes()
     const first = await nodes.bootstrap()
     for (const number of [2, 3]) await nodes.join(number, 'manager')
@@ -188,7 +188,11 @@ suite('a node follows its role in the catalog', { concurrency: 2 }, () => {
       await nodes.get(number).stop()
       const { publicKey } = new X509Certificate(identity.certificatePem)
       const subject = { ...identity, node: identity.nodeId, publicKey: spkiOf(publicKey) }
-      const certificatePem = issueChain(ca, subject, Date.now() - 100 * dayMs)
+      const certificatePem = issueChain(
+        ca,
+        subject,
+        Date.now() + (number % 2 === 1 ? -100 : 60) * dayMs,
+      )
       const disk = new FsDisk(join(nodes.dir, String(number)))
       await saveIdentity(disk, { ...identity, certificatePem })
     }
@@ -196,8 +200,8 @@ suite('a node follows its role in the catalog', { concurrency: 2 }, () => {
     await waitFor('there is a leader', () => back.some(({ node }) => node.leader().isSelf))
     await waitFor('all catalogs are current', () => back.every(({ node }) => node.isCurrent))
     for (const { node } of back) {
-      const { validToDate } = new X509Certificate(node.identity.certificatePem)
-      assert.ok(validToDate.getTime() > Date.now())
+      const { validFromDate, validToDate } = new X509Certificate(node.identity.certificatePem)
+      assert.ok(validFromDate.getTime() < Date.now() && Date.now() < validToDate.getTime())
     }
   })
 

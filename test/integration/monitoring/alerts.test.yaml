@@ -59,6 +59,21 @@ tests:
               summary: No node of the cluster responds to Prometheus.
               description: Check the machines, their daemons, and the route to `--metrics-addr`.
 
+  - name: a failed job raises an alert, and another job does not
+    interval: 1m
+    input_series:
+      - { series: 'meshd_raft_is_leader{job="c",instance="n1"}', values: 1x10 }
+      - { series: 'meshd_job_failed{job="c",instance="n1",service="dump"}', values: 0 1x9 }
+      - { series: 'meshd_job_failed{job="c",instance="n1",service="prune"}', values: 0x10 }
+    alert_rule_test:
+      - eval_time: 2m
+        alertname: MeshdJobFailed
+        exp_alerts:
+          - exp_labels: { severity: critical, job: c, service: dump }
+            exp_annotations:
+              summary: Job dump fails.
+              description: '`meshctl service logs dump` has its output.'
+
   - name: a service without tasks is down, unless it is scaled to zero
     interval: 1m
     input_series:

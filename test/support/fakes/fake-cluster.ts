@@ -20,6 +20,7 @@ import type {
 } from '#model/observed.ts'
 import { serviceByName, serviceClaims, type ServiceView } from '#model/service.ts'
 import { compareTaskStates, taskById, tasksOf, type TaskView } from '#model/task.ts'
+import { continueUpdate } from '#api/services/continue-update.ts'
 import { initialLeaderState, type LeaderState } from '#manager/orchestrator/lost-nodes.ts'
 import { reconcile, type FullPassResult } from '#manager/orchestrator/reconcile.ts'
 
@@ -161,21 +162,22 @@ export class FakeCluster {
     return service
   }
 
-  /** Updates a service as the API does: keeps the previous spec and clears the update status. */
+  /** Updates a service as the API does: see `continueUpdate`. */
   patchSpec(name: string, patch: Partial<ServiceSpec>): void {
     const { id, body } = this.service(name)
-    const { UpdateStatus: _former, ...rest } = body
+    const { UpdateStatus: _a, Amendment: _b, ...rest } = body
     const Spec = { ...body.Spec, ...patch }
     const Ports = Spec.EndpointSpec?.Ports ?? []
     const SpecVersion = { Index: this.catalog.index + 1 }
-    this.#replaceService(id, {
+    const next: Service = {
       ...rest,
       Spec,
       PreviousSpec: body.Spec,
       Endpoint: { ...body.Endpoint, Ports },
       SpecVersion,
       ...(isJob(Spec.Mode) && { JobStatus: jobStatusAfterChange(Spec, body, this) }),
-    })
+    }
+    this.#replaceService(id, continueUpdate(this.catalog, id, next))
   }
 
   #replaceService(id: string, body: Service): void {

@@ -6,8 +6,11 @@ import type { ApiService, ApiTask } from '#model/responses/objects.ts'
 import { jobProgressOf, progressOf, type ServiceProgress } from '../output/progress.ts'
 import { CommandError, exitCodes } from '../session/command-error.ts'
 
-/** What the command did to the service that it waits for. A creation counts as an update. */
-export type ServiceChange = 'update' | 'rollback' | 'none'
+/**
+ * What the command did to the service that it waits for. A creation counts as an update. A start or
+ * a stop counts as a scale, whose effect a rollback keeps.
+ */
+export type ServiceChange = 'update' | 'scale' | 'rollback' | 'none'
 
 /** The state of a service, or of one run of a job, at one poll. */
 export interface Convergence {

@@ -173,7 +173,7 @@ export async function scaleServices(
     session.io.out(`${name} scaled to ${replicas}\n`)
   })
   if (flags.detach === true) return
-  for (const id of scaled) await converge(session, id, options)
+  for (const id of scaled) await converge(session, id, options, 'scale')
 }
 
 function parseScale(arg: string): { name: string; replicas: number } {

@@ -28,7 +28,7 @@ export async function setServicesState(
           await session.client.updateService(ID, Version.Index, { spec: { ...Spec, Labels } }),
         )
       }
-      changes.getOrInsert(ID, isChange ? 'update' : 'none')
+      changes.getOrInsert(ID, isChange ? 'scale' : 'none')
       session.io.out(`${Spec.Name}\n`)
     }),
   )

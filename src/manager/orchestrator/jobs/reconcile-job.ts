@@ -1,4 +1,5 @@
 // Reconciles the runs of a job, and starts those that its schedule makes due.
+import { isInFuture } from '#mesh/base/clock.ts'
 import { formatRfc3339, parseRfc3339 } from '#model/formats/rfc3339.ts'
 import type { JobRun, JobStatus } from '#model/docker.ts'
 import {
@@ -10,8 +11,9 @@ import {
   withNextExecution,
   withRuns,
 } from '#model/jobs/job.ts'
-import { nextRunMs, type Schedule } from '#model/jobs/schedule.ts'
+import { correctedDueMs, missedAfterMs, nextRunMs, type Schedule } from '#model/jobs/schedule.ts'
 import { jsonEqual } from '#model/json-equal.ts'
+import { jobTimeoutLabel } from '#model/labels/mesh-labels.ts'
 import type { ServiceView } from '#model/service.ts'
 import type { Explanation } from '../../scheduler/explain.ts'
 import type { Scheduler } from '../../scheduler/scheduler.ts'
@@ -19,9 +21,6 @@ import type { ChangeSet } from '../change-set.ts'
 import { dependencies } from '../queue/work-queue.ts'
 import { removeTask, stopTask } from '../task-lifecycle.ts'
 import { reconcileRun } from './job-run.ts'
-
-/** A run that starts later than this counts as missed. It is far longer than an election. */
-const missedAfterMs = 60_000
 
 /**
  * Reconciles a service in one of the job modes.
@@ -59,7 +58,10 @@ function reconcileRuns(
     if (task.slot > lastSlot) removeTask(changeSet, task)
   }
   const reachesLaterNodes =
-    mode.kind === 'global-job' && status.IsRequested === true && service.mesh.schedule === null
+    mode.kind === 'global-job' &&
+    status.IsRequested === true &&
+    status.IsTimedOut !== true &&
+    service.mesh.schedule === null
   const runs = runsOf(status)
   const open = runs.filter((run, at) => isRunning(run) || (at === 0 && reachesLaterNodes))
   const tasksByRun = Map.groupBy(
@@ -78,12 +80,37 @@ function reconcileRuns(
       for (const dependency of dependencies) changeSet.waitFor(service.id, dependency)
     }
     explanation ??= progress.explanation
-    return progress.run
+    const isResumed = !isRunning(run) && isRunning(progress.run)
+    const next = isResumed ? { ...progress.run, ResumedAt: changeSet.timestamp } : progress.run
+    return isRunning(next) ? enforceTimeout(changeSet, service, next) : next
   })
   return { status: withRuns(status, updated), explanation }
 }
 
-/** Starts or skips the run that is due. Returns `status` itself if none is. */
+/** Fails a run that has exceeded `mesh.job.timeout`, and stops its tasks. */
+function enforceTimeout(changeSet: ChangeSet, service: ServiceView, run: JobRun): JobRun {
+  const { jobTimeoutMs } = service.mesh
+  const field = run.ResumedAt === undefined ? 'LastExecution' : 'ResumedAt'
+  const startedMs = parseRfc3339(run[field] ?? '')
+  if (jobTimeoutMs === null || startedMs === null) return run
+  const isAhead = isInFuture(startedMs, changeSet.nowMs)
+  const deadlineMs = (isAhead ? changeSet.nowMs : startedMs) + jobTimeoutMs
+  if (changeSet.nowMs < deadlineMs) {
+    changeSet.requeueAt(service.id, deadlineMs)
+    return isAhead ? { ...run, [field]: changeSet.timestamp } : run
+  }
+  for (const task of changeSet.tasksOf(service.id)) {
+    const isOwn = task.body.JobIteration?.Index === run.JobIteration.Index
+    if (isOwn && task.isRunnable) stopTask(changeSet, task, 'timed-out')
+  }
+  const Message = `timed out after ${service.labels[jobTimeoutLabel]} (${jobTimeoutLabel})`
+  return { ...run, State: 'failed', Message, IsTimedOut: true }
+}
+
+/**
+ * Starts or skips the run that is due, or corrects its time. Returns `status` itself if there is
+ * nothing to do.
+ */
 function followSchedule(
   changeSet: ChangeSet,
   status: JobStatus,
@@ -93,6 +120,8 @@ function followSchedule(
   const dueMs = parseRfc3339(status.NextExecution ?? '')
   if (schedule === null || dueMs === null) return status
   if (nowMs < dueMs) {
+    const correctedMs = correctedDueMs(schedule, dueMs, nowMs)
+    if (correctedMs !== dueMs) return { ...status, NextExecution: formatRfc3339(correctedMs) }
     changeSet.requeueAt(id, dueMs)
     return status
   }
@@ -100,7 +129,15 @@ function followSchedule(
   const Reason = reasonToSkip(status, schedule, nowMs)
   if (Reason === null) return startRun(advanced, { nowMs, schedule, isRequested: false })
   const Count = (status.Skipped?.Count ?? 0) + 1
-  return { ...advanced, Skipped: { Count, At: formatRfc3339(dueMs), Reason } }
+  return {
+    ...advanced,
+    Skipped: {
+      Count,
+      At: formatRfc3339(dueMs),
+      Reason,
+      AfterRun: runsOf(status)[0]?.JobIteration.Index ?? -1,
+    },
+  }
 }
 
 function reasonToSkip(status: JobStatus, schedule: Schedule, nowMs: number): string | null {

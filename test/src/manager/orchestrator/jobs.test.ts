@@ -1,6 +1,7 @@
 import assert from 'node:assert/strict'
 import { describe, test } from 'node:test'
 import type { JobStatus, ServiceSpec, TaskSpec, TaskState } from '#model/docker.ts'
+import { problemsOfJob } from '#model/jobs/job-problems.ts'
 import { runsOf } from '#model/jobs/job.ts'
 import type { TaskView } from '#model/task.ts'
 import { explainPending } from '#manager/orchestrator/dry-run.ts'
@@ -341,5 +342,96 @@ describe('a scheduled job', () => {
     assert.equal(cluster.running.length, 0)
     wait(cluster, minuteMs)
     assert.equal(cluster.running.length, 3)
+  })
+})
+
+const minutely = (labels: Readonly<Record<string, string>> = {}): Partial<ServiceSpec> => ({
+  ...replicated(),
+  Labels: { 'mesh.schedule': '* * * * *', ...labels },
+})
+
+function problemsOf(cluster: FakeCluster): string[] {
+  const problems = problemsOfJob(cluster.catalog, cluster.service('job'), cluster.nowMs) ?? {}
+  return Object.entries(problems).flatMap(([kind, text]) => (text === null ? [] : kind))
+}
+
+describe('a wrong clock', () => {
+  test('that was ahead delays neither the schedule nor the time limit', () => {
+    const cluster = start(minutely({ 'mesh.job.timeout': '10s' }))
+    const monthMs = 30 * 24 * 60 * minuteMs
+    wait(cluster, monthMs)
+    wait(cluster, -monthMs)
+    assert.equal(statusOf(cluster).NextExecution, '2024-01-01T00:01:00.000Z')
+    wait(cluster, 10_000)
+    wait(cluster, 20_000)
+    assert.deepEqual(statesOf(cluster), ['running', 'failed'])
+  })
+
+  test('that is a little behind that of the last leader repeats no run', () => {
+    const cluster = start(minutely())
+    wait(cluster, 30_000)
+    end(cluster, 'complete')
+    for (const ms of [-5000, 10_000]) wait(cluster, ms)
+    assert.deepEqual(statesOf(cluster), ['completed'])
+  })
+})
+
+describe('mesh.job.timeout', () => {
+  const Labels = { 'mesh.job.timeout': '1m' }
+
+  for (const mode of [replicated(), globalJob]) {
+    test(`fails a run of a ${Object.keys(mode.Mode ?? {}).join()} and stops its tasks for good`, () => {
+      const cluster = start({ ...mode, Labels })
+      wait(cluster, minuteMs - 1)
+      assert.equal(statusOf(cluster).State, 'running')
+      for (const ms of [1, minuteMs]) wait(cluster, ms)
+      const { State, Message } = statusOf(cluster)
+      assert.deepEqual([State, Message], ['failed', 'timed out after 1m (mesh.job.timeout)'])
+      assert.deepEqual(cluster.runnable, [])
+    })
+  }
+
+  test('begins again when a global job goes on for a later node', () => {
+    const cluster = start({ ...globalJob, Labels })
+    end(cluster, 'complete')
+    cluster.addNode('n3')
+    for (const ms of [10 * minuteMs, minuteMs - 1]) wait(cluster, ms)
+    assert.equal(cluster.running.length, 1)
+    wait(cluster, 1)
+    assert.equal(statusOf(cluster).State, 'failed')
+  })
+})
+
+describe('the problems of a job', () => {
+  test('are a skipped run until one starts, and a failed run until one completes', () => {
+    const cluster = start(minutely({ 'mesh.job.timeout': '90s' }))
+    const problems = [30_000, minuteMs, 30_000, 30_000].map((ms) => {
+      wait(cluster, ms)
+      return problemsOf(cluster)
+    })
+    assert.deepEqual(problems, [[], ['skipped'], ['failed', 'skipped'], ['failed']])
+    end(cluster, 'complete')
+    assert.deepEqual(problemsOf(cluster), [])
+  })
+
+  test('are a run that is overdue, without a leader or without a node', () => {
+    const Placement = { Constraints: ['node.hostname==none'] }
+    const cluster = start({ ...minutely(), TaskTemplate: template({ Placement }) })
+    cluster.advance(2 * minuteMs)
+    assert.deepEqual(problemsOf(cluster), ['overdue'])
+    wait(cluster, 0)
+    assert.deepEqual(problemsOf(cluster), [])
+    wait(cluster, 2 * minuteMs)
+    assert.deepEqual(problemsOf(cluster), ['overdue', 'skipped'])
+  })
+
+  test('are retries without end', () => {
+    const cluster = start(replicated())
+    const problems = [1, 2, 3].map(() => {
+      end(cluster, 'failed')
+      wait(cluster, 5000)
+      return problemsOf(cluster)
+    })
+    assert.deepEqual(problems, [[], [], ['failed']])
   })
 })

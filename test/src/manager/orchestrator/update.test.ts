@@ -488,3 +488,71 @@ test('a failed rollback pauses, also if its failure action is rollback', () => {
   const { updateStatus, template } = cluster.service('web')
   assert.deepEqual([updateStatus?.State, template.image], ['rollback_paused', 'nginx'])
 })
+
+const rollsBack: UpdateConfig = {
+  FailureAction: 'rollback',
+  Monitor: 60 * second,
+  Order: 'start-first',
+}
+const published = (PublishedPort: number, TargetPort = 80) => ({ PublishedPort, TargetPort })
+
+function failNewTask(cluster: FakeCluster): void {
+  const task = runnableOf(cluster, 'v2').find(({ body }) => body.IsUpdate)
+  assert.ok(task !== undefined)
+  cluster.report(task, 'failed')
+  finish(cluster)
+}
+
+test('writes that replace no task keep the update, and its rollback keeps what they changed', () => {
+  const cluster = running(1, rollsBack, {
+    Labels: { a: '1' },
+    EndpointSpec: { Ports: [published(81)] },
+  })
+  const TaskTemplate = { ContainerSpec: { Image: 'v2' } }
+  const Ports = [published(81), published(82)]
+  cluster.patchSpec('web', { TaskTemplate, Labels: { a: '2' }, EndpointSpec: { Ports } })
+  // The leader has not seen the update yet.
+  cluster.patchSpec('web', {})
+  cluster.converge()
+  const { UpdateStatus, PreviousSpec } = cluster.service('web').body
+  cluster.scale('web', 2)
+  cluster.patchSpec('web', { Labels: { a: '2', b: '3' } })
+  cluster.patchSpec('web', { EndpointSpec: { Ports: [...Ports, published(83)] } })
+  cluster.converge()
+  const { body } = cluster.service('web')
+  assert.deepEqual([body.UpdateStatus, body.PreviousSpec], [UpdateStatus, PreviousSpec])
+  failNewTask(cluster)
+  const { Labels, EndpointSpec } = cluster.service('web').body.Spec
+  assert.deepEqual(
+    [state(cluster), runningOf(cluster, 'v1'), Labels, EndpointSpec?.Ports],
+    ['rollback_completed', 2, { a: '1', b: '3' }, [published(81), published(83)]],
+  )
+})
+
+test('a scale keeps a rollback going, and a write that replaces tasks ends it', () => {
+  const cluster = running(1, { ...rollsBack, Order: 'stop-first' })
+  cluster.failingImages.add('v2')
+  cluster.setImage('web', 'v2')
+  cluster.converge()
+  cluster.scale('web', 3)
+  cluster.converge()
+  assert.deepEqual([state(cluster), runningOf(cluster, 'v1')], ['rollback_started', 3])
+  cluster.setImage('web', 'v3')
+  const { PreviousSpec, UpdateStatus, Amendment } = cluster.service('web').body
+  assert.equal(PreviousSpec?.TaskTemplate.ContainerSpec.Image, 'v1')
+  assert.deepEqual([UpdateStatus, Amendment], [undefined, undefined])
+})
+
+test('a paused update stays paused after a scale, and an unchanged spec resumes it', () => {
+  const cluster = running(3)
+  cluster.setImage('web', 'v2')
+  cluster.pass()
+  failNewTask(cluster)
+  cluster.scale('web', 4)
+  finish(cluster)
+  assert.deepEqual([state(cluster), runningOf(cluster, 'v1')], ['paused', 3])
+  cluster.patchSpec('web', {})
+  finish(cluster)
+  assert.deepEqual([state(cluster), runningOf(cluster, 'v2')], ['completed', 4])
+  assert.equal(cluster.service('web').body.PreviousSpec?.TaskTemplate.ContainerSpec.Image, 'v1')
+})

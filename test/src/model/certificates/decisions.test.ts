@@ -8,7 +8,12 @@ import { putOrder, type AcmeOrder } from '#model/certificates/acme-order.ts'
 import { putCertificate, type StoredCertificate } from '#model/certificates/certificate.ts'
 import { deriveCredentials } from '#model/certificates/derive-credentials.ts'
 import { edgeKeysOf, refreshKeys, type KeyGenerator } from '#model/certificates/edge-keys.ts'
-import { failOrder, nextOrderStep, type OrderFault } from '#model/certificates/order-machine.ts'
+import {
+  failOrder,
+  isBackingOff,
+  nextOrderStep,
+  type OrderFault,
+} from '#model/certificates/order-machine.ts'
 import { hashSettings, planOrders, whyNotOrderable } from '#model/certificates/order-plan.ts'
 
 const [minuteMs, hourMs, dayMs] = [60_000, 3600_000, 24 * 3600_000]
@@ -121,6 +126,12 @@ describe('an order', () => {
       return nowMs / minuteMs
     })
     assert.deepEqual(minutes, [0, 2, 6, 14, 30, 62, 126, 254, 510, 870])
+  })
+
+  test('does not wait after a failure that a clock ahead has recorded', () => {
+    const context = { nowMs: 30 * dayMs, settingsHash: 1, directory }
+    const { Failure } = failOrder({ Name: 'a.test' }, fault('rejected'), context)
+    assert.deepEqual([isBackingOff(Failure, 30 * dayMs), isBackingOff(Failure, 0)], [true, false])
   })
 
   test('skips the challenge of a reused authorization, and reports one that is not offered', () => {

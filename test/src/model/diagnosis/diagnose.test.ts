@@ -71,6 +71,7 @@ function findingsOf({ size = 3, isBlocked, dropsPackets, ...faults }: Faults): s
     hasQuorum: true,
     appliedIndex: 10,
     activeServices: [],
+    jobs: [],
     caNotAfterMs: nowMs + 999 * dayMs,
     edgeCertificates: [],
     networks: ['net'],

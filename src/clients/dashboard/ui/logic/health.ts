@@ -36,11 +36,21 @@ const jobStates = {
   replaced: { tone: 'idle', text: 'Replaced' },
 } as const
 
+/** Allows for a browser whose clock differs from the cluster's. */
+const overdueAfterMs = 5 * 60_000
+
+/** Whether the next run of a job should have started by `nowMs`. */
+export const isOverdue = ({ Job, IsStopped }: ServiceSummary, nowMs: number): boolean =>
+  !IsStopped && nowMs > Date.parse(Job?.NextExecution ?? '') + overdueAfterMs
+
 /** Returns the state of a service. */
-export function healthOfService(service: ServiceSummary): HealthLabel {
+export function healthOfService(service: ServiceSummary, nowMs: number = Date.now()): HealthLabel {
   const { RunningTasks: running, DesiredTasks: desired, Job } = service
   const update = service.UpdateStatus?.State
   if (service.IsStopped) return { tone: 'idle', text: 'Stopped' }
+  if (isOverdue(service, nowMs)) return { tone: 'bad', text: 'Overdue' }
+  if (Job?.Failed !== undefined) return jobStates.failed
+  if (Job?.Skipped !== undefined) return { tone: 'warn', text: 'Skips runs' }
   if (Job?.State === 'running' && running === 0) return { tone: 'warn', text: 'Waiting' }
   if (Job !== undefined) return jobStates[Job.State]
   if (update === 'updating') return { tone: 'busy', text: 'Updating' }

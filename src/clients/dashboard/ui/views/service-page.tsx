@@ -5,7 +5,7 @@ import type { ServiceSummary, TaskSummary } from '#model/cluster/watch.ts'
 import type { ClusterStats } from '#model/stats/stats-api.ts'
 import { parseEventEntries } from '../logic/activity.ts'
 import { countOf, formatClock, withoutDigest } from '../logic/format.ts'
-import { hasRollout, healthOfService, isJobService, isWanted } from '../logic/health.ts'
+import { hasRollout, healthOfService, isJobService, isOverdue, isWanted } from '../logic/health.ts'
 import { usePolled } from '../polling.ts'
 import { colors, services, tasksByServiceId } from '../store.ts'
 import {
@@ -71,9 +71,19 @@ function ServiceDetails({ service }: { service: ServiceSummary }): JSX.Element {
         <ServiceActions service={service} />
       </PageHeader>
       {hasRollout(service) && <Rollout service={service} />}
-      {service.Job?.State === 'failed' && (
-        <Notice tone="bad" title="The latest run failed.">
-          {service.Job.Message}
+      {service.Job?.Failed !== undefined && (
+        <Notice tone="bad" title="The job fails.">
+          It {service.Job.Failed}
+        </Notice>
+      )}
+      {isOverdue(service, Date.now()) && (
+        <Notice tone="bad" title="The job is overdue.">
+          Check the leader and the clocks with <code>meshctl doctor</code>.
+        </Notice>
+      )}
+      {service.Job?.Skipped !== undefined && (
+        <Notice tone="warn" title="The job skips runs.">
+          It {service.Job.Skipped}.
         </Notice>
       )}
       {pending.length > 0 && <WhyPending service={service} pending={pending} />}

@@ -147,6 +147,9 @@ test('the state of a service names its worst problem', () => {
     [{ RunningTasks: 0, CompletedTasks: 1, Job: { State: 'failed' } }, 'Failed'],
     [{ RunningTasks: 0, CompletedTasks: 1, Job: { State: 'running' } }, 'Waiting'],
     [{ RunningTasks: 0, Job: { State: 'scheduled' } }, 'Scheduled'],
+    [{ Job: { State: 'running', Failed: 'failed in run 1' } }, 'Failed'],
+    [{ Job: { State: 'running', Skipped: 'skipped its run' } }, 'Skips runs'],
+    [{ Job: { State: 'completed', NextExecution: '2020-01-01T00:00:00Z' } }, 'Overdue'],
   ]
   for (const [fields, text] of cases) assert.equal(healthOfService(service(fields)).text, text)
 })
