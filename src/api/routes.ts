@@ -14,7 +14,12 @@ import {
 import { leaveSwarm } from './cluster/leave.ts'
 import { listNodePresets, putNodePreset } from './cluster/node-presets.ts'
 import { inspectNode, listNodes, removeNode, updateNode } from './cluster/nodes.ts'
-import { restoreSnapshot, saveSnapshot } from './cluster/snapshot.ts'
+import {
+  listKeptSnapshots,
+  readKeptSnapshot,
+  restoreSnapshot,
+  saveSnapshot,
+} from './cluster/snapshot.ts'
 import {
   getUnlockKey,
   inspectSwarm,
@@ -137,6 +142,8 @@ const table: readonly Row[] = [
   ['GET', '/metrics', 'reader', 'no-audit', getMetrics],
   ['GET', '/mesh/snapshot', 'admin', 'audit', saveSnapshot],
   ['POST', '/mesh/snapshot', 'admin', 'audit', restoreSnapshot],
+  ['GET', '/mesh/snapshots', 'admin', 'no-audit', listKeptSnapshots],
+  ['GET', '/mesh/snapshots/{}', 'admin', 'audit', readKeptSnapshot],
   ['GET', '/swarm', 'admin', 'no-audit', inspectSwarm],
   ['POST', '/swarm/update', 'admin', 'audit', updateSwarm],
   ['POST', '/swarm/init', 'admin', 'audit', reinitSwarm],

@@ -9,6 +9,7 @@ import { AutolockDisk } from '#mesh/storage/autolock-disk.ts'
 import { FsDisk } from '#mesh/storage/fs-disk.ts'
 import { manageCertificates } from '#manager/acme/certificate-manager.ts'
 import { AuditLog } from '#api/recorders/audit-log.ts'
+import { SnapshotHistory } from '#api/cluster/snapshot-history.ts'
 import { AdvertiseAddress, hostNetwork } from './config/advertise-address.ts'
 import { chooseRuntime } from './config/choose-runtime.ts'
 import { dataPathHostOf, isSettingGiven, type Config, type ConfigSources } from './config/config.ts'
@@ -253,6 +254,11 @@ async function runNode(run: NodeRun, daemon: DaemonParts): Promise<StopRequest['
   )
   tables.start()
 
+  const history = { node, view: () => store.view, disk, clock, log, version: productVersion }
+  const snapshots = new SnapshotHistory(history)
+  scope.use(shutdown.withDeadline('snapshots', snapshots))
+  void snapshots.run()
+
   const isLocalAddress = await hostNetwork.has(address.current)
   const startup = { config, saved, name, runtime, address: address.current, isLocalAddress }
   const api = await startApi({
@@ -264,6 +270,7 @@ async function runNode(run: NodeRun, daemon: DaemonParts): Promise<StopRequest['
     membership: run.commands,
     socket: run.socket,
     audit: daemon.audit,
+    snapshots,
     logTail: daemon.tail,
   })
   scope.use(shutdown.withDeadline('api', api))
@@ -286,8 +293,10 @@ async function runNode(run: NodeRun, daemon: DaemonParts): Promise<StopRequest['
 
   stopRequest = await stopped.promise
   log.info({ ...stopRequest }, 'stopping')
-  if (stopRequest.membership !== 'kept')
+  if (stopRequest.membership !== 'kept') {
     await shutdown.run('tasks', agent.retire(), retireTimeoutMs)
+    await shutdown.run('snapshots', snapshots.clear())
+  }
   const containers = ingress.overlayContainerCount
   if (containers > 0 && stopRequest.membership === 'kept' && !stopRequest.leaveRunning) {
     log.warn({ containers }, overlayStopWarning)

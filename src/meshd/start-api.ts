@@ -41,6 +41,7 @@ export interface StartApiOptions {
   readonly taskAccess: ApiDeps['taskAccess']
   readonly membership: ApiDeps['membership']
   readonly audit: ApiDeps['audit']
+  readonly snapshots: ApiDeps['snapshots']
   readonly socket: OperatorSocket
   readonly logTail: LogTail
   readonly eventLoopDelayMs: () => number
@@ -74,6 +75,7 @@ export async function startApi(options: StartApiOptions): Promise<AsyncDisposabl
     log,
     events,
     audit: options.audit,
+    snapshots: options.snapshots,
     engine: { runtime, socketPath: runtime === 'docker' ? config.dockerSocket : null },
     hostCommands: runtime === 'process' ? config.hostCommands : 'allow',
     taskLogs: options.taskLogs,

@@ -3,6 +3,8 @@ import { createServer, request, type IncomingMessage } from 'node:http'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { silentLog } from '#mesh/base/log.ts'
+import { FsDisk } from '#mesh/storage/fs-disk.ts'
+import { SnapshotHistory } from '#api/cluster/snapshot-history.ts'
 import { AuditLog } from '#api/recorders/audit-log.ts'
 import { createApi, type Api } from '#api/create-api.ts'
 import { EventLog } from '#api/recorders/event-log.ts'
@@ -56,6 +58,12 @@ export async function startApi(
     watchView,
     events,
     audit,
+    snapshots: new SnapshotHistory({
+      ...eventDeps,
+      disk: new FsDisk(directory),
+      log: silentLog,
+      version: '0.6.0',
+    }),
     taskLogs: async function* () {},
     taskAccess: () => Promise.reject(new Error('this test has no running task')),
     engine: { runtime: 'process', socketPath: null },

@@ -39,6 +39,7 @@ export const importTable: Readonly<Record<string, readonly string[]>> = {
     'mesh/catalog',
     'mesh/identity',
     'mesh/node',
+    'mesh/storage',
     'mesh/transport',
     'src/manager/acme',
     'src/manager/allocator',

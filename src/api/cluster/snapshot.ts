@@ -1,9 +1,10 @@
 import { errorMessage, isFault } from '#mesh/base/mesh-error.ts'
 import type { CatalogReader } from '#mesh/catalog/types.ts'
 import { managersOlderThan } from '#model/cluster/node-versions.ts'
-import type { RestoreResult } from '#model/responses/extensions.ts'
+import { formatRfc3339 } from '#model/formats/rfc3339.ts'
+import type { KeptSnapshots, RestoreResult } from '#model/responses/extensions.ts'
 import type { ApiContext } from '../server/api-context.ts'
-import { conflict, unavailable } from '../server/api-error.ts'
+import { conflict, notFound, unavailable } from '../server/api-error.ts'
 import { readBody } from '../server/request-body.ts'
 import { queryFlag, sendJson, type RequestContext } from '../server/request-context.ts'
 import { writeChunk } from '../server/streaming.ts'
@@ -19,9 +20,42 @@ export async function saveSnapshot(context: ApiContext, request: RequestContext)
   const { node, clock, log, version } = context.deps
   const metadata = { clusterId: node.clusterId, takenAtMs: clock.nowMs() }
   const snapshot = takeSnapshot(catalog, metadata, version)
-  const chunks = await encodeSnapshot(snapshot)
+  log.info({ index: snapshot.index }, 'saved a cluster snapshot')
+  await sendSnapshot(request, await encodeSnapshot(snapshot))
+}
+
+/** `GET /mesh/snapshots`: the snapshots that this manager keeps. It needs no quorum. */
+export async function listKeptSnapshots(
+  context: ApiContext,
+  request: RequestContext,
+): Promise<void> {
+  context.requireManager()
+  const { snapshots } = context.deps
+  await snapshots.capture()
+  const Snapshots = (await snapshots.list()).map(({ index, takenAtMs, bytes, services }) => {
+    return {
+      ID: String(index),
+      TakenAt: formatRfc3339(takenAtMs),
+      Bytes: bytes,
+      Services: services,
+    }
+  })
+  sendJson<KeptSnapshots>(request, 200, { Snapshots, Error: snapshots.error })
+}
+
+/** `GET /mesh/snapshots/{id}`: one of them, as a file that `POST /mesh/snapshot` takes. */
+export async function readKeptSnapshot(
+  context: ApiContext,
+  request: RequestContext,
+): Promise<void> {
+  context.requireManager()
+  const file = await context.deps.snapshots.read(request.reference)
+  if (file === null) throw notFound('snapshot', request.reference)
+  await sendSnapshot(request, [file])
+}
+
+async function sendSnapshot(request: RequestContext, chunks: readonly Uint8Array[]): Promise<void> {
   const bytes = chunks.reduce((sum, chunk) => sum + chunk.length, 0)
-  log.info({ index: snapshot.index, bytes }, 'saved a cluster snapshot')
   request.res.writeHead(200, {
     'content-type': 'application/octet-stream',
     'content-length': bytes,
@@ -40,6 +74,8 @@ export async function saveSnapshot(context: ApiContext, request: RequestContext)
 export async function restoreSnapshot(context: ApiContext, request: RequestContext): Promise<void> {
   context.requireManager()
   const file = await readBody(request.req, maxSnapshotBytes)
+  // The restore itself may be the mistake.
+  await context.deps.snapshots.capture()
   const { catalog } = await context.linearizableView()
   const snapshot = decodeSnapshot(file, (version) => requireManagersOf(version, catalog))
   const { node, clock, log } = context.deps

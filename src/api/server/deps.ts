@@ -25,6 +25,14 @@ export interface MembershipCommands {
 
 type AddressField = 'ListenAddr' | 'AdvertiseAddr' | 'DataPathAddr'
 
+/** The snapshots that a manager keeps; see `SnapshotHistory`. */
+export interface SnapshotSource {
+  readonly error: string | null
+  capture(): Promise<unknown>
+  list(): Promise<readonly Readonly<Record<'index' | 'takenAtMs' | 'bytes' | 'services', number>>[]>
+  read(id: string): Promise<Uint8Array | null>
+}
+
 export interface ApiDeps {
   readonly node: Pick<
     MeshNode,
@@ -44,6 +52,7 @@ export interface ApiDeps {
   readonly watchView: (listener: () => void) => () => void
   readonly events: EventLog
   readonly audit: AuditLog
+  readonly snapshots: SnapshotSource
   /** This node's container engine. `socketPath` is null with the `process` runtime. */
   readonly engine: { readonly runtime: 'docker' | 'process'; readonly socketPath: string | null }
   /**

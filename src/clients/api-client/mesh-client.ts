@@ -19,6 +19,7 @@ import type {
   ApiIngress,
   ApiRouter,
   EdgeResult,
+  KeptSnapshots,
   NodePresets,
   PutDataResult,
   RenewalResult,
@@ -179,9 +180,15 @@ export class MeshClient implements Disposable {
   }
 
   /** Downloads a backup of the catalog. It contains all secrets of the cluster. */
-  async saveSnapshot(): Promise<Buffer> {
-    const { chunks } = await this.#http.stream({ method: 'GET', path: '/mesh/snapshot' })
+  async saveSnapshot(keptId?: string): Promise<Buffer> {
+    const path =
+      keptId === undefined ? '/mesh/snapshot' : `/mesh/snapshots/${encodeURIComponent(keptId)}`
+    const { chunks } = await this.#http.stream({ method: 'GET', path })
     return buffer(chunks)
+  }
+
+  keptSnapshots(): Promise<KeptSnapshots> {
+    return this.#http.call({ method: 'GET', path: '/mesh/snapshots' })
   }
 
   restoreSnapshot(file: Uint8Array, isForced: boolean): Promise<RestoreResult> {

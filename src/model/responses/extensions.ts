@@ -147,3 +147,17 @@ export interface AddedCertificate extends CreateResult {
 export interface RenewalResult extends WriteResult {
   readonly Names: readonly string[]
 }
+
+/** `GET /mesh/snapshots`. */
+export interface KeptSnapshots {
+  /** Newest first. */
+  readonly Snapshots: readonly {
+    readonly ID: string
+    /** RFC 3339. */
+    readonly TakenAt: string
+    readonly Bytes: number
+    readonly Services: number
+  }[]
+  /** Why the current state is not among them. */
+  readonly Error: string | null
+}

@@ -1,6 +1,8 @@
 // The `cluster snapshot` commands.
 import { createHash } from 'node:crypto'
 import { readFile, rename, rm, writeFile } from 'node:fs/promises'
+import { humanBytes, humanDuration } from '../output/format.ts'
+import { printListing, type ListingOptions } from '../output/listing.ts'
 import { CommandError, exitCodes, fileError } from '../session/command-error.ts'
 import type { Session } from '../session/session.ts'
 
@@ -9,8 +11,12 @@ import type { Session } from '../session/session.ts'
  *
  * @throws CommandError if the download is incomplete or the file cannot be written.
  */
-export async function saveSnapshot({ client, io }: Session, path: string): Promise<void> {
-  const file = await client.saveSnapshot()
+export async function saveSnapshot(
+  { client, io }: Session,
+  path: string,
+  flags: { readonly id?: string },
+): Promise<void> {
+  const file = await client.saveSnapshot(flags.id)
   if (!hasValidChecksum(file)) {
     const what = 'the snapshot was damaged or cut off in transit, so nothing was saved'
     throw new CommandError(exitCodes.unreachable, { what, hint: 'try again' })
@@ -25,8 +31,21 @@ export async function saveSnapshot({ client, io }: Session, path: string): Promi
   )
 }
 
+const columns = { ID: 'ID', TakenAt: 'TAKEN AT', Age: 'AGE', Services: 'SERVICES', Size: 'SIZE' }
+
+/** `cluster snapshot ls`. */
+export async function listSnapshots({ client, io }: Session, flags: ListingOptions): Promise<void> {
+  const kept = await client.keptSnapshots()
+  const rows = kept.Snapshots.map(({ ID, TakenAt, Bytes, Services }) => {
+    const Age = humanDuration(io.nowMs() - Date.parse(TakenAt))
+    return { fields: { ID, TakenAt, Age, Services: String(Services), Size: humanBytes(Bytes) } }
+  })
+  printListing(io, columns, rows, flags)
+  if (kept.Error !== null) io.err(`warning: the current state was not saved: ${kept.Error}\n`)
+}
+
 /**
- * `cluster snapshot restore`.
+ * `cluster snapshot restore`, of a file or of a snapshot that the manager keeps.
  *
  * @throws CommandError if the file cannot be read.
  */
@@ -35,7 +54,8 @@ export async function restoreSnapshot(
   path: string,
   flags: { readonly force?: boolean },
 ): Promise<void> {
-  const file = await readFile(path).catch((error: unknown) => {
+  const file = await readFile(path).catch((error: NodeJS.ErrnoException) => {
+    if (error.code === 'ENOENT' && /^\d+$/.test(path)) return client.saveSnapshot(path)
     throw fileError(`cannot read ${path}`, error)
   })
   const { Created, Updated, Removed, MissingNodes } = await client.restoreSnapshot(

@@ -1,5 +1,6 @@
 import type { Command } from 'commander'
-import { restoreSnapshot, saveSnapshot } from './cluster.ts'
+import { listFormatHelp } from '../flags/common-flags.ts'
+import { listSnapshots, restoreSnapshot, saveSnapshot } from './cluster.ts'
 import type { WithSession } from '../session/session.ts'
 
 const restoreHelp = `
@@ -20,12 +21,19 @@ export function addClusterCommands(program: Command, withSession: WithSession): 
     .command('snapshot')
     .description('Save and restore snapshots of the cluster state')
   snapshot
+    .command('ls')
+    .description('List the recent snapshots that this manager keeps by itself')
+    .option('-q, --quiet', 'Print only IDs')
+    .option('--format <format>', listFormatHelp)
+    .action(withSession(listSnapshots))
+  snapshot
     .command('save <file>')
     .description('Save the cluster state, including all secrets, to a file')
+    .option('--id <id>', 'Save a snapshot that `ls` lists, instead of the current state')
     .action(withSession(saveSnapshot))
   snapshot
-    .command('restore <file>')
-    .description('Restore the cluster state from a snapshot file')
+    .command('restore <file|id>')
+    .description('Restore the cluster state from a file, or from a snapshot that `ls` lists')
     .option('-f, --force', 'Accept a snapshot of another cluster (this one must be empty)')
     .addHelpText('after', restoreHelp)
     .action(withSession(restoreSnapshot))

@@ -101,7 +101,13 @@ test('no write of the routing table is open to a reader, and all but dry runs ar
 test('the reads that reveal keys or the logs of a daemon are the only audited ones', () => {
   assert.deepEqual(
     routes.filter((route) => route.method === 'GET' && route.isAudited).map(({ path }) => path),
-    ['/mesh/debug/state', '/mesh/debug/nodes/{}', '/mesh/snapshot', '/swarm/unlockkey'],
+    [
+      '/mesh/debug/state',
+      '/mesh/debug/nodes/{}',
+      '/mesh/snapshot',
+      '/mesh/snapshots/{}',
+      '/swarm/unlockkey',
+    ],
   )
 })
 
