@@ -40,6 +40,14 @@ groups:
           summary: The {{ $labels.role }} {{ $labels.node }} is down.
           description: Start it, or remove it with `meshctl node rm`.
 
+      - alert: MeshdDiskFault
+        expr: max by (job, node) (meshd_node_disk_fault) == 1
+        for: 2m
+        labels: { severity: critical }
+        annotations:
+          summary: The disk of {{ $labels.node }} is full or hangs, so the node gets no new tasks.
+          description: Run `meshctl doctor`.
+
       - alert: MeshdQuorumAtRisk
         expr: |
           count by (job) (

@@ -36,6 +36,7 @@ export interface FaultAreas {
   readonly storage:
     | 'corrupt'
     | 'full'
+    | 'hanging'
     | 'io'
     | 'key-missing'
     | 'locked'

@@ -2,6 +2,7 @@ import { randomBytes } from 'node:crypto'
 import { parseHostPort } from '../base/host-port.ts'
 import { generateId, type NodeId, type NodeRole } from '../base/ids.ts'
 import type { Json } from '../base/json.ts'
+import type { MeshError } from '../base/mesh-error.ts'
 import type { MemberAddress } from '../catalog/policy.ts'
 import type { ApplyResult, CatalogDelta, Change } from '../catalog/types.ts'
 import type { DiscoveryRecord, PublishRefusal } from '../discovery/types.ts'
@@ -33,6 +34,7 @@ import type { ActiveSource } from './replica/catalog-source.ts'
 import type { RoleManager } from './role-manager.ts'
 
 const keyCheckMs = 1000
+const saveRetryMs = 10_000
 
 /** The started components of one node. */
 export interface MeshComponents {
@@ -60,6 +62,7 @@ export class LocalMeshNode implements MeshNode {
   readonly #stopWatching: () => void
   readonly #removal = Promise.withResolvers<void>()
   #saving: Promise<void> = Promise.resolve()
+  #hasUnsavedPeers = false
   #gossipKeys: readonly string[]
   #isRotatingKeys = false
 
@@ -95,6 +98,7 @@ export class LocalMeshNode implements MeshNode {
     const { source } = roles
     const cancels = [
       deps.clock.every(keyCheckMs, () => this.#advanceKeyRotation()),
+      deps.clock.every(saveRetryMs, () => this.#hasUnsavedPeers && this.#saveKnownPeers()),
       source.watchCatalog(() => this.#onCatalogChange()),
       source.watchLeader(() => this.#followLeader()),
     ]
@@ -147,12 +151,19 @@ export class LocalMeshNode implements MeshNode {
     return this.#components.registry.isMember(peer)
   }
 
-  propose(changes: readonly Change[], request?: string): Promise<ApplyResult> {
-    return this.#source.current.propose({
-      request: request ?? generateId(this.#deps.random),
-      atMs: this.#deps.clock.nowMs(),
-      changes,
-    })
+  propose(
+    changes: readonly Change[],
+    request?: string,
+    isEssential?: boolean,
+  ): Promise<ApplyResult> {
+    return this.#source.current.propose(
+      {
+        request: request ?? generateId(this.#deps.random),
+        atMs: this.#deps.clock.nowMs(),
+        changes,
+      },
+      isEssential,
+    )
   }
 
   barrier(): Promise<void> {
@@ -229,8 +240,12 @@ export class LocalMeshNode implements MeshNode {
     return this.#components.roles.isRaftMember(node)
   }
 
-  transferLeadership(): Promise<void> {
-    return this.#source.current.transferLeadership()
+  stallError(): MeshError | null {
+    return this.#components.roles.stallError()
+  }
+
+  transferLeadership(among?: readonly NodeId[]): Promise<void> {
+    return this.#source.current.transferLeadership(among)
   }
 
   async stop(): Promise<void> {
@@ -289,12 +304,14 @@ export class LocalMeshNode implements MeshNode {
 
   #saveKnownPeers(): void {
     const known = { gossipKeys: this.#gossipKeys, members: this.#components.registry.members }
+    this.#hasUnsavedPeers = false
     // The writes are serialised, so that the newest one lands last.
     this.#saving = this.#saving
       .then(() => saveKnownPeers(this.#deps.disk, known))
-      .catch((error: unknown) =>
-        this.#deps.log.warn({ err: error }, 'saving the member list failed'),
-      )
+      .catch((error: unknown) => {
+        this.#hasUnsavedPeers = true
+        this.#deps.log.warn({ err: error }, 'saving the member list failed')
+      })
   }
 
   /** Applies the catalog's keyring, and returns whether it changed. */

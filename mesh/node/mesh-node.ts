@@ -1,5 +1,6 @@
 import type { NodeId, NodeRole } from '../base/ids.ts'
 import type { Json } from '../base/json.ts'
+import type { MeshError } from '../base/mesh-error.ts'
 import type { MemberAddress } from '../catalog/policy.ts'
 import type { ApplyResult, CatalogDelta, Change } from '../catalog/types.ts'
 import type { DiscoveryRecord, PublishRefusal } from '../discovery/types.ts'
@@ -49,10 +50,11 @@ export interface MeshNode {
    * follower forwards it to the leader once.
    *
    * @param request - An id that makes retries idempotent. The default is a random one.
+   * @param isEssential - It keeps services running, so a leader with a nearly full disk takes it.
    * @throws MeshError `raft/no-leader`, `raft/stopped` or `raft/not-a-manager` if nothing was
    *   written; `raft/outcome-unknown` if the proposal was sent. Retry that with the same `request`.
    */
-  propose(changes: readonly Change[], request?: string): Promise<ApplyResult>
+  propose(changes: readonly Change[], request?: string, isEssential?: boolean): Promise<ApplyResult>
   /**
    * A linearizable read. When it resolves, listeners have seen every write acknowledged before the
    * call.
@@ -71,6 +73,8 @@ export interface MeshNode {
    * false on a worker.
    */
   isRaftMember(node: NodeId): boolean
+  /** `storage/full` or `storage/hanging` while this manager cannot write its Raft log, or null. */
+  stallError(): MeshError | null
 
   /** Sets one of this node's records, or deletes it with null. It is broadcast within 100 ms. */
   publish(key: string, value: Json): PublishRefusal | null
@@ -95,8 +99,12 @@ export interface MeshNode {
   /** Handles a certificate renewal request from the control port. */
   handleRenewal(request: RenewalRequest): Promise<RenewalReply>
 
-  /** Transfers leadership if this node has it. Resolves when another node leads, or after 2 s. */
-  transferLeadership(): Promise<void>
+  /**
+   * Transfers leadership if this node has it. Resolves when another node leads, or after 2 s.
+   *
+   * @param among - The possible successors. The default is all managers.
+   */
+  transferLeadership(among?: readonly NodeId[]): Promise<void>
   /** Transfers leadership, gossips `left`, and closes all sockets and files. */
   stop(): Promise<void>
 }

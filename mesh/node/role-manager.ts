@@ -1,4 +1,5 @@
 import type { NodeId, NodeRole } from '../base/ids.ts'
+import type { MeshError } from '../base/mesh-error.ts'
 import { withTrustedRoots, type NodeIdentity } from '../identity/node-identity.ts'
 import type { RaftId } from '../raft/types.ts'
 import type { RenewalIssued } from '../wire/renewal-message.ts'
@@ -79,6 +80,10 @@ export class RoleManager {
 
   get isVoter(): boolean {
     return this.#runtime.isVoter()
+  }
+
+  stallError(): MeshError | null {
+    return this.#runtime.stallError()
   }
 
   isRaftMember(node: NodeId): boolean {

@@ -1,4 +1,5 @@
 import type { NodeId, NodeRole } from '../base/ids.ts'
+import type { MeshError } from '../base/mesh-error.ts'
 import type { CatalogDelta } from '../catalog/types.ts'
 import type { RaftId } from '../raft/types.ts'
 import { Consensus } from './consensus/consensus.ts'
@@ -8,6 +9,7 @@ import type { MemberRegistry } from './member-registry.ts'
 import type { MeshNodeDeps } from './mesh-node-options.ts'
 import { CatalogFeed } from './replica/catalog-feed.ts'
 import type { CatalogSource } from './replica/catalog-source.ts'
+import { ManagerSource } from './replica/manager-source.ts'
 import { WorkerReplica } from './replica/worker-replica.ts'
 import type { RoleTransport } from './role-transport.ts'
 
@@ -27,6 +29,8 @@ export interface RoleRuntime {
    */
   isCurrent(): boolean
   isRaftMember(node: NodeId): boolean
+  /** See `MeshNode`. */
+  stallError(): MeshError | null
   /** Whether this node counts towards the quorum. A new manager starts as a learner. */
   isVoter(): boolean
   stop(): Promise<void>
@@ -50,6 +54,7 @@ export function openWorkerRuntime(deps: RoleRuntimeDeps, saved: CatalogDelta | n
     isConnected: () => source.follower.manager() !== null,
     isCurrent: () => source.follower.isCurrent,
     isRaftMember: () => false,
+    stallError: () => null,
     isVoter: () => false,
     stop: () => source.stop(),
   }
@@ -64,21 +69,29 @@ export async function openManagerRuntime(
   const log = deps.log.child('raft')
   const segmentBytes = segmentBytesOf(deps.maxLogBytes)
   const storage = await openRaftLog(incarnation, { disk: deps.disk, log, segmentBytes })
-  const source = new Consensus({ ...deps, raftId, storage, log })
+  const consensus = new Consensus({ ...deps, raftId, storage, log })
+  const source = new ManagerSource(consensus, {
+    ...deps,
+    log,
+    managers: () => deps.transport.managers(),
+  })
+  const isConnected = (): boolean => source.leader().leader !== null
   const feed = new CatalogFeed({
     ...deps,
-    catalog: () => source.catalog(),
-    watchCatalog: (listener) => source.watchCatalog(listener),
-    isCurrent: () => source.leader().leader !== null,
+    catalog: () => consensus.catalog(),
+    watchCatalog: (listener) => consensus.watchCatalog(listener),
+    isCurrent: () => consensus.isConnected(),
+    barrier: () => consensus.barrier().then(() => consensus.leader()),
   })
   return {
     role: 'manager',
     source,
     raftId,
-    isConnected: () => source.isConnected(),
-    isCurrent: () => source.isConnected(),
-    isRaftMember: (node) => source.isRaftMember(node),
-    isVoter: () => source.voters().includes(deps.self),
+    isConnected,
+    isCurrent: isConnected,
+    isRaftMember: (node) => consensus.isRaftMember(node),
+    stallError: () => consensus.stallError(),
+    isVoter: () => consensus.voters().includes(deps.self),
     stop: async () => {
       feed.stop()
       await source.stop()

@@ -9,25 +9,32 @@ import {
   statfs,
   truncate,
   unlink,
+  type FileHandle,
 } from 'node:fs/promises'
 import { dirname, join } from 'node:path'
 import type { AppendFile, Disk, DiskSpace } from '../base/disk.ts'
 import { isFault, MeshError } from '../base/mesh-error.ts'
+import { DiskReserve, noSpaceCodes } from './disk-reserve.ts'
 
 const fileMode = 0o600
 const directoryMode = 0o700
+/** Larger files, such as snapshots, would use up the reserve, and a node works without them. */
+const maxReservedFileBytes = 64 * 1024
 
 /**
  * The `Disk` of the real file system, rooted at the data directory. Failures are thrown as
- * MeshError `storage/io`, or `storage/sync-failed` for an fsync.
+ * MeshError `storage/io`, or `storage/sync-failed` for an fsync. On a full disk, appends and small
+ * files take their space from the directory's `DiskReserve`.
  */
 export class FsDisk implements Disk {
   readonly #root: string
   /** The latest unfinished `replace` of each path. */
   readonly #replacing = new Map<string, Promise<void>>()
+  readonly #reserve: DiskReserve
 
   constructor(root: string) {
     this.#root = root
+    this.#reserve = new DiskReserve(root)
   }
 
   async read(path: string): Promise<Uint8Array | null> {
@@ -47,7 +54,7 @@ export class FsDisk implements Disk {
   }
 
   async #replace(path: string, data: Uint8Array): Promise<void> {
-    await this.#run('replace', path, async (file) => {
+    const write = async (file: string): Promise<void> => {
       await this.#makeDirectory(dirname(file))
       const temporary = `${file}.tmp`
       try {
@@ -59,7 +66,10 @@ export class FsDisk implements Disk {
       }
       await rename(temporary, file)
       await syncDirectory(dirname(file))
-    })
+    }
+    await this.#run('replace', path, (file) =>
+      data.length > maxReservedFileBytes ? write(file) : this.#reserve.use(() => write(file)),
+    )
   }
 
   async remove(path: string): Promise<void> {
@@ -77,10 +87,12 @@ export class FsDisk implements Disk {
     return this.#run('open', path, async (file) => {
       await this.#makeDirectory(dirname(file))
       const { O_APPEND, O_CREAT, O_WRONLY } = constants
-      const handle = await open(file, O_APPEND | O_CREAT | O_WRONLY, fileMode)
+      const handle = await this.#reserve.use(() =>
+        open(file, O_APPEND | O_CREAT | O_WRONLY, fileMode),
+      )
       await syncDirectory(dirname(file))
       return {
-        append: (data) => this.#run('append', path, () => handle.appendFile(data)),
+        append: (data) => this.#run('append', path, () => this.#append(handle, data)),
         sync: () => syncOrFail(path, () => handle.datasync()),
         close: () => this.#run('close', path, () => handle.close()),
       }
@@ -99,6 +111,15 @@ export class FsDisk implements Disk {
       await truncate(file, length)
       await openAndSync(file, 'r+', path)
     })
+  }
+
+  /** A write(2) that fails has written nothing, so it can be repeated. */
+  async #append(handle: FileHandle, data: Uint8Array): Promise<void> {
+    for (let rest = data; rest.length > 0;) {
+      const part = rest
+      const { bytesWritten } = await this.#reserve.use(() => handle.write(part))
+      rest = part.subarray(bytesWritten)
+    }
   }
 
   /** Syncs the parent of each new directory. Otherwise a crash could lose it and its contents. */
@@ -170,4 +191,4 @@ function errorCode(error: unknown): string | undefined {
 
 /** Whether a write failed for lack of space. Unlike a failed sync, it may be retried. */
 export const isDiskFull = (error: unknown): boolean =>
-  isFault(error, 'storage/io') && ['ENOSPC', 'EDQUOT'].includes(String(error.fault['reason']))
+  isFault(error, 'storage/io') && noSpaceCodes.includes(String(error.fault['reason']))

@@ -1,10 +1,17 @@
 import * as z from 'zod'
 import type { CatalogDelta } from '../catalog/types.ts'
 import { jsonCodec } from './frames.ts'
+import { nodeIdText } from './member-address.ts'
 import { objectRef, storedObject } from './transaction.ts'
 
 /** The protocol over which a manager streams a worker's projection of the catalog. */
 export const feedProtocol = '/mesh/feed/1'
+
+/** The same feed with the whole catalog, for a manager that cannot write its Raft log. */
+export const fullFeedProtocol = '/mesh/full-feed/1'
+
+/** Such a manager's request for a read barrier. The request is empty. */
+export const barrierProtocol = '/mesh/barrier/1'
 
 /** A message from a manager to a worker on the catalog feed. */
 export type FeedMessage =
@@ -29,3 +36,8 @@ const feedMessage: z.ZodType<FeedMessage> = z.discriminatedUnion('kind', [
 
 /** The codec of `FeedMessage`. */
 export const feedCodec = jsonCodec(feedMessage)
+
+/** The response to a barrier request: the applied index after the barrier, and the leader. */
+export const barrierCodec = jsonCodec(
+  z.object({ index, leader: nodeIdText.nullable(), term: index }),
+)

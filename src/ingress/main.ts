@@ -138,7 +138,7 @@ const activation = await text(process.stdin).catch(() => '')
 if (activation === '') process.exit(0)
 await control.listen(join(settings['data-dir'], controlSocketName))
 ingress.serve(control, decodeActivation(activation))
-writeFileSync(pidPath, `${process.pid}\n`, { mode: 0o600 })
+writePidFile()
 if (isFallback) log.warn({ engine, reason }, 'the requested I/O engine is not available')
 log.info({ workers, address: settings['publish-addr'], engine, reason }, 'ingress is up')
 
@@ -151,6 +151,15 @@ function reportLoaded(): void {
   // With this cache, the next process starts in half the time and with two thirds of the memory.
   flushCompileCache()
   process.stdout.write('loaded\n')
+}
+
+/** A full disk must not stop the ingress. */
+function writePidFile(): void {
+  try {
+    writeFileSync(pidPath, `${process.pid}\n`, { mode: 0o600 })
+  } catch (error) {
+    log.warn({ error: String(error) }, 'cannot write the pid file')
+  }
 }
 
 /** Removes the pid file, unless a successor has already overwritten it. */

@@ -10,6 +10,9 @@ import type { ContainerEngine } from '#node/containers/container-engine.ts'
 import { DockerEngine } from '#node/containers/docker/docker-engine.ts'
 import { ProcessEngine } from '#node/containers/process/process-engine.ts'
 import { SocketRelay } from '#node/containers/socket-relay/socket-relay.ts'
+import { dataDisk } from '#node/disk/data-disk.ts'
+import { DiskMonitor } from '#node/disk/disk-monitor.ts'
+import { handOverLeadership } from '#node/disk/hand-over-leadership.ts'
 import { watchIngressStatus } from '#node/ingress-control/ingress-status.ts'
 import type { IngressSupervisor } from '#node/ingress-control/ingress-supervisor.ts'
 import { networksOf } from '#model/network.ts'
@@ -21,6 +24,8 @@ import { systemClock as clock } from '#platform/runtime/system-clock.ts'
 import { feedAgent, feedCertificate } from '#node/state/agent-feed.ts'
 import type { ClusterStore } from '#node/state/cluster-store.ts'
 import type { TableFeed } from '#node/state/table-feed.ts'
+
+const handOverPeriodMs = 3000
 
 /** The settings and running parts of the daemon that the agent needs. */
 export interface StartAgentOptions {
@@ -82,6 +87,17 @@ export async function startAgent(options: StartAgentOptions): Promise<RunningAge
     },
   )
   await agent.start()
+  const diskMonitor = new DiskMonitor({
+    disk: dataDisk(options.config.dataDir),
+    clock,
+    log: options.log.child('disk'),
+    stallError: () => node.stallError(),
+    onChange: (fault) => agent.setDiskFault(fault),
+  })
+  const stopHandOvers = clock.every(
+    handOverPeriodMs,
+    () => void handOverLeadership(node, store.view),
+  )
   feedCertificate(agent, node)
   const stopWatching = watchIngressStatus(ingress, {
     clock,
@@ -104,9 +120,11 @@ export async function startAgent(options: StartAgentOptions): Promise<RunningAge
     retire: () => agent.retire(),
     async [Symbol.asyncDispose]() {
       stopWatching()
+      stopHandOvers()
       stopped.abort()
       await agent.stop()
       await engine.close()
+      await diskMonitor[Symbol.asyncDispose]()
     },
   }
 }

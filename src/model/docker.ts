@@ -168,6 +168,7 @@ export type StopCause =
   | 'superseded'
   | 'updated'
   | 'timed-out'
+  | 'disk-fault'
 
 /** Body of a catalog object of kind `task`. */
 export interface Task {

@@ -165,6 +165,14 @@ export interface NodeRecord extends IngressStatus, NetworkStatus {
   readonly message: string
   /** Why the node takes no tasks with secrets or configs; empty if it does. */
   readonly secretsError: string
+  /** Absent while the disk of its data directory is usable. */
+  readonly diskFault?: DiskFault
+}
+
+/** Why a node cannot write to its data directory, or soon will not. */
+export interface DiskFault {
+  readonly kind: 'full' | 'hanging' | 'failing'
+  readonly path: string
 }
 
 /** The part of a node's record that describes its networks. */

@@ -190,3 +190,7 @@ export const compareTaskAges = (left: TaskView, right: TaskView): number =>
 /** Returns a sorted copy of the tasks of a slot. */
 export const newestFirst = (tasks: readonly TaskView[]): TaskView[] =>
   tasks.toSorted((left, right) => compareTaskAges(right, left))
+
+/** Whether the catalog has no report that the task's container is being started. */
+export const isUnstarted = ({ state }: TaskView): boolean =>
+  compareTaskStates(state, 'starting') < 0

@@ -124,6 +124,7 @@ const nodeRecord: z.ZodType<NodeRecord> = z.object({
   engineReady: z.boolean(),
   message: text,
   secretsError: text,
+  diskFault: z.object({ kind: z.enum(['full', 'hanging', 'failing']), path: text }).exactOptional(),
   networkError: text.exactOptional(),
   usableNetworks: z.array(text).max(maxSubnets).exactOptional(),
   localSubnets: z.array(z.cidrv4()).max(maxSubnets).exactOptional(),

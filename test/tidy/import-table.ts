@@ -164,6 +164,7 @@ export const importTable: Readonly<Record<string, readonly string[]>> = {
     'src/model',
     'src/node/agent',
     'src/node/containers',
+    'src/node/disk',
     'src/node/ingress-control',
     'src/node/network',
     'src/node/state',
@@ -221,6 +222,7 @@ export const importTable: Readonly<Record<string, readonly string[]>> = {
   'src/node/backup': ['mesh/base', 'src/model'],
   'src/node/containers': [
     'mesh/base',
+    'mesh/storage',
     'src/model',
     'src/model/formats',
     'src/platform/kernel',
@@ -228,6 +230,7 @@ export const importTable: Readonly<Record<string, readonly string[]>> = {
     'src/wire/task-session',
   ],
   'src/node/copy': ['mesh/base'],
+  'src/node/disk': ['mesh/base', 'mesh/node', 'mesh/storage', 'src/model'],
   'src/node/doctor': [
     'mesh/base',
     'mesh/node',
@@ -285,7 +288,7 @@ export const importTable: Readonly<Record<string, readonly string[]>> = {
   'src/platform/completion': [],
   'src/platform/io': ['mesh/base', 'src/platform/kernel'],
   'src/platform/kernel': ['mesh/base'],
-  'src/platform/runtime': ['mesh/base', 'src/platform/kernel'],
+  'src/platform/runtime': ['mesh/base', 'mesh/storage', 'src/platform/kernel'],
   'src/wire': ['mesh/base', 'src/model', 'src/model/edge', 'src/wire/tables'],
   'src/wire/tables': ['mesh/base', 'src/model', 'src/model/edge'],
   'src/wire/task-session': ['mesh/base'],

@@ -36,8 +36,10 @@ export class ConfReconciler {
   }
 
   /** Returns the best target for a leadership transfer, or null if there is none. */
-  successor(): RaftId | null {
-    return pickSuccessor(this.#view(this.#deps.raft.status()))
+  successor(among?: readonly RaftId[]): RaftId | null {
+    const view = this.#view(this.#deps.raft.status())
+    const progress = view.progress.filter(({ id }) => among?.includes(id) ?? true)
+    return pickSuccessor({ ...view, progress })
   }
 
   #execute(step: MembershipStep): void {

@@ -1,6 +1,7 @@
 import { withTimeout, type Clock } from '../../base/clock.ts'
 import type { NodeId } from '../../base/ids.ts'
 import type { Log } from '../../base/log.ts'
+import type { MeshError } from '../../base/mesh-error.ts'
 import type { Random } from '../../base/random.ts'
 import type { Catalog } from '../../catalog/catalog.ts'
 import type { MeshPolicy } from '../../catalog/policy.ts'
@@ -123,8 +124,13 @@ export class Consensus {
       ...options,
       freeSpace: () => storage.freeSpace(),
       onLow: () => void this.transferLeadership(),
+      onStallChange: () => this.#publishLeader(),
     })
-    this.#idleCheckpoint = new IdleCheckpoint({ ...options, onFailed })
+    this.#idleCheckpoint = new IdleCheckpoint({
+      ...options,
+      onFailed,
+      write: (action) => this.#quota.write(action),
+    })
     this.#snapshots = new Snapshotter({
       ...options,
       raftId: this.#raftId,
@@ -149,7 +155,7 @@ export class Consensus {
       appliedIndex: () => this.#applied.index,
       resultOf: (request) => this.#state.catalog.parts.requests.resultOf(request),
       isAdmitted: (node) => this.#group.isManager(node) || this.#group.has(node),
-      admissionError: () => this.#quota.admissionError(),
+      admissionError: (isEssential) => this.#quota.admissionError(isEssential),
       unreachable: () => this.#group.unreachableManagers(),
     })
   }
@@ -172,20 +178,25 @@ export class Consensus {
    *
    * @throws MeshError as listed at `Proposals.submit`.
    */
-  propose(transaction: Transaction): Promise<ApplyResult> {
-    return this.#proposals.submit(transaction)
+  propose(transaction: Transaction, isEssential = false): Promise<ApplyResult> {
+    return this.#proposals.submit(transaction, { isEssential })
   }
 
   /**
    * A linearizable read barrier. When it resolves, the catalog and its watchers reflect every write
    * that was acknowledged before the call.
    *
-   * @throws MeshError `raft/no-leader`, `raft/overloaded`, `raft/stopped` or `storage/full`.
+   * @throws MeshError `raft/no-leader`, `raft/overloaded`, `raft/stopped`, or the `stallError`.
    */
   barrier(): Promise<void> {
     const passed = this.#reads.barrier()
     this.#wake()
     return passed
+  }
+
+  /** Returns `storage/full` or `storage/hanging` while Raft waits for the disk, or null. */
+  stallError(): MeshError | null {
+    return this.#quota.stallError()
   }
 
   catalog(): Catalog {
@@ -226,9 +237,11 @@ export class Consensus {
   /**
    * Transfers leadership if there is a successor. Resolves when another node leads, or after 2 s.
    */
-  async transferLeadership(): Promise<void> {
+  async transferLeadership(among?: readonly NodeId[]): Promise<void> {
     if (this.#soft.role !== 'leader') return
-    const successor = this.#confReconciler.successor()
+    const successor = this.#confReconciler.successor(
+      among?.flatMap((node) => this.#group.idsOf(node)),
+    )
     if (successor === null) return
     const { promise, resolve } = Promise.withResolvers<void>()
     const unwatch = this.watchLeader(({ leader, isSelf }) => {
@@ -259,6 +272,7 @@ export class Consensus {
   }
 
   #tick(): void {
+    if (this.stallError() !== null) return this.#tickStalled()
     const mayCampaign = this.#removedCheck.mayCampaign()
     if (this.#soft.role === 'leader' || mayCampaign) this.#raft.tick()
     this.#campaignIfSoleVoter()
@@ -268,13 +282,23 @@ export class Consensus {
     this.#wake()
   }
 
+  /**
+   * The core gets no input while no Ready can be processed, because its output would pile up. A sole
+   * voter has applied all that was acknowledged, so it still serves reads.
+   */
+  #tickStalled(): void {
+    if (this.#leaderView.isSelf) this.#reads.releaseAll()
+    this.#proposals.retryPending()
+    this.#reads.tick()
+  }
+
   /** A sole voter need not wait for the election timeout. */
   #campaignIfSoleVoter(): void {
     if (this.#group.isSoleVoter && this.#soft.role === 'follower') this.#raft.campaign()
   }
 
   #receive(from: NodeId, message: Message): void {
-    if (this.#isStopped || this.#removedCheck.isRemoved) return
+    if (this.#isStopped || this.#removedCheck.isRemoved || this.stallError() !== null) return
     this.#group.peers.learn(from)
     // Drop entries while the log is full. The leader treats that as message loss and resends them.
     const isDropped = message.entries.length > 0 && this.#snapshots.isBackpressured
@@ -414,11 +438,16 @@ export class Consensus {
     this.#proposals.retryPending()
   }
 
-  /** A new leader reports itself only after it has applied all entries of earlier terms. */
+  /**
+   * A new leader reports itself only after it has applied all entries of earlier terms. A stalled
+   * manager hears no other, so it knows no leader unless it is the only voter.
+   */
   #publishLeader(): void {
     const { term } = this.#raft
-    const isSelf = this.#soft.role === 'leader' && this.#applied.term === term
-    const other = this.#soft.lead === this.#raftId ? null : this.#group.nodeOf(this.#soft.lead)
+    const isCutOff = this.stallError() !== null && !this.#group.isSoleVoter
+    const { role, lead } = isCutOff ? noLeader : this.#soft
+    const isSelf = role === 'leader' && this.#applied.term === term
+    const other = lead === this.#raftId ? null : this.#group.nodeOf(lead)
     const leader = isSelf ? this.#options.self : other
     const last = this.#leaderView
     if (leader === last.leader && isSelf === last.isSelf && term === last.term) return

@@ -4,8 +4,8 @@ import type { Log } from '../../base/log.ts'
 import { MeshError } from '../../base/mesh-error.ts'
 import { isDiskFull } from '../../storage/fs-disk.ts'
 
-/** Space reserved for Raft's own writes, such as votes, and for the snapshot that frees space. */
-const reserveBytes = 16 * 1024 * 1024
+/** Space reserved for votes, for essential proposals, and for the snapshot that frees space. */
+export const reserveBytes = 16 * 1024 * 1024
 /** Below this much free space the log is compacted early, so that it does not fill the disk. */
 const scarceThresholdBytes = 2 * reserveBytes
 const checkIntervalMs = 1000
@@ -14,6 +14,8 @@ const maxCheckAgeMs = 50
 /** Limits how long a hanging `statfs` can delay a proposal. */
 const checkTimeoutMs = 200
 const retryDelayMs = 500
+/** A write hangs once it has outlasted this many checks. A pause of the process counts as one. */
+const maxChecksPerWrite = 5
 
 export interface DiskQuotaDeps {
   readonly freeSpace: () => Promise<DiskSpace>
@@ -21,11 +23,14 @@ export interface DiskQuotaDeps {
   readonly log: Log
   /** Called each time that free space drops below the reserve, so that a leader can step down. */
   readonly onLow: () => void
+  /** Called when `stallError` may have changed. */
+  readonly onStallChange: () => void
 }
 
 /**
  * Protects the Raft log from a full disk. New proposals are refused once the free space drops below
  * a reserve. A write that still fails with `ENOSPC` is retried, which stalls Raft until it fits.
+ * A write that does not return stalls it too.
  */
 export class DiskQuota {
   readonly #deps: DiskQuotaDeps
@@ -34,27 +39,30 @@ export class DiskQuota {
   #space: DiskSpace = { freeBytes: Infinity, where: '' }
   #isLow = false
   #isStalled = false
+  /** The checks since the current write began. Null between writes. */
+  #checksInWrite: number | null = null
   #checkedAtMs = Number.NEGATIVE_INFINITY
   #pendingCheck: Promise<void> | null = null
 
   constructor(deps: DiskQuotaDeps) {
     this.#deps = deps
-    this.#stopChecks = deps.clock.every(checkIntervalMs, () => void this.#check())
+    this.#stopChecks = deps.clock.every(checkIntervalMs, () => this.#onTimer())
   }
 
   get isScarce(): boolean {
     return this.#space.freeBytes < scarceThresholdBytes
   }
 
-  /** Returns `storage/full` if new proposals must be refused, or null. */
-  async admissionError(): Promise<MeshError | null> {
+  /** Returns why a new proposal must be refused, or null. An essential one may use the reserve. */
+  async admissionError(isEssential: boolean): Promise<MeshError | null> {
     const isStale = this.#deps.clock.monotonicMs() - this.#checkedAtMs > maxCheckAgeMs
     if (isStale) await withTimeout(this.#deps.clock, checkTimeoutMs, this.#check(), () => {})
-    return this.#isLow || this.#isStalled ? this.#fullError() : null
+    return this.stallError() ?? (this.#isLow && !isEssential ? this.#fullError() : null)
   }
 
-  /** Returns `storage/full` while a write is waiting for space, or null. */
+  /** Returns `storage/full` while a write is waiting for space, `storage/hanging`, or null. */
   stallError(): MeshError | null {
+    if (this.#isHanging) return new MeshError({ code: 'storage/hanging', where: this.#space.where })
     return this.#isStalled ? this.#fullError() : null
   }
 
@@ -64,16 +72,14 @@ export class DiskQuota {
   async write<T>(action: () => Promise<T>): Promise<T | null> {
     while (!this.#abort.signal.aborted) {
       try {
-        const written = await action()
+        const written = await this.#timed(action)
         if (this.#isStalled) await this.#check()
-        this.#isStalled = false
+        this.#setStalled(false)
         return written
       } catch (error) {
         if (!isDiskFull(error)) throw error
       }
-      if (!this.#isStalled)
-        this.#deps.log.error({}, 'the disk is full: raft log writes are stalled')
-      this.#isStalled = true
+      this.#setStalled(true)
       await this.#check()
       await sleep(this.#deps.clock, retryDelayMs, this.#abort.signal)
     }
@@ -83,6 +89,35 @@ export class DiskQuota {
   stop(): void {
     this.#stopChecks()
     this.#abort.abort()
+  }
+
+  get #isHanging(): boolean {
+    return (this.#checksInWrite ?? 0) > maxChecksPerWrite
+  }
+
+  async #timed<T>(action: () => Promise<T>): Promise<T> {
+    this.#checksInWrite = 0
+    try {
+      return await action()
+    } finally {
+      const wasHanging = this.#isHanging
+      this.#checksInWrite = null
+      if (wasHanging) this.#deps.onStallChange()
+    }
+  }
+
+  #setStalled(isStalled: boolean): void {
+    if (isStalled === this.#isStalled) return
+    this.#isStalled = isStalled
+    if (isStalled) this.#deps.log.error({}, 'the disk is full: raft log writes are stalled')
+    this.#deps.onStallChange()
+  }
+
+  #onTimer(): void {
+    void this.#check()
+    if (this.#checksInWrite === null || this.#checksInWrite++ !== maxChecksPerWrite) return
+    this.#deps.log.error({}, 'the disk hangs: raft log writes are stalled')
+    this.#deps.onStallChange()
   }
 
   #fullError(): MeshError {

@@ -7,6 +7,8 @@ export interface IdleCheckpointDeps {
   readonly storage: RaftStorage
   readonly clock: Clock
   readonly onFailed: (error: unknown) => void
+  /** Runs a write for which the Raft loop waits. */
+  readonly write: (action: () => Promise<void>) => Promise<unknown>
 }
 
 /**
@@ -31,10 +33,10 @@ export class IdleCheckpoint {
 
   /** Call this periodically, between writes. The next write must wait for it. */
   async checkpointIfIdle(): Promise<void> {
-    const { storage, clock, onFailed } = this.#deps
+    const { storage, clock, onFailed, write } = this.#deps
     if (this.#isCheckpointed || clock.monotonicMs() - this.#writtenAtMs < idleMs) return
     this.#isCheckpointed = true
-    await storage.saveCommitIndex()
+    await write(() => storage.saveCommitIndex())
     storage.checkpoint().catch(onFailed)
   }
 }

@@ -43,7 +43,7 @@ export interface ProposalsDeps {
   /** Whether the node may forward proposals. A demoted manager may until Raft removes it. */
   readonly isAdmitted: (node: NodeId) => boolean
   /** Returns why the local log accepts no new entries, or null. */
-  readonly admissionError: () => Promise<MeshError | null>
+  readonly admissionError: (isEssential: boolean) => Promise<MeshError | null>
   /** Returns the names of the unreachable managers, for error messages. */
   readonly unreachable: () => readonly string[]
 }
@@ -89,12 +89,16 @@ export class Proposals {
    *
    * @throws MeshError `raft/outcome-unknown` if it may have been or may still be applied. The
    *   other codes mean that it was not: `raft/no-leader`, `raft/not-leader`, `raft/overloaded`,
-   *   `raft/too-large`, `raft/invalid-transaction`, `raft/stopped` and `storage/full`.
+   *   `raft/too-large`, `raft/invalid-transaction`, `raft/stopped`, `storage/full` and
+   *   `storage/hanging`.
    */
-  async submit(transaction: Transaction, isForwarded = false): Promise<ApplyResult> {
+  async submit(
+    transaction: Transaction,
+    { isForwarded = false, isEssential = false } = {},
+  ): Promise<ApplyResult> {
     // Await this first, so that nothing runs between the duplicate check and the registration.
     const admissionError =
-      this.#deps.leader().kind === 'self' ? await this.#deps.admissionError() : null
+      this.#deps.leader().kind === 'self' ? await this.#deps.admissionError(isEssential) : null
     const existing =
       this.#pending.get(transaction.request)?.deferred.promise ??
       this.#deps.resultOf(transaction.request)
@@ -267,7 +271,7 @@ export class Proposals {
     const isInvalid = isRefused(transaction) || !this.#deps.isAdmitted(from)
     if (isInvalid || this.#deps.leader().kind !== 'self') return { kind: 'not-leader' }
     try {
-      return { kind: 'done', result: await this.submit(transaction, true) }
+      return { kind: 'done', result: await this.submit(transaction, { isForwarded: true }) }
     } catch (error) {
       if (isFault(error, 'raft/outcome-unknown')) return { kind: 'unknown' }
       return { kind: 'not-leader' }

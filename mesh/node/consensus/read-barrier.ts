@@ -77,11 +77,18 @@ export class ReadBarrier {
     }
   }
 
+  /** Resolves all barriers without a ReadIndex. No other node may be able to commit. */
+  releaseAll(): void {
+    for (const waiter of this.#waiters) waiter.index = 0
+    this.release()
+  }
+
   tick(): void {
     const nowMs = this.#deps.clock.monotonicMs()
     for (const waiter of this.#waiters) {
       if (nowMs >= waiter.deadlineMs) this.#expire(waiter)
     }
+    if (this.#deps.stallError() !== null) return
     const hasUnconfirmed = [...this.#waiters].some((waiter) => waiter.index === null)
     if (hasUnconfirmed && nowMs - this.#lastSentAtMs >= retryIntervalMs) this.#sendRequest()
   }

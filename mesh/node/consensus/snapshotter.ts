@@ -86,7 +86,7 @@ export class Snapshotter {
   async compact(): Promise<void> {
     const { storage, quota } = this.#deps
     if (this.#written !== null) await this.#commit(this.#written)
-    if (quota.isScarce) await storage.compactAll()
+    if (quota.isScarce) await quota.write(() => storage.compactAll())
   }
 
   async #commit(snapshot: Snapshot): Promise<void> {

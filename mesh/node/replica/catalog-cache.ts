@@ -10,6 +10,7 @@ import type { MeshNodeDeps } from '../mesh-node-options.ts'
 
 /** All changes within this time are saved in one write. */
 const saveDelayMs = 2000
+const retryDelayMs = 10_000
 const maxBytes = 128 * 1024 * 1024
 const objectsPerChunk = 256
 
@@ -55,6 +56,8 @@ export class CatalogCache {
   readonly #file: EncryptedFile
   #cancel: (() => void) | null = null
   #saving: Promise<void> = Promise.resolve()
+  #isSaveQueued = false
+  #isFailing = false
   #isStopped = false
 
   constructor(deps: CatalogCacheDeps) {
@@ -62,9 +65,9 @@ export class CatalogCache {
     this.#file = fileOf(deps.disk)
   }
 
-  scheduleSave(): void {
+  scheduleSave(delayMs = saveDelayMs): void {
     if (this.#cancel !== null || this.#isStopped) return
-    this.#cancel = this.#deps.clock.after(saveDelayMs, () => {
+    this.#cancel = this.#deps.clock.after(delayMs, () => {
       this.#cancel = null
       this.#save()
     })
@@ -80,13 +83,21 @@ export class CatalogCache {
 
   #save(): void {
     const { log, snapshot } = this.#deps
+    if (this.#isSaveQueued) return
+    this.#isSaveQueued = true
     this.#saving = this.#saving
-      .then(() => this.#file.save(encodeChunks(snapshot())))
+      .then(() => {
+        this.#isSaveQueued = false
+        return this.#file.save(encodeChunks(snapshot()))
+      })
       .then((isSaved) => {
+        this.#isFailing = false
         if (!isSaved) log.error({ maxBytes }, 'the catalog is too large to be saved')
       })
       .catch((error: unknown) => {
-        log.warn({ reason: errorMessage(error) }, 'saving the catalog failed')
+        if (!this.#isFailing) log.warn({ reason: errorMessage(error) }, 'saving the catalog failed')
+        this.#isFailing = true
+        this.scheduleSave(retryDelayMs)
       })
   }
 }

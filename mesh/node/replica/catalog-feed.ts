@@ -1,9 +1,19 @@
+import type { NodeId } from '../../base/ids.ts'
+import { MeshError } from '../../base/mesh-error.ts'
 import type { Catalog } from '../../catalog/catalog.ts'
-import { Projection, type ProjectedDelta } from '../../catalog/projection.ts'
+import { Projection, type ProjectedDelta, type ProjectionRules } from '../../catalog/projection.ts'
 import type { CatalogDelta, StoredObject } from '../../catalog/types.ts'
 import type { FrameStream, Transport } from '../../transport/transport.ts'
-import { feedCodec, feedProtocol, type FeedMessage } from '../../wire/catalog-feed-message.ts'
+import {
+  barrierCodec,
+  barrierProtocol,
+  feedCodec,
+  feedProtocol,
+  fullFeedProtocol,
+  type FeedMessage,
+} from '../../wire/catalog-feed-message.ts'
 import type { MeshNodeDeps } from '../mesh-node-options.ts'
+import type { LeaderView } from '../mesh-node.ts'
 
 const batchMs = 50
 const heartbeatMs = 2000
@@ -13,6 +23,7 @@ const heartbeatMs = 2000
 const stallTimeoutMs = 10_000
 const maxPartObjects = 200
 const targetPartBytes = 256 * 1024
+const wholeCatalog: ProjectionRules = { projectObject: (object) => object, grantsOf: () => [] }
 
 export interface CatalogFeedDeps extends Pick<MeshNodeDeps, 'policy' | 'clock' | 'log'> {
   readonly transport: Transport
@@ -23,11 +34,13 @@ export interface CatalogFeedDeps extends Pick<MeshNodeDeps, 'policy' | 'clock' |
    * managers.
    */
   readonly isCurrent: () => boolean
+  /** Passes a read barrier, and resolves with the leader. */
+  readonly barrier: () => Promise<LeaderView>
 }
 
 /**
  * The manager's side of the catalog feed. Each connected worker receives a snapshot of its
- * projection, and then deltas and heartbeats.
+ * projection, and then deltas and heartbeats. A manager may ask for the whole catalog instead.
  */
 export class CatalogFeed {
   readonly #deps: CatalogFeedDeps
@@ -37,7 +50,9 @@ export class CatalogFeed {
 
   constructor(deps: CatalogFeedDeps) {
     this.#deps = deps
-    deps.transport.onStream(feedProtocol, (stream) => this.#open(stream))
+    deps.transport.onStream(feedProtocol, (stream) => this.#open(stream, false))
+    deps.transport.onStream(fullFeedProtocol, (stream) => this.#open(stream, true))
+    deps.transport.onRequest(barrierProtocol, (from) => this.#handleBarrier(from))
     this.#stops = [
       deps.watchCatalog((delta) => this.#onCatalogChange(delta)),
       deps.clock.every(heartbeatMs, () => this.#heartbeat()),
@@ -51,10 +66,17 @@ export class CatalogFeed {
     this.#workers.clear()
   }
 
-  #open(stream: FrameStream): void {
-    const isAdmitted = this.#deps.policy.roleOf(this.#deps.catalog(), stream.peer) !== null
-    if (!isAdmitted || !this.#deps.isCurrent()) return stream.close()
-    const worker = new WorkerFeed(stream, this.#deps)
+  async #handleBarrier(from: NodeId): Promise<Uint8Array> {
+    if (!isAdmitted(this.#deps, from, true)) throw new MeshError({ code: 'raft/not-a-manager' })
+    const { leader, term } = await this.#deps.barrier()
+    for (const worker of this.#workers) if (worker.peer === from) worker.heartbeat()
+    return barrierCodec.encode({ index: this.#deps.catalog().index, leader, term })
+  }
+
+  #open(stream: FrameStream, isFull: boolean): void {
+    const mayFollow = isAdmitted(this.#deps, stream.peer, isFull)
+    if (!mayFollow || !this.#deps.isCurrent()) return stream.close()
+    const worker = new WorkerFeed(stream, isFull, this.#deps)
     stream.onClose(() => {
       this.#workers.delete(worker)
       worker.close()
@@ -77,10 +99,17 @@ export class CatalogFeed {
   }
 }
 
+/** The whole catalog has every key, so it needs both a manager's role and its certificate. */
+function isAdmitted(deps: CatalogFeedDeps, peer: NodeId, isFull: boolean): boolean {
+  const role = deps.policy.roleOf(deps.catalog(), peer)
+  return isFull ? role === 'manager' && deps.transport.managers().includes(peer) : role !== null
+}
+
 /** The feed to one worker: what it has been sent, and what is queued for it. */
 class WorkerFeed {
   readonly #stream: FrameStream
   readonly #deps: CatalogFeedDeps
+  readonly #isFull: boolean
   readonly #projection: Projection
   /** The parts of the delta in progress. They are encoded only as fast as the stream takes them. */
   #parts: Iterator<FeedMessage, undefined> | null = null
@@ -92,11 +121,16 @@ class WorkerFeed {
   #progressAtMs: number
   #cancelFlush: (() => void) | null = null
 
-  constructor(stream: FrameStream, deps: CatalogFeedDeps) {
+  constructor(stream: FrameStream, isFull: boolean, deps: CatalogFeedDeps) {
     this.#stream = stream
     this.#deps = deps
-    this.#projection = new Projection(deps.policy, stream.peer)
+    this.#isFull = isFull
+    this.#projection = new Projection(isFull ? wholeCatalog : deps.policy, stream.peer)
     this.#progressAtMs = deps.clock.monotonicMs()
+  }
+
+  get peer(): NodeId {
+    return this.#stream.peer
   }
 
   /**
@@ -112,8 +146,8 @@ class WorkerFeed {
     this.#isBehind = false
     const catalog = this.#deps.catalog()
     const { peer } = this.#stream
-    if (this.#deps.policy.roleOf(catalog, peer) === null) {
-      this.#deps.log.info({ node: peer }, 'closed the feed of a node that was removed')
+    if (!isAdmitted(this.#deps, peer, this.#isFull)) {
+      this.#deps.log.info({ node: peer }, 'closed the feed of a node that was removed or demoted')
       return this.close()
     }
     const delta = this.#projection.advance(catalog)

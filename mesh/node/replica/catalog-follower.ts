@@ -24,6 +24,8 @@ export interface CatalogFollowerDeps extends Pick<MeshNodeDeps, 'clock' | 'rando
   readonly transport: Transport
   /** Returns the known managers, from the catalog or the saved member list. */
   readonly managers: () => readonly NodeId[]
+  /** Defaults to the feed of a worker's projection. */
+  readonly protocol?: string
 }
 
 interface PartialDelta {
@@ -108,7 +110,10 @@ export class CatalogFollower {
     if (manager === null) return this.#retryLater()
     this.#lastManager = manager
     try {
-      const stream = await this.#deps.transport.openStream(manager, feedProtocol)
+      const stream = await this.#deps.transport.openStream(
+        manager,
+        this.#deps.protocol ?? feedProtocol,
+      )
       if (this.#isStopped) return stream.close()
       this.#follow(stream)
     } catch (error) {

@@ -1,3 +1,4 @@
+import type { NodeId } from '../../base/ids.ts'
 import type { ApplyResult, CatalogDelta, CatalogReader, Transaction } from '../../catalog/types.ts'
 import type { LeaderView } from '../mesh-node.ts'
 
@@ -9,11 +10,11 @@ export interface CatalogSource {
   catalog(): CatalogReader
   /** Emits a reset with all objects, and then deltas. */
   watchCatalog(listener: (delta: CatalogDelta) => void): () => void
-  propose(transaction: Transaction): Promise<ApplyResult>
+  propose(transaction: Transaction, isEssential?: boolean): Promise<ApplyResult>
   barrier(): Promise<void>
   leader(): LeaderView
   watchLeader(listener: (view: LeaderView) => void): () => void
-  transferLeadership(): Promise<void>
+  transferLeadership(among?: readonly NodeId[]): Promise<void>
   stop(): Promise<void>
 }
 
@@ -22,7 +23,7 @@ interface Subscription {
   unsubscribe: () => void
 }
 
-/** Holds the source of the current role, and moves subscriptions over when the role changes. */
+/** Holds the current source, and moves subscriptions over when it changes, as with the role. */
 export class ActiveSource {
   readonly #subscriptions = new Set<Subscription>()
   #source: CatalogSource

@@ -1,5 +1,7 @@
 // Handlers for `/nodes`.
 import * as z from 'zod'
+import { nodeId } from '#mesh/base/ids.ts'
+import { diskFaultLabel, diskFaultOf } from '#model/cluster/disk-fault.ts'
 import type { Node, NodeSpec } from '#model/docker.ts'
 import type { ClusterView } from '#model/observed.ts'
 import type { ApiNode } from '#model/responses/objects.ts'
@@ -39,7 +41,18 @@ export async function listNodes(context: ApiContext, request: RequestContext): P
   const nodes = listObjects(view.catalog, 'node')
     .filter((node) => matchesFilters(node, filters))
     .map((node) => renderNode(node, view, leader))
-  sendJson<ApiNode[]>(request, 200, nodes)
+  const isDockerCli = request.req.headers['user-agent']?.startsWith('Docker-Client/') === true
+  sendJson<object[]>(request, 200, isDockerCli ? nodes.map((it) => withDiskState(it, view)) : nodes)
+}
+
+/**
+ * `docker node ls` prints `Status.State` and no message, so the state names a disk fault there:
+ * `Ready (disk full)`. Other clients compare the state, and get it unchanged.
+ */
+function withDiskState(node: ApiNode, { observed }: ClusterView): object {
+  const fault = diskFaultOf(observed, nodeId(node.ID))
+  if (fault === undefined || node.Status.State !== 'ready') return node
+  return { ...node, Status: { ...node.Status, State: `ready (${diskFaultLabel(fault)})` } }
 }
 
 function matchesFilters({ id, body }: Stored<Node>, filters: Filters): boolean {

@@ -13,6 +13,7 @@ import { reportCertificates } from '#model/certificates/certificate-report.ts'
 import { demandOf } from '#model/certificates/order-plan.ts'
 import { clusterOf } from '#model/cluster/cluster.ts'
 import { problemsOfJob } from '#model/jobs/job-problems.ts'
+import { diskFaultOf } from '#model/cluster/disk-fault.ts'
 import { networksOf } from '#model/network.ts'
 import { servicesOf } from '#model/service.ts'
 import type { DoctorReport } from '#model/diagnosis/report.ts'
@@ -130,7 +131,8 @@ async function examine(context: ApiContext): Promise<Examination> {
   const examined = (await outcomes).map(([{ id, name, role }, outcome]) => {
     const isSelf = id === context.deps.node.self
     const result: NodeResult = isSelf || isManager ? resultOf(outcome, isSelf) : { kind: 'skipped' }
-    return { id, name, role, isFollowing: contacts.get(id)?.isFollowing !== false, result }
+    const isFollowing = contacts.get(id)?.isFollowing !== false
+    return { id, name, role, isFollowing, diskFault: diskFaultOf(observed, id), result }
   })
   const nowMs = context.deps.clock.nowMs()
   const cluster = clusterOf(catalog)?.body

@@ -1,3 +1,4 @@
+import { diskFaultOf } from '#model/cluster/disk-fault.ts'
 import { isJob } from '#model/jobs/job.ts'
 import { nodesOf, type NodeView } from '#model/node.ts'
 import type { ClusterView } from '#model/observed.ts'
@@ -33,6 +34,15 @@ export function clusterMetrics(view: ClusterView): Metric[] {
       samples: nodesOf(view.catalog).map((node) => ({
         labels: labelsOf(node),
         value: Number(upIds.has(node.id)),
+      })),
+    },
+    {
+      name: 'meshd_node_disk_fault',
+      help: 'Whether the disk of the data directory of a node is full, hangs or rejects writes.',
+      type: 'gauge',
+      samples: nodesOf(view.catalog).map((node) => ({
+        labels: labelsOf(node),
+        value: Number(diskFaultOf(view.observed, node.id) !== undefined),
       })),
     },
     byService('meshd_service_desired_tasks', 'Tasks that a service should have.', 'DesiredTasks'),

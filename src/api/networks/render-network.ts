@@ -12,7 +12,7 @@ import { tasksOf, type TaskView } from '#model/task.ts'
 import type { ApiNetwork, ApiService, ApiTask } from '#model/responses/objects.ts'
 import type { JsonFields } from '../server/local-engine.ts'
 import { asStored, type Stored } from '../server/lookup.ts'
-import { renderMeta } from '../server/render.ts'
+import { isTaskRunning, renderMeta } from '../server/render.ts'
 import { ingressAddressesOf, ingressNetworkOf } from './ingress-network.ts'
 import { containersOn } from './network-users.ts'
 
@@ -64,17 +64,18 @@ export function renderNetworkDetails(
   const usage = { IPsInUse, DynamicIPsAvailable: capacityOf(body) - IPsInUse }
   return {
     ...(Peers.length > 0 && { Peers }),
-    ...(isVerbose && { Services: renderServices(catalog, id, members) }),
+    ...(isVerbose && { Services: renderServices(view, id, members) }),
     Status: { IPAM: { Subnets: { [body.Subnet]: usage } } },
   }
 }
 
 function renderServices(
-  catalog: CatalogReader,
+  view: ClusterView,
   networkId: string,
   members: readonly { readonly task: TaskView; readonly address: string }[],
 ): JsonFields {
-  const running = members.filter(({ task }) => task.state === 'running')
+  const { catalog } = view
+  const running = members.filter(({ task }) => isTaskRunning(task, view))
   const byService = Map.groupBy(running, ({ task }) => task.serviceId)
   const services = servicesOf(catalog).filter(
     ({ id, template }) => template.overlayIds.includes(networkId) || byService.has(id),

@@ -2,7 +2,7 @@ import { AsyncLocalStorage } from 'node:async_hooks'
 import type { IncomingMessage, ServerResponse } from 'node:http'
 import { join } from 'node:path'
 import * as z from 'zod'
-import type { Clock } from '#mesh/base/clock.ts'
+import { withTimeout, type Clock } from '#mesh/base/clock.ts'
 import { generateId } from '#mesh/base/ids.ts'
 import type { Log } from '#mesh/base/log.ts'
 import type { Random } from '#mesh/base/random.ts'
@@ -17,6 +17,8 @@ export type AuditActor = Pick<AuditEntry, 'User' | 'Address'>
 /** Two files of this size hold about 100,000 requests. */
 const maxFileBytes = 16 * 1024 * 1024
 const maxChanges = 10
+/** A hanging disk delays a request for this long. Its entry is written when the disk returns. */
+const writeTimeoutMs = 2000
 /** Carries a request's changes from the leader to the node that forwarded and logs it. */
 const changesHeader = 'x-mesh-changes'
 
@@ -85,7 +87,7 @@ export class AuditLog implements AsyncDisposable {
       res?.once('close', () => {
         if (res.headersSent) void this.#file.append([{ ...entry, ...resultOf(res) }])
       })
-      await this.#file.append([entry])
+      await withTimeout(clock, writeTimeoutMs, this.#file.append([entry]), () => {})
     }
     if (!req.socket.destroyed) await this.#currentResponse.run(res, handle)
   }

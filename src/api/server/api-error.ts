@@ -109,7 +109,15 @@ function describeFault(error: MeshError): ErrorBody | null {
         code,
         what: 'the disk of this manager is full, so nothing was written',
         why: describeFreeSpace(error.fault),
-        hint: 'free some disk space; writes resume within seconds, and running services are not affected',
+        hint: 'free some disk space; writes resume within seconds, and running tasks stay',
+      }
+    case 'storage/hanging':
+      return {
+        status: 503,
+        code,
+        what: 'the disk of this manager hangs, so nothing was read or written',
+        why: `a write to ${String(error.fault['where'])} has not completed for more than 5 s`,
+        hint: 'read `dmesg` there, or run the command on another manager',
       }
     case 'raft/too-large':
       return {
@@ -128,7 +136,7 @@ function describeFault(error: MeshError): ErrorBody | null {
 function describeFreeSpace(fault: MeshError['fault']): string {
   const { where, freeBytes, reserveBytes } = fault
   const reservedMb = Number(reserveBytes) >> 20
-  return `${String(where)} has ${String(freeBytes)} bytes left, and the last ${reservedMb} MB are reserved for leader elections`
+  return `${String(where)} has ${String(freeBytes)} bytes left, and the last ${reservedMb} MB are reserved for elections and for replacing tasks`
 }
 
 function describeUnreachable(unreachable: unknown): string {

@@ -2,13 +2,14 @@
 import { nodeId, type NodeId } from '#mesh/base/ids.ts'
 import { formatRfc3339 } from '#model/formats/rfc3339.ts'
 import { typedBody } from '#model/catalog-object.ts'
+import { describeDiskFault, diskFaultOf } from '#model/cluster/disk-fault.ts'
 import type { Node, Service, Task, TaskStatus } from '#model/docker.ts'
 import { isInLatestRun, isJob } from '#model/jobs/job.ts'
 import { nodeById } from '#model/node.ts'
-import { isPresent, presenceOf, type ClusterView } from '#model/observed.ts'
+import { isPresent, presenceOf, type ClusterView, type TaskRecord } from '#model/observed.ts'
 import { isStopped } from '#model/labels/mesh-labels.ts'
 import { modeView } from '#model/service.ts'
-import { isRunnable, tasksByService } from '#model/task.ts'
+import { hasEnded, isRunnable, taskById, tasksByService } from '#model/task.ts'
 import type {
   ApiManagerStatus,
   ApiNode,
@@ -16,6 +17,7 @@ import type {
   ApiServiceStatus,
 } from '#model/responses/objects.ts'
 import { dataPathWarning } from '#manager/orchestrator/node-health.ts'
+import { statusFrom } from '#manager/orchestrator/task-status.ts'
 import type { Stored } from './lookup.ts'
 
 /** Renders the fields that every Swarm object has: its id, version and timestamps. */
@@ -54,11 +56,13 @@ export function renderNode(
   }
 }
 
-/** A partial or recent failure of the data path is not in the catalog, so it is added here. */
+/** Adds what is not in the catalog: a disk fault, and a partial or recent failure of the data path. */
 export function nodeStatus(stored: Stored<Node>, view: ClusterView): Node['Status'] {
   const { Status } = stored.body
-  const Message = Status.Message ?? dataPathWarning(view.observed, nodeId(stored.id))
-  return { ...Status, State: nodeState(stored, view), ...(Message !== null && { Message }) }
+  const fault = diskFaultOf(view.observed, nodeId(stored.id))
+  const other = Status.Message ?? dataPathWarning(view.observed, nodeId(stored.id))
+  const Message = [fault && describeDiskFault(fault), other].filter(Boolean).join('; ')
+  return { ...Status, State: nodeState(stored, view), ...(Message !== '' && { Message }) }
 }
 
 /** Returns a node's state. SWIM's view overrides the catalog, which the leader updates later. */
@@ -92,11 +96,25 @@ export const isDaemonUp = (stored: Stored<Node>, view: ClusterView): boolean =>
   isPresent(presenceOf(view.observed, nodeId(stored.id))) || nodeState(stored, view) !== 'down'
 
 /** Returns a task's status as clients see it. */
-export const taskStatus = (stored: Stored<Task>, view: ClusterView): TaskStatus => ({
-  ...stored.body.Status,
-  ...restartReason(stored.body),
-  ...liveStatus(stored, view),
-})
+export function taskStatus(stored: Stored<Task>, view: ClusterView): TaskStatus {
+  const end = unstoredEnd(stored.id, stored.body, view)
+  const task = end && taskById(view.catalog, stored.id)
+  if (end !== undefined && task !== undefined) return statusFrom(end, task)
+  return { ...stored.body.Status, ...restartReason(stored.body), ...liveStatus(stored, view) }
+}
+
+/** Whether a task is running according to the catalog, and its node has not reported its end. */
+export const isTaskRunning = (
+  { id, body }: { readonly id: string; readonly body: Task },
+  view: ClusterView,
+): boolean => body.Status.State === 'running' && unstoredEnd(id, body, view) === undefined
+
+/** The end of a task that the leader has not stored, as without a quorum or with a full disk. */
+function unstoredEnd(id: string, task: Task, { observed }: ClusterView): TaskRecord | undefined {
+  if (hasEnded(task.Status.State)) return undefined
+  const record = observed.tasks.get(nodeId(task.NodeID ?? ''))?.get(id)
+  return record?.generation === task.Generation && hasEnded(record.state) ? record : undefined
+}
 
 /** Docker's progress display shows only the newest task of a slot, so that one carries the error. */
 function restartReason({ PreviousErr, DesiredState, Status }: Task): Partial<TaskStatus> {
@@ -129,7 +147,7 @@ export function countServiceTasks(
     }
     if (!isRunnable(task.DesiredState)) continue
     desired++
-    if (task.Status.State === 'running' && isNodeUp(task.NodeID, view)) running++
+    if (isTaskRunning({ id: object.id, body: task }, view) && isNodeUp(task.NodeID, view)) running++
   }
   const { Mode } = body.Spec
   const mode = modeView(Mode)

@@ -10,7 +10,7 @@ import { mergedInfo, mergedVersion, sendPing } from './system-info.ts'
 import type { ApiContext } from '../server/api-context.ts'
 import { ApiError } from '../server/api-error.ts'
 import { asStored, listObjects } from '../server/lookup.ts'
-import { apiAddress } from '../server/render.ts'
+import { apiAddress, isTaskRunning } from '../server/render.ts'
 import {
   apiVersion,
   minApiVersion,
@@ -55,7 +55,7 @@ export async function getInfo(context: ApiContext, request: RequestContext): Pro
   const view = context.localView()
   const description = descriptionOf(context, view)
   const tasks = tasksOfNode(view.catalog, deps.node.self)
-  const running = tasks.filter(({ body }) => body.Status.State === 'running').length
+  const running = tasks.filter((task) => isTaskRunning(task, view)).length
   const { leader } = deps.node.leader()
   const meshdFields = {
     ID: deps.node.self,

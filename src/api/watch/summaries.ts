@@ -24,11 +24,17 @@ import {
   type PortView,
   type ServiceView,
 } from '#model/service.ts'
-import { tasksOfService, taskView } from '#model/task.ts'
+import { hasEnded, tasksOfService, taskView } from '#model/task.ts'
 import { needsNewTask } from '#manager/orchestrator/task-dirty.ts'
 import { containersOn } from '../networks/network-users.ts'
 import { asStored } from '../server/lookup.ts'
-import { countServiceTasks, isDaemonUp, nodeStatus, taskStatus } from '../server/render.ts'
+import {
+  countServiceTasks,
+  isDaemonUp,
+  isTaskRunning,
+  nodeStatus,
+  taskStatus,
+} from '../server/render.ts'
 
 /** Summarises a node, with its observed state. */
 export function summarizeNode(
@@ -79,7 +85,7 @@ export function* summarizeService(
   let UpToDateTasks = 0
   for (const [index, task] of tasksOfService(catalog, service.id).entries()) {
     if (index % tasksPerSlice === 0) yield
-    if (!task.isRunnable || task.state !== 'running') continue
+    if (!task.isRunnable || !isTaskRunning(task, view)) continue
     if (!needsNewTask(catalog, task, service, nodeById(catalog, task.node ?? ''))) UpToDateTasks++
   }
   return {
@@ -140,7 +146,7 @@ export function summarizeTask(object: StoredObject, view: ClusterView): TaskSumm
     DesiredState: visibleDesiredState(body),
     Message: (State !== 'running' && Message) || undefined,
     Err: Err || undefined,
-    ExitCode: task.hasEnded ? ContainerStatus?.ExitCode : undefined,
+    ExitCode: hasEnded(State) ? ContainerStatus?.ExitCode : undefined,
     Image: spec.image.replace(/@sha256:.*/, ''),
     NanoCPUs: nanoCpus > 0 ? nanoCpus : undefined,
     MemoryBytes: memoryBytes > 0 ? memoryBytes : undefined,

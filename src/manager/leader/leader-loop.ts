@@ -123,9 +123,8 @@ export class LeaderLoop {
     this.#record(pass)
     if (pass.changes.length === 0) return 'done'
     try {
-      const result = await mesh.propose(
-        withFencing(pass.changes, current.catalog, this.#leaderView),
-      )
+      const changes = withFencing(pass.changes, current.catalog, this.#leaderView)
+      const result = await mesh.propose(changes, undefined, true)
       if (result.kind === 'refused') {
         // A concurrent write won. The next pass starts from its result.
         log.debug({ refusal: result.refusal.code }, 'reconciliation conflicted with another write')

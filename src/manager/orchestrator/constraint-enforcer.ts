@@ -1,10 +1,13 @@
 import type { NodeId } from '#mesh/base/ids.ts'
+import { diskFaultOf } from '#model/cluster/disk-fault.ts'
 import { jsonEqual } from '#model/json-equal.ts'
 import type { NodeView } from '#model/node.ts'
+import type { Observed } from '#model/observed.ts'
 import type { ServiceView } from '#model/service.ts'
-import type { TaskView } from '#model/task.ts'
+import { isUnstarted, type TaskView } from '#model/task.ts'
 import { isTaskDirty } from './task-dirty.ts'
-import { checkStaticFilters } from '../scheduler/scheduler.ts'
+import { checkStaticFilters, type Scheduler } from '../scheduler/scheduler.ts'
+import { dependencies } from './queue/work-queue.ts'
 import { stopTask } from './task-lifecycle.ts'
 import type { ChangeSet } from './change-set.ts'
 
@@ -77,4 +80,20 @@ function findExcessTasks(node: NodeView, tasks: readonly TaskView[]): TaskView[]
     memoryBytes -= reservations.memoryBytes
     return false
   })
+}
+
+/** Stops each unstarted task of a node with a disk fault, if another node fits its successor. */
+export function moveUnstartedTasks(
+  changeSet: ChangeSet,
+  scheduler: Scheduler,
+  observed: Observed,
+): void {
+  for (const task of changeSet.tasks()) {
+    if (task.node === null || task.slot === 0 || !task.isRunnable || !isUnstarted(task)) continue
+    // The fault may be reported after the assignment.
+    changeSet.waitFor(task.serviceId, 'nodes')
+    if (diskFaultOf(observed, task.node) === undefined) continue
+    for (const dependency of dependencies) changeSet.waitFor(task.serviceId, dependency)
+    if (scheduler.fitsAnyNode(task)) stopTask(changeSet, task, 'disk-fault')
+  }
 }

@@ -88,7 +88,9 @@ function statusOf(node: NodeView, observation: NodeObservation): Node['Status'] 
     case 'alive':
     case 'suspect':
       if (persistentFault !== undefined) return { State: 'down', Message: persistentFault, Addr }
-      if (!isFollowing) return { State: 'ready', Message: explainDisconnected(node), Addr }
+      // The API names the disk, from the node's record.
+      if (!isFollowing && record?.diskFault === undefined)
+        return { State: 'ready', Message: explainDisconnected(node), Addr }
       if (record?.engineReady !== false) return { State: 'ready', Addr }
       return { State: 'ready', Message: engineFaultOf(record), Addr }
     case 'dead':

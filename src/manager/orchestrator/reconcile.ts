@@ -12,7 +12,7 @@ import { ClusterLoad } from '../scheduler/cluster-load.ts'
 import type { Explanation } from '../scheduler/explain.ts'
 import { Scheduler, scheduleTasks } from '../scheduler/scheduler.ts'
 import { ChangeSet } from './change-set.ts'
-import { enforcePlacement } from './constraint-enforcer.ts'
+import { enforcePlacement, moveUnstartedTasks } from './constraint-enforcer.ts'
 import { correctFutureTimes } from './future-times.ts'
 import { reconcileGlobal } from './global.ts'
 import { reconcileJob } from './jobs/reconcile-job.ts'
@@ -154,6 +154,7 @@ export class Reconciler {
     correctFutureTimes(changeSet)
     this.#widenScope(changeSet, tracker.servicesAffectedByLoad(changeSet))
     retireTasks(changeSet, scheduler, observed, found.lost)
+    moveUnstartedTasks(changeSet, scheduler, observed)
     removeTasksWithoutService(changeSet)
     enforcePlacement(changeSet, (id) => this.#widenScope(changeSet, [id]))
     syncIngressPorts(changeSet)
@@ -239,7 +240,7 @@ function waitForCauses(changeSet: ChangeSet, serviceId: string, { lines }: Expla
 }
 
 /** The filter `resources` and those after it, whose rejections it can take over. */
-const loadFilters: ReadonlySet<string> = new Set(['resources', 'host-port', 'max-replicas'])
+const loadFilters: ReadonlySet<string> = new Set(['resources', 'host-port', 'max-replicas', 'disk'])
 
 /**
  * Stops terminated tasks and those of lost nodes. On a lost node that is still alive, a task that

@@ -5,6 +5,7 @@ import type { ServiceView } from '#model/service.ts'
 import {
   endedAtMs,
   hasEndedByItself,
+  isUnstarted,
   newestFirst,
   notBeforeMs,
   runTimeMs,
@@ -118,7 +119,7 @@ export const restartDelayMs = ({ spec, body }: TaskView): number =>
 export function startDelayedTasks(changeSet: ChangeSet, lost: ReadonlySet<NodeId>): void {
   for (const serviceId of changeSet.serviceIds()) {
     const tasks = changeSet.tasksOf(serviceId)
-    const stopping = tasks.filter((task) => isStopping(task, lost))
+    const stopping = tasks.filter((task) => isStopping(task, lost) && !isStuckOnDisk(task))
     for (const task of tasks) {
       if (task.desired !== 'ready') continue
       const dueAtMs = notBeforeMs(task)
@@ -146,6 +147,10 @@ function mustWait(changeSet: ChangeSet, task: TaskView, stopping: readonly TaskV
 /** Whether a task should stop but is still running on a node that is not lost. */
 const isStopping = (task: TaskView, lost: ReadonlySet<NodeId>): boolean =>
   !task.isRunnable && !task.hasEnded && task.node !== null && !lost.has(task.node)
+
+/** It never ran, and its node may report its end only when the disk returns. */
+const isStuckOnDisk = (task: TaskView): boolean =>
+  task.stopCause === 'disk-fault' && isUnstarted(task)
 
 const sharesSlot = (one: TaskView, other: TaskView): boolean =>
   one.slot === other.slot && (one.slot > 0 || one.node === other.node)

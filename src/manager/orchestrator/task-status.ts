@@ -25,7 +25,8 @@ export function adoptObservedStatus(changeSet: ChangeSet): void {
   }
 }
 
-function statusFrom(record: TaskRecord, task: TaskView): TaskStatus {
+/** The status that the catalog gets for a record. */
+export function statusFrom(record: TaskRecord, task: TaskView): TaskStatus {
   const isRejected = task.stopCause === 'not-eligible' && hasEnded(record.state)
   return {
     Timestamp: record.at,

@@ -2,6 +2,7 @@
 import { addressSpaceOf } from '../allocator/address-space.ts'
 import type { Allocator } from '../allocator/allocator.ts'
 import { findLocalOverlap } from '../allocator/subnets.ts'
+import { diskFaultLabel } from '#model/cluster/disk-fault.ts'
 import type { NodeView } from '#model/node.ts'
 import { nodeStoppingMessage, type NodeRecord, type Presence } from '#model/observed.ts'
 import { findUnsupportedSetting } from '#model/process-runtime.ts'
@@ -25,6 +26,7 @@ export type FilterName =
   | 'resources'
   | 'host-port'
   | 'max-replicas'
+  | 'disk'
 
 /** A node with its observed state and its current load. */
 export interface Candidate {
@@ -83,6 +85,8 @@ export const filters: readonly Filter[] = [
   { name: 'resources', isStatic: false, check: checkResources },
   { name: 'host-port', isStatic: false, check: checkHostPorts },
   { name: 'max-replicas', isStatic: false, check: checkMaxReplicas },
+  // Last, because the scheduler can overrule it for a node that passes all the others.
+  { name: 'disk', isStatic: false, check: checkDisk },
 ]
 
 /** The hint for a cluster that needs more nodes. */
@@ -118,6 +122,12 @@ function checkReadiness({ node, presence, record, isFollowing }: Candidate): Che
         ? notReady('being stopped')
         : notReady('container engine does not respond')
   }
+}
+
+function checkDisk({ record }: Candidate): CheckResult {
+  if (record?.diskFault === undefined) return null
+  const hint = 'meshctl doctor names the disk, and what to do about it'
+  return { reason: diskFaultLabel(record.diskFault), hint }
 }
 
 function checkAvailability({ node }: Candidate): CheckResult {

@@ -5,7 +5,7 @@ import type { Task } from '#model/docker.ts'
 import { jsonEqual } from '#model/json-equal.ts'
 import type { NodeView } from '#model/node.ts'
 import { presenceOf, type Observed } from '#model/observed.ts'
-import type { TaskView } from '#model/task.ts'
+import { newestFirst, type TaskView } from '#model/task.ts'
 import type { ClusterLoad } from './cluster-load.ts'
 import { explain, formatPendingError, type Explanation, type NodeRejection } from './explain.ts'
 import {
@@ -151,7 +151,26 @@ export class Scheduler {
   checkNode(node: NodeId, requirements: TaskRequirements): NodeRejection | null {
     const candidate = this.#candidate(node)
     if (candidate === undefined) return { filter: 'readiness', ...notReady('removed') }
-    return runFilters(candidate, requirements, filters)
+    const rejection = runFilters(candidate, requirements, filters)
+    const mayRestart = requirements.slot === 0 && rejection?.filter === 'disk'
+    return mayRestart && this.#isRestartOn(node, requirements) ? null : rejection
+  }
+
+  /** For a task that fits nowhere: selects the node of its predecessor, if only its disk is full. */
+  selectForRestart(task: TaskView): NodeSelection | null {
+    const node = this.#store
+      .nodes()
+      .find(({ id }) => this.#isRestartOn(id, task) && this.checkNode(id, task)?.filter === 'disk')
+    return node === undefined ? null : { kind: 'node', node: node.id }
+  }
+
+  /** Whether a node with a full disk ran this slot last, and nothing else is to run it now. */
+  #isRestartOn(node: NodeId, { serviceId, slot }: TaskRequirements): boolean {
+    if (this.#observed.nodes.get(node)?.diskFault?.kind !== 'full') return false
+    const assigned = this.#store
+      .tasksOf(serviceId)
+      .filter((task) => task.slot === slot && (slot > 0 ? task.node !== null : task.node === node))
+    return newestFirst(assigned)[0]?.node === node && !assigned.some((task) => task.isRunnable)
   }
 
   /** Assigns a task to a node that passed the filters, with its addresses, and adds it to the load. */
@@ -220,7 +239,9 @@ export function scheduleTasks(
   const select = seriesSelector(scheduler, tasks)
   for (const task of unassigned.sort((left, right) => left.createdAtMs - right.createdAtMs)) {
     if (scheduler.isExhausted) return
-    const selection = select(task)
+    const best = select(task)
+    const isDiskLimited = best.kind === 'none' && best.explanation.lines.at(-1)?.filter === 'disk'
+    const selection = (isDiskLimited ? scheduler.selectForRestart(task) : null) ?? best
     if (selection.kind === 'node') {
       const StartsAfter = selection.startsAfter?.id
       if (StartsAfter !== undefined) store.patchTask(task, { StartsAfter, DesiredState: 'ready' })

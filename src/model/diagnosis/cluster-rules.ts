@@ -1,7 +1,7 @@
 // The rules for Raft and for certificates.
 import { formatRfc3339, parseRfc3339 } from '../formats/rfc3339.ts'
 import type { CertificateReport } from '../certificates/certificate-report.ts'
-import { isDiskFull } from './node-rules.ts'
+import { isOwnDiskFull } from './node-rules.ts'
 import { observedNodes, type Examination, type ObservedNode } from './observations.ts'
 import type { Reachability } from './reachability-rules.ts'
 import { countOf, listOf, mergeProblems, namesOf } from './report.ts'
@@ -24,10 +24,14 @@ export function checkRaft(examination: Examination, reachability: Reachability):
   const isLedElsewhere = leader !== undefined && leader.id !== self
   if (managers.length - missing.length < needed || (hasQuorum === false && !isLedElsewhere)) {
     if (hasQuorum === true) return []
+    const faulty = managers.filter(({ diskFault }) => diskFault !== undefined)
+    const present = managers.length - missing.length
+    if (present >= needed && present - faulty.length < needed) return [stalled(namesOf(faulty))]
     return [noQuorum(needed, managers.length, namesOf(missing), hasQuorum === null)]
   }
-  const isExplained = ({ id, observation }: ObservedNode): boolean =>
-    observation.disks.some((disk) => disk.use === 'meshd' && isDiskFull(disk)) ||
+  const isExplained = ({ id, diskFault, observation }: ObservedNode): boolean =>
+    diskFault !== undefined ||
+    observation.disks.some(isOwnDiskFull) ||
     managers.some((manager) => reachability.isBlocked('gossip-tcp', id, manager.id))
   const lagOf = (node: ObservedNode): string | null => {
     const lag = appliedIndex - node.observation.raft.appliedIndex
@@ -46,6 +50,14 @@ export function checkRaft(examination: Examination, reachability: Reachability):
     }),
   )
 }
+
+const stalled = (Nodes: readonly string[]): Finding => ({
+  Check: 'raft',
+  Severity: 'error',
+  Nodes,
+  Problem: `there is no quorum, because ${listOf(Nodes)} cannot write to disk; services keep running, but nothing can be changed or rescheduled`,
+  Remedy: 'correct what the disk check reports; the managers then continue by themselves',
+})
 
 /** A node cannot tell a lost majority from its own isolation, in which a forced cluster is a second one. */
 function noQuorum(

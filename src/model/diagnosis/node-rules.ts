@@ -1,8 +1,10 @@
 // The rules that judge each node by itself: engine, kernel, disk and clock.
+import { describeDiskFault, diskFaultRemedy } from '../cluster/disk-fault.ts'
 import {
   observedNodes,
   type DiskObservation,
   type Examination,
+  type ExaminedNode,
   type ObservedNode,
 } from './observations.ts'
 import { mergeProblems, splitRemedy, type Finding, type NodeProblem } from './report.ts'
@@ -24,15 +26,25 @@ type Problem = Omit<NodeProblem, 'node'>
 /** Checks the engine, the kernel and the disks of every node. */
 export function checkMachines(examination: Examination): Finding[] {
   const hasOverlays = examination.networks.length > 0
-  return mergeProblems(
-    observedNodes(examination).flatMap((node) =>
+  return mergeProblems([
+    ...examination.nodes.flatMap(reportedDiskProblems),
+    ...observedNodes(examination).flatMap((node) =>
       [
         ...engineProblems(node),
         ...kernelProblems(node, hasOverlays),
         ...node.observation.disks.flatMap(diskProblems),
       ].map((problem) => ({ ...problem, node: node.name })),
     ),
-  )
+  ])
+}
+
+/** A fault that the free space does not show, such as a hanging disk or an exhausted quota. */
+function reportedDiskProblems({ name, diskFault, result }: ExaminedNode): NodeProblem[] {
+  if (diskFault === undefined) return []
+  const disks = result.kind === 'observed' ? result.observation.disks : []
+  if (diskFault.kind === 'full' && disks.some(isOwnDiskFull)) return []
+  const [Problem, Remedy] = [describeDiskFault(diskFault), diskFaultRemedy(diskFault)]
+  return [{ node: name, Check: 'disk', Severity: 'error', Problem, Remedy }]
 }
 
 function* engineProblems({ observation: { engine } }: ObservedNode): Generator<Problem> {
@@ -77,8 +89,12 @@ function* kernelProblems({ observation }: ObservedNode, hasOverlays: boolean): G
 }
 
 /** Whether a disk is so full that writes fail, or soon will. */
-export const isDiskFull = ({ freeBytes, freeInodes }: DiskObservation): boolean =>
+const isDiskFull = ({ freeBytes, freeInodes }: DiskObservation): boolean =>
   freeBytes < fullBytes || (freeInodes ?? Infinity) < minFreeInodes
+
+/** Whether this is the disk of the data directory, and it is full. */
+export const isOwnDiskFull = (disk: DiskObservation): boolean =>
+  disk.use === 'meshd' && isDiskFull(disk)
 
 function diskProblems(disk: DiskObservation): Problem[] {
   const { use, path, freeBytes, totalBytes, freeInodes } = disk
@@ -89,13 +105,15 @@ function diskProblems(disk: DiskObservation): Problem[] {
       ? `${freeInodes} inodes`
       : `${Math.floor(freeBytes / mebibyte)} of ${Math.floor(totalBytes / mebibyte)} MiB`
   const effect =
-    use === 'meshd' ? 'a manager with a full disk rejects changes' : 'the engine needs it for tasks'
+    use === 'meshd'
+      ? 'with a full disk, a node gets no new tasks and a manager rejects changes'
+      : 'the engine needs it for tasks'
   return [
     {
       Check: 'disk',
       Severity: isFull ? 'error' : 'warning',
       Problem: `the disk of ${path} has only ${left} free; ${effect}`,
-      Remedy: 'free space there, for example with `docker image prune -a`, or enlarge the disk',
+      Remedy: diskFaultRemedy({ kind: 'full', path }),
     },
   ]
 }

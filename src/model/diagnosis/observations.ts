@@ -3,6 +3,7 @@
 // errno name or a short phrase.
 import type { JobProblems } from '../jobs/job-problems.ts'
 import type { CertificateReport } from '../certificates/certificate-report.ts'
+import type { DiskFault } from '../observed.ts'
 
 /** The `error` of a probe that timed out. */
 export const noResponse = 'no response'
@@ -109,6 +110,8 @@ export interface ExaminedNode {
   readonly role: 'manager' | 'worker'
   /** False if the managers' own probes find that it gets no catalog updates. */
   readonly isFollowing: boolean
+  /** What the node gossips about its disk. */
+  readonly diskFault?: DiskFault | undefined
   readonly result: NodeResult
 }
 

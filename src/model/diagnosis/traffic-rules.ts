@@ -92,9 +92,13 @@ function portsWithoutTasks(examination: Examination, hasOutage: boolean): Findin
 /** Checks traffic and DNS on the overlay networks, where no other finding explains a failure. */
 export function checkNetworks(examination: Examination, reachability: Reachability): Finding[] {
   const observed = observedNodes(examination)
+  // A node with a disk fault may lack the addresses of new tasks.
   const usable = observed.filter(
-    ({ observation: { ports, kernel } }) =>
-      ports !== null && !kernel.lacksForwarding && kernel.overlayError === null,
+    ({ diskFault, observation: { ports, kernel } }) =>
+      diskFault === undefined &&
+      ports !== null &&
+      !kernel.lacksForwarding &&
+      kernel.overlayError === null,
   )
   const names = new Map(examination.nodes.map(({ id, name }) => [id, name]))
   for (const id of reachability.down) names.delete(id)

@@ -8,7 +8,7 @@ import { taskView } from '#model/task.ts'
 import { containerRequest } from './container-request.ts'
 import { EngineMonitor } from './engine-monitor.ts'
 import type { TlsInfo } from '#model/docker.ts'
-import type { IngressStatus } from '#model/observed.ts'
+import type { DiskFault, IngressStatus } from '#model/observed.ts'
 import { NodeStatusReporter } from './node-status.ts'
 import type { SecretsDir } from './secrets-dir.ts'
 import { TaskController, type Publish, type TaskServices } from './task-controller.ts'
@@ -123,6 +123,10 @@ export class Agent {
 
   setIngress(ingress: IngressStatus): void {
     this.#status.setIngress(ingress)
+  }
+
+  setDiskFault(fault: DiskFault | null): void {
+    this.#status.setDiskFault(fault)
   }
 
   setCertificate(info: TlsInfo): void {

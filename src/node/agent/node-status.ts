@@ -5,6 +5,7 @@ import { jsonEqual } from '#model/json-equal.ts'
 import {
   maxGenericResources,
   nodeStoppingMessage,
+  type DiskFault,
   type IngressStatus,
   type NetworkStatus,
   type NodeRecord,
@@ -97,6 +98,12 @@ export class NodeStatusReporter {
 
   setIngress(status: IngressStatus): void {
     this.#update(status)
+  }
+
+  setDiskFault(fault: DiskFault | null): void {
+    const { diskFault: _former, ...record } = this.#record
+    this.#record = record
+    this.#update(fault === null ? {} : { diskFault: fault })
   }
 
   setNetworks(status: NetworkStatus): void {

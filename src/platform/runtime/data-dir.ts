@@ -2,8 +2,9 @@
 
 import { mkdir, rm, writeFile } from 'node:fs/promises'
 import { createServer } from 'node:net'
-import { join } from 'node:path'
+import { dirname, join } from 'node:path'
 import { MeshError } from '#mesh/base/mesh-error.ts'
+import { DiskReserve } from '#mesh/storage/disk-reserve.ts'
 import { listenOnPath } from './unix-socket.ts'
 
 /**
@@ -27,6 +28,8 @@ export async function lockDataDir(dataDir: string): Promise<AsyncDisposable> {
 
 /** Writes this process's id to `path`, for operators and supervisors. Disposal removes the file. */
 export async function writePidFile(path: string): Promise<AsyncDisposable> {
-  await writeFile(path, `${process.pid}\n`, { mode: 0o644 })
+  const write = (): Promise<void> => writeFile(path, `${process.pid}\n`, { mode: 0o644 })
+  // A full disk must not stop a start.
+  await new DiskReserve(dirname(path)).use(write).catch(() => {})
   return { [Symbol.asyncDispose]: () => rm(path, { force: true }) }
 }

@@ -29,6 +29,21 @@ tests:
               summary: The cluster loses its quorum if one more manager fails.
               description: Start the managers that are down, or replace them.
 
+  - name: a disk fault that several managers see raises one alert
+    interval: 1m
+    input_series:
+      - { series: 'meshd_node_disk_fault{job="c",instance="n1",node="n2"}', values: 0 1x9 }
+      - { series: 'meshd_node_disk_fault{job="c",instance="n3",node="n2"}', values: 0 1x9 }
+    alert_rule_test:
+      - { eval_time: 2m, alertname: MeshdDiskFault }
+      - eval_time: 3m
+        alertname: MeshdDiskFault
+        exp_alerts:
+          - exp_labels: { severity: critical, job: c, node: n2 }
+            exp_annotations:
+              summary: The disk of n2 is full or hangs, so the node gets no new tasks.
+              description: Run `meshctl doctor`.
+
   - name: a short election raises no alert, and a lost quorum does
     interval: 1m
     input_series:

@@ -14,6 +14,7 @@ import type {
   ClusterView,
   ContainerRecord,
   VolumeRecord,
+  DiskFault,
   NodeContact,
   NodeRecord,
   TaskRecord,
@@ -116,6 +117,14 @@ export class FakeCluster {
       dataPathAddress: DataPathAddress,
     }
     this.members.set(id, { id, state, incarnation: 1, sinceMs: 0, meta })
+  }
+
+  setDiskFault(name: string, kind: DiskFault['kind'] | null): void {
+    const former = this.nodeRecords.get(idOf(name))
+    if (former === undefined) throw new Error(`no node ${name}`)
+    const { diskFault: _former, ...record } = former
+    const fault = kind && { diskFault: { kind, path: '/data' } }
+    this.nodeRecords.set(idOf(name), { ...record, ...fault })
   }
 
   patchNode(name: string, patch: (node: Node) => Node): void {

@@ -7,6 +7,8 @@
 import { createHash } from 'node:crypto'
 import { chmod, mkdir, readFile, rename, rm, writeFile } from 'node:fs/promises'
 import { join, resolve } from 'node:path'
+import { SerialQueue } from '#mesh/base/fifo.ts'
+import { DiskReserve } from '#mesh/storage/disk-reserve.ts'
 import { isInCidr } from '#mesh/base/ipv4.ts'
 import { forwardingOptions, isNdots } from '#model/network.ts'
 import type { ContainerRequest } from '../container-engine.ts'
@@ -80,9 +82,13 @@ export function resolvConfOf(request: ContainerRequest, hostFile: string): strin
  */
 export class ResolvConfFiles {
   readonly #dir: string
+  readonly #reserve: DiskReserve
+  /** One at a time, so that a hanging disk holds only one thread of the pool. */
+  readonly #writes = new SerialQueue()
 
   constructor(dataDir: string) {
     this.#dir = resolve(dataDir, 'resolv')
+    this.#reserve = new DiskReserve(dataDir)
   }
 
   /** Writes a task's file and returns its path, or null if the task gets none. */
@@ -91,14 +97,19 @@ export class ResolvConfFiles {
     const text = resolvConfOf(request, await readFile(target, 'utf8').catch(() => ''))
     if (text === null) return null
     const path = join(this.#dir, createHash('sha256').update(text).digest('hex').slice(0, 32))
+    await this.#writes.run(() => this.#reserve.use(() => this.#ensure(path, text)))
+    return path
+  }
+
+  async #ensure(path: string, text: string): Promise<void> {
+    if ((await readFile(path, 'utf8').catch(() => null)) === text) return
     // Running containers have the file mounted, so it is replaced and never written in place.
-    const draft = `${path}.${request.taskId}`
+    const draft = `${path}.new`
     await mkdir(this.#dir, { recursive: true })
     await writeFile(draft, text, { flush: true })
     // Every user of the container must be able to read it, whatever the daemon's umask.
     await chmod(draft, 0o644)
     await rename(draft, path)
-    return path
   }
 
   removeAll(): Promise<void> {

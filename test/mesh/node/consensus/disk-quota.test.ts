@@ -55,11 +55,40 @@ test('a write that hits a full disk is retried, and is not applied until it fits
   disk.bytesBeforeFull = 10
   await assert.rejects(cluster.write('ann', createService('late')), /raft\/outcome-unknown/)
   assert.equal(hasService(consensus.catalog(), 'late'), false)
-  await assert.rejects(cluster.runUntilSettled(consensus.barrier()), /storage\/full/)
+  await cluster.runUntilSettled(consensus.barrier())
+  await assert.rejects(cluster.write('ann', createService('refused')), /storage\/full/)
   disk.isFull = false
   assert.ok(await cluster.runUntil(() => hasService(consensus.catalog(), 'late'), 3000))
   await cluster.write('ann', createService('after'))
   assert.deepEqual(fatals, [])
+  await cluster.stop()
+})
+
+test('only an essential write may use the reserve', async () => {
+  const cluster = await ConsensusCluster.bootstrap(['ann'])
+  const disk = cluster.disks.get('ann')
+  assert.ok(disk !== undefined)
+  disk.sizeBytes = 10_000_000
+  await cluster.clock.run(1500)
+  await assert.rejects(cluster.write('ann', createService('refused')), /storage\/full/)
+  const transaction = { request: 'essential', atMs: 1, changes: [createService('essential')] }
+  await cluster.runUntilSettled(cluster.consensus('ann').propose(transaction, true))
+  assert.ok(hasService(cluster.consensus('ann').catalog(), 'essential'))
+  await cluster.stop()
+})
+
+test('the only manager serves reads while its disk hangs, and names the disk for writes', async () => {
+  const cluster = await ConsensusCluster.bootstrap(['ann'])
+  const consensus = cluster.consensus('ann')
+  const release = cluster.disks.get('ann')?.holdSyncs()
+  await assert.rejects(cluster.write('ann', createService('late')), /raft\/outcome-unknown/)
+  await cluster.clock.run(3000)
+  await cluster.runUntilSettled(consensus.barrier())
+  assert.equal(hasService(consensus.catalog(), 'late'), false)
+  await assert.rejects(cluster.write('ann', createService('refused')), /storage\/hanging/)
+  release?.()
+  await cluster.clock.run(100)
+  await cluster.write('ann', createService('after'))
   await cluster.stop()
 })
 

@@ -41,6 +41,7 @@ function feed(
     catalog: () => consensus.catalog(),
     watchCatalog: (listener) => consensus.watchCatalog(listener),
     isCurrent: () => consensus.leader().leader !== null && !cutOff.has(name),
+    barrier: () => Promise.resolve(consensus.leader()),
   })
 }
 

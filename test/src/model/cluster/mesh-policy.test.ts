@@ -10,6 +10,7 @@ import type { CatalogDelta, CatalogReader, Change } from '#mesh/catalog/types.ts
 import { CatalogFeed } from '#mesh/node/replica/catalog-feed.ts'
 import type { FrameStream, Transport } from '#mesh/transport/transport.ts'
 import { clusterOf } from '#model/cluster/cluster.ts'
+import { feedProtocol } from '#mesh/wire/catalog-feed-message.ts'
 import { meshPolicy } from '#model/cluster/mesh-policy.ts'
 import { nodesOf } from '#model/node.ts'
 import { serviceByName } from '#model/service.ts'
@@ -182,7 +183,8 @@ test('the catalog feed sends no secret to a worker, in the snapshot or in deltas
   const watchers: ((delta: CatalogDelta) => void)[] = []
   const feed = new CatalogFeed({
     transport: {
-      onStream: (_, listener) => openers.push(listener),
+      onStream: (protocol, listener) => protocol === feedProtocol && openers.push(listener),
+      onRequest: () => {},
     } as Partial<Transport> as Transport,
     policy: meshPolicy,
     clock,
@@ -193,6 +195,7 @@ test('the catalog feed sends no secret to a worker, in the snapshot or in deltas
       return () => {}
     },
     isCurrent: () => true,
+    barrier: () => Promise.reject(new Error('no manager follows this feed')),
   })
   const send = (frame: Uint8Array): boolean => frames.push(frame) > 0
   openers[0]?.({ peer: idOf('n2'), send, onFrame() {}, onClose() {}, close() {} })

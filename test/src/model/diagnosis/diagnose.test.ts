@@ -20,6 +20,8 @@ const ports = {
 }
 
 interface Faults extends Partial<Examination> {
+  /** The nodes that report a hanging disk. */
+  readonly hanging?: readonly string[]
   readonly size?: number
   readonly isBlocked?: (from: string, to: string, kind: ClusterPortKind) => boolean
   readonly dropsPackets?: (from: string, to: string) => boolean
@@ -61,8 +63,11 @@ function findingsOf({ size = 3, isBlocked, dropsPackets, ...faults }: Faults): s
   const nodes = names.map((name, at) => {
     const clock = { aheadMs: faults.aheadMs?.[name] ?? 0, uncertaintyMs: faults.uncertaintyMs ?? 1 }
     const result = faults.results?.[name] ?? { kind: 'observed', observation: observe(name), clock }
+    const diskFault = faults.hanging?.includes(name)
+      ? ({ kind: 'hanging', path: '/d' } as const)
+      : undefined
     const role = at < 3 ? 'manager' : 'worker'
-    return { id: name, name, role, isFollowing: true, result } as const
+    return { id: name, name, role, isFollowing: true, diskFault, result } as const
   })
   const { Findings } = diagnose({
     nowMs,
@@ -151,6 +156,15 @@ const cases: Readonly<Record<string, readonly [Faults, ...RegExp[]]>> = {
   'a follower that lags behind a full disk': [
     { observations: { n2: { ...lagging, ...disk(0.01, 10) } } },
     /^disk error: n2: /,
+  ],
+  'a hanging disk, behind which a follower lags and drops packets': [
+    { hanging: ['n2'], observations: { n2: lagging }, dropsPackets: (_, to) => to === 'n2' },
+    /^disk error: n2: the disk of \/d does not complete writes/,
+  ],
+  'hanging disks that cost the quorum': [
+    { hanging: ['n1', 'n2'], hasQuorum: false },
+    /^disk error: n1 and n2: /,
+    /^raft error: there is no quorum, because n1 and n2 cannot write to disk/,
   ],
   'a low disk, and a large one with a small share free': [
     { observations: { n1: disk(0.5, 10), n2: disk(50, 1000) } },

@@ -1,0 +1,99 @@
+import { Watchdog, type Clock } from '#mesh/base/clock.ts'
+import type { Log } from '#mesh/base/log.ts'
+import type { MeshError } from '#mesh/base/mesh-error.ts'
+import { reserveBytes } from '#mesh/node/consensus/disk-quota.ts'
+import { noSpaceCodes } from '#mesh/storage/disk-reserve.ts'
+import { describeDiskFault, diskFaultRemedy } from '#model/cluster/disk-fault.ts'
+import type { DiskFault } from '#model/observed.ts'
+
+/** The operations on the data directory. They reject with the errors of the file system. */
+export interface MonitoredDisk {
+  readonly path: string
+  freeBytes(): Promise<number>
+  /** Writes a small file, and syncs it. */
+  probe(): Promise<void>
+  fillReserve(): Promise<void>
+}
+
+export interface DiskMonitorDeps {
+  readonly disk: MonitoredDisk
+  readonly clock: Clock
+  readonly log: Log
+  /** Why the Raft log cannot be written, or null. */
+  readonly stallError: () => MeshError | null
+  readonly onChange: (fault: DiskFault | null) => void
+}
+
+const checkPeriodMs = 1000
+const checksPerProbe = 5
+/** A busy disk can take seconds for a sync. */
+const hangTimeoutMs = 10_000
+/** Above the limit at which a disk counts as full, so that the state does not flap. */
+const recoveredBytes = 1.25 * reserveBytes
+const minBytesForRefill = 2 * reserveBytes
+
+/** Reports and logs whether the disk of the data directory is full, hangs or rejects writes. */
+export class DiskMonitor implements AsyncDisposable {
+  readonly #deps: DiskMonitorDeps
+  readonly #watchdog: Watchdog
+  #check: Promise<void> | null = null
+  #checks = 0
+  #measured: DiskFault['kind'] | null = null
+  #reported: DiskFault['kind'] | null = null
+  #isStopped = false
+
+  constructor(deps: DiskMonitorDeps) {
+    this.#deps = deps
+    this.#watchdog = new Watchdog(deps.clock, checkPeriodMs, (silentMs) => {
+      if (silentMs >= hangTimeoutMs) this.#measured = 'hanging'
+      this.#report()
+      this.#startCheck()
+    })
+    this.#startCheck()
+  }
+
+  /** Waits for a write in progress. */
+  async [Symbol.asyncDispose](): Promise<void> {
+    this.#isStopped = true
+    this.#watchdog[Symbol.dispose]()
+    await this.#check
+  }
+
+  #startCheck(): void {
+    this.#check ??= this.#measure().then((kind) => {
+      this.#check = null
+      this.#measured = kind
+      this.#watchdog.feed()
+      this.#report()
+    })
+  }
+
+  async #measure(): Promise<DiskFault['kind'] | null> {
+    const { disk } = this.#deps
+    try {
+      const freeBytes = await disk.freeBytes()
+      if (freeBytes < (this.#measured === 'full' ? recoveredBytes : reserveBytes)) return 'full'
+      if (this.#checks++ % checksPerProbe !== 0 && this.#measured === null) return null
+      await disk.probe()
+      if (freeBytes >= minBytesForRefill) await disk.fillReserve()
+      return null
+    } catch (error) {
+      const { code = '' } = error as NodeJS.ErrnoException
+      if (noSpaceCodes.includes(code)) return 'full'
+      // Other errors, such as a lack of descriptors, say nothing about the disk.
+      return ['EIO', 'EROFS'].includes(code) ? 'failing' : null
+    }
+  }
+
+  #report(): void {
+    const { disk, log, stallError, onChange } = this.#deps
+    const stall = stallError()?.fault.code
+    const kind = this.#measured ?? (stall ? (stall === 'storage/full' ? 'full' : 'hanging') : null)
+    if (kind === this.#reported || this.#isStopped) return
+    this.#reported = kind
+    const fault = kind && { kind, path: disk.path }
+    if (fault === null) log.info({}, `the disk of ${disk.path} is usable again`)
+    else log.error({}, `${describeDiskFault(fault)}; ${diskFaultRemedy(fault)}`)
+    onChange(fault)
+  }
+}
