@@ -16,6 +16,7 @@ import { dataPathHostOf, isSettingGiven, type Config, type ConfigSources } from 
 import { checkDataDirVersion } from './config/data-dir-version.ts'
 import { buildRegistration } from './config/registration.ts'
 import { inheritedFlags, saveSettings, settingWarnings } from './config/saved-settings.ts'
+import { serveBackupStore } from '#node/backup/store.ts'
 import { StandaloneContainers } from '#node/containers/standalone/standalone-containers.ts'
 import { IngressSupervisor } from '#node/ingress-control/ingress-supervisor.ts'
 import { stopIngresses } from '#node/ingress-control/predecessors.ts'
@@ -248,6 +249,8 @@ async function runNode(run: NodeRun, daemon: DaemonParts): Promise<StopRequest['
   const { controlAddress } = describeNode()
   const streams = createStreams(node, store)
   const parts = { config, runtime, node, store, ingress, streams, log }
+  const catalog = () => store.view.catalog
+  scope.use(serveBackupStore({ streams, catalog, dataDir: config.dataDir, log }))
   const agent = await startAgent({ ...parts, name, controlAddress, disk, tables })
   scope.defer(() =>
     shutdown.run('agent', agent[Symbol.asyncDispose](), agent.stopMs() + closeTimeoutMs),

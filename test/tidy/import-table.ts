@@ -163,6 +163,7 @@ export const importTable: Readonly<Record<string, readonly string[]>> = {
     'src/meshd/lifecycle',
     'src/model',
     'src/node/agent',
+    'src/node/backup',
     'src/node/containers',
     'src/node/disk',
     'src/node/ingress-control',
@@ -219,7 +220,14 @@ export const importTable: Readonly<Record<string, readonly string[]>> = {
     'src/node/containers',
     'src/node/task',
   ],
-  'src/node/backup': ['mesh/base', 'src/model'],
+  'src/node/backup': [
+    'mesh/base',
+    'mesh/catalog',
+    'src/model',
+    'src/node/copy',
+    'src/node/streams',
+    'src/platform/runtime',
+  ],
   'src/node/containers': [
     'mesh/base',
     'mesh/storage',

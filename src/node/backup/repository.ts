@@ -2,7 +2,10 @@
 
 import { createHmac, randomBytes } from 'node:crypto'
 import { open, unlink } from 'node:fs/promises'
-import { MeshError } from '#mesh/base/mesh-error.ts'
+import type { Duplex } from 'node:stream'
+import { withTimeout } from '#mesh/base/clock.ts'
+import { systemClock } from '#platform/runtime/system-clock.ts'
+import { errorMessage, MeshError } from '#mesh/base/mesh-error.ts'
 import type { RepositoryAccess } from '#model/backup/access.ts'
 import {
   parseS3Credentials,
@@ -10,7 +13,10 @@ import {
   repositoryUrl,
   type SftpAddress,
 } from '#model/backup/address.ts'
+import type { NodeStreams } from '../streams/node-streams.ts'
+import { openPipe } from '../streams/pipe.ts'
 import { requireProgram, runToEnd } from './program.ts'
+import { storeService } from './store.ts'
 
 /** Everything that is needed to read and write one repository. Never log it. */
 export interface Repository {
@@ -24,15 +30,30 @@ export interface Repository {
   readonly secret: string | null
   /** For SFTP: the result of `scanHostKeys`. */
   readonly hostKeys?: readonly string[] | undefined
-  /** For a node: the command that connects its standard input and output to that node's rclone. */
-  readonly pipeCommand?: readonly string[] | undefined
+  /** For a node: opens a stream to its store. `addsData` makes it watch its free space. */
+  readonly connect?: (addsData: boolean, signal: AbortSignal) => Promise<Duplex>
 }
 
 /** Converts what the catalog grants a node. */
-export function toRepository(access: RepositoryAccess): Repository {
+export function toRepository(
+  access: RepositoryAccess,
+  streams: Pick<NodeStreams, 'open'>,
+): Repository {
   const { Address: address, Repository: name, Password: password, Credentials, HostKeys } = access
   const secret = Credentials === undefined ? null : Buffer.from(Credentials, 'base64').toString()
-  return { address, name, password, secret, hostKeys: HostKeys?.split('\n') }
+  const repository = { address, name, password, secret, hostKeys: HostKeys?.split('\n') }
+  const { StoreNode } = access
+  if (StoreNode === undefined) return repository
+  return {
+    ...repository,
+    connect: (addsData, signal) =>
+      streams.open(
+        StoreNode,
+        storeService,
+        { repository: name, ...(addsData && { adds: '1' }) },
+        signal,
+      ),
+  }
 }
 
 /** Returns 160 random bits, as hexadecimal digits in groups that are easy to copy by hand. */
@@ -69,6 +90,8 @@ export interface ResticSettings extends AsyncDisposable {
   readonly env: Readonly<Record<string, string>>
 }
 
+const connectTimeoutMs = 20_000
+
 const failure = (reason: string): MeshError => new MeshError({ code: 'backup/failed', reason })
 
 /**
@@ -76,8 +99,11 @@ const failure = (reason: string): MeshError => new MeshError({ code: 'backup/fai
  *
  * @throws MeshError `backup/failed` for an unusable address or secret, or `backup/program-missing`.
  */
-export async function prepareRestic(repository: Repository): Promise<ResticSettings> {
-  const { name, secret, pipeCommand } = repository
+export async function prepareRestic(
+  repository: Repository,
+  addsData: boolean,
+): Promise<ResticSettings> {
+  const { name, secret, connect } = repository
   const address = parseTargetAddress(repository.address)
   if ('problem' in address) throw failure(address.problem)
   await using files = new AsyncDisposableStack()
@@ -92,18 +118,34 @@ export async function prepareRestic(repository: Repository): Promise<ResticSetti
     if ('problem' in credentials) throw failure(credentials.problem)
     Object.assign(env, credentials.variables)
   } else if (address.kind === 'sftp') {
-    args.push(...commandOption('sftp.command', await sshCommand(address, repository, files)))
+    const words = await sshCommand(address, repository, files)
+    args.push(...commandOption('sftp.command', words.map((word) => `'${word}'`).join(' ')))
   } else {
-    if (pipeCommand === undefined) throw failure(`there is no connection to ${address.node}`)
-    args.push(...commandOption('rclone.program', pipeCommand))
+    if (connect === undefined) throw failure(`${address.node} is not a node of this cluster`)
+    const { signal } = files.adopt(new AbortController(), (it) => it.abort())
+    const stream = await awaitStore(address.node, connect(addsData, signal))
+    const pipe = files.use(await openPipe(() => Promise.resolve(stream)))
+    args.push(...commandOption('rclone.program', pipe.command))
   }
   const kept = files.move()
   return { args, env, [Symbol.asyncDispose]: () => kept.disposeAsync() }
 }
 
 /** restic reads `-o` as a line of CSV, and then splits the value as a shell does. */
-function commandOption(option: string, words: readonly string[]): string[] {
-  return ['-o', `"${option}=${words.map((word) => `'${word}'`).join(' ')}"`]
+const commandOption = (option: string, command: string): string[] => [
+  '-o',
+  `"${option}=${command.replaceAll('"', '""')}"`,
+]
+
+/** Connects before restic starts, because restic would not report why a store refuses. */
+async function awaitStore(node: string, stream: Promise<Duplex>): Promise<Duplex> {
+  try {
+    return await withTimeout(systemClock, connectTimeoutMs, stream, () => {
+      throw new Error('no response')
+    })
+  } catch (error) {
+    throw failure(`the target's node ${node} is not usable: ${errorMessage(error)}`)
+  }
 }
 
 async function sshCommand(

@@ -212,7 +212,7 @@ export class Restic {
   async #run(args: readonly string[], call: ResticCall = {}): Promise<Buffer> {
     const { cacheDir, signal, queryTimeoutMs = 120_000 } = this.#options
     const { onLine, cwd, input, maxOutputBytes = defaultOutputBytes } = call
-    await using access = await prepareRestic(this.#repository)
+    await using access = await prepareRestic(this.#repository, args[0] === 'backup')
     const cache = cacheDir === undefined ? ['--no-cache'] : ['--cache-dir', cacheDir]
     const chunks: Buffer[] = []
     let bytes = 0

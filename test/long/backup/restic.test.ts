@@ -1,13 +1,21 @@
 // The restic driver against real servers.
 
 import assert from 'node:assert/strict'
+import { once } from 'node:events'
 import { chown, mkdir, mkdtempDisposable, readFile, stat, writeFile } from 'node:fs/promises'
+import { connect } from 'node:http2'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { test } from 'node:test'
+import { nodeId } from '#mesh/base/ids.ts'
+import { silentLog } from '#mesh/base/log.ts'
 import { parseTargetAddress } from '#model/backup/address.ts'
-import { scanHostKeys, type Repository } from '#node/backup/repository.ts'
+import { scanHostKeys, toRepository, type Repository } from '#node/backup/repository.ts'
 import { Restic } from '#node/backup/restic.ts'
+import { serveBackupStore, storeService } from '#node/backup/store.ts'
+import { systemClock } from '#platform/runtime/system-clock.ts'
+import { FakeMesh } from '#test/support/fakes/fake-mesh.ts'
+import { StreamNetwork } from '#test/support/fakes/node-streams.ts'
 import { startS3Server, startSftpServer } from '#test/support/backup/target-servers.ts'
 
 const names = { name: 'volumes/data', password: 'one' }
@@ -61,4 +69,41 @@ test('SFTP: a backup restores, and a server with another host key is refused', a
   await assertRoundTrip(repository)
   const refused = new Restic({ ...repository, hostKeys: otherKeys })
   await assert.rejects(refused.exists(), /Host key verification failed/)
+})
+
+test('a node: a backup restores, and a worker reaches only the repository that it is granted', async () => {
+  await using temp = await mkdtempDisposable(join(tmpdir(), 'meshd-store-'))
+  using network = new StreamNetwork()
+  const [worker, StoreNode] = [nodeId('worker'), nodeId('store')]
+  const streams = await network.add(worker)
+  const mesh = new FakeMesh(systemClock)
+  const grant = { kind: 'backup-access', id: 'spare/own', claims: [], body: { Nodes: [worker] } }
+  await mesh.propose([{ kind: 'create', object: grant }], 'grant')
+  using _store = serveBackupStore({
+    streams: await network.add(StoreNode),
+    catalog: () => mesh.view().catalog,
+    dataDir: join(temp.path, 'data'),
+    log: silentLog,
+  })
+  const access = { Address: 'node:store', StoreNode, Password: 'one' }
+  await assertRoundTrip(toRepository({ ...access, Repository: 'own' }, streams))
+  for (const Repository of ['cluster', 'other/../own']) {
+    const refused = new Restic(toRepository({ ...access, Repository }, streams))
+    await assert.rejects(refused.exists(), /may not use this repository/)
+  }
+
+  await mkdir(join(temp.path, 'data-backups/cluster'))
+  await writeFile(join(temp.path, 'data-backups/cluster/config'), 'private')
+  const { signal } = new AbortController()
+  const stream = await streams.open(StoreNode, storeService, { repository: 'own' }, signal)
+  const session = connect('http://store', { createConnection: () => stream })
+  const statuses: unknown[] = []
+  for (const path of ['/config', '/../cluster/config', '/%2e%2e/cluster/config']) {
+    const [headers] = (await once(session.request({ ':path': path }).resume(), 'response')) as [
+      Record<string, unknown>,
+    ]
+    statuses.push(headers[':status'] === 200)
+  }
+  session.destroy()
+  assert.deepEqual(statuses, [true, false, false])
 })

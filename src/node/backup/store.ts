@@ -1,0 +1,64 @@
+// The server of a `node:` target. It keeps each repository in a folder, and holds no password.
+
+import { mkdir } from 'node:fs/promises'
+import { join, resolve } from 'node:path'
+import type { Duplex } from 'node:stream'
+import type { Log } from '#mesh/base/log.ts'
+import type { CatalogReader } from '#mesh/catalog/types.ts'
+import { mayUseRepository } from '#model/backup/access.ts'
+import { nodeById } from '#model/node.ts'
+import { reasonOf, usableBytes } from '../copy/programs.ts'
+import type { NodeStreams, StreamRequest } from '../streams/node-streams.ts'
+import { serveProgram } from '../streams/pipe.ts'
+import { requireProgram } from './program.ts'
+
+/** The name of the stream service. Its parameters are `repository`, and `adds` for a backup. */
+export const storeService = 'backup-store'
+
+/** What the store needs from the daemon. */
+export interface BackupStoreDeps {
+  readonly streams: NodeStreams
+  readonly catalog: () => CatalogReader
+  readonly dataDir: string
+  readonly log: Log
+}
+
+const spaceCheckIntervalMs = 250
+
+/** Serves repositories to managers, and to a node those that the catalog grants it. */
+export const serveBackupStore = (deps: BackupStoreDeps): Disposable =>
+  deps.streams.serve(storeService, (request) => admit(deps, request))
+
+async function admit(
+  { catalog, dataDir, log }: BackupStoreDeps,
+  { peer, params }: StreamRequest,
+): Promise<(stream: Duplex) => void> {
+  const { repository = '', adds } = params
+  const isManager = nodeById(catalog(), peer)?.body.Spec.Role === 'manager'
+  if (
+    !/^\w[\w.-]*$/.test(repository) ||
+    !(isManager || mayUseRepository(catalog(), repository, peer))
+  ) {
+    throw new Error('the calling node may not use this repository')
+  }
+  const rclone = await requireProgram('rclone').catch((error: unknown) => {
+    throw new Error(reasonOf(error))
+  })
+  // Beside the data directory, because operators empty that one to let a node join again.
+  const root = `${resolve(dataDir)}-backups`
+  await mkdir(root, { recursive: true, mode: 0o700 })
+  // A full disk still allows restores, and the removal of old backups.
+  const isFull = async (): Promise<boolean> => adds !== undefined && (await usableBytes(root)) < 0
+  if (await isFull()) throw new Error(`the disk of ${root} is nearly full`)
+  return (stream) => {
+    const stopIfFull = async (): Promise<void> => {
+      if (await isFull().catch(() => false)) stream.destroy()
+    }
+    const timer = setInterval(() => void stopIfFull(), spaceCheckIntervalMs)
+    const args = ['serve', 'restic', '--stdio', '--config', '/dev/null', join(root, repository)]
+    void serveProgram(stream, rclone, args, { env: { HOME: root } }).then((reason) => {
+      clearInterval(timer)
+      if (reason !== null) log.debug({ repository, reason }, 'rclone has ended')
+    })
+  }
+}
