@@ -22,6 +22,7 @@ import {
   type RequestContext,
 } from './server/request-context.ts'
 import { isTaskSessionPath, TaskSessions } from './task-sessions/task-sessions.ts'
+import { serveVolumeRequest } from './volumes/volumes.ts'
 
 /**
  * The Docker Engine API of one node. The daemon owns the listeners: it authenticates each
@@ -94,6 +95,7 @@ async function handleRequest(
   const { req, res, path } = request
   const { engine } = context
   if (engine !== null && (await serveContainerRequest(context, engine, request))) return
+  if (engine !== null && (await serveVolumeRequest(context, engine, request))) return
   if (engine !== null && isEnginePath(path) && matched.kind !== 'found') {
     return engine.forward(req, res)
   }

@@ -64,6 +64,8 @@ import { getClusterStats, getServiceHistory, reportHistory, reportStats } from '
 import { getInfo, getVersion, handlePing, inspectDistribution } from './system/system.ts'
 import { findRunningTask } from './task-sessions/running-task.ts'
 import { isTaskSessionPath } from './task-sessions/task-sessions.ts'
+import { adoptVolume } from './volumes/adopt-volume.ts'
+import { removeOwnCopy, removeVolume } from './volumes/remove-volume.ts'
 import { inspectVolume, listVolumes } from './volumes/volumes.ts'
 import { watchCluster } from './watch/watch.ts'
 
@@ -139,6 +141,9 @@ const table: readonly Row[] = [
   ['POST', '/mesh/certificates/{}/renew', 'deployer', 'audit', renewCertificate],
   ['GET', '/mesh/volumes', 'reader', 'no-audit', listVolumes],
   ['GET', '/mesh/volumes/{}', readerOr('deployer'), 'no-audit', inspectVolume],
+  ['DELETE', '/mesh/volumes/{}', 'deployer', 'audit', removeVolume],
+  ['DELETE', '/mesh/volumes/self/{}', 'admin', 'audit', removeOwnCopy],
+  ['POST', '/mesh/volumes/{}/adopt', 'deployer', 'audit', adoptVolume],
   ['GET', '/metrics', 'reader', 'no-audit', getMetrics],
   ['GET', '/mesh/snapshot', 'admin', 'audit', saveSnapshot],
   ['POST', '/mesh/snapshot', 'admin', 'audit', restoreSnapshot],

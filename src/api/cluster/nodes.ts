@@ -2,9 +2,11 @@
 import * as z from 'zod'
 import { nodeId } from '#mesh/base/ids.ts'
 import { diskFaultLabel, diskFaultOf } from '#model/cluster/disk-fault.ts'
+import { listOf } from '#model/diagnosis/report.ts'
 import type { Node, NodeSpec } from '#model/docker.ts'
 import type { ClusterView } from '#model/observed.ts'
 import type { ApiNode } from '#model/responses/objects.ts'
+import { volumesOf } from '#model/volumes/volume.ts'
 import { retryOnConflict, type ApiContext } from '../server/api-context.ts'
 import { conflict } from '../server/api-error.ts'
 import { decode } from '../server/decode.ts'
@@ -93,7 +95,7 @@ export async function updateNode(context: ApiContext, request: RequestContext): 
   request.res.writeHead(200, { 'content-length': 0 }).end()
 }
 
-/** `DELETE /nodes/{id}`. The node must be a worker, and it must be down unless `force` is set. */
+/** `DELETE /nodes/{id}`. The node must be a worker. Without `force` it must be down, and no home. */
 export async function removeNode(context: ApiContext, request: RequestContext): Promise<void> {
   const isForced = queryFlag(request.query, 'force')
   await retryOnConflict(async () => {
@@ -101,6 +103,7 @@ export async function removeNode(context: ApiContext, request: RequestContext): 
     const node = findNode(view, request.reference, context.deps.node.self)
     if (nodeState(node, view) !== 'down' && !isForced) rejectRunningNode(node)
     rejectManagerRemoval(node, context)
+    if (!isForced) rejectHomeRemoval(node, view)
     const ref = { kind: 'node', id: node.id }
     // The removed node knows the gossip key, which is all that 7946/udp requires.
     const changes = gossipKeyRotationChanges(view, context, true)
@@ -114,5 +117,15 @@ function rejectRunningNode(node: Stored<Node>): never {
     `node ${nodeNameOf(node)} is not down and can't be removed`,
     'it may still run tasks, and would be cut off from the cluster immediately',
     'stop meshd on it first, or use --force',
+  )
+}
+
+function rejectHomeRemoval(node: Stored<Node>, { catalog }: ClusterView): void {
+  const names = volumesOf(catalog).flatMap(({ home, name }) => (home === node.id ? name : []))
+  if (names.length === 0) return
+  throw conflict(
+    `node ${nodeNameOf(node)} is the home of volume ${listOf(names)}`,
+    'tasks that need this data could not start again',
+    'start the node and run `meshctl volume move`, or restore a backup with `meshctl volume failover`, or use --force',
   )
 }

@@ -8,10 +8,17 @@ import type { Duplex } from 'node:stream'
 import { json } from 'node:stream/consumers'
 import type { Clock } from '#mesh/base/clock.ts'
 import { EngineAgent } from '#node/containers/docker/engine-agent.ts'
-import { withAbortTimeout } from './api-dialer.ts'
+import { readErrorMessage, withAbortTimeout } from './api-dialer.ts'
 import { ApiError, badRequest } from './api-error.ts'
+import { parseFilters } from './filters.ts'
 import { engineUnreachable, Gateway } from './gateway.ts'
-import { maxApiMinor, minorOf, requestedMinor, withoutVersion } from './request-context.ts'
+import {
+  maxApiMinor,
+  minorOf,
+  parseTarget,
+  requestedMinor,
+  withoutVersion,
+} from './request-context.ts'
 
 /** The engine's API range and ping headers. Versions are minor numbers: 41 is API 1.41. */
 export interface EngineStatus {
@@ -108,6 +115,31 @@ export class LocalEngine {
     )
   }
 
+  /**
+   * Sends a DELETE of `url`, and returns the engine's status code with its error message.
+   *
+   * @throws ApiError 503 if the engine does not respond within `timeoutMs`.
+   */
+  delete(url: string, timeoutMs: number): Promise<{ status: number; message: string }> {
+    return withAbortTimeout(this.#clock, timeoutMs, async (signal) => {
+      const response = await this.#send(url, signal, 'DELETE')
+      return { status: response.statusCode ?? 500, message: await readErrorMessage(response) }
+    }).catch((error: Error) => {
+      throw engineUnreachable(error.message)
+    })
+  }
+
+  /**
+   * Whether the engine would also remove named volumes for this target of `/volumes/prune`.
+   *
+   * @throws ApiError as `forward` does.
+   */
+  async prunesNamedVolumes(url: string): Promise<boolean> {
+    const minor = requestedMinor(await this.#pathFor(url)) ?? 0
+    const all = parseFilters(parseTarget(url).query, ['label', 'label!', 'all']).get('all') ?? []
+    return minor < anonymousPruneMinor || all.some((value) => /^(?:1|t|true)$/i.test(value))
+  }
+
   /** The response to a GET of `url`; null if the engine does not give it promptly. */
   optionalJson(url: string): Promise<JsonFields | null> {
     const read = async (signal: AbortSignal): Promise<JsonFields> =>
@@ -157,17 +189,17 @@ export class LocalEngine {
     return (this.#status = { minMinor: minorOf(version['MinAPIVersion']) ?? 0, maxMinor, headers })
   }
 
-  #call(path: string, signal: AbortSignal, method = 'GET'): Promise<IncomingMessage> {
+  async #call(path: string, signal: AbortSignal, method = 'GET'): Promise<IncomingMessage> {
+    const response = await this.#send(path, signal, method)
+    if (response.statusCode === (method === 'DELETE' ? 204 : 200)) return response
+    response.destroy()
+    throw new Error(`it responded with status ${response.statusCode}`)
+  }
+
+  #send(path: string, signal: AbortSignal, method: string): Promise<IncomingMessage> {
     return new Promise((resolve, reject) => {
-      const outgoing = request(
-        { agent: this.#agent, host: 'docker', method, path, signal },
-        (response) => {
-          if (response.statusCode === (method === 'DELETE' ? 204 : 200)) return resolve(response)
-          response.destroy()
-          reject(new Error(`it responded with status ${response.statusCode}`))
-        },
-      )
-      outgoing.on('error', reject).end()
+      const options = { agent: this.#agent, host: 'docker', method, path, signal }
+      request(options, resolve).on('error', reject).end()
     })
   }
 }

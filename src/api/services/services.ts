@@ -42,6 +42,7 @@ import {
 } from './service-draft.ts'
 import { serviceSpecSchema } from './service-schema.ts'
 import { specWarnings } from './spec-warnings.ts'
+import { volumeWarnings } from './volume-warnings.ts'
 
 const filterKeys = ['id', 'name', 'label', 'mode', 'runtime']
 
@@ -143,6 +144,7 @@ export async function writeService(
       ? `the update stays paused; \`service update ${service.name}\` without options resumes it`
       : [],
     specWarnings(view, service),
+    volumeWarnings(view, service),
     routeWarnings(view, service),
     attached.warnings,
   ].flat()

@@ -1,10 +1,13 @@
-// Handlers that read `/mesh/volumes`.
+// Handlers that read `/mesh/volumes`, and the choice between meshd and the engine for `/volumes`.
 import { reportVolumes, type VolumeReport } from '#model/volumes/report.ts'
 import type { ApiContext } from '../server/api-context.ts'
 import { notFound } from '../server/api-error.ts'
 import { matchesFilter, parseFilters } from '../server/filters.ts'
+import type { LocalEngine } from '../server/local-engine.ts'
 import { sendJson, type RequestContext } from '../server/request-context.ts'
+import { pruneVolumes } from './engine-volumes.ts'
 import { selectVolumes } from './lookup.ts'
+import { removeDockerVolume } from './remove-volume.ts'
 
 /** `GET /mesh/volumes`. */
 export async function listVolumes(context: ApiContext, request: RequestContext): Promise<void> {
@@ -32,4 +35,22 @@ export async function inspectVolume(context: ApiContext, request: RequestContext
   )
   if (volumes.length === 0) throw notFound('volume', request.reference)
   sendJson<VolumeReport[]>(request, 200, volumes)
+}
+
+/**
+ * Serves a request for the engine that could remove a kept volume.
+ *
+ * @returns False if it is another request, which the caller must forward.
+ */
+export async function serveVolumeRequest(
+  context: ApiContext,
+  engine: LocalEngine,
+  request: Omit<RequestContext, 'reference'>,
+): Promise<boolean> {
+  const route = `${request.method} ${request.path}`
+  const name = /^DELETE \/volumes\/(\w[\w.-]*)$/.exec(route)?.[1]
+  if (route === 'POST /volumes/prune') await pruneVolumes(context, engine, request)
+  else if (name === undefined) return false
+  else await removeDockerVolume(context, engine, request, name)
+  return true
 }

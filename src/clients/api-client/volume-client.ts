@@ -1,9 +1,13 @@
+import type { WriteResult } from '#model/responses/objects.ts'
 import type { VolumeReport } from '#model/volumes/report.ts'
 import type { HttpClient } from './http-client.ts'
 import type { ListFilters } from './requests.ts'
 
 /** @param reference - `NAME`, `NAME@NODE`, or the id of a home. */
 const pathOf = (reference: string): string => `/mesh/volumes/${encodeURIComponent(reference)}`
+
+/** Longer than the daemon waits for an engine to delete the files of a volume. */
+const removalTimeoutMs = 660_000
 
 /** The calls of `meshctl volume`. They reject with `ClientError`. */
 export class VolumeClient {
@@ -21,5 +25,17 @@ export class VolumeClient {
   /** Returns one entry for each home that the reference selects. */
   inspect(reference: string): Promise<VolumeReport[]> {
     return this.#http.call({ method: 'GET', path: pathOf(reference) })
+  }
+
+  adopt(
+    reference: string,
+    body: { readonly Node: string | undefined; readonly Empty: boolean },
+  ): Promise<WriteResult> {
+    return this.#http.call({ method: 'POST', path: `${pathOf(reference)}/adopt`, body })
+  }
+
+  remove(reference: string, isForced: boolean): Promise<WriteResult> {
+    const [path, query] = [pathOf(reference), { force: String(isForced) }]
+    return this.#http.call({ method: 'DELETE', path, query, timeoutMs: removalTimeoutMs })
   }
 }

@@ -136,3 +136,10 @@ export type CreateResult = Pick<ApiObject, 'ID'>
 
 /** The response `{}`. */
 export type EmptyResult = Readonly<Record<string, never>>
+
+/** The response of `POST /volumes/prune`. */
+export interface PrunedVolumes {
+  readonly VolumesDeleted: readonly string[]
+  /** In bytes. */
+  readonly SpaceReclaimed: number
+}

@@ -1,8 +1,9 @@
 // What operators see of the volumes of a cluster: the response of `GET /mesh/volumes`.
 import type { NodeId } from '#mesh/base/ids.ts'
+import type { CatalogReader } from '#mesh/catalog/types.ts'
 import { lastBackupOf, lastVerifiedOf, repositoriesOfVolume } from '../backup/repository.ts'
 import { formatRfc3339 } from '../formats/rfc3339.ts'
-import { nodeById, nodesOf } from '../node.ts'
+import { nodeById, nodesOf, type NodeView } from '../node.ts'
 import type { ClusterView, VolumeRecord } from '../observed.ts'
 import { tasksOfService } from '../task.ts'
 import { usesByName, usesOfHome, type VolumeUse } from './users.ts'
@@ -65,11 +66,23 @@ interface Named {
   readonly copies: readonly NodeCopy[]
 }
 
+const sortedNodes = (catalog: CatalogReader): NodeView[] =>
+  nodesOf(catalog).sort(
+    (left, right) => Number(left.name > right.name) - Number(left.name < right.name),
+  )
+
+/** Lists the nodes that report a volume of this name, sorted by their names. */
+export const copiesOf = ({ catalog, observed }: ClusterView, name: string): NodeCopy[] =>
+  sortedNodes(catalog).flatMap((node) => {
+    const record = observed.volumes.get(node.id)?.get(name)
+    return record?.exists === true ? { name, node, record } : []
+  })
+
 /** Lists every named volume that the catalog, a service or a node knows, sorted by name. */
 export function reportVolumes(view: ClusterView): VolumeReport[] {
   const homes = Map.groupBy(volumesOf(view.catalog), ({ name }) => name)
   const uses = usesByName(view.catalog)
-  const all = nodesOf(view.catalog).flatMap((node) =>
+  const all = sortedNodes(view.catalog).flatMap((node) =>
     [...(view.observed.volumes.get(node.id) ?? [])].flatMap(([name, record]) =>
       record.exists ? { name, node, record } : [],
     ),

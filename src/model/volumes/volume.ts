@@ -89,6 +89,12 @@ export const volumesOfTask = (catalog: CatalogReader, task: TaskView): VolumeVie
 export const isHeld = ({ body }: VolumeView): boolean =>
   body.Transfer !== undefined && body.Transfer.Phase !== 'copying'
 
+/** Builds the change that stores a new volume. */
+export const createVolume = (id: string, body: Volume): Change => ({
+  kind: 'create',
+  object: { kind: 'volume', id, claims: [], body: toJson(body) },
+})
+
 /** Builds the change that replaces a volume's body. It applies only to the version that was read. */
 export function updateVolume({ id, version }: VolumeView, body: Volume): Change {
   const object = { kind: 'volume', id, claims: [], body: toJson(body) }

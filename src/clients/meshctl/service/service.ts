@@ -192,7 +192,7 @@ async function scaleOne(session: Session, name: string, replicas: number): Promi
         why: 'it is a global service, which runs one task on each node',
       })
     }
-    await session.client.updateService(ID, Version.Index, { spec })
+    printWarnings(session, await session.client.updateService(ID, Version.Index, { spec }))
     return ID
   })
 }

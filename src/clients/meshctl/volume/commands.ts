@@ -1,7 +1,7 @@
 import type { Command } from 'commander'
 import { collect, listFormatHelp, objectFormatHelp } from '../flags/common-flags.ts'
 import type { WithSession } from '../session/session.ts'
-import { inspectVolumes, listVolumes } from './volume.ts'
+import { adoptVolume, inspectVolumes, listVolumes, removeVolumes } from './volume.ts'
 
 /** Declares `volume`. */
 export function addVolumeCommands(program: Command, withSession: WithSession): void {
@@ -25,4 +25,23 @@ export function addVolumeCommands(program: Command, withSession: WithSession): v
     .description('Show details of volumes, and the nodes that have a copy')
     .option('-f, --format <format>', objectFormatHelp)
     .action(withSession(inspectVolumes))
+  volume
+    .command('adopt <volume> [node]')
+    .description('Make a node the home of a volume, with the data that this node has')
+    .option('--empty', 'Start without data; existing data is set aside, and the node is optional')
+    .addHelpText(
+      'after',
+      '\nNothing is copied or removed. Tasks that use the volume restart on the chosen data.\n\n' +
+        'Example:\n  meshctl volume adopt shop_data n2',
+    )
+    .action(withSession(adoptVolume))
+  volume
+    .command('rm <volume...>')
+    .description('Remove unused volumes with their data, so that the next deploy starts empty')
+    .option(
+      '-f, --force',
+      'Also if the home is down, if several nodes have data, or if the volume does not exist',
+    )
+    .addHelpText('after', '\nNAME@NODE removes only the copy of one node. Backups are not removed.')
+    .action(withSession(removeVolumes))
 }

@@ -1,5 +1,6 @@
-// `volume ls` and `inspect`.
+// `volume ls`, `inspect`, `adopt` and `rm`.
 import type { VolumeReport } from '#model/volumes/report.ts'
+import { isNotFound } from '../../api-client/client-error.ts'
 import { humanBytes, humanDuration } from '../output/format.ts'
 import {
   printListing,
@@ -7,7 +8,8 @@ import {
   type ListingOptions,
   type ListingRow,
 } from '../output/listing.ts'
-import { forEachItem, parseFilterFlags, type Session } from '../session/session.ts'
+import { usageError } from '../session/command-error.ts'
+import { forEachItem, parseFilterFlags, printWarnings, type Session } from '../session/session.ts'
 
 const columns = {
   Name: 'NAME',
@@ -64,4 +66,38 @@ export async function inspectVolumes(
     const optional = ['Epoch', 'Device', 'SizeBytes', 'LastBackupAt', 'LastVerifiedAt']
     printObjects(session.io, volumes, { ...flags, optional })
   }
+}
+
+/**
+ * `volume adopt`. It does not wait for the tasks.
+ *
+ * @throws CommandError (usage) without a node and without `--empty`.
+ */
+export async function adoptVolume(
+  session: Session,
+  reference: string,
+  node: string | undefined,
+  flags: { readonly empty?: boolean },
+): Promise<void> {
+  if (node === undefined && flags.empty !== true)
+    throw usageError('name the node whose data the volume continues with, or add --empty')
+  const adoption = { Node: node, Empty: flags.empty === true }
+  printWarnings(session, await session.client.volumes.adopt(reference, adoption))
+  session.io.out(`${reference}\n`)
+}
+
+/** `volume rm`. */
+export async function removeVolumes(
+  session: Session,
+  references: readonly string[],
+  flags: { readonly force?: boolean },
+): Promise<void> {
+  await forEachItem(references, session, async (reference) => {
+    try {
+      printWarnings(session, await session.client.volumes.remove(reference, flags.force === true))
+      session.io.out(`${reference}\n`)
+    } catch (error) {
+      if (flags.force !== true || !isNotFound(error)) throw error
+    }
+  })
 }

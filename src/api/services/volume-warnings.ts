@@ -1,0 +1,77 @@
+// Warnings for a spec whose tasks would not all run alone on the data that the operator expects.
+import { clusterOf } from '#model/cluster/cluster.ts'
+import { listOf } from '#model/diagnosis/report.ts'
+import { nodeById, type NodeView } from '#model/node.ts'
+import type { ClusterView } from '#model/observed.ts'
+import { modeView, type ServiceView } from '#model/service.ts'
+import { copiesOf } from '#model/volumes/report.ts'
+import { namedMountsOf } from '#model/volumes/users.ts'
+import { volumesNamed } from '#model/volumes/volume.ts'
+import { findUnsatisfied } from '#manager/scheduler/constraint.ts'
+
+/** @param service - The service as it will be stored. */
+export function volumeWarnings(view: ClusterView, service: ServiceView): string[] {
+  const mounts = namedMountsOf(service)
+  const { Mode, UpdateConfig, RollbackConfig } = service.body.Spec
+  const mode = modeView(Mode)
+  const isSingle = mode.kind === 'replicated' && mode.replicas <= 1
+  const overlapping = mounts.filter(
+    (it) => it.isWritable && (it.class === 'kept' || (it.class === 'shared' && isSingle)),
+  )
+  const isStartFirst = [UpdateConfig?.Order, RollbackConfig?.Order].includes('start-first')
+  const warnings = mounts.flatMap(({ class: kind, source: name, target }) => {
+    if ((kind !== 'kept' && kind !== 'replicated') || isShared(view, name)) return []
+    const home = homeOf(view, service, name)
+    return [
+      ...(kind === 'replicated' ? [replicaWarning(name, target, home)] : []),
+      ...(home === undefined ? [] : constraintWarnings(service, name, home)),
+    ]
+  })
+  if (isStartFirst && overlapping.length > 0 && mode.kind === 'replicated') {
+    warnings.push(
+      `with start-first, the old and the new task write to volume ${listOf(overlapping.map(({ source }) => source))} at the same time, which corrupts a database. Use the order stop-first unless the program allows that`,
+    )
+  }
+  return [...new Set(warnings)]
+}
+
+const isShared = (view: ClusterView, name: string): boolean =>
+  volumesNamed(view.catalog, name).some(({ body }) => body.IsShared) ||
+  copiesOf(view, name).some(({ record }) => record.isShared)
+
+interface KnownHome {
+  readonly node: NodeView
+  /** The service has used this home. Otherwise only other services have. */
+  readonly isOwn: boolean
+}
+
+function homeOf(view: ClusterView, service: ServiceView, name: string): KnownHome | undefined {
+  if (clusterOf(view.catalog)?.keepsVolumes === false) return undefined
+  const named = volumesNamed(view.catalog, name)
+  const own = named.find(({ body }) => body.Services.includes(service.name))
+  const home = (own ?? (named.length === 1 ? named[0] : undefined))?.home
+  const node = home ? nodeById(view.catalog, home) : undefined
+  return node && { node, isOwn: own !== undefined }
+}
+
+function replicaWarning(name: string, target: string, home: KnownHome | undefined): string {
+  const data = home?.isOwn
+    ? `replica 1 stays with its data on ${home.node.name}, and replicas on other nodes start empty`
+    : 'each node has a copy of its own, which starts empty and is neither moved nor backed up'
+  return `the replicas do not share volume ${name}: ${data}. Name it ${name}-{{.Task.Slot}} to keep one for each replica, or set the label mesh.volume.cache=${target} if its data may be lost`
+}
+
+function constraintWarnings(
+  { body: { Spec } }: ServiceView,
+  name: string,
+  { node, isOwn }: KnownHome,
+): string[] {
+  const constraint = findUnsatisfied(node, Spec.TaskTemplate.Placement?.Constraints ?? [])
+  if (constraint === undefined) return []
+  const fact = `volume ${name} is on ${node.name}, which the constraint ${constraint} excludes`
+  return [
+    isOwn
+      ? `${fact}, so the new task waits. Run \`meshctl volume move ${name} NODE\`, or change the constraint`
+      : `${fact}, so this service does not get that data`,
+  ]
+}

@@ -1,0 +1,93 @@
+// `POST /mesh/volumes/{reference}/adopt`: an operator chooses the data that a volume continues with.
+import * as z from 'zod'
+import { generateId, nodeId, type NodeId } from '#mesh/base/ids.ts'
+import { listOf } from '#model/diagnosis/report.ts'
+import { isPresent, presenceOf, type ClusterView } from '#model/observed.ts'
+import type { WriteResult } from '#model/responses/objects.ts'
+import { copiesOf } from '#model/volumes/report.ts'
+import { usesByName } from '#model/volumes/users.ts'
+import {
+  adoptedVolume,
+  createVolume,
+  updateVolume,
+  volumesNamed,
+  type VolumeView,
+} from '#model/volumes/volume.ts'
+import { findNode } from '../cluster/nodes.ts'
+import { retryOnContention, type ApiContext } from '../server/api-context.ts'
+import { conflict, notFound } from '../server/api-error.ts'
+import { decode } from '../server/decode.ts'
+import { readJson } from '../server/request-body.ts'
+import { sendJson, type RequestContext } from '../server/request-context.ts'
+import { nameOfNode, onlyHome, selectVolumes } from './lookup.ts'
+
+const requestSchema = z
+  .strictObject({ Node: z.string().min(1).optional(), Empty: z.boolean().default(false) })
+  .refine(({ Node, Empty }) => Node !== undefined || Empty, 'needs Node or Empty')
+
+/** Makes the copy of `Node` the valid one, or with `Empty` none. No data is removed. */
+export async function adoptVolume(context: ApiContext, request: RequestContext): Promise<void> {
+  context.requireManager()
+  const { node: mesh, random } = context.deps
+  const { Node, Empty } = decode(requestSchema, await readJson(request.req), 'request')
+  const Warnings = await retryOnContention(context, async (view) => {
+    const selection = selectVolumes(view, request.reference)
+    const { name } = selection
+    // Of several objects, the one without a home is the one that waits for this choice.
+    const waiting = selection.homes.filter(({ home }) => home === null)
+    const volume = waiting.length === 1 ? waiting[0] : onlyHome(view, selection)
+    const isKnown = copiesOf(view, name).length > 0 || usesByName(view.catalog).has(name)
+    if (volume === undefined && (selection.node !== null || !isKnown))
+      throw notFound('volume', request.reference)
+    const home = Node === undefined ? null : nodeId(findNode(view, Node, mesh.self).id)
+    if (home !== null) checkNode(view, { name, volume, home, isEmpty: Empty })
+    if (!Empty && volume !== undefined && isCurrent(view, volume, home)) return []
+    const Setup = Empty ? 'empty' : 'as-is'
+    await context.write([
+      volume === undefined
+        ? createVolume(generateId(random), {
+            Name: name,
+            Home: home,
+            Epoch: 1,
+            Services: [],
+            Setup,
+          })
+        : updateVolume(volume, adoptedVolume(volume, home, Setup)),
+    ])
+    const former = volume?.home ?? null
+    if (former === null || former === home) return []
+    return [`the data on ${nameOfNode(view, former)} is no longer used, and was not copied`]
+  })
+  sendJson<WriteResult>(request, 200, { Warnings })
+}
+
+interface Adoption {
+  readonly name: string
+  readonly volume: VolumeView | undefined
+  readonly home: NodeId
+  readonly isEmpty: boolean
+}
+
+function checkNode(view: ClusterView, { name, volume, home, isEmpty }: Adoption): void {
+  const place = nameOfNode(view, home)
+  if (volumesNamed(view.catalog, name).some((it) => it.home === home && it.id !== volume?.id))
+    throw conflict(`${place} is already the home of another volume ${name}`)
+  if (!isPresent(presenceOf(view.observed, home)))
+    throw conflict(`node ${place} is down`, undefined, 'start it, or choose another node')
+  if (isEmpty || view.observed.volumes.get(home)?.get(name)?.hasData === true) return
+  const others = copiesOf(view, name).flatMap(({ node, record }) =>
+    record.hasData ? node.name : [],
+  )
+  throw conflict(
+    `${place} has no data in a volume ${name}`,
+    others.length === 0 ? 'no other node reports any' : `there is some on ${listOf(others)}`,
+    `\`meshctl volume move\` copies data to another node, and --empty starts without it`,
+  )
+}
+
+/** Whether the node already has the valid copy, so that a new epoch would only restart tasks. */
+function isCurrent({ observed }: ClusterView, volume: VolumeView, home: NodeId | null): boolean {
+  if (home === null || volume.home !== home || volume.body.Transfer !== undefined) return false
+  const { marker } = observed.volumes.get(home)?.get(volume.name) ?? {}
+  return marker?.id === volume.id && marker.epoch === volume.epoch && !marker.isSuperseded
+}

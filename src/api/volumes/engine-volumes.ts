@@ -1,0 +1,135 @@
+// Removes and prunes the volumes of this node's engine.
+import * as z from 'zod'
+import { sleep } from '#mesh/base/clock.ts'
+import type { PrunedVolumes } from '#model/responses/objects.ts'
+import { taskById } from '#model/task.ts'
+import { volumesNamed, volumesOf } from '#model/volumes/volume.ts'
+import type { ApiContext } from '../server/api-context.ts'
+import { ApiError, conflict } from '../server/api-error.ts'
+import { formatFilters, matchesLabelFilter, parseFilters } from '../server/filters.ts'
+import type { LocalEngine } from '../server/local-engine.ts'
+import { sendJson, type RequestContext } from '../server/request-context.ts'
+
+/** The engine responds only when it has deleted every file. */
+export const removalTimeoutMs = 600_000
+/** Covers a drain and the default grace period of 10 s each. */
+const stoppingTasksTimeoutMs = 30_000
+const retryDelayMs = 250
+
+const labelsSchema = z.record(z.string(), z.string()).nullish()
+const containersSchema = z.array(
+  z.object({ Id: z.string(), Names: z.array(z.string()), State: z.string(), Labels: labelsSchema }),
+)
+const volumesSchema = z.object({
+  Volumes: z
+    .array(
+      z.object({
+        Name: z.string(),
+        Driver: z.string(),
+        Labels: labelsSchema,
+        Options: labelsSchema,
+      }),
+    )
+    .nullable(),
+})
+
+/**
+ * Removes a volume with its data, if it exists. It waits for tasks that are stopping, and removes
+ * the containers of those that have ended, which are kept only for their logs.
+ *
+ * @throws ApiError 409 if another container uses it, or the engine's error.
+ */
+export async function removeEngineVolume(context: ApiContext, name: string): Promise<void> {
+  const { engine, deps } = context
+  if (engine === null) return
+  const deadlineMs = deps.clock.monotonicMs() + stoppingTasksTimeoutMs
+  for (;;) {
+    const { status, message } = await engine.delete(`/volumes/${name}`, removalTimeoutMs)
+    if (status === 204 || status === 404) return
+    const what = `volume ${name} was not removed`
+    if (status !== 409) throw new ApiError({ status, code: 'api/unavailable', what, why: message })
+    const users = await releaseVolume(context, engine, name)
+    if (users.length > 0 || deps.clock.monotonicMs() > deadlineMs) {
+      const why = users.length > 0 ? `containers use it: ${users.join(', ')}` : message
+      throw conflict(`volume ${name} is in use`, why, 'remove them first')
+    }
+    await sleep(deps.clock, retryDelayMs)
+  }
+}
+
+/** Returns the names of the containers that will not release the volume by themselves. */
+async function releaseVolume(
+  context: ApiContext,
+  engine: LocalEngine,
+  name: string,
+): Promise<string[]> {
+  const filters = formatFilters(new Map([['volume', [name]]]))
+  const all = containersSchema.parse(await engine.json(`/containers/json?all=1&filters=${filters}`))
+  const containers = all.map((container) => {
+    const id = container.Labels?.['com.docker.swarm.task.id']
+    const task = id === undefined ? undefined : taskById(context.localView().catalog, id)
+    return { ...container, task, isWanted: id === undefined || task?.isRunnable === true }
+  })
+  const wanted = containers.filter(({ isWanted }) => isWanted)
+  if (wanted.length > 0) return wanted.map(({ Names, Id }) => Names[0]?.slice(1) ?? Id)
+  for (const { Id, State, task } of containers) {
+    if (task?.hasEnded !== false && State !== 'running')
+      await engine.delete(`/containers/${Id}`, stoppingTasksTimeoutMs)
+  }
+  return []
+}
+
+/**
+ * `POST /volumes/prune`. The engine cannot exclude a name, so if the request covers named volumes,
+ * this applies the engine's rule itself, and spares every copy of a kept volume.
+ */
+export async function pruneVolumes(
+  context: ApiContext,
+  engine: LocalEngine,
+  request: Omit<RequestContext, 'reference'>,
+): Promise<void> {
+  const { req, res, query } = request
+  // A follower may not have applied a new home yet. Without a quorum, there is no new one.
+  if (context.isManager) await context.linearizableView().catch(() => {})
+  const isKept = (name: string): boolean => {
+    const view = context.localView()
+    const record = view.observed.volumes.get(context.deps.node.self)?.get(name)
+    return volumesNamed(view.catalog, name).length > 0 || record?.marker !== undefined
+  }
+  const { catalog, observed } = context.localView()
+  const names = [...(observed.volumes.get(context.deps.node.self)?.keys() ?? [])]
+  const hasKept = volumesOf(catalog).length > 0 || names.some(isKept)
+  if (!hasKept || !(await engine.prunesNamedVolumes(req.url ?? '/')))
+    return engine.forward(req, res)
+  const filters = parseFilters(query, ['label', 'label!', 'all'])
+  const dangling = formatFilters(new Map([['dangling', ['true']]]))
+  const { Volumes } = volumesSchema.parse(await engine.json(`/volumes?filters=${dangling}`))
+  const unused = (Volumes ?? []).filter(
+    ({ Driver, Options, Labels }) =>
+      Driver === 'local' &&
+      Object.keys(Options ?? {}).length === 0 &&
+      matchesLabelFilter(filters, 'label', Labels ?? {}) &&
+      !(filters.has('label!') && matchesLabelFilter(filters, 'label!', Labels ?? {})),
+  )
+  const sizes = unused.some(({ Name }) => !isKept(Name)) ? await readSizes(engine) : null
+  const VolumesDeleted: string[] = []
+  for (const { Name } of unused) {
+    if (res.destroyed) return
+    if (isKept(Name)) continue
+    const { status } = await engine.delete(`/volumes/${Name}`, removalTimeoutMs)
+    if (status === 204) VolumesDeleted.push(Name)
+  }
+  const SpaceReclaimed = VolumesDeleted.reduce((sum, name) => sum + (sizes?.get(name) ?? 0), 0)
+  sendJson<PrunedVolumes>(request, 200, { VolumesDeleted, SpaceReclaimed })
+}
+
+const usageSchema = z.object({
+  Volumes: z.array(z.object({ Name: z.string(), UsageData: z.object({ Size: z.number() }) })),
+})
+
+/** The sizes in bytes by name. They are only reported, so a failure gives none. */
+async function readSizes(engine: LocalEngine): Promise<Map<string, number>> {
+  const response = await engine.json('/system/df?type=volume').catch(() => null)
+  const { Volumes = [] } = usageSchema.safeParse(response).data ?? {}
+  return new Map(Volumes.map(({ Name, UsageData }) => [Name, Math.max(0, UsageData.Size)]))
+}

@@ -1,0 +1,133 @@
+import assert from 'node:assert/strict'
+import { test } from 'node:test'
+import { MeshError } from '#mesh/base/mesh-error.ts'
+import { succeeded } from '#test/support/meshctl.ts'
+import { VolumeCluster } from './volume-cluster.ts'
+
+test('both CLIs remove the data and end the home on another node, but not while a service needs it', async () => {
+  await using cluster = await VolumeCluster.start()
+  cluster.addHome(1, 'a', ['db'])
+  cluster.addHome(2, 'b')
+  await succeeded(cluster.createService('db', 'a'))
+  assert.match((await cluster.meshctl('volume', 'rm', 'a')).err, /in use[^]*mounted by db/)
+  assert.equal((await cluster.api.call('DELETE', '/v1.41/volumes/a?force=1')).status, 409)
+  assert.deepEqual(cluster.names, [[], ['a'], ['b']])
+
+  await succeeded(cluster.meshctl('service', 'scale', '--detach', 'db=0'))
+  assert.equal((await cluster.api.call('DELETE', '/v1.41/volumes/a')).status, 204)
+  assert.equal((await succeeded(cluster.meshctl('volume', 'rm', 'b'))).out, 'b\n')
+  assert.deepEqual([cluster.names.flat(), cluster.bodies], [[], []])
+  assert.equal((await cluster.meshctl('volume', 'rm', 'other')).code, 3)
+  await succeeded(cluster.meshctl('volume', 'rm', '--force', 'other'))
+})
+
+test('a container keeps the volume and its home, unless it belongs to a task that has ended', async () => {
+  await using cluster = await VolumeCluster.start()
+  cluster.addHome(1, 'a')
+  const containers = cluster.engines[1]?.containers ?? new Map()
+  const Labels = { 'com.docker.swarm.task.id': 'gone' }
+  containers.set('task', { volume: 'a', State: 'exited', Labels })
+  containers.set('by-hand', { volume: 'a', State: 'exited' })
+  const refused = await cluster.meshctl('volume', 'rm', 'a')
+  assert.match(refused.err, /not removed from n2[^]*by-hand/)
+  assert.deepEqual([refused.code, containers.size, cluster.bodies.length], [4, 2, 1])
+  containers.delete('by-hand')
+  await succeeded(cluster.meshctl('volume', 'rm', 'a'))
+  assert.deepEqual([cluster.names.flat(), cluster.bodies], [[], []])
+})
+
+test('data that was never a copy of the volume stays, and the next service does not start on it', async () => {
+  await using cluster = await VolumeCluster.start()
+  const id = cluster.addHome(0, 'a')
+  cluster.addCopy(1, 'a', { marker: { id, epoch: 0 } })
+  cluster.addCopy(2, 'a')
+  const { err } = await succeeded(cluster.meshctl('volume', 'rm', 'a'))
+  assert.match(err, /^warning: n3 still has data .* `meshctl volume rm a@n3`\n$/)
+  assert.deepEqual(cluster.names, [[], [], ['a']])
+  assert.partialDeepStrictEqual(cluster.bodies, [{ Home: null, Setup: 'empty' }])
+  for (const at of [0, 1]) cluster.api.mesh.volumes.delete(cluster.id(at))
+  await succeeded(cluster.meshctl('volume', 'rm', 'a@n3'))
+  assert.deepEqual([cluster.names.flat(), cluster.bodies], [[], []])
+})
+
+test('removing a stray copy leaves the home alone', async () => {
+  await using cluster = await VolumeCluster.start()
+  cluster.addHome(1, 'a')
+  for (const at of [0, 2]) cluster.addCopy(at, 'a')
+  assert.equal((await cluster.api.call('DELETE', '/volumes/a')).status, 204)
+  await succeeded(cluster.meshctl('volume', 'rm', 'a@n3'))
+  assert.deepEqual([cluster.names, cluster.bodies.length], [[[], ['a'], []], 1])
+})
+
+test('a home that is down ends only with --force, and its data is not used again', async () => {
+  await using cluster = await VolumeCluster.start()
+  cluster.addHome(1, 'a')
+  cluster.api.mesh.setMember(cluster.id(1), 'dead')
+  assert.equal((await cluster.api.call('DELETE', '/volumes/a?force=1')).status, 503)
+  assert.match((await cluster.meshctl('volume', 'rm', 'a')).err, /the node is down[^]*--force/)
+  assert.equal(cluster.bodies[0]?.Home, cluster.id(1))
+  assert.match((await succeeded(cluster.meshctl('volume', 'rm', '-f', 'a'))).err, /n2 still has/)
+  assert.partialDeepStrictEqual(cluster.bodies, [{ Home: null, Setup: 'empty' }])
+})
+
+test('one name never removes different data by accident', async () => {
+  await using cluster = await VolumeCluster.start()
+  for (const at of [1, 2]) cluster.addHome(at, 'homes')
+  for (const at of [1, 2]) cluster.addCopy(at, 'copies')
+  assert.match((await cluster.meshctl('volume', 'rm', 'homes')).err, /homes@n2 or homes@n3/)
+  assert.equal((await cluster.api.call('DELETE', '/volumes/homes')).status, 400)
+  assert.match((await cluster.meshctl('volume', 'rm', 'copies')).err, /different data on n2 and n3/)
+  assert.equal(cluster.names.flat().length, 4)
+  await succeeded(cluster.meshctl('volume', 'rm', '--force', 'homes@n3', 'copies'))
+  assert.deepEqual(cluster.names, [[], ['homes'], []])
+  assert.deepEqual(
+    cluster.bodies.map(({ Home }) => Home),
+    [cluster.id(1)],
+  )
+})
+
+test('without a quorum, only a volume without a home can be removed', async () => {
+  await using cluster = await VolumeCluster.start()
+  cluster.addHome(0, 'kept')
+  cluster.addCopy(0, 'plain')
+  cluster.api.mesh.fault = new MeshError({ code: 'raft/no-leader', unreachable: [] })
+  assert.equal((await cluster.api.call('DELETE', '/volumes/kept')).status, 503)
+  assert.equal((await cluster.api.call('DELETE', '/volumes/plain')).status, 204)
+  assert.deepEqual(cluster.names[0], ['kept'])
+})
+
+test('a prune spares every copy of a kept volume, and otherwise follows the engine', async () => {
+  await using cluster = await VolumeCluster.start()
+  cluster.addHome(0, 'home')
+  cluster.addHome(1, 'stray')
+  cluster.addCopy(0, 'stray')
+  cluster.addCopy(0, 'marked', { marker: { id: 'of another cluster', epoch: 1 } })
+  const volumes = cluster.engines[0]?.volumes ?? new Map()
+  volumes.set('plain', {}).set('labelled', { Labels: { a: 'b' } })
+  volumes.set('nfs', { Options: { type: 'nfs' } })
+  const prune = async (version: string, filters: object): Promise<unknown> => {
+    const query = encodeURIComponent(JSON.stringify(filters))
+    return (await cluster.api.call('POST', `/v${version}/volumes/prune?filters=${query}`)).json
+  }
+  assert.deepEqual(await prune('1.42', {}), { VolumesDeleted: ['by the engine'] })
+  assert.deepEqual(await prune('1.41', { 'label!': ['a=b'] }), {
+    VolumesDeleted: ['plain'],
+    SpaceReclaimed: 100,
+  })
+  assert.partialDeepStrictEqual(await prune('1.44', { all: ['true'] }), {
+    VolumesDeleted: ['labelled'],
+  })
+  assert.deepEqual(cluster.names[0], ['home', 'stray', 'marked', 'nfs'])
+})
+
+test('node rm refuses a home without --force', async () => {
+  await using cluster = await VolumeCluster.start()
+  cluster.addHome(2, 'a')
+  await succeeded(cluster.meshctl('node', 'demote', 'n3'))
+  cluster.api.mesh.setMember(cluster.id(2), 'dead')
+  const refused = await cluster.meshctl('node', 'rm', 'n3')
+  assert.match(refused.err, /n3 is the home of volume a[^]*--force/)
+  await succeeded(cluster.meshctl('node', 'rm', '--force', 'n3'))
+  await succeeded(cluster.meshctl('volume', 'rm', 'a'))
+  assert.deepEqual(cluster.bodies, [])
+})

@@ -1,0 +1,84 @@
+import assert from 'node:assert/strict'
+import { test } from 'node:test'
+import { outputOf, succeeded } from '#test/support/meshctl.ts'
+import { VolumeCluster } from './volume-cluster.ts'
+
+test('volume ls shows every named volume with its home, size and services', async () => {
+  await using cluster = await VolumeCluster.start()
+  cluster.addHome(1, 'data', ['db'])
+  cluster.addHome(2, 'data', ['removed'])
+  cluster.addCopy(0, 'left')
+  for (const at of [0, 1]) cluster.addCopy(at, 'logs')
+  await cluster.createService('db', 'data')
+  await cluster.createService('agent', 'logs', '--mode', 'global')
+  await cluster.createService('build', 'tmp', '--label', 'mesh.volume.cache=/data')
+  await cluster.createService('files', 'nas,volume-driver=other')
+  await cluster.createService('set', 'part-{{.Task.Slot}}', '--replicas', '2')
+  const format = '{{.Reference}} {{.Kind}} {{.Home}} {{.Size}} {{.Services}} {{.State}}'
+  const listing = await outputOf(cluster.meshctl('volume', 'ls', '--format', format))
+  assert.deepEqual(listing.trim().split('\n'), [
+    'data@n2 kept n2 2KiB db in use',
+    'data@n3 kept n3 2KiB  unused',
+    'left local  2KiB  unused',
+    'logs per-node  4KiB agent in use',
+    'nas shared  - files in use',
+    'part-1 kept  - set in use',
+    'part-2 kept  - set in use',
+    'tmp cache  - build in use',
+  ])
+  const ofNode = await outputOf(cluster.meshctl('volume', 'ls', '-q', '-f', 'node=n2'))
+  assert.equal(ofNode, 'data@n2\nlogs\n')
+  const inspect = (name: string) => cluster.meshctl('volume', 'inspect', '-f', '{{.Home}}', name)
+  assert.equal(await outputOf(inspect('data')), 'n2\nn3\n')
+  assert.equal(await outputOf(inspect('data@n3')), 'n3\n')
+  assert.equal((await inspect('other')).code, 3)
+})
+
+test('volume adopt takes only a node with data, unless --empty is given', async () => {
+  await using cluster = await VolumeCluster.start()
+  cluster.addHome(0, 'data')
+  cluster.addCopy(1, 'data')
+  const adopt = (...args: string[]) => cluster.meshctl('volume', 'adopt', ...args)
+  assert.equal((await adopt('data')).code, 2)
+  assert.equal((await adopt('dada', '--empty')).code, 3)
+  assert.match((await adopt('data', 'n3')).err, /n3 has no data[^]*on n1 and n2/)
+  await succeeded(adopt('data', 'n1'))
+  assert.deepEqual(cluster.bodies, [{ Name: 'data', Home: cluster.id(0), Epoch: 1, Services: [] }])
+  assert.match((await succeeded(adopt('data', 'n2'))).err, /data on n1 is no longer used/)
+  assert.partialDeepStrictEqual(cluster.bodies, [{ Home: cluster.id(1), Epoch: 2, Setup: 'as-is' }])
+  await succeeded(adopt('data', 'n3', '--empty'))
+  assert.partialDeepStrictEqual(cluster.bodies, [{ Home: cluster.id(2), Epoch: 3, Setup: 'empty' }])
+  assert.deepEqual(cluster.names, [['data'], ['data'], []])
+})
+
+test('volume adopt gives a home to a volume that no service has used', async () => {
+  await using cluster = await VolumeCluster.start()
+  for (const at of [1, 2]) cluster.addCopy(at, 'data')
+  await succeeded(cluster.meshctl('volume', 'adopt', 'data', 'n3'))
+  assert.partialDeepStrictEqual(cluster.bodies, [{ Home: cluster.id(2), Setup: 'as-is' }])
+})
+
+test('a create, an update and a scale warn if tasks would not run alone on their data', async () => {
+  await using cluster = await VolumeCluster.start()
+  cluster.addHome(1, 'data', ['db'])
+  const update = async (...args: string[]): Promise<string> =>
+    (await succeeded(cluster.meshctl('service', ...args, '--detach'))).err
+  assert.equal((await cluster.createService('db', 'data')).err, '')
+  assert.match(await update('scale', 'db=2'), /replica 1 stays with its data on n2.* start empty/)
+  assert.equal(await update('scale', 'db=1'), '')
+  assert.match(await update('update', '--update-order', 'start-first', 'db'), /at the same time/)
+  assert.match(
+    await update('update', '--update-order=stop-first', '--constraint-add=node.hostname!=n2', 'db'),
+    /^warning: volume data is on n2, .*node.hostname!=n2.*meshctl volume move data NODE.*\n$/,
+  )
+  const two = ['--replicas', '2']
+  assert.match((await cluster.createService('web', 'files', ...two)).err, /each node has a copy/)
+  const harmless = [
+    ['own-{{.Task.Slot}}', ...two],
+    ['tmp', ...two, '--label', 'mesh.volume.cache=all'],
+    ['nas,volume-driver=other', ...two],
+    ['site,readonly', '--update-order', 'start-first'],
+  ] as const
+  for (const [at, [source, ...flags]] of harmless.entries())
+    assert.equal((await cluster.createService(`s${at}`, source, ...flags)).err, '', source)
+})
