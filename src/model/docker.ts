@@ -210,6 +210,11 @@ export interface Task {
   readonly Generation: number
   /** Extension: absent while the task should run, and if it terminated by itself. */
   readonly StopCause?: StopCause
+  /**
+   * Extension: its node is lost, so its slot may have a successor. The task is stopped once that one
+   * runs. The mark is removed if the node returns first.
+   */
+  readonly IsLost?: true
   /** Extension: when the task was first seen running. An update's monitor period starts then. */
   readonly RunningAt?: string
   /**

@@ -98,6 +98,11 @@ export interface TaskRecord {
   readonly listeningPorts?: string
   /** The first 64 host-mode ports that the node bound, if any. */
   readonly hostPorts?: readonly HostModePort[]
+  /**
+   * Not on the wire: the record is from before its node was silent, and the node has not confirmed
+   * it since. The task may have ended.
+   */
+  readonly isUnconfirmed?: true
 }
 
 /**

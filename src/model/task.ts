@@ -194,3 +194,12 @@ export const newestFirst = (tasks: readonly TaskView[]): TaskView[] =>
 /** Whether the catalog has no report that the task's container is being started. */
 export const isUnstarted = ({ state }: TaskView): boolean =>
   compareTaskStates(state, 'starting') < 0
+
+/** Whether a task's node has failed for so long that the task is no longer waited for. */
+export type IsTaskLost = (task: TaskView) => boolean
+
+/** Returns a task as its slot sees it: a lost one counts as stopped. */
+export const seenFromSlot = (task: TaskView): TaskView =>
+  task.isRunnable && task.body.IsLost === true
+    ? { ...task, isRunnable: false, desired: 'shutdown', stopCause: 'node-lost' }
+    : task

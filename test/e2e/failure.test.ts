@@ -19,7 +19,15 @@ before(async () => {
   await ok(
     nodes[0],
     ...['service', 'create', '--name', 'web', '--replicas', String(replicas)],
-    ...['--restart-delay', '100ms', '--publish', `${port}:80`, 'meshd/whoami'],
+    ...[
+      '--label',
+      'mesh.reschedule=2s',
+      '--restart-delay',
+      '100ms',
+      '--publish',
+      `${port}:80`,
+      'meshd/whoami',
+    ],
   )
 })
 

@@ -87,7 +87,7 @@ test(
       assert.equal(status, 200)
       return fields['task']
     }
-    await createWeb(manager, '--constraint', 'node.role==worker')
+    await createWeb(manager, '--constraint', 'node.role==worker', '--label=mesh.reschedule=2s')
     await waitFor('the service responds', async () => (await respondingTask()) !== undefined)
     const before = await respondingTask()
     const [node = ''] = await lines(manager, 'service', 'ps', 'web', '--format', '{{.Node}}')

@@ -100,7 +100,12 @@ export function taskStatus(stored: Stored<Task>, view: ClusterView): TaskStatus 
   const end = unstoredEnd(stored.id, stored.body, view)
   const task = end && taskById(view.catalog, stored.id)
   if (end !== undefined && task !== undefined) return statusFrom(end, task)
-  return { ...stored.body.Status, ...restartReason(stored.body), ...liveStatus(stored, view) }
+  return {
+    ...stored.body.Status,
+    ...restartReason(stored.body),
+    ...liveStatus(stored, view),
+    ...lostReason(stored.body),
+  }
 }
 
 /** Whether a task is running according to the catalog, and its node has not reported its end. */
@@ -115,6 +120,11 @@ function unstoredEnd(id: string, task: Task, { observed }: ClusterView): TaskRec
   const record = observed.tasks.get(nodeId(task.NodeID ?? ''))?.get(id)
   return record?.generation === task.Generation && hasEnded(record.state) ? record : undefined
 }
+
+const lostReason = ({ IsLost, DesiredState }: Task): Partial<TaskStatus> =>
+  IsLost === true && isRunnable(DesiredState)
+    ? { Err: 'its node is lost; the task is kept unless a successor runs before the node returns' }
+    : {}
 
 /** Docker's progress display shows only the newest task of a slot, so that one carries the error. */
 function restartReason({ PreviousErr, DesiredState, Status }: Task): Partial<TaskStatus> {
@@ -145,7 +155,7 @@ export function countServiceTasks(
       if (!isInLatestRun(task, body)) continue
       if (task.Status.State === 'complete') completed.add(task.Slot ?? task.NodeID)
     }
-    if (!isRunnable(task.DesiredState)) continue
+    if (!isRunnable(task.DesiredState) || task.IsLost === true) continue
     desired++
     if (isTaskRunning({ id: object.id, body: task }, view) && isNodeUp(task.NodeID, view)) running++
   }

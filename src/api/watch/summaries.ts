@@ -85,7 +85,7 @@ export function* summarizeService(
   let UpToDateTasks = 0
   for (const [index, task] of tasksOfService(catalog, service.id).entries()) {
     if (index % tasksPerSlice === 0) yield
-    if (!task.isRunnable || !isTaskRunning(task, view)) continue
+    if (!task.isRunnable || !isTaskRunning(task, view) || task.body.IsLost === true) continue
     if (!needsNewTask(catalog, task, service, nodeById(catalog, task.node ?? ''))) UpToDateTasks++
   }
   return {

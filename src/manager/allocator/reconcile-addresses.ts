@@ -1,8 +1,7 @@
 // The leader's steps that release addresses and keep virtual IPs in line with the specs.
-import type { NodeId } from '#mesh/base/ids.ts'
 import type { Service } from '#model/docker.ts'
 import { serviceClaims, type ServiceView } from '#model/service.ts'
-import type { TaskView } from '#model/task.ts'
+import type { IsTaskLost, TaskView } from '#model/task.ts'
 import type { Allocator } from './allocator.ts'
 
 /** The state that these steps read and edit. The orchestrator's `ChangeSet` implements it. */
@@ -20,10 +19,10 @@ export interface AllocatorStore {
  * Releases the addresses of tasks that have terminated, or that were stopped on a lost node. Such a
  * node may never report their termination, and Swarm holds their addresses for 24 hours.
  */
-export function releaseAddresses(store: AllocatorStore, lost: ReadonlySet<NodeId>): void {
+export function releaseAddresses(store: AllocatorStore, isLost: IsTaskLost): void {
   for (const task of store.tasks()) {
     if (task.body.Addresses === undefined) continue
-    const isAbandoned = !task.isRunnable && task.node !== null && lost.has(task.node)
+    const isAbandoned = !task.isRunnable && isLost(task)
     if (task.hasEnded || isAbandoned) store.removeAddresses(task)
   }
 }

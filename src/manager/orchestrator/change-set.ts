@@ -212,6 +212,11 @@ export class ChangeSet {
     this.#editTask(buildTaskView(task, body))
   }
 
+  unmarkLost(task: TaskView): void {
+    const { IsLost: _mark, ...body } = task.body
+    this.#editTask(buildTaskView(task, body))
+  }
+
   deleteTask({ id, serviceId }: TaskView): void {
     this.#tasks.set(id, undefined)
     this.#byService.get(serviceId)?.delete(id)

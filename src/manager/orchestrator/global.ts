@@ -1,7 +1,7 @@
 import type { NodeId } from '#mesh/base/ids.ts'
 import type { NodeView } from '#model/node.ts'
 import type { ServiceView } from '#model/service.ts'
-import type { TaskView } from '#model/task.ts'
+import { seenFromSlot, type TaskView } from '#model/task.ts'
 import { explain, type Explanation, type NodeRejection } from '../scheduler/explain.ts'
 import { notActive, type TaskRequirements } from '../scheduler/filters.ts'
 import { checkStaticFilters, type Scheduler } from '../scheduler/scheduler.ts'
@@ -72,7 +72,7 @@ function slotsOf(changeSet: ChangeSet, service: ServiceView, scheduler: Schedule
       for (const task of tasks) if (task.isRunnable) stopTask(changeSet, task, causeOf(node))
       return []
     }
-    const slot = slotOnNode(changeSet, service, scheduler, node, tasks)
+    const slot = slotOnNode(changeSet, service, scheduler, node, tasks.map(seenFromSlot))
     return slot.tasks.length === 0 && checkEligibility(node, service) !== null
       ? []
       : [{ node: node.id, slot, progress: slotProgress(slot, service, changeSet.nowMs) }]

@@ -1,18 +1,21 @@
-// Decides when the tasks of a failed node are rescheduled.
+// Decides when the tasks of a failed node count as lost, and keeps each until a successor runs.
 import type { NodeId } from '#mesh/base/ids.ts'
 import type { AddressCursors } from '../allocator/allocator.ts'
+import { clusterOf, lostAfterMs } from '#model/cluster/cluster.ts'
 import type { NodeView } from '#model/node.ts'
 import { isPresent, presenceOf, type Observed } from '#model/observed.ts'
+import type { IsTaskLost, TaskView } from '#model/task.ts'
+import type { Scheduler } from '../scheduler/scheduler.ts'
 import type { ChangeSet } from './change-set.ts'
 import { unhealthyTimeoutMs, type NodeFaults } from './node-health.ts'
+import { dependencies } from './queue/work-queue.ts'
+import { stopTask } from './task-lifecycle.ts'
 
-/** The wait after SWIM declares a node dead. By then, two more probes have failed. */
-const deadTimeoutMs = 2_000
-/**
- * The wait if only the daemon is down and its tasks still serve, or if the node left gracefully.
- */
+/** The shortest wait if only the daemon is down and its tasks still serve, or if it was stopped. */
 const gracefulTimeoutMs = 30_000
-/** The wait for a node that this leader has never seen. The whole cluster may be starting. */
+/** The wait for a manager that needs its unlock key. Its ingress runs this long without a daemon. */
+const lockedTimeoutMs = 600_000
+/** The shortest wait for a node that this leader has never seen. The cluster may be starting. */
 export const unseenTimeoutMs = 10_000
 const budgetPeriodMs = 60_000
 
@@ -24,70 +27,188 @@ export interface NodeCheck {
   readonly faults: NodeFaults
 }
 
-/** The lost nodes, and the timers for the next pass. */
-export interface LostNodes {
-  readonly lost: ReadonlySet<NodeId>
+/** The lost tasks, and the timers for the next pass. */
+export interface LostTasks {
+  readonly isLost: IsTaskLost
+  /** Those of all services that were lost when the pass began. */
+  readonly tasks: readonly TaskView[]
   readonly state: LeaderState
 }
 
 /**
- * Finds the nodes whose tasks must run elsewhere: absent ones, and live ones that stay unhealthy.
+ * Finds the tasks that must run elsewhere: those of absent nodes, and of live ones that stay unhealthy.
  * At most a quarter of the nodes are evicted per minute. When many seem to fail at once, the
  * leader's view is more likely to be wrong, and restarting everything would make it worse.
  */
-export function findLostNodes(
+export function findLostTasks(
   changeSet: ChangeSet,
   observed: Observed,
-  { nodes, state, faults }: NodeCheck,
-): LostNodes {
+  check: NodeCheck,
+): LostTasks {
   const { nowMs } = changeSet
-  const absent = new Map(
-    nodes
-      .filter(({ id }) => !isPresent(presenceOf(observed, id)))
-      .map(({ id }) => [id, state.absentSinceMs.get(id) ?? nowMs]),
-  )
-  // A fault outlasts a restart of the daemon: only a live node without one resets its timer.
-  const unhealthy = new Map(
-    nodes.flatMap(({ id }) => {
-      const sinceMs = state.unhealthySinceMs.get(id)
-      const isUnhealthy = faults.has(id) || (absent.has(id) && sinceMs !== undefined)
-      return isUnhealthy ? [[id, sinceMs ?? nowMs] as const] : []
-    }),
-  )
-  const failing = new Map([...unhealthy, ...absent])
-  const evicted = new Set([...state.evicted].filter((node) => failing.has(node)))
-  const recent = state.evictedAtMs.filter((atMs) => nowMs - atMs < budgetPeriodMs)
-  const lost = new Set(evicted)
+  const timers = runTimers(observed, check, nowMs)
+  const failing = new Map([...timers.unhealthySinceMs, ...timers.absentSinceMs])
+  const evicted = new Set([...check.state.evicted].filter((node) => failing.has(node)))
+  const recent = check.state.evictedAtMs.filter((atMs) => nowMs - atMs < budgetPeriodMs)
   const budget = Math.max(1, Math.floor(changeSet.load.nodeCount / 4))
-  for (const [node, sinceMs] of oldestFirst(failing)) {
-    if (evicted.has(node)) continue
-    const dueAtMs =
-      sinceMs + (absent.has(node) ? absenceTimeoutMs(observed, node) : unhealthyTimeoutMs)
-    if (nowMs < dueAtMs) {
-      changeSet.requeueAt(null, dueAtMs)
-    } else if (!changeSet.load.infoOf(node).isBusy) {
-      // Only nodes with a runnable task count against the rate limit.
-      lost.add(node)
-    } else if (recent.length < budget) {
-      lost.add(node)
+  const deadlines = new Map(
+    [...failing.keys()].map((node) => [node, deadlineOf(changeSet, observed, timers, node)]),
+  )
+  const dueAtMs = (task: TaskView): number => {
+    const deadline = task.node === null ? undefined : deadlines.get(task.node)
+    if (deadline === undefined) return Infinity
+    const waitMs = rescheduleAfterMs(changeSet, task)
+    // An operator has removed the task, so nothing is gained by waiting for its node.
+    if (task.desired === 'remove') return Math.min(deadline(null), deadline(waitMs))
+    return task.body.IsLost === true && waitMs !== Infinity ? nowMs : deadline(waitMs)
+  }
+  // Only a task that gets a successor counts against the rate limit.
+  const needsEviction = (task: TaskView): boolean =>
+    task.isRunnable && task.slot > 0 && task.body.IsLost !== true
+  const isLost: IsTaskLost = (task) =>
+    task.node !== null &&
+    failing.has(task.node) &&
+    nowMs >= dueAtMs(task) &&
+    (evicted.has(task.node) || !needsEviction(task))
+  const tasks: TaskView[] = []
+  for (const [node] of oldestFirst(failing)) {
+    const own = changeSet.tasksOn(node).filter((task) => task.isRunnable || !task.hasEnded)
+    const isDue = own.some((task) => needsEviction(task) && nowMs >= dueAtMs(task))
+    if (isDue && !evicted.has(node) && recent.length < budget) {
       evicted.add(node)
       recent.push(nowMs)
-    } else {
-      changeSet.requeueAt(null, (recent[0] ?? nowMs) + budgetPeriodMs)
     }
+    if (isDue && !evicted.has(node))
+      changeSet.requeueAt(null, (recent[0] ?? nowMs) + budgetPeriodMs)
+    for (const atMs of [statusDueAtMs(observed, timers, node), ...own.map(dueAtMs)]) {
+      if (atMs > nowMs && atMs < Infinity) changeSet.requeueAt(null, atMs)
+    }
+    tasks.push(...own.filter(isLost))
   }
-  const since = { absentSinceMs: absent, unhealthySinceMs: unhealthy }
-  return { lost, state: { ...since, evicted, evictedAtMs: recent } }
+  return { isLost, tasks, state: { ...timers, evicted, evictedAtMs: recent } }
 }
 
-function absenceTimeoutMs(observed: Observed, node: NodeId): number {
+/**
+ * How long a task waits for its node: `Infinity` if it is never replaced for the node's absence, and
+ * null for the cluster's default.
+ */
+function rescheduleAfterMs(changeSet: ChangeSet, task: TaskView): number | null {
+  return changeSet.service(task.serviceId)?.mesh.rescheduleMs ?? null
+}
+
+type NodeTimers = Pick<LeaderState, 'absentSinceMs' | 'silentSinceMs' | 'unhealthySinceMs'>
+
+function runTimers(
+  observed: Observed,
+  { nodes, state, faults }: NodeCheck,
+  nowMs: number,
+): NodeTimers {
+  const run = (timers: ReadonlyMap<NodeId, number>, isRunning: (id: NodeId) => boolean) =>
+    new Map(nodes.filter(({ id }) => isRunning(id)).map(({ id }) => [id, timers.get(id) ?? nowMs]))
+  const isAbsent = (id: NodeId): boolean => !isPresent(presenceOf(observed, id))
+  return {
+    absentSinceMs: run(state.absentSinceMs, isAbsent),
+    silentSinceMs: run(state.silentSinceMs, (id) => isAbsent(id) && !observed.dataPath.get(id)),
+    // A fault outlasts a restart of the daemon: only a live node without one resets its timer.
+    unhealthySinceMs: run(
+      state.unhealthySinceMs,
+      (id) => faults.has(id) || (isAbsent(id) && state.unhealthySinceMs.has(id)),
+    ),
+  }
+}
+
+/** Returns when a task of a failing node is lost, as a function of its `rescheduleAfterMs`. */
+function deadlineOf(
+  changeSet: ChangeSet,
+  observed: Observed,
+  timers: NodeTimers,
+  node: NodeId,
+): (waitMs: number | null) => number {
+  const { catalog, nowMs } = changeSet
+  const defaultMs = lostAfterMs(catalog)
+  const atLeast = (sinceMs: number, minMs: number) => (waitMs: number | null) =>
+    sinceMs + Math.max(minMs, waitMs ?? defaultMs)
+  const absentSinceMs = timers.absentSinceMs.get(node)
+  const silentSinceMs = timers.silentSinceMs.get(node)
+  if (absentSinceMs === undefined)
+    return atLeast(timers.unhealthySinceMs.get(node) ?? nowMs, unhealthyTimeoutMs)
+  if (silentSinceMs === undefined) {
+    // Under autolock, a manager's daemon cannot return before an operator has unlocked it.
+    const isLocked = clusterOf(catalog)?.isAutolocked && changeSet.node(node)?.role === 'manager'
+    return atLeast(absentSinceMs, isLocked ? lockedTimeoutMs : gracefulTimeoutMs)
+  }
   const presence = presenceOf(observed, node)
-  if (presence === 'left' || observed.dataPath.get(node) === true) return gracefulTimeoutMs
-  return presence === 'unseen' ? unseenTimeoutMs : deadTimeoutMs
+  if (presence === 'unseen') return atLeast(silentSinceMs, unseenTimeoutMs)
+  const earliestMs = presence === 'left' ? absentSinceMs + gracefulTimeoutMs : 0
+  return (waitMs) =>
+    waitMs === null ? Math.max(earliestMs, silentSinceMs + defaultMs) : silentSinceMs + waitMs
+}
+
+/** When a node that is unseen or unhealthy is shown as Down. A dead one is at once. */
+function statusDueAtMs(observed: Observed, timers: NodeTimers, node: NodeId): number {
+  const absentSinceMs = timers.absentSinceMs.get(node)
+  if (absentSinceMs === undefined)
+    return (timers.unhealthySinceMs.get(node) ?? 0) + unhealthyTimeoutMs
+  return presenceOf(observed, node) === 'unseen' ? absentSinceMs + unseenTimeoutMs : 0
 }
 
 const oldestFirst = (absent: ReadonlyMap<NodeId, number>): [NodeId, number][] =>
   [...absent].sort(([, left], [, right]) => left - right)
+
+/**
+ * Marks lost tasks, which frees their slots for successors, and stops them once a successor runs. If
+ * the node returns before that, the mark is removed, and the slot drops its surplus task as usual.
+ * The mark is in the catalog, so that a new leader does not drop a successor that is starting.
+ */
+export function settleLostTasks(
+  changeSet: ChangeSet,
+  scheduler: Scheduler,
+  observed: Observed,
+  isLost: IsTaskLost,
+): void {
+  for (const task of changeSet.tasks()) {
+    if (!task.isRunnable || task.body.IsLost === true || !isLost(task)) continue
+    if (task.body.JobIteration === undefined) changeSet.patchTask(task, { IsLost: true })
+    else if (mustLeaveJob(changeSet, scheduler, task)) stopTask(changeSet, task, 'node-lost')
+  }
+  const lost = changeSet.tasks().filter((task) => task.isRunnable && task.body.IsLost === true)
+  for (const [serviceId, tasks] of Map.groupBy(lost, (task) => task.serviceId)) {
+    changeSet.waitFor(serviceId, 'nodes')
+    const assigned = changeSet
+      .tasksOf(serviceId)
+      .filter(({ isRunnable, slot, node, body }) => isRunnable && slot > 0 && node && !body.IsLost)
+    const bySlot = Map.groupBy(assigned, (task) => task.slot)
+    for (const task of tasks) settle(changeSet, observed, task, bySlot.get(task.slot) ?? [])
+  }
+}
+
+/** @param successors - The other tasks of its slot that have a node and are not lost. */
+function settle(
+  changeSet: ChangeSet,
+  observed: Observed,
+  task: TaskView,
+  successors: readonly TaskView[],
+): void {
+  const node = task.node === null ? undefined : changeSet.node(task.node)
+  const isReplaced = successors.some(({ state }) => state === 'running')
+  if (node === undefined || node.availability === 'drain' || isReplaced)
+    return stopTask(changeSet, task, 'node-lost')
+  const hasReturned = isPresent(presenceOf(observed, node.id)) && node.state !== 'down'
+  // A reboot has ended the task, so a successor is given up only after the node has reported on it.
+  const record = changeSet.recordOf(task)
+  const isConfirmed = record !== undefined && record.isUnconfirmed !== true
+  const isKept = hasReturned && (isConfirmed || successors.length === 0)
+  if (isKept || rescheduleAfterMs(changeSet, task) === Infinity) changeSet.unmarkLost(task)
+}
+
+/**
+ * A job's task has no successor beside it, because the work would be done twice. It is stopped if
+ * another node can take it, or if it belongs to a global job, whose run must end without its node.
+ */
+function mustLeaveJob(changeSet: ChangeSet, scheduler: Scheduler, task: TaskView): boolean {
+  for (const dependency of dependencies) changeSet.waitFor(task.serviceId, dependency)
+  return task.slot === 0 || scheduler.fitsAnyNode(task)
+}
 
 /**
  * The timers that a leader carries from one pass to the next. They are not replicated: a new leader
@@ -96,6 +217,8 @@ const oldestFirst = (absent: ReadonlyMap<NodeId, number>): [NodeId, number][] =>
 export interface LeaderState {
   /** When each absent node was first seen absent. */
   readonly absentSinceMs: ReadonlyMap<NodeId, number>
+  /** When the data path of each absent node was first seen not to answer either. */
+  readonly silentSinceMs: ReadonlyMap<NodeId, number>
   /** When the engine or the data path of each unhealthy node was first seen unusable. */
   readonly unhealthySinceMs: ReadonlyMap<NodeId, number>
   /** Lost nodes whose tasks were rescheduled. A node stays here until it is alive and healthy. */
@@ -108,6 +231,7 @@ export interface LeaderState {
 /** The state with which a leader starts its term. */
 export const initialLeaderState: LeaderState = {
   absentSinceMs: new Map(),
+  silentSinceMs: new Map(),
   unhealthySinceMs: new Map(),
   evicted: new Set(),
   evictedAtMs: [],

@@ -1,10 +1,9 @@
 import { isInFuture } from '#mesh/base/clock.ts'
-import type { NodeId } from '#mesh/base/ids.ts'
 import type { Random } from '#mesh/base/random.ts'
 import type { CatalogReader, Change } from '#mesh/catalog/types.ts'
 import { reconcileVirtualIps, releaseAddresses } from '../allocator/reconcile-addresses.ts'
 import { clusterOf, defaultTaskHistoryLimit } from '#model/cluster/cluster.ts'
-import { isPresent, presenceOf, type ClusterView, type Observed } from '#model/observed.ts'
+import type { ClusterView, Observed } from '#model/observed.ts'
 import { deleteUnusedVersions } from '#model/secrets/unused-versions.ts'
 import { serviceById } from '#model/service.ts'
 import { tasksByService, type TaskView } from '#model/task.ts'
@@ -16,10 +15,9 @@ import { enforcePlacement, moveUnstartedTasks } from './constraint-enforcer.ts'
 import { correctFutureTimes } from './future-times.ts'
 import { reconcileGlobal } from './global.ts'
 import { reconcileJob } from './jobs/reconcile-job.ts'
-import { findLostNodes, type LeaderState } from './lost-nodes.ts'
+import { findLostTasks, settleLostTasks, type LeaderState } from './lost-nodes.ts'
 import { updateNodes } from './node-status.ts'
 import { DirtyTracker } from './queue/dirty-tracker.ts'
-import { dependencies } from './queue/work-queue.ts'
 import { reconcileReplicated } from './replicated.ts'
 import { startDelayedTasks } from './restart.ts'
 import { syncIngressPorts } from './task-dirty.ts'
@@ -146,14 +144,15 @@ export class Reconciler {
     const tracker = this.#tracker
     const faults = tracker.faultsOf(observed)
     const nodes = tracker.nodesToCheck(changeSet, state, faults)
-    const found = findLostNodes(changeSet, observed, { nodes, state, faults })
-    updateNodes(changeSet, observed, { nodes, state: found.state, faults })
+    const lost = findLostTasks(changeSet, observed, { nodes, state, faults })
+    updateNodes(changeSet, observed, { nodes, state: lost.state, faults })
     tracker.onNodesChecked(changeSet)
-    this.#fillScope(changeSet, found.lost)
+    this.#fillScope(changeSet, lost.tasks)
     adoptObservedStatus(changeSet)
     correctFutureTimes(changeSet)
     this.#widenScope(changeSet, tracker.servicesAffectedByLoad(changeSet))
-    retireTasks(changeSet, scheduler, observed, found.lost)
+    retireTasks(changeSet)
+    settleLostTasks(changeSet, scheduler, observed, lost.isLost)
     moveUnstartedTasks(changeSet, scheduler, observed)
     removeTasksWithoutService(changeSet)
     enforcePlacement(changeSet, (id) => this.#widenScope(changeSet, [id]))
@@ -167,26 +166,22 @@ export class Reconciler {
         .set(serviceId, explanation)
       waitForCauses(changeSet, serviceId, explanation)
     })
-    const reconciled = changeSet.serviceIds()
-    // An absent node that this pass left without runnable tasks now counts as lost too.
-    const final = findLostNodes(changeSet, observed, { nodes, state: found.state, faults })
-    this.#widenScope(changeSet, tracker.servicesAffectedBy(catalog, final.lost))
-    startDelayedTasks(changeSet, final.lost)
+    startDelayedTasks(changeSet, lost.isLost)
     const historyLimit = clusterOf(catalog)?.taskHistoryLimit ?? defaultTaskHistoryLimit
-    reapTasks(changeSet, { lost: final.lost, historyLimit })
-    releaseAddresses(changeSet, final.lost)
+    reapTasks(changeSet, { isLost: lost.isLost, historyLimit })
+    releaseAddresses(changeSet, lost.isLost)
     reconcileVirtualIps(changeSet)
-    for (const id of reconciled) {
+    for (const id of changeSet.serviceIds()) {
       tracker.queue.setWaits(id, changeSet.dependenciesOf(id), changeSet.timerOf(id))
     }
-    return final.state
+    return lost.state
   }
 
-  #fillScope(changeSet: ChangeSet, lost: ReadonlySet<NodeId>): void {
+  #fillScope(changeSet: ChangeSet, lost: readonly TaskView[]): void {
     const { catalog } = changeSet
     const tracker = this.#tracker
     const { queue } = tracker
-    for (const id of tracker.servicesAffectedBy(catalog, lost)) queue.add(id)
+    for (const id of tracker.servicesAffectedBy(lost)) queue.add(id)
     for (const id of tracker.servicesAffectedByLoad(changeSet)) queue.add(id)
     this.#work = 0
     changeSet.include(queue.take((id, isFirst) => this.#reserveWork(catalog, id) || isFirst))
@@ -242,25 +237,11 @@ function waitForCauses(changeSet: ChangeSet, serviceId: string, { lines }: Expla
 /** The filter `resources` and those after it, whose rejections it can take over. */
 const loadFilters: ReadonlySet<string> = new Set(['resources', 'host-port', 'max-replicas', 'disk'])
 
-/**
- * Stops terminated tasks and those of lost nodes. On a lost node that is still alive, a task that
- * no other node could take is kept: it may still serve, and stopping it would gain nothing.
- */
-function retireTasks(
-  changeSet: ChangeSet,
-  scheduler: Scheduler,
-  observed: Observed,
-  lost: ReadonlySet<NodeId>,
-): void {
-  const mustMove = (task: TaskView): boolean => {
-    if (task.node === null || !lost.has(task.node)) return false
-    if (!isPresent(presenceOf(observed, task.node))) return true
-    for (const dependency of dependencies) changeSet.waitFor(task.serviceId, dependency)
-    return task.slot > 0 && scheduler.fitsAnyNode(task)
-  }
+/** Stops the tasks that have terminated or cannot run. */
+function retireTasks(changeSet: ChangeSet): void {
   for (const task of changeSet.tasks()) {
     if (!task.isRunnable) continue
-    if (task.state === 'orphaned' || mustMove(task)) stopTask(changeSet, task, 'node-lost')
+    if (task.state === 'orphaned') stopTask(changeSet, task, 'node-lost')
     else if (task.hasEnded) changeSet.patchTask(task, { DesiredState: 'shutdown' })
     else if (lacksAddresses(task)) stopTask(changeSet, task, 'updated')
   }

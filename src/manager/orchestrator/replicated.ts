@@ -1,6 +1,6 @@
 import type { NodeId } from '#mesh/base/ids.ts'
 import type { ServiceView } from '#model/service.ts'
-import type { TaskView } from '#model/task.ts'
+import { seenFromSlot, type TaskView } from '#model/task.ts'
 import { maxChangesPerPass, type ChangeSet } from './change-set.ts'
 import { buildSlot, mostAdvancedTask, reconcileSlot } from './slot.ts'
 import { needsNewTask } from './task-dirty.ts'
@@ -14,7 +14,10 @@ export function reconcileReplicated(changeSet: ChangeSet, service: ServiceView):
   const replicas = service.mode.kind === 'replicated' ? service.mode.replicas : 0
   // Terminated tasks hold their slot too, until they are marked for removal.
   const occupied = Map.groupBy(
-    changeSet.tasksOf(service.id).filter((task) => task.desired !== 'remove'),
+    changeSet
+      .tasksOf(service.id)
+      .filter((task) => task.desired !== 'remove')
+      .map(seenFromSlot),
     (task) => task.slot,
   )
   for (const slot of pickSlotsToRemove(occupied, occupied.size - replicas)) {

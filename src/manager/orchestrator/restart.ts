@@ -1,6 +1,5 @@
 // Restart policy, back-off and delayed starts, like SwarmKit's restart supervisor.
 import { backoffMs } from '#mesh/base/backoff.ts'
-import type { NodeId } from '#mesh/base/ids.ts'
 import type { ServiceView } from '#model/service.ts'
 import {
   endedAtMs,
@@ -9,6 +8,8 @@ import {
   newestFirst,
   notBeforeMs,
   runTimeMs,
+  seenFromSlot,
+  type IsTaskLost,
   type TaskView,
 } from '#model/task.ts'
 import type { ChangeSet } from './change-set.ts'
@@ -116,12 +117,12 @@ export const restartDelayMs = ({ spec, body }: TaskView): number =>
  * previous task of their slot has terminated. A task on a lost node is not waited for, because its
  * termination may never be reported.
  */
-export function startDelayedTasks(changeSet: ChangeSet, lost: ReadonlySet<NodeId>): void {
+export function startDelayedTasks(changeSet: ChangeSet, isLost: IsTaskLost): void {
   for (const serviceId of changeSet.serviceIds()) {
     const tasks = changeSet.tasksOf(serviceId)
-    const stopping = tasks.filter((task) => isStopping(task, lost) && !isStuckOnDisk(task))
+    const stopping = tasks.filter((task) => isStopping(task, isLost) && !isStuckOnDisk(task))
     for (const task of tasks) {
-      if (task.desired !== 'ready') continue
+      if (seenFromSlot(task).desired !== 'ready') continue
       const dueAtMs = notBeforeMs(task)
       if (changeSet.nowMs < dueAtMs) changeSet.requeueAt(serviceId, dueAtMs)
       else if (!mustWait(changeSet, task, stopping)) {
@@ -137,7 +138,8 @@ export function startDelayedTasks(changeSet: ChangeSet, lost: ReadonlySet<NodeId
  */
 function mustWait(changeSet: ChangeSet, task: TaskView, stopping: readonly TaskView[]): boolean {
   const { StartsAfter } = task.body
-  if (StartsAfter !== undefined && changeSet.task(StartsAfter)?.isRunnable === true) return true
+  const predecessor = StartsAfter === undefined ? undefined : changeSet.task(StartsAfter)
+  if (predecessor !== undefined && seenFromSlot(predecessor).isRunnable) return true
   const mayOverlap = changeSet.service(task.serviceId)?.rollout.order === 'start-first'
   return stopping.some(
     (other) => other.id === StartsAfter || (!mayOverlap && sharesSlot(other, task)),
@@ -145,8 +147,8 @@ function mustWait(changeSet: ChangeSet, task: TaskView, stopping: readonly TaskV
 }
 
 /** Whether a task should stop but is still running on a node that is not lost. */
-const isStopping = (task: TaskView, lost: ReadonlySet<NodeId>): boolean =>
-  !task.isRunnable && !task.hasEnded && task.node !== null && !lost.has(task.node)
+const isStopping = (task: TaskView, isLost: IsTaskLost): boolean =>
+  !task.isRunnable && !task.hasEnded && task.node !== null && !isLost(task)
 
 /** It never ran, and its node may report its end only when the disk returns. */
 const isStuckOnDisk = (task: TaskView): boolean =>

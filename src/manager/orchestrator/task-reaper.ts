@@ -1,11 +1,10 @@
-import type { NodeId } from '#mesh/base/ids.ts'
-import { newestFirst, type TaskView } from '#model/task.ts'
+import { newestFirst, type IsTaskLost, type TaskView } from '#model/task.ts'
 import type { ChangeSet } from './change-set.ts'
 import { maxCountedAttempts } from './restart.ts'
 import { isFailedAttempt, isUpdating } from './update-progress.ts'
 
 interface ReaperOptions {
-  readonly lost: ReadonlySet<NodeId>
+  readonly isLost: IsTaskLost
   /** The number of tasks kept per slot, including the running one. Negative keeps all. */
   readonly historyLimit: number
 }
@@ -25,7 +24,7 @@ function reapService(changeSet: ChangeSet, all: readonly TaskView[], options: Re
   const slots = new Map<string, TaskView[]>()
   for (const task of all) {
     if (task.desired === 'remove' || hasNoSlot(changeSet, task)) {
-      if (isGone(task, options.lost)) changeSet.deleteTask(task)
+      if (isGone(task, options.isLost)) changeSet.deleteTask(task)
       continue
     }
     const slot = `${task.slot === 0 ? task.node : task.slot} ${overlappedRunOf(changeSet, task)}`
@@ -44,7 +43,7 @@ function overlappedRunOf(changeSet: ChangeSet, { body, serviceId }: TaskView): s
 function reapHistory(
   changeSet: ChangeSet,
   tasks: readonly TaskView[],
-  { lost, historyLimit }: ReaperOptions,
+  { isLost, historyLimit }: ReaperOptions,
 ): void {
   if (historyLimit < 0) return
   const service = changeSet.service(tasks[0]?.serviceId ?? '')
@@ -64,7 +63,7 @@ function reapHistory(
   )
   const failedAttempt = isUpdating(service) && older.find((task) => isFailedAttempt(task, service))
   const deletable = older
-    .filter((task) => !task.isRunnable && isGone(task, lost) && task !== failedAttempt)
+    .filter((task) => !task.isRunnable && isGone(task, isLost) && task !== failedAttempt)
     .filter((task) => task !== completion)
     .toReversed()
   for (const task of deletable.slice(0, surplus)) changeSet.deleteTask(task)
@@ -75,5 +74,5 @@ const hasNoSlot = (changeSet: ChangeSet, task: TaskView): boolean =>
   task.slot === 0 && task.node !== null && changeSet.node(task.node) === undefined
 
 /** Whether a task is not running, or is on a lost node that may never report its termination. */
-const isGone = (task: TaskView, lost: ReadonlySet<NodeId>): boolean =>
-  task.hasEnded || task.node === null || lost.has(task.node)
+const isGone = (task: TaskView, isLost: IsTaskLost): boolean =>
+  task.hasEnded || task.node === null || isLost(task)

@@ -11,8 +11,6 @@ export class NodeInfo {
   #nanoCpus = 0
   #memoryBytes = 0
   #runnable = 0
-  /** Unlike `#runnable`, it includes terminated tasks. */
-  #desired = 0
   /** Ids of the tasks that have not terminated. */
   readonly #live = new Set<string>()
   /** Ids of the tasks that hold each port. */
@@ -25,12 +23,7 @@ export class NodeInfo {
   readonly #failuresByService = new Map<string, readonly number[]>()
 
   get isEmpty(): boolean {
-    return this.#live.size + this.#failuresByService.size + this.#desired === 0
-  }
-
-  /** Whether any task should run here, even one that has terminated. */
-  get isBusy(): boolean {
-    return this.#desired > 0
+    return this.#live.size + this.#failuresByService.size === 0
   }
 
   /** The reservations of all tasks but `except`, including tasks that are shutting down. */
@@ -93,7 +86,6 @@ export class NodeInfo {
 
   #count(task: TaskView, by: 1 | -1): void {
     const { id, serviceId, slot, spec, body } = task
-    if (task.isRunnable) this.#desired += by
     if (task.hasEnded) {
       if (isFailure(task)) updateList(this.#failuresByService, serviceId, endedAtMs(task), by)
       return

@@ -12,6 +12,10 @@ export interface ClusterSettings {
   readonly updatedAtMs: number
   /** The number of tasks kept per slot, including the running one. Negative keeps all. */
   readonly taskHistoryLimit: number
+  /** `--dispatcher-heartbeat`. See `lostAfterMs`. */
+  readonly heartbeatMs: number
+  /** Whether a manager needs the unlock key to start. Always false on a worker. */
+  readonly isAutolocked: boolean
   /** Whether services may use devices, GPUs and privileged mode. Always false on a worker. */
   readonly allowsPrivileged: boolean
   /** Whether volumes get a home. If not, tasks are placed as in Swarm. Always true on a worker. */
@@ -28,6 +32,9 @@ export const defaultTaskHistoryLimit = 5
 /** The label of the cluster that is `home` (the default) or `swarm`. */
 export const volumePlacementLabel = 'mesh.volume.placement'
 
+/** Swarm's default for `Dispatcher.HeartbeatPeriod`. */
+const defaultHeartbeatMs = 5000
+
 /** A fixed name claim ensures that only one cluster object can exist. */
 export const clusterClaims: readonly string[] = [nameClaim('cluster', 'default')]
 
@@ -37,12 +44,15 @@ function clusterSettings(object: StoredObject): ClusterSettings {
     | { readonly TaskHistoryRetentionLimit?: number }
     | undefined
   const labels = body.Spec?.['Labels'] as Readonly<Record<string, string>> | undefined
+  const dispatcher = body.Spec?.['Dispatcher'] as { readonly HeartbeatPeriod?: number } | undefined
   return {
     id: object.id,
     version: object.version,
     createdAtMs: object.createdAtMs,
     updatedAtMs: object.updatedAtMs,
     taskHistoryLimit: orchestration?.TaskHistoryRetentionLimit ?? defaultTaskHistoryLimit,
+    heartbeatMs: Math.ceil((dispatcher?.HeartbeatPeriod ?? 0) / 1e6) || defaultHeartbeatMs,
+    isAutolocked: typeof body.Secrets?.UnlockKey?.Key === 'string',
     allowsPrivileged: labels?.[allowPrivilegedLabel] === 'true',
     keepsVolumes: labels?.[volumePlacementLabel] !== 'swarm',
     caCertificatePem: body.CaCertificatePem,
@@ -56,6 +66,13 @@ export function clusterOf(catalog: CatalogReader): ClusterSettings | null {
   const object = catalog.list('cluster')[0]
   return object === undefined ? null : clusterSettings(object)
 }
+
+/**
+ * How long a node must be silent before it counts as lost: three heartbeat periods, as in Swarm.
+ * Only then are its connections reset and its tasks replaced.
+ */
+export const lostAfterMs = (catalog: CatalogReader): number =>
+  3 * (clusterOf(catalog)?.heartbeatMs ?? defaultHeartbeatMs)
 
 /**
  * Builds the change that replaces the cluster's body. It applies only to the version that was read.

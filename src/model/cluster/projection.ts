@@ -40,7 +40,9 @@ export function reduceCluster(object: StoredObject): StoredObject {
   const cluster = typedBody('cluster', object)
   const { CreatedAt, CaCertificatePem, CaIntermediatePem, CaRotation } = cluster
   const { GossipKeys } = cluster.Secrets
+  const Dispatcher = cluster.Spec?.['Dispatcher']
   return withBody(object, {
+    ...(Dispatcher !== undefined && { Spec: { Dispatcher } }),
     CreatedAt,
     CaCertificatePem,
     GossipKeys,

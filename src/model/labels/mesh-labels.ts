@@ -28,6 +28,8 @@ export interface MeshLabels {
    * `mesh.update.deadline`, the time that a new task has to start running, or null for the default.
    */
   readonly updateDeadlineMs: number | null
+  /** `mesh.reschedule`: `Infinity` for `never`, or null for the cluster's default. */
+  readonly rescheduleMs: number | null
   readonly container: ContainerOptions
   readonly schedule: Schedule | null
   /** `mesh.job.timeout`, or null for no limit. */
@@ -76,6 +78,7 @@ export function cachedTargetsOf(
 const prefix = 'mesh.'
 const drainLabel = 'mesh.drain'
 const deadlineLabel = 'mesh.update.deadline'
+const rescheduleLabel = 'mesh.reschedule'
 const publishLabel = `${containerLabelPrefix}publish`
 
 interface ServiceLabelSpec {
@@ -98,6 +101,11 @@ export const serviceLabels: ReadonlyMap<string, ServiceLabelSpec> = new Map(
     [jobTimeoutLabel]: {
       description: 'How long a run of a job may take, with its retries. Default: no limit.',
       parse: parseDurationLabel,
+    },
+    [rescheduleLabel]: {
+      description:
+        'How long a node must be silent before its tasks are replaced, or never. Default: 15s, three periods of --dispatcher-heartbeat.',
+      parse: parseRescheduleLabel,
     },
     [routeLabel]: {
       description:
@@ -154,6 +162,7 @@ export function parseMeshLabels(labels: Readonly<Record<string, string>>): MeshL
     ingress,
     drainMs,
     updateDeadlineMs,
+    rescheduleMs: durations.get(rescheduleLabel) ?? null,
     container,
     schedule,
     jobTimeoutMs: durations.get(jobTimeoutLabel) || null,
@@ -253,6 +262,12 @@ function parseDurationLabel(label: string, value: string): ParsedLabel {
   if (durationMs !== null && durationMs >= 0) return { kind: 'duration', durationMs }
   const text = `${label}=${value}: must be a duration such as 10s or 1m30s`
   return problem('malformed', label, () => text)
+}
+
+function parseRescheduleLabel(label: string, value: string): ParsedLabel {
+  const durationMs = value === 'never' ? Infinity : parseGoDuration(value)
+  if (durationMs !== null && durationMs >= 0) return { kind: 'duration', durationMs }
+  return malformedLabel(label, value, 'never, or a duration such as 5s or 10m')
 }
 
 function parseIngressLabel(label: string, value: string): ParsedLabel {

@@ -189,6 +189,7 @@ export const nodeScenarios: readonly Scenario[] = [
       const [first, second, third] = fixture.machines
       const failoverMs = 3000
       let lostMs = Infinity
+      await ok(first, 'swarm', 'update', '--dispatcher-heartbeat', '1s')
       // The drain of n3 moved its task of `chat`, so give it new ones.
       await ok(first, 'service', 'scale', 'chat=6')
       assert.ok((await runningTasksOf(fixture, 'chat')).some(({ node }) => node === 'n3'))

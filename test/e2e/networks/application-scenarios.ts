@@ -129,6 +129,7 @@ export const applicationScenarios: readonly Scenario[] = [
       await inside[Symbol.asyncDispose]()
 
       await waitForSpread(fixture, 'shop_app', [0, 1, 1])
+      await ok(n1, 'service', 'update', '-d', '--label-add=mesh.reschedule=2s', 'shop_app')
       await fixture.cutPower(n2)
       await waitForSpread(fixture, 'shop_app', [0, 0, 2])
       for (let sent = 1; sent <= 10; sent++) {

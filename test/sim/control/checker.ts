@@ -83,6 +83,7 @@ export class ControlChecker {
       const id = change.kind === 'delete' ? change.ref.id : change.object.id
       const [previous, current] = [taskById(before, id), taskById(after, id)]
       this.#checkTransition(previous, current)
+      if (current !== undefined && previous?.isRunnable) this.#checkLoss(current, after)
       this.#remember(previous, current)
     }
     if (!transaction.request.startsWith('pass')) return
@@ -159,7 +160,7 @@ export class ControlChecker {
 
   #checkService(service: ServiceView, catalog: Catalog, leader: NodeId): void {
     const tasks = tasksOf(catalog).filter((task) => task.serviceId === service.id)
-    const runnable = withoutReplaced(tasks.filter((task) => task.isRunnable))
+    const runnable = withoutReplaced(tasks.filter(holdsSlot))
     const desired =
       service.mode.kind === 'replicated' ? service.mode.replicas : this.#world.machines.length
     const max = desired + surgeOf(service, desired)
@@ -172,14 +173,14 @@ export class ControlChecker {
 
   #checkSlots(tasks: readonly TaskView[], leader: NodeId): void {
     for (const slotTasks of Map.groupBy(tasks, slotKeyOf).values()) {
-      const runnable = withoutReplaced(slotTasks.filter((task) => task.isRunnable))
+      const runnable = withoutReplaced(slotTasks.filter(holdsSlot))
       if (runnable.length > 1) {
         this.#report(
           'one task per slot',
           `runnable at once: ${runnable.map(describeTask).join('; ')}`,
         )
       }
-      const runner = slotTasks.find((task) => task.isRunnable && task.desired === 'running')
+      const runner = slotTasks.find((task) => holdsSlot(task) && task.desired === 'running')
       const conflicting = slotTasks.find(
         (task) => task !== runner && !task.hasEnded && task.node !== null && !task.isRunnable,
       )
@@ -218,6 +219,17 @@ export class ControlChecker {
       this.#report('task lifecycle', `${describeTask(previous)} becomes ${describeTask(current)}`)
   }
 
+  /** A task is stopped for its node's absence only if a successor runs, or the node is given up. */
+  #checkLoss(task: TaskView, catalog: Catalog): void {
+    const node = nodesOf(catalog).find(({ id }) => id === task.node)
+    if (task.stopCause !== 'node-lost' || task.body.JobIteration !== undefined) return
+    if (node === undefined || node.availability === 'drain') return
+    const isSuccessor = (other: TaskView): boolean =>
+      other.id !== task.id && sharesSlot(task, other) && other.state === 'running'
+    if (!tasksOf(catalog).some(isSuccessor))
+      this.#report('task lifecycle', `${describeTask(task)} is stopped without a successor`)
+  }
+
   #checkDeletion(task: TaskView): void {
     const machine = this.#world.machines.find(({ id }) => id === task.node)
     const isRunning = machine?.engine.running.some(({ taskId }) => taskId === task.id) === true
@@ -241,8 +253,14 @@ export class ControlChecker {
     if (task === undefined) return
     this.#tasks.set(task.id, task)
     const isDeleted = after === undefined && !task.hasEnded && task.node !== null
-    if (task.stopCause === 'node-lost' || task.state === 'orphaned' || isDeleted) {
-      this.#abandoned.add(task.id)
+    const isLost = task.body.IsLost === true || task.stopCause === 'node-lost'
+    if (isLost || task.state === 'orphaned' || isDeleted) this.#abandoned.add(task.id)
+    else if (this.#abandoned.delete(task.id)) {
+      // It is kept, and a successor that was meant to replace it may start before it is stopped.
+      for (const other of this.#tasks.values()) {
+        if (other !== task && !other.hasEnded && sharesSlot(task, other))
+          this.#abandoned.add(other.id)
+      }
     }
     if ((!task.isRunnable || after === undefined) && !this.#stopRequestedAtMs.has(task.id)) {
       this.#stopRequestedAtMs.set(task.id, this.#world.nowMs)
@@ -273,6 +291,9 @@ export class ControlChecker {
 
 /** How long a leader may keep acting on an outdated view of a node. */
 const staleViewMarginMs = 10_000
+
+/** A lost task stays runnable beside its successor. */
+const holdsSlot = (task: TaskView): boolean => task.isRunnable && task.body.IsLost !== true
 
 const slotKeyOf = (task: TaskView): string =>
   `${task.serviceName} ${task.slot === 0 ? task.node : task.slot}`

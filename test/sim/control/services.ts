@@ -19,10 +19,14 @@ export const createNetwork: Change = {
   },
 }
 
+/** Most faults are shorter than the default wait. */
+const rescheduleSoon = { 'mesh.reschedule': '2s' }
+
 /** One service of each kind that the orchestrator treats differently. */
 export const specs: readonly ServiceSpec[] = [
   {
     Name: 'web',
+    Labels: rescheduleSoon,
     TaskTemplate: {
       ContainerSpec: { Image: 'good-1' },
       RestartPolicy: { Delay: second },
@@ -36,6 +40,7 @@ export const specs: readonly ServiceSpec[] = [
   },
   {
     Name: 'db',
+    Labels: rescheduleSoon,
     TaskTemplate: {
       ContainerSpec: { Image: 'good-1', StopGracePeriod: 3 * second },
       Resources: { Reservations: { MemoryBytes: 1e9 } },
@@ -47,6 +52,7 @@ export const specs: readonly ServiceSpec[] = [
   },
   {
     Name: 'agent',
+    Labels: rescheduleSoon,
     TaskTemplate: {
       ContainerSpec: { Image: 'good-1' },
       RestartPolicy: { Delay: second },
@@ -58,6 +64,7 @@ export const specs: readonly ServiceSpec[] = [
   },
   {
     Name: 'edge',
+    Labels: rescheduleSoon,
     TaskTemplate: {
       ContainerSpec: { Image: 'good-1' },
       Placement: { MaxReplicas: 1 },

@@ -105,6 +105,12 @@ export class FakeCluster {
     return id
   }
 
+  /** Creates the cluster object with only these fields. */
+  addCluster(body: object): void {
+    const object = { kind: 'cluster', id: idOf('cluster'), claims: [], body: toJson(body) }
+    this.apply([{ kind: 'create', object }])
+  }
+
   setMember(name: string, state: MemberState): void {
     const id = idOf(name)
     const node = nodeById(this.catalog, id)

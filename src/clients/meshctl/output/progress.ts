@@ -66,8 +66,8 @@ export function jobProgressOf({ Spec }: ApiService, tasks: readonly ApiTask[]): 
   }
 }
 
-const isLive = ({ DesiredState }: ApiTask): boolean =>
-  DesiredState !== 'shutdown' && DesiredState !== 'remove'
+const isLive = ({ DesiredState, IsLost }: ApiTask): boolean =>
+  DesiredState !== 'shutdown' && DesiredState !== 'remove' && IsLost !== true
 
 const hasFailed = (task: ApiTask): boolean =>
   task.Status.State === 'failed' || task.Status.State === 'rejected'

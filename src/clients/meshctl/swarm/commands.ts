@@ -94,6 +94,9 @@ const withSpecOptions = (command: Command): Command =>
       switchOption('--allow-privileged', 'Let services use devices, GPUs and privileged mode'),
     )
     .option('--task-history-limit <n>', 'Tasks kept per replica; negative keeps all (at first: 5)')
-    .option('--dispatcher-heartbeat <duration>', 'Stored for compatibility; it has no effect')
+    .option(
+      '--dispatcher-heartbeat <duration>',
+      'A node counts as lost after three periods of silence (default 5s)',
+    )
     .option('--max-snapshots <n>', 'Stored for compatibility; it has no effect')
     .option('--snapshot-interval <n>', 'Stored for compatibility; it has no effect')

@@ -25,7 +25,8 @@ export class DirtyTracker {
   readonly #nodes = new Map<NodeId, NodeView>()
   /** The service of each task that a pass has seen, because a deleted task no longer tells. */
   readonly #serviceOfTask = new Map<string, string>()
-  #lost: ReadonlySet<NodeId> = new Set()
+  /** The service of each task that the latest pass found lost. */
+  #lost: ReadonlyMap<string, string> = new Map()
   #faults: NodeFaults | null = null
   #edge: CompiledEdge | null = null
   #areRangesDirty = true
@@ -95,12 +96,12 @@ export class DirtyTracker {
     if (hasChanged) this.#notify('nodes')
   }
 
-  /** Returns the services with tasks on nodes that became lost, or ceased to be, since the last call. */
-  servicesAffectedBy(catalog: CatalogReader, lost: ReadonlySet<NodeId>): Set<string> {
-    const changed = [...lost, ...this.#lost].filter((id) => lost.has(id) !== this.#lost.has(id))
-    this.#lost = lost
-    const affected = changed.flatMap((id) => catalog.lookup(tasksByNode, id))
-    return new Set(affected.map((task) => typedBody('task', task).ServiceID))
+  /** Returns the services with tasks that became lost, or ceased to be, since the last call. */
+  servicesAffectedBy(lost: readonly TaskView[]): Set<string> {
+    const [before, after] = [this.#lost, new Map(lost.map((task) => [task.id, task.serviceId]))]
+    this.#lost = after
+    const changed = [...before, ...after].filter(([id]) => before.has(id) !== after.has(id))
+    return new Set(changed.map(([, serviceId]) => serviceId))
   }
 
   /** Returns the services that wait for what tasks have taken or released since the last call. */

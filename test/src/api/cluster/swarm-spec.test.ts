@@ -22,10 +22,7 @@ test('swarm update stores every setting, and warns of those without effect', asy
     '--task-history-limit -1 --cert-expiry 2h --dispatcher-heartbeat 20s --max-snapshots 3'
   const { code, err } = await meshctl(server.socketPath, ['swarm', 'update', ...flags.split(' ')])
   assert.equal(code, 0, err)
-  assert.deepEqual(err.match(/(?<=setting )\S+/g), [
-    'Raft.KeepOldSnapshots',
-    'Dispatcher.HeartbeatPeriod',
-  ])
+  assert.deepEqual(err.match(/(?<=setting )\S+/g), ['Raft.KeepOldSnapshots'])
   assert.match((await server.call('GET', '/info')).text, /WARNING: the swarm setting Raft\.Keep/)
   assert.equal(meshPolicy.clusterCa(server.mesh.view().catalog)?.lifetimeMs, 7_200_000)
 

@@ -106,7 +106,7 @@ test('releases the address of a task on a dead node only once it is replaced', (
   cluster.setMember('n2', 'dead')
   cluster.converge()
   assert.deepEqual(hostsOf(cluster), [2, 3])
-  cluster.advance(3_000)
+  cluster.advance(15_000)
   cluster.converge()
   assert.equal(cluster.task(lost.id)?.body.Addresses, undefined)
   assert.deepEqual(cluster.catalog.get('task', lost.id)?.claims, [])

@@ -194,10 +194,10 @@ test('runs a pass when a deadline is due, without a change of the view', async (
   mesh.elect(1)
   await mesh.clock.run(1000)
   mesh.change(() => mesh.cluster.setMember('n1', 'dead'))
-  await mesh.clock.run(1900)
+  await mesh.clock.run(14_900)
   assert.ok(mesh.cluster.runnable.every((task) => task.node === idOf('n1')))
   await mesh.clock.run(300)
-  assert.ok(mesh.cluster.runnable.every((task) => task.node === null))
+  assert.equal(mesh.cluster.runnable.filter((task) => task.node === null).length, 2)
 })
 
 test('retries after a version conflict, without duplicates or a new barrier', async () => {

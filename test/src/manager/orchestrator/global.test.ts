@@ -61,18 +61,35 @@ test('stops the task on a drained node and keeps the one on a paused node', () =
   assert.deepEqual(nodesOf(cluster), [idOf('n2')])
 })
 
-test('stops the task of a lost node, and starts a new one when the node returns', () => {
+test('keeps the task of a lost node, and updates it once the node returns', () => {
   const cluster = createCluster()
   cluster.addService('agent', global())
   cluster.converge()
+  const before = cluster.runnable.map(({ id }) => id)
+  const wait = (ms: number): void => {
+    cluster.converge()
+    cluster.advance(ms)
+    cluster.converge()
+  }
   cluster.setMember('n1', 'dead')
-  cluster.pass()
-  cluster.advance(2000)
-  cluster.converge()
-  assert.deepEqual(nodesOf(cluster), [idOf('n2')])
+  wait(3_600_000)
   cluster.setMember('n1', 'alive')
-  cluster.converge()
-  assert.deepEqual(nodesOf(cluster), [idOf('n1'), idOf('n2')])
+  wait(0)
+  assert.deepEqual(
+    cluster.tasks.map(({ id, desired }) => [id, desired]),
+    before.map((id) => [id, 'running']),
+  )
+  cluster.setMember('n1', 'dead')
+  wait(15_000)
+  cluster.setImage('agent', 'v2')
+  wait(60_000)
+  cluster.setMember('n1', 'alive')
+  wait(60_000)
+  assert.equal(cluster.service('agent').updateStatus?.State, 'completed')
+  assert.deepEqual(
+    cluster.runnable.map(({ spec }) => spec.image),
+    ['v2', 'v2'],
+  )
 })
 
 test('deletes the tasks of a removed node', () => {

@@ -1,6 +1,8 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { nodeById } from '#model/node.ts'
+import type { TaskView } from '#model/task.ts'
+import { initialLeaderState } from '#manager/orchestrator/lost-nodes.ts'
 import { FakeCluster, idOf } from '#test/support/fakes/fake-cluster.ts'
 
 /** A converged cluster of the nodes `n1`, `n2` … that runs the service `web`. */
@@ -16,17 +18,34 @@ function createCluster(nodes: number, replicas: number): FakeCluster {
 const stateOf = (cluster: FakeCluster, name: string): string | undefined =>
   nodeById(cluster.catalog, idOf(name))?.state
 
-test('marks a dead node down at once, and reschedules its tasks after two seconds', () => {
+function wait(cluster: FakeCluster, ms: number): void {
+  cluster.converge()
+  cluster.advance(ms)
+  cluster.converge()
+}
+
+const onFirstNode = (cluster: FakeCluster, service: string): TaskView[] =>
+  cluster.runnable.filter(({ node, serviceName }) => node === idOf('n1') && serviceName === service)
+
+function assertReplacedAfter(cluster: FakeCluster, ms: number): void {
+  wait(cluster, ms - 1)
+  assert.equal(onFirstNode(cluster, 'web').length, 1)
+  assert.equal(cluster.lastPass?.requeueAtMs, cluster.nowMs + 1)
+  wait(cluster, 1)
+  assert.deepEqual(onFirstNode(cluster, 'web'), [])
+}
+
+test('marks a dead node down at once, and reschedules its tasks after three heartbeats', () => {
   const cluster = createCluster(3, 3)
   cluster.setMember('n1', 'dead')
   const { requeueAtMs } = cluster.pass()
   assert.equal(stateOf(cluster, 'n1'), 'down')
-  assert.equal(requeueAtMs, cluster.nowMs + 2000)
-  cluster.advance(1999)
+  assert.equal(requeueAtMs, cluster.nowMs + 15_000)
+  cluster.advance(14_999)
   cluster.pass()
   assert.ok(cluster.runnable.some((task) => task.node === idOf('n1')))
   cluster.advance(1)
-  cluster.pass()
+  cluster.converge()
   assert.equal(cluster.runnable.length, 3)
   assert.ok(
     cluster.runnable.every((task) => task.node !== idOf('n1') && task.desired === 'running'),
@@ -59,22 +78,120 @@ for (const cause of ['data path', 'left'] as const) {
   })
 }
 
-test('stops waiting for a dead daemon when its data path fails too', () => {
+test('counts the silence of a dead daemon from when its data path fails too', () => {
   const cluster = createCluster(3, 3)
   cluster.setMember('n1', 'dead')
   cluster.dataPath.set(idOf('n1'), true)
-  cluster.pass()
-  cluster.advance(10_000)
+  wait(cluster, 20_000)
   cluster.dataPath.set(idOf('n1'), false)
+  assertReplacedAfter(cluster, 15_000)
+})
+
+test('the wait follows --dispatcher-heartbeat', () => {
+  const cluster = createCluster(3, 3)
+  cluster.addCluster({ Spec: { Dispatcher: { HeartbeatPeriod: 60e9 } } })
+  cluster.setMember('n1', 'dead')
+  assertReplacedAfter(cluster, 180_000)
+})
+
+for (const [value, waitMs] of [
+  ['3s', 3000],
+  ['5m', 300_000],
+] as const) {
+  test(`mesh.reschedule=${value} sets the wait of its own service only`, () => {
+    const cluster = createCluster(3, 3)
+    cluster.patchSpec('web', { Labels: { 'mesh.reschedule': value } })
+    cluster.addService('other', { Mode: { Replicated: { Replicas: 3 } } })
+    cluster.converge()
+    cluster.setMember('n1', 'dead')
+    assertReplacedAfter(cluster, waitMs)
+    assert.equal(onFirstNode(cluster, 'other').length, waitMs < 15_000 ? 1 : 0)
+  })
+}
+
+test('with mesh.reschedule=never, not even an update starts a task beside the lost one', () => {
+  const cluster = createCluster(1, 1)
+  cluster.patchSpec('web', { Labels: { 'mesh.reschedule': 'never' } })
+  cluster.addNode('n2')
+  cluster.setMember('n1', 'dead')
+  wait(cluster, 3_600_000)
+  assert.equal(cluster.tasks.length, 1)
+  cluster.setImage('web', 'v2')
+  wait(cluster, 60_000)
+  assert.equal(cluster.running.length, 0)
+  cluster.remove('node', idOf('n1'))
   cluster.converge()
-  assert.ok(cluster.runnable.every((task) => task.node !== idOf('n1')))
+  assert.equal(cluster.running[0]?.node, idOf('n2'))
+})
+
+test('a manager under autolock keeps its tasks for ten minutes while its data path answers', () => {
+  const cluster = createCluster(3, 3)
+  cluster.addCluster({ Secrets: { UnlockKey: { Serial: 1, Key: 'key' } } })
+  cluster.patchNode('n1', (node) => ({ ...node, Spec: { ...node.Spec, Role: 'manager' } }))
+  cluster.setMember('n1', 'left')
+  cluster.dataPath.set(idOf('n1'), true)
+  assertReplacedAfter(cluster, 600_000)
+})
+
+test('a task that fits nowhere else is kept, and its pending successor is dropped', () => {
+  const cluster = createCluster(1, 1)
+  const [task] = cluster.tasks
+  cluster.setMember('n1', 'dead')
+  wait(cluster, 3_600_000)
+  assert.deepEqual(cluster.runnable.map(({ state }) => state).toSorted(), ['pending', 'running'])
+  cluster.setMember('n1', 'alive')
+  cluster.converge()
+  assert.deepEqual(
+    cluster.tasks.map(({ id, body }) => [id, body]),
+    [[task?.id, task?.body]],
+  )
+})
+
+/** Loses n1 with the only task, whose successor on n2 is assigned but does not run yet. */
+function withStartingSuccessor(): { cluster: FakeCluster; old: TaskView; successor: TaskView } {
+  const cluster = createCluster(1, 1)
+  cluster.addNode('n2')
+  cluster.setMember('n1', 'dead')
+  cluster.pass()
+  cluster.advance(15_000)
+  cluster.pass()
+  const [old = assert.fail(), successor = assert.fail()] = cluster.runnable
+  assert.deepEqual([successor.node, successor.desired], [idOf('n2'), 'running'])
+  return { cluster, old, successor }
+}
+
+test('a task whose successor is still starting is kept when its node returns', () => {
+  const { cluster, old, successor } = withStartingSuccessor()
+  cluster.setMember('n1', 'alive')
+  cluster.converge()
+  assert.deepEqual(
+    cluster.runnable.map(({ id }) => id),
+    [old.id],
+  )
+  assert.equal(cluster.task(successor.id)?.stopCause, 'superseded')
+})
+
+test('a successor goes on under a new leader, and until the returned node confirms its task', () => {
+  const { cluster, old, successor } = withStartingSuccessor()
+  cluster.leaderState = initialLeaderState
+  assert.deepEqual(cluster.pass().changes, [])
+  const { node, record } = cluster.records.get(old.id) ?? assert.fail()
+  cluster.records.set(old.id, { node, record: { ...record, isUnconfirmed: true } })
+  cluster.setMember('n1', 'alive')
+  cluster.pass()
+  cluster.report(old, 'failed')
+  cluster.converge()
+  assert.deepEqual(
+    cluster.running.map(({ id }) => id),
+    [successor.id],
+  )
 })
 
 test('a lost node that returns stops the tasks that were rescheduled', () => {
   const cluster = createCluster(3, 3)
   cluster.setMember('n1', 'dead')
   cluster.pass()
-  cluster.advance(2000)
+  cluster.advance(15_000)
   cluster.converge()
   const moved = cluster.tasks.find((task) => task.node === idOf('n1'))
   assert.equal(moved?.state, 'running', 'its termination has not been reported')
@@ -90,7 +207,8 @@ test('a node that comes back in time keeps its tasks', () => {
   const before = cluster.tasks.map(({ id }) => id)
   cluster.setMember('n1', 'dead')
   cluster.pass()
-  cluster.advance(1000)
+  cluster.advance(14_000)
+  cluster.pass()
   cluster.setMember('n1', 'alive')
   cluster.converge()
   cluster.advance(60_000)
@@ -105,7 +223,7 @@ test('evicts at most a quarter of the nodes per minute', () => {
   const cluster = createCluster(8, 8)
   for (const name of ['n1', 'n2', 'n3']) cluster.setMember(name, 'dead')
   cluster.pass()
-  cluster.advance(2000)
+  cluster.advance(15_000)
   const { requeueAtMs } = cluster.pass()
   cluster.converge()
   const lostOf = (): number =>
@@ -137,6 +255,7 @@ test('waits ten seconds for an unseen node, because the cluster may be starting'
   cluster.advance(10_000)
   cluster.converge()
   assert.equal(stateOf(cluster, 'n1'), 'down')
+  wait(cluster, 5000)
   assert.equal(cluster.running.filter((task) => task.node !== idOf('n1')).length, 3)
 })
 
@@ -146,7 +265,7 @@ test('deletes the tasks of a removed service on a dead node once the node is los
   cluster.remove('service', 'serviceweb'.padEnd(25, '0'))
   cluster.converge()
   assert.equal(cluster.tasks.length, 1)
-  cluster.advance(2000)
+  cluster.advance(15_000)
   cluster.converge()
   assert.deepEqual(cluster.tasks, [])
 })

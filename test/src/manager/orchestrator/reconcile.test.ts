@@ -76,12 +76,13 @@ function assertConverged(cluster: FakeCluster, seed: number): void {
   assert.equal(web.length, mode.replicas, `replicas, seed ${seed}`)
   const slots = new Set(web.map((task) => task.slot))
   assert.equal(slots.size, mode.replicas, `slots, seed ${seed}`)
-  assert.equal(cluster.runnable.length, cluster.running.length, `no task is pending, seed ${seed}`)
+  const pending = cluster.runnable.filter((task) => task.state !== 'running' && !task.body.IsLost)
+  assert.deepEqual(pending, [], `no task is pending, seed ${seed}`)
   for (const task of web) {
     assert.ok(task.node !== null)
     assert.equal(cluster.members.get(task.node)?.state, 'alive', `on a live node, seed ${seed}`)
   }
-  const agents = cluster.running.filter((task) => task.serviceName === 'agent')
+  const agents = cluster.running.filter((task) => task.serviceName === 'agent' && !task.body.IsLost)
   const fit = names.filter(
     (name) => cluster.members.get(idOf(name))?.state === 'alive' && !isDrained(cluster, name),
   )

@@ -112,7 +112,7 @@ function assertInvariants(cluster: FakeCluster, where: string): void {
     // A stop-first successor does not start before its predecessor has ended: they count as one.
     const replaced = new Set(cluster.runnable.map((task) => task.body.StartsAfter))
     const runnable = cluster.runnable.filter(
-      (task) => task.serviceName === name && !replaced.has(task.id),
+      (task) => task.serviceName === name && !replaced.has(task.id) && !task.body.IsLost,
     )
     const { mode } = cluster.service(name)
     const desired = mode.kind === 'replicated' ? mode.replicas : names.length

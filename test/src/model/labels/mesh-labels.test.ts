@@ -61,6 +61,7 @@ test('ignores labels without the mesh prefix', () => {
     ingress: new Map(),
     drainMs: null,
     updateDeadlineMs: null,
+    rescheduleMs: null,
     container: {},
     schedule: null,
     isStopped: false,
@@ -237,4 +238,14 @@ test('reads 0 as no timeout, and durations beyond a day', () => {
     assert.equal(ingress.get(80)?.idleTimeoutMs, ms)
     assert.equal(ingress.get(80)?.responseTimeoutMs, ms === 0 ? null : ms)
   }
+})
+
+test('mesh.reschedule is a duration or never', () => {
+  const parse = (value: string) => parseMeshLabels({ 'mesh.reschedule': value })
+  assert.deepEqual(
+    ['0s', '1m30s', 'never'].map((value) => parse(value).rescheduleMs),
+    [0, 90_000, Infinity],
+  )
+  for (const value of ['-1s', '5', 'false', ''])
+    assert.match(parse(value).problems[0]?.text ?? '', /must be never, or a duration/)
 })
