@@ -9,6 +9,7 @@ import { readConfigFile } from './config/config-file.ts'
 import { parseConfig, parseDataDir } from './config/config.ts'
 import { loadSettings } from './config/saved-settings.ts'
 import type { DevFlags } from './dev/dev-node.ts'
+import { exportSnapshot } from './export-snapshot.ts'
 import { explainFault } from './lifecycle/explain-fault.ts'
 import { releaseMemoryWhenIdle } from '#platform/runtime/idle-memory.ts'
 import { systemClock } from '#platform/runtime/system-clock.ts'
@@ -19,6 +20,7 @@ const exitDelayMs = 500
 
 const program = createDaemonProgram({
   up: runUp,
+  snapshot: runSnapshot,
   dev: async (flags: DevFlags) => (await import('./dev/run-dev.ts')).runDev(flags),
 })
 
@@ -46,6 +48,15 @@ async function runUp(flags: Record<string, unknown>): Promise<void> {
     // A leftover timer or socket must not keep a stopped daemon alive.
     setTimeout(() => process.exit(), exitDelayMs).unref()
   }
+}
+
+async function runSnapshot(
+  file: string,
+  { unlockKeyFile, ...flags }: Record<string, string>,
+): Promise<void> {
+  const given = { flags, env: process.env, isTerminal: false }
+  const dataDir = parseDataDir({ ...given, file: await readConfigFile(given) })
+  process.stdout.write(await exportSnapshot(dataDir, file, unlockKeyFile))
 }
 
 /** Prints `error` and returns the exit code: 2 for invalid usage, 1 for any other failure. */

@@ -162,6 +162,7 @@ export const importTable: Readonly<Record<string, readonly string[]>> = {
     'src/meshd/dev',
     'src/meshd/lifecycle',
     'src/model',
+    'src/model/formats',
     'src/node/agent',
     'src/node/backup',
     'src/node/containers',

@@ -35,7 +35,9 @@ const noAction = (): Promise<void> => Promise.resolve()
 /** Returns the pages of a program and all of its commands, in the order of the help. */
 function pagesOf(name: ProgramName): CommandPage[] {
   return describe(
-    name === 'meshd' ? createDaemonProgram({ up: noAction, dev: noAction }) : meshctlProgram,
+    name === 'meshd'
+      ? createDaemonProgram({ up: noAction, dev: noAction, snapshot: noAction })
+      : meshctlProgram,
   )
 }
 

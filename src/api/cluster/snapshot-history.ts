@@ -116,15 +116,12 @@ export class SnapshotHistory implements AsyncDisposable {
     })
   }
 
-  /** Lists this cluster's snapshots, newest first. The order does not depend on a clock. */
+  /** Lists this cluster's snapshots, newest first. */
   async list(): Promise<KeptSnapshot[]> {
     const { disk, node } = this.#deps
-    const kept = (await disk.list(directory)).flatMap((file): KeptSnapshot[] => {
-      const [, cluster, numbers = '', digest = ''] = /^(\w+)((?:-\d+){4})-(\w+)$/.exec(file) ?? []
-      const [, index = 0, takenAtMs = 0, bytes = 0, services = 0] = numbers.split('-').map(Number)
-      return cluster === node.clusterId ? [{ file, index, takenAtMs, bytes, services, digest }] : []
-    })
-    return kept.toSorted((a, b) => b.index - a.index)
+    return (await listSnapshotFiles(disk)).filter(({ file }) =>
+      file.startsWith(`${node.clusterId}-`),
+    )
   }
 
   /**
@@ -134,7 +131,7 @@ export class SnapshotHistory implements AsyncDisposable {
    */
   async read(id: string): Promise<Uint8Array | null> {
     const kept = (await this.list()).find(({ index }) => String(index) === id)
-    return kept ? this.#open(kept.file).load() : null
+    return kept ? openSnapshotFile(this.#deps.disk, kept.file).load() : null
   }
 
   /** Stops, and deletes all snapshots. For a node that leaves its cluster. */
@@ -164,7 +161,7 @@ export class SnapshotHistory implements AsyncDisposable {
     const { freeBytes, where } = await disk.freeSpace()
     if (freeBytes - bytes < minFreeBytes) throw new Error(`the disk of ${where} is nearly full`)
     const file = [node.clusterId, index, takenAtMs, bytes, services, digest].join('-')
-    await this.#open(file).save(chunks)
+    await openSnapshotFile(disk, file).save(chunks)
     const all = [{ file, index, takenAtMs, bytes, services, digest }, ...kept]
     await this.#removeExcept(retainedSnapshots(all, Math.min(maxTotalBytes, freeBytes / 4)))
   }
@@ -175,12 +172,23 @@ export class SnapshotHistory implements AsyncDisposable {
       if (!kept.some((one) => one.file === file)) await disk.remove(`${directory}/${file}`)
     }
   }
+}
 
-  #open(file: string): EncryptedFile {
-    const { disk } = this.#deps
-    const path = `${directory}/${file}`
-    return new EncryptedFile({ disk, path, purpose: 'snapshot history', maxBytes: Infinity })
-  }
+/** Lists the snapshots of a data directory, newest first. The order does not depend on a clock. */
+export async function listSnapshotFiles(disk: Disk): Promise<KeptSnapshot[]> {
+  const kept = (await disk.list(directory)).flatMap((file): KeptSnapshot[] => {
+    const [, numbers, digest = ''] = /^\w+((?:-\d+){4})-(\w+)$/.exec(file) ?? []
+    if (numbers === undefined) return []
+    const [, index = 0, takenAtMs = 0, bytes = 0, services = 0] = numbers.split('-').map(Number)
+    return [{ file, index, takenAtMs, bytes, services, digest }]
+  })
+  return kept.toSorted((a, b) => b.index - a.index)
+}
+
+/** @param file - As in `KeptSnapshot`. */
+export function openSnapshotFile(disk: Disk, file: string): EncryptedFile {
+  const path = `${directory}/${file}`
+  return new EncryptedFile({ disk, path, purpose: 'snapshot history', maxBytes: Infinity })
 }
 
 /** Ignores the status of services and nodes, so that a scheduled job does not displace snapshots. */

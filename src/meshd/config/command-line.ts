@@ -8,6 +8,7 @@ import { defaultConfigFile } from './config-file.ts'
 /** What the commands do. Each gets the flags that were given, by camelCase name. */
 export interface DaemonActions<DevFlags> {
   readonly up: (flags: Record<string, unknown>) => Promise<void>
+  readonly snapshot: (file: string, flags: Record<string, string>) => Promise<void>
   readonly dev: (flags: DevFlags) => Promise<void>
 }
 
@@ -204,6 +205,17 @@ Examples:
     )
     .option('--verbose', "Show the nodes' logs")
     .action(actions.dev)
+
+  program
+    .command('snapshot <file>')
+    .summary('Save the cluster state of a manager that cannot start')
+    .description(
+      'Save the newest snapshot that this stopped manager has kept, also if its log is damaged. ' +
+        '"meshctl cluster snapshot restore" takes the file.',
+    )
+    .option('--data-dir <dir>', "Directory of the node's state (default: /var/lib/meshd)", once)
+    .option('--unlock-key-file <file>', 'The unlock key, if the cluster has autolock', once)
+    .action(actions.snapshot)
 
   addCompletion(program, (text) => void process.stdout.write(text))
   return program

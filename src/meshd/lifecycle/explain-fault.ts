@@ -58,6 +58,11 @@ const explanations: { readonly [Code in FaultCode]?: (field: FieldReader) => Exp
     why: "this machine's Docker engine is in a Swarm, and dockerd holds Swarm's ports",
     remedy: `run "docker -H unix://${field('socket')} swarm leave" (--force on a manager), which stops the Swarm tasks here; or start meshd beside it with --port 2378 --gossip-port 7947`,
   }),
+  'daemon/no-snapshot': (field) => ({
+    error: 'cannot save a snapshot',
+    why: field('reason'),
+    remedy: 'use the --data-dir of a manager, or `meshctl cluster recover` with a backup target',
+  }),
   'daemon/port-taken': (field) => ({
     error: `cannot listen on ${field('address')} (${field('purpose')})`,
     why: field('reason'),

@@ -31,6 +31,7 @@ declare module '#mesh/base/mesh-error.ts' {
       | 'data-dir-unusable'
       | 'engine-in-swarm'
       | 'engine-missing'
+      | 'no-snapshot'
       | 'port-taken'
       | 'removed'
       | 'version-skew'
