@@ -3,6 +3,8 @@ import { dataKinds, type DataKind } from '#model/secrets/data-object.ts'
 import { listAudit, reportAudit } from './auth/audit.ts'
 import { enginePermission, readerOr, roleOn, type Permission } from './auth/permissions.ts'
 import { createUser, inspectCaller, listUsers, removeUser } from './auth/users.ts'
+import { listBackups, requestRun } from './backup/backups.ts'
+import { addTarget, listTargets, removeTarget } from './backup/targets.ts'
 import { reinitSwarm, rejectJoin } from './cluster/join-request.ts'
 import {
   addCertificate,
@@ -144,6 +146,12 @@ const table: readonly Row[] = [
   ['DELETE', '/mesh/volumes/{}', 'deployer', 'audit', removeVolume],
   ['DELETE', '/mesh/volumes/self/{}', 'admin', 'audit', removeOwnCopy],
   ['POST', '/mesh/volumes/{}/adopt', 'deployer', 'audit', adoptVolume],
+  ['GET', '/mesh/backup-targets', 'reader', 'no-audit', listTargets],
+  ['POST', '/mesh/backup-targets', 'admin', 'audit', addTarget],
+  ['DELETE', '/mesh/backup-targets/{}', 'admin', 'audit', removeTarget],
+  ['GET', '/mesh/backups', 'reader', 'no-audit', listBackups],
+  ['POST', '/mesh/backups/run', 'deployer', 'audit', requestRun.bind(null, 'backup')],
+  ['POST', '/mesh/backups/verify', 'deployer', 'audit', requestRun.bind(null, 'verify')],
   ['GET', '/metrics', 'reader', 'no-audit', getMetrics],
   ['GET', '/mesh/snapshot', 'admin', 'audit', saveSnapshot],
   ['POST', '/mesh/snapshot', 'admin', 'audit', restoreSnapshot],

@@ -41,6 +41,7 @@ import { TableFeed } from '#node/state/table-feed.ts'
 import { printBanner } from './banner.ts'
 import { startAgent } from './start-agent.ts'
 import { createStreams, startApi } from './start-api.ts'
+import { startBackups } from './start-backups.ts'
 
 /** How the daemon is to stop. */
 interface StopRequest {
@@ -248,7 +249,8 @@ async function runNode(run: NodeRun, daemon: DaemonParts): Promise<StopRequest['
 
   const { controlAddress } = describeNode()
   const streams = createStreams(node, store)
-  const parts = { config, runtime, node, store, ingress, streams, log }
+  const pausedForBackup = new Set<string>()
+  const parts = { config, runtime, node, store, ingress, streams, pausedForBackup, log }
   const catalog = () => store.view.catalog
   scope.use(serveBackupStore({ streams, catalog, dataDir: config.dataDir, log }))
   const agent = await startAgent({ ...parts, name, controlAddress, disk, tables })
@@ -256,6 +258,8 @@ async function runNode(run: NodeRun, daemon: DaemonParts): Promise<StopRequest['
     shutdown.run('agent', agent[Symbol.asyncDispose](), agent.stopMs() + closeTimeoutMs),
   )
   tables.start()
+  const backups = startBackups({ ...parts, taskAccess: agent.taskAccess })
+  scope.use(shutdown.withDeadline('backups', backups))
 
   const history = { node, view: () => store.view, disk, clock, log, version: productVersion }
   const snapshots = new SnapshotHistory(history)
@@ -268,6 +272,7 @@ async function runNode(run: NodeRun, daemon: DaemonParts): Promise<StopRequest['
     ...parts,
     taskLogs: agent.taskLogs,
     taskAccess: agent.taskAccess,
+    openRepository: backups.openRepository,
     advertiseAddr: () => address.current,
     eventLoopDelayMs: () => loopDelay.recentMs(),
     membership: run.commands,

@@ -38,6 +38,7 @@ export interface StartAgentOptions {
   readonly disk: Disk
   readonly ingress: IngressSupervisor
   readonly tables: TableFeed
+  readonly pausedForBackup: ReadonlySet<string>
   readonly log: Log
 }
 
@@ -144,8 +145,9 @@ function createEngine(
     ...networksOf(store.view.catalog).map(({ subnet }) => subnet),
   ]
   const { dockerSocket: socketPath, dataDir } = config
+  const { pausedForBackup } = options
   return new DockerEngine(
     { socketPath, hostAddress, dataDir, cluster: node.clusterId, node: node.self },
-    { clock, log, disk, clusterAddresses, relay: new SocketRelay(config, clock) },
+    { clock, log, disk, clusterAddresses, pausedForBackup, relay: new SocketRelay(config, clock) },
   )
 }

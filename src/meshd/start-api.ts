@@ -39,6 +39,7 @@ export interface StartApiOptions {
   readonly store: ClusterStore
   readonly taskLogs: ApiDeps['taskLogs']
   readonly taskAccess: ApiDeps['taskAccess']
+  readonly openRepository: ApiDeps['openRepository']
   readonly membership: ApiDeps['membership']
   readonly audit: ApiDeps['audit']
   readonly snapshots: ApiDeps['snapshots']
@@ -80,6 +81,7 @@ export async function startApi(options: StartApiOptions): Promise<AsyncDisposabl
     hostCommands: runtime === 'process' ? config.hostCommands : 'allow',
     taskLogs: options.taskLogs,
     taskAccess: options.taskAccess,
+    openRepository: options.openRepository,
     version: productVersion,
     get advertiseAddress() {
       return options.advertiseAddr()

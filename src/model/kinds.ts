@@ -78,10 +78,10 @@ const table: Readonly<Record<CatalogKind, Columns>> = {
   'data-name': ['hidden', 'restored', 'no-events', 'unwatched', 'private', 'internal'],
   secret: [unsaved(reduceData), 'restored', dataEvent, 'unwatched', 'bundled', 'audited'],
   config: [unsaved(reduceData), 'restored', dataEvent, 'unwatched', 'bundled', 'audited'],
-  'backup-target': ['hidden', 'recorded', 'no-events', 'unwatched', 'private', 'audited'],
+  'backup-target': ['hidden', 'added', 'no-events', 'unwatched', 'private', 'audited'],
   'backup-repository': [
     unsaved(reduceRepository),
-    'recorded',
+    'added',
     'no-events',
     'unwatched',
     'private',

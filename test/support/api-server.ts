@@ -10,6 +10,8 @@ import { createApi, type Api } from '#api/create-api.ts'
 import { EventLog } from '#api/recorders/event-log.ts'
 import type { ApiDeps, Caller } from '#api/server/deps.ts'
 import { TrafficRecorder } from '#api/recorders/traffic-recorder.ts'
+import { toRepository } from '#node/backup/repository.ts'
+import { Restic } from '#node/backup/restic.ts'
 import { systemClock } from '#platform/runtime/system-clock.ts'
 import { systemRandom } from '#platform/runtime/system-random.ts'
 import { FakeMesh } from './fakes/fake-mesh.ts'
@@ -66,6 +68,8 @@ export async function startApi(
     }),
     taskLogs: async function* () {},
     taskAccess: () => Promise.reject(new Error('this test has no running task')),
+    openRepository: (access, signal) =>
+      new Restic(toRepository(access, { open: failDial }), { signal }),
     engine: { runtime: 'process', socketPath: null },
     hostCommands: 'allow',
     version: '0.1.0',

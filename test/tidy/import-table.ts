@@ -49,6 +49,7 @@ export const importTable: Readonly<Record<string, readonly string[]>> = {
     'src/model/diagnosis',
     'src/model/edge',
     'src/model/formats',
+    'src/node/backup',
     'src/node/containers',
     'src/node/doctor',
     'src/node/routing',
@@ -131,6 +132,14 @@ export const importTable: Readonly<Record<string, readonly string[]>> = {
     'src/wire',
   ],
   'src/manager/allocator': ['mesh/base', 'mesh/catalog', 'src/model'],
+  'src/manager/backup': [
+    'mesh/base',
+    'mesh/catalog',
+    'mesh/node',
+    'src/model',
+    'src/platform/runtime',
+    'src/wire',
+  ],
   'src/manager/leader': [
     'mesh/base',
     'mesh/node',
@@ -157,6 +166,7 @@ export const importTable: Readonly<Record<string, readonly string[]>> = {
     'mesh/transport',
     'src/api',
     'src/manager/acme',
+    'src/manager/backup',
     'src/manager/leader',
     'src/meshd/config',
     'src/meshd/dev',
@@ -224,9 +234,12 @@ export const importTable: Readonly<Record<string, readonly string[]>> = {
   'src/node/backup': [
     'mesh/base',
     'mesh/catalog',
+    'mesh/node',
     'src/model',
+    'src/node/containers',
     'src/node/copy',
     'src/node/streams',
+    'src/node/volumes',
     'src/platform/runtime',
   ],
   'src/node/containers': [

@@ -2,6 +2,7 @@
 
 import { routeLabel } from '#model/edge/mesh-route.ts'
 import { scheduleLabels } from '#model/jobs/schedule.ts'
+import { backupLabels } from '#model/labels/backup-labels.ts'
 import { containerOptions } from '#model/labels/container-options.ts'
 import { ingressOptions, udpOptions } from '#model/labels/ingress-options.ts'
 import { serviceLabels } from '#model/labels/mesh-labels.ts'
@@ -47,5 +48,8 @@ export function labelReference(): string {
     '## Scheduled jobs',
     'See [Jobs](../jobs.md).',
     markdownTable(['Label', 'Description'], [...scheduleLabels]),
+    '## Backups',
+    "They apply to the service's kept volumes. See [Backups](../backup.md).",
+    markdownTable(['Label', 'Description'], [...backupLabels]),
   ].join('\n\n')
 }

@@ -15,6 +15,9 @@ const chunkLength = 256 * 1024
 /** The name of the snapshot file in the repository of the cluster's state. */
 export const stateFileName = 'cluster.snapshot'
 
+/** Secrets and configs can take 86 MB of this as Base64. */
+export const maxSnapshotBytes = 160 * 1024 * 1024
+
 const snapshotKinds = kindsWhere(({ snapshot }) => snapshot !== 'omitted')
 
 /** A backup of the catalog. It is saved as JSON, so the field names are part of the file format. */

@@ -9,10 +9,7 @@ import { readBody } from '../server/request-body.ts'
 import { queryFlag, sendJson, type RequestContext } from '../server/request-context.ts'
 import { writeChunk } from '../server/streaming.ts'
 import { planRestore, restoredKinds, type RestorePlan } from './restore-plan.ts'
-import { decodeSnapshot, encodeSnapshot, takeSnapshot } from './snapshot-file.ts'
-
-/** Secrets and configs can take 86 MB of this as Base64. */
-const maxSnapshotBytes = 160 * 1024 * 1024
+import { decodeSnapshot, encodeSnapshot, maxSnapshotBytes, takeSnapshot } from './snapshot-file.ts'
 
 /** `GET /mesh/snapshot`: a backup of the catalog. It contains all secrets of the cluster. */
 export async function saveSnapshot(context: ApiContext, request: RequestContext): Promise<void> {

@@ -1,5 +1,6 @@
 // Handlers for `/secrets` and `/configs`.
 import type { CatalogReader, Change } from '#mesh/catalog/types.ts'
+import { backupTargetsOf } from '#model/backup/target.ts'
 import { storedEdgeSettings } from '#model/cluster/edge.ts'
 import {
   currentData,
@@ -152,6 +153,11 @@ function planRemoval(catalog: CatalogReader, found: DataView): Change[] {
   if (kind === 'secret' && dnsSecret?.toLowerCase() === name.toLowerCase()) {
     const hint = 'replace it with meshctl secret rotate, or run meshctl edge enable --acme-dns none'
     throw badRequest(`secret '${name}' is in use by the edge's DNS provider`, undefined, hint)
+  }
+  const target = backupTargetsOf(catalog).find(({ Secret }) => kind === 'secret' && Secret === name)
+  if (target !== undefined) {
+    const hint = `replace it with meshctl secret rotate, or run meshctl backup target rm ${target.Name}`
+    throw badRequest(`secret '${name}' is in use by backup target ${target.Name}`, undefined, hint)
   }
   const ref = { kind: dataNameKind, id: body.NameID }
   return [

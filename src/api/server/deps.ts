@@ -3,8 +3,10 @@ import type { NodeId } from '#mesh/base/ids.ts'
 import type { Log } from '#mesh/base/log.ts'
 import type { Random } from '#mesh/base/random.ts'
 import type { MeshNode } from '#mesh/node/mesh-node.ts'
+import type { Restic } from '#node/backup/restic.ts'
 import type { TaskAccess } from '#node/containers/exec/task-access.ts'
 import type { DiagnosticSources } from '#node/doctor/node-parts.ts'
+import type { RepositoryAccess } from '#model/backup/access.ts'
 import type { LogLine, LogQuery } from '#model/container-status.ts'
 import type { ClusterView, IngressPort } from '#model/observed.ts'
 import type { RouteTable } from '#wire/tables/route-table.ts'
@@ -63,6 +65,8 @@ export interface ApiDeps {
   readonly taskLogs: (task: string, query: LogQuery, signal: AbortSignal) => AsyncIterable<LogLine>
   /** Returns the way into a task that runs on this node. It rejects with an `EngineFault`. */
   readonly taskAccess: (task: string) => Promise<TaskAccess>
+  /** Returns the driver for a backup repository. `signal` interrupts its calls. */
+  readonly openRepository: (access: RepositoryAccess, signal: AbortSignal) => Restic
   readonly version: string
   /** The largest event loop delay in the last minute. */
   readonly eventLoopDelayMs: () => number

@@ -9,6 +9,7 @@ import type { NodeLabels } from '#model/cluster/node-preset.ts'
 import type { NodeSpec, ServiceSpec, NetworkSpec } from '#model/docker.ts'
 import type { DataKind, DataSpec } from '#model/secrets/data-object.ts'
 import { AccessClient } from './access-client.ts'
+import { BackupClient } from './backup-client.ts'
 import type { DaemonAddress } from './daemon-address.ts'
 import { DoctorClient } from './doctor-client.ts'
 import { HttpClient } from './http-client.ts'
@@ -73,6 +74,10 @@ export class MeshClient implements Disposable {
 
   get access(): AccessClient {
     return new AccessClient(this.#http)
+  }
+
+  get backups(): BackupClient {
+    return new BackupClient(this.#http)
   }
 
   get doctor(): DoctorClient {

@@ -16,6 +16,7 @@ const commandModules: readonly CommandModule[] = [
   [['stack'], async () => (await import('./stack/commands.ts')).addStackCommands],
   [['network'], async () => (await import('./network/commands.ts')).addNetworkCommands],
   [['volume'], async () => (await import('./volume/commands.ts')).addVolumeCommands],
+  [['backup'], async () => (await import('./backup/commands.ts')).addBackupCommands],
   [['secret', 'config'], async () => (await import('./data/commands.ts')).addDataCommands],
   [['swarm'], async () => (await import('./swarm/commands.ts')).addSwarmCommands],
   [['cluster'], async () => (await import('./cluster/commands.ts')).addClusterCommands],

@@ -21,7 +21,7 @@ export const stateRepositoryName = 'cluster'
  * that a new volume of the same name cannot displace the backups of an earlier one.
  */
 export const volumeRepositoryName = (name: string, id: string): string =>
-  `volume-${name}-${id.slice(0, 8)}`
+  `volume-${name.slice(0, 100)}-${id.slice(0, 8)}`
 
 /** The id of a repository's objects in the catalog. */
 export const repositoryId = (target: string, name: string): string => `${target}/${name}`
@@ -49,6 +49,23 @@ export interface BackupRun {
   readonly Action: BackupAction
   readonly Node: NodeId
   readonly StartedAtMs: number
+  /** A backup stores the output of this command, which runs in a task of that service. */
+  readonly Dump?: { readonly ServiceID: string; readonly Command: string }
+  readonly Checks?: readonly TrialCheck[]
+}
+
+/** The `mesh.backup.verify` of one service, with the parts of its spec that a worker may lack. */
+export interface TrialCheck {
+  readonly ServiceID: string
+  readonly Command: string
+  /** The command expects a dump, and not the volume's files. */
+  readonly IsDump: boolean
+  /** Where the service mounts the volume. */
+  readonly Target: string
+  readonly Image: string
+  readonly Env: readonly string[]
+  readonly User: string
+  readonly Dir: string
 }
 
 /** How the last run of an action ended. */
@@ -69,7 +86,9 @@ export interface BackupRepository {
   readonly Name: string
   /** Absent for the cluster's state. */
   readonly Volume?: { readonly ID: string; readonly Name: string }
-  /** The good backups, newest first. A long list is cut. */
+  /** The `mesh.backup` labels of the volume's services. They stay in force when those are removed. */
+  readonly Labels?: Readonly<Record<string, string>>
+  /** The good backups, the last one taken first. A long list is cut. */
   readonly Backups: readonly Backup[]
   /** When the next scheduled backup is due. Absent if there is none. */
   readonly NextAtMs?: number
@@ -95,12 +114,14 @@ export const repositoriesOfVolume = (
 
 /** The newest good backup in any of these repositories. */
 export const lastBackupOf = (repositories: readonly BackupRepository[]): Backup | undefined =>
-  newest(repositories.flatMap(({ Backups }) => Backups))
+  newest(repositories.flatMap(({ Backups }) => Backups.slice(0, 1)))
 
 /** The newest backup in any of these repositories that passed a trial restore. */
 export const lastVerifiedOf = (repositories: readonly BackupRepository[]): Backup | undefined =>
   newest(
-    repositories.flatMap(({ Backups }) => Backups.filter((it) => it.VerifiedAtMs !== undefined)),
+    repositories.flatMap(
+      ({ Backups }) => Backups.find((it) => it.VerifiedAtMs !== undefined) ?? [],
+    ),
   )
 
 const newest = (backups: readonly Backup[]): Backup | undefined =>

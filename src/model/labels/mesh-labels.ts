@@ -5,6 +5,7 @@ import { parseGoDuration } from '../formats/units.ts'
 import type { PortConfig } from '../docker.ts'
 import { parseSchedule, scheduleLabels, type Schedule } from '../jobs/schedule.ts'
 import { toHostModePort } from '../task-spec.ts'
+import { backupLabels, checkBackupLabel } from './backup-labels.ts'
 import {
   containerLabelPrefix,
   containerOptions,
@@ -244,11 +245,18 @@ type ParsedLabel =
 function parseLabel(label: string, value: string): ParsedLabel {
   const serviceLabel = serviceLabels.get(label)
   if (serviceLabel !== undefined) return serviceLabel.parse(label, value)
+  if (backupLabels.has(label)) return parseBackupLabel(label, value)
   const spec = containerOptions.get(label)
   if (spec === undefined) return parseIngressLabel(label, value)
   const options = spec.parse(value)
   if (options === null) return malformedLabel(label, value, spec.values)
   return { kind: 'container', options }
+}
+
+function parseBackupLabel(label: string, value: string): ParsedLabel {
+  const reason = checkBackupLabel(label, value)
+  if (reason === null) return { kind: 'valid' }
+  return problem('malformed', label, () => `${label}=${value}: ${reason}`)
 }
 
 function checkRouteLabel(label: string, value: string): ParsedLabel {
@@ -310,6 +318,7 @@ function unknownLabel(label: string): ParsedLabel {
           ...serviceLabels.keys(),
           ...containerOptions.keys(),
           ...scheduleLabels.keys(),
+          ...backupLabels.keys(),
           ...portLabels,
         ]
     return `${label}: unknown; did you mean ${closestMatch(label, valid)}?`

@@ -27,6 +27,8 @@ export interface Volume extends TransferFields {
    * `as-is` it takes the volume that it has, or creates one. With `empty` it sets existing data aside.
    */
   readonly Setup?: 'as-is' | 'empty'
+  /** A backup with the method `stop` waits for the tasks to stop, or is copying. */
+  readonly IsHeldForBackup?: true
 }
 
 declare module '../catalog-object.ts' {
@@ -87,7 +89,8 @@ export const volumesOfTask = (catalog: CatalogReader, task: TaskView): VolumeVie
 
 /** Whether the tasks of a volume must be stopped, and none may be assigned, created or started. */
 export const isHeld = ({ body }: VolumeView): boolean =>
-  body.Transfer !== undefined && body.Transfer.Phase !== 'copying'
+  body.IsHeldForBackup === true ||
+  (body.Transfer !== undefined && body.Transfer.Phase !== 'copying')
 
 /** Builds the change that stores a new volume. */
 export const createVolume = (id: string, body: Volume): Change => ({

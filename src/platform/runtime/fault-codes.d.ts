@@ -24,7 +24,13 @@ declare module '#mesh/base/mesh-error.ts' {
       | 'task-not-running'
       | 'too-large'
       | 'unavailable'
-    readonly backup: 'failed' | 'locked' | 'no-repository' | 'program-missing' | 'wrong-password'
+    readonly backup:
+      | 'empty'
+      | 'failed'
+      | 'locked'
+      | 'no-repository'
+      | 'program-missing'
+      | 'wrong-password'
     readonly config: 'invalid'
     readonly daemon:
       | 'data-dir-in-use'

@@ -24,6 +24,8 @@ export const entrySources = {
   socketRelay: 'src/node/containers/socket-relay/main.ts',
   /** The program through which rsync and restic reach another node. */
   pipe: 'src/node/streams/main.ts',
+  /** The process that pauses tasks for a backup, and thaws them. */
+  backupPause: 'src/node/backup/run/pause-main.ts',
 } as const
 
 /** How to call meshctl, for hints. A checkout is not on the `PATH`. */

@@ -75,11 +75,12 @@ export function hasTaskName(
 /** Converts the response of `GET /containers/{id}/json`. */
 export function stateOf(info: ContainerInspectInfo, lastLine: string | null): ContainerState {
   const { State } = info
+  const health = checkedHealthOf(info)
   const hasExited = State.Status === 'exited' || State.Status === 'dead'
   return {
     id: info.Id,
     taskId: info.Config.Labels?.['mesh.task'] ?? '',
-    revision: revisionOf(State.Status, State.Health?.Status, info.NetworkSettings.Networks),
+    revision: revisionOf(State.Status, health, info.NetworkSettings.Networks),
     running: State.Running,
     ...(State.Paused && { paused: true }),
     ...(State.StartedAt !== neverStarted && { startedAt: State.StartedAt }),
@@ -90,9 +91,9 @@ export function stateOf(info: ContainerInspectInfo, lastLine: string | null): Co
     ...(info.HostConfig.Memory && { memoryLimitBytes: info.HostConfig.Memory }),
     ...(State.Running && addressOf(info) === null && { isDisconnected: true }),
     ...(State.Running && info.HostConfig.NetworkMode !== 'host' && { subnets: subnetsOf(info) }),
-    health: healthOf(State.Health?.Status),
+    health,
     targets: State.Running ? targetsOf(info) : {},
-    ...(State.Health?.Status === 'unhealthy' && lastHealthOutput(State.Health.Log)),
+    ...(health === 'unhealthy' && lastHealthOutput(State.Health?.Log)),
     ...(State.Running && hostPortsOf(info)),
     ...(lastLine !== null && { lastLine }),
   }
@@ -121,6 +122,20 @@ function revisionOf(
 
 function healthOf(status: string | undefined): ContainerState['health'] {
   return status === 'starting' || status === 'healthy' || status === 'unhealthy' ? status : 'none'
+}
+
+const defaultHealthRetries = 3
+
+/**
+ * Docker marks a container unhealthy when it is paused, and leaves that until a check passes. Only
+ * failed checks count here. The revision then differs from a listing's, so the agent keeps inspecting:
+ * no event follows if the checks do fail.
+ */
+function checkedHealthOf({ State, Config }: ContainerInspectInfo): ContainerState['health'] {
+  if (State.Health?.Status !== 'unhealthy' || !State.Running) return healthOf(State.Health?.Status)
+  const { FailingStreak, Log } = State.Health
+  if (FailingStreak >= (Config.Healthcheck?.Retries || defaultHealthRetries)) return 'unhealthy'
+  return Log?.some(({ ExitCode }) => ExitCode === 0) ? 'healthy' : 'starting'
 }
 
 function lastHealthOutput(

@@ -63,6 +63,8 @@ export interface DockerEngineOptions extends ContainerOwner {
 export type DockerEngineDeps = Omit<TaskBridgeDeps, 'docker' | 'calls'> & {
   /** Without it, a task that mounts the Docker socket gets the engine's. */
   readonly relay?: SocketRelay
+  /** These containers are not reported as paused. Their kernel queues connections meanwhile. */
+  readonly pausedForBackup?: ReadonlySet<string>
 }
 
 /** Time that Docker gets to stop a container, in addition to the grace period. */
@@ -103,6 +105,7 @@ export class DockerEngine implements ContainerEngine {
   readonly #bridge: TaskBridge
   readonly #scoped: ScopedNetworks
   readonly #relay: SocketRelay | undefined
+  readonly #pausedForBackup: ReadonlySet<string> | undefined
   readonly #deps: InterruptionDeps
   readonly #events: readonly DockerEvents[]
   readonly #watchers = new Set<Watcher>()
@@ -111,11 +114,12 @@ export class DockerEngine implements ContainerEngine {
 
   constructor(
     { socketPath, hostAddress = '', dataDir, cluster, node }: DockerEngineOptions,
-    { clock, log, disk, clusterAddresses, relay }: DockerEngineDeps,
+    { clock, log, disk, clusterAddresses, relay, pausedForBackup }: DockerEngineDeps,
   ) {
     this.#owner = { cluster, node }
     this.#hostAddress = hostAddress
     this.#relay = relay
+    this.#pausedForBackup = pausedForBackup
     this.#client = new DockerClient(socketPath)
     this.#docker = this.#client.docker
     this.#calls = new DockerCalls(clock)
@@ -238,6 +242,7 @@ export class DockerEngine implements ContainerEngine {
   async inspect(id: string): Promise<ContainerState | null> {
     const info = await this.#findOwned(id)
     if (info === null) return null
+    if (this.#pausedForBackup?.has(info.Id)) info.State.Paused = false
     const state = stateOf(info, null)
     if (state.running && (await this.#relay?.isLost(info.Config.Labels)))
       return { ...state, hasLostSocket: true }

@@ -1,0 +1,123 @@
+// Handlers for `/mesh/backups`.
+import type { CatalogReader } from '#mesh/catalog/types.ts'
+import {
+  backupSubjectsOf,
+  putRepository,
+  type BackupSubject,
+} from '#model/backup/planning/coverage.ts'
+import { obstacleOf, withRequest } from '#model/backup/planning/plan.ts'
+import { stateRepositoryName, type BackupAction } from '#model/backup/repository.ts'
+import { backupReportsOf, reportOf } from '#model/backup/planning/status.ts'
+import { backupTargetByName, backupTargetsOf } from '#model/backup/target.ts'
+import { nameClaim } from '#model/catalog-object.ts'
+import type { BackupReport } from '#model/responses/backups.ts'
+import { volumesNamed, volumesOf } from '#model/volumes/volume.ts'
+import { retryOnContention, type ApiContext } from '../server/api-context.ts'
+import { conflict, notFound } from '../server/api-error.ts'
+import { sendJson, type RequestContext } from '../server/request-context.ts'
+
+/** `GET /mesh/backups?name=…&target=…`: all repositories, or those of a service or volume. */
+export async function listBackups(context: ApiContext, request: RequestContext): Promise<void> {
+  const { catalog } = await context.requestedView(request)
+  const reports = backupReportsOf(catalog, context.deps.clock.nowMs())
+  sendJson<BackupReport[]>(request, 200, select(reports, request.query, catalog))
+}
+
+/**
+ * Applies the parameters `target` and `name`. A name is that of a service, a volume or the state.
+ *
+ * @throws ApiError 404 for a name that nothing has.
+ */
+function select(
+  reports: readonly BackupReport[],
+  query: URLSearchParams,
+  catalog: CatalogReader,
+): BackupReport[] {
+  const [target, name] = [query.get('target'), query.get('name')]
+  if (target !== null && !backupTargetByName(catalog, target))
+    throw notFound('backup target', target)
+  const onTarget = reports.filter(({ Target }) => (target ?? Target) === Target)
+  if (name === null) return onTarget
+  // A volume also remembers the services that were removed.
+  const ids = volumesOf(catalog).flatMap(({ id, body }) => (body.Services.includes(name) ? id : []))
+  const matching = onTarget.filter(
+    ({ Name, Volume }) => Name === name || Volume?.Name === name || ids.includes(Volume?.ID ?? ''),
+  )
+  const exists = catalog.holder(nameClaim('service', name)) ?? volumesNamed(catalog, name)[0]
+  if (matching.length > 0 || exists || name === stateRepositoryName) return matching
+  throw notFound('service or volume', name)
+}
+
+/**
+ * `POST /mesh/backups/run` and `/verify`, with the parameters of `listBackups`. It responds with the
+ * affected repositories as they were before the request. A backup includes the cluster's state.
+ */
+export async function requestRun(
+  action: BackupAction,
+  context: ApiContext,
+  request: RequestContext,
+): Promise<void> {
+  const { query } = request
+  const reports = await retryOnContention(context, async ({ catalog }) => {
+    if (backupTargetsOf(catalog).length === 0) {
+      throw conflict(
+        'there is no backup target',
+        undefined,
+        'add one with `meshctl backup target add`',
+      )
+    }
+    const all = backupSubjectsOf(catalog).map((subject) => {
+      return { subject, report: reportOf(subject, catalog, context.deps.clock.nowMs()) }
+    })
+    const selected = select(
+      all.map(({ report }) => report),
+      query,
+      catalog,
+    )
+    const matching = all
+      .filter(({ report }) => selected.includes(report))
+      .map(({ subject }) => subject)
+    const chosen = choose(matching, action, query.get('name') ?? 'the cluster')
+    // Without a name, one volume that cannot be backed up must not prevent the others.
+    if (query.has('name')) for (const subject of chosen) requireReady(subject, catalog)
+    const isState = ({ volume, target }: BackupSubject): boolean =>
+      action === 'backup' && volume === null && chosen.some((it) => it.target === target)
+    const affected = all.filter(({ subject }) => chosen.includes(subject) || isState(subject))
+    const changes = affected.flatMap(({ subject }) =>
+      putRepository(subject, withRequest(subject.body, action)),
+    )
+    if (changes.length > 0) await context.write(changes)
+    return affected.map(({ report }) => report)
+  })
+  sendJson<BackupReport[]>(request, 202, reports)
+}
+
+function choose(
+  matching: readonly BackupSubject[],
+  action: BackupAction,
+  name: string,
+): BackupSubject[] {
+  if (matching.length === 0) {
+    const why = 'only named local volumes that have a home are backed up'
+    throw conflict(`${name} has no kept volume`, why, 'see `meshctl volume ls`')
+  }
+  const covered = matching.filter(({ isCovered }) => isCovered)
+  if (covered.length === 0) {
+    const why =
+      'mesh.backup is off, the volume is a cache, or mesh.backup.target names another target'
+    throw conflict(`${name} is excluded from backups`, why, "change the service's labels")
+  }
+  const chosen = covered.filter(({ body }) => action === 'backup' || body.Backups.length > 0)
+  if (chosen.length > 0) return chosen
+  throw conflict(`${name} has no backup to verify`, undefined, 'take one with `meshctl backup run`')
+}
+
+function requireReady(subject: BackupSubject, catalog: CatalogReader): void {
+  const obstacle = obstacleOf(subject, catalog)
+  if (obstacle === null) return
+  throw conflict(
+    `volume ${subject.volume?.name} cannot be read now`,
+    obstacle,
+    'see `meshctl volume ls`',
+  )
+}

@@ -1,0 +1,192 @@
+// `meshctl backup ls`, `run` and `verify`.
+import { lastVerifiedOf, type Backup, type BackupAction } from '#model/backup/repository.ts'
+import type { BackupOutcome } from '#model/backup/repository.ts'
+import { splitRemedy } from '#model/diagnosis/report.ts'
+import type { BackupReport } from '#model/responses/backups.ts'
+import { humanBytes, humanDuration } from '../output/format.ts'
+import { printListing, type ListingOptions, type ListingRow } from '../output/listing.ts'
+import { CommandError, exitCodes, toCommandError } from '../session/command-error.ts'
+import { forEachItem, type Session } from '../session/session.ts'
+
+interface RunFlags {
+  readonly target?: string
+  readonly detach?: boolean
+}
+
+const pollIntervalMs = 300
+/** The wait survives about a minute without a leader or a daemon. */
+const maxFailedPolls = 30
+
+const summaryColumns = {
+  Volume: 'VOLUME',
+  Target: 'TARGET',
+  Status: 'STATUS',
+  LastBackup: 'LAST BACKUP',
+  LastVerified: 'LAST VERIFIED',
+  Size: 'SIZE',
+  Next: 'NEXT',
+  Repository: 'REPOSITORY',
+  Error: 'ERROR',
+}
+
+const backupColumns = {
+  ID: 'ID',
+  Volume: 'VOLUME',
+  Target: 'TARGET',
+  Time: 'TIME',
+  Age: 'AGE',
+  Size: 'SIZE',
+  Content: 'CONTENT',
+  Status: 'STATUS',
+}
+
+const subjectOf = ({ Volume, Name }: BackupReport): string => Volume?.Name ?? Name
+const sizeOf = (backup?: Backup): string =>
+  backup?.Bytes === undefined ? '' : humanBytes(backup.Bytes)
+
+/** Without a name, prints one row for each repository. With one, a row for each of its backups. */
+export async function listBackups(
+  { client, io }: Session,
+  name: string | undefined,
+  flags: ListingOptions & { readonly target?: string },
+): Promise<void> {
+  const reports = await client.backups.list({ name, target: flags.target })
+  const nowMs = io.nowMs()
+  if (name === undefined) {
+    printListing(
+      io,
+      summaryColumns,
+      reports.map((it) => summaryRow(it, nowMs)),
+      flags,
+    )
+  } else {
+    printListing(
+      io,
+      backupColumns,
+      reports.flatMap((it) => backupRows(it, nowMs)),
+      flags,
+    )
+    for (const { Problem, ...report } of reports) {
+      if (Problem)
+        io.err(`warning: ${subjectOf(report)} on ${report.Target}: ${report.Status}: ${Problem}\n`)
+    }
+  }
+  if (reports.length === 0 && (await client.backups.targets()).length === 0) {
+    io.err('Nothing is backed up. Add a target with: meshctl backup target add\n')
+  }
+}
+
+function summaryRow(report: BackupReport, nowMs: number): ListingRow {
+  const { Target, Name, Status, Running, NextAtMs, Backups, Problem = '' } = report
+  const age = (backup?: Backup): string =>
+    backup ? `${humanDuration(nowMs - backup.AtMs)} ago` : 'never'
+  const dueText = (dueMs: number): string =>
+    dueMs > nowMs ? `in ${humanDuration(dueMs - nowMs)}` : 'due'
+  const runText = Running && (Running.Action === 'backup' ? 'running' : 'verifying')
+  const fields = {
+    ID: Name,
+    Volume: subjectOf(report),
+    Services: report.Services.join(','),
+    Target,
+    Status,
+    LastBackup: age(Backups[0]),
+    LastVerified: age(lastVerifiedOf([report])),
+    Size: sizeOf(Backups[0]),
+    Next: runText ?? (NextAtMs === undefined ? '' : dueText(NextAtMs)),
+    Repository: Name,
+    Error: Problem,
+  }
+  return { fields }
+}
+
+const backupRows = (report: BackupReport, nowMs: number): ListingRow[] =>
+  report.Backups.map((backup) => ({
+    fields: {
+      ID: backup.ID,
+      Volume: subjectOf(report),
+      Target: report.Target,
+      Repository: report.Name,
+      Time: new Date(backup.AtMs).toISOString().replace(/\.\d+/, ''),
+      Age: humanDuration(nowMs - backup.AtMs),
+      Size: sizeOf(backup),
+      Content: backup.IsDump ? 'dump' : report.Volume ? 'files' : 'state',
+      Status: backup.VerifiedAtMs === undefined ? 'good' : 'verified',
+    },
+  }))
+
+/** Takes backups, and fails unless all of them succeed. */
+export const runBackups = (
+  session: Session,
+  name: string | undefined,
+  flags: RunFlags,
+): Promise<void> => requestAndWait(session, 'backup', name, flags)
+
+/** Makes trial restores, and fails unless all of them succeed. */
+export const verifyBackups = (
+  session: Session,
+  name: string | undefined,
+  flags: RunFlags,
+): Promise<void> => requestAndWait(session, 'verify', name, flags)
+
+async function requestAndWait(
+  session: Session,
+  action: BackupAction,
+  name: string | undefined,
+  { target, detach }: RunFlags,
+): Promise<void> {
+  const requested = await session.client.backups.request(action, { name, target })
+  if (detach) return session.io.out('requested; see meshctl backup ls\n')
+  await forEachItem(requested, session, async (before) => {
+    const [report, outcome] = await waitForRun(session, before, action)
+    const subject = report.Volume?.Name ?? "the cluster's state"
+    const run = action === 'backup' ? `backup of ${subject} to` : `trial restore of ${subject} from`
+    if (outcome?.Result === 'succeeded') return printSuccess(session, report, subject, action)
+    const cancelled =
+      'it was cancelled, because the volume is being moved, its home is down, or it is no longer backed up'
+    const [why, hint] = splitRemedy(outcome?.Error ?? cancelled, '')
+    throw new CommandError(exitCodes.error, {
+      what: `the ${run} ${report.Target} failed`,
+      why,
+      hint,
+    })
+  })
+}
+
+function printSuccess(
+  { io }: Session,
+  report: BackupReport,
+  subject: string,
+  action: BackupAction,
+): void {
+  const [backup] = report.Backups
+  const verb =
+    action === 'backup' ? `backed up ${subject} to` : `verified the backup of ${subject} on`
+  io.out(`${verb} ${report.Target}: ${backup?.ID}, ${sizeOf(backup)}\n`)
+  const warning = report.Outcomes[action]?.Error
+  if (warning !== undefined) io.err(`warning: ${warning}\n`)
+}
+
+/** Waits for the end of a run that began after the request. There is no outcome if it was cancelled. */
+async function waitForRun(
+  { client, io }: Session,
+  before: BackupReport,
+  action: BackupAction,
+): Promise<readonly [BackupReport, BackupOutcome | undefined]> {
+  const earlierRuns = [before.Outcomes[action]?.RunID, before.Running?.ID]
+  for (let failures = 0; ; await io.sleep(failures > 0 ? 2000 : pollIntervalMs)) {
+    let report: BackupReport | undefined
+    try {
+      ;[report] = await client.backups.list({ name: before.Name, target: before.Target })
+      failures = 0
+    } catch (error) {
+      const isTransient = toCommandError(error).exitCode === exitCodes.unreachable
+      if (!isTransient || ++failures > maxFailedPolls) throw error
+      continue
+    }
+    if (report === undefined) return [before, undefined]
+    const outcome = report.Outcomes[action]
+    if (outcome && !earlierRuns.includes(outcome.RunID)) return [report, outcome]
+    if (report.Running?.Action !== action && !report.Requested?.includes(action))
+      return [report, undefined]
+  }
+}

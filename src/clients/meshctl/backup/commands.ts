@@ -1,0 +1,55 @@
+import type { Command } from 'commander'
+import { listFormatHelp } from '../flags/common-flags.ts'
+import type { WithSession } from '../session/session.ts'
+import { listBackups, runBackups, verifyBackups } from './backups.ts'
+import { addTarget, listTargets, removeTargets } from './targets.ts'
+
+const targetExamples = `
+Examples:
+  meshctl backup target add offsite s3:s3.example.com/backups --secret s3_keys
+  meshctl backup target add nas sftp:backup@nas.example.com:/srv/backups --secret ssh_key
+  meshctl backup target add spare node:n3 --schedule '30 2 * * *'`
+
+/** Declares `backup`. */
+export function addBackupCommands(program: Command, withSession: WithSession): void {
+  const backup = program.command('backup').description("Back up volumes and the cluster's state")
+  const target = backup.command('target').description('Manage the places that hold backups')
+  target
+    .command('add <name> <address>')
+    .description("Back up every kept volume and the cluster's state to S3, SFTP or a node")
+    .option('--secret <name>', 'The secret with the S3 credentials or the private SSH key')
+    .option('--schedule <cron>', 'When to back up, as for mesh.schedule (default: @daily)')
+    .option('--timezone <zone>', 'The time zone of the schedule (default: UTC)')
+    .option('--password-file <file>', 'The password of existing backups; - reads standard input')
+    .addHelpText('after', targetExamples)
+    .action(withSession(addTarget))
+  target
+    .command('ls')
+    .description('List targets')
+    .option('-q, --quiet', 'Print only names')
+    .option('--format <format>', listFormatHelp)
+    .action(withSession(listTargets))
+  target
+    .command('rm <target...>')
+    .description('Stop backing up to targets; their backups are not deleted')
+    .action(withSession(removeTargets))
+  backup
+    .command('ls [name]')
+    .description('Show the state of all backups, or list those of a service, a volume or "cluster"')
+    .option('--target <name>', 'Only on this target')
+    .option('-q, --quiet', 'Print only IDs')
+    .option('--format <format>', listFormatHelp)
+    .action(withSession(listBackups))
+  backup
+    .command('run [name]')
+    .description("Back up a service, a volume or everything now, and the cluster's state")
+    .option('--target <name>', 'Only to this target')
+    .option('-d, --detach', 'Do not wait for the result')
+    .action(withSession(runBackups))
+  backup
+    .command('verify [name]')
+    .description('Restore the newest backup of a service, a volume or everything as a trial')
+    .option('--target <name>', 'Only from this target')
+    .option('-d, --detach', 'Do not wait for the result')
+    .action(withSession(verifyBackups))
+}

@@ -1,0 +1,85 @@
+// `meshctl backup target`.
+import { readFile } from 'node:fs/promises'
+import { text } from 'node:stream/consumers'
+import type { AddedBackupTarget } from '#model/responses/backups.ts'
+import { formatTable } from '../output/format.ts'
+import { printListing, type ListingOptions } from '../output/listing.ts'
+import { fileError, usageError } from '../session/command-error.ts'
+import { forEachItem, printWarnings, type Session } from '../session/session.ts'
+
+interface TargetFlags {
+  readonly secret?: string
+  readonly schedule?: string
+  readonly timezone?: string
+  readonly passwordFile?: string
+}
+
+/** Adds a target, and prints its password and what will happen. */
+export async function addTarget(
+  session: Session,
+  Name: string,
+  Address: string,
+  { secret: Secret, schedule: Schedule, timezone: TimeZone, passwordFile }: TargetFlags,
+): Promise<void> {
+  const Password =
+    passwordFile === undefined ? undefined : await readPassword(session, passwordFile)
+  const request = { Name, Address, Secret, Schedule, TimeZone, Password }
+  const added = await session.client.backups.addTarget(request)
+  session.io.out(`${[`Added backup target ${Name}.`, ...describe(added)].join('\n\n')}\n`)
+  printWarnings(session, added)
+}
+
+async function readPassword({ io }: Session, file: string): Promise<string> {
+  const read = file === '-' ? text(io.input()) : readFile(file, 'utf8')
+  const content = await read.catch((error: unknown) => {
+    throw fileError(`cannot read ${file}`, error)
+  })
+  if (content.trim() === '') throw usageError(`the password file ${file} is empty`)
+  return content.trim()
+}
+
+function describe({ Password, Repositories, Skipped }: AddedBackupTarget): string[] {
+  const covered = Repositories.filter(({ Status }) => Status !== 'off')
+  const section = (title: string, rows: readonly (readonly string[])[]): string[] =>
+    rows.length === 0 ? [] : [`${title}\n${formatTable(rows).trimEnd().replaceAll(/^/gm, '  ')}`]
+  const using = (method: string): string[][] => {
+    const services = covered.flatMap(({ Method, Services }) => (Method === method ? Services : []))
+    return [...new Set(services)].map((service) => [service])
+  }
+  const secret = `Password: ${Password}\n\nKeep it outside the cluster. It is shown only now, and without it the backups\ncannot be restored once the managers are lost.`
+  return [
+    ...(Password === undefined ? [] : [secret]),
+    ...section(
+      'Backed up, for the first time within a few minutes:',
+      covered.map(({ Volume, Node = '' }) =>
+        Volume ? [Volume.Name, `on ${Node}`] : ["the cluster's state"],
+      ),
+    ),
+    ...section('Paused for up to 10 s in each backup (see mesh.backup.method):', using('pause')),
+    ...section('Stopped and started again in each backup:', using('stop')),
+    ...section(
+      'Not backed up:',
+      Skipped.map(({ Service, Mount, Reason }) => [Service, Mount, Reason]),
+    ),
+  ]
+}
+
+const columns = { Name: 'NAME', Address: 'ADDRESS', Schedule: 'SCHEDULE', Secret: 'SECRET' }
+
+/** Lists the targets. */
+export async function listTargets({ client, io }: Session, flags: ListingOptions): Promise<void> {
+  const rows = (await client.backups.targets()).map(({ Name, Address, Secret = '', ...when }) => ({
+    fields: { ID: Name, Name, Address, Secret, Schedule: when.Schedule, TimeZone: when.TimeZone },
+    tableOverrides: { Schedule: `${when.Schedule} (${when.TimeZone})` },
+  }))
+  printListing(io, columns, rows, flags)
+}
+
+/** Removes targets from the cluster. */
+export async function removeTargets(session: Session, names: readonly string[]): Promise<void> {
+  await forEachItem(names, session, async (name) => {
+    await session.client.backups.removeTarget(name)
+    session.io.out(`${name}\n`)
+    session.io.err(`The backups on ${name} remain. Restoring them needs the target's password.\n`)
+  })
+}

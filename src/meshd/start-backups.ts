@@ -1,0 +1,71 @@
+import { join } from 'node:path'
+import type { Log } from '#mesh/base/log.ts'
+import type { MeshNode } from '#mesh/node/mesh-node.ts'
+import { decodeSnapshot, encodeSnapshot, maxSnapshotBytes } from '#api/cluster/snapshot-file.ts'
+import { stateFileName, takeSnapshot } from '#api/cluster/snapshot-file.ts'
+import { manageBackups } from '#manager/backup/backup-loop.ts'
+import { repositoryPassword, toRepository } from '#node/backup/repository.ts'
+import { Restic } from '#node/backup/restic.ts'
+import { BackupRunner, type BackupRunnerDeps } from '#node/backup/run/backup-runner.ts'
+import { DockerVolumeEngine } from '#node/backup/run/volume-engine.ts'
+import type { ClusterStore } from '#node/state/cluster-store.ts'
+import type { NodeStreams } from '#node/streams/node-streams.ts'
+import { productVersion } from '#platform/runtime/paths.ts'
+import { systemClock as clock } from '#platform/runtime/system-clock.ts'
+import { systemRandom as random } from '#platform/runtime/system-random.ts'
+import type { Config } from './config/config.ts'
+
+/** The settings and running parts of the daemon that backups need. */
+export interface StartBackupsOptions {
+  readonly config: Config
+  readonly runtime: 'docker' | 'process'
+  readonly node: MeshNode
+  readonly store: ClusterStore
+  readonly streams: NodeStreams
+  readonly taskAccess: BackupRunnerDeps['taskAccess']
+  /** The containers that a backup has paused. The agent's engine reads it. */
+  readonly pausedForBackup: Set<string>
+  readonly log: Log
+}
+
+/** The leader's loop and this node's runner. Disposal stops both, and thaws any paused task. */
+export interface RunningBackups extends AsyncDisposable {
+  readonly openRepository: BackupRunnerDeps['openRepository']
+}
+
+/** Starts to schedule backups whenever this node leads, and to perform those assigned to it. */
+export function startBackups(options: StartBackupsOptions): RunningBackups {
+  const { config, node, store, taskAccess, pausedForBackup: paused } = options
+  const { dataDir, dockerSocket: socketPath } = config
+  const { clusterId, self } = node
+  const catalog = () => store.view.catalog
+  const shared = { node, catalog, clock, log: options.log.child('backup') }
+  const openRepository: RunningBackups['openRepository'] = (access, signal) =>
+    new Restic(toRepository(access, options.streams), {
+      cacheDir: join(dataDir, 'restic-cache'),
+      signal,
+    })
+  const docker = { socketPath, dataDir, cluster: clusterId, node: self, clock, paused }
+  const scope = new AsyncDisposableStack()
+  scope.use(manageBackups({ ...shared, random, derivePassword: repositoryPassword }))
+  scope.use(
+    new BackupRunner({
+      ...shared,
+      self,
+      clusterId,
+      taskAccess,
+      openRepository,
+      engine: options.runtime === 'docker' ? new DockerVolumeEngine(docker) : null,
+      state: {
+        name: stateFileName,
+        maxBytes: maxSnapshotBytes,
+        encode: () =>
+          encodeSnapshot(
+            takeSnapshot(catalog(), { clusterId, takenAtMs: clock.nowMs() }, productVersion),
+          ),
+        check: (content) => void decodeSnapshot(content),
+      },
+    }),
+  )
+  return Object.assign(scope, { openRepository })
+}

@@ -1,0 +1,117 @@
+// What is backed up where: joins the targets, the kept volumes and the labels of their services.
+import type { CatalogReader, Change, StoredObject } from '#mesh/catalog/types.ts'
+import { memoize, toJson, typedBody } from '../../catalog-object.ts'
+import { nextRunMs, type ScheduleTimes } from '../../jobs/schedule.ts'
+import { jsonEqual } from '../../json-equal.ts'
+import { backupLabel, backupLabels, backupSettingsOf } from '../../labels/backup-labels.ts'
+import type { BackupSettings } from '../../labels/backup-labels.ts'
+import { usesByName, usesOfHome, type VolumeUse } from '../../volumes/users.ts'
+import { volumesNamed, volumesOf, type VolumeView } from '../../volumes/volume.ts'
+import { repositoryId, repositoryKind, stateRepositoryName } from '../repository.ts'
+import { volumeRepositoryName, type BackupRepository } from '../repository.ts'
+import { backupTargetsOf, type BackupTarget } from '../target.ts'
+
+/** One repository that the cluster has or is to get. */
+export interface BackupSubject {
+  readonly id: string
+  readonly target: BackupTarget
+  /** Null for the cluster's state. */
+  readonly volume: VolumeView | null
+  readonly users: readonly VolumeUse[]
+  readonly settings: BackupSettings
+  /** False if a label excludes it from this target. */
+  readonly isCovered: boolean
+  /** Absent until the leader has created the object. */
+  readonly stored: StoredObject | undefined
+  /** The stored body, or a new one, with the current labels. */
+  readonly body: BackupRepository
+}
+
+type Labels = Readonly<Record<string, string>>
+
+const settingsOf = memoize(backupSettingsOf)
+const noLabels: Labels = {}
+
+/** Lists the volumes that have a home, and so can be backed up. */
+export const keptVolumesOf = (catalog: CatalogReader): VolumeView[] =>
+  volumesOf(catalog).filter(({ home }) => home !== null)
+
+/** Lists, for each target, the cluster's state and then every kept volume. */
+export function backupSubjectsOf(
+  catalog: CatalogReader,
+  targets: readonly BackupTarget[] = backupTargetsOf(catalog),
+): BackupSubject[] {
+  if (targets.length === 0) return []
+  const uses = usesByName(catalog)
+  const volumes = keptVolumesOf(catalog).map(
+    (it) => [it, usersOf(uses.get(it.name) ?? [], it, catalog)] as const,
+  )
+  return targets.flatMap((target) => [
+    buildSubject(catalog, target, null, []),
+    ...volumes.map(([volume, users]) => buildSubject(catalog, target, volume, users)),
+  ])
+}
+
+function buildSubject(
+  catalog: CatalogReader,
+  target: BackupTarget,
+  volume: VolumeView | null,
+  users: readonly VolumeUse[],
+): BackupSubject {
+  const Name = volume ? volumeRepositoryName(volume.name, volume.id) : stateRepositoryName
+  const id = repositoryId(target.Name, Name)
+  const stored = catalog.get(repositoryKind, id)
+  const Volume = volume && { ID: volume.id, Name: volume.name }
+  const former: BackupRepository = stored
+    ? typedBody(repositoryKind, stored)
+    : { Target: target.Name, Name, ...(Volume && { Volume }), Backups: [], Outcomes: {} }
+  const Labels = users.length > 0 ? mergeLabels(users) : former.Labels
+  const body = Labels && !jsonEqual(Labels, former.Labels) ? { ...former, Labels } : former
+  const settings = settingsOf(body.Labels ?? noLabels)
+  const isCovered = !settings.isOff && (settings.targets?.includes(target.Name) ?? true)
+  return { id, target, volume, users, settings, isCovered, stored, body }
+}
+
+function usersOf(
+  uses: readonly VolumeUse[],
+  volume: VolumeView,
+  catalog: CatalogReader,
+): VolumeUse[] {
+  return usesOfHome(uses, volume, volumesNamed(catalog, volume.name)).toSorted((left, right) =>
+    left.service.name < right.service.name ? -1 : 1,
+  )
+}
+
+/** The users whose labels count: those that write to the volume, or all if none does. */
+export function decidingUsers(users: readonly VolumeUse[]): readonly VolumeUse[] {
+  const writers = users.filter(({ mount }) => mount.isWritable)
+  return writers.length > 0 ? writers : users
+}
+
+/** Backups are off only if every service says so. Otherwise the first service with a label wins. */
+function mergeLabels(users: readonly VolumeUse[]): Labels {
+  const wanting = decidingUsers(users).filter(
+    ({ service, mount }) => service.labels[backupLabel] !== 'off' && mount.class !== 'disposable',
+  )
+  if (wanting.length === 0) return { [backupLabel]: 'off' }
+  const entries = wanting.toReversed().flatMap(({ service }) => Object.entries(service.labels))
+  return Object.fromEntries(entries.filter(([label]) => backupLabels.has(label)))
+}
+
+/** The schedule of a subject: that of its labels, or else that of its target. */
+export const backupScheduleOf = ({ settings, target }: BackupSubject): ScheduleTimes => ({
+  pattern: settings.pattern ?? target.Schedule,
+  timeZone: settings.timeZone ?? target.TimeZone,
+})
+
+/** The first time of a subject's schedule after `afterMs`. Infinity if there is none. */
+export const nextBackupMs = (subject: BackupSubject, afterMs: number): number =>
+  nextRunMs(backupScheduleOf(subject), afterMs) ?? Infinity
+
+/** Returns the change that stores `body` for a subject, or none if it is stored already. */
+export function putRepository({ id, stored }: BackupSubject, body: BackupRepository): Change[] {
+  const object = { kind: repositoryKind, id, claims: [], body: toJson(body) }
+  if (stored === undefined) return [{ kind: 'create', object }]
+  if (stored.body === object.body || jsonEqual(stored.body, object.body)) return []
+  return [{ kind: 'update', object, ifVersion: stored.version }]
+}

@@ -1,0 +1,287 @@
+// The leader's decisions about backups: when a run starts, on which node, and what its end changes.
+import { isInFuture } from '#mesh/base/clock.ts'
+import type { NodeId } from '#mesh/base/ids.ts'
+import type { CatalogReader, Change } from '#mesh/catalog/types.ts'
+import { toJson } from '../../catalog-object.ts'
+import { correctedDueMs } from '../../jobs/schedule.ts'
+import { backupSettingsOf } from '../../labels/backup-labels.ts'
+import { nodeById } from '../../node.ts'
+import { tasksOfService } from '../../task.ts'
+import type { VolumeUse } from '../../volumes/users.ts'
+import { updateVolume, volumesOf, volumesOfTask } from '../../volumes/volume.ts'
+import {
+  backupScheduleOf,
+  backupSubjectsOf,
+  decidingUsers,
+  nextBackupMs,
+  putRepository,
+} from './coverage.ts'
+import type { BackupSubject } from './coverage.ts'
+import { repositoriesOf, repositoryId, repositoryKind } from '../repository.ts'
+import type { BackupAction, BackupRepository, BackupRun, TrialCheck } from '../repository.ts'
+import { runRecordKey, type RunRecord, type RunResult } from '../run-record.ts'
+import { backupTargetByName } from '../target.ts'
+
+/** What the leader knows. */
+export interface BackupPlanInput {
+  readonly catalog: CatalogReader
+  readonly leader: NodeId
+  readonly nowMs: number
+  /** Looks up a node's gossiped record by its key. */
+  readonly recordOf: (node: NodeId, key: string) => RunRecord | undefined
+  readonly newRunId: () => string
+}
+
+const minuteMs = 60_000
+const dayMs = 24 * 60 * minuteMs
+/** Lets the operator read what a new target will pause. */
+const firstBackupDelayMs = 15_000
+/** Lets a new volume receive its first data. */
+const minVolumeAgeMs = minuteMs
+/** After these, a failed backup waits for its schedule, because each attempt may pause a task. */
+const retryDelaysMs = [5 * minuteMs, 30 * minuteMs, 180 * minuteMs]
+const firstTrialDelayMs = minuteMs
+const trialIntervalMs = 7 * dayMs
+const maxRunMs = 2 * dayMs
+
+/**
+ * Returns the next transactions. Runs start only once nothing else is left to write, so each
+ * decision rests on stored state.
+ */
+export function planBackups(input: BackupPlanInput): Change[][] {
+  const subjects = backupSubjectsOf(input.catalog)
+  const hasNews = subjects.filter((subject) => isFirstBackup(subject, input))
+  const updates = subjects.map((subject) => {
+    const isStateStale = !subject.volume && hasNews.some(({ target }) => target === subject.target)
+    const body = withNextTime(subject, withEndedRun(subject, input), input)
+    return putRepository(subject, isStateStale ? withRequest(body, 'backup') : body)
+  })
+  const changes = [...updates.flat(), ...settleOrphans(subjects, input), ...updateHolds(input)]
+  if (changes.length === 0) return startRuns(subjects, input)
+  return [...Map.groupBy(changes, (_, index) => index >> 5).values()]
+}
+
+/** Adds an operator's request for a run. */
+export const withRequest = (body: BackupRepository, action: BackupAction): BackupRepository =>
+  body.Requested?.includes(action)
+    ? body
+    : { ...body, Requested: [...(body.Requested ?? []), action] }
+
+/** Returns why no run of a volume can start or go on now, or null. */
+export function obstacleOf({ volume }: BackupSubject, catalog: CatalogReader): string | null {
+  if (volume === null) return null
+  const home = nodeById(catalog, volume.home ?? '')
+  if (home === undefined) return 'its home was removed from the cluster'
+  if (home.state === 'down') return `its home ${home.name} is down`
+  return volume.body.Transfer === undefined ? null : 'it is being moved or restored'
+}
+
+const recordOfRun = (
+  body: BackupRepository,
+  { recordOf }: BackupPlanInput,
+): RunRecord | undefined => body.Run && recordOf(body.Run.Node, runRecordKey(body.Run, body))
+
+/** After a total loss, only a backup of the state that knows the volume leads to its repository. */
+const isFirstBackup = ({ volume, body }: BackupSubject, input: BackupPlanInput): boolean =>
+  volume !== null && body.Backups.length === 0 && recordOfRun(body, input)?.Result === 'succeeded'
+
+function withEndedRun(subject: BackupSubject, input: BackupPlanInput): BackupRepository {
+  const { catalog, nowMs } = input
+  const { volume } = subject
+  const { Run: run, Requested, ...idle } = subject.body
+  const isBlocked = !subject.isCovered || obstacleOf(subject, catalog) !== null
+  const body = isBlocked || !Requested ? idle : { ...idle, Requested }
+  if (run === undefined) return isBlocked && Requested ? body : subject.body
+  const record = recordOfRun(subject.body, input)
+  const end = (result: RunResult): BackupRepository =>
+    withResult({ ...subject, body }, run, result, nowMs)
+  if (record !== undefined && record.Result !== 'needs-stop') return end(record)
+  // The backup stays due, and starts again after the move.
+  if (volume && (volume.body.Transfer !== undefined || volume.home !== run.Node)) return body
+  const node = nodeById(catalog, run.Node)
+  if (node === undefined || node.state === 'down') {
+    return end({
+      Result: 'failed',
+      Error: `node ${node?.name ?? run.Node} was lost during the run`,
+    })
+  }
+  if (Math.abs(nowMs - run.StartedAtMs) > maxRunMs) {
+    return end({ Result: 'failed', Error: 'the run did not end within two days' })
+  }
+  return subject.body
+}
+
+function withResult(
+  subject: BackupSubject,
+  run: BackupRun,
+  { Backups = subject.body.Backups, ...result }: RunResult,
+  nowMs: number,
+): BackupRepository {
+  const { NextAtMs: _due, ...body } = subject.body
+  const Failures =
+    result.Result === 'succeeded' ? 0 : (body.Outcomes[run.Action]?.Failures ?? 0) + 1
+  const outcome = { ...result, RunID: run.ID, EndedAtMs: nowMs, Failures }
+  const ended = { Backups, Outcomes: { ...body.Outcomes, [run.Action]: outcome } }
+  if (run.Action === 'verify') return { ...subject.body, ...ended }
+  const retryAtMs = nowMs + (retryDelaysMs[Failures - 1] ?? Infinity)
+  const NextAtMs = Math.min(nextBackupMs(subject, nowMs), retryAtMs)
+  return { ...body, ...ended, ...(NextAtMs < Infinity && { NextAtMs }) }
+}
+
+function withNextTime(
+  subject: BackupSubject,
+  body: BackupRepository,
+  { catalog, nowMs }: BackupPlanInput,
+): BackupRepository {
+  const { NextAtMs: storedMs, ...unscheduled } = body
+  // A new cluster that is about to be restored must not add its empty state to the target.
+  const isBlank =
+    !subject.volume &&
+    body.Backups.length === 0 &&
+    catalog.list('service').length === 0 &&
+    volumesOf(catalog).length === 0
+  if (!subject.isCovered || isBlank) return storedMs === undefined ? body : unscheduled
+  if (storedMs !== undefined && storedMs <= nowMs) return body
+  const bornMs = Math.min(nowMs, subject.volume?.createdAtMs ?? 0)
+  const firstMs = Math.max(nowMs + firstBackupDelayMs, bornMs + minVolumeAgeMs)
+  // A stored time after the next one comes from another schedule, or from a clock that was ahead.
+  const NextAtMs = correctedDueMs(backupScheduleOf(subject), storedMs ?? firstMs, nowMs)
+  return NextAtMs === storedMs ? body : { ...body, NextAtMs }
+}
+
+/** The repository of a removed volume stays listed while it has backups and a target. */
+function settleOrphans(subjects: readonly BackupSubject[], { catalog }: BackupPlanInput): Change[] {
+  const current = new Set(subjects.map(({ id }) => id))
+  return repositoriesOf(catalog).flatMap(({ Run, Requested, NextAtMs, ...body }): Change[] => {
+    const ref = { kind: repositoryKind, id: repositoryId(body.Target, body.Name) }
+    if (current.has(ref.id)) return []
+    const ifVersion = catalog.get(ref.kind, ref.id)?.version ?? null
+    if (body.Backups.length === 0 || backupTargetByName(catalog, body.Target) === undefined) {
+      return [{ kind: 'delete', ref, ifVersion }]
+    }
+    if ((Run ?? Requested ?? NextAtMs) === undefined) return []
+    return [{ kind: 'update', object: { ...ref, claims: [], body: toJson(body) }, ifVersion }]
+  })
+}
+
+/** A volume is held for exactly as long as the node of a current run asks for it. */
+function updateHolds(input: BackupPlanInput): Change[] {
+  const requests = repositoriesOf(input.catalog).filter(
+    (body) => recordOfRun(body, input)?.Result === 'needs-stop',
+  )
+  const held = new Set(requests.map(({ Volume }) => Volume?.ID))
+  return volumesOf(input.catalog).flatMap((volume) => {
+    const { IsHeldForBackup = false, ...body } = volume.body
+    if (IsHeldForBackup === held.has(volume.id)) return []
+    return updateVolume(volume, IsHeldForBackup ? body : { ...body, IsHeldForBackup: true })
+  })
+}
+
+/** When the next trial restore is due. A time that lies in the future counts as long ago. */
+function trialDueMs({ Backups, Outcomes }: BackupRepository, nowMs: number): number {
+  if (Backups.length === 0) return Infinity
+  const past = (atMs = 0): number => (isInFuture(atMs, nowMs) ? 0 : atMs)
+  const { backup, verify } = Outcomes
+  if (verify === undefined) {
+    return Backups.length > 1 ? 0 : past(backup?.EndedAtMs) + firstTrialDelayMs
+  }
+  const retryMs = retryDelaysMs[verify.Failures] ?? dayMs
+  return past(verify.EndedAtMs) + (verify.Failures === 0 ? trialIntervalMs : retryMs)
+}
+
+interface DueRun {
+  readonly subject: BackupSubject
+  readonly action: BackupAction
+  readonly dueMs: number
+}
+
+function dueRunsOf(subject: BackupSubject, nowMs: number): DueRun[] {
+  const { NextAtMs = Infinity, Requested = [] } = subject.body
+  const times = { backup: NextAtMs, verify: trialDueMs(subject.body, nowMs) }
+  return (['backup', 'verify'] as const)
+    .map((action) => ({ subject, action, dueMs: Requested.includes(action) ? -1 : times[action] }))
+    .filter(({ dueMs }) => dueMs <= nowMs)
+}
+
+/**
+ * A node performs one run at a time, so only one can create a repository. The same holds for a
+ * service, so that its replicas are never paused together.
+ */
+function startRuns(subjects: readonly BackupSubject[], input: BackupPlanInput): Change[][] {
+  const { catalog, leader, nowMs } = input
+  const nodeOf = ({ body, volume }: BackupSubject): NodeId =>
+    body.Run?.Node ?? volume?.home ?? leader
+  const locksOf = (it: BackupSubject): string[] =>
+    it.volume ? [nodeOf(it), ...it.users.map(({ service }) => service.id)] : ['state']
+  const locks = new Set(subjects.filter(({ body }) => body.Run !== undefined).flatMap(locksOf))
+  const ready = subjects.filter(
+    (it) => it.isCovered && obstacleOf(it, catalog) === null && it.volume?.body.Setup === undefined,
+  )
+  const due = ready.flatMap((it) => dueRunsOf(it, nowMs)).toSorted((a, b) => a.dueMs - b.dueMs)
+  return due.flatMap(({ subject, action }) => {
+    if (locksOf(subject).some((lock) => locks.has(lock))) return []
+    const group = groupOf(subject, ready).filter(
+      (it) => it === subject || action === 'backup' || it.body.Backups.length > 0,
+    )
+    if (group.flatMap(locksOf).some((lock) => locks.has(lock))) return []
+    for (const lock of group.flatMap(locksOf)) locks.add(lock)
+    const run = { ID: input.newRunId(), Action: action, Node: nodeOf(subject), StartedAtMs: nowMs }
+    const start = (member: BackupSubject): Change[] => {
+      const { Requested: all = [], ...body } = member.body
+      const Requested = all.filter((other) => other !== action)
+      const Run = { ...run, ...detailsOf(member, action, catalog) }
+      return putRepository(member, { ...body, ...(Requested.length > 0 && { Requested }), Run })
+    }
+    return [group.flatMap(start)]
+  })
+}
+
+/** The volumes of one target and home that a chain of services connects with `first`. */
+function groupOf(first: BackupSubject, subjects: readonly BackupSubject[]): BackupSubject[] {
+  const near = subjects.filter(
+    ({ target, volume }) => target === first.target && volume?.home === first.volume?.home,
+  )
+  const group = new Set([first])
+  const isUser = (member: BackupSubject, { service }: VolumeUse): boolean =>
+    member.users.some((user) => user.service === service)
+  // A set also iterates over what is added meanwhile.
+  for (const member of group) {
+    for (const other of near) if (other.users.some((user) => isUser(member, user))) group.add(other)
+  }
+  return [...group]
+}
+
+function detailsOf(
+  { volume, users }: BackupSubject,
+  action: BackupAction,
+  catalog: CatalogReader,
+): Pick<BackupRun, 'Dump' | 'Checks'> {
+  const labelled = decidingUsers(users).map((user) => ({
+    ...user,
+    ...backupSettingsOf(user.service.labels),
+  }))
+  if (action === 'verify') {
+    const IsDump = labelled.some(({ dump }) => dump !== null)
+    const Checks = labelled.flatMap((it) =>
+      it.verify === null ? [] : checkOf(it, it.verify, IsDump),
+    )
+    return Checks.length > 0 ? { Checks } : {}
+  }
+  // Without a task there is nothing to run the command in, and the files do not change.
+  const hasTask = ({ service }: VolumeUse): boolean =>
+    tasksOfService(catalog, service.id).some(
+      (task) => task.isRunnable && volumesOfTask(catalog, task).some(({ id }) => id === volume?.id),
+    )
+  const dumping = labelled.find((it) => it.dump !== null && hasTask(it))
+  return dumping?.dump ? { Dump: { ServiceID: dumping.service.id, Command: dumping.dump } } : {}
+}
+
+function checkOf({ service, mount }: VolumeUse, Command: string, IsDump: boolean): TrialCheck {
+  const {
+    Image = '',
+    Env = [],
+    User = '',
+    Dir = '',
+  } = service.body.Spec.TaskTemplate.ContainerSpec ?? {}
+  return { ServiceID: service.id, Command, IsDump, Target: mount.target, Image, Env, User, Dir }
+}

@@ -1,0 +1,120 @@
+// The state of the backups as operators see it, in `meshctl backup ls`, `doctor`, metrics and the dashboard.
+import type { CatalogReader } from '#mesh/catalog/types.ts'
+import { backupLabel, backupSettingsOf } from '../../labels/backup-labels.ts'
+import { nodeById } from '../../node.ts'
+import type { BackupReport, SkippedMount } from '../../responses/backups.ts'
+import { servicesOf, type ServiceView } from '../../service.ts'
+import { classifyMounts, type ClassifiedMount, type MountClass } from '../../volumes/mounts.ts'
+import { volumesNamed } from '../../volumes/volume.ts'
+import { backupSubjectsOf, nextBackupMs, type BackupSubject } from './coverage.ts'
+import { obstacleOf } from './plan.ts'
+import { repositoriesOf, repositoryId, type BackupRepository } from '../repository.ts'
+
+/** A backup is overdue once it is late by its own interval, within these bounds. */
+const minGraceMs = 30_000
+const maxGraceMs = 3_600_000
+
+/** Reports on every repository. Those of removed volumes come last. */
+export function backupReportsOf(catalog: CatalogReader, nowMs: number): BackupReport[] {
+  const subjects = backupSubjectsOf(catalog)
+  const current = new Set(subjects.map(({ id }) => id))
+  const removed = repositoriesOf(catalog).filter(
+    (it) => !current.has(repositoryId(it.Target, it.Name)),
+  )
+  return [
+    ...subjects.map((subject) => reportOf(subject, catalog, nowMs)),
+    ...removed.map((body) => ({ ...publicFields(body), Services: [], Status: 'removed' as const })),
+  ]
+}
+
+/** A run has the environment of a service, which readers must not see. */
+function publicFields({
+  Run,
+  Labels: _,
+  ...body
+}: BackupRepository): Omit<BackupReport, 'Services' | 'Status'> {
+  return { ...body, ...(Run && { Running: { ID: Run.ID, Action: Run.Action } }) }
+}
+
+/** Reports on one repository. */
+export function reportOf(
+  subject: BackupSubject,
+  catalog: CatalogReader,
+  nowMs: number,
+): BackupReport {
+  const { volume, users, settings } = subject
+  const Node = nodeById(catalog, volume?.home ?? '')?.name
+  return {
+    ...publicFields(subject.body),
+    ...(Node !== undefined && { Node }),
+    Services: users.map(({ service }) => service.name),
+    ...(volume && { Method: settings.dump === null ? settings.method : 'dump' }),
+    ...statusOf(subject, catalog, nowMs),
+  }
+}
+
+function statusOf(
+  subject: BackupSubject,
+  catalog: CatalogReader,
+  nowMs: number,
+): Pick<BackupReport, 'Status' | 'Problem'> {
+  if (!subject.isCovered) return { Status: 'off' }
+  const { Outcomes, Backups } = subject.body
+  const { backup, verify } = Outcomes
+  if (backup?.Error !== undefined) {
+    return { Status: backup.Result === 'empty' ? 'empty' : 'failed', Problem: backup.Error }
+  }
+  if (isOverdue(subject, catalog, nowMs)) {
+    const Problem = obstacleOf(subject, catalog) ?? 'no run has ended since it was due'
+    return { Status: 'overdue', Problem }
+  }
+  if (verify?.Error !== undefined) return { Status: 'unrestorable', Problem: verify.Error }
+  return { Status: Backups.length === 0 ? 'pending' : 'ok' }
+}
+
+/** While its node works on a run, a backup has until the following one is due. */
+function isOverdue(subject: BackupSubject, catalog: CatalogReader, nowMs: number): boolean {
+  const { NextAtMs: dueMs = Infinity, Run } = subject.body
+  if (nowMs < dueMs + minGraceMs) return false
+  const followingMs = nextBackupMs(subject, dueMs)
+  const graceMs = Math.min(maxGraceMs, nextBackupMs(subject, followingMs) - followingMs)
+  const home = subject.volume?.home ?? null
+  const isBusy = Run !== undefined || repositoriesOf(catalog).some((it) => it.Run?.Node === home)
+  return nowMs >= (isBusy ? followingMs : dueMs) + graceMs
+}
+
+const skipReasons: Readonly<Record<Exclude<MountClass, 'kept'>, string>> = {
+  replicated: 'several replicas use it, and each node has a copy of its own',
+  'per-node': 'each node has a copy of its own',
+  shared: 'it is on shared storage, or has another driver',
+  bind: 'it is a bind mount',
+  disposable: 'it is anonymous, a cache or in memory',
+}
+
+/** Lists the writable mounts of all services that are not backed up, each with the reason. */
+export function skippedMountsOf(catalog: CatalogReader): SkippedMount[] {
+  return servicesOf(catalog).flatMap((service) =>
+    classifyMounts(service.body.Spec, 1, service.id).flatMap((mount) => {
+      const Reason = mount.isWritable ? explainSkip(catalog, service, mount) : null
+      return Reason === null
+        ? []
+        : { Service: service.name, Mount: mount.source || mount.target, Reason }
+    }),
+  )
+}
+
+function explainSkip(
+  catalog: CatalogReader,
+  service: ServiceView,
+  mount: ClassifiedMount,
+): string | null {
+  const volumes = volumesNamed(catalog, mount.source).filter(({ body }) =>
+    body.Services.includes(service.name),
+  )
+  if (mount.class === 'replicated' && volumes.some(({ home }) => home !== null)) {
+    return 'only the copy of the first replica is backed up'
+  }
+  if (mount.class !== 'kept') return skipReasons[mount.class]
+  if (volumes.some(({ body }) => body.IsShared)) return skipReasons.shared
+  return backupSettingsOf(service.labels).isOff ? `it has the label ${backupLabel}=off` : null
+}

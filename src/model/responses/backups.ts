@@ -1,0 +1,62 @@
+// The requests and responses of `/mesh/backups` and `/mesh/backup-targets`.
+import type { BackupAction, BackupRepository } from '../backup/repository.ts'
+import type { BackupTarget } from '../backup/target.ts'
+import type { BackupMethod } from '../labels/backup-labels.ts'
+
+/** A target without its password. */
+export type ApiBackupTarget = Omit<BackupTarget, 'Password' | 'HostKeys'>
+
+/** The body of `POST /mesh/backup-targets`. */
+export interface NewBackupTarget {
+  readonly Name: string
+  readonly Address: string
+  readonly Secret?: string | undefined
+  readonly Schedule?: string | undefined
+  readonly TimeZone?: string | undefined
+  /** That of the backups which the address already has. Default: a new one. */
+  readonly Password?: string | undefined
+}
+
+/** A mount with data that no backup will contain. */
+export interface SkippedMount {
+  readonly Service: string
+  /** The name of the volume or the path, or the mount's target if it has neither. */
+  readonly Mount: string
+  readonly Reason: string
+}
+
+/** The response to `POST /mesh/backup-targets`. */
+export interface AddedBackupTarget {
+  /** Only a new one. No other response has it. */
+  readonly Password?: string
+  readonly Repositories: readonly BackupReport[]
+  readonly Skipped: readonly SkippedMount[]
+  readonly Warnings: readonly string[]
+}
+
+/**
+ * - `pending`: the first backup has yet to end.
+ * - `off`: a label excludes the volume from the target. `removed`: the volume no longer exists.
+ * - `unrestorable`: the last trial restore failed.
+ */
+export type BackupStatus =
+  | 'ok'
+  | 'pending'
+  | 'off'
+  | 'removed'
+  | 'failed'
+  | 'empty'
+  | 'overdue'
+  | 'unrestorable'
+
+/** One entry of `GET /mesh/backups`: a repository. */
+export interface BackupReport extends Omit<BackupRepository, 'Run' | 'Labels'> {
+  /** The name of the volume's home. */
+  readonly Node?: string
+  readonly Services: readonly string[]
+  readonly Method?: BackupMethod | 'dump'
+  readonly Status: BackupStatus
+  /** Present exactly if the status is an error. */
+  readonly Problem?: string
+  readonly Running?: { readonly ID: string; readonly Action: BackupAction }
+}

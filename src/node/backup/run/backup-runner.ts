@@ -1,0 +1,171 @@
+import { readdir, rm } from 'node:fs/promises'
+import { join } from 'node:path'
+import type { Log } from '#mesh/base/log.ts'
+import { isFault } from '#mesh/base/mesh-error.ts'
+import type { MeshNode } from '#mesh/node/mesh-node.ts'
+import { grantedAccess, type RepositoryAccess } from '#model/backup/access.ts'
+import { accessTo } from '#model/backup/planning/grants.ts'
+import { repositoriesOf, repositoryId, repositoryKind } from '#model/backup/repository.ts'
+import { cutBackups, maxRunErrorLength, runRecordKey } from '#model/backup/run-record.ts'
+import type { RunRecord, RunResult } from '#model/backup/run-record.ts'
+import { backupTargetByName } from '#model/backup/target.ts'
+import { toJson } from '#model/catalog-object.ts'
+import { repositoryPassword } from '../repository.ts'
+import { backupFailureOf, type Restic } from '../restic.ts'
+import {
+  runFault,
+  scratchRoot,
+  type BackupContext,
+  type RunDeps,
+  type RunItem,
+} from './run-context.ts'
+import { takeBackups } from './take-backup.ts'
+import { verifyBackups } from './trial-restore.ts'
+
+/** What the runner needs of the daemon. */
+export interface BackupRunnerDeps extends RunDeps {
+  readonly node: Pick<MeshNode, 'publish' | 'watchCatalog' | 'isCurrent'>
+  readonly openRepository: (access: RepositoryAccess, signal: AbortSignal) => Restic
+  readonly log: Log
+}
+
+const resyncPeriodMs = 2000
+
+/**
+ * Performs the runs that the catalog assigns to this node, and aborts those that it withdraws. It saves
+ * nothing: a new daemon starts a run again.
+ */
+export class BackupRunner implements AsyncDisposable {
+  readonly #deps: BackupRunnerDeps
+  readonly #stops: readonly (() => void)[]
+  /** The runs that this daemon has begun and that the catalog still has, with the keys of their records. */
+  readonly #runs = new Map<string, { abort: AbortController; keys: Set<string> }>()
+  /** Ends when the last run for a volume has. The cluster's state needs no disk, and does not wait. */
+  #queue: Promise<void>
+  #stateQueue = Promise.resolve()
+
+  constructor(deps: BackupRunnerDeps) {
+    this.#deps = deps
+    this.#queue = this.#cleanUp()
+    this.#stops = [
+      deps.clock.every(resyncPeriodMs, () => this.#reconcile()),
+      deps.node.watchCatalog(({ upserts, removals }) => {
+        if ([...upserts, ...removals].some(({ kind }) => kind === repositoryKind)) this.#reconcile()
+      }),
+    ]
+  }
+
+  async [Symbol.asyncDispose](): Promise<void> {
+    for (const stop of this.#stops) stop()
+    for (const { abort } of this.#runs.values()) abort.abort()
+    await Promise.all([this.#queue, this.#stateQueue])
+  }
+
+  #reconcile(): void {
+    const { node, catalog, self } = this.#deps
+    // A catalog from the disk may have runs that ended long ago.
+    if (!node.isCurrent) return
+    const items = repositoriesOf(catalog()).filter((it): it is RunItem => it.Run?.Node === self)
+    const wanted = Map.groupBy(items, ({ Run }) => Run.ID)
+    for (const [id, { abort, keys }] of this.#runs) {
+      if (wanted.has(id)) continue
+      abort.abort()
+      for (const key of keys) node.publish(key, null)
+      this.#runs.delete(id)
+    }
+    for (const [id, group] of wanted) if (!this.#runs.has(id)) this.#enqueue(id, group)
+  }
+
+  #enqueue(id: string, items: readonly RunItem[]): void {
+    const [abort, keys] = [new AbortController(), new Set<string>()]
+    this.#runs.set(id, { abort, keys })
+    const report = (item: RunItem, record: RunRecord | null): void => {
+      if (abort.signal.aborted) return
+      const key = runRecordKey(item.Run, item)
+      keys.add(key)
+      this.#deps.node.publish(key, record && toJson(record))
+    }
+    const perform = (): Promise<void> => this.#perform(items, abort.signal, report)
+    if (items[0]?.Volume === undefined) this.#stateQueue = this.#stateQueue.then(perform)
+    else this.#queue = this.#queue.then(perform)
+  }
+
+  async #perform(
+    items: readonly RunItem[],
+    signal: AbortSignal,
+    report: (item: RunItem, record: RunRecord | null) => void,
+  ): Promise<void> {
+    const { log, openRepository } = this.#deps
+    const scope = new AsyncDisposableStack()
+    const context: BackupContext = {
+      ...this.#deps,
+      signal,
+      scope,
+      open: (item) => openRepository(this.#accessTo(item), signal),
+      requestStop: (held) => {
+        for (const item of held) report(item, { Result: 'needs-stop' })
+        return { [Symbol.dispose]: () => held.forEach((item) => report(item, null)) }
+      },
+    }
+    const action = items[0]?.Run.Action
+    const results = await (action === 'verify' ? verifyBackups : takeBackups)(items, context).catch(
+      (error: Error) => new Map(items.map((item) => [item, error])),
+    )
+    await scope
+      .disposeAsync()
+      .catch((err: unknown) => log.warn({ err }, 'cannot delete a scratch folder'))
+    if (signal.aborted) return
+    for (const [item, outcome] of results) {
+      const result = toResult(outcome)
+      const fields = { action, target: item.Target, repository: item.Name, result: result.Result }
+      if (result.Error === undefined) log.info(fields, 'backup run ended')
+      else log.warn({ ...fields, task: item.Run.ID, reason: result.Error }, 'backup run failed')
+      report(item, result)
+    }
+  }
+
+  #accessTo({ Target, Name, Volume }: RunItem): RepositoryAccess {
+    const catalog = this.#deps.catalog()
+    const target = backupTargetByName(catalog, Target)
+    const access =
+      Volume === undefined
+        ? target && accessTo(catalog, target, Name, repositoryPassword)
+        : grantedAccess(catalog, repositoryId(Target, Name), this.#deps.self)
+    if (access === undefined) throw runFault(`this node has no access to the repository ${Name}`)
+    return access
+  }
+
+  async #cleanUp(): Promise<void> {
+    const { engine, log } = this.#deps
+    if (engine === null) return
+    try {
+      await engine.cleanUp()
+      const dataRoot = await engine.dataRoot()
+      for (const entry of await readdir(join(dataRoot, 'volumes'), { withFileTypes: true })) {
+        if (entry.isDirectory())
+          await rm(scratchRoot(dataRoot, entry.name), { recursive: true, force: true })
+      }
+    } catch (err) {
+      log.debug({ err }, 'cannot look for what an interrupted backup has left')
+    }
+  }
+}
+
+/** Also cuts the result to the bounds of a record. */
+function toResult(outcome: RunResult | Error): RunResult {
+  const {
+    Result,
+    Error: text,
+    Backups,
+  }: RunResult = 'Result' in outcome
+    ? outcome
+    : {
+        Result: isFault(outcome, 'backup/empty') ? 'empty' : 'failed',
+        Error: backupFailureOf(outcome),
+      }
+  return {
+    Result,
+    ...(text !== undefined && { Error: text.slice(0, maxRunErrorLength) }),
+    ...(Backups && { Backups: cutBackups(Backups) }),
+  }
+}

@@ -1,0 +1,56 @@
+// Entry point of the process that pauses containers for a backup: pause-main.ts SOCKET LIMIT_MS ID….
+// It prints `paused` or an error, and thaws them when its standard input ends, which also happens when
+// the daemon is killed. It exits with 0 only if that came before the limit.
+
+import { once } from 'node:events'
+import { request, type IncomingMessage } from 'node:http'
+import { text } from 'node:stream/consumers'
+import { setTimeout as sleep } from 'node:timers/promises'
+
+const requestTimeoutMs = 15_000
+const retryMs = 500
+const maxAttempts = 120
+
+const [socketPath = '', limitMs = '', ...ids] = process.argv.slice(2)
+// A command that kills the daemon by its name must not match this process.
+process.title = 'backup-pause'
+process.stdout.on('error', () => {})
+
+const released = once(process.stdin.resume(), 'close').then(
+  () => 0,
+  () => 1,
+)
+const signals = ['SIGTERM', 'SIGINT', 'SIGHUP'].map(
+  (name) => new Promise<number>((resolve) => process.on(name, () => resolve(1))),
+)
+const ended = Promise.race([released, sleep(Number(limitMs), 1), ...signals])
+
+const pauses = new Map(ids.map((id) => [id, post(`${id}/pause`)]))
+void Promise.all(pauses.values()).then((errors) =>
+  process.stdout.write(`${errors.find((error) => error !== null) ?? 'paused'}\n`),
+)
+const exitCode = await ended
+await Promise.all([...pauses].map(([id, pause]) => thaw(id, pause)))
+process.exit(exitCode)
+
+async function thaw(id: string, pause: Promise<string | null>): Promise<void> {
+  if ((await pause)?.includes('already paused')) return
+  for (let attempt = 0; attempt < maxAttempts; attempt++) {
+    const error = await post(`${id}/unpause`)
+    if (error === null || /not paused|not running|no such container/i.test(error)) return
+    await sleep(retryMs)
+  }
+}
+
+/** Resolves with the engine's error, or null. */
+async function post(call: string): Promise<string | null> {
+  try {
+    const signal = AbortSignal.timeout(requestTimeoutMs)
+    const sent = request({ socketPath, method: 'POST', path: `/containers/${call}`, signal }).end()
+    const [response] = (await once(sent, 'response')) as [IncomingMessage]
+    const body = await text(response)
+    return response.statusCode === 204 ? null : body.trim()
+  } catch (error) {
+    return String(error)
+  }
+}

@@ -1,0 +1,93 @@
+// What the steps of a run share.
+import { mkdir, mkdtemp, rm } from 'node:fs/promises'
+import { join } from 'node:path'
+import type { Clock } from '#mesh/base/clock.ts'
+import type { NodeId } from '#mesh/base/ids.ts'
+import { MeshError } from '#mesh/base/mesh-error.ts'
+import type { CatalogReader } from '#mesh/catalog/types.ts'
+import type { BackupRepository, BackupRun } from '#model/backup/repository.ts'
+import type { TaskAccess } from '../../containers/exec/task-access.ts'
+import { usableBytes } from '../../copy/programs.ts'
+import { volumePaths } from '../../volumes/volume-files.ts'
+import type { Restic } from '../restic.ts'
+import type { VolumeEngine } from './volume-engine.ts'
+
+/** One repository of a run. */
+export type RunItem = BackupRepository & { readonly Run: BackupRun }
+
+/** The backup of the cluster's state. Only managers use it. */
+export interface StateFile {
+  readonly name: string
+  readonly maxBytes: number
+  encode(): Promise<readonly Uint8Array[]>
+  /** @throws If the content is not a snapshot that this meshd can restore. */
+  check(content: Buffer): void
+}
+
+/** The parts of the daemon that runs use. */
+export interface RunDeps {
+  readonly self: NodeId
+  readonly clusterId: string
+  readonly catalog: () => CatalogReader
+  /** Null with the `process` runtime, which has no volumes. */
+  readonly engine: VolumeEngine | null
+  readonly taskAccess: (task: string) => Promise<TaskAccess>
+  readonly state: StateFile
+  readonly clock: Clock
+}
+
+/** One run. */
+export interface BackupContext extends RunDeps {
+  /** Aborts when the leader withdraws the run, or the daemon stops. */
+  readonly signal: AbortSignal
+  /** Deletes the run's scratch folders at its end. */
+  readonly scope: AsyncDisposableStack
+  /** @throws MeshError if this node has no access to the repository. */
+  readonly open: (item: RunItem) => Restic
+  /** Asks the leader to hold these volumes until disposal. */
+  readonly requestStop: (items: readonly RunItem[]) => Disposable
+}
+
+/** An expected failure. `reason` is for the operator, and may end with `(try: …)`. */
+export const runFault = (reason: string): MeshError =>
+  new MeshError({ code: 'backup/failed', reason })
+
+/** There is nothing to back up. */
+export const emptyFault = (reason: string): MeshError =>
+  new MeshError({ code: 'backup/empty', reason })
+
+/** @throws MeshError with the `process` runtime. */
+export function requireEngine({ engine }: RunDeps): VolumeEngine {
+  if (engine === null) throw runFault('this node has no container engine')
+  return engine
+}
+
+/** The folder beside a volume's data that holds the scratch folders of runs. */
+export const scratchRoot = (dataRoot: string, volume: string): string =>
+  join(volumePaths(dataRoot, volume).directory, 'backup')
+
+/** Creates an empty folder on the disk of a volume. Its name is new, because a killed daemon's rsync may still write. */
+export async function createScratch(context: BackupContext, volume: string): Promise<string> {
+  const root = scratchRoot(await requireEngine(context).dataRoot(), volume)
+  const remove = (): Promise<void> => rm(root, { recursive: true, force: true, maxRetries: 3 })
+  await remove()
+  context.scope.defer(remove)
+  await mkdir(root, { mode: 0o700 })
+  return mkdtemp(join(root, 'run-'))
+}
+
+const megabytes = (bytes: number): string => `${Math.ceil(Math.max(0, bytes) / 1e6)} MB`
+
+/** @throws MeshError if `bytes` more would take the reserve of the disk that holds `path`. */
+export async function requireSpace(
+  path: string,
+  bytes: number,
+  what: string,
+  remedy = '',
+): Promise<void> {
+  const usable = await usableBytes(path)
+  if (bytes <= usable) return
+  throw runFault(
+    `not enough disk space: ${what} needs ${megabytes(bytes)}, and only ${megabytes(usable)} can be spared at ${path} (try: free some space${remedy})`,
+  )
+}

@@ -1,0 +1,272 @@
+// Produces what restic reads of each volume of a run: a consistent copy, a dump, or the live files.
+import { open, stat } from 'node:fs/promises'
+import { join } from 'node:path'
+import { sleep } from '#mesh/base/clock.ts'
+import { backupSettingsOf } from '#model/labels/backup-labels.ts'
+import { tasksOfNode, type TaskView } from '#model/task.ts'
+import { isHeld, volumeById, volumesOfTask, type VolumeView } from '#model/volumes/volume.ts'
+import { lastLineOf } from '../../containers/container-engine.ts'
+import { preCopy, type PreCopy } from '../../copy/local-copy.ts'
+import { diskUsage, runProgram } from '../../copy/programs.ts'
+import { readMarker, volumePaths } from '../../volumes/volume-files.ts'
+import { createScratch, emptyFault, requireEngine, requireSpace, runFault } from './run-context.ts'
+import type { BackupContext, RunItem } from './run-context.ts'
+import { maxPauseMs, type VolumeWriter } from './volume-engine.ts'
+
+/** What restic reads: the entry `name` of the folder `parent`. */
+export interface StagedData {
+  readonly parent: string
+  readonly name: '_data' | 'dump'
+}
+
+interface VolumeSource {
+  readonly item: RunItem
+  readonly volume: VolumeView
+  /** `volumes/NAME`. */
+  readonly directory: string
+  /** The folder with the files. */
+  readonly data: string
+}
+
+const pollMs = 200
+const maxStartWaitMs = 120_000
+const maxStopWaitMs = 600_000
+const maxDumpMs = 6 * 3_600_000
+const spaceCheckBytes = 4 << 20
+const otherMethods = 'set mesh.backup.dump, or mesh.backup.method=stop or live'
+
+/**
+ * Stages the volumes of a run. Those that need a copy get it at one instant. A volume fails alone,
+ * unless that copy fails.
+ *
+ * @returns For each item, its data or the error.
+ */
+export async function stageVolumes(
+  items: readonly RunItem[],
+  context: BackupContext,
+): Promise<Map<RunItem, StagedData | Error>> {
+  const staged = new Map<RunItem, StagedData | Error>()
+  const toCopy: VolumeSource[] = []
+  for (const item of items) {
+    try {
+      const source = await findSource(item, context)
+      const data = await stageAlone(source, context)
+      if (data === null) toCopy.push(source)
+      else staged.set(item, data)
+    } catch (error) {
+      staged.set(item, error as Error)
+    }
+  }
+  try {
+    for (const [item, data] of await copyTogether(toCopy, context)) staged.set(item, data)
+  } catch (error) {
+    for (const { item } of toCopy) staged.set(item, error as Error)
+  }
+  return staged
+}
+
+/** Another volume of the same name, or an outdated copy, must not enter the repository. */
+async function findSource(item: RunItem, context: BackupContext): Promise<VolumeSource> {
+  const volume = volumeById(context.catalog(), item.Volume?.ID ?? '')
+  if (volume?.home !== context.self) throw runFault('this node is not the home of the volume')
+  const paths = volumePaths(await requireEngine(context).dataRoot(), volume.name)
+  const marker = await readMarker(paths)
+  if (marker?.id !== volume.id || marker.epoch < volume.epoch) {
+    throw runFault(
+      `the volume was deleted or replaced on its home, or meshd cannot read ${paths.directory} (try: meshctl volume inspect ${volume.name})`,
+    )
+  }
+  const { Device } = volume.body
+  const isBound = Device !== undefined && (await stat(Device)).isDirectory()
+  return { item, volume, directory: paths.directory, data: isBound ? Device : paths.data }
+}
+
+const methodOf = ({ item }: VolumeSource) => backupSettingsOf(item.Labels ?? {}).method
+
+/** Returns null if the volume needs a copy. */
+async function stageAlone(
+  source: VolumeSource,
+  context: BackupContext,
+): Promise<StagedData | null> {
+  const { item, directory, data } = source
+  if (item.Run.Dump !== undefined) return writeDump(source, item.Run.Dump, context)
+  await requireFiles(data, context)
+  // A bound folder appears as `_data` only while a task has it mounted.
+  const isLive = methodOf(source) === 'live' && (await hasFiles(join(directory, '_data'), context))
+  return isLive ? { parent: directory, name: '_data' } : null
+}
+
+async function hasFiles(folder: string, { signal }: BackupContext): Promise<boolean> {
+  let isFound = false
+  const args = [`${folder}/`, '!', '-type', 'd', '-print', '-quit']
+  await runProgram('find', args, { signal, allowedCodes: [1], onOutput: () => (isFound = true) })
+  return isFound
+}
+
+async function requireFiles(folder: string, context: BackupContext): Promise<void> {
+  if (await hasFiles(folder, context)) return
+  throw emptyFault(
+    'the volume is empty, so no backup was stored (try: restore it if it had data, or set mesh.backup=off if it needs no backup)',
+  )
+}
+
+async function copyTogether(
+  sources: readonly VolumeSource[],
+  context: BackupContext,
+): Promise<Map<RunItem, StagedData>> {
+  const staged = new Map<RunItem, StagedData>()
+  const [first] = sources
+  if (first === undefined) return staged
+  let bytes = 0
+  for (const { data } of sources) bytes += await diskUsage(`${data}/`, context.signal)
+  await requireSpace(
+    first.directory,
+    bytes,
+    'the copy',
+    ', or set mesh.backup.dump or mesh.backup.method=live',
+  )
+  const copies: PreCopy[] = []
+  for (const { item, volume, data } of sources) {
+    const parent = await createScratch(context, volume.name)
+    copies.push(await preCopy(data, join(parent, '_data'), context))
+    staged.set(item, { parent, name: '_data' })
+  }
+  const finish = async (signal: AbortSignal): Promise<void> => {
+    for (const copy of copies) await copy.finish(signal)
+  }
+  const isStopping = sources.some((source) => methodOf(source) === 'stop')
+  await (isStopping ? whileStopped : whilePaused)(sources, finish, context)
+  for (const { parent, name } of staged.values()) await requireFiles(join(parent, name), context)
+  return staged
+}
+
+type FinalCopy = (signal: AbortSignal) => Promise<void>
+
+const writersOf = (
+  sources: readonly VolumeSource[],
+  context: BackupContext,
+): Promise<VolumeWriter[]> =>
+  requireEngine(context).writersOf(sources.map(({ volume }) => volume.name))
+
+async function whilePaused(
+  sources: readonly VolumeSource[],
+  finish: FinalCopy,
+  context: BackupContext,
+): Promise<void> {
+  // After a pause, the engine no longer grants a health check its start period.
+  const writers = await poll(
+    context,
+    maxStartWaitMs,
+    'a task of the volume is still starting',
+    async () => {
+      const found = await writersOf(sources, context)
+      return found.some(({ isStarting }) => isStarting) ? undefined : found
+    },
+  )
+  const ids = writers.filter(({ isPaused }) => !isPaused).map(({ id }) => id)
+  const requireUnchanged = async (): Promise<void> => {
+    const now = await writersOf(sources, context)
+    if (now.length === writers.length && now.every(({ isPaused }) => isPaused)) return
+    throw runFault('a task was started or stopped during the copy')
+  }
+  if (ids.length === 0) return finish(context.signal).then(requireUnchanged)
+  const pause = await requireEngine(context).pause(ids)
+  const copied = finish(AbortSignal.any([context.signal, pause.signal])).then(requireUnchanged)
+  await copied.catch(() => {})
+  if (await pause.thaw()) return copied
+  throw runFault(
+    `the copy did not end within a pause of ${maxPauseMs / 1000} s, so the task was thawed (try: ${otherMethods})`,
+  )
+}
+
+async function whileStopped(
+  sources: readonly VolumeSource[],
+  finish: FinalCopy,
+  context: BackupContext,
+): Promise<void> {
+  using _request = context.requestStop(sources.map(({ item }) => item))
+  const isStopped = async (): Promise<true | undefined> => {
+    const volumes = sources.map(({ volume }) => volumeById(context.catalog(), volume.id))
+    if (!volumes.every((volume) => volume !== undefined && isHeld(volume))) return undefined
+    return (await writersOf(sources, context)).length === 0 || undefined
+  }
+  await poll(context, maxStopWaitMs, 'the tasks of the volume did not stop', isStopped)
+  await finish(context.signal)
+  if (!(await isStopped())) throw runFault('a task was started during the copy')
+}
+
+async function poll<T>(
+  { clock, signal }: BackupContext,
+  timeoutMs: number,
+  failure: string,
+  look: () => Promise<T | undefined> | T | undefined,
+): Promise<T> {
+  const deadlineMs = clock.monotonicMs() + timeoutMs
+  for (;;) {
+    signal.throwIfAborted()
+    const found = await look()
+    if (found !== undefined) return found
+    if (clock.monotonicMs() >= deadlineMs)
+      throw runFault(`${failure} after ${timeoutMs / 60_000} minutes`)
+    await sleep(clock, pollMs, signal)
+  }
+}
+
+/** restic 0.14 would store the output of a failed command, so it goes to a file first. */
+async function writeDump(
+  { item, volume, directory }: VolumeSource,
+  { ServiceID, Command }: NonNullable<RunItem['Run']['Dump']>,
+  context: BackupContext,
+): Promise<StagedData> {
+  const [last] = item.Backups
+  await requireSpace(directory, (last?.IsDump && last.Bytes) || 1, 'the dump')
+  const isUsable = (task: TaskView): boolean =>
+    task.serviceId === ServiceID &&
+    task.isRunnable &&
+    task.state === 'running' &&
+    volumesOfTask(context.catalog(), task).some(({ id }) => id === volume.id)
+  const task = await poll(context, maxStartWaitMs, 'no task runs for mesh.backup.dump', () =>
+    tasksOfNode(context.catalog(), context.self).find(isUsable),
+  )
+  const parent = await createScratch(context, volume.name)
+  const bytes = await runDump(task, Command, join(parent, 'dump'), context)
+  if (bytes > 0) return { parent, name: 'dump' }
+  throw emptyFault(
+    'the output of mesh.backup.dump is empty, so no backup was stored (try: make it write to standard output)',
+  )
+}
+
+async function runDump(
+  task: TaskView,
+  command: string,
+  path: string,
+  context: BackupContext,
+): Promise<number> {
+  using scope = new DisposableStack()
+  const abort = scope.adopt(new AbortController(), (it) => it.abort())
+  const timeout = runFault(`mesh.backup.dump did not end within ${maxDumpMs / 3_600_000} hours`)
+  scope.defer(context.clock.after(maxDumpMs, () => abort.abort(timeout)))
+  const signal = AbortSignal.any([context.signal, abort.signal])
+  await using file = await open(path, 'wx', 0o644)
+  const spec = { Cmd: ['/bin/sh', '-c', command], Env: [], User: '', WorkingDir: '' }
+  const access = await context.taskAccess(task.id)
+  const dump = await access.exec({ ...spec, AttachStdin: false, Terminal: null }, signal)
+  let [bytes, checkedBytes, errors] = [0, 0, '']
+  for await (const { stream, message } of dump.output) {
+    if (stream !== 'stdout') {
+      errors = (errors + Buffer.from(message).toString()).slice(-1000)
+      continue
+    }
+    await file.writeFile(message)
+    bytes += message.length
+    if (bytes - checkedBytes < spaceCheckBytes) continue
+    checkedBytes = bytes
+    await requireSpace(path, spaceCheckBytes, 'the rest of the dump')
+  }
+  signal.throwIfAborted()
+  const code = await dump.exitCode()
+  if (code === 0) return bytes
+  // As in a task's status, the output of a task with secrets is withheld.
+  const line = (task.spec.settings.Secrets ?? []).length > 0 ? null : lastLineOf(errors)
+  throw runFault(`mesh.backup.dump exited with ${code}${line === null ? '' : `: ${line}`}`)
+}

@@ -1,0 +1,79 @@
+// Restores the newest backup of each repository of a run into a scratch folder, and checks it.
+import { chmod } from 'node:fs/promises'
+import { join } from 'node:path'
+import type { Backup, TrialCheck } from '#model/backup/repository.ts'
+import type { RunResult } from '#model/backup/run-record.ts'
+import { createScratch, requireEngine, requireSpace, runFault } from './run-context.ts'
+import type { BackupContext, RunItem } from './run-context.ts'
+
+/** One service's check of one restored volume. */
+interface RestoredMount {
+  readonly check: TrialCheck
+  readonly folder: string
+}
+
+const maxCheckMs = 2 * 3_600_000
+
+/**
+ * Verifies the newest backups of one run, which pass or fail together.
+ *
+ * @throws MeshError if one cannot be restored, or a `mesh.backup.verify` fails.
+ */
+export async function verifyBackups(
+  items: readonly RunItem[],
+  context: BackupContext,
+): Promise<Map<RunItem, RunResult>> {
+  const mounts: RestoredMount[] = []
+  for (const item of items) {
+    const [backup] = item.Backups
+    if (backup === undefined) throw runFault('there is no backup')
+    mounts.push(...(await restore(item, backup, context)))
+  }
+  for (const ofService of Map.groupBy(mounts, ({ check }) => check.ServiceID).values()) {
+    await runCheck(ofService, context)
+  }
+  const VerifiedAtMs = context.clock.nowMs()
+  return new Map(
+    items.map((item) => {
+      const Backups = item.Backups.map((it, index) => (index === 0 ? { ...it, VerifiedAtMs } : it))
+      return [item, { Result: 'succeeded', Backups }]
+    }),
+  )
+}
+
+async function restore(
+  item: RunItem,
+  backup: Backup,
+  context: BackupContext,
+): Promise<RestoredMount[]> {
+  const restic = context.open(item)
+  if (item.Volume === undefined) {
+    const { state } = context
+    state.check(await restic.readFile(backup.ID, state.name, state.maxBytes))
+    return []
+  }
+  const scratch = await createScratch(context, item.Volume.Name)
+  await requireSpace(scratch, backup.Bytes ?? (await restic.sizeOf(backup.ID)), 'the trial restore')
+  await restic.restore(backup.ID, scratch)
+  // The check of a dump mounts this folder, and may run as any user.
+  await chmod(scratch, 0o777)
+  const folder = backup.IsDump ? scratch : join(scratch, '_data')
+  const checks = (item.Run.Checks ?? []).filter(({ IsDump }) => IsDump === (backup.IsDump ?? false))
+  return checks.map((check) => ({ check, folder }))
+}
+
+async function runCheck(restored: readonly RestoredMount[], context: BackupContext): Promise<void> {
+  const [{ check } = { check: undefined }] = restored
+  if (check === undefined) return
+  const mounts = restored.map(({ folder, check: { Target } }) => ({ Source: folder, Target }))
+  const input = `exec <'${check.Target.replaceAll("'", String.raw`'\''`)}/dump'\n`
+  const Command = check.IsDump ? input + check.Command : check.Command
+  using scope = new DisposableStack()
+  const deadline = new AbortController()
+  const timeout = runFault(`mesh.backup.verify did not end within ${maxCheckMs / 3_600_000} hours`)
+  scope.defer(context.clock.after(maxCheckMs, () => deadline.abort(timeout)))
+  const signal = AbortSignal.any([context.signal, deadline.signal])
+  const [code, line] = await requireEngine(context).check({ ...check, Command, mounts }, signal)
+  if (code !== 0)
+    throw runFault(`mesh.backup.verify exited with ${code}${line === null ? '' : `: ${line}`}`)
+}

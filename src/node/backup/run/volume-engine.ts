@@ -1,0 +1,198 @@
+// The calls to Docker that backups need.
+import { spawn } from 'node:child_process'
+import { once } from 'node:events'
+import { readFile, rm, writeFile } from 'node:fs/promises'
+import { join } from 'node:path'
+import type Docker from 'dockerode'
+import type { Clock } from '#mesh/base/clock.ts'
+import type { TrialCheck } from '#model/backup/repository.ts'
+import { entryScripts } from '#platform/runtime/paths.ts'
+import { DockerCalls } from '../../containers/docker/calls.ts'
+import { hasTaskName, lastLineOfLog, ownerFilter } from '../../containers/docker/container-state.ts'
+import type { ContainerOwner } from '../../containers/docker/container-state.ts'
+import { DockerClient } from '../../containers/docker/docker-client.ts'
+import { readDockerLogOnce } from '../../containers/docker/log.ts'
+import { engineFault } from '../../containers/engine-fault.ts'
+
+/** The container of a task that has a volume mounted for writing. It runs or is paused. */
+export interface VolumeWriter {
+  readonly id: string
+  readonly isPaused: boolean
+  /** Its health check has not passed yet. */
+  readonly isStarting: boolean
+}
+
+/** Containers that are paused. */
+export interface TaskPause {
+  /** Aborts when the time limit has thawed them. */
+  readonly signal: AbortSignal
+  /** Resolves with whether they were paused until this call. */
+  thaw(): Promise<boolean>
+}
+
+/** A command in a container of its own, with restored folders in place of the volumes. */
+export interface CheckRequest extends Omit<TrialCheck, 'Target' | 'IsDump'> {
+  readonly mounts: readonly { readonly Source: string; readonly Target: string }[]
+}
+
+/** Every method fails with an `EngineFault`. */
+export interface VolumeEngine {
+  /** The engine's `DockerRootDir`. */
+  dataRoot(): Promise<string>
+  writersOf(volumes: readonly string[]): Promise<VolumeWriter[]>
+  pause(ids: readonly string[]): Promise<TaskPause>
+  /** Runs a command without a network, and returns its exit code and its last line of output. */
+  check(request: CheckRequest, signal: AbortSignal): Promise<readonly [number, string | null]>
+  /** Thaws and removes what a killed daemon has left. */
+  cleanUp(): Promise<void>
+}
+
+/** Leaves time to thaw within the 10 s that are promised. */
+export const maxPauseMs = 8000
+/** An inspection that began during a pause may end after it. */
+const pauseMemoryMs = 2000
+const checkLabel = 'mesh.backup-check'
+
+interface DockerVolumeEngineOptions extends ContainerOwner {
+  readonly socketPath: string
+  readonly dataDir: string
+  readonly clock: Clock
+  /** Gets the ids of the paused containers. The agent keeps those in the routes. */
+  readonly paused: Set<string>
+}
+
+/** The `VolumeEngine` for Docker. */
+export class DockerVolumeEngine implements VolumeEngine {
+  readonly #options: DockerVolumeEngineOptions
+  readonly #docker: Docker
+  readonly #calls: DockerCalls
+  /** Lists the paused containers, in case both the daemon and the pausing process are killed. */
+  readonly #pausedFile: string
+  #cancelForgetting = (): void => {}
+
+  constructor(options: DockerVolumeEngineOptions) {
+    this.#options = options
+    this.#docker = new DockerClient(options.socketPath).docker
+    this.#calls = new DockerCalls(options.clock)
+    this.#pausedFile = join(options.dataDir, 'paused-containers')
+  }
+
+  async dataRoot(): Promise<string> {
+    const info = (await this.#calls.run(() => this.#docker.info())) as { DockerRootDir: string }
+    return info.DockerRootDir
+  }
+
+  async writersOf(volumes: readonly string[]): Promise<VolumeWriter[]> {
+    const containers = await this.#list(ownerFilter(this.#options), false)
+    return containers
+      .filter(({ Labels, Names }) => hasTaskName(Labels, Names))
+      .filter(({ Mounts }) => Mounts.some(({ Name = '', RW }) => RW && volumes.includes(Name)))
+      .map(({ Id: id, State, Status }) => {
+        return { id, isPaused: State === 'paused', isStarting: Status.includes('health: starting') }
+      })
+  }
+
+  async pause(ids: readonly string[]): Promise<TaskPause> {
+    const { socketPath, paused, clock } = this.#options
+    await writeFile(this.#pausedFile, ids.join('\n'))
+    this.#cancelForgetting()
+    for (const id of ids) paused.add(id)
+    const args = [entryScripts.backupPause, socketPath, String(maxPauseMs), ...ids]
+    const child = spawn(process.execPath, args, {
+      detached: true,
+      cwd: '/',
+      env: {},
+      stdio: ['pipe', 'pipe', 'ignore'],
+    })
+    const ended = new AbortController()
+    const exited = once(child, 'exit')
+      .then(
+        ([code]) => code === 0,
+        () => false,
+      )
+      .then(async (isClean) => {
+        ended.abort()
+        if (!isClean) await this.#thaw(ids).catch(() => {})
+        await rm(this.#pausedFile, { force: true }).catch(() => {})
+        this.#cancelForgetting = clock.after(pauseMemoryMs, () => paused.clear())
+        return isClean
+      })
+    const thaw = (): Promise<boolean> => {
+      child.stdin?.on('error', () => {}).end()
+      return exited
+    }
+    // Without free descriptors, the child has no pipes.
+    const reply = child.pid === undefined ? [] : [once(child.stdout, 'data').then(String, String)]
+    const line = await Promise.race([...reply, exited.then(() => 'no response')])
+    if (line === 'paused\n') return { signal: ended.signal, thaw }
+    await thaw()
+    throw engineFault('engine/refused', `cannot pause the task: ${line.trim()}`)
+  }
+
+  async check(
+    request: CheckRequest,
+    signal: AbortSignal,
+  ): Promise<readonly [number, string | null]> {
+    const { ServiceID, Command, Env, User, Dir: WorkingDir, mounts } = request
+    // The registry may be unreachable, and the image of a task's container is never pruned.
+    const ofService = [...ownerFilter(this.#options), `com.docker.swarm.service.id=${ServiceID}`]
+    const [newest] = await this.#list(ofService, true)
+    const options = {
+      Image: newest?.ImageID ?? request.Image,
+      Entrypoint: ['/bin/sh', '-c', Command],
+      Env: [...Env],
+      User,
+      WorkingDir,
+      Labels: { [checkLabel]: this.#options.node },
+      Healthcheck: { Test: ['NONE'] },
+      HostConfig: {
+        NetworkMode: 'none',
+        LogConfig: { Type: 'json-file', Config: { 'max-size': '1m' } },
+        Binds: mounts.map(({ Source, Target }) => `${Source}:${Target}:z`),
+      },
+    }
+    const calls = this.#calls
+    const container = await calls.run(() => this.#docker.createContainer(options), 600_000)
+    try {
+      await calls.run((abortSignal) => container.start({ abortSignal }), 600_000)
+      signal.throwIfAborted()
+      const exit = (await calls.runUntil(signal, (abortSignal) =>
+        container.wait({ abortSignal }),
+      )) as { StatusCode: number }
+      const query = { stdout: true, stderr: true, follow: false, tail: 5, since: null, until: null }
+      const lines = readDockerLogOnce({ container, isTerminal: false, calls, signal }, query)
+      return [exit.StatusCode, lastLineOfLog(await Array.fromAsync(lines).catch(() => []))]
+    } finally {
+      await this.#remove(container.id)
+    }
+  }
+
+  async cleanUp(): Promise<void> {
+    const ids = await readFile(this.#pausedFile, 'utf8').catch(() => '')
+    if (ids !== '') await this.#thaw(ids.split('\n'))
+    await rm(this.#pausedFile, { force: true })
+    for (const { Id } of await this.#list([`${checkLabel}=${this.#options.node}`], true)) {
+      await this.#remove(Id)
+    }
+  }
+
+  async #thaw(ids: readonly string[]): Promise<void> {
+    for (const { Id, State } of await this.#list(ownerFilter(this.#options), false)) {
+      if (State !== 'paused' || !ids.includes(Id)) continue
+      await this.#calls.find(() => this.#docker.getContainer(Id).unpause())
+    }
+  }
+
+  async #remove(id: string): Promise<void> {
+    await this.#calls.find((abortSignal) =>
+      this.#docker.getContainer(id).remove({ force: true, v: true, abortSignal }),
+    )
+  }
+
+  /** Newest first. */
+  #list(label: string[], all: boolean): Promise<Docker.ContainerInfo[]> {
+    return this.#calls.run((abortSignal) =>
+      this.#docker.listContainers({ all, filters: { label }, abortSignal }),
+    )
+  }
+}
