@@ -130,6 +130,51 @@ groups:
           summary: Job {{ $labels.service }} has skipped its latest run.
           description: '`meshctl doctor` says why.'
 
+      - alert: MeshdBackupFailed
+        expr: |
+          max by (job, volume, target) (
+            meshd_backup_failed == 1
+            and on (job, instance) meshd_raft_is_leader == 1
+          )
+        labels: { severity: critical }
+        annotations:
+          summary: The backup of {{ $labels.volume }} on {{ $labels.target }} failed or was empty.
+          description: '`meshctl backup ls` says why.'
+
+      - alert: MeshdBackupOverdue
+        expr: |
+          max by (job, volume, target) (
+            meshd_backup_overdue == 1
+            and on (job, instance) meshd_raft_is_leader == 1
+          )
+        labels: { severity: critical }
+        annotations:
+          summary: The backup of {{ $labels.volume }} on {{ $labels.target }} is overdue.
+          description: '`meshctl backup ls` says why.'
+
+      - alert: MeshdBackupUnrestorable
+        expr: |
+          max by (job, volume, target) (
+            meshd_backup_verify_failed == 1
+            and on (job, instance) meshd_raft_is_leader == 1
+          )
+        labels: { severity: critical }
+        annotations:
+          summary: The trial restore of {{ $labels.volume }} on {{ $labels.target }} failed.
+          description: '`meshctl backup ls` says why.'
+
+      - alert: MeshdBackupUnverified
+        expr: |
+          max by (job, volume, target) (
+            meshd_backup_verified_age_seconds - meshd_backup_age_seconds > 15 * 86400
+            and on (job, instance) meshd_raft_is_leader == 1
+          )
+        for: 8d
+        labels: { severity: warning }
+        annotations:
+          summary: No recent backup of {{ $labels.volume }} on {{ $labels.target }} is verified.
+          description: '`meshctl backup ls` says why.'
+
       - alert: MeshdHighErrorRate
         expr: |
           (

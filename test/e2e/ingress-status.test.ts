@@ -228,6 +228,9 @@ describe('ingress status, metrics and access log, on a manager and two workers',
       ['cert', 'add', `${pem}.crt`, `${pem}.key`],
       ['network', 'create', 'backend'],
       ['service', 'create', '--name=yearly', '--mode=replicated-job', '--schedule=@yearly', 'job'],
+      ['backup', 'target', 'add', 'spare', 'node:n2'],
+      ['backup', 'run'],
+      ['backup', 'verify'],
       ['service', 'update', '--detach', '--route-add', 'web.example.com:80', 'web'],
     ]) {
       const { code, stderr } = await at(0).meshctl(...command)

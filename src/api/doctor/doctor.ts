@@ -9,6 +9,7 @@ import {
   type NodeResult,
 } from '#model/diagnosis/observations.ts'
 import { observeNode, observeRaft } from '#node/doctor/observe-node.ts'
+import { backupOverviewOf } from '#model/backup/planning/status.ts'
 import { reportCertificates } from '#model/certificates/certificate-report.ts'
 import { demandOf } from '#model/certificates/order-plan.ts'
 import { clusterOf } from '#model/cluster/cluster.ts'
@@ -152,6 +153,7 @@ async function examine(context: ApiContext): Promise<Examination> {
       ? reportCertificates(catalog, demandOf(catalog), nowMs)
       : [],
     networks: networksOf(catalog).flatMap(({ name, isIngress }) => (isIngress ? [] : name)),
+    backups: context.isManager ? backupOverviewOf(catalog, nowMs) : null,
     jobs: services.flatMap((service) => {
       const problems = problemsOfJob(catalog, service, nowMs)
       return problems === null ? [] : { name: service.name, problems }

@@ -2,6 +2,7 @@ import { X509Certificate } from 'node:crypto'
 import { capacityOf } from '#manager/allocator/address-space.ts'
 import { countUsedAddresses } from '#manager/allocator/usage.ts'
 import { networksOf, type NetworkView } from '#model/network.ts'
+import { backupMetrics } from '../backup/backup-metrics.ts'
 import { certificateMetrics } from '../certificates/certificate-metrics.ts'
 import type { ApiContext } from '../server/api-context.ts'
 import type { RequestContext } from '../server/request-context.ts'
@@ -27,6 +28,9 @@ export const formatNodeMetrics = (context: ApiContext): string =>
     ...(context.isManager ? clusterMetrics(context.localView()) : []),
     ...(context.isManager
       ? jobMetrics(context.localView().catalog, context.deps.clock.nowMs())
+      : []),
+    ...(context.isManager
+      ? backupMetrics(context.localView().catalog, context.deps.clock.nowMs())
       : []),
     ...addressGauges(context),
     ...certificateMetrics(context.localView().catalog),

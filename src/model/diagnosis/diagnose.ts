@@ -1,3 +1,4 @@
+import { checkBackups, summarizeBackups } from './backup-rules.ts'
 import { checkCertificates, checkRaft } from './cluster-rules.ts'
 import { checkJobs } from './job-rules.ts'
 import { checkClocks, checkMachines } from './node-rules.ts'
@@ -19,6 +20,7 @@ export function diagnose(examination: Examination): DoctorReport {
     ...checkPublishedPorts(examination, reachability),
     ...checkNetworks(examination, reachability),
     ...checkJobs(examination),
+    ...checkBackups(examination),
   ]
   const summaries = summarize(examination)
   return {
@@ -81,6 +83,7 @@ function summarize(examination: Examination): Record<CheckName, Summary> {
     'cluster-ports': unless(probes === 0, 'a single node', `${probes} probes from ${onNodes}`),
     clocks: unless(all.length < 2, 'no second node to compare with', onNodes),
     jobs: unless(hasQuorum === null, 'needs a manager', countOf(examination.jobs.length, 'job')),
+    backups: summarizeBackups(examination.backups),
     disk: [true, onNodes],
     raft: unless(
       hasQuorum === null,

@@ -3,6 +3,7 @@
 // errno name or a short phrase.
 import type { JobProblems } from '../jobs/job-problems.ts'
 import type { CertificateReport } from '../certificates/certificate-report.ts'
+import type { BackupOverview } from '../responses/backups.ts'
 import type { DiskFault } from '../observed.ts'
 
 /** The `error` of a probe that timed out. */
@@ -131,6 +132,8 @@ export interface Examination {
   readonly networks: readonly string[]
   /** The names of the services that are meant to have tasks now. */
   readonly activeServices: readonly string[]
+  /** Null on a worker. */
+  readonly backups: BackupOverview | null
   /** The jobs that are not stopped. */
   readonly jobs: readonly { readonly name: string; readonly problems: JobProblems }[]
 }

@@ -13,6 +13,7 @@ export const checkNames = [
   'published-ports',
   'networks',
   'jobs',
+  'backups',
 ] as const
 
 export type CheckName = (typeof checkNames)[number]

@@ -60,3 +60,13 @@ export interface BackupReport extends Omit<BackupRepository, 'Run' | 'Labels'> {
   readonly Problem?: string
   readonly Running?: { readonly ID: string; readonly Action: BackupAction }
 }
+
+/** What `doctor` knows about backups. Volumes are given by name. */
+export interface BackupOverview {
+  readonly reports: readonly BackupReport[]
+  readonly keptVolumes: number
+  /** The volumes whose `mesh.backup.target` names none of the targets. */
+  readonly untargeted: readonly string[]
+  /** The volumes whose only target is their own home. */
+  readonly storedAtHome: readonly string[]
+}

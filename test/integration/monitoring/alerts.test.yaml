@@ -74,6 +74,33 @@ tests:
               summary: No node of the cluster responds to Prometheus.
               description: Check the machines, their daemons, and the route to `--metrics-addr`.
 
+  - name: a failed and an overdue backup raise alerts, and only the leader's view counts
+    interval: 1m
+    input_series:
+      - { series: 'meshd_raft_is_leader{job="c",instance="n1"}', values: 1x10 }
+      - { series: 'meshd_raft_is_leader{job="c",instance="n2"}', values: 0x10 }
+      - series: 'meshd_backup_failed{job="c",instance="n1",volume="db",target="s3"}'
+        values: 0 1x9
+      - series: 'meshd_backup_overdue{job="c",instance="n1",volume="files",target="s3"}'
+        values: 1x10
+      - series: 'meshd_backup_overdue{job="c",instance="n2",volume="db",target="s3"}'
+        values: 1x10
+    alert_rule_test:
+      - eval_time: 2m
+        alertname: MeshdBackupFailed
+        exp_alerts:
+          - exp_labels: { severity: critical, job: c, volume: db, target: s3 }
+            exp_annotations:
+              summary: The backup of db on s3 failed or was empty.
+              description: '`meshctl backup ls` says why.'
+      - eval_time: 2m
+        alertname: MeshdBackupOverdue
+        exp_alerts:
+          - exp_labels: { severity: critical, job: c, volume: files, target: s3 }
+            exp_annotations:
+              summary: The backup of files on s3 is overdue.
+              description: '`meshctl backup ls` says why.'
+
   - name: a failed job raises an alert, and another job does not
     interval: 1m
     input_series:

@@ -2,11 +2,11 @@
 import type { CatalogReader } from '#mesh/catalog/types.ts'
 import { backupLabel, backupSettingsOf } from '../../labels/backup-labels.ts'
 import { nodeById } from '../../node.ts'
-import type { BackupReport, SkippedMount } from '../../responses/backups.ts'
+import type { BackupOverview, BackupReport, SkippedMount } from '../../responses/backups.ts'
 import { servicesOf, type ServiceView } from '../../service.ts'
 import { classifyMounts, type ClassifiedMount, type MountClass } from '../../volumes/mounts.ts'
 import { volumesNamed } from '../../volumes/volume.ts'
-import { backupSubjectsOf, nextBackupMs, type BackupSubject } from './coverage.ts'
+import { backupSubjectsOf, keptVolumesOf, nextBackupMs, type BackupSubject } from './coverage.ts'
 import { obstacleOf } from './plan.ts'
 import { repositoriesOf, repositoryId, type BackupRepository } from '../repository.ts'
 
@@ -25,6 +25,21 @@ export function backupReportsOf(catalog: CatalogReader, nowMs: number): BackupRe
     ...subjects.map((subject) => reportOf(subject, catalog, nowMs)),
     ...removed.map((body) => ({ ...publicFields(body), Services: [], Status: 'removed' as const })),
   ]
+}
+
+/** Adds to the reports the volumes that their labels or targets leave unprotected. */
+export function backupOverviewOf(catalog: CatalogReader, nowMs: number): BackupOverview {
+  const wanting = backupSubjectsOf(catalog).filter(({ settings }) => !settings.isOff)
+  const [untargeted, storedAtHome]: [string[], string[]] = [[], []]
+  for (const [volume, subjects] of Map.groupBy(wanting, (it) => it.volume)) {
+    if (volume === null) continue
+    const targets = subjects.flatMap(({ isCovered, target }) => (isCovered ? target : []))
+    if (targets.length === 0) untargeted.push(volume.name)
+    else if (targets.every(({ StoreNode }) => StoreNode === volume.home))
+      storedAtHome.push(volume.name)
+  }
+  const reports = backupReportsOf(catalog, nowMs)
+  return { reports, keptVolumes: keptVolumesOf(catalog).length, untargeted, storedAtHome }
 }
 
 /** A run has the environment of a service, which readers must not see. */

@@ -77,6 +77,7 @@ function findingsOf({ size = 3, isBlocked, dropsPackets, ...faults }: Faults): s
     appliedIndex: 10,
     activeServices: [],
     jobs: [],
+    backups: null,
     caNotAfterMs: nowMs + 999 * dayMs,
     edgeCertificates: [],
     networks: ['net'],

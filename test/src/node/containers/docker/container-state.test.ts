@@ -1,6 +1,7 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { lastLineOfLog } from '#node/containers/docker/container-state.ts'
+import type { ContainerInspectInfo } from 'dockerode'
+import { lastLineOfLog, stateOf } from '#node/containers/docker/container-state.ts'
 
 const line = (stream: 'stdout' | 'stderr', text: string) => ({
   at: '',
@@ -13,4 +14,24 @@ test('takes the last line of a log from stderr, if there is one', () => {
   assert.equal(lastLineOfLog([line('stdout', 'one\n'), line('stdout', 'two\r\n')]), 'two')
   assert.equal(lastLineOfLog([line('stderr', 'why\n'), line('stdout', 'done\n')]), 'why')
   assert.equal(lastLineOfLog([]), null)
+})
+
+test('a container that a pause has marked unhealthy is so only once its checks fail', () => {
+  const inspect = (FailingStreak: number, ...exitCodes: number[]) => {
+    const Log = exitCodes.map((ExitCode) => ({ ExitCode, Output: '' }))
+    const Health = { Status: 'unhealthy', FailingStreak, Log }
+    const info = {
+      State: { Status: 'running', Running: true, Health },
+      Config: { Labels: {}, Healthcheck: { Retries: 2 } },
+      HostConfig: {},
+      NetworkSettings: {},
+    }
+    return stateOf(info as unknown as ContainerInspectInfo, null)
+  }
+  assert.equal(inspect(0).health, 'starting')
+  assert.equal(inspect(0, 0).health, 'healthy')
+  assert.equal(inspect(1, 0, 1).health, 'healthy')
+  assert.equal(inspect(2, 0, 1, 1).health, 'unhealthy')
+  // The engine sends no event for the last step, so the next listing must cause an inspection.
+  assert.notEqual(inspect(1, 0, 1).revision, inspect(2, 0, 1, 1).revision)
 })

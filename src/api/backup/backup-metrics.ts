@@ -1,0 +1,62 @@
+import type { CatalogReader } from '#mesh/catalog/types.ts'
+import { backupReportsOf } from '#model/backup/planning/status.ts'
+import { lastVerifiedOf, type Backup } from '#model/backup/repository.ts'
+import type { BackupReport, BackupStatus } from '#model/responses/backups.ts'
+import type { Metric } from '../server/exposition.ts'
+
+/** The state of the repositories that get backups, as this manager sees it. */
+export function backupMetrics(catalog: CatalogReader, nowMs: number): Metric[] {
+  const reports = backupReportsOf(catalog, nowMs).filter(
+    ({ Status }) => Status !== 'off' && Status !== 'removed',
+  )
+  const gauge = (
+    name: string,
+    help: string,
+    read: (report: BackupReport) => number | undefined,
+  ): Metric => ({
+    name,
+    help,
+    type: 'gauge',
+    samples: reports.flatMap((report) => {
+      const { Volume, Name: repository, Target: target } = report
+      const value = read(report)
+      return value === undefined
+        ? []
+        : { labels: { volume: Volume?.Name ?? repository, target, repository }, value }
+    }),
+  })
+  const ageOf = (backup?: Backup): number | undefined =>
+    backup && Math.max(0, Math.round((nowMs - backup.AtMs) / 1000))
+  const is =
+    (...statuses: BackupStatus[]) =>
+    ({ Status }: BackupReport) =>
+      Number(statuses.includes(Status))
+  return [
+    gauge('meshd_backup_age_seconds', 'Age of the newest good backup.', (it) =>
+      ageOf(it.Backups[0]),
+    ),
+    gauge('meshd_backup_verified_age_seconds', 'Age of the newest verified backup.', (it) =>
+      ageOf(lastVerifiedOf([it])),
+    ),
+    gauge(
+      'meshd_backup_size_bytes',
+      'Size of the data in the newest good backup.',
+      (it) => it.Backups[0]?.Bytes,
+    ),
+    gauge(
+      'meshd_backup_failed',
+      'Whether the last backup failed or was empty.',
+      is('failed', 'empty'),
+    ),
+    gauge(
+      'meshd_backup_overdue',
+      'Whether a backup that is due has not been taken.',
+      is('overdue'),
+    ),
+    gauge(
+      'meshd_backup_verify_failed',
+      'Whether the last trial restore failed.',
+      is('unrestorable'),
+    ),
+  ]
+}
