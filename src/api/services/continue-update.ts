@@ -9,7 +9,8 @@ import { hasSameContainerLabels } from '#model/labels/container-options.ts'
 import { nodeById } from '#model/node.ts'
 import { serviceById, serviceView, type ServiceView } from '#model/service.ts'
 import { isSameContainer } from '#model/task-spec.ts'
-import { tasksOfService, type TaskView } from '#model/task.ts'
+import { runningAtMs, tasksOfService, type TaskView } from '#model/task.ts'
+import { minStableRunMs } from '#manager/orchestrator/restart.ts'
 import { isTaskDirty } from '#manager/orchestrator/task-dirty.ts'
 import { isUpdating } from '#manager/orchestrator/update-progress.ts'
 
@@ -23,7 +24,12 @@ import { isUpdating } from '#manager/orchestrator/update-progress.ts'
  * @param next - The service as Swarm would store it: with the current spec as `PreviousSpec`, and
  *   without `UpdateStatus`.
  */
-export function continueUpdate(catalog: CatalogReader, id: string, next: Service): Service {
+export function continueUpdate(
+  catalog: CatalogReader,
+  id: string,
+  next: Service,
+  nowMs: number,
+): Service {
   const before = serviceById(catalog, id)
   if (before === undefined || isJob(next.Spec.Mode)) return next
   const after = serviceView({ ...before, kind: 'service', claims: [], body: toJson(next) })
@@ -39,17 +45,22 @@ export function continueUpdate(catalog: CatalogReader, id: string, next: Service
   const state = before.updateStatus?.State
   // The leader sets the status shortly after the write that begins an update.
   if (isUpdating(before) || (state === undefined && hasDirtyTasks)) return amend(before, next)
-  const isStuck = state?.endsWith('paused') === true && (hasDirtyTasks || !tasks.every(isStable))
+  const isStuck =
+    state?.endsWith('paused') === true &&
+    (hasDirtyTasks || !tasks.every((task) => isStable(task, before, nowMs)))
   if (!isStuck) return next
   const wantsTasks = after.mode.kind !== 'replicated' || after.mode.replicas > 0
   const isAmended = !jsonEqual(amendableOf(before.body.Spec), amendableOf(next.Spec))
   if (isAmended && wantsTasks) return amend(before, next)
-  return state === 'paused' ? resume(amend(before, next)) : next
+  return state === 'paused' ? resume(amend(before, next), wantsTasks) : next
 }
 
-/** A task that runs and follows no quick failure shows that the cause of a pause has gone. */
-const isStable = ({ state, body }: TaskView): boolean =>
-  state === 'running' && body.Restarts === undefined
+/** A task that follows no quick failure, or has run long enough, shows that the cause has gone. */
+function isStable(task: TaskView, { rollout }: ServiceView, nowMs: number): boolean {
+  if (task.state !== 'running') return false
+  const ageMs = nowMs - (runningAtMs(task) ?? nowMs)
+  return task.body.Restarts === undefined || ageMs >= Math.max(minStableRunMs, rollout.monitorMs)
+}
 
 function amend(before: ServiceView, { PreviousSpec: _replaced, ...next }: Service): Service {
   const { Spec, PreviousSpec, UpdateStatus, Amendment } = before.body
@@ -65,9 +76,16 @@ function amend(before: ServiceView, { PreviousSpec: _replaced, ...next }: Servic
   }
 }
 
-/** The update begins again, so that its earlier failures do not count. */
-const resume = ({ UpdateStatus: _paused, ...service }: Service): Service => ({
+/**
+ * The update begins again, so that its earlier failures do not count. The leader sets its status,
+ * unless there are no tasks from which it could tell.
+ */
+const resume = ({ UpdateStatus: paused, ...service }: Service, wantsTasks: boolean): Service => ({
   ...service,
+  ...(paused &&
+    !wantsTasks && {
+      UpdateStatus: { ...paused, State: 'updating', Message: 'update in progress' },
+    }),
   Amendment: { ...service.Amendment, SinceVersion: service.SpecVersion.Index },
 })
 

@@ -111,6 +111,7 @@ function draft(
   checkLabels(spec, ports)
   const endpoint: EndpointSpec = { Mode: 'vip', ...spec.EndpointSpec }
   const { VirtualIPs } = current?.Endpoint ?? {}
+  const nowMs = context.deps.clock.nowMs()
   const body: Service = {
     Spec: spec,
     ...(current === null ? {} : { PreviousSpec: current.Spec }),
@@ -121,10 +122,10 @@ function draft(
     },
     SpecVersion: { Index: context.view.catalog.index + 1 },
     ...(isJob(spec.Mode) && {
-      JobStatus: jobStatusAfterChange(spec, current, { nowMs: context.deps.clock.nowMs() }),
+      JobStatus: jobStatusAfterChange(spec, current, { nowMs }),
     }),
   }
-  const amended = old === null ? body : continueUpdate(context.view.catalog, old.id, body)
+  const amended = old === null ? body : continueUpdate(context.view.catalog, old.id, body, nowMs)
   return { claims: serviceClaims(amended), body: toJson(amended) }
 }
 

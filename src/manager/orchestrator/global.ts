@@ -11,7 +11,7 @@ import { findUnsatisfied } from '../scheduler/constraint.ts'
 import { createTask, stopTask } from './task-lifecycle.ts'
 import { selectSlotsToReplace, type SlotInProgress } from './update-parallelism.ts'
 import { slotProgress } from './update-progress.ts'
-import { advanceUpdate } from './update.ts'
+import { advanceUpdate, isUpdateSuspended } from './update.ts'
 
 /**
  * Reconciles a global service to one task on every eligible node. Each task is assigned to its node
@@ -34,6 +34,7 @@ export function reconcileGlobal(
   // A rollback changed the spec, so the eligible nodes and dirty tasks must be determined again.
   if (after.specVersion !== service.specVersion) return reconcileGlobal(changeSet, after, scheduler)
   const { mayReplace } = selectSlotsToReplace(changeSet, after, slots)
+  const resumed = isUpdateSuspended(changeSet, after) && { isUpdate: true }
   const missing: NodeRejection[] = []
   for (const { slot, node } of slots) {
     const [old] = slot.dirty
@@ -45,7 +46,7 @@ export function reconcileGlobal(
       const fitsBeside =
         old === undefined || scheduler.checkNode(node, requirementsOf(after)) === null
       const startsAfter = fitsBeside ? options.startsAfter : old
-      const task = createTask(changeSet, after, { ...options, slot: 0, startsAfter })
+      const task = createTask(changeSet, after, { ...options, ...resumed, slot: 0, startsAfter })
       return scheduler.assign(task, node)
     }
     if (slot.isBlocked === true && rejection !== null) missing.push(rejection)

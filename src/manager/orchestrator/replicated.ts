@@ -7,7 +7,7 @@ import { needsNewTask } from './task-dirty.ts'
 import { createTask, removeTask } from './task-lifecycle.ts'
 import { selectSlotsToReplace, type SlotInProgress } from './update-parallelism.ts'
 import { slotProgress } from './update-progress.ts'
-import { advanceUpdate } from './update.ts'
+import { advanceUpdate, isUpdateSuspended } from './update.ts'
 
 /** Scales a replicated service to its number of slots, and reconciles each slot to one task. */
 export function reconcileReplicated(changeSet: ChangeSet, service: ServiceView): void {
@@ -40,9 +40,10 @@ export function reconcileReplicated(changeSet: ChangeSet, service: ServiceView):
       create: (options) => createTask(changeSet, after, { ...options, slot: slot.number }),
     })
   }
+  const isUpdate = isUpdateSuspended(changeSet, after)
   for (const slot of lowestFreeSlots(occupied, replicas - occupied.size)) {
     if (changeSet.isFull) break
-    createTask(changeSet, after, { slot, start: { kind: 'now' } })
+    createTask(changeSet, after, { slot, start: { kind: 'now' }, isUpdate })
   }
 }
 

@@ -87,7 +87,7 @@ function hasExhaustedAttempts(
 }
 
 /** A task that ran at least this long did not fail quickly, and so resets the back-off. */
-const minStableRunMs = 60_000
+export const minStableRunMs = 60_000
 /** This many consecutive quick failures wait only for the restart delay, as in Swarm. */
 const failuresWithoutBackoff = 3
 const initialBackoffMs = 1_000

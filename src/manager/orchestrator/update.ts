@@ -19,6 +19,7 @@ export function advanceUpdate(
 ): ServiceView {
   if (!isUpdating(service))
     return shouldStart(service, slots) ? startUpdate(changeSet, service) : service
+  if (isUpdateSuspended(changeSet, service)) return service
   const failed = findFatalFailure(slots, service)
   if (failed !== null) return failUpdate(changeSet, service, failed)
   const dueAtMs = completeAtMs(slots)
@@ -31,6 +32,15 @@ export function advanceUpdate(
   if (dueAtMs !== null) changeSet.requeueAt(service.id, dueAtMs)
   return service
 }
+
+/**
+ * Whether the service was stopped or scaled to zero during its update. The update then goes on with
+ * the next tasks, so that an untried spec can still be rolled back.
+ */
+export const isUpdateSuspended = (changeSet: ChangeSet, { id, body }: ServiceView): boolean =>
+  body.UpdateStatus?.State === 'updating' &&
+  body.Amendment !== undefined &&
+  changeSet.tasksOf(id).every(({ desired }) => desired === 'remove')
 
 /** A paused update waits for the operator. */
 function shouldStart({ updateStatus }: ServiceView, slots: readonly UpdateProgress[]): boolean {

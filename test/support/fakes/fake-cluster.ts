@@ -192,7 +192,7 @@ export class FakeCluster {
       SpecVersion,
       ...(isJob(Spec.Mode) && { JobStatus: jobStatusAfterChange(Spec, body, this) }),
     }
-    this.#replaceService(id, continueUpdate(this.catalog, id, next))
+    this.#replaceService(id, continueUpdate(this.catalog, id, next, this.nowMs))
   }
 
   #replaceService(id: string, body: Service): void {

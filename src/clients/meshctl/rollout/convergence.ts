@@ -48,9 +48,11 @@ export function convergenceOf(
 ): Convergence {
   const { Spec, UpdateStatus: update } = service
   const progress = progressOf(service, tasks, upToDate)
-  const isUpdating = update?.State === 'updating' || update?.State === 'rollback_started'
   // `desired` cannot show this: it is also 0 for a global service whose tasks are not created yet.
   const wantsNoTasks = isStopped(Spec.Labels) || Spec.Mode?.Replicated?.Replicas === 0
+  // An update of a service without tasks goes on when it has some again.
+  const isUpdating =
+    update?.State === 'rollback_started' || (update?.State === 'updating' && !wantsNoTasks)
   const isSettling = change !== 'none' && !wantsNoTasks
   const completed = progress.tasks.filter(({ Status }) => Status.State === 'complete')
   const hasOutdated = completed.some(({ ID }) => !upToDate.has(ID))

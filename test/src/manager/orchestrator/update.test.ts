@@ -556,3 +556,32 @@ test('a paused update stays paused after a scale, and an unchanged spec resumes 
   assert.deepEqual([state(cluster), runningOf(cluster, 'v2')], ['completed', 4])
   assert.equal(cluster.service('web').body.PreviousSpec?.TaskTemplate.ContainerSpec.Image, 'v1')
 })
+
+test('a scale ends a paused update once its tasks have recovered', () => {
+  const cluster = running(1)
+  cluster.setImage('web', 'v2')
+  cluster.converge()
+  failNewTask(cluster)
+  const states = [1000, 60_000].map((ms, at) => {
+    cluster.advance(ms)
+    cluster.converge()
+    cluster.scale('web', 2 + at)
+    cluster.converge()
+    return state(cluster)
+  })
+  assert.deepEqual(states, ['paused', undefined])
+})
+
+for (const Mode of [{ Replicated: { Replicas: 2 } }, { Global: {} }]) {
+  test(`an update goes on after a stop and a start: ${Object.keys(Mode).join()}`, () => {
+    const cluster = running(2, rollsBack, { Mode })
+    cluster.setImage('web', 'v2')
+    for (const Labels of [{}, { 'mesh.stopped': 'true' }, {}]) {
+      cluster.patchSpec('web', { Labels })
+      cluster.converge()
+      assert.equal(state(cluster), 'updating')
+    }
+    failNewTask(cluster)
+    assert.deepEqual([state(cluster), runningOf(cluster, 'v2')], ['rollback_completed', 0])
+  })
+}
