@@ -19,6 +19,8 @@ import { networksOf } from '#model/network.ts'
 import { nodesOf } from '#model/node.ts'
 import { taskById, tasksOfNode } from '#model/task.ts'
 import { TaskNetworks } from '#node/network/task-networks.ts'
+import { DiskVolumes } from '#node/volumes/local-volumes.ts'
+import { VolumeKeeper } from '#node/volumes/volume-keeper.ts'
 import { productVersion } from '#platform/runtime/paths.ts'
 import { systemClock as clock } from '#platform/runtime/system-clock.ts'
 import { feedAgent, feedCertificate } from '#node/state/agent-feed.ts'
@@ -64,6 +66,16 @@ export async function startAgent(options: StartAgentOptions): Promise<RunningAge
   const catalog = () => store.view.catalog
   const where = { parent: options.config.secretsDir, node: node.self }
   const secrets = new SecretsDir({ ...where, engine, catalog, log: options.log })
+  const volumes =
+    engine.volumes &&
+    new VolumeKeeper({
+      node: node.self,
+      volumes: new DiskVolumes(engine.volumes),
+      catalog,
+      publish: (key, value) => node.publish(key, value),
+      clock,
+      log: options.log.child('volumes'),
+    })
   const agent = new Agent(
     {
       cluster: node.clusterId,
@@ -85,6 +97,7 @@ export async function startAgent(options: StartAgentOptions): Promise<RunningAge
       },
       probe,
       overlays,
+      volumes,
     },
   )
   await agent.start()

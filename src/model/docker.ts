@@ -166,6 +166,7 @@ export type StopCause =
   | 'node-drained'
   | 'not-eligible'
   | 'superseded'
+  | 'volume-moved'
   | 'updated'
   | 'timed-out'
   | 'disk-fault'
@@ -249,7 +250,7 @@ export interface Task {
   /** Extension: the error of the task that this one restarts. Shown during the restart delay. */
   readonly PreviousErr?: string
   /** Extension: the ids of its kept volumes. It gets them with its node, which is their home. */
-  readonly Volumes?: readonly string[]
+  readonly KeptVolumes?: readonly string[]
 }
 
 /** The target port of a task for one upstream of the edge. */

@@ -131,8 +131,6 @@ export interface VolumeMarker {
   /** The id of the catalog object. */
   readonly id: string
   readonly epoch: number
-  /** The node has seen that another copy became the valid one. */
-  readonly isSuperseded?: true
 }
 
 /**

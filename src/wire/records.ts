@@ -79,9 +79,7 @@ const containerRecord: z.ZodType<ContainerRecord> = z.object({
 const volumeRecord: z.ZodType<VolumeRecord> = z.object({
   exists: z.boolean(),
   hasData: z.boolean(),
-  marker: z
-    .object({ id: text, epoch: count, isSuperseded: z.literal(true).exactOptional() })
-    .exactOptional(),
+  marker: z.object({ id: text, epoch: count }).exactOptional(),
   isShared: z.literal(true).exactOptional(),
   device: text.exactOptional(),
   isOpaque: z.literal(true).exactOptional(),

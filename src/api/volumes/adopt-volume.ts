@@ -89,5 +89,5 @@ function checkNode(view: ClusterView, { name, volume, home, isEmpty }: Adoption)
 function isCurrent({ observed }: ClusterView, volume: VolumeView, home: NodeId | null): boolean {
   if (home === null || volume.home !== home || volume.body.Transfer !== undefined) return false
   const { marker } = observed.volumes.get(home)?.get(volume.name) ?? {}
-  return marker?.id === volume.id && marker.epoch === volume.epoch && !marker.isSuperseded
+  return marker?.id === volume.id && marker.epoch === volume.epoch
 }

@@ -15,7 +15,11 @@ import { nodeById, nodeView, type NodeView } from '#model/node.ts'
 import { taskRecordOf, type ClusterView, type Observed, type TaskRecord } from '#model/observed.ts'
 import { serviceById, serviceView, type ServiceView } from '#model/service.ts'
 import { buildTaskView, taskById, tasksOfNode, tasksOfService, type TaskView } from '#model/task.ts'
+import { bindVolumes } from '../homes/bind-tasks.ts'
+import { placeData } from '../homes/placement.ts'
+import { VolumeEdits } from '../homes/volume-edits.ts'
 import type { ClusterLoad } from '../scheduler/cluster-load.ts'
+import type { DataPlacement } from '../scheduler/filters.ts'
 import type { Dependency } from './queue/work-queue.ts'
 
 /** Keeps each transaction small. The next pass does the rest. */
@@ -55,7 +59,8 @@ export class ChangeSet {
   readonly catalog: CatalogReader
   readonly allocator: Allocator
   readonly load: ClusterLoad
-  readonly #observed: Observed
+  readonly volumes: VolumeEdits
+  readonly observed: Observed
   /** The nodes that were read or edited. */
   readonly #nodeViews = new Map<string, NodeView | undefined>()
   #nodes: readonly NodeView[] | null = null
@@ -78,8 +83,9 @@ export class ChangeSet {
     { nowMs, random, load, addressCursors }: ChangeSetOptions,
   ) {
     this.allocator = new Allocator(catalog, addressCursors)
-    this.#observed = observed
+    this.observed = observed
     this.catalog = catalog
+    this.volumes = new VolumeEdits(catalog)
     this.load = load
     this.nowMs = nowMs
     this.timestamp = formatRfc3339(nowMs)
@@ -145,7 +151,7 @@ export class ChangeSet {
 
   /** Returns what the task's node reports about this assignment, if anything. */
   recordOf(task: TaskView): TaskRecord | undefined {
-    const record = taskRecordOf(this.#observed, task)
+    const record = taskRecordOf(this.observed, task)
     return record?.generation === task.generation ? record : undefined
   }
 
@@ -207,6 +213,14 @@ export class ChangeSet {
     return this.#editTask(buildTaskView(before, { ...before.body, ...patch }))
   }
 
+  placeData(task: TaskView): DataPlacement | null {
+    return placeData(this, task)
+  }
+
+  bindVolumes(task: TaskView, node: NodeId): readonly string[] {
+    return bindVolumes(this, task, node)
+  }
+
   removeAddresses(task: TaskView): void {
     const { Addresses: _released, ...body } = task.body
     this.#editTask(buildTaskView(task, body))
@@ -259,6 +273,7 @@ export class ChangeSet {
 
   *#allChanges(): Generator<Change | null> {
     yield* this.allocator.changes()
+    yield* this.volumes.changes()
     for (const [id, kind] of this.#touched) yield this.#changeOf(kind, id)
   }
 

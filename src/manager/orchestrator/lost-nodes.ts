@@ -6,6 +6,7 @@ import type { NodeView } from '#model/node.ts'
 import { isPresent, presenceOf, type Observed } from '#model/observed.ts'
 import type { IsTaskLost, TaskView } from '#model/task.ts'
 import type { Scheduler } from '../scheduler/scheduler.ts'
+import { isAtHome } from '../homes/bind-tasks.ts'
 import type { ChangeSet } from './change-set.ts'
 import { unhealthyTimeoutMs, type NodeFaults } from './node-health.ts'
 import { dependencies } from './queue/work-queue.ts'
@@ -93,6 +94,7 @@ export function findLostTasks(
  * null for the cluster's default.
  */
 function rescheduleAfterMs(changeSet: ChangeSet, task: TaskView): number | null {
+  if (isAtHome(changeSet, task)) return Infinity
   return changeSet.service(task.serviceId)?.mesh.rescheduleMs ?? null
 }
 

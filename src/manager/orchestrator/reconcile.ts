@@ -7,6 +7,7 @@ import type { ClusterView, Observed } from '#model/observed.ts'
 import { deleteUnusedVersions } from '#model/secrets/unused-versions.ts'
 import { serviceById } from '#model/service.ts'
 import { tasksByService, type TaskView } from '#model/task.ts'
+import { followRecords, reviewTasks } from '../homes/bind-tasks.ts'
 import { ClusterLoad } from '../scheduler/cluster-load.ts'
 import type { Explanation } from '../scheduler/explain.ts'
 import { Scheduler, scheduleTasks } from '../scheduler/scheduler.ts'
@@ -151,6 +152,8 @@ export class Reconciler {
     adoptObservedStatus(changeSet)
     correctFutureTimes(changeSet)
     this.#widenScope(changeSet, tracker.servicesAffectedByLoad(changeSet))
+    followRecords(changeSet)
+    for (const task of reviewTasks(changeSet)) stopTask(changeSet, task, 'volume-moved')
     retireTasks(changeSet)
     settleLostTasks(changeSet, scheduler, observed, lost.isLost)
     moveUnstartedTasks(changeSet, scheduler, observed)
@@ -228,6 +231,8 @@ export class Reconciler {
 /** Any change of a node can alter an explanation, but a change of the load only some. */
 function waitForCauses(changeSet: ChangeSet, serviceId: string, { lines }: Explanation): void {
   changeSet.waitFor(serviceId, 'nodes')
+  if (changeSet.service(serviceId)?.template.settings.Mounts?.length)
+    changeSet.waitFor(serviceId, 'volumes')
   for (const { filter } of lines) {
     if (filter === 'addresses') changeSet.waitFor(serviceId, 'addresses')
     else if (loadFilters.has(filter)) changeSet.waitFor(serviceId, 'resources')

@@ -1,6 +1,7 @@
 import type { NodeId } from '#mesh/base/ids.ts'
 import type { ServiceView } from '#model/service.ts'
 import { seenFromSlot, type TaskView } from '#model/task.ts'
+import { pickSlotsByData } from '../homes/kept-mounts.ts'
 import { maxChangesPerPass, type ChangeSet } from './change-set.ts'
 import { buildSlot, mostAdvancedTask, reconcileSlot } from './slot.ts'
 import { needsNewTask } from './task-dirty.ts'
@@ -20,7 +21,7 @@ export function reconcileReplicated(changeSet: ChangeSet, service: ServiceView):
       .map(seenFromSlot),
     (task) => task.slot,
   )
-  for (const slot of pickSlotsToRemove(occupied, occupied.size - replicas)) {
+  for (const slot of pickSlotsToRemove(changeSet, service, occupied, occupied.size - replicas)) {
     for (const task of occupied.get(slot) ?? []) removeTask(changeSet, task)
     occupied.delete(slot)
   }
@@ -80,14 +81,23 @@ function lowestFreeSlots(occupied: Slots, count: number): number[] {
 
 /**
  * Picks slots to scale down: those not running, then those on the fullest node, then the highest.
+ * A service with local volumes has an order of its own.
  */
-function pickSlotsToRemove(occupied: Slots, count: number): number[] {
+function pickSlotsToRemove(
+  changeSet: ChangeSet,
+  service: ServiceView,
+  occupied: Slots,
+  count: number,
+): number[] {
   if (count <= 0) return []
+  const limit = Math.min(count, maxChangesPerPass)
+  const byData = pickSlotsByData(changeSet, service, { slots: [...occupied.keys()], count: limit })
+  if (byData !== null) return byData
   const onNode = new Map<NodeId, number>()
   const remaining = new Map([...occupied].map(([slot, tasks]) => [slot, mostAdvancedTask(tasks)]))
   for (const task of remaining.values()) if (task?.node) add(onNode, task.node, 1)
   const chosen: number[] = []
-  while (chosen.length < Math.min(count, maxChangesPerPass)) {
+  while (chosen.length < limit) {
     const slot = leastValuableSlot(remaining, onNode)
     if (slot === null) break
     const task = remaining.get(slot)

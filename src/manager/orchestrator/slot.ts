@@ -2,6 +2,8 @@
 import type { StopCause } from '#model/docker.ts'
 import type { ServiceView } from '#model/service.ts'
 import { compareTaskStates, newestFirst, notBeforeMs, type TaskView } from '#model/task.ts'
+import { classifyTaskMounts, writesData } from '#model/volumes/mounts.ts'
+import { staysForTransfer } from '../homes/bind-tasks.ts'
 import type { ChangeSet } from './change-set.ts'
 import { decideRestart, type RestartDecision } from './restart.ts'
 import { needsNewTask } from './task-dirty.ts'
@@ -39,7 +41,10 @@ export function buildSlot(
       task.node === null ? undefined : changeSet.node(task.node),
     )
   const isDraining = (task: TaskView): boolean =>
-    drains && task.node !== null && changeSet.node(task.node)?.availability === 'drain'
+    drains &&
+    task.node !== null &&
+    changeSet.node(task.node)?.availability === 'drain' &&
+    !staysForTransfer(changeSet, task)
   const current = runnable.filter((task) => !isDirty(task))
   const successor = mostAdvancedTask(current.filter((task) => !isDraining(task)))
   // Of the tasks that must be replaced, one keeps serving until then.
@@ -161,11 +166,15 @@ export function decideStart(slot: Slot, service: ServiceView, nowMs: number): Re
 
 /**
  * Whether the old and the new task may run at the same time. An update is stop-first by default. A
- * drain is start-first unless the service explicitly sets stop-first, to avoid a gap.
+ * drain is start-first, to avoid a gap, unless the service sets stop-first or the task writes data.
+ * A task at the home of a volume has no successor that it could wait for.
  */
-function mayOverlap({ rollout, body }: ServiceView, { dirty }: Slot): boolean {
-  if (dirty.length > 0) return rollout.order === 'start-first'
-  return body.Spec.UpdateConfig?.Order !== 'stop-first'
+function mayOverlap(service: ServiceView, { dirty, draining }: Slot): boolean {
+  if (dirty.length > 0) return service.rollout.order === 'start-first'
+  if (draining.some(({ body }) => body.KeptVolumes?.length)) return false
+  const order = service.body.Spec.UpdateConfig?.Order
+  if (order) return order === 'start-first'
+  return !draining.some((task) => classifyTaskMounts(task, service).some(writesData))
 }
 
 /** Returns the runnable task in the most advanced state, and the oldest of a tie. */

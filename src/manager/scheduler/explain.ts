@@ -9,6 +9,8 @@ export interface Explanation {
   readonly lines: readonly ExplanationLine[]
   /** What the operator can try. */
   readonly hint: string
+  /** A volume keeps the task waiting. There is one line, which concerns all nodes. */
+  readonly isForVolume?: true
 }
 
 /** One reason, with the number of nodes that it excludes. */
@@ -34,8 +36,15 @@ export function explain(rejections: readonly NodeRejection[]): Explanation {
   return { nodes: rejections.length, lines, hint: hintFor(lines) }
 }
 
+/** Explains a task that waits for its volume. The reasons of the other nodes do not matter then. */
+export function explainVolume(rejection: NodeRejection, nodes: number): Explanation {
+  const line = { ...rejection, nodes, text: rejection.reason }
+  return { nodes, lines: [line], hint: rejection.hint, isForVolume: true }
+}
+
 /** Formats an explanation in Swarm's style, for `Status.Err` of a pending task. */
-export function formatPendingError({ lines }: Explanation): string {
+export function formatPendingError({ lines, hint, isForVolume }: Explanation): string {
+  if (isForVolume === true) return `no suitable node (${lines[0]?.reason}) (try: ${hint})`
   if (lines.length === 0) return 'no suitable node (there are no nodes)'
   const reasons = lines.map(({ reason, nodes }) => `${reason} on ${formatNodeCount(nodes)}`)
   return `no suitable node (${reasons.join('; ')})`

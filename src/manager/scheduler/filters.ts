@@ -1,4 +1,5 @@
 // The filter pipeline that decides whether a node can take a task, modelled on SwarmKit's.
+import type { NodeId } from '#mesh/base/ids.ts'
 import { addressSpaceOf } from '../allocator/address-space.ts'
 import type { Allocator } from '../allocator/allocator.ts'
 import { findLocalOverlap } from '../allocator/subnets.ts'
@@ -20,6 +21,7 @@ export type FilterName =
   | 'constraint'
   | 'platform'
   | 'runtime'
+  | 'volume'
   | 'network'
   | 'addresses'
   | 'secrets'
@@ -49,6 +51,18 @@ export interface TaskRequirements {
    * A task that terminates before this one starts. Its reservations and host ports count as free.
    */
   readonly replaces?: TaskView | undefined
+  readonly data?: DataPlacement | null
+}
+
+/** Where its volumes and bind mounts let a task run. `src/manager/homes` derives it. */
+export interface DataPlacement {
+  /** Why no node may take the task now. */
+  readonly wait?: FilterRejection
+  /** The only node that may. `reason` says which volume is there. */
+  readonly home?: FilterRejection & { readonly node: NodeId }
+  readonly check: (node: NodeView) => FilterRejection | null
+  /** If one of these nodes fits, no other is chosen. */
+  readonly preferred: readonly NodeId[]
 }
 
 /** Why a filter rejects a node. */
@@ -79,6 +93,7 @@ export const filters: readonly Filter[] = [
   { name: 'constraint', isStatic: true, check: checkConstraints },
   { name: 'platform', isStatic: true, check: checkPlatform },
   { name: 'runtime', isStatic: true, check: checkRuntime },
+  { name: 'volume', isStatic: false, check: checkData },
   { name: 'network', isStatic: false, check: checkNetworks },
   { name: 'addresses', isStatic: false, check: checkAddresses },
   { name: 'secrets', isStatic: false, check: checkSecrets },
@@ -174,6 +189,15 @@ function checkRuntime({ node }: Candidate, { spec }: TaskRequirements): CheckRes
   }
   const setting = findUnsupportedSetting(spec.settings, spec.logDriver)
   return setting === null ? null : { reason: `runtime process has no ${setting}`, hint }
+}
+
+function checkData({ node }: Candidate, { data }: TaskRequirements): CheckResult {
+  if (!data) return null
+  const { wait, home, check } = data
+  if (wait !== undefined) return wait
+  return home === undefined || home.node === node.id
+    ? check(node)
+    : { reason: home.reason, hint: home.hint }
 }
 
 /** The `process` runtime ignores networks, so such a node needs nothing for them. */

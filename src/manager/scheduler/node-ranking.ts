@@ -13,10 +13,17 @@ const maxRecentFailures = 5
 /** Exceeds the number of tasks on any node, so that the criteria of a rank do not overlap. */
 const rankBase = 2 ** 24
 
+/** Whether the service has failed on the node so often that any other node is better. */
+export const isFailingOn = (
+  info: NodeInfo,
+  { serviceId }: TaskRequirements,
+  nowMs: number,
+): boolean => info.failureCount(serviceId, nowMs) >= maxRecentFailures
+
 /** Swarm's spread strategy: fewest tasks of the service, then fewest overall. Lower is better. */
 export function rankOf(info: NodeInfo, requirements: TaskRequirements, nowMs: number): number {
   const { serviceId, slot, replaces } = requirements
-  const isFailing = info.failureCount(serviceId, nowMs) >= maxRecentFailures
+  const isFailing = isFailingOn(info, requirements, nowMs)
   const ofService = Number(isFailing) * rankBase + info.slotCount(serviceId, slot)
   return ofService * rankBase + info.runnableWithout(replaces)
 }

@@ -7,17 +7,25 @@ import type { NodeView } from '#model/node.ts'
 import { presenceOf, type Observed } from '#model/observed.ts'
 import { newestFirst, type TaskView } from '#model/task.ts'
 import type { ClusterLoad } from './cluster-load.ts'
-import { explain, formatPendingError, type Explanation, type NodeRejection } from './explain.ts'
+import {
+  explain,
+  explainVolume,
+  formatPendingError,
+  type Explanation,
+  type NodeRejection,
+} from './explain.ts'
 import {
   claimOnNode,
   filters,
   notReady,
   type Candidate,
+  type DataPlacement,
   type Filter,
+  type FilterRejection,
   type TaskRequirements,
 } from './filters.ts'
 import { NodeInfo } from './node-info.ts'
-import { NodeRanking, rankOf } from './node-ranking.ts'
+import { isFailingOn, NodeRanking, rankOf } from './node-ranking.ts'
 import { applySpreadPreferences } from './spread.ts'
 
 /** A pass stops assigning after it has compared this many nodes one by one, to bound its time. */
@@ -39,6 +47,10 @@ export interface SchedulerStore {
   task(id: string): TaskView | undefined
   tasksOf(serviceId: string): readonly TaskView[]
   patchTask(task: TaskView, patch: Partial<Task>): TaskView
+  /** Returns null if the task's data allows any node. */
+  placeData(task: TaskView): DataPlacement | null
+  /** Makes the node the home of the task's kept volumes that have none, and returns all their ids. */
+  bindVolumes(task: TaskView, node: NodeId): readonly string[]
 }
 
 /** The node for a task, or why there is none. */
@@ -71,6 +83,15 @@ export class Scheduler {
 
   /** Selects the best node without assigning anything. Ties break at random. */
   selectNode(requirements: TaskRequirements): NodeSelection {
+    const { wait, home, preferred = [] } = requirements.data ?? {}
+    const { nodeCount } = this.#store.load
+    if (wait !== undefined)
+      return { kind: 'none', explanation: explainVolume({ filter: 'volume', ...wait }, nodeCount) }
+    if (home !== undefined) {
+      const rejection = this.checkNode(home.node, requirements)
+      if (rejection === null) return { kind: 'node', node: home.node }
+      return { kind: 'none', explanation: explainVolume(atHome(home, rejection), nodeCount) }
+    }
     const all = this.#store.nodes().flatMap(({ id }) => this.#candidate(id) ?? [])
     const rejections: NodeRejection[] = []
     const eligible: Candidate[] = []
@@ -79,7 +100,12 @@ export class Scheduler {
       if (rejection === null) eligible.push(candidate)
       else rejections.push(rejection)
     }
-    const spread = applySpreadPreferences(eligible, requirements, all)
+    const withData = eligible.filter(
+      ({ node, info }) =>
+        preferred.includes(node.id) && !isFailingOn(info, requirements, this.#store.nowMs),
+    )
+    const candidates = withData.length > 0 ? withData : eligible
+    const spread = applySpreadPreferences(candidates, requirements, all)
     const ranks = spread.map(({ info }) => rankOf(info, requirements, this.#store.nowMs))
     const lowest = Math.min(...ranks)
     const best = spread.filter((_, at) => ranks[at] === lowest)
@@ -127,19 +153,22 @@ export class Scheduler {
    * Selects a node for a task of a replicated service. A start-first successor that fits nowhere
    * beside its predecessor falls back to stop-first, unless another slot is about to free capacity.
    */
-  selectNodeFor(task: TaskView): NodeSelection {
+  selectNodeFor(
+    task: TaskView,
+    data: DataPlacement | null = this.#store.placeData(task),
+  ): NodeSelection {
     const { serviceId, spec, slot } = task
     // A task that may already start no longer waits for its predecessor, which can reappear when a
     // lost node returns.
     const isWaiting = task.desired === 'ready'
     const replaces = isWaiting ? this.#store.task(task.body.StartsAfter ?? '') : undefined
-    const selection = this.selectNode({ serviceId, spec, slot, replaces })
+    const selection = this.selectNode({ serviceId, spec, slot, replaces, data })
     if (selection.kind === 'node' || replaces !== undefined || task.body.IsUpdate !== true)
       return selection
     const live = this.#store.tasksOf(serviceId).filter((other) => this.#isLive(other))
     const old = live.find((other) => other.slot === slot && other.isRunnable)
     if (old === undefined || willFreeCapacity(live)) return selection
-    const stopFirst = this.selectNode({ serviceId, spec, slot, replaces: old })
+    const stopFirst = this.selectNode({ serviceId, spec, slot, replaces: old, data })
     return stopFirst.kind === 'node' ? { ...stopFirst, startsAfter: old } : selection
   }
 
@@ -158,9 +187,13 @@ export class Scheduler {
 
   /** For a task that fits nowhere: selects the node of its predecessor, if only its disk is full. */
   selectForRestart(task: TaskView): NodeSelection | null {
+    const requirements = { ...task, data: this.#store.placeData(task) }
     const node = this.#store
       .nodes()
-      .find(({ id }) => this.#isRestartOn(id, task) && this.checkNode(id, task)?.filter === 'disk')
+      .find(
+        ({ id }) =>
+          this.#isRestartOn(id, task) && this.checkNode(id, requirements)?.filter === 'disk',
+      )
     return node === undefined ? null : { kind: 'node', node: node.id }
   }
 
@@ -178,8 +211,10 @@ export class Scheduler {
     const Addresses = task.spec.overlayIds.map((id) =>
       this.#store.allocator.allocateTaskAddress(id),
     )
+    const KeptVolumes = this.#store.bindVolumes(task, node)
     const assigned = this.#store.patchTask(task, {
       NodeID: node,
+      ...(KeptVolumes.length > 0 && { KeptVolumes }),
       ...this.#claimGenericResources(task, node),
       ...(Addresses.length > 0 && { Addresses }),
       Generation: this.#store.catalog.index + 1,
@@ -213,6 +248,13 @@ export class Scheduler {
   }
 }
 
+/** Says why the home of a volume cannot take its task. */
+function atHome(home: FilterRejection, { filter, reason, hint }: NodeRejection): NodeRejection {
+  const isState = filter === 'availability' || filter === 'readiness'
+  const text = isState && !reason.includes(' does not ') ? ', which is' : ':'
+  return { filter, reason: `${home.reason}${text} ${reason}`, hint: `${home.hint}; or ${hint}` }
+}
+
 /** Whether a task is stopping, or will be when its start-first successor runs. */
 function willFreeCapacity(live: readonly TaskView[]): boolean {
   const replaced = new Set(live.map((task) => task.body.StartsAfter))
@@ -236,7 +278,7 @@ export function scheduleTasks(
   const tasks = store.tasks().filter((task) => task.isRunnable)
   const unassigned = tasks.filter((task) => task.node === null)
   if (unassigned.length === 0) return
-  const select = seriesSelector(scheduler, tasks)
+  const select = seriesSelector(store, scheduler, tasks)
   for (const task of unassigned.sort((left, right) => left.createdAtMs - right.createdAtMs)) {
     if (scheduler.isExhausted) return
     const best = select(task)
@@ -255,6 +297,7 @@ export function scheduleTasks(
 
 /** Lets successive tasks with one spec share a ranking of the nodes, if each has its slot to itself. */
 function seriesSelector(
+  store: SchedulerStore,
   scheduler: Scheduler,
   runnable: readonly TaskView[],
 ): (task: TaskView) => NodeSelection {
@@ -266,9 +309,10 @@ function seriesSelector(
   let series: { readonly first: TaskView; readonly next: () => NodeSelection } | null = null
   return (task) => {
     const isAlone = tasksInSlot.get(task.serviceId)?.get(task.slot) === 1
-    if (!isAlone || task.body.StartsAfter !== undefined) {
+    const data = store.placeData(task)
+    if (!isAlone || task.body.StartsAfter !== undefined || data !== null) {
       series = null
-      return scheduler.selectNodeFor(task)
+      return scheduler.selectNodeFor(task, data)
     }
     if (series === null || !hasSameRequirements(series.first, task)) {
       series = { first: task, next: scheduler.selectNodesLike(task) }

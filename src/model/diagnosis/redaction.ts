@@ -24,7 +24,7 @@ const allowedFields = setOf(`
   ResumedAt ClockCorrectedAt
   RunningAt NotBefore IngressPorts RoutePorts AwaitedPorts StartsAfter Subnet Gateway Driver IPAM
   Config IPRange NameID Issuer Orchestration Raft Dispatcher CAConfig EncryptionConfig CaRotation
-  Step AddressPools Pools EntryPoints Trust Failure Volumes Home Services Device Setup
+  Step AddressPools Pools EntryPoints Trust Failure KeptVolumes Home Services Device Setup
 
   self node id name names listeners peers localTasks edge edgeUpstreams entryPoints entryPoint http
   tcp udp action kind upstream key scheme protocol serviceId serviceName options balance

@@ -3,7 +3,9 @@ import type { Mount } from '../container-spec.ts'
 import { expandTemplate, type TemplateContext } from '../container-template.ts'
 import type { ServiceSpec } from '../docker.ts'
 import { cachedTargetsOf } from '../labels/mesh-labels.ts'
-import { modeView } from '../service.ts'
+import { visibleSlot } from '../jobs/job.ts'
+import { modeView, type ServiceView } from '../service.ts'
+import type { TaskView } from '../task.ts'
 
 /**
  * - `kept`: a local volume with a home.
@@ -57,6 +59,25 @@ export function classifyMounts(spec: ServiceSpec, slot = 1, serviceId = ''): Cla
     }
   })
 }
+
+/** Classifies the mounts of a task. An update may have given its service other mounts since. */
+export const classifyTaskMounts = (task: TaskView, service: ServiceView): ClassifiedMount[] =>
+  classifyMounts(
+    { ...service.body.Spec, TaskTemplate: task.body.Spec },
+    visibleSlot(task.body) ?? 0,
+    service.id,
+  )
+
+/** A socket, such as Docker's, is usually mounted writable, but holds no data. */
+const isSocket = (source: string): boolean => /^\/.*\.sock(?:et)?$/.test(source)
+
+/** Whether two tasks with this mount could damage each other's data. */
+export const writesData = (mount: ClassifiedMount): boolean =>
+  mount.isWritable && mount.class !== 'disposable' && !isSocket(mount.source)
+
+/** The volumes and paths to which a container with these expanded mounts can write. */
+export const writtenSourcesOf = (mounts: readonly Mount[]): string[] =>
+  mounts.flatMap(({ Source, ReadOnly }) => (!Source || ReadOnly || isSocket(Source) ? [] : Source))
 
 function storageOf({ Type, VolumeOptions }: Mount): 'local' | 'shared' | 'bind' | 'disposable' {
   // As in Swarm, a mount without a type is a bind mount.

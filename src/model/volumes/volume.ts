@@ -2,6 +2,7 @@
 import type { NodeId } from '#mesh/base/ids.ts'
 import type { CatalogIndex, CatalogReader, Change, StoredObject } from '#mesh/catalog/types.ts'
 import { memoize, toJson, typedBody } from '../catalog-object.ts'
+import type { VolumeRecord } from '../observed.ts'
 import type { TaskView } from '../task.ts'
 import type { TransferFields } from './transfer.ts'
 
@@ -18,6 +19,8 @@ export interface Volume extends TransferFields {
   readonly Epoch: number
   /** The names of the services that use this home, or did. They may have been removed. */
   readonly Services: readonly string[]
+  /** By service id: the replica that has the volume, if that is not slot 1. */
+  readonly Slots?: Readonly<Record<string, number>>
   /** The directory or block device of a volume with mount options. Such a volume never moves. */
   readonly Device?: string
   /** It lies on a shared file system, or has another driver. It has no home. */
@@ -85,7 +88,7 @@ export const volumesNamed = (catalog: CatalogReader, name: string): VolumeView[]
 
 /** The kept volumes of a task. An unassigned task has none yet. */
 export const volumesOfTask = (catalog: CatalogReader, task: TaskView): VolumeView[] =>
-  (task.body.Volumes ?? []).flatMap((id) => volumeById(catalog, id) ?? [])
+  (task.body.KeptVolumes ?? []).flatMap((id) => volumeById(catalog, id) ?? [])
 
 /** Whether the tasks of a volume must be stopped, and none may be assigned, created or started. */
 export const isHeld = ({ body }: VolumeView): boolean =>
@@ -97,6 +100,27 @@ export const createVolume = (id: string, body: Volume): Change => ({
   kind: 'create',
   object: { kind: 'volume', id, claims: [], body: toJson(body) },
 })
+
+/** Why the copy at a volume's home is not the valid one. */
+export interface DataFault {
+  readonly kind: 'deleted' | 'outdated'
+  readonly text: string
+  readonly hint: string
+}
+
+/**
+ * Compares the marker at the home with the catalog. A higher epoch is valid, because a transfer writes
+ * the marker before the catalog.
+ */
+export function findDataFault(volume: VolumeView, record: VolumeRecord): DataFault | null {
+  const { id, name, epoch } = volume
+  const { marker, exists, isOpaque } = record
+  if ((exists && isOpaque === true) || (marker?.id === id && marker.epoch >= epoch)) return null
+  const hint = `meshctl volume restore ${name}; meshctl volume adopt ${name} takes another copy, or --empty`
+  if (marker?.id === id) return { kind: 'outdated', text: `volume ${name} has older data`, hint }
+  const text = `volume ${name} was deleted${exists ? ' and created again' : ''}`
+  return { kind: 'deleted', text, hint }
+}
 
 /** Builds the change that replaces a volume's body. It applies only to the version that was read. */
 export function updateVolume({ id, version }: VolumeView, body: Volume): Change {

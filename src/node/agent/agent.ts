@@ -2,15 +2,19 @@ import type { NodeId } from '#mesh/base/ids.ts'
 import type { Json } from '#mesh/base/json.ts'
 import type { StoredObject } from '#mesh/catalog/types.ts'
 import type { ContainerEngine, ContainerSummary } from '../containers/container-engine.ts'
-import { templateContext } from '#model/container-template.ts'
+import { memoize } from '#model/catalog-object.ts'
+import type { Mount } from '#model/container-spec.ts'
+import { expandContainer, templateContext } from '#model/container-template.ts'
 import { portsOfTask } from '#model/task-ports.ts'
-import { taskView } from '#model/task.ts'
+import { taskView, type TaskView } from '#model/task.ts'
 import { containerRequest } from './container-request.ts'
+import { DataGate } from './data-gate.ts'
 import { EngineMonitor } from './engine-monitor.ts'
-import type { TlsInfo } from '#model/docker.ts'
+import type { NodeDescription, TlsInfo } from '#model/docker.ts'
 import type { DiskFault, IngressStatus } from '#model/observed.ts'
 import { NodeStatusReporter } from './node-status.ts'
 import type { SecretsDir } from './secrets-dir.ts'
+import type { TaskVolumes } from './task-data.ts'
 import { TaskController, type Publish, type TaskServices } from './task-controller.ts'
 
 /** Identifies the node that an `Agent` runs on. */
@@ -31,6 +35,8 @@ export interface AgentDeps extends TaskServices {
   readonly engine: ContainerEngine
   /** Absent if the node takes no tasks with secrets or configs. */
   readonly secrets?: Pick<SecretsDir, 'check' | 'deliver' | 'prune'>
+  /** Absent if the engine has no mounts. */
+  readonly volumes?: TaskVolumes | undefined
 }
 
 /** Stop grace period of an orphan, whose spec is no longer known. */
@@ -52,6 +58,8 @@ export class Agent {
   readonly #monitor: EngineMonitor
   readonly #status: NodeStatusReporter
   readonly #controllers = new Map<string, TaskController>()
+  readonly #gate: DataGate
+  #isCheckingData = false
   /** Listed containers without a controller, by task id. Null until the first listing. */
   #unclaimed: Map<string, ContainerSummary> | null = null
   /** Ids of the orphans that are being removed. */
@@ -70,6 +78,7 @@ export class Agent {
   constructor(options: AgentOptions, deps: AgentDeps) {
     this.#options = options
     this.#deps = deps
+    this.#gate = new DataGate(this.#controllers, deps.volumes)
     this.#status = new NodeStatusReporter({ ...options, runtime: deps.engine.kind }, deps.publish)
     this.#monitor = new EngineMonitor(deps, {
       onHealthy: (description) => {
@@ -94,6 +103,7 @@ export class Agent {
       () => this.#monitor.resync(),
     )
     this.#deps.overlays?.start((status) => this.#status.setNetworks(status))
+    this.#deps.volumes?.start()
     await this.#monitor.start()
   }
 
@@ -105,6 +115,8 @@ export class Agent {
     if (this.#isStopping) return
     this.#tasks = tasks
     const assigned = new Set(tasks.map((task) => task.id))
+    if (!this.#isRetiring) this.#deps.volumes?.follow()
+    this.#gate.setTasks(tasks.map(taskView))
     for (const task of tasks) this.#updateTask(task)
     for (const controller of this.#controllers.values()) {
       if (!assigned.has(controller.id)) controller.unassign()
@@ -118,6 +130,7 @@ export class Agent {
    */
   resume(tasks: readonly StoredObject[]): void {
     if (this.#isStopping || this.#tasks !== null) return
+    this.#gate.setTasks(tasks.map(taskView))
     for (const task of tasks) this.#updateTask(task)
   }
 
@@ -153,6 +166,7 @@ export class Agent {
     this.#monitor.close()
     this.#stopProcessChecks?.()
     this.#deps.overlays?.close()
+    this.#deps.volumes?.close()
     for (const controller of this.#controllers.values()) controller.close()
   }
 
@@ -192,15 +206,42 @@ export class Agent {
         return (await this.#deps.secrets?.deliver(request, context)) ?? request
       },
       deleteFiles: () => void this.#deps.secrets?.prune((id) => id === task.id),
+      mounts: this.#mountsOf(task),
+      gate: this.#gate,
       nodeName: hostname,
       monitor: this.#monitor,
       publish: (key, value) => this.#publish(key, value),
       onStep: (controller) => this.#onTaskStep(controller),
     })
     this.#controllers.set(task.id, controller)
+    this.#gate.forgetOrphan(task.id)
+    controller.checkData()
     if (this.#unclaimed === null || !this.#monitor.isReady) return
     controller.onListed(this.#unclaimed.get(task.id) ?? null)
     this.#unclaimed.delete(task.id)
+  }
+
+  /** Returns a function that expands a task's mounts, again whenever the platform becomes known. */
+  #mountsOf(task: TaskView): () => readonly Mount[] {
+    const { Mounts = [] } = task.spec.settings
+    if (Mounts.length === 0) return () => Mounts
+    const { node, hostname } = this.#options
+    const expand = memoize((platform: NodeDescription['Platform']) => {
+      const context = templateContext(task, { node, hostname, platform })
+      const expanded = expandContainer({ Mounts }, context)
+      return expanded.kind === 'spec' ? expanded.spec.Mounts : Mounts
+    })
+    return () => expand(this.#status.platform)
+  }
+
+  /** Checks tasks again, because a container that they wait for may have started or stopped. */
+  #checkData(select: (controller: TaskController) => boolean): void {
+    if (this.#isCheckingData) return
+    this.#isCheckingData = true
+    for (const controller of this.#controllers.values()) {
+      if (select(controller)) controller.checkData()
+    }
+    this.#isCheckingData = false
   }
 
   /** A node that leaves keeps its task records, so that the leader learns that the tasks ended. */
@@ -229,6 +270,8 @@ export class Agent {
       byTask.delete(controller.id)
     }
     this.#unclaimed = byTask
+    this.#gate.setOrphans(byTask.values())
+    this.#checkData(({ mounts }) => mounts.length > 0)
     void this.#deps.secrets?.prune(
       (id) => this.#controllers.get(id)?.hasEnded ?? this.#tasks !== null,
     )
@@ -269,6 +312,8 @@ export class Agent {
     this.#removing.add(id)
     const result = await this.#monitor.call(async (engine) => {
       await engine.stop(id, { signal: null, graceMs: orphanGraceMs })
+      this.#gate.forgetOrphan(taskId)
+      this.#checkData(({ isWaiting }) => isWaiting)
       await engine.remove(id)
     })
     this.#removing.delete(id)
@@ -288,6 +333,8 @@ export class Agent {
   #onTaskStep(controller: TaskController): void {
     const { id, isRemoved } = controller
     if (isRemoved && this.#controllers.get(id) === controller) this.#controllers.delete(id)
+    if (controller.hasEnded && controller.mounts.length > 0)
+      this.#checkData(({ isWaiting }) => isWaiting)
     this.#checkWaiter()
   }
 

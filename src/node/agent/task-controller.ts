@@ -10,17 +10,19 @@ import type {
   ContainerSummary,
   OverlayAttachment,
 } from '../containers/container-engine.ts'
+import type { Mount } from '#model/container-spec.ts'
 import { formatRfc3339 } from '#model/formats/rfc3339.ts'
 import { jsonEqual } from '#model/json-equal.ts'
 import type { TaskRecord } from '#model/observed.ts'
 import { formatPortList } from '#model/port-list.ts'
 import { portsOfTask, type TaskPorts } from '#model/task-ports.ts'
 import { referencesOf } from '#model/secrets/data-reference.ts'
-import { hasEnded, type TaskView } from '#model/task.ts'
+import { compareTaskStates, hasEnded, type TaskView } from '#model/task.ts'
 import type { TaskEffect, TaskInput, TaskReport } from '../task/task-io.ts'
 import { TaskMachine } from '../task/task-machine.ts'
 import type { ContainerProcess } from './container-process.ts'
 import type { ContainerRequestResult } from './container-request.ts'
+import type { DataGate } from './data-gate.ts'
 import type { EngineMonitor } from './engine-monitor.ts'
 import type { OverlaysResult, TaskOverlays } from './task-overlays.ts'
 
@@ -54,6 +56,9 @@ export interface TaskControllerDeps extends TaskServices {
   /** Writes the task's secrets and configs unless they exist, and adds their mounts. */
   readonly deliverFiles: (request: ContainerRequest) => Promise<ContainerRequest>
   readonly deleteFiles: () => void
+  /** The mounts of the task's spec, with templates expanded. */
+  readonly mounts: () => readonly Mount[]
+  readonly gate: DataGate
   readonly nodeName: string
   readonly monitor: EngineMonitor
   /** Called after every step of the task's state machine. */
@@ -88,6 +93,11 @@ export class TaskController {
   readonly #wanted = new AbortController()
   #listening: Pick<TaskRecord, 'listeningPorts'> = {}
   #ports: TaskPorts
+  /** The task as the catalog has it now. */
+  #latest: TaskView
+  #isHeldBack = false
+  /** Ends the pause between two checks of a container that may not be created yet. */
+  #wake: (() => void) | null = null
   #isRepublishing = false
   #containerId: string | null = null
   /** Revision of the last inspection; null if it found no container. */
@@ -109,6 +119,7 @@ export class TaskController {
   constructor(task: TaskView, deps: TaskControllerDeps) {
     this.id = task.id
     this.#task = task
+    this.#latest = task
     this.#deps = deps
     this.#ports = portsOfTask(task.body)
     this.#overlays = task.body.Addresses?.length ? (deps.overlays ?? null) : null
@@ -133,6 +144,19 @@ export class TaskController {
     return this.#machine.isActive
   }
 
+  get mayRun(): boolean {
+    return this.#machine.mayRun
+  }
+
+  get mounts(): readonly Mount[] {
+    return this.#deps.mounts()
+  }
+
+  /** Whether its data keeps the container from being created or started. */
+  get isWaiting(): boolean {
+    return this.#isHeldBack || this.#wake !== null
+  }
+
   /** How long the task's connections may stay open once it is to stop. */
   get drainMs(): number {
     return this.#task.drainMs ?? defaultDrainMs
@@ -149,10 +173,10 @@ export class TaskController {
   }
 
   /** Follows the task's object in the catalog. */
-  update({ desired, isRunnable, body }: TaskView): void {
-    if (!isRunnable) this.#wanted.abort()
-    this.#step({ kind: 'desired', desired })
-    const ports = portsOfTask(body)
+  update(task: TaskView): void {
+    this.#latest = task
+    this.checkData()
+    const ports = portsOfTask(task.body)
     if (ports === this.#ports) return
     const { probedPorts, awaitedPorts } = ports
     const isSame =
@@ -160,6 +184,23 @@ export class TaskController {
       jsonEqual(awaitedPorts, this.#ports.awaitedPorts)
     this.#ports = ports
     if (!isSame) this.#step({ kind: 'ports-changed', probedPorts, awaitedPorts })
+  }
+
+  /** Passes the desired state to the machine, as far as the task's data allows it. */
+  checkData(): void {
+    const task = this.#latest
+    const hasStarted = compareTaskStates(this.#record?.state ?? task.state, 'starting') >= 0
+    const check = task.isRunnable ? this.#deps.gate.checkStart(task, this.mounts, hasStarted) : null
+    const wasHeldBack = this.#isHeldBack
+    this.#isHeldBack = false
+    if (check === null || check.kind === 'stop') this.#wanted.abort()
+    if (this.#wanted.signal.aborted || (wasHeldBack && check?.kind !== 'wait')) this.#wake?.()
+    if (check?.kind === 'wait' && this.#wake === null) {
+      this.#step({ kind: 'waiting', reason: check.reason })
+    } else if (wasHeldBack && this.#wake === null) this.#step({ kind: 'waiting', reason: '' })
+    const allowed = { stop: 'shutdown', wait: 'ready', ready: task.desired } as const
+    this.#step({ kind: 'desired', desired: allowed[check?.kind ?? 'ready'] })
+    this.#isHeldBack = check?.kind === 'wait'
   }
 
   /** Stops and removes the task, because it was deleted from the catalog. */
@@ -290,6 +331,8 @@ export class TaskController {
   async #create(): Promise<void> {
     this.#creation = new AbortController()
     const { signal } = this.#creation
+    if (this.#latest.body.KeptVolumes?.length && !(await this.#waitForData(signal)))
+      return this.#onCreateFailed('the task was stopped', false)
     const prepared = this.#overlays === null ? noOverlays : await this.#prepare(this.#overlays)
     if (prepared.kind === 'failed') return this.#onCreateFailed(prepared.reason, false)
     const built = this.#deps.request(prepared.overlays)
@@ -303,6 +346,24 @@ export class TaskController {
     if (result.kind === 'failed') return this.#onCreateFailed(result.reason, result.isRetryable)
     this.#containerId = result.value.id
     await this.#inspect('created')
+  }
+
+  /** Returns false if the task is to stop. */
+  async #waitForData(signal: AbortSignal): Promise<boolean> {
+    while (!signal.aborted) {
+      const before = this.#deps.gate.checkStart(this.#latest, this.mounts, false).kind
+      const check = await this.#deps.gate.checkCreate(this.#latest, this.mounts)
+      this.#step({ kind: 'waiting', reason: check.kind === 'wait' ? check.reason : '' })
+      if (check.kind === 'ready') return !signal.aborted
+      const pause = this.#timer(retryMs)
+      const { promise: woken, resolve } = Promise.withResolvers<void>()
+      this.#wake = resolve
+      if (before !== this.#deps.gate.checkStart(this.#latest, this.mounts, false).kind) resolve()
+      await Promise.race([pause.expired, woken])
+      pause.cancel()
+      this.#wake = null
+    }
+    return false
   }
 
   /** Never resolves once the controller is closed, which halts the effect. */
@@ -334,6 +395,14 @@ export class TaskController {
       // The networks may have been pruned since the container was created.
       const prepared = await this.#prepare(this.#overlays)
       if (prepared.kind === 'failed') return this.#step({ ...prepared, kind: 'start-failed' })
+    }
+    if (this.#latest.body.KeptVolumes?.length) {
+      // A volume that was deleted during the image pull has been created again, without its data.
+      const check = await this.#deps.gate.checkCreate(this.#latest, this.mounts)
+      const reason = check.kind === 'wait' ? check.reason : ''
+      if (this.#wanted.signal.aborted) return this.#step({ kind: 'start-cancelled' })
+      this.#step({ kind: 'waiting', reason })
+      if (check.kind !== 'ready') return this.#sleep(retryMs).then(() => this.#inspect('resync'))
     }
     const slow = this.#timer(slowStartMs)
     void slow.expired.then(() => this.#step({ kind: 'start-slow' }))

@@ -4,6 +4,7 @@ import type { GenericResource, HostModePort, Task } from '#model/docker.ts'
 import type { ContainerOptions } from '#model/labels/container-options.ts'
 import type { TaskAccess } from './exec/task-access.ts'
 import type { EngineNetworks } from './engine-networks.ts'
+import type { EngineVolumes } from './engine-volumes.ts'
 
 /**
  * Runs a node's containers; SwarmKit calls this the executor. `DockerEngine` and `ProcessEngine`
@@ -15,6 +16,8 @@ export interface ContainerEngine {
   readonly kind: 'docker' | 'process'
   /** Absent if the engine ignores networks. */
   readonly networks?: EngineNetworks
+  /** Absent if the engine has no mounts. */
+  readonly volumes?: EngineVolumes
   /** Returns the engine's version and resources. The agent also uses it as a health check. */
   describe(): Promise<EngineDescription>
   /**
@@ -154,6 +157,8 @@ export interface ContainerSummary {
    * `list` and `inspect` give the same value for the same state.
    */
   readonly revision: string
+  /** Only in a listing, and only while it runs: the volumes and paths that it mounts writable. */
+  readonly writesTo?: readonly string[]
 }
 
 /** A container as an inspection shows it. */

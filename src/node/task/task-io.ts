@@ -17,11 +17,15 @@ export type TaskInput =
   /** The container's process has ended, but the engine is unreachable and cannot say how. */
   | { readonly kind: 'process-exited' }
   | { readonly kind: 'created'; readonly container: ContainerStatus | null }
+  /** Why the container may not be created or started yet. Empty when the wait has ended. */
+  | { readonly kind: 'waiting'; readonly reason: string }
   /** Progress of the image pull. */
   | { readonly kind: 'progress'; readonly text: string }
   | { readonly kind: 'create-failed'; readonly reason: string; readonly isRetryable: boolean }
   | { readonly kind: 'retry-due' }
   | { readonly kind: 'started'; readonly container: ContainerStatus | null }
+  /** The task is to stop, and the engine was not asked to start it. */
+  | { readonly kind: 'start-cancelled' }
   /** The engine has been starting the container for unusually long. */
   | { readonly kind: 'start-slow' }
   | { readonly kind: 'start-failed'; readonly reason: string }

@@ -101,6 +101,7 @@ export class TaskMachine {
   #state: TaskState
   #message = ''
   #err = ''
+  #waitReason = ''
   /**
    * The result to report once the container has stopped; null unless the machine is stopping it.
    */
@@ -117,6 +118,11 @@ export class TaskMachine {
   /** Whether a container of the task runs, or a request for one is in progress. */
   get isActive(): boolean {
     return !['unknown', 'backing-off', 'created', 'terminated', 'removed'].includes(this.#phase)
+  }
+
+  /** Whether a container of the task runs or may be about to, or has not been inspected yet. */
+  get mayRun(): boolean {
+    return this.#phase === 'unknown' || (this.isActive && this.#phase !== 'creating')
   }
 
   /**
@@ -159,6 +165,9 @@ export class TaskMachine {
         return this.#onProcessExited()
       case 'created':
         return this.#phase === 'creating' ? this.#onCreated(input.container) : []
+      case 'waiting':
+        this.#waitReason = input.reason
+        return this.#isUnstarted ? this.#report(this.#state, this.#message) : []
       case 'progress':
         return this.#phase === 'creating' ? this.#report('preparing', input.text) : []
       case 'create-failed':
@@ -169,6 +178,8 @@ export class TaskMachine {
         return this.#phase === 'starting' ? this.#onStarted(input.container, nowMs) : []
       case 'start-slow':
         return this.#phase === 'starting' ? this.#report('starting', slowStartMessage) : []
+      case 'start-cancelled':
+        return this.#phase === 'starting' ? this.#terminate(shutdown) : []
       case 'start-failed':
         return this.#phase === 'starting' ? this.#terminate(failed(input.reason)) : []
       case 'probed':
@@ -189,6 +200,10 @@ export class TaskMachine {
       default:
         return unreachable(input)
     }
+  }
+
+  get #isUnstarted(): boolean {
+    return ['creating', 'created', 'starting'].includes(this.#phase)
   }
 
   get #isUp(): boolean {
@@ -526,7 +541,7 @@ export class TaskMachine {
     const report: TaskReport = {
       state,
       message,
-      err: this.#err || this.#portWarning,
+      err: this.#err || (this.#isUnstarted ? this.#waitReason : this.#portWarning),
       containerId: container?.id ?? this.#lastReport?.containerId ?? '',
       exitCode: container?.exitCode ?? null,
       pid: this.#hasProcessExited ? 0 : (container?.pid ?? 0),

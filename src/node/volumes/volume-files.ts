@@ -29,9 +29,9 @@ export function volumePaths(dataRoot: string, name: string): VolumePaths {
 export async function readMarker(paths: VolumePaths): Promise<VolumeMarker | null> {
   try {
     const json = JSON.parse(await readFile(paths.marker, 'utf8')) as Partial<VolumeMarker> | null
-    const { id, epoch, isSuperseded } = json ?? {}
+    const { id, epoch } = json ?? {}
     if (typeof id !== 'string' || typeof epoch !== 'number') return null
-    return { id, epoch, ...(isSuperseded === true && { isSuperseded }) }
+    return { id, epoch }
   } catch (error) {
     const isMissing = (error as NodeJS.ErrnoException).code === 'ENOENT'
     if (isMissing || error instanceof SyntaxError) return null

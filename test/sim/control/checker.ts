@@ -17,6 +17,7 @@ import {
   withoutReplaced,
 } from './placement-checks.ts'
 import type { SimulatedRaft } from './simulated-raft.ts'
+import { VolumeChecker } from './volume-checker.ts'
 
 /** A machine as the checker sees it. */
 interface ObservedMachine {
@@ -47,6 +48,7 @@ export class ControlChecker {
   /** Tasks of lost nodes. The leader cannot know whether they still run. */
   readonly #abandoned = new Set<string>()
   readonly #stopRequestedAtMs = new Map<string, number>()
+  readonly volumes = new VolumeChecker((rule, detail) => this.#report(rule, detail))
   passes = 0
   starts = 0
 
@@ -106,6 +108,7 @@ export class ControlChecker {
     this.starts++
     const { log, machines, trace } = this.#world
     trace.record(`${taskId} runs on ${on.id}`)
+    this.volumes.onContainerStart(taskId, on, machines)
     const task = this.#tasks.get(taskId)
     if (task === undefined) return this.#report('containers', `${taskId} was never committed`)
     const service = serviceById(log.catalog, task.serviceId)
@@ -252,6 +255,7 @@ export class ControlChecker {
     const task = after ?? before
     if (task === undefined) return
     this.#tasks.set(task.id, task)
+    this.volumes.onTask(task)
     const isDeleted = after === undefined && !task.hasEnded && task.node !== null
     const isLost = task.body.IsLost === true || task.stopCause === 'node-lost'
     if (isLost || task.state === 'orphaned' || isDeleted) this.#abandoned.add(task.id)

@@ -10,7 +10,9 @@ import type {
 } from '#node/containers/container-engine.ts'
 import { engineFault } from '#node/containers/engine-fault.ts'
 import type { LogLine } from '#model/container-status.ts'
+import type { LocalVolumes } from '#node/volumes/local-volumes.ts'
 import { FakeEngine } from '#test/support/fakes/fake-engine.ts'
+import type { FakeVolumes } from '#test/support/fakes/fake-volumes.ts'
 
 /** `onStart` is called whenever a container starts. */
 export interface FaultyEngineDeps {
@@ -50,6 +52,20 @@ export class FaultyEngine {
 
   get running(): ContainerState[] {
     return this.containers.filter((container) => container.running)
+  }
+
+  get disk(): FakeVolumes {
+    return this.#fake.disk
+  }
+
+  /** Like a prune of containers and volumes: removes a volume unless a running container has it. */
+  pruneVolume(name: string): void {
+    const users = [...this.#fake.containers.values()].filter(({ request }) =>
+      request.settings.Mounts?.some(({ Source }) => Source === name),
+    )
+    if (users.some(({ state }) => state.running)) return
+    for (const { state } of users) this.removeByHand(state.id)
+    this.disk.remove(name)
   }
 
   /** Opens the connection of one daemon incarnation. */
@@ -154,6 +170,18 @@ export class EngineSession implements ContainerEngine {
   constructor(engine: FaultyEngine, fake: FakeEngine) {
     this.#engine = engine
     this.#fake = fake
+  }
+
+  get localVolumes(): LocalVolumes {
+    const { disk } = this.#fake
+    return {
+      list: () => this.#call(() => disk.list()),
+      look: (name) => this.#call(() => disk.look(name)),
+      create: (mount) => this.#call(() => disk.create(mount)),
+      mark: (name, marker) => this.#call(() => disk.mark(name, marker)),
+      setAside: (name) => this.#call(() => disk.setAside(name)),
+      watch: (listener) => disk.watch((name) => void (this.#isStopped || listener(name))),
+    }
   }
 
   end(): void {

@@ -8,6 +8,7 @@ import { Agent } from '#node/agent/agent.ts'
 import { Leader } from '#manager/leader/leader.ts'
 import { feedAgent } from '#node/state/agent-feed.ts'
 import { ClusterStore } from '#node/state/cluster-store.ts'
+import { VolumeKeeper } from '#node/volumes/volume-keeper.ts'
 import type { FakeClock } from '#test/support/fakes/fake-clock.ts'
 import { MachineClock } from '../raft/machine-clock.ts'
 import type { ReportViolation } from '../seed-search.ts'
@@ -149,10 +150,22 @@ export class ControlMachine {
   async #runAgent({ clock, session, store }: Incarnation): Promise<void> {
     const { gossip, random, raft, clusterId } = this.#world
     const { id, role } = this
+    const volumes = new VolumeKeeper({
+      node: id,
+      volumes: session.localVolumes,
+      catalog: () => store.view.catalog,
+      publish: (key, value) => {
+        if (this.#incarnation?.session === session) gossip.publish(id, key, value)
+        return null
+      },
+      clock,
+      log: silentLog,
+    })
     const agent = new Agent(
       { cluster: clusterId, node: id, hostname: id, apiAddress: '10.0.0.1:2377', labels: {} },
       {
         engine: session,
+        volumes,
         clock,
         log: silentLog,
         publish: (key, value) => {

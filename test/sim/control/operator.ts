@@ -3,6 +3,7 @@ import { generateId } from '#mesh/base/ids.ts'
 import type { Change, StoredObject } from '#mesh/catalog/types.ts'
 import { typedBody } from '#model/catalog-object.ts'
 import type { ServiceSpec } from '#model/docker.ts'
+import { adoptedVolume, updateVolume, volumesOf, type VolumeView } from '#model/volumes/volume.ts'
 import { createNetwork, createService, specs, updateNode, updateService } from './services.ts'
 import type { ControlWorld } from './world.ts'
 
@@ -17,12 +18,17 @@ const actions = [
   'constraint',
   'remove',
   'force',
+  'adopt',
+  'prune',
+  'redeploy',
 ] as const
 const zones = ['a', 'b', 'c']
 
 /** Makes a random change to a service or a node every few seconds. */
 export class Operator {
   readonly #world: ControlWorld
+  /** Volumes that may have been deleted at their home. Their tasks wait for an adoption. */
+  readonly #pruned = new Set<string>()
   #isStopped = false
   #requests = 0
 
@@ -41,6 +47,9 @@ export class Operator {
     this.#isStopped = true
     for (const node of this.#objects('node')) {
       this.#write(updateNode(node, { Availability: 'active', Labels: { zone: 'a' } }))
+    }
+    for (const volume of volumesOf(this.#world.log.catalog)) {
+      if (this.#pruned.has(volume.name)) this.#adopt(volume)
     }
     for (const spec of specs) {
       const last = withImage(spec, spec.Name === 'batch' ? 'once-9' : 'good-9')
@@ -84,6 +93,12 @@ export class Operator {
         return this.#write({ kind: 'delete', ref: object, ifVersion: object.version })
       case 'force':
         return this.#force(object)
+      case 'adopt':
+        return this.#withVolume((volume) => this.#adopt(volume))
+      case 'prune':
+        return this.#withVolume((volume) => this.#prune(volume))
+      case 'redeploy':
+        return this.#redeploy(this.#world.pick(specs.filter(hasMounts)))
       default:
         return unreachable(kind)
     }
@@ -92,8 +107,38 @@ export class Operator {
   #scale(object: StoredObject): void {
     const spec = specOf(object)
     if (spec.Mode?.Replicated === undefined) return
-    const Replicas = this.#world.random.below(7)
+    // Replicas that share a name from the start have no home, and no rule for their data.
+    const hasHome = volumesOf(this.#world.log.catalog).some(
+      ({ name, home }) => name === 'store' && home !== null,
+    )
+    if (spec.Name === 'store' && !hasHome) return
+    const Replicas = this.#world.random.below(hasMounts(spec) ? 4 : 7)
     this.#update(object, { ...spec, Mode: { Replicated: { Replicas } } })
+  }
+
+  #withVolume(act: (volume: VolumeView) => void): void {
+    const volumes = volumesOf(this.#world.log.catalog).filter(({ home }) => home !== null)
+    if (volumes.length > 0) act(this.#world.pick(volumes))
+  }
+
+  #adopt(volume: VolumeView): void {
+    const world = this.#world
+    const setup = world.pick(['as-is', 'empty'] as const)
+    world.checker.volumes.onChoice(volume.name)
+    this.#pruned.delete(volume.name)
+    this.#write(updateVolume(volume, adoptedVolume(volume, world.pick(world.machines).id, setup)))
+  }
+
+  #prune({ name }: VolumeView): void {
+    this.#pruned.add(name)
+    for (const { engine } of this.#world.machines) engine.pruneVolume(name)
+  }
+
+  /** Like `stack rm` and `stack deploy` without a pause: the old containers are still stopping. */
+  #redeploy(spec: ServiceSpec): void {
+    const object = this.#service(spec.Name)
+    if (object !== undefined) this.#write({ kind: 'delete', ref: object, ifVersion: null })
+    this.#create(spec)
   }
 
   #force(object: StoredObject): void {
@@ -133,6 +178,9 @@ export class Operator {
     return this.#objects('service').find((object) => specOf(object).Name === name)
   }
 }
+
+const hasMounts = (spec: ServiceSpec): boolean =>
+  spec.TaskTemplate.ContainerSpec.Mounts !== undefined
 
 const specOf = (object: StoredObject): ServiceSpec => typedBody('service', object).Spec
 

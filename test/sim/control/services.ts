@@ -22,6 +22,18 @@ export const createNetwork: Change = {
 /** Most faults are shorter than the default wait. */
 const rescheduleSoon = { 'mesh.reschedule': '2s' }
 
+function withVolume(Name: string, Source: string, Replicas: number): ServiceSpec {
+  const Mounts = [{ Type: 'volume', Source, Target: '/data' } as const]
+  return {
+    Name,
+    Labels: rescheduleSoon,
+    TaskTemplate: { ContainerSpec: { Image: 'good-1', Mounts }, RestartPolicy: { Delay: second } },
+    Mode: { Replicated: { Replicas } },
+    UpdateConfig: { Order: 'stop-first', FailureAction: 'rollback' },
+    RollbackConfig: { Order: 'stop-first' },
+  }
+}
+
 /** One service of each kind that the orchestrator treats differently. */
 export const specs: readonly ServiceSpec[] = [
   {
@@ -89,6 +101,8 @@ export const specs: readonly ServiceSpec[] = [
     UpdateConfig: { Order: 'stop-first', FailureAction: 'continue' },
     RollbackConfig: { Order: 'stop-first' },
   },
+  withVolume('store', 'store', 1),
+  withVolume('shards', 'shard-{{.Task.Slot}}', 2),
 ]
 
 /** The change with which the API creates a service. */

@@ -22,6 +22,8 @@ export interface ControlOutcome extends SeedResult {
   readonly convergedMs: number | null
   readonly passes: number
   readonly starts: number
+  /** Containers that started on the data of an earlier one. */
+  readonly handovers: number
   readonly entries: number
 }
 
@@ -46,6 +48,7 @@ export async function simulateControl(
     convergedMs,
     passes: world.checker.passes,
     starts: world.checker.starts,
+    handovers: world.checker.volumes.handovers,
     elections: world.raft.elections,
     entries: world.log.index,
     faults: world.eventCounts,

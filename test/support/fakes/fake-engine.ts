@@ -6,7 +6,9 @@ import type {
   EngineDescription,
 } from '#node/containers/container-engine.ts'
 import type { LogLine } from '#model/container-status.ts'
+import { writtenSourcesOf } from '#model/volumes/mounts.ts'
 import { engineFault } from '#node/containers/engine-fault.ts'
+import { FakeVolumes } from './fake-volumes.ts'
 
 interface FakeContainer {
   readonly request: ContainerRequest
@@ -23,6 +25,9 @@ export class FakeEngine implements ContainerEngine {
   readonly calls: string[] = []
   /** The log of each task, by task id. */
   readonly logLines = new Map<string, readonly LogLine[]>()
+  readonly disk: FakeVolumes = new FakeVolumes((name) =>
+    this.#listed.some(({ writesTo }) => writesTo?.includes(name)),
+  )
   isUp = true
   /** While true, no events are emitted. */
   isDroppingEvents = false
@@ -59,6 +64,8 @@ export class FakeEngine implements ContainerEngine {
     if (existing !== null) return { id: existing }
     const id = `c${++this.#nextId}`
     this.calls.push(`create ${request.taskId}`)
+    for (const { Type, Source } of request.settings.Mounts ?? [])
+      if (Type === 'volume' && Source) this.disk.ensure(Source)
     this.containers.set(id, { request, state: { ...initialState, id, taskId: request.taskId } })
     return { id }
   }
@@ -97,7 +104,14 @@ export class FakeEngine implements ContainerEngine {
 
   async list(): Promise<readonly ContainerState[]> {
     await this.#respond()
-    return [...this.containers.values()].map(({ state }) => state)
+    return this.#listed
+  }
+
+  get #listed(): ContainerState[] {
+    return [...this.containers.values()].map(({ state, request }) => {
+      const writesTo = state.running ? writtenSourcesOf(request.settings.Mounts ?? []) : []
+      return writesTo.length > 0 ? { ...state, writesTo } : state
+    })
   }
 
   async *logs(taskId: string): AsyncGenerator<LogLine> {

@@ -93,6 +93,10 @@ const withSpecOptions = (command: Command): Command =>
     .addOption(
       switchOption('--allow-privileged', 'Let services use devices, GPUs and privileged mode'),
     )
+    .option(
+      '--volume-placement <rule>',
+      'home keeps a task with its local volumes; swarm ignores them (at first: home)',
+    )
     .option('--task-history-limit <n>', 'Tasks kept per replica; negative keeps all (at first: 5)')
     .option(
       '--dispatcher-heartbeat <duration>',

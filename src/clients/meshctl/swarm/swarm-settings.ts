@@ -2,6 +2,7 @@
 import { readFile } from 'node:fs/promises'
 import { retryOutOfSequence } from '../../api-client/client-error.ts'
 import type { ApiSwarm } from '#model/responses/objects.ts'
+import { volumePlacementLabel } from '#model/cluster/cluster.ts'
 import { allowPrivilegedLabel } from '#model/labels/container-options.ts'
 import { fileError, invalidValue, usageError } from '../session/command-error.ts'
 import { oneOf, parseCount, parseDurationNs, parsePairs, splitCsv } from '../flags/value-parsers.ts'
@@ -18,6 +19,7 @@ export interface CaSettingFlags {
 interface SpecFlags extends CaSettingFlags {
   readonly autolock?: string
   readonly allowPrivileged?: string
+  readonly volumePlacement?: string
   readonly taskHistoryLimit?: string
   readonly dispatcherHeartbeat?: string
   readonly maxSnapshots?: string
@@ -106,6 +108,9 @@ export async function applySpecFlags(spec: Spec, flags: SpecFlags): Promise<Spec
   const changes = {
     Labels: {
       [allowPrivilegedLabel]: parseSwitch('--allow-privileged', flags.allowPrivileged)?.toString(),
+      [volumePlacementLabel]: ifGiven(flags.volumePlacement, (text) =>
+        oneOf('--volume-placement', text, ['home', 'swarm']),
+      ),
     },
     EncryptionConfig: { AutoLockManagers: parseSwitch('--autolock', flags.autolock) },
     Orchestration: {

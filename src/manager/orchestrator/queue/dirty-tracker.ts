@@ -9,7 +9,9 @@ import { compiledEdgeOf, usedPortsByService } from '#model/cluster/edge.ts'
 import { jsonEqual } from '#model/json-equal.ts'
 import type { NodeView } from '#model/node.ts'
 import type { ClusterView, Observed, ObservedKey } from '#model/observed.ts'
+import { serviceByName } from '#model/service.ts'
 import { tasksByNode, tasksByService, type TaskView } from '#model/task.ts'
+import { volumeById, volumesNamed, type VolumeView } from '#model/volumes/volume.ts'
 import type { ChangeSet } from '../change-set.ts'
 import type { LeaderState } from '../lost-nodes.ts'
 import { findNodeFaults, type NodeFaults } from '../node-health.ts'
@@ -134,6 +136,12 @@ export class DirtyTracker {
       this.queue.add(id)
       // It may have released a virtual IP.
       if (this.queue.waitingFor('addresses').size > 0) events.add('addresses')
+      // Its constraints count for the home of a volume that it shares.
+      events.add('volumes')
+    } else if (kind === 'volume') {
+      const volume = volumeById(catalog, id)
+      if (volume !== undefined) this.#addUsersOf(catalog, volumesNamed(catalog, volume.name))
+      events.add(volume === undefined ? 'all' : 'volumes')
     } else if (kind === 'node') {
       this.#dirtyNodes.add(nodeId(id))
     } else if (kind === 'network') {
@@ -144,7 +152,13 @@ export class DirtyTracker {
   }
 
   #onObserved(catalog: CatalogReader, key: ObservedKey, events: Events): void {
-    if (key.map === 'containers' || key.map === 'volumes') return
+    if (key.map === 'containers') return
+    if (key.map === 'volumes') {
+      const named = volumesNamed(catalog, key.id)
+      this.#addUsersOf(catalog, named)
+      if (named.length > 0) events.add('volumes')
+      return
+    }
     if (key.map === 'tasks') {
       const task = getBody(catalog, 'task', key.id)
       if (task?.NodeID === key.node) this.queue.add(task.ServiceID)
@@ -168,8 +182,15 @@ export class DirtyTracker {
   }
 
   #notify(dependency: Dependency): void {
-    this.#areRangesDirty ||= dependency !== 'resources'
+    this.#areRangesDirty ||= dependency === 'nodes' || dependency === 'addresses'
     for (const id of this.queue.waitingFor(dependency)) this.queue.add(id)
+  }
+
+  #addUsersOf(catalog: CatalogReader, volumes: readonly VolumeView[]): void {
+    for (const name of volumes.flatMap(({ body }) => body.Services)) {
+      const service = serviceByName(catalog, name)
+      if (service !== undefined) this.queue.add(service.id)
+    }
   }
 
   #addServicesOn(catalog: CatalogReader, node: NodeId): void {

@@ -1,9 +1,9 @@
 import type { Capacity } from '../../scheduler/cluster-load.ts'
 
 /** Something outside a service whose change can give that service work. */
-export type Dependency = Capacity | 'nodes'
+export type Dependency = Capacity | 'nodes' | 'volumes'
 
-export const dependencies: readonly Dependency[] = ['nodes', 'resources', 'addresses']
+export const dependencies: readonly Dependency[] = ['nodes', 'resources', 'addresses', 'volumes']
 
 /** The ids of the services that need a pass, with the timers and dependencies of the others. */
 export class WorkQueue {
@@ -14,6 +14,7 @@ export class WorkQueue {
     nodes: new Set(),
     resources: new Set(),
     addresses: new Set(),
+    volumes: new Set(),
   }
   readonly #timers = new Map<string, number>()
   #nextTimerMs = Infinity

@@ -102,9 +102,12 @@ export function stateOf(info: ContainerInspectInfo, lastLine: string | null): Co
 /** Converts an entry of `GET /containers/json`, which has the health only in its status text. */
 export function summaryOf(info: ContainerInfo): ContainerSummary {
   const health = /\((?:health: )?(starting|healthy|unhealthy)\)/.exec(info.Status)?.[1]
+  const isLive = info.State === 'running' || info.State === 'paused'
+  const written = (isLive ? (info.Mounts ?? []) : []).filter(({ RW }) => RW)
   return {
     id: info.Id,
     taskId: info.Labels['mesh.task'] ?? '',
+    ...(written.length > 0 && { writesTo: written.map(({ Name, Source }) => Name || Source) }),
     revision: revisionOf(info.State, health, info.NetworkSettings?.Networks),
   }
 }

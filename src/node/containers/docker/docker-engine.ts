@@ -37,6 +37,7 @@ import {
 import { createOptions } from './create-options.ts'
 import { DockerClient } from './docker-client.ts'
 import { DockerNetworks } from './docker-networks.ts'
+import { DockerVolumes } from './docker-volumes.ts'
 import { DockerEvents } from './events.ts'
 import { DockerImages } from './images.ts'
 import {
@@ -95,6 +96,7 @@ const noObserver: CreateObserver = { onProgress: () => {}, signal: new AbortCont
 export class DockerEngine implements ContainerEngine {
   readonly kind = 'docker'
   readonly networks: DockerNetworks
+  readonly volumes: DockerVolumes
   readonly #resolvConfs: ResolvConfFiles | null
   readonly #owner: ContainerOwner
   readonly #hostAddress: string
@@ -125,6 +127,7 @@ export class DockerEngine implements ContainerEngine {
     this.#calls = new DockerCalls(clock)
     this.#images = new DockerImages(this.#docker, this.#calls, { clock, log })
     this.networks = new DockerNetworks(this.#owner, this.#docker, this.#calls)
+    this.volumes = new DockerVolumes(this.#docker, this.#calls)
     this.#scoped = new ScopedNetworks(this.#docker, this.#calls)
     this.#resolvConfs = dataDir === undefined ? null : new ResolvConfFiles(dataDir)
     const shared = { docker: this.#docker, calls: this.#calls, clock }
@@ -138,15 +141,16 @@ export class DockerEngine implements ContainerEngine {
         log,
         onEvent: (id) => this.#watchers.forEach(({ onEvent }) => onEvent(id)),
         onNetworkRemoved: () => this.networks.notify(),
+        onVolume: (name) => this.volumes.notify(name),
         onConnect: () => {
           this.#watchers.forEach(({ onReconnect }) => onReconnect?.())
           this.networks.notify()
         },
       })
-    // Network events carry no labels, so they need a separate stream.
+    // Events of networks and volumes carry no labels, so they need a separate stream.
     this.#events = [
       follow({ type: ['container'], label: ownerFilter(this.#owner) }),
-      follow({ type: ['network'], event: ['disconnect', 'destroy'] }),
+      follow({ type: ['network', 'volume'], event: ['disconnect', 'destroy', 'create'] }),
     ]
   }
 
@@ -156,6 +160,7 @@ export class DockerEngine implements ContainerEngine {
       await this.#requireAccepting(signal)
       return response
     }, describeTimeoutMs)
+    this.volumes.setDataRoot(info.DockerRootDir)
     this.#hasLiveRestore = info.LiveRestoreEnabled === true
     return {
       version: info.ServerVersion,

@@ -8,7 +8,7 @@ import { readJsonLines } from './calls.ts'
 /** Selects the events of a `DockerEvents` stream, and receives them. */
 export interface DockerEventsOptions {
   readonly client: DockerClient
-  /** Docker's event filters, for events of type `container` or `network`. */
+  /** Docker's event filters, for events of type `container`, `network` or `volume`. */
   readonly filters: Readonly<Record<string, string[]>>
   readonly clock: Clock
   readonly log: Log
@@ -16,6 +16,8 @@ export interface DockerEventsOptions {
   readonly onEvent: (id: string) => void
   /** Called when a network is removed, if the filters select that event. */
   readonly onNetworkRemoved?: () => void
+  /** Called with the name of the volume that an event concerns. */
+  readonly onVolume?: (name: string) => void
   /** Called whenever the stream opens. Events before that may have been missed. */
   readonly onConnect: () => void
 }
@@ -65,7 +67,7 @@ export class DockerEvents {
   }
 
   async #follow(): Promise<void> {
-    const { client, filters, onEvent, onNetworkRemoved, onConnect } = this.#options
+    const { client, filters, onEvent, onNetworkRemoved, onVolume, onConnect } = this.#options
     const stream = await client.docker.getEvents({ filters, abortSignal: this.#controller.signal })
     this.#failures = 0
     onConnect()
@@ -76,7 +78,9 @@ export class DockerEvents {
       const id = Type === 'network' ? Actor?.Attributes?.container : Actor?.ID
       // Each health check emits three `exec_*` events. A change of health is a separate event.
       const isExec = typeof Action === 'string' && Action.startsWith('exec_')
-      if (typeof id === 'string' && !isExec) onEvent(id)
+      if (typeof id !== 'string' || isExec) continue
+      if (Type === 'volume') onVolume?.(id)
+      else onEvent(id)
     }
   }
 }

@@ -1,0 +1,167 @@
+// Sets homes, and keeps the volumes that each task lists in line with the catalog.
+import type { NodeId } from '#mesh/base/ids.ts'
+import { jsonEqual } from '#model/json-equal.ts'
+import type { ServiceView } from '#model/service.ts'
+import { compareTaskStates, type TaskView } from '#model/task.ts'
+import type { ClassifiedMount } from '#model/volumes/mounts.ts'
+import { isHeld, type Volume, type VolumeView } from '#model/volumes/volume.ts'
+import { volumeRecordOf, type HomeReader } from './home-store.ts'
+import {
+  startSurvey,
+  keptMountsOf,
+  ownVolumeOf,
+  volumeFor,
+  withService,
+  type HomeStore,
+} from './kept-mounts.ts'
+
+/** Where a task is, or is about to be assigned. */
+interface TaskOnNode {
+  readonly task: TaskView
+  readonly service: ServiceView
+  readonly node: NodeId
+}
+
+/** Makes the node the home of each volume of a task that lacks one, and returns their ids. */
+export function bindVolumes(store: HomeStore, task: TaskView, node: NodeId): string[] {
+  const service = store.service(task.serviceId)
+  if (service === undefined) return []
+  return keptMountsOf(store, task, service).flatMap((mount) => {
+    const volume = volumeFor(store, service, mount) ?? startSurvey(store, mount)
+    return bind(store, volume, mount, { task, service, node })
+  })
+}
+
+function bind(
+  store: HomeStore,
+  volume: VolumeView,
+  mount: ClassifiedMount,
+  { task, service, node }: TaskOnNode,
+): string[] {
+  let body = withService(volume.body, service)
+  if (body.IsShared !== true) {
+    const Device = body.Device ?? volumeRecordOf(store, node, volume.name)?.device
+    if (body.Home === null) {
+      body = { ...body, Home: node, Setup: body.Setup ?? 'as-is', ...(Device && { Device }) }
+    }
+    if (service.mode.kind === 'replicated' && !mount.isPerSlot)
+      body = withSlot(store, body, service.id, task.slot)
+  }
+  store.volumes.replace(volume, body)
+  return body.IsShared === true ? [] : [volume.id]
+}
+
+function withSlot(store: HomeStore, { Slots, ...body }: Volume, id: string, slot: number): Volume {
+  const entries = Object.entries({ ...Slots, [id]: slot }).filter(
+    ([service, number]) => number !== 1 && store.service(service) !== undefined,
+  )
+  return entries.length === 0 ? body : { ...body, Slots: Object.fromEntries(entries) }
+}
+
+/**
+ * Checks the assigned tasks of the pass against their volumes. A running task that lists none, as
+ * after an upgrade from 0.5, has the current data, so its node becomes their home.
+ *
+ * @returns The tasks that must stop.
+ */
+export function reviewTasks(store: HomeStore): TaskView[] {
+  const displaced: TaskView[] = []
+  for (const task of store.tasks()) {
+    const { node, isRunnable, spec } = task
+    const service = store.service(task.serviceId)
+    if (!isRunnable || node === null || service === undefined || !spec.settings.Mounts) continue
+    // Its node also stops a task whose volume has another home. No restart policy applies to that.
+    if (task.hasEnded && task.state !== 'shutdown') continue
+    if (!review(store, { task, service, node })) displaced.push(task)
+  }
+  return displaced
+}
+
+/** Returns false if the task must stop. */
+function review(store: HomeStore, placed: TaskOnNode): boolean {
+  const { task, service } = placed
+  const listed = store.volumes.ofTask(task).filter(({ body }) => body.IsShared !== true)
+  if (listed.some((volume) => mustLeave(volume, placed))) return false
+  if (task.hasEnded) return true
+  const KeptVolumes: string[] = []
+  for (const mount of keptMountsOf(store, task, service)) {
+    const volume = listed.find(({ name }) => name === mount.source) ?? claim(store, mount, placed)
+    if (volume === null) return false
+    KeptVolumes.push(...bind(store, volume, mount, placed))
+  }
+  if (!jsonEqual(task.body.KeptVolumes ?? [], KeptVolumes)) store.patchTask(task, { KeptVolumes })
+  return true
+}
+
+/** No container is created before a setup has ended, so one that exists has the former data. */
+function mustLeave(volume: VolumeView, { task, node }: TaskOnNode): boolean {
+  if (volume.home !== node || isHeld(volume)) return true
+  return volume.body.Setup === 'empty' && compareTaskStates(task.state, 'ready') >= 0
+}
+
+/** Returns the volume for a mount that an assigned task does not list, or null if it must stop. */
+function claim(store: HomeStore, mount: ClassifiedMount, placed: TaskOnNode): VolumeView | null {
+  const { task, service, node } = placed
+  const named = store.volumes.named(mount.source)
+  const present = named.find(({ home, body }) => home === node || body.IsShared === true)
+  const own = ownVolumeOf(store, service, mount)
+  if (present !== undefined && (own === undefined || own === present))
+    return present.body.IsShared === true || !mustLeave(present, placed) ? present : null
+  if (compareTaskStates(task.state, 'starting') < 0) return null
+  if (own === undefined) {
+    const homeless = volumeFor(store, service, mount)
+    const isFree = homeless?.home === null && homeless.body.Setup === undefined
+    return isFree ? homeless : startSurvey(store, mount)
+  }
+  // An operator's choice stands, and so does the home of another task of this service.
+  const hasChosen = own.body.Transfer !== undefined || own.body.Setup !== undefined
+  const isUsed = store
+    .tasksOf(service.id)
+    .some(({ isRunnable, body }) => isRunnable && body.KeptVolumes?.includes(own.id))
+  if (hasChosen || isUsed) return null
+  if (own.home === null) return own
+  const isOtherReplica = !mount.isPerSlot && task.slot !== (own.body.Slots?.[service.id] ?? 1)
+  if (isOtherReplica) return null
+  const Services = own.body.Services.filter((name) => name !== service.name)
+  if (present === undefined && Services.length === 0) {
+    return store.volumes.replace(own, { ...own.body, Home: null, Epoch: own.epoch + 1 })
+  }
+  store.volumes.replace(own, { ...own.body, Services })
+  return present ?? startSurvey(store, mount)
+}
+
+/**
+ * Records what the homes report: that a setup has ended, or that a volume is shared after all. A
+ * machine that has joined again under a new id gets its volumes back.
+ */
+export function followRecords(reader: HomeReader): void {
+  for (const volume of reader.volumes.all()) {
+    const { id, name, home, epoch } = volume
+    const { Setup, ...body } = volume.body
+    if (home === null || body.Transfer !== undefined) continue
+    const hasMarker = (node: NodeId): boolean => {
+      const marker = volumeRecordOf(reader, node, name)?.marker
+      return marker?.id === id && marker.epoch === epoch
+    }
+    if (reader.node(home) === undefined) {
+      const [found, ...more] = reader.nodes().filter((node) => hasMarker(node.id))
+      if (found !== undefined && more.length === 0)
+        reader.volumes.replace(volume, { ...body, Home: found.id })
+      continue
+    }
+    const record = Setup === undefined ? undefined : volumeRecordOf(reader, home, name)
+    if (record?.exists !== true) continue
+    if (record.isShared === true)
+      reader.volumes.replace(volume, { ...body, Home: null, IsShared: true })
+    else if (hasMarker(home) || (record.isOpaque === true && Setup === 'as-is'))
+      reader.volumes.replace(volume, body)
+  }
+}
+
+/** Whether a task runs at the home of a kept volume, so that no other node could replace it. */
+export const isAtHome = ({ volumes }: HomeReader, task: TaskView): boolean =>
+  volumes.ofTask(task).some(({ home }) => home === task.node)
+
+/** Whether a task of a drained node keeps running, because its volume is being copied. */
+export const staysForTransfer = ({ volumes }: HomeReader, task: TaskView): boolean =>
+  volumes.ofTask(task).some(({ body }) => body.Transfer !== undefined)

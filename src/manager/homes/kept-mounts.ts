@@ -1,0 +1,125 @@
+// Finds the mounts of a task that have a home, and the volume object that each of them uses.
+import type { Random } from '#mesh/base/random.ts'
+import { clusterOf } from '#model/cluster/cluster.ts'
+import type { Task } from '#model/docker.ts'
+import type { ServiceView } from '#model/service.ts'
+import type { TaskView } from '#model/task.ts'
+import { classifyMounts, classifyTaskMounts, type ClassifiedMount } from '#model/volumes/mounts.ts'
+import type { Volume, VolumeView } from '#model/volumes/volume.ts'
+import { suitsAll, usersOf, type HomeReader } from './home-store.ts'
+
+/** The state that the rules read and edit. The orchestrator's `ChangeSet` implements it. */
+export interface HomeStore extends HomeReader {
+  readonly nowMs: number
+  readonly random: Random
+  service(id: string): ServiceView | undefined
+  tasks(): readonly TaskView[]
+  tasksOf(serviceId: string): readonly TaskView[]
+  patchTask(task: TaskView, patch: Partial<Task>): TaskView
+}
+
+/** Bounds the names that a volume remembers. The oldest go first. */
+const maxServices = 64
+
+/** False if the operator has asked for Swarm's placement. */
+export const keepsVolumes = ({ catalog }: HomeReader): boolean =>
+  clusterOf(catalog)?.keepsVolumes !== false
+
+/** The mounts of a task that have a home or need one, one for each name. */
+export function keptMountsOf(
+  store: HomeStore,
+  task: TaskView,
+  service: ServiceView,
+): ClassifiedMount[] {
+  if (!task.spec.settings.Mounts?.length || !keepsVolumes(store)) return []
+  const isKept = (mount: ClassifiedMount): boolean => {
+    if (mount.class !== 'kept' && mount.class !== 'replicated') return false
+    if (mount.isPerSlot) return true
+    if (service.mode.kind !== 'replicated') {
+      // The parallel tasks of a job run where the data is, but give it no home.
+      return mount.class === 'kept' || store.volumes.named(mount.source).length > 0
+    }
+    const hasHome = mount.class === 'kept' || ownVolumeOf(store, service, mount) !== undefined
+    return hasHome && task.slot === homeSlotOf(store, service)
+  }
+  const mounts = classifyTaskMounts(task, service).filter(isKept)
+  return [...new Map(mounts.map((mount) => [mount.source, mount])).values()]
+}
+
+/** The slot of a replicated service that has its kept volumes. Null if it mounts no such volume. */
+export function homeSlotOf(store: HomeStore, service: ServiceView): number | null {
+  const mounts = localMountsOf(store, service).filter(({ isPerSlot }) => !isPerSlot)
+  if (mounts.length === 0) return null
+  const tasks = store.tasksOf(service.id).filter(({ desired }) => desired !== 'remove')
+  const recorded = mounts
+    .map((mount) => ownVolumeOf(store, service, mount)?.body.Slots?.[service.id])
+    .find((slot) => tasks.some((task) => task.slot === slot))
+  if (recorded !== undefined) return recorded
+  if (mounts.some((mount) => mount.class === 'replicated')) return 1
+  return tasks.reduce((lowest, { slot }) => Math.min(lowest, slot), tasks[0]?.slot ?? 1)
+}
+
+/**
+ * Picks the slots to remove in a scale-down, or returns null if the data does not matter for that.
+ * They are the highest, so that the same slots exist after a new deploy, and never the home's.
+ */
+export function pickSlotsByData(
+  store: HomeStore,
+  service: ServiceView,
+  { slots, count }: { readonly slots: readonly number[]; readonly count: number },
+): number[] | null {
+  if (localMountsOf(store, service).length === 0) return null
+  const home = homeSlotOf(store, service)
+  const order = (slot: number): number => (slot === home ? 0 : slot)
+  return slots.toSorted((left, right) => order(right) - order(left)).slice(0, count)
+}
+
+function localMountsOf(store: HomeStore, { id, body }: ServiceView): ClassifiedMount[] {
+  if (!keepsVolumes(store)) return []
+  return classifyMounts(body.Spec, 1, id).filter(
+    (mount) => mount.class === 'kept' || mount.class === 'replicated',
+  )
+}
+
+/** The volume that lists the service, also from before a `stack rm`. */
+export const ownVolumeOf = (
+  { volumes }: HomeReader,
+  service: ServiceView,
+  { source }: ClassifiedMount,
+): VolumeView | undefined =>
+  volumes.named(source).find(({ body }) => body.Services.includes(service.name))
+
+/**
+ * The volume that a mount uses: the service's own, or else one that it can share. Undefined if the
+ * name is new, or if constraints keep the service apart from the users of every existing home.
+ */
+export function volumeFor(
+  reader: HomeReader,
+  service: ServiceView,
+  mount: ClassifiedMount,
+): VolumeView | undefined {
+  const own = ownVolumeOf(reader, service, mount)
+  if (own !== undefined) return own
+  const named = reader.volumes.named(mount.source)
+  const isSuitable = ({ home }: VolumeView): boolean => {
+    const node = home === null ? undefined : reader.node(home)
+    return node !== undefined && suitsAll(node, [service])
+  }
+  const canShare = (volume: VolumeView): boolean => {
+    const all = [service, ...usersOf(reader, volume)]
+    return volume.body.IsShared === true || reader.nodes().some((node) => suitsAll(node, all))
+  }
+  return named.find(isSuitable) ?? named.find(canShare)
+}
+
+/** Creates the object of a volume that has no home yet, which starts its survey. */
+export function startSurvey(store: HomeStore, { source, device }: ClassifiedMount): VolumeView {
+  const body = { Name: source, Home: null, Epoch: 1, Services: [] }
+  return store.volumes.create({ ...body, ...(device !== undefined && { Device: device }) }, store)
+}
+
+/** Returns the body with the service among its users. */
+export function withService(body: Volume, { name }: ServiceView): Volume {
+  if (body.Services.includes(name)) return body
+  return { ...body, Services: [...body.Services, name].slice(-maxServices) }
+}

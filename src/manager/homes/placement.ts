@@ -1,0 +1,129 @@
+// Turns the mounts of an unassigned task into rules for the scheduler.
+import type { NodeId } from '#mesh/base/ids.ts'
+import type { NodeView } from '#model/node.ts'
+import type { ServiceView } from '#model/service.ts'
+import { newestFirst, runningAtMs, type TaskView } from '#model/task.ts'
+import { classifyTaskMounts, writesData, type ClassifiedMount } from '#model/volumes/mounts.ts'
+import type { VolumeView } from '#model/volumes/volume.ts'
+import type { DataPlacement, FilterRejection } from '../scheduler/filters.ts'
+import { nameOf, suitsAll, usersOf, volumeRecordOf } from './home-store.ts'
+import {
+  startSurvey,
+  keepsVolumes,
+  keptMountsOf,
+  ownVolumeOf,
+  volumeFor,
+  withService,
+  type HomeStore,
+} from './kept-mounts.ts'
+import { locateVolume, moveHint } from './locate.ts'
+
+type NodeCheck = DataPlacement['check']
+
+/**
+ * Returns where the data of a task lets it run, or null if anywhere. For a volume that is new, it
+ * creates the object, so that the nodes look for existing data.
+ */
+export function placeData(store: HomeStore, task: TaskView): DataPlacement | null {
+  const service = store.service(task.serviceId)
+  if (!task.spec.settings.Mounts?.length || service === undefined || !keepsVolumes(store))
+    return null
+  // Which services can share a home is known only once this one has a node at all.
+  if (!store.nodes().some((node) => suitsAll(node, [service]))) return null
+  const kept = keptMountsOf(store, task, service)
+  const checks = avoidHomes(store, task, service, kept)
+  let preferred = lastNodeOf(store, task, service)
+  let home: { readonly node: NodeView; readonly volume: string } | undefined
+  for (const volume of kept.map((mount) => enlist(store, service, mount))) {
+    const location = locateVolume(store, volume)
+    if (location.kind === 'wait') return waitFor(location.problem)
+    if (location.kind === 'shared') {
+      store.volumes.replace(volume, { ...volume.body, IsShared: true })
+      checks.push((node) => checkShared(store, volume, node))
+    } else if (location.kind === 'anywhere') {
+      checks.push((node) => checkNewHome(store, volume, node))
+      if (location.preferred.length > 0) preferred = location.preferred
+    } else if (home === undefined || home.node.id === location.node.id) {
+      home ??= { node: location.node, volume: volume.name }
+    } else {
+      const reason = `volume ${home.volume} is on ${home.node.name}, but volume ${volume.name} is on ${location.node.name}`
+      return waitFor({ reason, hint: `meshctl volume move ${volume.name} ${home.node.name}` })
+    }
+  }
+  if (kept.length + checks.length + preferred.length === 0) return null
+  const check: NodeCheck = (node) => checks.map((one) => one(node)).find(Boolean) ?? null
+  if (home === undefined) return { check, preferred }
+  const reason = `volume ${home.volume} is on ${home.node.name}`
+  return { check, preferred, home: { node: home.node.id, reason, hint: moveHint(home.volume) } }
+}
+
+const waitFor = ({ reason, hint }: FilterRejection): DataPlacement => ({
+  wait: { reason, hint },
+  check: () => null,
+  preferred: [],
+})
+
+/** A service joins a volume without a home at once, so that its constraints count for the choice. */
+function enlist(store: HomeStore, service: ServiceView, mount: ClassifiedMount): VolumeView {
+  const volume = volumeFor(store, service, mount) ?? startSurvey(store, mount)
+  if (volume.home !== null) return volume
+  return store.volumes.replace(volume, withService(volume.body, service))
+}
+
+function checkNewHome(
+  store: HomeStore,
+  volume: VolumeView,
+  node: NodeView,
+): FilterRejection | null {
+  const { name } = volume
+  if (store.volumes.named(name).some(({ home }) => home === node.id)) {
+    return { reason: `volume ${name} belongs to other services`, hint: 'rename one of the volumes' }
+  }
+  const users = usersOf(store, volume)
+  if (suitsAll(node, users) || !store.nodes().some((other) => suitsAll(other, users))) return null
+  const hint = `the services that share it must fit one node: ${users.map((user) => user.name).join(', ')}`
+  return { reason: `another service with volume ${name} does not fit`, hint }
+}
+
+/** A node that lacks the mount or the driver would give the task an empty local volume. */
+function checkShared(store: HomeStore, volume: VolumeView, node: NodeView): FilterRejection | null {
+  const record = volumeRecordOf(store, node.id, volume.name)
+  if (record?.isShared === true || record?.hasData === true) return null
+  const hint = 'mount the shared storage on the node, or create the volume there with its options'
+  return { reason: `shared volume ${volume.name} is not available`, hint }
+}
+
+/**
+ * After a scale-up, a further replica on the home would write to the data of the first. It runs there
+ * only if the service has no other node.
+ */
+function avoidHomes(
+  store: HomeStore,
+  task: TaskView,
+  service: ServiceView,
+  kept: readonly ClassifiedMount[],
+): NodeCheck[] {
+  return classifyTaskMounts(task, service).flatMap((mount): NodeCheck[] => {
+    const { source, isWritable } = mount
+    if (mount.class !== 'replicated' || !isWritable || kept.some((one) => one.source === source))
+      return []
+    const home = ownVolumeOf(store, service, mount)?.home
+    const isOther = (node: NodeView): boolean =>
+      node.id !== home && node.availability === 'active' && suitsAll(node, [service])
+    if (!home || !store.nodes().some(isOther)) return []
+    const reason = `volume ${source} belongs to the first replica`
+    const hint = `add a node besides ${nameOf(store, home)}, or set mesh.volume.cache if the replicas may share it`
+    return [(node) => (node.id === home ? { reason, hint } : null)]
+  })
+}
+
+/** The node on which the slot last ran, if the task may find what it wrote only there. */
+function lastNodeOf(store: HomeStore, task: TaskView, service: ServiceView): readonly NodeId[] {
+  const isLocal = (mount: ClassifiedMount): boolean => writesData(mount) && mount.class !== 'shared'
+  if (!classifyTaskMounts(task, service).some(isLocal)) return []
+  const earlier = store
+    .tasksOf(service.id)
+    .filter((other) => other.slot === task.slot && runningAtMs(other) !== null)
+  const node = newestFirst(earlier)[0]?.node
+  return node ? [node] : []
+}

@@ -1,0 +1,101 @@
+// Reads and marks this node's volumes, through the engine and in its data root.
+import { access, constants, mkdir, opendir, readFile, realpath, rename } from 'node:fs/promises'
+import { join } from 'node:path'
+import type { Mount } from '#model/container-spec.ts'
+import type { VolumeMarker, VolumeRecord } from '#model/observed.ts'
+import { storageOfDriver } from '#model/volumes/mounts.ts'
+import { engineFault } from '../containers/engine-fault.ts'
+import type { EngineVolumes } from '../containers/engine-volumes.ts'
+import { isOnSharedFileSystem } from './mount-table.ts'
+import { readMarker, volumePaths, writeMarker } from './volume-files.ts'
+
+/** What a `VolumeKeeper` needs of its node. Methods throw the errors of the engine and the disk. */
+export interface LocalVolumes extends Pick<EngineVolumes, 'list' | 'create' | 'watch'> {
+  /** @param device - Is looked at if the volume does not exist. */
+  look(name: string, device?: string): Promise<VolumeRecord>
+  mark(name: string, marker: VolumeMarker): Promise<void>
+  /**
+   * Renames `_data` to `suffix` beside it, and leaves an empty directory.
+   *
+   * @throws MeshError `engine/refused` while a container uses the volume.
+   */
+  setAside(name: string, suffix: string): Promise<void>
+}
+
+/** The `LocalVolumes` of an engine on this machine. */
+export class DiskVolumes implements LocalVolumes {
+  readonly #engine: EngineVolumes
+
+  constructor(engine: EngineVolumes) {
+    this.#engine = engine
+  }
+
+  list(): Promise<readonly string[]> {
+    return this.#engine.list()
+  }
+
+  create(mount: Mount): Promise<void> {
+    return this.#engine.create(mount)
+  }
+
+  watch(listener: (name: string) => void): () => void {
+    return this.#engine.watch(listener)
+  }
+
+  async look(name: string, expectedDevice?: string): Promise<VolumeRecord> {
+    const volume = await this.#engine.inspect(name)
+    const exists = volume !== null
+    const shared = { exists, hasData: exists, isShared: true } as const
+    if (exists && storageOfDriver(volume.driver, volume.options) === 'shared') return shared
+    const root = await this.#engine.dataRoot()
+    const paths = volumePaths(root, name)
+    const device = exists ? volume.options['device'] : expectedDevice
+    if (await isShared(device?.startsWith('/') ? device : paths.data, root)) return shared
+    if (!exists) return { exists, hasData: device !== undefined && (await hasEntries(device)) }
+    const options = device === undefined ? {} : { device }
+    if (!(await isWritable(paths.directory)))
+      return { exists, hasData: true, isOpaque: true, ...options }
+    const marker = await readMarker(paths)
+    const hasData = await hasEntries(device ?? paths.data)
+    return { exists, hasData, ...(marker && { marker }), ...options }
+  }
+
+  async mark(name: string, marker: VolumeMarker): Promise<void> {
+    await writeMarker(volumePaths(await this.#engine.dataRoot(), name), marker)
+  }
+
+  async setAside(name: string, suffix: string): Promise<void> {
+    if (await this.#engine.isInUse(name))
+      throw engineFault('engine/refused', 'a running container still uses it')
+    const { directory, data } = volumePaths(await this.#engine.dataRoot(), name)
+    await rename(data, join(directory, suffix))
+    await mkdir(data, { mode: 0o755 })
+  }
+}
+
+/**
+ * The mount table is asked first, because a call on a network file system can block for minutes. A
+ * data root belongs to one engine, so its volumes are not shared even if it lies on such a system.
+ */
+async function isShared(path: string, dataRoot: string): Promise<boolean> {
+  const table = await readFile('/proc/self/mountinfo', 'utf8').catch(() => '')
+  if (path.startsWith(`${dataRoot}/`) && isOnSharedFileSystem(table, dataRoot)) return false
+  if (isOnSharedFileSystem(table, path)) return true
+  return isOnSharedFileSystem(table, await realpath(path).catch(() => path))
+}
+
+const isWritable = (path: string): Promise<boolean> =>
+  access(path, constants.W_OK).then(
+    () => true,
+    () => false,
+  )
+
+/** What cannot be listed, such as a block device, counts as having data. */
+async function hasEntries(path: string): Promise<boolean> {
+  try {
+    for await (const { name } of await opendir(path)) if (name !== 'lost+found') return true
+    return false
+  } catch (error) {
+    return (error as NodeJS.ErrnoException).code !== 'ENOENT'
+  }
+}

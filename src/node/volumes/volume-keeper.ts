@@ -1,0 +1,233 @@
+import { sleep, withTimeout, type Clock } from '#mesh/base/clock.ts'
+import type { NodeId } from '#mesh/base/ids.ts'
+import type { Json } from '#mesh/base/json.ts'
+import type { Log } from '#mesh/base/log.ts'
+import type { CatalogReader, StoredObject } from '#mesh/catalog/types.ts'
+import type { Mount } from '#model/container-spec.ts'
+import { jsonEqual } from '#model/json-equal.ts'
+import type { VolumeRecord } from '#model/observed.ts'
+import type { TaskView } from '#model/task.ts'
+import { maxVolumeNameLength } from '#model/volumes/mounts.ts'
+import {
+  findDataFault,
+  isHeld,
+  volumesNamed,
+  volumesOf,
+  volumesOfTask,
+  volumeView,
+  type VolumeView,
+} from '#model/volumes/volume.ts'
+import type { DataCheck, TaskVolumes } from '../agent/task-data.ts'
+import { failureReason } from '../containers/engine-fault.ts'
+import type { LocalVolumes } from './local-volumes.ts'
+
+/** What a `VolumeKeeper` reads, and where it publishes. */
+export interface VolumeKeeperDeps {
+  readonly node: NodeId
+  readonly volumes: LocalVolumes
+  readonly catalog: () => CatalogReader
+  /** Publishes a record, or withdraws it (null). Returns why it was refused, or null. */
+  readonly publish: (key: string, value: Json | null) => string | null
+  readonly clock: Clock
+  readonly log: Log
+}
+
+/** The record of a volume, or why it could not be read or set up. */
+type Inspection = { readonly record: VolumeRecord } | { readonly error: string }
+
+/** Upper bound of the time for which a lost event leaves a record wrong. */
+const scanPeriodMs = 30_000
+const retryMs = 2_000
+/** A scan continues after this time without a volume whose disk does not respond. */
+const maxInspectionWaitMs = 2_000
+/** Records of volumes that the catalog does not know. Tasks need the rest of a node's records. */
+const maxUnknownVolumes = 500
+
+/**
+ * Publishes the records of this node's volumes, answers surveys, and writes the marker of a volume
+ * whose home this node becomes. The agent asks it before it creates or starts a container.
+ */
+export class VolumeKeeper implements TaskVolumes {
+  readonly #deps: VolumeKeeperDeps
+  readonly #published = new Map<string, VolumeRecord>()
+  /** The latest inspection of each name that has one in progress. They run one after the other. */
+  readonly #running = new Map<string, Promise<Inspection>>()
+  readonly #queued = new Set<string>()
+  readonly #errors = new Map<string, string>()
+  readonly #closed = new AbortController()
+  /** Null until the catalog is current. A saved one could name a setup that has long ended. */
+  #known: readonly StoredObject[] | null = null
+  #unwatch = (): void => {}
+
+  constructor(deps: VolumeKeeperDeps) {
+    this.#deps = deps
+  }
+
+  start(): void {
+    this.#unwatch = this.#deps.volumes.watch((name) => this.refresh(name))
+    void this.#scanRepeatedly()
+    void this.#retryRepeatedly()
+  }
+
+  close(): void {
+    this.#closed.abort()
+    this.#unwatch()
+  }
+
+  follow(): void {
+    const [before, after] = [this.#known, this.#deps.catalog().list('volume')]
+    if (before === after) return
+    this.#known = after
+    const changed = new Set(before).symmetricDifference(new Set(after))
+    for (const { name } of [...changed].map(volumeView)) {
+      if (this.#concernsNode(name) || this.#published.has(name)) this.refresh(name)
+    }
+  }
+
+  check(task: TaskView): DataCheck {
+    const volumes = this.#volumesOf(task)
+    if (volumes.some(({ home }) => home !== this.#deps.node)) return { kind: 'stop' }
+    const isPending = volumes.some((volume) => isHeld(volume) || volume.body.Setup !== undefined)
+    return isPending ? { kind: 'wait', reason: '' } : { kind: 'ready', isEmpty: false }
+  }
+
+  async prepare(task: TaskView, mounts: readonly Mount[]): Promise<DataCheck> {
+    let isEmpty = false
+    for (const volume of this.#volumesOf(task)) {
+      const mount = mounts.find(({ Type, Source }) => Type === 'volume' && Source === volume.name)
+      const result = await this.#enqueue(volume.name, mount)
+      if ('error' in result)
+        return { kind: 'wait', reason: `cannot prepare volume ${volume.name}: ${result.error}` }
+      if (volume.body.Setup !== undefined || isHeld(volume)) return { kind: 'wait', reason: '' }
+      const fault = findDataFault(volume, result.record)
+      if (fault !== null) return { kind: 'wait', reason: `${fault.text} (try: ${fault.hint})` }
+      isEmpty ||= !result.record.hasData
+    }
+    const check = this.check(task)
+    return check.kind === 'ready' ? { kind: 'ready', isEmpty } : check
+  }
+
+  /** Inspects a volume again, because its data or its marker has changed. */
+  refresh(name: string): void {
+    if (name.length <= maxVolumeNameLength && !this.#queued.has(name)) void this.#enqueue(name)
+  }
+
+  #volumesOf(task: TaskView): VolumeView[] {
+    return volumesOfTask(this.#deps.catalog(), task).filter(({ body }) => body.IsShared !== true)
+  }
+
+  /** Whether the leader needs a record even if this node has no such volume. */
+  #concernsNode(name: string): boolean {
+    const { catalog, node } = this.#deps
+    return volumesNamed(catalog(), name).some(({ home }) => home === null || home === node)
+  }
+
+  async #scanRepeatedly(): Promise<void> {
+    const { clock, log } = this.#deps
+    const { signal } = this.#closed
+    while (!signal.aborted) {
+      let pauseMs = scanPeriodMs
+      try {
+        await this.#scan()
+      } catch (error) {
+        log.debug({ reason: failureReason(error) }, 'cannot list volumes')
+        pauseMs = retryMs
+      }
+      await sleep(clock, pauseMs, signal)
+    }
+  }
+
+  async #scan(): Promise<void> {
+    const { volumes, catalog, clock } = this.#deps
+    const listed = (await volumes.list()).filter(({ length }) => length <= maxVolumeNameLength)
+    const known = new Set(volumesOf(catalog()).map(({ name }) => name))
+    const names = new Set([
+      ...[...known].filter((name) => this.#concernsNode(name)),
+      ...listed.filter((name) => known.has(name)),
+      ...listed.filter((name) => !known.has(name)).slice(0, maxUnknownVolumes),
+      ...this.#published.keys(),
+    ])
+    for (const name of names) {
+      if (this.#running.has(name) || this.#closed.signal.aborted) continue
+      await withTimeout(clock, maxInspectionWaitMs, this.#enqueue(name), () => null)
+    }
+  }
+
+  async #retryRepeatedly(): Promise<void> {
+    const { signal } = this.#closed
+    while (!signal.aborted) {
+      for (const name of this.#errors.keys()) this.refresh(name)
+      await sleep(this.#deps.clock, retryMs, signal)
+    }
+  }
+
+  /** @param mount - Allows the volume to be created, if its setup is pending. */
+  #enqueue(name: string, mount?: Mount): Promise<Inspection> {
+    const previous = this.#running.get(name)
+    this.#queued.add(name)
+    const inspection = Promise.resolve(previous).then(async () => {
+      this.#queued.delete(name)
+      const result = await this.#inspect(name, mount)
+      if (this.#running.get(name) === inspection) this.#running.delete(name)
+      return result
+    })
+    this.#running.set(name, inspection)
+    return inspection
+  }
+
+  async #inspect(name: string, mount: Mount | undefined): Promise<Inspection> {
+    const { catalog, volumes, node, log } = this.#deps
+    // The objects are read first, so that an answer is never older than its survey.
+    const named = volumesNamed(catalog(), name)
+    const surveyed = named.filter(({ home }) => home === null)
+    const own = this.#known === null ? undefined : named.find(({ home }) => home === node)
+    try {
+      let record = await volumes.look(name, surveyed[0]?.body.Device)
+      if (own?.body.Setup !== undefined && own.body.Transfer === undefined)
+        record = await this.#setUp(own, record, mount)
+      this.#errors.delete(name)
+      const surveys = surveyed.map(({ id }) => id)
+      this.#publish(name, surveys.length > 0 ? { ...record, surveys } : record)
+      return { record }
+    } catch (cause) {
+      const error = failureReason(cause)
+      if (this.#errors.get(name) !== error)
+        log.warn({ volume: name, reason: error }, 'cannot inspect or set up a volume')
+      this.#errors.set(name, error)
+      return { error }
+    }
+  }
+
+  async #setUp(volume: VolumeView, found: VolumeRecord, mount?: Mount): Promise<VolumeRecord> {
+    const { volumes, log, clock } = this.#deps
+    const { id, name, epoch, body } = volume
+    let record = found
+    if (!record.exists && mount !== undefined) {
+      await volumes.create(mount)
+      record = await volumes.look(name)
+    }
+    const isMarked = record.marker?.id === id && record.marker.epoch === epoch
+    if (!record.exists || record.isShared === true || isMarked) return record
+    if (record.isOpaque === true) return record
+    // The directory of `o=bind` belongs to the operator, so it is never renamed.
+    if (body.Setup === 'empty' && record.hasData && record.device === undefined) {
+      const directory = `replaced-${clock.nowMs()}`
+      await volumes.setAside(name, directory)
+      log.warn({ volume: name, directory }, 'set the data of a volume aside, to start empty')
+    }
+    await volumes.mark(name, { id, epoch })
+    log.info({ volume: name, epoch }, 'this node is now the home of a volume')
+    return volumes.look(name)
+  }
+
+  #publish(name: string, found: VolumeRecord): void {
+    const isNeeded = this.#concernsNode(name)
+    const hasCapacity = this.#published.has(name) || this.#published.size < 2 * maxUnknownVolumes
+    const record = isNeeded || (found.exists && hasCapacity) ? found : null
+    if (this.#closed.signal.aborted || jsonEqual(this.#published.get(name) ?? null, record)) return
+    const refusal = this.#deps.publish(`volume/${name}`, record as unknown as Json)
+    if (refusal !== null) this.#errors.set(name, refusal)
+    else if (record === null) this.#published.delete(name)
+    else this.#published.set(name, record)
+  }
+}
