@@ -98,7 +98,7 @@ export class LocalMeshNode implements MeshNode {
     const { source } = roles
     const cancels = [
       deps.clock.every(keyCheckMs, () => this.#advanceKeyRotation()),
-      deps.clock.every(saveRetryMs, () => this.#hasUnsavedPeers && this.#saveKnownPeers()),
+      deps.clock.every(saveRetryMs, () => this.#hasUnsavedPeers && this.#saveKnownPeers(true)),
       source.watchCatalog(() => this.#onCatalogChange()),
       source.watchLeader(() => this.#followLeader()),
     ]
@@ -302,7 +302,7 @@ export class LocalMeshNode implements MeshNode {
     transport.recheckPeers()
   }
 
-  #saveKnownPeers(): void {
+  #saveKnownPeers(isRetry = false): void {
     const known = { gossipKeys: this.#gossipKeys, members: this.#components.registry.members }
     this.#hasUnsavedPeers = false
     // The writes are serialised, so that the newest one lands last.
@@ -310,7 +310,7 @@ export class LocalMeshNode implements MeshNode {
       .then(() => saveKnownPeers(this.#deps.disk, known))
       .catch((error: unknown) => {
         this.#hasUnsavedPeers = true
-        this.#deps.log.warn({ err: error }, 'saving the member list failed')
+        if (!isRetry) this.#deps.log.warn({ err: error }, 'saving the member list failed')
       })
   }
 

@@ -127,6 +127,8 @@ export class RoleManager {
     const identity = { ...trusting, role, certificatePem }
     const isNewManager = role === 'manager' && (this.#pending ?? this.#runtime).raftId !== raftId
     if (isNewManager) return this.#becomeManager(identity, raftId)
+    // The identity cannot be saved before the disk returns, and a worker's feed needs none.
+    if (role === 'worker' && this.stallError() !== null) await this.#switchToWorker()
     await this.#setIdentity(identity)
     if (role === 'worker') await this.#stopManaging()
   }
@@ -157,7 +159,12 @@ export class RoleManager {
 
   /** Switches to the worker runtime if this node is a manager, and deletes the Raft log. */
   async #stopManaging(): Promise<void> {
-    const { policy, self, disk, log } = this.#deps
+    await this.#switchToWorker()
+    await clearRaftLog(this.#deps.disk)
+  }
+
+  async #switchToWorker(): Promise<void> {
+    const { policy, self, log } = this.#deps
     await this.#cancelPending()
     if (this.#runtime.role === 'manager') {
       const catalog = this.source.catalog()
@@ -169,7 +176,6 @@ export class RoleManager {
       await former.stop()
       log.info({}, 'this node is a worker now')
     }
-    await clearRaftLog(disk)
   }
 
   /**

@@ -29,7 +29,7 @@ const create = (daemon: Daemon, name: string) =>
   daemon.meshctl('service', 'create', '--detach', '--name', name, 'meshd/whoami')
 
 test(
-  'a full disk rejects changes, keeps services running, and recovers when space is freed',
+  'a full disk rejects changes, still replaces dead tasks, and recovers when space is freed',
   { skip },
   async () => {
     await using cluster = new DaemonCluster()
@@ -40,7 +40,7 @@ test(
     try {
       daemon.start()
       await waitUntilUp(daemon)
-      const web = ['--name', 'web', '-p', '8080:80', 'meshd/whoami']
+      const web = ['--name', 'web', '--restart-delay', '0s', '-p', '8080:80', 'meshd/whoami']
       const created = await daemon.meshctl('service', 'create', ...web)
       assert.equal(created.code, 0, created.stderr)
       const filler = join(data, 'filler')
@@ -51,18 +51,22 @@ test(
       })
       const { status } = await get(`http://${daemon.address}:8080/`)
       assert.equal(status, 200, 'the service still responds')
-      const { code, stderr } = await daemon.meshctl('service', 'ls')
-      assert.equal(code, 0, stderr)
+      await waitFor('node ls names the disk', async () => {
+        return (await daemon.meshctl('node', 'ls')).stdout.includes(`the disk of ${data} is full`)
+      })
+
+      // The task ends with its daemon, and the reserve pays for the election and the replacement.
+      await daemon.stop()
+      fill(filler)
+      daemon.start()
+      await waitFor('the service responds again', async () => {
+        return (await get(`http://${daemon.address}:8080/`)).status === 200
+      })
 
       rmSync(filler)
       await waitFor('changes are accepted again', async () => {
         return (await create(daemon, 'after')).code === 0
       })
-      const { pid } = daemon
-      await daemon.stop()
-      daemon.start()
-      await waitUntilUp(daemon)
-      assert.notEqual(daemon.pid, pid)
       const list = await daemon.meshctl('service', 'ls', '--format', '{{.Name}}')
       assert.deepEqual(list.stdout.trim().split('\n').toSorted(), ['after', 'web'])
     } finally {

@@ -13,6 +13,7 @@ export const promises: Readonly<Record<string, string>> = {
   'names without a quorum': 'traffic and names continue without quorum',
   'networks after a reboot': 'a flushed ruleset, an engine restart and a reboot are repaired',
   'secrets after a reboot': 'a task gets its secret again after a reboot',
+  'a full disk': 'a full disk rejects changes, still replaces dead tasks',
   autolock: 'restarted managers wait for the unlock key',
   'forced recovery': '--force-new-cluster on one of three managers recovers the same cluster',
   'encryption between nodes': 'a request from node to node is encrypted on the wire',

@@ -13,6 +13,7 @@ const machineFaults = [
   'engine hangs',
   'registry silent',
   'memory shrinks',
+  'disk full',
 ] as const
 
 /** Faults that are instantaneous or that affect the cluster as a whole. */
@@ -144,6 +145,9 @@ function applyFault(machine: ControlMachine, kind: (typeof machineFaults)[number
     case 'registry silent':
       engine.isRegistrySilent = true
       return () => (engine.isRegistrySilent = false)
+    case 'disk full':
+      machine.setDiskFault({ kind: 'full', path: '/data' })
+      return () => machine.setDiskFault(null)
     case 'memory shrinks':
       restartWith(engine, 1.5e9)
       return () => restartWith(engine, 4e9)

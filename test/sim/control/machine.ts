@@ -4,6 +4,7 @@ import { isJsonObject } from '#mesh/base/json.ts'
 import { silentLog } from '#mesh/base/log.ts'
 import type { Random } from '#mesh/base/random.ts'
 import type { ApplyResult, Change } from '#mesh/catalog/types.ts'
+import type { DiskFault } from '#model/observed.ts'
 import { Agent } from '#node/agent/agent.ts'
 import { Leader } from '#manager/leader/leader.ts'
 import { feedAgent } from '#node/state/agent-feed.ts'
@@ -58,6 +59,7 @@ export class ControlMachine {
   readonly #skewMs: number
   isPowered = true
   #incarnation: Incarnation | null = null
+  #agent: Agent | null = null
   #proposals = 0
 
   constructor(id: NodeId, role: NodeRole, world: MachineEnvironment) {
@@ -147,6 +149,11 @@ export class ControlMachine {
     return raft.propose(this.id, { request, atMs: clock.nowMs(), changes })
   }
 
+  /** Only the report is simulated, so that the scheduler reacts to it. */
+  setDiskFault(fault: DiskFault | null): void {
+    this.#agent?.setDiskFault(fault)
+  }
+
   async #runAgent({ clock, session, store }: Incarnation): Promise<void> {
     const { gossip, random, raft, clusterId } = this.#world
     const { id, role } = this
@@ -179,6 +186,7 @@ export class ControlMachine {
         probe: () => Promise.resolve(random.below(4) > 0),
       },
     )
+    this.#agent = agent
     await agent.start()
     agent.setIngress({ ingressReady: true, ingressEngine: 'node', portConflicts: {} })
     const barrier = (): Promise<void> => raft.barrier(id)

@@ -74,6 +74,7 @@ export class RaftFaults {
     [5, () => this.#slowDisk()],
     [3, () => this.#syncError()],
     [3, () => this.#fullDisk()],
+    [2, () => this.#hangingDisk()],
     [3, () => this.#transferLeadership()],
     [3, () => this.#restart()],
     [5, () => this.#demote()],
@@ -265,6 +266,14 @@ export class RaftFaults {
     machine.hasDiskFault = true
     machine.disk.failSyncs(1)
     return 'fsync error'
+  }
+
+  #hangingDisk(): string | null {
+    const machine = this.#pickVictim()
+    if (machine.disk.isHoldingSyncs) return null
+    const release = machine.disk.holdSyncs()
+    this.#world.clock.after(1000 + this.#world.random.below(9000), release)
+    return 'hanging disk'
   }
 
   #fullDisk(): string {

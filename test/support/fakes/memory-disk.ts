@@ -42,6 +42,7 @@ export class MemoryDisk implements Disk {
   reportsFreeSpace = false
   /** The number of bytes of a failed append that still reach the file. */
   bytesBeforeFull = 0
+  isHoldingSyncs = false
   syncs = 0
 
   /** Makes the next `count` syncs fail. */
@@ -53,7 +54,9 @@ export class MemoryDisk implements Disk {
   holdSyncs(): () => void {
     const { promise, resolve } = Promise.withResolvers<void>()
     this.#syncGate = promise
+    this.isHoldingSyncs = true
     return () => {
+      this.isHoldingSyncs = false
       this.#syncGate = Promise.resolve()
       resolve()
     }
