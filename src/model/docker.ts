@@ -170,6 +170,7 @@ export type StopCause =
   | 'updated'
   | 'timed-out'
   | 'disk-fault'
+  | 'disk-hang'
 
 /** Body of a catalog object of kind `task`. */
 export interface Task {

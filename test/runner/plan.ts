@@ -178,6 +178,7 @@ const slowestFirst = (jobs: readonly Job[]): Job[] =>
 export const notInRotation: Readonly<Record<string, string>> = {
   'test/long/dashboard/browser.test.ts': 'it measures CPU time',
   'test/long/engines.test.ts': 'its long scenarios rotate one by one',
+  'test/long/lifecycle/disk-faults.test.ts': 'it needs loop devices, and takes three minutes',
   'test/long/lifecycle/upgrade-from-05.test.ts': 'it needs the npm registry',
   'test/long/loop-latency.test.ts': 'it measures latency',
   'test/long/package/release.test.ts': 'it needs the npm registry and an emulator',

@@ -16,7 +16,7 @@ import type {
 import { taskById, tasksOfService, type TaskView } from '#model/task.ts'
 import type { RouteTable } from '#wire/tables/route-table.ts'
 import { latencyBoundsMs } from '#wire/ingress-counts.ts'
-import { isNodeUp } from '../server/render.ts'
+import { isNodeUp, isTaskRunning } from '../server/render.ts'
 import type { NodeReports } from '../server/fan-out.ts'
 import type { StatsReport } from './node-report.ts'
 import { historySteps, stepMs } from '../recorders/traffic-recorder.ts'
@@ -51,7 +51,9 @@ export function mergeStats(
   })
   const services = servicesOf(view.catalog).map(({ id, name }) => {
     const tasks = tasksOfService(view.catalog, id)
-      .filter(({ state, node }) => state === 'running' && node !== null && isNodeUp(node, view))
+      .filter(
+        (task) => isTaskRunning(task, view) && task.node !== null && isNodeUp(task.node, view),
+      )
       .map((task) => toTaskStats(task, name))
     const trend = (kinds.get(id) === 'http' ? requestTrends : byteTrends).get(id) ?? []
     const service: ServiceStats = {

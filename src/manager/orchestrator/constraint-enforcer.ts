@@ -92,8 +92,10 @@ export function moveUnstartedTasks(
     if (task.node === null || task.slot === 0 || !task.isRunnable || !isUnstarted(task)) continue
     // The fault may be reported after the assignment.
     changeSet.waitFor(task.serviceId, 'nodes')
-    if (diskFaultOf(observed, task.node) === undefined) continue
+    const fault = diskFaultOf(observed, task.node)
+    if (fault === undefined) continue
     for (const dependency of dependencies) changeSet.waitFor(task.serviceId, dependency)
-    if (scheduler.fitsAnyNode(task)) stopTask(changeSet, task, 'disk-fault')
+    const cause = fault.kind === 'hanging' ? 'disk-hang' : 'disk-fault'
+    if (scheduler.fitsAnyNode(task)) stopTask(changeSet, task, cause)
   }
 }

@@ -1,5 +1,6 @@
 // Restart policy, back-off and delayed starts, like SwarmKit's restart supervisor.
 import { backoffMs } from '#mesh/base/backoff.ts'
+import { isInFuture } from '#mesh/base/clock.ts'
 import type { ServiceView } from '#model/service.ts'
 import {
   endedAtMs,
@@ -9,6 +10,7 @@ import {
   notBeforeMs,
   runTimeMs,
   seenFromSlot,
+  taskById,
   type IsTaskLost,
   type TaskView,
 } from '#model/task.ts'
@@ -120,7 +122,9 @@ export const restartDelayMs = ({ spec, body }: TaskView): number =>
 export function startDelayedTasks(changeSet: ChangeSet, isLost: IsTaskLost): void {
   for (const serviceId of changeSet.serviceIds()) {
     const tasks = changeSet.tasksOf(serviceId)
-    const stopping = tasks.filter((task) => isStopping(task, isLost) && !isStuckOnDisk(task))
+    const stopping = tasks.filter(
+      (task) => isStopping(task, isLost) && !isStuckOnDisk(changeSet, task),
+    )
     for (const task of tasks) {
       if (seenFromSlot(task).desired !== 'ready') continue
       const dueAtMs = notBeforeMs(task)
@@ -153,9 +157,20 @@ function mustWait(changeSet: ChangeSet, task: TaskView, stopping: readonly TaskV
 const isStopping = (task: TaskView, isLost: IsTaskLost): boolean =>
   !task.isRunnable && !task.hasEnded && task.node !== null && !isLost(task)
 
-/** It never ran, and its node may report its end only when the disk returns. */
-const isStuckOnDisk = (task: TaskView): boolean =>
-  task.stopCause === 'disk-fault' && isUnstarted(task)
+/** Time for a node to learn that it must not start a task, or to report that it already has. */
+const hangGraceMs = 5000
+
+/** Whether a task never ran, and its node may report its end only when its disk returns. */
+function isStuckOnDisk(changeSet: ChangeSet, task: TaskView): boolean {
+  if (task.stopCause !== 'disk-hang' || !isUnstarted(task)) return false
+  const { catalog, nowMs } = changeSet
+  const isStored = taskById(catalog, task.id)?.stopCause === task.stopCause
+  const stoppedAtMs = isStored ? task.updatedAtMs : nowMs
+  const dueAtMs = stoppedAtMs + hangGraceMs
+  if (nowMs >= dueAtMs || isInFuture(stoppedAtMs, nowMs)) return true
+  changeSet.requeueAt(task.serviceId, dueAtMs)
+  return false
+}
 
 const sharesSlot = (one: TaskView, other: TaskView): boolean =>
   one.slot === other.slot && (one.slot > 0 || one.node === other.node)

@@ -49,13 +49,30 @@ test('a task that a hanging node never started runs elsewhere, without word from
   const cluster = createCluster(['n1', 'n2'], replicas(0))
   cluster.scale('web', 2)
   cluster.pass()
+  cluster.advance(15_000)
   cluster.setDiskFault('n2', 'hanging')
+  cluster.pass()
+  assert.equal(cluster.runnable.filter(({ desired }) => desired === 'ready').length, 1)
+  cluster.advance(5000)
   cluster.pass()
   const wanted = cluster.runnable.map(({ node, desired }) => [node, desired])
   assert.deepEqual(wanted, [
     [idOf('n1'), 'running'],
     [idOf('n1'), 'running'],
   ])
+})
+
+test('the successor of an unstarted task on a full disk waits for the end of that task', () => {
+  const cluster = createCluster(['n1', 'n2'], replicas(0))
+  cluster.scale('web', 2)
+  cluster.pass()
+  cluster.setDiskFault('n2', 'full')
+  cluster.pass()
+  cluster.advance(60_000)
+  cluster.pass()
+  assert.equal(cluster.runnable.filter(({ desired }) => desired === 'ready').length, 1)
+  cluster.converge()
+  assert.equal(runningOn(cluster, 'n1').length, 2)
 })
 
 test('a dead task restarts on a full disk only if no other node fits', () => {
