@@ -18,10 +18,20 @@ import { waitUntilUp } from '#test/support/daemon.ts'
 import { EngineFixture, type Machine } from '#test/support/docker/engine-fixture.ts'
 import { expectFindings } from '#test/support/doctor.ts'
 import { eventually } from '#test/support/eventually.ts'
-import { FaultDisk } from '#test/support/fault-disk.ts'
 import { ok } from '#test/support/meshctl.ts'
+import { FaultDisk } from './fault-disk.ts'
 
 const timeoutMs = 90_000
+
+const statusOfN3 = (via: Machine): Promise<string> =>
+  dockerOn(via)('node', 'ls', '--filter', 'name=n3', '--format', '{{.Status}}')
+
+async function restart({ daemon }: Machine, meanwhile = (): void => {}): Promise<void> {
+  await daemon.stop()
+  meanwhile()
+  daemon.start()
+  await waitUntilUp(daemon)
+}
 
 describe('a full or hanging disk on real engines', { skip: enginesUnavailable() }, () => {
   const scope = new AsyncDisposableStack()
@@ -30,21 +40,12 @@ describe('a full or hanging disk on real engines', { skip: enginesUnavailable() 
   let [n1, n2, n3] = [] as unknown as [Machine, Machine, Machine]
   let runs: readonly string[] = []
 
-  const statusOfN3 = (via: Machine): Promise<string> =>
-    dockerOn(via)('node', 'ls', '--filter', 'name=n3', '--format', '{{.Status}}')
   const waitForStatus = (status: string, via = n1): Promise<void> =>
     eventually(async () => assert.equal((await statusOfN3(via)).trim(), status), timeoutMs, 500)
   const waitForLog = (from: number, pattern: RegExp): Promise<void> =>
     eventually(() => assert.match(n3.daemon.log().slice(from), pattern), timeoutMs, 500)
   const createApp = (...flags: string[]) =>
     createService(fixture, 'app', ['--replicas', '6', '--network', 'back', ...flags])
-
-  async function restart({ daemon }: Machine, meanwhile = (): void => {}): Promise<void> {
-    await daemon.stop()
-    meanwhile()
-    daemon.start()
-    await waitUntilUp(daemon)
-  }
 
   /** The tasks of `app` run on n1 and n2, and reach the task that n3 has run from the start. */
   async function checkApp(): Promise<void> {

@@ -4,7 +4,7 @@ import { once } from 'node:events'
 import { mkdirSync, mkdtempSync, rmSync, symlinkSync, truncateSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
-import type { Daemon } from './daemon.ts'
+import type { Daemon } from '#test/support/daemon.ts'
 
 /** A small ext4 file system on a loop device, which a test can fill or freeze. It needs root. */
 export class FaultDisk implements Disposable {
