@@ -67,6 +67,7 @@ import { getInfo, getVersion, handlePing, inspectDistribution } from './system/s
 import { findRunningTask } from './task-sessions/running-task.ts'
 import { isTaskSessionPath } from './task-sessions/task-sessions.ts'
 import { adoptVolume } from './volumes/adopt-volume.ts'
+import { moveVolume } from './volumes/move-volume.ts'
 import { removeOwnCopy, removeVolume } from './volumes/remove-volume.ts'
 import { inspectVolume, listVolumes } from './volumes/volumes.ts'
 import { watchCluster } from './watch/watch.ts'
@@ -152,6 +153,7 @@ const table: readonly Row[] = [
   ['GET', '/mesh/backups', 'reader', 'no-audit', listBackups],
   ['POST', '/mesh/backups/run', 'deployer', 'audit', requestRun.bind(null, 'backup')],
   ['POST', '/mesh/backups/verify', 'deployer', 'audit', requestRun.bind(null, 'verify')],
+  ['POST', '/mesh/volumes/{}/move', 'deployer', 'audit', moveVolume],
   ['GET', '/metrics', 'reader', 'no-audit', getMetrics],
   ['GET', '/mesh/snapshot', 'admin', 'audit', saveSnapshot],
   ['POST', '/mesh/snapshot', 'admin', 'audit', restoreSnapshot],

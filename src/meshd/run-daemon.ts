@@ -42,6 +42,7 @@ import { printBanner } from './banner.ts'
 import { startAgent } from './start-agent.ts'
 import { createStreams, startApi } from './start-api.ts'
 import { startBackups } from './start-backups.ts'
+import { startTransfers } from './start-transfers.ts'
 
 /** How the daemon is to stop. */
 interface StopRequest {
@@ -260,6 +261,8 @@ async function runNode(run: NodeRun, daemon: DaemonParts): Promise<StopRequest['
   tables.start()
   const backups = startBackups({ ...parts, taskAccess: agent.taskAccess })
   scope.use(shutdown.withDeadline('backups', backups))
+  if (runtime === 'docker')
+    scope.use(shutdown.withDeadline('transfers', startTransfers({ ...parts, agent })))
 
   const history = { node, view: () => store.view, disk, clock, log, version: productVersion }
   const snapshots = new SnapshotHistory(history)

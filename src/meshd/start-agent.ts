@@ -49,6 +49,8 @@ export interface RunningAgent extends AsyncDisposable {
   /** Reads the output of one of this node's tasks from the container engine. */
   readonly taskLogs: ContainerEngine['logs']
   readonly taskAccess: NonNullable<ContainerEngine['access']>
+  /** Makes the node report a volume again, because its data or its marker has changed. */
+  readonly refreshVolume: (name: string) => void
   /** Returns the longest drain timeout among this node's tasks. */
   drainMs(): number
   /** Returns the longest time that disposal may spend on draining and stopping tasks. */
@@ -124,6 +126,7 @@ export async function startAgent(options: StartAgentOptions): Promise<RunningAge
   return {
     taskLogs: (task, query, signal) => engine.logs(task, query, signal),
     taskAccess: (task) => engine.access(task),
+    refreshVolume: (volume) => volumes?.refresh(volume),
     drainMs: () => agent.drainMs,
     stopMs: () => {
       // Containers outlive the daemon; only processes are stopped.

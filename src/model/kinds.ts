@@ -23,6 +23,7 @@ import {
   reduceRepository,
   reduceService,
   reduceTask,
+  reduceVolume,
 } from './cluster/projection.ts'
 
 /** Returns what a worker may see of an object, or undefined for nothing. */
@@ -71,7 +72,7 @@ const table: Readonly<Record<CatalogKind, Columns>> = {
   node: [saved(reduceNode), 'recorded', nodeEvent, 'Nodes', 'bundled', 'audited'],
   certificate: [saved(inFull), 'restored', 'no-events', 'unwatched', 'bundled', 'audited'],
   edge: [saved(reduceEdge), 'restored', 'no-events', 'unwatched', 'bundled', 'audited'],
-  volume: [saved(inFull), 'added', 'no-events', 'unwatched', 'bundled', 'audited'],
+  volume: [saved(reduceVolume), 'added', 'no-events', 'unwatched', 'bundled', 'audited'],
   service: [saved(reduceService), 'restored', serviceEvent, 'Services', 'bundled', 'audited'],
   task: [saved(reduceTask), 'omitted', taskEvent, 'Tasks', 'bundled', 'audited'],
   network: [saved(inFull), 'restored', networkEvent, 'Networks', 'bundled', 'audited'],

@@ -18,6 +18,8 @@ export interface Observed {
   readonly containers: ReadonlyMap<NodeId, ReadonlyMap<string, ContainerRecord>>
   /** Named volumes by the node that has them, then by name. */
   readonly volumes: ReadonlyMap<NodeId, ReadonlyMap<string, VolumeRecord>>
+  /** The progress of transfers by their destination, then by transfer id. */
+  readonly transfers?: ReadonlyMap<NodeId, ReadonlyMap<string, TransferRecord>>
   readonly nodes: ReadonlyMap<NodeId, NodeRecord>
   /** Whether this node's ingress reaches each peer's data path. Absent if it has not tried. */
   readonly dataPath: ReadonlyMap<NodeId, boolean>
@@ -238,3 +240,21 @@ export interface IngressPort {
 
 /** The number of generic resources that a node reports, so that its record stays small. */
 export const maxGenericResources = 64
+
+/** The steps of the destination, in their order. */
+export const transferStages = ['preparing', 'copying', 'copied', 'installed', 'failed'] as const
+
+/** The key of a `TransferRecord`. */
+export const transferRecordKey = (id: string): string => `transfer/${id}`
+
+/** The value of the gossiped record `transfer/<transfer id>`. Only that of `To` counts. */
+export interface TransferRecord {
+  readonly stage: (typeof transferStages)[number]
+  readonly copiedBytes: number
+  /** 0 until it is known. */
+  readonly totalBytes: number
+  /** Why it failed, or why a step is being repeated. */
+  readonly error: string
+  /** The failure does not depend on the destination, so a drain tries no other. */
+  readonly isSourceFault?: boolean
+}

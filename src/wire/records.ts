@@ -6,9 +6,11 @@ import type { Json } from '#mesh/base/json.ts'
 import { taskStates, type HostModePort, type NodeDescription, type TlsInfo } from '#model/docker.ts'
 import {
   maxGenericResources,
+  transferStages,
   type ContainerRecord,
   type NodeRecord,
   type TaskRecord,
+  type TransferRecord,
   type VolumeRecord,
 } from '#model/observed.ts'
 import { parsePortList } from '#model/port-list.ts'
@@ -75,6 +77,18 @@ const containerRecord: z.ZodType<ContainerRecord> = z.object({
   hasOtherNetworks: z.boolean().exactOptional(),
   resolverPid: z.int().positive().exactOptional(),
 })
+
+const transferRecord: z.ZodType<TransferRecord> = z.object({
+  stage: z.enum(transferStages),
+  copiedBytes: count,
+  totalBytes: count,
+  error: text,
+  isSourceFault: z.boolean().exactOptional(),
+})
+
+/** Decodes the value of a `transfer/<id>` record, like `decodeTaskRecord`. */
+export const decodeTransferRecord = (json: Json): TransferRecord | null =>
+  transferRecord.safeParse(json).data ?? null
 
 const volumeRecord: z.ZodType<VolumeRecord> = z.object({
   exists: z.boolean(),

@@ -7,6 +7,7 @@ export const promises: Readonly<Record<string, string>> = {
   'a rolling update': 'a start-first update replaces every task and fails no request',
   'scaling down': 'scaling down fails no request',
   'the drain of a node': 'draining a node, and its return, fail no request',
+  'the move of a volume': 'a volume moves to another node with its task',
   'the restart of a daemon': 'restarting a daemon after SIGKILL or SIGUSR2 breaks no connection',
   'the loss of a node': 'the tasks of a lost node are rescheduled',
   'the upgrade of a cluster': 'is upgraded node by node without a failed request',

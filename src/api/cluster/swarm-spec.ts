@@ -4,7 +4,8 @@ import type { JsonObject } from '#mesh/base/json.ts'
 import { toJson } from '#model/catalog-object.ts'
 import { defaultClusterSpec } from '#model/cluster/mesh-policy.ts'
 import { jsonEqual } from '#model/json-equal.ts'
-import { volumePlacementLabel } from '#model/cluster/cluster.ts'
+import { volumeMoveLimitLabel, volumePlacementLabel } from '#model/cluster/cluster.ts'
+import { parseByteSize } from '#model/formats/units.ts'
 import { allowPrivilegedLabel } from '#model/labels/container-options.ts'
 import { int64, isZeroValue } from '../server/decode.ts'
 
@@ -31,6 +32,10 @@ export const swarmSpecSchema = z.object({
     .refine(
       (labels) => ['home', 'swarm'].includes(labels[volumePlacementLabel] ?? 'home'),
       `${volumePlacementLabel} must be home or swarm`,
+    )
+    .refine(
+      (labels) => parseByteSize(labels[volumeMoveLimitLabel] ?? '0') !== null,
+      `${volumeMoveLimitLabel} must be a size, such as 50g`,
     )
     .optional(),
   Orchestration: z.object({ TaskHistoryRetentionLimit: z.int().optional() }).optional(),

@@ -16,6 +16,7 @@ import type {
   ApiObject,
   ApiServiceStatus,
 } from '#model/responses/objects.ts'
+import { describeMovesFrom } from '#model/volumes/transfer-report.ts'
 import { dataPathWarning } from '#manager/orchestrator/node-health.ts'
 import { statusFrom } from '#manager/orchestrator/task-status.ts'
 import type { Stored } from './lookup.ts'
@@ -42,7 +43,7 @@ export function renderNode(
   return {
     ...renderMeta(stored),
     ...rest,
-    Status: nodeStatus(stored, view),
+    Status: withMoves(nodeStatus(stored, view), describeMovesFrom(view, stored.id)),
     Mesh: {
       ...body.Mesh,
       PortConflicts: record?.portConflicts ?? {},
@@ -174,4 +175,9 @@ export function isNodeUp(id: string | undefined, view: ClusterView): boolean {
   if (id === undefined) return true
   const presence = presenceOf(view.observed, nodeId(id))
   return presence !== 'dead' && presence !== 'left' && nodeById(view.catalog, id)?.state !== 'down'
+}
+
+function withMoves(status: Node['Status'], moves: string | null): Node['Status'] {
+  if (moves === null) return status
+  return { ...status, Message: status.Message ? `${status.Message}; ${moves}` : moves }
 }

@@ -11,14 +11,15 @@ import { removeDockerVolume } from './remove-volume.ts'
 
 /** `GET /mesh/volumes`. */
 export async function listVolumes(context: ApiContext, request: RequestContext): Promise<void> {
-  const filters = parseFilters(request.query, ['name', 'node', 'service', 'kind'])
+  const filters = parseFilters(request.query, ['name', 'node', 'service', 'kind', 'transfer'])
   const volumes = reportVolumes(await context.requestedView(request)).filter(
-    ({ Name, Home, Copies, Services, Kind }) =>
+    ({ Name, Home, Copies, Services, Kind, Transfer, LastTransfer }) =>
       matchesFilter(filters, 'name', (part) => Name.includes(part)) &&
       matchesFilter(filters, 'node', (name) =>
         Home === '' ? Copies.some(({ Node }) => Node === name) : Home === name,
       ) &&
       matchesFilter(filters, 'service', (name) => Services.includes(name)) &&
+      matchesFilter(filters, 'transfer', (id) => id === Transfer?.ID || id === LastTransfer?.ID) &&
       matchesFilter(filters, 'kind', (kind) => kind === Kind),
   )
   sendJson<VolumeReport[]>(request, 200, volumes)

@@ -1,5 +1,6 @@
 import type { WriteResult } from '#model/responses/objects.ts'
 import type { VolumeReport } from '#model/volumes/report.ts'
+import type { MoveStarted } from '#model/volumes/transfer-report.ts'
 import type { HttpClient } from './http-client.ts'
 import type { ListFilters } from './requests.ts'
 
@@ -20,6 +21,12 @@ export class VolumeClient {
   list(filters: ListFilters = {}): Promise<VolumeReport[]> {
     const query = { filters: JSON.stringify(filters) }
     return this.#http.call({ method: 'GET', path: '/mesh/volumes', query })
+  }
+
+  /** Starts a move, or cancels one if `node` is the home. */
+  move(reference: string, node: string): Promise<MoveStarted> {
+    const path = `${pathOf(reference)}/move`
+    return this.#http.call({ method: 'POST', path, body: { Node: node } })
   }
 
   /** Returns one entry for each home that the reference selects. */

@@ -36,14 +36,18 @@ const wait = (kind: VolumeProblem['kind'], reason: string, hint: string): Volume
   problem: { kind, reason, hint },
 })
 
+const held = (name: string): VolumeLocation =>
+  wait(
+    'held',
+    `volume ${name} is being moved, restored or backed up`,
+    `meshctl volume inspect ${name} shows the progress`,
+  )
+
 /** Locates a volume by its home or, if it has none, by the survey. */
 export function locateVolume(reader: HomeReader, volume: VolumeView): VolumeLocation {
   const { name, home, body } = volume
   if (body.IsShared === true) return { kind: 'shared' }
-  if (isHeld(volume)) {
-    const reason = `volume ${name} is being moved, restored or backed up`
-    return wait('held', reason, `meshctl volume inspect ${name} shows the progress`)
-  }
+  if (isHeld(volume)) return held(name)
   if (home === null) return locateData(reader, volume)
   const node = reader.node(home)
   if (node === undefined) {
@@ -58,7 +62,7 @@ export function locateVolume(reader: HomeReader, volume: VolumeView): VolumeLoca
   return wait(fault.kind, `${text} on ${node.name}`, hint)
 }
 
-function locateOn(reader: HomeReader, { name }: VolumeView, node: NodeView): VolumeLocation {
+function locateOn(reader: HomeReader, { name, body }: VolumeView, node: NodeView): VolumeLocation {
   const presence = presenceOf(reader.observed, node.id)
   if (node.state === 'down' || (!isPresent(presence) && presence !== 'unseen')) {
     const hint = `start ${node.name} again; meshctl volume failover ${name} restores a backup on another node`
@@ -66,7 +70,9 @@ function locateOn(reader: HomeReader, { name }: VolumeView, node: NodeView): Vol
   }
   if (node.availability !== 'drain') return { kind: 'node', node }
   const hint = `meshctl volume move ${name} NODE, or meshctl node update --availability active ${node.name}`
-  return wait('drained', `volume ${name} is on ${node.name}, which is drained`, hint)
+  if (body.Transfer !== undefined) return held(name)
+  const why = body.Drain === undefined ? '' : `; it was not moved: ${body.Drain.Reason}`
+  return wait('drained', `volume ${name} is on ${node.name}, which is drained${why}`, hint)
 }
 
 function locateData(reader: HomeReader, volume: VolumeView): VolumeLocation {

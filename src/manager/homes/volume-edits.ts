@@ -33,6 +33,11 @@ export class VolumeEdits {
     return [...volumesOf(this.#catalog), ...this.#created].map((volume) => this.#current(volume))
   }
 
+  /** The volumes that this pass has created or changed. */
+  edited(): VolumeView[] {
+    return [...this.#edited.values()]
+  }
+
   /** The volumes of one name, oldest first. */
   named(name: string): VolumeView[] {
     const created = this.#created.filter((volume) => volume.name === name)

@@ -5,12 +5,14 @@ import { reconcileVirtualIps, releaseAddresses } from '../allocator/reconcile-ad
 import { clusterOf, defaultTaskHistoryLimit } from '#model/cluster/cluster.ts'
 import type { ClusterView, Observed } from '#model/observed.ts'
 import { deleteUnusedVersions } from '#model/secrets/unused-versions.ts'
-import { serviceById } from '#model/service.ts'
+import { serviceById, serviceByName } from '#model/service.ts'
 import { tasksByService, type TaskView } from '#model/task.ts'
 import { followRecords, reviewTasks } from '../homes/bind-tasks.ts'
 import { ClusterLoad } from '../scheduler/cluster-load.ts'
 import type { Explanation } from '../scheduler/explain.ts'
 import { Scheduler, scheduleTasks } from '../scheduler/scheduler.ts'
+import { advanceTransfers } from '../transfers/advance.ts'
+import { drainVolumes } from '../transfers/drain.ts'
 import { ChangeSet } from './change-set.ts'
 import { enforcePlacement, moveUnstartedTasks } from './constraint-enforcer.ts'
 import { correctFutureTimes } from './future-times.ts'
@@ -153,6 +155,9 @@ export class Reconciler {
     correctFutureTimes(changeSet)
     this.#widenScope(changeSet, tracker.servicesAffectedByLoad(changeSet))
     followRecords(changeSet)
+    advanceTransfers({ store: changeSet, scheduler })
+    drainVolumes({ store: changeSet, scheduler })
+    this.#widenScope(changeSet, servicesOfEditedVolumes(changeSet))
     for (const task of reviewTasks(changeSet)) stopTask(changeSet, task, 'volume-moved')
     retireTasks(changeSet)
     settleLostTasks(changeSet, scheduler, observed, lost.isLost)
@@ -227,6 +232,13 @@ export class Reconciler {
     }
   }
 }
+
+/** Their tasks stop and start in the same write as a hold begins and ends. */
+const servicesOfEditedVolumes = ({ volumes, catalog }: ChangeSet): string[] =>
+  volumes
+    .edited()
+    .flatMap(({ body }) => body.Services)
+    .flatMap((name) => serviceByName(catalog, name)?.id ?? [])
 
 /** Any change of a node can alter an explanation, but a change of the load only some. */
 function waitForCauses(changeSet: ChangeSet, serviceId: string, { lines }: Explanation): void {

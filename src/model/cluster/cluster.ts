@@ -2,6 +2,7 @@
 import type { CatalogReader, Change, StoredObject } from '#mesh/catalog/types.ts'
 import { nameClaim, toJson, typedBody } from '../catalog-object.ts'
 import type { Cluster } from '../docker.ts'
+import { parseByteSize } from '../formats/units.ts'
 import { allowPrivilegedLabel } from '../labels/container-options.ts'
 
 /** The view of the cluster object. */
@@ -20,6 +21,8 @@ export interface ClusterSettings {
   readonly allowsPrivileged: boolean
   /** Whether volumes get a home. If not, tasks are placed as in Swarm. Always true on a worker. */
   readonly keepsVolumes: boolean
+  /** A drain moves volumes that together use fewer bytes than this. */
+  readonly volumeMoveLimit: number
   readonly caCertificatePem: string
   /** Undefined on a worker, because the projection omits it. */
   readonly secrets: Cluster['Secrets'] | undefined
@@ -34,6 +37,9 @@ export const volumePlacementLabel = 'mesh.volume.placement'
 
 /** Swarm's default for `Dispatcher.HeartbeatPeriod`. */
 const defaultHeartbeatMs = 5000
+/** The label of the cluster that sets `volumeMoveLimit`, as a size such as `50g`. */
+export const volumeMoveLimitLabel = 'mesh.volume.move-limit'
+const defaultVolumeMoveLimit = 10 * 1024 ** 3
 
 /** A fixed name claim ensures that only one cluster object can exist. */
 export const clusterClaims: readonly string[] = [nameClaim('cluster', 'default')]
@@ -55,6 +61,7 @@ function clusterSettings(object: StoredObject): ClusterSettings {
     isAutolocked: typeof body.Secrets?.UnlockKey?.Key === 'string',
     allowsPrivileged: labels?.[allowPrivilegedLabel] === 'true',
     keepsVolumes: labels?.[volumePlacementLabel] !== 'swarm',
+    volumeMoveLimit: parseByteSize(labels?.[volumeMoveLimitLabel] ?? '') ?? defaultVolumeMoveLimit,
     caCertificatePem: body.CaCertificatePem,
     secrets: body.Secrets,
     body,

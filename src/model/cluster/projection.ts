@@ -35,6 +35,14 @@ export function reduceRepository(object: StoredObject, viewer: Viewer): StoredOb
   return typedBody('backup-repository', object).Run?.Node === viewer.worker ? object : undefined
 }
 
+/** Only the destination of a transfer gets the credentials for its images. */
+export function reduceVolume(object: StoredObject, { worker }: Viewer): StoredObject {
+  const volume = typedBody('volume', object)
+  if (volume.Transfer === undefined || volume.Transfer.To === worker) return object
+  const { Images: _, ...Transfer } = volume.Transfer
+  return withBody(object, { ...volume, Transfer })
+}
+
 /** Omits the CA key, the join secrets and the unlock key. */
 export function reduceCluster(object: StoredObject): StoredObject {
   const cluster = typedBody('cluster', object)

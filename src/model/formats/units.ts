@@ -48,3 +48,16 @@ export function parseByteSize(text: string): number | null {
   const bytes = Math.floor(Number(amount) * 1024 ** sizePrefixes.indexOf(prefix.toLowerCase()))
   return Number.isSafeInteger(bytes) ? bytes : null
 }
+
+const units = ['B', 'KiB', 'MiB', 'GiB', 'TiB', 'PiB']
+
+/** Formats a size in binary units with four significant digits, such as `1.5KiB`. */
+export function humanBytes(bytes: number): string {
+  let value = bytes
+  let unit = 0
+  while (value >= 1024 && unit < units.length - 1) {
+    value /= 1024
+    unit++
+  }
+  return `${Number(value.toPrecision(4))}${units[unit]}`
+}

@@ -65,6 +65,9 @@ export const jobTimeoutLabel = 'mesh.job.timeout'
 export const isStopped = (labels: Readonly<Record<string, string>> = {}): boolean =>
   labels[stoppedLabel] === 'true'
 
+/** With `stay`, a drain does not move the volumes of a service. */
+export const onDrainLabel = 'mesh.volume.on-drain'
+
 const cacheLabel = 'mesh.volume.cache'
 
 /** The mount targets whose data may be lost, without trailing slashes. */
@@ -120,6 +123,14 @@ export const serviceLabels: ReadonlyMap<string, ServiceLabelSpec> = new Map(
         value === 'all' || value.split(',').every((target) => target.trim().startsWith('/'))
           ? { kind: 'valid' }
           : malformedLabel(label, value, 'all, or mount targets such as /cache,/tmp/build'),
+    },
+    [onDrainLabel]: {
+      description:
+        'With stay, a drain stops the task and leaves its volumes where they are. Default: move.',
+      parse: (label, value) =>
+        ['move', 'stay'].includes(value)
+          ? { kind: 'valid' }
+          : malformedLabel(label, value, ['move', 'stay']),
     },
     [stoppedLabel]: {
       description: 'With true, the service has no tasks. meshctl import and service stop set it.',

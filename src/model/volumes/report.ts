@@ -6,6 +6,7 @@ import { formatRfc3339 } from '../formats/rfc3339.ts'
 import { nodeById, nodesOf, type NodeView } from '../node.ts'
 import type { ClusterView, VolumeRecord } from '../observed.ts'
 import { tasksOfService } from '../task.ts'
+import { reportTransfers, type TransferReport } from './transfer-report.ts'
 import { usesByName, usesOfHome, type VolumeUse } from './users.ts'
 import { volumesOf, type VolumeView } from './volume.ts'
 
@@ -27,7 +28,7 @@ export interface VolumeCopy {
 }
 
 /** A home, or all that the nodes have under a name without one. */
-export interface VolumeReport {
+export interface VolumeReport extends TransferReport {
   /** The id of the catalog object. Empty if there is none. */
   readonly ID: string
   readonly Name: string
@@ -150,6 +151,7 @@ function reportHome(view: ClusterView, volume: VolumeView, named: Named): Volume
   const [backup, verified] = [lastBackupOf(repositories), lastVerifiedOf(repositories)]
   return {
     ...report,
+    ...reportTransfers(view, volume),
     ID: id,
     Reference: named.homes.length < 2 ? name : home === null ? id : `${name}@${Home}`,
     Kind: body.IsShared ? 'shared' : 'kept',

@@ -38,6 +38,10 @@ export interface Transfer {
   readonly Phase: TransferPhase
   /** RFC 3339. */
   readonly StartedAt: string
+  /** When the phase `stopping` began. RFC 3339. */
+  readonly HeldAt?: string
+  /** The images of the services, which the destination pulls first. No other worker receives them. */
+  readonly Images?: readonly { readonly Image: string; readonly RegistryAuth?: string }[]
   /** The destination refuses volumes that together use this many bytes or more. */
   readonly MaxBytes?: number
 }
@@ -48,29 +52,25 @@ export interface TransferOutcome extends Pick<Transfer, 'Id' | 'To' | 'Cause'> {
   readonly EndedAt: string
   /** Absent if it succeeded. */
   readonly Error?: string
-  /** The destinations at which the current drain has failed. */
+}
+
+/** Why a volume is still on its drained home. It is removed when the drain ends. */
+export interface DrainState {
+  readonly Reason: string
+  /** The destinations at which a move has failed since the last retry. */
   readonly Tried?: readonly NodeId[]
+  readonly Failures?: number
+  /** When the destinations of `Tried` get another attempt. RFC 3339. */
+  readonly RetryAt?: string
+  /** The limit of the failed moves. A new one ends the wait. */
+  readonly MaxBytes?: number
 }
 
 /** The fields of a volume that transfers write. */
 export interface TransferFields {
   readonly Transfer?: Transfer
   readonly LastTransfer?: TransferOutcome
+  readonly Drain?: DrainState
   /** By node id: the epoch of a copy that a move has left there. The node keeps it for a week. */
   readonly OldCopies?: Readonly<Record<string, number>>
-}
-
-/** The steps of the destination, in their order. */
-export const transferStages = ['preparing', 'copying', 'copied', 'installed', 'failed'] as const
-
-/** The value of the gossiped record `transfer/<transfer id>`. Only that of `To` counts. */
-export interface TransferRecord {
-  readonly stage: (typeof transferStages)[number]
-  readonly copiedBytes: number
-  /** 0 until it is known. */
-  readonly totalBytes: number
-  /** Why it failed, or why a step is being repeated. */
-  readonly error: string
-  /** The failure does not depend on the destination, so a drain tries no other. */
-  readonly isSourceFault?: boolean
 }

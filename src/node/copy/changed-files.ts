@@ -57,7 +57,8 @@ export async function takeBaseline(
 }
 
 /**
- * Lists the regular files that are not clearly unchanged. Nothing may write to `root` meanwhile.
+ * Lists the regular files that are not clearly unchanged. Nothing may write to `root` meanwhile,
+ * unless `isLive` is set and a later baseline has been taken for a further round.
  *
  * @throws MeshError `volume/copy-failed`.
  */
@@ -65,19 +66,27 @@ export async function planFinalCopy(
   root: string,
   baseline: CopyBaseline,
   clock: Clock,
-  signal: AbortSignal,
+  { signal, isLive = false }: { readonly signal: AbortSignal; readonly isLive?: boolean },
 ): Promise<FinalCopy> {
   const stepMs = Math.abs(clock.nowMs() - clock.monotonicMs() - baseline.clockOffsetMs)
   const sinceMs = stepMs > maxClockStepMs ? -Infinity : baseline.sinceMs
   /** The directories above the current entry, and whether each is new at its path. */
   const isNewAtDepth: boolean[] = []
   const lists = { changed: '', 'changed-sparse': '' }
-  await walk(root, 'd,f', { signal }, ({ type, depth, inode, ctimeMs, isSparse, path }) => {
-    const pass = isSparse ? 'changed-sparse' : 'changed'
-    if (type === 'd') isNewAtDepth[depth] = !baseline.directories.has(`${inode} ${path}`)
-    else if (lists[pass].length <= maxListLength && (ctimeMs >= sinceMs || isNewAtDepth[depth - 1]))
-      lists[pass] += `./${path}\0`
-  })
+  await walk(
+    root,
+    'd,f',
+    { signal, allowedCodes: isLive ? [1] : [] },
+    ({ type, depth, inode, ctimeMs, isSparse, path }) => {
+      const pass = isSparse ? 'changed-sparse' : 'changed'
+      if (type === 'd') isNewAtDepth[depth] = !baseline.directories.has(`${inode} ${path}`)
+      else if (
+        lists[pass].length <= maxListLength &&
+        (ctimeMs >= sinceMs || isNewAtDepth[depth - 1])
+      )
+        lists[pass] += `./${path}\0`
+    },
+  )
   if (Object.values(lists).some(({ length }) => length > maxListLength))
     Object.assign(lists, { changed: '', 'changed-sparse': '.\0' })
   await using scope = new AsyncDisposableStack()

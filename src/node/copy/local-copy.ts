@@ -30,7 +30,7 @@ export async function preCopy(
   await runPass('pre-copy', { folder: from }, to, { signal })
   return {
     async finish(finalSignal) {
-      await using final = await planFinalCopy(from, baseline, clock, finalSignal)
+      await using final = await planFinalCopy(from, baseline, clock, { signal: finalSignal })
       for (const [pass, listPath] of final.passes)
         await runPass(pass, { folder: from, listPath }, to, { signal: finalSignal })
     },

@@ -12,7 +12,13 @@ interface ProgramOptions {
   readonly allowedCodes?: readonly number[]
 }
 
-const packageOf = { rsync: 'rsync', find: 'findutils', du: 'coreutils', sync: 'coreutils' } as const
+const packageOf = {
+  rsync: 'rsync',
+  find: 'findutils',
+  du: 'coreutils',
+  sync: 'coreutils',
+  rm: 'coreutils',
+} as const
 const maxErrorLength = 400
 
 /** An expected failure of a copy. `reason` is a sentence for the operator. */

@@ -3,7 +3,7 @@ import { runProgram } from './programs.ts'
 
 /**
  * - `pre-copy`: everything, while tasks write.
- * - `changed`: the files that `planFinalCopy` has listed, whatever their times. Nothing writes any more.
+ * - `changed`: the files that `planFinalCopy` has listed, whatever their times.
  * - `changed-sparse`: those of them that have holes. Looking for holes triples the time of an update.
  * - `rest`: deletions, links, directories and attributes.
  */
@@ -17,15 +17,19 @@ export type CopySource =
 
 interface PassOptions {
   readonly signal: AbortSignal
+  /** Tasks still write, so a file may change or disappear. True by default only for `pre-copy`. */
+  readonly isLive?: boolean
   /** Receives the bytes of files that this pass has copied so far. */
   readonly onProgress?: ((bytes: number) => void) | undefined
 }
 
 /** 23 and 24: a file changed or disappeared while it was read. The final copy corrects that. */
-const preCopyCodes = [23, 24]
+const liveCodes = [23, 24]
 /** The page size of PostgreSQL, and half that of InnoDB. */
 const deltaFlags = ['--inplace', '--block-size=8192']
 
+/** Ends a copy whose stream has stalled. A busy rsync sends keep-alive messages. */
+const timeoutFlag = '--timeout=60'
 const listFlags = ['--ignore-times', '--relative', '--from0']
 
 /** The flags on which both sides must agree. */
@@ -48,7 +52,7 @@ export async function runPass(
   pass: CopyPass,
   source: CopySource,
   to: string,
-  { signal, onProgress }: PassOptions,
+  { signal, onProgress, isLive = pass === 'pre-copy' }: PassOptions,
 ): Promise<void> {
   // `--inplace` would write through a hard link that the source has split since.
   if (hasList(pass))
@@ -58,20 +62,22 @@ export async function runPass(
     ...fidelityFlags,
     ...sharedFlags[pass],
     hasList(pass) ? `--files-from=${isRemote ? ':list' : source.listPath}` : '--delete',
+    // Without root, rsync would otherwise drop owners and devices in silence.
+    '--super',
     // Compares nanoseconds, and replaces a directory that has become a file.
     '--modify-window=-1',
     '--force',
     // On one machine, writing a whole file is faster than reading both.
     ...(hasList(pass) ? (isRemote ? deltaFlags : ['--inplace']) : []),
     ...(onProgress ? ['--info=progress2', '--no-human-readable'] : []),
-    ...(isRemote ? ['--rsh', source.pipe, 'home:./'] : [`${source.folder}/`]),
+    ...(isRemote ? [timeoutFlag, '--rsh', source.pipe, 'home:./'] : [`${source.folder}/`]),
     `${to}/`,
   ]
   const onOutput = (text: string): void => {
     const bytes = [...text.matchAll(/\r\s*(\d+)\s+\d+%/g)].at(-1)?.[1]
     if (bytes !== undefined) onProgress?.(Number(bytes))
   }
-  const allowedCodes = pass === 'pre-copy' ? preCopyCodes : []
+  const allowedCodes = isLive ? liveCodes : []
   await runProgram('rsync', args, { signal, onOutput, allowedCodes })
 }
 
@@ -87,6 +93,7 @@ export const featuresOf = (remoteCommand: readonly string[]): string =>
 export const senderArguments = (pass: CopyPass, features: string, listPath = ''): string[] => [
   '--server',
   '--sender',
+  timeoutFlag,
   ...fidelityFlags,
   `-e.${features.replaceAll(/[^a-zA-Z]/g, '').slice(0, 32)}`,
   ...sharedFlags[pass],

@@ -13,6 +13,7 @@ import type {
   NodeRecord,
   ObservedKey,
   TaskRecord,
+  TransferRecord,
   VolumeRecord,
 } from '#model/observed.ts'
 import { tasksByNode, tasksByService } from '#model/task.ts'
@@ -20,12 +21,14 @@ import {
   decodeContainerRecord,
   decodeNodeRecord,
   decodeTaskRecord,
+  decodeTransferRecord,
   decodeVolumeRecord,
 } from '#wire/records.ts'
 
 const taskIndexes = [tasksByNode, tasksByService]
 const taskPrefix = 'task/'
 const volumePrefix = 'volume/'
+const transferPrefix = 'transfer/'
 const containerPrefix = 'container/'
 /** A container id is longer than a task id, so that a record cannot pass for a task. */
 const containerKey = /^container\/[0-9a-f]{64}$/
@@ -44,6 +47,7 @@ export class ClusterStore implements Disposable {
   readonly #tasks = new Map<NodeId, Map<string, TaskRecord>>()
   readonly #containers = new Map<NodeId, Map<string, ContainerRecord>>()
   readonly #volumes = new Map<NodeId, Map<string, VolumeRecord>>()
+  readonly #transfers = new Map<NodeId, Map<string, TransferRecord>>()
   readonly #nodes = new Map<NodeId, NodeRecord>()
   readonly #dataPath = new Map<NodeId, boolean>()
   readonly #contacts = new Map<NodeId, NodeContact>()
@@ -78,6 +82,7 @@ export class ClusterStore implements Disposable {
         tasks: this.#tasks,
         containers: this.#containers,
         volumes: this.#volumes,
+        transfers: this.#transfers,
         nodes: this.#nodes,
         dataPath: this.#dataPath,
         contacts: this.#contacts,
@@ -119,6 +124,11 @@ export class ClusterStore implements Disposable {
         node,
         id: applyKeyed(this.#tasks, record, taskPrefix, decodeTaskRecord),
       }
+    }
+    if (key.startsWith(transferPrefix)) {
+      // Every pass of the leader reads these, so no revision lists them.
+      applyKeyed(this.#transfers, record, transferPrefix, decodeTransferRecord)
+      return null
     }
     if (key.startsWith(volumePrefix)) {
       const id = applyKeyed(this.#volumes, record, volumePrefix, decodeVolumeRecord)

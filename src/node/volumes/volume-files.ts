@@ -1,6 +1,6 @@
 // The files of a local volume below the engine's data root: its data, and what meshd keeps beside it.
 import { open, readFile, rename } from 'node:fs/promises'
-import { join } from 'node:path'
+import { dirname, join } from 'node:path'
 import type { VolumeMarker } from '#model/observed.ts'
 
 /** Absolute paths. The engine removes all of them together with the volume. */
@@ -40,14 +40,18 @@ export async function readMarker(paths: VolumePaths): Promise<VolumeMarker | nul
 }
 
 /** Replaces the marker atomically. It survives a power cut once this resolves. */
-export async function writeMarker(paths: VolumePaths, marker: VolumeMarker): Promise<void> {
-  const temporary = `${paths.marker}.new`
+export const writeMarker = (paths: VolumePaths, marker: VolumeMarker): Promise<void> =>
+  replaceFile(paths.marker, JSON.stringify(marker))
+
+/** Replaces a file of one line atomically, and flushes it and its directory. */
+export async function replaceFile(path: string, line: string): Promise<void> {
+  const temporary = `${path}.new`
   {
     await using file = await open(temporary, 'w', 0o600)
-    await file.writeFile(`${JSON.stringify(marker)}\n`)
+    await file.writeFile(`${line}\n`)
     await file.sync()
   }
-  await rename(temporary, paths.marker)
-  await using directory = await open(paths.directory, 'r')
+  await rename(temporary, path)
+  await using directory = await open(dirname(path), 'r')
   await directory.sync()
 }

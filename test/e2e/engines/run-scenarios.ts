@@ -10,6 +10,7 @@ import { dockerCliScenarios } from './docker-cli-scenarios.ts'
 import { execScenarios } from './exec-scenarios.ts'
 import { imageScenarios } from './image-scenarios.ts'
 import { logScenarios } from './log-scenarios.ts'
+import { moveScenarios } from './move-scenarios.ts'
 import { nodeScenarios, webScenarios } from './node-scenarios.ts'
 import { placementScenarios } from './placement-scenarios.ts'
 import type { Scenario } from './scenario-context.ts'
@@ -87,6 +88,7 @@ const engineSuite: ScenarioSuite = {
     ...containerScenarios,
     ...statsScenarios,
     ...placementScenarios,
+    ...moveScenarios,
   ],
   exclusive: nodeScenarios,
 }

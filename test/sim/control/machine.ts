@@ -22,6 +22,7 @@ import { FaultyEngine, type EngineSession } from './faulty-engine.ts'
 import type { SimulatedGossip } from './simulated-gossip.ts'
 import type { SimulatedMembership } from './simulated-membership.ts'
 import type { SimulatedRaft } from './simulated-raft.ts'
+import { receiveTransfers, type TransferDaemon } from './simulated-transfers.ts'
 
 /** The parts of the simulation that a machine is connected to. */
 interface MachineEnvironment {
@@ -46,6 +47,7 @@ interface Incarnation {
   readonly session: EngineSession
   readonly store: ClusterStore
   readonly leader: Leader | null
+  readonly daemon: TransferDaemon
 }
 
 const dataPathPeriodMs = 1000
@@ -89,7 +91,8 @@ export class ControlMachine {
     })
     const session = this.engine.open()
     const leader = this.role === 'manager' ? this.#startLeader(store, clock) : null
-    this.#incarnation = { clock, session, store, leader }
+    const daemon = { id, engine: this.engine, view: () => store.view }
+    this.#incarnation = { clock, session, store, leader, daemon }
     clock.every(dataPathPeriodMs, () => this.#probeDataPaths(store))
     world.connectivity.setUp(id, true)
     void this.#runAgent(this.#incarnation)
@@ -154,7 +157,7 @@ export class ControlMachine {
     this.#agent?.setDiskFault(fault)
   }
 
-  async #runAgent({ clock, session, store }: Incarnation): Promise<void> {
+  async #runAgent({ clock, session, store, daemon }: Incarnation): Promise<void> {
     const { gossip, random, raft, clusterId } = this.#world
     const { id, role } = this
     const volumes = new VolumeKeeper({
@@ -187,6 +190,18 @@ export class ControlMachine {
       },
     )
     this.#agent = agent
+    receiveTransfers({
+      ...daemon,
+      clock,
+      random,
+      reach: (node) => {
+        const other = this.#world.machines.find((machine) => machine.id === node)
+        const isLinked = other !== undefined && this.#world.connectivity.isLinked(id, node)
+        return isLinked ? (other.#incarnation?.daemon ?? null) : null
+      },
+      publish: (key, value) => gossip.publish(id, key, value),
+      onChanged: (name) => volumes.refresh(name),
+    })
     await agent.start()
     agent.setIngress({ ingressReady: true, ingressEngine: 'node', portConflicts: {} })
     const barrier = (): Promise<void> => raft.barrier(id)

@@ -3,6 +3,8 @@ import { generateId } from '#mesh/base/ids.ts'
 import type { Change, StoredObject } from '#mesh/catalog/types.ts'
 import { typedBody } from '#model/catalog-object.ts'
 import type { ServiceSpec } from '#model/docker.ts'
+import { formatRfc3339 } from '#model/formats/rfc3339.ts'
+import { groupOf, startTransfer } from '#model/volumes/transfer-groups.ts'
 import { adoptedVolume, updateVolume, volumesOf, type VolumeView } from '#model/volumes/volume.ts'
 import { createNetwork, createService, specs, updateNode, updateService } from './services.ts'
 import type { ControlWorld } from './world.ts'
@@ -21,6 +23,8 @@ const actions = [
   'adopt',
   'prune',
   'redeploy',
+  'move',
+  'move',
 ] as const
 const zones = ['a', 'b', 'c']
 
@@ -97,6 +101,8 @@ export class Operator {
         return this.#withVolume((volume) => this.#adopt(volume))
       case 'prune':
         return this.#withVolume((volume) => this.#prune(volume))
+      case 'move':
+        return this.#withVolume((volume) => this.#move(volume))
       case 'redeploy':
         return this.#redeploy(this.#world.pick(specs.filter(hasMounts)))
       default:
@@ -127,6 +133,15 @@ export class Operator {
     world.checker.volumes.onChoice(volume.name)
     this.#pruned.delete(volume.name)
     this.#write(updateVolume(volume, adoptedVolume(volume, world.pick(world.machines).id, setup)))
+  }
+
+  #move(volume: VolumeView): void {
+    const { log, random, machines, clock } = this.#world
+    if (volume.body.Transfer !== undefined || volume.body.Setup !== undefined) return
+    const To = this.#world.pick(machines.filter(({ id }) => id !== volume.home)).id
+    const fields = { Id: generateId(random), To, StartedAt: formatRfc3339(clock.nowMs()) }
+    const bodies = startTransfer(groupOf(log.catalog, volume), { ...fields, Cause: 'move' })
+    this.#write(...bodies.map(([member, body]) => updateVolume(member, body)))
   }
 
   #prune({ name }: VolumeView): void {
@@ -164,10 +179,10 @@ export class Operator {
   }
 
   /** Commits directly. How a client reaches a manager is outside this simulation. */
-  #write(change: Change): void {
+  #write(...changes: Change[]): void {
     const { log, clock } = this.#world
     const request = `operator ${this.#requests++}`
-    log.append({ request, atMs: clock.nowMs(), changes: [change] })
+    log.append({ request, atMs: clock.nowMs(), changes })
   }
 
   #objects(kind: string): readonly StoredObject[] {

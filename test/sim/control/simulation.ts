@@ -2,6 +2,7 @@
 import { typedBody } from '#model/catalog-object.ts'
 import { servicesOf } from '#model/service.ts'
 import { tasksOf, type TaskView } from '#model/task.ts'
+import { transfersOf } from '#model/volumes/transfer-groups.ts'
 import type { SeedResult } from '../seed-search.ts'
 import { describeTask } from './checker.ts'
 import { FaultInjector } from './fault-injector.ts'
@@ -24,6 +25,8 @@ export interface ControlOutcome extends SeedResult {
   readonly starts: number
   /** Containers that started on the data of an earlier one. */
   readonly handovers: number
+  /** Those of them whose data had moved to another machine. */
+  readonly moves: number
   readonly entries: number
 }
 
@@ -49,6 +52,7 @@ export async function simulateControl(
     passes: world.checker.passes,
     starts: world.checker.starts,
     handovers: world.checker.volumes.handovers,
+    moves: world.checker.volumes.moves,
     elections: world.raft.elections,
     entries: world.log.index,
     faults: world.eventCounts,
@@ -104,6 +108,8 @@ function findDivergence(world: ControlWorld): string | null {
       return `the update of ${service.name} is ${updateStatus.State}: ${updateStatus.Message}`
     }
   }
+  const [moving] = transfersOf(catalog)
+  if (moving !== undefined) return `a move has not ended: ${JSON.stringify(moving.transfer)}`
   return findTaskDivergence(world, tasks)
 }
 

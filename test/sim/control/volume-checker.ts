@@ -30,6 +30,10 @@ export class VolumeChecker {
   readonly #superseded = new Set<string>()
   /** How many containers started on the data of an earlier one. */
   handovers = 0
+  /** How many of those did so on another machine. */
+  moves = 0
+  /** By volume: the machine of the task that wrote last. */
+  readonly #latestOn = new Map<string, NodeId>()
 
   constructor(report: ReportViolation) {
     this.#report = report
@@ -60,6 +64,8 @@ export class VolumeChecker {
     const volume = on.engine.disk.ensure(name)
     const latest = this.#latest.get(name)
     if (latest !== undefined) this.handovers++
+    if (latest !== undefined && this.#latestOn.get(name) !== on.id) this.moves++
+    this.#latestOn.set(name, on.id)
     if (latest !== undefined && volume.data !== latest) {
       const found = volume.data === '' ? 'nothing' : `the data of ${volume.data}`
       this.#report(

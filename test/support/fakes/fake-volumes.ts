@@ -14,11 +14,11 @@ export class FakeVolumes implements LocalVolumes {
   readonly volumes = new Map<string, FakeVolume>()
   /** The data that was set aside, in order. */
   readonly replaced: string[] = []
-  readonly #isInUse: (name: string) => boolean
+  readonly isInUse: (name: string) => boolean
   readonly #listeners = new Set<(name: string) => void>()
 
   constructor(isInUse: (name: string) => boolean) {
-    this.#isInUse = isInUse
+    this.isInUse = isInUse
   }
 
   /** Returns a volume, and creates it if necessary, as the engine does for a mount. */
@@ -55,7 +55,7 @@ export class FakeVolumes implements LocalVolumes {
   }
 
   setAside(name: string): Promise<void> {
-    if (this.#isInUse(name)) return Promise.reject(engineFault('engine/refused', 'it is in use'))
+    if (this.isInUse(name)) return Promise.reject(engineFault('engine/refused', 'it is in use'))
     const volume = this.ensure(name)
     this.replaced.push(volume.data)
     volume.data = ''

@@ -16,7 +16,7 @@ export function buildTree(root: string): void {
     echo odd >"$(printf 'a b/-c/#new\nline\377')"; echo odd >'#comment'
     echo link >split-1; ln split-1 split-2; echo link >linked-1; ln linked-1 one/linked-2
     ln -s /etc/passwd absolute; ln -s missing dangling; mkfifo fifo
-    truncate -s 64M sparse; echo data | dd of=sparse bs=1M seek=9 conv=notrunc status=none
+    truncate -s 8M sparse; echo data | dd of=sparse bs=1M seek=2 conv=notrunc status=none
     echo x >attributes; setfattr -n user.colour -v red attributes .
     setfacl -m u:4242:r attributes; setfacl -d -m g:4343:rx empty
     if [ "$(id -u)" = 0 ]; then chown 999:70 . one/same; chown -h 5:6 dangling; fi
@@ -35,7 +35,7 @@ export function changeTree(root: string): void {
     mv one swap; mv two one; mv swap two
     rm -r deleted becomes-file becomes-folder; echo x >becomes-file; mkdir becomes-folder
     echo y >becomes-folder/y; ln rewritten new-link
-    echo more | dd of=sparse bs=1M seek=30 conv=notrunc status=none; truncate -s 32M new-sparse
+    echo more | dd of=sparse bs=1M seek=5 conv=notrunc status=none; truncate -s 4M new-sparse
     setfattr -n user.colour -v blue attributes; setfacl -m u:4242:rw attributes; chmod 2710 .`,
   )
 }
@@ -46,7 +46,7 @@ export const describeTree = (root: string): string[] =>
     root,
     String.raw`
     find . -printf '%p %y %m %U:%G %T@ %l\n' ! -type d -printf '%p has %n links\n'
-    find . -type f -size +1M -size -99M -printf '%p %S\n' | awk '{ print $1, $2 < 0.1 ? "sparse" : "dense" }'
+    find . -type f -size +1M -printf '%p %S\n' | awk '{ print $1, $2 < 0.1 ? "sparse" : "dense" }'
     find . -type f -exec cksum {} +
     find . ! -type l -exec getfattr -d -m - -e hex {} + | awk '/^#/ { file = $0 } { print file, $0 }'`,
   )

@@ -3,7 +3,8 @@ import { retryOutOfSequence } from '../../api-client/client-error.ts'
 import type { ApiNode } from '#model/responses/objects.ts'
 import type { NodeSpec } from '#model/docker.ts'
 import { oneOf, parsePairs } from '../flags/value-parsers.ts'
-import { capitalize, genericResourceLines, humanBytes, labelLines } from '../output/format.ts'
+import { humanBytes } from '#model/formats/units.ts'
+import { capitalize, genericResourceLines, labelLines } from '../output/format.ts'
 import {
   printListing,
   printObjects,
@@ -12,6 +13,7 @@ import {
 } from '../output/listing.ts'
 import { printTasks, type TaskListingOptions } from '../output/task-listing.ts'
 import { forEachItem, nodeName, parseFilterFlags, type Session } from '../session/session.ts'
+import { waitForDrain } from '../volume/wait-transfer.ts'
 
 const columns = {
   ID: 'ID',
@@ -134,6 +136,7 @@ export async function listNodeTasks(
 }
 
 interface UpdateFlags {
+  readonly detach?: boolean
   readonly role?: string
   readonly availability?: string
   readonly labelAdd?: readonly string[]
@@ -155,7 +158,7 @@ export async function updateNode(
   const role =
     flags.role === undefined ? undefined : oneOf('--role', flags.role, ['manager', 'worker'])
   const added = parsePairs('--label-add', labelAdd)
-  await retryOutOfSequence(async () => {
+  const id = await retryOutOfSequence(async () => {
     const node = await session.client.node(name)
     const kept = Object.entries(node.Spec.Labels ?? {}).filter(([key]) => !labelRm.includes(key))
     const spec: NodeSpec = {
@@ -165,8 +168,10 @@ export async function updateNode(
       ...(role === undefined ? {} : { Role: role }),
     }
     await session.client.updateNode(node.ID, node.Version.Index, spec)
+    return node.ID
   })
   session.io.out(`${name}\n`)
+  if (availability === 'drain' && flags.detach !== true) await waitForDrain(session, id)
 }
 
 /**

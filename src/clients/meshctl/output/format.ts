@@ -21,19 +21,6 @@ export function humanDuration(ms: number): string {
   return `${Math.floor(ms / (365 * day))} years`
 }
 
-const units = ['B', 'KiB', 'MiB', 'GiB', 'TiB', 'PiB']
-
-/** Formats a size in binary units with four significant digits, such as `1.5KiB`. */
-export function humanBytes(bytes: number): string {
-  let value = bytes
-  let unit = 0
-  while (value >= 1024 && unit < units.length - 1) {
-    value /= 1024
-    unit++
-  }
-  return `${Number(value.toPrecision(4))}${units[unit]}`
-}
-
 /** Converts the first character to upper case. */
 export const capitalize = (text: string): string => text.charAt(0).toUpperCase() + text.slice(1)
 

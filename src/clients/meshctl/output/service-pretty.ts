@@ -3,7 +3,8 @@ import type { ApiNetwork, ApiService } from '#model/responses/objects.ts'
 import type { UpdateConfig } from '#model/docker.ts'
 import { dataKinds } from '#model/secrets/data-object.ts'
 import { referencesOf } from '#model/secrets/data-reference.ts'
-import { capitalize, genericResourceLines, humanBytes, labelLines } from './format.ts'
+import { humanBytes } from '#model/formats/units.ts'
+import { capitalize, genericResourceLines, labelLines } from './format.ts'
 import { jobLines } from './job-status.ts'
 
 interface ServiceDiagnostics {

@@ -97,6 +97,7 @@ const withSpecOptions = (command: Command): Command =>
       '--volume-placement <rule>',
       'home keeps a task with its local volumes; swarm ignores them (at first: home)',
     )
+    .option('--volume-move-limit <size>', 'A drain moves only smaller volumes (at first: 10g)')
     .option('--task-history-limit <n>', 'Tasks kept per replica; negative keeps all (at first: 5)')
     .option(
       '--dispatcher-heartbeat <duration>',

@@ -2,7 +2,7 @@
 import { readFile } from 'node:fs/promises'
 import { retryOutOfSequence } from '../../api-client/client-error.ts'
 import type { ApiSwarm } from '#model/responses/objects.ts'
-import { volumePlacementLabel } from '#model/cluster/cluster.ts'
+import { volumeMoveLimitLabel, volumePlacementLabel } from '#model/cluster/cluster.ts'
 import { allowPrivilegedLabel } from '#model/labels/container-options.ts'
 import { fileError, invalidValue, usageError } from '../session/command-error.ts'
 import { oneOf, parseCount, parseDurationNs, parsePairs, splitCsv } from '../flags/value-parsers.ts'
@@ -20,6 +20,7 @@ interface SpecFlags extends CaSettingFlags {
   readonly autolock?: string
   readonly allowPrivileged?: string
   readonly volumePlacement?: string
+  readonly volumeMoveLimit?: string
   readonly taskHistoryLimit?: string
   readonly dispatcherHeartbeat?: string
   readonly maxSnapshots?: string
@@ -111,6 +112,7 @@ export async function applySpecFlags(spec: Spec, flags: SpecFlags): Promise<Spec
       [volumePlacementLabel]: ifGiven(flags.volumePlacement, (text) =>
         oneOf('--volume-placement', text, ['home', 'swarm']),
       ),
+      [volumeMoveLimitLabel]: flags.volumeMoveLimit,
     },
     EncryptionConfig: { AutoLockManagers: parseSwitch('--autolock', flags.autolock) },
     Orchestration: {

@@ -1,7 +1,8 @@
 // `info` and `version`.
 import { productVersion } from '#platform/runtime/paths.ts'
 import type { ApiInfo } from '#model/responses/system.ts'
-import { formatTable, humanBytes } from '../output/format.ts'
+import { humanBytes } from '#model/formats/units.ts'
+import { formatTable } from '../output/format.ts'
 import { printObjects } from '../output/listing.ts'
 import type { Session } from '../session/session.ts'
 

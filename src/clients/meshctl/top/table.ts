@@ -1,6 +1,7 @@
 // Turns the statistics into the rows of `meshctl top`.
 import type { ClusterStats, NodeStats, TrafficRates, UsageStats } from '#model/stats/stats-api.ts'
-import { formatTable, humanBytes } from '../output/format.ts'
+import { humanBytes } from '#model/formats/units.ts'
+import { formatTable } from '../output/format.ts'
 import { printListing, type ListingRow } from '../output/listing.ts'
 import type { CliIo } from '../session/session.ts'
 import type { TopSortKey } from './flags.ts'

@@ -1,6 +1,7 @@
 import type { Command } from 'commander'
 import { collect, listFormatHelp, objectFormatHelp } from '../flags/common-flags.ts'
 import type { WithSession } from '../session/session.ts'
+import { moveVolume } from './move.ts'
 import { adoptVolume, inspectVolumes, listVolumes, removeVolumes } from './volume.ts'
 
 /** Declares `volume`. */
@@ -44,4 +45,11 @@ export function addVolumeCommands(program: Command, withSession: WithSession): v
     )
     .addHelpText('after', '\nNAME@NODE removes only the copy of one node. Backups are not removed.')
     .action(withSession(removeVolumes))
+  volume
+    .command('move <volume> <node>')
+    .description('Copy a volume to another node while its task runs, and restart the task there')
+    .option('-d, --detach', 'Return without waiting for the move')
+    .option('-q, --quiet', 'Do not print progress while waiting')
+    .addHelpText('after', '\nTo cancel a move, name the node that the volume is still on.')
+    .action(withSession(moveVolume))
 }

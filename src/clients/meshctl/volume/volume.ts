@@ -1,7 +1,8 @@
 // `volume ls`, `inspect`, `adopt` and `rm`.
 import type { VolumeReport } from '#model/volumes/report.ts'
 import { isNotFound } from '../../api-client/client-error.ts'
-import { humanBytes, humanDuration } from '../output/format.ts'
+import { humanBytes } from '#model/formats/units.ts'
+import { humanDuration } from '../output/format.ts'
 import {
   printListing,
   printObjects,
@@ -48,7 +49,14 @@ function rowOf(volume: VolumeReport, nowMs: number): ListingRow {
     State,
   }
   const none = Kind === 'kept' ? '-' : `- (${Kind})`
-  return { fields, tableOverrides: { Home: Home || none, Services: fields.Services || '-' } }
+  return {
+    fields,
+    tableOverrides: {
+      State: volume.Transfer?.Summary ?? State,
+      Home: Home || none,
+      Services: fields.Services || '-',
+    },
+  }
 }
 
 /** `volume inspect`. The volumes that exist are printed even if others are not found. */

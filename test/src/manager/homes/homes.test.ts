@@ -4,7 +4,6 @@ import { findVolumeProblem } from '#manager/homes/locate.ts'
 import { toJson } from '#model/catalog-object.ts'
 import { volumePlacementLabel } from '#model/cluster/cluster.ts'
 import type { Mount } from '#model/container-spec.ts'
-import type { Transfer } from '#model/volumes/transfer.ts'
 import { adoptedVolume, volumesOf } from '#model/volumes/volume.ts'
 import { idOf } from '#test/support/fakes/fake-cluster.ts'
 import { statefulSpec, HomeCluster, volumeMount, type StatefulOptions } from './home-cluster.ts'
@@ -85,7 +84,7 @@ describe('a home', () => {
     const cluster = withDatabase()
     cluster.removeService('db')
     lose(cluster, 'b')
-    cluster.deploy('db')
+    cluster.deploy('db', { Labels: { 'mesh.volume.on-drain': 'stay' } })
     assert.match(cluster.placeOf('db'), /volume data is on b, which is down/)
     cluster.setMember('b', 'alive')
     cluster.setAvailability('b', 'pause')
@@ -393,15 +392,7 @@ describe('one writer', () => {
       TaskTemplate: { ...TaskTemplate, RestartPolicy: { Condition: 'none' } },
     })
     const { body } = cluster.volume
-    const Transfer: Transfer = {
-      Id: 'transfer',
-      Source: { Kind: 'node' },
-      To: idOf('a'),
-      Cause: 'move',
-      Phase: 'stopping',
-      StartedAt: new Date(cluster.nowMs).toISOString(),
-    }
-    cluster.setVolume({ ...body, Transfer })
+    cluster.setVolume({ ...body, IsHeldForBackup: true })
     cluster.converge()
     assert.deepEqual(cluster.running, [])
     assert.match(cluster.placeOf('db'), /volume data is being moved, restored or backed up/)

@@ -30,7 +30,7 @@ test('old files are skipped, unless their folder was renamed or the clock was se
   const clock: Clock = { ...systemClock, nowMs: () => Date.now() + aheadMs }
   const baseline = { ...(await takeBaseline(folder.path, clock, signal)), sinceMs: Infinity }
   const listed = async (): Promise<string[]> => {
-    await using final = await planFinalCopy(folder.path, baseline, clock, signal)
+    await using final = await planFinalCopy(folder.path, baseline, clock, { signal })
     const list = final.passes.get('changed')
     return list ? (await readFile(list, 'latin1')).split('\0').filter(Boolean).toSorted() : []
   }

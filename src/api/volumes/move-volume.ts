@@ -1,0 +1,88 @@
+import * as z from 'zod'
+import { generateId, nodeId } from '#mesh/base/ids.ts'
+import type { Change } from '#mesh/catalog/types.ts'
+import { formatRfc3339 } from '#model/formats/rfc3339.ts'
+import { nodeById, type NodeView } from '#model/node.ts'
+import type { ClusterView } from '#model/observed.ts'
+import { cancelledError, type MoveStarted } from '#model/volumes/transfer-report.ts'
+import {
+  failTransfer,
+  findImmovable,
+  groupOf,
+  startTransfer,
+  transfersOf,
+} from '#model/volumes/transfer-groups.ts'
+import { updateVolume, volumesNamed, type VolumeView } from '#model/volumes/volume.ts'
+import { findNode } from '../cluster/nodes.ts'
+import { retryOnContention, type ApiContext } from '../server/api-context.ts'
+import { conflict } from '../server/api-error.ts'
+import { decode } from '../server/decode.ts'
+import { nodeState } from '../server/render.ts'
+import { readJson } from '../server/request-body.ts'
+import { sendJson, type RequestContext } from '../server/request-context.ts'
+import { findVolume, nameOfNode } from './lookup.ts'
+
+const requestSchema = z.strictObject({ Node: z.string().min(1) })
+
+/**
+ * `POST /mesh/volumes/{reference}/move`. It returns once the move is in the catalog. A move to the
+ * volume's own home cancels one that is in progress.
+ */
+export async function moveVolume(context: ApiContext, request: RequestContext): Promise<void> {
+  context.requireManager()
+  const { Node } = decode(requestSchema, await readJson(request.req), 'request')
+  const { clock, random, node: mesh } = context.deps
+  const started = await retryOnContention(context, async (view): Promise<MoveStarted> => {
+    const volume = findVolume(view, request.reference)
+    const To = nodeId(findNode(view, Node, mesh.self).id)
+    const now = formatRfc3339(clock.nowMs())
+    const running = volume.body.Transfer
+    const group = groupOf(view.catalog, volume)
+    const Volumes = group.volumes.map(({ name }) => name)
+    if (running?.Source.Kind === 'node' && running.To === To) return { ID: running.Id, Volumes }
+    if (To === volume.home && running?.Source.Kind !== 'backup') {
+      if (running !== undefined) await context.write(cancelChanges(view, running.Id, now))
+      return { ID: '', Volumes }
+    }
+    for (const member of group.volumes) requireMovable(view, member, To)
+    const ID = generateId(random)
+    const bodies = startTransfer(group, { Id: ID, To, Cause: 'move', StartedAt: now })
+    await context.write(bodies.map(([member, body]) => updateVolume(member, body)))
+    return { ID, Volumes }
+  })
+  sendJson<MoveStarted>(request, 200, started)
+}
+
+const cancelChanges = ({ catalog }: ClusterView, id: string, now: string): Change[] =>
+  transfersOf(catalog)
+    .flatMap(({ transfer, volumes }) => (transfer.Id === id ? volumes : []))
+    .map((volume) => updateVolume(volume, failTransfer(volume.body, cancelledError, now)))
+
+/** Whether the tasks fit the node is left to the leader, which ends the move at once if not. */
+function requireMovable(view: ClusterView, volume: VolumeView, to: NodeView['id']): void {
+  const { name, home, body } = volume
+  const target = nameOfNode(view, to)
+  const refuse = (why: string, hint?: string): never => {
+    throw conflict(`cannot move volume ${name} to ${target}`, why, hint)
+  }
+  const isDown = (id: string): boolean =>
+    nodeById(view.catalog, id) === undefined || nodeState(findNode(view, id, id), view) === 'down'
+  const immovable = findImmovable(volume)
+  if (immovable !== null) refuse(immovable)
+  if (body.Transfer !== undefined) {
+    const why = `it is already being copied to ${nameOfNode(view, body.Transfer.To)}`
+    refuse(why, `wait for that; meshctl volume inspect ${name} shows the progress`)
+  }
+  if (home === null || body.Setup !== undefined)
+    return refuse('no node has its data yet', `see meshctl volume inspect ${name}`)
+  if (isDown(home)) {
+    const hint = `start that node again; meshctl volume failover ${name} restores a backup`
+    refuse(`its home ${nameOfNode(view, home)} is down`, hint)
+  }
+  const node = nodeById(view.catalog, to)
+  if (isDown(to)) refuse(`${target} is down`, 'see meshctl node ls')
+  if (node?.availability === 'drain')
+    refuse(`${target} is drained`, `meshctl node update --availability active ${target}`)
+  if (volumesNamed(view.catalog, name).some((other) => other.home === to))
+    refuse(`${target} is the home of another volume of that name`, 'choose another node')
+}

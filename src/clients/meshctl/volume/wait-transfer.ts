@@ -1,0 +1,160 @@
+// Follows moves, restores and drains until they end, and shows their progress.
+import type { VolumeReport } from '#model/volumes/report.ts'
+import { LiveLines } from '../output/progress-view.ts'
+import { nullIfTransient, pollUntil } from '../rollout/wait.ts'
+import { CommandError, exitCodes } from '../session/command-error.ts'
+import type { CliIo, Session } from '../session/session.ts'
+
+/** How long a task may take to start on the data, and the cluster may be without a leader. */
+const maxWaitMs = 5 * 60_000
+/** The leader assigns a task as soon as the new home has reported its data. */
+const placementMs = 10_000
+/** The leader decides within one pass, unless the drain has ended again or homes are turned off. */
+const drainDecisionMs = 30_000
+
+/** On a terminal it redraws one line for each transfer. Otherwise it prints each tenth. */
+class TransferProgressView {
+  readonly #io: CliIo | null
+  readonly #lines: LiveLines | null
+  readonly #printed = new Map<string, string>()
+
+  constructor(io: CliIo, isQuiet: boolean) {
+    this.#io = isQuiet ? null : io
+    this.#lines = io.isTerminal && !isQuiet ? new LiveLines(io) : null
+  }
+
+  show(volumes: readonly VolumeReport[]): void {
+    const moving = volumes.filter(({ Transfer }) => Transfer !== undefined)
+    const lines = [...Map.groupBy(moving, ({ Transfer }) => Transfer?.ID ?? '')].map(
+      ([id, group]) => ({ id, text: `${namesOf(group)}: ${group[0]?.Transfer?.Summary}` }),
+    )
+    if (this.#lines !== null) return this.#lines.render(lines.map(({ text }) => text))
+    for (const { id, text } of lines) {
+      const coarse = text.replace(/\d %/, '')
+      if (this.#printed.get(id) !== coarse) this.#io?.out(`${text}\n`)
+      this.#printed.set(id, coarse)
+    }
+  }
+}
+
+const namesOf = (volumes: readonly VolumeReport[]): string =>
+  volumes.map(({ Name }) => Name).join(', ')
+
+/**
+ * Waits until a transfer has ended and the tasks of its volumes run again.
+ *
+ * @returns The volumes as they are afterwards.
+ * @throws CommandError if it fails, if the tasks do not start, or if the user interrupts the wait.
+ */
+export async function waitForTransfer(
+  session: Session,
+  id: string,
+  { isQuiet = false } = {},
+): Promise<VolumeReport[]> {
+  const volumes = await follow(session, { transfer: [id] }, isQuiet, (listed) =>
+    listed.every(({ Transfer }) => Transfer?.ID !== id),
+  )
+  const [first] = volumes
+  if (first?.LastTransfer === undefined) {
+    const why = 'another command has changed or removed the volume'
+    throw new CommandError(exitCodes.error, { what: 'the transfer has not finished', why })
+  }
+  const { Cause, To, Error: error } = first.LastTransfer
+  if (error !== undefined) {
+    const [why = '', remedy] = error.split(/ \(try: (.*)\)$/)
+    const what = `the ${Cause} of ${namesOf(volumes)} to ${To} failed, and its data is unchanged`
+    throw new CommandError(exitCodes.error, { what, why, ...(remedy && { hint: remedy }) })
+  }
+  await waitForTasks(session, volumes)
+  return volumes
+}
+
+/**
+ * Waits until every volume of a drained node has moved, or is known to stay. One that stays is only a
+ * warning, because the node is drained all the same.
+ *
+ * @throws CommandError if the user interrupts the wait.
+ */
+export async function waitForDrain(session: Session, nodeId: string): Promise<void> {
+  const { client, io } = session
+  const isHere = ({ HomeID }: VolumeReport): boolean => HomeID === nodeId
+  const used = (await client.volumes.list()).filter(
+    (volume) => isHere(volume) && volume.Services.length > 0,
+  )
+  if (used.length === 0) return
+  const ofNode = (listed: readonly VolumeReport[]): VolumeReport[] =>
+    listed.filter(({ ID }) => used.some((volume) => volume.ID === ID))
+  const deadlineMs = io.nowMs() + drainDecisionMs
+  const isSettled = (volume: VolumeReport): boolean =>
+    !isHere(volume) ||
+    (volume.Transfer === undefined && (volume.NotMoved !== undefined || io.nowMs() > deadlineMs))
+  const filters = { name: used.map(({ Name }) => Name) }
+  const all = await follow(session, filters, false, (listed) => ofNode(listed).every(isSettled))
+  for (const volume of ofNode(all)) {
+    const { Name, Home, NotMoved = 'the drain has ended', Services } = volume
+    if (!isHere(volume)) io.out(`volume ${Name} is now on ${Home}\n`)
+    else {
+      const effect = `${Services.join(', ')} waits for it (try: meshctl volume move ${Name} NODE)`
+      io.err(`warning: volume ${Name} stays on ${Home}: ${NotMoved}; ${effect}\n`)
+    }
+  }
+  const moved = ofNode(all).filter((volume) => !isHere(volume))
+  await waitForTasks(session, moved)
+}
+
+async function follow(
+  { client, io }: Session,
+  filters: Record<string, string[]>,
+  isQuiet: boolean,
+  isDone: (volumes: readonly VolumeReport[]) => boolean,
+): Promise<VolumeReport[]> {
+  const view = new TransferProgressView(io, isQuiet)
+  let volumes: VolumeReport[] = []
+  let respondedAtMs = io.nowMs()
+  const hasEnded = await pollUntil(io, async () => {
+    const listing = client.volumes.list(filters)
+    const isOverdue = io.nowMs() - respondedAtMs > maxWaitMs
+    const listed = await (isOverdue ? listing : listing.catch(nullIfTransient))
+    if (listed === null) return false
+    respondedAtMs = io.nowMs()
+    volumes = listed
+    view.show(listed)
+    return isDone(listed)
+  })
+  if (hasEnded) return volumes
+  const hint = 'meshctl volume ls shows the progress'
+  throw new CommandError(exitCodes.interrupted, { what: 'interrupted; the copy continues', hint })
+}
+
+/** A task that no node can take only causes a warning, because it may have waited before too. */
+async function waitForTasks(
+  { client, io }: Session,
+  volumes: readonly VolumeReport[],
+): Promise<void> {
+  const service = [...new Set(volumes.flatMap(({ Services }) => Services))]
+  if (service.length === 0) return
+  const startedMs = io.nowMs()
+  await pollUntil(io, async () => {
+    const tasks = await client.tasks({ service }).catch(nullIfTransient)
+    const waiting = (tasks ?? []).filter(
+      ({ DesiredState, Status }) =>
+        ['ready', 'running'].includes(DesiredState) &&
+        !['running', 'complete'].includes(Status.State),
+    )
+    const starting = waiting.find(({ NodeID }) => volumes.some(({ HomeID }) => HomeID === NodeID))
+    const unplaced = waiting.find(({ NodeID }) => !NodeID)
+    const waitedMs = io.nowMs() - startedMs
+    if (tasks !== null && starting === undefined) {
+      if (unplaced === undefined) return true
+      if (waitedMs < placementMs) return false
+      io.err(`warning: a task of ${service.join(', ')} waits: ${unplaced.Status.Err}\n`)
+      return true
+    }
+    if (waitedMs < maxWaitMs) return false
+    throw new CommandError(exitCodes.notConverged, {
+      what: `the data of ${namesOf(volumes)} has arrived, but a task does not run`,
+      ...(starting?.Status.Err && { why: starting.Status.Err }),
+      hint: `meshctl service ps ${service.join(' ')}`,
+    })
+  })
+}

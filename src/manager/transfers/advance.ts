@@ -1,0 +1,141 @@
+// The leader's state machine of a transfer. `src/node/transfer` does the work between its steps.
+import { backoffMs } from '#mesh/base/backoff.ts'
+import type { NodeId } from '#mesh/base/ids.ts'
+import { formatRfc3339, parseRfc3339 } from '#model/formats/rfc3339.ts'
+import {
+  completeTransfer,
+  failTransfer,
+  groupOf,
+  transfersOf,
+  type RunningTransfer,
+} from '#model/volumes/transfer-groups.ts'
+import { transferRecordOf } from '#model/volumes/transfer-report.ts'
+import type { DrainState, Transfer, TransferPhase } from '#model/volumes/transfer.ts'
+import type { Volume, VolumeView } from '#model/volumes/volume.ts'
+import { nameOf } from '../homes/home-store.ts'
+import { checkDestination, isGone, type TransferPass, type TransferStore } from './destination.ts'
+
+type Step =
+  | { readonly kind: 'wait' | 'complete' }
+  | { readonly kind: 'enter'; readonly phase: TransferPhase }
+  /** With `isSourceFault`, no other destination would do better. */
+  | { readonly kind: 'fail'; readonly error: string; readonly isSourceFault?: boolean | undefined }
+
+/** Tasks stay stopped for at most this long, or for twice the time of the pre-copy. */
+const minHoldLimitMs = 15 * 60_000
+const firstRetryMs = 15_000
+const maxRetryMs = 60 * 60_000
+
+/** Takes the next step of each transfer. It needs only the catalog and the destinations' records. */
+export function advanceTransfers(pass: TransferPass): void {
+  const { store } = pass
+  const completedOn = new Set<NodeId>()
+  for (const running of transfersOf(store.catalog)) {
+    const { transfer, volumes } = running
+    const step = nextStep(pass, running)
+    // The tasks of the first must be assigned before the node's capacity is checked again.
+    if (step.kind === 'wait' || (step.kind === 'complete' && completedOn.has(transfer.To))) continue
+    if (step.kind === 'complete') completedOn.add(transfer.To)
+    for (const { id } of volumes) {
+      const volume = store.volumes.get(id)
+      const own = volume?.body.Transfer
+      if (volume && own) store.volumes.replace(volume, apply(store, volume.body, own, step))
+    }
+  }
+}
+
+function nextStep(pass: TransferPass, running: RunningTransfer): Step {
+  const { store } = pass
+  const { transfer, volumes } = running
+  const { To, Phase, Source, Cause } = transfer
+  const record = transferRecordOf(store.observed, transfer)
+  const fail = (error: string, isSourceFault = false): Step => ({
+    kind: 'fail',
+    error,
+    isSourceFault,
+  })
+  if (store.node(To) === undefined) return fail('the destination was removed')
+  if (store.node(To)?.runtime !== 'docker')
+    return fail(`${nameOf(store, To)} has no container engine`)
+  if (record?.stage === 'failed') return fail(record.error, record.isSourceFault)
+  const isInstalled = record?.stage === 'installed' && Phase !== 'copying'
+  // The home may have begun to replace its data, so only it can end this.
+  if (Phase === 'installing' && volumes.some(({ home }) => home === To))
+    return { kind: isInstalled ? 'complete' : 'wait' }
+  if (isGone(store, To)) return fail(`${nameOf(store, To)} is down`)
+  const misfit = Source.Kind === 'node' ? findMisfit(pass, running) : null
+  if (misfit !== null && !misfit.isTransient) return fail(misfit.error)
+  if (isInstalled) return { kind: 'complete' }
+  const home = volumes[0]?.home ?? null
+  if (Cause !== 'failover' && home !== null && isGone(store, home))
+    return fail(`${nameOf(store, home)} is down`, true)
+  if (Phase === 'copying') {
+    if (Cause === 'drain' && home !== null && store.node(home)?.availability !== 'drain')
+      return fail('the drain has ended')
+    if (record?.stage !== 'copied' || misfit !== null) return { kind: 'wait' }
+  } else if (hasHeldTooLong(store, transfer)) {
+    return fail('it kept the tasks stopped for too long')
+  }
+  const canInstall = Source.Kind === 'backup' && volumes.every((one) => isUnused(store, one))
+  const phase = canInstall || Phase === 'installing' ? 'installing' : 'stopping'
+  return phase === Phase ? { kind: 'wait' } : { kind: 'enter', phase }
+}
+
+/** The tasks must be able to run at the destination, or the move would only stop them. */
+function findMisfit(
+  pass: TransferPass,
+  { transfer: { To }, volumes }: RunningTransfer,
+): { readonly error: string; readonly isTransient: boolean } | null {
+  const { store } = pass
+  const [first] = volumes
+  if (first === undefined) return null
+  const group = groupOf(store.catalog, first)
+  const added = group.volumes.find(({ id }) => !volumes.some((volume) => volume.id === id))
+  if (added !== undefined)
+    return { error: `its task has begun to use volume ${added.name} too`, isTransient: false }
+  const rejection = checkDestination(pass, To, group)
+  if (rejection === null) return null
+  const error = `${nameOf(store, To)} cannot run ${rejection.reason} (try: ${rejection.hint})`
+  return { error, isTransient: rejection.filter === 'readiness' }
+}
+
+/** A home that is down cannot report the end of its tasks. Only a failover gets here then. */
+const isUnused = (store: TransferStore, { id, home }: VolumeView): boolean =>
+  home === null ||
+  isGone(store, home) ||
+  store.tasksOn(home).every(({ hasEnded, body }) => hasEnded || !body.KeptVolumes?.includes(id))
+
+function hasHeldTooLong(store: TransferStore, { StartedAt, HeldAt = '' }: Transfer): boolean {
+  const heldAtMs = parseRfc3339(HeldAt) ?? 0
+  const limitMs = Math.max(minHoldLimitMs, 2 * (heldAtMs - (parseRfc3339(StartedAt) ?? 0)))
+  store.requeueAt(null, heldAtMs + limitMs)
+  // A time far in the future comes from a wrong clock.
+  return Math.abs(store.nowMs - heldAtMs) >= limitMs
+}
+
+function apply(store: TransferStore, body: Volume, transfer: Transfer, step: Step): Volume {
+  const { timestamp } = store
+  if (step.kind === 'enter')
+    return { ...body, Transfer: { HeldAt: timestamp, ...transfer, Phase: step.phase } }
+  if (step.kind !== 'fail') return completeTransfer(store.catalog, body, transfer, timestamp)
+  const failed = failTransfer(body, step.error, timestamp)
+  if (transfer.Cause !== 'drain') return failed
+  const Failures = (body.Drain?.Failures ?? 0) + 1
+  const tried = step.isSourceFault ? store.nodes().map(({ id }) => id) : [transfer.To]
+  const Drain: DrainState = {
+    Reason: step.error,
+    Tried: [...new Set([...(body.Drain?.Tried ?? []), ...tried])],
+    Failures,
+    RetryAt: formatRfc3339(store.nowMs + backoffMs(Failures - 1, firstRetryMs, maxRetryMs)),
+    MaxBytes: transfer.MaxBytes ?? 0,
+  }
+  return { ...failed, Drain }
+}
+
+/** Whether the destinations at which a drain has failed get another attempt now. */
+export function isRetryDue(store: TransferStore, { RetryAt = '' }: DrainState): boolean {
+  const waitMs = (parseRfc3339(RetryAt) ?? 0) - store.nowMs
+  if (waitMs <= 0 || waitMs > maxRetryMs) return true
+  store.requeueAt(null, store.nowMs + waitMs)
+  return false
+}

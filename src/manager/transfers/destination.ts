@@ -1,0 +1,96 @@
+// Decides whether the tasks of some volumes fit another node, and which node is best.
+import type { NodeId } from '#mesh/base/ids.ts'
+import type { NodeView } from '#model/node.ts'
+import { isPresent, presenceOf } from '#model/observed.ts'
+import type { TaskView } from '#model/task.ts'
+import { groupOf, type VolumeGroup } from '#model/volumes/transfer-groups.ts'
+import type { VolumeView } from '#model/volumes/volume.ts'
+import { volumeRecordOf } from '../homes/home-store.ts'
+import type { HomeStore } from '../homes/kept-mounts.ts'
+import type { NodeRejection } from '../scheduler/explain.ts'
+import type { Scheduler } from '../scheduler/scheduler.ts'
+
+/** The state that the rules read and edit. The orchestrator's `ChangeSet` implements it. */
+export interface TransferStore extends HomeStore {
+  /** `nowMs` as RFC 3339. */
+  readonly timestamp: string
+  tasksOn(node: NodeId): readonly TaskView[]
+  requeueAt(serviceId: null, atMs: number): void
+}
+
+/** What one pass gives the rules. */
+export interface TransferPass {
+  readonly store: TransferStore
+  readonly scheduler: Pick<Scheduler, 'checkNode'>
+}
+
+/** Whether a node is removed or down. One that a new leader has not seen yet is neither. */
+export function isGone(store: TransferStore, id: NodeId | null): boolean {
+  const node = id === null ? undefined : store.node(id)
+  if (node === undefined) return true
+  const presence = presenceOf(store.observed, node.id)
+  return node.state === 'down' || (!isPresent(presence) && presence !== 'unseen')
+}
+
+/**
+ * Returns why the tasks of a group do not fit a node all together, or null.
+ *
+ * @param others - Groups that are on their way to the node, and need their reservations there.
+ */
+export function checkDestination(
+  { scheduler }: TransferPass,
+  node: NodeId,
+  { users }: VolumeGroup,
+  others: readonly VolumeGroup[] = [],
+): NodeRejection | null {
+  const reservations = { nanoCpus: 0, memoryBytes: 0 }
+  for (const { service } of [...users, ...others.flatMap((group) => group.users)]) {
+    reservations.nanoCpus += service.template.reservations.nanoCpus
+    reservations.memoryBytes += service.template.reservations.memoryBytes
+  }
+  for (const { service, slot } of users) {
+    const spec = { ...service.template, reservations }
+    const rejection = scheduler.checkNode(node, { serviceId: service.id, spec, slot })
+    if (rejection !== null) return { ...rejection, reason: `${service.name}: ${rejection.reason}` }
+  }
+  return null
+}
+
+/** Returns the node with the fewest tasks that a group fits, or why there is none. */
+export function pickDestination(
+  pass: TransferPass,
+  group: VolumeGroup,
+  excluded: readonly NodeId[],
+): NodeView | { readonly reason: string } {
+  const { store } = pass
+  const arriving = arrivingGroups(store)
+  const reasons = new Set<string>()
+  const ranked = store.nodes().flatMap((node) => {
+    const isHome = ({ name }: VolumeView): boolean =>
+      store.volumes.named(name).some(({ home }) => home === node.id)
+    if (node.runtime !== 'docker' || excluded.includes(node.id) || group.volumes.some(isHome))
+      return []
+    const others = arriving.get(node.id) ?? []
+    const rejection = checkDestination(pass, node.id, group, others)
+    if (rejection !== null) reasons.add(rejection.reason)
+    // Data of the same name would have to be set aside.
+    const hasData = group.volumes.some(({ name }) => volumeRecordOf(store, node.id, name)?.hasData)
+    const tasks = store.tasksOn(node.id).filter(({ isRunnable }) => isRunnable).length
+    return rejection === null ? { node, hasData, load: tasks + others.length } : []
+  })
+  ranked.sort((one, other) => Number(one.hasData) - Number(other.hasData) || one.load - other.load)
+  const why = reasons.size === 0 ? '' : ` (${[...reasons].slice(0, 3).join('; ')})`
+  return ranked[0]?.node ?? { reason: `no other node fits${why}` }
+}
+
+function arrivingGroups(store: TransferStore): Map<NodeId, VolumeGroup[]> {
+  const groups = new Map<NodeId, VolumeGroup[]>()
+  const seen = new Set<string>()
+  for (const volume of store.volumes.all()) {
+    const transfer = volume.body.Transfer
+    if (transfer === undefined || transfer.To === volume.home || seen.has(transfer.Id)) continue
+    seen.add(transfer.Id)
+    groups.getOrInsertComputed(transfer.To, () => []).push(groupOf(store.catalog, volume))
+  }
+  return groups
+}

@@ -1,0 +1,163 @@
+// Which volumes move together, and how their transfer begins and ends.
+import type { NodeId } from '#mesh/base/ids.ts'
+import type { CatalogIndex, CatalogReader } from '#mesh/catalog/types.ts'
+import { typedBody } from '../catalog-object.ts'
+import { nodeById } from '../node.ts'
+import { taskRecordOf, type ClusterView } from '../observed.ts'
+import { serviceByName, type ServiceView } from '../service.ts'
+import { hasEnded, tasksOfNode } from '../task.ts'
+import { classifyMounts } from './mounts.ts'
+import type { Transfer, TransferSource } from './transfer.ts'
+import {
+  volumeById,
+  volumesNamed,
+  volumesOfTask,
+  volumeView,
+  type Volume,
+  type VolumeView,
+} from './volume.ts'
+
+/** A transfer with all of its volumes, oldest first. */
+export interface RunningTransfer {
+  readonly transfer: Transfer
+  readonly volumes: readonly VolumeView[]
+}
+
+/** Volumes of one home that share tasks, directly or through each other. */
+export interface VolumeGroup {
+  readonly volumes: readonly VolumeView[]
+  /** One entry for each task that the services want on these volumes, now or in a later run. */
+  readonly users: readonly { readonly service: ServiceView; readonly slot: number }[]
+}
+
+const volumesByTransfer: CatalogIndex = {
+  kind: 'volume',
+  keyOf: (object) => typedBody('volume', object).Transfer?.Id,
+}
+
+/** Bounds the search for the slot of a name with `{{.Task.Slot}}`. */
+const maxSlots = 1000
+
+/** Lists the transfers in progress. */
+export const transfersOf = (catalog: CatalogReader): RunningTransfer[] =>
+  catalog.keys(volumesByTransfer).flatMap((id) => {
+    const volumes = catalog.lookup(volumesByTransfer, id).map(volumeView)
+    const transfer = volumes[0]?.body.Transfer
+    return transfer === undefined ? [] : { transfer, volumes }
+  })
+
+/** Returns the volumes that must move with this one, itself first. */
+export function groupOf(catalog: CatalogReader, first: VolumeView): VolumeGroup {
+  const volumes = new Map([[first.id, first]])
+  const users = new Map<string, VolumeGroup['users'][number]>()
+  const tasks = first.home === null ? [] : tasksOfNode(catalog, first.home)
+  // A map's iterator also visits the entries that are added meanwhile.
+  for (const volume of volumes.values()) {
+    const others = tasks
+      .filter(({ isRunnable, body }) => isRunnable && body.KeptVolumes?.includes(volume.id))
+      .flatMap((task) => volumesOfTask(catalog, task))
+    for (const service of volume.body.Services.flatMap((it) => serviceByName(catalog, it) ?? [])) {
+      const use = findUse(service, volume.name)
+      if (use === null) continue
+      users.set(`${service.id}.${use.slot}`, { service, slot: use.slot })
+      others.push(...use.names.flatMap((name) => volumesNamed(catalog, name)))
+    }
+    for (const other of others) {
+      if (other.home !== null && other.home === first.home) volumes.set(other.id, other)
+    }
+  }
+  return { volumes: [...volumes.values()], users: [...users.values()] }
+}
+
+/** Finds the slot of a service that mounts a name, and all local volumes of that slot. */
+function findUse(
+  { id, body: { Spec }, mode }: ServiceView,
+  name: string,
+): { readonly slot: number; readonly names: readonly string[] } | null {
+  const slots = mode.kind === 'replicated' ? Math.min(Math.max(mode.replicas, 1), maxSlots) : 1
+  for (let slot = 1; slot <= slots; slot++) {
+    const mounts = classifyMounts(Spec, slot, id).filter(
+      (mount) =>
+        (mount.class === 'kept' || mount.class === 'replicated') && (slot === 1 || mount.isPerSlot),
+    )
+    const names = mounts.map(({ source }) => source)
+    if (names.includes(name)) return { slot, names }
+    if (!mounts.some(({ isPerSlot }) => isPerSlot)) break
+  }
+  return null
+}
+
+/** Returns why a volume cannot be the subject of a transfer, or null. */
+export function findImmovable({ name, body }: VolumeView): string | null {
+  if (body.IsShared === true) return `volume ${name} is on shared storage`
+  return body.Device === undefined ? null : `volume ${name} is tied to ${body.Device} on its node`
+}
+
+/**
+ * Returns the bodies with which a transfer begins, in the order of the group's volumes. They must be
+ * written in one transaction.
+ *
+ * @param sourceOf - By default, the data comes from the home.
+ */
+export function startTransfer(
+  { volumes, users }: VolumeGroup,
+  fields: Pick<Transfer, 'Id' | 'To' | 'Cause' | 'StartedAt' | 'MaxBytes'>,
+  sourceOf: (volume: VolumeView) => TransferSource = () => ({ Kind: 'node' }),
+): [VolumeView, Volume][] {
+  const specs = new Map(users.map(({ service: { template } }) => [template.image, template]))
+  const Images = [...specs.values()].map(({ image, registryAuth }) => ({
+    Image: image,
+    ...(registryAuth !== null && { RegistryAuth: registryAuth }),
+  }))
+  return volumes.map((volume) => [
+    volume,
+    { ...volume.body, Transfer: { ...fields, Source: sourceOf(volume), Phase: 'copying', Images } },
+  ])
+}
+
+/**
+ * Whether the home may read a volume for the final copy, as far as its tasks are concerned. Once the
+ * volume is held, no further task is assigned, and one that has ended never starts again.
+ */
+export function haveTasksEnded(
+  { catalog, observed }: ClusterView,
+  id: string,
+  home: NodeId,
+): boolean {
+  // A backup can hold the volume too, but only for a while.
+  if (volumeById(catalog, id)?.body.Transfer?.Phase !== 'stopping') return false
+  return tasksOfNode(catalog, home)
+    .filter((task) => !task.hasEnded && task.body.KeptVolumes?.includes(id))
+    .every((task) => hasEnded(taskRecordOf(observed, task)?.state ?? 'new'))
+}
+
+/** Returns the body with which a transfer ends and the volume stays where it is. */
+export function failTransfer(
+  { Transfer: transfer, ...body }: Volume,
+  error: string,
+  EndedAt: string,
+): Volume {
+  if (transfer === undefined) return body
+  const { Id, To, Cause } = transfer
+  return { ...body, LastTransfer: { Id, To, Cause, EndedAt, Error: error } }
+}
+
+/** Returns the body with which the destination's copy becomes the valid one. */
+export function completeTransfer(
+  catalog: CatalogReader,
+  { Transfer: _ended, Setup: _setup, Drain: _drain, OldCopies: earlier, ...body }: Volume,
+  { Id, To, Cause, Source }: Transfer,
+  EndedAt: string,
+): Volume {
+  const left = Source.Kind === 'node' && body.Home !== null ? { [body.Home]: body.Epoch } : {}
+  const copies = Object.entries({ ...earlier, ...left }).filter(
+    ([node]) => node !== To && nodeById(catalog, node as NodeId) !== undefined,
+  )
+  return {
+    ...body,
+    Home: To,
+    Epoch: body.Epoch + 1,
+    LastTransfer: { Id, To, Cause, EndedAt },
+    ...(copies.length > 0 && { OldCopies: Object.fromEntries(copies) }),
+  }
+}

@@ -1,0 +1,379 @@
+// The work of the destination for one transfer, from the first check to the installed copy.
+import { mkdir, stat } from 'node:fs/promises'
+import type * as z from 'zod'
+import { sleep } from '#mesh/base/clock.ts'
+import { humanBytes } from '#model/formats/units.ts'
+import { nodeById } from '#model/node.ts'
+import type { TransferRecord } from '#model/observed.ts'
+import type { Transfer, TransferSource } from '#model/volumes/transfer.ts'
+import { volumeById, volumesNamed, type VolumeView } from '#model/volumes/volume.ts'
+import { readAtMost } from '#platform/runtime/read-at-most.ts'
+import { copyFault, reasonOf, syncFileSystem, usableBytes } from '../copy/programs.ts'
+import { featuresOf, requireRsync, runPass, type CopyPass } from '../copy/rsync.ts'
+import { StreamRefusedError } from '../streams/node-streams.ts'
+import { openPipe } from '../streams/pipe.ts'
+import { readMarker, volumePaths, writeMarker, type VolumePaths } from '../volumes/volume-files.ts'
+import {
+  descriptionSchema,
+  finalPassesSchema,
+  transferService,
+  waitForView,
+  type TransferContext,
+} from './transfer-context.ts'
+import { idRangeOf } from './transfer-engine.ts'
+import {
+  installIncoming,
+  readState,
+  removeTree,
+  setAside,
+  unlessMissing,
+  writeState,
+  type DestinationState,
+} from './transfer-files.ts'
+
+/** A request to restore a backup into an empty folder. */
+export interface BackupFill {
+  readonly volume: VolumeView
+  readonly source: Extract<TransferSource, { readonly Kind: 'backup' }>
+  /** It becomes `_data`, with its owner and mode. */
+  readonly folder: string
+  /** `UID.GID` of this engine's `userns-remap`; empty without it. */
+  readonly idRange: string
+  readonly signal: AbortSignal
+  readonly onProgress: (copiedBytes: number, totalBytes: number) => void
+}
+
+export interface IncomingTransferDeps extends TransferContext {
+  /** The reason of a rejection is shown to the operator. */
+  readonly fillFromBackup: (fill: BackupFill) => Promise<void>
+  readonly report: (change: Partial<TransferRecord>) => void
+  /** The bytes that other transfers have yet to write to this node. */
+  readonly promisedBytes: () => number
+  /** Aborts when the catalog no longer has the transfer. */
+  readonly signal: AbortSignal
+}
+
+/** A failure that another destination would have too. */
+class SourceFault extends Error {}
+
+/** One volume of the transfer. */
+interface Part {
+  readonly volume: VolumeView
+  readonly source: TransferSource
+  readonly paths: VolumePaths
+}
+
+const maxResponseBytes = 1024 * 1024
+const spaceCheckPeriodMs = 250
+const minCatchUpMs = 5000
+const maxCatchUps = 3
+const installRetryMs = 10_000
+
+/** It touches only `incoming` until the catalog holds the volumes, and deletes no other data. */
+export class IncomingTransfer {
+  readonly #transfer: Transfer
+  readonly #volumes: readonly VolumeView[]
+  readonly #deps: IncomingTransferDeps
+  readonly #outOfSpace = new AbortController()
+  readonly #signal: AbortSignal
+  readonly #index: number
+  #dataRoot = ''
+
+  constructor(transfer: Transfer, volumes: readonly VolumeView[], deps: IncomingTransferDeps) {
+    this.#transfer = transfer
+    this.#volumes = volumes
+    this.#deps = deps
+    this.#signal = AbortSignal.any([deps.signal, this.#outOfSpace.signal])
+    this.#index = deps.view().catalog.index
+  }
+
+  /** Resolves when the copy is installed, has failed or was aborted. It never rejects. */
+  async run(): Promise<void> {
+    const { engine, report, signal, log } = this.#deps
+    try {
+      this.#dataRoot = await engine.dataRoot()
+      const parts = this.#volumes.map((volume) => ({
+        volume,
+        source: volume.body.Transfer?.Source ?? this.#transfer.Source,
+        paths: volumePaths(this.#dataRoot, volume.name),
+      }))
+      await (this.#transfer.Source.Kind === 'node' ? this.#move(parts) : this.#restore(parts))
+      report({ stage: 'installed', error: '' })
+    } catch (cause) {
+      if (signal.aborted) return
+      const error = reasonOf(this.#signal.aborted ? this.#signal.reason : cause)
+      log.warn({ volumes: this.#volumes.map(({ name }) => name), reason: error }, 'transfer failed')
+      report({ stage: 'failed', error, isSourceFault: cause instanceof SourceFault })
+    }
+  }
+
+  async #move(parts: readonly Part[]): Promise<void> {
+    const { report } = this.#deps
+    const signal = this.#signal
+    // The leader may already have the report of an earlier daemon, so its result must stay as it is.
+    if (this.#transfer.Phase !== 'copying' || (await this.#stepsOf(parts)).includes('installing'))
+      throw copyFault(`meshd on ${this.#nameOf(this.#deps.self)} has restarted during the move`)
+    await requireRsync(signal).catch((error: unknown) => {
+      throw copyFault(`on ${this.#nameOf(this.#deps.self)}, ${reasonOf(error)}`)
+    })
+    const sources = []
+    for (const part of parts)
+      sources.push({ part, ...(await this.#call(part, 'describe', descriptionSchema)) })
+    const totalBytes = sources.reduce((sum, { bytes }) => sum + bytes, 0)
+    await this.#requireCompatible(totalBytes, sources[0]?.idRange ?? '')
+    report({ totalBytes })
+    for (const { part, labels } of sources) await this.#prepare(part, labels)
+    await this.#pullImages()
+    using _watch = this.#watchSpace()
+    const startedMs = this.#deps.clock.monotonicMs()
+    let doneBytes = 0
+    for (const { part, bytes } of sources) {
+      const before = doneBytes
+      report({ stage: 'copying', copiedBytes: before })
+      await this.#copy(part, 'pre-copy', {
+        onProgress: (copied) => report({ copiedBytes: before + Math.min(copied, bytes) }),
+      })
+      doneBytes += bytes
+    }
+    // This leaves little to flush while the tasks are stopped.
+    await this.#sync(parts)
+    await this.#catchUp(parts, startedMs)
+    report({ stage: 'copied', copiedBytes: totalBytes })
+    await this.#waitForPhase('stopping')
+    await this.#copyChanges(parts, 'stop')
+    await this.#install(parts)
+  }
+
+  /** What the tasks wrote during a long copy is sent while they still run, as long as that gains time. */
+  async #catchUp(parts: readonly Part[], startedMs: number): Promise<void> {
+    const { clock } = this.#deps
+    let [lastMs, earlierMs] = [clock.monotonicMs() - startedMs, Infinity]
+    for (let round = 0; round < maxCatchUps; round++) {
+      if (lastMs < minCatchUpMs || lastMs > earlierMs / 2) return
+      const roundStartedMs = clock.monotonicMs()
+      await this.#copyChanges(parts, 'catch-up')
+      earlierMs = lastMs
+      lastMs = clock.monotonicMs() - roundStartedMs
+    }
+  }
+
+  async #copyChanges(parts: readonly Part[], step: 'catch-up' | 'stop'): Promise<void> {
+    for (const part of parts) {
+      for (const pass of await this.#call(part, step, finalPassesSchema))
+        await this.#copy(part, pass, { isLive: step === 'catch-up' })
+    }
+    await this.#sync(parts)
+  }
+
+  async #restore(parts: readonly Part[]): Promise<void> {
+    const { report, clock, signal } = this.#deps
+    const steps = await this.#stepsOf(parts)
+    if (steps.some((step) => step !== 'copied' && step !== 'installing')) {
+      if (this.#transfer.Phase !== 'copying') throw copyFault('the restored data has disappeared')
+      await this.#fill(parts)
+    }
+    report({ stage: 'copied' })
+    await this.#waitForPhase('installing')
+    for (;;) {
+      try {
+        return await this.#install(parts)
+      } catch (error) {
+        // Once it has begun to replace the data of a home, the only way is forward.
+        const isInPlace = parts.some(({ volume }) => volume.home === this.#deps.self)
+        if (!isInPlace || !(await this.#stepsOf(parts)).includes('installing')) throw error
+        report({ error: reasonOf(error) })
+      }
+      await sleep(clock, installRetryMs, signal)
+      signal.throwIfAborted()
+    }
+  }
+
+  async #fill(parts: readonly Part[]): Promise<void> {
+    const { report, fillFromBackup } = this.#deps
+    for (const part of parts) await this.#prepare(part, {})
+    await this.#pullImages()
+    using _watch = this.#watchSpace()
+    report({ stage: 'copying' })
+    let doneBytes = 0
+    for (const { volume, source, paths } of parts) {
+      if (source.Kind !== 'backup') throw copyFault('the volumes have different kinds of source')
+      const before = doneBytes
+      await fillFromBackup({
+        volume,
+        source,
+        folder: paths.incoming,
+        idRange: idRangeOf(this.#dataRoot),
+        signal: this.#signal,
+        onProgress: (copied, total) => {
+          doneBytes = before + total
+          report({ copiedBytes: before + copied, totalBytes: doneBytes })
+        },
+      })
+    }
+    await this.#sync(parts)
+    for (const part of parts) await this.#save(part, 'copied')
+  }
+
+  async #requireCompatible(bytes: number, idRange: string): Promise<void> {
+    const node = this.#nameOf(this.#deps.self)
+    const { MaxBytes = Infinity } = this.#transfer
+    if (bytes >= MaxBytes) {
+      const limit = `a drain moves less than ${humanBytes(MaxBytes)}`
+      throw new SourceFault(`it holds ${humanBytes(bytes)}, and ${limit}`)
+    }
+    if (idRange !== idRangeOf(this.#dataRoot))
+      throw copyFault(`the engine of ${node} maps other user ids (userns-remap) than the home's`)
+    const usable = (await usableBytes(this.#volumesFolder)) - this.#deps.promisedBytes()
+    if (bytes <= usable) return
+    const has = `${humanBytes(Math.max(0, usable))} are free beyond its reserve`
+    const hint = `free some there; copies of earlier moves are in ${this.#volumesFolder}/*/old-*`
+    const what = `${node} has too little space: ${humanBytes(bytes)} are needed, and ${has}`
+    throw copyFault(`${what} (try: ${hint})`)
+  }
+
+  /** Creates the volume with an empty `incoming`. */
+  async #prepare(part: Part, labels: Readonly<Record<string, string>>): Promise<void> {
+    const { engine, self } = this.#deps
+    const { volume, paths } = part
+    if ((await engine.inspect(volume.name))?.isPlain === false) {
+      const what = `volume ${volume.name} on ${this.#nameOf(self)}`
+      throw copyFault(`${what} has a driver or mount options (try: remove it there)`)
+    }
+    if (volume.home !== self) await this.#requireUnused(volume)
+    await engine.create(volume.name, labels)
+    await this.#save(part, 'copying')
+    await removeTree(paths.incoming, this.#signal)
+    await mkdir(paths.incoming)
+  }
+
+  async #requireUnused({ id, name, home }: VolumeView): Promise<void> {
+    const { engine, self, view } = this.#deps
+    const node = this.#nameOf(self)
+    if (volumesNamed(view().catalog, name).some((other) => other.id !== id && other.home === self))
+      throw copyFault(`${node} is the home of another volume named ${name}`)
+    const users = await engine.usersOf(name)
+    const user = users.find(({ isWriter }) => isWriter) ?? (home === self ? users[0] : undefined)
+    if (user !== undefined)
+      throw copyFault(`container ${user.name} on ${node} uses volume ${name} (try: stop it)`)
+  }
+
+  /** A task that could not start at its new home would otherwise be found only after the switch. */
+  async #pullImages(): Promise<void> {
+    for (const { Image: image, RegistryAuth } of this.#transfer.Images ?? []) {
+      const options = { image, registryAuth: RegistryAuth ?? null }
+      await this.#deps.engine.pull(options, this.#signal).catch((error: unknown) => {
+        throw copyFault(`${this.#nameOf(this.#deps.self)} lacks ${image}: ${reasonOf(error)}`)
+      })
+    }
+  }
+
+  /** Ends the copy before it fills the disk for the tasks of this node. */
+  #watchSpace(): Disposable {
+    const node = this.#nameOf(this.#deps.self)
+    let isChecking = false
+    const check = async (): Promise<void> => {
+      if (isChecking) return
+      isChecking = true
+      const usable = await usableBytes(this.#volumesFolder).catch(() => 0)
+      isChecking = false
+      if (usable < 0) this.#outOfSpace.abort(copyFault(`${node} has run out of space`))
+    }
+    return { [Symbol.dispose]: this.#deps.clock.every(spaceCheckPeriodMs, () => void check()) }
+  }
+
+  async #call<T>(part: Part, step: string, schema: z.ZodType<T>): Promise<T> {
+    const stream = await this.#open(part, { step })
+    const body = await readAtMost(stream, maxResponseBytes).finally(() => stream.destroy())
+    return schema.parse(JSON.parse(String(body)))
+  }
+
+  async #copy(
+    part: Part,
+    pass: CopyPass,
+    more: Partial<Parameters<typeof runPass>[3]>,
+  ): Promise<void> {
+    await using pipe = await openPipe((args) =>
+      this.#open(part, { step: pass, features: featuresOf(args) }),
+    )
+    const options = { ...more, signal: this.#signal }
+    await runPass(pass, { pipe: pipe.command }, part.paths.incoming, options).catch(
+      (error: unknown) => {
+        throw pipe.error ?? error
+      },
+    )
+  }
+
+  #open(
+    { volume }: Part,
+    params: Record<string, string>,
+  ): ReturnType<TransferContext['streams']['open']> {
+    const { streams, self } = this.#deps
+    const home = volume.home ?? self
+    const all = { transfer: this.#transfer.Id, volume: volume.id, ...params }
+    return streams.open(home, transferService, all, this.#signal).catch((error: unknown) => {
+      const [node, reason] = [this.#nameOf(home), reasonOf(error)]
+      if (error instanceof StreamRefusedError) throw new SourceFault(`on ${node}, ${reason}`)
+      throw copyFault(`${this.#nameOf(self)} cannot reach ${node}: ${reason}`)
+    })
+  }
+
+  /** It can be repeated after a crash at any point. */
+  async #install(parts: readonly Part[]): Promise<void> {
+    const { clock, log, self } = this.#deps
+    const steps = await this.#stepsOf(parts)
+    const isPending = []
+    for (const [at, { volume, paths }] of parts.entries()) {
+      isPending[at] = (await stat(paths.incoming).catch(unlessMissing(null))) !== null
+      if (steps[at] === null || (!isPending[at] && steps[at] !== 'installing'))
+        throw copyFault(`the copy of volume ${volume.name} has disappeared`)
+      await this.#requireUnused(volume)
+    }
+    this.#deps.signal.throwIfAborted()
+    for (const [at, part] of parts.entries()) {
+      const { volume, paths } = part
+      await this.#save(part, 'installing')
+      if (isPending[at]) {
+        const marker = await readMarker(paths)
+        const isOld = marker?.id === volume.id && marker.epoch === volume.body.OldCopies?.[self]
+        const kind = isOld || volume.home === self ? 'old' : 'kept'
+        const path = await setAside(paths, kind, clock.nowMs())
+        if (path !== null) log.warn({ volume: volume.name, path }, 'earlier data was set aside')
+        await installIncoming(paths)
+      }
+      await writeMarker(paths, { id: volume.id, epoch: volume.epoch + 1 })
+      this.#deps.onChanged(volume.name)
+    }
+  }
+
+  #waitForPhase(phase: Transfer['Phase']): Promise<void> {
+    return waitForView(this.#deps, this.#signal, ({ catalog }) =>
+      this.#volumes.every(({ id }) => volumeById(catalog, id)?.body.Transfer?.Phase === phase),
+    )
+  }
+
+  #stepsOf(parts: readonly Part[]): Promise<(DestinationState['step'] | null)[]> {
+    return Promise.all(
+      parts.map(async ({ paths }) => {
+        const state = await readState(paths)
+        return state?.transferId === this.#transfer.Id ? state.step : null
+      }),
+    )
+  }
+
+  #save({ volume, paths }: Part, step: DestinationState['step']): Promise<void> {
+    const ids = { transferId: this.#transfer.Id, volumeId: volume.id, node: this.#deps.self }
+    return writeState(paths, { ...ids, index: this.#index, epoch: volume.epoch + 1, step })
+  }
+
+  async #sync(parts: readonly Part[]): Promise<void> {
+    for (const { paths } of parts) await syncFileSystem(paths.incoming, this.#signal)
+  }
+
+  get #volumesFolder(): string {
+    return `${this.#dataRoot}/volumes`
+  }
+
+  #nameOf(node: TransferContext['self']): string {
+    return nodeById(this.#deps.view().catalog, node)?.name ?? node
+  }
+}

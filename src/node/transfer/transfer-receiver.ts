@@ -1,0 +1,185 @@
+import { readdir } from 'node:fs/promises'
+import type { Json } from '#mesh/base/json.ts'
+import type { StoredObject } from '#mesh/catalog/types.ts'
+import { toJson } from '#model/catalog-object.ts'
+import { transferRecordKey, type TransferRecord } from '#model/observed.ts'
+import type { Transfer } from '#model/volumes/transfer.ts'
+import { transfersOf } from '#model/volumes/transfer-groups.ts'
+import { volumesOf, type VolumeView } from '#model/volumes/volume.ts'
+import { SerialLoop } from '#platform/runtime/serial-loop.ts'
+import { reasonOf } from '../copy/programs.ts'
+import { volumePaths } from '../volumes/volume-files.ts'
+import { IncomingTransfer, type IncomingTransferDeps } from './incoming-transfer.ts'
+import { sweepVolume } from './sweep.ts'
+import type { TransferContext } from './transfer-context.ts'
+
+export interface TransferReceiverDeps
+  extends TransferContext, Pick<IncomingTransferDeps, 'fillFromBackup'> {
+  /** Gossips a record, or withdraws it with null. */
+  readonly publish: (key: string, value: Json | null) => unknown
+}
+
+interface Job {
+  readonly names: readonly string[]
+  readonly ended: AbortController
+  record: TransferRecord
+  publishedAtMs: number
+  /** Resolves once nothing writes for this job any more. */
+  done: Promise<void>
+}
+
+/** Further transfers wait, while their tasks keep running. */
+const maxCopies = 2
+const progressPeriodMs = 500
+const sweepPeriodMs = 10 * 60_000
+const sweepRetryMs = 5000
+const maxErrorLength = 600
+const anonymousName = /^[0-9a-f]{64}$/
+
+/**
+ * Runs the transfers whose destination is this node, and sweeps up after those in which it took part.
+ * It is level-triggered: the catalog says which exist, and each reports in a gossiped record.
+ */
+export class TransferReceiver implements AsyncDisposable {
+  readonly #deps: TransferReceiverDeps
+  /** By transfer id. */
+  readonly #jobs = new Map<string, Job>()
+  /** The names of the volumes to sweep. */
+  readonly #unswept = new Set<string>()
+  /** The latest `OldCopies` entry of this node, by volume id. */
+  readonly #oldCopies = new Map<string, number>()
+  readonly #stopped = new AbortController()
+  readonly #scope = new DisposableStack()
+  readonly #sweeps: SerialLoop
+  #sweeping: string | null = null
+  #seen: readonly StoredObject[] | null = null
+  /** When all volumes are swept next. 0 while a sweep has left something undecided. */
+  #listingDueMs = 0
+
+  constructor(deps: TransferReceiverDeps) {
+    this.#deps = deps
+    this.#sweeps = new SerialLoop(deps.clock, 0, () => this.#sweep())
+    this.#scope.defer(
+      deps.watchView(() => {
+        // Listeners must not publish, and most changes concern no volume.
+        if (deps.view().catalog.list('volume') !== this.#seen) queueMicrotask(() => this.#update())
+      }),
+    )
+    this.#scope.defer(
+      deps.clock.every(sweepRetryMs, () => {
+        if (deps.clock.monotonicMs() >= this.#listingDueMs) void this.#sweeps.run()
+      }),
+    )
+    this.#update()
+    void this.#sweeps.run()
+  }
+
+  async [Symbol.asyncDispose](): Promise<void> {
+    this.#scope.dispose()
+    this.#stopped.abort()
+    await Promise.all([...this.#jobs.values()].map(({ done }) => done))
+  }
+
+  #update(): void {
+    if (this.#stopped.signal.aborted) return
+    const { view, self } = this.#deps
+    const { catalog } = view()
+    this.#seen = catalog.list('volume')
+    const wanted = transfersOf(catalog).filter(({ transfer }) => transfer.To === self)
+    for (const [id, job] of this.#jobs) {
+      if (!wanted.some(({ transfer }) => transfer.Id === id)) void this.#end(id, job)
+    }
+    for (const { id, name, body } of volumesOf(catalog)) {
+      const epoch = body.OldCopies?.[self]
+      if (epoch === undefined || this.#oldCopies.get(id) === epoch) continue
+      this.#oldCopies.set(id, epoch)
+      this.#unswept.add(name)
+    }
+    if (this.#unswept.size > 0) void this.#sweeps.run()
+    for (const { transfer, volumes } of wanted) {
+      if (this.#jobs.has(transfer.Id) || volumes.some(({ name }) => this.#isBusy(name))) continue
+      const copies = [...this.#jobs.values()].filter(({ record }) => isCopying(record))
+      if (copies.length < maxCopies || transfer.Phase !== 'copying') this.#start(transfer, volumes)
+    }
+  }
+
+  #isBusy(name: string): boolean {
+    return this.#sweeping === name || this.#unswept.has(name) || this.#hasJob(name)
+  }
+
+  #hasJob(name: string): boolean {
+    return [...this.#jobs.values()].some(({ names }) => names.includes(name))
+  }
+
+  #start(transfer: Transfer, volumes: readonly VolumeView[]): void {
+    const job: Job = {
+      names: volumes.map(({ name }) => name),
+      ended: new AbortController(),
+      record: { stage: 'preparing', copiedBytes: 0, totalBytes: 0, error: '' },
+      publishedAtMs: -Infinity,
+      done: Promise.resolve(),
+    }
+    this.#jobs.set(transfer.Id, job)
+    this.#report(transfer.Id, job, {})
+    job.done = new IncomingTransfer(transfer, volumes, {
+      ...this.#deps,
+      signal: AbortSignal.any([job.ended.signal, this.#stopped.signal]),
+      report: (change) => this.#report(transfer.Id, job, change),
+      promisedBytes: () =>
+        [...this.#jobs.values()]
+          .filter((other) => other !== job && isCopying(other.record))
+          .reduce((sum, { record }) => sum + record.totalBytes - record.copiedBytes, 0),
+    }).run()
+  }
+
+  #report(id: string, job: Job, change: Partial<TransferRecord>): void {
+    const { clock, publish } = this.#deps
+    const record = { ...job.record, ...change }
+    job.record = { ...record, error: record.error.slice(0, maxErrorLength) }
+    const isProgress = change.stage === undefined && change.error === undefined
+    if (isProgress && clock.monotonicMs() - job.publishedAtMs < progressPeriodMs) return
+    job.publishedAtMs = clock.monotonicMs()
+    publish(transferRecordKey(id), toJson(job.record))
+    if (!isCopying(record)) this.#update()
+  }
+
+  async #end(id: string, job: Job): Promise<void> {
+    if (job.ended.signal.aborted) return
+    job.ended.abort()
+    await job.done
+    this.#jobs.delete(id)
+    this.#deps.publish(transferRecordKey(id), null)
+    for (const name of job.names) this.#unswept.add(name)
+    this.#update()
+  }
+
+  async #sweep(): Promise<void> {
+    const { engine, log, clock } = this.#deps
+    const { signal } = this.#stopped
+    const dataRoot = await engine.dataRoot().catch(() => null)
+    if (dataRoot === null) this.#listingDueMs = 0
+    else if (clock.monotonicMs() >= this.#listingDueMs) {
+      this.#listingDueMs = clock.monotonicMs() + sweepPeriodMs
+      const entries = await readdir(`${dataRoot}/volumes`, { withFileTypes: true }).catch(() => [])
+      for (const entry of entries)
+        if (entry.isDirectory() && !anonymousName.test(entry.name)) this.#unswept.add(entry.name)
+    }
+    for (const name of this.#unswept) {
+      this.#unswept.delete(name)
+      // The end of its job, or the next listing, brings it back.
+      if (dataRoot === null || signal.aborted || this.#hasJob(name)) continue
+      this.#sweeping = name
+      try {
+        const paths = volumePaths(dataRoot, name)
+        if (!(await sweepVolume(this.#deps, name, paths, signal))) this.#listingDueMs = 0
+      } catch (error) {
+        log.warn({ volume: name, reason: reasonOf(error) }, 'cannot clean up after a transfer')
+      }
+      this.#sweeping = null
+    }
+    this.#update()
+  }
+}
+
+const isCopying = ({ stage }: TransferRecord): boolean =>
+  stage === 'preparing' || stage === 'copying'

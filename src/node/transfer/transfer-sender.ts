@@ -1,0 +1,200 @@
+import type { Duplex } from 'node:stream'
+import type * as z from 'zod'
+import { sleep, withTimeout } from '#mesh/base/clock.ts'
+import type { ClusterView } from '#model/observed.ts'
+import { taskById } from '#model/task.ts'
+import { haveTasksEnded } from '#model/volumes/transfer-groups.ts'
+import { volumeById, type VolumeView } from '#model/volumes/volume.ts'
+import {
+  planFinalCopy,
+  takeBaseline,
+  type CopyBaseline,
+  type FinalCopy,
+} from '../copy/changed-files.ts'
+import { copyFault, diskUsage, reasonOf } from '../copy/programs.ts'
+import { requireRsync, senderArguments, type CopyPass } from '../copy/rsync.ts'
+import type { StreamRequest } from '../streams/node-streams.ts'
+import { serveProgram } from '../streams/pipe.ts'
+import { readMarker, volumePaths } from '../volumes/volume-files.ts'
+import {
+  transferService,
+  waitForView,
+  type descriptionSchema,
+  type TransferContext,
+} from './transfer-context.ts'
+import { idRangeOf } from './transfer-engine.ts'
+
+/** What the source remembers of one volume. After a restart it is gone, and the move fails. */
+interface Session {
+  readonly transferId: string
+  /** Aborts when the transfer ends. */
+  readonly ended: AbortController
+  folder?: string
+  baseline?: CopyBaseline
+  final?: FinalCopy
+}
+
+/** The destination may have received a change of the catalog first. */
+const catalogLagMs = 15_000
+/** The container of a deleted task gets 10 s to stop. */
+const maxUserChecks = 60
+const userCheckPeriodMs = 250
+
+/** Sends the volumes of this node to the destinations that the catalog names. It changes none of them. */
+export class TransferSender implements Disposable {
+  readonly #context: TransferContext
+  /** By volume id. */
+  readonly #sessions = new Map<string, Session>()
+  readonly #scope = new DisposableStack()
+
+  constructor(context: TransferContext) {
+    this.#context = context
+    this.#scope.use(
+      context.streams.serve(transferService, (request) =>
+        this.#handle(request).catch((error: unknown) => {
+          throw new Error(reasonOf(error))
+        }),
+      ),
+    )
+    this.#scope.defer(context.watchView(() => this.#endSessions()))
+  }
+
+  [Symbol.dispose](): void {
+    this.#scope.dispose()
+    for (const { ended } of this.#sessions.values()) ended.abort(copyFault('meshd is stopping'))
+  }
+
+  async #handle(request: StreamRequest): Promise<(stream: Duplex) => void> {
+    const volume = await this.#authorize(request)
+    const { transfer: transferId = '', step, features = '' } = request.params
+    const session = this.#sessions.getOrInsertComputed(volume.id, () => ({
+      transferId,
+      ended: new AbortController(),
+    }))
+    const signal = AbortSignal.any([request.signal, session.ended.signal])
+    if (step === 'describe') return respondWith(await this.#describe(volume, session, signal))
+    const { folder } = session
+    if (folder === undefined) throw copyFault('its meshd has restarted during the move')
+    if (step === 'catch-up') return respondWith(await this.#catchUp(session, folder, signal))
+    if (step === 'stop') return respondWith(await this.#stop(volume, session, folder, signal))
+    if (step === 'pre-copy') session.baseline = await takeBaseline(folder, this.#clock, signal)
+    else if (session.final?.passes.has(step as CopyPass) !== true) throw copyFault('no such step')
+    const pass = step as CopyPass
+    const args = senderArguments(pass, features, session.final?.passes.get(pass))
+    signal.throwIfAborted()
+    return (stream) => {
+      session.ended.signal.addEventListener('abort', () => stream.destroy(), {
+        signal: request.signal,
+      })
+      void serveProgram(stream, 'rsync', args, { cwd: folder }).then((reason) => {
+        if (reason !== null) this.#context.log.info({ volume: volume.name, reason }, 'rsync failed')
+      })
+    }
+  }
+
+  get #clock(): TransferContext['clock'] {
+    return this.#context.clock
+  }
+
+  async #authorize({ peer, params, signal }: StreamRequest): Promise<VolumeView> {
+    const find = ({ catalog }: ClusterView): VolumeView | undefined => {
+      const volume = volumeById(catalog, params['volume'] ?? '')
+      const transfer = volume?.body.Transfer
+      const isForPeer = transfer?.To === peer && transfer.Id === params['transfer']
+      const isFromHere = transfer?.Source.Kind === 'node' && volume?.home === this.#context.self
+      return isForPeer && isFromHere ? volume : undefined
+    }
+    const known = waitForView(this.#context, signal, (view) => find(view) !== undefined)
+    await withTimeout(this.#clock, catalogLagMs, known, () => {})
+    const volume = find(this.#context.view())
+    if (volume === undefined) throw copyFault('its catalog has no such move')
+    return volume
+  }
+
+  async #describe(
+    volume: VolumeView,
+    session: Session,
+    signal: AbortSignal,
+  ): Promise<z.infer<typeof descriptionSchema>> {
+    const { engine, view } = this.#context
+    await requireRsync(signal)
+    const found = await engine.inspect(volume.name)
+    if (found?.isPlain === false)
+      throw copyFault(`volume ${volume.name} has a driver or mount options, and cannot move`)
+    const writer = (await engine.usersOf(volume.name)).find(
+      ({ taskId, isWriter }) =>
+        isWriter && !taskById(view().catalog, taskId)?.body.KeptVolumes?.includes(volume.id),
+    )
+    if (writer !== undefined) throw foreignWriter(writer.name, volume)
+    const dataRoot = await engine.dataRoot()
+    session.folder = await this.#validFolder(volume)
+    const bytes = await diskUsage(`${session.folder}/`, signal)
+    return { bytes, idRange: idRangeOf(dataRoot), labels: found?.labels ?? {} }
+  }
+
+  /** A volume that was deleted and created again must not become the valid copy elsewhere. */
+  async #validFolder({ id, name, epoch }: VolumeView): Promise<string> {
+    const paths = volumePaths(await this.#context.engine.dataRoot(), name)
+    const marker = await readMarker(paths)
+    if (marker?.id === id && marker.epoch >= epoch) return paths.data
+    throw copyFault(`the data of volume ${name} is missing (try: meshctl volume inspect ${name})`)
+  }
+
+  async #stop(
+    volume: VolumeView,
+    session: Session,
+    folder: string,
+    signal: AbortSignal,
+  ): Promise<CopyPass[]> {
+    const { engine, self } = this.#context
+    await waitForView(this.#context, signal, (view) => haveTasksEnded(view, volume.id, self))
+    for (let check = 1; ; check++) {
+      const writer = (await engine.usersOf(volume.name)).find(({ isWriter }) => isWriter)
+      if (writer === undefined) break
+      if (writer.taskId === '' || check === maxUserChecks) throw foreignWriter(writer.name, volume)
+      await sleep(this.#clock, userCheckPeriodMs, signal)
+    }
+    await this.#validFolder(volume)
+    return this.#plan(session, folder, { signal })
+  }
+
+  /** Plans another round while the tasks run, which leaves less for the final copy. */
+  async #catchUp(session: Session, folder: string, signal: AbortSignal): Promise<CopyPass[]> {
+    const next = await takeBaseline(folder, this.#clock, signal)
+    const passes = await this.#plan(session, folder, { signal, isLive: true })
+    session.baseline = next
+    return passes
+  }
+
+  async #plan(
+    session: Session,
+    folder: string,
+    options: Parameters<typeof planFinalCopy>[3],
+  ): Promise<CopyPass[]> {
+    if (session.baseline === undefined) throw copyFault('there was no pre-copy')
+    const final = await planFinalCopy(folder, session.baseline, this.#clock, options)
+    const dispose = (): void => void Promise.resolve(final[Symbol.asyncDispose]()).catch(() => {})
+    if (session.ended.signal.aborted) dispose()
+    session.ended.signal.addEventListener('abort', dispose)
+    session.final = final
+    return [...final.passes.keys()]
+  }
+
+  #endSessions(): void {
+    for (const [id, { transferId, ended }] of this.#sessions) {
+      if (volumeById(this.#context.view().catalog, id)?.body.Transfer?.Id === transferId) continue
+      this.#sessions.delete(id)
+      ended.abort(copyFault('the move has ended'))
+    }
+  }
+}
+
+const foreignWriter = (container: string, { name }: VolumeView): Error =>
+  copyFault(
+    `container ${container} writes to volume ${name}, and does not move with it (try: stop it)`,
+  )
+
+const respondWith =
+  (body: unknown) =>
+  (stream: Duplex): void =>
+    void stream.resume().end(JSON.stringify(body))

@@ -1,0 +1,82 @@
+// `meshctl` and the API, with the test in the place of the leader.
+import assert from 'node:assert/strict'
+import { test } from 'node:test'
+import { completeTransfer, failTransfer } from '#model/volumes/transfer-groups.ts'
+import { updateVolume, volumesOf, type Volume } from '#model/volumes/volume.ts'
+import { meshctl } from '#test/support/fakes/fake-io.ts'
+import { succeeded } from '#test/support/meshctl.ts'
+import { VolumeCluster } from './volume-cluster.ts'
+
+function edit(cluster: VolumeCluster, change: (body: Volume) => Volume): void {
+  const { mesh } = cluster.api
+  mesh.apply(volumesOf(mesh.view().catalog).map((it) => updateVolume(it, change(it.body))))
+}
+
+/** Runs a command, and changes the volumes when it has printed `line`. */
+function runUntil(
+  cluster: VolumeCluster,
+  args: readonly string[],
+  line: RegExp,
+  change: (body: Volume) => Volume,
+): ReturnType<typeof meshctl> {
+  const onOutput = (text: string): void => void (line.test(text) && edit(cluster, change))
+  return meshctl(cluster.api.socketPath, args, { onOutput, speedup: 4 })
+}
+
+test('a move takes the volumes of one task, and its command waits for the result', async () => {
+  await using cluster = await VolumeCluster.start()
+  for (const name of ['a', 'b']) cluster.addHome(1, name, ['db'])
+  await succeeded(cluster.createService('db', 'a', '--mount', 'source=b,target=/b'))
+  const move = (change: (body: Volume) => Volume) =>
+    runUntil(cluster, ['volume', 'move', 'a', 'n3'], /^a, b: moving to n3/, change)
+
+  const failed = await move((body) => failTransfer(body, 'no space (try: free some)', ''))
+  assert.equal(failed.code, 1)
+  assert.match(failed.err, /move of a, b to n3 failed.*\nwhy: no space\ntry: free some\n/)
+
+  const { catalog } = cluster.api.mesh.view()
+  const { out } = await succeeded(
+    move((body) => completeTransfer(catalog, body, body.Transfer ?? assert.fail(), '')),
+  )
+  assert.match(out, /volume a is now on n3\nvolume b is now on n3\n$/)
+})
+
+test('listings show a move, and a move to the home cancels it', async () => {
+  await using cluster = await VolumeCluster.start()
+  cluster.addHome(1, 'a')
+  await succeeded(cluster.meshctl('volume', 'move', '--detach', 'a', 'n3'))
+  assert.match((await cluster.meshctl('volume', 'ls')).out, /^a +n2 .* moving to n3: waiting/m)
+  assert.match((await cluster.meshctl('node', 'ls')).out, /n2 .* volume a is moving to n3/)
+  assert.match((await cluster.meshctl('volume', 'move', 'a', 'n1')).err, /already being copied/)
+  await succeeded(cluster.meshctl('volume', 'move', 'a', 'n2'))
+  assert.deepEqual(
+    [cluster.bodies[0]?.Transfer, cluster.bodies[0]?.Home],
+    [undefined, cluster.id(1)],
+  )
+})
+
+test('a move is refused if a node is down, and for a volume that is tied to a directory', async () => {
+  await using cluster = await VolumeCluster.start()
+  cluster.addHome(1, 'a')
+  const refusal = async (): Promise<string> => {
+    const { code, err } = await cluster.meshctl('volume', 'move', 'a', 'n3')
+    assert.deepEqual([code, cluster.bodies[0]?.Transfer], [4, undefined])
+    return err
+  }
+  cluster.api.mesh.setMember(cluster.id(2), 'dead')
+  assert.match(await refusal(), /n3 is down/)
+  cluster.api.mesh.setMember(cluster.id(1), 'dead')
+  assert.match(await refusal(), /its home n2 is down[^]*volume failover/)
+  edit(cluster, (body) => ({ ...body, Device: '/srv' }))
+  assert.match(await refusal(), /tied to \/srv/)
+})
+
+test('a drain waits for the leader, and warns of a volume that stays', async () => {
+  await using cluster = await VolumeCluster.start()
+  cluster.addHome(1, 'a', ['db'])
+  await succeeded(cluster.createService('db', 'a'))
+  const args = ['node', 'update', '--availability', 'drain', 'n2']
+  const stay = (body: Volume): Volume => ({ ...body, Drain: { Reason: 'it is too large' } })
+  const { err } = await succeeded(runUntil(cluster, args, /^n2/, stay))
+  assert.match(err, /^warning: volume a stays on n2: it is too large; db waits for it/)
+})

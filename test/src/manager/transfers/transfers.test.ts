@@ -1,0 +1,296 @@
+import assert from 'node:assert/strict'
+import { describe, test } from 'node:test'
+import type { NodeId } from '#mesh/base/ids.ts'
+import { toJson, typedBody } from '#model/catalog-object.ts'
+import { volumeMoveLimitLabel } from '#model/cluster/cluster.ts'
+import { formatRfc3339 } from '#model/formats/rfc3339.ts'
+import { project } from '#model/kinds.ts'
+import type { ClusterView, TransferRecord } from '#model/observed.ts'
+import { groupOf, startTransfer, transfersOf } from '#model/volumes/transfer-groups.ts'
+import { describeMovesFrom } from '#model/volumes/transfer-report.ts'
+import type { Transfer, TransferCause } from '#model/volumes/transfer.ts'
+import { updateVolume, volumesOf } from '#model/volumes/volume.ts'
+import { idOf } from '#test/support/fakes/fake-cluster.ts'
+import {
+  statefulSpec,
+  HomeCluster,
+  volumeMount,
+  type StatefulOptions,
+} from '../homes/home-cluster.ts'
+
+const backup = { Kind: 'backup', Target: 't', Repository: 'r', Snapshot: 's', TakenAt: '' } as const
+
+/** A cluster in which `db` has its volume on b. The test reports for the destinations. */
+class MovingCluster extends HomeCluster {
+  readonly transfers = new Map<NodeId, Map<string, TransferRecord>>()
+
+  constructor(options: StatefulOptions = {}) {
+    super()
+    this.setRecord('b', 'data', { exists: true, hasData: true })
+    this.deploy('db', options)
+  }
+
+  override get view(): ClusterView {
+    const { catalog, observed } = super.view
+    return { catalog, observed: { ...observed, transfers: this.transfers } }
+  }
+
+  get transfer(): Transfer | undefined {
+    return transfersOf(this.catalog)[0]?.transfer
+  }
+
+  get destination(): string {
+    return this.nameOf(this.transfer?.To ?? null)
+  }
+
+  get error(): string {
+    return volumesOf(this.catalog)[0]?.body.LastTransfer?.Error ?? ''
+  }
+
+  start(to: string, Cause: TransferCause = 'move'): void {
+    const first = volumesOf(this.catalog).find(({ name }) => name === 'data')
+    assert.ok(first !== undefined)
+    const [Id, StartedAt] = [`t${this.catalog.index}`, formatRfc3339(this.nowMs)]
+    const bodies = startTransfer(
+      groupOf(this.catalog, first),
+      { Id, To: idOf(to), Cause, StartedAt },
+      () => (Cause === 'move' ? { Kind: 'node' } : backup),
+    )
+    this.apply(bodies.map(([volume, body]) => updateVolume(volume, body)))
+    this.converge()
+  }
+
+  reach(stage: TransferRecord['stage'], more: Partial<TransferRecord> = {}): void {
+    const [running] = transfersOf(this.catalog)
+    assert.ok(running !== undefined)
+    const { Id, To } = running.transfer
+    const record = { stage, copiedBytes: 512, totalBytes: 1024, error: '', ...more }
+    this.transfers.set(To, new Map([[Id, record]]))
+    for (const { id, name, epoch } of stage === 'installed' ? running.volumes : []) {
+      const marker = { id, epoch: epoch + 1 }
+      this.setRecord(this.nameOf(To), name, { exists: true, hasData: true, marker })
+    }
+    this.converge()
+  }
+
+  drain(): void {
+    this.setAvailability('b', 'drain')
+    this.converge()
+  }
+}
+
+describe('a move', () => {
+  test('stops the task only after the pre-copy, and starts it in the write that changes the home', () => {
+    const cluster = new MovingCluster()
+    const [first] = cluster.running
+    cluster.start('c')
+    cluster.reach('copying')
+    assert.deepEqual(cluster.running, [first])
+    const moves = describeMovesFrom(cluster.view, idOf('b'))
+    assert.equal(moves, 'volume data is moving to c: copying, 50 % of 1KiB')
+    cluster.reach('copied')
+    assert.deepEqual([cluster.running, cluster.homes], [[], ['data@b']])
+    cluster.reach('installed')
+    assert.deepEqual([cluster.placeOf('db'), cluster.volume.epoch], ['c', 2])
+    assert.equal(cluster.running[0]?.generation, cluster.volume.version)
+    assert.deepEqual(cluster.volume.body.OldCopies, { [idOf('b')]: 1 })
+  })
+
+  test('takes every volume that shares a task, also through another service', () => {
+    const cluster = new MovingCluster({ mounts: [volumeMount('data'), volumeMount('logs')] })
+    cluster.deploy('shipper', { mounts: [volumeMount('logs'), volumeMount('spool')] })
+    cluster.deploy('other', { mounts: [volumeMount('own')], on: 'b' })
+    cluster.start('c')
+    cluster.reach('copied')
+    cluster.reach('installed')
+    assert.deepEqual(cluster.homes, ['data@c', 'logs@c', 'own@b', 'spool@c'])
+    assert.deepEqual([cluster.placeOf('db'), cluster.placeOf('shipper')], ['c', 'c'])
+  })
+
+  const faults: Record<string, [(cluster: MovingCluster) => void, RegExp]> = {
+    'the destination fails': [(it) => it.reach('failed', { error: 'no space' }), /no space/],
+    'the destination is lost': [(it) => it.setMember('c', 'dead'), /c is down/],
+    'the destination is removed': [(it) => it.remove('node', idOf('c')), /removed/],
+    'the destination is drained': [(it) => it.setAvailability('c', 'drain'), /db: drained/],
+    'the task gets another volume': [
+      (it) => {
+        it.setRecord('b', 'more', { exists: true, hasData: true })
+        it.deploy('user', { mounts: [volumeMount('more')] })
+        it.patchSpec('db', statefulSpec({ mounts: [volumeMount('data'), volumeMount('more')] }))
+        it.removeService('user')
+      },
+      /volume more too/,
+    ],
+  }
+  for (const [name, [inject, error]] of Object.entries(faults)) {
+    test(`leaves the task at its home if ${name}`, () => {
+      for (const stage of ['copying', 'copied'] as const) {
+        const cluster = new MovingCluster()
+        cluster.start('c')
+        cluster.reach(stage)
+        inject(cluster)
+        cluster.wait(6000)
+        assert.match(cluster.error, error)
+        assert.deepEqual([cluster.placeOf('db'), cluster.running.length], ['b', 1])
+      }
+    })
+  }
+
+  test('ends if the home is lost, unless the copy is complete', () => {
+    for (const isComplete of [false, true]) {
+      const cluster = new MovingCluster()
+      cluster.start('c')
+      cluster.reach('copied')
+      cluster.setMember('b', 'dead')
+      if (isComplete) cluster.reach('installed')
+      cluster.converge()
+      assert.equal(cluster.transfer, undefined)
+      assert.match(cluster.placeOf('db'), isComplete ? /^c$/ : /is on b, which is down/)
+    }
+  })
+
+  test('does not keep the task stopped for ever', () => {
+    const cluster = new MovingCluster()
+    cluster.start('c')
+    cluster.reach('copied')
+    cluster.wait(14 * 60_000)
+    assert.equal(cluster.running.length, 0)
+    cluster.wait(60_000)
+    assert.match(cluster.error, /too long/)
+    assert.equal(cluster.placeOf('db'), 'b')
+  })
+
+  test('to a node that the constraints exclude fails before the task stops', () => {
+    const cluster = new MovingCluster({ on: 'b' })
+    const { running } = cluster
+    cluster.start('c')
+    assert.match(cluster.error, /c cannot run db: constraint node.hostname==b/)
+    assert.deepEqual(cluster.running, running)
+  })
+
+  test('gives the images only to the destination', () => {
+    const cluster = new MovingCluster()
+    cluster.start('c')
+    const imagesOn = (node: string) =>
+      project(cluster.catalog, idOf(node))
+        .filter(({ kind }) => kind === 'volume')
+        .map((object) => typedBody('volume', object).Transfer?.Images)
+    assert.deepEqual([imagesOn('a'), imagesOn('c')], [[undefined], [[{ Image: 'db' }]]])
+  })
+})
+
+describe('a transfer from a backup', () => {
+  test('replaces the data of the home only after its task has ended, and then waits for that node', () => {
+    const cluster = new MovingCluster()
+    cluster.start('b', 'restore')
+    cluster.members.delete(idOf('b'))
+    cluster.reach('copied')
+    assert.equal(cluster.transfer?.Phase, 'stopping')
+    cluster.setMember('b', 'alive')
+    cluster.converge()
+    assert.equal(cluster.transfer?.Phase, 'installing')
+    cluster.setMember('b', 'dead')
+    cluster.wait(3_600_000)
+    assert.equal(cluster.transfer?.Phase, 'installing')
+    cluster.setMember('b', 'alive')
+    cluster.reach('installed')
+    assert.deepEqual([cluster.placeOf('db'), cluster.volume.epoch], ['b', 2])
+  })
+
+  test('does not wait for a lost home in a failover, and marks no copy as old', () => {
+    const cluster = new MovingCluster()
+    cluster.setMember('b', 'dead')
+    cluster.wait(60_000)
+    cluster.start('c', 'failover')
+    cluster.reach('copied')
+    cluster.reach('installed')
+    assert.deepEqual([cluster.placeOf('db'), cluster.running.length], ['c', 1])
+    assert.equal(cluster.volume.body.OldCopies, undefined)
+  })
+})
+
+describe('a drain', () => {
+  test('moves the volume while its task runs', () => {
+    const cluster = new MovingCluster()
+    cluster.burden('a')
+    const before = cluster.tasksOf('db')
+    cluster.drain()
+    assert.deepEqual(cluster.tasksOf('db'), before)
+    assert.equal(cluster.destination, 'c')
+    cluster.reach('copied')
+    cluster.reach('installed')
+    assert.equal(cluster.placeOf('db'), 'c')
+  })
+
+  test('tries each node, then stops the task with the reason, and tries again later', () => {
+    const cluster = new MovingCluster()
+    const { running } = cluster
+    cluster.drain()
+    const first = cluster.destination
+    cluster.reach('failed', { error: 'too little space' })
+    assert.deepEqual([first, cluster.destination].toSorted(), ['a', 'c'])
+    assert.deepEqual(cluster.running, running)
+    cluster.reach('failed', { error: 'too little space' })
+    assert.deepEqual([cluster.transfer, cluster.running], [undefined, []])
+    assert.match(cluster.placeOf('db'), /which is drained; it was not moved: too little space/)
+    cluster.wait(30_000)
+    assert.notEqual(cluster.transfer, undefined)
+  })
+
+  test('tries no other node for a volume that is too large, until the limit changes', () => {
+    const cluster = new MovingCluster()
+    cluster.drain()
+    cluster.reach('failed', { error: 'too large', isSourceFault: true })
+    assert.equal(cluster.destination, 'none')
+    const body = toJson({ Spec: { Labels: { [volumeMoveLimitLabel]: '1t' } } })
+    cluster.apply([{ kind: 'create', object: { kind: 'cluster', id: 'c', claims: [], body } }])
+    cluster.converge()
+    assert.equal(cluster.transfer?.MaxBytes, 1024 ** 4)
+  })
+
+  const obstacles: [StatefulOptions, RegExp][] = [
+    [{ Labels: { 'mesh.volume.on-drain': 'stay' } }, /db has mesh.volume.on-drain=stay/],
+    [{ on: 'b' }, /no other node fits \(db: constraint node.hostname==b/],
+  ]
+  for (const [options, reason] of obstacles) {
+    test(`stops the task until its home is active again: ${reason.source}`, () => {
+      const cluster = new MovingCluster(options)
+      cluster.drain()
+      assert.deepEqual([cluster.transfer, cluster.running], [undefined, []])
+      assert.match(cluster.placeOf('db'), reason)
+      cluster.setAvailability('b', 'active')
+      cluster.converge()
+      assert.deepEqual([cluster.placeOf('db'), cluster.volume.body.Drain], ['b', undefined])
+    })
+  }
+
+  test('that ends during the pre-copy leaves the task running', () => {
+    const cluster = new MovingCluster()
+    const { running } = cluster
+    cluster.drain()
+    cluster.setAvailability('b', 'active')
+    cluster.converge()
+    assert.deepEqual([cluster.transfer, cluster.volume.body.Drain], [undefined, undefined])
+    assert.deepEqual(cluster.running, running)
+  })
+
+  test('does not send two volumes to a node that has memory for one', () => {
+    const reserving = (name: string): StatefulOptions => ({
+      TaskTemplate: {
+        ContainerSpec: { Image: 'db', Mounts: [volumeMount(name)] },
+        Resources: { Reservations: { MemoryBytes: 3 * 2 ** 30 } },
+      },
+    })
+    const cluster = new MovingCluster(reserving('data'))
+    cluster.setRecord('b', 'second', { exists: true, hasData: true })
+    cluster.deploy('second', reserving('second'))
+    cluster.setAvailability('a', 'pause')
+    cluster.setAvailability('c', 'pause')
+    cluster.addNode('small', { memoryBytes: 4 * 2 ** 30 })
+    cluster.converge()
+    cluster.drain()
+    assert.equal(transfersOf(cluster.catalog).length, 1)
+    const reasons = volumesOf(cluster.catalog).map(({ body }) => body.Drain?.Reason)
+    assert.match(reasons.join(), /insufficient memory/)
+  })
+})

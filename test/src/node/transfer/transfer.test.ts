@@ -1,0 +1,317 @@
+// Two nodes' drivers with real rsync and real folders. The test takes the place of the leader.
+import assert from 'node:assert/strict'
+import { existsSync, mkdirSync, readdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
+import { mkdtempDisposable } from 'node:fs/promises'
+import { tmpdir } from 'node:os'
+import { join } from 'node:path'
+import { test } from 'node:test'
+import type { NodeId } from '#mesh/base/ids.ts'
+import { silentLog } from '#mesh/base/log.ts'
+import { toJson } from '#model/catalog-object.ts'
+import type { TransferRecord } from '#model/observed.ts'
+import { completeTransfer, failTransfer } from '#model/volumes/transfer-groups.ts'
+import type { Transfer } from '#model/volumes/transfer.ts'
+import { updateVolume, volumesOf, type Volume, type VolumeView } from '#model/volumes/volume.ts'
+import type { NodeStreams } from '#node/streams/node-streams.ts'
+import { sweepVolume } from '#node/transfer/sweep.ts'
+import type { TransferContext } from '#node/transfer/transfer-context.ts'
+import type { VolumeUser } from '#node/transfer/transfer-engine.ts'
+import { TransferReceiver } from '#node/transfer/transfer-receiver.ts'
+import { TransferSender } from '#node/transfer/transfer-sender.ts'
+import { readMarker, volumePaths, writeMarker } from '#node/volumes/volume-files.ts'
+import { systemClock } from '#platform/runtime/system-clock.ts'
+import { waitFor } from '#test/support/eventually.ts'
+import { FakeCluster, idOf } from '#test/support/fakes/fake-cluster.ts'
+import { StreamNetwork } from '#test/support/fakes/node-streams.ts'
+import { buildTree, changeTree, describeTree } from '#test/support/volumes/file-tree.ts'
+
+const { signal } = new AbortController()
+const backup = { Kind: 'backup', Target: 't', Repository: 'r', Snapshot: 's', TakenAt: '' } as const
+
+/** Nodes a and b, of which a is the home of the volume `data`. */
+class Pair implements AsyncDisposable {
+  readonly cluster = new FakeCluster()
+  readonly users: Record<string, VolumeUser[]> = { a: [], b: [] }
+  readonly roots: Record<string, string> = {}
+  readonly streams: Record<string, NodeStreams> = {}
+  readonly #records = new Map<string, TransferRecord>()
+  readonly #daemons = new Map<string, AsyncDisposableStack>()
+  readonly #listeners = new Set<() => void>()
+  readonly #network = new StreamNetwork()
+  readonly #scope = new AsyncDisposableStack()
+  fills = 0
+  /** Called with the step of each request to the home. */
+  onRequest: (step: string) => void = () => {}
+  /** Is added to the monotonic clock of b. */
+  elapsedMs = 0
+
+  static async start(rootOfB = 'b'): Promise<Pair> {
+    const pair = new Pair()
+    const { path } = pair.#scope.use(await mkdtempDisposable(join(tmpdir(), 'transfer-')))
+    Object.assign(pair.roots, { a: join(path, 'a'), b: join(path, rootOfB) })
+    mkdirSync(pair.paths('a').data, { recursive: true })
+    mkdirSync(join(path, rootOfB, 'volumes'), { recursive: true })
+    writeFileSync(join(pair.paths('a').data, 'file'), 'first')
+    await writeMarker(pair.paths('a'), { id: 'v', epoch: 1 })
+    const body = toJson({ Name: 'data', Home: idOf('a'), Epoch: 1, Services: [] })
+    pair.cluster.apply([{ kind: 'create', object: { kind: 'volume', id: 'v', claims: [], body } }])
+    for (const node of ['a', 'b']) pair.cluster.addNode(node)
+    for (const node of ['a', 'b']) await pair.restart(node)
+    return pair
+  }
+
+  paths(node: string): ReturnType<typeof volumePaths> {
+    return volumePaths(this.roots[node] ?? '', 'data')
+  }
+
+  /** The entries of the volume's directory, without times. */
+  entries(node: string): string[] {
+    const { directory } = this.paths(node)
+    const names = existsSync(directory) ? readdirSync(directory) : []
+    return names.map((name) => name.replace(/-2.*/, '')).toSorted()
+  }
+
+  /** The content of `file` in the entry whose name starts with `prefix`. */
+  read(node: string, prefix: string): string {
+    const { directory } = this.paths(node)
+    const name = readdirSync(directory).find((entry) => entry.startsWith(prefix)) ?? ''
+    return readFileSync(join(directory, name, 'file'), 'utf8')
+  }
+
+  context(node: string): TransferContext {
+    const streams = this.streams[node] ?? assert.fail()
+    const monotonicMs = () => systemClock.monotonicMs() + (node === 'b' ? this.elapsedMs : 0)
+    return {
+      self: idOf(node),
+      view: () => this.cluster.view,
+      watchView: (listener) => {
+        this.#listeners.add(listener)
+        return () => void this.#listeners.delete(listener)
+      },
+      streams: {
+        serve: (service, handler) => streams.serve(service, handler),
+        open: (to, service, params, abort) => {
+          this.onRequest(params['step'] ?? '')
+          return streams.open(to, service, params, abort)
+        },
+      },
+      engine: {
+        dataRoot: async () => this.roots[node] ?? '',
+        inspect: async () => ({ isPlain: true, labels: {} }),
+        create: async () => void mkdirSync(this.paths(node).data, { recursive: true }),
+        remove: async () => rmSync(this.paths(node).directory, { recursive: true }),
+        usersOf: async () => this.users[node] ?? [],
+        pull: async () => {},
+      },
+      onChanged: () => {},
+      clock: { ...systemClock, monotonicMs },
+      log: silentLog,
+    }
+  }
+
+  async restart(node: string): Promise<void> {
+    await this.#daemons.get(node)?.disposeAsync()
+    const daemon = new AsyncDisposableStack()
+    this.#daemons.set(node, daemon)
+    this.streams[node] = daemon.use(await this.#network.add(idOf(node)))
+    daemon.use(new TransferSender(this.context(node)))
+    daemon.use(
+      new TransferReceiver({
+        ...this.context(node),
+        publish: (key, value) => this.#records.set(key, value as unknown as TransferRecord),
+        fillFromBackup: async ({ folder }) => {
+          this.fills++
+          writeFileSync(join(folder, 'file'), 'restored')
+        },
+      }),
+    )
+  }
+
+  get volume(): VolumeView {
+    return volumesOf(this.cluster.catalog)[0] ?? assert.fail()
+  }
+
+  get transfer(): Transfer {
+    return this.volume.body.Transfer ?? assert.fail()
+  }
+
+  write(body: Volume): void {
+    this.cluster.apply([updateVolume(this.volume, body)])
+    for (const listener of this.#listeners) listener()
+  }
+
+  begin(to: string, more: Partial<Transfer> = {}): void {
+    const [Id, To]: [string, NodeId] = [`t${this.cluster.catalog.index}`, idOf(to)]
+    const fields = { Cause: 'move', Source: { Kind: 'node' }, Phase: 'copying' } as const
+    this.write({ ...this.volume.body, Transfer: { Id, To, ...fields, StartedAt: '', ...more } })
+  }
+
+  enter(Phase: Transfer['Phase']): void {
+    this.write({ ...this.volume.body, Transfer: { ...this.transfer, Phase } })
+  }
+
+  /** Waits for a stage, and returns the error. Any other failure fails the test. */
+  async reach(stage: TransferRecord['stage']): Promise<string> {
+    const record = () => this.#records.get(`transfer/${this.transfer.Id}`)
+    await waitFor(stage, () => [stage, 'failed'].includes(record()?.stage ?? ''))
+    assert.equal(record()?.stage, stage, record()?.error ?? '')
+    return record()?.error ?? ''
+  }
+
+  complete(): void {
+    this.write(completeTransfer(this.cluster.catalog, this.volume.body, this.transfer, ''))
+  }
+
+  abort(): void {
+    this.write(failTransfer(this.volume.body, 'test', ''))
+  }
+
+  async expectEntries(node: string, entries: readonly string[]): Promise<void> {
+    await waitFor(
+      `${entries.join()} on ${node}`,
+      () => this.entries(node).join() === entries.join(),
+    )
+  }
+
+  async [Symbol.asyncDispose](): Promise<void> {
+    for (const daemon of this.#daemons.values()) await daemon.disposeAsync()
+    this.#network[Symbol.dispose]()
+    await this.#scope.disposeAsync()
+  }
+}
+
+test('a move copies exactly, keeps the old copy for a week, and can go back', async () => {
+  await using pair = await Pair.start()
+  const [a, b] = [pair.paths('a'), pair.paths('b')]
+  buildTree(a.data)
+  pair.begin('b')
+  await pair.reach('copied')
+  assert.deepEqual(readdirSync(b.data), [])
+  changeTree(a.data)
+  const expected = describeTree(a.data)
+  pair.enter('stopping')
+  await pair.reach('installed')
+  assert.deepEqual(describeTree(b.data), expected)
+  assert.deepEqual(await readMarker(b), { id: 'v', epoch: 2 })
+  assert.deepEqual(describeTree(a.data), expected)
+  pair.complete()
+  await pair.expectEntries('a', ['_data', 'old'])
+  await pair.expectEntries('b', ['_data', 'meshd.json'])
+  assert.deepEqual(readdirSync(a.data), [])
+
+  const sweepAfter = async (days: number): Promise<string[]> => {
+    const clock = { ...systemClock, nowMs: () => Date.now() + days * 86_400_000 }
+    await sweepVolume({ ...pair.context('a'), clock }, 'data', a, signal)
+    return pair.entries('a')
+  }
+  const record = { exists: true, hasData: true, marker: { id: 'v', epoch: 2 } }
+  pair.cluster.volumes.set(idOf('b'), new Map([['data', record]]))
+  assert.deepEqual(await sweepAfter(6), ['_data', 'old'])
+  pair.cluster.setMember('b', 'dead')
+  assert.deepEqual(await sweepAfter(8), ['_data', 'old'], 'it may be the only copy')
+  pair.cluster.setMember('b', 'alive')
+
+  writeFileSync(join(b.data, 'file'), 'later')
+  pair.begin('a')
+  await pair.reach('copied')
+  pair.enter('stopping')
+  await pair.reach('installed')
+  assert.deepEqual([pair.read('a', '_data'), pair.read('a', 'old')], ['later', 'first'])
+  pair.complete()
+  await pair.expectEntries('a', ['_data', 'meshd.json', 'old'])
+  pair.cluster.volumes.set(idOf('a'), new Map([['data', record]]))
+  assert.deepEqual(await sweepAfter(8), ['_data', 'meshd.json'])
+})
+
+test('after a long pre-copy, the changes are sent while the task still runs', async () => {
+  await using pair = await Pair.start()
+  pair.onRequest = (step) => {
+    if (step === 'pre-copy') pair.elapsedMs = 60_000
+    if (step === 'catch-up') writeFileSync(join(pair.paths('a').data, 'file'), 'later')
+  }
+  pair.begin('b')
+  await pair.reach('copied')
+  assert.equal(pair.read('b', 'incoming'), 'later')
+})
+
+test('a copy that was installed for a move that failed is set aside, and foreign data is kept', async () => {
+  await using pair = await Pair.start()
+  mkdirSync(pair.paths('b').data, { recursive: true })
+  writeFileSync(join(pair.paths('b').data, 'file'), 'foreign')
+  pair.begin('b')
+  await pair.reach('copied')
+  pair.enter('stopping')
+  await pair.reach('installed')
+  // The leader may still complete the move, so a restart must undo nothing.
+  await pair.restart('b')
+  assert.match(await pair.reach('failed'), /restarted/)
+  assert.equal(pair.read('b', '_data'), 'first')
+  pair.abort()
+  await pair.expectEntries('b', ['_data', 'kept', 'old'])
+  assert.deepEqual([pair.read('b', 'kept'), pair.read('a', '_data')], ['foreign', 'first'])
+})
+
+test('there is no final copy after a restart of the home, or beside a writer', async () => {
+  await using pair = await Pair.start()
+  const faults: [() => unknown, RegExp][] = [
+    [() => pair.restart('a'), /on a, its meshd has restarted/],
+    [() => pair.users['a']?.push({ name: 'x', taskId: '', isWriter: true }), /container x writes/],
+  ]
+  for (const [inject, error] of faults) {
+    pair.begin('b')
+    await pair.reach('copied')
+    await inject()
+    pair.enter('stopping')
+    assert.match(await pair.reach('failed'), error)
+    pair.abort()
+    await pair.expectEntries('b', [])
+  }
+})
+
+test('a move is refused for its size, for other user ids, and without the valid data', async () => {
+  await using pair = await Pair.start('100000.100000')
+  const refusal = async (more: Partial<Transfer> = {}): Promise<string> => {
+    pair.begin('b', more)
+    const error = await pair.reach('failed')
+    pair.abort()
+    return error
+  }
+  assert.match(await refusal({ MaxBytes: 1 }), /a drain moves less than 1B/)
+  assert.match(await refusal(), /userns-remap/)
+  rmSync(pair.paths('a').marker)
+  assert.match(await refusal(), /the data of volume data is missing/)
+  assert.deepEqual(pair.entries('b'), [])
+})
+
+test('the home serves only the destination of the move', async () => {
+  await using pair = await Pair.start()
+  pair.cluster.addNode('c')
+  await pair.restart('c')
+  pair.begin('b', { Phase: 'stopping' })
+  const clock = {
+    ...systemClock,
+    after: (_ms: number, act: () => void) => systemClock.after(0, act),
+  }
+  using _hasty = new TransferSender({ ...pair.context('a'), clock })
+  const params = { transfer: pair.transfer.Id, volume: 'v', step: 'describe' }
+  const opened = pair.streams['c']?.open(idOf('a'), 'transfer', params, signal)
+  await assert.rejects(opened ?? assert.fail(), /no such move/)
+})
+
+test('a restore continues after a restart, and keeps the data that it replaces', async () => {
+  await using pair = await Pair.start()
+  pair.begin('a', { Cause: 'restore', Source: backup })
+  await pair.reach('copied')
+  pair.enter('stopping')
+  await pair.restart('a')
+  await pair.reach('copied')
+  assert.equal(pair.read('a', '_data'), 'first')
+  pair.enter('installing')
+  await pair.reach('installed')
+  await pair.restart('a')
+  await pair.reach('installed')
+  pair.complete()
+  await pair.expectEntries('a', ['_data', 'meshd.json', 'old'])
+  assert.deepEqual([pair.read('a', '_data'), pair.read('a', 'old')], ['restored', 'first'])
+  assert.equal(pair.fills, 1)
+})
