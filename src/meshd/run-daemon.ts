@@ -38,6 +38,7 @@ import { ClusterStore } from '#node/state/cluster-store.ts'
 import { feedCredentials } from '#node/state/credentials-feed.ts'
 import { readEdgeLabels } from '#node/state/read-edge-labels.ts'
 import { TableFeed } from '#node/state/table-feed.ts'
+import { TaskConfirmation } from '#node/state/task-confirmation.ts'
 import { printBanner } from './banner.ts'
 import { startAgent } from './start-agent.ts'
 import { createStreams, startApi } from './start-api.ts'
@@ -186,6 +187,7 @@ async function runNode(run: NodeRun, daemon: DaemonParts): Promise<StopRequest['
   scope.defer(node.watchCatalog((delta) => names.apply(delta)))
   warnOnDemotion(node, name, log)
   const store = scope.use(new ClusterStore(node))
+  scope.use(new TaskConfirmation({ node, store, clock }))
   scope.defer(node.watchProbeResults((contacts) => store.setContacts(contacts)))
   scope.use(
     shutdown.withDeadline('autolock', feedAutolock({ node, store, disk, log: log.child('lock') })),

@@ -244,8 +244,11 @@ const table = z.object({
       hostname: z.string().exactOptional(),
       address: z.string(),
       isDead: z.boolean().exactOptional(),
+      isLost: z.boolean().exactOptional(),
+      replacedTasks: z.array(z.string()).exactOptional(),
     }),
   ),
+  lostAfterMs: z.number().min(0).exactOptional(),
   localTasks: z.array(
     z.object({
       task: z.string(),

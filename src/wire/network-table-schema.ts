@@ -20,7 +20,7 @@ const endpoint = z.object({
   id: z.string(),
   node,
   address: z.ipv4(),
-  state: z.enum(['starting', 'ready', 'draining', 'down']),
+  state: z.enum(['starting', 'ready', 'draining', 'silent', 'down']),
   serviceId: z.string().exactOptional(),
   names: z.array(z.string()),
   dnsServers: z.array(z.string()).exactOptional(),

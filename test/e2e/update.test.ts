@@ -162,7 +162,16 @@ describe('service updates', () => {
 
   test('a new leader continues an update in progress', async () => {
     const order = ['--update-parallelism', '1', '--update-delay', '1s']
-    await create('goes-on', '--replicas', '4', ...order, 'i', 'sleep', '60')
+    await create(
+      'goes-on',
+      '--replicas',
+      '4',
+      '--label=mesh.reschedule=2s',
+      ...order,
+      'i',
+      'sleep',
+      '60',
+    )
     const started = await service('update', '-d', '--env-add', 'VERSION=2', 'goes-on')
     assert.equal(started.code, 0, started.stderr)
     let leader: string | undefined

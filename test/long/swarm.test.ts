@@ -8,6 +8,7 @@ import {
   SwarmEngines,
   type SwarmEngine,
 } from '../support/docker/swarm-engines.ts'
+import { ok } from '../support/meshctl.ts'
 import { runNodeScenario, serviceName } from '../support/docker/node-scenario.ts'
 import {
   SwarmFixture,
@@ -163,6 +164,8 @@ async function startMesh(scope: AsyncDisposableStack): Promise<ComparedCluster> 
   const cluster = scope.use(new DaemonCluster())
   for (const role of ['manager', 'worker', 'worker'] as const) await cluster.startNode(role)
   const [manager] = cluster.daemons as [Daemon]
+  // The tasks of a killed node are replaced before a snapshot counts them as stable.
+  await ok(manager, 'swarm', 'update', '--dispatcher-heartbeat', '600ms')
   const machines = Object.fromEntries(
     cluster.daemons.map((daemon) => [daemon.options.name, machineOf(daemon)]),
   )

@@ -218,6 +218,17 @@ export class Exchange
     return true
   }
 
+  /** Retries an unanswered request to one of `nodes`, if that is safe and another task can take it. */
+  leaveSilentNodes(nodes: ReadonlySet<string>): void {
+    const [host, stream] = [this.#host, this.#stream]
+    if (host === null || stream?.hasResponseBegun !== false || !nodes.has(host.node)) return
+    if (!this.#upstream.balancer.hasHost(this.#route) || !this.#acquireRetry('reset')) return
+    stream.reset()
+    host.outlierDetector.recordCancel()
+    this.#resetDetail = 'the node of the task stopped responding'
+    this.#retry(host, false)
+  }
+
   // Called by the edge filter.
 
   onFiltered(request: EdgeRequest, route: Route, stickyTask: string | null): void {

@@ -112,6 +112,7 @@ export class HttpConnectionManager {
     for (const connection of this.#connections) {
       if (nowMs >= connection.deadlineMs) connection.onDeadline()
     }
+    const silent = new Set<string>()
     let isIdle = this.#connections.size === 0
     for (const { hosts } of this.context.upstreams.values()) {
       for (const host of hosts) {
@@ -120,8 +121,11 @@ export class HttpConnectionManager {
           host.pool.closeIdle(nowMs)
         host.pool.sweep(nowMs)
         isIdle &&= host.isUnused
+        if (host.counters.inFlight > 0 && this.context.deps.isSilent?.(host.node))
+          silent.add(host.node)
       }
     }
+    if (silent.size > 0) for (const each of this.#connections) each.leaveSilentNodes(silent)
     if (isIdle) this.#stopSweep()
   }
 

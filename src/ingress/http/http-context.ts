@@ -1,4 +1,5 @@
 import type { Clock } from '#mesh/base/clock.ts'
+import type { NodeId } from '#mesh/base/ids.ts'
 import type { Random } from '#mesh/base/random.ts'
 import type { Loop } from '#platform/io/loop.ts'
 import type { EdgeRouter, EdgeRouterDeps } from '../router/edge-router.ts'
@@ -17,6 +18,8 @@ export interface HttpDeps extends EdgeRouterDeps {
   readonly clock: Clock
   readonly random: Random
   readonly accessLog: AccessLog
+  /** Whether the tunnels to a node have stopped responding. Without it, no node is silent. */
+  readonly isSilent?: (node: NodeId) => boolean
   /** Called for every 502, 503 and 504 that the ingress itself sends. */
   onGatewayError(error: GatewayError): void
 }

@@ -24,6 +24,8 @@ export interface DownstreamCodec extends Indexed {
   readonly deadlineMs: number
   start(): void
   onDeadline(): void
+  /** Calls `Exchange.leaveSilentNodes` for each request in flight. */
+  leaveSilentNodes(nodes: ReadonlySet<string>): void
   /** Call this after the worker has begun to drain. */
   restartTimeout(): void
   reset(): void

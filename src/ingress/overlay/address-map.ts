@@ -6,7 +6,7 @@ import type { OverlayNetwork } from '#wire/tables/network-table.ts'
 export interface AddressOwner {
   readonly node: NodeId
   readonly isLocal: boolean
-  /** The endpoint has terminated, or its node is dead. */
+  /** The endpoint has terminated, or its node is lost. */
   readonly isDown: boolean
 }
 

@@ -10,7 +10,7 @@ import { Overlay } from '../overlay/overlay.ts'
 import { applyNetworkDelta } from '#wire/tables/network-delta.ts'
 import type { NetworkTable } from '#wire/tables/network-table.ts'
 import { applyRouteDelta } from '#wire/tables/route-delta.ts'
-import type { RouteTable } from '#wire/tables/route-table.ts'
+import { tunnelTimeoutMs, type RouteTable } from '#wire/tables/route-table.ts'
 import { listenerKey } from '#wire/ingress-counts.ts'
 import type { TunnelIdentity } from '#wire/ingress-message.ts'
 import { edgeHandshakeLimits } from '../entry-point/entry-connection.ts'
@@ -121,6 +121,7 @@ export class IngressWorker {
       ...tunnelDeps,
       random,
       channels,
+      timeoutMs: () => tunnelTimeoutMs(routes.table),
       onReachable: () => routes.notifyWaiters(),
       onDrain: (node, task) => {
         routes.markRemoteDraining(node, task)
@@ -149,6 +150,7 @@ export class IngressWorker {
       dialer,
       clock,
       random,
+      isSilent: (node) => this.#tunnelPool.isSilent(node),
       accessLog: this.#accessLog,
       onGatewayError: (error) => this.#warnGatewayError(error),
       buckets: deps.buckets,

@@ -7,6 +7,7 @@ import type { DialHandler } from '#platform/io/byte-stream.ts'
 import type { Address, Loop } from '#platform/io/loop.ts'
 import { wrongNodePrefix, type SecureChannel, type SecureChannels } from '../tls/secure-channel.ts'
 import type { PeerStatsMap, PeerStats } from '../stats/traffic-stats.ts'
+import type { Peer } from '#wire/tables/route-table.ts'
 import { Tunnel } from './tunnel.ts'
 import type { FlowDialHandler } from '../udp/datagram-stream.ts'
 import { goawayTask } from './tunnel-frame.ts'
@@ -20,6 +21,8 @@ export interface PeerLinkDeps {
   readonly channels: SecureChannels
   readonly peers: PeerStatsMap
   readonly windows: WindowPool
+  /** How long a tunnel may be silent if its peer is not lost. */
+  timeoutMs(): number
   /** Reports a change in whether the peer's data path responds. */
   onStatus(node: NodeId, isReachable: boolean): void
   /** The peer was unreachable and is now reachable. */
@@ -32,10 +35,10 @@ export interface PeerLinkDeps {
 
 const pingPeriodMs = 1000
 /**
- * A tunnel that is silent this long is closed. If membership reports the peer dead, one period is
- * enough.
+ * A tunnel that is silent this long is replaced, because TCP would resume it only at its next
+ * retransmission. It stays open for its streams. If membership reports the peer dead, one period is enough.
  */
-const pingTimeoutMs = 10_000
+const stalledMs = 3000
 /**
  * A node joins before its ingress listens, so failed dials to a new peer are normal for this long.
  */
@@ -56,6 +59,9 @@ const renewAfterMs = 12 * 3_600_000
  * retry.
  */
 const renewAtFraction = 0.8
+
+/** What the route table says about a peer. */
+type PeerStatus = Pick<Peer, 'isDead' | 'isLost' | 'replacedTasks'>
 
 /** One outbound TLS connection. `tunnel` is null until the handshake completes. */
 interface PeerConnection {
@@ -92,7 +98,7 @@ export class PeerLink {
   #cancelRedial: (() => void) | null = null
   readonly #cancelPings: () => void
   #reportedReachable: boolean | null = null
-  #isDead = false
+  #status: PeerStatus = {}
   #isStopped = false
 
   constructor(peer: { readonly node: NodeId; readonly address: Address }, deps: PeerLinkDeps) {
@@ -111,10 +117,14 @@ export class PeerLink {
     return false
   }
 
-  /** Sets whether the membership protocol considers the peer dead. */
-  setDead(isDead: boolean): void {
-    this.#isDead = isDead
-    if (isDead) for (const connection of this.#allConnections()) this.#closeIfSilent(connection)
+  /** Whether no tunnel responds, and a late PONG is no longer a likely reason. */
+  get isSilent(): boolean {
+    return !this.isReachable && this.#allConnections().some((one) => this.#isStalled(one))
+  }
+
+  setStatus(status: PeerStatus): void {
+    this.#status = status
+    for (const connection of this.#allConnections()) this.#handleSilence(connection)
   }
 
   /** Opens a stream on the least loaded tunnel. Returns null if no tunnel can take one. */
@@ -240,8 +250,7 @@ export class PeerLink {
       connection.tunnel.sampleActivity()
       if (waitedMs(connection.pingedAtMs, nowMs) >= pingPeriodMs) this.#onPingMissed(connection)
       if (connection.pingedAtMs === null) this.#ping(connection)
-      if (silentMs(connection, nowMs) >= pingTimeoutMs) connection.tunnel.destroy('PING timed out')
-      if (this.#isDead) this.#closeIfSilent(connection)
+      this.#handleSilence(connection)
     }
     for (const connection of this.#retiring) this.#closeIfIdle(connection)
     const wallClockMs = this.#deps.clock.nowMs()
@@ -254,13 +263,24 @@ export class PeerLink {
     connection.isResponsive = false
   }
 
-  /**
-   * For a peer that membership reports dead: if it is also silent here, its streams fail at once.
-   */
-  #closeIfSilent(connection: PeerConnection): void {
+  #isStalled(connection: PeerConnection): boolean {
+    const limitMs = this.#status.isDead || this.#status.isLost ? pingPeriodMs : stalledMs
     const nowMs = this.#deps.clock.monotonicMs()
-    if (connection.isResponsive || silentMs(connection, nowMs) < pingPeriodMs) return
-    connection.tunnel?.destroy('PING timed out, and the node is dead')
+    return !connection.isResponsive && silentMs(connection, nowMs) >= limitMs
+  }
+
+  /** Open streams are left to TCP until the peer is lost. Dials fail, so that they try another task. */
+  #handleSilence(connection: PeerConnection): void {
+    const { tunnel } = connection
+    if (tunnel === null || !this.#isStalled(connection)) return
+    if (this.#status.isLost === true) return tunnel.destroy('PING timed out, and the node is lost')
+    if (silentMs(connection, this.#deps.clock.monotonicMs()) >= this.#deps.timeoutMs())
+      return tunnel.destroy('PING timed out')
+    if (!connection.isSuperseded) {
+      connection.isSuperseded = true
+      if (this.#currentConnections().length === 0) this.#connect()
+    }
+    tunnel.abortDialsAnd(this.#status.replacedTasks ?? [])
   }
 
   #leastQueued(hasCapacity: (tunnel: Tunnel) => boolean): Tunnel | undefined {

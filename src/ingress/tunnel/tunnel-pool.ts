@@ -37,7 +37,7 @@ export class TunnelPool {
       this.#addresses.set(node, text)
       this.#links.set(node, new PeerLink({ node, address }, this.#deps))
     }
-    for (const { node, isDead = false } of peers) this.#links.get(node)?.setDead(isDead)
+    for (const peer of peers) this.#links.get(peer.node)?.setStatus(peer)
   }
 
   /** `node` has connected to this node. See `PeerLink.notifyInbound`. */
@@ -47,6 +47,11 @@ export class TunnelPool {
 
   isReachable(node: NodeId): boolean {
     return this.#links.get(node)?.isReachable ?? false
+  }
+
+  /** See `PeerLink.isSilent`. */
+  isSilent(node: NodeId): boolean {
+    return this.#links.get(node)?.isSilent ?? false
   }
 
   /** Opens a stream to a task on `node`. Returns null if no tunnel to that node can take one. */

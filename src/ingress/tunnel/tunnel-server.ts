@@ -9,6 +9,7 @@ import type {
   StreamHandler,
 } from '#platform/io/byte-stream.ts'
 import type { Loop } from '#platform/io/loop.ts'
+import { tunnelTimeoutMs } from '#wire/tables/route-table.ts'
 import { goawayTask } from './tunnel-frame.ts'
 import type { PeerStatsMap, TrafficStatsMap } from '../stats/traffic-stats.ts'
 import type { ChannelAcceptor, ChannelHandler, SecureChannel } from '../tls/secure-channel.ts'
@@ -34,10 +35,8 @@ export interface TunnelServerDeps {
   onPeerConnected(peer: NodeId): void
 }
 
-/** The dialling side pings every second, so a tunnel that is silent this long is broken. */
-const idleTimeoutMs = 10_000
-/** The timeout for a peer that membership reports dead. */
-const deadPeerTimeoutMs = 2500
+/** The dialling side pings every second, so a tunnel that is silent this long is stalled. */
+const stalledMs = 2500
 const sweepMs = 500
 /**
  * Across all tunnels of the peer. Each stream costs a descriptor for its connection to the task.
@@ -57,6 +56,7 @@ interface InboundTunnel {
   readonly tunnel: Tunnel
   /** The tasks for which DRAIN was sent and DROPPED has not arrived yet. */
   readonly pendingDrains: Set<string>
+  isStalled: boolean
 }
 
 /** Accepts tunnels from peers on the data-path port, and connects their streams to local tasks. */
@@ -109,7 +109,13 @@ export class TunnelServer implements ChannelAcceptor {
         },
       },
     )
-    const inbound: InboundTunnel = { peer, notAfterMs, tunnel, pendingDrains: new Set() }
+    const inbound: InboundTunnel = {
+      peer,
+      notAfterMs,
+      tunnel,
+      pendingDrains: new Set(),
+      isStalled: false,
+    }
     this.#tunnels.add(inbound)
     // After a long iteration data may still be unread, so the sweep runs after the pending reads.
     this.#cancelSweep ??= clock.every(sweepMs, () => loop.defer(() => this.#sweep()))
@@ -144,9 +150,12 @@ export class TunnelServer implements ChannelAcceptor {
     }
   }
 
-  /** Whether every open tunnel that got DRAIN for the task has answered with DROPPED. */
+  /** Whether every tunnel that got DRAIN for the task has answered with DROPPED, or its peer is silent. */
   isDrainAcknowledged(task: string): boolean {
-    for (const { pendingDrains } of this.#tunnels) if (pendingDrains.has(task)) return false
+    for (const { pendingDrains, isStalled, peer } of this.#tunnels) {
+      if (pendingDrains.has(task) && !(isStalled && this.#deps.routes.peer(peer)?.isDead))
+        return false
+    }
     return true
   }
 
@@ -205,12 +214,16 @@ export class TunnelServer implements ChannelAcceptor {
   #sweep(): void {
     const { clock, routes } = this.#deps
     const nowMs = clock.monotonicMs()
-    for (const { peer, tunnel } of this.#tunnels) {
+    for (const inbound of this.#tunnels) {
+      const { peer, tunnel, isStalled: wasStalled } = inbound
       tunnel.sampleActivity()
-      const isDead = routes.isPeerDead(peer)
-      const timeoutMs = isDead ? deadPeerTimeoutMs : idleTimeoutMs
-      if (nowMs - tunnel.lastActiveAtMs <= timeoutMs) continue
-      this.#deps.onRefused(peer, isDead ? 'idle timeout, and the node is dead' : 'idle timeout')
+      const silentMs = nowMs - tunnel.lastActiveAtMs
+      inbound.isStalled = silentMs > stalledMs
+      // With unacknowledged data, TCP retransmits instead of giving up after its keep-alive probes.
+      if (inbound.isStalled && !wasStalled) tunnel.ping(0)
+      const isLost = routes.peer(peer)?.isLost === true
+      if (silentMs <= (isLost ? stalledMs : tunnelTimeoutMs(routes.table))) continue
+      this.#deps.onRefused(peer, isLost ? 'idle timeout, and the node is lost' : 'idle timeout')
       tunnel.destroy('idle timeout')
     }
   }

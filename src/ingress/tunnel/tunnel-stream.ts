@@ -167,6 +167,11 @@ export class TunnelStream implements ByteStream, MuxStream, SlabOwner {
     if (this.#state.isDialling) this.reset()
   }
 
+  /** Its OPEN is unanswered. */
+  get isDialling(): boolean {
+    return this.#state.isDialling
+  }
+
   receive(frame: Frame): string | null {
     switch (frame.type) {
       case frameType.data:

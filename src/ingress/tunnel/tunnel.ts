@@ -88,6 +88,8 @@ export class Tunnel implements StreamHost {
   readonly #decoder = new FrameDecoder((frame) => this.#receiveFrame(frame))
   readonly #writer: TunnelWriter
   readonly #streams = new Map<number, MuxStream>()
+  /** The task of each byte stream that this side has opened. */
+  readonly #tasks = new Map<MuxStream, string>()
   #flowCount = 0
   #refusals = 0
   #lastStreamId = 0
@@ -136,6 +138,7 @@ export class Tunnel implements StreamHost {
     this.#lastStreamId += 1
     const stream = TunnelStream.outbound(this.#lastStreamId, this, handler)
     this.#add(stream)
+    this.#tasks.set(stream, request.task)
     this.sendControl(encodeTunnelFrame(stream.id, frameType.open, encodeOpen(request)))
     stream.grantCredit()
     return () => stream.cancel()
@@ -195,6 +198,17 @@ export class Tunnel implements StreamHost {
     this.#close(reason, false)
   }
 
+  /** Resets the streams whose OPEN is unanswered, and all streams to `tasks`. */
+  abortDialsAnd(tasks: readonly string[]): void {
+    // A handler may dial again, which must not extend this loop.
+    for (const [stream, task] of Array.from(this.#tasks)) {
+      const isDialling = stream instanceof TunnelStream && stream.isDialling
+      if (!this.#tasks.has(stream) || !(isDialling || tasks.includes(task))) continue
+      this.sendControl(encodeTunnelFrame(stream.id, frameType.reset))
+      stream.abandon('reset')
+    }
+  }
+
   /** Closes the channel and resets all streams. */
   destroy(reason: string): void {
     this.#channel.destroy()
@@ -223,6 +237,7 @@ export class Tunnel implements StreamHost {
   removeStream(stream: MuxStream): void {
     stream.isReady = false
     if (!this.#streams.delete(stream.id)) return
+    this.#tasks.delete(stream)
     this.#traffic.open -= 1
     if (stream instanceof TunnelFlow) this.#flowCount -= 1
     else this.#windows.removeStream()

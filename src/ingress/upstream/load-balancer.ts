@@ -55,6 +55,12 @@ export class LoadBalancer {
     if (options.balance === 'round-robin') upstream.pickSequence = (sequence + 1) % 2 ** 30
     return this.#picker.pick(source, sequence)
   }
+
+  /** Whether `pick` would find a host if none were excluded. */
+  hasHost({ upstream }: Route): boolean {
+    const { routes, dialer } = this.#deps
+    return upstream.endpoints.some((one) => !routes.isDraining(one.task) && dialer.isReachable(one))
+  }
 }
 
 /** Counts this worker's TCP connections and UDP flows to each task. They are balanced by this count. */

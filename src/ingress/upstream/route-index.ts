@@ -153,8 +153,8 @@ export class RouteIndex {
     return this.#peers.has(node)
   }
 
-  isPeerDead(node: string): boolean {
-    return this.#peers.get(node)?.isDead === true
+  peer(node: string): Peer | undefined {
+    return this.#peers.get(node)
   }
 
   /** Stops new connections to a task of this node. */

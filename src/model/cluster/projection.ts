@@ -113,7 +113,15 @@ export function reduceTask(
   if (task.NodeID === worker) return object
   const { ServiceID, Slot, NodeID, DesiredState, Generation, IngressPorts, RoutePorts } = task
   const Status = { State: task.Status.State }
-  const placement = { ServiceID, Slot, NodeID, DesiredState, Generation, Status }
+  const placement = {
+    ServiceID,
+    Slot,
+    NodeID,
+    DesiredState,
+    Generation,
+    Status,
+    ...(task.IsLost && { IsLost: true }),
+  }
   const ports = { ...(IngressPorts && { IngressPorts }), ...(RoutePorts && { RoutePorts }) }
   return withBody(object, { ...placement, ...ports, ...networkFields(object, catalog) })
 }

@@ -54,7 +54,7 @@ export class DrainAcks implements Disposable {
   isConfirmed(taskId: string, networks: readonly OverlayNetwork[]): boolean {
     return networks
       .flatMap(({ endpoints }) => endpoints)
-      .filter(({ id, state }) => id !== taskId && state !== 'down')
+      .filter(({ id, state }) => id !== taskId && state !== 'silent' && state !== 'down')
       .every(({ node }) => this.#byNode.get(node)?.has(shortId(taskId)) === true)
   }
 

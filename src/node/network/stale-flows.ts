@@ -1,23 +1,31 @@
 import type { Log } from '#mesh/base/log.ts'
+import type { EndpointState } from '#wire/tables/network-table.ts'
 import type { RunCommand } from './host-command.ts'
 import type { VirtualIp } from './overlay-rules.ts'
 
 /** Beyond this, flows are left to time out. */
 const maxQueued = 4096
 
-/** A VIP and the address that its flows are translated to, joined by a space. */
-type Translation = string
+/** The arguments of `conntrack -D` that select flows from a VIP to one backend, joined by spaces. */
+type Selector = string
+
+const selectorOf = (vip: string, backend: string): Selector =>
+  `--orig-dst ${vip} --reply-src ${backend}`
+
+/** The flows that can move to another backend without loss: UDP, and TCP that got no answer yet. */
+const movableFlows = ['-p udp', '-p tcp --state SYN_SENT']
 
 /**
  * Deletes the conntrack entries that lead from a VIP to a task that is gone. A UDP flow would
  * otherwise stay with that task for as long as the client sends. A TCP client gets a reset from
- * another task instead of a timeout.
+ * another task instead of a timeout. The established TCP connections of a silent task are kept.
  */
 export class StaleFlows {
   readonly #run: RunCommand
   readonly #log: Log
-  readonly #queue = new Set<Translation>()
-  #live: ReadonlySet<Translation> = new Set()
+  readonly #queue = new Set<Selector>()
+  #live: ReadonlySet<Selector> = new Set()
+  #silent: ReadonlySet<Selector> = new Set()
   #isDeleting = false
 
   constructor(run: RunCommand, log: Log) {
@@ -27,11 +35,21 @@ export class StaleFlows {
 
   /** Call it after the rules for `vips` are in force. The deletion runs in the background. */
   update(vips: readonly VirtualIp[]): void {
-    const before = this.#live
-    this.#live = new Set(
-      vips.flatMap(({ address, backends }) => backends.map((each) => `${address} ${each.address}`)),
+    const [liveBefore, silentBefore] = [this.#live, this.#silent]
+    const select = (isSelected: (state: EndpointState) => boolean): Set<Selector> =>
+      new Set(
+        vips.flatMap(({ address, backends }) =>
+          backends.flatMap((one) =>
+            isSelected(one.state) ? selectorOf(address, one.address) : [],
+          ),
+        ),
+      )
+    this.#live = select(() => true)
+    this.#silent = select((state) => state === 'silent')
+    const moving = [...this.#silent.difference(silentBefore)].flatMap((selector) =>
+      movableFlows.map((flows) => `${selector} ${flows}`),
     )
-    void this.#delete(before.difference(this.#live))
+    void this.#delete([...liveBefore.difference(this.#live), ...moving])
   }
 
   /** Finds the UDP flows that went stale while no daemon ran or the rules were missing. */
@@ -40,23 +58,21 @@ export class StaleFlows {
     for (const subnet of new Set(vips.map(({ network }) => network.subnet))) {
       const { output } = await this.#run('conntrack', ['-L', '-p', 'udp', '--orig-dst', subnet])
       const flows = parseFlows(output).filter(({ destination }) => addresses.has(destination))
-      await this.#delete(flows.map(({ destination, replier }) => `${destination} ${replier}`))
+      await this.#delete(flows.map(({ destination, replier }) => selectorOf(destination, replier)))
     }
   }
 
-  async #delete(translations: Iterable<Translation>): Promise<void> {
-    for (const each of translations) if (this.#queue.size < maxQueued) this.#queue.add(each)
+  async #delete(selectors: Iterable<Selector>): Promise<void> {
+    for (const each of selectors) if (this.#queue.size < maxQueued) this.#queue.add(each)
     if (this.#isDeleting) return
     this.#isDeleting = true
-    for (const translation of this.#queue) {
-      this.#queue.delete(translation)
-      if (this.#live.has(translation)) continue
-      const [vip = '', backend = ''] = translation.split(' ')
-      const args = ['-D', '--orig-dst', vip, '--reply-src', backend]
-      const { error } = await this.#run('conntrack', args)
+    for (const selector of this.#queue) {
+      this.#queue.delete(selector)
+      if (this.#live.has(selector)) continue
+      const { error } = await this.#run('conntrack', ['-D', ...selector.split(' ')])
       // conntrack also exits with 1 if nothing matched.
       if (error !== null && !error.includes(' 0 flow entries')) {
-        this.#log.warn({ vip, backend, reason: error }, 'cannot delete the flows to a task')
+        this.#log.warn({ flows: selector, reason: error }, 'cannot delete the flows to a task')
       }
     }
     this.#isDeleting = false

@@ -3,7 +3,7 @@ import type { Revision } from '#mesh/base/revision.ts'
 import type { ObjectRef } from '#mesh/catalog/types.ts'
 import { jsonEqual } from '#model/json-equal.ts'
 import type { ClusterView, ObservedKey } from '#model/observed.ts'
-import type { NodeHealth } from './node-health.ts'
+import { observedHealth, type NodeHealth } from './node-health.ts'
 
 /** The input from which the route table and the network table are derived. */
 export interface RouteInput {
@@ -17,6 +17,10 @@ export interface RouteInput {
     healthOf(node: NodeId): NodeHealth
   }
 }
+
+/** Returns the health of a node as a deriver sees it. */
+export const healthIn = ({ view, self, health }: RouteInput, node: NodeId): NodeHealth =>
+  node === self ? 'healthy' : (health?.healthOf(node) ?? observedHealth(view.observed, node))
 
 /** The ids of everything in a `RouteInput` that may have changed. */
 export interface InputChanges {

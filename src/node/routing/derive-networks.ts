@@ -14,10 +14,16 @@ import {
   type NetworkView,
 } from '#model/network.ts'
 import { nodeById } from '#model/node.ts'
-import { taskRecordOf, type ClusterView, type TaskRecord } from '#model/observed.ts'
+import {
+  isPresent,
+  presenceOf,
+  taskRecordOf,
+  type ClusterView,
+  type TaskRecord,
+} from '#model/observed.ts'
 import { serviceById, type ServiceView } from '#model/service.ts'
 import { hasEnded, taskById, tasksByNode, tasksOfNode, type TaskView } from '#model/task.ts'
-import { ChangeTracker, type InputChanges, type RouteInput } from './change-tracker.ts'
+import { ChangeTracker, healthIn, type InputChanges, type RouteInput } from './change-tracker.ts'
 import type {
   EndpointState,
   NetworkEndpoint,
@@ -25,7 +31,6 @@ import type {
   NetworkTable,
   OverlayNetwork,
 } from '#wire/tables/network-table.ts'
-import { isNodeDown } from './node-health.ts'
 import { compareText } from '#wire/tables/sorted-list.ts'
 
 /** A task that has a node, with its address on one network. */
@@ -38,7 +43,8 @@ interface Attachment {
 interface Context {
   readonly view: ClusterView
   readonly self: NodeId
-  readonly isDown: (node: NodeId) => boolean
+  /** Returns the state of an endpoint, given its node and the state that it would otherwise have. */
+  readonly onNode: (node: NodeId, state: EndpointState) => EndpointState
   /** The network's endpoints in the last table, by id. */
   readonly previous: ReadonlyMap<string, NetworkEndpoint>
 }
@@ -213,19 +219,24 @@ export function refreshNetworks(input: RouteInput, table: NetworkTable): Network
     const context = contextOf(input, network)
     const tasks = network.endpoints.filter(isTask).map((endpoint): NetworkEndpoint => {
       const record = taskRecordOf(input.view.observed, endpoint)
-      if (context.isDown(endpoint.node)) return { ...endpoint, state: 'down' }
-      if (record === undefined) return endpoint
-      return { ...endpoint, state: reportedState(record, endpoint.state !== 'draining') }
+      const state =
+        record === undefined ? endpoint.state : reportedState(record, endpoint.state !== 'draining')
+      return { ...endpoint, state: context.onNode(endpoint.node, state) }
     })
     return withContainers({ ...network, endpoints: tasks }, [], context)
   })
   return { ...table, version: input.version, networks }
 }
 
-function contextOf({ view, self, health }: RouteInput, previous?: OverlayNetwork): Context {
-  const isDown = (node: NodeId): boolean => node !== self && isNodeDown(view.observed, node, health)
+function contextOf(input: RouteInput, previous?: OverlayNetwork): Context {
+  const { view, self } = input
+  const onNode: Context['onNode'] = (node, state) => {
+    const health = healthIn(input, node)
+    if (health === 'lost' || state === 'down') return 'down'
+    return health === 'silent' ? 'silent' : state
+  }
   const endpoints = new Map(previous?.endpoints.map((endpoint) => [endpoint.id, endpoint]))
-  return { view, self, isDown, previous: endpoints }
+  return { view, self, onNode, previous: endpoints }
 }
 
 const isTask = ({ serviceId }: NetworkEndpoint): boolean => serviceId !== undefined
@@ -295,7 +306,7 @@ function taskEndpoint({ task, node, address }: Attachment, context: Context): Ne
   const reported = taskRecordOf(observed, task)
   const record = reported?.generation === task.generation ? reported : undefined
   const previous = context.previous.get(task.id)
-  const state = context.isDown(node) ? 'down' : taskState(task, record, previous?.state)
+  const state = context.onNode(node, taskState(task, record, context))
   const containerId = record?.containerId || task.body.Status.ContainerStatus?.ContainerID
   const names = [
     containerName(task),
@@ -333,19 +344,30 @@ const resolverSettings = ({
 })
 
 /** The catalog decides whether a task should run, and its record whether it does. */
-function taskState(task: TaskView, record?: TaskRecord, previous?: EndpointState): EndpointState {
+function taskState(
+  task: TaskView,
+  record: TaskRecord | undefined,
+  context: Context,
+): EndpointState {
+  const previous = context.previous.get(task.id)?.state
   if (task.hasEnded) return 'down'
   if (record !== undefined) return reportedState(record, task.isRunnable)
   if (!task.isRunnable || previous === 'draining') return 'draining'
-  return task.state === 'running' || previous === 'ready' ? 'ready' : 'starting'
+  if (previous === 'ready') return 'ready'
+  // The catalog still lists the tasks that a reboot ended. It decides only where no record can come.
+  const { observed } = context.view
+  const node = task.node ?? context.self
+  const hasNoDaemon = !isPresent(presenceOf(observed, node)) && observed.dataPath.get(node) === true
+  return task.state === 'running' && hasNoDaemon ? 'ready' : 'starting'
 }
 
 function reportedState(
-  { state, serving, draining, pid }: TaskRecord,
+  { state, serving, draining, pid, isUnconfirmed }: TaskRecord,
   isRunnable: boolean,
 ): EndpointState {
   if (hasEnded(state) || (state === 'running' && !serving && pid === 0)) return 'down'
   if (!isRunnable || draining) return 'draining'
+  if (isUnconfirmed === true) return 'silent'
   return state === 'running' && serving ? 'ready' : 'starting'
 }
 
@@ -355,7 +377,7 @@ function reportedState(
  * The caller drops those whose address has another holder.
  */
 function containerEndpoints(network: OverlayNetwork, context: Context): NetworkEndpoint[] {
-  const { view, self, isDown } = context
+  const { view, self, onNode } = context
   const { containers, nodes } = view.observed
   const endpoints = [...context.previous.values()].filter(
     (endpoint) => !isTask(endpoint) && !nodes.has(endpoint.node) && !containers.has(endpoint.node),
@@ -393,7 +415,7 @@ function containerEndpoints(network: OverlayNetwork, context: Context): NetworkE
     .filter(({ node }) => nodeById(view.catalog, node) !== undefined)
     .map((endpoint): NetworkEndpoint => ({
       ...endpoint,
-      state: isDown(endpoint.node) ? 'down' : 'ready',
+      state: onNode(endpoint.node, 'ready'),
       names: endpoint.names.filter((name) => !isReserved(name)),
     }))
     .sort((left, right) => (rankOf(left) < rankOf(right) ? -1 : 1))
@@ -401,7 +423,7 @@ function containerEndpoints(network: OverlayNetwork, context: Context): NetworkE
 
 /** A sort key. Of two containers with one static address, one that can be reached gets it. */
 const rankOf = ({ state, id, node }: NetworkEndpoint): string =>
-  `${Number(state === 'down')}${id}${node}`
+  `${Number(state !== 'ready')}${id}${node}`
 
 /** Returns a test for the names, in every form, under which DNS finds a task or a service. */
 function reservedNames({ name, services, endpoints }: OverlayNetwork): (name: string) => boolean {

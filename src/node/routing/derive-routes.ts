@@ -1,5 +1,6 @@
 import { nodeId, type NodeId } from '#mesh/base/ids.ts'
 import type { CatalogReader } from '#mesh/catalog/types.ts'
+import { lostAfterMs } from '#model/cluster/cluster.ts'
 import { jsonEqual } from '#model/json-equal.ts'
 import { defaultIngressOptions, type IngressOptions } from '#model/labels/ingress-options.ts'
 import { malformedLabelOf } from '#model/labels/mesh-labels.ts'
@@ -9,9 +10,15 @@ import { findReservedUse } from '#model/published-ports.ts'
 import { ingressPortsOf, serviceById, type PortView, type ServiceView } from '#model/service.ts'
 import { portKey, portsOfRecord, portsOfTask } from '#model/task-ports.ts'
 import { hasEnded, taskById, tasksOfNode } from '#model/task.ts'
-import { ChangeTracker, reuse, type InputChanges, type RouteInput } from './change-tracker.ts'
+import {
+  ChangeTracker,
+  healthIn,
+  reuse,
+  type InputChanges,
+  type RouteInput,
+} from './change-tracker.ts'
 import { EdgeDeriver, entryPointListeners } from './derive-edge.ts'
-import { observedHealth, type NodeHealth } from './node-health.ts'
+import type { NodeHealth } from './node-health.ts'
 import {
   isTransparent,
   type Endpoint,
@@ -56,9 +63,8 @@ export class RouteDeriver {
   /** @param rechecked - Services to recompute although nothing is known to have changed. */
   derive(input: RouteInput, rechecked: Iterable<string> = []): RouteTable {
     const { view, self, version } = input
-    const { catalog, observed } = view
-    const healthOf = (node: NodeId): NodeHealth =>
-      node === self ? 'healthy' : (input.health?.healthOf(node) ?? observedHealth(observed, node))
+    const { catalog } = view
+    const healthOf = (node: NodeId): NodeHealth => healthIn(input, node)
     const localNode = nodeById(catalog, self)
     const tracked = this.#tracker.read(input)
     const changes = hasSamePorts(this.#localNode, localNode) ? tracked : null
@@ -73,8 +79,8 @@ export class RouteDeriver {
       return tasks
     }
     this.#updateListeners(catalog, services, serving)
-    if (changes === null || changes.nodes.size > 0) {
-      this.#peers = reuse(this.#peers, derivePeers(view, self))
+    if (changes === null || changes.nodes.size > 0 || this.#peers.some(isSilent)) {
+      this.#peers = reuse(this.#peers, derivePeers(input))
     }
     if (changes === null || this.#affectsLocalTasks(input, changes)) {
       this.#localTasks = reuse(this.#localTasks, deriveLocalTasks(view, self))
@@ -84,6 +90,7 @@ export class RouteDeriver {
       self,
       listeners: this.#listeners,
       peers: this.#peers,
+      lostAfterMs: lostAfterMs(catalog),
       localTasks: this.#localTasks,
       ...this.#edge.derive(catalog, services, serving),
     }
@@ -280,15 +287,30 @@ function reservedPortError(
 
 const isPublished = (port: PortView): boolean => port.publishedPort > 0
 
+const isSilent = ({ isDead, isLost }: Peer): boolean => isDead === true && isLost !== true
+
 /** Includes dead nodes, because the ingress checks whether their data path still responds. */
-function derivePeers({ catalog, observed }: ClusterView, self: NodeId): Peer[] {
+function derivePeers(input: RouteInput): Peer[] {
+  const { catalog, observed } = input.view
   return nodesOf(catalog)
-    .filter((node) => node.id !== self)
+    .filter((node) => node.id !== input.self)
     .map((node) => {
       const member = observed.members.get(node.id)
       const isDead = member?.state === 'dead' || member?.state === 'left'
       const address = member?.meta.dataPathAddress || node.mesh.DataPathAddress
-      return { node: node.id, hostname: node.hostname, address, ...(isDead && { isDead }) }
+      const health = healthIn(input, node.id)
+      const tasks = isDead && health === 'silent' ? tasksOfNode(catalog, node.id) : []
+      const replacedTasks = tasks.flatMap(({ id, body, isRunnable, state }) =>
+        body.IsLost === true && !isRunnable && !hasEnded(state) ? id : [],
+      )
+      return {
+        node: node.id,
+        hostname: node.hostname,
+        address,
+        ...(isDead && { isDead }),
+        ...(health === 'lost' && { isLost: true }),
+        ...(replacedTasks.length > 0 && { replacedTasks }),
+      }
     })
     .sort((left, right) => (left.node < right.node ? -1 : 1))
 }

@@ -3,7 +3,7 @@ import type { NodeId } from '#mesh/base/ids.ts'
 import { taskRecordOf, type ClusterView, type Observed, type TaskRecord } from '#model/observed.ts'
 import { portsOfRecord, portsOfTask, type TaskPorts } from '#model/task-ports.ts'
 import { tasksOfService } from '#model/task.ts'
-import type { NodeHealth } from './node-health.ts'
+import { isDown, type NodeHealth } from './node-health.ts'
 import type { Endpoint } from '#wire/tables/route-table.ts'
 
 /** A task that runs, or is about to, on a node that is not down. */
@@ -54,7 +54,7 @@ export function servingTasksOf(
     if (node === null || !task.isRunnable || record?.generation !== generation) continue
     if (!record.serving || record.draining || !hasTargets(record)) continue
     const health = nodeHealth(node)
-    if (health === 'down') continue
+    if (isDown(health) || record.isUnconfirmed === true) continue
     const preferred = health === 'healthy'
     serving.push({
       endpoint: { task: id, node, generation, preferred, ...(slot > 0 && { slot }) },

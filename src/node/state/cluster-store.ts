@@ -51,6 +51,9 @@ export class ClusterStore implements Disposable {
   readonly #nodes = new Map<NodeId, NodeRecord>()
   readonly #dataPath = new Map<NodeId, boolean>()
   readonly #contacts = new Map<NodeId, NodeContact>()
+  /** The epoch of the daemon that published each task record. */
+  readonly #epochs = new WeakMap<TaskRecord, number>()
+  readonly #confirmedEpochs = new Map<NodeId, number>()
   readonly #listeners = new Set<() => void>()
   readonly #unsubscribes: readonly (() => void)[]
   #revision = new Revision<ObservedKey>()
@@ -104,6 +107,24 @@ export class ClusterStore implements Disposable {
     this.#notify([{ map: 'dataPath', node }])
   }
 
+  /** Marks the task records of `node` from before `epoch` as unconfirmed, and only those. */
+  confirmTasksFrom(node: NodeId, epoch: number): void {
+    if (this.#confirmedEpochs.get(node) === epoch) return
+    this.#confirmedEpochs.set(node, epoch)
+    const records = this.#tasks.get(node) ?? new Map<string, TaskRecord>()
+    for (const [id, record] of records) {
+      records.set(id, this.#withEpoch(node, record, this.#epochs.get(record) ?? 0))
+    }
+    this.#notify(Array.from(records.keys(), (id) => ({ map: 'tasks', node, id })))
+  }
+
+  #withEpoch(node: NodeId, { isUnconfirmed: _, ...fields }: TaskRecord, epoch: number): TaskRecord {
+    const isConfirmed = epoch >= (this.#confirmedEpochs.get(node) ?? 0)
+    const record: TaskRecord = isConfirmed ? fields : { ...fields, isUnconfirmed: true }
+    this.#epochs.set(record, epoch)
+    return record
+  }
+
   /** Records the results of this node's probes of other nodes. */
   setContacts(changed: readonly (NodeContact & { readonly node: NodeId })[]): void {
     for (const { node, ...contact } of changed) this.#contacts.set(node, contact)
@@ -119,11 +140,11 @@ export class ClusterStore implements Disposable {
     const { node, key } = record
     if (key === 'node/status') return this.#applyNodeRecord(record)
     if (key.startsWith(taskPrefix)) {
-      return {
-        map: 'tasks',
-        node,
-        id: applyKeyed(this.#tasks, record, taskPrefix, decodeTaskRecord),
+      const decode = (json: Json): TaskRecord | null => {
+        const decoded = decodeTaskRecord(json)
+        return decoded && this.#withEpoch(node, decoded, record.epoch)
       }
+      return { map: 'tasks', node, id: applyKeyed(this.#tasks, record, taskPrefix, decode) }
     }
     if (key.startsWith(transferPrefix)) {
       // Every pass of the leader reads these, so no revision lists them.

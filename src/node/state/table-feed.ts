@@ -1,5 +1,6 @@
 import type { Clock } from '#mesh/base/clock.ts'
 import type { NodeId } from '#mesh/base/ids.ts'
+import { lostAfterMs } from '#model/cluster/cluster.ts'
 import { jsonEqual } from '#model/json-equal.ts'
 import { nodesOf } from '#model/node.ts'
 import type { ClusterView } from '#model/observed.ts'
@@ -8,7 +9,7 @@ import type { RouteInput } from '../routing/change-tracker.ts'
 import { NetworkDeriver, refreshNetworks } from '../routing/derive-networks.ts'
 import { RouteDeriver } from '../routing/derive-routes.ts'
 import type { NetworkTable } from '#wire/tables/network-table.ts'
-import { FlapDamper, isNodeDown } from '../routing/node-health.ts'
+import { FlapDamper, observedHealth } from '../routing/node-health.ts'
 import type { RouteTable } from '#wire/tables/route-table.ts'
 import { coalesce, type ClusterStore } from './cluster-store.ts'
 
@@ -137,7 +138,7 @@ export class TableFeed implements Disposable {
     if (!isCurrent() && nowMs < this.#managerDeadlineMs) return
     this.#cancelRecheck()
     // The damper may hold a change of health back, which then needs another update.
-    const waitMs = this.#health.update(view.observed, nowMs)
+    const waitMs = this.#health.update(view.observed, nowMs, lostAfterMs(view.catalog))
     if (waitMs !== null) this.#cancelRecheck = clock.after(waitMs, this.#scheduleUpdate)
     const input = { view, self, version: 0, health: this.#health }
     // Networks come first: a route may lead to a task on a network that is new to this node.
@@ -191,7 +192,8 @@ export class TableFeed implements Disposable {
 function awaitsRecords({ catalog, observed }: ClusterView, self: NodeId): boolean {
   return nodesOf(catalog).some(({ id: node }) => {
     const records = observed.tasks.get(node)
-    if (node !== self && ((records?.size ?? 0) > 0 || isNodeDown(observed, node))) return false
+    if (node !== self && ((records?.size ?? 0) > 0 || observedHealth(observed, node) === 'silent'))
+      return false
     return tasksOfNode(catalog, node).some(
       ({ id, isRunnable, body }) =>
         isRunnable && body.Status.State === 'running' && records?.has(id) !== true,

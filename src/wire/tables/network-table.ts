@@ -44,9 +44,10 @@ export interface NodeRange {
  *
  * - `starting`: the task is assigned, but does not run yet or is not healthy.
  * - `draining`: the task is about to stop. Its open connections continue.
- * - `down`: the task has terminated, or its node is dead. Its connections are to be dropped.
+ * - `silent`: its node does not respond, or has not confirmed the task since. TCP connections continue.
+ * - `down`: the task has terminated, or its node is lost. Its connections are to be dropped.
  */
-export type EndpointState = 'starting' | 'ready' | 'draining' | 'down'
+export type EndpointState = 'starting' | 'ready' | 'draining' | 'silent' | 'down'
 
 /** A task or a stand-alone container on one network. */
 export interface NetworkEndpoint {

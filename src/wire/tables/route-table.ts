@@ -16,6 +16,8 @@ export interface RouteTable {
   readonly listeners: readonly ListenerConfig[]
   /** All other nodes. */
   readonly peers: readonly Peer[]
+  /** How long a node must be silent before it is lost. See `tunnelTimeoutMs`. */
+  readonly lostAfterMs?: number
   /** The tasks on this node, which local clients and the OPEN frames of peers may reach. */
   readonly localTasks: readonly LocalTask[]
   /** Absent while the edge is disabled. Each entry point also has an entry in `listeners`. */
@@ -106,9 +108,20 @@ export interface Peer {
   readonly hostname?: string
   /** `host:port` of its data path. */
   readonly address: string
-  /** Membership reports the node dead. If its tunnels are silent too, their streams are reset. */
+  /** Membership reports the node dead. If its tunnels are silent too, safe requests are retried. */
   readonly isDead?: boolean
+  /** It has been silent for `lostAfterMs`. Its silent tunnels are closed, which resets their streams. */
+  readonly isLost?: boolean
+  /** Its tasks that were replaced before it is lost, by `mesh.reschedule`. Their streams are reset. */
+  readonly replacedTasks?: readonly string[]
 }
+
+/**
+ * How long a tunnel may be silent although its peer is not reported lost. TCP doubles the time
+ * between retransmissions, so a tunnel can stay silent for twice as long as the outage lasted.
+ */
+export const tunnelTimeoutMs = (table: RouteTable | null): number =>
+  Math.max(10_000, 2 * (table?.lostAfterMs ?? 0) + 5000)
 
 /** A task on this node, and the addresses at which it is dialled. */
 export interface LocalTask {

@@ -79,6 +79,7 @@ test('the request rate is within 10 % of what was sent', async () => {
   await ok(
     nodes[0],
     ...['service', 'create', '-d', '--name', 'web', '--constraint', 'node.role==manager'],
+    '--label=mesh.reschedule=2s',
     ...['--label', `mesh.ingress.${port}.protocol=http`, '--publish', `${port}:80`, 'meshd/whoami'],
   )
   const urls = nodes.map(({ address }) => `http://${address}:${port}/`)

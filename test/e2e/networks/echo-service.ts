@@ -89,6 +89,21 @@ export const waitForOutput = (task: PlacedTask, script: string, expected: string
 /** The flags that pin a service to a machine. */
 export const on = ({ name }: Machine): string[] => ['--constraint', `node.hostname==${name}`]
 
+/** Opens one connection to a service. The returned function waits for a new echo on it. */
+export async function openFlow(client: EchoTask, service: string): Promise<() => Promise<void>> {
+  await sh(client, 'touch /tmp/in')
+  const script = `socat - TCP:${service}:7 >/tmp/out`
+  const argv = ['sh', '-c', `while sleep 0.1; do cat /tmp/in; done | ${script}`]
+  await client.machine.engine?.docker('exec', '-d', client.containerId, ...argv)
+  let count = 0
+  const expectEcho = async (): Promise<void> => {
+    await sh(client, `echo ${++count} >/tmp/in`)
+    await waitForOutput(client, 'tail -n 1 /tmp/out', String(count))
+  }
+  await expectEcho()
+  return expectEcho
+}
+
 /** Creates an overlay network. */
 export const createOverlay = (
   { machines }: EngineFixture,

@@ -13,6 +13,7 @@ import {
   echoTasks,
   on,
   onHost,
+  openFlow,
   removeAll,
   sh,
   startEcho,
@@ -41,21 +42,6 @@ async function startPair(fixture: EngineFixture, name: string, ...flags: string[
   await waitForCall()
   const remove = () => removeAll(fixture, [name, `${name}-client`], [name])
   return { client, server, waitForCall, [Symbol.asyncDispose]: remove }
-}
-
-/** Opens one connection to a service. The returned function waits for a new echo on it. */
-async function openFlow(client: EchoTask, service: string): Promise<() => Promise<void>> {
-  await sh(client, 'touch /tmp/in')
-  const script = `socat - TCP:${service}:7 >/tmp/out`
-  const argv = ['sh', '-c', `while sleep 0.1; do cat /tmp/in; done | ${script}`]
-  await client.machine.engine?.docker('exec', '-d', client.containerId, ...argv)
-  let count = 0
-  const expectEcho = async (): Promise<void> => {
-    await sh(client, `echo ${++count} >/tmp/in`)
-    await waitForOutput(client, 'tail -n 1 /tmp/out', String(count))
-  }
-  await expectEcho()
-  return expectEcho
 }
 
 /** Calls a service continuously. The returned function ends that, and lists the distinct results. */

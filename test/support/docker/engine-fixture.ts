@@ -54,6 +54,7 @@ interface FixtureParts {
   readonly registries: Registries | null
   readonly initialContents: readonly string[]
   readonly outside?: OutsideHost
+  readonly lan?: Lan
 }
 
 /** A cluster of three managers for the engine scenarios, and an external client of its ports. */
@@ -143,6 +144,7 @@ export class EngineFixture implements AsyncDisposable {
         registries,
         initialContents,
         outside: { address: outsideAddress, sockets },
+        lan,
       },
       scope.move(),
     )
@@ -203,6 +205,12 @@ export class EngineFixture implements AsyncDisposable {
   /** Kills the node's daemon, ingress, engine and containers without warning. */
   async cutPower({ daemon, engine }: Machine): Promise<void> {
     await Promise.all([daemon.killNode(), engine?.kill()])
+  }
+
+  /** Pulls or plugs in the machine's cable. Only a fixture with engines has cables. */
+  setPlugged(machine: Machine, isPlugged: boolean): void {
+    assert.ok(this.#parts.lan)
+    this.#parts.lan.setPlugged(this.machines.indexOf(machine) + 1, isPlugged)
   }
 
   async powerOn({ daemon, engine }: Machine): Promise<void> {

@@ -105,6 +105,10 @@ export class DownstreamConnection implements DownstreamStream, StreamHandler, Do
     this.#process()
   }
 
+  leaveSilentNodes(nodes: ReadonlySet<string>): void {
+    this.#exchange.leaveSilentNodes(nodes)
+  }
+
   /** Handles the timeout of the current state. */
   onDeadline(): void {
     switch (this.#state) {

@@ -85,6 +85,10 @@ export class Http2DownstreamConnection
     if (this.context.isDraining) this.#announceShutdown()
   }
 
+  leaveSilentNodes(nodes: ReadonlySet<string>): void {
+    for (const stream of this.streams.values()) stream.leaveSilentNodes(nodes)
+  }
+
   onDeadline(): void {
     const nowMs = this.context.nowMs()
     if (this.isClosed) {

@@ -129,6 +129,10 @@ export class Http2DownstreamStream extends Http2Stream implements DownstreamStre
     return this.#deadlineMs
   }
 
+  leaveSilentNodes(nodes: ReadonlySet<string>): void {
+    this.#exchange.leaveSilentNodes(nodes)
+  }
+
   onHeaders(fields: DecodedFields, endsStream: boolean): void {
     if (this.#state === 'lingering') this.#finish()
     else this.receiveTrailers(fields, endsStream)

@@ -1,5 +1,6 @@
 import assert from 'node:assert/strict'
 import { afterEach, beforeEach, test } from 'node:test'
+import { nodeId } from '#mesh/base/ids.ts'
 import { eventually } from '#test/support/eventually.ts'
 import { freePort } from '../test-tasks.ts'
 import { get, ok, sendRaw, statusOf } from './raw-task.ts'
@@ -40,4 +41,27 @@ test('serves a request that arrived while the only task was restarting', async (
   await eventually(() => assert.equal(proxy.upstream.counters.ejections, 1))
   await proxy.tasks.serve((socket) => socket.on('data', () => socket.write(ok)), port)
   assert.equal(statusOf(await response), 200)
+})
+
+test('a request to a silent node is retried if it is safe and another task exists, else it waits', async () => {
+  const responders: (() => void)[] = []
+  const far = await proxy.tasks.serve((socket) =>
+    socket.once('data', () => responders.push(() => socket.write(ok))),
+  )
+  const near = await proxy.tasks.serve((socket) =>
+    socket.on('data', () => socket.write('HTTP/1.1 204 No Content\r\n\r\n')),
+  )
+  proxy.nodes.set('far', nodeId('far'))
+  proxy.route({ far })
+  const safe = sendRaw(proxy, get())
+  const unsafe = sendRaw(proxy, get('POST / HTTP/1.1', 'Content-Length: 0'))
+  await eventually(() => assert.equal(responders.length, 2))
+  proxy.silentNodes.add(nodeId('far'))
+  // A request for which there is no task waits for a second, and so for several sweeps.
+  assert.equal(statusOf(await sendRaw(proxy, get())), 503)
+  proxy.route({ near })
+  assert.equal(statusOf(await safe), 204)
+  for (const respond of responders) respond()
+  assert.equal(statusOf(await unsafe), 200)
+  assert.equal(proxy.upstream.counters.retries, 1)
 })

@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict'
 import type { Socket } from 'node:net'
 import type { Clock } from '#mesh/base/clock.ts'
-import { nodeId } from '#mesh/base/ids.ts'
+import { nodeId, type NodeId } from '#mesh/base/ids.ts'
 import { AccessLog, type AccessLine } from '#ingress/http/access-log.ts'
 import { defaultHttp2Limits, type Http2Limits } from '#ingress/http/h2/limits.ts'
 import { HttpConnectionManager } from '#ingress/http/http-connection-manager.ts'
@@ -37,6 +37,9 @@ export class TestHttpListener {
   readonly traffic = new TrafficStatsMap()
   /** The lines of the access log. */
   readonly accessLines: AccessLine[] = []
+  /** The node of each task that does not count as local, and the nodes that do not respond. */
+  readonly nodes = new Map<string, NodeId>()
+  readonly silentNodes = new Set<NodeId>()
   readonly #accessLog: AccessLog
   readonly manager: HttpConnectionManager
   readonly port: number
@@ -78,8 +81,9 @@ export class TestHttpListener {
         keyAuthorizationOf: () => undefined,
         dialer: {
           dial: (_endpoint, request, handler) => dialer.dial(request, handler),
-          isReachable: () => true,
+          isReachable: ({ node }) => !this.silentNodes.has(node),
         },
+        isSilent: (node) => this.silentNodes.has(node),
       },
       { ...defaultHttp2Limits, ...http2 },
     )
@@ -111,7 +115,7 @@ export class TestHttpListener {
           options: { ...defaultIngressOptions, protocol: 'http', ...options },
           endpoints: names.map((task) => ({
             task,
-            node: self,
+            node: this.nodes.get(task) ?? self,
             generation: 1,
             targetPort: 80,
             preferred: true,

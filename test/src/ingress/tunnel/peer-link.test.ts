@@ -111,6 +111,7 @@ beforeEach(() => {
       peers,
       windows: WindowPool.forWorker(),
       random: new SeededRandom(1),
+      timeoutMs: () => 35_000,
       onStatus: (_, isReachable) => statuses.push(isReachable),
       onReachable: () => (reachableEvents += 1),
       onDrain: () => {},
@@ -176,6 +177,7 @@ test('stops opening streams to a silent peer within two seconds, and keeps the o
 async function statsAfterSilence(): Promise<PeerStats> {
   await open(0)
   link.dial(request, noopDialHandler)
+  channel(0).handler.onBytes(encodeTunnelFrame(1, frameType.ready))
   await advance(1100)
   channels.isResponsive = false
   await advance(5000)
@@ -188,24 +190,51 @@ test('counts streams, bytes and PINGs, and one late PING per silence', async () 
   assert.ok(pings >= 3 && bytesOut > 0)
 })
 
-test('closes a tunnel and fails its streams after ten seconds of silence', async () => {
+/** Opens a stream on the first tunnel, then lets the peer fall silent. */
+async function silenceWithStream(): Promise<void> {
   await open(0)
+  link.dial(request, noopDialHandler)
+  channel(0).handler.onBytes(encodeTunnelFrame(1, frameType.ready))
+  channels.isResponsive = false
+}
+
+test('a dead peer keeps its streams, fails its dials, and gets a new tunnel on its return', async () => {
+  await silenceWithStream()
   const dialFailures: string[] = []
   link.dial(request, { onOpen: () => {}, onFailed: ({ kind }) => dialFailures.push(kind) })
-  channels.isResponsive = false
-  await advance(10_000)
+  await advance(2100)
+  assert.deepEqual([link.isSilent, dialFailures], [false, []])
+  link.setStatus({ isDead: true })
+  assert.deepEqual([link.isSilent, dialFailures], [true, ['failed']])
+  await advance(12_000)
+  channels.isResponsive = true
+  await open(1)
+  assert.deepEqual([link.isReachable, link.isSilent], [true, false])
+  assert.deepEqual([channel(0).isDestroyed, peers.of(peer.nodeId).open], [false, 1])
+})
+
+test('closes a silent tunnel after its timeout, even if the peer is not reported lost', async () => {
+  await silenceWithStream()
+  await advance(35_000)
   assert.equal(channel(0).isDestroyed, false)
   await advance(1100)
-  assert.equal(channel(0).isDestroyed, true)
-  assert.deepEqual(dialFailures, ['failed'])
-  assert.ok(channels.channels.length > 1)
+  assert.deepEqual([channel(0).isDestroyed, peers.of(peer.nodeId).open], [true, 0])
+})
+
+test('resets the streams of a task that was replaced before its node is lost', async () => {
+  await silenceWithStream()
+  await advance(2100)
+  link.setStatus({ isDead: true, replacedTasks: ['other'] })
+  assert.equal(peers.of(peer.nodeId).open, 1)
+  link.setStatus({ isDead: true, replacedTasks: [request.task] })
+  assert.deepEqual([channel(0).isDestroyed, peers.of(peer.nodeId).open], [false, 0])
 })
 
 test('keeps a tunnel whose PONG is queued behind data, but opens no new streams on it', async () => {
   await open(0)
   link.dial(request, noopDialHandler)
   channel(0).handler.onBytes(encodeTunnelFrame(1, frameType.ready))
-  link.setDead(true)
+  link.setStatus({ isDead: true, isLost: true })
   channels.isResponsive = false
   for (let second = 0; second < 20; second++) {
     await advance(1000)
@@ -217,18 +246,18 @@ test('keeps a tunnel whose PONG is queued behind data, but opens no new streams 
   assert.equal(channel(0).isDestroyed, true)
 })
 
-test('closes a silent tunnel at once when membership reports the peer dead', async () => {
+test('closes a silent tunnel at once when the peer is lost', async () => {
   await open(0)
   channels.isResponsive = false
   await advance(2100)
   assert.equal(channel(0).isDestroyed, false)
-  link.setDead(true)
+  link.setStatus({ isDead: true, isLost: true })
   assert.equal(channel(0).isDestroyed, true)
 })
 
-test('closes the tunnel of a peer that was reported dead once it falls silent', async () => {
+test('closes the tunnel of a peer that was reported lost once it falls silent', async () => {
   await open(0)
-  link.setDead(true)
+  link.setStatus({ isDead: true, isLost: true })
   await advance(3000)
   assert.equal(channel(0).isDestroyed, false, 'the peer still answers PINGs')
   channels.isResponsive = false

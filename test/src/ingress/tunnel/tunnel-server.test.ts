@@ -87,7 +87,7 @@ afterEach(() => {
   loop.stop()
 })
 
-const setPeer = (status: { readonly isDead?: boolean }): void =>
+const setPeer = (status: { readonly isDead?: boolean; readonly isLost?: boolean }): void =>
   routes.replace(
     buildTable(self, { port: 80, peers: [{ node: peerNode, address: 'x:1', ...status }] }),
   )
@@ -152,7 +152,7 @@ test('counts any frame as activity, not only PING', async () => {
   const channel = acceptTunnel()
   channel.handler?.onBytes(openFrame(1))
   await advance(20_000, channel, data)
-  setPeer({ isDead: true })
+  setPeer({ isDead: true, isLost: true })
   await advance(20_000, channel, data)
   assert.deepEqual([channel.isDestroyed, refused], [false, []])
 })
@@ -165,10 +165,21 @@ test('reads pending data before it checks for silence after a stall', async () =
   assert.equal(channel.isDestroyed, false)
 })
 
-test('closes a silent tunnel of a dead peer early, and keeps one that pings', async () => {
+test('keeps the silent tunnel of a dead peer, but does not let it delay a drain', async () => {
+  const channel = acceptTunnel()
+  server.drain('a')
+  await advance(4000)
+  assert.equal(server.isDrainAcknowledged('a'), false)
+  setPeer({ isDead: true })
+  await advance(4000)
+  assert.deepEqual([channel.isDestroyed, server.isDrainAcknowledged('a')], [false, true])
+  assert.equal(channel.frameTypes.filter((type) => type === frameType.ping).length, 1)
+})
+
+test('closes a silent tunnel of a lost peer early, and keeps one that pings', async () => {
   const silent = acceptTunnel()
   const active = acceptTunnel()
-  setPeer({ isDead: true })
+  setPeer({ isDead: true, isLost: true })
   await advance(4000, active)
   assert.deepEqual([silent.isDestroyed, active.isDestroyed], [true, false])
 })

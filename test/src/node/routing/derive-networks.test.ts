@@ -2,6 +2,7 @@ import assert from 'node:assert/strict'
 import { beforeEach, describe, test } from 'node:test'
 import { CatalogView } from '#mesh/catalog/catalog-view.ts'
 import { toJson } from '#model/catalog-object.ts'
+import { reduceCluster } from '#model/cluster/projection.ts'
 import { project } from '#model/kinds.ts'
 import type { Network, Service, Task, TaskState } from '#model/docker.ts'
 import type { TaskRecord } from '#model/observed.ts'
@@ -143,8 +144,9 @@ describe('the state of a task', () => {
     ['assigned', { Status: status('assigned') }, null, 'starting'],
     ['not healthy yet', { Status: status('starting') }, ['starting'], 'starting'],
     ['running, ahead of the catalog', { Status: status('starting') }, ['running'], 'ready'],
-    ['running, with no record received yet', {}, null, 'ready'],
-    ['running, with a record of another generation', {}, ['failed', { generation: 0 }], 'ready'],
+    ['running, with no record received yet', {}, null, 'starting'],
+    ['running, but not confirmed', {}, ['running', { isUnconfirmed: true }], 'silent'],
+    ['running, with a record of another generation', {}, ['failed', { generation: 0 }], 'starting'],
     ['without a process', {}, ['running', { serving: false, pid: 0 }], 'down'],
     ['paused', {}, ['running', { serving: false }], 'starting'],
     ['told to stop', { DesiredState: 'shutdown' }, ['running'], 'draining'],
@@ -160,18 +162,30 @@ describe('the state of a task', () => {
     })
   }
 
-  test('a dead daemon takes its endpoints down only if its data path does not respond', () => {
+  test('a dead daemon silences its endpoints only if its data path does not respond', () => {
     addTask('one', 3)
     addContainer('a', '10.0.1.241')
     cluster.setMember('n2', 'dead')
     cluster.dataPath.set(n2, true)
     assert.deepEqual(allStates(), ['ready', 'ready'])
     cluster.dataPath.set(n2, false)
-    assert.deepEqual(allStates(), ['down', 'down'])
+    assert.deepEqual(allStates(), ['silent', 'silent'])
     cluster.members.delete(n2)
-    assert.deepEqual(allStates(), ['down', 'down'], 'after a restart of this daemon')
+    assert.deepEqual(allStates(), ['silent', 'silent'], 'after a restart of this daemon')
     cluster.dataPath.delete(n2)
-    assert.deepEqual(allStates(), ['ready', 'ready'])
+    assert.deepEqual(allStates(), ['ready', 'starting'], 'the task may have ended in a reboot')
+  })
+
+  test('on a worker, an endpoint is down only after three heartbeat periods of silence', () => {
+    cluster.addCluster({ Spec: { Dispatcher: { HeartbeatPeriod: 20e9 } }, Secrets: {} })
+    addTask('one', 3)
+    report('one', 'running')
+    const [settings = assert.fail()] = cluster.catalog.list('cluster')
+    cluster.apply([{ kind: 'update', object: reduceCluster(settings), ifVersion: null }])
+    const { update } = restart()
+    cluster.setMember('n2', 'dead')
+    const stateAfter = (ms: number) => update(ms)?.[0]?.endpoints[0]?.state
+    assert.deepEqual([100, 59_000, 1000].map(stateAfter), ['silent', 'silent', 'down'])
   })
 })
 
@@ -298,6 +312,7 @@ describe('after a restart of the daemon', () => {
     addTask('one', 3)
     const saved = cluster.catalog
     addTask('two', 4)
+    report('two', 'running')
     const { inherited, update, states } = restart(saved)
     assert.deepEqual(update(), inherited)
     report('one', 'failed')
@@ -310,6 +325,7 @@ describe('after a restart of the daemon', () => {
   test('a cluster that was restored to an earlier state replaces the table', () => {
     const saved = cluster.catalog
     addTask('one', 3)
+    report('one', 'running')
     const { states, quorum } = restart(saved)
     assert.deepEqual(states(), ['o ready'])
     quorum.isPresent = true

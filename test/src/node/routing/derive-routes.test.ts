@@ -4,7 +4,7 @@ import { CatalogView } from '#mesh/catalog/catalog-view.ts'
 import { meshPolicy } from '#model/cluster/mesh-policy.ts'
 import { defaultIngressOptions } from '#model/labels/ingress-options.ts'
 import type { TaskRecord } from '#model/observed.ts'
-import { deriveRoutes } from '#node/routing/derive-routes.ts'
+import { deriveRoutes, RouteDeriver } from '#node/routing/derive-routes.ts'
 import { displayNames, type Endpoint, type RouteTable } from '#wire/tables/route-table.ts'
 import { FakeCluster, idOf } from '#test/support/fakes/fake-cluster.ts'
 
@@ -109,6 +109,24 @@ test('marks peers that membership reports dead', () => {
       [idOf('n3'), true],
     ],
   )
+})
+
+test('names the tasks of a silent peer that were replaced before it is lost', () => {
+  const fake = createCluster()
+  const Mode = { Replicated: { Replicas: 3 } }
+  fake.addService('api', { Mode, Labels: { 'mesh.reschedule': '0s' } })
+  fake.converge()
+  const old = fake.tasks.flatMap(({ id, node, slot }) =>
+    node === idOf('n3') && slot > 0 ? id : [],
+  )
+  const deriver = new RouteDeriver()
+  const replaced = () =>
+    deriver.derive({ view: fake.view, self: idOf('n1'), version: 1 }).peers[1]?.replacedTasks
+  fake.setMember('n3', 'dead')
+  fake.pass()
+  assert.equal(replaced(), undefined, 'no successor runs yet')
+  fake.converge()
+  assert.deepEqual(replaced(), old)
 })
 
 test('keeps a listener without tasks until the service is removed', () => {

@@ -48,7 +48,7 @@ class ObservedNode {
       contacts: empty,
     }
     const observed = { members: new Map([[id, member]]), ...others, dataPath: this.#dataPath }
-    const waitMs = this.#damper.update(observed, this.nowMs)
+    const waitMs = this.#damper.update(observed, this.nowMs, 15_000)
     if (this.changes.at(-1) !== this.health) this.changes.push(this.health)
     return waitMs
   }
@@ -62,13 +62,21 @@ test('ignores a suspicion that is refuted quickly, and degrades on a lasting one
   assert.equal(node.health, 'degraded')
 })
 
-test('marks a dead node down at once, or degraded if its data path responds', () => {
+test('marks a dead node silent at once, or degraded if its data path responds', () => {
   const node = new ObservedNode()
   node.advance(1000).advance(0, 'suspect').advance(0, 'dead')
-  assert.equal(node.health, 'down')
+  assert.equal(node.health, 'silent')
   node.isDataPathUp = true
   node.advance(0)
   assert.equal(node.health, 'degraded')
+})
+
+test('a node is lost only after an unbroken silence', () => {
+  const node = new ObservedNode()
+  node.advance(1000).advance(14_999, 'dead').advance(100, 'alive').advance(14_999, 'dead')
+  assert.deepEqual(node.changes, ['healthy', 'silent', 'degraded', 'silent'])
+  assert.equal(node.advance(1).health, 'lost')
+  assert.equal(node.advance(0, 'alive').health, 'degraded')
 })
 
 test('keeps a recovered node degraded for the hold time', () => {

@@ -237,8 +237,8 @@ test("a worker's projection and tables, and the ingress's copies, equal a full r
       const catalog = new CatalogView()
       catalog.apply({ index: view.catalog.index, reset: true, upserts: projected, removals: [] })
       const { revision: _, ...observed } = view.observed
-      const waitMs = health.update(view.observed, cluster.nowMs)
-      assert.equal(waitMs, fullHealth.update(observed, cluster.nowMs), where)
+      const waitMs = health.update(view.observed, cluster.nowMs, 5000)
+      assert.equal(waitMs, fullHealth.update(observed, cluster.nowMs, 5000), where)
       const input = { view, self, version: step, health }
       const full = { ...input, view: { catalog, observed }, health: fullHealth }
       const [routes, networks] = [routeDeriver.derive(input), networkDeriver.derive(input)]
