@@ -96,6 +96,7 @@ export function moveUnstartedTasks(
     if (fault === undefined) continue
     for (const dependency of dependencies) changeSet.waitFor(task.serviceId, dependency)
     const cause = fault.kind === 'hanging' ? 'disk-hang' : 'disk-fault'
-    if (scheduler.fitsAnyNode(task)) stopTask(changeSet, task, cause)
+    const requirements = { ...task, data: changeSet.placeData(task) }
+    if (scheduler.fitsAnyNode(requirements)) stopTask(changeSet, task, cause)
   }
 }

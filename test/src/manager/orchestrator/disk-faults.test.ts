@@ -5,6 +5,7 @@ import { countServiceTasks, nodeStatus, taskStatus } from '#api/server/render.ts
 import { summarizeTask } from '#api/watch/summaries.ts'
 import type { ServiceSpec } from '#model/docker.ts'
 import { FakeCluster, idOf } from '#test/support/fakes/fake-cluster.ts'
+import { HomeCluster } from '../homes/home-cluster.ts'
 
 const replicas = (Replicas: number) => ({ Mode: { Replicated: { Replicas } } })
 
@@ -87,6 +88,16 @@ test('a dead task restarts on a full disk only if no other node fits', () => {
   cluster.converge()
   const errors = cluster.runnable.flatMap(({ body }) => body.Status.Err ?? [])
   assert.deepEqual(errors, ['no suitable node (disk full on 2 nodes)'])
+})
+
+test('a dead task restarts on the full disk of its home, although other nodes have room', () => {
+  const cluster = new HomeCluster()
+  cluster.deploy('db')
+  const home = ['a', 'b', 'c'].find((name) => runningOn(cluster, name).length === 1) ?? ''
+  cluster.setDiskFault(home, 'full')
+  failTasks(cluster, home)
+  assert.equal(runningOn(cluster, home).length, 1)
+  assert.equal(cluster.tasks.length, 2)
 })
 
 test('a global task restarts on a full disk but not on a hanging one, and no update stops it', () => {
