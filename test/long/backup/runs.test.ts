@@ -1,0 +1,167 @@
+// Backups of a worker's volumes to S3, on real engines, with the real restic and rsync.
+import assert from 'node:assert/strict'
+import { execFileSync } from 'node:child_process'
+import { existsSync, mkdirSync, mkdtempSync, readdirSync, rmSync, writeFileSync } from 'node:fs'
+import { tmpdir } from 'node:os'
+import { join } from 'node:path'
+import { after, before, test } from 'node:test'
+import { repositoryPassword } from '#node/backup/repository.ts'
+import { startS3Server, type TargetServer } from '#test/support/backup/target-servers.ts'
+import { DaemonCluster, runProgram, waitUntilUp, type Daemon } from '#test/support/daemon.ts'
+import { LanEngine } from '#test/support/docker/lan-engine.ts'
+import { waitFor } from '#test/support/eventually.ts'
+import { Lan, type LanHost } from '#test/support/namespaces.ts'
+
+const net = '198.18.95'
+const scope = new AsyncDisposableStack()
+const dir = mkdtempSync(join(tmpdir(), 'bak-'))
+/** The worker's volumes, on a small file system. */
+const volumes = join(dir, 'n2/data/volumes')
+/** While this file exists, the final pass of a copy waits, and so its task stays paused. */
+const stallFile = join(dir, 'stall')
+let manager: Daemon
+let worker: Daemon
+let engine: LanEngine
+let s3: TargetServer
+let password: string
+
+before(async () => {
+  scope.defer(() => rmSync(dir, { recursive: true, force: true, maxRetries: 5 }))
+  mkdirSync(volumes, { recursive: true })
+  execFileSync('mount', ['-t', 'tmpfs', '-o', 'size=64m', 'tmpfs', volumes])
+  scope.defer(() => void execFileSync('umount', ['--lazy', volumes]))
+  const stall = `case "$*" in *--ignore-times*) while [ -e ${stallFile} ]; do sleep 0.1; done; esac`
+  writeFileSync(join(dir, 'rsync'), `#!/bin/sh\n${stall}\nexec /usr/bin/rsync "$@"\n`, { mode: 0o755 })
+  Object.assign(process.env, { PATH: `${dir}:${process.env['PATH']}`, NO_PROXY: '*', no_proxy: '*' })
+  const lan = scope.use(new Lan('backup', [[`${net}.1`], [`${net}.2`]]))
+  const [first, second] = lan.hosts as [LanHost, LanHost]
+  const flags = ['--bip=198.18.96.1/24']
+  engine = new LanEngine({ name: 'n2', host: second, dir: join(dir, 'n2'), flags })
+  scope.defer(() => engine.stop())
+  await engine.start()
+  s3 = scope.use(await startS3Server({ host: `${net}.1`, prefix: first.prefix }))
+  const cluster = scope.use(new DaemonCluster(net))
+  manager = await cluster.startNode('manager', { prefix: first.prefix })
+  const docker = { runtime: 'docker', dockerSocket: engine.socket } as const
+  worker = await cluster.startNode('worker', { prefix: second.prefix, ...docker })
+  await ctl('node', 'update', '--availability', 'drain', 'n1')
+})
+
+after(async () => {
+  rmSync(stallFile, { force: true })
+  await scope.disposeAsync()
+})
+
+async function ctl(...args: string[]): Promise<string> {
+  const { code, stdout, stderr } = await manager.meshctl(...args)
+  assert.equal(code, 0, `${args.join(' ')}: ${stdout}${stderr}`)
+  return stdout.trim()
+}
+
+async function failureOf(...args: string[]): Promise<string> {
+  const { code, stdout, stderr } = await manager.meshctl(...args)
+  assert.notEqual(code, 0, stdout)
+  return stdout + stderr
+}
+
+const label = (text: string): Promise<string> => ctl('service', 'update', '--label-add', text, 'db')
+const tasks = (): Promise<string> => ctl('service', 'ps', '--format', '{{.ID}} {{.DesiredState}}', 'db')
+const backups = async (): Promise<string[]> =>
+  (await ctl('backup', 'ls', '--format', '{{.Content}} {{.Status}}', 'db')).split('\n')
+const isPaused = async (): Promise<boolean> => (await engine.docker('ps', '-q', '-f', 'status=paused')) !== ''
+
+/** Reads a file of the newest backup with restic alone. */
+async function readBackup(path: string): Promise<string> {
+  const name = readdirSync(s3.dir).find((it) => it.startsWith('volume-data-')) ?? assert.fail()
+  const env = { PATH: process.env['PATH'], RESTIC_PASSWORD: repositoryPassword(password, name) }
+  const args = ['--no-cache', '--no-lock', '-r', join(s3.dir, name), 'dump', 'latest', path]
+  const { stdout, stderr } = await runProgram('restic', args, { env })
+  return stdout + stderr
+}
+
+test('a new target says what it pauses and omits, and backs up without a request', async () => {
+  const script = 'echo first >>/data/file; trap "echo stopped >>/data/file; exit" TERM; sleep 1d & wait'
+  await ctl(
+    ...['service', 'create', '--name=db', '--no-resolve-image', '--mount=src=data,dst=/data'],
+    ...['--mount=type=bind,src=/tmp,dst=/host', '--label=mesh.backup.verify=grep first /data/file'],
+    ...['--health-cmd=test ! -e /data/broken', '--health-interval=2s', '--health-retries=1'],
+    ...['busybox', 'sh', '-c', script],
+  )
+  writeFileSync(join(dir, 'keys'), s3.secret)
+  await ctl('secret', 'create', 'keys', join(dir, 'keys'))
+  assert.match(await failureOf('backup', 'target', 'add', 'offsite', s3.address), /cannot use/)
+  const output = await ctl('backup', 'target', 'add', 'offsite', s3.address, '--secret=keys')
+  password = /^Password: (\S+)$/m.exec(output)?.[1] ?? assert.fail(output)
+  assert.match(output, /Paused .*\n {2}db\n[^]*Not backed up:\n {2}db +\/tmp +it is a bind mount/)
+  assert.match(await failureOf('secret', 'rm', 'keys'), /in use by backup target offsite/)
+  const before = await tasks()
+  await waitFor('the first backup', async () => (await backups())[0] === 'files good', 180_000)
+  await ctl('backup', 'verify', 'db')
+  assert.deepEqual([await backups(), await readBackup('/_data/file')], [['files verified'], 'first\n'])
+  assert.equal(await tasks(), before)
+})
+
+test('a task is thawed when the copy takes too long, and when the daemon is killed', async () => {
+  const before = await tasks()
+  writeFileSync(stallFile, '')
+  assert.match(await failureOf('backup', 'run', 'db'), /the task was thawed\ntry: set mesh.backup.dump/)
+  assert.match(await failureOf('doctor'), /error: the backup of volume data on target offsite failed/)
+  await ctl('backup', 'run', '--detach', 'db')
+  await waitFor('the task is paused', isPaused)
+  await worker.killDaemon()
+  await waitFor('the task is thawed', async () => !(await isPaused()))
+  rmSync(stallFile)
+  worker.start()
+  await waitUntilUp(worker)
+  await ctl('backup', 'run', 'db')
+  assert.equal(await tasks(), before)
+})
+
+test('a backup that would fill the disk does not start', async () => {
+  const [before, large] = [await backups(), join(volumes, 'data/_data/large')]
+  writeFileSync(large, Buffer.alloc(40 << 20, 1))
+  assert.match(await failureOf('backup', 'run', 'db'), /not enough disk space: the copy needs 42 MB/)
+  rmSync(large)
+  assert.deepEqual([await backups(), existsSync(join(volumes, 'data/backup'))], [before, false])
+})
+
+test('the method stop copies after a clean stop, and starts the service again', async () => {
+  await label('mesh.backup.method=stop')
+  await ctl('backup', 'run', 'db')
+  assert.equal(await readBackup('/_data/file'), 'first\nstopped\n')
+  await waitFor('a task runs', async () => (await ctl('service', 'ls', '--format={{.Replicas}}')) === '1/1')
+})
+
+test('a dump is stored and verified, and retention keeps the verified one', async () => {
+  await label('mesh.backup.keep=last=1')
+  await label('mesh.backup.dump=echo dumped')
+  await label('mesh.backup.verify=grep dumped && test -s /data/dump')
+  await ctl('backup', 'run', 'db')
+  await ctl('backup', 'verify', 'db')
+  await label('mesh.backup.dump=echo half; echo no disk >&2; exit 3')
+  assert.match(await failureOf('backup', 'run', 'db'), /mesh.backup.dump exited with 3: no disk/)
+  assert.equal(await readBackup('/dump'), 'dumped\n')
+  await label('mesh.backup.dump=echo other')
+  for (const _ of [1, 2]) await ctl('backup', 'run', 'db')
+  assert.match(await failureOf('backup', 'verify', 'db'), /mesh.backup.verify exited with 1/)
+  assert.deepEqual((await backups()).filter((it) => it.startsWith('dump')), ['dump good', 'dump verified'])
+})
+
+test('a task whose checks fail after a pause is still replaced', async () => {
+  await ctl('service', 'update', '--label-rm=mesh.backup.dump', '--label-rm=mesh.backup.method', 'db')
+  const before = await tasks()
+  writeFileSync(stallFile, '')
+  await ctl('backup', 'run', '--detach', 'db')
+  await waitFor('the task is paused', isPaused)
+  writeFileSync(join(volumes, 'data/_data/broken'), '')
+  rmSync(stallFile)
+  await waitFor('the task is replaced', async () => (await tasks()) !== before)
+})
+
+test('no password or credential is in a log or in a file of the worker', () => {
+  const name = readdirSync(s3.dir).find((it) => it.startsWith('volume-')) ?? assert.fail()
+  const secrets = [password, repositoryPassword(password, name), 'test-secret']
+  for (const secret of secrets) assert.ok(!(manager.log() + worker.log()).includes(secret))
+  const patterns = secrets.flatMap((secret) => ['-e', secret])
+  assert.throws(() => execFileSync('grep', ['-rq', ...patterns, worker.options.dir]), { status: 1 })
+})

@@ -1,0 +1,212 @@
+// Runs with the real rsync on real folders. The engine and restic are fakes.
+import assert from 'node:assert/strict'
+import { existsSync, mkdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
+import { mkdtempDisposable } from 'node:fs/promises'
+import { tmpdir } from 'node:os'
+import { join } from 'node:path'
+import { Readable } from 'node:stream'
+import { test } from 'node:test'
+import { silentLog } from '#mesh/base/log.ts'
+import type { BackupAction, BackupOutcome } from '#model/backup/repository.ts'
+import { isHeld, volumesOf } from '#model/volumes/volume.ts'
+import type { Restic, ResticSnapshot, ResticSource } from '#node/backup/restic.ts'
+import { BackupRunner } from '#node/backup/run/backup-runner.ts'
+import type { StateFile } from '#node/backup/run/run-context.ts'
+import type { CheckRequest, VolumeEngine } from '#node/backup/run/volume-engine.ts'
+import type { TaskAccess } from '#node/containers/exec/task-access.ts'
+import { volumePaths, writeMarker } from '#node/volumes/volume-files.ts'
+import { systemClock } from '#platform/runtime/system-clock.ts'
+import { BackupCluster } from '#test/support/backup/backup-cluster.ts'
+import { waitFor } from '#test/support/eventually.ts'
+import { decodeRunRecord } from '#wire/backup-record.ts'
+
+/** A repository whose snapshots hold one file. */
+class FakeRestic {
+  stored: (ResticSnapshot & { readonly content: string })[] = []
+  #count = 0
+
+  add(content: string, tags: readonly string[]): string {
+    const id = String(++this.#count).repeat(64)
+    this.stored.push({ id, timeMs: this.#count, tags, paths: [], content })
+    return id
+  }
+
+  async ensure(): Promise<void> {}
+  async unlock(): Promise<void> {}
+  snapshots = async () => this.stored
+  async backup({ cwd, paths: [name = ''], tags = [] }: ResticSource) {
+    const content = readFileSync(join(cwd, name, name === 'dump' ? '' : 'file'), 'utf8')
+    return { id: this.add(content, tags), bytes: content.length }
+  }
+  async forget(ids: readonly string[]): Promise<void> {
+    this.stored = this.stored.filter(({ id }) => !ids.some((prefix) => id.startsWith(prefix)))
+  }
+  async restore(prefix: string, target: string): Promise<void> {
+    mkdirSync(join(target, '_data'))
+    const content = this.stored.find(({ id }) => id.startsWith(prefix))?.content ?? ''
+    writeFileSync(join(target, '_data', 'file'), content)
+  }
+}
+
+/** The home of the volume `data`, which has one file and one task. */
+async function startHome(labels: Record<string, string> = {}) {
+  await using scope = new AsyncDisposableStack()
+  const { path: root } = scope.use(await mkdtempDisposable(join(tmpdir(), 'meshd-backup-')))
+  const paths = volumePaths(root, 'data')
+  mkdirSync(paths.data, { recursive: true })
+  await writeMarker(paths, { id: 'data', epoch: 1 })
+  const write = (content: string): void => writeFileSync(join(paths.data, 'file'), content)
+  write('first')
+  const cluster = new BackupCluster()
+  cluster.addVolume('data', 1)
+  cluster.putService('db', ['data'], labels)
+  cluster.addTask('db', 'data')
+  cluster.addTarget()
+  const task = { isPaused: false, pauses: 0, isThawedEarly: false, onPause: () => {} }
+  const dump = { output: '', exitCode: 0 }
+  const engine: VolumeEngine = {
+    dataRoot: async () => root,
+    cleanUp: async () => {},
+    writersOf: async () =>
+      volumesOf(cluster.catalog).some(isHeld)
+        ? []
+        : [{ id: 'c', isPaused: task.isPaused, isStarting: false }],
+    async pause() {
+      task.pauses++
+      task.isPaused = true
+      task.onPause()
+      const thaw = async () => !(task.isPaused = false) && !task.isThawedEarly
+      return { signal: new AbortController().signal, thaw }
+    },
+    check: async ({ mounts, Command }: CheckRequest) => [
+      Number(readFileSync(join(mounts[0]?.Source ?? '', 'file'), 'utf8') !== Command),
+      'it differs',
+    ],
+  }
+  const exec = async () => ({
+    output: Readable.from([{ stream: 'stdout', message: Buffer.from(dump.output) }]),
+    exitCode: async () => dump.exitCode,
+  })
+  const restic = new FakeRestic()
+  const self = cluster.node(1)
+  scope.use(
+    new BackupRunner({
+      self,
+      clusterId: 'ours',
+      catalog: () => cluster.catalog,
+      engine,
+      taskAccess: async () => ({ exec }) as unknown as TaskAccess,
+      openRepository: () => restic as unknown as Restic,
+      state: {} as StateFile,
+      clock: systemClock,
+      log: silentLog,
+      node: {
+        isCurrent: true,
+        watchCatalog: (listener) =>
+          cluster.mesh.watchCatalog((delta) => queueMicrotask(() => listener(delta))),
+        publish(key, value) {
+          const record = decodeRunRecord(value)
+          if (record === null) cluster.records.delete(`${self} ${key}`)
+          else cluster.records.set(`${self} ${key}`, record)
+          cluster.settle()
+          return null
+        },
+      },
+    }),
+  )
+  const run = async (action: BackupAction = 'backup'): Promise<BackupOutcome> => {
+    cluster.request(action, 'data')
+    await waitFor('the run ends', () => cluster.running.length === 0)
+    assert.ok(!task.isPaused && !existsSync(join(paths.directory, 'backup')))
+    return cluster.repository('data').Outcomes[action] ?? assert.fail()
+  }
+  const contents = (): string[] => restic.stored.map(({ content }) => content)
+  return Object.assign(scope.move(), { cluster, paths, task, dump, restic, write, run, contents })
+}
+
+test('a backup has what the task wrote until its pause, and none counts after an early thaw', async () => {
+  await using home = await startHome()
+  home.task.onPause = () => home.write('final')
+  assert.equal((await home.run()).Result, 'succeeded')
+  home.task.isThawedEarly = true
+  assert.match((await home.run()).Error ?? '', /did not end within a pause.*mesh.backup.dump/)
+  Object.assign(home.task, { isThawedEarly: false, onPause: () => (home.task.isPaused = false) })
+  assert.match((await home.run()).Error ?? '', /started or stopped during the copy/)
+  assert.deepEqual(home.contents(), ['final'])
+})
+
+test('the methods stop and live pause nothing, and stop releases the volume', async () => {
+  for (const method of ['stop', 'live']) {
+    await using home = await startHome({ 'mesh.backup.method': method })
+    let wasHeld = false
+    home.cluster.mesh.watchCatalog(() => (wasHeld ||= volumesOf(home.cluster.catalog).some(isHeld)))
+    await home.run()
+    assert.deepEqual(
+      [home.contents(), home.task.pauses, wasHeld],
+      [['first'], 0, method === 'stop'],
+    )
+    assert.ok(!volumesOf(home.cluster.catalog).some(isHeld))
+  }
+})
+
+test('an emptied or replaced volume does not displace its backup', async () => {
+  await using home = await startHome({ 'mesh.backup.keep': 'last=1', 'mesh.backup.method': 'live' })
+  await home.run()
+  rmSync(join(home.paths.data, 'file'))
+  mkdirSync(join(home.paths.data, 'lost+found'))
+  assert.equal((await home.run()).Result, 'empty')
+  home.write('of another volume')
+  rmSync(home.paths.marker)
+  assert.match((await home.run()).Error ?? '', /deleted or replaced/)
+  assert.deepEqual(home.contents(), ['first'])
+})
+
+test('a failed or empty dump does not displace a good one', async () => {
+  await using home = await startHome({ 'mesh.backup.keep': 'last=1', 'mesh.backup.dump': 'dump' })
+  const results = []
+  for (const [output, exitCode] of [
+    ['whole', 0],
+    ['half', 1],
+    ['', 0],
+  ] as const) {
+    Object.assign(home.dump, { output, exitCode })
+    results.push((await home.run()).Result)
+  }
+  assert.deepEqual([results, home.contents()], [['succeeded', 'failed', 'empty'], ['whole']])
+  assert.deepEqual(
+    [home.cluster.repository('data').Backups[0]?.IsDump, home.task.pauses],
+    [true, 0],
+  )
+})
+
+test("retention spares the newest verified backup and another cluster's, but no leftover", async () => {
+  const labels = { 'mesh.backup.keep': 'last=2', 'mesh.backup.verify': 'first' }
+  await using home = await startHome({ ...labels, 'mesh.backup.method': 'live' })
+  home.restic.add('foreign', ['cluster=earlier'])
+  await home.run()
+  assert.equal((await home.run('verify')).Result, 'succeeded')
+  for (const content of ['second', 'third']) {
+    home.write(content)
+    await home.run()
+  }
+  assert.match((await home.run('verify')).Error ?? '', /exited with 1: it differs/)
+  home.write('fourth')
+  const fourth = home.run()
+  home.restic.add('interrupted', ['cluster=ours', `run=${home.cluster.repository('data').Run?.ID}`])
+  await fourth
+  assert.deepEqual(home.contents(), ['foreign', 'first', 'third', 'fourth'])
+  const listed = home.cluster.repository('data').Backups
+  assert.deepEqual(
+    listed.map((it) => it.VerifiedAtMs !== undefined),
+    [false, false, true],
+  )
+})
+
+test('a trial restore that would fill the disk does not start', async () => {
+  await using home = await startHome({ 'mesh.backup.method': 'live' })
+  await home.run()
+  const body = home.cluster.repository('data')
+  const Backups = body.Backups.map((it) => ({ ...it, Bytes: 2 ** 50 }))
+  home.cluster.put('backup-repository', `offsite/${body.Name}`, { ...body, Backups })
+  assert.match((await home.run('verify')).Error ?? '', /^not enough disk space/)
+})
