@@ -4,6 +4,11 @@ import { lastVerifiedOf, type Backup } from '#model/backup/repository.ts'
 import type { BackupReport, BackupStatus } from '#model/responses/backups.ts'
 import type { Metric } from '../server/exposition.ts'
 
+const is =
+  (...statuses: BackupStatus[]) =>
+  ({ Status }: BackupReport) =>
+    Number(statuses.includes(Status))
+
 /** The state of the repositories that get backups, as this manager sees it. */
 export function backupMetrics(catalog: CatalogReader, nowMs: number): Metric[] {
   const reports = backupReportsOf(catalog, nowMs).filter(
@@ -27,10 +32,6 @@ export function backupMetrics(catalog: CatalogReader, nowMs: number): Metric[] {
   })
   const ageOf = (backup?: Backup): number | undefined =>
     backup && Math.max(0, Math.round((nowMs - backup.AtMs) / 1000))
-  const is =
-    (...statuses: BackupStatus[]) =>
-    ({ Status }: BackupReport) =>
-      Number(statuses.includes(Status))
   return [
     gauge('meshd_backup_age_seconds', 'Age of the newest good backup.', (it) =>
       ageOf(it.Backups[0]),

@@ -109,7 +109,9 @@ async function checkAndStore(
   ].filter((warning) => warning !== false)
   return {
     ...(Password === undefined && { Password: target.Password }),
-    Repositories: subjects.map((it) => reportOf(it, catalog, context.deps.clock.nowMs())),
+    Repositories: subjects
+      .filter(({ isCovered }) => isCovered)
+      .map((it) => reportOf(it, context.localView().catalog, context.deps.clock.nowMs())),
     Skipped: skippedMountsOf(catalog),
     Warnings,
   }

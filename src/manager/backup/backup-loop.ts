@@ -106,7 +106,8 @@ class BackupLoop {
     ]
     for (const changes of transactions) {
       if (this.#isStopped) return
-      const result = await node.propose(changes)
+      // A nearly full disk must neither end the backups nor leave a volume held.
+      const result = await node.propose(changes, undefined, true)
       if (result.kind === 'refused') throw new MeshError({ code: result.refusal.code })
     }
   }

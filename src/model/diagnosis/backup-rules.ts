@@ -12,29 +12,27 @@ const problems: Partial<Record<BackupStatus, string>> = {
   unrestorable: 'failed its trial restore',
 }
 
+const warning = (names: readonly string[], Problem: string, Remedy: string): Finding[] =>
+  names.length === 0 ? [] : [{ Check, Severity: 'warning', Nodes: [], Problem, Remedy }]
+
 /** Reports backups that failed, were empty, are overdue or cannot be restored, and volumes at risk. */
 export function checkBackups({ backups }: Examination): Finding[] {
   if (backups === null) return []
-  const { reports, untargeted, storedAtHome } = backups
-  const finding = (
-    Severity: Finding['Severity'],
-    names: readonly string[],
-    Problem: string,
-    Remedy: string,
-  ): Finding[] => (names.length === 0 ? [] : [{ Check, Severity, Nodes: [], Problem, Remedy }])
+  const { reports, unserved, storedAtHome } = backups
+  const addTarget = '`meshctl backup target add`'
   return [
     ...reports.flatMap(findingOf),
-    ...finding(
-      'error',
-      untargeted,
-      `mesh.backup.target names no existing target for ${listOf(untargeted)}, so there is no backup`,
-      'correct the label, or add the target; see `meshctl backup target ls`',
+    ...warning(
+      unserved,
+      `the mesh.backup labels of ${listOf(unserved)} have no effect`,
+      reports.length === 0
+        ? `add a target with ${addTarget}`
+        : 'only kept volumes are backed up; see `meshctl volume ls`',
     ),
-    ...finding(
-      'warning',
+    ...warning(
       storedAtHome,
       `the only backups of ${listOf(storedAtHome)} are on the same node as the data`,
-      'add a target elsewhere with `meshctl backup target add`',
+      `add a target elsewhere with ${addTarget}`,
     ),
   ]
 }

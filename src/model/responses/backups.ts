@@ -29,6 +29,7 @@ export interface SkippedMount {
 export interface AddedBackupTarget {
   /** Only a new one. No other response has it. */
   readonly Password?: string
+  /** Those that will get backups. */
   readonly Repositories: readonly BackupReport[]
   readonly Skipped: readonly SkippedMount[]
   readonly Warnings: readonly string[]
@@ -61,12 +62,12 @@ export interface BackupReport extends Omit<BackupRepository, 'Run' | 'Labels'> {
   readonly Running?: { readonly ID: string; readonly Action: BackupAction }
 }
 
-/** What `doctor` knows about backups. Volumes are given by name. */
+/** What `doctor` knows about backups. Volumes and services are given by name. */
 export interface BackupOverview {
   readonly reports: readonly BackupReport[]
   readonly keptVolumes: number
-  /** The volumes whose `mesh.backup.target` names none of the targets. */
-  readonly untargeted: readonly string[]
+  /** The services with backup labels that have no target, or no kept volume. */
+  readonly unserved: readonly string[]
   /** The volumes whose only target is their own home. */
   readonly storedAtHome: readonly string[]
 }

@@ -15,8 +15,9 @@ import { Lan, type LanHost } from '#test/support/namespaces.ts'
 const net = '198.18.95'
 const scope = new AsyncDisposableStack()
 const dir = mkdtempSync(join(tmpdir(), 'bak-'))
-/** The worker's volumes, on a small file system. */
-const volumes = join(dir, 'n2/data/volumes')
+/** The worker's engine has a small file system. */
+const dataRoot = join(dir, 'n2/data')
+const volumes = join(dataRoot, 'volumes')
 /** While this file exists, the final pass of a copy waits, and so its task stays paused. */
 const stallFile = join(dir, 'stall')
 let manager: Daemon
@@ -27,12 +28,18 @@ let password: string
 
 before(async () => {
   scope.defer(() => rmSync(dir, { recursive: true, force: true, maxRetries: 5 }))
-  mkdirSync(volumes, { recursive: true })
-  execFileSync('mount', ['-t', 'tmpfs', '-o', 'size=64m', 'tmpfs', volumes])
-  scope.defer(() => void execFileSync('umount', ['--lazy', volumes]))
+  mkdirSync(dataRoot, { recursive: true })
+  execFileSync('mount', ['-t', 'tmpfs', '-o', 'size=96m', 'tmpfs', dataRoot])
+  scope.defer(() => void execFileSync('umount', ['--lazy', dataRoot]))
   const stall = `case "$*" in *--ignore-times*) while [ -e ${stallFile} ]; do sleep 0.1; done; esac`
-  writeFileSync(join(dir, 'rsync'), `#!/bin/sh\n${stall}\nexec /usr/bin/rsync "$@"\n`, { mode: 0o755 })
-  Object.assign(process.env, { PATH: `${dir}:${process.env['PATH']}`, NO_PROXY: '*', no_proxy: '*' })
+  writeFileSync(join(dir, 'rsync'), `#!/bin/sh\n${stall}\nexec /usr/bin/rsync "$@"\n`, {
+    mode: 0o755,
+  })
+  Object.assign(process.env, {
+    PATH: `${dir}:${process.env['PATH']}`,
+    NO_PROXY: '*',
+    no_proxy: '*',
+  })
   const lan = scope.use(new Lan('backup', [[`${net}.1`], [`${net}.2`]]))
   const [first, second] = lan.hosts as [LanHost, LanHost]
   const flags = ['--bip=198.18.96.1/24']
@@ -65,10 +72,12 @@ async function failureOf(...args: string[]): Promise<string> {
 }
 
 const label = (text: string): Promise<string> => ctl('service', 'update', '--label-add', text, 'db')
-const tasks = (): Promise<string> => ctl('service', 'ps', '--format', '{{.ID}} {{.DesiredState}}', 'db')
+const tasks = (): Promise<string> =>
+  ctl('service', 'ps', '--format', '{{.ID}} {{.DesiredState}}', 'db')
 const backups = async (): Promise<string[]> =>
   (await ctl('backup', 'ls', '--format', '{{.Content}} {{.Status}}', 'db')).split('\n')
-const isPaused = async (): Promise<boolean> => (await engine.docker('ps', '-q', '-f', 'status=paused')) !== ''
+const isPaused = async (): Promise<boolean> =>
+  (await engine.docker('ps', '-q', '-f', 'status=paused')) !== ''
 
 /** Reads a file of the newest backup with restic alone. */
 async function readBackup(path: string): Promise<string> {
@@ -80,7 +89,8 @@ async function readBackup(path: string): Promise<string> {
 }
 
 test('a new target says what it pauses and omits, and backs up without a request', async () => {
-  const script = 'echo first >>/data/file; trap "echo stopped >>/data/file; exit" TERM; sleep 1d & wait'
+  const script =
+    'echo first >>/data/file; trap "echo stopped >>/data/file; exit" TERM; sleep 1d & wait'
   await ctl(
     ...['service', 'create', '--name=db', '--no-resolve-image', '--mount=src=data,dst=/data'],
     ...['--mount=type=bind,src=/tmp,dst=/host', '--label=mesh.backup.verify=grep first /data/file'],
@@ -95,17 +105,28 @@ test('a new target says what it pauses and omits, and backs up without a request
   assert.match(output, /Paused .*\n {2}db\n[^]*Not backed up:\n {2}db +\/tmp +it is a bind mount/)
   assert.match(await failureOf('secret', 'rm', 'keys'), /in use by backup target offsite/)
   const before = await tasks()
-  await waitFor('the first backup', async () => (await backups())[0] === 'files good', 180_000)
+  const status = () => ctl('backup', 'ls', '--format', '{{.Status}}{{.Error}}')
+  await waitFor('the first backups end', async () => !(await status()).includes('pending'), 180_000)
+  assert.equal(await status(), 'ok\nok')
   await ctl('backup', 'verify', 'db')
-  assert.deepEqual([await backups(), await readBackup('/_data/file')], [['files verified'], 'first\n'])
+  assert.deepEqual(
+    [await backups(), await readBackup('/_data/file')],
+    [['files verified'], 'first\n'],
+  )
   assert.equal(await tasks(), before)
 })
 
 test('a task is thawed when the copy takes too long, and when the daemon is killed', async () => {
   const before = await tasks()
   writeFileSync(stallFile, '')
-  assert.match(await failureOf('backup', 'run', 'db'), /the task was thawed\ntry: set mesh.backup.dump/)
-  assert.match(await failureOf('doctor'), /error: the backup of volume data on target offsite failed/)
+  assert.match(
+    await failureOf('backup', 'run', 'db'),
+    /the task was thawed\ntry: set mesh.backup.dump/,
+  )
+  assert.match(
+    await failureOf('doctor'),
+    /error: the backup of volume data on target offsite failed/,
+  )
   await ctl('backup', 'run', '--detach', 'db')
   await waitFor('the task is paused', isPaused)
   await worker.killDaemon()
@@ -119,8 +140,11 @@ test('a task is thawed when the copy takes too long, and when the daemon is kill
 
 test('a backup that would fill the disk does not start', async () => {
   const [before, large] = [await backups(), join(volumes, 'data/_data/large')]
-  writeFileSync(large, Buffer.alloc(40 << 20, 1))
-  assert.match(await failureOf('backup', 'run', 'db'), /not enough disk space: the copy needs 42 MB/)
+  writeFileSync(large, Buffer.alloc(50 << 20, 1))
+  assert.match(
+    await failureOf('backup', 'run', 'db'),
+    /not enough disk space: the copy needs 53 MB/,
+  )
   rmSync(large)
   assert.deepEqual([await backups(), existsSync(join(volumes, 'data/backup'))], [before, false])
 })
@@ -129,7 +153,10 @@ test('the method stop copies after a clean stop, and starts the service again', 
   await label('mesh.backup.method=stop')
   await ctl('backup', 'run', 'db')
   assert.equal(await readBackup('/_data/file'), 'first\nstopped\n')
-  await waitFor('a task runs', async () => (await ctl('service', 'ls', '--format={{.Replicas}}')) === '1/1')
+  await waitFor(
+    'a task runs',
+    async () => (await ctl('service', 'ls', '--format={{.Replicas}}')) === '1/1',
+  )
 })
 
 test('a dump is stored and verified, and retention keeps the verified one', async () => {
@@ -144,11 +171,20 @@ test('a dump is stored and verified, and retention keeps the verified one', asyn
   await label('mesh.backup.dump=echo other')
   for (const _ of [1, 2]) await ctl('backup', 'run', 'db')
   assert.match(await failureOf('backup', 'verify', 'db'), /mesh.backup.verify exited with 1/)
-  assert.deepEqual((await backups()).filter((it) => it.startsWith('dump')), ['dump good', 'dump verified'])
+  assert.deepEqual(
+    (await backups()).filter((it) => it.startsWith('dump')),
+    ['dump good', 'dump verified'],
+  )
 })
 
 test('a task whose checks fail after a pause is still replaced', async () => {
-  await ctl('service', 'update', '--label-rm=mesh.backup.dump', '--label-rm=mesh.backup.method', 'db')
+  await ctl(
+    'service',
+    'update',
+    '--label-rm=mesh.backup.dump',
+    '--label-rm=mesh.backup.method',
+    'db',
+  )
   const before = await tasks()
   writeFileSync(stallFile, '')
   await ctl('backup', 'run', '--detach', 'db')

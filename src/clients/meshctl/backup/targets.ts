@@ -38,10 +38,10 @@ async function readPassword({ io }: Session, file: string): Promise<string> {
   return content.trim()
 }
 
-function describe({ Password, Repositories, Skipped }: AddedBackupTarget): string[] {
-  const covered = Repositories.filter(({ Status }) => Status !== 'off')
-  const section = (title: string, rows: readonly (readonly string[])[]): string[] =>
-    rows.length === 0 ? [] : [`${title}\n${formatTable(rows).trimEnd().replaceAll(/^/gm, '  ')}`]
+const section = (title: string, rows: readonly (readonly string[])[]): string[] =>
+  rows.length === 0 ? [] : [`${title}\n${formatTable(rows).trimEnd().replaceAll(/^/gm, '  ')}`]
+
+function describe({ Password, Repositories: covered, Skipped }: AddedBackupTarget): string[] {
   const using = (method: string): string[][] => {
     const services = covered.flatMap(({ Method, Services }) => (Method === method ? Services : []))
     return [...new Set(services)].map((service) => [service])

@@ -40,7 +40,7 @@ const firstBackupDelayMs = 15_000
 const minVolumeAgeMs = minuteMs
 /** After these, a failed backup waits for its schedule, because each attempt may pause a task. */
 const retryDelaysMs = [5 * minuteMs, 30 * minuteMs, 180 * minuteMs]
-const firstTrialDelayMs = minuteMs
+const firstTrialDelayMs = 2 * minuteMs
 const trialIntervalMs = 7 * dayMs
 const maxRunMs = 2 * dayMs
 
@@ -178,13 +178,11 @@ function updateHolds(input: BackupPlanInput): Change[] {
 }
 
 /** When the next trial restore is due. A time that lies in the future counts as long ago. */
-function trialDueMs({ Backups, Outcomes }: BackupRepository, nowMs: number): number {
-  if (Backups.length === 0) return Infinity
+function trialDueMs({ body, stored }: BackupSubject, nowMs: number): number {
+  if (body.Backups.length === 0) return Infinity
   const past = (atMs = 0): number => (isInFuture(atMs, nowMs) ? 0 : atMs)
-  const { backup, verify } = Outcomes
-  if (verify === undefined) {
-    return Backups.length > 1 ? 0 : past(backup?.EndedAtMs) + firstTrialDelayMs
-  }
+  const { verify } = body.Outcomes
+  if (verify === undefined) return past(stored?.createdAtMs) + firstTrialDelayMs
   const retryMs = retryDelaysMs[verify.Failures] ?? dayMs
   return past(verify.EndedAtMs) + (verify.Failures === 0 ? trialIntervalMs : retryMs)
 }
@@ -197,7 +195,7 @@ interface DueRun {
 
 function dueRunsOf(subject: BackupSubject, nowMs: number): DueRun[] {
   const { NextAtMs = Infinity, Requested = [] } = subject.body
-  const times = { backup: NextAtMs, verify: trialDueMs(subject.body, nowMs) }
+  const times = { backup: NextAtMs, verify: trialDueMs(subject, nowMs) }
   return (['backup', 'verify'] as const)
     .map((action) => ({ subject, action, dueMs: Requested.includes(action) ? -1 : times[action] }))
     .filter(({ dueMs }) => dueMs <= nowMs)
@@ -214,9 +212,15 @@ function startRuns(subjects: readonly BackupSubject[], input: BackupPlanInput): 
   const locksOf = (it: BackupSubject): string[] =>
     it.volume ? [nodeOf(it), ...it.users.map(({ service }) => service.id)] : ['state']
   const locks = new Set(subjects.filter(({ body }) => body.Run !== undefined).flatMap(locksOf))
-  const ready = subjects.filter(
-    (it) => it.isCovered && obstacleOf(it, catalog) === null && it.volume?.body.Setup === undefined,
+  // Retention could remove the backup that another volume is being restored from.
+  const beingRead = volumesOf(catalog).flatMap(({ body: { Transfer } }) =>
+    Transfer?.Source.Kind === 'backup' ? Transfer.Source.Repository : [],
   )
+  const ready = subjects
+    .filter((it) => it.isCovered && obstacleOf(it, catalog) === null)
+    .filter(
+      ({ volume, body }) => volume?.body.Setup === undefined && !beingRead.includes(body.Name),
+    )
   const due = ready.flatMap((it) => dueRunsOf(it, nowMs)).toSorted((a, b) => a.dueMs - b.dueMs)
   return due.flatMap(({ subject, action }) => {
     if (locksOf(subject).some((lock) => locks.has(lock))) return []
@@ -236,14 +240,15 @@ function startRuns(subjects: readonly BackupSubject[], input: BackupPlanInput): 
   })
 }
 
+const isUser = (member: BackupSubject, { service }: VolumeUse): boolean =>
+  member.users.some((user) => user.service === service)
+
 /** The volumes of one target and home that a chain of services connects with `first`. */
 function groupOf(first: BackupSubject, subjects: readonly BackupSubject[]): BackupSubject[] {
   const near = subjects.filter(
     ({ target, volume }) => target === first.target && volume?.home === first.volume?.home,
   )
   const group = new Set([first])
-  const isUser = (member: BackupSubject, { service }: VolumeUse): boolean =>
-    member.users.some((user) => user.service === service)
   // A set also iterates over what is added meanwhile.
   for (const member of group) {
     for (const other of near) if (other.users.some((user) => isUser(member, user))) group.add(other)
@@ -277,11 +282,7 @@ function detailsOf(
 }
 
 function checkOf({ service, mount }: VolumeUse, Command: string, IsDump: boolean): TrialCheck {
-  const {
-    Image = '',
-    Env = [],
-    User = '',
-    Dir = '',
-  } = service.body.Spec.TaskTemplate.ContainerSpec ?? {}
+  const container = service.body.Spec.TaskTemplate.ContainerSpec
+  const { Image, Env = [], User = '', Dir = '' } = container ?? { Image: '' }
   return { ServiceID: service.id, Command, IsDump, Target: mount.target, Image, Env, User, Dir }
 }

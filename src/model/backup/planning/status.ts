@@ -1,6 +1,6 @@
 // The state of the backups as operators see it, in `meshctl backup ls`, `doctor`, metrics and the dashboard.
 import type { CatalogReader } from '#mesh/catalog/types.ts'
-import { backupLabel, backupSettingsOf } from '../../labels/backup-labels.ts'
+import { backupLabel, backupLabels, backupSettingsOf } from '../../labels/backup-labels.ts'
 import { nodeById } from '../../node.ts'
 import type { BackupOverview, BackupReport, SkippedMount } from '../../responses/backups.ts'
 import { servicesOf, type ServiceView } from '../../service.ts'
@@ -9,6 +9,7 @@ import { volumesNamed } from '../../volumes/volume.ts'
 import { backupSubjectsOf, keptVolumesOf, nextBackupMs, type BackupSubject } from './coverage.ts'
 import { obstacleOf } from './plan.ts'
 import { repositoriesOf, repositoryId, type BackupRepository } from '../repository.ts'
+import { backupTargetByName, backupTargetsOf } from '../target.ts'
 
 /** A backup is overdue once it is late by its own interval, within these bounds. */
 const minGraceMs = 30_000
@@ -27,27 +28,31 @@ export function backupReportsOf(catalog: CatalogReader, nowMs: number): BackupRe
   ]
 }
 
-/** Adds to the reports the volumes that their labels or targets leave unprotected. */
+/** Adds to the reports what is less protected than its operator may think. */
 export function backupOverviewOf(catalog: CatalogReader, nowMs: number): BackupOverview {
-  const wanting = backupSubjectsOf(catalog).filter(({ settings }) => !settings.isOff)
-  const [untargeted, storedAtHome]: [string[], string[]] = [[], []]
-  for (const [volume, subjects] of Map.groupBy(wanting, (it) => it.volume)) {
-    if (volume === null) continue
-    const targets = subjects.flatMap(({ isCovered, target }) => (isCovered ? target : []))
-    if (targets.length === 0) untargeted.push(volume.name)
-    else if (targets.every(({ StoreNode }) => StoreNode === volume.home))
-      storedAtHome.push(volume.name)
-  }
+  const covered = backupSubjectsOf(catalog).filter(({ isCovered }) => isCovered)
+  const storedAtHome = [...Map.groupBy(covered, (it) => it.volume)].flatMap(([volume, subjects]) =>
+    volume && subjects.every(({ target }) => target.StoreNode === volume.home) ? volume.name : [],
+  )
+  const hasTarget = backupTargetsOf(catalog).length > 0
+  const isServed = (service: ServiceView): boolean =>
+    covered.some(({ users }) => users.some((user) => user.service.id === service.id)) ||
+    classifyMounts(service.body.Spec).some(
+      (it) => it.class === 'kept' && !explainSkip(catalog, service, it),
+    )
+  const unserved = servicesOf(catalog)
+    .filter(
+      ({ labels }) =>
+        labels[backupLabel] !== 'off' && Object.keys(labels).some((it) => backupLabels.has(it)),
+    )
+    .flatMap((service) => (hasTarget && isServed(service) ? [] : service.name))
   const reports = backupReportsOf(catalog, nowMs)
-  return { reports, keptVolumes: keptVolumesOf(catalog).length, untargeted, storedAtHome }
+  return { reports, keptVolumes: keptVolumesOf(catalog).length, unserved, storedAtHome }
 }
 
 /** A run has the environment of a service, which readers must not see. */
-function publicFields({
-  Run,
-  Labels: _,
-  ...body
-}: BackupRepository): Omit<BackupReport, 'Services' | 'Status'> {
+function publicFields(repository: BackupRepository): Omit<BackupReport, 'Services' | 'Status'> {
+  const { Run, Labels: _, ...body } = repository
   return { ...body, ...(Run && { Running: { ID: Run.ID, Action: Run.Action } }) }
 }
 
@@ -73,6 +78,11 @@ function statusOf(
   catalog: CatalogReader,
   nowMs: number,
 ): Pick<BackupReport, 'Status' | 'Problem'> {
+  const { isOff, targets } = subject.settings
+  if (!isOff && targets?.every((name) => backupTargetByName(catalog, name) === undefined)) {
+    const Problem = `mesh.backup.target names no existing target (try: correct the label, or add ${targets.join(', ')})`
+    return { Status: 'failed', Problem }
+  }
   if (!subject.isCovered) return { Status: 'off' }
   const { Outcomes, Backups } = subject.body
   const { backup, verify } = Outcomes

@@ -62,6 +62,24 @@ export function requireEngine({ engine }: RunDeps): VolumeEngine {
   return engine
 }
 
+/** Returns a signal that aborts with the run, after `limitMs` with an error about `step`, and on disposal. */
+export function limitTime(
+  context: BackupContext,
+  limitMs: number,
+  step: string,
+): Disposable & { readonly signal: AbortSignal } {
+  const abort = new AbortController()
+  const timeout = runFault(`${step} did not end within ${limitMs / 60_000} minutes`)
+  const cancel = context.clock.after(limitMs, () => abort.abort(timeout))
+  return {
+    signal: AbortSignal.any([context.signal, abort.signal]),
+    [Symbol.dispose]() {
+      cancel()
+      abort.abort()
+    },
+  }
+}
+
 /** The folder beside a volume's data that holds the scratch folders of runs. */
 export const scratchRoot = (dataRoot: string, volume: string): string =>
   join(volumePaths(dataRoot, volume).directory, 'backup')
@@ -72,7 +90,8 @@ export async function createScratch(context: BackupContext, volume: string): Pro
   const remove = (): Promise<void> => rm(root, { recursive: true, force: true, maxRetries: 3 })
   await remove()
   context.scope.defer(remove)
-  await mkdir(root, { mode: 0o700 })
+  // With `userns-remap`, an unprivileged user mounts a trial restore.
+  await mkdir(root, { mode: 0o711 })
   return mkdtemp(join(root, 'run-'))
 }
 

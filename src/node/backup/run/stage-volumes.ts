@@ -9,7 +9,14 @@ import { lastLineOf } from '../../containers/container-engine.ts'
 import { preCopy, type PreCopy } from '../../copy/local-copy.ts'
 import { diskUsage, runProgram } from '../../copy/programs.ts'
 import { readMarker, volumePaths } from '../../volumes/volume-files.ts'
-import { createScratch, emptyFault, requireEngine, requireSpace, runFault } from './run-context.ts'
+import {
+  createScratch,
+  emptyFault,
+  limitTime,
+  requireEngine,
+  requireSpace,
+  runFault,
+} from './run-context.ts'
 import type { BackupContext, RunItem } from './run-context.ts'
 import { maxPauseMs, type VolumeWriter } from './volume-engine.ts'
 
@@ -184,14 +191,16 @@ async function whileStopped(
   finish: FinalCopy,
   context: BackupContext,
 ): Promise<void> {
-  using _request = context.requestStop(sources.map(({ item }) => item))
+  using scope = new DisposableStack()
+  scope.use(context.requestStop(sources.map(({ item }) => item)))
   const isStopped = async (): Promise<true | undefined> => {
     const volumes = sources.map(({ volume }) => volumeById(context.catalog(), volume.id))
     if (!volumes.every((volume) => volume !== undefined && isHeld(volume))) return undefined
     return (await writersOf(sources, context)).length === 0 || undefined
   }
   await poll(context, maxStopWaitMs, 'the tasks of the volume did not stop', isStopped)
-  await finish(context.signal)
+  using limit = limitTime(context, maxStopWaitMs, 'the copy of the stopped volume')
+  await finish(limit.signal)
   if (!(await isStopped())) throw runFault('a task was started during the copy')
 }
 
@@ -242,11 +251,8 @@ async function runDump(
   path: string,
   context: BackupContext,
 ): Promise<number> {
-  using scope = new DisposableStack()
-  const abort = scope.adopt(new AbortController(), (it) => it.abort())
-  const timeout = runFault(`mesh.backup.dump did not end within ${maxDumpMs / 3_600_000} hours`)
-  scope.defer(context.clock.after(maxDumpMs, () => abort.abort(timeout)))
-  const signal = AbortSignal.any([context.signal, abort.signal])
+  using limit = limitTime(context, maxDumpMs, 'mesh.backup.dump')
+  const { signal } = limit
   await using file = await open(path, 'wx', 0o644)
   const spec = { Cmd: ['/bin/sh', '-c', command], Env: [], User: '', WorkingDir: '' }
   const access = await context.taskAccess(task.id)

@@ -3,7 +3,7 @@ import { chmod } from 'node:fs/promises'
 import { join } from 'node:path'
 import type { Backup, TrialCheck } from '#model/backup/repository.ts'
 import type { RunResult } from '#model/backup/run-record.ts'
-import { createScratch, requireEngine, requireSpace, runFault } from './run-context.ts'
+import { createScratch, limitTime, requireEngine, requireSpace, runFault } from './run-context.ts'
 import type { BackupContext, RunItem } from './run-context.ts'
 
 /** One service's check of one restored volume. */
@@ -63,17 +63,16 @@ async function restore(
 }
 
 async function runCheck(restored: readonly RestoredMount[], context: BackupContext): Promise<void> {
-  const [{ check } = { check: undefined }] = restored
+  const check = restored[0]?.check
   if (check === undefined) return
   const mounts = restored.map(({ folder, check: { Target } }) => ({ Source: folder, Target }))
   const input = `exec <'${check.Target.replaceAll("'", String.raw`'\''`)}/dump'\n`
   const Command = check.IsDump ? input + check.Command : check.Command
-  using scope = new DisposableStack()
-  const deadline = new AbortController()
-  const timeout = runFault(`mesh.backup.verify did not end within ${maxCheckMs / 3_600_000} hours`)
-  scope.defer(context.clock.after(maxCheckMs, () => deadline.abort(timeout)))
-  const signal = AbortSignal.any([context.signal, deadline.signal])
-  const [code, line] = await requireEngine(context).check({ ...check, Command, mounts }, signal)
+  using limit = limitTime(context, maxCheckMs, 'mesh.backup.verify')
+  const [code, line] = await requireEngine(context).check(
+    { ...check, Command, mounts },
+    limit.signal,
+  )
   if (code !== 0)
     throw runFault(`mesh.backup.verify exited with ${code}${line === null ? '' : `: ${line}`}`)
 }

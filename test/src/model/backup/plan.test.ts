@@ -209,13 +209,23 @@ describe('doctor', () => {
     cluster.putService('db', ['data'], { 'mesh.backup.target': 'spare' })
     assert.match(
       findingsOf(cluster).join(),
-      /^error: mesh.backup.target names no existing target for data/,
+      /^error: .* data .*: mesh.backup.target names no existing target$/,
     )
     cluster.addTarget('spare', { StoreNode: cluster.node(1) })
     assert.match(
       findingsOf(cluster).join(),
       /^warning: the only backups of data are on the same node/,
     )
+  })
+
+  test('warns of backup labels without a kept volume or without a target', () => {
+    const cluster = backedUp({ 'mesh.backup': '@hourly' })
+    cluster.putService('bound', ['/srv'], { 'mesh.backup.dump': 'dump' })
+    assert.deepEqual(findingsOf(cluster), [
+      'warning: the mesh.backup labels of bound have no effect',
+    ])
+    cluster.remove('backup-target', 'offsite')
+    assert.match(findingsOf(cluster).join(), /labels of db and bound have no effect/)
   })
 
   test('only notes volumes without any target', () => {
@@ -260,10 +270,10 @@ describe('what is backed up', () => {
   })
 })
 
-describe('a worker', () => {
-  const seenBy = (cluster: BackupCluster, at: number): string =>
-    JSON.stringify(meshPolicy.project(cluster.catalog, cluster.node(at)))
+const seenBy = (cluster: BackupCluster, at: number): string =>
+  JSON.stringify(meshPolicy.project(cluster.catalog, cluster.node(at)))
 
+describe('a worker', () => {
   test('gets only the passwords of its own volumes, and does not save them', () => {
     const cluster = started()
     cluster.addTarget('spare', { StoreNode: cluster.node(2) })

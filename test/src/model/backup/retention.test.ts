@@ -13,6 +13,9 @@ const on = (ID: string, fields: Partial<Backup> = {}): Backup => ({
 })
 const idsOf = (backups: readonly Backup[]): string[] => backups.map(({ ID }) => ID)
 
+const problemOf = (label: string, value: string) =>
+  parseMeshLabels({ [label]: value }).problems[0]?.text ?? ''
+
 test('a year of daily backups leaves seven days, four weeks and six months', () => {
   let kept: Backup[] = []
   for (let day = 1; day <= 365; day++) {
@@ -47,8 +50,6 @@ test('a list that is cut keeps its newest verified backup', () => {
 })
 
 test('malformed backup labels are rejected, and valid ones are read', () => {
-  const problemOf = (label: string, value: string) =>
-    parseMeshLabels({ [label]: value }).problems[0]?.text ?? ''
   assert.match(problemOf('mesh.backup', 'sometimes'), /^mesh.backup=sometimes: must be a cron/)
   assert.match(problemOf('mesh.backup.timezone', 'Mars/Base'), /must be a time zone/)
   assert.match(problemOf('mesh.backup.method', 'freeze'), /must be pause, stop or live/)

@@ -75,7 +75,10 @@ async function startHome(labels: Record<string, string> = {}) {
       task.pauses++
       task.isPaused = true
       task.onPause()
-      const thaw = async () => !(task.isPaused = false) && !task.isThawedEarly
+      const thaw = async () => {
+        task.isPaused = false
+        return !task.isThawedEarly
+      }
       return { signal: new AbortController().signal, thaw }
     },
     check: async ({ mounts, Command }: CheckRequest) => [

@@ -16,18 +16,19 @@ test('takes the last line of a log from stderr, if there is one', () => {
   assert.equal(lastLineOfLog([]), null)
 })
 
-test('a container that a pause has marked unhealthy is so only once its checks fail', () => {
-  const inspect = (FailingStreak: number, ...exitCodes: number[]) => {
-    const Log = exitCodes.map((ExitCode) => ({ ExitCode, Output: '' }))
-    const Health = { Status: 'unhealthy', FailingStreak, Log }
-    const info = {
-      State: { Status: 'running', Running: true, Health },
-      Config: { Labels: {}, Healthcheck: { Retries: 2 } },
-      HostConfig: {},
-      NetworkSettings: {},
-    }
-    return stateOf(info as unknown as ContainerInspectInfo, null)
+const inspect = (FailingStreak: number, ...exitCodes: number[]) => {
+  const Log = exitCodes.map((ExitCode) => ({ ExitCode, Output: '' }))
+  const Health = { Status: 'unhealthy', FailingStreak, Log }
+  const info = {
+    State: { Status: 'running', Running: true, Health },
+    Config: { Labels: {}, Healthcheck: { Retries: 2 } },
+    HostConfig: {},
+    NetworkSettings: {},
   }
+  return stateOf(info as unknown as ContainerInspectInfo, null)
+}
+
+test('a container that a pause has marked unhealthy is so only once its checks fail', () => {
   assert.equal(inspect(0).health, 'starting')
   assert.equal(inspect(0, 0).health, 'healthy')
   assert.equal(inspect(1, 0, 1).health, 'healthy')
