@@ -215,6 +215,16 @@ describe('ingress status, metrics and access log, on a manager and two workers',
     assert.ok(output.includes('\x1b[?25h\x1b[?1049lexit 0'), output.slice(-300))
   })
 
+  // It also provides the metrics of backups to the next test.
+  test("the cluster's state is backed up to a node, and verified", async () => {
+    for (const command of ['target add spare node:n2', 'run', 'verify']) {
+      const { code, stderr } = await at(0).meshctl('backup', ...command.split(' '))
+      assert.equal(code, 0, stderr)
+    }
+    const { stdout } = await at(0).meshctl('backup', 'ls', '--format', '{{.Status}}', 'cluster')
+    assert.match(stdout, /^verified$/m)
+  })
+
   test('every metric and label of the alert rules and the Grafana dashboard exists', async () => {
     const { cert, key } = selfSigned(['own.example.com'])
     const pem = join(dirname(at(0).socketPath), 'own.pem')
@@ -228,9 +238,6 @@ describe('ingress status, metrics and access log, on a manager and two workers',
       ['cert', 'add', `${pem}.crt`, `${pem}.key`],
       ['network', 'create', 'backend'],
       ['service', 'create', '--name=yearly', '--mode=replicated-job', '--schedule=@yearly', 'job'],
-      ['backup', 'target', 'add', 'spare', 'node:n2'],
-      ['backup', 'run'],
-      ['backup', 'verify'],
       ['service', 'update', '--detach', '--route-add', 'web.example.com:80', 'web'],
     ]) {
       const { code, stderr } = await at(0).meshctl(...command)

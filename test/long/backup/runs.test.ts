@@ -7,7 +7,7 @@ import { join } from 'node:path'
 import { after, before, test } from 'node:test'
 import { repositoryPassword } from '#node/backup/repository.ts'
 import { startS3Server, type TargetServer } from '#test/support/backup/target-servers.ts'
-import { DaemonCluster, runProgram, waitUntilUp, type Daemon } from '#test/support/daemon.ts'
+import { DaemonCluster, runProgram, sleep, waitUntilUp, type Daemon } from '#test/support/daemon.ts'
 import { LanEngine } from '#test/support/docker/lan-engine.ts'
 import { waitFor } from '#test/support/eventually.ts'
 import { Lan, type LanHost } from '#test/support/namespaces.ts'
@@ -43,7 +43,7 @@ before(async () => {
   const lan = scope.use(new Lan('backup', [[`${net}.1`], [`${net}.2`]]))
   const [first, second] = lan.hosts as [LanHost, LanHost]
   const flags = ['--bip=198.18.96.1/24']
-  engine = new LanEngine({ name: 'n2', host: second, dir: join(dir, 'n2'), flags })
+  engine = new LanEngine({ name: 'n2', host: second, dir: join(dir, 'n2'), flags, kind: 'current' })
   scope.defer(() => engine.stop())
   await engine.start()
   s3 = scope.use(await startS3Server({ host: `${net}.1`, prefix: first.prefix }))
@@ -90,11 +90,16 @@ async function readBackup(path: string): Promise<string> {
 
 test('a new target says what it pauses and omits, and backs up without a request', async () => {
   const script =
-    'echo first >>/data/file; trap "echo stopped >>/data/file; exit" TERM; sleep 1d & wait'
+    'httpd -h /data; echo first >>/data/file; trap "echo stopped >>/data/file; exit" TERM; sleep 1d & wait'
   await ctl(
     ...['service', 'create', '--name=db', '--no-resolve-image', '--mount=src=data,dst=/data'],
     ...['--mount=type=bind,src=/tmp,dst=/host', '--label=mesh.backup.verify=grep first /data/file'],
-    ...['--health-cmd=test ! -e /data/broken', '--health-interval=2s', '--health-retries=1'],
+    ...[
+      '--health-cmd=test ! -e /data/broken',
+      '--health-interval=2s',
+      '--health-retries=1',
+      '--publish=8080:80',
+    ],
     ...['busybox', 'sh', '-c', script],
   )
   writeFileSync(join(dir, 'keys'), s3.secret)
@@ -116,13 +121,28 @@ test('a new target says what it pauses and omits, and backs up without a request
   assert.equal(await tasks(), before)
 })
 
-test('a task is thawed when the copy takes too long, and when the daemon is killed', async () => {
+test('a paused task fails no request, and is thawed in time, also without its daemon', async () => {
   const before = await tasks()
   writeFileSync(stallFile, '')
-  assert.match(
-    await failureOf('backup', 'run', 'db'),
-    /the task was thawed\ntry: set mesh.backup.dump/,
-  )
+  const run = failureOf('backup', 'run', 'db')
+  const [program = '', ...args] = [
+    ...engine.host.prefix,
+    'busybox',
+    'wget',
+    '-qO-',
+    `${net}.2:8080/file`,
+  ]
+  for (
+    let isRunning = true;
+    isRunning;
+    isRunning = await Promise.race([run.then(() => false), sleep(200).then(() => true)])
+  ) {
+    const { stdout, stderr } = await runProgram(program, args, {
+      env: { PATH: process.env['PATH'] },
+    })
+    assert.equal(stdout, 'first\n', stderr)
+  }
+  assert.match(await run, /the task was thawed\ntry: set mesh.backup.dump/)
   assert.match(
     await failureOf('doctor'),
     /error: the backup of volume data on target offsite failed/,
