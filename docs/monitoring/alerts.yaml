@@ -130,6 +130,17 @@ groups:
           summary: Job {{ $labels.service }} has skipped its latest run.
           description: '`meshctl doctor` says why.'
 
+      - alert: MeshdVolumeUnavailable
+        expr: |
+          max by (job, volume) (
+            meshd_volume_waiting and on (job, instance) meshd_raft_is_leader == 1
+          ) == 1
+        for: 2m
+        labels: { severity: critical }
+        annotations:
+          summary: No task can start on volume {{ $labels.volume }}.
+          description: '`meshctl volume ls` says why, and what to do.'
+
       - alert: MeshdBackupFailed
         expr: |
           max by (job, volume, target) (

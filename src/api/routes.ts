@@ -67,6 +67,7 @@ import { getInfo, getVersion, handlePing, inspectDistribution } from './system/s
 import { findRunningTask } from './task-sessions/running-task.ts'
 import { isTaskSessionPath } from './task-sessions/task-sessions.ts'
 import { adoptVolume } from './volumes/adopt-volume.ts'
+import { importVolume } from './volumes/import-volume.ts'
 import { moveVolume } from './volumes/move-volume.ts'
 import { removeOwnCopy, removeVolume } from './volumes/remove-volume.ts'
 import { inspectVolume, listVolumes } from './volumes/volumes.ts'
@@ -147,6 +148,7 @@ const table: readonly Row[] = [
   ['DELETE', '/mesh/volumes/{}', 'deployer', 'audit', removeVolume],
   ['DELETE', '/mesh/volumes/self/{}', 'admin', 'audit', removeOwnCopy],
   ['POST', '/mesh/volumes/{}/adopt', 'deployer', 'audit', adoptVolume],
+  ['POST', '/mesh/volumes/{}/import', 'deployer', 'audit', importVolume],
   ['GET', '/mesh/backup-targets', 'reader', 'no-audit', listTargets],
   ['POST', '/mesh/backup-targets', 'admin', 'audit', addTarget],
   ['DELETE', '/mesh/backup-targets/{}', 'admin', 'audit', removeTarget],

@@ -21,6 +21,7 @@ import { taskById, tasksOfNode } from '#model/task.ts'
 import { TaskNetworks } from '#node/network/task-networks.ts'
 import { DiskVolumes } from '#node/volumes/local-volumes.ts'
 import { VolumeKeeper } from '#node/volumes/volume-keeper.ts'
+import { measureVolume, VolumeSizes } from '#node/volumes/volume-sizes.ts'
 import { productVersion } from '#platform/runtime/paths.ts'
 import { systemClock as clock } from '#platform/runtime/system-clock.ts'
 import { feedAgent, feedCertificate } from '#node/state/agent-feed.ts'
@@ -68,13 +69,20 @@ export async function startAgent(options: StartAgentOptions): Promise<RunningAge
   const catalog = () => store.view.catalog
   const where = { parent: options.config.secretsDir, node: node.self }
   const secrets = new SecretsDir({ ...where, engine, catalog, log: options.log })
-  const volumes =
+  const sizes = new VolumeSizes({
+    measure: async (volume, record, signal) =>
+      measureVolume((await engine.volumes?.dataRoot()) ?? '', volume, record, signal),
+    publish: (key, value) => node.publish(key, value),
+    onChange: (volume) => volumes?.refresh(volume),
+    clock,
+  })
+  const volumes: VolumeKeeper | undefined =
     engine.volumes &&
     new VolumeKeeper({
       node: node.self,
       volumes: new DiskVolumes(engine.volumes),
       catalog,
-      publish: (key, value) => node.publish(key, value),
+      publish: (key, value) => sizes.publish(key, value),
       clock,
       log: options.log.child('volumes'),
     })
@@ -103,6 +111,7 @@ export async function startAgent(options: StartAgentOptions): Promise<RunningAge
     },
   )
   await agent.start()
+  if (volumes !== undefined) sizes.start()
   const diskMonitor = new DiskMonitor({
     disk: dataDisk(options.config.dataDir),
     clock,
@@ -139,6 +148,7 @@ export async function startAgent(options: StartAgentOptions): Promise<RunningAge
       stopWatching()
       stopHandOvers()
       stopped.abort()
+      sizes.close()
       await agent.stop()
       await engine.close()
       await diskMonitor[Symbol.asyncDispose]()

@@ -93,6 +93,7 @@ export const decodeTransferRecord = (json: Json): TransferRecord | null =>
 const volumeRecord: z.ZodType<VolumeRecord> = z.object({
   exists: z.boolean(),
   hasData: z.boolean(),
+  sizeBytes: count.exactOptional(),
   marker: z.object({ id: text, epoch: count }).exactOptional(),
   isShared: z.literal(true).exactOptional(),
   device: text.exactOptional(),

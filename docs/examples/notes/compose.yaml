@@ -61,9 +61,6 @@ services:
       test: [CMD, pg_isready, -q, -h, 127.0.0.1, -U, postgres]
       interval: 2s
       start_period: 2m
-    deploy:
-      placement:
-        constraints: [node.labels.notes == storage]
 
   migrate:
     <<: *database-client
@@ -93,14 +90,13 @@ services:
         mesh.schedule: '30 3 * * *'
         mesh.schedule.timezone: Europe/Berlin
       restart_policy: { condition: on-failure, max_attempts: 3 }
-      placement:
-        constraints: [node.labels.notes == storage]
 
 networks:
   front:
   back:
     internal: true
 
+# Each gets a home on the node of its first task, so the services need no constraint.
 volumes:
   data:
   backups:

@@ -21,6 +21,7 @@ import type { DoctorReport } from '#model/diagnosis/report.ts'
 import type { ApiContext } from '../server/api-context.ts'
 import type { QueryOutcome } from '../server/fan-out.ts'
 import { sendJson, type RequestContext } from '../server/request-context.ts'
+import { describeVolumes } from '../volumes/volume-status.ts'
 import { observedPartsOf, sendSlowJson, slowQueryLimits } from './node-access.ts'
 
 const text = z.string().max(4096)
@@ -158,6 +159,9 @@ async function examine(context: ApiContext): Promise<Examination> {
       const problems = problemsOfJob(catalog, service, nowMs)
       return problems === null ? [] : { name: service.name, problems }
     }),
+    volumes: isManager
+      ? describeVolumes(context.localView()).filter(({ Kind }) => Kind === 'kept')
+      : [],
     activeServices: services
       .filter(({ mode }) => mode.kind === 'global' || ('replicas' in mode && mode.replicas > 0))
       .map(({ name }) => name),

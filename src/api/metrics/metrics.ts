@@ -6,6 +6,7 @@ import { backupMetrics } from '../backup/backup-metrics.ts'
 import { certificateMetrics } from '../certificates/certificate-metrics.ts'
 import type { ApiContext } from '../server/api-context.ts'
 import type { RequestContext } from '../server/request-context.ts'
+import { volumeMetrics } from '../volumes/volume-status.ts'
 import { clusterMetrics } from './cluster-metrics.ts'
 import { jobMetrics } from './job-metrics.ts'
 import { formatMetrics, expositionContentType, scalar, type Metric } from '../server/exposition.ts'
@@ -29,6 +30,7 @@ export const formatNodeMetrics = (context: ApiContext): string =>
     ...(context.isManager
       ? jobMetrics(context.localView().catalog, context.deps.clock.nowMs())
       : []),
+    ...(context.isManager ? volumeMetrics(context.localView()) : []),
     ...(context.isManager
       ? backupMetrics(context.localView().catalog, context.deps.clock.nowMs())
       : []),

@@ -23,7 +23,6 @@ import type { ApiDeps } from '../server/deps.ts'
 import type { Stored } from '../server/lookup.ts'
 import { continueUpdate } from './continue-update.ts'
 import type { SubmittedSpec } from './service-schema.ts'
-import { checkVolumePin } from './volume-pin.ts'
 
 /** A validated service object that has not been written to the catalog yet. */
 export interface ServiceDraft {
@@ -62,7 +61,6 @@ export function draftUpdate(
   const current = old.body.Spec
   const spec = asStored({ ...submitted, Name: submitted.Name ?? current.Name })
   checkImmutableFields(current, spec)
-  checkVolumePin(current, spec)
   return draft(spec, old, context)
 }
 

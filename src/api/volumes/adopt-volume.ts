@@ -55,7 +55,7 @@ export async function adoptVolume(context: ApiContext, request: RequestContext):
         : updateVolume(volume, adoptedVolume(volume, home, Setup)),
     ])
     const former = volume?.home ?? null
-    if (former === null || former === home) return []
+    if (former === null || former === home || Empty) return []
     return [`the data on ${nameOfNode(view, former)} is no longer used, and was not copied`]
   })
   sendJson<WriteResult>(request, 200, { Warnings })
@@ -80,7 +80,9 @@ function checkNode(view: ClusterView, { name, volume, home, isEmpty }: Adoption)
   )
   throw conflict(
     `${place} has no data in a volume ${name}`,
-    others.length === 0 ? 'no other node reports any' : `there is some on ${listOf(others)}`,
+    others.length === 0
+      ? 'no node reports any; files that were copied by hand are noticed within 30 s'
+      : `there is some on ${listOf(others)}`,
     `\`meshctl volume move\` copies data to another node, and --empty starts without it`,
   )
 }

@@ -9,7 +9,7 @@ import { nodeById } from '#model/node.ts'
 import { isPresent, presenceOf, type ClusterView } from '#model/observed.ts'
 import type { WriteResult } from '#model/responses/objects.ts'
 import { copiesOf } from '#model/volumes/report.ts'
-import { usesByName, usesOfHome, type VolumeUse } from '#model/volumes/users.ts'
+import { usesByName, usesOfHome, wantsTasks, type VolumeUse } from '#model/volumes/users.ts'
 import {
   adoptedVolume,
   createVolume,
@@ -63,7 +63,7 @@ export async function removeOwnCopy(context: ApiContext, request: RequestContext
 
 /**
  * `DELETE /volumes/{name}`. It removes a kept volume at its home, wherever that is. If this node has
- * another copy with data, it removes only that one, as the engine would.
+ * another copy, it removes only that one, as the engine would.
  */
 export async function removeDockerVolume(
   context: ApiContext,
@@ -79,7 +79,9 @@ export async function removeDockerVolume(
   const own = homes.find(({ home }) => home === self)
   const record = view.observed.volumes.get(self)?.get(name)
   const isUsed = homes.some((volume) => usesOf(view, name, volume).some(wantsTasks))
-  const isLocal = record?.exists === true && (record.hasData || isUsed || !context.isManager)
+  // A move leaves an empty volume with its marker behind.
+  const isLeftover = record?.hasData === false && homes.some(({ id }) => id === record.marker?.id)
+  const isLocal = record?.exists === true && (!isLeftover || isUsed || !context.isManager)
   if (own === undefined && (homes.length === 0 || isLocal)) {
     if (fresh === null || !isLocal || volumesNamed(view.catalog, name).length === 0)
       return engine.forward(req, res)
@@ -103,10 +105,6 @@ function usesOf({ catalog }: ClusterView, name: string, volume?: VolumeView): Vo
   const uses = usesByName(catalog).get(name) ?? []
   return volume === undefined ? uses : usesOfHome(uses, volume, volumesNamed(catalog, name))
 }
-
-/** As in Swarm, a service that is scaled to zero does not hold its volumes. */
-const wantsTasks = ({ service: { mode } }: VolumeUse): boolean =>
-  mode.kind !== 'replicated' || mode.replicas > 0
 
 function requireUnused(name: string, uses: readonly VolumeUse[]): void {
   const services = uses.filter(wantsTasks).map(({ service }) => service.name)

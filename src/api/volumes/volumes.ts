@@ -1,5 +1,5 @@
 // Handlers that read `/mesh/volumes`, and the choice between meshd and the engine for `/volumes`.
-import { reportVolumes, type VolumeReport } from '#model/volumes/report.ts'
+import type { VolumeReport } from '#model/volumes/report.ts'
 import type { ApiContext } from '../server/api-context.ts'
 import { notFound } from '../server/api-error.ts'
 import { matchesFilter, parseFilters } from '../server/filters.ts'
@@ -8,11 +8,12 @@ import { sendJson, type RequestContext } from '../server/request-context.ts'
 import { pruneVolumes } from './engine-volumes.ts'
 import { selectVolumes } from './lookup.ts'
 import { removeDockerVolume } from './remove-volume.ts'
+import { describeVolumes } from './volume-status.ts'
 
 /** `GET /mesh/volumes`. */
 export async function listVolumes(context: ApiContext, request: RequestContext): Promise<void> {
   const filters = parseFilters(request.query, ['name', 'node', 'service', 'kind', 'transfer'])
-  const volumes = reportVolumes(await context.requestedView(request)).filter(
+  const volumes = describeVolumes(await context.requestedView(request)).filter(
     ({ Name, Home, Copies, Services, Kind, Transfer, LastTransfer }) =>
       matchesFilter(filters, 'name', (part) => Name.includes(part)) &&
       matchesFilter(filters, 'node', (name) =>
@@ -29,7 +30,7 @@ export async function listVolumes(context: ApiContext, request: RequestContext):
 export async function inspectVolume(context: ApiContext, request: RequestContext): Promise<void> {
   const view = await context.requestedView(request)
   const { name, node, homes } = selectVolumes(view, request.reference)
-  const volumes = reportVolumes(view).filter(({ ID, Name, Copies }) =>
+  const volumes = describeVolumes(view).filter(({ ID, Name, Copies }) =>
     homes.length > 0
       ? homes.some(({ id }) => id === ID)
       : Name === name && (node === null || Copies.some(({ NodeID }) => NodeID === node)),

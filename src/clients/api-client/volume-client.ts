@@ -41,6 +41,14 @@ export class VolumeClient {
     return this.#http.call({ method: 'POST', path: `${pathOf(reference)}/adopt`, body })
   }
 
+  /** Records the machine on which a Swarm's service had a volume. */
+  async import(
+    name: string,
+    body: { readonly Hostname: string; readonly Service: string },
+  ): Promise<void> {
+    await this.#http.call({ method: 'POST', path: `${pathOf(name)}/import`, body })
+  }
+
   remove(reference: string, isForced: boolean): Promise<WriteResult> {
     const [path, query] = [pathOf(reference), { force: String(isForced) }]
     return this.#http.call({ method: 'DELETE', path, query, timeoutMs: removalTimeoutMs })

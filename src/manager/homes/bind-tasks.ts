@@ -138,6 +138,7 @@ export function followRecords(reader: HomeReader): void {
   for (const volume of reader.volumes.all()) {
     const { id, name, home, epoch } = volume
     const { Setup, ...body } = volume.body
+    if (home === null && body.Transfer === undefined) followImport(reader, volume)
     if (home === null || body.Transfer !== undefined) continue
     const hasMarker = (node: NodeId): boolean => {
       const marker = volumeRecordOf(reader, node, name)?.marker
@@ -156,6 +157,25 @@ export function followRecords(reader: HomeReader): void {
     else if (hasMarker(home) || (record.isOpaque === true && Setup === 'as-is'))
       reader.volumes.replace(volume, body)
   }
+}
+
+/** The machine that had a volume in a Swarm becomes its home once it shows the volume. */
+function followImport(reader: HomeReader, volume: VolumeView): void {
+  const { FormerHost, ...body } = volume.body
+  if (FormerHost === undefined) return
+  const [found, ...more] = reader.nodes().filter(({ id, hostname }) => {
+    const record = volumeRecordOf(reader, id, volume.name)
+    const hasLooked = record?.surveys?.includes(volume.id) === true
+    return hostname.toLowerCase() === FormerHost && hasLooked && record.exists
+  })
+  if (found === undefined || more.length > 0) return
+  const Device = volumeRecordOf(reader, found.id, volume.name)?.device
+  reader.volumes.replace(volume, {
+    ...body,
+    Home: found.id,
+    Setup: 'as-is',
+    ...(Device && { Device }),
+  })
 }
 
 /** Whether a task runs at the home of a kept volume, so that no other node could replace it. */

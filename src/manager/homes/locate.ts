@@ -14,6 +14,7 @@ export interface VolumeProblem extends FilterRejection {
   readonly kind:
     | 'searching'
     | 'held'
+    | 'imported'
     | 'several'
     | 'excluded'
     | 'down'
@@ -80,6 +81,14 @@ function locateData(reader: HomeReader, volume: VolumeView): VolumeLocation {
   if (body.Setup === 'empty') {
     const unused = reader.nodes().filter(({ id }) => !volumeRecordOf(reader, id, name)?.hasData)
     return { kind: 'anywhere', preferred: unused.map(({ id }) => id) }
+  }
+  if (body.FormerHost !== undefined) {
+    // Another node may have an older copy, so the survey must not decide.
+    const host = body.FormerHost
+    const hasJoined = reader.nodes().some(({ hostname }) => hostname.toLowerCase() === host)
+    const reason = `volume ${name} was on ${host} in the Swarm, which ${hasJoined ? 'does not report it' : 'has not joined'}`
+    const hint = `let ${host} join with its data, or copy the data and run meshctl volume adopt ${name} NODE`
+    return wait('imported', reason, hint)
   }
   const result = survey(reader, volume)
   if (result.kind === 'shared') return result

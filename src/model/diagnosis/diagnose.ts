@@ -19,6 +19,9 @@ export function diagnose(examination: Examination): DoctorReport {
     ...checkCertificates(examination),
     ...checkPublishedPorts(examination, reachability),
     ...checkNetworks(examination, reachability),
+    ...examination.volumes.flatMap(({ Problems }) =>
+      Problems.map((problem) => ({ Check: 'volumes' as const, ...problem })),
+    ),
     ...checkJobs(examination),
     ...checkBackups(examination),
   ]
@@ -83,6 +86,11 @@ function summarize(examination: Examination): Record<CheckName, Summary> {
     'cluster-ports': unless(probes === 0, 'a single node', `${probes} probes from ${onNodes}`),
     clocks: unless(all.length < 2, 'no second node to compare with', onNodes),
     jobs: unless(hasQuorum === null, 'needs a manager', countOf(examination.jobs.length, 'job')),
+    volumes: unless(
+      hasQuorum === null,
+      'needs a manager',
+      countOf(examination.volumes.length, 'kept volume'),
+    ),
     backups: summarizeBackups(examination.backups),
     disk: [true, onNodes],
     raft: unless(

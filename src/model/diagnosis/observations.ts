@@ -5,6 +5,7 @@ import type { JobProblems } from '../jobs/job-problems.ts'
 import type { CertificateReport } from '../certificates/certificate-report.ts'
 import type { BackupOverview } from '../responses/backups.ts'
 import type { DiskFault } from '../observed.ts'
+import type { VolumeReport } from '../volumes/report.ts'
 
 /** The `error` of a probe that timed out. */
 export const noResponse = 'no response'
@@ -130,6 +131,8 @@ export interface Examination {
   readonly edgeCertificates: readonly CertificateReport[]
   /** The names of all overlay networks. */
   readonly networks: readonly string[]
+  /** The kept volumes, each with its problems. */
+  readonly volumes: readonly VolumeReport[]
   /** The names of the services that are meant to have tasks now. */
   readonly activeServices: readonly string[]
   /** Null on a worker. */

@@ -25,6 +25,7 @@ const allowedFields = setOf(`
   RunningAt NotBefore IngressPorts RoutePorts AwaitedPorts StartsAfter Subnet Gateway Driver IPAM
   Config IPRange NameID Issuer Orchestration Raft Dispatcher CAConfig EncryptionConfig CaRotation
   Step AddressPools Pools EntryPoints Trust Failure KeptVolumes Home Services Device Setup
+  FormerHost
   Transfer LastTransfer Id To Cause Phase HeldAt EndedAt Drain Tried RetryAt
 
   self node id name names listeners peers localTasks edge edgeUpstreams entryPoints entryPoint http

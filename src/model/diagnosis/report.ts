@@ -12,6 +12,7 @@ export const checkNames = [
   'certificates',
   'published-ports',
   'networks',
+  'volumes',
   'jobs',
   'backups',
 ] as const

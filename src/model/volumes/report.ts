@@ -6,6 +6,7 @@ import { formatRfc3339 } from '../formats/rfc3339.ts'
 import { nodeById, nodesOf, type NodeView } from '../node.ts'
 import type { ClusterView, VolumeRecord } from '../observed.ts'
 import { tasksOfService } from '../task.ts'
+import { findProblems, type FindObstacle, type VolumeFinding } from './problems.ts'
 import { reportTransfers, type TransferReport } from './transfer-report.ts'
 import { usesByName, usesOfHome, type VolumeUse } from './users.ts'
 import { volumesOf, type VolumeView } from './volume.ts'
@@ -40,7 +41,10 @@ export interface VolumeReport extends TransferReport {
   readonly HomeID: string
   readonly Epoch: number | undefined
   readonly Device: string | undefined
-  readonly State: 'in use' | 'unused' | 'moving'
+  /** `waiting`: a service needs it, and no task can start on it. */
+  readonly State: 'in use' | 'unused' | 'moving' | 'waiting'
+  /** Errors first. */
+  readonly Problems: readonly VolumeFinding[]
   /** At the home, or else of all copies together. Absent until it is measured. */
   readonly SizeBytes: number | undefined
   /** The names of the existing services that mount it. */
@@ -80,7 +84,7 @@ export const copiesOf = ({ catalog, observed }: ClusterView, name: string): Node
   })
 
 /** Lists every named volume that the catalog, a service or a node knows, sorted by name. */
-export function reportVolumes(view: ClusterView): VolumeReport[] {
+export function reportVolumes(view: ClusterView, findObstacle: FindObstacle): VolumeReport[] {
   const homes = Map.groupBy(volumesOf(view.catalog), ({ name }) => name)
   const uses = usesByName(view.catalog)
   const all = sortedNodes(view.catalog).flatMap((node) =>
@@ -99,7 +103,7 @@ export function reportVolumes(view: ClusterView): VolumeReport[] {
         copies: copies.get(name) ?? [],
       }
       if (named.homes.length === 0) return reportWithoutHome(view, named)
-      return named.homes.map((volume) => reportHome(view, volume, named))
+      return named.homes.map((volume) => reportHome(view, volume, named, findObstacle))
     })
 }
 
@@ -119,6 +123,7 @@ function reportWithoutHome({ catalog }: ClusterView, { name, uses, copies }: Nam
     Epoch: undefined,
     Device: undefined,
     State: isUsed ? 'in use' : 'unused',
+    Problems: [],
     SizeBytes: sizes.length === 0 ? undefined : sizes.reduce((sum, size) => sum + size),
     Services: [...new Set(uses.map(({ service }) => service.name))].sort(),
     Copies: copies.map(({ node, record }) => ({
@@ -140,7 +145,12 @@ function kindOf(uses: readonly VolumeUse[], copies: readonly NodeCopy[]): Volume
   return classes.has('disposable') ? 'cache' : 'local'
 }
 
-function reportHome(view: ClusterView, volume: VolumeView, named: Named): VolumeReport {
+function reportHome(
+  view: ClusterView,
+  volume: VolumeView,
+  named: Named,
+  findObstacle: FindObstacle,
+): VolumeReport {
   const { id, name, home, epoch, body } = volume
   const otherHomes = named.homes.flatMap((other) => (other.home === home ? [] : other.home))
   const copies = named.copies.filter(({ node }) => !otherHomes.includes(node.id))
@@ -149,8 +159,14 @@ function reportHome(view: ClusterView, volume: VolumeView, named: Named): Volume
   const Home = home === null ? '' : (nodeById(view.catalog, home)?.name ?? home)
   const repositories = repositoriesOfVolume(view.catalog, id)
   const [backup, verified] = [lastBackupOf(repositories), lastVerifiedOf(repositories)]
+  const otherNodes = report.Copies.flatMap((it) =>
+    it.HasData && it.NodeID !== home ? it.Node : [],
+  )
+  const Problems = findProblems(view, { volume, home: Home, uses, otherNodes }, findObstacle)
   return {
     ...report,
+    ...(Problems.some(({ Severity }) => Severity === 'error') && { State: 'waiting' }),
+    Problems,
     ...reportTransfers(view, volume),
     ID: id,
     Reference: named.homes.length < 2 ? name : home === null ? id : `${name}@${Home}`,

@@ -31,6 +31,10 @@ export const namedMountsOf: (service: ServiceView) => readonly ClassifiedMount[]
   },
 )
 
+/** As in Swarm, a service that is scaled to zero does not hold its volumes. */
+export const wantsTasks = ({ service: { mode } }: VolumeUse): boolean =>
+  mode.kind !== 'replicated' || mode.replicas > 0
+
 /** Groups the mounts of all services by the name of the volume. */
 export function usesByName(catalog: CatalogReader): Map<string, VolumeUse[]> {
   const uses = servicesOf(catalog).flatMap((service) =>

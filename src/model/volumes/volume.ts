@@ -23,6 +23,8 @@ export interface Volume extends TransferFields {
   readonly Slots?: Readonly<Record<string, number>>
   /** The directory or block device of a volume with mount options. Such a volume never moves. */
   readonly Device?: string
+  /** The host name, in lower case, of the machine that had it in a Swarm. Only until it has a home. */
+  readonly FormerHost?: string
   /** It lies on a shared file system, or has another driver. It has no home. */
   readonly IsShared?: true
   /**
@@ -139,6 +141,6 @@ export function adoptedVolume(
   home: NodeId | null,
   setup: NonNullable<Volume['Setup']>,
 ): Volume {
-  const { Transfer: _cancelled, IsShared: _shared, ...rest } = body
+  const { Transfer: _cancelled, IsShared: _shared, FormerHost: _imported, ...rest } = body
   return { ...rest, Home: home, Epoch: body.Epoch + 1, Setup: setup }
 }

@@ -76,7 +76,6 @@ const example: Scenario = {
     const retitle = async (from: string, to: string): Promise<void> =>
       writeFile(file, (await readFile(file, 'utf8')).replace(`:-${from}}`, `:-${to}}`))
     await importExampleImages(fixture)
-    await ok(n1, 'node', 'update', '--label-add', 'notes=storage', n1.name)
 
     await docker('stack', 'deploy', ...common, 'notes')
     await waitFor(
@@ -89,7 +88,14 @@ const example: Scenario = {
       2 * timeoutMs,
     )
     assert.match(await docker('stack', 'ls'), /^notes +5\b/m)
-    assert.match(await docker('stack', 'ps', 'notes'), /notes_db\.1 +postgres:17 +n1 +Running/)
+    const homeOf = (volume: string) => ok(n1, 'volume', 'inspect', '-f', '{{.Home}}', volume)
+    assert.match(
+      await docker('stack', 'ps', 'notes'),
+      new RegExp(`notes_db\\.1 +postgres:17 +${await homeOf('notes_data')} +Running`),
+    )
+    await waitFor('the database is measured', async () =>
+      /^notes_data +n\d +[\d.]+MiB +notes_db .* in use$/m.test(await ok(n3, 'volume', 'ls')),
+    )
     assert.match(await docker('stack', 'services', 'notes'), /notes_migrate +replicated job/)
 
     const specsOf = async () =>
@@ -151,13 +157,19 @@ const example: Scenario = {
       '-c',
       'cat /b/*',
     ]
-    assert.match((await n1.engine?.docker(...read)) ?? '', /2\tAnother/)
+    const backupHome = await homeOf('notes_backups')
+    const { engine } = fixture.machines.find(({ name }) => name === backupHome) ?? n1
+    assert.match((await engine?.docker(...read)) ?? '', /2\tAnother/)
 
     await ok(n1, 'stack', 'rm', 'notes')
     await assertStackIsGone(fixture, 'notes')
     await waitForNoContainers(fixture, ...exampleServices)
-    await n1.engine?.docker('volume', 'rm', 'notes_data', 'notes_backups')
-    await ok(n1, 'node', 'update', '--label-rm', 'notes', n1.name)
+    await docker('volume', 'rm', 'notes_data')
+    await ok(n3, 'volume', 'rm', 'notes_backups')
+    await waitFor(
+      'no node has the volumes',
+      async () => (await ok(n1, 'volume', 'ls', '-q', '-f', 'name=notes_')) === '',
+    )
   },
 }
 

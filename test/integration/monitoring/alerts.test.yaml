@@ -44,6 +44,23 @@ tests:
               summary: The disk of n2 is full or hangs, so the node gets no new tasks.
               description: Run `meshctl doctor`.
 
+  - name: a volume that tasks wait for raises an alert, by the leader's view
+    interval: 1m
+    input_series:
+      - { series: 'meshd_raft_is_leader{job="c",instance="n1"}', values: 1x5 }
+      - { series: 'meshd_volume_waiting{job="c",instance="n1",volume="a"}', values: 0 1x4 }
+      - { series: 'meshd_volume_waiting{job="c",instance="n1",volume="b"}', values: 0x5 }
+      - { series: 'meshd_volume_waiting{job="c",instance="n2",volume="b"}', values: 1x5 }
+    alert_rule_test:
+      - { eval_time: 2m, alertname: MeshdVolumeUnavailable }
+      - eval_time: 4m
+        alertname: MeshdVolumeUnavailable
+        exp_alerts:
+          - exp_labels: { severity: critical, job: c, volume: a }
+            exp_annotations:
+              summary: No task can start on volume a.
+              description: '`meshctl volume ls` says why, and what to do.'
+
   - name: a short election raises no alert, and a lost quorum does
     interval: 1m
     input_series:

@@ -59,6 +59,7 @@ const pages = [
   ['#/services/failing', 'failing', 'Task failing.1 failed'],
   ['#/ingress', 'Ingress', 'self-signed'],
   ['#/networks', 'Networks', '10.20.0.0/24'],
+  ['#/volumes', 'Volumes', 'No kept volumes'],
 ] as const
 
 async function forEachPage(check: (hash: string) => Promise<void>): Promise<void> {

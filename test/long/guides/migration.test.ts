@@ -118,7 +118,7 @@ test(
     const before = await shell(0, versions)
     const saved = await shell(0, save)
     assert.match(saved, /^ {2}db_password$/m)
-    assert.match(saved, /shop_db: it gets the constraint node.hostname==n2/)
+    assert.match(saved, /shop_db: volume shop_data has its home on n2/)
     assert.equal(await shell(0, versions), before)
     await shell(0, reveal)
 

@@ -11,6 +11,7 @@ import { IngressPage } from './views/ingress-page.tsx'
 import { NetworksPage } from './views/networks-page.tsx'
 import { ServicePage } from './views/service-page.tsx'
 import { ServicesPage } from './views/services-page.tsx'
+import { VolumesPage } from './views/volumes-page.tsx'
 
 /** The root component. */
 export function App(): JSX.Element {
@@ -137,5 +138,7 @@ function renderPage({ section, service }: PageLocation): JSX.Element {
       return <IngressPage />
     case 'networks':
       return <NetworksPage />
+    case 'volumes':
+      return <VolumesPage />
   }
 }

@@ -20,7 +20,7 @@ export function addImportCommand(program: Command, withSession: WithSession): vo
     .option('--dry-run', 'Report what would be imported and what would differ, and change nothing')
     .option(
       '--no-pin',
-      'Do not constrain a service with a local volume to the node that has its data',
+      'Record no homes for volumes, so that the nodes are searched for data when a service starts',
     )
     .option(
       '--with-registry-auth',

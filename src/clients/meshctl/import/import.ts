@@ -251,6 +251,8 @@ class Importer {
     if (this.#isDryRun) {
       await client.validateService(spec, { NewNetworks: this.#newNetworks, ChangedServices: [] })
     } else {
+      for (const { name, hostname: Hostname } of translated.homes)
+        await client.volumes.import(name, { Hostname, Service: spec.Name })
       const registryAuth =
         this.#flags.withRegistryAuth === true
           ? registryLogin(spec.TaskTemplate.ContainerSpec.Image, io.env)

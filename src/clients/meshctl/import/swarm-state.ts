@@ -31,6 +31,7 @@ export interface SwarmState {
     readonly ServiceID: string
     readonly NodeID: string
     readonly DesiredState: string
+    readonly Slot?: number | undefined
   }[]
 }
 
@@ -86,7 +87,7 @@ async function fetchState(get: <T>(path: string) => Promise<T>): Promise<SwarmSt
   const tasks = (await get<(SwarmState['tasks'][number] & { CreatedAt: string })[]>('/tasks'))
     .filter(({ NodeID }) => NodeID)
     .sort((left, right) => Date.parse(left.CreatedAt) - Date.parse(right.CreatedAt))
-    .map(({ ServiceID, NodeID, DesiredState }) => ({ ServiceID, NodeID, DesiredState }))
+    .map(({ ServiceID, NodeID, DesiredState, Slot }) => ({ ServiceID, NodeID, DesiredState, Slot }))
   return {
     format,
     nodes,
@@ -97,6 +98,10 @@ async function fetchState(get: <T>(path: string) => Promise<T>): Promise<SwarmSt
     configs: await get('/configs'),
   }
 }
+
+/** Returns undefined for a node that the Swarm has removed. */
+export const hostnameOf = ({ nodes }: SwarmState, id: string): string | undefined =>
+  nodes.find(({ ID }) => ID === id)?.Description.Hostname
 
 type Attachments = NonNullable<ApiService['Spec']['TaskTemplate']['Networks']>
 

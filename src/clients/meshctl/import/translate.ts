@@ -4,7 +4,8 @@ import type { NetworkCreateBody } from '../../api-client/requests.ts'
 import type { ServiceSpec } from '#model/docker.ts'
 import { isJob } from '#model/jobs/job.ts'
 import { stoppedLabel } from '#model/labels/mesh-labels.ts'
-import { attachmentsOf, type SwarmNetwork, type SwarmState } from './swarm-state.ts'
+import { locateVolumes, type FormerHome } from './volumes.ts'
+import { attachmentsOf, hostnameOf, type SwarmNetwork, type SwarmState } from './swarm-state.ts'
 
 /** A spec, and what will differ from the Swarm, as phrases for the operator. */
 export interface Translated<Spec> {
@@ -34,13 +35,13 @@ export function translateNetwork(network: SwarmNetwork): Translated<NetworkCreat
 /**
  * Returns the spec of a stopped service. Its references to secrets and configs keep the Swarm's ids.
  *
- * @param pinsVolumes - Constrains a service whose local volumes are on one node to that node.
+ * @param pinsVolumes - Keeps the service with its local volumes; see `locateVolumes`.
  */
 export function translateService(
   service: ApiService,
   state: SwarmState,
   pinsVolumes: boolean,
-): Translated<ServiceSpec> {
+): Translated<ServiceSpec> & { readonly homes: readonly FormerHome[] } {
   const { Networks: _, ...spec } = service.Spec as ServiceSpec & { readonly Networks?: unknown }
   const notes: string[] = []
   const Networks = attachmentsOf(service.Spec).map((one) => ({
@@ -50,10 +51,9 @@ export function translateService(
   const constraints = (spec.TaskTemplate.Placement?.Constraints ?? []).map((text) =>
     withHostname(text, state, notes),
   )
-  const Constraints = [
-    ...constraints,
-    ...volumeConstraints(service, state, { constraints, pinsVolumes, notes }),
-  ]
+  const located = locateVolumes(service, state, pinsVolumes)
+  notes.push(...located.notes)
+  const Constraints = [...constraints, ...located.constraints]
   // A port that the Swarm chose stays the same.
   const Ports = spec.EndpointSpec?.Ports?.map((port, index) => {
     const PublishedPort =
@@ -64,6 +64,7 @@ export function translateService(
     notes.push('it is a job, and runs again when `meshctl service start` starts it')
   return {
     notes,
+    homes: located.homes,
     spec: {
       ...spec,
       Labels: { ...spec.Labels, [stoppedLabel]: 'true' },
@@ -94,9 +95,6 @@ function assignedPort({ Spec, Endpoint }: ApiService, index: number): number {
   return chosen[earlier.length]?.PublishedPort ?? 0
 }
 
-const hostnameOf = ({ nodes }: SwarmState, id: string): string | undefined =>
-  nodes.find(({ ID }) => ID === id)?.Description.Hostname
-
 function withHostname(constraint: string, state: SwarmState, notes: string[]): string {
   const [, operator, id] = /^\s*node\.id\s*([=!]=)\s*(\S+)\s*$/i.exec(constraint) ?? []
   if (id === undefined) return constraint
@@ -108,58 +106,4 @@ function withHostname(constraint: string, state: SwarmState, notes: string[]): s
       : `the constraint ${constraint} becomes ${replaced}`,
   )
   return replaced
-}
-
-/** On another node, a service would start with an empty volume of the same name. */
-function volumeConstraints(
-  { ID, Spec }: ApiService,
-  state: SwarmState,
-  {
-    constraints,
-    pinsVolumes,
-    notes,
-  }: { constraints: readonly string[]; pinsVolumes: boolean; notes: string[] },
-): string[] {
-  const { Mounts = [] } = Spec.TaskTemplate.ContainerSpec
-  const volumes = Mounts.filter(({ Type, VolumeOptions }) => {
-    const { Name = 'local', Options = {} } = VolumeOptions?.DriverConfig ?? {}
-    return (
-      Type === 'volume' &&
-      ['', 'local'].includes(Name) &&
-      !['nfs', 'nfs4', 'cifs'].includes(Options['type'] ?? '')
-    )
-  })
-  for (const { Source, Target } of volumes) {
-    if (!Source)
-      notes.push(`the anonymous volume at ${Target} starts empty, as it does for every new task`)
-  }
-  const names = volumes.flatMap(({ Source }) => Source || []).join(', ')
-  const isPinned = constraints.some((text) => /^\s*node\.hostname\s*==/i.test(text))
-  if (isPinned || Spec.Mode?.Replicated === undefined) return []
-  const all = state.tasks.filter(({ ServiceID }) => ServiceID === ID)
-  const current = all.filter(({ DesiredState }) => DesiredState === 'running')
-  const tasks = current.length > 0 ? current : all.slice(-1)
-  const hosts = [...new Set(tasks.flatMap(({ NodeID }) => hostnameOf(state, NodeID) ?? []))].sort()
-  if (names === '') {
-    // A folder may be shared between the machines, so it is not a reason for a constraint.
-    const folders = Mounts.flatMap(({ Type, ReadOnly, Source = '' }) =>
-      Type === 'bind' && ReadOnly !== true && !Source.endsWith('.sock') ? [Source] : [],
-    )
-    if (folders.length > 0 && hosts.length > 0)
-      notes.push(
-        `it can write to ${folders.join(', ')} on ${hosts.join(', ')}, and its tasks may start on any node that its constraints allow`,
-      )
-    return []
-  }
-  if (hosts.length === 1 && pinsVolumes) {
-    notes.push(
-      `it gets the constraint node.hostname==${hosts[0]}, because its data is there (${names})`,
-    )
-    return [`node.hostname==${hosts[0]}`]
-  }
-  if (hosts.length > 0)
-    notes.push(
-      `its data (${names}) is on ${hosts.join(', ')}, and its tasks may start on other nodes`,
-    )
-  return []
 }

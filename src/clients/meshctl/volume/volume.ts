@@ -22,12 +22,18 @@ const columns = {
   State: 'STATE',
 }
 
-/** `volume ls`. With `--quiet`, each line is a reference that the other commands accept. */
+/**
+ * `volume ls`. Problems follow the default table, on standard error. With `--quiet`, each line is a
+ * reference that the other commands accept.
+ */
 export async function listVolumes({ client, io }: Session, flags: ListingOptions): Promise<void> {
   const volumes = await client.volumes.list(parseFilterFlags(flags.filter))
   const rows = volumes.map((volume) => rowOf(volume, io.nowMs()))
   const options = flags.quiet === true ? { format: '{{.Reference}}' } : flags
   printListing(io, columns, rows, options)
+  if (options.format !== undefined) return
+  for (const { Severity, Problem, Remedy } of volumes.flatMap(({ Problems }) => Problems))
+    io.err(`${Severity}: ${Problem}\n  try: ${Remedy}\n`)
 }
 
 function rowOf(volume: VolumeReport, nowMs: number): ListingRow {
@@ -47,6 +53,7 @@ function rowOf(volume: VolumeReport, nowMs: number): ListingRow {
     LastBackup: ageOf(volume.LastBackupAt),
     LastVerified: ageOf(volume.LastVerifiedAt),
     State,
+    Problems: volume.Problems.map(({ Problem }) => Problem).join('; '),
   }
   const none = Kind === 'kept' ? '-' : `- (${Kind})`
   return {

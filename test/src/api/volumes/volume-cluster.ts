@@ -5,6 +5,8 @@ import { createServer, type Server } from 'node:http'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import type { NodeId } from '#mesh/base/ids.ts'
+import { toJson } from '#model/catalog-object.ts'
+import { nodesOf } from '#model/node.ts'
 import type { VolumeRecord } from '#model/observed.ts'
 import { createVolume, volumesOf, type Volume } from '#model/volumes/volume.ts'
 import { EngineAgent } from '#node/containers/docker/engine-agent.ts'
@@ -55,6 +57,17 @@ export class VolumeCluster implements AsyncDisposable {
     const directory = await mkdtemp(join(tmpdir(), 'mesh-volumes-'))
     cluster.#resources.defer(() => rm(directory, { recursive: true }))
     for (const name of ['n1', 'n2', 'n3']) await cluster.#addNode(join(directory, name))
+    const { mesh } = cluster.api
+    mesh.apply(
+      nodesOf(mesh.view().catalog).map(({ id, body }) => {
+        const node = toJson({ ...body, Description: { ...body.Description, Runtime: 'docker' } })
+        return {
+          kind: 'update',
+          object: { kind: 'node', id, claims: [], body: node },
+          ifVersion: null,
+        }
+      }),
+    )
     return cluster
   }
 
@@ -121,7 +134,9 @@ export class VolumeCluster implements AsyncDisposable {
       return { target: 'http://peer', agent: new EngineAgent(peer.socketPath) }
     }
     this.#apis.push(
-      this.#resources.use(await startApi({ engine: dockerAt(socketPath), dialStream })),
+      this.#resources.use(
+        await startApi({ engine: dockerAt(socketPath), dialStream, dialApi: dialStream }),
+      ),
     )
   }
 }

@@ -34,6 +34,19 @@ test('volume ls shows every named volume with its home, size and services', asyn
   assert.equal((await inspect('other')).code, 3)
 })
 
+test('volume ls and the doctor say why a task waits, and what to try', async () => {
+  await using cluster = await VolumeCluster.start()
+  cluster.addHome(1, 'data', ['db'])
+  await cluster.createService('db', 'data')
+  await succeeded(cluster.meshctl('node', 'update', '--availability', 'drain', 'n2'))
+  const problem =
+    /error: db cannot start a task: volume data is on n2, which is drained\n +try: .*move/
+  const { out, err } = await succeeded(cluster.meshctl('volume', 'ls'))
+  assert.match(out, /^data +n2 +2KiB +db +never +never +waiting$/m)
+  assert.match(err, problem)
+  assert.match((await cluster.meshctl('doctor')).out, problem)
+})
+
 test('volume adopt takes only a node with data, unless --empty is given', async () => {
   await using cluster = await VolumeCluster.start()
   cluster.addHome(0, 'data')

@@ -5,6 +5,7 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { after, test } from 'node:test'
 import { servicesOf } from '#model/service.ts'
+import { volumesOf } from '#model/volumes/volume.ts'
 import { startApi } from '#test/support/api-server.ts'
 import { meshctl } from '#test/support/fakes/fake-io.ts'
 
@@ -37,6 +38,7 @@ writeFileSync(
         Spec: { Role: 'worker', Labels: { zone: 'a' } },
         Description: { Hostname: 'Later' },
       },
+      { ID: 'second', Spec: { Role: 'manager' }, Description: { Hostname: 'n2' } },
     ],
     networks: [
       {
@@ -50,16 +52,30 @@ writeFileSync(
     secrets: [{ ID: 's', Spec: { Name: 'token' } }],
     configs: [],
     services: [
-      service('db', {
-        Mounts: [{ Type: 'volume', Source: 'data', Target: '/d' }],
-        Secrets: [
-          {
-            SecretID: 's',
-            SecretName: 'token',
-            File: { Name: 't', UID: '0', GID: '0', Mode: 292 },
-          },
-        ],
-      }),
+      service(
+        'db',
+        {
+          Mounts: [{ Type: 'volume', Source: 'data', Target: '/d' }],
+          Secrets: [
+            {
+              SecretID: 's',
+              SecretName: 'token',
+              File: { Name: 't', UID: '0', GID: '0', Mode: 292 },
+            },
+          ],
+        },
+        { Mode: { Replicated: { Replicas: 1 } } },
+      ),
+      service(
+        'pair',
+        { Mounts: [{ Type: 'volume', Source: 'common', Target: '/d' }] },
+        { Labels: {} },
+      ),
+      service(
+        'set',
+        { Mounts: [{ Type: 'volume', Source: 'p{{.Task.Slot}}', Target: '/d' }] },
+        { Labels: {} },
+      ),
       service(
         'web',
         {},
@@ -78,11 +94,16 @@ writeFileSync(
       service('once', {}, { Mode: { ReplicatedJob: {} } }),
       service('plugin', {}, { TaskTemplate: { Runtime: 'plugin' } }),
     ],
-    tasks: ['db', 'files'].map((ServiceID) => ({
-      ServiceID,
-      NodeID: 'old',
-      DesiredState: 'running',
-    })),
+    tasks: [
+      { ServiceID: 'db', NodeID: 'second', DesiredState: 'shutdown' },
+      ...['db', 'files', 'pair', 'set'].map((ServiceID) => ({
+        ServiceID,
+        NodeID: 'old',
+        DesiredState: 'running',
+        Slot: 1,
+      })),
+      { ServiceID: 'set', NodeID: 'second', DesiredState: 'running', Slot: 2 },
+    ],
   }),
 )
 
@@ -116,21 +137,23 @@ test('a missing secret leaves out only its service, and a second run adds it', a
   writeFileSync(join(dir.path, 'token'), 'x')
   const second = await run(`import --from ${file} --secrets ${dir.path}`)
   assert.match(second.err, /not imported: service plugin\n/)
-  assert.deepEqual(modes(), { agent: 0, db: 0, files: 0, once: 0, web: 0 })
-  assert.equal(
-    (await run('service inspect db -f {{.Spec.TaskTemplate.Placement.Constraints}}')).out,
-    '[node.hostname==Later]\n',
-  )
+  assert.deepEqual(modes(), { agent: 0, db: 0, files: 0, once: 0, pair: 0, set: 0, web: 0 })
   assert.match((await run('service ls')).out, /web .*\/0 \(stopped\).*:81->80\/tcp, \*:30007->80/)
   assert.deepEqual((await server.call('GET', '/mesh/node-presets')).json, { later: { zone: 'a' } })
 })
 
-test('an update cannot both start a service and drop the constraint for its data', async () => {
-  const drop = 'service update -d db --label-rm mesh.stopped --constraint-rm node.hostname==Later'
-  assert.match((await run(drop)).err, /db could start on a node without its data/)
-  assert.equal(modes()['db'], 0)
-  assert.equal((await run(`${drop} --constraint-add node.labels.zone==a`)).code, 0)
-  assert.equal(modes()['db'], 2)
+test('a volume is recorded once, for the machine of its running task', async () => {
+  assert.deepEqual(
+    volumesOf(server.mesh.view().catalog)
+      .map(({ name, body }) => `${name} ${body.FormerHost} ${body.Services.join()}`)
+      .sort(),
+    ['common later pair', 'data later db', 'p1 later set', 'p2 n2 set'],
+  )
+  const { out } = await run('service inspect db pair set -f json')
+  assert.deepEqual(
+    out.split('\n', 3).map((line) => line.includes('node.hostname==Later')),
+    [false, true, false],
+  )
 })
 
 test('`--save` does not replace a file', async () => {
@@ -141,9 +164,9 @@ test('`stack start` starts all but jobs, and an import then leaves them alone', 
   assert.match((await run('stack start -d shop')).err, /job once stays stopped/)
   await run('service scale -d web=5')
   await run(`import --from ${file}`)
-  assert.deepEqual(modes(), { agent: 'global', db: 2, files: 0, once: 0, web: 5 })
+  assert.deepEqual(modes(), { agent: 'global', db: 1, files: 0, once: 0, pair: 0, set: 0, web: 5 })
   await run('stack stop -d shop')
-  assert.deepEqual(modes(), { agent: 0, db: 0, files: 0, once: 0, web: 0 })
+  assert.deepEqual(modes(), { agent: 0, db: 0, files: 0, once: 0, pair: 0, set: 0, web: 0 })
 })
 
 test('an unreachable Swarm and a foreign file are reported', async () => {

@@ -76,6 +76,7 @@ function findingsOf({ size = 3, isBlocked, dropsPackets, ...faults }: Faults): s
     hasQuorum: true,
     appliedIndex: 10,
     activeServices: [],
+    volumes: [],
     jobs: [],
     backups: null,
     caNotAfterMs: nowMs + 999 * dayMs,

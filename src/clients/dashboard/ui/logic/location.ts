@@ -6,6 +6,7 @@ export const sections = [
   { name: 'services', title: 'Services', href: '#/services' },
   { name: 'ingress', title: 'Ingress', href: '#/ingress' },
   { name: 'networks', title: 'Networks', href: '#/networks' },
+  { name: 'volumes', title: 'Volumes', href: '#/volumes' },
 ] as const
 
 export interface PageLocation {

@@ -1,0 +1,128 @@
+// The named volumes of all nodes, with their homes, sizes and services.
+import type { JSX } from 'preact'
+import type { VolumeReport } from '#model/volumes/report.ts'
+import { countOf, formatSize } from '../logic/format.ts'
+import type { Tone } from '../logic/health.ts'
+import { usePolled } from '../polling.ts'
+import { services } from '../store.ts'
+import {
+  Empty,
+  Loaded,
+  Notice,
+  PageHeader,
+  Panel,
+  RelativeTime,
+  Status,
+  Table,
+  type TableColumn,
+} from './elements.tsx'
+import { ServiceLink } from './service-table.tsx'
+
+const maxNotices = 10
+
+export function VolumesPage(): JSX.Element {
+  const volumes = usePolled<readonly VolumeReport[]>('/mesh/volumes', 3000)
+  return (
+    <>
+      <PageHeader
+        title="Volumes"
+        note="A task runs on the home of its volume: the node that has the data."
+      />
+      <Loaded from={volumes} what="the volumes">
+        {(all) => <Volumes all={all} />}
+      </Loaded>
+    </>
+  )
+}
+
+function Volumes({ all }: { all: readonly VolumeReport[] }): JSX.Element {
+  const kept = all.filter(({ Kind }) => Kind === 'kept')
+  const others = all.filter(({ Kind }) => Kind !== 'kept')
+  const issues = all
+    .flatMap(({ Problems }) => Problems)
+    .toSorted((left, right) => left.Severity.localeCompare(right.Severity))
+  return (
+    <>
+      {issues.slice(0, maxNotices).map(({ Severity, Problem, Remedy }) => (
+        <Notice key={Problem} tone={Severity === 'error' ? 'bad' : 'warn'} title={`${Problem}.`}>
+          Try: {Remedy}
+        </Notice>
+      ))}
+      <Panel title="Kept volumes" aside={totalOf(kept)}>
+        {kept.length === 0 ? (
+          <Empty title="No kept volumes">
+            A named volume gets a home when a service with one replica mounts it.
+          </Empty>
+        ) : (
+          <Table label="Kept volumes" columns={keptColumns} rows={kept} keyOf={keyOf} />
+        )}
+      </Panel>
+      {others.length > 0 && (
+        <Panel title="Volumes without a home" aside={totalOf(others)}>
+          <Table label="Other volumes" columns={otherColumns} rows={others} keyOf={keyOf} />
+        </Panel>
+      )}
+    </>
+  )
+}
+
+const keyOf = ({ Reference }: VolumeReport): string => Reference
+
+function totalOf(volumes: readonly VolumeReport[]): string {
+  const bytes = volumes.reduce((sum, { SizeBytes = 0 }) => sum + SizeBytes, 0)
+  return `${countOf(volumes.length, 'volume')}, ${formatSize(bytes)}`
+}
+
+const tones: Readonly<Record<VolumeReport['State'], Tone>> = {
+  'in use': 'good',
+  unused: 'idle',
+  moving: 'warn',
+  waiting: 'bad',
+}
+
+type VolumeColumn = TableColumn<VolumeReport>
+
+const nameColumn: VolumeColumn = {
+  title: 'Volume',
+  class: 'wrap',
+  cell: ({ Name }) => <b>{Name}</b>,
+}
+
+const commonColumns: VolumeColumn[] = [
+  { title: 'State', cell: ({ State }) => <Status tone={tones[State]}>{State}</Status> },
+  { title: 'Size', class: 'number', cell: ({ SizeBytes }) => formatSize(SizeBytes) },
+  {
+    title: 'Services',
+    class: 'wrap',
+    cell: ({ Services }) => {
+      const users = services.value.filter(({ Name }) => Services.includes(Name))
+      if (users.length === 0) return '–'
+      return users.flatMap(({ ID, Name }) => [<ServiceLink key={ID} id={ID} name={Name} />, ' '])
+    },
+  },
+]
+
+const ageOf = (at: string | undefined): JSX.Element =>
+  at === undefined ? <span class="note">never</span> : <RelativeTime atMs={Date.parse(at)} />
+
+const keptColumns: VolumeColumn[] = [
+  nameColumn,
+  { title: 'Home', cell: ({ Home }) => Home || '–' },
+  ...commonColumns,
+  { title: 'Last backup', class: 'wide', cell: ({ LastBackupAt }) => ageOf(LastBackupAt) },
+  { title: 'Last verified', class: 'wide', cell: ({ LastVerifiedAt }) => ageOf(LastVerifiedAt) },
+]
+
+const otherColumns: VolumeColumn[] = [
+  nameColumn,
+  { title: 'Kind', cell: ({ Kind }) => Kind },
+  ...commonColumns,
+  {
+    title: 'Nodes',
+    class: 'wide wrap',
+    cell: ({ Copies }) =>
+      Copies.length > 5
+        ? countOf(Copies.length, 'node')
+        : Copies.map(({ Node }) => Node).join(', ') || '–',
+  },
+]

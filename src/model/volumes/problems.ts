@@ -1,0 +1,92 @@
+// What an operator should know about one home. The doctor, listings and the dashboard show it.
+import type { ClusterView } from '../observed.ts'
+import { tasksOfService } from '../task.ts'
+import { wantsTasks, type VolumeUse } from './users.ts'
+import type { VolumeView } from './volume.ts'
+
+/** A finding of the doctor, without the name of its check. */
+export interface VolumeFinding {
+  readonly Severity: 'error' | 'warning'
+  /** The names of the nodes to look at. */
+  readonly Nodes: readonly string[]
+  readonly Problem: string
+  readonly Remedy: string
+}
+
+/** Returns why no task could start on a volume now. `searching` and `held` end by themselves. */
+export type FindObstacle = (
+  view: ClusterView,
+  volume: VolumeView,
+) => { readonly kind: string; readonly reason: string; readonly hint: string } | null
+
+/** One home, with what its report already says. */
+interface ExaminedVolume {
+  readonly volume: VolumeView
+  /** The name of the home. Empty without one. */
+  readonly home: string
+  readonly uses: readonly VolumeUse[]
+  /** The names of the other nodes that have data under its name. */
+  readonly otherNodes: readonly string[]
+}
+
+/** Lists the problems of a volume. An error means that tasks wait for it. */
+export function findProblems(
+  view: ClusterView,
+  examined: ExaminedVolume,
+  findObstacle: FindObstacle,
+): VolumeFinding[] {
+  // A transfer stops tasks and fills another node on purpose.
+  if (examined.volume.body.Transfer !== undefined) return []
+  return [...checkStart(view, examined, findObstacle), ...checkStrayCopies(examined)]
+}
+
+function checkStart(
+  view: ClusterView,
+  { volume, home, uses }: ExaminedVolume,
+  findObstacle: FindObstacle,
+): VolumeFinding[] {
+  const Nodes = home === '' ? [] : [home]
+  const services = uses.filter(wantsTasks).map(({ service }) => service)
+  const obstacle = findObstacle(view, volume)
+  if (obstacle?.kind === 'held') return []
+  if (obstacle === null || obstacle.kind === 'searching') {
+    // The volume is in order, but its home may be paused, or too small for the task.
+    const pending = services
+      .flatMap(({ id }) => tasksOfService(view.catalog, id))
+      .find(
+        ({ isRunnable, node, body }) =>
+          isRunnable && node === null && body.Status.Err?.includes(`volume ${volume.name} `),
+      )
+    if (pending === undefined) return []
+    const Problem = `a task of ${pending.serviceName} waits: ${pending.body.Status.Err}`
+    const Remedy = `let the task fit that node, or meshctl volume move ${volume.name} NODE`
+    return [{ Severity: 'error', Nodes, Problem, Remedy }]
+  }
+  const { kind, reason, hint: Remedy } = obstacle
+  if (services.length > 0) {
+    const names = services.map(({ name }) => name).join(', ')
+    return [
+      { Severity: 'error', Nodes, Problem: `${names} cannot start a task: ${reason}`, Remedy },
+    ]
+  }
+  // An unused volume can stay on a node that is away for a while.
+  if (kind === 'down' || kind === 'drained') return []
+  const orRemove = `${Remedy}; meshctl volume rm ${volume.name} if it is no longer needed`
+  return [{ Severity: 'warning', Nodes, Problem: reason, Remedy: orRemove }]
+}
+
+function checkStrayCopies({ volume, home, uses, otherNodes }: ExaminedVolume): VolumeFinding[] {
+  const hasOwnCopies = uses.some(({ mount }) => mount.class !== 'kept')
+  const [first] = otherNodes
+  if (first === undefined || home === '' || hasOwnCopies) return []
+  const { name } = volume
+  const node = otherNodes.length === 1 ? first : 'NODE'
+  return [
+    {
+      Severity: 'warning',
+      Nodes: otherNodes,
+      Problem: `volume ${name} is on ${home}, but a copy that no task uses has data on ${otherNodes.join(', ')}`,
+      Remedy: `save what you need from it, then meshctl volume rm ${name}@${node}; if it is the right data, meshctl volume adopt ${name} ${node}`,
+    },
+  ]
+}

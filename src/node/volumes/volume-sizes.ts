@@ -1,0 +1,142 @@
+// Measures this node's volumes in the background, and adds the sizes to their gossiped records.
+import { sleep, type Clock } from '#mesh/base/clock.ts'
+import type { Json } from '#mesh/base/json.ts'
+import { jsonEqual } from '#model/json-equal.ts'
+import type { VolumeRecord } from '#model/observed.ts'
+import { runProgram } from '../copy/programs.ts'
+import { volumePaths } from './volume-files.ts'
+
+/** What `VolumeSizes` measures with, and where it publishes. */
+export interface VolumeSizesDeps {
+  /** Returns the bytes on disk. It may reject. */
+  readonly measure: (name: string, record: VolumeRecord, signal: AbortSignal) => Promise<number>
+  /** Publishes a record, or withdraws it (null). Returns why it was refused, or null. */
+  readonly publish: (key: string, value: Json | null) => string | null
+  /** The size of a volume has changed, so the rest of its record may be out of date. */
+  readonly onChange: (name: string) => void
+  readonly clock: Clock
+}
+
+interface Measured {
+  record: VolumeRecord
+  sizeBytes: number | null
+  dueMs: number
+  /** Doubles while the size stays the same. */
+  intervalMs: number
+}
+
+const keyPrefix = 'volume/'
+const tickMs = 500
+const minIntervalMs = 4_000
+const maxIdleIntervalMs = 60_000
+/** A volume is left alone this many times as long as its measurement took. */
+const restFactor = 200
+/** The start of a process on a busy machine, which does not count as the cost of a volume. */
+const startupMs = 250
+const maxRestMs = 6 * 3_600_000
+
+/** Stands between a `VolumeKeeper` and the gossip. It measures one volume at a time. */
+export class VolumeSizes {
+  readonly #deps: VolumeSizesDeps
+  readonly #volumes = new Map<string, Measured>()
+  readonly #closed = new AbortController()
+
+  constructor(deps: VolumeSizesDeps) {
+    this.#deps = deps
+  }
+
+  start(): void {
+    void this.#run()
+  }
+
+  close(): void {
+    this.#closed.abort()
+  }
+
+  /** Publishes the record `volume/NAME` with the last known size. A changed one is measured soon. */
+  publish(key: string, value: Json | null): string | null {
+    const record = value as VolumeRecord | null
+    if (record?.exists !== true || record.isShared === true || record.isOpaque === true) {
+      this.#volumes.delete(key)
+      return this.#deps.publish(key, value)
+    }
+    const known = this.#volumes.get(key)
+    const isSame = known !== undefined && jsonEqual(known.record.marker, record.marker)
+    if (isSame && known.record.hasData !== record.hasData) known.dueMs = -Infinity
+    const fresh = { record, sizeBytes: null, dueMs: -Infinity, intervalMs: minIntervalMs }
+    const volume = isSame ? Object.assign(known, { record }) : fresh
+    this.#volumes.set(key, volume)
+    return this.#send(key, volume)
+  }
+
+  #send(key: string, { record, sizeBytes }: Measured): string | null {
+    const value = { ...record, ...(sizeBytes !== null && { sizeBytes }) }
+    return this.#deps.publish(key, value as unknown as Json)
+  }
+
+  async #run(): Promise<void> {
+    const { clock } = this.#deps
+    const { signal } = this.#closed
+    while (!signal.aborted) {
+      const [next] = [...this.#volumes]
+        .filter(([, { dueMs }]) => dueMs <= clock.monotonicMs())
+        .sort(
+          ([, left], [, right]) =>
+            Number(left.dueMs > right.dueMs) - Number(left.dueMs < right.dueMs),
+        )
+      if (next !== undefined) await this.#measure(...next)
+      await sleep(clock, tickMs, signal)
+    }
+  }
+
+  async #measure(key: string, volume: Measured): Promise<void> {
+    const { measure, clock } = this.#deps
+    const { signal } = this.#closed
+    const name = key.slice(keyPrefix.length)
+    const startedMs = clock.monotonicMs()
+    // Three digits are enough to read, and spare the gossip a record for every write.
+    const sizeBytes = await measure(name, volume.record, signal).then(
+      (bytes) => (bytes < 2 ** 20 ? bytes : roundToThreeDigits(bytes)),
+      () => null,
+    )
+    const endedMs = clock.monotonicMs()
+    const hasChanged = sizeBytes !== volume.sizeBytes
+    volume.sizeBytes = sizeBytes
+    volume.intervalMs = hasChanged
+      ? minIntervalMs
+      : Math.min(2 * volume.intervalMs, maxIdleIntervalMs)
+    const restMs = Math.min((endedMs - startedMs - startupMs) * restFactor, maxRestMs)
+    volume.dueMs = endedMs + Math.max(volume.intervalMs, restMs)
+    if (!hasChanged || signal.aborted || this.#volumes.get(key) !== volume) return
+    this.#send(key, volume)
+    this.#deps.onChange(name)
+  }
+}
+
+/** Rounds to three significant digits of the binary unit that a listing shows. */
+function roundToThreeDigits(bytes: number): number {
+  const unit = 1024 ** Math.floor(Math.log2(bytes) / 10)
+  return Math.round(Number((bytes / unit).toPrecision(3)) * unit)
+}
+
+/**
+ * Returns the bytes that a volume's data takes on disk, without other file systems below it.
+ *
+ * @throws MeshError `volume/copy-failed` if `du` fails, or Error if it prints no size.
+ */
+export async function measureVolume(
+  dataRoot: string,
+  name: string,
+  { device = '' }: VolumeRecord,
+  signal: AbortSignal,
+): Promise<number> {
+  const isDirectory = device.startsWith('/') && !device.startsWith('/dev/')
+  const path = isDirectory ? device : volumePaths(dataRoot, name).data
+  let output = ''
+  const onOutput = (text: string): void => void (output += text)
+  // It exits with 1 if a file disappears meanwhile.
+  await runProgram('du', ['-sxD', '-B1', path], { signal, onOutput, allowedCodes: [1] })
+  const bytes = Number.parseInt(output, 10)
+  if (Number.isNaN(bytes)) throw new Error(`cannot read ${path}`)
+  return bytes
+}

@@ -1,0 +1,78 @@
+import assert from 'node:assert/strict'
+import { mkdirSync, mkdtempDisposableSync, truncateSync, writeFileSync } from 'node:fs'
+import { tmpdir } from 'node:os'
+import { join } from 'node:path'
+import { test } from 'node:test'
+import { sleep } from '#mesh/base/clock.ts'
+import type { Json } from '#mesh/base/json.ts'
+import { measureVolume, VolumeSizes } from '#node/volumes/volume-sizes.ts'
+import { FakeClock } from '#test/support/fakes/fake-clock.ts'
+
+const filled = { exists: true, hasData: true }
+
+/** The volume `slow` takes 10 s to measure. */
+function start(bytes: Record<string, number>) {
+  const clock = new FakeClock()
+  const measured: string[] = []
+  const published: [string, Json | null][] = []
+  const sizes = new VolumeSizes({
+    clock,
+    publish: (key, value) => (published.push([key, value]), null),
+    onChange: () => {},
+    async measure(name) {
+      measured.push(name)
+      if (name === 'slow') await sleep(clock, 10_000)
+      return bytes[name] ?? Promise.reject(new Error('cannot read'))
+    },
+  })
+  sizes.start()
+  return { clock, sizes, measured, published }
+}
+
+test('a size is published when it changes noticeably, and stays in later records', async () => {
+  const bytes = { a: 300 * 2 ** 20 }
+  const { clock, sizes, published } = start(bytes)
+  const sizesOf = () => published.map(([, value]) => (value as { sizeBytes?: number }).sizeBytes)
+  sizes.publish('volume/a', filled)
+  await clock.run(2000)
+  bytes.a += 4096
+  await clock.run(100_000)
+  assert.deepEqual(sizesOf(), [undefined, 300 * 2 ** 20])
+  bytes.a = 2 ** 30
+  await clock.run(61_000)
+  sizes.publish('volume/a', { ...filled, surveys: ['x'] })
+  assert.deepEqual(sizesOf().slice(2), [2 ** 30, 2 ** 30])
+})
+
+test('a slow volume is measured rarely, a shared one never, and a failure harms no other', async () => {
+  const { clock, sizes, measured, published } = start({ slow: 1, small: 2 })
+  for (const name of ['broken', 'slow', 'small']) sizes.publish(`volume/${name}`, filled)
+  sizes.publish('volume/nfs', { ...filled, isShared: true })
+  await clock.run(600_000)
+  const counts = Object.groupBy(measured, (name) => name)
+  assert.deepEqual([counts['slow']?.length, counts['nfs']], [1, undefined])
+  assert.ok((counts['small']?.length ?? 0) > 5)
+  assert.deepEqual(published.at(-1), ['volume/small', { ...filled, sizeBytes: 2 }])
+})
+
+test('a volume that is removed during its measurement is not published again', async () => {
+  const { clock, sizes, published } = start({ slow: 1 })
+  sizes.publish('volume/slow', filled)
+  await clock.run(2000)
+  sizes.publish('volume/slow', null)
+  await clock.run(20_000)
+  assert.deepEqual(published.at(-1), ['volume/slow', null])
+})
+
+test('the size is that of the data on disk, also in the directory of o=bind', async () => {
+  using root = mkdtempDisposableSync(join(tmpdir(), 'sizes-'))
+  const data = join(root.path, 'volumes/a/_data')
+  mkdirSync(data, { recursive: true })
+  writeFileSync(join(data, 'file'), crypto.getRandomValues(new Uint8Array(65_536)))
+  truncateSync(join(data, 'file'), 2 ** 30)
+  const { signal } = new AbortController()
+  const bytes = await measureVolume(root.path, 'a', filled, signal)
+  assert.ok(bytes >= 65_536 && bytes < 2 ** 20, String(bytes))
+  assert.equal(await measureVolume(root.path, 'b', { ...filled, device: data }, signal), bytes)
+  await assert.rejects(measureVolume(root.path, 'b', filled, signal), /cannot read/)
+})
