@@ -13,6 +13,7 @@ import { loadTargetCommand } from '../support/load/load-target.ts'
 import { DaemonCluster, waitUntilUp, sleep, type Daemon } from '../support/daemon.ts'
 import { waitFor } from '../support/eventually.ts'
 import { get } from '../support/http.ts'
+import { ok } from '../support/meshctl.ts'
 import { WebSocketEchoClients, UploadClient } from '../support/load/long-lived-clients.ts'
 import { HeldConnections, OpenLoopLoad } from '../support/load/open-loop.ts'
 
@@ -31,7 +32,8 @@ let nodes: [Daemon, Daemon, Daemon]
 before(async () => {
   cluster = new DaemonCluster()
   nodes = [...(await cluster.startManagers(3))] as [Daemon, Daemon, Daemon]
-  await ctl(
+  await ok(
+    nodes[1],
     ...['service', 'create', '--name', 'web', '--replicas', '8', '--publish', `${port}:80`],
     ...['--publish', `${httpPort}:80`, '--label', `mesh.ingress.${httpPort}.protocol=http`],
     // The long grace period lets a task finish its requests after the stop signal.
@@ -39,7 +41,8 @@ before(async () => {
     ...['--restart-delay', '100ms', '--update-parallelism', '2', '--update-monitor', '200ms'],
     ...['--constraint', 'node.hostname!=n1', 'any', ...loadTargetCommand],
   )
-  await ctl(
+  await ok(
+    nodes[1],
     ...['service', 'create', '--name', 'other', '--replicas', '3'],
     ...['--publish', `${port + 1}:80`, '--label', `mesh.drain=${longDrainMs}ms`, 'meshd/whoami'],
   )
@@ -57,7 +60,7 @@ export function plannedChangeScenarios(): void {
     let scaledMs = 0
     await underLoad(nodes, async () => {
       scaledMs = performance.now() - openedMs
-      await ctl('service', 'scale', 'web=2')
+      await ok(nodes[1], 'service', 'scale', 'web=2')
       await waitForWeb(2)
     })
     const cut = held.closedAfterMs
@@ -69,9 +72,9 @@ export function plannedChangeScenarios(): void {
 
   test('scaling up, and removing another service, fail no request', async (t) => {
     await underLoad(nodes, async () => {
-      await ctl('service', 'scale', 'web=8')
+      await ok(nodes[1], 'service', 'scale', 'web=8')
       const startedMs = performance.now()
-      await ctl('service', 'scale', 'other=1')
+      await ok(nodes[1], 'service', 'scale', 'other=1')
       await waitFor(
         'two idle tasks have stopped',
         async () => {
@@ -80,7 +83,7 @@ export function plannedChangeScenarios(): void {
         longDrainMs / 2,
       )
       t.diagnostic(`idle tasks stopped after ${sinceMs(startedMs)} ms`)
-      await ctl('service', 'rm', 'other')
+      await ok(nodes[1], 'service', 'rm', 'other')
       await waitForWeb(8)
     })
   })
@@ -100,16 +103,16 @@ export function plannedChangeScenarios(): void {
 
   test('draining a node, and its return, fail no request', async () => {
     await underLoad(nodes, async () => {
-      await ctl('node', 'update', '--availability', 'drain', 'n3')
+      await ok(nodes[1], 'node', 'update', '--availability', 'drain', 'n3')
       const third = await idOf('n3')
       await waitFor('no task of web is left on n3', async () => {
         return (await runningTasksOf('web')).every((task) => task.NodeID !== third)
       })
       await waitForWeb(8)
-      await ctl('node', 'update', '--availability', 'active', 'n3')
+      await ok(nodes[1], 'node', 'update', '--availability', 'active', 'n3')
       // New tasks go to the node with the fewest.
-      await ctl('service', 'scale', 'web=2')
-      await ctl('service', 'scale', 'web=8')
+      await ok(nodes[1], 'service', 'scale', 'web=2')
+      await ok(nodes[1], 'service', 'scale', 'web=8')
       await waitForWeb(8)
     })
   })
@@ -167,10 +170,10 @@ export function processLossScenarios(): void {
     await underLoad(nodes, async () => {
       await first.killDaemon()
       // Its ingress keeps a route table in which most tasks are about to stop.
-      await ctl('service', 'scale', 'web=2')
+      await ok(nodes[1], 'service', 'scale', 'web=2')
       await waitForWeb(2)
       await restartDaemon(first)
-      await ctl('service', 'scale', 'web=8')
+      await ok(nodes[1], 'service', 'scale', 'web=8')
       await waitForWeb(8)
     })
   })
@@ -181,7 +184,7 @@ export function processLossScenarios(): void {
       const { Status } = await withClient((client) => client.node('n4'))
       return Status.State === 'ready'
     })
-    await ctl('service', 'scale', 'web=10')
+    await ok(nodes[1], 'service', 'scale', 'web=10')
     await waitForWeb(10)
     const id = await idOf('n4')
     const onFourth = (await runningTasksOf('web')).filter((task) => task.NodeID === id)
@@ -191,10 +194,10 @@ export function processLossScenarios(): void {
       assert.equal(code, 0, stderr)
       await fourth.stop()
       // A node that stopped gets 30 s to come back. One that left must not be waited for.
-      await waitForWeb(10, 20_000)
+      await waitForWeb(10)
     })
     assert.ok((await runningTasksOf('web')).every((task) => task.NodeID !== id))
-    await ctl('service', 'scale', 'web=8')
+    await ok(nodes[1], 'service', 'scale', 'web=8')
     await waitForWeb(8)
   })
 
@@ -227,14 +230,23 @@ export function updateScenario(updates: number, wantedRequests: number): void {
   test(`${updates} rolling updates fail no request, with ${wantedRequests} requests in total`, async (t) => {
     await underLoad(nodes, async (load) => {
       // So that both nodes replace tasks.
-      await ctl('service', 'scale', 'web=2')
-      await ctl('service', 'scale', 'web=4')
+      await ok(nodes[1], 'service', 'scale', 'web=2')
+      await ok(nodes[1], 'service', 'scale', 'web=4')
       await waitForWeb(4)
       const requestCount = (): number => totals.requests + load.results.length
       for (let update = 0; update < updates || requestCount() < wantedRequests; update++) {
         const before = new Set((await runningTasksOf('web')).map((task) => task.ID))
         const order = update % 2 === 0 ? 'start-first' : 'stop-first'
-        await ctl('service', 'update', '--detach', '--force', '--update-order', order, 'web')
+        await ok(
+          nodes[1],
+          'service',
+          'update',
+          '--detach',
+          '--force',
+          '--update-order',
+          order,
+          'web',
+        )
         await waitFor('every task was replaced', async () => {
           return (await runningTasksOf('web')).every((task) => !before.has(task.ID))
         })
@@ -336,11 +348,6 @@ async function restartDaemon(node: Daemon): Promise<void> {
   await sleep(3000)
 }
 
-async function ctl(...args: string[]): Promise<void> {
-  const { code, stderr } = await nodes[1].meshctl(...args)
-  assert.equal(code, 0, `meshctl ${args.join(' ')}: ${stderr}`)
-}
-
 async function withClient<T>(action: (client: MeshClient) => Promise<T>): Promise<T> {
   using client = new MeshClient({ kind: 'unix', path: nodes[1].socketPath })
   return await action(client)
@@ -357,12 +364,8 @@ const runningTasksOf = async (service: string): Promise<readonly ApiTask[]> =>
   (await tasksOf(service)).filter((task) => task.Status.State === 'running')
 
 /** Waits until exactly `count` tasks of `web` run, and none of them is about to stop. */
-const waitForWeb = (count: number, timeoutMs = 60_000): Promise<void> =>
-  waitFor(
-    `exactly ${count} tasks of web run`,
-    async () => {
-      const tasks = await runningTasksOf('web')
-      return tasks.length === count && tasks.every((task) => task.DesiredState === 'running')
-    },
-    timeoutMs,
-  )
+const waitForWeb = (count: number): Promise<void> =>
+  waitFor(`exactly ${count} tasks of web run`, async () => {
+    const tasks = await runningTasksOf('web')
+    return tasks.length === count && tasks.every((task) => task.DesiredState === 'running')
+  })

@@ -11,7 +11,7 @@ import {
   startDockerEngine,
   type DockerEngineHandle,
 } from '../support/docker/docker-engine.ts'
-import { lines } from '../support/meshctl.ts'
+import { lines, ok } from '../support/meshctl.ts'
 
 const port = 15353
 const targetPort = 5353
@@ -74,12 +74,6 @@ for (const runtime of ['process', 'docker'] as const) {
 
     const first = (): Daemon => nodes[0] as Daemon
 
-    async function meshctl(...args: string[]): Promise<string> {
-      const { code, stdout, stderr } = await first().meshctl(...args)
-      assert.equal(code, 0, `meshctl ${args.join(' ')}: ${stderr}`)
-      return stdout
-    }
-
     const running = (): Promise<string[]> =>
       lines(
         first(),
@@ -89,7 +83,8 @@ for (const runtime of ['process', 'docker'] as const) {
 
     test('reaches every task through every node', async () => {
       const node = runtime === 'docker' ? '/usr/bin/node' : 'node'
-      await meshctl(
+      await ok(
+        first(),
         ...['service', 'create', '--name', 'dns', '--replicas', '2'],
         ...['--publish', `${port}:${targetPort}/udp`, '--stop-grace-period', '1s'],
         ...['--label', `mesh.ingress.${port}.idle-timeout=30s`],
@@ -111,7 +106,7 @@ for (const runtime of ['process', 'docker'] as const) {
       const clients = [...nodes, ...nodes].map((each) => new UdpClient(each))
       const before = await Promise.all(clients.map((client) => client.request()))
       assert.deepEqual(await Promise.all(clients.map((client) => client.request())), before)
-      await meshctl('service', 'update', '--force', 'dns')
+      await ok(first(), 'service', 'update', '--force', 'dns')
       const tasks = await running()
       for (const client of clients) {
         const task = await client.request()
@@ -121,7 +116,8 @@ for (const runtime of ['process', 'docker'] as const) {
     })
 
     test('is independent of the same TCP port, and belongs to one service', async () => {
-      await meshctl(
+      await ok(
+        first(),
         ...['service', 'create', '--name', 'web', '--publish', `${port}:80`, 'meshd/whoami'],
       )
       const response = await fetch(`http://${first().address}:${port}/`)

@@ -1,4 +1,4 @@
-const sleep = (ms: number): Promise<void> => new Promise((resolve) => setTimeout(resolve, ms))
+import { setTimeout as sleep } from 'node:timers/promises'
 
 /** Generous on purpose: on a busy machine, one second of work has taken more than twenty. */
 const defaultTimeoutMs = 60_000

@@ -101,7 +101,7 @@ test('restarted managers wait for the unlock key and resume once each has receiv
   const firstKey = await ok(n2, 'swarm', 'unlock-key', '-q')
   assert.match(firstKey, /^SWMKEY-1-[A-Za-z0-9+/]{43}$/)
   assert.match(n1.log(), /meshctl swarm unlock-key/)
-  await waitFor('all three are locked', () => managers.every(hasLockedKeys), 15_000)
+  await waitFor('all three are locked', () => managers.every(hasLockedKeys))
   assert.equal(readLockFile(worker), '', 'a worker has no lock file')
   await ok(
     n1,
@@ -124,7 +124,7 @@ test('restarted managers wait for the unlock key and resume once each has receiv
   await Promise.all(managers.map((manager) => manager.killNode()))
   for (const manager of managers) manager.start()
   for (const manager of managers) {
-    await waitFor('the manager reports that it is locked', () => isLocked(manager), 20_000)
+    await waitFor('the manager reports that it is locked', () => isLocked(manager))
     assert.match(manager.log(), /swarm unlock/)
   }
   const refused = await n1.meshctl('node', 'ls')
@@ -158,10 +158,10 @@ test('restarted managers wait for the unlock key and resume once each has receiv
   const before = readLockFile(n3)
   assert.equal((await unlock(n3, firstKey)).code, 0)
   await waitUntilUp(n3)
-  await waitFor('n3 has stored the new key', () => readLockFile(n3) !== before, 20_000)
+  await waitFor('n3 has stored the new key', () => readLockFile(n3) !== before)
   await n3.killNode()
   n3.start()
-  await waitFor('n3 is locked again', () => isLocked(n3), 20_000)
+  await waitFor('n3 is locked again', () => isLocked(n3))
   assert.notEqual((await unlock(n3, firstKey)).code, 0)
   assert.equal((await unlock(n3, secondKey)).code, 0)
   await waitUntilUp(n3)
@@ -170,13 +170,9 @@ test('restarted managers wait for the unlock key and resume once each has receiv
   assert.match(again.stderr, /not locked/)
 
   await ok(n1, 'swarm', 'ca', '--rotate', '-q')
-  await waitFor(
-    'the worker has received the catalog changes',
-    () => {
-      return readFileSync(capturePath, 'latin1').includes('private')
-    },
-    20_000,
-  )
+  await waitFor('the worker has received the catalog changes', () => {
+    return readFileSync(capturePath, 'latin1').includes('private')
+  })
   const captured = readFileSync(capturePath, 'latin1')
   assert.ok(
     captured.includes('CERTIFICATE') && captured.includes('CaRotation'),
@@ -192,7 +188,7 @@ test('restarted managers wait for the unlock key and resume once each has receiv
   }
 
   await ok(n2, 'swarm', 'update', '--autolock=false')
-  await waitFor('no manager is locked', () => !managers.some(hasLockedKeys), 20_000)
+  await waitFor('no manager is locked', () => !managers.some(hasLockedKeys))
   await n2.killNode()
   n2.start()
   await waitUntilUp(n2)

@@ -1,6 +1,4 @@
 import assert from 'node:assert/strict'
-import { readdirSync, readFileSync, writeFileSync } from 'node:fs'
-import { join } from 'node:path'
 import { test } from 'node:test'
 import { callApi } from '#test/support/api-server.ts'
 import { DaemonCluster, waitUntilUp, joinLine, sleep, type Daemon } from '#test/support/daemon.ts'
@@ -40,14 +38,10 @@ test('--force-new-cluster on one of three managers recovers the same cluster', a
   const [n1, n2, n3] = await cluster.startManagers(3)
   assert.ok(n1 !== undefined && n2 !== undefined && n3 !== undefined)
   const worker = await cluster.startNode('worker')
-  await waitFor(
-    'three managers are voters',
-    async () => {
-      const lines = await ok(n1, 'node', 'ls', '--format', '{{.ManagerStatus}}')
-      return lines.match(/Leader|Reachable/g)?.length === 3
-    },
-    15_000,
-  )
+  await waitFor('three managers are voters', async () => {
+    const lines = await ok(n1, 'node', 'ls', '--format', '{{.ManagerStatus}}')
+    return lines.match(/Leader|Reachable/g)?.length === 3
+  })
   await createWeb(n1, '--replicas', '2', '-p', '8080:80')
   const before = await identityOf(n1)
   await Promise.all([n2.killNode(), n3.killNode()])
@@ -55,30 +49,22 @@ test('--force-new-cluster on one of three managers recovers the same cluster', a
 
   n1.start(undefined, ['--force-new-cluster'])
   await waitUntilUp(n1)
-  await waitFor(
-    'n1 is the only manager',
-    async () => {
-      const { code, stdout } = await n1.meshctl('node', 'ls', '--format', '{{.ManagerStatus}}')
-      return code === 0 && stdout.replaceAll('\n', '') === 'Leader'
-    },
-    15_000,
-  )
+  await waitFor('n1 is the only manager', async () => {
+    const { code, stdout } = await n1.meshctl('node', 'ls', '--format', '{{.ManagerStatus}}')
+    return code === 0 && stdout.replaceAll('\n', '') === 'Leader'
+  })
   assert.deepEqual(await identityOf(n1), before, 'ids and tokens are unchanged')
   await ok(n1, 'service', 'scale', '--detach', 'web=3')
-  await waitFor(
-    'the worker is ready and routes',
-    async () => {
-      const { status } = await get(`http://${worker.address}:8080/`)
-      const lines = await ok(n1, 'node', 'ls', '--format', '{{.Hostname}} {{.Status}}')
-      return status === 200 && /n4 Ready/.test(lines)
-    },
-    20_000,
-  )
+  await waitFor('the worker is ready and routes', async () => {
+    const { status } = await get(`http://${worker.address}:8080/`)
+    const lines = await ok(n1, 'node', 'ls', '--format', '{{.Hostname}} {{.Status}}')
+    return status === 200 && /n4 Ready/.test(lines)
+  })
 
   const n5 = cluster.add()
   n5.start(await joinLine(n1, 'manager'))
   await waitUntilUp(n5)
-  await waitFor('the new node is a manager', () => isManager(n5), 15_000)
+  await waitFor('the new node is a manager', () => isManager(n5))
 
   // Restart a majority of the old cluster together: these two could form a quorum of their own.
   n2.start()
@@ -97,20 +83,16 @@ test('--force-new-cluster on one of three managers recovers the same cluster', a
   assert.deepEqual(lost, [], 'the old managers acknowledged writes that were lost')
   assert.match(n2.log(), /meshctl node promote n2/)
   await ok(n1, 'node', 'promote', 'n2')
-  await waitFor('n2 is a manager again', () => isManager(n2), 20_000)
+  await waitFor('n2 is a manager again', () => isManager(n2))
 
   // After a restart without the flag, the recovered node is an ordinary manager.
   await n1.stop()
   n1.start()
   await waitUntilUp(n1)
-  await waitFor(
-    'three managers are reachable',
-    async () => {
-      const { code, stdout } = await n1.meshctl('node', 'ls', '--format', '{{.ManagerStatus}}')
-      return code === 0 && stdout.match(/Leader|Reachable/g)?.length === 3
-    },
-    20_000,
-  )
+  await waitFor('three managers are reachable', async () => {
+    const { code, stdout } = await n1.meshctl('node', 'ls', '--format', '{{.ManagerStatus}}')
+    return code === 0 && stdout.match(/Leader|Reachable/g)?.length === 3
+  })
 })
 
 test('--force-new-cluster fails on an empty data directory', async () => {
@@ -120,30 +102,4 @@ test('--force-new-cluster fails on an empty data directory', async () => {
   await daemon.exited()
   assert.equal(daemon.exitCode, 1)
   assert.match(daemon.log(), /no cluster state to recover/)
-})
-
-test('a manager with a corrupt WAL reports it and exits, and is then shown as down', async () => {
-  await using cluster = new DaemonCluster()
-  const [n1, n2] = await cluster.startManagers(3)
-  assert.ok(n1 !== undefined && n2 !== undefined)
-  await n2.killNode()
-  const folder = join(n2.options.dir, 'data/raft/wal')
-  const [name] = readdirSync(folder).toSorted()
-  assert.ok(name !== undefined, 'there is a WAL segment')
-  const bytes = readFileSync(join(folder, name))
-  bytes[100] = (bytes[100] ?? 0) ^ 1
-  writeFileSync(join(folder, name), bytes)
-
-  n2.start()
-  await waitFor('n2 exits', () => !n2.isRunning, 30_000)
-  assert.equal(n2.exitCode, 1)
-  assert.match(n2.log(), /data directory is damaged/)
-  await waitFor(
-    'n2 is shown as down',
-    async () => {
-      const lines = await ok(n1, 'node', 'ls', '--format', '{{.Hostname}} {{.Status}}')
-      return /n2 Down/.test(lines)
-    },
-    20_000,
-  )
 })

@@ -16,6 +16,7 @@ import { enginesUnavailable } from '#test/e2e/engines/run-scenarios.ts'
 import { joinLine, runProgram, sleep, waitUntilUp } from '#test/support/daemon.ts'
 import { EngineFixture, type Machine } from '#test/support/docker/engine-fixture.ts'
 import { eventually, waitFor } from '#test/support/eventually.ts'
+import { ok } from '#test/support/meshctl.ts'
 
 const ports = { tcp: 8080, http: 8081, echo: 8082 } as const
 /** By then, the other nodes have dropped the records of a restarted daemon's predecessor. */
@@ -69,14 +70,8 @@ describe('a cluster of three engines', { skip: enginesUnavailable() }, () => {
     return join(directory, 'bin/meshd')
   }
 
-  async function ctl(...args: string[]): Promise<string> {
-    const { code, stdout, stderr } = await fixture.machines[0].daemon.meshctl(...args)
-    assert.equal(code, 0, stderr)
-    return stdout
-  }
-
-  const versionOf = async ({ name }: Machine): Promise<string> =>
-    (await ctl('node', 'inspect', '-f', '{{.Description.MeshVersion}}', name)).trim()
+  const versionOf = ({ name }: Machine): Promise<string> =>
+    ok(fixture.machines[0], 'node', 'inspect', '-f', '{{.Description.MeshVersion}}', name)
 
   /** Sends requests on a schedule, without retries, while `action` runs. Returns the failures. */
   async function underOpenLoopLoad(action: () => Promise<void>): Promise<string[]> {
@@ -103,9 +98,9 @@ describe('a cluster of three engines', { skip: enginesUnavailable() }, () => {
     const program = earlier ?? join(base, 'bin/meshd')
     const flags = ['--ingress-workers', '2']
     fixture = await EngineFixture.ofEngines(['system', 'system', 'system'], { program, flags })
-    await ctl('network', 'create', '--driver', 'overlay', 'back')
+    await ok(fixture.machines[0], 'network', 'create', '--driver', 'overlay', 'back')
     const create = (name: string, ...args: string[]) =>
-      ctl('service', 'create', '--name', name, '--network', 'back', ...args)
+      ok(fixture.machines[0], 'service', 'create', '--name', name, '--network', 'back', ...args)
     const http = `mesh.ingress.${ports.http}.protocol=http`
     const publish = ['-p', `${ports.tcp}:80`, '-p', `${ports.http}:80`, '--label', http]
     const web = create('web', '--replicas', '3', ...publish, ...fixture.web)
@@ -136,14 +131,21 @@ describe('a cluster of three engines', { skip: enginesUnavailable() }, () => {
         await eventually(async () => assert.equal(await versionOf(machine), version))
         await sleep(settleMs)
         // The mixed cluster takes writes.
-        await ctl('node', 'update', '--label-add', `upgraded=${version}`, machine.name)
+        await ok(
+          fixture.machines[0],
+          'node',
+          'update',
+          '--label-add',
+          `upgraded=${version}`,
+          machine.name,
+        )
       }
       const active = ingressOf(machines[0])
       await restart(machines[0], program)
       await sleep(settleMs)
       assert.equal(ingressOf(machines[0]), active)
     })
-    const probes = (await ctl('service', 'logs', '--raw', 'probe')).split('\n')
+    const probes = (await ok(fixture.machines[0], 'service', 'logs', '--raw', 'probe')).split('\n')
     console.log(`sent ${probes.length} requests over the overlay`)
     failures.push(...probes.filter((line) => line !== 'ok' && line !== ''))
     assert.equal(failures.length, 0, [failures.length, ...failures.slice(0, 40)].join('\n'))

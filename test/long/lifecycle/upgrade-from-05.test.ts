@@ -12,6 +12,7 @@ import { joinLine, runProgram, sleep, waitUntilUp } from '#test/support/daemon.t
 import { EngineFixture, type Machine } from '#test/support/docker/engine-fixture.ts'
 import { eventually } from '#test/support/eventually.ts'
 import { getOver } from '#test/support/http.ts'
+import { ok } from '#test/support/meshctl.ts'
 
 const commit = 'c1c4b93d'
 const cacheDir = process.env['XDG_CACHE_HOME'] ?? join(homedir(), '.cache')
@@ -60,12 +61,6 @@ secrets:
   password: { file: ./password }
 `
 
-async function ctl({ daemon }: Machine, ...args: string[]): Promise<string> {
-  const { code, stdout, stderr } = await daemon.meshctl(...args)
-  assert.equal(code, 0, stderr)
-  return stdout.trim()
-}
-
 /** Returns the one page that the edge and the published port of every node serve. */
 function readPage(fixture: EngineFixture): Promise<string> {
   return eventually(
@@ -113,7 +108,7 @@ function assertUpgraded({ machines }: EngineFixture): Promise<void> {
   const format = '{{.Description.MeshVersion}} {{.Status.State}}'
   return eventually(async () => {
     for (const { name } of machines) {
-      const reported = await ctl(machines[0], 'node', 'inspect', '-f', format, name)
+      const reported = await ok(machines[0], 'node', 'inspect', '-f', format, name)
       assert.equal(reported, `${productVersion} ready`)
     }
   }, timeoutMs)
@@ -166,7 +161,7 @@ describe('a cluster of 0.5', { skip: enginesUnavailable() }, () => {
       '--stop-grace-period',
       '1s',
     ]
-    await Promise.all(['s_store', 's_web'].map((name) => ctl(machines[0], ...update, name)))
+    await Promise.all(['s_store', 's_web'].map((name) => ok(machines[0], ...update, name)))
     assert.equal(await readPage(fixture), page)
   })
 
@@ -189,7 +184,7 @@ describe('a cluster of 0.5', { skip: enginesUnavailable() }, () => {
     await sleep(mixedPeriodMs)
     await restartUpgraded(second)
     await eventually(async () => {
-      const message = await ctl(first, 'node', 'inspect', '-f', '{{.Status.Message}}', last.name)
+      const message = await ok(first, 'node', 'inspect', '-f', '{{.Status.Message}}', last.name)
       assert.match(message, /meshd 0.5.0, which the managers refuse: upgrade it/)
     }, timeoutMs)
     assert.match(first.daemon.log(), /runs meshd 0.5.*upgrade every node.*peer refused/)
