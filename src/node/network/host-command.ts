@@ -25,11 +25,23 @@ const timeoutMs = 30_000
 const maxOutputLength = 16 * 1024 * 1024
 const maxErrorLength = 300
 
+/**
+ * Node gives a child a socket as its standard input, which nft before 1.0.2 cannot open and 1.0.9
+ * refuses. A pipe works with every version and, unlike a file, on a full disk. Killing the shell
+ * would not end the command, so it has a timeout of its own.
+ */
+const behindPipe = (command: readonly string[]): string[] => [
+  ...['sh', '-c', `cat | timeout -s KILL ${timeoutMs / 1000} "$@"`, 'sh'],
+  ...command,
+]
+
 /** The `RunCommand` of this machine. A program is killed after 30 s. */
 export const runCommand: RunCommand = (program, args, input = '') =>
   new Promise((resolve) => {
     const env = { PATH: programPath(), LC_ALL: 'C' }
-    const child = spawn(program, args, { env, timeout: timeoutMs, killSignal: 'SIGKILL' })
+    const command = [program, ...args]
+    const [file = '', ...rest] = program === 'nft' && input !== '' ? behindPipe(command) : command
+    const child = spawn(file, rest, { env, timeout: timeoutMs, killSignal: 'SIGKILL' })
     let output = ''
     let errors = ''
     child.once('error', ({ message }) => resolve({ output, error: `${program}: ${message}` }))

@@ -88,10 +88,13 @@ export class EngineFixture implements AsyncDisposable {
   /**
    * Three machines, each in a network namespace with an engine of the given kind, and a fourth with
    * the registries and the clients. The engine with the containerd store is given the API of Engine 29.
+   *
+   * @param programDirs - For each daemon, a directory to put first on its PATH.
    */
   static async ofEngines(
     kinds: readonly [EngineKind, EngineKind, EngineKind],
     daemons: Pick<DaemonOptions, 'program' | 'flags'> = {},
+    programDirs: readonly string[] = [],
   ): Promise<EngineFixture> {
     const net = '198.18.80'
     await using scope = new AsyncDisposableStack()
@@ -126,8 +129,10 @@ export class EngineFixture implements AsyncDisposable {
     )
     const startNode = async (engine: LanEngine): Promise<Machine> => {
       const dockerSocket = apiSockets.get(engine) ?? engine.socket
+      const programDir = programDirs[engines.indexOf(engine)]
+      const env = programDir ? ['env', `PATH=${programDir}:${process.env['PATH']}`] : []
       const daemon = await cluster.startNode('manager', {
-        prefix: engine.host.prefix,
+        prefix: [...engine.host.prefix, ...env],
         dockerSocket,
       })
       return { ...named(daemon), engine }

@@ -10,25 +10,13 @@
 # warning. Delete the cache directory to get the current packages.
 set -euo pipefail
 
+# shellcheck source=debian-suite.sh
+. "$(dirname "$0")/debian-suite.sh"
+
 suites=(forky trixie)
 cache=${XDG_CACHE_HOME:-$HOME/.cache}/meshd/engine
 
 runs() { "$1/dockerd" --version >&2 && "$1/containerd" --version >&2; }
-
-# Downloads the packages of suite $1 into the directory $2, with apt state of its own.
-download() {
-  local mirror apt
-  # shellcheck disable=SC1091,SC2016
-  mirror=$(. /etc/os-release && apt-get indextargets --no-release-info \
-    --format '$(REPO_URI)' "Release: $VERSION_CODENAME" | sed -n 1p)
-  [ -n "$mirror" ] || { echo 'apt has no Debian mirror configured' >&2; return 1; }
-  mkdir -p "$2/lists/partial"
-  echo "deb [signed-by=/usr/share/keyrings/debian-archive-keyring.gpg] $mirror $1 main" >"$2/sources.list"
-  apt=(apt-get -qq -o "Dir::Etc::SourceList=$2/sources.list" -o Dir::Etc::SourceParts=-
-    -o "Dir::State::Lists=$2/lists" -o Dir::State::status=/dev/null -o "Dir::Cache=$2"
-    -o Acquire::Languages=none -o Acquire::Retries=3 -o "APT::Sandbox::User=$(id -un)")
-  "${apt[@]}" update --error-on=any >&2 && (cd "$2" && "${apt[@]}" download docker.io containerd >&2)
-}
 
 # Collects the programs of the packages in directory $1 in $1/bin.
 unpack() {
@@ -47,7 +35,7 @@ flock 9
 for suite in "${suites[@]}"; do
   [ ! -d "$cache/bin" ] || break
   rm -rf "$cache/work"
-  download "$suite" "$cache/work" || { echo "cannot download Docker Engine from Debian $suite" >&2; exit 1; }
+  download "$suite" "$cache/work" docker.io containerd || { echo "cannot download Docker Engine from Debian $suite" >&2; exit 1; }
   unpack "$cache/work"
   if runs "$cache/work/bin"; then
     mv "$cache/work/bin" "$cache/bin"

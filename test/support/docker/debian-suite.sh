@@ -1,0 +1,16 @@
+# Sourced by the scripts that take programs from another Debian suite than the system's.
+
+# download SUITE DIRECTORY PACKAGE…: uses the system's mirror, with apt state of its own.
+download() {
+  local mirror apt
+  # shellcheck disable=SC1091,SC2016
+  mirror=$(. /etc/os-release && apt-get indextargets --no-release-info \
+    --format '$(REPO_URI)' "Release: $VERSION_CODENAME" | sed -n 1p)
+  [ -n "$mirror" ] || { echo 'apt has no Debian mirror configured' >&2; return 1; }
+  mkdir -p "$2/lists/partial"
+  echo "deb [signed-by=/usr/share/keyrings/debian-archive-keyring.gpg] $mirror $1 main" >"$2/sources.list"
+  apt=(apt-get -qq -o "Dir::Etc::SourceList=$2/sources.list" -o Dir::Etc::SourceParts=-
+    -o "Dir::State::Lists=$2/lists" -o Dir::State::status=/dev/null -o "Dir::Cache=$2"
+    -o Acquire::Languages=none -o Acquire::Retries=3 -o "APT::Sandbox::User=$(id -un)")
+  "${apt[@]}" update --error-on=any >&2 && (cd "$2" && "${apt[@]}" download "${@:3}" >&2)
+}
