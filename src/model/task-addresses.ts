@@ -1,6 +1,7 @@
 // Address management for the node-local task bridge: the choice of its subnet, and task addresses.
 import {
   isDefaultRoute,
+  blockContains,
   blocksOverlap,
   formatIpv4,
   formatIpv4Block,
@@ -34,19 +35,20 @@ export interface SubnetConstraints {
 }
 
 /**
- * Chooses the subnet of the bridge: the previous one if it is still free, or else the lowest free
- * /20 of the pools. In a small pool it takes a quarter at most.
+ * Chooses the subnet of the bridge: the previous one if it is free and still in a pool, or else the
+ * lowest free /20 of the pools. In a small pool it takes a quarter at most.
  *
  * @returns The subnet as CIDR, or null if everything is taken.
  */
 export function chooseSubnet({ pools, taken, previous }: SubnetConstraints): string | null {
   const used = parseIpv4Blocks(taken).filter((block) => !isDefaultRoute(block))
   const isFree = (block: Ipv4Block): boolean => !used.some((other) => blocksOverlap(block, other))
-  if (previous !== null && parseIpv4Blocks([previous]).some(isFree)) return previous
-  for (const pool of parseIpv4Blocks([
-    ...(pools.length > 0 ? pools : defaultPools),
-    fallbackPool,
-  ])) {
+  const configured = parseIpv4Blocks(pools.length > 0 ? pools : defaultPools)
+  const isInPool = ({ first, size }: Ipv4Block): boolean =>
+    configured.some((pool) => size <= pool.size && blockContains(pool, first))
+  const [former] = parseIpv4Blocks([previous ?? ''])
+  if (former !== undefined && isInPool(former) && isFree(former)) return previous
+  for (const pool of [...configured, ...parseIpv4Blocks([fallbackPool])]) {
     for (let size = Math.min(maxSubnetSize, pool.size / 4); size >= minSubnetSize; size /= 2) {
       for (let first = pool.first; first < pool.first + pool.size; first += size) {
         if (isFree({ first, size })) return formatIpv4Block({ first, size })

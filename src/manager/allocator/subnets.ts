@@ -14,8 +14,12 @@ import { nodesOf } from '#model/node.ts'
 import type { ClusterView, NodeRecord } from '#model/observed.ts'
 import { tasksOf } from '#model/task.ts'
 
-/** Swarm's default pool. The second one (RFC 6598) serves sites that route all of 10.0.0.0/8. */
-const defaultAddressPools: readonly string[] = ['10.0.0.0/8', '100.64.0.0/10']
+/**
+ * The first pool is a part of Swarm's that offices, VPNs and clouds rarely use. The last one
+ * (RFC 2544) serves sites that route all of 10.0.0.0/8. 100.64.0.0/10 would not: VPNs drop it on
+ * every interface but their own.
+ */
+const defaultAddressPools: readonly string[] = ['10.232.0.0/13', '10.0.0.0/8', '198.18.0.0/15']
 
 /** Swarm's default is 24, which a few hundred tasks exhaust. */
 const defaultPrefixLength = 20

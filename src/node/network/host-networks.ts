@@ -7,7 +7,7 @@ import type { EngineNetwork, EngineNetworks } from '../containers/engine-network
 import { jsonEqual } from '#model/json-equal.ts'
 import type { NetworkStatus } from '#model/observed.ts'
 import type { NetworkTable, OverlayNetwork } from '#wire/tables/network-table.ts'
-import { readHostRoutes, type HostRoute } from '#platform/runtime/host-routes.ts'
+import { readHostRoutes, readPolicyRoutes, type HostRoute } from '#platform/runtime/host-routes.ts'
 import { readNameServers } from '#platform/runtime/name-servers.ts'
 import { SerialLoop } from '#platform/runtime/serial-loop.ts'
 import {
@@ -184,7 +184,8 @@ export class HostNetworks implements Disposable {
       this.#nameServers = await readNameServers()
       this.#supportError = await this.#checkSupport(existing, routes)
       this.#faults.isDnsPortTaken = this.#lock !== null && (await isDnsPortTaken())
-      const localSubnets = localSubnetsOf(existing, routes, this.#nameServers)
+      const others = [...this.#nameServers, ...(await readPolicyRoutes())]
+      const localSubnets = localSubnetsOf(existing, routes, others)
       this.#setStatus({ ...this.#status, localSubnets })
       if (this.#lock !== null && this.#table !== null) await this.#syncEngine(this.#table, existing)
       this.#setStatus(this.#status)
@@ -251,9 +252,12 @@ export class HostNetworks implements Disposable {
       const isForeign = overlay !== undefined && overlay.node !== self
       if (isForeign && (await engine.isInUse(id))) return shared
     }
-    this.#lock = await lockOverlays()
+    const lock = await lockOverlays()
+    // A pass may outlive the disposal. The next membership of this process needs the lock.
+    if (this.#isClosed) lock?.close()
+    else this.#lock = lock
     void this.#returnLoop.run()
-    return this.#lock === null ? shared : null
+    return lock === null ? shared : null
   }
 
   async #syncEngine(table: NetworkTable, listed: readonly EngineNetwork[]): Promise<void> {

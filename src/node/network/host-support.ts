@@ -85,16 +85,21 @@ export async function isDnsPortTaken(port: number = dnsPort): Promise<boolean> {
   }
 }
 
-/** Returns `NodeRecord.localSubnets`: the widest blocks, in order of address. */
+/**
+ * Returns `NodeRecord.localSubnets`: the widest blocks, in order of address. Of too many, such as
+ * the host routes of a VPN, the smallest are left out.
+ *
+ * @param others - Further addresses and CIDRs in use.
+ */
 export function localSubnetsOf(
   networks: readonly EngineNetwork[],
   routes: readonly HostRoute[],
-  nameServers: readonly string[],
+  others: readonly string[],
 ): string[] {
   const blocks = parseIpv4Blocks([
     ...networks.flatMap(({ overlay, subnets }) => (overlay === undefined ? subnets : [])),
     ...routes.flatMap(({ device, destination }) => (/^m[bt]-/.test(device) ? [] : destination)),
-    ...nameServers,
+    ...others,
   ])
     .filter((block) => !isDefaultRoute(block))
     .sort((left, right) => left.first - right.first || right.size - left.size)
@@ -103,5 +108,6 @@ export function localSubnetsOf(
     const last = widest.at(-1)
     if (last === undefined || !blockContains(last, block.first)) widest.push(block)
   }
-  return widest.slice(0, maxSubnets).map(formatIpv4Block)
+  const kept = new Set(widest.toSorted((a, b) => b.size - a.size).slice(0, maxSubnets))
+  return widest.filter((block) => kept.has(block)).map(formatIpv4Block)
 }

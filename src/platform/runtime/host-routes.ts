@@ -1,4 +1,4 @@
-// The main IPv4 routing table of this process's network namespace.
+// The IPv4 routing tables of this process's network namespace.
 import { readFile } from 'node:fs/promises'
 import { endianness } from 'node:os'
 
@@ -9,12 +9,28 @@ export interface HostRoute {
   readonly destination: string
 }
 
-/** Reads `/proc/net/route`. Without that file, as on other systems than Linux, there are no routes. */
-export async function readHostRoutes(): Promise<HostRoute[]> {
+/** Returns the routes of the main table. */
+export const readHostRoutes = async (): Promise<HostRoute[]> =>
+  parseRoutes(await readProcFile('/proc/net/route'))
+
+/** Returns the destinations, as CIDR, of the unicast routes in other tables, such as a VPN's. */
+export async function readPolicyRoutes(): Promise<string[]> {
+  const tables = (await readProcFile('/proc/net/fib_trie')).split(/^(?=\S)/m)
+  return tables
+    .filter((table) => table.startsWith('Id '))
+    .flatMap((table) => table.split('|-- ').slice(1))
+    .flatMap((leaf) => {
+      const address = leaf.slice(0, leaf.indexOf('\n'))
+      return Array.from(leaf.matchAll(/(\/\d+) \S+ UNICAST/g), ([, length]) => address + length)
+    })
+}
+
+/** Without the file, as on other systems than Linux, there are no routes. */
+async function readProcFile(path: string): Promise<string> {
   try {
-    return parseRoutes(await readFile('/proc/net/route', 'latin1'))
+    return await readFile(path, 'latin1')
   } catch (error) {
-    if ((error as NodeJS.ErrnoException).code === 'ENOENT') return []
+    if ((error as NodeJS.ErrnoException).code === 'ENOENT') return ''
     throw error
   }
 }

@@ -29,8 +29,9 @@ test("uses the engine's own pools, and at most a quarter of a small one", () => 
   assert.equal(choose({ pools: ['10.9.0.0/22'], taken: ['10.9.0.0/26'] }), '10.9.1.0/24')
 })
 
-test('keeps the previous subnet unless it is taken', () => {
+test('keeps the previous subnet unless it is taken or outside the pools', () => {
   const previous = '172.20.0.0/20'
+  assert.equal(choose({ previous, pools: ['10.9.0.0/16'] }), '10.9.0.0/20')
   assert.equal(choose({ previous }), previous)
   assert.equal(choose({ previous, taken: ['172.20.0.0/16'] }), '172.18.0.0/20')
 })

@@ -7,7 +7,7 @@ import type { Clock } from '#mesh/base/clock.ts'
 import type { Disk } from '#mesh/base/disk.ts'
 import type { Log } from '#mesh/base/log.ts'
 import { AddressAllocator, chooseSubnet, engineRange } from '#model/task-addresses.ts'
-import { readHostRoutes } from '#platform/runtime/host-routes.ts'
+import { readHostRoutes, readPolicyRoutes } from '#platform/runtime/host-routes.ts'
 import { type DockerCalls, httpStatusOf } from './calls.ts'
 import { bridgeNameOf, type ContainerOwner } from './container-state.ts'
 import { failureReason, engineFault, isUnreachable } from '../engine-fault.ts'
@@ -216,5 +216,6 @@ export class TaskBridge {
 async function hostNetworks(): Promise<string[]> {
   const interfaces = Object.values(networkInterfaces()).flatMap((addresses) => addresses ?? [])
   const routes = (await readHostRoutes()).map(({ destination }) => destination)
-  return [...interfaces.flatMap(({ cidr }) => cidr ?? []), ...routes, ...getServers()]
+  const addresses = interfaces.flatMap(({ cidr }) => cidr ?? [])
+  return [...addresses, ...routes, ...(await readPolicyRoutes()), ...getServers()]
 }

@@ -46,18 +46,18 @@ test("creates a network and returns it in Docker's form, by name, id and id pref
 
 test("chooses /20s that avoid other networks and the nodes' own", async () => {
   await using server = await startApi()
-  server.mesh.localSubnets = ['0.0.0.0/1', '10.0.200.0/24']
-  await addNetwork(server, 'a', '10.1.16.0/24')
+  server.mesh.localSubnets = ['0.0.0.0/1', '10.232.200.0/24']
+  await addNetwork(server, 'a', '10.233.16.0/24')
   for (const name of ['b', 'c']) await addNetwork(server, name)
   server.mesh.localSubnets = ['10.0.0.0/8']
   await addNetwork(server, 'd')
   assert.deepEqual(subnetsOf(server), [
-    '10.1.0.0/20',
-    '10.1.16.0/24',
-    '10.1.32.0/20',
-    '100.64.0.0/20',
+    '10.233.0.0/20',
+    '10.233.16.0/24',
+    '10.233.32.0/20',
+    '198.18.0.0/20',
   ])
-  server.mesh.localSubnets = ['10.0.0.0/8', '100.64.0.0/10']
+  server.mesh.localSubnets = ['10.0.0.0/8', '198.18.0.0/15']
   assertError(await postNetwork(server, 'e'), 403, /no subnet is free/)
 })
 
@@ -132,7 +132,7 @@ test('concurrent services get different virtual IPs', async () => {
   const names = Array.from({ length: 20 }, (_, at) => `s${at}`)
   await Promise.all(names.map((name) => postService(server, name, ['back'])))
   const { text } = await server.call('GET', '/services')
-  assert.equal(new Set(text.match(/10\.0\.15\.\d+/g)).size, 20)
+  assert.equal(new Set(text.match(/10\.232\.15\.\d+/g)).size, 20)
 })
 
 for (const [first, statuses] of [
@@ -164,7 +164,7 @@ test('refuses to remove a network that a service or a container uses', async () 
   await postService(server, 'web', ['back'])
   assertError(await server.call('DELETE', '/networks/back'), 400, /in use by service web/)
   await server.call('DELETE', '/services/web')
-  const attachments = [{ networkId, address: '10.0.15.200', aliases: [] }]
+  const attachments = [{ networkId, address: '10.232.15.200', aliases: [] }]
   const record = { name: 'debug', hostname: 'debug', attachments }
   server.mesh.containers.set(server.mesh.self, new Map([['c1', record]]))
   assertError(await server.call('DELETE', '/networks/back'), 400, /container debug on node n1/)
@@ -177,7 +177,7 @@ test('a removal waits for the tasks of a removed service', async () => {
   await using server = await startApi()
   const { mesh } = server
   const NetworkID = await addNetwork(server, 'back')
-  const Addresses = [{ NetworkID, Addr: '10.0.0.2/20' }]
+  const Addresses = [{ NetworkID, Addr: '10.232.0.2/20' }]
   const Status = { State: 'running' }
   const body = toJson({ ServiceID: 'removed', DesiredState: 'running', Status, Addresses })
   const ref = { kind: 'task', id: 'stopping' }

@@ -93,6 +93,9 @@ test("local subnets leave out overlay networks and default routes, and show the 
     '172.18.0.0/16',
     '192.168.1.0/24',
   ])
+  const vpnHosts = Array.from({ length: 300 }, (_, at) => `100.64.${at >> 8}.${at & 255}`)
+  const limited = localSubnetsOf(networks, routes, vpnHosts)
+  assert.deepEqual([limited.length, limited.at(-1)], [256, '192.168.1.0/24'])
   assert.equal(isEngineLocal(networks, routes), false)
   assert.equal(isEngineLocal(networks, [{ device: 'br-a', destination: '172.18.0.0/16' }]), true)
 })

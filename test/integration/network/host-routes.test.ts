@@ -1,0 +1,23 @@
+import assert from 'node:assert/strict'
+import { test } from 'node:test'
+import { runProgram } from '#test/support/daemon.ts'
+import { outputOf } from '#test/support/meshctl.ts'
+import { namespacesUnavailable } from '#test/support/namespaces.ts'
+
+const skip = namespacesUnavailable() ?? false
+
+test('reads the unicast routes of every table besides the main one', { skip }, async () => {
+  const setup = `ip link set lo up
+    ip route add 198.18.1.0/24 dev lo
+    ip route add 198.18.128.0/24 dev lo table 52
+    ip route add 198.18.128.0/17 dev lo table 52
+    ip route add 198.19.0.7 dev lo table 1000
+    ip route add throw 127.0.0.0/8 table 52
+    ip route add local default dev lo table 7946
+    exec "$@"`
+  const module = import.meta.resolve('#platform/runtime/host-routes.ts')
+  const program = `import('${module}').then((it) => it.readPolicyRoutes()).then(JSON.stringify).then(console.log)`
+  const command = ['--net', 'sh', '-ec', setup, 'sh', process.execPath, '--eval', program]
+  const routes = JSON.parse(await outputOf(runProgram('unshare', command))) as string[]
+  assert.deepEqual(routes.toSorted(), ['198.18.128.0/17', '198.18.128.0/24', '198.19.0.7/32'])
+})
