@@ -15,6 +15,7 @@ import type { JoinReply, JoinRequest } from '../wire/join-message.ts'
 import type { RenewalReply, RenewalRequest } from '../wire/renewal-message.ts'
 import type { DiscoveryDriver } from './gossip/discovery-driver.ts'
 import type { MembershipDriver } from './gossip/membership-driver.ts'
+import { SeedProber } from './gossip/seed-prober.ts'
 import { probeGossipPorts, type UdpProbeTarget } from './gossip/udp-probe.ts'
 import { ManagerProbe, type ProbeResult } from './manager-probe.ts'
 import type { MemberRegistry } from './member-registry.ts'
@@ -40,6 +41,8 @@ const saveRetryMs = 10_000
 export interface MeshComponents {
   readonly knownPeers: KnownPeers
   readonly registry: MemberRegistry
+  /** The mesh address of the machine that `--join` names, if this start has that flag. */
+  readonly seedAddress: string | null
   readonly transport: Libp2pTransport
   readonly datagrams: EncryptedUdp
   readonly membership: MembershipDriver
@@ -59,6 +62,7 @@ export class LocalMeshNode implements MeshNode {
   readonly #renewer: CertRenewer
   readonly #caRotation: CaRotationDriver
   readonly #managerProbe: ManagerProbe
+  readonly #seedProber: SeedProber | null
   readonly #stopWatching: () => void
   readonly #removal = Promise.withResolvers<void>()
   #saving: Promise<void> = Promise.resolve()
@@ -73,6 +77,16 @@ export class LocalMeshNode implements MeshNode {
     components.transport.onConnection((node, event) =>
       components.membership.connectionEvent(node, event),
     )
+    const { roles, transport, seedAddress } = components
+    this.#seedProber =
+      seedAddress === null
+        ? null
+        : new SeedProber(seedAddress, {
+            clock: deps.clock,
+            isConnected: () => roles.isConnected,
+            probeIdentity: (address) => transport.probeIdentity(address),
+            onChange: () => this.#connectToMembers(),
+          })
     this.#connectToMembers()
     this.#renewer = startCertRenewer({
       ...components,
@@ -87,7 +101,6 @@ export class LocalMeshNode implements MeshNode {
       log: deps.log.child('ca'),
       propose: (changes) => this.propose(changes),
     })
-    const { roles } = components
     this.#managerProbe = new ManagerProbe({
       ...components,
       ...deps,
@@ -97,6 +110,7 @@ export class LocalMeshNode implements MeshNode {
     })
     const { source } = roles
     const cancels = [
+      () => this.#seedProber?.stop(),
       deps.clock.every(keyCheckMs, () => this.#advanceKeyRotation()),
       deps.clock.every(saveRetryMs, () => this.#hasUnsavedPeers && this.#saveKnownPeers(true)),
       source.watchCatalog(() => this.#onCatalogChange()),
@@ -348,7 +362,11 @@ export class LocalMeshNode implements MeshNode {
     const { registry, transport, membership } = this.#components
     const others = registry.members.filter(({ node }) => node !== this.self)
     transport.setTargets(
-      others.map(({ node, peerId, gossipAddress }) => ({ node, peerId, address: gossipAddress })),
+      others.map(({ node, peerId, gossipAddress }) => ({
+        node,
+        peerId,
+        address: this.#seedProber?.addressOf(node) ?? gossipAddress,
+      })),
     )
     membership.join(others.map(({ node, ...meta }) => ({ id: node, meta: toMemberMeta(meta) })))
   }

@@ -1,6 +1,7 @@
 import { sleep, type Clock } from '../base/clock.ts'
-import { parseHostPort } from '../base/host-port.ts'
+import { formatHostPort, parseHostPort } from '../base/host-port.ts'
 import { generateId } from '../base/ids.ts'
+import type { MemberAddress } from '../catalog/policy.ts'
 import { toMemberMeta } from '../membership/types.ts'
 import { Libp2pTransport } from '../transport/libp2p/libp2p-transport.ts'
 import { isLocalAddress, isWildcard } from '../transport/local-address.ts'
@@ -103,10 +104,20 @@ async function start(
   )
   resources.defer(() => discovery.stop())
   const components = { knownPeers, registry, transport, datagrams, membership, discovery, roles }
-  const node = new LocalMeshNode({ ...components, resources }, deps)
+  const seedAddress = seedAddressOf(options, registry.members)
+  const node = new LocalMeshNode({ ...components, seedAddress, resources }, deps)
   await transport.start()
   if (mode === 'joined' && identity.role === 'manager') await waitUntilVoter(roles, deps.clock)
   return { node, mode }
+}
+
+/** `--join` names a control port. The mesh port is that of a member with this control port. */
+function seedAddressOf(options: MeshNodeOptions, members: readonly MemberAddress[]): string | null {
+  const { join } = options
+  if (join === null) return null
+  const member = members.find((each) => parseHostPort(each.controlAddress)?.port === join.port)
+  const port = parseHostPort(member?.gossipAddress ?? '')?.port ?? options.gossipPort
+  return formatHostPort({ host: join.host, port })
 }
 
 const voterPollMs = 50

@@ -153,7 +153,7 @@ export function settingWarnings(startup: Startup, state: StartState): string[] {
   if (!state.isResumed) return warnings
   warnIf(
     config.join !== null,
-    '--join is ignored: this node is already a member of that cluster; to change its role, run meshctl node promote or demote',
+    '--join is ignored, except as an address at which to look for the cluster: this node is already a member; to change its role, run meshctl node promote or demote',
   )
   warnIf(
     config.autolock && !state.wasLocked,

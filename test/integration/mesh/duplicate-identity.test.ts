@@ -30,6 +30,22 @@ test('a copy of a running node fails to start, but a node that moved starts', as
   assert.equal(moved.node.self, original.node.self)
 })
 
+test('after all nodes have moved, a member finds its cluster at the join address', async () => {
+  await using nodes = new RealNodes()
+  const first = await nodes.bootstrap()
+  const second = await nodes.join(2, 'worker')
+  await waitFor('node 2 has the catalog', () => second.view.list('node').length === 2)
+  await Promise.all([first.stop(), second.stop()])
+  for (const from of [1, 2]) {
+    cpSync(join(nodes.dir, String(from)), join(nodes.dir, String(from + 2)), { recursive: true })
+  }
+  const manager = await nodes.start(3)
+  await waitFor('the manager leads again', () => manager.node.leader().isSelf)
+  const { node } = await nodes.join(4, 'worker', 3)
+  assert.equal(node.self, second.node.self)
+  await waitFor('the worker follows the manager', () => node.isCurrent)
+})
+
 test('a copy without UDP detects the original over TCP, at the start and later', async () => {
   await using nodes = new RealNodes()
   const { node } = await nodes.bootstrap()

@@ -77,13 +77,13 @@ export class RealNodes implements AsyncDisposable {
     return first
   }
 
-  /** Joins through node 1. */
-  join(number: number, role: NodeRole): Promise<RealNode> {
-    const cluster = meshPolicy.clusterCa(this.get(1).view)
+  /** Joins through the node `via`. */
+  join(number: number, role: NodeRole, via = 1): Promise<RealNode> {
+    const cluster = meshPolicy.clusterCa(this.get(via).view)
     assert.ok(cluster !== null)
     const digest = caDigest(cluster.caCertificatePem)
     const token = formatJoinToken({ caDigest: digest, secret: cluster.joinSecrets[role] })
-    return this.start(number, { token, host: this.hostOf(1), port: 2377, timeoutMs: 10_000 })
+    return this.start(number, { token, host: this.hostOf(via), port: 2377, timeoutMs: 10_000 })
   }
 
   /** With a null `joinVia`, the node resumes from its disk or bootstraps a cluster. */
