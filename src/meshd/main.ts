@@ -12,6 +12,7 @@ import type { DevFlags } from './dev/dev-node.ts'
 import { exportSnapshot } from './export-snapshot.ts'
 import { explainFault } from './lifecycle/explain-fault.ts'
 import { releaseMemoryWhenIdle } from '#platform/runtime/idle-memory.ts'
+import { isJournalStream } from '#platform/runtime/logger.ts'
 import { systemClock } from '#platform/runtime/system-clock.ts'
 import { runDaemon } from './run-daemon.ts'
 
@@ -34,7 +35,8 @@ try {
 }
 
 async function runUp(flags: Record<string, unknown>): Promise<void> {
-  const given = { flags, env: process.env, isTerminal: process.stderr.isTTY }
+  const prefersTextLog = process.stderr.isTTY || isJournalStream()
+  const given = { flags, env: process.env, prefersTextLog }
   const sources = { ...given, file: await readConfigFile(given) }
   const saved = await loadSettings(new FsDisk(parseDataDir(sources)))
   const config = parseConfig({ ...sources, saved: saved?.flags ?? {} })
@@ -54,7 +56,7 @@ async function runSnapshot(
   file: string,
   { unlockKeyFile, ...flags }: Record<string, string>,
 ): Promise<void> {
-  const given = { flags, env: process.env, isTerminal: false }
+  const given = { flags, env: process.env, prefersTextLog: false }
   const dataDir = parseDataDir({ ...given, file: await readConfigFile(given) })
   process.stdout.write(await exportSnapshot(dataDir, file, unlockKeyFile))
 }

@@ -63,9 +63,9 @@ const commandStops = {
 /** Time for the tasks of a node that leaves its cluster to drain and stop. */
 const retireTimeoutMs = 60_000
 
-const overlayStopWarning =
+const overlayStopNotice =
   'stopping the ingress: containers on overlay networks keep running, but without DNS and traffic ' +
-  'to other nodes. To restart without interruption, send SIGUSR2 and start meshd within ten minutes'
+  'to other nodes. A restart with systemctl or SIGUSR2 does not interrupt them'
 
 /**
  * Runs the daemon until it is asked to stop.
@@ -312,7 +312,7 @@ async function runNode(run: NodeRun, daemon: DaemonParts): Promise<StopRequest['
   }
   const containers = ingress.overlayContainerCount
   if (containers > 0 && stopRequest.membership === 'kept' && !stopRequest.leaveRunning) {
-    log.warn({ containers }, overlayStopWarning)
+    log.info({ containers }, overlayStopNotice)
   }
   // Start draining the ingress now, so that it drains in parallel with the tasks.
   if (!stopRequest.leaveRunning) ingress.beginShutdown(agent.drainMs())

@@ -90,7 +90,8 @@ export class TunnelServer implements ChannelAcceptor {
     const { nodeId: peer, notAfterMs } = identity
     const reason = this.#refusalReason(peer)
     if (reason !== null) {
-      this.#deps.onRefused(peer, reason)
+      // Before its first table, a starting node knows no peer, and the peer dials again.
+      if (this.#deps.routes.table !== null) this.#deps.onRefused(peer, reason)
       return null
     }
     this.#deps.onPeerConnected(peer)

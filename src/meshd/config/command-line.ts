@@ -159,7 +159,7 @@ flags of a node. Use meshctl, or docker -H, to manage a running cluster.`,
     )
     .option(
       '--log-format <json|pretty>',
-      'Log format (default: pretty on a terminal, otherwise json)',
+      'Log format (default: pretty on a terminal and in the journal, otherwise json)',
       once,
     )
     .option('--log-level <debug|info|warn|error>', 'Minimum log level (default: info)', once)

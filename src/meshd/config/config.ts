@@ -143,8 +143,8 @@ export interface ConfigSources {
   readonly flags: RawSettings
   /** `MESHD_DATA_DIR=…` and so on; unknown `MESHD_` names are errors. */
   readonly env: Readonly<Record<string, string | undefined>>
-  /** Whether standard error is a terminal, which selects the default log format. */
-  readonly isTerminal: boolean
+  /** Whether standard error is a terminal or the journal, which selects the default log format. */
+  readonly prefersTextLog: boolean
   /** The result of `readConfigFile`. */
   readonly file?: RawSettings
   /** Flags of earlier starts; see `saved-settings.ts`. */
@@ -160,7 +160,7 @@ export const parseDataDir = (sources: ConfigSources): string =>
   parseConfig({
     flags: { dataDir: explicitSettings(sources)['dataDir'] ?? sources.file?.['dataDir'] },
     env: {},
-    isTerminal: false,
+    prefersTextLog: false,
   }).dataDir
 
 /** Returns the flags and variables of this start, unparsed, by camelCase name. */
@@ -209,7 +209,7 @@ export function parseConfig(sources: ConfigSources): Config {
     labels: keyValueMap(label),
     publishAddr: publishAddrOf(result.data),
     advertiseAddr: advertiseAddr ?? (isWildcard(listenAddr) ? null : listenAddr),
-    logFormat: values.logFormat ?? (sources.isTerminal ? 'pretty' : 'json'),
+    logFormat: values.logFormat ?? (sources.prefersTextLog ? 'pretty' : 'json'),
   }
 }
 

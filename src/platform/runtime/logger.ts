@@ -1,10 +1,11 @@
 // The product's logger: pino with redaction of secrets, names for ids, and an optional text format.
 
+import { fstatSync } from 'node:fs'
 import { pino, type Logger } from 'pino'
 import { isId } from '#mesh/base/ids.ts'
 import type { Log, LogFields } from '#mesh/base/log.ts'
 import type { LogTail } from './log-tail.ts'
-import { formatPrettyLine } from './pretty-line.ts'
+import { lineFormatter } from './pretty-line.ts'
 import { redact } from './redact.ts'
 
 export interface LoggerOptions {
@@ -28,15 +29,24 @@ export function createLog(options: LoggerOptions): Log {
   for (const stream of [process.stderr, process.stdout]) {
     if (stream.listenerCount('error', ignore) === 0) stream.on('error', ignore)
   }
+  const format = lineFormatter(options.format, isJournalStream())
   const write = (line: string): void => {
     options.tail?.add(line)
-    process.stderr.write(options.format === 'json' ? line : formatPrettyLine(line))
+    process.stderr.write(format(line))
   }
   const base = options.name === '' ? {} : { hostname: options.name }
   const formatters = { log: (fields: LogFields) => withNames(redact(fields), options.nameOf) }
   // Errors were serialised when they were redacted.
   const serializers = { err: (error: unknown) => error }
   return adapt(pino({ level: options.level, base, formatters, serializers }, { write }))
+}
+
+/** Whether standard error is systemd's journal; see `$JOURNAL_STREAM` in systemd.exec(5). */
+export function isJournalStream(): boolean {
+  const stream = process.env['JOURNAL_STREAM']
+  if (stream === undefined) return false
+  const { dev, ino } = fstatSync(2, { bigint: true })
+  return stream === `${dev}:${ino}`
 }
 
 /** Adds `<field>Name` after each field that holds the id of something with a name. */

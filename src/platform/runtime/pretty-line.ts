@@ -5,17 +5,39 @@ const levelNames: Readonly<Record<string, string>> = {
   '50': 'ERROR',
 }
 
+/** The syslog priorities of pino's levels (sd-daemon(3)). */
+const priorities: Readonly<Record<string, number>> = { '20': 7, '30': 6, '40': 4, '50': 3 }
+
+/**
+ * Returns the function that converts pino's JSON lines for standard error. For the journal, a line
+ * starts with its priority, and text has no time, level or node, because the journal records them.
+ */
+export function lineFormatter(
+  format: 'json' | 'pretty',
+  isJournal: boolean,
+): (line: string) => string {
+  if (!isJournal) return format === 'json' ? (line) => line : formatPrettyLine
+  return (line) => {
+    const { level, time: _time, hostname: _hostname, ...entry } = JSON.parse(line) as LogEntry
+    return `<${priorities[String(level)] ?? 6}>${format === 'json' ? line : formatEntry([], entry)}`
+  }
+}
+
+type LogEntry = Readonly<Record<string, unknown>>
+
 /** Converts one of pino's JSON lines to text: time, level, node, area, message, fields. */
 export function formatPrettyLine(line: string): string {
-  const parsed = JSON.parse(line) as Record<string, unknown>
-  const { level, time, area, hostname, msg, err, ...fields } = parsed
+  const { level, time, hostname, ...entry } = JSON.parse(line) as LogEntry
   const timeOfDay = new Date(Number(time)).toISOString().slice(11, 23)
-  const source = [hostname, area].filter((part) => typeof part === 'string').join(' ')
+  return formatEntry([timeOfDay, levelNames[String(level)], hostname], entry)
+}
+
+function formatEntry(prefix: readonly unknown[], { area, msg, err, ...fields }: LogEntry): string {
   const formatted = formatFields(fields)
   const message = (err as { message?: unknown } | null | undefined)?.message
   const reason = err === undefined ? [] : [`err=${formatValue(message ?? err)}`]
-  const parts = [timeOfDay, levelNames[String(level)], source, String(msg), ...formatted, ...reason]
-  return `${parts.filter((part) => part !== '').join(' ')}\n`
+  const parts = [...prefix, area, String(msg), ...formatted, ...reason]
+  return `${parts.filter((part) => typeof part === 'string' && part !== '').join(' ')}\n`
 }
 
 /**

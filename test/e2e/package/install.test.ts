@@ -116,6 +116,12 @@ describe('the Debian package', { skip }, () => {
     assert.equal(await run(swarmState), 'inactive')
   })
 
+  test('the journal has text lines with their priorities', async () => {
+    const journal = 'journalctl --identifier meshd --output cat'
+    assert.match(await run(`${journal} --priority info..info`), /^raft leader changed /m)
+    assert.doesNotMatch(await run(journal), /^[{<]/m)
+  })
+
   test('meshctl deploys a stack', async () => {
     await run('meshctl stack deploy -c compose.yaml shop')
     assert.match(await run('meshctl stack ps shop'), /shop_db\.1 .* Running +Running/)

@@ -13,7 +13,7 @@ const path = join(dir, 'config.yaml')
 const missing = join(dir, 'missing.yaml')
 after(() => rmSync(dir, { recursive: true }))
 
-const sourcesOf = (flags = {}, env = {}) => ({ flags, env, isTerminal: false })
+const sourcesOf = (flags = {}, env = {}) => ({ flags, env, prefersTextLog: false })
 
 function read(text: string): Promise<Record<string, unknown>> {
   writeFileSync(path, text)

@@ -4,7 +4,7 @@ import { isFault } from '#mesh/base/mesh-error.ts'
 import { flagName, parseConfig, settingNames } from '#meshd/config/config.ts'
 
 const parse = (flags: Record<string, unknown>, env: Record<string, string> = {}) =>
-  parseConfig({ flags, env, isTerminal: false })
+  parseConfig({ flags, env, prefersTextLog: false })
 
 test('uses the documented defaults when no setting is given', () => {
   const config = parse({})

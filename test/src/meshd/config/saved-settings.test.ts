@@ -20,7 +20,7 @@ async function start(
 ) {
   const { hostname, addresses, ...state } = { ...defaults, ...machine }
   const saved = await loadSettings(disk)
-  const config = parseConfig({ flags, env: {}, isTerminal: false, saved: saved?.flags ?? {} })
+  const config = parseConfig({ flags, env: {}, prefersTextLog: false, saved: saved?.flags ?? {} })
   const address = config.advertiseAddr ?? addresses[0] ?? ''
   const startup = {
     config,

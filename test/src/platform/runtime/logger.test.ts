@@ -3,6 +3,7 @@ import { test, type TestContext } from 'node:test'
 import type { LogFields } from '#mesh/base/log.ts'
 import { MeshError } from '#mesh/base/mesh-error.ts'
 import { createLog, type LoggerOptions } from '#platform/runtime/logger.ts'
+import { lineFormatter } from '#platform/runtime/pretty-line.ts'
 
 /** Logs one message and returns the line that was written to standard error. */
 function captureLine(
@@ -61,4 +62,19 @@ test("ids get their names, and a field `node` does not hide the logging node's n
     captureLine(t, fields, { nameOf, format: 'pretty' }),
     / n1 message task=web\.1\(t{12}\) node=n2\(n{12}\) unknown=u{25}\n$/,
   )
+})
+
+test('a line for the journal starts with its priority, and has no time or node', () => {
+  const entry = {
+    level: 40,
+    time: 0,
+    hostname: 'n1',
+    area: 'ingress',
+    port: 80,
+    msg: 'port is taken',
+  }
+  const line = `${JSON.stringify(entry)}\n`
+  assert.equal(lineFormatter('pretty', true)(line), '<4>ingress port is taken port=80\n')
+  assert.equal(lineFormatter('json', true)(line), `<4>${line}`)
+  assert.equal(lineFormatter('json', false)(line), line)
 })
