@@ -107,7 +107,8 @@ if (rotation !== null) {
 const stages = plan()
 const jobs = stages.flat().flatMap((lane) => lane.jobs)
 const startsDaemons = jobs.some(({ name }) => /^test\/(?:e2e|integration|long)\//.test(name))
-if (!allowsSkips && startsDaemons) await useRelease()
+// Only a run of chosen files uses the sources, whose stack traces are easier to read.
+if (allowsSkips ? paths.length === 0 : startsDaemons) await useRelease()
 for (const lanes of stages) await Promise.all(lanes.map(runLane))
 
 const slowest = results
