@@ -40,6 +40,10 @@ import { getMetrics } from './metrics/metrics.ts'
 import { createNetwork, validateNetwork } from './networks/create-network.ts'
 import { inspectNetwork, listNetworks } from './networks/networks.ts'
 import { pruneNetworks, removeNetwork } from './networks/remove-network.ts'
+import { sendDump } from './recovery/dump.ts'
+import { listPasswords } from './recovery/passwords.ts'
+import { recoverCluster } from './recovery/recover-cluster.ts'
+import { restoreVolume } from './recovery/restore-volume.ts'
 import {
   createData,
   inspectData,
@@ -153,6 +157,11 @@ const table: readonly Row[] = [
   ['POST', '/mesh/backup-targets', 'admin', 'audit', addTarget],
   ['DELETE', '/mesh/backup-targets/{}', 'admin', 'audit', removeTarget],
   ['GET', '/mesh/backups', 'reader', 'no-audit', listBackups],
+  ['GET', '/mesh/backups/passwords', 'admin', 'audit', listPasswords],
+  ['POST', '/mesh/recovery', 'admin', 'audit', recoverCluster],
+  ['POST', '/mesh/volumes/{}/restore', 'deployer', 'audit', restoreVolume.bind(null, 'restore')],
+  ['POST', '/mesh/volumes/{}/failover', 'deployer', 'audit', restoreVolume.bind(null, 'failover')],
+  ['GET', '/mesh/volumes/{}/dump', 'deployer', 'audit', sendDump],
   ['POST', '/mesh/backups/run', 'deployer', 'audit', requestRun.bind(null, 'backup')],
   ['POST', '/mesh/backups/verify', 'deployer', 'audit', requestRun.bind(null, 'verify')],
   ['POST', '/mesh/volumes/{}/move', 'deployer', 'audit', moveVolume],

@@ -25,7 +25,8 @@ export async function exportSnapshot(
 ): Promise<string> {
   const kept = await listSnapshotFiles(new FsDisk(dataDir))
   if (kept.length === 0) throw failure(`${dataDir} has none`)
-  await using _lock = await lockDataDir(dataDir)
+  await using scope = new AsyncDisposableStack()
+  scope.use(await lockDataDir(dataDir))
   const disk = await AutolockDisk.open(new FsDisk(dataDir), protectedFiles)
   const fail = ({ message }: Error): never => {
     throw failure(message)

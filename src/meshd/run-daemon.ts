@@ -264,7 +264,7 @@ async function runNode(run: NodeRun, daemon: DaemonParts): Promise<StopRequest['
   const backups = startBackups({ ...parts, taskAccess: agent.taskAccess })
   scope.use(shutdown.withDeadline('backups', backups))
   if (runtime === 'docker')
-    scope.use(shutdown.withDeadline('transfers', startTransfers({ ...parts, agent })))
+    scope.use(shutdown.withDeadline('transfers', startTransfers({ ...parts, agent, backups })))
 
   const history = { node, view: () => store.view, disk, clock, log, version: productVersion }
   const snapshots = new SnapshotHistory(history)

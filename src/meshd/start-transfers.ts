@@ -1,15 +1,20 @@
 import type { Log } from '#mesh/base/log.ts'
 import type { MeshNode } from '#mesh/node/mesh-node.ts'
-import { copyFault } from '#node/copy/programs.ts'
+import { grantedAccess } from '#model/backup/access.ts'
+import { repositoryId } from '#model/backup/repository.ts'
+import { restoreInto } from '#node/backup/restore.ts'
 import type { ClusterStore } from '#node/state/cluster-store.ts'
 import type { NodeStreams } from '#node/streams/node-streams.ts'
-import type { TransferContext } from '#node/transfer/transfer-context.ts'
+import { waitForView, type TransferContext } from '#node/transfer/transfer-context.ts'
+import type { BackupFill } from '#node/transfer/incoming-transfer.ts'
+import { copyFault } from '#node/copy/programs.ts'
 import { dockerTransferEngine } from '#node/transfer/transfer-engine.ts'
 import { TransferReceiver } from '#node/transfer/transfer-receiver.ts'
 import { TransferSender } from '#node/transfer/transfer-sender.ts'
 import { systemClock as clock } from '#platform/runtime/system-clock.ts'
 import type { Config } from './config/config.ts'
 import type { RunningAgent } from './start-agent.ts'
+import type { RunningBackups } from './start-backups.ts'
 
 interface StartTransfersOptions {
   readonly config: Config
@@ -17,6 +22,7 @@ interface StartTransfersOptions {
   readonly store: ClusterStore
   readonly streams: NodeStreams
   readonly agent: Pick<RunningAgent, 'refreshVolume'>
+  readonly backups: Pick<RunningBackups, 'openRepository'>
   readonly log: Log
 }
 
@@ -40,8 +46,25 @@ export function startTransfers(options: StartTransfersOptions): AsyncDisposable 
     new TransferReceiver({
       ...context,
       publish: (key, value) => node.publish(key, value),
-      fillFromBackup: () => Promise.reject(copyFault('this node cannot restore backups')),
+      fillFromBackup: (fill) => fillFromBackup(context, options.backups, fill),
     }),
   )
   return scope
+}
+
+const grantTimeoutMs = 120_000
+
+/** The leader grants access to the repository only after it has seen the transfer. */
+async function fillFromBackup(
+  context: TransferContext,
+  { openRepository }: StartTransfersOptions['backups'],
+  { source, ...fill }: BackupFill,
+): Promise<void> {
+  const id = repositoryId(source.Target, source.Repository)
+  const granted = () => grantedAccess(context.view().catalog, id, context.self)
+  const waiting = AbortSignal.any([fill.signal, AbortSignal.timeout(grantTimeoutMs)])
+  await waitForView(context, waiting, () => granted() !== undefined).catch(() => {})
+  const access = granted()
+  if (access === undefined) throw copyFault(`this node has no access to target ${source.Target}`)
+  await restoreInto(openRepository(access, fill.signal), { ...fill, snapshot: source.Snapshot })
 }

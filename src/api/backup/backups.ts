@@ -20,7 +20,7 @@ import { sendJson, type RequestContext } from '../server/request-context.ts'
 export async function listBackups(context: ApiContext, request: RequestContext): Promise<void> {
   const { catalog } = await context.requestedView(request)
   const reports = backupReportsOf(catalog, context.deps.clock.nowMs())
-  sendJson<BackupReport[]>(request, 200, select(reports, request.query, catalog))
+  sendJson<BackupReport[]>(request, 200, selectReports(reports, request.query, catalog))
 }
 
 /**
@@ -28,7 +28,7 @@ export async function listBackups(context: ApiContext, request: RequestContext):
  *
  * @throws ApiError 404 for a name that nothing has.
  */
-function select(
+export function selectReports(
   reports: readonly BackupReport[],
   query: URLSearchParams,
   catalog: CatalogReader,
@@ -69,7 +69,7 @@ export async function requestRun(
     const all = backupSubjectsOf(catalog).map((subject) => {
       return { subject, report: reportOf(subject, catalog, context.deps.clock.nowMs()) }
     })
-    const selected = select(
+    const selected = selectReports(
       all.map(({ report }) => report),
       query,
       catalog,
@@ -116,7 +116,7 @@ function requireReady(subject: BackupSubject, catalog: CatalogReader): void {
   const obstacle = obstacleOf(subject, catalog)
   if (obstacle === null) return
   throw conflict(
-    `volume ${subject.volume?.name} cannot be read now`,
+    subject.volume ? `volume ${subject.volume.name} cannot be read now` : 'no run can start now',
     obstacle,
     'see `meshctl volume ls`',
   )

@@ -145,7 +145,7 @@ async function checked<T>(step: Promise<T>, { Address }: { readonly Address: str
       throw conflict(
         `${Address} already has backups`,
         'they have another password',
-        'give that password with --password-file, or use another path',
+        '`meshctl cluster recover` restores them; to add to them, give their password with --password-file',
       )
     }
     const isTimedOut = error instanceof DOMException && error.name === 'TimeoutError'

@@ -1,5 +1,6 @@
 import type { Json } from '#mesh/base/json.ts'
 import type { CatalogReader, Change, NewObject, StoredObject } from '#mesh/catalog/types.ts'
+import { targetKind } from '#model/backup/target.ts'
 import { getBody, toJson, typedBody } from '#model/catalog-object.ts'
 import type { Service } from '#model/docker.ts'
 import { scheduleOf, withNextExecution } from '#model/jobs/job.ts'
@@ -40,7 +41,9 @@ export function planRestore(
   const saved = snapshot.objects.filter(isRestored).map((one) => withCurrentAddresses(one, catalog))
   const isSameCluster = snapshot.clusterId === clusterId
   const removals = restoredKinds.flatMap((kind) => removalsOf(kind, catalog, saved))
-  const additions = snapshot.objects.flatMap((object) => additionOf(object, catalog))
+  const additions = snapshot.objects.flatMap((object) =>
+    additionOf(isSameCluster ? object : withoutWrites(object), catalog),
+  )
   const creations: Change[] = []
   const updates: Change[] = []
   const releases: Change[] = []
@@ -88,6 +91,12 @@ function additionOf(saved: NewObject, catalog: CatalogReader): Change[] {
       home === volume.Home || body.Services.some((name) => volume.Services.includes(name)),
   )
   return hasSuccessor ? [] : [{ kind: 'create', object: { ...saved, body: toJson(volume) } }]
+}
+
+/** A copy of a cluster, such as one for staging, must not add its backups to the original's. */
+function withoutWrites(saved: NewObject): NewObject {
+  if (saved.kind !== targetKind) return saved
+  return { ...saved, body: toJson({ ...typedBody(targetKind, saved), IsReadOnly: true }) }
 }
 
 const isRestored = ({ kind }: NewObject): boolean => restoredKinds.includes(kind)
@@ -174,7 +183,8 @@ function nameOfNode(object: NewObject): string {
   return Spec.Name || Description.Hostname || object.id
 }
 
-function splitIntoBatches(changes: readonly Change[]): Change[][] {
+/** Splits changes into transactions that fit a Raft entry. */
+export function splitIntoBatches(changes: readonly Change[]): Change[][] {
   const batches: Change[][] = []
   let bytes = Infinity
   for (const change of changes) {

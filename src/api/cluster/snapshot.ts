@@ -3,12 +3,13 @@ import type { CatalogReader } from '#mesh/catalog/types.ts'
 import { managersOlderThan } from '#model/cluster/node-versions.ts'
 import { formatRfc3339 } from '#model/formats/rfc3339.ts'
 import type { KeptSnapshots, RestoreResult } from '#model/responses/extensions.ts'
-import type { ApiContext } from '../server/api-context.ts'
+import { planSurvivors } from '#model/volumes/survivors.ts'
+import { retryOnContention, type ApiContext } from '../server/api-context.ts'
 import { conflict, notFound, unavailable } from '../server/api-error.ts'
 import { readBody } from '../server/request-body.ts'
 import { queryFlag, sendJson, type RequestContext } from '../server/request-context.ts'
 import { writeChunk } from '../server/streaming.ts'
-import { planRestore, restoredKinds, type RestorePlan } from './restore-plan.ts'
+import { planRestore, restoredKinds, splitIntoBatches, type RestorePlan } from './restore-plan.ts'
 import { decodeSnapshot, encodeSnapshot, maxSnapshotBytes, takeSnapshot } from './snapshot-file.ts'
 
 /** `GET /mesh/snapshot`: a backup of the catalog. It contains all secrets of the cluster. */
@@ -81,6 +82,11 @@ export async function restoreSnapshot(context: ApiContext, request: RequestConte
   }
   const plan = planRestore(catalog, snapshot, { clusterId: node.clusterId, nowMs: clock.nowMs() })
   await writeBatches(context, plan.batches)
+  if (snapshot.clusterId !== node.clusterId) {
+    await retryOnContention(context, (view) =>
+      writeBatches(context, splitIntoBatches(planSurvivors(view))),
+    )
+  }
   const { batches, created, updated, removed, missingNodes } = plan
   const fields = { created, updated, removed, takenFromIndex: snapshot.index }
   log.warn({ ...fields, transactions: batches.length }, 'restored the cluster from a snapshot')
@@ -93,7 +99,7 @@ export async function restoreSnapshot(context: ApiContext, request: RequestConte
 }
 
 /** An older manager would mishandle the objects that its version does not know. */
-function requireManagersOf(version: string, catalog: CatalogReader): void {
+export function requireManagersOf(version: string, catalog: CatalogReader): void {
   const older = managersOlderThan(catalog, version)
   if (older.length === 0) return
   throw conflict(
@@ -118,7 +124,10 @@ function checkForeignSnapshot(origin: string, catalog: CatalogReader, isForced: 
 }
 
 /** Each batch is atomic. Repeating an interrupted restore applies only the missing changes. */
-async function writeBatches(context: ApiContext, batches: RestorePlan['batches']): Promise<void> {
+export async function writeBatches(
+  context: ApiContext,
+  batches: RestorePlan['batches'],
+): Promise<void> {
   for (const [index, batch] of batches.entries()) {
     try {
       await context.write(batch)

@@ -4,6 +4,7 @@ import { sleep, withTimeout } from '#mesh/base/clock.ts'
 import { isFault, MeshError, type Fault } from '#mesh/base/mesh-error.ts'
 import type { Change, TransactionRefusal } from '#mesh/catalog/types.ts'
 import { RejectionLog } from '#mesh/transport/rejection-log.ts'
+import { repositoryKind } from '#model/backup/repository.ts'
 import { getBody } from '#model/catalog-object.ts'
 import { describePortHolder } from '#model/cluster/edge.ts'
 import type { ClusterView } from '#model/observed.ts'
@@ -144,6 +145,8 @@ export class ApiContext {
         return notFound(refusal.ref.kind, refusal.ref.id)
       case 'catalog/exists':
         if (refusal.ref.kind === 'fence') return lostRace('another network was created')
+        if (refusal.ref.kind === repositoryKind)
+          return lostRace('the leader has added a repository')
         return conflict(`${refusal.ref.kind} ${refusal.ref.id} already exists`)
     }
   }

@@ -13,6 +13,7 @@ import { BackupClient } from './backup-client.ts'
 import type { DaemonAddress } from './daemon-address.ts'
 import { DoctorClient } from './doctor-client.ts'
 import { HttpClient } from './http-client.ts'
+import { RecoveryClient } from './recovery-client.ts'
 import { VolumeClient } from './volume-client.ts'
 import type {
   AddedCertificate,
@@ -82,6 +83,10 @@ export class MeshClient implements Disposable {
 
   get doctor(): DoctorClient {
     return new DoctorClient(this.#http)
+  }
+
+  get recovery(): RecoveryClient {
+    return new RecoveryClient(this.#http)
   }
 
   get volumes(): VolumeClient {

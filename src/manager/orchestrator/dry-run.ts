@@ -4,9 +4,11 @@ import { memoize } from '#model/catalog-object.ts'
 import type { ClusterView } from '#model/observed.ts'
 import type { ServiceView } from '#model/service.ts'
 import { tasksOfService } from '#model/task.ts'
+import type { VolumeGroup } from '#model/volumes/transfer-groups.ts'
 import { ClusterLoad } from '../scheduler/cluster-load.ts'
 import type { Explanation } from '../scheduler/explain.ts'
 import { Scheduler } from '../scheduler/scheduler.ts'
+import type { TransferPass } from '../transfers/destination.ts'
 import { ChangeSet } from './change-set.ts'
 import { reconcileGlobal, requirementsOf } from './global.ts'
 import { reconcileJob } from './jobs/reconcile-job.ts'
@@ -45,12 +47,18 @@ function lacksCapacity(view: ClusterView, service: ServiceView): boolean {
 }
 
 /** The result of a dry run depends neither on the time nor on the random choice between nodes. */
-function scratchChangeSet(view: ClusterView, service: ServiceView): ChangeSet {
+function scratchChangeSet(view: ClusterView, ...services: readonly ServiceView[]): ChangeSet {
   const load = loadOf(view.catalog)
   load.follow(view.catalog)
   const changeSet = new ChangeSet(view, { nowMs: 0, random: new SeededRandom(0), load })
-  changeSet.include([service.id])
+  changeSet.include(services.map(({ id }) => id))
   return changeSet
+}
+
+/** Lets the API choose and check the destination of some volumes, as the leader does in a drain. */
+export function scratchTransferPass(view: ClusterView, { users }: VolumeGroup): TransferPass {
+  const store = scratchChangeSet(view, ...users.map(({ service }) => service))
+  return { store, scheduler: new Scheduler(store, view.observed) }
 }
 
 /** Dry runs on one replica share a load, so that only the first reads all tasks. */

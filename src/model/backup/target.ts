@@ -25,6 +25,8 @@ export interface BackupTarget {
   readonly HostKeys?: string
   /** The password from which that of each repository is derived. It never leaves the managers. */
   readonly Password: string
+  /** No run starts, because the cluster that this one is a copy of may still use the target. */
+  readonly IsReadOnly?: true
   /** A cron expression, as for `mesh.schedule`. */
   readonly Schedule: string
   /** An IANA name such as `Europe/Berlin`. */

@@ -3,6 +3,7 @@
 import { spawn, type ChildProcessWithoutNullStreams } from 'node:child_process'
 import { access, constants } from 'node:fs/promises'
 import { join } from 'node:path'
+import type { Writable } from 'node:stream'
 import { MeshError } from '#mesh/base/mesh-error.ts'
 
 const debianPackages = {
@@ -26,8 +27,8 @@ export interface ProgramOptions extends StartOptions {
   readonly timeoutMs: number
   readonly signal?: AbortSignal | undefined
   readonly input?: readonly Uint8Array[] | undefined
-  /** Gets the standard output as it arrives. Returning false ends the program. */
-  readonly onOutput: (chunk: Buffer) => boolean
+  /** Gets the standard output. A function ends the program by returning false. A stream stays open. */
+  readonly onOutput: ((chunk: Buffer) => boolean) | Writable
 }
 
 /** How a program ended. */
@@ -75,7 +76,7 @@ export async function requireProgram(name: BackupProgram): Promise<string> {
  *
  * @throws MeshError `backup/program-missing`, or `backup/failed` if no process can be started.
  */
-export async function startProgram(
+async function startProgram(
   name: BackupProgram,
   args: readonly string[],
   { env, cwd }: StartOptions = {},
@@ -94,7 +95,7 @@ export async function startProgram(
 }
 
 /** Interrupts a program, and kills its process group if that does not end it. */
-export function stopProgram(child: ChildProcessWithoutNullStreams): void {
+function stopProgram(child: ChildProcessWithoutNullStreams): void {
   if (child.killed || child.pid === undefined) return
   const group = -child.pid
   child.kill('SIGINT')
@@ -121,7 +122,10 @@ export async function runToEnd(
   const { signal, input = [], onOutput } = options
   signal?.throwIfAborted()
   const child = await startProgram(name, args, options)
-  const stop = (): void => stopProgram(child)
+  const stop = (): void => {
+    stopProgram(child)
+    child.stdout.unpipe().resume()
+  }
   let isTimedOut = false
   const timer = setTimeout(() => {
     isTimedOut = true
@@ -133,9 +137,11 @@ export async function runToEnd(
   child.stderr.setEncoding('utf8').on('data', (text: string) => {
     errors = (errors + text).slice(-maxErrorLength)
   })
-  child.stdout.on('data', (chunk: Buffer) => {
-    if (!child.killed && !onOutput(chunk)) stop()
-  })
+  if (typeof onOutput === 'function') {
+    child.stdout.on('data', (chunk: Buffer) => {
+      if (!child.killed && !onOutput(chunk)) stop()
+    })
+  } else child.stdout.pipe(onOutput, { end: false })
   for (const chunk of input) child.stdin.write(chunk)
   child.stdin.end()
   const code = await new Promise<number | null>((resolve) => child.once('close', resolve))

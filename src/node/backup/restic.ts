@@ -1,6 +1,7 @@
 // The driver of restic, from 0.14 on. That version exits with 1 for every failure but an incomplete
 // backup, so the error output is read too. Later ones add 10 (no repository), 11 (locked) and 12 (password).
 
+import type { Writable } from 'node:stream'
 import * as z from 'zod'
 import { errorMessage, isFault, MeshError, orNull } from '#mesh/base/mesh-error.ts'
 import { runToEnd, type ProgramExit } from './program.ts'
@@ -53,6 +54,7 @@ interface ResticCall {
   readonly cwd?: string
   readonly input?: readonly Uint8Array[]
   readonly maxOutputBytes?: number
+  readonly output?: Writable
   /** Gets each line of the output, which is then not returned. */
   readonly onLine?: (line: string) => void
 }
@@ -168,6 +170,11 @@ export class Restic {
     return this.#run(['dump', '--no-lock', id, file], { movesData: true, maxOutputBytes: maxBytes })
   }
 
+  /** Writes one file of a snapshot to `output`, which it does not end. */
+  async copyFile(id: string, file: string, output: Writable): Promise<void> {
+    await this.#run(['dump', '--no-lock', id, file], { movesData: true, output })
+  }
+
   /** Removes snapshots, and the data that only they use. */
   async forget(ids: readonly string[]): Promise<void> {
     if (ids.length === 0) return
@@ -223,7 +230,7 @@ export class Restic {
     const timeoutMs = call.movesData ? dataTimeoutMs : queryTimeoutMs
     const exit = await runToEnd('restic', [...cache, ...access.args, ...args], {
       env: { ...inheritedVariables(), ...access.env, RESTIC_PROGRESS_FPS: '1' },
-      onOutput: onLine ? splitLines(onLine) : collect,
+      onOutput: call.output ?? (onLine ? splitLines(onLine) : collect),
       timeoutMs,
       signal,
       cwd,

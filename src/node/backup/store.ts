@@ -3,6 +3,7 @@
 import { mkdir } from 'node:fs/promises'
 import { join, resolve } from 'node:path'
 import type { Duplex } from 'node:stream'
+import { setTimeout } from 'node:timers/promises'
 import type { Log } from '#mesh/base/log.ts'
 import type { CatalogReader } from '#mesh/catalog/types.ts'
 import { mayUseRepository } from '#model/backup/access.ts'
@@ -24,6 +25,8 @@ export interface BackupStoreDeps {
 }
 
 const spaceCheckIntervalMs = 250
+const grantPollMs = 100
+const maxGrantPolls = 30
 
 /** Serves repositories to managers, and to a node those that the catalog grants it. */
 export const serveBackupStore = (deps: BackupStoreDeps): Disposable =>
@@ -34,11 +37,12 @@ async function admit(
   { peer, params }: StreamRequest,
 ): Promise<(stream: Duplex) => void> {
   const { repository = '', adds } = params
-  const isManager = nodeById(catalog(), peer)?.body.Spec.Role === 'manager'
-  if (
-    !/^\w[\w.-]*$/.test(repository) ||
-    !(isManager || mayUseRepository(catalog(), repository, peer))
-  ) {
+  const isAllowed = (): boolean =>
+    nodeById(catalog(), peer)?.body.Spec.Role === 'manager' ||
+    mayUseRepository(catalog(), repository, peer)
+  // The peer may have received a new grant before this node.
+  for (let poll = 0; poll < maxGrantPolls && !isAllowed(); poll++) await setTimeout(grantPollMs)
+  if (!/^\w[\w.-]*$/.test(repository) || !isAllowed()) {
     throw new Error('the calling node may not use this repository')
   }
   const rclone = await requireProgram('rclone').catch((error: unknown) => {

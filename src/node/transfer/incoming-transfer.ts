@@ -13,6 +13,7 @@ import { featuresOf, requireRsync, runPass, type CopyPass } from '../copy/rsync.
 import { StreamRefusedError } from '../streams/node-streams.ts'
 import { openPipe } from '../streams/pipe.ts'
 import { readMarker, volumePaths, writeMarker, type VolumePaths } from '../volumes/volume-files.ts'
+import { fillFolder, requireEmptyFolder } from './bound-folder.ts'
 import {
   descriptionSchema,
   finalPassesSchema,
@@ -235,12 +236,15 @@ export class IncomingTransfer {
   async #prepare(part: Part, labels: Readonly<Record<string, string>>): Promise<void> {
     const { engine, self } = this.#deps
     const { volume, paths } = part
-    if ((await engine.inspect(volume.name))?.isPlain === false) {
+    const { Device } = volume.body
+    const existing = await engine.inspect(volume.name)
+    if (existing && (Device === undefined ? !existing.isPlain : existing.device !== Device)) {
       const what = `volume ${volume.name} on ${this.#nameOf(self)}`
-      throw copyFault(`${what} has a driver or mount options (try: remove it there)`)
+      throw copyFault(`${what} has another driver or other mount options (try: remove it there)`)
     }
+    if (Device !== undefined) await requireEmptyFolder(Device, this.#nameOf(self))
     if (volume.home !== self) await this.#requireUnused(volume)
-    await engine.create(volume.name, labels)
+    await engine.create(volume.name, labels, Device)
     await this.#save(part, 'copying')
     await removeTree(paths.incoming, this.#signal)
     await mkdir(paths.incoming)
@@ -327,12 +331,16 @@ export class IncomingTransfer {
       if (steps[at] === null || (!isPending[at] && steps[at] !== 'installing'))
         throw copyFault(`the copy of volume ${volume.name} has disappeared`)
       await this.#requireUnused(volume)
+      if (volume.body.Device !== undefined && steps[at] !== 'installing')
+        await requireEmptyFolder(volume.body.Device, this.#nameOf(self))
     }
     this.#deps.signal.throwIfAborted()
     for (const [at, part] of parts.entries()) {
       const { volume, paths } = part
       await this.#save(part, 'installing')
-      if (isPending[at]) {
+      const { Device } = volume.body
+      if (Device !== undefined) await fillFolder(paths.incoming, Device, this.#deps.signal)
+      else if (isPending[at]) {
         const marker = await readMarker(paths)
         const isOld = marker?.id === volume.id && marker.epoch === volume.body.OldCopies?.[self]
         const kind = isOld || volume.home === self ? 'old' : 'kept'

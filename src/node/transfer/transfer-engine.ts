@@ -18,9 +18,13 @@ export interface TransferEngine {
   /** The engine's `DockerRootDir`. */
   dataRoot(): Promise<string>
   /** Null if there is no such volume. `isPlain`: it has the driver `local`, without options. */
-  inspect(name: string): Promise<{ isPlain: boolean; labels: Record<string, string> } | null>
-  /** Leaves an existing volume as it is. */
-  create(name: string, labels: Readonly<Record<string, string>>): Promise<void>
+  inspect(name: string): Promise<{
+    isPlain: boolean
+    device?: string | undefined
+    labels: Record<string, string>
+  } | null>
+  /** Leaves an existing volume as it is. `device` is the folder of `o=bind`. */
+  create(name: string, labels: Readonly<Record<string, string>>, device?: string): Promise<void>
   /** The engine refuses while any container refers to the volume. */
   remove(name: string): Promise<void>
   usersOf(name: string): Promise<readonly VolumeUser[]>
@@ -45,10 +49,12 @@ export function dockerTransferEngine(
       const found = await calls.find(() => docker.getVolume(name).inspect())
       if (found === null) return null
       const isPlain = found.Driver === 'local' && Object.keys(found.Options ?? {}).length === 0
-      return { isPlain, labels: found.Labels ?? {} }
+      return { isPlain, device: found.Options?.['device'], labels: found.Labels ?? {} }
     },
-    create: (Name, Labels) =>
-      calls.run(async () => void (await docker.createVolume({ Name, Labels }))),
+    async create(Name, Labels, device) {
+      const DriverOpts = device === undefined ? {} : { type: 'none', o: 'bind', device }
+      await calls.run(() => docker.createVolume({ Name, Labels, DriverOpts }))
+    },
     remove: async (name) => void (await calls.find(() => docker.getVolume(name).remove())),
     async usersOf(name) {
       const filters = { volume: [name] }

@@ -79,12 +79,15 @@ test('a node: a backup restores, and a worker reaches only the repository that i
   const mesh = new FakeMesh(systemClock)
   const grant = { kind: 'backup-access', id: 'spare/own', claims: [], body: { Nodes: [worker] } }
   await mesh.propose([{ kind: 'create', object: grant }], 'grant')
-  using _store = serveBackupStore({
-    streams: await network.add(StoreNode),
-    catalog: () => mesh.view().catalog,
-    dataDir: join(temp.path, 'data'),
-    log: silentLog,
-  })
+  using scope = new DisposableStack()
+  scope.use(
+    serveBackupStore({
+      streams: await network.add(StoreNode),
+      catalog: () => mesh.view().catalog,
+      dataDir: join(temp.path, 'data'),
+      log: silentLog,
+    }),
+  )
   const access = { Address: 'node:store', StoreNode, Password: 'one' }
   await assertRoundTrip(toRepository({ ...access, Repository: 'own' }, streams))
   for (const Repository of ['cluster', 'other/../own']) {

@@ -34,6 +34,8 @@ interface WebWorkload {
 /** The machine of the external client. */
 interface OutsideHost {
   readonly address: string
+  /** The command that runs a program there. */
+  readonly prefix: readonly string[]
   readonly sockets: NamespaceSockets
 }
 
@@ -148,7 +150,7 @@ export class EngineFixture implements AsyncDisposable {
         dir,
         registries,
         initialContents,
-        outside: { address: outsideAddress, sockets },
+        outside: { address: outsideAddress, prefix: outside.prefix, sockets },
         lan,
       },
       scope.move(),

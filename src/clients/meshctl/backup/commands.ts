@@ -1,7 +1,9 @@
 import type { Command } from 'commander'
+import { backupTimeHelp } from '../flags/backup-time.ts'
 import { listFormatHelp } from '../flags/common-flags.ts'
 import type { WithSession } from '../session/session.ts'
 import { listBackups, runBackups, verifyBackups } from './backups.ts'
+import { printDump, printPasswords } from './by-hand.ts'
 import { addTarget, listTargets, removeTargets } from './targets.ts'
 
 const targetExamples = `
@@ -52,4 +54,19 @@ export function addBackupCommands(program: Command, withSession: WithSession): v
     .option('--target <name>', 'Only from this target')
     .option('-d, --detach', 'Do not wait for the result')
     .action(withSession(verifyBackups))
+  backup
+    .command('dump <volume>')
+    .description('Print the stored output of mesh.backup.dump')
+    .option('--at <time>', backupTimeHelp)
+    .option('--target <name>', 'Only from this target')
+    .action(withSession(printDump))
+  backup
+    .command('password <name>')
+    .description(
+      'Print the repositories of a service, a volume or "cluster" with their passwords, for restic',
+    )
+    .option('--target <name>', 'Only on this target')
+    .option('-q, --quiet', 'Print only passwords')
+    .option('--format <format>', listFormatHelp)
+    .action(withSession(printPasswords))
 }

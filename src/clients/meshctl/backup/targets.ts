@@ -29,7 +29,8 @@ export async function addTarget(
   printWarnings(session, added)
 }
 
-async function readPassword({ io }: Session, file: string): Promise<string> {
+/** @throws CommandError (usage) if the file is unreadable or empty. `-` is standard input. */
+export async function readPassword({ io }: Session, file: string): Promise<string> {
   const read = file === '-' ? text(io.input()) : readFile(file, 'utf8')
   const content = await read.catch((error: unknown) => {
     throw fileError(`cannot read ${file}`, error)
@@ -70,7 +71,9 @@ const columns = { Name: 'NAME', Address: 'ADDRESS', Schedule: 'SCHEDULE', Secret
 export async function listTargets({ client, io }: Session, flags: ListingOptions): Promise<void> {
   const rows = (await client.backups.targets()).map(({ Name, Address, Secret = '', ...when }) => ({
     fields: { ID: Name, Name, Address, Secret, Schedule: when.Schedule, TimeZone: when.TimeZone },
-    tableOverrides: { Schedule: `${when.Schedule} (${when.TimeZone})` },
+    tableOverrides: {
+      Schedule: when.IsReadOnly ? 'none (read-only)' : `${when.Schedule} (${when.TimeZone})`,
+    },
   }))
   printListing(io, columns, rows, flags)
 }

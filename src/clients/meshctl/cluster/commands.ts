@@ -1,4 +1,6 @@
 import type { Command } from 'commander'
+import { recoverCluster } from './recover.ts'
+import { backupTimeHelp } from '../flags/backup-time.ts'
 import { listFormatHelp } from '../flags/common-flags.ts'
 import { listSnapshots, restoreSnapshot, saveSnapshot } from './cluster.ts'
 import type { WithSession } from '../session/session.ts'
@@ -13,6 +15,14 @@ cluster's CA, and the contents of volumes.
 
 The file is verified before anything is changed. A snapshot of another cluster
 needs --force and an empty cluster, which keeps its own ID, tokens and nodes.`
+
+const recoverHelp = `
+Run it on a new, empty cluster, after its nodes have joined. A node gets the
+labels and volumes of the former node of its name. No service starts before its
+data has arrived. The command can be repeated, and then does what is missing.
+
+Example:
+  meshctl cluster recover s3:s3.example.com/backups --credentials s3.env`
 
 /** Declares `cluster`. */
 export function addClusterCommands(program: Command, withSession: WithSession): void {
@@ -37,4 +47,20 @@ export function addClusterCommands(program: Command, withSession: WithSession): 
     .option('-f, --force', 'Accept a snapshot of another cluster (this one must be empty)')
     .addHelpText('after', restoreHelp)
     .action(withSession(restoreSnapshot))
+  cluster
+    .command('recover <address>')
+    .description('Restore the state and all volumes of a lost cluster from its backup target')
+    .option(
+      '--credentials <file>',
+      "The content of the target's secret: S3 credentials or a private SSH key",
+    )
+    .option(
+      '--password-file <file>',
+      "The target's password; - reads standard input (default: ask)",
+    )
+    .option('--at <time>', backupTimeHelp)
+    .option('--drill', 'Never write to the target, because the original cluster still uses it')
+    .option('-y, --yes', 'Do not ask for confirmation')
+    .addHelpText('after', recoverHelp)
+    .action(withSession(recoverCluster))
 }

@@ -2,7 +2,13 @@ import type { Readable, Writable } from 'node:stream'
 import type { MeshClient } from '../../api-client/mesh-client.ts'
 import type { ApiNode, WriteResult } from '#model/responses/objects.ts'
 import type { ListFilters } from '../../api-client/requests.ts'
-import { formatError, toCommandError, invalidValue, type CommandError } from './command-error.ts'
+import {
+  formatError,
+  toCommandError,
+  invalidValue,
+  CommandError,
+  exitCodes,
+} from './command-error.ts'
 
 /** The context of one command: the terminal, and the client for the selected daemon. */
 export interface Session {
@@ -61,6 +67,13 @@ export async function forEachItem<T>(
   if (first === undefined) return
   for (const other of others) session.io.err(formatError(other))
   throw first
+}
+
+/** @throws CommandError unless the operator agrees. */
+export async function confirm({ io }: Session, prompt: string): Promise<void> {
+  if (/^y(es)?$/i.test((await io.readLine(`${prompt} [y/N] `)).trim())) return
+  const hint = 'confirm with y, or add --yes'
+  throw new CommandError(exitCodes.error, { what: 'nothing was changed', hint })
 }
 
 /** Prints the warnings of a response to standard error. */

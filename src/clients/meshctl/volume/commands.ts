@@ -1,7 +1,9 @@
 import type { Command } from 'commander'
+import { backupTimeHelp } from '../flags/backup-time.ts'
 import { collect, listFormatHelp, objectFormatHelp } from '../flags/common-flags.ts'
 import type { WithSession } from '../session/session.ts'
 import { moveVolume } from './move.ts'
+import { failOverVolume, restoreVolume } from './restore.ts'
 import { adoptVolume, inspectVolumes, listVolumes, removeVolumes } from './volume.ts'
 
 /** Declares `volume`. */
@@ -52,4 +54,22 @@ export function addVolumeCommands(program: Command, withSession: WithSession): v
     .option('-q, --quiet', 'Do not print progress while waiting')
     .addHelpText('after', '\nTo cancel a move, name the node that the volume is still on.')
     .action(withSession(moveVolume))
+  volume
+    .command('restore <volume>')
+    .description("Replace a volume's data with a backup, or restore that into a new volume")
+    .option('--at <time>', backupTimeHelp)
+    .option('--as <name>', 'Restore into a new volume, and leave this one as it is')
+    .option('--node <node>', 'With --as: the node of the new volume (default: the same)')
+    .option('--target <name>', 'Only from this backup target')
+    .option('-y, --yes', 'Do not ask for confirmation')
+    .action(withSession(restoreVolume))
+  volume
+    .command('failover <volume> [node]')
+    .description(
+      'Restore the last backup on another node while the home is down; later writes are lost',
+    )
+    .option('--at <time>', backupTimeHelp)
+    .option('--target <name>', 'Only from this backup target')
+    .option('-y, --yes', 'Do not ask for confirmation')
+    .action(withSession(failOverVolume))
 }

@@ -68,7 +68,13 @@ export const withRequest = (body: BackupRepository, action: BackupAction): Backu
     : { ...body, Requested: [...(body.Requested ?? []), action] }
 
 /** Returns why no run of a volume can start or go on now, or null. */
-export function obstacleOf({ volume }: BackupSubject, catalog: CatalogReader): string | null {
+export function obstacleOf(
+  { volume, target }: BackupSubject,
+  catalog: CatalogReader,
+): string | null {
+  if (target.IsReadOnly) {
+    return `target ${target.Name} is read-only, because it came from another cluster (try: meshctl cluster recover ${target.Address}, if that cluster is gone)`
+  }
   if (volume === null) return null
   const home = nodeById(catalog, volume.home ?? '')
   if (home === undefined) return 'its home was removed from the cluster'

@@ -48,6 +48,8 @@ const expected = {
     'GET /swarm',
     'GET /swarm/unlockkey',
     'GET /mesh/snapshot',
+    'GET /mesh/backups/passwords',
+    'POST /mesh/recovery',
     'GET /mesh/users',
     'GET /mesh/audit',
     'GET /mesh/logs',
@@ -104,6 +106,8 @@ test('the reads that reveal keys or the logs of a daemon are the only audited on
     [
       '/mesh/debug/state',
       '/mesh/debug/nodes/{}',
+      '/mesh/backups/passwords',
+      '/mesh/volumes/{}/dump',
       '/mesh/snapshot',
       '/mesh/snapshots/{}',
       '/swarm/unlockkey',

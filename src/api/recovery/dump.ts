@@ -1,0 +1,32 @@
+// `GET /mesh/volumes/{reference}/dump`: the stored output of `mesh.backup.dump`.
+import * as z from 'zod'
+import { accessTo } from '#model/backup/planning/grants.ts'
+import { backupTargetByName } from '#model/backup/target.ts'
+import { repositoryPassword } from '#node/backup/repository.ts'
+import type { ApiContext } from '../server/api-context.ts'
+import { notFound } from '../server/api-error.ts'
+import { decode } from '../server/decode.ts'
+import type { RequestContext } from '../server/request-context.ts'
+import { onlyHome, selectVolumes } from '../volumes/lookup.ts'
+import { chooseBackup, timeOrId } from './choose-backup.ts'
+
+const querySchema = z.object({ at: timeOrId.optional(), target: z.string().optional() })
+
+/** Streams the newest matching dump. A failure in the middle resets the connection. */
+export async function sendDump(context: ApiContext, request: RequestContext): Promise<void> {
+  const { res, reference } = request
+  const { at: At, target: Target } = decode(querySchema, Object.fromEntries(request.query), 'query')
+  const view = await context.linearizableView()
+  const selection = selectVolumes(view, reference)
+  const owner = { id: onlyHome(view, selection)?.id ?? null, name: selection.name }
+  const { backup } = await chooseBackup(context, view, owner, { At, Target, isDump: true })
+  const target = backupTargetByName(view.catalog, backup.Target)
+  if (target === undefined) throw notFound('backup target', backup.Target)
+  const closed = new AbortController()
+  res.once('close', () => closed.abort())
+  if (res.destroyed) return
+  const access = accessTo(view.catalog, target, backup.Repository, repositoryPassword)
+  res.setHeader('content-type', 'application/octet-stream')
+  await context.deps.openRepository(access, closed.signal).copyFile(backup.Snapshot, 'dump', res)
+  res.end()
+}

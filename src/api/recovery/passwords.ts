@@ -1,0 +1,28 @@
+// `GET /mesh/backups/passwords`: what an operator needs for a restore with restic alone.
+import { parseTargetAddress, repositoryUrl } from '#model/backup/address.ts'
+import { backupReportsOf } from '#model/backup/planning/status.ts'
+import { backupTargetByName } from '#model/backup/target.ts'
+import type { RepositoryPassword } from '#model/responses/recovery.ts'
+import { repositoryPassword } from '#node/backup/repository.ts'
+import { selectReports } from '../backup/backups.ts'
+import type { ApiContext } from '../server/api-context.ts'
+import { sendJson, type RequestContext } from '../server/request-context.ts'
+
+/** It takes the parameters of `GET /mesh/backups`, and needs no quorum. */
+export function listPasswords(context: ApiContext, request: RequestContext): void {
+  context.requireManager()
+  const { catalog } = context.localView()
+  const reports = backupReportsOf(catalog, context.deps.clock.nowMs())
+  const entries = selectReports(reports, request.query, catalog).flatMap(({ Target, Name }) => {
+    const target = backupTargetByName(catalog, Target)
+    const address = parseTargetAddress(target?.Address ?? '')
+    if (target === undefined || 'problem' in address) return []
+    const Repository =
+      address.kind === 'node'
+        ? `${address.node}:DATA_DIR-backups/${Name}`
+        : repositoryUrl(address, Name)
+    return { Target, Name, Repository, Password: repositoryPassword(target.Password, Name) }
+  })
+  request.res.setHeader('cache-control', 'no-store')
+  sendJson<RepositoryPassword[]>(request, 200, entries)
+}

@@ -1,0 +1,150 @@
+// `POST /mesh/recovery`: gives a new cluster the state of a lost one, from a backup target.
+import * as z from 'zod'
+import { nodeId } from '#mesh/base/ids.ts'
+import { isFault } from '#mesh/base/mesh-error.ts'
+import { parseTargetAddress } from '#model/backup/address.ts'
+import { stateRepositoryName } from '#model/backup/repository.ts'
+import { formatRfc3339 } from '#model/formats/rfc3339.ts'
+import type { ClusterView } from '#model/observed.ts'
+import type { RecoveryPlan, RecoveryRequest } from '#model/responses/recovery.ts'
+import { planSurvivors } from '#model/volumes/survivors.ts'
+import { repositoryPassword, scanHostKeys } from '#node/backup/repository.ts'
+import { backupFailureOf } from '#node/backup/restic.ts'
+import { findNode } from '../cluster/nodes.ts'
+import { planRestore, splitIntoBatches } from '../cluster/restore-plan.ts'
+import { decodeSnapshot, maxSnapshotBytes, stateFileName } from '../cluster/snapshot-file.ts'
+import { requireManagersOf, writeBatches } from '../cluster/snapshot.ts'
+import { retryOnContention, type ApiContext } from '../server/api-context.ts'
+import { ApiError, badRequest } from '../server/api-error.ts'
+import { decode } from '../server/decode.ts'
+import { readJson } from '../server/request-body.ts'
+import { sendJson, type RequestContext } from '../server/request-context.ts'
+import { goodBackups, matchesAt, snapshotId, timeOrId } from './choose-backup.ts'
+import {
+  formerNodesOf,
+  hasState,
+  lostVolumesOf,
+  planLabels,
+  planTargets,
+  savedTargetOf,
+  stateToRestore,
+  type ReachedTarget,
+} from './recovery-plan.ts'
+
+const requestSchema = z.strictObject({
+  Address: z.string().max(1024),
+  Password: z.string().min(1).max(1024),
+  Credentials: z.string().max(65_536).optional(),
+  At: timeOrId.optional(),
+  IsDrill: z.boolean().default(false),
+  Confirmed: snapshotId.optional(),
+})
+
+const readTimeoutMs = 600_000
+
+/**
+ * Restores the state. The volumes keep their former homes, so their tasks wait until the client has
+ * failed each over. A repeated request does only what is missing.
+ */
+export async function recoverCluster(context: ApiContext, request: RequestContext): Promise<void> {
+  context.requireManager()
+  const wanted = decode(requestSchema, await readJson(request.req), 'request')
+  const { reached, backup, file } = await readState(
+    context,
+    await context.linearizableView(),
+    wanted,
+  )
+  const view = await context.linearizableView()
+  const { node, clock, log } = context.deps
+  const snapshot = decodeSnapshot(file, (version) => requireManagersOf(version, view.catalog))
+  const target = savedTargetOf(snapshot, reached)
+  const IsResumed = hasState(view.catalog, snapshot, target)
+  const formerNodes = formerNodesOf(view.catalog, snapshot)
+  // One that was removed after the first attempt stays removed.
+  const Volumes = lostVolumesOf(view, snapshot, formerNodes).filter(
+    ({ ID }) => !IsResumed || view.catalog.get('volume', ID) !== undefined,
+  )
+  if (wanted.Confirmed !== undefined) {
+    const write = (plan: (view: ClusterView) => Parameters<typeof splitIntoBatches>[0]) =>
+      retryOnContention(context, (now) => writeBatches(context, splitIntoBatches(plan(now))))
+    if (!IsResumed) {
+      await write(({ catalog }) => planLabels(catalog, formerNodesOf(catalog, snapshot)))
+      const options = { clusterId: node.clusterId, nowMs: clock.nowMs() }
+      const state = stateToRestore(snapshot, target, reached)
+      await writeBatches(context, planRestore(context.localView().catalog, state, options).batches)
+    }
+    await write(({ catalog }) =>
+      planTargets(catalog, snapshot, target, { ...reached, isDrill: wanted.IsDrill }),
+    )
+    await write(planSurvivors)
+    log.warn({ backup: backup.ID, from: snapshot.clusterId }, 'recovered the state of a cluster')
+  }
+  const count = (kind: string): number => snapshot.objects.filter((it) => it.kind === kind).length
+  sendJson<RecoveryPlan>(request, 200, {
+    Snapshot: backup.ID,
+    TakenAt: formatRfc3339(snapshot.takenAtMs),
+    Now: formatRfc3339(clock.nowMs()),
+    Target: target.Name,
+    IsResumed,
+    Counts: {
+      service: count('service'),
+      network: count('network'),
+      secret: count('secret'),
+      config: count('config'),
+    },
+    Volumes,
+    MissingNodes: formerNodes.flatMap(({ name, successor }) => (successor ? [] : name)),
+  })
+}
+
+async function readState(context: ApiContext, view: ClusterView, wanted: RecoveryRequest) {
+  const { Address, Password, Credentials: credentials, Confirmed, At } = wanted
+  const address = parseTargetAddress(Address)
+  if ('problem' in address) throw badRequest('invalid backup target', address.problem)
+  try {
+    const place = {
+      Address,
+      ...(address.kind === 'node' && {
+        StoreNode: nodeId(findNode(view, address.node, context.deps.node.self).id),
+      }),
+      ...(address.kind === 'sftp' && { HostKeys: (await scanHostKeys(address)).join('\n') }),
+    }
+    const access = {
+      ...place,
+      Repository: stateRepositoryName,
+      Password: repositoryPassword(Password, stateRepositoryName),
+      ...(credentials !== undefined && {
+        Credentials: Buffer.from(credentials).toString('base64'),
+      }),
+    }
+    const restic = context.deps.openRepository(access, AbortSignal.timeout(readTimeoutMs))
+    const backups = goodBackups({ Backups: [], Outcomes: {} }, await restic.snapshots())
+    const backup = backups.find((it) => matchesAt(it, Confirmed ?? At))
+    if (backup === undefined)
+      throw noState(Address, backups.length > 0 ? `none matches ${Confirmed ?? At}` : undefined)
+    const reached: ReachedTarget = { ...place, Password, credentials }
+    return {
+      reached,
+      backup,
+      file: await restic.readFile(backup.ID, stateFileName, maxSnapshotBytes),
+    }
+  } catch (error) {
+    if (error instanceof ApiError) throw error
+    if (isFault(error, 'backup/no-repository')) throw noState(Address)
+    if (isFault(error, 'backup/wrong-password')) {
+      const hint = 'use the one that `meshctl backup target add` printed'
+      throw badRequest(`the password does not open the backups at ${Address}`, undefined, hint)
+    }
+    const hint = 'check the address and the credentials, and that this manager can reach the server'
+    throw badRequest(`cannot read the backups at ${Address}`, backupFailureOf(error), hint)
+  }
+}
+
+const noState = (address: string, why?: string): ApiError =>
+  new ApiError({
+    status: 404,
+    code: 'api/not-found',
+    what: `${address} has no backup of a cluster's state`,
+    why,
+    hint: 'use the address that was given to `meshctl backup target add`',
+  })

@@ -1,0 +1,201 @@
+// Adapts the backup of a lost cluster's state to the new cluster that is to continue it.
+import type { CatalogReader, Change, NewObject } from '#mesh/catalog/types.ts'
+import { parseS3Credentials } from '#model/backup/address.ts'
+import { repositoryKind } from '#model/backup/repository.ts'
+import { backupTargetsOf, targetKind, type BackupTarget } from '#model/backup/target.ts'
+import { toJson, typedBody } from '#model/catalog-object.ts'
+import { nodePresetKind } from '#model/cluster/node-preset.ts'
+import type { NodeSpec } from '#model/docker.ts'
+import { jsonEqual } from '#model/json-equal.ts'
+import { nodeById, nodesOf, type NodeView } from '#model/node.ts'
+import type { ClusterView } from '#model/observed.ts'
+import type { LostVolume } from '#model/responses/recovery.ts'
+import { dataByName } from '#model/secrets/data-object.ts'
+import { isHomeRemoved, survivorOf } from '#model/volumes/survivors.ts'
+import { restoredKinds } from '../cluster/restore-plan.ts'
+import type { ClusterSnapshot } from '../cluster/snapshot-file.ts'
+import { conflict } from '../server/api-error.ts'
+
+/** How the operator has reached the backups. */
+export interface ReachedTarget extends Pick<
+  BackupTarget,
+  'Address' | 'Password' | 'StoreNode' | 'HostKeys'
+> {
+  readonly credentials: string | undefined
+}
+
+const objectsOf = ({ objects }: ClusterSnapshot, kind: string): NewObject[] =>
+  objects.filter((object) => object.kind === kind)
+
+/**
+ * Finds the target that held this backup. Its address may have changed since.
+ *
+ * @throws ApiError 409 if the state has none with this password.
+ */
+export function savedTargetOf(snapshot: ClusterSnapshot, reached: ReachedTarget): BackupTarget {
+  const targets = objectsOf(snapshot, targetKind)
+    .map((object) => typedBody(targetKind, object))
+    .filter(({ Password }) => Password === reached.Password)
+  const target = targets.find(({ Address }) => Address === reached.Address) ?? targets[0]
+  if (target !== undefined) return target
+  throw conflict('the backup of the state names no target with this password')
+}
+
+/**
+ * Whether the cluster has the state already, so that only targets and volumes may be missing.
+ *
+ * @throws ApiError 409 if it has other services or objects, which a restore would remove.
+ */
+export function hasState(
+  catalog: CatalogReader,
+  snapshot: ClusterSnapshot,
+  target: BackupTarget,
+): boolean {
+  const savedIds = new Set(snapshot.objects.map(({ id }) => id))
+  // An operator may have created the target's secret again. The saved one replaces it.
+  const recreated = dataByName(catalog, 'secret', target.Secret ?? '')
+  const isRecreated = ({ id }: NewObject): boolean =>
+    !savedIds.has(id) && (id === recreated?.id || id === recreated?.body.NameID)
+  const existing = restoredKinds
+    .flatMap((kind) => catalog.list(kind))
+    .filter((it) => !isRecreated(it))
+  const shared = existing.filter(({ id }) => savedIds.has(id)).length
+  // The target is written last.
+  const isDone = catalog.get(targetKind, target.Name) !== undefined
+  if (shared === existing.length) return shared > 0 && isDone
+  if (shared > 0) return true
+  throw conflict(
+    'this cluster is not empty',
+    'a recovery would remove its services, networks, secrets and configs',
+    'remove them, or run it on a new cluster; --credentials needs no secret',
+  )
+}
+
+/** Equal for secrets that differ only in their format. */
+function meaningOf(text: string): unknown {
+  const parsed = parseS3Credentials(text)
+  return 'variables' in parsed ? parsed.variables : text.trim()
+}
+
+/** Returns the snapshot without its backup objects, and with the credentials that are known to work. */
+export function stateToRestore(
+  snapshot: ClusterSnapshot,
+  { Secret }: BackupTarget,
+  { credentials }: ReachedTarget,
+): ClusterSnapshot {
+  const objects = snapshot.objects.flatMap((object): NewObject[] => {
+    if (object.kind === targetKind || object.kind === repositoryKind) return []
+    if (object.kind !== 'secret' || credentials === undefined) return [object]
+    const body = typedBody('secret', object)
+    if (body.Spec.Name !== Secret) return [object]
+    const saved = Buffer.from(body.Spec.Data ?? '', 'base64').toString()
+    if (jsonEqual(meaningOf(saved), meaningOf(credentials))) return [object]
+    const Data = Buffer.from(credentials).toString('base64')
+    return [{ ...object, body: toJson({ ...body, Spec: { ...body.Spec, Data } }) }]
+  })
+  return { ...snapshot, objects }
+}
+
+/** Adds the targets, and then their repositories. The leader starts to back up after the first. */
+export function planTargets(
+  catalog: CatalogReader,
+  snapshot: ClusterSnapshot,
+  saved: BackupTarget,
+  { credentials: _secret, isDrill, ...reached }: ReachedTarget & { readonly isDrill: boolean },
+): Change[] {
+  const formerNodes = formerNodesOf(catalog, snapshot)
+  const duplicates = backupTargetsOf(catalog)
+    .filter(({ Name, Address }) => Address === reached.Address && Name !== saved.Name)
+    .map(({ Name: id }): Change => ({
+      kind: 'delete',
+      ref: { kind: targetKind, id },
+      ifVersion: null,
+    }))
+  const targets = objectsOf(snapshot, targetKind).map((stored): Change => {
+    const existing = catalog.get(targetKind, stored.id)
+    const { IsReadOnly: _before, ...target } = typedBody(targetKind, existing ?? stored)
+    const { StoreNode: _node, HostKeys: _keys, ...unplaced } = target
+    const store = formerNodes.find(({ id }) => id === target.StoreNode)?.successor
+    const other = { ...target, ...(store && { StoreNode: store.id }) }
+    const placed = target.Name === saved.Name ? { ...unplaced, ...reached } : other
+    const body = toJson({ ...placed, ...(isDrill && { IsReadOnly: true }) })
+    const object = { kind: targetKind, id: stored.id, claims: [], body }
+    return existing ? { kind: 'update', object, ifVersion: null } : { kind: 'create', object }
+  })
+  const repositories = objectsOf(snapshot, repositoryKind).flatMap((stored): Change[] => {
+    if (catalog.get(repositoryKind, stored.id) !== undefined) return []
+    const { Run: _run, Requested: _requested, ...body } = typedBody(repositoryKind, stored)
+    return [{ kind: 'create', object: { ...stored, body: toJson(body) } }]
+  })
+  return [...duplicates, ...targets, ...repositories]
+}
+
+/** A node of the lost cluster. */
+export interface FormerNode {
+  readonly id: string
+  readonly name: string
+  readonly hostname: string
+  readonly labels: NonNullable<NodeSpec['Labels']>
+  /** The node of the same name in this cluster. */
+  readonly successor: NodeView | undefined
+}
+
+/** Matches the nodes of the snapshot with those of this cluster by name. */
+export function formerNodesOf(catalog: CatalogReader, snapshot: ClusterSnapshot): FormerNode[] {
+  const nodes = nodesOf(catalog).filter(({ state }) => state !== 'down')
+  return objectsOf(snapshot, 'node').map((object) => {
+    const { Spec, Description } = typedBody('node', object)
+    const [name, hostname] = [Spec.Name || Description.Hostname, Description.Hostname]
+    const successor = nodes.find(
+      (it) => it.name === name || it.body.Description.Hostname === hostname,
+    )
+    return { id: object.id, name, hostname, labels: Spec.Labels ?? {}, successor }
+  })
+}
+
+/** Gives each node the labels of its predecessor, now or when it joins. Labels that it has win. */
+export function planLabels(catalog: CatalogReader, formerNodes: readonly FormerNode[]): Change[] {
+  const byHost = new Map(
+    formerNodes.map((node) => [node.successor?.id ?? node.hostname.toLowerCase(), node]),
+  )
+  return [...byHost].flatMap(([id, { labels, successor }]): Change[] => {
+    if (Object.keys(labels).length === 0 || catalog.get(nodePresetKind, id)) return []
+    const stored = catalog.get('node', id)
+    if (successor === undefined || stored === undefined) {
+      return [
+        {
+          kind: 'create',
+          object: { kind: nodePresetKind, id, claims: [], body: { Labels: labels } },
+        },
+      ]
+    }
+    const { Spec } = successor.body
+    const body = toJson({
+      ...successor.body,
+      Spec: { ...Spec, Labels: { ...labels, ...Spec.Labels } },
+    })
+    const object = { kind: 'node', id, claims: stored.claims, body }
+    return [{ kind: 'update', object, ifVersion: stored.version }]
+  })
+}
+
+/** Lists the volumes of the snapshot that have no node yet. */
+export function lostVolumesOf(
+  view: ClusterView,
+  snapshot: ClusterSnapshot,
+  formerNodes: readonly FormerNode[],
+): LostVolume[] {
+  const { catalog } = view
+  return objectsOf(snapshot, 'volume').flatMap((saved) => {
+    const volume = typedBody('volume', catalog.get('volume', saved.id) ?? saved)
+    if (!isHomeRemoved(catalog, volume)) return []
+    const successor = formerNodes.find(({ id }) => id === volume.Home)?.successor
+    const survivor = nodeById(catalog, survivorOf(view, saved.id, volume) ?? '')
+    return {
+      ID: saved.id,
+      Name: volume.Name,
+      ...(successor && { NodeID: successor.id }),
+      ...(survivor && { FoundOn: survivor.name }),
+    }
+  })
+}

@@ -1,0 +1,39 @@
+// `backup password` and `backup dump`, for restores that an operator performs by hand.
+import { pipeline } from 'node:stream/promises'
+import { parseBackupTime } from '../flags/backup-time.ts'
+import { printListing, type ListingOptions } from '../output/listing.ts'
+import { CommandError, exitCodes } from '../session/command-error.ts'
+import type { Session } from '../session/session.ts'
+
+const columns = { Target: 'TARGET', Repository: 'REPOSITORY', Password: 'PASSWORD' }
+
+/** Prints the address and the password of each repository of a service, a volume or the state. */
+export async function printPasswords(
+  { client, io }: Session,
+  name: string,
+  flags: ListingOptions & { readonly target?: string },
+): Promise<void> {
+  const entries = await client.recovery.passwords({ name, target: flags.target })
+  if (entries.length === 0) {
+    throw new CommandError(exitCodes.notFound, {
+      what: `${name} has no backups`,
+      hint: 'see `meshctl backup ls`',
+    })
+  }
+  printListing(
+    io,
+    columns,
+    entries.map((it) => ({ fields: { ...it, ID: it.Password } })),
+    flags,
+  )
+}
+
+/** Writes a stored dump to standard output. */
+export async function printDump(
+  { client, io }: Session,
+  volume: string,
+  flags: { readonly at?: string; readonly target?: string },
+): Promise<void> {
+  const filter = { At: parseBackupTime(flags.at, io.nowMs()), Target: flags.target }
+  await pipeline(await client.recovery.dump(volume, filter), io.output('stdout'), { end: false })
+}

@@ -1,0 +1,117 @@
+// `cluster recover`: the state and then every volume of a lost cluster.
+import { readFile } from 'node:fs/promises'
+import { countOf } from '#model/diagnosis/report.ts'
+import type { LostVolume, RecoveryPlan } from '#model/responses/recovery.ts'
+import { readPassword } from '../backup/targets.ts'
+import { parseBackupTime } from '../flags/backup-time.ts'
+import {
+  CommandError,
+  exitCodes,
+  fileError,
+  formatError,
+  toCommandError,
+} from '../session/command-error.ts'
+import { confirm, printWarnings, type Session } from '../session/session.ts'
+import { describeAge, describeBackup, startConfirmed } from '../volume/restore.ts'
+import { waitForTransfer } from '../volume/wait-transfer.ts'
+
+interface RecoverFlags {
+  readonly credentials?: string
+  readonly passwordFile?: string
+  readonly at?: string
+  readonly drill?: boolean
+  readonly yes?: boolean
+}
+
+/** @throws CommandError if the operator does not confirm, or a volume is left without its data. */
+export async function recoverCluster(
+  session: Session,
+  Address: string,
+  flags: RecoverFlags,
+): Promise<void> {
+  const { client, io } = session
+  const { credentials: file, passwordFile } = flags
+  const Credentials =
+    file &&
+    (await readFile(file, 'utf8').catch((error: unknown) => {
+      throw fileError(`cannot read ${file}`, error)
+    }))
+  const Password = passwordFile
+    ? await readPassword(session, passwordFile)
+    : (await io.readSecret('Password of the target: ')).trim()
+  const At = parseBackupTime(flags.at, io.nowMs())
+  const request = { Address, Password, Credentials, At, IsDrill: flags.drill }
+  const plan = await client.recovery.recoverCluster(request)
+  io.out(`${describePlan(plan, flags).join('\n')}\n`)
+  const missing = `these nodes have not joined: ${plan.MissingNodes.join(', ')}. They get their labels when they do, but their volumes go to other nodes`
+  if (plan.MissingNodes.length > 0) printWarnings(session, { Warnings: [missing] })
+  if (flags.yes !== true) await confirm(session, 'Continue?')
+  const done = await client.recovery.recoverCluster({ ...request, Confirmed: plan.Snapshot })
+  if (!done.IsResumed) io.out('Restored the state. Services with volumes wait for their data.\n')
+  const lost = done.Volumes.filter(({ FoundOn }) => FoundOn === undefined)
+  // The id of a backup of the state says nothing about those of volumes.
+  await restoreVolumes(session, lost, At?.includes(':') ? At : undefined)
+  io.out('The cluster is recovered. Users of remote access must be added again.\n')
+}
+
+function describePlan(plan: RecoveryPlan, { drill }: RecoverFlags): string[] {
+  const counts = Object.entries(plan.Counts).map(([kind, count]) => countOf(count, kind))
+  return [
+    `The backup of the state is ${describeAge(plan.TakenAt, plan.Now)}: ${counts.join(', ')}.`,
+    ...(plan.IsResumed ? ['This cluster has that state already, and keeps its own.'] : []),
+    ...plan.Volumes.map(({ Name, FoundOn }) =>
+      FoundOn
+        ? `Volume ${Name} still has its data on ${FoundOn}.`
+        : `Volume ${Name} gets the data of its last backup.`,
+    ),
+    drill
+      ? `All services will start, but this cluster will not write to ${plan.Target}.`
+      : `All services will start, and backups to ${plan.Target} continue. The earlier ones are kept.`,
+  ]
+}
+
+/** Starts all transfers before it waits for one, because a service may need another to be healthy. */
+async function restoreVolumes(
+  session: Session,
+  volumes: readonly LostVolume[],
+  At: string | undefined,
+): Promise<void> {
+  const { client, io } = session
+  const failures: { readonly name: string; readonly error: CommandError }[] = []
+  const fail = (name: string, cause: unknown): void => {
+    const error = toCommandError(cause)
+    if (error.exitCode === exitCodes.interrupted) throw error
+    failures.push({ name, error })
+  }
+  const transfers = new Map<string, string>()
+  for (const { ID, Name, NodeID } of volumes) {
+    try {
+      // It may have started with another volume of its task, or in an earlier attempt.
+      const [current] = await client.volumes.inspect(ID)
+      if (current?.Transfer !== undefined) transfers.set(current.Transfer.ID, Name)
+      if (current?.Transfer !== undefined || current?.Home !== current?.HomeID) continue
+      const request = { At, Node: NodeID }
+      const plan = await client.recovery.restoreVolume('failover', ID, request)
+      for (const backup of plan.Backups) io.out(`${describeBackup(backup, plan.Now)}\n`)
+      printWarnings(session, plan)
+      transfers.set(await startConfirmed(session, 'failover', ID, request, plan), Name)
+    } catch (error) {
+      fail(Name, error)
+    }
+  }
+  for (const [id, name] of transfers) {
+    try {
+      for (const { Name, Home } of await waitForTransfer(session, id))
+        io.out(`Restored ${Name} on ${Home}.\n`)
+    } catch (error) {
+      fail(name, error)
+    }
+  }
+  if (failures.length === 0) return
+  for (const { error } of failures) io.err(formatError(error))
+  throw new CommandError(exitCodes.error, {
+    what: `the state is restored, but not ${failures.map(({ name }) => `volume ${name}`).join(', ')}`,
+    why: 'see above; the services of these volumes wait',
+    hint: 'remove the cause and repeat this command, or use `meshctl volume failover`',
+  })
+}

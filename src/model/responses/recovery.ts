@@ -1,0 +1,95 @@
+// The requests and responses of restores, failovers and the recovery of a cluster.
+
+/** One backup that was chosen for one volume. Times are RFC 3339. */
+export interface ChosenBackup {
+  readonly Volume: string
+  readonly Target: string
+  readonly Repository: string
+  readonly Snapshot: string
+  readonly TakenAt: string
+  readonly IsVerified: boolean
+  readonly IsDump: boolean
+}
+
+/** Narrows the choice of a backup. The default is the newest one on any target. */
+export interface BackupFilter {
+  /** The newest backup up to this RFC 3339 time, or the id of a backup. */
+  readonly At?: string | undefined
+  readonly Target?: string | undefined
+}
+
+/** The body of `POST /mesh/volumes/{reference}/restore` and `/failover`. */
+export interface VolumeRestoreRequest extends BackupFilter {
+  /** Only for a restore: the name of a new volume that receives the data. */
+  readonly As?: string | undefined
+  readonly Node?: string | undefined
+  /** The `Backups` of an earlier response. Without them, nothing is changed. */
+  readonly Confirmed?: readonly ChosenBackup[] | undefined
+}
+
+/** What a restore or failover will do, or has begun to do. */
+export interface VolumeRestorePlan {
+  /** A failover has one for each volume that shares a task with the named one. */
+  readonly Backups: readonly ChosenBackup[]
+  /** The name and id of the node that receives the data. */
+  readonly Node: string
+  readonly NodeID: string
+  /** The name of the current home, or its id if it was removed. Empty if the volume is new. */
+  readonly Home: string
+  /** The services that will be restarted. */
+  readonly Services: readonly string[]
+  readonly Warnings: readonly string[]
+  /** The manager's time. */
+  readonly Now: string
+  /** Only after a request with `Confirmed`. */
+  readonly TransferID?: string
+}
+
+/** The body of `POST /mesh/recovery`. */
+export interface RecoveryRequest {
+  readonly Address: string
+  readonly Password: string
+  /** The content of the target's secret. */
+  readonly Credentials?: string | undefined
+  /** As in `BackupFilter`. */
+  readonly At?: string | undefined
+  /** The cluster never writes to the targets that it gets. */
+  readonly IsDrill?: boolean | undefined
+  /** The `Snapshot` of an earlier response. Without it, nothing is changed. */
+  readonly Confirmed?: string | undefined
+}
+
+/** A volume whose home is not a node of this cluster. */
+export interface LostVolume {
+  readonly ID: string
+  readonly Name: string
+  /** The id of the node that has the name of its former home. */
+  readonly NodeID?: string
+  /** The name of a node that still has its valid copy. No backup is then needed. */
+  readonly FoundOn?: string
+}
+
+/** What a recovery will do, or has done. */
+export interface RecoveryPlan {
+  readonly Snapshot: string
+  readonly TakenAt: string
+  readonly Now: string
+  /** The name of the target that has the given address. */
+  readonly Target: string
+  /** An earlier recovery has restored the state, which now stays as it is. */
+  readonly IsResumed: boolean
+  /** The numbers of objects in the backup, by kind. */
+  readonly Counts: Readonly<Record<'service' | 'network' | 'secret' | 'config', number>>
+  readonly Volumes: readonly LostVolume[]
+  /** The names of former nodes that no node of this cluster has. */
+  readonly MissingNodes: readonly string[]
+}
+
+/** One entry of `GET /mesh/backups/passwords`: what restic needs, besides the credentials. */
+export interface RepositoryPassword {
+  readonly Target: string
+  readonly Name: string
+  /** restic's `--repo`. For a `node:` target, a path on that node. */
+  readonly Repository: string
+  readonly Password: string
+}

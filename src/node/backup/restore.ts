@@ -1,0 +1,79 @@
+// Fills the folder of a transfer from a backup.
+
+import { chmod, readdir, rename, rm, rmdir } from 'node:fs/promises'
+import { join } from 'node:path'
+import { MeshError } from '#mesh/base/mesh-error.ts'
+import { humanBytes } from '#model/formats/units.ts'
+import { diskUsage, usableBytes } from '../copy/programs.ts'
+import type { Restic } from './restic.ts'
+
+/** What to restore, and where. */
+export interface RestoreRequest {
+  /** The id of a snapshot, or its first digits. */
+  readonly snapshot: string
+  /** An empty folder. It is replaced by the backup's `_data`, or receives its `dump`. */
+  readonly folder: string
+  /** `UID.GID` of this engine's `userns-remap`; empty without it. */
+  readonly idRange: string
+  readonly signal: AbortSignal
+  readonly onProgress: (copiedBytes: number, totalBytes: number) => void
+}
+
+const progressIntervalMs = 3000
+
+const failure = (reason: string): MeshError => new MeshError({ code: 'backup/failed', reason })
+
+/**
+ * Restores a snapshot and verifies it.
+ *
+ * @throws MeshError if it does not fit this node, or as `Restic`. `folder` may then hold a part.
+ */
+export async function restoreInto(restic: Restic, request: RestoreRequest): Promise<void> {
+  const { folder, idRange, signal, onProgress } = request
+  const snapshot = (await restic.snapshots()).find(({ id }) => id.startsWith(request.snapshot))
+  if (snapshot === undefined) throw failure(`the target no longer has backup ${request.snapshot}`)
+  const range = snapshot.tags.find((tag) => tag.startsWith('userns=')) ?? 'userns='
+  if (!snapshot.tags.includes('dump') && range !== `userns=${idRange}`) {
+    throw failure('the backup is from an engine that maps other user ids (userns-remap)')
+  }
+  const [bytes, usable] = [await restic.sizeOf(snapshot.id), await usableBytes(folder)]
+  if (bytes > usable) {
+    const free = `${humanBytes(Math.max(0, usable))} are free beyond the reserve`
+    throw failure(`the node has too little space: ${humanBytes(bytes)} are needed, and ${free}`)
+  }
+  onProgress(0, bytes)
+  const stopWatching = watchSize(folder, signal, (done) => onProgress(Math.min(done, bytes), bytes))
+  await restic.restore(snapshot.id, folder).finally(stopWatching)
+  onProgress(bytes, bytes)
+  const content = (await readdir(folder)).join()
+  if (content === 'dump') return chmod(folder, 0o755)
+  if (content !== '_data') throw failure(`backup ${request.snapshot} is not that of a volume`)
+  // Only a rename keeps the owner, mode and attributes of the top folder.
+  const outer = `${folder}.restic`
+  await rm(outer, { recursive: true, force: true })
+  await rename(folder, outer)
+  await rename(join(outer, '_data'), folder)
+  await rmdir(outer)
+}
+
+/** restic 0.14 reports no progress of a restore. */
+function watchSize(
+  folder: string,
+  signal: AbortSignal,
+  report: (bytes: number) => void,
+): () => void {
+  const done = new AbortController()
+  const stopped = AbortSignal.any([signal, done.signal])
+  let isMeasuring = false
+  const measure = async (): Promise<void> => {
+    if (isMeasuring) return
+    isMeasuring = true
+    await diskUsage(folder, stopped).then(report, () => {})
+    isMeasuring = false
+  }
+  const timer = setInterval(() => void measure(), progressIntervalMs)
+  return () => {
+    clearInterval(timer)
+    done.abort()
+  }
+}

@@ -1,0 +1,29 @@
+// Restores a volume with `o=bind`. Its folder belongs to the operator, so it is never renamed or emptied.
+import { readdir } from 'node:fs/promises'
+import { copyFault, diskUsage, syncFileSystem, usableBytes } from '../copy/programs.ts'
+import { runPass } from '../copy/rsync.ts'
+
+/**
+ * A missing folder is not created, because it may be on a disk that is not mounted.
+ *
+ * @throws MeshError `volume/copy-failed` unless `folder` is an empty folder.
+ */
+export async function requireEmptyFolder(folder: string, node: string): Promise<void> {
+  const entries = await readdir(folder).catch(() => null)
+  if (entries?.every((name) => name === 'lost+found')) return
+  const remedy = entries === null ? 'create it' : 'stop the service, and move the files away'
+  throw copyFault(`${folder} on ${node} must be an empty folder (try: ${remedy}; or use --as)`)
+}
+
+/**
+ * Copies a restored backup into the folder, and flushes it. It can be repeated.
+ *
+ * @throws MeshError `volume/copy-failed`, or the reason of `signal`.
+ */
+export async function fillFolder(from: string, folder: string, signal: AbortSignal): Promise<void> {
+  const missingBytes = (await diskUsage(from, signal)) - (await diskUsage(folder, signal))
+  if (missingBytes > Math.max(0, await usableBytes(folder)))
+    throw copyFault(`the disk of ${folder} has too little space`)
+  await runPass('pre-copy', { folder: from }, folder, { signal })
+  await syncFileSystem(folder, signal)
+}
