@@ -75,6 +75,7 @@ export const importTable: Readonly<Record<string, readonly string[]>> = {
     'mesh/base',
     'src/clients/api-client',
     'src/model',
+    'src/model/diagnosis',
     'src/model/edge',
     'src/model/formats',
     'src/platform/runtime',

@@ -44,16 +44,17 @@ export function advanceTransfers(pass: TransferPass): void {
   }
 }
 
+const fail = (error: string, isSourceFault = false): Step => ({
+  kind: 'fail',
+  error,
+  isSourceFault,
+})
+
 function nextStep(pass: TransferPass, running: RunningTransfer): Step {
   const { store } = pass
   const { transfer, volumes } = running
   const { To, Phase, Source, Cause } = transfer
   const record = transferRecordOf(store.observed, transfer)
-  const fail = (error: string, isSourceFault = false): Step => ({
-    kind: 'fail',
-    error,
-    isSourceFault,
-  })
   if (store.node(To) === undefined) return fail('the destination was removed')
   if (store.node(To)?.runtime !== 'docker')
     return fail(`${nameOf(store, To)} has no container engine`)

@@ -7,6 +7,7 @@ import { checkReachability } from './reachability-rules.ts'
 import { checkNames, countOf, listOf, namesOf } from './report.ts'
 import type { CheckName, DoctorReport, Finding } from './report.ts'
 import { checkNetworks, checkPublishedPorts } from './traffic-rules.ts'
+import { checkTransfers } from './transfer-rules.ts'
 
 /** Applies all rules. */
 export function diagnose(examination: Examination): DoctorReport {
@@ -22,6 +23,7 @@ export function diagnose(examination: Examination): DoctorReport {
     ...examination.volumes.flatMap(({ Problems }) =>
       Problems.map((problem) => ({ Check: 'volumes' as const, ...problem })),
     ),
+    ...checkTransfers(examination.volumes, examination.nowMs),
     ...checkJobs(examination),
     ...checkBackups(examination),
   ]

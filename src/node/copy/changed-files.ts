@@ -30,6 +30,11 @@ const maxClockStepMs = 500
 const maxDirectories = 500_000
 /** With a longer list, the whole tree counts as changed. */
 const maxListLength = 16 * 1024 * 1024
+/**
+ * A denser file keeps its holes in the final copy, but gets no new ones. An earlier move leaves a few
+ * in most database files, and looking for more would triple the time for which tasks are stopped.
+ */
+const maxSparseDensity = 0.9
 /** tmpfs and ramfs, on which a write through a mapping changes no time. */
 const memoryFileSystems: ReadonlySet<number> = new Set([0x01021994, 0x858458f6])
 
@@ -125,7 +130,7 @@ function walk(
       const slash = line.indexOf('/')
       const [type = '', depth, inode = '', ctime, blocks, size] = line.slice(0, slash).split(' ')
       const path = line.slice(slash + 1)
-      const isSparse = Number(blocks) * 512 < Number(size)
+      const isSparse = Number(blocks) * 512 < Number(size) * maxSparseDensity
       visit({ type, depth: Number(depth), inode, ctimeMs: Number(ctime) * 1000, isSparse, path })
     }
   }

@@ -125,7 +125,8 @@ export class IncomingTransfer {
     report({ totalBytes })
     for (const { part, labels } of sources) await this.#prepare(part, labels)
     await this.#pullImages()
-    using _watch = this.#watchSpace()
+    using scope = new DisposableStack()
+    scope.defer(this.#watchSpace())
     const startedMs = this.#deps.clock.monotonicMs()
     let doneBytes = 0
     for (const { part, bytes } of sources) {
@@ -193,7 +194,8 @@ export class IncomingTransfer {
     const { report, fillFromBackup } = this.#deps
     for (const part of parts) await this.#prepare(part, {})
     await this.#pullImages()
-    using _watch = this.#watchSpace()
+    using scope = new DisposableStack()
+    scope.defer(this.#watchSpace())
     report({ stage: 'copying' })
     let doneBytes = 0
     for (const { volume, source, paths } of parts) {
@@ -271,8 +273,8 @@ export class IncomingTransfer {
     }
   }
 
-  /** Ends the copy before it fills the disk for the tasks of this node. */
-  #watchSpace(): Disposable {
+  /** Ends the copy before it fills the disk for the tasks of this node. Returns the way to stop. */
+  #watchSpace(): () => void {
     const node = this.#nameOf(this.#deps.self)
     let isChecking = false
     const check = async (): Promise<void> => {
@@ -282,7 +284,7 @@ export class IncomingTransfer {
       isChecking = false
       if (usable < 0) this.#outOfSpace.abort(copyFault(`${node} has run out of space`))
     }
-    return { [Symbol.dispose]: this.#deps.clock.every(spaceCheckPeriodMs, () => void check()) }
+    return this.#deps.clock.every(spaceCheckPeriodMs, () => void check())
   }
 
   async #call<T>(part: Part, step: string, schema: z.ZodType<T>): Promise<T> {

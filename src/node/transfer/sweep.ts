@@ -1,10 +1,11 @@
 // Removes what transfers leave in a volume's directory, once the catalog shows that it is safe.
-import { readdir, rm, stat } from 'node:fs/promises'
+import { readdir, rename, rm, stat } from 'node:fs/promises'
 import { isPresent, presenceOf } from '#model/observed.ts'
 import { volumeById, volumesNamed } from '#model/volumes/volume.ts'
 import { readMarker, type VolumePaths } from '../volumes/volume-files.ts'
 import type { TransferContext } from './transfer-context.ts'
 import {
+  copyPath,
   hasEntries,
   listOldCopies,
   readState,
@@ -96,6 +97,9 @@ async function expireOldCopies(
   signal: AbortSignal,
 ): Promise<boolean> {
   const copies = await listOldCopies(paths)
+  // A time far in the future comes from a wrong clock, and would keep the copy for too long.
+  const misdated = copies.find(({ atMs }) => atMs - clock.nowMs() > oldCopyKeptMs)
+  if (misdated !== undefined) await rename(misdated.path, copyPath(paths, 'old', clock.nowMs()))
   const expired = copies.filter(({ atMs }) => clock.nowMs() - atMs >= oldCopyKeptMs)
   const { catalog, observed } = view()
   const isSafe = volumesNamed(catalog, name).every(

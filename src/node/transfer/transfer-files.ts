@@ -34,6 +34,10 @@ export async function readState(paths: VolumePaths): Promise<DestinationState | 
 export const writeState = (paths: VolumePaths, state: DestinationState): Promise<void> =>
   replaceFile(statePath(paths), JSON.stringify(state))
 
+/** The path of a copy that is set aside at this time. */
+export const copyPath = ({ directory }: VolumePaths, kind: 'old' | 'kept', atMs: number): string =>
+  join(directory, `${kind}-${new Date(atMs).toISOString().replaceAll(':', '')}`)
+
 /**
  * Leaves an empty `_data`. What it held is renamed, so that no container can mount it.
  *
@@ -45,8 +49,7 @@ export async function setAside(
   kind: 'old' | 'kept',
   nowMs: number,
 ): Promise<string | null> {
-  const time = new Date(nowMs).toISOString().replaceAll(':', '')
-  const path = (await hasEntries(paths.data)) ? join(paths.directory, `${kind}-${time}`) : null
+  const path = (await hasEntries(paths.data)) ? copyPath(paths, kind, nowMs) : null
   if (path !== null) await rename(paths.data, path)
   await mkdir(paths.data, { recursive: true })
   return path

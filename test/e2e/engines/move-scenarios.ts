@@ -45,6 +45,7 @@ export const moveScenarios: readonly Scenario[] = [
         )
       })
       await removeAndWait(fixture, 'mover')
+      await ok(fixture.machines[0], 'volume', 'rm', 'moved')
     },
   },
 ]

@@ -71,12 +71,13 @@ test('a move is refused if a node is down, and for a volume that is tied to a di
   assert.match(await refusal(), /tied to \/srv/)
 })
 
+const stay = (body: Volume): Volume => ({ ...body, Drain: { Reason: 'it is too large' } })
+
 test('a drain waits for the leader, and warns of a volume that stays', async () => {
   await using cluster = await VolumeCluster.start()
   cluster.addHome(1, 'a', ['db'])
   await succeeded(cluster.createService('db', 'a'))
   const args = ['node', 'update', '--availability', 'drain', 'n2']
-  const stay = (body: Volume): Volume => ({ ...body, Drain: { Reason: 'it is too large' } })
   const { err } = await succeeded(runUntil(cluster, args, /^n2/, stay))
   assert.match(err, /^warning: volume a stays on n2: it is too large; db waits for it/)
 })

@@ -209,6 +209,13 @@ describe('a transfer from a backup', () => {
   })
 })
 
+const reserving = (name: string): StatefulOptions => ({
+  TaskTemplate: {
+    ContainerSpec: { Image: 'db', Mounts: [volumeMount(name)] },
+    Resources: { Reservations: { MemoryBytes: 3 * 2 ** 30 } },
+  },
+})
+
 describe('a drain', () => {
   test('moves the volume while its task runs', () => {
     const cluster = new MovingCluster()
@@ -275,12 +282,6 @@ describe('a drain', () => {
   })
 
   test('does not send two volumes to a node that has memory for one', () => {
-    const reserving = (name: string): StatefulOptions => ({
-      TaskTemplate: {
-        ContainerSpec: { Image: 'db', Mounts: [volumeMount(name)] },
-        Resources: { Reservations: { MemoryBytes: 3 * 2 ** 30 } },
-      },
-    })
     const cluster = new MovingCluster(reserving('data'))
     cluster.setRecord('b', 'second', { exists: true, hasData: true })
     cluster.deploy('second', reserving('second'))

@@ -6,6 +6,7 @@ import { test } from 'node:test'
 import type { Clock } from '#mesh/base/clock.ts'
 import { planFinalCopy, takeBaseline } from '#node/copy/changed-files.ts'
 import { preCopy } from '#node/copy/local-copy.ts'
+import { requireRsync } from '#node/copy/rsync.ts'
 import { systemClock } from '#platform/runtime/system-clock.ts'
 import { buildTree, changeTree, describeTree, shellIn } from '#test/support/volumes/file-tree.ts'
 
@@ -21,6 +22,13 @@ test('a copy in two passes equals its source, whatever changed in between', asyn
   changeTree(from)
   await copy.finish(signal)
   assert.deepEqual(describeTree(to), describeTree(from))
+})
+
+test('a node without rsync names the package', async (context) => {
+  const path = process.env['PATH']
+  context.after(() => void (process.env['PATH'] = path))
+  process.env['PATH'] = '/nonexistent'
+  await assert.rejects(requireRsync(signal), /rsync is not installed \(try: apt install rsync\)/)
 })
 
 test('old files are skipped, unless their folder was renamed or the clock was set', async () => {

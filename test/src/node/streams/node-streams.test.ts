@@ -15,7 +15,7 @@ test('the pipe program reaches a program on another node, and passes the end of 
   using network = new StreamNetwork()
   const [client, server] = [await network.add(one), await network.add(two)]
   const requests: unknown[] = []
-  using _service = server.serve('sum', async ({ peer, params }) => {
+  server.serve('sum', async ({ peer, params }) => {
     requests.push({ peer, params })
     return (stream) => void serveProgram(stream, 'sha256sum', [])
   })
@@ -30,7 +30,7 @@ test('the pipe program reaches a program on another node, and passes the end of 
 test('a handler refuses with its reason, and a removed node reaches no handler', async () => {
   using network = new StreamNetwork()
   const [client, server] = [await network.add(one), await network.add(two)]
-  using _service = server.serve('sum', () => Promise.reject(new Error('not yours')))
+  server.serve('sum', () => Promise.reject(new Error('not yours')))
   const open = (service: string) => client.open(two, service, {}, signal)
   await assert.rejects(open('sum'), new StreamRefusedError('not yours'))
   await assert.rejects(open('other'), /does not serve/)

@@ -292,7 +292,8 @@ test('the home serves only the destination of the move', async () => {
     ...systemClock,
     after: (_ms: number, act: () => void) => systemClock.after(0, act),
   }
-  using _hasty = new TransferSender({ ...pair.context('a'), clock })
+  using scope = new DisposableStack()
+  scope.use(new TransferSender({ ...pair.context('a'), clock }))
   const params = { transfer: pair.transfer.Id, volume: 'v', step: 'describe' }
   const opened = pair.streams['c']?.open(idOf('a'), 'transfer', params, signal)
   await assert.rejects(opened ?? assert.fail(), /no such move/)

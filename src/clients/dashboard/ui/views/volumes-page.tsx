@@ -1,5 +1,6 @@
 // The named volumes of all nodes, with their homes, sizes and services.
 import type { JSX } from 'preact'
+import { checkTransfers } from '#model/diagnosis/transfer-rules.ts'
 import type { VolumeReport } from '#model/volumes/report.ts'
 import { countOf, formatSize } from '../logic/format.ts'
 import type { Tone } from '../logic/health.ts'
@@ -38,9 +39,10 @@ export function VolumesPage(): JSX.Element {
 function Volumes({ all }: { all: readonly VolumeReport[] }): JSX.Element {
   const kept = all.filter(({ Kind }) => Kind === 'kept')
   const others = all.filter(({ Kind }) => Kind !== 'kept')
-  const issues = all
-    .flatMap(({ Problems }) => Problems)
-    .toSorted((left, right) => left.Severity.localeCompare(right.Severity))
+  const issues = [
+    ...all.flatMap(({ Problems }) => Problems),
+    ...checkTransfers(kept, Date.now()),
+  ].toSorted((left, right) => left.Severity.localeCompare(right.Severity))
   return (
     <>
       {issues.slice(0, maxNotices).map(({ Severity, Problem, Remedy }) => (
@@ -89,7 +91,13 @@ const nameColumn: VolumeColumn = {
 }
 
 const commonColumns: VolumeColumn[] = [
-  { title: 'State', cell: ({ State }) => <Status tone={tones[State]}>{State}</Status> },
+  {
+    title: 'State',
+    class: 'wrap',
+    cell: ({ State, Transfer }) => (
+      <Status tone={tones[State]}>{Transfer?.Summary ?? State}</Status>
+    ),
+  },
   { title: 'Size', class: 'number', cell: ({ SizeBytes }) => formatSize(SizeBytes) },
   {
     title: 'Services',

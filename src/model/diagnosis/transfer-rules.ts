@@ -1,0 +1,40 @@
+import { parseRfc3339 } from '../formats/rfc3339.ts'
+import { cancelledError, type TransferReport } from '../volumes/transfer-report.ts'
+import type { Finding } from './report.ts'
+
+/** A final copy of several gigabytes ends well within this time. */
+const maxHeldMs = 5 * 60_000
+/** A destination runs two copies at a time, and pulls images first. */
+const maxIdleMs = 30 * 60_000
+/** How long a failure is reported. */
+const failureShownMs = 24 * 3_600_000
+
+type MovedVolume = TransferReport & { readonly Name: string; readonly Home: string }
+
+/** Reports moves and restores that are stuck, or that have failed recently. */
+export function checkTransfers(volumes: readonly MovedVolume[], nowMs: number): Finding[] {
+  const ageOf = (at: string | undefined): number => nowMs - (parseRfc3339(at ?? '') ?? nowMs)
+  return volumes.flatMap(({ Name, Home, Transfer: running, LastTransfer: last }): Finding[] => {
+    const Check = 'volumes'
+    if (running !== undefined) {
+      const { To, HeldAt, StartedAt, CopiedBytes, Summary, Cause } = running
+      const isHeld = ageOf(HeldAt) > maxHeldMs
+      const isIdle = HeldAt === undefined && CopiedBytes === 0 && ageOf(StartedAt) > maxIdleMs
+      if (!isHeld && !isIdle) return []
+      const minutes = Math.floor(ageOf(HeldAt ?? StartedAt) / 60_000)
+      const what = isHeld ? 'has kept its tasks stopped' : 'has copied nothing'
+      const cancel = Cause === 'move' ? `; \`meshctl volume move ${Name} ${Home}\` cancels it` : ''
+      const Problem = `volume ${Name} ${what} for ${minutes} minutes (${Summary})`
+      const Remedy = `check that ${To} is up, and read its log${cancel}`
+      return [{ Check, Severity: isHeld ? 'error' : 'warning', Nodes: [To], Problem, Remedy }]
+    }
+    // The task of a drain that has failed waits, which is an error of its own.
+    if (last?.Error === undefined || last.Error === cancelledError || last.Cause === 'drain')
+      return []
+    if (Math.abs(ageOf(last.EndedAt)) > failureShownMs) return []
+    const [why, hint = 'remove the cause'] = last.Error.split(/ \(try: (.*)\)$/)
+    const Problem = `the ${last.Cause} of volume ${Name} to ${last.To} failed: ${why}`
+    const Remedy = `${hint}, and repeat the command; the volume is unchanged`
+    return [{ Check, Severity: 'warning', Nodes: [last.To], Problem, Remedy }]
+  })
+}

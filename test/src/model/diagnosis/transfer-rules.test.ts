@@ -1,0 +1,34 @@
+import assert from 'node:assert/strict'
+import { test } from 'node:test'
+import { checkTransfers } from '#model/diagnosis/transfer-rules.ts'
+import { formatRfc3339 } from '#model/formats/rfc3339.ts'
+import { cancelledError, type TransferReport } from '#model/volumes/transfer-report.ts'
+
+const nowMs = 1_700_000_000_000
+const ago = (minutes: number): string => formatRfc3339(nowMs - minutes * 60_000)
+const common = { ID: 't', Cause: 'move', To: 'n3' } as const
+
+const findingsOf = (report: TransferReport): string =>
+  checkTransfers([{ Name: 'data', Home: 'n2', ...report }], nowMs)
+    .map(({ Severity, Problem }) => `${Severity}: ${Problem}`)
+    .join()
+
+test('a move is stuck if it keeps tasks stopped, or does not begin; a long copy is not', () => {
+  const running = (StartedAt: string, CopiedBytes: number, HeldAt?: string): string => {
+    const progress = { Step: '', Summary: 'state', TotalBytes: 9, CopiedBytes }
+    return findingsOf({ Transfer: { ...common, ...progress, StartedAt, HeldAt } })
+  }
+  assert.deepEqual([running(ago(600), 1), running(ago(600), 9, ago(1))], ['', ''])
+  assert.match(running(ago(600), 9, ago(6)), /^error: .* tasks stopped for 6 minutes/)
+  assert.match(running(ago(31), 0), /^warning: .* copied nothing for 31 minutes/)
+})
+
+test('a failed move is reported for a day, unless it was cancelled', () => {
+  const ended = (minutes: number, error: string): string =>
+    findingsOf({ LastTransfer: { ...common, EndedAt: ago(minutes), Error: error } })
+  assert.equal(
+    ended(5, 'no space (try: x)'),
+    'warning: the move of volume data to n3 failed: no space',
+  )
+  assert.deepEqual([ended(25 * 60, 'no space'), ended(5, cancelledError)], ['', ''])
+})
