@@ -5,6 +5,7 @@ import { countOf, formatNumber, formatPercent, formatThroughput } from '../logic
 import { healthOfService, isJobService } from '../logic/health.ts'
 import { activityOf, sumRequestTrends, sumTraffic } from '../logic/traffic.ts'
 import { cluster, nodes, services, stats, statsByServiceId } from '../store.ts'
+import { BackupNotices } from './backup-panel.tsx'
 import { Figure, PageHeader, Panel, Sparkline, Status } from './elements.tsx'
 import { NodeGrid } from './node-grid.tsx'
 import { NoServices, ServiceTable, StatsNotice, useRouting } from './service-table.tsx'
@@ -21,6 +22,7 @@ export function ClusterPage(): JSX.Element {
       <PageHeader title="Cluster" note={`${parts.join(' · ')} · meshd ${cluster.value?.Version}`} />
       <Totals />
       <StatsNotice />
+      <BackupNotices />
       <NodeGrid />
       <TopServices />
     </>

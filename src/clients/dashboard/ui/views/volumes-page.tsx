@@ -6,6 +6,7 @@ import { countOf, formatSize } from '../logic/format.ts'
 import type { Tone } from '../logic/health.ts'
 import { usePolled } from '../polling.ts'
 import { services } from '../store.ts'
+import { BackupPanel } from './backup-panel.tsx'
 import {
   Empty,
   Loaded,
@@ -32,6 +33,7 @@ export function VolumesPage(): JSX.Element {
       <Loaded from={volumes} what="the volumes">
         {(all) => <Volumes all={all} />}
       </Loaded>
+      <BackupPanel />
     </>
   )
 }
