@@ -220,7 +220,9 @@ export class Restic {
     const { cacheDir, signal, queryTimeoutMs = 120_000 } = this.#options
     const { onLine, cwd, input, maxOutputBytes = defaultOutputBytes } = call
     await using access = await prepareRestic(this.#repository, args[0] === 'backup')
-    const cache = cacheDir === undefined ? ['--no-cache'] : ['--cache-dir', cacheDir]
+    // The cache would hide a damaged index or directory listing on the target from a trial restore.
+    const isRestore = args[0] === 'restore' || args[0] === 'dump'
+    const cache = cacheDir === undefined || isRestore ? ['--no-cache'] : ['--cache-dir', cacheDir]
     const chunks: Buffer[] = []
     let bytes = 0
     const collect = (chunk: Buffer): boolean => {

@@ -193,7 +193,7 @@ test('a dump is stored and verified, and retention keeps the verified one', asyn
   assert.match(await failureOf('backup', 'verify', 'db'), /mesh.backup.verify exited with 1/)
   assert.deepEqual(
     (await backups()).filter((it) => it.startsWith('dump')),
-    ['dump good', 'dump verified'],
+    ['dump unrestorable', 'dump verified'],
   )
 })
 

@@ -100,6 +100,12 @@ function summaryRow(report: BackupReport, nowMs: number): ListingRow {
   return { fields }
 }
 
+function statusOf(backup: Backup, { Backups, Outcomes: { verify } }: BackupReport): string {
+  const tried = verify?.Result === 'failed' && Backups.find(({ AtMs }) => AtMs <= verify.EndedAtMs)
+  if (backup === tried) return 'unrestorable'
+  return backup.VerifiedAtMs === undefined ? 'good' : 'verified'
+}
+
 const backupRows = (report: BackupReport, nowMs: number): ListingRow[] =>
   report.Backups.map((backup) => ({
     fields: {
@@ -111,7 +117,7 @@ const backupRows = (report: BackupReport, nowMs: number): ListingRow[] =>
       Age: humanDuration(nowMs - backup.AtMs),
       Size: sizeOf(backup),
       Content: backup.IsDump ? 'dump' : report.Volume ? 'files' : 'state',
-      Status: backup.VerifiedAtMs === undefined ? 'good' : 'verified',
+      Status: statusOf(backup, report),
     },
   }))
 
