@@ -125,7 +125,7 @@ test('a paused task fails no request, and is thawed in time, also without its da
   const before = await tasks()
   writeFileSync(stallFile, '')
   const run = failureOf('backup', 'run', 'db')
-  const [program = '', ...args] = [
+  const [program, ...args] = [
     ...engine.host.prefix,
     'busybox',
     'wget',

@@ -38,9 +38,10 @@ export function BackupNotices(): JSX.Element {
   )
 }
 
+const rank = ({ Problem }: BackupReport): number => Number(Problem === undefined)
+
 /** The table of all repositories. Those with a problem come first. */
 export function BackupPanel(): JSX.Element {
-  const rank = ({ Problem }: BackupReport): number => Number(Problem === undefined)
   return (
     <Panel title="Backups">
       <Loaded from={useBackups()} what="the backups">
