@@ -72,6 +72,6 @@ function constraintWarnings(
   return [
     isOwn
       ? `${fact}, so the new task waits. Run \`meshctl volume move ${name} NODE\`, or change the constraint`
-      : `${fact}, so this service does not get that data`,
+      : `${fact}, so this service does not get that data. If it needs it, run \`meshctl volume move ${name} NODE\``,
   ]
 }

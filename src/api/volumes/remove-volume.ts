@@ -63,7 +63,7 @@ export async function removeOwnCopy(context: ApiContext, request: RequestContext
 
 /**
  * `DELETE /volumes/{name}`. It removes a kept volume at its home, wherever that is. If this node has
- * another copy, it removes only that one, as the engine would.
+ * another copy with data, it removes only that one, as the engine would.
  */
 export async function removeDockerVolume(
   context: ApiContext,
@@ -79,9 +79,8 @@ export async function removeDockerVolume(
   const own = homes.find(({ home }) => home === self)
   const record = view.observed.volumes.get(self)?.get(name)
   const isUsed = homes.some((volume) => usesOf(view, name, volume).some(wantsTasks))
-  // A move leaves an empty volume with its marker behind.
-  const isLeftover = record?.hasData === false && homes.some(({ id }) => id === record.marker?.id)
-  const isLocal = record?.exists === true && (!isLeftover || isUsed || !context.isManager)
+  // An empty volume, such as a move leaves behind, goes together with the home.
+  const isLocal = record?.exists === true && (record.hasData || isUsed || !context.isManager)
   if (own === undefined && (homes.length === 0 || isLocal)) {
     if (fresh === null || !isLocal || volumesNamed(view.catalog, name).length === 0)
       return engine.forward(req, res)

@@ -150,7 +150,10 @@ export class DockerEngine implements ContainerEngine {
     // Events of networks and volumes carry no labels, so they need a separate stream.
     this.#events = [
       follow({ type: ['container'], label: ownerFilter(this.#owner) }),
-      follow({ type: ['network', 'volume'], event: ['disconnect', 'destroy', 'create'] }),
+      follow({
+        type: ['network', 'volume'],
+        event: ['disconnect', 'destroy', 'create', 'unmount'],
+      }),
     ]
   }
 

@@ -59,6 +59,26 @@ test('removing a stray copy leaves the home alone', async () => {
   assert.deepEqual([cluster.names, cluster.bodies.length], [[[], ['a'], []], 1])
 })
 
+test('the empty volume that a move leaves goes with the home, or alone while that is in use', async () => {
+  await using cluster = await VolumeCluster.start()
+  for (const name of ['a', 'b']) {
+    cluster.addHome(1, name)
+    cluster.addCopy(0, name, { hasData: false })
+  }
+  await succeeded(cluster.createService('db', 'b'))
+  for (const name of ['a', 'b'])
+    assert.equal((await cluster.api.call('DELETE', `/volumes/${name}`)).status, 204)
+  assert.deepEqual([cluster.names, cluster.bodies.length], [[[], ['b'], []], 1])
+})
+
+test('a worker refuses to remove a kept volume, whose home it could not end', async () => {
+  await using cluster = await VolumeCluster.start()
+  cluster.addHome(0, 'a')
+  cluster.api.mesh.role = 'worker'
+  assert.match((await cluster.api.call('DELETE', '/volumes/a')).text, /on a manager/)
+  assert.deepEqual(cluster.names[0], ['a'])
+})
+
 test('a home that is down ends only with --force, and its data is not used again', async () => {
   await using cluster = await VolumeCluster.start()
   cluster.addHome(1, 'a')
