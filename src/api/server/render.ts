@@ -17,6 +17,8 @@ import type {
   ApiServiceStatus,
 } from '#model/responses/objects.ts'
 import { describeMovesFrom } from '#model/volumes/transfer-report.ts'
+import { volumeById } from '#model/volumes/volume.ts'
+import { describeWait, findVolumeProblem } from '#manager/homes/locate.ts'
 import { dataPathWarning } from '#manager/orchestrator/node-health.ts'
 import { statusFrom } from '#manager/orchestrator/task-status.ts'
 import type { Stored } from './lookup.ts'
@@ -106,6 +108,7 @@ export function taskStatus(stored: Stored<Task>, view: ClusterView): TaskStatus 
     ...restartReason(stored.body),
     ...liveStatus(stored, view),
     ...lostReason(stored.body),
+    ...homeReason(stored.body, view),
   }
 }
 
@@ -120,6 +123,17 @@ function unstoredEnd(id: string, task: Task, { observed }: ClusterView): TaskRec
   if (hasEnded(task.Status.State)) return undefined
   const record = observed.tasks.get(nodeId(task.NodeID ?? ''))?.get(id)
   return record?.generation === task.Generation && hasEnded(record.state) ? record : undefined
+}
+
+/** A task is not replaced while the home of its volume is down. */
+function homeReason(
+  { KeptVolumes, DesiredState, NodeID }: Task,
+  view: ClusterView,
+): Partial<TaskStatus> {
+  if (KeptVolumes === undefined || !isRunnable(DesiredState) || isNodeUp(NodeID, view)) return {}
+  const volume = volumeById(view.catalog, KeptVolumes[0] ?? '')
+  const problem = volume && findVolumeProblem(view, volume)
+  return volume && problem ? { Err: describeWait(view.catalog, volume, problem) } : {}
 }
 
 const lostReason = ({ IsLost, DesiredState }: Task): Partial<TaskStatus> =>

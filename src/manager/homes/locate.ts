@@ -1,5 +1,8 @@
 // Says where the tasks of a volume may start, or why they must wait.
 import type { NodeId } from '#mesh/base/ids.ts'
+import type { CatalogReader } from '#mesh/catalog/types.ts'
+import { lastBackupOf, repositoriesOfVolume } from '#model/backup/repository.ts'
+import { formatRfc3339 } from '#model/formats/rfc3339.ts'
 import { nodeById, nodesOf, type NodeView } from '#model/node.ts'
 import { isPresent, presenceOf, type ClusterView } from '#model/observed.ts'
 import { findDataFault, isHeld, type VolumeView } from '#model/volumes/volume.ts'
@@ -118,6 +121,19 @@ const maxListedNodes = 5
 function listNames(nodes: readonly NodeView[]): string {
   const names = nodes.slice(0, maxListedNodes).map(({ name }) => name)
   return names.join(', ') + (nodes.length > names.length ? ' and others' : '')
+}
+
+const needsBackup: ReadonlySet<string> = new Set(['down', 'removed', 'deleted', 'outdated'])
+
+/** The reason that a task shows. If the data may be lost, it says what a restore would bring back. */
+export function describeWait(
+  catalog: CatalogReader,
+  volume: VolumeView,
+  { kind, reason }: VolumeProblem,
+): string {
+  if (!needsBackup.has(kind)) return reason
+  const backup = lastBackupOf(repositoriesOfVolume(catalog, volume.id))
+  return `${reason}; ${backup ? `last backup at ${formatRfc3339(backup.AtMs)}` : 'it has no backup'}`
 }
 
 /** The hint for a home that cannot take a task. */

@@ -16,7 +16,7 @@ import {
   withService,
   type HomeStore,
 } from './kept-mounts.ts'
-import { locateVolume, moveHint } from './locate.ts'
+import { describeWait, locateVolume, moveHint } from './locate.ts'
 
 type NodeCheck = DataPlacement['check']
 
@@ -36,7 +36,11 @@ export function placeData(store: HomeStore, task: TaskView): DataPlacement | nul
   let home: { readonly node: NodeView; readonly volume: string } | undefined
   for (const volume of kept.map((mount) => enlist(store, service, mount))) {
     const location = locateVolume(store, volume)
-    if (location.kind === 'wait') return waitFor(location.problem)
+    if (location.kind === 'wait')
+      return waitFor({
+        ...location.problem,
+        reason: describeWait(store.catalog, volume, location.problem),
+      })
     if (location.kind === 'shared') {
       store.volumes.replace(volume, { ...volume.body, IsShared: true })
       checks.push((node) => checkShared(store, volume, node))

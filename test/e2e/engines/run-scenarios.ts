@@ -15,6 +15,7 @@ import { nodeScenarios, webScenarios } from './node-scenarios.ts'
 import { placementScenarios } from './placement-scenarios.ts'
 import type { Scenario } from './scenario-context.ts'
 import { statsScenarios } from './stats-scenarios.ts'
+import { volumeScenarios } from './volume-scenarios.ts'
 
 const isMissing = spawnSync('docker', ['--version']).error !== undefined
 const clientMissing = isMissing ? "docker's CLI is not installed" : false
@@ -89,6 +90,7 @@ const engineSuite: ScenarioSuite = {
     ...statsScenarios,
     ...placementScenarios,
     ...moveScenarios,
+    ...volumeScenarios,
   ],
   exclusive: nodeScenarios,
 }

@@ -5,6 +5,7 @@ import { type ControlOutcome, simulateControl } from './simulation.ts'
 export class ControlSearch extends SeedSearch<ControlOutcome> {
   passes = 0
   starts = 0
+  handovers = 0
   moves = 0
   slowestMs = 0
 
@@ -12,16 +13,18 @@ export class ControlSearch extends SeedSearch<ControlOutcome> {
     return simulateControl(seed)
   }
 
-  protected count({ passes, starts, moves, convergedMs }: ControlOutcome): void {
+  protected count({ passes, starts, handovers, moves, convergedMs }: ControlOutcome): void {
     this.passes += passes
     this.starts += starts
     this.moves += moves
+    this.handovers += handovers
     this.slowestMs = Math.max(this.slowestMs, convergedMs ?? 0)
   }
 
   protected summaryLines(): readonly string[] {
     return [
       `${this.passes} passes of ${this.elections} leaders, ${this.starts} containers started`,
+      `${this.handovers} containers started on the data of an earlier one`,
       `${this.moves} containers started on a volume that had moved`,
       `converged at most ${Math.round(this.slowestMs / 1000)} s after the last fault`,
       `${this.faults.total} faults and operator actions:`,

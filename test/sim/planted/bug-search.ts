@@ -1,9 +1,11 @@
-/** The child process of `plant.ts`. It runs the Raft simulation and prints the result as JSON. */
+/** The child process of `plant.ts`. It runs a simulation and prints the result as JSON. */
+import { ControlSearch } from '../control/control-search.ts'
 import { RaftSearch } from '../raft/simulation.ts'
 import type { BugSearchResult } from './plant.ts'
 
-const [failuresWanted = 1, cpuSeconds = 60] = process.argv.slice(2).map(Number)
-const search = new RaftSearch({ firstSeed: 1, failuresWanted, cpuSeconds })
+const [failuresWanted = 1, cpuSeconds = 60] = process.argv.slice(2, 4).map(Number)
+const Search = process.argv[4] === 'control' ? ControlSearch : RaftSearch
+const search = new Search({ firstSeed: 1, failuresWanted, cpuSeconds })
 await search.run()
 const result: BugSearchResult = {
   failedSeeds: search.failed.map(({ seed }) => seed),

@@ -5,9 +5,11 @@ export interface PlantedBug {
   /** Must occur exactly once in the file. */
   readonly find: string
   readonly replace: string
+  /** The rule of the control simulation that it violates. Absent for a bug in Raft. */
+  readonly controlRule?: string
 }
 
-/** Bugs that the Raft simulation must detect. They show that its checks and faults are effective. */
+/** Bugs that the simulations must detect. They show that the checks and faults are effective. */
 export const plantedBugs: readonly PlantedBug[] = [
   {
     name: 'a vote is not synced to disk',
@@ -97,5 +99,26 @@ export const plantedBugs: readonly PlantedBug[] = [
     file: 'mesh/raft/read-index.ts',
     find: "if (raft.options.readOnly === 'lease-based') {",
     replace: "if (raft.role === 'leader') {",
+  },
+  {
+    name: 'the scheduler forgets the home of a volume',
+    file: 'src/manager/homes/kept-mounts.ts',
+    find: "if (mount.class !== 'kept' && mount.class !== 'replicated') return false",
+    replace: "if (mount.class !== 'replicated') return false",
+    controlRule: 'own data',
+  },
+  {
+    name: 'a missing marker is accepted',
+    file: 'src/model/volumes/volume.ts',
+    find: 'if ((exists && isOpaque === true) ||',
+    replace: 'if (marker === undefined || isOpaque === true ||',
+    controlRule: 'own data',
+  },
+  {
+    name: 'a task does not wait for the container of a removed service',
+    file: 'src/node/agent/task-data.ts',
+    find: "    other.desired === 'remove' ||\n",
+    replace: '',
+    controlRule: 'one writer',
   },
 ]

@@ -1,4 +1,4 @@
-/** Plants a bug in a temporary copy of the sources and runs the Raft simulation against it. */
+/** Plants a bug in a temporary copy of the sources and runs a simulation against it. */
 import { spawn } from 'node:child_process'
 import { cp, mkdir, mkdtemp, readFile, rm, symlink, writeFile } from 'node:fs/promises'
 import { tmpdir } from 'node:os'
@@ -6,7 +6,7 @@ import { dirname, join } from 'node:path'
 import type { PlantedBug } from './bugs.ts'
 
 const root = join(import.meta.dirname, '../../..')
-const copiedPaths = ['mesh', 'test/sim', 'test/support', 'test/mesh/node', 'package.json']
+const copiedPaths = ['mesh', 'src', 'test/sim', 'test/support', 'test/mesh/node', 'package.json']
 
 /** The seeds that exposed the bug, the rule that each violated, and the cost of the search. */
 export interface BugSearchResult {
@@ -36,7 +36,7 @@ export async function searchForBug(
     }
     await symlink(join(root, 'node_modules'), join(folder, 'node_modules'))
     await plant(bug, folder)
-    return await runSearch(folder, options)
+    return await runSearch(folder, options, bug.controlRule ? 'control' : 'raft')
   } finally {
     await rm(folder, { recursive: true })
   }
@@ -50,9 +50,13 @@ async function plant({ name, file, find, replace }: PlantedBug, folder: string):
   await writeFile(path, parts.join(replace))
 }
 
-async function runSearch(folder: string, options: BugSearchOptions): Promise<BugSearchResult> {
+async function runSearch(
+  folder: string,
+  options: BugSearchOptions,
+  simulation: 'control' | 'raft',
+): Promise<BugSearchResult> {
   const script = join(folder, 'test/sim/planted/bug-search.ts')
-  const args = [script, String(options.failuresWanted), String(options.cpuSeconds)]
+  const args = [script, String(options.failuresWanted), String(options.cpuSeconds), simulation]
   // The copy is short-lived, so keep it out of the compile cache.
   const env = { ...process.env, NODE_DISABLE_COMPILE_CACHE: '1' }
   const child = spawn(process.execPath, args, { stdio: ['ignore', 'pipe', 'inherit'], env })

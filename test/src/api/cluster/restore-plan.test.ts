@@ -117,3 +117,27 @@ test('a restored job repeats no run, and its schedule continues from now', async
     )
   }
 })
+
+test('adds missing homes before the services, and sets none back', async () => {
+  const volume = (id: string, Name: string, Home: string, more = {}): NewObject => ({
+    kind: 'volume',
+    id,
+    claims: [],
+    body: { Name, Home, Epoch: 1, Services: ['db'], ...more },
+  })
+  const before = catalogWith(
+    service('a', 'db'),
+    volume('v1', 'moved', 'n1'),
+    volume('v2', 'recreated', 'n1'),
+    volume('v3', 'missing', 'n1', { Transfer: { To: 'n2' } }),
+  )
+  const current = [
+    volume('v1', 'moved', 'n2', { Epoch: 2 }),
+    volume('v4', 'recreated', 'n2'),
+    volume('v5', 'newer', 'n2'),
+  ]
+  const { batches } = planRestore(catalogWith(...current), await snapshotOf(before), target)
+  const [first, second, ...more] = batches
+  assert.deepEqual(first, [{ kind: 'create', object: volume('v3', 'missing', 'n1') }])
+  assert.deepEqual([second?.map(({ kind }) => kind), more], [['create'], []])
+})

@@ -1,5 +1,7 @@
 import assert from 'node:assert/strict'
 import { describe, test } from 'node:test'
+import { asStored } from '#api/server/lookup.ts'
+import { taskStatus } from '#api/server/render.ts'
 import { findVolumeProblem } from '#manager/homes/locate.ts'
 import { toJson } from '#model/catalog-object.ts'
 import { volumePlacementLabel } from '#model/cluster/cluster.ts'
@@ -72,7 +74,9 @@ describe('a home', () => {
     const cluster = withDatabase({ Labels: { 'mesh.reschedule': '1s' } })
     const before = cluster.tasksOf('db').map(({ id }) => id)
     lose(cluster, 'b')
-    assert.match(findVolumeProblem(cluster.view, cluster.volume)?.reason ?? '', /b, which is down/)
+    const stored = asStored('task', cluster.catalog.get('task', before[0] ?? '') ?? assert.fail())
+    const { Err } = taskStatus(stored, cluster.view)
+    assert.equal(Err, 'volume data is on b, which is down; it has no backup')
     cluster.setMember('b', 'alive')
     cluster.converge()
     const ids = cluster.tasks.filter((task) => task.serviceName === 'db').map(({ id }) => id)

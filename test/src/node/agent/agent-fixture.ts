@@ -2,12 +2,16 @@ import assert from 'node:assert/strict'
 import { nodeId } from '#mesh/base/ids.ts'
 import type { Json } from '#mesh/base/json.ts'
 import { silentLog } from '#mesh/base/log.ts'
+import { applyTransaction } from '#mesh/catalog/apply-transaction.ts'
+import { Catalog } from '#mesh/catalog/catalog.ts'
 import type { StoredObject } from '#mesh/catalog/types.ts'
 import { discoveryDefaults } from '#mesh/discovery/limits.ts'
 import type { PublishRefusal } from '#mesh/discovery/types.ts'
 import { Agent } from '#node/agent/agent.ts'
 import type { Task } from '#model/docker.ts'
 import type { NodeRecord, TaskRecord } from '#model/observed.ts'
+import { createVolume, updateVolume, volumeById, type Volume } from '#model/volumes/volume.ts'
+import { VolumeKeeper } from '#node/volumes/volume-keeper.ts'
 import { decodeNodeRecord, decodeTaskRecord } from '#wire/records.ts'
 import { FakeClock } from '#test/support/fakes/fake-clock.ts'
 import { FakeEngine } from '#test/support/fakes/fake-engine.ts'
@@ -26,6 +30,7 @@ export class AgentFixture {
   readonly exited = new Set<string>()
   readonly drains: { taskId: string; deadlineMs: number; resolve: () => void }[] = []
   readonly #tasks = new Map<string, StoredObject>()
+  #catalog = Catalog.empty
 
   constructor(engine: FakeEngine = new FakeEngine()) {
     this.engine = engine
@@ -39,6 +44,14 @@ export class AgentFixture {
       },
       {
         engine,
+        volumes: new VolumeKeeper({
+          node: nodeId('n1'),
+          volumes: engine.disk,
+          catalog: () => this.#catalog,
+          publish: (key, value) => this.#publish(key, value),
+          clock: this.clock,
+          log: silentLog,
+        }),
         clock: this.clock,
         log: silentLog,
         publish: (key, value) => this.#publish(key, value),
@@ -80,6 +93,15 @@ export class AgentFixture {
     const json = body as unknown as Json
     const times = { createdAtMs: 0, updatedAtMs: 0 }
     this.#tasks.set(id, { kind: 'task', id, claims: [], body: json, version: 1, ...times })
+    await this.update()
+  }
+
+  async setVolume(id: string, body: Volume): Promise<void> {
+    const existing = volumeById(this.#catalog, id)
+    const changes = [existing ? updateVolume(existing, body) : createVolume(id, body)]
+    const index = this.#catalog.index + 1
+    const transaction = { request: String(index), atMs: 0, changes }
+    this.#catalog = applyTransaction(this.#catalog, transaction, index).catalog
     await this.update()
   }
 

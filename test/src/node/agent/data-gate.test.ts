@@ -1,0 +1,153 @@
+import assert from 'node:assert/strict'
+import { test } from 'node:test'
+import type { Mount } from '#model/container-spec.ts'
+import type { Task } from '#model/docker.ts'
+import type { Volume } from '#model/volumes/volume.ts'
+import { nodeId } from '#mesh/base/ids.ts'
+import { startAgent, type AgentFixture } from './agent-fixture.ts'
+
+const dataMount: Mount = { Type: 'volume', Source: 'data', Target: '/data' }
+const writer = (fields: Partial<Task> = {}, mount = dataMount): Partial<Task> => ({
+  Spec: { ContainerSpec: { Image: 'db', Mounts: [mount] } },
+  ...fields,
+})
+const kept = (fields: Partial<Task> = {}): Partial<Task> =>
+  writer({ KeptVolumes: ['v1'], ...fields })
+const volume: Volume = { Name: 'data', Home: nodeId('n1'), Epoch: 2, Services: ['web'] }
+const marker = { id: 'v1', epoch: 2 }
+
+async function atHome(data = 'rows'): Promise<AgentFixture> {
+  const fixture = await startAgent()
+  fixture.engine.disk.volumes.set('data', { data, marker })
+  await fixture.setVolume('v1', volume)
+  return fixture
+}
+
+async function finishDrains(fixture: AgentFixture): Promise<void> {
+  for (const { resolve } of fixture.drains) resolve()
+  await fixture.clock.run(3000)
+}
+
+const verbs = ({ engine }: AgentFixture): string[] =>
+  engine.calls.map((call) => call.split(' ', 2).join(' '))
+
+test('a new home creates and marks the volume, and starts the task once the leader knows', async () => {
+  const fixture = await startAgent()
+  await fixture.setVolume('v1', { ...volume, Setup: 'as-is' })
+  await fixture.assign('t1', kept())
+  assert.deepEqual(fixture.records.get('volume/data'), { exists: true, hasData: false, marker })
+  assert.deepEqual(verbs(fixture), [])
+  await fixture.setVolume('v1', volume)
+  assert.equal(fixture.task('t1')?.state, 'running')
+})
+
+test('a survey is answered from a new look at the disk', async () => {
+  const fixture = await startAgent()
+  fixture.engine.disk.volumes.set('data', { data: 'rows' })
+  await fixture.setVolume('v1', { ...volume, Home: null })
+  const answer = { exists: true, hasData: true, surveys: ['v1'] }
+  assert.deepEqual(fixture.records.get('volume/data'), answer)
+})
+
+for (const [state, content, text] of [
+  ['deleted', undefined, /volume data was deleted \(try: /],
+  ['created again', { data: '' }, /volume data was deleted and created again/],
+  ['of an earlier epoch', { data: 'old', marker: { id: 'v1', epoch: 1 } }, /has older data/],
+] as const) {
+  test(`no container is created on a volume that is ${state}`, async () => {
+    const fixture = await atHome()
+    fixture.engine.disk.remove('data')
+    if (content !== undefined) fixture.engine.disk.volumes.set('data', content)
+    await fixture.assign('t1', kept())
+    await fixture.clock.run(60_000)
+    assert.deepEqual(verbs(fixture), [])
+    assert.match(fixture.task('t1')?.err ?? '', text)
+    await fixture.assign('t1', kept({ DesiredState: 'shutdown' }))
+    assert.equal(fixture.task('t1')?.state, 'shutdown')
+  })
+}
+
+test('a volume that is deleted during the image pull starts no container', async () => {
+  const fixture = await atHome()
+  const create = fixture.engine.create.bind(fixture.engine)
+  fixture.engine.create = (request) => {
+    fixture.engine.disk.remove('data')
+    return create(request)
+  }
+  await fixture.assign('t1', kept())
+  await fixture.clock.run(10_000)
+  assert.deepEqual(verbs(fixture), ['create t1'])
+  assert.match(fixture.task('t1')?.err ?? '', /deleted and created again/)
+  await fixture.assign('t1', kept({ DesiredState: 'shutdown' }))
+  await fixture.clock.run(3000)
+  assert.deepEqual([verbs(fixture), fixture.task('t1')?.state], [['create t1'], 'shutdown'])
+})
+
+test('a task starts only when the earlier container of its slot has stopped', async () => {
+  const fixture = await startAgent()
+  const bind: Mount = { Type: 'bind', Source: '/srv', Target: '/data' }
+  await fixture.assign('t1', writer({}, bind))
+  await fixture.assign('t1', writer({ DesiredState: 'shutdown' }, bind))
+  await fixture.assign('t2', writer({}, bind))
+  await fixture.assign('t3', writer({ Slot: 2 }, bind))
+  assert.deepEqual([fixture.task('t2')?.state, fixture.task('t3')?.state], ['ready', 'running'])
+  assert.match(fixture.task('t2')?.err ?? '', /waiting until task t1 has stopped: it uses \/srv/)
+  await finishDrains(fixture)
+  assert.deepEqual(verbs(fixture).slice(-2), ['stop c1', 'start c2'])
+  assert.deepEqual([fixture.task('t2')?.state, fixture.task('t2')?.err], ['running', ''])
+})
+
+test('a start-first successor runs beside a task that is not asked to stop', async () => {
+  const fixture = await atHome()
+  await fixture.assign('t1', kept())
+  await fixture.assign('t2', kept())
+  assert.deepEqual([fixture.task('t1')?.state, fixture.task('t2')?.state], ['running', 'running'])
+})
+
+test('an empty volume gets no copy-up while the container of a removed service runs', async () => {
+  const fixture = await atHome('')
+  await fixture.assign('t1', kept())
+  await fixture.withdraw('t1')
+  await fixture.assign('t2', kept({ ServiceID: 's2' }))
+  await finishDrains(fixture)
+  const calls = verbs(fixture).filter((call) => call !== 'remove c1')
+  assert.deepEqual(calls, ['create t1', 'start c1', 'stop c1', 'create t2', 'start c2'])
+})
+
+test('after a restart of the daemon, a task waits for an orphan on its volume', async () => {
+  const before = await atHome()
+  await before.assign('t1', kept())
+  await before.agent.stop()
+  before.engine.blocked.add('c1')
+  const fixture = await startAgent(before.engine)
+  await fixture.setVolume('v1', volume)
+  await fixture.assign('t2', kept({ ServiceID: 's2' }))
+  await fixture.clock.run(30_000)
+  assert.equal(fixture.task('t2')?.state, 'ready')
+  fixture.engine.blocked.clear()
+  await fixture.clock.run(11_000)
+  const calls = verbs(fixture).filter((call) => call !== 'remove c1')
+  assert.deepEqual(calls.slice(-2), ['stop c1', 'start c2'])
+})
+
+test('a node that sees another home stops its task, and keeps its copy', async () => {
+  const fixture = await atHome()
+  await fixture.assign('t1', kept())
+  await fixture.setVolume('v1', { ...volume, Home: nodeId('n2'), Epoch: 3 })
+  await finishDrains(fixture)
+  assert.equal(fixture.task('t1')?.state, 'shutdown')
+  assert.deepEqual(fixture.engine.disk.volumes.get('data'), { data: 'rows', marker })
+})
+
+test('an empty start sets the data aside once, when no container uses it', async () => {
+  const fixture = await atHome()
+  const { disk } = fixture.engine
+  await fixture.assign('t1', kept())
+  await fixture.setVolume('v1', { ...volume, Epoch: 3, Setup: 'empty' })
+  await fixture.assign('t1', kept({ DesiredState: 'shutdown' }))
+  assert.deepEqual(disk.replaced, [])
+  await finishDrains(fixture)
+  disk.ensure('data').data = 'new rows'
+  await fixture.clock.run(60_000)
+  assert.deepEqual([disk.replaced, disk.ensure('data').marker?.epoch], [['rows'], 3])
+})

@@ -1,0 +1,74 @@
+import assert from 'node:assert/strict'
+import { mkdir, mkdtemp, readdir, rm, writeFile } from 'node:fs/promises'
+import { tmpdir } from 'node:os'
+import { join } from 'node:path'
+import { test, type TestContext } from 'node:test'
+import type { EngineVolume } from '#node/containers/engine-volumes.ts'
+import { DiskVolumes } from '#node/volumes/local-volumes.ts'
+import { isOnSharedFileSystem } from '#node/volumes/mount-table.ts'
+
+async function setUp(context: TestContext, volume: EngineVolume | null) {
+  const root = await mkdtemp(join(tmpdir(), 'meshd-volumes-'))
+  context.after(() => rm(root, { recursive: true }))
+  const directory = join(root, 'volumes/data')
+  await mkdir(join(directory, '_data'), { recursive: true })
+  const engine = {
+    isUsed: false,
+    dataRoot: () => Promise.resolve(root),
+    list: () => Promise.resolve([]),
+    inspect: () => Promise.resolve(volume),
+    create: () => Promise.resolve(),
+    isInUse: () => Promise.resolve(engine.isUsed),
+    watch: () => () => {},
+  }
+  return { root, directory, engine, volumes: new DiskVolumes(engine) }
+}
+
+test('the marker lies beside the data, and data is set aside only if unused', async (context) => {
+  const { directory, engine, volumes } = await setUp(context, { driver: 'local', options: {} })
+  const marker = { id: 'v1', epoch: 1 }
+  await volumes.mark('data', marker)
+  assert.deepEqual(await volumes.look('data'), { exists: true, hasData: false, marker })
+  await writeFile(join(directory, '_data/.rows'), '')
+  engine.isUsed = true
+  await assert.rejects(volumes.setAside('data', 'old'))
+  assert.equal((await volumes.look('data')).hasData, true)
+  engine.isUsed = false
+  await volumes.setAside('data', 'old')
+  assert.deepEqual(await readdir(join(directory, 'old')), ['.rows'])
+  await writeFile(join(directory, 'meshd.json'), '{"id":')
+  assert.deepEqual(await volumes.look('data'), { exists: true, hasData: false })
+})
+
+test('a volume that was created with other options is reported as shared', async (context) => {
+  for (const volume of [
+    { driver: 'local', options: { type: 'nfs', device: ':/export' } },
+    { driver: 'rbd', options: {} },
+  ]) {
+    assert.equal((await (await setUp(context, volume)).volumes.look('data')).isShared, true)
+  }
+})
+
+test('the directory of o=bind is looked at before its volume exists', async (context) => {
+  const { root, volumes } = await setUp(context, null)
+  assert.deepEqual(await volumes.look('data', root), { exists: false, hasData: true })
+  assert.deepEqual(await volumes.look('data', `${root}/none`), { exists: false, hasData: false })
+})
+
+test('the innermost and latest mount decides whether a path is shared', () => {
+  const table = [
+    '1 0 8:1 / / rw - ext4 /dev/sda1 rw',
+    '2 1 0:40 / /mnt/my\\040nas rw - autofs systemd-1 rw',
+    '3 2 0:41 / /mnt/my\\040nas rw shared:7 - nfs4 nas:/export rw',
+    '4 3 8:2 / /mnt/my\\040nas/disk rw - xfs /dev/sdb rw',
+    '5 1 0:42 / /gluster rw - fuse.glusterfs a:/v rw',
+    '6 1 0:43 / /pool rw - fuse.mergerfs a:b rw',
+    '7 1 8:3 / /ntfs rw - fuseblk /dev/sdc rw',
+    '',
+  ].join('\n')
+  const paths = ['/srv', '/mnt/my nas/db', '/mnt/my nas2', '/mnt/my nas/disk/db', '/gluster']
+  assert.deepEqual(
+    [...paths, '/pool/db', '/ntfs/db'].filter((path) => isOnSharedFileSystem(table, path)),
+    ['/mnt/my nas/db', '/gluster'],
+  )
+})
