@@ -143,7 +143,13 @@ export const importTable: Readonly<Record<string, readonly string[]>> = {
     'src/platform/runtime',
     'src/wire',
   ],
-  'src/manager/homes': ['mesh/base', 'mesh/catalog', 'src/manager/scheduler', 'src/model'],
+  'src/manager/homes': [
+    'mesh/base',
+    'mesh/catalog',
+    'src/manager/scheduler',
+    'src/model',
+    'src/model/formats',
+  ],
   'src/manager/leader': [
     'mesh/base',
     'mesh/node',

@@ -93,7 +93,7 @@ function checkNewHome(
 function checkShared(store: HomeStore, volume: VolumeView, node: NodeView): FilterRejection | null {
   const record = volumeRecordOf(store, node.id, volume.name)
   if (record?.isShared === true || record?.hasData === true) return null
-  const hint = 'mount the shared storage on the node, or create the volume there with its options'
+  const hint = `mount its storage on the node, or create it there with its options; after meshctl volume rm ${volume.name}, a local one is used`
   return { reason: `shared volume ${volume.name} is not available`, hint }
 }
 

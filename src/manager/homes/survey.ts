@@ -73,3 +73,13 @@ function formerNodesOf(reader: HomeReader, volume: VolumeView): ReadonlySet<Node
   )
   return new Set(tasks.map(({ node }) => node))
 }
+
+/** Ends the surveys that no service waits for any more, so that a later one gets current answers. */
+export function endUnusedSurveys(reader: HomeReader): void {
+  for (const volume of reader.volumes.all()) {
+    const { Name: _name, Home, Epoch, Services, Device: _device, ...decisions } = volume.body
+    const isSurvey = Home === null && Epoch === 1 && Object.keys(decisions).length === 0
+    if (isSurvey && Services.length > 0 && usersOf(reader, volume).length === 0)
+      reader.volumes.remove(volume)
+  }
+}

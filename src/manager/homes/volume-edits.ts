@@ -18,6 +18,7 @@ import {
 export class VolumeEdits {
   readonly #catalog: CatalogReader
   readonly #edited = new Map<string, VolumeView>()
+  readonly #removed: VolumeView[] = []
   readonly #created: VolumeView[] = []
 
   constructor(catalog: CatalogReader) {
@@ -64,11 +65,23 @@ export class VolumeEdits {
     return after
   }
 
+  /** Deletes a stored volume, unless this pass has edited it. Call it last: reads do not show it. */
+  remove(volume: VolumeView): void {
+    if (this.#edited.has(volume.id)) return
+    this.#removed.push(volume)
+  }
+
   /** The differences to the catalog, each conditional on the version that was read. */
   changes(): Change[] {
-    return [...this.#edited.values()].map((volume) =>
+    const writes = [...this.#edited.values()].map((volume) =>
       volume.version > 0 ? updateVolume(volume, volume.body) : createVolume(volume.id, volume.body),
     )
+    const removals = this.#removed.map(({ id, version }): Change => ({
+      kind: 'delete',
+      ref: { kind: 'volume', id },
+      ifVersion: version,
+    }))
+    return [...writes, ...removals]
   }
 
   #current(volume: VolumeView): VolumeView {

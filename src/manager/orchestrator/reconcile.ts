@@ -8,6 +8,7 @@ import { deleteUnusedVersions } from '#model/secrets/unused-versions.ts'
 import { serviceById, serviceByName } from '#model/service.ts'
 import { tasksByService, type TaskView } from '#model/task.ts'
 import { followRecords, reviewTasks } from '../homes/bind-tasks.ts'
+import { endUnusedSurveys } from '../homes/survey.ts'
 import { ClusterLoad } from '../scheduler/cluster-load.ts'
 import type { Explanation } from '../scheduler/explain.ts'
 import { Scheduler, scheduleTasks } from '../scheduler/scheduler.ts'
@@ -179,6 +180,7 @@ export class Reconciler {
     reapTasks(changeSet, { isLost: lost.isLost, historyLimit })
     releaseAddresses(changeSet, lost.isLost)
     reconcileVirtualIps(changeSet)
+    endUnusedSurveys(changeSet)
     for (const id of changeSet.serviceIds()) {
       tracker.queue.setWaits(id, changeSet.dependenciesOf(id), changeSet.timerOf(id))
     }

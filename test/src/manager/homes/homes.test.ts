@@ -252,6 +252,15 @@ describe('existing data', () => {
     assert.equal(cluster.placeOf('db'), 'c')
   })
 
+  test('is no longer looked for once its service is removed', () => {
+    const cluster = new HomeCluster()
+    cluster.slow.add('c')
+    cluster.deploy('db')
+    assert.deepEqual(cluster.homes, ['data@none'])
+    cluster.removeService('db')
+    assert.deepEqual(cluster.homes, [])
+  })
+
   test('is awaited from every live node, also if its last report had none', () => {
     const cluster = new HomeCluster()
     cluster.burden('c')
