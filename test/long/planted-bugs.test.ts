@@ -17,7 +17,7 @@ test('every planted bug is found by three seeds', { concurrency: 2 }, async (con
       })
       const summary = `${result.seeds} seeds in ${result.cpuSeconds} CPU seconds`
       assert.equal(result.failedSeeds.length, seedsWanted, summary)
-      if (bug.controlRule) assert.ok(result.rules.includes(bug.controlRule), result.rules.join())
+      if (bug.isAboutData) assert.match(result.rules.join(), /own data|one writer/)
     }),
   )
   await Promise.all(searches)

@@ -58,12 +58,11 @@ export class FaultyEngine {
     return this.#fake.disk
   }
 
-  /** Like a prune of containers and volumes: removes a volume unless a running container has it. */
+  /** Like `docker rm -f` of the containers that have a volume, and then `docker volume rm`. */
   pruneVolume(name: string): void {
     const users = [...this.#fake.containers.values()].filter(({ request }) =>
       request.settings.Mounts?.some(({ Source }) => Source === name),
     )
-    if (users.some(({ state }) => state.running)) return
     for (const { state } of users) this.removeByHand(state.id)
     this.disk.remove(name)
   }

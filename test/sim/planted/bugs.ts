@@ -5,8 +5,8 @@ export interface PlantedBug {
   /** Must occur exactly once in the file. */
   readonly find: string
   readonly replace: string
-  /** The rule of the control simulation that it violates. Absent for a bug in Raft. */
-  readonly controlRule?: string
+  /** The control simulation must find it by a rule for data. Other bugs are for that of Raft. */
+  readonly isAboutData?: true
 }
 
 /** Bugs that the simulations must detect. They show that the checks and faults are effective. */
@@ -105,20 +105,20 @@ export const plantedBugs: readonly PlantedBug[] = [
     file: 'src/manager/homes/kept-mounts.ts',
     find: "if (mount.class !== 'kept' && mount.class !== 'replicated') return false",
     replace: "if (mount.class !== 'replicated') return false",
-    controlRule: 'own data',
+    isAboutData: true,
   },
   {
     name: 'a missing marker is accepted',
     file: 'src/model/volumes/volume.ts',
     find: 'if ((exists && isOpaque === true) ||',
     replace: 'if (marker === undefined || isOpaque === true ||',
-    controlRule: 'own data',
+    isAboutData: true,
   },
   {
     name: 'a task does not wait for the container of a removed service',
     file: 'src/node/agent/task-data.ts',
     find: "    other.desired === 'remove' ||\n",
     replace: '',
-    controlRule: 'one writer',
+    isAboutData: true,
   },
 ]

@@ -36,7 +36,7 @@ export async function searchForBug(
     }
     await symlink(join(root, 'node_modules'), join(folder, 'node_modules'))
     await plant(bug, folder)
-    return await runSearch(folder, options, bug.controlRule ? 'control' : 'raft')
+    return await runSearch(folder, options, bug.isAboutData ? 'control' : 'raft')
   } finally {
     await rm(folder, { recursive: true })
   }
