@@ -151,6 +151,8 @@ export function followRecords(reader: HomeReader): void {
       continue
     }
     const record = Setup === undefined ? undefined : volumeRecordOf(reader, home, name)
+    if (record?.isOpaque === true && !record.exists)
+      reader.volumes.replace(volume, { ...body, Setup: 'as-is' })
     if (record?.exists !== true) continue
     if (record.isShared === true)
       reader.volumes.replace(volume, { ...body, Home: null, IsShared: true })

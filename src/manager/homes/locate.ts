@@ -105,7 +105,7 @@ function locateData(reader: HomeReader, volume: VolumeView): VolumeLocation {
   const nodes = listNames(result.nodes)
   if (result.kind === 'awaited') {
     const reason = `looking for existing data of volume ${name}`
-    return wait('searching', reason, `wait for the answer of ${nodes}`)
+    return wait('searching', reason, `wait for the answer of ${nodes}; its log says what delays it`)
   }
   if (result.kind === 'several') {
     const hint = `choose one with meshctl volume adopt ${name} NODE, or --empty`

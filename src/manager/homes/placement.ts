@@ -121,9 +121,10 @@ function avoidHomes(
   })
 }
 
+const isLocal = (mount: ClassifiedMount): boolean => writesData(mount) && mount.class !== 'shared'
+
 /** The node on which the slot last ran, if the task may find what it wrote only there. */
 function lastNodeOf(store: HomeStore, task: TaskView, service: ServiceView): readonly NodeId[] {
-  const isLocal = (mount: ClassifiedMount): boolean => writesData(mount) && mount.class !== 'shared'
   if (!classifyTaskMounts(task, service).some(isLocal)) return []
   const earlier = store
     .tasksOf(service.id)

@@ -56,10 +56,11 @@ export function survey(reader: HomeReader, volume: VolumeView): SurveyResult {
   return { kind: 'none', preferred: (filled.length > 0 ? filled : created).map(({ id }) => id) }
 }
 
-/** A node whose daemon is stopped, or whose engine does not respond, cannot look either. */
+/** A node whose daemon is stopped, or whose engine or disk does not work, cannot look either. */
 function isDown({ observed }: HomeReader, { id, state }: NodeView): boolean {
   if (state === 'down' || observed.contacts.get(id)?.isFollowing === false) return true
-  return presenceOf(observed, id) === 'alive' && observed.nodes.get(id)?.engineReady === false
+  const record = presenceOf(observed, id) === 'alive' ? observed.nodes.get(id) : undefined
+  return record?.engineReady === false || record?.diskFault?.kind === 'hanging'
 }
 
 function formerNodesOf(reader: HomeReader, volume: VolumeView): ReadonlySet<NodeId | null> {

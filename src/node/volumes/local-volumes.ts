@@ -1,6 +1,6 @@
 // Reads and marks this node's volumes, through the engine and in its data root.
 import { access, constants, mkdir, opendir, readFile, realpath, rename } from 'node:fs/promises'
-import { join } from 'node:path'
+import { dirname, join } from 'node:path'
 import type { Mount } from '#model/container-spec.ts'
 import type { VolumeMarker, VolumeRecord } from '#model/observed.ts'
 import { storageOfDriver } from '#model/volumes/mounts.ts'
@@ -51,10 +51,11 @@ export class DiskVolumes implements LocalVolumes {
     const paths = volumePaths(root, name)
     const device = exists ? volume.options['device'] : expectedDevice
     if (await isShared(device?.startsWith('/') ? device : paths.data, root)) return shared
-    if (!exists) return { exists, hasData: device !== undefined && (await hasEntries(device)) }
+    const opaque = (await isWritable(dirname(paths.directory))) ? null : { isOpaque: true as const }
+    if (!exists)
+      return { exists, hasData: device !== undefined && (await hasEntries(device)), ...opaque }
     const options = device === undefined ? {} : { device }
-    if (!(await isWritable(paths.directory)))
-      return { exists, hasData: true, isOpaque: true, ...options }
+    if (opaque !== null) return { exists, hasData: true, ...opaque, ...options }
     const marker = await readMarker(paths)
     const hasData = await hasEntries(device ?? paths.data)
     return { exists, hasData, ...(marker && { marker }), ...options }

@@ -18,7 +18,7 @@ import {
   type VolumeView,
 } from '#model/volumes/volume.ts'
 import type { DataCheck, TaskVolumes } from '../agent/task-data.ts'
-import { failureReason } from '../containers/engine-fault.ts'
+import { engineFault, failureReason } from '../containers/engine-fault.ts'
 import type { LocalVolumes } from './local-volumes.ts'
 
 /** What a `VolumeKeeper` reads, and where it publishes. */
@@ -201,6 +201,14 @@ export class VolumeKeeper implements TaskVolumes {
   async #setUp(volume: VolumeView, found: VolumeRecord, mount?: Mount): Promise<VolumeRecord> {
     const { volumes, log, clock } = this.#deps
     const { id, name, epoch, body } = volume
+    if (found.isOpaque === true && body.Setup === 'empty') {
+      // Without a marker, only the absence of the volume shows the leader that it starts empty.
+      if (!found.exists) return found
+      throw engineFault(
+        'engine/refused',
+        `meshd cannot read its data (try: docker volume rm ${name} on this node)`,
+      )
+    }
     let record = found
     if (!record.exists && mount !== undefined) {
       await volumes.create(mount)

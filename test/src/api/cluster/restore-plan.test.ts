@@ -118,13 +118,14 @@ test('a restored job repeats no run, and its schedule continues from now', async
   }
 })
 
+const volume = (id: string, Name: string, Home: string, more = {}): NewObject => ({
+  kind: 'volume',
+  id,
+  claims: [],
+  body: { Name, Home, Epoch: 1, Services: ['db'], ...more },
+})
+
 test('adds missing homes before the services, and sets none back', async () => {
-  const volume = (id: string, Name: string, Home: string, more = {}): NewObject => ({
-    kind: 'volume',
-    id,
-    claims: [],
-    body: { Name, Home, Epoch: 1, Services: ['db'], ...more },
-  })
   const before = catalogWith(
     service('a', 'db'),
     volume('v1', 'moved', 'n1'),

@@ -131,6 +131,17 @@ describe('a home', () => {
     assert.equal(cluster.volume.epoch, 2)
   })
 
+  test('that cannot write markers starts empty only once it lacks the volume', () => {
+    const cluster = withDatabase()
+    const setupAfter = (exists: boolean): string | undefined => {
+      cluster.setRecord('b', 'data', { exists, hasData: exists, isOpaque: true })
+      cluster.pass()
+      return cluster.volume.body.Setup
+    }
+    cluster.setVolume(adoptedVolume(cluster.volume, idOf('b'), 'empty'))
+    assert.deepEqual([true, false, true].map(setupAfter), ['empty', 'as-is', undefined])
+  })
+
   test('that was removed is found again by its marker', () => {
     const cluster = withDatabase()
     const record = cluster.volumes.get(idOf('b'))?.get('data') ?? assert.fail()
@@ -352,22 +363,22 @@ describe('scaling', () => {
   })
 })
 
-describe('one writer', () => {
-  /** Drains the node of `db`, and returns whether its successor may start while it still runs. */
-  function overlapsInDrain(options: StatefulOptions): boolean {
-    const cluster = new HomeCluster()
-    cluster.deploy('db', options)
-    const old = cluster.running[0] ?? assert.fail()
-    cluster.setAvailability(cluster.placeOf('db'), 'drain')
-    cluster.pass()
-    const overlaps = cluster.runnable.some(
-      ({ id, desired }) => id !== old.id && desired === 'running',
-    )
-    cluster.converge()
-    assert.ok(cluster.running.length === 1 && cluster.running[0]?.node !== old.node)
-    return overlaps
-  }
+/** Drains the node of `db`, and returns whether its successor may start while it still runs. */
+function overlapsInDrain(options: StatefulOptions): boolean {
+  const cluster = new HomeCluster()
+  cluster.deploy('db', options)
+  const old = cluster.running[0] ?? assert.fail()
+  cluster.setAvailability(cluster.placeOf('db'), 'drain')
+  cluster.pass()
+  const overlaps = cluster.runnable.some(
+    ({ id, desired }) => id !== old.id && desired === 'running',
+  )
+  cluster.converge()
+  assert.ok(cluster.running.length === 1 && cluster.running[0]?.node !== old.node)
+  return overlaps
+}
 
+describe('one writer', () => {
   test('a drain stops a task that writes data before it starts the next', () => {
     const bind: Mount = { Type: 'bind', Source: '/srv', Target: '/srv' }
     const plugin = volumeMount('data', { VolumeOptions: { DriverConfig: { Name: 'rbd' } } })

@@ -39,8 +39,9 @@ test('a name is kept if only one task at a time has it', () => {
   assert.equal(classify({ Source: '{{.Task.Name}}' }), 'disposable {{.Task.Name}}')
 })
 
+const cached = (value: string): string => classify({}, { Labels: { 'mesh.volume.cache': value } })
+
 test('mesh.volume.cache names targets, or all', () => {
-  const cached = (value: string): string => classify({}, { Labels: { 'mesh.volume.cache': value } })
   assert.deepEqual(['all', '/tmp, /data/', '/data/sub'].map(cached), [
     'disposable data',
     'disposable data',

@@ -45,8 +45,8 @@ test('a survey is answered from a new look at the disk', async () => {
   const fixture = await startAgent()
   fixture.engine.disk.volumes.set('data', { data: 'rows' })
   await fixture.setVolume('v1', { ...volume, Home: null })
-  const answer = { exists: true, hasData: true, surveys: ['v1'] }
-  assert.deepEqual(fixture.records.get('volume/data'), answer)
+  const expected = { exists: true, hasData: true, surveys: ['v1'] }
+  assert.deepEqual(fixture.records.get('volume/data'), expected)
 })
 
 for (const [state, content, text] of [
