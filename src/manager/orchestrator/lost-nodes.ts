@@ -63,9 +63,6 @@ export function findLostTasks(
     if (task.desired === 'remove') return Math.min(deadline(null), deadline(waitMs))
     return task.body.IsLost === true && waitMs !== Infinity ? nowMs : deadline(waitMs)
   }
-  // Only a task that gets a successor counts against the rate limit.
-  const needsEviction = (task: TaskView): boolean =>
-    task.isRunnable && task.slot > 0 && task.body.IsLost !== true
   const isLost: IsTaskLost = (task) =>
     task.node !== null &&
     failing.has(task.node) &&
@@ -88,6 +85,10 @@ export function findLostTasks(
   }
   return { isLost, tasks, state: { ...timers, evicted, evictedAtMs: recent } }
 }
+
+/** Only a task that gets a successor counts against the rate limit. */
+const needsEviction = (task: TaskView): boolean =>
+  task.isRunnable && task.slot > 0 && task.body.IsLost !== true
 
 /**
  * How long a task waits for its node: `Infinity` if it is never replaced for the node's absence, and

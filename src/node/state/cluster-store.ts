@@ -118,7 +118,8 @@ export class ClusterStore implements Disposable {
     this.#notify(Array.from(records.keys(), (id) => ({ map: 'tasks', node, id })))
   }
 
-  #withEpoch(node: NodeId, { isUnconfirmed: _, ...fields }: TaskRecord, epoch: number): TaskRecord {
+  #withEpoch(node: NodeId, reported: TaskRecord, epoch: number): TaskRecord {
+    const { isUnconfirmed: _former, ...fields } = reported
     const isConfirmed = epoch >= (this.#confirmedEpochs.get(node) ?? 0)
     const record: TaskRecord = isConfirmed ? fields : { ...fields, isUnconfirmed: true }
     this.#epochs.set(record, epoch)

@@ -240,12 +240,13 @@ test('reads 0 as no timeout, and durations beyond a day', () => {
   }
 })
 
+const parseReschedule = (value: string) => parseMeshLabels({ 'mesh.reschedule': value })
+
 test('mesh.reschedule is a duration or never', () => {
-  const parse = (value: string) => parseMeshLabels({ 'mesh.reschedule': value })
   assert.deepEqual(
-    ['0s', '1m30s', 'never'].map((value) => parse(value).rescheduleMs),
+    ['0s', '1m30s', 'never'].map((value) => parseReschedule(value).rescheduleMs),
     [0, 90_000, Infinity],
   )
   for (const value of ['-1s', '5', 'false', ''])
-    assert.match(parse(value).problems[0]?.text ?? '', /must be never, or a duration/)
+    assert.match(parseReschedule(value).problems[0]?.text ?? '', /must be never, or a duration/)
 })

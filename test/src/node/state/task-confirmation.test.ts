@@ -12,6 +12,13 @@ import { FakeCluster, idOf } from '#test/support/fakes/fake-cluster.ts'
 
 const [self, peer] = [idOf('self'), idOf('peer')]
 
+const watch =
+  <Listener>(listeners: Listener[]) =>
+  (listener: Listener) => {
+    listeners.push(listener)
+    return () => {}
+  }
+
 /** One node's store, which watches a peer with one published task. */
 class Observer {
   readonly clock = new FakeClock()
@@ -27,12 +34,6 @@ class Observer {
     const Ports = [{ TargetPort: 80, PublishedPort: 8080 }]
     this.#cluster.addService('web', { EndpointSpec: { Ports } })
     this.#cluster.converge()
-    const watch =
-      <Listener>(listeners: Listener[]) =>
-      (listener: Listener) => {
-        listeners.push(listener)
-        return () => {}
-      }
     const node = {
       self,
       publish: (_key: string, value: Json) => (this.published.push(value), null),
