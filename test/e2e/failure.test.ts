@@ -1,5 +1,6 @@
 import assert from 'node:assert/strict'
 import { readdirSync, readFileSync, readlinkSync } from 'node:fs'
+import { connect, type Socket } from 'node:net'
 import { after, before, test } from 'node:test'
 import { DaemonCluster, waitUntilUp, joinLine, sleep, type Daemon } from '../support/daemon.ts'
 import { eventually, waitFor } from '../support/eventually.ts'
@@ -19,15 +20,7 @@ before(async () => {
   await ok(
     nodes[0],
     ...['service', 'create', '--name', 'web', '--replicas', String(replicas)],
-    ...[
-      '--label',
-      'mesh.reschedule=2s',
-      '--restart-delay',
-      '100ms',
-      '--publish',
-      `${port}:80`,
-      'meshd/whoami',
-    ],
+    ...['--restart-delay', '100ms', '--publish', `${port}:80`, 'meshd/whoami'],
   )
 })
 
@@ -103,18 +96,73 @@ test('a second daemon on the same data directory is rejected', async () => {
   assert.equal(await runningTasks(nodes[0], 'web'), replicas)
 })
 
+const waitUntilDown = (manager: Daemon, { options }: Daemon): Promise<void> =>
+  waitFor('the node is down', async () => {
+    const format = ['--format', '{{.Status.State}}']
+    return (await ok(manager, 'node', 'inspect', options.name, ...format)) === 'down'
+  })
+
+/** One TCP connection to the published port, for several requests. */
+class KeptConnection implements Disposable {
+  readonly #socket: Socket
+  #received = ''
+
+  constructor({ address }: Daemon) {
+    this.#socket = connect(port, address).on('error', () => {})
+    this.#socket.on('data', (chunk) => (this.#received += String(chunk)))
+  }
+
+  /** Returns the text of the response, or what there is of it when the connection ends. */
+  async request(): Promise<string> {
+    this.#received = ''
+    this.#socket.write('GET / HTTP/1.1\r\nHost: web\r\n\r\n')
+    await waitFor('a response', () => this.#received.includes('slot') || this.#socket.destroyed)
+    return this.#received
+  }
+
+  [Symbol.dispose](): void {
+    this.#socket.destroy()
+  }
+}
+
+test('a short outage of a node ends no connection and no task', async () => {
+  const leader = await findLeader()
+  const tasks = await tasksByNode(leader)
+  const victim = nodes.findLast((node) => node !== leader) as Daemon
+  const isOfVictim = (text: string): boolean =>
+    [...tasks].some(([id, node]) => node === victim.options.name && text.includes(id))
+  using connection = await eventually(async () => {
+    const opened = new KeptConnection(leader)
+    if (isOfVictim(await opened.request())) return opened
+    opened[Symbol.dispose]()
+    return assert.fail('the connection leads to another node')
+  })
+
+  process.kill(-victim.pid, 'SIGSTOP')
+  try {
+    await waitUntilDown(leader, victim)
+    // Long enough for the tunnel to count as stalled and be replaced.
+    await sleep(3000)
+  } finally {
+    process.kill(-victim.pid, 'SIGCONT')
+  }
+  assert.ok(isOfVictim(await connection.request()))
+  await waitFor('the node gets new connections again', async () =>
+    isOfVictim((await get(url(leader))).fields['task'] ?? ''),
+  )
+  assert.deepEqual(await tasksByNode(leader), tasks)
+})
+
 test('a killed node leaves the routes, and its tasks run elsewhere', async () => {
   const leader = await findLeader()
+  await ok(leader, 'service', 'update', '--detach', '--label-add', 'mesh.reschedule=2s', 'web')
   const victim = nodes.findLast((node) => node !== leader) as Daemon
   const others = nodes.filter((node) => node !== victim)
   assert.ok([...(await tasksByNode(leader)).values()].includes(victim.options.name))
   assert.deepEqual(await failuresOf(others, 50), [])
 
   await victim.killNode()
-  await waitFor('the node is down', async () => {
-    const format = ['--format', '{{.Status.State}}']
-    return (await ok(leader, 'node', 'inspect', victim.options.name, ...format)) === 'down'
-  })
+  await waitUntilDown(leader, victim)
   const whileRescheduling = failuresOf(others, 200)
   await waitFor('all tasks run on the other nodes', async () => {
     const names = [...(await tasksByNode(leader)).values()]

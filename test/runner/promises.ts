@@ -9,6 +9,7 @@ export const promises: Readonly<Record<string, string>> = {
   'the drain of a node': 'draining a node, and its return, fail no request',
   'the move of a volume': 'a volume moves to another node with its task',
   'the restart of a daemon': 'restarting a daemon after SIGKILL or SIGUSR2 breaks no connection',
+  'a short outage': 'a short outage of a node ends no connection and no task',
   'the loss of a node': 'the tasks of a lost node are rescheduled',
   'a volume has a home and one writer': 'a task starts on its own data',
   'the upgrade of a cluster': 'is upgraded node by node without a failed request',

@@ -55,9 +55,9 @@ a node is lost and comes back: never restarted | back: live | running x2 | runni
 a node is lost and comes back: never restarted | back: versions | V=1 x2 | V=1 x3 | a task that did not end by itself is rescheduled
 a node is lost and comes back: never restarted | back: ended | failed/shutdown (exit 255) | shutdown/shutdown (shutdown) | losing a node is not a failure of the service
 a node is lost and comes back: six replicas | back: ended | failed/shutdown (exit 255) x2 | shutdown/shutdown (shutdown) x2 | losing a node is not a failure of the service
-a node is lost and comes back: pinned to it | back: ended | 1 failed/shutdown (exit 255) | 1 shutdown/shutdown (shutdown) | losing a node is not a failure of the service
-a node is lost and comes back: global | back: ended | n3 failed/shutdown (exit 255) | n3 shutdown/shutdown (shutdown) | losing a node is not a failure of the service
-a node is lost and comes back: one per node | back: ended | failed/shutdown (exit 255) | shutdown/shutdown (shutdown) | losing a node is not a failure of the service
+a node is lost and comes back: pinned to it | back: ended | 1 failed/shutdown (exit 255) | 1 failed/shutdown (its container was removed outside of meshd) | the process runtime keeps no exit code across a crash
+a node is lost and comes back: global | back: ended | n3 failed/shutdown (exit 255) | n3 failed/shutdown (its container was removed outside of meshd) | the process runtime keeps no exit code across a crash
+a node is lost and comes back: one per node | back: ended | failed/shutdown (exit 255) | failed/shutdown (its container was removed outside of meshd) | the process runtime keeps no exit code across a crash
 `
 
 /** The differences that the comparison tolerates. Each of them must still occur. */

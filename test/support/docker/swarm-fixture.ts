@@ -1,7 +1,13 @@
 import type { ApiNode, ApiService } from '#model/responses/objects.ts'
 import { sleep } from '../daemon.ts'
 import type { SwarmApi } from './swarm-api.ts'
-import { isChanging, takeSnapshot, type ServiceSnapshot, type Precision } from './swarm-snapshot.ts'
+import {
+  isChanging,
+  asSwarmWouldShow,
+  takeSnapshot,
+  type ServiceSnapshot,
+  type Precision,
+} from './swarm-snapshot.ts'
 import { specOf, type ServiceOptions } from './swarm-spec.ts'
 
 /** One of the two clusters that are compared. */
@@ -114,7 +120,8 @@ export class SwarmFixture {
   async #poll(): Promise<{ readonly snapshot: ServiceSnapshot; readonly isQuiet: boolean }> {
     const { api } = this.#side
     const service = await this.#inspect()
-    const responses = { service, tasks: await api.tasksOf(service.ID), nodes: await api.nodes() }
+    const tasks = (await api.tasksOf(service.ID)).map(asSwarmWouldShow)
+    const responses = { service, tasks, nodes: await api.nodes() }
     return { snapshot: takeSnapshot(responses, this.#precision), isQuiet: !isChanging(responses) }
   }
 

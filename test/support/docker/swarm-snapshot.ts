@@ -32,6 +32,12 @@ export interface ServiceResponses {
   readonly nodes: readonly ApiNode[]
 }
 
+/** Swarm stops the task of a lost node at once. meshd marks it, and stops it once a successor runs. */
+export const asSwarmWouldShow = (task: ApiTask): ApiTask =>
+  task.IsLost === true && isLive(task)
+    ? { ...task, DesiredState: 'shutdown', Status: { ...task.Status, Err: '' } }
+    : task
+
 /** Reduces API responses to strings that are comparable between Swarm and meshd. */
 export function takeSnapshot(
   { service, tasks, nodes }: ServiceResponses,

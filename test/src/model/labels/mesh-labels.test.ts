@@ -62,6 +62,7 @@ test('ignores labels without the mesh prefix', () => {
     drainMs: null,
     updateDeadlineMs: null,
     rescheduleMs: null,
+    jobTimeoutMs: null,
     container: {},
     schedule: null,
     isStopped: false,
