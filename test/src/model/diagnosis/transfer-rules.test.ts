@@ -13,19 +13,21 @@ const findingsOf = (report: TransferReport): string =>
     .map(({ Severity, Problem }) => `${Severity}: ${Problem}`)
     .join()
 
+const running = (StartedAt: string, CopiedBytes: number, HeldAt?: string): string => {
+  const progress = { Step: '', Summary: 'state', TotalBytes: 9, CopiedBytes }
+  return findingsOf({ Transfer: { ...common, ...progress, StartedAt, HeldAt } })
+}
+
 test('a move is stuck if it keeps tasks stopped, or does not begin; a long copy is not', () => {
-  const running = (StartedAt: string, CopiedBytes: number, HeldAt?: string): string => {
-    const progress = { Step: '', Summary: 'state', TotalBytes: 9, CopiedBytes }
-    return findingsOf({ Transfer: { ...common, ...progress, StartedAt, HeldAt } })
-  }
   assert.deepEqual([running(ago(600), 1), running(ago(600), 9, ago(1))], ['', ''])
   assert.match(running(ago(600), 9, ago(6)), /^error: .* tasks stopped for 6 minutes/)
   assert.match(running(ago(31), 0), /^warning: .* copied nothing for 31 minutes/)
 })
 
+const ended = (minutes: number, error: string): string =>
+  findingsOf({ LastTransfer: { ...common, EndedAt: ago(minutes), Error: error } })
+
 test('a failed move is reported for a day, unless it was cancelled', () => {
-  const ended = (minutes: number, error: string): string =>
-    findingsOf({ LastTransfer: { ...common, EndedAt: ago(minutes), Error: error } })
   assert.equal(
     ended(5, 'no space (try: x)'),
     'warning: the move of volume data to n3 failed: no space',
