@@ -1,11 +1,11 @@
 import assert from 'node:assert/strict'
-import { readFileSync, statSync, writeFileSync } from 'node:fs'
+import { readFileSync, rmSync, statSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { test } from 'node:test'
-import { DaemonCluster, waitUntilUp } from '../support/daemon.ts'
+import { DaemonCluster, runProgram, waitUntilUp } from '../support/daemon.ts'
 import { waitFor } from '../support/eventually.ts'
 import { get } from '../support/http.ts'
-import { ok } from '../support/meshctl.ts'
+import { ok, succeeded } from '../support/meshctl.ts'
 import { createWeb, identityOf } from './recovery-fixture.ts'
 
 test('a restore undoes removals and changes, and rejects a damaged or foreign snapshot', async () => {
@@ -25,6 +25,7 @@ test('a restore undoes removals and changes, and rejects a damaged or foreign sn
   await ok(n1, 'node', 'update', '--label-rm', 'zone', 'n1')
   // Another service has taken the name and the port since.
   await createWeb(n1, '-p', '8080:80')
+  const [beforeRestore = ''] = (await ok(n1, 'cluster', 'snapshot', 'ls', '-q')).split('\n')
   const damaged = join(cluster.dir, 'damaged.snapshot')
   const bytes = readFileSync(file)
   bytes[bytes.length - 10] = (bytes[bytes.length - 10] ?? 0) ^ 1
@@ -46,13 +47,22 @@ test('a restore undoes removals and changes, and rejects a damaged or foreign sn
   })
   assert.match(await ok(n1, 'cluster', 'snapshot', 'restore', file), /0 created, 0 changed, 0 rem/)
 
+  await ok(n1, 'cluster', 'snapshot', 'restore', beforeRestore)
+  assert.notEqual(await ok(n1, 'service', 'inspect', 'web', '--format', '{{.ID}}'), before[1])
+  await ok(n1, 'cluster', 'snapshot', 'restore', file)
+  await ok(n1, 'cluster', 'snapshot', 'ls')
+  await n1.stop()
+  const [exported, dataDir] = [join(cluster.dir, 'exported'), join(n1.options.dir, 'data')]
+  rmSync(join(dataDir, 'raft'), { recursive: true })
+  await succeeded(runProgram(n1.program, ['snapshot', exported, '--data-dir', dataDir]))
+
   const other = cluster.add({ name: 'other' })
   other.start()
   await waitUntilUp(other)
   const foreign = await other.meshctl('cluster', 'snapshot', 'restore', file)
   assert.equal(foreign.code, 4)
   assert.match(foreign.stderr, /another cluster[^]*--force/)
-  await ok(other, 'cluster', 'snapshot', 'restore', '--force', file)
+  await ok(other, 'cluster', 'snapshot', 'restore', '--force', exported)
   assert.equal(await ok(other, 'service', 'inspect', 'web', '--format', '{{.ID}}'), before[1])
   const nodes = await ok(other, 'node', 'ls', '--format', '{{.Hostname}}')
   assert.equal(nodes, 'other', 'the nodes of the snapshot are not restored')

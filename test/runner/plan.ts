@@ -176,7 +176,7 @@ const slowestFirst = (jobs: readonly Job[]): Job[] =>
 
 /** Long files that never run in CI, with the reason. */
 export const notInRotation: Readonly<Record<string, string>> = {
-  'test/long/backup/recovery.test.ts': 'it takes three minutes',
+  'test/long/backup/recovery.test.ts': 'it takes several minutes',
   'test/long/dashboard/browser.test.ts': 'it measures CPU time',
   'test/long/engines.test.ts': 'its long scenarios rotate one by one',
   'test/long/lifecycle/disk-faults.test.ts': 'it needs loop devices, and takes three minutes',

@@ -19,6 +19,7 @@ export const promises: Readonly<Record<string, string>> = {
   'a full disk': 'a full disk rejects changes, still replaces dead tasks',
   autolock: 'restarted managers wait for the unlock key',
   'forced recovery': '--force-new-cluster on one of three managers recovers the same cluster',
+  "a manager's own snapshots": 'a restore undoes removals and changes',
   'a verified backup': "the cluster's state is backed up to a node, and verified",
   'encryption between nodes': 'a request from node to node is encrypted on the wire',
   "a stack with Traefik's labels": "a stack with Traefik's labels is served on every node",

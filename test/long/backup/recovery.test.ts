@@ -107,6 +107,20 @@ describe('recovery from backups', { concurrency: false }, () => {
     assert.equal(readFileSync(join(folder, old, 'value'), 'utf8'), 'second\n')
   })
 
+  test('a volume and a dump come back from the target on another node', async () => {
+    await ok(n1, 'backup', 'target', 'add', 'spare', 'node:n3', '--schedule', '0 0 29 2 *')
+    await ok(n1, 'service', 'update', '--label-add', 'mesh.backup.dump=seq 200000', 'web')
+    await ok(n1, 'backup', 'run', '--target', 'spare')
+    const flags = ['--target', 'spare', '--as', 'copy', '--node', 'n1', '--yes']
+    await ok(n1, 'volume', 'restore', 'db_log', ...flags)
+    assert.equal(readFileSync(join(folderOf(n1, 'copy'), '_data/value'), 'utf8'), 'log\n')
+    const dump = await ok(n1, 'backup', 'dump', 'uploads', '--target', 'spare')
+    assert.equal(dump.split('\n').length, 200_000)
+    await ok(n1, 'volume', 'rm', 'copy')
+    await ok(n1, 'backup', 'target', 'rm', 'spare')
+    await ok(n1, 'service', 'update', '--label-rm', 'mesh.backup.dump', 'web')
+  })
+
   test('a failover brings the last backup to another node, and the old home keeps its copy', async () => {
     await ok(n1, 'node', 'update', '--label-add', 'data=yes', 'n3')
     await shell('db', 'echo third > /data/value')
