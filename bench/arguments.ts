@@ -11,6 +11,7 @@ export interface BenchArguments {
   readonly seconds?: number
   readonly warmSeconds?: number
   readonly services?: number
+  readonly megabytes?: number
   readonly rows: readonly Row[]
   readonly engines: readonly Engine[]
 }
@@ -29,6 +30,7 @@ const options = z
     seconds: positiveInteger(60),
     'warm-seconds': positiveInteger(60),
     services: positiveInteger(20_000),
+    megabytes: positiveInteger(100_000),
     rows: listOf(rows.map(({ id }) => id)),
     engines: listOf(['io_uring', 'node']),
   })
@@ -56,6 +58,7 @@ export function parseArguments(
       seconds: text,
       'warm-seconds': text,
       services: text,
+      megabytes: text,
       rows: text,
       engines: text,
     },
@@ -68,6 +71,6 @@ export function parseArguments(
 }
 
 export const usage = (benchmarks: readonly string[]): string =>
-  `npm run bench [-- name … [--rounds N] [--seconds N] [--warm-seconds N] [--services N] [--engines io_uring,node] [--rows …]]
+  `npm run bench [-- name … [--rounds N] [--seconds N] [--warm-seconds N] [--services N] [--megabytes N] [--engines io_uring,node] [--rows …]]
   names: ${benchmarks.join(', ')} (default: all)
   rows of ingress: ${rows.map(({ id }) => id).join(', ')}`

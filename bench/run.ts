@@ -20,6 +20,7 @@ import { measureProposals } from './proposals.ts'
 import { measureChangeCost, measureLoad } from './scale/measure-scale.ts'
 import { measureScheduling } from './scale/scheduling.ts'
 import { measureStack } from './stack.ts'
+import { measureVolume } from './volume.ts'
 
 type BenchOptions = Omit<BenchArguments, 'names'>
 
@@ -44,6 +45,7 @@ const benchmarks: Readonly<Record<string, (options: BenchOptions) => Promise<Res
   'scale-scheduling': () => measureScheduling(),
   'scale-change': measureChangeCost,
   stack: (options) => measureStack({ rounds: 5, ...options }),
+  volume: (options) => measureVolume({ rounds: 1, megabytes: 1000, ...options }),
 }
 
 const { names, ...options } = readArguments()

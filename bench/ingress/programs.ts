@@ -11,6 +11,8 @@ const packages = {
   iperf3: 'iperf3',
   haproxy: 'haproxy',
   caddy: 'caddy',
+  pgbench: 'postgresql',
+  rsync: 'rsync',
   'nginx stream module': 'libnginx-mod-stream',
 } as const
 
@@ -21,6 +23,7 @@ const peers: readonly Program[] = ['haproxy', 'caddy', 'nginx stream module']
 const peersByBench: Readonly<Record<string, readonly Program[]>> = {
   edge: ['haproxy'],
   overlay: [],
+  volume: [],
 }
 
 /** The backend and the load generator of each benchmark. It cannot run without them. */
@@ -31,6 +34,7 @@ const required: Readonly<Record<string, readonly Program[]>> = {
   'open-loop': ['nginx', 'h2load'],
   'idle-connections': ['nginx'],
   overlay: ['nginx', 'wrk', 'iperf3'],
+  volume: ['pgbench', 'rsync'],
 }
 
 /** Also searches /usr/sbin, which is not on the PATH of an ordinary Debian user. */

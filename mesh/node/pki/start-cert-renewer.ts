@@ -50,8 +50,9 @@ export function startCertRenewer(deps: RenewalClientDeps): CertRenewer {
   })
 }
 
+const startOf = (pem: string): number => new X509Certificate(pem).validFromDate.getTime()
+
 function validFromOf(identity: RoleManager['identity']): { ownMs: number; caMs: number } {
-  const startOf = (pem: string): number => new X509Certificate(pem).validFromDate.getTime()
   const caMs = Math.min(...identity.caCertificatesPem.map(startOf))
   return { ownMs: startOf(identity.certificatePem), caMs }
 }

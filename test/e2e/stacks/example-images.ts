@@ -1,8 +1,7 @@
 // Stand-ins for the images `nginx` and `postgres`, made from this machine's programs.
-import assert from 'node:assert/strict'
-import { globSync } from 'node:fs'
 import type { EngineFixture } from '#test/support/docker/engine-fixture.ts'
 import { importImage, type ImageContents } from '#test/support/docker/program-image.ts'
+import { postgresImage } from '#test/support/volumes/postgres-image.ts'
 
 const nginx: ImageContents = {
   programs: ['nginx'],
@@ -23,37 +22,17 @@ fi
 exec postgres -h '*' -k /tmp -F
 `
 
-function postgres(): ImageContents {
-  const [root] = globSync('/usr/lib/postgresql/*')
-  assert.ok(root, 'PostgreSQL is not installed')
-  const share = root.replace('/lib/', '/share/')
-  const programs = ['postgres', 'initdb', 'psql', 'pg_dump', 'pg_isready']
-  return {
-    programs: ['perl'],
-    binaries: [
-      ...programs.map((name) => `${root}/bin/${name}`),
-      ...['plpgsql', 'dict_snowball'].map((name) => `${root}/lib/${name}.so`),
-    ],
-    paths: globSync([
-      `${share}/{*.*,timezonesets,extension/plpgsql*,tsearch_data/*.stop}`,
-      '/usr/share/zoneinfo/UTC',
-      '/usr/lib/*/perl-base',
-    ]),
-    files: {
-      '/entrypoint.sh': postgresEntrypoint,
-      '/etc/passwd': 'root:x:0:0::/:/bin/sh\npostgres:x:999:65534::/:/bin/sh\n',
-    },
-    changes: [
-      `ENV PATH=${root}/bin:/usr/bin:/bin PGDATA=/var/lib/postgresql/data`,
-      'CMD ["/entrypoint.sh"]',
-    ],
-  }
-}
-
 /** Imports the images of `docs/examples/notes` into all engines. */
 export async function importExampleImages(fixture: EngineFixture): Promise<void> {
   await Promise.all([
     importImage(fixture, 'nginx:1', nginx),
-    importImage(fixture, 'postgres:17', postgres()),
+    importImage(
+      fixture,
+      'postgres:17',
+      postgresImage(postgresEntrypoint, {
+        programs: ['perl'],
+        paths: ['/usr/lib/*/perl-base'],
+      }),
+    ),
   ])
 }

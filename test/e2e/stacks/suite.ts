@@ -1,4 +1,5 @@
 import type { ScenarioSuite } from '../engines/run-scenarios.ts'
+import { databaseScenarios } from './database-scenarios.ts'
 import { edgeScenarios } from './edge-scenarios.ts'
 import { stackScenarios } from './stack-scenarios.ts'
 import { jobNodeScenarios, jobScenarios } from './job-scenarios.ts'
@@ -14,5 +15,10 @@ export const stackSuite: ScenarioSuite = {
     ...socketScenarios,
     ...edgeScenarios,
   ],
-  exclusive: [...jobNodeScenarios, ...secretNodeScenarios, ...socketFailureScenarios],
+  exclusive: [
+    ...databaseScenarios,
+    ...jobNodeScenarios,
+    ...secretNodeScenarios,
+    ...socketFailureScenarios,
+  ],
 }

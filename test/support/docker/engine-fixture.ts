@@ -1,15 +1,16 @@
 import assert from 'node:assert/strict'
 import { once } from 'node:events'
-import { mkdtempSync, rmSync } from 'node:fs'
+import { mkdirSync, mkdtempSync, rmSync, symlinkSync } from 'node:fs'
 import { connect, type Socket } from 'node:net'
 import { tmpdir } from 'node:os'
-import { join } from 'node:path'
+import { dirname, join } from 'node:path'
 import { MeshClient } from '#clients/api-client/mesh-client.ts'
 import { minorOf } from '#node/containers/docker/min-api-version.ts'
 import { DaemonCluster, sleep, waitUntilUp, type Daemon, type DaemonOptions } from '../daemon.ts'
 import { getOver, type TestResponse } from '../http.ts'
 import { NamespaceSockets } from '../namespace-sockets.ts'
 import { Lan, type LanHost } from '../namespaces.ts'
+import { LoopDisk } from '../volumes/loop-disk.ts'
 import { EngineApiDouble } from './engine-api-double.ts'
 import { LanEngine, type EngineKind } from './lan-engine.ts'
 import { Registries } from './registry.ts'
@@ -20,6 +21,8 @@ export interface Machine {
   readonly name: string
   readonly daemon: Daemon
   readonly engine: LanEngine | null
+  /** Holds the engine's volumes and the daemon's data, if the fixture has `diskMib`. */
+  readonly disk?: LoopDisk
 }
 
 /**
@@ -95,7 +98,7 @@ export class EngineFixture implements AsyncDisposable {
    */
   static async ofEngines(
     kinds: readonly [EngineKind, EngineKind, EngineKind],
-    daemons: Pick<DaemonOptions, 'program' | 'flags'> = {},
+    { diskMib, ...daemons }: Pick<DaemonOptions, 'program' | 'flags'> & { diskMib?: number } = {},
     programDirs: readonly string[] = [],
   ): Promise<EngineFixture> {
     const net = '198.18.80'
@@ -108,9 +111,15 @@ export class EngineFixture implements AsyncDisposable {
     const lan = scope.use(new Lan('engines', hostsAt))
     const outside = lan.hosts[3] as LanHost
     const registries = scope.use(new Registries({ on: outside, address: outsideAddress, dir }))
+    const disks = new Map<string, LoopDisk>()
     const engines = kinds.map((kind, at) => {
       const host = lan.hosts[at] as LanHost
       const name = `n${at + 1}`
+      if (diskMib !== undefined) {
+        const disk = scope.use(new LoopDisk(join(dir, `${name}-disk`), diskMib))
+        linkTo(disk, join(dir, name, 'data/volumes'))
+        disks.set(name, disk)
+      }
       // Without forwarding, host-mode ports would be reachable only from the machine itself.
       const flags = [`--bip=198.18.${81 + at}.1/24`, '--live-restore', '--ip-forward=true']
       flags.push(`--insecure-registry=${net}.0/24`)
@@ -133,11 +142,13 @@ export class EngineFixture implements AsyncDisposable {
       const dockerSocket = apiSockets.get(engine) ?? engine.socket
       const programDir = programDirs[engines.indexOf(engine)]
       const env = programDir ? ['env', `PATH=${programDir}:${process.env['PATH']}`] : []
+      const disk = disks.get(engine.name)
+      if (disk !== undefined) linkTo(disk, join(cluster.dir, engine.name, 'data'))
       const daemon = await cluster.startNode('manager', {
         prefix: [...engine.host.prefix, ...env],
         dockerSocket,
       })
-      return { ...named(daemon), engine }
+      return { ...named(daemon), engine, ...(disk && { disk }) }
     }
     const first = await startNode(engines[0] as LanEngine)
     const machines = [first, ...(await Promise.all(engines.slice(1).map(startNode)))]
@@ -150,8 +161,8 @@ export class EngineFixture implements AsyncDisposable {
         dir,
         registries,
         initialContents,
-        outside: { address: outsideAddress, prefix: outside.prefix, sockets },
         lan,
+        outside: { address: outsideAddress, prefix: outside.prefix, sockets },
       },
       scope.move(),
     )
@@ -210,8 +221,15 @@ export class EngineFixture implements AsyncDisposable {
   }
 
   /** Kills the node's daemon, ingress, engine and containers without warning. */
-  async cutPower({ daemon, engine }: Machine): Promise<void> {
+  async cutPower({ daemon, engine, disk }: Machine): Promise<void> {
     await Promise.all([daemon.killNode(), engine?.kill()])
+    disk?.cutPower(engine?.prefix ?? [])
+  }
+
+  /** Disconnects the machine from the network, until the result is disposed. */
+  unplug(machine: Machine): Disposable {
+    this.setPlugged(machine, false)
+    return { [Symbol.dispose]: () => this.setPlugged(machine, true) }
   }
 
   /** Pulls or plugs in the machine's cable. Only a fixture with engines has cables. */
@@ -272,6 +290,12 @@ export class EngineFixture implements AsyncDisposable {
     assert.ok(served > 10, `only ${served} requests succeeded`)
     return failures
   }
+}
+
+/** Puts a new directory on a disk. */
+function linkTo(disk: LoopDisk, path: string): void {
+  mkdirSync(dirname(path), { recursive: true })
+  symlinkSync(mkdtempSync(join(disk.path, 'dir-')), path)
 }
 
 async function startEngine29Api(engine: LanEngine): Promise<EngineApiDouble> {

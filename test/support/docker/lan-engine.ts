@@ -70,6 +70,16 @@ export class LanEngine {
     return this.#kind
   }
 
+  /** The command that runs a program in the engine's namespaces. */
+  get prefix(): readonly string[] {
+    return ['nsenter', '--target', String(this.#holder?.pid), '--mount', '--uts', '--net']
+  }
+
+  /** The engine's directory of the volume `name`. */
+  volumeDir(name: string): string {
+    return join(this.#options.dir, 'data/volumes', name)
+  }
+
   async start(): Promise<void> {
     const { dir } = this.#options
     mkdirSync(dir, { recursive: true })
@@ -163,7 +173,7 @@ export class LanEngine {
     writeFileSync(join(dir, 'daemon.json'), JSON.stringify({ features }))
     const log = openSync(join(dir, 'dockerd.log'), 'a')
     rmSync(join(dir, 'docker.pid'), { force: true })
-    const namespaces = ['--target', String(this.#holder?.pid), '--mount', '--uts', '--net']
+    const [, ...namespaces] = this.prefix
     const paths = [
       `--config-file=${join(dir, 'daemon.json')}`,
       `--host=unix://${this.socket}`,

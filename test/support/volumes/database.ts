@@ -1,0 +1,126 @@
+// A PostgreSQL service with a plain named volume, and the checks that its data is safe.
+import assert from 'node:assert/strict'
+import { execFileSync } from 'node:child_process'
+import { closeSync, constants, mkdirSync, openSync, readSync, writeFileSync } from 'node:fs'
+import { join } from 'node:path'
+import type { EngineFixture, Machine } from '../docker/engine-fixture.ts'
+import { importImage } from '../docker/program-image.ts'
+import { eventually } from '../eventually.ts'
+import { ok } from '../meshctl.ts'
+import { Ledger } from './ledger.ts'
+import { postgresDataDir, postgresImage } from './postgres-image.ts'
+
+/**
+ * All engines share one kernel. So a lock on a file of the machine, which the server's processes
+ * inherit, shows every overlap of two servers, however short. Like the public image, it creates a new
+ * database in an empty volume.
+ */
+const entrypoint = `#!/bin/sh -e
+if [ "$(id -u)" = 0 ]; then
+  exec 9</observer/lock
+  if flock -n 9; then echo start; else echo overlap; fi >/observer/events
+  [ -f "$PGDATA/PG_VERSION" ] || echo empty >/observer/events
+  chown postgres "$PGDATA" && chmod 700 "$PGDATA"
+  exec su -p postgres -c "exec $0"
+fi
+if [ ! -f "$PGDATA/PG_VERSION" ]; then
+  initdb --no-sync --no-locale --data-checksums -U postgres
+  echo 'host all all all trust' >>"$PGDATA/pg_hba.conf"
+  echo 'create table ledger (id int primary key)' | postgres --single postgres
+  sync -f "$PGDATA"
+fi
+exec postgres -h '*' -k /tmp -c wal_level=minimal -c max_wal_senders=0 -c max_wal_size=128MB
+`
+
+/** The service `NAME` with the volume `NAME_data`, which names no node. */
+export class Database implements Disposable {
+  readonly name: string
+  readonly volume: string
+  readonly port: number
+  /** The mounts and the image, for `service create` and `docker run`. */
+  readonly containerArguments: readonly string[]
+  readonly #fixture: EngineFixture
+  readonly #fifo: number
+  #events = ''
+
+  private constructor(fixture: EngineFixture, name: string, port: number) {
+    this.#fixture = fixture
+    this.name = name
+    this.volume = `${name}_data`
+    this.port = port
+    const dir = join(fixture.dir, `${name}-observer`)
+    mkdirSync(dir)
+    writeFileSync(join(dir, 'lock'), '')
+    execFileSync('mkfifo', [join(dir, 'events')])
+    this.#fifo = openSync(join(dir, 'events'), constants.O_RDWR | constants.O_NONBLOCK)
+    this.containerArguments = [
+      `--mount=type=volume,src=${this.volume},dst=${postgresDataDir}`,
+      // A writable bind mount would change where and how the task is replaced.
+      `--mount=type=bind,src=${dir},dst=/observer,readonly`,
+      '--stop-signal=SIGINT',
+      name,
+    ]
+  }
+
+  /** Imports the image into all engines, and creates the service. */
+  static async start(fixture: EngineFixture, name: string, port: number): Promise<Database> {
+    await importImage(fixture, name, postgresImage(entrypoint, { programs: ['flock'] }))
+    const database = new Database(fixture, name, port)
+    await database.createService()
+    return database
+  }
+
+  /** Creates the service, also again after its removal. It does not wait for the task. */
+  async createService(): Promise<void> {
+    const flags = [`--name=${this.name}`, `--publish=${this.port}:5432`, '--no-resolve-image']
+    flags.push('--update-monitor=1s', '--restart-delay=1s', '--label=mesh.drain=500ms')
+    const [first] = this.#fixture.machines
+    await ok(first, 'service', 'create', '--detach', ...flags, ...this.containerArguments)
+  }
+
+  /** Starts a writer through the published port of each machine, in their order. */
+  startLedger(): Ledger {
+    const fixture = this.#fixture
+    return new Ledger(fixture.machines.map((machine) => () => fixture.connect(machine, this.port)))
+  }
+
+  /** The number of servers that have started so far. */
+  get starts(): number {
+    return this.#count('start') + this.#count('overlap')
+  }
+
+  /** Waits until exactly one engine runs the server, and returns its machine. */
+  machine(): Promise<Machine> {
+    const fixture = this.#fixture
+    return eventually(async () => {
+      const each = fixture.machines.map(async (machine) =>
+        (await fixture.containers(machine, this.name)).map(() => machine),
+      )
+      const [machine, ...others] = (await Promise.all(each)).flat()
+      assert.ok(machine !== undefined && others.length === 0, 'one container runs')
+      return machine
+    })
+  }
+
+  /** Asserts that no two servers have run, that only the first began empty, and that nothing is lost. */
+  async assertSafe(ledger: Ledger): Promise<void> {
+    await ledger.waitForWrites()
+    assert.equal(this.#count('overlap'), 0, 'two servers ran at the same time')
+    assert.equal(this.#count('empty'), 1, 'a later server started on an empty volume')
+    await ledger.assertComplete()
+  }
+
+  [Symbol.dispose](): void {
+    closeSync(this.#fifo)
+  }
+
+  #count(event: 'start' | 'overlap' | 'empty'): number {
+    const buffer = Buffer.alloc(65_536)
+    try {
+      this.#events += buffer.toString('latin1', 0, readSync(this.#fifo, buffer))
+    } catch (error) {
+      if ((error as NodeJS.ErrnoException).code !== 'EAGAIN') throw error
+    }
+    return this.#events.split('\n').filter((line) => line === event).length
+  }
+}

@@ -1,0 +1,59 @@
+import { execFileSync, spawnSync } from 'node:child_process'
+import { mkdirSync, rmSync, statfsSync } from 'node:fs'
+import { join } from 'node:path'
+
+const run = (program: string, ...args: string[]): string =>
+  execFileSync(program, args, { encoding: 'utf8' }).trim()
+
+/** `EXT4_IOC_SHUTDOWN` with `EXT4_GOING_FLAGS_NOLOGFLUSH`, as xfstests simulate a power cut. */
+const shutDown = 'open F, "<", shift or die $!; ioctl F, 0x8004587d, $_ = pack "L", 2 or die $!'
+
+/** A small ext4 file system on a loop device, which can be full and can lose power. */
+export class LoopDisk implements Disposable {
+  /** Where it is mounted. */
+  readonly path: string
+  readonly #image: string
+  #device = ''
+
+  constructor(path: string, sizeMib: number) {
+    this.path = path
+    this.#image = `${path}.img`
+    mkdirSync(path, { recursive: true })
+    run('mkfs.ext4', '-q', '-m0', this.#image, `${sizeMib}M`)
+    this.#mount()
+  }
+
+  /**
+   * Drops all that was not synced, and mounts what remains. Its users must have been killed.
+   *
+   * @param prefix - The command that enters another mount namespace in which it is mounted.
+   */
+  cutPower(prefix: readonly string[]): void {
+    run('perl', '-e', shutDown, this.path)
+    // Other namespaces keep the old mount, so the new one needs a device of its own.
+    this[Symbol.dispose]()
+    this.#mount()
+    const [program = '', ...args] = prefix
+    run(program, ...args, 'mount', this.#device, this.path)
+  }
+
+  /** Takes all free space, until the result is disposed. */
+  fill(): Disposable {
+    const file = join(this.path, 'filler')
+    const { bavail, bsize } = statfsSync(this.path)
+    spawnSync('fallocate', ['-l', String(Math.max(1, bavail - 64) * bsize), file])
+    // It ends with ENOSPC.
+    spawnSync('dd', ['if=/dev/zero', `of=${file}`, 'bs=1k', 'oflag=append', 'conv=notrunc'])
+    return { [Symbol.dispose]: () => rmSync(file) }
+  }
+
+  [Symbol.dispose](): void {
+    run('umount', '--lazy', this.path)
+    run('losetup', '--detach', this.#device)
+  }
+
+  #mount(): void {
+    this.#device = run('losetup', '--find', '--show', this.#image)
+    run('mount', this.#device, this.path)
+  }
+}
