@@ -79,7 +79,8 @@ export function obstacleOf(
   const home = nodeById(catalog, volume.home ?? '')
   if (home === undefined) return 'its home was removed from the cluster'
   if (home.state === 'down') return `its home ${home.name} is down`
-  return volume.body.Transfer === undefined ? null : 'it is being moved or restored'
+  if (volume.body.Transfer !== undefined) return 'it is being moved or restored'
+  return volume.body.Setup === undefined ? null : `its home ${home.name} has not set it up yet`
 }
 
 const recordOfRun = (
@@ -224,9 +225,7 @@ function startRuns(subjects: readonly BackupSubject[], input: BackupPlanInput): 
   )
   const ready = subjects
     .filter((it) => it.isCovered && obstacleOf(it, catalog) === null)
-    .filter(
-      ({ volume, body }) => volume?.body.Setup === undefined && !beingRead.includes(body.Name),
-    )
+    .filter(({ body }) => !beingRead.includes(body.Name))
   const due = ready.flatMap((it) => dueRunsOf(it, nowMs)).toSorted((a, b) => a.dueMs - b.dueMs)
   return due.flatMap(({ subject, action }) => {
     if (locksOf(subject).some((lock) => locks.has(lock))) return []

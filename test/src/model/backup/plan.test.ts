@@ -157,6 +157,13 @@ describe('a run', () => {
     assert.match(cluster.report('data').Problem ?? '', /n2 was lost/)
   })
 
+  test('that is requested does not wait for a volume that is not set up', () => {
+    const cluster = backedUp()
+    cluster.changeVolume('data', { Setup: 'as-is' })
+    cluster.request('backup', 'data')
+    assert.deepEqual([cluster.running, cluster.repository('data').Requested], [[], undefined])
+  })
+
   test('takes a dump only while the service has a task', () => {
     const cluster = started({ 'mesh.backup.dump': 'pg_dumpall' })
     assert.equal(cluster.repository('data').Run?.Dump, undefined)
