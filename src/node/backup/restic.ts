@@ -24,6 +24,8 @@ export interface ResticSource {
   readonly cwd: string
   /** Without commas. */
   readonly tags?: readonly string[]
+  /** The time of the snapshot, which is cut to whole seconds. Default: now. */
+  readonly timeMs?: number
   /** Reads every file, also one whose size and times are unchanged. */
   readonly isForced?: boolean
   readonly onProgress?: (doneBytes: number, totalBytes: number) => void
@@ -125,7 +127,9 @@ export class Restic {
 
   /** Takes a snapshot. If a file cannot be read, it removes the incomplete snapshot and throws. */
   backup(source: ResticSource): Promise<ResticSummary> {
-    const args = [...(source.isForced ? ['--force'] : []), '--', ...source.paths]
+    const { timeMs, isForced, paths } = source
+    const time = timeMs === undefined ? [] : [`--time=${formatTime(timeMs)}`]
+    const args = [...time, ...(isForced ? ['--force'] : []), '--', ...paths]
     return this.#backup(args, source, { cwd: source.cwd })
   }
 
@@ -231,7 +235,7 @@ export class Restic {
     }
     const timeoutMs = call.movesData ? dataTimeoutMs : queryTimeoutMs
     const exit = await runToEnd('restic', [...cache, ...access.args, ...args], {
-      env: { ...inheritedVariables(), ...access.env, RESTIC_PROGRESS_FPS: '1' },
+      env: { ...inheritedVariables(), ...access.env, RESTIC_PROGRESS_FPS: '1', TZ: 'UTC' },
       onOutput: call.output ?? (onLine ? splitLines(onLine) : collect),
       timeoutMs,
       signal,
@@ -245,6 +249,10 @@ export class Restic {
     throw new MeshError({ code: `backup/${classify(exit)}`, reason })
   }
 }
+
+/** restic reads this format in the zone of `TZ`. */
+const formatTime = (timeMs: number): string =>
+  new Date(timeMs).toISOString().slice(0, 19).replace('T', ' ')
 
 /** The daemon's proxy and trusted certificates also apply to a target. */
 function inheritedVariables(): Record<string, string> {

@@ -31,6 +31,8 @@ export async function takeBackups(
     items.filter(({ Volume }) => Volume !== undefined),
     context,
   )
+  // One time for all, so that `--at` selects the backups that were copied together.
+  const timeMs = context.clock.nowMs()
   const results = new Map<RunItem, RunResult | Error>()
   for (const item of items) {
     const data = staged.get(item)
@@ -38,7 +40,7 @@ export async function takeBackups(
       item,
       data instanceof Error
         ? data
-        : await store(item, data, context).catch((error: Error) => error),
+        : await store(item, data, timeMs, context).catch((error: Error) => error),
     )
   }
   return results
@@ -48,6 +50,7 @@ export async function takeBackups(
 async function store(
   item: RunItem,
   data: StagedData | undefined,
+  timeMs: number,
   context: BackupContext,
 ): Promise<RunResult> {
   const restic = context.open(item)
@@ -59,6 +62,7 @@ async function store(
     : restic.backup({
         cwd: data.parent,
         paths: [data.name],
+        timeMs,
         tags: [...tags, ...(await contentTags(data, context))],
       }))
   return applyRetention(item, summary, clusterTag, restic)

@@ -57,6 +57,13 @@ test('an incomplete snapshot is removed', async (t) => {
   assert.match(calls(), /forget 0123abcd/)
 })
 
+test('the time of a snapshot is given in UTC', async (t) => {
+  const calls = fakeRestic(t, 'echo "zone $TZ" >&2; exit 1')
+  const source = { cwd: '/', paths: ['a'], timeMs: Date.parse('2026-01-02T03:04:05.678Z') }
+  await assert.rejects(new Restic(repository).backup(source), /zone UTC/)
+  assert.match(calls(), /--time=2026-01-02 03:04:05 /)
+})
+
 test('a run that does not end is interrupted', async (t) => {
   fakeRestic(t, 'exec /bin/sleep 600')
   await assert.rejects(new Restic(repository, { queryTimeoutMs: 50 }).exists(), /did not end/)
