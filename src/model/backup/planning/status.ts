@@ -141,5 +141,13 @@ function explainSkip(
   }
   if (mount.class !== 'kept') return skipReasons[mount.class]
   if (volumes.some(({ body }) => body.IsShared)) return skipReasons.shared
-  return backupSettingsOf(service.labels).isOff ? `it has the label ${backupLabel}=off` : null
+  const { isOff, dump } = backupSettingsOf(service.labels)
+  if (isOff) return `it has the label ${backupLabel}=off`
+  // The dump of a database is unlikely to contain a second volume, such as one with uploads.
+  const kept = classifyMounts(service.body.Spec).filter(
+    (it) => it.class === 'kept' && it.isWritable,
+  )
+  return dump !== null && kept.length > 1
+    ? `${backupLabel}.dump is stored in place of its files`
+    : null
 }

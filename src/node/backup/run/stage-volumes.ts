@@ -113,7 +113,7 @@ async function hasFiles(folder: string, { signal }: BackupContext): Promise<bool
 async function requireFiles(folder: string, context: BackupContext): Promise<void> {
   if (await hasFiles(folder, context)) return
   throw emptyFault(
-    'the volume is empty, so no backup was stored (try: restore it if it had data, or set mesh.backup=off if it needs no backup)',
+    'the volume is empty, so no backup was stored (try: restore it if it had data; if it needs no backup, list it in mesh.volume.cache, or exclude all volumes of its service with mesh.backup=off)',
   )
 }
 
