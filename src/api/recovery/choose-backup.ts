@@ -2,8 +2,10 @@
 // lacks the backups that are newer than that of the cluster's state.
 import * as z from 'zod'
 import { accessTo } from '#model/backup/planning/grants.ts'
-import { repositoriesOf, type Backup, type BackupRepository } from '#model/backup/repository.ts'
+import { repositoriesOf, unrestorableOf } from '#model/backup/repository.ts'
+import type { Backup, BackupRepository } from '#model/backup/repository.ts'
 import { backupTargetByName } from '#model/backup/target.ts'
+import { splitRemedy } from '#model/diagnosis/report.ts'
 import { formatRfc3339, parseRfc3339 } from '#model/formats/rfc3339.ts'
 import { isPresent, presenceOf, type ClusterView } from '#model/observed.ts'
 import type { BackupFilter, ChosenBackup } from '#model/responses/recovery.ts'
@@ -100,9 +102,21 @@ async function list(
   }
 }
 
+/** Returns a warning if this backup failed its trial restore, or may share data with one that did. */
+function doubtAbout(backup: Backup, { repository, backups }: Listing): string | undefined {
+  const failed = unrestorableOf(repository)
+  if (failed === undefined || backup.AtMs < failed.AtMs) return undefined
+  const subject = backup.ID === failed.ID ? 'this backup' : `the earlier backup ${failed.ID}`
+  const [reason] = splitRemedy(repository.Outcomes.verify?.Error ?? '', '')
+  const verified = backups.find((it) => it.VerifiedAtMs !== undefined && it.ID !== failed.ID)
+  const remedy =
+    verified && `. The last verified backup is that of --at ${formatRfc3339(verified.AtMs)}`
+  return `${subject} of ${repository.Volume?.Name} failed its trial restore: ${reason}${remedy ?? ''}`
+}
+
 /**
  * Chooses the newest matching backup. It prefers the volume's own to that of an earlier volume of its
- * name, and then a target that responds.
+ * name, then a target that responds, and then one whose last trial restore did not fail.
  *
  * @throws ApiError 404 if there is none.
  */
@@ -119,12 +133,12 @@ export async function chooseBackup(
   )
   const listings: Listing[] = []
   for (const repository of repositories) listings.push(await list(context, view, repository))
-  const rankOf = ({ repository, error }: Listing): number =>
-    (repository.Volume?.ID === owner.id ? 0 : 2) + (error === undefined ? 0 : 1)
+  const rankOf = ({ repository, error, doubt }: Listing & { doubt: string | undefined }): number =>
+    (repository.Volume?.ID === owner.id ? 0 : 4) + (error === undefined ? 0 : 2) + (doubt ? 1 : 0)
   const [best] = listings
     .flatMap((listing) => {
       const backup = listing.backups.find((it) => matchesAt(it, At) && (!isDump || it.IsDump))
-      return backup ? { ...listing, backup } : []
+      return backup ? { ...listing, backup, doubt: doubtAbout(backup, listing) } : []
     })
     .toSorted((a, b) => rankOf(a) - rankOf(b) || b.backup.AtMs - a.backup.AtMs)
   const warnings = listings.flatMap(({ repository, error }) =>
@@ -140,7 +154,8 @@ export async function chooseBackup(
       hint: `\`meshctl backup ls ${owner.name}\` lists them; \`meshctl volume adopt ${owner.name} --empty\` starts without data`,
     })
   }
-  const { repository, backup } = best
+  const { repository, backup, doubt } = best
+  if (doubt !== undefined) warnings.push(doubt)
   if (owner.id !== null && repository.Volume?.ID !== owner.id) {
     warnings.push(`the backup is that of an earlier volume ${owner.name}, which was removed`)
   }
@@ -151,7 +166,7 @@ export async function chooseBackup(
       Repository: repository.Name,
       Snapshot: backup.ID,
       TakenAt: formatRfc3339(backup.AtMs),
-      IsVerified: backup.VerifiedAtMs !== undefined,
+      IsVerified: backup.VerifiedAtMs !== undefined && doubt === undefined,
       IsDump: backup.IsDump === true,
     },
     warnings,

@@ -148,7 +148,7 @@ async function backupsOf(
       throw conflict(
         `the backup of volume ${name} is a dump`,
         'only the program that wrote it can load it',
-        `start the service with \`meshctl volume adopt ${name} --empty\`, and load the output of \`meshctl backup dump ${name}\``,
+        `first save it with \`meshctl backup dump ${name} > FILE\`; then start the service with \`meshctl volume adopt ${name} --empty\`, and load the file`,
       )
     }
     Backups.push(chosen.backup)

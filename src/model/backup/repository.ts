@@ -124,5 +124,12 @@ export const lastVerifiedOf = (repositories: readonly BackupRepository[]): Backu
     ),
   )
 
+/** The backup that the last trial restore read, if that failed. */
+export const unrestorableOf = ({
+  Backups,
+  Outcomes: { verify },
+}: Pick<BackupRepository, 'Backups' | 'Outcomes'>): Backup | undefined =>
+  verify?.Result === 'failed' ? Backups.find(({ AtMs }) => AtMs <= verify.EndedAtMs) : undefined
+
 const newest = (backups: readonly Backup[]): Backup | undefined =>
   backups.toSorted((left, right) => right.AtMs - left.AtMs)[0]

@@ -1,6 +1,6 @@
 // `meshctl backup ls`, `run` and `verify`.
-import { lastVerifiedOf, type Backup, type BackupAction } from '#model/backup/repository.ts'
-import type { BackupOutcome } from '#model/backup/repository.ts'
+import { lastVerifiedOf, unrestorableOf, type Backup } from '#model/backup/repository.ts'
+import type { BackupAction, BackupOutcome } from '#model/backup/repository.ts'
 import { splitRemedy } from '#model/diagnosis/report.ts'
 import type { BackupReport } from '#model/responses/backups.ts'
 import { humanBytes } from '#model/formats/units.ts'
@@ -100,9 +100,8 @@ function summaryRow(report: BackupReport, nowMs: number): ListingRow {
   return { fields }
 }
 
-function statusOf(backup: Backup, { Backups, Outcomes: { verify } }: BackupReport): string {
-  const tried = verify?.Result === 'failed' && Backups.find(({ AtMs }) => AtMs <= verify.EndedAtMs)
-  if (backup === tried) return 'unrestorable'
+function statusOf(backup: Backup, report: BackupReport): string {
+  if (backup === unrestorableOf(report)) return 'unrestorable'
   return backup.VerifiedAtMs === undefined ? 'good' : 'verified'
 }
 

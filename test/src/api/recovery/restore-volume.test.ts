@@ -37,6 +37,27 @@ test('a target that responds is preferred, with a warning about the other', asyn
   assert.match(err, /cannot read the backups on near: no route/)
 })
 
+test('a backup that failed its trial restore gets a warning, and another target is preferred', async () => {
+  await using cluster = await startCluster()
+  for (const name of ['near', 'far']) cluster.addTarget(name)
+  cluster.addVolume('data')
+  const snapshots = [snapshotOf('a', 30), snapshotOf('b', 5)]
+  const Backups = snapshots
+    .map(({ id, timeMs }) => ({ ID: id.slice(0, 8), AtMs: timeMs, VerifiedAtMs: timeMs }))
+    .toReversed()
+  const verify = { RunID: 'r', Result: 'failed', Error: 'torn', EndedAtMs: Date.now(), Failures: 1 }
+  cluster.addBackups('near', 'data', snapshots, { Backups, Outcomes: { verify } })
+  const restore = (...flags: string[]) => cluster.meshctl('volume', 'restore', 'data', ...flags)
+  const { out, err } = await restore()
+  assert.match(out, /bbbbbbbb on near, not verified/)
+  const [, at = ''] = /failed its trial restore: torn\. .* --at (\S+)/.exec(err) ?? []
+  const earlier = await restore('--at', at)
+  assert.match(earlier.out, /aaaaaaaa on near, verified/)
+  assert.doesNotMatch(earlier.err, /trial restore/)
+  cluster.addBackups('far', 'data', [snapshotOf('c', 6)])
+  assert.match((await restore()).out, /cccccccc on far/)
+})
+
 test('a failover needs a home that is down, and takes all volumes of the task in one write', async () => {
   await using cluster = await startCluster()
   cluster.addTarget('offsite')
@@ -72,7 +93,7 @@ test('a dump never replaces the files of a volume, and can be printed', async ()
   ])
   const { code, err } = await cluster.meshctl('volume', 'restore', 'data', '--yes')
   assert.equal(code, 4)
-  assert.match(err, /meshctl backup dump data/)
+  assert.match(err, /meshctl backup dump data.*adopt data --empty/)
   assert.equal((await cluster.meshctl('backup', 'dump', 'data')).out, 'SELECT 1')
 })
 
