@@ -147,6 +147,8 @@ test('a short outage of a node ends no connection and no task', async () => {
     process.kill(-victim.pid, 'SIGCONT')
   }
   assert.ok(isOfVictim(await connection.request()))
+  // The balancer would never choose a task that alone has an open connection.
+  connection[Symbol.dispose]()
   await waitFor('the node gets new connections again', async () =>
     isOfVictim((await get(url(leader))).fields['task'] ?? ''),
   )
