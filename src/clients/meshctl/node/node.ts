@@ -13,7 +13,6 @@ import {
 } from '../output/listing.ts'
 import { printTasks, type TaskListingOptions } from '../output/task-listing.ts'
 import { forEachItem, nodeName, parseFilterFlags, type Session } from '../session/session.ts'
-import { waitForDrain } from '../volume/wait-transfer.ts'
 
 const columns = {
   ID: 'ID',
@@ -171,7 +170,10 @@ export async function updateNode(
     return node.ID
   })
   session.io.out(`${name}\n`)
-  if (availability === 'drain' && flags.detach !== true) await waitForDrain(session, id)
+  if (availability === 'drain' && flags.detach !== true) {
+    const { waitForDrain } = await import('../volume/wait-transfer.ts')
+    await waitForDrain(session, id)
+  }
 }
 
 /**
