@@ -44,7 +44,7 @@ export const doctorScenarios: readonly Scenario[] = [
       const { Checks } = await expectFindings(daemon, [])
       assert.deepEqual(
         Checks.filter(({ Status }) => Status === 'skipped'),
-        [],
+        [{ Name: 'backups', Status: 'skipped', Summary: 'no target' }],
       )
       const { files } = await saveBundle(daemon)
       for (const { name } of fixture.machines) {
