@@ -31,7 +31,10 @@ const maxErrorLength = 300
  * would not end the command, so it has a timeout of its own.
  */
 const behindPipe = (command: readonly string[]): string[] => [
-  ...['sh', '-c', `cat | timeout -s KILL ${timeoutMs / 1000} "$@"`, 'sh'],
+  'sh',
+  '-c',
+  `cat | timeout -s KILL ${timeoutMs / 1000} "$@"`,
+  'sh',
   ...command,
 ]
 
