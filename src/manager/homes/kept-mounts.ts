@@ -16,6 +16,7 @@ export interface HomeStore extends HomeReader {
   tasks(): readonly TaskView[]
   tasksOf(serviceId: string): readonly TaskView[]
   patchTask(task: TaskView, patch: Partial<Task>): TaskView
+  requeueAt(serviceId: string | null, atMs: number): void
 }
 
 /** Bounds the names that a volume remembers. The oldest go first. */
@@ -109,7 +110,9 @@ export function volumeFor(
     const all = [service, ...usersOf(reader, volume)]
     return volume.body.IsShared === true || reader.nodes().some((node) => suitsAll(node, all))
   }
-  return named.find(isSuitable) ?? named.find(canShare)
+  // Without constraints, it shares the home, even if the other users fit no node any more.
+  const isFree = service.template.constraints.length === 0
+  return named.find(isSuitable) ?? named.find(canShare) ?? (isFree ? named[0] : undefined)
 }
 
 /** Creates the object of a volume that has no home yet, which starts its survey. */

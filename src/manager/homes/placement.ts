@@ -6,6 +6,7 @@ import { newestFirst, runningAtMs, type TaskView } from '#model/task.ts'
 import { classifyTaskMounts, writesData, type ClassifiedMount } from '#model/volumes/mounts.ts'
 import type { VolumeView } from '#model/volumes/volume.ts'
 import type { DataPlacement, FilterRejection } from '../scheduler/filters.ts'
+import { nodesForGroup, stackCompleteAtMs } from './first-home.ts'
 import { nameOf, suitsAll, usersOf, volumeRecordOf } from './home-store.ts'
 import {
   startSurvey,
@@ -34,6 +35,7 @@ export function placeData(store: HomeStore, task: TaskView): DataPlacement | nul
   const checks = avoidHomes(store, task, service, kept)
   let preferred = lastNodeOf(store, task, service)
   let home: { readonly node: NodeView; readonly volume: string } | undefined
+  let settling: { readonly volume: string; readonly atMs: number } | undefined
   for (const volume of kept.map((mount) => enlist(store, service, mount))) {
     const location = locateVolume(store, volume)
     if (location.kind === 'wait')
@@ -46,7 +48,9 @@ export function placeData(store: HomeStore, task: TaskView): DataPlacement | nul
       checks.push((node) => checkShared(store, volume, node))
     } else if (location.kind === 'anywhere') {
       checks.push((node) => checkNewHome(store, volume, node))
-      if (location.preferred.length > 0) preferred = location.preferred
+      preferred = narrow(location.preferred, nodesForGroup(store, volume)) ?? preferred
+      const atMs = stackCompleteAtMs(store, service, volume)
+      if (atMs !== null) settling = { volume: volume.name, atMs }
     } else if (home === undefined || home.node.id === location.node.id) {
       home ??= { node: location.node, volume: volume.name }
     } else {
@@ -54,12 +58,24 @@ export function placeData(store: HomeStore, task: TaskView): DataPlacement | nul
       return waitFor({ reason, hint: `meshctl volume move ${volume.name} ${home.node.name}` })
     }
   }
+  if (settling !== undefined && home === undefined) {
+    store.requeueAt(service.id, settling.atMs)
+    const reason = `volume ${settling.volume} gets its home when the stack is complete`
+    return waitFor({ reason, hint: 'wait a few seconds' })
+  }
   if (kept.length + checks.length + preferred.length === 0) return null
   const check: NodeCheck = (node) => checks.map((one) => one(node)).find(Boolean) ?? null
   if (home === undefined) return { check, preferred }
   const reason = `volume ${home.volume} is on ${home.node.name}`
   return { check, preferred, home: { node: home.node.id, reason, hint: moveHint(home.volume) } }
 }
+
+/** Returns the nodes in both lists, or else the first list that has any. */
+const narrow = (
+  first: readonly NodeId[],
+  second: readonly NodeId[],
+): readonly NodeId[] | undefined =>
+  [first.filter((node) => second.includes(node)), first, second].find(({ length }) => length > 0)
 
 const waitFor = ({ reason, hint }: FilterRejection): DataPlacement => ({
   wait: { reason, hint },

@@ -8,6 +8,7 @@ import { deleteUnusedVersions } from '#model/secrets/unused-versions.ts'
 import { serviceById, serviceByName } from '#model/service.ts'
 import { tasksByService, type TaskView } from '#model/task.ts'
 import { followRecords, reviewTasks } from '../homes/bind-tasks.ts'
+import { releaseUnusedHomes } from '../homes/first-home.ts'
 import { endUnusedSurveys } from '../homes/survey.ts'
 import { ClusterLoad } from '../scheduler/cluster-load.ts'
 import type { Explanation } from '../scheduler/explain.ts'
@@ -156,6 +157,7 @@ export class Reconciler {
     correctFutureTimes(changeSet)
     this.#widenScope(changeSet, tracker.servicesAffectedByLoad(changeSet))
     followRecords(changeSet)
+    releaseUnusedHomes(changeSet)
     advanceTransfers({ store: changeSet, scheduler })
     drainVolumes({ store: changeSet, scheduler })
     this.#widenScope(changeSet, servicesOfEditedVolumes(changeSet))

@@ -15,7 +15,6 @@ export interface TransferStore extends HomeStore {
   /** `nowMs` as RFC 3339. */
   readonly timestamp: string
   tasksOn(node: NodeId): readonly TaskView[]
-  requeueAt(serviceId: null, atMs: number): void
 }
 
 /** What one pass gives the rules. */
