@@ -93,7 +93,7 @@ export async function recoverCluster(context: ApiContext, request: RequestContex
       config: count('config'),
     },
     Volumes,
-    MissingNodes: formerNodes.flatMap(({ name, successor }) => (successor ? [] : name)),
+    MissingNodes: formerNodes.flatMap(({ name, successor }) => (successor ? [] : name)).toSorted(),
   })
 }
 

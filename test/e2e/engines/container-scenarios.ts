@@ -141,7 +141,7 @@ export const containerScenarios: readonly Scenario[] = [
         assert.match(await volume(placed, 'inspect'), /"a": "b"/)
       }
       await removeAndWait(fixture, 'full')
-      for (const placed of placedTasks) await volume(placed, 'rm')
+      await ok(fixture.machines[0], 'volume', 'rm', 'data-1', 'data-2', 'data-3')
     },
   },
   {

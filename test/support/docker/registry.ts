@@ -16,10 +16,11 @@ export interface RegistriesOptions {
   readonly dir: string
 }
 
-const password = 'secret'
+/** No ordinary word, because tests search logs for it. */
+const password = 'k7Qm2-pull-Vx9'
 const user = 'mesh'
 /** The bcrypt hash of the password. */
-const hash = '$2b$05$xThVn/xYeDRB402yjiKMq.UKcFmdL5jX5yppGygwSHN6FXcvWHWbC'
+const hash = '$2b$05$xThVn/xYeDRB402yjiKMq.94wdj3uaCYWeftQ0huohzMtAkddTIxu'
 
 /** Image registries without TLS on one host of a `Lan`, each with a different behaviour. */
 export class Registries implements AsyncDisposable {
