@@ -11,7 +11,7 @@ import type {
   VolumeRestorePlan,
   VolumeRestoreRequest,
 } from '#model/responses/recovery.ts'
-import { classifyMounts, maxVolumeNameLength } from '#model/volumes/mounts.ts'
+import { classifyMounts, maxVolumeNameLength, volumeNamePattern } from '#model/volumes/mounts.ts'
 import { copiesOf } from '#model/volumes/report.ts'
 import { groupOf, startTransfer, type VolumeGroup } from '#model/volumes/transfer-groups.ts'
 import {
@@ -45,7 +45,7 @@ const requestSchema = z.strictObject({
   As: z
     .string()
     .max(maxVolumeNameLength)
-    .regex(/^[a-zA-Z0-9][\w.-]+$/, 'is not a valid volume name')
+    .regex(volumeNamePattern, 'is not a valid volume name')
     .optional(),
   Node: text.optional(),
   Confirmed: z

@@ -1,6 +1,7 @@
 // Warnings for a spec whose tasks would not all run alone on the data that the operator expects.
 import { clusterOf } from '#model/cluster/cluster.ts'
 import { listOf } from '#model/diagnosis/report.ts'
+import { backupSettingsOf } from '#model/labels/backup-labels.ts'
 import { nodeById, type NodeView } from '#model/node.ts'
 import type { ClusterView } from '#model/observed.ts'
 import { modeView, type ServiceView } from '#model/service.ts'
@@ -30,6 +31,14 @@ export function volumeWarnings(view: ClusterView, service: ServiceView): string[
   if (isStartFirst && overlapping.length > 0 && mode.kind === 'replicated') {
     warnings.push(
       `with start-first, the old and the new task write to volume ${listOf(overlapping.map(({ source }) => source))} at the same time, which corrupts a database. Use the order stop-first unless the program allows that`,
+    )
+  }
+  const dumped = new Set(
+    mounts.filter((it) => it.isWritable && it.class === 'kept').map(({ source }) => source),
+  )
+  if (dumped.size > 1 && backupSettingsOf(service.labels).dump !== null) {
+    warnings.push(
+      `backups store the output of mesh.backup.dump in place of the files of ${listOf([...dumped])}. If it does not contain them all, remove the label, so that the files are copied`,
     )
   }
   return [...new Set(warnings)]

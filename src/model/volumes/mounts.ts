@@ -31,6 +31,9 @@ export interface ClassifiedMount {
   readonly device?: string
 }
 
+/** The names that Docker's `local` driver accepts. */
+export const volumeNamePattern: RegExp = /^[a-zA-Z0-9][\w.-]+$/
+
 /** A longer name does not fit the key of a gossiped record. */
 export const maxVolumeNameLength = 240
 
@@ -46,7 +49,9 @@ export function classifyMounts(spec: ServiceSpec, slot = 1, serviceId = ''): Cla
     const { text, scope } = expandSource(mount.Source ?? '', Service, slot)
     const storage = storageOf(mount)
     const isCached = cached === 'all' || cached.includes(mount.Target.replace(/(?<=.)\/$/, ''))
-    const isDisposable = isCached || text === '' || scope === 'task'
+    // The engine rejects the task, as in Swarm. With a home, it would wait for ever instead.
+    const isInvalid = storage === 'local' && scope !== 'node' && !volumeNamePattern.test(text)
+    const isDisposable = isCached || isInvalid || text === '' || scope === 'task'
     const local = text.length > maxVolumeNameLength ? 'per-node' : localClassOf(spec, scope)
     const device = mount.VolumeOptions?.DriverConfig?.Options?.['device']
     return {

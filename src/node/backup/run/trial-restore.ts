@@ -3,6 +3,7 @@ import { chmod } from 'node:fs/promises'
 import { join } from 'node:path'
 import type { Backup, TrialCheck } from '#model/backup/repository.ts'
 import type { RunResult } from '#model/backup/run-record.ts'
+import { backupSettingsOf } from '#model/labels/backup-labels.ts'
 import { createScratch, limitTime, requireEngine, requireSpace, runFault } from './run-context.ts'
 import type { BackupContext, RunItem } from './run-context.ts'
 
@@ -15,7 +16,8 @@ interface RestoredMount {
 const maxCheckMs = 2 * 3_600_000
 
 /**
- * Verifies the newest backups of one run, which pass or fail together.
+ * Verifies the newest backups of one run, which pass or fail together. A backup whose
+ * `mesh.backup.verify` cannot run, as after `stack rm`, is read but not marked as verified.
  *
  * @throws MeshError if one cannot be restored, or a `mesh.backup.verify` fails.
  */
@@ -24,10 +26,14 @@ export async function verifyBackups(
   context: BackupContext,
 ): Promise<Map<RunItem, RunResult>> {
   const mounts: RestoredMount[] = []
+  const complete = new Set<RunItem>()
   for (const item of items) {
     const [backup] = item.Backups
     if (backup === undefined) throw runFault('there is no backup')
-    mounts.push(...(await restore(item, backup, context)))
+    const checked = await restore(item, backup, context)
+    mounts.push(...checked)
+    if (checked.length > 0 || backupSettingsOf(item.Labels ?? {}).verify === null)
+      complete.add(item)
   }
   for (const ofService of Map.groupBy(mounts, ({ check }) => check.ServiceID).values()) {
     await runCheck(ofService, context)
@@ -35,7 +41,9 @@ export async function verifyBackups(
   const VerifiedAtMs = context.clock.nowMs()
   return new Map(
     items.map((item) => {
-      const Backups = item.Backups.map((it, index) => (index === 0 ? { ...it, VerifiedAtMs } : it))
+      const Backups = item.Backups.map((it, index) =>
+        index === 0 && complete.has(item) ? { ...it, VerifiedAtMs } : it,
+      )
       return [item, { Result: 'succeeded', Backups }]
     }),
   )

@@ -25,30 +25,30 @@ function runUntil(
 
 test('a move takes the volumes of one task, and its command waits for the result', async () => {
   await using cluster = await VolumeCluster.start()
-  for (const name of ['a', 'b']) cluster.addHome(1, name, ['db'])
-  await succeeded(cluster.createService('db', 'a', '--mount', 'source=b,target=/b'))
+  for (const name of ['v1', 'v2']) cluster.addHome(1, name, ['db'])
+  await succeeded(cluster.createService('db', 'v1', '--mount', 'source=v2,target=/b'))
   const move = (change: (body: Volume) => Volume) =>
-    runUntil(cluster, ['volume', 'move', 'a', 'n3'], /^a, b: moving to n3/, change)
+    runUntil(cluster, ['volume', 'move', 'v1', 'n3'], /^v1, v2: moving to n3/, change)
 
   const failed = await move((body) => failTransfer(body, 'no space (try: free some)', ''))
   assert.equal(failed.code, 1)
-  assert.match(failed.err, /move of a, b to n3 failed.*\nwhy: no space\ntry: free some\n/)
+  assert.match(failed.err, /move of v1, v2 to n3 failed.*\nwhy: no space\ntry: free some\n/)
 
   const { catalog } = cluster.api.mesh.view()
   const { out } = await succeeded(
     move((body) => completeTransfer(catalog, body, body.Transfer ?? assert.fail(), '')),
   )
-  assert.match(out, /volume a is now on n3\nvolume b is now on n3\n$/)
+  assert.match(out, /volume v1 is now on n3\nvolume v2 is now on n3\n$/)
 })
 
 test('listings show a move, and a move to the home cancels it', async () => {
   await using cluster = await VolumeCluster.start()
-  cluster.addHome(1, 'a')
-  await succeeded(cluster.meshctl('volume', 'move', '--detach', 'a', 'n3'))
-  assert.match((await cluster.meshctl('volume', 'ls')).out, /^a +n2 .* moving to n3: waiting/m)
-  assert.match((await cluster.meshctl('node', 'ls')).out, /n2 .* volume a is moving to n3/)
-  assert.match((await cluster.meshctl('volume', 'move', 'a', 'n1')).err, /already being copied/)
-  await succeeded(cluster.meshctl('volume', 'move', 'a', 'n2'))
+  cluster.addHome(1, 'v1')
+  await succeeded(cluster.meshctl('volume', 'move', '--detach', 'v1', 'n3'))
+  assert.match((await cluster.meshctl('volume', 'ls')).out, /^v1 +n2 .* moving to n3: waiting/m)
+  assert.match((await cluster.meshctl('node', 'ls')).out, /n2 .* volume v1 is moving to n3/)
+  assert.match((await cluster.meshctl('volume', 'move', 'v1', 'n1')).err, /already being copied/)
+  await succeeded(cluster.meshctl('volume', 'move', 'v1', 'n2'))
   assert.deepEqual(
     [cluster.bodies[0]?.Transfer, cluster.bodies[0]?.Home],
     [undefined, cluster.id(1)],
@@ -57,9 +57,9 @@ test('listings show a move, and a move to the home cancels it', async () => {
 
 test('a move is refused if a node is down, and for a volume that is tied to a directory', async () => {
   await using cluster = await VolumeCluster.start()
-  cluster.addHome(1, 'a')
+  cluster.addHome(1, 'v1')
   const refusal = async (): Promise<string> => {
-    const { code, err } = await cluster.meshctl('volume', 'move', 'a', 'n3')
+    const { code, err } = await cluster.meshctl('volume', 'move', 'v1', 'n3')
     assert.deepEqual([code, cluster.bodies[0]?.Transfer], [4, undefined])
     return err
   }
@@ -75,9 +75,9 @@ const stay = (body: Volume): Volume => ({ ...body, Drain: { Reason: 'it is too l
 
 test('a drain waits for the leader, and warns of a volume that stays', async () => {
   await using cluster = await VolumeCluster.start()
-  cluster.addHome(1, 'a', ['db'])
-  await succeeded(cluster.createService('db', 'a'))
+  cluster.addHome(1, 'v1', ['db'])
+  await succeeded(cluster.createService('db', 'v1'))
   const args = ['node', 'update', '--availability', 'drain', 'n2']
   const { err } = await succeeded(runUntil(cluster, args, /^n2/, stay))
-  assert.match(err, /^warning: volume a stays on n2: it is too large; db waits for it/)
+  assert.match(err, /^warning: volume v1 stays on n2: it is too large; db waits for it/)
 })

@@ -26,6 +26,7 @@ test('a mount is classified by its driver and options', () => {
   assert.equal(classify(withOptions({ type: 'tmpfs', device: 'tmpfs' })), 'disposable data')
   assert.equal(classify({ VolumeOptions: { DriverConfig: { Name: 'rbd' } } }), 'shared data')
   assert.equal(classify({ Source: '' }), 'disposable')
+  assert.equal(classify({ Source: 'v' }), 'disposable v', 'the engine rejects this name')
   assert.equal(classify({ Type: 'bind', Source: '/srv' }), 'bind /srv')
 })
 

@@ -205,6 +205,17 @@ test("retention spares the newest verified backup and another cluster's, but no 
   )
 })
 
+test('a backup whose check cannot run after the removal of its service is not marked as verified', async () => {
+  await using home = await startHome({
+    'mesh.backup.method': 'live',
+    'mesh.backup.verify': 'other',
+  })
+  await home.run()
+  home.cluster.remove('service', 'db')
+  assert.equal((await home.run('verify')).Result, 'succeeded')
+  assert.equal(home.cluster.repository('data').Backups[0]?.VerifiedAtMs, undefined)
+})
+
 test('a trial restore that would fill the disk does not start', async () => {
   await using home = await startHome({ 'mesh.backup.method': 'live' })
   await home.run()
