@@ -87,7 +87,7 @@ export function taskSpecView(
     image: container.Image,
     command: container.Command ?? [],
     args: container.Args ?? [],
-    env: container.Env ?? [],
+    env: (container.Env ?? []).filter((entry) => entry !== ''),
     containerLabels: container.Labels ?? {},
     stopSignal: container.StopSignal || null,
     stopGraceMs: nsToMs(container.StopGracePeriod ?? defaultStopGraceNs),

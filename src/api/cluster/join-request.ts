@@ -8,7 +8,7 @@ import { defaultClusterSpec, type NewCluster } from '#model/cluster/mesh-policy.
 import type { Cluster } from '#model/docker.ts'
 import type { ApiContext } from '../server/api-context.ts'
 import { badRequest, unavailable, type ApiError } from '../server/api-error.ts'
-import { decode } from '../server/decode.ts'
+import { anyCase, decode } from '../server/decode.ts'
 import { readJson } from '../server/request-body.ts'
 import { sendJson, type RequestContext } from '../server/request-context.ts'
 import { initialCa } from './ca.ts'
@@ -21,7 +21,9 @@ const sharedSchema = z.object({
   ListenAddr: addressText.optional(),
   AdvertiseAddr: addressText.optional(),
   DataPathAddr: addressText.optional(),
-  Availability: z.enum(['active', 'pause', 'drain']).optional(),
+  Availability: anyCase(z.enum(['', 'active', 'pause', 'drain']))
+    .transform((value) => value || undefined)
+    .optional(),
 })
 
 const initSchema = sharedSchema.extend({

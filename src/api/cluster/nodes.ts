@@ -9,7 +9,7 @@ import type { ApiNode } from '#model/responses/objects.ts'
 import { volumesOf } from '#model/volumes/volume.ts'
 import { retryOnConflict, type ApiContext } from '../server/api-context.ts'
 import { conflict } from '../server/api-error.ts'
-import { decode } from '../server/decode.ts'
+import { anyCase, decodeLeniently } from '../server/decode.ts'
 import { matchesFilter, matchesLabelFilter, parseFilters, type Filters } from '../server/filters.ts'
 import { findObject, listObjects, type Stored } from '../server/lookup.ts'
 import { nodeState, renderNode } from '../server/render.ts'
@@ -18,6 +18,7 @@ import {
   queryFlag,
   requiredVersion,
   sendJson,
+  sendUpdated,
   type RequestContext,
 } from '../server/request-context.ts'
 import { nodeNameOf, rejectManagerRemoval, updateNodeSpec } from './node-role.ts'
@@ -28,11 +29,9 @@ const filterKeys = ['id', 'name', 'label', 'node.label', 'membership', 'role']
 /** Validates Docker's `NodeSpec`. */
 const nodeSpecSchema: z.ZodType<NodeSpec> = z.strictObject({
   Name: z.string().max(256).exactOptional(),
-  Labels: z
-    .record(z.string().min(1, 'a label needs a name'), z.string().max(64 * 1024))
-    .exactOptional(),
-  Role: z.enum(['manager', 'worker']),
-  Availability: z.enum(['active', 'pause', 'drain']),
+  Labels: z.record(z.string(), z.string().max(64 * 1024)).exactOptional(),
+  Role: anyCase(z.enum(['manager', 'worker'])),
+  Availability: anyCase(z.enum(['active', 'pause', 'drain'])),
 })
 
 /** `GET /nodes`. */
@@ -89,10 +88,11 @@ export async function inspectNode(context: ApiContext, request: RequestContext):
 export async function updateNode(context: ApiContext, request: RequestContext): Promise<void> {
   context.requireManager()
   const version = requiredVersion(request.query)
-  const spec = decode(nodeSpecSchema, await readJson(request.req), 'node spec')
+  const body = await readJson(request.req)
+  const { value: spec, warnings } = decodeLeniently(nodeSpecSchema, body, 'node spec')
   const old = findNode(await context.linearizableView(), request.reference, context.deps.node.self)
   await updateNodeSpec(context, { ...old, version }, spec)
-  request.res.writeHead(200, { 'content-length': 0 }).end()
+  sendUpdated(request, warnings)
 }
 
 /** `DELETE /nodes/{id}`. The node must be a worker. Without `force` it must be down, and no home. */

@@ -7,7 +7,8 @@ import { jsonEqual } from '#model/json-equal.ts'
 import { volumeMoveLimitLabel, volumePlacementLabel } from '#model/cluster/cluster.ts'
 import { parseByteSize } from '#model/formats/units.ts'
 import { allowPrivilegedLabel } from '#model/labels/container-options.ts'
-import { int64, isZeroValue } from '../server/decode.ts'
+import { int64 } from '../server/decode.ts'
+import { isZeroValue } from '../server/go-input.ts'
 
 const hourNs = 3600 * 1e9
 const options = z.record(z.string().max(256), z.string().max(4096))
@@ -23,7 +24,7 @@ const externalCaSchema = z.object({
 export const swarmSpecSchema = z.object({
   Name: z.literal(['', 'default'], 'swarm spec must be named "default"').optional(),
   Labels: z
-    .record(z.string().min(1).max(256), z.string().max(4096))
+    .record(z.string().max(256), z.string().max(4096))
     .refine((labels) => Object.keys(labels).length <= 100, 'must be at most 100')
     .refine(
       (labels) => ['true', 'false'].includes(labels[allowPrivilegedLabel] ?? 'false'),

@@ -11,10 +11,10 @@ import { withUnlockKey } from '#model/cluster/cluster.ts'
 import { beginKeyChange } from '#model/cluster/keyring.ts'
 import type { Cluster, TlsInfo } from '#model/docker.ts'
 import type { ClusterView } from '#model/observed.ts'
-import type { ApiCluster, ApiSwarm, ApiUnlockKey, WriteResult } from '#model/responses/objects.ts'
+import type { ApiCluster, ApiSwarm, ApiUnlockKey } from '#model/responses/objects.ts'
 import type { ApiContext } from '../server/api-context.ts'
 import { conflict, notFound } from '../server/api-error.ts'
-import { decode } from '../server/decode.ts'
+import { decodeLeniently } from '../server/decode.ts'
 import type { ApiDeps } from '../server/deps.ts'
 import { listObjects, type Stored } from '../server/lookup.ts'
 import { renderMeta } from '../server/render.ts'
@@ -23,6 +23,7 @@ import {
   queryFlag,
   requiredVersion,
   sendJson,
+  sendUpdated,
   type RequestContext,
 } from '../server/request-context.ts'
 import { updateCa } from './ca.ts'
@@ -84,7 +85,8 @@ export async function updateSwarm(context: ApiContext, request: RequestContext):
   context.requireManager()
   const { query } = request
   const version = requiredVersion(query)
-  const submitted = decode(swarmSpecSchema, await readJson(request.req), 'swarm spec')
+  const body = await readJson(request.req)
+  const { value: submitted, warnings } = decodeLeniently(swarmSpecSchema, body, 'swarm spec')
   const view = await context.linearizableView()
   const cluster = requireCluster(view)
   const { Secrets } = cluster.body
@@ -111,8 +113,7 @@ export async function updateSwarm(context: ApiContext, request: RequestContext):
     ...updated.warnings,
   ]
   for (const warning of Warnings) deps.log.warn({}, warning)
-  if (Warnings.length > 0) return sendJson<WriteResult>(request, 200, { Warnings })
-  request.res.writeHead(200, { 'content-length': 0 }).end()
+  sendUpdated(request, [...warnings, ...Warnings])
 }
 
 /** `GET /swarm/unlockkey`. As in Docker, the key is empty while autolock is off. */

@@ -17,10 +17,11 @@ import { nodesOf } from '#model/node.ts'
 import type { ClusterView } from '#model/observed.ts'
 import { validateServiceName } from '#model/service.ts'
 import { badRequest, forbidden, notImplemented } from '../server/api-error.ts'
-import { decode, supportedOnly, unsupported } from '../server/decode.ts'
+import { decodeLeniently, unsupported } from '../server/decode.ts'
+import { isZeroValue } from '../server/go-input.ts'
 
 const text = z.string().max(64 * 1024)
-const textMap = z.record(z.string().min(1), text)
+const textMap = z.record(z.string(), text)
 const address = z.string().max(64)
 
 const ipamConfig = z.strictObject({
@@ -34,10 +35,10 @@ const ipamConfig = z.strictObject({
 })
 
 const requestSchema = z.strictObject({
-  Name: text,
+  Name: text.default(''),
   CheckDuplicate: z.boolean().exactOptional(),
   Driver: z.string().max(256).exactOptional(),
-  Scope: supportedOnly('swarm', 'global').exactOptional(),
+  Scope: z.string().max(64).exactOptional(),
   EnableIPv4: z.boolean().exactOptional(),
   EnableIPv6: z.boolean().exactOptional(),
   IPAM: z
@@ -72,7 +73,7 @@ const maxSpecBytes = 64 * 1024
  * @throws ApiError 400, 403 or 501 if the request is not acceptable.
  */
 export function parseNetworkRequest(body: unknown): NetworkRequest {
-  const request = decode(requestSchema, body, 'network')
+  const { value: request, warnings: dropped } = decodeLeniently(requestSchema, body, 'network')
   const { Name, Labels = {}, Options = {}, Internal, Attachable, Ingress } = request
   const problem = validateServiceName(Name)
   if (problem !== null) throw badRequest(`invalid network: ${problem}`)
@@ -85,7 +86,7 @@ export function parseNetworkRequest(body: unknown): NetworkRequest {
   const { CheckDuplicate: _always, Scope: _swarm, ConfigOnly: _never, ...submitted } = request
   if ((request.Driver || 'overlay') !== 'overlay') {
     if (Ingress) throw badRequest('only an overlay network can be the ingress network')
-    return { spec: submitted, warnings: [] }
+    return { spec: submitted, warnings: dropped }
   }
   if (request.ConfigFrom?.Network || (request.IPAM?.Driver || 'default') !== 'default') {
     const what = 'an overlay network cannot have --config-from or an IPAM driver'
@@ -107,10 +108,23 @@ export function parseNetworkRequest(body: unknown): NetworkRequest {
     ...(config !== undefined && { IPAM: { Config: [checkConfig(config)] } }),
   }
   const warnings = unused.map(({ Subnet }) => `subnet ${Subnet} is not used: only the first one is`)
+  warnings.push(...dropped, ...optionWarnings(request))
   if (request.EnableIPv6 || configs.some(isIpv6)) {
     warnings.push('overlay networks carry only IPv4, so containers get no IPv6 address on this one')
   }
   return { spec, warnings }
+}
+
+/** All traffic between nodes is encrypted, so the option `encrypted` is met. */
+function optionWarnings({ Options = {}, IPAM, Scope }: z.infer<typeof requestSchema>): string[] {
+  const names = Object.keys(Options).filter((name) => name !== 'encrypted')
+  return [
+    names.length === 0
+      ? []
+      : `these options have no effect on an overlay network: ${names.join(', ')}`,
+    isZeroValue(IPAM?.Options) ? [] : 'IPAM.Options have no effect on an overlay network',
+    Scope === 'local' ? 'the scope is swarm, as for every overlay network' : [],
+  ].flat()
 }
 
 const isIpv6 = ({ Subnet = '' }: IpamConfig): boolean =>

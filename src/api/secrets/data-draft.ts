@@ -17,7 +17,8 @@ import {
   type DataView,
 } from '#model/secrets/data-object.ts'
 import { ApiError, badRequest } from '../server/api-error.ts'
-import { decode, unsupported } from '../server/decode.ts'
+import { decodeLeniently, unsupported, type Accepted } from '../server/decode.ts'
+import { ignored } from '../server/go-input.ts'
 
 /** With the largest data, a version still fits into one Raft entry. */
 const maxLabelBytes = 256 * 1024
@@ -33,7 +34,7 @@ const base64 = z.string().transform((text, context) => {
 })
 
 const labels = z
-  .record(z.string().min(1, 'a label needs a name'), z.string())
+  .record(z.string(), z.string())
   .refine(
     (value) => Buffer.byteLength(JSON.stringify(value)) <= maxLabelBytes,
     `must be at most ${maxLabelBytes / 1024} KB in total`,
@@ -44,7 +45,10 @@ const dataSpecSchema = z.strictObject({
   Labels: labels.exactOptional(),
   Data: base64.exactOptional(),
   Templating: z
-    .strictObject({ Name: z.string().max(256).exactOptional(), Options: labels.exactOptional() })
+    .strictObject({
+      Name: z.string().max(256).exactOptional(),
+      Options: ignored('templates have no options').exactOptional(),
+    })
     .exactOptional(),
   // A driver is an engine plugin that fetches the data from an external store.
   Driver: unsupported.exactOptional(),
@@ -55,14 +59,16 @@ const dataSpecSchema = z.strictObject({
  *
  * @throws ApiError 400 if it is malformed, or 501 if it names a secret driver.
  */
-export function decodeDataSpec(kind: DataKind, input: unknown): DataSpec {
-  const { Name = '', Labels = {}, Data, Templating } = decode(dataSpecSchema, input, `${kind} spec`)
-  return {
+export function decodeDataSpec(kind: DataKind, input: unknown): Accepted<DataSpec> {
+  const { value, warnings } = decodeLeniently(dataSpecSchema, input, `${kind} spec`)
+  const { Name = '', Labels = {}, Data, Templating } = value
+  const spec = {
     Name,
     Labels,
     ...(Data && { Data }),
     ...(Templating?.Name && { Templating: { Name: Templating.Name } }),
   }
+  return { value: spec, warnings }
 }
 
 /** A version that has not been written yet. */

@@ -11,13 +11,18 @@ import {
   type DataKind,
   type DataView,
 } from '#model/secrets/data-object.ts'
-import type { ApiData, CreateResult } from '#model/responses/objects.ts'
+import type { ApiData, CreateResult, WriteResult } from '#model/responses/objects.ts'
 import { retryOnConflict, type ApiContext } from '../server/api-context.ts'
 import { badRequest, conflict, notFound } from '../server/api-error.ts'
 import { matchesFilter, matchesLabelFilter, parseFilters, type Filters } from '../server/filters.ts'
 import { renderMeta } from '../server/render.ts'
 import { readJson } from '../server/request-body.ts'
-import { requiredVersion, sendJson, type RequestContext } from '../server/request-context.ts'
+import {
+  requiredVersion,
+  sendJson,
+  sendUpdated,
+  type RequestContext,
+} from '../server/request-context.ts'
 import { sendList } from '../server/streaming.ts'
 import { decodeDataSpec, draftVersion, relabel } from './data-draft.ts'
 import { servicesUsing } from '../services/references.ts'
@@ -77,7 +82,7 @@ export const inspectData: DataHandler = async (kind, context, request) => {
 /** `POST /secrets/create`. */
 export const createData: DataHandler = async (kind, context, request) => {
   context.requireManager()
-  const spec = decodeDataSpec(kind, await readJson(request.req))
+  const { value: spec, warnings } = decodeDataSpec(kind, await readJson(request.req))
   const { catalog } = await context.linearizableView()
   const { id, changes } = draftVersion(spec, { kind, catalog, random: context.deps.random })
   if (dataByName(catalog, kind, spec.Name) !== undefined) {
@@ -85,7 +90,8 @@ export const createData: DataHandler = async (kind, context, request) => {
     throw conflict(`${kind} ${spec.Name} already exists`, undefined, hint)
   }
   await context.write(changes)
-  sendJson<CreateResult>(request, 201, { ID: id })
+  const result = { ID: id, ...(warnings.length > 0 && { Warnings: warnings }) }
+  sendJson<CreateResult & Partial<WriteResult>>(request, 201, result)
 }
 
 /**
@@ -96,7 +102,7 @@ export const createData: DataHandler = async (kind, context, request) => {
 export const updateData: DataHandler = async (kind, context, request) => {
   context.requireManager()
   const ifVersion = requiredVersion(request.query)
-  const spec = decodeDataSpec(kind, await readJson(request.req))
+  const { value: spec, warnings } = decodeDataSpec(kind, await readJson(request.req))
   const { catalog } = await context.linearizableView()
   const old = findData(catalog, kind, request.reference)
   const refusal = 'only updates to Labels are allowed'
@@ -111,7 +117,7 @@ export const updateData: DataHandler = async (kind, context, request) => {
     const hint = `to replace the data, run: meshctl ${kind} rotate ${old.name} FILE, or deploy with meshctl stack deploy; to keep it, update the file`
     throw badRequest(refusal, why, hint)
   }
-  request.res.writeHead(200, { 'content-length': 0 }).end()
+  sendUpdated(request, warnings)
 }
 
 /** Whether no service uses the current version, and one uses an earlier version with `data`. */

@@ -52,7 +52,7 @@ export const putData: DataHandler = async (kind, context, request) => {
   context.requireManager()
   const body = decode(putSchema, await readJson(request.req), 'request')
   const { DryRun: isDryRun = false, SkipServices: skipped = [] } = body
-  const spec = decodeDataSpec(kind, body.Spec)
+  const spec = decodeDataSpec(kind, body.Spec).value
   const { outcome, id, name, revision, changes, former } = await planPut(context, kind, spec)
   if (!isDryRun && changes.length > 0) await context.write(changes)
   const users = servicesUsing(context.localView().catalog, former)

@@ -1,16 +1,47 @@
 import * as z from 'zod'
-import { memoize } from '#model/catalog-object.ts'
 import { ApiError, badRequest, notImplemented } from './api-error.ts'
+import { isZeroValue, readAsGo } from './go-input.ts'
 
 /**
- * Validates untrusted JSON against a schema. As in Go's `encoding/json`, keys match in any case and
- * null counts as absent. So does the empty string for an enum, which Go clients send if it is unset.
+ * Validates untrusted JSON for one of meshd's own endpoints. Names and nulls are read as Go reads
+ * them, but a strict schema rejects unknown fields.
  *
  * @param subject - Names the input in error messages, such as `service spec`.
  * @throws ApiError 501 if the only problems are fields that meshd does not support, else 400.
  */
-export function decode<T>(schema: z.ZodType<T>, input: unknown, subject: string): T {
-  const parsed = schema.safeParse(normalizeKeys(schema, input))
+export const decode = <T>(schema: z.ZodType<T>, input: unknown, subject: string): T =>
+  validate(schema, readAsGo(schema, input, null), subject)
+
+/** A valid request, and what it contains that has no effect. */
+export interface Accepted<T> {
+  readonly value: T
+  readonly warnings: readonly string[]
+}
+
+const maxWarnings = 20
+
+/**
+ * Like `decode`, for Docker's endpoints: as in Swarm, unknown fields are dropped.
+ *
+ * @throws ApiError as `decode` does.
+ */
+export function decodeLeniently<T>(
+  schema: z.ZodType<T>,
+  input: unknown,
+  subject: string,
+): Accepted<T> {
+  const all: string[] = []
+  const read = readAsGo(schema, input, (warning) => all.push(warning))
+  const more =
+    all.length > maxWarnings ? [`${all.length - maxWarnings} more fields are ignored`] : []
+  return {
+    value: validate(schema, read, subject),
+    warnings: [...all.slice(0, maxWarnings), ...more],
+  }
+}
+
+function validate<T>(schema: z.ZodType<T>, input: unknown, subject: string): T {
+  const parsed = schema.safeParse(input)
   if (parsed.success) return parsed.data
   throw toApiError(parsed.error.issues, subject)
 }
@@ -30,12 +61,6 @@ export const int64 = (min: number): z.ZodNumber =>
 export const anyCase = <T>(schema: z.ZodType<T>): z.ZodType<T> =>
   z.preprocess((value) => (typeof value === 'string' ? value.toLowerCase() : value), schema)
 
-/** The schema of a choice that Swarm reads in any case, and as the first one if it is unknown. */
-export const choiceOrFirst = <const Value extends string>(
-  ...values: [Value, ...Value[]]
-): z.ZodType<Value> =>
-  z.string().transform((text) => values.find((value) => value === text.toLowerCase()) ?? values[0])
-
 /** A schema that reports the values that fail `isSupported` as unsupported (501), not malformed. */
 const supportedIf = <T>(isSupported: (value: unknown) => boolean, error = 'is not supported yet') =>
   z.unknown().refine(isSupported, { error, params: { unsupported: true } }) as z.ZodType<T>
@@ -50,15 +75,6 @@ export function supportedOnly<const Value extends string>(...values: Value[]): z
     (value) => isZeroValue(value) || values.some((allowed) => allowed === value),
     `is not supported yet with this value (only with ${choices})`,
   )
-}
-
-/**
- * Whether `value` is absent, one of Go's zero values, or an object or array of only such values.
- */
-export function isZeroValue(value: unknown): boolean {
-  if (value === undefined || value === null || value === '') return true
-  if (value === 0 || value === false) return true
-  return typeof value === 'object' && Object.values(value).every(isZeroValue)
 }
 
 function toApiError(issues: readonly z.core.$ZodIssue[], subject: string): ApiError {
@@ -89,41 +105,4 @@ function describeIssue(issue: z.core.$ZodIssue): string {
 
 function pathOf(issue: z.core.$ZodIssue): string {
   return issue.path.map(String).join('.')
-}
-
-/** Recursively renames keys to the schema's capitalisation, and drops nulls and unset choices. */
-function normalizeKeys(schema: z.core.$ZodType, input: unknown): unknown {
-  const inner = unwrap(schema)
-  if (input === null || typeof input !== 'object') return input ?? undefined
-  if (inner instanceof z.ZodArray && Array.isArray(input)) {
-    return input.map((item) => normalizeKeys(inner.element, item))
-  }
-  if (!(inner instanceof z.ZodObject) || Array.isArray(input)) return input
-  const shape = inner.shape as Readonly<Record<string, z.core.$ZodType>>
-  const canonicalNames = namesByLowerCase(shape)
-  const entries = Object.entries(input).flatMap(([key, value]): [string, unknown][] => {
-    if (value === null) return []
-    const name = canonicalNames.get(key.toLowerCase()) ?? key
-    const field = shape[name]
-    if (value === '' && field !== undefined && isUnsetChoice(field)) return []
-    return [[name, field === undefined ? value : normalizeKeys(field, value)]]
-  })
-  return Object.fromEntries(entries)
-}
-
-const namesByLowerCase = memoize(
-  (shape: object) => new Map(Object.keys(shape).map((name) => [name.toLowerCase(), name])),
-)
-
-/** Go clients send an empty string for a choice that is not set, such as `UpdateConfig.Order`. */
-function isUnsetChoice(field: z.core.$ZodType): boolean {
-  const inner = unwrap(field)
-  return inner !== field && inner instanceof z.ZodEnum && !inner.options.includes('')
-}
-
-function unwrap(schema: z.core.$ZodType): z.core.$ZodType {
-  if (schema instanceof z.ZodOptional || schema instanceof z.ZodExactOptional) {
-    return unwrap(schema.unwrap())
-  }
-  return schema
 }

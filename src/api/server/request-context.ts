@@ -1,4 +1,5 @@
 import type { IncomingMessage, ServerResponse } from 'node:http'
+import type { WriteResult } from '#model/responses/objects.ts'
 import type { ErrorResponse } from '#model/responses/system.ts'
 import { badRequest, renderError, type ErrorBody } from './api-error.ts'
 import type { Caller } from './deps.ts'
@@ -73,6 +74,12 @@ export function sendJson<Body = never>(
   const body = Buffer.from(`${JSON.stringify(value)}\n`)
   res.writeHead(status, { 'content-type': 'application/json', 'content-length': body.length })
   res.end(body)
+}
+
+/** Answers an update for which Docker's response has no body. It gets one if there are warnings. */
+export function sendUpdated(request: RequestContext, Warnings: readonly string[]): void {
+  if (Warnings.length > 0) return sendJson<WriteResult>(request, 200, { Warnings })
+  request.res.writeHead(200, { 'content-length': 0 }).end()
 }
 
 /** Sends a complete error response. */

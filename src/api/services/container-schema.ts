@@ -5,7 +5,8 @@ import { validateImageReference } from '#model/formats/image-reference.ts'
 import type { ContainerSpec } from '#model/container-spec.ts'
 import { validateTemplates } from '#model/container-template.ts'
 import { configReferences, secretReferences } from './references.ts'
-import { anyCase, choiceOrFirst, int64, supportedOnly, unsupported } from '../server/decode.ts'
+import { anyCase, int64, supportedOnly } from '../server/decode.ts'
+import { choiceOrFirst, ignored, isZeroValue } from '../server/go-input.ts'
 
 const text = z.string().max(64 * 1024)
 const texts = z.array(text).max(10_000)
@@ -35,11 +36,11 @@ export const driverSchema = z.strictObject({
 
 const volumeOptions = z.strictObject({
   NoCopy: z.boolean().exactOptional(),
-  Labels: z.record(z.string().min(1, 'a label needs a name'), text).exactOptional(),
+  Labels: z.record(z.string(), text).exactOptional(),
   DriverConfig: z
     .strictObject({
       Name: z.string().max(256).exactOptional(),
-      Options: z.record(z.string().min(1, 'needs a name'), text).exactOptional(),
+      Options: textMap.exactOptional(),
     })
     .exactOptional(),
   Subpath: shortText.exactOptional(),
@@ -61,8 +62,8 @@ const mount = z
     BindOptions: bindOptions.exactOptional(),
     VolumeOptions: volumeOptions.exactOptional(),
     TmpfsOptions: tmpfsOptions.exactOptional(),
-    ImageOptions: unsupported.exactOptional(),
-    ClusterOptions: unsupported.exactOptional(),
+    ImageOptions: ignored('services cannot mount images').exactOptional(),
+    ClusterOptions: ignored('cluster volumes are not supported').exactOptional(),
   })
   .superRefine((value, context) => {
     const problem = mountProblem(value)
@@ -112,7 +113,7 @@ function mountProblem(value: MountFields): string | null {
     return 'the Source of a volume must be a name, not a path'
   const options = { bind: 'BindOptions', volume: 'VolumeOptions', tmpfs: 'TmpfsOptions' } as const
   const mismatched = Object.entries(options).find(
-    ([type, name]) => type !== Type && value[name] !== undefined,
+    ([type, name]) => type !== Type && !isZeroValue(value[name]),
   )
   return mismatched === undefined ? null : `${mismatched[1]} cannot be used with Type ${Type}`
 }
@@ -151,7 +152,7 @@ const privileges = z.strictObject({
   NoNewPrivileges: z.boolean().exactOptional(),
   Seccomp: z
     .strictObject({
-      Mode: z.enum(['default', 'unconfined', 'custom']).exactOptional(),
+      Mode: choiceOrFirst('default', 'unconfined', 'custom').exactOptional(),
       Profile: z
         .base64()
         .max(1024 * 1024)
@@ -159,7 +160,7 @@ const privileges = z.strictObject({
     })
     .exactOptional(),
   AppArmor: z
-    .strictObject({ Mode: z.enum(['default', 'disabled']).exactOptional() })
+    .strictObject({ Mode: choiceOrFirst('default', 'disabled').exactOptional() })
     .exactOptional(),
   SELinuxContext: z
     .strictObject({
@@ -193,7 +194,7 @@ const containerFields: z.ZodType<ContainerSpec> = z.strictObject({
   Command: texts.exactOptional(),
   Args: texts.exactOptional(),
   Env: z
-    .array(text.refine((entry) => /^[^=\0]+(=|$)/.test(entry), 'must be NAME=value or NAME'))
+    .array(text.refine((entry) => /^$|^[^=\0]+(=|$)/.test(entry), 'must be NAME=value or NAME'))
     .max(10_000)
     .exactOptional(),
   Labels: z.record(z.string(), text).exactOptional(),
@@ -227,7 +228,7 @@ const containerFields: z.ZodType<ContainerSpec> = z.strictObject({
   Ulimits: z.array(ulimit).max(100).exactOptional(),
   OomScoreAdj: z.int().min(-1000).max(1000).exactOptional(),
   // Specs are served without credentials, and clients send them in X-Registry-Auth.
-  PullOptions: unsupported.exactOptional(),
+  PullOptions: ignored('credentials belong in the header X-Registry-Auth').exactOptional(),
 })
 
 /**

@@ -1,7 +1,8 @@
 import * as z from 'zod'
 import type { NetworkAttachmentConfig, PortConfig, ServiceSpec } from '#model/docker.ts'
 import { maxPortsPerService } from '#model/port-list.ts'
-import { choiceOrFirst, int64, supportedOnly, unsupported } from '../server/decode.ts'
+import { int64, supportedOnly } from '../server/decode.ts'
+import { choiceOrFirst, ignored } from '../server/go-input.ts'
 import { containerSpecSchema, driverSchema } from './container-schema.ts'
 
 const count = int64(0)
@@ -12,7 +13,7 @@ const memoryBytes = count.refine(
   'must be at least 4 MiB',
 )
 const text = z.string().max(64 * 1024)
-const textMap = z.record(z.string().min(1, 'a label needs a name'), text)
+const textMap = z.record(z.string(), text)
 const tooManyPorts = `a service can publish at most ${maxPortsPerService} ports, because every node opens a socket for each: use a smaller range`
 const port = z.int().min(0).max(65_535)
 
@@ -25,12 +26,10 @@ const updateConfig = z.strictObject({
   Order: z.enum(['stop-first', 'start-first']).exactOptional(),
 })
 
-/** Swarm's services request only numbers. Names are for what a node offers. */
+const kind = z.string().max(256).default('')
 const genericResource = z.strictObject({
-  DiscreteResourceSpec: z.strictObject({
-    Kind: z.string().min(1).max(256),
-    Value: count.default(0),
-  }),
+  DiscreteResourceSpec: z.strictObject({ Kind: kind, Value: count.default(0) }).exactOptional(),
+  NamedResourceSpec: z.strictObject({ Kind: kind, Value: kind }).exactOptional(),
 })
 
 const quantities = { NanoCPUs: nanoCpus.exactOptional(), MemoryBytes: memoryBytes.exactOptional() }
@@ -88,6 +87,8 @@ const networks = z
   )
   .max(64)
 
+const otherRuntime = ignored('the runtime is container')
+
 const taskSpec = z.strictObject({
   ContainerSpec: containerSpecSchema,
   Resources: resources.exactOptional(),
@@ -97,8 +98,8 @@ const taskSpec = z.strictObject({
   Runtime: supportedOnly('container').exactOptional(),
   Networks: networks.exactOptional(),
   LogDriver: driverSchema.exactOptional(),
-  PluginSpec: unsupported.exactOptional(),
-  NetworkAttachmentSpec: unsupported.exactOptional(),
+  PluginSpec: otherRuntime.exactOptional(),
+  NetworkAttachmentSpec: otherRuntime.exactOptional(),
 })
 
 const portConfig = z

@@ -19,7 +19,7 @@ import { attachService, resolveServiceNetworks } from './service-networks.ts'
 import { checkReferences } from './references.ts'
 import { retryOnContention, type ApiContext } from '../server/api-context.ts'
 import { badRequest, hasStatus } from '../server/api-error.ts'
-import { decode } from '../server/decode.ts'
+import { decodeLeniently } from '../server/decode.ts'
 import { matchesFilter, matchesLabelFilter, parseFilters, type Filters } from '../server/filters.ts'
 import { findObject, listObjects, type Stored } from '../server/lookup.ts'
 import { countServiceTasks } from '../server/render.ts'
@@ -104,14 +104,15 @@ export async function inspectService(context: ApiContext, request: RequestContex
 /** `POST /services/create`. It responds once the service is stored, before any task runs. */
 export async function createService(context: ApiContext, request: RequestContext): Promise<void> {
   context.requireManager()
-  const submitted = decode(serviceSpecSchema, await readJson(request.req), 'service spec')
+  const body = await readJson(request.req)
+  const { value: submitted, warnings } = decodeLeniently(serviceSpecSchema, body, 'service spec')
   const id = generateId(context.deps.random)
   const named = { ...submitted, Name: submitted.Name || `service-${id.slice(0, 8)}` }
   const spec = withRegistryAuth(named, registryAuthOf(request.req))
   const create = async (view: ClusterView): Promise<string[] | null> => {
     const resolved = await resolveServiceNetworks(context, view, spec)
     const draft = draftService(resolved, { view, deps: context.deps })
-    return writeService(context, view, { id, draft, ifVersion: null })
+    return writeService(context, view, { id, draft, ifVersion: null, warnings })
   }
   const Warnings = await retryOnPortConflict(spec, () => retryOnContention(context, create))
   sendJson<CreateResult & WriteResult>(request, 201, { ID: id, Warnings })
@@ -122,6 +123,8 @@ interface ServiceWrite {
   readonly draft: ServiceDraft
   /** The version that an update is based on. Null creates the service. */
   readonly ifVersion: number | null
+  /** What the request contained that has no effect. */
+  readonly warnings?: readonly string[]
 }
 
 /**
@@ -132,13 +135,14 @@ interface ServiceWrite {
 export async function writeService(
   context: ApiContext,
   view: ClusterView,
-  { id, draft, ifVersion }: ServiceWrite,
+  { id, draft, ifVersion, warnings: ignored = [] }: ServiceWrite,
 ): Promise<string[] | null> {
   const unstored = { version: 0, createdAtMs: 0, updatedAtMs: 0 }
   const service = serviceView({ kind: 'service', id, ...draft, ...unstored })
   const attached = attachService(service, view)
   const object = { kind: 'service', id, ...attached.draft }
   const warnings = [
+    ignored,
     startFirstWarning(view, service) ?? [],
     service.updateStatus?.State.endsWith('paused') === true
       ? `the update stays paused; \`service update ${service.name}\` without options resumes it`
@@ -172,7 +176,9 @@ export async function updateService(context: ApiContext, request: RequestContext
   const version = requiredVersion(request.query)
   const isRollback = isRollbackRequest(request.query)
   const body = await readJson(request.req)
-  const submitted = isRollback ? null : decode(serviceSpecSchema, body, 'service spec')
+  const { value: submitted, warnings } = isRollback
+    ? { value: null, warnings: [] }
+    : decodeLeniently(serviceSpecSchema, body, 'service spec')
   let isCurrent = true
   const update = async (view: ClusterView): Promise<string[] | null> => {
     const old = findService(view, request.reference)
@@ -189,7 +195,7 @@ export async function updateService(context: ApiContext, request: RequestContext
             withRegistryAuth(spec, registryAuthOfUpdate(request.req, from, old.body)),
             draftContext,
           )
-    return writeService(context, view, { id: old.id, draft, ifVersion: version })
+    return writeService(context, view, { id: old.id, draft, ifVersion: version, warnings })
   }
   const Warnings = await retryOnContention(context, update, () => isCurrent)
   sendJson<WriteResult>(request, 200, { Warnings })

@@ -5,7 +5,7 @@ import { privilegedLabelsIn } from '#model/labels/container-options.ts'
 import type { ClusterView } from '#model/observed.ts'
 import { serviceById, type ServiceView } from '#model/service.ts'
 import { isLabelDescriptor } from '#manager/scheduler/spread.ts'
-import { isZeroValue } from '../server/decode.ts'
+import { isZeroValue } from '../server/go-input.ts'
 
 /** Returns the warnings that clients print after they have created or updated a service. */
 export function specWarnings({ catalog }: ClusterView, service: ServiceView): string[] {
@@ -20,9 +20,24 @@ export function specWarnings({ catalog }: ClusterView, service: ServiceView): st
       (key) =>
         `the preference spread=${key} is ignored, because it names neither node.labels.KEY nor engine.labels.KEY; tasks are spread over the nodes anyway`,
     ),
+    ...taskWarnings(service),
     ...listenWarnings(service, serviceById(catalog, service.id)),
     ...containerWarnings(service.body.Spec.TaskTemplate.ContainerSpec),
   ]
+}
+
+function taskWarnings({ body, template }: ServiceView): string[] {
+  const resources = body.Spec.TaskTemplate.Resources?.Reservations?.GenericResources ?? []
+  const warnings = resources.flatMap(({ NamedResourceSpec: named }) =>
+    named
+      ? `the named resource ${named.Kind}=${named.Value} is ignored, because a service can reserve only a number of units`
+      : [],
+  )
+  const overlays = template.networks.filter(({ Target }) => template.overlayIds.includes(Target))
+  if (overlays.some(({ DriverOpts }) => !isZeroValue(DriverOpts))) {
+    warnings.push('DriverOpts are ignored on overlay networks')
+  }
+  return warnings
 }
 
 /** `docker stack deploy` drops the host address of a port, which `meshctl` has stored as a label. */
@@ -43,6 +58,7 @@ function containerWarnings(spec: ContainerSpec): string[] {
     (line) =>
       `the hosts entry ${JSON.stringify(line)} is ignored, because it needs an address and a name`,
   )
+  if (spec.Env?.includes('')) warnings.push('the empty entry of Env is ignored')
   if (!['NONE', 'CMD', 'CMD-SHELL', ''].includes(test)) {
     warnings.push(
       'the health check is ignored, because its test does not begin with CMD or CMD-SHELL',

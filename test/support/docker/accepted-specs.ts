@@ -34,7 +34,38 @@ export const acceptedSpecs: Readonly<Record<string, AcceptedSpec>> = {
     service: {
       EndpointSpec: { Ports: [{ TargetPort: 80, Protocol: 'http', PublishMode: 'overlay' }] },
     },
-    container: { Isolation: 'other' },
+    container: { Isolation: 'other', Privileges: { Seccomp: { Mode: 'other' } } },
+    warning: /Ports\.0\.Protocol is read as tcp, because it is not one of tcp, udp, sctp/,
+  },
+  'unknown fields': {
+    service: { version: 7 },
+    task: { Resources: { Reservation: { MemoryBytes: 1e8 } } },
+    warning: /field TaskTemplate\.Resources\.Reservation is ignored\n.* field version is ignored$/,
+  },
+  'fields named like those of every object': {
+    service: { constructor: 1, toString: {} },
+    warning: /field constructor is ignored/,
+  },
+  'null in maps and lists': {
+    service: { Labels: { a: null } },
+    task: { Placement: { Preferences: [null], Platforms: [null] } },
+    container: { Args: [null], Sysctls: { a: null } },
+  },
+  'an empty variable': { container: { Env: [''] }, warning: /empty entry of Env is ignored/ },
+  'empty options of another type of mount': {
+    container: { Mounts: [{ Type: 'bind', Source: '/a', Target: '/b', VolumeOptions: {} }] },
+  },
+  'a named resource': {
+    task: {
+      Resources: {
+        Reservations: { GenericResources: [{ NamedResourceSpec: { Kind: 'gpu', Value: 'a' } }] },
+      },
+    },
+    warning: /named resource gpu=a is ignored/,
+  },
+  'credentials in the spec itself': {
+    container: { PullOptions: { RegistryAuth: 'x' } },
+    warning: /PullOptions is ignored, because credentials belong in the header/,
   },
   'labels without a name': { service: { Labels: { '': '' } }, container: { Labels: { '': '' } } },
   'the gateway in the hosts file': { container: { Hosts: ['host-gateway host.docker.internal'] } },

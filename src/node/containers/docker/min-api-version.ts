@@ -62,12 +62,21 @@ export function mountSettings(mounts: readonly Mount[], apiMinor: number): objec
   }
 }
 
-/** A container's mount has the shape of a service's mount, but a `Type` and no empty `Source`. */
-const toMount = ({ Source, ...rest }: Mount): object => ({
-  ...rest,
-  Type: rest.Type || 'bind',
-  ...(Source && { Source }),
-})
+/**
+ * A container's mount has the shape of a service's mount, but a `Type` and no empty `Source`. The
+ * engine refuses the options of another type even if they are empty.
+ */
+function toMount({ Source, BindOptions, VolumeOptions, TmpfsOptions, ...rest }: Mount): object {
+  const Type = rest.Type || 'bind'
+  return {
+    ...rest,
+    Type,
+    ...(Source && { Source }),
+    ...(Type === 'bind' && BindOptions && { BindOptions }),
+    ...(Type === 'volume' && VolumeOptions && { VolumeOptions }),
+    ...(Type === 'tmpfs' && TmpfsOptions && { TmpfsOptions }),
+  }
+}
 
 /** The entry of `Binds` for a mount that creates its source, or null if none can express it. */
 function legacyBind({ Source = '', Target, ReadOnly, BindOptions = {} }: Mount): string | null {

@@ -28,7 +28,7 @@ test('swarm update stores every setting, and warns of those without effect', asy
 
   const { Spec } = await swarmOf(server)
   assert.deepEqual(Spec['Orchestration'], { TaskHistoryRetentionLimit: -1 })
-  const unset = { Name: '', Labels: null, Raft: { ElectionTick: 0 }, CAConfig: {}, Future: 1 }
+  const unset = { Name: '', Labels: null, Raft: { ElectionTick: 0 }, CAConfig: {} }
   for (const spec of [Spec, unset]) {
     const { status, text } = await update(server, spec)
     assert.deepEqual([status, text], [200, ''])

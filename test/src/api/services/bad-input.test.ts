@@ -1,6 +1,7 @@
 import assert from 'node:assert/strict'
 import { connect } from 'node:net'
 import { test } from 'node:test'
+import type { ApiData, WriteResult } from '#model/responses/objects.ts'
 import { startApi } from '#test/support/api-server.ts'
 import { webSpec } from '../service-spec.ts'
 
@@ -98,12 +99,6 @@ const cases: readonly Case[] = [
     message: /Ports\.0\.PublishedPort/,
   },
   {
-    name: 'an unknown field',
-    spec: { ...webSpec, Replicass: 3 },
-    status: 400,
-    message: /unknown field Replicass/,
-  },
-  {
     name: 'too little memory',
     spec: { ...webSpec, TaskTemplate: { ...task, Resources: { Limits: { MemoryBytes: 1 } } } },
     status: 400,
@@ -120,12 +115,6 @@ const cases: readonly Case[] = [
     spec: withContainer({ Mounts: [{ Type: 'cluster', Source: 'a', Target: '/b' }] }),
     status: 501,
     message: /TaskTemplate\.ContainerSpec\.Mounts\.0\.Type is not supported yet/,
-  },
-  {
-    name: 'credentials in the spec itself',
-    spec: withContainer({ PullOptions: { RegistryAuth: 'x' } }),
-    status: 501,
-    message: /PullOptions/,
   },
   {
     name: 'a job with an update config',
@@ -203,6 +192,33 @@ test('matches keys in any case and treats null as absent, as Go does', async () 
     },
     Mode: { Replicated: { Replicas: 2 } },
   })
+})
+
+test('drops unknown fields of every kind of object, and names them', async () => {
+  await using server = await startApi()
+  const post = async (path: string, body: object): Promise<string> => {
+    const { status, text } = await server.call('POST', path, { ...body, extra: 0 })
+    assert.ok(status < 300, text)
+    return text
+  }
+  const warning = /the unknown field extra is ignored/
+  assert.match(await post('/networks/create', { Name: 'a', Driver: 'overlay' }), warning)
+  for (const kind of ['secrets', 'configs']) {
+    assert.match(await post(`/${kind}/create`, { Name: 'a', Data: 'YQ==' }), warning)
+  }
+  assert.match(await post('/services/create', webSpec), warning)
+  for (const path of ['/secrets/a', '/configs/a', '/services/web', '/nodes/self', '/swarm']) {
+    const { Spec, Version } = (await server.call('GET', path)).json as ApiData
+    assert.match(await post(`${path}/update?version=${Version.Index}`, Spec), warning)
+    assert.doesNotMatch((await server.call('GET', path)).text, /extra/)
+  }
+})
+
+test('bounds the warnings of one request', async () => {
+  await using server = await startApi()
+  const extra = Object.fromEntries(Array.from({ length: 1000 }, (_, at) => [`x${at}`, at]))
+  const { json } = await server.call('POST', '/services/create', { ...webSpec, ...extra })
+  assert.equal((json as WriteResult).Warnings?.[20], '980 more fields are ignored')
 })
 
 test('rejects the key __proto__', async () => {

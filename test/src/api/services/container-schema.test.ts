@@ -56,7 +56,6 @@ test('accepts the supported container fields', () => {
 test('rejects unsupported fields by name with 501', () => {
   const cases: readonly (readonly [object, RegExp])[] = [
     [{ Mounts: [{ Type: 'cluster', Source: 'a', Target: '/b' }] }, /^501 Mounts\.0\.Type/],
-    [{ PullOptions: { RegistryAuth: 'x' } }, /^501 PullOptions/],
   ]
   for (const [input, pattern] of cases) assert.match(decodeContainer(input), pattern)
 })
@@ -67,7 +66,10 @@ test('rejects invalid values with 400 and names the field', () => {
     [{ Mounts: [{ Type: 'bind', Source: 'a', Target: '/b' }] }, /^400 .*absolute path/],
     [{ Mounts: [{ Type: 'bind', Source: '/a', Target: 'b' }] }, /^400 .*Mounts\.0\.Target/],
     [{ Mounts: [{ Type: 'tmpfs', Source: '/a', Target: '/b' }] }, /^400 .*no Source/],
-    [{ Mounts: [{ Type: 'tmpfs', Target: '/b', BindOptions: {} }] }, /^400 .*BindOptions/],
+    [
+      { Mounts: [{ Type: 'tmpfs', Target: '/b', BindOptions: { NonRecursive: true } }] },
+      /^400 .*BindOptions/,
+    ],
     [
       { Mounts: ['/a', '/a/'].map((Target) => ({ Type: 'tmpfs', Target })) },
       /^400 .*duplicate mount point: \/a$/,
