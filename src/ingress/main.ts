@@ -84,6 +84,7 @@ const inherited = new InheritedSockets()
 const threads = new WorkerThreads(workers, engine, workerOptions, inherited)
 const dns = new DnsServer({
   port: dnsPort,
+  publishAddr: settings['publish-addr'],
   inherit: (address) => inherited.take(address),
   hostServers: watchNameServers('/etc/resolv.conf', systemClock),
   clock: systemClock,

@@ -144,6 +144,7 @@ const options: z.ZodType<ListenerConfig['options']> = z.object({
   listen: z.array(z.string().refine((text) => canonicalIp(text) !== null, 'not an IP address')),
   trust: z.array(z.string()),
   connectTimeoutMs: z.number().positive(),
+  failoverTimeoutMs: z.number().positive().exactOptional(),
   idleTimeoutMs: z.number().nonnegative().nullable(),
   maxConnections: count.nullable(),
   maxConnectionsPerSource: count.nullable(),
@@ -249,12 +250,14 @@ const table = z.object({
     }),
   ),
   lostAfterMs: z.number().min(0).exactOptional(),
+  isDraining: z.boolean().exactOptional(),
   localTasks: z.array(
     z.object({
       task: z.string(),
       generation: count,
       draining: z.boolean(),
       targets: z.record(z.string(), z.string()),
+      edgeHost: z.ipv4().exactOptional(),
       transparent: z.object({ ports: z.array(port), subnets: z.array(z.string()) }).exactOptional(),
     }),
   ),

@@ -96,7 +96,7 @@ describe('three managers and a worker', () => {
     const misspelt = await addLabel('header-timout=3s')
     assert.equal(misspelt.code, 1)
     assert.match(misspelt.stderr, /did you mean mesh\.ingress\.18082\.header-timeout\?/)
-    assert.match((await addLabel('max-header-size=1')).stderr, /must be 1k to 64k/)
+    assert.match((await addLabel('max-header-size=1')).stderr, /must be 1k to 1m/)
     const set = await addLabel('header-timeout=3s')
     assert.equal(set.code, 0, set.stderr)
   })

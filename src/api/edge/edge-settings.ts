@@ -3,6 +3,7 @@ import * as z from 'zod'
 import { parseIpRange } from '#mesh/base/ip-address.ts'
 import { isJsonObject, type JsonObject } from '#mesh/base/json.ts'
 import type { CatalogReader } from '#mesh/catalog/types.ts'
+import { defaultLimit, findLimitError, type EdgeLimits } from '#model/labels/edge-limits.ts'
 import {
   canonicalEntryPoint,
   isBuiltInEntryPoint,
@@ -54,6 +55,10 @@ const changeSchema = z.strictObject({
     .max(256)
     .exactOptional(),
   AccessLogEvery: z.int().min(0).max(10_000_000).exactOptional(),
+  /** Merged into the current limits. The value `default` removes one. */
+  Limits: z.record(z.string(), z.string().max(64)).exactOptional(),
+  Network: z.string().max(255).exactOptional(),
+  PingEntryPoint: z.union([z.literal(''), entryPointName]).exactOptional(),
   /** Merged into the current ACME settings. */
   Acme: acmeChangeSchema.exactOptional(),
   Dynamic: z.custom<JsonObject>(isJsonObject, 'must be an object').exactOptional(),
@@ -113,9 +118,19 @@ function applyChange(
     ...kept,
     ...others,
     ...(others.Dynamic && { Dynamic: withoutKeys(others.Dynamic) }),
+    ...(others.Limits && { Limits: mergeLimits(current.Limits, others.Limits) }),
     EntryPoints: [...entryPoints.values()],
     ...(Acme && { Acme }),
   }
+}
+
+function mergeLimits(current: EdgeLimits | undefined, change: EdgeLimits): EdgeLimits {
+  for (const [name, value] of Object.entries(change)) {
+    const error = findLimitError(name, value)
+    if (error !== null) throw badRequest(error)
+  }
+  const merged = Object.entries({ ...current, ...change })
+  return Object.fromEntries(merged.filter(([, value]) => value !== defaultLimit))
 }
 
 /** Every node keeps the file in memory. */
@@ -131,7 +146,17 @@ function checkDynamicFile(document: JsonObject): readonly string[] {
   throw badRequest('the file was not applied', errors.slice(0, 10).join('; '))
 }
 
-function checkEntryPoints({ Enabled, EntryPoints }: EdgeSettings, catalog: CatalogReader): void {
+function checkEntryPoints(
+  { Enabled, EntryPoints, PingEntryPoint: ping }: EdgeSettings,
+  catalog: CatalogReader,
+): void {
+  if (ping && !EntryPoints.some(({ Name, Protocol }) => Name === ping && Protocol === 'tcp')) {
+    throw badRequest(
+      `/ping needs the TCP entry point ${ping}`,
+      undefined,
+      `add it with --entrypoint ${ping}=PORT, or use --ping none`,
+    )
+  }
   if (EntryPoints.length > maxEntryPoints) {
     throw badRequest(`the edge can have at most ${maxEntryPoints} entry points`)
   }

@@ -1,4 +1,5 @@
 // The routers of the edge as operators see them: in `GET /mesh/routes`, and in warnings at deploy.
+import type { CatalogReader } from '#mesh/catalog/types.ts'
 import type { LinkedRouter } from '#model/edge/build-routes.ts'
 import type { CompiledEdge } from '#model/edge/compile.ts'
 import type { RouteProtocol } from '#model/edge/declarations.ts'
@@ -6,6 +7,7 @@ import { routeLabel } from '#model/edge/mesh-route.ts'
 import { httpsEntryPoint, type EdgeSettings } from '#model/edge/settings.ts'
 import { isTraefikLabel } from '#model/edge/traefik/labels.ts'
 import { compiledEdgeOf, compileServices, edgeSettingsOf } from '#model/cluster/edge.ts'
+import { findNetworkProblem } from '#model/cluster/edge-network.ts'
 import type { ClusterView } from '#model/observed.ts'
 import { serviceById, servicesOf, type ServiceView } from '#model/service.ts'
 import type { ApiRouter } from '#model/responses/extensions.ts'
@@ -32,13 +34,27 @@ export async function listRoutes(context: ApiContext, request: RequestContext): 
     servingTasksOf(view, id, (node) => observedHealth(view.observed, node))
   const entries = [
     ...compiled.routers.map((linked) => () => renderRouter(linked, settings, serving)),
-    ...[...compiled.problems].map(([id, problems]) => (): ApiRouter => ({
+    ...[...serviceProblems(view.catalog, compiled)].map(([id, problems]) => (): ApiRouter => ({
       ServiceID: id,
       ServiceName: serviceById(view.catalog, id)?.name ?? id,
       Problems: problems.map(shorten),
     })),
   ]
   await sendList(request, entries, (render) => render())
+}
+
+/** By service id: the problems that concern no single router. */
+function serviceProblems(
+  catalog: CatalogReader,
+  { problems, routers }: CompiledEdge,
+): ReadonlyMap<string, readonly string[]> {
+  const all = new Map(problems)
+  for (const id of new Set(routers.map(({ service }) => service.id))) {
+    const service = serviceById(catalog, id)
+    const found = service === undefined ? [] : findNetworkProblem(catalog, service)
+    if (found.length > 0) all.set(id, [...(all.get(id) ?? []), ...found])
+  }
+  return all
 }
 
 function renderRouter(
@@ -100,7 +116,10 @@ export function routeWarnings({ catalog }: ClusterView, service: ServiceView): s
     settings,
     at < 0 ? [...services, service] : services.with(at, service),
   )
-  return boundWarnings(problemsOf(compiled, service.id))
+  return boundWarnings([
+    ...problemsOf(compiled, service.id),
+    ...findNetworkProblem(catalog, service),
+  ])
 }
 
 /** Returns the problems of all services, each with the name of its service. */

@@ -27,6 +27,8 @@ export interface DnsResolverDeps {
   readonly hostServers: () => readonly string[]
   /** The port of all upstream servers. Default: 53. */
   readonly upstreamPort?: number
+  /** The address on which the edge listens. Default: all. */
+  readonly publishAddr?: string
 }
 
 /** The origin of a query. */
@@ -65,7 +67,7 @@ export class DnsResolver {
   }
 
   setNetworks(table: NetworkTable): void {
-    this.#zone = new DnsZone(table, this.#zone)
+    this.#zone = new DnsZone(table, this.#zone, this.#deps.publishAddr)
   }
 
   /** Whether the address is that of a container of this node. */

@@ -1,7 +1,7 @@
 // Service discovery: the names of overlay networks, as Swarm's embedded DNS server resolves them.
 import type { NodeId } from '#mesh/base/ids.ts'
 import { isLoopbackIp } from '#mesh/base/ip-address.ts'
-import { isInCidr } from '#mesh/base/ipv4.ts'
+import { ipv4ToNumber, isInCidr } from '#mesh/base/ipv4.ts'
 import type { NetworkEndpoint, NetworkTable, OverlayNetwork } from '#wire/tables/network-table.ts'
 
 /** The result of a lookup. */
@@ -37,6 +37,8 @@ export interface DnsClient {
   readonly endpoint?: NetworkEndpoint
 }
 
+/** The name at which containers reach the edge of their node. */
+const edgeDnsName = 'edge.mesh.internal'
 /** Swarm's TTL is 600 s, for which a client that caches keeps dialling a task that is gone. */
 const taskTtlSeconds = 5
 const vipTtlSeconds = 30
@@ -49,9 +51,19 @@ export class DnsZone {
   readonly #networks: readonly NetworkNames[]
   /** By the client's address on any of its networks. */
   readonly #clients = new Map<string, DnsClient>()
+  readonly #edgeAddress: string | undefined
 
-  /** @param earlier - The zone of the same node's last table. Its unchanged networks are reused. */
-  constructor({ self, networks }: NetworkTable, earlier: DnsZone | null = null) {
+  /**
+   * @param earlier - The zone of the same node's last table. Its unchanged networks are reused.
+   * @param publishAddr - The address on which the node's entry points listen.
+   */
+  constructor(
+    { self, networks }: NetworkTable,
+    earlier: DnsZone | null = null,
+    publishAddr = '::',
+  ) {
+    const isOneAddress = ipv4ToNumber(publishAddr) && !isLoopbackIp(publishAddr)
+    this.#edgeAddress = isOneAddress ? publishAddr : undefined
     const known = new Map(earlier && earlier.#networks.map((names) => [names.network, names]))
     this.#networks = networks
       .toSorted((left, right) => Number(left.isInternal) - Number(right.isInternal))
@@ -91,6 +103,7 @@ export class DnsZone {
     if (reversed !== null) {
       return this.#resolveAddress(client, reversed.slice(1).reverse().join('.'), type)
     }
+    if (key === edgeDnsName) return this.#resolveEdge(client, type)
     const entries = [
       ...client.networks.flatMap((names) => names.lookUp(key) ?? []),
       ...client.networks.flatMap((names) => names.lookUpQualified(key) ?? []),
@@ -105,6 +118,13 @@ export class DnsZone {
     // musl and nginx fail the whole lookup if the query for AAAA gets an error.
     const data = type === 'A' || type === 'ANY' ? [...found.addresses] : []
     return { kind: 'records', type: 'A', data, ttlSeconds: found.ttlSeconds }
+  }
+
+  /** The edge of the client's own node. Its first network is one that is not internal, if it has any. */
+  #resolveEdge({ networks: [first] }: DnsClient, type: string): Resolution {
+    const address = this.#edgeAddress ?? first?.network.gateway
+    const data = address !== undefined && (type === 'A' || type === 'ANY') ? [address] : []
+    return { kind: 'records', type: 'A', data, ttlSeconds: vipTtlSeconds }
   }
 
   #resolveAddress(client: DnsClient, address: string, type: string): Resolution {

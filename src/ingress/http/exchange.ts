@@ -436,7 +436,7 @@ export class Exchange
 
   /** An upgrade needs HTTP/1.1, so it is treated like a request to a task that has only that. */
   get #upstreamScheme(): Upstream['scheme'] {
-    return this.#head?.wantsUpgrade === true ? 'http' : this.#route.upstream.scheme
+    return this.#head?.upgrade ? 'http' : this.#route.upstream.scheme
   }
 
   #requireHost(): UpstreamHost {

@@ -29,7 +29,6 @@ const reply = (status: number, kind: FailureKind, reason: string): LocalReply =>
 /** The replies to an invalid request head, by status. */
 export const invalidHeadReplies = {
   400: reply(400, 'bad-request', 'the request head is malformed'),
-  414: reply(414, 'bad-request', 'the request target is too long'),
   417: reply(417, 'bad-request', 'only the expectation 100-continue is supported'),
   431: reply(431, 'bad-request', 'the request head is too large'),
   501: reply(501, 'bad-request', 'the method or transfer coding is not supported'),

@@ -53,8 +53,8 @@ export interface RequestHead extends MessageHead {
   readonly hostTo: number
   readonly isHead: boolean
   readonly isIdempotent: boolean
-  /** The client asks for an upgrade to WebSocket, the only protocol that is upgraded. */
-  readonly wantsUpgrade: boolean
+  /** The protocols to which the client may switch, such as `websocket`. Empty for most requests. */
+  readonly upgrade: string
   readonly expectsContinue: boolean
   readonly acceptsTrailers: boolean
   /** Null if absent, or if the method is neither OPTIONS nor TRACE (RFC 9110 §7.6.2). */
@@ -69,8 +69,8 @@ export interface ResponseHead extends MessageHead {
   /** The reason phrase with its leading space. It may be empty. */
   readonly reasonFrom: number
   readonly reasonTo: number
-  /** The status is 101 and the new protocol is WebSocket. */
-  readonly isUpgrade: boolean
+  /** With the status 101, the new protocol. Otherwise empty. */
+  readonly upgrade: string
 }
 
 /** The form in which a receiver wants a chunked body. */

@@ -67,7 +67,7 @@ export interface DownstreamStream {
 /** A request head in HTTP/1.1 form. It is kept until the request can no longer be retried. */
 export interface EncodedHead extends ByteBuffer {
   readonly isHead: boolean
-  readonly wantsUpgrade: boolean
+  readonly upgrade: string
   /** Returns the head to its pool. */
   release(): void
 }

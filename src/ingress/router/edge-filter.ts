@@ -25,8 +25,8 @@ export interface EdgeFilterHandler {
   onDownstreamDrained(): void
 }
 
-/** A request head may grow to this size in the middlewares. The codecs have room for it. */
-const maxEditedBytes = 128 * 1024
+/** A request head may grow by this size in the middlewares. The codecs have room for it. */
+const maxAddedBytes = 128 * 1024
 
 const requests = new ObjectPool(() => new EdgeRequest(), 512)
 /** The thread's only one. A response head is encoded before the next one arrives. */
@@ -49,6 +49,7 @@ export class EdgeFilter {
   #steps = noSteps
   /** How many of `#steps` have let the request pass. */
   #passed = 0
+  #maxEditedBytes = 0
   #pending: PendingStep | null = null
   #action: ForwardAction | null = null
   #stickyTask: string | null = null
@@ -70,6 +71,7 @@ export class EdgeFilter {
       : edgeReplies.malformedPath
     const route = this.#resolved instanceof CompiledRoute ? this.#resolved : null
     this.#steps = route?.steps ?? noSteps
+    this.#maxEditedBytes = request.fields.length + maxAddedBytes
     this.#passed = 0
     this.#action = null
     return route
@@ -86,7 +88,7 @@ export class EdgeFilter {
       if (result !== null) {
         return 'status' in result ? this.#handler.onDirectResponse(result) : this.#await(result)
       }
-      if (request.fields.length > maxEditedBytes) break
+      if (request.fields.length > this.#maxEditedBytes) break
     }
     this.#act(route, request)
   }
@@ -187,9 +189,10 @@ export class EdgeFilter {
 
   #act({ config: { action } }: CompiledRoute, request: EdgeRequest): void {
     const handler = this.#handler
-    if (request.fields.length > maxEditedBytes) {
+    if (request.fields.length > this.#maxEditedBytes) {
       return handler.onDirectResponse(edgeReplies.headTooLarge)
     }
+    if (action.kind === 'ping') return handler.onDirectResponse(this.#context.edge.pingReply)
     if (action.kind === 'respond') {
       const { status } = action
       const reason = status >= 500 ? edgeReplies.invalidRoute.reason : 'this route has no service'

@@ -48,7 +48,7 @@ export class EdgeRequest implements RequestHead {
   hostTo = 0
   isHead = false
   isIdempotent = false
-  wantsUpgrade = false
+  upgrade = ''
   expectsContinue = false
   acceptsTrailers = false
   maxForwards: number | null = null
@@ -183,7 +183,7 @@ export class EdgeRequest implements RequestHead {
     this.minorVersion = head.minorVersion
     this.isHead = head.isHead
     this.isIdempotent = head.isIdempotent
-    this.wantsUpgrade = head.wantsUpgrade
+    this.upgrade = head.upgrade
     this.expectsContinue = head.expectsContinue
     this.acceptsTrailers = head.acceptsTrailers
     this.maxForwards = head.maxForwards

@@ -10,13 +10,13 @@ export class EdgeResponse implements ResponseHead {
   status = 0
   readonly reasonFrom = 0
   reasonTo = 0
-  isUpgrade = false
+  upgrade = ''
   /** Set by a middleware that has declared this content coding, so the body must be compressed. */
   encoding: 'gzip' | 'br' | 'zstd' | null = null
 
   load(head: ResponseHead): void {
     const { fields } = this
-    this.#begin(head.status, head.framing, head.isUpgrade)
+    this.#begin(head.status, head.framing, head.upgrade)
     fields.write(head.fields.bytes, head.reasonFrom, head.reasonTo)
     this.reasonTo = fields.length
     fields.copyFrom(head.fields)
@@ -27,7 +27,7 @@ export class EdgeResponse implements ResponseHead {
 
   /** Loads the head of a response that the proxy has generated. Its body cannot be changed. */
   loadDirect({ status, fields = [] }: DirectResponse): void {
-    this.#begin(status, 'none', false)
+    this.#begin(status, 'none', '')
     for (const [name, value] of fields) this.fields.add(new FieldName(name), ascii(value))
   }
 
@@ -35,11 +35,11 @@ export class EdgeResponse implements ResponseHead {
     return this.fields.isRemoved(index)
   }
 
-  #begin(status: number, framing: Framing, isUpgrade: boolean): void {
+  #begin(status: number, framing: Framing, upgrade: string): void {
     this.fields.clear()
     this.status = status
     this.framing = framing
-    this.isUpgrade = isUpgrade
+    this.upgrade = upgrade
     this.reasonTo = 0
     this.encoding = null
   }

@@ -2,6 +2,7 @@ import { InvariantError } from '#mesh/base/assert.ts'
 import { errorMessage } from '#mesh/base/mesh-error.ts'
 import { isGuard } from '#model/edge/middleware.ts'
 import type { EdgeRoutes, EntryPoint, HttpRoute } from '#model/edge/route-model.ts'
+import { httpsEntryPoint } from '#model/edge/settings.ts'
 import { unroutedId } from '#wire/ingress-counts.ts'
 import { ascii } from '../http/char-classes.ts'
 import { HttpCounters } from '../http/counters.ts'
@@ -32,7 +33,8 @@ export interface EdgeRouterDeps extends MiddlewareDeps {
 export const edgeReplies = {
   malformedPath: { status: 400, reason: 'the path has a malformed escape' },
   noRoute: { status: 404, reason: 'no route matches this request' },
-  unknownChallenge: { status: 404, reason: 'no such ACME challenge is pending' },
+  pong: { status: 200, reason: '', body: 'OK' },
+  draining: { status: 503, reason: 'this node is draining' },
   headTooLarge: { status: 431, reason: 'the request head is too large after the middlewares' },
   middlewareFailed: { status: 500, reason: 'a middleware of this route has failed' },
   invalidRoute: { status: 503, reason: 'this route is not available' },
@@ -41,6 +43,7 @@ export const edgeReplies = {
 /** Of all `headers` middlewares and the sticky cookie of one route. */
 const maxConfiguredBytes = 48 * 1024
 const challengePrefix = ascii('/.well-known/acme-challenge/')
+const pingPath = ascii('/ping')
 const invalidRouteStep: MiddlewareStep = { onRequest: () => edgeReplies.invalidRoute }
 
 /** An HTTP route in a worker. Its rule and its middlewares are compiled when they are first used. */
@@ -144,14 +147,31 @@ export class EdgeRouter {
   /** Returns the route of a request, or the response that the entry point itself gives. */
   resolve(request: EdgeRequest, entryPoint: EntryPoint): CompiledRoute | DirectResponse {
     if (request.isAsteriskForm) return { status: 200, reason: '', body: '' }
-    const challenge = this.#respondToChallenge(request)
-    if (challenge !== null) return challenge
-    const port = entryPoint.redirectToHttpsPort
-    if (port !== undefined && !request.isTls && !request.isForwardedHttps) {
-      return redirectToScheme(request, { scheme: 'https', port, isPermanent: true })
-    }
+    const isChallenge = request.fields.startsWith(
+      request.targetFrom,
+      request.pathTo,
+      challengePrefix,
+    )
+    const proof = isChallenge ? this.#respondToChallenge(request) : null
+    if (proof !== null) return proof
+    if (entryPoint.ownsPing === true && isPing(request)) return this.pingReply
     const indexes = this.#indexes.get(entryPoint.name)
-    return (request.isTls ? indexes?.tls : indexes?.cleartext)?.find(request) ?? edgeReplies.noRoute
+    const routes = request.isTls ? indexes?.tls : indexes?.cleartext
+    const port = entryPoint.redirectToHttpsPort
+    if (port === undefined || request.isTls || request.isForwardedHttps) {
+      return routes?.find(request) ?? (isPing(request) ? this.pingReply : edgeReplies.noRoute)
+    }
+    // A task that orders its own certificate may have none yet with which to answer over HTTPS.
+    const challenged = isChallenge ? routes?.find(request) : null
+    if (challenged) return challenged
+    if (isPing(request) && !this.#indexes.get(httpsEntryPoint)?.tls.find(request))
+      return this.pingReply
+    return redirectToScheme(request, { scheme: 'https', port, isPermanent: true })
+  }
+
+  /** Tells a load balancer in front of the cluster whether to use this node. */
+  get pingReply(): DirectResponse {
+    return this.#deps.routes.table?.isDraining === true ? edgeReplies.draining : edgeReplies.pong
   }
 
   countersOf(name: string): HttpCounters {
@@ -164,16 +184,18 @@ export class EdgeRouter {
     this.#deps.onRouteError(config.name, errorMessage(cause))
   }
 
-  /** RFC 8555 §8.3. Over TLS, an unknown token is left to the routes. */
+  /** RFC 8555 §8.3. A token that the cluster has not ordered is left to the routes. */
   #respondToChallenge(request: EdgeRequest): DirectResponse | null {
     const { fields, targetFrom, pathTo } = request
-    if (!fields.startsWith(targetFrom, pathTo, challengePrefix)) return null
     const token = fields.text(targetFrom + challengePrefix.length, pathTo)
     const body = this.#deps.keyAuthorizationOf(token)
-    if (body === undefined) return request.isTls ? null : edgeReplies.unknownChallenge
+    if (body === undefined) return null
     return { status: 200, reason: '', fields: [['Content-Type', 'text/plain']], body }
   }
 }
+
+const isPing = ({ fields, targetFrom, pathTo }: EdgeRequest): boolean =>
+  pathTo - targetFrom === pingPath.length && fields.startsWith(targetFrom, pathTo, pingPath)
 
 const createIndexes = (): RouteIndexes => ({ cleartext: new HostIndex(), tls: new HostIndex() })
 const createCounters = (): HttpCounters => new HttpCounters()

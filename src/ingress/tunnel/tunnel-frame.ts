@@ -72,6 +72,8 @@ export interface OpenPayload {
    * DATA.
    */
   readonly protocol?: 'udp'
+  /** A route of the edge dials, and not a published port. */
+  readonly isEdge?: boolean
 }
 
 /** The valid payload length by type: [min, max]. */
@@ -253,18 +255,20 @@ const taskPattern = /^[\w.-]+$/
 
 const proxyCodes = ['none', 'v1', 'v2'] as const
 const udpFlag = 0x80
+const edgeFlag = 0x40
 
 /**
  * Encodes the payload of OPEN:
  *
- *     generation (6 bytes) | target port (2) | PROXY version, 0x80 for UDP (1)
+ *     generation (6 bytes) | target port (2) | PROXY version, 0x80 for UDP, 0x40 for the edge (1)
  *     client address | destination address | task id length (1) | task id
  */
 export function encodeOpen(open: OpenPayload): Uint8Array {
   const head = Buffer.alloc(9)
   head.writeUIntBE(open.generation, 0, 6)
   head.writeUInt16BE(open.targetPort, 6)
-  head[8] = proxyCodes.indexOf(open.proxyProtocol) | (open.protocol === 'udp' ? udpFlag : 0)
+  const flags = (open.protocol === 'udp' ? udpFlag : 0) | (open.isEdge === true ? edgeFlag : 0)
+  head[8] = proxyCodes.indexOf(open.proxyProtocol) | flags
   const task = Buffer.from(open.task, 'latin1')
   const addresses = [open.client, open.destination].map(encodeSocketAddress)
   return Buffer.concat([head, ...addresses, Buffer.from([task.length]), task])
@@ -278,7 +282,7 @@ export function encodeOpen(open: OpenPayload): Uint8Array {
 export function decodeOpen(payload: Uint8Array): OpenPayload {
   const bytes = Buffer.from(payload.buffer, payload.byteOffset, payload.byteLength)
   const code = bytes[8] ?? 0
-  const proxyProtocol = proxyCodes[code & ~udpFlag]
+  const proxyProtocol = proxyCodes[code & ~(udpFlag | edgeFlag)]
   if (proxyProtocol === undefined) throw malformed('OPEN with an unknown PROXY protocol version')
   const client = decodeSocketAddress(bytes, 9)
   const destination = decodeSocketAddress(bytes, client.end)
@@ -296,6 +300,7 @@ export function decodeOpen(payload: Uint8Array): OpenPayload {
     client: client.address,
     destination: destination.address,
     ...((code & udpFlag) !== 0 && { protocol: 'udp' as const }),
+    ...((code & edgeFlag) !== 0 && { isEdge: true }),
   }
 }
 

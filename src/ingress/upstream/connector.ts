@@ -167,18 +167,29 @@ export class Connector<Stream> implements StreamDialHandler<Stream> {
   }
 
   #buildDialRequest(endpoint: Endpoint, upstream: Upstream): DialRequest {
-    const { protocol, options } = upstream
+    const { protocol, options, isEdge } = upstream
     const { task, generation, targetPort, proxyProtocol = options.proxyProtocol } = endpoint
     const isClientShown = upstream.isTransparent || proxyProtocol !== 'none'
     const client = isClientShown ? this.#client.remoteAddress : unusedAddress
     if (protocol === 'udp') {
       const destination = this.#client.localAddress
-      return { task, generation, targetPort, proxyProtocol: 'none', client, destination, protocol }
+      return {
+        task,
+        generation,
+        targetPort,
+        proxyProtocol: 'none',
+        client,
+        destination,
+        protocol,
+        isEdge,
+      }
     }
     // Reading the local address costs a system call. Only a PROXY header or a peer needs it.
     const isUnused = proxyProtocol === 'none' && endpoint.node === this.#deps.routes.table?.self
     const destination = isUnused ? unusedAddress : this.#client.localAddress
-    const { connectTimeoutMs } = options
+    const untried = upstream.endpoints.length - (this.#excluded?.size ?? 0)
+    const canFailOver = untried > 1 && this.#failedDials < maxDialRetries
+    const connectTimeoutMs = (canFailOver && options.failoverTimeoutMs) || options.connectTimeoutMs
     const tls = tlsOf(upstream)
     return {
       task,
@@ -189,6 +200,7 @@ export class Connector<Stream> implements StreamDialHandler<Stream> {
       client,
       destination,
       tls,
+      isEdge,
     }
   }
 

@@ -31,6 +31,8 @@ export interface DialRequest {
   /** The address that the client connected to. */
   readonly destination: Address
   readonly protocol?: 'udp'
+  /** A route of the edge dials, so `LocalTask.edgeHost` applies. */
+  readonly isEdge?: boolean
   /** Defaults to `defaultConnectTimeoutMs`. It is not sent to peers. */
   readonly connectTimeoutMs?: number
   readonly tls?: UpstreamTls | undefined
@@ -41,6 +43,8 @@ export type CancelDial = () => void
 
 /** Applies to dials on behalf of peers, whose OPEN frames carry no timeout. */
 export const defaultConnectTimeoutMs = 3000
+/** The edge's timeout can be set, so the peer ends such a dial. Linux gives up at about this time. */
+const edgeConnectTimeoutMs = 130_000
 
 export interface LocalDialerDeps {
   readonly loop: Loop
@@ -65,7 +69,7 @@ export class LocalDialer {
   /** Opens a TCP connection. If the task is unknown or draining, it fails before returning. */
   dial(request: DialRequest, handler: DialHandler): CancelDial {
     const { loop, routes, traffic, onExhausted } = this.#deps
-    const address = routes.localAddressOf(request.task, request.generation, request.targetPort)
+    const address = routes.localAddressOf(request)
     if (address === null) {
       handler.onFailed({ kind: 'gone' })
       return () => {}
@@ -73,7 +77,9 @@ export class LocalDialer {
     const options = {
       address,
       source: this.#sourceOf(request),
-      timeoutMs: request.connectTimeoutMs ?? defaultConnectTimeoutMs,
+      timeoutMs:
+        request.connectTimeoutMs ??
+        (request.isEdge ? edgeConnectTimeoutMs : defaultConnectTimeoutMs),
       preface: proxyHeaderOf(request),
       traffic: traffic.of(request.task),
       onExhausted,
@@ -85,7 +91,7 @@ export class LocalDialer {
   /** Opens a UDP flow. It always reports the result before returning. */
   dialFlow(request: DialRequest, handler: FlowDialHandler): CancelDial {
     const { datagrams, routes } = this.#deps
-    const address = routes.localAddressOf(request.task, request.generation, request.targetPort)
+    const address = routes.localAddressOf(request)
     if (address === null) handler.onFailed({ kind: 'gone' })
     else if (this.#openFlows >= this.#deps.maxFlows)
       handler.onFailed({ kind: 'failed', cause: 'overflow' })

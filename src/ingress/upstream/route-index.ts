@@ -47,6 +47,8 @@ export class Upstream implements ListenerKey {
   /** Identifies it across tables. */
   readonly key: string
   readonly protocol: 'tcp' | 'udp'
+  /** It is behind routes of the edge, and not behind a published port. */
+  readonly isEdge: boolean
   /** The id of its HTTP counters. */
   seriesId = ''
   serviceId: string
@@ -68,6 +70,7 @@ export class Upstream implements ListenerKey {
 
   constructor(config: ListenerConfig | EdgeUpstreamConfig) {
     this.key = 'key' in config ? config.key : listenerKey(config)
+    this.isEdge = 'key' in config
     this.serviceId = config.serviceId
     this.protocol = config.protocol
     this.port = config.port
@@ -92,6 +95,11 @@ export class Upstream implements ListenerKey {
     }
     return this
   }
+}
+
+/** The part of a dial that selects the address of a local task. */
+interface LocalTarget extends Pick<Endpoint, 'task' | 'generation' | 'targetPort'> {
+  readonly isEdge?: boolean
 }
 
 /** Holds a worker's current route table, indexed for lookups on the data path. */
@@ -172,11 +180,14 @@ export class RouteIndex {
   }
 
   /** Returns the address to dial. Null if the task is not local, is draining, or has another generation. */
-  localAddressOf(task: string, generation: number, targetPort: number): Address | null {
+  localAddressOf({ task, generation, targetPort, isEdge = false }: LocalTarget): Address | null {
     const local = this.#localTasks.get(task)
     if (local === undefined || local.draining || this.isDraining(task)) return null
     if (local.generation !== generation) return null
-    return this.#addresses.getOrInsertComputed(local.targets[targetPort] ?? '', parseAddress)
+    const target = local.targets[targetPort] ?? ''
+    const hasOwnHost = isEdge && local.edgeHost !== undefined && target !== ''
+    const address = hasOwnHost ? `${local.edgeHost}:${targetPort}` : target
+    return this.#addresses.getOrInsertComputed(address, parseAddress)
   }
 
   /** Returns undefined if no client of this local task keeps its address. */

@@ -24,13 +24,13 @@ const allowedFields = setOf(`
   ResumedAt ClockCorrectedAt
   RunningAt NotBefore IngressPorts RoutePorts AwaitedPorts StartsAfter Subnet Gateway Driver IPAM
   Config IPRange NameID Issuer Orchestration Raft Dispatcher CAConfig EncryptionConfig CaRotation
-  Step AddressPools Pools EntryPoints Trust Failure KeptVolumes Home Services Device Setup
+  Step AddressPools Pools EntryPoints Trust PingEntryPoint Failure KeptVolumes Home Services Device Setup
   FormerHost
   Transfer LastTransfer Id To Cause Phase HeldAt EndedAt Drain Tried RetryAt
 
   self node id name names listeners peers localTasks edge edgeUpstreams entryPoints entryPoint http
   tcp udp action kind upstream key scheme protocol serviceId serviceName options balance
-  prefer proxyProtocol listen trust endpoints task hostname address clientAddress closedTargets
+  prefer proxyProtocol listen trust endpoints task hostname address clientAddress closedTargets edgeHost
   networks subnet gateway ranges range state services aliases vip dnsServers members meta
   gossipAddress controlAddress dataPathAddress
 

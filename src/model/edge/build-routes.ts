@@ -8,6 +8,7 @@ import type {
   EntryPoint,
   HttpRoute,
   Matcher,
+  PingAction,
   RespondAction,
   TcpRoute,
   UdpRoute,
@@ -27,6 +28,7 @@ export interface LinkedRouter {
   readonly target:
     | { readonly kind: 'forward'; readonly upstream: EdgeUpstream }
     | RespondAction
+    | PingAction
     | { readonly kind: 'none' }
   readonly problems: readonly string[]
   /** An older service declares the same router, and that one is served. */
@@ -129,6 +131,7 @@ function entryPointsOf(settings: EdgeSettings): EntryPoint[] {
     port: Port,
     ...(settings.RedirectHttps &&
       Name === httpEntryPoint && { redirectToHttpsPort: httpsPortOf(settings) }),
+    ...(Name === settings.PingEntryPoint && { ownsPing: true }),
   }))
 }
 
@@ -159,7 +162,7 @@ function httpRoutes(linked: LinkedRouter, matcher: Matcher, settings: EdgeSettin
 }
 
 function actionOf({ target }: LinkedRouter): HttpRoute['action'] {
-  if (target.kind === 'respond') return target
+  if (target.kind === 'respond' || target.kind === 'ping') return target
   if (target.kind === 'none') return { kind: 'respond', status: 404 }
   const { passesHostHeader, stickyCookie } = target.upstream.backend
   return {

@@ -21,6 +21,8 @@ import { UpstreamRegistry, type EdgeUpstream } from './upstreams.ts'
 
 /** The result of a compilation. It does not depend on tasks. */
 export interface CompiledEdge {
+  /** Those that it was compiled with. */
+  readonly settings: EdgeSettings
   readonly routes: EdgeRoutes
   readonly upstreams: readonly EdgeUpstream[]
   /** Every declared router, including those that are not served. */
@@ -72,7 +74,13 @@ export function compileEdge(
     }
   }
   const routers = closeUnguarded(linkRouters(declared, { settings, file, upstreams, middlewares }))
-  return { ...buildRoutes(settings, routers), upstreams: upstreams.used, routers, problems }
+  return {
+    ...buildRoutes(settings, routers),
+    settings,
+    upstreams: upstreams.used,
+    routers,
+    problems,
+  }
 }
 
 /** A service that has only `mesh.route` does not get Traefik's default router. */
@@ -149,6 +157,7 @@ function linkRouter(
   }
   problems.push(...steps.flatMap(findUnknownAuthService))
   if (router.protocol === 'http' && router.backend.endsWith('@internal')) {
+    if (router.backend === 'ping@internal') return link(steps, { kind: 'ping' })
     const status = router.backend === 'noop@internal' ? 418 : 404
     if (status === 404) problems.push(`${router.backend} is part of Traefik, so it answers 404`)
     return link(steps, { kind: 'respond', status })

@@ -18,6 +18,8 @@ export interface EntryPoint {
   readonly port: number
   /** Redirects every cleartext request to HTTPS on this port, ahead of all routes. */
   readonly redirectToHttpsPort?: number
+  /** Answers `/ping` ahead of all routes. Otherwise it does so only if no route matches. */
+  readonly ownsPing?: boolean
 }
 
 interface RouteBase {
@@ -34,7 +36,7 @@ export interface HttpRoute extends RouteBase {
   readonly isTls: boolean
   /** In the order in which a request passes them. Chains and references are resolved. */
   readonly middlewares: readonly Middleware[]
-  readonly action: ForwardAction | RespondAction
+  readonly action: ForwardAction | RespondAction | PingAction
 }
 
 /** Sends the request to a task. */
@@ -51,6 +53,11 @@ export interface ForwardAction {
 export interface RespondAction {
   readonly kind: 'respond'
   readonly status: number
+}
+
+/** Traefik's `ping@internal`: answers 200 after the middlewares, or 503 while the node drains. */
+export interface PingAction {
+  readonly kind: 'ping'
 }
 
 /** Keeps a client on one task. */

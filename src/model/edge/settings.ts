@@ -20,6 +20,12 @@ export interface EdgeSettings {
   readonly Trust: readonly string[]
   /** One request in this many is logged. 0 or absent: none. */
   readonly AccessLogEvery?: number
+  /** The timeouts and size limits that differ from the defaults, such as `body-timeout: 2h`. */
+  readonly Limits?: Readonly<Record<string, string>>
+  /** The network to dial from, for services without `traefik.swarm.network`. Empty or absent: none. */
+  readonly Network?: string
+  /** The entry point that answers `/ping` ahead of its routes. Empty or absent: none. */
+  readonly PingEntryPoint?: string
   /** Absent while ACME is off. Workers do not get it. */
   readonly Acme?: AcmeSettings
   /** A document in Traefik's dynamic file format, which defines the `NAME@file` objects. */

@@ -22,6 +22,8 @@ export interface IngressOptions {
   readonly trust: readonly string[]
   /** The timeout for connecting to a task. */
   readonly connectTimeoutMs: number
+  /** Replaces `connectTimeoutMs` while another task can still be tried. No label sets it. */
+  readonly failoverTimeoutMs?: number
   /**
    * The time without traffic in either direction. 0: no limit. Null: none for TCP, 1 min for UDP.
    */
@@ -165,7 +167,7 @@ export const ingressOptions: Readonly<Record<string, OptionSpec>> = {
   },
   'max-header-size': {
     description: 'Maximum size of the request line and headers. Default: 16k.',
-    ...sizeOption([1024, 64 * 1024], (maxHeadBytes) => ({ maxHeadBytes }), '1k to 64k'),
+    ...sizeOption([1024, 1024 * 1024], (maxHeadBytes) => ({ maxHeadBytes }), '1k to 1m'),
   },
   'max-body-size': {
     description: 'Maximum size of a request body. Default: no limit.',

@@ -1,12 +1,13 @@
 // The edge's part of a route table: its listeners, and the tasks behind its upstreams.
 import type { CatalogReader } from '#mesh/catalog/types.ts'
 import type { CompiledEdge } from '#model/edge/compile.ts'
+import { changeOptions, limitedOptions } from '#model/labels/edge-limits.ts'
 import type { EdgeSettings } from '#model/edge/settings.ts'
 import type { EdgeUpstream } from '#model/edge/upstreams.ts'
 import { memoize } from '#model/catalog-object.ts'
 import { compiledEdgeOf, edgeSettingsOf } from '#model/cluster/edge.ts'
 import { jsonEqual } from '#model/json-equal.ts'
-import { defaultIngressOptions, type IngressOptions } from '#model/labels/ingress-options.ts'
+import type { IngressOptions } from '#model/labels/ingress-options.ts'
 import { reuse } from './change-tracker.ts'
 import type {
   EdgeUpstreamConfig,
@@ -22,28 +23,33 @@ export function entryPointListeners(catalog: CatalogReader): readonly ListenerCo
   return settings === null ? [] : listenersOf(settings)
 }
 
-/** The cookies of single sign-on often exceed the 16 KiB of a published port. Traefik allows 1 MiB. */
-const maxHeadBytes = 64 * 1024
+/** The options that follow from the settings. Most upstreams share them, which makes comparisons cheap. */
+const optionsFor = memoize(({ Limits }: EdgeSettings) => {
+  const limited = limitedOptions(Limits)
+  return {
+    limited,
+    http: { ...limited, protocol: 'http' } satisfies IngressOptions,
+    // As with Traefik, a task does not see the client's address as the source of a connection.
+    stream: { ...limited, hidesClientAddress: true } satisfies IngressOptions,
+  }
+})
 
-const listenersOf = memoize(({ EntryPoints, Trust, AccessLogEvery }: EdgeSettings) =>
-  EntryPoints.map(({ Name, Protocol, Port }): ListenerConfig => ({
+const listenersOf = memoize((settings: EdgeSettings) => {
+  const { EntryPoints, Trust, AccessLogEvery } = settings
+  const { limited, http } = optionsFor(settings)
+  return EntryPoints.map(({ Name, Protocol, Port }): ListenerConfig => ({
     protocol: Protocol,
     port: Port,
     serviceId: '',
     serviceName: 'edge',
-    options: {
-      ...defaultIngressOptions,
-      ...(Protocol === 'tcp' && {
-        protocol: 'http',
-        trust: Trust,
-        maxHeadBytes,
-        accessLogEvery: AccessLogEvery || null,
-      }),
-    },
+    options:
+      Protocol === 'tcp'
+        ? { ...http, trust: Trust, accessLogEvery: AccessLogEvery || null }
+        : limited,
     endpoints: [],
     entryPoint: Name,
-  })),
-)
+  }))
+})
 
 type EdgePart = Pick<RouteTable, 'edge' | 'edgeUpstreams'>
 
@@ -58,11 +64,12 @@ export class EdgeDeriver {
   derive(catalog: CatalogReader, services: ReadonlySet<string>, serving: ServingTasks): EdgePart {
     const compiled = compiledEdgeOf(catalog)
     if (compiled !== this.#compiled) this.#adopt(compiled, serving)
+    if (compiled === null) return this.#part
     const before = this.#part.edgeUpstreams ?? []
     let configs: EdgeUpstreamConfig[] | undefined
     for (const at of new Set([...services].flatMap((id) => this.#positions.get(id) ?? []))) {
-      const upstream = compiled?.upstreams[at]
-      const config = upstream && reuse(before[at], configOf(upstream, serving))
+      const upstream = compiled.upstreams[at]
+      const config = upstream && reuse(before[at], configOf(upstream, compiled, serving))
       if (config === undefined || config === before[at]) continue
       configs ??= [...before]
       configs[at] = config
@@ -76,6 +83,7 @@ export class EdgeDeriver {
     const { edge, edgeUpstreams: configs = [] } = this.#part
     const earlier = this.#compiled?.upstreams ?? []
     const positions = new Map(earlier.map(({ key }, at) => [key, at]))
+    const hasSameSettings = this.#compiled?.settings === compiled?.settings
     this.#compiled = compiled
     this.#positions = new Map()
     this.#part = {}
@@ -85,8 +93,8 @@ export class EdgeDeriver {
         this.#positions.getOrInsert(serviceId, []).push(at)
       }
       const was = positions.get(upstream.key) ?? -1
-      const kept = jsonEqual(earlier[was], upstream) ? configs[was] : undefined
-      return kept ?? configOf(upstream, serving)
+      const kept = hasSameSettings && jsonEqual(earlier[was], upstream) ? configs[was] : undefined
+      return kept ?? reuse(configs[was], configOf(upstream, compiled, serving))
     })
     this.#part = { edge: reuse(edge, compiled.routes), edgeUpstreams }
   }
@@ -110,7 +118,11 @@ export function endpointsOf(
   return endpoints
 }
 
-function configOf(upstream: EdgeUpstream, serving: ServingTasks): EdgeUpstreamConfig {
+function configOf(
+  upstream: EdgeUpstream,
+  { settings }: CompiledEdge,
+  serving: ServingTasks,
+): EdgeUpstreamConfig {
   const { open, closed } = endpointsOf(upstream, serving)
   const { key, backend, transport, members } = upstream
   const { serviceId = '', serviceName = '', port = backend.port } = members[0] ?? {}
@@ -124,23 +136,18 @@ function configOf(upstream: EdgeUpstream, serving: ServingTasks): EdgeUpstreamCo
     port,
     scheme: backend.scheme,
     ...(backend.scheme === 'https' && !skipsVerification && { verification }),
-    options: optionsOf(upstream),
+    options: optionsOf(upstream, settings),
     endpoints: open.length > 0 ? open : closed,
   }
 }
 
-const httpOptions: IngressOptions = { ...defaultIngressOptions, protocol: 'http' }
-/** As with Traefik, a task does not see the client's address as the source of a connection. */
-const streamOptions: IngressOptions = { ...defaultIngressOptions, hidesClientAddress: true }
-
-/** Most upstreams share one object, which makes the comparison of two tables cheap. */
-function optionsOf({ backend, transport }: EdgeUpstream): IngressOptions {
-  const defaults = backend.protocol === 'http' ? httpOptions : streamOptions
+function optionsOf({ backend, transport }: EdgeUpstream, settings: EdgeSettings): IngressOptions {
+  const defaults = optionsFor(settings)[backend.protocol === 'http' ? 'http' : 'stream']
   const { connectTimeoutMs, responseTimeoutMs } = transport
   const changes = {
     ...(backend.proxyProtocol && { proxyProtocol: backend.proxyProtocol }),
     ...(connectTimeoutMs && { connectTimeoutMs }),
     ...(responseTimeoutMs && { responseTimeoutMs }),
   }
-  return Object.keys(changes).length === 0 ? defaults : { ...defaults, ...changes }
+  return Object.keys(changes).length === 0 ? defaults : changeOptions(defaults, changes)
 }

@@ -1,9 +1,12 @@
 import { nodeId, type NodeId } from '#mesh/base/ids.ts'
 import type { CatalogReader } from '#mesh/catalog/types.ts'
 import { lostAfterMs } from '#model/cluster/cluster.ts'
+import { edgeSettingsOf } from '#model/cluster/edge.ts'
+import { edgeNetworkOf } from '#model/cluster/edge-network.ts'
 import { jsonEqual } from '#model/json-equal.ts'
 import { defaultIngressOptions, type IngressOptions } from '#model/labels/ingress-options.ts'
 import { malformedLabelOf } from '#model/labels/mesh-labels.ts'
+import { addressOn } from '#model/network.ts'
 import { nodeById, nodesOf, type NodeView } from '#model/node.ts'
 import { taskRecordOf, type ClientAddressMode, type ClusterView } from '#model/observed.ts'
 import { findReservedUse } from '#model/published-ports.ts'
@@ -92,6 +95,7 @@ export class RouteDeriver {
       peers: this.#peers,
       lostAfterMs: lostAfterMs(catalog),
       localTasks: this.#localTasks,
+      ...(localNode?.availability === 'drain' && { isDraining: true }),
       ...this.#edge.derive(catalog, services, serving),
     }
   }
@@ -150,6 +154,7 @@ export class RouteDeriver {
     const records = view.observed.tasks.get(self)
     return (
       changes.nodes.has(self) ||
+      changes.hasEdge ||
       (records !== undefined && changes.services.size > 0) ||
       [...changes.tasks].some((id) => records?.has(id)) ||
       this.#localTasks.some(({ task }) => changes.tasks.has(task))
@@ -325,15 +330,28 @@ function deriveLocalTasks({ catalog, observed }: ClusterView, self: NodeId): Loc
     if (!record.serving && !record.draining) continue
     const { generation, draining, subnets = [] } = record
     const ports = canBeTransparent(observed, self, record) ? transparentPorts(catalog, task) : []
+    const edgeHost = edgeHostOf(catalog, task)
     local.push({
       task,
       generation,
       draining,
       targets: portsOfRecord(record).targets,
+      ...(edgeHost !== undefined && { edgeHost }),
       ...(ports.length > 0 && { transparent: { ports, subnets } }),
     })
   }
   return local.sort((left, right) => (left.task < right.task ? -1 : 1))
+}
+
+function edgeHostOf(catalog: CatalogReader, taskId: string): string | undefined {
+  const settings = edgeSettingsOf(catalog)
+  const task = taskById(catalog, taskId)
+  const service = task && serviceById(catalog, task.serviceId)
+  // A process has an address on the network, but no interface.
+  if (!settings || !service || nodeById(catalog, task.node ?? '')?.runtime === 'process')
+    return undefined
+  const network = edgeNetworkOf(catalog, service, settings)
+  return network === undefined ? undefined : addressOn(task.body.Addresses, network)
 }
 
 /**

@@ -20,6 +20,8 @@ export interface RouteTable {
   readonly lostAfterMs?: number
   /** The tasks on this node, which local clients and the OPEN frames of peers may reach. */
   readonly localTasks: readonly LocalTask[]
+  /** The availability of this node is `drain`, so the edge's `/ping` fails. */
+  readonly isDraining?: boolean
   /** Absent while the edge is disabled. Each entry point also has an entry in `listeners`. */
   readonly edge?: EdgeRoutes
   /** The upstreams that the edge's routes name. */
@@ -80,7 +82,7 @@ export type RouteOptions = Pick<
 /** The options for connections to the tasks of an upstream. */
 export type UpstreamOptions = Pick<
   IngressOptions,
-  'proxyProtocol' | 'connectTimeoutMs' | 'hidesClientAddress'
+  'proxyProtocol' | 'connectTimeoutMs' | 'failoverTimeoutMs' | 'hidesClientAddress'
 >
 
 /** The options that apply to a client's connection, whatever route it takes. */
@@ -131,6 +133,8 @@ export interface LocalTask {
   readonly draining: boolean
   /** Target port → `host:port`. */
   readonly targets: Readonly<Record<string, string>>
+  /** Its address on the network that the edge dials from. Absent: the edge dials `targets` too. */
+  readonly edgeHost?: string
   /** Absent if the task is always dialled from the address of its gateway. */
   readonly transparent?: TransparentTargets
 }

@@ -1,4 +1,5 @@
 import type { Command, Option } from 'commander'
+import { edgeLimits } from '#model/labels/edge-limits.ts'
 import { applyDynamicFile, disableEdge, enableEdge, inspectEdge, listRoutes } from './edge.ts'
 import { acmeOptions } from '../flags/acme-flags.ts'
 import { objectFormatHelp, withListFlags, withOptions } from '../flags/common-flags.ts'
@@ -20,6 +21,17 @@ const enableOptions: readonly Option[] = [
     'Accept client addresses from these proxies (none: from no proxy)',
   ),
   valueOption('--access-log <share>', 'Log requests: all, a share such as 1/100, or off'),
+  valueOption(
+    '--network <name>',
+    'Dial tasks from this network if they are on it (none: from any)',
+  ),
+  valueOption('--ping <entrypoint>', 'Answer /ping there even if a route matches (none: nowhere)'),
+  ...Object.entries(edgeLimits).map(([name, help]) =>
+    valueOption(
+      `--${name} <${name.endsWith('timeout') ? 'duration' : name.endsWith('size') ? 'size' : 'count'}>`,
+      help,
+    ),
+  ),
 ]
 
 /** Declares `edge` and `route`. */
@@ -27,7 +39,10 @@ export function addEdgeCommands(program: Command, withSession: WithSession): voi
   const edge = program.command('edge').description('Manage host routing and HTTPS')
   withOptions(edge.command('enable'), enableOptions)
     .description('Open the entry points on every node, or change their settings')
-    .addHelpText('after', '\nExample:\n  meshctl edge enable --acme-email ops@example.com')
+    .addHelpText(
+      'after',
+      '\nThe value default resets a timeout or a limit.\n\nExample:\n  meshctl edge enable --acme-email ops@example.com',
+    )
     .action(withSession(enableEdge))
   edge.command('disable').description('Close the entry points').action(withSession(disableEdge))
   edge
@@ -37,7 +52,9 @@ export function addEdgeCommands(program: Command, withSession: WithSession): voi
     .action(withSession(inspectEdge))
   edge
     .command('apply <file>')
-    .description("Replace the NAME@file middlewares with those of a file in Traefik's format")
+    .description(
+      "Replace the NAME@file routers, services and middlewares with those of a file in Traefik's format",
+    )
     .action(withSession(applyDynamicFile))
   const route = program.command('route').description('Inspect the routes of the edge')
   withListFlags(route.command('ls'))

@@ -3,6 +3,7 @@ import { readFile } from 'node:fs/promises'
 import { text } from 'node:stream/consumers'
 import { isJsonObject, type JsonObject } from '#mesh/base/json.ts'
 import type { ApiRouter } from '#model/responses/extensions.ts'
+import { edgeLimits } from '#model/labels/edge-limits.ts'
 import { httpEntryPoint, httpsEntryPoint, type EntryPointSettings } from '#model/edge/settings.ts'
 import { fileError, invalidValue, usageError } from '../session/command-error.ts'
 import { acmeChangeOf } from '../flags/acme-flags.ts'
@@ -27,8 +28,18 @@ export async function enableEdge(session: Session, options: object): Promise<voi
   const flags = new FlagValues(options, session.io.env)
   const trust = flags.texts('trust')?.flatMap((list) => list.split(','))
   const accessLog = flags.text('access-log')
+  const limits = Object.keys(edgeLimits).flatMap((name) => {
+    const value = flags.text(name)
+    return value === undefined ? [] : [[name, value] as const]
+  })
+  const [Network, PingEntryPoint] = ['network', 'ping'].map((flag) =>
+    flags.text(flag)?.replace(/^none$/, ''),
+  )
   const result = await session.client.updateEdge({
     Enabled: true,
+    ...(limits.length > 0 && { Limits: Object.fromEntries(limits) }),
+    ...(Network !== undefined && { Network }),
+    ...(PingEntryPoint !== undefined && { PingEntryPoint }),
     ...Object.fromEntries(Object.entries(switches).map(([flag, key]) => [key, flags.isOn(flag)])),
     EntryPoints: entryPointsOf(flags),
     RemovedEntryPoints: flags.texts('entrypoint-rm') ?? [],
@@ -78,7 +89,10 @@ export async function inspectEdge(
   { client, io }: Session,
   flags: { readonly format?: string },
 ): Promise<void> {
-  printObjects(io, [await client.edge()], { ...flags, optional: ['Acme', 'Dynamic'] })
+  printObjects(io, [await client.edge()], {
+    ...flags,
+    optional: ['Acme', 'Dynamic', 'Limits', 'Network', 'PingEntryPoint'],
+  })
 }
 
 /** `edge apply`: replaces all `NAME@file` objects with those of a file. */

@@ -6,6 +6,8 @@ import type { HeadParser } from './head-parser.ts'
 const closeToken = ascii('close')
 const keepAliveToken = ascii('keep-alive')
 const upgradeToken = ascii('upgrade')
+/** Each is compared with every field of the head. */
+const maxListedNames = 256
 
 /**
  * The options in the `Connection` fields of one head (RFC 9110 §7.6.1). It is reused for each head.
@@ -50,7 +52,8 @@ export class ConnectionOptions {
       if (head.equalsIgnoreCase(from, to, closeToken)) this.hasClose = true
       else if (head.equalsIgnoreCase(from, to, keepAliveToken)) this.hasKeepAlive = true
       else if (head.equalsIgnoreCase(from, to, upgradeToken)) this.hasUpgrade = true
-      else if (cursor.isToken) this.#listedNames.push(from, to)
+      else if (cursor.isToken && this.#listedNames.length < 2 * maxListedNames)
+        this.#listedNames.push(from, to)
       else return false
     }
     return true

@@ -16,7 +16,8 @@ import type { HeaderFields } from '../message.ts'
 /** The result of parsing so far. All values but `incomplete` are final. */
 export type HeadProgress = 'incomplete' | 'complete' | 'invalid' | 'too-large'
 
-const maxFields = 128
+/** A head may have this many fields, or one for each KiB of its size limit if that is more. */
+const usualMaxFields = 128
 const offsetsPerField = 4
 /**
  * Some clients send an extra CRLF after a request, which a server should ignore (RFC 9112 §2.2).
@@ -43,8 +44,8 @@ export class HeadParser implements HeaderFields {
   isCanonical = true
   /** The size of the complete head in bytes, including the empty line. */
   length = 0
-  readonly #codes = new Uint8Array(maxFields)
-  readonly #offsets = new Int32Array(maxFields * offsetsPerField)
+  #codes = new Uint8Array(usualMaxFields)
+  #offsets = new Int32Array(usualMaxFields * offsetsPerField)
   readonly #acceptsBareLf: boolean
   #maxBytes = 0
   #scanned = 0
@@ -151,7 +152,7 @@ export class HeadParser implements HeaderFields {
     const { bytes, base } = this
     const nameTo = skipWhile(isTokenByte, bytes, base + from, base + to)
     if (nameTo === base + from || bytes[nameTo] !== colon) return 'invalid'
-    if (this.fieldCount === maxFields) return 'too-large'
+    if (this.fieldCount >= usualMaxFields && !this.#reserveField()) return 'too-large'
     let valueFrom = nameTo + 1
     let valueTo = base + to
     while (valueFrom < valueTo && isBlank(bytes[valueFrom])) valueFrom++
@@ -166,6 +167,22 @@ export class HeadParser implements HeaderFields {
     this.#offsets[at + 2] = valueFrom - base
     this.#offsets[at + 3] = valueTo - base
     return 'incomplete'
+  }
+
+  /** Returns whether the head may have another field beyond the usual number. */
+  #reserveField(): boolean {
+    const maxFields = this.#maxBytes >> 10
+    if (this.fieldCount >= maxFields) return false
+    if (this.fieldCount < this.#codes.length) return true
+    const [codes, offsets] = [
+      new Uint8Array(maxFields),
+      new Int32Array(maxFields * offsetsPerField),
+    ]
+    codes.set(this.#codes)
+    offsets.set(this.#offsets)
+    this.#codes = codes
+    this.#offsets = offsets
+    return true
   }
 }
 

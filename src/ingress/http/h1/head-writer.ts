@@ -3,8 +3,11 @@ import { copyBytes, type ByteBuffer } from '#platform/io/byte-buffer.ts'
 import { colon, comma, cr, lf, space } from '../char-classes.ts'
 import type { HeaderFields } from '../message.ts'
 
-/** Holds the largest head that is accepted, plus everything that the proxy adds to it. */
-const scratchBytes = 256 * 1024
+/**
+ * Holds the largest head that is accepted, with each byte of its path escaped, plus everything that
+ * the proxy adds to it. Pages that are never written take no memory.
+ */
+const scratchBytes = 4 * 1024 * 1024
 
 /** Builds an HTTP/1.1 head in a scratch buffer, from constants and ranges of a parsed head. */
 class HeadWriter implements ByteBuffer {

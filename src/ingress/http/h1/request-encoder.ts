@@ -15,7 +15,7 @@ const literals = {
   contentLength: ascii('Content-Length: '),
   chunked: ascii('Transfer-Encoding: chunked\r\n'),
   expect: ascii('Expect: 100-continue\r\n'),
-  upgrade: ascii('Connection: Upgrade\r\nUpgrade: websocket\r\n'),
+  upgrade: ascii('Connection: Upgrade\r\nUpgrade: '),
   trailers: ascii('Connection: TE\r\nTE: trailers\r\n'),
   xForwardedFor: ascii('X-Forwarded-For: '),
   xForwardedProto: ascii('X-Forwarded-Proto: '),
@@ -100,7 +100,7 @@ function writeHopByHop(head: RequestHead): void {
   if (framing === 'chunked') writer.put(literals.chunked)
   if (typeof framing === 'number') writer.put(literals.contentLength).number(framing).endLine()
   if (head.expectsContinue) writer.put(literals.expect)
-  if (head.wantsUpgrade) writer.put(literals.upgrade)
+  if (head.upgrade !== '') writer.put(literals.upgrade).put(ascii(head.upgrade)).endLine()
   else if (head.acceptsTrailers) writer.put(literals.trailers)
   if (maxForwards === null) return
   writer.put(literals.maxForwards).number(maxForwards - 1)
@@ -159,7 +159,7 @@ class SavedHead implements EncodedHead {
   bytes: Uint8Array = this.#inline
   length = 0
   isHead = false
-  wantsUpgrade = false
+  upgrade = ''
 
   release(): void {
     this.bytes = this.#inline
@@ -173,13 +173,13 @@ const savedHeads: ObjectPool<SavedHead> = new ObjectPool(() => new SavedHead(), 
 /** Copies an encoded head into a pooled buffer, where it stays valid until it is released. */
 export function saveHead(
   encoded: ByteBuffer,
-  request: Pick<RequestHead, 'isHead' | 'wantsUpgrade'>,
+  request: Pick<RequestHead, 'isHead' | 'upgrade'>,
 ): EncodedHead {
   const saved = savedHeads.acquire()
   if (encoded.length > inlineHeadBytes) saved.bytes = copyOf(encoded)
   else copyFilled(encoded, saved.bytes, 0)
   saved.length = encoded.length
   saved.isHead = request.isHead
-  saved.wantsUpgrade = request.wantsUpgrade
+  saved.upgrade = request.upgrade
   return saved
 }

@@ -6,9 +6,10 @@ import type { Framing, RequestHead } from '../message.ts'
 import { ConnectionOptions, ListCursor } from './connection-options.ts'
 import { parseFraming } from './framing.ts'
 import { HeadParser, type HeadProgress } from './head-parser.ts'
+import { readUpgrade } from './upgrade.ts'
 
 /** The status with which to reject a request head, or 0 if it is valid. */
-export type HeadErrorStatus = 0 | 400 | 414 | 417 | 431 | 501 | 505
+export type HeadErrorStatus = 0 | 400 | 417 | 431 | 501 | 505
 
 const versionPrefix = ascii('http/1.')
 const protocolPrefix = ascii('http/')
@@ -22,9 +23,7 @@ const methods = {
 const idempotentMethods = ['get', 'head', 'put', 'delete', 'options', 'trace'].map(ascii)
 const schemePrefixes = { http: ascii('http://'), https: ascii('https://') }
 const continueToken = ascii('100-continue')
-const websocketToken = ascii('websocket')
 const trailersToken = ascii('trailers')
-const maxTargetBytes = 32 * 1024
 const versionLength = 8
 
 /** Parses and validates an HTTP/1.x request head (RFC 9112 §3). It is reused for each request. */
@@ -43,7 +42,7 @@ export class RequestParser implements RequestHead {
   hostFrom = 0
   hostTo = 0
   wantsKeepAlive = false
-  wantsUpgrade = false
+  upgrade = ''
   expectsContinue = false
   acceptsTrailers = false
   maxForwards: number | null = null
@@ -95,7 +94,6 @@ export class RequestParser implements RequestHead {
     const targetFrom = ++at
     while (isTargetByte[fields.bytes[at] ?? 0] === 1) at++
     if (at === targetFrom || fields.bytes[at] !== space) return 400
-    if (at - targetFrom > maxTargetBytes) return 414
     return this.#readVersion(at + 1, to)
   }
 
@@ -195,7 +193,6 @@ export class RequestParser implements RequestHead {
 
   #readOptions(): HeadErrorStatus {
     const { fields } = this
-    this.wantsUpgrade = false
     this.expectsContinue = false
     this.acceptsTrailers = false
     this.maxForwards = null
@@ -203,9 +200,8 @@ export class RequestParser implements RequestHead {
       const errorStatus = this.#readOption(index)
       if (errorStatus !== 0) return errorStatus
     }
-    // A request with a body is not upgraded: the body would precede the bytes of the new protocol.
     const hasBody = this.framing !== 'none' && this.framing !== 0
-    this.wantsUpgrade &&= this.connection.hasUpgrade && this.minorVersion === 1 && !hasBody
+    this.upgrade = this.connection.hasUpgrade && this.minorVersion === 1 ? readUpgrade(fields) : ''
     this.expectsContinue &&= this.minorVersion === 1 && hasBody
     return 0
   }
@@ -213,9 +209,6 @@ export class RequestParser implements RequestHead {
   #readOption(index: number): HeadErrorStatus {
     const { fields } = this
     switch (fields.code(index)) {
-      case field.upgrade:
-        this.wantsUpgrade = fields.valueEquals(index, websocketToken)
-        return 0
       case field.expect:
         this.expectsContinue = fields.valueEquals(index, continueToken)
         return this.expectsContinue || this.minorVersion === 0 ? 0 : 417

@@ -14,7 +14,7 @@ const literals = {
   chunked: ascii('Transfer-Encoding: chunked\r\n'),
   keepAlive: ascii('Connection: keep-alive\r\nKeep-Alive: timeout='),
   close: ascii('Connection: close\r\n'),
-  upgrade: ascii('Connection: Upgrade\r\nUpgrade: websocket\r\n'),
+  upgrade: ascii('Connection: Upgrade\r\nUpgrade: '),
 }
 
 /**
@@ -32,7 +32,7 @@ export function encodeResponse(
   const { framing } = head
   if (typeof framing === 'number') writer.put(literals.contentLength).number(framing).endLine()
   if (framing === 'chunked' && supportsChunked) writer.put(literals.chunked)
-  if (head.isUpgrade) writer.put(literals.upgrade)
+  if (head.upgrade !== '') writer.put(literals.upgrade).put(ascii(head.upgrade)).endLine()
   else writeConnection(keepAliveTimeoutMs)
   return writer.end()
 }

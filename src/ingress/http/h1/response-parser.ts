@@ -4,10 +4,10 @@ import type { Framing, ResponseHead } from '../message.ts'
 import { ConnectionOptions, ListCursor } from './connection-options.ts'
 import { parseFraming } from './framing.ts'
 import { HeadParser, type HeadProgress } from './head-parser.ts'
+import { readUpgrade } from './upgrade.ts'
 
 const version11 = ascii('http/1.1 ')
 const version10 = ascii('http/1.0 ')
-const websocketToken = ascii('websocket')
 const timeoutPrefix = ascii('timeout=')
 
 /** Parses and validates an HTTP/1.x response head (RFC 9112 §4). It is reused for each response. */
@@ -21,7 +21,7 @@ export class ResponseParser implements ResponseHead {
   reasonTo = 0
   /** Whether the server allows another request on this connection. */
   isKeepAlive = false
-  isUpgrade = false
+  upgrade = ''
   /** From `Keep-Alive: timeout=`. Null if absent. */
   keepAliveSeconds: number | null = null
   /** After `invalid` or `too-large`: the reason, for the log. */
@@ -99,14 +99,11 @@ export class ResponseParser implements ResponseHead {
   }
 
   #readOptions(): void {
-    this.isUpgrade = false
     this.keepAliveSeconds = null
     for (let index = 0; index < this.fields.fieldCount; index++) {
-      const code = this.fields.code(index)
-      if (code === field.upgrade) this.isUpgrade = this.fields.valueEquals(index, websocketToken)
-      if (code === field.keepAlive) this.#readKeepAlive(index)
+      if (this.fields.code(index) === field.keepAlive) this.#readKeepAlive(index)
     }
-    this.isUpgrade &&= this.status === 101 && this.connection.hasUpgrade
+    this.upgrade = this.status === 101 && this.connection.hasUpgrade ? readUpgrade(this.fields) : ''
   }
 
   #readKeepAlive(index: number): void {

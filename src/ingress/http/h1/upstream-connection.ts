@@ -15,6 +15,7 @@ import { HeadBuffer } from './head-buffer.ts'
 import { MessageWriter } from './message-writer.ts'
 import { encodeRequest, saveHead } from './request-encoder.ts'
 import { ResponseParser } from './response-parser.ts'
+import { isAgreedUpgrade } from './upgrade.ts'
 
 /** The codec for HTTP/1.1 connections to tasks. */
 export const h1UpstreamCodec: Omit<UpstreamCodec, 'createSharedStream'> = {
@@ -48,7 +49,7 @@ class UpstreamConnection implements UpstreamStream, StreamHandler {
   /** Null while the connection has no request. */
   #handler: ResponseHandler | null = null
   #isHeadRequest = false
-  #wantsUpgrade = false
+  #offeredUpgrade = ''
   #maxHeadBytes = 0
   #interimResponses = 0
   #isInBody = false
@@ -69,7 +70,7 @@ class UpstreamConnection implements UpstreamStream, StreamHandler {
   sendHead(head: EncodedHead, maxResponseHeadBytes: number, handler: ResponseHandler): void {
     this.#handler = handler
     this.#isHeadRequest = head.isHead
-    this.#wantsUpgrade = head.wantsUpgrade
+    this.#offeredUpgrade = head.upgrade
     this.#maxHeadBytes = maxResponseHeadBytes
     this.#interimResponses = 0
     this.#isInBody = false
@@ -207,8 +208,8 @@ class UpstreamConnection implements UpstreamStream, StreamHandler {
   }
 
   #upgrade(head: ResponseParser, rest: BufferSlice): null {
-    if (!this.#wantsUpgrade || !head.isUpgrade) {
-      return this.#failMalformed(rest.slab, 'status 101 without an agreed WebSocket upgrade')
+    if (!isAgreedUpgrade(this.#offeredUpgrade, head.upgrade)) {
+      return this.#failMalformed(rest.slab, 'status 101 without an agreed upgrade')
     }
     const handler = this.#handler
     this.#handler = null

@@ -1,5 +1,6 @@
 // What one HTTP/2 connection may cost. A peer that exceeds a rate gets GOAWAY with ENHANCE_YOUR_CALM.
 import { maxBlockBytes } from '../hpack/decoded-fields.ts'
+import { maxPayloadBytes } from './frame.ts'
 
 /** A number of events that may happen at once, and the rate at which that number is restored. */
 export interface EventRate {
@@ -37,12 +38,12 @@ export interface Http2Limits {
 }
 
 export const defaultHttp2Limits: Http2Limits = {
-  maxConcurrentStreams: 100,
+  maxConcurrentStreams: 250,
   streamWindowBytes: 512 * 1024,
   connectionWindowBytes: 2 * 1024 * 1024,
   blockedStreams: { thresholdBytes: 128 * 1024 * 1024, max: 4 },
   maxHeaderBlockBytes: maxBlockBytes,
-  maxContinuationFrames: 16,
+  maxContinuationFrames: maxBlockBytes / maxPayloadBytes,
   maxHeaderBlocksPerIteration: 32,
   resets: { burst: 500, perSecond: 50 },
   controlFrames: { burst: 1000, perSecond: 100 },

@@ -313,7 +313,8 @@ export abstract class Http2Session<
 
   #onHeaderBlock(id: number, ends: boolean, block: Uint8Array, from: number, to: number): void {
     this.#recentBlocks += 1
-    fields.begin(this.maxHeadBytes(id))
+    // A few bytes can refer to long entries of the table, so a large head must be large when encoded.
+    fields.begin(Math.min(this.maxHeadBytes(id), 64 * 1024 + 2 * (to - from)))
     if (!this.#decoder.decode(block, from, to, fields)) {
       return this.fail(errorCodes.compressionError, 'invalid HPACK')
     }

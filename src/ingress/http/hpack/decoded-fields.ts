@@ -19,11 +19,11 @@ export const fieldKind = {
 /** The bytes of a field line besides its name and value: `: ` and CRLF. */
 export const lineOverheadBytes = 4
 /** The largest limit on the decoded size that `DecodedFields` supports. */
-export const maxListBytes = 64 * 1024
+export const maxListBytes = 1024 * 1024
 /** The largest block that can be decoded into `DecodedFields`. */
-export const maxBlockBytes = 128 * 1024
+export const maxBlockBytes = maxListBytes
 /** More than HTTP/1.1 allows, because each cookie may be a field of its own. */
-const maxFields = 512
+const maxFields = 2048
 
 /**
  * The decoded fields of one block, as consecutive `name: value\r\n` lines in `bytes`. It is reused

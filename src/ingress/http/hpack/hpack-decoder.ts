@@ -1,11 +1,6 @@
 import { copyBytes } from '#platform/io/byte-buffer.ts'
 import { ascii, colon, cr, lf, space } from '../char-classes.ts'
-import {
-  classifyField,
-  lineOverheadBytes,
-  maxBlockBytes,
-  type DecodedFields,
-} from './decoded-fields.ts'
+import { classifyField, lineOverheadBytes, type DecodedFields } from './decoded-fields.ts'
 import { decodeHuffman } from './huffman.ts'
 import { defaultTableBytes, staticTable } from './static-table.ts'
 
@@ -22,10 +17,10 @@ interface TableEntry {
 const entryOverheadBytes = 32
 const maxEntries = defaultTableBytes / entryOverheadBytes
 /**
- * Bounds the work for one block. Literals are decoded even beyond the limit on a head, because they
+ * Bounds the work for a short block. Literals are decoded even beyond the limit on a head, because they
  * may enter the table, and two bytes of a block can refer to a long name.
  */
-const maxLiteralBytes = 2 * maxBlockBytes
+const minLiteralBudgetBytes = 256 * 1024
 
 const staticEntries = staticTable.map(([name, value]): TableEntry => {
   const bytes = ascii(`${name}: ${value}\r\n`)
@@ -39,7 +34,7 @@ export class HpackDecoder {
   /** The position in the block that is being decoded, and the block's end. */
   #at = 0
   #to = 0
-  #literalBytes = 0
+  #literalBudgetBytes = 0
 
   /**
    * Decodes a complete block of at most `maxBlockBytes`, and adds its fields to `fields`.
@@ -49,7 +44,7 @@ export class HpackDecoder {
   decode(block: Uint8Array, from: number, to: number, fields: DecodedFields): boolean {
     this.#at = from
     this.#to = to
-    this.#literalBytes = 0
+    this.#literalBudgetBytes = Math.max(minLiteralBudgetBytes, 2 * (to - from))
     while (this.#at < to && ((block[this.#at] ?? 0) & 0xe0) === 0x20) {
       const maxBytes = this.#readInteger(block, 0x1f)
       if (maxBytes < 0 || maxBytes > defaultTableBytes) return false
@@ -89,8 +84,8 @@ export class HpackDecoder {
     bytes[valueTo] = cr
     bytes[valueTo + 1] = lf
     const lineLength = valueTo + 2 - from
-    this.#literalBytes += lineLength
-    if (this.#literalBytes > maxLiteralBytes) return false
+    this.#literalBudgetBytes -= lineLength
+    if (this.#literalBudgetBytes < 0) return false
     const kind = classifyField(bytes, from, nameTo, valueTo + 2)
     if (isAddedToTable) this.#table.add(bytes, from, nameTo - from, lineLength, kind)
     fields.add(kind, nameTo - from, lineLength)

@@ -4,7 +4,7 @@ import { ascii } from '../char-classes.ts'
 import { staticIndex, staticTable } from './static-table.ts'
 
 /** Holds the largest head that the proxy forwards. */
-const scratchBytes = 256 * 1024
+const scratchBytes = 4 * 1024 * 1024
 /** The most that the representation of a field adds to its name and value. */
 const maxFieldOverheadBytes = 11
 

@@ -76,10 +76,11 @@ export function withoutKeys(document: JsonObject): JsonObject {
   )
 }
 
-/** Converts an object to the entries that its labels would give. `{}` corresponds to `true`. */
+/** Converts an object to the entries that its labels would give. `{}` corresponds to `true`, and null to no label. */
 function flatten(value: Json, path: readonly string[] = []): OptionEntry[] {
   if (Array.isArray(value)) return [[path.join('.'), value.map(toText)]]
-  if (!isJsonObject(value)) return [[path.join('.'), value === null ? '' : toText(value)]]
+  if (value === null) return []
+  if (!isJsonObject(value)) return [[path.join('.'), toText(value)]]
   const entries = path.length < maxDepth ? entriesOf(value) : []
   if (entries.length === 0) return path.length === 0 ? [] : [[path.join('.'), 'true']]
   return entries.flatMap(([name, child]) => flatten(child, [...path, name]))

@@ -40,7 +40,7 @@ const httpReaders: Readonly<Record<string, Reader>> = {
   redirectscheme: (options) => {
     const scheme = options.required('scheme').toLowerCase()
     if (!/^[a-z\d+.-]*$/.test(scheme)) options.reject('scheme', 'must be a scheme such as https')
-    const port = options.integer('port', 1, 65_535)
+    const port = options.port('port')
     const isPermanent = options.flag('permanent')
     return [{ kind: 'redirect-scheme', scheme, ...(port !== null && { port }), isPermanent }]
   },
@@ -107,7 +107,9 @@ export function readMiddleware(
     return invalid(`the kind ${JSON.stringify(kind)} is unknown (did you mean ${match}?)`)
   }
   // A kind without options is written `compress=true`.
-  if (!options.flag('', true)) options.reject('', 'is false, so the middleware has no kind')
+  if (!['', 'true'].includes(options.text('').toLowerCase())) {
+    options.reject('', 'is not true, so the middleware has no kind')
+  }
   const definition: MiddlewareDefinition =
     read === undefined
       ? { kind: 'chain', references: options.list('middlewares') }
@@ -177,7 +179,7 @@ function readForwardAuth(options: OptionReader): Middleware[] {
   }
   options.ignore('preservelocationheader', 'authsigninurl')
   options.skip('maxbodysize', 'maxresponsebodysize', 'headerfield', 'tls.caoptional')
-  options.flag('tls')
+  options.section('tls')
   const patternPath = 'authresponseheadersregex'
   const responseHeaderPattern = options.checkPattern(patternPath, options.text(patternPath))
   return [
@@ -195,7 +197,7 @@ function readForwardAuth(options: OptionReader): Middleware[] {
 }
 
 function readIpStrategy(options: OptionReader, path: string): { ipStrategy?: IpStrategy } {
-  options.flag(path)
+  options.section(path)
   options.ignore(`${path}.ipv6subnet`)
   const depth = options.integer(`${path}.depth`) ?? 0
   const excludedRanges = options.ranges(`${path}.excludedips`)

@@ -186,32 +186,50 @@ export class OptionReader {
     return pattern
   }
 
+  /** As in Traefik, an empty value is an error here, and for a number or a duration. */
   flag(path: string, absent: boolean = false): boolean {
+    const isSet = this.#unread.has(path)
     const text = this.text(path)
-    const value = text === '' ? absent : parseGoBool(text)
+    const value = isSet ? parseGoBool(text) : absent
     if (value === null) this.reject(path, 'must be true or false')
     return value ?? absent
   }
 
-  /** Whether a section such as `tls` is on: by its own value, or by any option below it. */
+  /**
+   * Whether a section such as `tls` is on. As in Traefik, `true` or an empty value turns it on, and
+   * any other value turns it off with all options below it. Without a value, these turn it on.
+   */
   section(path: string): boolean {
-    return this.flag(path) || this.has(path)
+    if (!this.#unread.has(path)) return this.has(path)
+    const text = this.text(path).toLowerCase()
+    if (text === '' || text === 'true') return true
+    if (text !== 'false') this.warn(path, 'is off, because only true or an empty value turns it on')
+    this.skip(path)
+    return false
   }
 
   /** Returns null if the option is absent. */
   integer(path: string, min: number = 0, max: number = Number.MAX_SAFE_INTEGER): number | null {
+    const isSet = this.#unread.has(path)
     const text = this.text(path)
-    if (text === '') return null
+    if (!isSet) return null
     if (/^[+-]?\d+$/.test(text) && Number(text) >= min && Number(text) <= max) return Number(text)
     const isBounded = max < Number.MAX_SAFE_INTEGER
     this.reject(path, `must be an integer${isBounded ? ` from ${min} to ${max}` : ''}`)
     return null
   }
 
+  /** Reads a port, which is text to Traefik. Returns null if it is absent or empty. */
+  port(path: string): number | null {
+    if (this.#unread.get(path)?.[1] === '') this.skip(path)
+    return this.integer(path, 1, 65_535)
+  }
+
   /** Returns null if the option is absent. As in Traefik, a plain number means seconds. */
   durationMs(path: string): number | null {
+    const isSet = this.#unread.has(path)
     const text = this.text(path)
-    if (text === '') return null
+    if (!isSet) return null
     const ms = parseGoDuration(/^\d+$/.test(text) ? `${text}s` : text)
     if (ms !== null && ms >= 0 && ms <= Number.MAX_SAFE_INTEGER) return ms
     this.reject(path, 'must be a duration such as 10s')

@@ -110,7 +110,7 @@ export function readBackend(
   options.refuse('weighted', 'mirroring', 'failover', 'middlewares', 'loadbalancer.server.url')
   options.ignore('loadbalancer.healthcheck', 'loadbalancer.passivehealthcheck')
   options.skip('loadbalancer.server.weight', 'loadbalancer.strategy')
-  const port = options.integer('loadbalancer.server.port', 1, 65_535) ?? defaultPort
+  const port = options.port('loadbalancer.server.port') ?? defaultPort
   const settings = protocol === 'http' ? readHttpBackend(name, options) : readStreamBackend(options)
   return port === null ? null : { protocol, name, port, ...settings }
 }
@@ -149,7 +149,7 @@ const sameSiteValues = { none: 'None', lax: 'Lax', strict: 'Strict' }
 
 function readStickyCookie(backend: string, options: OptionReader): StickyCookie | null {
   const path = 'loadbalancer.sticky.cookie'
-  const isSticky = options.flag('loadbalancer.sticky')
+  const isSticky = options.section('loadbalancer.sticky')
   if (!options.section(path)) {
     if (isSticky) options.warn('loadbalancer.sticky', 'has no effect without sticky.cookie=true')
     return null

@@ -55,6 +55,26 @@ test('edge enable changes only the named settings, and edge disable keeps them',
   })
 })
 
+test('edge enable sets and resets limits, the network and the entry point of /ping', async () => {
+  await using api = await startApi()
+  await succeeded(
+    run(api, 'edge enable --body-timeout 2h --max-body-size 1g --network proxy --ping http'),
+  )
+  await succeeded(run(api, 'edge enable --max-body-size default --idle-timeout 0'))
+  await fails(api, 'edge enable --header-timeout soon', 1, /header-timeout must be a duration/)
+  await fails(api, 'edge enable --ping lb', 1, /needs the TCP entry point lb/)
+  assert.deepEqual(JSON.parse((await succeeded(run(api, 'edge inspect -f json'))).out), {
+    ...defaultEdgeSettings,
+    Enabled: true,
+    Limits: { 'body-timeout': '2h', 'idle-timeout': '0' },
+    Network: 'proxy',
+    PingEntryPoint: 'web',
+  })
+  const warnings = await create(api, 'web', { 'traefik.docker.network': 'other' })
+  assert.match(String(warnings), /not on the network other/)
+  assert.match((await succeeded(run(api, 'route ls'))).out, /not on the network other/)
+})
+
 test('refuses invalid settings, and stores nothing', async () => {
   await using api = await startApi()
   await fails(api, 'edge enable --http-port 443', 1, /web and websecure both use port 443/)

@@ -261,3 +261,17 @@ describe('clients', () => {
     assert.equal(resolve('api', '10.0.1.4'), '1.100 ttl 30')
   })
 })
+
+test('the name of the edge leads to a gateway that is not internal, or to the publish address', () => {
+  const networks = [network('internal', 0, { 5: client }), network('web', 1, { 5: client })]
+  const addressesWith = (publishAddr: string): unknown => {
+    const own = new DnsZone({ version: 1, self, networks }, null, publishAddr)
+    const result = own.resolve(own.clientAt('10.0.0.5') ?? assert.fail(), 'Edge.mesh.internal', 'A')
+    return result.kind === 'records' && result.data
+  }
+  assert.deepEqual(['::', '0.0.0.0', '192.0.2.7'].map(addressesWith), [
+    ['10.0.1.1'],
+    ['10.0.1.1'],
+    ['192.0.2.7'],
+  ])
+})

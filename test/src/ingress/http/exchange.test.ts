@@ -269,7 +269,7 @@ test('copies bytes in both directions after a WebSocket upgrade', async () => {
     first.toString(),
     /^HTTP\/1\.1 101 Switching Protocols\r\nSec-WebSocket-Accept: x\r\nConnection: Upgrade\r\nUpgrade: websocket\r\n\r\n/,
   )
-  assert.match(task.allReceived, /Connection: Upgrade\r\nUpgrade: websocket\r\n/)
+  assert.match(task.allReceived, /Connection: Upgrade\r\nUpgrade: WebSocket\r\n/)
   socket.write('ping')
   assert.ok((await readUntil(socket, 'pong')).includes('pong'))
   assert.equal(proxy.upstream.counters.inFlight, 1)

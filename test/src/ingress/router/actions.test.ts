@@ -1,4 +1,9 @@
 import assert from 'node:assert/strict'
+import { once } from 'node:events'
+import { createServer } from 'node:http'
+import { connect as connectHttp2 } from 'node:http2'
+import { connect, type AddressInfo } from 'node:net'
+import { text } from 'node:stream/consumers'
 import { test } from 'node:test'
 import { formatMetrics } from '#api/server/exposition.ts'
 import { ingressMetrics } from '#api/metrics/ingress-metrics.ts'
@@ -40,7 +45,82 @@ test('answers a challenge ahead of the redirect, and the redirect ahead of route
   assert.equal(await edge.statusOf('/', { method: 'POST', host: 'b.test', body: 'x' }), 308)
   assert.equal(await edge.statusOf('/', { headers: { 'x-forwarded-proto': 'https' } }), 301)
   assert.equal(String((await edge.send('/.well-known/acme-challenge/token')).body), 'token.key')
-  assert.equal(await edge.statusOf('/.well-known/acme-challenge/other'), 404)
+  // A challenge that the cluster has not ordered goes to a cleartext route, else to the redirect.
+  const foreign = '/.well-known/acme-challenge/other'
+  assert.equal((await edge.seen(foreign)).url, foreign)
+  assert.equal(await edge.statusOf(foreign, { host: 'b.test' }), 301)
+  assert.equal(await edge.statusOf('/ping', { host: '192.0.2.1' }), 200)
+})
+
+test('answers /ping where no route does, and fails it while the node drains', async () => {
+  const web = { name: 'web', protocol: 'tcp', port: edge.port } as const
+  const http = [httpRoute('a.test', 'app'), httpRoute('p.test', '', { action: { kind: 'ping' } })]
+  const outcomes = async (): Promise<unknown[]> => {
+    const requests = [
+      ['/ping', '192.0.2.1'],
+      ['/pingx', '192.0.2.1'],
+      ['/x', 'p.test'],
+      ['/ping', 'a.test'],
+    ]
+    const replies = await Promise.all(
+      requests.map(([path = '', host = '']) => edge.send(path, { host })),
+    )
+    return replies.map(({ status, body }) => (String(body) === 'OK' ? 'OK' : status))
+  }
+  edge.route({ http })
+  assert.deepEqual(await outcomes(), ['OK', 404, 'OK', 200])
+  edge.route({ http, isDraining: true })
+  assert.deepEqual(await outcomes(), [503, 404, 503, 200])
+  edge.route({ http, entryPoints: [{ ...web, ownsPing: true }] })
+  assert.deepEqual(await outcomes(), ['OK', 404, 'OK', 'OK'])
+})
+
+test('a guard decides on an upgrade to any protocol, also on one with a body', async () => {
+  const address = await edge.serve(
+    () => {},
+    (server) =>
+      server.on('upgrade', ({ headers }, socket) => {
+        socket.end(
+          `HTTP/1.1 101 OK\r\nConnection: Upgrade\r\nUpgrade: ${headers.upgrade}\r\n\r\nhello`,
+        )
+      }),
+  )
+  const send = async (range: string): Promise<string> => {
+    edge.use([{ kind: 'ip-allow-list', ranges: [range], rejectStatus: 403 }], address)
+    const upgrade = 'Connection: upgrade, close\r\nUpgrade: tailscale-control-protocol'
+    const socket = connect(edge.port, edge.node.address)
+    socket.write(
+      `POST /ts2021 HTTP/1.1\r\nHost: a.test\r\n${upgrade}\r\nContent-Length: 2\r\n\r\n{}`,
+    )
+    return text(socket)
+  }
+  assert.match(
+    await send('127.0.0.0/8'),
+    /^HTTP\/1.1 101 .*Upgrade: tailscale-control-protocol\r\n\r\nhello$/s,
+  )
+  assert.match(await send('192.0.2.0/24'), /^HTTP\/1.1 403 /)
+})
+
+test('forwards a head as large as the limit allows, over HTTP/1.1 and HTTP/2', async () => {
+  const task = createServer({ maxHeaderSize: 2 ** 21 }, ({ url = '', headers }, response) =>
+    response.end(`${url.length} ${headers['x-large']?.length} ${String(headers['x-499'])}`),
+  )
+  await using server = task.listen(0, '127.0.0.1')
+  await once(server, 'listening')
+  const tasks = { large: `127.0.0.1:${(server.address() as AddressInfo).port}` }
+  const options = { maxHeadBytes: 2 ** 20 }
+  edge.route({ http: [httpRoute('a.test', 'large')], upstreams: { large: { tasks } }, options })
+  const many = Object.fromEntries(Array.from({ length: 500 }, (_, at) => [`x-${at}`, `${at}`]))
+  const path = '/'.padEnd(50_000, 'p')
+  const reply = await edge.send(path, { headers: { ...many, 'x-large': 'x'.repeat(900_000) } })
+  assert.equal(String(reply.body), '50000 900000 499')
+  const session = connectHttp2(`http://${edge.node.address}:${edge.port}`, {
+    maxSendHeaderBlockLength: 2 ** 21,
+  })
+  const headers = { ':authority': 'a.test', ':path': path, ...many, 'x-large': 'x'.repeat(900_000) }
+  const body = await text(session.request(headers)).finally(() => session.destroy())
+  assert.equal(body, '50000 900000 499')
+  assert.equal(await edge.statusOf('/', { headers: { 'x-large': 'x'.repeat(2 ** 20) } }), 431)
 })
 
 test('answers with the status of a respond action, after its middlewares', async () => {

@@ -16,6 +16,7 @@ export interface EdgeTableSpec extends Partial<EdgeRoutes> {
   readonly entryPoints: EdgeRoutes['entryPoints']
   /** By key. */
   readonly upstreams?: Readonly<Record<string, UpstreamSpec>>
+  readonly isDraining?: boolean
   /** Of all entry points. */
   readonly options?: Partial<IngressOptions>
 }
@@ -41,6 +42,7 @@ export function buildEdgeTable(self: NodeId, spec: EdgeTableSpec): RouteTable {
       options: { ...options, ...spec.options },
     })),
     peers: [],
+    ...(spec.isDraining && { isDraining: true }),
     localTasks: tasks.map(([task, address]) => taskAt(task, address)),
     edge: { entryPoints, http, tcp, udp },
     edgeUpstreams: Object.entries(upstreams).map(([key, { tasks: addresses, ...upstream }]) => ({

@@ -66,6 +66,54 @@ const labels = (name: string, a: Record<string, string>, ...probes: Probe[]): La
   probes,
 })
 
+const plainOnly: Probe[] = [
+  ['http://a.test/', 'a'],
+  ['https://a.test/', 404],
+]
+const tlsOnly: Probe[] = [
+  ['http://a.test/', 404],
+  ['https://a.test/', 'a'],
+]
+
+/** A stack file gives an empty value for a variable that is not set. */
+const valueCases: readonly LabelCase[] = [
+  labels('an empty tls', { 'r.a.tls': '' }, ...tlsOnly),
+  labels('an empty resolver', { 'r.a.tls.certresolver': '' }, ...tlsOnly),
+  labels(
+    'tls=false beside a resolver',
+    { 'r.a.tls': 'false', 'r.a.tls.certresolver': 'le' },
+    ...plainOnly,
+  ),
+  labels('tls=1', { 'r.a.tls': '1' }, ...plainOnly),
+  labels('tls=TRUE', { 'r.a.tls': 'TRUE' }, ...tlsOnly),
+  ...[
+    'r.a.middlewares',
+    'r.a.entrypoints',
+    'r.a.service',
+    'traefik.swarm.network',
+    's.a.loadbalancer.server.scheme',
+  ].map((label) => labels(`an empty ${label}`, { [label]: '' }, ...plainOnly)),
+  ...[
+    'traefik.enable',
+    'r.a.priority',
+    's.a.loadbalancer.passhostheader',
+    's.a.loadbalancer.server.port',
+  ].map((label) => labels(`an empty ${label}`, { [label]: '' }, ['http://a.test/', 404])),
+  labels('an empty rule', { 'r.a.rule': '' }, ['http://a/', 'a']),
+  labels('an empty compress', { 'r.a.middlewares': 'z', 'm.z.compress': '' }, [
+    'http://a.test/',
+    'a',
+  ]),
+  {
+    ...labels(
+      'sticky.cookie=false beside its name',
+      { 's.a.loadbalancer.sticky.cookie': 'false', 's.a.loadbalancer.sticky.cookie.name': 'n' },
+      ['http://a.test/', 'a -'],
+    ),
+    shows: ['set-cookie'],
+  },
+]
+
 const ruleCases: readonly LabelCase[] = [
   rule('Host(`App.Test`)', ['http://APP.test:8443/', 'a'], ['http://app.test./', 'a']),
   rule('Host(`a.test.`)', ['http://a.test/', 'a'], ['http://b.test/', 404]),
@@ -403,6 +451,7 @@ const middlewareCases: readonly LabelCase[] = [
 /** All rows. */
 export const allCases: readonly LabelCase[] = [
   ...ruleCases,
+  ...valueCases,
   ...precedenceCases,
   ...labelCases,
   ...middlewareCases,

@@ -97,7 +97,7 @@ const invalid = [
   ['mesh.ingress.80.trust', '', 'malformed', 'addresses or CIDRs'],
   ['mesh.ingress.80.header-timeout', '0s', 'malformed', 'a duration such as 10s'],
   ['mesh.ingress.80.header-timout', '5s', 'unknown', 'mesh.ingress.80.header-timeout?'],
-  ['mesh.ingress.80.max-header-size', '1m', 'malformed', '1k to 64k'],
+  ['mesh.ingress.80.max-header-size', '2m', 'malformed', '1k to 1m'],
   ['mesh.ingress.80.max-body-size', 'lots', 'malformed', 'a size such as 10m'],
   ['mesh.ingress.80.listen', 'eth0', 'malformed', 'IP addresses'],
   ['mesh.ingress.80.listen', '10.0.0.0/8', 'malformed', 'IP addresses'],

@@ -2,8 +2,8 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { CatalogView } from '#mesh/catalog/catalog-view.ts'
-import { defaultEdgeSettings } from '#model/edge/settings.ts'
-import { edgeObject, edgeSettingsOf } from '#model/cluster/edge.ts'
+import { defaultEdgeSettings, type EdgeSettings } from '#model/edge/settings.ts'
+import { edgeId, edgeObject, edgeSettingsOf, storedEdgeSettings } from '#model/cluster/edge.ts'
 import { meshPolicy } from '#model/cluster/mesh-policy.ts'
 import { portsOfTask } from '#model/task-ports.ts'
 import { deriveRoutes, RouteDeriver } from '#node/routing/derive-routes.ts'
@@ -40,12 +40,37 @@ const idsOf = (cluster: FakeCluster): string[] => cluster.runnable.map(({ id }) 
 const targetsOf = (cluster: FakeCluster): number[] | undefined =>
   tableOf(cluster).edgeUpstreams?.[0]?.endpoints.map(({ targetPort }) => targetPort)
 
-test('entry points take heads of 64 KiB, for the cookies of single sign-on', () => {
-  const { listeners } = tableOf(enable(createCluster(site)))
-  assert.deepEqual(
-    listeners.map(({ options }) => options.maxHeadBytes),
-    [65_536, 65_536],
-  )
+function change(cluster: FakeCluster, settings: Partial<EdgeSettings>): void {
+  const object = edgeObject({ ...storedEdgeSettings(cluster.catalog), ...settings })
+  const ifVersion = cluster.catalog.get('edge', edgeId)?.version ?? 0
+  cluster.apply([{ kind: 'update', object, ifVersion }])
+}
+
+test("the limits are no stricter than Traefik's, and a change reaches listeners and upstreams", () => {
+  const cluster = enable(createCluster(site))
+  const deriver = new RouteDeriver()
+  const limits = (): unknown[] => {
+    const table = deriver.derive({ view: cluster.view, self: idOf('n1'), version: 1 })
+    const [listener, upstream] = [table.listeners[0]?.options, table.edgeUpstreams?.[0]?.options]
+    return [
+      [listener?.headTimeoutMs, listener?.bodyTimeoutMs, listener?.keepAliveTimeoutMs],
+      [listener?.maxHeadBytes, upstream?.maxBodyBytes],
+      [upstream?.connectTimeoutMs, upstream?.failoverTimeoutMs],
+    ]
+  }
+  assert.deepEqual(limits(), [
+    [60_000, 3_600_000, 660_000],
+    [2 ** 20, null],
+    [30_000, 3000],
+  ])
+  change(cluster, {
+    Limits: { 'body-timeout': '5s', 'max-body-size': '1k', 'connect-timeout': '9s' },
+  })
+  assert.deepEqual(limits(), [
+    [60_000, 5000, 660_000],
+    [2 ** 20, 1024],
+    [9000, undefined],
+  ])
 })
 
 test('enabling the edge opens its ports and routes to the running tasks, without replacing them', () => {

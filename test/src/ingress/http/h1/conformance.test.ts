@@ -286,13 +286,18 @@ test('14: does not let Connection remove the fields that the proxy sets', async 
   }
 })
 
-test('15: upgrades only to WebSocket, and rejects CONNECT', async () => {
+test('15: upgrades only to an offered protocol, never to h2c, and rejects CONNECT', async () => {
   await assertRejected(501, 'CONNECT web:80 HTTP/1.1\r\nHost: web\r\n\r\n')
-  const other = get('GET / HTTP/1.1', 'Connection: Upgrade', 'Upgrade: foo')
-  assert.doesNotMatch(await forwardRequest(other), /upgrade/i)
+  const offering = (list: string) =>
+    get('GET / HTTP/1.1', 'Connection: Upgrade', `Upgrade: ${list}`)
+  assert.match(await forwardRequest(offering('H2C, foo/1,bar')), /\r\nUpgrade: foo\/1, bar\r\n/)
+  for (const list of ['h2c', 'HTTP/2.0', 'TLS/1.2', 'foo bar']) {
+    assert.doesNotMatch(await forwardRequest(offering(list)), /upgrade/i)
+  }
   const unexpected =
     'HTTP/1.1 101 Switching Protocols\r\nConnection: Upgrade\r\nUpgrade: foo\r\n\r\n'
-  assert.equal(statusOf(await forwardResponse(unexpected, other)), 502)
+  const toH2c = unexpected.replace('foo', 'h2c')
+  assert.equal(statusOf(await forwardResponse(toH2c, offering('foo, h2c'))), 502)
   assert.equal(statusOf(await forwardResponse(unexpected.replace('foo', 'websocket'), get())), 502)
   const requested = get('GET / HTTP/1.1', 'Connection: Upgrade', 'Upgrade: websocket')
   assert.equal(statusOf(await forwardResponse(unexpected, requested)), 502)

@@ -5,7 +5,7 @@ import { encodeRequest, saveHead } from '#ingress/http/h1/request-encoder.ts'
 import { RequestParser } from '#ingress/http/h1/request-parser.ts'
 import type { ByteBuffer } from '#platform/io/byte-buffer.ts'
 
-const save = (encoded: ByteBuffer) => saveHead(encoded, { isHead: false, wantsUpgrade: false })
+const save = (encoded: ByteBuffer) => saveHead(encoded, { isHead: false, upgrade: '' })
 
 const textOf = ({ bytes, length }: ByteBuffer): string =>
   Buffer.from(bytes).toString('latin1', 0, length)

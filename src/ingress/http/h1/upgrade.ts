@@ -1,0 +1,27 @@
+// The Upgrade field (RFC 9110 §7.8). Only requests that have one allocate here.
+import { field } from '../known-headers.ts'
+import type { HeaderFields } from '../message.ts'
+
+const protocolPattern = /^[\w!#$%&'*+.^`|~-]+(?:\/[\w!#$%&'*+.^`|~-]+)?$/
+/** After a switch to one of these, the client could send requests that pass no route or guard. */
+const carriesRequests = /^(?:h2c?|http|tls)(?:\/|$)/i
+
+const split = (list: string): string[] => list.split(/[ \t]*,[ \t]*/).filter((one) => one !== '')
+
+/** Returns the protocols of all Upgrade fields as one list, without those that must not pass. */
+export function readUpgrade(fields: HeaderFields): string {
+  const protocols: string[] = []
+  for (let index = 0; index < fields.fieldCount; index++) {
+    if (fields.code(index) !== field.upgrade) continue
+    const value = fields.bytes.subarray(fields.valueFrom(index), fields.valueTo(index))
+    protocols.push(Buffer.from(value).toString('latin1'))
+  }
+  return protocols
+    .flatMap(split)
+    .filter((one) => protocolPattern.test(one) && !carriesRequests.test(one))
+    .join(', ')
+}
+
+/** Whether a 101 response switches to one protocol, which the request has offered. */
+export const isAgreedUpgrade = (offered: string, chosen: string): boolean =>
+  split(offered.toLowerCase()).includes(chosen.toLowerCase())
