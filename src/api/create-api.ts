@@ -4,6 +4,7 @@ import { authorize } from './auth/authorize.ts'
 import { serveContainerRequest } from './containers/containers.ts'
 import { isClusterPath, isEnginePath, rootOf, type LocalEngine } from './server/local-engine.ts'
 import { matchRoute, upgradeRole, type RouteMatch } from './routes.ts'
+import { applyInitSettings, type InitRequest } from './cluster/join-request.ts'
 import { ApiContext } from './server/api-context.ts'
 import {
   ApiError,
@@ -32,6 +33,8 @@ export interface Api {
   request(caller: Caller, req: IncomingMessage, res: ServerResponse): void
   /** Handles a request for a connection upgrade, such as attach or exec. */
   upgrade(caller: Caller, req: IncomingMessage, socket: Duplex, head: Buffer): void
+  /** Completes `swarm init --force-new-cluster`, after the restart that it caused. */
+  readonly applyInitSettings: (request: InitRequest) => Promise<void>
   /** Ends all connections to the engine, including upgraded ones. */
   close(): void
 }
@@ -50,6 +53,7 @@ export function createApi(deps: ApiDeps): Api {
     return { ...internalError, why: String(error) }
   }
   return {
+    applyInitSettings: (request) => applyInitSettings(context, request),
     request(caller, req, res) {
       res.setHeader('Api-Version', apiVersion)
       res.setHeader('Server', `meshd/${deps.version} (linux)`)

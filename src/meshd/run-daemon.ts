@@ -302,7 +302,7 @@ async function runNode(run: NodeRun, daemon: DaemonParts): Promise<StopRequest['
   const { socketPath } = config
   printBanner({ ...summary, clusterId: node.clusterId, controlAddress, socketPath }, store)
   const isReady = () => nodeById(store.view.catalog, node.self)?.body.Status.State === 'ready'
-  run.onStarted({ id: node.self, isReady })
+  run.onStarted({ id: node.self, isReady, applyInitSettings: api.applyInitSettings })
 
   stopRequest = await stopped.promise
   log.info({ ...stopRequest }, 'stopping')

@@ -4,7 +4,7 @@ import type { Log } from '#mesh/base/log.ts'
 import type { MeshNode } from '#mesh/node/mesh-node.ts'
 import { ControlListener } from '#mesh/transport/control/control-listener.ts'
 import { UserListener } from '#api/auth/user-listener.ts'
-import { createApi } from '#api/create-api.ts'
+import { createApi, type Api } from '#api/create-api.ts'
 import { EventFile } from '#api/recorders/event-file.ts'
 import { EventLog } from '#api/recorders/event-log.ts'
 import { ingressMetrics } from '#api/metrics/ingress-metrics.ts'
@@ -57,7 +57,9 @@ const maxStreamsPerNode = 256
  * Starts the API on the unix socket (operators), the control port (other nodes, joins and
  * certificate renewals) and, if configured, the metrics address. Disposal closes all of them.
  */
-export async function startApi(options: StartApiOptions): Promise<AsyncDisposable> {
+export async function startApi(
+  options: StartApiOptions,
+): Promise<AsyncDisposable & Pick<Api, 'applyInitSettings'>> {
   await using scope = new AsyncDisposableStack()
   const { config, node, store, runtime, ingress, log } = options
   const dialer = scope.use(new ApiDialer(node, clock))
@@ -163,7 +165,7 @@ export async function startApi(options: StartApiOptions): Promise<AsyncDisposabl
   // Runs first: a listener does not close while an upgraded connection is open.
   scope.defer(() => api.close())
   scope.use(options.streams)
-  return scope.move()
+  return Object.assign(scope.move(), { applyInitSettings: api.applyInitSettings })
 }
 
 /** Creates this node's streams to other nodes. `startApi` accepts theirs, and ends them. */

@@ -284,7 +284,7 @@ export interface Service {
   }
   /** The Raft index of the last change to `Spec`. Status changes do not move it. */
   readonly SpecVersion: { readonly Index: number }
-  /** Absent until the orchestrator finds that a spec change requires new tasks. */
+  /** Absent until a spec change is found to require new tasks. */
   readonly UpdateStatus?: UpdateStatus
   /** Extension: present if the spec has changed without ending an update. The API omits it. */
   readonly Amendment?: Amendment
@@ -446,6 +446,8 @@ export interface Node {
     readonly Message?: string
     readonly Addr: string
   }
+  /** Extension: see `SpecVersioned`. The API omits it. */
+  readonly SpecVersion?: { readonly Index: number }
   /** A manager's API address. The API adds leadership and reachability when it renders the node. */
   readonly ManagerStatus?: { readonly Addr: string }
   /** Extension: the node's identities and addresses in the mesh. */
@@ -463,6 +465,8 @@ export interface Node {
 /** Body of the only catalog object of kind `cluster`. Its id is the cluster id. */
 export interface Cluster {
   readonly Spec: JsonObject
+  /** See `SpecVersioned`. */
+  readonly SpecVersion?: { readonly Index: number }
   readonly CreatedAt: string
   /** Only managers have this field. */
   readonly Secrets: {

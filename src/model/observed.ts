@@ -66,6 +66,10 @@ export function taskRecordOf(
   return task.node === null ? undefined : observed.tasks.get(task.node)?.get(task.id)
 }
 
+/** What a running container must achieve to be ready: first its health check, then its ports. */
+export const startConditions = ['health', 'ports'] as const
+export type StartCondition = (typeof startConditions)[number]
+
 /** The value of the gossiped record `task/<task id>`: the task's state as its node reports it. */
 export interface TaskRecord {
   readonly service: string
@@ -81,6 +85,8 @@ export interface TaskRecord {
   /** The ingress may send connections to the task's open ports. */
   readonly serving: boolean
   readonly draining: boolean
+  /** Tasks on overlay networks only: what a `starting` task waits for while its container runs. */
+  readonly awaits?: StartCondition
   /**
    * Port list (`80,8000-8009`) → the address that this node's ingress dials: `host:port`, or `host`
    * if each port is dialled at its own number.

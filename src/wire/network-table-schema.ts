@@ -2,6 +2,7 @@
 
 import * as z from 'zod'
 import { nodeId } from '#mesh/base/ids.ts'
+import { startConditions } from '#model/observed.ts'
 import type { NetworkDelta } from './tables/network-delta.ts'
 import type { NetworkTable, OverlayNetwork } from './tables/network-table.ts'
 
@@ -21,6 +22,7 @@ const endpoint = z.object({
   node,
   address: z.ipv4(),
   state: z.enum(['starting', 'ready', 'draining', 'silent', 'down']),
+  awaits: z.enum(startConditions).exactOptional(),
   serviceId: z.string().exactOptional(),
   names: z.array(z.string()),
   dnsServers: z.array(z.string()).exactOptional(),
@@ -33,6 +35,7 @@ const service = z.object({
   name: z.string(),
   aliases: z.array(z.string()),
   vip: z.ipv4().exactOptional(),
+  listsUnhealthyTasks: z.boolean().exactOptional(),
 })
 
 const network: z.ZodType<OverlayNetwork> = z.object({

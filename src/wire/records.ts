@@ -6,6 +6,7 @@ import type { Json } from '#mesh/base/json.ts'
 import { taskStates, type HostModePort, type NodeDescription, type TlsInfo } from '#model/docker.ts'
 import {
   maxGenericResources,
+  startConditions,
   transferStages,
   type ContainerRecord,
   type NodeRecord,
@@ -58,6 +59,7 @@ const taskRecord: z.ZodType<TaskRecord> = z.object({
   pid: count,
   serving: z.boolean(),
   draining: z.boolean(),
+  awaits: z.enum(startConditions).exactOptional(),
   targets: z
     .record(z.string().min(1), targetAddress)
     .refine((targets) => parsePortList(Object.keys(targets).join(',')) !== null),

@@ -49,10 +49,12 @@ interface CaUpdateContext {
  * @throws ApiError 400 if the CA is invalid, or if its certificate cannot be learnt securely.
  */
 export async function initialCa(
-  spec: JsonObject,
+  merged: JsonObject,
   { CAConfig: config = {} }: SubmittedSwarmSpec,
   clock: Clock,
 ): Promise<{ readonly spec: JsonObject; readonly root: InitialRoot | null }> {
+  const { ForceRotate } = config
+  const spec = ForceRotate ? withCaConfig(merged, { ForceRotate }) : merged
   const [server] = config.ExternalCAs ?? []
   let supplied = suppliedCaOf(config)
   if (supplied === null && server !== undefined) {

@@ -4,9 +4,11 @@ import type { Clock } from '#mesh/base/clock.ts'
 import { parseHostPort } from '#mesh/base/host-port.ts'
 import { formatIpv4Block, parseIpv4Block } from '#mesh/base/ipv4.ts'
 import { parseJoinToken } from '#mesh/identity/join-token.ts'
+import { caConfigOf } from '#model/cluster/ca-rotation.ts'
+import { clusterOf } from '#model/cluster/cluster.ts'
 import { defaultClusterSpec, type NewCluster } from '#model/cluster/mesh-policy.ts'
 import type { Cluster } from '#model/docker.ts'
-import type { ApiContext } from '../server/api-context.ts'
+import { retryOnContention, type ApiContext } from '../server/api-context.ts'
 import { badRequest, unavailable, type ApiError } from '../server/api-error.ts'
 import { anyCase, decode } from '../server/decode.ts'
 import { readJson } from '../server/request-body.ts'
@@ -14,6 +16,7 @@ import { sendJson, type RequestContext } from '../server/request-context.ts'
 import { initialCa } from './ca.ts'
 import { requireLocalCaller } from './leave.ts'
 import { mergeSwarmSpec, swarmSpecSchema } from './swarm-spec.ts'
+import { changeSwarm } from './swarm.ts'
 
 const addressText = z.string().max(300)
 
@@ -140,7 +143,7 @@ export function rejectJoin(): never {
 
 /**
  * `POST /swarm/init` on a member. With `ForceNewCluster`, this manager becomes the only one. The
- * cluster keeps its settings, and only the addresses of the request apply.
+ * restarted node then runs `applyInitSettings`.
  *
  * @throws ApiError 503 without `ForceNewCluster` or on a worker, or 403 for a remote caller.
  */
@@ -150,4 +153,28 @@ export async function reinitSwarm(context: ApiContext, request: RequestContext):
   requireLocalCaller(request, 'recover the cluster')
   context.requireManager()
   sendJson<string>(request, 200, await context.deps.membership.recover(init))
+}
+
+/**
+ * Applies the spec and the autolock of an `init` request to the cluster that it has recovered. Clients
+ * always send `AutoLockManagers`, so false does not turn the lock off.
+ *
+ * @throws ApiError as `POST /swarm/update` does.
+ */
+export async function applyInitSettings(context: ApiContext, init: InitRequest): Promise<void> {
+  const { EncryptionConfig, ...spec } = init.Spec ?? {}
+  const isLocked = init.AutoLockManagers === true || EncryptionConfig?.AutoLockManagers === true
+  if (init.DefaultAddrPool?.length || init.DataPathPort) {
+    context.deps.log.warn({}, 'a recovered cluster keeps its address pools and its data path port')
+  }
+  await retryOnContention(context, (view) => {
+    // In an update, a missing list removes the external CAs.
+    const { ExternalCAs = [] } = caConfigOf(clusterOf(view.catalog)?.body.Spec ?? {})
+    const listed = spec.CAConfig?.ExternalCAs ?? []
+    return changeSwarm(context, view, {
+      ...spec,
+      CAConfig: { ...spec.CAConfig, ExternalCAs: listed.length > 0 ? listed : [...ExternalCAs] },
+      ...(isLocked && { EncryptionConfig: { AutoLockManagers: true } }),
+    })
+  })
 }

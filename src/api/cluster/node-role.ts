@@ -3,13 +3,15 @@ import { nodeId } from '#mesh/base/ids.ts'
 import type { Change } from '#mesh/catalog/types.ts'
 import { nextRaftId } from '#mesh/node/consensus/raft-incarnation.ts'
 import { toJson } from '#model/catalog-object.ts'
+import { clusterOf, updateCluster } from '#model/cluster/cluster.ts'
 import { explainManagerTooOld, meshVersionOf } from '#model/cluster/node-versions.ts'
+import { withNewSpec } from '#model/cluster/spec-version.ts'
 import type { Node, NodeSpec } from '#model/docker.ts'
 import { nodeClaims } from '#model/node.ts'
 import type { ClusterView } from '#model/observed.ts'
-import { retryOnConflict, type ApiContext } from '../server/api-context.ts'
+import { updateFromVersion, type ApiContext } from '../server/api-context.ts'
 import { conflict } from '../server/api-error.ts'
-import { listObjects, type Stored } from '../server/lookup.ts'
+import { findObject, listObjects, type Stored } from '../server/lookup.ts'
 import { isDaemonUp } from '../server/render.ts'
 
 /** Returns the name that the operator gave a node, or else its hostname. */
@@ -24,19 +26,17 @@ export const nodeNameOf = ({ body }: Stored<Node>): string =>
  */
 export async function updateNodeSpec(
   context: ApiContext,
-  node: Stored<Node>,
+  { id, version }: Pick<Stored<Node>, 'id' | 'version'>,
   spec: NodeSpec,
 ): Promise<void> {
-  const isDemotion = node.body.Spec.Role === 'manager' && spec.Role === 'worker'
-  const isUnchanged = (): boolean =>
-    context.localView().catalog.get('node', node.id)?.version === node.version
-  await retryOnConflict(async () => {
-    const view = context.localView()
-    const body = withSpec(node, spec, view)
-    const object = { kind: 'node', id: node.id, claims: nodeClaims(body), body: toJson(body) }
+  const find = ({ catalog }: ClusterView) => findObject(catalog, 'node', id, nodeNameOf)
+  await updateFromVersion(context, { version, find }, (node, view) => {
+    const isDemotion = node.body.Spec.Role === 'manager' && spec.Role === 'worker'
+    const body = withNewSpec(withSpec(node, spec, view))
+    const object = { kind: 'node', id, claims: nodeClaims(body), body: toJson(body) }
     const update: Change = { kind: 'update', object, ifVersion: node.version }
-    await context.write(isDemotion ? [update, ...serializeDemotion(view)] : [update])
-  }, isUnchanged)
+    return context.write(isDemotion ? [update, ...serializeDemotion(view)] : [update])
+  })
 }
 
 /**
@@ -44,9 +44,8 @@ export async function updateNodeSpec(
  * each could pass the quorum check against the same managers, and no manager might remain.
  */
 function serializeDemotion({ catalog }: ClusterView): Change[] {
-  return catalog
-    .list('cluster')
-    .map((object) => ({ kind: 'update', object, ifVersion: object.version }))
+  const cluster = clusterOf(catalog)
+  return cluster === null ? [] : [updateCluster(cluster, cluster.body)]
 }
 
 /**

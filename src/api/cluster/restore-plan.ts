@@ -2,6 +2,7 @@ import type { Json } from '#mesh/base/json.ts'
 import type { CatalogReader, Change, NewObject, StoredObject } from '#mesh/catalog/types.ts'
 import { targetKind } from '#model/backup/target.ts'
 import { getBody, toJson, typedBody } from '#model/catalog-object.ts'
+import { withNewSpec, type SpecVersioned } from '#model/cluster/spec-version.ts'
 import type { Service } from '#model/docker.ts'
 import { scheduleOf, withNextExecution } from '#model/jobs/job.ts'
 import { jsonEqual } from '#model/json-equal.ts'
@@ -63,7 +64,8 @@ export function planRestore(
     if (existing === undefined) continue
     const { kind, id, claims } = existing
     const body = restoreSettings(existing, object, isSameCluster)
-    if (!jsonEqual(body, existing.body)) updates.push(update({ kind, id, claims, body }))
+    if (jsonEqual(body, existing.body)) continue
+    updates.push(update({ kind, id, claims, body: toJson(withNewSpec(body as SpecVersioned)) }))
   }
   const nodes = snapshot.objects.filter(({ kind }) => kind === 'node')
   return {

@@ -9,10 +9,11 @@ import { addressPoolsOf } from '#manager/allocator/subnets.ts'
 import { toJson } from '#model/catalog-object.ts'
 import { withUnlockKey } from '#model/cluster/cluster.ts'
 import { beginKeyChange } from '#model/cluster/keyring.ts'
+import { withNewSpec } from '#model/cluster/spec-version.ts'
 import type { Cluster, TlsInfo } from '#model/docker.ts'
 import type { ClusterView } from '#model/observed.ts'
 import type { ApiCluster, ApiSwarm, ApiUnlockKey } from '#model/responses/objects.ts'
-import type { ApiContext } from '../server/api-context.ts'
+import { updateFromVersion, type ApiContext } from '../server/api-context.ts'
 import { conflict, notFound } from '../server/api-error.ts'
 import { decodeLeniently } from '../server/decode.ts'
 import type { ApiDeps } from '../server/deps.ts'
@@ -27,7 +28,12 @@ import {
   type RequestContext,
 } from '../server/request-context.ts'
 import { updateCa } from './ca.ts'
-import { mergeSwarmSpec, specWarnings, swarmSpecSchema } from './swarm-spec.ts'
+import {
+  mergeSwarmSpec,
+  specWarnings,
+  swarmSpecSchema,
+  type SubmittedSwarmSpec,
+} from './swarm-spec.ts'
 
 /** Returns the cluster object, or null if this node's catalog does not have it. */
 export function findCluster(view: ClusterView): Stored<Cluster> | null {
@@ -87,7 +93,25 @@ export async function updateSwarm(context: ApiContext, request: RequestContext):
   const version = requiredVersion(query)
   const body = await readJson(request.req)
   const { value: submitted, warnings } = decodeLeniently(swarmSpecSchema, body, 'swarm spec')
-  const view = await context.linearizableView()
+  const Warnings = await updateFromVersion(
+    context,
+    { version, find: requireCluster },
+    (_cluster, view) => changeSwarm(context, view, submitted, query),
+  )
+  sendUpdated(request, [...warnings, ...Warnings])
+}
+
+/**
+ * Applies a submitted spec to the cluster of `view`, and returns the warnings, which it also logs.
+ *
+ * @param query - The `rotate…` flags of `POST /swarm/update`.
+ */
+export async function changeSwarm(
+  context: ApiContext,
+  view: ClusterView,
+  submitted: SubmittedSwarmSpec,
+  query: URLSearchParams = new URLSearchParams(),
+): Promise<string[]> {
   const cluster = requireCluster(view)
   const { Secrets } = cluster.body
   const { Worker, Manager } = Secrets.JoinSecrets
@@ -105,15 +129,15 @@ export async function updateSwarm(context: ApiContext, request: RequestContext):
   const { deps } = context
   const updated = await updateCa(changed, submitted, { view, deps })
   const { id, claims } = cluster
-  const object = { kind: 'cluster', id, claims, body: toJson(updated.cluster) }
-  await context.write([{ kind: 'update', object, ifVersion: version }])
+  const object = { kind: 'cluster', id, claims, body: toJson(withNewSpec(updated.cluster)) }
+  await context.write([{ kind: 'update', object, ifVersion: cluster.version }])
   const known = specWarnings(cluster.body.Spec)
   const Warnings = [
     ...specWarnings(Spec).filter((text) => !known.includes(text)),
     ...updated.warnings,
   ]
   for (const warning of Warnings) deps.log.warn({}, warning)
-  sendUpdated(request, [...warnings, ...Warnings])
+  return Warnings
 }
 
 /** `GET /swarm/unlockkey`. As in Docker, the key is empty while autolock is off. */

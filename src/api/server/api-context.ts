@@ -7,6 +7,7 @@ import { RejectionLog } from '#mesh/transport/rejection-log.ts'
 import { repositoryKind } from '#model/backup/repository.ts'
 import { getBody } from '#model/catalog-object.ts'
 import { describePortHolder } from '#model/cluster/edge.ts'
+import { hasSeenSpec, type SpecVersioned } from '#model/cluster/spec-version.ts'
 import type { ClusterView } from '#model/observed.ts'
 import { dataNameKind } from '#model/secrets/data-object.ts'
 import { LocalEngine } from './local-engine.ts'
@@ -14,7 +15,7 @@ import { ApiError, conflict, notFound } from './api-error.ts'
 import type { ApiDeps } from './deps.ts'
 import { FanOut } from './fan-out.ts'
 import { forwardedHeader, Gateway } from './gateway.ts'
-import { listObjects } from './lookup.ts'
+import { listObjects, type Stored } from './lookup.ts'
 import { apiAddress } from './render.ts'
 import { queryFlag, type RequestContext } from './request-context.ts'
 import { StreamLimiter } from './streaming.ts'
@@ -133,13 +134,7 @@ export class ApiContext {
         if (refusal.claim.startsWith('address/')) return lostRace(`${refusal.claim} was taken`)
         return claimConflict(refusal.claim, refusal.holder.id, this.deps.view())
       case 'catalog/version-conflict':
-        return new ApiError({
-          status: 500,
-          code: 'api/out-of-sequence',
-          what: 'rpc error: code = Unknown desc = update out of sequence',
-          why: `the request is based on version ${refusal.expected}, but the current version is ${refusal.actual}`,
-          hint: 'read the object again and reapply the change',
-        })
+        return outOfSequence(refusal.expected, refusal.actual)
       case 'catalog/not-found':
         if (refusal.ref.kind === dataNameKind) return notFound('secret or config', refusal.ref.id)
         return notFound(refusal.ref.kind, refusal.ref.id)
@@ -163,6 +158,15 @@ export class ApiContext {
     }
   }
 }
+
+const outOfSequence = (expected: number, actual: number): ApiError =>
+  new ApiError({
+    status: 500,
+    code: 'api/out-of-sequence',
+    what: 'rpc error: code = Unknown desc = update out of sequence',
+    why: `the request is based on version ${expected}, but the current version is ${actual}`,
+    hint: 'read the object again and reapply the change',
+  })
 
 const lostRace = (why: string): ApiError =>
   new ApiError({
@@ -207,22 +211,17 @@ const maxConflictAttempts = 10
 /**
  * Repeats a read-validate-write sequence while it fails with a version conflict, which happens when
  * an object changes between the validation and the commit. It tries at most 10 times.
- *
- * @param canRetry - Returns false if the conflict must be reported to the client.
  */
-export function retryOnConflict(
-  validateAndWrite: () => Promise<void>,
-  canRetry: () => boolean = () => true,
-): Promise<void> {
-  const isRetryable = (error: unknown): boolean => isVersionConflict(error) && canRetry()
-  return retryWhile(isRetryable, maxConflictAttempts, validateAndWrite)
-}
+export const retryOnConflict = (validateAndWrite: () => Promise<void>): Promise<void> =>
+  retryWhile(isVersionConflict, maxConflictAttempts, validateAndWrite)
 
 const maxContentionAttempts = 40
 
 /**
  * Like `retryOnConflict`, for an object that many requests write at once, such as a network while a
  * stack is deployed. It backs off for up to half a second, and reads a new view for each attempt.
+ *
+ * @param canRetry - Returns false if the conflict must be reported to the client.
  */
 export async function retryOnContention<T>(
   context: ApiContext,
@@ -238,6 +237,31 @@ export async function retryOnContention<T>(
     }
     await sleep(clock, jitterMs(backoffMs(attempt, 4, 500), random))
   }
+}
+
+/**
+ * Runs a client's update of the object that `find` returns. `write` gets the current object, and must
+ * make its change conditional on that version. It is repeated while only meshd's own writes interfere.
+ *
+ * @param version - The version that the client read.
+ * @throws ApiError `api/out-of-sequence` if the spec has changed since that version.
+ */
+export function updateFromVersion<Body extends SpecVersioned, T>(
+  context: ApiContext,
+  {
+    version,
+    find,
+  }: { readonly version: number; readonly find: (view: ClusterView) => Stored<Body> },
+  write: (current: Stored<Body>, view: ClusterView) => Promise<T>,
+): Promise<T> {
+  let isStale = false
+  const attempt = (view: ClusterView): Promise<T> => {
+    const current = find(view)
+    isStale = !hasSeenSpec(current, version)
+    if (isStale) throw outOfSequence(version, current.version)
+    return write(current, view)
+  }
+  return retryOnContention(context, attempt, () => !isStale)
 }
 
 const isVersionConflict = (error: unknown): boolean =>

@@ -40,7 +40,7 @@ export function renderNode(
   leader: NodeId | null,
 ): ApiNode {
   const { body } = stored
-  const { ManagerStatus: _stored, ...rest } = body
+  const { ManagerStatus: _stored, SpecVersion: _internal, ...rest } = body
   const record = view.observed.nodes.get(nodeId(stored.id))
   return {
     ...renderMeta(stored),

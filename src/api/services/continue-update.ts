@@ -3,13 +3,15 @@
 import type { CatalogReader } from '#mesh/catalog/types.ts'
 import { toJson } from '#model/catalog-object.ts'
 import type { Amendment, PortConfig, Service, ServiceSpec } from '#model/docker.ts'
+import { formatRfc3339 } from '#model/formats/rfc3339.ts'
 import { isJob } from '#model/jobs/job.ts'
 import { jsonEqual } from '#model/json-equal.ts'
 import { hasSameContainerLabels } from '#model/labels/container-options.ts'
-import { nodeById } from '#model/node.ts'
+import { nodeById, nodesOf } from '#model/node.ts'
 import { serviceById, serviceView, type ServiceView } from '#model/service.ts'
 import { isSameContainer } from '#model/task-spec.ts'
 import { runningAtMs, tasksOfService, type TaskView } from '#model/task.ts'
+import { checkEligibility } from '#manager/orchestrator/global.ts'
 import { minStableRunMs } from '#manager/orchestrator/restart.ts'
 import { isTaskDirty } from '#manager/orchestrator/task-dirty.ts'
 import { isUpdating } from '#manager/orchestrator/update-progress.ts'
@@ -40,7 +42,10 @@ export function continueUpdate(
     !isSameContainer(before.body.Spec.TaskTemplate, next.Spec.TaskTemplate) ||
     !hasSameContainerLabels(before.labels, after.labels) ||
     tasks.some((task) => isDirty(task, after) && !isDirty(task, before))
-  if (replacesTasks) return next
+  if (replacesTasks) {
+    const isEarly = awaitsFirstTasks(catalog, before) && awaitsFirstTasks(catalog, after)
+    return isEarly ? startWithoutTasks(next, nowMs) : next
+  }
   const hasDirtyTasks = tasks.some((task) => isDirty(task, before))
   const state = before.updateStatus?.State
   // The leader sets the status shortly after the write that begins an update.
@@ -54,6 +59,27 @@ export function continueUpdate(
   if (isAmended && wantsTasks) return amend(before, next)
   return state === 'paused' ? resume(amend(before, next), wantsTasks) : next
 }
+
+/** Whether the service should have tasks, but the leader has created none yet. */
+function awaitsFirstTasks(catalog: CatalogReader, service: ServiceView): boolean {
+  if (tasksOfService(catalog, service.id).some(({ desired }) => desired !== 'remove')) return false
+  if (service.mode.kind === 'replicated') return service.mode.replicas > 0
+  return nodesOf(catalog).some((node) => checkEligibility(node, service) === null)
+}
+
+/**
+ * An update at once after `create` finds no task to replace, so the leader would never report it. It
+ * is stored like a suspended update, which goes on with the first tasks.
+ */
+const startWithoutTasks = (next: Service, nowMs: number): Service => ({
+  ...next,
+  UpdateStatus: {
+    State: 'updating',
+    StartedAt: formatRfc3339(nowMs),
+    Message: 'update in progress',
+  },
+  Amendment: { SinceVersion: next.SpecVersion.Index },
+})
 
 /** A task that follows no quick failure, or has run long enough, shows that the cause has gone. */
 function isStable(task: TaskView, { rollout }: ServiceView, nowMs: number): boolean {

@@ -17,7 +17,7 @@ import { explainPending, startFirstWarning } from '#manager/orchestrator/dry-run
 import { routeWarnings } from '../edge/route-list.ts'
 import { attachService, resolveServiceNetworks } from './service-networks.ts'
 import { checkReferences } from './references.ts'
-import { retryOnContention, type ApiContext } from '../server/api-context.ts'
+import { retryOnContention, updateFromVersion, type ApiContext } from '../server/api-context.ts'
 import { badRequest, hasStatus } from '../server/api-error.ts'
 import { decodeLeniently } from '../server/decode.ts'
 import { matchesFilter, matchesLabelFilter, parseFilters, type Filters } from '../server/filters.ts'
@@ -54,8 +54,9 @@ export async function listServices(context: ApiContext, request: RequestContext)
   const services = listObjects(view.catalog, 'service').filter((service) =>
     matchesFilters(service, filters),
   )
+  const nowMs = context.deps.clock.nowMs()
   await sendList(request, services, (service) =>
-    renderService(service, hasCounts ? countServiceTasks(service, view) : null, view),
+    renderService(service, hasCounts ? countServiceTasks(service, view) : null, view, nowMs),
   )
 }
 
@@ -97,7 +98,7 @@ export async function inspectService(context: ApiContext, request: RequestContex
   sendJson<ApiService>(
     request,
     200,
-    renderService(withSpec, countServiceTasks(service, view), view),
+    renderService(withSpec, countServiceTasks(service, view), view, context.deps.clock.nowMs()),
   )
 }
 
@@ -179,10 +180,8 @@ export async function updateService(context: ApiContext, request: RequestContext
   const { value: submitted, warnings } = isRollback
     ? { value: null, warnings: [] }
     : decodeLeniently(serviceSpecSchema, body, 'service spec')
-  let isCurrent = true
-  const update = async (view: ClusterView): Promise<string[] | null> => {
-    const old = findService(view, request.reference)
-    isCurrent = old.version === version
+  const find = (view: ClusterView) => findService(view, request.reference)
+  const update = async (old: Stored<Service>, view: ClusterView): Promise<string[] | null> => {
     const draftContext = { view, deps: context.deps }
     const from = request.query.get('registryAuthFrom')
     const spec =
@@ -195,9 +194,9 @@ export async function updateService(context: ApiContext, request: RequestContext
             withRegistryAuth(spec, registryAuthOfUpdate(request.req, from, old.body)),
             draftContext,
           )
-    return writeService(context, view, { id: old.id, draft, ifVersion: version, warnings })
+    return writeService(context, view, { id: old.id, draft, ifVersion: old.version, warnings })
   }
-  const Warnings = await retryOnContention(context, update, () => isCurrent)
+  const Warnings = await updateFromVersion(context, { version, find }, update)
   sendJson<WriteResult>(request, 200, { Warnings })
 }
 

@@ -104,9 +104,10 @@ export class DnsZone {
       return this.#resolveAddress(client, reversed.slice(1).reverse().join('.'), type)
     }
     if (key === edgeDnsName) return this.#resolveEdge(client, type)
+    const ownService = client.endpoint?.serviceId
     const entries = [
-      ...client.networks.flatMap((names) => names.lookUp(key) ?? []),
-      ...client.networks.flatMap((names) => names.lookUpQualified(key) ?? []),
+      ...client.networks.flatMap((names) => names.lookUp(key, ownService) ?? []),
+      ...client.networks.flatMap((names) => names.lookUpQualified(key, ownService) ?? []),
     ]
     const found = entries.find(({ addresses }) => addresses.size > 0)
     if (found === undefined) {
@@ -157,10 +158,12 @@ export class DnsZone {
   }
 }
 
-/** The addresses of one name. A service without ready tasks has none. */
+/** The addresses of one name. A service without listed tasks has none. */
 interface NameEntry {
   readonly addresses: Set<string>
   ttlSeconds: number
+  /** The services in mode `dnsrr` that have this name. */
+  readonly dnsrrServices: Set<string>
 }
 
 /** The names of one network. They are indexed on first use, because tables change often. */
@@ -191,22 +194,27 @@ class NetworkNames {
     return (this.#endpointAt(address)?.state ?? 'down') === 'down'
   }
 
-  /** @param name - In lower case. */
-  lookUp(name: string): NameEntry | undefined {
+  /**
+   * @param name - In lower case.
+   * @param ownService - The client's service. In mode `dnsrr`, its own name gives it all its peers.
+   */
+  lookUp(name: string, ownService: string | undefined): NameEntry | undefined {
     this.#byName ??= indexNames(this.network)
-    return this.#byName.get(name)
+    const entry = this.#byName.get(name)
+    const isPeer = ownService !== undefined && entry?.dnsrrServices.has(ownService) === true
+    return isPeer ? this.#byName.get(`tasks.${name}`) : entry
   }
 
   /** Looks up a name of the form `NAME.NETWORK`. */
-  lookUpQualified(name: string): NameEntry | undefined {
+  lookUpQualified(name: string, ownService: string | undefined): NameEntry | undefined {
     if (!name.endsWith(this.#suffix)) return undefined
-    return this.lookUp(name.slice(0, -this.#suffix.length))
+    return this.lookUp(name.slice(0, -this.#suffix.length), ownService)
   }
 
-  /** Returns `CONTAINER.NETWORK` for the address of a ready endpoint. */
+  /** Returns `CONTAINER.NETWORK` for the address of a listed endpoint. */
   nameOf(address: string): string | undefined {
     const endpoint = this.#endpointAt(address)
-    const name = endpoint?.state === 'ready' ? endpoint.names[0] : undefined
+    const name = endpoint && isListed(endpoint, this.network) ? endpoint.names[0] : undefined
     return name === undefined ? undefined : `${name}.${this.network.name}`
   }
 
@@ -216,28 +224,47 @@ class NetworkNames {
   }
 }
 
-function indexNames({ endpoints, services }: OverlayNetwork): Map<string, NameEntry> {
+/** Swarm's rule: the container runs and, if it has a health check, is healthy. */
+const isUp = ({ state, awaits }: NetworkEndpoint): boolean =>
+  state === 'ready' || awaits === 'ports'
+
+/** Discovery does not wait for ports, because clustered programs find their peers before they listen. */
+const isListed = (endpoint: NetworkEndpoint, { services }: OverlayNetwork): boolean =>
+  isUp(endpoint) ||
+  (endpoint.awaits === 'health' &&
+    services.find(({ id }) => id === endpoint.serviceId)?.listsUnhealthyTasks === true)
+
+const addressesOf = (endpoints: readonly NetworkEndpoint[]): string[] =>
+  endpoints.map(({ address }) => address)
+
+function indexNames(network: OverlayNetwork): Map<string, NameEntry> {
   const entries = new Map<string, NameEntry>()
-  const add = (name: string, addresses: readonly string[], ttlSeconds: number): void => {
+  const add = (name: string, addresses: readonly string[], ttlSeconds: number): NameEntry => {
     const entry = entries.getOrInsertComputed(name.toLowerCase(), () => ({
       addresses: new Set(),
       ttlSeconds: vipTtlSeconds,
+      dnsrrServices: new Set(),
     }))
     for (const address of addresses) entry.addresses.add(address)
     // All records of one name have the same TTL (RFC 2181 §5.2).
     entry.ttlSeconds = Math.min(entry.ttlSeconds, ttlSeconds)
+    return entry
   }
-  const ready = endpoints.filter(({ state }) => state === 'ready')
-  for (const { names, address } of ready) {
+  const listed = network.endpoints.filter((endpoint) => isListed(endpoint, network))
+  for (const { names, address } of listed) {
     for (const name of names) add(name, [address], taskTtlSeconds)
   }
-  const byService = Map.groupBy(ready, ({ serviceId }) => serviceId)
-  for (const { id, name, aliases, vip } of services) {
-    const tasks = (byService.get(id) ?? []).map(({ address }) => address)
+  const byService = Map.groupBy(listed, ({ serviceId }) => serviceId)
+  for (const { id, name, aliases, vip } of network.services) {
+    const tasks = byService.get(id) ?? []
+    const up = tasks.filter(isUp)
+    const ready = up.filter(({ state }) => state === 'ready')
+    // Clients balance over the records of `dnsrr`, so ready tasks are preferred.
+    const balanced = addressesOf(ready.length > 0 ? ready : up)
     for (const each of [name, ...aliases]) {
-      add(`tasks.${each}`, tasks, taskTtlSeconds)
-      if (vip === undefined) add(each, tasks, taskTtlSeconds)
-      else add(each, tasks.length > 0 ? [vip] : [], vipTtlSeconds)
+      add(`tasks.${each}`, addressesOf(tasks), taskTtlSeconds)
+      if (vip === undefined) add(each, balanced, taskTtlSeconds).dnsrrServices.add(id)
+      else add(each, up.length > 0 ? [vip] : [], vipTtlSeconds)
     }
   }
   return entries

@@ -2,6 +2,7 @@ import { parseHostPort } from '#mesh/base/host-port.ts'
 import { isObsolete } from '#mesh/base/version-skew.ts'
 import type { Member } from '#mesh/membership/types.ts'
 import { meshVersionOf } from '#model/cluster/node-versions.ts'
+import { withSameSpec } from '#model/cluster/spec-version.ts'
 import type { Node, NodeDescription } from '#model/docker.ts'
 import { jsonEqual } from '#model/json-equal.ts'
 import type { NodeView } from '#model/node.ts'
@@ -50,7 +51,7 @@ export function updateNodes(
       ...(node.role === 'manager' && { ManagerStatus: { Addr: mesh.ControlAddress } }),
       Mesh: mesh,
     }
-    if (!jsonEqual(body, node.body)) changeSet.replaceNode(node, body)
+    if (!jsonEqual(body, node.body)) changeSet.replaceNode(node, withSameSpec(node, body))
   }
 }
 

@@ -34,8 +34,8 @@ export function advanceUpdate(
 }
 
 /**
- * Whether the service was stopped or scaled to zero during its update. The update then goes on with
- * the next tasks, so that an untried spec can still be rolled back.
+ * Whether the service was stopped or scaled to zero during its update, or has had no task yet. The
+ * update then goes on with the next tasks, so that an untried spec can still be rolled back.
  */
 export const isUpdateSuspended = (changeSet: ChangeSet, { id, body }: ServiceView): boolean =>
   body.UpdateStatus?.State === 'updating' &&

@@ -5,7 +5,7 @@ import { networkInterfaces } from 'node:os'
 import { join } from 'node:path'
 import { sleep } from '#mesh/base/clock.ts'
 import type { Log } from '#mesh/base/log.ts'
-import { isFault, MeshError } from '#mesh/base/mesh-error.ts'
+import { errorMessage, isFault, MeshError } from '#mesh/base/mesh-error.ts'
 import { parseUnlockKey } from '#mesh/identity/keys.ts'
 import { clearNodeState, loadNodeState } from '#mesh/node/node-state.ts'
 import type { AutolockDisk } from '#mesh/storage/autolock-disk.ts'
@@ -56,6 +56,7 @@ interface StartedMember {
   readonly id: string
   /** Whether the cluster lists the node as ready. */
   readonly isReady: () => boolean
+  readonly applyInitSettings: (request: InitRequest) => Promise<void>
 }
 
 /** The parts of the daemon that outlive a membership. */
@@ -270,7 +271,16 @@ export class Lifecycle implements AsyncDisposable {
       const { availability: _, ...addresses } = joinFlags(request, networkInterfaces())
       const flags = { ...addresses, join: null, forceNewCluster: true }
       await this.#configure(flags)
-      return await waitUntilReady(await this.#start({ flags }))
+      const member = await this.#start({ flags })
+      await waitUntilReady(member)
+      await member.applyInitSettings(request).catch((error: unknown) => {
+        throw unavailable(
+          'the cluster is recovered, but the settings of the request were not applied',
+          errorMessage(error),
+          'apply them with `meshctl swarm update`',
+        )
+      })
+      return member.id
     } catch (error) {
       throw explainToClient(error)
     }

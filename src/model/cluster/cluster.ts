@@ -4,6 +4,7 @@ import { nameClaim, toJson, typedBody } from '../catalog-object.ts'
 import type { Cluster } from '../docker.ts'
 import { parseByteSize } from '../formats/units.ts'
 import { allowPrivilegedLabel } from '../labels/container-options.ts'
+import { withSameSpec } from './spec-version.ts'
 
 /** The view of the cluster object. */
 export interface ClusterSettings {
@@ -82,9 +83,12 @@ export const lostAfterMs = (catalog: CatalogReader): number =>
   3 * (clusterOf(catalog)?.heartbeatMs ?? defaultHeartbeatMs)
 
 /**
- * Builds the change that replaces the cluster's body. It applies only to the version that was read.
+ * Builds the change that replaces the cluster's keys or CA, but not its spec. It applies only to the
+ * version that was read.
  */
-export function updateCluster({ id, version }: ClusterSettings, body: Cluster): Change {
+export function updateCluster(cluster: ClusterSettings, next: Cluster): Change {
+  const { id, version } = cluster
+  const body = withSameSpec(cluster, next)
   const object = { kind: 'cluster', id, claims: clusterClaims, body: toJson(body) }
   return { kind: 'update', object, ifVersion: version }
 }

@@ -20,6 +20,7 @@ import { beginKeyChange, gossipKeys, isKeyExpiring, nextKeyChangeStep } from './
 import { explainJoinSkew } from './node-versions.ts'
 import { nodePresetKind, presetLabelsOf } from './node-preset.ts'
 import { grantsOf } from './projection.ts'
+import { withNewSpec } from './spec-version.ts'
 
 /**
  * Interprets Docker's objects for the mesh layer, which treats catalog bodies as opaque: which
@@ -134,7 +135,7 @@ function forceNewCluster(
     const body = object.id === survivor ? asSurvivor(node, raftId) : asDemoted(node)
     if (body === null) return []
     const { kind, id } = object
-    const changed = { kind, id, claims: nodeClaims(body), body: toJson(body) }
+    const changed = { kind, id, claims: nodeClaims(body), body: toJson(withNewSpec(body)) }
     return [{ kind: 'update', object: changed, ifVersion: null }]
   })
 }

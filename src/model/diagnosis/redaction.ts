@@ -31,7 +31,7 @@ const allowedFields = setOf(`
   self node id name names listeners peers localTasks edge edgeUpstreams entryPoints entryPoint http
   tcp udp action kind upstream key scheme protocol serviceId serviceName options balance
   prefer proxyProtocol listen trust endpoints task hostname address clientAddress closedTargets edgeHost
-  networks subnet gateway ranges range state services aliases vip dnsServers members meta
+  networks subnet gateway ranges range state services aliases vip awaits dnsServers members meta
   gossipAddress controlAddress dataPathAddress
 
   dataDir socketPath socketGroup listenAddr publishAddr advertiseAddr dataPathAddr metricsAddr host
@@ -42,7 +42,7 @@ const allowedFields = setOf(`
 
 /** Labels whose values are routing rules, names, ports and switches. */
 const allowedLabel =
-  /^(?:com\.docker\.stack\.(?:namespace|image)|traefik\.enable|traefik\.(?:docker|swarm)\.network|traefik\.(?:http|tcp|udp)\.(?:routers\.[^.]+\.(?:entrypoints|middlewares|service|priority|tls|tls\.certresolver)|services\.[^.]+\.loadbalancer\.server\.(?:port|scheme))|mesh\.(?:drain|schedule|stopped|ingress\.[\w.-]+))$/i
+  /^(?:com\.docker\.stack\.(?:namespace|image)|traefik\.enable|traefik\.(?:docker|swarm)\.network|traefik\.(?:http|tcp|udp)\.(?:routers\.[^.]+\.(?:entrypoints|middlewares|service|priority|tls|tls\.certresolver)|services\.[^.]+\.loadbalancer\.server\.(?:port|scheme))|mesh\.(?:discovery|drain|schedule|stopped|ingress\.[\w.-]+))$/i
 /** A rule may also compare a header, a query or a path with a secret, so only hosts are kept. */
 const ruleLabel = /^traefik\.(?:http|tcp)\.routers\.[^.]+\.rule$/i
 const hostRule = /^(?:Host(?:SNI)?\([\w\s`*.,-]+\)[\s|]*)+$/

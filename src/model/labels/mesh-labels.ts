@@ -37,6 +37,8 @@ export interface MeshLabels {
   readonly jobTimeoutMs: number | null
   /** `mesh.stopped`: the service keeps its spec and its ports, and has no tasks. */
   readonly isStopped: boolean
+  /** `mesh.discovery=started`: DNS lists a task before its first health check passes. */
+  readonly listsUnhealthyTasks: boolean
   /** The API rejects a spec that has any. */
   readonly problems: readonly LabelProblem[]
 }
@@ -83,6 +85,7 @@ const prefix = 'mesh.'
 const drainLabel = 'mesh.drain'
 const deadlineLabel = 'mesh.update.deadline'
 const rescheduleLabel = 'mesh.reschedule'
+const discoveryLabel = 'mesh.discovery'
 const publishLabel = `${containerLabelPrefix}publish`
 
 interface ServiceLabelSpec {
@@ -110,6 +113,14 @@ export const serviceLabels: ReadonlyMap<string, ServiceLabelSpec> = new Map(
       description:
         'How long a node must be silent before its tasks are replaced, or never. Default: 15s, three periods of --dispatcher-heartbeat.',
       parse: parseRescheduleLabel,
+    },
+    [discoveryLabel]: {
+      description:
+        'With started, tasks.NAME and task names also list tasks that are not yet healthy. Default: healthy.',
+      parse: (label, value) =>
+        ['healthy', 'started'].includes(value)
+          ? { kind: 'valid' }
+          : malformedLabel(label, value, ['healthy', 'started']),
     },
     [routeLabel]: {
       description:
@@ -179,6 +190,7 @@ export function parseMeshLabels(labels: Readonly<Record<string, string>>): MeshL
     schedule,
     jobTimeoutMs: durations.get(jobTimeoutLabel) || null,
     isStopped: isStopped(labels),
+    listsUnhealthyTasks: labels[discoveryLabel] === 'started',
     problems,
   }
 }

@@ -424,6 +424,7 @@ export class TaskController {
     const result = await this.#deps.monitor.call((engine) => engine.inspect(containerId))
     const container = result.kind === 'done' ? result.value : null
     if (container?.running !== true || container.health !== 'none') return
+    this.#step({ kind: 'awaiting-sockets', container })
     await overlays.waitForPorts(this.#task, container.pid, this.#wanted.signal)
   }
 

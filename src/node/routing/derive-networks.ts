@@ -221,7 +221,8 @@ export function refreshNetworks(input: RouteInput, table: NetworkTable): Network
       const record = taskRecordOf(input.view.observed, endpoint)
       const state =
         record === undefined ? endpoint.state : reportedState(record, endpoint.state !== 'draining')
-      return { ...endpoint, state: context.onNode(endpoint.node, state) }
+      const { awaits: _former, ...rest } = endpoint
+      return { ...rest, ...withWait(context.onNode(endpoint.node, state), record) }
     })
     return withContainers({ ...network, endpoints: tasks }, [], context)
   })
@@ -292,12 +293,18 @@ const attachmentsOn = (networkId: string, tasks: readonly TaskView[]): Attachmen
   })
 
 function deriveServices(services: readonly ServiceView[], networkId: string): NetworkService[] {
-  return services.flatMap(({ id, name, body }) => {
+  return services.flatMap(({ id, name, body, mesh }) => {
     // A worker's projection may lack the task template.
     const config = body.Spec.TaskTemplate?.Networks?.find(({ Target }) => Target === networkId)
     const vip = addressOn(body.Endpoint.VirtualIPs, networkId)
     if (config === undefined && vip === undefined) return []
-    return { id, name, aliases: config?.Aliases ?? [], ...(vip !== undefined && { vip }) }
+    return {
+      id,
+      name,
+      aliases: config?.Aliases ?? [],
+      ...(vip !== undefined && { vip }),
+      ...(mesh.listsUnhealthyTasks && { listsUnhealthyTasks: true }),
+    }
   })
 }
 
@@ -319,7 +326,7 @@ function taskEndpoint({ task, node, address }: Attachment, context: Context): Ne
     id: task.id,
     node,
     address,
-    state,
+    ...withWait(state, record),
     serviceId: task.serviceId,
     names: distinct(names),
     ...(isLocal &&
@@ -329,6 +336,14 @@ function taskEndpoint({ task, node, address }: Attachment, context: Context): Ne
       })),
   }
 }
+
+const withWait = (
+  state: EndpointState,
+  record: TaskRecord | undefined,
+): Pick<NetworkEndpoint, 'state' | 'awaits'> =>
+  state === 'starting' && record?.awaits !== undefined
+    ? { state, awaits: record.awaits }
+    : { state }
 
 type ResolverSettings = Pick<NetworkEndpoint, 'dnsServers' | 'hasOtherNetworks' | 'resolverPid'>
 

@@ -24,6 +24,8 @@ export type TaskInput =
   | { readonly kind: 'create-failed'; readonly reason: string; readonly isRetryable: boolean }
   | { readonly kind: 'retry-due' }
   | { readonly kind: 'started'; readonly container: ContainerStatus | null }
+  /** The container runs. `started` follows once it listens where the service's other tasks do. */
+  | { readonly kind: 'awaiting-sockets'; readonly container: ContainerStatus }
   /** The task is to stop, and the engine was not asked to start it. */
   | { readonly kind: 'start-cancelled' }
   /** The engine has been starting the container for unusually long. */

@@ -176,6 +176,10 @@ export class TaskMachine {
         return this.#phase === 'backing-off' ? this.#create() : []
       case 'started':
         return this.#phase === 'starting' ? this.#onStarted(input.container, nowMs) : []
+      case 'awaiting-sockets':
+        if (this.#phase !== 'starting') return []
+        this.#container = input.container
+        return this.#report('starting', 'starting')
       case 'start-slow':
         return this.#phase === 'starting' ? this.#report('starting', slowStartMessage) : []
       case 'start-cancelled':
@@ -408,8 +412,9 @@ export class TaskMachine {
   /** The container runs. The task is ready once it is healthy and its ports have been probed. */
   #checkReadiness(): TaskEffect[] {
     if (this.#shouldStop) return this.#reconcile()
-    if (!this.#isHealthy) return []
-    return this.shouldProbe ? [{ kind: 'probe-ports' }] : this.#enterRunning()
+    if (this.#isHealthy && !this.shouldProbe) return this.#enterRunning()
+    const reports = this.#options.hasOverlays === true ? this.#report('starting', 'starting') : []
+    return this.#isHealthy ? [...reports, { kind: 'probe-ports' }] : reports
   }
 
   /** Handles an inspection of a container that has been started. */
@@ -522,6 +527,14 @@ export class TaskMachine {
     return isDue ? this.#ports.warning : ''
   }
 
+  /** Lets DNS list the task before it is ready, because it may look for its peers first. */
+  get #reportedWait(): Pick<TaskReport, 'awaits'> {
+    const isStarting = this.#phase === 'starting' || this.#phase === 'awaiting-ready'
+    const runs = this.#container?.running === true && !this.#hasProcessExited
+    if (!isStarting || !runs || this.#options.hasOverlays !== true) return {}
+    return { awaits: this.#isHealthy ? 'ports' : 'health' }
+  }
+
   get #reportedPorts(): Pick<TaskReport, 'targets' | 'subnets' | 'closedPorts' | 'hostPorts'> {
     if (this.#isRecordTooLarge || this.#container === null) return { targets: {} }
     const { targets, subnets, hostPorts } = this.#container
@@ -547,6 +560,7 @@ export class TaskMachine {
       pid: this.#hasProcessExited ? 0 : (container?.pid ?? 0),
       serving: this.#isServing && container?.paused !== true,
       draining: this.#phase === 'draining' || this.#phase === 'stopping',
+      ...this.#reportedWait,
       ...this.#reportedPorts,
     }
     if (jsonEqual(this.#lastReport, report)) return []

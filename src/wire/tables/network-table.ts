@@ -1,4 +1,5 @@
 import type { NodeId } from '#mesh/base/ids.ts'
+import type { StartCondition } from '#model/observed.ts'
 
 /**
  * The overlay networks of one node. It is derived from the cluster state and is immutable.
@@ -39,10 +40,10 @@ export interface NodeRange {
 }
 
 /**
- * Packets are forwarded to and from an endpoint in every state but `down`. Only a `ready` one is in
- * DNS and behind a virtual IP.
+ * Packets are forwarded to and from an endpoint in every state but `down`. Only a `ready` one is
+ * behind a virtual IP. DNS also has those that `awaits` selects.
  *
- * - `starting`: the task is assigned, but does not run yet or is not healthy.
+ * - `starting`: the task is assigned, but does not run yet, is not healthy or does not listen.
  * - `draining`: the task is about to stop. Its open connections continue.
  * - `silent`: its node does not respond, or has not confirmed the task since. TCP connections continue.
  * - `down`: the task has terminated, or its node is lost. Its connections are to be dropped.
@@ -57,6 +58,8 @@ export interface NetworkEndpoint {
   /** IPv4, without a prefix length. */
   readonly address: string
   readonly state: EndpointState
+  /** Only in the state `starting`, once its container runs: why it is not ready yet. */
+  readonly awaits?: StartCondition
   /** Absent for a stand-alone container. */
   readonly serviceId?: string
   /** Its DNS names. The first is the container's name, which PTR queries return. */
@@ -76,6 +79,8 @@ export interface NetworkService {
   readonly aliases: readonly string[]
   /** The virtual IP, without a prefix length. Absent in endpoint mode `dnsrr`. */
   readonly vip?: string
+  /** `mesh.discovery=started`: its tasks are in DNS before their first health check passes. */
+  readonly listsUnhealthyTasks?: boolean
 }
 
 /** Counts the containers of the table's own node that are on an overlay network. */

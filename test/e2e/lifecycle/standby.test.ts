@@ -58,7 +58,8 @@ test("docker swarm init and join apply Swarm's flags, which survive a restart", 
 
 test('init --force-new-cluster keeps the cluster, and leave deletes it', async () => {
   const id = await info(n1, 'Cluster.ID')
-  await outputOf(n1.docker('swarm', 'init', '--force-new-cluster'))
+  await outputOf(n1.docker('swarm', 'init', '--force-new-cluster', '--autolock'))
+  assert.equal(await info(n1, 'Cluster.Spec.EncryptionConfig.AutoLockManagers'), 'true')
   assert.equal(await info(n1, 'Cluster.ID'), id)
   assert.match(await ok(n1, 'network', 'ls'), /front/)
   assert.equal(await outputOf(n1.docker('swarm', 'leave', '--force')), 'Node left the swarm.\n')

@@ -12,8 +12,6 @@ export interface Difference {
 /** One difference per line: scenario | field | Swarm | meshd | reason. */
 const table = `
 another restart policy | updated: ended | 1 shutdown/shutdown (shutdown), 2 shutdown/shutdown (shutdown) | | a change that needs no new container restarts nothing
-another restart policy | updated: update | completed | none | a change that needs no new container restarts nothing
-another restart policy | updated: updateMessage | update completed | | a change that needs no new container restarts nothing
 
 failing update rolls back | failed: updateMessage | rollback completed | rollback completed: update rolled back due to failure or early termination of task X | the reason for the rollback stays readable
 failing update start-first rolls back | failed: updateMessage | rollback completed | rollback completed: update rolled back due to failure or early termination of task X | the reason for the rollback stays readable

@@ -90,7 +90,7 @@ function runAndRender(spec: Partial<ServiceSpec>, ...outcomes: TaskState[]) {
   const { view, catalog } = cluster
   const [service] = catalog.list('service').map((object) => {
     const stored = asStored('service', object)
-    return renderService(stored, countServiceTasks(stored, view), view)
+    return renderService(stored, countServiceTasks(stored, view), view, stored.updatedAtMs)
   })
   const tasks = catalog.list('task').map((object) => renderTask(asStored('task', object), view))
   return { cluster, service, tasks }

@@ -13,7 +13,7 @@ function network(
   name: string,
   third: number,
   endpoints: Record<number, Partial<NetworkEndpoint>>,
-  services: Record<string, { vip?: number; aliases?: string[] }> = {},
+  services: Record<string, { vip?: number; aliases?: string[]; listsUnhealthyTasks?: true }> = {},
 ): OverlayNetwork {
   const at = (host: number | string): string => `10.0.${third}.${host}`
   return {
@@ -35,10 +35,11 @@ function network(
       names: [],
       ...endpoint,
     })),
-    services: Object.entries(services).map(([service, { vip, aliases = [] }]) => ({
+    services: Object.entries(services).map(([service, { vip, aliases = [], ...others }]) => ({
       id: `id-${service}`,
       name: service,
       aliases,
+      ...others,
       ...(vip !== undefined && { vip: at(vip) }),
     })),
   }
@@ -48,6 +49,8 @@ const task = (service: string, ...names: string[]) => ({ serviceId: `id-${servic
 const client = { id: 'client', node: self, state: 'starting', names: ['unhealthy'] } as const
 const api1 = task('api', 'api.1.task1', 'h-1', 'aaaaaaaaaaaa')
 const api2 = task('api', 'api.2.task2', 'h-2')
+const awaiting = (awaits: 'health' | 'ports', service: string, ...names: string[]) =>
+  ({ ...task(service, ...names), state: 'starting', awaits }) as const
 const standAlone = { names: ['tool', 'tool-host', 'bbbbbbbbbbbb'] }
 
 const zone = new DnsZone({
@@ -85,6 +88,13 @@ const zone = new DnsZone({
         24: task('agent', 'agent.node1.task4'),
         25: task('cache', 'cache.1.task5', 'cache'),
         26: { ...task('slow', 'slow.1.task6', 'slow-host'), state: 'starting' },
+        27: awaiting('health', 'slow', 'slow.2.task8'),
+        30: awaiting('ports', 'peer', 'peer-1'),
+        31: awaiting('health', 'etcd', 'etcd-1'),
+        32: { ...task('etcd'), state: 'starting' },
+        33: task('ring'),
+        34: { ...awaiting('ports', 'ring'), node: self },
+        35: awaiting('ports', 'new-ring'),
         241: { names: [...standAlone.names, 'tool-alias'] },
       },
       {
@@ -95,6 +105,10 @@ const zone = new DnsZone({
         agent: { vip: 103 },
         cache: { vip: 104 },
         slow: { vip: 105, aliases: ['both'] },
+        peer: { vip: 107 },
+        etcd: { vip: 108, listsUnhealthyTasks: true },
+        ring: {},
+        'new-ring': {},
         empty: { vip: 106, aliases: ['moved'] },
       },
     ),
@@ -196,7 +210,25 @@ const rules: Readonly<Record<string, Readonly<Record<string, string>>>> = {
     'slow SRV': 'nxdomain',
     moved: '2.101 ttl 30',
   },
-  'a task that is not ready has no names, even for itself': {
+  'a task that does not listen yet has all its names': {
+    peer: '1.107 ttl 30',
+    'tasks.peer': '1.30 ttl 5',
+    'peer-1': '1.30 ttl 5',
+    '30.1.0.10.in-addr.arpa PTR': 'peer-1.na ttl 5',
+    'tasks.ring': '1.33 1.34 ttl 5',
+  },
+  'mode dnsrr gives a task that does not listen only if none does': {
+    ring: '1.33 ttl 5',
+    'new-ring': '1.35 ttl 5',
+  },
+  'with the label, a running task that is not healthy yet has its names, but not the service': {
+    'tasks.etcd': '1.31 ttl 5',
+    'etcd-1': '1.31 ttl 5',
+    etcd: 'nxdomain',
+  },
+  'a task that does not run or is not healthy has no names, even for itself': {
+    'tasks.slow': 'nxdomain',
+    'slow.2.task8': 'forward',
     'slow-host': 'forward',
     'slow.1.task6': 'forward',
     'api.3.task3': 'forward',
@@ -228,6 +260,13 @@ for (const [rule, expected] of Object.entries(rules)) {
 }
 
 describe('clients', () => {
+  test('a task in mode dnsrr finds all its peers under the name of its service', () => {
+    for (const name of ['ring', 'ring.na']) {
+      assert.equal(resolve(name, '10.0.1.34'), '1.33 1.34 ttl 5')
+    }
+    assert.equal(resolve('new-ring', '10.0.1.34'), '1.35 ttl 5')
+  })
+
   test('a container gets the same results from each of its addresses', () => {
     for (const source of ['10.0.0.2', '10.0.2.2']) {
       assert.equal(resolve('api', source), '1.100 ttl 30')

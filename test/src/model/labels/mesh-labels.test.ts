@@ -66,6 +66,7 @@ test('ignores labels without the mesh prefix', () => {
     container: {},
     schedule: null,
     isStopped: false,
+    listsUnhealthyTasks: false,
     problems: [],
   })
 })

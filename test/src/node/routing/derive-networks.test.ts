@@ -162,6 +162,16 @@ describe('the state of a task', () => {
     })
   }
 
+  test('a starting task says what it waits for, until it is told to stop', () => {
+    addTask('one', 3, { Status: status('starting') })
+    addTask('two', 4, { Status: status('starting'), DesiredState: 'shutdown' })
+    for (const id of ['one', 'two']) report(id, 'starting', { awaits: 'ports' })
+    assert.deepEqual(
+      endpoints().map(({ state, awaits }) => `${state} ${awaits}`),
+      ['starting ports', 'draining undefined'],
+    )
+  })
+
   test('a dead daemon silences its endpoints only if its data path does not respond', () => {
     addTask('one', 3)
     addContainer('a', '10.0.1.241')

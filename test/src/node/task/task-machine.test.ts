@@ -44,7 +44,8 @@ const portless = { hasPorts: false, probedPorts: [] }
  */
 function summarize(effect: TaskEffect): string {
   if (effect.kind !== 'report') return effect.kind
-  const { state, serving, draining, err } = effect.report
+  const { state, serving, draining, err, awaits } = effect.report
+  if (awaits !== undefined && !serving) return `${state} for ${awaits}`
   return `${state}${serving ? '+' : ''}${draining ? '~' : ''}${err === '' ? '' : ` (${err})`}`
 }
 
@@ -87,6 +88,24 @@ const toRunning = [toCreating, toStarting, toProbing, portAccepts] as const
 
 test('a task is created, started, and runs once its port accepts', () => {
   runSteps({}, ...toRunning)
+})
+
+test('a task on an overlay network says what it waits for, without serving', () => {
+  runSteps(
+    { hasOverlays: true },
+    toCreating,
+    toStarting,
+    [{ kind: 'started', container: { ...up, health: 'starting' } }, 'starting for health'],
+    [inspected({ ...up, health: 'healthy' }), 'starting for ports, probe-ports'],
+    portAccepts,
+  )
+  runSteps(
+    { ...portless, hasOverlays: true },
+    toCreating,
+    toStarting,
+    [{ kind: 'awaiting-sockets', container: up }, 'starting for ports'],
+    [{ kind: 'started', container: up }, 'running+'],
+  )
 })
 
 test('a task without ports is running as soon as it has started', () => {

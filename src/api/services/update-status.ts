@@ -1,0 +1,71 @@
+// The `UpdateStatus` that clients see. Docker's CLI, Terraform and deployment scripts poll it until it
+// is `completed` or `paused`, so it must get there also where meshd has no task to replace.
+import { needsNewTask } from '#manager/orchestrator/task-dirty.ts'
+import type { Service, UpdateStatus } from '#model/docker.ts'
+import { formatRfc3339 } from '#model/formats/rfc3339.ts'
+import { jsonEqual } from '#model/json-equal.ts'
+import { nodeById } from '#model/node.ts'
+import type { ClusterView } from '#model/observed.ts'
+import { serviceById, type ServiceView } from '#model/service.ts'
+import { tasksOfService } from '#model/task.ts'
+import type { Stored } from '../server/lookup.ts'
+
+/** Returns the stored status of a service's update, or one that ends a wait that nothing else would. */
+export function visibleUpdateStatus(
+  { id, body, updatedAtMs }: Stored<Service>,
+  view: ClusterView,
+  nowMs: number,
+): UpdateStatus | undefined {
+  const service = serviceById(view.catalog, id)
+  const stored = jobUpdateStatus(body, formatRfc3339(updatedAtMs)) ?? body.UpdateStatus
+  if (service === undefined || stored?.State.endsWith('paused') === true) return stored
+  const completed = (Message: string): UpdateStatus => {
+    const CompletedAt = formatRfc3339(updatedAtMs)
+    return { State: 'completed', StartedAt: stored?.StartedAt ?? CompletedAt, CompletedAt, Message }
+  }
+  // The spec still has its replicas, so a client would wait for them.
+  if (service.mesh.isStopped) return completed('the service is stopped')
+  const { mode, updateStatus } = service
+  if (updateStatus?.State === 'updating' && mode.kind === 'replicated' && mode.replicas === 0) {
+    return completed('the update continues when the service has replicas')
+  }
+  return (
+    stored ?? (wasUpdatedInPlace(service, view, nowMs) ? completed('update completed') : stored)
+  )
+}
+
+/**
+ * Whether the last write needed no new container, although Swarm would have replaced the tasks and
+ * reported that. As there, it counts after the monitor period, by when all nodes have a new port.
+ */
+function wasUpdatedInPlace(service: ServiceView, { catalog }: ClusterView, nowMs: number): boolean {
+  const { Spec, PreviousSpec, JobStatus } = service.body
+  if (PreviousSpec === undefined || JobStatus !== undefined) return false
+  if (nowMs < service.updatedAtMs + service.rollout.monitorMs) return false
+  const isSame =
+    jsonEqual(Spec.TaskTemplate, PreviousSpec.TaskTemplate) &&
+    jsonEqual(Spec.EndpointSpec?.Ports ?? [], PreviousSpec.EndpointSpec?.Ports ?? [])
+  if (isSame) return false
+  const tasks = tasksOfService(catalog, service.id).filter(({ isRunnable }) => isRunnable)
+  return (
+    tasks.length > 0 &&
+    tasks.every(
+      (task) =>
+        task.state === 'running' &&
+        !needsNewTask(catalog, task, service, nodeById(catalog, task.node ?? '')),
+    )
+  )
+}
+
+/**
+ * Docker's CLI follows a job until all of its tasks are complete, or until `UpdateStatus` is
+ * `paused` or `completed`. This returns that status if the tasks alone would never end the wait.
+ */
+function jobUpdateStatus({ JobStatus: job }: Service, updatedAt: string): UpdateStatus | null {
+  if (job === undefined) return null
+  const { State, Message, LastExecution: StartedAt = updatedAt } = job
+  const completed = { State: 'completed', StartedAt, CompletedAt: updatedAt } as const
+  if (job.IsRequested !== true) return { ...completed, Message: 'the update did not start a run' }
+  if (State === 'failed') return { State: 'paused', StartedAt, Message: `job failed: ${Message}` }
+  return State === 'completed' && Message !== undefined ? { ...completed, Message } : null
+}
