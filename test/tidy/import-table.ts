@@ -275,7 +275,7 @@ export const importTable: Readonly<Record<string, readonly string[]>> = {
     'src/platform/runtime',
     'src/wire/task-session',
   ],
-  'src/node/copy': ['mesh/base'],
+  'src/node/copy': ['mesh/base', 'src/platform/runtime'],
   'src/node/disk': ['mesh/base', 'mesh/node', 'mesh/storage', 'src/model'],
   'src/node/doctor': [
     'mesh/base',

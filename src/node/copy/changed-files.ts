@@ -21,6 +21,8 @@ export interface CopyBaseline {
 export interface FinalCopy extends AsyncDisposable {
   /** In their order, each with the file that has its paths for `--files-from`, if it needs one. */
   readonly passes: ReadonlyMap<CopyPass, string>
+  /** The large files of the pass `changed`, for `sendPatch`. */
+  readonly largeFiles: readonly string[]
 }
 
 /** Covers file systems that store whole seconds, and the kernel's coarse clock. */
@@ -35,6 +37,10 @@ const maxListLength = 16 * 1024 * 1024
  * in most database files, and looking for more would triple the time for which tasks are stopped.
  */
 const maxSparseDensity = 0.9
+/** For a smaller file, the connection of a patch costs more than it saves. */
+const minLargeBytes = 4 * 1024 * 1024
+/** With the longest paths, their list still fits into a response. */
+const [maxLargeFiles, maxLargePathLength] = [500, 300]
 /** tmpfs and ramfs, on which a write through a mapping changes no time. */
 const memoryFileSystems: ReadonlySet<number> = new Set([0x01021994, 0x858458f6])
 
@@ -78,18 +84,22 @@ export async function planFinalCopy(
   /** The directories above the current entry, and whether each is new at its path. */
   const isNewAtDepth: boolean[] = []
   const lists = { changed: '', 'changed-sparse': '' }
+  const largeFiles: string[] = []
   await walk(
     root,
     'd,f',
     { signal, allowedCodes: isLive ? [1] : [] },
-    ({ type, depth, inode, ctimeMs, isSparse, path }) => {
+    ({ type, depth, inode, ctimeMs, bytes, isSparse, path }) => {
       const pass = isSparse ? 'changed-sparse' : 'changed'
       if (type === 'd') isNewAtDepth[depth] = !baseline.directories.has(`${inode} ${path}`)
       else if (
         lists[pass].length <= maxListLength &&
         (ctimeMs >= sinceMs || isNewAtDepth[depth - 1])
-      )
+      ) {
         lists[pass] += `./${path}\0`
+        const isLarge = !isSparse && bytes >= minLargeBytes && path.length <= maxLargePathLength
+        if (isLarge && largeFiles.length < maxLargeFiles) largeFiles.push(path)
+      }
     },
   )
   if (Object.values(lists).some(({ length }) => length > maxListLength))
@@ -102,7 +112,7 @@ export async function planFinalCopy(
     await writeFile(join(folder, pass), lists[pass], 'latin1')
     passes.set(pass, join(folder, pass))
   }
-  return Object.assign(scope.move(), { passes: passes.set('rest', '') })
+  return Object.assign(scope.move(), { passes: passes.set('rest', ''), largeFiles })
 }
 
 interface TreeEntry {
@@ -110,6 +120,7 @@ interface TreeEntry {
   readonly depth: number
   readonly inode: string
   readonly ctimeMs: number
+  readonly bytes: number
   readonly isSparse: boolean
   /** Relative to the root, one character for each byte. */
   readonly path: string
@@ -130,8 +141,9 @@ function walk(
       const slash = line.indexOf('/')
       const [type = '', depth, inode = '', ctime, blocks, size] = line.slice(0, slash).split(' ')
       const path = line.slice(slash + 1)
-      const isSparse = Number(blocks) * 512 < Number(size) * maxSparseDensity
-      visit({ type, depth: Number(depth), inode, ctimeMs: Number(ctime) * 1000, isSparse, path })
+      const [bytes, ctimeMs] = [Number(size), Number(ctime) * 1000]
+      const isSparse = Number(blocks) * 512 < bytes * maxSparseDensity
+      visit({ type, depth: Number(depth), inode, ctimeMs, bytes, isSparse, path })
     }
   }
   const format = String.raw`%y %d %i %C@ %b %s/%P\0`

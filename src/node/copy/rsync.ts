@@ -1,4 +1,5 @@
 // The command lines of rsync for the passes of a copy, between two folders or two nodes.
+import { blockBytes } from './block-patch.ts'
 import { runProgram } from './programs.ts'
 
 /**
@@ -25,8 +26,7 @@ interface PassOptions {
 
 /** 23 and 24: a file changed or disappeared while it was read. The final copy corrects that. */
 const liveCodes = [23, 24]
-/** The page size of PostgreSQL, and half that of InnoDB. */
-const deltaFlags = ['--inplace', '--block-size=8192']
+const deltaFlags = ['--inplace', `--block-size=${blockBytes}`]
 
 /** Ends a copy whose stream has stalled. A busy rsync sends keep-alive messages. */
 const timeoutFlag = '--timeout=60'

@@ -8,6 +8,7 @@ import type { TransferRecord } from '#model/observed.ts'
 import type { Transfer, TransferSource } from '#model/volumes/transfer.ts'
 import { volumeById, volumesNamed, type VolumeView } from '#model/volumes/volume.ts'
 import { readAtMost } from '#platform/runtime/read-at-most.ts'
+import { receivePatch } from '../copy/block-patch.ts'
 import { copyFault, reasonOf, syncFileSystem, usableBytes } from '../copy/programs.ts'
 import { featuresOf, requireRsync, runPass, type CopyPass } from '../copy/rsync.ts'
 import { StreamRefusedError } from '../streams/node-streams.ts'
@@ -16,7 +17,7 @@ import { readMarker, volumePaths, writeMarker, type VolumePaths } from '../volum
 import { fillFolder, requireEmptyFolder } from './bound-folder.ts'
 import {
   descriptionSchema,
-  finalPassesSchema,
+  finalCopySchema,
   transferService,
   waitForView,
   type TransferContext,
@@ -161,10 +162,19 @@ export class IncomingTransfer {
 
   async #copyChanges(parts: readonly Part[], step: 'catch-up' | 'stop'): Promise<void> {
     for (const part of parts) {
-      for (const pass of await this.#call(part, step, finalPassesSchema))
-        await this.#copy(part, pass, { isLive: step === 'catch-up' })
+      const { largeFiles, passes } = await this.#call(part, step, finalCopySchema)
+      for (const [index, path] of largeFiles.entries()) await this.#patch(part, index, path)
+      for (const pass of passes) await this.#copy(part, pass, { isLive: step === 'catch-up' })
     }
     await this.#sync(parts)
+  }
+
+  /** A patch fails for a new file, for example. rsync then sends what is missing. */
+  async #patch(part: Part, index: number, path: string): Promise<void> {
+    const stream = await this.#open(part, { step: 'patch', file: String(index) })
+    await receivePatch(stream, part.paths.incoming, path).catch((error: unknown) => {
+      this.#deps.log.debug({ reason: reasonOf(error) }, 'a file was not patched')
+    })
   }
 
   async #restore(parts: readonly Part[]): Promise<void> {

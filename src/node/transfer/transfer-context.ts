@@ -22,7 +22,8 @@ export interface TransferContext {
 
 /**
  * The service of the source. Its parameters are `transfer`, `volume` (both ids) and `step`: `describe`,
- * `catch-up` or `stop`, which respond with JSON, or a `CopyPass`, which starts rsync with `features`.
+ * `catch-up` or `stop`, which respond with JSON, `patch` with the index of a large `file`, or a
+ * `CopyPass`, which starts rsync with `features`.
  */
 export const transferService = 'transfer'
 
@@ -33,8 +34,11 @@ export const descriptionSchema = z.object({
   labels: z.record(z.string(), z.string()),
 })
 
-/** The passes to run. The response to `stop` comes once nothing writes to the volume. */
-export const finalPassesSchema = z.array(z.enum(['changed', 'changed-sparse', 'rest']))
+/** The files to patch, and the passes to run. The response to `stop` comes once nothing writes to the volume. */
+export const finalCopySchema = z.object({
+  largeFiles: z.array(z.string()),
+  passes: z.array(z.enum(['changed', 'changed-sparse', 'rest'])),
+})
 
 /**
  * Resolves as soon as `condition` holds for the view.

@@ -5,6 +5,7 @@ import type { ClusterView } from '#model/observed.ts'
 import { taskById } from '#model/task.ts'
 import { haveTasksEnded } from '#model/volumes/transfer-groups.ts'
 import { volumeById, type VolumeView } from '#model/volumes/volume.ts'
+import { sendPatch } from '../copy/block-patch.ts'
 import {
   planFinalCopy,
   takeBaseline,
@@ -20,6 +21,7 @@ import {
   transferService,
   waitForView,
   type descriptionSchema,
+  type finalCopySchema,
   type TransferContext,
 } from './transfer-context.ts'
 import { idRangeOf } from './transfer-engine.ts'
@@ -33,6 +35,8 @@ interface Session {
   baseline?: CopyBaseline
   final?: FinalCopy
 }
+
+type FinalPlan = z.infer<typeof finalCopySchema>
 
 /** The destination may have received a change of the catalog first. */
 const catalogLagMs = 15_000
@@ -66,7 +70,7 @@ export class TransferSender implements Disposable {
 
   async #handle(request: StreamRequest): Promise<(stream: Duplex) => void> {
     const volume = await this.#authorize(request)
-    const { transfer: transferId = '', step, features = '' } = request.params
+    const { transfer: transferId = '', step } = request.params
     const session = this.#sessions.getOrInsertComputed(volume.id, () => ({
       transferId,
       ended: new AbortController(),
@@ -77,19 +81,34 @@ export class TransferSender implements Disposable {
     if (folder === undefined) throw copyFault('its meshd has restarted during the move')
     if (step === 'catch-up') return respondWith(await this.#catchUp(session, folder, signal))
     if (step === 'stop') return respondWith(await this.#stop(volume, session, folder, signal))
-    if (step === 'pre-copy') session.baseline = await takeBaseline(folder, this.#clock, signal)
-    else if (session.final?.passes.has(step as CopyPass) !== true) throw copyFault('no such step')
-    const pass = step as CopyPass
-    const args = senderArguments(pass, features, session.final?.passes.get(pass))
+    const serve = await this.#serverOf(request.params, session, folder, signal)
     signal.throwIfAborted()
     return (stream) => {
       session.ended.signal.addEventListener('abort', () => stream.destroy(), {
         signal: request.signal,
       })
-      void serveProgram(stream, 'rsync', args, { cwd: folder }).then((reason) => {
-        if (reason !== null) this.#context.log.info({ volume: volume.name, reason }, 'rsync failed')
+      void serve(stream).then((reason) => {
+        if (reason !== null)
+          this.#context.log.info({ volume: volume.name, step, reason }, 'a copy step failed')
       })
     }
+  }
+
+  /** Returns the sender of a step's data, which resolves with the reason of a failure, or null. */
+  async #serverOf(
+    { step, file, features = '' }: StreamRequest['params'],
+    session: Session,
+    folder: string,
+    signal: AbortSignal,
+  ): Promise<(stream: Duplex) => Promise<string | null>> {
+    const path = step === 'patch' ? session.final?.largeFiles[Number(file)] : undefined
+    if (path !== undefined)
+      return (stream) => sendPatch(stream, folder, path).then(() => null, reasonOf)
+    if (step === 'pre-copy') session.baseline = await takeBaseline(folder, this.#clock, signal)
+    else if (session.final?.passes.has(step as CopyPass) !== true) throw copyFault('no such step')
+    const pass = step as CopyPass
+    const args = senderArguments(pass, features, session.final?.passes.get(pass))
+    return (stream) => serveProgram(stream, 'rsync', args, { cwd: folder })
   }
 
   get #clock(): TransferContext['clock'] {
@@ -145,7 +164,7 @@ export class TransferSender implements Disposable {
     session: Session,
     folder: string,
     signal: AbortSignal,
-  ): Promise<CopyPass[]> {
+  ): Promise<FinalPlan> {
     const { engine, self } = this.#context
     await waitForView(this.#context, signal, (view) => haveTasksEnded(view, volume.id, self))
     for (let check = 1; ; check++) {
@@ -159,25 +178,26 @@ export class TransferSender implements Disposable {
   }
 
   /** Plans another round while the tasks run, which leaves less for the final copy. */
-  async #catchUp(session: Session, folder: string, signal: AbortSignal): Promise<CopyPass[]> {
+  async #catchUp(session: Session, folder: string, signal: AbortSignal): Promise<FinalPlan> {
     const next = await takeBaseline(folder, this.#clock, signal)
-    const passes = await this.#plan(session, folder, { signal, isLive: true })
+    const plan = await this.#plan(session, folder, { signal, isLive: true })
     session.baseline = next
-    return passes
+    return plan
   }
 
   async #plan(
     session: Session,
     folder: string,
     options: Parameters<typeof planFinalCopy>[3],
-  ): Promise<CopyPass[]> {
+  ): Promise<FinalPlan> {
     if (session.baseline === undefined) throw copyFault('there was no pre-copy')
     const final = await planFinalCopy(folder, session.baseline, this.#clock, options)
     const dispose = (): void => void Promise.resolve(final[Symbol.asyncDispose]()).catch(() => {})
     if (session.ended.signal.aborted) dispose()
     session.ended.signal.addEventListener('abort', dispose)
     session.final = final
-    return [...final.passes.keys()]
+    const passes = [...final.passes.keys()].filter((pass) => pass !== 'pre-copy')
+    return { largeFiles: [...final.largeFiles], passes }
   }
 
   #endSessions(): void {

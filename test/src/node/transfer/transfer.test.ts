@@ -1,6 +1,8 @@
 // Two nodes' drivers with real rsync and real folders. The test takes the place of the leader.
 import assert from 'node:assert/strict'
-import { existsSync, mkdirSync, readdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
+import { randomBytes } from 'node:crypto'
+import { existsSync, linkSync, mkdirSync, readdirSync, readFileSync } from 'node:fs'
+import { renameSync, rmSync, symlinkSync, writeFileSync } from 'node:fs'
 import { mkdtempDisposable } from 'node:fs/promises'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
@@ -232,6 +234,34 @@ test('after a long pre-copy, the changes are sent while the task still runs', as
   pair.begin('b')
   await pair.reach('copied')
   assert.equal(pair.read('b', 'incoming'), 'later')
+})
+
+test('the changed blocks of a large file arrive before rsync reads it, and never through a link', async () => {
+  await using pair = await Pair.start()
+  const [a, b] = [pair.paths('a'), pair.paths('b')]
+  const content = randomBytes(5 << 20)
+  mkdirSync(join(a.data, 'folder'))
+  for (const name of ['table', 'linked', 'folder/table']) writeFileSync(join(a.data, name), content)
+  pair.begin('b')
+  await pair.reach('copied')
+  const outside = join(pair.roots['b'] ?? '', 'outside')
+  renameSync(join(b.incoming, 'folder'), outside)
+  symlinkSync(outside, join(b.incoming, 'folder'))
+  linkSync(join(b.incoming, 'linked'), join(outside, 'linked'))
+  const changed = Buffer.concat([content, randomBytes(3 * 8192)])
+  for (const offset of [0, 8191, 3 << 20]) changed.write('changed', offset)
+  for (const name of ['table', 'linked', 'folder/table', 'new'])
+    writeFileSync(join(a.data, name), changed)
+  let isPatched = false
+  pair.onRequest = (step) => {
+    if (step === 'changed') isPatched = readFileSync(join(b.incoming, 'table')).equals(changed)
+  }
+  pair.enter('stopping')
+  await pair.reach('installed')
+  assert.ok(isPatched)
+  assert.deepEqual(describeTree(b.data), describeTree(a.data))
+  for (const name of ['table', 'linked'])
+    assert.ok(readFileSync(join(outside, name)).equals(content))
 })
 
 test('a copy that was installed for a move that failed is set aside, and foreign data is kept', async () => {
