@@ -116,8 +116,11 @@ export class TaskSession implements Disposable {
   }
 
   [Symbol.dispose](): void {
-    this.#session.destroy()
-    this.#socket.destroy()
+    // The caller may run inside a callback of nghttp2, which goes on to use the session's memory.
+    void setImmediate().then(() => {
+      this.#session.destroy()
+      this.#socket.destroy()
+    })
   }
 
   #request(path: string): ClientHttp2Stream {
