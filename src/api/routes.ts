@@ -170,7 +170,7 @@ const table: readonly Row[] = [
   ['POST', '/mesh/snapshot', 'admin', 'audit', restoreSnapshot],
   ['GET', '/mesh/snapshots', 'admin', 'no-audit', listKeptSnapshots],
   ['GET', '/mesh/snapshots/{}', 'admin', 'audit', readKeptSnapshot],
-  ['GET', '/swarm', 'admin', 'no-audit', inspectSwarm],
+  ['GET', '/swarm', 'admin', 'audit', inspectSwarm],
   ['POST', '/swarm/update', 'admin', 'audit', updateSwarm],
   ['POST', '/swarm/init', 'admin', 'audit', reinitSwarm],
   ['POST', '/swarm/join', 'admin', 'audit', rejectJoin],

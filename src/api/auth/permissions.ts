@@ -1,5 +1,6 @@
 // The roles of the engine's paths, and the checks of names. Those of meshd's own endpoints are a
 // column of the routing table.
+import { unescape } from 'node:querystring'
 import type { UserRole } from '#model/cluster/user.ts'
 
 /** The lowest role that may send a request, and whether the request belongs in the audit log. */
@@ -24,6 +25,9 @@ const deployerPaths = anyOf(
   'auth|commit|session|grpc|build(?:/prune|/cancel)?',
 )
 
+/** These return the files of a container, among them its secrets. */
+const auditedReads = anyOf('containers/.*/(?:archive|export)')
+
 /**
  * Decides on a request that has no route. The patterns are allow-lists, so an unknown path is for
  * admins.
@@ -32,7 +36,8 @@ const deployerPaths = anyOf(
  * @param path - Without the version prefix and the query, and still percent-encoded.
  */
 export function enginePermission(method: string, path: string): Permission {
-  const isAudited = method !== 'GET'
+  // The engine decodes the path, so an escape could hide any of these reads.
+  const isAudited = method !== 'GET' || auditedReads.test(unescape(path))
   if (method === 'GET' && readerPaths.test(path)) return { role: 'reader', isAudited }
   return { role: deployerPaths.test(path) ? roleOn(path, 'deployer') : 'admin', isAudited }
 }

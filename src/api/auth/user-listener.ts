@@ -58,6 +58,8 @@ export class UserListener implements ExternalClients, Disposable {
   accept(socket: Socket, onAuthenticated: () => void): void {
     const ca = this.#ca
     if (ca === undefined) return void socket.destroy()
+    // `docker exec` ends its direction when it has no input, and still waits for the output.
+    socket.allowHalfOpen = true
     const key = remoteKeyOf(socket)
     this.#onAuthenticated.set(key, onAuthenticated)
     socket.once('close', () => this.#onAuthenticated.delete(key))

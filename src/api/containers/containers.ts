@@ -5,6 +5,8 @@ import * as z from 'zod'
 import { isLoopbackIp } from '#mesh/base/ip-address.ts'
 import { parseJsonObject } from '#mesh/base/json.ts'
 import { forwardingOptions, networksOf } from '#model/network.ts'
+import { hasRole } from '../auth/authorize.ts'
+import { forbidden } from '../server/api-error.ts'
 import type { LocalEngine } from '../server/local-engine.ts'
 import type { ApiContext } from '../server/api-context.ts'
 import { readBody } from '../server/request-body.ts'
@@ -21,7 +23,7 @@ import {
 type EngineRequest = Omit<RequestContext, 'reference'>
 
 /**
- * Serves a request for the engine that may name an overlay network.
+ * Serves a request for the engine that may name an overlay network, or that a role limits.
  *
  * @returns False if it is another request, which the caller must forward.
  * @throws ApiError if a container cannot join a network; see `resolveForJoin`.
@@ -38,8 +40,23 @@ export async function serveContainerRequest(
   else if (verb === 'connect') await connect(context, engine, request, network)
   else if (verb === 'disconnect') await disconnect(context, engine, request, network)
   else if (/^GET \/containers\/(?:[^/]+\/)?json$/.test(route)) return read(context, engine, request)
+  else if (/^GET \/containers\/[^/]+\/top\/?$/.test(route)) await top(context, engine, request)
   else return false
   return true
+}
+
+/** A reader gets the names of programs. Their arguments and environment can hold a secret. */
+function top(
+  context: ApiContext,
+  engine: LocalEngine,
+  { caller, req, res, query }: EngineRequest,
+): Promise<void> {
+  if (hasRole(context.localView().catalog, caller, 'deployer')) return engine.forward(req, res)
+  if ([...query.values()].some((value) => value !== ''))
+    throw forbidden('a reader may not pass options to ps', 'they could reveal a secret')
+  const columns = new URLSearchParams({ ps_args: '-eo user,pid,ppid,stime,tty,time,comm' })
+  req.url = `${req.url?.split('?', 1)[0]}?${columns.toString()}`
+  return engine.forward(req, res)
 }
 
 // Only the fields that matter here. A body that does not fit goes to the engine, which rejects it.

@@ -1,8 +1,9 @@
 import type { Attributes } from '#model/cluster/event-attributes.ts'
 import { parseTimestampNs } from '#model/formats/rfc3339.ts'
 import { eventKinds } from '#model/kinds.ts'
+import { hasRole } from '../auth/authorize.ts'
 import type { ApiContext } from '../server/api-context.ts'
-import { badRequest } from '../server/api-error.ts'
+import { badRequest, forbidden } from '../server/api-error.ts'
 import { matchesFilter, matchesLabelFilter, parseFilters, type Filters } from '../server/filters.ts'
 import type { RequestContext } from '../server/request-context.ts'
 import { closingSignal, writeChunk } from '../server/streaming.ts'
@@ -22,7 +23,10 @@ export async function streamEvents(context: ApiContext, request: RequestContext)
   const { req, res, query } = request
   const filters = parseFilters(query, filterKeys)
   const engine = canMatchEngine(filters) ? context.engine : null
-  if (engine !== null && !(context.isManager && canMatchCluster(filters))) {
+  const isReader = !hasRole(context.localView().catalog, request.caller, 'deployer')
+  if (isReader && filters.get('event')?.some((action) => /^exec_\w+:/.test(action)))
+    throw forbidden('a reader may not filter by the command of an exec', 'it could hold a secret')
+  if (engine !== null && !isReader && !(context.isManager && canMatchCluster(filters))) {
     return engine.forward(req, res)
   }
   const range = { sinceNs: parseTime(query, 'since'), untilNs: parseTime(query, 'until') }
@@ -45,7 +49,8 @@ export async function streamEvents(context: ApiContext, request: RequestContext)
     const isInRange = timeNs >= (sinceNs ?? 0n) && timeNs <= (untilNs ?? timeNs)
     return isInRange ? [{ timeNs, text: JSON.stringify(event) }] : []
   }
-  const send = (line: EventLine): Promise<boolean> => writeChunk(res, `${line.text}\n`)
+  const send = ({ text }: EventLine): Promise<boolean> =>
+    writeChunk(res, `${isReader ? withoutExecCommand(text) : text}\n`)
   const follower = new EventFollower(events, signal)
   const pastCount = sinceNs === null && untilNs === null ? 0 : events.next - events.first
   const past = Array.from({ length: pastCount }, (_, at) => events.at(events.first + at))
@@ -64,6 +69,10 @@ export async function streamEvents(context: ApiContext, request: RequestContext)
   await Promise.all([followCluster(), followEngine()]).finally(cancelTimer)
   res.end()
 }
+
+/** The engine appends the command of an exec to its action. Quotes inside a string are escaped. */
+const withoutExecCommand = (line: string): string =>
+  line.replaceAll(/(?<="(?:Action|status)":"exec_\w+):(?:[^"\\]|\\.)*/g, '')
 
 /** The engine does not know the filter `task`, and would ignore it. */
 const canMatchEngine = (filters: Filters): boolean =>

@@ -4,7 +4,7 @@ import { join } from 'node:path'
 import { runProgram } from '#test/support/daemon.ts'
 import { waitFor } from '#test/support/eventually.ts'
 import type { EngineFixture, Machine } from '#test/support/docker/engine-fixture.ts'
-import { lines } from '#test/support/meshctl.ts'
+import { lines, ok, outputOf } from '#test/support/meshctl.ts'
 import { dockerOn, placedTasksOf, type Scenario, waitForNoContainers } from './scenario-context.ts'
 import { startLinesOf, chattyTask } from './log-scenarios.ts'
 
@@ -113,11 +113,49 @@ const forwardsEngineCommands: Scenario = {
   },
 }
 
+const servesUsers: Scenario = {
+  name: "with a user's certificate, docker exec waits for its command, and a reader sees no arguments",
+  only: 'docker',
+  longReason: 'variant-in-ci',
+  needsDockerCli: true,
+  async run(fixture) {
+    const [machine] = fixture.machines
+    const addUser = async (role: string) => {
+      const dir = join(fixture.dir, role)
+      await ok(machine, 'user', 'add', role, '--role', role, '-o', dir)
+      const [file = '', ...prefix] = [...fixture.outside.prefix, 'docker']
+      const DOCKER_HOST = `tcp://${machine.daemon.address}:2377`
+      const env = { DOCKER_HOST, DOCKER_TLS_VERIFY: '1', DOCKER_CERT_PATH: dir }
+      return (...args: string[]) => runProgram(file, [...prefix, ...args], { env })
+    }
+    const [deployer, reader] = [await addUser('deployer'), await addUser('reader')]
+    const flags = ['--rm', '-d', '--network=none', '--stop-signal=SIGKILL', '--name=watched']
+    await outputOf(deployer('run', ...flags, 'busybox', 'sleep', '86399'))
+    const exec = await deployer('exec', 'watched', 'sh', '-c', 'sleep 1; echo "canary"; exit 3')
+    assert.deepEqual([exec.code, exec.stdout], [3, 'canary\n'], exec.stderr)
+
+    assert.match(await outputOf(deployer('top', 'watched')), /sleep 86399/)
+    assert.match(await outputOf(reader('top', 'watched')), / sleep\s*$/)
+    assert.match((await reader('top', 'watched', 'aux')).stderr, /a reader may not/)
+    const events = ['events', '--since=1h', '--until=0s', '--filter=container=watched']
+    await waitFor('the exec is listed', async () =>
+      (await outputOf(deployer(...events))).includes('exec_die'),
+    )
+    assert.match(await outputOf(deployer(...events)), /canary/)
+    const seen = await outputOf(reader(...events, '--format={{json .}}'))
+    assert.match(seen, /"exec_start"/)
+    assert.doesNotMatch(seen, /canary/)
+    await outputOf(deployer('stop', 'watched'))
+    await ok(machine, 'user', 'rm', 'deployer', 'reader')
+  },
+}
+
 /** The real docker CLI against meshd's socket. */
 export const dockerCliScenarios: readonly Scenario[] = [
   worksOnFollower,
   publishesPort,
   forwardsEngineCommands,
+  servesUsers,
 ]
 
 async function followerOf({ machines }: EngineFixture): Promise<Machine> {

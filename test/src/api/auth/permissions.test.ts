@@ -110,8 +110,14 @@ test('the reads that reveal keys or the logs of a daemon are the only audited on
       '/mesh/volumes/{}/dump',
       '/mesh/snapshot',
       '/mesh/snapshots/{}',
+      '/swarm',
       '/swarm/unlockkey',
     ],
+  )
+  const verbs = ['archive', 'export', 'json', 'logs']
+  assert.deepEqual(
+    verbs.filter((verb) => isAudited('GET', `/containers/a/${verb}`)),
+    ['archive', 'export'],
   )
 })
 
