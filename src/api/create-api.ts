@@ -117,7 +117,12 @@ async function handleRequest(
         hint: `use ${matched.allowed.join(' or ')}`,
       })
     case 'not-found':
-      throw new ApiError({ status: 404, code: 'api/not-found', what: `page not found: ${path}` })
+      throw new ApiError({
+        status: 404,
+        code: 'api/not-found',
+        what: `page not found: ${path}`,
+        message: 'page not found',
+      })
   }
 }
 

@@ -15,6 +15,7 @@ import {
   unavailable,
 } from './server/api-error.ts'
 import { rejectUpgrade } from './server/gateway.ts'
+import { engineError } from './server/swarm-errors.ts'
 import { readBody, readJson } from './server/request-body.ts'
 import {
   apiVersion,
@@ -110,6 +111,11 @@ const stateErrors: Readonly<Record<InactiveState, () => ApiError>> = {
       'Swarm is encrypted and needs to be unlocked before it can be used',
       undefined,
       'use "meshctl swarm unlock" (or "docker swarm unlock") on this node',
+    ).asInSwarm(
+      engineError(
+        'Swarm is encrypted and needs to be unlocked before it can be used. Please use "docker swarm unlock" to unlock it.',
+        503,
+      ),
     ),
   error: () => unavailable(removedText, undefined, 'use "docker swarm leave", then join again'),
 }
@@ -128,6 +134,8 @@ async function handleRequest(
       throw stateErrors[node.state()]()
     const body = method === 'POST' && path === '/networks/create' ? await readBody(req) : undefined
     if (body === undefined || !isClusterNetwork(body)) return engine.forward(req, res, body)
+    const refusal = stateErrors[node.state()]()
+    throw refusal.asInSwarm(node.state() === 'inactive' ? engineError(refusal.message, 403) : null)
   }
   switch (`${method} ${path}`) {
     case 'GET /_ping':
@@ -166,7 +174,12 @@ function checkLeave(state: InactiveState, isForced: boolean): void {
   if (state === 'pending') throw stateErrors.pending()
   if (state === 'locked' && !isForced) {
     const hint = 'unlock it first, or use --force to delete its state'
-    throw unavailable('Swarm is encrypted and locked', undefined, hint)
+    throw unavailable('Swarm is encrypted and locked', undefined, hint).asInSwarm(
+      engineError(
+        'Swarm is encrypted and locked. Please unlock it first or use `--force` to ignore this message.',
+        503,
+      ),
+    )
   }
 }
 

@@ -426,6 +426,7 @@ export interface NodeDescription {
   }
   readonly Engine: {
     readonly EngineVersion: string
+    readonly Plugins?: readonly { readonly Type: string; readonly Name: string }[]
     readonly Labels?: Readonly<Record<string, string>>
   }
   readonly TLSInfo?: TlsInfo

@@ -246,6 +246,8 @@ export interface IngressPort {
 
 /** The number of generic resources that a node reports, so that its record stays small. */
 export const maxGenericResources = 64
+/** The number of its engine's plugins that a node reports. */
+export const maxPlugins = 32
 
 /** The steps of the destination, in their order. */
 export const transferStages = ['preparing', 'copying', 'copied', 'installed', 'failed'] as const

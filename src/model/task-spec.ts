@@ -3,6 +3,7 @@ import { isJsonObject, type Json } from '#mesh/base/json.ts'
 import { toJson } from './catalog-object.ts'
 import type { ContainerSettings, ContainerSpec, Driver } from './container-spec.ts'
 import type { HostModePort, NetworkAttachmentConfig, PortConfig, TaskSpec } from './docker.ts'
+import { inSwarmForm } from './formats/swarm-spec-form.ts'
 import { jsonEqual } from './json-equal.ts'
 import { overlayIdsOf } from './network.ts'
 
@@ -164,8 +165,8 @@ export function withTaskDefaults(task: TaskSpec): TaskSpec {
   const stored = withStoredDefaults(task)
   return {
     ...stored,
-    ContainerSpec: { StopGracePeriod: defaultStopGraceNs, ...stored.ContainerSpec },
-    Resources: { Limits: {}, Reservations: {}, ...task.Resources },
+    ContainerSpec: { StopGracePeriod: defaultStopGraceNs, DNSConfig: {}, ...stored.ContainerSpec },
+    Resources: { ...task.Resources },
     RestartPolicy: {
       Condition: 'any',
       Delay: defaultRestartDelayNs,
@@ -197,8 +198,11 @@ export function isSameContainer(left: TaskSpec, right: TaskSpec): boolean {
     .getOrInsertComputed(right, () => isEquivalent(normalize(left), normalize(right)))
 }
 
+/** A client may write back the defaults that the API showed it, which is no change. */
 function normalize(spec: TaskSpec): Json {
-  const { Placement: _placement, RestartPolicy: _policy, ...rest } = withTaskDefaults(spec)
+  const Privileges = { Seccomp: {}, AppArmor: {}, ...spec.ContainerSpec.Privileges }
+  const filled = withTaskDefaults({ ...spec, ContainerSpec: { ...spec.ContainerSpec, Privileges } })
+  const { Placement: _placement, RestartPolicy: _policy, ...rest } = inSwarmForm('task', filled)
   const { Image, PullOptions: _credentials, ...container } = rest.ContainerSpec
   // The order of mounts has no effect, and `docker stack` sorts them when it merges two files.
   const Mounts = (container.Mounts ?? []).toSorted((a, b) => (a.Target < b.Target ? -1 : 1))

@@ -6,6 +6,7 @@ import type { Json } from '#mesh/base/json.ts'
 import { taskStates, type HostModePort, type NodeDescription, type TlsInfo } from '#model/docker.ts'
 import {
   maxGenericResources,
+  maxPlugins,
   startConditions,
   transferStages,
   type ContainerRecord,
@@ -127,6 +128,10 @@ const nodeDescription: z.ZodType<NodeDescription> = z.object({
   Engine: z.object({
     EngineVersion: text,
     Labels: boundedRecord(text, text, maxLabels).exactOptional(),
+    Plugins: z
+      .array(z.object({ Type: text, Name: text }))
+      .max(maxPlugins)
+      .exactOptional(),
   }),
   TLSInfo: tlsInfo.exactOptional(),
   Runtime: z.enum(['docker', 'process']),

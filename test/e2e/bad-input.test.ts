@@ -52,12 +52,12 @@ describe('bad input', () => {
     ['malformed JSON', '{"Name": ', 400, /JSON/],
     ['a wrong type', spec({ Name: 7 }), 400, /Name/],
     ['an illegal name', spec({ Name: 'no spaces' }), 400, /name/i],
-    ['a name that is taken', spec({ Name: 'taken' }), 409, /taken/],
+    ['a name that is taken', spec({ Name: 'taken' }), 409, /service taken already exists/],
     [
       'a port that is taken',
       spec({ EndpointSpec: { Ports: [{ TargetPort: 80, PublishedPort: 18081 }] } }),
-      409,
-      /18081/,
+      400,
+      /port '18081' is already in use by service 'taken'/,
     ],
     [
       "the node's own port",
@@ -73,7 +73,7 @@ describe('bad input', () => {
         },
       }),
       400,
-      /Secrets/,
+      /malformed secret reference, no target provided/,
     ],
     [
       'an unknown mesh label',

@@ -13,6 +13,7 @@ import { badRequest, unavailable, type ApiError } from '../server/api-error.ts'
 import { anyCase, decode } from '../server/decode.ts'
 import { readJson } from '../server/request-body.ts'
 import { sendJson, type RequestContext } from '../server/request-context.ts'
+import { engineError } from '../server/swarm-errors.ts'
 import { initialCa } from './ca.ts'
 import { requireLocalCaller } from './leave.ts'
 import { mergeSwarmSpec, swarmSpecSchema } from './swarm-spec.ts'
@@ -69,7 +70,7 @@ export function parseJoinRequest(body: unknown): JoinSwarmRequest {
     'invalid join token',
     token.refused,
     'run `meshctl swarm join-token worker` (or manager) on a manager, and copy the whole token',
-  )
+  ).asInSwarm(engineError('invalid join token'))
 }
 
 /** Like Swarm, it accepts the scheme `tcp://`, and a missing port. */

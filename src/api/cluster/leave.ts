@@ -3,7 +3,13 @@ import { MeshError } from '#mesh/base/mesh-error.ts'
 import type { ApiContext } from '../server/api-context.ts'
 import { ApiError, hasStatus } from '../server/api-error.ts'
 import { queryFlag, type RequestContext } from '../server/request-context.ts'
-import { describeQuorum, hasQuorum, remainingManagers, updateNodeSpec } from './node-role.ts'
+import {
+  describeQuorum,
+  hasQuorum,
+  remainingManagers,
+  type RemainingManagers,
+  updateNodeSpec,
+} from './node-role.ts'
 import { findNode } from './nodes.ts'
 
 const demotionTimeoutMs = 10_000
@@ -38,6 +44,7 @@ async function leaveAsManager(context: ApiContext, isForced: boolean): Promise<v
   if (!isForced) {
     throw new ApiError({
       status: 503,
+      message: swarmRefusal(remaining),
       code: 'api/is-manager',
       what: 'You are attempting to leave the swarm on a node that is participating as a manager',
       why:
@@ -53,6 +60,17 @@ async function leaveAsManager(context: ApiContext, isForced: boolean): Promise<v
     })
   }
   if (hasQuorum(remaining)) await demoteSelf(context)
+}
+
+function swarmRefusal(remaining: RemainingManagers): string {
+  const start =
+    'You are attempting to leave the swarm on a node that is participating as a manager. '
+  if (remaining.total === 0) {
+    return `${start}Removing the last manager erases all current state of the swarm. Use \`--force\` to ignore this message. `
+  }
+  const [left, all] = [remaining.reachable.length, remaining.total + 1]
+  const loss = `Removing this node leaves ${left} managers out of ${all}. Without a Raft quorum your swarm will be inaccessible. `
+  return `${start}${left > all / 2 ? '' : loss}The only way to restore a swarm that has lost consensus is to reinitialize it with \`--force-new-cluster\`. Use \`--force\` to suppress this message.`
 }
 
 /** Leaves the Raft group, so that the quorum no longer counts this node. Failure is not fatal. */

@@ -13,6 +13,7 @@ import { updateFromVersion, type ApiContext } from '../server/api-context.ts'
 import { conflict } from '../server/api-error.ts'
 import { findObject, listObjects, type Stored } from '../server/lookup.ts'
 import { isDaemonUp } from '../server/render.ts'
+import { failedPrecondition } from '../server/swarm-errors.ts'
 
 /** Returns the name that the operator gave a node, or else its hostname. */
 export const nodeNameOf = ({ body }: Stored<Node>): string =>
@@ -21,7 +22,7 @@ export const nodeNameOf = ({ body }: Stored<Node>): string =>
 /**
  * Writes a new spec for the given version of a node. The node adopts a new role asynchronously.
  *
- * @throws ApiError 409 if the role change is unsafe, or `api/out-of-sequence` for a stale
+ * @throws ApiError 400 or 409 if the role change is unsafe, or `api/out-of-sequence` for a stale
  *   version.
  */
 export async function updateNodeSpec(
@@ -51,7 +52,7 @@ function serializeDemotion({ catalog }: ClusterView): Change[] {
 /**
  * A removed node is locked out, but Raft would keep counting it towards the quorum.
  *
- * @throws ApiError 409 if the node is a manager or still a Raft member.
+ * @throws ApiError 400 if the node is a manager or still a Raft member.
  */
 export function rejectManagerRemoval(node: Stored<Node>, { deps }: ApiContext): void {
   const name = nodeNameOf(node)
@@ -61,6 +62,10 @@ export function rejectManagerRemoval(node: Stored<Node>, { deps }: ApiContext): 
     `node ${name} is a manager and can't be removed`,
     isDemoted ? 'it was demoted, but is still a Raft member' : 'it is a Raft member',
     isDemoted ? 'try again in a moment' : `demote it first: meshctl node demote ${name}`,
+  ).asInSwarm(
+    failedPrecondition(
+      `node ${node.id} is a cluster manager and is a member of the raft cluster. It must be demoted to worker before removal`,
+    ),
   )
 }
 
@@ -95,13 +100,15 @@ function checkDemotion(node: Stored<Node>, view: ClusterView): void {
       `node ${nodeNameOf(node)} is the last manager of the swarm and can't be demoted`,
       'the swarm needs at least one manager',
       'promote another node first',
-    )
+    ).asInSwarm(failedPrecondition('attempting to demote the last manager of the swarm'))
   }
   if (hasQuorum(remaining)) return
   throw conflict(
     `demoting node ${nodeNameOf(node)} would cost the swarm its quorum`,
     describeQuorum(remaining),
     'bring the unreachable managers back, or promote another node first',
+  ).asInSwarm(
+    failedPrecondition("can't remove member from the raft: this would result in a loss of quorum"),
   )
 }
 

@@ -21,6 +21,7 @@ import {
   sendUpdated,
   type RequestContext,
 } from '../server/request-context.ts'
+import { failedPrecondition } from '../server/swarm-errors.ts'
 import { nodeNameOf, rejectManagerRemoval, updateNodeSpec } from './node-role.ts'
 import { gossipKeyRotationChanges } from './swarm.ts'
 
@@ -101,6 +102,8 @@ export async function removeNode(context: ApiContext, request: RequestContext): 
   await retryOnConflict(async () => {
     const view = await context.linearizableView()
     const node = findNode(view, request.reference, context.deps.node.self)
+    // As in Swarm, a manager is refused as such, even if it runs.
+    if (node.body.Spec.Role === 'manager') rejectManagerRemoval(node, context)
     if (nodeState(node, view) !== 'down' && !isForced) rejectRunningNode(node)
     rejectManagerRemoval(node, context)
     if (!isForced) rejectHomeRemoval(node, view)
@@ -117,7 +120,7 @@ function rejectRunningNode(node: Stored<Node>): never {
     `node ${nodeNameOf(node)} is not down and can't be removed`,
     'it may still run tasks, and would be cut off from the cluster immediately',
     'stop meshd on it first, or use --force',
-  )
+  ).asInSwarm(failedPrecondition(`node ${node.id} is not down and can't be removed`))
 }
 
 function rejectHomeRemoval(node: Stored<Node>, { catalog }: ClusterView): void {

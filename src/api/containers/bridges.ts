@@ -13,6 +13,7 @@ import {
   notFound,
   unavailable,
 } from '../server/api-error.ts'
+import { engineError } from '../server/swarm-errors.ts'
 
 /** An attachable overlay network that this node is ready to put containers on. */
 export interface JoinableNetwork {
@@ -109,6 +110,11 @@ function requireJoinable(
       `Could not attach to network ${name}: network ${name} not manually attachable`,
       'only services can use it',
       'create it with --attachable',
+    ).asInSwarm(
+      engineError(
+        `Could not attach to network ${name}: rpc error: code = PermissionDenied desc = network ${name} not manually attachable`,
+        403,
+      ),
     )
   }
   const { networkError, usableNetworks = [] } =

@@ -7,9 +7,10 @@ import type { NetworkSpec } from '#model/docker.ts'
 import type { ClusterView } from '#model/observed.ts'
 import type { CreatedNetwork, EmptyResult } from '#model/responses/objects.ts'
 import { retryOnContention, type ApiContext } from '../server/api-context.ts'
-import { conflict, notImplemented } from '../server/api-error.ts'
+import { conflict, notImplemented, type ApiError } from '../server/api-error.ts'
 import { parseJsonBody, readBody } from '../server/request-body.ts'
 import { sendJson, type RequestContext } from '../server/request-context.ts'
+import { rpcError } from '../server/swarm-errors.ts'
 import { ingressNetworkOf } from './ingress-network.ts'
 import { clusterNetworksOf, findNetwork, listEngineNetworks } from './lookup.ts'
 import { draftNetwork, parseNetworkRequest } from './network-draft.ts'
@@ -62,15 +63,22 @@ function fieldReader(body: Buffer): (name: string) => unknown {
   return (name) => fields.findLast(([key]) => key.toLowerCase() === name)?.[1]
 }
 
-const nameConflict = (name: string): Error => conflict(`network with name ${name} already exists`)
+const nameConflict = (name: string): ApiError =>
+  conflict(`network with name ${name} already exists`)
 
 function checkUnique({ Name, Ingress }: NetworkSpec, { catalog }: ClusterView): void {
-  const names = clusterNetworksOf(catalog).map(({ body }) => body.Spec.Name.toLowerCase())
-  if (names.includes(Name.toLowerCase())) throw nameConflict(Name)
+  const names = clusterNetworksOf(catalog).map(({ body }) => body.Spec.Name)
+  if (names.includes(Name)) throw nameConflict(Name)
+  if (names.some((name) => name.toLowerCase() === Name.toLowerCase())) {
+    throw nameConflict(Name).asInSwarm(
+      rpcError('Unknown', 'name conflicts with an existing object'),
+    )
+  }
   const ingress = Ingress === true ? ingressNetworkOf(catalog) : undefined
   if (ingress === undefined) return
   const hint = `run \`docker network rm ${ingress.body.Spec.Name}\` first`
-  throw conflict(`ingress network (${ingress.id}) is already present`, undefined, hint)
+  const what = `ingress network (${ingress.id}) is already present`
+  throw conflict(what, undefined, hint).asInSwarm(rpcError('AlreadyExists', what))
 }
 
 /**

@@ -7,7 +7,7 @@ import type { ClusterView } from '#model/observed.ts'
 import type { ApiNetwork } from '#model/responses/objects.ts'
 import type { ApiContext } from '../server/api-context.ts'
 import { withAbortTimeout } from '../server/api-dialer.ts'
-import { badRequest } from '../server/api-error.ts'
+import { ambiguous } from '../server/api-error.ts'
 import { listObjects, type Stored } from '../server/lookup.ts'
 import { builtInIngressOf } from './ingress-network.ts'
 
@@ -38,8 +38,7 @@ export function findNetworkByPrefix(
 ): Stored<Network> | undefined {
   const matches = clusterNetworksOf(view.catalog).filter(({ id }) => id.startsWith(prefix))
   if (matches.length <= 1) return prefix === '' ? undefined : matches[0]
-  const why = `${matches.length} networks have that ID prefix`
-  throw badRequest(`network ${prefix} is ambiguous`, why, 'use the full ID')
+  throw ambiguous('network', prefix, matches.length)
 }
 
 const engineTimeoutMs = 15_000

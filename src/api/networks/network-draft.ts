@@ -16,9 +16,10 @@ import type { IpamConfig, Network, NetworkSpec } from '#model/docker.ts'
 import { nodesOf } from '#model/node.ts'
 import type { ClusterView } from '#model/observed.ts'
 import { validateServiceName } from '#model/service.ts'
-import { badRequest, forbidden, notImplemented } from '../server/api-error.ts'
+import { badRequest, forbidden, invalid, notImplemented } from '../server/api-error.ts'
 import { decodeLeniently, unsupported } from '../server/decode.ts'
 import { isZeroValue } from '../server/go-input.ts'
+import { engineError, invalidArgument, nameError, type SwarmError } from '../server/swarm-errors.ts'
 
 const text = z.string().max(64 * 1024)
 const textMap = z.record(z.string(), text)
@@ -76,9 +77,12 @@ export function parseNetworkRequest(body: unknown): NetworkRequest {
   const { value: request, warnings: dropped } = decodeLeniently(requestSchema, body, 'network')
   const { Name, Labels = {}, Options = {}, Internal, Attachable, Ingress } = request
   const problem = validateServiceName(Name)
-  if (problem !== null) throw badRequest(`invalid network: ${problem}`)
+  if (problem !== null) throw badRequest(`invalid network: ${problem}`).asInSwarm(nameError(Name))
   if (predefinedNames.has(Name)) {
-    throw forbidden(`${Name} is a pre-defined network and cannot be created`)
+    const isInSwarm = Name === 'host' || Name === 'bridge'
+    throw forbidden(`${Name} is a pre-defined network and cannot be created`).asInSwarm(
+      isInSwarm ? engineError(`network with name ${Name} already exists`, 409) : null,
+    )
   }
   if (Buffer.byteLength(JSON.stringify(request)) > maxSpecBytes) {
     throw badRequest(`invalid network: its labels and options exceed ${maxSpecBytes / 1024} KB`)
@@ -95,9 +99,13 @@ export function parseNetworkRequest(body: unknown): NetworkRequest {
   if (request.EnableIPv4 === false) {
     throw notImplemented('overlay networks without IPv4 are not supported', 'remove --ipv4=false')
   }
-  if (Ingress && Attachable) throw badRequest('ingress network cannot be attachable')
+  if (Ingress && Attachable) throw invalid('ingress network cannot be attachable')
   const configs = (request.IPAM?.Config ?? []).map(withoutEmptyFields)
   const [config, ...unused] = configs.filter((one) => !isIpv6(one) && Object.keys(one).length > 0)
+  const IPAM = {
+    ...(config !== undefined && { Config: [checkConfig(config)] }),
+    ...(!isZeroValue(request.IPAM?.Options) && { Options: { ...request.IPAM?.Options } }),
+  }
   const spec: NetworkSpec = {
     Name,
     Labels,
@@ -105,7 +113,7 @@ export function parseNetworkRequest(body: unknown): NetworkRequest {
     ...(Internal && { Internal }),
     ...(Attachable && { Attachable }),
     ...(Ingress && { Ingress }),
-    ...(config !== undefined && { IPAM: { Config: [checkConfig(config)] } }),
+    ...(Object.keys(IPAM).length > 0 && { IPAM }),
   }
   const warnings = unused.map(({ Subnet }) => `subnet ${Subnet} is not used: only the first one is`)
   warnings.push(...dropped, ...optionWarnings(request))
@@ -137,13 +145,17 @@ const withoutEmptyFields = (config: IpamConfig): IpamConfig =>
 /** "This network", loopback, link-local, multicast and reserved addresses (RFC 6890). */
 const unusable = parseIpv4Blocks(['0.0.0.0/8', '127.0.0.0/8', '169.254.0.0/16', '224.0.0.0/3'])
 
+const ipamError = (text: string): SwarmError => invalidArgument(`ipam configuration: ${text}`)
+
 /** Returns the config with its blocks in canonical form. */
 function checkConfig(config: IpamConfig): IpamConfig {
   const { Subnet = '', IPRange, Gateway, AuxiliaryAddresses = {} } = config
   const subnet = parseIpv4Block(Subnet)
   if (subnet === null || subnet.size < 4 || subnet.size > 2 ** 24) {
     const why = 'it must be a CIDR with a prefix length from 8 to 30, such as 10.20.0.0/24'
-    throw badRequest(`invalid subnet ${JSON.stringify(Subnet)}`, why)
+    throw badRequest(`invalid subnet ${JSON.stringify(Subnet)}`, why).asInSwarm(
+      Subnet.includes('/') && subnet !== null ? null : ipamError(`invalid subnet ${Subnet}`),
+    )
   }
   if (unusable.some((block) => blocksOverlap(block, subnet))) {
     throw badRequest(`invalid subnet ${Subnet}`, 'its addresses cannot be given to containers')
@@ -151,7 +163,14 @@ function checkConfig(config: IpamConfig): IpamConfig {
   const inside = (name: string, value: string): Ipv4Block => {
     const block = parseIpv4Block(value)
     if (block !== null && block.size <= subnet.size && blocksOverlap(subnet, block)) return block
-    throw badRequest(`invalid ${name} ${value}`, `it is not within subnet ${Subnet}`)
+    const noun = { 'IP range': 'range', gateway: 'gateway' }[name]
+    const text =
+      block === null
+        ? `invalid ${noun} ${value}`
+        : `subnet ${Subnet} does not contain ${noun} ${value}`
+    throw badRequest(`invalid ${name} ${value}`, `it is not within subnet ${Subnet}`).asInSwarm(
+      noun === undefined ? null : ipamError(text),
+    )
   }
   const host = (name: string, value: string): string => {
     const { first } = inside(name, value.split('/')[0] ?? '')

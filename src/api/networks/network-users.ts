@@ -8,6 +8,7 @@ import { isPresent, presenceOf, type ClusterView } from '#model/observed.ts'
 import { serviceById, servicesOf } from '#model/service.ts'
 import { tasksOf, type TaskView } from '#model/task.ts'
 import { badRequest, type ApiError } from '../server/api-error.ts'
+import { failedPrecondition } from '../server/swarm-errors.ts'
 import type { Stored } from '../server/lookup.ts'
 import { hasIngressPorts } from './ingress-network.ts'
 
@@ -46,18 +47,28 @@ export function inUseError({ id, body }: Stored<Network>, view: ClusterView): Ap
   )
   if (service !== undefined && Ingress === true) {
     const what = `ingress network cannot be removed because service ${service.name} depends on it`
-    return badRequest(what, 'it publishes a port')
+    return badRequest(what, 'it publishes a port').asInSwarm(
+      failedPrecondition(
+        `ingress network cannot be removed because service ${service.id} depends on it`,
+      ),
+    )
   }
   if (service !== undefined) {
     const hint = `remove the service, or run \`docker service update --network-rm ${Name} ${service.name}\``
-    return badRequest(`network ${Name} is in use by service ${service.name}`, undefined, hint)
+    return badRequest(
+      `network ${Name} is in use by service ${service.name}`,
+      undefined,
+      hint,
+    ).asInSwarm(failedPrecondition(`network ${id} is in use by service ${service.id}`))
   }
   const task = tasksOf(catalog).find(
     (one) => one.isRunnable && isAttached(one, id) && serviceById(catalog, one.serviceId),
   )
   if (task !== undefined) {
     const why = `the update of service ${task.serviceName} has not replaced it yet`
-    return badRequest(`network ${Name} is in use by task ${task.id}`, why)
+    return badRequest(`network ${Name} is in use by task ${task.id}`, why).asInSwarm(
+      failedPrecondition(`network ${id} is in use by task ${task.id}`),
+    )
   }
   const [container] = containersOn(view, id)
   if (container === undefined) return null

@@ -26,7 +26,7 @@ import {
   listEngineNetworks,
 } from './lookup.ts'
 import { inUseError, isAttached } from './network-users.ts'
-import { renderNetwork, renderNetworkDetails } from './render-network.ts'
+import { nullIfEmpty, renderNetwork, renderNetworkDetails } from './render-network.ts'
 
 const filterKeys = ['dangling', 'driver', 'id', 'label', 'name', 'scope', 'type']
 
@@ -148,7 +148,7 @@ export async function resolveNetwork(
 
 /**
  * `GET /networks/{id}`. Docker's CLI resolves the networks of a service with `scope=swarm`, and puts
- * the returned id into the spec. A node-local network has another id on every node, so its name
+ * the returned id into the spec. A network of the engine has another id on every node, so its name
  * serves as that id.
  */
 export async function inspectNetwork(context: ApiContext, request: RequestContext): Promise<void> {
@@ -178,17 +178,15 @@ export async function inspectNetwork(context: ApiContext, request: RequestContex
     return sendNodeLocal(found.network.Name, found.network.Driver)
   }
   const { network, view } = found
-  const { Name, Driver } = network.body.Spec
-  if (scope === 'swarm' && Driver !== undefined) return sendNodeLocal(Name, Driver)
   sendJson<ApiNetwork & JsonFields>(request, 200, {
     ...renderNetwork(network),
     ...renderNetworkDetails(network, view, queryFlag(query, 'verbose')),
-    Containers: await localContainers(context, network),
+    Containers: nullIfEmpty(await localContainers(context, network)),
   })
 }
 
 /** As in Swarm, `Containers` has only those of this node. */
-async function localContainers({ engine }: ApiContext, { id }: Stored<Network>): Promise<unknown> {
+async function localContainers({ engine }: ApiContext, { id }: Stored<Network>): Promise<object> {
   const filters = formatFilters(new Map([['label', [`${overlayLabel}=${id}`]]]))
   const bridges: unknown = await engine?.optionalJson(`/networks?filters=${filters}`)
   const [bridge] = Array.isArray(bridges) ? (bridges as { readonly Id: string }[]) : []

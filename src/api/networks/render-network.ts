@@ -28,18 +28,32 @@ export function renderNetwork({ id, createdAtMs, body }: Stored<Network>): ApiNe
     Driver: 'overlay',
     EnableIPv4: true,
     EnableIPv6: false,
-    IPAM: { Driver: 'default', Options: null, Config: isNodeLocal(body) ? [] : [config] },
+    IPAM: { Driver: 'default', Options: IPAM?.Options ?? null, Config: [config] },
     Internal: Internal === true,
     Attachable: Attachable === true,
     Ingress: Ingress === true,
     ConfigFrom: { Network: '' },
     ConfigOnly: false,
-    Containers: {},
+    Containers: null,
     Options,
-    Labels,
-    ...(isNodeLocal(body) && body.Spec),
+    ...(isNodeLocal(body) && nodeLocalFields(body.Spec)),
+    Labels: nullIfEmpty(Labels),
   }
 }
+
+/** Swarm's maps come from Protocol Buffers, which have no empty ones. */
+export const nullIfEmpty = <Map extends object>(map: Map): Map | null =>
+  Object.keys(map).length === 0 ? null : map
+
+const nodeLocalFields = ({ IPAM, Options = {}, ...spec }: Network['Spec']) => ({
+  ...spec,
+  Options: nullIfEmpty(Options),
+  IPAM: {
+    Driver: IPAM?.Driver ?? '',
+    Options: nullIfEmpty(IPAM?.Options ?? {}),
+    Config: nullIfEmpty(IPAM?.Config ?? []),
+  },
+})
 
 /**
  * Renders what only `GET /networks/{id}` shows: the nodes with members, the address usage in the
@@ -114,6 +128,8 @@ export function renderEndpoint(
   catalog: CatalogReader,
 ): ApiService['Endpoint'] {
   const ingress = ingressOf(catalog).addresses.get(id)
+  // Swarm fills in the endpoint only if it has something to allocate.
+  if (!body.Endpoint.Ports?.length && !body.Spec.TaskTemplate.Networks?.length) return {}
   if (ingress === undefined) return body.Endpoint
   return { ...body.Endpoint, VirtualIPs: [ingress, ...(body.Endpoint.VirtualIPs ?? [])] }
 }
@@ -138,13 +154,19 @@ export function renderAttachments(
 function renderSwarmNetwork(stored: Stored<Network>) {
   const { body } = stored
   const { Options = {}, IPAM, Labels = {}, ...spec } = body.Spec
-  const driver = { Name: 'overlay', Options }
+  const driver = { Name: 'overlay', ...(nullIfEmpty(Options) && { Options }) }
   const Range = IPAM?.Config?.[0]?.IPRange
   const config = { Subnet: body.Subnet, Gateway: body.Gateway, ...(Range && { Range }) }
   const IPAMOptions = { Driver: { Name: 'default' }, Configs: [config] }
   return {
     ...renderMeta(stored),
-    Spec: { ...spec, Labels, DriverConfiguration: driver, IPAMOptions, Scope: 'swarm' },
+    Spec: {
+      ...spec,
+      Labels,
+      DriverConfiguration: driver,
+      ...(IPAM && { IPAMOptions }),
+      Scope: 'swarm',
+    },
     DriverState: driver,
     IPAMOptions,
   }

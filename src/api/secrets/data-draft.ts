@@ -16,9 +16,10 @@ import {
   type DataSpec,
   type DataView,
 } from '#model/secrets/data-object.ts'
-import { ApiError, badRequest } from '../server/api-error.ts'
+import { ApiError, badRequest, invalid } from '../server/api-error.ts'
 import { decodeLeniently, unsupported, type Accepted } from '../server/decode.ts'
 import { ignored } from '../server/go-input.ts'
+import { dataNameError } from '../server/swarm-errors.ts'
 
 /** With the largest data, a version still fits into one Raft entry. */
 const maxLabelBytes = 256 * 1024
@@ -66,7 +67,7 @@ export function decodeDataSpec(kind: DataKind, input: unknown): Accepted<DataSpe
     Name,
     Labels,
     ...(Data && { Data }),
-    ...(Templating?.Name && { Templating: { Name: Templating.Name } }),
+    ...(Templating && { Templating: Templating.Name ? { Name: Templating.Name } : {} }),
   }
   return { value: spec, warnings }
 }
@@ -95,7 +96,7 @@ interface DataDraftContext {
 export function draftVersion(spec: DataSpec, context: DataDraftContext): DataDraft {
   const { kind, catalog, random, current } = context
   const problem = validateDataName(spec.Name)
-  if (problem !== null) throw badRequest(problem)
+  if (problem !== null) throw badRequest(problem).asInSwarm(dataNameError(spec.Name))
   checkSize(kind, spec, catalog)
   const id = generateId(random)
   const body: DataObject =
@@ -125,7 +126,7 @@ const sizeOf = ({ Data = '' }: DataSpec): number => Buffer.byteLength(Data, 'bas
 function checkSize(kind: DataKind, spec: DataSpec, catalog: CatalogReader): void {
   const bytes = sizeOf(spec)
   if (bytes === 0 || bytes > maxDataBytes[kind]) {
-    throw badRequest(
+    throw invalid(
       `${kind} data must be larger than 0 and less than ${maxDataBytes[kind] + 1} bytes`,
       undefined,
       bytes === 0 ? undefined : 'put large data in the image or in a volume',

@@ -13,7 +13,7 @@ import {
 } from '#model/secrets/data-object.ts'
 import type { ApiData, CreateResult, WriteResult } from '#model/responses/objects.ts'
 import { retryOnConflict, type ApiContext } from '../server/api-context.ts'
-import { badRequest, conflict, notFound } from '../server/api-error.ts'
+import { ambiguous, badRequest, conflict, invalid, notFound } from '../server/api-error.ts'
 import { matchesFilter, matchesLabelFilter, parseFilters, type Filters } from '../server/filters.ts'
 import { renderMeta } from '../server/render.ts'
 import { readJson } from '../server/request-body.ts'
@@ -23,6 +23,7 @@ import {
   sendUpdated,
   type RequestContext,
 } from '../server/request-context.ts'
+import { rpcError } from '../server/swarm-errors.ts'
 import { sendList } from '../server/streaming.ts'
 import { decodeDataSpec, draftVersion, relabel } from './data-draft.ts'
 import { servicesUsing } from '../services/references.ts'
@@ -69,8 +70,7 @@ function findData(catalog: CatalogReader, kind: DataKind, reference: string): Da
   const [first, ...others] = currentData(catalog, kind).filter(({ id }) => id.startsWith(reference))
   if (first === undefined) throw notFound(kind, reference)
   if (others.length === 0) return first
-  const why = `${others.length + 1} objects match it`
-  throw badRequest(`${kind} ${reference} is ambiguous`, why, 'use the full ID')
+  throw ambiguous(kind, reference, others.length + 1)
 }
 
 /** `GET /secrets/{id}`. */
@@ -87,7 +87,8 @@ export const createData: DataHandler = async (kind, context, request) => {
   const { id, changes } = draftVersion(spec, { kind, catalog, random: context.deps.random })
   if (dataByName(catalog, kind, spec.Name) !== undefined) {
     const hint = `to replace its data, run: meshctl ${kind} rotate ${spec.Name} FILE`
-    throw conflict(`${kind} ${spec.Name} already exists`, undefined, hint)
+    const what = `${kind} ${spec.Name} already exists`
+    throw conflict(what, undefined, hint).asInSwarm(rpcError('AlreadyExists', what))
   }
   await context.write(changes)
   const result = { ID: id, ...(warnings.length > 0 && { Warnings: warnings }) }
@@ -101,12 +102,12 @@ export const createData: DataHandler = async (kind, context, request) => {
  */
 export const updateData: DataHandler = async (kind, context, request) => {
   context.requireManager()
-  const ifVersion = requiredVersion(request.query)
+  const ifVersion = requiredVersion(request.query, kind)
   const { value: spec, warnings } = decodeDataSpec(kind, await readJson(request.req))
   const { catalog } = await context.linearizableView()
   const old = findData(catalog, kind, request.reference)
   const refusal = 'only updates to Labels are allowed'
-  if (spec.Name.toLowerCase() !== old.name.toLowerCase()) throw badRequest(refusal)
+  if (spec.Name.toLowerCase() !== old.name.toLowerCase()) throw invalid(refusal)
   if (spec.Data === undefined || spec.Data === old.body.Spec.Data) {
     await context.write([relabel(old, spec, ifVersion)])
   } else if (old.object.version === ifVersion && isRolledBackTo(catalog, old, spec.Data)) {
@@ -115,7 +116,7 @@ export const updateData: DataHandler = async (kind, context, request) => {
   } else {
     const why = `the data differs from version ${old.body.Revision} of ${kind} ${old.name}`
     const hint = `to replace the data, run: meshctl ${kind} rotate ${old.name} FILE, or deploy with meshctl stack deploy; to keep it, update the file`
-    throw badRequest(refusal, why, hint)
+    throw invalid(refusal, why, hint)
   }
   sendUpdated(request, warnings)
 }
@@ -153,7 +154,7 @@ function planRemoval(catalog: CatalogReader, found: DataView): Change[] {
   const users = servicesUsing(catalog, versions).map((service) => service.name)
   if (users.length > 0) {
     const noun = users.length === 1 ? 'service' : 'services'
-    throw badRequest(`${kind} '${name}' is in use by the following ${noun}: ${users.join(', ')}`)
+    throw invalid(`${kind} '${name}' is in use by the following ${noun}: ${users.join(', ')}`)
   }
   const dnsSecret = storedEdgeSettings(catalog).Acme?.Dns?.Secret
   if (kind === 'secret' && dnsSecret?.toLowerCase() === name.toLowerCase()) {

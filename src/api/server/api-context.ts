@@ -5,13 +5,14 @@ import { isFault, MeshError, type Fault } from '#mesh/base/mesh-error.ts'
 import type { Change, TransactionRefusal } from '#mesh/catalog/types.ts'
 import { RejectionLog } from '#mesh/transport/rejection-log.ts'
 import { repositoryKind } from '#model/backup/repository.ts'
-import { getBody } from '#model/catalog-object.ts'
+import { getBody, typedBody } from '#model/catalog-object.ts'
 import { describePortHolder } from '#model/cluster/edge.ts'
 import { hasSeenSpec, type SpecVersioned } from '#model/cluster/spec-version.ts'
 import type { ClusterView } from '#model/observed.ts'
 import { dataNameKind } from '#model/secrets/data-object.ts'
+import { serviceById } from '#model/service.ts'
 import { LocalEngine } from './local-engine.ts'
-import { ApiError, conflict, notFound } from './api-error.ts'
+import { ApiError, conflict, notFound, notManagerError } from './api-error.ts'
 import type { ApiDeps } from './deps.ts'
 import { FanOut } from './fan-out.ts'
 import { forwardedHeader, Gateway } from './gateway.ts'
@@ -19,6 +20,7 @@ import { listObjects, type Stored } from './lookup.ts'
 import { apiAddress } from './render.ts'
 import { queryFlag, type RequestContext } from './request-context.ts'
 import { StreamLimiter } from './streaming.ts'
+import { engineError, portInUseError, rpcError, type SwarmError } from './swarm-errors.ts'
 
 /**
  * One second longer than the mesh waits for a leader, so that its more specific error comes first.
@@ -91,7 +93,7 @@ export class ApiContext {
     const request = generateId(this.deps.random)
     const proposed = this.deps.node.propose(changes, request)
     const result = await this.#awaitConsensus(proposed, { code: 'raft/outcome-unknown', request })
-    if (result.kind === 'refused') throw this.#toApiError(result.refusal)
+    if (result.kind === 'refused') throw this.#toApiError(result.refusal, changes)
     this.deps.audit.noteChanges(changes, catalog)
     return result.index
   }
@@ -113,14 +115,14 @@ export class ApiContext {
     this.engine?.close()
   }
 
-  /** @throws ApiError 503 `api/not-a-manager` on a worker. The message lists the managers. */
+  /** @throws ApiError 503 `api/not-a-manager` on a worker. The hint lists the managers. */
   requireManager(): void {
     if (this.isManager) return
     const managers = listObjects(this.localView().catalog, 'node')
       .filter(({ body }) => body.Spec.Role === 'manager')
       .map(({ body }) => apiAddress(body))
     throw new ApiError({
-      status: 503,
+      ...notManagerError,
       code: 'api/not-a-manager',
       what: 'This node is not a swarm manager',
       why: 'a worker serves only its own state and its own engine',
@@ -128,11 +130,13 @@ export class ApiContext {
     })
   }
 
-  #toApiError(refusal: TransactionRefusal): ApiError {
+  #toApiError(refusal: TransactionRefusal, changes: readonly Change[]): ApiError {
     switch (refusal.code) {
       case 'catalog/claim-taken':
         if (refusal.claim.startsWith('address/')) return lostRace(`${refusal.claim} was taken`)
-        return claimConflict(refusal.claim, refusal.holder.id, this.deps.view())
+        return claimConflict(refusal.claim, refusal.holder.id, this.deps.view()).asInSwarm(
+          claimError(refusal.claim, changes, this.deps.view()),
+        )
       case 'catalog/version-conflict':
         return outOfSequence(refusal.expected, refusal.actual)
       case 'catalog/not-found':
@@ -161,7 +165,7 @@ export class ApiContext {
 
 const outOfSequence = (expected: number, actual: number): ApiError =>
   new ApiError({
-    status: 500,
+    ...rpcError('Unknown', 'update out of sequence'),
     code: 'api/out-of-sequence',
     what: 'rpc error: code = Unknown desc = update out of sequence',
     why: `the request is based on version ${expected}, but the current version is ${actual}`,
@@ -199,6 +203,25 @@ function claimConflict(claim: string, holderId: string, view: ClusterView): ApiE
     `it belongs to ${holder}`,
     'choose another name, or remove the existing object',
   )
+}
+
+/** Swarm's error for a claim that another object holds. */
+function claimError(
+  claim: string,
+  changes: readonly Change[],
+  { catalog }: ClusterView,
+): SwarmError | null {
+  const [claimKind, kind = '', key = ''] = claim.split('/')
+  const holder = serviceById(catalog, catalog.holder(claim)?.id ?? '')
+  if (claimKind === 'port') return holder ? portInUseError(Number(key), holder, 'ingress') : null
+  if (claimKind !== 'name') return null
+  // A claim is in lower case, and the message has the name of the request.
+  const created = changes.flatMap((change) => (change.kind === 'create' ? change.object : []))
+  const service = created.find((object) => object.kind === 'service')
+  const name = service === undefined ? key : typedBody('service', service).Spec.Name
+  if (kind === 'network') return engineError(`network with name ${name} already exists`, 409)
+  const prefix = kind === 'service' ? 'name conflicts with an existing object: ' : ''
+  return rpcError('AlreadyExists', `${prefix}${kind} ${name} already exists`)
 }
 
 function holderName(view: ClusterView, id: string): string {

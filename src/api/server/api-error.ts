@@ -1,9 +1,12 @@
 import { MeshError } from '#mesh/base/mesh-error.ts'
 import type { ErrorParts, ErrorResponse } from '#model/responses/system.ts'
+import { engineError, invalidArgument, rpcError, type SwarmError } from './swarm-errors.ts'
 
 /** An error with its HTTP status, which is not repeated in the JSON body. */
 export interface ErrorBody extends ErrorParts {
   readonly status: number
+  /** Swarm's message for the same error. By default, the parts are joined. */
+  readonly message?: string
 }
 
 /** Thrown by a handler to send an error response. */
@@ -14,6 +17,11 @@ export class ApiError extends Error {
   constructor(body: ErrorBody) {
     super(formatErrorMessage(body))
     this.body = body
+  }
+
+  /** Gives the error Swarm's status and `message`, if Swarm has it too. The other parts stay. */
+  asInSwarm(error: SwarmError | null): ApiError {
+    return new ApiError({ ...this.body, ...error })
   }
 }
 
@@ -35,6 +43,10 @@ const capitalize = (text = ''): string => text.charAt(0).toUpperCase() + text.sl
 export const badRequest = (what: string, why?: string, hint?: string): ApiError =>
   new ApiError({ status: 400, code: 'api/bad-request', what, why, hint })
 
+/** 400, where `what` is the description of SwarmKit's error `InvalidArgument`. */
+export const invalid = (what: string, why?: string, hint?: string): ApiError =>
+  badRequest(what, why, hint).asInSwarm(invalidArgument(what))
+
 /** 403: the request is valid, but the cluster does not allow it. */
 export const forbidden = (what: string, why?: string, hint?: string): ApiError =>
   new ApiError({ status: 403, code: 'api/forbidden', what, why, hint })
@@ -42,6 +54,14 @@ export const forbidden = (what: string, why?: string, hint?: string): ApiError =
 /** 404, in Docker's wording. */
 export const notFound = (kind: string, reference: string): ApiError =>
   new ApiError({ status: 404, code: 'api/not-found', what: `${kind} ${reference} not found` })
+
+/** 400: several objects match a name or a prefix of an id. */
+export const ambiguous = (kind: string, reference: string, count: number): ApiError =>
+  badRequest(
+    `${kind} ${reference} is ambiguous`,
+    `${count} objects match it`,
+    'use the full ID',
+  ).asInSwarm(engineError(`${kind} ${reference} is ambiguous (${count} matches found)`))
 
 /** 409: the request conflicts with the state of the cluster. */
 export const conflict = (what: string, why?: string, hint?: string): ApiError =>
@@ -69,12 +89,23 @@ export function toErrorBody(error: unknown): ErrorBody | null {
   return describeFault(error) ?? { status: 500, code: error.fault.code, what: error.message }
 }
 
+/** Swarm's answer on a worker. */
+export const notManagerError: SwarmError = engineError(
+  "This node is not a swarm manager. Worker nodes can't be used to view or modify cluster state. Please run this command on a manager node or promote the current node to a manager.",
+  503,
+)
+
+/** Swarm sends it with 500. The status stays 503, which tells a client to try again. */
+const noLeaderText =
+  "The swarm does not have a leader. It's possible that too few managers are online. Make sure more than half of the managers are online."
+
 function describeFault(error: MeshError): ErrorBody | null {
   const { code } = error.fault
   // oxlint-disable-next-line typescript/switch-exhaustiveness-check -- other faults are a plain 500
   switch (code) {
     case 'raft/no-leader':
       return {
+        ...rpcError('Unknown', noLeaderText),
         status: 503,
         code,
         what: 'the cluster has no leader, so nothing was read or written',
@@ -127,7 +158,7 @@ function describeFault(error: MeshError): ErrorBody | null {
         why: `it has ${String(error.fault['bytes'])} bytes, and the limit is ${String(error.fault['limitBytes'])}`,
       }
     case 'raft/not-a-manager':
-      return { status: 503, code, what: 'This node is not a swarm manager' }
+      return { ...notManagerError, code, what: 'This node is not a swarm manager' }
     default:
       return null
   }

@@ -1,6 +1,7 @@
 import * as z from 'zod'
 import { ApiError, badRequest, notImplemented } from './api-error.ts'
 import { isZeroValue, readAsGo } from './go-input.ts'
+import { fieldError, type SwarmError } from './swarm-errors.ts'
 
 /**
  * Validates untrusted JSON for one of meshd's own endpoints. Names and nulls are read as Go reads
@@ -10,7 +11,7 @@ import { isZeroValue, readAsGo } from './go-input.ts'
  * @throws ApiError 501 if the only problems are fields that meshd does not support, else 400.
  */
 export const decode = <T>(schema: z.ZodType<T>, input: unknown, subject: string): T =>
-  validate(schema, readAsGo(schema, input, null), subject)
+  validate(schema, readAsGo(schema, input, null), subject, () => null)
 
 /** A valid request, and what it contains that has no effect. */
 export interface Accepted<T> {
@@ -21,7 +22,8 @@ export interface Accepted<T> {
 const maxWarnings = 20
 
 /**
- * Like `decode`, for Docker's endpoints: as in Swarm, unknown fields are dropped.
+ * Like `decode`, for Docker's endpoints: as in Swarm, unknown fields are dropped, and an error
+ * has Swarm's message if there is one.
  *
  * @throws ApiError as `decode` does.
  */
@@ -35,15 +37,22 @@ export function decodeLeniently<T>(
   const more =
     all.length > maxWarnings ? [`${all.length - maxWarnings} more fields are ignored`] : []
   return {
-    value: validate(schema, read, subject),
+    value: validate(schema, read, subject, (path) => fieldError(subject, path, read)),
     warnings: [...all.slice(0, maxWarnings), ...more],
   }
 }
 
-function validate<T>(schema: z.ZodType<T>, input: unknown, subject: string): T {
+function validate<T>(
+  schema: z.ZodType<T>,
+  input: unknown,
+  subject: string,
+  swarmErrorAt: (path: readonly PropertyKey[]) => SwarmError | null,
+): T {
   const parsed = schema.safeParse(input)
   if (parsed.success) return parsed.data
-  throw toApiError(parsed.error.issues, subject)
+  const { issues } = parsed.error
+  const [shown] = [...issues.filter((issue) => !isUnsupported(issue)), ...issues]
+  throw toApiError(issues, subject).asInSwarm(swarmErrorAt(shown?.path ?? []))
 }
 
 /**

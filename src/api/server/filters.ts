@@ -1,6 +1,7 @@
 import { isJsonObject, parseJsonObject } from '#mesh/base/json.ts'
 import { splitKeyValue } from '#model/formats/key-value.ts'
 import { badRequest } from './api-error.ts'
+import { engineError } from './swarm-errors.ts'
 
 /** Docker's `filters` parameter. An object must match every key, and any one value of each key. */
 export type Filters = ReadonlyMap<string, readonly string[]>
@@ -19,7 +20,10 @@ export function parseFilters(query: URLSearchParams, allowedKeys: readonly strin
   }
   const unknown = Object.keys(parsed).find((key) => !allowedKeys.includes(key))
   if (unknown !== undefined) {
-    throw badRequest(`invalid filter '${unknown}'`, `valid filters are: ${allowedKeys.join(', ')}`)
+    const what = `invalid filter '${unknown}'`
+    throw badRequest(what, `valid filters are: ${allowedKeys.join(', ')}`).asInSwarm(
+      engineError(what),
+    )
   }
   return new Map(Object.entries(parsed).map(([key, value]) => [key, valuesOf(key, value)]))
 }

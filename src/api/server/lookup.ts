@@ -1,7 +1,7 @@
 import { assert } from '#mesh/base/assert.ts'
 import type { CatalogReader, StoredObject } from '#mesh/catalog/types.ts'
 import type { BodyByKind, CatalogKind } from '#model/catalog-object.ts'
-import { badRequest, notFound } from './api-error.ts'
+import { ambiguous, notFound } from './api-error.ts'
 
 /** A catalog object with a typed body. */
 export type Stored<Body> = Omit<StoredObject, 'body'> & { readonly body: Body }
@@ -43,9 +43,5 @@ export function findObject<Kind extends CatalogKind>(
   const [first] = matches
   if (reference === '' || first === undefined) throw notFound(kind, reference)
   if (matches.length === 1) return first
-  throw badRequest(
-    `${kind} ${reference} is ambiguous`,
-    `${matches.length} objects match it`,
-    'use the full ID',
-  )
+  throw ambiguous(kind, reference, matches.length)
 }

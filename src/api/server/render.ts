@@ -1,10 +1,11 @@
 // Renders nodes as Docker's JSON, and derives the live state of nodes, services and tasks.
 import { nodeId, type NodeId } from '#mesh/base/ids.ts'
 import { formatRfc3339 } from '#model/formats/rfc3339.ts'
+import { inSwarmForm } from '#model/formats/swarm-spec-form.ts'
 import { typedBody } from '#model/catalog-object.ts'
 import { describeDiskFault, diskFaultOf } from '#model/cluster/disk-fault.ts'
 import type { Node, Service, Task, TaskStatus } from '#model/docker.ts'
-import { isInLatestRun, isJob } from '#model/jobs/job.ts'
+import { isInLatestRun } from '#model/jobs/job.ts'
 import { nodeById } from '#model/node.ts'
 import { isPresent, presenceOf, type ClusterView, type TaskRecord } from '#model/observed.ts'
 import { isStopped } from '#model/labels/mesh-labels.ts'
@@ -44,7 +45,7 @@ export function renderNode(
   const record = view.observed.nodes.get(nodeId(stored.id))
   return {
     ...renderMeta(stored),
-    ...rest,
+    ...inSwarmForm('node', rest),
     Status: withMoves(nodeStatus(stored, view), describeMovesFrom(view, stored.id)),
     Mesh: {
       ...body.Mesh,
@@ -180,7 +181,7 @@ export function countServiceTasks(
   return {
     RunningTasks: running,
     DesiredTasks: isStopped(body.Spec.Labels) ? 0 : (fixed ?? desired),
-    CompletedTasks: isJob(Mode) ? completed.size : undefined,
+    CompletedTasks: completed.size,
   }
 }
 

@@ -3,6 +3,7 @@ import type { WriteResult } from '#model/responses/objects.ts'
 import type { ErrorResponse } from '#model/responses/system.ts'
 import { badRequest, renderError, type ErrorBody } from './api-error.ts'
 import type { Caller } from './deps.ts'
+import { engineError } from './swarm-errors.ts'
 
 /** One API request and its response, as passed to a handler. */
 export interface RequestContext {
@@ -96,14 +97,15 @@ export function queryFlag(query: URLSearchParams, name: string): boolean {
 /**
  * Reads the `version` parameter of an update, which is the object version that the client read.
  *
+ * @param kind - Only for these kinds does Swarm have words of its own.
  * @throws ApiError 400 if it is missing or not a number.
  */
-export function requiredVersion(query: URLSearchParams): number {
+export function requiredVersion(query: URLSearchParams, kind?: 'secret' | 'config'): number {
   const text = query.get('version') ?? ''
   if (/^\d{1,15}$/.test(text)) return Number(text)
   throw badRequest(
     `invalid swarm object version '${text}'`,
     'an update must name the version that it is based on',
     "add ?version=N, where N is the object's Version.Index",
-  )
+  ).asInSwarm(kind ? engineError(`invalid ${kind} version`) : null)
 }

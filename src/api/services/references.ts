@@ -7,7 +7,7 @@ import type { ClusterView } from '#model/observed.ts'
 import { dataById, dataNameKind, touchName, type DataView } from '#model/secrets/data-object.ts'
 import { referencesOf, targetPath } from '#model/secrets/data-reference.ts'
 import { servicesOf, type ServiceView } from '#model/service.ts'
-import { badRequest } from '../server/api-error.ts'
+import { badRequest, invalid } from '../server/api-error.ts'
 
 const maxReferences = 1000
 const required = z.string().min(1, 'is required').max(256)
@@ -57,7 +57,11 @@ export function checkReferences(service: NewObject, view: ClusterView): Change[]
     const version = dataById(catalog, kind, id)
     if (version?.name !== name) {
       const why = version === undefined ? `no ${kind} has the ID ${id}` : `${id} is ${version.name}`
-      throw badRequest(`${kind} not found: ${name}`, why, `see meshctl ${kind} ls`)
+      const names = referencesOf(spec)
+        .filter((one) => one.kind === kind && dataById(catalog, kind, one.id)?.name !== one.name)
+        .map((one) => one.name)
+      const what = `${kind}${names.length === 1 ? '' : 's'} not found: ${names.join(', ')}`
+      throw invalid(what, why, `see meshctl ${kind} ls`)
     }
     const { NameID } = version.body
     touches.set(NameID, touchName(version, catalog.get(dataNameKind, NameID)?.version))
@@ -79,7 +83,7 @@ export function checkTargets(spec: ContainerSpec): void {
     if (path === '/') throw badRequest(`${kind} ${name} cannot be mounted over /`)
     const other = namesByTarget.get(kind + path)
     if (other !== undefined) {
-      throw badRequest(
+      throw invalid(
         `${kind} references '${other}' and '${name}' have a conflicting target: '${file.Name}'`,
       )
     }

@@ -1,6 +1,8 @@
 // Renders services and tasks as Docker's JSON.
-import type { Service, Task } from '#model/docker.ts'
+import { inSwarmForm } from '#model/formats/swarm-spec-form.ts'
+import type { Service, ServiceSpec, Task, TaskSpec } from '#model/docker.ts'
 import { visibleDesiredState, visibleSlot } from '#model/jobs/job.ts'
+import { scopedNetworksOf } from '#model/network.ts'
 import type { ClusterView } from '#model/observed.ts'
 import type { ApiService, ApiServiceStatus, ApiTask } from '#model/responses/objects.ts'
 import { renderAttachments, renderEndpoint } from '../networks/render-network.ts'
@@ -16,25 +18,45 @@ export function renderService(
   view: ClusterView,
   nowMs: number,
 ): ApiService {
-  const { Amendment: _internal, ...body } = stored.body
+  const { Amendment: _internal, ...body } = withoutServiceAuth(stored.body)
   return {
     ...renderMeta(stored),
-    ...withoutServiceAuth(body),
-    Endpoint: renderEndpoint(stored, view.catalog),
+    ...body,
+    Spec: renderSpec(body.Spec, view),
+    ...(body.PreviousSpec && { PreviousSpec: renderSpec(body.PreviousSpec, view) }),
+    Endpoint: inSwarmForm('endpoint', renderEndpoint(stored, view.catalog)),
     ServiceStatus: status ?? undefined,
     UpdateStatus: visibleUpdateStatus(stored, view, nowMs),
   }
 }
 
+const renderSpec = (spec: ServiceSpec, view: ClusterView): ServiceSpec =>
+  inSwarmForm('service', { ...spec, TaskTemplate: withNetworkIds(spec.TaskTemplate, view) })
+
+/** A stored spec has the name of a swarm-scoped node-local network, by which the engines know it. */
+function withNetworkIds(task: TaskSpec, { catalog }: ClusterView): TaskSpec {
+  const scoped = scopedNetworksOf(catalog, task)
+  if (scoped.length === 0) return task
+  const Networks = (task.Networks ?? []).map((one) => ({
+    ...one,
+    Target: scoped.find(({ Spec }) => Spec.Name === one.Target)?.ID ?? one.Target,
+  }))
+  return { ...task, Networks }
+}
+
 /** Renders a task, without its registry credentials. */
 export function renderTask(stored: Stored<Task>, view: ClusterView): ApiTask {
   const { Addresses: _stored, ...body } = withoutTaskAuth(stored.body)
+  const { Runtime: _implied, ...spec } = withNetworkIds(body.Spec, view)
   return {
     ...renderMeta(stored),
     ...body,
+    Labels: body.Labels ?? {},
+    Spec: inSwarmForm('task', spec),
+    Volumes: null,
     NetworksAttachments: renderAttachments(stored, view.catalog),
     Slot: visibleSlot(stored.body),
     DesiredState: visibleDesiredState(stored.body),
-    Status: taskStatus(stored, view),
+    Status: inSwarmForm('taskStatus', taskStatus(stored, view)),
   }
 }

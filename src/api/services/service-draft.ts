@@ -1,10 +1,12 @@
 // Turns a submitted spec into the service to store, with the checks that a schema cannot make.
 import type { Json } from '#mesh/base/json.ts'
 import { formatRfc3339 } from '#model/formats/rfc3339.ts'
+import { inSwarmForm } from '#model/formats/swarm-spec-form.ts'
 import { toJson } from '#model/catalog-object.ts'
 import type { EndpointSpec, PortConfig, Service, ServiceSpec, UpdateConfig } from '#model/docker.ts'
 import { isJob, jobStatusAfterChange } from '#model/jobs/job.ts'
 import { scheduleLabel } from '#model/jobs/schedule.ts'
+import { jsonEqual } from '#model/json-equal.ts'
 import {
   findIneffectiveLabel,
   jobTimeoutLabel,
@@ -15,12 +17,26 @@ import { formatPortList } from '#model/port-list.ts'
 import { hostCommandOf, whoamiImage } from '#model/process-runtime.ts'
 import { publishPorts } from '#model/published-ports.ts'
 import { rollBack } from '#model/rollback.ts'
-import { modeView, serviceClaims, validateServiceName } from '#model/service.ts'
+import {
+  modeView,
+  portClaim,
+  serviceClaims,
+  servicesOf,
+  validateServiceName,
+} from '#model/service.ts'
 import { withStoredDefaults, withTaskDefaults } from '#model/task-spec.ts'
 import { validateConstraint } from '#manager/scheduler/constraint.ts'
 import { ApiError, badRequest, conflict, notImplemented } from '../server/api-error.ts'
 import type { ApiDeps } from '../server/deps.ts'
 import type { Stored } from '../server/lookup.ts'
+import {
+  failedPrecondition,
+  invalidArgument,
+  nameError,
+  portInUseError,
+  rpcError,
+  type SwarmError,
+} from '../server/swarm-errors.ts'
 import { continueUpdate } from './continue-update.ts'
 import type { SubmittedSpec } from './service-schema.ts'
 
@@ -44,7 +60,7 @@ interface DraftContext {
  */
 export function draftService(spec: ServiceSpec, context: DraftContext): ServiceDraft {
   const problem = validateServiceName(spec.Name)
-  if (problem !== null) throw badRequest(problem)
+  if (problem !== null) throw badRequest(problem).asInSwarm(nameError(spec.Name))
   return draft(asStored(spec), null, context)
 }
 
@@ -61,7 +77,21 @@ export function draftUpdate(
   const current = old.body.Spec
   const spec = asStored({ ...submitted, Name: submitted.Name ?? current.Name })
   checkImmutableFields(current, spec)
-  return draft(spec, old, context)
+  const isWriteBack = submitted.TaskTemplate.Runtime === 'container'
+  return draft(isWriteBack ? withUnsetOrder(spec, current) : spec, old, context)
+}
+
+/**
+ * The API shows an unset order as `stop-first`, but only an explicit one makes a drain stop first. So
+ * it stays unset if a client writes it back while it changes something else, as in a scale.
+ */
+function withUnsetOrder(spec: ServiceSpec, current: ServiceSpec): ServiceSpec {
+  const { UpdateConfig } = current
+  if (UpdateConfig === undefined || UpdateConfig.Order) return spec
+  const [wanted, shown] = [inSwarmForm('service', spec), inSwarmForm('service', current)]
+  const isUntouched =
+    jsonEqual(wanted.UpdateConfig, shown.UpdateConfig) && !jsonEqual(wanted, shown)
+  return isUntouched ? { ...spec, UpdateConfig } : spec
 }
 
 /**
@@ -75,7 +105,7 @@ export function draftRollback(old: Stored<Service>, context: DraftContext): Serv
     throw badRequest(
       `service ${name} does not have a previous spec`,
       'it has not been updated, or its last update was already rolled back',
-    )
+    ).asInSwarm(failedPrecondition(`service ${old.id} does not have a previous spec`))
   }
   const rolledBack = rollBack(old.body, {
     id: old.id,
@@ -139,7 +169,31 @@ function allocatePorts(
     random: deps.random,
   })
   if (published.kind === 'published') return published.ports
-  throw badRequest(published.problem, undefined, 'choose another published port')
+  throw badRequest(published.problem, undefined, 'choose another published port').asInSwarm(
+    portError(spec, view),
+  )
+}
+
+/** Swarm's error for a port that is published twice, or by another service in the other mode. */
+function portError({ Name, EndpointSpec }: ServiceSpec, view: ClusterView): SwarmError | null {
+  const fixed = (EndpointSpec?.Ports ?? []).filter(({ PublishedPort }) => PublishedPort)
+  const modes = new Map(
+    fixed.map(({ Protocol = 'tcp', PublishedPort = 0, PublishMode = 'ingress' }) => [
+      portClaim(Protocol, PublishedPort),
+      PublishMode,
+    ]),
+  )
+  if (modes.size < fixed.length) {
+    return invalidArgument('EndpointSpec: duplicate published ports provided')
+  }
+  for (const other of servicesOf(view.catalog).filter(({ name }) => name !== Name)) {
+    const taken = other.ports.find(({ protocol, publishedPort, publishMode }) => {
+      const wanted = modes.get(portClaim(protocol, publishedPort))
+      return wanted !== undefined && wanted !== publishMode
+    })
+    if (taken !== undefined) return portInUseError(taken.publishedPort, other, taken.publishMode)
+  }
+  return null
 }
 
 /** A task record of 16 KiB holds two lists of target ports. This allows 1,000 separate ones. */
@@ -173,7 +227,7 @@ function checkJob({ Mode, UpdateConfig, Labels }: ServiceSpec): void {
       'jobs may not have an update config',
       'an update runs the whole job again',
       'remove update_config or the --update-* flags',
-    )
+    ).asInSwarm(invalidArgument('Jobs may not have an update config'))
   }
   const label = [scheduleLabel, jobTimeoutLabel].find((one) => Labels?.[one] !== undefined)
   if (!isJob(Mode) && label !== undefined) {
@@ -201,13 +255,17 @@ function checkHostCommand({ TaskTemplate: { ContainerSpec: container } }: Servic
   })
 }
 
+const immutable = (what: string): ApiError =>
+  notImplemented(what, 'create a new service, and remove this one').asInSwarm(
+    rpcError('Unimplemented', what),
+  )
+
 /** Swarm does not allow these changes either. */
 function checkImmutableFields(current: ServiceSpec, wanted: ServiceSpec): void {
-  const hint = 'create a new service, and remove this one'
-  if (wanted.Name !== current.Name) throw notImplemented('renaming services is not supported', hint)
   if (modeView(wanted.Mode).kind !== modeView(current.Mode).kind) {
-    throw notImplemented('service mode change is not allowed', hint)
+    throw immutable('service mode change is not allowed')
   }
+  if (wanted.Name !== current.Name) throw immutable('renaming services is not supported')
 }
 
 const maxSpecBytes = 512 * 1024
@@ -237,14 +295,26 @@ export function withDefaults(spec: ServiceSpec): ServiceSpec {
   return {
     ...spec,
     TaskTemplate: withTaskDefaults(spec.TaskTemplate),
+    // A client must be able to write the result back, and a job may not have an update config.
     ...(!isJob(spec.Mode) && { UpdateConfig: { ...defaultUpdateConfig, ...spec.UpdateConfig } }),
     RollbackConfig: { ...defaultUpdateConfig, ...spec.RollbackConfig },
-    EndpointSpec: { Mode: 'vip', ...spec.EndpointSpec },
   }
 }
 
 const asStored = (spec: ServiceSpec): ServiceSpec =>
-  withDefaultMode({ ...spec, TaskTemplate: withStoredDefaults(spec.TaskTemplate) })
+  withDefaultMode({
+    ...spec,
+    TaskTemplate: withStoredDefaults(spec.TaskTemplate),
+    ...(spec.UpdateConfig && { UpdateConfig: asStoredRollout(spec.UpdateConfig) }),
+    ...(spec.RollbackConfig && { RollbackConfig: asStoredRollout(spec.RollbackConfig) }),
+  })
+
+/** In Go, an absent parallelism is 0, which means all, and a monitor period of 0 is an absent one. */
+const asStoredRollout = ({ Monitor, ...config }: UpdateConfig): UpdateConfig => ({
+  Parallelism: 0,
+  ...config,
+  ...(Monitor && { Monitor }),
+})
 
 /** The default mode is one replica. It is stored explicitly, because Docker's CLI reads it back. */
 function withDefaultMode(spec: ServiceSpec): ServiceSpec {

@@ -11,7 +11,7 @@ import { nodesOf } from '#model/node.ts'
 import type { ClusterView } from '#model/observed.ts'
 import { serviceById, serviceClaims, servicesOf, type ServiceView } from '#model/service.ts'
 import type { ApiContext } from '../server/api-context.ts'
-import { badRequest, conflict, notFound } from '../server/api-error.ts'
+import { badRequest, conflict, invalid, notFound } from '../server/api-error.ts'
 import type { ServiceDraft } from './service-draft.ts'
 import type { SubmittedSpec } from './service-schema.ts'
 import {
@@ -52,7 +52,7 @@ export async function resolveServiceNetworks<Spec extends SubmittedSpec>(
       findNetwork(view, target) ?? (isLocal ? undefined : findNetworkByPrefix(view, target))
     if (network?.body.Spec.Ingress === true) {
       const what = `Service cannot be explicitly attached to the ingress network "${network.body.Spec.Name}"`
-      throw badRequest(what, undefined, 'publish a port, or create an overlay network')
+      throw invalid(what, undefined, 'publish a port, or create an overlay network')
     }
     if (network !== undefined && isNodeLocal(network.body)) return network.body.Spec.Name
     const resolved = network?.id ?? findEngineNetwork(local, target)?.Name
@@ -85,7 +85,7 @@ function checkCombination(
 function checkEndpointMode(endpoint: ServiceSpec['EndpointSpec']): void {
   if (endpoint?.Mode !== 'dnsrr') return
   if ((endpoint.Ports ?? []).every(({ PublishMode }) => PublishMode === 'host')) return
-  throw badRequest(
+  throw invalid(
     "EndpointSpec: port published with ingress mode can't be used with dnsrr mode",
     undefined,
     'publish the port with mode=host, or use endpoint mode vip',

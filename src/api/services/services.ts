@@ -18,7 +18,7 @@ import { routeWarnings } from '../edge/route-list.ts'
 import { attachService, resolveServiceNetworks } from './service-networks.ts'
 import { checkReferences } from './references.ts'
 import { retryOnContention, updateFromVersion, type ApiContext } from '../server/api-context.ts'
-import { badRequest, hasStatus } from '../server/api-error.ts'
+import { ApiError, badRequest } from '../server/api-error.ts'
 import { decodeLeniently } from '../server/decode.ts'
 import { matchesFilter, matchesLabelFilter, parseFilters, type Filters } from '../server/filters.ts'
 import { findObject, listObjects, type Stored } from '../server/lookup.ts'
@@ -163,10 +163,13 @@ export async function writeService(
 
 const maxPortAttempts = 3
 
+const isConflict = (error: unknown): boolean =>
+  error instanceof ApiError && error.body.code === 'api/conflict'
+
 /** Concurrent requests can pick the same dynamic port, and only the commit detects that. */
 function retryOnPortConflict<T>(spec: ServiceSpec, write: () => Promise<T>): Promise<T> {
   const hasDynamicPort = (spec.EndpointSpec?.Ports ?? []).some((port) => !port.PublishedPort)
-  return retryWhile((error) => hasDynamicPort && hasStatus(error, 409), maxPortAttempts, write)
+  return retryWhile((error) => hasDynamicPort && isConflict(error), maxPortAttempts, write)
 }
 
 /**

@@ -1,4 +1,5 @@
 // Handlers for `/tasks`.
+import { isId } from '#mesh/base/ids.ts'
 import { byCreation } from '#mesh/catalog/object-groups.ts'
 import { getBody } from '#model/catalog-object.ts'
 import type { Task } from '#model/docker.ts'
@@ -72,14 +73,19 @@ export function findTask(view: ClusterView, reference: string): Stored<Task> {
 const taskName = ({ id, body }: Stored<Task>): string =>
   `${body.ServiceName}.${visibleSlot(body) ?? body.NodeID ?? ''}.${id}`
 
-/** Replaces service and node names by ids. An unknown name is kept and matches nothing. */
+/**
+ * Replaces service and node names by ids. The id of a removed object is kept, since its tasks may
+ * still be stopping.
+ *
+ * @throws ApiError 404 for an unknown name, as in Swarm.
+ */
 function resolveNames(filters: Filters, view: ClusterView, self: string): Filters {
   const toIds = (key: string, find: (reference: string) => Stored<unknown>): string[] =>
     (filters.get(key) ?? []).map((reference) => {
       try {
         return find(reference).id
       } catch (error) {
-        if (hasStatus(error, 404)) return reference
+        if (hasStatus(error, 404) && isId(reference)) return reference
         throw error
       }
     })

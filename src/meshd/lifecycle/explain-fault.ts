@@ -2,6 +2,7 @@
 
 import { errorMessage, MeshError, type Fault, type FaultCode } from '#mesh/base/mesh-error.ts'
 import { ApiError } from '#api/server/api-error.ts'
+import { invalidArgument } from '#api/server/swarm-errors.ts'
 import { explainBindError } from '#platform/io/bind-error.ts'
 
 interface Explanation {
@@ -226,7 +227,11 @@ export function explainToClient(cause: unknown): unknown {
   const { code } = cause.fault
   const { error: what, why, remedy } = explanation
   const hint = code === 'config/invalid' ? undefined : remedy
-  return new ApiError({ status: requestFaults.includes(code) ? 400 : 503, code, what, why, hint })
+  const status = requestFaults.includes(code) ? 400 : 503
+  const isWrongToken = code === 'join/refused' && why.startsWith('the token is not valid')
+  return new ApiError({ status, code, what, why, hint }).asInSwarm(
+    isWrongToken ? invalidArgument('A valid join token is necessary to join this cluster') : null,
+  )
 }
 
 function explanationOf(cause: unknown): Explanation | null {

@@ -49,8 +49,8 @@ export interface ApiService extends ApiObject, Omit<Service, 'UpdateStatus'> {
 export interface ApiServiceStatus {
   readonly RunningTasks: number
   readonly DesiredTasks: number
-  /** Only for a job. Like the other counts, it covers only the latest run. */
-  readonly CompletedTasks: number | undefined
+  /** 0 unless it is a job. Like the other counts, it covers only the latest run. */
+  readonly CompletedTasks: number
 }
 
 /** A task, from `GET /tasks`. */
@@ -58,6 +58,8 @@ export interface ApiTask extends ApiObject, Omit<Task, 'Addresses' | 'Slot' | 'D
   /** The slots of a job count from 0. */
   readonly Slot: Task['Slot']
   readonly DesiredState: DesiredState | 'complete'
+  /** Cluster volumes, which meshd does not have. */
+  readonly Volumes: null
   /** `Network` is in SwarmKit's form, which differs from that of `/networks`. */
   readonly NetworksAttachments:
     | readonly { readonly Network: ApiObject; readonly Addresses: readonly string[] }[]

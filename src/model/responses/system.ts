@@ -70,7 +70,7 @@ export interface ErrorParts {
   readonly hint?: string | undefined
 }
 
-/** The body of an error. Docker's clients read `message`, which is all that an engine sends. */
+/** The body of an error. Docker's clients read `message`, which is Swarm's if Swarm has the error. */
 export interface ErrorResponse extends ErrorParts {
   readonly message: string
 }

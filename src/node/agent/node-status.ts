@@ -4,6 +4,7 @@ import type { NodeDescription, TlsInfo } from '#model/docker.ts'
 import { jsonEqual } from '#model/json-equal.ts'
 import {
   maxGenericResources,
+  maxPlugins,
   nodeStoppingMessage,
   type DiskFault,
   type IngressStatus,
@@ -69,7 +70,11 @@ export class NodeStatusReporter {
         MemoryBytes: engine.memoryBytes,
         ...(GenericResources && { GenericResources }),
       },
-      Engine: { EngineVersion: engine.version, Labels: { ...engine.labels, ...this.#labels } },
+      Engine: {
+        EngineVersion: engine.version,
+        Labels: { ...engine.labels, ...this.#labels },
+        ...(engine.plugins && { Plugins: engine.plugins.slice(0, maxPlugins) }),
+      },
     }
     this.#update({ description, engineReady: true, message: '' })
   }

@@ -84,6 +84,8 @@ export interface EngineDescription {
   readonly memoryBytes: number
   readonly genericResources?: readonly GenericResource[]
   readonly labels: Readonly<Record<string, string>>
+  /** Its log, network and volume drivers, sorted. */
+  readonly plugins?: readonly { readonly Type: string; readonly Name: string }[]
   /** The ids that a container's root has on the host. Present only with `userns-remap`. */
   readonly idOffsets?: { readonly uid: number; readonly gid: number }
 }

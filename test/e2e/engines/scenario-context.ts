@@ -1,5 +1,6 @@
 // The type of an engine scenario, and the helpers with which scenarios act and wait.
 import assert from 'node:assert/strict'
+import { isNotFound } from '#clients/api-client/client-error.ts'
 import type { ApiNode, ApiTask } from '#model/responses/objects.ts'
 import { runProgram } from '#test/support/daemon.ts'
 import { waitFor } from '#test/support/eventually.ts'
@@ -69,12 +70,17 @@ export interface InspectedTask extends ApiTask {
   }
 }
 
-/** Returns all tasks of a service, in any state. */
+/** Returns all tasks of a service, in any state. A removed service has none. */
 export const tasksOf = (
   fixture: EngineFixture,
   service: string,
 ): Promise<readonly InspectedTask[]> =>
-  fixture.withClient(fixture.machines[0], (client) => client.tasks({ service: [service] }))
+  fixture.withClient(fixture.machines[0], (client) =>
+    client.tasks({ service: [service] }).catch((error: unknown) => {
+      if (isNotFound(error)) return []
+      throw error
+    }),
+  )
 
 /** Waits until `state | message | error` of one of the service's tasks matches. */
 export function waitForStatus(

@@ -43,7 +43,7 @@ test("docker swarm init and join apply Swarm's flags, which survive a restart", 
 
   const wrongToken = token.replace(/[^-]+$/, '0'.repeat(25))
   const refused = await n2.docker('swarm', 'join', '--token', wrongToken, manager)
-  assert.match(refused.stderr, /the manager refused the join\. The token is not valid/)
+  assert.match(refused.stderr, /A valid join token is necessary to join this cluster/)
   assert.equal(await info(n2, 'LocalNodeState'), 'inactive')
   const joined = n2.docker('swarm', 'join', '--availability', 'drain', '--token', token, manager)
   assert.equal(await outputOf(joined), 'This node joined a swarm as a worker.\n')

@@ -158,7 +158,7 @@ secrets:
   const rotated = await current()
 
   // The stack's file still holds the first value.
-  await assert.rejects(docker(...deploy), /only updates to Labels.*meshctl secret rotate rot_pw/s)
+  await assert.rejects(docker(...deploy), /only updates to Labels are allowed/)
   writeFileSync(file, 'two')
   // The deploy replaces the previous spec.
   await docker(...deploy)

@@ -1,5 +1,6 @@
 // Compares two service specs field by field.
 import type { ServiceSpec, UpdateConfig } from '#model/docker.ts'
+import { inSwarmForm } from '#model/formats/swarm-spec-form.ts'
 import { withTaskDefaults } from '#model/task-spec.ts'
 import { formatDuration } from '../schema/scalars.ts'
 import { imageLabel } from './service-spec.ts'
@@ -65,7 +66,7 @@ function fieldsOf(spec: ServiceSpec): Map<string, FieldValue> {
     ContainerSpec: container,
     ForceUpdate: _count,
     ...task
-  } = withTaskDefaults(spec.TaskTemplate)
+  } = inSwarmForm('task', withTaskDefaults(spec.TaskTemplate))
   const { Labels, PullOptions: _credentials, ...settings } = container
   const normalized = {
     ...task,

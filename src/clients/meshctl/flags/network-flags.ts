@@ -63,7 +63,7 @@ export async function changeNetworks(
   return withValue(spec, path, networks.length === 0 ? undefined : networks)
 }
 
-/** A spec names an overlay network by its id, and a node-local one by its name. */
+/** A spec names a network of the cluster by its id, and one of the engine by its name. */
 async function targetOf(client: Pick<MeshClient, 'network'>, name: string): Promise<string> {
   const { Id, Name, Scope } = await client.network(name)
   return Scope === 'swarm' ? Id : Name

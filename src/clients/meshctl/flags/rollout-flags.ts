@@ -1,6 +1,6 @@
 import type { UpdateConfig } from '#model/docker.ts'
 import { invalidValue } from '../session/command-error.ts'
-import { valueFlags, type FlagParser, type FlagSpec } from './flag-specs.ts'
+import { valueFlags, withValue, type FlagParser, type FlagSpec } from './flag-specs.ts'
 import { oneOf, parseCount, parseDurationNs } from './value-parsers.ts'
 
 /** Docker's defaults, which its CLI fills in as soon as one of these flags is given. */
@@ -56,6 +56,13 @@ function rolloutFlagsFor(name: string, key: string, actions: readonly string[]):
 export const rolloutFlags: readonly FlagSpec[] = [
   ...rolloutFlagsFor('update', 'UpdateConfig', ['pause', 'continue', 'rollback']),
   ...rolloutFlagsFor('rollback', 'RollbackConfig', ['pause', 'continue']),
+  {
+    // The daemon takes a spec with `Runtime` for one that was read back, in which `stop-first` may
+    // be only the default that it showed.
+    options: () => [],
+    apply: (spec, values) =>
+      values.has('update-order') ? withValue(spec, ['TaskTemplate', 'Runtime'], undefined) : spec,
+  },
 ]
 
 function parseRatio(flag: string, text: string): number {

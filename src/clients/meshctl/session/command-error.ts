@@ -94,6 +94,8 @@ function exitCodeOf(
   code: Extract<ClientFault, { kind: 'refused' }>['code'],
 ): ExitCode {
   if (status === 404) return exitCodes.notFound
-  if (status === 409 || code === 'api/out-of-sequence') return exitCodes.conflict
+  // Swarm has other statuses for some conflicts, and the API keeps them.
+  if (status === 409 || code === 'api/conflict' || code === 'api/out-of-sequence')
+    return exitCodes.conflict
   return status === 503 ? exitCodes.unreachable : exitCodes.error
 }

@@ -1,5 +1,6 @@
 // Follows moves, restores and drains until they end, and shows their progress.
 import type { VolumeReport } from '#model/volumes/report.ts'
+import { isNotFound } from '../../api-client/client-error.ts'
 import { LiveLines } from '../output/progress-view.ts'
 import { nullIfTransient, pollUntil } from '../rollout/wait.ts'
 import { CommandError, exitCodes } from '../session/command-error.ts'
@@ -135,7 +136,9 @@ async function waitForTasks(
   if (service.length === 0) return
   const startedMs = io.nowMs()
   await pollUntil(io, async () => {
-    const tasks = await client.tasks({ service }).catch(nullIfTransient)
+    const tasks = await client
+      .tasks({ service })
+      .catch((error: unknown) => (isNotFound(error) ? [] : nullIfTransient(error)))
     const waiting = (tasks ?? []).filter(
       ({ DesiredState, Status }) =>
         ['ready', 'running'].includes(DesiredState) &&

@@ -173,6 +173,7 @@ export class DockerEngine implements ContainerEngine {
       memoryBytes: info.MemTotal,
       ...(info.GenericResources?.length && { genericResources: info.GenericResources }),
       labels: keyValueMap(info.Labels ?? []),
+      ...(info.Plugins && { plugins: pluginsOf(info.Plugins) }),
       ...idOffsetsOf(info),
     }
   }
@@ -467,10 +468,16 @@ interface EngineInfo {
   readonly MemTotal: number
   readonly GenericResources?: EngineDescription['genericResources'] | null
   readonly Labels: readonly string[] | null
+  readonly Plugins?: Readonly<Record<string, readonly string[] | null>>
   readonly LiveRestoreEnabled?: boolean
   readonly SecurityOptions?: readonly string[] | null
   readonly DockerRootDir?: string
 }
+
+const pluginsOf = (byType: NonNullable<EngineInfo['Plugins']>) =>
+  Object.keys(byType)
+    .sort()
+    .flatMap((Type) => (byType[Type] ?? []).toSorted().map((Name) => ({ Type, Name })))
 
 /** With `userns-remap`, the engine's data directory is named after the ids of the remapped root. */
 function idOffsetsOf(info: EngineInfo): Pick<EngineDescription, 'idOffsets'> {

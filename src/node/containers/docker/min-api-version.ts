@@ -72,10 +72,19 @@ function toMount({ Source, BindOptions, VolumeOptions, TmpfsOptions, ...rest }: 
     ...rest,
     Type,
     ...(Source && { Source }),
-    ...(Type === 'bind' && BindOptions && { BindOptions }),
+    ...(Type === 'bind' && BindOptions && { BindOptions: toBindOptions(BindOptions) }),
     ...(Type === 'volume' && VolumeOptions && { VolumeOptions }),
     ...(Type === 'tmpfs' && TmpfsOptions && { TmpfsOptions }),
   }
+}
+
+/**
+ * The API shows the default propagation beside `NonRecursive`, and clients write it back. The engine
+ * would refuse it for a source that contains its own data, such as `/`.
+ */
+function toBindOptions(options: NonNullable<Mount['BindOptions']>): object {
+  const { Propagation, ...others } = options
+  return options.NonRecursive === true && Propagation === 'rprivate' ? others : options
 }
 
 /** The entry of `Binds` for a mount that creates its source, or null if none can express it. */

@@ -8,6 +8,7 @@ import { nodesOf, nodeView } from '#model/node.ts'
 import { startApi, type ApiReply, type ApiServer } from '#test/support/api-server.ts'
 import { eventually } from '#test/support/eventually.ts'
 import { webSpec } from '../service-spec.ts'
+import { errorTextOf } from '../error-text.ts'
 
 interface RenderedNode extends Node {
   readonly ID: string
@@ -25,7 +26,6 @@ interface RenderedTask {
   readonly Slot: number
 }
 
-const messageOf = (json: unknown): string => (json as { message: string }).message
 const filtersOf = (filters: object): string =>
   `filters=${encodeURIComponent(JSON.stringify(filters))}`
 
@@ -143,8 +143,8 @@ test('demotes all managers but the last, and promotes with a new Raft id', async
   assert.equal((await setRole(server, 'n2', 'worker')).status, 200)
   assert.equal((await setRole(server, 'n3', 'worker')).status, 200)
   const last = await setRole(server, 'n1', 'worker')
-  assert.equal(last.status, 409)
-  assert.match(messageOf(last.json), /last manager/)
+  assert.equal(last.status, 400)
+  assert.match(errorTextOf(last.json), /last manager/)
 })
 
 /**
@@ -180,8 +180,8 @@ test('concurrent demotions leave one manager', async () => {
     ['n1', 'n2', 'n3'].map((name) => setRole(server, name, 'worker')),
   )
   assert.equal(replies.filter(({ status }) => status === 200).length, 2)
-  const refused = replies.find(({ status }) => status === 409)
-  assert.match(messageOf(refused?.json), /last manager/)
+  const refused = replies.find(({ status }) => status === 400)
+  assert.match(errorTextOf(refused?.json), /last manager/)
 })
 
 test('a concurrent leave and demotion leave one manager', async () => {
@@ -202,7 +202,7 @@ test('does not remove a node that is promoted concurrently', async () => {
   const replies = await Promise.all([promotion, server.call('DELETE', '/nodes/n3?force=1')])
   assert.deepEqual(
     replies.map(({ status }) => status),
-    [200, 409],
+    [200, 400],
   )
 })
 
@@ -212,10 +212,10 @@ test('rejects a demotion that would lose the quorum, and explains the numbers', 
   assert.ok(fourth !== undefined && fifth !== undefined)
   for (const id of [fourth, fifth]) server.mesh.setMember(id, 'dead')
   const refused = await setRole(server, 'n2', 'worker')
-  assert.equal(refused.status, 409)
+  assert.equal(refused.status, 400)
   const expected =
     /A quorum needs 3 of the 4 remaining managers \(reachable: n1, n3; unreachable: n4, n5\)/
-  assert.match(messageOf(refused.json), expected)
+  assert.match(errorTextOf(refused.json), expected)
   assert.equal(
     (await setRole(server, 'n4', 'worker')).status,
     200,
@@ -229,16 +229,16 @@ test('removes only a worker, and only if it is down or force is set', async () =
   assert.ok(third !== undefined)
   server.mesh.setMember(third, 'dead')
   const manager = await server.call('DELETE', '/nodes/n3?force=1')
-  assert.equal(manager.status, 409)
-  assert.match(messageOf(manager.json), /demote it first/i)
+  assert.equal(manager.status, 400)
+  assert.match(errorTextOf(manager.json), /demote it first/i)
   assert.equal((await setRole(server, 'n3', 'worker')).status, 200)
   server.mesh.raftMembers.add(third)
   const stillMember = await server.call('DELETE', '/nodes/n3')
-  assert.equal(stillMember.status, 409)
-  assert.match(messageOf(stillMember.json), /still a Raft member/)
+  assert.equal(stillMember.status, 400)
+  assert.match(errorTextOf(stillMember.json), /still a Raft member/)
   server.mesh.raftMembers.clear()
   server.mesh.setMember(third, 'alive')
-  assert.equal((await server.call('DELETE', '/nodes/n3')).status, 409)
+  assert.equal((await server.call('DELETE', '/nodes/n3')).status, 400)
   assert.equal(gossipKeys(server.mesh.view().catalog)?.length, 1)
   assert.equal((await server.call('DELETE', '/nodes/n3?force=1')).status, 200)
   assert.equal((await server.call('GET', '/nodes/n3')).status, 404)
@@ -254,7 +254,7 @@ test('a worker can leave, and a manager only with force', async () => {
     const refused = await server.call('POST', '/swarm/leave')
     assert.equal(refused.status, 503)
     assert.match(
-      messageOf(refused.json),
+      errorTextOf(refused.json),
       /needs 2 of the 2 remaining managers \(reachable: n2, n3\)/,
     )
     assert.equal(leaveCount, 0)
@@ -266,7 +266,7 @@ test('a worker can leave, and a manager only with force', async () => {
   assert.equal(leaveCount, 2)
   await using alone = await startApi({ membership }, { nodes: ['n1'] })
   const last = await alone.call('POST', '/swarm/leave')
-  assert.match(messageOf(last.json), /last manager/)
+  assert.match(errorTextOf(last.json), /last manager/)
   assert.equal((await alone.call('POST', '/swarm/leave?force=1')).status, 200)
   assert.equal(leaveCount, 3)
 })
@@ -281,7 +281,9 @@ test('filters tasks by service, node, name and desired state', async () => {
     return json as RenderedTask[]
   }
   assert.equal((await list({ service: ['web'] })).length, 3)
-  assert.equal((await list({ service: ['nosuch'] })).length, 0)
+  assert.equal((await list({ service: ['a'.repeat(25)] })).length, 0)
+  const unknown = await server.call('GET', `/tasks?${filtersOf({ service: ['nosuch'] })}`)
+  assert.equal(unknown.status, 404)
   assert.equal((await list({ name: { 'web.2': true } }))[0]?.Slot, 2)
   assert.equal((await list({ node: ['n1'], 'desired-state': ['running'] })).length, 1)
   assert.equal((await list({ 'desired-state': ['shutdown'] })).length, 0)
@@ -331,7 +333,7 @@ test('a worker serves the system endpoints, and names the managers for all other
   for (const path of ['/services', '/nodes', '/tasks', '/swarm']) {
     const response = await server.call('GET', path)
     assert.equal(response.status, 503, path)
-    const message = messageOf(response.json)
+    const message = errorTextOf(response.json)
     assert.match(message, /not a swarm manager/)
     for (const host of ['127.0.0.1', '127.0.0.2'])
       assert.ok(message.includes(`${host}:2377`), message)
@@ -344,5 +346,5 @@ test('rejects a peer that is not in the catalog', async () => {
   await using server = await startApi({}, { caller: { kind: 'peer', node: unknownNode } })
   const refused = await server.call('GET', '/services')
   assert.equal(refused.status, 403)
-  assert.match(messageOf(refused.json), /not a member/)
+  assert.match(errorTextOf(refused.json), /not a member/)
 })

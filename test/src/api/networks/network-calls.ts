@@ -2,6 +2,7 @@
 import assert from 'node:assert/strict'
 import type { NetworkAddress, ServiceSpec } from '#model/docker.ts'
 import type { ApiReply, ApiServer } from '#test/support/api-server.ts'
+import { errorTextOf } from '../error-text.ts'
 
 /** Requests an overlay network, with a subnet if one is given. */
 export const postNetwork = (server: ApiServer, Name: string, Subnet?: string, fields = {}) =>
@@ -44,8 +45,8 @@ interface NetworkedService {
 export const serviceOf = async (server: ApiServer, name: string): Promise<NetworkedService> =>
   (await server.call('GET', `/services/${name}`)).json as NetworkedService
 
-/** Asserts the status of an error response, and that its message matches. */
+/** Asserts the status of an error response, and that its texts match. */
 export function assertError({ status, json }: ApiReply, expected: number, pattern: RegExp): void {
-  assert.match((json as { message?: string } | null)?.message ?? '', pattern)
+  assert.match(errorTextOf(json), pattern)
   assert.equal(status, expected)
 }

@@ -69,9 +69,10 @@ test('rejects an invalid network with a clear message, and writes nothing', asyn
   await addNetwork(server, 'back', '10.7.0.0/24')
   const { index } = server.mesh.view().catalog
   for (const [fields, status, pattern] of [
-    [{ Name: 'BACK' }, 409, /network with name BACK already exists/],
+    [{ Name: 'BACK' }, 500, /network with name BACK already exists/],
     [{ Name: 'ingress' }, 409, /already exists/],
-    [{ Name: 'host' }, 403, /pre-defined/],
+    [{ Name: 'host' }, 409, /pre-defined/],
+    [{ Name: 'none' }, 403, /pre-defined/],
     [{ Name: 'a b' }, 400, /must be letters and digits/],
     [{ Ingress: true }, 409, /ingress network .* is already present/],
     [{ EnableIPv4: false }, 501, /without IPv4/],

@@ -65,17 +65,14 @@ test('stores node-local networks by name', async () => {
   assert.equal((await update(server, specOn('lan', ['lan'], replicas(2)))).status, 200)
 })
 
-test('stores a swarm-scoped network of another driver without a subnet, and names it in specs', async () => {
+test('stores a swarm-scoped network of another driver without a subnet, and shows its id in specs', async () => {
   await using server = await startApi()
   const fields = { Driver: 'macvlan', Scope: 'swarm', ConfigFrom: { Network: 'lan-config' } }
   const id = await addNetwork(server, 'lan', undefined, fields)
   assert.partialDeepStrictEqual((await server.call('GET', '/networks/lan')).json, fields)
   await postService(server, 'web', [id])
   const { Spec, Endpoint } = await serviceOf(server, 'web')
-  assert.deepEqual(
-    [Spec.TaskTemplate.Networks, Endpoint.VirtualIPs],
-    [[{ Target: 'lan' }], undefined],
-  )
+  assert.deepEqual([Spec.TaskTemplate.Networks, Endpoint.VirtualIPs], [[{ Target: id }], undefined])
   assertError(await server.call('DELETE', `/networks/${id}`), 400, /in use by service web/)
 })
 

@@ -7,10 +7,11 @@ import type { ApiData } from '#model/responses/objects.ts'
 import type { ContainerSpec } from '#model/container-spec.ts'
 import { dataKinds, type DataKind } from '#model/secrets/data-object.ts'
 import { startApi, type ApiReply, type ApiServer } from '#test/support/api-server.ts'
+import { errorTextOf } from '../error-text.ts'
 
 const bytes = (length: number, fill = 'x'): string => Buffer.alloc(length, fill).toString('base64')
 const statusOf = ({ status, json }: ApiReply): string =>
-  `${status} ${(json as { message?: string } | null)?.message ?? ''}`.trim()
+  status < 400 ? String(status) : `${status} ${errorTextOf(json)}`
 const clientOf = ({ socketPath: path }: ApiServer) => new MeshClient({ kind: 'unix', path })
 
 async function create(server: ApiServer, kind: DataKind, Name: string, Data = btoa('one')) {

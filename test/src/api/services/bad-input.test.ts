@@ -4,6 +4,7 @@ import { test } from 'node:test'
 import type { ApiData, WriteResult } from '#model/responses/objects.ts'
 import { startApi } from '#test/support/api-server.ts'
 import { webSpec } from '../service-spec.ts'
+import { errorTextOf } from '../error-text.ts'
 
 interface Case {
   readonly name: string
@@ -166,7 +167,7 @@ test('rejects an invalid spec with a clear message, and writes nothing', async (
     await t.test(name, async () => {
       const response = await server.call('POST', '/v1.50/services/create', spec)
       assert.equal(response.status, status, response.text)
-      assert.match((response.json as { message: string }).message, message)
+      assert.match(errorTextOf(response.json), message)
       assert.equal(server.mesh.view().catalog.list('service').length, 0)
     })
   }
@@ -186,8 +187,10 @@ test('matches keys in any case and treats null as absent, as Go does', async () 
   const { Spec } = json as { Spec: unknown }
   assert.deepEqual(Spec, {
     Name: 'web',
+    Labels: {},
     TaskTemplate: {
       ContainerSpec: { Image: 'img', Labels: { KeepCase: 'X' }, Isolation: 'default' },
+      ForceUpdate: 0,
       Runtime: 'container',
     },
     Mode: { Replicated: { Replicas: 2 } },

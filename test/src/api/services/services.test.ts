@@ -3,6 +3,7 @@ import { test } from 'node:test'
 import { MeshError } from '#mesh/base/mesh-error.ts'
 import { startApi, type ApiServer } from '#test/support/api-server.ts'
 import { fullSpec, webSpec, type RenderedService } from '../service-spec.ts'
+import { errorTextOf } from '../error-text.ts'
 
 async function create(server: ApiServer, spec: object): Promise<string> {
   const { status, json, text } = await server.call('POST', '/v1.50/services/create', spec)
@@ -16,8 +17,6 @@ async function inspect(server: ApiServer, reference: string): Promise<RenderedSe
   return json as RenderedService
 }
 
-const messageOf = (json: unknown): string => (json as { message: string }).message
-
 test("returns a service as it was submitted, with Swarm's defaults and its task counts", async () => {
   await using server = await startApi()
   const id = await create(server, fullSpec)
@@ -29,7 +28,7 @@ test("returns a service as it was submitted, with Swarm's defaults and its task 
     ...fullSpec,
     TaskTemplate: { ...task, ContainerSpec, Runtime: 'container' },
   })
-  assert.deepEqual(service.ServiceStatus, { RunningTasks: 2, DesiredTasks: 2 })
+  assert.deepEqual(service.ServiceStatus, { RunningTasks: 2, DesiredTasks: 2, CompletedTasks: 0 })
 })
 
 test('defaults to one replica', async () => {
@@ -82,7 +81,7 @@ test('an update changes the replicas and keeps the published port', async () => 
   const spec = { ...before.Spec, Mode: { Replicated: { Replicas: 3 } } }
   assert.equal((await server.call('POST', path, spec)).status, 200)
   const after = await inspect(server, 'web')
-  assert.deepEqual(after.ServiceStatus, { RunningTasks: 3, DesiredTasks: 3 })
+  assert.deepEqual(after.ServiceStatus, { RunningTasks: 3, DesiredTasks: 3, CompletedTasks: 0 })
   assert.equal(after.Endpoint.Ports?.[0]?.PublishedPort, published)
   assert.ok(after.Version.Index > before.Version.Index)
 })
@@ -92,7 +91,7 @@ test("rejects an update of an old version with Docker's out-of-sequence error", 
   await create(server, webSpec)
   const { status, json } = await server.call('POST', '/services/web/update?version=1', webSpec)
   assert.equal(status, 500)
-  assert.match(messageOf(json), /update out of sequence/)
+  assert.match(errorTextOf(json), /update out of sequence/)
 })
 
 async function update(server: ApiServer, change: object, query = ''): Promise<RenderedService> {
@@ -128,7 +127,7 @@ test('a rollback reclaims its ports, and fails while another service has them', 
   const path = `/services/web/update?version=${Version.Index}&rollback=previous`
   const refused = await server.call('POST', path, Spec)
   assert.equal(refused.status, 409)
-  assert.match(messageOf(refused.json), /cannot be rolled back.*8080/)
+  assert.match(errorTextOf(refused.json), /cannot be rolled back.*8080/)
   await server.call('DELETE', '/services/other')
   const { Endpoint } = await update(server, {}, '&rollback=previous')
   assert.equal(Endpoint.Ports?.[0]?.PublishedPort, 8080)
@@ -165,7 +164,7 @@ test('rejects an impossible rollback, a rename, a mode change and invalid update
   for (const { query, change, status, message } of cases) {
     const response = await server.call('POST', path + query, { ...Spec, ...change })
     assert.equal(response.status, status, response.text)
-    assert.match(messageOf(response.json), message)
+    assert.match(errorTextOf(response.json), message)
   }
 })
 
@@ -174,10 +173,13 @@ test('a name or port that is taken is a conflict that names its holder', async (
   await create(server, webSpec)
   const again = await server.call('POST', '/services/create', webSpec)
   assert.equal(again.status, 409)
-  assert.match(messageOf(again.json), /web/)
+  assert.match(
+    errorTextOf(again.json),
+    /name conflicts with an existing object: service web already exists$/,
+  )
   const other = await server.call('POST', '/services/create', { ...webSpec, Name: 'other' })
-  assert.equal(other.status, 409)
-  assert.match(messageOf(other.json), /8080\/tcp is taken\. Service web/)
+  assert.equal(other.status, 400)
+  assert.match(errorTextOf(other.json), /8080\/tcp is taken\. Service web/)
 })
 
 test('claims the TCP and UDP ports of one number separately', async () => {
@@ -207,7 +209,7 @@ test('rejects a TCP-only label on a UDP port', async () => {
   }
   const { status, json } = await server.call('POST', '/services/create', spec)
   assert.equal(status, 501)
-  assert.match(messageOf(json), /proxy-protocol has no effect on port 5300\/udp/)
+  assert.match(errorTextOf(json), /proxy-protocol has no effect on port 5300\/udp/)
 })
 
 test("a node's own port cannot be published", async () => {
@@ -219,7 +221,7 @@ test("a node's own port cannot be published", async () => {
     EndpointSpec,
   })
   assert.equal(status, 400)
-  assert.match(messageOf(json), /7946/)
+  assert.match(errorTextOf(json), /7946/)
 })
 
 test('removing a service frees its name and port', async () => {
@@ -259,7 +261,7 @@ test('without a leader, reads and writes get 503 with the unreachable managers',
       method === 'POST' ? webSpec : undefined,
     )
     assert.equal(status, 503)
-    assert.match(messageOf(json), /n2, n3/)
+    assert.match(errorTextOf(json), /n2, n3/)
   }
 })
 
@@ -272,7 +274,7 @@ test('a manager that is demoted during a request names the remaining managers', 
   }
   const { status, json } = await server.call('POST', '/services/create', webSpec)
   assert.equal(status, 503)
-  assert.match(messageOf(json), /not a swarm manager.*Managers: .*127\.0\.0\.1:2377/)
+  assert.match(errorTextOf(json), /not a swarm manager.*Managers: .*127\.0\.0\.1:2377/)
 })
 
 test('a write with an unknown outcome gets a 503 that reports it', async () => {
@@ -281,7 +283,7 @@ test('a write with an unknown outcome gets a 503 that reports it', async () => {
   server.mesh.propose = () => Promise.reject(fault)
   const { status, json } = await server.call('POST', '/services/create', webSpec)
   assert.equal(status, 503)
-  assert.match(messageOf(json), /not known whether/)
+  assert.match(errorTextOf(json), /not known whether/)
 })
 
 const specOf = (container: object): object => ({

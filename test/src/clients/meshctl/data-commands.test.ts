@@ -47,7 +47,7 @@ test("the flags build Docker's references", async () => {
   const add = '--secret-add source=pw,target=/a,uid=1,gid=2,mode=0400'
   await outputOf(run(server, `service update -d --secret-rm pw ${add} --config-rm site web`))
   assert.deepEqual(await read('Secrets'), [secret({ Name: '/a', UID: '1', GID: '2', Mode: 0o400 })])
-  assert.deepEqual(await read('Configs'), [])
+  assert.equal(await read('Configs'), undefined)
   assert.match(
     await outputOf(run(server, 'service inspect --pretty web')),
     /Secrets:\n Target:\t\/a\n {2}Source:\tpw/,

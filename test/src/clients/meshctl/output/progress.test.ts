@@ -28,6 +28,7 @@ function taskOf(
     NodeID: 'n',
     Generation: 1,
     NetworksAttachments: undefined,
+    Volumes: null,
     Spec: { ContainerSpec: { Image: 'i' } },
     Status: { State: state, Timestamp: '' },
     DesiredState: ['failed', 'complete', 'shutdown'].includes(state) ? 'shutdown' : 'running',
