@@ -106,6 +106,7 @@ export async function startApi(
     traffic,
     routeTable: () => ingress.table,
     routeCounts: () => ingress.counts.routes ?? [],
+    failingServers: () => new Map(ingress.counts.failingServers),
   })
 
   const callers = new WeakMap<object, Caller>()

@@ -132,6 +132,8 @@ export interface ContainerRecord {
   readonly hasOtherNetworks?: boolean
   /** Its main process, if meshd is to forward other names to the engine's resolver in it. */
   readonly resolverPid?: number
+  /** Its labels declare routes. The edge reads only those of services, and tells the operator. */
+  readonly hasRouteLabels?: boolean
 }
 
 /** The content of `meshd.json`, which says what the data beside it is a copy of. */

@@ -196,6 +196,7 @@ export type PeerCount = Readonly<z.infer<typeof peerCount>>
 export type KeyedHttpCount = HttpCount & { readonly id: string }
 
 const id = z.string().max(256)
+const maxFailingServers = 256
 
 /** A list has room for `limit` series and the one named `othersId`. */
 const seriesList = <Series extends z.ZodType>(series: Series, limit: number) =>
@@ -222,7 +223,22 @@ export const ingressCountsSchema = z.object({
   dns: z.record(id, count).readonly().exactOptional(),
   /** Overlay packets, by the name of the network. Absent if there is none. */
   networks: seriesList(networkCount.extend({ id }), maxSeries.networks).exactOptional(),
+  /** The servers outside the cluster that fail their health checks. Absent if there is none. */
+  failingServers: z
+    .array(z.tuple([id, id]).readonly())
+    .max(maxFailingServers)
+    .readonly()
+    .exactOptional(),
 })
+
+/** Fits reasons, by the ids of their servers, into `IngressCounts`. */
+export function failingServersOf(
+  failures: ReadonlyMap<string, string>,
+): Pick<IngressCounts, 'failingServers'> {
+  const listed = [...failures].slice(0, maxFailingServers)
+  const failingServers = listed.map(([server, why]) => [routeKey(server), routeKey(why)] as const)
+  return listed.length === 0 ? {} : { failingServers }
+}
 
 /**
  * Totals since the ingress process started, for the listeners, tasks and peers of its current

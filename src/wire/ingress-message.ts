@@ -175,6 +175,8 @@ const endpoint = z.object({
   proxyProtocol: z.enum(['none', 'v1', 'v2']).exactOptional(),
   preferred: z.boolean(),
   slot: count.exactOptional(),
+  network: z.string().exactOptional(),
+  server: z.object({ host: z.string(), authority: z.string().exactOptional() }).exactOptional(),
 })
 
 const protocol = z.enum(['tcp', 'udp'])
@@ -212,6 +214,24 @@ const edgeUpstream: z.ZodType<EdgeUpstreamConfig> = listenerIdentity.extend({
   scheme: z.enum(['http', 'https', 'h2c']),
   verification: z
     .object({ serverName: z.string().exactOptional(), caPem: z.string().exactOptional() })
+    .exactOptional(),
+  serverName: z.string().exactOptional(),
+  healthCheck: z
+    .object({
+      intervalMs: z.number().positive(),
+      unhealthyIntervalMs: z.number().positive(),
+      timeoutMs: z.number().positive(),
+      port: port.exactOptional(),
+      request: z
+        .object({
+          isTls: z.boolean(),
+          method: z.string(),
+          path: z.string(),
+          headers: z.record(z.string(), z.string()),
+          status: count,
+        })
+        .exactOptional(),
+    })
     .exactOptional(),
   options,
   endpoints: z.array(endpoint),

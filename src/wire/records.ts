@@ -79,6 +79,7 @@ const containerRecord: z.ZodType<ContainerRecord> = z.object({
   dnsServers: z.array(text).max(maxNames).exactOptional(),
   hasOtherNetworks: z.boolean().exactOptional(),
   resolverPid: z.int().positive().exactOptional(),
+  hasRouteLabels: z.boolean().exactOptional(),
 })
 
 const transferRecord: z.ZodType<TransferRecord> = z.object({

@@ -78,6 +78,7 @@ export async function startApi(
     traffic: new TrafficRecorder({ view: mesh.view, clock: systemClock }),
     routeTable: () => null,
     routeCounts: () => [],
+    failingServers: () => new Map(),
     ingressPorts: () => [],
     diagnostics: {
       dataDir: '/',

@@ -18,6 +18,7 @@ import { diskFaultOf } from '#model/cluster/disk-fault.ts'
 import { networksOf } from '#model/network.ts'
 import { servicesOf } from '#model/service.ts'
 import type { DoctorReport } from '#model/diagnosis/report.ts'
+import { examineRoutes } from '../edge/route-list.ts'
 import type { ApiContext } from '../server/api-context.ts'
 import type { QueryOutcome } from '../server/fan-out.ts'
 import { sendJson, type RequestContext } from '../server/request-context.ts'
@@ -153,6 +154,7 @@ async function examine(context: ApiContext): Promise<Examination> {
     edgeCertificates: context.isManager
       ? reportCertificates(catalog, demandOf(catalog), nowMs)
       : [],
+    routes: examineRoutes(context.localView(), context.deps.failingServers()),
     networks: networksOf(catalog).flatMap(({ name, isIngress }) => (isIngress ? [] : name)),
     backups: context.isManager ? backupOverviewOf(catalog, nowMs) : null,
     jobs: services.flatMap((service) => {

@@ -2,18 +2,21 @@
 import type { CatalogReader } from '#mesh/catalog/types.ts'
 import type { LinkedRouter } from '#model/edge/build-routes.ts'
 import type { CompiledEdge } from '#model/edge/compile.ts'
-import type { RouteProtocol } from '#model/edge/declarations.ts'
+import { fileOwner, formatServer, type RouteProtocol } from '#model/edge/declarations.ts'
 import { routeLabel } from '#model/edge/mesh-route.ts'
 import { httpsEntryPoint, type EdgeSettings } from '#model/edge/settings.ts'
 import { isTraefikLabel } from '#model/edge/traefik/labels.ts'
 import { compiledEdgeOf, compileServices, edgeSettingsOf } from '#model/cluster/edge.ts'
 import { findNetworkProblem } from '#model/cluster/edge-network.ts'
+import type { RouteExamination } from '#model/diagnosis/observations.ts'
+import { nodeById } from '#model/node.ts'
 import type { ClusterView } from '#model/observed.ts'
 import { serviceById, servicesOf, type ServiceView } from '#model/service.ts'
 import type { ApiRouter } from '#model/responses/extensions.ts'
-import { endpointsOf } from '#node/routing/derive-edge.ts'
+import { endpointsOf, serverId } from '#node/routing/derive-edge.ts'
 import { observedHealth } from '#node/routing/node-health.ts'
 import { servingTasksOf, type ServingTasks } from '#node/routing/serving-tasks.ts'
+import { routeKey } from '#wire/ingress-counts.ts'
 import type { ApiContext } from '../server/api-context.ts'
 import type { RequestContext } from '../server/request-context.ts'
 import { sendList } from '../server/streaming.ts'
@@ -27,21 +30,68 @@ const maxWarnings = 20
  * other problems. The list is empty while the edge is disabled.
  */
 export async function listRoutes(context: ApiContext, request: RequestContext): Promise<void> {
-  const view = await context.requestedView(request)
-  const [compiled, settings] = [compiledEdgeOf(view.catalog), edgeSettingsOf(view.catalog)]
-  if (compiled === null || settings === null) return sendList(request, [], (entry) => entry)
+  const entries = routeEntries(await context.requestedView(request), context.deps.failingServers())
+  await sendList(request, entries, (render) => render())
+}
+
+type ServerFailures = ReadonlyMap<string, string>
+
+/** The entries are rendered on demand, because there may be thousands. */
+function routeEntries(view: ClusterView, failures: ServerFailures): (() => ApiRouter)[] {
+  const compiled = compiledEdgeOf(view.catalog)
+  if (compiled === null) return []
   const serving: ServingTasks = (id) =>
     servingTasksOf(view, id, (node) => observedHealth(view.observed, node))
-  const entries = [
-    ...compiled.routers.map((linked) => () => renderRouter(linked, settings, serving)),
+  return [
+    ...compiled.routers.map(
+      (linked) => () => renderRouter(linked, compiled.settings, serving, failures),
+    ),
     ...[...serviceProblems(view.catalog, compiled)].map(([id, problems]) => (): ApiRouter => ({
       ServiceID: id,
       ServiceName: serviceById(view.catalog, id)?.name ?? id,
       Problems: problems.map(shorten),
     })),
+    ...labelledContainers(view).map((ServiceName) => (): ApiRouter => ({
+      ServiceID: '',
+      ServiceName,
+      Problems: [unreadLabels],
+    })),
   ]
-  await sendList(request, entries, (render) => render())
 }
+
+const unreadLabels =
+  'the edge reads no labels of stand-alone containers; run it as a service, or name its published port in the dynamic file'
+
+/** Names the stand-alone containers on overlay networks whose labels ask for routes. */
+const labelledContainers = ({ catalog, observed }: ClusterView): string[] =>
+  [...observed.containers].flatMap(([node, records]) =>
+    [...records.values()]
+      .filter(({ hasRouteLabels }) => hasRouteLabels)
+      .map(({ name }) => `container ${name} on ${nodeById(catalog, node)?.name ?? node}`),
+  )
+
+/** For `doctor`: what keeps requests from their targets. Null while the edge is disabled. */
+export function examineRoutes(
+  view: ClusterView,
+  failures: ServerFailures,
+): RouteExamination | null {
+  const compiled = compiledEdgeOf(view.catalog)
+  if (compiled === null) return null
+  const broken = compiled.routers.filter((linked) => stateOf(linked) !== 'active')
+  return {
+    count: compiled.routers.length,
+    broken: broken.flatMap((linked) =>
+      describeProblems(linked)
+        .slice(-1)
+        .map((text) => `${ownerOf(linked)}: ${text}`),
+    ),
+    failingServers: [...failures].map(([server, reason]) => `${server} (${reason})`),
+    labelledContainers: labelledContainers(view),
+  }
+}
+
+const ownerOf = ({ service }: LinkedRouter): string =>
+  service === fileOwner ? service.name : `service ${service.name}`
 
 /** By service id: the problems that concern no single router. */
 function serviceProblems(
@@ -61,6 +111,7 @@ function renderRouter(
   linked: LinkedRouter,
   settings: EdgeSettings,
   serving: ServingTasks,
+  failures: ServerFailures,
 ): Required<ApiRouter> {
   const { service, router, name, entryPoints, target } = linked
   const upstream = target.kind === 'forward' ? target.upstream : null
@@ -71,6 +122,12 @@ function renderRouter(
       `nothing listens on port ${closed[0].targetPort} in ${closed.length} of its tasks`,
     )
   }
+  const servers = upstream?.servers ?? []
+  const failing = servers.flatMap((server) => {
+    const reason = upstream && failures.get(routeKey(serverId(upstream, server)))
+    return reason ? `the server ${formatServer(server)} fails its health check: ${reason}` : []
+  })
+  const members = upstream?.members.map(({ serviceName, port }) => `${serviceName}:${port}`) ?? []
   const isTlsDefault =
     settings.TlsDefault && router.protocol === 'http' && entryPoints.includes(httpsEntryPoint)
   return {
@@ -83,10 +140,10 @@ function renderRouter(
     EntryPoints: entryPoints,
     TLS: router.tls === 'none' && isTlsDefault ? 'default' : router.tls,
     Middlewares: router.middlewares,
-    Targets: upstream?.members.map(({ serviceName, port }) => `${serviceName}:${port}`) ?? [],
-    Tasks: open.length,
+    Targets: [...members, ...servers.map(formatServer)],
+    Tasks: open.length + servers.length - failing.length,
     State: stateOf(linked),
-    Problems: problems,
+    Problems: [...problems, ...failing],
   }
 }
 
@@ -123,15 +180,17 @@ export function routeWarnings({ catalog }: ClusterView, service: ServiceView): s
 }
 
 /** Returns the problems of all services, each with the name of its service. */
-export function allRouteWarnings({ catalog }: ClusterView, settings: EdgeSettings): string[] {
+export function allRouteWarnings(view: ClusterView, settings: EdgeSettings): string[] {
+  const { catalog } = view
   const { routers, problems } = compileServices(settings, servicesOf(catalog))
   return boundWarnings([
     ...[...problems].flatMap(([id, texts]) =>
       texts.map((text) => `service ${serviceById(catalog, id)?.name}: ${shorten(text)}`),
     ),
     ...routers.flatMap((linked) =>
-      describeProblems(linked).map((text) => `service ${linked.service.name}: ${text}`),
+      describeProblems(linked).map((text) => `${ownerOf(linked)}: ${text}`),
     ),
+    ...labelledContainers(view).map((name) => `${name}: ${unreadLabels}`),
   ])
 }
 

@@ -76,6 +76,8 @@ export interface ApiDeps {
   readonly ingressPorts: () => readonly IngressPort[] | null
   /** The request counters of the edge's routes on this node. */
   readonly routeCounts: () => readonly KeyedHttpCount[]
+  /** Why servers of the dynamic file fail this node's health checks, by their ids. */
+  readonly failingServers: () => ReadonlyMap<string, string>
   /** The recent traffic of this node's ingress. */
   readonly traffic: TrafficRecorder
   /** The route table of this node's ingress. Null until it has one. */

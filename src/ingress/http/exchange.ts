@@ -4,7 +4,7 @@ import type { ByteStream, DialFailure } from '#platform/io/byte-stream.ts'
 import type { Slab } from '#platform/io/loop.ts'
 import type { Endpoint } from '#wire/tables/route-table.ts'
 import { unroutedId, type FailureKind } from '#wire/ingress-counts.ts'
-import { EdgeFilter, type EdgeFilterHandler } from '../router/edge-filter.ts'
+import { EdgeFilter, plainBody, type EdgeFilterHandler } from '../router/edge-filter.ts'
 import type { EdgeRequest } from '../router/edge-request.ts'
 import {
   Connector,
@@ -14,11 +14,18 @@ import {
 } from '../upstream/connector.ts'
 import type { CancelDial, DialRequest } from '../upstream/local-dialer.ts'
 import { resolveRoute, type Listener, type Route, type Upstream } from '../upstream/route-index.ts'
-import { isForwardingLoop, resolveClientAddress, type ForwardingInfo } from './forwarding.ts'
+import { resolveClientAddress, type ForwardingInfo } from './forwarding.ts'
 import type { HttpDial } from './host-dialer.ts'
 import type { HttpContext } from './http-context.ts'
 import type { HttpUpstream, UpstreamHost } from './http-upstream.ts'
-import { localReplies, type DirectResponse, type LocalReply } from './local-reply.ts'
+import {
+  connectFailureReplies,
+  localReplies,
+  rejectionOf,
+  resetDetails,
+  type DirectResponse,
+  type LocalReply,
+} from './local-reply.ts'
 import type { BodyData, BodyFormat, BufferSlice, RequestHead, ResponseHead } from './message.ts'
 import { RequestRecord } from './request-record.ts'
 import { RetryBuffer } from './retry-buffer.ts'
@@ -35,20 +42,6 @@ type Mutable<T> = { -readonly [Key in keyof T]: T[Key] }
 
 /** How often a request may be sent, including the first time. */
 const maxAttempts = 3
-
-const connectFailureReplies: Readonly<Record<ConnectFailure, LocalReply>> = {
-  'no-service': localReplies.noService,
-  'no-task': localReplies.noTask,
-  connect: localReplies.connectFailed,
-  exhausted: localReplies.exhausted,
-  reset: localReplies.upstreamReset,
-}
-
-const resetDetails = {
-  closed: 'the task closed the connection before the response head was complete',
-  reset: 'the connection to the task was reset or lost',
-  refused: 'the task refused the HTTP/2 stream',
-} as const
 
 /**
  * Proxies one HTTP request and its response, like Envoy's router filter. It resolves the route,
@@ -131,7 +124,7 @@ export class Exchange
     const routeMax = this.#route.options.maxBodyBytes
     this.#maxBodyBytes =
       routeMax === null ? maxBodyBytes : Math.min(routeMax, maxBodyBytes ?? routeMax)
-    const rejection = this.#checkRequest(head)
+    const rejection = rejectionOf(head, this.#upstream.via, this.#maxBodyBytes)
     if (rejection !== null) return this.#reject(rejection)
     this.#head = this.#context.upstreamCodec.encodeHead(head, this.#forwarding)
     this.#isIdempotent = head.isIdempotent
@@ -178,7 +171,7 @@ export class Exchange
   fail(reply: LocalReply): void {
     this.abort(reply.kind)
     if (this.#hasResponded) this.#downstream.reset()
-    else this.#sendLocalReply(reply)
+    else this.#sendLocalReply(reply, reply.status >= 500)
   }
 
   /** Cancels the upstream side of a request in flight, and counts the failure. */
@@ -290,6 +283,8 @@ export class Exchange
     this.#stream = stream
     this.#record.host = this.#requireHost()
     this.#record.host.counters.requests += 1
+    const authority = this.#connector.endpoint?.server?.authority
+    if (authority !== undefined) this.#head.setHost(authority)
     stream.sendHead(this.#head, this.#listener.options.maxHeadBytes, this)
     for (const chunk of this.#retryBuffer.chunks) stream.sendSaved(chunk)
     // This forwards buffered body data together with the head. It may also end the request.
@@ -325,6 +320,7 @@ export class Exchange
   }
 
   onResponseHead(head: ResponseHead): BodyFormat {
+    if (this.#edge?.showErrorPage(head.status) === true) return this.#dropResponse(head.status)
     this.#recordResponse(head.status)
     const { task } = this.#requireHost()
     const format = this.#edge?.sendHead(head, task) ?? this.#downstream.sendHead(head)
@@ -424,16 +420,6 @@ export class Exchange
     this.#connector.connect(this.#route, balancer, this.#clientAddress)
   }
 
-  /** Returns the reply for a valid request that must not be forwarded, or null. */
-  #checkRequest({ fields, maxForwards, framing }: RequestHead): LocalReply | null {
-    if (isForwardingLoop(fields, this.#upstream.via)) return localReplies.loopDetected
-    if (maxForwards === 0) return localReplies.maxForwardsReached
-    const maxBodyBytes = this.#maxBodyBytes
-    const isTooLarge =
-      maxBodyBytes !== null && typeof framing === 'number' && framing > maxBodyBytes
-    return isTooLarge ? localReplies.bodyTooLarge : null
-  }
-
   /** An upgrade needs HTTP/1.1, so it is treated like a request to a task that has only that. */
   get #upstreamScheme(): Upstream['scheme'] {
     return this.#head?.upgrade ? 'http' : this.#route.upstream.scheme
@@ -529,7 +515,17 @@ export class Exchange
     this.#sendLocalReply(reply)
   }
 
-  #sendLocalReply(reply: DirectResponse): void {
+  /** Ends the upstream side of a request whose response an error page replaces. */
+  #dropResponse(status: number): BodyFormat {
+    this.#upstream.recordResponse(this.#requireHost(), status, this.#record.elapsedMs)
+    this.#stream?.reset()
+    this.#finish()
+    this.#downstream.restartTimeout()
+    return plainBody
+  }
+
+  #sendLocalReply(reply: DirectResponse, mayShowPage = true): void {
+    if (mayShowPage && this.#edge?.showErrorPage(reply.status) === true) return
     this.#record.recordStatus(reply.status)
     this.#endRecord(true)
     this.#downstream.sendLocalReply(this.#edge?.editDirect(reply) ?? reply, this.#requestId)

@@ -67,7 +67,8 @@ export class HttpConnectionManager {
       if (upstream === undefined) continue
       http.push({ id: upstream.seriesId, ...counters.snapshot() })
       for (const host of hosts) {
-        httpTasks.push({ id: `${upstream.seriesId}/${host.task}`, ...host.counters.snapshot() })
+        const id = routeKey(`${upstream.seriesId}/${host.task}`)
+        httpTasks.push({ id, ...host.counters.snapshot() })
       }
     }
     const routes = [...this.context.edge.counters].map(([name, counters]) => ({

@@ -18,6 +18,7 @@ export class UpstreamHost {
   readonly task: string
   readonly node: NodeId
   readonly generation: number
+  readonly network: string | undefined
   readonly pool = new ConnectionPool()
   readonly dialer = new HostDialer(this.pool)
   readonly latency = new PeakEwma()
@@ -28,7 +29,8 @@ export class UpstreamHost {
   /** Connections may be reused for other clients, because they carry no PROXY header. */
   isPoolable = true
 
-  constructor({ task, node, generation }: Endpoint) {
+  constructor({ task, node, generation, network }: Endpoint) {
+    this.network = network
     this.task = task
     this.node = node
     this.generation = generation
@@ -73,10 +75,11 @@ export class HttpUpstream implements HostStats {
     return this.counters.inFlight === 0 && [...this.hosts].every((host) => host.isUnused)
   }
 
-  /** Returns the host of an endpoint. A new generation of a task starts as a new host. */
+  /** Returns the host of an endpoint. A new generation or network of a task starts as a new host. */
   hostOf(endpoint: Endpoint): UpstreamHost {
     const known = this.#hosts.get(endpoint.task)
-    if (known?.generation === endpoint.generation) return known
+    if (known?.generation === endpoint.generation && known.network === endpoint.network)
+      return known
     if (known !== undefined) this.#drainHost(known)
     const host = new UpstreamHost(endpoint)
     this.#hosts.set(endpoint.task, host)

@@ -1,7 +1,9 @@
 // The responses that the proxy generates itself, which Envoy calls local replies.
 import { STATUS_CODES } from 'node:http'
 import type { FailureKind } from '#wire/ingress-counts.ts'
-import type { TextFields } from './message.ts'
+import type { ConnectFailure } from '../upstream/connector.ts'
+import { isForwardingLoop } from './forwarding.ts'
+import type { RequestHead, TextFields } from './message.ts'
 
 /** A response that the proxy generates instead of forwarding one from a task. */
 export interface DirectResponse {
@@ -54,6 +56,38 @@ export const localReplies = {
   exhausted: reply(503, 'exhausted', 'this node is out of descriptors, local ports or memory'),
   upstreamReset: reply(502, 'broken-answer', 'the task closed the connection without a response'),
   malformedResponse: reply(502, 'broken-answer', 'the task sent an invalid response'),
+}
+
+/** The reply for each reason why no connection was made. */
+export const connectFailureReplies: Readonly<Record<ConnectFailure, LocalReply>> = {
+  'no-service': localReplies.noService,
+  'no-task': localReplies.noTask,
+  connect: localReplies.connectFailed,
+  exhausted: localReplies.exhausted,
+  reset: localReplies.upstreamReset,
+}
+
+/** What the log says about an upstream stream that ended without a response. */
+export const resetDetails = {
+  closed: 'the task closed the connection before the response head was complete',
+  reset: 'the connection to the task was reset or lost',
+  refused: 'the task refused the HTTP/2 stream',
+} as const
+
+/**
+ * Returns the reply for a valid request that must not be forwarded, or null.
+ *
+ * @param via - The pseudonym of its upstream in Via.
+ */
+export function rejectionOf(
+  { fields, maxForwards, framing }: RequestHead,
+  via: Uint8Array,
+  maxBodyBytes: number | null,
+): LocalReply | null {
+  if (isForwardingLoop(fields, via)) return localReplies.loopDetected
+  if (maxForwards === 0) return localReplies.maxForwardsReached
+  const isTooLarge = maxBodyBytes !== null && typeof framing === 'number' && framing > maxBodyBytes
+  return isTooLarge ? localReplies.bodyTooLarge : null
 }
 
 /** Returns the header fields and the plain-text body of a reply, for a codec to encode. */

@@ -68,6 +68,8 @@ export interface DownstreamStream {
 export interface EncodedHead extends ByteBuffer {
   readonly isHead: boolean
   readonly upgrade: string
+  /** Replaces the value of Host. It allocates. */
+  setHost(authority: string): void
   /** Returns the head to its pool. */
   release(): void
 }

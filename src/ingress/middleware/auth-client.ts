@@ -1,5 +1,7 @@
 import { Agent, request as httpRequest, type ClientRequest } from 'node:http'
 import { Agent as HttpsAgent, request as httpsRequest } from 'node:https'
+import type { Clock } from '#mesh/base/clock.ts'
+import { errorMessage } from '#mesh/base/mesh-error.ts'
 import type { TextFields } from '../http/message.ts'
 
 /** A GET without a body that the proxy sends on its own behalf. */
@@ -20,6 +22,40 @@ export interface SubrequestResponse {
 
 /** A larger response fails the subrequest. */
 export const maxSubrequestBodyBytes = 1024 * 1024
+
+/** Sends a subrequest. The result rejects if no response arrives. */
+export type SubrequestSender = (subrequest: Subrequest) => Promise<SubrequestResponse>
+
+/** As in Traefik. */
+const timeoutMs = 30_000
+
+/**
+ * Sends a subrequest with a timeout, unless it is cancelled before the current call stack ends.
+ *
+ * @param purpose - Begins the message of the error with which `response` rejects.
+ */
+export function startSubrequest(
+  send: SubrequestSender,
+  { url, fields, purpose }: Omit<Subrequest, 'signal'> & { readonly purpose: string },
+  clock: Clock,
+): { readonly response: Promise<SubrequestResponse>; readonly cancel: () => void } {
+  const abort = new AbortController()
+  const { signal } = abort
+  const cancelTimeout = clock.after(timeoutMs, () =>
+    abort.abort(new Error(`no response within ${timeoutMs} ms`)),
+  )
+  // The caller may be inside a codec, whose scratch buffers the subrequest would overwrite.
+  const response = Promise.resolve()
+    .then(() => {
+      signal.throwIfAborted()
+      return send({ url, fields, signal })
+    })
+    .finally(cancelTimeout)
+    .catch((error: unknown) => {
+      throw new Error(`${purpose} failed: ${errorMessage(signal.aborted ? signal.reason : error)}`)
+    })
+  return { response, cancel: () => abort.abort() }
+}
 
 const agentOptions = { keepAlive: true, maxSockets: 256, maxFreeSockets: 16, timeout: 30_000 }
 

@@ -1,6 +1,5 @@
 import { RE2JS } from 're2js'
 import type { Clock } from '#mesh/base/clock.ts'
-import { errorMessage } from '#mesh/base/mesh-error.ts'
 import type { ForwardAuthMiddleware } from '#model/edge/middleware.ts'
 import { ascii } from '../http/char-classes.ts'
 import type { DirectResponse } from '../http/local-reply.ts'
@@ -8,13 +7,9 @@ import type { TextFields } from '../http/message.ts'
 import type { EdgeRequest } from '../router/edge-request.ts'
 import type { EdgeResponse } from '../router/edge-response.ts'
 import { FieldName } from '../router/editable-fields.ts'
-import type { Subrequest, SubrequestResponse } from './auth-client.ts'
+import { startSubrequest, type SubrequestResponse, type SubrequestSender } from './auth-client.ts'
 import type { MiddlewareStep, PendingStep } from './middleware-step.ts'
 
-type Send = (subrequest: Subrequest) => Promise<SubrequestResponse>
-
-/** As in Traefik. */
-const timeoutMs = 30_000
 /** Of all cookies that are added to one response. */
 const maxCookieBytes = 16 * 1024
 const setCookieName = new FieldName('Set-Cookie')
@@ -26,7 +21,7 @@ const setCookieName = new FieldName('Set-Cookie')
 export class ForwardAuth implements MiddlewareStep {
   readonly onResponse?: (response: EdgeResponse, request: EdgeRequest) => void
   readonly #config: ForwardAuthMiddleware
-  readonly #send: Send
+  readonly #send: SubrequestSender
   readonly #clock: Clock
   readonly #url: URL
   /** In lower case. */
@@ -34,7 +29,7 @@ export class ForwardAuth implements MiddlewareStep {
   readonly #responseNames: ReadonlySet<string>
   readonly #responsePattern: RE2JS | null
 
-  constructor(config: ForwardAuthMiddleware, send: Send, clock: Clock) {
+  constructor(config: ForwardAuthMiddleware, send: SubrequestSender, clock: Clock) {
     const { requestHeaders, responseHeaders, responseHeaderPattern: pattern } = config
     this.#config = config
     this.#send = send
@@ -47,21 +42,10 @@ export class ForwardAuth implements MiddlewareStep {
   }
 
   onRequest(request: EdgeRequest): PendingStep {
-    const abort = new AbortController()
-    const cancelTimeout = this.#clock.after(timeoutMs, () =>
-      abort.abort(new Error(`no response within ${timeoutMs} ms`)),
-    )
-    const { signal } = abort
-    const result = this.#send({ url: this.#url, fields: this.#fieldsOf(request), signal })
-      .finally(cancelTimeout)
-      .then(
-        (response) => this.#decide(request, response),
-        (error: unknown) => {
-          const reason = errorMessage(signal.aborted ? signal.reason : error)
-          throw new Error(`forwardauth to ${this.#url.host} failed: ${reason}`)
-        },
-      )
-    return { result, cancel: () => abort.abort() }
+    const [url, fields] = [this.#url, this.#fieldsOf(request)]
+    const purpose = `forwardauth to ${url.host}`
+    const { response, cancel } = startSubrequest(this.#send, { url, fields, purpose }, this.#clock)
+    return { result: response.then((reply) => this.#decide(request, reply)), cancel }
   }
 
   #fieldsOf(request: EdgeRequest): TextFields {

@@ -4,6 +4,7 @@ import type { ForwardAuthMiddleware, Middleware } from '#model/edge/middleware.t
 import { AuthClient, type Subrequest, type SubrequestResponse } from './auth-client.ts'
 import { basicAuth } from './basic-auth.ts'
 import { compress } from './compress.ts'
+import { errorPage } from './error-page.ts'
 import { ForwardAuth } from './forward-auth.ts'
 import { editHeaders } from './headers.ts'
 import { ipAllowList } from './ip-allow-list.ts'
@@ -54,6 +55,12 @@ export class MiddlewareCompiler {
         return basicAuth(config, route, this.#passwords)
       case 'forward-auth':
         return this.#forwardAuth(config)
+      case 'error-page':
+        return errorPage(
+          config,
+          (page) => this.#sendToUpstream(config.upstream, page),
+          this.#deps.clock,
+        )
       case 'rate-limit':
         return rateLimit(config, route, this.#deps)
       case 'compress':

@@ -8,12 +8,15 @@ export interface MiddlewareStep {
   onRequest(request: EdgeRequest): DirectResponse | PendingStep | null
   /** May change the response to a request that this step has let pass. */
   readonly onResponse?: (response: EdgeResponse, request: EdgeRequest) => void
+  /** May replace the response to a request that this step has let pass. Null leaves it. */
+  readonly replaceResponse?: (status: number, request: EdgeRequest) => PendingStep | null
 }
 
 /** A decision that takes time. The request body is not read meanwhile. */
 export interface PendingStep {
-  /** As the result of `onRequest`. If it rejects, the request gets a 500. */
+  /** As the result of `onRequest`. If it rejects, the request gets `fallback` or a 500. */
   readonly result: Promise<DirectResponse | null>
+  readonly fallback?: DirectResponse
   /** The client has gone. */
   cancel(): void
 }

@@ -11,7 +11,7 @@ import { applyNetworkDelta } from '#wire/tables/network-delta.ts'
 import type { NetworkTable } from '#wire/tables/network-table.ts'
 import { applyRouteDelta } from '#wire/tables/route-delta.ts'
 import { tunnelTimeoutMs, type RouteTable } from '#wire/tables/route-table.ts'
-import { listenerKey } from '#wire/ingress-counts.ts'
+import { failingServersOf, listenerKey } from '#wire/ingress-counts.ts'
 import type { TunnelIdentity } from '#wire/ingress-message.ts'
 import { edgeHandshakeLimits } from '../entry-point/entry-connection.ts'
 import { AccessLog } from '../http/access-log.ts'
@@ -39,9 +39,11 @@ import { TunnelServer } from '../tunnel/tunnel-server.ts'
 import type { DatagramLoop } from '../udp/datagram-loop.ts'
 import { UdpListener } from '../udp/udp-listener.ts'
 import { ClusterDialer, type Dialer } from '../upstream/dialer.ts'
+import { HealthChecker } from '../upstream/health-checker.ts'
 import { ActiveConnections, LoadBalancer } from '../upstream/load-balancer.ts'
 import { LocalDialer } from '../upstream/local-dialer.ts'
 import { RouteIndex } from '../upstream/route-index.ts'
+import { ServerDialer } from '../upstream/server-dialer.ts'
 import { TlsDialer } from '../upstream/tls-dialer.ts'
 import { DrainTracker } from './drain-tracker.ts'
 import type { FromWorker, IngressWorkerOptions, ToWorker } from './worker-message.ts'
@@ -87,6 +89,7 @@ export class IngressWorker {
   readonly #tunnelServer: TunnelServer
   readonly #tunnelPool: TunnelPool
   readonly #overlay: Overlay
+  readonly #health: HealthChecker
   readonly #drains: DrainTracker
   readonly #accessLog: AccessLog
   readonly #warningThrottle: LogThrottle
@@ -158,6 +161,10 @@ export class IngressWorker {
       onRouteError: (route, error) => this.#warnRouteError(route, error),
     })
     this.#listeners = this.#createListenerManager(dialer)
+    this.#health = new HealthChecker({
+      clock,
+      onChanged: (server, failure) => this.#onServerHealth(server, failure),
+    })
     this.#drains = new DrainTracker({
       clock,
       isDropped: (task) => this.#tunnelServer.isDrainAcknowledged(task),
@@ -218,6 +225,7 @@ export class IngressWorker {
       ...this.#http.counts(),
       peers: this.#peerStats.counts(),
       networks: this.#overlay.counts(),
+      ...failingServersOf(this.#health.failures),
     }
     this.#deps.send({ kind: 'counters', counts })
   }
@@ -227,6 +235,7 @@ export class IngressWorker {
     this.#cancelCounters()
     this.#cancelFinishPoll()
     this.#drains.stop()
+    this.#health.stop()
     this.#http.stop()
     this.#listeners.stop()
     this.#acceptors.clear()
@@ -254,7 +263,13 @@ export class IngressWorker {
   #createDialer(localDialer: LocalDialer): TlsDialer {
     const { loop, clock, tls } = this.#deps
     const deps = { loop, clock, routes: this.#routes, localDialer, tunnels: this.#tunnelPool }
-    return new TlsDialer(new ClusterDialer(deps), {
+    const plain = new ServerDialer(new ClusterDialer(deps), {
+      ...this.#deps,
+      maxFlows: this.#options.maxFlows,
+      onExhausted: (resource) => this.#warnExhausted(resource),
+      onLookupFailed: (host, reason) => this.#warn('cannot resolve a server', host, reason),
+    })
+    return new TlsDialer(plain, {
       loop,
       clock,
       provider: tls,
@@ -326,6 +341,7 @@ export class IngressWorker {
 
   #setRoutes(table: RouteTable): void {
     this.#routes.replace(table)
+    this.#health.setUpstreams(table.edgeUpstreams ?? [])
     this.#listenerStats.keepOnly(new Set(table.listeners.map(listenerKey)))
     this.#taskStats.keepOnly(new Set(table.localTasks.map((task) => task.task)))
     this.#peerStats.keepOnly(new Set(table.peers.map((peer) => peer.node)))
@@ -333,6 +349,12 @@ export class IngressWorker {
     this.#tunnelServer.recheckPeers()
     this.#dialPeers()
     this.#deps.send({ kind: 'applied', version: table.version })
+  }
+
+  #onServerHealth(server: string, failure: string | null): void {
+    this.#routes.setServerHealth(server, failure === null)
+    this.#onRoutesChanged()
+    if (failure !== null) this.#warn('a server fails its health check', server, failure)
   }
 
   #setNetworks(table: NetworkTable): void {

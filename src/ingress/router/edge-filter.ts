@@ -13,6 +13,7 @@ import type { Route } from '../upstream/route-index.ts'
 import { EdgeRequest } from './edge-request.ts'
 import { EdgeResponse } from './edge-response.ts'
 import { CompiledRoute, edgeReplies } from './edge-router.ts'
+import { countHop } from './server-loop.ts'
 import { setStickyCookie, stickyTaskOf } from './sticky-cookie.ts'
 
 /** The exchange, as an `EdgeFilter` sees it. One of the first two methods ends `run`. */
@@ -32,7 +33,8 @@ const requests = new ObjectPool(() => new EdgeRequest(), 512)
 /** The thread's only one. A response head is encoded before the next one arrives. */
 const response = new EdgeResponse()
 const noSteps: readonly MiddlewareStep[] = []
-const plainBody: BodyFormat = { keepsChunks: false, keepsTrailers: false }
+/** A body without its chunk framing and trailers. */
+export const plainBody: BodyFormat = { keepsChunks: false, keepsTrailers: false }
 
 /**
  * The edge's part of one exchange. It finds the request's route and runs its middlewares, and it
@@ -110,6 +112,23 @@ export class EdgeFilter {
     this.#releaseRequest()
   }
 
+  /**
+   * Returns whether a middleware replaces the response that has this status. The handler then gets
+   * the page later as a direct response, which passes only the middlewares before that one.
+   */
+  showErrorPage(status: number): boolean {
+    const request = this.#request
+    if (request === null) return false
+    for (let at = this.#passed - 1; at >= 0; at--) {
+      const page = this.#steps[at]?.replaceResponse?.(status, request)
+      if (!page) continue
+      this.#passed = at
+      this.#await(page)
+      return true
+    }
+    return false
+  }
+
   /** Returns the head to send for a response of `task`. It is valid until the next call. */
   editHead(head: ResponseHead, task: string): ResponseHead {
     const cookie = task === this.#stickyTask ? undefined : this.#action?.stickyCookie
@@ -183,7 +202,7 @@ export class EdgeFilter {
       const route = this.#resolved
       if (this.#pending !== pending || !(route instanceof CompiledRoute)) return
       this.#context.edge.reportFailure(route, cause)
-      resume(edgeReplies.middlewareFailed)
+      resume(pending.fallback ?? edgeReplies.middlewareFailed)
     })
   }
 
@@ -200,13 +219,15 @@ export class EdgeFilter {
     }
     const route = this.#context.deps.routes.routeTo(action.upstream)
     if (route === undefined) return handler.onDirectResponse(localReplies.noTask)
-    const { endpoints, port } = route.upstream
+    const { endpoints, port, hasServers } = route.upstream
+    if (hasServers && !countHop(request.fields))
+      return handler.onDirectResponse(localReplies.loopDetected)
     const { stickyCookie } = action
     this.#action = action
     this.#stickyTask = stickyCookie ? stickyTaskOf(request.fields, stickyCookie, endpoints) : null
     request.addPeer(this.#downstream.peer)
     // Only the task's own node knows its address, and a retry sends the same head to another task.
-    if (!action.passesHostHeader) request.setHost(ascii(`127.0.0.1:${port}`))
+    if (!action.passesHostHeader) request.hideHost(ascii(`127.0.0.1:${port}`))
     handler.onFiltered(request, route, this.#stickyTask)
   }
 

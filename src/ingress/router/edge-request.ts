@@ -59,6 +59,8 @@ export class EdgeRequest implements RequestHead {
   maxBodyBytes: number | null = null
   /** The Set-Cookie values that an authentication server has asked to add to the response. */
   authCookies = noCookies
+  #hiddenFrom = 0
+  #hiddenTo = 0
 
   /** Copies `head`. Returns false if its path has a malformed escape. */
   load(head: RequestHead, forwarding: ForwardingInfo): boolean {
@@ -152,6 +154,18 @@ export class EdgeRequest implements RequestHead {
     this.domainTo = bytes[this.hostnameTo - 1] === dot ? this.hostnameTo - 1 : this.hostnameTo
   }
 
+  /** Replaces the host for the task alone. */
+  hideHost(authority: Uint8Array): void {
+    this.#hiddenFrom = this.hostFrom
+    this.#hiddenTo = this.hostTo
+    this.setHost(authority)
+  }
+
+  /** Like `host`, but as it was before `hideHost`. */
+  get publicHost(): string {
+    return this.#hiddenTo === 0 ? this.host : this.fields.text(this.#hiddenFrom, this.#hiddenTo)
+  }
+
   /** Replaces the path. It must be escaped, and begin with a slash. */
   setPath(path: string, query = this.query): void {
     const { fields } = this
@@ -191,6 +205,7 @@ export class EdgeRequest implements RequestHead {
     this.isTls = peer.isTls
     this.maxBodyBytes = null
     this.authCookies = noCookies
+    this.#hiddenTo = 0
   }
 
   #loadTarget(source: Uint8Array, from: number, to: number): boolean {

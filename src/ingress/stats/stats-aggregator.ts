@@ -2,6 +2,7 @@ import type { NetworkTable } from '#wire/tables/network-table.ts'
 import type { RouteTable } from '#wire/tables/route-table.ts'
 import {
   edgeUpstreamKey,
+  failingServersOf,
   maxSeries,
   listenerKey,
   listenerTaskKey,
@@ -25,6 +26,7 @@ export class StatsAggregator {
   readonly #routes = new SeriesAggregator<SeriesOf<'routes'>>(maxSeries.routes)
   readonly #peers = new SeriesAggregator<SeriesOf<'peers'>>(maxSeries.peers)
   readonly #networks = new SeriesAggregator<SeriesOf<'networks'>>(maxSeries.networks)
+  readonly #failingServers = new Map<object, NonNullable<IngressCounts['failingServers']>>()
 
   /** The lists whose series belong to the route table. */
   readonly #aggregators = [
@@ -45,12 +47,14 @@ export class StatsAggregator {
     this.#routes.report(worker, counts.routes ?? [])
     this.#peers.report(worker, counts.peers)
     this.#networks.report(worker, counts.networks ?? [])
+    this.#failingServers.set(worker, counts.failingServers ?? [])
   }
 
   /** Keeps a dead worker's counters and zeroes its gauges. */
   retire(worker: object): void {
     for (const aggregator of this.#aggregators) aggregator.retire(worker)
     this.#networks.retire(worker)
+    this.#failingServers.delete(worker)
   }
 
   /** Drops dead workers' counters once their series leave the routes, and not before. */
@@ -78,6 +82,7 @@ export class StatsAggregator {
       peers: this.#peers.sum(),
       ...(routes.length > 0 && { routes }),
       ...(networks.length > 0 && { networks }),
+      ...failingServersOf(new Map([...this.#failingServers.values()].flat())),
     }
   }
 }

@@ -190,7 +190,7 @@ export class Connector<Stream> implements StreamDialHandler<Stream> {
     const untried = upstream.endpoints.length - (this.#excluded?.size ?? 0)
     const canFailOver = untried > 1 && this.#failedDials < maxDialRetries
     const connectTimeoutMs = (canFailOver && options.failoverTimeoutMs) || options.connectTimeoutMs
-    const tls = tlsOf(upstream)
+    const tls = tlsOf(upstream, endpoint)
     return {
       task,
       generation,
@@ -271,8 +271,9 @@ export class Connector<Stream> implements StreamDialHandler<Stream> {
 }
 
 /** Traefik verifies a task by its address, which no certificate has. The service's name is stable. */
-function tlsOf({ scheme, verification, serviceName }: Upstream): UpstreamTls | undefined {
+function tlsOf(upstream: Upstream, { server }: Endpoint): UpstreamTls | undefined {
+  const { scheme, verification, serviceName } = upstream
   if (scheme !== 'https') return undefined
-  const serverName = verification?.serverName || serviceName
+  const serverName = verification?.serverName || upstream.serverName || server?.host || serviceName
   return { serverName, verification, protocols: ['http/1.1'] }
 }

@@ -117,7 +117,12 @@ export class LocalDialer {
   }
 }
 
-function proxyHeaderOf({ proxyProtocol, client, destination }: DialRequest): Uint8Array | null {
+/** Returns the PROXY header with which the connection begins, if any. */
+export function proxyHeaderOf({
+  proxyProtocol,
+  client,
+  destination,
+}: DialRequest): Uint8Array | null {
   if (proxyProtocol === 'none') return null
   return encodeProxyHeader(proxyProtocol, { source: client, destination })
 }

@@ -59,10 +59,13 @@ export class Upstream implements ListenerKey {
   scheme: EdgeUpstreamConfig['scheme'] = 'http'
   /** For `https`. Undefined if the task's certificate is not verified. */
   verification: EdgeUpstreamConfig['verification']
+  serverName: string | undefined
   options: UpstreamOptions
   /** Whether tasks are dialled from the client's address, where that is possible. */
   isTransparent: boolean
   endpoints: readonly Endpoint[]
+  /** Some of its endpoints are servers outside the cluster. */
+  hasServers = false
   /** It has left the route table. This is final. */
   isRemoved = false
   /** The number of round-robin picks so far. */
@@ -92,6 +95,8 @@ export class Upstream implements ListenerKey {
     if ('scheme' in config) {
       this.scheme = config.scheme
       this.verification = config.verification
+      this.serverName = config.serverName
+      this.hasServers = config.endpoints.at(-1)?.server !== undefined
     }
     return this
   }
@@ -173,6 +178,13 @@ export class RouteIndex {
   /** Stops new connections to a remote task. It is ignored unless `node` runs that task. */
   markRemoteDraining(node: string, task: string): void {
     if (this.#nodeOf(task) === node) this.#draining.add(task)
+  }
+
+  /** A server outside the cluster that fails its health check is treated like a draining task. */
+  setServerHealth(server: string, isHealthy: boolean): void {
+    if (isHealthy) this.#draining.delete(server)
+    else this.#draining.add(server)
+    this.notifyWaiters()
   }
 
   isDraining(task: string): boolean {

@@ -1,8 +1,8 @@
 // Which overlay network the edge dials a service's tasks from.
 import type { CatalogReader } from '#mesh/catalog/types.ts'
 import { getBody } from '../catalog-object.ts'
-import type { EdgeSettings } from '../edge/settings.ts'
-import { namespaceLabel, type ServiceView } from '../service.ts'
+import { namespaceLabel, serviceById, type ServiceView } from '../service.ts'
+import { edgeSettingsOf } from './edge.ts'
 
 /** The value of `traefik.swarm.network`, else of its older form, else an empty string. */
 function labelledNetworkOf({ labels }: ServiceView): string {
@@ -26,12 +26,11 @@ function findNetwork(
 }
 
 /** Returns the id of the network that the labels or the settings choose, if the service is on it. */
-export function edgeNetworkOf(
-  catalog: CatalogReader,
-  service: ServiceView,
-  { Network = '' }: EdgeSettings,
-): string | undefined {
-  const name = labelledNetworkOf(service) || Network
+export function edgeNetworkOf(catalog: CatalogReader, serviceId: string): string | undefined {
+  const settings = edgeSettingsOf(catalog)
+  const service = settings && serviceById(catalog, serviceId)
+  if (!service || service.template.networks.length === 0) return undefined
+  const name = labelledNetworkOf(service) || (settings.Network ?? '')
   return name === '' ? undefined : findNetwork(catalog, service, name)
 }
 

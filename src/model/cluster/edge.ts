@@ -7,6 +7,7 @@ import { declareMeshRoutes, parseMeshRoutes, routeLabel } from '../edge/mesh-rou
 import { defaultEdgeSettings, type EdgeSettings } from '../edge/settings.ts'
 import { readDynamicFile } from '../edge/traefik/dynamic-file.ts'
 import { isTraefikLabel, readTraefikLabels } from '../edge/traefik/labels.ts'
+import { parseGoBool } from '../edge/traefik/options.ts'
 import { upstreamKey } from '../edge/upstreams.ts'
 import { memoize, toJson, typedBody } from '../catalog-object.ts'
 import type { RoutePort } from '../docker.ts'
@@ -52,6 +53,14 @@ export function describePortHolder(catalog: CatalogReader, claim: string): strin
 /** Whether the edge reads a service label. Workers get these labels. */
 export const isEdgeLabel = (label: string): boolean =>
   label === routeLabel || label === namespaceLabel || isTraefikLabel(label)
+
+/** Whether the labels of a container ask for a route, as they would on a service. */
+export function declaresRoutes(labels: Readonly<Record<string, string>>): boolean {
+  const enable = Object.entries(labels).find(([label]) => /^traefik\.enable$/i.test(label))
+  if (labels[routeLabel] !== undefined) return true
+  if (enable !== undefined) return parseGoBool(enable[1]) === true
+  return Object.keys(labels).some((label) => /^traefik\.(?:http|tcp|udp)\./i.test(label))
+}
 
 /** By service id: the last result of `readService`, with the input that it depends on. */
 const lastRead = new QuickLRU<string, { readonly input: object; readonly result: EdgeService }>({

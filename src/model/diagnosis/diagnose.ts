@@ -6,6 +6,7 @@ import { observedNodes, type Examination } from './observations.ts'
 import { checkReachability } from './reachability-rules.ts'
 import { checkNames, countOf, listOf, namesOf } from './report.ts'
 import type { CheckName, DoctorReport, Finding } from './report.ts'
+import { checkRoutes } from './route-rules.ts'
 import { checkNetworks, checkPublishedPorts } from './traffic-rules.ts'
 import { checkTransfers } from './transfer-rules.ts'
 
@@ -19,6 +20,7 @@ export function diagnose(examination: Examination): DoctorReport {
     ...checkRaft(examination, reachability),
     ...checkCertificates(examination),
     ...checkPublishedPorts(examination, reachability),
+    ...checkRoutes(examination),
     ...checkNetworks(examination, reachability),
     ...examination.volumes.flatMap(({ Problems }) =>
       Problems.map((problem) => ({ Check: 'volumes' as const, ...problem })),
@@ -56,7 +58,7 @@ const unless = (isSkipped: boolean, reason: string, text: string): Summary =>
   isSkipped ? [false, reason] : [true, text]
 
 function summarize(examination: Examination): Record<CheckName, Summary> {
-  const { nodes, hasQuorum, networks, edgeCertificates } = examination
+  const { nodes, hasQuorum, networks, edgeCertificates, routes } = examination
   const observed = observedNodes(examination)
   const all = observed.map(({ observation }) => observation)
   const onNodes = countOf(all.length, 'node')
@@ -102,6 +104,7 @@ function summarize(examination: Examination): Record<CheckName, Summary> {
     ),
     certificates: [true, `the CA, ${onNodes}${edge > 0 ? `, ${edge} of the edge` : ''}`],
     'published-ports': unless(ports === 0, 'none', `${countOf(ports, 'port')} on ${onNodes}`),
+    routes: [true, routes ? countOf(routes.count, 'route') : 'the edge is disabled'],
     networks: unless(
       probed.size === 0,
       idleText.slice(2) || 'none',

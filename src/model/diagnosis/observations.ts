@@ -117,6 +117,17 @@ export interface ExaminedNode {
   readonly result: NodeResult
 }
 
+/** The routes of the edge. Each list has text for the operator. */
+export interface RouteExamination {
+  readonly count: number
+  /** The routers that are not served, or that answer 503, each with its cause. */
+  readonly broken: readonly string[]
+  /** The servers outside the cluster that fail the health checks of the coordinator. */
+  readonly failingServers: readonly string[]
+  /** The stand-alone containers whose labels ask for routes. */
+  readonly labelledContainers: readonly string[]
+}
+
 /** The input of the rules. */
 export interface Examination {
   readonly nowMs: number
@@ -129,6 +140,8 @@ export interface Examination {
   readonly appliedIndex: number
   readonly caNotAfterMs: number
   readonly edgeCertificates: readonly CertificateReport[]
+  /** Null or absent while the edge is disabled. */
+  readonly routes?: RouteExamination | null
   /** The names of all overlay networks. */
   readonly networks: readonly string[]
   /** The kept volumes, each with its problems. */

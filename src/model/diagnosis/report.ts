@@ -11,6 +11,7 @@ export const checkNames = [
   'raft',
   'certificates',
   'published-ports',
+  'routes',
   'networks',
   'volumes',
   'jobs',

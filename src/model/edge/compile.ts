@@ -1,6 +1,8 @@
 // Links the declarations of all services into the routes of the edge.
+import { isLoopbackIp } from '#mesh/base/ip-address.ts'
 import { buildRoutes, type LinkedRouter } from './build-routes.ts'
 import {
+  fileOwner,
   isSameDeclaration,
   type Declarations,
   type EdgeService,
@@ -58,7 +60,11 @@ export function compileEdge(
   const upstreams = new UpstreamRegistry(services, file.transports, defaultTransport)
   const middlewares = new MiddlewareRegistry(file.middlewares, upstreams, httpsPortOf(settings))
   const problems = new Map<string, string[]>()
-  const declared: [EdgeService, RouterDeclaration][] = []
+  for (const backend of file.backends) upstreams.addFromFile(backend)
+  const declared = file.routers.map((router): [EdgeService, RouterDeclaration] => [
+    fileOwner,
+    router,
+  ])
   for (const service of services) {
     if (lacksEnableLabel(service, settings)) {
       problems.set(service.id, ['its traefik.* labels have no effect without traefik.enable=true'])
@@ -172,12 +178,17 @@ function linkRouter(
 }
 
 /** Finds a port at which the ingress would dial its own entry point. */
-function findLoop({ backend, members }: EdgeUpstream, settings: EdgeSettings): number | undefined {
+function findLoop(
+  { backend, members, servers = [] }: EdgeUpstream,
+  settings: EdgeSettings,
+): number | undefined {
   const transport = backend.protocol === 'udp' ? 'udp' : 'tcp'
-  return members.find(
-    ({ isOnHostNetwork, port }) =>
-      isOnHostNetwork &&
-      settings.EntryPoints.some(({ Protocol, Port }) => Protocol === transport && Port === port),
+  const onHost = [
+    ...members.filter(({ isOnHostNetwork }) => isOnHostNetwork),
+    ...servers.filter(({ host }) => host === 'localhost' || isLoopbackIp(host)),
+  ]
+  return onHost.find(({ port }) =>
+    settings.EntryPoints.some(({ Protocol, Port }) => Protocol === transport && Port === port),
   )?.port
 }
 

@@ -1,6 +1,6 @@
 // What the labels of one service declare, before names are resolved across services.
 import type { Middleware } from './middleware.ts'
-import type { Matcher, StickyCookie } from './route-model.ts'
+import type { Matcher, ServerHealthCheck, StickyCookie } from './route-model.ts'
 
 /** Routers, backends and middlewares have one namespace for each of these. */
 export type RouteProtocol = 'http' | 'tcp' | 'udp'
@@ -58,7 +58,21 @@ export interface BackendDeclaration {
   /** A reference to a servers transport of the dynamic file. */
   readonly transport?: string
   readonly proxyProtocol?: 'v1' | 'v2'
+  /** Only in the dynamic file, where `port` is that of the first. */
+  readonly servers?: readonly ServerAddress[]
+  readonly healthCheck?: ServerHealthCheck
 }
+
+/** A server that the dynamic file names: a service of the cluster, or a machine outside it. */
+export interface ServerAddress {
+  /** A name in lower case, or an IP address without brackets. */
+  readonly host: string
+  readonly port: number
+}
+
+/** Formats an address as in a URL. */
+export const formatServer = ({ host, port }: ServerAddress): string =>
+  host.includes(':') ? `[${host}]:${port}` : `${host}:${port}`
 
 /** A named middleware. */
 export interface MiddlewareDeclaration {
@@ -84,11 +98,14 @@ export interface ServersTransport {
 
 /** The objects of the dynamic file. */
 export interface FileDeclarations {
+  /** The names of these, and the references in them, end with their provider, such as `@file`. */
+  readonly routers: readonly RouterDeclaration[]
+  readonly backends: readonly BackendDeclaration[]
   readonly middlewares: readonly MiddlewareDeclaration[]
   readonly transports: ReadonlyMap<string, ServersTransport>
   /** The names of TLS options that ask for no client certificate, and so are safe to ignore. */
   readonly tlsOptions: ReadonlySet<string>
-  /** Middlewares and transports that cannot be built. */
+  /** Objects that cannot be built. */
   readonly errors: readonly string[]
   /** Sections and options that have no effect. */
   readonly warnings: readonly string[]
@@ -114,6 +131,20 @@ export interface EdgeService {
   readonly mesh: Declarations
   /** From the `traefik.*` labels. They apply only if the service is exposed. */
   readonly traefik: Declarations
+}
+
+/** Stands for the dynamic file where a router needs a service. */
+export const fileOwner: EdgeService = {
+  id: '',
+  name: 'dynamic file',
+  stack: '',
+  networks: [],
+  aliases: [],
+  isOnHostNetwork: false,
+  isEnabled: true,
+  hasTraefikLabels: false,
+  mesh: noDeclarations,
+  traefik: noDeclarations,
 }
 
 /** Compares two declarations. The parser writes fields in a fixed order. */

@@ -1,5 +1,6 @@
 // Resolves references to middlewares across services and the dynamic file.
 import {
+  fileOwner,
   isSameDeclaration,
   type EdgeService,
   type MiddlewareDeclaration,
@@ -94,6 +95,10 @@ export class MiddlewareRegistry {
   /** The ingress is on no overlay network, so it reaches a service of the cluster as an upstream. */
   #link(steps: readonly Middleware[], owner: EdgeService | null): readonly Middleware[] | string {
     const [step] = steps
+    if (step?.kind === 'error-page') {
+      const pages = this.#upstreams.resolve(owner ?? fileOwner, 'http', step.upstream)
+      return typeof pages === 'string' ? pages : [{ ...step, upstream: pages.key }]
+    }
     if (step?.kind !== 'forward-auth') return steps
     const url = parseHttpUrl(step.url)
     const upstream = url && this.#upstreams.resolveAddress(url, owner, step.skipsVerification)

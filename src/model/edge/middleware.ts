@@ -8,6 +8,7 @@ export type Middleware =
   | ForwardAuthMiddleware
   | RateLimitMiddleware
   | CompressMiddleware
+  | ErrorPageMiddleware
   | IpAllowListMiddleware
   | {
       readonly kind: 'redirect-scheme'
@@ -77,6 +78,21 @@ export interface ForwardAuthMiddleware {
   readonly responseHeaders: readonly string[]
   readonly responseHeaderPattern?: string
   readonly responseCookies: readonly string[]
+}
+
+/** The first and the last of a range of status codes. */
+export type StatusRange = readonly [from: number, to: number]
+
+/** Traefik's `errors`: replaces a response with a page of another service. */
+export interface ErrorPageMiddleware {
+  readonly kind: 'error-page'
+  readonly statuses: readonly StatusRange[]
+  /** The status that the client gets instead of one in the range. */
+  readonly rewrites: readonly (readonly [range: StatusRange, status: number])[]
+  /** The key of the upstream with the pages. Until the compiler links it, a reference to a backend. */
+  readonly upstream: string
+  /** The page's path and query, with the placeholders `{status}`, `{originalStatus}` and `{url}`. */
+  readonly target: string
 }
 
 /** Takes the client's address from `X-Forwarded-For`, as Traefik's `ipStrategy`. */

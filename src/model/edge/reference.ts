@@ -4,6 +4,10 @@ export interface ProviderReference {
   readonly provider: string
 }
 
+/** Adds the provider of the object that holds a reference, unless the reference names one. */
+export const qualifyReference = (text: string, ownProvider: string): string =>
+  text.includes('@') ? text : `${text}@${ownProvider}`
+
 /**
  * Splits a reference. Traefik v2 calls the provider of labels `docker` and v3 calls it `swarm`; both
  * become `swarm`.

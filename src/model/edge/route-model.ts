@@ -67,6 +67,25 @@ export interface StickyCookie {
   readonly attributes: string
 }
 
+/** How every node checks the servers outside the cluster. One failure takes a server out. */
+export interface ServerHealthCheck {
+  readonly intervalMs: number
+  /** Replaces `intervalMs` while the server fails. */
+  readonly unhealthyIntervalMs: number
+  readonly timeoutMs: number
+  /** Default: the server's port. */
+  readonly port?: number
+  /** Absent: it is enough that the server accepts a connection. */
+  readonly request?: {
+    readonly isTls: boolean
+    readonly method: string
+    readonly path: string
+    readonly headers: Readonly<Record<string, string>>
+    /** 0: any from 200 to 399. */
+    readonly status: number
+  }
+}
+
 /** Routes TCP connections. */
 export interface TcpRoute extends RouteBase {
   /** `host` and `host-regexp` see the server name of the ClientHello. */

@@ -1,9 +1,11 @@
 // Resolves references to backends, and collects the upstreams that routes use.
 import {
+  formatServer,
   isSameDeclaration,
   type BackendDeclaration,
   type EdgeService,
   type RouteProtocol,
+  type ServerAddress,
   type ServersTransport,
 } from './declarations.ts'
 import { splitReference } from './reference.ts'
@@ -22,8 +24,10 @@ export interface EdgeUpstream {
   readonly key: string
   readonly backend: BackendDeclaration
   readonly transport: ServersTransport
-  /** The services that declare the backend, oldest first. There is at least one. */
+  /** The services that declare the backend, oldest first, or that the dynamic file names. */
   readonly members: readonly UpstreamMember[]
+  /** The servers of the dynamic file that are outside the cluster. */
+  readonly servers?: readonly ServerAddress[]
 }
 
 /** The key of a backend's upstream. */
@@ -80,6 +84,11 @@ export class UpstreamRegistry {
     return null
   }
 
+  /** Registers a backend of the dynamic file. */
+  addFromFile(backend: BackendDeclaration): void {
+    this.#backends.set(upstreamKey(backend.protocol, backend.name), { backend, members: [] })
+  }
+
   /** Returns the upstream that a router of `user` names, or a problem. */
   resolve(user: EdgeService, protocol: RouteProtocol, reference: string): EdgeUpstream | string {
     const { name, provider } = splitReference(reference)
@@ -93,6 +102,7 @@ export class UpstreamRegistry {
       return `the servers transport ${known.backend.transport} does not exist; define it with \`meshctl edge apply\``
     }
     const { backend, members } = known
+    if (backend.servers !== undefined) return this.#resolveServers({ key, backend, transport })
     return this.#used.getOrInsertComputed(key, () => reuse({ key, backend, transport, members }))
   }
 
@@ -107,12 +117,8 @@ export class UpstreamRegistry {
     owner: EdgeService | null,
     skipsVerification: boolean,
   ): EdgeUpstream | string | null {
-    const found = this.#findServices(host.replace(/^tasks\./, ''), owner)
-    const [service] = found
-    if (service === undefined) return null
-    if (found.length > 1) {
-      return `${host} may be ${found.map(({ name }) => name).join(' or ')}; use the full name`
-    }
+    const service = this.#findService(host, owner)
+    if (typeof service !== 'object') return service ?? null
     const name = `${scheme}://${host}:${port}/${service.name}${skipsVerification ? '?insecure' : ''}`
     const key = upstreamKey('http', name)
     return this.#used.getOrInsertComputed(key, () => ({
@@ -121,6 +127,31 @@ export class UpstreamRegistry {
       transport: { skipsVerification, serverName: host },
       members: [memberOf(service, port)],
     }))
+  }
+
+  /** A server whose host is the name of a service stands for the tasks of that service. */
+  #resolveServers(
+    upstream: Pick<EdgeUpstream, 'key' | 'backend' | 'transport'>,
+  ): EdgeUpstream | string {
+    const known = this.#used.get(upstream.key)
+    if (known !== undefined) return known
+    const members = new Map<string, UpstreamMember>()
+    const servers = new Map<string, ServerAddress>()
+    for (const server of upstream.backend.servers ?? []) {
+      const service = this.#findService(server.host, null)
+      if (typeof service === 'string') return service
+      if (service === undefined) servers.set(formatServer(server), server)
+      else members.set(service.id, memberOf(service, server.port))
+    }
+    const found = { members: [...members.values()], servers: [...servers.values()] }
+    return this.#used.getOrInsert(upstream.key, { ...upstream, ...found })
+  }
+
+  /** Returns a problem if several services have the name. */
+  #findService(host: string, owner: EdgeService | null): EdgeService | string | undefined {
+    const found = this.#findServices(host.replace(/^tasks\./, ''), owner)
+    if (found.length <= 1) return found[0]
+    return `${host} may be ${found.map(({ name }) => name).join(' or ')}; use the full name`
   }
 
   /** A short name of an unrelated stack does not count: that service must not decide on access. */

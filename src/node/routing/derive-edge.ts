@@ -1,7 +1,9 @@
 // The edge's part of a route table: its listeners, and the tasks behind its upstreams.
+import type { NodeId } from '#mesh/base/ids.ts'
 import type { CatalogReader } from '#mesh/catalog/types.ts'
 import type { CompiledEdge } from '#model/edge/compile.ts'
 import { changeOptions, limitedOptions } from '#model/labels/edge-limits.ts'
+import { formatServer, type ServerAddress } from '#model/edge/declarations.ts'
 import type { EdgeSettings } from '#model/edge/settings.ts'
 import type { EdgeUpstream } from '#model/edge/upstreams.ts'
 import { memoize } from '#model/catalog-object.ts'
@@ -61,15 +63,20 @@ export class EdgeDeriver {
   #positions = new Map<string, number[]>()
 
   /** @param services - Those whose serving tasks may have changed since the last call. */
-  derive(catalog: CatalogReader, services: ReadonlySet<string>, serving: ServingTasks): EdgePart {
+  derive(
+    catalog: CatalogReader,
+    services: ReadonlySet<string>,
+    serving: ServingTasks,
+    self: NodeId,
+  ): EdgePart {
     const compiled = compiledEdgeOf(catalog)
-    if (compiled !== this.#compiled) this.#adopt(compiled, serving)
+    if (compiled !== this.#compiled) this.#adopt(compiled, serving, self)
     if (compiled === null) return this.#part
     const before = this.#part.edgeUpstreams ?? []
     let configs: EdgeUpstreamConfig[] | undefined
     for (const at of new Set([...services].flatMap((id) => this.#positions.get(id) ?? []))) {
       const upstream = compiled.upstreams[at]
-      const config = upstream && reuse(before[at], configOf(upstream, compiled, serving))
+      const config = upstream && reuse(before[at], configOf(upstream, compiled, serving, self))
       if (config === undefined || config === before[at]) continue
       configs ??= [...before]
       configs[at] = config
@@ -79,7 +86,7 @@ export class EdgeDeriver {
   }
 
   /** Takes over newly compiled routes. An upstream that is defined as before keeps its endpoints. */
-  #adopt(compiled: CompiledEdge | null, serving: ServingTasks): void {
+  #adopt(compiled: CompiledEdge | null, serving: ServingTasks, self: NodeId): void {
     const { edge, edgeUpstreams: configs = [] } = this.#part
     const earlier = this.#compiled?.upstreams ?? []
     const positions = new Map(earlier.map(({ key }, at) => [key, at]))
@@ -94,7 +101,7 @@ export class EdgeDeriver {
       }
       const was = positions.get(upstream.key) ?? -1
       const kept = hasSameSettings && jsonEqual(earlier[was], upstream) ? configs[was] : undefined
-      return kept ?? reuse(configs[was], configOf(upstream, compiled, serving))
+      return kept ?? reuse(configs[was], configOf(upstream, compiled, serving, self))
     })
     this.#part = { edge: reuse(edge, compiled.routes), edgeUpstreams }
   }
@@ -112,20 +119,26 @@ export function endpointsOf(
       // During an update, an old task is dialled at the port of its own spec.
       const targetPort = task.ports.routes.get(key)?.TargetPort ?? port
       const state = targetState(task, protocol, targetPort)
-      if (state !== 'unavailable') endpoints[state].push({ ...task.endpoint, targetPort })
+      if (state === 'unavailable') continue
+      const { endpoint, edgeNetwork: network } = task
+      endpoints[state].push({ ...endpoint, targetPort, ...(network !== undefined && { network }) })
     }
   }
   return endpoints
 }
 
-function configOf(
+/** Returns an upstream as the ingress of the node `self` gets it. */
+export function configOf(
   upstream: EdgeUpstream,
   { settings }: CompiledEdge,
   serving: ServingTasks,
+  self: NodeId,
 ): EdgeUpstreamConfig {
   const { open, closed } = endpointsOf(upstream, serving)
   const { key, backend, transport, members } = upstream
-  const { serviceId = '', serviceName = '', port = backend.port } = members[0] ?? {}
+  // Without a service, the name in the dynamic file identifies its counters.
+  const { name, healthCheck } = backend
+  const { serviceId = name.slice(-128), serviceName = name, port = backend.port } = members[0] ?? {}
   const { skipsVerification, serverName, caPem } = transport
   const verification = { ...(serverName && { serverName }), ...(caPem && { caPem }) }
   return {
@@ -136,9 +149,33 @@ function configOf(
     port,
     scheme: backend.scheme,
     ...(backend.scheme === 'https' && !skipsVerification && { verification }),
+    ...(skipsVerification && serverName && { serverName }),
+    ...(healthCheck && { healthCheck }),
     options: optionsOf(upstream, settings),
-    endpoints: open.length > 0 ? open : closed,
+    endpoints: [...(open.length > 0 ? open : closed), ...serverEndpoints(upstream, self)],
   }
+}
+
+/** Identifies a server outside the cluster where a task has its id. */
+export const serverId = ({ key }: EdgeUpstream, server: ServerAddress): string =>
+  `${formatServer(server)} of ${key}`
+
+function serverEndpoints(upstream: EdgeUpstream, self: NodeId): Endpoint[] {
+  const { servers = [], backend } = upstream
+  const defaultPort = backend.scheme === 'https' ? /:443$/ : /:80$/
+  return servers.map((server) => ({
+    task: serverId(upstream, server),
+    node: self,
+    generation: 0,
+    targetPort: server.port,
+    preferred: true,
+    server: {
+      host: server.host,
+      ...(!backend.passesHostHeader && {
+        authority: formatServer(server).replace(defaultPort, ''),
+      }),
+    },
+  }))
 }
 
 function optionsOf({ backend, transport }: EdgeUpstream, settings: EdgeSettings): IngressOptions {

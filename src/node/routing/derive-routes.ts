@@ -1,7 +1,6 @@
 import { nodeId, type NodeId } from '#mesh/base/ids.ts'
 import type { CatalogReader } from '#mesh/catalog/types.ts'
 import { lostAfterMs } from '#model/cluster/cluster.ts'
-import { edgeSettingsOf } from '#model/cluster/edge.ts'
 import { edgeNetworkOf } from '#model/cluster/edge-network.ts'
 import { jsonEqual } from '#model/json-equal.ts'
 import { defaultIngressOptions, type IngressOptions } from '#model/labels/ingress-options.ts'
@@ -96,7 +95,7 @@ export class RouteDeriver {
       lostAfterMs: lostAfterMs(catalog),
       localTasks: this.#localTasks,
       ...(localNode?.availability === 'drain' && { isDraining: true }),
-      ...this.#edge.derive(catalog, services, serving),
+      ...this.#edge.derive(catalog, services, serving, self),
     }
   }
 
@@ -344,14 +343,12 @@ function deriveLocalTasks({ catalog, observed }: ClusterView, self: NodeId): Loc
 }
 
 function edgeHostOf(catalog: CatalogReader, taskId: string): string | undefined {
-  const settings = edgeSettingsOf(catalog)
   const task = taskById(catalog, taskId)
-  const service = task && serviceById(catalog, task.serviceId)
+  const network = task && edgeNetworkOf(catalog, task.serviceId)
+  if (task === undefined || network === undefined) return undefined
   // A process has an address on the network, but no interface.
-  if (!settings || !service || nodeById(catalog, task.node ?? '')?.runtime === 'process')
-    return undefined
-  const network = edgeNetworkOf(catalog, service, settings)
-  return network === undefined ? undefined : addressOn(task.body.Addresses, network)
+  if (nodeById(catalog, task.node ?? '')?.runtime === 'process') return undefined
+  return addressOn(task.body.Addresses, network)
 }
 
 /**

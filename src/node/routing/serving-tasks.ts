@@ -1,5 +1,6 @@
 // Which tasks take traffic, for published ports and for the edge alike.
 import type { NodeId } from '#mesh/base/ids.ts'
+import { edgeNetworkOf } from '#model/cluster/edge-network.ts'
 import { taskRecordOf, type ClusterView, type Observed, type TaskRecord } from '#model/observed.ts'
 import { portsOfRecord, portsOfTask, type TaskPorts } from '#model/task-ports.ts'
 import { tasksOfService } from '#model/task.ts'
@@ -12,6 +13,8 @@ export interface ServingTask {
   readonly ports: TaskPorts
   readonly record: TaskRecord
   readonly canBeTransparent: boolean
+  /** The id of the network from which the edge dials it, if one is chosen. */
+  readonly edgeNetwork: string | undefined
 }
 
 /**
@@ -46,6 +49,7 @@ export function servingTasksOf(
   nodeHealth: (node: NodeId) => NodeHealth,
 ): ServingTask[] {
   const serving: ServingTask[] = []
+  const edgeNetwork = edgeNetworkOf(catalog, serviceId)
   // A record may be stale. The catalog decides the task's service, node and generation, and
   // whether it should still run.
   for (const task of tasksOfService(catalog, serviceId)) {
@@ -61,6 +65,7 @@ export function servingTasksOf(
       ports: portsOfTask(task.body),
       record,
       canBeTransparent: canBeTransparent(observed, node, record),
+      edgeNetwork,
     })
   }
   return serving.sort((left, right) => (left.endpoint.task < right.endpoint.task ? -1 : 1))

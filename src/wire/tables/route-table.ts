@@ -1,5 +1,5 @@
 import type { NodeId } from '#mesh/base/ids.ts'
-import type { EdgeRoutes } from '#model/edge/route-model.ts'
+import type { EdgeRoutes, ServerHealthCheck } from '#model/edge/route-model.ts'
 import type { IngressOptions } from '#model/labels/ingress-options.ts'
 import type { ClientAddressMode } from '#model/observed.ts'
 
@@ -42,8 +42,13 @@ export interface EdgeUpstreamConfig {
   readonly scheme: 'http' | 'https' | 'h2c'
   /** For `https`. Absent if the task's certificate is not verified. */
   readonly verification?: { readonly serverName?: string; readonly caPem?: string }
+  /** For `https`: replaces the name of the service or server as SNI, also without verification. */
+  readonly serverName?: string
+  /** For the endpoints that have a `server`. */
+  readonly healthCheck?: ServerHealthCheck
   /** Only the route and upstream options apply. */
   readonly options: IngressOptions
+  /** The tasks, and after them the servers outside the cluster. */
   readonly endpoints: readonly Endpoint[]
 }
 
@@ -101,6 +106,15 @@ export interface Endpoint {
   readonly preferred: boolean
   /** For its name in logs; absent for a task of a global service. */
   readonly slot?: number
+  /** The id of the network that the edge dials from, if one is chosen. A change ends pooling. */
+  readonly network?: string
+  /** Set if it is no task but a server outside the cluster, which each node dials itself. */
+  readonly server?: {
+    /** A name, or an IP address without brackets. */
+    readonly host: string
+    /** Replaces the Host field of requests. */
+    readonly authority?: string
+  }
 }
 
 /** Another node, to which the ingress keeps tunnels. */
@@ -169,8 +183,8 @@ export function displayNames(
     ...(table.edgeUpstreams ?? []),
   ]) {
     names.set(serviceId, serviceName)
-    for (const { task, slot, node } of endpoints) {
-      names.set(task, `${serviceName}.${slot ?? names.get(node) ?? node}`)
+    for (const { task, slot, node, server } of endpoints) {
+      if (server === undefined) names.set(task, `${serviceName}.${slot ?? names.get(node) ?? node}`)
     }
   }
   return names

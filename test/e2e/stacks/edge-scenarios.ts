@@ -1,11 +1,14 @@
 import assert from 'node:assert/strict'
 import { writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
+import type { EngineFixture } from '#test/support/docker/engine-fixture.ts'
 import { waitFor } from '#test/support/eventually.ts'
 import { getOver } from '#test/support/http.ts'
 import { ok } from '#test/support/meshctl.ts'
 import {
+  createService,
   dockerOn,
+  idle,
   idsOf,
   runningTasksOf,
   timeoutMs,
@@ -43,6 +46,15 @@ networks:
   private: { internal: true }
 `
 
+const waitForStatus = (fixture: EngineFixture, host: string, expected: number): Promise<void> =>
+  waitFor(`${host} answers ${expected} on every node`, async () => {
+    for (const machine of fixture.machines) {
+      const socket = await fixture.connect(machine, port)
+      assert.equal((await getOver(socket, { host }, timeoutMs)).status, expected)
+    }
+    return true
+  })
+
 const traefikStack: Scenario = {
   name: "a stack with Traefik's labels is served on every node, and its update fails no request",
   needsDockerCli: true,
@@ -50,21 +62,13 @@ const traefikStack: Scenario = {
     const [n1, n2] = fixture.machines
     const file = join(fixture.dir, 'edge-stack.yaml')
     await writeFile(file, stackFile)
-    const waitForStatus = (host: string, expected: number): Promise<void> =>
-      waitFor(`${host} answers ${expected} on every node`, async () => {
-        for (const machine of fixture.machines) {
-          const socket = await fixture.connect(machine, port)
-          assert.equal((await getOver(socket, { host }, timeoutMs)).status, expected)
-        }
-        return true
-      })
     await ok(n1, 'edge', 'enable', '--http-port', `${port}`, '--https-port', `${port + 1}`)
     const deploy = ['stack', 'deploy', '--resolve-image', 'never', '-c', file, 'site']
     await dockerOn(n2)(...deploy)
     // Docker's CLI prints the warnings of an update, but drops those of a new service.
     assert.match((await n2.daemon.docker(...deploy)).stderr, /route admin answers 503/)
-    await waitForStatus('sso.example.com', 200)
-    await waitForStatus('admin.example.com', 503)
+    await waitForStatus(fixture, 'sso.example.com', 200)
+    await waitForStatus(fixture, 'admin.example.com', 503)
     await waitFor('both tasks are routed', async () => {
       const tasks = await ok(n1, 'route', 'ls', '-f', 'name=app', '--format', '{{.Tasks}}')
       return tasks.trim() === '2' && (await runningTasksOf(fixture, 'site_app')).length === 2
@@ -78,11 +82,79 @@ const traefikStack: Scenario = {
     assert.ok(idsOf(await runningTasksOf(fixture, 'site_app')).every((id) => !before.includes(id)))
 
     await ok(n1, 'service', 'rm', 'site_auth')
-    await waitForStatus('sso.example.com', 500)
+    await waitForStatus(fixture, 'sso.example.com', 500)
     await ok(n1, 'stack', 'rm', 'site')
     await ok(n1, 'edge', 'disable')
   },
 }
+
+const proxyNetwork: Scenario = {
+  name: 'the edge dials from the labelled network, has a name there, and reports container labels',
+  only: 'docker',
+  needsDockerCli: true,
+  longReason: 'variant-in-ci',
+  async run(fixture) {
+    const [n1, n2] = fixture.machines
+    const docker = dockerOn(n1)
+    await ok(n1, 'edge', 'enable', '--http-port', `${port}`, '--https-port', `${port + 1}`)
+    await docker('network', 'create', '-d', 'overlay', '--attachable', 'edge-front')
+    await docker(
+      'network',
+      'create',
+      '-d',
+      'overlay',
+      '--internal',
+      '--subnet',
+      '10.77.3.0/24',
+      'edge-proxy',
+    )
+    const labels = [
+      'traefik.enable=true',
+      'traefik.http.routers.home.rule=PathPrefix(`/`)',
+      'traefik.http.services.home.loadbalancer.server.port=80',
+    ].flatMap((label) => ['--label', label])
+    // The application accepts only its proxy's subnet.
+    const script = `printf 'A:10.77.3.0/24\\nD:*\\n' >/tmp/conf; echo home >/tmp/index.html; exec httpd -f -p 0.0.0.0:80 -h /tmp -c /tmp/conf`
+    const networks = ['--network', 'edge-front', '--network', 'edge-proxy']
+    await createService(fixture, 'home', [...labels, ...networks], ['busybox', 'sh', '-c', script])
+    await waitForStatus(fixture, 'home.test', 403)
+    await ok(
+      n1,
+      'service',
+      'update',
+      '-d',
+      '--label-add',
+      'traefik.swarm.network=edge-proxy',
+      'home',
+    )
+    await waitForStatus(fixture, 'home.test', 200)
+
+    const tunnel = dockerOn(n2)
+    await tunnel('run', '-d', '--name', 'tunnel', '--network', 'edge-front', ...labels, ...idle)
+    await waitFor('the container reaches the edge by its name', async () => {
+      const body = await tunnel(
+        'exec',
+        'tunnel',
+        'wget',
+        '-qO-',
+        `http://edge.mesh.internal:${port}/`,
+      )
+      return body.trim() === 'home'
+    })
+    await waitFor('the labels of the container are reported', async () =>
+      /container tunnel on .*reads no labels/.test(await ok(n1, 'route', 'ls')),
+    )
+    await tunnel('rm', '-f', 'tunnel')
+    await ok(n1, 'service', 'rm', 'home')
+    for (const name of ['edge-front', 'edge-proxy']) {
+      await waitFor(`${name} is removed`, async () => (await docker('network', 'rm', name)) !== '')
+    }
+    await ok(n1, 'edge', 'disable')
+  },
+}
+
+/** They change the settings of the edge, as the others do. */
+export const exclusiveEdgeScenarios: readonly Scenario[] = [proxyNetwork]
 
 /** The edge in front of real containers. */
 export const edgeScenarios: readonly Scenario[] = [traefikStack]

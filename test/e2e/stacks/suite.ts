@@ -1,6 +1,6 @@
 import type { ScenarioSuite } from '../engines/run-scenarios.ts'
 import { databaseScenarios } from './database-scenarios.ts'
-import { edgeScenarios } from './edge-scenarios.ts'
+import { edgeScenarios, exclusiveEdgeScenarios } from './edge-scenarios.ts'
 import { stackScenarios } from './stack-scenarios.ts'
 import { jobNodeScenarios, jobScenarios } from './job-scenarios.ts'
 import { secretNodeScenarios, secretScenarios } from './secret-scenarios.ts'
@@ -17,6 +17,7 @@ export const stackSuite: ScenarioSuite = {
   ],
   exclusive: [
     ...databaseScenarios,
+    ...exclusiveEdgeScenarios,
     ...jobNodeScenarios,
     ...secretNodeScenarios,
     ...socketFailureScenarios,

@@ -1,7 +1,7 @@
 // Encodes request heads in HTTP/1.1 for a task, and keeps them for retries.
 import { copyFilled, copyOf, type ByteBuffer } from '#platform/io/byte-buffer.ts'
 import { ObjectPool } from '#platform/io/object-pool.ts'
-import { ascii, slash, space } from '../char-classes.ts'
+import { ascii, cr, lf, slash, space } from '../char-classes.ts'
 import type { DownstreamPeer, ForwardingInfo } from '../forwarding.ts'
 import { field } from '../known-headers.ts'
 import type { HeaderFields, RequestHead } from '../message.ts'
@@ -160,6 +160,15 @@ class SavedHead implements EncodedHead {
   length = 0
   isHead = false
   upgrade = ''
+
+  setHost(authority: string): void {
+    const { bytes } = this
+    // Host is the first field.
+    const from = bytes.indexOf(space, bytes.indexOf(lf)) + 1
+    const rest = bytes.subarray(bytes.indexOf(cr, from), this.length)
+    this.bytes = Buffer.concat([bytes.subarray(0, from), ascii(authority), rest])
+    this.length = this.bytes.length
+  }
 
   release(): void {
     this.bytes = this.#inline

@@ -1,8 +1,18 @@
 // Reads a document in Traefik's dynamic file format, which defines the `NAME@file` objects.
 import { isJsonObject, type Json, type JsonObject } from '#mesh/base/json.ts'
-import type { FileDeclarations, MiddlewareDeclaration, ServersTransport } from '../declarations.ts'
+import type {
+  BackendDeclaration,
+  FileDeclarations,
+  MiddlewareDeclaration,
+  RouteProtocol,
+  RouterDeclaration,
+  ServersTransport,
+} from '../declarations.ts'
+import { qualifyReference } from '../reference.ts'
+import { readFileBackend } from './file-services.ts'
 import { readMiddleware } from './middlewares.ts'
 import { OptionReader, type OptionEntry } from './options.ts'
+import { readRouter } from './routers.ts'
 
 /** Deeper than any option of Traefik. */
 const maxDepth = 8
@@ -10,13 +20,13 @@ const maxDepth = 8
 const entriesOf = (value: Json | undefined): [string, Json][] =>
   isJsonObject(value) ? (Object.entries(value) as [string, Json][]) : []
 
-/** Reads the middlewares and servers transports. Other sections get a warning. It never throws. */
+/** Reads the file. Sections that are not supported get a warning. It never throws. */
 export function readDynamicFile(document: JsonObject): FileDeclarations {
+  const routing: FileRouting = { routers: [], backends: [], errors: [], warnings: [] }
   const middlewares: MiddlewareDeclaration[] = []
   const transports = new Map<string, ServersTransport>()
   const tlsOptions = new Set<string>()
-  const errors: string[] = []
-  const warnings: string[] = []
+  const { errors, warnings } = routing
   for (const [root, sections] of entriesOf(document)) {
     const protocol = root.toLowerCase()
     if (!['http', 'tcp', 'udp', 'tls'].includes(protocol)) {
@@ -27,7 +37,15 @@ export function readDynamicFile(document: JsonObject): FileDeclarations {
     }
     for (const [section, objects] of entriesOf(sections)) {
       const kind = `${protocol}.${section.toLowerCase()}`
-      if (kind === 'http.middlewares' || kind === 'tcp.middlewares') {
+      if (/^(?:http|tcp|udp)\.(?:routers|services)$/.test(kind)) {
+        const add = kind.endsWith('routers') ? addRouter : addBackend
+        for (const [name, value] of entriesOf(objects)) {
+          const options = new OptionReader(`${root}.${section}.${name}`, flatten(value))
+          if (!/^[^\s@/]+$/.test(name)) options.reject('', 'has an invalid name')
+          add(protocol as RouteProtocol, `${name}@file`, options, routing)
+          warnings.push(...options.warnings)
+        }
+      } else if (kind === 'http.middlewares' || kind === 'tcp.middlewares') {
         const own = protocol === 'tcp' ? 'tcp' : 'http'
         for (const [name, value] of entriesOf(objects)) {
           const result = readMiddleware(own, `${name}@file`, flatten(value))
@@ -61,7 +79,50 @@ export function readDynamicFile(document: JsonObject): FileDeclarations {
       }
     }
   }
-  return { middlewares, transports, tlsOptions, errors, warnings }
+  return { ...routing, middlewares, transports, tlsOptions }
+}
+
+interface FileRouting {
+  readonly routers: RouterDeclaration[]
+  readonly backends: BackendDeclaration[]
+  readonly errors: string[]
+  readonly warnings: string[]
+}
+
+function addRouter(
+  protocol: RouteProtocol,
+  name: string,
+  options: OptionReader,
+  out: FileRouting,
+): void {
+  if (!options.has('service')) options.reject('service', 'is required')
+  const router = readRouter(protocol, name, options, { rule: '', backend: '' })
+  const errors = options.finish()
+  if (router.problem !== undefined) errors.push(`router ${name}: ${router.problem}`)
+  out.errors.push(...errors)
+  out.routers.push({
+    ...router,
+    backend: qualifyReference(router.backend, 'file'),
+    middlewares: router.middlewares.map((text) => qualifyReference(text, 'file')),
+    ...(errors[0] !== undefined && { problem: errors[0] }),
+  })
+}
+
+function addBackend(
+  protocol: RouteProtocol,
+  name: string,
+  options: OptionReader,
+  out: FileRouting,
+): void {
+  const kind = ['weighted', 'mirroring', 'failover', 'highestrandomweight'].find((one) =>
+    options.has(one),
+  )
+  if (kind !== undefined)
+    return options.warn(kind, 'is not supported, so its routers are not served')
+  const backend = readFileBackend(protocol, name, options)
+  const errors = options.finish()
+  out.errors.push(...errors)
+  if (errors.length === 0) out.backends.push(backend)
 }
 
 /** Removes the ignored parts of `tls`, because certificates and stores may hold private keys. */
@@ -78,6 +139,11 @@ export function withoutKeys(document: JsonObject): JsonObject {
 
 /** Converts an object to the entries that its labels would give. `{}` corresponds to `true`, and null to no label. */
 function flatten(value: Json, path: readonly string[] = []): OptionEntry[] {
+  if (Array.isArray(value) && value.some(isJsonObject) && path.length < maxDepth) {
+    return value.flatMap((item: Json, at) =>
+      flatten(item, [...path.slice(0, -1), `${path.at(-1)}[${at}]`]),
+    )
+  }
   if (Array.isArray(value)) return [[path.join('.'), value.map(toText)]]
   if (value === null) return []
   if (!isJsonObject(value)) return [[path.join('.'), toText(value)]]

@@ -2,7 +2,8 @@
 import { closestMatch } from '../../formats/did-you-mean.ts'
 import type { MiddlewareDefinition, RouteProtocol } from '../declarations.ts'
 import { parseHttpUrl } from '../http-url.ts'
-import type { CompressMiddleware, IpStrategy, Middleware } from '../middleware.ts'
+import type { CompressMiddleware, IpStrategy, Middleware, StatusRange } from '../middleware.ts'
+import { qualifyReference } from '../reference.ts'
 import { readHeaders } from './headers.ts'
 import { groupEntries, OptionReader, type OptionEntry } from './options.ts'
 
@@ -29,6 +30,7 @@ const httpReaders: Readonly<Record<string, Reader>> = {
     return maxRequestBytes ? [{ kind: 'body-limit', maxRequestBytes }] : []
   },
   compress: readCompress,
+  errors: readErrors,
   forwardauth: readForwardAuth,
   headers: readHeaders,
   ipallowlist: readAllowList,
@@ -67,7 +69,7 @@ const tcpReaders: Readonly<Record<string, Reader>> = {
 }
 
 /** A route works without these, and is no more open. */
-const ignoredKinds = ['circuitbreaker', 'contenttype', 'errors', 'inflightconn', 'inflightreq']
+const ignoredKinds = ['circuitbreaker', 'contenttype', 'inflightconn', 'inflightreq']
 /** These may restrict access or be needed by the tasks, so their routes answer 503. */
 const unsupportedKinds = [
   'digestauth',
@@ -192,6 +194,30 @@ function readForwardAuth(options: OptionReader): Middleware[] {
       responseHeaders: options.tokens('authresponseheaders'),
       ...(responseHeaderPattern !== '' && { responseHeaderPattern }),
       responseCookies: options.tokens('addauthcookiestoresponse'),
+    },
+  ]
+}
+
+function readErrors(options: OptionReader, id: string): Middleware[] {
+  const readRange = (path: string, text: string): StatusRange => {
+    const [, from, to = from] = /^(\d{3})(?:-(\d{3}))?$/.exec(text) ?? []
+    if (from === undefined) options.reject(path, 'must be codes or ranges such as 404,500-599')
+    return [Number(from), Number(to)]
+  }
+  const rewrites = options.fields('statusrewrites').map(([range, status]) => {
+    if (!/^[2-5]\d\d$/.test(status))
+      options.reject('statusrewrites', 'must give codes from 200 to 599')
+    return [readRange('statusrewrites', range), Number(status)] as const
+  })
+  options.ignore('errorrequestheaders', 'nginxheaders')
+  const service = options.required('service')
+  return [
+    {
+      kind: 'error-page',
+      statuses: options.list('status').map((text) => readRange('status', text)),
+      rewrites,
+      upstream: id.endsWith('@file') ? qualifyReference(service, 'file') : service,
+      target: options.text('query').replace(/^\/?/, '/'),
     },
   ]
 }

@@ -111,11 +111,20 @@ export function readBackend(
   options.ignore('loadbalancer.healthcheck', 'loadbalancer.passivehealthcheck')
   options.skip('loadbalancer.server.weight', 'loadbalancer.strategy')
   const port = options.port('loadbalancer.server.port') ?? defaultPort
-  const settings = protocol === 'http' ? readHttpBackend(name, options) : readStreamBackend(options)
+  const settings = readBackendSettings(protocol, name, options)
   return port === null ? null : { protocol, name, port, ...settings }
 }
 
+/** The part of a backend that does not depend on where its servers are. */
 type BackendSettings = Omit<BackendDeclaration, 'protocol' | 'name' | 'port'>
+
+/** Reads the options that a service has in labels and in the dynamic file alike. */
+export const readBackendSettings = (
+  protocol: RouteProtocol,
+  name: string,
+  options: OptionReader,
+): BackendSettings =>
+  protocol === 'http' ? readHttpBackend(name, options) : readStreamBackend(options)
 
 function readHttpBackend(name: string, options: OptionReader): BackendSettings {
   // Responses are always streamed.

@@ -5,6 +5,7 @@ import { sleep, type Clock } from '#mesh/base/clock.ts'
 import type { Json } from '#mesh/base/json.ts'
 import type { Log } from '#mesh/base/log.ts'
 import { networksOf, overlayLabel } from '#model/network.ts'
+import { declaresRoutes } from '#model/cluster/edge.ts'
 import type { ClusterView, ContainerRecord } from '#model/observed.ts'
 import { SerialLoop } from '#platform/runtime/serial-loop.ts'
 import { DockerCalls } from '../docker/calls.ts'
@@ -284,5 +285,6 @@ function recordOf(
     ...(dnsServers.length > 0 && { dnsServers }),
     ...(endpoints.length > attachments.length && { hasOtherNetworks: true }),
     ...(resolverPid > 0 && { resolverPid }),
+    ...(declaresRoutes(info.Config.Labels ?? {}) && { hasRouteLabels: true }),
   }
 }

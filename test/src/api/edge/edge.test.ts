@@ -157,7 +157,7 @@ test('shows the problems of a service at deploy and in route ls, without passwor
 })
 
 const allowListFile = (range: string): string =>
-  `http:\n  routers: {}\n  middlewares:\n    office:\n      ipAllowList:\n        sourceRange: [${range}]\n`
+  `tcp:\n  serversTransports: {}\nhttp:\n  middlewares:\n    office:\n      ipAllowList:\n        sourceRange: [${range}]\n`
 
 test('edge apply defines NAME@file, and refuses a file with an error as a whole', async () => {
   await using api = await startApi()
@@ -167,7 +167,7 @@ test('edge apply defines NAME@file, and refuses a file with an error as a whole'
     (await succeeded(run(api, 'route ls --format {{.State}}'))).out.trim()
   assert.match(
     (await succeeded(run(api, 'edge apply -', allowListFile('10.0.0.0/8')))).err,
-    /http.routers is not supported/,
+    /tcp.serversTransports is not supported/,
   )
   assert.equal(await state(), 'active')
   assert.match(
@@ -180,6 +180,28 @@ test('edge apply defines NAME@file, and refuses a file with an error as a whole'
     /service web: route web answers 503/,
   )
   assert.equal(await state(), 'closed')
+})
+
+test('route ls shows the routers of the file, with the servers that fail', async () => {
+  const failures = new Map([['192.0.2.8:80 of http/nas@file', 'status 500']])
+  await using api = await startApi({ failingServers: () => failures })
+  await succeeded(run(api, 'edge enable'))
+  await create(api, 'web', { 'traefik.enable': 'false' })
+  const servers = ['192.0.2.7:5000', '192.0.2.8', 'web:81'].map((host) => ({
+    url: `http://${host}`,
+  }))
+  const http = {
+    routers: { nas: { rule: 'Host(`nas.test`)', service: 'nas' } },
+    services: { nas: { loadBalancer: { servers } } },
+  }
+  await succeeded(run(api, 'edge apply -', JSON.stringify({ http })))
+  const { out } = await succeeded(
+    run(api, 'route ls --format {{.Name}}|{{.Target}}|{{.Tasks}}|{{.Problems}}'),
+  )
+  assert.equal(
+    out,
+    'nas@file|web:81,192.0.2.7:5000,192.0.2.8:80|1|the server 192.0.2.8:80 fails its health check: status 500\n',
+  )
 })
 
 test('edge apply stores no private key of the file', async () => {

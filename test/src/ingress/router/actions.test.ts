@@ -13,6 +13,7 @@ import { systemClock } from '#platform/runtime/system-clock.ts'
 import { ingressCountsSchema } from '#wire/ingress-counts.ts'
 import { eventually } from '#test/support/eventually.ts'
 import { FakeMesh } from '#test/support/fakes/fake-mesh.ts'
+import { endpointOf } from '../test-routes.ts'
 import { httpRoute } from './edge-table.ts'
 import { TestEdge } from './test-edge.ts'
 
@@ -217,4 +218,25 @@ test('retries the rewritten request, and logs and counts it under its route', as
   }
   assert.match(text, /^meshd_route_responses_total\{route="\(none\)",code="4xx"\} [1-9]/m)
   assert.doesNotMatch(text, /route="a\.test"/)
+})
+
+test('keeps no connection to a task across a change of the network that it dials from', async () => {
+  const address = await edge.serve(({ socket }, response) =>
+    response.end(String(socket.remotePort)),
+  )
+  const portOn = async (network: string): Promise<string> => {
+    const endpoints = [{ ...endpointOf('pooled', edge.node.id), network }]
+    const upstreams = { pooled: { tasks: { pooled: address }, endpoints } }
+    edge.route({ http: [httpRoute('a.test', 'pooled')], upstreams })
+    return String((await edge.send('/')).body)
+  }
+  const first = await portOn('front')
+  assert.notEqual(await portOn('proxy'), first)
+})
+
+test('answers 508 if a server outside the cluster leads back to the edge', async () => {
+  const server = { host: edge.node.address }
+  const endpoints = [{ ...endpointOf('self', edge.node.id), targetPort: edge.port, server }]
+  edge.route({ http: [httpRoute('a.test', 'self')], upstreams: { self: { tasks: {}, endpoints } } })
+  assert.equal(await edge.statusOf('/'), 508)
 })

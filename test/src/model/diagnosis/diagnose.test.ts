@@ -208,3 +208,16 @@ for (const [name, [faults, ...expected]] of Object.entries(cases)) {
     for (const [at, pattern] of expected.entries()) assert.match(findings[at] ?? '', pattern)
   })
 }
+
+test('reports broken routes, failing servers and the route labels of containers', () => {
+  const routes = {
+    count: 2,
+    broken: ['route a is not served'],
+    failingServers: ['nas:80'],
+    labelledContainers: ['container c'],
+  }
+  assert.match(
+    findingsOf({ routes }).join(),
+    /route a is not served.*fails for nas:80.*labels of container c/,
+  )
+})

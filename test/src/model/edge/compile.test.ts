@@ -1,5 +1,6 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
+import type { JsonObject } from '#mesh/base/json.ts'
 import type { CompiledEdge } from '#model/edge/compile.ts'
 import { parseMeshRoutes } from '#model/edge/mesh-route.ts'
 import { defaultEdgeSettings } from '#model/edge/settings.ts'
@@ -212,11 +213,61 @@ test('resolves the chains and transports of the dynamic file within that file', 
   assert.deepEqual(upstreams[0]?.transport, { skipsVerification: true })
 })
 
+const paged = (service: string) => ({ 'm.e.errors.status': '404', 'm.e.errors.service': service })
+
+test('labels and the dynamic file refer to each other, and a wrong reference fails alone', () => {
+  const Dynamic = {
+    http: {
+      routers: {
+        toLabel: {
+          rule: 'Host(`l.test`)',
+          service: 'a@docker',
+          tls: { domains: [{ main: 'l.test' }] },
+        },
+        lost: { rule: 'Host(`m.test`)', service: 'a' },
+        loop: { rule: 'Host(`n.test`)', service: 'self' },
+      },
+      services: {
+        nas: { loadBalancer: { servers: [{ url: 'https://[2001:db8::7]' }] } },
+        self: { loadBalancer: { servers: [{ url: 'http://localhost' }] } },
+      },
+    },
+  }
+  const { routers, upstreams, certificateNames } = compileLabels(
+    {
+      a: { ...hostA, 'r.a.service': 'nas@file', 'r.a.middlewares': 'e', ...paged('a') },
+      b: { 'r.b.middlewares': 'f', 'm.f.errors.service': 'gone' },
+    },
+    { Dynamic },
+  )
+  assert.deepEqual(
+    routers.map(({ name, target }) => `${name} ${target.kind}`),
+    ['toLabel@file forward', 'lost@file none', 'loop@file none', 'a forward', 'b respond'],
+  )
+  assert.deepEqual(upstreams.find(({ key }) => key === 'http/nas@file')?.servers, [
+    { host: '2001:db8::7', port: 443 },
+  ])
+  assert.deepEqual(certificateNames, ['l.test'])
+})
+
+const errorsOf = (http: JsonObject): string => readDynamicFile({ http }).errors.join('; ')
+const serving = (...urls: string[]) => ({
+  services: { s: { loadBalancer: { servers: urls.map((url) => ({ url })) } } },
+})
+
+test('a router or service of the dynamic file that cannot be built is an error', () => {
+  assert.match(errorsOf({ routers: { r: { rule: 'Host(`a`)' } } }), /r.service is required/)
+  assert.match(errorsOf({ routers: { r: { service: 's' } } }), /invalid rule/)
+  assert.match(errorsOf(serving()), /must list 1 to 64 servers/)
+  assert.match(errorsOf(serving('nas:80')), /servers\[0\].url must be like http:/)
+  assert.match(errorsOf(serving('http://a', 'https://b')), /the same scheme/)
+})
+
 test('tells errors of a dynamic file from the parts that it ignores', () => {
   const { errors, warnings } = readDynamicFile({
     entryPoints: {},
     http: {
-      routers: {},
+      services: { split: { weighted: {} } },
       middlewares: { a: { headers: { frameDeni: true } }, b: { plugin: { x: {} } } },
     },
     tls: { options: { default: { clientAuth: { caFiles: ['ca.pem'] } } } },

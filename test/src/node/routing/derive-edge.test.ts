@@ -235,3 +235,33 @@ test("a route follows a change of another service's middleware", () => {
   })
   assert.deepEqual(seen(), ['forward', 'ip-allow-list'])
 })
+
+test('the table says when its node drains', () => {
+  const cluster = enable(createCluster(site))
+  assert.equal(tableOf(cluster).isDraining, undefined)
+  cluster.setAvailability('n1', 'drain')
+  assert.equal(tableOf(cluster).isDraining, true)
+})
+
+test("the edge dials a task's address on the labelled network, else on that of the settings", () => {
+  const cluster = new FakeCluster()
+  cluster.addNode('n1')
+  const Networks = [
+    { Target: cluster.addNetwork('front', '10.1.0.0/24') },
+    { Target: cluster.addNetwork('proxy', '10.2.0.0/24', { Name: 'shop_proxy' }) },
+  ]
+  const Labels = { ...site, 'com.docker.stack.namespace': 'shop' }
+  cluster.addService('web', { Labels, TaskTemplate: { ContainerSpec: { Image: 'x' }, Networks } })
+  enable(cluster).converge()
+  const deriver = new RouteDeriver()
+  const subnet = (): string | undefined =>
+    deriver
+      .derive({ view: cluster.view, self: idOf('n1'), version: 1 })
+      .localTasks[0]?.edgeHost?.slice(0, 4)
+  assert.equal(subnet(), undefined)
+  change(cluster, { Network: 'front' })
+  assert.equal(subnet(), '10.1')
+  cluster.patchSpec('web', { Labels: { ...Labels, 'traefik.docker.network': 'proxy' } })
+  assert.equal(subnet(), '10.2')
+  assert.equal(tableOf(cluster).edgeUpstreams?.[0]?.endpoints[0]?.network, Networks[1]?.Target)
+})

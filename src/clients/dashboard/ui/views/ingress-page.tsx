@@ -83,7 +83,7 @@ function LabelProblems({ routers }: { routers: readonly ApiRouter[] }): JSX.Elem
       <Table
         label="Label problems"
         rows={rows}
-        keyOf={({ ServiceID, text }) => `${ServiceID} ${text}`}
+        keyOf={({ ServiceName, text }) => `${ServiceName} ${text}`}
         columns={[
           serviceColumn,
           { title: 'Routes', class: 'wrap wide', cell: ({ routes }) => routes.join(', ') || '–' },

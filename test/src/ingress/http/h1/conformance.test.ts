@@ -286,10 +286,10 @@ test('14: does not let Connection remove the fields that the proxy sets', async 
   }
 })
 
+const offering = (list: string) => get('GET / HTTP/1.1', 'Connection: Upgrade', `Upgrade: ${list}`)
+
 test('15: upgrades only to an offered protocol, never to h2c, and rejects CONNECT', async () => {
   await assertRejected(501, 'CONNECT web:80 HTTP/1.1\r\nHost: web\r\n\r\n')
-  const offering = (list: string) =>
-    get('GET / HTTP/1.1', 'Connection: Upgrade', `Upgrade: ${list}`)
   assert.match(await forwardRequest(offering('H2C, foo/1,bar')), /\r\nUpgrade: foo\/1, bar\r\n/)
   for (const list of ['h2c', 'HTTP/2.0', 'TLS/1.2', 'foo bar']) {
     assert.doesNotMatch(await forwardRequest(offering(list)), /upgrade/i)

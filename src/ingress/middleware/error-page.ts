@@ -1,0 +1,58 @@
+import type { Clock } from '#mesh/base/clock.ts'
+import type { ErrorPageMiddleware, StatusRange } from '#model/edge/middleware.ts'
+import type { EdgeRequest } from '../router/edge-request.ts'
+import { FieldName } from '../router/editable-fields.ts'
+import { startSubrequest, type SubrequestSender } from './auth-client.ts'
+import type { MiddlewareStep, PendingStep } from './middleware-step.ts'
+
+/** They refer to what the client has asked for, and would get only a part of the page or none. */
+const conditionalName = /^(?:range$|if-)/i
+/** Together with the client's fields, it must fit the codecs' buffers. */
+const maxTargetLength = 64 * 1024
+
+/**
+ * Traefik's `errors`. A response with one of the statuses is dropped, whether a task, a later
+ * middleware or the proxy has made it. The client gets its status with the fields and the body of a
+ * page, which is fetched with the client's own fields.
+ */
+export function errorPage(
+  config: ErrorPageMiddleware,
+  send: SubrequestSender,
+  clock: Clock,
+): MiddlewareStep {
+  const { statuses, rewrites, target, upstream } = config
+  const fetchPage = (original: number, request: EdgeRequest): PendingStep => {
+    const status = rewrites.find(([range]) => contains(range, original))?.[1] ?? original
+    const fallback = { status, reason: 'the error page is not available' }
+    const host = request.publicHost
+    const scheme = request.isForwardedHttps ? 'https' : 'http'
+    const path = target
+      .replaceAll('{status}', String(status))
+      .replaceAll('{originalStatus}', String(original))
+      .replaceAll('{url}', () => escapeQuery(`${scheme}://${host}${request.target}`))
+    const url = path.length > maxTargetLength ? null : URL.parse(`http://${host}${path}`)
+    if (url === null) return { result: Promise.resolve(fallback), cancel: () => {} }
+    const fields = request.fields.toList().filter(([name]) => !conditionalName.test(name))
+    const purpose = `the error page of ${upstream}`
+    const { response, cancel } = startSubrequest(send, { url, fields, purpose }, clock)
+    const result = response.then(({ fields: all, body }) => {
+      const kept = all.filter(([name]) => !new FieldName(name).isReserved)
+      return { status, reason: '', fields: kept, body }
+    })
+    return { result, fallback, cancel }
+  }
+  return {
+    onRequest: () => null,
+    replaceResponse(status, request) {
+      for (const range of statuses) if (contains(range, status)) return fetchPage(status, request)
+      return null
+    },
+  }
+}
+
+const contains = (range: StatusRange, status: number): boolean =>
+  status >= range[0] && status <= range[1]
+
+/** Go's `url.QueryEscape`, for text with one character for each byte and no space. */
+const escapeQuery = (text: string): string =>
+  text.replace(/[^\w.~-]/g, (char) => `%${char.charCodeAt(0).toString(16).toUpperCase()}`)

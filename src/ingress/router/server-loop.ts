@@ -1,0 +1,22 @@
+// Ends a request that a server outside the cluster leads back to the edge, as a wrong DNS record
+// does. It uses CDN-Loop (RFC 8586), because nginx stops compressing for a request with Via.
+import { ascii } from '../http/char-classes.ts'
+import { FieldName, type EditableFields } from './editable-fields.ts'
+
+const loopName = new FieldName('CDN-Loop')
+const mark = 'meshd'
+const markBytes = ascii(mark)
+/** The edges of several clusters may be behind each other. */
+const maxHops = 8
+
+/** Marks a request on its way to a server. Returns false if it has passed too often. */
+export function countHop(fields: EditableFields): boolean {
+  const hops = fields.has(loopName)
+    ? fields
+        .values(loopName)
+        .join()
+        .split(mark, maxHops + 1).length - 1
+    : 0
+  fields.add(loopName, markBytes)
+  return hops < maxHops
+}

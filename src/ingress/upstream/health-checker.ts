@@ -1,0 +1,129 @@
+import { once } from 'node:events'
+import { request as httpRequest, type IncomingMessage } from 'node:http'
+import { request as httpsRequest } from 'node:https'
+import { connect, isIP } from 'node:net'
+import type { Clock } from '#mesh/base/clock.ts'
+import { errorMessage } from '#mesh/base/mesh-error.ts'
+import type { ServerHealthCheck } from '#model/edge/route-model.ts'
+import { jsonEqual } from '#model/json-equal.ts'
+import type { EdgeUpstreamConfig } from '#wire/tables/route-table.ts'
+
+export interface HealthCheckerDeps {
+  readonly clock: Clock
+  /** Called when a server begins to fail, with the reason, and with null when that ends. */
+  onChanged(server: string, failure: string | null): void
+}
+
+/** Everything that the check of one server depends on. */
+interface CheckTarget extends Pick<EdgeUpstreamConfig, 'verification' | 'serverName'> {
+  readonly host: string
+  readonly port: number
+  readonly check: ServerHealthCheck
+}
+
+/**
+ * Runs the active health checks of the servers outside the cluster. As in Traefik, a server counts
+ * as healthy until a check fails, and again once one passes.
+ */
+export class HealthChecker {
+  /** The reason of each failing server, by the id of its endpoint. */
+  readonly failures = new Map<string, string>()
+  readonly #deps: HealthCheckerDeps
+  readonly #running = new Map<string, { readonly target: CheckTarget; stop(): void }>()
+
+  constructor(deps: HealthCheckerDeps) {
+    this.#deps = deps
+  }
+
+  /** Starts and stops checks. A server whose check is unchanged keeps its state and its schedule. */
+  setUpstreams(upstreams: readonly EdgeUpstreamConfig[]): void {
+    const targets = new Map<string, CheckTarget>()
+    for (const { healthCheck: check, endpoints, verification, serverName } of upstreams) {
+      if (check === undefined) continue
+      for (const { task, server, targetPort } of endpoints) {
+        if (server === undefined) continue
+        const tls = { ...(verification && { verification }), ...(serverName && { serverName }) }
+        targets.set(task, { host: server.host, port: check.port ?? targetPort, check, ...tls })
+      }
+    }
+    for (const [id, running] of this.#running) {
+      if (jsonEqual(running.target, targets.get(id))) continue
+      running.stop()
+      this.#running.delete(id)
+      if (!targets.has(id)) this.#record(id, null)
+    }
+    for (const [id, target] of targets) {
+      if (!this.#running.has(id)) this.#running.set(id, { target, stop: this.#start(id, target) })
+    }
+  }
+
+  stop(): void {
+    for (const running of this.#running.values()) running.stop()
+    this.#running.clear()
+  }
+
+  /** Returns a function that stops the checks. */
+  #start(id: string, target: CheckTarget): () => void {
+    const { clock } = this.#deps
+    const { timeoutMs, intervalMs, unhealthyIntervalMs } = target.check
+    let isStopped = false
+    let abort = new AbortController()
+    let cancelTimer: (() => void) | null = null
+    const run = async (): Promise<void> => {
+      abort = new AbortController()
+      cancelTimer = clock.after(timeoutMs, () => abort.abort())
+      const failure = await probe(target, abort.signal).catch((error: unknown) =>
+        abort.signal.aborted
+          ? `no response within ${timeoutMs} ms`
+          : errorMessage(error) || 'no connection',
+      )
+      cancelTimer()
+      if (isStopped) return
+      this.#record(id, failure)
+      cancelTimer = clock.after(
+        failure === null ? intervalMs : unhealthyIntervalMs,
+        () => void run(),
+      )
+    }
+    void run()
+    return () => {
+      isStopped = true
+      cancelTimer?.()
+      abort.abort()
+    }
+  }
+
+  #record(id: string, failure: string | null): void {
+    const hasChanged = this.failures.has(id) === (failure === null)
+    if (failure === null) this.failures.delete(id)
+    else this.failures.set(id, failure)
+    if (hasChanged) this.#deps.onChanged(id, failure)
+  }
+}
+
+/** Returns null if the server is healthy. It rejects if the server does not respond. */
+async function probe(target: CheckTarget, signal: AbortSignal): Promise<string | null> {
+  const { host, port, check, verification } = target
+  if (check.request === undefined) {
+    const socket = connect({ host, port, signal })
+    await once(socket, 'connect')
+    socket.destroy()
+    return null
+  }
+  const { isTls, status: expected, ...request } = check.request
+  const options = { ...request, host, port, signal, agent: false } as const
+  const name = verification?.serverName ?? target.serverName ?? host
+  const tls = {
+    rejectUnauthorized: verification !== undefined,
+    ca: verification?.caPem,
+    // An address is never sent as SNI, and the Host field must not take its place.
+    servername: isIP(name) === 0 ? name : '',
+  }
+  const outgoing = isTls ? httpsRequest({ ...options, ...tls }) : httpRequest(options)
+  const [response] = (await once(outgoing.end(), 'response', { signal }).finally(() =>
+    outgoing.on('error', () => {}).destroy(),
+  )) as [IncomingMessage]
+  const { statusCode: status = 0 } = response.on('error', () => {})
+  const isHealthy = expected === 0 ? status >= 200 && status < 400 : status === expected
+  return isHealthy ? null : `status ${status}`
+}

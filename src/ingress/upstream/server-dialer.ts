@@ -1,0 +1,143 @@
+import { lookup } from 'node:dns/promises'
+import { isIP } from 'node:net'
+import QuickLRU from 'quick-lru'
+import type { Clock } from '#mesh/base/clock.ts'
+import { errorMessage } from '#mesh/base/mesh-error.ts'
+import type { DialHandler } from '#platform/io/byte-stream.ts'
+import type { Address } from '#platform/io/loop.ts'
+import { UpstreamSocket } from '#platform/io/socket-stream.ts'
+import type { Endpoint } from '#wire/tables/route-table.ts'
+import { TrafficStats } from '../stats/traffic-stats.ts'
+import type { FlowDialHandler } from '../udp/datagram-stream.ts'
+import { TaskFlow } from '../udp/task-flow.ts'
+import type { Dialer } from './dialer.ts'
+import {
+  defaultConnectTimeoutMs,
+  proxyHeaderOf,
+  type CancelDial,
+  type DialRequest,
+  type LocalDialerDeps,
+} from './local-dialer.ts'
+
+export interface ServerDialerDeps extends Omit<LocalDialerDeps, 'routes' | 'traffic'> {
+  readonly clock: Clock
+  onLookupFailed(host: string, reason: string): void
+}
+
+/** The last result for a name. It stays in use while it is renewed, and if that fails. */
+interface ResolvedName {
+  /** IPv4 first. */
+  addresses: readonly string[]
+  /** The number of failed dials, which selects the address. */
+  failures: number
+  renewAtMs: number
+  pending: Promise<void> | null
+}
+
+/** getaddrinfo(3) tells no TTL. */
+const renewAfterMs = 30_000
+const retryAfterMs = 1000
+const noop: CancelDial = () => {}
+
+/** Dials the endpoints that are servers outside the cluster, and leaves tasks to another dialer. */
+export class ServerDialer implements Dialer {
+  readonly isReachable: Dialer['isReachable']
+  readonly #inner: Dialer
+  readonly #deps: ServerDialerDeps
+  readonly #names = new QuickLRU<string, ResolvedName>({ maxSize: 4096 })
+  /** Sockets need counters. Those of the listeners and routes are the ones that are reported. */
+  readonly #traffic = new TrafficStats()
+  #openFlows = 0
+
+  constructor(inner: Dialer, deps: ServerDialerDeps) {
+    this.#inner = inner
+    this.#deps = deps
+    this.isReachable = inner.isReachable.bind(inner)
+  }
+
+  dial(endpoint: Endpoint, request: DialRequest, handler: DialHandler): CancelDial {
+    if (endpoint.server === undefined) return this.#inner.dial(endpoint, request, handler)
+    const { loop, onExhausted } = this.#deps
+    const { host } = endpoint.server
+    return this.#withAddress(host, request, handler, (address) => {
+      const timeoutMs = request.connectTimeoutMs ?? defaultConnectTimeoutMs
+      const preface = proxyHeaderOf(request)
+      const options = { address, timeoutMs, preface, traffic: this.#traffic, onExhausted }
+      const socket = new UpstreamSocket(loop, options, {
+        onOpen: (stream) => handler.onOpen(stream),
+        onFailed: (failure) => {
+          const name = this.#names.peek(host)
+          if (name !== undefined && addressOf(name) === address.host) name.failures += 1
+          handler.onFailed(failure)
+        },
+      })
+      return () => socket.cancel()
+    })
+  }
+
+  dialFlow(endpoint: Endpoint, request: DialRequest, handler: FlowDialHandler): CancelDial {
+    if (endpoint.server === undefined) return this.#inner.dialFlow(endpoint, request, handler)
+    return this.#withAddress(endpoint.server.host, request, handler, (address) => {
+      const { datagrams, maxFlows } = this.#deps
+      // The flows to tasks have the same limit, and connections need descriptors too.
+      if (this.#openFlows >= maxFlows / 2) handler.onFailed({ kind: 'failed', cause: 'overflow' })
+      else {
+        this.#openFlows += 1
+        const onClosed = (): void => void (this.#openFlows -= 1)
+        handler.onOpen(new TaskFlow({ datagrams, address, traffic: this.#traffic, onClosed }))
+      }
+      return noop
+    })
+  }
+
+  /** Calls `dial` once the host has an address. Only the first dials of a name wait for that. */
+  #withAddress(
+    host: string,
+    { targetPort: port }: DialRequest,
+    handler: Pick<DialHandler, 'onFailed'>,
+    dial: (address: Address) => CancelDial,
+  ): CancelDial {
+    if (isIP(host) !== 0) return dial({ host, port })
+    const name = this.#resolve(host)
+    const start = (): CancelDial => {
+      const address = addressOf(name)
+      if (address !== undefined) return dial({ host: address, port })
+      handler.onFailed({ kind: 'failed', cause: 'failed' })
+      return noop
+    }
+    if (name.addresses.length > 0 || name.pending === null) return start()
+    let cancel: CancelDial | null = null
+    void name.pending.then(() => (cancel ??= start()))
+    return () => (cancel ??= noop)()
+  }
+
+  #resolve(host: string): ResolvedName {
+    const { clock } = this.#deps
+    const name = this.#names.get(host) ?? {
+      addresses: [],
+      failures: 0,
+      renewAtMs: 0,
+      pending: null,
+    }
+    this.#names.set(host, name)
+    if (name.pending !== null || clock.monotonicMs() < name.renewAtMs) return name
+    const finish = (delayMs: number): void => {
+      name.pending = null
+      name.renewAtMs = clock.monotonicMs() + delayMs
+    }
+    name.pending = lookup(host, { all: true, order: 'ipv4first' }).then(
+      (found) => {
+        name.addresses = found.map(({ address }) => address)
+        return finish(renewAfterMs)
+      },
+      (error: unknown) => {
+        this.#deps.onLookupFailed(host, errorMessage(error))
+        return finish(retryAfterMs)
+      },
+    )
+    return name
+  }
+}
+
+const addressOf = ({ addresses, failures }: ResolvedName): string | undefined =>
+  addresses[failures % addresses.length]

@@ -1,0 +1,34 @@
+import type { Examination } from './observations.ts'
+import { listOf, type Finding } from './report.ts'
+
+const maxBrokenRoutes = 10
+
+const finding = (Problem: string, Remedy: string): Finding => ({
+  Check: 'routes',
+  Severity: 'warning',
+  Nodes: [],
+  Problem,
+  Remedy,
+})
+
+/** Reports routes of the edge that reach no target, and labels that the edge does not read. */
+export function checkRoutes({ routes }: Examination): Finding[] {
+  if (!routes) return []
+  const { broken, failingServers, labelledContainers } = routes
+  const findings = broken
+    .slice(0, maxBrokenRoutes)
+    .map((text) =>
+      finding(text, 'correct the label or the file; `meshctl route ls` lists all problems'),
+    )
+  if (failingServers.length > 0) {
+    const problem = `the health check fails for ${listOf(failingServers)}`
+    findings.push(finding(problem, 'start the server, or correct it with `meshctl edge apply`'))
+  }
+  if (labelledContainers.length > 0) {
+    const problem = `the edge does not read the route labels of ${listOf(labelledContainers)}`
+    const remedy =
+      'run each as a service, or name its published port in the file of `meshctl edge apply`'
+    findings.push(finding(problem, remedy))
+  }
+  return findings
+}
