@@ -230,7 +230,8 @@ test('passes on a reset by the task as a reset, without close_notify', async (t)
 
 test('stops reading from the task while the client does not read', async (t) => {
   const chunk = Buffer.alloc(256 * 1024)
-  const totalBytes = 128 * chunk.length
+  // The kernel may grow the buffers of the two connections to 36 MiB each.
+  let totalBytes = 512 * chunk.length
   let sentBytes = 0
   const edge = await terminating(t, (socket) => {
     const send = (): void => {
@@ -247,6 +248,7 @@ test('stops reading from the task while the client does not read', async (t) => 
     return before > 0 && sentBytes === before
   })
   assert.ok(sentBytes < totalBytes)
+  totalBytes = sentBytes + 4 * chunk.length
   assert.equal((await readAll(client)).length, totalBytes)
 })
 
