@@ -17,6 +17,7 @@ import { checkDataDirVersion } from './config/data-dir-version.ts'
 import { buildRegistration } from './config/registration.ts'
 import { inheritedFlags, saveSettings, settingWarnings } from './config/saved-settings.ts'
 import { serveBackupStore } from '#node/backup/store.ts'
+import { DockerdSettingsReader } from '#node/containers/dockerd-settings.ts'
 import { StandaloneContainers } from '#node/containers/standalone/standalone-containers.ts'
 import { IngressSupervisor } from '#node/ingress-control/ingress-supervisor.ts'
 import { stopIngresses } from '#node/ingress-control/predecessors.ts'
@@ -193,11 +194,6 @@ async function runNode(run: NodeRun, daemon: DaemonParts): Promise<StopRequest['
     shutdown.withDeadline('autolock', feedAutolock({ node, store, disk, log: log.child('lock') })),
   )
 
-  if (runtime === 'docker') {
-    const deps = { clock, log: log.child('containers'), node, view: () => store.view }
-    scope.use(new StandaloneContainers(config.dockerSocket, deps))
-  }
-
   await readEdgeLabels(store.view.catalog)
   const leader = new Leader({
     mesh: node,
@@ -250,13 +246,21 @@ async function runNode(run: NodeRun, daemon: DaemonParts): Promise<StopRequest['
   tables.onRoutes((table) => ingress.setRoutes(table))
   tables.onNetworks((table) => ingress.setNetworks(table))
 
+  const dockerd = new DockerdSettingsReader(config.dockerSocket, ({ dns }) =>
+    tables.setNameServers(dns.servers),
+  )
+  if (runtime === 'docker') {
+    const deps = { clock, log: log.child('containers'), node, view: () => store.view, dockerd }
+    scope.use(new StandaloneContainers(config.dockerSocket, deps))
+  }
+
   const { controlAddress } = describeNode()
   const streams = createStreams(node, store)
   const pausedForBackup = new Set<string>()
   const parts = { config, runtime, node, store, ingress, streams, pausedForBackup, log }
   const catalog = () => store.view.catalog
   scope.use(serveBackupStore({ streams, catalog, dataDir: config.dataDir, log }))
-  const agent = await startAgent({ ...parts, name, controlAddress, disk, tables })
+  const agent = await startAgent({ ...parts, name, controlAddress, disk, tables, dockerd })
   scope.defer(() =>
     shutdown.run('agent', agent[Symbol.asyncDispose](), agent.stopMs() + closeTimeoutMs),
   )

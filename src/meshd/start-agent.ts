@@ -7,6 +7,7 @@ import { SecretsDir } from '#node/agent/secrets-dir.ts'
 import { probe } from '#node/agent/task-controller.ts'
 import type { Config } from './config/config.ts'
 import type { ContainerEngine } from '#node/containers/container-engine.ts'
+import type { DockerdSettingsReader } from '#node/containers/dockerd-settings.ts'
 import { DockerEngine } from '#node/containers/docker/docker-engine.ts'
 import { ProcessEngine } from '#node/containers/process/process-engine.ts'
 import { SocketRelay } from '#node/containers/socket-relay/socket-relay.ts'
@@ -41,6 +42,7 @@ export interface StartAgentOptions {
   readonly disk: Disk
   readonly ingress: IngressSupervisor
   readonly tables: TableFeed
+  readonly dockerd: DockerdSettingsReader
   readonly pausedForBackup: ReadonlySet<string>
   readonly log: Log
 }
@@ -171,9 +173,17 @@ function createEngine(
     ...networksOf(store.view.catalog).map(({ subnet }) => subnet),
   ]
   const { dockerSocket: socketPath, dataDir } = config
-  const { pausedForBackup } = options
+  const { pausedForBackup, dockerd } = options
   return new DockerEngine(
     { socketPath, hostAddress, dataDir, cluster: node.clusterId, node: node.self },
-    { clock, log, disk, clusterAddresses, pausedForBackup, relay: new SocketRelay(config, clock) },
+    {
+      clock,
+      log,
+      disk,
+      clusterAddresses,
+      pausedForBackup,
+      dockerd,
+      relay: new SocketRelay(config, clock),
+    },
   )
 }

@@ -242,6 +242,8 @@ export interface IngressPort {
     readonly host: string
     readonly state: 'bound' | 'opening' | 'taken' | 'failed' | 'invalid' | 'absent'
   }[]
+  /** It is bound address by address, because another program had it on one of them. */
+  readonly isSharedPort?: boolean
   /** Why the port is closed on some or all addresses, each with a remedy. */
   readonly errors: readonly string[]
 }

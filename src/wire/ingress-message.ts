@@ -319,6 +319,8 @@ const bindState = z.object({
   host: z.string(),
   port,
   state: z.enum(['bound', 'opening', 'taken', 'failed', 'invalid', 'absent']),
+  /** The address stands in for a wildcard, of which another program had a part. */
+  isFallback: z.boolean().exactOptional(),
   error: z.string().exactOptional(),
 })
 

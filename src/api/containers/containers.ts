@@ -105,13 +105,15 @@ async function createContainer(
     }),
   )
   const { Dns, DnsOptions } = body.HostConfig ?? {}
+  const { servers = [], options = [] } = (await engine.dockerd.read())?.dns ?? {}
+  const fallback = servers.length > 0 ? servers : remoteResolvers()
   const HostConfig = {
     ...body.HostConfig,
     NetworkMode: joined.get(mode)?.bridgeName ?? mode,
     // The engine queries a loopback resolver from the host, where meshd cannot intercept the query.
     // The other servers take over if the container is disconnected from the network.
-    Dns: [...new Set([first.overlay.gateway, ...(Dns?.length ? Dns : remoteResolvers())])],
-    DnsOptions: forwardingOptions(DnsOptions ?? []),
+    Dns: [...new Set([first.overlay.gateway, ...(Dns?.length ? Dns : fallback)])],
+    DnsOptions: forwardingOptions(DnsOptions?.length ? DnsOptions : options),
   }
   const NetworkingConfig = { ...body.NetworkingConfig, EndpointsConfig }
   return engine.forward(req, res, toBody({ ...body, HostConfig, NetworkingConfig }))

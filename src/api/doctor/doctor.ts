@@ -4,6 +4,7 @@ import * as z from 'zod'
 import { diagnose } from '#model/diagnosis/diagnose.ts'
 import {
   clusterPortKinds,
+  engineDefects,
   type Examination,
   type NodeObservation,
   type NodeResult,
@@ -30,7 +31,9 @@ const error = text.nullable()
 
 const observationSchema: z.ZodType<NodeObservation> = z.object({
   version: text,
-  engine: z.object({ version: text, error }).nullable(),
+  engine: z
+    .object({ version: text, error, defect: z.enum(engineDefects).exactOptional() })
+    .nullable(),
   kernel: z.object({
     overlayError: error,
     secretsError: error,
@@ -57,6 +60,7 @@ const observationSchema: z.ZodType<NodeObservation> = z.object({
         port: text,
         service: text,
         bindError: error,
+        isPartlyBound: z.boolean().exactOptional(),
         connectError: error,
         tasks: z.number(),
         closedTarget: z.number().nullable(),
@@ -74,6 +78,14 @@ const observationSchema: z.ZodType<NodeObservation> = z.object({
       paths: z.array(z.object({ node: text, error })),
     }),
   ),
+  mtu: z
+    .object({
+      lossyPaths: z
+        .array(z.object({ node: text, device: text, mtu: z.int(), workingMtu: z.int() }))
+        .max(1024),
+      bridge: z.object({ name: text, mtu: z.int(), device: text, deviceMtu: z.int() }).nullable(),
+    })
+    .exactOptional(),
 })
 
 /** The times are the node's wall clock when it received the request, and when it responded. */

@@ -25,7 +25,8 @@ export function observedPartsOf({ deps, engine }: ApiContext): ObservedParts {
         engineTimeoutMs,
         async (signal) => (await json(await engine.get(path, signal))) as JsonFields,
       ))
-  return { ...deps.diagnostics, node, view, version, ingressPorts, clock, readEngine }
+  const readDockerd = () => engine?.dockerd.read() ?? Promise.resolve(null)
+  return { ...deps.diagnostics, node, view, version, ingressPorts, clock, readEngine, readDockerd }
 }
 
 /** Sends the headers at once, which shows the calling node that this one runs, and then the body. */

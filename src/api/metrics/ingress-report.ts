@@ -73,6 +73,9 @@ function describePort(ingressPort: IngressPort): ApiIngressPort {
 function warningsOf(port: IngressPort): string[] {
   const { addresses, errors, tasks, serviceId, closedTargets: closed } = port
   const warnings = [...errors]
+  if (port.isSharedPort === true && errors.length === 0) {
+    warnings.push('bound address by address, because another program had the port on one address')
+  }
   const absent = addresses.filter(({ state }) => state === 'absent').map(({ host }) => host)
   if (absent.length > 0) warnings.push(`the node does not have the address ${absent.join(', ')}`)
   const isOpening = addresses.some(({ state }) => state === 'opening')

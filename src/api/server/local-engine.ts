@@ -7,6 +7,7 @@ import {
 import type { Duplex } from 'node:stream'
 import { json } from 'node:stream/consumers'
 import type { Clock } from '#mesh/base/clock.ts'
+import { DockerdSettingsReader } from '#node/containers/dockerd-settings.ts'
 import { EngineAgent } from '#node/containers/docker/engine-agent.ts'
 import { readErrorMessage, withAbortTimeout } from './api-dialer.ts'
 import { ApiError, badRequest } from './api-error.ts'
@@ -56,12 +57,14 @@ export const isEnginePath = (path: string): boolean =>
 
 /** This node's Docker engine, called at the client's API version clamped to the engine's range. */
 export class LocalEngine {
+  readonly dockerd: DockerdSettingsReader
   readonly #agent: EngineAgent
   readonly #clock: Clock
   readonly #gateway = new Gateway()
   #status: EngineStatus | null = null
 
   constructor(socketPath: string, clock: Clock) {
+    this.dockerd = new DockerdSettingsReader(socketPath)
     this.#agent = new EngineAgent(socketPath)
     this.#clock = clock
   }

@@ -1,6 +1,7 @@
 // Combines the engine's and meshd's parts of `/_ping`, `/version` and `/info`.
 import type { ServerResponse } from 'node:http'
 import type { ApiInfo, ApiVersion } from '#model/responses/system.ts'
+import { isRootless, rootlessWarning } from '#node/containers/dockerd-settings.ts'
 import { minorOf, maxApiMinor } from '../server/request-context.ts'
 import type { LocalEngine } from '../server/local-engine.ts'
 
@@ -64,7 +65,8 @@ export async function mergedInfo(
   if (engine === null) return meshdFields
   const info = (await engine.optionalJson(url)) as Omit<ApiInfo, 'Swarm' | 'Mesh'> | null
   const fromEngine = info === null ? [engineWarning] : listOf(info.Warnings)
-  const warnings = [...listOf(meshdFields.Warnings), ...fromEngine]
+  const rootless = info !== null && isRootless(info) ? [`WARNING: ${rootlessWarning}`] : []
+  const warnings = [...listOf(meshdFields.Warnings), ...rootless, ...fromEngine]
   const { Name, Swarm, Mesh } = meshdFields
   return {
     ...(info ?? meshdFields),

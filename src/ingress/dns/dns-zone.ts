@@ -49,6 +49,7 @@ const reverseName = /^(\d{1,3})\.(\d{1,3})\.(\d{1,3})\.(\d{1,3})\.in-addr\.arpa$
 /** The names that one node serves. It is immutable: a new table needs a new zone. */
 export class DnsZone {
   readonly #networks: readonly NetworkNames[]
+  readonly #engineServers: readonly string[]
   /** By the client's address on any of its networks. */
   readonly #clients = new Map<string, DnsClient>()
   readonly #edgeAddress: string | undefined
@@ -58,12 +59,13 @@ export class DnsZone {
    * @param publishAddr - The address on which the node's entry points listen.
    */
   constructor(
-    { self, networks }: NetworkTable,
+    { self, networks, nameServers = [] }: NetworkTable,
     earlier: DnsZone | null = null,
     publishAddr = '::',
   ) {
     const isOneAddress = ipv4ToNumber(publishAddr) && !isLoopbackIp(publishAddr)
     this.#edgeAddress = isOneAddress ? publishAddr : undefined
+    this.#engineServers = nameServers
     const known = new Map(earlier && earlier.#networks.map((names) => [names.network, names]))
     this.#networks = networks
       .toSorted((left, right) => Number(left.isInternal) - Number(right.isInternal))
@@ -137,7 +139,10 @@ export class DnsZone {
   }
 
   #forward({ networks, endpoint }: DnsClient, isLocalName: boolean): Resolution {
-    const chosen = (endpoint?.dnsServers ?? []).filter((server) => !this.isGateway(server))
+    const own = endpoint?.dnsServers ?? []
+    const chosen = (own.length > 0 ? own : this.#engineServers).filter(
+      (server) => !this.isGateway(server),
+    )
     if (endpoint?.resolverPid !== undefined && chosen.length > 0) {
       return { kind: 'forward', servers: chosen, isLocalName, pid: endpoint.resolverPid }
     }

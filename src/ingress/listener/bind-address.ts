@@ -66,7 +66,8 @@ function withoutCovered(hosts: readonly string[]): readonly string[] {
   return hosts.filter((host) => host === '0.0.0.0' || host.includes(':'))
 }
 
-function expandWildcard(host: string, local: readonly string[]): readonly string[] {
+/** Returns the local addresses that a wildcard covers, or any other host unchanged. */
+export function expandWildcard(host: string, local: readonly string[]): readonly string[] {
   if (host === '::') return local
   if (host === '0.0.0.0') return local.filter((address) => !address.includes(':'))
   return [host]

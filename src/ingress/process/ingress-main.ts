@@ -26,6 +26,7 @@ import {
   type BindAddress,
 } from '../listener/bind-address.ts'
 import { BindManager, type BindProbe } from '../listener/bind-manager.ts'
+import { WildcardFallback } from '../listener/wildcard-fallback.ts'
 import type { ControlServer } from './control-server.ts'
 import type { InheritedSockets } from './inherited-sockets.ts'
 import type { RoutesMessage } from './worker-message.ts'
@@ -95,6 +96,7 @@ export class IngressMain {
   readonly #deps: IngressMainDeps
   readonly #pool: WorkerPool
   readonly #binds: BindManager
+  readonly #wildcards: WildcardFallback
   #control: ControlServer | null = null
   #cancelOrphanTimeout = (): void => {}
   #cancelShutdownTimeout = (): void => {}
@@ -121,9 +123,15 @@ export class IngressMain {
     this.#deps = deps
     this.#engine = options.engine
     const { probeBind, clock, log, spawn } = deps
+    this.#wildcards = new WildcardFallback(probeBind, ({ port }) => {
+      log.info({ port }, 'another program has the port on some addresses; listening on the others')
+      this.#updateBinds()
+    })
     this.#binds = new BindManager({
       probe: (address, result) =>
-        deps.inherited.claim(address) ? clock.after(0, result.onFree) : probeBind(address, result),
+        deps.inherited.claim(address)
+          ? clock.after(0, result.onFree)
+          : this.#wildcards.probe(address, result),
       clock,
       log,
       isRequiredHost: (host) =>
@@ -378,7 +386,7 @@ export class IngressMain {
     const listeners = this.#withSetupErrors(this.#table?.listeners ?? [])
     const valid = listeners.filter(({ error }) => error === undefined)
     const invalid = listeners.filter(({ error }) => error !== undefined)
-    const published = bindAddressesOf(valid, { listen, local })
+    const published = this.#wildcards.expand(bindAddressesOf(valid, { listen, local }), local)
     this.#binds.setDesired([dataPathAddress(this.#options), ...published], invalid)
   }
 
@@ -404,7 +412,9 @@ export class IngressMain {
    * Sends all bind states if they changed. It runs on a timer, because ports often change in bulk.
    */
   #sendBindStates(): void {
-    const { states } = this.#binds
+    const states = this.#binds.states.map((state) =>
+      this.#wildcards.isFallback(state) ? { ...state, isFallback: true } : state,
+    )
     const json = JSON.stringify(states)
     if (json === this.#lastBindStates) return
     this.#lastBindStates = json

@@ -1,6 +1,7 @@
 import { checkBackups, summarizeBackups } from './backup-rules.ts'
 import { checkCertificates, checkRaft } from './cluster-rules.ts'
 import { checkJobs } from './job-rules.ts'
+import { checkBridgeMtu } from './mtu-rules.ts'
 import { checkClocks, checkMachines } from './node-rules.ts'
 import { observedNodes, type Examination } from './observations.ts'
 import { checkReachability } from './reachability-rules.ts'
@@ -16,6 +17,7 @@ export function diagnose(examination: Examination): DoctorReport {
   const findings = [
     ...reachability.findings,
     ...checkMachines(examination),
+    ...checkBridgeMtu(examination),
     ...checkClocks(examination),
     ...checkRaft(examination, reachability),
     ...checkCertificates(examination),

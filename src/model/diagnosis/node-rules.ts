@@ -1,13 +1,21 @@
 // The rules that judge each node by itself: engine, kernel, disk and clock.
 import { describeDiskFault, diskFaultRemedy } from '../cluster/disk-fault.ts'
 import {
+  hasBrokenEngine,
   observedNodes,
   type DiskObservation,
+  type EngineDefect,
   type Examination,
   type ExaminedNode,
   type ObservedNode,
 } from './observations.ts'
-import { mergeProblems, splitRemedy, type Finding, type NodeProblem } from './report.ts'
+import {
+  mergeProblems,
+  rootlessEngine,
+  splitRemedy,
+  type Finding,
+  type NodeProblem,
+} from './report.ts'
 
 const mebibyte = 2 ** 20
 /** Twice the reserve below which a manager rejects changes. */
@@ -47,7 +55,26 @@ function reportedDiskProblems({ name, diskFault, result }: ExaminedNode): NodePr
   return [{ node: name, Check: 'disk', Severity: 'error', Problem, Remedy }]
 }
 
+const defectProblems: Readonly<Record<EngineDefect, Omit<Problem, 'Check'>>> = {
+  rootless: { Severity: 'error', ...rootlessEngine },
+  'rules-flushed': {
+    Severity: 'error',
+    Problem:
+      "the engine's iptables rules were flushed, as by a firewall reload, so containers lose their way out and host-mode ports, and the engine cannot create networks",
+    Remedy:
+      'drain the node and run `systemctl restart docker`; remove `flush ruleset` from /etc/nftables.conf, so that it does not recur',
+  },
+  'settings-hidden': {
+    Severity: 'warning',
+    Problem:
+      "meshd does not see the process of dockerd, so the engine's dns, dns-search and dns-opts do not apply on overlay networks",
+    Remedy:
+      "run meshd in the engine's PID namespace, or give the services their own `dns` settings",
+  },
+}
+
 function* engineProblems({ observation: { engine } }: ObservedNode): Generator<Problem> {
+  if (engine?.defect !== undefined) yield { Check: 'engine', ...defectProblems[engine.defect] }
   if (engine === null || engine.error === null) return
   yield {
     Check: 'engine',
@@ -60,7 +87,7 @@ function* engineProblems({ observation: { engine } }: ObservedNode): Generator<P
 function* kernelProblems({ observation }: ObservedNode, hasOverlays: boolean): Generator<Problem> {
   const { overlayError, secretsError, lacksForwarding, conntrackUsage } = observation.kernel
   const Check = 'kernel'
-  if (overlayError !== null) {
+  if (overlayError !== null && !hasBrokenEngine(observation)) {
     const [reason, Remedy] = splitRemedy(overlayError, 'read `journalctl -u meshd` there')
     const Severity = hasOverlays ? 'error' : 'warning'
     yield { Check, Severity, Problem: `overlay networks are not available: ${reason}`, Remedy }

@@ -42,6 +42,8 @@ export interface PortObservation {
   readonly service: string
   /** Why it is not bound, with a remedy. */
   readonly bindError: string | null
+  /** `bindError` concerns only some of its addresses. */
+  readonly isPartlyBound?: boolean
   /** Of a connection from the node itself. UDP is not probed, because it has no handshake. */
   readonly connectError: string | null
   /** The number of tasks that can receive traffic, on any node. */
@@ -63,11 +65,43 @@ export interface OverlayObservation {
   readonly paths: readonly { readonly node: string; readonly error: string | null }[]
 }
 
+/** Packet sizes that are too large. All MTUs are in bytes. */
+export interface MtuObservation {
+  /** The paths on which packets as large as the MTU of `device` are lost, and smaller ones arrive. */
+  readonly lossyPaths: readonly {
+    readonly node: string
+    readonly device: string
+    readonly mtu: number
+    readonly workingMtu: number
+  }[]
+  /** The task bridge, if it has containers and a larger MTU than the device of the default route. */
+  readonly bridge: {
+    readonly name: string
+    readonly mtu: number
+    readonly device: string
+    readonly deviceMtu: number
+  } | null
+}
+
+/**
+ * - `rootless`: it is rootless, and its containers are in a network that the node cannot reach.
+ * - `rules-flushed`: it manages firewall rules, but they are gone.
+ * - `settings-hidden`: containers use overlay networks, but meshd does not see its process.
+ */
+export const engineDefects = ['rootless', 'rules-flushed', 'settings-hidden'] as const
+
+/** An engine that responds, but does not work as meshd needs it to. */
+export type EngineDefect = (typeof engineDefects)[number]
+
 /** Everything that one node observes. */
 export interface NodeObservation {
   readonly version: string
   /** Null with the `process` runtime. */
-  readonly engine: { readonly version: string; readonly error: string | null } | null
+  readonly engine: {
+    readonly version: string
+    readonly error: string | null
+    readonly defect?: EngineDefect
+  } | null
   readonly kernel: {
     /** Why the node cannot run overlay networks, with a remedy. */
     readonly overlayError: string | null
@@ -90,6 +124,7 @@ export interface NodeObservation {
     readonly error: string | null
   }[]
   readonly overlays: readonly OverlayObservation[]
+  readonly mtu?: MtuObservation
 }
 
 /** The result of the request for a node's observation. */
@@ -164,3 +199,7 @@ export const observedNodes = ({ nodes }: Examination): ObservedNode[] =>
   nodes.flatMap((node) =>
     node.result.kind === 'observed' ? { ...node, observation: node.result.observation } : [],
   )
+
+/** Whether a defect of the engine explains why a node's containers cannot be reached. */
+export const hasBrokenEngine = ({ engine }: NodeObservation): boolean =>
+  engine?.defect === 'rootless' || engine?.defect === 'rules-flushed'

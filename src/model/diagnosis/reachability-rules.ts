@@ -1,4 +1,5 @@
 // Nodes that do not respond, and cluster ports that are blocked.
+import { describeLossyPaths, lossyPathsOf } from './mtu-rules.ts'
 import {
   observedNodes,
   type ClusterPortKind,
@@ -58,13 +59,18 @@ export function checkReachability(examination: Examination): Reachability {
     ),
     ({ node }) => node,
   )
+  const lossy = lossyPathsOf(examination)
+  const isLossy = (one: string, other: string): boolean =>
+    lossy.some(({ ids }) => ids.includes(one) && ids.includes(other))
   const problems: NodeProblem[] = []
   const down = new Set<string>()
   for (const node of examination.nodes) {
     const received = byTarget.get(node.id) ?? []
     const outage = node.result.kind === 'observed' ? null : explainOutage(node, received)
     if (outage !== null) down.add(node.id)
-    const problem = outage ?? explainUnchecked(node, received, examination.self)
+    const isExplained = isLossy(examination.self, node.id)
+    const problem =
+      outage ?? (isExplained ? null : explainUnchecked(node, received, examination.self))
     if (problem !== null) problems.push({ Check: 'nodes', node: node.name, ...problem })
   }
   const withoutIngress = new Set(
@@ -90,9 +96,10 @@ export function checkReachability(examination: Examination): Reachability {
       ?.get(to)
       ?.some((probe) => probe.kind === kind) === true
   return {
-    findings: [...mergeProblems(problems), ...blockedPorts(failed)],
+    findings: [...mergeProblems(problems), ...blockedPorts(failed), ...describeLossyPaths(lossy)],
     down,
-    isBlocked: (kind, one, other) => hasFailed(kind, one, other) || hasFailed(kind, other, one),
+    isBlocked: (kind, one, other) =>
+      hasFailed(kind, one, other) || hasFailed(kind, other, one) || isLossy(one, other),
   }
 }
 

@@ -50,6 +50,14 @@ export interface DoctorReport {
   }[]
 }
 
+/** What a rootless engine means for a node, and what to do about it. */
+export const rootlessEngine = {
+  Problem:
+    'the engine is rootless, which meshd does not support: the node cannot reach its containers, so published ports and overlay networks do not work',
+  Remedy:
+    'run the engine as root (`systemctl enable --now docker`), and restart meshd with that socket as --docker-socket',
+} as const
+
 const maxListed = 5
 
 /** Lists distinct names as `a, b and c`. A long list ends with the number of the others. */

@@ -1,6 +1,11 @@
 // The rules for published ports and overlay networks.
 import { dnsPort } from '../network.ts'
-import { observedNodes, type Examination, type ObservedNode } from './observations.ts'
+import {
+  hasBrokenEngine,
+  observedNodes,
+  type Examination,
+  type ObservedNode,
+} from './observations.ts'
 import type { Reachability } from './reachability-rules.ts'
 import { distinct, groupBySuspect, listOf, mergeProblems, splitRemedy } from './report.ts'
 import type { Finding, NodeProblem } from './report.ts'
@@ -22,9 +27,10 @@ export function checkPublishedPorts(examination: Examination, { down }: Reachabi
 }
 
 function* portProblems(
-  { observation: { ports } }: ObservedNode,
+  { observation }: ObservedNode,
   closedToPeer: ReadonlySet<string>,
 ): Generator<Omit<NodeProblem, 'node' | 'Check'>> {
+  const { ports } = observation
   if (ports === null) {
     const Problem = 'the ingress is not running, so published ports and overlay networks are down'
     return yield { Severity: 'error', Problem, Remedy: 'read `journalctl -u meshd` there' }
@@ -33,9 +39,17 @@ function* portProblems(
     listOf(list.map(({ port, service }) => `${port} (${service || 'the edge'})`))
   // The text of a bind error names the port, so a range of ports is grouped without the numbers.
   const unbound = ports.filter(({ bindError }) => bindError !== null)
-  for (const same of Map.groupBy(unbound, (it) => it.bindError?.replace(/\d+/g, '')).values()) {
+  const causeOf = (it: (typeof ports)[number]): string =>
+    `${it.isPartlyBound} ${it.bindError?.replace(/\d+/g, '')}`
+  for (const same of Map.groupBy(unbound, causeOf).values()) {
     const [reason, Remedy] = splitRemedy(same[0]?.bindError ?? '', 'see `meshctl ingress ls`')
-    yield { Severity: 'error', Problem: `cannot open ${labels(same)}: ${reason}`, Remedy }
+    yield same[0]?.isPartlyBound === true
+      ? {
+          Severity: 'warning',
+          Problem: `cannot open ${labels(same)} on every address: ${reason}`,
+          Remedy: `${Remedy}; if that is intended, list the other addresses in the label mesh.ingress.PORT.listen`,
+        }
+      : { Severity: 'error', Problem: `cannot open ${labels(same)}: ${reason}`, Remedy }
   }
   const bound = ports.filter(({ bindError }) => bindError === null)
   const closed = bound.filter(({ connectError }) => connectError !== null)
@@ -56,7 +70,7 @@ function* portProblems(
     }
   }
   const cutOff = bound.filter(({ taskError }) => taskError !== null)
-  if (cutOff.length > 0) {
+  if (cutOff.length > 0 && !hasBrokenEngine(observation)) {
     yield {
       Severity: 'error',
       Problem: `a task behind ${labels(cutOff)} does not accept connections from its node`,
@@ -70,8 +84,13 @@ function* portProblems(
 function portsWithoutTasks(examination: Examination, hasOutage: boolean): Finding[] {
   const own = observedNodes(examination).find(({ id }) => id === examination.self)
   const active = new Set(examination.activeServices)
+  // No port of a task on a rootless engine seems open.
+  const hasRootless = observedNodes(examination).some(
+    ({ observation }) => observation.engine?.defect === 'rootless',
+  )
   const idle = (own?.observation.ports ?? []).filter(
-    ({ service, tasks }) => tasks === 0 && active.has(service),
+    ({ service, tasks, closedTarget }) =>
+      tasks === 0 && active.has(service) && !(hasRootless && closedTarget !== null),
   )
   return [...Map.groupBy(idle, ({ closedTarget }) => closedTarget !== null)].map(
     ([isListenerMissing, ports]) => {
@@ -94,11 +113,12 @@ export function checkNetworks(examination: Examination, reachability: Reachabili
   const observed = observedNodes(examination)
   // A node with a disk fault may lack the addresses of new tasks.
   const usable = observed.filter(
-    ({ diskFault, observation: { ports, kernel } }) =>
+    ({ diskFault, observation }) =>
       diskFault === undefined &&
-      ports !== null &&
-      !kernel.lacksForwarding &&
-      kernel.overlayError === null,
+      observation.ports !== null &&
+      !hasBrokenEngine(observation) &&
+      !observation.kernel.lacksForwarding &&
+      observation.kernel.overlayError === null,
   )
   const names = new Map(examination.nodes.map(({ id, name }) => [id, name]))
   for (const id of reachability.down) names.delete(id)

@@ -3,6 +3,7 @@ import type { MeshNode } from '#mesh/node/mesh-node.ts'
 import type { ClusterView, IngressPort } from '#model/observed.ts'
 import type { NetworkTable } from '#wire/tables/network-table.ts'
 import type { RouteTable } from '#wire/tables/route-table.ts'
+import type { DockerdSettings } from '../containers/dockerd-settings.ts'
 
 /** What only the doctor and the debug bundle need from the daemon. */
 export interface DiagnosticSources {
@@ -25,5 +26,7 @@ export interface ObservedParts extends DiagnosticSources {
   readonly ingressPorts: () => readonly IngressPort[] | null
   /** Resolves with the engine's response to a GET, or rejects. Null with the `process` runtime. */
   readonly readEngine: ((path: string) => Promise<Readonly<Record<string, unknown>>>) | null
+  /** Resolves with null if meshd does not see the engine's process. */
+  readonly readDockerd: () => Promise<DockerdSettings | null>
   readonly clock: Clock
 }

@@ -2,15 +2,24 @@ import { X509Certificate } from 'node:crypto'
 import { readFile, stat, statfs } from 'node:fs/promises'
 import { sleep, withTimeout } from '#mesh/base/clock.ts'
 import { errorMessage } from '#mesh/base/mesh-error.ts'
-import type { DiskObservation, NodeObservation } from '#model/diagnosis/observations.ts'
+import type {
+  DiskObservation,
+  EngineDefect,
+  NodeObservation,
+} from '#model/diagnosis/observations.ts'
 import { findMissingSupport } from '../network/host-support.ts'
 import { countLocalContainers } from '#wire/tables/network-table.ts'
+import { isRootless } from '../containers/dockerd-settings.ts'
+import { runCommand } from '../network/host-command.ts'
+import { lacksEngineRules } from './engine-rules.ts'
 import { probeHostPorts } from './host-port-probes.ts'
+import { probeMtu } from './mtu-probes.ts'
 import type { ObservedParts } from './node-parts.ts'
 import { probeOverlays } from './overlay-probes.ts'
 import { probePeerPorts, probePeers, probePublishedPorts } from './port-probes.ts'
 
 const diskTimeoutMs = 2000
+const defectTimeoutMs = 4000
 const catchUpTimeoutMs = 5000
 const catchUpPollMs = 100
 
@@ -19,15 +28,17 @@ const catchUpPollMs = 100
  * 10 s.
  */
 export async function observeNode(parts: ObservedParts): Promise<Omit<NodeObservation, 'raft'>> {
-  const [machine, kernel, peers, ingressPorts, hostPorts, peerPorts, overlays] = await Promise.all([
-    observeEngineAndDisks(parts),
-    observeKernel(parts),
-    probePeers(parts),
-    probePublishedPorts(parts),
-    probeHostPorts(parts),
-    probePeerPorts(parts),
-    probeOverlays(parts),
-  ])
+  const [machine, kernel, peers, ingressPorts, hostPorts, peerPorts, overlays, mtu] =
+    await Promise.all([
+      observeEngineAndDisks(parts),
+      observeKernel(parts),
+      probePeers(parts),
+      probePublishedPorts(parts),
+      probeHostPorts(parts),
+      probePeerPorts(parts),
+      probeOverlays(parts),
+      probeMtu(parts),
+    ])
   const pem = parts.node.identity?.certificatePem
   const leaf = pem === undefined ? null : new X509Certificate(pem)
   const certificate = {
@@ -36,7 +47,7 @@ export async function observeNode(parts: ObservedParts): Promise<Omit<NodeObserv
   }
   const { version } = parts
   const ports = ingressPorts && [...ingressPorts, ...hostPorts]
-  return { version, ...machine, kernel, certificate, peers, ports, peerPorts, overlays }
+  return { version, ...machine, kernel, certificate, peers, ports, peerPorts, overlays, mtu }
 }
 
 async function observeEngineAndDisks(
@@ -47,7 +58,13 @@ async function observeEngineAndDisks(
   try {
     const info = await parts.readEngine?.('/info')
     if (info !== undefined) {
-      engine = { version: String(info['ServerVersion']), error: null }
+      const defect = await withTimeout(
+        parts.clock,
+        defectTimeoutMs,
+        findDefect(parts, info),
+        () => null,
+      ).catch(() => null)
+      engine = { version: String(info['ServerVersion']), error: null, ...(defect && { defect }) }
       paths.push(['engine', String(info['DockerRootDir'])])
     }
   } catch (error) {
@@ -61,6 +78,21 @@ async function observeEngineAndDisks(
   )
   const distinct = own?.device === other?.device ? [own] : [own, other]
   return { engine, disks: distinct.flatMap((each) => each?.disk ?? []) }
+}
+
+async function findDefect(
+  { readDockerd, readEngine, networks }: ObservedParts,
+  info: Readonly<Record<string, unknown>>,
+): Promise<EngineDefect | null> {
+  if (isRootless(info)) return 'rootless'
+  const dockerd = await readDockerd()
+  if (dockerd === null) return countLocalContainers(networks()) > 0 ? 'settings-hidden' : null
+  if (!dockerd.hasFirewallRules) return null
+  const listed: unknown = await readEngine?.('/networks')
+  const hasBridge = (listed as readonly { Driver: string; Internal: boolean }[]).some(
+    ({ Driver, Internal }) => Driver === 'bridge' && !Internal,
+  )
+  return hasBridge && (await lacksEngineRules(runCommand)) ? 'rules-flushed' : null
 }
 
 async function observeDisk(use: DiskObservation['use'], path: string) {

@@ -24,7 +24,7 @@ const peerIntervalMs = 20
 const portIntervalMs = 5
 
 /** Lists the other nodes, starting after this one, so that the nodes do not all probe the same. */
-function successorsOf({ view, node }: ObservedParts): NodeView[] {
+export function successorsOf({ view, node }: ObservedParts): NodeView[] {
   const nodes = nodesOf(view().catalog)
   const at = nodes.findIndex(({ id }) => id === node.self)
   return [...nodes.slice(at + 1), ...nodes.slice(0, Math.max(at, 0))]
@@ -78,6 +78,8 @@ export async function probePublishedPorts(parts: ObservedParts): Promise<PortObs
       port: nameOf(port),
       service: listeners.get(nameOf(port))?.entryPoint === undefined ? port.serviceName : '',
       bindError: port.errors[0] ?? null,
+      ...(port.errors.length > 0 &&
+        port.addresses.some(({ state }) => state === 'bound') && { isPartlyBound: true }),
       connectError: results.get(port)?.[0] ?? null,
       tasks: port.tasks,
       closedTarget: port.closedTargets?.targetPort ?? null,

@@ -35,7 +35,11 @@ export function closedPortReasons(
   const reasons: Record<string, string> = {}
   let bytes = 0
   for (const [at, port] of ports.entries()) {
-    const errors = describeErrors(byPort.get(port) ?? []).join('; ')
+    const states = byPort.get(port) ?? []
+    const partly = states.some(({ state }) => state === 'bound')
+      ? ['open on the other addresses']
+      : []
+    const errors = [...describeErrors(states), ...partly].join('; ')
     const reason = errors.slice(0, maxReasonLength) || 'cannot be bound'
     bytes += Buffer.byteLength(JSON.stringify([port, reason]))
     if (bytes > maxConflictBytes) {
@@ -59,6 +63,7 @@ function describePort(listener: ListenerConfig, bindStates: readonly BindState[]
     tasks: closedTargets?.isFallback === true ? 0 : endpoints.length,
     ...(closedTargets !== undefined && { closedTargets }),
     addresses: error === undefined ? bindStates.map(({ host, state }) => ({ host, state })) : [],
+    ...(bindStates.some(({ isFallback }) => isFallback) && { isSharedPort: true }),
     errors: error === undefined ? describeErrors(bindStates) : [error],
   }
 }

@@ -15,7 +15,7 @@ export interface CommandResult {
 
 /** Runs a program with `input` on its standard input. Never rejects. */
 export type RunCommand = (
-  program: keyof typeof hostPrograms | 'iptables',
+  program: keyof typeof hostPrograms | 'iptables' | 'iptables-legacy',
   args: readonly string[],
   input?: string,
 ) => Promise<CommandResult>

@@ -1,4 +1,4 @@
-import type { Server } from 'node:net'
+import { isIPv4, type Server } from 'node:net'
 import type { Clock } from '#mesh/base/clock.ts'
 import type { NodeId } from '#mesh/base/ids.ts'
 import type { Log } from '#mesh/base/log.ts'
@@ -383,7 +383,9 @@ export class HostNetworks implements Disposable {
     if (isCheck && !(await this.#firewall.verify())) {
       log.warn({}, 'another program changed the nftables rules of overlay networks; restoring them')
     }
-    const input = { self, networks, replyOnly: this.#replyOnly, nameServers: this.#nameServers }
+    const engineServers = (table.nameServers ?? []).filter((server) => isIPv4(server))
+    const nameServers = [...new Set([...this.#nameServers, ...engineServers])]
+    const input = { self, networks, replyOnly: this.#replyOnly, nameServers }
     const wasReplaced = await this.#firewall.apply(overlayRules(input))
     const vips = virtualIpsOf(networks)
     this.#flows.update(vips)

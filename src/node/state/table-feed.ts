@@ -68,6 +68,7 @@ export class TableFeed implements Disposable {
   #cancelResync = (): void => {}
   readonly #last: Partial<Record<'routes' | 'networks', object>> = {}
   #networks: NetworkTable | null = null
+  #nameServers: readonly string[]
   readonly #networkListeners = new Set<(table: NetworkTable) => void>()
   readonly #routeListeners = new Set<(table: RouteTable) => void>()
   #catchUpDeadlineMs: number | null = null
@@ -76,6 +77,7 @@ export class TableFeed implements Disposable {
 
   constructor(deps: TableFeedDeps) {
     this.#deps = deps
+    this.#nameServers = deps.inheritedNetworks?.nameServers ?? []
     this.#version = deps.clock.nowMs()
     this.#scheduleUpdate = coalesce(deps.clock, coalesceMs, () => this.#update())
   }
@@ -92,6 +94,13 @@ export class TableFeed implements Disposable {
     this.#cancelResync = clock.every(resyncPeriodMs, () => this.#resync())
     for (const delayMs of [initialDelayMs, managerTimeoutMs])
       clock.after(delayMs, this.#scheduleUpdate)
+  }
+
+  /** Sets `NetworkTable.nameServers`. Until then, those of the previous daemon apply. */
+  setNameServers(servers: readonly string[]): void {
+    if (jsonEqual(servers, this.#nameServers)) return
+    this.#nameServers = servers
+    this.#scheduleUpdate()
   }
 
   /** The latest network table, or null before the first. */
@@ -142,7 +151,12 @@ export class TableFeed implements Disposable {
     if (waitMs !== null) this.#cancelRecheck = clock.after(waitMs, this.#scheduleUpdate)
     const input = { view, self, version: 0, health: this.#health }
     // Networks come first: a route may lead to a task on a network that is new to this node.
-    const networks = this.#ifChanged('networks', this.#deriveNetworks(input))
+    const { nameServers: _previous, ...derived } = this.#deriveNetworks(input)
+    const nameServers = this.#nameServers
+    const networks = this.#ifChanged<NetworkTable>('networks', {
+      ...derived,
+      ...(nameServers.length > 0 && { nameServers }),
+    })
     if (networks !== null) {
       this.#networks = networks
       for (const listener of this.#networkListeners) listener(networks)

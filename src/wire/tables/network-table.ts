@@ -13,6 +13,8 @@ export interface NetworkTable {
   /** The index of the catalog that its networks, services and tasks come from. */
   readonly catalogIndex?: number
   readonly self: NodeId
+  /** The engine's `dns`: the servers for endpoints without their own. Default: those of the host. */
+  readonly nameServers?: readonly string[]
   /** The networks that this node needs: those of its tasks, and all attachable ones. By name. */
   readonly networks: readonly OverlayNetwork[]
 }
@@ -64,7 +66,7 @@ export interface NetworkEndpoint {
   readonly serviceId?: string
   /** Its DNS names. The first is the container's name, which PTR queries return. */
   readonly names: readonly string[]
-  /** Local endpoints only: the servers for other names (`--dns`). Default: those of the host. */
+  /** Local endpoints only: the servers for other names (`--dns`). Default: `nameServers`. */
   readonly dnsServers?: readonly string[]
   /** Local endpoints only: it is also on a node-local network, which may be a way out. */
   readonly hasOtherNetworks?: boolean

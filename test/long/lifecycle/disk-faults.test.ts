@@ -128,7 +128,7 @@ describe('a full or hanging disk on real engines', { skip: enginesUnavailable() 
   test('the tasks that a worker with a hanging disk cannot start go elsewhere', async () => {
     {
       await using _ = await disk.freeze()
-      // These settings need a new resolv.conf in the data directory.
+      // Each task needs a resolv.conf in the data directory.
       await createApp('--dns-search', 'new.test')
       await checkApp()
       assert.match(await ok(n1, 'node', 'ps', 'n3'), /app\.\d .*Shutdown/)

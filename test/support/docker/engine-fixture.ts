@@ -98,7 +98,14 @@ export class EngineFixture implements AsyncDisposable {
    */
   static async ofEngines(
     kinds: readonly [EngineKind, EngineKind, EngineKind],
-    { diskMib, ...daemons }: Pick<DaemonOptions, 'program' | 'flags'> & { diskMib?: number } = {},
+    {
+      diskMib,
+      engineFlags = [],
+      ...daemons
+    }: Pick<DaemonOptions, 'program' | 'flags'> & {
+      diskMib?: number
+      engineFlags?: readonly string[]
+    } = {},
     programDirs: readonly string[] = [],
   ): Promise<EngineFixture> {
     const net = '198.18.80'
@@ -122,7 +129,7 @@ export class EngineFixture implements AsyncDisposable {
       }
       // Without forwarding, host-mode ports would be reachable only from the machine itself.
       const flags = [`--bip=198.18.${81 + at}.1/24`, '--live-restore', '--ip-forward=true']
-      flags.push(`--insecure-registry=${net}.0/24`)
+      flags.push(`--insecure-registry=${net}.0/24`, ...engineFlags)
       if (at === 1) flags.push('--node-generic-resource=gpu=a', '--node-generic-resource=gpu=b')
       return new LanEngine({ name, host, dir: join(dir, name), flags, kind })
     })

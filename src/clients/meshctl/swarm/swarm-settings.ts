@@ -60,21 +60,28 @@ export async function initSwarm(session: Session, flags: InitFlags): Promise<voi
   io.out(
     "To add a manager to this swarm, run 'meshctl swarm join-token manager' and follow the instructions.\n",
   )
-  const { Warnings } = await client.info()
-  for (const warning of Warnings ?? [])
-    if (warning.includes('swarm setting')) io.err(`${warning}\n`)
+  printEntryWarnings(session, (await client.info()).Warnings)
   const key = await client.unlockKey()
   if (key !== '') io.out(`\n${describeUnlockKey(key)}`)
 }
 
+/** Prints those warnings of `GET /info` that concern a node that has just entered a cluster. */
+function printEntryWarnings({ io }: Session, warnings: readonly string[] | null | undefined): void {
+  for (const warning of warnings ?? [])
+    if (/swarm setting|engine is rootless/.test(warning)) io.err(`${warning}\n`)
+}
+
 export async function joinSwarm(
-  { client, io }: Session,
+  session: Session,
   manager: string,
   flags: JoinFlags & { readonly token: string },
 ): Promise<void> {
+  const { client, io } = session
   await client.joinSwarm({ ...entryFields(flags), RemoteAddrs: [manager], JoinToken: flags.token })
-  const role = (await client.info()).Swarm.ControlAvailable ? 'manager' : 'worker'
+  const { Swarm, Warnings } = await client.info()
+  const role = Swarm.ControlAvailable ? 'manager' : 'worker'
   io.out(`This node joined a swarm as a ${role}.\n`)
+  printEntryWarnings(session, Warnings)
 }
 
 const entryFields = (flags: JoinFlags): object => ({

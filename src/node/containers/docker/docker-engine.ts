@@ -13,6 +13,7 @@ import type {
   CreateObserver,
   EngineDescription,
 } from '../container-engine.ts'
+import { isRootless, rootlessWarning, type DockerdSettingsReader } from '../dockerd-settings.ts'
 import { engineFault, failureReason, isUnreachable, taskNotRunning } from '../engine-fault.ts'
 import type { SocketRelay } from '../socket-relay/socket-relay.ts'
 import {
@@ -48,7 +49,7 @@ import {
 } from './interruption.ts'
 import { openDockerLog, readDockerLogOnce } from './log.ts'
 import { apiRequirements } from './min-api-version.ts'
-import { ResolvConfFiles, withOverlayDns } from './resolv-conf.ts'
+import { ResolvConfFiles, withEngineDns, withOverlayDns } from './resolv-conf.ts'
 import { ScopedNetworks } from './scoped-networks.ts'
 import { TaskBridge, type TaskBridgeDeps } from './task-bridge.ts'
 
@@ -66,6 +67,8 @@ export type DockerEngineDeps = Omit<TaskBridgeDeps, 'docker' | 'calls'> & {
   readonly relay?: SocketRelay
   /** These containers are not reported as paused. Their kernel queues connections meanwhile. */
   readonly pausedForBackup?: ReadonlySet<string>
+  /** Without it, the engine's DNS settings do not apply to tasks on overlay networks. */
+  readonly dockerd?: DockerdSettingsReader
 }
 
 /** Time that Docker gets to stop a container, in addition to the grace period. */
@@ -108,19 +111,25 @@ export class DockerEngine implements ContainerEngine {
   readonly #scoped: ScopedNetworks
   readonly #relay: SocketRelay | undefined
   readonly #pausedForBackup: ReadonlySet<string> | undefined
+  readonly #dockerd: DockerdSettingsReader | undefined
   readonly #deps: InterruptionDeps
   readonly #events: readonly DockerEvents[]
   readonly #watchers = new Set<Watcher>()
+  readonly #log: DockerEngineDeps['log']
+  #isRootless = false
   #hasListed = false
   #hasLiveRestore = false
+  #idOffsets: EngineDescription['idOffsets']
 
   constructor(
     { socketPath, hostAddress = '', dataDir, cluster, node }: DockerEngineOptions,
-    { clock, log, disk, clusterAddresses, relay, pausedForBackup }: DockerEngineDeps,
+    { clock, log, disk, clusterAddresses, relay, pausedForBackup, dockerd }: DockerEngineDeps,
   ) {
     this.#owner = { cluster, node }
     this.#hostAddress = hostAddress
+    this.#log = log
     this.#relay = relay
+    this.#dockerd = dockerd
     this.#pausedForBackup = pausedForBackup
     this.#client = new DockerClient(socketPath)
     this.#docker = this.#client.docker
@@ -165,6 +174,9 @@ export class DockerEngine implements ContainerEngine {
     }, describeTimeoutMs)
     this.volumes.setDataRoot(info.DockerRootDir)
     this.#hasLiveRestore = info.LiveRestoreEnabled === true
+    if (isRootless(info) && !this.#isRootless) this.#log.warn({}, rootlessWarning)
+    this.#isRootless = isRootless(info)
+    this.#idOffsets = idOffsetsOf(info).idOffsets
     return {
       version: info.ServerVersion,
       architecture: info.Architecture,
@@ -184,6 +196,8 @@ export class DockerEngine implements ContainerEngine {
     await this.#requireApiSupport(request)
     await this.#images.ensure(request, observer)
     request = (await this.#relay?.redirect(request)) ?? request
+    const dockerd = request.overlays?.length ? await this.#dockerd?.read() : null
+    if (dockerd) request = withEngineDns(request, dockerd.dns)
     await this.#scoped.ensure(request.scopedNetworks ?? [])
     // The listing shows which addresses are in use.
     if (!this.#hasListed) await this.list()
@@ -245,6 +259,7 @@ export class DockerEngine implements ContainerEngine {
     await this.#calls.find((abortSignal) =>
       this.#docker.getContainer(id).remove({ force: true, v: true, abortSignal }),
     )
+    this.#resolvConfs?.remove(info.Config.Labels['mesh.task'] ?? '')
     await this.#scoped.release(attachmentsOf(info))
   }
 
@@ -261,7 +276,8 @@ export class DockerEngine implements ContainerEngine {
   }
 
   async list(): Promise<readonly ContainerSummary[]> {
-    const found = await this.#listLabelled()
+    const listAll = (): Promise<ContainerInfo[]> => this.#listLabelled()
+    const found = await (this.#resolvConfs?.removeUnused(listAll) ?? listAll())
     const live = found.filter(({ State }) => State !== 'exited')
     await this.#bridge.observe(live.flatMap(({ Labels }) => allocatedAddress(Labels) ?? []))
     this.#hasListed = true
@@ -341,14 +357,14 @@ export class DockerEngine implements ContainerEngine {
       )
       return { id }
     }
-    const path = (await this.#resolvConfs?.write(request)) ?? null
-    try {
-      return await create(path)
-    } catch (error) {
-      // The engine does not see the data directory if the daemon runs in a container.
-      if (path !== null && failureReason(error).includes(path)) return create(null)
-      throw error
-    }
+    if (this.#resolvConfs === null) return create(null)
+    return this.#resolvConfs.withFile(request, this.#idOffsets, (path) =>
+      create(path).catch((error: unknown) => {
+        // The engine does not see the data directory if the daemon runs in a container.
+        if (path !== null && failureReason(error).includes(path)) return create(null)
+        throw error
+      }),
+    )
   }
 
   async #requireAccepting(signal: AbortSignal): Promise<void> {

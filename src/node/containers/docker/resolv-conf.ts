@@ -4,14 +4,14 @@
 // set, and resolves a container's hostname to local containers alone. So a task gets its own
 // resolv.conf, which names meshd's server on the gateway. The engine's resolver forwards there too,
 // for programs that are configured with its address.
-import { createHash } from 'node:crypto'
-import { chmod, mkdir, readFile, rename, rm, writeFile } from 'node:fs/promises'
-import { join, resolve } from 'node:path'
+import { chmod, chown, mkdir, readdir, readFile, rm, writeFile } from 'node:fs/promises'
+import { basename, join, resolve } from 'node:path'
 import { SerialQueue } from '#mesh/base/fifo.ts'
-import { DiskReserve } from '#mesh/storage/disk-reserve.ts'
+import { DiskReserve, noSpaceCodes } from '#mesh/storage/disk-reserve.ts'
 import { isInCidr } from '#mesh/base/ipv4.ts'
 import { forwardingOptions, isNdots } from '#model/network.ts'
-import type { ContainerRequest } from '../container-engine.ts'
+import type { ContainerRequest, EngineDescription } from '../container-engine.ts'
+import type { EngineDns } from '../dockerd-settings.ts'
 
 const target = '/etc/resolv.conf'
 /** The address of the engine's resolver in every container on a user-defined network. */
@@ -31,6 +31,17 @@ function serversOf({ overlays = [], settings }: ContainerRequest): string[] {
   return [...new Set([first.gateway, ...own])]
 }
 
+/** Fills in each DNS setting that a task lacks from the engine's, as the engine itself does. */
+export function withEngineDns(request: ContainerRequest, engine: EngineDns): ContainerRequest {
+  const { Nameservers, Search, Options } = request.settings.DNSConfig ?? {}
+  const DNSConfig = {
+    Nameservers: Nameservers?.length ? Nameservers : [...engine.servers],
+    Search: Search?.length ? Search : [...engine.search],
+    Options: Options?.length ? Options : [...engine.options],
+  }
+  return { ...request, settings: { ...request.settings, DNSConfig } }
+}
+
 /**
  * Points a task's DNS settings at meshd. The service's own name servers get the queries that meshd
  * forwards.
@@ -40,20 +51,20 @@ function serversOf({ overlays = [], settings }: ContainerRequest): string[] {
 export function withOverlayDns(request: ContainerRequest, path: string | null): ContainerRequest {
   const servers = serversOf(request)
   if (servers.length === 0) return request
-  const { DNSConfig: dns, Mounts: mounts = [] } = request.settings
+  const { DNSConfig: dns, Mounts: mounts = [], ReadOnly = false } = request.settings
   const settings: ContainerRequest['settings'] = {
     ...request.settings,
     DNSConfig: { ...dns, Nameservers: servers, Options: forwardingOptions(dns?.Options ?? []) },
     ...(path !== null && {
-      Mounts: [...mounts, { Type: 'bind', Source: path, Target: target, ReadOnly: true }],
+      Mounts: [...mounts, { Type: 'bind', Source: path, Target: target, ReadOnly }],
     }),
   }
   return { ...request, settings }
 }
 
 /**
- * Returns a task's resolv.conf(5). As in Docker, the search list defaults to the host's, and a name
- * is tried as it is first.
+ * Returns a task's resolv.conf(5). As in Docker, the search list and the options default to the
+ * host's. A name is tried as it is first, unless the service or the engine sets `ndots`.
  *
  * @returns Null if the task has no overlay network, mounts the file itself, or needs the engine's
  *   resolver for the names on a node-local network.
@@ -67,7 +78,10 @@ export function resolvConfOf(request: ContainerRequest, hostFile: string): strin
   const search = (dns?.Search?.length ? dns.Search : hostSearch.split(/\s+/)).filter(
     (domain) => domain !== '' && domain !== '.',
   )
-  const options = dns?.Options ?? []
+  const hostOptions = [...hostFile.matchAll(/^options[ \t]+([^#;\n]*)/gm)]
+    .flatMap(([, line = '']) => line.split(/\s+/))
+    .filter((option) => option !== '' && !isNdots(option))
+  const options = dns?.Options?.length ? dns.Options : hostOptions
   return [
     ...servers.map((server) => `nameserver ${server}`),
     ...(search.length > 0 ? [`search ${search.join(' ')}`] : []),
@@ -77,42 +91,95 @@ export function resolvConfOf(request: ContainerRequest, hostFile: string): strin
 }
 
 /**
- * The resolv.conf files of a node's tasks, in one folder that the engine can see. A file is named by
- * its content, so their number grows with the networks and DNS settings, and not with the tasks.
+ * The resolv.conf files of a node's tasks, in one folder that the engine can see. Each is named after
+ * its task, which may write to it, and is removed with the task's container.
  */
 export class ResolvConfFiles {
   readonly #dir: string
   readonly #reserve: DiskReserve
   /** One at a time, so that a hanging disk holds only one thread of the pool. */
   readonly #writes = new SerialQueue()
+  /** By name. A file is replaced by a new entry whenever a container is about to get it. */
+  readonly #files = new Map<string, { isPending: boolean }>()
 
   constructor(dataDir: string) {
     this.#dir = resolve(dataDir, 'resolv')
     this.#reserve = new DiskReserve(dataDir)
+    void this.#writes.run(async () => {
+      for (const name of await readdir(this.#dir).catch(() => []))
+        this.#files.getOrInsert(name, { isPending: false })
+    })
   }
 
-  /** Writes a task's file and returns its path, or null if the task gets none. */
-  async write(request: ContainerRequest): Promise<string | null> {
-    if (serversOf(request).length === 0) return null
+  /**
+   * Writes a task's file, and calls `create` with its path, or with null if the task gets none.
+   *
+   * @param owner - The ids of the container's root on the host, with `userns-remap`.
+   * @throws The error of the file system, or of `create`.
+   */
+  async withFile<T>(
+    request: ContainerRequest,
+    owner: EngineDescription['idOffsets'],
+    create: (path: string | null) => Promise<T>,
+  ): Promise<T> {
+    if (serversOf(request).length === 0) return create(null)
     const text = resolvConfOf(request, await readFile(target, 'utf8').catch(() => ''))
-    if (text === null) return null
-    const path = join(this.#dir, createHash('sha256').update(text).digest('hex').slice(0, 32))
-    await this.#writes.run(() => this.#reserve.use(() => this.#ensure(path, text)))
-    return path
+    if (text === null) return create(null)
+    const path = join(this.#dir, basename(request.taskId))
+    const file = { isPending: true }
+    this.#files.set(basename(path), file)
+    const write = async (): Promise<void> => {
+      await mkdir(this.#dir, { recursive: true })
+      await writeFile(path, text, { flush: true })
+      // Every user of the container must be able to read it, whatever the daemon's umask.
+      await chmod(path, 0o644)
+      if (owner !== undefined) await chown(path, owner.uid, owner.gid)
+    }
+    try {
+      const isWritten = await this.#writes
+        .run(() => this.#reserve.use(write))
+        .then(
+          () => true,
+          (error: NodeJS.ErrnoException) => {
+            // With the engine's own file, most names resolve too. That is better than no task.
+            if (noSpaceCodes.includes(error.code ?? '')) return false
+            throw error
+          },
+        )
+      return await create(isWritten ? path : null)
+    } finally {
+      file.isPending = false
+    }
   }
 
-  async #ensure(path: string, text: string): Promise<void> {
-    if ((await readFile(path, 'utf8').catch(() => null)) === text) return
-    // Running containers have the file mounted, so it is replaced and never written in place.
-    const draft = `${path}.new`
-    await mkdir(this.#dir, { recursive: true })
-    await writeFile(draft, text, { flush: true })
-    // Every user of the container must be able to read it, whatever the daemon's umask.
-    await chmod(draft, 0o644)
-    await rename(draft, path)
+  /** Removes a task's file in the background, because the disk may hang. */
+  remove(taskId: string): void {
+    if (!this.#files.delete(taskId)) return
+    // The next daemon finds a file that could not be removed.
+    this.#writes.run(() => rm(join(this.#dir, taskId), { force: true })).catch(() => {})
+  }
+
+  /**
+   * Calls `list`, which returns all containers of this node, and removes the files that none of them
+   * mounts. A file whose container was being created meanwhile stays.
+   */
+  async removeUnused<T extends MountingContainer>(list: () => Promise<T[]>): Promise<T[]> {
+    const settled = [...this.#files].filter(([, { isPending }]) => !isPending)
+    const containers = await list()
+    const mounts = containers.flatMap(({ Mounts }) => Mounts ?? [])
+    const used = new Set(mounts.map(({ Source = '' }) => basename(Source)))
+    for (const [name, file] of settled) {
+      if (!used.has(name) && this.#files.get(name) === file) this.remove(name)
+    }
+    return containers
   }
 
   removeAll(): Promise<void> {
+    this.#files.clear()
     return rm(this.#dir, { recursive: true, force: true })
   }
+}
+
+interface MountingContainer {
+  readonly Mounts?: readonly { readonly Source?: string }[] | null
 }

@@ -11,6 +11,7 @@ import { readHostRoutes, readPolicyRoutes } from '#platform/runtime/host-routes.
 import { type DockerCalls, httpStatusOf } from './calls.ts'
 import { bridgeNameOf, type ContainerOwner } from './container-state.ts'
 import { failureReason, engineFault, isUnreachable } from '../engine-fault.ts'
+import { defaultMtu, findSmallUplink, readLinkMtus } from '../link-mtu.ts'
 
 /** What a `TaskBridge` needs: the engine, and a disk for the allocated addresses. */
 export interface TaskBridgeDeps {
@@ -37,9 +38,10 @@ const stateSchema = z.object({
 })
 /** Other daemons on the same engine may take the chosen subnet first. */
 const maxCreateAttempts = 8
+const mtuOption = 'com.docker.network.driver.mtu'
 /** The engine's `--mtu`, `--ip` and `--ip-masq` apply only to its default bridge; tasks keep them. */
 const inheritedOptions = new Set([
-  'com.docker.network.driver.mtu',
+  mtuOption,
   'com.docker.network.bridge.host_binding_ipv4',
   'com.docker.network.bridge.enable_ip_masquerade',
 ])
@@ -164,6 +166,10 @@ export class TaskBridge {
     }
     const defaults = Object.entries(networks.find(({ Name }) => Name === 'bridge')?.Options ?? {})
     const options = Object.fromEntries(defaults.filter(([name]) => inheritedOptions.has(name)))
+    // With a larger MTU than the node's own link, downloads hang wherever ICMP is filtered.
+    const uplink = await findSmallUplink(await readLinkMtus())
+    if (uplink !== null && uplink.mtu < (Number(options[mtuOption]) || defaultMtu))
+      options[mtuOption] = String(uplink.mtu)
     return { subnet, options }
   }
 

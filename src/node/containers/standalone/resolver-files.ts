@@ -18,7 +18,7 @@ export interface ResolverSettings {
   readonly gateways: readonly string[]
   /** Its `--dns` servers. */
   readonly dns: readonly string[]
-  /** The host's name servers. nftables redirects a container's queries for them to meshd. */
+  /** The engine's `dns`, or else the host's servers. nftables redirects a container's queries for them to meshd. */
   readonly hostServers: readonly string[]
   /** It is also on a network whose names only the engine has. */
   readonly hasOtherNetworks?: boolean

@@ -13,6 +13,7 @@ import { hasTaskName } from '../docker/container-state.ts'
 import { DockerClient } from '../docker/docker-client.ts'
 import { DockerEvents } from '../docker/events.ts'
 import { engineResolver } from '../docker/resolv-conf.ts'
+import type { DockerdSettingsReader } from '../dockerd-settings.ts'
 import { failureReason } from '../engine-fault.ts'
 import { ResolverFile, type ResolverSettings } from './resolver-files.ts'
 
@@ -22,6 +23,7 @@ export interface StandaloneContainersDeps {
   /** `publish` sets a gossiped record, or deletes it with null. It returns the reason of a refusal. */
   readonly node: { publish(key: string, value: Json): string | null }
   readonly view: () => ClusterView
+  readonly dockerd: DockerdSettingsReader
 }
 
 /** The engine's network for an overlay. */
@@ -73,6 +75,7 @@ export class StandaloneContainers implements Disposable {
   readonly #tracked = new Map<string, Tracked>()
   #cancelRecheck = (): void => {}
   #dataRoot: string | null = null
+  #engineServers: readonly string[] = []
   #isClosed = false
   #lastWarning = ''
 
@@ -102,6 +105,7 @@ export class StandaloneContainers implements Disposable {
       // Does not wait for the catalog: the former daemon's records expire within seconds.
       onConnect: () => {
         this.#dataRoot = null
+        void deps.dockerd.read()
         void loop.run()
       },
     })
@@ -151,6 +155,7 @@ export class StandaloneContainers implements Disposable {
     // Read in advance, because the time between the create and the start of a container is short.
     if (networks.length > 0 && this.#dataRoot === null) {
       const info = await this.#calls.run(() => this.#client.docker.info() as Promise<EngineRoot>)
+      this.#engineServers = (await this.#deps.dockerd.read())?.dns.servers ?? []
       this.#dataRoot = info.DockerRootDir
     }
     return networks.map(({ Id, Name, Labels, IPAM }) => ({
@@ -188,7 +193,8 @@ export class StandaloneContainers implements Disposable {
     const gateways = bridgesOf(container, bridges).map(({ gateway }) => gateway)
     const hasOtherNetworks =
       Object.keys(container.NetworkSettings.Networks).length > gateways.length
-    const hostServers = new Resolver().getServers()
+    const hostServers =
+      this.#engineServers.length > 0 ? this.#engineServers : new Resolver().getServers()
     const follow = (dns: readonly string[]): void => {
       // Without its record, meshd would deny the names that the engine has on its other networks.
       if (hasOtherNetworks || this.#isClosed) resolverFile.unfollow()

@@ -314,3 +314,15 @@ test('the name of the edge leads to a gateway that is not internal, or to the pu
     ['192.0.2.7'],
   ])
 })
+
+test("other names go to a container's own servers, or else to the engine's", () => {
+  const endpoints = { 2: { node: self }, 3: { node: self, dnsServers: ['192.0.2.1'] } }
+  const networks = [network('na', 1, endpoints)]
+  const withEngine = new DnsZone({ version: 1, self, nameServers: ['192.0.2.53'], networks })
+  const serversOf = (address: string) => {
+    const source = withEngine.clientAt(address)
+    const resolution = source && withEngine.resolve(source, 'db.corp.test', 'A')
+    return resolution?.kind === 'forward' ? resolution.servers : null
+  }
+  assert.deepEqual(['10.0.1.2', '10.0.1.3'].map(serversOf), [['192.0.2.53'], ['192.0.2.1']])
+})

@@ -37,11 +37,14 @@ let blockedPorts: Set<number>
 /** The errno with which they fail. */
 let bindErrno: string
 let probes = 0
+/** The hosts on which another program has port 53. */
+let stubHosts: string[]
 
 const probeBind: BindProbe = (address, { onFree, onFailed: onTaken }) => {
   probes += 1
   return clock.after(0, () => {
-    if (blockedPorts.has(address.port)) onTaken(bindErrno)
+    const isAtStub = stubHosts.some((host) => [host, '::'].includes(address.host))
+    if (blockedPorts.has(address.port) || (address.port === 53 && isAtStub)) onTaken(bindErrno)
     else onFree()
   })
 }
@@ -60,6 +63,7 @@ let ingress: IngressMain
 beforeEach(() => {
   clock = new FakeClock()
   blockedPorts = new Set()
+  stubHosts = []
   bindErrno = 'EADDRINUSE'
   local = ['127.0.0.1', '10.0.0.7', '::1', 'fd00::7']
   toWorkers = []
@@ -484,4 +488,47 @@ test('a retired ingress opens no port, and shuts down at the handover timeout', 
   assert.deepEqual([toWorkers.at(-1), hasFinished], [{ kind: 'finish' }, false])
   clock.advance(10_000)
   assert.equal(hasFinished, true)
+})
+
+function restartOnAllAddresses(): void {
+  ingress.receive({ kind: 'shutdown', graceful: false })
+  toWorkers = []
+  start('0.0.0.0')
+}
+
+test('a TCP port that another program has on one address is bound on the others', () => {
+  restartOnAllAddresses()
+  stubHosts = ['127.0.0.53']
+  publish({}, { port: 53 })
+  const onLocal = (): string[] => [':: 80', ...local.map((host) => `${host} 53`)]
+  assert.deepEqual(boundAddresses().listening, onLocal())
+  // The address of a stub resolver that restarts is not taken from it.
+  stubHosts = []
+  local = [...local, '10.0.0.8']
+  clock.advance(2000)
+  assert.deepEqual(boundAddresses().listening, onLocal())
+  assert.deepEqual(lastConflicts() ?? [], [])
+  assert.equal(lastBindStates().filter(({ isFallback }) => isFallback).length, local.length)
+  publish({})
+  publish({}, { port: 53 })
+  assert.deepEqual(boundAddresses().listening, [':: 80', ':: 53'])
+})
+
+test("a port that is taken on one of the node's addresses is a conflict on that one", () => {
+  restartOnAllAddresses()
+  stubHosts = ['127.0.0.1']
+  publish({ port: 53 })
+  assert.deepEqual(boundAddresses().listening, ['10.0.0.7 53', '::1 53', 'fd00::7 53'])
+  assert.deepEqual(lastConflicts(), ['53'])
+})
+
+test('a port that is taken on all addresses gets the wildcard when it is free', () => {
+  restartOnAllAddresses()
+  blockedPorts.add(80)
+  publish({})
+  clock.advance(2000)
+  assert.deepEqual(boundAddresses().listening, [])
+  blockedPorts.clear()
+  clock.advance(1000)
+  assert.deepEqual(boundAddresses().listening, [':: 80'])
 })

@@ -107,9 +107,49 @@ const certificate = (days: number, fields: Partial<CertificateReport>): Certific
 }
 const acme = { Source: 'acme', OrderedNames: ['a.test'] } as const
 
+const webPort = {
+  port: '80/tcp',
+  service: 'web',
+  bindError: null,
+  connectError: null,
+  tasks: 1,
+  closedTarget: null,
+  taskError: null,
+}
+const lossyTo = (node: string) => ({
+  mtu: { bridge: null, lossyPaths: [{ node, device: 'eth0', mtu: 1500, workingMtu: 1400 }] },
+})
+
 const cases: Readonly<Record<string, readonly [Faults, ...RegExp[]]>> = {
   'a healthy cluster': [{}],
   'a single node': [{ size: 1 }],
+  'flushed rules of an engine, which also break its overlay traffic': [
+    {
+      dropsPackets: (from, to) => [from, to].includes('n2'),
+      observations: { n2: { engine: { version: '28', error: null, defect: 'rules-flushed' } } },
+    },
+    /^engine error: n2: the engine's iptables rules were flushed/,
+  ],
+  'a rootless engine, whose tasks seem not to listen': [
+    {
+      activeServices: ['web'],
+      observations: {
+        n1: {
+          engine: { version: '28', error: null, defect: 'rootless' },
+          ports: [{ ...webPort, tasks: 0, closedTarget: 80 }],
+        },
+      },
+    },
+    /^engine error: n1: the engine is rootless/,
+  ],
+  'a path that loses large packets, so that its node cannot be checked': [
+    { results: { n2: silent }, observations: { n1: lossyTo('n2'), n3: lossyTo('n2') } },
+    /^cluster-ports error: the path between n2 and n1 and n3 has a smaller MTU .* 1400 arrive/,
+  ],
+  'a port that another program has on one address': [
+    { observations: { n2: { ports: [{ ...webPort, bindError: 'in use', isPartlyBound: true }] } } },
+    /^published-ports warning: n2: cannot open 80\/tcp \(web\) on every address: in use/,
+  ],
   'one port into one of 100 nodes, which also breaks its overlay traffic': [
     { size: 100, isBlocked: (_, to, kind) => to === 'n7' && kind === 'data-path' },
     /^cluster-ports error: 4789\/tcp is blocked from n1, .* and 94 more to n7 /,

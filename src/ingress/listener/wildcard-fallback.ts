@@ -1,0 +1,74 @@
+// A wildcard address cannot be bound while another program has the port on one address, as
+// systemd-resolved has port 53 on 127.0.0.53. The port is then bound on each local address instead.
+import { bindKey, expandWildcard, type BindAddress } from './bind-address.ts'
+import type { BindProbe, BindProbeResult } from './bind-manager.ts'
+
+/** No program chooses this address, so only one on a wildcard address has a port on it. */
+const unusedLoopback = '127.0.79.80'
+
+/**
+ * Decides which TCP wildcard addresses are replaced by the local addresses. The decision lasts while
+ * the port is published: a return to the wildcard would reset queued clients, and would take the
+ * address of a program that only restarts.
+ */
+export class WildcardFallback {
+  readonly #probe: BindProbe
+  readonly #onReplaced: (wildcard: BindAddress) => void
+  /** The keys of the TCP wildcard addresses of published ports. */
+  #wildcards: ReadonlySet<string> = new Set()
+  #replaced = new Set<string>()
+  #replacedPorts: ReadonlySet<number> = new Set()
+
+  /** @param onReplaced - Must call `expand` again. */
+  constructor(probe: BindProbe, onReplaced: (wildcard: BindAddress) => void) {
+    this.#probe = probe
+    this.#onReplaced = onReplaced
+  }
+
+  /** Returns the addresses to bind for those of all published ports. */
+  expand(published: readonly BindAddress[], local: readonly string[]): BindAddress[] {
+    this.#wildcards = new Set(published.filter(isTcpWildcard).map(bindKey))
+    this.#replaced = this.#replaced.intersection(this.#wildcards)
+    const isReplaced = (address: BindAddress): boolean => this.#replaced.has(bindKey(address))
+    this.#replacedPorts = new Set(published.filter(isReplaced).map(({ port }) => port))
+    return published.flatMap((address) =>
+      isReplaced(address)
+        ? expandWildcard(address.host, local).map((host) => ({ ...address, host }))
+        : address,
+    )
+  }
+
+  /** Whether an address belongs to a port whose wildcard address was replaced. */
+  isFallback({ protocol, port }: BindAddress): boolean {
+    return protocol === 'tcp' && this.#replacedPorts.has(port)
+  }
+
+  /** A `BindProbe` that also finds out whether a wildcard is in use on only some addresses. */
+  probe(address: BindAddress, result: BindProbeResult): () => void {
+    if (!this.#wildcards.has(bindKey(address))) return this.#probe(address, result)
+    let cancel: () => void
+    const probeWildcard = (onInUse: () => void): void => {
+      cancel = this.#probe(address, {
+        onFree: result.onFree,
+        onFailed: (code) => (code === 'EADDRINUSE' ? onInUse() : result.onFailed(code)),
+      })
+    }
+    const fail = (): void => result.onFailed('EADDRINUSE')
+    const replace = (): void => {
+      this.#replaced.add(bindKey(address))
+      this.#onReplaced(address)
+      fail()
+    }
+    probeWildcard(() => {
+      // The other program may have ended between the first two probes.
+      cancel = this.#probe(
+        { ...address, host: unusedLoopback },
+        { onFree: () => probeWildcard(replace), onFailed: fail },
+      )
+    })
+    return () => cancel()
+  }
+}
+
+const isTcpWildcard = ({ protocol, host }: BindAddress): boolean =>
+  protocol === 'tcp' && (host === '::' || host === '0.0.0.0')

@@ -1,0 +1,114 @@
+// Probes of packet sizes. A path that drops large packets without an ICMP error passes every other
+// probe, while TLS handshakes and larger transfers hang on it (RFC 2923 §2.1).
+import { connect, isIPv6 } from 'node:net'
+import { networkInterfaces } from 'node:os'
+import { sleep, type Clock } from '#mesh/base/clock.ts'
+import { parseHostPort, type HostPort } from '#mesh/base/host-port.ts'
+import type { MtuObservation } from '#model/diagnosis/observations.ts'
+import { bridgeNameOf } from '../containers/docker/container-state.ts'
+import { defaultMtu, findSmallUplink, readLinkMtus } from '../containers/link-mtu.ts'
+import type { ObservedParts } from './node-parts.ts'
+import { successorsOf } from './port-probes.ts'
+
+/** A path affects both its ends, so each node probes only a few others. */
+const maxPeers = 8
+/** The MTUs of Ethernet and of common tunnels and cloud networks, and the minimums of IPv6 and IPv4. */
+const commonMtus = [1500, 1450, 1420, 1400, 1350, 1280, 1000, 576]
+/** Below the size of a TLS record, and above that of a jumbo frame. */
+const maxMtu = 9216
+/** Smaller packets are sent only if the largest has not arrived after this time. */
+const firstWaitMs = 1500
+/** Together below the 10 s after which the control port closes a connection by itself. */
+const secondWaitMs = 3000
+/** The header of a TLS handshake record of 16 KiB. The server waits for the rest, or for the end. */
+const recordHeader = Buffer.of(0x16, 3, 1, 0x40, 0)
+
+/** Finds the paths to other nodes that lose large packets, and a task bridge with too large an MTU. */
+export async function probeMtu(parts: ObservedParts): Promise<MtuObservation> {
+  const mtus = await readLinkMtus()
+  const paths = successorsOf(parts)
+    .slice(0, maxPeers)
+    .map(async ({ id: node, mesh }) => {
+      const target = parseHostPort(mesh.ControlAddress)
+      const loss = target && (await probePath(target, mtus, parts.clock))
+      return loss ? [{ node, ...loss }] : []
+    })
+  const [bridge, ...lossy] = await Promise.all([observeTaskBridge(parts, mtus), ...paths])
+  return { bridge, lossyPaths: lossy.flat() }
+}
+
+/** Returns null if the largest packet arrives, or if none does. */
+async function probePath(target: HostPort, mtus: ReadonlyMap<string, number>, clock: Clock) {
+  using probes = new DisposableStack()
+  let link = { device: '', mtu: 0 }
+  const largest = probes.use(
+    new PacketProbe(target, (localAddress) => {
+      const device = deviceOf(localAddress)
+      link = { device, mtu: Math.min(maxMtu, mtus.get(device) ?? defaultMtu) }
+      return link.mtu
+    }),
+  )
+  const ended = new AbortController()
+  void largest.closed.then(() => ended.abort())
+  await sleep(clock, firstWaitMs, ended.signal)
+  if (ended.signal.aborted || link.mtu === 0) return null
+  // The size of the link is repeated, because the peer may only have been busy.
+  const smaller = [link.mtu, ...commonMtus.filter((mtu) => mtu < link.mtu)].map((mtu) => {
+    return { mtu, probe: probes.use(new PacketProbe(target, () => mtu)) }
+  })
+  await sleep(clock, secondWaitMs, ended.signal)
+  const workingMtu = smaller.find(({ probe }) => probe.hasArrived)?.mtu ?? link.mtu
+  return ended.signal.aborted || workingMtu === link.mtu ? null : { ...link, workingMtu }
+}
+
+const deviceOf = (localAddress: string): string =>
+  Object.entries(networkInterfaces())
+    .find(([, addresses]) => addresses?.some(({ address }) => address === localAddress))?.[0]
+    .replace(/:.*/, '') ?? ''
+
+/**
+ * Sends one TCP segment and a FIN to a TLS server, which closes the connection only if both arrive.
+ * Path MTU discovery and MSS clamping apply as they do to real traffic.
+ */
+class PacketProbe implements Disposable {
+  readonly closed: Promise<void>
+  hasArrived = false
+  readonly #socket
+
+  /** @param packetBytesFrom - Returns the size of the IP packet, given the source address. */
+  constructor(target: HostPort, packetBytesFrom: (localAddress: string) => number) {
+    const socket = connect(target).on('error', () => {})
+    this.#socket = socket
+    this.closed = new Promise((resolve) => socket.once('close', () => resolve()))
+    socket.once('end', () => (this.hasArrived = true)).resume()
+    socket.once('connect', () => {
+      const { localAddress = '' } = socket
+      // The IP header, and the TCP header with timestamps.
+      const headerBytes = (isIPv6(localAddress) ? 40 : 20) + 32
+      const payloadBytes = Math.max(
+        recordHeader.length,
+        packetBytesFrom(localAddress) - headerBytes,
+      )
+      socket.end(Buffer.concat([recordHeader], payloadBytes))
+    })
+  }
+
+  [Symbol.dispose](): void {
+    this.#socket.destroy()
+  }
+}
+
+/** The bridges of overlay networks need no check, because nftables clamps their MSS. */
+async function observeTaskBridge(
+  { readEngine, node }: ObservedParts,
+  mtus: ReadonlyMap<string, number>,
+): Promise<MtuObservation['bridge']> {
+  const uplink = await findSmallUplink(mtus)
+  if (uplink === null) return null
+  const name = bridgeNameOf({ node: node.self })
+  const network = await readEngine?.(`/networks/${name}`).catch(() => undefined)
+  if (Object.keys(network?.['Containers'] ?? {}).length === 0) return null
+  const options = network?.['Options'] as Readonly<Record<string, string>> | undefined
+  const mtu = Number(options?.['com.docker.network.driver.mtu']) || defaultMtu
+  return mtu > uplink.mtu ? { name, mtu, device: uplink.device, deviceMtu: uplink.mtu } : null
+}

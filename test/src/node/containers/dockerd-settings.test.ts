@@ -1,0 +1,31 @@
+import assert from 'node:assert/strict'
+import { test } from 'node:test'
+import { parseDockerdSettings } from '#node/containers/dockerd-settings.ts'
+
+const dns = { servers: ['192.0.2.1', '192.0.2.2'], search: ['corp.test'], options: ['ndots:2'] }
+
+test('reads the same DNS settings from flags and from daemon.json', () => {
+  const flags = '-D -H fd:// --dns 192.0.2.1 --live-restore --dns=192.0.2.2 --mtu 1400'.split(' ')
+  flags.push('--dns-search', 'corp.test', '--dns-opt=ndots:2')
+  assert.deepEqual(parseDockerdSettings(flags, ''), { dns, hasFirewallRules: true, sockets: [] })
+  const file = JSON.stringify({
+    dns: dns.servers,
+    'dns-search': dns.search,
+    'dns-opts': dns.options,
+  })
+  assert.deepEqual(parseDockerdSettings([], `\uFEFF${file}`).dns, dns)
+  assert.deepEqual(
+    parseDockerdSettings(['--dns', '192.0.2.1,192.0.2.2'], '{').dns.servers,
+    dns.servers,
+  )
+})
+
+const hasRules = (args: string[], file = '') => parseDockerdSettings(args, file).hasFirewallRules
+
+test('knows whether the engine manages firewall rules, and its sockets', () => {
+  assert.equal(hasRules(['--iptables=false']), false)
+  assert.equal(hasRules([], '{"iptables": false}'), false)
+  assert.equal(hasRules(['--iptables', '--ip6tables=false']), true)
+  const { sockets } = parseDockerdSettings(['-H', 'unix:///run/a.sock', '--host=tcp://:2375'], '')
+  assert.deepEqual(sockets, ['/run/a.sock'])
+})
