@@ -60,6 +60,7 @@ const pages = [
   ['#/ingress', 'Ingress', 'self-signed'],
   ['#/networks', 'Networks', '10.20.0.0/24'],
   ['#/volumes', 'Volumes', 'No kept volumes'],
+  ['#/doctor', 'Doctor', 'published-ports'],
 ] as const
 
 async function forEachPage(check: (hash: string) => Promise<void>): Promise<void> {
@@ -111,7 +112,27 @@ test('no page is wider than a phone', async () => {
   await forEachPage(async (hash) => {
     assert.equal(await page.evaluate(() => document.documentElement.scrollWidth), 360, hash)
   })
+  await showPage(page, '#/services', 'Stacks and services')
+  const state = await page.getByText('Failing', { exact: true }).boundingBox()
+  assert.ok(state !== null && state.x + state.width <= 360)
   await page.setViewportSize({ width: 1280, height: 800 })
+})
+
+test('the page of a broken service opens with the cause', async () => {
+  await showPage(page, '#/services/failing', 'failing')
+  assert.match(
+    (await page.locator('.page-header + *').textContent()) ?? '',
+    /^1 task failed\..*exit/,
+  )
+})
+
+test('a TCP port has byte rates, and no latency or errors', async () => {
+  await showPage(page, '#/services', 'Stacks and services')
+  const table = page.getByRole('group', { name: 'Services: shop' })
+  await table.getByText('conn.').waitFor()
+  const lastFour = async (cells: string) => (await table.locator(cells).allTextContents()).slice(-4)
+  assert.deepEqual(await lastFour('th'), ['Received', 'Sent', 'p95', 'Errors'])
+  assert.match((await lastFour('td')).join(), /^[^,]+\/s,[^,]+\/s,–,–$/)
 })
 
 const focusedName = (): Promise<string> =>

@@ -70,6 +70,7 @@ export async function proxyApiCall(
       const { Enabled, EntryPoints } = await client.http.call<EdgeSettings>(read)
       return sendValue(res, 200, { Enabled, EntryPoints } satisfies EdgeSummary)
     }
+    if (path === '/mesh/doctor') return sendValue(res, 200, await client.doctor.report())
     if (documentPaths.test(path)) return sendValue(res, 200, await client.http.call(read))
     if (logPaths.test(path)) return relay(client, read, res)
     if (path === '/events') return relay(client, { ...call, query: ofCluster(query) }, res)

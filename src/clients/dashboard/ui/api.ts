@@ -45,8 +45,12 @@ async function send(path: string, signal: AbortSignal, body?: object): Promise<R
 }
 
 /** Reads a whole response. It has a timeout besides `signal`. */
-export async function getText(path: string, signal: AbortSignal): Promise<string> {
-  const bounded = AbortSignal.any([signal, AbortSignal.timeout(requestTimeoutMs)])
+export async function getText(
+  path: string,
+  signal: AbortSignal,
+  timeoutMs = requestTimeoutMs,
+): Promise<string> {
+  const bounded = AbortSignal.any([signal, AbortSignal.timeout(timeoutMs)])
   return (await send(`/api${path}`, bounded)).text()
 }
 

@@ -6,6 +6,7 @@ import { sections, type PageLocation } from './logic/location.ts'
 import { caller, cluster, connectionError, nameOfNode, page } from './store.ts'
 import { theme, toggleTheme } from './theme.ts'
 import { ClusterPage } from './views/cluster-page.tsx'
+import { DoctorPage } from './views/doctor-page.tsx'
 import { Empty, Loading, Notice, Status } from './views/elements.tsx'
 import { IngressPage } from './views/ingress-page.tsx'
 import { NetworksPage } from './views/networks-page.tsx'
@@ -140,5 +141,7 @@ function renderPage({ section, service }: PageLocation): JSX.Element {
       return <NetworksPage />
     case 'volumes':
       return <VolumesPage />
+    case 'doctor':
+      return <DoctorPage />
   }
 }

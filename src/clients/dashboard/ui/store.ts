@@ -1,9 +1,10 @@
 // The state that all views share: the cluster's objects, its current load, and the open page.
 import { batch, computed, signal } from '@preact/signals'
-import type { CallerIdentity } from '#model/cluster/watch.ts'
+import type { CallerIdentity, ServiceSummary } from '#model/cluster/watch.ts'
 import type { ClusterStats } from '#model/stats/stats-api.ts'
 import { getText, readStream } from './api.ts'
 import { applyWatchEvent, emptyCluster, sortByName, WatchDecoder } from './logic/cluster-state.ts'
+import { healthOfService, type HealthLabel } from './logic/health.ts'
 import type { PageLocation } from './logic/location.ts'
 import { assignColors } from './logic/tiles.ts'
 import { repeatWhileVisible } from './polling.ts'
@@ -84,3 +85,7 @@ async function readStats(signal: AbortSignal): Promise<void> {
     statsError.value = null
   })
 }
+
+/** Returns the state of a service, in view of its tasks. */
+export const currentHealthOf = (service: ServiceSummary): HealthLabel =>
+  healthOfService(service, Date.now(), tasksByServiceId.value.get(service.ID))

@@ -1,6 +1,7 @@
 // Sums up the state of a node, a service, a task or a certificate in a word and a colour.
 import type { CertificateReport } from '#model/certificates/certificate-report.ts'
 import type { NodeSummary, ServiceSummary, TaskSummary } from '#model/cluster/watch.ts'
+import { failingSlots } from './task-failures.ts'
 
 /** The meaning of a colour. `busy`: a change is in progress. `idle`: off on purpose. */
 export type Tone = 'good' | 'busy' | 'warn' | 'bad' | 'idle'
@@ -43,8 +44,12 @@ const overdueAfterMs = 5 * 60_000
 export const isOverdue = ({ Job, IsStopped }: ServiceSummary, nowMs: number): boolean =>
   !IsStopped && nowMs > Date.parse(Job?.NextExecution ?? '') + overdueAfterMs
 
-/** Returns the state of a service. */
-export function healthOfService(service: ServiceSummary, nowMs: number = Date.now()): HealthLabel {
+/** Returns the state of a service. Its `tasks` show whether they keep failing. */
+export function healthOfService(
+  service: ServiceSummary,
+  nowMs: number = Date.now(),
+  tasks: readonly TaskSummary[] = [],
+): HealthLabel {
   const { RunningTasks: running, DesiredTasks: desired, Job } = service
   const update = service.UpdateStatus?.State
   if (service.IsStopped) return { tone: 'idle', text: 'Stopped' }
@@ -55,10 +60,14 @@ export function healthOfService(service: ServiceSummary, nowMs: number = Date.no
   if (Job !== undefined) return jobStates[Job.State]
   if (update === 'updating') return { tone: 'busy', text: 'Updating' }
   if (update === 'rollback_started') return { tone: 'busy', text: 'Rolling back' }
-  if (running === 0 && desired > 0) return { tone: 'bad', text: 'Not running' }
+  const isFailing = failingSlots(service, tasks, nowMs).length > 0
+  if (running === 0 && desired > 0)
+    return { tone: 'bad', text: isFailing ? 'Failing' : 'Not running' }
   if (update === 'paused') return { tone: 'warn', text: 'Update paused' }
   if (update === 'rollback_paused') return { tone: 'warn', text: 'Rollback paused' }
-  if (running < desired) return { tone: 'warn', text: 'Degraded' }
+  if (isFailing) return { tone: 'bad', text: 'Failing' }
+  const hasError = tasks.some((task) => task.State === 'running' && isWanted(task) && task.Err)
+  if (running < desired || hasError) return { tone: 'warn', text: 'Degraded' }
   if (desired === 0) return { tone: 'idle', text: 'No tasks' }
   return { tone: 'good', text: update === 'rollback_completed' ? 'Rolled back' : 'Running' }
 }
@@ -79,7 +88,7 @@ export function healthOfTask(task: TaskSummary, node: NodeSummary | undefined): 
   if (hasEnded(task)) return { tone: 'idle', text }
   if (node?.State === 'down') return { tone: 'bad', text: 'node down' }
   if (!isWanted(task)) return { tone: 'idle', text: 'stopping' }
-  if (text === 'running') return { tone: 'good', text }
+  if (text === 'running') return { tone: task.Err ? 'warn' : 'good', text }
   return { tone: text === 'pending' || task.Err ? 'warn' : 'busy', text }
 }
 

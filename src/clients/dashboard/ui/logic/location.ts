@@ -7,6 +7,7 @@ export const sections = [
   { name: 'ingress', title: 'Ingress', href: '#/ingress' },
   { name: 'networks', title: 'Networks', href: '#/networks' },
   { name: 'volumes', title: 'Volumes', href: '#/volumes' },
+  { name: 'doctor', title: 'Doctor', href: '#/doctor' },
 ] as const
 
 export interface PageLocation {

@@ -2,9 +2,9 @@
 import type { JSX } from 'preact'
 import type { ServiceSummary } from '#model/cluster/watch.ts'
 import { countOf, formatNumber, formatPercent, formatThroughput } from '../logic/format.ts'
-import { healthOfService, isJobService } from '../logic/health.ts'
+import { isJobService } from '../logic/health.ts'
 import { activityOf, sumRequestTrends, sumTraffic } from '../logic/traffic.ts'
-import { cluster, nodes, services, stats, statsByServiceId } from '../store.ts'
+import { cluster, currentHealthOf, nodes, services, stats, statsByServiceId } from '../store.ts'
 import { BackupNotices } from './backup-panel.tsx'
 import { Figure, PageHeader, Panel, Sparkline, Status } from './elements.tsx'
 import { NodeGrid } from './node-grid.tsx'
@@ -30,7 +30,7 @@ export function ClusterPage(): JSX.Element {
 }
 
 const needsAttention = (service: ServiceSummary): boolean =>
-  ['warn', 'bad'].includes(healthOfService(service).tone)
+  ['warn', 'bad'].includes(currentHealthOf(service).tone)
 
 function Totals(): JSX.Element {
   const ready = nodes.value.filter(({ State }) => State === 'ready').length

@@ -30,6 +30,11 @@ export function Notice(props: Parent & { tone: Tone; title: string; isAlert?: bo
   )
 }
 
+/** A message of the API, whose commands are in backticks. */
+export const WithCode = ({ text }: { text: string }): JSX.Element => (
+  <>{text.split(/`([^`]+)`/).map((part, at) => (at % 2 === 1 ? <code>{part}</code> : part))}</>
+)
+
 /** Takes the place of content that does not exist, and says how to get some. */
 export function Empty(props: Parent & { title: string; level?: 'h1' }): JSX.Element {
   const Title = props.level ?? 'strong'

@@ -6,6 +6,7 @@ import type { NodeSummary, TaskSummary } from '#model/cluster/watch.ts'
 import { countOf, formatNumber, formatPercent, formatSize } from '../logic/format.ts'
 import { healthOfNode, healthOfTask } from '../logic/health.ts'
 import { serviceHref } from '../logic/location.ts'
+import { failingSlots } from '../logic/task-failures.ts'
 import { MoveTracker, nameInStack, placeTiles, unscheduled } from '../logic/tiles.ts'
 import {
   colors,
@@ -34,6 +35,16 @@ const tiles = computed(() =>
     (id) => (nodesById.value.get(id)?.State ?? 'down') !== 'down',
   ),
 )
+
+/** The ids of the tasks that replace a failed one and have not recovered, as text, so that equal lists compare equal. */
+const failingTasks = computed(() => {
+  const slots = services.value.flatMap((service) =>
+    failingSlots(service, tasksByServiceId.value.get(service.ID) ?? [], Date.now()),
+  )
+  // The rates arrive every few seconds, so a task that has recovered loses its mark in time.
+  if (slots.length > 0) void stats.value
+  return slots.flatMap(({ current }) => current?.ID ?? []).join()
+})
 
 /** The nodes, and a card for the tasks that wait for one. */
 export function NodeGrid(): JSX.Element {
@@ -138,10 +149,13 @@ function Resources({ node, tasks }: { node: NodeSummary; tasks: readonly TaskSum
 function Tiles({ tasks, isDense }: { tasks: readonly TaskSummary[]; isDense: boolean }) {
   if (tasks.length === 0) return <p class="tiles note">No tasks</p>
   const [serviceOf, nodeOf, colorOf] = [servicesById.value, nodesById.value, colors.value]
+  const failing = new Set(failingTasks.value.split(','))
   const tileOf = (task: TaskSummary): JSX.Element | null => {
     const service = serviceOf.get(task.ServiceID)
     if (service === undefined) return null
-    const { tone, text } = healthOfTask(task, nodeOf.get(task.NodeID ?? ''))
+    const { tone, text } = failing.has(task.ID)
+      ? { tone: 'bad', text: 'failing' }
+      : healthOfTask(task, nodeOf.get(task.NodeID ?? ''))
     return (
       <Tile
         key={task.ID}

@@ -5,9 +5,9 @@ import type { ServiceSummary, TaskSummary } from '#model/cluster/watch.ts'
 import type { ClusterStats } from '#model/stats/stats-api.ts'
 import { parseEventEntries } from '../logic/activity.ts'
 import { countOf, formatClock, withoutDigest } from '../logic/format.ts'
-import { hasRollout, healthOfService, isJobService, isOverdue, isWanted } from '../logic/health.ts'
+import { hasRollout, isJobService, isOverdue, isWanted } from '../logic/health.ts'
 import { usePolled } from '../polling.ts'
-import { colors, services, tasksByServiceId } from '../store.ts'
+import { colors, currentHealthOf, services, tasksByServiceId } from '../store.ts'
 import {
   Bar,
   Empty,
@@ -22,6 +22,7 @@ import {
 import { ServiceActions } from './service-actions.tsx'
 import { ServiceCharts } from './service-charts.tsx'
 import { ServiceLogs } from './service-logs.tsx'
+import { PortProblems, WhyFailing, WhyStuck } from './service-problems.tsx'
 import { Endpoints, StatsNotice, useRouting } from './service-table.tsx'
 import { CurrentTasks, TaskHistory } from './service-tasks.tsx'
 
@@ -47,7 +48,7 @@ function ServiceDetails({ service }: { service: ServiceSummary }): JSX.Element {
     .flatMap(({ Problems }) => Problems)
   const facts = (
     <div class="facts">
-      <Health of={healthOfService(service)} />
+      <Health of={currentHealthOf(service)} />
       <span>
         {isJobService(service)
           ? `${service.CompletedTasks ?? 0} completed`
@@ -70,6 +71,8 @@ function ServiceDetails({ service }: { service: ServiceSummary }): JSX.Element {
       <PageHeader title={title} note={facts}>
         <ServiceActions service={service} />
       </PageHeader>
+      <WhyFailing service={service} tasks={tasks} />
+      <WhyStuck service={service} tasks={tasks} />
       {hasRollout(service) && <Rollout service={service} />}
       {service.Job?.Failed !== undefined && (
         <Notice tone="bad" title="The job fails.">
@@ -87,6 +90,7 @@ function ServiceDetails({ service }: { service: ServiceSummary }): JSX.Element {
         </Notice>
       )}
       {pending.length > 0 && <WhyPending service={service} pending={pending} />}
+      {service.Ports.some(({ Mode }) => Mode !== 'host') && <PortProblems service={service} />}
       {problems.length > 0 && (
         <Notice tone="warn" title="Route problems:">
           <ul>

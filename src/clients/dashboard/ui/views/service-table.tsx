@@ -2,7 +2,6 @@
 import type { JSX } from 'preact'
 import type { ApiRouter, EdgeSummary } from '#model/responses/extensions.ts'
 import type { ServiceSummary } from '#model/cluster/watch.ts'
-import type { TrafficRates } from '#model/stats/stats-api.ts'
 import {
   formatLatency,
   formatNumber,
@@ -10,13 +9,14 @@ import {
   formatThroughput,
   withoutDigest,
 } from '../logic/format.ts'
-import { hasRollout, healthOfService, isJobService } from '../logic/health.ts'
+import { hasRollout, isJobService } from '../logic/health.ts'
 import { portLink, routeLink } from '../logic/links.ts'
 import { serviceHref } from '../logic/location.ts'
 import { usePolled, type Polled } from '../polling.ts'
 import {
   colors,
   connectionError,
+  currentHealthOf,
   nodes,
   nodesById,
   stats,
@@ -56,7 +56,7 @@ export function ServiceTable(props: {
         </>
       ),
     },
-    { title: 'State', class: 'wide', cell: (service) => <Health of={healthOfService(service)} /> },
+    { title: 'State', cell: (service) => <Health of={currentHealthOf(service)} /> },
     { title: 'Replicas', cell: (service) => <Replicas service={service} /> },
     {
       title: 'Ports and routes',
@@ -80,8 +80,10 @@ export function ServiceTable(props: {
         )
       },
     },
-    { title: 'p95', class: 'number wide', cell: (service) => latencyCell(trafficOf(service)) },
-    { title: 'Errors', class: 'number wide', cell: (service) => errorCell(trafficOf(service)) },
+    rate('Received', (service) => formatThroughput(trafficOf(service)?.ReceivedBytesPerSecond)),
+    rate('Sent', (service) => formatThroughput(trafficOf(service)?.SentBytesPerSecond)),
+    rate('p95', (service) => formatLatency(trafficOf(service)?.Http?.P95Ms)),
+    rate('Errors', (service) => <ErrorRate share={trafficOf(service)?.Http?.ErrorRate} />),
   ]
   const { label, services } = props
   return <Table label={label} class="services" columns={columns} rows={services} keyOf={idOf} />
@@ -89,24 +91,10 @@ export function ServiceTable(props: {
 
 const idOf = ({ ID }: ServiceSummary): string => ID
 
-/** TCP and UDP have no latency and no errors, so these two cells show their bytes. */
-function latencyCell(traffic: TrafficRates | null | undefined): JSX.Element | string {
-  if (traffic?.Http) return formatLatency(traffic.Http.P95Ms)
-  return (
-    <span class="note">
-      {traffic ? `${formatThroughput(traffic.ReceivedBytesPerSecond)} in` : '–'}
-    </span>
-  )
-}
-
-function errorCell(traffic: TrafficRates | null | undefined): JSX.Element {
-  if (traffic?.Http) return <ErrorRate share={traffic.Http.ErrorRate} />
-  return (
-    <span class="note">
-      {traffic ? `${formatThroughput(traffic.SentBytesPerSecond)} out` : '–'}
-    </span>
-  )
-}
+const rate = (
+  title: string,
+  cell: TableColumn<ServiceSummary>['cell'],
+): TableColumn<ServiceSummary> => ({ title, class: 'number wide', cell })
 
 /** An error rate, in red from 1 %. */
 export const ErrorRate = ({ share }: { share: number | null | undefined }): JSX.Element => (
@@ -129,7 +117,7 @@ function Replicas({ service }: { service: ServiceSummary }): JSX.Element {
   const count = isRollout ? service.UpToDateTasks : service.RunningTasks
   return (
     <span class="replicas">
-      <Bar share={count / service.DesiredTasks} tone={healthOfService(service).tone} />
+      <Bar share={count / service.DesiredTasks} tone={currentHealthOf(service).tone} />
       {count}/{service.DesiredTasks}
       {isRollout && <span class="note">updated</span>}
       {!isRollout && service.Mode === 'global' && <span class="note wide">global</span>}

@@ -19,6 +19,7 @@ import { listLabelProblems } from '#clients/dashboard/ui/logic/label-problems.ts
 import { portLink, routeLink } from '#clients/dashboard/ui/logic/links.ts'
 import { parseLocation, serviceHref } from '#clients/dashboard/ui/logic/location.ts'
 import { membersOfNetwork } from '#clients/dashboard/ui/logic/network-members.ts'
+import { failingSlots } from '#clients/dashboard/ui/logic/task-failures.ts'
 import { assignColors, MoveTracker, placeTiles } from '#clients/dashboard/ui/logic/tiles.ts'
 import { sumRequestTrends, sumTraffic } from '#clients/dashboard/ui/logic/traffic.ts'
 import { defaultEdgeSettings } from '#model/edge/settings.ts'
@@ -292,4 +293,39 @@ test('numbers have few digits, and an unknown one is a dash', () => {
     [-1000, -60_000, 3 * 86_400_000].map((atMs) => formatRelative(atMs, 0)),
     ['just now', '1 minute ago', 'in 3 days'],
   )
+})
+
+const ended = (atMs: number, State: TaskSummary['State'] = 'failed') =>
+  task(`t${atMs}`, { State, DesiredState: 'shutdown', CreatedAtMs: atMs, UpdatedAtMs: atMs })
+
+const current = (State: TaskSummary['State']) => task('now', { State, CreatedAtMs: 9000 })
+
+const stateAt = (nowMs: number, ...tasks: TaskSummary[]) =>
+  healthOfService(service(), nowMs, tasks).text
+
+const countAt = (RunningTasks: number) =>
+  failingSlots(service({ RunningTasks }), [ended(1000)], 10 ** 9).length
+
+describe('a service whose tasks fail', () => {
+  test('is failing between its restarts, and also while a task runs for a moment', () => {
+    assert.equal(stateAt(10_000, ended(1000), current('ready')), 'Failing')
+    assert.equal(stateAt(10_000, ended(1000), ended(2000), current('running')), 'Failing')
+  })
+
+  test('is running after one failure, after an update, and a minute after the last of several', () => {
+    assert.equal(stateAt(10_000, ended(1000), current('running')), 'Running')
+    assert.equal(
+      stateAt(10_000, ended(1000), ended(2000, 'shutdown'), current('running')),
+      'Running',
+    )
+    assert.equal(stateAt(70_000, ended(1000), ended(2000), current('running')), 'Running')
+  })
+
+  test('is degraded while a running task reports an error', () => {
+    assert.equal(stateAt(0, task('a', { Err: 'target port 80 is closed' })), 'Degraded')
+  })
+
+  test('names a task without a successor only while a replica is missing', () => {
+    assert.deepEqual([countAt(1), countAt(2)], [1, 0])
+  })
 })

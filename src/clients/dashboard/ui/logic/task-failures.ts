@@ -1,0 +1,52 @@
+// Why the tasks of a service do not stay running.
+import type { ServiceSummary, TaskSummary } from '#model/cluster/watch.ts'
+
+/** A slot whose tasks end by themselves. */
+export interface FailingSlot {
+  /** The latest task that did. */
+  readonly failed: TaskSummary
+  /** Its successor, unless the orchestrator has given up. */
+  readonly current: TaskSummary | undefined
+}
+
+/** A task that runs for this long after repeated failures counts as recovered. */
+const recoveryMs = 60_000
+
+/** A service's task that exits with 0 is restarted too. */
+const hasExited = ({ State }: TaskSummary): boolean =>
+  State === 'failed' || State === 'rejected' || State === 'complete'
+
+/**
+ * Lists the slots whose last task failed and has no running successor, and those that failed twice
+ * in a row and run only since a moment. Jobs report their failures themselves.
+ */
+export function failingSlots(
+  service: ServiceSummary,
+  tasks: readonly TaskSummary[],
+  nowMs: number,
+): FailingSlot[] {
+  if (service.IsStopped || service.Mode.endsWith('-job')) return []
+  if (!tasks.some(hasExited)) return []
+  const isDegraded = service.RunningTasks < service.DesiredTasks
+  const slots = Map.groupBy(tasks, ({ Slot, NodeID }) => Slot ?? NodeID)
+  return [...slots.values()].flatMap((slot) => {
+    const [newest, ...earlier] = slot.toSorted((a, b) => b.CreatedAtMs - a.CreatedAtMs)
+    if (newest === undefined) return []
+    if (hasExited(newest)) return isDegraded ? { failed: newest, current: undefined } : []
+    const [failed, before] = earlier
+    if (failed === undefined || !hasExited(failed)) return []
+    if (newest.DesiredState === 'shutdown' || newest.DesiredState === 'remove') return []
+    const isLooping =
+      before !== undefined &&
+      hasExited(before) &&
+      nowMs - failed.UpdatedAtMs < recoveryMs &&
+      failed.UpdatedAtMs - before.UpdatedAtMs < 10 * recoveryMs
+    return newest.State !== 'running' || isLooping ? { failed, current: newest } : []
+  })
+}
+
+/** Groups failing slots by their error, the latest failure first. */
+export function groupByCause(slots: readonly FailingSlot[]): [string, TaskSummary[]][] {
+  const failed = slots.map((slot) => slot.failed).sort((a, b) => b.UpdatedAtMs - a.UpdatedAtMs)
+  return [...Map.groupBy(failed, ({ Err, ExitCode = 0 }) => Err ?? `exited with code ${ExitCode}`)]
+}

@@ -1,0 +1,97 @@
+// The notices with which the page of a broken service opens.
+import type { JSX } from 'preact'
+import type { TaskSummary } from '#model/cluster/watch.ts'
+import type { ApiIngress } from '#model/responses/extensions.ts'
+import { countOf } from '../logic/format.ts'
+import { hasEnded, isWanted } from '../logic/health.ts'
+import { failingSlots, groupByCause } from '../logic/task-failures.ts'
+import { usePolled } from '../polling.ts'
+import { nameOfNode, nodesById } from '../store.ts'
+import { Notice, RelativeTime, WithCode } from './elements.tsx'
+import type { ServiceTasksProps } from './service-tasks.tsx'
+
+const maxListed = 5
+
+function listNames(all: readonly string[]): string {
+  const names = [...new Set(all)].sort()
+  const more = names.length > maxListed ? ` and ${names.length - maxListed} more` : ''
+  return names.slice(0, maxListed).join(', ') + more
+}
+
+const nodesOf = (tasks: readonly TaskSummary[]): string =>
+  listNames(tasks.map(({ NodeID = '' }) => nameOfNode(NodeID)))
+
+/** The errors of the tasks that fail. */
+export function WhyFailing({ service, tasks }: ServiceTasksProps): JSX.Element | null {
+  const slots = failingSlots(service, tasks, Date.now())
+  if (slots.length === 0) return null
+  const isRetried = slots.some(({ current }) => current !== undefined)
+  return (
+    <Notice
+      tone="bad"
+      title={`${countOf(slots.length, 'task')} ${isRetried ? 'failing' : 'failed'}.`}
+    >
+      <ul>
+        {groupByCause(slots)
+          .slice(0, maxListed)
+          .map(([cause, failed]) => (
+            <li>
+              {cause}{' '}
+              <span class="note">
+                on {nodesOf(failed)}, <RelativeTime atMs={failed[0]?.UpdatedAtMs ?? 0} />
+              </span>
+            </li>
+          ))}
+      </ul>
+    </Notice>
+  )
+}
+
+const causeOf = (task: TaskSummary): string | undefined => {
+  if (!isWanted(task) || hasEnded(task) || task.State === 'pending') return undefined
+  return nodesById.value.get(task.NodeID ?? '')?.State === 'down' ? 'the node is down' : task.Err
+}
+
+/** The other tasks that have a node, and wait for it or report an error. */
+export function WhyStuck({ service, tasks }: ServiceTasksProps): JSX.Element | null {
+  const failing = new Set(failingSlots(service, tasks, Date.now()).map(({ current }) => current))
+  const stuck = tasks.filter((task) => causeOf(task) !== undefined && !failing.has(task))
+  if (stuck.length === 0) return null
+  return (
+    <Notice tone="warn" title={`${countOf(stuck.length, 'task')} with a problem.`}>
+      <ul>
+        {[...Map.groupBy(stuck, causeOf)].slice(0, maxListed).map(([cause, same]) => (
+          <li>
+            {cause} <span class="note">on {nodesOf(same)}</span>
+          </li>
+        ))}
+      </ul>
+    </Notice>
+  )
+}
+
+/** The published ports that a node cannot open. */
+export function PortProblems({ service }: Pick<ServiceTasksProps, 'service'>): JSX.Element | null {
+  const { data = [] } = usePolled<readonly ApiIngress[]>('/mesh/ingress', 10_000)
+  const problems = data.flatMap(({ NodeName, Ports }) =>
+    Ports.filter(({ ServiceID }) => ServiceID === service.ID).flatMap((port) =>
+      port.Warnings.filter((text) => text.includes('(try: ')).map((text) => ({
+        NodeName,
+        text: `${port.Port}/${port.Protocol}: ${text}`,
+      })),
+    ),
+  )
+  if (problems.length === 0) return null
+  return (
+    <Notice tone="warn" title="Port problems:">
+      <ul>
+        {[...Map.groupBy(problems, ({ text }) => text)].slice(0, maxListed).map(([text, same]) => (
+          <li>
+            <WithCode text={text} />{' '}
+            <span class="note">on {listNames(same.map(({ NodeName }) => NodeName))}</span>
+          </li>
+        ))}
+      </ul>
+    </Notice>
+  )
+}
