@@ -19,7 +19,7 @@ import { validateServiceName } from '#model/service.ts'
 import { badRequest, forbidden, invalid, notImplemented } from '../server/api-error.ts'
 import { decodeLeniently, unsupported } from '../server/decode.ts'
 import { isZeroValue } from '../server/go-input.ts'
-import { engineError, invalidArgument, nameError, type SwarmError } from '../server/swarm-errors.ts'
+import { engineError, nameError, type SwarmError } from '../server/swarm-errors.ts'
 
 const text = z.string().max(64 * 1024)
 const textMap = z.record(z.string(), text)
@@ -77,11 +77,16 @@ export function parseNetworkRequest(body: unknown): NetworkRequest {
   const { value: request, warnings: dropped } = decodeLeniently(requestSchema, body, 'network')
   const { Name, Labels = {}, Options = {}, Internal, Attachable, Ingress } = request
   const problem = validateServiceName(Name)
-  if (problem !== null) throw badRequest(`invalid network: ${problem}`).asInSwarm(nameError(Name))
+  if (problem !== null)
+    throw badRequest(`invalid network: ${problem}`).asInSwarm(
+      Name === '' ? engineError('invalid name: name is empty') : nameError(Name),
+    )
   if (predefinedNames.has(Name)) {
     const isInSwarm = Name === 'host' || Name === 'bridge'
     throw forbidden(`${Name} is a pre-defined network and cannot be created`).asInSwarm(
-      isInSwarm ? engineError(`network with name ${Name} already exists`, 409) : null,
+      isInSwarm
+        ? engineError(`network with name ${Name} already exists`, 409)
+        : engineError(`operation is not permitted on predefined ${Name} network `, 403),
     )
   }
   if (Buffer.byteLength(JSON.stringify(request)) > maxSpecBytes) {
@@ -104,7 +109,9 @@ export function parseNetworkRequest(body: unknown): NetworkRequest {
   const [config, ...unused] = configs.filter((one) => !isIpv6(one) && Object.keys(one).length > 0)
   const IPAM = {
     ...(config !== undefined && { Config: [checkConfig(config)] }),
-    ...(!isZeroValue(request.IPAM?.Options) && { Options: { ...request.IPAM?.Options } }),
+    ...(Object.keys(request.IPAM?.Options ?? {}).length > 0 && {
+      Options: { ...request.IPAM?.Options },
+    }),
   }
   const spec: NetworkSpec = {
     Name,
@@ -145,7 +152,24 @@ const withoutEmptyFields = (config: IpamConfig): IpamConfig =>
 /** "This network", loopback, link-local, multicast and reserved addresses (RFC 6890). */
 const unusable = parseIpv4Blocks(['0.0.0.0/8', '127.0.0.0/8', '169.254.0.0/16', '224.0.0.0/3'])
 
-const ipamError = (text: string): SwarmError => invalidArgument(`ipam configuration: ${text}`)
+const ipamError = (text: string): SwarmError => engineError(`invalid network config:\n${text}`)
+
+function outsideError(name: string, value: string, subnet: string): SwarmError | null {
+  const block = parseIpv4Block(value)
+  const lacks = `parent subnet ${subnet} doesn't contain`
+  if (name === 'gateway') {
+    return ipamError(
+      `invalid gateway ${value}: ${block ? `${lacks} this address` : 'invalid address'}`,
+    )
+  }
+  if (name !== 'IP range') return null
+  if (block === null) return ipamError(`invalid ip-range ${value}: invalid CIDR block notation`)
+  const isBigger = block.size > (parseIpv4Block(subnet)?.size ?? 0)
+  const problem = isBigger
+    ? `CIDR block is bigger than its parent subnet ${subnet}`
+    : `${lacks} ip-range`
+  return ipamError(`invalid ip-range ${value}: ${problem}`)
+}
 
 /** Returns the config with its blocks in canonical form. */
 function checkConfig(config: IpamConfig): IpamConfig {
@@ -154,7 +178,9 @@ function checkConfig(config: IpamConfig): IpamConfig {
   if (subnet === null || subnet.size < 4 || subnet.size > 2 ** 24) {
     const why = 'it must be a CIDR with a prefix length from 8 to 30, such as 10.20.0.0/24'
     throw badRequest(`invalid subnet ${JSON.stringify(Subnet)}`, why).asInSwarm(
-      Subnet.includes('/') && subnet !== null ? null : ipamError(`invalid subnet ${Subnet}`),
+      Subnet.includes('/') && subnet !== null
+        ? null
+        : ipamError(`invalid subnet ${Subnet}: invalid CIDR block notation`),
     )
   }
   if (unusable.some((block) => blocksOverlap(block, subnet))) {
@@ -163,14 +189,8 @@ function checkConfig(config: IpamConfig): IpamConfig {
   const inside = (name: string, value: string): Ipv4Block => {
     const block = parseIpv4Block(value)
     if (block !== null && block.size <= subnet.size && blocksOverlap(subnet, block)) return block
-    const noun = { 'IP range': 'range', gateway: 'gateway' }[name]
-    const text =
-      block === null
-        ? `invalid ${noun} ${value}`
-        : `subnet ${Subnet} does not contain ${noun} ${value}`
-    throw badRequest(`invalid ${name} ${value}`, `it is not within subnet ${Subnet}`).asInSwarm(
-      noun === undefined ? null : ipamError(text),
-    )
+    const why = `it is not within subnet ${Subnet}`
+    throw badRequest(`invalid ${name} ${value}`, why).asInSwarm(outsideError(name, value, Subnet))
   }
   const host = (name: string, value: string): string => {
     const { first } = inside(name, value.split('/')[0] ?? '')

@@ -51,7 +51,7 @@ const nodeLocalFields = ({ IPAM, Options = {}, ...spec }: Network['Spec']) => ({
   IPAM: {
     Driver: IPAM?.Driver ?? '',
     Options: nullIfEmpty(IPAM?.Options ?? {}),
-    Config: nullIfEmpty(IPAM?.Config ?? []),
+    Config: IPAM?.Config ?? [],
   },
 })
 
@@ -128,10 +128,14 @@ export function renderEndpoint(
   catalog: CatalogReader,
 ): ApiService['Endpoint'] {
   const ingress = ingressOf(catalog).addresses.get(id)
-  // Swarm fills in the endpoint only if it has something to allocate.
-  if (!body.Endpoint.Ports?.length && !body.Spec.TaskTemplate.Networks?.length) return {}
-  if (ingress === undefined) return body.Endpoint
-  return { ...body.Endpoint, VirtualIPs: [ingress, ...(body.Endpoint.VirtualIPs ?? [])] }
+  const { Spec, Ports = [], VirtualIPs = [] } = body.Endpoint
+  // Swarm copies the endpoint's spec only if there is one, and something to allocate.
+  const isAllocated = Ports.length > 0 || (body.Spec.TaskTemplate.Networks?.length ?? 0) > 0
+  return {
+    ...(Spec && body.Spec.EndpointSpec && isAllocated && { Spec }),
+    Ports,
+    VirtualIPs: ingress === undefined ? VirtualIPs : [ingress, ...VirtualIPs],
+  }
 }
 
 /** Renders a task's `NetworksAttachments`. A task without an address has none. */

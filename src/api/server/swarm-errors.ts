@@ -34,7 +34,6 @@ export const engineError = (message: string, status = 400): SwarmError => ({ sta
 
 /** The error for a name of a service or a network that `validateServiceName` refuses. */
 export function nameError(name: string): SwarmError {
-  if (name === '') return invalidArgument('meta: name must be provided')
   const isComponent = /^[a-z\d](?:[-\w]*[a-z\d])?$/i.test(name)
   return invalidArgument(
     isComponent

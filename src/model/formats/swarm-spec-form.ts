@@ -130,11 +130,13 @@ const taskStatus = struct({
   PortStatus: orElse({}, struct({ Ports: ports })),
 })
 
-const forms = { task, taskStatus, service, endpoint, node }
+type FormKind = 'task' | 'taskStatus' | 'service' | 'endpoint' | 'node'
+
+const forms: Readonly<Record<FormKind, Form>> = { task, taskStatus, service, endpoint, node }
 
 /**
  * Returns a spec, a node, a task's status or a service's endpoint as Swarm shows it. The result means the same. Unlike a
  * stored spec, it has null for an absent `CredentialSpec` or `SELinuxContext`.
  */
-export const inSwarmForm = <Spec extends object>(kind: keyof typeof forms, spec: Spec): Spec =>
+export const inSwarmForm = <Spec extends object>(kind: FormKind, spec: Spec): Spec =>
   forms[kind](spec) as Spec
