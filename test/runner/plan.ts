@@ -191,6 +191,7 @@ export const notInRotation: Readonly<Record<string, string>> = {
   'test/long/suites/networks.test.ts': 'its long scenarios rotate one by one',
   'test/long/suites/stacks.test.ts': 'its long scenarios rotate one by one',
   'test/long/swarm.test.ts': 'it takes five minutes',
+  'test/long/swarm/api.test.ts': 'it compares with the exact answers of Engine 28',
   'test/long/volumes/postgres-moves.test.ts': 'it needs loop devices, and takes minutes',
   'test/long/volumes/postgres-outages.test.ts': 'it needs loop devices, and takes minutes',
 }
