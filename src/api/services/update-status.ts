@@ -1,8 +1,9 @@
 // The `UpdateStatus` that clients see. Docker's CLI, Terraform and deployment scripts poll it until it
 // is `completed` or `paused`, so it must get there also where meshd has no task to replace.
 import { needsNewTask } from '#manager/orchestrator/task-dirty.ts'
-import type { Service, UpdateStatus } from '#model/docker.ts'
+import type { Service, ServiceSpec, UpdateStatus } from '#model/docker.ts'
 import { formatRfc3339 } from '#model/formats/rfc3339.ts'
+import { inSwarmForm } from '#model/formats/swarm-spec-form.ts'
 import { jsonEqual } from '#model/json-equal.ts'
 import { nodeById } from '#model/node.ts'
 import type { ClusterView } from '#model/observed.ts'
@@ -42,10 +43,7 @@ function wasUpdatedInPlace(service: ServiceView, { catalog }: ClusterView, nowMs
   const { Spec, PreviousSpec, JobStatus } = service.body
   if (PreviousSpec === undefined || JobStatus !== undefined) return false
   if (nowMs < service.updatedAtMs + service.rollout.monitorMs) return false
-  const isSame =
-    jsonEqual(Spec.TaskTemplate, PreviousSpec.TaskTemplate) &&
-    jsonEqual(Spec.EndpointSpec?.Ports ?? [], PreviousSpec.EndpointSpec?.Ports ?? [])
-  if (isSame) return false
+  if (jsonEqual(comparedBySwarm(Spec), comparedBySwarm(PreviousSpec))) return false
   const tasks = tasksOfService(catalog, service.id).filter(({ isRunnable }) => isRunnable)
   return (
     tasks.length > 0 &&
@@ -55,6 +53,12 @@ function wasUpdatedInPlace(service: ServiceView, { catalog }: ClusterView, nowMs
         !needsNewTask(catalog, task, service, nodeById(catalog, task.node ?? '')),
     )
   )
+}
+
+/** A client may write back the defaults that the API showed it, which is no change. */
+function comparedBySwarm(spec: ServiceSpec): object {
+  const { TaskTemplate, EndpointSpec } = inSwarmForm('service', spec)
+  return { TaskTemplate, Ports: EndpointSpec?.Ports ?? [] }
 }
 
 /**

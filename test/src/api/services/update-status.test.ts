@@ -66,7 +66,8 @@ test('a change that only Swarm needs new tasks for completes after the monitor p
   assert.equal(state(), undefined)
   runPastMonitor()
   assert.deepEqual([state(), cluster.tasks.length], ['completed', 1])
-  cluster.scale('web', 2)
+  const TaskTemplate = { ContainerSpec: { Image: 'nginx' }, RestartPolicy, ForceUpdate: 0 }
+  cluster.patchSpec('web', { TaskTemplate, Mode: { Replicated: { Replicas: 2 } } })
   runPastMonitor()
   assert.equal(state(), undefined, "Docker's CLI would not wait for the replicas of a scale")
 })
