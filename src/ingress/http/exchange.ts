@@ -1,7 +1,7 @@
 import { assert } from '#mesh/base/assert.ts'
 import type { EntryPoint } from '#model/edge/route-model.ts'
 import type { ByteStream, DialFailure } from '#platform/io/byte-stream.ts'
-import type { Slab } from '#platform/io/loop.ts'
+import { loopLimits, type Slab } from '#platform/io/loop.ts'
 import type { Endpoint } from '#wire/tables/route-table.ts'
 import { unroutedId, type FailureKind } from '#wire/ingress-counts.ts'
 import { EdgeFilter, plainBody, type EdgeFilterHandler } from '../router/edge-filter.ts'
@@ -244,7 +244,7 @@ export class Exchange
     // A PROXY header describes one client, so such a connection cannot be shared.
     host.isPoolable = !hasProxyHeader
     // A retry dials: if the task has closed one idle connection, it may have closed the others too.
-    if (hasProxyHeader || this.#attempts > 1) return null
+    if (hasProxyHeader || this.#needsNewConnection) return null
     const scheme = this.#upstreamScheme
     const shared = scheme === 'http' ? null : host.pool.acquireShared()
     if (shared !== null || scheme === 'h2c') return shared
@@ -268,7 +268,7 @@ export class Exchange
       request,
       scheme: this.#upstreamScheme,
       // A retry is the first stream of its connection, which no limit on streams can refuse.
-      mayShare: host.isPoolable && this.#attempts === 1,
+      mayShare: host.isPoolable && !this.#needsNewConnection,
       onOpen: (stream) => handler.onOpen(stream),
       onFailed: (failure) => {
         this.#recordDialFailure(host, failure)
@@ -423,6 +423,11 @@ export class Exchange
   /** An upgrade needs HTTP/1.1, so it is treated like a request to a task that has only that. */
   get #upstreamScheme(): Upstream['scheme'] {
     return this.#head?.upgrade ? 'http' : this.#route.upstream.scheme
+  }
+
+  /** A very large head could overflow the send queue of a connection that others share. */
+  get #needsNewConnection(): boolean {
+    return this.#attempts > 1 || (this.#head?.length ?? 0) > loopLimits.highWaterBytes
   }
 
   #requireHost(): UpstreamHost {

@@ -22,6 +22,8 @@ export interface SubrequestResponse {
 
 /** A larger response fails the subrequest. */
 export const maxSubrequestBodyBytes = 1024 * 1024
+/** The same for its head, in which single sign-on sends tokens and cookies. */
+export const maxSubrequestHeadBytes = 1024 * 1024
 
 /** Sends a subrequest. The result rejects if no response arrives. */
 export type SubrequestSender = (subrequest: Subrequest) => Promise<SubrequestResponse>
@@ -102,7 +104,11 @@ export class AuthClient {
   }
 
   #open({ url, fields, signal }: Subrequest, skipsVerification: boolean): ClientRequest {
-    const options = { signal, headers: ['Host', url.host, ...fields.flat()] }
+    const options = {
+      signal,
+      headers: ['Host', url.host, ...fields.flat()],
+      maxHeaderSize: maxSubrequestHeadBytes,
+    }
     if (url.protocol === 'http:') return httpRequest(url, { ...options, agent: this.#http })
     const rejectUnauthorized = !skipsVerification
     return httpsRequest(url, { ...options, agent: this.#https, rejectUnauthorized })

@@ -10,7 +10,12 @@ import type { DownstreamStream } from '../http/streams.ts'
 import { EdgeRequest } from '../router/edge-request.ts'
 import { EdgeResponse } from '../router/edge-response.ts'
 import type { Listener, Route } from '../upstream/route-index.ts'
-import { maxSubrequestBodyBytes, type Subrequest, type SubrequestResponse } from './auth-client.ts'
+import {
+  maxSubrequestBodyBytes,
+  maxSubrequestHeadBytes,
+  type Subrequest,
+  type SubrequestResponse,
+} from './auth-client.ts'
 
 const noAddress = { host: '0.0.0.0', port: 0 }
 const connection = { remoteAddress: noAddress, localAddress: noAddress, ackedBytes: 0 }
@@ -37,7 +42,7 @@ export async function sendToUpstream(
 /** A listener without a port, whose only route is `route`. */
 function listenerOf(route: Route): Listener {
   const { key, serviceId, serviceName } = route.upstream
-  const options = defaultIngressOptions
+  const options = { ...defaultIngressOptions, maxHeadBytes: maxSubrequestHeadBytes }
   const config = {
     protocol: 'tcp',
     port: 0,

@@ -7,7 +7,9 @@ import { probe, startEchoTask } from '#test/src/model/edge/probe.ts'
 import { waitFor } from '#test/support/eventually.ts'
 import { startTraefik } from './traefik-swarm.ts'
 
-const names = [...new Set(['marker', ...allCases.flatMap(({ services }) => Object.keys(services))])]
+const names = [
+  ...new Set(['marker', 'proxy', ...allCases.flatMap(({ services }) => Object.keys(services))]),
+]
 const addressOf = (name: string): string => `127.0.77.${names.indexOf(name) + 1}`
 const tasks = await Promise.all(names.map((name) => startEchoTask(name, addressOf(name), taskPort)))
 const traefik = await startTraefik(addressOf)
@@ -28,5 +30,20 @@ for (const [at, { name, services, probes, shows }] of allCases.entries()) {
     for (const [url, outcome, expected = outcome] of probes) {
       if (expected !== null) assert.equal(await probe(proxy, url, shows), String(expected), url)
     }
+  })
+}
+
+// `test/e2e/stacks/edge-scenarios.ts` shows the same for meshd, on real engines.
+for (const provider of ['swarm', 'docker']) {
+  test(`Traefik: traefik.${provider}.network chooses the address of the task`, async () => {
+    const labels = {
+      'r.n.rule': `Host(\`${provider}.test\`)`,
+      [`traefik.${provider}.network`]: 'proxy',
+    }
+    traefik.deploy({ a: labels })
+    await waitFor(
+      'it dials on that network',
+      async () => (await probe(proxy, `http://${provider}.test/`)) === 'proxy',
+    )
   })
 }

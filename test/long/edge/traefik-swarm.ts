@@ -8,7 +8,10 @@ import type { ProxyAddress } from '#test/src/model/edge/probe.ts'
 import { freePort } from '#test/src/ingress/test-tasks.ts'
 import { condaProgram } from '#test/support/conda-program.ts'
 
-/** Returns the IP address of a service's only task. */
+/**
+ * Returns the IP address of a service's only task. If a label has the value `proxy`, the task is also
+ * on the network of that name, where it has the address of the service `proxy`.
+ */
 type AddressOf = (service: string) => string
 
 /** A running Traefik. It loads the services shortly after `deploy`. */
@@ -54,7 +57,7 @@ function respond(
   addressOf: AddressOf,
 ): unknown {
   if (pathname.endsWith('/networks'))
-    return [{ Id: 'net', Name: 'net', Scope: 'swarm', Driver: 'overlay' }]
+    return ['net', 'proxy'].map((Id) => ({ Id, Name: Id, Scope: 'swarm', Driver: 'overlay' }))
   if (pathname.endsWith('/services')) {
     return Object.entries(deployed).map(([Name, short]) => ({
       ID: Name,
@@ -65,6 +68,14 @@ function respond(
   if (!pathname.endsWith('/tasks')) return { Version: '28.0.0', ApiVersion: '1.47' }
   const filters = JSON.parse(searchParams.get('filters') ?? '') as { service: object }
   const [name = ''] = Object.keys(filters.service)
-  const NetworksAttachments = [{ Network: { ID: 'net' }, Addresses: [`${addressOf(name)}/24`] }]
+  const attachment = (ID: string, task: string) => ({
+    Network: { ID },
+    Addresses: [`${addressOf(task)}/24`],
+  })
+  const isOnProxy = Object.values(deployed[name] ?? {}).includes('proxy')
+  const NetworksAttachments = [
+    attachment('net', name),
+    ...(isOnProxy ? [attachment('proxy', 'proxy')] : []),
+  ]
   return [{ ID: `task-${name}`, Slot: 1, Status: { State: 'running' }, NetworksAttachments }]
 }

@@ -21,7 +21,7 @@ export const lineOverheadBytes = 4
 /** The largest limit on the decoded size that `DecodedFields` supports. */
 export const maxListBytes = 1024 * 1024
 /** The largest block that can be decoded into `DecodedFields`. */
-export const maxBlockBytes = maxListBytes
+export const maxBlockBytes = 1024 * 1024
 /** More than HTTP/1.1 allows, because each cookie may be a field of its own. */
 const maxFields = 2048
 

@@ -25,7 +25,7 @@ beforeEach(async () => {
   ;({ first, second, port } = await openTwoNodes(cluster, addresses))
   agent = new Agent({ keepAlive: true })
   accepted = 0
-  server = createServer((req, res) => {
+  server = createServer({ maxHeaderSize: 2 ** 21 }, (req, res) => {
     if (req.url === '/headers') res.end(JSON.stringify(req.headers))
     else req.pipe(res)
   })
@@ -53,7 +53,7 @@ afterEach(() => {
 /** The service's only task runs on the second node, and clients connect to the first. */
 async function route(): Promise<void> {
   const endpoints = [endpointOf('b', second.id)]
-  const options = { protocol: 'http' } as const
+  const options = { protocol: 'http', maxHeadBytes: 2 ** 20 } as const
   const address = `127.0.0.1:${(server.address() as AddressInfo).port}`
   first.route({ port, endpoints, options, peers: [second.peer] })
   const localTasks = [taskAt('b', address)]
@@ -85,6 +85,15 @@ test("reuses one tunnel stream for several requests, and forwards the client's a
 test('transfers 16 MB in each direction unchanged', async () => {
   const body = randomBytes(16 * 1024 * 1024)
   assert.equal(digest(await fetchBody('/echo', body)), digest(body))
+})
+
+test('carries a head that is larger than the window of a stream', async () => {
+  const cookie = 'x'.repeat(1_000_000)
+  const [res] = await once(
+    request({ host: entry, port, agent, headers: { cookie } }).end(),
+    'response',
+  )
+  assert.equal(res.statusCode, 200)
 })
 
 test('carries a WebSocket through the tunnel', async () => {

@@ -28,13 +28,14 @@ const host = '127.0.0.1'
 /** The names of the servers whose `/health` fails. */
 const sick = new Set<string>()
 
-/** The path `/status/N` sets the status, and `/size/N` the length of the body. */
+/** The path `/status/N` sets the status, `/size/N` the length of the body, and `/token/N` that of a field. */
 const respondAs =
   (name: string): RequestListener =>
   ({ url = '', method, headers }, response) => {
     const [, command, argument] = url.split(/[/?]/)
     if (command === 'status') response.statusCode = Number(argument)
     if (command === 'health') response.statusCode = sick.has(name) ? 500 : 204
+    if (command === 'token') response.setHeader('X-Token', 'x'.repeat(Number(argument)))
     response.setHeader('Set-Cookie', `${name}=1`)
     if (command === 'size') response.end(Buffer.alloc(Number(argument)))
     else response.end(`${name} ${method} ${headers.host} ${url}`)
@@ -108,6 +109,7 @@ export const dynamicFile: JsonObject = {
       router('errors', 'a', 'outer', 'errors', 'inner'),
       router('sso', 'a', 'signin', 'auth'),
       router('h2c', 'multiplexed', 'h2c'),
+      router('token', 'a', 'token'),
       router('down', 'dead', 'errors'),
       router('nopage', 'a', 'nopage'),
       router('office', 'a', 'office'),
@@ -129,6 +131,7 @@ export const dynamicFile: JsonObject = {
         },
       },
       auth: { forwardAuth: { address: `http://${b}/status/401` } },
+      token: { forwardAuth: { address: `http://${b}/token/40000` } },
       office: { ipAllowList: { sourceRange: ['192.0.2.0/24'] } },
     },
     serversTransports: {
@@ -291,6 +294,9 @@ export const fileCases: Readonly<Record<string, (proxy: EntryPorts) => Promise<v
       await get(proxy, 'sso', '/x%20y?a=b&c'),
       `302 pages GET sso.test /sign_in/401?rd=${rd}`,
     )
+  },
+  async 'the response to forwardauth may have a large head'(proxy) {
+    assert.match(await get(proxy, 'token'), /^200 a /)
   },
   async 'any Upgrade reaches the server, unless a guard refuses it'({ web }) {
     const fields =
