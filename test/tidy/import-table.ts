@@ -214,6 +214,7 @@ export const importTable: Readonly<Record<string, readonly string[]>> = {
     'mesh/wire',
     'src/model',
     'src/model/formats',
+    'src/node/containers',
     'src/platform/completion',
     'src/platform/runtime',
     'src/wire',

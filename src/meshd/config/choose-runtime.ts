@@ -5,6 +5,7 @@ import { get, type IncomingMessage } from 'node:http'
 import { json } from 'node:stream/consumers'
 import * as z from 'zod'
 import { errorMessage, isFault, MeshError } from '#mesh/base/mesh-error.ts'
+import { requireEngineNotStopped } from '#node/containers/docker/socket-activation.ts'
 import type { Config } from './config.ts'
 
 const requestTimeoutMs = 5000
@@ -81,6 +82,7 @@ async function pingEngine(socketPath: string): Promise<string | null> {
 }
 
 async function callEngine(socketPath: string, path: string): Promise<IncomingMessage> {
+  await requireEngineNotStopped(socketPath)
   const request = get({ socketPath, path, timeout: requestTimeoutMs, agent: false })
   request.once('timeout', () =>
     request.destroy(new Error(`no response within ${requestTimeoutMs} ms`)),

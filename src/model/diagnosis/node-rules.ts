@@ -76,11 +76,15 @@ const defectProblems: Readonly<Record<EngineDefect, Omit<Problem, 'Check'>>> = {
 function* engineProblems({ observation: { engine } }: ObservedNode): Generator<Problem> {
   if (engine?.defect !== undefined) yield { Check: 'engine', ...defectProblems[engine.defect] }
   if (engine === null || engine.error === null) return
+  const [reason, Remedy] = splitRemedy(
+    engine.error,
+    'read `journalctl -u docker` there, and run `systemctl restart docker`',
+  )
   yield {
     Check: 'engine',
     Severity: 'error',
-    Problem: `the container engine does not respond (${engine.error}), so no task can start or stop`,
-    Remedy: 'read `journalctl -u docker` there, and run `systemctl restart docker`',
+    Problem: `the container engine does not respond (${reason}), so no task can start or stop`,
+    Remedy,
   }
 }
 

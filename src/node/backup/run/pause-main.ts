@@ -6,10 +6,13 @@ import { once } from 'node:events'
 import { request, type IncomingMessage } from 'node:http'
 import { text } from 'node:stream/consumers'
 import { setTimeout as sleep } from 'node:timers/promises'
+import { requireEngineNotStopped } from '../../containers/docker/socket-activation.ts'
 
 const requestTimeoutMs = 15_000
 const retryMs = 500
 const maxAttempts = 120
+const stoppedRetryMs = 3000
+const maxLifeSeconds = 7 * 86_400
 
 const [socketPath = '', limitMs = '', ...ids] = process.argv.slice(2)
 // A command that kills the daemon by its name must not match this process.
@@ -36,10 +39,23 @@ process.exit(exitCode)
 async function thaw(id: string, pause: Promise<string | null>): Promise<void> {
   if ((await pause)?.includes('already paused')) return
   for (let attempt = 0; attempt < maxAttempts; attempt++) {
+    await waitWhileEngineIsStopped()
     const error = await post(`${id}/unpause`)
     if (error === null || /not paused|not running|no such container/i.test(error)) return
     await sleep(retryMs)
   }
+}
+
+/** With `live-restore`, the containers are still paused when the engine is started again. */
+async function waitWhileEngineIsStopped(): Promise<void> {
+  while (process.uptime() < maxLifeSeconds) {
+    try {
+      return await requireEngineNotStopped(socketPath)
+    } catch {
+      await sleep(stoppedRetryMs)
+    }
+  }
+  process.exit(1)
 }
 
 /** Resolves with the engine's error, or null. */

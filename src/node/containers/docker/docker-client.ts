@@ -1,5 +1,6 @@
 import Docker from 'dockerode'
 import { minorOf } from './min-api-version.ts'
+import { requireEngineNotStopped } from './socket-activation.ts'
 import { engineFault } from '../engine-fault.ts'
 
 /** Minor number of the newest API version that meshd is tested with (Engine 28.5). */
@@ -48,7 +49,13 @@ export class DockerClient {
 
   constructor(socketPath: string) {
     // Without `host` and `protocol`, a tcp:// or ssh:// DOCKER_HOST would override the socket.
-    this.#modem = new Docker({ socketPath, host: undefined, protocol: 'http' }).modem as Modem
+    const direct = new Docker({ socketPath, host: undefined, protocol: 'http' }).modem as Modem
+    this.#modem = {
+      dial: (request, done) =>
+        void requireEngineNotStopped(socketPath)
+          .then(() => direct.dial(request, done))
+          .catch(done),
+    }
     const modem: Modem = {
       dial: (request, done) => void this.#send(request).then((result) => done(null, result), done),
     }

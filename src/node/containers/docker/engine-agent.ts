@@ -1,5 +1,7 @@
 import { Agent } from 'node:http'
 import { Socket } from 'node:net'
+import type { Duplex } from 'node:stream'
+import { requireEngineNotStopped } from './socket-activation.ts'
 
 type Done = (error?: Error | null) => void
 type Chunks = { chunk: unknown; encoding: BufferEncoding }[]
@@ -31,7 +33,14 @@ export class EngineAgent extends Agent {
     this.#socketPath = socketPath
   }
 
-  override createConnection(): Socket {
-    return new EngineSocket().connect(this.#socketPath)
+  override createConnection(
+    _options: unknown,
+    done?: (error: Error | null, socket: Duplex) => void,
+  ): undefined {
+    const socket = new EngineSocket()
+    void requireEngineNotStopped(this.#socketPath).then(
+      () => done?.(null, socket.connect(this.#socketPath)),
+      (error: Error) => done?.(error, socket),
+    )
   }
 }

@@ -12,6 +12,7 @@ import type Docker from 'dockerode'
 import type { ContainerInspectInfo } from 'dockerode'
 import type { Clock } from '#mesh/base/clock.ts'
 import type { DockerCalls } from './calls.ts'
+import { EngineStoppedError, requireEngineNotStopped } from './socket-activation.ts'
 
 /** Marks a container that was created while the engine had `live-restore` enabled. */
 export const liveRestoreLabel = 'mesh.live-restore'
@@ -54,7 +55,12 @@ export async function wasInterrupted(
  * Whether the engine refuses connections. It closes its listeners before it stops containers, but
  * still serves those that are open, and even starts containers for them. So this opens a new one.
  */
-export function isShuttingDown(socketPath: string, signal: AbortSignal): Promise<boolean> {
+export async function isShuttingDown(socketPath: string, signal: AbortSignal): Promise<boolean> {
+  try {
+    await requireEngineNotStopped(socketPath)
+  } catch (error) {
+    return error instanceof EngineStoppedError
+  }
   return new Promise((resolve, reject) => {
     get({ socketPath, path: '/_ping', agent: false, signal }, (response) => {
       response.resume()
