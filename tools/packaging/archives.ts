@@ -118,6 +118,13 @@ function writeShared(share: string, version: string): void {
   }
 }
 
+/** By template, where the firewalls look for it. */
+const firewallProfiles = {
+  'ufw-profile': 'etc/ufw/applications.d/meshd',
+  'firewalld-service.xml': 'usr/lib/firewalld/services/meshd.xml',
+  'firewalld-zone.xml': 'usr/lib/firewalld/zones/meshd-bridges.xml',
+}
+
 /** False for the password file that the example stack's instructions create. */
 const isDocument = (path: string): boolean => basename(path) !== 'db_password.txt'
 
@@ -149,6 +156,9 @@ export async function buildTarball(
   writeShared(join(root, 'share'), version)
   copyDocuments(root)
   writeTreeFile(join(root, 'share/config.yaml'), template('config.yaml'))
+  for (const [name, path] of Object.entries(firewallProfiles)) {
+    writeTreeFile(join(root, 'share', path.replace(/^etc|^usr\/lib/, '')), template(name))
+  }
   const unit = template('meshd.service').replace('/usr/bin/', '/usr/local/bin/')
   writeTreeFile(join(root, 'share/meshd.service'), unit)
   const archive = join(outDir, `${name}.tar${isCompressed ? '.gz' : ''}`)
@@ -186,6 +196,7 @@ export async function buildDeb(
   }
   write('lib/systemd/system/meshd.service', template('meshd.service'))
   write('etc/meshd/config.yaml', template('config.yaml'))
+  for (const [name, path] of Object.entries(firewallProfiles)) write(path, template(name))
   const bytes = globSync('**', { cwd: root }).map((path) => statSync(join(root, path)).size)
   const depends = [
     'libc6 (>= 2.28)',
@@ -214,7 +225,7 @@ Description: container orchestrator for Docker Swarm users
  with meshctl or with the docker CLI.
 `,
   )
-  write('DEBIAN/conffiles', '/etc/meshd/config.yaml\n')
+  write('DEBIAN/conffiles', `/etc/meshd/config.yaml\n/${firewallProfiles['ufw-profile']}\n`)
   for (const name of ['preinst', 'postinst', 'prerm', 'postrm'])
     write(`DEBIAN/${name}`, expand(name))
   // A copy has the mode of its source, which depends on the umask of the checkout.

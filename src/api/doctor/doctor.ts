@@ -29,6 +29,19 @@ import { observedPartsOf, sendSlowJson, slowQueryLimits } from './node-access.ts
 const text = z.string().max(4096)
 const error = text.nullable()
 
+/** These become part of a command that the operator runs, so they have no syntax of the shell. */
+const firewallName = z.string().regex(/^[\w+./-]{1,128}$/)
+const firewallSchema = z.discriminatedUnion('name', [
+  z.object({ name: z.literal('ufw') }),
+  z.object({
+    name: z.literal('firewalld'),
+    clientZone: firewallName,
+    peerZones: z.array(firewallName),
+    bridgeZone: firewallName,
+    closedBridges: z.array(z.object({ zone: firewallName, entry: firewallName })),
+  }),
+])
+
 const observationSchema: z.ZodType<NodeObservation> = z.object({
   version: text,
   engine: z
@@ -40,6 +53,7 @@ const observationSchema: z.ZodType<NodeObservation> = z.object({
     lacksForwarding: z.boolean(),
     conntrackUsage: z.number(),
   }),
+  firewall: firewallSchema.optional(),
   disks: z.array(
     z.object({
       use: z.enum(['meshd', 'engine']),

@@ -93,6 +93,21 @@ export const engineDefects = ['rootless', 'rules-flushed', 'settings-hidden'] as
 /** An engine that responds, but does not work as meshd needs it to. */
 export type EngineDefect = (typeof engineDefects)[number]
 
+/** The program that manages a node's firewall. */
+export type FirewallObservation =
+  | { readonly name: 'ufw' }
+  | {
+      readonly name: 'firewalld'
+      /** The zone of the interface that has the node's address. */
+      readonly clientZone: string
+      /** The zones that apply to the addresses of the other nodes. */
+      readonly peerZones: readonly string[]
+      /** A zone that accepts all traffic. */
+      readonly bridgeZone: string
+      /** The overlay bridges in other zones. `entry` is an interface name, or a prefix with `+`. */
+      readonly closedBridges: readonly { readonly zone: string; readonly entry: string }[]
+    }
+
 /** Everything that one node observes. */
 export interface NodeObservation {
   readonly version: string
@@ -111,6 +126,7 @@ export interface NodeObservation {
     /** The used share of the connection tracking table, from 0 to 1. */
     readonly conntrackUsage: number
   }
+  readonly firewall?: FirewallObservation | undefined
   readonly disks: readonly DiskObservation[]
   readonly raft: { readonly isLeader: boolean; readonly appliedIndex: number }
   readonly certificate: { readonly notBeforeMs: number; readonly notAfterMs: number }

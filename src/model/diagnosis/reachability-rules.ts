@@ -1,4 +1,5 @@
 // Nodes that do not respond, and cluster ports that are blocked.
+import { clusterPortRemedies } from './firewall-remedies.ts'
 import { describeLossyPaths, lossyPathsOf } from './mtu-rules.ts'
 import {
   observedNodes,
@@ -96,7 +97,11 @@ export function checkReachability(examination: Examination): Reachability {
       ?.get(to)
       ?.some((probe) => probe.kind === kind) === true
   return {
-    findings: [...mergeProblems(problems), ...blockedPorts(failed), ...describeLossyPaths(lossy)],
+    findings: [
+      ...mergeProblems(problems),
+      ...blockedPorts(failed, examination),
+      ...describeLossyPaths(lossy),
+    ],
     down,
     isBlocked: (kind, one, other) =>
       hasFailed(kind, one, other) || hasFailed(kind, other, one) || isLossy(one, other),
@@ -152,13 +157,13 @@ function explainUnchecked(
   }
 }
 
-function blockedPorts(failed: readonly FailedProbe[]): Finding[] {
+function blockedPorts(failed: readonly FailedProbe[], { nodes }: Examination): Finding[] {
   const groups = [...Map.groupBy(failed, ({ kind }) => kind)].flatMap(([kind, ofKind]) => {
     const byFirewall = groupBySuspect(ofKind, ({ from, to }) => [`>${to}`, `<${from}`])
     // Firewalls that block one direction among the same nodes probably have the same rules.
     const alike = Map.groupBy(byFirewall, ([suspect, probes]) => {
-      const nodes = new Set([...distinct(probes, 'from'), ...distinct(probes, 'to')])
-      return `${suspect[0]}${[...nodes].sort().join()}`
+      const names = new Set([...distinct(probes, 'from'), ...distinct(probes, 'to')])
+      return `${suspect[0]}${[...names].sort().join()}`
     })
     return [...alike.values()].map((same) => {
       const probes = same.flatMap(([, each]) => each)
@@ -179,7 +184,13 @@ function blockedPorts(failed: readonly FailedProbe[]): Finding[] {
       Severity: 'error',
       Nodes: [...new Set([...to, ...from])],
       Problem: `${listOf(ports)} ${verb} blocked from ${listOf(from)} to ${listOf(to)} (${errors}); needed for ${purposes}`,
-      Remedy: `allow ${listOf(ports)} into ${listOf(to)} and out of ${listOf(from)}, in the firewalls of the machines and of your provider`,
+      Remedy: [
+        `allow ${listOf(ports)} into ${listOf(to)} and out of ${listOf(from)}, in the firewalls of the machines and of your provider`,
+        ...clusterPortRemedies(
+          nodes.filter(({ name }) => to.includes(name)),
+          ports,
+        ),
+      ].join('; '),
     }
   })
 }

@@ -1,5 +1,6 @@
 // The rules for published ports and overlay networks.
 import { dnsPort } from '../network.ts'
+import { closedBridgesRemedy, openPortsCommand } from './firewall-remedies.ts'
 import {
   hasBrokenEngine,
   observedNodes,
@@ -30,7 +31,7 @@ function* portProblems(
   { observation }: ObservedNode,
   closedToPeer: ReadonlySet<string>,
 ): Generator<Omit<NodeProblem, 'node' | 'Check'>> {
-  const { ports } = observation
+  const { ports, firewall } = observation
   if (ports === null) {
     const Problem = 'the ingress is not running, so published ports and overlay networks are down'
     return yield { Severity: 'error', Problem, Remedy: 'read `journalctl -u meshd` there' }
@@ -62,11 +63,14 @@ function* portProblems(
   }
   const filtered = bound.filter((it) => it.connectError === null && closedToPeer.has(it.port))
   if (filtered.length > 0) {
+    const closedPorts = filtered.map(({ port }) => port)
+    const how = firewall
+      ? `${firewall.name} with \`${openPortsCommand(firewall, closedPorts, true)}\``
+      : 'the firewall'
     yield {
       Severity: 'warning',
       Problem: `connections to ${labels(filtered)} succeed from the node itself, but not from another node`,
-      Remedy:
-        "unless that is intended, allow them in the firewall; unlike Swarm's, published ports pass the INPUT chain",
+      Remedy: `unless that is intended, allow them in ${how}; unlike Swarm's, published ports pass the INPUT chain`,
     }
   }
   const cutOff = bound.filter(({ taskError }) => taskError !== null)
@@ -151,7 +155,12 @@ export function checkNetworks(examination: Examination, reachability: Reachabili
       node: node.name,
     })),
   )
-  return [...brokenPaths(failed, hasWorkingPath), ...mergeProblems(problems)]
+  const paths = brokenPaths(failed, hasWorkingPath).map((finding) => {
+    const involved = usable.filter(({ name }) => finding.Nodes.includes(name))
+    const remedies = involved.flatMap((node) => closedBridgesRemedy(node) ?? [])
+    return remedies.length === 0 ? finding : { ...finding, Remedy: remedies.join('; ') }
+  })
+  return [...paths, ...mergeProblems(problems)]
 }
 
 /** `from` and `to` are node names. */
@@ -177,9 +186,10 @@ function brokenPaths(failed: readonly FailedPath[], hasWorkingPath: boolean): Fi
 }
 
 function* overlayProblems(
-  { observation: { overlays } }: ObservedNode,
+  node: ObservedNode,
   broken: ReadonlySet<string>,
 ): Generator<Omit<NodeProblem, 'node' | 'Check'>> {
+  const { overlays } = node.observation
   const describe = (field: 'skipped' | 'dnsError' | 'vipError'): string | null => {
     const failed = overlays.filter(
       (it) => it[field] !== null && !(field === 'vipError' && broken.has(it.network)),
@@ -193,7 +203,9 @@ function* overlayProblems(
     yield {
       Severity: 'error',
       Problem: `containers cannot resolve service names on ${dns}`,
-      Remedy: `allow ${dnsPort}/udp and ${dnsPort}/tcp from the interfaces mb-* in the firewall's input chain`,
+      Remedy:
+        closedBridgesRemedy(node) ??
+        `allow ${dnsPort}/udp and ${dnsPort}/tcp from the interfaces mb-* in the firewall's input chain`,
     }
   }
   if (vip !== null) {

@@ -15,11 +15,13 @@ import { lacksEngineRules } from './engine-rules.ts'
 import { probeHostPorts } from './host-port-probes.ts'
 import { probeMtu } from './mtu-probes.ts'
 import type { ObservedParts } from './node-parts.ts'
+import { observeFirewall } from './observe-firewall.ts'
 import { probeOverlays } from './overlay-probes.ts'
 import { probePeerPorts, probePeers, probePublishedPorts } from './port-probes.ts'
 
 const diskTimeoutMs = 2000
 const defectTimeoutMs = 4000
+const firewallTimeoutMs = 7000
 const catchUpTimeoutMs = 5000
 const catchUpPollMs = 100
 
@@ -28,7 +30,7 @@ const catchUpPollMs = 100
  * 10 s.
  */
 export async function observeNode(parts: ObservedParts): Promise<Omit<NodeObservation, 'raft'>> {
-  const [machine, kernel, peers, ingressPorts, hostPorts, peerPorts, overlays, mtu] =
+  const [machine, kernel, peers, ingressPorts, hostPorts, peerPorts, overlays, mtu, firewall] =
     await Promise.all([
       observeEngineAndDisks(parts),
       observeKernel(parts),
@@ -38,6 +40,7 @@ export async function observeNode(parts: ObservedParts): Promise<Omit<NodeObserv
       probePeerPorts(parts),
       probeOverlays(parts),
       probeMtu(parts),
+      withTimeout(parts.clock, firewallTimeoutMs, observeFirewall(parts), () => undefined),
     ])
   const pem = parts.node.identity?.certificatePem
   const leaf = pem === undefined ? null : new X509Certificate(pem)
@@ -47,7 +50,18 @@ export async function observeNode(parts: ObservedParts): Promise<Omit<NodeObserv
   }
   const { version } = parts
   const ports = ingressPorts && [...ingressPorts, ...hostPorts]
-  return { version, ...machine, kernel, certificate, peers, ports, peerPorts, overlays, mtu }
+  return {
+    version,
+    ...machine,
+    kernel,
+    certificate,
+    peers,
+    ports,
+    peerPorts,
+    overlays,
+    mtu,
+    firewall,
+  }
 }
 
 async function observeEngineAndDisks(

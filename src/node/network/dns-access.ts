@@ -1,7 +1,7 @@
 // Lets containers reach the DNS server on a host that drops unknown incoming packets.
 //
 // An `accept` in one nftables table does not override a `drop` in another, so the exception has to
-// be in the firewall's own chain. firewalld needs none: the engine puts its bridges in an open zone.
+// be in the firewall's own chain. For firewalld, see `firewalld.ts`.
 import type { Log } from '#mesh/base/log.ts'
 import { dnsPort } from '#model/network.ts'
 import type { RunCommand } from './host-command.ts'

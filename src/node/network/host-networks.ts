@@ -20,6 +20,7 @@ import {
 } from './engine-plan.ts'
 import { syncDnsAccess, warnOfInputPolicy } from './dns-access.ts'
 import { Firewall } from './firewall.ts'
+import { FirewalldBridges } from './firewalld.ts'
 import type { RunCommand } from './host-command.ts'
 import {
   findMissingSupport,
@@ -60,6 +61,7 @@ const minPassIntervalMs = 100
 export class HostNetworks implements Disposable {
   readonly #deps: HostNetworksDeps
   readonly #firewall: Firewall
+  readonly #firewalld: FirewalldBridges
   readonly #flows: StaleFlows
   readonly #returnPath: ReturnPath
   readonly #returnLoop: SerialLoop
@@ -94,6 +96,7 @@ export class HostNetworks implements Disposable {
   constructor(deps: HostNetworksDeps) {
     this.#deps = deps
     this.#firewall = new Firewall(deps.run)
+    this.#firewalld = new FirewalldBridges(deps)
     this.#flows = new StaleFlows(deps.run, deps.log)
     this.#returnPath = new ReturnPath(deps.run)
     this.#returnLoop = new SerialLoop(deps.clock, minPassIntervalMs, () => this.#returnPass())
@@ -288,6 +291,7 @@ export class HostNetworks implements Disposable {
     this.#existing = existing
     this.#failures = failures
     if (hasChanged) void this.#kernelLoop.run()
+    await this.#firewalld.sync(this.#isLeaving ? [] : existing)
   }
 
   /** Finds out whether the engine can create bridges again, although the node may need none. */
