@@ -1,11 +1,16 @@
 # Sourced by the scripts that take programs from another Debian suite than the system's.
 
+# Prints the address of the system's Debian mirror, or nothing.
+mirror() {
+  # shellcheck disable=SC1091,SC2016
+  (. /etc/os-release && apt-get indextargets --no-release-info \
+    --format '$(REPO_URI)' "Release: $VERSION_CODENAME" | sed -n 1p)
+}
+
 # download SUITE DIRECTORY PACKAGE…: uses the system's mirror, with apt state of its own.
 download() {
   local mirror apt
-  # shellcheck disable=SC1091,SC2016
-  mirror=$(. /etc/os-release && apt-get indextargets --no-release-info \
-    --format '$(REPO_URI)' "Release: $VERSION_CODENAME" | sed -n 1p)
+  mirror=$(mirror)
   [ -n "$mirror" ] || { echo 'apt has no Debian mirror configured' >&2; return 1; }
   mkdir -p "$2/lists/partial"
   echo "deb [signed-by=/usr/share/keyrings/debian-archive-keyring.gpg] $mirror $1 main" >"$2/sources.list"

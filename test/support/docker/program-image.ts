@@ -31,16 +31,25 @@ export async function importImage(
   contents: ImageContents,
   machines: readonly Machine[] = fixture.machines,
 ): Promise<void> {
-  const root = await mkdtemp(join(fixture.dir, 'image-'))
-  const archive = `${root}.tar`
-  await fillRoot(root, contents)
-  await outputOf('tar', '-C', root, '-cf', archive, '.')
-  const changes = ['ENV PATH=/usr/bin:/bin', 'CMD ["sh"]', ...(contents.changes ?? [])]
-  const flags = changes.flatMap((change) => ['--change', change])
+  const { archive, flags } = await packImage(fixture.dir, contents)
   await Promise.all(
     machines.flatMap(({ engine }) => engine?.docker('import', ...flags, archive, tag) ?? []),
   )
-  await Promise.all([rm(root, { recursive: true }), rm(archive)])
+  await rm(archive)
+}
+
+/** Writes the archive of an image into `dir`. Returns its path, and the flags for `docker import`. */
+export async function packImage(
+  dir: string,
+  contents: ImageContents,
+): Promise<{ archive: string; flags: string[] }> {
+  const root = await mkdtemp(join(dir, 'image-'))
+  const archive = `${root}.tar`
+  await fillRoot(root, contents)
+  await outputOf('tar', '-C', root, '-cf', archive, '.')
+  await rm(root, { recursive: true })
+  const changes = ['ENV PATH=/usr/bin:/bin', 'CMD ["sh"]', ...(contents.changes ?? [])]
+  return { archive, flags: changes.flatMap((change) => ['--change', change]) }
 }
 
 async function fillRoot(root: string, contents: ImageContents): Promise<void> {

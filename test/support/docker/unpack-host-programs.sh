@@ -16,16 +16,19 @@ flock 9
 
 if [ ! -e "$cache/installed" ]; then
   rm -rf "${cache:?}"/{work,root,bin}
+  # The programs of a newer suite than the system's need its C library too.
+  if [ "$suite" = bullseye ]; then libc=(); else libc=(libc6); fi
   download "$suite" "$cache/work" nftables libnftables1 libnftnl11 libjansson4 iproute2 '^libbpf[0-9]+$' \
-    iptables libxtables12 conntrack libnetfilter-conntrack3
+    iptables libxtables12 conntrack libnetfilter-conntrack3 "${libc[@]}"
   for package in "$cache"/work/*.deb; do dpkg-deb --extract "$package" "$cache/root"; done
   rm -rf "$cache/work"
   mkdir "$cache/bin"
   libraries=$(echo "$cache"/root/usr/lib/*-linux-gnu)
+  loader=$(compgen -G "$libraries/ld-linux-*" || true)
   for program in nft ip iptables-nft conntrack; do
     file=$(PATH=$cache/root/usr/sbin:$cache/root/usr/bin:$cache/root/bin command -v "$program")
-    printf '#!/bin/sh\nLD_LIBRARY_PATH=%q XTABLES_LIBDIR=%q exec %q "$@"\n' \
-      "$libraries" "$libraries/xtables" "$file" >"$cache/bin/${program%-nft}"
+    printf '#!/bin/sh\nLD_LIBRARY_PATH=%q XTABLES_LIBDIR=%q exec %s %q "$@"\n' \
+      "$libraries" "$libraries/xtables" "$loader" "$file" >"$cache/bin/${program%-nft}"
   done
   chmod +x "$cache"/bin/*
   touch "$cache/installed"

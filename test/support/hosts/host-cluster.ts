@@ -1,0 +1,55 @@
+// Sets up meshd and a firewall on Debian hosts, with the commands of the documents.
+
+import { basename } from 'node:path'
+import type { Finding } from '#model/diagnosis/report.ts'
+import { packImage, type ImageContents } from '../docker/program-image.ts'
+import { buildPackages, documentedCommands } from '../package/documents.ts'
+import { hostRange, type DebianHost, type DebianLan } from './debian-hosts.ts'
+
+/** Runs a script on all hosts at the same time. */
+export const runOnAll = ({ hosts }: DebianLan, script: string): Promise<string[]> =>
+  Promise.all(hosts.map((host) => host.run(script)))
+
+/** Builds the package, and installs it and `images` on every host. */
+export async function installMeshd(
+  lan: DebianLan,
+  images: Readonly<Record<string, ImageContents>>,
+): Promise<void> {
+  await buildPackages(lan.share, '--no-compress')
+  const [install] = documentedCommands('docs/install.md', 'The Debian package')
+  await runOnAll(lan, `${install} --yes`)
+  for (const [tag, contents] of Object.entries(images)) {
+    const { archive, flags } = await packImage(lan.share, contents)
+    const quoted = flags.map((flag) => `'${flag}'`).join(' ')
+    await runOnAll(lan, `docker import ${quoted} ${basename(archive)} ${tag}`)
+  }
+}
+
+/** Returns a script that installs and starts a firewall. It also opens port 8080. */
+export function firewallScript(name: 'ufw' | 'firewalld'): string {
+  const rules = documentedCommands('docs/firewall.md', name)
+    .join('\n')
+    .replaceAll('10.0.0.0/24', hostRange)
+    .replace('80,443', '80,443,8080')
+    .replace(/^(.*?) --add-service.* http .*$/gm, '$&\n$1 --add-port 8080/tcp')
+  return name === 'ufw'
+    ? `apt install --yes ufw\n${rules}\nufw --force enable`
+    : `apt install --yes firewalld\nsystemctl start firewalld\n${rules}`
+}
+
+/** Makes all hosts managers of one cluster. */
+export async function formCluster({ hosts: [first, ...others] }: DebianLan): Promise<void> {
+  if (first === undefined) return
+  await first.run(`meshctl swarm init --advertise-addr ${first.address}`)
+  const token = await first.run('meshctl swarm join-token --quiet manager')
+  for (const host of others) {
+    await host.run(`meshctl swarm join --token ${token} ${first.address}:2377`)
+  }
+}
+
+/** Returns what `meshctl doctor` finds, apart from this machine's free disk space. */
+export async function findingsOn(host: DebianHost): Promise<Finding[]> {
+  const { stdout } = await host.attempt('meshctl doctor --format json')
+  const { Findings } = JSON.parse(stdout) as { Findings: Finding[] }
+  return Findings.filter(({ Check }) => Check !== 'disk')
+}
