@@ -5,7 +5,7 @@ import { get, type IncomingMessage } from 'node:http'
 import { json } from 'node:stream/consumers'
 import * as z from 'zod'
 import { errorMessage, isFault, MeshError } from '#mesh/base/mesh-error.ts'
-import { requireEngineNotStopped } from '#node/containers/docker/socket-activation.ts'
+import { requireEngineNotStopped } from '#node/containers/socket-activation.ts'
 import type { Config } from './config.ts'
 
 const requestTimeoutMs = 5000

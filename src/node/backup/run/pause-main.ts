@@ -6,13 +6,13 @@ import { once } from 'node:events'
 import { request, type IncomingMessage } from 'node:http'
 import { text } from 'node:stream/consumers'
 import { setTimeout as sleep } from 'node:timers/promises'
-import { requireEngineNotStopped } from '../../containers/docker/socket-activation.ts'
+import { requireEngineNotStopped } from '../../containers/socket-activation.ts'
 
 const requestTimeoutMs = 15_000
 const retryMs = 500
 const maxAttempts = 120
 const stoppedRetryMs = 3000
-const maxLifeSeconds = 7 * 86_400
+const maxWaitSeconds = 7 * 86_400
 
 const [socketPath = '', limitMs = '', ...ids] = process.argv.slice(2)
 // A command that kills the daemon by its name must not match this process.
@@ -48,7 +48,7 @@ async function thaw(id: string, pause: Promise<string | null>): Promise<void> {
 
 /** With `live-restore`, the containers are still paused when the engine is started again. */
 async function waitWhileEngineIsStopped(): Promise<void> {
-  while (process.uptime() < maxLifeSeconds) {
+  while (process.uptime() < maxWaitSeconds) {
     try {
       return await requireEngineNotStopped(socketPath)
     } catch {

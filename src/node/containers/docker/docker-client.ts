@@ -1,6 +1,6 @@
 import Docker from 'dockerode'
 import { minorOf } from './min-api-version.ts'
-import { requireEngineNotStopped } from './socket-activation.ts'
+import { requireEngineNotStopped } from '../socket-activation.ts'
 import { engineFault } from '../engine-fault.ts'
 
 /** Minor number of the newest API version that meshd is tested with (Engine 28.5). */

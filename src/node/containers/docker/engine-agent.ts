@@ -1,7 +1,7 @@
 import { Agent } from 'node:http'
 import { Socket } from 'node:net'
 import type { Duplex } from 'node:stream'
-import { requireEngineNotStopped } from './socket-activation.ts'
+import { requireEngineNotStopped } from '../socket-activation.ts'
 
 type Done = (error?: Error | null) => void
 type Chunks = { chunk: unknown; encoding: BufferEncoding }[]

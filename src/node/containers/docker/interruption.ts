@@ -12,7 +12,7 @@ import type Docker from 'dockerode'
 import type { ContainerInspectInfo } from 'dockerode'
 import type { Clock } from '#mesh/base/clock.ts'
 import type { DockerCalls } from './calls.ts'
-import { EngineStoppedError, requireEngineNotStopped } from './socket-activation.ts'
+import { EngineStoppedError, requireEngineNotStopped } from '../socket-activation.ts'
 
 /** Marks a container that was created while the engine had `live-restore` enabled. */
 export const liveRestoreLabel = 'mesh.live-restore'

@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { isUnitStopped } from '#node/containers/docker/socket-activation.ts'
+import { isUnitStopped } from '#node/containers/socket-activation.ts'
 
 for (const [name, state, inactiveSince, isStopped] of [
   ['a stopped engine is not started', 'inactive', 5_000_000, true],

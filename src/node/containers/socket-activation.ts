@@ -36,7 +36,7 @@ export async function requireEngineNotStopped(socketPath: string): Promise<void>
   if (!isGuarded) return
   const guard = guards.get(socketPath) ?? new ActivationGuard(socketPath)
   guards.set(socketPath, guard)
-  if (!guard.isAccepting()) await guard.askSystemd()
+  if (!guard.isAccepting()) await guard.querySystemd()
 }
 
 /**
@@ -63,7 +63,7 @@ class ActivationGuard {
   #known: { readonly file: string; readonly activation: Activation | null } | null = null
   /** The engine's copy of the listening socket, as a link in /proc and its target. */
   #listener: { readonly link: string; readonly target: string } | null = null
-  #asking: Promise<void> | null = null
+  #pendingQuery: Promise<void> | null = null
 
   constructor(socketPath: string) {
     this.#socketPath = socketPath
@@ -79,12 +79,12 @@ class ActivationGuard {
   }
 
   /** Callers at the same time share one answer. */
-  askSystemd(): Promise<void> {
-    this.#asking ??= this.#ask().finally(() => (this.#asking = null))
-    return this.#asking
+  querySystemd(): Promise<void> {
+    this.#pendingQuery ??= this.#query().finally(() => (this.#pendingQuery = null))
+    return this.#pendingQuery
   }
 
-  async #ask(): Promise<void> {
+  async #query(): Promise<void> {
     const activation = await this.#findActivation().catch(() => null)
     if (activation === null) return
     const names = 'ActiveState,InactiveEnterTimestampMonotonic,MainPID'
