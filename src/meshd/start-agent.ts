@@ -107,7 +107,7 @@ export async function startAgent(options: StartAgentOptions): Promise<RunningAge
         const serviceId = taskById(store.view.catalog, task)?.serviceId ?? ''
         return ingress.drain({ task, serviceId }, deadlineMs)
       },
-      probe,
+      probe: (address) => probe(address, overlays?.gatewayFor(address)),
       overlays,
       volumes,
     },

@@ -77,6 +77,13 @@ export function addressOn(
   return found && hostOf(found)
 }
 
+/** Pairs each address of a task with its network's gateway, from which alone the host reaches it. */
+export const gatewaysOf = (catalog: CatalogReader, task: Task | undefined): [string, string][] =>
+  (task?.Addresses ?? []).flatMap((address) => {
+    const gateway = getBody(catalog, 'network', address.NetworkID)?.Gateway
+    return gateway === undefined ? [] : [[hostOf(address), gateway]]
+  })
+
 /** The claims for the addresses of a task, or for the virtual IPs of a service. */
 export const addressClaims = (addresses: readonly NetworkAddress[] = []): string[] =>
   addresses.map((each) => addressClaim(each.NetworkID, hostOf(each)))
@@ -90,10 +97,19 @@ export const bridgeDevice = (networkId: string): string => `mb-${networkId.slice
 /** The name of the TAP device that connects a network's bridge to the ingress process. */
 export const tapDevice = (networkId: string): string => `mt-${networkId.slice(0, 12)}`
 
+/** The number of the routing table that has the routes of overlay networks. */
+export const overlayRoutingTable = 7947
+
 /** The MAC address that the daemon gives every overlay bridge. Frames from peers are sent to it. */
 export const bridgeMac = '02:6d:65:73:68:01'
 
-/** The MAC address that ARP returns for containers on other nodes. No interface may have it. */
+/**
+ * The MAC address that ARP returns for a container on another node is this prefix and the last three
+ * bytes of its IPv4 address. So a frame names its next hop, even if the packet is for another address.
+ */
+export const containerMacPrefix = '02:6d:66'
+
+/** The source MAC address of the ingress's frames that stand for no container. No interface may have it. */
 export const remoteMac = '02:6d:65:73:68:02'
 
 /**

@@ -199,6 +199,11 @@ export interface NetworkStatus {
    * its engine's networks. Absent in the record of a version without overlay networks.
    */
   readonly localSubnets?: readonly string[]
+  /**
+   * The IPv4 CIDRs that no overlay network may overlap: the node's addresses, routers and name
+   * servers, and its engine's networks. If it is absent, that holds for all of `localSubnets`.
+   */
+  readonly reservedSubnets?: readonly string[]
   /** The node has the rules with which its ingress can dial tasks from a client's address. */
   readonly keepsClientAddresses?: boolean
 }

@@ -278,6 +278,7 @@ const table = z.object({
       draining: z.boolean(),
       targets: z.record(z.string(), z.string()),
       edgeHost: z.ipv4().exactOptional(),
+      gateways: z.record(z.string(), z.string()).exactOptional(),
       transparent: z.object({ ports: z.array(port), subnets: z.array(z.string()) }).exactOptional(),
     }),
   ),

@@ -76,6 +76,7 @@ function forward(action: (forwarder: Forwarder) => void) {
         assert.ok(offset + length <= bytes.length)
         return written.push(Buffer.from(bytes.subarray(offset, offset + length))) > 0
       },
+      isForged: () => false,
       sendToPeer: (_node, bytes, length) => {
         sent.push(Buffer.from(bytes.subarray(0, length)))
         return null
@@ -123,7 +124,10 @@ const fromBridges: FuzzTarget = {
   ],
   decode: (bytes) => {
     const { written, sent } = forward((each) => each.fromBridge(Buffer.from(bytes), bytes.length))
-    for (const frame of sent) assertPacket(frame, local, remote)
+    for (const frame of sent) {
+      if (frame.readUInt16BE(22) === 0x0800) assertPacket(frame, local, remote)
+      else assert.deepEqual(frame.subarray(-4), ipBytes(remote), 'the next hop of a routed packet')
+    }
     return written.length + sent.length > 0
   },
 }

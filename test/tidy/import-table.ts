@@ -288,6 +288,7 @@ export const importTable: Readonly<Record<string, readonly string[]>> = {
     'src/node/containers',
     'src/node/network',
     'src/platform/kernel',
+    'src/platform/runtime',
     'src/wire/tables',
   ],
   'src/node/ingress-control': [

@@ -24,13 +24,14 @@ export function probePort(port: PortAddress, nonce: string): Promise<string | nu
 }
 
 /** Checks that a TCP connection to `address` succeeds. Returns the reason for failure, or null. */
-export const probeTcpConnect = (address: string): Promise<string | null> => probeTcp(address, '')
+export const probeTcpConnect = (address: string, localAddress?: string): Promise<string | null> =>
+  probeTcp(address, '', localAddress)
 
-function probeTcp(address: string, nonce: string): Promise<string | null> {
+function probeTcp(address: string, nonce: string, localAddress?: string): Promise<string | null> {
   const target = parseHostPort(address)
   if (target === null) return Promise.resolve('not an address')
   const { promise, resolve } = Promise.withResolvers<string | null>()
-  const socket = connect(target)
+  const socket = connect({ ...target, localAddress })
   let received = ''
   const timer = setTimeout(() => resolve('no response'), probeTimeoutMs)
   const check = (): void => {

@@ -1,6 +1,8 @@
 import { sleep } from '#mesh/base/clock.ts'
 import { isInCidr } from '#mesh/base/ipv4.ts'
 import { networksOf, overlayLabel, type NetworkView } from '#model/network.ts'
+import { nodeById } from '#model/node.ts'
+import { isPresent, presenceOf } from '#model/observed.ts'
 import type { ApiNetwork } from '#model/responses/objects.ts'
 import type { LocalEngine } from '../server/local-engine.ts'
 import { findEngineNetwork } from '../networks/lookup.ts'
@@ -147,15 +149,36 @@ const noBridge = ({ name }: NetworkView): ApiError =>
 
 /**
  * Checks an address that the user chose with `--ip`. Only this node's engine gives out addresses of
- * its range, so it can refuse a duplicate there.
+ * its range, so it can refuse a duplicate there. Nothing allocates the addresses outside `--ip-range`.
  *
- * @throws ApiError 400 for an address outside that range.
+ * @throws ApiError 400 for any other address, or 409 if a container of another node has it.
  */
-export function checkStaticAddress({ overlay, range }: JoinableNetwork, address: string): void {
+export function checkStaticAddress(
+  context: ApiContext,
+  { overlay, range }: JoinableNetwork,
+  address: string,
+): void {
   if (isInCidr(address, range)) return
-  throw badRequest(
-    `address ${address} cannot be used on this node`,
-    `its stand-alone containers get their addresses on network ${overlay.name} from ${range}; the rest of ${overlay.subnet} is for tasks and other nodes`,
-    'choose an address in that range, or reach the container by its name',
-  )
+  const { IPRange = overlay.subnet } = overlay.body.Spec.IPAM?.Config?.[0] ?? {}
+  if (isInCidr(address, IPRange) || !isInCidr(address, overlay.subnet)) {
+    throw badRequest(
+      `address ${address} cannot be used on this node`,
+      `its stand-alone containers get their addresses on network ${overlay.name} from ${range}; the rest of ${IPRange} is for tasks and other nodes`,
+      `choose an address in that range, or one of ${overlay.subnet} that is outside the network's --ip-range`,
+    )
+  }
+  const { catalog, observed } = context.localView()
+  for (const [id, containers] of observed.containers) {
+    const holder = [...containers.values()].find(({ attachments }) =>
+      attachments.some((each) => each.networkId === overlay.id && each.address === address),
+    )
+    const node = nodeById(catalog, id)
+    if (holder === undefined || node === undefined || id === context.deps.node.self) continue
+    if (!isPresent(presenceOf(observed, id))) continue
+    throw conflict(
+      `address ${address} is already in use`,
+      `container ${holder.name} on node ${node.name} has it`,
+      'stop that container, or choose another address',
+    )
+  }
 }

@@ -101,7 +101,7 @@ async function createContainer(
       const network = joined.get(name)
       return network === undefined
         ? [name, settings]
-        : [network.bridgeName, onBridge(network, settings)]
+        : [network.bridgeName, onBridge(context, network, settings)]
     }),
   )
   const { Dns, DnsOptions } = body.HostConfig ?? {}
@@ -133,7 +133,7 @@ async function connect(
   const network = await resolveForJoin(context, engine, reference)
   const body = connectSchema.safeParse(parseLossless(original)).data
   if (network === null || body === undefined) return engine.forward(req, res, original)
-  const EndpointConfig = onBridge(network, body.EndpointConfig)
+  const EndpointConfig = onBridge(context, network, body.EndpointConfig)
   req.url = withNetwork(req.url, network.bridgeName)
   return engine.forward(req, res, toBody({ ...body, EndpointConfig }))
 }
@@ -153,10 +153,14 @@ const withNetwork = (url: string | undefined, name: string): string =>
   (url ?? '').replace(/\/networks\/[^/]+/, `/networks/${encodeURIComponent(name)}`)
 
 /** Checks a container's settings for an overlay, and drops the id, which the engine does not know. */
-function onBridge(network: JoinableNetwork, settings: EndpointSettings): object {
+function onBridge(
+  context: ApiContext,
+  network: JoinableNetwork,
+  settings: EndpointSettings,
+): object {
   const { NetworkID: _, ...rest } = settings ?? {}
   const address = settings?.IPAMConfig?.IPv4Address
-  if (address) checkStaticAddress(network, address)
+  if (address) checkStaticAddress(context, network, address)
   return rest
 }
 

@@ -26,6 +26,7 @@ export class AddressMap {
   readonly #subnet: Prefix
   /** Null marks an address that has no owner even if it is in a range. */
   readonly #owners = new Map<number, AddressOwner | null>()
+  readonly #members: ReadonlySet<NodeId>
   readonly #ranges: readonly (Prefix & { readonly owner: AddressOwner })[]
 
   constructor(network: OverlayNetwork, self: NodeId) {
@@ -42,11 +43,22 @@ export class AddressMap {
       if (!contains(this.#subnet, address) || (isDown && this.#owners.has(address))) continue
       this.#owners.set(address, { node, isLocal: node === self, isDown })
     }
+    const live = network.endpoints.filter(({ state }) => state !== 'down')
+    this.#members = new Set([...live, ...network.ranges].map(({ node }) => node))
     const { base, mask } = this.#subnet
     const vips = network.services.flatMap(({ vip }) => (vip === undefined ? [] : [toAddress(vip)]))
     for (const address of [this.gateway, base, base | ~mask, ...vips]) {
       this.#owners.set(address, null)
     }
+  }
+
+  isInSubnet(address: number): boolean {
+    return contains(this.#subnet, address)
+  }
+
+  /** Whether a node owns any address that is not down. */
+  isMember(node: NodeId): boolean {
+    return this.#members.has(node)
   }
 
   ownerOf(address: number): AddressOwner | null {

@@ -12,6 +12,7 @@ import {
   minIpHeaderBytes,
   read16,
   read32,
+  setContainerMac,
 } from './packet.ts'
 
 /** Offsets from the start of a frame. */
@@ -49,11 +50,12 @@ export function arpTarget(bytes: Uint8Array, length: number): number | null {
   return sender === 0 || sender === target ? null : target
 }
 
-/** Returns the reply to an ARP request: its target is at `remoteMac`. */
+/** Returns the reply to an ARP request for a container on another node. */
 export function arpReply(request: Uint8Array): Uint8Array {
   const requester = request.subarray(arp.senderMac, arp.senderMac + macBytes)
   const frame = arpFrame(arpOperation.reply, requester)
-  frame.set(mac.remote, arp.senderMac)
+  setContainerMac(frame, field.sourceMac, read32(request, arp.target))
+  setContainerMac(frame, arp.senderMac, read32(request, arp.target))
   frame.writeInt32BE(read32(request, arp.target), arp.sender)
   frame.set(requester, arp.targetMac)
   frame.writeInt32BE(read32(request, arp.sender), arp.target)

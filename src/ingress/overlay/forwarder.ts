@@ -1,6 +1,8 @@
 import type { Clock } from '#mesh/base/clock.ts'
 import type { NodeId } from '#mesh/base/ids.ts'
 import { TokenBucket } from '#mesh/base/rate-limit.ts'
+import { copyBytes } from '#platform/io/byte-buffer.ts'
+import { maxTapFrameBytes } from '#platform/io/tap-reader.ts'
 import { dropReasons, type DropReason, type NetworkCount } from '#wire/ingress-counts.ts'
 import type { AddressMap } from './address-map.ts'
 import {
@@ -11,14 +13,18 @@ import {
   useQuotedDestinationAsSource,
 } from './control-packets.ts'
 import {
+  addressOfMac,
   etherType,
   field,
   hasBytes,
+  isContainerMac,
   isValidIpv4Frame,
   mac,
   read16,
   read32,
   setBytes,
+  setContainerMac,
+  writeWord,
 } from './packet.ts'
 
 /** The counters of one network in one worker. */
@@ -47,10 +53,20 @@ export interface ForwarderDeps {
   writeToTap(bytes: Uint8Array, offset: number, length: number): boolean
   /** Queues the first `length` bytes for a peer. Returns null, or why it cannot. */
   sendToPeer(node: NodeId, bytes: Uint8Array, length: number): DropReason | null
+  /** Whether `source` is in any network of this node, and does not belong to `node` there. */
+  isForged(node: NodeId, source: number): boolean
 }
 
 /** The limit on ICMP errors and on ARP requests that the forwarder creates. */
 const controlRate = { burst: 50, perSecond: 200 } as const
+
+const nextHopBytes = 4
+/** Has room for the next hop behind a frame. Most threads never need it. */
+let routedFrame: Uint8Array | null = null
+
+/** False for "this network", loopback, multicast and the reserved range (RFC 6890). */
+const isUnicast = (address: number): boolean =>
+  address >>> 24 !== 0 && address >>> 24 !== 127 && address >>> 24 < 224
 
 /** Returns the bytes that name a network in a PACKET frame. */
 export const networkTag = (networkId: string): Uint8Array =>
@@ -85,70 +101,113 @@ export class Forwarder {
    *
    * @returns Whether the packet passed all checks.
    */
-  fromPeer(peer: NodeId, bytes: Uint8Array, offset: number, length: number): boolean {
-    const reason = this.#checkInbound(peer, bytes, offset, length)
+  fromPeer(peer: NodeId, bytes: Uint8Array, offset: number, payloadBytes: number): boolean {
+    const isRouted = read16(bytes, offset + field.etherType) === etherType.routed
+    const length = isRouted ? payloadBytes - nextHopBytes : payloadBytes
+    const nextHop = read32(bytes, offset + (isRouted ? length : field.destination))
+    if (isRouted) writeWord(bytes, offset + field.etherType, 2, etherType.ipv4)
+    const reason = isValidIpv4Frame(bytes, offset, length)
+      ? (this.#checkSource(peer, read32(bytes, offset + field.source), isRouted) ??
+        this.#checkDestination(read32(bytes, offset + field.destination), nextHop))
+      : 'malformed'
     if (reason !== null) {
       this.stats.drop(reason)
       return false
     }
-    if (this.#deliver(bytes, offset, length)) {
+    const source = read32(bytes, offset + field.source)
+    // The host's IP stack reverses a VIP's NAT. It must not see a packet that it would route away,
+    // so nftables gives that one the real MAC address of its next hop.
+    if (isRouted) setContainerMac(bytes, offset + field.destinationMac, nextHop)
+    else setBytes(bytes, offset + field.destinationMac, mac.bridge)
+    // This keeps the bridge's entry for the address, without which it would flood the replies.
+    if (this.addresses.isInSubnet(source)) setContainerMac(bytes, offset + field.sourceMac, source)
+    else setBytes(bytes, offset + field.sourceMac, mac.remote)
+    if (this.#deps.writeToTap(bytes, offset, length)) {
       this.stats.packetsIn += 1
       this.stats.bytesIn += length - field.payload
     } else this.stats.drop('no-device')
     return true
   }
 
-  /** Each of these checks is a security rule: a peer may be compromised. */
-  #checkInbound(peer: NodeId, bytes: Uint8Array, frame: number, length: number): DropReason | null {
-    if (!isValidIpv4Frame(bytes, frame, length)) return 'malformed'
-    const source = this.addresses.ownerOf(read32(bytes, frame + field.source))
-    if (source === null || source.node !== peer || source.isDown) return 'wrong-source'
-    const destination = this.addresses.ownerOf(read32(bytes, frame + field.destination))
-    if (destination === null || !destination.isLocal) return 'wrong-destination'
-    return destination.isDown ? 'endpoint-down' : null
+  /** This and the next check are security rules: a peer may be compromised. */
+  #checkSource(peer: NodeId, source: number, isRouted: boolean): DropReason | null {
+    const { addresses } = this
+    if (isRouted && !addresses.isInSubnet(source)) {
+      const mayRoute = addresses.isMember(peer) && isUnicast(source)
+      return mayRoute && !this.#deps.isForged(peer, source) ? null : 'wrong-source'
+    }
+    const owner = addresses.ownerOf(source)
+    return owner === null || owner.node !== peer || owner.isDown ? 'wrong-source' : null
   }
 
-  /** Routes by IP address alone, because a container may still use the MAC of a former holder. */
+  #checkDestination(destination: number, nextHop: number): DropReason | null {
+    const { addresses } = this
+    const owner = addresses.ownerOf(nextHop)
+    if (owner === null || !owner.isLocal) return 'wrong-destination'
+    if (destination !== nextHop && (addresses.isInSubnet(destination) || !isUnicast(destination))) {
+      return 'wrong-destination'
+    }
+    return owner.isDown ? 'endpoint-down' : null
+  }
+
+  /** Within the subnet, the IP address counts: a container may still use the MAC of a former holder. */
   #route(bytes: Uint8Array, length: number): DropReason | null {
     if (!isValidIpv4Frame(bytes, 0, length)) return 'malformed'
     const { addresses, stats } = this
-    const destination = addresses.ownerOf(read32(bytes, field.destination))
-    if (destination === null) return 'no-route'
-    if (destination.isDown) {
-      const error = this.#takeToken() ? hostUnreachableFor(bytes) : null
+    const destination = read32(bytes, field.destination)
+    const isForRouter =
+      !addresses.isInSubnet(destination) && isContainerMac(bytes, field.destinationMac)
+    const nextHop = isForRouter
+      ? addressOfMac(bytes, field.destinationMac, addresses.gateway)
+      : destination
+    const target = addresses.ownerOf(nextHop)
+    if (target === null) return 'no-route'
+    if (target.isDown) {
+      const error = !isForRouter && this.#takeToken() ? hostUnreachableFor(bytes) : null
       if (error !== null) this.#deps.writeToTap(error, 0, error.length)
       return 'endpoint-down'
     }
-    if (destination.isLocal) return this.#returnToBridge(bytes, length)
+    if (target.isLocal) return this.#returnToBridge(bytes, length, isForRouter)
     if (read32(bytes, field.source) === addresses.gateway) useQuotedDestinationAsSource(bytes)
-    const source = addresses.ownerOf(read32(bytes, field.source))
-    if (source === null || !source.isLocal || source.isDown) return 'wrong-source'
+    const source = read32(bytes, field.source)
+    const isFromRouter =
+      !addresses.isInSubnet(source) && !hasBytes(bytes, field.sourceMac, mac.bridge)
+    const owner = addresses.ownerOf(source)
+    if (!isFromRouter && (owner === null || !owner.isLocal || owner.isDown)) return 'wrong-source'
     setBytes(bytes, field.destinationMac, this.tag)
-    const reason = this.#deps.sendToPeer(destination.node, bytes, length)
+    const reason =
+      isForRouter || isFromRouter
+        ? this.#sendRouted(target.node, bytes, length, nextHop)
+        : this.#deps.sendToPeer(target.node, bytes, length)
     if (reason !== null) return reason
     stats.packetsOut += 1
     stats.bytesOut += length - field.payload
     return null
   }
 
+  #sendRouted(node: NodeId, bytes: Uint8Array, length: number, nextHop: number): DropReason | null {
+    if (length + nextHopBytes > maxTapFrameBytes) return 'malformed'
+    const frame = (routedFrame ??= new Uint8Array(maxTapFrameBytes))
+    copyBytes(bytes, 0, length, frame, 0)
+    writeWord(frame, field.etherType, 2, etherType.routed)
+    writeWord(frame, length, nextHopBytes, nextHop)
+    return this.#deps.sendToPeer(node, frame, length + nextHopBytes)
+  }
+
   /** The address has moved to this node, and the sender's neighbour entry is stale. */
-  #returnToBridge(bytes: Uint8Array, length: number): DropReason | null {
+  #returnToBridge(bytes: Uint8Array, length: number, isForRouter: boolean): DropReason | null {
+    const at = field.destinationMac
     // Otherwise the bridge has flooded the frame, and the container has received it too.
-    if (!hasBytes(bytes, field.destinationMac, mac.remote)) return null
+    if (!isContainerMac(bytes, at) && !hasBytes(bytes, at, mac.remote)) return null
     // The host would route the frame back here, unless its own entry is corrected first.
     if (hasBytes(bytes, field.sourceMac, mac.bridge)) {
       if (!this.#takeToken()) return 'no-route'
       const request = bridgeArpRequest(this.addresses.gateway, read32(bytes, field.destination))
       this.#deps.writeToTap(request, 0, request.length)
     }
-    return this.#deliver(bytes, 0, length) ? null : 'no-device'
-  }
-
-  /** Passes a packet to the host's IP stack, which reverses a VIP's NAT and finds the container. */
-  #deliver(bytes: Uint8Array, frame: number, length: number): boolean {
-    setBytes(bytes, frame + field.destinationMac, mac.bridge)
-    setBytes(bytes, frame + field.sourceMac, mac.remote)
-    return this.#deps.writeToTap(bytes, frame, length)
+    if (!isForRouter) setBytes(bytes, at, mac.bridge)
+    setBytes(bytes, field.sourceMac, mac.remote)
+    return this.#deps.writeToTap(bytes, 0, length) ? null : 'no-device'
   }
 
   /** Also replies for an endpoint that is down, so that its clients get an ICMP error at once. */

@@ -142,6 +142,7 @@ export class Overlay {
     const forwarder = new Forwarder(id, addresses, {
       clock,
       writeToTap: (bytes, offset, length) => tap.write(bytes, offset, length),
+      isForged: (node, source) => this.#isForged(node, source),
       sendToPeer: (node, bytes, length) => this.#send(node, bytes, length),
     })
     const tap: TapAttachment = new TapAttachment(tapDevice(id), {
@@ -157,6 +158,14 @@ export class Overlay {
     const lanes = this.#peers.get(node)
     if (lanes === undefined) return 'no-connection'
     return lanes.send(bytes, length) ? null : 'queue-full'
+  }
+
+  #isForged(node: NodeId, source: number): boolean {
+    for (const { forwarder } of this.#networks.values()) {
+      const { addresses } = forwarder
+      if (addresses.isInSubnet(source) && addresses.ownerOf(source)?.node !== node) return true
+    }
+    return false
   }
 
   #onPacket(node: NodeId, bytes: Uint8Array, offset: number, length: number): boolean {

@@ -7,6 +7,9 @@
 // the network's id have replaced the two MAC addresses:
 //
 // virtio_net_hdr (10 bytes, little-endian) | network (12) | EtherType (2) | IPv4 packet
+//
+// If a container routes the packet, so that its source or its destination is outside the subnet, the
+// EtherType is 0x88b5 (local experimental, IEEE 802), and the next hop's address (4) ends the frame.
 
 import { copyBytes } from '#platform/io/byte-buffer.ts'
 import { maxTapFrameBytes } from '#platform/io/tap-reader.ts'

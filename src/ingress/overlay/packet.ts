@@ -2,7 +2,7 @@
 // header, and an IPv4 packet (RFC 791). Each function takes a buffer and the offset of the frame in
 // it, and allocates nothing. Addresses are signed 32-bit integers, which V8 does not box.
 
-import { bridgeMac, remoteMac } from '#model/network.ts'
+import { bridgeMac, containerMacPrefix, remoteMac } from '#model/network.ts'
 
 /** Offsets from the start of a frame. */
 export const field = {
@@ -26,8 +26,8 @@ export const field = {
   destination: 40,
 } as const
 
-/** Values of the EtherType field. */
-export const etherType = { ipv4: 0x0800, arp: 0x0806 } as const
+/** Values of the EtherType field. `routed` occurs only between nodes; see `packet-frame.ts`. */
+export const etherType = { ipv4: 0x0800, arp: 0x0806, routed: 0x88b5 } as const
 /** Values of the IPv4 protocol field. */
 export const ipProtocol = { icmp: 1, tcp: 6, udp: 17 } as const
 /** The size of an IPv4 header without options. */
@@ -47,6 +47,8 @@ const parseMac = (text: string): Uint8Array =>
 
 /** `bridgeMac` and `remoteMac` as bytes. */
 export const mac = { bridge: parseMac(bridgeMac), remote: parseMac(remoteMac) } as const
+
+const macPrefix = parseMac(containerMacPrefix)
 
 /** Reads a big-endian 16-bit word. */
 export const read16 = (bytes: Uint8Array, at: number): number =>
@@ -71,6 +73,25 @@ export function hasBytes(bytes: Uint8Array, at: number, expected: Uint8Array): b
 export function setBytes(bytes: Uint8Array, at: number, source: Uint8Array): void {
   for (let index = 0; index < source.length; index++) bytes[at + index] = source[index] ?? 0
 }
+
+/** Writes a big-endian word of `size` bytes, from the low end of `value`. */
+export function writeWord(bytes: Uint8Array, at: number, size: number, value: number): void {
+  for (let index = 0; index < size; index++) bytes[at + index] = value >> (8 * (size - 1 - index))
+}
+
+/** Writes the MAC address that stands for a container's address; see `containerMacPrefix`. */
+export function setContainerMac(bytes: Uint8Array, at: number, address: number): void {
+  setBytes(bytes, at, macPrefix)
+  writeWord(bytes, at + macPrefix.length, 3, address)
+}
+
+/** Whether `setContainerMac` may have written the MAC address at offset `at`. */
+export const isContainerMac = (bytes: Uint8Array, at: number): boolean =>
+  hasBytes(bytes, at, macPrefix)
+
+/** Reverses `setContainerMac`, given another address of the same subnet, which is at most a /8. */
+export const addressOfMac = (bytes: Uint8Array, at: number, neighbour: number): number =>
+  (neighbour & ~0xff_ffff) | (read32(bytes, at + 2) & 0xff_ffff)
 
 /** The size of the IPv4 header, with its options. */
 export const ipHeaderBytes = (bytes: Uint8Array, frame: number): number =>

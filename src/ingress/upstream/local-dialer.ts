@@ -76,10 +76,10 @@ export class LocalDialer {
     }
     const options = {
       address,
-      source: this.#sourceOf(request),
       timeoutMs:
         request.connectTimeoutMs ??
         (request.isEdge ? edgeConnectTimeoutMs : defaultConnectTimeoutMs),
+      source: this.#sourceOf(request) ?? routes.gatewayOf(request.task, address.host),
       preface: proxyHeaderOf(request),
       traffic: traffic.of(request.task),
       onExhausted,
@@ -99,7 +99,7 @@ export class LocalDialer {
       this.#openFlows += 1
       const traffic = this.#deps.traffic.of(request.task)
       const onClosed = (): void => void (this.#openFlows -= 1)
-      const source = this.#sourceOf(request)
+      const source = this.#sourceOf(request) ?? routes.gatewayOf(request.task, address.host)
       handler.onOpen(new TaskFlow({ datagrams, address, source, traffic, onClosed }))
     }
     return () => {}

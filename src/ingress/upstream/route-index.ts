@@ -1,6 +1,7 @@
 // A worker's model of the route table: listener → routes → upstream → endpoints.
 import type { EntryPoint } from '#model/edge/route-model.ts'
-import { parseAddress, type Address } from '#platform/io/loop.ts'
+import { ipv4ToNumber } from '#mesh/base/ipv4.ts'
+import { parseAddress, type Address, type TransparentSource } from '#platform/io/loop.ts'
 import {
   isTransparent,
   type EdgeUpstreamConfig,
@@ -208,6 +209,12 @@ export class RouteIndex {
     return (
       targets && this.#sourcePolicies.getOrInsertComputed(task, () => new SourcePolicy(targets))
     )
+  }
+
+  /** Returns the address from which to dial `host`, if that is on an overlay network of the task. */
+  gatewayOf(task: string, host: string): TransparentSource | undefined {
+    const gateway = this.#localTasks.get(task)?.gateways?.[host]
+    return gateway === undefined ? undefined : { address: ipv4ToNumber(gateway) ?? 0 }
   }
 
   /** Calls `waiter` once, at the next change. Returns a cancel function. */

@@ -41,9 +41,9 @@ export interface UsedSubnet {
   readonly name: string
 }
 
-/** Returns a network or node that already uses an address of `subnet`, if there is one. */
+/** Returns a network or node that rules `subnet` out, if there is one. A mere route does not. */
 export const findOverlap = (view: ClusterView, subnet: Ipv4Block): UsedSubnet | undefined =>
-  usedSubnets(view).find(({ block }) => blocksOverlap(block, subnet))
+  usedSubnets(view, reservedBlocksOf).find(({ block }) => blocksOverlap(block, subnet))
 
 /**
  * Chooses the lowest free subnet of the cluster's pools. If possible, it avoids the whole /16 around
@@ -53,7 +53,7 @@ export const findOverlap = (view: ClusterView, subnet: Ipv4Block): UsedSubnet | 
  * @returns Null if the pools have no free subnet.
  */
 export function chooseOverlaySubnet(view: ClusterView): Ipv4Block | null {
-  const used = usedSubnets(view)
+  const used = usedSubnets(view, localBlocksOf)
   const orphaned = tasksOf(view.catalog)
     .flatMap(({ body }) => body.Addresses ?? [])
     .filter(({ NetworkID }) => view.catalog.get('network', NetworkID) === undefined)
@@ -85,13 +85,16 @@ function lowestFree(pool: Ipv4Block, size: number, taken: readonly Ipv4Block[]):
   return first + size <= pool.first + pool.size ? { first, size } : null
 }
 
-function usedSubnets({ catalog, observed }: ClusterView): UsedSubnet[] {
+function usedSubnets(
+  { catalog, observed }: ClusterView,
+  blocksOf: (record: NodeRecord) => readonly Ipv4Block[],
+): UsedSubnet[] {
   const networks = networksOf(catalog).flatMap(({ name, subnet }) =>
     parseIpv4Blocks([subnet]).map((block): UsedSubnet => ({ block, kind: 'network', name })),
   )
   const nodes = nodesOf(catalog).flatMap(({ id, name, address }) => {
     const record = observed.nodes.get(id)
-    const blocks = [...(record ? localBlocksOf(record) : []), ...parseIpv4Blocks([address])]
+    const blocks = [...(record ? blocksOf(record) : []), ...parseIpv4Blocks([address])]
     return blocks.map((block): UsedSubnet => ({ block, kind: 'node', name }))
   })
   return [...networks, ...nodes]
@@ -101,8 +104,12 @@ const localBlocksOf = memoize((record: NodeRecord) =>
   parseIpv4Blocks(record.localSubnets ?? []).filter((block) => !isDefaultRoute(block)),
 )
 
-/** Returns a CIDR that a node uses itself and that overlaps `subnet`, or null if it has none. */
+const reservedBlocksOf = memoize((record: NodeRecord) =>
+  record.reservedSubnets ? parseIpv4Blocks(record.reservedSubnets) : localBlocksOf(record),
+)
+
+/** Returns a CIDR that a node needs for itself and that overlaps `subnet`, or null if it has none. */
 export function findLocalOverlap(record: NodeRecord, subnet: Ipv4Block): string | null {
-  const block = localBlocksOf(record).find((local) => blocksOverlap(local, subnet))
+  const block = reservedBlocksOf(record).find((local) => blocksOverlap(local, subnet))
   return block === undefined ? null : formatIpv4Block(block)
 }

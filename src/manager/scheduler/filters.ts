@@ -220,7 +220,7 @@ function checkNetworks(
     if (!network || !local) continue
     return {
       reason: `network ${network.Spec.Name} overlaps the local subnet ${local}`,
-      hint: 'create the network again with another subnet, or remove that route or network from the node',
+      hint: 'create the network again with another subnet, or remove that address or network from the node',
     }
   }
   return null

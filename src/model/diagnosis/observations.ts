@@ -6,6 +6,7 @@ import type { CertificateReport } from '../certificates/certificate-report.ts'
 import type { BackupOverview } from '../responses/backups.ts'
 import type { DiskFault } from '../observed.ts'
 import type { VolumeReport } from '../volumes/report.ts'
+import type { RoutingFault } from './routing-rules.ts'
 
 /** The `error` of a probe that timed out. */
 export const noResponse = 'no response'
@@ -141,6 +142,7 @@ export interface NodeObservation {
   }[]
   readonly overlays: readonly OverlayObservation[]
   readonly mtu?: MtuObservation
+  readonly routingFaults?: readonly RoutingFault[]
 }
 
 /** The result of the request for a node's observation. */

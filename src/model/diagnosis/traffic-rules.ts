@@ -10,6 +10,7 @@ import {
 import type { Reachability } from './reachability-rules.ts'
 import { distinct, groupBySuspect, listOf, mergeProblems, splitRemedy } from './report.ts'
 import type { Finding, NodeProblem } from './report.ts'
+import { routingProblem } from './routing-rules.ts'
 
 /** Checks every published port on every node. */
 export function checkPublishedPorts(examination: Examination, { down }: Reachability): Finding[] {
@@ -118,6 +119,7 @@ export function checkNetworks(examination: Examination, reachability: Reachabili
   // A node with a disk fault may lack the addresses of new tasks.
   const usable = observed.filter(
     ({ diskFault, observation }) =>
+      !observation.routingFaults?.some(({ kind }) => kind === 'misrouted') &&
       diskFault === undefined &&
       observation.ports !== null &&
       !hasBrokenEngine(observation) &&
@@ -155,6 +157,9 @@ export function checkNetworks(examination: Examination, reachability: Reachabili
       node: node.name,
     })),
   )
+  for (const { name, observation } of observed) {
+    for (const fault of observation.routingFaults ?? []) problems.push(routingProblem(name, fault))
+  }
   const paths = brokenPaths(failed, hasWorkingPath).map((finding) => {
     const involved = usable.filter(({ name }) => finding.Nodes.includes(name))
     const remedies = involved.flatMap((node) => closedBridgesRemedy(node) ?? [])

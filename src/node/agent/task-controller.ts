@@ -574,11 +574,11 @@ export class TaskController {
 const probeTimeoutMs = 1000
 
 /** Resolves with whether a TCP connection to `host:port` is accepted within one second. */
-export function probe(address: string): Promise<boolean> {
+export function probe(address: string, localAddress?: string): Promise<boolean> {
   const target = parseHostPort(address)
   if (target === null) return Promise.resolve(false)
   return new Promise((resolve) => {
-    const socket = connect({ ...target, timeout: probeTimeoutMs })
+    const socket = connect({ ...target, localAddress, timeout: probeTimeoutMs })
     const finish = (isAccepted: boolean): void => {
       socket.destroy()
       resolve(isAccepted)

@@ -22,6 +22,15 @@ export interface EngineNetwork {
   readonly overlay?: BridgeNetwork & { readonly node: string }
 }
 
+/** A running container on the bridge of an overlay network. */
+export interface BridgeMember {
+  readonly overlayId: string
+  readonly address: string
+  readonly mac: string
+  /** The ports of the container that the engine publishes on the host. */
+  readonly ports: readonly { readonly protocol: string; readonly port: number }[]
+}
+
 /** The networks of a Docker engine. Every method fails with an `EngineFault`. */
 export interface EngineNetworks {
   list(): Promise<readonly EngineNetwork[]>
@@ -34,6 +43,8 @@ export interface EngineNetworks {
    * @returns Whether it is gone.
    */
   remove(id: string, options: { readonly shouldDisconnect: boolean }): Promise<boolean>
+  /** Lists the containers on those of `networks` that stand for overlays, in a stable order. */
+  members(networks: readonly EngineNetwork[]): Promise<readonly BridgeMember[]>
   /** Lists the addresses on the task bridge of the tasks that have only internal networks. */
   replyOnlyAddresses(): Promise<readonly string[]>
   /** Calls `onChange` when a network is removed or events may have been missed, until unsubscribed. */

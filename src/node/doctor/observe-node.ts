@@ -18,6 +18,7 @@ import type { ObservedParts } from './node-parts.ts'
 import { observeFirewall } from './observe-firewall.ts'
 import { probeOverlays } from './overlay-probes.ts'
 import { probePeerPorts, probePeers, probePublishedPorts } from './port-probes.ts'
+import { probeRouting } from './routing-probes.ts'
 
 const diskTimeoutMs = 2000
 const defectTimeoutMs = 4000
@@ -49,6 +50,7 @@ export async function observeNode(parts: ObservedParts): Promise<Omit<NodeObserv
     notAfterMs: leaf?.validToDate.getTime() ?? 0,
   }
   const { version } = parts
+  const routingFaults = await probeRouting(parts)
   const ports = ingressPorts && [...ingressPorts, ...hostPorts]
   return {
     version,
@@ -61,6 +63,7 @@ export async function observeNode(parts: ObservedParts): Promise<Omit<NodeObserv
     overlays,
     mtu,
     firewall,
+    routingFaults,
   }
 }
 

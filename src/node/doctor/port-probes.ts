@@ -100,13 +100,13 @@ async function connectToTask(
 ): Promise<string | null> {
   const endpoint = listener?.endpoints.find((each) => each.node === node.self)
   if (endpoint === undefined || listener?.closedTargets?.isFallback === true) return null
-  const findTarget = (): string | undefined =>
-    routes()?.localTasks.find(({ task, draining }) => task === endpoint.task && !draining)?.targets[
-      endpoint.targetPort
-    ]
-  const target = findTarget()
-  const error = target === undefined ? null : await probeTcpConnect(target)
-  return findTarget() === undefined ? null : error
+  const findTask = () =>
+    routes()?.localTasks.find(({ task, draining }) => task === endpoint.task && !draining)
+  const { targets, gateways } = findTask() ?? {}
+  const target = targets?.[endpoint.targetPort]
+  if (target === undefined) return null
+  const error = await probeTcpConnect(target, gateways?.[parseHostPort(target)?.host ?? ''])
+  return findTask()?.targets[endpoint.targetPort] === undefined ? null : error
 }
 
 /** Connects to the published TCP ports of the next live node, which shows what its firewall admits. */

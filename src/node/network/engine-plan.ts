@@ -43,11 +43,20 @@ export interface NetworkFailure {
   readonly isEngineDown?: boolean
 }
 
-/** Finds a network of the engine that has the name of `network` or overlaps its subnet. */
+/**
+ * Finds a network of the engine that has the name of `network` or overlaps its subnet.
+ *
+ * @param hostAddresses - Addresses that the host needs, so that the gateway must not take them.
+ */
 export function findClash(
   network: OverlayNetwork,
   existing: readonly EngineNetwork[],
+  hostAddresses: readonly string[] = [],
 ): NetworkFailure | null {
+  if (hostAddresses.includes(network.gateway)) {
+    const reason = `its gateway ${network.gateway} is an address, a router or a name server of the node (try: use another --subnet or --gateway)`
+    return { reason, isTransient: false }
+  }
   const other =
     existing.find(({ name }) => name === network.name) ??
     existing.find(({ subnets }) => overlaps(subnets, network.subnet))

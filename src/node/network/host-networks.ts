@@ -3,8 +3,9 @@ import type { Clock } from '#mesh/base/clock.ts'
 import type { NodeId } from '#mesh/base/ids.ts'
 import type { Log } from '#mesh/base/log.ts'
 import { failureReason, isUnreachable } from '../containers/engine-fault.ts'
-import type { EngineNetwork, EngineNetworks } from '../containers/engine-networks.ts'
+import type { BridgeMember, EngineNetwork, EngineNetworks } from '../containers/engine-networks.ts'
 import { jsonEqual } from '#model/json-equal.ts'
+import { overlayRoutingTable } from '#model/network.ts'
 import type { NetworkStatus } from '#model/observed.ts'
 import type { NetworkTable, OverlayNetwork } from '#wire/tables/network-table.ts'
 import { readHostRoutes, readPolicyRoutes, type HostRoute } from '#platform/runtime/host-routes.ts'
@@ -24,6 +25,7 @@ import { FirewalldBridges } from './firewalld.ts'
 import type { RunCommand } from './host-command.ts'
 import {
   findMissingSupport,
+  hostAddresses,
   isDnsPortTaken,
   isEngineLocal,
   localSubnetsOf,
@@ -31,7 +33,7 @@ import {
 } from './host-support.ts'
 import { syncLinks } from './links.ts'
 import { dnsPortTaken, HostFaults } from './host-faults.ts'
-import { overlayRules, virtualIpsOf } from './overlay-rules.ts'
+import { arpRules, overlayRules, virtualIpsOf } from './overlay-rules.ts'
 import { ReturnPath } from './return-path.ts'
 import { StaleFlows } from './stale-flows.ts'
 
@@ -62,6 +64,8 @@ export class HostNetworks implements Disposable {
   readonly #deps: HostNetworksDeps
   readonly #firewall: Firewall
   readonly #firewalld: FirewalldBridges
+  /** The gateways that the ARP rules were last set up for. */
+  #arpKey: string | null = null
   readonly #flows: StaleFlows
   readonly #returnPath: ReturnPath
   readonly #returnLoop: SerialLoop
@@ -76,6 +80,9 @@ export class HostNetworks implements Disposable {
   /** Null until the engine has been brought in line with a table. */
   #existing: readonly EngineNetwork[] | null = null
   #replyOnly: readonly string[] = []
+  #members: readonly BridgeMember[] = []
+  /** The host's own addresses, its routers and its name servers. */
+  #hostAddresses: readonly string[] = []
   #nameServers: readonly string[] = []
   /** By network id. */
   #failures: ReadonlyMap<string, NetworkFailure> = new Map()
@@ -124,7 +131,7 @@ export class HostNetworks implements Disposable {
 
   setTable(table: NetworkTable): void {
     if (this.#isLeaving) return
-    if (bridgesKey(table) !== bridgesKey(this.#table)) void this.#engineLoop.run()
+    if (engineKey(table) !== engineKey(this.#table)) void this.#engineLoop.run()
     this.#table = table
     void this.#kernelLoop.run()
   }
@@ -187,9 +194,12 @@ export class HostNetworks implements Disposable {
       this.#nameServers = await readNameServers()
       this.#supportError = await this.#checkSupport(existing, routes)
       this.#faults.isDnsPortTaken = this.#lock !== null && (await isDnsPortTaken())
-      const others = [...this.#nameServers, ...(await readPolicyRoutes())]
+      const others = [...this.#nameServers, ...(await readPolicyRoutes(overlayRoutingTable))]
       const localSubnets = localSubnetsOf(existing, routes, others)
-      this.#setStatus({ ...this.#status, localSubnets })
+      const addresses = [...hostAddresses(routes), ...this.#nameServers]
+      const reservedSubnets = localSubnetsOf(existing, [], addresses)
+      this.#hostAddresses = addresses
+      this.#setStatus({ ...this.#status, localSubnets, reservedSubnets })
       if (this.#lock !== null && this.#table !== null) await this.#syncEngine(this.#table, existing)
       this.#setStatus(this.#status)
       this.#engineFailure = null
@@ -274,7 +284,8 @@ export class HostNetworks implements Disposable {
     const failures = new Map<string, NetworkFailure>()
     for (const network of needed) {
       if (existing.some(({ overlay }) => overlay?.overlayId === network.id)) continue
-      const result = findClash(network, existing) ?? (await this.#create(network))
+      const result =
+        findClash(network, existing, this.#hostAddresses) ?? (await this.#create(network))
       if (!('reason' in result)) existing = [...existing, result]
       else failures.set(network.id, result)
     }
@@ -286,7 +297,10 @@ export class HostNetworks implements Disposable {
     }
     const hasInternal = existing.some(({ overlay }) => overlay?.isInternal)
     const replyOnly = hasInternal ? await engine.replyOnlyAddresses() : []
-    const hasChanged = !jsonEqual([existing, replyOnly], [this.#existing, this.#replyOnly])
+    const members = await engine.members(existing)
+    const before = [this.#existing, this.#replyOnly, this.#members]
+    const hasChanged = !jsonEqual([existing, replyOnly, members], before)
+    this.#members = members
     this.#replyOnly = replyOnly
     this.#existing = existing
     this.#failures = failures
@@ -363,8 +377,10 @@ export class HostNetworks implements Disposable {
     isCheck: boolean,
   ): Promise<void> {
     const { self, run } = this.#deps
-    const wanted = networks.map(({ id, services, endpoints }) => ({
+    const wanted = networks.map(({ id, subnet, gateway, services, endpoints }) => ({
       id,
+      subnet,
+      gateway,
       vips: services.flatMap(({ vip }) => vip ?? []),
       // A task's bridge port needs its settings before the task is behind a VIP.
       ports: endpoints.flatMap(({ id, node, state }) =>
@@ -389,22 +405,45 @@ export class HostNetworks implements Disposable {
     }
     const engineServers = (table.nameServers ?? []).filter((server) => isIPv4(server))
     const nameServers = [...new Set([...this.#nameServers, ...engineServers])]
-    const input = { self, networks, replyOnly: this.#replyOnly, nameServers }
+    const input = {
+      self,
+      networks,
+      members: this.#members,
+      replyOnly: this.#replyOnly,
+      nameServers,
+    }
     const wasReplaced = await this.#firewall.apply(overlayRules(input))
     const vips = virtualIpsOf(networks)
     this.#flows.update(vips)
     if (wasReplaced) void this.#flows.sweep(vips)
     onApplied(table)
+    await this.#syncArp(networks, wasReplaced)
     const hasNetworks = networks.length > 0
     const isNew = hasNetworks !== this.#hadNetworks
     this.#hadNetworks = hasNetworks
     if (isNew || isCheck) await syncDnsAccess(hasNetworks, run, log)
     if (isNew && hasNetworks) void warnOfInputPolicy(run, log)
   }
+
+  /** It is a transaction of its own, because overlay networks work without the `arp` family. */
+  async #syncArp(networks: readonly OverlayNetwork[], isStale: boolean): Promise<void> {
+    const key = networks.map(({ gateway }) => gateway).join()
+    if (key === this.#arpKey && !isStale) return
+    this.#arpKey = key
+    await new Firewall(this.#deps.run).apply(arpRules(networks)).catch((error: unknown) => {
+      this.#deps.log.debug({ reason: failureReason(error) }, 'cannot set up the ARP rules')
+    })
+  }
 }
 
-/** The part of a table that the engine's networks depend on. */
-const bridgesKey = (of: NetworkTable | null): string =>
-  JSON.stringify(of && neededNetworks(of).map((network) => bridgeNetworkOf(network, of.self)))
+/** The part of a table that the engine's networks and their members depend on. */
+const engineKey = (of: NetworkTable | null): string =>
+  JSON.stringify(
+    of &&
+      neededNetworks(of).map((network) => [
+        bridgeNetworkOf(network, of.self),
+        network.endpoints.filter(({ node }) => node === of.self),
+      ]),
+  )
 
 const noBridge: NetworkFailure = { reason: 'its bridge does not exist yet', isTransient: true }

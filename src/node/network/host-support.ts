@@ -3,6 +3,7 @@ import { createSocket } from 'node:dgram'
 import { once } from 'node:events'
 import { access, readFile } from 'node:fs/promises'
 import { createServer, type Server } from 'node:net'
+import { networkInterfaces } from 'node:os'
 import { blockContains, formatIpv4Block, isDefaultRoute, parseIpv4Blocks } from '#mesh/base/ipv4.ts'
 import type { EngineNetwork } from '../containers/engine-networks.ts'
 import { dnsPort } from '#model/network.ts'
@@ -43,7 +44,9 @@ export function isEngineLocal(
   networks: readonly EngineNetwork[],
   routes: readonly HostRoute[],
 ): boolean {
-  const bridges = networks.filter(({ device, subnets }) => device !== null && subnets.length > 0)
+  const bridges = networks.filter(
+    ({ device, subnets, overlay }) => device !== null && subnets.length > 0 && !overlay,
+  )
   const isRouted = ({ device, subnets }: EngineNetwork): boolean =>
     routes.some((route) => route.device === device && subnets.includes(route.destination))
   return bridges.length === 0 || bridges.some(isRouted)
@@ -84,6 +87,14 @@ export async function isDnsPortTaken(port: number = dnsPort): Promise<boolean> {
     tcp.close()
   }
 }
+
+/** Lists the IPv4 addresses of the host and of its routers, apart from the gateways of overlays. */
+export const hostAddresses = (routes: readonly HostRoute[]): string[] => [
+  ...Object.entries(networkInterfaces())
+    .flatMap(([device, addresses = []]) => (device.startsWith('mb-') ? [] : addresses))
+    .flatMap(({ address, family, internal }) => (family === 'IPv4' && !internal ? address : [])),
+  ...new Set(routes.flatMap(({ router }) => router ?? [])),
+]
 
 /**
  * Returns `NodeRecord.localSubnets`: the widest blocks, in order of address. Of too many, such as

@@ -1,62 +1,42 @@
-// The `ip` commands that complete the engine's bridges: MAC address, TAP device and VIP routes. Pure.
+// The `ip` commands that complete the engine's bridges: MAC address and TAP device. Pure.
 import { bridgeDevice, bridgeMac, tapDevice } from '#model/network.ts'
-import type { HostRoute } from '#platform/runtime/host-routes.ts'
 
-/** The fields of `ip -json -details link show` that the plan reads. */
+/** The fields of `ip -json -details address show` that the plans read. */
 export interface HostLink {
   readonly ifname: string
   readonly address?: string
   readonly master?: string
   readonly flags: readonly string[]
+  readonly addr_info?: readonly { readonly local?: string }[]
   readonly linkinfo?: { readonly info_slave_data?: { readonly hairpin?: boolean } }
 }
 
 /** A network whose bridge the engine has created. */
 export interface WantedLinks {
   readonly id: string
+  readonly subnet: string
+  readonly gateway: string
   readonly vips: readonly string[]
 }
 
-/** The commands for `ip -batch`, and the networks whose sysctls must be set before they run. */
-export interface LinkPlan {
-  readonly commands: readonly string[]
-  readonly unconfigured: readonly string[]
-}
-
-/** Plans the changes from the current links and routes to the wanted ones. */
-export function planLinks(
-  networks: readonly WantedLinks[],
-  links: readonly HostLink[],
-  routes: readonly HostRoute[],
-): LinkPlan {
+/** Returns the commands for `ip -batch` that lead from the current links to the wanted ones. */
+export function planLinks(networks: readonly WantedLinks[], links: readonly HostLink[]): string[] {
   const byName = new Map(links.map((link) => [link.ifname, link]))
   const taps = new Set(networks.map(({ id }) => tapDevice(id)))
   const commands = links
     .filter(({ ifname }) => isTapDevice(ifname) && !taps.has(ifname))
     .map(({ ifname }) => `link delete ${ifname}`)
-  const unconfigured: string[] = []
-  const routesByDevice = Map.groupBy(routes, ({ device }) => device)
-  for (const { id, vips } of networks) {
+  for (const { id } of networks) {
     const [bridge, tap] = [bridgeDevice(id), tapDevice(id)]
     if (!byName.has(bridge)) continue
-    const setup = deviceCommands(id, byName)
-    if (setup.length > 0) unconfigured.push(id)
     // With br_netfilter, a task's packet to its own VIP is bridged back to the port it came from.
     const hairpins = links
       .filter(({ ifname, master }) => master === bridge && ifname !== tap)
       .filter(({ linkinfo }) => linkinfo?.info_slave_data?.hairpin !== true)
       .map(({ ifname }) => `link set ${ifname} type bridge_slave hairpin on`)
-    // Proxy ARP responds for an address that is routed to another device. No packet takes the route.
-    const routed = new Set(routesByDevice.get(tap)?.map(({ destination }) => destination))
-    const wanted = new Set(vips.map((vip) => `${vip}/32`))
-    commands.push(
-      ...setup,
-      ...hairpins,
-      ...[...routed.difference(wanted)].map((route) => `route delete ${route} dev ${tap}`),
-      ...[...wanted.difference(routed)].map((route) => `route replace ${route} dev ${tap}`),
-    )
+    commands.push(...deviceCommands(id, byName), ...hairpins)
   }
-  return { commands, unconfigured }
+  return commands
 }
 
 function deviceCommands(id: string, links: ReadonlyMap<string, HostLink>): string[] {
@@ -84,6 +64,11 @@ export function sysctlsOf(id: string): Readonly<Record<string, number>> {
   return {
     [`ipv4/conf/${bridge}/forwarding`]: 1,
     [`ipv4/conf/${bridge}/proxy_arp`]: 1,
+    // The main table has no route to the bridge, so a strict reverse path check would fail. The
+    // kernel takes the higher of this value and that of `all`. The rules check sources instead.
+    [`ipv4/conf/${bridge}/rp_filter`]: 2,
+    // A loose check still needs some route, which the packet's mark then selects.
+    [`ipv4/conf/${bridge}/src_valid_mark`]: 1,
     // The default delays each response by up to 0.8 s.
     [`ipv4/neigh/${bridge}/proxy_delay`]: 0,
     // Containers that started before the bridge got its MAC address learn the new one.

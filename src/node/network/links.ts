@@ -1,14 +1,16 @@
+import { readFileSync } from 'node:fs'
 import { writeFile } from 'node:fs/promises'
 import { bridgeDevice } from '#model/network.ts'
 import { readHostRoutes } from '#platform/runtime/host-routes.ts'
 import type { RunCommand } from './host-command.ts'
 import { planLinks, sysctlsOf, type HostLink, type WantedLinks } from './link-plan.ts'
+import { planRoutes, routeListing, type RoutingState } from './route-plan.ts'
 
 /** A container's port can vanish between the listing and the commands. */
 const maxAttempts = 3
 
 /**
- * Brings TAP devices, bridge settings and VIP routes in line with `networks`, and deletes the TAP
+ * Brings TAP devices, bridge settings, routes and policy rules in line with `networks`, and deletes the TAP
  * devices of other networks.
  *
  * @returns The ids of the networks whose bridge does not exist.
@@ -19,30 +21,46 @@ export async function syncLinks(
   run: RunCommand,
 ): Promise<string[]> {
   for (let attempt = 1; ; attempt++) {
-    const listing = await run('ip', ['-json', '-details', 'link', 'show'])
-    if (listing.error !== null) throw new Error(listing.error)
-    const links = JSON.parse(listing.output) as HostLink[]
-    const { commands, unconfigured } = planLinks(networks, links, await readHostRoutes())
-    await setSysctls(unconfigured)
+    const state = await readState(run)
+    const commands = [...planLinks(networks, state.links), ...planRoutes(networks, state)]
+    await setSysctls(networks)
     const script = commands.map((command) => `${command}\n`).join('')
     const error = script === '' ? null : (await run('ip', ['-force', '-batch', '-'], script)).error
     // Once more, for the TAP devices that are new.
-    await setSysctls(unconfigured)
-    if (error === null) {
-      const names = new Set(links.map(({ ifname }) => ifname))
+    if (script !== '') await setSysctls(networks)
+    if (error !== null && attempt === maxAttempts) throw new Error(error)
+    // A new address brings routes that the next plan deletes.
+    const isComplete = error === null && !script.includes('address add')
+    if (isComplete || attempt === maxAttempts) {
+      const names = new Set(state.links.map(({ ifname }) => ifname))
       return networks.map(({ id }) => id).filter((id) => !names.has(bridgeDevice(id)))
     }
-    if (attempt === maxAttempts) throw new Error(error)
   }
 }
 
-/** A missing file belongs to a device that does not exist yet, or to a kernel without IPv6. */
-async function setSysctls(networkIds: readonly string[]): Promise<void> {
-  for (const [path, value] of networkIds.flatMap((id) => Object.entries(sysctlsOf(id)))) {
-    await writeFile(`/proc/sys/net/${path}`, String(value)).catch(
-      (error: NodeJS.ErrnoException) => {
-        if (error.code !== 'ENOENT') throw error
-      },
-    )
+async function readState(run: RunCommand): Promise<RoutingState> {
+  const [links, { output, error }, mainRoutes] = await Promise.all([
+    run('ip', ['-json', '-details', 'address', 'show']),
+    run('ip', ['-4', '-batch', '-'], routeListing),
+    readHostRoutes(),
+  ])
+  if (links.error !== null) throw new Error(links.error)
+  if (error !== null && !error.includes('table does not exist')) throw new Error(error)
+  return { links: JSON.parse(links.output) as HostLink[], mainRoutes, listing: output }
+}
+
+/**
+ * Writes only values that differ, because a write flushes the route cache. udev and `sysctl --system`
+ * may change them at any time. A missing file belongs to a device that does not exist yet, or to a
+ * kernel without IPv6.
+ */
+async function setSysctls(networks: readonly WantedLinks[]): Promise<void> {
+  for (const [name, value] of networks.flatMap(({ id }) => Object.entries(sysctlsOf(id)))) {
+    const path = `/proc/sys/net/${name}`
+    try {
+      if (Number(readFileSync(path, 'latin1')) !== value) await writeFile(path, String(value))
+    } catch (error) {
+      if ((error as NodeJS.ErrnoException).code !== 'ENOENT') throw error
+    }
   }
 }

@@ -1,14 +1,24 @@
-// The nftables rules of a node's overlay networks: virtual IPs, DNS and isolation. Pure.
+// The nftables rules of a node's overlay networks: virtual IPs, DNS, isolation and routing marks. Pure.
 import type { NodeId } from '#mesh/base/ids.ts'
 import { formatIpv4, parseIpv4Blocks } from '#mesh/base/ipv4.ts'
-import { bridgeDevice, bridgeMac, dnsPort, remoteMac, tapDevice } from '#model/network.ts'
+import {
+  bridgeDevice,
+  bridgeMac,
+  containerMacPrefix,
+  dnsPort,
+  remoteMac,
+  tapDevice,
+} from '#model/network.ts'
 import type { NetworkEndpoint, OverlayNetwork } from '#wire/tables/network-table.ts'
+import type { BridgeMember } from '../containers/engine-networks.ts'
 import type { NftChain, NftTable, Ruleset } from './nft-script.ts'
+import { overlayMark } from './route-plan.ts'
 
 export interface OverlayRulesInput {
   readonly self: NodeId
   /** Their subnets must not overlap. */
   readonly networks: readonly OverlayNetwork[]
+  readonly members: readonly BridgeMember[]
   /** The addresses on the task bridge of tasks that have only internal networks. */
   readonly replyOnly: readonly string[]
   /** The IPv4 servers to which the engine forwards the queries of a container without `--dns`. */
@@ -26,6 +36,10 @@ const anyBridge = '"mb-*"'
 const anyTap = '"mt-*"'
 const bridgeOf = ({ id }: OverlayNetwork): string => `"${bridgeDevice(id)}"`
 const toPort = (port: number): string => `meta l4proto { tcp, udp } th dport ${port}`
+const protocolNumbers: Readonly<Record<string, number>> = { tcp: 6, udp: 17, sctp: 132 }
+const setMark = `meta mark set meta mark | ${overlayMark}`
+/** Takes the place of a strict reverse path check. */
+const dropForged = `iifname ${anyBridge} ip saddr != @subnets drop`
 const isReply = 'ct state established,related'
 
 /** Lists the virtual IPs of the networks. */
@@ -49,12 +63,27 @@ export function overlayRules(input: OverlayRulesInput): Ruleset {
     .map(({ address }) => address)
   return {
     'ip mesh': ipTable(input, vips, localBackends),
-    'bridge mesh': bridgeTable(input.networks, localBackends),
+    'bridge mesh': bridgeTable(input, localBackends),
+  }
+}
+
+/**
+ * Builds the table `arp mesh`. Linux answers ARP for all its addresses on every interface, so a
+ * gateway would take its address from a machine on the host's own link.
+ */
+export function arpRules(networks: readonly OverlayNetwork[]): Ruleset {
+  if (networks.length === 0) return { 'arp mesh': null }
+  const rules = [`iifname != ${anyBridge} arp operation request arp daddr ip @gateways drop`]
+  return {
+    'arp mesh': {
+      sets: { gateways: { type: 'ipv4_addr', elements: networks.map(({ gateway }) => gateway) } },
+      chains: { input: { hook: 'type filter hook input priority 0', rules } },
+    },
   }
 }
 
 function ipTable(
-  { self, networks, replyOnly, nameServers }: OverlayRulesInput,
+  { self, networks, members, replyOnly, nameServers }: OverlayRulesInput,
   vips: readonly VirtualIp[],
   localBackends: readonly string[],
 ): NftTable {
@@ -71,6 +100,12 @@ function ipTable(
   }
   const ranges = networks.flatMap(({ ranges }) => ranges.filter(({ node }) => node === self))
   const internal = networks.filter(({ isInternal }) => isInternal)
+  const containers = networks
+    .flatMap(({ endpoints }) => endpoints)
+    .flatMap(({ node, state, address }) => (node === self && state !== 'down' ? address : []))
+  const published = members.flatMap(({ address, ports }) =>
+    ports.map(({ protocol, port }) => `${address} . ${protocolNumbers[protocol] ?? 0} . ${port}`),
+  )
   return {
     sets: {
       // The key includes the bridge, so that a VIP works only on its own network.
@@ -81,10 +116,19 @@ function ipTable(
       gateways: { type: 'ipv4_addr', elements: networks.map(({ gateway }) => gateway) },
       name_servers: { type: 'ipv4_addr', elements: nameServers },
       reply_only: { type: 'ipv4_addr', elements: replyOnly },
+      containers: { type: 'ipv4_addr', elements: containers },
+      published: { type: 'ipv4_addr . inet_proto . inet_service', elements: published },
       ranges: prefixSet(ranges.map(({ range }) => range)),
       subnets: prefixSet(networks.map(({ subnet }) => subnet)),
     },
-    chains: { ...natChains, ...filterChains, dns_clients: dnsClients(networks), ...balancers },
+    chains: {
+      ...natChains,
+      ...filterChains,
+      ...markChains,
+      dns_clients: dnsClients(networks),
+      icmp_errors: icmpErrors(networks),
+      ...balancers,
+    },
   }
 }
 
@@ -97,6 +141,19 @@ const dnsClients = (networks: readonly OverlayNetwork[]): NftChain => ({
     ...networks.map((each) => `iifname ${bridgeOf(each)} ip saddr ${each.subnet} accept`),
     'drop',
   ],
+})
+
+/**
+ * The host routes an ICMP error like its own traffic. One about a packet between two containers
+ * must stay on their network. The quoted destination is at byte 24 of the message (RFC 792).
+ */
+const icmpErrors = (networks: readonly OverlayNetwork[]): NftChain => ({
+  rules: networks.flatMap(({ subnet, gateway }) =>
+    parseIpv4Blocks([subnet]).map(
+      ({ first, size }) =>
+        `ip daddr ${subnet} @th,192,32 & ${2 ** 32 - size} == ${first} ip saddr set ${gateway}`,
+    ),
+  ),
 })
 
 const paired = (value: string): string => `${value} . ${value}`
@@ -123,8 +180,58 @@ const natChains: NftTable['chains'] = {
     rules: [
       // A task that its own VIP picks would drop a packet that has its own address as the source.
       'ct status dnat ip saddr . ip daddr @self_calls masquerade',
+      // The engine's proxy has chosen the source address of the route that it did not take.
+      `oifname ${anyBridge} meta skuid 0 meta mark ${overlayMark} ct status & dnat == 0 masquerade`,
       // The engine has the same rule, but does not restore it after a flush of the ruleset.
       `iifname ${anyBridge} oifname != ${anyBridge} ip saddr @subnets masquerade`,
+    ],
+  },
+}
+
+/**
+ * Marks the packets that are for a container, although they come neither from its bridge nor from
+ * its gateway. The address alone does not tell, because an outside machine may have the same one.
+ * Except for `mark_loopback`, the chains run after destination NAT.
+ */
+const markChains: NftTable['chains'] = {
+  mark_connection: {
+    rules: [
+      `ct direction reply ct mark & ${overlayMark} != 0 ${setMark}`,
+      // The engine translates the destination of a host-mode port.
+      `ct direction original ct status dnat ip daddr @containers ${setMark}`,
+      `ct direction original ct status dnat ip daddr @ranges ${setMark}`,
+    ],
+  },
+  mark_prerouting: {
+    hook: 'type filter hook prerouting priority -90',
+    rules: [
+      `iifname ${anyBridge} ct direction original ct mark set ct mark | ${overlayMark}`,
+      'ip daddr @subnets goto mark_connection',
+      // For the reverse path check. The table has no route for the packet itself.
+      `iifname ${anyBridge} meta mark 0 ${setMark}`,
+    ],
+  },
+  // Without its proxy, the engine translates loopback connections. The kernel routes those again at
+  // once, and drops one with a loopback source that would leave by another interface than the bridge.
+  mark_loopback: {
+    hook: 'type filter hook output priority -110',
+    rules: [
+      `ip saddr 127.0.0.0/8 meta mark 0 ct state new ${setMark}`,
+      `ip saddr 127.0.0.0/8 meta mark 0 ct status dnat ${setMark}`,
+    ],
+  },
+  mark_output: {
+    hook: 'type route hook output priority -90',
+    rules: [
+      `ip saddr 127.0.0.0/8 ip daddr != @subnets meta mark ${overlayMark} meta mark set 0`,
+      'ip daddr != @subnets accept',
+      // The host routes packets back to the bridge that they came from. `send_redirects` would have
+      // to be 0 for all interfaces.
+      'icmp type redirect drop',
+      'icmp type { destination-unreachable, time-exceeded, parameter-problem } jump icmp_errors',
+      // Nothing else identifies docker-proxy, which serves host-mode ports on loopback and IPv6.
+      `ct direction original meta mark 0 meta skuid 0 ip daddr . meta l4proto . th dport @published ${setMark}`,
+      'goto mark_connection',
     ],
   },
 }
@@ -136,6 +243,7 @@ const filterChains: NftTable['chains'] = {
     hook: 'type filter hook input priority -10',
     rules: [
       `iifname != "lo" ip daddr @gateways ${toPort(dnsPort)} goto dns_clients`,
+      dropForged,
       `${isReply} accept`,
       'iifname @internal ip daddr @gateways icmp type echo-request accept',
       'iifname @internal goto refuse',
@@ -150,6 +258,7 @@ const filterChains: NftTable['chains'] = {
       `oifname ${anyTap} goto refuse`,
       'iifname @internal goto refuse',
       'oifname @internal drop',
+      dropForged,
       // The host's own link may have a smaller MTU than the bridge.
       `iifname ${anyBridge} tcp flags & (syn | rst) == syn tcp option maxseg size set rt mtu`,
       `${isReply} accept`,
@@ -162,20 +271,26 @@ const filterChains: NftTable['chains'] = {
   output: {
     hook: 'type filter hook output priority -10',
     rules: [
-      // The host routes packets back to the bridge that they came from. `send_redirects` would have
-      // to be 0 for all interfaces.
-      `oifname ${anyBridge} icmp type redirect drop`,
       // While the ingress process is replaced, a resolver must repeat its query, and not give up
       // because the port is unreachable.
-      `oifname ${anyBridge} meta l4proto icmp ct protocol udp ct reply proto-src ${dnsPort} drop`,
+      `ip daddr @subnets meta l4proto icmp ct protocol udp ct reply proto-src ${dnsPort} drop`,
     ],
   },
 }
 
 const guardOf = ({ subnet }: OverlayNetwork): string => `tap_${subnet.replaceAll(/\D/g, '_')}`
 
+/** Maps the MAC address by which the ingress names a local container to its real one. */
+function nextHopOf({ overlayId, address, mac }: BridgeMember): string {
+  const bytes = address.split('.').map((byte) => Number(byte).toString(16).padStart(2, '0'))
+  return `"${tapDevice(overlayId)}" . ${[containerMacPrefix, ...bytes.slice(1)].join(':')} : ${mac}`
+}
+
+const containerMac = (operator: '==' | '!='): string =>
+  `ether daddr & ff:ff:ff:00:00:00 ${operator} ${containerMacPrefix}:00:00:00`
+
 function bridgeTable(
-  networks: readonly OverlayNetwork[],
+  { networks, members }: OverlayRulesInput,
   localBackends: readonly string[],
 ): NftTable {
   const jumps = networks.map((each) => `"${tapDevice(each.id)}" : goto ${guardOf(each)}`)
@@ -183,6 +298,7 @@ function bridgeTable(
   return {
     sets: {
       taps: { type: 'ifname : verdict', elements: jumps },
+      next_hops: { type: 'ifname . ether_addr : ether_addr', elements: members.map(nextHopOf) },
       backends: { type: 'ipv4_addr', elements: localBackends },
       subnets: prefixSet(networks.map(({ subnet }) => subnet)),
     },
@@ -190,11 +306,13 @@ function bridgeTable(
       prerouting: {
         hook: 'type filter hook prerouting priority -300',
         rules: [
+          // A packet to or from a router goes straight to its container, and the host does not route it.
+          `${containerMac('==')} ether daddr set iifname . ether daddr map @next_hops accept`,
           'iifname vmap @taps',
           `iifname ${anyTap} drop`,
           // A backend's reply to a client on the same bridge must pass conntrack, which restores
           // the VIP. The bridge alone would deliver it directly.
-          `ip saddr @backends ip daddr @subnets meta pkttype other ether daddr != ${remoteMac} ${toHost}`,
+          `ip saddr @backends ip daddr @subnets meta pkttype other ether daddr != ${remoteMac} ${containerMac('!=')} ${toHost}`,
         ],
       },
       ...Object.fromEntries(networks.map((network) => [guardOf(network), tapGuard(network)])),

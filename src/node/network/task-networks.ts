@@ -3,9 +3,9 @@ import { sleep, type Clock } from '#mesh/base/clock.ts'
 import type { Log } from '#mesh/base/log.ts'
 import type { OverlaysResult, TaskOverlays } from '../agent/task-overlays.ts'
 import type { EngineNetworks } from '../containers/engine-networks.ts'
-import { dnsPort, hostOf } from '#model/network.ts'
+import { dnsPort, gatewaysOf, hostOf } from '#model/network.ts'
 import type { ClusterView, NetworkStatus } from '#model/observed.ts'
-import type { TaskView } from '#model/task.ts'
+import { tasksOfNode, type TaskView } from '#model/task.ts'
 import type { NetworkTable } from '#wire/tables/network-table.ts'
 import { DrainAcks, type Gossip } from './drain-acks.ts'
 import type { RouteTable } from '#wire/tables/route-table.ts'
@@ -98,6 +98,14 @@ export class TaskNetworks implements TaskOverlays {
       run: runCommand,
       isConfirmed: (taskId, networks) => this.#acks.isConfirmed(taskId, networks),
     })
+  }
+
+  /** Returns the address from which the host reaches `host:port`, if that is on an overlay network. */
+  gatewayFor(target: string): string | undefined {
+    const { catalog } = this.#deps.store.view
+    return tasksOfNode(catalog, this.#deps.node.self)
+      .flatMap(({ body, hasEnded }) => (hasEnded ? [] : gatewaysOf(catalog, body)))
+      .find(([address]) => target.startsWith(`${address}:`))?.[1]
   }
 
   leave(): Promise<void> {

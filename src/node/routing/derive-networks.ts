@@ -433,12 +433,15 @@ function containerEndpoints(network: OverlayNetwork, context: Context): NetworkE
       state: onNode(endpoint.node, 'ready'),
       names: endpoint.names.filter((name) => !isReserved(name)),
     }))
-    .sort((left, right) => (rankOf(left) < rankOf(right) ? -1 : 1))
+    .sort((left, right) => (rankOf(left, context) < rankOf(right, context) ? -1 : 1))
 }
 
-/** A sort key. Of two containers with one static address, one that can be reached gets it. */
-const rankOf = ({ state, id, node }: NetworkEndpoint): string =>
-  `${Number(state !== 'ready')}${id}${node}`
+/** A sort key. A static address stays with its container, unless that one's node is lost. */
+function rankOf({ state, id, node, address }: NetworkEndpoint, { previous }: Context): string {
+  const last = previous.get(id)
+  const isHolder = last?.node === node && last.address === address && state !== 'down'
+  return `${Number(!isHolder)}${Number(state !== 'ready')}${id}${node}`
+}
 
 /** Returns a test for the names, in every form, under which DNS finds a task or a service. */
 function reservedNames({ name, services, endpoints }: OverlayNetwork): (name: string) => boolean {

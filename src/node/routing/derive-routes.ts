@@ -5,7 +5,7 @@ import { edgeNetworkOf } from '#model/cluster/edge-network.ts'
 import { jsonEqual } from '#model/json-equal.ts'
 import { defaultIngressOptions, type IngressOptions } from '#model/labels/ingress-options.ts'
 import { malformedLabelOf } from '#model/labels/mesh-labels.ts'
-import { addressOn } from '#model/network.ts'
+import { addressOn, gatewaysOf } from '#model/network.ts'
 import { nodeById, nodesOf, type NodeView } from '#model/node.ts'
 import { taskRecordOf, type ClientAddressMode, type ClusterView } from '#model/observed.ts'
 import { findReservedUse } from '#model/published-ports.ts'
@@ -330,12 +330,14 @@ function deriveLocalTasks({ catalog, observed }: ClusterView, self: NodeId): Loc
     const { generation, draining, subnets = [] } = record
     const ports = canBeTransparent(observed, self, record) ? transparentPorts(catalog, task) : []
     const edgeHost = edgeHostOf(catalog, task)
+    const gateways = gatewaysOf(catalog, taskById(catalog, task)?.body)
     local.push({
       task,
       generation,
       draining,
       targets: portsOfRecord(record).targets,
       ...(edgeHost !== undefined && { edgeHost }),
+      ...(gateways.length > 0 && { gateways: Object.fromEntries(gateways) }),
       ...(ports.length > 0 && { transparent: { ports, subnets } }),
     })
   }

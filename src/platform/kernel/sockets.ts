@@ -20,6 +20,7 @@ const SO_LINGER = 13
 const SO_REUSEPORT = 15
 const SO_PEERCRED = 17
 const SO_MARK = 36
+const IP_FREEBIND = 15
 const IP_TRANSPARENT = 19
 const IP_BIND_ADDRESS_NO_PORT = 24
 const TCP_NODELAY = 1
@@ -59,12 +60,12 @@ export interface ListenSpec extends HostPort {
   readonly boundFd?: number
 }
 
-/** A source address that this machine need not have (`IP_TRANSPARENT`, ip(7)). */
+/** The source address of a dial. With a mark, this machine need not have it (`IP_TRANSPARENT`, ip(7)). */
 export interface TransparentSource {
   /** IPv4, as a number. */
   readonly address: number
   /** The `SO_MARK` by which the firewall recognises the connection and brings its replies back. */
-  readonly mark: number
+  readonly mark?: number
 }
 
 /** A descriptor, or the errno name of the failure. */
@@ -189,14 +190,15 @@ export class Sockets {
     const type = protocol === 'tcp' ? SOCK_STREAM : SOCK_DGRAM
     const fd = this.#calls.socket(AF_INET, type | O_NONBLOCK_CLOEXEC, 0)
     if (fd < 0) return null
-    this.#setOption(fd, IPPROTO_IP, IP_TRANSPARENT, 1)
+    const { address, mark } = source
+    // If an address of its own is missing, `connect` must fail, and not use another one.
+    this.#setOption(fd, IPPROTO_IP, mark === undefined ? IP_FREEBIND : IP_TRANSPARENT, 1)
     // `connect` then picks the port, which has to be unique only for this client and task.
     if (protocol === 'tcp') this.#setOption(fd, IPPROTO_IP, IP_BIND_ADDRESS_NO_PORT, 1)
-    const { address, mark } = source
     this.#address.fill(0)
     this.#address[0] = AF_INET
     for (let at = 0; at < 4; at++) this.#address[4 + at] = address >>> (24 - 8 * at)
-    const isMarked = this.#setOption(fd, SOL_SOCKET, SO_MARK, mark)
+    const isMarked = mark === undefined || this.#setOption(fd, SOL_SOCKET, SO_MARK, mark)
     if (isMarked && this.#calls.bind(fd, this.#scratch.address, 16) === 0) return fd
     this.#calls.close(fd)
     return null

@@ -7,17 +7,23 @@ export interface HostRoute {
   readonly device: string
   /** CIDR. */
   readonly destination: string
+  /** The next hop. Absent if the destination is on the link. */
+  readonly router?: string
 }
 
 /** Returns the routes of the main table. */
 export const readHostRoutes = async (): Promise<HostRoute[]> =>
   parseRoutes(await readProcFile('/proc/net/route'))
 
-/** Returns the destinations, as CIDR, of the unicast routes in other tables, such as a VPN's. */
-export async function readPolicyRoutes(): Promise<string[]> {
+/**
+ * Returns the destinations, as CIDR, of the unicast routes in other tables, such as a VPN's.
+ *
+ * @param ignoredTable - The number of a table to leave out.
+ */
+export async function readPolicyRoutes(ignoredTable?: number): Promise<string[]> {
   const tables = (await readProcFile('/proc/net/fib_trie')).split(/^(?=\S)/m)
   return tables
-    .filter((table) => table.startsWith('Id '))
+    .filter((table) => table.startsWith('Id ') && !table.startsWith(`Id ${ignoredTable}:`))
     .flatMap((table) => table.split('|-- ').slice(1))
     .flatMap((leaf) => {
       const address = leaf.slice(0, leaf.indexOf('\n'))
@@ -36,13 +42,17 @@ async function readProcFile(path: string): Promise<string> {
 }
 
 /** The file has addresses in host byte order. */
+function parseAddress(hex: string): string {
+  const bytes = Buffer.from(hex, 'hex')
+  return (endianness() === 'LE' ? bytes.reverse() : bytes).join('.')
+}
+
 function parseRoutes(table: string): HostRoute[] {
   const rows = table.trim().split('\n').slice(1)
   return rows.map((row) => {
-    const [device = '', destination = '', , , , , , mask = ''] = row.split(/\s+/)
-    const bytes = Buffer.from(destination, 'hex')
+    const [device = '', destination = '', router = '', , , , , mask = ''] = row.split(/\s+/)
     const prefixLength = Number.parseInt(mask, 16).toString(2).replaceAll('0', '').length
-    const address = (endianness() === 'LE' ? bytes.reverse() : bytes).join('.')
-    return { device, destination: `${address}/${prefixLength}` }
+    const route = { device, destination: `${parseAddress(destination)}/${prefixLength}` }
+    return router === '00000000' ? route : { ...route, router: parseAddress(router) }
   })
 }

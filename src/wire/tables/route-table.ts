@@ -149,6 +149,8 @@ export interface LocalTask {
   readonly targets: Readonly<Record<string, string>>
   /** Its address on the network that the edge dials from. Absent: the edge dials `targets` too. */
   readonly edgeHost?: string
+  /** Its addresses on overlay networks → their gateways, from which alone the host reaches them. */
+  readonly gateways?: Readonly<Record<string, string>>
   /** Absent if the task is always dialled from the address of its gateway. */
   readonly transparent?: TransparentTargets
 }

@@ -203,7 +203,7 @@ export const repairScenarios: readonly Scenario[] = [
       await waitForRole(fixture, third, false)
       await ok(third, 'swarm', 'leave')
       await third.daemon.stop()
-      assert.doesNotMatch(await state(), /m[bt]-|table \w+ mesh|7946/)
+      assert.doesNotMatch(await state(), /m[bt]-|table \w+ mesh|794[67]/)
       assert.doesNotMatch((await third.engine?.docker('network', 'ls')) ?? '', /leave/)
       assert.equal(existsSync(join(dataDirOf(third), 'resolv')), false)
 

@@ -4,6 +4,7 @@ import { doctorScenarios } from './doctor-scenarios.ts'
 import { apiScenarios } from './api-scenarios.ts'
 import { applicationScenarios } from './application-scenarios.ts'
 import { clientAddressScenarios } from './client-address-scenarios.ts'
+import { hostTrafficScenarios } from './host-traffic-scenarios.ts'
 import { repairScenarios } from './repair-scenarios.ts'
 import { trafficScenarios } from './traffic-scenarios.ts'
 import { discoveryFailureScenarios, discoveryScenarios } from './discovery-scenarios.ts'
@@ -17,6 +18,7 @@ export const networkSuite: ScenarioSuite = {
     ...dnsScenarios,
     ...clientAddressScenarios,
     ...trafficScenarios,
+    ...hostTrafficScenarios,
     ...apiScenarios,
   ],
   exclusive: [

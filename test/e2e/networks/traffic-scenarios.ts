@@ -112,7 +112,9 @@ export const trafficScenarios: readonly Scenario[] = [
       const networks = ['reach-a', 'reach-b', 'reach-0']
       await removeAll(fixture, ['reach', 'reach-other', 'reach-closed'], networks)
       await waitFor('the bridges, routes and rules are gone', async () => {
-        return !/10\.71\.[123]\./.test(await onHost(second, 'ip route; nft list ruleset'))
+        return !/10\.71\.[123]\./.test(
+          await onHost(second, 'ip route show table all; ip rule; nft list ruleset'),
+        )
       })
     },
   },

@@ -22,8 +22,11 @@ import { NamespaceSockets } from '#test/support/namespace-sockets.ts'
 import { namespacesUnavailable, PacketCapture, type LanHost } from '#test/support/namespaces.ts'
 import {
   endpointAt,
+  ipBytes,
+  ipPacket,
   networkOf,
   peerFrame,
+  tapFrame,
   udpDatagram,
   withHeader,
 } from '#test/support/overlay/frames.ts'
@@ -220,7 +223,7 @@ const steps: Readonly<Record<string, (setup: Setup, engine: Engine) => Promise<v
 
   'rejects a connection to an endpoint that is down': async (setup) => {
     await assert.rejects(setup.connect(at.down), /EHOSTUNREACH/)
-    assert.match(shellIn(setup.client, `ip neigh show ${at.down}`), new RegExp(remoteMac))
+    assert.match(shellIn(setup.client, `ip neigh show ${at.down}`), /02:6d:66:3c:00:04/)
     await waitFor('the drop is counted', () => dropsOf(setup.a, 'front', 'endpoint-down') > 0)
   },
 
@@ -261,13 +264,18 @@ const steps: Readonly<Record<string, (setup: Setup, engine: Engine) => Promise<v
     send(front.id, '10.61.0.2', at.server)
     send(front.id, at.inServerRange, at.server)
     for (const host of [front.gateway, b.address, '10.60.0.255']) send(front.id, at.client, host)
+    for (const from of ['10.61.0.3', at.inServerRange]) {
+      const packet = ipPacket({ from, to: at.server, body: udpDatagram(9, echoPort, 'forged') })
+      const routed = Buffer.concat([packet, ipBytes(at.server)])
+      tls.write(withHeader(tapFrame(Buffer.from(front.id.slice(0, 12)), routed, 0x88b5)))
+    }
     send(front.id, at.client, at.server, 'genuine')
     await waitFor('the valid frame arrives', () => setup.serverLog.includes('genuine'))
     assert.doesNotMatch(setup.serverLog, /forged/)
     await eventually(() => {
       assert.equal(dropsOf(b, unknownNetworkId, 'unknown-network'), 1)
       assert.equal(dropsOf(b, 'back', 'wrong-destination'), 1)
-      assert.equal(dropsOf(b, 'front', 'wrong-source') - before, 2)
+      assert.equal(dropsOf(b, 'front', 'wrong-source') - before, 4)
       assert.equal(dropsOf(b, 'front', 'wrong-destination'), 3)
     })
     tls.destroy()

@@ -1,7 +1,12 @@
 import type Docker from 'dockerode'
 import type { NetworkInspectInfo } from 'dockerode'
 import { bridgeDevice, overlayLabel } from '#model/network.ts'
-import type { BridgeNetwork, EngineNetwork, EngineNetworks } from '../engine-networks.ts'
+import type {
+  BridgeMember,
+  BridgeNetwork,
+  EngineNetwork,
+  EngineNetworks,
+} from '../engine-networks.ts'
 import { replyOnlyLabel } from './attachments.ts'
 import type { DockerCalls } from './calls.ts'
 import { allocatedAddress, ownerFilter, type ContainerOwner } from './container-state.ts'
@@ -46,6 +51,8 @@ export class DockerNetworks implements EngineNetworks {
           [deviceOption]: device,
           'com.docker.network.driver.mtu': '1500',
           'com.docker.network.bridge.enable_icc': 'true',
+          // The daemon adds the address. With it, the engine would add a route to the main table.
+          'com.docker.network.bridge.inhibit_ipv4': 'true',
           ...(this.#hostBinding !== undefined && { [hostBindingOption]: this.#hostBinding }),
         },
         Labels: { 'mesh.cluster': cluster, 'mesh.node': node, [overlayLabel]: overlayId },
@@ -67,6 +74,31 @@ export class DockerNetworks implements EngineNetworks {
     }
     await this.#calls.find(() => network.remove())
     return true
+  }
+
+  async members(networks: readonly EngineNetwork[]): Promise<readonly BridgeMember[]> {
+    const overlays = new Map(
+      networks.flatMap(({ id, overlay }) => (overlay ? [[id, overlay]] : [])),
+    )
+    if (overlays.size === 0) return []
+    const filters = { network: [...overlays.keys()] }
+    const found = await this.#calls.run((abortSignal) =>
+      this.#docker.listContainers({ filters, abortSignal }),
+    )
+    return found.flatMap(({ NetworkSettings, Ports }) => {
+      // The engine lists ports in random order, and null for none.
+      const ports = (Ports ?? [])
+        .filter(({ PublicPort }) => PublicPort > 0)
+        .map(({ Type, PrivatePort }) => ({ protocol: Type, port: PrivatePort }))
+        .sort((left, right) => left.port - right.port || (left.protocol < right.protocol ? -1 : 1))
+      return Object.values(NetworkSettings.Networks).flatMap(
+        ({ NetworkID, IPAddress, MacAddress }) => {
+          const overlayId = overlays.get(NetworkID)?.overlayId
+          if (overlayId === undefined || !IPAddress || !MacAddress) return []
+          return { overlayId, address: IPAddress, mac: MacAddress, ports }
+        },
+      )
+    })
   }
 
   async replyOnlyAddresses(): Promise<readonly string[]> {

@@ -1,11 +1,13 @@
 import { readFile } from 'node:fs/promises'
 import { request } from 'node:http'
 import { BoundSocket, isIPv6, type Socket } from 'node:net'
+import { networkInterfaces } from 'node:os'
 import { text } from 'node:stream/consumers'
 import type { ContainerInspectInfo, Exec } from 'dockerode'
 import { InvariantError } from '#mesh/base/assert.ts'
 import { backoffMs } from '#mesh/base/backoff.ts'
 import { sleep, type Clock } from '#mesh/base/clock.ts'
+import { isInCidr } from '#mesh/base/ipv4.ts'
 import { LogFrameDecoder, type LogFrame } from '#model/formats/log-frames.ts'
 import { inNetworkNamespace } from '#platform/kernel/network-namespace.ts'
 import type { ExecSpec, TerminalSize } from '#wire/task-session/protocol.ts'
@@ -101,7 +103,7 @@ export class DockerAccess implements TaskAccess {
     if (!current.State.Running) throw taskNotRunning()
     if (isVisible && hosts.length === 0 && HostConfig.Runtime === 'runc') throw notListening(port)
     const address = isOnHost ? null : addressOf(current)
-    if (address) return dialTask([address], port)
+    if (address) return dialTask([address], port, socketOnBridge)
     const reason =
       "the task has no address of its own, and meshd cannot enter the engine's containers"
     throw engineFault('engine/refused', reason)
@@ -181,3 +183,11 @@ function canEnter(pid: number): boolean {
 
 const socketInNamespace = (pid: number, host: string): BoundSocket =>
   inNetworkNamespace(pid, () => new BoundSocket({ host: isIPv6(host) ? '::' : '0.0.0.0' }))
+
+/** The host reaches a container on an overlay network only from the address of its bridge. */
+function socketOnBridge(host: string): BoundSocket {
+  const gateway = Object.entries(networkInterfaces())
+    .flatMap(([device, addresses = []]) => (device.startsWith('mb-') ? addresses : []))
+    .find(({ cidr }) => isInCidr(host, cidr ?? ''))
+  return new BoundSocket({ host: gateway?.address ?? '0.0.0.0' })
+}

@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import type { NodeId } from '#mesh/base/ids.ts'
+import { nodeId, type NodeId } from '#mesh/base/ids.ts'
 import { bridgeMac, remoteMac } from '#model/network.ts'
 import { AddressMap } from '#ingress/overlay/address-map.ts'
 import { Forwarder } from '#ingress/overlay/forwarder.ts'
@@ -49,8 +49,10 @@ const network = networkOf('front', '192.168.7', {
   ],
   services: [{ id: 's', name: 's', aliases: [], vip }],
 })
+const [beyond, otherNetwork] = ['203.0.113.9', '10.5.0.2']
 const containerMac = '02:42:00:00:00:02'
 
+const macOf = (address: string): string => `02:6d:66:${ipBytes(address).toString('hex', 1)}`
 const macsOf = (to: string, from: string): Buffer => Buffer.concat([macBytes(to), macBytes(from)])
 const bridgeFrame = (packet: TestPacket, to = remoteMac, from = containerMac): Buffer =>
   tapFrame(macsOf(to, from), ipPacket(packet))
@@ -81,6 +83,7 @@ function setUp() {
     clock,
     writeToTap: (bytes, offset, length) =>
       written.push(Buffer.from(bytes.subarray(offset, offset + length))) > 0,
+    isForged: (_node, source) => source === ipBytes(otherNetwork).readInt32BE(),
     sendToPeer: (node, bytes, length) => {
       sent.push([node, Buffer.from(bytes.subarray(0, length))])
       return null
@@ -91,8 +94,8 @@ function setUp() {
     written,
     sent,
     fromBridge: (frame: Buffer) => forwarder.fromBridge(frame, frame.length),
-    fromPeer: (frame: Buffer) =>
-      forwarder.fromPeer(peer, Buffer.concat([Buffer.alloc(3), frame]), 3, frame.length),
+    fromPeer: (frame: Buffer, from = peer) =>
+      forwarder.fromPeer(from, Buffer.concat([Buffer.alloc(3), frame]), 3, frame.length),
     drops: () => dropReasons.filter((_, index) => forwarder.stats.snapshot().drops[index] !== 0),
   }
 }
@@ -115,6 +118,9 @@ test('sends nothing but unicast IPv4 between endpoints', () => {
     ['unsupported', bridgeFrame({ from: local, to: '224.0.0.1' }, '01:00:5e:00:00:01')],
     ['unsupported', tapFrame(macsOf(remoteMac, containerMac), Buffer.alloc(40), 0x86dd)],
     ['no-route', bridgeFrame({ from: local, to: at(9) })],
+    ['no-route', bridgeFrame({ from: local, to: beyond }, '02:42:00:00:00:03')],
+    ['wrong-source', bridgeFrame({ from: beyond, to: remote }, macOf(remote), bridgeMac)],
+    ['wrong-source', bridgeFrame({ from: reused, to: beyond }, macOf(remote))],
     ['wrong-source', bridgeFrame({ from: gateway, to: remote })],
     ['wrong-source', bridgeFrame({ from: reused, to: remote })],
   ] as const
@@ -134,7 +140,7 @@ test('addresses a packet from a peer to the bridge', () => {
   for (const packet of packets) assert.ok(fromPeer(peerFrame(network.id, packet)))
   assert.deepEqual(
     written,
-    packets.map((packet) => bridgeFrame(packet, bridgeMac, remoteMac)),
+    packets.map((packet) => bridgeFrame(packet, bridgeMac, macOf(packet.from))),
   )
 })
 
@@ -157,6 +163,50 @@ test('drops a packet unless the peer owns its source and this node its destinati
     assert.equal(fromPeer(peerFrame(network.id, { from, to })), false)
     assert.deepEqual([drops(), written], [[reason], []], `${from} to ${to}`)
   }
+})
+
+const routedFrame = (packet: TestPacket, nextHop: string): Buffer =>
+  tapFrame(
+    Buffer.from(network.id.slice(0, 12)),
+    Buffer.concat([ipPacket(packet), ipBytes(nextHop)]),
+    0x88b5,
+  )
+
+test('carries packets to and from a router, and delivers them past the host', () => {
+  const { fromBridge, fromPeer, sent, written } = setUp()
+  fromBridge(bridgeFrame({ from: local, to: beyond }, macOf(reused)))
+  fromBridge(bridgeFrame({ from: beyond, to: remote }, macOf(remote)))
+  assert.deepEqual(sent, [
+    [third, routedFrame({ from: local, to: beyond }, reused)],
+    [peer, routedFrame({ from: beyond, to: remote }, remote)],
+  ])
+  fromPeer(routedFrame({ from: remote, to: beyond }, local))
+  fromPeer(routedFrame({ from: beyond, to: local }, local))
+  assert.deepEqual(written, [
+    bridgeFrame({ from: remote, to: beyond }, macOf(local), macOf(remote)),
+    bridgeFrame({ from: beyond, to: local }, macOf(local), remoteMac),
+  ])
+})
+
+test('a router cannot pose as a container of another node, nor reach the host', () => {
+  const cases: (readonly [reason: string, from: string, to: string, nextHop: string])[] = [
+    ...[local, reused, gateway, vip, at(9), otherNetwork, '127.0.0.1'].map(
+      (from) => ['wrong-source', from, local, local] as const,
+    ),
+    ...[gateway, vip, reused, beyond].map(
+      (hop) => ['wrong-destination', remote, beyond, hop] as const,
+    ),
+    ...[gateway, vip, '127.0.0.1'].map((to) => ['wrong-destination', remote, to, local] as const),
+    ['endpoint-down', remote, beyond, localDown],
+  ]
+  for (const [reason, from, to, nextHop] of cases) {
+    const { fromPeer, written, drops } = setUp()
+    fromPeer(routedFrame({ from, to }, nextHop))
+    assert.deepEqual([drops(), written], [[reason], []], `${from} to ${to} via ${nextHop}`)
+  }
+  const { fromPeer, drops } = setUp()
+  fromPeer(routedFrame({ from: beyond, to: local }, local), nodeId('d'.repeat(25)))
+  assert.deepEqual(drops(), ['wrong-source'], 'a node without a container on the network')
 })
 
 const segment = (): Buffer => {
@@ -193,6 +243,13 @@ test('drops a packet whose lengths or offload instructions are out of bounds', (
   }
 })
 
+const replyMacs = (mac: string) => ({
+  to: containerMac,
+  from: mac,
+  sender: mac,
+  target: containerMac,
+})
+
 test('replies to ARP only for addresses of other nodes', () => {
   const { fromBridge, written } = setUp()
   for (const target of [local, gateway, vip, at(9), at(193), remote, down, at(130)]) {
@@ -202,10 +259,11 @@ test('replies to ARP only for addresses of other nodes', () => {
   fromBridge(arpFrame(1, requestMacs, '0.0.0.0', remote))
   fromBridge(arpFrame(1, requestMacs, remote, remote))
   fromBridge(arpFrame(2, requestMacs, local, remote))
-  const macs = { to: containerMac, from: remoteMac, sender: remoteMac, target: containerMac }
   assert.deepEqual(
     written,
-    [remote, down, at(130)].map((address) => arpFrame(2, macs, address, local)),
+    [remote, down, at(130)].map((address) =>
+      arpFrame(2, replyMacs(macOf(address)), address, local),
+    ),
   )
 })
 
@@ -251,7 +309,8 @@ test('returns a frame for a local address to the bridge, unless it was flooded',
   const returned = bridgeFrame(packet, bridgeMac, remoteMac)
   fromBridge(bridgeFrame(packet, '02:42:00:00:00:09'))
   fromBridge(bridgeFrame(packet))
-  assert.deepEqual(written.splice(0), [returned])
+  fromBridge(bridgeFrame(packet, macOf(local)))
+  assert.deepEqual(written.splice(0), [returned, returned])
   fromBridge(bridgeFrame(packet, remoteMac, bridgeMac))
   const macs = { ...requestMacs, from: remoteMac, sender: bridgeMac }
   assert.deepEqual(written, [arpFrame(1, macs, gateway, local), returned])

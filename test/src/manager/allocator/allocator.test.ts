@@ -158,6 +158,20 @@ for (const [fields, reason] of [
   })
 }
 
+test('a route rules out no network, and an address of the node does', () => {
+  for (const [reserved, running] of [
+    ['10.8.0.1/32', 1],
+    ['10.9.0.7/32', 0],
+  ] as const) {
+    const { cluster, id } = clusterWith('10.9.0.0/24', {}, ['n1'])
+    const subnets = { localSubnets: ['10.0.0.0/8'], reservedSubnets: [reserved] }
+    cluster.nodeRecords.set(idOf('n1'), { ...cluster.nodeRecords.get(idOf('n1'))!, ...subnets })
+    cluster.addService('web', specOn(id, 1))
+    cluster.converge()
+    assert.equal(cluster.running.length, running)
+  }
+})
+
 test('a node whose engine creates no bridge takes tasks on the networks that it has', () => {
   const { cluster, id } = clusterWith('10.9.0.0/24', {}, ['n1'])
   const fault = { networkError: 'no bridge', usableNetworks: [id] }

@@ -261,3 +261,17 @@ test('reports broken routes, failing servers and the route labels of containers'
     /route a is not served.*fails for nas:80.*labels of container c/,
   )
 })
+
+test('a routing fault is named, and explains the probes that fail because of it', () => {
+  const fault = { network: 'net', gateway: '10.0.0.1' }
+  const findings = findingsOf({
+    dropsPackets: (from, to) => from === 'n2' || to === 'n2',
+    observations: {
+      n1: { routingFaults: [{ ...fault, kind: 'gateway-needed' }] },
+      n2: { routingFaults: [{ ...fault, kind: 'misrouted' }] },
+    },
+  })
+  assert.equal(findings.length, 2)
+  assert.match(findings[0] ?? '', /n1: the gateway 10.0.0.1 of net is also an address, a router/)
+  assert.match(findings[1] ?? '', /n2: the packets of net are not routed to its bridge/)
+})

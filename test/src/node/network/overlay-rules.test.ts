@@ -10,7 +10,13 @@ import { eventually } from '#test/support/eventually.ts'
 import { endpoint, network, peer, self } from './test-network.ts'
 
 const rulesOf = (...endpoints: NetworkEndpoint[]): Ruleset =>
-  overlayRules({ self, networks: [network({ endpoints })], replyOnly: [], nameServers: [] })
+  overlayRules({
+    self,
+    networks: [network({ endpoints })],
+    members: [],
+    replyOnly: [],
+    nameServers: [],
+  })
 const linesOf = (from: Ruleset, to: Ruleset): string[] =>
   nftScript(from, to).split('\n').slice(0, -1)
 

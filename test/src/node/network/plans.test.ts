@@ -12,6 +12,7 @@ import {
 import { planDnsAccess } from '#node/network/dns-access.ts'
 import { isEngineLocal, localSubnetsOf } from '#node/network/host-support.ts'
 import { planLinks, type HostLink } from '#node/network/link-plan.ts'
+import { planRoutes } from '#node/network/route-plan.ts'
 import type { OverlayNetwork } from '#wire/tables/network-table.ts'
 import { network, peer, self, table } from './test-network.ts'
 
@@ -48,6 +49,10 @@ test('a clash names the local network, and one with a removed overlay is transie
   const overlap = findClash(network(), [local('wide', '10.0.0.0/16')])
   assert.match(overlap?.reason ?? '', /overlaps the engine's local network wide/)
   assert.equal(overlap?.isTransient, false)
+  assert.match(
+    findClash(network(), [], ['10.0.1.1'])?.reason ?? '',
+    /gateway 10.0.1.1 is an address/,
+  )
   assert.equal(findClash(network(), [bridgeOf(network({ id: 'old' }))])?.isTransient, true)
 })
 
@@ -59,25 +64,84 @@ test('a bridge keeps its isolation rules until the engine has removed it', () =>
 
 const link = (ifname: string, fields = {}): HostLink => ({ ifname, flags: ['UP'], ...fields })
 
+const wanted = [{ ...network(), vips: ['10.0.1.2'] }]
+
 test('links are planned from what exists, and foreign devices are left alone', () => {
-  const wanted = [{ id: network().id, vips: ['10.0.1.2'] }]
   const others = [link('mt-bbbbbbbbbbbb'), link('mt-vpn'), link('veth9', { master: 'docker0' })]
   assert.deepEqual(
-    planLinks(wanted, [link(bridge), link('veth1', { master: bridge }), ...others], []).commands,
+    planLinks(wanted, [link(bridge), link('veth1', { master: bridge }), ...others]),
     [
       'link delete mt-bbbbbbbbbbbb',
       `link set ${bridge} address ${bridgeMac}`,
       `tuntap add dev ${tap} mode tap multi_queue vnet_hdr`,
       `link set ${tap} master ${bridge} up`,
       'link set veth1 type bridge_slave hairpin on',
-      `route replace 10.0.1.2/32 dev ${tap}`,
     ],
   )
   const complete = [link(bridge, { address: bridgeMac }), link(tap, { master: bridge })]
-  const routes = ['10.0.1.2/32', '10.0.1.9/32'].map((destination) => ({ device: tap, destination }))
-  assert.deepEqual(planLinks(wanted, complete, routes).commands, [
-    `route delete 10.0.1.9/32 dev ${tap}`,
+  assert.deepEqual(planLinks(wanted, complete), [])
+})
+
+const selectors = [
+  'from all fwmark 0x1000/0x1000',
+  'from all fwmark 0x6d iif lo',
+  'from 10.0.1.1 to 10.0.1.0/24',
+  `from all to 10.0.1.0/24 iif ${bridge}`,
+  `from all to 10.0.1.0/24 iif ${tap}`,
+]
+const rulesAt = (preference: number): string[] =>
+  selectors.map((selector) => `pref ${preference} ${selector} lookup 7947`)
+const lastRule = 'pref 32800 from all lookup 7947'
+const routed = {
+  links: [link(bridge, { addr_info: [{ local: '10.0.1.1' }] })],
+  mainRoutes: [{ device: 'eth0', destination: '10.0.0.0/8' }],
+  listing: [
+    '0:\tfrom all lookup local',
+    ...[...rulesAt(78), lastRule].map((rule) => rule.replace(/^pref (\d+) /, '$1:\t')),
+    'broadcast 192.168.1.255 dev eth0 proto kernel scope link src 192.168.1.5',
+    `10.0.1.0/24 dev ${bridge} proto kernel scope link`,
+    `10.0.1.2 dev ${tap} proto kernel scope link\n`,
+  ].join('\n'),
+}
+
+test('a bridge gets its routes in a table of their own, and only then its address', () => {
+  assert.deepEqual(planRoutes(wanted, { links: [link(bridge)], mainRoutes: [], listing: '' }), [
+    `route replace 10.0.1.0/24 dev ${bridge} table 7947 protocol kernel`,
+    `route replace 10.0.1.2 dev ${tap} table 7947 protocol kernel`,
+    ...[...rulesAt(78), lastRule].map((rule) => `rule add ${rule} protocol kernel`),
+    `address add 10.0.1.1/24 dev ${bridge} noprefixroute`,
   ])
+  assert.deepEqual(planRoutes(wanted, routed), [])
+})
+
+test("a bridge's routes leave the host's tables, and its rules go with the last network", () => {
+  const mainRoutes = [...routed.mainRoutes, { device: bridge, destination: '10.0.1.0/24' }]
+  const listing = `${routed.listing}broadcast 10.0.1.255 dev ${bridge} proto kernel scope link\n`
+  assert.deepEqual(planRoutes(wanted, { ...routed, mainRoutes, listing }), [
+    `route delete 10.0.1.0/24 dev ${bridge}`,
+    `route delete broadcast 10.0.1.255 dev ${bridge} table local`,
+  ])
+  const detached = routed.listing
+    .replaceAll(/iif m\S+/g, '$& [detached]')
+    .replaceAll(/^10\..*/gm, '')
+  assert.deepEqual(
+    planRoutes([], { links: [], mainRoutes: [], listing: detached }),
+    [...rulesAt(78), lastRule].map((rule) => `rule delete ${rule}`),
+  )
+})
+
+const beside = (preference: number): string[] =>
+  planRoutes(wanted, {
+    ...routed,
+    listing: `${preference}:\tnot from all fwmark 0xca6c lookup 51820\n${routed.listing}`,
+  })
+
+test("the rules move ahead of another program's, unless that leaves no room", () => {
+  assert.deepEqual(beside(77), [
+    ...rulesAt(76).map((rule) => `rule add ${rule} protocol kernel`),
+    ...rulesAt(78).map((rule) => `rule delete ${rule}`),
+  ])
+  assert.deepEqual([beside(79), beside(10)], [[], []])
 })
 
 test("local subnets leave out overlay networks and default routes, and show the engine's place", () => {

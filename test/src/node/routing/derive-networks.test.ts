@@ -217,6 +217,20 @@ describe('an address has one holder', () => {
     addContainer('d', '10.0.1.51', [], idOf('removed'))
     assert.deepEqual(holders(), ['aaa 10.0.1.241', 'bbb 10.0.1.50', 'one 10.0.1.3'])
   })
+
+  test('the container that had it first, whatever the id of a later one', () => {
+    addContainer('b', '10.0.1.50')
+    const previous = derive()
+    addContainer('a', '10.0.1.50', [], n1)
+    const [network] = deriveNetworks(
+      { view: cluster.view, self: n1, version: 2 },
+      previous,
+    ).networks
+    assert.deepEqual(
+      network?.endpoints.map(({ id }) => id[0]),
+      ['b'],
+    )
+  })
 })
 
 test('a container gets no name of a task or a service', () => {

@@ -1,0 +1,42 @@
+// The rules for overlay networks and the routing of their hosts.
+import { overlayRoutingTable } from '../network.ts'
+import type { NodeProblem } from './report.ts'
+
+/**
+ * What one node observes on one overlay network.
+ *
+ * - `gateway-needed`: the gateway's address is also that of the node, a router or a name server.
+ * - `gateway-on-link`: it lies in the subnet of one of the node's other interfaces.
+ * - `misrouted`: the kernel does not route the network's packets to its bridge.
+ */
+export interface RoutingFault {
+  readonly kind: 'gateway-needed' | 'gateway-on-link' | 'misrouted'
+  readonly network: string
+  readonly gateway: string
+}
+
+/** Words a fault of the node with the given name. */
+export function routingProblem(
+  node: string,
+  { kind, network, gateway }: RoutingFault,
+): NodeProblem {
+  const where = { Check: 'networks', node } as const
+  const Remedy = 'create the network again with another --subnet or --gateway'
+  switch (kind) {
+    case 'gateway-needed': {
+      const Problem = `the gateway ${gateway} of ${network} is also an address, a router or a name server of the node`
+      return { ...where, Severity: 'error', Problem, Remedy }
+    }
+    case 'gateway-on-link': {
+      const Problem = `the gateway ${gateway} of ${network} is in a local subnet, so the node cannot reach a machine with that address`
+      return { ...where, Severity: 'warning', Problem, Remedy: `if there is one, ${Remedy}` }
+    }
+    case 'misrouted':
+      return {
+        ...where,
+        Severity: 'error',
+        Problem: `the packets of ${network} are not routed to its bridge`,
+        Remedy: `look at \`ip rule\`: the rules for table ${overlayRoutingTable} are missing, or another one precedes them; stop the program that deletes them, or give its rule a preference above 80`,
+      }
+  }
+}
