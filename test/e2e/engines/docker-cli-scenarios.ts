@@ -123,7 +123,7 @@ const servesUsers: Scenario = {
     const addUser = async (role: string) => {
       const dir = join(fixture.dir, role)
       await ok(machine, 'user', 'add', role, '--role', role, '-o', dir)
-      const [file = '', ...prefix] = [...fixture.outside.prefix, 'docker']
+      const [file, ...prefix] = [...fixture.outside.prefix, 'docker']
       const DOCKER_HOST = `tcp://${machine.daemon.address}:2377`
       const env = { DOCKER_HOST, DOCKER_TLS_VERIFY: '1', DOCKER_CERT_PATH: dir }
       return (...args: string[]) => runProgram(file, [...prefix, ...args], { env })
