@@ -2,9 +2,10 @@
 // resolver on a published port, a small MTU, and flushed rules.
 import assert from 'node:assert/strict'
 import { spawn, type ChildProcess } from 'node:child_process'
-import { readdirSync, readFileSync, writeFileSync } from 'node:fs'
+import { readdirSync, readFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { after, before, describe, test } from 'node:test'
+import { fileURLToPath } from 'node:url'
 import { enginesUnavailable } from '#test/e2e/engines/run-scenarios.ts'
 import {
   createService,
@@ -21,6 +22,19 @@ import { ok } from '#test/support/meshctl.ts'
 
 const nameServer = '198.18.80.4'
 const engineFlags = [`--dns=${nameServer}`, '--dns-search=corp.test', '--dns-opt=timeout:3']
+
+/** Knows one address for every name with the label `db`. */
+const nameServerScript = `
+  const { decode, encode } = require(${JSON.stringify(fileURLToPath(import.meta.resolve('dns-packet')))})
+  const socket = require('node:dgram').createSocket('udp4').bind(53, '${nameServer}')
+  socket.on('message', (bytes, { port, address }) => {
+    const { id, questions } = decode(bytes)
+    const answers = questions
+      .filter(({ name }) => name.startsWith('db.'))
+      .map(({ name }) => ({ type: 'A', name, data: '192.0.2.99' }))
+    const flags = answers.length > 0 ? 0x180 : 0x183
+    socket.send(encode({ type: 'response', id, flags, questions, answers }), port, address)
+  })`
 
 const dataPathOf = ({ daemon }: Machine, name: string): string =>
   join(daemon.options.dir, 'data', name)
@@ -49,9 +63,7 @@ describe('hosts with settings and programs of their own', { skip: enginesUnavail
   after(() => fixture[Symbol.asyncDispose]())
 
   test("tasks and stand-alone containers use the engine's DNS settings", async () => {
-    const zone = join(fixture.dir, 'zone')
-    writeFileSync(zone, 'db.corp.test 192.0.2.99\n')
-    using _ = spawnOn(fixture.outside.prefix, 'busybox', 'dnsd', '-c', zone, '-i', nameServer)
+    using _ = spawnOn(fixture.outside.prefix, process.execPath, '-e', nameServerScript)
     const lookUp = 'nslookup -type=a db.corp.test | grep -o 192.0.2.99'
     for (const task of await placedTasksOf(fixture, 'app')) {
       await waitForOutput(task, lookUp, '192.0.2.99')
@@ -95,7 +107,7 @@ describe('hosts with settings and programs of their own', { skip: enginesUnavail
     await responds()
     const failures = await fixture.underLoad(53, [n3], async () => {
       await n3.daemon.killDaemon()
-      n3.daemon.start(undefined, ['--ingress-workers', '3'])
+      n3.daemon.start(undefined, ['--ingress-engine', 'node'])
       await eventually(() => assert.match(n3.daemon.log(), /new ingress has taken over/), 90_000)
     })
     assert.deepEqual(failures, [])
