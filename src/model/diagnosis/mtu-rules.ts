@@ -49,7 +49,7 @@ export function checkBridgeMtu(examination: Examination): Finding[] {
         Check: 'networks',
         Severity: 'warning',
         Problem: `the MTU of ${bridge.device} is ${bridge.deviceMtu}, but tasks without an overlay network use ${bridge.mtu}, so their downloads hang wherever ICMP is filtered`,
-        Remedy: `drain the node, run \`docker network rm ${bridge.name}\` there when its tasks have stopped, and activate it; meshd creates that network again with the smaller MTU`,
+        Remedy: `end its tasks by a drain, or by \`meshctl service stop\` if they cannot move; then run \`docker network rm ${bridge.name}\` there, and start them again: meshd creates that network with the smaller MTU`,
       } as const
     }),
   )
