@@ -37,6 +37,11 @@ function taskWarnings({ body, template }: ServiceView): string[] {
   if (overlays.some(({ DriverOpts }) => !isZeroValue(DriverOpts))) {
     warnings.push('DriverOpts are ignored on overlay networks')
   }
+  if (!Number.isSafeInteger(body.Spec.TaskTemplate.ForceUpdate ?? 0)) {
+    warnings.push(
+      'ForceUpdate is rounded above 2^53, so `service update --force` replaces no task; set a smaller value',
+    )
+  }
   return warnings
 }
 

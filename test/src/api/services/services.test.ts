@@ -312,3 +312,10 @@ test('where host commands are denied, create and update accept only the built-in
     }
   }
 })
+
+test('warns of a ForceUpdate that is too large to be counted up', async () => {
+  await using server = await startApi()
+  const TaskTemplate = { ...webSpec.TaskTemplate, ForceUpdate: 2 ** 60 }
+  const { text } = await server.call('POST', '/v1.50/services/create', { ...webSpec, TaskTemplate })
+  assert.match(text, /"Warnings":.*ForceUpdate is rounded/)
+})
