@@ -108,14 +108,18 @@ async function readDynamicFile({ io }: Session, file: string): Promise<JsonObjec
     throw fileError(`cannot read ${file}`, error)
   })
   // The parser is loaded on demand, so that other commands do not pay for it.
+  if (file.endsWith('.toml')) throw usageError('TOML is not supported', 'convert the file to YAML')
   const { parse } = await import('yaml')
   let document: unknown
   try {
-    document = parse(content) ?? {}
+    document = parse(content, { merge: true }) ?? {}
   } catch (error) {
     throw fileError(`cannot parse ${file}`, error)
   }
-  if (isJsonObject(document)) return document
+  if (isJsonObject(document)) {
+    // As in a stack file, these sections only hold anchors.
+    return Object.fromEntries(Object.entries(document).filter(([name]) => !name.startsWith('x-')))
+  }
   throw usageError(`${file} is not in Traefik's dynamic file format`, 'begin it with http:')
 }
 

@@ -212,3 +212,12 @@ test('edge apply stores no private key of the file', async () => {
   const { Dynamic } = storedEdgeSettings(api.mesh.view().catalog)
   assert.deepEqual(Dynamic, { tls: { options: { modern: {} } } })
 })
+
+test('edge apply resolves merge keys, and drops the sections that hold anchors', async () => {
+  await using api = await startApi()
+  const file =
+    'x-base: &base { attempts: 2 }\nhttp: { middlewares: { again: { retry: { <<: *base } } } }'
+  await succeeded(run(api, 'edge apply -', file))
+  const { Dynamic } = storedEdgeSettings(api.mesh.view().catalog)
+  assert.deepEqual(Dynamic, { http: { middlewares: { again: { retry: { attempts: 2 } } } } })
+})
