@@ -317,6 +317,7 @@ async function runNode(run: NodeRun, daemon: DaemonParts): Promise<StopRequest['
   const containers = ingress.overlayContainerCount
   if (containers > 0 && stopRequest.membership === 'kept' && !stopRequest.leaveRunning) {
     log.info({ containers }, overlayStopNotice)
+    await shutdown.run('overlay drain', agent.withdraw(), agent.drainMs() + 2 * closeTimeoutMs)
   }
   // Start draining the ingress now, so that it drains in parallel with the tasks.
   if (!stopRequest.leaveRunning) ingress.beginShutdown(agent.drainMs())

@@ -4,7 +4,7 @@ import type { MeshNode } from '#mesh/node/mesh-node.ts'
 import { Agent } from '#node/agent/agent.ts'
 import { findContainerProcess } from '#node/agent/container-process.ts'
 import { SecretsDir } from '#node/agent/secrets-dir.ts'
-import { probe } from '#node/agent/task-controller.ts'
+import { probe } from '#node/agent/port-probe.ts'
 import type { Config } from './config/config.ts'
 import type { ContainerEngine } from '#node/containers/container-engine.ts'
 import type { DockerdSettingsReader } from '#node/containers/dockerd-settings.ts'
@@ -20,6 +20,7 @@ import { networksOf } from '#model/network.ts'
 import { nodesOf } from '#model/node.ts'
 import { taskById, tasksOfNode } from '#model/task.ts'
 import { TaskNetworks } from '#node/network/task-networks.ts'
+import { isServedElsewhere } from '#node/routing/serving-tasks.ts'
 import { DiskVolumes } from '#node/volumes/local-volumes.ts'
 import { VolumeKeeper } from '#node/volumes/volume-keeper.ts'
 import { measureVolume, VolumeSizes } from '#node/volumes/volume-sizes.ts'
@@ -58,6 +59,8 @@ export interface RunningAgent extends AsyncDisposable {
   drainMs(): number
   /** Returns the longest time that disposal may spend on draining and stopping tasks. */
   stopMs(): number
+  /** Drains the tasks on overlay networks that other nodes can stand in for. */
+  withdraw(): Promise<void>
   /** Stops and removes every task, because the node leaves its cluster. */
   retire(): Promise<void>
 }
@@ -145,6 +148,7 @@ export async function startAgent(options: StartAgentOptions): Promise<RunningAge
       const tasks = tasksOfNode(store.view.catalog, node.self)
       return agent.drainMs + Math.max(0, ...tasks.map(({ spec }) => spec.stopGraceMs))
     },
+    withdraw: () => agent.withdraw((task) => isServedElsewhere(store.view, task)),
     retire: () => agent.retire(),
     async [Symbol.asyncDispose]() {
       stopWatching()

@@ -152,6 +152,17 @@ export class Agent {
   }
 
   /**
+   * Drains the tasks on overlay networks, because these stop with the ingress. The tasks keep running.
+   *
+   * @param isServedElsewhere - The last task of a service takes connections for as long as it can.
+   */
+  async withdraw(isServedElsewhere: (taskId: string) => boolean): Promise<void> {
+    this.#status.setStopping()
+    const controllers = [...this.#controllers.values()].filter(({ id }) => isServedElsewhere(id))
+    await Promise.all(controllers.map((controller) => controller.withdraw()))
+  }
+
+  /**
    * Stops the agent. Docker containers keep running for the next daemon to adopt. Processes are
    * drained and stopped.
    */

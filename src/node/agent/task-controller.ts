@@ -1,7 +1,5 @@
-import { connect } from 'node:net'
 import { unreachable } from '#mesh/base/assert.ts'
 import type { Clock } from '#mesh/base/clock.ts'
-import { parseHostPort } from '#mesh/base/host-port.ts'
 import type { Json } from '#mesh/base/json.ts'
 import type { Log } from '#mesh/base/log.ts'
 import type {
@@ -108,6 +106,7 @@ export class TaskController {
   #lastRetryReason = ''
   #record: TaskRecord | null = null
   #isRemoved = false
+  #isWithdrawn = false
   #isClosed = false
   #isProbing = false
   #isRefreshing = false
@@ -213,6 +212,15 @@ export class TaskController {
     this.#step({ kind: 'daemon-stopping' })
   }
 
+  /** Takes the task out of the routes and waits for its connections, but leaves it running. */
+  async withdraw(): Promise<void> {
+    if (this.#overlays === null || this.#record?.serving !== true) return
+    this.#isWithdrawn = true
+    this.#record = { ...this.#record, draining: true }
+    void this.#publish()
+    await this.#drain()
+  }
+
   /**
    * Compares the task with its entry in a listing, or with null if it has none. The first call
    * starts the task's machine. A listing can be older than the last inspection, so a difference
@@ -306,7 +314,8 @@ export class TaskController {
     const isNewState = report.state !== this.#record?.state
     const at = isNewState ? formatRfc3339(this.#deps.clock.nowMs()) : (this.#record?.at ?? '')
     const { serviceId, generation } = this.#task
-    this.#record = { service: serviceId, generation, at, ...report, ...this.#listening }
+    const draining = report.draining || this.#isWithdrawn
+    this.#record = { service: serviceId, generation, at, ...report, draining, ...this.#listening }
     void this.#publish()
     const { state, err } = report
     if (!isNewState) return
@@ -569,22 +578,4 @@ export class TaskController {
     this.#timers.add(cancel)
     return { expired, cancel }
   }
-}
-
-const probeTimeoutMs = 1000
-
-/** Resolves with whether a TCP connection to `host:port` is accepted within one second. */
-export function probe(address: string, localAddress?: string): Promise<boolean> {
-  const target = parseHostPort(address)
-  if (target === null) return Promise.resolve(false)
-  return new Promise((resolve) => {
-    const socket = connect({ ...target, localAddress, timeout: probeTimeoutMs })
-    const finish = (isAccepted: boolean): void => {
-      socket.destroy()
-      resolve(isAccepted)
-    }
-    socket.once('connect', () => finish(true))
-    socket.once('timeout', () => finish(false))
-    socket.once('error', () => finish(false))
-  })
 }

@@ -1,9 +1,15 @@
 // Which tasks take traffic, for published ports and for the edge alike.
 import type { NodeId } from '#mesh/base/ids.ts'
 import { edgeNetworkOf } from '#model/cluster/edge-network.ts'
-import { taskRecordOf, type ClusterView, type Observed, type TaskRecord } from '#model/observed.ts'
+import {
+  presenceOf,
+  taskRecordOf,
+  type ClusterView,
+  type Observed,
+  type TaskRecord,
+} from '#model/observed.ts'
 import { portsOfRecord, portsOfTask, type TaskPorts } from '#model/task-ports.ts'
-import { tasksOfService } from '#model/task.ts'
+import { taskById, tasksOfService } from '#model/task.ts'
 import { isDown, type NodeHealth } from './node-health.ts'
 import type { Endpoint } from '#wire/tables/route-table.ts'
 
@@ -69,4 +75,16 @@ export function servingTasksOf(
     })
   }
   return serving.sort((left, right) => (left.endpoint.task < right.endpoint.task ? -1 : 1))
+}
+
+/** Whether a task's service has a task that takes traffic on another live node. */
+export function isServedElsewhere({ catalog, observed }: ClusterView, taskId: string): boolean {
+  const own = taskById(catalog, taskId)
+  return tasksOfService(catalog, own?.serviceId ?? '').some((task) => {
+    const record = taskRecordOf(observed, task)
+    if (task.node === null || task.node === own?.node || !task.isRunnable) return false
+    return (
+      presenceOf(observed, task.node) === 'alive' && record?.serving === true && !record.draining
+    )
+  })
 }

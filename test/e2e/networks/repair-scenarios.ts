@@ -163,6 +163,39 @@ export const repairScenarios: readonly Scenario[] = [
     },
   },
   {
+    name: 'a daemon that stops takes its tasks out of the VIP, and waits for their connections',
+    longReason: 'variant-in-ci',
+    async run(fixture) {
+      const [first, , { daemon }] = fixture.machines
+      await createOverlay(fixture, 'halt')
+      const flags = ['--network=halt', '--label=mesh.drain=60s', '--replicas-max-per-node=1']
+      const [[staying, leaving], [client]] = (await Promise.all([
+        startEcho(fixture, 'halt', 2, [...flags, `--constraint=node.hostname!=${first.name}`]),
+        startEcho(fixture, 'halt-client', 1, ['--network=halt', ...on(first)]),
+      ])) as [[EchoTask, EchoTask], [EchoTask]]
+      const responders = 'for n in 1 2 3 4; do tcp halt; done | cut -d" " -f1 | sort -u'
+      const both = [staying.hostname, leaving.hostname].sort().join('\n')
+      await waitForOutput(client, responders, both)
+      const expectEcho = await openFlow(client, leaving.address)
+      const stopCalls = await startCalls(client, 'halt')
+      const exited = daemon.exited()
+      process.kill(daemon.pid, 'SIGTERM')
+      await waitForOutput(client, responders, staying.hostname)
+      await expectEcho()
+      assert.ok(daemon.isRunning)
+      await sh(
+        client,
+        `cd /proc; kill $(grep -ls '[T]CP:${leaving.address}' [0-9]*/cmdline | cut -d/ -f1)`,
+      )
+      await exited
+      assert.equal((await stopCalls()).replaceAll(` ${client.address}`, ''), both)
+      daemon.start()
+      await waitForOutput(client, responders, both)
+      await waitForNodes(fixture)
+      await removeAll(fixture, ['halt', 'halt-client'], ['halt'])
+    },
+  },
+  {
     name: 'a flushed ruleset, an engine restart and a reboot are repaired',
     async run(fixture) {
       const [, second] = fixture.machines
