@@ -60,7 +60,7 @@ const fullFlags = (source: string): readonly string[] => [
   ...['--dns', '198.51.100.7', '--dns-search', 'example.com', '--dns-option', 'ndots:2'],
   ...['--host', 'db:198.51.100.8', '--log-driver', 'json-file', '--log-opt', 'max-size=1m'],
   ...['--health-cmd', 'true', '--health-interval', '1s', '--health-retries', '2'],
-  ...['--stop-grace-period', '1s', '--replicas', '3'],
+  ...['--stop-grace-period', '1s', '--replicas', '3', '--replicas-max-per-node', '1'],
 ]
 
 /** The `HostConfig` that `fullFlags` must produce. */

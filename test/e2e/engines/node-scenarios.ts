@@ -253,7 +253,8 @@ export const nodeScenarios: readonly Scenario[] = [
       })
       // Processes end with their daemon: after the restart of n2 all may be on n1.
       await ok(first, 'service', 'scale', 'web=0')
-      await ok(first, 'service', 'scale', 'web=9')
+      // A node is ready a moment before it follows the catalog, and gets no task until then.
+      await ok(first, 'service', 'update', '--replicas=9', '--replicas-max-per-node=3', 'web')
       await waitForSpread(fixture, 'web', [3, 3, 3])
       assert.equal((await fixture.get(third, webPort)).status, 200)
       await ok(first, 'service', 'rm', 'web', 'chat')
