@@ -237,7 +237,7 @@ describe('ingress status, metrics and access log, on a manager and two workers',
       ['edge', 'enable', ...edgePorts, ...acme],
       ['cert', 'add', `${pem}.crt`, `${pem}.key`],
       ['network', 'create', 'backend'],
-      'service create -d --no-resolve-image --replicas 0 --mount src=a,dst=/a meshd/whoami'.split(
+      'service create -d --no-resolve-image --replicas 0 --mount src=kept,dst=/a meshd/whoami'.split(
         ' ',
       ),
       ['service', 'create', '--name=yearly', '--mode=replicated-job', '--schedule=@yearly', 'job'],

@@ -48,7 +48,7 @@ test('npm start serves on three addresses, prints example commands, and leaves n
     await assertServesTwoSites(output)
     await assertHostCommandsDenied(output)
   } finally {
-    process.kill(-(child.pid as number), 'SIGINT')
+    if (child.exitCode === null) process.kill(-(child.pid as number), 'SIGINT')
     await exited
   }
   for (const url of urls)
