@@ -48,8 +48,13 @@ export class EntryFixture {
     if (spec.udp !== undefined) return
     await eventually(async () => {
       const probe = this.plain()
-      await once(probe, 'connect')
-      probe.resetAndDestroy()
+      try {
+        await once(probe, 'connect')
+        probe.resetAndDestroy()
+      } catch (error) {
+        // A route without an upstream may reset the connection before the client sees it open.
+        if ((error as NodeJS.ErrnoException).code !== 'ECONNRESET') throw error
+      }
     })
   }
 

@@ -12,7 +12,7 @@ export function listLabelProblems(routers: readonly ApiRouter[]): ListedLabelPro
   const problems = new Map<string, ListedLabelProblem>()
   for (const { ServiceID, ServiceName, Name, Problems } of routers) {
     for (const text of Problems) {
-      const key = `${ServiceName} ${text}`
+      const key = `${ServiceID} ${ServiceName} ${text}`
       const routes = [problems.get(key)?.routes ?? [], Name ?? []].flat()
       problems.set(key, { ServiceID, ServiceName, text, routes })
     }
