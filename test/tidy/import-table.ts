@@ -200,6 +200,7 @@ export const importTable: Readonly<Record<string, readonly string[]>> = {
     'src/node/disk',
     'src/node/ingress-control',
     'src/node/network',
+    'src/node/routing',
     'src/node/state',
     'src/node/streams',
     'src/node/transfer',
