@@ -13,7 +13,7 @@ import { sendDemoTraffic } from './demo-traffic.ts'
 import { DevNode, type DevFlags } from './dev-node.ts'
 import { checkPorts, type RequiredPort } from './port-check.ts'
 
-const startTimeoutMs = 60_000
+const startTimeoutMs = 150_000
 const stopGraceMs = 15_000
 
 /**
