@@ -35,7 +35,11 @@ const worksOnFollower: Scenario = {
     assert.match(await docker('node', 'ps', 'n1', 'n2', 'n3'), /cli\.\d/)
     const startLines = startLinesOf(await docker('service', 'logs', 'cli'))
     const slots = new Set(startLines.map((line) => line.at(-1)))
-    for (const slot of ['1', '2', '3']) assert.ok(slots.has(slot), startLines.join())
+    // The rollback removes a task of the node that has the most, which need not be that of slot 4.
+    const listing = await docker('service', 'ps', '-f', 'desired-state=running', 'cli')
+    const kept = listing.match(/(?<=cli\.)\d/g) ?? []
+    assert.equal(kept.length, 3, listing)
+    for (const slot of kept) assert.ok(slots.has(slot), startLines.join())
     await docker('service', 'rm', 'cli')
   },
 }
