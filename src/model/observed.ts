@@ -204,6 +204,8 @@ export interface NetworkStatus {
    * servers, and its engine's networks. If it is absent, that holds for all of `localSubnets`.
    */
   readonly reservedSubnets?: readonly string[]
+  /** The IPv4 CIDRs of its engine's bridge networks, apart from those of overlay networks. */
+  readonly bridgeSubnets?: readonly string[]
   /** The node has the rules with which its ingress can dial tasks from a client's address. */
   readonly keepsClientAddresses?: boolean
 }

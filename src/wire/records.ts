@@ -150,6 +150,7 @@ const nodeRecord: z.ZodType<NodeRecord> = z.object({
   usableNetworks: z.array(text).max(maxSubnets).exactOptional(),
   localSubnets: z.array(z.cidrv4()).max(maxSubnets).exactOptional(),
   reservedSubnets: z.array(z.cidrv4()).max(maxSubnets).exactOptional(),
+  bridgeSubnets: z.array(z.cidrv4()).max(maxSubnets).exactOptional(),
   keepsClientAddresses: z.boolean().exactOptional(),
   ingressReady: z.boolean(),
   ingressEngine: text.exactOptional(),

@@ -198,8 +198,10 @@ export class HostNetworks implements Disposable {
       const localSubnets = localSubnetsOf(existing, routes, others)
       const addresses = [...hostAddresses(routes), ...this.#nameServers]
       const reservedSubnets = localSubnetsOf(existing, [], addresses)
+      const bridges = existing.filter(({ device }) => device !== null)
+      const bridgeSubnets = localSubnetsOf(bridges, [], [])
       this.#hostAddresses = addresses
-      this.#setStatus({ ...this.#status, localSubnets, reservedSubnets })
+      this.#setStatus({ ...this.#status, localSubnets, reservedSubnets, bridgeSubnets })
       if (this.#lock !== null && this.#table !== null) await this.#syncEngine(this.#table, existing)
       this.#setStatus(this.#status)
       this.#engineFailure = null

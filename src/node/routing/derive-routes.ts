@@ -2,6 +2,11 @@ import { nodeId, type NodeId } from '#mesh/base/ids.ts'
 import type { CatalogReader } from '#mesh/catalog/types.ts'
 import { lostAfterMs } from '#model/cluster/cluster.ts'
 import { edgeNetworkOf } from '#model/cluster/edge-network.ts'
+import {
+  containerSourcesOf,
+  narrowTrust,
+  type ContainerSources,
+} from '#model/cluster/proxy-trust.ts'
 import { jsonEqual } from '#model/json-equal.ts'
 import { defaultIngressOptions, type IngressOptions } from '#model/labels/ingress-options.ts'
 import { malformedLabelOf } from '#model/labels/mesh-labels.ts'
@@ -57,6 +62,10 @@ export class RouteDeriver {
   readonly #serviceOf = new Map<string, string>()
   /** What the endpoints depend on, for each node. Other changes of a node affect no service. */
   readonly #nodeStates = new Map<string, string>()
+  /** The ids of the services that have a listener with trusted proxies. */
+  readonly #trusting = new Set<string>()
+  /** Read when a listener first needs them. */
+  #sources: ContainerSources | undefined
   #localNode: NodeView | undefined
   #listeners: readonly ListenerConfig[] = []
   #peers: readonly Peer[] = []
@@ -74,13 +83,16 @@ export class RouteDeriver {
     const services =
       changes === null ? this.#allServices(view) : this.#affectedServices(view, changes, healthOf)
     for (const id of rechecked) services.add(id)
+    if (changes === null || changes.nodes.size + changes.networks.size > 0) {
+      for (const id of this.#refreshSources(input)) services.add(id)
+    }
 
     const serving: ServingTasks = (id) => {
       const tasks = servingTasksOf(view, id, healthOf)
       for (const { endpoint } of tasks) this.#serviceOf.set(endpoint.task, id)
       return tasks
     }
-    this.#updateListeners(catalog, services, serving)
+    this.#updateListeners(input, services, serving)
     if (changes === null || changes.nodes.size > 0 || this.#peers.some(isSilent)) {
       this.#peers = reuse(this.#peers, derivePeers(input))
     }
@@ -131,13 +143,34 @@ export class RouteDeriver {
     return services
   }
 
-  #updateListeners(catalog: CatalogReader, ids: ReadonlySet<string>, serving: ServingTasks): void {
+  /** Returns the services whose trusted proxies may have changed. */
+  #refreshSources({ view, self }: RouteInput): Iterable<string> {
+    const before = this.#sources
+    this.#sources =
+      this.#trusting.size === 0 ? undefined : reuse(before, containerSourcesOf(view, self))
+    return this.#sources === before ? [] : this.#trusting
+  }
+
+  #withoutContainers({ view, self }: RouteInput, listener: ListenerConfig): ListenerConfig {
+    const { options, serviceId } = listener
+    if (options.trust.length === 0) return listener
+    this.#trusting.add(serviceId)
+    this.#sources ??= containerSourcesOf(view, self)
+    return {
+      ...listener,
+      options: { ...options, trust: narrowTrust(options.trust, this.#sources) },
+    }
+  }
+
+  #updateListeners(input: RouteInput, ids: ReadonlySet<string>, serving: ServingTasks): void {
+    const { catalog } = input.view
     const removed: ListenerConfig[] = []
     const added: ListenerConfig[] = []
     for (const id of ids) {
       const before = this.#listenersOf.get(id) ?? []
+      this.#trusting.delete(id)
       const after = listenersOf(catalog, id, serving, this.#localNode).map((listener, at) =>
-        reuse(before[at], listener),
+        reuse(before[at], this.#withoutContainers(input, listener)),
       )
       if (after.length === 0) this.#listenersOf.delete(id)
       else this.#listenersOf.set(id, after)

@@ -1,6 +1,7 @@
 // The edge from the catalog to the ingress: route ports of tasks, the projection, and deltas.
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
+import { isInCidr } from '#mesh/base/ipv4.ts'
 import { CatalogView } from '#mesh/catalog/catalog-view.ts'
 import { defaultEdgeSettings, type EdgeSettings } from '#model/edge/settings.ts'
 import { edgeId, edgeObject, edgeSettingsOf, storedEdgeSettings } from '#model/cluster/edge.ts'
@@ -26,7 +27,7 @@ function createCluster(Labels: Record<string, string>): FakeCluster {
 }
 
 function enable(cluster: FakeCluster): FakeCluster {
-  const settings = { ...defaultEdgeSettings, Enabled: true, Trust: ['10.0.0.0/8'] }
+  const settings = { ...defaultEdgeSettings, Enabled: true, Trust: ['10.128.0.0/9'] }
   const object = edgeObject({ ...settings, Acme: { Email: 'ops@example.com' } })
   cluster.apply([{ kind: 'create', object }])
   return cluster
@@ -45,6 +46,25 @@ function change(cluster: FakeCluster, settings: Partial<EdgeSettings>): void {
   const ifVersion = cluster.catalog.get('edge', edgeId)?.version ?? 0
   cluster.apply([{ kind: 'update', object, ifVersion }])
 }
+
+test('the trusted proxies of a listener follow the networks and bridges of containers', () => {
+  const cluster = enable(createCluster(site))
+  const EndpointSpec = { Ports: [{ TargetPort: 80, PublishedPort: 8080 }] }
+  cluster.addService('db', { Labels: { 'mesh.ingress.8080.trust': '10.128.0.0/9' }, EndpointSpec })
+  const deriver = new RouteDeriver()
+  const isTrusted = (address: string): boolean[] =>
+    deriver
+      .derive({ view: cluster.view, self: idOf('n1'), version: 1 })
+      .listeners.map(({ options }) => options.trust.some((cidr) => isInCidr(address, cidr)))
+  assert.deepEqual(isTrusted('10.232.0.5'), [true, true, true])
+  cluster.addNetwork('back', '10.232.0.0/24')
+  assert.deepEqual(isTrusted('10.232.0.5'), [false, false, false])
+  change(cluster, { Trust: ['10.128.0.0/9', '10.232.0.0/24'] })
+  assert.deepEqual(isTrusted('10.232.0.5'), [true, true, false])
+  const record = cluster.nodeRecords.get(idOf('n1')) ?? assert.fail()
+  cluster.nodeRecords.set(idOf('n1'), { ...record, bridgeSubnets: ['10.199.0.0/20'] })
+  assert.deepEqual(isTrusted('10.199.0.5'), [false, false, false])
+})
 
 test("the limits are no stricter than Traefik's, and a change reaches listeners and upstreams", () => {
   const cluster = enable(createCluster(site))
@@ -87,8 +107,8 @@ test('enabling the edge opens its ports and routes to the running tasks, without
       options.trust,
     ]),
     [
-      [80, 'web', ['10.0.0.0/8']],
-      [443, 'websecure', ['10.0.0.0/8']],
+      [80, 'web', ['10.128.0.0/9']],
+      [443, 'websecure', ['10.128.0.0/9']],
     ],
   )
 })

@@ -1,0 +1,96 @@
+// Takes the addresses from which containers connect out of the ranges of trusted proxies.
+import { parseHostPort } from '#mesh/base/host-port.ts'
+import type { NodeId } from '#mesh/base/ids.ts'
+import {
+  blocksOverlap,
+  formatIpv4Block,
+  parseIpv4Block,
+  parseIpv4Blocks,
+  type Ipv4Block,
+} from '#mesh/base/ipv4.ts'
+import { networksOf } from '../network.ts'
+import { nodesOf } from '../node.ts'
+import type { ClusterView } from '../observed.ts'
+
+/** The IPv4 sources from which containers reach the ingress of one node. */
+export interface ContainerSources {
+  /** The overlay networks, and the bridges of the node's engine. */
+  readonly subnets: readonly Ipv4Block[]
+  /** The other nodes, whose engines give their own address to the connections of containers. */
+  readonly peers: readonly Ipv4Block[]
+  /** The networks that the node has routes to. */
+  readonly localSubnets: readonly Ipv4Block[]
+}
+
+/** Returns the sources for the node `self`. */
+export function containerSourcesOf(
+  { catalog, observed }: ClusterView,
+  self: NodeId,
+): ContainerSources {
+  const { bridgeSubnets = [], localSubnets } = observed.nodes.get(self) ?? {}
+  const overlays = networksOf(catalog).flatMap(({ isIngress, subnet }) => (isIngress ? [] : subnet))
+  // Without `localSubnets`, a range that names the nodes' own network could not be recognised.
+  const peers = (localSubnets === undefined ? [] : nodesOf(catalog))
+    .filter(({ id, runtime }) => id !== self && runtime === 'docker')
+    .flatMap(({ address, mesh }) => [address, parseHostPort(mesh.DataPathAddress)?.host ?? ''])
+    .filter((address) => !address.startsWith('127.'))
+  return {
+    subnets: parseIpv4Blocks([...overlays, ...bridgeSubnets]),
+    peers: parseIpv4Blocks([...new Set(peers)]),
+    localSubnets: parseIpv4Blocks(localSubnets ?? []),
+  }
+}
+
+const isWithin = (inner: Ipv4Block, outer: Ipv4Block): boolean =>
+  inner.size <= outer.size && blocksOverlap(inner, outer)
+
+/** A range that is one of the subnets, or a part of one, names it exactly, and loses nothing. */
+function gapsIn(range: Ipv4Block, { subnets, peers, localSubnets }: ContainerSources): Ipv4Block[] {
+  const namesNodes = localSubnets.some((subnet) => isWithin(range, subnet))
+  return [...subnets, ...(namesNodes ? [] : peers)].filter(
+    (block) => block.size < range.size && blocksOverlap(block, range),
+  )
+}
+
+/** The depth of the recursion is at most 32. */
+function subtract(range: Ipv4Block, gaps: readonly Ipv4Block[]): Ipv4Block[] {
+  const inside = gaps.filter((gap) => blocksOverlap(gap, range))
+  if (inside.length === 0) return [range]
+  if (inside.some((gap) => gap.size >= range.size)) return []
+  const size = range.size / 2
+  return [range.first, range.first + size].flatMap((first) => subtract({ first, size }, inside))
+}
+
+/** Returns the addresses and CIDRs of `trust` without the sources that none of them names exactly. */
+export const narrowTrust = (trust: readonly string[], sources: ContainerSources): string[] =>
+  trust.flatMap((text) => {
+    const range = parseIpv4Block(text)
+    const gaps = range === null ? [] : gapsIn(range, sources)
+    return range === null || gaps.length === 0 ? text : subtract(range, gaps).map(formatIpv4Block)
+  })
+
+const maxListed = 5
+
+/** Tells the operator what `narrowTrust` leaves out, and where containers stay trusted. */
+export function trustWarnings(trust: readonly string[], sources: ContainerSources): string[] {
+  const ranges = parseIpv4Blocks(trust)
+  const isNamed = (block: Ipv4Block): boolean =>
+    ranges.some((range) => range.size === block.size && range.first === block.first)
+  return ranges.flatMap((range) => {
+    const gaps = gapsIn(range, sources)
+    const left = gaps.filter((gap) => !isNamed(gap)).map(formatIpv4Block)
+    const listed = [...left.slice(0, maxListed), ...(left.length > maxListed ? ['…'] : [])]
+    const hasNodes = sources.peers.some(
+      (peer) => isWithin(peer, range) && !isNamed(peer) && !gaps.includes(peer),
+    )
+    const subject = `the trusted range ${formatIpv4Block(range)}`
+    return [
+      left.length === 0
+        ? []
+        : `${subject} leaves out ${listed.join(', ')}, from where containers connect; to trust a proxy there, name its subnet or address exactly`,
+      hasNodes
+        ? `${subject} includes the nodes, so their containers can state any client address; name only the proxies' addresses`
+        : [],
+    ].flat()
+  })
+}
