@@ -290,6 +290,16 @@ export interface Service {
   readonly Amendment?: Amendment
   /** Only a job has it. */
   readonly JobStatus?: JobStatus
+  /** Extension, which the API omits. Absent if 0.5 wrote the service last: all its routes are kept. */
+  readonly Routing?: ServiceRouting
+}
+
+/** What decides between the routes of different stacks. */
+export interface ServiceRouting {
+  /** Higher for a newer service. Unlike the time of creation, it survives a restore. */
+  readonly Order: number
+  /** Fingerprints of the routers and backends that it had at its upgrade from 0.5, or its import. */
+  readonly Kept?: readonly number[]
 }
 
 /** What remains of the writes that replaced no task during an update or a rollback. */

@@ -23,7 +23,7 @@ import { badRequest, conflict } from '../server/api-error.ts'
 import { decode } from '../server/decode.ts'
 import { readJson } from '../server/request-body.ts'
 import { sendJson, type RequestContext } from '../server/request-context.ts'
-import { allRouteWarnings } from './route-list.ts'
+import { allRouteWarnings, trustWarningsOf } from './route-list.ts'
 
 const maxEntryPoints = 64
 
@@ -96,7 +96,7 @@ export async function updateEdge(context: ApiContext, request: RequestContext): 
   }
   const Settings = await retryOnContention(context, write)
   const routeWarnings = Settings.Enabled ? allRouteWarnings(context.localView(), Settings) : []
-  const Warnings = [...fileWarnings, ...routeWarnings]
+  const Warnings = [...fileWarnings, ...routeWarnings, ...trustWarningsOf(context, change.Trust)]
   sendJson<EdgeResult>(request, 200, { Settings, Warnings })
 }
 

@@ -2,12 +2,24 @@
 import type { CatalogReader } from '#mesh/catalog/types.ts'
 import type { LinkedRouter } from '#model/edge/build-routes.ts'
 import type { CompiledEdge } from '#model/edge/compile.ts'
-import { fileOwner, formatServer, type RouteProtocol } from '#model/edge/declarations.ts'
+import {
+  fileOwner,
+  formatServer,
+  type EdgeService,
+  type RouteProtocol,
+} from '#model/edge/declarations.ts'
 import { routeLabel } from '#model/edge/mesh-route.ts'
+import { isSameStack } from '#model/edge/ownership.ts'
 import { httpsEntryPoint, type EdgeSettings } from '#model/edge/settings.ts'
 import { isTraefikLabel } from '#model/edge/traefik/labels.ts'
-import { compiledEdgeOf, compileServices, edgeSettingsOf } from '#model/cluster/edge.ts'
+import {
+  compiledEdgeOf,
+  compileServices,
+  edgeServiceOf,
+  edgeSettingsOf,
+} from '#model/cluster/edge.ts'
 import { findNetworkProblem } from '#model/cluster/edge-network.ts'
+import { containerSourcesOf, trustWarnings } from '#model/cluster/proxy-trust.ts'
 import type { RouteExamination } from '#model/diagnosis/observations.ts'
 import { nodeById } from '#model/node.ts'
 import type { ClusterView } from '#model/observed.ts'
@@ -85,6 +97,14 @@ export function examineRoutes(
         .slice(-1)
         .map((text) => `${ownerOf(linked)}: ${text}`),
     ),
+    conflicts: [
+      ...compiled.exposures.map(shorten),
+      ...compiled.routers.flatMap((linked) =>
+        linked.conflict === undefined || linked.isInactive
+          ? []
+          : `${ownerOf(linked)}: route ${linked.router.name}: ${shorten(linked.conflict)}`,
+      ),
+    ],
     failingServers: [...failures].map(([server, reason]) => `${server} (${reason})`),
     labelledContainers: labelledContainers(view),
   }
@@ -147,7 +167,9 @@ function renderRouter(
   }
 }
 
-function stateOf({ router, target, entryPoints }: LinkedRouter): Required<ApiRouter>['State'] {
+function stateOf(linked: LinkedRouter): Required<ApiRouter>['State'] {
+  const { router, target, entryPoints, isInactive } = linked
+  if (isInactive) return 'inactive'
   if (router.matcher === null || target.kind === 'none' || entryPoints.length === 0) return 'off'
   return target.kind === 'respond' && target.status === 503 ? 'closed' : 'active'
 }
@@ -169,6 +191,7 @@ export function routeWarnings({ catalog }: ClusterView, service: ServiceView): s
   if (!hasRoutes && !settings.ExposedByDefault) return []
   const services = servicesOf(catalog)
   const at = services.findIndex(({ id }) => id === service.id)
+  const before = compiledEdgeOf(catalog)
   const compiled = compileServices(
     settings,
     at < 0 ? [...services, service] : services.with(at, service),
@@ -176,8 +199,30 @@ export function routeWarnings({ catalog }: ClusterView, service: ServiceView): s
   return boundWarnings([
     ...problemsOf(compiled, service.id),
     ...findNetworkProblem(catalog, service),
+    ...(before === null ? [] : effectsOnOtherStacks(before, compiled, edgeServiceOf(service))),
   ])
 }
+
+/** Lists the problems that the change of a service causes outside its stack. */
+function effectsOnOtherStacks(
+  before: CompiledEdge,
+  after: CompiledEdge,
+  changed: EdgeService,
+): string[] {
+  const problemsIn = ({ routers }: CompiledEdge): string[] =>
+    routers
+      .filter(({ service, problems }) => problems.length > 0 && !isSameStack(service, changed))
+      .flatMap((linked) => describeProblems(linked).map((text) => `${ownerOf(linked)}: ${text}`))
+  const known = new Set([...problemsIn(before), ...before.exposures])
+  const exposures = after.exposures.filter((text) => !text.startsWith(`service ${changed.name}:`))
+  return [...problemsIn(after), ...exposures].filter((text) => !known.has(text))
+}
+
+/** Says which containers the ranges of trusted proxies leave out, as this node sees them. */
+export const trustWarningsOf = (context: ApiContext, trust: readonly string[] = []): string[] =>
+  trust.length === 0
+    ? []
+    : trustWarnings(trust, containerSourcesOf(context.localView(), context.deps.node.self))
 
 /** Returns the problems of all services, each with the name of its service. */
 export function allRouteWarnings(view: ClusterView, settings: EdgeSettings): string[] {
@@ -208,9 +253,8 @@ const closedBehaviour: Readonly<Record<RouteProtocol, string>> = {
 function describeProblems(linked: LinkedRouter): string[] {
   const { router, problems } = linked
   const state = stateOf(linked)
-  const effect = { active: '', off: ' is not served', closed: closedBehaviour[router.protocol] }[
-    state
-  ]
+  const closed = closedBehaviour[router.protocol]
+  const effect = { active: '', off: ' is not served', inactive: ' is inactive', closed }[state]
   return problems.map((problem) => `route ${router.name}${effect}: ${shorten(problem)}`)
 }
 

@@ -18,7 +18,7 @@ export function renderService(
   view: ClusterView,
   nowMs: number,
 ): ApiService {
-  const { Amendment: _internal, ...body } = withoutServiceAuth(stored.body)
+  const { Amendment: _internal, Routing: _routing, ...body } = withoutServiceAuth(stored.body)
   return {
     ...renderMeta(stored),
     ...body,

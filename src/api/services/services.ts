@@ -2,6 +2,7 @@
 import { retryWhile } from '#mesh/base/backoff.ts'
 import { generateId } from '#mesh/base/ids.ts'
 import { toJson } from '#model/catalog-object.ts'
+import { routingOf } from '#model/cluster/edge.ts'
 import type { Service, ServiceSpec } from '#model/docker.ts'
 import { jsonEqual } from '#model/json-equal.ts'
 import type { ClusterView } from '#model/observed.ts'
@@ -14,7 +15,7 @@ import type {
 } from '#model/responses/objects.ts'
 import type { ApiExplanation } from '#model/responses/extensions.ts'
 import { explainPending, startFirstWarning } from '#manager/orchestrator/dry-run.ts'
-import { routeWarnings } from '../edge/route-list.ts'
+import { routeWarnings, trustWarningsOf } from '../edge/route-list.ts'
 import { attachService, resolveServiceNetworks } from './service-networks.ts'
 import { checkReferences } from './references.ts'
 import { retryOnContention, updateFromVersion, type ApiContext } from '../server/api-context.ts'
@@ -107,13 +108,14 @@ export async function createService(context: ApiContext, request: RequestContext
   context.requireManager()
   const body = await readJson(request.req)
   const { value: submitted, warnings } = decodeLeniently(serviceSpecSchema, body, 'service spec')
+  const isImported = queryFlag(request.query, 'imported')
   const id = generateId(context.deps.random)
   const named = { ...submitted, Name: submitted.Name || `service-${id.slice(0, 8)}` }
   const spec = withRegistryAuth(named, registryAuthOf(request.req))
   const create = async (view: ClusterView): Promise<string[] | null> => {
     const resolved = await resolveServiceNetworks(context, view, spec)
     const draft = draftService(resolved, { view, deps: context.deps })
-    return writeService(context, view, { id, draft, ifVersion: null, warnings })
+    return writeService(context, view, { id, draft, ifVersion: null, warnings, isImported })
   }
   const Warnings = await retryOnPortConflict(spec, () => retryOnContention(context, create))
   sendJson<CreateResult & WriteResult>(request, 201, { ID: id, Warnings })
@@ -126,6 +128,8 @@ interface ServiceWrite {
   readonly ifVersion: number | null
   /** What the request contained that has no effect. */
   readonly warnings?: readonly string[]
+  /** The parameter `imported`, an extension: the service's routes were active in a Swarm. */
+  readonly isImported?: boolean
 }
 
 /**
@@ -136,10 +140,15 @@ interface ServiceWrite {
 export async function writeService(
   context: ApiContext,
   view: ClusterView,
-  { id, draft, ifVersion, warnings: ignored = [] }: ServiceWrite,
+  { id, draft, ifVersion, warnings: ignored = [], isImported = false }: ServiceWrite,
 ): Promise<string[] | null> {
   const unstored = { version: 0, createdAtMs: 0, updatedAtMs: 0 }
-  const service = serviceView({ kind: 'service', id, ...draft, ...unstored })
+  const drafted = { kind: 'service', id, ...draft, ...unstored }
+  const Routing = routingOf(view.catalog, serviceView(drafted), isImported)
+  const service = serviceView({
+    ...drafted,
+    body: toJson({ ...serviceView(drafted).body, Routing }),
+  })
   const attached = attachService(service, view)
   const object = { kind: 'service', id, ...attached.draft }
   const warnings = [
@@ -151,6 +160,9 @@ export async function writeService(
     specWarnings(view, service),
     volumeWarnings(view, service),
     routeWarnings(view, service),
+    trustWarningsOf(context, [
+      ...new Set([...service.mesh.ingress.values()].flatMap(({ trust }) => trust)),
+    ]),
     attached.warnings,
   ].flat()
   await context.write([
@@ -197,7 +209,9 @@ export async function updateService(context: ApiContext, request: RequestContext
             withRegistryAuth(spec, registryAuthOfUpdate(request.req, from, old.body)),
             draftContext,
           )
-    return writeService(context, view, { id: old.id, draft, ifVersion: old.version, warnings })
+    const isImported = queryFlag(request.query, 'imported')
+    const write = { id: old.id, draft, ifVersion: old.version, warnings, isImported }
+    return writeService(context, view, write)
   }
   const Warnings = await updateFromVersion(context, { version, find }, update)
   sendJson<WriteResult>(request, 200, { Warnings })

@@ -220,8 +220,10 @@ export class MeshClient implements Disposable {
   createService(
     spec: ServiceSpec,
     registryAuth: string | null = null,
+    { isImported = false }: { readonly isImported?: boolean } = {},
   ): Promise<CreateResult & WriteResult> {
-    return this.#http.call({ method: 'POST', path: '/services/create', body: spec, registryAuth })
+    const request = { path: '/services/create', ...(isImported && { query: { imported: '1' } }) }
+    return this.#http.call({ method: 'POST', ...request, body: spec, registryAuth })
   }
 
   /** Makes the checks of a create or update, as if the other changes had been made, without a write. */
@@ -251,10 +253,14 @@ export class MeshClient implements Disposable {
   updateService(
     id: string,
     version: number,
-    change: { readonly spec: ServiceSpec; readonly registryAuth?: string | null },
+    change: {
+      readonly spec: ServiceSpec
+      readonly registryAuth?: string | null
+      readonly isImported?: boolean
+    },
   ): Promise<WriteResult> {
-    const { spec: body, registryAuth = null } = change
-    const query = { version: String(version) }
+    const { spec: body, registryAuth = null, isImported } = change
+    const query = { version: String(version), ...(isImported && { imported: '1' }) }
     const path = `/services/${id}/update`
     return this.#http.call({ method: 'POST', path, query, body, registryAuth })
   }

@@ -81,6 +81,8 @@ export class MiddlewareCompiler {
         return replacePath(config.path)
       case 'replace-path-regex':
         return replacePathRegex(config.pattern, config.replacement)
+      case 'encoded-characters':
+        return refuseEscapes(config.refused)
       case 'body-limit':
         return limitBody(config.maxRequestBytes)
       default:
@@ -100,6 +102,15 @@ export class MiddlewareCompiler {
         ? this.#authClient.send(subrequest, skipsVerification)
         : this.#sendToUpstream(upstream, subrequest)
     return new ForwardAuth(config, send, this.#deps.clock)
+  }
+}
+
+const refusedEscape = { status: 400, reason: 'the path has an escape that this route refuses' }
+
+/** Traefik's `encodedcharacters`. Escapes are in upper case in a normalised path. */
+function refuseEscapes(escapes: readonly string[]): MiddlewareStep {
+  return {
+    onRequest: ({ path }) => (escapes.some((one) => path.includes(one)) ? refusedEscape : null),
   }
 }
 

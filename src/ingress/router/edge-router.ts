@@ -1,6 +1,7 @@
 import { InvariantError } from '#mesh/base/assert.ts'
 import { errorMessage } from '#mesh/base/mesh-error.ts'
 import { isGuard } from '#model/edge/middleware.ts'
+import { separatorsLabel } from '#model/edge/ownership.ts'
 import type { EdgeRoutes, EntryPoint, HttpRoute } from '#model/edge/route-model.ts'
 import { httpsEntryPoint } from '#model/edge/settings.ts'
 import { unroutedId } from '#wire/ingress-counts.ts'
@@ -18,6 +19,7 @@ import type { RouteIndex } from '../upstream/route-index.ts'
 import type { EdgeRequest } from './edge-request.ts'
 import { HostIndex, type IndexedRoute } from './host-index.ts'
 import { compileMatcher, type RequestPredicate } from './matcher.ts'
+import { PathGuards } from './path-guards.ts'
 import { stickyCookieValue } from './sticky-cookie.ts'
 
 /** What the edge's routes need from their worker. */
@@ -32,6 +34,10 @@ export interface EdgeRouterDeps extends MiddlewareDeps {
 /** The responses of the edge itself. */
 export const edgeReplies = {
   malformedPath: { status: 400, reason: 'the path has a malformed escape' },
+  escapedSeparator: {
+    status: 400,
+    reason: `the path has an escaped separator, which needs the label ${separatorsLabel}=allow on this host`,
+  },
   noRoute: { status: 404, reason: 'no route matches this request' },
   pong: { status: 200, reason: '', body: 'OK' },
   draining: { status: 503, reason: 'this node is draining' },
@@ -109,7 +115,28 @@ function checkResponseFields({ middlewares, action }: HttpRoute): void {
   throw new Error(`its configured header fields exceed ${maxConfiguredBytes} bytes`)
 }
 
-type RouteIndexes = Readonly<Record<'cleartext' | 'tls', HostIndex<CompiledRoute>>>
+/** The routes of one entry point, either with or without TLS. */
+class RouteSet {
+  readonly #index = new HostIndex<CompiledRoute>()
+  readonly #guards: PathGuards<CompiledRoute>
+
+  constructor(routes: RouteIndex) {
+    this.#guards = new PathGuards((key) => routes.routeTo(key)?.upstream.serviceId)
+  }
+
+  /** Routes must be added in the order of their rank. */
+  add(route: CompiledRoute): void {
+    this.#index.add(route, route.config.matcher)
+    this.#guards.add(route)
+  }
+
+  find(request: EdgeRequest): CompiledRoute | DirectResponse | null {
+    const route = this.#guards.review(request, this.#index.find(request))
+    return route === 'refused' ? edgeReplies.escapedSeparator : route
+  }
+}
+
+type RouteIndexes = Readonly<Record<'cleartext' | 'tls', RouteSet>>
 
 /** One worker's HTTP routes of the edge, with their counters. */
 export class EdgeRouter {
@@ -136,8 +163,10 @@ export class EdgeRouter {
     for (const [rank, config] of routes.entries()) {
       const route = new CompiledRoute(config, rank, this)
       for (const name of config.entryPoints) {
-        const indexes = this.#indexes.getOrInsertComputed(name, createIndexes)
-        indexes[config.isTls ? 'tls' : 'cleartext'].add(route, config.matcher)
+        const indexes = this.#indexes.getOrInsertComputed(name, () =>
+          createIndexes(this.#deps.routes),
+        )
+        indexes[config.isTls ? 'tls' : 'cleartext'].add(route)
       }
     }
     const names = new Set([unroutedId, ...routes.map(({ name }) => name)])
@@ -197,5 +226,8 @@ export class EdgeRouter {
 const isPing = ({ fields, targetFrom, pathTo }: EdgeRequest): boolean =>
   pathTo - targetFrom === pingPath.length && fields.startsWith(targetFrom, pathTo, pingPath)
 
-const createIndexes = (): RouteIndexes => ({ cleartext: new HostIndex(), tls: new HostIndex() })
+const createIndexes = (routes: RouteIndex): RouteIndexes => ({
+  cleartext: new RouteSet(routes),
+  tls: new RouteSet(routes),
+})
 const createCounters = (): HttpCounters => new HttpCounters()

@@ -40,6 +40,16 @@ export class HostIndex<Route extends IndexedRoute> {
     best = firstMatch<Route>(wildcard ?? noRoutes, request, best)
     return firstMatch(this.#anyHost, request, best)
   }
+
+  /** Returns all routes that match, in the order of their rank. */
+  findAll(request: EdgeRequest): Route[] {
+    const { fields, hostFrom, domainTo } = request
+    const exact = this.#byHost.get(hashHost(fields.bytes, hostFrom, domainTo))
+    const wildcard = this.#byHost.get(hashHost(fields.bytes, endOfFirstLabel(request), domainTo))
+    return [...(exact ?? noRoutes), ...(wildcard ?? noRoutes), ...this.#anyHost]
+      .filter((route) => route.matches(request))
+      .sort((left, right) => left.rank - right.rank)
+  }
 }
 
 /** Returns the first of `routes` that matches and precedes `best`, or else `best`. */

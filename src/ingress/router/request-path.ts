@@ -1,5 +1,5 @@
-// The normal form of a request's path, as in Traefik 3. Rules match this form and tasks receive it,
-// so a task cannot resolve a path differently from the route that let it pass.
+// The normal form of a request's path, as in Traefik 3. Rules match this form and tasks receive it.
+// A task may resolve it further; `path-guards.ts` accounts for that.
 import { isUtf8 } from 'node:buffer'
 import { ascii, hexValue, slash, tableOf } from '../http/char-classes.ts'
 

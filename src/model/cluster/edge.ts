@@ -4,20 +4,25 @@ import type { CatalogReader, NewObject, ObjectRef, StoredObject } from '#mesh/ca
 import { compileEdge, type CompiledEdge } from '../edge/compile.ts'
 import { hasSameItems, noDeclarations, type EdgeService } from '../edge/declarations.ts'
 import { declareMeshRoutes, parseMeshRoutes, routeLabel } from '../edge/mesh-route.ts'
+import { fingerprintOf, separatorsLabel, shareLabel } from '../edge/ownership.ts'
 import { defaultEdgeSettings, type EdgeSettings } from '../edge/settings.ts'
 import { readDynamicFile } from '../edge/traefik/dynamic-file.ts'
 import { isTraefikLabel, readTraefikLabels } from '../edge/traefik/labels.ts'
 import { parseGoBool } from '../edge/traefik/options.ts'
 import { upstreamKey } from '../edge/upstreams.ts'
 import { memoize, toJson, typedBody } from '../catalog-object.ts'
-import type { RoutePort } from '../docker.ts'
+import type { RoutePort, ServiceRouting } from '../docker.ts'
 import { jsonEqual } from '../json-equal.ts'
-import { namespaceLabel, portClaim, serviceView, type ServiceView } from '../service.ts'
+import {
+  namespaceLabel,
+  portClaim,
+  serviceById,
+  serviceView,
+  type ServiceView,
+} from '../service.ts'
 
 /** The id of the only `edge` object. */
 export const edgeId = 'default'
-
-/** The label with which `stack deploy` marks the services of a stack. */
 
 /** Returns the stored settings, also of a disabled edge. */
 export function storedEdgeSettings(catalog: CatalogReader): EdgeSettings {
@@ -50,9 +55,11 @@ export function describePortHolder(catalog: CatalogReader, claim: string): strin
   return `the edge's entry point ${entryPoint?.Name}`
 }
 
+const meshEdgeLabels = new Set([routeLabel, namespaceLabel, shareLabel, separatorsLabel])
+
 /** Whether the edge reads a service label. Workers get these labels. */
 export const isEdgeLabel = (label: string): boolean =>
-  label === routeLabel || label === namespaceLabel || isTraefikLabel(label)
+  meshEdgeLabels.has(label) || isTraefikLabel(label)
 
 /** Whether the labels of a container ask for a route, as they would on a service. */
 export function declaresRoutes(labels: Readonly<Record<string, string>>): boolean {
@@ -71,7 +78,13 @@ const lastRead = new QuickLRU<string, { readonly input: object; readonly result:
 export const edgeServiceOf: (service: ServiceView) => EdgeService = memoize((service) => {
   const { id, name, labels, ports, template } = service
   const edgeLabels = Object.entries(labels).filter(([label]) => isEdgeLabel(label))
-  const input = { name, edgeLabels, ports, networks: template.networks }
+  const input = {
+    name,
+    edgeLabels,
+    ports,
+    networks: template.networks,
+    routing: service.body.Routing ?? null,
+  }
   const last = lastRead.get(id)
   if (last !== undefined && jsonEqual(last.input, input)) return last.result
   const result = readService(service)
@@ -84,6 +97,7 @@ function readService(service: ServiceView): EdgeService {
   const parsed = labels[routeLabel] === undefined ? null : parseMeshRoutes(labels[routeLabel])
   const problems = parsed?.kind === 'malformed' ? [`${routeLabel}: ${parsed.problem}`] : []
   const { isEnabled, declarations } = readTraefikLabels(service)
+  const { Routing } = service.body
   return {
     id,
     name,
@@ -98,8 +112,42 @@ function readService(service: ServiceView): EdgeService {
     isEnabled,
     hasTraefikLabels: Object.keys(labels).some((key) => /^traefik\.(?:http|tcp|udp)\./i.test(key)),
     traefik: declarations,
+    order: Routing?.Order ?? 0,
+    kept: Routing === undefined ? 'all' : new Set(Routing.Kept),
+    sharedWith: labels[shareLabel]?.split(',').map((one) => one.trim()) ?? [],
+    allowsSeparators: labels[separatorsLabel] === 'allow',
   }
 }
+
+/**
+ * Returns the `Routing` to store with a service that is created or updated.
+ *
+ * @param isImported - Its routes were active in a Swarm, so they are kept.
+ */
+export function routingOf(
+  catalog: CatalogReader,
+  service: ServiceView,
+  isImported: boolean,
+): ServiceRouting {
+  const stored = serviceById(catalog, service.id)
+  const known = stored?.body.Routing
+  if (known !== undefined && !isImported) return known
+  const Order = stored === undefined ? lastOrder(catalog) + 1 : (known?.Order ?? 0)
+  const former = isImported ? service : stored
+  if (former === undefined) return { Order }
+  const { mesh, traefik, isEnabled } = edgeServiceOf(former)
+  const Kept = (isEnabled === false ? [mesh] : [mesh, traefik])
+    .flatMap(({ routers, backends }) => [...routers, ...backends])
+    .map(fingerprintOf)
+  return { Order, ...(Kept.length > 0 && { Kept }) }
+}
+
+const lastOrder = (catalog: CatalogReader): number =>
+  catalog
+    .list('service')
+    .reduce((last, one) => Math.max(last, typedBody('service', one).Routing?.Order ?? 0), 0)
+
+const byOrder = (left: EdgeService, right: EdgeService): number => left.order - right.order
 
 /** Returns the compiler for these settings, which reuses its last result for the same input. */
 const compilerFor = memoize((settings: EdgeSettings) => {
@@ -107,7 +155,7 @@ const compilerFor = memoize((settings: EdgeSettings) => {
   let last: { readonly services: readonly EdgeService[]; readonly result: CompiledEdge } | undefined
   return (services: readonly EdgeService[]): CompiledEdge => {
     if (last === undefined || !hasSameItems(last.services, services)) {
-      last = { services, result: compileEdge(settings, file, services) }
+      last = { services, result: compileEdge(settings, file, services.toSorted(byOrder)) }
     }
     return last.result
   }

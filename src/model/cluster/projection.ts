@@ -81,7 +81,7 @@ export function reduceNode(object: StoredObject, { worker }: Viewer): StoredObje
 
 /** Only what routing and DNS need. */
 export function reduceService(object: StoredObject): StoredObject {
-  const { Spec, Endpoint, SpecVersion } = typedBody('service', object)
+  const { Spec, Endpoint, SpecVersion, Routing } = typedBody('service', object)
   const labels = Object.entries(Spec.Labels ?? {}).filter(
     ([name]) => name.startsWith('mesh.') || isEdgeLabel(name),
   )
@@ -100,6 +100,7 @@ export function reduceService(object: StoredObject): StoredObject {
       ...(VirtualIPs !== undefined && { VirtualIPs }),
     },
     SpecVersion,
+    ...(Routing !== undefined && { Routing }),
   })
 }
 

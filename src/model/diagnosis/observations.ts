@@ -175,6 +175,8 @@ export interface RouteExamination {
   readonly count: number
   /** The routers that are not served, or that answer 503, each with its cause. */
   readonly broken: readonly string[]
+  /** Routes that have lost their requests to another stack, or that lead past a guard. */
+  readonly conflicts: readonly string[]
   /** The servers outside the cluster that fail the health checks of the coordinator. */
   readonly failingServers: readonly string[]
   /** The stand-alone containers whose labels ask for routes. */

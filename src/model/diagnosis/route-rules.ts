@@ -11,11 +11,11 @@ const finding = (Problem: string, Remedy: string): Finding => ({
   Remedy,
 })
 
-/** Reports routes of the edge that reach no target, and labels that the edge does not read. */
+/** Reports routes of the edge that reach no target or are in conflict, and labels that the edge does not read. */
 export function checkRoutes({ routes }: Examination): Finding[] {
   if (!routes) return []
-  const { broken, failingServers, labelledContainers } = routes
-  const findings = broken
+  const { broken, conflicts, failingServers, labelledContainers } = routes
+  const findings = [...conflicts, ...broken]
     .slice(0, maxBrokenRoutes)
     .map((text) =>
       finding(text, 'correct the label or the file; `meshctl route ls` lists all problems'),

@@ -33,14 +33,22 @@ export interface LinkedRouter {
   readonly problems: readonly string[]
   /** An older service declares the same router, and that one is served. */
   readonly isDuplicate?: true
+  /** It is not served, so that another stack's route stays in effect. */
+  readonly isInactive?: true
+  /** One of `problems`: it is served, but has lost its requests, or leads past another's guard. */
+  readonly conflict?: string
+}
+
+/** What decides the precedence of a router. */
+export interface RankedRouter {
+  readonly linked: LinkedRouter
+  readonly priority: number
+  readonly hasWildcard: boolean
 }
 
 /** A served router with its part of the result. */
-interface BuiltRouter {
-  readonly linked: LinkedRouter
+interface BuiltRouter extends RankedRouter {
   readonly settings: EdgeSettings
-  readonly priority: number
-  readonly hasWildcard: boolean
   readonly http: readonly HttpRoute[]
   readonly tcp: readonly TcpRoute[]
   readonly udp: readonly UdpRoute[]
@@ -104,19 +112,23 @@ function buildRouter(linked: LinkedRouter, settings: EdgeSettings): BuiltRouter 
 const isSameLink = (left: LinkedRouter, right: LinkedRouter): boolean =>
   left.name === right.name &&
   destinationOf(left) === destinationOf(right) &&
+  upstreamKeyOf(left) === upstreamKeyOf(right) &&
   hasSameItems(left.middlewares, right.middlewares)
 
 const destinationOf = ({ target }: LinkedRouter): unknown =>
   target.kind === 'forward' ? target.upstream.backend : target.kind === 'respond' && target.status
 
+const upstreamKeyOf = ({ target }: LinkedRouter): string =>
+  target.kind === 'forward' ? target.upstream.key : ''
+
 /** Traefik leaves the order of equal priorities to chance. */
-const byPrecedence = (left: BuiltRouter, right: BuiltRouter): number =>
+export const byPrecedence = (left: RankedRouter, right: RankedRouter): number =>
   right.priority - left.priority ||
   Number(left.hasWildcard) - Number(right.hasWildcard) ||
   (left.linked.name < right.linked.name ? -1 : 1)
 
 /** The host names that a matcher asks for, without negated ones. */
-function hostsOf(matcher: Matcher): string[] {
+export function hostsOf(matcher: Matcher): string[] {
   if (matcher.kind === 'host') return [matcher.name]
   return matcher.kind === 'and' || matcher.kind === 'or' ? matcher.operands.flatMap(hostsOf) : []
 }
@@ -137,7 +149,15 @@ function entryPointsOf(settings: EdgeSettings): EntryPoint[] {
 
 function httpRoutes(linked: LinkedRouter, matcher: Matcher, settings: EdgeSettings): HttpRoute[] {
   const { router, name, entryPoints, middlewares } = linked
-  const route = { name, entryPoints, matcher, middlewares, action: actionOf(linked), isTls: true }
+  const route = {
+    name,
+    entryPoints,
+    matcher,
+    middlewares,
+    action: actionOf(linked),
+    isTls: true,
+    ...(allowsSeparators(linked) && { allowsSeparators: true }),
+  }
   const secure = { ...route, entryPoints: [httpsEntryPoint] }
   if (router.tls === 'redirect') {
     const redirect = {
@@ -160,6 +180,14 @@ function httpRoutes(linked: LinkedRouter, matcher: Matcher, settings: EdgeSettin
     { ...route, entryPoints: others, isTls: false },
   ]
 }
+
+const allowsSeparators = ({ service, middlewares }: LinkedRouter): boolean =>
+  service.allowsSeparators ||
+  middlewares.some(
+    (step) =>
+      step.kind === 'encoded-characters' &&
+      !(step.refused.includes('%2F') && step.refused.includes('%5C')),
+  )
 
 function actionOf({ target }: LinkedRouter): HttpRoute['action'] {
   if (target.kind === 'respond' || target.kind === 'ping') return target

@@ -4,6 +4,7 @@ import { buildRoutes, type LinkedRouter } from './build-routes.ts'
 import {
   fileOwner,
   isSameDeclaration,
+  type BackendDeclaration,
   type Declarations,
   type EdgeService,
   type FileDeclarations,
@@ -12,6 +13,7 @@ import {
 import { parseHttpUrl } from './http-url.ts'
 import { MiddlewareRegistry } from './middleware-registry.ts'
 import { isGuard, type Middleware } from './middleware.ts'
+import { isKept } from './ownership.ts'
 import type { EdgeRoutes } from './route-model.ts'
 import {
   canonicalEntryPoint,
@@ -19,6 +21,8 @@ import {
   isBuiltInEntryPoint,
   type EdgeSettings,
 } from './settings.ts'
+import { BackendSharing, type OwnedRouter } from './shared-backends.ts'
+import { resolveTakeovers } from './takeover.ts'
 import { UpstreamRegistry, type EdgeUpstream } from './upstreams.ts'
 
 /** The result of a compilation. It does not depend on tasks. */
@@ -31,6 +35,8 @@ export interface CompiledEdge {
   readonly routers: readonly LinkedRouter[]
   /** By service id: the problems that concern no single router. */
   readonly problems: ReadonlyMap<string, readonly string[]>
+  /** Those of `problems` that let requests past a guard, each with the name of its service. */
+  readonly exposures: readonly string[]
   /** The DNS names that need a certificate: sorted, in lower case, and possibly `*.a.test`. */
   readonly certificateNames: readonly string[]
 }
@@ -60,32 +66,40 @@ export function compileEdge(
   const upstreams = new UpstreamRegistry(services, file.transports, defaultTransport)
   const middlewares = new MiddlewareRegistry(file.middlewares, upstreams, httpsPortOf(settings))
   const problems = new Map<string, string[]>()
-  for (const backend of file.backends) upstreams.addFromFile(backend)
-  const declared = file.routers.map((router): [EdgeService, RouterDeclaration] => [
-    fileOwner,
-    router,
-  ])
+  const report = (service: EdgeService, problem: string | null | undefined): void => {
+    if (problem) problems.getOrInsert(service.id, []).push(problem)
+  }
+  const declared = file.routers.map((router): OwnedRouter => [fileOwner, router])
+  const backends: [EdgeService, BackendDeclaration][] = []
   for (const service of services) {
     if (lacksEnableLabel(service, settings)) {
-      problems.set(service.id, ['its traefik.* labels have no effect without traefik.enable=true'])
+      report(service, 'its traefik.* labels have no effect without traefik.enable=true')
     }
     for (const declarations of activeDeclarations(service, settings)) {
-      const found = [
-        ...declarations.problems,
-        ...declarations.backends.flatMap((backend) => upstreams.add(service, backend) ?? []),
-        ...declarations.middlewares.flatMap((one) => middlewares.add(service, one) ?? []),
-      ]
-      if (found.length > 0) problems.getOrInsert(service.id, []).push(...found)
+      for (const problem of declarations.problems) report(service, problem)
+      for (const one of declarations.middlewares) report(service, middlewares.add(service, one))
+      for (const backend of declarations.backends) backends.push([service, backend])
       for (const router of declarations.routers) declared.push([service, router])
     }
   }
-  const routers = closeUnguarded(linkRouters(declared, { settings, file, upstreams, middlewares }))
+  for (const backend of file.backends) upstreams.addFromFile(backend)
+  const sharing = new BackendSharing(declared, (one) => middlewares.isGuarded(...one))
+  const exposures: string[] = []
+  for (const [service, backend] of backends) {
+    const { isSeparate, isExposing, problem } = sharing.judge(service, backend)
+    const rejection = upstreams.add(service, backend, isSeparate)
+    report(service, rejection ?? problem)
+    if (isExposing && rejection === null) exposures.push(`service ${service.name}: ${problem}`)
+  }
+  const linked = closeUnguarded(linkRouters(declared, { settings, file, upstreams, middlewares }))
+  const routers = resolveTakeovers(settings, services, linked)
   return {
     ...buildRoutes(settings, routers),
     settings,
     upstreams: upstreams.used,
     routers,
     problems,
+    exposures,
   }
 }
 
@@ -103,11 +117,8 @@ const lacksEnableLabel = (service: EdgeService, settings: EdgeSettings): boolean
   service.hasTraefikLabels &&
   !activeDeclarations(service, settings).includes(service.traefik)
 
-function linkRouters(
-  declared: readonly [EdgeService, RouterDeclaration][],
-  context: LinkContext,
-): LinkedRouter[] {
-  const owners = new Map<string, [EdgeService, RouterDeclaration]>()
+function linkRouters(declared: readonly OwnedRouter[], context: LinkContext): LinkedRouter[] {
+  const owners = new Map<string, OwnedRouter>()
   return declared.map((entry) => {
     const [service, router] = entry
     const [owner, first] = owners.getOrInsert(`${router.protocol}/${router.name}`, entry)
@@ -126,8 +137,8 @@ function linkRouter(
   router: RouterDeclaration,
   { settings, file, upstreams, middlewares }: LinkContext,
 ): LinkedRouter {
-  const { entryPoints, problems } = resolveEntryPoints(router, settings)
-  const steps = middlewares.resolve(service, router.protocol, router.middlewares)
+  const { entryPoints, problems } = resolveEntryPoints(service, router, settings)
+  const steps = middlewares.resolve(service, router)
   const link = (used: readonly Middleware[], target: LinkedRouter['target']): LinkedRouter => ({
     service,
     router,
@@ -146,9 +157,7 @@ function linkRouter(
     if (!isGuarded) return link([], { kind: 'none' })
     const closed = link([], { kind: 'respond', status: 503 })
     // The wrong label may be `entrypoints` itself. The router would then close every HTTP site.
-    const takesAllPorts =
-      router.protocol === 'tcp' && router.tls === 'none' && router.entryPoints.length === 0
-    if (!takesAllPorts) return closed
+    if (!takesAllPorts(router)) return closed
     return { ...closed, entryPoints: entryPoints.filter((name) => !isBuiltInEntryPoint(name)) }
   }
   if (router.problem !== undefined) return fail(router.problem)
@@ -161,7 +170,10 @@ function linkRouter(
   if (router.protocol === 'tcp' && router.tls === 'none' && entryPoints.some(isBuiltInEntryPoint)) {
     problems.push('it takes connections from the HTTP routers; give it an entry point of its own')
   }
-  problems.push(...steps.flatMap(findUnknownAuthService))
+  problems.push(
+    ...steps.flatMap(findUnknownAuthService),
+    ...middlewares.findAmbiguous(service, router),
+  )
   if (router.protocol === 'http' && router.backend.endsWith('@internal')) {
     if (router.backend === 'ping@internal') return link(steps, { kind: 'ping' })
     const status = router.backend === 'noop@internal' ? 418 : 404
@@ -200,15 +212,27 @@ function findUnknownAuthService(step: Middleware): string[] {
   return [`its forward authentication asks ${host}, but no service has that name`]
 }
 
+/** In Traefik, such a router takes all cleartext connections, also those of ports 80 and 443. */
+const takesAllPorts = ({ protocol, tls, entryPoints }: RouterDeclaration): boolean =>
+  protocol === 'tcp' && tls === 'none' && entryPoints.length === 0
+
 function resolveEntryPoints(
-  { protocol, entryPoints: wanted }: RouterDeclaration,
+  service: EdgeService,
+  router: RouterDeclaration,
   settings: EdgeSettings,
 ): { entryPoints: string[]; problems: string[] } {
+  const { protocol, entryPoints: wanted } = router
   const transport = protocol === 'udp' ? 'udp' : 'tcp'
   const names = wanted.map(canonicalEntryPoint)
   const entryPoints = settings.EntryPoints.filter(
     ({ Name, Protocol }) => Protocol === transport && (names.length === 0 || names.includes(Name)),
   ).map(({ Name }) => Name)
+  if (takesAllPorts(router) && !isKept(service, router)) {
+    const own = entryPoints.filter((name) => !isBuiltInEntryPoint(name))
+    const problem =
+      'without TLS it would take all connections from the HTTP routers of web and websecure, so it gets those only if its entrypoints name them; `meshctl edge enable --entrypoint NAME=PORT` adds another'
+    return { entryPoints: own, problems: [problem] }
+  }
   const missing = names.filter((name) => !entryPoints.includes(name))
   if (entryPoints.length === 0 && names.length === 0) missing.push('NAME')
   const suffix = transport === 'udp' ? '/udp' : ''

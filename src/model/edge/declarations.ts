@@ -127,6 +127,14 @@ export interface EdgeService {
   readonly isEnabled: boolean | null
   /** It has labels of Traefik v2 or v3 that declare something. */
   readonly hasTraefikLabels: boolean
+  /** Its position in the order of creation; see `ServiceRouting`. */
+  readonly order: number
+  /** The fingerprints of the declarations that the rules between stacks leave as they are. */
+  readonly kept: 'all' | ReadonlySet<number>
+  /** From `mesh.edge.share-with`: names of stacks and services, or `*`. */
+  readonly sharedWith: readonly string[]
+  /** From `mesh.edge.escaped-separators`. */
+  readonly allowsSeparators: boolean
   /** From `mesh.route`. */
   readonly mesh: Declarations
   /** From the `traefik.*` labels. They apply only if the service is exposed. */
@@ -143,6 +151,10 @@ export const fileOwner: EdgeService = {
   isOnHostNetwork: false,
   isEnabled: true,
   hasTraefikLabels: false,
+  order: 0,
+  kept: new Set(),
+  sharedWith: [],
+  allowsSeparators: false,
   mesh: noDeclarations,
   traefik: noDeclarations,
 }

@@ -5,10 +5,11 @@ import {
   type EdgeService,
   type MiddlewareDeclaration,
   type MiddlewareDefinition,
-  type RouteProtocol,
+  type RouterDeclaration,
 } from './declarations.ts'
 import { parseHttpUrl } from './http-url.ts'
-import type { Middleware } from './middleware.ts'
+import { isGuard, type Middleware } from './middleware.ts'
+import { isKept, isSameStack } from './ownership.ts'
 import { splitReference } from './reference.ts'
 import type { UpstreamRegistry } from './upstreams.ts'
 
@@ -21,11 +22,18 @@ interface Registered {
   readonly owner: EdgeService | null
 }
 
+/** A middleware that is no chain, as `text` refers to it. */
+interface Expanded extends Pick<Registered, 'owner'> {
+  readonly text: string
+  readonly key: string
+  readonly steps: readonly Middleware[]
+}
+
 /** The middlewares of all exposed services and of the dynamic file. */
 export class MiddlewareRegistry {
   readonly #byKey = new Map<string, Registered>()
-  /** `SERVICE_ID KEY` of the definitions that lost to an older service. */
-  readonly #rejected = new Set<string>()
+  /** By key: the services whose definitions lost to an older one. */
+  readonly #losers = new Map<string, EdgeService[]>()
   readonly #linked = new Map<string, readonly Middleware[] | string>()
   readonly #upstreams: UpstreamRegistry
 
@@ -50,44 +58,68 @@ export class MiddlewareRegistry {
     const key = `${protocol}/${name}@swarm`
     const known = this.#byKey.getOrInsert(key, { definition, owner })
     if (isSameDeclaration(known.definition, definition)) return null
-    this.#rejected.add(`${owner.id} ${key}`)
+    this.#losers.getOrInsert(key, []).push(owner)
     return `middleware ${name} is defined differently by ${known.owner?.name}; rename it`
   }
 
   /** Returns the steps for a router of `user`, with chains expanded, or a problem. */
-  resolve(
-    user: EdgeService,
-    protocol: RouteProtocol,
-    references: readonly string[],
-  ): Middleware[] | string {
-    const steps: Middleware[] = []
-    const pending = references.map((text) => ({ text, from: 'swarm' }))
+  resolve(user: EdgeService, router: RouterDeclaration): Middleware[] | string {
+    const expanded = this.#expand(user, router)
+    if (typeof expanded === 'string') return expanded
+    const all: Middleware[] = []
+    for (const { text, key, steps, owner } of expanded) {
+      const linked = this.#linked.getOrInsertComputed(key, () => this.#link(steps, owner))
+      if (typeof linked === 'string') return `middleware ${text}: ${linked}`
+      all.push(...linked)
+    }
+    return all
+  }
+
+  /** Whether a router restricts access, or may be meant to. It needs no backend to be registered. */
+  isGuarded(user: EdgeService, router: RouterDeclaration): boolean {
+    const expanded = this.#expand(user, router)
+    return typeof expanded === 'string' || expanded.some(({ steps }) => steps.some(isGuard))
+  }
+
+  /** Warns of each middleware of a router that another service defines differently, in vain. */
+  findAmbiguous(user: EdgeService, router: RouterDeclaration): string[] {
+    const expanded = this.#losers.size === 0 ? [] : this.#expand(user, router)
+    return (typeof expanded === 'string' ? [] : expanded).flatMap(({ text, key, owner }) => {
+      const loser = this.#losers.get(key)?.[0]
+      if (loser === undefined || owner === null || isSameStack(owner, user)) return []
+      return `it uses the middleware ${text} of ${owner.name}, not that of ${loser.name}`
+    })
+  }
+
+  #expand(user: EdgeService, router: RouterDeclaration): Expanded[] | string {
+    const found: Expanded[] = []
+    const pending = router.middlewares.map((text) => ({ text, from: 'swarm' }))
     for (let count = 0; count <= maxReferences; count++) {
       const next = pending.shift()
-      if (next === undefined) return steps
-      const { name, provider } = splitReference(next.text, next.from)
-      const key = `${protocol}/${name}@${provider}`
+      if (next === undefined) return found
+      const { text } = next
+      const { name, provider } = splitReference(text, next.from)
+      const key = `${router.protocol}/${name}@${provider}`
       const known = this.#byKey.get(key)
       if (known === undefined) {
         const hint = provider === 'file' ? '; define it with `meshctl edge apply`' : ''
-        return `middleware ${next.text} does not exist${hint}`
-      }
-      // The other service's definition could admit users that this service does not want.
-      if (this.#rejected.has(`${user.id} ${key}`)) {
-        return `middleware ${next.text} belongs to ${known.owner?.name}`
+        return `middleware ${text} does not exist${hint}`
       }
       const { definition, owner } = known
-      if (definition.kind === 'invalid') return `middleware ${next.text}: ${definition.problem}`
-      if (definition.kind === 'chain') {
+      // The other definition could admit users that this service, or its stack, does not want.
+      const isMeant = (loser: EdgeService): boolean =>
+        loser === user ||
+        (isSameStack(loser, user) &&
+          !isSameStack(owner ?? fileOwner, user) &&
+          !isKept(user, router))
+      if (this.#losers.get(key)?.some(isMeant))
+        return `middleware ${text} belongs to ${owner?.name}`
+      if (definition.kind === 'invalid') return `middleware ${text}: ${definition.problem}`
+      if (definition.kind === 'steps') found.push({ text, key, steps: definition.steps, owner })
+      else {
         const chained = definition.references.slice(0, maxReferences)
-        pending.unshift(...chained.map((text) => ({ text, from: provider })))
-        continue
+        pending.unshift(...chained.map((one) => ({ text: one, from: provider })))
       }
-      const linked = this.#linked.getOrInsertComputed(key, () =>
-        this.#link(definition.steps, owner),
-      )
-      if (typeof linked === 'string') return `middleware ${next.text}: ${linked}`
-      steps.push(...linked)
     }
     return `its middlewares form a cycle, or number more than ${maxReferences}`
   }

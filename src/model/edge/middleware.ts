@@ -26,6 +26,8 @@ export type Middleware =
   | { readonly kind: 'strip-prefix-regex'; readonly patterns: readonly string[] }
   | { readonly kind: 'add-prefix' | 'replace-path'; readonly path: string }
   | { readonly kind: 'replace-path-regex'; readonly pattern: string; readonly replacement: string }
+  /** Refuses a path that has one of these escapes, such as `%2F`. */
+  | { readonly kind: 'encoded-characters'; readonly refused: readonly string[] }
   /** Traefik's `buffering`. Bodies are limited, and still streamed. */
   | { readonly kind: 'body-limit'; readonly maxRequestBytes: number }
 

@@ -37,6 +37,8 @@ export interface HttpRoute extends RouteBase {
   /** In the order in which a request passes them. Chains and references are resolved. */
   readonly middlewares: readonly Middleware[]
   readonly action: ForwardAction | RespondAction | PingAction
+  /** It gets every path that its rule matches, also beside a guarded path rule. */
+  readonly allowsSeparators?: boolean
 }
 
 /** Sends the request to a task. */

@@ -8,6 +8,7 @@ import {
   type ServerAddress,
   type ServersTransport,
 } from './declarations.ts'
+import { stackKeyOf } from './ownership.ts'
 import { splitReference } from './reference.ts'
 
 /** One port of one service behind an upstream. */
@@ -33,6 +34,10 @@ export interface EdgeUpstream {
 /** The key of a backend's upstream. */
 export const upstreamKey = (protocol: RouteProtocol, name: string): string => `${protocol}/${name}`
 
+/** The key that a backend has for one stack, if it is kept apart from others with its name. */
+const separateKey = (key: string, service: EdgeService): string =>
+  `${key}@stack/${stackKeyOf(service)}`
+
 interface Backend {
   readonly backend: BackendDeclaration
   readonly members: UpstreamMember[]
@@ -44,6 +49,7 @@ export class UpstreamRegistry {
   readonly #used = new Map<string, EdgeUpstream>()
   /** `SERVICE_ID KEY` of the backends that lost to an older service. */
   readonly #rejected = new Set<string>()
+  #hasSeparate = false
   readonly #services: readonly EdgeService[]
   readonly #transports: ReadonlyMap<string, ServersTransport>
   readonly #defaultTransport: ServersTransport
@@ -67,10 +73,13 @@ export class UpstreamRegistry {
   /**
    * Registers a backend. As in Traefik, services that declare the same one are balanced together.
    *
+   * @param isSeparate - Only the stack of the service gets it under its name.
    * @returns A problem if an older service declares it differently, otherwise null.
    */
-  add(service: EdgeService, backend: BackendDeclaration): string | null {
-    const key = upstreamKey(backend.protocol, backend.name)
+  add(service: EdgeService, backend: BackendDeclaration, isSeparate: boolean): string | null {
+    const common = upstreamKey(backend.protocol, backend.name)
+    const key = isSeparate ? separateKey(common, service) : this.#keyFor(service, common)
+    this.#hasSeparate ||= isSeparate
     const known = this.#backends.getOrInsertComputed(key, () => ({ backend, members: [] }))
     const [oldest] = known.members
     if (
@@ -92,7 +101,7 @@ export class UpstreamRegistry {
   /** Returns the upstream that a router of `user` names, or a problem. */
   resolve(user: EdgeService, protocol: RouteProtocol, reference: string): EdgeUpstream | string {
     const { name, provider } = splitReference(reference)
-    const key = upstreamKey(protocol, provider === 'swarm' ? name : reference)
+    const key = this.#keyFor(user, upstreamKey(protocol, provider === 'swarm' ? name : reference))
     const known = this.#backends.get(key)
     if (known === undefined) return `its service ${reference} does not exist`
     if (this.#rejected.size > 0 && this.#rejected.has(`${user.id} ${key}`))
@@ -127,6 +136,12 @@ export class UpstreamRegistry {
       transport: { skipsVerification, serverName: host },
       members: [memberOf(service, port)],
     }))
+  }
+
+  #keyFor(user: EdgeService, key: string): string {
+    if (!this.#hasSeparate) return key
+    const separate = separateKey(key, user)
+    return this.#backends.has(separate) ? separate : key
   }
 
   /** A server whose host is the name of a service stands for the tasks of that service. */
@@ -183,11 +198,12 @@ const lastUpstreams = new WeakMap<BackendDeclaration, EdgeUpstream>()
 
 /** Returns the upstream of the last compilation if it is equal, because results are cached by it. */
 function reuse(upstream: EdgeUpstream): EdgeUpstream {
-  const { backend, transport, members } = upstream
+  const { key, backend, transport, members } = upstream
   const last = lastUpstreams.get(backend)
   // A backend always has its own service as the first member.
   const isSame =
     last?.transport === transport &&
+    last.key === key &&
     last.members.length === members.length &&
     (members.length === 1 || isSameDeclaration(last.members, members))
   if (isSame) return last

@@ -1,5 +1,6 @@
 // Parses and validates the `mesh.*` labels of a service.
 import { parseMeshRoutes, routeLabel } from '../edge/mesh-route.ts'
+import { separatorsLabel, shareLabel } from '../edge/ownership.ts'
 import { closestMatch } from '../formats/did-you-mean.ts'
 import { parseGoDuration } from '../formats/units.ts'
 import type { PortConfig } from '../docker.ts'
@@ -126,6 +127,22 @@ export const serviceLabels: ReadonlyMap<string, ServiceLabelSpec> = new Map(
       description:
         'Publishes a site over HTTPS: HOST[/PREFIX]:PORT, or several separated by commas.',
       parse: checkRouteLabel,
+    },
+    [shareLabel]: {
+      description:
+        'Stacks or services whose routes may take the requests, or use the tasks, of this service: names separated by commas, or *.',
+      parse: (label, value) =>
+        value.split(',').every((name) => /^(?:\*|\w[\w.-]*)$/.test(name.trim()))
+          ? { kind: 'valid' }
+          : malformedLabel(label, value, 'names of stacks or services separated by commas, or *'),
+    },
+    [separatorsLabel]: {
+      description:
+        'With allow, its routes get paths with %2F and %5C on a host with a guarded path rule too. Default: refuse.',
+      parse: (label, value) =>
+        ['allow', 'refuse'].includes(value)
+          ? { kind: 'valid' }
+          : malformedLabel(label, value, ['allow', 'refuse']),
     },
     [cacheLabel]: {
       description:

@@ -66,8 +66,8 @@ export interface ApiRouter {
   readonly Targets?: readonly string[]
   /** The number of tasks that accept connections. */
   readonly Tasks?: number
-  /** `closed`: it answers 503. `off`: it is not served. */
-  readonly State?: 'active' | 'closed' | 'off'
+  /** `closed`: it answers 503. `off`: it is not served. `inactive`: nor is it, for another stack's sake. */
+  readonly State?: 'active' | 'closed' | 'off' | 'inactive'
   readonly Problems: readonly string[]
 }
 

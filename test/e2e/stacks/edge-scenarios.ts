@@ -153,8 +153,105 @@ const proxyNetwork: Scenario = {
   },
 }
 
+/** Both services call their Traefik service `app`, and answer with the name of their stack. */
+const siteFile = (page: string, labels: readonly string[]): string =>
+  JSON.stringify({
+    version: '3.8',
+    services: {
+      web: {
+        image: 'busybox',
+        command: ['sh', '-c', `echo ${page} >/tmp/index.html && exec httpd -f -p 80 -h /tmp`],
+        stop_signal: 'SIGKILL',
+        deploy: {
+          labels: [
+            'traefik.enable=true',
+            ...['services.app.loadbalancer.server.port=80', ...labels].map(
+              (label) => `traefik.http.${label}`,
+            ),
+          ],
+        },
+      },
+    },
+  })
+
+const guardedSite: Scenario = {
+  name: 'a guarded site is taken by no newer stack, and trusts a container only by its exact subnet',
+  only: 'docker',
+  needsDockerCli: true,
+  longReason: 'rule-tested-in-ci',
+  async run(fixture) {
+    const [n1, n2] = fixture.machines
+    const ports = ['--http-port', `${port}`, '--https-port', `${port + 1}`]
+    await ok(n1, 'edge', 'enable', ...ports, '--trust', '0.0.0.0/0')
+    const deploy = async (name: string, labels: readonly string[]): Promise<string> => {
+      const file = join(fixture.dir, `${name}.json`)
+      await writeFile(file, siteFile(name, labels))
+      const args = ['stack', 'deploy', '--resolve-image', 'never', '-c', file, name]
+      await dockerOn(n1)(...args)
+      return (await n1.daemon.docker(...args)).stderr
+    }
+    await deploy('first', [
+      'routers.site.rule=Host(`a.test`)',
+      'routers.site.middlewares=office',
+      'routers.open.rule=Host(`a.test`) && PathPrefix(`/public`)',
+      'middlewares.office.ipallowlist.sourcerange=192.0.2.7',
+      'middlewares.office.ipallowlist.ipstrategy.depth=1',
+    ])
+    const rules = ['routers.early.rule=Host(`a.test`)', 'routers.own.rule=Host(`b.test`)']
+    assert.match(await deploy('second', rules), /route early is inactive.*first_web/)
+    await waitForStatus(fixture, 'b.test', 200)
+    await waitForStatus(fixture, 'a.test', 403)
+
+    const docker = dockerOn(n2)
+    const subnet = '10.77.4.0/24'
+    await dockerOn(n1)(
+      'network',
+      'create',
+      '-d',
+      'overlay',
+      '--attachable',
+      '--subnet',
+      subnet,
+      'edge-in',
+    )
+    await docker('run', '-d', '--name', 'inside', '--network', 'edge-in', ...idle)
+    await docker('run', '-d', '--name', 'bridged', ...idle)
+    const get = (container: string, address: string, host: string, path = '/'): Promise<string> => {
+      const fields = `--header 'Host: ${host}' --header 'X-Forwarded-For: 192.0.2.7'`
+      const script = `wget -qO- ${fields} 'http://${address}:${port}${path}' 2>&1 || true`
+      return docker('exec', container, 'sh', '-c', script)
+    }
+    const expect = (pattern: RegExp, ...request: Parameters<typeof get>): Promise<void> =>
+      waitFor(`${request.join(' ')} gets ${pattern}`, async () =>
+        pattern.test(await get(...request)),
+      )
+    const name = 'edge.mesh.internal'
+    await expect(/ 403 /, 'inside', name, 'a.test')
+    for (const { daemon } of [n1, n2]) {
+      await expect(/ 403 /, 'inside', daemon.address, 'a.test')
+      await expect(/ 403 /, 'bridged', daemon.address, 'a.test')
+    }
+    await expect(/ 400 /, 'inside', name, 'a.test', '/public/a%2Fb')
+    await ok(n1, 'edge', 'enable', '--trust', `0.0.0.0/0,${subnet}`)
+    await expect(/^first/, 'inside', name, 'a.test')
+    for (let round = 0; round < 5; round++) {
+      assert.match(await get('inside', name, 'a.test'), /^first/)
+      assert.match(await get('inside', name, 'b.test'), /^second/)
+    }
+
+    await docker('rm', '-f', 'inside', 'bridged')
+    await ok(n1, 'stack', 'rm', 'first', 'second')
+    await waitFor(
+      'edge-in is removed',
+      async () => (await dockerOn(n1)('network', 'rm', 'edge-in')) !== '',
+    )
+    await ok(n1, 'edge', 'enable', '--trust', 'none')
+    await ok(n1, 'edge', 'disable')
+  },
+}
+
 /** They change the settings of the edge, as the others do. */
-export const exclusiveEdgeScenarios: readonly Scenario[] = [proxyNetwork]
+export const exclusiveEdgeScenarios: readonly Scenario[] = [proxyNetwork, guardedSite]
 
 /** The edge in front of real containers. */
 export const edgeScenarios: readonly Scenario[] = [traefikStack]

@@ -18,7 +18,7 @@ const enableOptions: readonly Option[] = [
   repeatedOption('--entrypoint-rm <name>', 'Remove an entry point'),
   repeatedOption(
     '--trust <cidr>',
-    'Accept client addresses from these proxies (none: from no proxy)',
+    'Accept client addresses from these proxies, and from containers only if their subnet is named exactly (none: from no proxy)',
   ),
   valueOption('--access-log <share>', 'Log requests: all, a share such as 1/100, or off'),
   valueOption(

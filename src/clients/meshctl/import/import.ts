@@ -259,8 +259,12 @@ class Importer {
           : null
       // The version makes the update fail if the service was started in the meantime.
       const result = await (same === undefined
-        ? client.createService(spec, registryAuth)
-        : client.updateService(same.ID, same.Version.Index, { spec, registryAuth }))
+        ? client.createService(spec, registryAuth, { isImported: true })
+        : client.updateService(same.ID, same.Version.Index, {
+            spec,
+            registryAuth,
+            isImported: true,
+          }))
       notes.push(...(result.Warnings ?? []))
     }
     const stack = spec.Labels?.[namespaceLabel]

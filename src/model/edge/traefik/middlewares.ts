@@ -18,6 +18,16 @@ export interface MiddlewareResult {
 /** `id` identifies the middleware in the cluster. */
 type Reader = (options: OptionReader, id: string) => Middleware[]
 
+const escapeOptions = {
+  allowencodedslash: '%2F',
+  allowencodedbackslash: '%5C',
+  allowencodednullcharacter: '%00',
+  allowencodedsemicolon: '%3B',
+  allowencodedpercent: '%25',
+  allowencodedquestionmark: '%3F',
+  allowencodedhash: '%23',
+}
+
 const httpReaders: Readonly<Record<string, Reader>> = {
   addprefix: (options) => [{ kind: 'add-prefix', path: readPath(options, 'prefix') }],
   basicauth: readBasicAuth,
@@ -30,6 +40,10 @@ const httpReaders: Readonly<Record<string, Reader>> = {
     return maxRequestBytes ? [{ kind: 'body-limit', maxRequestBytes }] : []
   },
   compress: readCompress,
+  encodedcharacters: (options) => {
+    const refused = Object.entries(escapeOptions).filter(([option]) => !options.flag(option))
+    return [{ kind: 'encoded-characters', refused: refused.map(([, escape]) => escape) }]
+  },
   errors: readErrors,
   forwardauth: readForwardAuth,
   headers: readHeaders,
@@ -71,13 +85,7 @@ const tcpReaders: Readonly<Record<string, Reader>> = {
 /** A route works without these, and is no more open. */
 const ignoredKinds = ['circuitbreaker', 'contenttype', 'inflightconn', 'inflightreq']
 /** These may restrict access or be needed by the tasks, so their routes answer 503. */
-const unsupportedKinds = [
-  'digestauth',
-  'encodedcharacters',
-  'grpcweb',
-  'passtlsclientcert',
-  'plugin',
-]
+const unsupportedKinds = ['digestauth', 'grpcweb', 'passtlsclientcert', 'plugin']
 
 /**
  * Reads one middleware.

@@ -2,7 +2,11 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { defaultEdgeSettings } from '#model/edge/settings.ts'
-import { storedEdgeSettings } from '#model/cluster/edge.ts'
+import { examineRoutes } from '#api/edge/route-list.ts'
+import { toJson, typedBody } from '#model/catalog-object.ts'
+import { compileServices, storedEdgeSettings } from '#model/cluster/edge.ts'
+import { reduceService } from '#model/cluster/projection.ts'
+import { serviceView } from '#model/service.ts'
 import { startApi, type ApiServer } from '#test/support/api-server.ts'
 import { meshctl, type MeshctlResult } from '#test/support/fakes/fake-io.ts'
 import { succeeded } from '#test/support/meshctl.ts'
@@ -155,6 +159,73 @@ test('shows the problems of a service at deploy and in route ls, without passwor
   assert.match((await succeeded(run(api, 'route ls -f service=typo'))).out, /did you mean rule/)
   assert.doesNotMatch((await api.call('GET', '/mesh/routes')).text, /qUqP/)
 })
+
+const site = 'Host(`a.test`)'
+const guardedSite = { 'r.z.rule': site, 'r.z.middlewares': 'm', 'm.m.basicauth.users': htpasswd }
+
+const statesOf = async (api: ApiServer): Promise<string> =>
+  (await succeeded(run(api, 'route ls --format {{.Name}}:{{.State}}'))).out
+    .trim()
+    .split('\n')
+    .sort()
+    .join(' ')
+
+test('the deploy, route ls and doctor say why a route is inactive, until a label allows it', async () => {
+  await using api = await startApi()
+  await succeeded(run(api, 'edge enable'))
+  await create(api, 'old', guardedSite)
+  const why = /would take the requests of the guarded route z of service old.*share-with=new/
+  const warnings = String(await create(api, 'new', { 'r.a.rule': site }))
+  assert.match(warnings, /^route a is inactive/)
+  assert.match(warnings, why)
+  assert.match((await succeeded(run(api, 'route ls'))).out, why)
+  assert.match(examineRoutes(api.mesh.view(), new Map())?.broken.join() ?? '', why)
+  assert.equal(await statesOf(api), 'a:inactive z:active')
+  await succeeded(run(api, 'service update -d --label-add mesh.edge.share-with=new old'))
+  assert.equal(await statesOf(api), 'a:active z:active')
+  const { err } = await run(api, 'service update -d --label-rm mesh.edge.share-with old')
+  assert.match(err, /service new: route a is inactive/)
+  assert.doesNotMatch((await api.call('GET', '/services')).text, /Routing/)
+})
+
+test('a restore and a worker know which service is the older one', async () => {
+  await using api = await startApi()
+  await succeeded(run(api, 'edge enable'))
+  await create(api, 'old', guardedSite)
+  await create(api, 'new', { 'r.a.rule': site })
+  const { catalog } = api.mesh.view()
+  const reversed = catalog.list('service').toReversed().map(reduceService).map(serviceView)
+  const { routers } = compileServices(storedEdgeSettings(catalog), reversed)
+  assert.deepEqual(
+    routers.map(({ name, isInactive }) => `${name} ${isInactive}`),
+    ['z undefined', 'a true'],
+  )
+})
+
+for (const origin of ['an import', 'version 0.5']) {
+  test(`a route of ${origin} stays active through updates, and a new one is checked`, async () => {
+    await using api = await startApi()
+    await succeeded(run(api, 'edge enable'))
+    await create(api, 'old', guardedSite)
+    const Labels = labelsOf('new', { 'r.a.rule': site })
+    const spec = { Name: 'new', Labels, TaskTemplate: { ContainerSpec: { Image: 'x' } } }
+    await api.call('POST', `/services/create${origin === 'an import' ? '?imported=1' : ''}`, spec)
+    if (origin === 'version 0.5') {
+      for (const stored of api.mesh.view().catalog.list('service')) {
+        const { Routing: _, ...body } = typedBody('service', stored)
+        const object = { ...stored, body: toJson(body) }
+        await api.mesh.propose([{ kind: 'update', object, ifVersion: null }])
+      }
+    }
+    assert.equal(await statesOf(api), 'a:active z:active')
+    assert.match(examineRoutes(api.mesh.view(), new Map())?.conflicts.join() ?? '', /takes its/)
+    await succeeded(run(api, 'service update -d --label-add a=b old'))
+    await succeeded(
+      run(api, `service update -d --label-add traefik.http.routers.b.rule=${site} new`),
+    )
+    assert.equal(await statesOf(api), 'a:active b:inactive z:active')
+  })
+}
 
 const allowListFile = (range: string): string =>
   `tcp:\n  serversTransports: {}\nhttp:\n  middlewares:\n    office:\n      ipAllowList:\n        sourceRange: [${range}]\n`

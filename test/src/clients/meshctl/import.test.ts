@@ -4,7 +4,9 @@ import { mkdtempDisposableSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { after, test } from 'node:test'
-import { servicesOf } from '#model/service.ts'
+import { edgeServiceOf } from '#model/cluster/edge.ts'
+import { isKept } from '#model/edge/ownership.ts'
+import { serviceByName, servicesOf } from '#model/service.ts'
 import { volumesOf } from '#model/volumes/volume.ts'
 import { startApi } from '#test/support/api-server.ts'
 import { meshctl } from '#test/support/fakes/fake-io.ts'
@@ -69,7 +71,7 @@ writeFileSync(
       service(
         'pair',
         { Mounts: [{ Type: 'volume', Source: 'common', Target: '/d' }] },
-        { Labels: {} },
+        { Labels: { 'mesh.route': 'pair.test:80' } },
       ),
       service(
         'set',
@@ -140,6 +142,15 @@ test('a missing secret leaves out only its service, and a second run adds it', a
   assert.deepEqual(modes(), { agent: 0, db: 0, files: 0, once: 0, pair: 0, set: 0, web: 0 })
   assert.match((await run('service ls')).out, /web .*\/0 \(stopped\).*:81->80\/tcp, \*:30007->80/)
   assert.deepEqual((await server.call('GET', '/mesh/node-presets')).json, { later: { zone: 'a' } })
+})
+
+test('the routes of an imported service are kept, whatever older stacks have', () => {
+  const pair = serviceByName(server.mesh.view().catalog, 'pair') ?? assert.fail()
+  const read = edgeServiceOf(pair)
+  assert.deepEqual(
+    read.mesh.routers.map((router) => isKept(read, router)),
+    [true],
+  )
 })
 
 test('a volume is recorded once, for the machine of its running task', async () => {

@@ -14,11 +14,21 @@ export function serviceWith(
   {
     Ports = [],
     network,
-  }: { readonly Ports?: readonly PortConfig[]; readonly network?: string } = {},
+    isFrom05 = false,
+  }: {
+    readonly Ports?: readonly PortConfig[]
+    readonly network?: string
+    readonly isFrom05?: boolean
+  } = {},
 ): ServiceView {
   const Networks = network === undefined ? [] : [{ Target: network }]
   const Spec = { Name: name, Labels, TaskTemplate: { ContainerSpec: { Image: 'x' }, Networks } }
-  const body = toJson({ Spec, Endpoint: { Ports }, SpecVersion: { Index: 1 } })
+  const body = toJson({
+    Spec,
+    Endpoint: { Ports },
+    SpecVersion: { Index: 1 },
+    ...(!isFrom05 && { Routing: { Order: 1 } }),
+  })
   const times = { version: 1, createdAtMs: 0, updatedAtMs: 0 }
   return serviceView({ kind: 'service', id: name, claims: [], body, ...times })
 }

@@ -75,7 +75,11 @@ test('balances services with the same backend together, unless they define it di
   const compiled = compileLabels({ a: shared('80'), b: shared('81'), green })
   assert.deepEqual(membersOf(compiled), [['a:80', 'b:81']])
   assert.equal(compiled.routes.http.length, 1)
-  assert.deepEqual([...compiled.problems.keys()], ['green'])
+  assert.deepEqual([...compiled.problems.keys()], ['b', 'green'])
+  assert.match(
+    problemsOf(compiled),
+    /also declared by a, so both share.*\n.*defined differently by a/,
+  )
 })
 
 test('applies the settings of entry points, and their aliases', () => {

@@ -346,6 +346,67 @@ const labelCases: readonly LabelCase[] = [
   ),
 ]
 
+const guardedPath = {
+  ...auth,
+  'r.admin.rule': `${hostA} && PathPrefix(\`/admin\`)`,
+  'r.admin.middlewares': 'auth',
+}
+const guardedSite = { ...auth, 'r.a.rule': hostA, 'r.a.middlewares': 'auth' }
+const sameSite = { 'r.b.rule': hostA, 'r.b.priority': '99' }
+const backendApp = { 's.app.loadbalancer.server.port': port }
+
+/** Each service is a stack of its own. */
+const guardCases: readonly LabelCase[] = [
+  labels('an escaped slash beside a guarded path', guardedPath, ['http://a.test/a%2Fb', 400, 'a']),
+  labels(
+    'an escaped slash that a label allows',
+    { ...guardedPath, 'mesh.edge.escaped-separators': 'allow' },
+    ['http://a.test/a%2Fb', 'a'],
+    ['http://a.test/admin', 401],
+  ),
+  labels(
+    'an escaped slash that encodedcharacters allows',
+    { ...guardedPath, 'r.a.middlewares': 'e', 'm.e.encodedcharacters.allowencodedslash': 'true' },
+    ['http://a.test/a%2Fb', 'a'],
+    ...['5C', '00', '3b', '25', '3F', '23'].map((hex): Probe => [`http://a.test/a%${hex}`, 400]),
+    ['http://a.test/a%20b?%25', 'a'],
+  ),
+  {
+    name: 'a newer router for a guarded site',
+    services: { a: guardedSite, b: sameSite },
+    probes: [['http://a.test/', 401, 'b']],
+  },
+  {
+    name: 'a newer router that the guarded service allows',
+    services: { a: { ...guardedSite, 'mesh.edge.share-with': 'b' }, b: sameSite },
+    probes: [['http://a.test/', 'b']],
+  },
+  {
+    name: 'a newer router for a longer path of a guarded site',
+    services: { a: guardedSite, b: { 'r.b.rule': `${hostA} && PathPrefix(\`/oauth2/\`)` } },
+    probes: [
+      ['http://a.test/', 401],
+      ['http://a.test/oauth2/start', 'b'],
+    ],
+  },
+  {
+    name: 'one backend name in a guarded and in an open service',
+    services: {
+      a: { ...guardedSite, ...backendApp },
+      b: { 'r.b.rule': 'Host(`b.test`)', ...backendApp },
+    },
+    probes: Array.from({ length: 8 }, (): Probe => ['http://b.test/', 'b', null]),
+  },
+  {
+    name: 'a missing middleware on a pattern for all hosts',
+    services: {
+      a: { 'r.a.rule': hostA },
+      b: { 'r.b.rule': 'HostRegexp(`^.+$`)', 'r.b.middlewares': 'auht' },
+    },
+    probes: [['http://a.test/', 'a']],
+  },
+]
+
 const middleware = (
   options: Record<string, string>,
   shows: string[],
@@ -454,5 +515,6 @@ export const allCases: readonly LabelCase[] = [
   ...valueCases,
   ...precedenceCases,
   ...labelCases,
+  ...guardCases,
   ...middlewareCases,
 ]

@@ -21,6 +21,9 @@ export function portLink(port: PortSummary, address = ''): EndpointLink {
   return hostPattern.test(host) ? { text, href: `http://${host}:${PublishedPort}/` } : { text }
 }
 
+/** Whether the edge has a route for the router. */
+export const isServed = ({ State }: ApiRouter): boolean => State !== 'off' && State !== 'inactive'
+
 /** Describes a router by the first host and path of its rule, or else by the whole rule. */
 export function routeLink(router: ApiRouter, edge: EdgeSummary | undefined): EndpointLink {
   const { Rule = '', EntryPoints = [], TLS = 'none' } = router
@@ -33,7 +36,7 @@ export function routeLink(router: ApiRouter, edge: EdgeSummary | undefined): End
   const usual = isSecure ? 'websecure' : 'web'
   const name = EntryPoints.includes(usual) ? usual : EntryPoints[0]
   const port = edge?.EntryPoints.find(({ Name }) => Name === name)?.Port
-  if (port === undefined || router.State === 'off') return { text }
+  if (port === undefined || !isServed(router)) return { text }
   const href = URL.parse(`${isSecure ? 'https' : 'http'}://${host}:${port}${path}`)?.href
   return href === undefined ? { text } : { text, href }
 }

@@ -137,6 +137,7 @@ function portState(port: ApiIngressPort | undefined): JSX.Element {
 const routeStates = {
   active: { tone: 'good', text: 'active' },
   closed: { tone: 'bad', text: 'closed' },
+  inactive: { tone: 'warn', text: 'inactive' },
   off: { tone: 'idle', text: 'not served' },
 } as const
 

@@ -10,7 +10,7 @@ import {
   withoutDigest,
 } from '../logic/format.ts'
 import { hasRollout, isJobService } from '../logic/health.ts'
-import { portLink, routeLink } from '../logic/links.ts'
+import { isServed, portLink, routeLink } from '../logic/links.ts'
 import { serviceHref } from '../logic/location.ts'
 import { usePolled, type Polled } from '../polling.ts'
 import {
@@ -135,7 +135,10 @@ export function Endpoints(props: { service: ServiceSummary; routing: PolledRouti
   }
   const all = [
     ...(routing.routers.data ?? [])
-      .filter(({ ServiceID, State = 'off' }) => ServiceID === service.ID && State !== 'off')
+      .filter(
+        (router) =>
+          router.ServiceID === service.ID && router.Name !== undefined && isServed(router),
+      )
       .sort((a, b) => Number(a.State === 'closed') - Number(b.State === 'closed'))
       .map((router) => routeLink(router, routing.edge)),
     ...service.Ports.map((port) =>

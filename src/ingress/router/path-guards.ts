@@ -1,0 +1,192 @@
+// Rules see the normalised path, but a task may resolve it further. Where paths decide whether a
+// request passes a guard, this keeps such a request from taking a route without that guard.
+import { posix } from 'node:path'
+import { RE2JS } from 're2js'
+import { isGuard } from '#model/edge/middleware.ts'
+import type { HttpRoute, Matcher } from '#model/edge/route-model.ts'
+import type { EdgeRequest } from './edge-request.ts'
+import { HostIndex, type IndexedRoute } from './host-index.ts'
+import { compileMatcher, type RequestPredicate } from './matcher.ts'
+import { encodePath } from './request-path.ts'
+
+/** What `PathGuards` needs to know of a route. */
+export interface ReviewedRoute {
+  readonly config: HttpRoute
+  readonly rank: number
+}
+
+/** A rule that sees a path as `resolvePath` returns it. */
+type ResolvedPredicate = (request: EdgeRequest, path: string) => boolean
+
+const anyRequest: Matcher = { kind: 'and', operands: [] }
+/** A backslash is always escaped in a normalised path. */
+const escapedSeparator = /%(?:2F|5C)/
+
+/** A route that restricts access. It matches all requests for its hosts. */
+class GuardedRoute<Route extends ReviewedRoute> implements IndexedRoute {
+  readonly route: Route
+  readonly rank: number
+  readonly hosts: Matcher
+  #predicate: RequestPredicate | null = null
+
+  constructor(route: Route) {
+    this.route = route
+    this.rank = route.rank
+    this.hosts = hostPartOf(route.config.matcher)
+  }
+
+  matches(request: EdgeRequest): boolean {
+    this.#predicate ??= orNever(() => compileMatcher(this.hosts, true))
+    return this.#predicate(request)
+  }
+}
+
+/** The guarded routes of one entry point. A request for a host without any allocates nothing. */
+export class PathGuards<Route extends ReviewedRoute> {
+  readonly #all = new HostIndex<GuardedRoute<Route>>()
+  /** Those whose own rule has a path. */
+  readonly #byPath = new HostIndex<GuardedRoute<Route>>()
+  /** All routes whose rule has a path. Beside a guarded host, such a route is an exception from it. */
+  readonly #withPath = new Set<Route>()
+  readonly #predicates = new Map<Route, ResolvedPredicate>()
+  readonly #serviceOf: (upstream: string) => string | undefined
+  #isEmpty = true
+
+  /** @param serviceOf - Returns the id of the service behind an upstream. */
+  constructor(serviceOf: (upstream: string) => string | undefined) {
+    this.#serviceOf = serviceOf
+  }
+
+  /** Routes must be added in the order of their rank. */
+  add(route: Route): void {
+    const { matcher } = route.config
+    const hasPath = namesPath(matcher)
+    if (hasPath) this.#withPath.add(route)
+    if (!restrictsAccess(route.config) && !excludesPath(matcher)) return
+    const guarded = new GuardedRoute(route)
+    this.#isEmpty = false
+    this.#all.add(guarded, guarded.hosts)
+    if (hasPath) this.#byPath.add(guarded, guarded.hosts)
+  }
+
+  /**
+   * Returns the route to use for a request whose normalised path has matched `found`. That is a
+   * guarded route instead, if it is for the same tasks and they may resolve the path to its own.
+   */
+  review(request: EdgeRequest, found: Route | null): Route | null | 'refused' {
+    if (this.#isEmpty || found?.config.allowsSeparators === true) return found
+    const index = found !== null && this.#withPath.has(found) ? this.#all : this.#byPath
+    if (index.find(request) === null) return found
+    const { path } = request
+    const guards = index.findAll(request)
+    // A guard for any host concerns only its own tasks, not every site of the cluster.
+    const applies = ({ route, hosts }: GuardedRoute<Route>): boolean =>
+      hosts !== anyRequest || this.#hasSameTasks(route, found)
+    if (escapedSeparator.test(path)) return guards.some(applies) ? 'refused' : found
+    if (found === null) return null
+    const rivals = guards.filter(
+      (guard) =>
+        guard.route !== found &&
+        restrictsAccess(guard.route.config) &&
+        (this.#hasSameTasks(guard.route, found) ||
+          (guard.route.config.action.kind !== 'forward' && applies(guard))),
+    )
+    if (rivals.length === 0) return found
+    const resolved = resolvePath(withWholePrefix(path, found.config))
+    const matches = (route: Route): boolean => this.#predicateOf(route)(request, resolved)
+    const lastRank = matches(found) ? found.rank : Number.POSITIVE_INFINITY
+    return rivals.find(({ route }) => route.rank < lastRank && matches(route))?.route ?? found
+  }
+
+  /** A service has several upstreams if it has both `mesh.route` and Traefik's labels. */
+  #hasSameTasks({ config: { action } }: Route, other: Route | null): boolean {
+    const otherAction = other?.config.action
+    if (action.kind !== 'forward' || otherAction?.kind !== 'forward') return false
+    return this.#serviceOf(action.upstream) === this.#serviceOf(otherAction.upstream)
+  }
+
+  #predicateOf(route: Route): ResolvedPredicate {
+    return this.#predicates.getOrInsertComputed(route, ({ config }) =>
+      orNever(() => compileResolved(config.matcher)),
+    )
+  }
+}
+
+/** A route with an invalid rule matches nothing, and reports that itself. */
+function orNever<Predicate>(compile: () => Predicate): Predicate | (() => boolean) {
+  try {
+    return compile()
+  } catch {
+    return () => false
+  }
+}
+
+/** It has a guard, is closed, or is a bare `noop@internal`, with which operators block a path. */
+const restrictsAccess = ({ middlewares, action }: HttpRoute): boolean =>
+  middlewares.some(isGuard) ||
+  (action.kind === 'respond' && action.status !== 404 && middlewares.length === 0)
+
+/** The prefix `/` does not count, because every path has it. */
+function namesPath(matcher: Matcher): boolean {
+  if ('operands' in matcher) return matcher.operands.some(namesPath)
+  if (matcher.kind === 'not') return namesPath(matcher.operand)
+  if ('path' in matcher) return matcher.kind === 'path' || matcher.path !== '/'
+  return matcher.kind === 'path-regexp'
+}
+
+function excludesPath(matcher: Matcher): boolean {
+  if ('operands' in matcher) return matcher.operands.some(excludesPath)
+  return matcher.kind === 'not' && namesPath(matcher.operand)
+}
+
+/** Reduces a rule to its conditions on the host. Returns `anyRequest` itself if it has none. */
+function hostPartOf(matcher: Matcher): Matcher {
+  if (matcher.kind === 'host' || matcher.kind === 'host-regexp') return matcher
+  if (!('operands' in matcher)) return anyRequest
+  const parts = matcher.operands.map(hostPartOf)
+  const operands = parts.filter((part) => part !== anyRequest)
+  const isOpen = matcher.kind === 'or' ? operands.length < parts.length : operands.length === 0
+  return isOpen ? anyRequest : { kind: matcher.kind, operands }
+}
+
+/** `stripprefix` also cuts within a segment, and the task then gets the rest as a whole path. */
+function withWholePrefix(path: string, { middlewares }: HttpRoute): string {
+  const prefix = middlewares
+    .flatMap((step) => (step.kind === 'strip-prefix' ? step.prefixes.map(encodePath) : []))
+    .find((one) => path.startsWith(one))
+  if (prefix === undefined || prefix === path) return path
+  return `${prefix}/${path.slice(prefix.length)}`
+}
+
+const decodeEscapes = (path: string): string =>
+  path.replaceAll(/(?:%[\dA-F]{2})+/gi, (escapes) =>
+    Buffer.from(escapes.replaceAll('%', ''), 'hex').toString(),
+  )
+
+/** The most that a task may make of a path: without escapes, path parameters and case. */
+function resolvePath(path: string): string {
+  const decoded = decodeEscapes(decodeEscapes(path)).replaceAll('\\', '/')
+  return posix.normalize(decoded.replaceAll(/;[^/]*/g, '')).toLowerCase()
+}
+
+function compileResolved(matcher: Matcher): ResolvedPredicate {
+  if ('operands' in matcher) {
+    const operands = matcher.operands.map(compileResolved)
+    if (matcher.kind === 'or') return (request, path) => operands.some((one) => one(request, path))
+    return (request, path) => operands.every((one) => one(request, path))
+  }
+  if (matcher.kind === 'not') {
+    const operand = compileResolved(matcher.operand)
+    return (request, path) => !operand(request, path)
+  }
+  if (matcher.kind === 'path-regexp') {
+    const pattern = RE2JS.compile(matcher.pattern, RE2JS.CASE_INSENSITIVE)
+    return (_, path) => pattern.test(path)
+  }
+  if (!('path' in matcher)) return compileMatcher(matcher, true)
+  const own = resolvePath(matcher.path)
+  if (matcher.kind === 'path-prefix') return (_, path) => path.startsWith(own)
+  const bare = own.replace(/\/$/, '')
+  if (matcher.kind === 'path') return (_, path) => path === bare || path === `${bare}/`
+  return (_, path) => path === bare || path.startsWith(`${bare}/`)
+}

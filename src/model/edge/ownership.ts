@@ -1,0 +1,46 @@
+// The stack that a route belongs to, and what exempts it from the rules between stacks.
+import { hash32 } from '#mesh/base/hash.ts'
+import {
+  fileOwner,
+  type BackendDeclaration,
+  type EdgeService,
+  type RouterDeclaration,
+} from './declarations.ts'
+
+/** The label that lists the stacks which may take the requests, or use the tasks, of a service. */
+export const shareLabel = 'mesh.edge.share-with'
+/** With `allow`, the routes of a service get every path, also beside a guarded path rule. */
+export const separatorsLabel = 'mesh.edge.escaped-separators'
+
+/** Identifies the stack of a service. A service outside a stack, or the dynamic file, is its own. */
+export const stackKeyOf = ({ stack, id }: EdgeService): string => (stack === '' ? `#${id}` : stack)
+
+/** Whether two services belong to one stack. */
+export const isSameStack = (left: EdgeService, right: EdgeService): boolean =>
+  left.stack === right.stack && (left.stack !== '' || left.id === right.id)
+
+/** Names a service, or the dynamic file, for operators. */
+export const describeOwner = (service: EdgeService): string =>
+  service === fileOwner ? 'the dynamic file' : `service ${service.name}`
+
+/** Whether the label of `owner` names `other`, or its stack. */
+export const isSharedWith = (owner: EdgeService, other: EdgeService): boolean =>
+  owner.sharedWith.some((name) => name === '*' || name === other.stack || name === other.name)
+
+/** The label with which an owner would allow `other`. The dynamic file has no name to list. */
+export const shareLabelFor = (other: EdgeService): string =>
+  `${shareLabel}=${other === fileOwner ? '*' : other.stack || other.name}`
+
+/** Changes with whatever decides which requests a router takes, or which services share a backend. */
+export function fingerprintOf(declaration: RouterDeclaration | BackendDeclaration): number {
+  const { protocol, name } = declaration
+  if (!('rule' in declaration)) return hash32(`${protocol}/${name}`)
+  const { rule, priority, entryPoints, tls, backend } = declaration
+  return hash32(JSON.stringify([protocol, name, rule, priority, entryPoints, tls, backend]))
+}
+
+/** Whether the service had this declaration at its upgrade from 0.5, or at its import. */
+export const isKept = (
+  { kept }: EdgeService,
+  declaration: RouterDeclaration | BackendDeclaration,
+): boolean => kept === 'all' || (kept.size > 0 && kept.has(fingerprintOf(declaration)))

@@ -1,0 +1,240 @@
+// Keeps one stack from taking the requests of another, or from reaching its tasks past their guard.
+import type { LinkedRouter } from './build-routes.ts'
+import { fileOwner, type EdgeService } from './declarations.ts'
+import {
+  describeOwner,
+  isKept,
+  isSameStack,
+  isSharedWith,
+  shareLabelFor,
+  stackKeyOf,
+} from './ownership.ts'
+import { RivalIndex } from './rival-index.ts'
+import { reachOf, takenBy, type RouteReach } from './route-reach.ts'
+import type { EdgeSettings } from './settings.ts'
+
+/** Comparisons that can only lead to a warning: each route gets these, and all share a reserve. */
+const comparisonsPerRoute = 16
+const maxFurtherComparisons = 10_000
+/** A router keeps only the first of its conflicts. */
+const maxConflicts = 3
+
+/**
+ * Returns the routers with the conflicts between stacks resolved or reported.
+ *
+ * @param services - Oldest first.
+ */
+export function resolveTakeovers(
+  settings: EdgeSettings,
+  services: readonly EdgeService[],
+  routers: readonly LinkedRouter[],
+): readonly LinkedRouter[] {
+  const routes = routers.flatMap((linked) => reachOf(linked, settings) ?? [])
+  const changed = new TakeoverCheck(services, routes).run()
+  return changed.size === 0 ? routers : routers.map((linked) => changed.get(linked) ?? linked)
+}
+
+const describe = ({ linked }: RouteReach): string =>
+  `${linked.router.name} of ${describeOwner(linked.service)}`
+
+const serviceOf = ({ linked }: RouteReach): EdgeService => linked.service
+
+/** Ends a sentence with the way to allow what `rival` does. */
+function remedy(route: RouteReach, rival: RouteReach): string {
+  if (serviceOf(route) === fileOwner) return ''
+  return `; if that is intended, give ${serviceOf(route).name} the label ${shareLabelFor(serviceOf(rival))}`
+}
+
+/** Whether both routes can lead to the tasks of one service. */
+function reachesSameTasks(closed: RouteReach, { linked: { target } }: RouteReach): boolean {
+  if (target.kind !== 'forward') return false
+  const { service, router } = closed.linked
+  const { members, backend } = target.upstream
+  return (
+    members.some(({ serviceId }) => serviceId === service.id) ||
+    router.backend.replace(/@(?:swarm|docker)$/, '') === backend.name
+  )
+}
+
+/** It sends every client to HTTPS, so it passes no request to a task. */
+const isRedirect = ({ linked: { middlewares }, inputs }: RouteReach): boolean =>
+  middlewares[0]?.kind === 'redirect-scheme' &&
+  middlewares[0].scheme === 'https' &&
+  !inputs.some((input) => input.endsWith(' tls'))
+
+class TakeoverCheck {
+  readonly #services: readonly EdgeService[]
+  /** Those of the dynamic file first, and then by the age of their services. */
+  readonly #routes: readonly RouteReach[]
+  readonly #index: RivalIndex
+  readonly #changed = new Map<LinkedRouter, LinkedRouter>()
+  readonly #inactive = new Set<RouteReach>()
+  #ages: ReadonlyMap<EdgeService | string, number> | undefined
+  #byId: ReadonlyMap<string, EdgeService> | undefined
+  #withTls: ReadonlySet<EdgeService> | undefined
+
+  constructor(services: readonly EdgeService[], routes: readonly RouteReach[]) {
+    this.#services = services
+    this.#routes = routes
+    this.#index = new RivalIndex(routes)
+  }
+
+  /** @returns The replacements of the routers that have a conflict. */
+  run(): ReadonlyMap<LinkedRouter, LinkedRouter> {
+    const guarded = this.#routes.filter(({ isGuarded }) => isGuarded)
+    for (const route of guarded) this.#protectRequests(route)
+    this.#protectTasks(guarded)
+    for (const route of guarded) if (route.isClosed) this.#confine(route)
+    let comparisons = 0
+    for (const route of new Set([...guarded, ...this.#routes])) {
+      const rivals = this.#rivalsOf(route)
+      for (const rival of rivals) this.#report(route, rival)
+      comparisons += Math.max(0, rivals.length - comparisonsPerRoute)
+      if (comparisons > maxFurtherComparisons) break
+    }
+    return this.#changed
+  }
+
+  /** The active routes of other stacks that `route` has not allowed. */
+  #rivalsOf(route: RouteReach): RouteReach[] {
+    if (this.#inactive.has(route)) return []
+    const owner = serviceOf(route)
+    return this.#index
+      .rivalsOf(route)
+      .filter(
+        (rival) =>
+          !isSameStack(owner, serviceOf(rival)) &&
+          !this.#inactive.has(rival) &&
+          !isSharedWith(owner, serviceOf(rival)) &&
+          !(isRedirect(rival) && this.#servesTls(owner)),
+      )
+  }
+
+  #servesTls(service: EdgeService): boolean {
+    this.#withTls ??= new Set(
+      this.#routes
+        .filter(({ inputs }) => inputs.some((one) => one.endsWith(' tls')))
+        .map(serviceOf),
+    )
+    return this.#withTls.has(service)
+  }
+
+  /** Whether the service of `route` is the older one, or its stack is. The file is the oldest. */
+  #isOlder(route: RouteReach, rival: RouteReach): boolean {
+    this.#ages ??= new Map<EdgeService | string, number>(
+      this.#services
+        .flatMap((service, age) => [[service, age] as const, [stackKeyOf(service), age] as const])
+        .toReversed(),
+    )
+    const ageOf = (key: EdgeService | string): number => this.#ages?.get(key) ?? -1
+    const [left, right] = [serviceOf(route), serviceOf(rival)]
+    return ageOf(left) < ageOf(right) || ageOf(stackKeyOf(left)) < ageOf(stackKeyOf(right))
+  }
+
+  #mustYield(rival: RouteReach, route: RouteReach): boolean {
+    return this.#isOlder(route, rival) && !isKept(serviceOf(rival), rival.linked.router)
+  }
+
+  #protectRequests(route: RouteReach): void {
+    for (const rival of this.#rivalsOf(route)) {
+      if (!this.#mustYield(rival, route) || takenBy(rival, route, true) !== 'all') continue
+      const problem = `it would take the requests of the guarded route ${describe(route)}`
+      this.#deactivate(rival, problem + remedy(route, rival))
+    }
+  }
+
+  /** A router can name the backend of any service. */
+  #protectTasks(guarded: readonly RouteReach[]): void {
+    const guards = new Map<string, RouteReach>()
+    for (const route of guarded) {
+      const { target } = route.linked
+      if (target.kind === 'forward' && this.#ownsTarget(route)) {
+        guards.getOrInsert(target.upstream.key, route)
+      }
+    }
+    for (const rival of guards.size === 0 ? [] : this.#routes) {
+      const { target, service } = rival.linked
+      const route = target.kind === 'forward' ? guards.get(target.upstream.key) : undefined
+      if (route === undefined || rival.isGuarded || isRedirect(rival)) continue
+      if (this.#ownsTarget(rival) || isSharedWith(serviceOf(route), service)) continue
+      const tasks = `the tasks of the guarded route ${describe(route)} without a guard${remedy(route, rival)}`
+      if (serviceOf(route) !== fileOwner && this.#mustYield(rival, route)) {
+        this.#deactivate(rival, `it would reach ${tasks}`)
+      } else this.#warn(rival, `it reaches ${tasks}`, true)
+    }
+  }
+
+  /** Whether the stack of a route declares its backend. */
+  #ownsTarget({ linked: { target, service } }: RouteReach): boolean {
+    if (target.kind !== 'forward') return false
+    if (target.upstream.servers !== undefined) return service === fileOwner
+    const byId = (this.#byId ??= new Map(this.#services.map((one) => [one.id, one])))
+    return target.upstream.members.some(({ serviceId }) =>
+      isSameStack(byId.get(serviceId) ?? fileOwner, service),
+    )
+  }
+
+  /** A route that cannot be built must not close the sites of other stacks. */
+  #confine(closed: RouteReach): void {
+    if (this.#inactive.has(closed)) return
+    const rivals = this.#index.rivalsOf(closed).filter((route) => !this.#inactive.has(route))
+    const others = rivals.filter((route) => !isSameStack(serviceOf(route), serviceOf(closed)))
+    const victim = others.find(
+      (route) =>
+        !route.isClosed &&
+        (!closed.hasExactHosts || this.#isOlder(route, closed)) &&
+        !isSharedWith(serviceOf(route), serviceOf(closed)) &&
+        !reachesSameTasks(closed, route) &&
+        takenBy(closed, route) === 'all',
+    )
+    if (victim !== undefined)
+      this.#deactivate(closed, `it would close the route ${describe(victim)}`)
+  }
+
+  /** The requests of a guarded route must not fall to an unguarded one for the same tasks. */
+  #deactivate(route: RouteReach, problem: string): void {
+    if (this.#inactive.has(route)) return
+    this.#inactive.add(route)
+    this.#change(route, problem, { middlewares: [], target: { kind: 'none' }, isInactive: true })
+    if (!route.isGuarded) return
+    for (const lower of this.#index.rivalsOf(route)) {
+      if (lower.isGuarded || !reachesSameTasks(route, lower) || takenBy(route, lower) === 'none')
+        continue
+      this.#deactivate(
+        lower,
+        `it could get the requests of the guarded route ${describe(route)}, which is inactive`,
+      )
+    }
+  }
+
+  #report(route: RouteReach, rival: RouteReach): void {
+    const taken = takenBy(rival, route)
+    if (taken === 'none') return
+    const name = `the ${route.isGuarded ? 'guarded ' : ''}route ${describe(route)}`
+    if (taken === 'all') {
+      this.#warn(rival, `it takes the requests of ${name}${remedy(route, rival)}`, false)
+      this.#warn(route, `route ${describe(rival)} takes its requests`, true)
+      return
+    }
+    // A route for any host, such as a fallback, loses a part to every site.
+    const hasSite = route.sites.some(([term]) => term?.host !== null)
+    if (!hasSite || !(route.isGuarded || rival.isClosed)) return
+    this.#warn(rival, `it takes some requests of ${name}${remedy(route, rival)}`, false)
+    if (route.isGuarded && !this.#isOlder(route, rival)) {
+      this.#warn(route, `route ${describe(rival)} takes some of its requests`, false)
+    }
+  }
+
+  #warn(route: RouteReach, problem: string, isContested: boolean): void {
+    const { problems } = this.#changed.get(route.linked) ?? route.linked
+    const isFull = problems.length >= route.linked.problems.length + maxConflicts
+    if (this.#inactive.has(route) || problems.includes(problem) || (isFull && !isContested)) return
+    if (isContested && this.#changed.get(route.linked)?.conflict !== undefined) return
+    this.#change(route, problem, isContested ? { conflict: problem } : {})
+  }
+
+  #change({ linked }: RouteReach, problem: string, fields: Partial<LinkedRouter>): void {
+    const current = this.#changed.get(linked) ?? linked
+    this.#changed.set(linked, { ...current, ...fields, problems: [...current.problems, problem] })
+  }
+}

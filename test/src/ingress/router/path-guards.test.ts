@@ -1,0 +1,94 @@
+import assert from 'node:assert/strict'
+import { test } from 'node:test'
+import type { Middleware } from '#model/edge/middleware.ts'
+import type { HttpRoute } from '#model/edge/route-model.ts'
+import { parseRule } from '#model/edge/traefik/rule.ts'
+import { httpRoute } from './edge-table.ts'
+import { TestEdge } from './test-edge.ts'
+
+const edge = await TestEdge.open('127.0.71.9')
+const other = { tasks: { other: await edge.echo('other') } }
+const deny: Middleware = { kind: 'ip-allow-list', ranges: ['192.0.2.0/24'], rejectStatus: 403 }
+const guard = { middlewares: [deny] }
+const hostA = 'Host(`a.test`)'
+const under = (path: string): string => `${hostA} && PathPrefix(\`${path}\`)`
+
+function route(rule: string, rest: Partial<HttpRoute> = {}, upstream = 'app'): HttpRoute {
+  const parsed = parseRule(rule, { protocol: 'http', syntax: '' })
+  assert.equal(parsed.kind, 'matcher')
+  return httpRoute(rule, upstream, { matcher: parsed.matcher, ...rest })
+}
+
+/** @param expected - Statuses by path, or by host and path. */
+async function check(http: HttpRoute[], expected: Record<string, number>): Promise<void> {
+  const again = { tasks: { again: edge.app }, serviceId: 'service-app' }
+  edge.route({ http, upstreams: { other, again } })
+  const actual: Record<string, number> = {}
+  for (const key of Object.keys(expected)) {
+    const at = key.indexOf('/')
+    actual[key] = await edge.statusOf(key.slice(at), { host: key.slice(0, at) || 'a.test' })
+  }
+  assert.deepEqual(actual, expected)
+}
+
+test('a host with a guarded path refuses escaped separators, and other hosts do not', () =>
+  check([route(under('/admin'), guard), route(hostA), route('Host(`b.test`)')], {
+    '/a%2Fb': 400,
+    '/a%2fb': 400,
+    '/a%5Cb': 400,
+    '/a\\b': 400,
+    '/admin/a%2Fb': 400,
+    'A.test.:80/a%2Fb': 400,
+    '/a?next=%2F': 200,
+    '/a%20b;c': 200,
+    '/admin': 403,
+    'b.test/a%2Fb': 200,
+  }))
+
+test('a route that allows them gets them', () =>
+  check([route(under('/admin'), guard), route(hostA, { allowsSeparators: true })], {
+    '/a%2Fb': 200,
+    '/admin': 403,
+  }))
+
+test('an open path on a guarded host refuses them, and the guarded host itself does not', () =>
+  check([route(under('/public')), route(hostA, guard)], {
+    '/public/a%2Fb': 400,
+    '/public/A;b': 200,
+    '/public/..;/a': 403,
+    '/a%2Fb': 403,
+  }))
+
+test('a closed route and an excluded path count as guards', async () => {
+  const closed = { action: { kind: 'respond', status: 503 } } as const
+  await check([route(under('/admin'), closed), route(hostA)], { '/a%2Fb': 400, '/Admin': 503 })
+  await check([route(`${hostA} && !PathPrefix(\`/admin\`)`)], { '/a%2Fb': 400, '/a': 200 })
+})
+
+test('a guarded path for any host concerns only the routes to its own tasks', () =>
+  check(
+    [route('PathPrefix(`/admin`)', guard), route(hostA), route('Host(`b.test`)', {}, 'other')],
+    {
+      '/a%2Fb': 400,
+      'b.test/a%2Fb': 200,
+      'b.test/Admin': 200,
+    },
+  ))
+
+test('another spelling of a guarded path takes the guarded route to the same tasks', async () => {
+  const guards = [under('/a:b'), `${hostA} && Path(\`/x/y\`)`, `${hostA} && PathRegexp(\`^/r$\`)`]
+  const spellings = ['/a%3Ab', '/A:B', '/x/y/', '/x;v=1/y', '/x/%2579', '/R']
+  const statuses = (status: number) => Object.fromEntries(spellings.map((path) => [path, status]))
+  const guarded = guards.map((rule) => route(rule, guard))
+  await check([...guarded, route(hostA, {}, 'again')], { ...statuses(403), '/x/yz': 200 })
+  await check([...guarded, route(hostA, {}, 'other')], statuses(200))
+})
+
+test('a prefix that is stripped within a segment does not lead past a guard', () => {
+  const strip: Middleware = { kind: 'strip-prefix', prefixes: ['/api'] }
+  const routes = [
+    route(under('/api/admin'), { middlewares: [deny, strip] }),
+    route(under('/api'), { middlewares: [strip] }),
+  ]
+  return check(routes, { '/apiadmin': 403, '/apix': 200, '/api/x': 200, '/api': 200 })
+})
