@@ -228,6 +228,13 @@ groups:
           summary: The ingress at {{ $labels.instance }} keeps failing.
           description: Each failure resets its connections. The log of the node has the cause.
 
+      - alert: MeshdIngressRefusingClients
+        expr: increase(meshd_ingress_refusals_total{reason=~".*-share|header-memory|peer"}[10m]) > 0
+        labels: { severity: warning }
+        annotations:
+          summary: The ingress at {{ $labels.instance }} is near a limit, and refuses clients.
+          description: The reason is {{ $labels.reason }}. `meshctl doctor` names the source and a remedy.
+
       - alert: MeshdCertificateExpiring
         expr: max by (job, name) (meshd_certificate_expiry_timestamp_seconds) - time() < 14 * 86400
         for: 1h

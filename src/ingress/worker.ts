@@ -2,17 +2,20 @@
 // and connects them to the main thread's message port.
 
 import { flushCompileCache } from 'node:module'
+import { totalmem } from 'node:os'
 import { parentPort, workerData } from 'node:worker_threads'
 import { assert } from '#mesh/base/assert.ts'
 import { ConnectionBalancer } from '#platform/io/connection-balancer.ts'
 import { createWorkerLoop } from '#platform/io/engine.ts'
 import { ConnectionHandoff } from '#platform/io/node/node-listeners.ts'
+import { readDescriptorLimit } from '#platform/io/resource-exhaustion.ts'
 import { trackResources } from '#platform/kernel/syscalls.ts'
 import { ThreadResources } from '#platform/kernel/thread-resources.ts'
 import { releaseMemoryWhenIdle, threadCpuMs } from '#platform/runtime/idle-memory.ts'
 import { systemClock } from '#platform/runtime/system-clock.ts'
 import { systemRandom } from '#platform/runtime/system-random.ts'
-import { ConnectionLimiter } from './listener/connection-limiter.ts'
+import { capacityOf } from './limits/capacity.ts'
+import { SharedCounts } from './limits/shared-counts.ts'
 import { BucketTable } from './middleware/bucket-table.ts'
 import { IngressWorker } from './process/ingress-worker.ts'
 import type { FromThread, ToThread, WorkerData } from './process/worker-message.ts'
@@ -39,6 +42,11 @@ const handoffs = new ConnectionHandoff(balancer, (handoff) => {
 const { engine, loop, fallbackReason } = createWorkerLoop(requestedEngine, systemClock, handoffs)
 // Node closes its own handles when a thread exits, but not the descriptors of an io_uring loop.
 process.once('exit', () => loop.stop())
+const machine = {
+  descriptors: readDescriptorLimit(),
+  memoryBytes: Math.min(totalmem(), process.constrainedMemory() || Infinity),
+  threads: shared.limiterMemories.length,
+}
 const worker = new IngressWorker(options, {
   loop,
   datagrams: new NetDatagrams(loop),
@@ -48,7 +56,8 @@ const worker = new IngressWorker(options, {
   tls: engine === 'node' ? nodeTlsProvider(loop) : openSslProvider(loop),
   clock: systemClock,
   random: systemRandom,
-  limiter: new ConnectionLimiter(shared.limiterMemories, index, shared.limiterSeed),
+  counts: new SharedCounts(shared.limiterMemories, index, shared.limiterSeed),
+  capacity: capacityOf(machine),
   buckets: new BucketTable(shared.rateMemory),
   send,
 })
@@ -71,7 +80,18 @@ systemClock.every(loadPeriodMs, () => {
   const utilization = (now.cpuMs - last.cpuMs) / (now.atMs - last.atMs)
   send({ kind: 'load', utilization, connections: worker.openConnections })
   last = now
+  followDescriptorLimit()
 })
 releaseMemoryWhenIdle(systemClock)
 flushCompileCache()
 send({ kind: 'loaded', fallbackReason })
+
+/** An operator can change the limit of a running process with prlimit(1). */
+function followDescriptorLimit(): void {
+  try {
+    machine.descriptors = readDescriptorLimit()
+  } catch {
+    // Reading it takes a descriptor. The last value stays.
+  }
+  worker.load.setCapacity(capacityOf(machine))
+}

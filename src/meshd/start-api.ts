@@ -98,6 +98,7 @@ export async function startApi(
       routes: () => ingress.table,
       networks: () => ingress.networks,
       logs: () => ({ daemon: options.logTail.lines, ingress: ingress.logTail.lines }),
+      load: () => ingress.counts.load,
       probeGossipPorts: (targets) => node.probeGossipPorts(targets),
     },
     eventLoopDelayMs: options.eventLoopDelayMs,

@@ -84,6 +84,32 @@ export const dropReasons = [
 
 export type DropReason = (typeof dropReasons)[number]
 
+/**
+ * Why a limit refused a connection, a flow or a request. The strings are values of the metric label
+ * `reason`. `docs/limits.md` explains them.
+ */
+export const refusalReasons = [
+  'source-share',
+  'upstream-share',
+  'path-share',
+  'header-memory',
+  'idle-closed',
+  'peer',
+  'max-connections',
+  'max-connections-per-source',
+  'max-requests',
+  'max-requests-per-source',
+  'inflightreq',
+  'inflightconn',
+] as const
+
+export type RefusalReason = (typeof refusalReasons)[number]
+
+const capacityBounds = ['descriptors', 'memory', 'threads'] as const
+
+/** What determines the capacity of an ingress. */
+export type CapacityBound = (typeof capacityBounds)[number]
+
 /** The id of the series for packets of no known network. It is not a valid network name. */
 export const unknownNetworkId = '(unknown)'
 
@@ -198,6 +224,32 @@ export type KeyedHttpCount = HttpCount & { readonly id: string }
 const id = z.string().max(256)
 const maxFailingServers = 256
 
+const refusalCount = z.object({
+  /** A `RefusalReason`. Another build may have others. */
+  reason: id,
+  count,
+  /** The wall-clock time of the last one, and its client's address or its peer's node id. */
+  lastAtMs: count,
+  lastSource: id,
+})
+
+/** Validates `LoadCounts`. */
+export const loadCountsSchema = z.object({
+  /** Gauges: the sockets or requests of the node, and how many it can hold. */
+  slots: count,
+  maxSlots: count,
+  bound: z.enum(capacityBounds),
+  /** Gauge: the memory that large request heads count as. */
+  headBytes: count,
+  /** Only the reasons that have occurred. */
+  refusals: z.array(refusalCount).max(64).readonly(),
+})
+
+/** The refusals for one reason. */
+export type RefusalCount = Readonly<z.infer<typeof refusalCount>>
+/** How full the ingress is, and what its limits have refused. */
+export type LoadCounts = Readonly<z.infer<typeof loadCountsSchema>>
+
 /** A list has room for `limit` series and the one named `othersId`. */
 const seriesList = <Series extends z.ZodType>(series: Series, limit: number) =>
   z
@@ -223,6 +275,8 @@ export const ingressCountsSchema = z.object({
   dns: z.record(id, count).readonly().exactOptional(),
   /** Overlay packets, by the name of the network. Absent if there is none. */
   networks: seriesList(networkCount.extend({ id }), maxSeries.networks).exactOptional(),
+  /** Absent until a worker has reported. */
+  load: loadCountsSchema.exactOptional(),
   /** The servers outside the cluster that fail their health checks. Absent if there is none. */
   failingServers: z
     .array(z.tuple([id, id]).readonly())

@@ -25,6 +25,7 @@ import {
   uint32,
 } from '../src/ingress/http/h2/raw-peer.ts'
 import { buildEdgeTable, httpRoute } from '../src/ingress/router/edge-table.ts'
+import { testLoad } from '../src/ingress/test-load.ts'
 import { mutate, pick } from '../support/fuzz-mutations.ts'
 import { chunked, fuzzTest } from '../support/fuzz.ts'
 import { Llhttp } from './llhttp.ts'
@@ -99,6 +100,7 @@ function withProxy(
     clock: systemClock,
     random,
     accessLog: new AccessLog(systemClock, () => {}),
+    load,
     onGatewayError: () => {},
     buckets,
     onRouteError: () => {},
@@ -125,6 +127,8 @@ function withProxy(
   }
   loop.run()
   assert.equal(loop.slabs.size, 0)
+  const { slots, headBytes } = load.report()
+  assert.deepEqual({ slots, headBytes }, { slots: 0, headBytes: 0 })
   assert.ok(manager.counts().http.every(({ inFlight }) => inFlight === 0))
   const types = typesOf(Buffer.concat(client.sent))
   if (scheme === 'h2c') {
@@ -150,6 +154,7 @@ const tableOf = (scheme: 'http' | 'h2c') =>
     http: [httpRoute('a.test', 'site')],
     upstreams: { site: { tasks: { a: '192.0.2.2:80' }, scheme } },
   })
+const load = testLoad()
 const buckets = new BucketTable(BucketTable.allocateMemory(1))
 const tables = { http: tableOf('http'), h2c: tableOf('h2c') }
 const settings = frame(frameTypes.settings, 0, 0)

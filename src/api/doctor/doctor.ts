@@ -19,6 +19,7 @@ import { diskFaultOf } from '#model/cluster/disk-fault.ts'
 import { networksOf } from '#model/network.ts'
 import { servicesOf } from '#model/service.ts'
 import type { DoctorReport } from '#model/diagnosis/report.ts'
+import { loadCountsSchema } from '#wire/ingress-counts.ts'
 import { examineRoutes } from '../edge/route-list.ts'
 import type { ApiContext } from '../server/api-context.ts'
 import type { QueryOutcome } from '../server/fan-out.ts'
@@ -54,6 +55,7 @@ const observationSchema: z.ZodType<NodeObservation> = z.object({
     conntrackUsage: z.number(),
   }),
   firewall: firewallSchema.optional(),
+  load: loadCountsSchema.optional(),
   disks: z.array(
     z.object({
       use: z.enum(['meshd', 'engine']),

@@ -10,6 +10,7 @@ import {
   latencyBoundsMs,
   othersId,
   parseListenerKey,
+  refusalReasons,
   type DrainCount,
   type DrainCounts,
   type HttpCount,
@@ -56,6 +57,25 @@ export function ingressMetrics(stats: IngressStats, view: ClusterView): Metric[]
     ...metricsOf('meshd_ingress_', drainSpecs, drained, labels.service),
     ...failoverMetrics(failover),
     dnsMetric(counts),
+    ...loadMetrics(counts),
+  ]
+}
+
+function loadMetrics({ load }: IngressCounts): Metric[] {
+  const { slots = 0, maxSlots = 0, headBytes = 0, refusals = [] } = load ?? {}
+  return [
+    scalar('gauge', 'meshd_ingress_slots', 'Sockets and requests that the ingress holds.', slots),
+    scalar('gauge', 'meshd_ingress_max_slots', 'Sockets and requests that it can hold.', maxSlots),
+    scalar('gauge', 'meshd_ingress_header_bytes', 'Memory for large request heads.', headBytes),
+    {
+      name: 'meshd_ingress_refusals_total',
+      type: 'counter',
+      help: 'Connections, flows and requests that a limit refused, by reason.',
+      samples: refusalReasons.map((reason) => ({
+        labels: { reason },
+        value: refusals.find((each) => each.reason === reason)?.count ?? 0,
+      })),
+    },
   ]
 }
 

@@ -1,5 +1,6 @@
 import type { ConcurrencyLimiter } from '#mesh/base/admission-limits.ts'
 import type { Clock } from '#mesh/base/clock.ts'
+import type { TcpRoute } from '#model/edge/route-model.ts'
 import { copyBytes } from '#platform/io/byte-buffer.ts'
 import type { ClientStream, StreamHandler } from '#platform/io/byte-stream.ts'
 import type { Loop, Slab } from '#platform/io/loop.ts'
@@ -28,7 +29,7 @@ export interface EntryConnectionHandler {
   /** The stream is paused, and still holds all that the client has sent. */
   onHttp(stream: ClientStream, isHttp2: boolean): void
   /** Like `onHttp`, for a TCP route. */
-  onTcp(stream: ClientStream, upstreamKey: string, handshake?: UpstreamHandshake): void
+  onTcp(stream: ClientStream, route: TcpRoute, handshake?: UpstreamHandshake): void
   /** @param hasFailed - False if the client sent nothing, or only validated a challenge. */
   onClosed(hasFailed: boolean): void
 }
@@ -88,7 +89,7 @@ export class EntryConnection implements StreamHandler {
   /** @param timeoutMs - One deadline for the first bytes, the ClientHello and the handshake. */
   start(timeoutMs: number): void {
     const { clock } = this.#deps
-    const plain = this.#routes.matchPlain(this.#clientHost)
+    const plain = this.#routes.matchPlain(this.clientHost)
     if (plain !== undefined && !this.#routes.hasTlsRoutes) return this.#relay(plain)
     if (plain !== undefined) {
       this.#cancelSilence = clock.after(serverFirstDelayMs, () => this.#relay(plain))
@@ -99,6 +100,10 @@ export class EntryConnection implements StreamHandler {
     )
     this.#socket.setHandler(this)
     this.#socket.resume()
+  }
+
+  get clientHost(): string {
+    return this.#socket.remoteAddress.host
   }
 
   reset(): void {
@@ -130,10 +135,6 @@ export class EntryConnection implements StreamHandler {
     if (this.#finish()) this.#handler.onClosed(this.#length > 0)
   }
 
-  get #clientHost(): string {
-    return this.#socket.remoteAddress.host
-  }
-
   get #isSslRequest(): boolean {
     if (this.#length !== sslRequest.length || !this.#routes.hasTcpTlsRoutes) return false
     return sslRequest.every((byte, at) => byte === this.#buffer[at])
@@ -157,7 +158,7 @@ export class EntryConnection implements StreamHandler {
   }
 
   #routeCleartext(): void {
-    const plain = this.#routes.matchPlain(this.#clientHost)
+    const plain = this.#routes.matchPlain(this.clientHost)
     if (plain !== undefined) return this.#relay(plain)
     const compared = Math.min(this.#length, prefaceStart.length)
     const isHttp2 = prefaceStart.compare(this.#buffer, 0, compared, 0, compared) === 0
@@ -175,7 +176,7 @@ export class EntryConnection implements StreamHandler {
   }
 
   #countHandshake(): boolean {
-    const leave = this.#deps.handshakes.enter(this.#clientHost, () => {
+    const leave = this.#deps.handshakes.enter(this.clientHost, () => {
       this.reset()
       return true
     })
@@ -190,14 +191,14 @@ export class EntryConnection implements StreamHandler {
     const isChallenge = protocols.length === 1 && protocols[0] === acmeProtocol
     const challenge = isChallenge ? acceptors.forChallenge(serverName) : null
     if (challenge !== null) return this.#respondToChallenge(challenge)
-    const facts = { serverName, protocols, clientHost: this.#clientHost }
+    const facts = { serverName, protocols, clientHost: this.clientHost }
     const tcp = this.#isPostgres ? this.#routes.matchTcpTls(facts) : this.#routes.matchTls(facts)
     if (this.#isPostgres && tcp === undefined) return this.#refuse(alerts.unrecognizedName)
     // A task behind a passthrough route may order its own certificates.
     if (tcp?.route.tls === 'passthrough') return this.#relay(tcp)
     if (credentials.defaultCertificate === null) return this.#awaitCredentials(hello)
     if (isChallenge) return this.#refuse(alerts.unrecognizedName)
-    if (tcp?.admits(this.#clientHost) === false) return this.reset()
+    if (tcp?.admits(this.clientHost) === false) return this.reset()
     const acceptor = acceptors.forName(serverName)
     if (acceptor === null) this.#refuse(alerts.internalError)
     else if (tcp === undefined) this.#terminateHttps(acceptor, protocols)
@@ -228,7 +229,7 @@ export class EntryConnection implements StreamHandler {
   /** Traefik selects an HTTP protocol here too. Any other is accepted, as the task's is unknown. */
   #terminateTcp(acceptor: TlsAcceptor, offered: readonly string[], tcp: CompiledTcpRoute): void {
     const protocol = httpProtocols.find((each) => offered.includes(each)) ?? offered[0] ?? null
-    this.#terminate(acceptor, protocol, (stream) => this.#handler.onTcp(stream, tcp.route.upstream))
+    this.#terminate(acceptor, protocol, (stream) => this.#handler.onTcp(stream, tcp.route))
   }
 
   #terminate(
@@ -251,12 +252,12 @@ export class EntryConnection implements StreamHandler {
 
   #relay({ route, admits }: CompiledTcpRoute): void {
     this.#finish()
-    if (!admits(this.#clientHost)) {
+    if (!admits(this.clientHost)) {
       this.#socket.reset()
       return this.#handler.onClosed(true)
     }
     const handshake = this.#isPostgres ? requestPostgresTls(this.#deps.loop) : undefined
-    this.#handler.onTcp(this.#rewind(), route.upstream, handshake)
+    this.#handler.onTcp(this.#rewind(), route, handshake)
   }
 
   #refuse(description: number): void {

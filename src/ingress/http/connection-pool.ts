@@ -99,9 +99,14 @@ export class ConnectionPool implements ConnectionOwner {
     }
   }
 
+  /** Frees the descriptors of the idle HTTP/1.1 connections at once. */
+  resetIdle(): void {
+    for (const stream of this.#idle.splice(0)) stream.reset()
+  }
+
   resetAll(): void {
     for (const connection of this.#shared) connection.reset()
-    for (const stream of this.#idle.splice(0)) stream.reset()
+    this.resetIdle()
     for (const stream of this.#closing.keys()) stream.reset()
     this.#closing.clear()
   }

@@ -4,6 +4,7 @@ import type { ByteStream, DialFailure } from '#platform/io/byte-stream.ts'
 import { loopLimits, type Slab } from '#platform/io/loop.ts'
 import type { Endpoint } from '#wire/tables/route-table.ts'
 import { unroutedId, type FailureKind } from '#wire/ingress-counts.ts'
+import { Claim } from '../limits/claim.ts'
 import { EdgeFilter, plainBody, type EdgeFilterHandler } from '../router/edge-filter.ts'
 import type { EdgeRequest } from '../router/edge-request.ts'
 import {
@@ -14,13 +15,16 @@ import {
 } from '../upstream/connector.ts'
 import type { CancelDial, DialRequest } from '../upstream/local-dialer.ts'
 import { resolveRoute, type Listener, type Route, type Upstream } from '../upstream/route-index.ts'
+import { admitRequest } from './admission.ts'
 import { resolveClientAddress, type ForwardingInfo } from './forwarding.ts'
 import type { HttpDial } from './host-dialer.ts'
 import type { HttpContext } from './http-context.ts'
 import type { HttpUpstream, UpstreamHost } from './http-upstream.ts'
 import {
   connectFailureReplies,
+  lateResponseOf,
   localReplies,
+  refusalReplyOf,
   rejectionOf,
   resetDetails,
   type DirectResponse,
@@ -36,9 +40,7 @@ import type {
   StreamResetReason,
   UpstreamStream,
 } from './streams.ts'
-import { requestTimeoutMs, ticksPerTimeout, type WaitState } from './timeouts.ts'
-
-type Mutable<T> = { -readonly [Key in keyof T]: T[Key] }
+import { IdleTicks, requestTimeoutMs, ticksPerTimeout, type WaitState } from './timeouts.ts'
 
 /** How often a request may be sent, including the first time. */
 const maxAttempts = 3
@@ -53,12 +55,13 @@ const maxAttempts = 3
 export class Exchange
   implements ResponseHandler, ConnectorHandler<UpstreamStream>, EdgeFilterHandler
 {
+  readonly claim: Claim
   readonly #downstream: DownstreamStream
   readonly #context: HttpContext
   readonly #connector: Connector<UpstreamStream>
   readonly #retryBuffer = new RetryBuffer()
   readonly #record: RequestRecord
-  readonly #forwarding: Mutable<ForwardingInfo>
+  readonly #forwarding: { -readonly [Key in keyof ForwardingInfo]: ForwardingInfo[Key] }
   #listener: Listener
   #route: Route
   #upstream: HttpUpstream
@@ -80,9 +83,7 @@ export class Exchange
   #hasResponded = false
   #attempts = 0
   #maxBodyBytes: number | null = null
-  /** Timeout checks since the last progress, and the acknowledged bytes at the last check. */
-  #idleTicks = 0
-  #ackedBytes = 0
+  readonly #idleTicks = new IdleTicks()
   /** The last failed dial and the cause of the last upstream reset, for the log. */
   #dialFailure: { readonly task: string; readonly cause: string } | null = null
   #resetDetail = ''
@@ -91,6 +92,7 @@ export class Exchange
     this.#downstream = downstream
     this.#context = context
     this.#connector = new Connector(downstream.connection, context.deps, this)
+    this.claim = new Claim(context.deps.load)
     this.#record = new RequestRecord(context)
     this.#listener = listener
     this.#route = resolveRoute(listener)
@@ -113,18 +115,24 @@ export class Exchange
   /** Starts a request. `head` is not used after the call returns. */
   onRequestHead(head: RequestHead, listener: Listener): void {
     this.#begin(head, listener)
-    if (listener.entryPoint !== null) return this.#routeAtEdge(head, listener.entryPoint)
+    const { peer } = this.#downstream
+    const refusal = admitRequest(this.claim, head, this.#clientAddress, peer, listener)
+    if (refusal === null && listener.entryPoint !== null)
+      return this.#routeAtEdge(head, listener.entryPoint)
     this.#edge = null
     this.#record.sample(head, listener.options.accessLogEvery)
-    this.#forward(head, null)
+    if (refusal === null) this.#forward(head, null)
+    else this.#reject(refusal)
   }
 
   /** Sends a request to the upstream of its route, unless it must be rejected. */
   #forward(head: RequestHead, maxBodyBytes: number | null): void {
-    const routeMax = this.#route.options.maxBodyBytes
+    const { maxBodyBytes: routeMax, maxRequests } = this.#route.options
     this.#maxBodyBytes =
       routeMax === null ? maxBodyBytes : Math.min(routeMax, maxBodyBytes ?? routeMax)
-    const rejection = rejectionOf(head, this.#upstream.via, this.#maxBodyBytes)
+    const rejection =
+      rejectionOf(head, this.#upstream.via, this.#maxBodyBytes) ??
+      refusalReplyOf(this.claim.takeTarget(this.#route.upstream, maxRequests))
     if (rejection !== null) return this.#reject(rejection)
     this.#head = this.#context.upstreamCodec.encodeHead(head, this.#forwarding)
     this.#isIdempotent = head.isIdempotent
@@ -148,9 +156,10 @@ export class Exchange
     assert(this.#stream !== null, 'request data is read only while an upstream stream is connected')
     const { loop } = this.#context.deps
     // Checked first, because this part may complete the request, and the task would then process it.
-    if (this.#maxBodyBytes !== null && body.dataBytes > this.#maxBodyBytes) {
+    const isTooLarge = this.#maxBodyBytes !== null && body.dataBytes > this.#maxBodyBytes
+    if (isTooLarge || this.#record.isOlderThan(this.#listener.options.uploadTimeoutMs)) {
       loop.release(slab)
-      return this.fail(localReplies.bodyTooLarge)
+      return this.fail(isTooLarge ? localReplies.bodyTooLarge : localReplies.bodyTimeout)
     }
     this.#retryBuffer.append(loop.bytesOf(slab), body)
     if (!this.#stream.sendData(slab, body)) this.#pauseRequest()
@@ -196,17 +205,13 @@ export class Exchange
   }
 
   markActive(): void {
-    this.#idleTicks = 0
+    this.#idleTicks.reset()
   }
 
   /** Fails the request if it has made no progress for its timeout. Returns whether it did. */
   checkTimeout(): boolean {
-    // A peer that reads slowly causes no event for a long time, but its acknowledged bytes grow.
-    const previous = this.#ackedBytes
-    this.#ackedBytes = this.#downstream.connection.ackedBytes + (this.#stream?.ackedBytes ?? 0)
-    const hasProgressed = this.#idleTicks > 0 && this.#ackedBytes !== previous
-    this.#idleTicks = hasProgressed ? 1 : this.#idleTicks + 1
-    if (this.#idleTicks < ticksPerTimeout) return false
+    const ackedBytes = this.#downstream.connection.ackedBytes + (this.#stream?.ackedBytes ?? 0)
+    if (!this.#idleTicks.count(ackedBytes)) return false
     this.#onTimeout()
     return true
   }
@@ -380,11 +385,10 @@ export class Exchange
 
   /** Resolves the route and resets the state. `head` is null if the request has no valid head. */
   #begin(head: RequestHead | null, listener: Listener): void {
-    const context = this.#context
     const { peer } = this.#downstream
     this.#listener = listener
     this.#setRoute(resolveRoute(listener))
-    this.#forwarding.requestNumber = context.nextRequestNumber()
+    this.#forwarding.requestNumber = this.#context.nextRequestNumber()
     this.#clientAddress = head === null ? peer.address : resolveClientAddress(head.fields, peer)
     this.#hasResponded = false
     this.#connector.stickyTask = null
@@ -477,12 +481,7 @@ export class Exchange
 
   #onResponseTimeout(): void {
     if (this.#hasResponded) return this.fail(localReplies.responseTimeout)
-    const timeoutMs = this.#route.options.responseTimeoutMs
-    // Without a timeout label, only a client that has sent FIN gets here. The task is not at fault.
-    const [reply, detail] =
-      timeoutMs === null
-        ? [localReplies.halfCloseTimeout, 'no response yet, and the client has closed its side']
-        : [localReplies.responseTimeout, `no response within response-timeout (${timeoutMs} ms)`]
+    const [reply, detail] = lateResponseOf(this.#route.options.responseTimeoutMs)
     this.#logGatewayError(reply, detail)
     this.fail(reply)
   }
@@ -555,6 +554,8 @@ export class Exchange
 
   #recordResponse(status: number): void {
     this.#hasResponded = true
+    this.#head?.discard()
+    this.claim.releaseHead()
     this.#upstream.recordResponse(this.#requireHost(), status, this.#record.elapsedMs)
     this.#record.recordStatus(status)
   }
@@ -568,9 +569,7 @@ export class Exchange
   #recordDialFailure(host: UpstreamHost, failure: DialFailure): void {
     const cause = failure.kind === 'failed' ? failure.cause : failure.kind
     this.#dialFailure = { task: host.task, cause }
-    if (failure.kind !== 'failed') return host.outlierDetector.recordCancel()
-    host.counters.recordFailure('connect')
-    this.#upstream.recordHostFailure(host, 'refusal')
+    this.#upstream.recordDialFailure(host, failure)
   }
 
   #logGatewayError(
@@ -585,6 +584,7 @@ export class Exchange
   }
 
   #endRecord(isResponseComplete: boolean): void {
+    this.claim.release()
     this.#record.end()
     if (!this.#record.isLogged) return
     this.#record.log({

@@ -98,6 +98,16 @@ export class HttpConnectionManager {
     for (const connection of this.#connections) connection.restartTimeout()
   }
 
+  /** Closes the idle connections to tasks, and those of the clients that hold too much. */
+  shedIdle(): void {
+    const { upstreams, deps } = this.context
+    for (const { hosts } of upstreams.values()) for (const { pool } of hosts) pool.resetIdle()
+    for (const connection of this.#connections) {
+      const client = connection.idleClient
+      if (client !== null && deps.load.shouldShed(client)) connection.closeIdle()
+    }
+  }
+
   /** Resets all downstream and upstream connections. */
   stop(): void {
     this.#stopSweep()

@@ -2,6 +2,7 @@ import type { Clock } from '#mesh/base/clock.ts'
 import type { NodeId } from '#mesh/base/ids.ts'
 import type { Random } from '#mesh/base/random.ts'
 import type { Loop } from '#platform/io/loop.ts'
+import type { NodeLoad } from '../limits/node-load.ts'
 import type { EdgeRouter, EdgeRouterDeps } from '../router/edge-router.ts'
 import type { Dialer } from '../upstream/dialer.ts'
 import type { RouteIndex, Upstream } from '../upstream/route-index.ts'
@@ -18,6 +19,7 @@ export interface HttpDeps extends EdgeRouterDeps {
   readonly clock: Clock
   readonly random: Random
   readonly accessLog: AccessLog
+  readonly load: NodeLoad
   /** Whether the tunnels to a node have stopped responding. Without it, no node is silent. */
   readonly isSilent?: (node: NodeId) => boolean
   /** Called for every 502, 503 and 504 that the ingress itself sends. */

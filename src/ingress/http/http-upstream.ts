@@ -1,4 +1,5 @@
 import type { NodeId } from '#mesh/base/ids.ts'
+import type { DialFailure } from '#platform/io/byte-stream.ts'
 import { isServerError, OutlierDetector, type HostFailure } from '../balancing/outlier-detector.ts'
 import { PeakEwma } from '../balancing/peak-ewma.ts'
 import { RetryBudget } from '../balancing/retry-budget.ts'
@@ -117,6 +118,13 @@ export class HttpUpstream implements HostStats {
     if (!host.outlierDetector.recordFailure(this.#nowMs(), failure)) return
     host.counters.ejections += 1
     this.counters.ejections += 1
+  }
+
+  /** Only a task that did not accept is at fault. */
+  recordDialFailure(host: UpstreamHost, { kind }: DialFailure): void {
+    if (kind !== 'failed') return host.outlierDetector.recordCancel()
+    host.counters.recordFailure('connect')
+    this.recordHostFailure(host, 'refusal')
   }
 
   /** Closes the idle connections of tasks that are draining, removed or replaced. */

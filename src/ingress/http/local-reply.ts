@@ -1,6 +1,6 @@
 // The responses that the proxy generates itself, which Envoy calls local replies.
 import { STATUS_CODES } from 'node:http'
-import type { FailureKind } from '#wire/ingress-counts.ts'
+import type { FailureKind, RefusalReason } from '#wire/ingress-counts.ts'
 import type { ConnectFailure } from '../upstream/connector.ts'
 import { isForwardingLoop } from './forwarding.ts'
 import type { RequestHead, TextFields } from './message.ts'
@@ -58,6 +58,21 @@ export const localReplies = {
   malformedResponse: reply(502, 'broken-answer', 'the task sent an invalid response'),
 }
 
+const retryLater = (status: number, kind: FailureKind, reason: string): LocalReply => ({
+  ...reply(status, kind, reason),
+  fields: [['Retry-After', '1']],
+})
+const busyUpstream = retryLater(503, 'exhausted', 'this service has too many requests in progress')
+const busySource = retryLater(429, 'bad-request', 'this client has too many requests in progress')
+const noHeadMemory = retryLater(429, 'bad-request', 'too many large request heads are in progress')
+
+/** Returns the reply to a request that a limit has refused, or null if none has. */
+export function refusalReplyOf(reason: RefusalReason | null): LocalReply | null {
+  if (reason === null) return null
+  if (reason === 'max-requests' || reason === 'upstream-share') return busyUpstream
+  return reason === 'header-memory' ? noHeadMemory : busySource
+}
+
 /** The reply for each reason why no connection was made. */
 export const connectFailureReplies: Readonly<Record<ConnectFailure, LocalReply>> = {
   'no-service': localReplies.noService,
@@ -66,6 +81,15 @@ export const connectFailureReplies: Readonly<Record<ConnectFailure, LocalReply>>
   exhausted: localReplies.exhausted,
   reset: localReplies.upstreamReset,
 }
+
+/**
+ * Returns the reply and the log detail for a response that has not begun in time. Without a timeout
+ * label, only a client that has sent FIN can meet this, and the task is not at fault.
+ */
+export const lateResponseOf = (timeoutMs: number | null): readonly [LocalReply, string] =>
+  timeoutMs === null
+    ? [localReplies.halfCloseTimeout, 'no response yet, and the client has closed its side']
+    : [localReplies.responseTimeout, `no response within response-timeout (${timeoutMs} ms)`]
 
 /** What the log says about an upstream stream that ended without a response. */
 export const resetDetails = {

@@ -40,6 +40,11 @@ export class RequestRecord {
     return this.#context.nowMs() - this.#startedAtMs
   }
 
+  /** Whether the request has lasted longer than a timeout. An absent one, or 0, never passes. */
+  isOlderThan(timeoutMs = 0): boolean {
+    return timeoutMs > 0 && this.elapsedMs > timeoutMs
+  }
+
   begin(): void {
     this.#startedAtMs = this.#context.nowMs()
     this.host = null

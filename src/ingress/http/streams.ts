@@ -26,6 +26,10 @@ export interface DownstreamCodec extends Indexed {
   onDeadline(): void
   /** Calls `Exchange.leaveSilentNodes` for each request in flight. */
   leaveSilentNodes(nodes: ReadonlySet<string>): void
+  /** The client's address while the connection has no request in progress, and otherwise null. */
+  readonly idleClient: string | null
+  /** Ends an idle connection at once. The client still gets what was sent. */
+  closeIdle(): void
   /** Call this after the worker has begun to drain. */
   restartTimeout(): void
   reset(): void
@@ -70,6 +74,8 @@ export interface EncodedHead extends ByteBuffer {
   readonly upgrade: string
   /** Replaces the value of Host. It allocates. */
   setHost(authority: string): void
+  /** Frees the memory of a large head, which is no longer sent. */
+  discard(): void
   /** Returns the head to its pool. */
   release(): void
 }

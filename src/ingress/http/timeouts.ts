@@ -30,6 +30,27 @@ export const ticksPerTimeout = 4
 const halfClosedHeadMs = 60_000
 const halfClosedBodyMs = 15_000
 
+/** Counts the timeout checks of a request since its last progress. */
+export class IdleTicks {
+  #ticks = 0
+  #ackedBytes = 0
+
+  reset(): void {
+    this.#ticks = 0
+  }
+
+  /**
+   * Counts a check, and returns whether the timeout has passed. A peer that reads slowly causes no
+   * event for a long time, but its acknowledged bytes grow.
+   */
+  count(ackedBytes: number): boolean {
+    const hasProgressed = this.#ticks > 0 && ackedBytes !== this.#ackedBytes
+    this.#ackedBytes = ackedBytes
+    this.#ticks = hasProgressed ? 1 : this.#ticks + 1
+    return this.#ticks >= ticksPerTimeout
+  }
+}
+
 /** Returns how long a WebSocket or a response body may be idle. Without a label there is no limit. */
 export function streamIdleTimeoutMs({ idleTimeoutMs }: ListenerOptions): number {
   return idleTimeoutMs || Number.POSITIVE_INFINITY
@@ -46,6 +67,7 @@ export function requestTimeoutMs(
       // The connector has its own timeouts.
       return Number.POSITIVE_INFINITY
     case 'request-body':
+      return Math.min(listener.bodyTimeoutMs, listener.uploadTimeoutMs || Number.POSITIVE_INFINITY)
     case 'downstream-drain':
       return listener.bodyTimeoutMs
     case 'continue':

@@ -1,5 +1,5 @@
-import { fmix32, fnv1a, fnvBasis } from '#mesh/base/hash.ts'
 import { sourceKeyOf } from '#mesh/base/ip-address.ts'
+import { countTables, portCell, type SharedCounts } from '../limits/shared-counts.ts'
 import type { BindAddress } from './bind-address.ts'
 
 /** Limits on the concurrent connections of one port on this node. Null means no limit. */
@@ -14,87 +14,43 @@ export interface ClientKey extends Pick<BindAddress, 'protocol' | 'port'> {
   readonly source: string
 }
 
-const portCells = 2 * 65_536
-/** A source has one cell in each row. Two sources rarely share all three. */
-const rows = 3
-const rowCells = 16_384
-
-/**
- * Enforces connection limits per published port and per source, across all worker threads.
- *
- * Each thread writes to its own shared buffer and reads those of all threads. No lock is needed,
- * and the counts of a dead thread can be cleared with its buffer. Sources are counted in a
- * count-min sketch (Cormode and Muthukrishnan 2005), which has a fixed size and can only
- * overestimate.
- */
+/** Enforces the fixed connection limits of a published port, across all worker threads. */
 export class ConnectionLimiter {
-  readonly #cells: readonly Int32Array[]
-  readonly #localCells: Int32Array
-  readonly #seed: number
+  readonly #counts: SharedCounts
+  readonly #onRefused: (reason: FixedLimit, source: string) => void
 
-  /**
-   * @param seed - The hash seed. It is the same in all threads, and secret so that clients cannot
-   *   provoke collisions.
-   */
-  constructor(memories: readonly SharedArrayBuffer[], threadIndex: number, seed: number) {
-    this.#cells = memories.map((memory) => new Int32Array(memory))
-    this.#localCells =
-      this.#cells[threadIndex] ?? new Int32Array(ConnectionLimiter.allocateMemory())
-    this.#seed = seed
-  }
-
-  /** Allocates the zeroed buffer of one thread. */
-  static allocateMemory(): SharedArrayBuffer {
-    return new SharedArrayBuffer(4 * (portCells + rows * rowCells))
+  constructor(counts: SharedCounts, onRefused: (reason: FixedLimit, source: string) => void) {
+    this.#counts = counts
+    this.#onRefused = onRefused
   }
 
   /** Counts a connection, or returns false if it exceeds a limit. Pair a success with `release`. */
   tryAcquire(client: ClientKey, limits: ConnectionLimits): boolean {
+    const counts = this.#counts
+    const { maxConnections, maxConnectionsPerSource: max } = limits
+    const cell = portCell(client.protocol, client.port)
+    const key = this.#keyOf(client)
+    if (max === null) counts.add(countTables.connections, key, 1)
+    else if (!counts.tryIncrement(countTables.connections, key, max)) {
+      this.#onRefused('max-connections-per-source', client.source)
+      return false
+    }
     // Count first, then check, so that two threads cannot both take the last slot.
-    const hash = this.#hashOf(client)
-    this.#add(client, hash, 1)
-    const { maxConnections, maxConnectionsPerSource } = limits
-    const isFull = maxConnections !== null && this.#portCount(client) > maxConnections
-    const isSourceFull =
-      maxConnectionsPerSource !== null && this.#sourceCount(hash) > maxConnectionsPerSource
-    if (!isFull && !isSourceFull) return true
-    this.#add(client, hash, -1)
+    counts.addToTotal(cell, 1)
+    if (maxConnections === null || counts.total(cell) <= maxConnections) return true
+    this.release(client)
+    this.#onRefused('max-connections', client.source)
     return false
   }
 
   release(client: ClientKey): void {
-    this.#add(client, this.#hashOf(client), -1)
+    this.#counts.addToTotal(portCell(client.protocol, client.port), -1)
+    this.#counts.add(countTables.connections, this.#keyOf(client), -1)
   }
 
-  #add(client: ClientKey, hash: number, delta: 1 | -1): void {
-    Atomics.add(this.#localCells, portCell(client), delta)
-    for (let row = 0; row < rows; row++) Atomics.add(this.#localCells, sourceCell(hash, row), delta)
-  }
-
-  #portCount(client: ClientKey): number {
-    return this.#sum(portCell(client))
-  }
-
-  #sourceCount(hash: number): number {
-    let min = Number.POSITIVE_INFINITY
-    for (let row = 0; row < rows; row++) min = Math.min(min, this.#sum(sourceCell(hash, row)))
-    return min
-  }
-
-  #sum(cell: number): number {
-    return this.#cells.reduce((sum, cells) => sum + Atomics.load(cells, cell), 0)
-  }
-
-  #hashOf({ protocol, port, source }: ClientKey): number {
-    const seed = this.#seed ^ port ^ (protocol === 'udp' ? 0x10000 : 0)
-    return fnv1a(sourceKeyOf(source), fnvBasis ^ seed)
+  #keyOf({ protocol, port, source }: ClientKey): number {
+    return this.#counts.keyOf(sourceKeyOf(source), portCell(protocol, port))
   }
 }
 
-const portCell = ({ protocol, port }: ClientKey): number => port + (protocol === 'udp' ? 65_536 : 0)
-
-/**
- * Mixes the row into the hash, so that a collision in one row is unlikely to repeat in the next.
- */
-const sourceCell = (hash: number, row: number): number =>
-  portCells + row * rowCells + (fmix32(hash + row * 0x9e3779b9) % rowCells)
+type FixedLimit = 'max-connections' | 'max-connections-per-source'

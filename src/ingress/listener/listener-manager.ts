@@ -10,6 +10,8 @@ export interface PortListener {
   bind(spec: ListenSpec, onFailed: (code: string) => void): () => void
   /** Called when the route table changes or a task starts draining. */
   onRoutesChanged(): void
+  /** Closes connections that have no route yet, if their sources hold too much of a nearly full node. */
+  shedIdle?(): void
   /** Aborts its connections or flows, and stops its timers. */
   stop(): void
 }
@@ -82,6 +84,10 @@ export class ListenerManager {
       if (this.#removeIfUnused(port)) continue
       this.#options.isolate(port, () => port.listener.onRoutesChanged())
     }
+  }
+
+  shedIdle(): void {
+    for (const { listener } of this.#ports.values()) listener.shedIdle?.()
   }
 
   /** Stops listening, and aborts all connections. */

@@ -10,7 +10,7 @@ import { editHeaders } from './headers.ts'
 import { ipAllowList } from './ip-allow-list.ts'
 import type { MiddlewareStep } from './middleware-step.ts'
 import { PasswordVerifier } from './password-verifier.ts'
-import { rateLimit } from './rate-limit.ts'
+import { inFlightLimit, rateLimit } from './rate-limit.ts'
 import type { BucketTable } from './bucket-table.ts'
 import { redirectRegex, redirectScheme } from './redirect.ts'
 import {
@@ -63,6 +63,8 @@ export class MiddlewareCompiler {
         )
       case 'rate-limit':
         return rateLimit(config, route, this.#deps)
+      case 'in-flight':
+        return inFlightLimit(config, route)
       case 'compress':
         return compress(config)
       case 'ip-allow-list':

@@ -1,6 +1,11 @@
 import type { Clock } from '#mesh/base/clock.ts'
+import { hash32 } from '#mesh/base/hash.ts'
 import { sourceKeyOf } from '#mesh/base/ip-address.ts'
-import type { RateLimitMiddleware } from '#model/edge/middleware.ts'
+import type {
+  InFlightMiddleware,
+  RateLimitMiddleware,
+  SourceCriterion,
+} from '#model/edge/middleware.ts'
 import type { EdgeRequest } from '../router/edge-request.ts'
 import { FieldName } from '../router/editable-fields.ts'
 import { compileIpStrategy } from './ip-allow-list.ts'
@@ -31,8 +36,27 @@ export function rateLimit(
   }
 }
 
+const tooManyInFlight = { status: 429, reason: 'too many requests are in progress' }
+
+/** Traefik's `inflightreq`, for each node and route. A request counts until its response has ended. */
+export function inFlightLimit(config: InFlightMiddleware, route: string): MiddlewareStep {
+  const sourceOf = compileSource(config.source)
+  const scope = hash32(`${route} ${config.id}`) | 0
+  return {
+    onRequest(request) {
+      const refusal = request.claim?.takeFixed(
+        sourceOf(request),
+        scope,
+        config.amount,
+        'inflightreq',
+      )
+      return refusal ? tooManyInFlight : null
+    },
+  }
+}
+
 /** All spellings of a host, and all addresses of an IPv6 /64, are one source. */
-function compileSource(source: RateLimitMiddleware['source']): (request: EdgeRequest) => string {
+function compileSource(source: SourceCriterion): (request: EdgeRequest) => string {
   if (source.kind === 'host') {
     return ({ fields, hostFrom, domainTo }) => fields.text(hostFrom, domainTo).toLowerCase()
   }

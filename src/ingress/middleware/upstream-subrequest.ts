@@ -133,6 +133,7 @@ class SubrequestStream implements DownstreamStream {
 
   #fail(reason: string): void {
     this.#exchange.abort('client-gone')
+    this.#exchange.onDownstreamClosed(false)
     this.#result.reject(new Error(reason))
   }
 }

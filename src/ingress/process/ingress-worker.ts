@@ -11,12 +11,15 @@ import { applyNetworkDelta } from '#wire/tables/network-delta.ts'
 import type { NetworkTable } from '#wire/tables/network-table.ts'
 import { applyRouteDelta } from '#wire/tables/route-delta.ts'
 import { tunnelTimeoutMs, type RouteTable } from '#wire/tables/route-table.ts'
-import { failingServersOf, listenerKey } from '#wire/ingress-counts.ts'
+import { failingServersOf, listenerKey, type RefusalReason } from '#wire/ingress-counts.ts'
 import type { TunnelIdentity } from '#wire/ingress-message.ts'
 import { edgeHandshakeLimits } from '../entry-point/entry-connection.ts'
 import { AccessLog } from '../http/access-log.ts'
 import { HttpConnectionManager } from '../http/http-connection-manager.ts'
 import type { GatewayError } from '../http/http-context.ts'
+import type { IngressCapacity } from '../limits/capacity.ts'
+import { NodeLoad } from '../limits/node-load.ts'
+import type { SharedCounts } from '../limits/shared-counts.ts'
 import {
   bindKey,
   dataPathAddress,
@@ -24,7 +27,7 @@ import {
   type BindChange,
   type PortKey,
 } from '../listener/bind-address.ts'
-import type { ConnectionLimiter } from '../listener/connection-limiter.ts'
+import { ConnectionLimiter } from '../listener/connection-limiter.ts'
 import { ListenerManager } from '../listener/listener-manager.ts'
 import type { BucketTable } from '../middleware/bucket-table.ts'
 import { PeerStatsMap, TrafficStatsMap } from '../stats/traffic-stats.ts'
@@ -34,8 +37,9 @@ import { packetProtocol, type SecureChannels } from '../tls/secure-channel.ts'
 import { TlsAcceptors } from '../tls/tls-acceptors.ts'
 import type { TlsProvider } from '../tls/tls-codec.ts'
 import { WindowPool } from '../tunnel/flow-control.ts'
+import { maxLinkStreams } from '../tunnel/peer-link.ts'
 import { TunnelPool } from '../tunnel/tunnel-pool.ts'
-import { TunnelServer } from '../tunnel/tunnel-server.ts'
+import { maxStreamsPerPeer, TunnelServer } from '../tunnel/tunnel-server.ts'
 import type { DatagramLoop } from '../udp/datagram-loop.ts'
 import { UdpListener } from '../udp/udp-listener.ts'
 import { ClusterDialer, type Dialer } from '../upstream/dialer.ts'
@@ -58,13 +62,16 @@ export interface IngressWorkerDeps {
   readonly handshakeLimits?: AdmissionLimits | undefined
   readonly clock: Clock
   readonly random: Random
-  readonly limiter: ConnectionLimiter
+  readonly counts: SharedCounts
+  readonly capacity: IngressCapacity
   readonly buckets: BucketTable
   /** Sends a message to the main thread. */
   readonly send: (message: FromWorker) => void
 }
 
 const countersIntervalMs = 1000
+/** While the node is nearly full, idle connections are closed at most this often. */
+const shedDelayMs = 100
 /** During a graceful shutdown, how often the worker checks whether all connections have ended. */
 const finishPollMs = 20
 /** A retired worker stays this long without a connection, while peers move to its successor. */
@@ -75,6 +82,7 @@ const retiredQuietMs = 2000
  * tunnels and the overlay together, and applies the messages of the main thread to them.
  */
 export class IngressWorker {
+  readonly load: NodeLoad
   readonly #options: IngressWorkerOptions
   readonly #deps: IngressWorkerDeps
   readonly #routes = new RouteIndex()
@@ -102,6 +110,7 @@ export class IngressWorker {
   #isListeningForPeers = false
   #networks: NetworkTable | null = null
   #isFinishing = false
+  #cancelShed: (() => void) | null = null
   #cancelFinishPoll = (): void => {}
 
   constructor(options: IngressWorkerOptions, deps: IngressWorkerDeps) {
@@ -120,6 +129,7 @@ export class IngressWorker {
       traffic: this.#taskStats,
       onExhausted: (resource) => this.#warnExhausted(resource),
     })
+    this.load = this.#createLoad(localDialer)
     this.#tunnelPool = new TunnelPool({
       ...tunnelDeps,
       random,
@@ -138,6 +148,7 @@ export class IngressWorker {
       routes,
       dialer: localDialer,
       traffic: this.#taskStats,
+      admitsStream: (peer, streams) => this.load.admitsPeerStream(peer, streams),
       onListenFailed: (code) => this.#onListenFailed(dataPathAddress(options), code),
       onRefused: (remote, reason) => this.#warn('refused on the data path', remote, reason),
       onPeerConnected: (peer) => this.#tunnelPool.notifyInbound(peer),
@@ -155,6 +166,7 @@ export class IngressWorker {
       random,
       isSilent: (node) => this.#tunnelPool.isSilent(node),
       accessLog: this.#accessLog,
+      load: this.load,
       onGatewayError: (error) => this.#warnGatewayError(error),
       buckets: deps.buckets,
       keyAuthorizationOf: (token) => this.#credentials.keyAuthorizationOf(token),
@@ -171,7 +183,10 @@ export class IngressWorker {
       countOpen: (task) => this.#taskStats.openOf(task),
       report: (task, open) => send({ kind: 'open-connections', task, open }),
     })
-    this.#cancelCounters = clock.every(countersIntervalMs, () => this.reportCounters())
+    this.#cancelCounters = clock.every(countersIntervalMs, () => {
+      this.reportCounters()
+      this.#shedIdle()
+    })
   }
 
   /** Applies a message from the main thread. */
@@ -225,6 +240,7 @@ export class IngressWorker {
       ...this.#http.counts(),
       peers: this.#peerStats.counts(),
       networks: this.#overlay.counts(),
+      load: this.load.report(),
       ...failingServersOf(this.#health.failures),
     }
     this.#deps.send({ kind: 'counters', counts })
@@ -233,6 +249,7 @@ export class IngressWorker {
   /** Resets all connections, and closes all sockets. */
   stop(): void {
     this.#cancelCounters()
+    this.#cancelShed?.()
     this.#cancelFinishPoll()
     this.#drains.stop()
     this.#health.stop()
@@ -246,6 +263,29 @@ export class IngressWorker {
     this.#deps.channels.unlisten()
     this.#deps.loop.stop()
     this.#deps.datagrams.stop()
+  }
+
+  #createLoad(localDialer: LocalDialer): NodeLoad {
+    const { loop, clock, counts, capacity } = this.#deps
+    return new NodeLoad(counts, capacity, {
+      clock,
+      countSockets: () => loop.openSockets + localDialer.openFlows,
+      countStreamsTo: (node) => this.#tunnelPool.countStreamsTo(node),
+      maxStreams: { perThread: maxLinkStreams, perNode: maxStreamsPerPeer },
+      onNearlyFull: () => {
+        this.#cancelShed ??= clock.after(shedDelayMs, () => {
+          this.#cancelShed = null
+          this.#shedIdle()
+        })
+      },
+      onRefused: (reason, source) => this.#warnRefused(reason, source),
+    })
+  }
+
+  #shedIdle(): void {
+    if (!this.load.isNearlyFull) return
+    this.#http.shedIdle()
+    this.#listeners.shedIdle()
   }
 
   #createAcceptors(): TlsAcceptors {
@@ -300,12 +340,25 @@ export class IngressWorker {
   }
 
   #createListenerManager(dialer: Dialer): ListenerManager {
-    const { loop, datagrams, clock, random, limiter } = this.#deps
+    const { loop, datagrams, clock, random, counts } = this.#deps
+    const { load } = this
+    const limiter = new ConnectionLimiter(counts, (reason, source) =>
+      load.recordRefusal(reason, source),
+    )
     const routes = this.#routes
     const activeConnections = new ActiveConnections()
     const balancer = new LoadBalancer({ routes, dialer, random }, activeConnections)
     const listenerStats = this.#listenerStats
-    const common = { routes, dialer, balancer, activeConnections, clock, limiter, listenerStats }
+    const common = {
+      routes,
+      dialer,
+      balancer,
+      activeConnections,
+      clock,
+      limiter,
+      load,
+      listenerStats,
+    }
     const tcpDeps = {
       ...common,
       loop,
@@ -448,6 +501,12 @@ export class IngressWorker {
   #warnRouteError(route: string, error: string): void {
     if (!this.#gatewayErrorThrottle.shouldLog(`${route} ${error}`)) return
     this.#deps.send({ kind: 'warning', message: 'edge route failed', fields: { route, error } })
+  }
+
+  #warnRefused(limit: RefusalReason, source: string): void {
+    if (!this.#gatewayErrorThrottle.shouldLog(limit)) return
+    const fields = { limit, source, try: 'see docs/limits.md, and run `meshctl doctor`' }
+    this.#deps.send({ kind: 'warning', message: 'a limit refuses clients', fields })
   }
 
   #warnExhausted(resource: ResourceExhaustion): void {

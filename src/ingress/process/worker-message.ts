@@ -84,7 +84,7 @@ export interface WorkerData {
   readonly options: IngressWorkerOptions
   /** This thread's index in the shared memories. A successor inherits it. */
   readonly index: number
-  /** For `ConnectionLimiter`: one memory per thread, and the common hash seed. */
+  /** For `SharedCounts`: one memory per thread, and the common hash seed. */
   readonly limiterMemories: readonly SharedArrayBuffer[]
   readonly limiterSeed: number
   /** For `BucketTable`. */

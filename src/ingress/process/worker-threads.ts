@@ -9,8 +9,8 @@ import { getSyscalls } from '#platform/kernel/syscalls.ts'
 import { ThreadResources, type OrphanedClient } from '#platform/kernel/thread-resources.ts'
 import { entryScripts } from '#platform/runtime/paths.ts'
 import { systemClock } from '#platform/runtime/system-clock.ts'
+import { SharedCounts } from '../limits/shared-counts.ts'
 import { dataPathAddress, type BindAddress } from '../listener/bind-address.ts'
-import { ConnectionLimiter } from '../listener/connection-limiter.ts'
 import { BucketTable } from '../middleware/bucket-table.ts'
 import { InheritedSockets } from './inherited-sockets.ts'
 import { ListenSockets } from './listen-sockets.ts'
@@ -64,7 +64,7 @@ export class WorkerThreads {
     this.#shared = {
       engine,
       options,
-      limiterMemories: Array.from({ length: count }, () => ConnectionLimiter.allocateMemory()),
+      limiterMemories: Array.from({ length: count }, () => SharedCounts.allocateMemory()),
       limiterSeed: randomInt(2 ** 32 - 1),
       rateMemory: BucketTable.allocateMemory(),
       balancerMemory: ConnectionBalancer.createMemory(count),
@@ -143,7 +143,7 @@ export class WorkerThreads {
     const { limiterMemories, balancerMemory, options } = this.#shared
     slot.worker = null
     // The connections that the thread had counted are gone with it.
-    new Int32Array(limiterMemories[slot.index] ?? ConnectionLimiter.allocateMemory()).fill(0)
+    new Int32Array(limiterMemories[slot.index] ?? SharedCounts.allocateMemory()).fill(0)
     new ConnectionBalancer(balancerMemory, slot.index, systemClock).clear()
     this.#freeSlots.push(slot)
     if (!this.#canHandOffTunnels) slot.sockets.close(dataPathAddress(options))

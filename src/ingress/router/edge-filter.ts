@@ -7,6 +7,7 @@ import type { HttpContext } from '../http/http-context.ts'
 import { localReplies, type DirectResponse } from '../http/local-reply.ts'
 import type { BodyData, BodyFormat, RequestHead, ResponseHead } from '../http/message.ts'
 import type { DownstreamStream } from '../http/streams.ts'
+import type { Claim } from '../limits/claim.ts'
 import { BodyCompressor } from '../middleware/body-compressor.ts'
 import type { MiddlewareStep, PendingStep } from '../middleware/middleware-step.ts'
 import type { Route } from '../upstream/route-index.ts'
@@ -18,6 +19,7 @@ import { setStickyCookie, stickyTaskOf } from './sticky-cookie.ts'
 
 /** The exchange, as an `EdgeFilter` sees it. One of the first two methods ends `run`. */
 export interface EdgeFilterHandler {
+  readonly claim: Claim
   /** The request has passed all middlewares. */
   onFiltered(request: EdgeRequest, route: Route, stickyTask: string | null): void
   /** The entry point or a middleware answers the request. */
@@ -68,6 +70,7 @@ export class EdgeFilter {
     this.close()
     const request = requests.acquire()
     this.#request = request
+    request.claim = this.#handler.claim
     this.#resolved = request.load(head, info)
       ? this.#context.edge.resolve(request, entryPoint)
       : edgeReplies.malformedPath

@@ -3,6 +3,7 @@ import { ascii, colon, comma, slash, space } from '../http/char-classes.ts'
 import type { DownstreamPeer, ForwardingInfo } from '../http/forwarding.ts'
 import { field } from '../http/known-headers.ts'
 import type { TextFields, Framing, RequestHead } from '../http/message.ts'
+import type { Claim } from '../limits/claim.ts'
 import { EditableFields, FieldName } from './editable-fields.ts'
 import { normalisePath } from './request-path.ts'
 
@@ -59,6 +60,8 @@ export class EdgeRequest implements RequestHead {
   maxBodyBytes: number | null = null
   /** The Set-Cookie values that an authentication server has asked to add to the response. */
   authCookies = noCookies
+  /** What the request holds until its response has ended. Null for a subrequest. */
+  claim: Claim | null = null
   #hiddenFrom = 0
   #hiddenTo = 0
 

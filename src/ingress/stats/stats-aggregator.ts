@@ -11,6 +11,8 @@ import {
   unknownNetworkId,
   unroutedId,
   type IngressCounts,
+  type LoadCounts,
+  type RefusalCount,
 } from '#wire/ingress-counts.ts'
 import { CardinalityLimiter } from './cardinality-limiter.ts'
 import { zeroGauges, sumById, type Series } from './sum-counts.ts'
@@ -27,6 +29,10 @@ export class StatsAggregator {
   readonly #peers = new SeriesAggregator<SeriesOf<'peers'>>(maxSeries.peers)
   readonly #networks = new SeriesAggregator<SeriesOf<'networks'>>(maxSeries.networks)
   readonly #failingServers = new Map<object, NonNullable<IngressCounts['failingServers']>>()
+  readonly #refusals = new Map<object, readonly RefusalCount[]>()
+  #retiredRefusals: readonly RefusalCount[] = []
+  /** Each worker reports the gauges of the whole node, so the last report counts. */
+  #load: LoadCounts | undefined
 
   /** The lists whose series belong to the route table. */
   readonly #aggregators = [
@@ -48,6 +54,8 @@ export class StatsAggregator {
     this.#peers.report(worker, counts.peers)
     this.#networks.report(worker, counts.networks ?? [])
     this.#failingServers.set(worker, counts.failingServers ?? [])
+    this.#refusals.set(worker, counts.load?.refusals ?? [])
+    this.#load = counts.load ?? this.#load
   }
 
   /** Keeps a dead worker's counters and zeroes its gauges. */
@@ -55,6 +63,8 @@ export class StatsAggregator {
     for (const aggregator of this.#aggregators) aggregator.retire(worker)
     this.#networks.retire(worker)
     this.#failingServers.delete(worker)
+    this.#retiredRefusals = sumRefusals([this.#retiredRefusals, this.#refusals.get(worker) ?? []])
+    this.#refusals.delete(worker)
   }
 
   /** Drops dead workers' counters once their series leave the routes, and not before. */
@@ -74,6 +84,7 @@ export class StatsAggregator {
   sum(): IngressCounts {
     const networks = this.#networks.sum()
     const routes = this.#routes.sum()
+    const refusals = sumRefusals([this.#retiredRefusals, ...this.#refusals.values()])
     return {
       ports: this.#ports.sum(),
       tasks: this.#tasks.sum(),
@@ -82,9 +93,20 @@ export class StatsAggregator {
       peers: this.#peers.sum(),
       ...(routes.length > 0 && { routes }),
       ...(networks.length > 0 && { networks }),
+      ...(this.#load && { load: { ...this.#load, refusals } }),
       ...failingServersOf(new Map([...this.#failingServers.values()].flat())),
     }
   }
+}
+
+function sumRefusals(reports: readonly (readonly RefusalCount[])[]): RefusalCount[] {
+  const byReason = Map.groupBy(reports.flat(), ({ reason }) => reason)
+  return [...byReason.values()].map((refusals) =>
+    refusals.reduce((left, right) => ({
+      ...(right.lastAtMs > left.lastAtMs ? right : left),
+      count: left.count + right.count,
+    })),
+  )
 }
 
 function seriesIdsOf(table: RouteTable): Set<string> {

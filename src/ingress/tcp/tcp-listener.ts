@@ -4,12 +4,14 @@ import { IdleTimeout } from '#platform/io/idle-timeout.ts'
 import type { Conn, ConnectionHandler, ListenSpec } from '#platform/io/loop.ts'
 import type { ResourceExhaustion } from '#platform/io/resource-exhaustion.ts'
 import { DownstreamSocket } from '#platform/io/socket-stream.ts'
-import type { EdgeRoutes } from '#model/edge/route-model.ts'
+import type { EdgeRoutes, TcpRoute } from '#model/edge/route-model.ts'
 import type { ListenerOptions } from '#wire/tables/route-table.ts'
 import { ConnectionRoutes } from '../entry-point/connection-routes.ts'
 import { EntryConnection, type EntryConnectionDeps } from '../entry-point/entry-connection.ts'
 import type { HttpConnectionManager } from '../http/http-connection-manager.ts'
-import type { ClientKey, ConnectionLimiter } from '../listener/connection-limiter.ts'
+import { Claim } from '../limits/claim.ts'
+import type { NodeLoad } from '../limits/node-load.ts'
+import type { ConnectionLimiter } from '../listener/connection-limiter.ts'
 import type { PortListener } from '../listener/listener-manager.ts'
 import { ProxyProtocolReader } from '../listener/proxy-protocol-reader.ts'
 import type { TrafficStatsMap } from '../stats/traffic-stats.ts'
@@ -19,6 +21,7 @@ import { Relay, type AdmittedClient, type RelayDeps } from './relay.ts'
 export interface TcpListenerDeps extends RelayDeps, EntryConnectionDeps {
   readonly http: HttpConnectionManager
   readonly limiter: ConnectionLimiter
+  readonly load: NodeLoad
   /** By listener key. */
   readonly listenerStats: TrafficStatsMap
   /** Called when a trusted proxy's connection is reset for lack of a valid PROXY header. */
@@ -26,6 +29,9 @@ export interface TcpListenerDeps extends RelayDeps, EntryConnectionDeps {
   /** Called when connections cannot be accepted for lack of descriptors or memory. */
   readonly onExhausted: (resource: ResourceExhaustion) => void
 }
+
+/** What an admitted connection is counted as. */
+type Admission = Pick<AdmittedClient, 'key' | 'claim'>
 
 /**
  * Accepts the connections of one published TCP port, on all its addresses. It reads the PROXY header
@@ -46,7 +52,7 @@ export class TcpListener implements PortListener {
   #trustedProxies = new TrustedProxies([])
   readonly #onRelayFinished = (relay: Relay): void => {
     this.#relays.delete(relay)
-    this.#deps.limiter.release(relay.client.key)
+    this.#release(relay.client)
   }
 
   /** @throws MeshError `ingress/invalid-trust`, as does `onRoutesChanged`. */
@@ -85,6 +91,12 @@ export class TcpListener implements PortListener {
     this.#relays.setIdleMs(options.idleTimeoutMs ?? 0)
   }
 
+  shedIdle(): void {
+    for (const connection of this.#unrouted) {
+      if (this.#deps.load.shouldShed(connection.clientHost)) connection.reset()
+    }
+  }
+
   /** HTTP connections are reset by their connection manager. */
   stop(): void {
     this.#relays.stop()
@@ -113,18 +125,21 @@ export class TcpListener implements PortListener {
     // The client has already reset the connection, so the kernel no longer has its address.
     if (host === '') return null
     const isProxy = this.#trustedProxies.has(host)
-    const key = isProxy ? null : this.#admit(host, listener)
-    if (!isProxy && key === null) return null
+    const admitted = isProxy ? null : this.#admit(host, listener)
+    if (isProxy ? !this.#admitsProxy(host) : admitted === null) return null
     const traffic = listenerStats.of(listener.key)
     const stream = new DownstreamSocket(loop, conn, traffic)
     // Both paths start later, because the loop first has to register the returned handler.
-    if (key === null) this.#readProxyHeader(stream, listener)
-    else loop.defer(() => this.#serve({ stream, key, traffic }, listener))
+    if (admitted === null) this.#readProxyHeader(stream, listener)
+    else
+      loop.defer(() =>
+        this.#serve({ stream, key: admitted.key, claim: admitted.claim, traffic }, listener),
+      )
     return stream
   }
 
   /** Counts a client. Returns null if it exceeds a connection limit. */
-  #admit(source: string, { options, key: listenerKey }: Listener): ClientKey | null {
+  #admit(source: string, { options, key: listenerKey }: Listener): Admission | null {
     const key = { protocol: 'tcp', port: this.#port, source } as const
     // A trusted proxy carries many clients, so the limit per source does not apply to it.
     const isProxy = this.#trustedProxies.has(source)
@@ -132,9 +147,25 @@ export class TcpListener implements PortListener {
       maxConnections: options.maxConnections,
       maxConnectionsPerSource: isProxy ? null : options.maxConnectionsPerSource,
     }
-    if (this.#deps.limiter.tryAcquire(key, limits)) return key
+    const claim = new Claim(this.#deps.load).begin(source, isProxy)
+    if (claim.takeConnection() === null && this.#deps.limiter.tryAcquire(key, limits))
+      return { key, claim }
+    claim.release()
     this.#deps.listenerStats.of(listenerKey).failed += 1
     return null
+  }
+
+  /** Until a proxy has named its client, only a node without any free slot refuses it. */
+  #admitsProxy(host: string): boolean {
+    const claim = new Claim(this.#deps.load).begin(host, true)
+    const refusal = claim.takeConnection()
+    claim.release()
+    return refusal === null
+  }
+
+  #release({ key, claim }: Admission): void {
+    this.#deps.limiter.release(key)
+    claim.release()
   }
 
   #readProxyHeader(stream: DownstreamSocket, listener: Listener): void {
@@ -160,9 +191,12 @@ export class TcpListener implements PortListener {
 
   #admitProxied(stream: DownstreamSocket): void {
     const listener = this.#deps.routes.listener(this.#port)
-    const key = listener && this.#admit(stream.remoteAddress.host, listener)
-    if (!listener || !key) return stream.reset()
-    this.#serve({ stream, key, traffic: this.#deps.listenerStats.of(listener.key) }, listener)
+    const admitted = listener && this.#admit(stream.remoteAddress.host, listener)
+    if (!listener || !admitted) return stream.reset()
+    this.#serve(
+      { stream, ...admitted, traffic: this.#deps.listenerStats.of(listener.key) },
+      listener,
+    )
   }
 
   #serve(client: AdmittedClient<DownstreamSocket>, listener: Listener): void {
@@ -184,13 +218,17 @@ export class TcpListener implements PortListener {
         this.#unrouted.delete(connection)
         this.#serveHttp({ ...client, stream }, listener, isHttp2)
       },
-      onTcp: (stream, upstreamKey, handshake) => {
+      onTcp: (stream, route, handshake) => {
         this.#unrouted.delete(connection)
-        this.#relay({ ...client, stream, handshake }, () => this.#deps.routes.routeTo(upstreamKey))
+        this.#relay(
+          { ...client, stream, handshake },
+          () => this.#deps.routes.routeTo(route.upstream),
+          route,
+        )
       },
       onClosed: (hasFailed) => {
         this.#unrouted.delete(connection)
-        this.#deps.limiter.release(client.key)
+        this.#release(client)
         if (hasFailed) client.traffic.failed += 1
       },
     })
@@ -198,18 +236,26 @@ export class TcpListener implements PortListener {
     connection.start(listener.options.headTimeoutMs)
   }
 
-  #relay(client: AdmittedClient, resolve: () => Route | undefined): void {
+  #relay(client: AdmittedClient, resolve: () => Route | undefined, route?: TcpRoute): void {
     const relay = new Relay(client, this.#deps, this.#onRelayFinished)
     this.#relays.add(relay)
-    relay.start(resolve)
+    const { claim } = client
+    const max = claim.isProxy ? undefined : route?.maxConnectionsPerSource
+    const refusal =
+      max === undefined
+        ? null
+        : claim.takeFixed(route?.name ?? '', claim.sourceKey, max, 'inflightconn')
+    if ((refusal ?? claim.takeRequest()) === null) relay.start(resolve)
+    else relay.onConnectFailed('exhausted')
   }
 
-  #serveHttp({ stream, key }: AdmittedClient, listener: Listener, isHttp2: boolean): void {
+  #serveHttp(client: AdmittedClient, listener: Listener, isHttp2: boolean): void {
+    const { stream } = client
     const accepted = { stream, listener, trustedProxies: this.#trustedProxies, isHttp2 }
     this.#httpConnections += 1
     this.#deps.http.serve(accepted, () => {
       this.#httpConnections -= 1
-      this.#deps.limiter.release(key)
+      this.#release(client)
     })
   }
 }

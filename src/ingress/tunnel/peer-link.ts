@@ -8,7 +8,7 @@ import type { Address, Loop } from '#platform/io/loop.ts'
 import { wrongNodePrefix, type SecureChannel, type SecureChannels } from '../tls/secure-channel.ts'
 import type { PeerStatsMap, PeerStats } from '../stats/traffic-stats.ts'
 import type { Peer } from '#wire/tables/route-table.ts'
-import { Tunnel } from './tunnel.ts'
+import { Tunnel, tunnelLimits } from './tunnel.ts'
 import type { FlowDialHandler } from '../udp/datagram-stream.ts'
 import { goawayTask } from './tunnel-frame.ts'
 import type { WindowPool } from './flow-control.ts'
@@ -44,6 +44,8 @@ const stalledMs = 3000
  */
 const startupGraceMs = 20_000
 const maxTunnels = 2
+/** The streams that one worker can have to one peer. */
+export const maxLinkStreams = maxTunnels * tunnelLimits.maxStreams
 /** The load at which a second tunnel is opened. Any earlier, both would make only small writes. */
 const busyStreams = 256
 const busyBytes = 64 * 1024
@@ -115,6 +117,13 @@ export class PeerLink {
   get isReachable(): boolean {
     for (const connection of this.#connections) if (this.#isUsable(connection)) return true
     return false
+  }
+
+  /** The streams of the tunnels that take new ones. */
+  get openStreams(): number {
+    let open = 0
+    for (const { tunnel } of this.#connections) open += tunnel?.openStreams ?? 0
+    return open
   }
 
   /** Whether no tunnel responds, and a late PONG is no longer a likely reason. */

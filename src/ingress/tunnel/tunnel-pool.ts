@@ -49,6 +49,10 @@ export class TunnelPool {
     return this.#links.get(node)?.isReachable ?? false
   }
 
+  countStreamsTo(node: NodeId): number {
+    return this.#links.get(node)?.openStreams ?? 0
+  }
+
   /** See `PeerLink.isSilent`. */
   isSilent(node: NodeId): boolean {
     return this.#links.get(node)?.isSilent ?? false

@@ -29,6 +29,8 @@ export interface TunnelServerDeps {
   readonly traffic: TrafficStatsMap
   readonly peers: PeerStatsMap
   readonly windows: WindowPool
+  /** Whether this node has room for another stream or flow of a peer that has `streams`. */
+  admitsStream(peer: NodeId, streams: number): boolean
   onListenFailed(code: string): void
   onRefused(remote: string, reason: string): void
   /** A peer has opened a tunnel to this node. */
@@ -41,7 +43,7 @@ const sweepMs = 500
 /**
  * Across all tunnels of the peer. Each stream costs a descriptor for its connection to the task.
  */
-const maxStreamsPerPeer = 16_384
+export const maxStreamsPerPeer = 16_384
 /** Only a backstop. The node that accepted the client applies the real connect timeout. */
 const maxConnectMs = 120_000
 /** A peer needs two per worker thread. More than this indicates a faulty peer. */
@@ -195,6 +197,7 @@ export class TunnelServer implements ChannelAcceptor {
     let open = 0
     for (const inbound of this.#tunnels)
       if (inbound.peer === peer) open += inbound.tunnel.openStreams
+    if (!this.#deps.admitsStream(peer, open)) return 'refuse'
     return open > maxStreamsPerPeer ? 'reset' : null
   }
 

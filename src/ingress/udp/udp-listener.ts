@@ -1,5 +1,7 @@
 import { IdleTimeout, type IdleTracked } from '#platform/io/idle-timeout.ts'
 import type { Address, ListenSpec } from '#platform/io/loop.ts'
+import { Claim } from '../limits/claim.ts'
+import type { NodeLoad } from '../limits/node-load.ts'
 import type { ClientKey, ConnectionLimiter } from '../listener/connection-limiter.ts'
 import type { PortListener } from '../listener/listener-manager.ts'
 import type { TrafficStatsMap } from '../stats/traffic-stats.ts'
@@ -9,6 +11,7 @@ import { Flow, type FlowDeps } from './flow.ts'
 export interface UdpListenerDeps extends FlowDeps {
   readonly datagrams: Pick<DatagramLoop, 'bind'>
   readonly limiter: ConnectionLimiter
+  readonly load: NodeLoad
   /** By listener key. */
   readonly listenerStats: TrafficStatsMap
   /** The worker's limit from `flowLimit`. One port may use half of it. */
@@ -16,6 +19,8 @@ export interface UdpListenerDeps extends FlowDeps {
 }
 
 const defaultIdleMs = 60_000
+/** A source with more than this part of a full table loses its flows before any other source does. */
+const heavyShare = 1 / 16
 
 /** A bound socket, which receives the clients' datagrams and sends the replies. */
 interface UdpBinding {
@@ -28,6 +33,7 @@ interface FlowEntry extends IdleTracked {
   readonly binding: UdpBinding
   readonly flow: Flow
   readonly clientKey: ClientKey
+  readonly claim: Claim
 }
 
 /** Receives the datagrams of one published UDP port, on all its addresses, and maps them to flows. */
@@ -37,6 +43,10 @@ export class UdpListener implements PortListener {
   readonly #idleTimeout: IdleTimeout<FlowEntry>
   /** By source address and destination host. The flow with the latest client datagram is last. */
   readonly #flows = new Map<string, FlowEntry>()
+  /** The number of flows by `Claim.sourceKey`. */
+  readonly #flowsBySource = new Map<number, number>()
+  /** The source that had the most flows when it last opened one. */
+  #heaviestSource = 0
 
   constructor(port: number, deps: UdpListenerDeps) {
     this.#port = port
@@ -93,29 +103,49 @@ export class UdpListener implements PortListener {
     if (listener === undefined) return null
     const traffic = listenerStats.of(listener.key)
     const clientKey = { protocol: 'udp', port: this.#port, source: remoteAddress.host } as const
-    if (!limiter.tryAcquire(clientKey, listener.options)) {
+    const claim = new Claim(this.#deps.load, 'udp').begin(remoteAddress.host, false)
+    if (claim.takeConnection() !== null || !limiter.tryAcquire(clientKey, listener.options)) {
+      claim.release()
       traffic.failed += 1
       traffic.dropped += 1
       return null
     }
     // Source addresses can be forged, so a full table evicts a flow instead of rejecting new ones.
-    if (this.#flows.size >= maxFlows / 2) this.#evictLeastRecent()
+    if (this.#flows.size >= maxFlows / 2) this.#evict()
+    this.#countFlow(claim.sourceKey, 1)
     const flow = new Flow({ ...binding, remoteAddress, traffic }, this.#deps)
     const countIdleTicks = (): number => flow.countIdleTicks()
-    const entry = { setIndex: 0, key, binding, flow, clientKey, countIdleTicks }
+    const entry = { setIndex: 0, key, binding, flow, clientKey, claim, countIdleTicks }
     this.#idleTimeout.add(entry)
     return entry
   }
 
-  #evictLeastRecent(): void {
-    const [oldest] = this.#flows.values()
-    if (oldest !== undefined) this.#closeFlow(oldest)
+  /** Closes the least recently used flow: of the heaviest source if it is heavy, or else of all. */
+  #evict(): void {
+    const heaviest = this.#heaviestSource
+    const isHeavy = this.#flowsOf(heaviest) > Math.max(1, heavyShare * this.#flows.size)
+    for (const entry of this.#flows.values()) {
+      if (!isHeavy || entry.claim.sourceKey === heaviest) return this.#closeFlow(entry)
+    }
+  }
+
+  #flowsOf(source: number): number {
+    return this.#flowsBySource.get(source) ?? 0
+  }
+
+  #countFlow(source: number, delta: 1 | -1): void {
+    const flows = this.#flowsOf(source) + delta
+    if (flows === 0) this.#flowsBySource.delete(source)
+    else this.#flowsBySource.set(source, flows)
+    if (flows > this.#flowsOf(this.#heaviestSource)) this.#heaviestSource = source
   }
 
   #closeFlow(entry: FlowEntry): void {
     this.#flows.delete(entry.key)
     this.#idleTimeout.delete(entry)
     this.#deps.limiter.release(entry.clientKey)
+    this.#countFlow(entry.claim.sourceKey, -1)
+    entry.claim.release()
     entry.flow.close()
   }
 }

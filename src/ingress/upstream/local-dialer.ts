@@ -66,6 +66,11 @@ export class LocalDialer {
     this.#deps = deps
   }
 
+  /** Each flow to a local task has a socket. */
+  get openFlows(): number {
+    return this.#openFlows
+  }
+
   /** Opens a TCP connection. If the task is unknown or draining, it fails before returning. */
   dial(request: DialRequest, handler: DialHandler): CancelDial {
     const { loop, routes, traffic, onExhausted } = this.#deps

@@ -1,5 +1,6 @@
 // A worker's model of the route table: listener → routes → upstream → endpoints.
 import type { EntryPoint } from '#model/edge/route-model.ts'
+import { hash32 } from '#mesh/base/hash.ts'
 import { ipv4ToNumber } from '#mesh/base/ipv4.ts'
 import { parseAddress, type Address, type TransparentSource } from '#platform/io/loop.ts'
 import {
@@ -47,6 +48,8 @@ export const resolveRoute = (listener: Listener): Route => listener.routes[0]
 export class Upstream implements ListenerKey {
   /** Identifies it across tables. */
   readonly key: string
+  /** Identifies it in the counts that all threads share. */
+  readonly countKey: number
   readonly protocol: 'tcp' | 'udp'
   /** It is behind routes of the edge, and not behind a published port. */
   readonly isEdge: boolean
@@ -74,6 +77,7 @@ export class Upstream implements ListenerKey {
 
   constructor(config: ListenerConfig | EdgeUpstreamConfig) {
     this.key = 'key' in config ? config.key : listenerKey(config)
+    this.countKey = hash32(this.key) | 0
     this.isEdge = 'key' in config
     this.serviceId = config.serviceId
     this.protocol = config.protocol

@@ -1,6 +1,7 @@
 import { checkBackups, summarizeBackups } from './backup-rules.ts'
 import { checkCertificates, checkRaft } from './cluster-rules.ts'
 import { checkJobs } from './job-rules.ts'
+import { checkLoad } from './load-rules.ts'
 import { checkBridgeMtu } from './mtu-rules.ts'
 import { checkClocks, checkMachines } from './node-rules.ts'
 import { observedNodes, type Examination } from './observations.ts'
@@ -22,6 +23,7 @@ export function diagnose(examination: Examination): DoctorReport {
     ...checkRaft(examination, reachability),
     ...checkCertificates(examination),
     ...checkPublishedPorts(examination, reachability),
+    ...checkLoad(examination),
     ...checkRoutes(examination),
     ...checkNetworks(examination, reachability),
     ...examination.volumes.flatMap(({ Problems }) =>

@@ -109,6 +109,18 @@ export type FirewallObservation =
       readonly closedBridges: readonly { readonly zone: string; readonly entry: string }[]
     }
 
+/** How full a node's ingress is. See `LoadCounts`. */
+export interface LoadObservation {
+  readonly slots: number
+  readonly maxSlots: number
+  readonly bound: 'descriptors' | 'memory' | 'threads'
+  readonly refusals: readonly {
+    readonly reason: string
+    readonly lastAtMs: number
+    readonly lastSource: string
+  }[]
+}
+
 /** Everything that one node observes. */
 export interface NodeObservation {
   readonly version: string
@@ -142,6 +154,7 @@ export interface NodeObservation {
   }[]
   readonly overlays: readonly OverlayObservation[]
   readonly mtu?: MtuObservation
+  readonly load?: LoadObservation | undefined
   readonly routingFaults?: readonly RoutingFault[]
 }
 

@@ -210,5 +210,7 @@ function tcpRoute(linked: LinkedRouter, matcher: Matcher): TcpRoute {
   const allowLists = middlewares.flatMap((one) =>
     one.kind === 'ip-allow-list' ? [one.ranges] : [],
   )
-  return { ...route, allowLists, upstream: target.upstream.key }
+  const amounts = middlewares.flatMap((one) => (one.kind === 'in-flight' ? one.amount : []))
+  const limit = amounts.length > 0 && { maxConnectionsPerSource: Math.min(...amounts) }
+  return { ...route, allowLists, ...limit, upstream: target.upstream.key }
 }

@@ -7,6 +7,7 @@ export type Middleware =
   | BasicAuthMiddleware
   | ForwardAuthMiddleware
   | RateLimitMiddleware
+  | InFlightMiddleware
   | CompressMiddleware
   | ErrorPageMiddleware
   | IpAllowListMiddleware
@@ -119,10 +120,22 @@ export interface RateLimitMiddleware {
   readonly id: string
   readonly requestsPerSecond: number
   readonly burst: number
-  readonly source:
-    | { readonly kind: 'ip'; readonly ipStrategy?: IpStrategy }
-    | { readonly kind: 'host' }
-    | { readonly kind: 'header'; readonly name: string }
+  readonly source: SourceCriterion
+}
+
+/** What the requests that share a limit have in common. */
+export type SourceCriterion =
+  | { readonly kind: 'ip'; readonly ipStrategy?: IpStrategy }
+  | { readonly kind: 'host' }
+  | { readonly kind: 'header'; readonly name: string }
+
+/** Traefik's `inflightreq` and `inflightconn`: a limit for each source, on each node. */
+export interface InFlightMiddleware {
+  readonly kind: 'in-flight'
+  /** Identifies the counts, so that they survive a change of the routes. */
+  readonly id: string
+  readonly amount: number
+  readonly source: SourceCriterion
 }
 
 /** Compresses responses. */

@@ -95,6 +95,8 @@ export interface TcpRoute extends RouteBase {
   readonly tls: 'none' | 'terminate' | 'passthrough'
   /** CIDRs. A client must be in one range of every list. */
   readonly allowLists: readonly (readonly string[])[]
+  /** Traefik's `inflightconn`: the connections that one source may have on each node. */
+  readonly maxConnectionsPerSource?: number
   readonly upstream: string
 }
 

@@ -5,6 +5,7 @@ import { defaultIngressOptions, ingressOptions, type IngressOptions } from './in
 export const edgeLimits = {
   'header-timeout': 'Maximum time for a TLS handshake or a request head (default 60s)',
   'body-timeout': 'Maximum pause of an upload or a download (default 1h)',
+  'upload-timeout': 'Maximum time for a whole upload (default none)',
   'keep-alive-timeout': 'Maximum idle time between two requests (default 11m)',
   'idle-timeout': 'Maximum silence of a response, WebSocket or TCP route (default none; UDP 1m)',
   'connect-timeout': 'Maximum time for a task to accept (default 30s; 3s if another can be tried)',
@@ -13,6 +14,9 @@ export const edgeLimits = {
   'max-body-size': 'Maximum size of a request body (default none)',
   'max-connections': 'Maximum connections of an entry point on each node (default none)',
   'max-connections-per-source': 'The same for one IPv4 address or one IPv6 /64 (default none)',
+  'max-requests': "Maximum requests in progress to one service's port on each node (default none)",
+  'max-requests-per-source': 'Maximum requests in progress of one source (default none)',
+  'max-header-memory': 'Maximum memory for large request heads on each node (default 128m)',
 } as const
 
 /** Values such as `10m`, by the names of `edgeLimits`. */

@@ -32,12 +32,20 @@ export interface IngressOptions {
   readonly maxConnections: number | null
   /** The same limit for one IPv4 address or one IPv6 /64. */
   readonly maxConnectionsPerSource: number | null
+  /** The limit of concurrent requests to the upstream on one node. Absent: no fixed limit. */
+  readonly maxRequests?: number
+  /** The limit of concurrent requests of one source at the port, over all its connections. */
+  readonly maxRequestsPerSource?: number
+  /** `max-header-memory`: replaces the node's default for the requests of this port. */
+  readonly maxHeadMemoryBytes?: number
   /** `header-timeout`: the time within which the complete request head must arrive. */
   readonly headTimeoutMs: number
   /** `max-header-size`. */
   readonly maxHeadBytes: number
   /** How long a client may stall while it sends a request body or reads a response. */
   readonly bodyTimeoutMs: number
+  /** From the head of a request to the end of its body. Absent or 0: no limit. */
+  readonly uploadTimeoutMs?: number
   /** From the end of a request to the response head, or null for no limit. */
   readonly responseTimeoutMs: number | null
   /** How long a client connection may be idle between requests. */
@@ -149,6 +157,16 @@ export const ingressOptions: Readonly<Record<string, OptionSpec>> = {
       maxConnectionsPerSource,
     })),
   },
+  'max-requests': {
+    description: 'Maximum requests in progress on each node. Default: no fixed limit.',
+    ...countOption((maxRequests) => ({ maxRequests })),
+    protocol: 'http',
+  },
+  'max-requests-per-source': {
+    description: 'The same limit for one IPv4 address or one IPv6 /64.',
+    ...countOption((maxRequestsPerSource) => ({ maxRequestsPerSource })),
+    protocol: 'http',
+  },
   'header-timeout': {
     description: 'Maximum time for a client to send the request head. Default: 10s.',
     ...timeoutOption((headTimeoutMs) => ({ headTimeoutMs })),
@@ -156,6 +174,10 @@ export const ingressOptions: Readonly<Record<string, OptionSpec>> = {
   'body-timeout': {
     description: 'Maximum time for which a client neither sends nor reads a body. Default: 25s.',
     ...timeoutOption((bodyTimeoutMs) => ({ bodyTimeoutMs })),
+  },
+  'upload-timeout': {
+    description: 'Maximum time for a client to send a whole request body. Default: none.',
+    ...optionalTimeoutOption((uploadTimeoutMs) => ({ uploadTimeoutMs }), 'http'),
   },
   'response-timeout': {
     description: "Responds with 504 if the task's headers take longer. Default: none.",
@@ -168,6 +190,10 @@ export const ingressOptions: Readonly<Record<string, OptionSpec>> = {
   'max-header-size': {
     description: 'Maximum size of the request line and headers. Default: 16k.',
     ...sizeOption([1024, 1024 * 1024], (maxHeadBytes) => ({ maxHeadBytes }), '1k to 1m'),
+  },
+  'max-header-memory': {
+    description: "Refuses large request heads when the node's take this much. Default: 128m.",
+    ...sizeOption([1024, 2 ** 36], (bytes) => ({ maxHeadMemoryBytes: bytes }), '1k to 64g'),
   },
   'max-body-size': {
     description: 'Maximum size of a request body. Default: no limit.',

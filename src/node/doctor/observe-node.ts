@@ -64,6 +64,7 @@ export async function observeNode(parts: ObservedParts): Promise<Omit<NodeObserv
     mtu,
     firewall,
     routingFaults,
+    load: parts.load?.(),
   }
 }
 

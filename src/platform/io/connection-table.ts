@@ -14,6 +14,9 @@ interface TableEntry {
 export class ConnectionTable<Connection extends TableEntry> {
   readonly #slots: (Connection | null)[] = []
   readonly #freeIds: Conn[] = []
+  /** By slot: whether the socket is open. A closed connection may keep its slot a little longer. */
+  readonly #isOpen: boolean[] = []
+  #openSockets = 0
   readonly #balancer: ConnectionBalancer | null
 
   constructor(balancer: ConnectionBalancer | null) {
@@ -22,6 +25,10 @@ export class ConnectionTable<Connection extends TableEntry> {
 
   get isFull(): boolean {
     return this.#size() >= loopLimits.maxConnections
+  }
+
+  get openSockets(): number {
+    return this.#openSockets
   }
 
   get isHighLoad(): boolean {
@@ -35,7 +42,17 @@ export class ConnectionTable<Connection extends TableEntry> {
 
   add(connection: Connection): Connection {
     this.#slots[slotOf(connection.conn)] = connection
+    this.#isOpen[slotOf(connection.conn)] = true
+    this.#openSockets += 1
     return connection
+  }
+
+  /** Stops counting the connection in `openSockets`. It may be called again. */
+  markClosed(connection: Connection): void {
+    const slot = slotOf(connection.conn)
+    if (this.#slots[slot] !== connection || this.#isOpen[slot] !== true) return
+    this.#isOpen[slot] = false
+    this.#openSockets -= 1
   }
 
   /** Counts the connection as a client of `port` until it is removed. */
@@ -63,6 +80,7 @@ export class ConnectionTable<Connection extends TableEntry> {
   remove(connection: Connection): boolean {
     const slot = slotOf(connection.conn)
     if (this.#slots[slot] !== connection) return false
+    this.markClosed(connection)
     this.#slots[slot] = null
     this.#freeIds.push(nextConnId(connection.conn))
     if (connection.listenPort !== 0) this.#balancer?.countClosed(connection.listenPort)

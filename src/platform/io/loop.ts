@@ -18,6 +18,8 @@ export type { ListenSpec, TransparentSource }
  * - No method calls a handler before it returns. Events are delivered from loop iterations.
  */
 export interface Loop {
+  /** The connections that are open, connecting, or still sending after their close. */
+  readonly openSockets: number
   listen(spec: ListenSpec, handler: ListenerHandler): ListenerId
   /** Closes the listening socket. Connections that it accepted stay open. */
   unlisten(listener: ListenerId): void

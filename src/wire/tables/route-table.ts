@@ -81,7 +81,7 @@ export interface ClosedTargets {
 /** The options that apply once a route is chosen. */
 export type RouteOptions = Pick<
   IngressOptions,
-  'balance' | 'prefer' | 'responseTimeoutMs' | 'maxBodyBytes'
+  'balance' | 'prefer' | 'responseTimeoutMs' | 'maxBodyBytes' | 'maxRequests'
 >
 
 /** The options for connections to the tasks of an upstream. */

@@ -75,6 +75,16 @@ test('body-timeout: responds 408 to a request body that stalls', async () => {
   await eventually(() => assert.ok(task.sockets[0]?.closed))
 })
 
+test('upload-timeout: responds 408 to a request body that keeps arriving', async () => {
+  await routeWith({ uploadTimeoutMs: 300 }, () => {})
+  const socket = proxy.client()
+  socket.write(get('POST / HTTP/1.1', 'Content-Length: 1000000'))
+  const trickle = setInterval(() => socket.write('x'), 20)
+  const received = await readToEnd(socket)
+  clearInterval(trickle)
+  assert.equal(statusOf(received), 408)
+})
+
 test('body-timeout: resets a client that stops reading', async () => {
   await routeWith({ bodyTimeoutMs: 300 }, (socket) => {
     socket.write('HTTP/1.1 200 OK\r\nContent-Length: 67108864\r\n\r\n')

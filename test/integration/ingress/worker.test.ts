@@ -4,7 +4,7 @@ import { fstatSync, openSync } from 'node:fs'
 import { connect } from 'node:net'
 import { test } from 'node:test'
 import { Worker } from 'node:worker_threads'
-import { ConnectionLimiter } from '#ingress/listener/connection-limiter.ts'
+import { SharedCounts } from '#ingress/limits/shared-counts.ts'
 import { BucketTable } from '#ingress/middleware/bucket-table.ts'
 import type { WorkerData } from '#ingress/process/worker-message.ts'
 import { ConnectionBalancer } from '#platform/io/connection-balancer.ts'
@@ -26,7 +26,7 @@ const workerDataFor = (resourceMemory: SharedArrayBuffer, dataPathPort = 0): Wor
   engine: 'io_uring',
   options: { listenAddress: host, dataPathPort, isShared: false, maxFlows: 100 },
   index: 0,
-  limiterMemories: [ConnectionLimiter.allocateMemory()],
+  limiterMemories: [SharedCounts.allocateMemory()],
   limiterSeed: 0,
   rateMemory: BucketTable.allocateMemory(1),
   balancerMemory: ConnectionBalancer.createMemory(1),

@@ -2,7 +2,6 @@ import type { AdmissionLimits } from '#mesh/base/admission-limits.ts'
 import type { Clock } from '#mesh/base/clock.ts'
 import type { NodeId } from '#mesh/base/ids.ts'
 import type { NodeIdentity } from '#mesh/identity/node-identity.ts'
-import { ConnectionLimiter } from '#ingress/listener/connection-limiter.ts'
 import type { Engine } from '#platform/io/engine.ts'
 import type { Loop } from '#platform/io/loop.ts'
 import { bindKey, type BindAddress } from '#ingress/listener/bind-address.ts'
@@ -18,6 +17,7 @@ import type { Peer } from '#wire/tables/route-table.ts'
 import { systemClock } from '#platform/runtime/system-clock.ts'
 import { systemRandom } from '#platform/runtime/system-random.ts'
 import { createLoop, testEngine } from '#test/support/io/test-loop.ts'
+import { testCapacity, testCounts } from './test-load.ts'
 import { buildTable, type TableSpec } from './test-routes.ts'
 
 /** The limit on UDP flows of each node. */
@@ -67,7 +67,8 @@ export class TestNode {
         handshakeLimits: at.handshakeLimits,
         clock,
         random: systemRandom,
-        limiter: new ConnectionLimiter([ConnectionLimiter.allocateMemory()], 0, 1),
+        counts: testCounts(),
+        capacity: testCapacity,
         buckets: new BucketTable(BucketTable.allocateMemory(64)),
         send: (message) => this.messages.push(message),
       },

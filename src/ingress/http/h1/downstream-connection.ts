@@ -2,6 +2,7 @@ import { BidirectionalCopy } from '#platform/io/bidirectional-copy.ts'
 import type { ByteStream, ClientStream, StreamHandler } from '#platform/io/byte-stream.ts'
 import type { Loop, Slab } from '#platform/io/loop.ts'
 import { ObjectPool } from '#platform/io/object-pool.ts'
+import { Claim } from '../../limits/claim.ts'
 import type { Listener } from '../../upstream/route-index.ts'
 import { Exchange } from '../exchange.ts'
 import { describePeer, type DownstreamPeer } from '../forwarding.ts'
@@ -9,6 +10,7 @@ import type { HttpContext } from '../http-context.ts'
 import {
   invalidHeadReplies,
   localReplies,
+  refusalReplyOf,
   type DirectResponse,
   type LocalReply,
 } from '../local-reply.ts'
@@ -71,6 +73,8 @@ export class DownstreamConnection implements DownstreamStream, StreamHandler, Do
   readonly #headBuffer = new HeadBuffer()
   readonly #responseFormat = { keepsChunks: true, keepsTrailers: false }
   #parser: RequestParser | null = null
+  /** The memory of an incomplete head. Null until a head spans several reads. */
+  #headClaim: Claim | null = null
   #upgradeCopy: BidirectionalCopy | null = null
   /** As of the last request. It stays in use if the port leaves the route table. */
   #listener: Listener
@@ -109,6 +113,16 @@ export class DownstreamConnection implements DownstreamStream, StreamHandler, Do
     this.#exchange.leaveSilentNodes(nodes)
   }
 
+  get idleClient(): string | null {
+    const isIdle = this.#state === 'idle' || this.#state === 'head' || this.#state === 'lingering'
+    return isIdle ? this.peer.address : null
+  }
+
+  closeIdle(): void {
+    this.connection.close()
+    this.#finish()
+  }
+
   /** Handles the timeout of the current state. */
   onDeadline(): void {
     switch (this.#state) {
@@ -124,8 +138,7 @@ export class DownstreamConnection implements DownstreamStream, StreamHandler, Do
         if ((this.#upgradeCopy?.countIdleTicks() ?? 0) > ticksPerTimeout) this.reset()
         return this.restartTimeout()
       case 'lingering':
-        this.connection.close()
-        return this.#finish()
+        return this.closeIdle()
       case 'closed':
     }
   }
@@ -331,15 +344,26 @@ export class DownstreamConnection implements DownstreamStream, StreamHandler, Do
     const progress = this.#headBuffer.feed(this.#loop.bytesOf(slab), offset, to)
     if (progress !== 'complete') {
       this.#loop.release(slab)
-      if (progress !== 'incomplete') this.#rejectHead(invalidHeadReplies[parser.errorStatus || 400])
-      return
+      if (progress === 'incomplete') return this.#claimHead()
+      return this.#rejectHead(invalidHeadReplies[parser.errorStatus || 400])
     }
+    this.#headClaim?.release()
     const { endsAt } = this.#headBuffer
     if (endsAt < to) this.#input.putBack(slab, endsAt, to - endsAt)
     this.#beginRequest(parser)
     // Only now, because the parsed head points into the slab.
     if (endsAt === to) this.#loop.release(slab)
     this.#releaseParser()
+  }
+
+  #claimHead(): void {
+    const { address, isTrusted } = this.peer
+    this.#headClaim ??= new Claim(this.#context.deps.load).begin(address, isTrusted)
+    const { maxHeadMemoryBytes } = this.#listener.options
+    const reply = refusalReplyOf(
+      this.#headClaim.takeHead(this.#headBuffer.length, maxHeadMemoryBytes),
+    )
+    if (reply !== null) this.#rejectHead(reply)
   }
 
   #beginRequest(head: RequestParser): void {
@@ -362,6 +386,7 @@ export class DownstreamConnection implements DownstreamStream, StreamHandler, Do
     this.#isHeadRequest = false
     this.#isKeepAlive = false
     this.requestBody.begin('none')
+    this.#releaseParser()
     this.#exchange.onInvalidRequest(reply, this.#listener)
   }
 
@@ -419,6 +444,7 @@ export class DownstreamConnection implements DownstreamStream, StreamHandler, Do
     if (this.#parser !== null) parsers.release(this.#parser)
     this.#parser = null
     this.#headBuffer.clear()
+    this.#headClaim?.release()
   }
 
   #finish(): void {

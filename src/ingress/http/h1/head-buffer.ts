@@ -20,6 +20,11 @@ export class HeadBuffer {
   #maxBytes = 0
   #parser: MessageParser | null = null
 
+  /** The size of an incomplete head so far. */
+  get length(): number {
+    return this.#length
+  }
+
   /** Starts a new head of at most `maxBytes`. */
   begin(parser: MessageParser, maxBytes: number): void {
     this.#parser = parser

@@ -170,9 +170,13 @@ class SavedHead implements EncodedHead {
     this.length = this.bytes.length
   }
 
-  release(): void {
+  discard(): void {
     this.bytes = this.#inline
     this.length = 0
+  }
+
+  release(): void {
+    this.discard()
     savedHeads.release(this)
   }
 }

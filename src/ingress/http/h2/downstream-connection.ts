@@ -2,6 +2,8 @@ import { TokenBucket } from '#mesh/base/rate-limit.ts'
 import type { ByteStream, ClientStream } from '#platform/io/byte-stream.ts'
 import type { Slab } from '#platform/io/loop.ts'
 import { ObjectPool } from '#platform/io/object-pool.ts'
+import { headOnsets } from '../../limits/capacity.ts'
+import { Claim } from '../../limits/claim.ts'
 import type { Listener } from '../../upstream/route-index.ts'
 import { describePeer, type DownstreamPeer } from '../forwarding.ts'
 import type { DecodedFields } from '../hpack/decoded-fields.ts'
@@ -56,6 +58,8 @@ export class Http2DownstreamConnection
   #stateSinceMs = 0
   /** The highest stream that was passed to an exchange. */
   #lastAcceptedId = 0
+  /** The memory of an incomplete header block. Null until a block spans several frames. */
+  #blockClaim: Claim | null = null
 
   constructor(
     { stream, listener, trustedProxies }: AcceptedHttpConnection,
@@ -87,6 +91,15 @@ export class Http2DownstreamConnection
 
   leaveSilentNodes(nodes: ReadonlySet<string>): void {
     for (const stream of this.streams.values()) stream.leaveSilentNodes(nodes)
+  }
+
+  get idleClient(): string | null {
+    return this.streams.size === 0 && this.#state !== 'closed' ? this.peer.address : null
+  }
+
+  closeIdle(): void {
+    if (!this.isClosed) this.writer.goAway(this.#lastAcceptedId, errorCodes.noError)
+    this.onEnd()
   }
 
   onDeadline(): void {
@@ -162,6 +175,17 @@ export class Http2DownstreamConnection
 
   protected maxHeadBytes(): number {
     return this.listener.options.maxHeadBytes
+  }
+
+  protected override mayHoldBlock(bytes: number): boolean {
+    if (bytes === 0) {
+      this.#blockClaim?.release()
+      return true
+    }
+    const { address, isTrusted } = this.peer
+    this.#blockClaim ??= new Claim(this.context.deps.load).begin(address, isTrusted)
+    const { maxHeadMemoryBytes } = this.listener.options
+    return this.#blockClaim.takeHead(bytes, maxHeadMemoryBytes, headOnsets.blocks) === null
   }
 
   protected onUnknownHeaders(id: number, fields: DecodedFields, endsStream: boolean): void {

@@ -1,6 +1,7 @@
 import { assert } from '#mesh/base/assert.ts'
 import type { ClientStream, Scheme } from '#platform/io/byte-stream.ts'
 import type { Address, Slab } from '#platform/io/loop.ts'
+import { Claim } from '../../limits/claim.ts'
 import type { Listener } from '../../upstream/route-index.ts'
 import { Exchange } from '../exchange.ts'
 import type { DownstreamPeer } from '../forwarding.ts'
@@ -69,6 +70,8 @@ export class Http2DownstreamStream extends Http2Stream implements DownstreamStre
   /** A gRPC call often ends before its request, and its client expects the reset at once. */
   #mayLinger = false
   #responseTrailer: Uint8Array | null = null
+  /** The slot of a stream that outlasts its exchange, because its client does not read. */
+  #flushClaim: Claim | null = null
 
   constructor(server: DownstreamSession) {
     super(server)
@@ -192,7 +195,9 @@ export class Http2DownstreamStream extends Http2Stream implements DownstreamStre
     this.#state = 'flushing'
     this.discardBody()
     this.writeEnd(this.#responseTrailer)
-    if (this.isOpen && !this.isLocalEnded) this.#awaitFlush()
+    if (!this.isOpen || this.isLocalEnded) return
+    this.#beginFlushClaim().addSlot()
+    this.#awaitFlush()
   }
 
   sendLocalReply(reply: DirectResponse, requestId: string): void {
@@ -202,7 +207,10 @@ export class Http2DownstreamStream extends Http2Stream implements DownstreamStre
     if (replyParser.parse(bytes, 0, bytes.length) !== 'complete') return this.reset()
     this.sendHead(replyParser)
     this.writeData(bytes, replyParser.fields.length, bytes.length)
-    this.end()
+    // Otherwise the refusals that a heavy client does not read would fill the node instead.
+    if (this.hasQueuedData && this.#beginFlushClaim().takeRequest() !== null) {
+      this.#abort(errorCodes.enhanceYourCalm)
+    } else this.end()
   }
 
   upgrade(): void {
@@ -265,6 +273,7 @@ export class Http2DownstreamStream extends Http2Stream implements DownstreamStre
 
   #finish(): void {
     this.#state = 'closed'
+    this.#flushClaim?.release()
     this.#deadlineMs = Number.POSITIVE_INFINITY
     // NO_ERROR asks the client to stop sending its body, and to keep the response (RFC 9113 §8.1).
     this.leave(this.isRemoteEnded ? null : errorCodes.noError)
@@ -287,6 +296,11 @@ export class Http2DownstreamStream extends Http2Stream implements DownstreamStre
     return invalidHeadReplies[400]
   }
 
+  #beginFlushClaim(): Claim {
+    this.#flushClaim ??= new Claim(this.session.context.deps.load)
+    return this.#flushClaim.begin(this.peer.address, this.peer.isTrusted)
+  }
+
   #awaitFlush(): void {
     this.#ackedAtLastCheck = this.ackedBytes
     this.#setTimeout(this.#server.listener.options.bodyTimeoutMs)
@@ -301,6 +315,7 @@ export class Http2DownstreamStream extends Http2Stream implements DownstreamStre
     if (this.#state === 'closed') return
     this.#state = 'closed'
     this.#deadlineMs = Number.POSITIVE_INFINITY
+    this.#flushClaim?.release()
     this.#exchange.onDownstreamClosed(false)
     this.discardBody()
     this.leave(errorCode)

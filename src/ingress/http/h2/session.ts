@@ -123,6 +123,11 @@ export abstract class Http2Session<
   protected abstract maxHeadBytes(streamId: number): number
   /** A header block has arrived for a stream that is not open. */
   protected abstract onUnknownHeaders(id: number, fields: DecodedFields, endsStream: boolean): void
+  /** Whether the memory for an incomplete header block of this size may be held. 0 frees it. */
+  protected mayHoldBlock(_bytes: number): boolean {
+    return true
+  }
+
   protected abstract onDataAfterClose(streamId: number): void
   protected abstract onGoAway(lastStreamId: number): void
   protected abstract onPingAck(): void
@@ -193,6 +198,7 @@ export abstract class Http2Session<
     this.isClosed = true
     this.writer.stop()
     this.#partialBlock = null
+    this.mayHoldBlock(0)
     for (const stream of this.streams.values()) stream.onSessionClosed(error)
   }
 
@@ -290,6 +296,7 @@ export abstract class Http2Session<
     }
     const fragments = [new Uint8Array(bytes.subarray(from, to))]
     this.#partialBlock = { streamId, endsStream, fragments, bytes: to - from }
+    if (!this.mayHoldBlock(to - from)) this.fail(enhanceYourCalm, noHeadMemory)
   }
 
   #onContinuation(frame: FrameReader): void {
@@ -304,9 +311,11 @@ export abstract class Http2Session<
     if (partial.bytes > this.limits.maxHeaderBlockBytes) {
       return this.fail(enhanceYourCalm, 'a header block is too large')
     }
+    if (!this.mayHoldBlock(partial.bytes)) return this.fail(enhanceYourCalm, noHeadMemory)
     partial.fragments.push(new Uint8Array(frame.bytes.subarray(frame.from, frame.to)))
     if (!frame.has(frameFlags.endHeaders)) return
     this.#partialBlock = null
+    this.mayHoldBlock(0)
     const block = Buffer.concat(partial.fragments)
     this.#onHeaderBlock(partial.streamId, partial.endsStream, block, 0, block.length)
   }
@@ -408,4 +417,5 @@ export abstract class Http2Session<
 }
 
 const notHttp2 = 'the first frame is not the SETTINGS frame of HTTP/2'
+const noHeadMemory = 'too many large request heads are in progress'
 const windowTooLarge = 'the window is too large'

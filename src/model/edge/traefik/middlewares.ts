@@ -2,7 +2,13 @@
 import { closestMatch } from '../../formats/did-you-mean.ts'
 import type { MiddlewareDefinition, RouteProtocol } from '../declarations.ts'
 import { parseHttpUrl } from '../http-url.ts'
-import type { CompressMiddleware, IpStrategy, Middleware, StatusRange } from '../middleware.ts'
+import type {
+  CompressMiddleware,
+  IpStrategy,
+  Middleware,
+  SourceCriterion,
+  StatusRange,
+} from '../middleware.ts'
 import { qualifyReference } from '../reference.ts'
 import { readHeaders } from './headers.ts'
 import { groupEntries, OptionReader, type OptionEntry } from './options.ts'
@@ -47,6 +53,7 @@ const httpReaders: Readonly<Record<string, Reader>> = {
   errors: readErrors,
   forwardauth: readForwardAuth,
   headers: readHeaders,
+  inflightreq: (options, id) => readInFlight(options, id, readSource(options) ?? { kind: 'host' }),
   ipallowlist: readAllowList,
   ipwhitelist: readAllowList,
   ratelimit: readRateLimit,
@@ -78,12 +85,13 @@ const httpReaders: Readonly<Record<string, Reader>> = {
 }
 
 const tcpReaders: Readonly<Record<string, Reader>> = {
+  inflightconn: (options, id) => readInFlight(options, id, { kind: 'ip' }),
   ipallowlist: readAllowList,
   ipwhitelist: readAllowList,
 }
 
 /** A route works without these, and is no more open. */
-const ignoredKinds = ['circuitbreaker', 'contenttype', 'inflightconn', 'inflightreq']
+const ignoredKinds = ['circuitbreaker', 'contenttype']
 /** These may restrict access or be needed by the tasks, so their routes answer 503. */
 const unsupportedKinds = ['digestauth', 'grpcweb', 'passtlsclientcert', 'plugin']
 
@@ -249,22 +257,30 @@ function readRateLimit(options: OptionReader, id: string): Middleware[] {
   const average = options.integer('average') ?? 0
   const periodMs = options.durationMs('period') || 1000
   const burst = options.integer('burst') || 1
+  const source = readSource(options) ?? { kind: 'ip' }
+  options.ignore('redis')
+  if (average === 0) return []
+  return [{ kind: 'rate-limit', id, requestsPerSecond: (average * 1000) / periodMs, burst, source }]
+}
+
+function readInFlight(options: OptionReader, id: string, source: SourceCriterion): Middleware[] {
+  const amount = options.integer('amount') ?? 0
+  if (amount === 0) options.warn('amount', 'is 0 or missing, so all clients are refused')
+  return [{ kind: 'in-flight', id, amount, source }]
+}
+
+/** Returns null if no criterion is set. */
+function readSource(options: OptionReader): SourceCriterion | null {
+  const isByIp = options.section('sourcecriterion.ipstrategy')
   const strategy = readIpStrategy(options, 'sourcecriterion.ipstrategy')
   const name = options.token('sourcecriterion.requestheadername')
   const isByHost = options.flag('sourcecriterion.requesthost')
-  options.ignore('redis')
   if ([strategy.ipStrategy, name, isByHost].filter(Boolean).length > 1) {
     options.reject('sourcecriterion', 'must have only one criterion')
   }
-  if (average === 0) return []
-  const limit = {
-    kind: 'rate-limit',
-    id,
-    requestsPerSecond: (average * 1000) / periodMs,
-    burst,
-  } as const
-  if (name !== '') return [{ ...limit, source: { kind: 'header', name } }]
-  return [{ ...limit, source: isByHost ? { kind: 'host' } : { kind: 'ip', ...strategy } }]
+  if (name !== '') return { kind: 'header', name }
+  if (isByHost) return { kind: 'host' }
+  return isByIp ? { kind: 'ip', ...strategy } : null
 }
 
 const allEncodings: CompressMiddleware['encodings'] = ['gzip', 'br', 'zstd']

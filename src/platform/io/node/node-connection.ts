@@ -33,6 +33,7 @@ export interface NodeConnectionHost {
   defer(action: () => void): void
   /** Wraps the bytes that were read in a slab and passes it to the connection's handler. */
   deliver(connection: NodeConnection, buffer: Uint8Array, length: number): void
+  markClosed(connection: NodeConnection): void
   /** Frees the connection's slot. */
   remove(connection: NodeConnection): void
 }
@@ -309,6 +310,7 @@ export class NodeConnection implements HandleReader {
   #markClosed(cause: CloseCause): void {
     this.#cause = cause
     this.fd = -1
+    this.#host.markClosed(this)
     this.#replaceTimeout(noTimeout)
     this.#schedule()
   }

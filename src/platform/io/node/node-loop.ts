@@ -68,6 +68,7 @@ export class NodeLoop implements Loop {
       release: (slab) => this.release(slab),
       defer: (action) => this.defer(action),
       deliver: (connection, buffer, length) => this.#deliver(connection, buffer, length),
+      markClosed: (connection) => this.#connections.markClosed(connection),
       remove: (connection) => void this.#connections.remove(connection),
     }
     this.#listeners = new NodeListeners(handoff, {
@@ -211,6 +212,10 @@ export class NodeLoop implements Loop {
 
   ackedBytes(conn: Conn): number {
     return this.#connections.find(conn)?.ackedBytes ?? 0
+  }
+
+  get openSockets(): number {
+    return this.#connections.openSockets
   }
 
   hasUnsent(): boolean {

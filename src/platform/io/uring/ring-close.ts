@@ -111,6 +111,7 @@ export class RingCloser {
   teardown(connection: RingConnection): void {
     const { release, stopSplice, scheduler } = this.#deps
     connection.isClosed = true
+    this.#deps.connections.markClosed(connection)
     connection.clearTimeout()
     stopSplice(connection)
     for (const { slab } of connection.pending) release(slab)

@@ -257,6 +257,10 @@ export class RingLoop implements Loop, RingEvents {
     return this.#sockets.ackedBytes(this.#connections.find(conn)?.fd ?? -1)
   }
 
+  get openSockets(): number {
+    return this.#connections.openSockets
+  }
+
   hasUnsent(): boolean {
     return this.#connections.all().some((connection) => connection.hasUnsent)
   }

@@ -20,6 +20,7 @@ import { systemClock } from '#platform/runtime/system-clock.ts'
 import { systemRandom } from '#platform/runtime/system-random.ts'
 import { createLoop, testEngine } from '#test/support/io/test-loop.ts'
 import { buildEdgeTable, type EdgeTableSpec } from '../router/edge-table.ts'
+import { testLoad } from '../test-load.ts'
 import { freePort, TestTasks } from '../test-tasks.ts'
 
 /** The loopback address that the listener binds. */
@@ -75,6 +76,7 @@ export class TestHttpListener {
         clock,
         random: systemRandom,
         accessLog: this.#accessLog,
+        load: testLoad(),
         onGatewayError: () => {},
         buckets: new BucketTable(BucketTable.allocateMemory(1)),
         onRouteError: () => {},

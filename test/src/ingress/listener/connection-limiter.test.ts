@@ -1,5 +1,6 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
+import { SharedCounts } from '#ingress/limits/shared-counts.ts'
 import { ConnectionLimiter, type ClientKey } from '#ingress/listener/connection-limiter.ts'
 
 const unlimited = { maxConnections: null, maxConnectionsPerSource: null }
@@ -9,10 +10,13 @@ const from = (source: string, port = 80, protocol: 'tcp' | 'udp' = 'tcp'): Clien
   source,
 })
 
+const limiterOf = (memories: readonly SharedArrayBuffer[], index: number): ConnectionLimiter =>
+  new ConnectionLimiter(new SharedCounts(memories, index, 7), () => {})
+
 /** Creates one limiter for each simulated thread, all over the same buffers. */
 function threads(count: number): ConnectionLimiter[] {
-  const memories = Array.from({ length: count }, () => ConnectionLimiter.allocateMemory())
-  return memories.map((_, index) => new ConnectionLimiter(memories, index, 7))
+  const memories = Array.from({ length: count }, () => SharedCounts.allocateMemory())
+  return memories.map((_, index) => limiterOf(memories, index))
 }
 
 test('limits a port across threads, and frees a slot on release', () => {
@@ -56,10 +60,10 @@ test('leaves no count behind after all connections are released', () => {
 })
 
 test('forgets the counts of a dead thread when its buffer is cleared', () => {
-  const memories = [ConnectionLimiter.allocateMemory(), ConnectionLimiter.allocateMemory()] as const
+  const memories = [SharedCounts.allocateMemory(), SharedCounts.allocateMemory()] as const
   const limits = { ...unlimited, maxConnections: 1 }
-  assert.equal(new ConnectionLimiter(memories, 0, 7).tryAcquire(from('192.0.2.1'), limits), true)
-  const other = new ConnectionLimiter(memories, 1, 7)
+  assert.equal(limiterOf(memories, 0).tryAcquire(from('192.0.2.1'), limits), true)
+  const other = limiterOf(memories, 1)
   assert.equal(other.tryAcquire(from('192.0.2.2'), limits), false)
   new Int32Array(memories[0]).fill(0)
   assert.equal(other.tryAcquire(from('192.0.2.2'), limits), true)

@@ -40,3 +40,17 @@ test('drops the counters of a dead worker when their listener leaves the routes'
   stats.setRoutes(buildTable(self, { port: 81 }))
   assert.deepEqual(stats.sum().ports, [])
 })
+
+test('sums the refusals of live and dead workers, and keeps the latest source', () => {
+  const stats = new StatsAggregator()
+  const load = { slots: 1, maxSlots: 9, bound: 'memory', headBytes: 0 } as const
+  const refused = (count: number, lastAtMs: number, lastSource: string): IngressCounts => ({
+    ...none,
+    load: { ...load, refusals: [{ reason: 'source-share', count, lastAtMs, lastSource }] },
+  })
+  const [first, second] = [{}, {}]
+  stats.report(first, refused(2, 20, 'late'))
+  stats.retire(first)
+  stats.report(second, refused(3, 10, 'early'))
+  assert.deepEqual(stats.sum(), refused(5, 20, 'late'))
+})

@@ -61,6 +61,7 @@ beforeEach(() => {
   const traffic = new TrafficStatsMap()
   const onExhausted = assert.fail
   server = new TunnelServer({
+    admitsStream: () => true,
     loop,
     clock,
     routes,

@@ -11,6 +11,7 @@ import type { Dialer } from '#ingress/upstream/dialer.ts'
 import { ActiveConnections, LoadBalancer } from '#ingress/upstream/load-balancer.ts'
 import { RouteIndex } from '#ingress/upstream/route-index.ts'
 import { FakeClock } from '#test/support/fakes/fake-clock.ts'
+import { testCounts, testLoad } from '../test-load.ts'
 import { endpointOf, buildTable } from '../test-routes.ts'
 
 const self = nodeId('0'.repeat(25))
@@ -87,7 +88,8 @@ beforeEach(() => {
     datagrams,
     activeConnections,
     balancer: new LoadBalancer({ routes, dialer, random }, activeConnections),
-    limiter: new ConnectionLimiter([ConnectionLimiter.allocateMemory()], 0, 1),
+    limiter: new ConnectionLimiter(testCounts(), () => {}),
+    load: testLoad(),
     listenerStats: listenerStats,
     maxFlows: 8192,
   })
@@ -113,6 +115,14 @@ function receive(text: string, source = '192.0.2.1', sourcePort = 1): void {
 }
 
 const traffic = () => listenerStats.of(`service-web/udp/${port}`)
+
+test('evicts the flows of a source that fills the table, and not those of others', () => {
+  receive('first', '192.0.2.1')
+  for (let at = 0; at < 5000; at++) receive('flood', `2001:db8::${at + 1}`)
+  for (let at = 0; at < 10; at++) receive('late', `10.0.0.${at}`)
+  assert.equal(traffic().open, 4096)
+  assert.deepEqual([upstreams[0]?.isClosed, upstreams[1]?.isClosed], [false, true])
+})
 
 test('evicts the least recently active flows under a flood of forged sources', () => {
   receive('first', '192.0.2.1')

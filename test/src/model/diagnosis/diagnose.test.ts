@@ -276,3 +276,19 @@ test('a routing fault is named, and explains the probes that fail because of it'
   assert.match(findings[0] ?? '', /n1: the gateway 10.0.0.1 of net is also an address, a router/)
   assert.match(findings[1] ?? '', /n2: the packets of net are not routed to its bridge/)
 })
+
+const loadFindings = (slots: number, reason: string, ageMs: number): string => {
+  const refusals = [{ reason, lastAtMs: nowMs - ageMs, lastSource: '192.0.2.7' }]
+  const load = { slots, maxSlots: 440, bound: 'descriptors', refusals } as const
+  return findingsOf({ observations: { n2: { load } } }).join('\n')
+}
+
+test('warns of a full ingress and of its own recent refusals, but not of fixed limits', () => {
+  assert.match(
+    loadFindings(0, 'source-share', 120_000),
+    /heaviest clients, last 192\.0\.2\.7, 2 min ago/,
+  )
+  assert.match(loadFindings(400, 'inflightreq', 0), /holds 400 of at most 440 sockets and requests/)
+  assert.equal(loadFindings(0, 'source-share', 2 * dayMs), '')
+  assert.equal(loadFindings(0, 'max-requests', 0), '')
+})

@@ -1,0 +1,33 @@
+import type { Claim } from '../limits/claim.ts'
+import type { Listener } from '../upstream/route-index.ts'
+import type { DownstreamPeer } from './forwarding.ts'
+import { refusalReplyOf, type LocalReply } from './local-reply.ts'
+import type { RequestHead } from './message.ts'
+
+/**
+ * Counts a new request against its client, before it is routed. Returns the reply if a limit
+ * refuses it. The claim must be released in both cases.
+ *
+ * @param client - The peer's address, or the one that a trusted proxy has stated.
+ */
+export function admitRequest(
+  claim: Claim,
+  head: RequestHead,
+  client: string,
+  peer: DownstreamPeer,
+  { port, options }: Listener,
+): LocalReply | null {
+  // Subrequests have no port. Like a proxy's own requests, they are made for many clients.
+  claim.begin(client, port === 0 || (peer.isTrusted && client === peer.address))
+  return refusalReplyOf(
+    claim.takeRequestOfSource(port, options.maxRequestsPerSource) ??
+      claim.takeRequest() ??
+      claim.takeHead(sizeOf(head), options.maxHeadMemoryBytes),
+  )
+}
+
+/** The fields follow the request line. */
+function sizeOf({ fields, methodFrom, targetTo }: RequestHead): number {
+  const fieldsTo = fields.fieldCount === 0 ? 0 : fields.valueTo(fields.fieldCount - 1)
+  return Math.max(fieldsTo, targetTo) - methodFrom
+}

@@ -1,0 +1,141 @@
+import { sourceKeyOf } from '#mesh/base/ip-address.ts'
+import type { RefusalReason } from '#wire/ingress-counts.ts'
+import { headCostKib, headOnsets, onsets } from './capacity.ts'
+import type { Holder, LoadTarget, NodeLoad } from './node-load.ts'
+import { countTables } from './shared-counts.ts'
+
+/** The source of a datagram can be forged, so flows must not count against its connections. */
+const udpScope = 1
+
+/**
+ * What one connection, UDP flow or request holds of the node. Each `take…` method returns null if
+ * it has succeeded, and otherwise why not. In both cases `release` must follow. A claim can be used
+ * again after that, and does not allocate.
+ */
+export class Claim implements Holder {
+  sourceKey = 0
+  prefixKey = 0
+  isProxy = false
+  readonly #load: NodeLoad
+  readonly #scope: number
+  #address: string | null = null
+  #slots = 0
+  #headKib = 0
+  #target: LoadTarget | null = null
+  /** Its keys in `countTables.fixed`. Null until a fixed limit applies. */
+  #fixedKeys: number[] | null = null
+
+  constructor(load: NodeLoad, protocol: 'tcp' | 'udp' = 'tcp') {
+    this.#load = load
+    this.#scope = protocol === 'udp' ? udpScope : 0
+  }
+
+  /** Releases what it holds, and from now on counts for the client at `address`. */
+  begin(address: string, isProxy: boolean): this {
+    this.release()
+    this.isProxy = isProxy
+    if (address === this.#address) return this
+    const { counts } = this.#load
+    const source = sourceKeyOf(address)
+    const prefixTo = source.lastIndexOf(':')
+    this.#address = address
+    this.sourceKey = counts.keyOf(source, this.#scope)
+    this.prefixKey = prefixTo < 0 ? 0 : counts.keyOf(source.slice(0, prefixTo), this.#scope)
+    return this
+  }
+
+  /** Takes a slot for a client's connection or flow. */
+  takeConnection(): RefusalReason | null {
+    return this.#takeSlot(onsets.connections)
+  }
+
+  /** Takes a slot for a request, or for the upstream side of a TCP connection. */
+  takeRequest(): RefusalReason | null {
+    return this.#takeSlot(onsets.requests)
+  }
+
+  /** Counts a slot for something that has begun, and so cannot be refused. */
+  addSlot(): void {
+    this.#slots += 1
+    this.#load.addSlots(this, 1)
+  }
+
+  /** Counts a request against `max-requests-per-source` of a port. */
+  takeRequestOfSource(port: number, max: number | undefined): RefusalReason | null {
+    if (max === undefined || this.isProxy) return null
+    return this.takeFixed('', this.sourceKey ^ port, max, 'max-requests-per-source')
+  }
+
+  /** Counts it against its upstream. `max` is the fixed limit `max-requests`. */
+  takeTarget(target: LoadTarget, max?: number): RefusalReason | null {
+    const { counts } = this.#load
+    this.#releaseTarget()
+    if (max === undefined) counts.add(countTables.targets, target.countKey, 1)
+    else if (!counts.tryIncrement(countTables.targets, target.countKey, max)) {
+      return this.#refuse('max-requests')
+    }
+    this.#target = target
+    return this.#refuse(this.#load.checkTarget(this, target))
+  }
+
+  /** Counts it against a limit of `max` for all claims with the same `name` and `scope`. */
+  takeFixed(name: string, scope: number, max: number, reason: RefusalReason): RefusalReason | null {
+    const { counts } = this.#load
+    const key = counts.keyOf(name, scope)
+    if (!counts.tryIncrement(countTables.fixed, key, max)) return this.#refuse(reason)
+    this.#fixedKeys ??= []
+    this.#fixedKeys.push(key)
+    return null
+  }
+
+  /**
+   * Takes the memory for a head that has grown to `bytes`.
+   *
+   * @param maxBytes - The fixed limit `max-header-memory`.
+   */
+  takeHead(
+    bytes: number,
+    maxBytes: number | undefined,
+    onset: number = headOnsets.heads,
+  ): RefusalReason | null {
+    const kib = headCostKib(bytes)
+    if (kib <= this.#headKib) return null
+    this.#load.addHeadMemory(this, kib - this.#headKib)
+    this.#headKib = kib
+    if (this.#load.admitsHeadMemory(this, onset, maxBytes)) return null
+    this.releaseHead()
+    return this.#refuse('header-memory')
+  }
+
+  releaseHead(): void {
+    if (this.#headKib > 0) this.#load.addHeadMemory(this, -this.#headKib)
+    this.#headKib = 0
+  }
+
+  /** Frees all that it holds. It may be called again. */
+  release(): void {
+    if (this.#slots > 0) this.#load.addSlots(this, -this.#slots)
+    this.#slots = 0
+    this.releaseHead()
+    this.#releaseTarget()
+    const keys = this.#fixedKeys
+    for (let key = keys?.pop(); key !== undefined; key = keys?.pop()) {
+      this.#load.counts.add(countTables.fixed, key, -1)
+    }
+  }
+
+  #takeSlot(onset: number): RefusalReason | null {
+    this.addSlot()
+    return this.#load.admitsSlot(this, onset) ? null : this.#refuse('source-share')
+  }
+
+  #releaseTarget(): void {
+    if (this.#target !== null) this.#load.counts.add(countTables.targets, this.#target.countKey, -1)
+    this.#target = null
+  }
+
+  #refuse(reason: RefusalReason | null): RefusalReason | null {
+    if (reason !== null) this.#load.recordRefusal(reason, this.#address ?? '')
+    return reason
+  }
+}

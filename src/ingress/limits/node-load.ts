@@ -1,0 +1,226 @@
+import type { Clock } from '#mesh/base/clock.ts'
+import type { NodeId } from '#mesh/base/ids.ts'
+import { sourceKeyOf } from '#mesh/base/ip-address.ts'
+import type { LoadCounts, RefusalCount, RefusalReason } from '#wire/ingress-counts.ts'
+import { exceedsShare, marginOf, onsets, type IngressCapacity } from './capacity.ts'
+import { countTables, totalCells, type SharedCounts } from './shared-counts.ts'
+
+/** What a `NodeLoad` needs from its worker. */
+export interface NodeLoadDeps {
+  readonly clock: Clock
+  /** The open sockets of this thread, of all kinds. */
+  countSockets(): number
+  /** The streams that this thread has opened to a peer. */
+  countStreamsTo(node: NodeId): number
+  /** The streams that one thread, and that the whole node, can have to one peer. */
+  readonly maxStreams: { readonly perThread: number; readonly perNode: number }
+  /** Idle connections should be closed. It is called from admissions, so it must act later. */
+  onNearlyFull(): void
+  onRefused(reason: RefusalReason, source: string): void
+}
+
+/** The source that slots are counted for. */
+export interface Holder {
+  /** The key of the IPv4 address or IPv6 /64. */
+  readonly sourceKey: number
+  /** The key of the IPv6 /48, or 0. */
+  readonly prefixKey: number
+  /** A trusted proxy carries many clients, so it has no share and is refused last. */
+  readonly isProxy: boolean
+}
+
+/** The tasks that a request or connection may be sent to. */
+export interface LoadTarget {
+  /** Identifies it in `countTables.targets`. */
+  readonly countKey: number
+  readonly endpoints: readonly { readonly node: NodeId }[]
+}
+
+/** Linux has 28,232 local ports by default, for the connections to one task. */
+const localPorts = 28_000
+/** A full tunnel or task is not the fault of a source with fewer slots than this. */
+const minPathSlots = 256
+
+/**
+ * One worker's view of how full the node is. It decides whether a source may have another slot or
+ * more memory for heads. Far from all limits, a decision reads nothing that other threads write.
+ */
+export class NodeLoad {
+  readonly counts: SharedCounts
+  readonly #deps: NodeLoadDeps
+  #capacity: IngressCapacity
+  #margin = 0
+  #threadMargin = 0
+  /** With fewer slots, this thread admits without a look at the others. */
+  #uncheckedSlots = 0
+  /** The slots of this thread's claims. */
+  #claimed = 0
+  /** What this thread has added to the node's count of streams to each peer. */
+  readonly #streams = new Map<NodeId, number>()
+  readonly #refusals = new Map<RefusalReason, RefusalCount>()
+
+  constructor(counts: SharedCounts, capacity: IngressCapacity, deps: NodeLoadDeps) {
+    this.counts = counts
+    this.#deps = deps
+    this.#capacity = capacity
+    this.setCapacity(capacity)
+  }
+
+  setCapacity(capacity: IngressCapacity): void {
+    this.#capacity = capacity
+    this.#margin = marginOf(capacity.slots)
+    this.#threadMargin = marginOf(capacity.threadSlots)
+    // Together, the threads take at most an eighth of the margin unchecked.
+    this.#uncheckedSlots = Math.floor(this.#margin / 8 / this.counts.threads)
+  }
+
+  /** Counts slots for a holder. `delta` is negative to free them. */
+  addSlots({ sourceKey, prefixKey }: Holder, delta: number): void {
+    this.#claimed += delta
+    this.counts.add(countTables.slots, sourceKey, delta)
+    if (prefixKey !== 0) this.counts.add(countTables.slots, prefixKey, delta)
+    this.#publishSlots()
+  }
+
+  /** Whether a holder may keep the slot that was just added. `onset` is one of `onsets`. */
+  admitsSlot({ sourceKey, prefixKey, isProxy }: Holder, onset: number): boolean {
+    if (this.#ownSlots <= this.#uncheckedSlots) return true
+    const used = this.counts.total(totalCells.slots)
+    const headroom = this.#headroom(used)
+    if (headroom >= onset) return true
+    if (headroom < onsets.shedding) this.#deps.onNearlyFull()
+    if (isProxy) return headroom >= 0
+    const held = this.counts.count(countTables.slots, sourceKey)
+    if (exceedsShare(held, used, headroom / onset)) return false
+    if (prefixKey === 0 || headroom >= onsets.prefixes) return true
+    return this.counts.count(countTables.slots, prefixKey) <= used / 2
+  }
+
+  /** Returns why the request or connection that was just added to `target` must be refused, or null. */
+  checkTarget(holder: Holder, target: LoadTarget): RefusalReason | null {
+    if (this.#ownSlots <= this.#uncheckedSlots) return null
+    const used = this.counts.total(totalCells.slots)
+    if (this.#headroom(used) < onsets.upstreams) {
+      if (this.counts.count(countTables.targets, target.countKey) > used / 4)
+        return 'upstream-share'
+    }
+    const { perThread, perNode } = this.#deps.maxStreams
+    if (holder.isProxy || used < perThread / 2) return null
+    const held = this.counts.count(countTables.slots, holder.sourceKey)
+    if (held < minPathSlots) return null
+    return exceedsShare(held, perNode, this.#pathHeadroom(target)) ? 'path-share' : null
+  }
+
+  /** Counts memory for heads. `deltaKib` is negative to free it. */
+  addHeadMemory({ sourceKey }: Holder, deltaKib: number): void {
+    this.counts.add(countTables.heads, sourceKey, deltaKib)
+    this.counts.addToTotal(totalCells.headKib, deltaKib)
+  }
+
+  /** Whether a holder may keep the memory that was just added. `onset` is one of `headOnsets`. */
+  admitsHeadMemory(
+    { sourceKey, isProxy }: Holder,
+    onset: number,
+    maxBytes = this.#capacity.headBytes,
+  ): boolean {
+    const maxKib = maxBytes / 1024
+    const used = this.counts.total(totalCells.headKib)
+    const held = isProxy ? 0 : this.counts.count(countTables.heads, sourceKey)
+    return !exceedsShare(held, used, (maxKib - used) / (maxKib * onset))
+  }
+
+  /** Whether a node that has `streams` to this thread may open another. Its clients are unknown. */
+  admitsPeerStream(node: NodeId, streams: number): boolean {
+    this.#publishSlots()
+    if (this.#ownSlots <= this.#uncheckedSlots) return true
+    const headroom = this.#headroom(this.counts.total(totalCells.slots))
+    const isHeavy =
+      streams > this.#uncheckedSlots &&
+      exceedsShare(streams, this.#ownSlots, headroom / onsets.heavyPeers)
+    if (!isHeavy && headroom > onsets.peers) return true
+    this.recordRefusal('peer', node)
+    return false
+  }
+
+  /** Whether idle connections should be closed. */
+  get isNearlyFull(): boolean {
+    this.#publishSlots()
+    return this.#headroom(this.counts.total(totalCells.slots)) < onsets.shedding
+  }
+
+  /** Whether an idle connection of the client at `address` should be closed now. */
+  shouldShed(address: string): boolean {
+    const used = this.counts.total(totalCells.slots)
+    const headroom = this.#headroom(used)
+    if (headroom >= onsets.shedding) return false
+    const held = this.counts.count(countTables.slots, this.counts.keyOf(sourceKeyOf(address)))
+    // Before any other measure refuses light sources, their idle connections may be closed too.
+    const left = (headroom - onsets.prefixes) / (onsets.shedding - onsets.prefixes)
+    if (!exceedsShare(held, used, left)) return false
+    this.recordRefusal('idle-closed', address)
+    return true
+  }
+
+  recordRefusal(reason: RefusalReason, source: string): void {
+    const count = (this.#refusals.get(reason)?.count ?? 0) + 1
+    const lastAtMs = this.#deps.clock.nowMs()
+    this.#refusals.set(reason, { reason, count, lastAtMs, lastSource: source })
+    this.#deps.onRefused(reason, source)
+  }
+
+  /** Returns the counters, and updates what other threads know of this one. Call it periodically. */
+  report(): LoadCounts {
+    this.#publishSlots()
+    for (const node of this.#streams.keys()) {
+      if (this.#publishStreams(node) === 0) this.#streams.delete(node)
+    }
+    return {
+      slots: this.counts.total(totalCells.slots),
+      maxSlots: this.#capacity.slots,
+      bound: this.#capacity.bound,
+      headBytes: 1024 * this.counts.total(totalCells.headKib),
+      refusals: [...this.#refusals.values()],
+    }
+  }
+
+  /** A request to another node or over HTTP/2 has no socket, and an idle socket has no claim. */
+  get #ownSlots(): number {
+    return Math.max(this.#claimed, this.#deps.countSockets())
+  }
+
+  #publishSlots(): void {
+    this.counts.setOwnTotal(totalCells.slots, this.#ownSlots)
+  }
+
+  /** Returns the free slots of the process or of this thread, in margins, whichever is less. */
+  #headroom(used: number): number {
+    const { slots, threadSlots } = this.#capacity
+    const ofThread = (threadSlots - this.#ownSlots) / this.#threadMargin
+    return Math.min((slots - used) / this.#margin, ofThread)
+  }
+
+  /** Returns the least headroom of the local ports and the tunnels on the way to the tasks. */
+  #pathHeadroom({ countKey, endpoints }: LoadTarget): number {
+    const { perThread, perNode } = this.#deps.maxStreams
+    const open = this.counts.count(countTables.targets, countKey)
+    let headroom = (Math.max(1, endpoints.length) * localPorts - open) / (localPorts / 16)
+    for (const { node } of endpoints) {
+      const own = this.#publishStreams(node)
+      if (own === 0) continue
+      const all = this.counts.count(countTables.targets, this.counts.keyOf(node))
+      const ofThread = (perThread - own) / (perThread / 48)
+      headroom = Math.min(headroom, ofThread, (perNode - all) / (perNode / 16))
+    }
+    return headroom
+  }
+
+  /** Returns this thread's streams to a peer. */
+  #publishStreams(node: NodeId): number {
+    const open = this.#deps.countStreamsTo(node)
+    const published = this.#streams.get(node) ?? 0
+    if (open === published) return open
+    this.counts.add(countTables.targets, this.counts.keyOf(node), open - published)
+    this.#streams.set(node, open)
+    return open
+  }
+}

@@ -1,0 +1,115 @@
+import { fmix32, fnv1a, fnvBasis } from '#mesh/base/hash.ts'
+
+/** Each table is a sketch of its own, so that large counts in one do not distort another. */
+export const countTables = {
+  /** What `inflightreq`, `inflightconn` and `max-requests-per-source` count. */
+  fixed: 0,
+  /** The slots of each source. */
+  slots: 1,
+  /** The KiB that the request heads of each source take. */
+  heads: 2,
+  /** The requests and connections of each upstream, and the streams to each peer. */
+  targets: 3,
+  /** The connections of each source at each port. */
+  connections: 4,
+} as const
+
+/** One of `countTables`. */
+export type CountTable = (typeof countTables)[keyof typeof countTables]
+
+/** The cells that hold exact totals. The cells of `portCell` follow them. */
+export const totalCells = { slots: 0, headKib: 1 } as const
+
+const firstPortCell = 16
+const firstSketchCell = firstPortCell + 2 * 65_536
+const rowBits = 15
+const rowCells = 2 ** rowBits
+const tableCells = 3 * rowCells
+
+/** Returns the cell that holds the exact number of connections of a port. */
+export const portCell = (protocol: 'tcp' | 'udp', port: number): number =>
+  firstPortCell + port + (protocol === 'udp' ? 65_536 : 0)
+
+/** A key has one cell in each of three rows. Two keys rarely share all three. */
+const cellOf = (table: CountTable, row: number, key: number): number =>
+  firstSketchCell +
+  table * tableCells +
+  row * rowCells +
+  (Math.imul(key, row === 0 ? 1 : row === 1 ? 0x85ebca6b : 0x9e3779b1) >>> (32 - rowBits))
+
+/**
+ * Counts across all worker threads, without locks.
+ *
+ * Each thread writes to its own shared buffer and reads those of all threads, so the counts of a
+ * dead thread can be cleared with its buffer. Keys are counted in a count-min sketch (Cormode and
+ * Muthukrishnan 2005), which has a fixed size and can only overestimate.
+ */
+export class SharedCounts {
+  readonly #all: readonly Int32Array[]
+  readonly #own: Int32Array
+  readonly #basis: number
+
+  /**
+   * @param seed - The hash seed. It is the same in all threads, and secret so that clients cannot
+   *   provoke collisions.
+   */
+  constructor(memories: readonly SharedArrayBuffer[], threadIndex: number, seed: number) {
+    this.#all = memories.map((memory) => new Int32Array(memory))
+    this.#own = this.#all[threadIndex] ?? new Int32Array(SharedCounts.allocateMemory())
+    this.#basis = fnvBasis ^ seed
+  }
+
+  /** Allocates the zeroed buffer of one thread. Pages that are never touched cost nothing. */
+  static allocateMemory(): SharedArrayBuffer {
+    const tables = Object.keys(countTables).length
+    return new SharedArrayBuffer(4 * (firstSketchCell + tables * tableCells))
+  }
+
+  get threads(): number {
+    return this.#all.length
+  }
+
+  /** Returns the key of `text`. Another `scope`, which may itself be a key, gives another key. */
+  keyOf(text: string, scope = 0): number {
+    return fmix32(fnv1a(text, this.#basis ^ scope)) | 0
+  }
+
+  /** Adds without a memory barrier, so other threads may see it a moment later. */
+  add(table: CountTable, key: number, delta: number): void {
+    const own = this.#own
+    for (let row = 0; row < 3; row++) {
+      const cell = cellOf(table, row, key)
+      own[cell] = (own[cell] ?? 0) + delta
+    }
+  }
+
+  /** Adds one unless the count would exceed `max`. Two threads cannot both take the last unit. */
+  tryIncrement(table: CountTable, key: number, max: number): boolean {
+    for (let row = 0; row < 3; row++) Atomics.add(this.#own, cellOf(table, row, key), 1)
+    if (this.count(table, key) <= max) return true
+    this.add(table, key, -1)
+    return false
+  }
+
+  count(table: CountTable, key: number): number {
+    let min = this.total(cellOf(table, 0, key))
+    for (let row = 1; row < 3; row++) min = Math.min(min, this.total(cellOf(table, row, key)))
+    return min
+  }
+
+  /** Adds to an exact total, with a memory barrier. */
+  addToTotal(cell: number, delta: number): void {
+    Atomics.add(this.#own, cell, delta)
+  }
+
+  /** Replaces this thread's part of an exact total. */
+  setOwnTotal(cell: number, value: number): void {
+    this.#own[cell] = value
+  }
+
+  total(cell: number): number {
+    let sum = 0
+    for (const cells of this.#all) sum += Atomics.load(cells, cell)
+    return sum
+  }
+}
