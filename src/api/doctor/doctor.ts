@@ -182,7 +182,11 @@ async function examine(context: ApiContext): Promise<Examination> {
     edgeCertificates: context.isManager
       ? reportCertificates(catalog, demandOf(catalog), nowMs)
       : [],
-    routes: examineRoutes(context.localView(), context.deps.failingServers()),
+    routes: examineRoutes(
+      context.localView(),
+      context.deps.failingServers(),
+      context.deps.node.self,
+    ),
     networks: networksOf(catalog).flatMap(({ name, isIngress }) => (isIngress ? [] : name)),
     backups: context.isManager ? backupOverviewOf(catalog, nowMs) : null,
     jobs: services.flatMap((service) => {

@@ -1,4 +1,5 @@
 // The routers of the edge as operators see them: in `GET /mesh/routes`, and in warnings at deploy.
+import type { NodeId } from '#mesh/base/ids.ts'
 import type { CatalogReader } from '#mesh/catalog/types.ts'
 import type { LinkedRouter } from '#model/edge/build-routes.ts'
 import type { CompiledEdge } from '#model/edge/compile.ts'
@@ -86,6 +87,7 @@ const labelledContainers = ({ catalog, observed }: ClusterView): string[] =>
 export function examineRoutes(
   view: ClusterView,
   failures: ServerFailures,
+  self: NodeId,
 ): RouteExamination | null {
   const compiled = compiledEdgeOf(view.catalog)
   if (compiled === null) return null
@@ -105,6 +107,7 @@ export function examineRoutes(
           : `${ownerOf(linked)}: route ${linked.router.name}: ${shorten(linked.conflict)}`,
       ),
     ],
+    trust: trustWarnings(compiled.settings.Trust, containerSourcesOf(view, self)),
     failingServers: [...failures].map(([server, reason]) => `${server} (${reason})`),
     labelledContainers: labelledContainers(view),
   }

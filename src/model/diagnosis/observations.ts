@@ -190,6 +190,8 @@ export interface RouteExamination {
   readonly broken: readonly string[]
   /** Routes that have lost their requests to another stack, or that lead past a guard. */
   readonly conflicts: readonly string[]
+  /** Where the ranges of `--trust` include containers, or leave them out. */
+  readonly trust: readonly string[]
   /** The servers outside the cluster that fail the health checks of the coordinator. */
   readonly failingServers: readonly string[]
   /** The stand-alone containers whose labels ask for routes. */

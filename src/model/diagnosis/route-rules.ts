@@ -14,12 +14,15 @@ const finding = (Problem: string, Remedy: string): Finding => ({
 /** Reports routes of the edge that reach no target or are in conflict, and labels that the edge does not read. */
 export function checkRoutes({ routes }: Examination): Finding[] {
   if (!routes) return []
-  const { broken, conflicts, failingServers, labelledContainers } = routes
+  const { broken, conflicts, trust, failingServers, labelledContainers } = routes
   const findings = [...conflicts, ...broken]
     .slice(0, maxBrokenRoutes)
     .map((text) =>
       finding(text, 'correct the label or the file; `meshctl route ls` lists all problems'),
     )
+  for (const text of trust.slice(0, maxBrokenRoutes)) {
+    findings.push(finding(text, 'list the proxies exactly with `meshctl edge enable --trust`'))
+  }
   if (failingServers.length > 0) {
     const problem = `the health check fails for ${listOf(failingServers)}`
     findings.push(finding(problem, 'start the server, or correct it with `meshctl edge apply`'))

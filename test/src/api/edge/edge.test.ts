@@ -163,6 +163,8 @@ test('shows the problems of a service at deploy and in route ls, without passwor
 const site = 'Host(`a.test`)'
 const guardedSite = { 'r.z.rule': site, 'r.z.middlewares': 'm', 'm.m.basicauth.users': htpasswd }
 
+const examine = ({ mesh }: ApiServer) => examineRoutes(mesh.view(), new Map(), mesh.self)
+
 const statesOf = async (api: ApiServer): Promise<string> =>
   (await succeeded(run(api, 'route ls --format {{.Name}}:{{.State}}'))).out
     .trim()
@@ -179,13 +181,23 @@ test('the deploy, route ls and doctor say why a route is inactive, until a label
   assert.match(warnings, /^route a is inactive/)
   assert.match(warnings, why)
   assert.match((await succeeded(run(api, 'route ls'))).out, why)
-  assert.match(examineRoutes(api.mesh.view(), new Map())?.broken.join() ?? '', why)
+  assert.match(examine(api)?.broken.join() ?? '', why)
   assert.equal(await statesOf(api), 'a:inactive z:active')
   await succeeded(run(api, 'service update -d --label-add mesh.edge.share-with=new old'))
   assert.equal(await statesOf(api), 'a:active z:active')
   const { err } = await run(api, 'service update -d --label-rm mesh.edge.share-with old')
   assert.match(err, /service new: route a is inactive/)
   assert.doesNotMatch((await api.call('GET', '/services')).text, /Routing/)
+})
+
+test('edge enable and doctor say which networks a trusted range leaves out', async () => {
+  await using api = await startApi()
+  await succeeded(run(api, 'network create --subnet 10.200.1.0/24 tunnel'))
+  const leftOut = /10.128.0.0\/9 leaves out 10.200.1.0\/24/
+  assert.match((await run(api, 'edge enable --trust 10.128.0.0/9')).err, leftOut)
+  assert.match(examine(api)?.trust.join() ?? '', leftOut)
+  await succeeded(run(api, 'edge enable --trust 10.128.0.0/9,10.200.1.0/24'))
+  assert.deepEqual(examine(api)?.trust, [])
 })
 
 test('a restore and a worker know which service is the older one', async () => {
@@ -218,7 +230,7 @@ for (const origin of ['an import', 'version 0.5']) {
       }
     }
     assert.equal(await statesOf(api), 'a:active z:active')
-    assert.match(examineRoutes(api.mesh.view(), new Map())?.conflicts.join() ?? '', /takes its/)
+    assert.match(examine(api)?.conflicts.join() ?? '', /takes its/)
     await succeeded(run(api, 'service update -d --label-add a=b old'))
     await succeeded(
       run(api, `service update -d --label-add traefik.http.routers.b.rule=${site} new`),

@@ -254,12 +254,13 @@ test('reports broken routes, failing servers and the route labels of containers'
     count: 2,
     broken: ['route a is not served'],
     conflicts: ['route b takes its requests'],
+    trust: ['the range includes the nodes'],
     failingServers: ['nas:80'],
     labelledContainers: ['container c'],
   }
   assert.match(
     findingsOf({ routes }).join(),
-    /route b takes.*route a is not served.*fails for nas:80.*labels of container c/,
+    /route b takes.*route a is not served.*includes the nodes.*fails for nas:80.*labels of container c/,
   )
 })
 
