@@ -9,7 +9,7 @@ import * as z from 'zod'
 import type { Clock } from '#mesh/base/clock.ts'
 import type { NodeId } from '#mesh/base/ids.ts'
 import type { Log } from '#mesh/base/log.ts'
-import { bridgeNameOf } from '../containers/docker/container-state.ts'
+import { bridgeNameOf, replyBridgeNameOf } from '../containers/docker/container-state.ts'
 import type { EngineNetwork } from '../containers/engine-networks.ts'
 import type { CommandResult, RunCommand } from './host-command.ts'
 
@@ -150,8 +150,11 @@ export class FirewalldBridges {
     const zones = await readActiveZones(this.#run)
     if (zones === null) return
     if (networks.length === 0) await this.#removeForwardChain()
-    const taskBridge = networks.find(({ name }) => name === bridgeNameOf({ node: this.#self }))
-    const own = networks.filter((each) => each.overlay?.node === this.#self || each === taskBridge)
+    const ownNames = [bridgeNameOf, replyBridgeNameOf].map((nameOf) => nameOf({ node: this.#self }))
+    const taskBridges = networks.filter(({ name }) => ownNames.includes(name))
+    const own = networks.filter(
+      (each) => each.overlay?.node === this.#self || taskBridges.includes(each),
+    )
     const { unbound, stale } = planZoneEntries(
       zones,
       own.flatMap(({ device }) => device ?? []),
@@ -164,7 +167,8 @@ export class FirewalldBridges {
     const { result } = await callFirewalld(this.#run, 'zone.getZones')
     const hasDockerZone = names.safeParse(result).data?.includes('docker') === true
     for (const device of unbound) {
-      if (device === taskBridge?.device && !(await this.#hasEngineRules(device))) continue
+      const isTaskBridge = taskBridges.some((each) => each.device === device)
+      if (isTaskBridge && !(await this.#hasEngineRules(device))) continue
       await this.#change('addInterface', hasDockerZone ? 'docker' : 'trusted', zoneEntryOf(device))
     }
     if (isEngineUnaware) await this.#restoreEngineChains(hasDockerZone)

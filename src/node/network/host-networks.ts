@@ -22,6 +22,7 @@ import {
 import { syncDnsAccess, warnOfInputPolicy } from './dns-access.ts'
 import { Firewall } from './firewall.ts'
 import { FirewalldBridges } from './firewalld.ts'
+import { guardRules, type PeerPorts } from './guard-rules.ts'
 import type { RunCommand } from './host-command.ts'
 import {
   findMissingSupport,
@@ -40,6 +41,7 @@ import { StaleFlows } from './stale-flows.ts'
 export interface HostNetworksDeps {
   readonly self: NodeId
   readonly engine: EngineNetworks
+  readonly config: PeerPorts
   readonly run: RunCommand
   readonly clock: Clock
   readonly log: Log
@@ -358,12 +360,14 @@ export class HostNetworks implements Disposable {
     if (this.#lock === null || table === null || existing === null) return
     const { log } = this.#deps
     const networks = bridgedNetworks(table, existing)
-    const isCheck = this.#isCheckDue && networks.length > 0
+    const isDue = this.#isCheckDue
+    const isCheck = isDue && networks.length > 0
     this.#isCheckDue = false
     // A fault of one step must not hold back the other.
     let reason: string | null = null
     const onError = (error: unknown): void => void (reason = failureReason(error))
     await this.#syncLinks(networks, existing, isCheck).catch(onError)
+    if (isDue) await this.#verifyRules().catch(onError)
     await this.#syncRules(table, networks, isCheck).catch(onError)
     if (reason !== null && reason !== this.#kernelError) {
       log.warn({ reason }, 'cannot set up overlay networks, retrying')
@@ -396,15 +400,18 @@ export class HostNetworks implements Disposable {
     if (this.#missingBridges.length === 0) this.#linksKey = key
   }
 
+  async #verifyRules(): Promise<void> {
+    if (await this.#firewall.verify()) return
+    const message = 'another program changed the nftables rules of overlay networks; restoring them'
+    this.#deps.log.warn({}, message)
+  }
+
   async #syncRules(
     table: NetworkTable,
     networks: readonly OverlayNetwork[],
     isCheck: boolean,
   ): Promise<void> {
-    const { self, run, log, onApplied } = this.#deps
-    if (isCheck && !(await this.#firewall.verify())) {
-      log.warn({}, 'another program changed the nftables rules of overlay networks; restoring them')
-    }
+    const { self, config, run, log, onApplied } = this.#deps
     const engineServers = (table.nameServers ?? []).filter((server) => isIPv4(server))
     const nameServers = [...new Set([...this.#nameServers, ...engineServers])]
     const input = {
@@ -414,7 +421,8 @@ export class HostNetworks implements Disposable {
       replyOnly: this.#replyOnly,
       nameServers,
     }
-    const wasReplaced = await this.#firewall.apply(overlayRules(input))
+    const guards = guardRules(self, this.#existing ?? [], config)
+    const wasReplaced = await this.#firewall.apply({ ...overlayRules(input), ...guards })
     const vips = virtualIpsOf(networks)
     this.#flows.update(vips)
     if (wasReplaced) void this.#flows.sweep(vips)

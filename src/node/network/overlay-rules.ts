@@ -19,7 +19,7 @@ export interface OverlayRulesInput {
   /** Their subnets must not overlap. */
   readonly networks: readonly OverlayNetwork[]
   readonly members: readonly BridgeMember[]
-  /** The addresses on the task bridge of tasks that have only internal networks. */
+  /** See `EngineNetworks.replyOnlyAddresses`. Newer tasks fall under `guard-rules.ts`. */
   readonly replyOnly: readonly string[]
   /** The IPv4 servers to which the engine forwards the queries of a container without `--dns`. */
   readonly nameServers: readonly string[]

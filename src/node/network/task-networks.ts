@@ -10,6 +10,7 @@ import type { NetworkTable } from '#wire/tables/network-table.ts'
 import { DrainAcks, type Gossip } from './drain-acks.ts'
 import type { RouteTable } from '#wire/tables/route-table.ts'
 import type { NetworkFailure } from './engine-plan.ts'
+import type { PeerPorts } from './guard-rules.ts'
 import { runCommand } from './host-command.ts'
 import { HostNetworks } from './host-networks.ts'
 import {
@@ -25,6 +26,7 @@ export interface TaskNetworksDeps {
   readonly node: Gossip
   readonly store: { readonly view: ClusterView }
   readonly engine: EngineNetworks
+  readonly config: PeerPorts
   readonly tables: {
     onNetworks(listener: (table: NetworkTable) => void): () => void
     onRoutes(listener: (table: RouteTable) => void): () => void

@@ -96,6 +96,21 @@ export const trafficScenarios: readonly Scenario[] = [
       assert.match(queries, /^udp .* src=10\.71\.3\.\d+ dst=10\.71\.3\.1 /)
       assert.doesNotMatch(queries, /10\.71\.1\.200/, "a query from another network's address")
 
+      // The default route of the internal task leads to the bridge of its published port.
+      const ownAddresses = (await sh(closed, 'ip -4 -o addr')).match(/(?<=eth\d +inet )[\d.]+/g)
+      assert.equal(ownAddresses?.length, 2)
+      const unused = closed.address.replace(/\d+$/, (last) => (last === '200' ? '201' : '200'))
+      for (const source of [...ownAddresses, unused]) {
+        for (const to of [outside, first.daemon.address])
+          await sh(closed, `echo | socat -u - UDP:${to}:9,ip-transparent,bind=${source}:5398`)
+      }
+      assert.equal(await onHost(first, 'conntrack -L -p udp --orig-port-src 5398'), '')
+      const probes = [2377, 4789, 7946].map(
+        (port) =>
+          `socat -u /dev/null TCP:${second.daemon.address}:${port},connect-timeout=2 && echo ${port} &`,
+      )
+      assert.equal(await sh(other, `exec 2>/dev/null\n${probes.join('\n')}\nwait`), '2377')
+
       for (const [port, task] of [[18_701, other] as const, [18_702, closed] as const]) {
         await waitFor(`port ${port} reaches its task`, async () => {
           const socket = await fixture.connect(first, port)

@@ -19,6 +19,7 @@ const engine: Pick<EngineNetworks, 'list' | 'watch'> = {
 const host = new HostNetworks({
   self: testNodes.self,
   engine: engine as EngineNetworks,
+  config: { gossipPort: 7946, dataPathPort: 4789 },
   run: () => Promise.resolve({ output: '', error: null }),
   clock: new FakeClock(),
   log: silentLog,

@@ -347,7 +347,10 @@ async function contentsOf(engine: LanEngine): Promise<string> {
     await engine.docker('volume', 'ls', '-q'),
     // Networks are compared by name, because the engine recreates its default bridge at each start.
     // The task network is left out: it stays for as long as the node is a member.
-    (await engine.docker('network', 'ls', '--format', '{{.Name}}')).replace(/^meshd-\w+\n/m, ''),
+    (await engine.docker('network', 'ls', '--format', '{{.Name}}')).replace(
+      /^meshd-[\w-]+\n/gm,
+      '',
+    ),
   ].join('\n')
 }
 

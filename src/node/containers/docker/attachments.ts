@@ -26,7 +26,7 @@ export interface AttachmentPlan {
 }
 
 const attachmentsLabel = 'mesh.attachments'
-/** Marks a task that may only reply over the task bridge, because its networks are internal. */
+/** Marks a task of version 0.5 that has only internal networks, and is on the ordinary task bridge. */
 export const replyOnlyLabel = 'mesh.reply-only'
 /** Engine 28 and later order interfaces at random without it. Older ones ignore it. */
 const interfaceOption = 'com.docker.network.endpoint.ifname'
@@ -42,6 +42,10 @@ export function needsTaskBridge(request: ContainerRequest): boolean {
   if (localNetworks.length > 0) return targetPorts.length > 0
   return overlays.length === 0 || targetPorts.length + hostPorts.length > 0
 }
+
+/** Whether a task that needs a task bridge may only reply over it, because its networks are internal. */
+export const isReplyOnly = ({ overlays = [], localNetworks = [] }: ContainerRequest): boolean =>
+  overlays.length > 0 && localNetworks.length === 0
 
 /**
  * Orders a task's networks. The engine gives the default route to the first by name that is not
@@ -74,11 +78,10 @@ export function planAttachments(
     }
   })
   const [first = { network: 'none' }, ...others] = named
-  const isReplyOnly = bridge !== null && overlays.length > 0 && localNetworks.length === 0
   return {
     attachments: [first, ...others],
     ...(bridge !== null && { bridgeAddress: bridge.address }),
-    labels: { [attachmentsLabel]: JSON.stringify(named), [replyOnlyLabel]: String(isReplyOnly) },
+    labels: { [attachmentsLabel]: JSON.stringify(named) },
   }
 }
 

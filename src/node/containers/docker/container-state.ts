@@ -40,6 +40,10 @@ export function ownerLabels(
 export const bridgeNameOf = ({ node }: Pick<ContainerOwner, 'node'>): string =>
   `meshd-${node.slice(0, 12)}`
 
+/** The name of the second task network, over which tasks with only internal networks reply. */
+export const replyBridgeNameOf = (owner: Pick<ContainerOwner, 'node'>): string =>
+  `${bridgeNameOf(owner)}-internal`
+
 /** Returns a container's address on the task network. Most with other networks have none. */
 export const allocatedAddress = (labels: Readonly<Record<string, string>>): string | undefined =>
   labels[addressLabel] || undefined

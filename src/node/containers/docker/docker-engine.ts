@@ -19,6 +19,7 @@ import type { SocketRelay } from '../socket-relay/socket-relay.ts'
 import {
   attachmentsOf,
   endpointOf,
+  isReplyOnly,
   needsTaskBridge,
   planAttachments,
   type AttachmentPlan,
@@ -107,7 +108,7 @@ export class DockerEngine implements ContainerEngine {
   readonly #docker: Docker
   readonly #calls: DockerCalls
   readonly #images: DockerImages
-  readonly #bridge: TaskBridge
+  readonly #bridges: readonly [ordinary: TaskBridge, replyOnly: TaskBridge]
   readonly #scoped: ScopedNetworks
   readonly #relay: SocketRelay | undefined
   readonly #pausedForBackup: ReadonlySet<string> | undefined
@@ -140,7 +141,9 @@ export class DockerEngine implements ContainerEngine {
     this.#scoped = new ScopedNetworks(this.#docker, this.#calls)
     this.#resolvConfs = dataDir === undefined ? null : new ResolvConfFiles(dataDir)
     const shared = { docker: this.#docker, calls: this.#calls, clock }
-    this.#bridge = new TaskBridge(this.#owner, { ...shared, log, disk, clusterAddresses })
+    const bridgeOf = (onlyReplies: boolean): TaskBridge =>
+      new TaskBridge(this.#owner, { ...shared, log, disk, clusterAddresses }, onlyReplies)
+    this.#bridges = [bridgeOf(false), bridgeOf(true)]
     this.#deps = { ...shared, socketPath }
     const follow = (filters: Record<string, string[]>): DockerEvents =>
       new DockerEvents({
@@ -204,7 +207,7 @@ export class DockerEngine implements ContainerEngine {
     try {
       if (!needsTaskBridge(request))
         return await this.#createOn(planAttachments(request, null), request)
-      return await this.#bridge.withAddress((bridge) =>
+      return await this.#bridges[isReplyOnly(request) ? 1 : 0].withAddress((bridge) =>
         this.#createOn(planAttachments(request, bridge), request),
       )
     } catch (error) {
@@ -226,7 +229,8 @@ export class DockerEngine implements ContainerEngine {
     if (stateOf(info, null).started) return
     await this.#calls.run((signal) => this.#requireAccepting(signal))
     // A network is pruned even if containers wait to start on it.
-    if (allocatedAddress(info.Config.Labels) !== undefined) await this.#bridge.ensure()
+    const network = attachmentsOf(info)[0]?.network ?? info.HostConfig.NetworkMode
+    await this.#bridges.find(({ name }) => name === network)?.ensure()
     for (const attachment of attachmentsOf(info)) {
       if (attachment.network in info.NetworkSettings.Networks) continue
       const options = { Container: id, EndpointConfig: endpointOf(attachment) }
@@ -279,7 +283,8 @@ export class DockerEngine implements ContainerEngine {
     const listAll = (): Promise<ContainerInfo[]> => this.#listLabelled()
     const found = await (this.#resolvConfs?.removeUnused(listAll) ?? listAll())
     const live = found.filter(({ State }) => State !== 'exited')
-    await this.#bridge.observe(live.flatMap(({ Labels }) => allocatedAddress(Labels) ?? []))
+    const addresses = live.flatMap(({ Labels }) => allocatedAddress(Labels) ?? [])
+    for (const bridge of this.#bridges) await bridge.observe(addresses)
     this.#hasListed = true
     for (const id of (await this.#relay?.observe(live)) ?? [])
       this.#watchers.forEach(({ onEvent }) => onEvent(id))
@@ -330,7 +335,7 @@ export class DockerEngine implements ContainerEngine {
   async leave(): Promise<void> {
     await this.#relay?.stop()
     await this.#resolvConfs?.removeAll()
-    return this.#bridge.remove()
+    for (const bridge of this.#bridges) await bridge.remove()
   }
 
   /** Ends the event streams. The containers keep running. */

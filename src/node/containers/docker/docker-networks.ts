@@ -11,7 +11,8 @@ import { replyOnlyLabel } from './attachments.ts'
 import type { DockerCalls } from './calls.ts'
 import { allocatedAddress, ownerFilter, type ContainerOwner } from './container-state.ts'
 
-const deviceOption = 'com.docker.network.bridge.name'
+/** The option of a bridge network that names its Linux bridge. */
+export const deviceOption = 'com.docker.network.bridge.name'
 const hostBindingOption = 'com.docker.network.bridge.host_binding_ipv4'
 
 /** The `EngineNetworks` of a Docker engine. */

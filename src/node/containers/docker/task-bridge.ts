@@ -9,7 +9,8 @@ import type { Log } from '#mesh/base/log.ts'
 import { AddressAllocator, chooseSubnet, engineRange } from '#model/task-addresses.ts'
 import { readHostRoutes, readPolicyRoutes } from '#platform/runtime/host-routes.ts'
 import { type DockerCalls, httpStatusOf } from './calls.ts'
-import { bridgeNameOf, type ContainerOwner } from './container-state.ts'
+import { bridgeNameOf, replyBridgeNameOf, type ContainerOwner } from './container-state.ts'
+import { deviceOption } from './docker-networks.ts'
 import { failureReason, engineFault, isUnreachable } from '../engine-fault.ts'
 import { defaultMtu, findSmallUplink, readLinkMtus } from '../link-mtu.ts'
 
@@ -30,7 +31,6 @@ interface BridgeAddress {
   readonly address: string
 }
 
-const statePath = 'task-addresses.json'
 const stateSchema = z.object({
   subnet: z.string().nullable(),
   last: z.string().nullable(),
@@ -53,8 +53,11 @@ const inheritedOptions = new Set([
  * container runs on it (`docker network prune`), so it is looked up before every use.
  */
 export class TaskBridge {
+  /** The network's name on the engine. */
+  readonly name: string
   readonly #owner: ContainerOwner
-  readonly #name: string
+  readonly #statePath: string
+  readonly #ownOptions: Readonly<Record<string, string>>
   readonly #deps: TaskBridgeDeps
   readonly #loaded: Promise<void>
   #allocator = new AddressAllocator()
@@ -63,9 +66,13 @@ export class TaskBridge {
   #lastSave: Promise<void> = Promise.resolve()
   #isSaveQueued = false
 
-  constructor(owner: ContainerOwner, deps: TaskBridgeDeps) {
+  /** @param isReplyOnly - Whether it is the bridge of the tasks that have only internal networks. */
+  constructor(owner: ContainerOwner, deps: TaskBridgeDeps, isReplyOnly = false) {
     this.#owner = owner
-    this.#name = bridgeNameOf(owner)
+    this.name = isReplyOnly ? replyBridgeNameOf(owner) : bridgeNameOf(owner)
+    this.#statePath = isReplyOnly ? 'internal-task-addresses.json' : 'task-addresses.json'
+    // The firewall recognises the bridge by this prefix, also before it exists.
+    this.#ownOptions = isReplyOnly ? { [deviceOption]: `mr-${owner.node.slice(0, 12)}` } : {}
     this.#deps = deps
     this.#loaded = this.#load()
   }
@@ -85,13 +92,13 @@ export class TaskBridge {
     const subnet = await this.ensure()
     const address = this.#allocator.allocate(subnet)
     if (address === null) {
-      const reason = `network ${this.#name} (${subnet}) has no free address`
+      const reason = `network ${this.name} (${subnet}) has no free address`
       const hint = 'addresses of ended tasks are released after 2 minutes'
       throw engineFault('engine/refused', `${reason}: ${hint}`)
     }
     try {
       await this.#save()
-      return await create({ network: this.#name, address })
+      return await create({ network: this.name, address })
     } finally {
       this.#allocator.markCreated(address)
     }
@@ -112,7 +119,7 @@ export class TaskBridge {
   async remove(): Promise<void> {
     const { docker, calls, disk } = this.#deps
     await this.#lastSave
-    await disk.remove(statePath)
+    await disk.remove(this.#statePath)
     const network = await this.#find()
     if (network !== null) await calls.find(() => docker.getNetwork(network.Id).remove())
   }
@@ -132,16 +139,16 @@ export class TaskBridge {
         const reason = failureReason(error)
         const isRace = httpStatusOf(error) === 409 || /overlap/i.test(reason)
         if (isRace && refused.push(subnet) < maxCreateAttempts) continue
-        throw engineFault('engine/refused', `cannot create network ${this.#name}: ${reason}`, error)
+        throw engineFault('engine/refused', `cannot create network ${this.name}: ${reason}`, error)
       }
     }
   }
 
   async #find(): Promise<NetworkInspectInfo | null> {
     const { docker, calls } = this.#deps
-    const network = await calls.find(() => docker.getNetwork(this.#name).inspect())
+    const network = await calls.find(() => docker.getNetwork(this.name).inspect())
     if (network === null || network.Labels?.['mesh.node'] === this.#owner.node) return network
-    const reason = `network ${this.#name} exists, but meshd did not create it`
+    const reason = `network ${this.name} exists, but meshd did not create it`
     throw engineFault('engine/refused', `${reason}: remove it with docker network rm`)
   }
 
@@ -162,7 +169,7 @@ export class TaskBridge {
     })
     if (subnet === null) {
       const remedy = "remove unused networks, or extend the engine's default-address-pools"
-      throw engineFault('engine/refused', `no free subnet for network ${this.#name}: ${remedy}`)
+      throw engineFault('engine/refused', `no free subnet for network ${this.name}: ${remedy}`)
     }
     const defaults = Object.entries(networks.find(({ Name }) => Name === 'bridge')?.Options ?? {})
     const options = Object.fromEntries(defaults.filter(([name]) => inheritedOptions.has(name)))
@@ -178,27 +185,31 @@ export class TaskBridge {
     const { gateway, range } = engineRange(subnet)
     await calls.run(() =>
       docker.createNetwork({
-        Name: this.#name,
+        Name: this.name,
         Driver: 'bridge',
         CheckDuplicate: true,
         EnableIPv6: false,
         IPAM: { Driver: 'default', Config: [{ Subnet: subnet, IPRange: range, Gateway: gateway }] },
-        Options: { ...options, 'com.docker.network.bridge.enable_icc': 'false' },
+        Options: {
+          ...options,
+          ...this.#ownOptions,
+          'com.docker.network.bridge.enable_icc': 'false',
+        },
         Labels: { 'mesh.cluster': this.#owner.cluster, 'mesh.node': this.#owner.node },
       }),
     )
-    log.info({ network: this.#name, subnet }, 'created the task network')
+    log.info({ network: this.name, subnet }, 'created the task network')
   }
 
   async #load(): Promise<void> {
     try {
-      const bytes = await this.#deps.disk.read(statePath)
+      const bytes = await this.#deps.disk.read(this.#statePath)
       if (bytes === null) return
       const state = stateSchema.parse(JSON.parse(Buffer.from(bytes).toString()))
       this.#subnet = state.subnet
       this.#allocator = new AddressAllocator(state)
     } catch (error) {
-      this.#deps.log.warn({ path: statePath, error }, 'cannot read the saved task addresses')
+      this.#deps.log.warn({ path: this.#statePath, error }, 'cannot read the saved task addresses')
     }
   }
 
@@ -209,10 +220,10 @@ export class TaskBridge {
     const write = (): Promise<void> => {
       this.#isSaveQueued = false
       const state = { subnet: this.#subnet, ...this.#allocator.saved }
-      return this.#deps.disk.replace(statePath, Buffer.from(JSON.stringify(state)))
+      return this.#deps.disk.replace(this.#statePath, Buffer.from(JSON.stringify(state)))
     }
     this.#lastSave = this.#lastSave.then(write).catch((error: unknown) => {
-      this.#deps.log.warn({ path: statePath, error }, 'cannot save the task addresses')
+      this.#deps.log.warn({ path: this.#statePath, error }, 'cannot save the task addresses')
     })
     return this.#lastSave
   }

@@ -1,7 +1,11 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import type { ContainerRequest, OverlayAttachment } from '#node/containers/container-engine.ts'
-import { needsTaskBridge, planAttachments } from '#node/containers/docker/attachments.ts'
+import {
+  isReplyOnly,
+  needsTaskBridge,
+  planAttachments,
+} from '#node/containers/docker/attachments.ts'
 import { resolvConfOf, withOverlayDns } from '#node/containers/docker/resolv-conf.ts'
 import { containerRequest } from '../container-request.ts'
 
@@ -38,10 +42,9 @@ test('eth0 is the network with the default route, whatever the order in the spec
 })
 
 test('a task with only internal networks may only reply over the task bridge', () => {
-  const bridge = { network: 'meshd-n', address: '172.18.1.1' }
-  const labelOf = (overlays: OverlayAttachment[]) =>
-    planAttachments(request({ overlays }), bridge).labels['mesh.reply-only']
-  assert.deepEqual([labelOf([closed]), labelOf([])], ['true', 'false'])
+  const localNetworks = [{ name: 'lan' }]
+  const requests = [{ overlays: [closed] }, {}, { overlays: [closed], localNetworks }].map(request)
+  assert.deepEqual(requests.map(isReplyOnly), [true, false, false])
 })
 
 test("the host's network gets none of the aliases that a stack adds", () => {
