@@ -1,4 +1,5 @@
 import { Command, CommanderError } from 'commander'
+import { withEscapedControls } from './output/control-characters.ts'
 import { productVersion } from '#platform/runtime/paths.ts'
 import { openClient, type ConnectionFlags, type LocalSession } from './session/connection.ts'
 import { addConnectionFlags, addDockerAliases, firstWord } from './global-flags.ts'
@@ -40,7 +41,8 @@ const commandModules: readonly CommandModule[] = [
 ]
 
 /** Runs one meshctl command line, and resolves with its exit code. */
-export async function runMeshctl(args: readonly string[], io: CliIo): Promise<number> {
+export async function runMeshctl(args: readonly string[], rawIo: CliIo): Promise<number> {
+  const io = withEscapedControls(rawIo)
   const program = await createProgram(io, args)
   try {
     await program.parseAsync(args, { from: 'user' })

@@ -13,6 +13,7 @@ import type { ComposeService } from '../schema/compose-file.ts'
 import { entryOf, positionOf } from '../schema/shape.ts'
 import { Diagnostics, reject, type SourcePosition } from '../syntax/diagnostics.ts'
 import { compact, plainMap, withNamespace } from './container-spec.ts'
+import { warnOfHostAccess } from './host-access.ts'
 import { predefinedNetworks, toServiceSpec, type ConversionContext } from './service-spec.ts'
 import { checkNames, clusterName, serviceName } from './swarm-limits.ts'
 
@@ -93,6 +94,7 @@ export function toStack(context: ConversionContext): Stack | null {
     data: dataKinds.flatMap((kind) => toDataObjects(kind, context)),
     services: [...dependencies].flatMap(([key, own]) => {
       const service = entryOf(project.services, key) ?? {}
+      warnOfHostAccess(service, diagnostics)
       const isAwaited = awaited.has(serviceName(project, key))
       const spec = diagnostics.attempt(() => toServiceSpec(key, service, isAwaited, context))
       return spec === undefined

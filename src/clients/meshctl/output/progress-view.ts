@@ -1,5 +1,6 @@
 import { taskStates } from '#model/docker.ts'
 import type { ApiTask } from '#model/responses/objects.ts'
+import { escapeControls } from './control-characters.ts'
 import { truncate } from './format.ts'
 import type { CliIo } from '../session/session.ts'
 import type { ServiceProgress } from './progress.ts'
@@ -60,16 +61,16 @@ export class LiveLines {
 
   render(lines: readonly string[]): void {
     const width = Math.max(20, this.#io.columns - 1)
-    const text = lines.map((line) => `${truncate(line, width)}\x1b[K\n`).join('')
+    const text = lines.map((line) => `${truncate(escapeControls(line), width)}\x1b[K\n`).join('')
     if (text === this.#lastText) return
-    this.#io.out(`${this.#cursorToTop()}\x1b[J${text}`)
+    this.#io.out(`${this.#cursorToTop()}\x1b[J${text}`, 'raw')
     this.#lineCount = lines.length
     this.#lastText = text
   }
 
   /** Prints a permanent line above them. */
   printLine(line: string): void {
-    this.#io.out(`${this.#cursorToTop()}\x1b[J${line}\n${this.#lastText}`)
+    this.#io.out(`${this.#cursorToTop()}\x1b[J${escapeControls(line)}\n${this.#lastText}`, 'raw')
   }
 
   end(): void {

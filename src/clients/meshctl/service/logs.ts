@@ -53,8 +53,8 @@ export async function showLogs(
   const decoders = { stdout: new StringDecoder('utf8'), stderr: new StringDecoder('utf8') }
   for await (const { stream, message } of frames) {
     const text = isRaw ? message : await prefixTaskName(Buffer.from(message), names, flags)
-    if (stream === 'stderr') io.err(decoders.stderr.write(text))
-    else io.out(decoders.stdout.write(text))
+    if (stream === 'stderr') io.err(decoders.stderr.write(text), 'raw')
+    else io.out(decoders.stdout.write(text), 'raw')
   }
 }
 

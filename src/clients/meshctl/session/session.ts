@@ -83,8 +83,9 @@ export function printWarnings({ io }: Session, { Warnings }: WriteResult): void 
 
 /** The terminal, the environment and the clock, which tests replace with fakes. */
 export interface CliIo {
-  out(text: string): void
-  err(text: string): void
+  /** With `raw`, control characters reach the terminal. */
+  out(text: string, mode?: 'raw'): void
+  err(text: string, mode?: 'raw'): void
   /** Reads one line from the terminal without echo, or from a pipe. */
   readSecret(prompt: string): Promise<string>
   /** Prints `prompt` to standard error, and reads one line. */

@@ -1,15 +1,15 @@
 // Loads the Compose files that the flags select, and prints what is wrong with them.
-import { existsSync, readFileSync, statSync } from 'node:fs'
-import { buffer } from 'node:stream/consumers'
+import { existsSync } from 'node:fs'
 import { stringify } from 'yaml'
 import { loadProject } from '../../compose/load.ts'
 import { printProject, type ComposeProject, type ReadFile } from '../../compose/project.ts'
 import { toStack, type Stack } from '../../compose/stack/stack.ts'
 import { Diagnostics, formatDiagnostic } from '../../compose/syntax/diagnostics.ts'
-import { CommandError, exitCodes, toCommandError, usageError } from '../session/command-error.ts'
+import { CommandError, exitCodes, usageError } from '../session/command-error.ts'
 import { FlagValues } from '../flags/flag-values.ts'
 import { oneOf } from '../flags/value-parsers.ts'
 import type { CliIo, Session } from '../session/session.ts'
+import { openProjectFiles } from './project-files.ts'
 
 /** `stack config`. It needs no daemon. */
 export async function showConfig(
@@ -20,7 +20,7 @@ export async function showConfig(
   const flags = new FlagValues(options, io.env)
   const format = oneOf('--format', flags.text('format') ?? 'yaml', ['yaml', 'json'])
   const diagnostics = diagnosticsFor(flags)
-  const project = orFail(io, diagnostics, await load(io, name, flags, diagnostics))
+  const project = orFail(io, diagnostics, (await load(io, name, flags, diagnostics)).project)
   const model = printProject(project, { escapes: flags.isOn('skip-interpolation') !== true })
   io.out(format === 'json' ? `${JSON.stringify(model, null, 2)}\n` : toYaml(model))
 }
@@ -40,7 +40,7 @@ export async function loadStack(
   flags: FlagValues,
 ): Promise<Stack> {
   const diagnostics = diagnosticsFor(flags)
-  const project = await load(io, name, flags, diagnostics)
+  const { project, readFile } = await load(io, name, flags, diagnostics)
   return orFail(io, diagnostics, project && toStack({ project, diagnostics, readFile }))
 }
 
@@ -54,43 +54,27 @@ async function load(
   name: string | undefined,
   flags: FlagValues,
   diagnostics: Diagnostics,
-): Promise<ComposeProject | null> {
+): Promise<{ project: ComposeProject | null; readFile: ReadFile }> {
   if (name?.trim() === '') throw usageError('the name of the stack is empty')
   const given = flags.texts('compose-file')?.flatMap((list) => list.split(','))
   const files = given ?? defaultFiles.filter((file) => existsSync(file)).slice(0, 1)
   if (files.length === 0)
     throw usageError('there is no compose.yaml in this folder', 'name a file with -c')
-  const input = files.includes('-') ? await buffer(io.input()) : ''
+  const envFiles = flags.texts('env-file')
+  const readFile = await openProjectFiles(io, { files, envFiles }, diagnostics)
   const compat = oneOf('--compat', flags.text('compat') ?? 'compose', ['compose', 'swarm'])
   const options = {
     name,
     files,
     workingDirectory: process.cwd(),
     env: io.env,
-    readFile: (path: string) => (path === '-' ? input : readFile(path)),
-    envFiles: flags.texts('env-file'),
+    readFile,
+    envFiles,
     profiles: flags.texts('profile'),
     isSwarmCompatible: compat === 'swarm',
     skipsInterpolation: flags.isOn('skip-interpolation') === true,
   }
-  return loadProject(options, diagnostics)
-}
-
-const maxFileBytes = 16 * 1024 * 1024
-
-/** A pipe, such as that of `-c <(…)`, can be read only once. */
-const pipes = new Map<string, Uint8Array>()
-
-const readFile: ReadFile = (path) => {
-  try {
-    const stats = statSync(path)
-    if (stats.size > maxFileBytes) return 'it is larger than 16 MiB'
-    return stats.isFile()
-      ? readFileSync(path)
-      : pipes.getOrInsertComputed(path, () => readFileSync(path))
-  } catch (error) {
-    return toCommandError(error).message.replace(/^E[A-Z]+: ([^,]*).*/s, '$1')
-  }
+  return { project: loadProject(options, diagnostics), readFile }
 }
 
 const maxErrors = 20

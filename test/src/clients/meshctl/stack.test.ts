@@ -1,5 +1,5 @@
 import assert from 'node:assert/strict'
-import { mkdtempSync, rmSync, writeFileSync } from 'node:fs'
+import { mkdirSync, mkdtempSync, realpathSync, rmSync, symlinkSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { test } from 'node:test'
@@ -269,4 +269,52 @@ test('a paused update is no failure if every task of the new spec has completed'
   assert.equal(failureOf('complete', ['t']), null)
   assert.notEqual(failureOf('complete', []), null)
   assert.notEqual(failureOf('failed', ['t']), null)
+})
+
+test('a file from outside the project and a mount of a system folder get a warning', async (t) => {
+  const dir = realpathSync(mkdtempSync(join(tmpdir(), 'stack-')))
+  t.after(() => rmSync(dir, { recursive: true }))
+  mkdirSync(join(dir, 'app'))
+  for (const file of ['app/own.env', 'app.env', 'key', 'given.env'])
+    writeFileSync(join(dir, file), 'A=1')
+  symlinkSync('../key', join(dir, 'app/link'))
+  const mounts = ['/:/host:ro', '/var/run:/r', '/var/run/docker.sock:/s', '/etc/localtime:/t']
+  const service = {
+    image: 'i',
+    env_file: ['own.env', '../app.env'],
+    secrets: ['k'],
+    volumes: mounts,
+  }
+  const file = join(dir, 'app/compose.yaml')
+  writeFileSync(
+    file,
+    JSON.stringify({ services: { a: service }, secrets: { k: { file: 'link' } } }),
+  )
+  await using server = await startApi()
+  const args = ['stack', 'deploy', '--dry-run', '-c', file, '--env-file', `${dir}/given.env`, 's']
+  const { code, err } = await meshctl(server.socketPath, args)
+  assert.equal(code, 0, err)
+  assert.deepEqual(err.replaceAll(`warning: ${dir}/`, '').trim().split('\n'), [
+    "app.env: the stack reads this file, which is outside the project's folder",
+    "key: the stack reads this file, which is outside the project's folder",
+    'app/compose.yaml:1: services.a.volumes[0]: the service can read / of its node',
+    'app/compose.yaml:1: services.a.volumes[1]: the service can read and change /var/run of its node',
+  ])
+})
+
+test('a file without an end, and standard input, have a size limit', async () => {
+  const config = (input: string) => meshctl('/absent', ['stack', 'config', '-c', '-'], { input })
+  const device = await config('services: {a: {image: i, env_file: /dev/zero}}')
+  assert.match(device.err, /cannot read \/dev\/zero: it is larger than 16 MiB/)
+  assert.match((await config('#'.repeat(16 * 1024 * 1024 + 1))).err, /larger than 16 MiB/)
+})
+
+test('control characters reach a pipe, and not the terminal', async () => {
+  await using server = await startApi()
+  const invalid = await deploy(server, 'services: {a: {image: i, "\\e[1mbold": 1}}')
+  assert.match(invalid.err, /^error: -:1: services\.a\.\\x1b\[1mbold/)
+  await deploy(server, 'services: {a: {image: i, deploy: {labels: {a: "\\e[1m"}}}}', ['-d'])
+  const args = ['service', 'inspect', '--format', '{{.Spec.Labels.a}}', 's_a']
+  assert.equal((await meshctl(server.socketPath, args, { isTerminal: true })).out, '\\x1b[1m\n')
+  assert.equal((await meshctl(server.socketPath, args)).out, '\x1b[1m\n')
 })

@@ -1,0 +1,17 @@
+// Keeps control characters in files, labels and the errors of tasks away from the terminal.
+import type { CliIo } from '../session/session.ts'
+
+/** Replaces each control character, except tab and the ends of lines, by an escape such as `\x1b`. */
+export const escapeControls = (text: string): string =>
+  text.replace(
+    /(?!\t|\r?\n)\p{Cc}/gu,
+    (control) => `\\x${control.charCodeAt(0).toString(16).padStart(2, '0')}`,
+  )
+
+/** Escapes all messages, and the output if it goes to a terminal. A pipe gets the exact data. */
+export const withEscapedControls = (io: CliIo): CliIo => ({
+  ...io,
+  out: (text, mode) => io.out(mode === 'raw' || !io.isTerminal ? text : escapeControls(text)),
+  err: (text, mode) => io.err(mode === 'raw' ? text : escapeControls(text)),
+  readLine: (prompt) => io.readLine(escapeControls(prompt)),
+})

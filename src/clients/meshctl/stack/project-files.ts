@@ -1,0 +1,85 @@
+// Reads the local files of a stack, within a size limit, and warns of those outside its project.
+import { closeSync, existsSync, openSync, readSync, realpathSync, statSync } from 'node:fs'
+import { dirname, resolve } from 'node:path'
+import type { Readable } from 'node:stream'
+import type { ReadFile } from '../../compose/project.ts'
+import type { Diagnostics } from '../../compose/syntax/diagnostics.ts'
+import { toCommandError } from '../session/command-error.ts'
+import type { CliIo } from '../session/session.ts'
+
+const maxFileBytes = 16 * 1024 * 1024
+const tooLarge = 'it is larger than 16 MiB'
+
+/** The paths that the operator gave on the command line. `-` is standard input. */
+interface NamedFiles {
+  readonly files: readonly string[]
+  readonly envFiles?: readonly string[] | undefined
+}
+
+/** Returns the reader for one command. It reads each file once, because a pipe allows no more. */
+export async function openProjectFiles(
+  io: CliIo,
+  { files, envFiles = [] }: NamedFiles,
+  diagnostics: Diagnostics,
+): Promise<ReadFile> {
+  const contents = new Map<string, Uint8Array | string>()
+  if (files.includes('-')) contents.set('-', await readStream(io.input()))
+  const named = [...files, ...envFiles].map(realPathOf)
+  const folders = files.map(projectFolderOf)
+  const isOutside = (real: string): boolean =>
+    !named.includes(real) && !folders.some((folder) => real.startsWith(folder))
+  return (path) =>
+    contents.getOrInsertComputed(path, () => {
+      const content = readBounded(path)
+      const real = realPathOf(path)
+      if (content.length > 0 && typeof content !== 'string' && isOutside(real)) {
+        const message = "the stack reads this file, which is outside the project's folder"
+        diagnostics.warn({ file: real, line: 0, key: '' }, message)
+      }
+      return content
+    })
+}
+
+/** Ends with a slash. For standard input and pipes it is the working directory. */
+function projectFolderOf(file: string): string {
+  const isFile = file !== '-' && existsSync(file) && statSync(file).isFile()
+  return realPathOf(isFile ? dirname(file) : '.').replace(/\/?$/, '/')
+}
+
+function realPathOf(path: string): string {
+  try {
+    return realpathSync(path)
+  } catch {
+    return resolve(path)
+  }
+}
+
+async function readStream(stream: Readable): Promise<Uint8Array | string> {
+  const chunks: Buffer[] = []
+  let size = 0
+  for await (const chunk of stream as AsyncIterable<Buffer>) {
+    size += chunk.length
+    if (size > maxFileBytes) return tooLarge
+    chunks.push(chunk)
+  }
+  return Buffer.concat(chunks)
+}
+
+/** The size that `stat` reports is 0 for pipes and devices, so the bytes are counted. */
+function readBounded(path: string): Uint8Array | string {
+  try {
+    using stack = new DisposableStack()
+    const fd = stack.adopt(openSync(path, 'r'), closeSync)
+    const buffer = Buffer.allocUnsafe(64 * 1024)
+    const chunks: Buffer[] = []
+    for (let size = 0; size <= maxFileBytes;) {
+      const count = readSync(fd, buffer)
+      if (count === 0) return Buffer.concat(chunks)
+      chunks.push(Buffer.from(buffer.subarray(0, count)))
+      size += count
+    }
+    return tooLarge
+  } catch (error) {
+    return toCommandError(error).message.replace(/^E[A-Z]+: ([^,]*).*/s, '$1')
+  }
+}
