@@ -129,7 +129,7 @@ const firewallProfiles = {
 const isDocument = (path: string): boolean => basename(path) !== 'db_password.txt'
 
 function copyDocuments(folder: string): void {
-  for (const path of ['README.md', 'docs']) {
+  for (const path of ['README.md', 'SECURITY.md', 'docs']) {
     cpSync(join(productRoot, path), join(folder, path), { recursive: true, filter: isDocument })
   }
 }

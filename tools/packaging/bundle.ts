@@ -1,7 +1,7 @@
-// Bundles the entry scripts with their libraries, and collects the licences of those libraries.
+// Bundles the entry scripts with their libraries.
 
 import { EventEmitter } from 'node:events'
-import { globSync, mkdirSync, readFileSync, writeFileSync } from 'node:fs'
+import { mkdirSync, writeFileSync } from 'node:fs'
 import { builtinModules, isBuiltin } from 'node:module'
 import { join } from 'node:path'
 import { build, type BuildOptions, type Metafile, type Plugin } from 'esbuild'
@@ -11,8 +11,10 @@ import {
   dashboardPath,
   entrySources,
   productRoot,
+  productVersion,
   whoamiSource,
 } from '#platform/runtime/paths.ts'
+import { billOfMaterials, librariesOf, licensesOf } from './third-party.ts'
 
 /** CommonJS libraries expect these, and an ES module does not have them. */
 const commonJsGlobals = `const { url: __moduleUrl, dirname: __dirname } = import.meta;
@@ -94,14 +96,19 @@ const withoutUiBuilder: Plugin = {
 }
 
 /**
- * Writes `lib` and `THIRD-PARTY-LICENSES` into `directory`. Each script is bundled by itself, so it
+ * Writes `lib`, `THIRD-PARTY-LICENSES` and `sbom.cdx.json` into `directory`.
+ *
+ * Each script is bundled by itself, so it
  * holds only the code that it uses, and what it imports on demand goes into chunks. V8 keeps the
  * source text in memory, so comments and white space are removed. Names stay, for stack traces.
  *
  * @returns esbuild's description of the files, by the source of their script.
  * @throws Error if esbuild reports an error or a warning.
  */
-export async function writeBundle(directory: string): Promise<Map<string, Metafile>> {
+export async function writeBundle(
+  directory: string,
+  version = productVersion,
+): Promise<Map<string, Metafile>> {
   const bundle = async (source: string, options: BuildOptions): Promise<Metafile> => {
     const { metafile, warnings } = await build({
       ...options,
@@ -137,23 +144,8 @@ export async function writeBundle(directory: string): Promise<Map<string, Metafi
   mkdirSync(join(directory, dashboardPath), { recursive: true })
   for (const [name, data] of ui.files) writeFileSync(join(directory, dashboardPath, name), data)
   const inputs = [...metafiles.values()].flatMap((metafile) => Object.keys(metafile.inputs))
-  writeFileSync(join(directory, 'THIRD-PARTY-LICENSES'), licensesOf([...inputs, ...ui.inputs]))
+  const libraries = librariesOf([...inputs, ...ui.inputs])
+  writeFileSync(join(directory, 'THIRD-PARTY-LICENSES'), licensesOf(libraries))
+  writeFileSync(join(directory, 'sbom.cdx.json'), billOfMaterials(version, libraries))
   return metafiles
-}
-
-function licensesOf(inputs: readonly string[]): string {
-  const folders = inputs.flatMap(
-    (input) => /^.*node_modules\/(?:@[^/]+\/)?[^/]+/.exec(input)?.[0] ?? [],
-  )
-  return [...new Set(folders)]
-    .toSorted()
-    .map((folder) => {
-      const cwd = join(productRoot, folder)
-      const read = (file: string): string => readFileSync(join(cwd, file), 'utf8')
-      const { name, version, license } = JSON.parse(read('package.json')) as Record<string, unknown>
-      const title = [name, version, license].filter((part) => typeof part === 'string').join(' ')
-      const texts = globSync('{LICEN[SC]E,[Ll]icen[sc]e,NOTICE}*', { cwd }).toSorted().map(read)
-      return [`== ${title} ==`, ...texts].join('\n\n')
-    })
-    .join('\n\n')
 }

@@ -42,7 +42,7 @@ export interface ReleaseOptions {
 export async function buildRelease(options: ReleaseOptions): Promise<void> {
   const { directory, version = productVersion, node = process.execPath } = options
   const write = (path: string, text: string): void => writeTreeFile(join(directory, path), text)
-  await writeBundle(directory)
+  await writeBundle(directory, version)
   write('package.json', `${JSON.stringify({ name: 'meshd', version, type: 'module' })}\n`)
   write('LICENSE', readSourceFile('LICENSE'))
   for (const program of ['meshd', 'meshctl'] as const) {
