@@ -181,6 +181,7 @@ export const notInRotation: Readonly<Record<string, string>> = {
   'test/long/dashboard/browser.test.ts': 'it measures CPU time',
   'test/long/doctor/hosts.test.ts': 'it waits for the doctor for several minutes',
   'test/long/engines.test.ts': 'its long scenarios rotate one by one',
+  'test/long/exec-memory.test.ts': 'it needs valgrind, and takes minutes',
   'test/long/hosts/host-services.test.ts': 'it builds Debian systems, and takes minutes',
   'test/long/lifecycle/disk-faults.test.ts': 'it needs loop devices, and takes three minutes',
   'test/long/lifecycle/upgrade-from-05.test.ts': 'it needs the npm registry',

@@ -1,0 +1,197 @@
+// Sends every route of the API as each role, and compares the result with docs/security.md.
+import assert from 'node:assert/strict'
+import { generateKeyPairSync } from 'node:crypto'
+import { once } from 'node:events'
+import { readFileSync } from 'node:fs'
+import { request, type IncomingMessage } from 'node:http'
+import { join } from 'node:path'
+import { test } from 'node:test'
+import { gunzipSync } from 'node:zlib'
+import { routes } from '#api/routes.ts'
+import { userCaOf, userRoles, type UserRole } from '#model/cluster/user.ts'
+import { toJson } from '#model/catalog-object.ts'
+import { selfSigned } from '#test/support/acme/key-pairs.ts'
+import { startApi, type ApiServer } from '#test/support/api-server.ts'
+
+type Route = (typeof routes)[number]
+
+/** The pieces of text that must stay with some roles, by their row in the page. */
+type Canaries = Readonly<Record<string, string>>
+
+const keyLine = (pem = ''): string => pem.split('\n')[2] ?? ''
+
+async function send(server: ApiServer, method: string, path: string, more: object, body = '') {
+  const outgoing = request({ socketPath: server.socketPath, method, path, agent: false, ...more })
+  const [response] = (await once(outgoing.end(body), 'response')) as [IncomingMessage]
+  const chunks: Buffer[] = []
+  for await (const chunk of response as AsyncIterable<Buffer>) {
+    chunks.push(chunk)
+    // This stream has no end. Its first line has the whole state.
+    if (path === '/mesh/watch' && chunk.includes('\n')) break
+  }
+  return { status: response.statusCode, bytes: Buffer.concat(chunks) }
+}
+
+/** Stores one of each credential. The user `admin` must be the caller. */
+async function plantCanaries(server: ApiServer): Promise<Canaries> {
+  const post = async (path: string, body: object, headers = {}): Promise<string> => {
+    const { status = 0, bytes } = await send(
+      server,
+      'POST',
+      path,
+      { headers },
+      JSON.stringify(body),
+    )
+    assert.ok(status < 300, `${path}: ${String(bytes)}`)
+    return String(bytes)
+  }
+  const { ID } = JSON.parse(
+    await post('/secrets/create', { Name: 'canary', Data: btoa('canary-of-secret') }),
+  ) as { ID: string }
+  await post('/configs/create', { Name: 'canary', Data: btoa('canary-of-config') })
+  await post('/networks/create', { Name: 'canary', Driver: 'overlay' })
+  const File = { Name: 'a', UID: '0', GID: '0', Mode: 0o444 }
+  const Secrets = [{ SecretID: ID, SecretName: 'canary', File }]
+  const ContainerSpec = { Image: 'a', Env: ['A=canary-of-variable'], Secrets }
+  const auth = btoa(JSON.stringify({ username: 'a', password: 'canary-of-registry' }))
+  const service = { Name: 'canary', TaskTemplate: { ContainerSpec } }
+  await post('/services/create', service, { 'x-registry-auth': auth })
+  const headers = { customRequestHeaders: { 'X-Token': 'canary-of-dynamic-file' } }
+  await post('/mesh/edge', {
+    Enabled: true,
+    Dynamic: { http: { middlewares: { a: { headers } } } },
+  })
+  const { cert, key } = selfSigned(['canary'])
+  await post('/mesh/certificates', { ChainPem: cert, KeyPem: key })
+  const target = { Name: 'canary', Address: 's3:host/a', Schedule: '@daily', TimeZone: 'UTC' }
+  const body = toJson({ ...target, Password: 'canary-of-backups' })
+  server.mesh.apply([
+    { kind: 'create', object: { kind: 'backup-target', id: 'canary', claims: [], body } },
+  ])
+  const { JoinTokens, Version, Spec } = (await server.call('GET', '/swarm')).json as {
+    JoinTokens: { Manager: string }
+    Version: { Index: number }
+    Spec: object
+  }
+  const EncryptionConfig = { AutoLockManagers: true }
+  await post(`/swarm/update?version=${Version.Index}`, { ...Spec, EncryptionConfig })
+  const { UnlockKey } = (await server.call('GET', '/swarm/unlockkey')).json as { UnlockKey: string }
+  const { catalog } = server.mesh.view()
+  const cluster = JSON.stringify(catalog.list('cluster'))
+  const caKey = /PRIVATE KEY-----\\n.*?\\n(.*?)\\n/.exec(cluster)?.[1]
+  return {
+    'Environment variables': 'canary-of-variable',
+    'The data of configs': 'canary-of-config',
+    "The edge's dynamic file": 'canary-of-dynamic-file',
+    'The data of secrets': 'canary-of-secret',
+    'Passwords of registries': 'canary-of-registry',
+    "Keys of the edge's certificates": keyLine(key),
+    'Passwords of backup targets': 'canary-of-backups',
+    'Join tokens': JoinTokens.Manager.split('-').at(-1) ?? '',
+    'The unlock key': UnlockKey.replace('SWMKEY-1-', ''),
+    "The key of the nodes' CA": caKey ?? '',
+    "The key of the users' CA": keyLine(userCaOf(catalog)?.KeyPem),
+  }
+}
+
+/** Returns the text of a response, and whatever it holds in gzip or base64. */
+function decodedText(bytes: Buffer): string {
+  const at = bytes.indexOf(Buffer.from([0x1f, 0x8b, 0x08]))
+  const text = String(at === -1 ? bytes : gunzipSync(bytes.subarray(at)))
+  const words = text.match(/[\w+/-]{16,}/g) ?? []
+  return [text, ...words.map((word) => String(Buffer.from(word, 'base64')))].join('\n')
+}
+
+const queries: Readonly<Record<string, string>> = {
+  '/events': '?since=1&until=0s',
+  '/services/{}/logs': '?stdout=1&details=1',
+  '/tasks/{}/logs': '?stdout=1&details=1',
+}
+
+/** A read names each object in turn. A write has an invalid body, and names no object. */
+function pathsOf({ method, path }: Route, names: readonly string[]): string[] {
+  const parameters = method === 'GET' ? names : ['absent']
+  const paths = parameters.map((name) => path.replace(/\{\*?\}/, name) + (queries[path] ?? ''))
+  return [...new Set(paths)]
+}
+
+/** The first segment of a path, or the first two of meshd's own. */
+const resourceOf = ({ path }: Route): string => /^(?:\/mesh)?\/[^/]+/.exec(path)?.[0] ?? path
+
+/** Returns the rows of the table whose first heading is `heading`, without padding. */
+function tableOfPage(heading: string): string[][] {
+  const page = readFileSync(join(import.meta.dirname, '../../../../docs/security.md'), 'utf8')
+  const table = page.split('\n\n').find((block) => block.startsWith(`| ${heading} `)) ?? ''
+  const rows = table.trim().split('\n').slice(2)
+  return rows.map((row) => row.split(/ *\| */).slice(1, -1))
+}
+
+async function addUsers(server: ApiServer): Promise<Map<UserRole, string>> {
+  const { publicKey } = generateKeyPairSync('ec', { namedCurve: 'P-256' })
+  const PublicKeyPem = publicKey.export({ type: 'spki', format: 'pem' })
+  const ids = new Map<UserRole, string>()
+  for (const Role of userRoles) {
+    const { json } = await server.call('POST', '/mesh/users/create', {
+      Name: Role,
+      Role,
+      PublicKeyPem,
+    })
+    ids.set(Role, (json as { ID: string }).ID)
+  }
+  return ids
+}
+
+test('each role reaches the routes and the credentials that the page lists, and no others', async () => {
+  const options: Parameters<typeof startApi>[1] & { caller: object } = { caller: { kind: 'local' } }
+  await using server = await startApi({}, { ...options, nodes: ['n1'] })
+  const users = await addUsers(server)
+  const canaries = await plantCanaries(server)
+  for (const [name, text] of Object.entries(canaries)) assert.ok(text.length > 15, name)
+  const { catalog } = server.mesh.view()
+  const ids = ['node', 'task', 'certificate']
+    .flatMap((kind) => catalog.list(kind))
+    .map(({ id }) => id)
+
+  const lowestRoles = new Map<Route, UserRole>()
+  const responses = new Map<UserRole, string>()
+  for (const [role, id] of users) {
+    Object.assign(options.caller, { kind: 'user', id, address: '192.0.2.1' })
+    let seen = ''
+    // Reads come first, because some writes need no body.
+    for (const route of routes.toSorted((a, b) => +(b.method === 'GET') - +(a.method === 'GET'))) {
+      for (const path of pathsOf(route, ['canary', ...ids])) {
+        const { status, bytes } = await send(
+          server,
+          route.method,
+          path,
+          {},
+          route.method === 'POST' ? '[' : '',
+        )
+        seen += decodedText(bytes)
+        if (status !== 403) lowestRoles.getOrInsert(route, role)
+        else assert.ok(!lowestRoles.has(route), `${role} may not ${route.method} ${path}`)
+      }
+    }
+    responses.set(role, seen)
+  }
+
+  const rolesOf = (group: readonly Route[]): string =>
+    userRoles.filter((role) => group.some((route) => lowestRoles.get(route) === role)).join(', ')
+  const actual = [...Map.groupBy(routes, resourceOf)].map(([resource, group]) => [
+    resource,
+    rolesOf(group.filter(({ method }) => method === 'GET')),
+    rolesOf(group.filter(({ method }) => method !== 'GET')),
+  ])
+  const documented = tableOfPage('Paths').flatMap(([paths = '', ...roles]) =>
+    paths.split(', ').map((path) => [path.replaceAll('`', ''), ...roles]),
+  )
+  assert.deepEqual(actual.toSorted(), documented.toSorted())
+  const closed = routes.filter((route) => !lowestRoles.has(route)).map(({ path }) => path)
+  assert.deepEqual(closed, ['/swarm/leave'], 'the routes that need the socket')
+
+  const found = Object.entries(canaries).map(([name, text]) => [
+    name,
+    ...userRoles.map((role) => (responses.get(role)?.includes(text) ? 'yes' : 'no')),
+  ])
+  assert.deepEqual(found, tableOfPage('In a response'))
+})
