@@ -22,17 +22,17 @@ fi
 exec postgres -h '*' -k /tmp -F
 `
 
-/** Imports the images of `docs/examples/notes` into all engines. */
+/** The images of `docs/examples/notes`, by tag. */
+export const exampleImages = (): Record<string, ImageContents> => ({
+  'nginx:1': nginx,
+  'postgres:17': postgresImage(postgresEntrypoint, {
+    programs: ['perl'],
+    paths: ['/usr/lib/*/perl-base'],
+  }),
+})
+
+/** Imports the images of the example into all engines. */
 export async function importExampleImages(fixture: EngineFixture): Promise<void> {
-  await Promise.all([
-    importImage(fixture, 'nginx:1', nginx),
-    importImage(
-      fixture,
-      'postgres:17',
-      postgresImage(postgresEntrypoint, {
-        programs: ['perl'],
-        paths: ['/usr/lib/*/perl-base'],
-      }),
-    ),
-  ])
+  const images = Object.entries(exampleImages())
+  await Promise.all(images.map(([tag, contents]) => importImage(fixture, tag, contents)))
 }
