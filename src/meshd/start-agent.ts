@@ -19,7 +19,7 @@ import type { IngressSupervisor } from '#node/ingress-control/ingress-supervisor
 import { networksOf } from '#model/network.ts'
 import { nodesOf } from '#model/node.ts'
 import { taskById, tasksOfNode } from '#model/task.ts'
-import { TaskNetworks } from '#node/network/task-networks.ts'
+import { TaskNetworks } from '#node/network/tasks/task-networks.ts'
 import { isServedElsewhere } from '#node/routing/serving-tasks.ts'
 import { DiskVolumes } from '#node/volumes/local-volumes.ts'
 import { VolumeKeeper } from '#node/volumes/volume-keeper.ts'

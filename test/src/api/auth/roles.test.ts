@@ -185,7 +185,10 @@ test('each role reaches the routes and the credentials that the page lists, and 
   const documented = tableOfPage('Paths').flatMap(([paths = '', ...roles]) =>
     paths.split(', ').map((path) => [path.replaceAll('`', ''), ...roles]),
   )
-  assert.deepEqual(actual.toSorted(), documented.toSorted())
+  assert.deepEqual(
+    actual.map((row) => row.join(' | ')).toSorted(),
+    documented.map((row) => row.join(' | ')).toSorted(),
+  )
   const closed = routes.filter((route) => !lowestRoles.has(route)).map(({ path }) => path)
   assert.deepEqual(closed, ['/swarm/leave'], 'the routes that need the socket')
 

@@ -20,6 +20,8 @@ const deploy = (
 ) =>
   meshctl(server.socketPath, ['stack', 'deploy', '-c', '-', ...flags, 's'], { input, ...options })
 
+const stackConfig = (input: string) => meshctl('/absent', ['stack', 'config', '-c', '-'], { input })
+
 const servicesOf = (server: ApiServer): Service[] =>
   listObjects(server.mesh.view().catalog, 'service').map(({ body }) => body)
 
@@ -303,10 +305,9 @@ test('a file from outside the project and a mount of a system folder get a warni
 })
 
 test('a file without an end, and standard input, have a size limit', async () => {
-  const config = (input: string) => meshctl('/absent', ['stack', 'config', '-c', '-'], { input })
-  const device = await config('services: {a: {image: i, env_file: /dev/zero}}')
+  const device = await stackConfig('services: {a: {image: i, env_file: /dev/zero}}')
   assert.match(device.err, /cannot read \/dev\/zero: it is larger than 16 MiB/)
-  assert.match((await config('#'.repeat(16 * 1024 * 1024 + 1))).err, /larger than 16 MiB/)
+  assert.match((await stackConfig('#'.repeat(16 * 1024 * 1024 + 1))).err, /larger than 16 MiB/)
 })
 
 test('control characters reach a pipe, and not the terminal', async () => {

@@ -4,8 +4,8 @@ import { isInCidr } from '#mesh/base/ipv4.ts'
 import type { Observed } from '#model/observed.ts'
 import { parsePortList } from '#model/port-list.ts'
 import type { NetworkTable, OverlayNetwork } from '#wire/tables/network-table.ts'
-import type { RunCommand } from './host-command.ts'
-import { parseFlows } from './stale-flows.ts'
+import type { RunCommand } from '../host-command.ts'
+import { parseFlows } from '../stale-flows.ts'
 import type { TaskSockets } from './task-sockets.ts'
 
 /** A network of a task, and its address there. */
