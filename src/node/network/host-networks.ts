@@ -421,7 +421,8 @@ export class HostNetworks implements Disposable {
       replyOnly: this.#replyOnly,
       nameServers,
     }
-    const guards = guardRules(self, this.#existing ?? [], config)
+    // A late pass over the engine still lists the task network, which outlives `leave`.
+    const guards = guardRules(self, this.#isLeaving ? [] : (this.#existing ?? []), config)
     const wasReplaced = await this.#firewall.apply({ ...overlayRules(input), ...guards })
     const vips = virtualIpsOf(networks)
     this.#flows.update(vips)
