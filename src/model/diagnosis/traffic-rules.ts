@@ -39,10 +39,10 @@ function* portProblems(
   }
   const labels = (list: typeof ports): string =>
     listOf(list.map(({ port, service }) => `${port} (${service || 'the edge'})`))
-  // The text of a bind error names the port, so a range of ports is grouped without the numbers.
+  // A bind error may name the port, so a range of ports is grouped without it. Addresses count.
   const unbound = ports.filter(({ bindError }) => bindError !== null)
   const causeOf = (it: (typeof ports)[number]): string =>
-    `${it.isPartlyBound} ${it.bindError?.replace(/\d+/g, '')}`
+    `${it.isPartlyBound} ${it.bindError?.replace(/(?<![\w.:])\d+(?![\w.:])/g, '')}`
   for (const same of Map.groupBy(unbound, causeOf).values()) {
     const [reason, Remedy] = splitRemedy(same[0]?.bindError ?? '', 'see `meshctl ingress ls`')
     yield same[0]?.isPartlyBound === true
