@@ -229,7 +229,7 @@ groups:
           description: Each failure resets its connections. The log of the node has the cause.
 
       - alert: MeshdIngressRefusingClients
-        expr: increase(meshd_ingress_refusals_total{reason=~".*-share|header-memory|peer"}[10m]) > 0
+        expr: increase(meshd_ingress_refusals_total{reason=~"source-share|upstream-share|path-share|header-memory|peer"}[10m]) > 0
         labels: { severity: warning }
         annotations:
           summary: The ingress at {{ $labels.instance }} is near a limit, and refuses clients.

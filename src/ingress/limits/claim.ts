@@ -1,7 +1,7 @@
 import { sourceKeyOf } from '#mesh/base/ip-address.ts'
 import type { RefusalReason } from '#wire/ingress-counts.ts'
-import { headCostKib, headOnsets, onsets } from './capacity.ts'
-import type { Holder, LoadTarget, NodeLoad } from './node-load.ts'
+import { headCostKib, headOnsets } from './capacity.ts'
+import type { Holder, LoadTarget, NodeLoad, SlotKind } from './node-load.ts'
 import { countTables } from './shared-counts.ts'
 
 /** The source of a datagram can be forged, so flows must not count against its connections. */
@@ -46,12 +46,12 @@ export class Claim implements Holder {
 
   /** Takes a slot for a client's connection or flow. */
   takeConnection(): RefusalReason | null {
-    return this.#takeSlot(onsets.connections)
+    return this.#takeSlot('connections')
   }
 
   /** Takes a slot for a request, or for the upstream side of a TCP connection. */
   takeRequest(): RefusalReason | null {
-    return this.#takeSlot(onsets.requests)
+    return this.#takeSlot('requests')
   }
 
   /** Counts a slot for something that has begun, and so cannot be refused. */
@@ -96,13 +96,13 @@ export class Claim implements Holder {
   takeHead(
     bytes: number,
     maxBytes: number | undefined,
-    onset: number = headOnsets.heads,
+    kind: keyof typeof headOnsets = 'heads',
   ): RefusalReason | null {
     const kib = headCostKib(bytes)
     if (kib <= this.#headKib) return null
     this.#load.addHeadMemory(this, kib - this.#headKib)
     this.#headKib = kib
-    if (this.#load.admitsHeadMemory(this, onset, maxBytes)) return null
+    if (this.#load.admitsHeadMemory(this, headOnsets[kind], maxBytes)) return null
     this.releaseHead()
     return this.#refuse('header-memory')
   }
@@ -124,9 +124,9 @@ export class Claim implements Holder {
     }
   }
 
-  #takeSlot(onset: number): RefusalReason | null {
+  #takeSlot(kind: SlotKind): RefusalReason | null {
     this.addSlot()
-    return this.#load.admitsSlot(this, onset) ? null : this.#refuse('source-share')
+    return this.#load.admitsSlot(this, kind) ? null : this.#refuse('source-share')
   }
 
   #releaseTarget(): void {

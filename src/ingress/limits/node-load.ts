@@ -36,6 +36,9 @@ export interface LoadTarget {
   readonly endpoints: readonly { readonly node: NodeId }[]
 }
 
+/** Names one of `onsets`. Passing the number instead would allocate it for each request. */
+export type SlotKind = 'connections' | 'requests'
+
 /** Linux has 28,232 local ports by default, for the connections to one task. */
 const localPorts = 28_000
 /** A full tunnel or task is not the fault of a source with fewer slots than this. */
@@ -43,7 +46,7 @@ const minPathSlots = 256
 
 /**
  * One worker's view of how full the node is. It decides whether a source may have another slot or
- * more memory for heads. Far from all limits, a decision reads nothing that other threads write.
+ * more memory for heads. While this thread has few slots, it reads nothing that other threads write.
  */
 export class NodeLoad {
   readonly counts: SharedCounts
@@ -82,11 +85,13 @@ export class NodeLoad {
     this.#publishSlots()
   }
 
-  /** Whether a holder may keep the slot that was just added. `onset` is one of `onsets`. */
-  admitsSlot({ sourceKey, prefixKey, isProxy }: Holder, onset: number): boolean {
+  /** Whether a holder may keep the slot that was just added. */
+  admitsSlot({ sourceKey, prefixKey, isProxy }: Holder, kind: SlotKind): boolean {
     if (this.#ownSlots <= this.#uncheckedSlots) return true
     const used = this.counts.total(totalCells.slots)
+    if (this.#isOutsideMargins(used)) return true
     const headroom = this.#headroom(used)
+    const onset = onsets[kind]
     if (headroom >= onset) return true
     if (headroom < onsets.shedding) this.#deps.onNearlyFull()
     if (isProxy) return headroom >= 0
@@ -100,7 +105,7 @@ export class NodeLoad {
   checkTarget(holder: Holder, target: LoadTarget): RefusalReason | null {
     if (this.#ownSlots <= this.#uncheckedSlots) return null
     const used = this.counts.total(totalCells.slots)
-    if (this.#headroom(used) < onsets.upstreams) {
+    if (!this.#isOutsideMargins(used) && this.#headroom(used) < onsets.upstreams) {
       if (this.counts.count(countTables.targets, target.countKey) > used / 4)
         return 'upstream-share'
     }
@@ -190,6 +195,12 @@ export class NodeLoad {
 
   #publishSlots(): void {
     this.counts.setOwnTotal(totalCells.slots, this.#ownSlots)
+  }
+
+  /** The usual case, in integers. */
+  #isOutsideMargins(used: number): boolean {
+    const { slots, threadSlots } = this.#capacity
+    return slots - used >= this.#margin && threadSlots - this.#ownSlots >= this.#threadMargin
   }
 
   /** Returns the free slots of the process or of this thread, in margins, whichever is less. */

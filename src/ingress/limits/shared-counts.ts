@@ -77,10 +77,13 @@ export class SharedCounts {
   /** Adds without a memory barrier, so other threads may see it a moment later. */
   add(table: CountTable, key: number, delta: number): void {
     const own = this.#own
-    for (let row = 0; row < 3; row++) {
-      const cell = cellOf(table, row, key)
-      own[cell] = (own[cell] ?? 0) + delta
-    }
+    // Each request runs this four times, so the rows are written out.
+    const first = cellOf(table, 0, key)
+    const second = cellOf(table, 1, key)
+    const third = cellOf(table, 2, key)
+    own[first] = (own[first] ?? 0) + delta
+    own[second] = (own[second] ?? 0) + delta
+    own[third] = (own[third] ?? 0) + delta
   }
 
   /** Adds one unless the count would exceed `max`. Two threads cannot both take the last unit. */

@@ -2,7 +2,6 @@ import { TokenBucket } from '#mesh/base/rate-limit.ts'
 import type { ByteStream, ClientStream } from '#platform/io/byte-stream.ts'
 import type { Slab } from '#platform/io/loop.ts'
 import { ObjectPool } from '#platform/io/object-pool.ts'
-import { headOnsets } from '../../limits/capacity.ts'
 import { Claim } from '../../limits/claim.ts'
 import type { Listener } from '../../upstream/route-index.ts'
 import { describePeer, type DownstreamPeer } from '../forwarding.ts'
@@ -185,7 +184,7 @@ export class Http2DownstreamConnection
     const { address, isTrusted } = this.peer
     this.#blockClaim ??= new Claim(this.context.deps.load).begin(address, isTrusted)
     const { maxHeadMemoryBytes } = this.listener.options
-    return this.#blockClaim.takeHead(bytes, maxHeadMemoryBytes, headOnsets.blocks) === null
+    return this.#blockClaim.takeHead(bytes, maxHeadMemoryBytes, 'blocks') === null
   }
 
   protected onUnknownHeaders(id: number, fields: DecodedFields, endsStream: boolean): void {
