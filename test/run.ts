@@ -65,11 +65,16 @@ function plan(): readonly (readonly TestLane[])[] {
 }
 
 const results: JobResult[] = []
+const leftOut: string[] = []
 
 async function runLane({ jobs, concurrency }: TestLane): Promise<void> {
   const queue = jobs.values()
   const work = async (): Promise<void> => {
     for (const job of queue) {
+      if (process.uptime() > (job.latestStartSeconds ?? Infinity)) {
+        leftOut.push(job.name)
+        continue
+      }
       const result = await runJob(job)
       process.stdout.write(`\n# ${timing(result)}\n${result.output}`)
       results.push(result)
@@ -131,6 +136,8 @@ if (values['record-times']) {
 
 console.log(`\nslowest files:\n${slowest.map(timing).join('\n')}`)
 for (const skip of skipped) console.log(`${allowsSkips ? '' : 'must not be '}skipped: ${skip}`)
+for (const name of leftOut)
+  console.log(`left out of the rotation, because the run was slow: ${name}`)
 // Repeated here because often only the end of a long log is kept.
 for (const failure of failed) console.log(`failed: ${failure}`)
 if (isLong && failed.length > 0) console.log(`repeat this run with --seed ${values.seed}`)

@@ -9,6 +9,7 @@ import { join } from 'node:path'
 import { text } from 'node:stream/consumers'
 import { test } from 'node:test'
 import type { ClusterStats } from '#model/stats/stats-api.ts'
+import { setSessionPriority } from '../runner/session-priority.ts'
 import { runProgram } from '../support/daemon.ts'
 import { waitFor } from '../support/eventually.ts'
 import { DashboardSession, nextEvent, readWatch } from '../support/dashboard-session.ts'
@@ -30,6 +31,8 @@ test('npm start serves on three addresses, prints example commands, and leaves n
     detached: true,
     stdio: ['ignore', 'pipe', 'pipe'],
   })
+  // The three nodes share a session. This gives it the CPU share of three daemons of other tests.
+  setSessionPriority(child.pid as number, -5)
   let output = ''
   child.stdout.on('data', (part: Buffer) => (output += part.toString()))
   child.stderr.on('data', (part: Buffer) => (output += part.toString()))

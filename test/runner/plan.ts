@@ -30,6 +30,8 @@ export interface Job {
   readonly testTimeoutMs: number
   /** CPU-bound and independent of real time, so it yields to the tests that have timeouts. */
   readonly isLowPriority: boolean
+  /** If the run is older than this, the job is left out, and the report says so. */
+  readonly latestStartSeconds?: number
 }
 
 export interface TestLane {
@@ -54,6 +56,9 @@ const testTimeoutMs: Partial<Record<Kind, number>> = {
 
 /** A long test that hangs in CI must be reported before CI itself is stopped. */
 const rotationTestTimeoutMs = 400_000
+
+/** A file of the rotation that starts later could take CI beyond its 30 minutes. */
+const rotationLatestStartSeconds = 21 * 60
 
 /** Tests of pure code. They have no hooks and no global state, so one process runs them all. */
 const pureTests =
@@ -214,7 +219,11 @@ export const rotatingJobs = (): Job[] =>
   )
     // CI always has the first run of the files that are slow on both engines.
     .filter(({ name }) => !slowOnBothEngines.includes(name))
-    .map((job) => ({ ...job, testTimeoutMs: rotationTestTimeoutMs }))
+    .map((job) => ({
+      ...job,
+      testTimeoutMs: rotationTestTimeoutMs,
+      latestStartSeconds: rotationLatestStartSeconds,
+    }))
 
 /** Returns the jobs of the long tier that CI adds in a rotation. */
 export function rotationJobs(rotation: number): Job[] {

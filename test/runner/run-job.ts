@@ -1,18 +1,11 @@
 import { spawn, spawnSync } from 'node:child_process'
 import { once } from 'node:events'
-import {
-  closeSync,
-  existsSync,
-  mkdtempSync,
-  openSync,
-  readFileSync,
-  rmSync,
-  writeFileSync,
-} from 'node:fs'
+import { closeSync, existsSync, mkdtempSync, openSync, readFileSync, rmSync } from 'node:fs'
 import { constants, setPriority, tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { root, type Job } from './plan.ts'
 import type { Summary } from './reporter.ts'
+import { setSessionPriority } from './session-priority.ts'
 
 export interface JobResult extends Readonly<Summary> {
   readonly job: Job
@@ -99,12 +92,7 @@ async function runProcess(
 
 function lowerPriority(pid: number): void {
   setPriority(pid, constants.priority.PRIORITY_BELOW_NORMAL)
-  try {
-    // With autogroups, the kernel weighs whole sessions first (sched(7)).
-    writeFileSync(`/proc/${pid}/autogroup`, String(constants.priority.PRIORITY_BELOW_NORMAL))
-  } catch {
-    // This kernel has no autogroups.
-  }
+  setSessionPriority(pid, constants.priority.PRIORITY_BELOW_NORMAL)
 }
 
 function killGroup(pid: number): void {

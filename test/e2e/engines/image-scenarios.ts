@@ -101,6 +101,7 @@ export const imageScenarios: readonly Scenario[] = [
       const image = `${fixture.registries.authenticated.host}/moving:latest`
       await pushImage(fixture, image, '1')
       const flags = ['--with-registry-auth', '--replicas', '3', '--update-parallelism', '0']
+      flags.push('--replicas-max-per-node', '1')
       await createService(fixture, 'moving', flags, [image, ...sleeping])
       await waitForSpread(fixture, 'moving', [1, 1, 1])
       await pushImage(fixture, image, '2')

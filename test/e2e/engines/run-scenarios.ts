@@ -13,7 +13,7 @@ import { logScenarios } from './log-scenarios.ts'
 import { moveScenarios } from './move-scenarios.ts'
 import { nodeScenarios, webScenarios } from './node-scenarios.ts'
 import { placementScenarios } from './placement-scenarios.ts'
-import type { Scenario } from './scenario-context.ts'
+import { createService, removeAndWait, waitForSpread, type Scenario } from './scenario-context.ts'
 import { statsScenarios } from './stats-scenarios.ts'
 import { volumeScenarios } from './volume-scenarios.ts'
 
@@ -101,5 +101,15 @@ export function runScenarios(
   open: () => Promise<EngineFixture>,
   tier: ScenarioTier = 'long',
 ): void {
-  runSuite(engineSuite, runtime, open, tier)
+  const openReady = async (): Promise<EngineFixture> => {
+    await using scope = new AsyncDisposableStack()
+    const fixture = scope.use(await open())
+    // A node takes tasks a moment after it has joined, and the first scenarios expect an even spread.
+    await createService(fixture, 'first', ['--mode', 'global'])
+    await waitForSpread(fixture, 'first', [1, 1, 1])
+    await removeAndWait(fixture, 'first')
+    scope.move()
+    return fixture
+  }
+  runSuite(engineSuite, runtime, openReady, tier)
 }
