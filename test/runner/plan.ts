@@ -165,7 +165,10 @@ export function defaultPlan(): Plan {
   return [[{ jobs, concurrency: 3 }, computeLane(allFiles, {})]]
 }
 
-/** Each of these runs six scenarios at a time on three engines, so two would starve each other. */
+/**
+ * Each of these runs six scenarios at a time on three engines, which takes both cores. Beside other
+ * clusters a container needs many seconds to start, so only low-priority jobs run with them.
+ */
 const isEngineSuite = ({ name }: Job): boolean =>
   /^test\/e2e\/(?:engines|networks|stacks)\.test\.ts$/.test(name)
 
@@ -252,13 +255,15 @@ export function ciPlan(isSelected: Filter, rotation: number | null): Plan {
   return [
     [
       { jobs: scenarios.filter(isEngineSuite), concurrency: 1 },
+      computeLane(files, { MESH_SIM_CPU_SECONDS: '15' }),
+    ],
+    [
       { jobs: slowestFirst(others), concurrency: 2 },
       { jobs: slowestFirst(shorter('integration')), concurrency: 1 },
     ],
     [
       { jobs: last, concurrency: 1 },
       { jobs: shorter('unit'), concurrency: 2 },
-      computeLane(files, { MESH_SIM_CPU_SECONDS: '15' }),
     ],
   ]
 }

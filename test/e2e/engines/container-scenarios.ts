@@ -186,7 +186,8 @@ export const containerScenarios: readonly Scenario[] = [
       const healthFile = join(scratch(fixture), 'well')
       const flags = ['--health-cmd', `test -e ${healthFile} || { echo not well; false; }`]
       flags.push('--health-interval', '300ms', '--health-retries', '3')
-      flags.push('--health-start-period', '5s', '-p', `${healthPort}:80`, ...quickRestart)
+      // The first check that passes ends the start period.
+      flags.push('--health-start-period', '10m', '-p', `${healthPort}:80`, ...quickRestart)
       await createService(fixture, 'well', flags, fixture.web)
       await waitForStatus(fixture, 'well', /^starting /)
       assert.equal(
