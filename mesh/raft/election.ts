@@ -67,9 +67,10 @@ export function recordVote(raft: Raft, message: Message): VoteCount {
  * (Raft thesis §4.2.3).
  */
 export function isInLease(raft: Raft, message: Message): boolean {
-  const { isCheckQuorumOn, electionTicks } = raft.options
   if (isTransfer(message.context)) return false
-  return isCheckQuorumOn && raft.lead !== 0 && raft.electionElapsed < electionTicks
+  return (
+    raft.options.isCheckQuorumOn && raft.lead !== 0 && raft.electionElapsed < raft.electionTicks
+  )
 }
 
 /** Responds to a vote request of the current term, or a pre-vote of the current or a later term. */

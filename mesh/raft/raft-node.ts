@@ -107,6 +107,11 @@ export class RaftNode {
     this.#stepLocal('transfer-leader', { from: to })
   }
 
+  /** Changes the election timeout. Lease-based reads are safe only if it never changes. */
+  setElectionTicks(ticks: number): void {
+    if (ticks !== this.#raft.electionTicks) this.#raft.setElectionTicks(ticks)
+  }
+
   /** For tests: sets the randomised election timeout until the next change of role. */
   overrideElectionTicks(ticks: number): void {
     this.#raft.randomizedElectionTicks = ticks

@@ -55,6 +55,8 @@ export class Raft {
   /** Ticks since the last message from the leader. On the leader, since the last quorum check. */
   electionElapsed = 0
   heartbeatElapsed = 0
+  /** The election timeout in use. It starts as that of the options. */
+  electionTicks: number
   /** In [electionTicks, 2 × electionTicks), so that followers do not all campaign at once. */
   randomizedElectionTicks = 0
 
@@ -78,6 +80,7 @@ export class Raft {
     checkRaftOptions(options)
     this.id = options.id
     this.options = options
+    this.electionTicks = options.electionTicks
     this.#deps = deps
     this.log = new RaftLog(deps.storage, options.maxCommittedBytesPerReady)
     const limits = { maxMessages: options.maxInflightMessages, maxBytes: options.maxInflightBytes }
@@ -188,6 +191,12 @@ export class Raft {
     this.trace('info', `became leader at term ${this.term}`)
   }
 
+  /** Sets the election timeout, and draws a new randomised one. */
+  setElectionTicks(ticks: number): void {
+    this.electionTicks = ticks
+    this.randomizedElectionTicks = ticks + this.#deps.random.below(ticks)
+  }
+
   #reset(term: number): void {
     if (this.term !== term) {
       this.term = term
@@ -196,8 +205,7 @@ export class Raft {
     this.lead = 0
     this.electionElapsed = 0
     this.heartbeatElapsed = 0
-    const { electionTicks } = this.options
-    this.randomizedElectionTicks = electionTicks + this.#deps.random.below(electionTicks)
+    this.setElectionTicks(this.electionTicks)
     this.leadTransferee = 0
     this.tracker.resetVotes()
     this.tracker.resetProgress(this.id, this.log.lastIndex)

@@ -146,7 +146,7 @@ function tickFollower(raft: Raft): void {
 function tickLeader(raft: Raft): void {
   raft.heartbeatElapsed++
   raft.electionElapsed++
-  if (raft.electionElapsed >= raft.options.electionTicks) {
+  if (raft.electionElapsed >= raft.electionTicks) {
     raft.electionElapsed = 0
     if (raft.options.isCheckQuorumOn) {
       step(raft, makeMessage('check-quorum', raft.id, { from: raft.id }))

@@ -17,6 +17,7 @@ import type { LeaderView } from '../mesh-node.ts'
 import { Watchers } from '../watchers.ts'
 import { ConfReconciler } from './conf-reconciler.ts'
 import { DiskQuota } from './disk-quota.ts'
+import { ElectionBackoff } from './election-backoff.ts'
 import { IdleCheckpoint } from './idle-checkpoint.ts'
 import { LeaderDiscovery } from './leader-discovery.ts'
 import { Proposals, type LeaderHint } from './proposals.ts'
@@ -67,6 +68,7 @@ export class Consensus {
   readonly #leaderDiscovery: LeaderDiscovery
   readonly #group: RaftGroup
   readonly #state = new StateMachine()
+  readonly #backoff = new ElectionBackoff(lanRaftOptions.electionTicks)
   readonly #proposals: Proposals
   readonly #reads: ReadBarrier
   readonly #confReconciler: ConfReconciler
@@ -273,6 +275,8 @@ export class Consensus {
 
   #tick(): void {
     if (this.stallError() !== null) return this.#tickStalled()
+    this.#backoff.tick()
+    this.#raft.setElectionTicks(this.#backoff.electionTicks)
     const mayCampaign = this.#removedCheck.mayCampaign()
     if (this.#soft.role === 'leader' || mayCampaign) this.#raft.tick()
     this.#campaignIfSoleVoter()
@@ -321,6 +325,7 @@ export class Consensus {
   #onConnectionChange(node: NodeId, event: 'up' | 'down' | 'refused'): void {
     if (this.#isStopped) return
     this.#removedCheck.onConnectionChange(node, event)
+    if (event !== 'refused' && this.isRaftMember(node)) this.#backoff.reset()
     if (event === 'up') this.#proposals.retryPending()
     else this.#group.idsOf(node).forEach((id) => this.#raft.reportUnreachable(id))
     this.#wake()
@@ -366,6 +371,7 @@ export class Consensus {
     }
     const ready = this.#raft.ready()
     if (!this.#removedCheck.isRemoved) this.#setSoftState(ready.softState)
+    if (ready.messages.some(({ kind }) => kind === 'pre-vote')) this.#backoff.recordElection()
     // These do not depend on the local disk, so followers can write in parallel with the leader.
     this.#sendAll(ready.messages.filter(({ kind }) => !requiresPersistence(kind)))
     await this.#persist(ready)
@@ -452,8 +458,10 @@ export class Consensus {
     const last = this.#leaderView
     if (leader === last.leader && isSelf === last.isSelf && term === last.term) return
     this.#leaderView = { leader, isSelf, term }
+    this.#backoff.recordElection()
     this.#leaderWatchers.emit([this.#leaderView])
-    this.#options.log.info({ leader, term }, 'leader changed')
+    const electionTimeoutMs = this.#backoff.electionTicks * tickMs
+    this.#options.log.info({ leader, term, electionTimeoutMs }, 'leader changed')
   }
 
   #leaderHint(): LeaderHint {
