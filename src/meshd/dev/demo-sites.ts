@@ -11,13 +11,14 @@ const names = ['blog', 'shop']
 /** curl and browsers resolve names under `localhost` to this machine (RFC 6761 §6.3). */
 export const demoHosts = names.map((name) => `${name}.localhost`)
 
-/** Enables the edge, and creates a service with one route for each site. */
+/** Enables the edge, and creates a service with one route for each site that has none. */
 export async function createDemoSites(client: MeshClient): Promise<void> {
   const EntryPoints = Object.entries(demoEdgePorts).map(
     ([Name, Port]) => ({ Name, Protocol: 'tcp', Port }) as const,
   )
   await client.updateEdge({ Enabled: true, EntryPoints })
   for (const [at, Name] of names.entries()) {
+    if ((await client.services({ name: [Name] })).length > 0) continue
     await client.createService({
       Name,
       Labels: { 'mesh.route': `${demoHosts[at]}:80` },

@@ -2,7 +2,9 @@ import { mkdtempSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
+import { retryWhile } from '#mesh/base/backoff.ts'
 import { MeshError } from '#mesh/base/mesh-error.ts'
+import { isTransient } from '#clients/api-client/client-error.ts'
 import { MeshClient } from '#clients/api-client/mesh-client.ts'
 import { startDashboard } from '#clients/dashboard/server/dashboard-server.ts'
 import { waitForSignal } from '#platform/runtime/shutdown.ts'
@@ -14,6 +16,7 @@ import { DevNode, type DevFlags } from './dev-node.ts'
 import { checkPorts, type RequiredPort } from './port-check.ts'
 
 const startTimeoutMs = 150_000
+const maxCreateAttempts = 10
 const stopGraceMs = 15_000
 
 /**
@@ -107,8 +110,11 @@ async function startCluster(
     'all nodes to be ready',
     async (api) => (await countReadyNodes(api)) === count,
   )
-  await createDemo(client, count)
-  await createDemoSites(client)
+  // A busy machine may still be electing a leader.
+  await retryWhile(isTransient, maxCreateAttempts, async () => {
+    await createDemo(client, count)
+    await createDemoSites(client)
+  })
   print('starting the demo services ...')
   await Promise.all(nodes.map((node) => waitForAllTasks(node, count)))
   for (const host of demoHosts) {
