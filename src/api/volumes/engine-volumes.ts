@@ -14,6 +14,8 @@ import { sendJson, type RequestContext } from '../server/request-context.ts'
 export const removalTimeoutMs = 600_000
 /** Covers a drain and the default grace period of 10 s each. */
 const stoppingTasksTimeoutMs = 30_000
+/** The tasks of a service that was just removed stay runnable until this node hears from the leader. */
+const runnableTasksTimeoutMs = 10_000
 const retryDelayMs = 250
 
 const labelsSchema = z.record(z.string(), z.string()).nullish()
@@ -42,27 +44,29 @@ const volumesSchema = z.object({
 export async function removeEngineVolume(context: ApiContext, name: string): Promise<void> {
   const { engine, deps } = context
   if (engine === null) return
-  const deadlineMs = deps.clock.monotonicMs() + stoppingTasksTimeoutMs
+  const startedMs = deps.clock.monotonicMs()
   for (;;) {
     const { status, message } = await engine.delete(`/volumes/${name}`, removalTimeoutMs)
     if (status === 204 || status === 404) return
     const what = `volume ${name} was not removed`
     if (status !== 409) throw new ApiError({ status, code: 'api/unavailable', what, why: message })
     const users = await releaseVolume(context, engine, name)
-    if (users.length > 0 || deps.clock.monotonicMs() > deadlineMs) {
-      const why = users.length > 0 ? `containers use it: ${users.join(', ')}` : message
+    const timeoutMs = users.length > 0 ? runnableTasksTimeoutMs : stoppingTasksTimeoutMs
+    if (users.some(({ isTask }) => !isTask) || deps.clock.monotonicMs() > startedMs + timeoutMs) {
+      const names = users.map((user) => user.name).join(', ')
+      const why = users.length > 0 ? `containers use it: ${names}` : message
       throw conflict(`volume ${name} is in use`, why, 'remove them first')
     }
     await sleep(deps.clock, retryDelayMs)
   }
 }
 
-/** Returns the names of the containers that will not release the volume by themselves. */
+/** Returns the containers that will not release the volume by themselves. */
 async function releaseVolume(
   context: ApiContext,
   engine: LocalEngine,
   name: string,
-): Promise<string[]> {
+): Promise<{ readonly name: string; readonly isTask: boolean }[]> {
   const filters = formatFilters(new Map([['volume', [name]]]))
   const all = containersSchema.parse(await engine.json(`/containers/json?all=1&filters=${filters}`))
   const containers = all.map((container) => {
@@ -71,7 +75,12 @@ async function releaseVolume(
     return { ...container, task, isWanted: id === undefined || task?.isRunnable === true }
   })
   const wanted = containers.filter(({ isWanted }) => isWanted)
-  if (wanted.length > 0) return wanted.map(({ Names, Id }) => Names[0]?.slice(1) ?? Id)
+  if (wanted.length > 0) {
+    return wanted.map(({ Names, Id, task }) => ({
+      name: Names[0]?.slice(1) ?? Id,
+      isTask: task !== undefined,
+    }))
+  }
   for (const { Id, State, task } of containers) {
     if (task?.hasEnded !== false && State !== 'running')
       await engine.delete(`/containers/${Id}`, stoppingTasksTimeoutMs)

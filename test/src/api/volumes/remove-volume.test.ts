@@ -1,6 +1,7 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { MeshError } from '#mesh/base/mesh-error.ts'
+import { waitFor } from '#test/support/eventually.ts'
 import { succeeded } from '#test/support/meshctl.ts'
 import { VolumeCluster } from './volume-cluster.ts'
 
@@ -33,6 +34,25 @@ test('a container keeps the volume and its home, unless it belongs to a task tha
   assert.deepEqual([refused.code, containers.size, cluster.bodies.length], [4, 2, 1])
   containers.delete('by-hand')
   await succeeded(cluster.meshctl('volume', 'rm', 'v1'))
+  assert.deepEqual([cluster.names.flat(), cluster.bodies], [[], []])
+})
+
+test('a removal waits until the home learns that the task of a removed service must stop', async () => {
+  await using cluster = await VolumeCluster.start()
+  cluster.addHome(0, 'v1')
+  const { mesh } = cluster.api
+  const ref = { kind: 'task', id: 'stale' }
+  const body = { ServiceID: 'removed', DesiredState: 'running', Status: { State: 'running' } }
+  mesh.apply([{ kind: 'create', object: { ...ref, claims: [], body } }])
+  const engine = cluster.engines[0] ?? assert.fail()
+  const Labels = { 'com.docker.swarm.task.id': ref.id }
+  engine.containers.set('task', { volume: 'v1', State: 'running', Labels })
+  const removal = cluster.meshctl('volume', 'rm', 'v1')
+  const attempts = () => engine.requests.filter((route) => route === 'DELETE /volumes/v1').length
+  await waitFor('the removal is repeated', () => attempts() > 1)
+  mesh.apply([{ kind: 'delete', ref, ifVersion: null }])
+  engine.containers.clear()
+  await succeeded(removal)
   assert.deepEqual([cluster.names.flat(), cluster.bodies], [[], []])
 })
 

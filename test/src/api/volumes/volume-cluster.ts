@@ -29,6 +29,8 @@ interface EngineContainer {
 interface EngineContent {
   readonly volumes: Map<string, EngineVolume>
   readonly containers: Map<string, EngineContainer>
+  /** `METHOD PATH` of each request so far. */
+  readonly requests: string[]
 }
 
 function respond({ volumes, containers }: EngineContent, route: string): [number, unknown?] {
@@ -120,11 +122,13 @@ export class VolumeCluster implements AsyncDisposable {
   }
 
   async #addNode(socketPath: string): Promise<void> {
-    const content = { volumes: new Map(), containers: new Map() }
+    const content: EngineContent = { volumes: new Map(), containers: new Map(), requests: [] }
     this.engines.push(content)
     const server: Server = createServer((req, res) => {
       const path = req.url?.replace(/^\/v[\d.]+\/|^\//, '/').replace(/\?.*/, '')
-      const [status, body] = respond(content, `${req.method} ${path}`)
+      const route = `${req.method} ${path}`
+      content.requests.push(route)
+      const [status, body] = respond(content, route)
       res.writeHead(status, { 'api-version': '1.51' }).end(JSON.stringify(body))
     })
     await once(server.listen(socketPath), 'listening')
