@@ -166,17 +166,12 @@ export function defaultPlan(): Plan {
 }
 
 /**
- * Each of these runs six scenarios at a time on three engines, which takes both cores. Beside other
- * clusters a container needs many seconds to start, so only low-priority jobs run with them.
+ * Each of these takes both cores: a suite runs six scenarios at a time on three engines, and an upgrade
+ * up to four processes on each node. Beside other clusters, a container needs many seconds to start and
+ * requests time out, so only low-priority jobs run with them.
  */
-const isEngineSuite = ({ name }: Job): boolean =>
-  /^test\/e2e\/(?:engines|networks|stacks)\.test\.ts$/.test(name)
-
-/**
- * An upgrade runs up to four processes on each node. Beside other clusters on two cores, a node then
- * gets no CPU for seconds, and requests time out.
- */
-const isUpgrade = ({ name }: Job): boolean => name === 'test/e2e/lifecycle/upgrade.test.ts'
+const needsBothCores = ({ name }: Job): boolean =>
+  /^test\/e2e\/(?:engines|networks|stacks|lifecycle\/upgrade)\.test\.ts$/.test(name)
 
 /** A slow job that starts last would run alone at the end. */
 const slowestFirst = (jobs: readonly Job[]): Job[] =>
@@ -246,24 +241,17 @@ export function ciPlan(isSelected: Filter, rotation: number | null): Plan {
   const env = rotation === null ? {} : { MESH_ROTATION: String(rotation) }
   const scenarios = jobsOf(files, 'e2e').flatMap((job) => onEnginesOfCi({ ...job, env }))
   const shorter = (kind: Kind): Job[] => inBatches(jobsOf(files, kind).flatMap(onEnginesOfCi))
-  const long = rotation === null ? [] : rotationJobs(rotation)
-  const others = scenarios.filter((job) => !isEngineSuite(job) && !isUpgrade(job))
-  const last = [
-    ...scenarios.filter(isUpgrade),
-    ...long.filter((job) => job.files.every(isSelected)),
-  ]
+  const rotating = rotation === null ? [] : rotationJobs(rotation)
+  const long = rotating.filter((job) => job.files.every(isSelected))
+  const others = scenarios.filter((job) => !needsBothCores(job))
   return [
     [
-      { jobs: scenarios.filter(isEngineSuite), concurrency: 1 },
+      { jobs: scenarios.filter(needsBothCores), concurrency: 1 },
       computeLane(files, { MESH_SIM_CPU_SECONDS: '15' }),
     ],
     [
-      { jobs: slowestFirst(others), concurrency: 2 },
-      { jobs: slowestFirst(shorter('integration')), concurrency: 1 },
-    ],
-    [
-      { jobs: last, concurrency: 1 },
-      { jobs: shorter('unit'), concurrency: 2 },
+      { jobs: [...slowestFirst(others), ...shorter('unit')], concurrency: 2 },
+      { jobs: [...slowestFirst(shorter('integration')), ...long], concurrency: 1 },
     ],
   ]
 }
