@@ -5,6 +5,7 @@ import type { NodeIdentity } from '#mesh/identity/node-identity.ts'
 import type { EdgeCredentials } from '#model/edge/credentials.ts'
 import { IngressLink } from '#node/ingress-control/ingress-link.ts'
 import { spawnIngress, type IngressSettings } from '#node/ingress-control/ingress-process.ts'
+import { chooseIngressUser } from '#node/ingress-control/ingress-user.ts'
 import type { Engine } from '#platform/io/engine.ts'
 import { buildRelease } from '#tools/packaging/release.ts'
 import type { RouteTable } from '#wire/tables/route-table.ts'
@@ -41,11 +42,15 @@ export async function startIngress(
     // Like the other proxies, so that no thread starts during a measurement.
     minWorkers: 256,
     engine,
+    user: await chooseIngressUser({ ingressUser: null, dataDir }),
     logFormat: 'json',
     logLevel: 'warn',
     logName: '',
   }
-  const ingress = spawnIngress(settings, join(release, bundledPath(entrySources.ingressMain)))
+  const ingress = spawnIngress(settings, {
+    ingressMain: join(release, bundledPath(entrySources.ingressMain)),
+    ingressLauncher: join(release, bundledPath(entrySources.ingressLauncher)),
+  })
   sandbox.onCleanup(() => ingress.kill())
   ingress.serve()
   const link = await connectTo(dataDir)

@@ -2,7 +2,7 @@
 // standard output, and stays a standby until a line on standard input activates it. Its identity
 // and routes arrive later over the control socket, so no secret appears on the command line.
 
-import { readFileSync, rmSync, writeFileSync } from 'node:fs'
+import { closeSync } from 'node:fs'
 import { flushCompileCache } from 'node:module'
 import { availableParallelism } from 'node:os'
 import { join } from 'node:path'
@@ -10,7 +10,10 @@ import { text } from 'node:stream/consumers'
 import { parseArgs } from 'node:util'
 import { chooseEngine } from '#platform/io/engine.ts'
 import { NodeLoop } from '#platform/io/node/node-loop.ts'
+import { receiveDescriptors } from '#platform/kernel/unix-sockets.ts'
+import { ownConfinement } from '#platform/kernel/confinement.ts'
 import { dnsPort } from '#model/network.ts'
+import { DaemonRelay } from './dns/daemon-relay.ts'
 import { DnsServer } from './dns/dns-server.ts'
 import { displayNames, type RouteTable } from '#wire/tables/route-table.ts'
 import { releaseMemoryWhenIdle } from '#platform/runtime/idle-memory.ts'
@@ -23,6 +26,7 @@ import { StreamedLog } from '#platform/runtime/streamed-log.ts'
 import { systemClock } from '#platform/runtime/system-clock.ts'
 import { systemRandom } from '#platform/runtime/system-random.ts'
 import { decodeActivation } from '#wire/ingress-handover.ts'
+import { descriptorChannelFd } from '#wire/ingress-launch.ts'
 import { controlSocketName } from '#wire/ingress-message.ts'
 import { localAddresses } from './listener/bind-address.ts'
 import { createBindProbe } from './listener/bind-probe.ts'
@@ -72,7 +76,6 @@ const accessLog = new StreamedLog({ ...logOptions, area: 'access', message: 'req
 const hasReusePort = process.platform === 'linux' || process.platform === 'freebsd'
 const workers = hasReusePort ? (settings.workers ?? availableParallelism()) : 1
 const { engine, reason, isFallback } = chooseEngine(settings.engine)
-const pidPath = join(settings['data-dir'], 'ingress.pid')
 const workerOptions: IngressWorkerOptions = {
   listenAddress: settings['listen-addr'],
   dataPathPort: settings['data-path-port'],
@@ -80,9 +83,14 @@ const workerOptions: IngressWorkerOptions = {
   maxFlows: flowLimit(workers),
 }
 
-const inherited = new InheritedSockets()
+const inherited = new InheritedSockets(closeSync)
 const threads = new WorkerThreads(workers, engine, workerOptions, inherited)
+const relay = new DaemonRelay((message) => {
+  control.send(message)
+  return control.isConnected
+})
 const dns = new DnsServer({
+  relay,
   port: dnsPort,
   publishAddr: settings['publish-addr'],
   inherit: (address) => inherited.take(address),
@@ -108,10 +116,12 @@ const ingress = new IngressMain(
     },
     version: productVersion,
     engine: `${engine} (${reason})`,
+    confinement: ownConfinement(),
   },
   {
     probeBind: createBindProbe({ loop, datagrams: new NetDatagrams(loop) }),
     dns,
+    relay,
     inherited,
     sockets: () => [...threads.sockets, ...dns.sockets],
     localAddresses,
@@ -122,13 +132,10 @@ const ingress = new IngressMain(
     pid: process.pid,
     spawn: (events) => threads.spawn(events),
     onLoaded: reportLoaded,
-    onFinished: () => {
-      removePidFile()
-      void accessLog.flush(systemClock).then(() => process.exit(0))
-    },
+    onFinished: () => void accessLog.flush(systemClock).then(() => process.exit(0)),
   },
 )
-const control = new ControlServer(log, {
+const control: ControlServer = new ControlServer(log, {
   onMessage: (message) => ingress.receive(message),
   onDisconnect: () => ingress.onDaemonDisconnect(),
 })
@@ -137,9 +144,10 @@ releaseMemoryWhenIdle(systemClock)
 // The input ends without any text if the daemon exits first.
 const activation = await text(process.stdin).catch(() => '')
 if (activation === '') process.exit(0)
-await control.listen(join(settings['data-dir'], controlSocketName))
-ingress.serve(control, decodeActivation(activation))
-writePidFile()
+const passed = decodeActivation(activation, () => receiveDescriptors(descriptorChannelFd))
+if (passed.controlFd === null) await control.listen(join(settings['data-dir'], controlSocketName))
+else control.listenOnDescriptor(passed.controlFd)
+ingress.serve(control, passed.inherited)
 if (isFallback) log.warn({ engine, reason }, 'the requested I/O engine is not available')
 log.info({ workers, address: settings['publish-addr'], engine, reason }, 'ingress is up')
 
@@ -152,22 +160,4 @@ function reportLoaded(): void {
   // With this cache, the next process starts in half the time and with two thirds of the memory.
   flushCompileCache()
   process.stdout.write('loaded\n')
-}
-
-/** A full disk must not stop the ingress. */
-function writePidFile(): void {
-  try {
-    writeFileSync(pidPath, `${process.pid}\n`, { mode: 0o600 })
-  } catch (error) {
-    log.warn({ error: String(error) }, 'cannot write the pid file')
-  }
-}
-
-/** Removes the pid file, unless a successor has already overwritten it. */
-function removePidFile(): void {
-  try {
-    if (readFileSync(pidPath, 'utf8').trim() === String(process.pid)) rmSync(pidPath)
-  } catch (error) {
-    log.debug({ error: String(error) }, 'no pid file to remove')
-  }
 }

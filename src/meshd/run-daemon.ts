@@ -20,6 +20,7 @@ import { serveBackupStore } from '#node/backup/store.ts'
 import { DockerdSettingsReader } from '#node/containers/dockerd-settings.ts'
 import { StandaloneContainers } from '#node/containers/standalone/standalone-containers.ts'
 import { IngressSupervisor } from '#node/ingress-control/ingress-supervisor.ts'
+import { chooseIngressUser, type IngressUser } from '#node/ingress-control/ingress-user.ts'
 import { stopIngresses } from '#node/ingress-control/predecessors.ts'
 import { Leader } from '#manager/leader/leader.ts'
 import { explainFault } from './lifecycle/explain-fault.ts'
@@ -96,11 +97,22 @@ export async function runDaemon(config: Config, sources: ConfigSources): Promise
   scope.use(await writePidFile(join(config.dataDir, 'meshd.pid')))
   await checkDataDirVersion(new FsDisk(config.dataDir), productVersion)
   const runtime = await chooseRuntime(config)
+  const ingressUser = await chooseIngressUser(config)
   const disk = await AutolockDisk.open(new FsDisk(config.dataDir), protectedFiles)
   // A daemon that is locked or in no cluster has not adopted what an earlier one left running.
   const stopIngress = () => stopIngresses({ dataDir: config.dataDir, clock, log })
   const audit = scope.use(await AuditLog.open(config.dataDir, { clock, random, log }))
-  const daemon = { name, names, runtime, disk, audit, log, tail, stopped: stopped.promise }
+  const daemon = {
+    name,
+    names,
+    runtime,
+    ingressUser,
+    disk,
+    audit,
+    log,
+    tail,
+    stopped: stopped.promise,
+  }
   const lifecycle = scope.use(
     new Lifecycle({
       ...daemon,
@@ -121,6 +133,7 @@ interface DaemonParts {
   readonly name: string
   readonly names: LogNames
   readonly runtime: 'docker' | 'process'
+  readonly ingressUser: IngressUser | null
   readonly disk: AutolockDisk
   readonly audit: AuditLog
   readonly log: Log
@@ -216,6 +229,8 @@ async function runNode(run: NodeRun, daemon: DaemonParts): Promise<StopRequest['
     dataPathPort: config.dataPathPort,
     workers: config.ingressWorkers,
     engine: config.ingressEngine,
+    user: daemon.ingressUser,
+    signingKey: node.identity.libp2pPrivateKey,
     handoverTimeoutMs: config.ingressHandoverTimeout,
     logFormat: config.logFormat,
     logLevel: config.logLevel,
@@ -228,6 +243,7 @@ async function runNode(run: NodeRun, daemon: DaemonParts): Promise<StopRequest['
   node.onIdentity((identity) => ingress.setIdentity(identity))
   scope.use(feedCredentials({ node, store, clock, apply: (it) => ingress.setEdgeCredentials(it) }))
   ingress.onPeerStatus((peer, isReachable) => store.setDataPath(peer, isReachable))
+  void stopped.promise.then(() => ingress.expectStop())
   ingress.onStopRequested(() => stopped.resolve(normalStop))
 
   // Stops after the agent, so that clients are routed to other nodes while the local tasks drain.
@@ -260,7 +276,15 @@ async function runNode(run: NodeRun, daemon: DaemonParts): Promise<StopRequest['
   const parts = { config, runtime, node, store, ingress, streams, pausedForBackup, log }
   const catalog = () => store.view.catalog
   scope.use(serveBackupStore({ streams, catalog, dataDir: config.dataDir, log }))
-  const agent = await startAgent({ ...parts, name, controlAddress, disk, tables, dockerd })
+  const agent = await startAgent({
+    ...parts,
+    ingressUser: daemon.ingressUser,
+    name,
+    controlAddress,
+    disk,
+    tables,
+    dockerd,
+  })
   scope.defer(() =>
     shutdown.run('agent', agent[Symbol.asyncDispose](), agent.stopMs() + closeTimeoutMs),
   )

@@ -16,6 +16,7 @@ import { DiskMonitor } from '#node/disk/disk-monitor.ts'
 import { handOverLeadership } from '#node/disk/hand-over-leadership.ts'
 import { watchIngressStatus } from '#node/ingress-control/ingress-status.ts'
 import type { IngressSupervisor } from '#node/ingress-control/ingress-supervisor.ts'
+import type { IngressUser } from '#node/ingress-control/ingress-user.ts'
 import { networksOf } from '#model/network.ts'
 import { nodesOf } from '#model/node.ts'
 import { taskById, tasksOfNode } from '#model/task.ts'
@@ -42,6 +43,7 @@ export interface StartAgentOptions {
   readonly store: ClusterStore
   readonly disk: Disk
   readonly ingress: IngressSupervisor
+  readonly ingressUser: IngressUser | null
   readonly tables: TableFeed
   readonly dockerd: DockerdSettingsReader
   readonly pausedForBackup: ReadonlySet<string>

@@ -97,6 +97,7 @@ export async function startApi(
       settings: config,
       routes: () => ingress.table,
       networks: () => ingress.networks,
+      ingressProcess: () => ingress.active,
       logs: () => ({ daemon: options.logTail.lines, ingress: ingress.logTail.lines }),
       load: () => ingress.counts.load,
       probeGossipPorts: (targets) => node.probeGossipPorts(targets),

@@ -223,6 +223,8 @@ export type KeyedHttpCount = HttpCount & { readonly id: string }
 
 const id = z.string().max(256)
 const maxFailingServers = 256
+/** More than `dnsResults`, which another release may extend. */
+const maxDnsResults = 64
 
 const refusalCount = z.object({
   /** A `RefusalReason`. Another build may have others. */
@@ -272,7 +274,11 @@ export const ingressCountsSchema = z.object({
   /** Tunnel traffic, by the peer's node id. */
   peers: seriesList(peerCount.extend({ id }), maxSeries.peers),
   /** Absent if the ingress is of a build without DNS. */
-  dns: z.record(id, count).readonly().exactOptional(),
+  dns: z
+    .record(id, count)
+    .refine((results) => Object.keys(results).length <= maxDnsResults)
+    .readonly()
+    .exactOptional(),
   /** Overlay packets, by the name of the network. Absent if there is none. */
   networks: seriesList(networkCount.extend({ id }), maxSeries.networks).exactOptional(),
   /** Absent until a worker has reported. */

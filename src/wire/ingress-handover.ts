@@ -9,34 +9,47 @@ export const defaultHandoverTimeoutMs = 3_600_000
 /** Validates a `HeldAddress`. */
 export const heldAddressSchema = z.object({
   protocol: z.enum(['tcp', 'udp']),
-  host: z.string(),
+  host: z.string().max(64),
   port: z.int().min(1).max(65_535),
   /** The descriptors of its sockets, one for each worker. Empty if they cannot be passed on. */
-  fds: z.array(z.int().min(0)),
+  fds: z.array(z.int32().min(0)).max(256),
 })
 
 /** An address at which an ingress process listens. */
 export type HeldAddress = z.infer<typeof heldAddressSchema>
 
-const inheritedAddress = heldAddressSchema.extend({ pid: z.int() })
+const activation = z.object({
+  /** The first descriptor is the bound control socket. Otherwise the ingress binds it. */
+  hasControlSocket: z.boolean(),
+  /** The addresses of the ingress that it replaces, in the order of their descriptors, or null. */
+  inherited: z
+    .array(heldAddressSchema.omit({ fds: true }).extend({ socketCount: z.int().min(0) }))
+    .nullable(),
+})
 
-/** An address that the process `pid` holds, and that its successor takes over. */
-export type InheritedAddress = z.infer<typeof inheritedAddress>
+/** Describes the descriptors that the daemon has sent to a standby, on `descriptorChannelFd`. */
+export type Activation = z.infer<typeof activation>
+
+/** Returns the text that activates a standby on its standard input. */
+export const encodeActivation = (content: Activation): string => `serve\n${JSON.stringify(content)}`
 
 /**
- * Returns the text that activates a standby on its standard input.
+ * The inverse of `encodeActivation`. The first line alone stands for no descriptors.
  *
- * @param inherited - Null if it replaces no running ingress.
- */
-export const encodeActivation = (inherited: readonly InheritedAddress[] | null): string =>
-  `serve\n${inherited === null ? '' : JSON.stringify(inherited)}`
-
-/**
- * The inverse of `encodeActivation`.
- *
+ * @param receive - Returns the descriptors. It is called only if some are expected.
  * @throws Error if the text is malformed.
  */
-export function decodeActivation(text: string): readonly InheritedAddress[] | null {
+export function decodeActivation(
+  text: string,
+  receive: () => number[],
+): { readonly controlFd: number | null; readonly inherited: HeldAddress[] | null } {
   const json = text.slice(text.indexOf('\n') + 1)
-  return json === '' ? null : z.array(inheritedAddress).parse(JSON.parse(json))
+  if (json === '') return { controlFd: null, inherited: null }
+  const { hasControlSocket, inherited } = activation.parse(JSON.parse(json))
+  const fds = hasControlSocket || inherited?.some((it) => it.socketCount > 0) ? receive() : []
+  const controlFd = hasControlSocket ? (fds.shift() ?? null) : null
+  const held = inherited?.map(({ socketCount, ...address }) => {
+    return { ...address, fds: fds.splice(0, socketCount) }
+  })
+  return { controlFd, inherited: held ?? null }
 }

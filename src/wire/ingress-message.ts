@@ -3,7 +3,8 @@
 // with `ready`. If their versions or settings differ, the daemon replaces the ingress.
 //
 // An ingress outlives its daemon, also across an upgrade, so two consecutive releases must
-// understand each other here.
+// understand each other here. It parses the internet's traffic, so the daemon trusts none of its
+// messages: every text and list in them is bounded.
 
 import * as z from 'zod'
 import { nodeId, type NodeId } from '#mesh/base/ids.ts'
@@ -11,6 +12,7 @@ import { canonicalIp } from '#mesh/base/ip-address.ts'
 import type { EdgeCertificate, EdgeCredentials } from '#model/edge/credentials.ts'
 import type { EdgeRoutes } from '#model/edge/route-model.ts'
 import { defaultIngressOptions } from '#model/labels/ingress-options.ts'
+import type { Confinement } from '#platform/kernel/confinement.ts'
 import type { NetworkDelta } from './tables/network-delta.ts'
 import type { NetworkTable } from './tables/network-table.ts'
 import type { RouteDelta } from './tables/route-delta.ts'
@@ -25,7 +27,7 @@ import { networkDeltaSchema, networkTableSchema } from './network-table-schema.t
  * Increases when the daemon gains a message that older ingresses reject. The daemon replaces an
  * ingress of another revision, even of the same version.
  */
-export const controlRevision = 4
+export const controlRevision = 5
 
 /** The control socket of the active ingress, in the data directory. */
 export const controlSocketName = 'ingress.sock'
@@ -33,7 +35,7 @@ export const controlSocketName = 'ingress.sock'
 /** The maximum size of one message. It has to fit a full route table. */
 export const maxIngressMessageBytes = 16 * 1024 * 1024
 
-/** The part of a node's identity that tunnels need. The libp2p key stays in the daemon. */
+/** A node's identity with a key that only the data path accepts. Its own keys stay in the daemon. */
 export interface TunnelIdentity {
   readonly nodeId: NodeId
   readonly clusterId: string
@@ -46,6 +48,14 @@ export interface TunnelIdentity {
 
 /** How long open connections may drain when the ingress shuts down, unless a task allows longer. */
 export const defaultShutdownTimeoutMs = 10_000
+
+/** A DNS query for a server in the network namespace of the process `pid`. */
+export interface ResolverQuery {
+  readonly pid: number
+  readonly host: string
+  /** In Base64. */
+  readonly message: string
+}
 
 /** A message from the daemon to the ingress. */
 export type ToIngress =
@@ -67,6 +77,8 @@ export type ToIngress =
     }
   /** Refuse new connections to the task, and report the open ones until there are none. */
   | { readonly kind: 'drain'; readonly task: string }
+  /** The response to a `resolver-query` in Base64, or null if there is none. */
+  | { readonly kind: 'resolver-response'; readonly id: number; readonly response: string | null }
   /** Leave the sockets to the successor, and exit after the last connection or `limitMs`. */
   | { readonly kind: 'retire'; readonly limitMs: number }
   /** `limitMs` is the time for open connections to drain. Default: `defaultShutdownTimeoutMs`. */
@@ -92,7 +104,10 @@ export type FromIngress =
       /** The sockets that a successor can take over. */
       readonly sockets: readonly HeldAddress[]
       readonly isRetired: boolean
+      /** Absent if no launcher has started it. */
+      readonly confinement?: Confinement
     }
+  | { readonly kind: 'resolver-query'; readonly id: number; readonly query: ResolverQuery }
   /** The ingress serves everything that it inherited, so its predecessors can retire. */
   | { readonly kind: 'taken-over' }
   /** Every worker thread uses the route table of this version. */
@@ -311,6 +326,7 @@ export const toIngressSchema: z.ZodType<ToIngress> = z.discriminatedUnion('kind'
     credentials: edgeCredentialsSchema.nullable(),
   }),
   z.object({ kind: z.literal('drain'), task: z.string() }),
+  z.object({ kind: z.literal('resolver-response'), id: count, response: z.string().nullable() }),
   z.object({ kind: z.literal('retire'), limitMs: z.number().nonnegative() }),
   z.object({
     kind: z.literal('shutdown'),
@@ -319,35 +335,59 @@ export const toIngressSchema: z.ZodType<ToIngress> = z.discriminatedUnion('kind'
   }),
 ])
 
+/** Text from the ingress reaches this node's record, the log and terminals. */
+const reportedText = z.string().transform((text) => text.slice(0, 512).replace(/\p{Cc}/gu, ' '))
+/** TCP and UDP on every port. */
+const maxReportedPorts = 2 * 65_535
+
 const bindState = z.object({
   protocol,
-  host: z.string(),
+  host: reportedText,
   port,
   state: z.enum(['bound', 'opening', 'taken', 'failed', 'invalid', 'absent']),
   /** The address stands in for a wildcard, of which another program had a part. */
   isFallback: z.boolean().exactOptional(),
-  error: z.string().exactOptional(),
+  error: reportedText.exactOptional(),
 })
 
 /** Validates a message from the ingress. */
 export const fromIngressSchema: z.ZodType<FromIngress> = z.discriminatedUnion('kind', [
   z.object({
     kind: z.literal('ready'),
-    version: z.string(),
+    version: reportedText,
     revision: count,
     pid: z.int(),
-    engine: z.string(),
+    engine: reportedText,
     settings: startupSettingsSchema,
     networks: networkTableSchema.exactOptional(),
     sockets: z.array(heldAddressSchema),
     isRetired: z.boolean(),
+    confinement: z
+      .object({
+        landlock: count,
+        hasFilter: z.boolean(),
+        error: reportedText.exactOptional(),
+      })
+      .exactOptional(),
+  }),
+  z.object({
+    kind: z.literal('resolver-query'),
+    id: count,
+    query: z.object({ pid: z.int(), host: reportedText, message: z.string().max(90_000) }),
   }),
   z.object({ kind: z.literal('taken-over') }),
   z.object({ kind: z.literal('applied'), version: count }),
   z.object({ kind: z.literal('edge-credentials-applied'), version: count }),
-  z.object({ kind: z.literal('port-conflicts'), ports: z.array(z.string()) }),
+  z.object({
+    kind: z.literal('port-conflicts'),
+    ports: z.array(reportedText).max(maxReportedPorts),
+  }),
   z.object({ kind: z.literal('bind-states'), states: z.array(bindState) }),
-  z.object({ kind: z.literal('peer-status'), node, isReachable: z.boolean() }),
+  z.object({
+    kind: z.literal('peer-status'),
+    node: z.string().max(64).pipe(node),
+    isReachable: z.boolean(),
+  }),
   z.object({ kind: z.literal('open-connections'), task: z.string(), open: count }),
   z.object({
     kind: z.literal('counters'),

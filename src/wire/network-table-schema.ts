@@ -56,6 +56,7 @@ export const networkTableSchema: z.ZodType<NetworkTable> = z.object({
   version: z.int().min(0),
   catalogIndex: z.int().min(0).exactOptional(),
   self: node,
+  signature: z.string().exactOptional(),
   nameServers: z.array(z.string()).exactOptional(),
   networks: validItems(network),
 })

@@ -3,6 +3,7 @@ import { execFileSync } from 'node:child_process'
 import { readFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { test } from 'node:test'
+import { delegateDataPath } from '#mesh/identity/data-path-certificate.ts'
 import { proposeProtocol } from '#mesh/node/consensus/proposals.ts'
 import { encodeTransaction, proposeReplyCodec } from '#mesh/wire/transaction.ts'
 import {
@@ -140,6 +141,17 @@ test(
     console.log(table.join('\n'))
     const page = readFileSync(join(import.meta.dirname, '../../docs/security.md'), 'utf8')
     assert.deepEqual(table.map(unpadded), tableIn(page).map(unpadded))
+
+    // The credentials of a manager's ingress open the data path, and nothing else.
+    const { certificatePem: cert, tlsKeyPem: key } = delegateDataPath(
+      memberOf(n1).identity,
+      Date.now(),
+    )
+    const rows = await buildAuthzMatrix(n3, { ingress: { credentials: { cert, key } } })
+    assert.deepEqual(
+      rows.slice(2).map((row) => row.split(' | ')[1]),
+      ['cut off |', 'may try |', 'cut off |', 'cut off |', 'yes |'],
+    )
 
     const ref = { kind: 'node', id: removed.identity.nodeId }
     const changes = [{ kind: 'delete', ref, ifVersion: null }] as const

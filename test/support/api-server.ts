@@ -86,6 +86,7 @@ export async function startApi(
       routes: () => null,
       networks: () => null,
       logs: () => ({ daemon: [], ingress: [] }),
+      ingressProcess: () => null,
       probeGossipPorts: () => Promise.resolve(new Set()),
     },
     advertiseAddress: '127.0.0.1',

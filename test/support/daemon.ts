@@ -94,6 +94,11 @@ export class Daemon {
     const command = [this.program, 'up', '--name', name, '--data-dir', join(dir, 'data')]
     command.push('--socket', this.socketPath, '--listen-addr', address, '--runtime', runtime)
     if (!flags.includes('--ingress-workers')) command.push('--ingress-workers', '1')
+    // Confinement takes one more start of Node for each ingress, so only clusters on engines have it.
+    const hasUser = [...flags, ...extraFlags].includes('--ingress-user')
+    if (runtime === 'process' && !hasUser && this.options.program === undefined) {
+      command.push('--ingress-user', 'root')
+    }
     command.push(...flags, ...extraFlags)
     if (dockerSocket !== undefined) command.push('--docker-socket', dockerSocket)
     if (joinLine !== undefined) command.push('--join', joinLine)

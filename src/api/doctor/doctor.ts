@@ -94,6 +94,17 @@ const observationSchema: z.ZodType<NodeObservation> = z.object({
       paths: z.array(z.object({ node: text, error })),
     }),
   ),
+  ingress: z
+    .object({
+      isMeantConfined: z.boolean(),
+      uid: z.int(),
+      capabilityCount: z.int(),
+      hasNoNewPrivs: z.boolean(),
+      hasFilter: z.boolean(),
+      hasLandlock: z.boolean(),
+      error,
+    })
+    .exactOptional(),
   mtu: z
     .object({
       lossyPaths: z

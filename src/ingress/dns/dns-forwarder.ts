@@ -3,7 +3,7 @@ import { connect, isIPv6 } from 'node:net'
 import type { Clock } from '#mesh/base/clock.ts'
 import type { HostPort } from '#mesh/base/host-port.ts'
 import type { Random } from '#mesh/base/random.ts'
-import { inNetworkNamespace } from '#platform/kernel/network-namespace.ts'
+import type { DaemonRelay } from './daemon-relay.ts'
 import {
   frameMessage,
   isResponseTo,
@@ -25,14 +25,20 @@ export interface ForwardRequest {
   readonly servers: readonly HostPort[]
   /** The time for all servers together. */
   readonly timeoutMs: number
-  /** UDP only: the query is sent in the network namespace of this process. */
+  /** UDP only: the daemon sends the query, in the network namespace of this process. */
   readonly pid?: number
+}
+
+export interface DnsForwarderDeps {
+  readonly clock: Clock
+  readonly random: Random
+  /** Without it, a request with a `pid` fails. */
+  readonly relay?: Pick<DaemonRelay, 'query'>
 }
 
 /** A query in flight to one server. It ends with `onDone`, which gets null after a socket error. */
 interface Exchange {
   readonly server: HostPort
-  readonly pid: number | undefined
   readonly message: Buffer
   readonly isResponse: (message: Buffer) => boolean
   readonly onDone: (response: Buffer | null) => void
@@ -56,10 +62,12 @@ export const isServerFailure = (response: Buffer): boolean =>
  */
 export function forwardQuery(
   { query, transport, servers, timeoutMs, pid }: ForwardRequest,
-  { clock, random }: { readonly clock: Clock; readonly random: Random },
+  { clock, random, relay }: DnsForwarderDeps,
 ): Promise<Buffer | null> {
   const { promise, resolve } = Promise.withResolvers<Buffer | null>()
-  const untried = servers.slice(0, maxServers)
+  const untried = pid !== undefined && relay === undefined ? [] : servers.slice(0, maxServers)
+  const direct = transport === 'udp' ? exchangeOverUdp : exchangeOverTcp
+  const exchange = pid === undefined || relay === undefined ? direct : exchangeThrough(relay, pid)
   const resources = new DisposableStack()
   let inFlight = 0
   let lastResponse: Buffer | null = null
@@ -75,9 +83,8 @@ export function forwardQuery(
     const id = random.below(2 ** 16)
     let isDone = false
     inFlight++
-    const close = (transport === 'udp' ? exchangeOverUdp : exchangeOverTcp)({
+    const close = exchange({
       server,
-      pid,
       message: withMessageId(query.bytes, id),
       isResponse: (message) => isResponseTo(message, query, id),
       onDone: (response) => {
@@ -99,14 +106,13 @@ export function forwardQuery(
 }
 
 /** Returns a function that closes the socket. The socket is connected, so only the server reaches it. */
-function exchangeOverUdp({ server, pid, message, isResponse, onDone }: Exchange): () => void {
+function exchangeOverUdp({ server, message, isResponse, onDone }: Exchange): () => void {
   const socket = createSocket(isIPv6(server.host) ? 'udp6' : 'udp4')
   socket.on('error', () => onDone(null))
   socket.on('message', (response) => {
     if (isResponse(response)) onDone(response)
   })
   try {
-    if (pid !== undefined) inNetworkNamespace(pid, () => socket.bindSync())
     socket.once('connect', () => socket.send(message))
     socket.connect(server.port, server.host)
   } catch {
@@ -114,6 +120,13 @@ function exchangeOverUdp({ server, pid, message, isResponse, onDone }: Exchange)
   }
   return () => void socket.close()
 }
+
+const exchangeThrough =
+  (relay: Pick<DaemonRelay, 'query'>, pid: number) =>
+  ({ server, message, isResponse, onDone }: Exchange): (() => void) =>
+    relay.query({ pid, host: server.host, message: message.toString('base64') }, (response) =>
+      onDone(response !== null && isResponse(response) ? response : null),
+    )
 
 function exchangeOverTcp({ server, message, isResponse, onDone }: Exchange): () => void {
   const socket = connect({ ...server, noDelay: true })

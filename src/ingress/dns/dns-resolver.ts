@@ -2,14 +2,18 @@ import { isIP } from 'node:net'
 import dnsPacket from 'dns-packet'
 import QuickLRU from 'quick-lru'
 import { unreachable } from '#mesh/base/assert.ts'
-import type { Clock } from '#mesh/base/clock.ts'
 import type { Log } from '#mesh/base/log.ts'
-import { shuffled, type Random } from '#mesh/base/random.ts'
+import { shuffled } from '#mesh/base/random.ts'
 import { LogThrottle, TokenBucket } from '#mesh/base/rate-limit.ts'
 import { DnsZone, type Resolution } from './dns-zone.ts'
 import type { NetworkTable } from '#wire/tables/network-table.ts'
 import { dnsResults, type DnsCounts, type DnsResult } from '#wire/ingress-counts.ts'
-import { forwardQuery, isServerFailure, type DnsTransport } from './dns-forwarder.ts'
+import {
+  forwardQuery,
+  isServerFailure,
+  type DnsTransport,
+  type DnsForwarderDeps,
+} from './dns-forwarder.ts'
 import {
   decodeQuery,
   encodeResponse,
@@ -19,9 +23,7 @@ import {
   type DnsResponse,
 } from './dns-message.ts'
 
-export interface DnsResolverDeps {
-  readonly clock: Clock
-  readonly random: Random
+export interface DnsResolverDeps extends DnsForwarderDeps {
   readonly log: Log
   /** Returns the addresses of the host's name servers. */
   readonly hostServers: () => readonly string[]

@@ -58,6 +58,12 @@ export class ControlServer {
     this.#hasOwnPath = () => statSync(path, { throwIfNoEntry: false })?.ino === ino
   }
 
+  /** Listens on a socket that the daemon has bound. The daemon also removes its path. */
+  listenOnDescriptor(fd: number): void {
+    this.#server.listen({ fd })
+    this.#hasOwnPath = () => true
+  }
+
   get isConnected(): boolean {
     return this.#current !== null
   }

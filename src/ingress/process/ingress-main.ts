@@ -3,6 +3,8 @@ import { unreachable } from '#mesh/base/assert.ts'
 import type { Clock } from '#mesh/base/clock.ts'
 import type { Log, LogFields } from '#mesh/base/log.ts'
 import type { EdgeCertificate } from '#model/edge/credentials.ts'
+import type { Confinement } from '#platform/kernel/confinement.ts'
+import type { DaemonRelay } from '../dns/daemon-relay.ts'
 import type { DnsServer } from '../dns/dns-server.ts'
 import { applyNetworkDelta } from '#wire/tables/network-delta.ts'
 import type { NetworkTable } from '#wire/tables/network-table.ts'
@@ -16,7 +18,7 @@ import {
   type FromIngress,
   type ToIngress,
 } from '#wire/ingress-message.ts'
-import type { HeldAddress, InheritedAddress } from '#wire/ingress-handover.ts'
+import type { HeldAddress } from '#wire/ingress-handover.ts'
 import type { StartupSettings } from '#wire/ingress-settings.ts'
 import type { AccessBatch } from '../http/access-log.ts'
 import {
@@ -44,12 +46,15 @@ export interface IngressMainOptions {
   readonly version: string
   /** The I/O engine and why it was chosen, as text for operators. */
   readonly engine: string
+  /** The launcher's report, if one has started this process. */
+  readonly confinement?: Confinement | null
 }
 
 export interface IngressMainDeps {
   readonly probeBind: BindProbe
   /** It serves until the process exits, because tasks that drain still resolve names. */
   readonly dns: Pick<DnsServer, 'setNetworks' | 'counts' | 'retire'>
+  readonly relay?: DaemonRelay
   readonly inherited: InheritedSockets
   /** Returns the sockets that the main thread owns, each with its `boundFd`. */
   readonly sockets: () => readonly BindAddress[]
@@ -178,7 +183,7 @@ export class IngressMain {
    *
    * @param inherited - The addresses of the ingress that this one replaces, if there is one.
    */
-  serve(control: ControlServer, inherited: readonly InheritedAddress[] | null = null): void {
+  serve(control: ControlServer, inherited: readonly HeldAddress[] | null = null): void {
     const { clock } = this.#deps
     if (inherited !== null) this.#takeover = 'waiting'
     this.#deps.inherited.set(inherited ?? [])
@@ -222,6 +227,8 @@ export class IngressMain {
         return this.#setEdgeCredentials(message)
       case 'drain':
         return this.#pool.drain(message.task)
+      case 'resolver-response':
+        return this.#deps.relay?.receive(message.id, message.response)
       case 'retire':
         return this.#retire(message.limitMs)
       case 'shutdown':
@@ -245,6 +252,7 @@ export class IngressMain {
 
   /** Keeps serving the last routes, until a daemon connects or `orphanTimeoutMs` passes. */
   onDaemonDisconnect(): void {
+    this.#deps.relay?.failAll()
     if (this.#isShuttingDown) return
     this.#deps.log.warn({}, 'meshd disconnected; continuing with the last routes')
     this.#restartOrphanTimeout()
@@ -342,7 +350,7 @@ export class IngressMain {
   }
 
   #sendReady(): void {
-    const { version, settings } = this.#options
+    const { version, settings, confinement } = this.#options
     this.#send({
       kind: 'ready',
       version,
@@ -352,6 +360,7 @@ export class IngressMain {
       settings,
       sockets: heldAddressesOf(this.#deps.sockets()),
       isRetired: this.#isRetired,
+      ...(confinement && { confinement }),
       ...(this.#networks !== null && { networks: this.#networks }),
     })
   }

@@ -12,6 +12,7 @@ import type { NetworkTable } from '#wire/tables/network-table.ts'
 import { applyRouteDelta } from '#wire/tables/route-delta.ts'
 import { tunnelTimeoutMs, type RouteTable } from '#wire/tables/route-table.ts'
 import { failingServersOf, listenerKey, type RefusalReason } from '#wire/ingress-counts.ts'
+import { nodeChainOf } from '#mesh/identity/data-path-certificate.ts'
 import type { TunnelIdentity } from '#wire/ingress-message.ts'
 import { edgeHandshakeLimits } from '../entry-point/entry-connection.ts'
 import { AccessLog } from '../http/access-log.ts'
@@ -381,7 +382,9 @@ export class IngressWorker {
   }
 
   #setIdentity(identity: TunnelIdentity): void {
-    const isNew = this.#identity?.certificatePem !== identity.certificatePem
+    // Each daemon delegates a new key. That alone is no reason to replace connections.
+    const isNew =
+      nodeChainOf(this.#identity?.certificatePem ?? '') !== nodeChainOf(identity.certificatePem)
     this.#identity = identity
     this.#deps.channels.setIdentity(identity)
     this.#listenForPeers()

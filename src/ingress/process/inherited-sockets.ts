@@ -1,18 +1,27 @@
 import { nativeSockets } from '#platform/io/node/node-socket.ts'
-import type { InheritedAddress } from '#wire/ingress-handover.ts'
+import type { HeldAddress } from '#wire/ingress-handover.ts'
 import { bindKey, type BindAddress } from '../listener/bind-address.ts'
 
 /**
- * The sockets of the ingress that this process replaces. It copies their descriptors, so both
- * processes accept from the same queues until the old one stops. A new socket beside the old one
- * would not do: closing a listener resets the clients in its queue, also with SO_REUSEPORT.
+ * The sockets of the ingress that this process replaces. The daemon passes copies of their descriptors,
+ * so both processes accept from the same queues until the old one stops. A new socket beside the old
+ * one would not do: closing a listener resets the clients in its queue, also with SO_REUSEPORT.
  */
 export class InheritedSockets {
-  readonly #addresses = new Map<string, InheritedAddress>()
+  readonly #close: (fd: number) => void
+  readonly #addresses = new Map<string, HeldAddress>()
   readonly #unclaimed = new Set<string>()
+  #fds: readonly number[] = []
+
+  /** @param close - Closes a descriptor of `set` when its address is replaced. */
+  constructor(close: (fd: number) => void = () => {}) {
+    this.#close = close
+  }
 
   /** Replaces the addresses. Of several entries for one, the first with descriptors counts. */
-  set(addresses: readonly InheritedAddress[]): void {
+  set(addresses: readonly HeldAddress[]): void {
+    for (const fd of this.#fds) this.#close(fd)
+    this.#fds = addresses.flatMap(({ fds }) => fds)
     this.#addresses.clear()
     this.#unclaimed.clear()
     for (const address of addresses) {
@@ -29,12 +38,10 @@ export class InheritedSockets {
 
   /**
    * Returns a new descriptor for the socket that the predecessor's worker `index` has at `address`.
-   * Null if there is none, or if the kernel does not allow the copy.
+   * Null if there is none.
    */
   take(address: BindAddress, index = 0): number | null {
-    const inherited = this.#addresses.get(bindKey(address))
-    const fd = inherited?.fds[index]
-    if (inherited === undefined || fd === undefined) return null
-    return nativeSockets()?.duplicateFromProcess(inherited.pid, fd, address) ?? null
+    const fd = this.#addresses.get(bindKey(address))?.fds[index]
+    return fd === undefined ? null : (nativeSockets()?.duplicate(fd) ?? null)
   }
 }

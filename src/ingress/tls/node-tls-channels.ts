@@ -5,11 +5,12 @@ import { assert } from '#mesh/base/assert.ts'
 import type { Clock } from '#mesh/base/clock.ts'
 import { plainHost } from '#mesh/base/host-port.ts'
 import type { NodeId } from '#mesh/base/ids.ts'
+import { verifyDataPathPeer } from '#mesh/identity/data-path-certificate.ts'
 import type { NodeIdentity } from '#mesh/identity/node-identity.ts'
 import {
-  authenticatePeer,
   clientTlsOptions,
   handshakeErrorReason,
+  peerCertificates,
   serverTlsOptions,
   trustOf,
 } from '#mesh/identity/tls-options.ts'
@@ -95,7 +96,9 @@ export class NodeTlsChannels implements SecureChannels {
   ): SecureChannel {
     const { host, port } = to
     const alpn = [protocol]
-    const socket = connect({ ...clientTlsOptions(this.#requireIdentity(), { alpn }), host, port })
+    const options = clientTlsOptions(this.#requireIdentity(), { alpn })
+    // OpenSSL would reject a delegated certificate. `#authenticate` verifies the peer.
+    const socket = connect({ ...options, rejectUnauthorized: false, host, port })
     const channel = new NodeTlsChannel(socket)
     const cancelTimeout = this.#clock.after(openTimeoutMs, () => {
       socket.destroy(new Error('timed out'))
@@ -160,7 +163,9 @@ export class NodeTlsChannels implements SecureChannels {
   #authenticate(socket: TLSSocket): PeerIdentity | PeerRefused {
     if (channelProtocolOf(socket.alpnProtocol) === null)
       return { refused: 'does not support the tunnel protocol' }
-    return authenticatePeer(socket, trustOf(this.#requireIdentity(), this.#clock.nowMs()))
+    const [certificate, ...chain] = peerCertificates(socket)
+    const trust = trustOf(this.#requireIdentity(), this.#clock.nowMs())
+    return verifyDataPathPeer(certificate?.raw, trust, chain)
   }
 
   #serverOptions() {

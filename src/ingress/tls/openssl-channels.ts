@@ -3,8 +3,9 @@ import { ConcurrencyLimiter, handshakeLimits } from '#mesh/base/admission-limits
 import { assert } from '#mesh/base/assert.ts'
 import type { Clock } from '#mesh/base/clock.ts'
 import type { NodeId } from '#mesh/base/ids.ts'
+import { verifyDataPathPeer } from '#mesh/identity/data-path-certificate.ts'
 import { certificateChain, memberCipherSuites, trustOf } from '#mesh/identity/tls-options.ts'
-import { verifyPeer, type PeerIdentity, type PeerRefused } from '#mesh/identity/verify-peer.ts'
+import type { PeerIdentity, PeerRefused } from '#mesh/identity/verify-peer.ts'
 import type {
   Address,
   CloseCause,
@@ -185,7 +186,7 @@ export class OpenSslChannels implements SecureChannels {
     const [leaf, ...intermediates] = session.peerCertificates
     const trust = trustOf(this.#identity, this.#clock.nowMs())
     const chain = intermediates.map(readCertificate).filter((certificate) => certificate !== null)
-    return verifyPeer(leaf, trust, chain)
+    return verifyDataPathPeer(leaf, trust, chain)
   }
 }
 

@@ -147,6 +147,11 @@ flags of a node. Use meshctl, or docker -H, to manage a running cluster.`,
       once,
     )
     .option(
+      '--ingress-user <name|uid>',
+      'User of the ingress if meshd is root; root turns its confinement off (default: meshd-ingress, or else an unused id)',
+      once,
+    )
+    .option(
       '--ingress-handover-timeout <duration>',
       'How long the old ingress keeps its open connections after an upgrade (default: 1h)',
       once,

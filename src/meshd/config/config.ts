@@ -119,6 +119,12 @@ const settings = z.strictObject({
   /** Null: one per core. */
   ingressWorkers: integer(1, 256).nullable().default(null),
   ingressEngine: ingressEngine.default('auto'),
+  /** A name or a uid. Null: the account `meshd-ingress`, or else an id without an account. */
+  ingressUser: z
+    .string()
+    .regex(/^(?:\d{1,9}|[a-z_][\w.-]{0,63})$/i, 'must be the name or the id of a user')
+    .nullable()
+    .default(null),
   /** How long a replaced ingress keeps its connections, in milliseconds. */
   ingressHandoverTimeout: duration.default(defaultHandoverTimeoutMs),
   availability: z.enum(['active', 'pause', 'drain']).default('active'),

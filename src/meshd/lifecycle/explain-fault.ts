@@ -90,6 +90,11 @@ const explanations: { readonly [Code in FaultCode]?: (field: FieldReader) => Exp
       field('exit') === 'null' ? 'it did not respond in time' : `it exited with ${field('exit')}`,
     remedy: 'look for its own error in the log above',
   }),
+  'ingress/unknown-user': (field) => ({
+    error: `the user ${field('user')} of --ingress-user does not exist`,
+    why: 'the ingress process runs as that user',
+    remedy: `create it with \`useradd --system ${field('user')}\`, or name another one`,
+  }),
   'join/bad-reply': (field) => ({
     error: 'the manager sent an invalid response to the join request',
     why: field('reason'),

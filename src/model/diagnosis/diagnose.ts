@@ -1,5 +1,6 @@
 import { checkBackups, summarizeBackups } from './backup-rules.ts'
 import { checkCertificates, checkRaft } from './cluster-rules.ts'
+import { checkConfinement, summarizeConfinement } from './confinement-rules.ts'
 import { checkJobs } from './job-rules.ts'
 import { checkLoad } from './load-rules.ts'
 import { checkBridgeMtu } from './mtu-rules.ts'
@@ -18,6 +19,7 @@ export function diagnose(examination: Examination): DoctorReport {
   const findings = [
     ...reachability.findings,
     ...checkMachines(examination),
+    ...checkConfinement(examination),
     ...checkBridgeMtu(examination),
     ...checkClocks(examination),
     ...checkRaft(examination, reachability),
@@ -91,6 +93,7 @@ function summarize(examination: Examination): Record<CheckName, Summary> {
     nodes: [true, scope],
     engine: unless(engines.length === 0, noEngine, `Docker ${engineVersions}`.trim()),
     kernel: unless(engines.length === 0, noEngine, 'TAP devices, nftables, forwarding, conntrack'),
+    confinement: summarizeConfinement(examination),
     'cluster-ports': unless(probes === 0, 'a single node', `${probes} probes from ${onNodes}`),
     clocks: unless(all.length < 2, 'no second node to compare with', onNodes),
     jobs: unless(hasQuorum === null, 'needs a manager', countOf(examination.jobs.length, 'job')),

@@ -121,6 +121,20 @@ export interface LoadObservation {
   }[]
 }
 
+/** What the active ingress process of a node may do. */
+export interface IngressPrivileges {
+  /** The daemon is root, and `--ingress-user` is not. */
+  readonly isMeantConfined: boolean
+  readonly uid: number
+  readonly capabilityCount: number
+  readonly hasNoNewPrivs: boolean
+  /** meshd's seccomp filter. */
+  readonly hasFilter: boolean
+  readonly hasLandlock: boolean
+  /** Why it is still root, with a remedy. */
+  readonly error: string | null
+}
+
 /** Everything that one node observes. */
 export interface NodeObservation {
   readonly version: string
@@ -153,6 +167,8 @@ export interface NodeObservation {
     readonly error: string | null
   }[]
   readonly overlays: readonly OverlayObservation[]
+  /** Absent while the ingress is not running. */
+  readonly ingress?: IngressPrivileges
   readonly mtu?: MtuObservation
   readonly load?: LoadObservation | undefined
   readonly routingFaults?: readonly RoutingFault[]

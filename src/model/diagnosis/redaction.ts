@@ -35,7 +35,7 @@ const allowedFields = setOf(`
   gossipAddress controlAddress dataPathAddress
 
   dataDir socketPath socketGroup listenAddr publishAddr advertiseAddr dataPathAddr metricsAddr host
-  runtime hostCommands dockerSocket secretsDir ingressEngine availability logFormat logLevel
+  runtime hostCommands dockerSocket secretsDir ingressEngine ingressUser availability logFormat logLevel
 
   ServerVersion KernelVersion OperatingSystem CgroupDriver CgroupVersion LoggingDriver DockerRootDir
 `)

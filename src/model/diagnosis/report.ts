@@ -5,6 +5,7 @@ export const checkNames = [
   'nodes',
   'engine',
   'kernel',
+  'confinement',
   'cluster-ports',
   'clocks',
   'disk',

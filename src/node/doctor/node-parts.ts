@@ -5,6 +5,7 @@ import type { ClusterView, IngressPort } from '#model/observed.ts'
 import type { NetworkTable } from '#wire/tables/network-table.ts'
 import type { RouteTable } from '#wire/tables/route-table.ts'
 import type { DockerdSettings } from '../containers/dockerd-settings.ts'
+import type { ActiveIngress } from '../ingress-control/ingress-supervisor.ts'
 
 /** What only the doctor and the debug bundle need from the daemon. */
 export interface DiagnosticSources {
@@ -13,6 +14,7 @@ export interface DiagnosticSources {
   readonly settings: object
   readonly routes: () => RouteTable | null
   readonly networks: () => NetworkTable | null
+  readonly ingressProcess: () => ActiveIngress | null
   /** Returns the recent JSON lines of each process. */
   readonly logs: () => Readonly<Record<'daemon' | 'ingress', readonly string[]>>
   /** Undefined until the ingress has reported. */

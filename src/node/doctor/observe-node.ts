@@ -16,6 +16,7 @@ import { probeHostPorts } from './host-port-probes.ts'
 import { probeMtu } from './mtu-probes.ts'
 import type { ObservedParts } from './node-parts.ts'
 import { observeFirewall } from './observe-firewall.ts'
+import { observeIngress } from './observe-ingress.ts'
 import { probeOverlays } from './overlay-probes.ts'
 import { probePeerPorts, probePeers, probePublishedPorts } from './port-probes.ts'
 import { probeRouting } from './routing-probes.ts'
@@ -51,6 +52,7 @@ export async function observeNode(parts: ObservedParts): Promise<Omit<NodeObserv
   }
   const { version } = parts
   const routingFaults = await probeRouting(parts)
+  const ingress = await observeIngress(parts)
   const ports = ingressPorts && [...ingressPorts, ...hostPorts]
   return {
     version,
@@ -65,6 +67,7 @@ export async function observeNode(parts: ObservedParts): Promise<Omit<NodeObserv
     firewall,
     routingFaults,
     load: parts.load?.(),
+    ...(ingress && { ingress }),
   }
 }
 

@@ -19,6 +19,8 @@ export interface DrainTarget {
 
 /** Cardinality limit. Services beyond it are counted together under `othersId`. */
 const maxServices = 256
+/** After its deadline and this time, a drain ends even if an ingress has not reported. */
+export const maxReportDelayMs = 120_000
 
 /**
  * Tracks this node's draining tasks. A task may stop only after every node has dropped it from its
@@ -58,6 +60,7 @@ export class IngressDrains {
       count,
       end: () => {
         cancel()
+        cancelLimit()
         this.#drains.delete(drain)
         resolve()
       },
@@ -66,6 +69,7 @@ export class IngressDrains {
       drain.isOverdue = true
       this.#endIfDue(drain)
     })
+    const cancelLimit = this.#clock.after(deadlineMs + maxReportDelayMs, () => endOverdue(drain))
     this.#drains.add(drain)
     return promise
   }

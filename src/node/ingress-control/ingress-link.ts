@@ -15,10 +15,12 @@ import {
   maxIngressMessageBytes,
   type EdgeCredentialsMessage,
   type FromIngress,
+  type ResolverQuery,
   type ToIngress,
 } from '#wire/ingress-message.ts'
 import type { StartupSettings } from '#wire/ingress-settings.ts'
-import { peerPidOf } from '#platform/io/node/node-socket.ts'
+import { nativeSockets, peerProcessOf } from '#platform/io/node/node-socket.ts'
+import type { Confinement } from '#platform/kernel/confinement.ts'
 
 export interface IngressLinkOptions {
   readonly dataDir: string
@@ -30,11 +32,16 @@ export interface IngressLinkOptions {
    * An ingress that is silent for this long is killed. A healthy one sends counters every second.
    */
   readonly hangTimeoutMs?: number
+  /** Resolves with the response to a DNS query, or with null. Default: there is none. */
+  readonly queryResolver?: (query: ResolverQuery) => Promise<string | null>
 }
+
+/** The messages that the link does not respond to by itself. */
+export type LinkMessage = Exclude<FromIngress, { kind: 'resolver-query' }>
 
 /** Receives the events of an `IngressLink`. */
 export interface IngressLinkHandler {
-  onMessage(message: FromIngress): void
+  onMessage(message: LinkMessage): void
   onClosed(reason: string): void
 }
 
@@ -53,17 +60,19 @@ const watchdogTickMs = 100
 const highWaterBytes = 1024 * 1024
 /** Keeps a message below `maxIngressMessageBytes`, even with chains of 64 KiB. */
 const maxCertificatesPerMessage = 200
+/** After its messages have taken this long, the ingress is not read for three times as long. */
+const maxBusyMs = 20
 
 /**
  * The daemon's end of the control socket. It performs the handshake, sends route tables as deltas,
- * and kills an ingress that hangs.
+ * and kills an ingress that hangs. It asks the kernel, and not the ingress, which process that is.
  */
 export class IngressLink {
   readonly #socket: Socket
   readonly #options: IngressLinkOptions
   readonly #watchdog: Watchdog
   readonly #splitter = new FrameSplitter(maxIngressMessageBytes)
-  #pendingMessages: FromIngress[] = []
+  #pendingMessages: LinkMessage[] = []
   #handler: IngressLinkHandler | null = null
   #pendingTable: RouteTable | null = null
   #sentNetworks: NetworkTable | null = null
@@ -73,18 +82,24 @@ export class IngressLink {
   #sentTable: RouteTable | null = null
   #closeReason: string | null = null
   #isKilled = false
+  #busyMs = 0
+  #cancelPause = (): void => {}
   #cancelClose = (): void => {}
   /** Monotonic time of the last data from the ingress. */
   lastMessageAtMs: number
+  /** 0 if the process is in another pid namespace. */
+  pid = 0
+  /** Null without native calls. */
+  uid: number | null = null
   // These come from the ingress's `ready` message.
   version = ''
   revision = 0
-  pid = 0
   engine = ''
   settings: StartupSettings | null = null
   networks: NetworkTable | null = null
   sockets: readonly HeldAddress[] = []
   isRetired = false
+  confinement: Confinement | null = null
 
   private constructor(socket: Socket, options: IngressLinkOptions) {
     this.#socket = socket
@@ -94,7 +109,10 @@ export class IngressLink {
       onSuspect: () => this.#warnSilent(),
       onHung: () => this.#killHung(),
     })
-    socket.on('data', (chunk: Buffer) => this.#receive(chunk))
+    socket.on('data', (chunk: Buffer) => {
+      this.#receive(chunk)
+      this.#pauseIfBusy()
+    })
     socket.on('drain', () => {
       this.#flushCredentials()
       this.#flushTable()
@@ -116,20 +134,28 @@ export class IngressLink {
     return new Promise((resolve) => {
       const socket = connect(join(options.dataDir, socketName))
       const link = new IngressLink(socket, options)
-      socket.once('connect', () => link.send({ kind: 'hello', version: options.version }))
+      socket.once('connect', () => {
+        const peer = peerProcessOf(socket)
+        link.pid = peer?.pid ?? 0
+        link.uid = peer?.uid ?? null
+        link.send({ kind: 'hello', version: options.version })
+      })
       socket.once('close', () => {
         link.#watchdog[Symbol.dispose]()
         link.#cancelClose()
+        link.#cancelPause()
         resolve(null)
         link.#handler?.onClosed(link.#closeReason ?? 'closed')
       })
       link.#handler = {
         onMessage: (message) => {
           if (message.kind !== 'ready') return link.#fail('the first message was not "ready"')
-          if (isObsolete(message.version)) return link.#killObsolete(message)
+          // Without native calls, the ingress is not confined and could send any signal itself.
+          if (nativeSockets() === null) link.pid = message.pid
+          if (isObsolete(message.version)) return link.#killObsolete(message.version)
           link.version = message.version
           link.revision = message.revision
-          link.pid = message.pid
+          link.confinement = message.confinement ?? null
           link.engine = message.engine
           link.settings = message.settings
           link.networks = message.networks ?? null
@@ -183,19 +209,20 @@ export class IngressLink {
 
   #warnSilent(): void {
     const message = 'the ingress is not responding; it will be killed if this continues'
-    this.#options.log.warn({ pid: this.#knownPid }, message)
+    this.#options.log.warn({ pid: this.pid }, message)
   }
 
-  #killObsolete({ pid, version }: { readonly pid: number; readonly version: string }): void {
+  #killObsolete(version: string): void {
+    const { pid } = this
     this.#options.log.warn({ pid, version }, 'the running ingress cannot hand over; killing it')
     this.#killAndWait(pid)
   }
 
   #killHung(): void {
     const { log } = this.#options
-    const pid = this.#knownPid
+    const { pid } = this
     this.#closeReason = 'killed after a hang'
-    if (pid === null) {
+    if (pid === 0) {
       log.error({}, 'the ingress is hung and its pid is unknown; kill it manually')
       return this.close()
     }
@@ -209,11 +236,6 @@ export class IngressLink {
     this.#isKilled = true
     this.#cancelClose = this.#options.clock.after(killTimeoutMs, () => this.close())
     kill(pid)
-  }
-
-  /** The pid from `ready`, or before that the one that the kernel reports for the socket's peer. */
-  get #knownPid(): number | null {
-    return this.pid > 0 ? this.pid : peerPidOf(this.#socket)
   }
 
   #flushTable(): void {
@@ -259,9 +281,28 @@ export class IngressLink {
       if (this.#isKilled) return
       const message = decodeJson(fromIngressSchema, payload)
       if (isRefused(message)) this.#fail(message.refused)
+      else if (message.kind === 'resolver-query') void this.#resolve(message.id, message.query)
       else if (this.#handler === null) this.#pendingMessages.push(message)
       else this.#handler.onMessage(message)
     }
+  }
+
+  /** Keeps a flood of messages from taking more than a quarter of the daemon's time. */
+  #pauseIfBusy(): void {
+    const { clock } = this.#options
+    this.#busyMs += clock.monotonicMs() - this.lastMessageAtMs
+    if (this.#busyMs < maxBusyMs) return
+    // A pause of the daemon itself may be part of the time, and must not look like a hang.
+    const pauseMs = 3 * Math.min(this.#busyMs, 1000)
+    this.#busyMs = 0
+    this.#socket.pause()
+    this.#cancelPause = clock.after(pauseMs, () => this.#socket.resume())
+  }
+
+  async #resolve(id: number, query: ResolverQuery): Promise<void> {
+    const response = (await this.#options.queryResolver?.(query)) ?? null
+    const hasCapacity = this.#socket.writableLength < highWaterBytes
+    if (hasCapacity) this.send({ kind: 'resolver-response', id, response })
   }
 
   #fail(reason: string): void {
@@ -289,6 +330,8 @@ export function watchForHang(
 }
 
 function kill(pid: number): void {
+  // Other numbers would name groups of processes.
+  if (pid <= 0) return
   try {
     process.kill(pid, 'SIGKILL')
   } catch {

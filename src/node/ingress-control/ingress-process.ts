@@ -2,14 +2,24 @@
 // activated.
 
 import { spawn } from 'node:child_process'
-import { join } from 'node:path'
+import { chownSync, mkdirSync } from 'node:fs'
+import type { Socket } from 'node:net'
+import { join, resolve } from 'node:path'
+import { orNull } from '#mesh/base/mesh-error.ts'
+import { handleOf } from '#platform/io/node/tcp-handle.ts'
+import type { UserIds } from '#platform/kernel/sandbox/credentials.ts'
 import { entryScripts } from '#platform/runtime/paths.ts'
-import { encodeActivation, type InheritedAddress } from '#wire/ingress-handover.ts'
+import { encodeActivation } from '#wire/ingress-handover.ts'
+import { descriptorChannelFd, type LaunchPlan } from '#wire/ingress-launch.ts'
+import { controlSocketName } from '#wire/ingress-message.ts'
 import type { StartupSettings } from '#wire/ingress-settings.ts'
+import { passSockets, type InheritedAddress } from './activation.ts'
 
 /** Everything that is passed to an ingress process on its command line. */
 export interface IngressSettings extends StartupSettings {
   readonly dataDir: string
+  /** The user of a confined ingress. Without one, it runs as the daemon does. */
+  readonly user?: UserIds | null
   /** How many workers start without waiting for load. Default: 1. */
   readonly minWorkers?: number
   readonly logFormat: 'json' | 'pretty'
@@ -33,6 +43,7 @@ export interface IngressProcess {
    * Activates the process. Until then it holds no port and no file, and exits with this process.
    *
    * @param inherited - The addresses of the ingress that it replaces, if that still serves.
+   * @throws KernelError if the control socket cannot be created.
    */
   serve(inherited?: readonly InheritedAddress[] | null): void
   kill(): void
@@ -53,13 +64,28 @@ const nodeFlags = ['--disable-warning=ExperimentalWarning']
  * The ingress reports on standard output that it has loaded, and is activated through standard
  * input.
  *
- * @param script - The ingress of another build; by default that of this one.
+ * @param scripts - Those of a release; by default those of this build.
  */
-export function spawnIngress(settings: IngressSettings, script?: string): IngressProcess {
-  const child = spawn(process.execPath, ingressArguments(settings, script), {
-    stdio: ['pipe', 'pipe', 'inherit'],
-    env: { NODE_COMPILE_CACHE: join(settings.dataDir, 'compiled'), ...process.env },
+export function spawnIngress(
+  settings: IngressSettings,
+  scripts: Pick<typeof entryScripts, 'ingressMain' | 'ingressLauncher'> = entryScripts,
+): IngressProcess {
+  const { dataDir, user = null } = settings
+  const launcher = user === null ? [] : launcherArguments(settings, user, scripts.ingressLauncher)
+  const args = [...launcher, ...ingressArguments(settings, scripts.ingressMain)]
+  const child = spawn(process.execPath, args, {
+    stdio: ['pipe', 'pipe', 'inherit', 'pipe'],
+    env: { NODE_COMPILE_CACHE: join(dataDir, 'compiled'), ...process.env },
   })
+  const [stdin, stdout] = [child.stdin as Socket, child.stdout as Socket]
+  const channel = child.stdio[descriptorChannelFd] as Socket
+  channel.on('error', () => {})
+  const serve = (inherited: readonly InheritedAddress[] | null = null): void => {
+    const confined = user && { user, controlPath: join(dataDir, controlSocketName) }
+    const activation = passSockets(handleOf(channel)?.fd ?? null, inherited, confined)
+    channel.destroy()
+    stdin.end(encodeActivation(activation))
+  }
   let exitStatus: number | string | null = null
   let isLoaded = false
   const loaded = Promise.withResolvers<void>()
@@ -71,12 +97,12 @@ export function spawnIngress(settings: IngressSettings, script?: string): Ingres
   }
   child.once('error', (error) => onExit(error.message))
   child.once('exit', (code, signal) => onExit(code ?? signal ?? 0))
-  child.stdin.on('error', () => {})
-  child.stdout.on('error', () => {})
-  child.stdout.once('data', () => {
+  stdin.on('error', () => {})
+  stdout.on('error', () => {})
+  stdout.once('data', () => {
     isLoaded = true
     loaded.resolve()
-    child.stdout.destroy()
+    stdout.destroy()
   })
   return {
     pid: child.pid ?? 0,
@@ -88,14 +114,37 @@ export function spawnIngress(settings: IngressSettings, script?: string): Ingres
     },
     loaded: loaded.promise,
     exited: exited.promise,
-    serve: (inherited = null) => void child.stdin.end(encodeActivation(inherited)),
+    serve,
     kill: () => void child.kill('SIGKILL'),
     detach: () => {
-      child.stdout.destroy()
+      stdout.destroy()
+      channel.destroy()
       child.unref()
     },
   }
 }
+
+function launcherArguments(settings: IngressSettings, user: UserIds, script: string): string[] {
+  // A release starts quickly without a compile cache, in which an attacker's code could stay. The
+  // sources do not. Root never reads that of the ingress.
+  const cacheDir = script.endsWith('.ts') ? createCacheDir(settings.dataDir, user) : null
+  const plan: LaunchPlan = {
+    user,
+    dataDir: resolve(settings.dataDir),
+    cacheDir,
+    usesRings: settings.engine !== 'node',
+  }
+  return [...nodeFlags, script, JSON.stringify(plan)]
+}
+
+/** Returns null on a full disk. */
+const createCacheDir = (dataDir: string, { uid, gid }: UserIds): string | null =>
+  orNull(() => {
+    const path = join(dataDir, 'ingress-cache')
+    mkdirSync(path, { recursive: true, mode: 0o700 })
+    chownSync(path, uid, gid)
+    return path
+  })
 
 /** Returns the arguments with which Node runs an ingress process. */
 export function ingressArguments(

@@ -4,28 +4,32 @@ import { sleep, withTimeout } from '#mesh/base/clock.ts'
 import type { NodeId } from '#mesh/base/ids.ts'
 import type { Log } from '#mesh/base/log.ts'
 import { MeshError } from '#mesh/base/mesh-error.ts'
+import { TokenBucket } from '#mesh/base/rate-limit.ts'
+import { delegateDataPath } from '#mesh/identity/data-path-certificate.ts'
 import type { NodeIdentity } from '#mesh/identity/node-identity.ts'
 import type { EdgeCredentials } from '#model/edge/credentials.ts'
 import { countLocalContainers, type NetworkTable } from '#wire/tables/network-table.ts'
 import type { RouteTable } from '#wire/tables/route-table.ts'
+import type { Confinement } from '#platform/kernel/confinement.ts'
 import { LogTail } from '#platform/runtime/log-tail.ts'
 import { productVersion } from '#platform/runtime/paths.ts'
 import { defaultHandoverTimeoutMs } from '#wire/ingress-handover.ts'
 import type { DrainCounts, IngressCounts, FailoverCounts } from '#wire/ingress-counts.ts'
 import {
-  controlRevision,
   defaultShutdownTimeoutMs,
   type BindState,
   type EdgeCredentialsMessage,
-  type FromIngress,
   type TunnelIdentity,
 } from '#wire/ingress-message.ts'
-import { startupSettingsSchema, type StartupSettings } from '#wire/ingress-settings.ts'
+import { diffSettings } from './adoption.ts'
+import { ContainerResolvers } from './container-resolvers.ts'
 import { IngressDrains, type DrainTarget } from './ingress-drains.ts'
-import { IngressLink, type IngressLinkOptions } from './ingress-link.ts'
+import { removeIngressFiles, writeIngressPid } from './ingress-files.ts'
+import { IngressLink, type IngressLinkOptions, type LinkMessage } from './ingress-link.ts'
 import { cleanExitStatuses, type IngressProcess } from './ingress-process.ts'
 import { Predecessors, stopMarginMs } from './predecessors.ts'
 import { StandbyIngress, type StandbyIngressOptions } from './standby-ingress.ts'
+import { signTable, verifyTable } from './table-signature.ts'
 
 export interface IngressSupervisorOptions
   extends StandbyIngressOptions, Omit<IngressLinkOptions, 'version'> {
@@ -33,17 +37,31 @@ export interface IngressSupervisorOptions
   readonly version?: string
   /** How long a replaced ingress may keep its connections. */
   readonly handoverTimeoutMs?: number
+  /** A secret of this node that no ingress knows. Without one, no network table is inherited. */
+  readonly signingKey?: Uint8Array
+}
+
+/** The active ingress process, for the doctor. */
+export interface ActiveIngress {
+  readonly pid: number
+  /** The daemon is root, and has tried to start it as another user. */
+  readonly isMeantConfined: boolean
+  readonly confinement: Confinement | null
 }
 
 /** `source` identifies the connection to one process. `counts` is null once it has closed. */
 type CountsListener = (source: object, counts: IngressCounts | null) => void
 
 const startTimeoutMs = 15_000
+/** From the sources, the first ingress of a data directory has no compile cache. */
+const loadTimeoutMs = 60_000
 const connectRetryMs = 25
 const initialRestartMs = 100
 const maxRestartMs = 5000
 /** An ingress that ran this long resets the restart back-off. */
 const stableUptimeMs = 5000
+/** The limit of `unreachablePeers` in a node's record. */
+const maxReportedPeers = 1024
 
 /**
  * Supervises this node's ingress process on behalf of the daemon. It adopts a running ingress or
@@ -68,10 +86,12 @@ export class IngressSupervisor {
   #credentials: EdgeCredentialsMessage | null = null
   #credentialsApplied = Promise.withResolvers<void>()
   readonly #drains: IngressDrains
+  readonly #resolvers: ContainerResolvers
   readonly #peerListeners: ((node: NodeId, isReachable: boolean) => void)[] = []
   readonly #statusListeners: (() => void)[] = []
   readonly #countsListeners: CountsListener[] = []
   readonly #stopListeners: (() => void)[] = []
+  readonly #statusReports = new TokenBucket(20, 1)
   readonly #peerStatus = new Map<NodeId, boolean>()
   #conflicts: readonly string[] = []
   #counts: IngressCounts = { ports: [], tasks: [], http: [], httpTasks: [], peers: [] }
@@ -80,6 +100,7 @@ export class IngressSupervisor {
   #restarts = 0
   #isAdopted = false
   #isStopping = false
+  #isStopExpected = false
   #shutdownTimeoutMs = defaultShutdownTimeoutMs
   #exited = Promise.withResolvers<void>()
 
@@ -87,10 +108,11 @@ export class IngressSupervisor {
     this.#options = options
     this.#log = options.log
     this.#drains = new IngressDrains(options.clock)
+    this.#resolvers = new ContainerResolvers(options.clock, () => this.#networks)
     this.#standby = new StandbyIngress(options)
     this.#predecessors = new Predecessors(this.#linkOptions, {
       onAdded: (link) => {
-        if (!link.isRetired) this.#networks ??= link.networks
+        if (!link.isRetired) this.#inheritNetworks(link)
         this.#addDrainSource(link)
       },
       onRetired: (link) => this.#sendState(link),
@@ -112,7 +134,7 @@ export class IngressSupervisor {
     if (supervisor.#isAdopted) return supervisor
     // An ingress responds before its workers have loaded. Wait for them, or the node would get
     // tasks that no client can reach.
-    await supervisor.#standby.load(startTimeoutMs)
+    await supervisor.#standby.load(loadTimeoutMs)
     await supervisor.#spawn().catch((error: unknown) => {
       // A predecessor keeps serving, for a daemon that can start.
       supervisor.#predecessors.detach()
@@ -188,6 +210,13 @@ export class IngressSupervisor {
     return this.#link?.pid ?? null
   }
 
+  /** Null while no ingress is connected. */
+  get active(): ActiveIngress | null {
+    if (this.#link === null) return null
+    const { pid, confinement } = this.#link
+    return { pid, confinement, isMeantConfined: Boolean(this.#options.user) }
+  }
+
   /** The pid of the standby, or null if none is ready to take over. */
   get standbyPid(): number | null {
     return this.#standby.isReady ? this.#standby.pid : null
@@ -198,8 +227,11 @@ export class IngressSupervisor {
     this.#countsListeners.push(listener)
   }
 
+  /** Gives the ingress a key of its own for this identity. It never gets those of the node. */
   setIdentity(identity: NodeIdentity): void {
-    const { libp2pPrivateKey: _, ...tunnelIdentity } = identity
+    const { nodeId, clusterId, role, peerId, caCertificatesPem } = identity
+    const keyPair = delegateDataPath(identity, this.#options.clock.nowMs())
+    const tunnelIdentity = { nodeId, clusterId, role, peerId, caCertificatesPem, ...keyPair }
     this.#identity = tunnelIdentity
     for (const link of this.#configuredLinks)
       link.send({ kind: 'identity', identity: tunnelIdentity })
@@ -233,7 +265,8 @@ export class IngressSupervisor {
   /** Sets the overlay networks whose packets the ingress forwards and whose names it serves. */
   setNetworks(table: NetworkTable): void {
     this.#networks = table
-    for (const link of this.#configuredLinks) link.sendNetworks(table)
+    const signed = this.#signed(table)
+    for (const link of this.#configuredLinks) link.sendNetworks(signed)
   }
 
   /**
@@ -262,10 +295,16 @@ export class IngressSupervisor {
   }
 
   /**
-   * Calls `listener` when a signal stops the ingress. That is taken as a request to stop the node.
+   * Calls `listener` when a signal stops the ingress. That is taken as a request to stop the node,
+   * unless the ingress is confined: that one is replaced.
    */
   onStopRequested(listener: () => void): void {
     this.#stopListeners.push(listener)
+  }
+
+  /** Notes that the daemon is about to stop, so that the same signal may end a confined ingress. */
+  expectStop(): void {
+    this.#isStopExpected = true
   }
 
   /**
@@ -289,6 +328,7 @@ export class IngressSupervisor {
     this.#credentialsApplied.resolve()
     if (options.leaveRunning) this.#predecessors.detach()
     await Promise.all([this.#stopActive(options), this.#predecessors.stop(this.#shutdownTimeoutMs)])
+    if (!options.leaveRunning) removeIngressFiles(this.#options.dataDir)
   }
 
   async #stopActive(options: { readonly leaveRunning: boolean }): Promise<void> {
@@ -316,10 +356,8 @@ export class IngressSupervisor {
     const link = await this.#connect()
     if (link === null) return false
     // A successor serves these networks until the daemon has derived its first table.
-    this.#networks ??= link.networks
-    const running = { ...link.settings, version: link.version, revision: link.revision }
-    const desired = { ...this.#options, version: this.#version, revision: controlRevision }
-    const changes = diffSettings(running, desired)
+    this.#inheritNetworks(link)
+    const changes = diffSettings(link, this.#options, this.#version)
     if (Object.keys(changes).length === 0) {
       this.#log.info({ pid: link.pid }, 'adopted the running ingress')
       this.#attach(link)
@@ -336,7 +374,11 @@ export class IngressSupervisor {
   }
 
   get #linkOptions(): IngressLinkOptions {
-    return { ...this.#options, version: this.#version }
+    return {
+      ...this.#options,
+      version: this.#version,
+      queryResolver: (query) => this.#resolvers.query(query),
+    }
   }
 
   /** A predecessor that still accepts keeps its tables, so that the sockets it listed stay open. */
@@ -348,7 +390,12 @@ export class IngressSupervisor {
     const { clock } = this.#options
     const child = this.#standby.take()
     this.#process = child
-    child.serve(this.#predecessors.inherited)
+    try {
+      child.serve(this.#predecessors.inherited)
+    } catch (error) {
+      child.kill()
+      throw error
+    }
     const deadlineMs = clock.monotonicMs() + startTimeoutMs
     while (clock.monotonicMs() < deadlineMs && child.exitStatus === null) {
       const link = await this.#connect()
@@ -366,6 +413,9 @@ export class IngressSupervisor {
   #attach(link: IngressLink): void {
     this.#link = link
     this.#attachedAtMs = this.#options.clock.monotonicMs()
+    writeIngressPid(this.#options.dataDir, link.pid)
+    const reason = link.confinement?.error
+    if (reason !== undefined) this.#log.warn({ reason }, 'the ingress runs as root')
     this.#standby.schedule()
     this.#appliedVersion = 0
     link.setHandler({
@@ -381,7 +431,17 @@ export class IngressSupervisor {
   #sendState(link: IngressLink): void {
     if (this.#identity !== null) link.send({ kind: 'identity', identity: this.#identity })
     if (this.#table !== null) link.sendRoutes(this.#table)
-    if (this.#networks !== null) link.sendNetworks(this.#networks)
+    if (this.#networks !== null) link.sendNetworks(this.#signed(this.#networks))
+  }
+
+  #signed(table: NetworkTable): NetworkTable {
+    const { signingKey } = this.#options
+    return signingKey === undefined ? table : signTable(table, signingKey)
+  }
+
+  #inheritNetworks(link: IngressLink): void {
+    const { signingKey } = this.#options
+    if (signingKey !== undefined) this.#networks ??= verifyTable(link.networks, signingKey)
   }
 
   #addDrainSource(link: IngressLink): void {
@@ -402,11 +462,12 @@ export class IngressSupervisor {
     for (const listener of this.#statusListeners) listener()
   }
 
-  #receive(link: IngressLink, message: FromIngress): void {
+  #receive(link: IngressLink, message: LinkMessage): void {
+    if (this.#link !== link) return
     switch (message.kind) {
       case 'ready':
-        if (this.#link !== null) this.#link.engine = message.engine
-        return this.#notifyStatus()
+        link.engine = message.engine
+        return this.#onStatusReport()
       case 'applied':
         this.#appliedVersion = message.version
         return
@@ -415,7 +476,7 @@ export class IngressSupervisor {
         return
       case 'port-conflicts':
         this.#conflicts = message.ports
-        return this.#notifyStatus()
+        return this.#onStatusReport()
       case 'bind-states':
         this.#bindStates = message.states
         return
@@ -432,7 +493,7 @@ export class IngressSupervisor {
           this.#options.handoverTimeoutMs ?? defaultHandoverTimeoutMs,
         )
       case 'stopping':
-        return this.#onStopping()
+        return this.#mayStopNode ? this.#onStopping() : this.#abandon(link)
       case 'warning':
         // The ingress has already logged it, to the same standard error.
         return
@@ -441,9 +502,34 @@ export class IngressSupervisor {
     }
   }
 
+  /** A change is gossiped to all nodes. Beyond this rate it waits for the periodic report. */
+  #onStatusReport(): void {
+    if (this.#statusReports.take(this.#options.clock.monotonicMs())) this.#notifyStatus()
+  }
+
   #onPeerStatus(node: NodeId, isReachable: boolean): void {
+    if (!this.#peerStatus.has(node) && !this.#isPeer(node)) return
     this.#peerStatus.set(node, isReachable)
     for (const listener of this.#peerListeners) listener(node, isReachable)
+  }
+
+  /** An adopted ingress reports its peers before the first table. */
+  #isPeer(node: NodeId): boolean {
+    if (this.#table === null) return this.#peerStatus.size < maxReportedPeers
+    return this.#table.peers.some((peer) => peer.node === node)
+  }
+
+  /** A confined ingress must not be able to stop the daemon, which may be a manager. */
+  get #mayStopNode(): boolean {
+    return this.#isStopping || this.#isStopExpected || !this.#options.user
+  }
+
+  /** Fails over at once, and leaves the process its usual time to drain. */
+  #abandon(link: IngressLink): void {
+    const timeoutMs = defaultShutdownTimeoutMs + stopMarginMs
+    const cancelKill = this.#options.clock.after(timeoutMs, () => link.kill())
+    link.setHandler({ onMessage: () => {}, onClosed: cancelKill })
+    this.#onLinkClosed(link, 'it is stopping')
   }
 
   #onStopping(): void {
@@ -470,7 +556,8 @@ export class IngressSupervisor {
     await this.#waitBeforeRestart()
     if (this.#isStopping) return
     // A clean exit means a signal for the node, whose `stopping` message was lost or never sent.
-    if (cleanExitStatuses.includes(this.#process?.exitStatus ?? null)) return this.#onStopping()
+    const isClean = cleanExitStatuses.includes(this.#process?.exitStatus ?? null)
+    if (isClean && this.#mayStopNode) return this.#onStopping()
     try {
       // The process may still be running, with only the connection lost.
       if (await this.#adopt()) return
@@ -494,23 +581,4 @@ export class IngressSupervisor {
     const exited = this.#process?.exited
     await (isFirst && exited !== undefined ? Promise.race([exited, delay]) : delay)
   }
-}
-
-/** The properties of an ingress process that cannot change while it runs. */
-interface FixedProperties extends StartupSettings {
-  readonly version: string
-  readonly revision: number
-}
-
-const comparedSettings = ['version', 'revision', ...startupSettingsSchema.keyof().options] as const
-
-/**
- * Returns each property in which a running ingress differs from the desired one, as `old -> new`.
- */
-function diffSettings(
-  running: Partial<FixedProperties>,
-  desired: FixedProperties,
-): Record<string, string> {
-  const changed = comparedSettings.filter((name) => running[name] !== desired[name])
-  return Object.fromEntries(changed.map((name) => [name, `${running[name]} -> ${desired[name]}`]))
 }

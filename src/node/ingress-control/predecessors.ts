@@ -3,13 +3,10 @@ import { join } from 'node:path'
 import { withTimeout } from '#mesh/base/clock.ts'
 import { productVersion } from '#platform/runtime/paths.ts'
 import type { IngressCounts } from '#wire/ingress-counts.ts'
-import type { InheritedAddress } from '#wire/ingress-handover.ts'
-import {
-  controlSocketName,
-  defaultShutdownTimeoutMs,
-  type FromIngress,
-} from '#wire/ingress-message.ts'
-import { IngressLink, type IngressLinkOptions } from './ingress-link.ts'
+import { controlSocketName, defaultShutdownTimeoutMs } from '#wire/ingress-message.ts'
+import type { InheritedAddress } from './activation.ts'
+import { removeIngressFiles } from './ingress-files.ts'
+import { IngressLink, type IngressLinkOptions, type LinkMessage } from './ingress-link.ts'
 
 export interface PredecessorEvents {
   onAdded(link: IngressLink): void
@@ -131,7 +128,7 @@ export class Predecessors {
     const predecessor: Predecessor = { link, state, addresses: sockets, closed: closed.promise }
     this.#all.add(predecessor)
     this.#events.onAdded(link)
-    const onMessage = (message: FromIngress): void => {
+    const onMessage = (message: LinkMessage): void => {
       if (message.kind === 'open-connections') {
         this.#events.onOpenConnections(link, message.task, message.open)
       } else if (message.kind === 'counters') {
@@ -171,6 +168,7 @@ export async function stopIngresses(options: Omit<IngressLinkOptions, 'version'>
   const active = await IngressLink.connect(linkOptions)
   if (active !== null) await all.add(active)
   await all.stop(defaultShutdownTimeoutMs)
+  removeIngressFiles(options.dataDir)
 }
 
 function shutDown(predecessor: Predecessor, limitMs: number): void {

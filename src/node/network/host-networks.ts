@@ -8,6 +8,7 @@ import { jsonEqual } from '#model/json-equal.ts'
 import { overlayRoutingTable } from '#model/network.ts'
 import type { NetworkStatus } from '#model/observed.ts'
 import type { NetworkTable, OverlayNetwork } from '#wire/tables/network-table.ts'
+import { isMarkPrivileged } from '#platform/kernel/sockets.ts'
 import { readHostRoutes, readPolicyRoutes, type HostRoute } from '#platform/runtime/host-routes.ts'
 import { readNameServers } from '#platform/runtime/name-servers.ts'
 import { SerialLoop } from '#platform/runtime/serial-loop.ts'
@@ -32,6 +33,7 @@ import {
   localSubnetsOf,
   lockOverlays,
 } from './host-support.ts'
+import type { TapOwner } from './link-plan.ts'
 import { syncLinks } from './links.ts'
 import { dnsPortTaken, HostFaults } from './host-faults.ts'
 import { arpRules, overlayRules, virtualIpsOf } from './overlay-rules.ts'
@@ -42,6 +44,8 @@ export interface HostNetworksDeps {
   readonly self: NodeId
   readonly engine: EngineNetworks
   readonly config: PeerPorts
+  /** Absent or null if the ingress is root. */
+  readonly ingressUser?: TapOwner | null
   readonly run: RunCommand
   readonly clock: Clock
   readonly log: Log
@@ -107,7 +111,10 @@ export class HostNetworks implements Disposable {
     this.#firewall = new Firewall(deps.run)
     this.#firewalld = new FirewalldBridges(deps)
     this.#flows = new StaleFlows(deps.run, deps.log)
-    this.#returnPath = new ReturnPath(deps.run)
+    this.#returnPath = new ReturnPath(
+      deps.run,
+      isMarkPrivileged() ? deps.ingressUser?.uid : undefined,
+    )
     this.#returnLoop = new SerialLoop(deps.clock, minPassIntervalMs, () => this.#returnPass())
     this.#engineLoop = new SerialLoop(deps.clock, minPassIntervalMs, () => this.#enginePass())
     this.#kernelLoop = new SerialLoop(deps.clock, minPassIntervalMs, () => this.#kernelPass())
@@ -382,7 +389,7 @@ export class HostNetworks implements Disposable {
     existing: readonly EngineNetwork[],
     isCheck: boolean,
   ): Promise<void> {
-    const { self, run } = this.#deps
+    const { self, run, ingressUser } = this.#deps
     const wanted = networks.map(({ id, subnet, gateway, services, endpoints }) => ({
       id,
       subnet,
@@ -396,7 +403,7 @@ export class HostNetworks implements Disposable {
     const key = JSON.stringify([wanted, existing.flatMap(({ id, overlay }) => (overlay ? id : []))])
     if (key === this.#linksKey && !isCheck) return
     this.#linksKey = null
-    this.#missingBridges = await syncLinks(wanted, run)
+    this.#missingBridges = await syncLinks(wanted, run, ingressUser ?? { uid: 0, name: 'root' })
     if (this.#missingBridges.length === 0) this.#linksKey = key
   }
 

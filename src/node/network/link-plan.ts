@@ -8,8 +8,26 @@ export interface HostLink {
   readonly master?: string
   readonly flags: readonly string[]
   readonly addr_info?: readonly { readonly local?: string }[]
-  readonly linkinfo?: { readonly info_slave_data?: { readonly hairpin?: boolean } }
+  readonly linkinfo?: {
+    /** The owner of a TAP device, by name if it has an account. */
+    readonly info_data?: { readonly user?: string | number }
+    readonly info_slave_data?: { readonly hairpin?: boolean }
+  }
 }
+
+/** The user of the ingress process. */
+export interface TapOwner {
+  readonly uid: number
+  /** Null if the id has no account. */
+  readonly name: string | null
+}
+
+/** Lists the TAP devices that have another owner or none, as after a change of the ingress's user. */
+export const tapsOfOthers = (links: readonly HostLink[], { uid, name }: TapOwner): string[] =>
+  links.flatMap(({ ifname, linkinfo }) => {
+    const user = linkinfo?.info_data?.user
+    return isTapDevice(ifname) && user !== uid && user !== name ? ifname : []
+  })
 
 /** A network whose bridge the engine has created. */
 export interface WantedLinks {
@@ -19,8 +37,16 @@ export interface WantedLinks {
   readonly vips: readonly string[]
 }
 
-/** Returns the commands for `ip -batch` that lead from the current links to the wanted ones. */
-export function planLinks(networks: readonly WantedLinks[], links: readonly HostLink[]): string[] {
+/**
+ * Returns the commands for `ip -batch` that lead from the current links to the wanted ones.
+ *
+ * @param tapOwner - The uid of the ingress.
+ */
+export function planLinks(
+  networks: readonly WantedLinks[],
+  links: readonly HostLink[],
+  tapOwner = 0,
+): string[] {
   const byName = new Map(links.map((link) => [link.ifname, link]))
   const taps = new Set(networks.map(({ id }) => tapDevice(id)))
   const commands = links
@@ -34,12 +60,16 @@ export function planLinks(networks: readonly WantedLinks[], links: readonly Host
       .filter(({ ifname, master }) => master === bridge && ifname !== tap)
       .filter(({ linkinfo }) => linkinfo?.info_slave_data?.hairpin !== true)
       .map(({ ifname }) => `link set ${ifname} type bridge_slave hairpin on`)
-    commands.push(...deviceCommands(id, byName), ...hairpins)
+    commands.push(...deviceCommands(id, byName, tapOwner), ...hairpins)
   }
   return commands
 }
 
-function deviceCommands(id: string, links: ReadonlyMap<string, HostLink>): string[] {
+function deviceCommands(
+  id: string,
+  links: ReadonlyMap<string, HostLink>,
+  tapOwner: number,
+): string[] {
   const [bridge, tap] = [bridgeDevice(id), tapDevice(id)]
   const link = links.get(tap)
   const commands: string[] = []
@@ -47,7 +77,8 @@ function deviceCommands(id: string, links: ReadonlyMap<string, HostLink>): strin
     commands.push(`link set ${bridge} address ${bridgeMac}`)
   }
   if (link === undefined) {
-    commands.push(`tuntap add dev ${tap} mode tap multi_queue vnet_hdr`)
+    // Without an owner, every user could attach to it.
+    commands.push(`tuntap add dev ${tap} mode tap user ${tapOwner} multi_queue vnet_hdr`)
   }
   if (link?.master !== bridge || !link.flags.includes('UP')) {
     commands.push(`link set ${tap} master ${bridge} up`)

@@ -1,9 +1,17 @@
 import { readFileSync } from 'node:fs'
 import { writeFile } from 'node:fs/promises'
 import { bridgeDevice } from '#model/network.ts'
+import { TapQueue } from '#platform/kernel/tap.ts'
 import { readHostRoutes } from '#platform/runtime/host-routes.ts'
 import type { RunCommand } from './host-command.ts'
-import { planLinks, sysctlsOf, type HostLink, type WantedLinks } from './link-plan.ts'
+import {
+  planLinks,
+  sysctlsOf,
+  tapsOfOthers,
+  type HostLink,
+  type TapOwner,
+  type WantedLinks,
+} from './link-plan.ts'
 import { planRoutes, routeListing, type RoutingState } from './route-plan.ts'
 
 /** A container's port can vanish between the listing and the commands. */
@@ -19,10 +27,16 @@ const maxAttempts = 3
 export async function syncLinks(
   networks: readonly WantedLinks[],
   run: RunCommand,
+  owner: TapOwner,
 ): Promise<string[]> {
   for (let attempt = 1; ; attempt++) {
     const state = await readState(run)
-    const commands = [...planLinks(networks, state.links), ...planRoutes(networks, state)]
+    // After a failure, the ingress reports that it cannot open the device.
+    for (const tap of tapsOfOthers(state.links, owner)) TapQueue.setOwner(tap, owner.uid)
+    const commands = [
+      ...planLinks(networks, state.links, owner.uid),
+      ...planRoutes(networks, state),
+    ]
     await setSysctls(networks)
     const script = commands.map((command) => `${command}\n`).join('')
     const error = script === '' ? null : (await run('ip', ['-force', '-batch', '-'], script)).error

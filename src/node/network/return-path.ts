@@ -4,16 +4,17 @@
 import { transparentMark } from '#wire/tables/route-table.ts'
 import { Firewall } from './firewall.ts'
 import type { RunCommand } from './host-command.ts'
-import type { NftTable } from './nft-script.ts'
+import type { NftChain, NftTable } from './nft-script.ts'
 
 const tableName = 'ip mesh_return'
 const mark = `0x${transparentMark.toString(16)}`
 const routingTable = 7946
 
 /** The connection carries the mark from the ingress's packets to the task's. */
-const table: NftTable = {
+const buildTable = (unmarkedUid?: number): NftTable => ({
   sets: {},
   chains: {
+    ...(unmarkedUid !== undefined && { mark_sockets: markSockets(unmarkedUid) }),
     output: {
       hook: 'type filter hook output priority -150',
       rules: [`meta mark ${mark} ct mark set ${mark}`],
@@ -23,7 +24,17 @@ const table: NftTable = {
       rules: [`ct mark ${mark} meta mark set ${mark}`],
     },
   },
-}
+})
+
+/** Takes the place of SO_MARK. The kernel routes a packet again after this hook has marked it. */
+const markSockets = (uid: number): NftChain => ({
+  hook: 'type route hook output priority -155',
+  rules: [
+    `meta skuid ${uid} socket transparent 1 meta mark set ${mark}`,
+    // A closed socket has no user, but still sends.
+    `ct direction original ct mark ${mark} meta mark set ${mark}`,
+  ],
+})
 
 /**
  * As `ip rule show` and `ip route show` print them. The first rule routes the ingress's own packets
@@ -45,8 +56,11 @@ const commandFor = (verb: 'add' | 'delete', entry: RoutingEntry): string =>
 export class ReturnPath {
   readonly #run: RunCommand
   readonly #firewall: Firewall
+  readonly #table: NftTable
 
-  constructor(run: RunCommand) {
+  /** @param unmarkedUid - The user of an ingress that the kernel does not allow to mark its sockets. */
+  constructor(run: RunCommand, unmarkedUid?: number) {
+    this.#table = buildTable(unmarkedUid)
     this.#run = run
     this.#firewall = new Firewall(run)
   }
@@ -63,7 +77,7 @@ export class ReturnPath {
       routing.filter((entry) => !present.includes(entry)),
     )
     await this.#firewall.verify()
-    await this.#firewall.apply({ [tableName]: table })
+    await this.#firewall.apply({ [tableName]: this.#table })
   }
 
   /**

@@ -51,9 +51,20 @@ export const nativeFunctions = {
 
   namespaces: { setns: { return: 'int32', arguments: ['int32', 'int32'] } },
 
+  messages: {
+    sendmsg: { return: 'int32', arguments: ['int32', 'pointer', 'int32'] },
+    recvmsg: { return: 'int32', arguments: ['int32', 'pointer', 'int32'] },
+  },
+
   // glibc has no wrappers for these. Each signature of syscall(2) needs its own library handle.
   malloc: { malloc_trim: { return: 'int32', arguments: ['uint64'] } },
   pidfd: { syscall: { return: 'int32', arguments: ['int32', 'int32', 'int32', 'uint32'] } },
+  anySyscall: {
+    syscall: {
+      return: 'int64',
+      arguments: ['uint64', 'uint64', 'uint64', 'uint64', 'uint64', 'uint64'],
+    },
+  },
   io_uring_setup: { syscall: { return: 'int32', arguments: ['int32', 'uint32', 'pointer'] } },
   io_uring_register: {
     syscall: { return: 'int32', arguments: ['int32', 'int32', 'uint32', 'pointer', 'uint32'] },

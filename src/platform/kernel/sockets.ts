@@ -1,4 +1,5 @@
 import { isIPv4, isIPv6 } from 'node:net'
+import { release } from 'node:os'
 import type { HostPort } from '#mesh/base/host-port.ts'
 import { errorName, O_NONBLOCK_CLOEXEC, type Syscalls } from './syscalls.ts'
 import { mapAnonymous, type Mapping } from './mapping.ts'
@@ -68,6 +69,21 @@ export interface TransparentSource {
   readonly mark?: number
 }
 
+/** The process at the other end of a unix socket. Its `pid` is 0 outside this pid namespace. */
+export interface PeerProcess {
+  readonly pid: number
+  readonly uid: number
+}
+
+/**
+ * Whether SO_MARK needs CAP_NET_ADMIN. Since Linux 5.17, CAP_NET_RAW is enough. On older kernels the
+ * firewall marks the transparent sockets of the ingress's user instead.
+ */
+export function isMarkPrivileged(kernel: string = release()): boolean {
+  const [major = 0, minor = 0] = kernel.split('.', 2).map((part) => Number.parseInt(part, 10))
+  return major < 5 || (major === 5 && minor < 17)
+}
+
 /** A descriptor, or the errno name of the failure. */
 export type OpenResult = { readonly fd: number } | { readonly code: string }
 
@@ -84,6 +100,7 @@ export class Sockets {
   /** Pointers to the option value (also used for a sockaddr's length) and to the value's length. */
   readonly #value: bigint
   readonly #length: bigint
+  readonly #isMarkOptional = isMarkPrivileged()
   readonly #sockaddrByHost = new Map<string, Uint8Array>()
 
   constructor(calls: Syscalls) {
@@ -184,7 +201,7 @@ export class Sockets {
 
   /**
    * Creates a socket for Node to own, bound to `source`. Returns null if that fails, for example
-   * without `CAP_NET_ADMIN`.
+   * without `CAP_NET_RAW`.
    */
   openTransparent(source: TransparentSource, protocol: 'tcp' | 'udp'): number | null {
     const type = protocol === 'tcp' ? SOCK_STREAM : SOCK_DGRAM
@@ -192,13 +209,17 @@ export class Sockets {
     if (fd < 0) return null
     const { address, mark } = source
     // If an address of its own is missing, `connect` must fail, and not use another one.
-    this.#setOption(fd, IPPROTO_IP, mark === undefined ? IP_FREEBIND : IP_TRANSPARENT, 1)
+    const option = mark === undefined ? IP_FREEBIND : IP_TRANSPARENT
+    const isAllowed = this.#setOption(fd, IPPROTO_IP, option, 1)
     // `connect` then picks the port, which has to be unique only for this client and task.
     if (protocol === 'tcp') this.#setOption(fd, IPPROTO_IP, IP_BIND_ADDRESS_NO_PORT, 1)
     this.#address.fill(0)
     this.#address[0] = AF_INET
     for (let at = 0; at < 4; at++) this.#address[4 + at] = address >>> (24 - 8 * at)
-    const isMarked = mark === undefined || this.#setOption(fd, SOL_SOCKET, SO_MARK, mark)
+    const isMarked =
+      mark === undefined ||
+      this.#setOption(fd, SOL_SOCKET, SO_MARK, mark) ||
+      (isAllowed && this.#isMarkOptional)
     if (isMarked && this.#calls.bind(fd, this.#scratch.address, 16) === 0) return fd
     this.#calls.close(fd)
     return null
@@ -267,11 +288,14 @@ export class Sockets {
     return this.#readName(this.#calls.getpeername, fd)
   }
 
-  /** Returns the pid of a unix socket's peer, or null if it is outside this pid namespace. */
-  peerPid(fd: number): number | null {
-    // The first word of `struct ucred`.
-    const pid = this.#getOption(fd, SO_PEERCRED) ?? 0
-    return pid > 0 ? pid : null
+  /** Identifies the peer of a unix socket. Null if `getsockopt` fails. */
+  peerProcess(fd: number): PeerProcess | null {
+    // `struct ucred` is longer than the usual value, so it goes where `tcp_info` does.
+    this.#words[1] = 12
+    const into = this.#scratch.address + 128n
+    if (this.#calls.getsockopt(fd, SOL_SOCKET, SO_PEERCRED, into, this.#length) < 0) return null
+    const [words = 0n] = this.#info
+    return { pid: Number(words & low32Bits), uid: Number(words >> 32n) }
   }
 
   /** Sends FIN (`SHUT_WR`). */

@@ -1,5 +1,6 @@
 import { readFileSync } from 'node:fs'
 import { getSystemErrorName } from 'node:util'
+import { ownConfinement } from './confinement.ts'
 import type { RingMappings, RingOffsets } from './uring/completion-queue.ts'
 import { lazyNative, type NativeBinder } from './native.ts'
 
@@ -86,6 +87,12 @@ export function readThreadStatus(): string {
 /** Whether `status` shows a seccomp filter. The filter's rules cannot be inspected. */
 export function hasSeccompFilter(status: string): boolean {
   return /^Seccomp:\s*2$/m.test(status)
+}
+
+/** Whether `status` shows a seccomp filter other than meshd's own, whose rules are known. */
+export function hasForeignSeccompFilter(status: string): boolean {
+  const isOwn = ownConfinement()?.hasFilter === true && /^Seccomp_filters:\s*1$/m.test(status)
+  return hasSeccompFilter(status) && !isOwn
 }
 
 /** Reads a file under `/proc`. Returns null if it cannot be read. */

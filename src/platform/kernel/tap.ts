@@ -6,6 +6,7 @@ import { errorName, getSyscalls, O_NONBLOCK_CLOEXEC, type Syscalls } from './sys
 
 const O_RDWR = 2
 const TUNSETIFF = 0x400454can
+const TUNSETOWNER = 0x400454ccn
 const TUNSETOFFLOAD = 0x400454d0n
 const TUNGETIFF = 0x800454d2n
 /** `IFF_TAP | IFF_MULTI_QUEUE | IFF_NO_PI | IFF_VNET_HDR`. */
@@ -74,6 +75,15 @@ export class TapQueue {
     // The device was deleted just now, and TUNSETIFF has created one that ends with the descriptor.
     if (((words[ifreq.flagsIndex] ?? 0) & IFF_PERSIST) === 0) return fail('ENODEV')
     return new TapQueue(fd, tapCalls, calls)
+  }
+
+  /** Lets only `uid` and root attach to a persistent device. Returns false after a failure. */
+  static setOwner(device: string, uid: number): boolean {
+    const queue = TapQueue.open(device)
+    if ('code' in queue) return false
+    const isSet = queue.#tapCalls.ioctl(queue.fd, TUNSETOWNER, BigInt(uid)) === 0
+    queue.#calls.close(queue.fd)
+    return isSet
   }
 
   /** Reads one frame. Returns its length or a negative errno, `-EBADFD` if the device is deleted. */

@@ -57,7 +57,7 @@ declare module '#mesh/base/mesh-error.ts' {
       | 'start-failed'
       /** The engine responded with an error. */
       | 'refused'
-    readonly ingress: 'already-running' | 'invalid-trust' | 'not-started'
+    readonly ingress: 'already-running' | 'invalid-trust' | 'not-started' | 'unknown-user'
     readonly 'proxy-protocol': 'malformed'
     readonly tunnel: 'malformed'
     readonly volume: 'copy-failed'

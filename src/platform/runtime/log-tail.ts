@@ -20,7 +20,7 @@ export class LogTail {
   }
 
   add(line: string): void {
-    if (line.length > maxLineLength) return
+    if (line === '' || line.length > maxLineLength) return
     this.#lines.push(line)
     this.#length += line.length
     while (this.#length > this.#maxLength) this.#shift()

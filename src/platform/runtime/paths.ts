@@ -9,11 +9,18 @@ const isBundled = import.meta.filename.endsWith('.js')
 /** The folder that holds `package.json`. */
 export const productRoot: string = join(import.meta.dirname, isBundled ? '..' : '../../..')
 
+/** The files and folders from which the product's code is loaded. */
+export const productFiles: readonly string[] = (
+  isBundled ? ['package.json', 'lib'] : ['package.json', 'src', 'mesh', 'node_modules']
+).map((name) => join(productRoot, name))
+
 /** The scripts that are started as a process or a worker thread. Each is bundled into a release. */
 export const entrySources = {
   /** The daemon. `meshd dev` starts one for each node. */
   meshd: 'src/meshd/main.ts',
   meshctl: 'src/clients/meshctl/main.ts',
+  /** Drops the privileges of an ingress process, and then executes it. */
+  ingressLauncher: 'src/ingress/launcher/main.ts',
   /** The main thread of the ingress process. */
   ingressMain: 'src/ingress/main.ts',
   /** One worker thread of the ingress process. */

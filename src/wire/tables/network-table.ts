@@ -13,6 +13,8 @@ export interface NetworkTable {
   /** The index of the catalog that its networks, services and tasks come from. */
   readonly catalogIndex?: number
   readonly self: NodeId
+  /** Only on the way through the ingress: it shows the next daemon that the table is genuine. */
+  readonly signature?: string
   /** The engine's `dns`: the servers for endpoints without their own. Default: those of the host. */
   readonly nameServers?: readonly string[]
   /** The networks that this node needs: those of its tasks, and all attachable ones. By name. */

@@ -46,6 +46,10 @@ export const doctorScenarios: readonly Scenario[] = [
         Checks.filter(({ Status }) => Status === 'skipped'),
         [{ Name: 'backups', Status: 'skipped', Summary: 'no target' }],
       )
+      assert.match(
+        Checks.find(({ Name }) => Name === 'confinement')?.Summary ?? '',
+        /^the ingress has its own user, 2 capabilities, no_new_privs, seccomp/,
+      )
       const { files } = await saveBundle(daemon)
       for (const { name } of fixture.machines) {
         assert.match(files.get(`nodes/${name}/daemon.log`) ?? '', /task state changed/)

@@ -56,7 +56,8 @@ ip rule
 ip -4 route show table all | grep -v docker0
 nft list tables | grep mesh || true
 iptables -S INPUT
-getent group meshd || true
+getent group meshd meshd-ingress || true
+getent passwd meshd-ingress || true
 find /proc/[0-9]*/exe -lname '*meshd*' 2>/dev/null || true`
 
 const listNodesAsUser = (groups: string): string =>
@@ -135,6 +136,14 @@ describe('the Debian package', { skip }, () => {
       (await machine.attempt(listNodesAsUser('--clear-groups'))).stderr,
       /permission.*\ntry: use sudo/,
     )
+  })
+
+  test('the ingress has its own user without groups, and two capabilities', async () => {
+    const status = await run('cat /proc/$(cat /var/lib/meshd/ingress.pid)/status')
+    const [uid, gid] = [await run('id -u meshd-ingress'), await run('id -g meshd-ingress')]
+    assert.match(status, new RegExp(`^Uid:(\\t${uid}){4}\\nGid:(\\t${gid}){4}$`, 'm'))
+    assert.match(status, /^Groups:\s*\nNStgid:/m)
+    assert.match(status, /^CapPrm:\t0+2400\n[^]*^NoNewPrivs:\t1\nSeccomp:\t2$/m)
   })
 
   test('a restart applies the configuration file, and keeps tasks and connections', async () => {

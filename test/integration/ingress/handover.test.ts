@@ -13,6 +13,7 @@ import {
   IngressSupervisor,
   type IngressSupervisorOptions,
 } from '#node/ingress-control/ingress-supervisor.ts'
+import { chooseIngressUser } from '#node/ingress-control/ingress-user.ts'
 import { stopIngresses } from '#node/ingress-control/predecessors.ts'
 import type { RouteTable } from '#wire/tables/route-table.ts'
 import { TestCluster } from '#test/mesh/identity/test-cluster.ts'
@@ -39,11 +40,11 @@ const tasks = new TestTasks()
 const root = mkdtempSync(join(tmpdir(), 'handover-'))
 // All processes share one cache of compiled code, which halves the time of a start.
 process.env['NODE_COMPILE_CACHE'] ??= join(root, 'compiled')
-const nodeAt = async (host: string) => ({
-  host,
-  identity: await cluster.member(),
-  dataDir: mkdtempSync(join(root, 'node-')),
-})
+async function nodeAt(host: string) {
+  const dataDir = mkdtempSync(join(root, 'node-'))
+  const user = await chooseIngressUser({ ingressUser: null, dataDir })
+  return { host, identity: await cluster.member(), dataDir, user }
+}
 const [local, peer] = [await nodeAt('127.0.0.1'), await nodeAt('127.0.0.2')]
 type TestNode = typeof local
 const dataPathPort = await freePort()
@@ -90,6 +91,7 @@ const start = (node: TestNode, overrides: Partial<IngressSupervisorOptions> = {}
   IngressSupervisor.start({
     ...supervisorOptions,
     dataDir: node.dataDir,
+    user: node.user,
     listenAddr: node.host,
     publishAddr: node.host,
     dataPathPort,
@@ -143,7 +145,8 @@ const isSuspended = (pid: number): boolean =>
 
 before(async () => {
   peerSupervisor = await start(peer)
-  supervisor = await start(local)
+  // As root, the first handover is also one to another user, and the second is between confined ones.
+  supervisor = await start(local, { user: null })
   configure(peerSupervisor, peer)
   configure(supervisor, local)
   for (const url of webUrls) await eventually(async () => assert.equal((await get(url)).body, 'ok'))

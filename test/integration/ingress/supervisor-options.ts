@@ -12,6 +12,7 @@ export const supervisorOptions = {
   logFormat: 'json',
   logLevel: 'error',
   logName: '',
+  signingKey: Uint8Array.of(1),
   log: silentLog,
   clock: systemClock,
 } as const

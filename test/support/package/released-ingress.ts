@@ -8,6 +8,7 @@ import { bundledPath, entryScripts, entrySources } from '#platform/runtime/paths
 export function useReleasedIngress(): void {
   const daemon = process.env['MESH_TEST_DAEMON']
   if (daemon === undefined) return
-  const ingressMain = join(daemon, '../..', bundledPath(entrySources.ingressMain))
-  Object.assign(entryScripts, { ingressMain })
+  for (const name of ['ingressMain', 'ingressLauncher'] as const) {
+    Object.assign(entryScripts, { [name]: join(daemon, '../..', bundledPath(entrySources[name])) })
+  }
 }

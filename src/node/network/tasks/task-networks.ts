@@ -13,6 +13,7 @@ import type { NetworkFailure } from '../engine-plan.ts'
 import type { PeerPorts } from '../guard-rules.ts'
 import { runCommand } from '../host-command.ts'
 import { HostNetworks } from '../host-networks.ts'
+import type { TapOwner } from '../link-plan.ts'
 import {
   drainTask,
   expectedPorts,
@@ -27,6 +28,7 @@ export interface TaskNetworksDeps {
   readonly store: { readonly view: ClusterView }
   readonly engine: EngineNetworks
   readonly config: PeerPorts
+  readonly ingressUser: TapOwner | null
   readonly tables: {
     onNetworks(listener: (table: NetworkTable) => void): () => void
     onRoutes(listener: (table: RouteTable) => void): () => void

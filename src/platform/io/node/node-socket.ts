@@ -1,6 +1,11 @@
 import { createServer, type Server, type Socket } from 'node:net'
 import { assert } from '#mesh/base/assert.ts'
-import { keepAliveSeconds, Sockets, type TransparentSource } from '../../kernel/sockets.ts'
+import {
+  keepAliveSeconds,
+  Sockets,
+  type PeerProcess,
+  type TransparentSource,
+} from '../../kernel/sockets.ts'
 import { getSyscalls } from '../../kernel/syscalls.ts'
 import { acceptBacklog, type Address, type ListenSpec } from '../loop.ts'
 import { handleOf, type TcpHandle } from './tcp-handle.ts'
@@ -85,10 +90,10 @@ export function createRawServer(spec: ListenSpec, handler: AcceptHandler): Serve
 }
 
 /**
- * Returns the pid of the process at the other end of a unix socket (SO_PEERCRED, unix(7)). Null if
+ * Returns the process at the other end of a unix socket (SO_PEERCRED, unix(7)). Null if
  * the socket is closed, or if native calls are not available.
  */
-export function peerPidOf(socket: Socket): number | null {
+export function peerProcessOf(socket: Socket): PeerProcess | null {
   const handle = handleOf(socket)
-  return handle === null ? null : (nativeSockets()?.peerPid(handle.fd) ?? null)
+  return handle === null ? null : (nativeSockets()?.peerProcess(handle.fd) ?? null)
 }

@@ -1,6 +1,11 @@
 import { release } from 'node:os'
 import { errorMessage } from '#mesh/base/mesh-error.ts'
-import { hasSeccompFilter, KernelError, readProcFile, readThreadStatus } from '../syscalls.ts'
+import {
+  hasForeignSeccompFilter,
+  KernelError,
+  readProcFile,
+  readThreadStatus,
+} from '../syscalls.ts'
 import { providedLargeSlabs, providedSmallSlabs } from './provided-buffer-ring.ts'
 import { noopRingEvents, Ring } from './ring.ts'
 
@@ -65,7 +70,7 @@ export function explainRingError(code: string, { release, disabled, status }: Ke
   if (code !== 'EPERM' && isTooOld(release)) {
     return `Linux ${release} is too old; ${minMajor}.${minMinor} or newer is required`
   }
-  if (hasSeccompFilter(status) && ['EPERM', 'EINVAL', 'ENOSYS'].includes(code)) {
+  if (hasForeignSeccompFilter(status) && ['EPERM', 'EINVAL', 'ENOSYS'].includes(code)) {
     return 'a seccomp filter forbids io_uring, as is usual in containers; allow io_uring_setup, io_uring_enter and io_uring_register in its profile'
   }
   return 'the kernel rejected the call'

@@ -1,5 +1,5 @@
 import { mapAnonymous } from '../mapping.ts'
-import { hasSeccompFilter, readThreadStatus, type Syscalls } from '../syscalls.ts'
+import { hasForeignSeccompFilter, readThreadStatus, type Syscalls } from '../syscalls.ts'
 
 /**
  * How long the ring waits for CQEs before Node's event loop runs. Node's timers are late by as
@@ -45,7 +45,7 @@ export class WaitPolicy {
     this.#schedParam = address + BigInt(2 * timespecBytes)
     // A seccomp filter may kill the process for trying, as systemd's `SystemCallFilter=~@resources`
     // does.
-    if (!hasSeccompFilter(status)) this.#policy = policy.normal
+    if (!hasForeignSeccompFilter(status)) this.#policy = policy.normal
   }
 
   countIteration(completions: number): void {

@@ -371,7 +371,7 @@ test('a successor shares the sockets, and the retired server completes its queri
   const forwarded = overUdp(encodeQuery('example.com'))
   const [query, from] = await once(upstream, 'message')
   const inherited = new InheritedSockets()
-  inherited.set(server.sockets.map((it) => ({ ...it, pid: process.pid, fds: [it.boundFd ?? -1] })))
+  inherited.set(server.sockets.map((it) => ({ ...it, fds: [it.boundFd ?? -1] })))
   const successor = resources.use(createDnsServer({ inherit: (it) => inherited.take(it) }))
   successor.setNetworks(tableWithTasks(3))
   await waitFor('the successor listens', () => successor.sockets.length === 2)

@@ -18,7 +18,7 @@ import {
   type BindState,
   type FromIngress,
 } from '#wire/ingress-message.ts'
-import type { InheritedAddress } from '#wire/ingress-handover.ts'
+import type { HeldAddress } from '#wire/ingress-handover.ts'
 import { FakeClock } from '#test/support/fakes/fake-clock.ts'
 import { buildTable } from '../test-routes.ts'
 
@@ -76,7 +76,7 @@ beforeEach(() => {
   start('127.0.0.1')
 })
 
-function start(publishAddr: string, inherited: InheritedAddress[] | null = null): void {
+function start(publishAddr: string, inherited: HeldAddress[] | null = null): void {
   create(publishAddr)
   const control = {
     send: (message: FromIngress) => toDaemon.push(message),
@@ -456,7 +456,7 @@ test('a successor opens nothing before it has routes and certificates, and then 
   ingress.receive({ kind: 'shutdown', graceful: false })
   toWorkers = []
   blockedPorts = new Set([80, dataPathPort])
-  const held = { protocol: 'tcp', host: '127.0.0.1', pid: 2 } as const
+  const held = { protocol: 'tcp', host: '127.0.0.1' } as const
   start(
     '127.0.0.1',
     [80, dataPathPort].map((port) => ({ ...held, port, fds: [] })),

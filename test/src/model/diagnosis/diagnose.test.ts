@@ -34,7 +34,7 @@ interface Faults extends Partial<Examination> {
 const errorIf = (isFailed = false) => (isFailed ? 'no response' : null)
 
 /** Diagnoses the nodes n1, n2 and so on, of which the first three are managers. */
-function findingsOf({ size = 3, isBlocked, dropsPackets, ...faults }: Faults): string[] {
+function reportOf({ size = 3, isBlocked, dropsPackets, ...faults }: Faults) {
   const names = Array.from({ length: size }, (_, at) => `n${at + 1}`)
   const observe = (self: string): NodeObservation => {
     const others = names.filter((name) => name !== self)
@@ -69,7 +69,7 @@ function findingsOf({ size = 3, isBlocked, dropsPackets, ...faults }: Faults): s
     const role = at < 3 ? 'manager' : 'worker'
     return { id: name, name, role, isFollowing: true, diskFault, result } as const
   })
-  const { Findings } = diagnose({
+  return diagnose({
     nowMs,
     self: 'n1',
     nodes,
@@ -84,8 +84,34 @@ function findingsOf({ size = 3, isBlocked, dropsPackets, ...faults }: Faults): s
     networks: ['net'],
     ...faults,
   })
-  return Findings.map(({ Check, Severity, Problem }) => `${Check} ${Severity}: ${Problem}`)
 }
+
+const findingsOf = (faults: Faults): string[] =>
+  reportOf(faults).Findings.map(
+    ({ Check, Severity, Problem }) => `${Check} ${Severity}: ${Problem}`,
+  )
+
+test('the protections of each ingress are listed, and only an unwanted root is a warning', () => {
+  const active = { hasNoNewPrivs: true, hasFilter: true, hasLandlock: true }
+  const confined = { isMeantConfined: true, uid: 999, capabilityCount: 2, ...active, error: null }
+  const observations = {
+    n1: { ingress: confined },
+    n2: { ingress: { ...confined, hasLandlock: false } },
+    n3: { ingress: { ...confined, uid: 0, error: 'it lacks a right (try: grant it)' } },
+    n4: { ingress: { ...confined, uid: 0, isMeantConfined: false } },
+  }
+  const { Checks, Findings } = reportOf({ size: 4, observations })
+  assert.deepEqual(Checks.find(({ Name }) => Name === 'confinement')?.Summary.split('; '), [
+    'n1: the ingress has its own user, 2 capabilities, no_new_privs, seccomp, Landlock',
+    'n2: the ingress has its own user, 2 capabilities, no_new_privs, seccomp (the kernel has no Landlock)',
+    'n3: the ingress is root',
+    'n4: the ingress is root, as --ingress-user allows',
+  ])
+  assert.deepEqual(
+    Findings.map(({ Severity, Nodes }) => [Severity, Nodes]),
+    [['warning', ['n3']]],
+  )
+})
 
 const silent = { kind: 'silent', error: 'cannot be reached: timeout' } as const
 const lagging = { raft: { isLeader: false, appliedIndex: 4 } }

@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict'
 import { beforeEach, test } from 'node:test'
-import { IngressDrains } from '#node/ingress-control/ingress-drains.ts'
+import { IngressDrains, maxReportDelayMs } from '#node/ingress-control/ingress-drains.ts'
 import { FakeClock } from '#test/support/fakes/fake-clock.ts'
 
 const active = {}
@@ -37,6 +37,14 @@ test('a drain ends with the last connection of its own task', async () => {
   drains.reportOpenConnections(active, 'a', 0)
   await assertEnded('b', 'a')
   assert.deepEqual(drains.tasks, [])
+})
+
+test('an ingress that never reports delays a task only for a limited time', async () => {
+  begin('a', 10_000)
+  clock.advance(10_000 + maxReportDelayMs - 1)
+  await assertEnded()
+  clock.advance(1)
+  await assertEnded('a')
 })
 
 test('waits for open connections until the deadline and no longer', async () => {

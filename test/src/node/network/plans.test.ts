@@ -73,7 +73,7 @@ test('links are planned from what exists, and foreign devices are left alone', (
     [
       'link delete mt-bbbbbbbbbbbb',
       `link set ${bridge} address ${bridgeMac}`,
-      `tuntap add dev ${tap} mode tap multi_queue vnet_hdr`,
+      `tuntap add dev ${tap} mode tap user 0 multi_queue vnet_hdr`,
       `link set ${tap} master ${bridge} up`,
       'link set veth1 type bridge_slave hairpin on',
     ],

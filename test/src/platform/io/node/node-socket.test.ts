@@ -5,7 +5,7 @@ import { connect, createServer } from 'node:net'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { test } from 'node:test'
-import { peerPidOf } from '#platform/io/node/node-socket.ts'
+import { peerProcessOf } from '#platform/io/node/node-socket.ts'
 
 const skip = process.platform !== 'linux' && 'SO_PEERCRED is used only on Linux'
 
@@ -20,8 +20,8 @@ test(
     t.after(() => server.close())
     await once(server, 'listening')
     const socket = connect(path)
-    assert.equal(peerPidOf(socket), process.pid)
+    assert.deepEqual(peerProcessOf(socket), { pid: process.pid, uid: process.getuid?.() })
     socket.destroy()
-    assert.equal(peerPidOf(socket), null)
+    assert.equal(peerProcessOf(socket), null)
   },
 )

@@ -1,0 +1,158 @@
+// Entry point of the launcher: `main.ts PLAN NODE_ARGUMENTS…`, with a `LaunchPlan` as JSON. It starts
+// as root, confines its main thread, and executes the ingress in its place. execve(2) ends Node's
+// other threads, so every thread of the ingress is confined. It loads little, to start quickly.
+
+import { closeSync, existsSync, openSync, readFileSync, realpathSync, statSync } from 'node:fs'
+import { dirname } from 'node:path'
+import { errorMessage, orNull } from '#mesh/base/mesh-error.ts'
+import {
+  changeUser,
+  includesCapability,
+  limitCapabilities,
+  permittedCapabilities,
+  raiseLockedMemoryLimit,
+  withFileAccessOf,
+  type UserIds,
+} from '#platform/kernel/sandbox/credentials.ts'
+import { restrictPaths } from '#platform/kernel/sandbox/landlock.ts'
+import { enterMountNamespace, exposeDevice, exposeOnly } from '#platform/kernel/sandbox/mounts.ts'
+import { keepAcrossExec } from '#platform/kernel/sandbox/raw-syscall.ts'
+import { filterSyscalls } from '#platform/kernel/sandbox/seccomp.ts'
+import { readThreadStatus } from '#platform/kernel/syscalls.ts'
+import { confinementVariable, type Confinement } from '#platform/kernel/confinement.ts'
+import { productFiles, productRoot } from '#platform/runtime/paths.ts'
+import { descriptorChannelFd, type LaunchPlan } from '#wire/ingress-launch.ts'
+
+const tunDevice = '/dev/net/tun'
+/** Libraries, settings and trusted roots. `/etc/resolv.conf` is often a link into `/run`. */
+const systemPaths = ['/usr', '/lib', '/lib64', '/nix/store', '/etc', '/run', '/sys']
+/** Not all of `/proc`, which has the command lines of other processes. */
+const procPaths = ['self', 'sys', 'cpuinfo', 'meminfo', 'stat'].map((name) => `/proc/${name}`)
+/** These name files that the ingress reads. */
+const pathVariables = ['NODE_EXTRA_CA_CERTS', 'SSL_CERT_FILE', 'SSL_CERT_DIR', 'OPENSSL_CONF']
+/** The rest of the daemon's environment may hold credentials, such as a join token. */
+const keptVariables = new Set([
+  ...pathVariables,
+  ...'NODE_USE_SYSTEM_CA LD_LIBRARY_PATH UV_THREADPOOL_SIZE RES_OPTIONS'.split(' '),
+  ...'JOURNAL_STREAM TZ LANG TERM NO_COLOR FORCE_COLOR'.split(' '),
+])
+
+const [planText = '', ...nodeArguments] = process.argv.slice(2)
+const plan = JSON.parse(planText) as LaunchPlan
+/** Node, and the libraries that it has loaded. */
+const programFiles = [
+  process.execPath,
+  ...new Set(readFileSync('/proc/self/maps', 'utf8').match(/\/.*\.so(?:\.\d+)*$/gm)),
+]
+const neededPaths = [
+  ...programFiles,
+  ...productFiles,
+  ...pathVariables.flatMap((name) => process.env[name]?.split(':') ?? []),
+]
+  .filter((path) => path.startsWith('/') && existsSync(path))
+  .flatMap((path) => [path, realpathSync(path)])
+
+keepAcrossExec(descriptorChannelFd)
+// A descriptor, because the user cannot enter the data directory.
+const cacheFd = plan.cacheDir === null ? null : openSync(plan.cacheDir, 'r')
+const error = becomeUser(plan.user)
+if (error === null) {
+  const kept = Object.entries(process.env).filter(([name]) => keptVariables.has(name))
+  const cache = cacheFd === null ? null : `/proc/self/fd/${cacheFd}`
+  if (cacheFd !== null) keepAcrossExec(cacheFd)
+  execute(confine(cache), {
+    ...Object.fromEntries(kept),
+    ...(cache !== null && { NODE_COMPILE_CACHE: cache }),
+  })
+} else execute({ landlock: 0, hasFilter: false, error }, process.env)
+
+function execute(confinement: Confinement, environment: NodeJS.ProcessEnv): void {
+  const env = { ...environment, [confinementVariable]: JSON.stringify(confinement) }
+  process.execve?.(process.execPath, [process.execPath, ...nodeArguments], env)
+}
+
+/** Returns null after a success. Otherwise the process is still root, and the result says why. */
+function becomeUser(user: UserIds): string | null {
+  const permitted = permittedCapabilities(readThreadStatus())
+  // The daemon has the same capabilities, and must be able to kill an ingress that hangs.
+  const missing = (['CAP_SETUID', 'CAP_SETGID', 'CAP_KILL'] as const).filter(
+    (name) => !includesCapability(permitted, name),
+  )
+  if (missing.length > 0) return `meshd lacks ${missing.join(' and ')} (try: grant that)`
+  try {
+    const unreachable = exposeFiles(user)
+    if (unreachable !== null) return unreachable
+    raiseLockedMemoryLimit()
+    changeUser(user)
+    return null
+  } catch (cause) {
+    const remedy = 'choose a user that exists in this user namespace, with --ingress-user'
+    return `it cannot become user ${user.uid}: ${errorMessage(cause)} (try: ${remedy})`
+  }
+}
+
+/**
+ * Lets the user reach its files, also below a folder such as `/root`, and the TAP device, and hides a
+ * data directory that is open to all. That takes a mount namespace, which an installed package on a
+ * usual machine does not need.
+ *
+ * @returns What the user still cannot open, with a remedy. Null if there is nothing.
+ */
+function exposeFiles(user: UserIds): string | null {
+  const needed = [...new Set(neededPaths)]
+  const tun = statSync(tunDevice, { throwIfNoEntry: false })
+  // Root may be denied the device too, as in a container.
+  const needsTun = canOpen(tunDevice, 'r+')
+  const [byFolder, isTunClosed, isDataOpen] = withFileAccessOf(user, () => [
+    Map.groupBy(needed, closedFolderAbove),
+    needsTun && !canOpen(tunDevice, 'r+'),
+    closedFolderAbove(`${plan.dataDir}/.`) === undefined,
+  ])
+  byFolder.delete(undefined)
+  // Last, because it may contain the other folders.
+  const inDataDir = needed.filter((path) => path.startsWith(`${plan.dataDir}/`))
+  if (isDataOpen) byFolder.set(plan.dataDir, inDataDir)
+  // The check below reports a failure that matters.
+  orNull(() => {
+    if (byFolder.size > 0 || isTunClosed) enterMountNamespace()
+    for (const [folder = '', paths] of byFolder) exposeOnly(folder, paths)
+    if (isTunClosed && tun !== undefined) exposeDevice(tunDevice, tun.rdev)
+  })
+  return withFileAccessOf(user, () => {
+    const path = needed.find((each) => !canOpen(each, 'r'))
+    if (path !== undefined) {
+      const remedy = 'chmod -R o+rX that path, and chmod o+x the folders above it'
+      return `user ${user.uid} cannot read ${path} (try: ${remedy})`
+    }
+    if (!needsTun || canOpen(tunDevice, 'r+')) return null
+    return `user ${user.uid} cannot open ${tunDevice} (try: chmod 666 ${tunDevice}, as udev does)`
+  })
+}
+
+function canOpen(path: string, flags: 'r' | 'r+'): boolean {
+  return orNull(() => closeSync(openSync(path, flags))) !== null
+}
+
+/** Returns the folder on the way to `path` that cannot be entered, if there is one. */
+function closedFolderAbove(path: string): string | undefined {
+  // `existsSync` checks the real user, and not the one of `withFileAccessOf`.
+  if (path === '/' || orNull(() => statSync(path)) !== null) return undefined
+  return closedFolderAbove(dirname(path)) ?? dirname(path)
+}
+
+/** Applies every protection that the kernel has. */
+function confine(cache: string | null): Confinement {
+  process.chdir('/')
+  // For ports below 1024, and to connect to a task from a client's address.
+  limitCapabilities(['CAP_NET_BIND_SERVICE', 'CAP_NET_RAW'])
+  const resolverFolder = orNull(() => dirname(realpathSync('/etc/resolv.conf'))) ?? '/etc'
+  const landlock = restrictPaths({
+    read: [...systemPaths, ...procPaths, resolverFolder, productRoot, ...neededPaths],
+    execute: programFiles,
+    // The device may appear later, with its module.
+    device: ['/dev/null', '/dev/urandom', existsSync('/dev/net') ? '/dev/net' : '/dev'],
+    write: cache === null ? [] : [cache],
+  })
+  const hasFilter = filterSyscalls(plan.usesRings ? [] : ['io_uring_setup'])
+  return { landlock, hasFilter }
+}

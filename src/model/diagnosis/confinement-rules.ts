@@ -1,0 +1,55 @@
+// The rules for the privileges of each node's ingress process.
+import { observedNodes, type Examination, type IngressPrivileges } from './observations.ts'
+import { listOf, mergeProblems, namesOf, splitRemedy, type Finding } from './report.ts'
+
+const privilegesOf = (examination: Examination) =>
+  observedNodes(examination).flatMap(({ name, observation: { ingress } }) =>
+    ingress === undefined ? [] : { ...ingress, name },
+  )
+
+/** Warns of an ingress that is root although its daemon meant to confine it. */
+export function checkConfinement(examination: Examination): Finding[] {
+  const failed = privilegesOf(examination).filter((it) => it.isMeantConfined && it.uid === 0)
+  return mergeProblems(
+    failed.map(({ name, error }) => {
+      const [reason, remedy] = splitRemedy(error ?? 'no reason is known', 'read the log of meshd')
+      return {
+        node: name,
+        Check: 'confinement',
+        Severity: 'warning',
+        Problem: `the ingress runs as root, so a fault in it exposes the whole node: ${reason}`,
+        Remedy: `${remedy}, and restart meshd; --ingress-user root accepts the risk`,
+      }
+    }),
+  )
+}
+
+/** Lists the active protections, for each group of nodes that have the same. */
+export function summarizeConfinement(examination: Examination): [isChecked: boolean, text: string] {
+  const all = privilegesOf(examination)
+  const groups = [...Map.groupBy(all, describe)].map(([text, nodes]) =>
+    nodes.length === all.length ? text : `${listOf(namesOf(nodes))}: ${text}`,
+  )
+  const isChecked = all.some(({ isMeantConfined }) => isMeantConfined)
+  return [isChecked, groups.join('; ') || 'no ingress was observed']
+}
+
+function describe(ingress: IngressPrivileges): string {
+  if (!ingress.isMeantConfined) {
+    return ingress.uid === 0
+      ? 'the ingress is root, as --ingress-user allows'
+      : "the ingress has the daemon's user, which is not root"
+  }
+  if (ingress.uid === 0) return 'the ingress is root'
+  const protections: [name: string, isActive: boolean][] = [
+    ['no_new_privs', ingress.hasNoNewPrivs],
+    ['seccomp', ingress.hasFilter],
+    ['Landlock', ingress.hasLandlock],
+  ]
+  const named = (isActive: boolean): string[] =>
+    protections.flatMap(([name, state]) => (state === isActive ? name : []))
+  const capabilities = `${ingress.capabilityCount} ${ingress.capabilityCount === 1 ? 'capability' : 'capabilities'}`
+  const missing =
+    named(false).length > 0 ? ` (the kernel has no ${named(false).join(', no ')})` : ''
+  return `the ingress has its own user, ${[capabilities, ...named(true)].join(', ')}${missing}`
+}

@@ -1,0 +1,27 @@
+import { readFile } from 'node:fs/promises'
+import type { IngressPrivileges } from '#model/diagnosis/observations.ts'
+import { permittedCapabilities } from '#platform/kernel/sandbox/credentials.ts'
+import { hasSeccompFilter } from '#platform/kernel/syscalls.ts'
+import type { DiagnosticSources } from './node-parts.ts'
+
+/**
+ * Reads the privileges of the ingress from the kernel. For Landlock, which `/proc` does not show,
+ * it relies on the launcher's report. Null if no ingress runs.
+ */
+export async function observeIngress(parts: DiagnosticSources): Promise<IngressPrivileges | null> {
+  const ingress = parts.ingressProcess()
+  if (ingress === null) return null
+  const { pid, isMeantConfined, confinement } = ingress
+  const status = await readFile(`/proc/${pid}/status`, 'latin1').catch(() => '')
+  const uid = /^Uid:\s+\d+\s+(\d+)/m.exec(status)?.[1]
+  if (uid === undefined) return null
+  return {
+    isMeantConfined,
+    uid: Number(uid),
+    capabilityCount: permittedCapabilities(status).toString(2).replaceAll('0', '').length,
+    hasNoNewPrivs: /^NoNewPrivs:\s+1$/m.test(status),
+    hasFilter: hasSeccompFilter(status) && confinement?.hasFilter === true,
+    hasLandlock: (confinement?.landlock ?? 0) > 0,
+    error: confinement?.error ?? null,
+  }
+}

@@ -1,0 +1,28 @@
+import { controlRevision } from '#wire/ingress-message.ts'
+import { startupSettingsSchema } from '#wire/ingress-settings.ts'
+import type { IngressLink } from './ingress-link.ts'
+import type { IngressSettings } from './ingress-process.ts'
+
+/** The properties of an ingress process that cannot change while it runs. */
+const compared = ['version', 'revision', 'uid', ...startupSettingsSchema.keyof().options] as const
+
+/**
+ * Returns each property in which a running ingress differs from the one that this daemon would start,
+ * as `old -> new`. It can be adopted if there is none.
+ */
+export function diffSettings(
+  link: IngressLink,
+  settings: IngressSettings,
+  version: string,
+): Record<string, string> {
+  const uid = settings.user?.uid ?? process.getuid?.()
+  const desired = { ...settings, version, revision: controlRevision, uid }
+  const running = {
+    ...link.settings,
+    version: link.version,
+    revision: link.revision,
+    uid: link.uid ?? uid,
+  }
+  const changed = compared.filter((name) => running[name] !== desired[name])
+  return Object.fromEntries(changed.map((name) => [name, `${running[name]} -> ${desired[name]}`]))
+}

@@ -1,0 +1,130 @@
+// A seccomp filter for a network server that starts no programs, as described in seccomp(2).
+
+import { addressOf, rawSyscall, syscallNumber, unlessRefused } from './raw-syscall.ts'
+import type { SyscallName } from './raw-syscall.ts'
+
+/** `struct sock_filter`. A jump skips as many instructions as `ifTrue` or `ifFalse` says. */
+type Instruction = readonly [code: number, ifTrue: number, ifFalse: number, value: number]
+
+const SECCOMP_SET_MODE_FILTER = 1
+/** Before Linux 5.16, a filter otherwise turns on mitigations that slow down the whole process. */
+const SECCOMP_FILTER_FLAG_SPEC_ALLOW = 4
+/** `AUDIT_ARCH_*`. */
+const auditArchitectures: Readonly<Record<string, number>> = {
+  x64: 0xc000_003e,
+  arm64: 0xc000_00b7,
+}
+const X32_SYSCALL_BIT = 0x4000_0000
+const [EPERM, ENOSYS] = [1, 38]
+const [AF_INET, AF_INET6, AF_NETLINK] = [2, 10, 16]
+const [SOCK_STREAM, SOCK_DGRAM, SOCK_TYPE_MASK] = [1, 2, 0xf]
+const [IPPROTO_TCP, IPPROTO_UDP, NETLINK_ROUTE] = [6, 17, 0]
+const CLONE_THREAD = 0x1_0000
+const [TIOCSTI, TIOCLINUX] = [0x5412, 0x541c]
+
+/** They reach into other processes, or open large parts of the kernel without a capability. */
+const deniedCalls: readonly SyscallName[] = [
+  'add_key',
+  'bpf',
+  'fork',
+  'keyctl',
+  'mount',
+  'perf_event_open',
+  'personality',
+  'pidfd_getfd',
+  'process_vm_readv',
+  'process_vm_writev',
+  'ptrace',
+  'request_key',
+  'setns',
+  'socketpair',
+  'unshare',
+  'userfaultfd',
+  'vfork',
+]
+
+/** Loads a word of `struct seccomp_data`. */
+const load = (offset: number): Instruction => [0x20, 0, 0, offset]
+const loadArgument = (index: number): Instruction => load(16 + 8 * index)
+const and = (mask: number): Instruction => [0x54, 0, 0, mask]
+const allow: Instruction = [0x06, 0, 0, 0x7fff_0000]
+const fail = (errno: number): Instruction => [0x06, 0, 0, 0x5_0000 | errno]
+const deny = fail(EPERM)
+
+/** Runs `body`, which must end in a verdict, if the loaded word is one of `values`. */
+const when = (values: readonly number[], ...body: readonly Instruction[]): Instruction[] => [
+  ...values.map((value, at): Instruction => {
+    const later = values.length - 1 - at
+    return [0x15, later, later === 0 ? body.length : 0, value]
+  }),
+  ...body,
+]
+
+/** Only TCP, UDP and the list of addresses. With CAP_NET_RAW, packet sockets would open too. */
+const socketRules: readonly Instruction[] = [
+  loadArgument(0),
+  ...when([AF_NETLINK], loadArgument(2), ...when([NETLINK_ROUTE], allow), deny),
+  ...when(
+    [AF_INET, AF_INET6],
+    loadArgument(1),
+    and(SOCK_TYPE_MASK),
+    ...when(
+      [SOCK_STREAM, SOCK_DGRAM],
+      loadArgument(2),
+      ...when([0, IPPROTO_TCP, IPPROTO_UDP], allow),
+      deny,
+    ),
+    deny,
+  ),
+  deny,
+]
+
+const calls = (...names: readonly SyscallName[]): number[] =>
+  names.flatMap((name) => syscallNumber(name) ?? [])
+
+function buildFilter(denied: readonly SyscallName[]): Instruction[] {
+  return [
+    load(4),
+    [0x15, 1, 0, auditArchitectures[process.arch] ?? 0],
+    fail(ENOSYS),
+    load(0),
+    [0x35, 0, 1, X32_SYSCALL_BIT],
+    fail(ENOSYS),
+    ...when(calls('socket'), ...socketRules),
+    ...when(
+      calls('clone'),
+      loadArgument(0),
+      and(CLONE_THREAD),
+      ...when([CLONE_THREAD], allow),
+      deny,
+    ),
+    // Its flags are in memory, where a filter cannot see them. glibc then uses `clone`.
+    ...when(calls('clone3'), fail(ENOSYS)),
+    // Standard error may be an operator's terminal.
+    ...when(calls('ioctl'), loadArgument(1), ...when([TIOCSTI, TIOCLINUX], deny), allow),
+    ...when(calls(...denied), deny),
+    allow,
+  ]
+}
+
+/**
+ * Installs the filter for the calling thread and the programs that it executes. It needs
+ * `no_new_privs`.
+ *
+ * @param alsoDenied - Further calls that fail with `EPERM`.
+ * @returns False if the kernel has no seccomp filters.
+ */
+export function filterSyscalls(alsoDenied: readonly SyscallName[]): boolean {
+  const instructions = buildFilter([...deniedCalls, ...alsoDenied])
+  const bytes = Buffer.alloc(8 * instructions.length)
+  for (const [at, [code, ifTrue, ifFalse, value]] of instructions.entries()) {
+    bytes.writeUInt16LE(code, 8 * at)
+    bytes.set([ifTrue, ifFalse], 8 * at + 2)
+    bytes.writeUInt32LE(value, 8 * at + 4)
+  }
+  const install = (): number => {
+    const program = BigUint64Array.of(BigInt(instructions.length), addressOf(bytes))
+    return rawSyscall('seccomp', SECCOMP_SET_MODE_FILTER, SECCOMP_FILTER_FLAG_SPEC_ALLOW, program)
+  }
+  return unlessRefused(install) !== null
+}

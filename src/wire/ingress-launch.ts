@@ -1,0 +1,16 @@
+// How the daemon starts an ingress process. Both are of the same build. The launcher loads this file,
+// so it has no schemas.
+
+/** The first argument of the launcher, as JSON. */
+export interface LaunchPlan {
+  readonly user: { readonly uid: number; readonly gid: number }
+  /** An absolute path. */
+  readonly dataDir: string
+  /** A folder of that user for Node's compile cache. Null: the ingress can write no file at all. */
+  readonly cacheDir: string | null
+  /** False denies io_uring. */
+  readonly usesRings: boolean
+}
+
+/** The unix socket of an ingress process on which the descriptors of its activation arrive. */
+export const descriptorChannelFd = 3
