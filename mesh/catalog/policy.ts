@@ -112,6 +112,8 @@ export interface MeshPolicy {
   /** Returns null if the node was removed or never admitted. */
   roleOf(catalog: CatalogReader, node: NodeId): NodeRole | null
   members(catalog: CatalogReader): readonly MemberAddress[]
+  /** Returns the members whose recorded version precedes 0.6. */
+  obsoleteMembers?(catalog: CatalogReader): readonly MemberAddress[]
   /**
    * Whether the node was a worker at `atMs` or later. An older manager certificate is then stale.
    */
@@ -153,6 +155,8 @@ export interface MeshPolicy {
   projectObject(object: StoredObject, viewer: Viewer): StoredObject | undefined
   /** Returns the objects that the worker may see only because of this one, such as a task's secrets. */
   grantsOf(object: StoredObject, worker: NodeId): readonly ObjectRef[]
+  /** Returns a value that changes when objects that did not change must be projected again. */
+  scopeOf?(catalog: CatalogReader, worker: NodeId): string
   /** The kinds that a worker keeps only in memory, and leaves out of its saved projection. */
   readonly unsavedKinds: readonly string[]
 }

@@ -11,7 +11,7 @@ export interface ProjectedDelta {
 }
 
 /** The part of the policy that decides what a worker sees. */
-export type ProjectionRules = Pick<MeshPolicy, 'projectObject' | 'grantsOf'>
+export type ProjectionRules = Pick<MeshPolicy, 'projectObject' | 'grantsOf' | 'scopeOf'>
 
 /**
  * Follows the part of the catalog that one worker may see, at a cost that depends only on the
@@ -21,6 +21,7 @@ export class Projection {
   readonly #rules: ProjectionRules
   readonly #worker: NodeId
   #catalog: Catalog | null = null
+  #scope: string | undefined
   /** By the key of an object: how many others grant it to the worker. */
   readonly #grants = new Map<string, number>()
 
@@ -31,13 +32,16 @@ export class Projection {
 
   /**
    * Returns what changed for the worker since the last call, or null if nothing did. That is a
-   * reset at first, and if the changes are unknown. Read all of it before the next call.
+   * reset at first, if the changes are unknown, and if the worker's scope has changed. Read all of
+   * it before the next call.
    */
   advance(catalog: Catalog): ProjectedDelta | null {
     const before = this.#catalog
     this.#catalog = catalog
     const refs = catalog.revision.since(before?.revision)
-    if (before === null || refs === null) {
+    const formerScope = this.#scope
+    this.#scope = this.#rules.scopeOf?.(catalog, this.#worker)
+    if (before === null || refs === null || this.#scope !== formerScope) {
       return { reset: true, upserts: this.#projectAll(catalog), removals: [] }
     }
     const changed = new Map(refs.map((ref) => [keyOf(ref), ref]))

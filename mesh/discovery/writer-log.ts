@@ -78,6 +78,8 @@ export class WriterLog {
     if (range.epoch > this.#epoch) this.startEpoch(range.epoch, nowMs)
     const changed = range.isComplete ? this.#dropUnlisted(range) : []
     for (const record of range.records) {
+      // Any node can replay a signed broadcast. It must not undo a deletion whose tombstone is gone.
+      if (record.version <= this.#coverage.through) continue
       const old = this.#entries.get(record.key)
       if (old?.epoch === this.#epoch && old.version >= record.version) continue
       const bytes = recordBytes(record.key, record.value)

@@ -47,9 +47,6 @@ export class EffectQueue {
     const { sender, broadcasts, sizes, maxPayloadBytes, retransmitLimit } = this.#deps
     const bare: SwimMessage = { ...body, sender: sender(), updates: [] }
     const budgetBytes = maxPayloadBytes - sizes.messageBytes(bare)
-    // The catalog may name a member whose address alone fills a packet. It cannot be probed
-    // indirectly.
-    if (budgetBytes < 0) return
     const updates = broadcasts.take(budgetBytes, priority, retransmitLimit())
     const message = { ...bare, updates }
     if (to.over === 'stream') {
@@ -61,6 +58,10 @@ export class EffectQueue {
 
   emitMemberChanged(entry: MemberEntry): void {
     this.#effects.push({ kind: 'member-changed', member: toMember(entry) })
+  }
+
+  emitForgedUpdate(node: NodeId): void {
+    this.#effects.push({ kind: 'forged-update', node })
   }
 
   emitDuplicateIdentity(address: string): void {

@@ -1,6 +1,6 @@
 import type { NodeId } from '../base/ids.ts'
 import { shuffled, type Random } from '../base/random.ts'
-import type { MemberUpdate } from './message.ts'
+import type { Accusation, MemberStatement, MemberUpdate } from './message.ts'
 import type { Member, MemberMeta, MemberState } from './types.ts'
 
 /** The local state of one member: the gossiped fields, and what this node's own probes found. */
@@ -9,9 +9,20 @@ export interface MemberEntry {
   state: MemberState
   incarnation: number
   meta: MemberMeta
+  /** Of the member's last statement, which `toStatement` rebuilds. */
+  signature: string
   sinceMs: number
   /** Monotonic time of the last proof that messages travel in both directions. */
   lastAckMs: number
+  /** `lastAckMs` is the time of a ping from the member, and not of an ack. */
+  isProbeWaived: boolean
+  /**
+   * How far this node has checked a suspicion of other nodes. Until it is `done`, the member is
+   * reported as alive.
+   */
+  check: 'due' | 'pinged' | 'done'
+  /** Another node has declared this suspect dead. */
+  isReportedDead: boolean
   /** The nodes that suspect the current incarnation. Empty unless the state is `suspect`. */
   readonly suspectedBy: Set<NodeId>
   /** Monotonic time at which a suspect is probed again. */
@@ -66,7 +77,7 @@ export class MemberTable {
 
   /** Adds an alive member. Returns null if the table is full of alive and suspect members. */
   add(
-    member: { id: NodeId; incarnation: number; meta: MemberMeta },
+    member: Pick<MemberEntry, 'id' | 'incarnation' | 'meta' | 'signature'>,
     nowMs: number,
   ): MemberEntry | null {
     if (this.#entries.size >= this.#capacity && !this.#evictInactive()) return null
@@ -75,6 +86,9 @@ export class MemberTable {
       state: 'alive',
       sinceMs: nowMs,
       lastAckMs: Number.NEGATIVE_INFINITY,
+      isProbeWaived: false,
+      check: 'done',
+      isReportedDead: false,
       suspectedBy: new Set(),
       nextProbeMs: nowMs,
       isPingLost: false,
@@ -99,26 +113,29 @@ export class MemberTable {
 
 /** Returns a snapshot of the entry's public fields. */
 export function toMember(entry: MemberEntry): Member {
-  const { id, state, incarnation, meta, sinceMs, isUdpBlocked } = entry
+  const { id, incarnation, meta, sinceMs, isUdpBlocked } = entry
+  const state = entry.check === 'done' ? entry.state : 'alive'
   return { id, state, incarnation, meta, sinceMs, isUdpBlocked }
 }
 
-/** Returns the update that describes the entry's current state. */
-export function toUpdate(entry: MemberEntry, self: NodeId): MemberUpdate {
-  const { id: node, incarnation, meta } = entry
-  switch (entry.state) {
-    case 'alive':
-      return { kind: 'alive', node, incarnation, meta }
-    case 'suspect': {
-      const [by] = entry.suspectedBy
-      return { kind: 'suspect', node, incarnation, by: by ?? self }
-    }
-    case 'dead':
-      return { kind: 'dead', node, incarnation, by: self }
-    case 'left':
-      return { kind: 'left', node, incarnation }
-  }
+/** Returns what the member last said about itself. */
+export function toStatement(entry: MemberEntry): MemberStatement {
+  const { id: node, state, incarnation, meta, signature } = entry
+  return { kind: state === 'left' ? 'left' : 'alive', node, incarnation, meta, signature }
 }
+
+/** Returns the update that the member must refute, if it is suspect or dead. */
+export function toAccusations(entry: MemberEntry, self: NodeId): Accusation[] {
+  const { id: node, state, incarnation, suspectedBy } = entry
+  const [by = self] = suspectedBy
+  return state === 'suspect' || state === 'dead' ? [{ kind: state, node, incarnation, by }] : []
+}
+
+/** Returns the updates that describe the entry's current state. */
+export const toUpdates = (entry: MemberEntry, self: NodeId): MemberUpdate[] => [
+  toStatement(entry),
+  ...toAccusations(entry, self),
+]
 
 /** Compares two metadata values field by field. */
 export const isSameMeta = (left: MemberMeta, right: MemberMeta): boolean =>

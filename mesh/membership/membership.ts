@@ -4,7 +4,7 @@ import type { Random } from '../base/random.ts'
 import { BroadcastQueue, retransmitLimit } from './broadcast-queue.ts'
 import { byBestPath, EffectQueue, type Recipient, type WireSizes } from './effect-queue.ts'
 import { LocalHealth } from './local-health.ts'
-import { MemberTable, RemovedNodes, toMember, toUpdate, type MemberEntry } from './member-table.ts'
+import { MemberTable, RemovedNodes, toMember, toUpdates, type MemberEntry } from './member-table.ts'
 import { MessageHandler } from './message-handler.ts'
 import type {
   MembershipEffect,
@@ -22,6 +22,7 @@ import {
   type DigestDiff,
   type MemberVersion,
 } from './push-pull.ts'
+import type { MemberSigner } from './signatures.ts'
 import { StateMerge } from './state-merge.ts'
 import { suspicionMinMs, suspicionTimeoutMs } from './suspicion.ts'
 import type { Member, MemberMeta } from './types.ts'
@@ -43,6 +44,7 @@ export interface MembershipDeps {
    */
   readonly maxIncarnation: () => number
   readonly random: Random
+  readonly signer: MemberSigner
   readonly sizes: WireSizes
   readonly options: MembershipOptions
 }
@@ -74,7 +76,7 @@ export class Membership {
   #nextReconnectMs = 0
 
   constructor(deps: MembershipDeps) {
-    const { self, meta, incarnation, maxIncarnation, random, sizes, options } = deps
+    const { self, meta, incarnation, maxIncarnation, random, signer, sizes, options } = deps
     this.#self = self
     this.#random = random
     this.#options = options
@@ -91,7 +93,7 @@ export class Membership {
       maxPayloadBytes: options.maxPayloadBytes,
       retransmitLimit: () => retransmitLimit(options.retransmitMult, this.#table.activeCount),
     })
-    const shared = { self, table: this.#table, effects: this.#effects, random, options }
+    const shared = { self, table: this.#table, effects: this.#effects, random, signer, options }
     this.#prober = new Prober({ ...shared, health: this.#health })
     this.#merge = new StateMerge({
       ...shared,
@@ -135,9 +137,7 @@ export class Membership {
   /** Returns the current state of `nodes` as updates. Unknown nodes are skipped. */
   updatesFor(nodes: readonly NodeId[]): readonly MemberUpdate[] {
     const entries = nodes.map((node) => this.#table.get(node))
-    return entries
-      .filter((entry) => entry !== undefined)
-      .map((entry) => toUpdate(entry, this.#self))
+    return entries.flatMap((entry) => (entry === undefined ? [] : toUpdates(entry, this.#self)))
   }
 
   /** Lifeguard's local health score. 0 is healthy. */
@@ -152,7 +152,9 @@ export class Membership {
     const broadcastMs = this.#broadcasts.length === 0 || isAlone ? Infinity : gossipMs
     if (this.#isLeaving) return broadcastMs
     const suspects = this.#table.inState('suspect').map((suspect) => {
-      const expiresAtMs = suspect.sinceMs + this.#suspicionMs(suspect)
+      if (suspect.check === 'due') return 0
+      const checkMs = suspect.check === 'done' ? Infinity : this.#options.probeTimeoutMs
+      const expiresAtMs = suspect.sinceMs + Math.min(checkMs, this.#suspicionMs(suspect))
       return this.#prober.isProbing(suspect.id)
         ? expiresAtMs
         : Math.min(expiresAtMs, suspect.nextProbeMs)
@@ -177,8 +179,7 @@ export class Membership {
         this.#handler.receive(input.message, replyRecipient(input), nowMs)
         break
       case 'merge':
-        for (const update of input.updates) this.#merge.apply(update, nowMs)
-        this.#merge.takeRefuted()
+        this.#merge.apply(input.updates, nowMs)
         break
       case 'connection':
         this.#onConnection(input.node, input.event, nowMs)
@@ -210,7 +211,7 @@ export class Membership {
   #tick(nowMs: number): void {
     this.#compensateStall(nowMs)
     if (!this.#isLeaving) {
-      for (const entry of this.#prober.tick(nowMs)) this.#onProbeFailed(entry, nowMs)
+      for (const entry of this.#prober.tick(nowMs)) this.#merge.suspect(entry, nowMs)
       this.#tickSuspects(nowMs)
       this.#tickProbes(nowMs)
       this.#tickSuccessorProbe(nowMs)
@@ -285,14 +286,24 @@ export class Membership {
   #tickSuspects(nowMs: number): void {
     for (const suspect of this.#table.inState('suspect')) {
       if (nowMs >= suspect.sinceMs + this.#suspicionMs(suspect)) {
-        const { id: node, incarnation } = suspect
-        this.#merge.apply({ kind: 'dead', node, incarnation, by: this.#self }, nowMs)
-        this.#prober.cancel(node)
+        this.#merge.declareDead(suspect, nowMs)
+        this.#prober.cancel(suspect.id)
         continue
       }
+      this.#checkAccusation(suspect, nowMs)
       if (nowMs < suspect.nextProbeMs || this.#prober.isProbing(suspect.id)) continue
       suspect.nextProbeMs = nowMs + this.#merge.suspectProbePeriodMs()
       this.#prober.start(suspect, nowMs)
+    }
+  }
+
+  /** Pings a member that only other nodes suspect. It is reported as suspect if it stays silent. */
+  #checkAccusation(suspect: MemberEntry, nowMs: number): void {
+    if (suspect.check === 'due') {
+      suspect.check = 'pinged'
+      this.#prober.pingOnce(suspect)
+    } else if (nowMs >= suspect.sinceMs + this.#options.probeTimeoutMs) {
+      this.#merge.finishCheck(suspect)
     }
   }
 
@@ -301,6 +312,7 @@ export class Membership {
     if (suspect.isPingLost && suspect.isRedialRefused) return this.#options.refusedSuspicionMs
     const members = this.#table.activeCount
     const minMs = suspicionMinMs({ mult: suspicionMult, probePeriodMs, members })
+    if (suspect.isReportedDead) return minMs
     const others = this.#table.inState('alive').length - 1
     return suspicionTimeoutMs({
       confirmations: Math.max(0, suspect.suspectedBy.size - 1),
@@ -308,12 +320,6 @@ export class Membership {
       minMs,
       maxMs: minMs * suspicionMaxMult,
     })
-  }
-
-  #onProbeFailed(entry: MemberEntry, nowMs: number): void {
-    if (entry.state !== 'alive' && entry.state !== 'suspect') return
-    const { id: node, incarnation } = entry
-    this.#merge.apply({ kind: 'suspect', node, incarnation, by: this.#self }, nowMs)
   }
 
   #tickGossip(nowMs: number): void {
@@ -352,18 +358,16 @@ export class Membership {
   }
 
   #join(seeds: readonly Seed[], nowMs: number): void {
-    for (const { id, meta } of seeds) {
-      this.#removed.delete(id)
-      if (id !== this.#self)
-        this.#merge.apply({ kind: 'alive', node: id, incarnation: 0, meta }, nowMs)
+    for (const seed of seeds) {
+      this.#removed.delete(seed.id)
+      this.#merge.addSeed(seed, nowMs)
     }
   }
 
   #leave(nowMs: number): void {
     if (this.#isLeaving) return
     this.#isLeaving = true
-    const { incarnation } = this.#merge.leave(nowMs)
-    this.#gossip([{ kind: 'left', node: this.#self, incarnation }])
+    this.#gossip([this.#merge.leave(nowMs)])
   }
 
   #remove(node: NodeId, nowMs: number): void {
@@ -375,13 +379,14 @@ export class Membership {
     if (entry === undefined) return
     this.#table.remove(node)
     entry.state = 'left'
+    entry.check = 'done'
     entry.sinceMs = nowMs
     this.#effects.emitMemberChanged(entry)
   }
 
   #sender(): MessageSender {
-    const { id, incarnation, meta } = this.#merge.selfEntry()
-    return { id, incarnation, meta, health: this.#health.score }
+    const { id, incarnation } = this.#merge.selfEntry()
+    return { id, incarnation, health: this.#health.score }
   }
 }
 

@@ -1,9 +1,16 @@
 import { unreachable } from '../base/assert.ts'
 import type { NodeId } from '../base/ids.ts'
 import type { EffectQueue, Recipient } from './effect-queue.ts'
-import { toUpdate, type MemberEntry, type MemberTable, type RemovedNodes } from './member-table.ts'
-import type { MemberUpdate, MessageSender, SwimMessage } from './message.ts'
+import {
+  toStatement,
+  toUpdates,
+  type MemberEntry,
+  type MemberTable,
+  type RemovedNodes,
+} from './member-table.ts'
+import { isStatement, type MemberUpdate, type SwimMessage } from './message.ts'
 import type { Prober } from './prober.ts'
+import { duplicateAckText, relayedAckText, type MemberSigner } from './signatures.ts'
 import type { StateMerge } from './state-merge.ts'
 
 export interface MessageHandlerDeps {
@@ -13,6 +20,7 @@ export interface MessageHandlerDeps {
   readonly prober: Prober
   readonly merge: StateMerge
   readonly effects: EffectQueue
+  readonly signer: MemberSigner
 }
 
 /**
@@ -21,8 +29,8 @@ export interface MessageHandlerDeps {
  */
 export class MessageHandler {
   readonly #deps: MessageHandlerDeps
-  /** Sequence number of the outstanding challenge ping, or null. */
-  #challengeSeq: number | null = null
+  /** The outstanding challenge ping, or null. */
+  #challenge: { readonly address: string; readonly seq: number } | null = null
 
   constructor(deps: MessageHandlerDeps) {
     this.#deps = deps
@@ -33,45 +41,46 @@ export class MessageHandler {
     const { sender } = message
     if (sender.id === this.#deps.self) return this.#receiveFromDuplicate(message, replyTo)
     if (this.#deps.removed.has(sender.id)) return
-    const { id: node, incarnation, meta } = sender
-    this.#deps.merge.apply({ kind: 'alive', node, incarnation, meta }, nowMs)
-    for (const update of message.updates) this.#deps.merge.apply(update, nowMs)
-    const wasRefuted = this.#deps.merge.takeRefuted()
-    const hasReplied = this.#dispatch(message, replyTo, nowMs)
-    if (!hasReplied) this.#sendCorrections(sender, replyTo, wasRefuted)
+    const { merge, effects } = this.#deps
+    const isSenderBehind = merge.apply(message.updates, nowMs)
+    const corrections = this.#correctionsFor(message)
+    if (isSenderBehind) corrections.unshift(toStatement(merge.selfEntry()))
+    if (message.kind === 'ping' && message.target === this.#deps.self)
+      return this.#ack(message, replyTo, corrections, nowMs)
+    this.#dispatch(message, replyTo, nowMs)
+    if (corrections.length > 0) effects.send(replyTo, { kind: 'gossip' }, corrections)
   }
 
-  /** Returns true if a reply was sent, which then carried the corrections for the sender. */
-  #dispatch(message: SwimMessage, replyTo: Recipient, nowMs: number): boolean {
-    const { sender } = message
+  #ack(
+    { seq, sender, request }: Extract<SwimMessage, { readonly kind: 'ping' }>,
+    replyTo: Recipient,
+    corrections: readonly MemberUpdate[],
+    nowMs: number,
+  ): void {
+    const { self, table, effects, signer } = this.#deps
+    // A healthy sender receives acks, so messages reach it. Its ping counts as a probe of it, but
+    // only once between two acks, because another member could have sent it.
+    const entry = table.get(sender.id)
+    if (sender.health === 0 && entry?.isUdpBlocked === false && !entry.isProbeWaived) {
+      entry.lastAckMs = nowMs
+      entry.isProbeWaived = true
+    }
+    const proof = request && { proof: signer.sign(relayedAckText(request.requester, request.seq)) }
+    effects.send(replyTo, { kind: 'ack', seq, subject: self, ...proof }, corrections)
+  }
+
+  #dispatch(message: SwimMessage, replyTo: Recipient, nowMs: number): void {
+    const { prober } = this.#deps
     switch (message.kind) {
-      case 'ping': {
-        if (message.target !== this.#deps.self) return false
-        // A healthy sender receives acks, so messages reach it. Its ping counts as a probe of it.
-        const entry = this.#deps.table.get(sender.id)
-        const isHealthy = sender.health === 0 && entry?.isUdpBlocked === false
-        if (entry !== undefined && isHealthy) entry.lastAckMs = nowMs
-        const body = { kind: 'ack', seq: message.seq, subject: this.#deps.self } as const
-        this.#deps.effects.send(replyTo, body, this.#correctionsFor(sender))
-        return true
-      }
-      case 'ping-request': {
-        const request = { seq: message.seq, target: message.target, address: message.targetAddress }
-        if (!this.#deps.removed.has(message.target))
-          this.#deps.prober.relay(replyTo, request, nowMs)
-        return false
-      }
-      case 'ack': {
-        const { seq, subject } = message
-        const ack = { seq, subject, sender: sender.id, over: replyTo.over }
-        this.#recordAck(this.#deps.prober.onAck(ack), replyTo, nowMs)
-        return false
-      }
+      case 'ping-request':
+        return prober.relay(replyTo, { ...message, requester: message.sender.id }, nowMs)
+      case 'ack':
+        return this.#recordAck(prober.onAck(message, replyTo.over), replyTo, nowMs)
       case 'nack':
-        this.#deps.prober.onNack(message.seq, message.subject)
-        return false
+        return prober.onNack(message.seq, message.subject)
+      case 'ping':
       case 'gossip':
-        return false
+        return
       default:
         return unreachable(message)
     }
@@ -81,49 +90,48 @@ export class MessageHandler {
     if (entry === null) return
     // After an ack over TCP only, the member is probed again soon, until UDP counts as blocked.
     if (replyTo.over === 'datagram' || entry.isUdpBlocked) entry.lastAckMs = nowMs
+    entry.isProbeWaived = false
     entry.isPingLost = false
     entry.isRedialRefused = false
   }
 
   /**
-   * Replies at once if this node refuted the sender's update, or if the sender has something to
-   * refute.
+   * Returns what this node knows of the sender, if that is wrong: it is not considered alive, or
+   * has another incarnation. The sender then refutes it, or replies with its current statement.
    */
-  #sendCorrections(sender: MessageSender, replyTo: Recipient, wasRefuted: boolean): void {
-    const corrections = this.#correctionsFor(sender)
-    if (!wasRefuted && corrections.length === 0) return
-    this.#deps.effects.send(replyTo, { kind: 'gossip' }, corrections)
-  }
-
-  /**
-   * Returns the update that the sender must refute: it is not considered alive, or an earlier run
-   * had a higher incarnation because its clock went back across a restart.
-   */
-  #correctionsFor(sender: MessageSender): MemberUpdate[] {
+  #correctionsFor({ sender, updates }: SwimMessage): MemberUpdate[] {
     const entry = this.#deps.table.get(sender.id)
     if (entry === undefined) return []
-    const isStale = entry.state !== 'alive' || entry.incarnation > sender.incarnation
-    return isStale ? [toUpdate(entry, this.#deps.self)] : []
+    if (entry.state === 'alive' && entry.incarnation === sender.incarnation) return []
+    // To ask again for a statement that was refused would never end.
+    const wasRefused = updates.some(
+      (it) => isStatement(it) && it.node === sender.id && it.incarnation > entry.incarnation,
+    )
+    return wasRefused ? [] : toUpdates(entry, this.#deps.self)
   }
 
   /** Pings `address` under this node's own id, to find out whether a duplicate runs there. */
   challenge(address: string): void {
-    this.#challengeSeq = this.#deps.prober.challenge(address)
+    this.#challenge = { address, seq: this.#deps.prober.challenge(address) }
   }
 
   /**
-   * Handles a message with this node's own id. Only an ack to the challenge proves a duplicate: an
-   * earlier run cannot reply, and a replayed packet has another sequence number.
+   * Handles a message with this node's own id. Only a signed ack to the challenge proves a
+   * duplicate: an earlier run cannot reply, another member lacks the key, and this process would
+   * sign its own address.
    */
   #receiveFromDuplicate(message: SwimMessage, replyTo: Recipient): void {
-    const { self, merge, effects } = this.#deps
-    const address = message.sender.meta.gossipAddress
-    if (address === merge.selfEntry().meta.gossipAddress) return
+    const { self, merge, effects, signer } = this.#deps
+    const ownAddress = merge.selfEntry().meta.gossipAddress
     if (message.kind === 'ping' && message.target === self) {
-      effects.send(replyTo, { kind: 'ack', seq: message.seq, subject: self })
+      const proof = signer.sign(duplicateAckText(ownAddress, message.seq))
+      effects.send(replyTo, { kind: 'ack', seq: message.seq, subject: self, proof })
     }
-    if (message.kind !== 'ack' || message.seq !== this.#challengeSeq) return
-    this.#challengeSeq = null
+    if (message.kind !== 'ack' || message.seq !== this.#challenge?.seq) return
+    const { address, seq } = this.#challenge
+    if (address === ownAddress) return
+    if (!signer.isSignedBy(self, duplicateAckText(address, seq), message.proof ?? '')) return
+    this.#challenge = null
     effects.emitDuplicateIdentity(address)
   }
 }

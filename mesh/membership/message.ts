@@ -2,42 +2,67 @@
 import type { NodeId } from '../base/ids.ts'
 import type { Member, MemberMeta } from './types.ts'
 
+/** What a member says about itself. Other nodes can relay it, but not change it. */
+export interface MemberStatement {
+  readonly kind: 'alive' | 'left'
+  readonly node: NodeId
+  readonly incarnation: number
+  readonly meta: MemberMeta
+  /** The member's signature of `statementText`. Empty for a seed. */
+  readonly signature: string
+}
+
+/**
+ * The node `by` failed to probe `node` (`suspect`), or its suspicion timed out (`dead`). It is not
+ * signed, and its receiver checks the member itself.
+ */
+export interface Accusation {
+  readonly kind: 'suspect' | 'dead'
+  readonly node: NodeId
+  readonly incarnation: number
+  readonly by: NodeId
+}
+
 /**
  * A gossiped state change of one member (SWIM §4.2).
  *
  * The higher incarnation wins. Within one incarnation, the order is alive < suspect < dead < left.
  * Only the member itself raises its incarnation, which is how it refutes a suspicion.
  */
-export type MemberUpdate = { readonly node: NodeId; readonly incarnation: number } & (
-  | { readonly kind: 'alive'; readonly meta: MemberMeta }
-  /** The node `by` failed to probe `node`. */
-  | { readonly kind: 'suspect'; readonly by: NodeId }
-  /** The suspicion of `node` timed out at the node `by`. */
-  | { readonly kind: 'dead'; readonly by: NodeId }
-  | { readonly kind: 'left' }
-)
+export type MemberUpdate = MemberStatement | Accusation
 
-/** The header of every message, so that direct peers always have the sender's latest state. */
+/** Whether an update claims to come from its member. */
+export const isStatement = (update: MemberUpdate): update is MemberStatement =>
+  update.kind === 'alive' || update.kind === 'left'
+
+/** The header of every message. It is not signed, so it changes no member's state. */
 export interface MessageSender {
   readonly id: NodeId
+  /** If the receiver knows another one, it replies with that, and gets the current statement. */
   readonly incarnation: number
-  readonly meta: MemberMeta
   /** Lifeguard's local health score. 0 means that the sender's own pings are acked. */
   readonly health: number
 }
 
-/** The part of a message that depends on its kind. */
+/** The part of a message that depends on its kind. Sequence numbers are random. */
 export type MessageBody =
-  /** `target` lets a node that took over another node's address ignore the ping. */
-  | { readonly kind: 'ping'; readonly seq: number; readonly target: NodeId }
   | {
-      readonly kind: 'ping-request'
+      readonly kind: 'ping'
       readonly seq: number
+      /** It lets a node that took over another node's address ignore the ping. */
       readonly target: NodeId
-      readonly targetAddress: string
+      /** Set by a relay: the ping request, which the target signs. */
+      readonly request?: { readonly requester: NodeId; readonly seq: number }
     }
-  /** `subject` is the probed member. It differs from the sender if a relay forwards the ack. */
-  | { readonly kind: 'ack'; readonly seq: number; readonly subject: NodeId }
+  | { readonly kind: 'ping-request'; readonly seq: number; readonly target: NodeId }
+  | {
+      readonly kind: 'ack'
+      readonly seq: number
+      /** The probed member. It differs from the sender if a relay forwards the ack. */
+      readonly subject: NodeId
+      /** The subject's signature, if the ping came from a relay or from a duplicate. */
+      readonly proof?: string
+    }
   /** The relay is reachable, but got no ack from `subject` either (Lifeguard). */
   | { readonly kind: 'nack'; readonly seq: number; readonly subject: NodeId }
   | { readonly kind: 'gossip' }
@@ -90,5 +115,7 @@ export type MembershipEffect =
     }
   | { readonly kind: 'send-by-stream'; readonly to: NodeId; readonly message: SwimMessage }
   | { readonly kind: 'member-changed'; readonly member: Member }
+  /** The input had a statement in the name of `node` that it has not signed. */
+  | { readonly kind: 'forged-update'; readonly node: NodeId }
   /** Another process uses this node's id. It acked a challenge. */
   | { readonly kind: 'duplicate-identity'; readonly address: string }

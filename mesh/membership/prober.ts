@@ -2,9 +2,10 @@ import type { NodeId } from '../base/ids.ts'
 import type { Random } from '../base/random.ts'
 import { byDatagram, byStream, type EffectQueue, type Recipient } from './effect-queue.ts'
 import type { LocalHealth } from './local-health.ts'
-import { toUpdate, type MemberEntry, type MemberTable } from './member-table.ts'
-import type { MemberUpdate } from './message.ts'
+import { toAccusations, toStatement, type MemberEntry, type MemberTable } from './member-table.ts'
+import type { MemberUpdate, MessageBody } from './message.ts'
 import type { MembershipOptions } from './options.ts'
+import { relayedAckText, type MemberSigner } from './signatures.ts'
 
 export interface ProberDeps {
   readonly self: NodeId
@@ -12,11 +13,15 @@ export interface ProberDeps {
   readonly effects: EffectQueue
   readonly health: LocalHealth
   readonly random: Random
+  readonly signer: MemberSigner
   readonly options: MembershipOptions
 }
 
 interface Probe {
+  /** Only the target learns it, so no other member can ack in its name. */
   readonly seq: number
+  /** The sequence number of the ping requests. An ack with it needs the target's signature. */
+  readonly relaySeq: number
   readonly target: NodeId
   directUntilMs: number
   endsAtMs: number
@@ -41,14 +46,7 @@ interface Relay {
 
 const maxSeq = 2 ** 32
 
-/** A received ack. */
-export interface Ack {
-  readonly seq: number
-  /** The probed member. It differs from `sender` if a relay forwarded the ack. */
-  readonly subject: NodeId
-  readonly sender: NodeId
-  readonly over: 'datagram' | 'stream'
-}
+type Ack = Extract<MessageBody, { readonly kind: 'ack' }>
 
 /**
  * SWIM's failure detector (SWIM §3.1). A probe starts with a direct UDP ping. If that times out, it
@@ -60,12 +58,9 @@ export class Prober {
   readonly #deps: ProberDeps
   readonly #probes = new Map<NodeId, Probe>()
   readonly #relays = new Map<number, Relay>()
-  #seq: number
 
   constructor(deps: ProberDeps) {
     this.#deps = deps
-    // A random start keeps a late ack to the previous process at this address from matching.
-    this.#seq = deps.random.below(maxSeq)
   }
 
   isProbing(target: NodeId): boolean {
@@ -79,6 +74,7 @@ export class Prober {
     const seq = this.#nextSeq()
     this.#probes.set(entry.id, {
       seq,
+      relaySeq: this.#nextSeq(),
       target: entry.id,
       directUntilMs: nowMs + health.scale(options.probeTimeoutMs),
       endsAtMs: nowMs + health.scale(options.probePeriodMs),
@@ -92,7 +88,7 @@ export class Prober {
     if (entry.isUdpBlocked) this.#ping(entry, seq, byStream(entry))
   }
 
-  /** Pings a dead or left member without a deadline. If it is running, it refutes in its ack. */
+  /** Pings a member that is not alive, without a deadline. If it runs, it refutes in its ack. */
   pingOnce(entry: MemberEntry): void {
     const seq = this.#nextSeq()
     this.#ping(entry, seq, byDatagram(entry))
@@ -144,12 +140,18 @@ export class Prober {
   }
 
   /** Returns the member that the ack proves alive, or null if it matches no probe or relay. */
-  onAck({ seq, subject, sender, over }: Ack): MemberEntry | null {
+  onAck({ seq, subject, proof = '' }: Ack, over: Recipient['over']): MemberEntry | null {
     const entry = this.#deps.table.get(subject)
     if (entry === undefined) return null
     const relay = this.#relays.get(seq)
-    if (relay?.target === subject) return this.#forwardAck(relay, entry)
+    if (relay?.target === subject) return this.#forwardAck(relay, entry, proof)
     const probe = this.#probes.get(subject)
+    if (probe?.relaySeq === seq) {
+      const { signer, self } = this.#deps
+      if (!signer.isSignedBy(subject, relayedAckText(self, seq), proof)) return null
+      this.#succeed(probe, entry)
+      return entry
+    }
     if (probe?.seq !== seq) return null
     if (over === 'stream') {
       // The probe stays open, to find out whether a UDP ack arrives too.
@@ -157,19 +159,19 @@ export class Prober {
       return entry
     }
     this.#succeed(probe, entry)
-    if (sender === subject) this.#onUdpAck(entry)
+    this.#onUdpAck(entry)
     return entry
   }
 
   onNack(seq: number, subject: NodeId): void {
     const probe = this.#probes.get(subject)
-    if (probe?.seq === seq && probe.nacks < probe.relayCount) probe.nacks++
+    if (probe?.relaySeq === seq && probe.nacks < probe.relayCount) probe.nacks++
   }
 
   /** Handles a ping request: pings the target, then forwards its ack or sends a nack. */
   relay(
     requester: Recipient,
-    request: { seq: number; target: NodeId; address: string },
+    request: { seq: number; target: NodeId; requester: NodeId },
     nowMs: number,
   ): void {
     const { table, options, effects } = this.#deps
@@ -185,9 +187,10 @@ export class Prober {
       isNacked: false,
     })
     const entry = table.get(request.target)
-    if (entry !== undefined) return this.#ping(entry, seq, byDatagram(entry))
-    const to = { over: 'datagram', address: request.address, member: request.target } as const
-    effects.send(to, { kind: 'ping', seq, target: request.target })
+    if (entry === undefined) return
+    const signed = { requester: request.requester, seq: request.seq }
+    const body = { kind: 'ping', seq, target: entry.id, request: signed } as const
+    effects.send(byDatagram(entry), body, this.#suspicions(entry))
   }
 
   /** Pings `address` with this node's own id as the target. Returns the sequence number. */
@@ -246,24 +249,17 @@ export class Prober {
     probe.isIndirect = true
     if (!entry.isUdpBlocked) this.#ping(entry, probe.seq, byStream(entry))
     for (const relay of table.pickRandom(options.indirectProbes, [self, probe.target], random)) {
-      const body = {
-        kind: 'ping-request',
-        seq: probe.seq,
-        target: probe.target,
-        targetAddress: entry.meta.gossipAddress,
-      } as const
+      const body = { kind: 'ping-request', seq: probe.relaySeq, target: probe.target } as const
       effects.send(byDatagram(relay), body, this.#suspicions(entry))
       probe.relayCount++
     }
   }
 
-  #forwardAck(relay: Relay, entry: MemberEntry): MemberEntry {
+  #forwardAck(relay: Relay, entry: MemberEntry, proof: string): MemberEntry {
     this.#relays.delete(relay.seq)
-    const { id: node, incarnation, meta } = entry
-    // The ack carries the target's latest alive update, which may be a refutation.
-    const updates: MemberUpdate[] = [{ kind: 'alive', node, incarnation, meta }]
-    const body = { kind: 'ack', seq: relay.requesterSeq, subject: node } as const
-    this.#deps.effects.send(relay.requester, body, entry.state === 'alive' ? updates : [])
+    // The ack carries the target's latest statement, which may be a refutation.
+    const body = { kind: 'ack', seq: relay.requesterSeq, subject: entry.id, proof } as const
+    this.#deps.effects.send(relay.requester, body, [toStatement(entry)])
     return entry
   }
 
@@ -281,11 +277,10 @@ export class Prober {
    * Lifeguard's Buddy System: a ping carries the suspicion, so the suspect can refute in its ack.
    */
   #suspicions(entry: MemberEntry): MemberUpdate[] {
-    return entry.state === 'alive' ? [] : [toUpdate(entry, this.#deps.self)]
+    return entry.state === 'left' ? [toStatement(entry)] : toAccusations(entry, this.#deps.self)
   }
 
   #nextSeq(): number {
-    this.#seq = (this.#seq + 1) % maxSeq
-    return this.#seq
+    return this.#deps.random.below(maxSeq)
   }
 }

@@ -2,7 +2,7 @@
 // then digests, and exchange only the updates that differ. `PushPullDriver` runs the exchange.
 import { hash32 } from '../base/hash.ts'
 import type { NodeId } from '../base/ids.ts'
-import { toUpdate, type MemberEntry, type MemberTable } from './member-table.ts'
+import { toUpdates, type MemberEntry, type MemberTable } from './member-table.ts'
 import type { MemberUpdate } from './message.ts'
 import type { MemberState } from './types.ts'
 
@@ -22,7 +22,7 @@ export interface DigestDiff {
 }
 
 /** Within one incarnation, the state with the higher rank wins. */
-export const stateRank: { readonly [State in MemberState]: number } = {
+const stateRank: { readonly [State in MemberState]: number } = {
   alive: 0,
   suspect: 1,
   dead: 2,
@@ -55,7 +55,7 @@ export function diffDigest(
   const theirs = new Map(digest.map((version) => [version.node, version]))
   const updates = gossipedEntries(table)
     .filter((entry) => isNewer(entry, theirs.get(entry.id)))
-    .map((entry) => toUpdate(entry, self))
+    .flatMap((entry) => toUpdates(entry, self))
   const wanted = digest
     .filter((version) => isNewer(version, table.get(version.node)))
     .map(({ node }) => node)

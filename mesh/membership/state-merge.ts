@@ -1,17 +1,24 @@
-import { assert, unreachable } from '../base/assert.ts'
+import { assert } from '../base/assert.ts'
 import type { NodeId } from '../base/ids.ts'
 import type { Random } from '../base/random.ts'
 import type { BroadcastQueue } from './broadcast-queue.ts'
 import type { EffectQueue } from './effect-queue.ts'
 import {
   isSameMeta,
+  toStatement,
   type MemberEntry,
   type MemberTable,
   type RemovedNodes,
 } from './member-table.ts'
-import type { MemberUpdate } from './message.ts'
+import {
+  isStatement,
+  type Accusation,
+  type MemberStatement,
+  type MemberUpdate,
+  type Seed,
+} from './message.ts'
 import type { MembershipOptions } from './options.ts'
-import { stateRank } from './push-pull.ts'
+import { statementText, type MemberSigner } from './signatures.ts'
 import type { MemberMeta, MemberState } from './types.ts'
 
 export interface StateMergeDeps {
@@ -21,6 +28,7 @@ export interface StateMergeDeps {
   readonly removed: RemovedNodes
   readonly effects: EffectQueue
   readonly random: Random
+  readonly signer: MemberSigner
   readonly options: MembershipOptions
   /** See `MembershipDeps.maxIncarnation`. */
   readonly maxIncarnation: () => number
@@ -30,15 +38,19 @@ export interface StateMergeDeps {
   readonly onAddressConflict: (address: string) => void
 }
 
-type UpdateOf<Kind extends MemberUpdate['kind']> = Extract<MemberUpdate, { readonly kind: Kind }>
+/** Bounds how far false accusations can slow down this node's own probes. */
+const minPenaltyIntervalMs = 1000
 
 /**
  * Applies member updates to the table by SWIM's precedence rules (SWIM §4.2), and refutes false
  * updates about this node. Every update that changes the table is queued for gossip.
+ *
+ * Unlike in SWIM, other nodes are not trusted. A statement needs its member's signature, which is
+ * verified only if it would change something. An accusation only makes this node check the member.
  */
 export class StateMerge {
   readonly #deps: StateMergeDeps
-  #wasRefuted = false
+  #penalizedAtMs = Number.NEGATIVE_INFINITY
 
   constructor(deps: StateMergeDeps) {
     this.#deps = deps
@@ -46,13 +58,12 @@ export class StateMerge {
 
   /** Sets this node's own entry and gossips it as alive. */
   announce(meta: MemberMeta, incarnation: number): void {
-    const { self, table, broadcasts, effects } = this.#deps
-    const known = table.get(self)
-    const entry = known ?? table.add({ id: self, incarnation, meta }, 0)
+    const { self, table, broadcasts, effects, signer } = this.#deps
+    const signature = signer.sign(statementText({ kind: 'alive', node: self, incarnation, meta }))
+    const entry = table.get(self) ?? table.add({ id: self, incarnation, meta, signature }, 0)
     assert(entry !== null, 'the member table has capacity for this node')
-    entry.incarnation = incarnation
-    entry.meta = meta
-    broadcasts.add({ kind: 'alive', node: self, incarnation, meta })
+    Object.assign(entry, { incarnation, meta, signature })
+    broadcasts.add(toStatement(entry))
     effects.emitMemberChanged(entry)
   }
 
@@ -63,36 +74,72 @@ export class StateMerge {
   }
 
   /** Marks this node as left. It refutes nothing afterwards. */
-  leave(nowMs: number): MemberEntry {
+  leave(nowMs: number): MemberStatement {
     const entry = this.selfEntry()
-    this.#deps.broadcasts.add({ kind: 'left', node: entry.id, incarnation: entry.incarnation })
     this.#setState(entry, 'left', nowMs)
-    return entry
+    entry.signature = this.#deps.signer.sign(statementText(toStatement(entry)))
+    this.#deps.broadcasts.add(toStatement(entry))
+    return toStatement(entry)
   }
 
-  /** Returns whether an update was refuted since the last call. */
-  takeRefuted(): boolean {
-    const wasRefuted = this.#wasRefuted
-    this.#wasRefuted = false
-    return wasRefuted
+  /** Adds a member from the catalog, unless it is known. Seeds are not gossiped. */
+  addSeed({ id, meta }: Seed, nowMs: number): void {
+    const { table, effects } = this.#deps
+    if (table.get(id) !== undefined) return
+    const added = table.add({ id, incarnation: 0, meta, signature: '' }, nowMs)
+    if (added !== null) effects.emitMemberChanged(added)
   }
 
-  apply(update: MemberUpdate, nowMs: number): void {
-    const { self, removed, table, maxIncarnation } = this.#deps
-    if (removed.has(update.node) || update.incarnation > maxIncarnation()) return
-    const entry = table.get(update.node)
-    if (update.node === self) return this.#refute(update)
-    switch (update.kind) {
-      case 'alive':
-        return this.#applyAlive(update, entry, nowMs)
-      case 'suspect':
-        return this.#applySuspect(update, entry, nowMs)
-      case 'dead':
-      case 'left':
-        return this.#applyDeadOrLeft(update, entry, nowMs)
-      default:
-        return unreachable(update)
+  /**
+   * Applies the updates of one message. It stops at a forged one, so that a message costs at most
+   * one failed verification.
+   *
+   * @returns Whether the sender lacks the current statement of this node.
+   */
+  apply(updates: readonly MemberUpdate[], nowMs: number): boolean {
+    const { self, removed, table, effects, maxIncarnation } = this.#deps
+    let isSenderBehind = false
+    for (const update of updates) {
+      if (removed.has(update.node) || update.incarnation > maxIncarnation()) continue
+      const known = table.get(update.node)
+      if (!isStatement(update)) {
+        if (update.node === self) isSenderBehind = this.#refute(update, nowMs) || isSenderBehind
+        else if (known !== undefined) this.#applyAccusation(update, known, nowMs)
+      } else if (!isNews(update, known, self)) {
+        isSenderBehind ||= update.node === self && update.incarnation < this.selfEntry().incarnation
+      } else if (!this.#isAuthentic(update)) {
+        // The key of a node that has just joined may be missing. It comes with its seed.
+        if (known === undefined) continue
+        effects.emitForgedUpdate(update.node)
+        break
+      } else if (update.node === self) {
+        isSenderBehind = this.#refute(update, nowMs) || isSenderBehind
+      } else {
+        this.#applyStatement(update, known, updates, nowMs)
+      }
     }
+    return isSenderBehind
+  }
+
+  /** Records that this node's own probe of a member has failed. */
+  suspect(entry: MemberEntry, nowMs: number): void {
+    const { id: node, incarnation } = entry
+    this.#applyAccusation({ kind: 'suspect', node, incarnation, by: this.#deps.self }, entry, nowMs)
+    this.finishCheck(entry)
+  }
+
+  /** Reports a suspect as such, because it has not answered this node either. */
+  finishCheck(entry: MemberEntry): void {
+    if (entry.check === 'done') return
+    entry.check = 'done'
+    this.#deps.effects.emitMemberChanged(entry)
+  }
+
+  /** Records that a suspicion has timed out at this node. Nothing else makes a member dead. */
+  declareDead(entry: MemberEntry, nowMs: number): void {
+    const { id: node, incarnation } = entry
+    this.#deps.broadcasts.add({ kind: 'dead', node, incarnation, by: this.#deps.self })
+    this.#setState(entry, 'dead', nowMs)
   }
 
   /**
@@ -104,91 +151,96 @@ export class StateMerge {
     return options.probePeriodMs * Math.max(1, table.activeCount / options.suspectProbers)
   }
 
-  #refute(update: MemberUpdate): void {
-    const { onSuspected, onAddressConflict } = this.#deps
-    const entry = this.selfEntry()
-    if (entry.state === 'left' || update.incarnation < entry.incarnation) return
-    const isAlive = update.kind === 'alive'
-    const isCurrent = isAlive && update.incarnation === entry.incarnation
-    if (isCurrent && isSameMeta(update.meta, entry.meta)) return
-    if (!isAlive) onSuspected()
-    if (isAlive && update.meta.gossipAddress !== entry.meta.gossipAddress) {
-      onAddressConflict(update.meta.gossipAddress)
-    }
-    this.#wasRefuted = true
-    this.announce(entry.meta, update.incarnation + 1)
-  }
-
-  #applyAlive(update: UpdateOf<'alive'>, known: MemberEntry | undefined, nowMs: number): void {
-    const { table, effects, broadcasts } = this.#deps
-    const { node: id, incarnation, meta } = update
-    if (known === undefined) {
-      const added = table.add({ id, incarnation, meta }, nowMs)
-      if (added === null) return
-      // A seed comes from the catalog. Only state that the member announced itself is gossiped.
-      if (incarnation > 0) broadcasts.add(update)
-      return effects.emitMemberChanged(added)
-    }
-    if (incarnation <= known.incarnation) return
-    known.incarnation = incarnation
-    known.meta = meta
-    broadcasts.add(update)
-    this.#setState(known, 'alive', nowMs)
-  }
-
-  #applySuspect(update: UpdateOf<'suspect'>, known: MemberEntry | undefined, nowMs: number): void {
-    if (known === undefined || update.incarnation < known.incarnation) return
-    const isNewer = update.incarnation > known.incarnation
-    if (known.state === 'suspect' && !isNewer) return this.#confirm(update, known)
-    if (known.state !== 'alive' && !isNewer) return
-    const { random, broadcasts, table, options, self } = this.#deps
-    known.incarnation = update.incarnation
-    known.suspectedBy.clear()
-    known.suspectedBy.add(update.by)
-    // In a small cluster all members probe the suspect at once. In a large one they are staggered.
-    const spreadMs = table.activeCount <= options.suspectProbers ? 0 : this.suspectProbePeriodMs()
-    known.nextProbeMs = nowMs + (update.by === self ? 0 : random.below(Math.floor(spreadMs) + 1))
-    broadcasts.add(update)
-    this.#setState(known, 'suspect', nowMs)
+  #isAuthentic(statement: MemberStatement): boolean {
+    const { node, signature } = statement
+    return this.#deps.signer.isSignedBy(node, statementText(statement), signature)
   }
 
   /**
-   * Each confirmation shortens the suspicion timeout. Those beyond the expected number are not
-   * gossiped.
+   * Handles an accusation of this node, or a statement of another run of it. Returns whether the
+   * sender should get the current statement.
    */
-  #confirm(update: UpdateOf<'suspect'>, known: MemberEntry): void {
-    const { options, broadcasts } = this.#deps
-    if (known.suspectedBy.has(update.by)) return
-    if (known.suspectedBy.size > options.expectedConfirmations) return
-    known.suspectedBy.add(update.by)
-    broadcasts.add(update)
+  #refute(update: MemberUpdate, nowMs: number): boolean {
+    const { onSuspected, onAddressConflict } = this.#deps
+    const entry = this.selfEntry()
+    if (entry.state === 'left') return false
+    if (update.incarnation < entry.incarnation) return true
+    if (isStatement(update)) {
+      const address = update.meta.gossipAddress
+      if (update.kind === 'alive' && address !== entry.meta.gossipAddress)
+        onAddressConflict(address)
+    } else if (update.incarnation > entry.incarnation) {
+      return false
+    } else if (nowMs - this.#penalizedAtMs >= minPenaltyIntervalMs) {
+      this.#penalizedAtMs = nowMs
+      onSuspected()
+    }
+    this.announce(entry.meta, update.incarnation + 1)
+    return true
   }
 
-  #applyDeadOrLeft(
-    update: UpdateOf<'dead' | 'left'>,
+  /** @param batch - All updates of the same message. */
+  #applyStatement(
+    statement: MemberStatement,
     known: MemberEntry | undefined,
+    batch: readonly MemberUpdate[],
     nowMs: number,
   ): void {
-    if (known === undefined || update.incarnation < known.incarnation) return
-    const isNewer = update.incarnation > known.incarnation
-    if (!isNewer && stateRank[update.kind] <= stateRank[known.state]) return
-    known.incarnation = update.incarnation
-    this.#deps.broadcasts.add(update)
-    this.#setState(known, update.kind, nowMs)
+    const { kind, node: id, incarnation, meta, signature } = statement
+    if (known === undefined && kind === 'left') return
+    const entry = known ?? this.#deps.table.add({ id, incarnation, meta, signature }, nowMs)
+    if (entry === null) return
+    Object.assign(entry, { incarnation, meta, signature })
+    // This node found the member dead before it had its last statement, and the sender agrees.
+    const staysDead =
+      entry.state === 'dead' &&
+      kind === 'alive' &&
+      batch.some((it) => it.kind === 'dead' && it.node === id && it.incarnation === incarnation)
+    if (!staysDead) this.#deps.broadcasts.add(statement)
+    this.#setState(entry, staysDead ? 'dead' : kind, nowMs)
   }
 
-  #setState(entry: MemberEntry, state: MemberState, nowMs: number): void {
-    if (state !== entry.state || state === 'suspect') entry.sinceMs = nowMs
+  #applyAccusation({ kind, incarnation, by }: Accusation, known: MemberEntry, nowMs: number): void {
+    if (incarnation < known.incarnation || known.state === 'dead' || known.state === 'left') return
+    const { random, broadcasts, table, options, self } = this.#deps
+    if (known.state === 'alive') {
+      // In a small cluster all members probe the suspect at once. In a large one they are staggered.
+      const spreadMs = table.activeCount <= options.suspectProbers ? 0 : this.suspectProbePeriodMs()
+      known.nextProbeMs = nowMs + (by === self ? 0 : random.below(Math.floor(spreadMs) + 1))
+      Object.assign(known, { state: 'suspect', sinceMs: nowMs, check: 'due' })
+    }
+    known.isReportedDead ||= kind === 'dead'
+    // Each confirmation shortens the timeout. Those beyond the expected number are not gossiped.
+    if (known.suspectedBy.has(by) || known.suspectedBy.size > options.expectedConfirmations) return
+    known.suspectedBy.add(by)
+    // Only a signed incarnation is passed on, so that the member can always refute it.
+    broadcasts.add({ kind: 'suspect', node: known.id, incarnation: known.incarnation, by })
+  }
+
+  #setState(entry: MemberEntry, state: Exclude<MemberState, 'suspect'>, nowMs: number): void {
+    if (state !== entry.state) entry.sinceMs = nowMs
     entry.state = state
-    if (state !== 'suspect') entry.suspectedBy.clear()
+    entry.check = 'done'
+    entry.isReportedDead = false
+    entry.suspectedBy.clear()
     if (state === 'alive') {
       entry.isPingLost = false
       entry.isRedialRefused = false
-    }
-    if (state === 'dead' || state === 'left') {
+    } else {
       entry.missedUdpAcks = 0
       entry.isUdpBlocked = false
     }
     this.#deps.effects.emitMemberChanged(entry)
   }
+}
+
+/** Whether a statement would change something if it is authentic. */
+function isNews(statement: MemberStatement, known: MemberEntry | undefined, self: NodeId): boolean {
+  const { kind, node, incarnation, meta } = statement
+  // A seed is sent only to its own member, to ask for its statement.
+  if (incarnation === 0) return false
+  if (known === undefined) return true
+  if (incarnation !== known.incarnation) return incarnation > known.incarnation
+  if (kind === 'left') return known.state !== 'left'
+  return node === self && !isSameMeta(meta, known.meta)
 }

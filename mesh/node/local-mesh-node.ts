@@ -213,11 +213,10 @@ export class LocalMeshNode implements MeshNode {
   }
 
   probeGossipPorts(targets: readonly UdpProbeTarget[]): Promise<ReadonlySet<NodeId>> {
-    const { membership, datagrams } = this.#components
+    const { datagrams } = this.#components
     return probeGossipPorts(targets, {
       ...this.#deps,
       self: this.self,
-      meta: membership.meta,
       host: parseHostPort(datagrams.address)?.host ?? '0.0.0.0',
       keys: this.#gossipKeys.map((key) => Buffer.from(key, 'base64')),
     })

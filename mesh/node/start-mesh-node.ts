@@ -77,7 +77,11 @@ async function start(
   const datagrams = await EncryptedUdp.open({ listen, keys }, { log: deps.log.child('swim') })
   resources.defer(() => datagrams.close())
   const meta = toMemberMeta(options.registration)
-  const membership = new MembershipDriver({ datagrams, transport, ...deps }, { self, meta })
+  const signer = createRecordSigner(identity, registry)
+  const membership = new MembershipDriver(
+    { datagrams, transport, signer, obsoleteMembers: () => registry.obsoleteMembers, ...deps },
+    { self, meta },
+  )
   resources.defer(() => membership.stop())
   const duplicates = new DuplicateIdentityDetector({
     ...deps,
@@ -97,7 +101,6 @@ async function start(
   const roles = await RoleManager.open(roleDeps, identity)
   resources.defer(() => roles.stop())
   roles.onIdentity((renewed) => transport.useIdentity(renewed))
-  const signer = createRecordSigner(identity, registry)
   const discovery = new DiscoveryDriver(
     { ...deps, transport, signer, isMember: (node) => registry.has(node) },
     { self, epoch: deps.clock.nowMs() },

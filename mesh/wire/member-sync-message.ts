@@ -8,9 +8,9 @@ import { counter, nodeIdText } from './member-address.ts'
 import { updateLists, wireUpdates } from './swim-message.ts'
 
 /** Carries SWIM messages over a stream where UDP does not get through. */
-export const swimProtocol = '/mesh/swim/1'
+export const swimProtocol = '/mesh/swim/2'
 /** The push-pull protocol. Each stream carries one request and one response. */
-export const memberSyncProtocol = '/mesh/members/1'
+export const memberSyncProtocol = '/mesh/members/2'
 
 /** One of the three steps of a push-pull exchange. */
 export type MemberSyncRequest =

@@ -15,7 +15,7 @@ import type { MemberMeta } from '../membership/types.ts'
 import { decodeBounded, encodeJson, type FrameRefused } from './frames.ts'
 import { counter, hostPortText, nodeIdText } from './member-address.ts'
 
-const version = 1
+const version = 2
 /** Above the size of any packet that a member sends, and small enough to parse cheaply. */
 const maxPacketBytes = 2048
 const maxUpdates = 64
@@ -32,6 +32,9 @@ const meta = z
     return { name, gossipAddress, controlAddress, dataPathAddress }
   })
 
+/** Ed25519 in base64url. */
+const signature = z.string().regex(/^[\w-]{0,86}$/)
+
 const body = z.union([
   z
     .tuple([z.literal('ping'), seq, id])
@@ -41,44 +44,41 @@ const body = z.union([
     .transform(([kind, seq, subject]): MessageBody => ({ kind, seq, subject })),
   z.tuple([z.literal('gossip')]).transform(([kind]): MessageBody => ({ kind })),
   z
-    .tuple([z.literal('ask'), seq, id, hostPortText])
-    .transform(([, seq, target, targetAddress]): MessageBody => {
-      return { kind: 'ping-request', seq, target, targetAddress }
+    .tuple([z.literal('ask'), seq, id])
+    .transform(([, seq, target]): MessageBody => ({ kind: 'ping-request', seq, target })),
+  z
+    .tuple([z.literal('ping'), seq, id, id, seq])
+    .transform(([kind, seq, target, requester, requestSeq]): MessageBody => {
+      return { kind, seq, target, request: { requester, seq: requestSeq } }
     }),
+  z
+    .tuple([z.literal('ack'), seq, id, signature])
+    .transform(([kind, seq, subject, proof]): MessageBody => ({ kind, seq, subject, proof })),
 ])
 
 const sender = z
-  .tuple([id, counter, z.int().min(0).max(255), meta])
-  .transform(([id, incarnation, health, meta]): MessageSender => ({
-    id,
-    incarnation,
-    health,
-    meta,
-  }))
+  .tuple([id, counter, z.int().min(0).max(255)])
+  .transform(([id, incarnation, health]): MessageSender => ({ id, incarnation, health }))
 
-const alive = z.tuple([id, counter, meta]).transform(([node, incarnation, meta]): MemberUpdate => ({
-  kind: 'alive',
-  node,
-  incarnation,
-  meta,
-}))
+const statement = (kind: 'alive' | 'left') =>
+  z
+    .tuple([id, counter, meta, signature])
+    .transform(([node, incarnation, meta, signature]): MemberUpdate => {
+      return { kind, node, incarnation, meta, signature }
+    })
 
-const suspicion = (kind: 'suspect' | 'dead') =>
+const accusation = (kind: 'suspect' | 'dead') =>
   z
     .tuple([id, counter, id])
     .transform(([node, incarnation, by]): MemberUpdate => ({ kind, node, incarnation, by }))
 
-const left = z
-  .tuple([id, counter])
-  .transform(([node, incarnation]): MemberUpdate => ({ kind: 'left', node, incarnation }))
-
 /** Returns the schemas of the alive, suspect, dead and left lists, each limited to `max` items. */
 export function updateLists(max: number) {
   return [
-    z.array(alive).max(max),
-    z.array(suspicion('suspect')).max(max),
-    z.array(suspicion('dead')).max(max),
-    z.array(left).max(max),
+    z.array(statement('alive')).max(max),
+    z.array(accusation('suspect')).max(max),
+    z.array(accusation('dead')).max(max),
+    z.array(statement('left')).max(max),
   ] as const
 }
 
@@ -92,8 +92,8 @@ const packet: z.ZodType<SwimMessage> = z.compile(
 
 /** Encodes a packet, before encryption. */
 export function encodeSwimMessage(message: SwimMessage): Uint8Array {
-  const { id, incarnation, health, meta } = message.sender
-  const wireSender = [id, incarnation, health, wireMeta(meta)]
+  const { id, incarnation, health } = message.sender
+  const wireSender = [id, incarnation, health]
   return encodeJson([version, wireBody(message), wireSender, ...wireUpdates(message.updates)])
 }
 
@@ -117,13 +117,16 @@ export const wireUpdates = (updates: readonly MemberUpdate[]): unknown[][] =>
 
 function wireBody(body: MessageBody): unknown {
   switch (body.kind) {
-    case 'ping':
-      return ['ping', body.seq, body.target]
+    case 'ping': {
+      const { seq, target, request } = body
+      return ['ping', seq, target, ...(request ? [request.requester, request.seq] : [])]
+    }
     case 'ping-request':
-      return ['ask', body.seq, body.target, body.targetAddress]
+      return ['ask', body.seq, body.target]
     case 'ack':
+      return ['ack', body.seq, body.subject, ...(body.proof === undefined ? [] : [body.proof])]
     case 'nack':
-      return [body.kind, body.seq, body.subject]
+      return ['nack', body.seq, body.subject]
     case 'gossip':
       return ['gossip']
     default:
@@ -134,12 +137,11 @@ function wireBody(body: MessageBody): unknown {
 function wireUpdate(update: MemberUpdate): unknown {
   switch (update.kind) {
     case 'alive':
-      return [update.node, update.incarnation, wireMeta(update.meta)]
+    case 'left':
+      return [update.node, update.incarnation, wireMeta(update.meta), update.signature]
     case 'suspect':
     case 'dead':
       return [update.node, update.incarnation, update.by]
-    case 'left':
-      return [update.node, update.incarnation]
     default:
       return unreachable(update)
   }
@@ -148,7 +150,8 @@ function wireUpdate(update: MemberUpdate): unknown {
 /** Returns the encoded size of a member's metadata, to compare with `maxMetaBytes`. */
 export const metaBytes = (meta: MemberMeta): number => encodeJson(wireMeta(meta)).length
 
-const wireMeta = (meta: MemberMeta): unknown => [
+/** Returns a member's metadata as it is encoded. */
+export const wireMeta = (meta: MemberMeta): unknown => [
   meta.name,
   meta.gossipAddress,
   meta.controlAddress,

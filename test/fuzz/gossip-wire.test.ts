@@ -48,21 +48,24 @@ const meta = {
   controlAddress: '10.0.0.1:2377',
   dataPathAddress: '[2001:db8::1]:4789',
 }
+const signature = 'A'.repeat(86)
 const bodies: MessageBody[] = [
   { kind: 'ping', seq: 7, target: n2 },
   { kind: 'ack', seq: 7, subject: n1 },
   { kind: 'nack', seq: 8, subject: n1 },
-  { kind: 'ping-request', seq: 9, target: n2, targetAddress: '10.0.0.2:7946' },
+  { kind: 'ping-request', seq: 9, target: n2 },
+  { kind: 'ping', seq: 7, target: n2, request: { requester: n1, seq: 9 } },
+  { kind: 'ack', seq: 7, subject: n1, proof: signature },
   { kind: 'gossip' },
 ]
 const swimMessages = bodies.map((body): SwimMessage => ({
   ...body,
-  sender: { id: n1, incarnation: 3, health: 0, meta },
+  sender: { id: n1, incarnation: 3, health: 0 },
   updates: [
-    { kind: 'alive', node: n2, incarnation: 1, meta },
+    { kind: 'alive', node: n2, incarnation: 1, meta, signature },
     { kind: 'suspect', node: n2, incarnation: 1, by: n1 },
     { kind: 'dead', node: n2, incarnation: 2, by: n1 },
-    { kind: 'left', node: n2, incarnation: 4 },
+    { kind: 'left', node: n2, incarnation: 4, meta, signature },
   ],
 }))
 
@@ -141,23 +144,15 @@ const renewalReplies: RenewalReply[] = [
   { kind: 'wait', reason: 'no leader' },
 ]
 
-/** A ping request that relays the longest accepted fields must still fit in one packet. */
-function assertRelayFits(received: SwimMessage): void {
-  const relayed = received.updates.flatMap((update) =>
-    update.kind === 'alive' ? [update.meta] : [],
-  )
-  const metas = [received.sender.meta, ...relayed]
-  const addresses = metas.map(({ gossipAddress }) => gossipAddress)
-  if (received.kind === 'ping-request') addresses.push(received.targetAddress)
-  const targetAddress = pickLargest(addresses)
-  const sender = { ...received.sender, meta: pickLargest(metas) }
-  const request = { kind: 'ping-request', seq: 2 ** 32 - 1, target: n2, targetAddress } as const
-  const { length } = encodeSwimMessage({ ...request, sender, updates: [] })
-  assert.ok(length <= lanDefaults.maxPayloadBytes, `${length} bytes do not fit into a packet`)
+/** Every accepted update must fit in one packet, beside the largest body and header. */
+function assertRelayFits({ updates: received }: SwimMessage): void {
+  const sender = { id: n1, incarnation: 2 ** 52, health: 255 }
+  const ack = { kind: 'ack', seq: 2 ** 32 - 1, subject: n2, proof: signature } as const
+  for (const update of received) {
+    const { length } = encodeSwimMessage({ ...ack, sender, updates: [update] })
+    assert.ok(length <= lanDefaults.maxPayloadBytes, `${length} bytes do not fit into a packet`)
+  }
 }
-
-const pickLargest = <T>(items: readonly T[]): T =>
-  items.reduce((one, other) => (encodeJson(other).length > encodeJson(one).length ? other : one))
 
 const targets: readonly FuzzTarget[] = [
   codecTarget('swim', swimMessages, {

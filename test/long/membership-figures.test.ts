@@ -147,7 +147,9 @@ test('Lifeguard prevents the false positives that slow members cause in plain SW
     )
   report('without', withoutLifeguard)
   report('with', withLifeguard)
-  assert.ok(withoutLifeguard.suspected >= 50, 'plain SWIM produces many false suspicions')
+  // Only the slow members themselves are misled, because the others check each accusation.
+  assert.ok(withoutLifeguard.suspected >= 10, 'plain SWIM produces false suspicions')
+  assert.ok(withoutLifeguard.declaredDead > 0, 'plain SWIM produces false deaths')
   assert.ok(withLifeguard.suspected * 20 <= withoutLifeguard.suspected)
   assert.equal(withLifeguard.declaredDead, 0)
 })

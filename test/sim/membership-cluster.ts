@@ -10,6 +10,7 @@ import { MembershipDriver } from '#mesh/node/gossip/membership-driver.ts'
 import { FakeClock, settleMicrotasks } from '../support/fakes/fake-clock.ts'
 import { MemoryNetwork, type MemoryHost } from '../support/fakes/memory-network.ts'
 import type { NetworkFaults } from '../support/fakes/memory-transport.ts'
+import { fakeRecordSigner } from '../support/fakes/record-signer.ts'
 import { MachineClock } from './raft/machine-clock.ts'
 
 /** One running member of a `MembershipCluster`. */
@@ -115,6 +116,7 @@ export class MembershipCluster {
         transport: host.transport,
         clock: withWallClock(clock, clockMs),
         random: this.#random,
+        signer: fakeRecordSigner(id),
         log: silentLog,
         eventLoopDelayMs: null,
       },

@@ -252,9 +252,7 @@ async function pingBySwim(to: Daemon, { identity, gossipKeys }: MemberSecrets): 
   const keys = gossipKeys.map((key) => Buffer.from(key, 'base64'))
   const listen = { host: to.address, port: 0 }
   const datagrams = await EncryptedUdp.open({ listen, keys }, { log: silentLog })
-  const address = datagrams.address
-  const meta = { gossipAddress: address, controlAddress: address, dataPathAddress: address }
-  const sender = { id: identity.nodeId, incarnation: 0, health: 0, meta: { name: 'x', ...meta } }
+  const sender = { id: identity.nodeId, incarnation: 0, health: 0 }
   const { node: target, address: at } = targetOf(to)
   const replied = new Promise<Outcome>((resolve) => {
     datagrams.onPacket(() => resolve('yes'))

@@ -61,6 +61,7 @@ const initialRepairMs = 300
 const maxRepairMs = 10_000
 /** The time that gossipsub needs to graft a new peer. Its heartbeat is one second. */
 const meshJoinMs = 2000
+const epochMarginMs = 24 * 3600 * 1000
 const maxSyncs = 8
 const maxRounds = 64
 const maxResponseBytes = 512 * 1024
@@ -86,6 +87,8 @@ export class DiscoveryDriver {
    * of its records.
    */
   readonly #waiting = new Set<NodeId>()
+  /** The peers that have raised this node's epoch. */
+  readonly #bumpedBy = new Set<NodeId>()
   readonly #cancels: (() => void)[]
   /** The epoch and version up to which this node's records have been broadcast. */
   #published = { epoch: 0, through: 0 }
@@ -325,7 +328,7 @@ export class DiscoveryDriver {
       const response = decodeSyncResponse(frame)
       if (isRefused(response)) throw new MeshError({ code: 'discovery/bad-answer', ...response })
       const merged = this.#merge(response.ranges, peer)
-      this.#bumpEpochIfBehind(response.digest)
+      this.#bumpEpochIfBehind(response.digest, peer)
       // A peer that rejects a range keeps lacking it, so no range is sent twice.
       const missing = this.#records.deltaFor(response.digest, scope).ranges
       ranges = missing.filter((range) => !sent.has(keyOf(range)))
@@ -346,7 +349,7 @@ export class DiscoveryDriver {
     if (isRefused(request)) throw this.#refuse(from, request.refused)
     const scope = this.#scopeOf(request.groups.slice(0, writerGroups))
     this.#merge(request.ranges, from)
-    this.#bumpEpochIfBehind(request.digest)
+    this.#bumpEpochIfBehind(request.digest, from)
     const { ranges, isComplete } = this.#records.deltaFor(request.digest, scope)
     const digest = this.#records.digest(scope.groups)
     return encodeSyncResponse({ digest, ranges, isComplete })
@@ -357,10 +360,17 @@ export class DiscoveryDriver {
     return new MeshError({ code: 'discovery/bad-question' })
   }
 
-  /** A peer may know this node under a later epoch. See `RecordSet.bumpEpoch`. */
-  #bumpEpochIfBehind(digest: Digest): void {
+  /**
+   * A peer may know this node under a later epoch. See `RecordSet.bumpEpoch`. A worker is believed
+   * only once, and not near the limit, where nodes with a slower clock would refuse the new epoch.
+   */
+  #bumpEpochIfBehind(digest: Digest, peer: NodeId): void {
     const mark = digest.find(({ node }) => node === this.#self)
-    if (mark === undefined || !this.#isPlausibleEpoch(mark.epoch)) return
+    if (mark === undefined || mark.epoch <= this.#records.epoch) return
+    const isTrusted = this.#deps.signer.isManager(peer)
+    if (!this.#isPlausibleEpoch(mark.epoch + (isTrusted ? 0 : epochMarginMs))) return
+    if (!isTrusted && this.#bumpedBy.has(peer)) return
+    this.#bumpedBy.add(peer)
     this.#watchers.emit(this.#records.bumpEpoch(mark.epoch, this.#deps.clock.monotonicMs()))
     if (this.#published.epoch !== this.#records.epoch) this.#publishSoon()
   }

@@ -4,9 +4,11 @@ import type { Datagrams } from '../../base/datagrams.ts'
 import type { NodeId } from '../../base/ids.ts'
 import type { Log } from '../../base/log.ts'
 import { MeshError } from '../../base/mesh-error.ts'
+import { LogThrottle } from '../../base/rate-limit.ts'
 import { Membership } from '../../membership/membership.ts'
 import type { MembershipEffect, MembershipInput, Seed } from '../../membership/message.ts'
 import { lanDefaults, type MembershipOptions } from '../../membership/options.ts'
+import type { MemberSigner } from '../../membership/signatures.ts'
 import type { Member, MemberMeta } from '../../membership/types.ts'
 import type { ConnectionEvent, Transport } from '../../transport/transport.ts'
 import { isRefused } from '../../wire/frames.ts'
@@ -20,7 +22,9 @@ import {
 } from '../../wire/swim-message.ts'
 import type { MeshNodeDeps } from '../mesh-node-options.ts'
 import { Watchers } from '../watchers.ts'
+import { ObsoletePeers, type ObsoletePeersDeps } from './obsolete-peers.ts'
 import { PushPullDriver } from './push-pull-driver.ts'
+import type { RecordSigner } from './record-signer.ts'
 
 /**
  * How far an incarnation or epoch may be ahead of the local wall clock. Both start at their node's
@@ -31,8 +35,11 @@ export const maxClockAheadMs: number = 90 * 24 * 3600 * 1000
 
 export interface MembershipDriverDeps extends Pick<MeshNodeDeps, 'clock' | 'random' | 'log'> {
   readonly datagrams: Datagrams
+  readonly signer: Pick<RecordSigner, 'sign' | 'isSignedBy'>
   /** For push-pull, and for probes when UDP is blocked. */
   readonly transport: Pick<Transport, 'send' | 'onFrame' | 'request' | 'onRequest' | 'connected'>
+  /** Without it, packets of meshd 0.5 are dropped. */
+  readonly obsoleteMembers?: ObsoletePeersDeps['members']
   /** Returns the maximum event loop delay since the last call. Null disables the sampling. */
   readonly eventLoopDelayMs: (() => number) | null
 }
@@ -64,10 +71,12 @@ export class MembershipDriver {
   readonly #membership: Membership
   readonly #deps: MembershipDriverDeps
   readonly #pushPull: PushPullDriver
+  readonly #obsolete: ObsoletePeers | undefined
   #duplicateListener: (address: string) => void = () => {}
   /** Members that were last logged as unreachable over UDP. */
   readonly #udpBlocked = new Set<NodeId>()
   readonly #log: Log
+  readonly #logThrottle: LogThrottle
   readonly #watchers = new Watchers<Member>()
   #stopSamples: () => void = () => {}
   #meta: MemberMeta
@@ -81,12 +90,14 @@ export class MembershipDriver {
     this.#meta = meta
     this.#deps = deps
     this.#log = log.child('membership')
+    this.#logThrottle = new LogThrottle(clock)
     this.#membership = new Membership({
       self,
       meta,
       incarnation: Math.floor(clock.nowMs()),
       maxIncarnation: () => clock.nowMs() + maxClockAheadMs,
       random,
+      signer: textSigner(deps.signer),
       sizes: swimSizes,
       options: { ...lanDefaults, ...membership },
     })
@@ -94,8 +105,17 @@ export class MembershipDriver {
       ...deps,
       log: this.#log,
       membership: this.#membership,
-      merge: (updates) => this.#step({ kind: 'merge', updates }),
+      merge: (from, updates) => this.#step({ kind: 'merge', updates }, from),
     })
+    this.#obsolete =
+      deps.obsoleteMembers &&
+      new ObsoletePeers({
+        ...deps,
+        self,
+        meta: () => this.#meta,
+        members: deps.obsoleteMembers,
+        onChange: (node) => this.#watchers.emit(this.members().filter(({ id }) => id === node)),
+      })
     datagrams.onPacket((from, packet) => this.#receive(from, packet))
     transport.onFrame(swimProtocol, (from, frame) => this.#receiveFrame(from, frame))
     this.#tickedMs = clock.monotonicMs()
@@ -107,7 +127,13 @@ export class MembershipDriver {
 
   /** Returns all known members, including this node. */
   members(): readonly Member[] {
-    return this.#membership.members()
+    return this.#membership.members().map((member) => this.#withObsolete(member))
+  }
+
+  /** A member that has signed nothing, and answers as 0.5 does, is alive. */
+  #withObsolete(member: Member): Member {
+    const isRunning = member.incarnation === 0 && this.#obsolete?.isRunning(member.id) === true
+    return isRunning && member.state !== 'left' ? { ...member, state: 'alive' } : member
   }
 
   /** Lifeguard's local health score. 0 is healthy. */
@@ -173,28 +199,31 @@ export class MembershipDriver {
   stop(): void {
     this.#isStopped = true
     this.#pushPull.stop()
+    this.#obsolete?.stop()
     this.#stopSamples()
     this.#nextTick?.cancel()
   }
 
   #receive(from: string, packet: Uint8Array): void {
     const message = decodeSwimMessage(packet)
-    if (isRefused(message)) this.#log.debug({ from, ...message }, 'dropped a malformed packet')
-    else this.#step({ kind: 'packet', from, message })
+    if (!isRefused(message)) return this.#step({ kind: 'packet', from, message }, from)
+    if (this.#isStopped || this.#obsolete?.receive(from, packet) === true) return
+    this.#log.debug({ from, ...message }, 'dropped a malformed packet')
   }
 
   /** A message must name the stream's authenticated peer as its sender. */
   #receiveFrame(from: NodeId, frame: Uint8Array): void {
     const message = decodeSwimMessage(frame)
     if (isRefused(message)) this.#log.debug({ node: from, ...message }, 'dropped a malformed frame')
-    else if (message.sender.id === from) this.#step({ kind: 'frame', message })
+    else if (message.sender.id === from) this.#step({ kind: 'frame', message }, from)
   }
 
-  #step(input: MembershipInput): void {
+  /** @param from - The address or the node that sent the input. */
+  #step(input: MembershipInput, from = ''): void {
     if (this.#isStopped) return
     const changed: Member[] = []
     for (const effect of this.#membership.step(input, this.#deps.clock.monotonicMs())) {
-      this.#perform(effect, changed)
+      this.#perform(effect, changed, from)
     }
     this.#scheduleTick()
     this.#watchers.emit(changed)
@@ -217,7 +246,7 @@ export class MembershipDriver {
     this.#nextTick = { atMs, cancel: this.#deps.clock.after(delayMs, () => this.#tick()) }
   }
 
-  #perform(effect: MembershipEffect, changed: Member[]): void {
+  #perform(effect: MembershipEffect, changed: Member[], from: string): void {
     switch (effect.kind) {
       case 'send':
         return this.#deps.datagrams.send(effect.to, encodeSwimMessage(effect.message))
@@ -227,8 +256,15 @@ export class MembershipDriver {
         return
       case 'member-changed':
         this.#logChange(effect.member)
-        changed.push(effect.member)
+        changed.push(this.#withObsolete(effect.member))
         return
+      case 'forged-update':
+        // One key for all senders, because a source address is easy to vary.
+        if (!this.#logThrottle.shouldLog('forged')) return
+        return this.#log.warn(
+          { from, about: effect.node },
+          'ignored a forged update about a node; a member of the cluster may be compromised',
+        )
       case 'duplicate-identity':
         return this.#duplicateListener(effect.address)
       default:
@@ -248,6 +284,13 @@ export class MembershipDriver {
     }
   }
 }
+
+/** Adapts the signer of records. Their payloads are JSON, so neither can pass for the other. */
+export const textSigner = (signer: MembershipDriverDeps['signer']): MemberSigner => ({
+  sign: (text) => Buffer.from(signer.sign(Buffer.from(text))).toString('base64url'),
+  isSignedBy: (node, text, signature) =>
+    signer.isSignedBy(node, Buffer.from(text), Buffer.from(signature, 'base64url')),
+})
 
 function checkMetaSize(meta: MemberMeta): void {
   const bytes = metaBytes(meta)

@@ -30,7 +30,7 @@ export interface PushPullDriverDeps extends Pick<MeshNodeDeps, 'clock' | 'random
   readonly transport: Pick<Transport, 'request' | 'onRequest' | 'connected'>
   readonly membership: Pick<Membership, 'fingerprint' | 'digest' | 'diffDigest' | 'updatesFor'>
   /** Applies the updates that a peer sent. */
-  readonly merge: (updates: readonly MemberUpdate[]) => void
+  readonly merge: (from: NodeId, updates: readonly MemberUpdate[]) => void
 }
 
 /**
@@ -94,7 +94,7 @@ export class PushPullDriver {
     const digest = membership.digest()
     const { updates, wanted } = await this.#request(peer, { kind: 'digest', digest })
     if (this.#isStopped) return
-    merge(updates)
+    merge(peer, updates)
     if (wanted.length === 0) return
     await this.#request(peer, { kind: 'updates', updates: membership.updatesFor(wanted) })
   }
@@ -113,10 +113,10 @@ export class PushPullDriver {
       this.#deps.log.debug({ node: from, ...request }, 'rejected a malformed push-pull request')
       throw new MeshError({ code: 'membership/bad-question' })
     }
-    return encodeMemberSyncResponse(this.#respondTo(request))
+    return encodeMemberSyncResponse(this.#respondTo(from, request))
   }
 
-  #respondTo(request: MemberSyncRequest): MemberSyncResponse {
+  #respondTo(from: NodeId, request: MemberSyncRequest): MemberSyncResponse {
     const { membership, merge } = this.#deps
     switch (request.kind) {
       case 'compare': {
@@ -128,7 +128,7 @@ export class PushPullDriver {
         return { isSame: false, updates, wanted }
       }
       case 'updates':
-        if (!this.#isStopped) merge(request.updates)
+        if (!this.#isStopped) merge(from, request.updates)
         return { isSame: true, updates: [], wanted: [] }
       default:
         return unreachable(request)

@@ -2,7 +2,6 @@ import type { Clock } from '../../base/clock.ts'
 import { withTimeout } from '../../base/clock.ts'
 import type { NodeId } from '../../base/ids.ts'
 import type { Log } from '../../base/log.ts'
-import type { MemberMeta } from '../../membership/types.ts'
 import { EncryptedUdp } from '../../transport/udp/encrypted-udp.ts'
 import { isRefused } from '../../wire/frames.ts'
 import { decodeSwimMessage, encodeSwimMessage } from '../../wire/swim-message.ts'
@@ -18,7 +17,6 @@ export interface UdpProbeTarget {
 
 interface UdpProbeSource {
   readonly self: NodeId
-  readonly meta: MemberMeta
   /** The address to send from. */
   readonly host: string
   readonly keys: readonly Uint8Array[]
@@ -36,7 +34,7 @@ interface UdpProbeSource {
  */
 export async function probeGossipPorts(
   targets: readonly UdpProbeTarget[],
-  { self, meta, host, keys, clock, log }: UdpProbeSource,
+  { self, host, keys, clock, log }: UdpProbeSource,
 ): Promise<ReadonlySet<NodeId>> {
   const acked = new Set<NodeId>()
   if (targets.length === 0) return acked
@@ -48,7 +46,7 @@ export async function probeGossipPorts(
     if (targets.every(({ node }) => acked.has(node))) complete.resolve()
   })
   // With the oldest incarnation and a poor health score, a ping changes nothing at its receiver.
-  const sender = { id: self, incarnation: 0, health: 1, meta }
+  const sender = { id: self, incarnation: 0, health: 1 }
   const send = (): void => {
     for (const { node: target, address } of targets.filter(({ node }) => !acked.has(node))) {
       socket.send(address, encodeSwimMessage({ kind: 'ping', seq: 0, target, sender, updates: [] }))

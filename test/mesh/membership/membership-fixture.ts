@@ -5,12 +5,16 @@ import type {
   MembershipEffect,
   MembershipInput,
   MessageBody,
+  MemberStatement,
   MemberUpdate,
   SwimMessage,
 } from '#mesh/membership/message.ts'
 import { lanDefaults, type MembershipOptions } from '#mesh/membership/options.ts'
+import { statementText, type MemberSigner } from '#mesh/membership/signatures.ts'
 import type { Member, MemberMeta } from '#mesh/membership/types.ts'
+import { textSigner } from '#mesh/node/gossip/membership-driver.ts'
 import { swimSizes } from '#mesh/wire/swim-message.ts'
+import { fakeRecordSigner } from '#test/support/fakes/record-signer.ts'
 
 /** Returns the node id for a short name. */
 export const idOf = (name: string): NodeId => nodeId(name.padEnd(25, '0'))
@@ -21,13 +25,22 @@ export const metaOf = (name: string): MemberMeta => ({
   controlAddress: `${name}:2377`,
   dataPathAddress: `${name}:4789`,
 })
+/** Returns the signer of a member. */
+export const signerOf = (name: string): MemberSigner => textSigner(fakeRecordSigner(idOf(name)))
+
+/** Builds a statement of the member `name`, which `signer` signs. */
+export function statementOf(
+  name: string,
+  fields: Partial<MemberStatement> & { readonly incarnation: number },
+  signer = name,
+): MemberStatement {
+  const stated = { kind: 'alive', node: idOf(name), meta: metaOf(name), ...fields } as const
+  return { ...stated, signature: signerOf(signer).sign(statementText(stated)) }
+}
+
 /** Builds an alive update. */
-export const aliveOf = (name: string, incarnation: number): MemberUpdate => ({
-  kind: 'alive',
-  node: idOf(name),
-  incarnation,
-  meta: metaOf(name),
-})
+export const aliveOf = (name: string, incarnation: number): MemberStatement =>
+  statementOf(name, { incarnation })
 
 /** Builds a suspect update. */
 export const suspectOf = (name: string, incarnation: number, by: string): MemberUpdate => ({
@@ -51,6 +64,7 @@ export class MembershipHarness {
       incarnation: 100,
       maxIncarnation: () => this.nowMs + 2 ** 50,
       random: new SeededRandom(7),
+      signer: signerOf('a'),
       sizes: swimSizes,
       options: { ...lanDefaults, ...options },
     })
@@ -88,15 +102,16 @@ export class MembershipHarness {
     }
   }
 
-  /** Delivers a UDP message from the member `name`. */
+  /** Delivers a UDP message from the member `name`, with its statement. */
   receive(
     name: string,
     body: MessageBody,
     updates: readonly MemberUpdate[] = [],
     incarnation = 1,
   ): MembershipEffect[] {
-    const sender = { id: idOf(name), incarnation, meta: metaOf(name), health: 0 }
-    const message: SwimMessage = { ...body, sender, updates }
+    const sender = { id: idOf(name), incarnation, health: 0 }
+    const all = [aliveOf(name, incarnation), ...updates]
+    const message: SwimMessage = { ...body, sender, updates: all }
     return this.step({ kind: 'packet', from: `${name}:7946`, message })
   }
 

@@ -2,6 +2,7 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import type { SwimMessage } from '#mesh/membership/message.ts'
 import { lanDefaults } from '#mesh/membership/options.ts'
+import { duplicateAckText, relayedAckText } from '#mesh/membership/signatures.ts'
 import { encodeSwimMessage } from '#mesh/wire/swim-message.ts'
 import {
   aliveOf,
@@ -9,6 +10,8 @@ import {
   metaOf,
   MembershipHarness,
   sentIn,
+  signerOf,
+  statementOf,
   suspectOf,
 } from './membership-fixture.ts'
 
@@ -54,7 +57,6 @@ test('confirmations shorten the suspicion timeout', () => {
   a.join('b', ...others)
   a.advance(100, others)
   for (const name of ['c', 'd', 'e']) a.receive(name, gossip, [suspectOf('b', 0, name)])
-  assert.equal(a.state('b'), 'suspect')
   a.advance(1150, others)
   assert.equal(a.state('b'), 'suspect')
   a.advance(100, others)
@@ -68,45 +70,121 @@ test('pings to a suspect carry the suspicion, and a higher incarnation refutes i
   a.receive('b', gossip)
   a.receive('c', gossip, [suspicion])
   a.effects.length = 0
-  a.advance(100)
+  a.advance(250)
+  assert.equal(a.state('b'), 'suspect')
   const pings = sentIn(a.effects).filter(({ kind, to }) => kind === 'ping' && to === 'b:7946')
   assert.ok(pings.length > 0)
   assert.ok(pings.every(({ updates }) => updates.some(({ kind }) => kind === 'suspect')))
   a.receive('b', gossip, [], 2)
   assert.equal(a.state('b'), 'alive')
   a.receive('c', gossip, [suspicion])
-  assert.equal(a.state('b'), 'alive')
+  assert.deepEqual(a.membership.updatesFor([idOf('b')]), [aliveOf('b', 2)])
 })
 
 test('refutes its own death at once, and lowers its local health', () => {
   const a = new MembershipHarness()
   a.join('b')
-  const dead = { kind: 'dead', node: idOf('a'), incarnation: 130, by: idOf('b') } as const
+  const dead = { kind: 'dead', node: idOf('a'), incarnation: 100, by: idOf('b') } as const
   const [reply] = sentIn(a.receive('b', gossip, [dead]))
   assert.equal(reply?.to, 'b:7946')
-  assert.equal(reply.sender.incarnation, 131)
+  assert.equal(reply.sender.incarnation, 101)
+  assert.deepEqual(reply.updates[0], aliveOf('a', 101))
   assert.equal(a.state('a'), 'alive')
   assert.equal(a.membership.health, 1)
 })
 
-test('within one incarnation the order is alive < suspect < dead < left, in any arrival order', () => {
-  const node = idOf('b')
-  const by = idOf('c')
-  const updates = [
-    aliveOf('b', 5),
-    { kind: 'suspect', node, incarnation: 5, by },
-    { kind: 'dead', node, incarnation: 5, by },
-    { kind: 'left', node, incarnation: 5 },
-  ] as const
-  for (let first = 0; first < updates.length; first++) {
-    for (let second = 0; second < updates.length; second++) {
+test('a departure wins over the other updates of its incarnation, in any arrival order', () => {
+  const left = statementOf('b', { kind: 'left', incarnation: 5 })
+  const dead = { ...suspectOf('b', 5, 'c'), kind: 'dead', by: idOf('c') } as const
+  for (const other of [aliveOf('b', 5), suspectOf('b', 5, 'c'), dead]) {
+    for (const updates of [
+      [left, other],
+      [other, left],
+    ]) {
       const a = new MembershipHarness()
       a.join('b')
-      a.receive('c', gossip, [updates[first] ?? aliveOf('b', 5)])
-      a.receive('c', gossip, [updates[second] ?? aliveOf('b', 5)])
-      assert.equal(a.state('b'), updates[Math.max(first, second)]?.kind)
+      a.receive('c', gossip, updates)
+      a.advance(2000, ['c'])
+      assert.equal(a.state('b'), 'left')
     }
   }
+})
+
+test('a statement that its member has not signed changes nothing, and is reported', () => {
+  const meta = { ...metaOf('b'), dataPathAddress: 'elsewhere:1' }
+  for (const forged of [
+    statementOf('b', { incarnation: 9, meta }, 'c'),
+    statementOf('b', { kind: 'left', incarnation: 5 }, 'c'),
+    { ...aliveOf('b', 9), meta },
+    { ...aliveOf('b', 5), kind: 'left' as const },
+    { ...aliveOf('b', 5), incarnation: 9 },
+    statementOf('a', { incarnation: 900 }, 'c'),
+  ]) {
+    const a = new MembershipHarness()
+    for (const name of ['b', 'c']) a.receive(name, gossip, [], 5)
+    const before = a.membership.members()
+    const effects = a.receive('c', gossip, [forged], 5)
+    assert.deepEqual(effects, [{ kind: 'forged-update', node: forged.node }])
+    assert.deepEqual(a.membership.members(), before)
+  }
+})
+
+test("another node's verdict makes a member dead only if it does not answer this node either", () => {
+  const dead = { kind: 'dead', node: idOf('b'), incarnation: 1, by: idOf('c') } as const
+  for (const isResponding of [true, false]) {
+    const a = new MembershipHarness()
+    a.receive('b', gossip)
+    a.receive('c', gossip, [dead])
+    a.effects.length = 0
+    a.advance(25, ['c'])
+    assert.equal(a.state('b'), 'alive')
+    assert.ok(a.effects.some((it) => it.kind === 'send-by-stream' && it.to === idOf('b')))
+    if (isResponding) a.receive('b', gossip, [], 2)
+    a.advance(1250, isResponding ? ['b', 'c'] : ['c'])
+    const states = a.effects.flatMap((it) => (it.kind === 'member-changed' ? it.member.state : []))
+    assert.deepEqual(states, isResponding ? ['alive'] : ['suspect', 'dead'])
+  }
+})
+
+test('a dead member stays dead when its last statement arrives with the same verdict', () => {
+  const a = new MembershipHarness()
+  a.join('b')
+  a.advance(5000)
+  const dead = { kind: 'dead', node: idOf('b'), incarnation: 7, by: idOf('c') } as const
+  a.step({ kind: 'merge', updates: [aliveOf('b', 7), dead] })
+  assert.deepEqual([a.state('b'), a.get('b')?.incarnation], ['dead', 7])
+})
+
+test("a relay's ack counts only with the signature of the probed member", () => {
+  for (const [signer, expected] of [
+    ['b', 'alive'],
+    ['c', 'suspect'],
+  ] as const) {
+    const a = new MembershipHarness()
+    a.join('b', 'c')
+    a.step({ kind: 'connection', node: idOf('b'), event: 'down' })
+    a.advance(250, ['c'])
+    const request = sentIn(a.effects).find(({ kind }) => kind === 'ping-request')
+    assert.ok(request?.kind === 'ping-request')
+    const proof = signerOf(signer).sign(relayedAckText(idOf('a'), request.seq))
+    a.receive('c', { kind: 'ack', seq: request.seq, subject: idOf('b'), proof })
+    a.advance(175, ['c'])
+    assert.equal(a.state('b'), expected)
+  }
+})
+
+test('asks a sender for the statement of its new incarnation, but not again if that is invalid', () => {
+  const a = new MembershipHarness()
+  a.receive('b', gossip)
+  const sender = { id: idOf('b'), incarnation: 2, health: 0 }
+  const repliesTo = (...updates: SwimMessage['updates']) =>
+    sentIn(a.step({ kind: 'packet', from: 'new:1', message: { ...gossip, sender, updates } }))
+  const [request] = repliesTo()
+  assert.deepEqual([request?.to, request?.updates[0]], ['new:1', aliveOf('b', 1)])
+  assert.deepEqual(repliesTo(statementOf('b', { incarnation: 2 }, 'c')), [])
+  // This node responds to the same request.
+  const [response] = sentIn(a.receive('b', gossip, [aliveOf('a', 99)]))
+  assert.deepEqual(response?.updates[0], aliveOf('a', 100))
 })
 
 test('a refused redial and a missing ack make a member dead within a second', () => {
@@ -137,17 +215,14 @@ test('a refused redial causes no suspicion while pings are acked', () => {
 test('a relay forwards the ack, or sends a nack', () => {
   const a = new MembershipHarness()
   a.join('b', 'c')
-  const request = {
-    kind: 'ping-request',
-    seq: 77,
-    target: idOf('c'),
-    targetAddress: 'c:7946',
-  } as const
+  const request = { kind: 'ping-request', seq: 77, target: idOf('c') } as const
   const [ping] = sentIn(a.receive('b', request))
   assert.ok(ping?.kind === 'ping' && ping.to === 'c:7946')
-  const [forwarded] = sentIn(a.receive('c', { kind: 'ack', seq: ping.seq, subject: idOf('c') }))
+  assert.deepEqual(ping.request, { requester: idOf('b'), seq: 77 })
+  const ack = { kind: 'ack', seq: ping.seq, subject: idOf('c'), proof: 'signed' } as const
+  const [forwarded] = sentIn(a.receive('c', ack))
   assert.ok(forwarded?.kind === 'ack' && forwarded.to === 'b:7946')
-  assert.deepEqual([forwarded.seq, forwarded.subject], [77, idOf('c')])
+  assert.deepEqual([forwarded.seq, forwarded.subject, forwarded.proof], [77, idOf('c'), 'signed'])
   a.receive('b', { ...request, seq: 78 })
   a.effects.length = 0
   a.advance(200)
@@ -199,7 +274,7 @@ test('leaving notifies three peers, and the node refutes nothing afterwards', ()
   a.join('b', 'c', 'd', 'e')
   const messages = sentIn(a.step({ kind: 'leave' }))
   assert.equal(messages.length, 3)
-  const left = { kind: 'left', node: idOf('a'), incarnation: 100 }
+  const left = statementOf('a', { kind: 'left', incarnation: 100 })
   for (const { updates } of messages) assert.deepEqual(updates[0], left)
   a.receive('b', gossip, [{ kind: 'dead', node: idOf('a'), incarnation: 100, by: idOf('b') }])
   assert.equal(a.state('a'), 'left')
@@ -223,7 +298,7 @@ test('metadata with a higher incarnation replaces the old one', () => {
   a.join('b')
   a.receive('b', gossip, [], 1)
   const meta = { ...metaOf('b'), gossipAddress: 'elsewhere:1' }
-  a.receive('c', gossip, [{ kind: 'alive', node: idOf('b'), incarnation: 2, meta }])
+  a.receive('c', gossip, [statementOf('b', { incarnation: 2, meta })])
   assert.deepEqual(a.get('b')?.meta, meta)
   a.step({ kind: 'update-meta', meta: metaOf('renamed') })
   assert.deepEqual([a.get('a')?.meta.name, a.get('a')?.incarnation], ['renamed', 101])
@@ -233,7 +308,7 @@ test('a full table adds a member only in place of a dead or left one', () => {
   const a = new MembershipHarness({ maxMembers: 3 })
   a.join('b', 'c', 'd')
   assert.equal(a.state('d'), 'unknown')
-  a.receive('c', gossip, [{ kind: 'left', node: idOf('b'), incarnation: 0 }])
+  a.receive('c', gossip, [statementOf('b', { kind: 'left', incarnation: 1 })])
   a.join('d')
   assert.deepEqual([a.state('b'), a.state('d')], ['unknown', 'alive'])
 })
@@ -258,26 +333,22 @@ test('a member whose clock went back is sent the incarnation of its previous run
   assert.equal(a.get('a')?.incarnation, 701)
 })
 
-const duplicateAt = (address: string) => ({
-  id: idOf('a'),
-  incarnation: 900,
-  meta: { ...metaOf('a'), gossipAddress: address },
-  health: 0,
-})
-
 test('detects a duplicate by its ack to a challenge, and ignores other acks', () => {
   const a = new MembershipHarness()
   a.join('b')
-  const elsewhere = duplicateAt('x:7946')
-  const { incarnation, meta } = elsewhere
-  const update = { kind: 'alive', node: idOf('a'), incarnation, meta } as const
+  const elsewhere = { id: idOf('a'), incarnation: 900, health: 0 }
+  const meta = { ...metaOf('a'), gossipAddress: 'x:7946' }
+  const update = statementOf('a', { incarnation: 900, meta })
   const challenge = sentIn(a.receive('b', { kind: 'gossip' }, [update])).find(
     ({ to }) => to === 'x:7946',
   )
   assert.ok(challenge?.kind === 'ping' && challenge.target === idOf('a'))
-  const receiveFromDuplicate = (body: { kind: 'ack' | 'ping'; seq: number }) => {
+  const receiveFromDuplicate = (
+    body: { kind: 'ack' | 'ping'; seq: number },
+    proof = signerOf('a').sign(duplicateAckText('x:7946', body.seq)),
+  ) => {
     const fields =
-      body.kind === 'ack' ? { ...body, subject: idOf('a') } : { ...body, target: idOf('a') }
+      body.kind === 'ack' ? { ...body, subject: idOf('a'), proof } : { ...body, target: idOf('a') }
     const message = { ...fields, sender: elsewhere, updates: [] } as SwimMessage
     return a.step({ kind: 'packet', from: 'x:7946', message })
   }
@@ -289,6 +360,13 @@ test('detects a duplicate by its ack to a challenge, and ignores other acks', ()
     replies.map(({ kind, to }) => [kind, to]),
     [['ack', 'x:7946']],
   )
+  // Another member at that address can neither sign, nor pass on this process's own ack.
+  const [reflected] = sentIn(receiveFromDuplicate({ kind: 'ping', seq: challenge.seq }))
+  assert.ok(reflected?.kind === 'ack' && reflected.proof !== undefined)
+  const ofOther = signerOf('b').sign(duplicateAckText('x:7946', challenge.seq))
+  for (const proof of [reflected.proof, ofOther]) {
+    assert.deepEqual(receiveFromDuplicate({ kind: 'ack', seq: challenge.seq }, proof), [])
+  }
   const found = receiveFromDuplicate({ kind: 'ack', seq: challenge.seq })
   assert.deepEqual(found, [{ kind: 'duplicate-identity', address: 'x:7946' }])
   assert.deepEqual(
@@ -311,6 +389,7 @@ test('a digest exchange brings both tables up to date', () => {
   one.step({ kind: 'merge', updates })
   two.step({ kind: 'merge', updates: one.membership.updatesFor(wanted) })
   assert.equal(one.membership.fingerprint, two.membership.fingerprint)
+  one.advance(250, ['c', 'd'])
   assert.equal(one.state('b'), 'suspect')
   assert.equal(two.get('c')?.incarnation, 7)
 })

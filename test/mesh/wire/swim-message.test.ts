@@ -18,26 +18,22 @@ const meta = fc.record({
   controlAddress: address,
   dataPathAddress: address,
 })
+const signature = fc.constantFrom('', 'A-_9'.repeat(21) + 'AA')
 const update: fc.Arbitrary<MemberUpdate> = fc.oneof(
-  fc.record({ kind: fc.constant('alive' as const), node: id, incarnation, meta }),
-  fc.record({ kind: fc.constant('suspect' as const), node: id, incarnation, by: id }),
-  fc.record({ kind: fc.constant('dead' as const), node: id, incarnation, by: id }),
-  fc.record({ kind: fc.constant('left' as const), node: id, incarnation }),
+  fc.record({ kind: fc.constantFrom('alive', 'left'), node: id, incarnation, meta, signature }),
+  fc.record({ kind: fc.constantFrom('suspect', 'dead'), node: id, incarnation, by: id }),
 )
+const request = fc.record({ requester: id, seq })
 const body = fc.oneof(
-  fc.record({ kind: fc.constant('ping' as const), seq, target: id }),
-  fc.record({
-    kind: fc.constant('ping-request' as const),
-    seq,
-    target: id,
-    targetAddress: address,
-  }),
+  fc.record({ kind: fc.constantFrom('ping', 'ping-request'), seq, target: id }),
+  fc.record({ kind: fc.constant('ping' as const), seq, target: id, request }),
   fc.record({ kind: fc.constantFrom('ack' as const, 'nack' as const), seq, subject: id }),
+  fc.record({ kind: fc.constant('ack' as const), seq, subject: id, proof: signature }),
   fc.record({ kind: fc.constant('gossip' as const) }),
 )
-const sender = fc.record({ id, incarnation, meta, health: fc.integer({ min: 0, max: 7 }) })
+const sender = fc.record({ id, incarnation, health: fc.integer({ min: 0, max: 7 }) })
 const message = fc
-  .tuple(body, sender, fc.array(update, { maxLength: 5 }))
+  .tuple(body, sender, fc.array(update, { maxLength: 4 }))
   .map(([body, sender, updates]): SwimMessage => ({ ...body, sender, updates: updates }))
 
 /** Adds the prototypes that objects from fast-check lack. */
@@ -93,14 +89,15 @@ test('refuses an incarnation too high to be refuted', () => {
 test('refuses member metadata that is oversized or malformed', () => {
   const [sent] = fc.sample(message, { numRuns: 1, seed: 1 })
   assert.ok(sent !== undefined)
-  const { sender } = sent
-  for (const meta of [
-    { ...sender.meta, gossipAddress: '\u0001'.repeat(170) },
-    { ...sender.meta, gossipAddress: 'a host and no port' },
-    { ...sender.meta, name: 'ä'.repeat(255), dataPathAddress: `${'a'.repeat(200)}:1` },
-  ]) {
-    assert.ok(
-      isRefused(decodeSwimMessage(encodeSwimMessage({ ...sent, sender: { ...sender, meta } }))),
-    )
+  const valid = { name: 'n', gossipAddress: 'n:1', controlAddress: 'n:2', dataPathAddress: 'n:3' }
+  const isAccepted = (changes: Partial<typeof valid>): boolean => {
+    const meta = { ...valid, ...changes }
+    const alive = { kind: 'alive', node: sent.sender.id, incarnation: 1, meta } as const
+    const updates = [{ ...alive, signature: '' }]
+    return !isRefused(decodeSwimMessage(encodeSwimMessage({ ...sent, updates })))
   }
+  assert.ok(isAccepted({}))
+  assert.ok(!isAccepted({ gossipAddress: '\u0001'.repeat(170) }))
+  assert.ok(!isAccepted({ gossipAddress: 'a host and no port' }))
+  assert.ok(!isAccepted({ name: 'ä'.repeat(255), dataPathAddress: `${'a'.repeat(200)}:1` }))
 })

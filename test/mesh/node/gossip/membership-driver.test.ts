@@ -3,10 +3,11 @@ import { test } from 'node:test'
 import { nodeId } from '#mesh/base/ids.ts'
 import { silentLog } from '#mesh/base/log.ts'
 import { SeededRandom } from '#mesh/base/random.ts'
-import { MembershipDriver } from '#mesh/node/gossip/membership-driver.ts'
+import { MembershipDriver, type MembershipDriverDeps } from '#mesh/node/gossip/membership-driver.ts'
 import { encodeSwimMessage } from '#mesh/wire/swim-message.ts'
 import { FakeClock } from '#test/support/fakes/fake-clock.ts'
 import { MemoryNetwork } from '#test/support/fakes/memory-network.ts'
+import { fakeRecordSigner } from '#test/support/fakes/record-signer.ts'
 
 const nameOf = (id: string): string => id.slice(0, 1)
 const seedOf = (name: string) => ({
@@ -39,7 +40,7 @@ function cluster(names: readonly string[], eventLoopDelayMs: (() => number) | nu
   const drivers = seeds.map(({ id, meta }) => {
     const { datagrams, transport } = network.attach(id, meta.gossipAddress)
     const deps = { datagrams, transport, clock, random, log: silentLog, eventLoopDelayMs }
-    return new MembershipDriver(deps, { self: id, meta })
+    return new MembershipDriver({ ...deps, signer: fakeRecordSigner(id) }, { self: id, meta })
   })
   return { clock, network, seeds, drivers }
 }
@@ -111,6 +112,7 @@ test('the constructor rejects metadata that is too large for a packet', () => {
   const deps = {
     ...cluster([]),
     random: new SeededRandom(1),
+    signer: fakeRecordSigner(seedOf('a').id),
     log: silentLog,
     eventLoopDelayMs: null,
   }
@@ -149,4 +151,64 @@ test('a forged death with a very high incarnation is ignored or refuted', () => 
       assert.equal(driver.members().find(({ id }) => id === c.id)?.state, 'alive')
     }
   }
+})
+
+test('an idle cluster signs and verifies nothing', () => {
+  const { clock, network } = cluster([])
+  const all = ['a', 'b', 'c'].map(seedOf)
+  let uses = 0
+  const counted = <Result>(result: Result): Result => {
+    uses++
+    return result
+  }
+  for (const { id, meta } of all) {
+    const fake = fakeRecordSigner(id)
+    const signer: MembershipDriverDeps['signer'] = {
+      sign: (...args) => counted(fake.sign(...args)),
+      isSignedBy: (...args) => counted(fake.isSignedBy(...args)),
+    }
+    const deps = { clock, signer, random: new SeededRandom(1), log: silentLog }
+    const host = network.attach(id, meta.gossipAddress)
+    new MembershipDriver({ ...host, ...deps, eventLoopDelayMs: null }, { self: id, meta }).join(all)
+  }
+  clock.advance(60_000)
+  // Each node signs its own statement, and verifies those of the other two.
+  assert.equal(uses, 9)
+})
+
+test('a node of 0.5 gets acks, and is alive while it answers; no other node can be kept alive so', () => {
+  const { clock, network } = cluster([])
+  const [a, old, other] = [seedOf('a'), seedOf('o'), seedOf('x')]
+  const driver = new MembershipDriver(
+    {
+      ...network.attach(a.id, a.meta.gossipAddress),
+      clock,
+      random: new SeededRandom(1),
+      log: silentLog,
+      signer: fakeRecordSigner(a.id),
+      eventLoopDelayMs: null,
+      obsoleteMembers: () => [{ node: old.id, ...old.meta }],
+    },
+    { self: a.id, meta: a.meta },
+  )
+  driver.join([old, other])
+  const states = new Map<string, string>()
+  driver.watch((members) => {
+    for (const { id, state } of members) states.set(nameOf(id), state)
+  })
+  const { datagrams } = network.attach(old.id, old.meta.gossipAddress)
+  const received: string[] = []
+  datagrams.onPacket((_, packet) => received.push(Buffer.from(packet).toString()))
+  const stop = clock.every(1000, () => {
+    for (const { id } of [old, other]) {
+      const packet = [1, ['ping', 7, a.id], [id, 5, 0, ['o', 'o:1', 'o:2', 'o:3']], [], [], [], []]
+      datagrams.send(a.meta.gossipAddress, Buffer.from(JSON.stringify(packet)))
+    }
+  })
+  clock.advance(30_000)
+  assert.ok(received.some((text) => text.startsWith(`[1,["ack",7,"${a.id}"],["${a.id}",`)))
+  assert.deepEqual([states.get('o'), states.get('x')], ['alive', 'dead'])
+  stop()
+  clock.advance(7000)
+  assert.equal(states.get('o'), 'dead')
 })
