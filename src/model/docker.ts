@@ -461,6 +461,8 @@ export interface Node {
   readonly SpecVersion?: { readonly Index: number }
   /** A manager's API address. The API adds leadership and reachability when it renders the node. */
   readonly ManagerStatus?: { readonly Addr: string }
+  /** Only in a worker's projection of another node, while the edge has constraints. */
+  readonly IsEdgeNode?: boolean
   /** Extension: the node's identities and addresses in the mesh. */
   readonly Mesh: {
     readonly PeerId: string

@@ -58,6 +58,7 @@ export const networkTableSchema: z.ZodType<NetworkTable> = z.object({
   self: node,
   signature: z.string().exactOptional(),
   nameServers: z.array(z.string()).exactOptional(),
+  edgeAddresses: validItems(z.ipv4()).exactOptional(),
   networks: validItems(network),
 })
 

@@ -283,6 +283,7 @@ export const importTable: Readonly<Record<string, readonly string[]>> = {
     'src/node/containers',
     'src/node/ingress-control',
     'src/node/network',
+    'src/node/routing',
     'src/platform/kernel',
     'src/platform/runtime',
     'src/wire/tables',

@@ -2,8 +2,10 @@
 import * as z from 'zod'
 import { nodeId } from '#mesh/base/ids.ts'
 import { diskFaultLabel, diskFaultOf } from '#model/cluster/disk-fault.ts'
+import { findNameHolder } from '#model/cluster/node-names.ts'
 import { listOf } from '#model/diagnosis/report.ts'
 import type { Node, NodeSpec } from '#model/docker.ts'
+import { nodeById, nodesOf } from '#model/node.ts'
 import type { ClusterView } from '#model/observed.ts'
 import type { ApiNode } from '#model/responses/objects.ts'
 import { volumesOf } from '#model/volumes/volume.ts'
@@ -91,9 +93,22 @@ export async function updateNode(context: ApiContext, request: RequestContext): 
   const version = requiredVersion(request.query)
   const body = await readJson(request.req)
   const { value: spec, warnings } = decodeLeniently(nodeSpecSchema, body, 'node spec')
-  const old = findNode(await context.linearizableView(), request.reference, context.deps.node.self)
+  const view = await context.linearizableView()
+  const old = findNode(view, request.reference, context.deps.node.self)
+  if (spec.Name && spec.Name !== old.body.Spec.Name) rejectTakenName(old.id, spec.Name, view)
   await updateNodeSpec(context, { ...old, version }, spec)
   sendUpdated(request, warnings)
+}
+
+function rejectTakenName(id: string, name: string, { catalog }: ClusterView): void {
+  const node = nodeById(catalog, id)
+  const holder = node && findNameHolder(node, name, () => nodesOf(catalog))
+  if (holder === undefined) return
+  throw conflict(
+    `the node cannot be renamed to ${name}`,
+    `node ${holder.id} has that name`,
+    'choose another name, or remove that node first',
+  )
 }
 
 /** `DELETE /nodes/{id}`. The node must be a worker. Without `force` it must be down, and no home. */

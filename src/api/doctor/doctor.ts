@@ -16,6 +16,7 @@ import { demandOf } from '#model/certificates/order-plan.ts'
 import { clusterOf } from '#model/cluster/cluster.ts'
 import { problemsOfJob } from '#model/jobs/job-problems.ts'
 import { diskFaultOf } from '#model/cluster/disk-fault.ts'
+import { refusedNameOf } from '#model/cluster/node-names.ts'
 import { networksOf } from '#model/network.ts'
 import { servicesOf } from '#model/service.ts'
 import type { DoctorReport } from '#model/diagnosis/report.ts'
@@ -174,7 +175,11 @@ async function examine(context: ApiContext): Promise<Examination> {
     const isSelf = id === context.deps.node.self
     const result: NodeResult = isSelf || isManager ? resultOf(outcome, isSelf) : { kind: 'skipped' }
     const isFollowing = contacts.get(id)?.isFollowing !== false
-    return { id, name, role, isFollowing, diskFault: diskFaultOf(observed, id), result }
+    const [diskFault, refusedName] = [
+      diskFaultOf(observed, id),
+      refusedNameOf({ catalog, observed }, id),
+    ]
+    return { id, name, role, isFollowing, diskFault, refusedName, result }
   })
   const nowMs = context.deps.clock.nowMs()
   const cluster = clusterOf(catalog)?.body

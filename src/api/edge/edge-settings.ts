@@ -11,6 +11,8 @@ import {
   type EntryPointSettings,
 } from '#model/edge/settings.ts'
 import { readDynamicFile, withoutKeys } from '#model/edge/traefik/dynamic-file.ts'
+import { validateConstraint } from '#model/cluster/constraint.ts'
+import { isSelfReported, selectedNodes } from '#model/cluster/edge-nodes.ts'
 import { edgeId, edgeObject, storedEdgeSettings } from '#model/cluster/edge.ts'
 import type { ClusterView } from '#model/observed.ts'
 import { validatePublishedPort } from '#model/published-ports.ts'
@@ -46,6 +48,7 @@ const changeSchema = z.strictObject({
     .max(maxEntryPoints)
     .default([]),
   RemovedEntryPoints: z.array(entryPointName).max(maxEntryPoints).default([]),
+  Constraints: z.array(z.string().max(1024)).max(64).exactOptional(),
   RedirectHttps: z.boolean().exactOptional(),
   TlsDefault: z.boolean().exactOptional(),
   ExposedByDefault: z.boolean().exactOptional(),
@@ -87,6 +90,7 @@ export async function updateEdge(context: ApiContext, request: RequestContext): 
   const write = async ({ catalog }: ClusterView): Promise<EdgeSettings> => {
     const settings = applyChange(storedEdgeSettings(catalog), change, catalog)
     checkEntryPoints(settings, catalog)
+    if (change.Constraints !== undefined) checkConstraints(settings, catalog)
     const object = edgeObject(settings)
     const ifVersion = catalog.get('edge', edgeId)?.version
     await context.write([
@@ -96,8 +100,33 @@ export async function updateEdge(context: ApiContext, request: RequestContext): 
   }
   const Settings = await retryOnContention(context, write)
   const routeWarnings = Settings.Enabled ? allRouteWarnings(context.localView(), Settings) : []
-  const Warnings = [...fileWarnings, ...routeWarnings, ...trustWarningsOf(context, change.Trust)]
-  sendJson<EdgeResult>(request, 200, { Settings, Warnings })
+  const Nodes = selectedNodes(context.localView().catalog, Settings).map(({ name }) => name)
+  const constraintWarnings = (change.Constraints ?? [])
+    .filter(isSelfReported)
+    .map(
+      (text) =>
+        `any node can meet ${text} by what it reports about itself, and then gets the edge's keys; prefer node.labels`,
+    )
+  const Warnings = [
+    ...fileWarnings,
+    ...constraintWarnings,
+    ...routeWarnings,
+    ...trustWarningsOf(context, change.Trust),
+  ]
+  sendJson<EdgeResult>(request, 200, { Settings, Nodes, Warnings })
+}
+
+function checkConstraints(settings: EdgeSettings, catalog: CatalogReader): void {
+  const { Constraints = [] } = settings
+  for (const error of Constraints.map(validateConstraint)) {
+    if (error !== null) throw badRequest(error)
+  }
+  if (selectedNodes(catalog, settings).length > 0) return
+  throw badRequest(
+    `no node meets ${Constraints.join(' and ')}`,
+    'no node would serve the edge',
+    'label a node first, as in `meshctl node update --label-add edge=true NODE`',
+  )
 }
 
 function applyChange(

@@ -13,6 +13,7 @@ import { routeLabel } from '#model/edge/mesh-route.ts'
 import { isSameStack } from '#model/edge/ownership.ts'
 import { httpsEntryPoint, type EdgeSettings } from '#model/edge/settings.ts'
 import { isTraefikLabel } from '#model/edge/traefik/labels.ts'
+import { selectedNodes } from '#model/cluster/edge-nodes.ts'
 import {
   compiledEdgeOf,
   compileServices,
@@ -92,8 +93,13 @@ export function examineRoutes(
   const compiled = compiledEdgeOf(view.catalog)
   if (compiled === null) return null
   const broken = compiled.routers.filter((linked) => stateOf(linked) !== 'active')
+  const { Constraints: constraints = [] } = compiled.settings
+  const nodes = selectedNodes(view.catalog, compiled.settings).map(({ id, name }) => {
+    return { name, isDown: observedHealth(view.observed, id) === 'silent' }
+  })
   return {
     count: compiled.routers.length,
+    ...(constraints.length > 0 && { selection: { constraints, nodes } }),
     broken: broken.flatMap((linked) =>
       describeProblems(linked)
         .slice(-1)

@@ -4,6 +4,7 @@ import { formatRfc3339 } from '#model/formats/rfc3339.ts'
 import { inSwarmForm } from '#model/formats/swarm-spec-form.ts'
 import { typedBody } from '#model/catalog-object.ts'
 import { describeDiskFault, diskFaultOf } from '#model/cluster/disk-fault.ts'
+import { describeRefusedName, refusedNameOf } from '#model/cluster/node-names.ts'
 import type { Node, Service, Task, TaskStatus } from '#model/docker.ts'
 import { isInLatestRun } from '#model/jobs/job.ts'
 import { nodeById } from '#model/node.ts'
@@ -60,12 +61,15 @@ export function renderNode(
   }
 }
 
-/** Adds what is not in the catalog: a disk fault, and a partial or recent failure of the data path. */
+/** Adds what is not in the catalog: a disk fault, a failure of the data path, and a refused name. */
 export function nodeStatus(stored: Stored<Node>, view: ClusterView): Node['Status'] {
   const { Status } = stored.body
   const fault = diskFaultOf(view.observed, nodeId(stored.id))
-  const other = Status.Message ?? dataPathWarning(view.observed, nodeId(stored.id))
-  const Message = [fault && describeDiskFault(fault), other].filter(Boolean).join('; ')
+  const other = Status.Message ?? dataPathWarning(view, nodeId(stored.id))
+  const name = refusedNameOf(view, nodeId(stored.id))
+  const Message = [fault && describeDiskFault(fault), other, name && describeRefusedName(name)]
+    .filter(Boolean)
+    .join('; ')
   return { ...Status, State: nodeState(stored, view), ...(Message !== '' && { Message }) }
 }
 

@@ -25,7 +25,7 @@ import {
   validateServiceName,
 } from '#model/service.ts'
 import { withStoredDefaults, withTaskDefaults } from '#model/task-spec.ts'
-import { validateConstraint } from '#manager/scheduler/constraint.ts'
+import { validateConstraint } from '#model/cluster/constraint.ts'
 import { ApiError, badRequest, conflict, notImplemented } from '../server/api-error.ts'
 import type { ApiDeps } from '../server/deps.ts'
 import type { Stored } from '../server/lookup.ts'

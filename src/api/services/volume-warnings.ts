@@ -8,7 +8,7 @@ import { modeView, type ServiceView } from '#model/service.ts'
 import { copiesOf } from '#model/volumes/report.ts'
 import { namedMountsOf } from '#model/volumes/users.ts'
 import { volumesNamed } from '#model/volumes/volume.ts'
-import { findUnsatisfied } from '#manager/scheduler/constraint.ts'
+import { findUnsatisfied } from '#model/cluster/constraint.ts'
 
 /** @param service - The service as it will be stored. */
 export function volumeWarnings(view: ClusterView, service: ServiceView): string[] {

@@ -37,7 +37,7 @@ export interface DnsClient {
   readonly endpoint?: NetworkEndpoint
 }
 
-/** The name at which containers reach the edge of their node. */
+/** The name at which containers reach the edge. */
 const edgeDnsName = 'edge.mesh.internal'
 /** Swarm's TTL is 600 s, for which a client that caches keeps dialling a task that is gone. */
 const taskTtlSeconds = 5
@@ -53,18 +53,20 @@ export class DnsZone {
   /** By the client's address on any of its networks. */
   readonly #clients = new Map<string, DnsClient>()
   readonly #edgeAddress: string | undefined
+  readonly #remoteEdge: readonly string[] | undefined
 
   /**
    * @param earlier - The zone of the same node's last table. Its unchanged networks are reused.
    * @param publishAddr - The address on which the node's entry points listen.
    */
   constructor(
-    { self, networks, nameServers = [] }: NetworkTable,
+    { self, networks, nameServers = [], edgeAddresses }: NetworkTable,
     earlier: DnsZone | null = null,
     publishAddr = '::',
   ) {
     const isOneAddress = ipv4ToNumber(publishAddr) && !isLoopbackIp(publishAddr)
     this.#edgeAddress = isOneAddress ? publishAddr : undefined
+    this.#remoteEdge = edgeAddresses
     this.#engineServers = nameServers
     const known = new Map(earlier && earlier.#networks.map((names) => [names.network, names]))
     this.#networks = networks
@@ -123,11 +125,16 @@ export class DnsZone {
     return { kind: 'records', type: 'A', data, ttlSeconds: found.ttlSeconds }
   }
 
-  /** The edge of the client's own node. Its first network is one that is not internal, if it has any. */
+  /**
+   * The edge of the client's own node, or else that of the nodes that serve it. The client's first
+   * network is one that is not internal, if it has any.
+   */
   #resolveEdge({ networks: [first] }: DnsClient, type: string): Resolution {
     const address = this.#edgeAddress ?? first?.network.gateway
-    const data = address !== undefined && (type === 'A' || type === 'ANY') ? [address] : []
-    return { kind: 'records', type: 'A', data, ttlSeconds: vipTtlSeconds }
+    const addresses = this.#remoteEdge ?? (address === undefined ? [] : [address])
+    const data = type === 'A' || type === 'ANY' ? addresses : []
+    const ttlSeconds = this.#remoteEdge === undefined ? vipTtlSeconds : taskTtlSeconds
+    return { kind: 'records', type: 'A', data, ttlSeconds }
   }
 
   #resolveAddress(client: DnsClient, address: string, type: string): Resolution {

@@ -12,7 +12,7 @@ import {
 import { orderKind } from '#model/certificates/acme-order.ts'
 import type { AcmeSettings } from '#model/edge/acme-settings.ts'
 import { deleteCertificate } from '#model/certificates/certificate.ts'
-import { accountKeyOf, refreshKeys } from '#model/certificates/edge-keys.ts'
+import { accountKeyOf, haveHoldersChanged, refreshKeys } from '#model/certificates/edge-keys.ts'
 import { edgeSettingsOf } from '#model/cluster/edge.ts'
 import { SerialLoop } from '#platform/runtime/serial-loop.ts'
 import { AcmeSession } from './acme-session.ts'
@@ -97,7 +97,8 @@ class CertificateLoop {
 
   #isIdle(): boolean {
     const { catalog } = this.#deps.view()
-    return edgeSettingsOf(catalog) === null && catalog.list(orderKind).length === 0
+    const hasOrders = catalog.list(orderKind).length > 0
+    return edgeSettingsOf(catalog) === null && !hasOrders && !haveHoldersChanged(catalog)
   }
 
   async #pass(): Promise<void> {
@@ -112,11 +113,12 @@ class CertificateLoop {
     const demand = demandOf(catalog)
     const plan = planOrders(catalog, demand, clock.nowMs())
     this.#cancelOrders(plan)
-    if (edgeSettingsOf(catalog) === null) return
+    const isEnabled = edgeSettingsOf(catalog) !== null
+    if (!isEnabled && !haveHoldersChanged(catalog)) return
     if (demand.acme !== null) this.#startOrders(plan, demand.acme, catalog)
     const changes = [
       ...refreshKeys(catalog, clock.nowMs(), keyGenerator),
-      ...plan.removals.slice(0, maxRemovalsPerPass).map(deleteCertificate),
+      ...plan.removals.slice(0, isEnabled ? maxRemovalsPerPass : 0).map(deleteCertificate),
     ]
     if (changes.length > 0) await this.#write(changes)
   }

@@ -2,6 +2,7 @@ import { sleep, type Clock } from '#mesh/base/clock.ts'
 import type { NodeId } from '#mesh/base/ids.ts'
 import type { Log } from '#mesh/base/log.ts'
 import type { MeshNode } from '#mesh/node/mesh-node.ts'
+import { servesEdge } from '#model/cluster/edge-nodes.ts'
 import { nodesOf } from '#model/node.ts'
 import { isPresent, presenceOf, type ClusterView } from '#model/observed.ts'
 import { challengesRecordKey } from '#wire/records.ts'
@@ -18,8 +19,9 @@ const checkPeriodMs = 100
 const maxWaitMs = 30_000
 
 /**
- * Waits until every live node gossips that its ingress serves the challenge with `token`, because
- * the CA may connect to any of them. After 30 s it logs the missing nodes and returns.
+ * Waits until every live node of the edge gossips that its ingress serves the challenge with
+ * `token`, because the CA may connect to any of them. After 30 s it logs the missing nodes and
+ * returns.
  */
 export async function waitForReceipts(
   { node, view, clock, log }: ReceiptDeps,
@@ -36,7 +38,9 @@ export async function waitForReceipts(
   })
   const findMissing = (): string[] => {
     const { catalog, observed } = view()
-    const live = nodesOf(catalog).filter(({ id }) => isPresent(presenceOf(observed, id)))
+    const live = nodesOf(catalog).filter(
+      ({ id }) => servesEdge(catalog, id) && isPresent(presenceOf(observed, id)),
+    )
     return live.filter(({ id }) => !confirmed.has(id)).map(({ name }) => name)
   }
   try {

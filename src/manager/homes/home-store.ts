@@ -6,7 +6,7 @@ import type { Observed, VolumeRecord } from '#model/observed.ts'
 import { serviceByName, type ServiceView } from '#model/service.ts'
 import { classifyMounts } from '#model/volumes/mounts.ts'
 import type { VolumeView } from '#model/volumes/volume.ts'
-import { findUnsatisfied } from '../scheduler/constraint.ts'
+import { findUnsatisfied } from '#model/cluster/constraint.ts'
 import type { VolumeEdits } from './volume-edits.ts'
 
 /** The cluster as a pass sees it, with its edits. */

@@ -1,10 +1,12 @@
 // Finds nodes that are alive but cannot run tasks or receive traffic, from what the nodes report.
 import { parseHostPort } from '#mesh/base/host-port.ts'
 import type { NodeId } from '#mesh/base/ids.ts'
+import { nodeById } from '#model/node.ts'
 import {
   isPresent,
   nodeStoppingMessage,
   presenceOf,
+  type ClusterView,
   type NodeRecord,
   type Observed,
 } from '#model/observed.ts'
@@ -22,8 +24,9 @@ export type NodeFaults = ReadonlyMap<NodeId, string>
 export const engineFaultOf = ({ message }: NodeRecord): string =>
   message || 'the container engine is unavailable'
 /** Finds the live nodes whose engine, ingress or data path is unusable at this moment. */
-export function findNodeFaults(observed: Observed): NodeFaults {
-  const unreachable = findUnreachable(observed)
+export function findNodeFaults(view: ClusterView): NodeFaults {
+  const { observed } = view
+  const unreachable = findUnreachable(view)
   const faults = new Map<NodeId, string>()
   for (const [node, record] of observed.nodes) {
     if (!isPresent(presenceOf(observed, node)) || record.message === nodeStoppingMessage) continue
@@ -39,10 +42,11 @@ export function findNodeFaults(observed: Observed): NodeFaults {
  * Names the nodes that cannot reach this node's data path, except those that are unreachable
  * themselves.
  */
-export function dataPathWarning(observed: Observed, node: NodeId): string | null {
+export function dataPathWarning(view: ClusterView, node: NodeId): string | null {
+  const { observed } = view
   const reporters = [...reportsOf(observed)].filter(([, peers]) => peers.has(node))
   if (reporters.length === 0) return null
-  const atFault = findUnreachable(observed)
+  const atFault = findUnreachable(view)
   const names = reporters
     .filter(([id]) => !atFault.has(id))
     .map(([id]) => observed.members.get(id)?.meta.name ?? id)
@@ -65,9 +69,10 @@ function reportsOf(observed: Observed): Map<NodeId, ReadonlySet<string>> {
 /**
  * Nodes whose data path fails for all other nodes, or for a majority of the cluster. The leader's
  * report counts like any other. A node that is cut off in both directions has no vote, so a broken
- * node cannot get healthy ones evicted, and neither side of an even split is blamed.
+ * node cannot get healthy ones evicted, and neither side of an even split is blamed. The report
+ * of one worker alone is never enough, not even in a cluster of two.
  */
-function findUnreachable(observed: Observed): Set<NodeId> {
+function findUnreachable({ catalog, observed }: ClusterView): Set<NodeId> {
   const reports = [...reportsOf(observed)]
   const voters = reports.filter(([node, peersOfNode]) =>
     reports.some(
@@ -79,8 +84,11 @@ function findUnreachable(observed: Observed): Set<NodeId> {
   const unreachable = [...observed.nodes.keys()].filter((node) => {
     if (!reported.has(node)) return false
     const others = voters.filter(([voter]) => voter !== node)
-    const votes = others.filter(([, peers]) => peers.has(node)).length
-    return votes > 0 && (votes === others.length || 2 * votes > others.length + 1)
+    const reporters = others.filter(([, peers]) => peers.has(node))
+    const votes = reporters.length
+    const isCredible =
+      votes > 1 || reporters.some(([id]) => nodeById(catalog, id)?.role === 'manager')
+    return isCredible && (votes === others.length || 2 * votes > others.length + 1)
   })
   return new Set(unreachable)
 }

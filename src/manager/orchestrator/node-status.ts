@@ -1,6 +1,7 @@
 import { parseHostPort } from '#mesh/base/host-port.ts'
 import { isObsolete } from '#mesh/base/version-skew.ts'
 import type { Member } from '#mesh/membership/types.ts'
+import { findNameHolder } from '#model/cluster/node-names.ts'
 import { meshVersionOf } from '#model/cluster/node-versions.ts'
 import { withSameSpec } from '#model/cluster/spec-version.ts'
 import type { Node, NodeDescription } from '#model/docker.ts'
@@ -39,14 +40,14 @@ export function updateNodes(
     const body: Node = {
       ...rest,
       ...(record !== undefined &&
-        isPresent(presence) && { Description: descriptionOf(node, record) }),
+        isPresent(presence) && { Description: descriptionOf(changeSet, node, record) }),
       Status: statusOf(node, {
         presence,
         unseenMs,
         record,
         isFollowing,
         persistentFault: isOverdue ? faults.get(node.id) : undefined,
-        address: parseHostPort(mesh.ControlAddress)?.host ?? '',
+        address: statusAddressOf(changeSet, observed, node, hostOf(mesh.ControlAddress)),
       }),
       ...(node.role === 'manager' && { ManagerStatus: { Addr: mesh.ControlAddress } }),
       Mesh: mesh,
@@ -57,14 +58,18 @@ export function updateNodes(
 
 /**
  * Until its engine responds, a daemon knows little about its node, so the stored values are kept.
+ * So is its name, if it reports that of another node.
  */
 function descriptionOf(
-  { body }: NodeView,
-  { engineReady, description }: NodeRecord,
+  changeSet: ChangeSet,
+  node: NodeView,
+  { engineReady, description: stated }: NodeRecord,
 ): NodeDescription {
+  const holder = findNameHolder(node, stated.Hostname, () => changeSet.nodes())
+  const description = holder === undefined ? stated : { ...stated, Hostname: node.hostname }
   if (engineReady) return description
   const { Platform: _platform, Resources: _resources, Engine: _engine, ...reported } = description
-  return { ...body.Description, ...reported }
+  return { ...node.body.Description, ...reported }
 }
 
 /** A node of an obsolete version still takes part in SWIM, so its tasks are not replaced. */
@@ -102,6 +107,22 @@ function statusOf(node: NodeView, observation: NodeObservation): Node['Status'] 
       if (unseenMs < unseenTimeoutMs) return node.body.Status
       return { State: 'down', Message: 'was not seen', Addr }
   }
+}
+
+const hostOf = (address = ''): string => parseHostPort(address)?.host ?? ''
+
+/** `node.ip` pins tasks as a name does, so it does not change to that of another live node. */
+function statusAddressOf(
+  changeSet: ChangeSet,
+  observed: Observed,
+  node: NodeView,
+  stated: string,
+): string {
+  const isHolder = ({ id, address }: NodeView): boolean =>
+    address === stated &&
+    isPresent(presenceOf(observed, id)) &&
+    hostOf(observed.members.get(id)?.meta.controlAddress) === stated
+  return stated !== node.address && changeSet.nodes().some(isHolder) ? node.address : stated
 }
 
 /** A node that restarts with a new address announces it through SWIM first. */

@@ -147,7 +147,7 @@ export class Reconciler {
   ): LeaderState {
     const { catalog } = changeSet
     const tracker = this.#tracker
-    const faults = tracker.faultsOf(observed)
+    const faults = tracker.faultsOf({ catalog, observed })
     const nodes = tracker.nodesToCheck(changeSet, state, faults)
     const lost = findLostTasks(changeSet, observed, { nodes, state, faults })
     updateNodes(changeSet, observed, { nodes, state: lost.state, faults })

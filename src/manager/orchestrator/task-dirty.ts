@@ -8,7 +8,7 @@ import { jsonEqual } from '#model/json-equal.ts'
 import type { ServiceView } from '#model/service.ts'
 import { mappingsOf, portRangesOf, portsOfTask } from '#model/task-ports.ts'
 import type { TaskView } from '#model/task.ts'
-import { findUnsatisfied } from '../scheduler/constraint.ts'
+import { findUnsatisfied } from '#model/cluster/constraint.ts'
 import type { ChangeSet } from './change-set.ts'
 
 /**

@@ -10,7 +10,11 @@ import { findUnsupportedSetting } from '#model/process-runtime.ts'
 import { referencesOf } from '#model/secrets/data-reference.ts'
 import type { Platform, TaskSpecView } from '#model/task-spec.ts'
 import type { TaskView } from '#model/task.ts'
-import { findUnsatisfied, normalizeArchitecture, parseConstraint } from './constraint.ts'
+import {
+  findUnsatisfied,
+  normalizeArchitecture,
+  parseConstraint,
+} from '#model/cluster/constraint.ts'
 import { claimGenericResources, type GenericClaim } from './generic-resources.ts'
 import type { NodeInfo } from './node-info.ts'
 

@@ -1,4 +1,4 @@
-import { labelOf } from './constraint.ts'
+import { labelOf } from '#model/cluster/constraint.ts'
 import type { Candidate, TaskRequirements } from './filters.ts'
 
 /**

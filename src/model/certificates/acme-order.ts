@@ -1,7 +1,9 @@
 // The kind `acme-order`: the progress of getting a certificate for one name. The object exists from
 // the first attempt until the certificate is stored.
+import type { Viewer } from '#mesh/catalog/policy.ts'
 import type { CatalogReader, Change, StoredObject } from '#mesh/catalog/types.ts'
 import { toJson, typedBody } from '../catalog-object.ts'
+import { servesEdge } from '../cluster/edge-nodes.ts'
 import type { AcmeDnsSettings } from '../edge/acme-settings.ts'
 
 /** The catalog kind. */
@@ -101,8 +103,12 @@ export const deleteOrder = (id: string, version: number | null): Change => ({
 })
 
 /** Returns what a worker may see of an order: a challenge to which it must respond. */
-export function projectOrder(object: StoredObject): StoredObject | undefined {
+export function projectOrder(
+  object: StoredObject,
+  { catalog, worker }: Viewer,
+): StoredObject | undefined {
   const { Name, Challenge } = orderView(object).body
   if (Challenge === undefined || Challenge.Type === 'dns-01') return undefined
+  if (!servesEdge(catalog, worker)) return undefined
   return { ...object, body: toJson({ Name, Challenge }) }
 }

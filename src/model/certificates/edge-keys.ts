@@ -2,6 +2,9 @@
 // is the kind.
 import type { CatalogReader, Change } from '#mesh/catalog/types.ts'
 import { getBody, toJson } from '../catalog-object.ts'
+import { servesEdge } from '../cluster/edge-nodes.ts'
+import { jsonEqual } from '../json-equal.ts'
+import { nodesOf } from '../node.ts'
 import { isValidAt, renewalTimeMs, type CertifiedKey } from './certificate.ts'
 
 /** The catalog kind of `EdgeKeys`. */
@@ -15,13 +18,15 @@ declare module '../catalog-object.ts' {
   }
 }
 
-/** The keys that every node needs for TLS. */
+/** The keys that the nodes of the edge need for TLS. */
 export interface EdgeKeys {
   /** Self-signed. */
   readonly DefaultCertificate: CertifiedKey
   /** Session ticket keys in Base64: the one that encrypts, the next one, and the previous one. */
   readonly TicketKeys: readonly string[]
   readonly TicketKeysAtMs: number
+  /** The ids of the nodes that have the ticket keys. Absent in the data of 0.5. */
+  readonly Holders?: readonly string[]
 }
 
 /** Sources of new keys. Pure code has no randomness of its own. */
@@ -42,9 +47,22 @@ export const edgeKeysOf = (catalog: CatalogReader): EdgeKeys | undefined =>
 export const accountKeyOf = (catalog: CatalogReader): string | undefined =>
   getBody(catalog, accountKind, accountKind)?.KeyPem
 
+/** Managers have the whole catalog. */
+const holdersOf = (catalog: CatalogReader): string[] =>
+  nodesOf(catalog).flatMap(({ id, role }) =>
+    role === 'manager' || servesEdge(catalog, id) ? id : [],
+  )
+
+/** Whether keys exist, and other nodes get them than `refreshKeys` last recorded. */
+export function haveHoldersChanged(catalog: CatalogReader): boolean {
+  const keys = edgeKeysOf(catalog)
+  return keys !== undefined && !jsonEqual(keys.Holders, holdersOf(catalog))
+}
+
 /**
  * Returns the changes that create missing keys and rotate old ones. A ticket key is distributed one
  * period before it encrypts, so a node that is behind can decrypt the tickets of the others.
+ * When a node that has them is removed, or no longer gets them, all ticket keys are replaced at once.
  */
 export function refreshKeys(
   catalog: CatalogReader,
@@ -56,10 +74,15 @@ export function refreshKeys(
     changes.push(put(catalog, accountKind, { KeyPem: generate.privateKey() }))
   }
   const keys = edgeKeysOf(catalog)
+  const Holders = holdersOf(catalog)
+  const remaining = new Set(Holders)
+  const kept = keys?.Holders?.every((id) => remaining.has(id)) === true ? keys : undefined
   // The absolute value keeps a clock that was set back from stalling the rotation.
-  if (keys !== undefined && Math.abs(nowMs - keys.TicketKeysAtMs) < ticketKeyPeriodMs)
-    return changes
-  const [current, next = generate.ticketKey()] = keys?.TicketKeys ?? []
+  if (kept !== undefined && Math.abs(nowMs - kept.TicketKeysAtMs) < ticketKeyPeriodMs) {
+    if (jsonEqual(kept.Holders, Holders)) return changes
+    return [...changes, put(catalog, edgeKeysKind, { ...kept, Holders })]
+  }
+  const [current, next = generate.ticketKey()] = kept?.TicketKeys ?? []
   const isFresh =
     keys !== undefined &&
     isValidAt(keys.DefaultCertificate, nowMs) &&
@@ -68,6 +91,7 @@ export function refreshKeys(
     DefaultCertificate: isFresh ? keys.DefaultCertificate : generate.defaultCertificate(nowMs),
     TicketKeys: [next, generate.ticketKey(), ...(current === undefined ? [] : [current])],
     TicketKeysAtMs: nowMs,
+    Holders,
   }
   return [...changes, put(catalog, edgeKeysKind, rotated)]
 }

@@ -4,6 +4,10 @@ import { getBody } from '../catalog-object.ts'
 import { namespaceLabel, serviceById, type ServiceView } from '../service.ts'
 import { edgeSettingsOf } from './edge.ts'
 
+/** Whether `edgeNetworkOf` reads a label. The node of a task needs it, edge node or not. */
+export const isNetworkLabel = (label: string): boolean =>
+  label === namespaceLabel || /^traefik\.(?:swarm|docker)\.network$/i.test(label)
+
 /** The value of `traefik.swarm.network`, else of its older form, else an empty string. */
 function labelledNetworkOf({ labels }: ServiceView): string {
   const valueOf = (provider: string): string | undefined =>

@@ -57,7 +57,7 @@ export function describePortHolder(catalog: CatalogReader, claim: string): strin
 
 const meshEdgeLabels = new Set([routeLabel, namespaceLabel, shareLabel, separatorsLabel])
 
-/** Whether the edge reads a service label. Workers get these labels. */
+/** Whether the edge reads a service label. Workers that serve it get these labels. */
 export const isEdgeLabel = (label: string): boolean =>
   meshEdgeLabels.has(label) || isTraefikLabel(label)
 

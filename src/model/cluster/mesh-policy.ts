@@ -1,6 +1,7 @@
 import { parseHostPort } from '#mesh/base/host-port.ts'
 import type { NodeId } from '#mesh/base/ids.ts'
 import type { JsonObject } from '#mesh/base/json.ts'
+import { isObsolete } from '#mesh/base/version-skew.ts'
 import type {
   ClusterSecrets,
   InitialRoot,
@@ -19,7 +20,7 @@ import { clusterClaims, clusterOf, withUnlockKey } from './cluster.ts'
 import { beginKeyChange, gossipKeys, isKeyExpiring, nextKeyChangeStep } from './keyring.ts'
 import { explainJoinSkew } from './node-versions.ts'
 import { nodePresetKind, presetLabelsOf } from './node-preset.ts'
-import { grantsOf } from './projection.ts'
+import { grantsOf, scopeOf } from './projection.ts'
 import { withNewSpec } from './spec-version.ts'
 
 /**
@@ -29,6 +30,7 @@ import { withNewSpec } from './spec-version.ts'
 export const meshPolicy: MeshPolicy = {
   roleOf: (catalog, node) => nodeById(catalog, node)?.role ?? null,
   members: (catalog) => listMembers(catalog.list('node')),
+  obsoleteMembers: (catalog) => listObsolete(catalog.list('node')),
   wasWorkerSince(catalog, node, atMs) {
     const view = nodeById(catalog, node)
     return view?.role === 'worker' && view.updatedAtMs > atMs
@@ -53,6 +55,7 @@ export const meshPolicy: MeshPolicy = {
   project,
   projectObject,
   grantsOf,
+  scopeOf,
   unsavedKinds: kindsWhere(({ worker }) => worker !== 'hidden' && !worker.isSaved),
 }
 
@@ -179,6 +182,13 @@ function newNode(joiner: JoiningNode): Node {
 /** Cached, because it is called on every catalog change, and few of those affect nodes. */
 const listMembers = memoize((nodes: readonly StoredObject[]): readonly MemberAddress[] =>
   nodes.map((node) => memberAddress(nodeView(node))),
+)
+
+const listObsolete = memoize((nodes: readonly StoredObject[]): readonly MemberAddress[] =>
+  nodes
+    .map(nodeView)
+    .filter(({ body }) => isObsolete(body.Description.MeshVersion ?? ''))
+    .map(memberAddress),
 )
 
 function memberAddress(node: NodeView): MemberAddress {

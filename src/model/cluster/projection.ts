@@ -4,7 +4,9 @@ import type { Viewer } from '#mesh/catalog/policy.ts'
 import type { CatalogReader, ObjectRef, StoredObject } from '#mesh/catalog/types.ts'
 import { toJson, typedBody } from '../catalog-object.ts'
 import { taskHostname } from '../container-template.ts'
-import { isEdgeLabel } from './edge.ts'
+import { isNetworkLabel } from './edge-network.ts'
+import { servesEdge } from './edge-nodes.ts'
+import { edgeSettingsOf, isEdgeLabel } from './edge.ts'
 import { dataView } from '../secrets/data-object.ts'
 import { referencesOf } from '../secrets/data-reference.ts'
 import { taskView } from '../task.ts'
@@ -15,6 +17,14 @@ export function grantsOf(object: StoredObject, worker: NodeId): readonly ObjectR
   const { isRunnable, hasEnded, spec } = taskView(object)
   return isRunnable && !hasEnded ? referencesOf(spec.settings) : []
 }
+
+/** Covers what the reducers read beyond their own object: the choice of the edge's nodes. */
+export const scopeOf = (catalog: CatalogReader, worker: NodeId): string =>
+  JSON.stringify([servesEdge(catalog, worker), edgeSettingsOf(catalog)?.Constraints ?? []])
+
+/** Only the nodes that serve the edge get its keys. */
+export const reduceEdgeKey = (object: StoredObject, viewer: Viewer): StoredObject | undefined =>
+  servesEdge(viewer.catalog, viewer.worker) ? object : undefined
 
 /** Only while a task grants it; see `grantsOf`. */
 export function reduceData(object: StoredObject, { isGranted }: Viewer): StoredObject | undefined {
@@ -59,31 +69,38 @@ export function reduceCluster(object: StoredObject): StoredObject {
   })
 }
 
-/** Only the leader speaks ACME. */
-export function reduceEdge(object: StoredObject): StoredObject {
-  const { Acme: _, ...settings } = typedBody('edge', object)
-  return withBody(object, settings)
+/** Only the leader speaks ACME. The dynamic file may hold password hashes and tokens. */
+export function reduceEdge(object: StoredObject, { catalog, worker }: Viewer): StoredObject {
+  const { Acme: _, Dynamic, ...settings } = typedBody('edge', object)
+  return withBody(object, {
+    ...settings,
+    ...(Dynamic && servesEdge(catalog, worker) && { Dynamic }),
+  })
 }
 
-/** Of another node, only its name, state and addresses. */
-export function reduceNode(object: StoredObject, { worker }: Viewer): StoredObject {
+/** Of another node, only its name, state and addresses, and whether it serves the edge. */
+export function reduceNode(object: StoredObject, { catalog, worker }: Viewer): StoredObject {
   if (object.id === worker) return object
   const { Spec, Description, Status, ManagerStatus, Mesh } = typedBody('node', object)
   const { Hostname, Platform, Runtime } = Description
+  const hasConstraints = (edgeSettingsOf(catalog)?.Constraints ?? []).length > 0
   return withBody(object, {
     Spec: { Name: Spec.Name, Role: Spec.Role, Availability: Spec.Availability },
     Description: { Hostname, Platform, Runtime },
     Status: { State: Status.State, Addr: Status.Addr },
     ManagerStatus,
     Mesh,
+    ...(hasConstraints && { IsEdgeNode: servesEdge(catalog, object.id) }),
   })
 }
 
-/** Only what routing and DNS need. */
-export function reduceService(object: StoredObject): StoredObject {
+/** Only what routing and DNS need. The labels of routes, too, may hold hashes and tokens. */
+export function reduceService(object: StoredObject, { catalog, worker }: Viewer): StoredObject {
   const { Spec, Endpoint, SpecVersion, Routing } = typedBody('service', object)
-  const labels = Object.entries(Spec.Labels ?? {}).filter(
-    ([name]) => name.startsWith('mesh.') || isEdgeLabel(name),
+  const labels = Object.entries(Spec.Labels ?? {}).filter(([name]) =>
+    isEdgeLabel(name)
+      ? isNetworkLabel(name) || servesEdge(catalog, worker)
+      : name.startsWith('mesh.'),
   )
   const { Networks } = Spec.TaskTemplate
   const { Ports, VirtualIPs } = Endpoint
@@ -100,7 +117,7 @@ export function reduceService(object: StoredObject): StoredObject {
       ...(VirtualIPs !== undefined && { VirtualIPs }),
     },
     SpecVersion,
-    ...(Routing !== undefined && { Routing }),
+    ...(Routing !== undefined && servesEdge(catalog, worker) && { Routing }),
   })
 }
 

@@ -76,6 +76,8 @@ function summarize(examination: Examination): Record<CheckName, Summary> {
       : `${all.length} of ${nodes.length} checked, ${versions}${unchecked.length > 0 ? `; not checked: ${listOf(unchecked)}` : ''}`
   const engines = all.flatMap(({ engine }) => engine ?? [])
   const engineVersions = listOf(engines.flatMap(({ version }) => version || []))
+  const edgeNodes = routes?.selection?.nodes.map(({ name }) => name) ?? []
+  const onEdge = edgeNodes.length > 0 ? ` on ${listOf(edgeNodes)}` : ''
   const noEngine = 'the process runtime needs none'
   const probes = all.reduce((sum, { peers }) => sum + peers.length, 0)
   const leader = observed.find(({ observation }) => observation.raft.isLeader)?.name
@@ -111,7 +113,7 @@ function summarize(examination: Examination): Record<CheckName, Summary> {
     ),
     certificates: [true, `the CA, ${onNodes}${edge > 0 ? `, ${edge} of the edge` : ''}`],
     'published-ports': unless(ports === 0, 'none', `${countOf(ports, 'port')} on ${onNodes}`),
-    routes: [true, routes ? countOf(routes.count, 'route') : 'the edge is disabled'],
+    routes: [true, routes ? `${countOf(routes.count, 'route')}${onEdge}` : 'the edge is disabled'],
     networks: unless(
       probed.size === 0,
       idleText.slice(2) || 'none',

@@ -1,5 +1,6 @@
 // The rules that judge each node by itself: engine, kernel, disk and clock.
 import { describeDiskFault, diskFaultRemedy } from '../cluster/disk-fault.ts'
+import { describeRefusedName } from '../cluster/node-names.ts'
 import {
   hasBrokenEngine,
   observedNodes,
@@ -36,6 +37,7 @@ export function checkMachines(examination: Examination): Finding[] {
   const hasOverlays = examination.networks.length > 0
   return mergeProblems([
     ...examination.nodes.flatMap(reportedDiskProblems),
+    ...examination.nodes.flatMap(nameProblems),
     ...observedNodes(examination).flatMap((node) =>
       [
         ...engineProblems(node),
@@ -44,6 +46,13 @@ export function checkMachines(examination: Examination): Finding[] {
       ].map((problem) => ({ ...problem, node: node.name })),
     ),
   ])
+}
+
+function nameProblems({ name, refusedName }: ExaminedNode): NodeProblem[] {
+  if (refusedName === undefined) return []
+  const Problem = `it ${describeRefusedName(refusedName)}`
+  const Remedy = `give it another name, or remove the other node; if you did not rename it, do not trust it`
+  return [{ node: name, Check: 'nodes', Severity: 'warning', Problem, Remedy }]
 }
 
 /** A fault that the free space does not show, such as a hanging disk or an exhausted quota. */

@@ -196,12 +196,19 @@ export interface ExaminedNode {
   readonly isFollowing: boolean
   /** What the node gossips about its disk. */
   readonly diskFault?: DiskFault | undefined
+  /** The name of another node, which it reports as its own. */
+  readonly refusedName?: string | undefined
   readonly result: NodeResult
 }
 
 /** The routes of the edge. Each list has text for the operator. */
 export interface RouteExamination {
   readonly count: number
+  /** Only if the edge has constraints: those, and the nodes that meet them. */
+  readonly selection?: {
+    readonly constraints: readonly string[]
+    readonly nodes: readonly { readonly name: string; readonly isDown: boolean }[]
+  }
   /** The routers that are not served, or that answer 503, each with its cause. */
   readonly broken: readonly string[]
   /** Routes that have lost their requests to another stack, or that lead past a guard. */

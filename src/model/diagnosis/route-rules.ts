@@ -1,4 +1,4 @@
-import type { Examination } from './observations.ts'
+import type { Examination, RouteExamination } from './observations.ts'
 import { listOf, type Finding } from './report.ts'
 
 const maxBrokenRoutes = 10
@@ -33,5 +33,17 @@ export function checkRoutes({ routes }: Examination): Finding[] {
       'run each as a service, or name its published port in the file of `meshctl edge apply`'
     findings.push(finding(problem, remedy))
   }
-  return findings
+  return [...selectionFindings(routes), ...findings]
+}
+
+function selectionFindings({ selection }: RouteExamination): Finding[] {
+  if (selection === undefined || selection.nodes.some(({ isDown }) => !isDown)) return []
+  const names = selection.nodes.map(({ name }) => name)
+  const constraints = selection.constraints.join(' and ')
+  const cause =
+    names.length === 0
+      ? `none meets ${constraints}`
+      : `only ${listOf(names)} can, by ${constraints}`
+  const remedy = `${names.length === 0 ? '' : 'bring such a node back, '}give a node the label with \`meshctl node update\`, or run \`meshctl edge enable --constraint\``
+  return [{ ...finding(`no running node serves the edge: ${cause}`, remedy), Severity: 'error' }]
 }

@@ -8,6 +8,8 @@ export interface EdgeSettings {
   readonly Enabled: boolean
   /** Always includes `web` and `websecure`. */
   readonly EntryPoints: readonly EntryPointSettings[]
+  /** Placement constraints that select the nodes that serve it. Empty or absent: all nodes. */
+  readonly Constraints?: readonly string[]
   /** Redirects all cleartext requests on `web` to `websecure`. */
   readonly RedirectHttps: boolean
   /** Routers without a `tls` label use TLS on `websecure`. */
@@ -32,7 +34,7 @@ export interface EdgeSettings {
   readonly Dynamic?: JsonObject
 }
 
-/** A port that the edge opens on every node. */
+/** A port that the edge opens on each of its nodes. */
 export interface EntryPointSettings {
   readonly Name: string
   readonly Protocol: 'tcp' | 'udp'

@@ -72,7 +72,7 @@ export interface ApiRouter {
 }
 
 /** What the dashboard's proxy passes on of `GET /mesh/edge`. */
-export type EdgeSummary = Pick<EdgeSettings, 'Enabled' | 'EntryPoints'>
+export type EdgeSummary = Pick<EdgeSettings, 'Enabled' | 'EntryPoints' | 'Constraints'>
 
 /** The response of the dashboard's own `POST /session`. */
 export interface SignInResult {
@@ -82,6 +82,8 @@ export interface SignInResult {
 /** The response of `POST /mesh/edge`. */
 export interface EdgeResult {
   readonly Settings: EdgeSettings
+  /** The names of the nodes that meet its constraints. */
+  readonly Nodes: readonly string[]
   readonly Warnings: readonly string[]
 }
 

@@ -12,6 +12,7 @@ import {
 } from '#model/diagnosis/observations.ts'
 import { nodesOf, type NodeView } from '#model/node.ts'
 import { presenceOf, type IngressPort } from '#model/observed.ts'
+import { entryPointListeners } from '../routing/derive-edge.ts'
 import type { ListenerConfig } from '#wire/tables/route-table.ts'
 import type { ObservedParts } from './node-parts.ts'
 
@@ -111,12 +112,15 @@ async function connectToTask(
 
 /** Connects to the published TCP ports of the next live node, which shows what its firewall admits. */
 export async function probePeerPorts(parts: ObservedParts): Promise<NodeObservation['peerPorts']> {
-  const { observed } = parts.view()
+  const { catalog, observed } = parts.view()
   const peer = successorsOf(parts).find(({ id }) => presenceOf(observed, id) === 'alive')
   if (peer === undefined) return []
   const host = observed.nodes.get(peer.id)?.publishAddr ?? peer.address
   if (isLoopbackIp(host) && !isLoopbackIp(peer.address)) return []
-  const listeners = (parts.routes()?.listeners ?? [])
+  // Only one of the two nodes may serve the edge.
+  const published = parts.routes()?.listeners.filter(({ entryPoint }) => entryPoint === undefined)
+  const listeners = [...entryPointListeners(catalog, peer.id), ...(published ?? [])]
+    .toSorted((left, right) => left.port - right.port)
     .filter(({ protocol, options }) => protocol === 'tcp' && options.listen.length === 0)
     .slice(0, maxProbedPorts)
   const probes = listeners.map(async (listener, at) => {

@@ -1,5 +1,7 @@
 // The edge's part of a route table: its listeners, and the tasks behind its upstreams.
 import type { NodeId } from '#mesh/base/ids.ts'
+import { isLoopbackIp } from '#mesh/base/ip-address.ts'
+import { ipv4ToNumber } from '#mesh/base/ipv4.ts'
 import type { CatalogReader } from '#mesh/catalog/types.ts'
 import type { CompiledEdge } from '#model/edge/compile.ts'
 import { changeOptions, limitedOptions } from '#model/labels/edge-limits.ts'
@@ -7,10 +9,12 @@ import { formatServer, type ServerAddress } from '#model/edge/declarations.ts'
 import type { EdgeSettings } from '#model/edge/settings.ts'
 import type { EdgeUpstream } from '#model/edge/upstreams.ts'
 import { memoize } from '#model/catalog-object.ts'
+import { selectedNodes, servesEdge } from '#model/cluster/edge-nodes.ts'
 import { compiledEdgeOf, edgeSettingsOf } from '#model/cluster/edge.ts'
 import { jsonEqual } from '#model/json-equal.ts'
 import type { IngressOptions } from '#model/labels/ingress-options.ts'
-import { reuse } from './change-tracker.ts'
+import { healthIn, reuse, type RouteInput } from './change-tracker.ts'
+import { isDown } from './node-health.ts'
 import type {
   EdgeUpstreamConfig,
   Endpoint,
@@ -19,10 +23,30 @@ import type {
 } from '#wire/tables/route-table.ts'
 import { targetState, type ServingTasks } from './serving-tasks.ts'
 
-/** Returns one listener for each entry point, or none while the edge is disabled. */
-export function entryPointListeners(catalog: CatalogReader): readonly ListenerConfig[] {
+/** As many as fit into a DNS response of 512 bytes. */
+const maxEdgeAddresses = 16
+
+/** Returns one listener for each entry point, or none unless the node serves the edge. */
+export function entryPointListeners(
+  catalog: CatalogReader,
+  node: string,
+): readonly ListenerConfig[] {
   const settings = edgeSettingsOf(catalog)
-  return settings === null ? [] : listenersOf(settings)
+  return settings === null || !servesEdge(catalog, node) ? [] : listenersOf(settings)
+}
+
+/** Returns `NetworkTable.edgeAddresses`: those of the healthiest nodes that serve the edge. */
+export function edgeAddressesOf(input: RouteInput): string[] | undefined {
+  const { catalog, observed } = input.view
+  const settings = edgeSettingsOf(catalog)
+  if (settings === null || servesEdge(catalog, input.self)) return undefined
+  const nodes = selectedNodes(catalog, settings)
+  const reachable = nodes.filter(({ id }) => !isDown(healthIn(input, id)))
+  const healthy = reachable.filter(({ id }) => healthIn(input, id) === 'healthy')
+  return ([healthy, reachable].find(({ length }) => length > 0) ?? nodes)
+    .map(({ id, address }) => [observed.nodes.get(id)?.publishAddr ?? '', address])
+    .flatMap((hosts) => hosts.find((host) => ipv4ToNumber(host) && !isLoopbackIp(host)) ?? [])
+    .slice(0, maxEdgeAddresses)
 }
 
 /** The options that follow from the settings. Most upstreams share them, which makes comparisons cheap. */
@@ -69,7 +93,7 @@ export class EdgeDeriver {
     serving: ServingTasks,
     self: NodeId,
   ): EdgePart {
-    const compiled = compiledEdgeOf(catalog)
+    const compiled = servesEdge(catalog, self) ? compiledEdgeOf(catalog) : null
     if (compiled !== this.#compiled) this.#adopt(compiled, serving, self)
     if (compiled === null) return this.#part
     const before = this.#part.edgeUpstreams ?? []

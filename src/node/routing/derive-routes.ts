@@ -124,7 +124,8 @@ export class RouteDeriver {
     healthOf: (node: NodeId) => NodeHealth,
   ): Set<string> {
     const services = new Set(changes.services)
-    if (changes.hasEdge) services.add(edgeOwner)
+    // The labels of this node decide whether it serves the edge.
+    if (changes.hasEdge || changes.nodes.has(this.#localNode?.id ?? '')) services.add(edgeOwner)
     for (const id of changes.tasks) {
       const served = this.#serviceOf.get(id)
       if (served !== undefined) services.add(served)
@@ -213,7 +214,7 @@ function listenersOf(
   node: NodeView | undefined,
 ): ListenerConfig[] {
   if (id === edgeOwner) {
-    return entryPointListeners(catalog).map((listener) => ({
+    return entryPointListeners(catalog, node?.id ?? '').map((listener) => ({
       ...listener,
       ...reservedPortError(node, listener.port, listener.protocol),
     }))

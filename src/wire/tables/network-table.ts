@@ -17,6 +17,8 @@ export interface NetworkTable {
   readonly signature?: string
   /** The engine's `dns`: the servers for endpoints without their own. Default: those of the host. */
   readonly nameServers?: readonly string[]
+  /** Only while the edge runs on other nodes than this one: their IPv4 addresses. */
+  readonly edgeAddresses?: readonly string[]
   /** The networks that this node needs: those of its tasks, and all attachable ones. By name. */
   readonly networks: readonly OverlayNetwork[]
 }

@@ -51,6 +51,8 @@ export class AcmeCluster implements AsyncDisposable {
     this.api = this.#scope.use(api)
     const { mesh } = api
     const node = {
+      self: mesh.self,
+      isCurrent: true,
       propose: mesh.propose.bind(mesh),
       barrier: mesh.barrier.bind(mesh),
       watchCatalog: mesh.watchCatalog.bind(mesh),
@@ -78,7 +80,8 @@ export class AcmeCluster implements AsyncDisposable {
         return mesh.view()
       },
     }
-    const apply = (credentials: EdgeCredentials): void => void (this.credentials = credentials)
+    const apply = (credentials: EdgeCredentials | null): void =>
+      void (this.credentials = credentials)
     this.#scope.use(feedCredentials({ node, store, clock, apply }))
     this.changeLeader()
   }

@@ -67,8 +67,9 @@ export async function proxyApiCall(
     if (path === '/mesh/whoami') return sendValue(res, 200, await readIdentity(options))
     if (path === '/mesh/edge') {
       // The other settings include the dynamic configuration, which may hold password hashes.
-      const { Enabled, EntryPoints } = await client.http.call<EdgeSettings>(read)
-      return sendValue(res, 200, { Enabled, EntryPoints } satisfies EdgeSummary)
+      const { Enabled, EntryPoints, Constraints } = await client.http.call<EdgeSettings>(read)
+      const summary: EdgeSummary = { Enabled, EntryPoints, ...(Constraints && { Constraints }) }
+      return sendValue(res, 200, summary)
     }
     if (path === '/mesh/doctor') return sendValue(res, 200, await client.doctor.report())
     if (documentPaths.test(path)) return sendValue(res, 200, await client.http.call(read))

@@ -12,6 +12,10 @@ const enableOptions: readonly Option[] = [
   ...booleanOptions('--tls-default', 'Use TLS on websecure for routers without a tls label'),
   ...booleanOptions('--exposed-by-default', 'Expose services without traefik.enable=true'),
   ...booleanOptions('--insecure-skip-verify', 'Do not verify the certificates of HTTPS tasks'),
+  repeatedOption(
+    '--constraint <constraint>',
+    'Serve the edge only on nodes that meet this placement constraint (none: on all nodes)',
+  ),
   valueOption('--http-port <port>', 'Port of the entry point web (default 80)'),
   valueOption('--https-port <port>', 'Port of the entry point websecure (default 443)'),
   repeatedOption('--entrypoint <name=port[/udp]>', 'Add an entry point, or change its port'),
@@ -38,10 +42,10 @@ const enableOptions: readonly Option[] = [
 export function addEdgeCommands(program: Command, withSession: WithSession): void {
   const edge = program.command('edge').description('Manage host routing and HTTPS')
   withOptions(edge.command('enable'), enableOptions)
-    .description('Open the entry points on every node, or change their settings')
+    .description('Open the entry points, or change their settings')
     .addHelpText(
       'after',
-      '\nThe value default resets a timeout or a limit.\n\nExample:\n  meshctl edge enable --acme-email ops@example.com',
+      '\nThe value default resets a timeout or a limit.\n\nExamples:\n  meshctl edge enable --acme-email ops@example.com\n  meshctl edge enable --constraint node.labels.edge==true',
     )
     .action(withSession(enableEdge))
   edge.command('disable').description('Close the entry points').action(withSession(disableEdge))

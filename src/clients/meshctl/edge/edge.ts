@@ -27,6 +27,7 @@ const switches = {
 export async function enableEdge(session: Session, options: object): Promise<void> {
   const flags = new FlagValues(options, session.io.env)
   const trust = flags.texts('trust')?.flatMap((list) => list.split(','))
+  const constraints = flags.texts('constraint')
   const accessLog = flags.text('access-log')
   const limits = Object.keys(edgeLimits).flatMap((name) => {
     const value = flags.text(name)
@@ -43,6 +44,7 @@ export async function enableEdge(session: Session, options: object): Promise<voi
     ...Object.fromEntries(Object.entries(switches).map(([flag, key]) => [key, flags.isOn(flag)])),
     EntryPoints: entryPointsOf(flags),
     RemovedEntryPoints: flags.texts('entrypoint-rm') ?? [],
+    ...(constraints && { Constraints: constraints.filter((text) => text !== 'none') }),
     ...(trust && { Trust: trust.filter((range) => range !== 'none') }),
     ...(accessLog !== undefined && { AccessLogEvery: parseShare(accessLog) }),
     ...(await acmeChangeOf(flags)),
@@ -51,7 +53,10 @@ export async function enableEdge(session: Session, options: object): Promise<voi
   const ports = result.Settings.EntryPoints.map(
     ({ Name, Port, Protocol }) => `${Name} ${Port}/${Protocol}`,
   )
-  session.io.out(`The edge is enabled on every node: ${ports.join(', ')}\n`)
+  const nodes = result.Settings.Constraints?.length
+    ? result.Nodes.join(', ') || 'no node'
+    : 'every node'
+  session.io.out(`The edge is enabled on ${nodes}: ${ports.join(', ')}\n`)
 }
 
 function entryPointsOf(flags: FlagValues): EntryPointSettings[] {
@@ -91,7 +96,7 @@ export async function inspectEdge(
 ): Promise<void> {
   printObjects(io, [await client.edge()], {
     ...flags,
-    optional: ['Acme', 'Dynamic', 'Limits', 'Network', 'PingEntryPoint'],
+    optional: ['Acme', 'Constraints', 'Dynamic', 'Limits', 'Network', 'PingEntryPoint'],
   })
 }
 

@@ -8,7 +8,7 @@ import { getBody, typedBody } from '#model/catalog-object.ts'
 import { compiledEdgeOf, usedPortsByService } from '#model/cluster/edge.ts'
 import { jsonEqual } from '#model/json-equal.ts'
 import type { NodeView } from '#model/node.ts'
-import type { ClusterView, Observed, ObservedKey } from '#model/observed.ts'
+import type { ClusterView, ObservedKey } from '#model/observed.ts'
 import { serviceByName } from '#model/service.ts'
 import { tasksByNode, tasksByService, type TaskView } from '#model/task.ts'
 import { volumeById, volumesNamed, type VolumeView } from '#model/volumes/volume.ts'
@@ -64,8 +64,8 @@ export class DirtyTracker {
     this.#areRangesDirty = true
   }
 
-  faultsOf(observed: Observed): NodeFaults {
-    return (this.#faults ??= findNodeFaults(observed))
+  faultsOf(view: ClusterView): NodeFaults {
+    return (this.#faults ??= findNodeFaults(view))
   }
 
   /** The nodes that changed, and those that are failing, because their timers run. Oldest first. */
@@ -144,6 +144,8 @@ export class DirtyTracker {
       events.add(volume === undefined ? 'all' : 'volumes')
     } else if (kind === 'node') {
       this.#dirtyNodes.add(nodeId(id))
+      // Its role decides what its reports count for.
+      this.#faults = null
     } else if (kind === 'network') {
       events.add(catalog.get(kind, id) === undefined ? 'all' : 'addresses')
     } else if (kind === 'cluster') {

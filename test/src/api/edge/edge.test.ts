@@ -206,7 +206,11 @@ test('a restore and a worker know which service is the older one', async () => {
   await create(api, 'old', guardedSite)
   await create(api, 'new', { 'r.a.rule': site })
   const { catalog } = api.mesh.view()
-  const reversed = catalog.list('service').toReversed().map(reduceService).map(serviceView)
+  const viewer = { catalog, worker: api.mesh.self, isGranted: false }
+  const reversed = catalog
+    .list('service')
+    .toReversed()
+    .map((it) => serviceView(reduceService(it, viewer)))
   const { routers } = compileServices(storedEdgeSettings(catalog), reversed)
   assert.deepEqual(
     routers.map(({ name, isInactive }) => `${name} ${isInactive}`),

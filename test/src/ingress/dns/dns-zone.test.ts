@@ -315,6 +315,14 @@ test('the name of the edge leads to a gateway that is not internal, or to the pu
   ])
 })
 
+test('on a node without the edge, its name leads to the nodes that serve it', () => {
+  const edgeAddresses = ['192.0.2.8', '192.0.2.9']
+  const networks = [network('web', 0, { 5: client })]
+  const own = new DnsZone({ version: 1, self, networks, edgeAddresses }, null, '192.0.2.7')
+  const result = own.resolve(own.clientAt('10.0.0.5') ?? assert.fail(), 'edge.mesh.internal', 'A')
+  assert.deepEqual(result, { kind: 'records', type: 'A', data: edgeAddresses, ttlSeconds: 5 })
+})
+
 test("other names go to a container's own servers, or else to the engine's", () => {
   const endpoints = { 2: { node: self }, 3: { node: self, dnsServers: ['192.0.2.1'] } }
   const networks = [network('na', 1, endpoints)]

@@ -204,3 +204,33 @@ test('renews an imported certificate name by name, and then removes it', async (
     return sources.join(' ') === 'acme,a.test acme,b.test'
   })
 })
+
+test('only the nodes of the edge get its keys, and only their receipts are awaited', async (t) => {
+  const { cluster } = await setUp(t)
+  const { self, nodeIds } = cluster.api.mesh
+  await waitFor('it has the keys', () => cluster.credentials !== null)
+  const former = cluster.credentials?.ticketKeys ?? []
+  const refused = await cluster.meshctl('edge', 'enable', '--constraint', 'node.labels.edge==true')
+  assert.match(refused.err, /no node meets node.labels.edge==true/)
+  const malformed = await cluster.meshctl('edge', 'enable', '--constraint', 'edge')
+  assert.match(malformed.err, /must be key==value/)
+
+  for (const node of nodeIds) if (node !== self) cluster.silentNodes.add(node)
+  assert.ok(cluster.silentNodes.size > 0)
+  const printed = await cluster.ok('edge', 'enable', '--constraint', `node.id==${self}`)
+  assert.match(printed, /^The edge is enabled on \w+: web/)
+  await cluster.route('web', 'a.test')
+  await cluster.waitFor('a.test', { Status: 'valid' })
+  assert.doesNotMatch(cluster.logged.join(), /have not confirmed/)
+
+  const id = nodeIds.find((node) => node !== self) ?? ''
+  await cluster.api.mesh.propose([{ kind: 'delete', ref: { kind: 'node', id }, ifVersion: null }])
+  await waitFor('the removal of a node replaces the ticket keys', () =>
+    (cluster.credentials?.ticketKeys ?? former).every((key) => !former.includes(key)),
+  )
+
+  await cluster.ok('edge', 'enable', '--constraint', `node.id!=${self}`)
+  await waitFor('the ingress of this manager has no keys', () => cluster.credentials === null)
+  assert.match(await cluster.ok('edge', 'enable', '--constraint', 'none'), /on every node/)
+  await waitFor('they are back', () => cluster.credentials?.certificates.length === 1)
+})

@@ -2,14 +2,15 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { nodeById, nodesOf } from '#model/node.ts'
 import { nodeStoppingMessage, type NodeRecord } from '#model/observed.ts'
+import { refusedNameOf } from '#model/cluster/node-names.ts'
 import { initialLeaderState } from '#manager/orchestrator/lost-nodes.ts'
 import { dataPathWarning } from '#manager/orchestrator/node-health.ts'
 import { FakeCluster, idOf } from '#test/support/fakes/fake-cluster.ts'
 
-/** One task of `web` on each node. */
+/** One task of `web` on each node. The first is the manager. */
 function createCluster(nodes: number): FakeCluster {
   const cluster = new FakeCluster()
-  for (let at = 1; at <= nodes; at++) cluster.addNode(`n${at}`)
+  for (let at = 1; at <= nodes; at++) cluster.addNode(`n${at}`, at === 1 ? { role: 'manager' } : {})
   cluster.addService('web', { Mode: { Replicated: { Replicas: nodes } } })
   cluster.converge()
   return cluster
@@ -161,6 +162,8 @@ test('global and pinned tasks stay on an unhealthy node', () => {
 
 const partitions: readonly [string, number, Record<string, string[]>, string[]][] = [
   ['one of two does not accept', 2, { n1: ['n2'] }, ['n2']],
+  ['the worker of two reports the manager', 2, { n2: ['n1'] }, []],
+  ['both workers report the manager', 3, { n2: ['n1'], n3: ['n1'] }, ['n1']],
   ['two cannot reach each other', 2, { n1: ['n2'], n2: ['n1'] }, []],
   ['one of three cannot connect out', 3, { n1: ['n2', 'n3'] }, []],
   ['one of three is cut off', 3, { n1: ['n2', 'n3'], n2: ['n1'], n3: ['n1'] }, ['n1']],
@@ -188,16 +191,65 @@ for (const [name, nodes, links, expected] of partitions) {
 test('a broken link that is blamed on no node is still shown', () => {
   const cluster = createCluster(3)
   block(cluster, { n1: ['n2'] })
-  assert.match(
-    dataPathWarning(cluster.view.observed, idOf('n2')) ?? '',
-    /^n1 cannot reach its data/,
-  )
-  assert.equal(dataPathWarning(cluster.view.observed, idOf('n3')), null)
+  assert.match(dataPathWarning(cluster.view, idOf('n2')) ?? '', /^n1 cannot reach its data/)
+  assert.equal(dataPathWarning(cluster.view, idOf('n3')), null)
 })
 
 test('the reports of a node that is cut off are not shown against the others', () => {
   const cluster = createCluster(3)
   block(cluster, { n1: ['n2', 'n3'], n2: ['n1'], n3: ['n1'] })
-  assert.match(dataPathWarning(cluster.view.observed, idOf('n1')) ?? '', /^n2, n3 cannot reach/)
-  assert.equal(dataPathWarning(cluster.view.observed, idOf('n2')), null)
+  assert.match(dataPathWarning(cluster.view, idOf('n1')) ?? '', /^n2, n3 cannot reach/)
+  assert.equal(dataPathWarning(cluster.view, idOf('n2')), null)
+})
+
+test('a node is not renamed to the name of another, and gets none of its pinned tasks', () => {
+  const cluster = createCluster(3)
+  const Placement = { Constraints: ['node.hostname==n1'] }
+  const TaskTemplate = { ContainerSpec: { Image: 'db' }, Placement }
+  cluster.addService('db', { Mode: { Global: {} }, TaskTemplate })
+  const rename = (names: Readonly<Record<string, string>>): string[] => {
+    for (const [name, Hostname] of Object.entries(names)) {
+      const description = cluster.nodeRecords.get(idOf(name))?.description
+      assert.ok(description !== undefined)
+      report(cluster, name, { description: { ...description, Hostname } })
+    }
+    cluster.converge()
+    return nodesOf(cluster.catalog).map(({ hostname }) => hostname)
+  }
+  assert.deepEqual(rename({ n2: 'N1' }), ['n1', 'n2', 'n3'])
+  assert.deepEqual([tasksOn(cluster, 'n1'), tasksOn(cluster, 'n2')], [2, 1])
+  assert.equal(refusedNameOf(cluster.view, idOf('n2')), 'N1')
+  assert.deepEqual(rename({ n2: 'free', n3: 'free' }), ['n1', 'free', 'n3'])
+  cluster.remove('node', idOf('n2'))
+  assert.deepEqual(rename({}), ['n1', 'free'])
+  assert.equal(refusedNameOf(cluster.view, idOf('n3')), undefined)
+})
+
+test('a node that joined under a name in use keeps it', () => {
+  const cluster = createCluster(2)
+  const description = cluster.nodeRecords.get(idOf('n1'))?.description
+  assert.ok(description !== undefined)
+  cluster.patchNode('n2', (node) => ({ ...node, Description: description }))
+  report(cluster, 'n2', { description })
+  cluster.converge()
+  assert.equal(nodeById(cluster.catalog, idOf('n2'))?.hostname, 'n1')
+  assert.equal(refusedNameOf(cluster.view, idOf('n2')), undefined)
+})
+
+test("a node's IP address becomes that of another only once the other has moved or died", () => {
+  const cluster = new FakeCluster()
+  for (const name of ['a', 'bb', 'ccc']) cluster.addNode(name)
+  const move = (hosts: Readonly<Record<string, string>>): string[] => {
+    for (const [name, host] of Object.entries(hosts)) {
+      const member = cluster.members.get(idOf(name)) ?? assert.fail()
+      const meta = { ...member.meta, controlAddress: `10.0.0.${host}:2377` }
+      cluster.members.set(member.id, { ...member, meta })
+    }
+    cluster.converge()
+    return nodesOf(cluster.catalog).map(({ address }) => address.slice('10.0.0.'.length))
+  }
+  assert.deepEqual(move({ bb: '1' }), ['1', '2', '3'])
+  assert.deepEqual(move({ a: '2' }), ['2', '1', '3'])
+  cluster.setMember('a', 'dead')
+  assert.deepEqual(move({ ccc: '2' }), ['2', '1', '2'])
 })

@@ -333,3 +333,15 @@ test('warns of a full ingress and of its own recent refusals, but not of fixed l
   assert.equal(loadFindings(0, 'source-share', 2 * dayMs), '')
   assert.equal(loadFindings(0, 'max-requests', 0), '')
 })
+
+function findingsWith(...nodes: { name: string; isDown: boolean }[]): string {
+  const selection = { constraints: ['node.labels.edge==true'], nodes }
+  const routes = { count: 1, broken: [], failingServers: [], labelledContainers: [], selection }
+  return findingsOf({ routes: { ...routes, conflicts: [], trust: [] } }).join()
+}
+
+test('reports that no running node serves the edge', () => {
+  assert.match(findingsWith(), /no running node serves the edge: none meets node.labels.edge==true/)
+  assert.match(findingsWith({ name: 'n2', isDown: true }), /only n2 can/)
+  assert.equal(findingsWith({ name: 'n2', isDown: true }, { name: 'n3', isDown: false }), '')
+})

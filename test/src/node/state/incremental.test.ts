@@ -213,6 +213,7 @@ test("a worker's projection and tables, and the ingress's copies, equal a full r
     const [routeDeriver, networkDeriver] = [new RouteDeriver(), new NetworkDeriver()]
     let last: { routes: RouteTable; networks: NetworkTable } | undefined
     let ingress: typeof last
+    let lastScope: string | undefined
     for (let step = 0; step < 120; step++) {
       const where = `seed ${seed}, step ${step}`
       for (let count = step % 3; count >= 0; count--) history.step()
@@ -221,7 +222,9 @@ test("a worker's projection and tables, and the ingress's copies, equal a full r
         upserts = [],
         removals = [],
       } = projection.advance(cluster.catalog) ?? {}
-      assert.equal(reset, step === 0, where)
+      const scope = meshPolicy.scopeOf?.(cluster.catalog, self)
+      assert.equal(reset, scope !== lastScope, where)
+      lastScope = scope
       mirror.follow(cluster, {
         index: cluster.catalog.index,
         reset,

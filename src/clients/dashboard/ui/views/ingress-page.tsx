@@ -31,12 +31,14 @@ export function IngressPage(): JSX.Element {
     ({ ID }) => ingress.data?.find(({ NodeID }) => NodeID === ID) ?? [],
   )
   const unreachable = reports.filter(({ Error }) => Error !== undefined)
+  const constraints = (routing.edge?.Enabled && routing.edge.Constraints?.join(' and ')) || ''
+  const served =
+    constraints === ''
+      ? 'Every node serves these ports and routes.'
+      : `Every node serves the published ports, and nodes with ${constraints} serve the edge.`
   return (
     <>
-      <PageHeader
-        title="Ingress"
-        note="Every node serves these ports and routes. Host-mode ports bypass the ingress."
-      />
+      <PageHeader title="Ingress" note={`${served} Host-mode ports bypass the ingress.`} />
       {unreachable.length > 0 && (
         <Notice tone="warn" title="Some nodes did not report:">
           {unreachable.map(({ NodeName, Error }) => `${NodeName}: ${Error}`).join('; ')}
@@ -45,7 +47,7 @@ export function IngressPage(): JSX.Element {
       <LabelProblems routers={routing.routers.data ?? []} />
       <Panel title="Ports">
         <Loaded from={ingress} what="the ports">
-          {() => <Ports reports={reports} />}
+          {() => <Ports reports={reports} hasEdgeNodes={constraints !== ''} />}
         </Loaded>
       </Panel>
       <Panel title="Routes" aside="Requests by node, since its ingress started">
@@ -96,7 +98,8 @@ function LabelProblems({ routers }: { routers: readonly ApiRouter[] }): JSX.Elem
 
 const keyOfPort = ({ Port, Protocol }: ApiIngressPort): string => `${Port}/${Protocol}`
 
-function Ports({ reports }: { reports: readonly ApiIngress[] }): JSX.Element {
+function Ports(props: { reports: readonly ApiIngress[]; hasEdgeNodes: boolean }): JSX.Element {
+  const { reports, hasEdgeNodes } = props
   const indexOf = (ports: readonly ApiIngressPort[]) =>
     new Map(ports.map((port) => [keyOfPort(port), port]))
   const rows = [...indexOf(reports.flatMap(({ Ports }) => Ports)).values()]
@@ -107,9 +110,16 @@ function Ports({ reports }: { reports: readonly ApiIngress[] }): JSX.Element {
       </Empty>
     )
   }
-  const byNode = reports.map(({ NodeName, Ports }): TableColumn<ApiIngressPort> => {
+  const byNode = reports.map(({ NodeName, Ports, Error }): TableColumn<ApiIngressPort> => {
     const ports = indexOf(Ports)
-    return { title: NodeName, class: 'wrap', cell: (row) => portState(ports.get(keyOfPort(row))) }
+    const isLeftOut = hasEdgeNodes && !Error && Ports.every(({ ServiceID }) => ServiceID !== '')
+    const cell = (row: ApiIngressPort): JSX.Element =>
+      isLeftOut && row.ServiceID === '' ? (
+        <Status tone="idle">not an edge node</Status>
+      ) : (
+        portState(ports.get(keyOfPort(row)))
+      )
+    return { title: NodeName, class: 'wrap', cell }
   })
   const columns: TableColumn<ApiIngressPort>[] = [
     { title: 'Port', cell: (port) => <b>{keyOfPort(port)}</b> },

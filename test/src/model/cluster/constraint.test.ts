@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { nodeView, type NodeView } from '#model/node.ts'
-import { validateConstraint, parseConstraint, satisfies } from '#manager/scheduler/constraint.ts'
+import { validateConstraint, parseConstraint, satisfies } from '#model/cluster/constraint.ts'
 import { FakeCluster, idOf } from '#test/support/fakes/fake-cluster.ts'
 
 /** A manager with node labels, an engine label and the address 10.1.2.3. */

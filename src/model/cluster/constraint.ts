@@ -1,6 +1,6 @@
 // Placement constraints, such as `node.labels.zone==a`.
 import { isInRanges, parseIpRange } from '#mesh/base/ip-address.ts'
-import type { NodeView } from '#model/node.ts'
+import type { NodeView } from '../node.ts'
 
 /**
  * A constraint in Swarm's grammar, `key==value` or `key!=value`. Only label names are

@@ -1,0 +1,31 @@
+// A node may join under any name, but not change its name to that of another node: it would get
+// the tasks that `node.hostname` pins there, and their secrets.
+import type { NodeId } from '#mesh/base/ids.ts'
+import { nodeById, nodesOf, type NodeView } from '../node.ts'
+import type { ClusterView } from '../observed.ts'
+
+/** Constraints ignore case too. */
+const isNamed = ({ name, hostname }: NodeView, wanted: string): boolean =>
+  [name, hostname].some((each) => each.toLowerCase() === wanted.toLowerCase())
+
+/** Returns the other node that keeps `node` from being renamed to `name`, if there is one. */
+export function findNameHolder(
+  node: NodeView,
+  name: string,
+  nodes: () => readonly NodeView[],
+): NodeView | undefined {
+  if (name.toLowerCase() === node.hostname.toLowerCase()) return undefined
+  return nodes().find((other) => other.id !== node.id && isNamed(other, name))
+}
+
+/** Returns the hostname that a node reports, if it is refused. */
+export function refusedNameOf({ catalog, observed }: ClusterView, id: NodeId): string | undefined {
+  const node = nodeById(catalog, id)
+  const reported = observed.nodes.get(id)?.description.Hostname
+  if (node === undefined || reported === undefined) return undefined
+  return findNameHolder(node, reported, () => nodesOf(catalog)) && reported
+}
+
+/** Words a refusal for the status of the node. */
+export const describeRefusedName = (name: string): string =>
+  `was not renamed to ${name}, because another node has that name`
