@@ -183,6 +183,7 @@ export const notInRotation: Readonly<Record<string, string>> = {
   'test/long/clients/clients.test.ts': 'it needs Ansible and Terraform, and takes minutes',
   'test/long/dashboard/browser.test.ts': 'it measures CPU time',
   'test/long/doctor/hosts.test.ts': 'it waits for the doctor for several minutes',
+  'test/long/edge/edge-nodes.test.ts': 'it needs a cluster of its own',
   'test/long/engines.test.ts': 'its long scenarios rotate one by one',
   'test/long/exec-memory.test.ts': 'it needs valgrind, and takes minutes',
   'test/long/hosts/example-stack.test.ts': 'it builds Debian systems, and takes minutes',
@@ -265,10 +266,12 @@ export function longPlan(seed: string, isSelected: Filter): Plan {
     MESH_SEED: seed,
     MESH_SIM_CPU_SECONDS: '120',
     MESH_SIM_CONTROL_SEEDS: '30',
+    MESH_SIM_HOSTILE_SEEDS: '100',
     MESH_FUZZ_INPUTS: '100000',
   }
   const jobs = (files: readonly string[]): Job[] => longJobsOf(files.filter(isSelected), env)
-  const computed = ['test/sim/raft.test.ts', 'test/sim/control.test.ts', ...fuzzFiles]
+  const simulations = ['raft', 'control', 'hostile'].map((name) => `test/sim/${name}.test.ts`)
+  const computed = [...simulations, ...fuzzFiles]
   const alone = [...longFiles, ...slowOnBothEngines]
   return [[{ jobs: jobs(computed), concurrency: 2 }], [{ jobs: jobs(alone), concurrency: 1 }]]
 }

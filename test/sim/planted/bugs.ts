@@ -7,6 +7,8 @@ export interface PlantedBug {
   readonly replace: string
   /** The control simulation must find it by a rule for data. Other bugs are for that of Raft. */
   readonly isAboutData?: true
+  /** The simulation with a hostile worker must find it. */
+  readonly isAboutTrust?: true
 }
 
 /** Bugs that the simulations must detect. They show that the checks and faults are effective. */
@@ -120,5 +122,54 @@ export const plantedBugs: readonly PlantedBug[] = [
     find: "    other.desired === 'remove' ||\n",
     replace: '',
     isAboutData: true,
+  },
+  {
+    name: 'a signature does not cover the kind of a statement',
+    file: 'mesh/membership/signatures.ts',
+    find: '[kind, node, incarnation,',
+    replace: '[node, incarnation,',
+    isAboutTrust: true,
+  },
+  {
+    name: "another node's verdict makes a member dead",
+    file: 'mesh/membership/state-merge.ts',
+    find: "known.isReportedDead ||= kind === 'dead'",
+    replace: "if (kind === 'dead') return this.declareDead(known, nowMs)",
+    isAboutTrust: true,
+  },
+  {
+    name: "a relay's ack needs no signature",
+    file: 'mesh/membership/prober.ts',
+    find: 'if (!signer.isSignedBy(subject, relayedAckText(self, seq), proof)) return null',
+    replace: '',
+    isAboutTrust: true,
+  },
+  {
+    name: 'a worker may relay the records of other nodes',
+    file: 'mesh/node/gossip/discovery-driver.ts',
+    find: 'const mayRelay = this.#deps.signer.isManager(sender)',
+    replace: 'const mayRelay = true',
+    isAboutTrust: true,
+  },
+  {
+    name: 'a replayed record undoes its deletion',
+    file: 'mesh/discovery/writer-log.ts',
+    find: 'if (record.version <= this.#coverage.through) continue',
+    replace: '',
+    isAboutTrust: true,
+  },
+  {
+    name: "one worker's report evicts a node",
+    file: 'src/manager/orchestrator/node-health.ts',
+    find: 'votes > 1 ||',
+    replace: 'votes > 0 ||',
+    isAboutTrust: true,
+  },
+  {
+    name: 'a node may take the name of another',
+    file: 'src/manager/orchestrator/node-status.ts',
+    find: 'holder === undefined ? stated',
+    replace: 'true ? stated',
+    isAboutTrust: true,
   },
 ]

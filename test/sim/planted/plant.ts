@@ -36,7 +36,8 @@ export async function searchForBug(
     }
     await symlink(join(root, 'node_modules'), join(folder, 'node_modules'))
     await plant(bug, folder)
-    return await runSearch(folder, options, bug.isAboutData ? 'control' : 'raft')
+    const simulation = bug.isAboutData ? 'control' : bug.isAboutTrust ? 'hostile' : 'raft'
+    return await runSearch(folder, options, simulation)
   } finally {
     await rm(folder, { recursive: true })
   }
@@ -53,7 +54,7 @@ async function plant({ name, file, find, replace }: PlantedBug, folder: string):
 async function runSearch(
   folder: string,
   options: BugSearchOptions,
-  simulation: 'control' | 'raft',
+  simulation: 'control' | 'hostile' | 'raft',
 ): Promise<BugSearchResult> {
   const script = join(folder, 'test/sim/planted/bug-search.ts')
   const args = [script, String(options.failuresWanted), String(options.cpuSeconds), simulation]

@@ -1,0 +1,26 @@
+import assert from 'node:assert/strict'
+import { test } from 'node:test'
+import { firstSeed } from '../support/failed-seeds.ts'
+import { fakeRecordSigner } from '../support/fakes/record-signer.ts'
+import { HostileSearch, simulateHostileWorker } from './hostile/simulation.ts'
+
+/** From seed 1 on, the clusters have two, three, four and five nodes in turn. */
+const seeds = Number(process.env['MESH_SIM_HOSTILE_SEEDS'] ?? 2)
+
+test("a worker's messages change no other node's address, state, tasks or routes", async () => {
+  const search = new HostileSearch({ firstSeed, seeds, cpuSeconds: Infinity, failuresWanted: 1 })
+  await search.run()
+  const [failed] = search.failed
+  assert.deepEqual(failed?.violations ?? [], [], `seed ${failed?.seed}`)
+  assert.ok(search.messages > seeds * 1000, `${search.messages} messages`)
+})
+
+// `test/long/planted-bugs.test.ts` plants more in the source.
+test('the simulation finds a node that accepts any signature', async () => {
+  const { violations } = await simulateHostileWorker(2, (self, managers) => ({
+    ...fakeRecordSigner(self, managers),
+    isSignedBy: () => true,
+  }))
+  const rules = new Set(violations.map(({ rule }) => rule))
+  assert.ok(rules.has('address') && rules.has('state'), [...rules].join())
+})

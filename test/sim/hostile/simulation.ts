@@ -1,0 +1,257 @@
+// One run with a hostile worker. Membership, the gossip of records, the store, the orchestrator and
+// the derivation of routes are the real ones. Whatever the worker sends, no other node's address,
+// state, tasks or routes may change, and the crash of another node must still be detected.
+import type { NodeId } from '#mesh/base/ids.ts'
+import { silentLog } from '#mesh/base/log.ts'
+import { SeededRandom } from '#mesh/base/random.ts'
+import { DiscoveryDriver } from '#mesh/node/gossip/discovery-driver.ts'
+import { MembershipDriver } from '#mesh/node/gossip/membership-driver.ts'
+import type { RecordSigner } from '#mesh/node/gossip/record-signer.ts'
+import { reconcile } from '#manager/orchestrator/reconcile.ts'
+import { toJson } from '#model/catalog-object.ts'
+import { nodesOf } from '#model/node.ts'
+import type { ClusterView } from '#model/observed.ts'
+import { deriveRoutes } from '#node/routing/derive-routes.ts'
+import { ClusterStore } from '#node/state/cluster-store.ts'
+import { FakeClock, settleMicrotasks } from '#test/support/fakes/fake-clock.ts'
+import { FakeCluster } from '#test/support/fakes/fake-cluster.ts'
+import { MemoryNetwork, type MemoryHost } from '#test/support/fakes/memory-network.ts'
+import { fakeRecordSigner } from '#test/support/fakes/record-signer.ts'
+import { Trace } from '../digest.ts'
+import { EventCounts, SeedSearch, type SeedResult, type Violation } from '../seed-search.ts'
+import { HostileWorker } from './hostile-worker.ts'
+
+/** Longer than the leader waits before it gives up a node whose data path is unreachable. */
+const attackMs = 36_000
+const messagePeriodMs = 25
+const checkPeriodMs = 1000
+/** Of three nodes, only the hostile one could confirm a suspicion. Without that, it lasts 7.2 s. */
+const detectionMs = 10_000
+
+/** The result of one seed. */
+export interface HostileOutcome extends SeedResult {
+  readonly messages: number
+}
+
+/** Returns the signer of a node, given the managers. */
+export type SignerFactory = (self: NodeId, managers: readonly NodeId[]) => RecordSigner
+
+interface GossipingNode {
+  readonly id: NodeId
+  readonly host: MemoryHost
+  readonly signer: RecordSigner
+  readonly membership: MembershipDriver
+  readonly discovery: DiscoveryDriver
+  readonly store: ClusterStore
+}
+
+/** The first node is the manager, and the last one is hostile. */
+class HostileWorld {
+  readonly clock = new FakeClock(settleMicrotasks)
+  readonly cluster: FakeCluster
+  readonly network: MemoryNetwork
+  readonly violations: Violation[] = []
+  readonly honest: readonly GossipingNode[]
+  readonly worker: HostileWorker
+  readonly #workerId: NodeId
+  readonly #random: SeededRandom
+
+  constructor(seed: number, signerOf: SignerFactory) {
+    const { clock } = this
+    const random = (this.#random = new SeededRandom(seed))
+    const cluster = (this.cluster = createCluster(seed))
+    this.network = new MemoryNetwork({ clock, random, jitterMs: 4 })
+    const ids = [...cluster.members.keys()]
+    this.#workerId = ids.at(-1) as NodeId
+    const nodes = ids.map((id) => this.#start(id, signerOf(id, ids.slice(0, 1))))
+    this.honest = nodes.slice(0, -1)
+    this.worker = new HostileWorker({ ...(nodes.at(-1) as GossipingNode), cluster, clock, random })
+  }
+
+  report(rule: string, detail: string): void {
+    this.violations.push({ rule, detail, atMs: this.clock.monotonicMs() })
+  }
+
+  /** Runs a pass of the leader, and the agents. */
+  reconcile(): void {
+    const { cluster } = this
+    cluster.advance(checkPeriodMs)
+    const { nowMs, leaderState: state } = cluster
+    const view = this.#viewOf(this.honest[0] as GossipingNode)
+    const result = reconcile({ view, nowMs, random: this.#random, state })
+    cluster.leaderState = result.state
+    if (result.changes.length > 0) cluster.apply(result.changes)
+  }
+
+  /** Describes, by rule, everything that the hostile worker must not change. */
+  describe(): Record<string, string> {
+    const isOther = ({ node }: { readonly node: NodeId | null }): boolean => node !== this.#workerId
+    const nodes = nodesOf(this.cluster.catalog)
+    const routes = this.honest.map((it) => {
+      const { listeners, peers } = deriveRoutes({ view: this.#viewOf(it), self: it.id, version: 1 })
+      return [listeners.map(({ endpoints }) => endpoints.filter(isOther)), peers.filter(isOther)]
+    })
+    const records = this.honest.map(({ discovery }) =>
+      discovery
+        .records()
+        .filter(isOther)
+        .map(({ node, key, value }) => JSON.stringify([node, key, value]))
+        .sort(),
+    )
+    return {
+      nodes: JSON.stringify(nodes.filter(({ id }) => id !== this.#workerId)),
+      tasks: JSON.stringify(this.cluster.tasks.map(({ body }) => body)),
+      routes: JSON.stringify(routes),
+      records: JSON.stringify(records),
+    }
+  }
+
+  /** Checks every change of a member, however short. Returns a function that ends the checks. */
+  watchMembers(): () => void {
+    const stops = this.honest.map(({ id: by, membership }) => {
+      membership.onDuplicateIdentity((at) => this.report('identity', `${by} is also at ${at}`))
+      return membership.watch((members) => {
+        for (const { id, state, meta } of members.filter((it) => it.id !== this.#workerId)) {
+          const isSame = JSON.stringify(meta) === JSON.stringify(this.cluster.members.get(id)?.meta)
+          if (!isSame) this.report('address', `${by} has ${id} at ${meta.gossipAddress}`)
+          if (state !== 'alive') this.report('state', `${by} sees ${id} as ${state}`)
+        }
+      })
+    })
+    return () => {
+      for (const stop of stops) stop()
+    }
+  }
+
+  #viewOf({ store }: GossipingNode): ClusterView {
+    return { catalog: this.cluster.catalog, observed: store.view.observed }
+  }
+
+  #start(id: NodeId, signer: RecordSigner): GossipingNode {
+    const { clock, cluster } = this
+    const seeds = [...cluster.members.values()]
+    const { meta } = seeds.find((it) => it.id === id) as (typeof seeds)[number]
+    const host = this.network.attach(id, meta.gossipAddress)
+    if (id === this.#workerId) this.#tap(host)
+    const deps = { ...host, signer, clock, random: this.#random, log: silentLog }
+    const membership = new MembershipDriver({ ...deps, eventLoopDelayMs: null }, { self: id, meta })
+    const discovery = new DiscoveryDriver(
+      { ...deps, isMember: () => true },
+      { self: id, epoch: clock.nowMs(), discovery: { tombstoneMs: 1000 } },
+    )
+    host.transport.onConnection((node, event) => membership.connectionEvent(node, event))
+    host.transport.setTargets(seeds.map((it) => ({ node: it.id, peerId: it.id, address: '' })))
+    membership.join(seeds)
+    discovery.publish('node/status', toJson(cluster.nodeRecords.get(id) ?? {}))
+    for (const [task, { node, record }] of cluster.records) {
+      if (node === id) discovery.publish(`task/${task}`, toJson(record))
+    }
+    // A replay of the first broadcast must not bring this one back.
+    discovery.publish('deleted', 1)
+    clock.after(500, () => discovery.publish('deleted', null))
+    const store = new ClusterStore({
+      watchCatalog: () => () => {},
+      watchMembers: (listener) => membership.watch(listener),
+      watchRecords: (listener) => discovery.watch(listener),
+    })
+    return { id, host, signer, membership, discovery, store }
+  }
+
+  /** Shows the hostile worker what its honest software receives. */
+  #tap({ datagrams, transport }: MemoryHost): void {
+    const onPacket = datagrams.onPacket.bind(datagrams)
+    datagrams.onPacket = (listener) =>
+      onPacket((from, packet) => {
+        this.worker.onPacket(from, packet)
+        listener(from, packet)
+      })
+    const onPublished = transport.onPublished.bind(transport)
+    transport.onPublished = (topic, listener) =>
+      onPublished(topic, (bytes) => {
+        this.worker.onBroadcast(bytes)
+        listener(bytes)
+      })
+  }
+}
+
+/** Two to five nodes with a published service on each, and a service that is pinned to the first. */
+function createCluster(seed: number): FakeCluster {
+  const cluster = new FakeCluster(seed)
+  const count = 2 + ((seed - 1) % 4)
+  // The length of its name decides the address of a node.
+  for (let at = 1; at <= count; at++) {
+    cluster.addNode('n'.repeat(at), { role: at === 1 ? 'manager' : 'worker' })
+  }
+  const Ports = [{ Protocol: 'tcp', TargetPort: 80, PublishedPort: 8080 }] as const
+  cluster.addService('web', { Mode: { Replicated: { Replicas: count } }, EndpointSpec: { Ports } })
+  const Placement = { Constraints: ['node.hostname==n'] }
+  const TaskTemplate = { ContainerSpec: { Image: 'db' }, Placement }
+  cluster.addService('pinned', { Mode: { Global: {} }, TaskTemplate })
+  cluster.converge()
+  return cluster
+}
+
+/** Simulates one seed. It stops early at the first violation. */
+export async function simulateHostileWorker(
+  seed: number,
+  signerOf: SignerFactory = fakeRecordSigner,
+): Promise<HostileOutcome> {
+  const world = new HostileWorld(seed, signerOf)
+  const { clock, violations, worker } = world
+  await clock.run(4000)
+  world.reconcile()
+  const expected = world.describe()
+  if (!expected['routes']?.includes('"targetPort":80')) world.report('setup', 'there is no route')
+  const stopWatching = world.watchMembers()
+  clock.every(messagePeriodMs, () => worker.act())
+  for (let ms = 0; ms < attackMs && violations.length === 0; ms += checkPeriodMs) {
+    await clock.run(checkPeriodMs)
+    world.reconcile()
+    for (const [rule, found] of Object.entries(world.describe())) {
+      if (found !== expected[rule]) world.report(rule, `${expected[rule]} became ${found}`)
+    }
+  }
+  stopWatching()
+  if (violations.length === 0) await checkDetection(world)
+  const trace = new Trace()
+  trace.record(`${worker.sent} ${violations.length}`)
+  return {
+    seed,
+    simulatedMs: clock.monotonicMs(),
+    messages: worker.sent,
+    elections: 0,
+    faults: new EventCounts(),
+    trace: trace.hash,
+    violations,
+  }
+}
+
+/** The hostile worker cannot keep a crashed node alive. */
+async function checkDetection(world: HostileWorld): Promise<void> {
+  const [manager, victim] = world.honest
+  if (manager === undefined || victim === undefined) return
+  world.worker.coverUp()
+  await world.clock.run(checkPeriodMs)
+  victim.membership.stop()
+  world.network.crash(victim.id, 'silent')
+  await world.clock.run(detectionMs)
+  const state = manager.membership.members().find(({ id }) => id === victim.id)?.state
+  if (state !== 'dead') world.report('detection', `a crashed node is still ${state}`)
+}
+
+/** Runs the simulation over many seeds. */
+export class HostileSearch extends SeedSearch<HostileOutcome> {
+  messages = 0
+
+  protected simulate(seed: number): Promise<HostileOutcome> {
+    return simulateHostileWorker(seed)
+  }
+
+  protected count({ messages }: HostileOutcome): void {
+    this.messages += messages
+  }
+
+  protected summaryLines(): readonly string[] {
+    return [`${this.messages} messages of a hostile worker`]
+  }
+}
