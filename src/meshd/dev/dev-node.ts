@@ -66,6 +66,8 @@ function spawnDaemon(node: DevNode, dir: string, options: DevNodeOptions): Child
   flags.push('--listen-addr', node.address, '--runtime', options.runtime)
   flags.push('--docker-socket', options.dockerSocket, '--ingress-workers', '1')
   flags.push('--host-commands', options.allowHostCommands === true ? 'allow' : 'deny')
+  // The nodes listen only on loopback, and start sooner without a launcher.
+  flags.push('--ingress-user', 'root')
   const log = openSync(node.logPath, 'a', 0o600)
   const main = entryScripts.meshd
   // The token goes in the environment, because every user of the machine can read arguments.

@@ -5,7 +5,6 @@ import { inNetworkNamespace } from '#platform/kernel/network-namespace.ts'
 import type { ResolverQuery } from '#wire/ingress-message.ts'
 import type { NetworkTable } from '#wire/tables/network-table.ts'
 
-const dnsPort = 53
 /** As long as the ingress waits. */
 const timeoutMs = 4000
 const maxInFlight = 512
@@ -18,11 +17,13 @@ const maxInFlight = 512
 export class ContainerResolvers {
   readonly #clock: Clock
   readonly #table: () => NetworkTable | null
+  readonly #port: number
   /** `PID SERVER` for each resolver. */
   readonly #allowed = new WeakMap<NetworkTable, ReadonlySet<string>>()
   #inFlight = 0
 
-  constructor(clock: Clock, table: () => NetworkTable | null) {
+  constructor(clock: Clock, table: () => NetworkTable | null, port = 53) {
+    this.#port = port
     this.#clock = clock
     this.#table = table
   }
@@ -41,7 +42,7 @@ export class ContainerResolvers {
     try {
       inNetworkNamespace(pid, () => socket.bindSync())
       socket.once('connect', () => socket.send(Buffer.from(message, 'base64')))
-      socket.connect(dnsPort, host)
+      socket.connect(this.#port, host)
       return await promise
     } catch {
       return null

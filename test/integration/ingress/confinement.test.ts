@@ -2,6 +2,7 @@
 
 import assert from 'node:assert/strict'
 import { spawn } from 'node:child_process'
+import { createSocket } from 'node:dgram'
 import { once } from 'node:events'
 import { chmodSync, mkdirSync, mkdtempSync, readdirSync, readFileSync } from 'node:fs'
 import { rmSync, writeFileSync } from 'node:fs'
@@ -10,6 +11,8 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { text } from 'node:stream/consumers'
 import { after, describe, test } from 'node:test'
+import { nodeId } from '#mesh/base/ids.ts'
+import { ContainerResolvers } from '#node/ingress-control/container-resolvers.ts'
 import { IngressSupervisor } from '#node/ingress-control/ingress-supervisor.ts'
 import { chooseIngressUser } from '#node/ingress-control/ingress-user.ts'
 import type { Confinement } from '#platform/kernel/confinement.ts'
@@ -19,6 +22,8 @@ import { TestCluster } from '#test/mesh/identity/test-cluster.ts'
 import { buildTable, endpointOf, taskAt } from '#test/src/ingress/test-routes.ts'
 import { freePort, roundTrip, TestTasks } from '#test/src/ingress/test-tasks.ts'
 import { eventually, waitFor } from '#test/support/eventually.ts'
+import { FakeClock } from '#test/support/fakes/fake-clock.ts'
+import { networkOf } from '#test/support/overlay/frames.ts'
 import { useReleasedIngress } from '#test/support/package/released-ingress.ts'
 import { supervisorOptions } from './supervisor-options.ts'
 
@@ -141,6 +146,32 @@ describe('a confined ingress', { skip: chosen === null && 'needs root' }, () => 
     chmodSync(path, 0o644)
     const [confinedUid, , isRead] = (await runConfined(script, env)) as unknown[]
     assert.deepEqual([confinedUid, isRead], [user.uid, true])
+  })
+
+  test('has the daemon query only the resolvers that the network table lists', async (t) => {
+    const server = createSocket('udp4')
+    t.after(() => server.close())
+    server.on('message', (message, from) => server.send(message, from.port, from.address))
+    await once(server.bind(0, '127.0.0.1'), 'listening')
+    const self = nodeId('n'.repeat(25))
+    const container = {
+      id: 'c',
+      node: self,
+      address: '10.60.0.5',
+      state: 'ready',
+      names: [],
+    } as const
+    const query = { pid: process.pid, host: '127.0.0.1', message: btoa('query') }
+    const responseIfListed = (resolverPid: number, host: string): Promise<string | null> => {
+      const endpoints = [{ ...container, resolverPid, dnsServers: [host] }]
+      const table = { version: 1, self, networks: [networkOf('back', '10.60.0', { endpoints })] }
+      return new ContainerResolvers(new FakeClock(), () => table, server.address().port).query(
+        query,
+      )
+    }
+    assert.equal(await responseIfListed(query.pid, query.host), query.message)
+    assert.equal(await responseIfListed(1, query.host), null)
+    assert.equal(await responseIfListed(query.pid, '127.0.0.11'), null)
   })
 
   test('has no privileges in any thread, and is replaced if it stops by itself', async (t) => {

@@ -11,7 +11,7 @@ import {
 } from '#node/network/engine-plan.ts'
 import { planDnsAccess } from '#node/network/dns-access.ts'
 import { isEngineLocal, localSubnetsOf } from '#node/network/host-support.ts'
-import { planLinks, type HostLink } from '#node/network/link-plan.ts'
+import { planLinks, tapsOfOthers, type HostLink } from '#node/network/link-plan.ts'
 import { planRoutes } from '#node/network/route-plan.ts'
 import type { OverlayNetwork } from '#wire/tables/network-table.ts'
 import { network, peer, self, table } from './test-network.ts'
@@ -175,5 +175,17 @@ test('DNS gets an iptables rule only behind a firewall, and only while there are
   assert.deepEqual(
     planDnsAccess(listing, false),
     added.map((rule) => rule.replace('-I', '-D')),
+  )
+})
+
+test("a TAP device of another user or of none is given to the ingress's user", () => {
+  const links = [undefined, 'root', 60_800, 'meshd-ingress', 999].map((user, at) => ({
+    ifname: `mt-${String(at).repeat(12)}`,
+    flags: [],
+    linkinfo: { info_data: user === undefined ? {} : { user } },
+  }))
+  assert.deepEqual(
+    tapsOfOthers([...links, { ifname: 'tap0', flags: [] }], { uid: 999, name: 'meshd-ingress' }),
+    links.slice(0, 3).map(({ ifname }) => ifname),
   )
 })
