@@ -277,7 +277,9 @@ export async function holdConnections(
     [2377, 'http/1.1'],
     [4789, 'mesh-tunnel/3'],
   ] as const) {
-    const socket = connectTls({ ...clientTlsOptions(identity, { alpn: [alpn] }), host, port })
+    // OpenSSL rejects the delegated certificate of the data path.
+    const options = { ...clientTlsOptions(identity, { alpn: [alpn] }), rejectUnauthorized: false }
+    const socket = connectTls({ ...options, host, port })
     socket.on('error', () => {}).resume()
     await new Promise((resolve) => socket.once('secureConnect', resolve))
     ended.push(new Promise((resolve) => socket.once('close', resolve)))
