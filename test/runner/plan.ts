@@ -122,7 +122,7 @@ const batchedFolders =
   /^test\/(mesh\/(identity|node|transport)|src\/(api|clients\/(compose|meshctl)|ingress(?!\/(dns|overlay))|meshd\/config|model|node\/(agent|state)))\//
 /** These tests measure or limit the memory or the file descriptors of their process. */
 const needsOwnProcess = /\/(allocations|resource-exhaustion|slow-clients|udp\/flow)\.test\.ts$/
-const topLevelAwait = /^(const .* = |for )?await /m
+const topLevelAwait = /^(const .* = \[?|for )?await /m
 const maxBatchFiles = 10
 
 const isBatched = (file: string): boolean =>

@@ -26,7 +26,6 @@ export const promises: Readonly<Record<string, string>> = {
   'the example stack': 'the example stack is deployed and updated with both CLIs',
   'a database loses no write': 'PostgreSQL keeps every confirmed write and never runs twice',
   'the dashboard in Chromium': 'scaling a service in the browser makes its tiles appear',
-  'one source cannot use up a node': 'a node that is nearly full refuses its heaviest source',
   'an unprivileged ingress': 'cannot use the data directory, a unix socket',
   'one source cannot use up a node': 'a node that is nearly full refuses its heaviest source',
   'the package': 'an upgrade keeps tasks, connections, the settings and the files in use',
