@@ -69,7 +69,8 @@ const logOptions = {
 }
 const unsentLog = new LogTail()
 // This also ignores errors of the terminal or pipe, which may close when the daemon exits.
-const log = createLog({ ...logOptions, tail: unsentLog }).child('ingress')
+const rootLog = createLog({ ...logOptions, tail: unsentLog })
+const log = rootLog.child('ingress')
 const accessLog = new StreamedLog({ ...logOptions, area: 'access', message: 'request' })
 
 // Several workers need a kernel that balances connections across SO_REUSEPORT listeners.
@@ -97,7 +98,7 @@ const dns = new DnsServer({
   hostServers: watchNameServers('/etc/resolv.conf', systemClock),
   clock: systemClock,
   random: systemRandom,
-  log: log.child('dns'),
+  log: rootLog.child('dns'),
 })
 let hasReportedLoaded = false
 
