@@ -36,6 +36,7 @@ const service = z.object({
   aliases: z.array(z.string()),
   vip: z.ipv4().exactOptional(),
   listsUnhealthyTasks: z.boolean().exactOptional(),
+  prefersLocal: z.boolean().exactOptional(),
 })
 
 const network: z.ZodType<OverlayNetwork> = z.object({

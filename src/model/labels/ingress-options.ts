@@ -9,6 +9,7 @@ export interface IngressOptions {
   readonly protocol: 'tcp' | 'http'
   /** The default is `p2c`, power of two choices. */
   readonly balance: 'p2c' | 'least' | 'round-robin' | 'source-hash'
+  /** From `mesh.prefer`, which applies to the whole service. */
   readonly prefer: 'any' | 'local'
   readonly proxyProtocol: 'none' | 'v1' | 'v2'
   /** `client-address=hide`: tasks are dialled from their gateway's address, not the client's. */
@@ -100,10 +101,6 @@ export const ingressOptions: Readonly<Record<string, OptionSpec>> = {
   protocol: {
     description: 'With http, the ingress balances each request. Default: tcp.',
     ...enumOption({ tcp: { protocol: 'tcp' }, http: { protocol: 'http' } }),
-  },
-  prefer: {
-    description: 'local prefers the tasks on the node that the client connected to. Default: any.',
-    ...enumOption({ any: { prefer: 'any' }, local: { prefer: 'local' } }),
   },
   balance: {
     description: 'How a task is picked. Default: the less loaded of two random tasks.',
@@ -297,7 +294,6 @@ function sampleRateOption(toOptions: (every: number) => Partial<IngressOptions>)
 
 /** The options that also apply to a published UDP port. */
 export const udpOptions: readonly string[] = [
-  'prefer',
   'balance',
   'client-address',
   'listen',

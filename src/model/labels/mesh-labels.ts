@@ -40,6 +40,8 @@ export interface MeshLabels {
   readonly isStopped: boolean
   /** `mesh.discovery=started`: DNS lists a task before its first health check passes. */
   readonly listsUnhealthyTasks: boolean
+  /** `mesh.prefer=local`: a node sends traffic to its own ready tasks, if it has any. */
+  readonly prefersLocal: boolean
   /** The API rejects a spec that has any. */
   readonly problems: readonly LabelProblem[]
 }
@@ -87,6 +89,7 @@ const drainLabel = 'mesh.drain'
 const deadlineLabel = 'mesh.update.deadline'
 const rescheduleLabel = 'mesh.reschedule'
 const discoveryLabel = 'mesh.discovery'
+const preferLabel = 'mesh.prefer'
 const publishLabel = `${containerLabelPrefix}publish`
 
 interface ServiceLabelSpec {
@@ -122,6 +125,14 @@ export const serviceLabels: ReadonlyMap<string, ServiceLabelSpec> = new Map(
         ['healthy', 'started'].includes(value)
           ? { kind: 'valid' }
           : malformedLabel(label, value, ['healthy', 'started']),
+    },
+    [preferLabel]: {
+      description:
+        "With local, virtual IPs, published ports and routes use a ready task on the caller's node if there is one. Default: any.",
+      parse: (label, value) =>
+        ['any', 'local'].includes(value)
+          ? { kind: 'valid' }
+          : malformedLabel(label, value, ['any', 'local']),
     },
     [routeLabel]: {
       description:
@@ -208,6 +219,7 @@ export function parseMeshLabels(labels: Readonly<Record<string, string>>): MeshL
     jobTimeoutMs: durations.get(jobTimeoutLabel) || null,
     isStopped: isStopped(labels),
     listsUnhealthyTasks: labels[discoveryLabel] === 'started',
+    prefersLocal: labels[preferLabel] === 'local',
     problems,
   }
 }
@@ -350,6 +362,8 @@ function findProtocolMismatches(
 
 function unknownLabel(label: string): ParsedLabel {
   return problem('unknown', label, () => {
+    // Version 0.5 had this option for each port.
+    if (label.endsWith('.prefer')) return `${label}: unknown; did you mean ${preferLabel}?`
     const port = portDigits.exec(label)?.[0] ?? '<published port>'
     const portLabels = Object.keys(ingressOptions).map((option) => `mesh.ingress.${port}.${option}`)
     const valid = label.startsWith('mesh.ingress.')

@@ -30,6 +30,7 @@ export interface VirtualIp {
   readonly network: OverlayNetwork
   readonly address: string
   readonly backends: readonly NetworkEndpoint[]
+  readonly prefersLocal?: boolean
 }
 
 const anyBridge = '"mb-*"'
@@ -47,8 +48,15 @@ export function virtualIpsOf(networks: readonly OverlayNetwork[]): VirtualIp[] {
   return networks.flatMap((network) => {
     const live = network.endpoints.filter(({ state }) => state !== 'down')
     const byService = Map.groupBy(live, ({ serviceId }) => serviceId)
-    return network.services.flatMap(({ id, vip }) =>
-      vip === undefined ? [] : { network, address: vip, backends: byService.get(id) ?? [] },
+    return network.services.flatMap(({ id, vip, prefersLocal }) =>
+      vip === undefined
+        ? []
+        : {
+            network,
+            address: vip,
+            backends: byService.get(id) ?? [],
+            ...(prefersLocal && { prefersLocal }),
+          },
     )
   })
 }
@@ -89,13 +97,15 @@ function ipTable(
 ): NftTable {
   const balancers: Record<string, NftChain> = {}
   const jumps: string[] = []
-  for (const { network, address, backends } of vips) {
+  for (const { network, address, backends, prefersLocal } of vips) {
     const ready = backends.filter(({ state }) => state === 'ready')
-    if (ready.length === 0) continue
+    const local = prefersLocal === true ? ready.filter(({ node }) => node === self) : []
+    const targets = local.length > 0 ? local : ready
+    if (targets.length === 0) continue
     const chain = `vip_${address.replaceAll('.', '_')}`
-    const slots = ready.map((backend, slot) => `${slot} : ${backend.address}`).join(', ')
+    const slots = targets.map((backend, slot) => `${slot} : ${backend.address}`).join(', ')
     // Round robin, as Swarm's IPVS.
-    balancers[chain] = { rules: [`dnat to numgen inc mod ${ready.length} map { ${slots} }`] }
+    balancers[chain] = { rules: [`dnat to numgen inc mod ${targets.length} map { ${slots} }`] }
     jumps.push(`${bridgeOf(network)} . ${address} : goto ${chain}`)
   }
   const ranges = networks.flatMap(({ ranges }) => ranges.filter(({ node }) => node === self))

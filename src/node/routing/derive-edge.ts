@@ -165,6 +165,8 @@ export function configOf(
   const { serviceId = name.slice(-128), serviceName = name, port = backend.port } = members[0] ?? {}
   const { skipsVerification, serverName, caPem } = transport
   const verification = { ...(serverName && { serverName }), ...(caPem && { caPem }) }
+  const tasks = members.flatMap((member) => serving(member.serviceId))
+  const prefersLocal = tasks.length > 0 && tasks.every((task) => task.prefersLocal)
   return {
     key,
     protocol: backend.protocol === 'udp' ? 'udp' : 'tcp',
@@ -175,7 +177,7 @@ export function configOf(
     ...(backend.scheme === 'https' && !skipsVerification && { verification }),
     ...(skipsVerification && serverName && { serverName }),
     ...(healthCheck && { healthCheck }),
-    options: optionsOf(upstream, settings),
+    options: optionsOf(upstream, settings, prefersLocal),
     endpoints: [...(open.length > 0 ? open : closed), ...serverEndpoints(upstream, self)],
   }
 }
@@ -202,13 +204,18 @@ function serverEndpoints(upstream: EdgeUpstream, self: NodeId): Endpoint[] {
   }))
 }
 
-function optionsOf({ backend, transport }: EdgeUpstream, settings: EdgeSettings): IngressOptions {
+function optionsOf(
+  { backend, transport }: EdgeUpstream,
+  settings: EdgeSettings,
+  prefersLocal: boolean,
+): IngressOptions {
   const defaults = optionsFor(settings)[backend.protocol === 'http' ? 'http' : 'stream']
   const { connectTimeoutMs, responseTimeoutMs } = transport
   const changes = {
     ...(backend.proxyProtocol && { proxyProtocol: backend.proxyProtocol }),
     ...(connectTimeoutMs && { connectTimeoutMs }),
     ...(responseTimeoutMs && { responseTimeoutMs }),
+    ...(prefersLocal && { prefer: 'local' as const }),
   }
   return Object.keys(changes).length === 0 ? defaults : changeOptions(defaults, changes)
 }

@@ -304,6 +304,7 @@ function deriveServices(services: readonly ServiceView[], networkId: string): Ne
       aliases: config?.Aliases ?? [],
       ...(vip !== undefined && { vip }),
       ...(mesh.listsUnhealthyTasks && { listsUnhealthyTasks: true }),
+      ...(mesh.prefersLocal && { prefersLocal: true }),
     }
   })
 }

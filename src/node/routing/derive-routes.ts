@@ -250,7 +250,10 @@ function deriveListener(
   serving: readonly ServingTask[],
 ): ListenerConfig {
   const protocol = port.protocol === 'udp' ? 'udp' : 'tcp'
-  const options = service.mesh.ingress.get(port.publishedPort) ?? defaultIngressOptions
+  const ofPort = service.mesh.ingress.get(port.publishedPort) ?? defaultIngressOptions
+  const options: IngressOptions = service.mesh.prefersLocal
+    ? { ...ofPort, prefer: 'local' }
+    : ofPort
   const key = portKey(protocol, port.publishedPort)
   const current = { targetPort: port.targetPort, proxyProtocol: options.proxyProtocol }
   const open: Endpoint[] = []

@@ -9,6 +9,7 @@ import {
   type TaskRecord,
 } from '#model/observed.ts'
 import { portsOfRecord, portsOfTask, type TaskPorts } from '#model/task-ports.ts'
+import { serviceById } from '#model/service.ts'
 import { taskById, tasksOfService } from '#model/task.ts'
 import { isDown, type NodeHealth } from './node-health.ts'
 import type { Endpoint } from '#wire/tables/route-table.ts'
@@ -21,6 +22,8 @@ export interface ServingTask {
   readonly canBeTransparent: boolean
   /** The id of the network from which the edge dials it, if one is chosen. */
   readonly edgeNetwork: string | undefined
+  /** Its service has `mesh.prefer=local`. */
+  readonly prefersLocal: boolean
 }
 
 /**
@@ -56,6 +59,7 @@ export function servingTasksOf(
 ): ServingTask[] {
   const serving: ServingTask[] = []
   const edgeNetwork = edgeNetworkOf(catalog, serviceId)
+  const prefersLocal = serviceById(catalog, serviceId)?.mesh.prefersLocal === true
   // A record may be stale. The catalog decides the task's service, node and generation, and
   // whether it should still run.
   for (const task of tasksOfService(catalog, serviceId)) {
@@ -72,6 +76,7 @@ export function servingTasksOf(
       record,
       canBeTransparent: canBeTransparent(observed, node, record),
       edgeNetwork,
+      prefersLocal,
     })
   }
   return serving.sort((left, right) => (left.endpoint.task < right.endpoint.task ? -1 : 1))

@@ -87,6 +87,8 @@ export interface NetworkService {
   readonly vip?: string
   /** `mesh.discovery=started`: its tasks are in DNS before their first health check passes. */
   readonly listsUnhealthyTasks?: boolean
+  /** `mesh.prefer=local`: the virtual IP leads to this node's ready tasks, if it has any. */
+  readonly prefersLocal?: boolean
 }
 
 /** Counts the containers of the table's own node that are on an overlay network. */

@@ -156,6 +156,36 @@ export const trafficScenarios: readonly Scenario[] = [
     },
   },
   {
+    name: "with mesh.prefer=local, a VIP stays on the caller's node, and an update fails no connection",
+    async run(fixture) {
+      const [first] = fixture.machines
+      await createOverlay(fixture, 'near', '--subnet', '10.71.9.0/24')
+      const labels = ['--label', 'mesh.prefer=local', '--label', 'mesh.drain=2s']
+      const placement = [...spread, '--constraint', 'node.hostname!=n3']
+      const [before, [client]] = (await Promise.all([
+        startEcho(fixture, 'near', 2, ['--network', 'near', ...labels, ...placement]),
+        startEcho(fixture, 'near-client', 1, ['--network', 'near', ...on(first)]),
+      ])) as [EchoTask[], [EchoTask]]
+      const localOf = (tasks: readonly EchoTask[]): string =>
+        tasks.find(({ machine }) => machine === first)?.hostname ?? assert.fail()
+      const distinct = 'cut -d" " -f1 | sort -u'
+      const fourCalls = `for n in 1 2 3 4; do tcp near; done | ${distinct}`
+      await waitForOutput(client, fourCalls, localOf(before))
+
+      const loop = 'until [ -e /tmp/stop ]; do echo "$(tcp near 2>&1)"; sleep 0.03; done >/tmp/log'
+      await client.machine.engine?.docker('exec', '-d', client.containerId, 'sh', '-c', loop)
+      const latest = `tail -n 4 /tmp/log | ${distinct}`
+      await waitForOutput(client, latest, localOf(before))
+      await ok(first, 'service', 'update', '--force', 'near')
+      await waitForOutput(client, latest, localOf(await echoTasks(fixture, 'near', 2)))
+      const lines = new Set((await sh(client, 'touch /tmp/stop; cat /tmp/log')).split('\n'))
+      // The old local task, a task on the other node while that is replaced, and the new local one.
+      assert.ok(lines.size >= 3, [...lines].join('\n'))
+      for (const line of lines) assert.match(line, /^\w{12} 10\.71\.9\.\d+$/)
+      await removeAll(fixture, ['near', 'near-client'], ['near'])
+    },
+  },
+  {
     name: 'a UDP flow moves off a dead task, and a VIP without tasks refuses connections',
     async run(fixture) {
       await createOverlay(fixture, 'flow', '--subnet', '10.71.5.0/24')

@@ -132,9 +132,9 @@ const cases: readonly Case[] = [
   },
   {
     name: 'a misspelt label',
-    spec: { ...webSpec, Labels: { 'mesh.ingress.8080.prefr': 'local' } },
+    spec: { ...webSpec, Labels: { 'mesh.ingress.8080.balanc': 'least' } },
     status: 501,
-    message: /did you mean mesh\.ingress\.8080\.prefer/,
+    message: /did you mean mesh\.ingress\.8080\.balance/,
   },
   {
     name: 'a label that does nothing without another one',
@@ -144,7 +144,7 @@ const cases: readonly Case[] = [
   },
   {
     name: 'a label for a port that is not published',
-    spec: { ...webSpec, Labels: { 'mesh.ingress.81.prefer': 'local' } },
+    spec: { ...webSpec, Labels: { 'mesh.ingress.81.balance': 'least' } },
     status: 501,
     message: /mesh\.ingress\.81.*8080/,
   },

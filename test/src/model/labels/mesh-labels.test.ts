@@ -7,16 +7,18 @@ test('parses options per published port, and the drain time', () => {
   const parsed = parseMeshLabels({
     'com.example.team': 'a',
     'mesh.drain': '1m30s',
-    'mesh.ingress.8080.prefer': 'local',
+    'mesh.prefer': 'local',
+    'mesh.ingress.8080.balance': 'least',
     'mesh.ingress.8080.proxy-protocol': 'v2',
     'mesh.ingress.8080.protocol': 'tcp',
     'mesh.ingress.9090.proxy-protocol': 'v1',
   })
   assert.deepEqual(parsed.problems, [])
   assert.equal(parsed.drainMs, 90_000)
+  assert.equal(parsed.prefersLocal, true)
   assert.deepEqual(parsed.ingress.get(8080), {
     ...defaultIngressOptions,
-    prefer: 'local',
+    balance: 'least',
     proxyProtocol: 'v2',
   })
   assert.deepEqual(parsed.ingress.get(9090), { ...defaultIngressOptions, proxyProtocol: 'v1' })
@@ -67,25 +69,27 @@ test('ignores labels without the mesh prefix', () => {
     schedule: null,
     isStopped: false,
     listsUnhealthyTasks: false,
+    prefersLocal: false,
     problems: [],
   })
 })
 
 const invalid = [
-  ['mesh.ingress.80.prefr', 'local', 'unknown', 'mesh.ingress.80.prefer?'],
-  ['mesh.ingres.80.prefer', 'local', 'unknown', 'mesh.ingress.80.prefer?'],
+  ['mesh.ingress.80.balanc', 'least', 'unknown', 'mesh.ingress.80.balance?'],
+  ['mesh.ingres.80.balance', 'least', 'unknown', 'mesh.ingress.80.balance?'],
   ['mesh.ingress.80.proxyprotocol', 'v2', 'unknown', 'mesh.ingress.80.proxy-protocol?'],
-  ['mesh.ingress.123456.prefr', 'x', 'unknown', 'mesh.ingress.<published port>.prefer?'],
+  ['mesh.ingress.123456.balanc', 'x', 'unknown', 'mesh.ingress.<published port>.balance?'],
   ['mesh.ingress.80', 'x', 'unknown', 'mesh.ingress.80.'],
-  ['mesh.ingress.070.prefer', 'local', 'unknown', 'prefer?'],
-  ['mesh.ingress.99999.prefer', 'local', 'unknown', 'prefer?'],
-  ['mesh.ingress.web.prefer', 'local', 'unknown', 'mesh.ingress.<published port>.prefer?'],
+  ['mesh.ingress.070.balance', 'least', 'unknown', 'balance?'],
+  ['mesh.ingress.99999.balance', 'least', 'unknown', 'balance?'],
+  ['mesh.ingress.web.balance', 'least', 'unknown', 'mesh.ingress.<published port>.balance?'],
   ['mesh.ingress.80.toString', 'x', 'unknown', 'mesh.ingress.80.'],
   ['mesh.drian', '5s', 'unknown', 'mesh.drain?'],
   ['mesh.', '', 'unknown', 'mesh.drain?'],
   ['mesh.drain', '5', 'malformed', 'a duration such as 10s'],
   ['mesh.drain', '-5s', 'malformed', 'a duration such as 10s'],
-  ['mesh.ingress.80.prefer', 'locl', 'malformed', 'mesh.ingress.80.prefer=local?'],
+  ['mesh.prefer', 'locl', 'malformed', 'mesh.prefer=local?'],
+  ['mesh.ingress.80.prefer', 'local', 'unknown', 'did you mean mesh.prefer?'],
   ['mesh.ingress.80.proxy-protocol', '2', 'malformed', 'v1 or v2'],
   ['mesh.ingress.80.proxy-protocol', 'none', 'malformed', 'v1 or v2'],
   ['mesh.ingress.80.protocol', 'TCP', 'malformed', 'tcp'],

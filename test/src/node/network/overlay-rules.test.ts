@@ -4,7 +4,7 @@ import { Firewall } from '#node/network/firewall.ts'
 import { nftScript, type Ruleset } from '#node/network/nft-script.ts'
 import { overlayRules, virtualIpsOf } from '#node/network/overlay-rules.ts'
 import { StaleFlows } from '#node/network/stale-flows.ts'
-import type { NetworkEndpoint } from '#wire/tables/network-table.ts'
+import type { EndpointState, NetworkEndpoint } from '#wire/tables/network-table.ts'
 import { silentLog } from '#mesh/base/log.ts'
 import { eventually } from '#test/support/eventually.ts'
 import { endpoint, network, peer, self } from './test-network.ts'
@@ -19,6 +19,19 @@ const rulesOf = (...endpoints: NetworkEndpoint[]): Ruleset =>
   })
 const linesOf = (from: Ruleset, to: Ruleset): string[] =>
   nftScript(from, to).split('\n').slice(0, -1)
+
+test("with mesh.prefer=local, a VIP leads to this node's ready tasks while it has any", () => {
+  const services = network().services.map((service) => ({ ...service, prefersLocal: true }))
+  const targetsWith = (state: EndpointState): unknown => {
+    const endpoints = [endpoint(3, state), endpoint(4, 'ready', peer)]
+    const networks = [network({ services, endpoints })]
+    const rules = overlayRules({ self, networks, members: [], replyOnly: [], nameServers: [] })
+    return rules['ip mesh']?.chains['vip_10_0_1_2']?.rules.join().match(/10\.0\.1\.\d/g)
+  }
+  assert.deepEqual(targetsWith('ready'), ['10.0.1.3'])
+  for (const state of ['starting', 'draining', 'down'] as const)
+    assert.deepEqual(targetsWith(state), ['10.0.1.4'], state)
+})
 
 test('a VIP balances over ready tasks, and only on its own bridge', () => {
   const rules = rulesOf(

@@ -66,6 +66,23 @@ test('the trusted proxies of a listener follow the networks and bridges of conta
   assert.deepEqual(isTrusted('10.199.0.5'), [false, false, false])
 })
 
+test('mesh.prefer reaches the published ports and the routes of a running service', () => {
+  const cluster = enable(createCluster(site))
+  cluster.patchSpec('web', { EndpointSpec: { Ports: [{ TargetPort: 80, PublishedPort: 8080 }] } })
+  cluster.converge()
+  const deriver = new RouteDeriver()
+  const preferences = (): unknown[] => {
+    const table = deriver.derive({ view: cluster.view, self: idOf('n1'), version: 1 })
+    const published = table.listeners.find(({ port }) => port === 8080)
+    return [published?.options.prefer, table.edgeUpstreams?.[0]?.options.prefer]
+  }
+  assert.deepEqual(preferences(), ['any', 'any'])
+  cluster.patchSpec('web', { Labels: { ...site, 'mesh.prefer': 'local' } })
+  assert.deepEqual(preferences(), ['local', 'local'])
+  cluster.patchSpec('web', { Labels: site })
+  assert.deepEqual(preferences(), ['any', 'any'])
+})
+
 test("the limits are no stricter than Traefik's, and a change reaches listeners and upstreams", () => {
   const cluster = enable(createCluster(site))
   const deriver = new RouteDeriver()
