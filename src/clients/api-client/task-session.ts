@@ -116,7 +116,7 @@ export class TaskSession implements Disposable {
   }
 
   [Symbol.dispose](): void {
-    // The caller may run inside a callback of nghttp2, which goes on to use the session's memory.
+    // This must stay deferred; `test/long/exec-memory.test.ts` checks it.
     void setImmediate().then(() => {
       this.#session.destroy()
       this.#socket.destroy()
