@@ -78,6 +78,11 @@ function summarize(examination: Examination): Record<CheckName, Summary> {
   const engineVersions = listOf(engines.flatMap(({ version }) => version || []))
   const edgeNodes = routes?.selection?.nodes.map(({ name }) => name) ?? []
   const onEdge = edgeNodes.length > 0 ? ` on ${listOf(edgeNodes)}` : ''
+  // A worker outside the edge gets neither the labels of routes nor the dynamic file.
+  const lacksRoutes =
+    hasQuorum === null &&
+    routes?.selection !== undefined &&
+    !nodes.some(({ id, name }) => id === examination.self && edgeNodes.includes(name))
   const noEngine = 'the process runtime needs none'
   const probes = all.reduce((sum, { peers }) => sum + peers.length, 0)
   const leader = observed.find(({ observation }) => observation.raft.isLeader)?.name
@@ -113,7 +118,11 @@ function summarize(examination: Examination): Record<CheckName, Summary> {
     ),
     certificates: [true, `the CA, ${onNodes}${edge > 0 ? `, ${edge} of the edge` : ''}`],
     'published-ports': unless(ports === 0, 'none', `${countOf(ports, 'port')} on ${onNodes}`),
-    routes: [true, routes ? `${countOf(routes.count, 'route')}${onEdge}` : 'the edge is disabled'],
+    routes: unless(
+      lacksRoutes,
+      'needs a manager, or a node that serves the edge',
+      routes ? `${countOf(routes.count, 'route')}${onEdge}` : 'the edge is disabled',
+    ),
     networks: unless(
       probed.size === 0,
       idleText.slice(2) || 'none',

@@ -345,3 +345,16 @@ test('reports that no running node serves the edge', () => {
   assert.match(findingsWith({ name: 'n2', isDown: true }), /only n2 can/)
   assert.equal(findingsWith({ name: 'n2', isDown: true }, { name: 'n3', isDown: false }), '')
 })
+
+function checkWithEdgeOn(name: string, hasQuorum: boolean | null): string | undefined {
+  const selection = { constraints: ['node.labels.edge==true'], nodes: [{ name, isDown: false }] }
+  const lists = { broken: [], conflicts: [], trust: [], failingServers: [] }
+  const routes = { ...lists, count: 0, labelledContainers: [], selection }
+  return reportOf({ hasQuorum, routes }).Checks.find(({ Name }) => Name === 'routes')?.Status
+}
+
+test('skips the routes on a worker that does not serve the edge', () => {
+  assert.equal(checkWithEdgeOn('n2', null), 'skipped')
+  assert.equal(checkWithEdgeOn('n1', null), 'ok')
+  assert.equal(checkWithEdgeOn('n2', true), 'ok')
+})
