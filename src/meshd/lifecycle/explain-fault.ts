@@ -88,7 +88,8 @@ const explanations: { readonly [Code in FaultCode]?: (field: FieldReader) => Exp
     error: 'the ingress process did not start',
     why:
       field('exit') === 'null' ? 'it did not respond in time' : `it exited with ${field('exit')}`,
-    remedy: 'look for its own error in the log above',
+    remedy:
+      'look for its own error in the log above; if that is EACCES, let all users read the file, because the ingress does not run as root',
   }),
   'ingress/unknown-user': (field) => ({
     error: `the user ${field('user')} of --ingress-user does not exist`,
