@@ -261,6 +261,9 @@ async function runNode(run: NodeRun, daemon: DaemonParts): Promise<StopRequest['
   )
   tables.onRoutes((table) => ingress.setRoutes(table))
   tables.onNetworks((table) => ingress.setNetworks(table))
+  ingress.onStatusChange(() => {
+    if (!ingress.isServing) tables.stopWaiting()
+  })
 
   const dockerd = new DockerdSettingsReader(config.dockerSocket, ({ dns }) =>
     tables.setNameServers(dns.servers),

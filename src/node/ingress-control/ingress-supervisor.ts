@@ -390,6 +390,7 @@ export class IngressSupervisor {
     const { clock } = this.#options
     const child = this.#standby.take()
     this.#process = child
+    this.#isAdopted = false
     try {
       child.serve(this.#predecessors.inherited)
     } catch (error) {

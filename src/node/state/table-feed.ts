@@ -97,6 +97,14 @@ export class TableFeed implements Disposable {
       clock.after(delayMs, this.#scheduleUpdate)
   }
 
+  /** Ends the wait for records. Call it when no ingress has the routes of the previous daemon. */
+  stopWaiting(): void {
+    if (this.#recordsDeadlineMs === 0) return
+    this.#recordsDeadlineMs = 0
+    this.#startAtMs = 0
+    this.#scheduleUpdate()
+  }
+
   /** Sets `NetworkTable.nameServers`. Until then, those of the previous daemon apply. */
   setNameServers(servers: readonly string[]): void {
     if (jsonEqual(servers, this.#nameServers)) return

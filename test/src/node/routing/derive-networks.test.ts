@@ -302,6 +302,18 @@ describe('after a restart of the daemon', () => {
     })
   }
 
+  test('the successor of an adopted ingress that has crashed gets routes at once', () => {
+    addTask('other', 4)
+    const { feed, update } = restart(cluster.catalog, 2000)
+    let tables = 0
+    feed.onRoutes(() => tables++)
+    update(100)
+    assert.equal(tables, 0)
+    feed.stopWaiting()
+    update(100)
+    assert.equal(tables, 1)
+  })
+
   const endsOfWait = {
     'the records of the other nodes have arrived': () => report('other', 'running'),
     'a node without records is dead': () => cluster.setMember('n2', 'dead'),
