@@ -75,7 +75,11 @@ async function connectWithRetry(
   from: Pick<TestNode, 'identity'>,
   to: Pick<TestNode, 'address' | 'dataPathPort'>,
 ): Promise<TLSSocket> {
-  const options = clientTlsOptions(from.identity, { alpn: ['mesh-tunnel/3'] })
+  // OpenSSL rejects the delegated certificate of an ingress process.
+  const options = {
+    ...clientTlsOptions(from.identity, { alpn: ['mesh-tunnel/3'] }),
+    rejectUnauthorized: false,
+  }
   let socket: TLSSocket | null = null
   await eventually(async () => {
     socket = connect({ ...options, host: to.address, port: to.dataPathPort })
