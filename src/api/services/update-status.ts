@@ -55,10 +55,13 @@ function wasUpdatedInPlace(service: ServiceView, { catalog }: ClusterView, nowMs
   )
 }
 
-/** A client may write back the defaults that the API showed it, which is no change. */
+/**
+ * A client may write back the defaults that the API showed it, which is no change. Swarm also keeps a
+ * task whose node fits a new placement (SwarmKit's `IsTaskDirtyPlacementConstraintsOnly`).
+ */
 function comparedBySwarm(spec: ServiceSpec): object {
   const { TaskTemplate, EndpointSpec } = inSwarmForm('service', spec)
-  return { TaskTemplate, Ports: EndpointSpec?.Ports ?? [] }
+  return { TaskTemplate: { ...TaskTemplate, Placement: null }, Ports: EndpointSpec?.Ports ?? [] }
 }
 
 /**

@@ -72,6 +72,15 @@ test('a change that only Swarm needs new tasks for completes after the monitor p
   assert.equal(state(), undefined, "Docker's CLI would not wait for the replicas of a scale")
 })
 
+test('a constraint that the nodes of all tasks meet gets no status, as in Swarm', () => {
+  cluster.addService('web')
+  cluster.converge()
+  const Placement = { Constraints: ['node.labels.x!=y'] }
+  cluster.patchSpec('web', { TaskTemplate: { ContainerSpec: { Image: 'nginx' }, Placement } })
+  runPastMonitor()
+  assert.deepEqual([state(), cluster.tasks.length], [undefined, 1])
+})
+
 test('a stopped service has nothing to wait for, until it is started', () => {
   cluster.addService('web', { Labels: { 'mesh.stopped': 'true' } })
   assert.equal(state(), 'completed')
