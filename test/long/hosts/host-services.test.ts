@@ -165,6 +165,9 @@ describe('the services of a host', { skip: hostsUnavailable() ?? false }, () => 
     await applyRemedy(h(2), /8080\/tcp .* not from another node/, /in firewalld with/)
     const id = await h(1).run("meshctl network inspect -f '{{.Id}}' inner")
     await h(1).run(`firewall-cmd --zone block --change-interface mb-${id.slice(0, 12)}`)
+    // The zone still forwards between its own interfaces, which is all that an overlay needs.
+    await assertConnected('inner')
+    await h(1).run('firewall-cmd --zone block --remove-forward')
     await applyRemedy(h(1), /^on inner, no traffic/, /^firewalld on h1 .* zone block/)
   })
 
