@@ -37,6 +37,10 @@ export function issuedAtMs(certificate: X509Certificate): number {
     : Number(stated[1]) * 1000
 }
 
+/** Returns when the first of these certificates expires, or Infinity if there is none. */
+export const earliestExpiryMs = (pems: readonly (string | undefined)[]): number =>
+  Math.min(...pems.map((pem) => (pem ? new X509Certificate(pem).validToDate.getTime() : Infinity)))
+
 /** The certificate and private key that sign leaf certificates: a root or an intermediate CA. */
 export interface SigningCa {
   readonly caCertificatePem: string

@@ -40,6 +40,7 @@ import { getMetrics } from './metrics/metrics.ts'
 import { createNetwork, validateNetwork } from './networks/create-network.ts'
 import { inspectNetwork, listNetworks } from './networks/networks.ts'
 import { pruneNetworks, removeNetwork } from './networks/remove-network.ts'
+import { addReceiver, listNotifications, removeReceiver, testReceiver } from './notify/receivers.ts'
 import { sendDump } from './recovery/dump.ts'
 import { listPasswords } from './recovery/passwords.ts'
 import { recoverCluster } from './recovery/recover-cluster.ts'
@@ -165,6 +166,10 @@ const table: readonly Row[] = [
   ['POST', '/mesh/backups/run', 'deployer', 'audit', requestRun.bind(null, 'backup')],
   ['POST', '/mesh/backups/verify', 'deployer', 'audit', requestRun.bind(null, 'verify')],
   ['POST', '/mesh/volumes/{}/move', 'deployer', 'audit', moveVolume],
+  ['GET', '/mesh/notifications', 'reader', 'no-audit', listNotifications],
+  ['POST', '/mesh/notifications/receivers', 'admin', 'audit', addReceiver],
+  ['DELETE', '/mesh/notifications/receivers/{}', 'admin', 'audit', removeReceiver],
+  ['POST', '/mesh/notifications/receivers/{}/test', 'admin', 'audit', testReceiver],
   ['GET', '/metrics', 'reader', 'no-audit', getMetrics],
   ['GET', '/mesh/snapshot', 'admin', 'audit', saveSnapshot],
   ['POST', '/mesh/snapshot', 'admin', 'audit', restoreSnapshot],

@@ -23,6 +23,7 @@ import { IngressSupervisor } from '#node/ingress-control/ingress-supervisor.ts'
 import { chooseIngressUser, type IngressUser } from '#node/ingress-control/ingress-user.ts'
 import { stopIngresses } from '#node/ingress-control/predecessors.ts'
 import { Leader } from '#manager/leader/leader.ts'
+import { startNotifier } from '#manager/notify/notifier.ts'
 import { explainFault } from './lifecycle/explain-fault.ts'
 import { Lifecycle, type NodeRun } from './lifecycle/lifecycle.ts'
 import { meshPolicyFor } from '#model/cluster/mesh-policy.ts'
@@ -220,6 +221,18 @@ async function runNode(run: NodeRun, daemon: DaemonParts): Promise<StopRequest['
   scope.defer(() => leader.stop())
   scope.use(
     manageCertificates({ node, view: () => store.view, clock, random, log: log.child('acme') }),
+  )
+  scope.use(
+    startNotifier({
+      node,
+      view: () => store.view,
+      certificatePem: () => node.identity.certificatePem,
+      explanations: () => leader.explanations(),
+      disk,
+      clock,
+      random,
+      log: log.child('notify'),
+    }),
   )
 
   const ingress = await IngressSupervisor.start({

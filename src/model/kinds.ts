@@ -97,6 +97,8 @@ const table: Readonly<Record<CatalogKind, Columns>> = {
     'private',
     'internal',
   ],
+  receiver: ['hidden', 'added', 'no-events', 'unwatched', 'private', 'audited'],
+  alerts: ['hidden', 'omitted', 'no-events', 'unwatched', 'private', 'internal'],
   'edge-keys': [saved(reduceEdgeKey), 'omitted', 'no-events', 'unwatched', 'private', 'audited'],
   'acme-order': [saved(projectOrder), 'omitted', 'no-events', 'unwatched', 'private', 'audited'],
   'acme-account': ['hidden', 'omitted', 'no-events', 'unwatched', 'private', 'audited'],

@@ -6,6 +6,7 @@ import { DaemonCluster, waitUntilUp, joinLine, sleep, type Daemon } from '../sup
 import { eventually, waitFor } from '../support/eventually.ts'
 import { get } from '../support/http.ts'
 import { lines, ok, runningTasks } from '../support/meshctl.ts'
+import { assertSigned, startWebhook } from '../support/notify/webhook.ts'
 
 const port = 18080
 const url = (daemon: Daemon): string => `http://${daemon.address}:${port}/`
@@ -86,6 +87,22 @@ test('a task whose process is killed fails and is replaced', async () => {
   })
   const format = ['--no-trunc', '--format', '{{.ID}} {{.CurrentState}}']
   assert.match(await ok(manager, 'service', 'ps', 'web', ...format), new RegExp(`${task} Failed`))
+})
+
+test('a failed job is reported to a receiver, whose URL is in no log', async () => {
+  using webhook = await startWebhook()
+  const added = await ok(nodes[1], 'notify', 'add', '--name', 'hook', webhook.url)
+  const flags = ['--detach', '--mode', 'replicated-job', '--restart-condition', 'none']
+  await ok(nodes[1], 'service', 'create', '--name', 'report', ...flags, 'none', 'false')
+  await waitFor('the event has arrived', () => webhook.events().length > 0)
+  assert.partialDeepStrictEqual(webhook.events(), [{ kind: 'job-failed', subject: 'report' }])
+  for (const request of webhook.requests) assertSigned(request, added)
+  await waitFor('its delivery is stored', async () => {
+    return (await ok(nodes[2], 'notify', 'ls', '--format', '{{.Status}} {{.Pending}}')) === 'ok 0'
+  })
+  await ok(nodes[1], 'notify', 'rm', 'hook')
+  await ok(nodes[1], 'service', 'rm', 'report')
+  for (const node of nodes) assert.doesNotMatch(node.log(), /MARKER|whsec_/)
 })
 
 test('a second daemon on the same data directory is rejected', async () => {

@@ -194,6 +194,7 @@ export const notInRotation: Readonly<Record<string, string>> = {
   'test/long/lifecycle/disk-faults.test.ts': 'it needs loop devices, and takes three minutes',
   'test/long/lifecycle/upgrade-from-05.test.ts': 'it needs the npm registry',
   'test/long/loop-latency.test.ts': 'it measures latency',
+  'test/long/notify/processes.test.ts': 'it waits for alerts for five minutes',
   'test/long/outages.test.ts': 'it waits through outages for three minutes',
   'test/long/package/release.test.ts': 'it needs the npm registry and an emulator',
   'test/long/planted-bugs.test.ts': 'it takes four minutes',

@@ -21,6 +21,7 @@ export const promises: Readonly<Record<string, string>> = {
   'forced recovery': '--force-new-cluster on one of three managers recovers the same cluster',
   "a manager's own snapshots": 'a restore undoes removals and changes',
   'a verified backup': "the cluster's state is backed up to a node, and verified",
+  'a notification': 'a failed job is reported to a receiver',
   'encryption between nodes': 'a request from node to node is encrypted on the wire',
   "a stack with Traefik's labels": "a stack with Traefik's labels is served on every node",
   'the example stack': 'the example stack is deployed and updated with both CLIs',

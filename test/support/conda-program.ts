@@ -3,11 +3,17 @@ import { join } from 'node:path'
 import { runProgram } from './daemon.ts'
 
 /**
- * Returns the path of Traefik 3, Compose 5, rclone or Terraform. `conda-program.sh` pins the versions, and
+ * Returns the path of Traefik 3, Compose 5, rclone, ntfy or Terraform. `conda-program.sh` pins the versions, and
  * downloads each once per machine. A Terraform provider has no program there; it is in `../../plugins`.
  */
 export async function condaProgram(
-  name: 'traefik' | 'docker-compose' | 'rclone' | 'terraform' | 'terraform-provider-docker',
+  name:
+    | 'traefik'
+    | 'docker-compose'
+    | 'rclone'
+    | 'ntfy'
+    | 'terraform'
+    | 'terraform-provider-docker',
 ): Promise<string> {
   const script = join(import.meta.dirname, 'conda-program.sh')
   const { code, stdout, stderr } = await runProgram(script, [name], { timeoutMs: 300_000 })

@@ -1,6 +1,6 @@
 // Handlers for `/mesh/doctor`.
-import { X509Certificate } from 'node:crypto'
 import * as z from 'zod'
+import { earliestExpiryMs } from '#mesh/identity/certificate-authority.ts'
 import { diagnose } from '#model/diagnosis/diagnose.ts'
 import {
   clusterPortKinds,
@@ -18,6 +18,7 @@ import { problemsOfJob } from '#model/jobs/job-problems.ts'
 import { diskFaultOf } from '#model/cluster/disk-fault.ts'
 import { refusedNameOf } from '#model/cluster/node-names.ts'
 import { networksOf } from '#model/network.ts'
+import { reportReceivers } from '#model/notify/report.ts'
 import { servicesOf } from '#model/service.ts'
 import type { DoctorReport } from '#model/diagnosis/report.ts'
 import { loadCountsSchema } from '#wire/ingress-counts.ts'
@@ -183,9 +184,6 @@ async function examine(context: ApiContext): Promise<Examination> {
   })
   const nowMs = context.deps.clock.nowMs()
   const cluster = clusterOf(catalog)?.body
-  const authorities = [cluster?.CaCertificatePem, cluster?.CaIntermediatePem].flatMap((pem) =>
-    pem === undefined ? [] : new X509Certificate(pem).validToDate.getTime(),
-  )
   // A worker's projection has only parts of services and certificates.
   const services = context.isManager ? servicesOf(catalog) : []
   return {
@@ -194,7 +192,7 @@ async function examine(context: ApiContext): Promise<Examination> {
     nodes: examined.sort((a, b) => a.name.localeCompare(b.name, 'en', { numeric: true })),
     hasQuorum: await quorum,
     appliedIndex,
-    caNotAfterMs: Math.min(...authorities),
+    caNotAfterMs: earliestExpiryMs([cluster?.CaCertificatePem, cluster?.CaIntermediatePem]),
     edgeCertificates: context.isManager
       ? reportCertificates(catalog, demandOf(catalog), nowMs)
       : [],
@@ -205,6 +203,7 @@ async function examine(context: ApiContext): Promise<Examination> {
     ),
     networks: networksOf(catalog).flatMap(({ name, isIngress }) => (isIngress ? [] : name)),
     backups: context.isManager ? backupOverviewOf(catalog, nowMs) : null,
+    receivers: isManager ? reportReceivers(catalog, context.deps.node.clusterId) : null,
     jobs: services.flatMap((service) => {
       const problems = problemsOfJob(catalog, service, nowMs)
       return problems === null ? [] : { name: service.name, problems }

@@ -25,6 +25,7 @@ import {
   hasState,
   lostVolumesOf,
   planLabels,
+  planReceivers,
   planTargets,
   savedTargetOf,
   stateToRestore,
@@ -77,6 +78,7 @@ export async function recoverCluster(context: ApiContext, request: RequestContex
       planTargets(catalog, snapshot, target, { ...reached, isDrill: wanted.IsDrill }),
     )
     await write(planSurvivors)
+    if (!wanted.IsDrill) await write(({ catalog }) => planReceivers(catalog, node.clusterId))
     log.warn({ backup: backup.ID, from: snapshot.clusterId }, 'recovered the state of a cluster')
   }
   const count = (kind: string): number => snapshot.objects.filter((it) => it.kind === kind).length

@@ -8,6 +8,7 @@ import { nodePresetKind } from '#model/cluster/node-preset.ts'
 import type { NodeSpec } from '#model/docker.ts'
 import { jsonEqual } from '#model/json-equal.ts'
 import { nodeById, nodesOf, type NodeView } from '#model/node.ts'
+import { receiverKind } from '#model/notify/receiver.ts'
 import type { ClusterView } from '#model/observed.ts'
 import type { LostVolume } from '#model/responses/recovery.ts'
 import { dataByName } from '#model/secrets/data-object.ts'
@@ -128,6 +129,17 @@ export function planTargets(
     return [{ kind: 'create', object: { ...stored, body: toJson(body) } }]
   })
   return [...duplicates, ...targets, ...repositories]
+}
+
+/** Lets this cluster send to the receivers of the lost one. */
+export function planReceivers(catalog: CatalogReader, ClusterID: string): Change[] {
+  return catalog.list(receiverKind).flatMap((stored): Change[] => {
+    const receiver = typedBody(receiverKind, stored)
+    if (receiver.ClusterID === ClusterID) return []
+    const { kind, id, claims, version } = stored
+    const object = { kind, id, claims, body: toJson({ ...receiver, ClusterID }) }
+    return [{ kind: 'update', object, ifVersion: version }]
+  })
 }
 
 /** A node of the lost cluster. */

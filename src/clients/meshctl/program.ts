@@ -18,6 +18,7 @@ const commandModules: readonly CommandModule[] = [
   [['network'], async () => (await import('./network/commands.ts')).addNetworkCommands],
   [['volume'], async () => (await import('./volume/commands.ts')).addVolumeCommands],
   [['backup'], async () => (await import('./backup/commands.ts')).addBackupCommands],
+  [['notify'], async () => (await import('./notify/commands.ts')).addNotifyCommands],
   [['secret', 'config'], async () => (await import('./data/commands.ts')).addDataCommands],
   [['swarm'], async () => (await import('./swarm/commands.ts')).addSwarmCommands],
   [['cluster'], async () => (await import('./cluster/commands.ts')).addClusterCommands],

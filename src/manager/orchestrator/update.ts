@@ -42,6 +42,19 @@ export const isUpdateSuspended = (changeSet: ChangeSet, { id, body }: ServiceVie
   body.Amendment !== undefined &&
   changeSet.tasksOf(id).every(({ desired }) => desired === 'remove')
 
+const rolledBackPrefix = 'update rolled back'
+
+/** Why the latest update was paused or rolled back. Null if it was not, or if a client requested that. */
+export function failureOfUpdate({
+  updateStatus,
+}: ServiceView): { readonly isPaused: boolean; readonly reason: string } | null {
+  if (updateStatus === null) return null
+  const { State, Message } = updateStatus
+  if (State.endsWith('paused')) return { isPaused: true, reason: Message }
+  const at = Message.indexOf(rolledBackPrefix)
+  return at < 0 ? null : { isPaused: false, reason: Message.slice(at) }
+}
+
 /** A paused update waits for the operator. */
 function shouldStart({ updateStatus }: ServiceView, slots: readonly UpdateProgress[]): boolean {
   const isPaused = updateStatus?.State.endsWith('paused') === true
@@ -76,7 +89,7 @@ function failUpdate(
   if (isRollback || service.rollout.failureAction !== 'rollback') {
     return pauseUpdate(changeSet, service, `${isRollback ? 'rollback' : 'update'} paused ${reason}`)
   }
-  const message = `update rolled back ${reason}`
+  const message = `${rolledBackPrefix} ${reason}`
   const rolledBack = rollBack(service.body, {
     id: service.id,
     catalog: changeSet.catalog,

@@ -21,7 +21,7 @@ export function checkBackups({ backups }: Examination): Finding[] {
   const { reports, unserved, storedAtHome } = backups
   const addTarget = '`meshctl backup target add`'
   return [
-    ...reports.flatMap(findingOf),
+    ...reports.flatMap(checkBackup),
     ...warning(
       unserved,
       `the mesh.backup labels of ${listOf(unserved)} have no effect`,
@@ -37,7 +37,9 @@ export function checkBackups({ backups }: Examination): Finding[] {
   ]
 }
 
-function findingOf({ Status, Problem: text, Volume, Name, Target, Node }: BackupReport): Finding[] {
+/** Reports the problem of one repository, if it has one. */
+export function checkBackup(report: BackupReport): Finding[] {
+  const { Status, Problem: text, Volume, Name, Target, Node } = report
   if (text === undefined) return []
   const name = Volume?.Name ?? Name
   const command = `meshctl backup ${Status === 'unrestorable' ? 'verify' : 'run'} ${name}`

@@ -2,7 +2,12 @@
 import { formatRfc3339, parseRfc3339 } from '../formats/rfc3339.ts'
 import type { CertificateReport } from '../certificates/certificate-report.ts'
 import { isOwnDiskFull } from './node-rules.ts'
-import { observedNodes, type Examination, type ObservedNode } from './observations.ts'
+import {
+  observedNodes,
+  type Examination,
+  type NodeObservation,
+  type ObservedNode,
+} from './observations.ts'
 import type { Reachability } from './reachability-rules.ts'
 import { countOf, listOf, mergeProblems, namesOf } from './report.ts'
 import type { Finding, NodeProblem } from './report.ts'
@@ -13,13 +18,15 @@ const edgeWarnMs = 14 * dayMs
 /** A node renews its certificate before 80 % of the lifetime have passed. */
 const overdueShare = 0.85
 
+const quorumOf = (managers: number): number => (managers >> 1) + 1
+
 /** Checks the quorum, and that every node keeps up with the leader. */
 export function checkRaft(examination: Examination, reachability: Reachability): Finding[] {
   const { nodes, self, hasQuorum, appliedIndex } = examination
   const observed = observedNodes(examination)
   const managers = nodes.filter(({ role }) => role === 'manager')
   const missing = managers.filter(({ id }) => reachability.down.has(id))
-  const needed = (managers.length >> 1) + 1
+  const needed = quorumOf(managers.length)
   const leader = observed.find(({ observation }) => observation.raft.isLeader)
   const isLedElsewhere = leader !== undefined && leader.id !== self
   if (managers.length - missing.length < needed || (hasQuorum === false && !isLedElsewhere)) {
@@ -27,7 +34,7 @@ export function checkRaft(examination: Examination, reachability: Reachability):
     const faulty = managers.filter(({ diskFault }) => diskFault !== undefined)
     const present = managers.length - missing.length
     if (present >= needed && present - faulty.length < needed) return [stalled(namesOf(faulty))]
-    return [noQuorum(needed, managers.length, namesOf(missing), hasQuorum === null)]
+    return [noQuorum(managers.length, namesOf(missing), hasQuorum === null)]
   }
   const isExplained = ({ id, diskFault, observation }: ObservedNode): boolean =>
     diskFault !== undefined ||
@@ -60,18 +67,13 @@ const stalled = (Nodes: readonly string[]): Finding => ({
 })
 
 /** A node cannot tell a lost majority from its own isolation, in which a forced cluster is a second one. */
-function noQuorum(
-  needed: number,
-  total: number,
-  missing: readonly string[],
-  isWorker: boolean,
-): Finding {
+export function noQuorum(total: number, missing: readonly string[], isWorker: boolean): Finding {
   const cause = missing.length > 0 ? `missing: ${listOf(missing)}` : 'they have elected no leader'
   return {
     Check: 'raft',
     Severity: 'error',
     Nodes: missing,
-    Problem: `${isWorker ? 'this worker reaches' : 'there is'} no quorum, which needs ${needed} of ${countOf(total, 'manager')} (${cause}); services keep running, but nothing can be changed or rescheduled${isWorker ? ' on it' : ''}`,
+    Problem: `${isWorker ? 'this worker reaches' : 'there is'} no quorum, which needs ${quorumOf(total)} of ${countOf(total, 'manager')} (${cause}); services keep running, but nothing can be changed or rescheduled${isWorker ? ' on it' : ''}`,
     Remedy: isWorker
       ? "check this node's own network and firewall, and run `meshctl doctor` on a manager"
       : 'run `meshctl doctor` on another manager, because this one may be cut off from the rest; bring the managers back and connect them; only if they are lost for good, run `meshctl swarm init --force-new-cluster` on one that is left',
@@ -81,31 +83,42 @@ function noQuorum(
 /** Checks the expiry of the CA, and of the certificates of the nodes and of the edge. */
 export function checkCertificates(examination: Examination): Finding[] {
   const { nowMs, caNotAfterMs, edgeCertificates } = examination
-  const Check = 'certificates'
-  const findings: Finding[] = []
-  const isCaExpiring = caNotAfterMs - nowMs < caWarnMs
-  if (isCaExpiring) {
-    const { Severity, text } = describeExpiry(caNotAfterMs, nowMs)
-    const Problem = `the cluster's CA ${text}; nodes cannot connect to each other after that`
-    findings.push({
-      Check,
-      Severity,
-      Nodes: [],
-      Problem,
-      Remedy: 'run `meshctl swarm ca --rotate`',
-    })
-  }
+  const ofCa = checkCa(caNotAfterMs, nowMs)
   const overdue = observedNodes(examination).flatMap(({ name, observation }): NodeProblem[] => {
-    const { notBeforeMs, notAfterMs } = observation.certificate
-    if (nowMs < notBeforeMs + (notAfterMs - notBeforeMs) * overdueShare) return []
-    if (isCaExpiring && notAfterMs >= caNotAfterMs) return []
-    const { Severity, text } = describeExpiry(notAfterMs, nowMs)
-    const Problem = `the node's certificate was not renewed in time, and ${text}`
-    const Remedy =
-      'a renewal needs a quorum, the control port of a manager, and the external CA if there is one; `journalctl -u meshd` there has the last error'
-    return [{ node: name, Check, Severity, Problem, Remedy }]
+    const late = findLateRenewal(observation.certificate, caNotAfterMs, nowMs)
+    if (late === null) return []
+    const { Severity, text, Remedy } = late
+    const Problem = `the node's certificate ${text}`
+    return [{ node: name, Check: 'certificates', Severity, Problem, Remedy }]
   })
-  return [...findings, ...mergeProblems(overdue), ...edgeFindings(edgeCertificates, nowMs)]
+  return [...ofCa, ...mergeProblems(overdue), ...checkEdgeCertificates(edgeCertificates, nowMs)]
+}
+
+/**
+ * Judges the certificate of a node. One that ends with an expiring CA cannot be extended.
+ *
+ * @returns Null if it is in order. `text` completes a sentence about the certificate.
+ */
+export function findLateRenewal(
+  { notBeforeMs, notAfterMs }: NodeObservation['certificate'],
+  caNotAfterMs: number,
+  nowMs: number,
+): (Pick<Finding, 'Severity' | 'Remedy'> & { readonly text: string }) | null {
+  if (nowMs < notBeforeMs + (notAfterMs - notBeforeMs) * overdueShare) return null
+  if (caNotAfterMs - nowMs < caWarnMs && notAfterMs >= caNotAfterMs) return null
+  const { Severity, text } = describeExpiry(notAfterMs, nowMs)
+  const Remedy =
+    'a renewal needs a quorum, the control port of a manager, and the external CA if there is one; `journalctl -u meshd` there has the last error'
+  return { Severity, text: `was not renewed in time, and ${text}`, Remedy }
+}
+
+/** Reports a CA that expires within 30 days. */
+export function checkCa(notAfterMs: number, nowMs: number): Finding[] {
+  if (notAfterMs - nowMs >= caWarnMs) return []
+  const { Severity, text } = describeExpiry(notAfterMs, nowMs)
+  const Problem = `the cluster's CA ${text}; nodes cannot connect to each other after that`
+  const Remedy = 'run `meshctl swarm ca --rotate`'
+  return [{ Check: 'certificates', Severity, Nodes: [], Problem, Remedy }]
 }
 
 function describeExpiry(notAfterMs: number, nowMs: number) {
@@ -116,7 +129,10 @@ function describeExpiry(notAfterMs: number, nowMs: number) {
 }
 
 /** Certificates with the same remedy give one finding, with the earliest expiry. */
-function edgeFindings(certificates: readonly CertificateReport[], nowMs: number): Finding[] {
+export function checkEdgeCertificates(
+  certificates: readonly CertificateReport[],
+  nowMs: number,
+): Finding[] {
   const affected = certificates.flatMap(({ Names, Source, Status, ...report }) => {
     const notAfterMs = parseRfc3339(report.NotAfter ?? '') ?? Infinity
     const isUsed = Source === 'own' || report.OrderedNames.length > 0 || 'LastError' in report

@@ -5,6 +5,7 @@ import { checkJobs } from './job-rules.ts'
 import { checkLoad } from './load-rules.ts'
 import { checkBridgeMtu } from './mtu-rules.ts'
 import { checkClocks, checkMachines } from './node-rules.ts'
+import { checkReceiver, summarizeReceivers } from './notify-rules.ts'
 import { observedNodes, type Examination } from './observations.ts'
 import { checkReachability } from './reachability-rules.ts'
 import { checkNames, countOf, listOf, namesOf } from './report.ts'
@@ -34,6 +35,7 @@ export function diagnose(examination: Examination): DoctorReport {
     ...checkTransfers(examination.volumes, examination.nowMs),
     ...checkJobs(examination),
     ...checkBackups(examination),
+    ...(examination.receivers ?? []).flatMap((it) => checkReceiver(it, examination.nowMs)),
   ]
   const summaries = summarize(examination)
   return {
@@ -110,6 +112,7 @@ function summarize(examination: Examination): Record<CheckName, Summary> {
       countOf(examination.volumes.length, 'kept volume'),
     ),
     backups: summarizeBackups(examination.backups),
+    notifications: summarizeReceivers(examination.receivers),
     disk: [true, onNodes],
     raft: unless(
       hasQuorum === null,

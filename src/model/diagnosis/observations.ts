@@ -4,6 +4,7 @@
 import type { JobProblems } from '../jobs/job-problems.ts'
 import type { CertificateReport } from '../certificates/certificate-report.ts'
 import type { BackupOverview } from '../responses/backups.ts'
+import type { ReceiverReport } from '../notify/report.ts'
 import type { DiskFault } from '../observed.ts'
 import type { VolumeReport } from '../volumes/report.ts'
 import type { RoutingFault } from './routing-rules.ts'
@@ -243,6 +244,8 @@ export interface Examination {
   readonly activeServices: readonly string[]
   /** Null on a worker. */
   readonly backups: BackupOverview | null
+  /** Null on a worker. */
+  readonly receivers: readonly ReceiverReport[] | null
   /** The jobs that are not stopped. */
   readonly jobs: readonly { readonly name: string; readonly problems: JobProblems }[]
 }

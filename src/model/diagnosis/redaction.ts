@@ -101,17 +101,27 @@ export const redactObject = ({ kind, id, version, body }: StoredObject): Redacte
 })
 
 const knownCauses =
-  /\bE(?:NOENT|ACCES|PERM|NOSPC|NOMEM|CONNREFUSED|NOTFOUND|TIMEDOUT)\b|no such file or directory|executable file not found|permission denied|no space left on device|address already in use|port is already allocated|connection refused|no such image|manifest unknown|pull access denied|unauthorized|out of memory|unhealthy|non-zero exit \(\d+\)|insufficient resources|scheduling constraints not satisfied/gi
+  /\bE(?:NOENT|ACCES|PERM|NOSPC|NOMEM|CONNREFUSED|NOTFOUND|TIMEDOUT)\b|no such file or directory|executable file not found|permission denied|no space left on device|address already in use|port is already allocated|connection refused|no such image|manifest unknown|pull access denied|unauthorized|out of memory|unhealthy|timed out after \d\w*|non-zero exit \(\d+\)|insufficient resources|scheduling constraints not satisfied/gi
+
+const firstWords = /^[A-Z]?[a-z ,']*(?=$|[:(;])|^[A-Z]?[a-z]*(?= )/
 
 /**
  * Shortens the error of a task. An engine's error may quote the command, mount options or the output
  * of a health check, so only its first plain words and well-known causes are kept.
  */
 export function redactTaskError(text: string): string {
-  const [start = ''] = /^[A-Z]?[a-z ,']*(?=$|[:(;])|^[A-Z]?[a-z]*(?= )/.exec(text) ?? []
+  const [start = ''] = firstWords.exec(text) ?? []
   if (start === text) return text
   const causes = text.slice(start.length).match(knownCauses) ?? []
   return [start.trim(), withheld, ...new Set(causes)].join(' ').trim()
+}
+
+/** Keeps no more of an error than `redactTaskError`, as a phrase for a person. It may be empty. */
+export function summarizeError(text: string): string {
+  const start = firstWords.exec(text)?.[0].trim() ?? ''
+  const phrase = start.includes(' ') ? start : ''
+  const causes = text.slice(phrase.length).match(knownCauses) ?? []
+  return [phrase, [...new Set(causes)].join(', ')].filter(Boolean).join(': ')
 }
 
 /** Removes credentials, paths and queries from the URLs in a text, and the query from a path. */

@@ -17,6 +17,7 @@ export const checkNames = [
   'volumes',
   'jobs',
   'backups',
+  'notifications',
 ] as const
 
 export type CheckName = (typeof checkNames)[number]

@@ -20,6 +20,7 @@ declare module '#mesh/base/mesh-error.ts' {
       | 'not-admitted'
       | 'not-found'
       | 'out-of-sequence'
+      | 'receiver-failed'
       | 'task-failed'
       | 'task-not-running'
       | 'too-large'

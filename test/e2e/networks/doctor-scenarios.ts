@@ -44,7 +44,14 @@ export const doctorScenarios: readonly Scenario[] = [
       const { Checks } = await expectFindings(daemon, [])
       assert.deepEqual(
         Checks.filter(({ Status }) => Status === 'skipped'),
-        [{ Name: 'backups', Status: 'skipped', Summary: 'no target' }],
+        [
+          { Name: 'backups', Status: 'skipped', Summary: 'no target' },
+          {
+            Name: 'notifications',
+            Status: 'skipped',
+            Summary: 'no receiver, see `meshctl notify add`',
+          },
+        ],
       )
       assert.match(
         Checks.find(({ Name }) => Name === 'confinement')?.Summary ?? '',

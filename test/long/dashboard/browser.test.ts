@@ -35,6 +35,8 @@ before(async () => {
   await create('idle --replicas 3 --update-parallelism 0 --update-monitor 1s none sleep 3600')
   await create(`waiting ${nowhere} none sleep 3600`)
   await create('failing --restart-condition none none false')
+  await run('notify add --name dead http://127.0.0.1:1/')
+  await manager.meshctl('notify', 'test')
   browser = await launchChromium()
   dashboard = await runDashboard(manager.socketPath)
   ;({ page, faults } = await openTab(browser, dashboard.address(), { reducedMotion: 'reduce' }))
@@ -90,6 +92,14 @@ test('axe-core finds no violation on any page, in either theme', async () => {
     backgrounds.add(await background())
   }
   assert.equal(backgrounds.size, 2)
+})
+
+test('a failing receiver is a notice, and the doctor page has the alerts', async () => {
+  await showPage(page, '#/', 'Cluster')
+  await page.getByText('Receiver dead gets no notifications').waitFor()
+  await showPage(page, '#/doctor', 'Doctor')
+  await page.getByRole('group', { name: 'Receivers' }).getByText('ECONNREFUSED').waitFor()
+  await page.getByRole('group', { name: 'Alerts' }).getByText('waiting cannot be placed').waitFor()
 })
 
 test('a route is a link to its entry point', async () => {

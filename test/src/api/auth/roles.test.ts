@@ -68,6 +68,8 @@ async function plantCanaries(server: ApiServer): Promise<Canaries> {
   server.mesh.apply([
     { kind: 'create', object: { kind: 'backup-target', id: 'canary', claims: [], body } },
   ])
+  const Url = 'https://canary-of-receiver.example.com/canary-of-receiver'
+  await post('/mesh/notifications/receivers', { Name: 'canary', Url })
   const { JoinTokens, Version, Spec } = (await server.call('GET', '/swarm')).json as {
     JoinTokens: { Manager: string }
     Version: { Index: number }
@@ -87,6 +89,7 @@ async function plantCanaries(server: ApiServer): Promise<Canaries> {
     'Passwords of registries': 'canary-of-registry',
     "Keys of the edge's certificates": keyLine(key),
     'Passwords of backup targets': 'canary-of-backups',
+    'URLs of receivers': 'canary-of-receiver',
     'Join tokens': JoinTokens.Manager.split('-').at(-1) ?? '',
     'The unlock key': UnlockKey.replace('SWMKEY-1-', ''),
     "The key of the nodes' CA": caKey ?? '',

@@ -21,13 +21,14 @@ async function loseCluster() {
   const volumeId = lost.addVolume('data')
   lost.addBackups('offsite', 'data', [], { Requested: ['backup'] })
   await lost.createDatabase('data')
+  await lost.meshctl('notify', 'add', 'https://example.com/hook')
   for (const name of ['n2', 'n3'])
     await lost.meshctl('node', 'update', '--label-add', `was=${name}`, name)
   const state = takeSnapshot(lost.api.mesh.view().catalog, { clusterId: 'lost', takenAtMs: 0 })
   // Fake clusters generate the same ids.
   const text = lost.api.mesh.nodeIds.reduce(
     (json, id) => json.replaceAll(id, `0${id.slice(0, -1)}`),
-    JSON.stringify(state),
+    JSON.stringify(state).replace(`"ClusterID":"${lost.api.mesh.clusterId}"`, '"ClusterID":"lost"'),
   )
   const content = Buffer.concat(await encodeSnapshot(JSON.parse(text) as typeof state))
   const cluster = await startCluster(
@@ -112,4 +113,13 @@ test("neither a drill nor another cluster's snapshot starts backups, until a rec
   assert.equal(obstacle(), null)
   await cluster.recover({ ...request, IsDrill: true })
   assert.match(obstacle() ?? '', /read-only/)
+})
+
+test('the receivers of a lost cluster get messages after a recovery, but not in a drill', async () => {
+  await using cluster = await loseCluster()
+  const status = async () => (await cluster.meshctl('notify', 'ls', '--format', '{{.Status}}')).out
+  await cluster.recover({ ...request, IsDrill: true })
+  assert.equal(await status(), 'inactive\n')
+  await cluster.recover(request)
+  assert.equal(await status(), 'untested\n')
 })

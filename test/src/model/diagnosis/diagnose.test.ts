@@ -79,6 +79,7 @@ function reportOf({ size = 3, isBlocked, dropsPackets, ...faults }: Faults) {
     volumes: [],
     jobs: [],
     backups: null,
+    receivers: null,
     caNotAfterMs: nowMs + 999 * dayMs,
     edgeCertificates: [],
     networks: ['net'],

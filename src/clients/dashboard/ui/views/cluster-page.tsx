@@ -8,6 +8,7 @@ import { cluster, currentHealthOf, nodes, services, stats, statsByServiceId } fr
 import { BackupNotices } from './backup-panel.tsx'
 import { Figure, PageHeader, Panel, Sparkline, Status } from './elements.tsx'
 import { NodeGrid } from './node-grid.tsx'
+import { ReceiverNotices } from './notify-panel.tsx'
 import { NoServices, ServiceTable, StatsNotice, useRouting } from './service-table.tsx'
 
 const maxListedServices = 8
@@ -23,6 +24,7 @@ export function ClusterPage(): JSX.Element {
       <Totals />
       <StatsNotice />
       <BackupNotices />
+      <ReceiverNotices />
       <NodeGrid />
       <TopServices />
     </>

@@ -17,6 +17,7 @@ import {
   WithCode,
 } from './elements.tsx'
 import type { TableColumn } from './elements.tsx'
+import { NotifyPanel } from './notify-panel.tsx'
 
 /** The doctor takes up to 20 s. */
 const timeoutMs = 45_000
@@ -80,6 +81,7 @@ export function DoctorPage(): JSX.Element {
           </>
         )}
       </Loaded>
+      <NotifyPanel />
     </>
   )
 }

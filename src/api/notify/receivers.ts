@@ -1,0 +1,141 @@
+// Handlers for `/mesh/notifications`.
+import { X509Certificate } from 'node:crypto'
+import * as z from 'zod'
+import { generateId } from '#mesh/base/ids.ts'
+import type { CatalogReader } from '#mesh/catalog/types.ts'
+import { sampleEvent } from '#manager/alerts/message.ts'
+import { generateSigningKey, sendMessage } from '#manager/notify/send.ts'
+import { nameClaim, toJson } from '#model/catalog-object.ts'
+import { nodeById } from '#model/node.ts'
+import { alertStateOf, alertStateWriter } from '#model/notify/alert.ts'
+import { withOutcome } from '#model/notify/delivery.ts'
+import { messageFormats, receiverKind, receiverNamePattern } from '#model/notify/receiver.ts'
+import { receiverByName, receiversOf, type NotifyReceiver } from '#model/notify/receiver.ts'
+import { reportAlerts, reportReceivers } from '#model/notify/report.ts'
+import type { AddedReceiver, NotifyReport } from '#model/notify/report.ts'
+import { retryOnContention, type ApiContext } from '../server/api-context.ts'
+import { ApiError, conflict, notFound, toErrorBody } from '../server/api-error.ts'
+import { decode } from '../server/decode.ts'
+import { readJson } from '../server/request-body.ts'
+import { sendJson, type RequestContext } from '../server/request-context.ts'
+import { guessFormat, parseReceiverUrl, publicAddressOf, warningsOf } from './receiver-url.ts'
+
+const maxReceivers = 16
+
+function isCertificate(pem: string): boolean {
+  try {
+    return new X509Certificate(pem).raw.length > 0
+  } catch {
+    return false
+  }
+}
+
+const requestSchema = z.strictObject({
+  Url: z.string().max(4096),
+  Name: z.string().regex(receiverNamePattern, 'must be 1 to 64 letters, digits or ._-').optional(),
+  Format: z.enum(messageFormats).optional(),
+  CaPem: z.string().max(65_536).refine(isCertificate, 'must be a PEM certificate').optional(),
+})
+
+/** `GET /mesh/notifications`. */
+export async function listNotifications(
+  context: ApiContext,
+  request: RequestContext,
+): Promise<void> {
+  const { catalog } = await context.requestedView(request)
+  sendJson<NotifyReport>(request, 200, {
+    Receivers: reportReceivers(catalog, context.deps.node.clusterId),
+    Alerts: reportAlerts(catalog),
+  })
+}
+
+/** `POST /mesh/notifications/receivers`. It sends nothing, so the receiver need not run yet. */
+export async function addReceiver(context: ApiContext, request: RequestContext): Promise<void> {
+  context.requireManager()
+  const wanted = decode(requestSchema, await readJson(request.req), 'receiver')
+  const url = parseReceiverUrl(wanted.Url)
+  const { catalog } = await context.linearizableView()
+  const { Format = guessFormat(url), Name = freeName(catalog, Format), CaPem } = wanted
+  const receiver: NotifyReceiver = {
+    ID: generateId(context.deps.random),
+    Name,
+    Format,
+    Url: url.href,
+    Address: publicAddressOf(url),
+    ...(Format === 'json' && { SigningKey: generateSigningKey() }),
+    ...(CaPem !== undefined && { CaPem }),
+    ClusterID: context.deps.node.clusterId,
+  }
+  requireNew(catalog, receiver)
+  const { ID: id, Address, SigningKey } = receiver
+  const claims = [nameClaim(receiverKind, Name)]
+  const object = { kind: receiverKind, id, claims, body: toJson(receiver) }
+  await context.write([{ kind: 'create', object }])
+  const Warnings = warningsOf(url)
+  sendJson<AddedReceiver>(request, 201, { Name, Format, Address, SigningKey, Warnings })
+}
+
+function freeName(catalog: CatalogReader, stem: string): string {
+  let name = stem
+  for (let number = 2; receiverByName(catalog, name); number++) name = `${stem}-${number}`
+  return name
+}
+
+function requireNew(catalog: CatalogReader, { Name, Url, Format }: NotifyReceiver): void {
+  const receivers = receiversOf(catalog)
+  const twice = receivers.find((other) => other.Url === Url && other.Format === Format)
+  const existing = twice ?? receiverByName(catalog, Name)
+  if (existing !== undefined) {
+    const what = `receiver ${existing.Name} already ${twice ? 'has this URL' : 'exists'}`
+    throw conflict(what, undefined, `to replace it, run \`meshctl notify rm ${existing.Name}\``)
+  }
+  if (receivers.length >= maxReceivers)
+    throw conflict(`a cluster can have at most ${maxReceivers} receivers`)
+}
+
+function findReceiver(catalog: CatalogReader, name: string): NotifyReceiver {
+  const receiver = receiverByName(catalog, name)
+  if (receiver === undefined) throw notFound('receiver', name)
+  return receiver
+}
+
+/** `DELETE /mesh/notifications/receivers/{name}`. */
+export async function removeReceiver(context: ApiContext, request: RequestContext): Promise<void> {
+  const { ID: id } = findReceiver((await context.linearizableView()).catalog, request.reference)
+  await context.write([{ kind: 'delete', ref: { kind: receiverKind, id }, ifVersion: null }])
+  request.res.writeHead(204).end()
+}
+
+/**
+ * `POST /mesh/notifications/receivers/{name}/test`: sends a sample, and records the result. A success
+ * ends the back-off of the events that are pending.
+ *
+ * @throws ApiError 502 if the receiver does not accept it.
+ */
+export async function testReceiver(context: ApiContext, request: RequestContext): Promise<void> {
+  context.requireManager()
+  if (context.forwardToLeader(request)) return
+  const { node, clock, random } = context.deps
+  const { catalog } = context.localView()
+  const receiver = findReceiver(catalog, request.reference)
+  const sender = nodeById(catalog, node.self)?.name ?? node.self
+  const events = [sampleEvent(generateId(random), receiver.Name, clock.nowMs())]
+  const error = await sendMessage(receiver, { cluster: node.clusterId, sender, events }, { clock })
+  const outcome = { receiver: receiver.ID, seq: null, error, atMs: clock.nowMs() }
+  if (node.leader().leader !== null) {
+    await retryOnContention(context, ({ catalog: now }) =>
+      context.write([alertStateWriter(now)(withOutcome(alertStateOf(now), outcome))]),
+    ).catch((failure: unknown) => {
+      // The result of the sample matters more than its record.
+      if (toErrorBody(failure) === null) throw failure
+    })
+  }
+  if (error === null) return void request.res.writeHead(204).end()
+  throw new ApiError({
+    status: 502,
+    code: 'api/receiver-failed',
+    what: `receiver ${receiver.Name} did not accept the sample`,
+    why: error,
+    hint: `check the URL and the format (${receiver.Format}), and that ${sender} reaches ${receiver.Address}`,
+  })
+}

@@ -1,0 +1,95 @@
+// The receivers of notifications, and the alerts that are firing.
+import type { JSX } from 'preact'
+import type { NotifyReport, ReceiverReport } from '#model/notify/report.ts'
+import type { Tone } from '../logic/health.ts'
+import { usePolled } from '../polling.ts'
+import { Empty, Loaded, Notice, Panel, RelativeTime, Status, Table, WithCode } from './elements.tsx'
+import type { TableColumn } from './elements.tsx'
+
+const useNotifications = () => usePolled<NotifyReport>('/mesh/notifications', 5000)
+
+/** A notice for each receiver that fails, because that cannot report itself. */
+export function ReceiverNotices(): JSX.Element {
+  const failing = (useNotifications().data?.Receivers ?? []).filter(({ Failure }) => Failure)
+  return (
+    <>
+      {failing.map(({ ID, Name, Failure }) => (
+        <Notice key={ID} tone="bad" title={`Receiver ${Name} gets no notifications:`}>
+          {Failure?.Error}. <a href="#/doctor">See all receivers.</a>
+        </Notice>
+      ))}
+    </>
+  )
+}
+
+/** The table of receivers, and that of the alerts if there are any. */
+export function NotifyPanel(): JSX.Element {
+  return (
+    <Panel title="Notifications">
+      <Loaded from={useNotifications()} what="the notifications">
+        {({ Receivers, Alerts }) =>
+          Receivers.length === 0 ? (
+            <Empty title="No receiver">
+              <code>meshctl notify add URL</code> sends a message when something needs a person.
+            </Empty>
+          ) : (
+            <>
+              <Table label="Receivers" columns={receiverColumns} rows={Receivers} keyOf={keyOf} />
+              {Alerts.length > 0 && (
+                <Table label="Alerts" columns={alertColumns} rows={Alerts} keyOf={keyOf} />
+              )}
+            </>
+          )
+        }
+      </Loaded>
+    </Panel>
+  )
+}
+
+const keyOf = ({ ID }: { readonly ID: string }): string => ID
+
+const tones: Readonly<Record<ReceiverReport['Status'], Tone>> = {
+  ok: 'good',
+  untested: 'idle',
+  inactive: 'warn',
+  failing: 'bad',
+  'given up': 'bad',
+}
+
+const receiverColumns: TableColumn<ReceiverReport>[] = [
+  { title: 'Receiver', cell: ({ Name }) => <b>{Name}</b> },
+  { title: 'Format', class: 'wide', cell: ({ Format }) => Format },
+  { title: 'Address', class: 'wide', cell: ({ Address }) => Address },
+  {
+    title: 'Status',
+    class: 'wrap',
+    cell: (receiver) => (
+      <>
+        <Status tone={tones[receiver.Status]}>{receiver.Status}</Status>
+        {receiver.Failure && <div class="note">{receiver.Failure.Error}</div>}
+      </>
+    ),
+  },
+  {
+    title: 'Last sent',
+    cell: ({ SentAtMs }) =>
+      SentAtMs === undefined ? <span class="note">never</span> : <RelativeTime atMs={SentAtMs} />,
+  },
+  { title: 'Pending', class: 'number wide', cell: ({ Pending }) => Pending },
+]
+
+const alertColumns: TableColumn<NotifyReport['Alerts'][number]>[] = [
+  {
+    title: 'Alert',
+    class: 'wrap',
+    cell: ({ Severity, Title, Detail, Remedy }) => (
+      <>
+        <Status tone={Severity === 'error' ? 'bad' : 'warn'}>{Title}</Status>
+        <div class="note">
+          <WithCode text={`${Detail && `${Detail}. `}Try: ${Remedy}`} />
+        </div>
+      </>
+    ),
+  },
+  { title: 'Reported', cell: ({ SinceMs }) => <RelativeTime atMs={SinceMs} /> },
+]

@@ -1,0 +1,42 @@
+import { Option, type Command } from 'commander'
+import { messageFormats } from '#model/notify/receiver.ts'
+import { listFormatHelp } from '../flags/common-flags.ts'
+import type { WithSession } from '../session/session.ts'
+import { addReceiver, listReceivers, removeReceivers, testReceivers } from './notify.ts'
+
+const examples = `
+The URL is a secret. With - in its place, it is read from the terminal or from standard input.
+
+Examples:
+  meshctl notify add https://ntfy.sh/a-long-random-topic
+  meshctl notify add --name chat --format slack - < webhook-url.txt
+  meshctl notify add https://example.com/hooks/meshd`
+
+/** Declares `notify`. */
+export function addNotifyCommands(program: Command, withSession: WithSession): void {
+  const notify = program.command('notify').description('Get a message when something goes wrong')
+  const formatHelp = 'The format of the messages (default: by the URL, else json)'
+  notify
+    .command('add <url>')
+    .description('Send a message to a URL when something needs a person, and when it is over')
+    .option('--name <name>', 'The name of the receiver (default: its format)')
+    .addOption(new Option('--format <format>', formatHelp).choices(messageFormats))
+    .option('--ca-file <file>', 'Trust this CA for the URL, in place of the public ones')
+    .addHelpText('after', examples)
+    .action(withSession(addReceiver))
+  notify
+    .command('ls')
+    .description('List receivers, and whether they accept their messages')
+    .option('--alerts', 'List the problems that were reported and are not over')
+    .option('-q, --quiet', 'Print only names, or the IDs of alerts')
+    .option('--format <format>', listFormatHelp)
+    .action(withSession(listReceivers))
+  notify
+    .command('rm <receiver...>')
+    .description('Remove receivers')
+    .action(withSession(removeReceivers))
+  notify
+    .command('test [receiver...]')
+    .description('Send a sample to these receivers, or to all')
+    .action(withSession(testReceivers))
+}

@@ -1,0 +1,120 @@
+// The actions of `meshctl notify`.
+import { readFile } from 'node:fs/promises'
+import { receiverNamePattern, type MessageFormat } from '#model/notify/receiver.ts'
+import { humanDuration } from '../output/format.ts'
+import { printListing, type ListingOptions } from '../output/listing.ts'
+import { CommandError, exitCodes, fileError, usageError } from '../session/command-error.ts'
+import { forEachItem, printWarnings, type Session } from '../session/session.ts'
+
+interface ReceiverFlags {
+  readonly name?: string
+  readonly format?: MessageFormat
+  readonly caFile?: string
+}
+
+/** Adds a receiver, and prints its signing key. */
+export async function addReceiver(
+  session: Session,
+  url: string,
+  { name, format, caFile }: ReceiverFlags,
+): Promise<void> {
+  const { client, io } = session
+  const CaPem = caFile === undefined ? undefined : await readCa(caFile)
+  const Url = (url === '-' ? await io.readSecret('URL: ') : url).trim()
+  const added = await client.notifications.add({ Url, Name: name, Format: format, CaPem })
+  const { Name, Format, Address, SigningKey } = added
+  io.out(`Added receiver ${Name} (${Format}, ${Address}).\n`)
+  if (SigningKey !== undefined) {
+    io.out(`\nSigning key: ${SigningKey}\n\n`)
+    io.out('It is shown only now. The receiver needs it to verify messages.\n')
+  }
+  io.out(`Send a sample with: meshctl notify test ${Name}\n`)
+  printWarnings(session, added)
+}
+
+const readCa = (file: string): Promise<string> =>
+  readFile(file, 'utf8').catch((error: unknown) => {
+    throw fileError(`cannot read ${file}`, error)
+  })
+
+const receiverColumns = {
+  Name: 'NAME',
+  Format: 'FORMAT',
+  Address: 'ADDRESS',
+  Status: 'STATUS',
+  LastSent: 'LAST SENT',
+  Pending: 'PENDING',
+  Error: 'ERROR',
+}
+
+const alertColumns = {
+  ID: 'ID',
+  Severity: 'SEVERITY',
+  Since: 'SINCE',
+  Title: 'PROBLEM',
+  Detail: 'DETAIL',
+}
+
+/** Lists the receivers, or the alerts that are firing. */
+export async function listReceivers(
+  { client, io }: Session,
+  flags: ListingOptions & { readonly alerts?: boolean },
+): Promise<void> {
+  const { Receivers, Alerts } = await client.notifications.report()
+  const ago = (atMs: number): string => `${humanDuration(io.nowMs() - atMs)} ago`
+  if (flags.alerts === true) {
+    const rows = Alerts.map(({ SinceMs, ...text }) => ({
+      fields: { ...text, Since: ago(SinceMs) },
+    }))
+    return printListing(io, alertColumns, rows, flags)
+  }
+  const rows = Receivers.map(({ Name, Format, Address, Status, SentAtMs, Pending, Failure }) => ({
+    fields: {
+      ID: Name,
+      Name,
+      Format,
+      Address,
+      Status,
+      LastSent: SentAtMs === undefined ? 'never' : ago(SentAtMs),
+      Pending: String(Pending),
+      Error: Failure?.Error ?? '',
+    },
+  }))
+  printListing(io, receiverColumns, rows, flags)
+}
+
+/** @throws CommandError (usage), which does not quote the text, if one cannot be a name. */
+function requireNames(names: readonly string[]): void {
+  if (names.every((name) => receiverNamePattern.test(name))) return
+  throw usageError('a receiver is given by its name', '`meshctl notify ls` lists the names')
+}
+
+/** Removes receivers. */
+export async function removeReceivers(session: Session, names: readonly string[]): Promise<void> {
+  requireNames(names)
+  await forEachItem(names, session, async (name) => {
+    await session.client.notifications.remove(name)
+    session.io.out(`${name}\n`)
+  })
+}
+
+/** Sends a sample to each named receiver, or to all that are active. It needs no quorum. */
+export async function testReceivers(session: Session, names: readonly string[]): Promise<void> {
+  requireNames(names)
+  const { notifications } = session.client
+  const chosen = names.length > 0 ? names : await activeNames(session)
+  await forEachItem(chosen, session, async (name) => {
+    await notifications.test(name)
+    session.io.out(`${name} accepted the sample\n`)
+  })
+}
+
+async function activeNames({ client }: Session): Promise<string[]> {
+  // A follower may not have applied the receiver that was just added through another manager.
+  const { notifications } = client
+  const { Receivers } = await notifications.report().catch(() => notifications.report('stale'))
+  const names = Receivers.flatMap(({ Name, Status }) => (Status === 'inactive' ? [] : Name))
+  if (names.length > 0) return names
+  const hint = 'add one with `meshctl notify add URL`'
+  throw new CommandError(exitCodes.notFound, { what: 'there is no active receiver', hint })
+}

@@ -1,0 +1,152 @@
+import { sleep, type Clock } from '#mesh/base/clock.ts'
+import type { Log } from '#mesh/base/log.ts'
+import { MeshError } from '#mesh/base/mesh-error.ts'
+import type { Random } from '#mesh/base/random.ts'
+import { LogThrottle } from '#mesh/base/rate-limit.ts'
+import { jsonEqual } from '#model/json-equal.ts'
+import type { AlertState } from '#model/notify/alert.ts'
+import { dueEvents, withOutcome, withReceivers } from '#model/notify/delivery.ts'
+import type { AlertEvent, DeliveryOutcome } from '#model/notify/delivery.ts'
+import type { NotifyReceiver } from '#model/notify/receiver.ts'
+import { SerialLoop } from '#platform/runtime/serial-loop.ts'
+import type { AlertCondition } from '../alerts/condition.ts'
+import { toNotifyEvent, type NotifyEvent } from '../alerts/message.ts'
+import { advanceTimers, trackAlerts, type ConditionTimers } from '../alerts/tracker.ts'
+
+/** The state at the start of a pass. */
+export interface StoredAlerts {
+  readonly state: AlertState
+  /** @throws MeshError if the state has changed since, or if it may not have been stored. */
+  replace(state: AlertState): Promise<void> | void
+}
+
+/** What a loop reports on, and where it keeps its state. */
+export interface AlertSource {
+  /**
+   * Returns null while this node is not the one to report.
+   *
+   * @throws MeshError if the current state is not known.
+   */
+  load(): Promise<StoredAlerts | null>
+  conditions(): Iterable<readonly AlertCondition[]>
+}
+
+/** What both loops of a node share. */
+export interface AlertLoopDeps {
+  readonly receivers: () => readonly NotifyReceiver[]
+  /** Resolves as `sendMessage` does. */
+  readonly send: (
+    receiver: NotifyReceiver,
+    events: readonly NotifyEvent[],
+    signal: AbortSignal,
+  ) => Promise<string | null>
+  readonly clock: Clock
+  readonly random: Random
+  readonly log: Log
+}
+
+const passPeriodMs = 2000
+/** A longer pause, as of a suspended process, says nothing about how long a condition has held. */
+const maxElapsedMs = 3 * passPeriodMs
+const maxSliceMs = 10
+
+/** Tracks the conditions of one source, and sends their events to all receivers. */
+export class AlertLoop implements Disposable {
+  readonly #source: AlertSource
+  readonly #deps: AlertLoopDeps
+  readonly #passes: SerialLoop
+  readonly #stopTimer: () => void
+  readonly #stopped = new AbortController()
+  /** By receiver: null for a message in flight, and then its result until that is stored. */
+  readonly #outcomes = new Map<string, DeliveryOutcome | null>()
+  #timers: ConditionTimers = new Map()
+  #trackedAtMs: number
+
+  constructor(source: AlertSource, deps: AlertLoopDeps) {
+    this.#source = source
+    this.#deps = deps
+    this.#trackedAtMs = deps.clock.monotonicMs()
+    const throttle = new LogThrottle(deps.clock)
+    this.#passes = new SerialLoop(deps.clock, 0, () =>
+      this.#pass().catch((err: unknown) => {
+        // A bug in a rule must not end this leader, and then each of its successors.
+        if (err instanceof MeshError) deps.log.debug({ err }, 'cannot store the state of alerts')
+        else if (throttle.shouldLog('pass')) deps.log.error({ err }, 'cannot evaluate alerts')
+      }),
+    )
+    this.#stopTimer = deps.clock.every(passPeriodMs, () => void this.#passes.run())
+  }
+
+  [Symbol.dispose](): void {
+    this.#stopTimer()
+    this.#stopped.abort()
+  }
+
+  async #pass(): Promise<void> {
+    const { signal } = this.#stopped
+    const stored = signal.aborted ? null : await this.#source.load()
+    if (stored === null) {
+      this.#timers = new Map()
+      return
+    }
+    const receivers = this.#deps.receivers()
+    const ids = receivers.map(({ ID }) => ID)
+    const conditions = ids.length > 0 ? await this.#collectConditions() : []
+    const outcomes = [...this.#outcomes.values()].filter((outcome) => outcome !== null)
+    const before = withReceivers(outcomes.reduce(withOutcome, stored.state), ids)
+    const state = this.#track(before, conditions)
+    if (signal.aborted) return
+    if (!jsonEqual(state, stored.state)) await stored.replace(state)
+    for (const { receiver } of outcomes) this.#outcomes.delete(receiver)
+    this.#logChanges(state, before.Seq)
+    for (const receiver of receivers) {
+      if (signal.aborted || this.#outcomes.has(receiver.ID)) continue
+      const events = dueEvents(state, receiver.ID, this.#deps.clock.nowMs())
+      if (events.length > 0) void this.#deliver(receiver, events)
+    }
+  }
+
+  async #collectConditions(): Promise<AlertCondition[]> {
+    const { clock } = this.#deps
+    const conditions: AlertCondition[] = []
+    let sliceStartMs = clock.monotonicMs()
+    for (const group of this.#source.conditions()) {
+      conditions.push(...group)
+      if (clock.monotonicMs() - sliceStartMs < maxSliceMs) continue
+      await sleep(clock, 0)
+      sliceStartMs = clock.monotonicMs()
+    }
+    return conditions
+  }
+
+  #track(state: AlertState, conditions: readonly AlertCondition[]): AlertState {
+    const { clock, random } = this.#deps
+    const elapsedMs = Math.min(maxElapsedMs, clock.monotonicMs() - this.#trackedAtMs)
+    this.#trackedAtMs = clock.monotonicMs()
+    const input = { conditions, elapsedMs, nowMs: clock.nowMs(), random }
+    this.#timers = advanceTimers(this.#timers, state, input)
+    return trackAlerts(state, this.#timers, input)
+  }
+
+  #logChanges({ Alerts }: AlertState, afterSeq: number): void {
+    for (const { Kind: kind, Subject: subject, Fired, Resolved } of Alerts) {
+      const { ID: event, Seq } = Resolved ?? Fired
+      if (Seq > afterSeq)
+        this.#deps.log.info({ kind, subject, event }, Resolved ? 'alert resolved' : 'alert fired')
+    }
+  }
+
+  async #deliver(receiver: NotifyReceiver, events: readonly AlertEvent[]): Promise<void> {
+    const { send, clock, log } = this.#deps
+    const { signal } = this.#stopped
+    this.#outcomes.set(receiver.ID, null)
+    const error = await send(receiver, events.map(toNotifyEvent), signal)
+    if (signal.aborted) return
+    const fields = { receiver: receiver.Name, events: events.length }
+    if (error === null) log.info(fields, 'notification sent')
+    else log.warn({ ...fields, reason: error }, 'cannot send a notification')
+    const seq = events.at(-1)?.Seq ?? null
+    this.#outcomes.set(receiver.ID, { receiver: receiver.ID, seq, error, atMs: clock.nowMs() })
+    await this.#passes.run()
+  }
+}

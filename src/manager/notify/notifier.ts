@@ -1,0 +1,160 @@
+// The two sources of alerts on a node: the cluster, while it leads, and the manager itself.
+import { X509Certificate } from 'node:crypto'
+import type { Clock } from '#mesh/base/clock.ts'
+import type { Disk } from '#mesh/base/disk.ts'
+import { isJsonObject, tryParseJson } from '#mesh/base/json.ts'
+import type { Log } from '#mesh/base/log.ts'
+import { MeshError } from '#mesh/base/mesh-error.ts'
+import type { Random } from '#mesh/base/random.ts'
+import { earliestExpiryMs } from '#mesh/identity/certificate-authority.ts'
+import type { MeshNode } from '#mesh/node/mesh-node.ts'
+import { memoize } from '#model/catalog-object.ts'
+import { clusterOf } from '#model/cluster/cluster.ts'
+import type { Cluster } from '#model/docker.ts'
+import { nodeById } from '#model/node.ts'
+import { alertStateOf, alertStateWriter, noAlerts, type AlertState } from '#model/notify/alert.ts'
+import { receiverKind, receiversOf } from '#model/notify/receiver.ts'
+import type { ClusterView } from '#model/observed.ts'
+import { SerialLoop } from '#platform/runtime/serial-loop.ts'
+import { clusterConditions } from '../alerts/cluster-conditions.ts'
+import { managerConditions, type ManagerFacts } from '../alerts/manager-conditions.ts'
+import type { Explanation } from '../scheduler/explain.ts'
+import { AlertLoop, type AlertLoopDeps, type AlertSource } from './alert-loop.ts'
+import { sendMessage } from './send.ts'
+
+/** What notifications need of the daemon. */
+export interface NotifierDeps {
+  readonly node: Pick<
+    MeshNode,
+    'self' | 'clusterId' | 'role' | 'leader' | 'propose' | 'barrier' | 'stallError'
+  >
+  readonly view: () => ClusterView
+  /** The node's current certificate. */
+  readonly certificatePem: () => string
+  /** See `Leader.explanations`. */
+  readonly explanations: () => ReadonlyMap<string, Explanation>
+  readonly disk: Pick<Disk, 'read' | 'replace'>
+  readonly clock: Clock
+  readonly random: Random
+  readonly log: Log
+  /** Tests replace the HTTP request. */
+  readonly send?: typeof sendMessage
+}
+
+/** Sends notifications until disposal. It does nothing on a worker, or without a receiver. */
+export function startNotifier(deps: NotifierDeps): Disposable {
+  const { node, view, clock, send = sendMessage } = deps
+  const shared: AlertLoopDeps = {
+    ...deps,
+    receivers: () => receiversOf(view().catalog).filter((it) => it.ClusterID === node.clusterId),
+    send: (receiver, events, signal) => {
+      const sender = nodeById(view().catalog, node.self)?.name ?? node.self
+      return send(receiver, { cluster: node.clusterId, sender, events }, { clock, signal })
+    },
+  }
+  const scope = new DisposableStack()
+  scope.use(new AlertLoop(clusterSource(deps), shared))
+  scope.use(new AlertLoop(managerSource(deps), shared))
+  return scope
+}
+
+const caOf = memoize(({ CaCertificatePem, CaIntermediatePem }: Cluster) => ({
+  notAfterMs: earliestExpiryMs([CaCertificatePem, CaIntermediatePem]),
+}))
+
+function caNotAfterMsOf({ catalog }: ClusterView): number {
+  const cluster = clusterOf(catalog)?.body
+  return cluster === undefined ? Infinity : caOf(cluster).notAfterMs
+}
+
+/** Returns a reader of a certificate's validity, which parses only a new one. */
+function validityReader(): (pem: string) => ManagerFacts['certificate'] {
+  let last: { readonly pem: string; readonly validity: ManagerFacts['certificate'] } | undefined
+  return (pem) => {
+    if (last?.pem !== pem) {
+      const { validFromDate: from, validToDate: to } = new X509Certificate(pem)
+      last = { pem, validity: { notBeforeMs: from.getTime(), notAfterMs: to.getTime() } }
+    }
+    return last.validity
+  }
+}
+
+function clusterSource({ node, view, explanations, clock }: NotifierDeps): AlertSource {
+  return {
+    async load() {
+      const { catalog: known } = view()
+      const isUsed =
+        known.list(receiverKind).length > 0 ||
+        Object.keys(alertStateOf(known).Deliveries).length > 0
+      if (!isUsed || !node.leader().isSelf) return null
+      // A leader that is cut off must not send what its successor sends.
+      await node.barrier()
+      if (!node.leader().isSelf) return null
+      const { catalog } = view()
+      const changeTo = alertStateWriter(catalog)
+      return {
+        state: alertStateOf(catalog),
+        async replace(state) {
+          // The leader's own disk may be the one that is nearly full.
+          const result = await node.propose([changeTo(state)], undefined, true)
+          if (result.kind === 'refused') throw new MeshError({ code: result.refusal.code })
+        },
+      }
+    },
+    conditions() {
+      return clusterConditions({
+        view: view(),
+        nowMs: clock.nowMs(),
+        explanations: explanations(),
+        clusterId: node.clusterId,
+        caNotAfterMs: caNotAfterMsOf(view()),
+      })
+    },
+  }
+}
+
+/** It lets a manager resolve its alert after a restart, such as that of `--force-new-cluster`. */
+const statePath = 'alerts.json'
+
+/** The file is written in the background, because the disk may be what is to be reported. */
+function managerSource(deps: NotifierDeps): AlertSource {
+  const { node, view, certificatePem, disk, clock, log } = deps
+  const validityOf = validityReader()
+  let current: AlertState | undefined
+  const writes = new SerialLoop(clock, 0, () =>
+    disk
+      .replace(statePath, Buffer.from(JSON.stringify({ cluster: node.clusterId, state: current })))
+      .catch((err: unknown) => log.debug({ err }, 'cannot save the state of alerts')),
+  )
+  const replace = (state: AlertState): void => {
+    current = state
+    void writes.run()
+  }
+  return {
+    async load() {
+      // An empty catalog has not been read yet, and says nothing about the receivers.
+      if (node.role !== 'manager' || clusterOf(view().catalog) === undefined) return null
+      current ??= decodeState(await disk.read(statePath).catch(() => null), node.clusterId)
+      return { state: current, replace }
+    },
+    conditions() {
+      const conditions = managerConditions({
+        view: view(),
+        nowMs: clock.nowMs(),
+        self: node.self,
+        hasLeader: node.leader().leader !== null,
+        isStalled: node.stallError() !== null,
+        certificate: validityOf(certificatePem()),
+        caNotAfterMs: caNotAfterMsOf(view()),
+      })
+      return [conditions]
+    },
+  }
+}
+
+/** A file that is missing, damaged or from an earlier cluster has no alerts. */
+function decodeState(file: Uint8Array | null, clusterId: string): AlertState {
+  const saved = file && tryParseJson(Buffer.from(file).toString())
+  const isOwn = isJsonObject(saved) && saved['cluster'] === clusterId
+  return isOwn ? (saved['state'] as unknown as AlertState) : noAlerts
+}

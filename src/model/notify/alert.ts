@@ -1,0 +1,113 @@
+// The `alerts` kind: the one object that holds all alerts and deliveries.
+import type { CatalogReader, Change } from '#mesh/catalog/types.ts'
+import { getBody, toJson } from '../catalog-object.ts'
+
+/** What an alert is about. Receivers rely on these names. */
+export type AlertKind =
+  | 'node-down'
+  | 'disk'
+  | 'no-quorum'
+  | 'update-failed'
+  | 'service-failing'
+  | 'service-unplaced'
+  | 'job-failed'
+  | 'job-overdue'
+  | 'backup-failed'
+  | 'volume-stuck'
+  | 'certificate'
+  | 'receiver-failing'
+
+/** What a person reads of an alert. It leaves the cluster, so it quotes no output of a program. */
+export interface AlertText {
+  readonly Kind: AlertKind
+  /** The name of the node, service, volume or certificate. */
+  readonly Subject: string
+  readonly Severity: 'error' | 'warning'
+  /** Such as `Node n2 is down`. */
+  readonly Title: string
+  /** May be empty. */
+  readonly Detail: string
+  readonly Remedy: string
+}
+
+/** One change of an alert. */
+export interface AlertChange {
+  readonly ID: string
+  readonly Seq: number
+  readonly AtMs: number
+}
+
+/** A problem that is or was reported. */
+export interface Alert extends AlertText {
+  /** The kind and the id of the subject. */
+  readonly Key: string
+  /** Distinguishes problems that follow each other without a pause, such as two rollbacks. */
+  readonly Occurrence?: string
+  readonly Fired: AlertChange
+  readonly Resolved?: AlertChange
+  /** How often in a row it has returned soon after it was resolved. */
+  readonly Flaps: number
+}
+
+/** The attempts that have failed since a receiver last accepted a message. */
+export interface DeliveryFailure {
+  readonly Count: number
+  readonly SinceMs: number
+  /** The time of the last attempt. */
+  readonly AtMs: number
+  /** It has no part of the URL or of the response's body. */
+  readonly Error: string
+  /** The newest event at the last attempt, and the attempts since that one happened. */
+  readonly Seq: number
+  readonly Attempts: number
+}
+
+/** The progress of one receiver. */
+export interface ReceiverDelivery {
+  /** The newest event when it was added. It gets nothing of the alerts that were over by then. */
+  readonly AddedSeq: number
+  /** The newest event that it has accepted, or 0. */
+  readonly Seq: number
+  /** When it last accepted a message. */
+  readonly SentAtMs?: number
+  readonly Failure?: DeliveryFailure
+}
+
+/** All that must survive a change of the leader. */
+export interface AlertState {
+  /** The number of the newest event. */
+  readonly Seq: number
+  readonly Alerts: readonly Alert[]
+  /** By the id of the receiver. */
+  readonly Deliveries: Readonly<Record<string, ReceiverDelivery>>
+}
+
+const alertsKind = 'alerts'
+const alertsId = 'cluster'
+
+declare module '../catalog-object.ts' {
+  interface BodyByKind {
+    readonly [alertsKind]: AlertState
+  }
+}
+
+/** The state without a receiver. */
+export const noAlerts: AlertState = { Seq: 0, Alerts: [], Deliveries: {} }
+
+/** Returns the state of the cluster's alerts. */
+export const alertStateOf = (catalog: CatalogReader): AlertState =>
+  getBody(catalog, alertsKind, alertsId) ?? noAlerts
+
+/**
+ * Returns a builder of the change that replaces the state. That change is refused unless the state is
+ * still the one that `catalog` has now.
+ */
+export function alertStateWriter(catalog: CatalogReader): (state: AlertState) => Change {
+  const ifVersion = catalog.get(alertsKind, alertsId)?.version
+  return (state) => {
+    const object = { kind: alertsKind, id: alertsId, claims: [], body: toJson(state) }
+    return ifVersion === undefined
+      ? { kind: 'create', object }
+      : { kind: 'update', object, ifVersion }
+  }
+}

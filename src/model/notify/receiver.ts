@@ -1,0 +1,48 @@
+// The `receiver` kind: a URL that gets notifications.
+import type { CatalogReader } from '#mesh/catalog/types.ts'
+import { nameClaim, typedBody } from '../catalog-object.ts'
+
+/** The kind of the catalog objects. Each claims its name. */
+export const receiverKind = 'receiver'
+
+/** `slack` is the JSON of Slack's incoming webhooks, which other chat servers accept too. */
+export const messageFormats = ['json', 'slack', 'ntfy'] as const
+
+export type MessageFormat = (typeof messageFormats)[number]
+
+/** No URL matches it, so one that is given in place of a name is never sent or logged as a name. */
+export const receiverNamePattern: RegExp = /^[a-z0-9][\w.-]{0,63}$/i
+
+/** The body of a receiver. */
+export interface NotifyReceiver {
+  /** The id of the catalog object. */
+  readonly ID: string
+  readonly Name: string
+  readonly Format: MessageFormat
+  /** A secret. */
+  readonly Url: string
+  /** The part of the URL that may be shown, such as `https://*.slack.com`. */
+  readonly Address: string
+  /** A secret, only for the format `json`: `whsec_` and the key in base64. */
+  readonly SigningKey?: string
+  /** The roots to trust in place of the public ones. */
+  readonly CaPem?: string
+  /** The cluster that sends to it. A copy that is restored elsewhere, as for staging, does not. */
+  readonly ClusterID: string
+}
+
+declare module '../catalog-object.ts' {
+  interface BodyByKind {
+    readonly [receiverKind]: NotifyReceiver
+  }
+}
+
+/** Lists all receivers in order of creation. */
+export const receiversOf = (catalog: CatalogReader): NotifyReceiver[] =>
+  catalog.list(receiverKind).map((object) => typedBody(receiverKind, object))
+
+/** Looks up a receiver through its name claim, ignoring case. */
+export function receiverByName(catalog: CatalogReader, name: string): NotifyReceiver | undefined {
+  const holder = catalog.holder(nameClaim(receiverKind, name))
+  return receiversOf(catalog).find(({ ID }) => ID === holder?.id)
+}
