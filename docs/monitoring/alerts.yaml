@@ -48,6 +48,14 @@ groups:
           summary: The disk of {{ $labels.node }} is full or hangs, so the node gets no new tasks.
           description: Run `meshctl doctor`.
 
+      - alert: MeshdDiskFilling
+        expr: max by (job, node) (meshd_node_disk_pressure) > 0
+        for: 15m
+        labels: { severity: warning }
+        annotations:
+          summary: A disk of {{ $labels.node }} is filling up, although meshd has removed what it can.
+          description: Run `meshctl doctor`.
+
       - alert: MeshdQuorumAtRisk
         expr: |
           count by (job) (

@@ -16,6 +16,7 @@ import {
 import { leaveSwarm } from './cluster/leave.ts'
 import { listNodePresets, putNodePreset } from './cluster/node-presets.ts'
 import { inspectNode, listNodes, removeNode, updateNode } from './cluster/nodes.ts'
+import { pruneNodes, pruneOwnNode } from './cluster/prune-nodes.ts'
 import {
   listKeptSnapshots,
   readKeptSnapshot,
@@ -134,6 +135,8 @@ const table: readonly Row[] = [
   ['GET', '/mesh/doctor/self', 'admin', 'no-audit', doctorHandlers.observation],
   ['GET', '/mesh/debug/state', 'admin', 'audit', doctorHandlers.state],
   ['GET', '/mesh/debug/nodes/{}', 'admin', 'audit', doctorHandlers.nodeFiles],
+  ['POST', '/mesh/prune', 'admin', 'audit', pruneNodes],
+  ['POST', '/mesh/prune/self', 'admin', 'audit', pruneOwnNode],
   ['GET', '/mesh/node-presets', 'admin', 'no-audit', listNodePresets],
   ['POST', '/mesh/node-presets/{}', 'admin', 'audit', putNodePreset],
   ['GET', '/mesh/watch', 'reader', 'no-audit', watchCluster],

@@ -321,6 +321,7 @@ async function runNode(run: NodeRun, daemon: DaemonParts): Promise<StopRequest['
     ...parts,
     taskLogs: agent.taskLogs,
     taskAccess: agent.taskAccess,
+    cleanup: agent.cleanup,
     openRepository: backups.openRepository,
     advertiseAddr: () => address.current,
     eventLoopDelayMs: () => loopDelay.recentMs(),

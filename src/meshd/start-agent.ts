@@ -9,11 +9,16 @@ import type { Config } from './config/config.ts'
 import type { ContainerEngine } from '#node/containers/container-engine.ts'
 import type { DockerdSettingsReader } from '#node/containers/dockerd-settings.ts'
 import { DockerEngine } from '#node/containers/docker/docker-engine.ts'
+import type { PullTracker } from '#node/containers/docker/images.ts'
 import { ProcessEngine } from '#node/containers/process/process-engine.ts'
 import { SocketRelay } from '#node/containers/socket-relay/socket-relay.ts'
 import { dataDisk } from '#node/disk/data-disk.ts'
+import type { DiskKeeper } from '#node/disk/disk-keeper.ts'
 import { DiskMonitor } from '#node/disk/disk-monitor.ts'
+import { dockerStorage } from '#node/disk/engine-storage.ts'
 import { handOverLeadership } from '#node/disk/hand-over-leadership.ts'
+import { PulledImages } from '#node/disk/pulled-images.ts'
+import { startDiskKeeper } from '#node/disk/start-disk-keeper.ts'
 import { watchIngressStatus } from '#node/ingress-control/ingress-status.ts'
 import type { IngressSupervisor } from '#node/ingress-control/ingress-supervisor.ts'
 import type { IngressUser } from '#node/ingress-control/ingress-user.ts'
@@ -55,6 +60,9 @@ export interface RunningAgent extends AsyncDisposable {
   /** Reads the output of one of this node's tasks from the container engine. */
   readonly taskLogs: ContainerEngine['logs']
   readonly taskAccess: NonNullable<ContainerEngine['access']>
+  /** Every pull of an image must pass through it. */
+  readonly pulls: PullTracker
+  readonly cleanup: Pick<DiskKeeper, 'prune' | 'error'>
   /** Makes the node report a volume again, because its data or its marker has changed. */
   readonly refreshVolume: (name: string) => void
   /** Returns the longest drain timeout among this node's tasks. */
@@ -70,7 +78,9 @@ export interface RunningAgent extends AsyncDisposable {
 /** Creates this node's container engine and agent, and connects them to the store and the ingress. */
 export async function startAgent(options: StartAgentOptions): Promise<RunningAgent> {
   const { node, store, ingress, name } = options
-  const engine = createEngine(options)
+  const storage = dockerStorage(options.config.dockerSocket, clock)
+  const pulled = await PulledImages.open({ ...options, storage })
+  const engine = createEngine(options, pulled)
   const shared = { ...options, probe, clock, log: options.log.child('network') }
   const overlays = engine.networks && new TaskNetworks({ ...shared, engine: engine.networks })
   const catalog = () => store.view.catalog
@@ -138,8 +148,25 @@ export async function startAgent(options: StartAgentOptions): Promise<RunningAge
     onStatus: (status) => agent.setIngress(status),
   })
   const stopped = new AbortController()
-  void feedAgent(agent, { node, store, clock, signal: stopped.signal })
+  let hasCatalog = false
+  void feedAgent(agent, { node, store, clock, signal: stopped.signal }).then(
+    () => (hasCatalog = true),
+  )
+  const diskKeeper = startDiskKeeper({
+    node: node.self,
+    dataDir: options.config.dataDir,
+    keepMs: options.config.imageKeep,
+    engine,
+    storage,
+    pulled,
+    catalog: () => (hasCatalog ? catalog() : null),
+    onPressure: (pressure) => agent.setDiskPressure(pressure),
+    clock,
+    log: options.log.child('disk'),
+  })
   return {
+    pulls: pulled,
+    cleanup: diskKeeper,
     taskLogs: (task, query, signal) => engine.logs(task, query, signal),
     taskAccess: (task) => engine.access(task),
     refreshVolume: (volume) => volumes?.refresh(volume),
@@ -153,6 +180,7 @@ export async function startAgent(options: StartAgentOptions): Promise<RunningAge
     withdraw: () => agent.withdraw((task) => isServedElsewhere(store.view, task)),
     retire: () => agent.retire(),
     async [Symbol.asyncDispose]() {
+      diskKeeper[Symbol.dispose]()
       stopWatching()
       stopHandOvers()
       stopped.abort()
@@ -166,6 +194,7 @@ export async function startAgent(options: StartAgentOptions): Promise<RunningAge
 
 function createEngine(
   options: StartAgentOptions,
+  pulls: PullTracker,
 ): ContainerEngine & Required<Pick<ContainerEngine, 'access'>> {
   const { config, runtime, node, store, disk } = options
   const log = options.log.child(runtime)
@@ -189,6 +218,7 @@ function createEngine(
       clusterAddresses,
       pausedForBackup,
       dockerd,
+      pulls,
       relay: new SocketRelay(config, clock),
     },
   )

@@ -43,6 +43,7 @@ export interface StartApiOptions {
   readonly membership: ApiDeps['membership']
   readonly audit: ApiDeps['audit']
   readonly snapshots: ApiDeps['snapshots']
+  readonly cleanup: ApiDeps['cleanup']
   readonly socket: OperatorSocket
   readonly logTail: LogTail
   readonly eventLoopDelayMs: () => number
@@ -79,6 +80,7 @@ export async function startApi(
     events,
     audit: options.audit,
     snapshots: options.snapshots,
+    cleanup: options.cleanup,
     engine: { runtime, socketPath: runtime === 'docker' ? config.dockerSocket : null },
     hostCommands: runtime === 'process' ? config.hostCommands : 'allow',
     taskLogs: options.taskLogs,

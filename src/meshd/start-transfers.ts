@@ -21,7 +21,7 @@ interface StartTransfersOptions {
   readonly node: MeshNode
   readonly store: ClusterStore
   readonly streams: NodeStreams
-  readonly agent: Pick<RunningAgent, 'refreshVolume'>
+  readonly agent: Pick<RunningAgent, 'refreshVolume' | 'pulls'>
   readonly backups: Pick<RunningBackups, 'openRepository'>
   readonly log: Log
 }
@@ -35,7 +35,7 @@ export function startTransfers(options: StartTransfersOptions): AsyncDisposable 
     view: () => store.view,
     watchView: (listener) => store.onChange(listener),
     streams,
-    engine: dockerTransferEngine(config.dockerSocket, { clock, log }),
+    engine: dockerTransferEngine(config.dockerSocket, { clock, log, pulls: options.agent.pulls }),
     onChanged: options.agent.refreshVolume,
     clock,
     log,

@@ -292,6 +292,8 @@ export interface Service {
   readonly JobStatus?: JobStatus
   /** Extension, which the API omits. Absent if 0.5 wrote the service last: all its routes are kept. */
   readonly Routing?: ServiceRouting
+  /** Only in a worker's projection, which has no images: the result of `imageKeysOf`. */
+  readonly ImageKeys?: readonly number[]
 }
 
 /** What decides between the routes of different stacks. */

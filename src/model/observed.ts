@@ -180,6 +180,15 @@ export interface NodeRecord extends IngressStatus, NetworkStatus {
   readonly secretsError: string
   /** Absent while the disk of its data directory is usable. */
   readonly diskFault?: DiskFault
+  /** Absent while the disks of its engine and its data directory have enough space. */
+  readonly diskPressure?: DiskPressure
+}
+
+/** The fullest disk of a node, after its cleanup. The scheduler avoids a node that is `critical`. */
+export interface DiskPressure {
+  readonly level: 'high' | 'critical'
+  readonly resource: 'space' | 'inodes'
+  readonly path: string
 }
 
 /** Why a node cannot write to its data directory, or soon will not. */

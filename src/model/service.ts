@@ -9,6 +9,7 @@ import type {
   UpdateConfig,
   UpdateStatus,
 } from './docker.ts'
+import { imageKey } from './formats/image-reference.ts'
 import { parseMeshLabels, type MeshLabels } from './labels/mesh-labels.ts'
 import { addressClaims } from './network.ts'
 import { taskSpecView, type TaskSpecView } from './task-spec.ts'
@@ -109,6 +110,12 @@ export function serviceById(catalog: CatalogReader, id: string): ServiceView | u
 export function serviceByName(catalog: CatalogReader, name: string): ServiceView | undefined {
   const holder = catalog.holder(nameClaim('service', name))
   return holder && serviceById(catalog, holder.id)
+}
+
+/** The keys of a service's current image, and of the one that a rollback would run. */
+export function imageKeysOf({ ImageKeys, Spec, PreviousSpec }: Service): readonly number[] {
+  const images = [Spec, PreviousSpec].map((spec) => spec?.TaskTemplate?.ContainerSpec.Image)
+  return ImageKeys ?? images.flatMap((image) => (image ? imageKey(image) : []))
 }
 
 /** Applies Swarm's default mode: replicated, with one replica. */

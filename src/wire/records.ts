@@ -146,6 +146,13 @@ const nodeRecord: z.ZodType<NodeRecord> = z.object({
   message: text,
   secretsError: text,
   diskFault: z.object({ kind: z.enum(['full', 'hanging', 'failing']), path: text }).exactOptional(),
+  diskPressure: z
+    .object({
+      level: z.enum(['high', 'critical']),
+      resource: z.enum(['space', 'inodes']),
+      path: text,
+    })
+    .exactOptional(),
   networkError: text.exactOptional(),
   usableNetworks: z.array(text).max(maxSubnets).exactOptional(),
   localSubnets: z.array(z.cidrv4()).max(maxSubnets).exactOptional(),

@@ -67,6 +67,10 @@ export async function startApi(
       version: '0.6.0',
     }),
     taskLogs: async function* () {},
+    cleanup: {
+      error: null,
+      prune: () => Promise.resolve({ Images: [], Containers: [], ReclaimedBytes: 0 }),
+    },
     taskAccess: () => Promise.reject(new Error('this test has no running task')),
     openRepository: (access, signal) =>
       new Restic(toRepository(access, { open: failDial }), { signal }),

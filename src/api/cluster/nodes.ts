@@ -4,6 +4,7 @@ import { nodeId } from '#mesh/base/ids.ts'
 import { diskFaultLabel, diskFaultOf } from '#model/cluster/disk-fault.ts'
 import { findNameHolder } from '#model/cluster/node-names.ts'
 import { listOf } from '#model/diagnosis/report.ts'
+import { diskPressureOf } from '#model/disk/pressure.ts'
 import type { Node, NodeSpec } from '#model/docker.ts'
 import { nodeById, nodesOf } from '#model/node.ts'
 import type { ClusterView } from '#model/observed.ts'
@@ -55,8 +56,10 @@ export async function listNodes(context: ApiContext, request: RequestContext): P
  */
 function withDiskState(node: ApiNode, { observed }: ClusterView): object {
   const fault = diskFaultOf(observed, nodeId(node.ID))
-  if (fault === undefined || node.Status.State !== 'ready') return node
-  return { ...node, Status: { ...node.Status, State: `ready (${diskFaultLabel(fault)})` } }
+  const hasPressure = diskPressureOf(observed, nodeId(node.ID))?.level === 'critical'
+  if ((fault === undefined && !hasPressure) || node.Status.State !== 'ready') return node
+  const label = fault === undefined ? 'disk pressure' : diskFaultLabel(fault)
+  return { ...node, Status: { ...node.Status, State: `ready (${label})` } }
 }
 
 function matchesFilters({ id, body }: Stored<Node>, filters: Filters): boolean {

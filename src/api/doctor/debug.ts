@@ -8,9 +8,9 @@ import type { NodeFiles } from '#model/responses/extensions.ts'
 import { formatNodeMetrics } from '../metrics/metrics.ts'
 import type { ApiContext } from '../server/api-context.ts'
 import { notFound } from '../server/api-error.ts'
-import { sendJson, type RequestContext } from '../server/request-context.ts'
+import { sendJson, sendSlowJson, type RequestContext } from '../server/request-context.ts'
 import { sendList } from '../server/streaming.ts'
-import { observedPartsOf, sendSlowJson, slowQueryLimits } from './node-access.ts'
+import { observedPartsOf, slowQueryLimits } from './node-access.ts'
 
 const bundledKinds = kindsWhere(({ debug }) => debug === 'bundled')
 

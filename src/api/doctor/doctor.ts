@@ -17,6 +17,7 @@ import { clusterOf } from '#model/cluster/cluster.ts'
 import { problemsOfJob } from '#model/jobs/job-problems.ts'
 import { diskFaultOf } from '#model/cluster/disk-fault.ts'
 import { refusedNameOf } from '#model/cluster/node-names.ts'
+import { diskPressureOf } from '#model/disk/pressure.ts'
 import { networksOf } from '#model/network.ts'
 import { reportReceivers } from '#model/notify/report.ts'
 import { servicesOf } from '#model/service.ts'
@@ -25,9 +26,9 @@ import { loadCountsSchema } from '#wire/ingress-counts.ts'
 import { examineRoutes } from '../edge/route-list.ts'
 import type { ApiContext } from '../server/api-context.ts'
 import type { QueryOutcome } from '../server/fan-out.ts'
-import { sendJson, type RequestContext } from '../server/request-context.ts'
+import { sendJson, sendSlowJson, type RequestContext } from '../server/request-context.ts'
 import { describeVolumes } from '../volumes/volume-status.ts'
-import { observedPartsOf, sendSlowJson, slowQueryLimits } from './node-access.ts'
+import { observedPartsOf, slowQueryLimits } from './node-access.ts'
 
 const text = z.string().max(4096)
 const error = text.nullable()
@@ -67,6 +68,8 @@ const observationSchema: z.ZodType<NodeObservation> = z.object({
       freeInodes: z.number().nullable(),
     }),
   ),
+  cleanupError: text.optional(),
+  snapshotError: text.optional(),
   raft: z.object({ isLeader: z.boolean(), appliedIndex: z.number() }),
   certificate: z.object({ notBeforeMs: z.int().min(0), notAfterMs: z.int().min(0).max(8e15) }),
   peers: z
@@ -144,7 +147,12 @@ async function observe(context: ApiContext, appliedIndex: number): Promise<Timed
   const parts = observedPartsOf(context)
   const startedAtMs = parts.clock.nowMs()
   const [probed, raft] = await Promise.all([probe(context), observeRaft(parts, appliedIndex)])
-  return { startedAtMs, endedAtMs: parts.clock.nowMs(), observation: { ...probed, raft } }
+  const { cleanup, snapshots } = context.deps
+  const [cleanupError, snapshotError] = [cleanup, snapshots].map((part) =>
+    part.error?.slice(0, 1024),
+  )
+  const observation = { ...probed, raft, cleanupError, snapshotError }
+  return { startedAtMs, endedAtMs: parts.clock.nowMs(), observation }
 }
 
 const report = shared(async (context) => diagnose(await examine(context)))
@@ -180,7 +188,8 @@ async function examine(context: ApiContext): Promise<Examination> {
       diskFaultOf(observed, id),
       refusedNameOf({ catalog, observed }, id),
     ]
-    return { id, name, role, isFollowing, diskFault, refusedName, result }
+    const diskPressure = diskPressureOf(observed, id)
+    return { id, name, role, isFollowing, diskFault, diskPressure, refusedName, result }
   })
   const nowMs = context.deps.clock.nowMs()
   const cluster = clusterOf(catalog)?.body

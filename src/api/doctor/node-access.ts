@@ -1,10 +1,9 @@
-// What the doctor and the debug bundle share: this node's parts, and responses that take long.
+// What the doctor and the debug bundle share: this node's parts, and the limits of slow queries.
 import { json } from 'node:stream/consumers'
 import type { ObservedParts } from '#node/doctor/node-parts.ts'
 import type { JsonFields } from '../server/local-engine.ts'
 import type { ApiContext } from '../server/api-context.ts'
 import { withAbortTimeout } from '../server/api-dialer.ts'
-import type { RequestContext } from '../server/request-context.ts'
 
 const engineTimeoutMs = 8000
 
@@ -27,10 +26,4 @@ export function observedPartsOf({ deps, engine }: ApiContext): ObservedParts {
       ))
   const readDockerd = () => engine?.dockerd.read() ?? Promise.resolve(null)
   return { ...deps.diagnostics, node, view, version, ingressPorts, clock, readEngine, readDockerd }
-}
-
-/** Sends the headers at once, which shows the calling node that this one runs, and then the body. */
-export async function sendSlowJson({ res }: RequestContext, body: Promise<unknown>): Promise<void> {
-  res.writeHead(200, { 'content-type': 'application/json' }).flushHeaders()
-  res.end(`${JSON.stringify(await body)}\n`)
 }

@@ -1,4 +1,5 @@
 import { diskFaultOf } from '#model/cluster/disk-fault.ts'
+import { diskPressureOf } from '#model/disk/pressure.ts'
 import { isJob } from '#model/jobs/job.ts'
 import { nodesOf, type NodeView } from '#model/node.ts'
 import type { ClusterView } from '#model/observed.ts'
@@ -45,9 +46,20 @@ export function clusterMetrics(view: ClusterView): Metric[] {
         value: Number(diskFaultOf(view.observed, node.id) !== undefined),
       })),
     },
+    {
+      name: 'meshd_node_disk_pressure',
+      help: 'How full the fullest disk of a node is: 0 not, 1 filling up, 2 nearly full.',
+      type: 'gauge',
+      samples: nodesOf(view.catalog).map((node) => ({
+        labels: labelsOf(node),
+        value: pressureValues[diskPressureOf(view.observed, node.id)?.level ?? 'none'],
+      })),
+    },
     byService('meshd_service_desired_tasks', 'Tasks that a service should have.', 'DesiredTasks'),
     byService('meshd_service_running_tasks', 'Running tasks of a service.', 'RunningTasks'),
   ]
 }
+
+const pressureValues = { none: 0, high: 1, critical: 2 }
 
 const labelsOf = ({ id, name, role }: NodeView) => ({ node: name, node_id: id, role })

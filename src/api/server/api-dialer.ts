@@ -111,6 +111,7 @@ const responseTimeoutMs = 3_000
 const maxErrorBodyLength = 16 * 1024
 
 interface NodeRequest {
+  readonly method?: 'POST' | undefined
   readonly path: string
   readonly signal: AbortSignal
   readonly clock: Clock
@@ -127,8 +128,8 @@ export function requestTo(
 }
 
 /**
- * Sends a GET to another node, and resolves when the response headers arrive. The caller must read
- * or destroy the body.
+ * Sends a request without a body to another node, and resolves when the response headers arrive. The
+ * caller must read or destroy the response.
  *
  * @throws Error if the connection fails, or if no headers arrive within 3 s.
  */
@@ -136,8 +137,8 @@ export function requestFromNode(
   node: NodeEndpoint,
   options: NodeRequest,
 ): Promise<IncomingMessage> {
-  const { path, signal, clock } = options
-  const outgoing = requestTo(node, path, { signal })
+  const { method = 'GET', path, signal, clock } = options
+  const outgoing = requestTo(node, path, { method, signal })
   const response = new Promise<IncomingMessage>((resolve, reject) => {
     outgoing.once('response', resolve).on('error', reject).end()
   })

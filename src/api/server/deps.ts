@@ -5,6 +5,7 @@ import type { Random } from '#mesh/base/random.ts'
 import type { MeshNode } from '#mesh/node/mesh-node.ts'
 import type { Restic } from '#node/backup/restic.ts'
 import type { TaskAccess } from '#node/containers/exec/task-access.ts'
+import type { DiskKeeper } from '#node/disk/disk-keeper.ts'
 import type { DiagnosticSources } from '#node/doctor/node-parts.ts'
 import type { RepositoryAccess } from '#model/backup/access.ts'
 import type { LogLine, LogQuery } from '#model/container-status.ts'
@@ -55,6 +56,8 @@ export interface ApiDeps {
   readonly events: EventLog
   readonly audit: AuditLog
   readonly snapshots: SnapshotSource
+  /** The removal of this node's unused images. */
+  readonly cleanup: Pick<DiskKeeper, 'prune' | 'error'>
   /** This node's container engine. `socketPath` is null with the `process` runtime. */
   readonly engine: { readonly runtime: 'docker' | 'process'; readonly socketPath: string | null }
   /**

@@ -16,8 +16,10 @@ const freshMs = 1000
 const failureMemoryMs = 15_000
 const maxSharedResults = 16
 
-/** A GET of a JSON document from another node. */
+/** A request without a body for a JSON document from another node. */
 interface RemoteQuery<Report> {
+  /** The default is GET. */
+  readonly method?: 'POST'
   readonly path: string
   readonly schema: z.ZodType<Report>
   readonly signal?: AbortSignal
@@ -83,12 +85,12 @@ export class FanOut {
   async queryRemote<Report>(id: NodeId, query: RemoteQuery<Report>): Promise<QueryOutcome<Report>> {
     const { node, clock, dialApi } = this.#deps
     if (node.role !== 'manager') return { error: 'can be read only through a manager' }
-    const { path, schema, timeoutMs = 4000, retryWithinMs = -Infinity } = query
+    const { method, path, schema, timeoutMs = 4000, retryWithinMs = -Infinity } = query
     for (let attempt = 1; ; attempt++) {
       const [endpoint, sentAtMs] = [dialApi(id), clock.nowMs()]
       const result = await withAbortTimeout(clock, timeoutMs, async (timeout) => {
         const signal = AbortSignal.any([timeout, query.signal ?? timeout])
-        return readReport(await requestFromNode(endpoint, { path, signal, clock }), schema)
+        return readReport(await requestFromNode(endpoint, { method, path, signal, clock }), schema)
       }).catch((error: Error) => ({ error: `cannot be reached: ${error.message}` }))
       const receivedAtMs = clock.nowMs()
       if ('value' in result) return { ...result, sentAtMs, receivedAtMs }

@@ -5,6 +5,7 @@ import { inSwarmForm } from '#model/formats/swarm-spec-form.ts'
 import { typedBody } from '#model/catalog-object.ts'
 import { describeDiskFault, diskFaultOf } from '#model/cluster/disk-fault.ts'
 import { describeRefusedName, refusedNameOf } from '#model/cluster/node-names.ts'
+import { describeDiskPressure, diskPressureOf } from '#model/disk/pressure.ts'
 import type { Node, Service, Task, TaskStatus } from '#model/docker.ts'
 import { isInLatestRun } from '#model/jobs/job.ts'
 import { nodeById } from '#model/node.ts'
@@ -61,15 +62,15 @@ export function renderNode(
   }
 }
 
-/** Adds what is not in the catalog: a disk fault, a failure of the data path, and a refused name. */
+/** Adds what is not in the catalog: a disk's state, a failure of the data path, and a refused name. */
 export function nodeStatus(stored: Stored<Node>, view: ClusterView): Node['Status'] {
   const { Status } = stored.body
   const fault = diskFaultOf(view.observed, nodeId(stored.id))
+  const pressure = diskPressureOf(view.observed, nodeId(stored.id))
+  const disk = fault ? describeDiskFault(fault) : pressure && describeDiskPressure(pressure)
   const other = Status.Message ?? dataPathWarning(view, nodeId(stored.id))
   const name = refusedNameOf(view, nodeId(stored.id))
-  const Message = [fault && describeDiskFault(fault), other, name && describeRefusedName(name)]
-    .filter(Boolean)
-    .join('; ')
+  const Message = [disk, other, name && describeRefusedName(name)].filter(Boolean).join('; ')
   return { ...Status, State: nodeState(stored, view), ...(Message !== '' && { Message }) }
 }
 

@@ -109,3 +109,9 @@ export function requiredVersion(query: URLSearchParams, kind?: 'secret' | 'confi
     "add ?version=N, where N is the object's Version.Index",
   ).asInSwarm(kind ? engineError(`invalid ${kind} version`) : null)
 }
+
+/** Sends the headers at once, which shows the calling node that this one runs, and then the body. */
+export async function sendSlowJson({ res }: RequestContext, body: Promise<unknown>): Promise<void> {
+  res.writeHead(200, { 'content-type': 'application/json' }).flushHeaders()
+  res.end(`${JSON.stringify(await body)}\n`)
+}

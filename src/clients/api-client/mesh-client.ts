@@ -24,6 +24,7 @@ import type {
   EdgeResult,
   KeptSnapshots,
   NodePresets,
+  NodePruneReport,
   PutDataResult,
   RenewalResult,
   RestoreResult,
@@ -123,6 +124,12 @@ export class MeshClient implements Disposable {
   async removeNode(reference: string, isForced: boolean): Promise<void> {
     const path = `/nodes/${encodeURIComponent(reference)}`
     await this.#http.call({ method: 'DELETE', path, query: { force: flag(isForced) } })
+  }
+
+  /** Removes unused images and the containers of ended tasks. A node may take 10 minutes. */
+  pruneNodes(isDryRun: boolean): Promise<NodePruneReport[]> {
+    const query = { 'dry-run': flag(isDryRun) }
+    return this.#http.call({ method: 'POST', path: '/mesh/prune', query, timeoutMs: 11 * 60_000 })
   }
 
   /** Returns the labels that nodes get when they join, by host name in lower case. */

@@ -2,7 +2,7 @@
 import type { NodeId } from '#mesh/base/ids.ts'
 import { shuffled, type Random } from '#mesh/base/random.ts'
 import { partitionPoint, type ClusterLoad } from './cluster-load.ts'
-import type { TaskRequirements } from './filters.ts'
+import type { Candidate, TaskRequirements } from './filters.ts'
 import type { NodeInfo } from './node-info.ts'
 
 /**
@@ -13,6 +13,8 @@ const maxRecentFailures = 5
 /** Exceeds the number of tasks on any node, so that the criteria of a rank do not overlap. */
 const rankBase = 2 ** 24
 
+type RankedNode = Pick<Candidate, 'info' | 'record'>
+
 /** Whether the service has failed on the node so often that any other node is better. */
 export const isFailingOn = (
   info: NodeInfo,
@@ -20,11 +22,20 @@ export const isFailingOn = (
   nowMs: number,
 ): boolean => info.failureCount(serviceId, nowMs) >= maxRecentFailures
 
-/** Swarm's spread strategy: fewest tasks of the service, then fewest overall. Lower is better. */
-export function rankOf(info: NodeInfo, requirements: TaskRequirements, nowMs: number): number {
+/** Whether the node is nearly out of disk space, so that it should get no task that fits another. */
+export const hasDiskPressure = ({ record }: RankedNode): boolean =>
+  record?.diskPressure?.level === 'critical'
+
+/**
+ * Swarm's spread strategy: fewest tasks of the service, then fewest overall. A node under disk
+ * pressure comes after the others, and one on which the service fails comes last. Lower is better.
+ */
+export function rankOf(node: RankedNode, requirements: TaskRequirements, nowMs: number): number {
+  const { info } = node
   const { serviceId, slot, replaces } = requirements
   const isFailing = isFailingOn(info, requirements, nowMs)
-  const ofService = Number(isFailing) * rankBase + info.slotCount(serviceId, slot)
+  const penalty = 2 * Number(isFailing) + Number(hasDiskPressure(node))
+  const ofService = penalty * rankBase + info.slotCount(serviceId, slot)
   return ofService * rankBase + info.runnableWithout(replaces)
 }
 

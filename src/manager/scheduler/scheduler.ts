@@ -25,7 +25,7 @@ import {
   type TaskRequirements,
 } from './filters.ts'
 import { NodeInfo } from './node-info.ts'
-import { isFailingOn, NodeRanking, rankOf } from './node-ranking.ts'
+import { hasDiskPressure, isFailingOn, NodeRanking, rankOf } from './node-ranking.ts'
 import { applySpreadPreferences } from './spread.ts'
 
 /** A pass stops assigning after it has compared this many nodes one by one, to bound its time. */
@@ -100,13 +100,14 @@ export class Scheduler {
       if (rejection === null) eligible.push(candidate)
       else rejections.push(rejection)
     }
-    const withData = eligible.filter(
-      ({ node, info }) =>
-        preferred.includes(node.id) && !isFailingOn(info, requirements, this.#store.nowMs),
-    )
-    const candidates = withData.length > 0 ? withData : eligible
+    const isSound = ({ info }: Candidate) => !isFailingOn(info, requirements, this.#store.nowMs)
+    const withData = eligible.filter((one) => preferred.includes(one.node.id) && isSound(one))
+    const suited = withData.length > 0 ? withData : eligible
+    // Before the spread preferences, which would choose a branch that has only nodes under pressure.
+    const withSpace = suited.filter((one) => !hasDiskPressure(one))
+    const candidates = withSpace.some(isSound) ? withSpace : suited
     const spread = applySpreadPreferences(candidates, requirements, all)
-    const ranks = spread.map(({ info }) => rankOf(info, requirements, this.#store.nowMs))
+    const ranks = spread.map((one) => rankOf(one, requirements, this.#store.nowMs))
     const lowest = Math.min(...ranks)
     const best = spread.filter((_, at) => ranks[at] === lowest)
     const chosen = best[this.#tieBreaker().below(Math.max(1, best.length))]
@@ -129,7 +130,12 @@ export class Scheduler {
     const { load, nowMs } = this.#store
     const requirements = { serviceId, spec, slot: -1 }
     const ranking = new NodeRanking(load, {
-      rank: (node) => rankOf(load.infoOf(node), requirements, nowMs),
+      rank: (node) =>
+        rankOf(
+          { info: load.infoOf(node), record: this.#observed.nodes.get(node) },
+          requirements,
+          nowMs,
+        ),
       fits: (node) => this.checkNode(node, requirements) === null,
       random: this.#tieBreaker(),
     })

@@ -131,6 +131,11 @@ flags of a node. Use meshctl, or docker -H, to manage a running cluster.`,
       once,
     )
     .option(
+      '--image-keep <duration|forever>',
+      'How long an unused image that meshd pulled stays while the disk has space (default: 7d)',
+      once,
+    )
+    .option(
       '--secrets-dir <path>',
       'A tmpfs for the secrets and configs of tasks (default: /run or /dev/shm)',
       once,

@@ -64,6 +64,14 @@ const duration = z
   .transform((text) => parseGoDuration(text) ?? -1)
   .refine((ms) => ms >= 0 && ms <= 168 * 3_600_000, 'must be a duration such as 30m, at most 168h')
 
+/** A duration that may also be in days, or `forever`, in milliseconds. */
+const retention = z
+  .string()
+  .transform((text) =>
+    text === 'forever' ? Infinity : (parseGoDuration(text, { allowDays: true }) ?? -1),
+  )
+  .refine((ms) => ms >= 0, 'must be a duration such as 12h or 30d, or forever')
+
 const keyValue = z.string().regex(/^[^=\s]+=.*$/, 'must be KEY=VALUE')
 const nodeName = z.string().regex(/^[a-zA-Z0-9](?:[a-zA-Z0-9.-]{0,61}[a-zA-Z0-9])?$/)
 
@@ -115,6 +123,8 @@ const settings = z.strictObject({
   dockerSocket: z.string().min(1).default('/var/run/docker.sock'),
   /** A tmpfs for the secrets and configs of tasks. Null: `/run`, or else `/dev/shm`. */
   secretsDir: z.string().min(1).nullable().default(null),
+  /** How long a pulled image stays after its last use, in milliseconds. May be infinite. */
+  imageKeep: retention.default(7 * 24 * 3_600_000),
   label: z.array(keyValue).max(100).default([]),
   /** Null: one per core. */
   ingressWorkers: integer(1, 256).nullable().default(null),

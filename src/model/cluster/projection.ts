@@ -9,6 +9,7 @@ import { servesEdge } from './edge-nodes.ts'
 import { edgeSettingsOf, isEdgeLabel } from './edge.ts'
 import { dataView } from '../secrets/data-object.ts'
 import { referencesOf } from '../secrets/data-reference.ts'
+import { imageKeysOf } from '../service.ts'
 import { taskView } from '../task.ts'
 
 /** A worker holds a secret or config only while it runs, or is about to run, a task with it. */
@@ -94,9 +95,10 @@ export function reduceNode(object: StoredObject, { catalog, worker }: Viewer): S
   })
 }
 
-/** Only what routing and DNS need. The labels of routes, too, may hold hashes and tokens. */
+/** Only what routing, DNS and the cleanup need. Labels of routes may hold hashes and tokens. */
 export function reduceService(object: StoredObject, { catalog, worker }: Viewer): StoredObject {
-  const { Spec, Endpoint, SpecVersion, Routing } = typedBody('service', object)
+  const service = typedBody('service', object)
+  const { Spec, Endpoint, SpecVersion, Routing } = service
   const labels = Object.entries(Spec.Labels ?? {}).filter(([name]) =>
     isEdgeLabel(name)
       ? isNetworkLabel(name) || servesEdge(catalog, worker)
@@ -117,6 +119,7 @@ export function reduceService(object: StoredObject, { catalog, worker }: Viewer)
       ...(VirtualIPs !== undefined && { VirtualIPs }),
     },
     SpecVersion,
+    ImageKeys: imageKeysOf(service),
     ...(Routing !== undefined && servesEdge(catalog, worker) && { Routing }),
   })
 }

@@ -1,6 +1,7 @@
 // The rules that judge each node by itself: engine, kernel, disk and clock.
 import { describeDiskFault, diskFaultRemedy } from '../cluster/disk-fault.ts'
 import { describeRefusedName } from '../cluster/node-names.ts'
+import { describeDiskPressure, diskPressureRemedy } from '../disk/pressure.ts'
 import {
   hasBrokenEngine,
   observedNodes,
@@ -37,12 +38,14 @@ export function checkMachines(examination: Examination): Finding[] {
   const hasOverlays = examination.networks.length > 0
   return mergeProblems([
     ...examination.nodes.flatMap(reportedDiskProblems),
+    ...examination.nodes.flatMap(pressureProblems),
     ...examination.nodes.flatMap(nameProblems),
     ...observedNodes(examination).flatMap((node) =>
       [
         ...engineProblems(node),
         ...kernelProblems(node, hasOverlays),
-        ...node.observation.disks.flatMap(diskProblems),
+        ...node.observation.disks.flatMap((disk) => diskProblems(disk, node)),
+        ...storageProblems(node),
       ].map((problem) => ({ ...problem, node: node.name })),
     ),
   ])
@@ -62,6 +65,39 @@ function reportedDiskProblems({ name, diskFault, result }: ExaminedNode): NodePr
   if (diskFault.kind === 'full' && disks.some(isOwnDiskFull)) return []
   const [Problem, Remedy] = [describeDiskFault(diskFault), diskFaultRemedy(diskFault)]
   return [{ node: name, Check: 'disk', Severity: 'error', Problem, Remedy }]
+}
+
+/** A full disk has a finding of its own. */
+function pressureProblems({ name, diskFault, diskPressure, result }: ExaminedNode): NodeProblem[] {
+  if (diskPressure === undefined || diskFault?.kind === 'full') return []
+  const disks = result.kind === 'observed' ? result.observation.disks : []
+  if (disks.some(isDiskFull)) return []
+  const [Problem, Remedy] = [describeDiskPressure(diskPressure), diskPressureRemedy(diskPressure)]
+  return [{ node: name, Check: 'disk', Severity: 'warning', Problem, Remedy }]
+}
+
+/** The failures of a node's background work on its disks. */
+function* storageProblems({ observation, diskFault }: ObservedNode): Generator<Problem> {
+  const { cleanupError, snapshotError, disks } = observation
+  // They follow from an unusable disk, which has its own finding.
+  if (diskFault !== undefined || disks.some(isOwnDiskFull)) return
+  if (cleanupError !== undefined) {
+    yield {
+      Check: 'disk',
+      Severity: 'warning',
+      Problem: `the cleanup of unused images fails, so the disk may fill: ${cleanupError}`,
+      Remedy: 'read `journalctl -u meshd -u docker` there; `meshctl node prune` tries again',
+    }
+  }
+  if (snapshotError !== undefined) {
+    yield {
+      Check: 'disk',
+      Severity: 'warning',
+      Problem: `it cannot keep snapshots of the cluster, so recent changes cannot be undone from it: ${snapshotError}`,
+      Remedy:
+        'give its data directory 64 MiB more than a snapshot takes, and check that meshd can write `history` there; meanwhile run `meshctl cluster snapshot save`',
+    }
+  }
 }
 
 const defectProblems: Readonly<Record<EngineDefect, Omit<Problem, 'Check'>>> = {
@@ -136,10 +172,12 @@ const isDiskFull = ({ freeBytes, freeInodes }: DiskObservation): boolean =>
 export const isOwnDiskFull = (disk: DiskObservation): boolean =>
   disk.use === 'meshd' && isDiskFull(disk)
 
-function diskProblems(disk: DiskObservation): Problem[] {
+function diskProblems(disk: DiskObservation, { diskPressure }: ObservedNode): Problem[] {
   const { use, path, freeBytes, totalBytes, freeInodes } = disk
   const isFull = isDiskFull(disk)
-  if (!isFull && freeBytes >= Math.min(lowBytes, totalBytes * lowShare)) return []
+  const isLow = freeBytes < Math.min(lowBytes, totalBytes * lowShare)
+  // The node's report of pressure says more.
+  if (!isFull && (!isLow || diskPressure !== undefined)) return []
   const left =
     (freeInodes ?? Infinity) < minFreeInodes
       ? `${freeInodes} inodes`

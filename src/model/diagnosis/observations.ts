@@ -5,7 +5,7 @@ import type { JobProblems } from '../jobs/job-problems.ts'
 import type { CertificateReport } from '../certificates/certificate-report.ts'
 import type { BackupOverview } from '../responses/backups.ts'
 import type { ReceiverReport } from '../notify/report.ts'
-import type { DiskFault } from '../observed.ts'
+import type { DiskFault, DiskPressure } from '../observed.ts'
 import type { VolumeReport } from '../volumes/report.ts'
 import type { RoutingFault } from './routing-rules.ts'
 
@@ -156,6 +156,10 @@ export interface NodeObservation {
   }
   readonly firewall?: FirewallObservation | undefined
   readonly disks: readonly DiskObservation[]
+  /** Why its last cleanup of unused images failed. */
+  readonly cleanupError?: string | undefined
+  /** Why a manager could not keep its latest snapshot of the cluster. */
+  readonly snapshotError?: string | undefined
   readonly raft: { readonly isLeader: boolean; readonly appliedIndex: number }
   readonly certificate: { readonly notBeforeMs: number; readonly notAfterMs: number }
   readonly peers: readonly PeerProbe[]
@@ -197,6 +201,7 @@ export interface ExaminedNode {
   readonly isFollowing: boolean
   /** What the node gossips about its disk. */
   readonly diskFault?: DiskFault | undefined
+  readonly diskPressure?: DiskPressure | undefined
   /** The name of another node, which it reports as its own. */
   readonly refusedName?: string | undefined
   readonly result: NodeResult

@@ -1,5 +1,7 @@
 // Image references, `[registry/]repository[:tag][@digest]`. The grammar is that of the OCI
 // distribution specification, with Docker's rule for the registry part.
+import { hash32 } from '#mesh/base/hash.ts'
+
 const registryPattern = /^(?:[a-zA-Z0-9][a-zA-Z0-9.-]*|\[[0-9a-fA-F:]+\])(?::\d+)?$/
 const componentPattern = /^[a-z0-9]+(?:(?:\.|_{1,2}|-+)[a-z0-9]+)*$/
 const tagPattern = /^\w[\w.-]{0,127}$/
@@ -28,3 +30,21 @@ export function validateImageReference(reference: string): string | null {
 /** Whether `image` always names the same content: it has a digest, or it is an image id. */
 export const isImmutableImage = (image: string): boolean =>
   image.includes('@') || /^(?:sha256:)?[0-9a-f]{64}$/.test(image)
+
+/** Returns the repository of a reference in the short form of `docker images`, such as `nginx`. */
+export const repositoryOf = (reference: string): string =>
+  reference
+    .replace(/@.*/, '')
+    .replace(/:[^:/]*$/, '')
+    .replace(/^(?:index\.)?docker\.io\//, '')
+    .replace(/^library\/(?=[^/]*$)/, '')
+
+/** Returns `repository@digest`, or else `repository:tag`. Engines ignore a tag beside a digest. */
+export function imageName(reference: string): string {
+  const suffix = /@.*|:[^:/@]*$/.exec(reference)?.[0] ?? ':latest'
+  return repositoryOf(reference) + suffix
+}
+
+/** Equal for all references to one digest or image id, and for all spellings of one tag. */
+export const imageKey = (reference: string): number =>
+  hash32(/(?:^|@)(?:sha256:)?([0-9a-f]{64})$/.exec(reference)?.[1] ?? imageName(reference))

@@ -163,3 +163,20 @@ export interface KeptSnapshots {
   /** Why the current state is not among them. */
   readonly Error: string | null
 }
+
+/** The response of `POST /mesh/prune/self`: what a node removed, or would remove in a dry run. */
+export interface NodeCleanup {
+  /** `Size` is in bytes, and includes the layers that other images share. */
+  readonly Images: readonly { readonly Name: string; readonly Size: number }[]
+  readonly Containers: readonly string[]
+  /** By how much the free space of its images' disk grew. 0 in a dry run. */
+  readonly ReclaimedBytes: number
+  /** Why something, or everything, remains. */
+  readonly Error?: string
+}
+
+/** An item of the response of `POST /mesh/prune`. */
+export interface NodePruneReport extends NodeCleanup {
+  readonly NodeID: string
+  readonly Name: string
+}

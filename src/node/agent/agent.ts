@@ -11,7 +11,7 @@ import { containerRequest } from './container-request.ts'
 import { DataGate } from './data-gate.ts'
 import { EngineMonitor } from './engine-monitor.ts'
 import type { NodeDescription, TlsInfo } from '#model/docker.ts'
-import type { DiskFault, IngressStatus } from '#model/observed.ts'
+import type { DiskFault, DiskPressure, IngressStatus } from '#model/observed.ts'
 import { NodeStatusReporter } from './node-status.ts'
 import type { SecretsDir } from './secrets-dir.ts'
 import type { TaskVolumes } from './task-data.ts'
@@ -140,6 +140,10 @@ export class Agent {
 
   setDiskFault(fault: DiskFault | null): void {
     this.#status.setDiskFault(fault)
+  }
+
+  setDiskPressure(pressure: DiskPressure | null): void {
+    this.#status.setDiskPressure(pressure)
   }
 
   setCertificate(info: TlsInfo): void {

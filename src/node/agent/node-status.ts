@@ -7,6 +7,7 @@ import {
   maxPlugins,
   nodeStoppingMessage,
   type DiskFault,
+  type DiskPressure,
   type IngressStatus,
   type NetworkStatus,
   type NodeRecord,
@@ -109,6 +110,12 @@ export class NodeStatusReporter {
     const { diskFault: _former, ...record } = this.#record
     this.#record = record
     this.#update(fault === null ? {} : { diskFault: fault })
+  }
+
+  setDiskPressure(pressure: DiskPressure | null): void {
+    const { diskPressure: _former, ...record } = this.#record
+    this.#record = record
+    this.#update(pressure === null ? {} : { diskPressure: pressure })
   }
 
   setNetworks(status: NetworkStatus): void {

@@ -2,11 +2,30 @@
 import { readFile } from 'node:fs/promises'
 import type { RunCommand } from '../network/host-command.ts'
 
-/** The built-in chains from which the engine jumps to its own, once it has a bridge network. */
-const entryChains = [
-  ['nat', 'PREROUTING'],
-  ['filter', 'FORWARD'],
-] as const
+/** What decides how many rules an engine with a bridge network has. */
+export interface EngineRuleNeeds {
+  /** Such as 28. */
+  readonly majorVersion: number
+  /** The IPv4 host ports of its running containers. */
+  readonly hostPortCount: number
+}
+
+const jump = /(?:jump|-j) DOCKER/g
+/** iptables gives every rule on nftables a counter. */
+const anyRule = /^-A |\scounter /gm
+
+/** The chains to look at, each with a pattern and the least number of its matches. */
+function expectedRules({ majorVersion, hostPortCount }: EngineRuleNeeds) {
+  // A host port has a rule in both chains `DOCKER`. From Engine 28, a bridge has one in `filter`.
+  const hasFilterRules = hostPortCount > 0 || majorVersion >= 28
+  const all = [
+    ['nat', 'PREROUTING', jump, 1],
+    ['filter', 'FORWARD', jump, 1],
+    ['nat', 'DOCKER', anyRule, hostPortCount],
+    ['filter', 'DOCKER', anyRule, Number(hasFilterRules)],
+  ] as const
+  return all.filter(([, , , count]) => count > 0)
+}
 
 const readLegacyTables = (): Promise<string> =>
   readFile('/proc/net/ip_tables_names', 'latin1').catch(() => '')
@@ -17,13 +36,14 @@ const readLegacyTables = (): Promise<string> =>
  */
 export async function lacksEngineRules(
   run: RunCommand,
+  needs: EngineRuleNeeds,
   legacyTables: () => Promise<string> = readLegacyTables,
 ): Promise<boolean> {
   const tables = await run('nft', ['list', 'tables'])
   if (tables.error !== null || /^table ip docker-bridges$/m.test(tables.output)) return false
   // Listing a legacy table that does not exist would create it.
   const legacy = (await legacyTables()).split('\n')
-  for (const [table, chain] of entryChains) {
+  for (const [table, chain, pattern, count] of expectedRules(needs)) {
     const listings = await Promise.all([
       ...(tables.output.includes(`table ip ${table}\n`)
         ? [run('nft', ['list', 'chain', 'ip', table, chain])]
@@ -33,7 +53,9 @@ export async function lacksEngineRules(
         : []),
     ])
     const isMissing = listings.every(({ output, error }) =>
-      error === null ? !/(?:jump|-j) DOCKER/.test(output) : error.includes('No such file'),
+      error === null
+        ? (output.match(pattern)?.length ?? 0) < count
+        : /No such file|No chain/.test(error),
     )
     if (isMissing) return true
   }

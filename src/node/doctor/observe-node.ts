@@ -1,5 +1,7 @@
 import { X509Certificate } from 'node:crypto'
 import { readFile, stat, statfs } from 'node:fs/promises'
+import { isIPv4 } from 'node:net'
+import type { ContainerInfo } from 'dockerode'
 import { sleep, withTimeout } from '#mesh/base/clock.ts'
 import { errorMessage } from '#mesh/base/mesh-error.ts'
 import type {
@@ -23,6 +25,7 @@ import { probeRouting } from './routing-probes.ts'
 
 const diskTimeoutMs = 2000
 const defectTimeoutMs = 4000
+const recheckRulesMs = 500
 const firewallTimeoutMs = 7000
 const catchUpTimeoutMs = 5000
 const catchUpPollMs = 100
@@ -102,7 +105,7 @@ async function observeEngineAndDisks(
 }
 
 async function findDefect(
-  { readDockerd, readEngine, networks }: ObservedParts,
+  { readDockerd, readEngine, networks, clock }: ObservedParts,
   info: Readonly<Record<string, unknown>>,
 ): Promise<EngineDefect | null> {
   if (isRootless(info)) return 'rootless'
@@ -113,7 +116,21 @@ async function findDefect(
   const hasBridge = (listed as readonly { Driver: string; Internal: boolean }[]).some(
     ({ Driver, Internal }) => Driver === 'bridge' && !Internal,
   )
-  return hasBridge && (await lacksEngineRules(runCommand)) ? 'rules-flushed' : null
+  const majorVersion = Number.parseInt(String(info['ServerVersion']), 10)
+  const lacksRules = async (): Promise<boolean> => {
+    const hostPortCount = countHostPorts(await readEngine?.('/containers/json'))
+    return lacksEngineRules(runCommand, { majorVersion, hostPortCount })
+  }
+  if (!hasBridge || !(await lacksRules())) return null
+  // A container that stops loses its rules before it leaves the listing.
+  await sleep(clock, recheckRulesMs)
+  return (await lacksRules()) ? 'rules-flushed' : null
+}
+
+/** @param containers - The response of `GET /containers/json`. */
+function countHostPorts(containers: unknown): number {
+  const ports = (containers as readonly ContainerInfo[]).flatMap(({ Ports }) => Ports ?? [])
+  return ports.filter(({ IP, PublicPort }) => isIPv4(IP) && PublicPort > 0).length
 }
 
 async function observeDisk(use: DiskObservation['use'], path: string) {

@@ -1,9 +1,11 @@
 // What transfers need of the container engine.
-import type { Clock } from '#mesh/base/clock.ts'
-import type { Log } from '#mesh/base/log.ts'
 import { DockerCalls } from '../containers/docker/calls.ts'
 import { DockerClient } from '../containers/docker/docker-client.ts'
-import { DockerImages, type ImagePullOptions } from '../containers/docker/images.ts'
+import {
+  DockerImages,
+  type DockerImagesDeps,
+  type ImagePullOptions,
+} from '../containers/docker/images.ts'
 
 /** A running container that mounts a volume. */
 export interface VolumeUser {
@@ -35,10 +37,7 @@ export interface TransferEngine {
 export const idRangeOf = (dataRoot: string): string => /\/(\d+\.\d+)$/.exec(dataRoot)?.[1] ?? ''
 
 /** Returns the `TransferEngine` of a Docker engine. */
-export function dockerTransferEngine(
-  socketPath: string,
-  deps: { readonly clock: Clock; readonly log: Log },
-): TransferEngine {
+export function dockerTransferEngine(socketPath: string, deps: DockerImagesDeps): TransferEngine {
   const { docker } = new DockerClient(socketPath)
   const calls = new DockerCalls(deps.clock)
   const images = new DockerImages(docker, calls, deps)

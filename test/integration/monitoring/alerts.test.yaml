@@ -44,6 +44,20 @@ tests:
               summary: The disk of n2 is full or hangs, so the node gets no new tasks.
               description: Run `meshctl doctor`.
 
+  - name: a disk that stays under pressure raises an alert
+    interval: 1m
+    input_series:
+      - { series: 'meshd_node_disk_pressure{job="c",instance="n1",node="n2"}', values: 0 1x9 2x9 }
+    alert_rule_test:
+      - { eval_time: 15m, alertname: MeshdDiskFilling }
+      - eval_time: 17m
+        alertname: MeshdDiskFilling
+        exp_alerts:
+          - exp_labels: { severity: warning, job: c, node: n2 }
+            exp_annotations:
+              summary: A disk of n2 is filling up, although meshd has removed what it can.
+              description: Run `meshctl doctor`.
+
   - name: a volume that tasks wait for raises an alert, by the leader's view
     interval: 1m
     input_series:

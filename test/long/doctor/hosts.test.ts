@@ -129,6 +129,26 @@ describe('hosts with settings and programs of their own', { skip: enginesUnavail
     await expect()
   })
 
+  test('the doctor names a flushed chain DOCKER, and a restart restores it', async () => {
+    const flags = ['--mode', 'global', '--publish', 'mode=host,published=18099,target=80']
+    await createService(fixture, 'direct', flags, fixture.web)
+    await waitForSpread(fixture, 'direct', [1, 1, 1])
+    await expect()
+    await Promise.all([onHost(n1, 'iptables -t nat -F DOCKER'), onHost(n3, 'iptables -F DOCKER')])
+    const { Findings } = await expectFindings(
+      n1.daemon,
+      [/^engine error: n1 and n3: .* flushed/],
+      ['disk', 'published-ports'],
+    )
+    assert.match(Findings[0]?.Remedy ?? '', /restart docker/)
+    await removeAndWait(fixture, 'direct')
+    for (const { engine } of [n1, n3]) {
+      await engine?.crash()
+      await engine?.restart()
+    }
+    await expect()
+  })
+
   test("the doctor names the engine's flushed rules, and a restart restores them", async () => {
     await Promise.all([onHost(n1, 'nft flush ruleset'), onHost(n3, 'iptables -F')])
     await expect(/^engine error: n1 and n3: the engine's iptables rules were flushed/)

@@ -100,10 +100,13 @@ export class EngineFixture implements AsyncDisposable {
     kinds: readonly [EngineKind, EngineKind, EngineKind],
     {
       diskMib,
+      hasImagesOnDisk = false,
       engineFlags = [],
       ...daemons
     }: Pick<DaemonOptions, 'program' | 'flags'> & {
       diskMib?: number
+      /** The disk holds the engine's whole data root, and not the daemon's data. */
+      hasImagesOnDisk?: boolean
       engineFlags?: readonly string[]
     } = {},
     programDirs: readonly string[] = [],
@@ -124,7 +127,7 @@ export class EngineFixture implements AsyncDisposable {
       const name = `n${at + 1}`
       if (diskMib !== undefined) {
         const disk = scope.use(new LoopDisk(join(dir, `${name}-disk`), diskMib))
-        linkTo(disk, join(dir, name, 'data/volumes'))
+        linkTo(disk, join(dir, name, hasImagesOnDisk ? 'data' : 'data/volumes'))
         disks.set(name, disk)
       }
       // Without forwarding, host-mode ports would be reachable only from the machine itself.
@@ -150,7 +153,8 @@ export class EngineFixture implements AsyncDisposable {
       const programDir = programDirs[engines.indexOf(engine)]
       const env = programDir ? ['env', `PATH=${programDir}:${process.env['PATH']}`] : []
       const disk = disks.get(engine.name)
-      if (disk !== undefined) linkTo(disk, join(cluster.dir, engine.name, 'data'))
+      if (disk !== undefined && !hasImagesOnDisk)
+        linkTo(disk, join(cluster.dir, engine.name, 'data'))
       const daemon = await cluster.startNode('manager', {
         prefix: [...engine.host.prefix, ...env],
         dockerSocket,

@@ -15,6 +15,7 @@ import type {
   ContainerRecord,
   VolumeRecord,
   DiskFault,
+  DiskPressure,
   NodeContact,
   NodeRecord,
   TaskRecord,
@@ -131,6 +132,13 @@ export class FakeCluster {
     const { diskFault: _former, ...record } = former
     const fault = kind && { diskFault: { kind, path: '/data' } }
     this.nodeRecords.set(idOf(name), { ...record, ...fault })
+  }
+
+  setDiskPressure(name: string, level: DiskPressure['level']): void {
+    const record = this.nodeRecords.get(idOf(name))
+    if (record === undefined) throw new Error(`no node ${name}`)
+    const diskPressure = { level, resource: 'space', path: '/data' } as const
+    this.nodeRecords.set(idOf(name), { ...record, diskPressure })
   }
 
   patchNode(name: string, patch: (node: Node) => Node): void {

@@ -47,6 +47,21 @@ export class LoopDisk implements Disposable {
     return { [Symbol.dispose]: () => rmSync(file) }
   }
 
+  /** The share of its space that is in use, from 0 to 1, as df(1) computes it. */
+  get usedShare(): number {
+    const { blocks, bfree, bavail } = statfsSync(this.path)
+    return (blocks - bfree) / (blocks - bfree + bavail)
+  }
+
+  /** Takes space until `share` of it is in use. Disposal frees it. */
+  fillTo(share: number): Disposable {
+    const file = join(this.path, `filler-${share}`)
+    const { blocks, bfree, bavail, bsize } = statfsSync(this.path)
+    const count = Math.ceil(share * (blocks - bfree + bavail)) - (blocks - bfree)
+    run('fallocate', '-l', String(count * bsize), file)
+    return { [Symbol.dispose]: () => rmSync(file) }
+  }
+
   [Symbol.dispose](): void {
     run('umount', '--lazy', this.path)
     run('losetup', '--detach', this.#device)

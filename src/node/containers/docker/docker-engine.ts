@@ -15,6 +15,7 @@ import type {
 } from '../container-engine.ts'
 import { isRootless, rootlessWarning, type DockerdSettingsReader } from '../dockerd-settings.ts'
 import { engineFault, failureReason, isUnreachable, taskNotRunning } from '../engine-fault.ts'
+import { LogRotation } from '../log-rotation.ts'
 import type { SocketRelay } from '../socket-relay/socket-relay.ts'
 import {
   attachmentsOf,
@@ -41,7 +42,7 @@ import { DockerClient } from './docker-client.ts'
 import { DockerNetworks } from './docker-networks.ts'
 import { DockerVolumes } from './docker-volumes.ts'
 import { DockerEvents } from './events.ts'
-import { DockerImages } from './images.ts'
+import { DockerImages, type PullTracker } from './images.ts'
 import {
   isShuttingDown,
   liveRestoreLabel,
@@ -70,6 +71,7 @@ export type DockerEngineDeps = Omit<TaskBridgeDeps, 'docker' | 'calls'> & {
   readonly pausedForBackup?: ReadonlySet<string>
   /** Without it, the engine's DNS settings do not apply to tasks on overlay networks. */
   readonly dockerd?: DockerdSettingsReader
+  readonly pulls?: PullTracker
 }
 
 /** Time that Docker gets to stop a container, in addition to the grace period. */
@@ -108,6 +110,7 @@ export class DockerEngine implements ContainerEngine {
   readonly #docker: Docker
   readonly #calls: DockerCalls
   readonly #images: DockerImages
+  readonly #logRotation: LogRotation
   readonly #bridges: readonly [ordinary: TaskBridge, replyOnly: TaskBridge]
   readonly #scoped: ScopedNetworks
   readonly #relay: SocketRelay | undefined
@@ -124,7 +127,16 @@ export class DockerEngine implements ContainerEngine {
 
   constructor(
     { socketPath, hostAddress = '', dataDir, cluster, node }: DockerEngineOptions,
-    { clock, log, disk, clusterAddresses, relay, pausedForBackup, dockerd }: DockerEngineDeps,
+    {
+      clock,
+      log,
+      disk,
+      clusterAddresses,
+      relay,
+      pausedForBackup,
+      dockerd,
+      pulls,
+    }: DockerEngineDeps,
   ) {
     this.#owner = { cluster, node }
     this.#hostAddress = hostAddress
@@ -135,12 +147,13 @@ export class DockerEngine implements ContainerEngine {
     this.#client = new DockerClient(socketPath)
     this.#docker = this.#client.docker
     this.#calls = new DockerCalls(clock)
-    this.#images = new DockerImages(this.#docker, this.#calls, { clock, log })
+    this.#images = new DockerImages(this.#docker, this.#calls, { clock, log, pulls })
     this.networks = new DockerNetworks(this.#owner, this.#docker, this.#calls)
     this.volumes = new DockerVolumes(this.#docker, this.#calls)
     this.#scoped = new ScopedNetworks(this.#docker, this.#calls)
     this.#resolvConfs = dataDir === undefined ? null : new ResolvConfFiles(dataDir)
     const shared = { docker: this.#docker, calls: this.#calls, clock }
+    this.#logRotation = new LogRotation(node, { ...shared, log })
     const bridgeOf = (onlyReplies: boolean): TaskBridge =>
       new TaskBridge(this.#owner, { ...shared, log, disk, clusterAddresses }, onlyReplies)
     this.#bridges = [bridgeOf(false), bridgeOf(true)]
@@ -155,6 +168,7 @@ export class DockerEngine implements ContainerEngine {
         onNetworkRemoved: () => this.networks.notify(),
         onVolume: (name) => this.volumes.notify(name),
         onConnect: () => {
+          this.#logRotation.reset()
           this.#watchers.forEach(({ onReconnect }) => onReconnect?.())
           this.networks.notify()
         },
@@ -198,6 +212,7 @@ export class DockerEngine implements ContainerEngine {
     if (existing !== null) return existing
     await this.#requireApiSupport(request)
     await this.#images.ensure(request, observer)
+    request = { ...request, logDriver: await this.#logRotation.driverFor(request) }
     request = (await this.#relay?.redirect(request)) ?? request
     const dockerd = request.overlays?.length ? await this.#dockerd?.read() : null
     if (dockerd) request = withEngineDns(request, dockerd.dns)

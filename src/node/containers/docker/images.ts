@@ -35,6 +35,25 @@ export interface ImagePullOptions {
   readonly registryAuth: string | null
 }
 
+/** Records which images meshd pulled, so that it can remove them later. */
+export interface PullTracker {
+  /** Resolves when the removal of an image that is in progress has ended. */
+  afterRemoval(): Promise<void>
+  /**
+   * Runs `pull`, and settles as it does.
+   *
+   * @param localId - The image that `reference` named on the engine before, if any.
+   */
+  track(reference: string, localId: string | null, pull: () => Promise<void>): Promise<void>
+}
+
+export interface DockerImagesDeps {
+  readonly clock: Clock
+  readonly log: Log
+  /** Without it, no pulled image is ever removed. */
+  readonly pulls?: PullTracker | undefined
+}
+
 /** A pull or a build in progress, shared by all tasks that wait for it. */
 interface Transfer {
   readonly done: Promise<void>
@@ -54,14 +73,16 @@ export class DockerImages {
   readonly #calls: DockerCalls
   readonly #clock: Clock
   readonly #log: Log
+  readonly #pulls: PullTracker | undefined
   /** Keyed by image and credentials: tasks share a transfer only if both are equal. */
   readonly #transfers = new Map<string, Transfer>()
 
-  constructor(docker: Docker, calls: DockerCalls, { clock, log }: { clock: Clock; log: Log }) {
+  constructor(docker: Docker, calls: DockerCalls, { clock, log, pulls }: DockerImagesDeps) {
     this.#docker = docker
     this.#calls = calls
     this.#clock = clock
     this.#log = log
+    this.#pulls = pulls
   }
 
   /**
@@ -118,14 +139,17 @@ export class DockerImages {
 
   async #fetch(options: ImagePullOptions, observer: TransferObserver): Promise<void> {
     const { image } = options
+    await this.#pulls?.afterRemoval()
     const found = await this.#calls.find(() => this.#docker.getImage(encodeURI(image)).inspect())
     if (isWhoami(image)) {
       if (found === null || !isWhoamiCurrent(found.Config.Labels ?? {})) await this.#build(observer)
       return
     }
     if (found !== null && isImmutableImage(image)) return
+    const pull = () =>
+      this.#pull(options, observer, found === null ? withoutLocalImage : withLocalImage)
     try {
-      await this.#pull(options, observer, found === null ? withoutLocalImage : withLocalImage)
+      await (this.#pulls?.track(image, found?.Id ?? null, pull) ?? pull())
     } catch (error) {
       if (isUnreachable(error)) throw error
       const reason = failureReason(error)

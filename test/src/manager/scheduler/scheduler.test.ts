@@ -317,3 +317,32 @@ test('explains that a node has no capacity for the updated task of a global serv
   const lines = explainPending(cluster.view, cluster.service('web'))?.lines.map((line) => line.text)
   assert.deepEqual(lines, ['1 node: insufficient memory'])
 })
+
+test('a node under disk pressure keeps its tasks, and gets only those that fit nowhere else', () => {
+  const cluster = twoZones()
+  cluster.addService('before', spec({}, 3))
+  cluster.converge()
+  cluster.setDiskPressure('n3', 'critical')
+  cluster.setDiskPressure('n2', 'high')
+  const Preferences = [{ Spread: { SpreadDescriptor: 'node.labels.zone' } }]
+  cluster.addService('plain', spec({}, 6))
+  cluster.addService('zoned', spec({ Placement: { Preferences } }, 4))
+  cluster.addService('limited', spec({ Placement: { MaxReplicas: 2 } }, 5))
+  cluster.addService('pinned', spec({ Placement: { Constraints: ['node.labels.zone==a'] } }))
+  cluster.addService('global', { Mode: { Global: {} } })
+  cluster.converge()
+  const spreadOf = (service: string): number[] =>
+    ['n1', 'n2', 'n3'].map(
+      (name) =>
+        cluster.running.filter((task) => task.serviceName === service && task.node === idOf(name))
+          .length,
+    )
+  assert.deepEqual(['before', 'plain', 'zoned', 'limited', 'pinned', 'global'].map(spreadOf), [
+    [1, 1, 1],
+    [3, 3, 0],
+    [2, 2, 0],
+    [2, 2, 1],
+    [0, 0, 1],
+    [1, 1, 1],
+  ])
+})

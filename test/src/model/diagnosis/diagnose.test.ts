@@ -21,6 +21,7 @@ const ports = {
 
 interface Faults extends Partial<Examination> {
   /** The nodes that report a hanging disk. */
+  readonly filling?: readonly string[]
   readonly hanging?: readonly string[]
   readonly size?: number
   readonly isBlocked?: (from: string, to: string, kind: ClusterPortKind) => boolean
@@ -66,8 +67,11 @@ function reportOf({ size = 3, isBlocked, dropsPackets, ...faults }: Faults) {
     const diskFault = faults.hanging?.includes(name)
       ? ({ kind: 'hanging', path: '/d' } as const)
       : undefined
+    const diskPressure = faults.filling?.includes(name)
+      ? ({ level: 'high', resource: 'space', path: '/d' } as const)
+      : undefined
     const role = at < 3 ? 'manager' : 'worker'
-    return { id: name, name, role, isFollowing: true, diskFault, result } as const
+    return { id: name, name, role, isFollowing: true, diskFault, diskPressure, result } as const
   })
   return diagnose({
     nowMs,
@@ -150,6 +154,19 @@ const lossyTo = (node: string) => ({
 const cases: Readonly<Record<string, readonly [Faults, ...RegExp[]]>> = {
   'a healthy cluster': [{}],
   'a single node': [{ size: 1 }],
+  'a filling disk, once': [
+    { filling: ['n2'], observations: { n2: disk(1, 20) } },
+    /^disk warning: n2: the disk of \/d is filling up/,
+  ],
+  'a cleanup and snapshots that fail': [
+    { observations: { n1: { cleanupError: 'EBUSY' }, n2: { snapshotError: 'EACCES' } } },
+    /^disk warning: n1: the cleanup of unused images fails.*: EBUSY$/,
+    /^disk warning: n2: it cannot keep snapshots of the cluster.*: EACCES$/,
+  ],
+  'a full disk, and not what follows from it': [
+    { filling: ['n2'], observations: { n2: { ...disk(0, 20), snapshotError: 'nearly full' } } },
+    /^disk error: n2: the disk of \/d has only 0 of/,
+  ],
   'flushed rules of an engine, which also break its overlay traffic': [
     {
       dropsPackets: (from, to) => [from, to].includes('n2'),

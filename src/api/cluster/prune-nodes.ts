@@ -1,0 +1,46 @@
+// Handlers for `meshctl node prune`.
+import * as z from 'zod'
+import type { NodeCleanup, NodePruneReport } from '#model/responses/extensions.ts'
+import type { ApiContext } from '../server/api-context.ts'
+import {
+  queryFlag,
+  sendJson,
+  sendSlowJson,
+  type RequestContext,
+} from '../server/request-context.ts'
+
+const timeoutMs = 10 * 60_000
+const text = z.string().max(4096)
+
+const cleanupSchema: z.ZodType<NodeCleanup> = z.object({
+  Images: z.array(z.object({ Name: text, Size: z.number() })),
+  Containers: z.array(text),
+  ReclaimedBytes: z.number(),
+  Error: text.exactOptional(),
+})
+
+/** `POST /mesh/prune?dry-run=1`. It needs no quorum, which full disks may have cost. */
+export async function pruneNodes(context: ApiContext, request: RequestContext): Promise<void> {
+  context.requireManager()
+  const isDryRun = queryFlag(request.query, 'dry-run')
+  const outcomes = await context.fanOut.queryAll({
+    method: 'POST',
+    path: `/mesh/prune/self?dry-run=${Number(isDryRun)}`,
+    schema: cleanupSchema,
+    timeoutMs,
+    local: () => context.deps.cleanup.prune(isDryRun),
+  })
+  const reports = outcomes.map(([{ id, name }, outcome]) => ({
+    NodeID: id,
+    Name: name,
+    ...('value' in outcome
+      ? outcome.value
+      : { Images: [], Containers: [], ReclaimedBytes: 0, Error: `it ${outcome.error}` }),
+  }))
+  sendJson<NodePruneReport[]>(request, 200, reports)
+}
+
+/** `POST /mesh/prune/self?dry-run=1`. */
+export function pruneOwnNode(context: ApiContext, request: RequestContext): Promise<void> {
+  return sendSlowJson(request, context.deps.cleanup.prune(queryFlag(request.query, 'dry-run')))
+}
