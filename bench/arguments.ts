@@ -1,5 +1,7 @@
 import { parseArgs } from 'node:util'
 import type { Engine } from '#platform/io/engine.ts'
+import { edgeRows, type EdgeRow } from './edge/edge-rows.ts'
+import { allPeers, type PeerName } from './ingress/programs.ts'
 import { rows, type Row } from './ingress/rows.ts'
 import * as z from 'zod'
 
@@ -12,7 +14,12 @@ export interface BenchArguments {
   readonly warmSeconds?: number
   readonly services?: number
   readonly megabytes?: number
+  /** The worker threads of each proxy in the edge benchmark. */
+  readonly threads?: number
   readonly rows: readonly Row[]
+  readonly edgeRows: readonly EdgeRow[]
+  /** The proxies to compare with. */
+  readonly peers: readonly PeerName[]
   readonly engines: readonly Engine[]
 }
 
@@ -31,12 +38,15 @@ const options = z
     'warm-seconds': positiveInteger(60),
     services: positiveInteger(20_000),
     megabytes: positiveInteger(100_000),
-    rows: listOf(rows.map(({ id }) => id)),
+    threads: positiveInteger(64),
+    rows: listOf([...rows, ...edgeRows].map(({ id }) => id)),
+    peers: listOf(allPeers),
     engines: listOf(['io_uring', 'node']),
   })
   .transform(({ 'warm-seconds': warmSeconds, rows: ids, ...others }) => ({
     ...others,
     rows: rows.filter(({ id }) => ids.includes(id)),
+    edgeRows: edgeRows.filter(({ id }) => ids.includes(id)),
     ...(warmSeconds !== undefined && { warmSeconds }),
   }))
 
@@ -59,18 +69,23 @@ export function parseArguments(
       'warm-seconds': text,
       services: text,
       megabytes: text,
+      threads: text,
       rows: text,
+      peers: text,
       engines: text,
     },
   })
   const unknown = names.filter((name) => !benchmarks.includes(name))
-  if (unknown.length > 0) throw new Error(`unknown benchmark: ${unknown.join(', ')}`)
+  if (unknown.length > 0)
+    throw new Error(`unknown benchmark: ${unknown.join(', ')}
+  rows of edge: ${edgeRows.map(({ id }) => id).join(', ')}
+  peers: ${allPeers.join(', ')}`)
   const parsed = options.safeParse(values)
   if (!parsed.success) throw new Error(z.prettifyError(parsed.error))
   return { names, ...parsed.data }
 }
 
 export const usage = (benchmarks: readonly string[]): string =>
-  `npm run bench [-- name … [--rounds N] [--seconds N] [--warm-seconds N] [--services N] [--megabytes N] [--engines io_uring,node] [--rows …]]
+  `npm run bench [-- name … [--rounds N] [--seconds N] [--warm-seconds N] [--services N] [--megabytes N] [--threads N] [--engines io_uring,node] [--rows …] [--peers …]]
   names: ${benchmarks.join(', ')} (default: all)
   rows of ingress: ${rows.map(({ id }) => id).join(', ')}`

@@ -4,14 +4,13 @@ import { waitFor } from '#test/support/eventually.ts'
 import { privateBytes } from '#test/support/load/process-cost.ts'
 import { IdleClients } from './ingress/idle-clients.ts'
 import { readBackendCounters } from './ingress/nginx.ts'
-import { startProxies } from './ingress/proxy-set.ts'
+import { startProxies, type ProxyChoice } from './ingress/proxy-set.ts'
 import { printSettings, proxiesServing, type ProxyUnderTest } from './ingress/proxy-under-test.ts'
 import { Sandbox } from './ingress/sandbox.ts'
 import { absoluteResult, formatSpread, quantile, ratiosOf, type Result } from './result.ts'
 
-export interface IdleConnectionsOptions {
+export interface IdleConnectionsOptions extends ProxyChoice {
   readonly rounds: number
-  readonly engines: readonly Engine[]
 }
 
 const connections = 8000
@@ -27,7 +26,7 @@ export async function measureIdleConnections(options: IdleConnectionsOptions): P
   const samples = new Map<string, number[]>()
   for (let round = 0; round < options.rounds; round++) {
     await using sandbox = new Sandbox()
-    const { backend, proxies } = await startProxies(sandbox, options.engines, {
+    const { backend, proxies } = await startProxies(sandbox, options, {
       paths: ['tcp'],
       morePorts: [],
     })

@@ -2,7 +2,12 @@ import type { Engine } from '#platform/io/engine.ts'
 import { sleep } from '#test/support/daemon.ts'
 import { waitFor } from '#test/support/eventually.ts'
 import { readBackendCounters, type BackendCounters } from './ingress/nginx.ts'
-import { startProxies, verifyResponse, verifyResponses } from './ingress/proxy-set.ts'
+import {
+  startProxies,
+  verifyResponse,
+  verifyResponses,
+  type ProxyChoice,
+} from './ingress/proxy-set.ts'
 import {
   cpuSecondsOf,
   printSettings,
@@ -21,14 +26,13 @@ import {
   type Result,
 } from './result.ts'
 
-export interface IngressBenchOptions {
+export interface IngressBenchOptions extends ProxyChoice {
   readonly rounds: number
   /** Measured time per proxy, row and round. */
   readonly seconds: number
   /** Unmeasured time before the first round, so that JIT compilation is not counted. */
   readonly warmSeconds: number
   readonly rows: readonly Row[]
-  readonly engines: readonly Engine[]
   /** See `Topology`. */
   readonly morePorts: readonly number[]
 }
@@ -41,7 +45,7 @@ export async function measureIngress(options: IngressBenchOptions): Promise<Resu
   await using sandbox = new Sandbox()
   const { rounds, seconds, warmSeconds, rows, engines, morePorts } = options
   const paths = [...new Set(rows.map(({ path }) => path))]
-  const all = await startProxies(sandbox, engines, { paths, morePorts })
+  const all = await startProxies(sandbox, options, { paths, morePorts })
   await verifyResponses(all, 'bulk')
   const { backend, proxies } = all
   printSettings(proxies)

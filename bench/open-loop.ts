@@ -30,7 +30,7 @@ const loadFactor = 0.7
  */
 export async function measureOpenLoop(options: Options): Promise<Result[]> {
   await using sandbox = new Sandbox()
-  const { proxies } = await startProxies(sandbox, options.engines, { paths, morePorts: [] })
+  const { proxies } = await startProxies(sandbox, options, { paths, morePorts: [] })
   printSettings(proxies)
   const peers = isInstalled('haproxy') ? ['HAProxy'] : []
   const results: Result[] = []

@@ -2,7 +2,7 @@
  * Runs benchmarks in sequence: `npm run bench [-- name …]`, all of them by default. It exits with 1
  * if a result misses its target. `--help` lists the names and options.
  */
-import { loadavg } from 'node:os'
+import { availableParallelism, loadavg } from 'node:os'
 import { parseArguments, usage, type BenchArguments } from './arguments.ts'
 import { measureEdge } from './edge/measure-edge.ts'
 import { measureFailover } from './failover.ts'
@@ -35,7 +35,14 @@ const benchmarks: Readonly<Record<string, (options: BenchOptions) => Promise<Res
   'lost-daemon': measureLostDaemon,
   ingress: (options) =>
     measureIngress({ rounds: 7, seconds: 2, warmSeconds: 10, ...options, morePorts: [] }),
-  edge: (options) => measureEdge({ rounds: 5, seconds: 2, warmSeconds: 8, ...options }),
+  edge: (options) =>
+    measureEdge({
+      rounds: 5,
+      seconds: 2,
+      warmSeconds: 8,
+      threads: availableParallelism(),
+      ...options,
+    }),
   growth: (options) => measureGrowth({ rounds: 7, seconds: 1, warmSeconds: 5, ...options }),
   'open-loop': (options) => measureOpenLoop({ rounds: 7, seconds: 2, warmSeconds: 5, ...options }),
   'idle-connections': (options) => measureIdleConnections({ rounds: 7, ...options }),

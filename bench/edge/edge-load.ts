@@ -1,5 +1,6 @@
 // The load of the edge benchmark: h2load with TLS 1.3, X25519, AES-128-GCM and a browser's fields.
 import { runProgram, sleep } from '#test/support/daemon.ts'
+import { countWakeUps } from '#test/support/load/process-cost.ts'
 import { readBackendCounters } from '../ingress/nginx.ts'
 import { cpuSecondsOf, type ProxyUnderTest } from '../ingress/proxy-under-test.ts'
 import { loadedHost } from './edge-proxies.ts'
@@ -8,8 +9,12 @@ import { loadedHost } from './edge-proxies.ts'
 export interface EdgeSample {
   /** CPU microseconds per request. */
   readonly costUs: number
+  /** The cost falls as this rises, because a thread that has slept finds cold caches. */
+  readonly requestsPerWakeUp: number
   readonly failed: number
 }
+
+type Cost = Omit<EdgeSample, 'failed'>
 
 /** Loads a proxy for `seconds`. `backend` is the server behind it. */
 export type EdgeLoad = (
@@ -31,19 +36,21 @@ const fields = [
 ]
 /** Time for the connections to open, which is not measured. */
 const openingMs = 700
+/** The load goes on for this long after the measurement. */
+const closingMs = 200
 const connectionsPerBatch = 100
 
 /** Sends requests on open connections, each as soon as the previous one has its response. */
 export const requestLoad =
   (...args: string[]): EdgeLoad =>
   async (proxy, backend, seconds) => {
-    const measure = async (): Promise<number> => {
+    const measure = async (): Promise<Cost> => {
       await sleep(openingMs)
       return costOf(proxy, backend, () => sleep(seconds * 1000))
     }
-    const duration = `-D${2 * openingMs + seconds * 1000}ms`
-    const [failed, costUs] = await Promise.all([h2load(proxy, [duration, ...args]), measure()])
-    return { costUs, failed }
+    const duration = `-D${openingMs + seconds * 1000 + closingMs}ms`
+    const [failed, cost] = await Promise.all([h2load(proxy, [duration, ...args]), measure()])
+    return { ...cost, failed }
   }
 
 /** Opens connections of one request each. A new h2load has no session, so none is resumed. */
@@ -51,10 +58,10 @@ export const handshakeLoad: EdgeLoad = async (proxy, backend, seconds) => {
   const args = ['--h1', `-c${connectionsPerBatch}`, `-n${connectionsPerBatch}`]
   const endMs = performance.now() + seconds * 1000
   let failed = 0
-  const costUs = await costOf(proxy, backend, async () => {
+  const cost = await costOf(proxy, backend, async () => {
     while (performance.now() < endMs) failed += await h2load(proxy, args)
   })
-  return { costUs, failed }
+  return { ...cost, failed }
 }
 
 /** Whether the proxy answers a request over HTTP/1.1. */
@@ -65,12 +72,16 @@ async function costOf(
   proxy: ProxyUnderTest,
   backend: string,
   run: () => Promise<unknown>,
-): Promise<number> {
+): Promise<Cost> {
+  const wakeUps = (): number => proxy.pids.reduce((sum, pid) => sum + countWakeUps(pid), 0)
   const before = await readBackendCounters(backend)
-  const cpuBefore = cpuSecondsOf(proxy)
+  const [cpuBefore, wakeUpsBefore] = [cpuSecondsOf(proxy), wakeUps()]
   await run()
   const requests = (await readBackendCounters(backend)).requests - before.requests - 1
-  return ((cpuSecondsOf(proxy) - cpuBefore) * 1e6) / requests
+  return {
+    costUs: ((cpuSecondsOf(proxy) - cpuBefore) * 1e6) / requests,
+    requestsPerWakeUp: requests / (wakeUps() - wakeUpsBefore),
+  }
 }
 
 /** Returns the number of requests that failed. */

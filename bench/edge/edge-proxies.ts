@@ -1,4 +1,6 @@
-// The proxies of the edge benchmark. All have the same certificate, host rules and backend.
+// The proxies of the edge benchmark. All have the same certificate, host rules, backend and number
+// of threads.
+import { hostname } from 'node:os'
 import type { NodeIdentity } from '#mesh/identity/node-identity.ts'
 import type { EdgeCertificate } from '#model/edge/credentials.ts'
 import type { Engine } from '#platform/io/engine.ts'
@@ -14,6 +16,7 @@ export interface EdgeSetup {
   readonly sandbox: Sandbox
   readonly backend: string
   readonly certificate: EdgeCertificate
+  readonly threads: number
 }
 
 export const domain = 'bench.test'
@@ -28,11 +31,11 @@ const hostsOf = (count: number): string[] =>
 
 /** Starts an ingress with `routes` host routes, each to a service of its own. */
 export async function startMeshdEdge(
-  { sandbox, backend, certificate }: EdgeSetup,
+  { sandbox, backend, certificate, threads }: EdgeSetup,
   identity: NodeIdentity,
   { name, host, engine, routes }: { name: string; host: string; engine: Engine; routes: number },
 ): Promise<ProxyUnderTest> {
-  const ingress = await startIngress(sandbox, identity, { host, engine })
+  const ingress = await startIngress(sandbox, identity, { host, engine, threads })
   const hosts = hostsOf(routes)
   const http = hosts.map((each) => hostRoute(each, each))
   const tasks = Object.fromEntries(hosts.map((each) => [each, backend]))
@@ -42,17 +45,21 @@ export async function startMeshdEdge(
     name,
     pids: [ingress.pid],
     addresses: { http: `${host}:${port}` },
-    settings: `engine ${engine}, a worker per core, ${routes} host routes, default labels`,
+    settings: `engine ${engine}, ${threads} workers, ${routes} host routes, default labels`,
     needsWarmUp: true,
   }
 }
 
-export function startHaproxyEdge({ sandbox, backend, certificate }: EdgeSetup): ProxyUnderTest {
+/** HAProxy is set up for the work that the edge does on each request; `equal-work.ts` checks that. */
+export function startHaproxyEdge(setup: EdgeSetup): ProxyUnderTest {
+  const { sandbox, backend, certificate, threads } = setup
   const address = `127.0.57.21:${port}`
   const pem = sandbox.write('edge.pem', certificate.chainPem + certificate.keyPem, 0o600)
   const backends = hostsOf(fewRoutes).map((host) => `backend ${host}\n  server task ${backend}\n`)
   const settings = `global
   maxconn 4000
+  nbthread ${threads}
+  expose-experimental-directives
 defaults
   mode http
   option forwardfor
@@ -62,7 +69,20 @@ defaults
   timeout server 1h
 frontend edge
   bind ${address} ssl crt ${pem} alpn h2,http/1.1 curves X25519
-  http-request set-header X-Forwarded-Proto https
+  http-request normalize-uri percent-decode-unreserved strict
+  http-request normalize-uri percent-to-uppercase strict
+  http-request normalize-uri path-merge-slashes
+  http-request normalize-uri path-strip-dot
+  http-request normalize-uri path-strip-dotdot full
+  http-request del-header x-forwarded- -m beg
+  http-request del-header forwarded
+  http-request del-header x-original-forwarded-for
+  http-request set-header X-Real-Ip %[src]
+  http-request set-header X-Request-Id 0123456789abcdef-%{+X}rt
+  http-request add-header X-Forwarded-Proto https
+  http-request add-header X-Forwarded-Host %[req.hdr(host)]
+  http-request add-header X-Forwarded-Port 443
+  http-request add-header X-Forwarded-Server ${hostname()}
   use_backend %[req.hdr(host),lower]
 ${backends.join('')}`
   const pid = sandbox.start('haproxy', ['-db', '-q', '-f', sandbox.write('edge.cfg', settings)])
@@ -70,7 +90,7 @@ ${backends.join('')}`
 }
 
 export async function startTraefik(setup: EdgeSetup): Promise<ProxyUnderTest> {
-  const { sandbox, backend, certificate } = setup
+  const { sandbox, backend, certificate, threads } = setup
   const address = `127.0.57.22:${port}`
   const routers = hostsOf(fewRoutes).map((host, index) => [
     `site-${index}`,
@@ -88,7 +108,9 @@ export async function startTraefik(setup: EdgeSetup): Promise<ProxyUnderTest> {
     },
     tls: { certificates: [pair], options: { default: { curvePreferences: ['X25519'] } } },
   })
-  const pid = sandbox.start(await condaProgram('traefik'), [
+  const pid = sandbox.start('env', [
+    `GOMAXPROCS=${threads}`,
+    await condaProgram('traefik'),
     '--global.checkNewVersion=false',
     '--global.sendAnonymousUsage=false',
     `--entryPoints.websecure.address=${address}`,

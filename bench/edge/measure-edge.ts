@@ -4,16 +4,11 @@ import { testCertificate } from '#test/src/ingress/entry-point/test-certificate.
 import { waitFor } from '#test/support/eventually.ts'
 import { startBackend } from '../ingress/nginx.ts'
 import { isInstalled } from '../ingress/programs.ts'
+import type { ProxyChoice } from '../ingress/proxy-set.ts'
 import { printSettings, type ProxyUnderTest } from '../ingress/proxy-under-test.ts'
 import { Sandbox } from '../ingress/sandbox.ts'
 import { formatNumber, formatSpread, quantile, ratiosOf, type Result } from '../result.ts'
-import {
-  handshakeLoad,
-  isServing,
-  requestLoad,
-  type EdgeLoad,
-  type EdgeSample,
-} from './edge-load.ts'
+import { isServing, type EdgeSample } from './edge-load.ts'
 import {
   domain,
   fewRoutes,
@@ -22,137 +17,150 @@ import {
   startTraefik,
   type EdgeSetup,
 } from './edge-proxies.ts'
+import type { EdgeRow } from './edge-rows.ts'
+import { verifyEqualWork } from './equal-work.ts'
 
-export interface EdgeBenchOptions {
+export interface EdgeBenchOptions extends ProxyChoice {
   readonly rounds: number
   /** Measured time per proxy, row and round. */
   readonly seconds: number
-  /** Unmeasured time before the first round, so that JIT compilation is not counted. */
+  /** Unmeasured time per row before the first round, so that JIT compilation is not counted. */
   readonly warmSeconds: number
-  readonly engines: readonly Engine[]
+  readonly threads: number
+  readonly edgeRows: readonly EdgeRow[]
 }
 
-interface EdgeRow {
-  readonly name: string
-  readonly load: EdgeLoad
-  /** The limit for the `io_uring` engine, as a ratio to Traefik. */
-  readonly maxOfTraefik: number
-  /** Lengthens the warm-up: code that runs once per connection needs longer to be optimised. */
-  readonly warmFactor?: number
+/** One result: the cost of `ours` under the load of a row, divided by that of `theirs`. */
+interface Comparison {
+  readonly row: EdgeRow
+  readonly ours: ProxyUnderTest
+  readonly theirs: ProxyUnderTest
+  readonly atMost: number | undefined
 }
-
-const http1: EdgeRow = {
-  name: 'HTTPS/1.1 request, 64 connections',
-  load: requestLoad('--h1', '-c64'),
-  maxOfTraefik: 0.5,
-}
-const rows: readonly EdgeRow[] = [
-  http1,
-  { name: 'HTTP/2 request, 8 × 8 streams', load: requestLoad('-c8', '-m8'), maxOfTraefik: 0.33 },
-  { name: 'full handshake', load: handshakeLoad, maxOfTraefik: 1, warmFactor: 4 },
-]
-const goalOfHaproxy = 0.8
-const manyRoutes = 5000
-const maxOfFewRoutes = 1.1
-
-const manyRoutesName = (engine: Engine): string => `meshd ${engine} with ${manyRoutes} routes`
 
 /** Measures the CPU time of the edge, Traefik and HAProxy, interleaved in the same run. */
 export async function measureEdge(options: EdgeBenchOptions): Promise<Result[]> {
   await using sandbox = new Sandbox()
   const backend = startBackend(sandbox)
-  const setup = { sandbox, backend, certificate: testCertificate(domain, `*.${domain}`) }
-  const proxies = await startProxies(setup, options.engines)
-  const onlyHttp1 = new Set(options.engines.map(manyRoutesName))
+  const certificate = testCertificate(domain, `*.${domain}`)
+  const setup = { sandbox, backend, certificate, threads: options.threads }
+  const comparisons = await startComparisons(setup, options)
+  const proxies = proxiesOf(comparisons)
+  printSettings(proxies)
+  for (const proxy of proxies) await warmUp(proxy, backend, options)
   const samples = new EdgeSamples()
-  for (const proxy of proxies) await warmUp(proxy, backend, options.warmSeconds)
-  for (let round = 0; round < options.rounds; round++) {
-    for (const row of rows) {
-      for (const proxy of proxies) {
-        if (row !== http1 && onlyHttp1.has(proxy.name)) continue
-        samples.add(row, proxy.name, await row.load(proxy, backend, options.seconds))
+  for (let round = 0; round <= options.rounds; round++) {
+    for (const [row, ofRow] of Map.groupBy(comparisons, (each) => each.row)) {
+      // The order alternates, so that no proxy always follows the same one.
+      for (const proxy of round % 2 === 0 ? proxiesOf(ofRow) : proxiesOf(ofRow).toReversed()) {
+        const sample = await row.load(proxy, backend, options.seconds)
+        // Round 0 is discarded: V8 still compiles in it, also after the warm-up.
+        if (round > 0) samples.add(row, proxy, sample)
       }
     }
   }
-  return [...options.engines.flatMap((engine) => resultsOf(samples, engine)), ...samples.failures()]
+  return [...comparisons.map((each) => samples.ratio(each)), ...samples.failures()]
 }
+
+const proxiesOf = (comparisons: readonly Comparison[]): ProxyUnderTest[] => [
+  ...new Set(comparisons.flatMap(({ ours, theirs }) => [ours, theirs])),
+]
 
 /**
- * Runs every row twice, because the first load of one row discards code that was optimised for
- * another. Proxies that are compared with each other get the same loads.
+ * Runs every load twice, because the first run of one discards code that was optimised for another.
+ * Proxies that are compared with each other get the same loads.
  */
-async function warmUp(proxy: ProxyUnderTest, backend: string, seconds: number): Promise<void> {
-  const warmRows = proxy.needsWarmUp === true ? [...rows, ...rows] : rows
-  for (const { load, warmFactor = 1 } of warmRows) {
-    await load(proxy, backend, proxy.needsWarmUp === true ? (seconds * warmFactor) / 2 : 1)
+async function warmUp(
+  proxy: ProxyUnderTest,
+  backend: string,
+  { edgeRows, warmSeconds }: EdgeBenchOptions,
+): Promise<void> {
+  if (proxy.needsWarmUp !== true) return
+  const loads = new Map(edgeRows.map(({ load, warmFactor = 1 }) => [load, warmFactor]))
+  for (const [load, factor] of [...loads, ...loads]) {
+    await load(proxy, backend, (warmSeconds * factor) / 2)
   }
 }
 
-async function startProxies(
+/** Starts the proxies that the chosen rows need. Only the default engine has limits. */
+async function startComparisons(
   setup: EdgeSetup,
-  engines: readonly Engine[],
-): Promise<ProxyUnderTest[]> {
+  { edgeRows, engines, peers }: EdgeBenchOptions,
+): Promise<Comparison[]> {
   const identity = await new TestCluster().member()
-  const proxies: ProxyUnderTest[] = []
+  let lastHost = 22
+  const startMeshd = (engine: Engine, routes: number): Promise<ProxyUnderTest> => {
+    const name = routes === fewRoutes ? `meshd ${engine}` : `meshd ${engine} with ${routes} routes`
+    const host = `127.0.57.${++lastHost}`
+    return served(startMeshdEdge(setup, identity, { name, host, engine, routes }))
+  }
+  const others = new Map<'Traefik' | 'HAProxy', ProxyUnderTest>()
+  if (peers.includes('traefik')) others.set('Traefik', await served(startTraefik(setup)))
+  if (peers.includes('haproxy') && isInstalled('haproxy')) {
+    others.set('HAProxy', await served(startHaproxyEdge(setup)))
+  }
+  const comparisons: Comparison[] = []
   for (const engine of engines) {
-    for (const routes of [fewRoutes, manyRoutes]) {
-      const name = routes === fewRoutes ? `meshd ${engine}` : manyRoutesName(engine)
-      const host = `127.0.57.${23 + proxies.length}`
-      proxies.push(await startMeshdEdge(setup, identity, { name, host, engine, routes }))
+    const meshd = await startMeshd(engine, fewRoutes)
+    const haproxy = others.get('HAProxy')
+    if (haproxy !== undefined) await verifyEqualWork(meshd, haproxy)
+    const add = (comparison: Comparison): number =>
+      comparisons.push(engine === 'io_uring' ? comparison : { ...comparison, atMost: undefined })
+    for (const row of edgeRows) {
+      if (row.growth !== undefined) {
+        const ours = await startMeshd(engine, row.growth.routes)
+        add({ row, ours, theirs: meshd, atMost: row.growth.maxGrowth })
+        continue
+      }
+      for (const [name, theirs] of others)
+        add({ row, ours: meshd, theirs, atMost: row.maxRatio[name] })
     }
   }
-  proxies.push(await startTraefik(setup))
-  if (isInstalled('haproxy')) proxies.push(startHaproxyEdge(setup))
-  for (const proxy of proxies) await waitFor(`${proxy.name} serves`, () => isServing(proxy))
-  printSettings(proxies)
-  return proxies
+  return comparisons
 }
 
-/** Only the default engine has targets. */
-function resultsOf(samples: EdgeSamples, engine: Engine): Result[] {
-  const ours = `meshd ${engine}`
-  const limit = (atMost: number) => (engine === 'io_uring' ? { target: { atMost } } : {})
-  const results = rows.flatMap((row) => [
-    { ...samples.ratio(row, ours, 'Traefik'), ...limit(row.maxOfTraefik) },
-    ...(isInstalled('haproxy') ? [samples.ratio(row, ours, 'HAProxy', goalOfHaproxy)] : []),
-  ])
-  const growth = samples.ratio(http1, manyRoutesName(engine), ours)
-  return [...results, { ...growth, ...limit(maxOfFewRoutes) }]
+async function served(starting: ProxyUnderTest | Promise<ProxyUnderTest>): Promise<ProxyUnderTest> {
+  const proxy = await starting
+  await waitFor(`${proxy.name} serves`, () => isServing(proxy))
+  return proxy
 }
+
+type RowSample = EdgeSample & { readonly row: EdgeRow; readonly proxy: ProxyUnderTest }
 
 /** The samples of a run. */
 class EdgeSamples {
-  readonly #samples: (EdgeSample & { readonly row: EdgeRow; readonly proxy: string })[] = []
+  readonly #samples: RowSample[] = []
 
-  add(row: EdgeRow, proxy: string, sample: EdgeSample): void {
+  add(row: EdgeRow, proxy: ProxyUnderTest, sample: EdgeSample): void {
     this.#samples.push({ ...sample, row, proxy })
   }
 
-  ratio(row: EdgeRow, ours: string, theirs: string, goal?: number): Result {
-    const ratios = ratiosOf(this.#costsOf(row, ours), this.#costsOf(row, theirs))
-    const [ourUs, theirUs] = [ours, theirs].map((proxy) =>
-      formatNumber(quantile(this.#costsOf(row, proxy), 0.5)),
-    )
+  ratio({ row, ours, theirs, atMost }: Comparison): Result {
+    const valuesOf = (proxy: ProxyUnderTest, name: keyof EdgeSample): number[] =>
+      this.#samples
+        .filter((sample) => sample.row === row && sample.proxy === proxy)
+        .map((sample) => sample[name])
+    const medians = (name: keyof EdgeSample): string =>
+      [ours, theirs]
+        .map((proxy) => formatNumber(quantile(valuesOf(proxy, name), 0.5)))
+        .join(' against ')
+    const ratios = ratiosOf(valuesOf(ours, 'costUs'), valuesOf(theirs, 'costUs'))
+    const goal = theirs.name === 'HAProxy' ? row.goalOfHaproxy : undefined
     return {
-      name: `${row.name}, ${ours}`,
+      name: `${row.name}, ${ours.name}`,
       value: quantile(ratios, 0.5),
-      unit: `of the CPU of ${theirs}${goal === undefined ? '' : ` (goal ≤ ${goal})`}`,
-      spread: `${formatSpread(ratios)}; ${ourUs} against ${theirUs} µs`,
+      unit: `of the CPU of ${theirs.name}${goal === undefined ? '' : ` (goal ≤ ${goal})`}`,
+      spread: `${formatSpread(ratios)}; ${medians('costUs')} µs; ${medians('requestsPerWakeUp')} requests per wake-up`,
+      ...(atMost !== undefined && { target: { atMost } }),
     }
   }
 
   failures(): Result[] {
-    return [...Map.groupBy(this.#samples, ({ proxy }) => proxy)].map(([proxy, samples]) => ({
-      name: `failed by ${proxy}`,
+    return [...Map.groupBy(this.#samples, ({ proxy }) => proxy.name)].map(([name, samples]) => ({
+      name: `failed by ${name}`,
       value: samples.reduce((sum, { failed }) => sum + failed, 0),
       unit: 'requests',
-      ...(proxy.startsWith('meshd') ? { target: { atMost: 0 } } : {}),
+      ...(name.startsWith('meshd') ? { target: { atMost: 0 } } : {}),
     }))
-  }
-
-  #costsOf(row: EdgeRow, proxy: string): number[] {
-    return this.#samples
-      .filter((sample) => sample.row === row && sample.proxy === proxy)
-      .map(({ costUs }) => costUs)
   }
 }

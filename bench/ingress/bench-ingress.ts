@@ -28,7 +28,11 @@ export interface BenchIngress {
 export async function startIngress(
   sandbox: Sandbox,
   identity: NodeIdentity,
-  { host, engine }: { readonly host: string; readonly engine: Engine },
+  {
+    host,
+    engine,
+    threads,
+  }: { readonly host: string; readonly engine: Engine; readonly threads?: number },
 ): Promise<BenchIngress> {
   const dataDir = sandbox.makeFolder(host)
   const release = join(sandbox.folder, 'release')
@@ -38,7 +42,7 @@ export async function startIngress(
     listenAddr: host,
     publishAddr: host,
     dataPathPort,
-    workers: null,
+    workers: threads ?? null,
     // Like the other proxies, so that no thread starts during a measurement.
     minWorkers: 256,
     engine,

@@ -10,6 +10,22 @@ const proxyHost = '127.0.57.5'
 /** Per worker. One worker may get all 8,000 clients, each with a backend connection. */
 const maxConnections = 18_000
 
+/** The backend answers `/echo` with the target, and a `name: value` line for each of these. */
+export const echoedFields = [
+  'forwarded',
+  'x-forwarded-for',
+  'x-forwarded-host',
+  'x-forwarded-port',
+  'x-forwarded-prefix',
+  'x-forwarded-proto',
+  'x-forwarded-server',
+  'x-original-forwarded-for',
+  'x-real-ip',
+  'x-request-id',
+]
+
+const echoLine = (name: string): string => `\\n${name}: $http_${name.replaceAll('-', '_')}`
+
 /**
  * Starts the nginx that serves the files behind every proxy, and returns its `host:port`. Its CPU
  * time is not counted.
@@ -27,7 +43,8 @@ http {
   open_file_cache max=10;
   ${temporaryPaths(sandbox, 'backend')}
   server { listen ${backendHost}:8080 backlog=4096; root ${sandbox.folder};
-    location = /count { stub_status; } }
+    location = /count { stub_status; }
+    location /echo { return 200 "$request_uri${echoedFields.map(echoLine).join('')}"; } }
 }
 `,
   )

@@ -18,6 +18,17 @@ const packages = {
 
 type Program = keyof typeof packages
 
+/** The names for `--peers`. */
+export const allPeers = [
+  'haproxy',
+  'haproxy-splice',
+  'traefik',
+  'nginx',
+  'caddy',
+  'http-proxy',
+] as const
+export type PeerName = (typeof allPeers)[number]
+
 /** Proxies to compare with. A benchmark runs without those that are missing. */
 const peers: readonly Program[] = ['haproxy', 'caddy', 'nginx stream module']
 const peersByBench: Readonly<Record<string, readonly Program[]>> = {

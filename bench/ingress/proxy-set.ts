@@ -5,7 +5,7 @@ import { waitFor } from '#test/support/eventually.ts'
 import { startHaproxyPair, startSplicingHaproxy, type Topology } from './haproxy.ts'
 import { startMeshd } from './meshd.ts'
 import { startBackend, startNginxProxy } from './nginx.ts'
-import { isInstalled } from './programs.ts'
+import { isInstalled, type PeerName } from './programs.ts'
 import { childrenOf, type ProxyUnderTest } from './proxy-under-test.ts'
 import { startReferences } from './reference.ts'
 import type { BackendFile } from './rows.ts'
@@ -18,16 +18,22 @@ export interface ProxySet {
   readonly proxies: readonly ProxyUnderTest[]
 }
 
-/** Starts the backend and every installed proxy, and verifies their responses. */
+/** Which proxies a benchmark compares. */
+export interface ProxyChoice {
+  readonly engines: readonly Engine[]
+  readonly peers: readonly PeerName[]
+}
+
+/** Starts the backend and the chosen proxies that are installed, and verifies their responses. */
 export async function startProxies(
   sandbox: Sandbox,
-  engines: readonly Engine[],
+  choice: ProxyChoice,
   services: Pick<Topology, 'paths' | 'morePorts'>,
 ): Promise<ProxySet> {
   const backend = startBackend(sandbox)
   const cluster = new TestCluster()
   const [entry, remote] = [await cluster.member(), await cluster.member()]
-  const proxies = await startAll(sandbox, { backend, entry, remote, ...services }, engines)
+  const proxies = await startAll(sandbox, { backend, entry, remote, ...services }, choice)
   const all = { backend, proxies }
   await verifyResponses(all, 'small')
   return all
@@ -36,22 +42,21 @@ export async function startProxies(
 async function startAll(
   sandbox: Sandbox,
   topology: Topology,
-  engines: readonly Engine[],
+  { engines, peers }: ProxyChoice,
 ): Promise<ProxyUnderTest[]> {
   const proxies: ProxyUnderTest[] = []
   for (const engine of engines) proxies.push(await startMeshd(sandbox, topology, engine))
   if (isInstalled('haproxy')) {
-    proxies.push(
-      startHaproxyPair(sandbox, topology),
-      startSplicingHaproxy(sandbox, topology.backend),
-    )
+    if (peers.includes('haproxy')) proxies.push(startHaproxyPair(sandbox, topology))
+    if (peers.includes('haproxy-splice'))
+      proxies.push(startSplicingHaproxy(sandbox, topology.backend))
   }
-  if (isInstalled('nginx stream module')) {
+  if (peers.includes('nginx') && isInstalled('nginx stream module')) {
     const nginx = startNginxProxy(sandbox, topology)
     await waitFor('nginx has its workers', () => childrenOf(nginx.main).length > 0, 10_000)
     proxies.push({ ...nginx, pids: [nginx.main, ...childrenOf(nginx.main)] })
   }
-  return [...proxies, ...startReferences(sandbox, topology.backend)]
+  return [...proxies, ...startReferences(sandbox, topology.backend, peers)]
 }
 
 /** Waits until every address of every proxy serves, and verifies its response for `file`. */

@@ -1,6 +1,6 @@
 import { join } from 'node:path'
 import { ports, type ProxyUnderTest } from './proxy-under-test.ts'
-import { isInstalled } from './programs.ts'
+import { isInstalled, type PeerName } from './programs.ts'
 import type { Sandbox } from './sandbox.ts'
 
 const caddyHost = '127.0.57.8'
@@ -10,9 +10,15 @@ const packageHost = '127.0.57.10'
  * Starts Caddy and the `http-proxy` package. They serve HTTP only, and are shown for orientation:
  * no target refers to them.
  */
-export function startReferences(sandbox: Sandbox, backend: string): ProxyUnderTest[] {
-  const caddy = isInstalled('caddy') ? [startCaddy(sandbox, backend)] : []
-  return [...caddy, startHttpProxyPackage(sandbox, backend)]
+export function startReferences(
+  sandbox: Sandbox,
+  backend: string,
+  peers: readonly PeerName[],
+): ProxyUnderTest[] {
+  return [
+    ...(peers.includes('caddy') && isInstalled('caddy') ? [startCaddy(sandbox, backend)] : []),
+    ...(peers.includes('http-proxy') ? [startHttpProxyPackage(sandbox, backend)] : []),
+  ]
 }
 
 function startCaddy(sandbox: Sandbox, backend: string): ProxyUnderTest {

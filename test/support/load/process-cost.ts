@@ -1,5 +1,6 @@
 import { readdirSync, readFileSync } from 'node:fs'
 import { availableParallelism } from 'node:os'
+import { orNull } from '#mesh/base/mesh-error.ts'
 
 /** `USER_HZ`, which is 100 on every Linux platform that Node supports (proc_pid_stat(5)). */
 const ticksPerSecond = 100
@@ -23,6 +24,15 @@ export function threadSeconds(pid: number, name: string): number[] {
   return folders
     .filter((folder) => readFileSync(`${folder}/comm`, 'utf8').trim() === name)
     .map((folder) => Number(readFileSync(`${folder}/schedstat`, 'utf8').split(' ')[0]) / 1e9)
+}
+
+/** How often the threads of a process have slept and been woken. */
+export function countWakeUps(pid: number): number {
+  const counts = readdirSync(`/proc/${pid}/task`).map((thread) => {
+    const status = orNull(() => readFileSync(`/proc/${pid}/task/${thread}/status`, 'utf8'))
+    return Number(/^voluntary_ctxt_switches:\s+(\d+)/m.exec(status ?? '')?.[1] ?? 0)
+  })
+  return counts.reduce((sum, count) => sum + count, 0)
 }
 
 export function residentBytes(pid: number): number {

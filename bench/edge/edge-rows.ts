@@ -1,0 +1,45 @@
+import { handshakeLoad, requestLoad, type EdgeLoad } from './edge-load.ts'
+
+/** One workload of the edge benchmark. The limits apply to the `io_uring` engine. */
+export interface EdgeRow {
+  /** For `--rows`. */
+  readonly id: string
+  readonly name: string
+  readonly load: EdgeLoad
+  /** The limits for meshd's cost divided by that of a peer. */
+  readonly maxRatio: { readonly Traefik?: number; readonly HAProxy?: number }
+  readonly goalOfHaproxy?: number
+  /** Lengthens the warm-up: code that runs once per connection needs longer to be optimised. */
+  readonly warmFactor?: number
+  /** meshd is compared with itself: with this many routes, its cost may be `maxGrowth` times as high. */
+  readonly growth?: { readonly routes: number; readonly maxGrowth: number }
+}
+
+const http1 = { name: 'HTTPS/1.1 request, 64 connections', load: requestLoad('--h1', '-c64') }
+
+export const edgeRows: readonly EdgeRow[] = [
+  { id: 'https', ...http1, maxRatio: { Traefik: 0.5, HAProxy: 0.9 }, goalOfHaproxy: 0.75 },
+  {
+    id: 'h2',
+    name: 'HTTP/2 request, 8 × 8 streams',
+    load: requestLoad('-c8', '-m8'),
+    maxRatio: { Traefik: 0.33, HAProxy: 0.95 },
+    goalOfHaproxy: 0.8,
+  },
+  {
+    id: 'https-4',
+    name: 'HTTPS/1.1 request, 4 connections',
+    load: requestLoad('--h1', '-c4'),
+    maxRatio: { HAProxy: 1.1 },
+    goalOfHaproxy: 0.9,
+  },
+  {
+    id: 'handshake',
+    name: 'full handshake',
+    load: handshakeLoad,
+    maxRatio: { Traefik: 1 },
+    goalOfHaproxy: 0.8,
+    warmFactor: 4,
+  },
+  { id: 'routes', ...http1, maxRatio: {}, growth: { routes: 5000, maxGrowth: 1.1 } },
+]
