@@ -21,6 +21,18 @@ const commonJsGlobals = `const { url: __moduleUrl, dirname: __dirname } = import
 const require = process.getBuiltinModule('node:module').createRequire(__moduleUrl);`
 
 /**
+ * Puts a script inside a function. esbuild turns top-level constants and classes into `var`, and V8
+ * assumes that every `var` and function at the top of a module is reassigned, so optimised code loads
+ * and checks them at each use. In a function it knows which never are. The script must have no
+ * `import` or `export` statement, so it must be one file.
+ */
+const inFunctionScope: BuildOptions = {
+  splitting: false,
+  banner: { js: `${commonJsGlobals}\n(function () {` },
+  footer: { js: '})();' },
+}
+
+/**
  * With code splitting, `import()` of a CommonJS library gives only `default`, while Node also gives
  * its named exports. So such an import goes through a module that lists the names that Node finds.
  */
@@ -135,6 +147,7 @@ export async function writeBundle(
       plugins: [namedDynamicImports, lazyBuiltins, withoutUnusedDockerode, withoutUiBuilder],
       chunkNames: 'lib/[name]-[hash]',
       banner: { js: commonJsGlobals },
+      ...(source === entrySources.ingressWorker && inFunctionScope),
     })
     return [source, metafile] as const
   })

@@ -5,6 +5,7 @@ import { globSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { after, test } from 'node:test'
+import { parseSync } from 'oxc-parser'
 import { writeBundle } from '#tools/packaging/bundle.ts'
 import { readSourceFile } from '#tools/packaging/release.ts'
 import { bundledPath, entrySources } from '#platform/runtime/paths.ts'
@@ -84,6 +85,14 @@ test('node:cluster is not loaded lazily, because libp2p adds a listener to it', 
   const scripts = globSync(join(dir, 'lib/*.js')).map((file) => readFileSync(file, 'utf8'))
   const text = scripts.join('').replaceAll(/\\?\n/g, '')
   assert.ok(text.includes('module.exports=process.getBuiltinModule("node:cluster")'))
+})
+
+test('the code of the ingress worker is inside one function, where V8 can fold its constants', () => {
+  const file = join(dir, bundledPath(entrySources.ingressWorker))
+  const { program, errors } = parseSync(file, readFileSync(file, 'utf8'))
+  assert.deepEqual(errors, [])
+  const kinds = program.body.map((each) => ('kind' in each ? each.kind : each.type))
+  assert.deepEqual(kinds, ['const', 'const', 'ExpressionStatement'])
 })
 
 test('the licences of the bundled libraries are included', () => {
