@@ -115,6 +115,7 @@ export const nativeFunctions = {
     SSL_ctrl: { return: 'int64', arguments: ['pointer', 'int32', 'int64', 'pointer'] },
     SSL_set1_host: { return: 'int32', arguments: ['pointer', 'string'] },
     SSL_get_verify_result: { return: 'int64', arguments: ['pointer'] },
+    SSL_in_init: { return: 'int32', arguments: ['pointer'] },
     SSL_get_error: { return: 'int32', arguments: ['pointer', 'int32'] },
     SSL_get0_alpn_selected: { return: 'void', arguments: ['pointer', 'pointer', 'pointer'] },
     SSL_get1_peer_certificate: { return: 'pointer', arguments: ['pointer'] },
@@ -127,8 +128,6 @@ export const nativeFunctions = {
     BIO_new_mem_buf: { return: 'pointer', arguments: ['pointer', 'int32'] },
     BIO_ctrl: { return: 'int64', arguments: ['pointer', 'int32', 'int64', 'pointer'] },
     BIO_up_ref: { return: 'int32', arguments: ['pointer'] },
-    /** A `size_t`, which fits 32 bits here and then needs no BigInt. */
-    BIO_ctrl_pending: { return: 'uint32', arguments: ['pointer'] },
     BIO_read: { return: 'int32', arguments: ['pointer', 'pointer', 'int32'] },
     BIO_write: { return: 'int32', arguments: ['pointer', 'pointer', 'int32'] },
     PEM_read_bio_X509: {

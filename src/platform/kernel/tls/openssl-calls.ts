@@ -1,4 +1,5 @@
 import { assert } from '#mesh/base/assert.ts'
+import { headroom } from '../arena.ts'
 import { lazyNative, type NativeBinder } from '../native.ts'
 import { getSyscalls, type TlsObjectType } from '../syscalls.ts'
 
@@ -7,6 +8,11 @@ export type OpenSsl = ReturnType<typeof bindOpenSsl>
 
 /** Returns this thread's OpenSSL bindings, or null if Node lacks `node:ffi`. */
 export const getOpenSsl: () => OpenSsl | null = lazyNative(bindOpenSsl)
+
+interface BufferAddresses {
+  readonly base: bigint
+  readonly payload: bigint
+}
 
 function bindOpenSsl(binder: NativeBinder) {
   const { ffi, view } = binder
@@ -23,11 +29,13 @@ function bindOpenSsl(binder: NativeBinder) {
     openssl[`${type}_free`](address)
   }
   // Cached, because the same slabs recur and `getRawPointer` costs more than the OpenSSL call.
-  const addresses = new WeakMap<Uint8Array, bigint>()
-  const lookUpAddress = (bytes: Uint8Array): bigint => {
-    const address = ffi.getRawPointer(bytes)
-    addresses.set(bytes, address)
-    return address
+  // Most slices start after the headroom, and so need no new BigInt.
+  const addresses = new WeakMap<Uint8Array, BufferAddresses>()
+  const lookUpAddresses = (bytes: Uint8Array): BufferAddresses => {
+    const base = ffi.getRawPointer(bytes)
+    const found = { base, payload: base + BigInt(headroom) }
+    addresses.set(bytes, found)
+    return found
   }
   return {
     ...openssl,
@@ -46,7 +54,8 @@ function bindOpenSsl(binder: NativeBinder) {
         offset >= 0 && length >= 0 && offset + length <= bytes.length,
         'the slice is within its buffer',
       )
-      const base = addresses.get(bytes) ?? lookUpAddress(bytes)
+      const { base, payload } = addresses.get(bytes) ?? lookUpAddresses(bytes)
+      if (offset === headroom) return payload
       return offset === 0 ? base : BigInt.asUintN(64, base + BigInt(offset))
     },
     /** For `SSL_CTX_set_cert_verify_callback`. The caller verifies the peer after the handshake. */

@@ -20,7 +20,7 @@ export class TlsSession {
   readonly isServer: boolean
   readonly #calls: OpenSsl
   readonly #readBio: ReadBio
-  readonly #writeBio: bigint
+  readonly #writeBio: WriteBio
   /** Null once it is freed. */
   #session: bigint | null
 
@@ -38,7 +38,7 @@ export class TlsSession {
     this.#readBio = read
     this.#writeBio = write
     // The session takes over one reference to each.
-    calls.SSL_set_bio(session, this.#readBio.bio, this.#writeBio)
+    calls.SSL_set_bio(session, this.#readBio.bio, this.#writeBio.bio)
     if (isServer) calls.SSL_set_accept_state(session)
     else calls.SSL_set_connect_state(session)
   }
@@ -72,7 +72,7 @@ export class TlsSession {
   /** How much `readCiphertext` can take. */
   get pendingCiphertextBytes(): number {
     this.#ssl()
-    return this.#calls.BIO_ctrl_pending(this.#writeBio)
+    return this.#writeBio.pendingBytes
   }
 
   /** Writes a close_notify alert. Call it at most once. The session can still read. */
@@ -94,13 +94,12 @@ export class TlsSession {
    */
   readCiphertext(into: Uint8Array, offset: number, maxBytes: number): number {
     this.#ssl()
-    const address = this.#calls.address(into, offset, maxBytes)
-    return Math.max(0, this.#calls.BIO_read(this.#writeBio, address, maxBytes))
+    return this.#writeBio.read(into, offset, maxBytes)
   }
 
   /** Advances the handshake. Returns true when it is complete. A failure sets `error`. */
   handshake(): boolean {
-    const session = this.#sslWithoutErrors()
+    const session = this.#ssl()
     const result = this.#calls.SSL_do_handshake(session)
     if (result !== 1) this.#recordError(session, result)
     return result === 1
@@ -108,7 +107,7 @@ export class TlsSession {
 
   /** Decrypts as much as is available and fits. Returns the byte count. A failure sets `error`. */
   read(into: Uint8Array, offset = 0, maxBytes = into.length): number {
-    const session = this.#sslWithoutErrors()
+    const session = this.#ssl()
     let length = 0
     while (length < maxBytes) {
       const capacity = maxBytes - length
@@ -168,23 +167,25 @@ export class TlsSession {
     return this.#session
   }
 
-  /** Use before a call whose error is inspected: Node shares this thread's OpenSSL error queue. */
-  #sslWithoutErrors(): bigint {
-    // Peeking costs a fifth as much as clearing.
-    if (this.#calls.ERR_peek_error() !== 0) this.#calls.ERR_clear_error()
-    return this.#ssl()
-  }
-
+  /**
+   * Node shares this thread's error queue, and with any entry in it `SSL_get_error` reports a failure.
+   * So the queue is emptied first, and the session's own state decides. Clearing it before each read
+   * instead would cost a call for every request.
+   */
   #recordError(session: bigint, result: number): void {
-    const code = this.#calls.SSL_get_error(session, result)
+    const calls = this.#calls
+    const reason = calls.ERR_peek_error() === 0 ? null : takeError(calls)
+    const code = calls.SSL_get_error(session, result)
     if (code === SSL_ERROR_WANT_READ && this.#readBio.isEmpty) return
-    if (code === SSL_ERROR_ZERO_RETURN) this.hasCloseNotify = true
-    this.error ??= this.hasCloseNotify ? 'closed by the peer' : this.#describeError(session)
+    // Without its entry, a fatal alert looks like close_notify. But it leaves the session "in init".
+    const hasFailed = reason !== null && calls.SSL_in_init(session) === 1
+    if (code === SSL_ERROR_ZERO_RETURN && !hasFailed) this.hasCloseNotify = true
+    if (this.hasCloseNotify) this.error ??= 'closed by the peer'
+    else this.error ??= this.#describeError(session, reason ?? 'no reason given')
   }
 
-  #describeError(session: bigint): string {
+  #describeError(session: bigint, reason: string): string {
     const calls = this.#calls
-    const reason = takeError(calls)
     if (reason !== 'certificate verify failed') return reason
     return calls.readString(
       calls.X509_verify_cert_error_string(calls.SSL_get_verify_result(session)),
@@ -213,22 +214,61 @@ const emptyBuffer: Uint8Array = new Uint8Array(1)
 
 interface BioPair {
   readonly read: ReadBio
-  readonly write: bigint
+  readonly write: WriteBio
 }
 
 let sharedBios: BioPair | undefined
 
 const createBios = (calls: OpenSsl): BioPair => ({
   read: new ReadBio(calls),
-  write: calls.BIO_new(calls.BIO_s_mem()),
+  write: new WriteBio(calls),
 })
 
 /** Returns the thread's pair, with one more reference to each BIO. */
 function shareBios(calls: OpenSsl): BioPair {
   sharedBios ??= createBios(calls)
   calls.BIO_up_ref(sharedBios.read.bio)
-  calls.BIO_up_ref(sharedBios.write)
+  calls.BIO_up_ref(sharedBios.write.bio)
   return sharedBios
+}
+
+/** Views the `BUF_MEM` of a memory BIO. The view is valid until the BIO is freed. */
+function bufMemOf(calls: OpenSsl, bio: bigint): ArrayBuffer {
+  const pointer = new BigUint64Array(1)
+  calls.BIO_ctrl(bio, BIO_C_GET_BUF_MEM_PTR, 0n, pointer)
+  return calls.view(pointer[0] ?? 0n, bufMem.bytes)
+}
+
+/**
+ * A memory BIO for the ciphertext to send. It takes no call to see whether OpenSSL has written to it,
+ * which may also happen during a read.
+ */
+class WriteBio {
+  /** The session takes ownership and frees it. This object must not be used after that. */
+  readonly bio: bigint
+  readonly #calls: OpenSsl
+  readonly #words: Int32Array
+
+  constructor(calls: OpenSsl) {
+    this.#calls = calls
+    this.bio = calls.BIO_new(calls.BIO_s_mem())
+    assert(this.bio !== 0n, 'OpenSSL allocated the BIO')
+    this.#words = new Int32Array(bufMemOf(calls, this.bio))
+  }
+
+  get pendingBytes(): number {
+    return this.#words[bufMem.length] ?? 0
+  }
+
+  read(into: Uint8Array, offset: number, maxBytes: number): number {
+    const address = this.#calls.address(into, offset, maxBytes)
+    const { pendingBytes } = this
+    if (pendingBytes === 0) return 0
+    const count = Math.max(0, this.#calls.BIO_read(this.bio, address, maxBytes))
+    // OpenSSL sets the length to the same value, but only at its next write (`mem_buf_sync`).
+    this.#words[bufMem.length] = pendingBytes - count
+    return count
+  }
 }
 
 /**
@@ -249,9 +289,7 @@ class ReadBio {
     this.bio = calls.BIO_new_mem_buf(this.#buffer, 0)
     assert(this.bio !== 0n, 'OpenSSL allocated the BIO')
     calls.BIO_ctrl(this.bio, BIO_C_SET_BUF_MEM_EOF_RETURN, retryAtEof, 0n)
-    const pointer = new BigUint64Array(1)
-    calls.BIO_ctrl(this.bio, BIO_C_GET_BUF_MEM_PTR, 0n, pointer)
-    const memory = calls.view(pointer[0] ?? 0n, bufMem.bytes)
+    const memory = bufMemOf(calls, this.bio)
     this.#words = new Int32Array(memory)
     this.#pointers = new BigUint64Array(memory)
   }

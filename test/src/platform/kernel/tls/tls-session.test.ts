@@ -127,11 +127,52 @@ test('ignores an unrelated error in the OpenSSL error queue', { skip }, async ()
   const { calls } = context
   const pair = createPair(context, contextOf(member))
   assert.equal(handshake(pair), true)
-  const empty = calls.BIO_new(calls.BIO_s_mem())
-  calls.PEM_read_bio_X509(empty, 0n, 0n, 0n)
-  calls.BIO_free(empty)
-  assert.notEqual(calls.ERR_peek_error(), 0)
-  assert.deepEqual([pair.server.read(Buffer.alloc(100)), pair.server.error], [0, null])
+  const { client, server } = pair
+  const readWithStaleError = (): number => {
+    const empty = calls.BIO_new(calls.BIO_s_mem())
+    calls.PEM_read_bio_X509(empty, 0n, 0n, 0n)
+    calls.BIO_free(empty)
+    assert.notEqual(calls.ERR_peek_error(), 0)
+    return server.read(Buffer.alloc(100))
+  }
+  assert.deepEqual([readWithStaleError(), server.error], [0, null])
+  let length = 0
+  client.write(Buffer.from('request'), 0, 7)
+  transfer(client, server, 10, () => (length += readWithStaleError()))
+  assert.deepEqual([length, server.error], [7, null])
+  client.shutdown()
+  transfer(client, server, 10, readWithStaleError)
+  assert.deepEqual([server.hasCloseNotify, server.error], [true, 'closed by the peer'])
+  freeAll(pair)
+})
+
+test('counts the pending ciphertext across partial reads, and after a read', { skip }, async () => {
+  const member = await cluster.member()
+  const pair = createPair(contextOf(member), contextOf(member))
+  const { client, server } = pair
+  assert.equal(handshake(pair), true)
+  const [sent, received] = [Buffer.alloc(100, 'x'), Buffer.alloc(1000)]
+  // A TLS 1.3 record adds a header, the content type and a tag.
+  const recordBytes = 5 + sent.length + 1 + 16
+  const ciphertext = Buffer.alloc(2 * recordBytes)
+  for (let round = 0; round < 3; round++) {
+    client.write(sent, 0, sent.length)
+    assert.equal(client.readCiphertext(ciphertext, 0, 50), 50)
+    assert.equal(client.pendingCiphertextBytes, recordBytes - 50)
+    client.write(sent, 0, sent.length)
+    assert.equal(client.pendingCiphertextBytes, ciphertext.length - 50)
+    client.readCiphertext(ciphertext, 50, ciphertext.length - 50)
+    assert.equal(client.pendingCiphertextBytes, 0)
+    server.feed(ciphertext, 0, ciphertext.length)
+    assert.equal(server.read(received), 2 * sent.length)
+  }
+  // The same records again, which the server answers with an alert.
+  assert.equal(server.pendingCiphertextBytes, 0)
+  server.feed(ciphertext, 0, ciphertext.length)
+  assert.equal(server.read(received), 0)
+  transfer(server, client, 1000, () => client.read(received))
+  assert.match(client.error ?? '', /alert bad record mac/)
+  assert.equal(client.hasCloseNotify, false)
   freeAll(pair)
 })
 
