@@ -5,7 +5,7 @@ import { formatHostPort } from '#mesh/base/host-port.ts'
 import type { ClientStream } from '#platform/io/byte-stream.ts'
 import { ascii, isTokenByte } from './char-classes.ts'
 import { field } from './known-headers.ts'
-import type { HeaderFields } from './message.ts'
+import type { EncodedFields, HeaderFields } from './message.ts'
 
 /** The addresses of the proxies whose forwarding headers are accepted. */
 export interface TrustedAddresses {
@@ -24,6 +24,8 @@ export interface DownstreamPeer {
   readonly forwardedFor: Uint8Array
   readonly scheme: Uint8Array
   readonly isTls: boolean
+  /** The edge's forwarded fields for the first host that an untrusted peer has asked for. */
+  forwardedFields: EncodedFields | null
   /**
    * Returns the address that the peer connected to, which may take a system call. It is the host of
    * an HTTP/1.0 request that has none.
@@ -57,6 +59,7 @@ export function describePeer(
     forwardedFor: ascii(host.includes(':') ? `for="[${host}]"` : `for=${host}`),
     scheme: encodedSchemes[client.scheme],
     isTls: client.scheme === 'https',
+    forwardedFields: null,
     localAuthority: () => ascii(formatHostPort(client.localAddress)),
   }
 }

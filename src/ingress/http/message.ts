@@ -31,6 +31,14 @@ export interface HeaderFields {
   equalsIgnoreCase(from: number, to: number, lowerCase: Uint8Array): boolean
 }
 
+/** Header fields that are encoded once, and added to many messages. */
+export interface EncodedFields {
+  /** Lines of the form `name: value\r\n`. */
+  readonly bytes: Uint8Array
+  /** For each field, where its name ends and where its value ends. */
+  readonly ends: readonly number[]
+}
+
 /** A head is valid only during the call that receives it, because codecs reuse it and its buffer. */
 interface MessageHead {
   readonly fields: HeaderFields

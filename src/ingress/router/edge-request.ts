@@ -2,7 +2,7 @@ import { hostname } from 'node:os'
 import { ascii, colon, comma, slash, space } from '../http/char-classes.ts'
 import type { DownstreamPeer, ForwardingInfo } from '../http/forwarding.ts'
 import { field } from '../http/known-headers.ts'
-import type { TextFields, Framing, RequestHead } from '../http/message.ts'
+import type { EncodedFields, TextFields, Framing, RequestHead } from '../http/message.ts'
 import type { Claim } from '../limits/claim.ts'
 import { EditableFields, FieldName } from './editable-fields.ts'
 import { normalisePath } from './request-path.ts'
@@ -261,8 +261,30 @@ export class EdgeRequest implements RequestHead {
     }
   }
 
+  /** Those of an untrusted peer depend only on its connection and the host, so they are reused. */
+  #addForwardedFields(peer: DownstreamPeer): void {
+    const { fields } = this
+    const known = peer.forwardedFields
+    if (known !== null && this.#isHostOf(known)) return fields.addEncoded(known)
+    const first = fields.fieldCount
+    this.#writeForwardedFields(peer)
+    if (!peer.isTrusted) peer.forwardedFields ??= fields.encodeFrom(first)
+  }
+
+  /** Compares the host with the second of the fields, which is X-Forwarded-Host. */
+  #isHostOf({ bytes, ends }: EncodedFields): boolean {
+    const { hostFrom, hostTo } = this
+    const own = this.fields.bytes
+    const from = (ends[2] ?? 0) + 2
+    if ((ends[3] ?? 0) - from !== hostTo - hostFrom) return false
+    for (let at = 0; at < hostTo - hostFrom; at++) {
+      if (own[hostFrom + at] !== bytes[from + at]) return false
+    }
+    return true
+  }
+
   /** The values of a trusted proxy are kept. */
-  #addForwardedFields({ isTrusted, scheme, xForwardedFor }: DownstreamPeer): void {
+  #writeForwardedFields({ isTrusted, scheme, xForwardedFor }: DownstreamPeer): void {
     const { fields } = this
     const { host, port, proto, server, realIp } = forwardedNames
     if (!isTrusted || !fields.has(proto)) fields.add(proto, scheme)

@@ -11,7 +11,7 @@ import {
   space,
 } from '../http/char-classes.ts'
 import { field, fieldCode } from '../http/known-headers.ts'
-import type { TextFields, HeaderFields } from '../http/message.ts'
+import type { EncodedFields, TextFields, HeaderFields } from '../http/message.ts'
 
 /** A validated field name, encoded once. */
 export class FieldName {
@@ -90,6 +90,30 @@ export class EditableFields implements HeaderFields {
       this.#beginField(bytes, source.nameFrom(index), source.nameTo(index))
       this.write(bytes, source.valueFrom(index), source.valueTo(index))
       this.endField(source.code(index))
+    }
+  }
+
+  /** Returns a copy of the fields from index `first` on. They must have been added in one run. */
+  encodeFrom(first: number): EncodedFields {
+    const from = this.nameFrom(first)
+    const ends: number[] = []
+    for (let index = first; index < this.fieldCount; index++) {
+      ends.push(this.nameTo(index) - from, this.valueTo(index) - from)
+    }
+    return { bytes: new Uint8Array(this.bytes.subarray(from, this.length)), ends }
+  }
+
+  /** Appends fields with one copy. The result is that of calling `add` for each. */
+  addEncoded({ bytes, ends }: EncodedFields): void {
+    const start = this.length
+    this.#noteGap()
+    this.reserve(bytes.length)
+    this.bytes.set(bytes, start)
+    for (let at = 0; at < ends.length; at += 2) {
+      const valueTo = start + (ends[at + 1] ?? 0)
+      this.#push(this.length, start + (ends[at] ?? 0))
+      this.#end(valueTo, field.other)
+      this.length = valueTo + 2
     }
   }
 
@@ -249,10 +273,14 @@ export class EditableFields implements HeaderFields {
     return this.#slots[index * slotsPerField + slot] ?? 0
   }
 
-  #beginField(name: Uint8Array, from: number, to: number): void {
+  /** Something else, such as a new path, may have been written after the last field. */
+  #noteGap(): void {
     const last = this.fieldCount - 1
-    // Something else, such as a new path, was written after the last field.
     if (last >= 0 && this.valueTo(last) + 2 !== this.length) this.isCanonical = false
+  }
+
+  #beginField(name: Uint8Array, from: number, to: number): void {
+    this.#noteGap()
     this.#push(this.length, this.length + to - from)
     this.write(name, from, to)
     this.writeByte(colon)
