@@ -1,10 +1,16 @@
-/** A log keeps between this many and twice this many of its latest keys. */
-const retainedKeys = 16_384
+/**
+ * A log is cut to as many of its latest keys as its collection has entries, within these bounds, when
+ * it has twice as many. A reader that is further behind reads the collection faster than the log.
+ */
+const minRetainedKeys = 1024
+const maxRetainedKeys = 16_384
 
 interface KeyLog<Key> {
   /** The position of `keys[0]`. */
   first: number
   keys: Key[]
+  /** The length above which it may have to be cut. */
+  maxLength: number
 }
 
 /**
@@ -13,21 +19,22 @@ interface KeyLog<Key> {
  * immutable; successive ones share a bounded log.
  */
 export class Revision<Key> {
-  #log: KeyLog<Key> = { first: 0, keys: [] }
+  #log: KeyLog<Key> = { first: 0, keys: [], maxLength: 2 * minRetainedKeys }
   #position = 0
 
-  /** Returns the revision that follows this one after a change of `keys`. */
-  after(keys: readonly Key[]): Revision<Key> {
+  /**
+   * Returns the revision that follows this one after a change of `keys`.
+   *
+   * @param countEntries - Returns the size of the collection. It is called rarely.
+   */
+  after(keys: readonly Key[], countEntries = (): number => Infinity): Revision<Key> {
     if (keys.length === 0) return this
     const next = new Revision<Key>()
     const log = this.#log
     // A second successor of the same revision starts a history of its own.
     if (this.#position !== log.first + log.keys.length) return next
     for (const key of keys) log.keys.push(key)
-    if (log.keys.length > 2 * retainedKeys) {
-      log.first += log.keys.length - retainedKeys
-      log.keys = log.keys.slice(-retainedKeys)
-    }
+    if (log.keys.length > log.maxLength) cut(log, countEntries())
     next.#log = log
     next.#position = this.#position + keys.length
     return next
@@ -46,4 +53,12 @@ export class Revision<Key> {
     if (earlier.#position < first || earlier.#position > this.#position) return null
     return keys.slice(earlier.#position - first, this.#position - first)
   }
+}
+
+function cut<Key>(log: KeyLog<Key>, entries: number): void {
+  const retained = Math.min(Math.max(entries, minRetainedKeys), maxRetainedKeys)
+  log.maxLength = 2 * retained
+  if (log.keys.length <= log.maxLength) return
+  log.first += log.keys.length - retained
+  log.keys = log.keys.slice(-retained)
 }

@@ -121,7 +121,10 @@ class Draft {
       tables.set(kind, new KindTable(changed))
     }
     const { requests } = this.#catalog.parts
-    const revision = this.#catalog.revision.after(this.#touched.map(({ ref }) => ref))
+    const revision = this.#catalog.revision.after(
+      this.#touched.map(({ ref }) => ref),
+      () => [...tables.values()].reduce((sum, { objects }) => sum + objects.size, 0),
+    )
     return new Catalog(
       { index: this.#stamp.index, tables, claims: this.#claims, requests },
       revision,

@@ -55,8 +55,12 @@ export class CatalogView implements CatalogReader {
     const refs = [...delta.removals, ...delta.upserts].map(({ kind, id }) => ({ kind, id }))
     for (const ref of delta.removals) this.#replace(ref, undefined)
     for (const object of delta.upserts) this.#replace(object, object)
-    this.#revision = delta.reset ? new Revision() : this.#revision.after(refs)
+    this.#revision = delta.reset ? new Revision() : this.#revision.after(refs, () => this.#count())
     this.#index = delta.index
+  }
+
+  #count(): number {
+    return [...this.#objects.values()].reduce((sum, { size }) => sum + size, 0)
   }
 
   #groups(index: CatalogIndex): ObjectGroups {

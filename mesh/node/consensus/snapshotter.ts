@@ -15,6 +15,12 @@ export const defaultMaxLogBytes = 64 * 1024 * 1024
  */
 const intervalShare = 1 / 4
 const fullShare = 3 / 4
+/**
+ * The log is also in memory, so a small state gets a shorter interval: this multiple of the last
+ * snapshot's size (Raft thesis §5.1.2), but at least `minIntervalBytes`.
+ */
+const expansionFactor = 2
+const minIntervalBytes = 1024 * 1024
 /** A segment can only be removed entirely, so segments stay small even with a large budget. */
 const segmentShare = 1 / 16
 const maxSegmentBytes = 4 * 1024 * 1024
@@ -47,7 +53,7 @@ export class Snapshotter {
   readonly #deps: SnapshotterDeps
   readonly #everyEntries: number
   readonly #segmentBytes: number
-  readonly #intervalBytes: number
+  readonly #maxIntervalBytes: number
   readonly #fullBytes: number
   #isWriting = false
   #notBeforeMs = 0
@@ -58,7 +64,7 @@ export class Snapshotter {
     this.#everyEntries = deps.snapshotEveryEntries ?? defaultEveryEntries
     const { maxLogBytes } = deps
     this.#segmentBytes = segmentBytesOf(maxLogBytes)
-    this.#intervalBytes = maxLogBytes * intervalShare
+    this.#maxIntervalBytes = maxLogBytes * intervalShare
     this.#fullBytes = maxLogBytes * fullShare
   }
 
@@ -93,7 +99,7 @@ export class Snapshotter {
     const { storage, quota, log } = this.#deps
     await quota.write(async () => {
       // Retain recent entries, which are cheaper to send to a slow follower than a snapshot.
-      await storage.commitSnapshot(snapshot, this.#everyEntries, this.#intervalBytes)
+      await storage.commitSnapshot(snapshot, this.#everyEntries, this.#intervalAfter(snapshot))
       this.#written = null
       this.#isWriting = false
       log.info({ index: snapshot.meta.index }, 'snapshot taken')
@@ -102,12 +108,22 @@ export class Snapshotter {
 
   #isDue(index: number): boolean {
     const { storage, quota } = this.#deps
-    const last = storage.snapshot()?.meta.index ?? 0
+    const snapshot = storage.snapshot()
+    const last = snapshot?.meta.index ?? 0
     if (index <= last) return false
     // Compaction removes only entire segments, so a smaller interval would not help.
-    const intervalBytes = quota.isScarce ? this.#segmentBytes : this.#intervalBytes
+    const intervalBytes = Math.min(
+      this.#intervalAfter(snapshot),
+      quota.isScarce ? this.#segmentBytes : Infinity,
+    )
     if (this.#isFull || storage.bytesSinceSnapshot >= intervalBytes) return true
     return this.#intervalOf(index) > this.#intervalOf(last)
+  }
+
+  /** Returns the bytes of log that follow a snapshot, and that are retained before it. */
+  #intervalAfter(snapshot: Snapshot | null): number {
+    const bytes = expansionFactor * (snapshot?.data.length ?? 0)
+    return Math.min(Math.max(bytes, minIntervalBytes), this.#maxIntervalBytes)
   }
 
   get #isFull(): boolean {

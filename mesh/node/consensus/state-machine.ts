@@ -68,6 +68,8 @@ export class StateMachine {
   apply(entry: Entry): AppliedEntry {
     if (entry.kind !== 'normal' || entry.data.length === 0) return this.#advance(entry.index)
     const transaction = this.#validated.get(entry.data) ?? decodeTransaction(entry.data)
+    // The entry stays in the log, and its decoded form is twice its size.
+    this.#validated.delete(entry.data)
     if (isRefused(transaction)) {
       // Other managers may understand the entry, so skipping it would make this node diverge.
       const reason = transaction.refused

@@ -169,8 +169,15 @@ export class ClusterStore implements Disposable {
   }
 
   #notify(changed: readonly ObservedKey[] = []): void {
-    this.#revision = this.#revision.after(changed)
+    this.#revision = this.#revision.after(changed, () => this.#countRecords())
     for (const listener of this.#listeners) listener()
+  }
+
+  #countRecords(): number {
+    const ofNodes = [this.#tasks, this.#containers, this.#volumes].flatMap((all) => [
+      ...all.values(),
+    ])
+    return ofNodes.reduce((sum, { size }) => sum + size, this.#members.size + this.#nodes.size)
   }
 }
 

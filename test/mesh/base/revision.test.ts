@@ -27,3 +27,16 @@ test('forgets old changes and keeps recent ones', () => {
   assert.equal(third.since(first), null)
   assert.deepEqual(third.since(second), [-1])
 })
+
+const advance = (from: Revision<number>, entries: number): Revision<number> => {
+  let revision = from
+  for (let key = 0; key < 5000; key++) revision = revision.after([key], () => entries)
+  return revision
+}
+
+test('keeps fewer changes of a small collection, and more once it has grown', () => {
+  const first = new Revision<number>()
+  const small = advance(first, 10)
+  assert.equal(small.since(first), null)
+  assert.equal(advance(small, 10_000).since(small)?.length, 5000)
+})

@@ -136,6 +136,20 @@ async function rewrite(cluster: ConsensusCluster, through: string, times: number
   }
 }
 
+/** A snapshot is encoded in many iterations of the real event loop. */
+async function finishSnapshots(cluster: ConsensusCluster): Promise<void> {
+  for (let step = 0; step < 300; step++) await cluster.clock.run(10)
+}
+
+test('a small state keeps a short log, far below the disk budget', async () => {
+  const cluster = await ConsensusCluster.bootstrap(['ann'])
+  await cluster.write('ann', createService('large'))
+  await rewrite(cluster, 'ann', 30)
+  const bytes = await cluster.disks.get('ann')?.bytesIn('raft/wal')
+  assert.ok(Number(bytes) < 8 * 1024 * 1024, `the log took ${bytes} bytes`)
+  await cluster.stop()
+})
+
 test('compacts the log early so that it does not fill a small disk', async () => {
   const cluster = await ConsensusCluster.bootstrap(['ann'])
   const disk = cluster.disks.get('ann')
@@ -155,9 +169,13 @@ test('compacts a long log when other files use up the free space', async () => {
   const disk = cluster.disks.get('ann')
   assert.ok(disk !== undefined)
   await cluster.write('ann', createService('large'))
-  await rewrite(cluster, 'ann', 48)
+  // Only a large state has a long log.
+  await flood(cluster, 'ann', 1)
+  await finishSnapshots(cluster)
+  await rewrite(cluster, 'ann', 30)
+  await finishSnapshots(cluster)
   const before = await disk.bytesIn('raft/wal')
-  disk.sizeBytes = before + 15 * 1024 * 1024
+  disk.sizeBytes = before + (await disk.bytesIn('raft/snapshots')) + 15 * 1024 * 1024
   await cluster.clock.run(3000)
   await cluster.write('ann', createService('after'))
   const after = await disk.bytesIn('raft/wal')
