@@ -70,7 +70,7 @@ export async function startApi(
   const watchView: ApiDeps['watchView'] = (listener) => store.onChange(listener)
   const eventFile = scope.use(await EventFile.open(config.dataDir, log.child('events')))
   const shared = { node, view, watchView, clock }
-  const events = scope.use(new EventLog(eventFile.past, { ...shared, store: eventFile }))
+  const events = scope.use(new EventLog(await eventFile.read(), { ...shared, store: eventFile }))
   const traffic = new TrafficRecorder(shared)
   ingress.onCounts((source, counts) => traffic.record(source, counts))
   const api = createApi({

@@ -20,20 +20,22 @@ const storedEventSchema: z.ZodType<StoredEvent> = z.object({
 
 /** Saves recent events in `<dataDir>/events`, so that they survive a restart. */
 export class EventFile implements EventStore, AsyncDisposable {
-  /** The events that were on disk when the files were opened. */
-  readonly past: readonly StoredEvent[]
   readonly #file: JsonLinesFile
 
-  private constructor(file: JsonLinesFile, past: readonly StoredEvent[]) {
+  private constructor(file: JsonLinesFile) {
     this.#file = file
-    this.past = past
   }
 
   static async open(dataDir: string, log: Log): Promise<EventFile> {
     const file = await JsonLinesFile.open(join(dataDir, 'events'), maxFileBytes, (err) =>
       log.warn({ err }, 'cannot write events to disk'),
     )
-    return new EventFile(file, await Array.fromAsync(file.read(storedEventSchema)))
+    return new EventFile(file)
+  }
+
+  /** Returns the saved events, oldest first. */
+  read(): Promise<StoredEvent[]> {
+    return Array.fromAsync(this.#file.read(storedEventSchema))
   }
 
   append(events: readonly StoredEvent[]): void {

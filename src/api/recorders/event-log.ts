@@ -4,6 +4,7 @@ import type { MeshNode } from '#mesh/node/mesh-node.ts'
 import { managersOf } from '#model/node.ts'
 import type { ClusterView } from '#model/observed.ts'
 import { EventJournal, type ClusterEvent, type ManagerState } from './journal.ts'
+import { PackedLog } from './packed-log.ts'
 
 /** An event with the catalog index at which it was seen. The field names are saved to disk. */
 export interface StoredEvent {
@@ -28,6 +29,8 @@ export interface EventLogDeps {
 const maxEvents = 10_000
 /** Leadership is polled, because the mesh has no notification for it. */
 const managerPollMs = 1_000
+/** At each poll. The events of a burst are then evicted before they cost any time. */
+const maxPackedBlocks = 4
 
 /**
  * The most recent cluster events, addressed by sequence number. A reader holds only a number, so a
@@ -38,18 +41,15 @@ export class EventLog implements Disposable {
   readonly #journal = new EventJournal()
   readonly #listeners = new Set<() => void>()
   readonly #cleanups: readonly (() => void)[]
-  /** A ring buffer, indexed by the sequence number modulo `maxEvents`. */
-  readonly #events: StoredEvent[]
-  #next: number
+  readonly #events = new PackedLog<ClusterEvent>(maxEvents)
   /** The catalog index up to which events have been recorded. */
   #index: number
 
   /** @param past - The events saved before the last restart. */
   constructor(past: readonly StoredEvent[], deps: EventLogDeps) {
     this.#deps = deps
-    this.#events = past.slice(-maxEvents)
-    this.#next = this.#events.length
-    this.#index = this.#events.at(-1)?.index ?? 0
+    for (const { event } of past.slice(-maxEvents)) this.#events.push(event)
+    this.#index = past.at(-1)?.index ?? 0
     const check = (): void => this.#checkManagers()
     this.#cleanups = [
       deps.node.watchCatalog((delta) => {
@@ -58,23 +58,25 @@ export class EventLog implements Disposable {
         if (delta.index > this.#index) this.#add(events, delta.index)
       }),
       deps.watchView(check),
-      deps.clock.every(managerPollMs, check),
+      deps.clock.every(managerPollMs, () => {
+        check()
+        this.#events.pack(maxPackedBlocks)
+      }),
     ]
   }
 
   /** The sequence number that the next event will have. */
   get next(): number {
-    return this.#next
+    return this.#events.next
   }
 
   /** The sequence number of the oldest retained event. */
   get first(): number {
-    return this.#next - this.#events.length
+    return this.#events.first
   }
 
   at(sequence: number): ClusterEvent | undefined {
-    if (sequence < this.first || sequence >= this.#next) return undefined
-    return this.#events[sequence % maxEvents]?.event
+    return this.#events.at(sequence)
   }
 
   /** Calls `listener` after new events were added. Returns a function that unsubscribes. */
@@ -107,9 +109,8 @@ export class EventLog implements Disposable {
   #add(events: readonly ClusterEvent[], index: number): void {
     this.#index = index
     if (events.length === 0 || this.#deps.node.role !== 'manager') return
-    const stored = events.map((event) => ({ index, event }))
-    for (const event of stored) this.#events[this.#next++ % maxEvents] = event
-    this.#deps.store.append(stored)
+    for (const event of events) this.#events.push(event)
+    this.#deps.store.append(events.map((event) => ({ index, event })))
     for (const listener of this.#listeners) listener()
   }
 }

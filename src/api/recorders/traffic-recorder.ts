@@ -175,7 +175,8 @@ export class TrafficRecorder {
   }
 
   #expire(nowMs: number): void {
-    this.#history.expire(nowMs)
+    const { catalog } = this.#view()
+    this.#history.expire(nowMs, (id) => catalog.get('service', id) === undefined)
     this.#services.expire(nowMs)
     this.#tasks.expire(nowMs)
   }

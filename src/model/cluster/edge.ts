@@ -73,6 +73,17 @@ export function declaresRoutes(labels: Readonly<Record<string, string>>): boolea
 const lastRead = new QuickLRU<string, { readonly input: object; readonly result: EdgeService }>({
   maxSize: 20_000,
 })
+/** How many services may enter `lastRead` before it is searched for removed ones. */
+let additionsLeft = 0
+
+/** The search runs when the cache has doubled, so its cost for each service is constant. */
+function forgetRemovedServices(catalog: CatalogReader): void {
+  if (additionsLeft >= 0) return
+  for (const id of lastRead.keys()) {
+    if (catalog.get('service', id) === undefined) lastRead.delete(id)
+  }
+  additionsLeft = lastRead.size
+}
 
 /** The result keeps its identity across changes that the edge does not see, such as a new image. */
 export const edgeServiceOf: (service: ServiceView) => EdgeService = memoize((service) => {
@@ -88,6 +99,7 @@ export const edgeServiceOf: (service: ServiceView) => EdgeService = memoize((ser
   const last = lastRead.get(id)
   if (last !== undefined && jsonEqual(last.input, input)) return last.result
   const result = readService(service)
+  if (last === undefined) additionsLeft -= 1
   lastRead.set(id, { input, result })
   return result
 })
@@ -193,6 +205,7 @@ const lastCompiled = new WeakMap<
  * the services that changed are checked for that.
  */
 export function compiledEdgeOf(catalog: CatalogReader): CompiledEdge | null {
+  forgetRemovedServices(catalog)
   const settings = edgeSettingsOf(catalog)
   if (settings === null) return null
   const last = lastCompiled.get(catalog)

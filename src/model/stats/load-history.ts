@@ -45,11 +45,11 @@ export class LoadHistory {
       : []
   }
 
-  /** Frees the keys whose last load has left the span. */
-  expire(nowMs: number): void {
+  /** Frees the keys whose last load has left the span, and those that `isRemoved` names. */
+  expire(nowMs: number, isRemoved?: (key: string) => boolean): void {
     if (this.#rings.size === 0) return
     for (const [key, { untilMs }] of this.#rings) {
-      if (nowMs - untilMs > this.#shape.spanMs) this.#rings.delete(key)
+      if (nowMs - untilMs > this.#shape.spanMs || isRemoved?.(key)) this.#rings.delete(key)
     }
   }
 }

@@ -46,6 +46,7 @@ export class ConnectionBalancer {
 
   close(port: number): void {
     Atomics.store(this.#isOpen, port * this.#threads + this.#thread, 0)
+    this.#recentCloses.delete(port)
   }
 
   /** Resets the entries of a thread that has exited. */

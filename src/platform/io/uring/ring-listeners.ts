@@ -81,8 +81,11 @@ export class RingListeners {
     const { fd, port, address } = listener
     if (this.#byAddress.get(address) === listener) this.#byAddress.delete(address)
     const remaining = (this.#countByPort.get(port) ?? 0) - 1
-    this.#countByPort.set(port, remaining)
-    if (remaining === 0) this.#deps.balancer?.close(port)
+    if (remaining > 0) this.#countByPort.set(port, remaining)
+    else {
+      this.#countByPort.delete(port)
+      this.#deps.balancer?.close(port)
+    }
     if (listener.state === 'stopped') return
     if (listener.isDuplicate) this.#deps.ring.cancelMultishot(opTargetOf(listener), 'accept')
     else this.#deps.sockets.shutdown(fd)

@@ -39,7 +39,7 @@ test('reloads events after a restart, skipping a partial line', async (t) => {
     file.append([stored(4)])
   }
   await using file = await EventFile.open(directory, silentLog)
-  assert.deepEqual(file.past, [stored(1), stored(2), stored(4)])
+  assert.deepEqual(await file.read(), [stored(1), stored(2), stored(4)])
 })
 
 test('rotates the files, so that their size stays bounded', async (t) => {
@@ -52,7 +52,7 @@ test('rotates the files, so that their size stays bounded', async (t) => {
     }
   }
   await using file = await EventFile.open(directory, silentLog)
-  assert.equal(file.past.at(-1)?.index, 14)
+  assert.equal((await file.read()).at(-1)?.index, 14)
   const bytes = ['old', 'new'].map((name) => statSync(join(directory, `events/${name}.jsonl`)).size)
   assert.ok(Math.max(...bytes) < 16 * 1024 * 1024)
 })
@@ -64,7 +64,7 @@ test('a restarted manager continues its event history without duplicates', async
   const open = async (): Promise<AsyncDisposable & { names: () => string[] }> => {
     const store = await EventFile.open(directory, silentLog)
     const deps = { node: mesh, view: mesh.view, watchView, clock: systemClock, store }
-    const log = new EventLog(store.past, deps)
+    const log = new EventLog(await store.read(), deps)
     const names = (): string[] =>
       Array.from({ length: log.next }, (_, at) => log.at(at)?.Actor.Attributes['name'] ?? '')
     return {

@@ -17,6 +17,9 @@ function setUp() {
   const mesh = new FakeMesh(clock, ['n1'])
   const body = { ServiceID: 's1', DesiredState: 'running', Status: { State: 'running' } }
   mesh.apply([{ kind: 'create', object: { kind: 'task', id: 't1', claims: [], body } }])
+  const create = (id: string): void =>
+    void mesh.apply([{ kind: 'create', object: { kind: 'service', id, claims: [], body: {} } }])
+  create('s1')
   const recorder = new TrafficRecorder({ clock, view: mesh.view })
   /** Runs `work` and reports, once a second. */
   const run = (seconds: number, sources: readonly IngressTotals[], work = () => {}): void => {
@@ -30,7 +33,7 @@ function setUp() {
   const history = (field: number) => recorder.history('s1', 90).map((load) => load[field] ?? 0)
   /** The number of requests in the history. */
   const total = () => Math.round(history(loadField.requests).reduce((a, b) => a + b) * 10)
-  return { clock, recorder, run, rates, history, total, ingress: new IngressTotals() }
+  return { clock, mesh, create, recorder, run, rates, history, total, ingress: new IngressTotals() }
 }
 
 test('sums the ports and routes of a service, and computes errors and p95', () => {
@@ -136,10 +139,21 @@ test('open connections are in the history, also while no report comes', () => {
 })
 
 test('the number of services with a history is bounded', () => {
-  const { run, recorder, ingress } = setUp()
+  const { run, create, recorder, ingress } = setUp()
+  const ids = Array.from({ length: maxSeries.ports + 10 }, (_, at) => `many${at}`)
+  for (const id of ids) create(id)
   run(2, [ingress], () => {
-    for (let id = 0; id < maxSeries.ports + 10; id++) ingress.http(`s${id}/tcp/80`).requests += 1
+    for (const id of ids) ingress.http(`${id}/tcp/80`).requests += 1
   })
   assert.equal(recorder.activeServices().length, maxSeries.ports)
   assert.equal(recorder.overflow.services, true)
+})
+
+test('the history of a removed service is freed', () => {
+  const { run, mesh, recorder, ingress } = setUp()
+  run(2, [ingress], () => ingress.serve(web, 't1', 1))
+  assert.deepEqual(recorder.activeServices(), ['s1'])
+  mesh.apply([{ kind: 'delete', ref: { kind: 'service', id: 's1' }, ifVersion: null }])
+  run(1, [ingress])
+  assert.deepEqual(recorder.activeServices(), [])
 })
