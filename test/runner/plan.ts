@@ -196,6 +196,7 @@ export const notInRotation: Readonly<Record<string, string>> = {
   'test/long/lifecycle/upgrade-from-05.test.ts': 'it needs the npm registry',
   'test/long/loop-latency.test.ts': 'it measures latency',
   'test/long/notify/processes.test.ts': 'it waits for alerts for five minutes',
+  'test/long/memory/deploy-rounds.test.ts': 'it needs both cores, and takes minutes',
   'test/long/outages.test.ts': 'it waits through outages for three minutes',
   'test/long/package/release.test.ts': 'it needs the npm registry and an emulator',
   'test/long/planted-bugs.test.ts': 'it takes four minutes',
@@ -293,6 +294,10 @@ const soaks: Readonly<Record<string, readonly [files: readonly string[], env: En
   ring: [
     ['test/src/platform/io/chaos.test.ts', 'test/long/ring-soak.test.ts'],
     { MESH_RING_CLIENTS: '300000', MESH_RING_SECONDS: '600' },
+  ],
+  deploys: [
+    ['test/long/memory/deploy-rounds.test.ts'],
+    { MESH_DEPLOY_ROUNDS: '1000', MESH_DEPLOY_REST_SECONDS: '130' },
   ],
   containers: [
     [

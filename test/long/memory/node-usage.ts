@@ -1,0 +1,133 @@
+import assert from 'node:assert/strict'
+import { execFileSync } from 'node:child_process'
+import { mkdirSync, readdirSync, readFileSync, statSync, writeFileSync } from 'node:fs'
+import { stripTypeScriptTypes } from 'node:module'
+import { connect } from 'node:net'
+import { basename, join } from 'node:path'
+import { json } from 'node:stream/consumers'
+import { orNull } from '#mesh/base/mesh-error.ts'
+import type { Daemon } from '#test/support/daemon.ts'
+import { residentBytes } from '#test/support/load/process-cost.ts'
+
+/** Figures by name, such as `n1 meshd-main.js 4711`. */
+export type Figures = Record<string, number>
+
+/** What the processes of some nodes hold. */
+export interface Usage {
+  /** For each thread that runs JavaScript: its heap after a collection, and the buffers outside it. */
+  readonly heapBytes: Figures
+  readonly bufferBytes: Figures
+  /** For each process. It includes garbage, and free memory that an allocator keeps. */
+  readonly residentBytes: Figures
+  readonly descriptors: Figures
+  /** For each data directory: the folders that keep a bounded history, and all other files. */
+  readonly logBytes: Figures
+  readonly otherBytes: Figures
+  readonly otherFiles: Figures
+}
+
+const logFolders = /^(?:raft|events|audit|history)\//
+
+/** Measures the processes of nodes from outside. */
+export class UsageMeter {
+  /** The command under which a daemon must run. Its ingress inherits the probe if it runs as root. */
+  readonly prefix: readonly string[]
+  readonly #dir: string
+
+  /** @param dir - A new folder for the probe and its sockets. */
+  constructor(dir: string) {
+    this.#dir = dir
+    mkdirSync(dir)
+    // As TypeScript, the probe would add Node's parser to each heap, which would hide growth.
+    const source = readFileSync(join(import.meta.dirname, 'heap-probe.ts'), 'utf8')
+    writeFileSync(join(dir, 'probe.mjs'), stripTypeScriptTypes(source))
+    this.prefix = ['env', `NODE_OPTIONS=--import=${join(dir, 'probe.mjs')}`]
+  }
+
+  async measure(daemons: readonly Daemon[]): Promise<Usage> {
+    const usage: Usage = {
+      heapBytes: {},
+      bufferBytes: {},
+      residentBytes: {},
+      descriptors: {},
+      logBytes: {},
+      otherBytes: {},
+      otherFiles: {},
+    }
+    for (const daemon of daemons) {
+      const node = daemon.options.name
+      for (const pid of [daemon.pid, ...childrenOf(daemon.pid).filter(isNode)]) {
+        // With the pid, a process that was replaced cannot pass for one that has not grown.
+        const name = `${node} ${scriptOf(pid)} ${pid}`
+        usage.descriptors[name] = readdirSync(`/proc/${pid}/fd`).length
+        usage.residentBytes[name] = residentBytes(pid)
+        for (const [thread, { heapUsed, arrayBuffers }] of await this.#probeThreads(pid)) {
+          usage.heapBytes[`${name}, thread ${thread}`] = heapUsed
+          usage.bufferBytes[`${name}, thread ${thread}`] = arrayBuffers
+        }
+      }
+      const dataDir = join(daemon.options.dir, 'data')
+      const paths = readdirSync(dataDir, { recursive: true, encoding: 'utf8' })
+      const { logs = [], others = [] } = Object.groupBy(paths, (path) =>
+        logFolders.test(path) ? 'logs' : 'others',
+      )
+      usage.logBytes[node] = sizeOf(dataDir, logs)
+      usage.otherBytes[node] = sizeOf(dataDir, others)
+      usage.otherFiles[node] = others.length
+    }
+    return usage
+  }
+
+  async #probeThreads(pid: number): Promise<Map<string, NodeJS.MemoryUsage>> {
+    const threads = new Map<string, NodeJS.MemoryUsage>()
+    for (const socket of readdirSync(this.#dir).filter((file) => file.startsWith(`${pid}-`))) {
+      const usage = (await json(connect(join(this.#dir, socket)))) as NodeJS.MemoryUsage
+      threads.set(basename(socket, '.sock').slice(`${pid}-`.length), usage)
+    }
+    assert.ok(threads.has('main'), `process ${pid} has loaded the probe`)
+    return threads
+  }
+}
+
+const childrenOf = (pid: number): number[] =>
+  (readFileSync(`/proc/${pid}/task/${pid}/children`, 'utf8').match(/\d+/g) ?? []).map(Number)
+
+/** A daemon's other children are tasks and short runs of programs such as `nft`. */
+const isNode = (pid: number): boolean => /\.[jt]s$/.test(orNull(() => scriptOf(pid)) ?? '')
+
+function scriptOf(pid: number): string {
+  const words = readFileSync(`/proc/${pid}/cmdline`, 'utf8').split(/[\0 ]/)
+  const script = words.find((word) => /\.[jt]s$/.test(word)) ?? words[0] ?? ''
+  return script.replace(/^.*\/(?:lib|src)\//, '')
+}
+
+const sizeOf = (dir: string, paths: readonly string[]): number =>
+  paths.reduce(
+    (sum, path) => sum + (statSync(join(dir, path), { throwIfNoEntry: false })?.size ?? 0),
+    0,
+  )
+
+/**
+ * Counts the kernel objects of a network namespace that a node may create.
+ *
+ * @param prefix - The command that enters the namespace.
+ */
+export function countKernelObjects(prefix: readonly string[]): Figures {
+  const count = (pattern: RegExp, ...command: string[]): number => {
+    const [file = '', ...args] = [...prefix, ...command]
+    const output = execFileSync(file, args, { encoding: 'utf8', stdio: 'pipe' })
+    return output.match(pattern)?.length ?? 0
+  }
+  const line = /\n/g
+  return {
+    // Several elements of a set share a line, so commas count too.
+    'nftables rules and elements': count(/[,\n]/g, 'nft', '--stateless', 'list', 'ruleset'),
+    'iptables rules': count(/^-A/gm, 'iptables-save'),
+    interfaces: count(line, 'ip', '-o', 'link'),
+    addresses: count(line, 'ip', '-o', 'address'),
+    routes: count(line, 'ip', 'route', 'show', 'table', 'all'),
+    'routing rules': count(line, 'ip', 'rule'),
+    'permanent neighbours': count(line, 'ip', 'neighbour', 'show', 'nud', 'permanent'),
+    mounts: count(line, 'cat', '/proc/self/mounts'),
+  }
+}
