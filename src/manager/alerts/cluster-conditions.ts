@@ -8,6 +8,7 @@ import { checkCa, checkEdgeCertificates } from '#model/diagnosis/cluster-rules.t
 import { checkReceiver } from '#model/diagnosis/notify-rules.ts'
 import { summarizeError } from '#model/diagnosis/redaction.ts'
 import { checkTransfers } from '#model/diagnosis/transfer-rules.ts'
+import { describeDiskPressure, diskPressureOf, diskPressureRemedy } from '#model/disk/pressure.ts'
 import { nodesOf, type NodeView } from '#model/node.ts'
 import { reportReceivers } from '#model/notify/report.ts'
 import { isPresent, presenceOf, type ClusterView } from '#model/observed.ts'
@@ -61,11 +62,22 @@ function disk({ observed }: ClusterView, { id, name }: NodeView): AlertCondition
   if (!isPresent(presenceOf(observed, id)) || !observed.nodes.has(id))
     return [undecided('disk', id)]
   const about = { Kind: 'disk', Subject: name, holdMs: defaultHoldMs } as const
-  const fault = diskFaultOf(observed, id)
-  if (fault === undefined) return []
-  const Title = `The disk of node ${name} is ${fault.kind}`
-  const [Detail, Remedy] = [describeDiskFault(fault), diskFaultRemedy(fault)]
-  return [present(id, { ...about, Severity: 'error', Title, Detail, Remedy })]
+  const [fault, pressure] = [diskFaultOf(observed, id), diskPressureOf(observed, id)]
+  if (fault !== undefined) {
+    const Title = `The disk of node ${name} is ${fault.kind}`
+    const [Detail, Remedy] = [describeDiskFault(fault), diskFaultRemedy(fault)]
+    return [present(id, { ...about, Severity: 'error', Title, Detail, Remedy })]
+  }
+  if (pressure === undefined) return []
+  const isCritical = pressure.level === 'critical'
+  const condition = present(id, {
+    ...about,
+    Severity: isCritical ? 'error' : 'warning',
+    Title: `The disk of node ${name} is ${isCritical ? 'nearly full' : 'filling up'}`,
+    Detail: describeDiskPressure(pressure),
+    Remedy: diskPressureRemedy(pressure),
+  })
+  return [condition]
 }
 
 /** A backup that is overdue after an outage starts within seconds. */

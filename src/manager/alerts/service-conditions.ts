@@ -191,7 +191,8 @@ function healthOfSlot(
   if (runMs > Math.max(expectedMs, minStableRunMs)) return 'healthy'
   if (runMs > expectedMs) return 'recovering'
   const error = crashes[0]?.body.Status.Err ?? newest.body.PreviousErr ?? 'its tasks exit at once'
-  return { title: 'keeps crashing', error }
+  const isRejected = crashes[0]?.state === 'rejected'
+  return { title: isRejected ? 'cannot start its tasks' : 'keeps crashing', error }
 }
 
 function isCrash(task: TaskView, service: ServiceView): boolean {

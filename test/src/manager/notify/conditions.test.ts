@@ -88,6 +88,18 @@ test('a full disk is not resolved by the loss of its node', async () => {
   await expectEvents(cluster, 'Resolved: The disk of node n2 is full', 'Resolved: Node n2 is down')
 })
 
+test('a filling disk is a warning, and is reported once more when it is nearly full', async () => {
+  const cluster = new NotifiedCluster()
+  cluster.setDiskPressure('n2', 'high')
+  await expectEvents(cluster, 'The disk of node n2 is filling up')
+  assert.equal(lastEvent(cluster)?.severity, 'warning')
+  for (const level of ['critical', 'high', 'critical'] as const) {
+    cluster.setDiskPressure('n2', level)
+    await cluster.run(40)
+  }
+  assert.deepEqual(cluster.take(), [['The disk of node n2 is nearly full']])
+})
+
 test('each rollback is reported, and a good update resolves it', async () => {
   const cluster = await withService({ UpdateConfig: { FailureAction: 'rollback' } })
   const title = 'The update of service web failed, and was rolled back'
