@@ -4,7 +4,7 @@ import type { AddressCursors } from '../allocator/allocator.ts'
 import { clusterOf, lostAfterMs } from '#model/cluster/cluster.ts'
 import type { NodeView } from '#model/node.ts'
 import { isPresent, presenceOf, type Observed } from '#model/observed.ts'
-import type { IsTaskLost, TaskView } from '#model/task.ts'
+import { tasksOfNode, type IsTaskLost, type TaskView } from '#model/task.ts'
 import type { Scheduler } from '../scheduler/scheduler.ts'
 import { isAtHome } from '../homes/bind-tasks.ts'
 import type { ChangeSet } from './change-set.ts'
@@ -40,6 +40,8 @@ export interface LostTasks {
  * Finds the tasks that must run elsewhere: those of absent nodes, and of live ones that stay unhealthy.
  * At most a quarter of the nodes are evicted per minute. When many seem to fail at once, the
  * leader's view is more likely to be wrong, and restarting everything would make it worse.
+ *
+ * It must run before the pass edits a task.
  */
 export function findLostTasks(
   changeSet: ChangeSet,
@@ -63,26 +65,31 @@ export function findLostTasks(
     if (task.desired === 'remove') return Math.min(deadline(null), deadline(waitMs))
     return task.body.IsLost === true && waitMs !== Infinity ? nowMs : deadline(waitMs)
   }
-  const isLost: IsTaskLost = (task) =>
-    task.node !== null &&
-    failing.has(task.node) &&
-    nowMs >= dueAtMs(task) &&
-    (evicted.has(task.node) || !needsEviction(task))
+  const isLostAt = (task: TaskView, atMs: number): boolean =>
+    nowMs >= atMs && task.node !== null && (evicted.has(task.node) || !needsEviction(task))
+  const requeueAt = (atMs: number): void => {
+    if (atMs > nowMs && atMs < Infinity) changeSet.requeueAt(null, atMs)
+  }
   const tasks: TaskView[] = []
+  // Each pass reads every task of every failing node, so it looks each one up only once.
   for (const [node] of oldestFirst(failing)) {
-    const own = changeSet.tasksOn(node).filter((task) => task.isRunnable || !task.hasEnded)
-    const isDue = own.some((task) => needsEviction(task) && nowMs >= dueAtMs(task))
+    const own = tasksOfNode(changeSet.catalog, node)
+      .filter((task) => task.isRunnable || !task.hasEnded)
+      .map((task) => ({ task, atMs: dueAtMs(task) }))
+    const isDue = own.some(({ task, atMs }) => needsEviction(task) && nowMs >= atMs)
     if (isDue && !evicted.has(node) && recent.length < budget) {
       evicted.add(node)
       recent.push(nowMs)
     }
     if (isDue && !evicted.has(node))
       changeSet.requeueAt(null, (recent[0] ?? nowMs) + budgetPeriodMs)
-    for (const atMs of [statusDueAtMs(observed, timers, node), ...own.map(dueAtMs)]) {
-      if (atMs > nowMs && atMs < Infinity) changeSet.requeueAt(null, atMs)
+    requeueAt(statusDueAtMs(observed, timers, node))
+    for (const { task, atMs } of own) {
+      if (isLostAt(task, atMs)) tasks.push(task)
+      else requeueAt(atMs)
     }
-    tasks.push(...own.filter(isLost))
   }
+  const isLost: IsTaskLost = (task) => isLostAt(task, dueAtMs(task))
   return { isLost, tasks, state: { ...timers, evicted, evictedAtMs: recent } }
 }
 

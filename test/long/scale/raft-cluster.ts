@@ -33,7 +33,7 @@ const syncMs = 2
 const gossipPeriodMs = 50
 const recordsPerMessage = 100
 /** Longer than the leader waits before it reschedules the tasks of a dead node. */
-const quietMs = 4000
+const quietMs = 35_000
 const timeoutMs = 600_000
 
 /** One running manager. */

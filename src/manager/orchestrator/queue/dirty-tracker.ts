@@ -28,7 +28,7 @@ export class DirtyTracker {
   /** The service of each task that a pass has seen, because a deleted task no longer tells. */
   readonly #serviceOfTask = new Map<string, string>()
   /** The service of each task that the latest pass found lost. */
-  #lost: ReadonlyMap<string, string> = new Map()
+  #lost = new Map<string, string>()
   #faults: NodeFaults | null = null
   #edge: CompiledEdge | null = null
   #areRangesDirty = true
@@ -100,10 +100,14 @@ export class DirtyTracker {
 
   /** Returns the services with tasks that became lost, or ceased to be, since the last call. */
   servicesAffectedBy(lost: readonly TaskView[]): Set<string> {
-    const [before, after] = [this.#lost, new Map(lost.map((task) => [task.id, task.serviceId]))]
-    this.#lost = after
-    const changed = [...before, ...after].filter(([id]) => before.has(id) !== after.has(id))
-    return new Set(changed.map(([, serviceId]) => serviceId))
+    const remaining = this.#lost
+    this.#lost = new Map()
+    const added: string[] = []
+    for (const { id, serviceId } of lost) {
+      this.#lost.set(id, serviceId)
+      if (!remaining.delete(id)) added.push(serviceId)
+    }
+    return new Set([...remaining.values(), ...added])
   }
 
   /** Returns the services that wait for what tasks have taken or released since the last call. */
