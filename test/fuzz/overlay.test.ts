@@ -35,13 +35,14 @@ const segment = peerFrame(network.id, {
 segment.set([1, 1, 54, 0, 40, 0, 34, 0, 16, 0])
 
 function decodeStream(chunks: readonly Uint8Array[]) {
-  const frames: (Buffer | 'goaway')[] = []
+  const frames: (Buffer | number | 'goaway')[] = []
   const decoder = new PacketFrameDecoder({
     onPacket: (bytes, offset, length) => {
       assert.ok(offset + length <= bytes.length)
       frames.push(Buffer.from(bytes.subarray(offset, offset + length)))
     },
     onGoaway: () => void frames.push('goaway'),
+    onPin: (flow) => void frames.push(flow),
   })
   return {
     frames,
@@ -53,6 +54,7 @@ const stream = Buffer.concat([
   withHeader(datagram),
   withHeader(Buffer.alloc(0), 2),
   withHeader(segment),
+  withHeader(Buffer.from([1, 2]), 4),
   withHeader(Buffer.alloc(0), 3),
 ])
 

@@ -29,6 +29,8 @@ export const promises: Readonly<Record<string, string>> = {
   'the dashboard in Chromium': 'scaling a service in the browser makes its tiles appear',
   'an unprivileged ingress': 'cannot use the data directory, a unix socket',
   'one source cannot use up a node': 'a node that is nearly full refuses its heaviest source',
+  'no request waits behind a download': 'no stream of a tunnel waits for the connection',
+  'no packet waits behind a download': 'no flow of the overlay waits for the connection',
   'the package': 'an upgrade keeps tasks, connections, the settings and the files in use',
 }
 

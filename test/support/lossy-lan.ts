@@ -11,6 +11,8 @@ export interface LinkFault {
   readonly lossPercent: number
   /** Each packet gets a random delay of up to this. */
   readonly jitterMs: number
+  /** And this fixed delay. Default: 0. */
+  readonly delayMs?: number
 }
 
 /**
@@ -19,12 +21,12 @@ export interface LinkFault {
  * `wirefilter`.
  */
 export class LossyLan implements AsyncDisposable {
-  readonly #lan: Lan
+  readonly lan: Lan
   readonly #dir = mkdtempSync(join(tmpdir(), 'meshd-wire-'))
   readonly #programs: ChildProcess[] = []
 
   private constructor(lan: Lan) {
-    this.#lan = lan
+    this.lan = lan
   }
 
   static async make(
@@ -48,12 +50,12 @@ export class LossyLan implements AsyncDisposable {
   }
 
   get hosts(): readonly LanHost[] {
-    return this.#lan.hosts
+    return this.lan.hosts
   }
 
   async [Symbol.asyncDispose](): Promise<void> {
     await Promise.all(this.#programs.map(killProcess))
-    this.#lan[Symbol.dispose]()
+    this.lan[Symbol.dispose]()
     rmSync(this.#dir, { recursive: true, force: true })
   }
 
@@ -61,7 +63,7 @@ export class LossyLan implements AsyncDisposable {
     const hub = await this.#switch('hub', [])
     // A packet passes two filters: its sender's and its receiver's.
     const loss = String(fault.lossPercent / 2)
-    const delay = `${fault.jitterMs / 4}+${fault.jitterMs / 4}`
+    const delay = `${(fault.delayMs ?? 0) / 2 + fault.jitterMs / 4}+${fault.jitterMs / 4}`
     for (const [at, { name, prefix }] of this.hosts.entries()) {
       const hostSwitch = await this.#switch(`host${at}`, prefix, '-tap', 'tap0')
       const set = (...args: string[]): void => void execFileSync('ip', ['-n', name, ...args])

@@ -115,6 +115,7 @@ export const importTable: Readonly<Record<string, readonly string[]>> = {
   'src/ingress/dns': ['mesh/base', 'src/platform/io', 'src/wire', 'src/wire/tables'],
   'src/ingress/overlay': [
     'mesh/base',
+    'src/ingress/balancing',
     'src/model',
     'src/platform/io',
     'src/platform/kernel',

@@ -1,17 +1,12 @@
-import { copyBytes } from '#platform/io/byte-buffer.ts'
+import type { Clock } from '#mesh/base/clock.ts'
 import type { Loop } from '#platform/io/loop.ts'
-import { BufferPool } from '#platform/io/object-pool.ts'
-import {
-  PacketFrameDecoder,
-  packetFrameType,
-  packetHeaderBytes,
-  writePacketHeader,
-  type PacketFrameHandler,
-  type PacketFrameType,
-} from './packet-frame.ts'
+import { bulkBacklogBytes } from '../balancing/bulk-traffic.ts'
+import { LaneQueue } from './lane-queue.ts'
+import { PacketFrameDecoder, packetFrameType, type PacketFrameHandler } from './packet-frame.ts'
 
 /** The sending side of a mutual-TLS connection: a `SecureChannel` of the ingress. */
 export interface LaneChannel {
+  readonly writeBudgetBytes: number
   /** The bytes must not change, and no other write may start, until `Lane.onWritten`. */
   write(bytes: Uint8Array, length: number): void
   /** No event follows. */
@@ -24,6 +19,10 @@ export interface LaneOwner {
   onPacket(lane: Lane, bytes: Uint8Array, offset: number, length: number): void
   /** A packet was still queued when the lane closed. */
   onUnsent(bytes: Uint8Array, offset: number, length: number): void
+  /** A queue has formed, and the flow with this hash is its main cause. */
+  onBulkFlow(flow: number): void
+  /** The peer sends the flow with this hash on `lane`, and asks this side to do the same. */
+  onPin(lane: Lane, flow: number): void
   /** The last event. `error` is null if the lane was meant to close. */
   onClosed(lane: Lane, error: string | null): void
 }
@@ -36,13 +35,7 @@ const maxIdleTicks = 300
 /** Packets that were in flight at GOAWAY have between one and two periods to arrive. */
 const retiredTicks = 2
 
-/** The queue behind the write in flight. The protocols inside see a drop beyond it as congestion. */
-const maxQueuedBytes = 512 * 1024
 const maxQueuedWhileDiallingBytes = 128 * 1024
-/** Leaves space for a KEEPALIVE and a GOAWAY behind a full queue. */
-const bufferBytes = maxQueuedBytes + 2 * packetHeaderBytes
-/** A lane holds buffers only while it has something to send. */
-const buffers = new BufferPool(bufferBytes, 16)
 
 /**
  * One connection that carries packets in both directions. All packets of a loop iteration share one
@@ -53,7 +46,10 @@ export class Lane implements PacketFrameHandler {
   isUsable = true
   /** The peer has sent something, which shows that it has accepted this node. */
   isConfirmed = false
+  /** It carries only pinned flows. */
+  isBulk = false
   readonly #loop: Pick<Loop, 'defer'>
+  readonly #queue: LaneQueue
   readonly #owner: LaneOwner
   readonly #decoder = new PacketFrameDecoder(this)
   #channel: LaneChannel | null = null
@@ -61,17 +57,19 @@ export class Lane implements PacketFrameHandler {
   #isClosed = false
   /** When the peer's certificate expires. */
   #notAfterMs = Number.POSITIVE_INFINITY
-  #queue: Uint8Array | null = null
-  #queuedBytes = 0
-  #inFlight: Uint8Array | null = null
+  #bytesSinceSearch = 0
   #isFlushScheduled = false
   #hasWrittenSinceTick = false
   #silentTicks = 0
   #idleTicks = 0
   #ticksSinceRetired = 0
 
-  constructor(loop: Pick<Loop, 'defer'>, owner: LaneOwner) {
-    this.#loop = loop
+  constructor(
+    deps: { readonly loop: Pick<Loop, 'defer'>; readonly clock: Clock },
+    owner: LaneOwner,
+  ) {
+    this.#loop = deps.loop
+    this.#queue = new LaneQueue(deps.clock)
     this.#owner = owner
   }
 
@@ -82,20 +80,27 @@ export class Lane implements PacketFrameHandler {
 
   /** Queues the first `length` bytes as a PACKET. Returns false if the queue is full. */
   send(bytes: Uint8Array, length: number): boolean {
-    const limit = this.#isOpen ? maxQueuedBytes : maxQueuedWhileDiallingBytes
-    if (this.#queuedBytes + packetHeaderBytes + length > limit) return false
-    const queue = this.#appendHeader(packetFrameType.packet, length)
-    copyBytes(bytes, 0, length, queue, this.#queuedBytes)
-    this.#queuedBytes += length
+    if (!this.#isOpen && this.#queue.bytes + length > maxQueuedWhileDiallingBytes) return false
+    if (!this.#queue.pushPacket(bytes, length)) return false
+    this.#bytesSinceSearch += length
+    this.#scheduleFlush()
     this.#idleTicks = 0
     return true
+  }
+
+  /** Sends PIN for the flow with this hash, which makes this a bulk lane. */
+  pin(flow: number): void {
+    this.isBulk = true
+    this.#queue.pushPin(flow)
+    this.#scheduleFlush()
   }
 
   /** Makes both sides stop using the lane, and closes it when the packets in flight have arrived. */
   retire(): void {
     if (!this.isUsable) return
     this.isUsable = false
-    this.#appendHeader(packetFrameType.goaway, 0)
+    this.#queue.pushControl(packetFrameType.goaway)
+    this.#scheduleFlush()
   }
 
   /** Sends a KEEPALIVE if needed, and ends a lane that is silent, idle or expired. */
@@ -113,14 +118,7 @@ export class Lane implements PacketFrameHandler {
     this.#isClosed = true
     this.isUsable = false
     this.#channel?.destroy()
-    if (this.#inFlight !== null) buffers.abandon(this.#inFlight)
-    if (this.#queue !== null) {
-      const onPacket = this.#owner.onUnsent.bind(this.#owner)
-      new PacketFrameDecoder({ onPacket, onGoaway: () => {} }).push(this.#queue, this.#queuedBytes)
-      buffers.release(this.#queue)
-    }
-    this.#inFlight = null
-    this.#queue = null
+    this.#queue.close((bytes, offset, length) => this.#owner.onUnsent(bytes, offset, length))
     this.#owner.onClosed(this, error)
   }
 
@@ -140,13 +138,12 @@ export class Lane implements PacketFrameHandler {
   }
 
   onWritten(): void {
-    if (this.#inFlight !== null) buffers.release(this.#inFlight)
-    this.#inFlight = null
+    this.#queue.onWritten()
     this.#flush()
   }
 
   isWaiting(): boolean {
-    return this.#queue !== null
+    return this.#queue.bytes > 0
   }
 
   onClosed(reason: string): void {
@@ -164,16 +161,15 @@ export class Lane implements PacketFrameHandler {
     this.isUsable = false
   }
 
-  #keepAlive(): void {
-    if (this.#queue === null) this.#appendHeader(packetFrameType.keepalive, 0)
+  onPin(flow: number): void {
+    this.isBulk = true
+    this.#owner.onPin(this, flow)
   }
 
-  #appendHeader(type: PacketFrameType, length: number): Uint8Array {
-    const queue = (this.#queue ??= buffers.acquire(bufferBytes))
-    writePacketHeader(queue, this.#queuedBytes, type, length)
-    this.#queuedBytes += packetHeaderBytes
+  #keepAlive(): void {
+    if (this.#queue.bytes > 0) return
+    this.#queue.pushControl(packetFrameType.keepalive)
     this.#scheduleFlush()
-    return queue
   }
 
   #scheduleFlush(): void {
@@ -189,12 +185,19 @@ export class Lane implements PacketFrameHandler {
 
   #flush(): void {
     const queue = this.#queue
-    if (queue === null || this.#inFlight !== null || !this.#isOpen) return
-    const length = this.#queuedBytes
-    this.#inFlight = queue
-    this.#queue = null
-    this.#queuedBytes = 0
+    const channel = this.#channel
+    if (queue.bytes === 0 || queue.isWriting || !this.#isOpen || channel === null) return
+    const budgetBytes = channel.writeBudgetBytes
+    if (!this.isBulk) this.#reportBulkFlow(bulkBacklogBytes(budgetBytes))
     this.#hasWrittenSinceTick = true
-    this.#channel?.write(queue, length)
+    queue.writeTo(channel, budgetBytes)
+  }
+
+  /** The search reads the whole queue, so it is repeated only after as many new bytes. */
+  #reportBulkFlow(backlogBytes: number): void {
+    if (Math.min(this.#queue.bytes, this.#bytesSinceSearch) < backlogBytes) return
+    this.#bytesSinceSearch = 0
+    const flow = this.#queue.findLargestFlow()
+    if (flow !== null) this.#owner.onBulkFlow(flow)
   }
 }

@@ -13,15 +13,20 @@
 
 import { copyBytes } from '#platform/io/byte-buffer.ts'
 import { maxTapFrameBytes } from '#platform/io/tap-reader.ts'
+import { read16, read32 } from './packet.ts'
 
 /** The size of a frame's header. */
 export const packetHeaderBytes = 4
 
 /**
  * The type codes. KEEPALIVE and GOAWAY have no payload. GOAWAY announces that the connection closes
- * soon, so that both sides send further packets on another one.
+ * soon, so that both sides send further packets on another one. The payload of PIN is the hash of a
+ * flow (2 bytes); see `bulk-flows.ts`.
  */
-export const packetFrameType = { packet: 1, keepalive: 2, goaway: 3 } as const
+export const packetFrameType = { packet: 1, keepalive: 2, goaway: 3, pin: 4 } as const
+
+/** The size of the payload of PIN. */
+export const pinPayloadBytes = 2
 
 /** A value of `packetFrameType`. */
 export type PacketFrameType = (typeof packetFrameType)[keyof typeof packetFrameType]
@@ -39,11 +44,16 @@ export function writePacketHeader(
   into[at + 3] = length
 }
 
+/** Reads the payload length from the frame header at offset `at`. */
+export const readPayloadLength = (bytes: Uint8Array, at: number): number =>
+  read32(bytes, at) & 0xff_ffff
+
 /** Receives the frames of a `PacketFrameDecoder`. */
 export interface PacketFrameHandler {
   /** The payload is not validated. It may be changed, and is valid only during the call. */
   onPacket(bytes: Uint8Array, offset: number, length: number): void
   onGoaway(): void
+  onPin(flow: number): void
 }
 
 /** Splits a byte stream into frames. It copies only a frame that spans two chunks. */
@@ -94,19 +104,22 @@ export class PacketFrameDecoder {
 
   /** Validates a header, and returns the size of its frame. */
   #readHeader(bytes: Uint8Array, at: number): number {
-    const type = bytes[at]
-    const length = ((bytes[at + 1] ?? 0) << 16) | ((bytes[at + 2] ?? 0) << 8) | (bytes[at + 3] ?? 0)
-    const isValid =
-      type === packetFrameType.packet
-        ? length <= maxTapFrameBytes
-        : length === 0 && (type === packetFrameType.keepalive || type === packetFrameType.goaway)
-    if (!isValid) this.#isBroken = true
+    const length = readPayloadLength(bytes, at)
+    if (!isValidLength(bytes[at], length)) this.#isBroken = true
     return packetHeaderBytes + length
   }
 
   #deliver(bytes: Uint8Array, at: number, frameBytes: number): void {
+    const payload = at + packetHeaderBytes
     if (bytes[at] === packetFrameType.packet) {
-      this.#handler.onPacket(bytes, at + packetHeaderBytes, frameBytes - packetHeaderBytes)
-    } else if (bytes[at] === packetFrameType.goaway) this.#handler.onGoaway()
+      this.#handler.onPacket(bytes, payload, frameBytes - packetHeaderBytes)
+    } else if (bytes[at] === packetFrameType.pin) this.#handler.onPin(read16(bytes, payload))
+    else if (bytes[at] === packetFrameType.goaway) this.#handler.onGoaway()
   }
+}
+
+function isValidLength(type: number | undefined, length: number): boolean {
+  if (type === packetFrameType.packet) return length <= maxTapFrameBytes
+  if (type === packetFrameType.pin) return length === pinPayloadBytes
+  return length === 0 && (type === packetFrameType.keepalive || type === packetFrameType.goaway)
 }

@@ -3,6 +3,7 @@ import type { Clock } from '#mesh/base/clock.ts'
 import type { NodeId } from '#mesh/base/ids.ts'
 import type { Random } from '#mesh/base/random.ts'
 import type { Address, Loop } from '#platform/io/loop.ts'
+import { BulkFlows } from './bulk-flows.ts'
 import { Lane, type LaneChannel, type LaneOwner } from './lane.ts'
 import { flowHash } from './packet.ts'
 
@@ -27,10 +28,12 @@ export interface LanePeer {
   readonly isFollower: boolean
 }
 
-/** More lanes let fewer flows wait behind a bulk transfer, but make each write smaller. */
+/** More lanes let fewer flows wait for a lost segment, but make each write smaller. */
 const lanesPerWorker = 2
-/** Upper bound of the lanes to one peer: `lanesPerWorker` for each of at most 256 worker threads. */
-const maxLanes = 512
+/** The index of the bulk lane, which follows the others. */
+const bulkIndex = lanesPerWorker
+/** Upper bound of the lanes to one peer, which has at most 256 worker threads. */
+const maxLanes = 256 * (lanesPerWorker + 1)
 const flowBuckets = 1024
 const initialRedialMs = 50
 const maxRedialMs = 1000
@@ -41,15 +44,17 @@ const maxRedialMs = 1000
  * The kernel steers a flow to the TAP queue that last wrote a packet of it. If each direction chose
  * its own lane, a flow would keep moving between workers, and be reordered. So one side chooses by
  * hash, and the other follows. That also lets data and acknowledgements share TCP segments.
+ * `BulkFlows` overrides that choice for the flows that build a queue.
  */
 export class PeerLanes implements LaneOwner {
   readonly peer: LanePeer
   readonly #deps: PeerLanesDeps
   readonly #lanes = new Set<Lane>()
-  /** The lanes that this side has dialled, by flow hash. */
+  /** The lanes that this side has dialled, by flow hash, and the bulk lane. */
   readonly #dialled: (Lane | undefined)[] = []
   /** On the following side, the lane of each flow by its hash. */
   #laneByFlow: (Lane | undefined)[] | null = null
+  readonly #bulkFlows: BulkFlows
   readonly #cancelDials = new Map<Lane, () => void>()
   #failures = 0
   #redialAtMs = 0
@@ -57,19 +62,22 @@ export class PeerLanes implements LaneOwner {
   constructor(peer: LanePeer, deps: PeerLanesDeps) {
     this.peer = peer
     this.#deps = deps
+    this.#bulkFlows = new BulkFlows(peer.isFollower, () => this.#dialledLane(bulkIndex))
   }
 
   /** Queues a valid IPv4 frame, the first `length` bytes. Returns false if its lane is full. */
   send(bytes: Uint8Array, length: number): boolean {
     const hash = flowHash(bytes, 0)
-    const lane = this.peer.isFollower ? this.#followedLane(hash) : this.#dialledLane(hash)
+    const lane =
+      this.#bulkFlows.route(hash, length) ??
+      (this.peer.isFollower ? this.#followedLane(hash) : this.#dialledLane(hash % lanesPerWorker))
     return lane.send(bytes, length)
   }
 
   /** Adds a connection that the peer has dialled. Returns null if it has too many. */
   accept(channel: LaneChannel, notAfterMs: number): Lane | null {
     if (this.#lanes.size >= maxLanes) return null
-    const lane = new Lane(this.#deps.loop, this)
+    const lane = new Lane(this.#deps, this)
     this.#lanes.add(lane)
     lane.attach(channel)
     lane.onOpen({ notAfterMs })
@@ -77,6 +85,7 @@ export class PeerLanes implements LaneOwner {
   }
 
   tick(nowMs: number): void {
+    this.#bulkFlows.tick()
     for (const lane of this.#lanes) lane.tick(nowMs)
   }
 
@@ -90,8 +99,16 @@ export class PeerLanes implements LaneOwner {
 
   onPacket(lane: Lane, bytes: Uint8Array, offset: number, length: number): void {
     const isValid = this.#deps.onPacket(this.peer.node, bytes, offset, length)
-    if (!isValid || !this.peer.isFollower || !lane.isUsable) return
+    if (!isValid || !this.peer.isFollower || !lane.isUsable || lane.isBulk) return
     this.#flowTable()[flowHash(bytes, offset) % flowBuckets] = lane
+  }
+
+  onBulkFlow(flow: number): void {
+    this.#bulkFlows.pin(flow)
+  }
+
+  onPin(lane: Lane, flow: number): void {
+    this.#bulkFlows.follow(lane, flow)
   }
 
   onUnsent(bytes: Uint8Array, offset: number, length: number): void {
@@ -116,8 +133,10 @@ export class PeerLanes implements LaneOwner {
     const table = this.#flowTable()
     const known = table[hash % flowBuckets]
     if (known?.isUsable === true) return known
-    const working = [...this.#lanes].filter((lane) => lane.isUsable && lane.isConfirmed)
-    const lane = working[hash % working.length] ?? this.#dialledLane(hash)
+    const working = [...this.#lanes].filter(
+      (lane) => lane.isUsable && lane.isConfirmed && !lane.isBulk,
+    )
+    const lane = working[hash % working.length] ?? this.#dialledLane(hash % lanesPerWorker)
     table[hash % flowBuckets] = lane
     return lane
   }
@@ -126,13 +145,13 @@ export class PeerLanes implements LaneOwner {
     return (this.#laneByFlow ??= Array.from({ length: flowBuckets }))
   }
 
-  #dialledLane(hash: number): Lane {
-    const known = this.#dialled[hash % lanesPerWorker]
+  #dialledLane(index: number): Lane {
+    const known = this.#dialled[index]
     if (known?.isUsable === true) return known
-    const { loop, clock } = this.#deps
-    const lane = new Lane(loop, this)
+    const { clock } = this.#deps
+    const lane = new Lane(this.#deps, this)
     this.#lanes.add(lane)
-    this.#dialled[hash % lanesPerWorker] = lane
+    this.#dialled[index] = lane
     const dial = (): void =>
       lane.attach(this.#deps.connect(this.peer.address, this.peer.node, lane))
     const delayMs = this.#redialAtMs - clock.monotonicMs()

@@ -34,7 +34,7 @@ import type { BucketTable } from '../middleware/bucket-table.ts'
 import { PeerStatsMap, TrafficStatsMap } from '../stats/traffic-stats.ts'
 import { TcpListener } from '../tcp/tcp-listener.ts'
 import { CredentialStore } from '../tls/credential-store.ts'
-import { packetProtocol, type SecureChannels } from '../tls/secure-channel.ts'
+import { bulkProtocol, packetProtocol, type SecureChannels } from '../tls/secure-channel.ts'
 import { TlsAcceptors } from '../tls/tls-acceptors.ts'
 import type { TlsProvider } from '../tls/tls-codec.ts'
 import { WindowPool } from '../tunnel/flow-control.ts'
@@ -463,8 +463,10 @@ export class IngressWorker {
     this.#deps.channels.listen(spec, {
       onListenFailed: (code) => tunnels.onListenFailed(code),
       onRefused: (remote, reason) => tunnels.onRefused(remote, reason),
-      onAccept: (channel, peer, protocol) =>
-        (protocol === packetProtocol ? this.#overlay : tunnels).onAccept(channel, peer),
+      onAccept: (channel, peer, protocol) => {
+        if (protocol === bulkProtocol) return tunnels.onAcceptBulk(channel, peer)
+        return (protocol === packetProtocol ? this.#overlay : tunnels).onAccept(channel, peer)
+      },
     })
   }
 

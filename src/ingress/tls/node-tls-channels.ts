@@ -16,7 +16,7 @@ import {
 } from '#mesh/identity/tls-options.ts'
 import type { PeerIdentity, PeerRefused } from '#mesh/identity/verify-peer.ts'
 import type { Address, ListenSpec } from '#platform/io/loop.ts'
-import { listenOn } from '#platform/io/node/node-socket.ts'
+import { listenOn, nativeSockets } from '#platform/io/node/node-socket.ts'
 import { handleOf } from '#platform/io/node/tcp-handle.ts'
 import { DescriptorReserve } from '#platform/io/resource-exhaustion.ts'
 import { keepAliveSeconds } from '#platform/kernel/sockets.ts'
@@ -36,6 +36,7 @@ import {
   type SecureChannel,
   type SecureChannels,
 } from './secure-channel.ts'
+import { WriteBudget } from './write-budget.ts'
 
 /** `SecureChannels` on `node:tls`, for the `node` engine. */
 export class NodeTlsChannels implements SecureChannels {
@@ -188,6 +189,10 @@ const connectionKey = ({ remoteAddress, remotePort, localAddress }: Socket): str
 
 class NodeTlsChannel implements SecureChannel {
   readonly #socket: TLSSocket
+  readonly #budget = new WriteBudget({
+    congestionState: () => nativeSockets()?.congestionState(this.#fd()) ?? null,
+    limitUnsent: (bytes) => nativeSockets()?.limitUnsent(this.#fd(), bytes),
+  })
   #handler: ChannelHandler | null = null
   #closeReason = 'closed by the peer'
 
@@ -211,7 +216,12 @@ class NodeTlsChannel implements SecureChannel {
     })
   }
 
+  get writeBudgetBytes(): number {
+    return this.#budget.bytes
+  }
+
   write(bytes: Uint8Array, length: number): void {
+    this.#budget.countWrite(length)
     this.#socket.write(bytes.subarray(0, length), (error) => {
       if (!error) this.#handler?.onWritten()
     })
@@ -228,5 +238,9 @@ class NodeTlsChannel implements SecureChannel {
   destroy(): void {
     this.#handler = null
     this.#socket.destroy()
+  }
+
+  #fd(): number {
+    return handleOf(this.#socket)?.fd ?? -1
   }
 }

@@ -36,6 +36,7 @@ import {
   type SecureChannel,
   type SecureChannels,
 } from './secure-channel.ts'
+import { WriteBudget } from './write-budget.ts'
 
 /**
  * Holds decrypted data during `onBytes`, for all channels of the thread. It is large enough to
@@ -221,6 +222,12 @@ class OpenSslChannel implements SecureChannel, ConnectionHandler, SlabOwner {
   readonly #loop: Loop
   readonly #session: TlsSession
   readonly #observer: ChannelObserver
+  readonly #budget = new WriteBudget({
+    congestionState: () => (this.#conn === null ? null : this.#loop.congestionState(this.#conn)),
+    limitUnsent: (bytes) => {
+      if (this.#conn !== null) this.#loop.limitUnsent(this.#conn, bytes)
+    },
+  })
   #handler: ChannelHandler
   #conn: Conn | null = null
   #isConnected = false
@@ -250,8 +257,13 @@ class OpenSslChannel implements SecureChannel, ConnectionHandler, SlabOwner {
     this.#conn = conn
   }
 
+  get writeBudgetBytes(): number {
+    return this.#budget.bytes
+  }
+
   write(bytes: Uint8Array, length: number): void {
     if (this.#isClosed) return
+    this.#budget.countWrite(length)
     this.#isWriting = true
     this.#unsent += 1
     for (let at = 0; at < length; at += maxChunkBytes) {

@@ -5,10 +5,12 @@ import type { TunnelIdentity } from '#wire/ingress-message.ts'
 
 /** The ALPN id of the tunnel protocol. */
 export const tunnelProtocol = 'mesh-tunnel/3'
+/** The ALPN id of a tunnel's bulk connection. */
+export const bulkProtocol = 'mesh-bulk/1'
 /** The ALPN id of the protocol for overlay packets. */
 export const packetProtocol = 'mesh-packet/1'
 /** The protocols that the data path accepts. A dialer offers exactly one of them. */
-export const channelProtocols = [tunnelProtocol, packetProtocol] as const
+export const channelProtocols = [tunnelProtocol, bulkProtocol, packetProtocol] as const
 export type ChannelProtocol = (typeof channelProtocols)[number]
 /** The time limit for an outbound connection and its handshake. */
 export const openTimeoutMs = 2000
@@ -29,6 +31,8 @@ export const handshakeRefusals = {
  * implementation.
  */
 export interface SecureChannel {
+  /** The size for the next write, so that what follows it waits only briefly. See `WriteBudget`. */
+  readonly writeBudgetBytes: number
   /**
    * Writes the first `length` bytes. They must not change, and no other write may start, until
    * `onWritten`.

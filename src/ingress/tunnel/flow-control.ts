@@ -4,6 +4,8 @@ export const maxWindowBytes = 1024 * 1024
 const tunnelBytes = 6 * 1024 * 1024
 /** The sum over all tunnels of a worker. */
 const workerBytes = 13 * 1024 * 1024
+/** A further sum for the streams that have used a bulk connection, however many others are open. */
+const bulkBytes = 4 * 1024 * 1024
 
 /**
  * Bounds the memory that peers can make this worker hold. Each stream's window is an equal share of
@@ -13,6 +15,7 @@ const workerBytes = 13 * 1024 * 1024
 export class WindowPool {
   readonly #bytes: number
   readonly #parent: WindowPool | null
+  #bulk: WindowPool | null = null
   #streams = 0
 
   private constructor(bytes: number, parent: WindowPool | null) {
@@ -26,6 +29,11 @@ export class WindowPool {
 
   forTunnel(): WindowPool {
     return new WindowPool(tunnelBytes, this)
+  }
+
+  /** Returns the worker's pool for bulk streams. */
+  forBulk(): WindowPool {
+    return this.#parent?.forBulk() ?? (this.#bulk ??= new WindowPool(bulkBytes, null))
   }
 
   /** The current window of each stream. */

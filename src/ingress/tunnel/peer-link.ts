@@ -5,11 +5,17 @@ import type { Random } from '#mesh/base/random.ts'
 import type { CancelDial, DialRequest } from '../upstream/local-dialer.ts'
 import type { DialHandler } from '#platform/io/byte-stream.ts'
 import type { Address, Loop } from '#platform/io/loop.ts'
-import { wrongNodePrefix, type SecureChannel, type SecureChannels } from '../tls/secure-channel.ts'
+import {
+  bulkProtocol,
+  wrongNodePrefix,
+  type SecureChannel,
+  type SecureChannels,
+} from '../tls/secure-channel.ts'
 import type { PeerStatsMap, PeerStats } from '../stats/traffic-stats.ts'
 import type { Peer } from '#wire/tables/route-table.ts'
 import { Tunnel, tunnelLimits } from './tunnel.ts'
 import type { FlowDialHandler } from '../udp/datagram-stream.ts'
+import { BulkDialer } from './bulk-setup.ts'
 import { goawayTask } from './tunnel-frame.ts'
 import type { WindowPool } from './flow-control.ts'
 
@@ -193,23 +199,32 @@ export class PeerLink {
       isSuperseded: false,
     }
     this.#connections.add(connection)
+    const traffic = this.#traffic
+    const bulkDialer = new BulkDialer({ loop, clock, traffic, limits: tunnelLimits }, (handler) =>
+      channels.connect(this.#address, this.#node, handler, bulkProtocol),
+    )
     const channel = channels.connect(this.#address, this.#node, {
       onOpen: ({ notAfterMs }) => {
         const remainingMs = notAfterMs - clock.nowMs()
         connection.notAfterMs = notAfterMs
         const dueMs = clock.nowMs() + Math.max(renewAtFraction * remainingMs, pingPeriodMs)
         connection.renewAtMs = Math.min(connection.renewAtMs, dueMs)
-        connection.tunnel = new Tunnel(
-          { loop, clock, channel, isDialer: true, traffic: this.#traffic, windows },
+        const tunnel: Tunnel = new Tunnel(
+          { loop, clock, channel, isDialer: true, traffic, windows },
           {
             onStream: () => {},
             onFlow: () => {},
             onDropped: () => {},
             onPong: (sequence) => this.#onPong(connection, sequence),
             onDrain: (task) => this.#onDrain(connection, task),
-            onClosed: (reason) => this.#onLost(connection, reason),
+            onBulkNeeded: () => bulkDialer.start(tunnel),
+            onClosed: (reason) => {
+              bulkDialer.cancel()
+              this.#onLost(connection, reason)
+            },
           },
         )
+        connection.tunnel = tunnel
         this.#ping(connection)
       },
       onBytes: (bytes, length) => connection.tunnel?.receive(bytes, length),

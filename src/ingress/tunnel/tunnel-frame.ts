@@ -15,7 +15,10 @@ export const frameHeaderBytes = 8
 /** A frame with a longer payload is a protocol error. */
 export const maxFramePayloadBytes = 64 * 1024
 
-/** The type codes. PING, PONG, DRAIN and DROPPED use stream 0; all others name a stream. */
+/**
+ * The type codes. PING, PONG, DRAIN, DROPPED, NEED_BULK and ATTACH use stream 0; all others name a
+ * stream. `bulk-setup.ts` and `bulk-streams.ts` describe the last four.
+ */
 export const frameType = {
   open: 1,
   data: 2,
@@ -29,7 +32,14 @@ export const frameType = {
   drain: 10,
   dropped: 11,
   datagram: 12,
+  needBulk: 13,
+  attach: 14,
+  flush: 15,
+  flushed: 16,
 } as const
+
+/** The size of the payload of ATTACH. */
+export const bulkTokenBytes = 16
 
 /**
  * DRAIN for this name means GOAWAY: the dialling side should move to a new tunnel, and this one
@@ -90,10 +100,16 @@ const payloadLengths: Readonly<Record<FrameType, readonly [number, number]>> = {
   [frameType.drain]: [1, 128],
   [frameType.dropped]: [1, 128],
   [frameType.datagram]: [0, maxFramePayloadBytes],
+  [frameType.needBulk]: [0, 0],
+  [frameType.attach]: [bulkTokenBytes, bulkTokenBytes],
+  [frameType.flush]: [0, 0],
+  [frameType.flushed]: [0, 0],
 }
 
 const isConnectionFrame = (type: number): boolean =>
-  type >= frameType.ping && type <= frameType.dropped
+  (type >= frameType.ping && type <= frameType.dropped) ||
+  type === frameType.needBulk ||
+  type === frameType.attach
 
 /** A partial DATA payload is delivered once this much of it has arrived. */
 const minDataPartBytes = 4 * 1024

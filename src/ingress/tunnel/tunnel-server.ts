@@ -10,6 +10,7 @@ import type {
 } from '#platform/io/byte-stream.ts'
 import type { Loop } from '#platform/io/loop.ts'
 import { tunnelTimeoutMs } from '#wire/tables/route-table.ts'
+import { BulkAcceptor } from './bulk-setup.ts'
 import { goawayTask } from './tunnel-frame.ts'
 import type { PeerStatsMap, TrafficStatsMap } from '../stats/traffic-stats.ts'
 import type { ChannelAcceptor, ChannelHandler, SecureChannel } from '../tls/secure-channel.ts'
@@ -17,7 +18,7 @@ import { acceptInboundFlow, type TunnelFlow } from '../udp/tunnel-flow.ts'
 import type { CancelDial, DialRequest, LocalDialer } from '../upstream/local-dialer.ts'
 import type { RouteIndex } from '../upstream/route-index.ts'
 import type { TunnelStream } from './tunnel-stream.ts'
-import { Tunnel } from './tunnel.ts'
+import { Tunnel, tunnelLimits } from './tunnel.ts'
 import type { WindowPool } from './flow-control.ts'
 
 export interface TunnelServerDeps {
@@ -65,6 +66,11 @@ interface InboundTunnel {
 export class TunnelServer implements ChannelAcceptor {
   readonly #deps: TunnelServerDeps
   readonly #tunnels = new Set<InboundTunnel>()
+  readonly #bulkAcceptor = new BulkAcceptor(
+    (peer, token) =>
+      [...this.#tunnels].find((one) => one.peer === peer && one.tunnel.bulkToken?.equals(token))
+        ?.tunnel,
+  )
   /** Null until the first tunnel, so that a standby or a single node is not woken. */
   #cancelSweep: (() => void) | null = null
   #isShuttingDown = false
@@ -106,6 +112,7 @@ export class TunnelServer implements ChannelAcceptor {
         onDropped: (task) => inbound.pendingDrains.delete(task),
         onPong: () => {},
         onDrain: () => {},
+        onBulkNeeded: () => {},
         onClosed: (reason, isViolation) => {
           this.#tunnels.delete(inbound)
           if (isViolation) this.#deps.onRefused(peer, reason)
@@ -130,6 +137,14 @@ export class TunnelServer implements ChannelAcceptor {
       isWaiting: () => tunnel.isWaiting,
       onClosed: (reason) => tunnel.onChannelClosed(reason),
     }
+  }
+
+  /** Like `onAccept`, for a connection that the peer has dialled for the bulk streams of a tunnel. */
+  onAcceptBulk(channel: SecureChannel, { nodeId: peer }: PeerIdentity): ChannelHandler | null {
+    const { loop, clock, peers, routes } = this.#deps
+    if (!routes.isPeer(peer)) return null
+    const deps = { loop, clock, traffic: peers.of(peer), limits: tunnelLimits }
+    return this.#bulkAcceptor.accept(channel, peer, deps)
   }
 
   /**

@@ -11,7 +11,7 @@ import {
   payloadOf,
   type Frame,
 } from './tunnel-frame.ts'
-import { maxWindowBytes, ReceiveWindow } from './flow-control.ts'
+import { maxWindowBytes, ReceiveWindow, type WindowPool } from './flow-control.ts'
 import { StreamOpenState, type FrameSink, type MuxStream, type StreamHost } from './mux-stream.ts'
 import { ReceiveBuffer } from './receive-buffer.ts'
 import { SendBuffer } from './send-buffer.ts'
@@ -38,6 +38,10 @@ const noop = (): void => {}
 export class TunnelStream implements ByteStream, MuxStream, SlabOwner {
   readonly id: number
   isReady = false
+  /** Its data may be in flight on the bulk connection, so FIN and RESET must wait. */
+  isBulk = false
+  /** The bytes passed to `send` since the tunnel last kept up with the source. */
+  burstBytes = 0
   readonly #host: StreamHost
   readonly #state: StreamOpenState<TunnelStream>
   #handler: StreamHandler | null = null
@@ -57,6 +61,7 @@ export class TunnelStream implements ByteStream, MuxStream, SlabOwner {
   #cancelResetTimeout = noop
   readonly #receiveBuffer = new ReceiveBuffer(this)
   readonly #window = new ReceiveWindow()
+  #bulkWindows: WindowPool | null = null
   #outstandingSlabs = 0
   #isDelivering = false
   #isDeliveryScheduled = false
@@ -84,6 +89,23 @@ export class TunnelStream implements ByteStream, MuxStream, SlabOwner {
     return this.#sendBuffer.bytes
   }
 
+  /** All data is sent, and a FIN or RESET is next. */
+  get isEnding(): boolean {
+    const hasEnd = this.#isFinRequested !== this.#isFinSent || this.#isResetRequested
+    return hasEnd && this.#sendBuffer.bytes === 0
+  }
+
+  /**
+   * Raises the receive window to a share of `pool`. That lasts until the stream closes, because
+   * credit cannot be revoked.
+   */
+  widenWindow(pool: WindowPool): void {
+    if (this.#bulkWindows !== null) return
+    this.#bulkWindows = pool
+    pool.addStream()
+    this.grantCredit()
+  }
+
   /** Answers the peer's OPEN with READY, once the task has accepted the connection. */
   accept(): void {
     this.grantCredit()
@@ -96,7 +118,7 @@ export class TunnelStream implements ByteStream, MuxStream, SlabOwner {
    */
   grantCredit(): void {
     if (this.#state.isClosed || this.#isFinReceived) return
-    const bytes = this.#window.grant(this.#host.windowBytes)
+    const bytes = this.#window.grant(this.#receiveWindowBytes())
     if (bytes === 0) return
     this.#host.sendControl(encodeTunnelFrame(this.id, frameType.credit, encodeCount(bytes)))
   }
@@ -120,6 +142,7 @@ export class TunnelStream implements ByteStream, MuxStream, SlabOwner {
       return true
     }
     this.#sendBuffer.push(slab, offset, length)
+    this.burstBytes += length
     if (this.#sendBuffer.bytes > maxQueuedBytes) {
       this.#state.sendFrame(frameType.reset)
       this.#close('overflow')
@@ -153,9 +176,10 @@ export class TunnelStream implements ByteStream, MuxStream, SlabOwner {
 
   resetAfterFlush(): void {
     const isAllSent = this.#sendBuffer.bytes === 0 && this.#isFinRequested === this.#isFinSent
-    if (isAllSent || !this.#state.isOpen) return this.reset()
+    if ((isAllSent && !this.isBulk) || !this.#state.isOpen) return this.reset()
     this.#isResetRequested = true
     this.#handler = null
+    if (this.isEnding) this.#host.markReady(this)
     this.#cancelResetTimeout = abortIfStalled(this.#host.clock, {
       progressBytes: () => this.ackedBytes,
       abort: () => this.reset(),
@@ -195,7 +219,12 @@ export class TunnelStream implements ByteStream, MuxStream, SlabOwner {
       case frameType.pong:
       case frameType.drain:
       case frameType.dropped:
+      case frameType.needBulk:
+      case frameType.attach:
         return 'connection-level frame on a stream'
+      case frameType.flush:
+      case frameType.flushed:
+        return 'FLUSH or FLUSHED for a stream that does not move'
       case frameType.datagram:
         return 'DATAGRAM on a stream'
       default:
@@ -213,12 +242,14 @@ export class TunnelStream implements ByteStream, MuxStream, SlabOwner {
     const length = this.#sendBuffer.collect(sink, this.id, Math.min(maxBytes, this.#sendCredit))
     this.#sendCredit -= length
     this.ackedBytes += length
+    if (this.isBulk) return this.#canSend() || this.isEnding
     if (this.#sendBuffer.bytes === 0) this.#collectEnd(sink)
     return this.#canSend()
   }
 
   afterCollect(): void {
     if (this.#isResetSent) return void this.#teardown()
+    if (this.#sendBuffer.bytes === 0 && !this.#isDrainAwaited) this.burstBytes = 0
     const isBelowLowWater = this.#sendBuffer.bytes <= this.#readAheadBytes() / 2
     if (this.#isDrainAwaited && isBelowLowWater && this.#state.isOpen) {
       this.#isDrainAwaited = false
@@ -235,6 +266,10 @@ export class TunnelStream implements ByteStream, MuxStream, SlabOwner {
     if (!this.#isResetRequested) return
     this.#isResetSent = true
     sink.addHeader(this.id, frameType.reset, 0)
+  }
+
+  #receiveWindowBytes(): number {
+    return Math.max(this.#host.windowBytes, this.#bulkWindows?.windowBytes ?? 0)
   }
 
   #readAheadBytes(): number {
@@ -294,7 +329,7 @@ export class TunnelStream implements ByteStream, MuxStream, SlabOwner {
 
   /** Whether a CREDIT frame or further delivery depends on the delivered slabs being released. */
   get isWaiting(): boolean {
-    const isLow = !this.#isFinReceived && this.#window.isLow(this.#host.windowBytes)
+    const isLow = !this.#isFinReceived && this.#window.isLow(this.#receiveWindowBytes())
     return isLow || (this.#outstandingSlabs >= maxOutstandingSlabs && !this.#receiveBuffer.isEmpty)
   }
 
@@ -362,6 +397,8 @@ export class TunnelStream implements ByteStream, MuxStream, SlabOwner {
     this.#cancelResetTimeout()
     this.#sendBuffer.clear()
     this.#receiveBuffer.clear()
+    this.#bulkWindows?.removeStream()
+    this.#bulkWindows = null
     this.#host.removeStream(this)
     return dial
   }

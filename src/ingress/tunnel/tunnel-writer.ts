@@ -3,11 +3,11 @@ import type { Loop } from '#platform/io/loop.ts'
 import type { PeerStats } from '../stats/traffic-stats.ts'
 import type { SecureChannel } from '../tls/secure-channel.ts'
 import { FrameBatch } from './frame-batch.ts'
-import type { MuxStream } from './mux-stream.ts'
+import type { FrameSink, MuxStream } from './mux-stream.ts'
 
 /** The limits on what a tunnel writes and queues. */
 export interface TunnelWriterLimits {
-  /** The data in one write. It is small enough that a PING is not delayed long behind it. */
+  /** The data in one write on a fast path. On a slow one, the channel's budget is smaller. */
   readonly maxWriteBytes: number
   /**
    * Reading stops at this many queued control bytes, because most of them answer the peer's frames.
@@ -24,8 +24,14 @@ export interface TunnelWriterDeps {
   readonly traffic: PeerStats
 }
 
-/** The smallest share of a write that a stream is offered. */
-const minShareBytes = 64 * 1024
+/**
+ * Is called at the start of a stream's turn. Returns true if the stream leaves this writer, after
+ * adding its last frame to `sink`.
+ */
+export type Divert = (stream: MuxStream, sink: FrameSink, budgetBytes: number) => boolean
+
+/** A write is split into at most this many shares, because small frames cost more CPU. */
+const maxShares = 7
 
 /**
  * The send side of a tunnel. It batches the frames of one loop iteration into one write, control
@@ -34,6 +40,7 @@ const minShareBytes = 64 * 1024
 export class TunnelWriter {
   readonly #limits: TunnelWriterLimits
   readonly #deps: TunnelWriterDeps
+  readonly #divert: Divert
   readonly #batch: FrameBatch
   #control: Uint8Array[] = []
   #controlBytes = 0
@@ -50,7 +57,8 @@ export class TunnelWriter {
     this.#flush()
   }
 
-  constructor(limits: TunnelWriterLimits, deps: TunnelWriterDeps) {
+  constructor(limits: TunnelWriterLimits, deps: TunnelWriterDeps, divert: Divert) {
+    this.#divert = divert
     this.#limits = limits
     this.#deps = deps
     this.#batch = new FrameBatch(deps.loop)
@@ -131,15 +139,16 @@ export class TunnelWriter {
 
   /** Serves the streams round-robin: one with more to send goes to the back of the queue. */
   #collectStreams(): void {
-    const { maxWriteBytes } = this.#limits
     const { length } = this.#ready
     if (length === 0) return
+    const batch = this.#batch
+    const budget = Math.min(this.#limits.maxWriteBytes, this.#deps.channel.writeBudgetBytes)
     // No stream may fill a write alone while others wait.
-    const share = Math.max(minShareBytes, Math.floor(maxWriteBytes / length))
-    for (let left = length; left > 0 && this.#batch.bytes < maxWriteBytes; left--) {
+    const share = Math.floor(budget / Math.min(length, maxShares))
+    for (let left = length; left > 0 && batch.bytes < budget; left--) {
       const stream = this.#ready.shift()
       if (!stream.isReady) continue
-      stream.isReady = stream.collect(this.#batch, share)
+      stream.isReady = !this.#divert(stream, batch, budget) && stream.collect(batch, share)
       if (stream.isReady) this.#ready.push(stream)
       this.#collected.push(stream)
     }

@@ -21,6 +21,8 @@ import type { SecureChannel } from '../tls/secure-channel.ts'
 import type { FlowDialHandler } from '../udp/datagram-stream.ts'
 import { TunnelFlow } from '../udp/tunnel-flow.ts'
 import type { CancelDial, DialRequest } from '../upstream/local-dialer.ts'
+import type { BulkConnection } from './bulk-connection.ts'
+import { BulkStreams } from './bulk-streams.ts'
 import type { MuxStream, StreamHost } from './mux-stream.ts'
 import { TunnelStream } from './tunnel-stream.ts'
 import { TunnelWriter, type TunnelWriterDeps, type TunnelWriterLimits } from './tunnel-writer.ts'
@@ -63,6 +65,8 @@ export interface TunnelHandler {
   onPong(sequence: number): void
   /** Dialling side: the peer accepts no new connections for one of its tasks. */
   onDrain(task: string): void
+  /** Dialling side: one of the sides has a bulk stream, and the tunnel has no bulk connection. */
+  onBulkNeeded(): void
   /** The last event. `isViolation` is set if the peer broke the protocol. */
   onClosed(reason: string, isViolation: boolean): void
 }
@@ -79,6 +83,8 @@ export class Tunnel implements StreamHost {
   /** Whether anything was received since the last `sampleActivity`. */
   hasNewActivity = false
   isRetiring = false
+  /** Accepting side: the token by which the peer's next bulk connection names this tunnel. */
+  bulkToken: Buffer | null = null
   readonly #channel: SecureChannel
   readonly #handler: TunnelHandler
   readonly #limits: TunnelLimits
@@ -87,6 +93,7 @@ export class Tunnel implements StreamHost {
   readonly #windows: WindowPool
   readonly #decoder = new FrameDecoder((frame) => this.#receiveFrame(frame))
   readonly #writer: TunnelWriter
+  readonly #bulk: BulkStreams
   readonly #streams = new Map<number, MuxStream>()
   /** The task of each byte stream that this side has opened. */
   readonly #tasks = new Map<MuxStream, string>()
@@ -103,7 +110,17 @@ export class Tunnel implements StreamHost {
     this.#traffic = options.traffic
     this.#windows = options.windows.forTunnel()
     this.#limits = options.limits ?? tunnelLimits
-    this.#writer = new TunnelWriter(this.#limits, options)
+    this.#writer = new TunnelWriter(this.#limits, options, (stream, sink, budgetBytes) =>
+      this.#bulk.divertFromMain(stream, sink, budgetBytes),
+    )
+    this.#bulk = new BulkStreams({
+      clock: options.clock,
+      mainWriter: this.#writer,
+      windows: options.windows.forBulk(),
+      sendControl: (frame) => this.sendControl(frame),
+      onNeeded: () => this.#onBulkNeeded(),
+      onFrame: (frame) => this.#receiveBulkFrame(frame),
+    })
     this.#handler = handler
     this.lastActiveAtMs = options.clock.monotonicMs()
   }
@@ -171,6 +188,11 @@ export class Tunnel implements StreamHost {
     this.sendControl(encodeTunnelFrame(0, frameType.drain, encodeTask(task)))
   }
 
+  /** Makes `connection` the bulk connection. Returns false if there is one, or the tunnel is closed. */
+  attachBulk(connection: BulkConnection): boolean {
+    return !this.#isClosed && this.#bulk.attach(connection)
+  }
+
   /** Handles the first `length` bytes of `bytes`, which were read from the channel. */
   receive(bytes: Uint8Array, length = bytes.length): void {
     if (this.#isClosed) return
@@ -231,13 +253,14 @@ export class Tunnel implements StreamHost {
   }
 
   markReady(stream: MuxStream): void {
-    this.#writer.markReady(stream)
+    if (!this.#bulk.markReady(stream)) this.#writer.markReady(stream)
   }
 
   removeStream(stream: MuxStream): void {
     stream.isReady = false
     if (!this.#streams.delete(stream.id)) return
     this.#tasks.delete(stream)
+    this.#bulk.remove(stream)
     this.#traffic.open -= 1
     if (stream instanceof TunnelFlow) this.#flowCount -= 1
     else this.#windows.removeStream()
@@ -263,8 +286,19 @@ export class Tunnel implements StreamHost {
       case frameType.dropped:
         if (this.#isDialer) return this.#abortForViolation('DROPPED from the accepting side')
         return this.#handler.onDropped(decodeTask(payloadOf(frame)))
+      case frameType.needBulk:
+        if (!this.#isDialer) return this.#abortForViolation('NEED_BULK from the dialling side')
+        return this.#handler.onBulkNeeded()
+      case frameType.attach:
+        if (this.#isDialer) return this.#abortForViolation('ATTACH from the accepting side')
+        this.bulkToken = Buffer.from(payloadOf(frame))
+        return
       case frameType.open:
         return this.#receiveOpen(frame)
+      case frameType.flush:
+      case frameType.flushed:
+        if (this.#bulk.receiveOnMain(frame, this.#streams.get(frame.stream))) return
+        return this.#receiveForStream(frame)
       case frameType.data:
       case frameType.fin:
       case frameType.reset:
@@ -276,6 +310,20 @@ export class Tunnel implements StreamHost {
       default:
         return unreachable(frame.type)
     }
+  }
+
+  #receiveBulkFrame(frame: Frame): void {
+    this.hasNewActivity = true
+    if (frame.type === frameType.data) return this.#receiveForStream(frame)
+    if (frame.type !== frameType.flush)
+      return this.#abortForViolation('a frame that the bulk connection does not carry')
+    const stream = this.#streams.get(frame.stream)
+    if (stream !== undefined) this.#bulk.receiveFlushOnBulk(stream)
+  }
+
+  #onBulkNeeded(): void {
+    if (this.#isDialer) this.#handler.onBulkNeeded()
+    else this.sendControl(encodeTunnelFrame(0, frameType.needBulk))
   }
 
   /** DROPPED is queued after all earlier OPENs, so the peer knows that no more will follow. */
@@ -327,6 +375,7 @@ export class Tunnel implements StreamHost {
     if (this.#isClosed) return
     this.#isClosed = true
     this.#writer.stop()
+    this.#bulk.stop()
     for (const stream of this.#streams.values()) stream.abandon('reset')
     this.#handler.onClosed(reason, isViolation)
   }

@@ -101,6 +101,8 @@ export class TunnelFlow implements DatagramStream, MuxStream {
       case frameType.data:
       case frameType.fin:
       case frameType.credit:
+      case frameType.flush:
+      case frameType.flushed:
         return 'stream frame on a flow'
       case frameType.open:
         return 'OPEN of a flow that exists'
@@ -108,6 +110,8 @@ export class TunnelFlow implements DatagramStream, MuxStream {
       case frameType.pong:
       case frameType.drain:
       case frameType.dropped:
+      case frameType.needBulk:
+      case frameType.attach:
         return 'connection frame on a flow'
       default:
         return 'unknown frame'

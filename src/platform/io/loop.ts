@@ -1,10 +1,10 @@
 import { parseHostPort, plainHost, type HostPort } from '#mesh/base/host-port.ts'
-import type { ListenSpec, TransparentSource } from '../kernel/sockets.ts'
+import type { CongestionState, ListenSpec, TransparentSource } from '../kernel/sockets.ts'
 import type { TapQueue } from '../kernel/tap.ts'
 import type { TapHandler, TapReader } from './tap-reader.ts'
 import { exhaustionByErrno, type ResourceExhaustion } from './resource-exhaustion.ts'
 
-export type { ListenSpec, TransparentSource }
+export type { CongestionState, ListenSpec, TransparentSource }
 
 /**
  * The event loop for TCP sockets. The TCP relay, the HTTP proxy and the tunnels are written once
@@ -91,6 +91,10 @@ export interface Loop {
    * reader from a stalled one long before `onDrained`. It costs a system call.
    */
   ackedBytes(conn: Conn): number
+  /** Null if the connection is closed, or without native calls. It costs a system call. */
+  congestionState(conn: Conn): CongestionState | null
+  /** Lets about `bytes` wait unsent in the kernel. Further data stays in the send queue. */
+  limitUnsent(conn: Conn, bytes: number): void
   /** Whether any peer would lose sent data if this thread ended now. It checks every connection. */
   hasUnsent(): boolean
   remoteAddress(conn: Conn): Address

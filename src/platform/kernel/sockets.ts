@@ -29,9 +29,10 @@ const TCP_KEEPIDLE = 4
 const TCP_KEEPINTVL = 5
 const TCP_KEEPCNT = 6
 const TCP_INFO = 11
+const TCP_NOTSENT_LOWAT = 25
 const IPV6_V6ONLY = 26
 /** Size of and offsets in `struct tcp_info`, in 64-bit words. `tcpi_state` is its first byte. */
-const tcpInfo = { words: 19, unacked: 3, acked: 15, notSent: 18 } as const
+const tcpInfo = { words: 19, mss: 2, unacked: 3, rtt: 8, cwnd: 10, acked: 15, notSent: 18 } as const
 const TCP_CLOSE = 7
 const low32Bits = 0xffff_ffffn
 const EINPROGRESS = 115
@@ -82,6 +83,12 @@ export interface PeerProcess {
 export function isMarkPrivileged(kernel: string = release()): boolean {
   const [major = 0, minor = 0] = kernel.split('.', 2).map((part) => Number.parseInt(part, 10))
   return major < 5 || (major === 5 && minor < 17)
+}
+
+/** What TCP may send in one round trip: `tcpi_snd_cwnd` times the MSS, and the smoothed RTT. */
+export interface CongestionState {
+  readonly windowBytes: number
+  readonly rttMs: number
 }
 
 /** A descriptor, or the errno name of the failure. */
@@ -269,6 +276,23 @@ export class Sockets {
   /** Returns the number of bytes that the peer has acknowledged (`tcpi_bytes_acked`). */
   ackedBytes(fd: number): number {
     return this.#readTcpInfo(fd) ? Number(this.#info[tcpInfo.acked]) : 0
+  }
+
+  /** Returns null if `fd` is not a TCP socket. */
+  congestionState(fd: number): CongestionState | null {
+    if (!this.#readTcpInfo(fd)) return null
+    const mss = (this.#info[tcpInfo.mss] ?? 0n) & low32Bits
+    const segments = (this.#info[tcpInfo.cwnd] ?? 0n) & low32Bits
+    const rttUs = (this.#info[tcpInfo.rtt] ?? 0n) >> 32n
+    return { windowBytes: Number(mss * segments), rttMs: Number(rttUs) / 1000 }
+  }
+
+  /**
+   * Sets TCP_NOTSENT_LOWAT: the socket takes no more data while `bytes` are unsent, and is writable
+   * again below half of that.
+   */
+  limitUnsent(fd: number, bytes: number): void {
+    this.#setOption(fd, IPPROTO_TCP, TCP_NOTSENT_LOWAT, bytes)
   }
 
   /** Whether the peer has acknowledged everything that was written, or the connection is closed. */

@@ -33,10 +33,12 @@ import {
 import {
   dataPathPort,
   OverlayLan,
+  publishedPort,
   shellIn,
   type OverlayNode,
 } from '#test/support/overlay/overlay-lan.ts'
 import { useReleasedIngress } from '#test/support/package/released-ingress.ts'
+import { assertBulkIsSeparate } from './bulk-separation.ts'
 
 useReleasedIngress()
 
@@ -279,6 +281,20 @@ const steps: Readonly<Record<string, (setup: Setup, engine: Engine) => Promise<v
       assert.equal(dropsOf(b, 'front', 'wrong-destination'), 3)
     })
     tls.destroy()
+  },
+
+  'no flow of the overlay waits for the connection that carries a download': (setup) =>
+    assertBulkIsSeparate(setup.overlay, () => setup.connect()),
+
+  'no stream of a tunnel waits for the connection that carries a download': async (setup) => {
+    const { a, b, front, back } = setup
+    const { onNode, elsewhere } = publishedPort(echoPort, b, `${at.server}:${echoPort}`)
+    await b.configure([back, front], [a], onNode)
+    await a.configure([back, front], [b], elsewhere)
+    await using sockets = new NamespaceSockets(a.host.prefix)
+    const connect = () => sockets.connect({ from: a.address, host: a.address, port: echoPort })
+    await eventually(async () => assertEchoed(await connect(), Buffer.from('ready')))
+    await assertBulkIsSeparate(setup.overlay, connect)
   },
 
   'keeps a TCP connection through a new certificate, TAP and ingress': async (setup, engine) => {

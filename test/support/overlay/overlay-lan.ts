@@ -12,6 +12,7 @@ import type { NodeIdentity } from '#mesh/identity/node-identity.ts'
 import { IngressLink } from '#node/ingress-control/ingress-link.ts'
 import { ingressArguments } from '#node/ingress-control/ingress-process.ts'
 import type { Engine } from '#platform/io/engine.ts'
+import { defaultIngressOptions } from '#model/labels/ingress-options.ts'
 import { bridgeDevice, bridgeMac, tapDevice } from '#model/network.ts'
 import type { OverlayNetwork } from '#wire/tables/network-table.ts'
 import type { RouteTable } from '#wire/tables/route-table.ts'
@@ -25,6 +26,8 @@ import { Lan, type LanHost } from '../namespaces.ts'
 
 export const dataPathPort = 4789
 
+export const nodeAddress = (index: number): string => `10.88.0.${index + 1}`
+
 /** The part of a network that its devices depend on. */
 type NetworkDevices = Pick<OverlayNetwork, 'id' | 'subnet' | 'gateway'>
 
@@ -32,6 +35,24 @@ type NetworkDevices = Pick<OverlayNetwork, 'id' | 'subnet' | 'gateway'>
 export function shellIn({ prefix }: LanHost, script: string): string {
   const [file, ...args] = [...prefix, 'sh', '-ec', script]
   return execFileSync(file, args, { encoding: 'utf8', timeout: 60_000 })
+}
+
+/** The parts of a route table that publish `port` for one task of `node`, which listens at `target`. */
+export function publishedPort(port: number, node: OverlayNode, target: string) {
+  const task = { task: 'server', generation: 1 }
+  const listener = {
+    protocol: 'tcp' as const,
+    port,
+    serviceId: 'server',
+    serviceName: 'server',
+    options: defaultIngressOptions,
+    endpoints: [{ ...task, node: node.identity.nodeId, targetPort: port, preferred: true }],
+  }
+  const localTasks = [{ ...task, draining: false, targets: { [port]: target } }]
+  return {
+    onNode: { listeners: [listener], localTasks },
+    elsewhere: { listeners: [listener], localTasks: [] },
+  }
 }
 
 /** One machine with its ingress process. */
@@ -148,6 +169,12 @@ export class OverlayNode {
     )
   }
 
+  /** Joins the network's bridge to that of another node by plain VXLAN, as Swarm does. */
+  addVxlan({ id }: NetworkDevices, other: OverlayNode): void {
+    const vxlan = `type vxlan id 1 dstport 4789 remote ${other.address}`
+    shellIn(this.host, `ip link add vx0 master ${bridgeDevice(id)} mtu 1450 up ${vxlan}`)
+  }
+
   /** The number of queues that are attached to a network's TAP device. */
   tapQueues({ id }: NetworkDevices): number {
     return Number(
@@ -174,18 +201,30 @@ export class OverlayLan implements AsyncDisposable {
     this.nodes = nodes
   }
 
-  static async create(label: string, size: number): Promise<OverlayLan> {
+  static create(label: string, size: number): Promise<OverlayLan> {
+    const addresses = Array.from({ length: size }, (_, at) => [nodeAddress(at)])
+    return OverlayLan.on(new Lan(label, addresses))
+  }
+
+  /** Uses a LAN whose hosts have the addresses of `nodeAddress`. */
+  static async on(lan: Lan): Promise<OverlayLan> {
     const cluster = new TestCluster()
-    const addresses = Array.from({ length: size }, (_, at) => `10.88.0.${at + 1}`)
-    const lan = new Lan(
-      label,
-      addresses.map((address) => [address]),
-    )
     const nodes: OverlayNode[] = []
     for (const [at, host] of lan.hosts.entries()) {
-      nodes.push(new OverlayNode(host, addresses[at] ?? '', await cluster.member()))
+      nodes.push(new OverlayNode(host, nodeAddress(at), await cluster.member()))
     }
     return new OverlayLan(cluster, lan, nodes)
+  }
+
+  /** Limits the rate towards each node in the switch, such as `100mbit`, with a queue of 20 ms. */
+  shape(rate: string): Disposable {
+    const tc = (action: string, qdisc = ''): void => {
+      const ports = this.nodes.map((_, at) => `port${at + 2}`)
+      for (const port of ports)
+        shellIn(this.lan.wire, `tc qdisc ${action} dev ${port} root ${qdisc}`)
+    }
+    tc('add', `tbf rate ${rate} burst 32kb latency 20ms`)
+    return { [Symbol.dispose]: () => tc('del') }
   }
 
   /** Creates a namespace with one address on a node's bridge. */

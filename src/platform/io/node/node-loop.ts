@@ -11,6 +11,7 @@ import {
   normalizeAddress,
   type AcceptTarget,
   type Address,
+  type CongestionState,
   type Conn,
   type ConnectionHandler,
   type ListenerHandler,
@@ -27,7 +28,7 @@ import { SlabTable } from '../slab-table.ts'
 import { tapBuffer, TapReader, type TapHandler } from '../tap-reader.ts'
 import { NodeConnection, type NodeConnectionHost } from './node-connection.ts'
 import { NodeListeners, type ConnectionHandoff } from './node-listeners.ts'
-import { openTransparent } from './node-socket.ts'
+import { nativeSockets, openTransparent } from './node-socket.ts'
 import { ReadBufferPool } from './read-buffer-pool.ts'
 import {
   attachReader,
@@ -212,6 +213,14 @@ export class NodeLoop implements Loop {
 
   ackedBytes(conn: Conn): number {
     return this.#connections.find(conn)?.ackedBytes ?? 0
+  }
+
+  congestionState(conn: Conn): CongestionState | null {
+    return nativeSockets()?.congestionState(this.#connections.find(conn)?.fd ?? -1) ?? null
+  }
+
+  limitUnsent(conn: Conn, bytes: number): void {
+    nativeSockets()?.limitUnsent(this.#connections.find(conn)?.fd ?? -1, bytes)
   }
 
   get openSockets(): number {

@@ -49,6 +49,8 @@ export class RingConnection implements OpTarget {
   /** TCP_NODELAY has not been set yet. */
   isNagleOn = false
   hasSent = false
+  /** See `Loop.limitUnsent`. */
+  isUnsentLimited = false
   /** A poll for POLLOUT is pending, after a connect or a full socket buffer. */
   isAwaitingWritable = false
   isDrainAwaited = false

@@ -20,6 +20,7 @@ import {
   normalizeAddress,
   type AcceptTarget,
   type Address,
+  type CongestionState,
   type Conn,
   type ConnectionHandler,
   type ListenerHandler,
@@ -255,6 +256,17 @@ export class RingLoop implements Loop, RingEvents {
 
   ackedBytes(conn: Conn): number {
     return this.#sockets.ackedBytes(this.#connections.find(conn)?.fd ?? -1)
+  }
+
+  congestionState(conn: Conn): CongestionState | null {
+    return this.#sockets.congestionState(this.#connections.find(conn)?.fd ?? -1)
+  }
+
+  limitUnsent(conn: Conn, bytes: number): void {
+    const connection = this.#connections.find(conn)
+    if (connection === null) return
+    connection.isUnsentLimited = true
+    this.#sockets.limitUnsent(connection.fd, bytes)
   }
 
   get openSockets(): number {

@@ -2,6 +2,7 @@ import { Fifo } from '#mesh/base/fifo.ts'
 import { slabBytes } from '../../kernel/arena.ts'
 import { wouldBlock } from '../../kernel/syscalls.ts'
 import type { IovecBuilder } from '../../kernel/uring/iovec-builder.ts'
+import { MSG_EOR, MSG_MORE } from '../../kernel/uring/opcodes.ts'
 import type { Slab } from '../loop.ts'
 import type { SliceQueue } from '../slice-queue.ts'
 import type { RingConnection } from './ring-connection.ts'
@@ -128,7 +129,10 @@ export class Sender {
     this.#sending[this.#sendingCount] = connection
     this.#sendingCount += 1
     const isLast = connection.sendingBytes === connection.sendQueue.bytes
-    this.#deps.ring.send(connection, isLast && connection.isFinPending)
+    // The last bytes share a segment with the FIN.
+    const more = isLast && connection.isFinPending ? MSG_MORE : 0
+    // The kernel checks its limit only for a new buffer, and would append up to 64 KiB to this one.
+    this.#deps.ring.send(connection, connection.isUnsentLimited ? more | MSG_EOR : more)
     this.#deps.scheduler.requestIteration()
   }
 

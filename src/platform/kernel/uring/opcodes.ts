@@ -32,4 +32,5 @@ export const POLLRDHUP = 0x2000
 
 /** `MSG_DONTWAIT | MSG_NOSIGNAL | MSG_WAITALL`. A partial send counts as failed and posts a CQE. */
 export const sendFlags = 0x4140
+export const MSG_EOR = 0x80
 export const MSG_MORE = 0x8000

@@ -22,7 +22,6 @@ import {
   IORING_RECVSEND_POLL_FIRST,
   IOSQE_BUFFER_SELECT,
   IOSQE_CQE_SKIP_SUCCESS,
-  MSG_MORE,
   POLLIN,
   POLLOUT,
   POLLRDHUP,
@@ -173,9 +172,9 @@ export class Ring {
    * full. A small send that succeeds posts no CQE: it is complete once `isSubmitted` is true. A
    * large one always does, because more data usually follows and needs another iteration.
    *
-   * @param isFinNext - Sets MSG_MORE, so that the last bytes share a segment with the FIN.
+   * @param flags - Further flags of send(2).
    */
-  send(target: OpTarget, isFinNext = false): void {
+  send(target: OpTarget, flags = 0): void {
     const { count, bytes } = this.iovecs
     assert(count > 0, 'the send has at least one slice')
     const skipSuccess = bytes < largeSendBytes ? IOSQE_CQE_SKIP_SUCCESS : 0
@@ -183,7 +182,7 @@ export class Ring {
     const sqe = this.#pushSqe(word | skipSuccess, target, opKind.send)
     this.iovecs.finish(this.#sqes, sqe + 4)
     this.#sqes[sqe + 6] = count === 1 ? bytes : 1
-    this.#sqes[sqe + 7] = isFinNext ? sendFlags | MSG_MORE : sendFlags
+    this.#sqes[sqe + 7] = sendFlags | flags
   }
 
   /** Waits until a connect succeeds or fails. `onWritable` receives the poll events. */

@@ -6,6 +6,7 @@ import { SeededRandom } from '#mesh/base/random.ts'
 import { NodeLoop } from '#platform/io/node/node-loop.ts'
 import type { Lane } from '#ingress/overlay/lane.ts'
 import { Overlay } from '#ingress/overlay/overlay.ts'
+import { flowHash } from '#ingress/overlay/packet.ts'
 import { PeerLanes } from '#ingress/overlay/peer-lanes.ts'
 import { FakeClock } from '#test/support/fakes/fake-clock.ts'
 import {
@@ -27,7 +28,14 @@ const request = (port: number, text = ''): Buffer =>
 const response = (port: number): Buffer =>
   peerFrame(network.id, { from: '10.60.0.3', to: '10.60.0.2', body: udpDatagram(80, port) })
 
+const pinOf = (frame: Buffer): Buffer => {
+  const hash = flowHash(frame, 0)
+  return withHeader(Buffer.from([hash >> 8, hash & 0xff]), 4)
+}
+const fullSize = request(1, 'x'.repeat(1400))
+
 class FakeChannel {
+  writeBudgetBytes = 512 * 1024
   readonly writes: Buffer[] = []
   isDestroyed = false
 
@@ -107,13 +115,103 @@ test('has one write in flight, and drops beyond a bounded queue', () => {
   const large = request(1, 'x'.repeat(60_000))
   send(large)
   endIteration()
-  assert.equal(Array.from({ length: 100 }, () => send(large)).filter(Boolean).length, 8)
+  assert.equal(Array.from({ length: 100 }, () => send(large)).filter(Boolean).length, 9)
   endIteration()
   assert.equal(channel.writes.length, 1)
   lane.onWritten()
-  assert.equal(channel.writes[1]?.length, 8 * withHeader(large).length)
+  assert.equal(channel.writes[1]?.length, 9 * withHeader(large).length)
   assert.ok(send(large))
 })
+
+test('bounds the queue of a slow lane in time, and still takes small packets', () => {
+  const { send, open, endIteration, clock } = setUp()
+  const { lane, channel } = open()
+  channel.writeBudgetBytes = 4096
+  let [accepted, written] = [0, 0]
+  // The source offers twice the 430 kB/s that leave.
+  for (let round = 0; round < 500; round++) {
+    for (let count = 0; count < 6; count++) accepted += Number(send(fullSize))
+    endIteration()
+    clock.advance(10)
+    lane.onWritten()
+    for (const write of channel.writes.splice(0)) written += write.length
+  }
+  const queuedMs = ((accepted * withHeader(fullSize).length - written) / written) * 5000
+  assert.ok(queuedMs > 50 && queuedMs < 150, `${queuedMs} ms`)
+  while (send(fullSize));
+  assert.ok(send(request(1, 'small')))
+})
+
+test('moves the flow that fills the queue to a bulk lane, and back when it is sparse', () => {
+  const { send, open, endIteration, dials, lastDial, tick } = setUp()
+  const { lane, channel } = open()
+  channel.writeBudgetBytes = 4096
+  for (let count = 0; count < 30; count++) send(fullSize)
+  endIteration()
+  assert.equal(dials.length, 2)
+  const bulk = lastDial()
+  const writesOf = (action: () => void): Buffer[] => {
+    action()
+    for (let count = 0; count < 20; count++) {
+      endIteration()
+      lane.onWritten()
+      bulk.lane.onWritten()
+    }
+    return [channel, bulk.channel].map(({ writes }) => Buffer.concat(writes.splice(0)))
+  }
+  const none = Buffer.alloc(0)
+  const [small, pin] = [request(1, 'small'), pinOf(fullSize)]
+  writesOf(() => {})
+  assert.deepEqual(
+    writesOf(() => bulk.lane.onOpen({ notAfterMs: never })),
+    [none, pin],
+  )
+  assert.deepEqual(
+    writesOf(() => send(small)),
+    [withHeader(small), none],
+    'not before a reply',
+  )
+  bulk.lane.onBytes(keepalive)
+  assert.deepEqual(
+    writesOf(() => send(small)),
+    [none, withHeader(small)],
+  )
+  for (const [packets, isPinned] of [
+    [0, true],
+    [10, true],
+    [1, false],
+  ] as const) {
+    writesOf(() => Array.from({ length: packets }, () => send(fullSize)))
+    assert.equal(writesOf(tick)[1]?.includes(pin), isPinned)
+  }
+  assert.deepEqual(
+    writesOf(() => send(small)),
+    [withHeader(small), none],
+  )
+})
+
+for (const isFollower of [false, true]) {
+  test(`the ${isFollower ? 'following' : 'choosing'} side obeys a PIN while it is repeated`, () => {
+    const { lanes, send, endIteration, tick } = setUp(isFollower)
+    const channel = new FakeChannel()
+    const lane = lanes.accept(channel, never) ?? assert.fail()
+    const isOnBulkLane = (port: number): boolean => {
+      send(response(port))
+      endIteration()
+      lane.onWritten()
+      lane.onWritten()
+      return Buffer.concat(channel.writes.splice(0)).includes(response(port))
+    }
+    for (let seconds = 0; seconds < 5; seconds++) {
+      lane.onBytes(Buffer.concat([pinOf(request(1)), withHeader(request(1))]))
+      tick()
+    }
+    assert.deepEqual([1, 2, 3].map(isOnBulkLane), [true, false, false])
+    tick()
+    tick()
+    assert.equal(isOnBulkLane(1), false)
+  })
+}
 
 test('counts the packets of a failed dial, backs off, and reports repeated failures', () => {
   const { send, dials, lastDial, events, clock } = setUp()

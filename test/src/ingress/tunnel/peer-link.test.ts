@@ -38,6 +38,7 @@ const noopDialHandler = { onOpen: () => {}, onFailed: () => {} }
 
 /** A channel whose peer answers each PING while `isResponsive` returns true. */
 class FakeChannel implements SecureChannel {
+  readonly writeBudgetBytes = Number.POSITIVE_INFINITY
   readonly handler: ChannelHandler
   readonly #decoder = copyingDecoder((frame) => {
     if (frame.type === frameType.open) this.opens += 1

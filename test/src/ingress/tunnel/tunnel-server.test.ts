@@ -26,6 +26,7 @@ const self = nodeId('0'.repeat(25))
 const peerNode = nodeId('1'.repeat(25))
 
 class FakeChannel implements SecureChannel {
+  readonly writeBudgetBytes = Number.POSITIVE_INFINITY
   readonly #decoder = new FrameDecoder((frame) => this.frameTypes.push(frame.type))
   readonly frameTypes: FrameType[] = []
   isDestroyed = false

@@ -679,11 +679,13 @@ const noopTunnelHandler: TunnelHandler = {
   onPong: () => {},
   onDrain: () => {},
   onDropped: () => {},
+  onBulkNeeded: () => {},
   onClosed: () => {},
 }
 
 /** Delivers each write to the other tunnel of a pair. */
 class PairedChannel implements SecureChannel {
+  readonly writeBudgetBytes = Number.POSITIVE_INFINITY
   readonly #local: () => Tunnel
   readonly #remote: () => Tunnel
 
@@ -708,6 +710,7 @@ class PairedChannel implements SecureChannel {
 
 /** Records writes and never completes them. The test calls `Tunnel.onWritten`. */
 class ManualChannel implements SecureChannel {
+  readonly writeBudgetBytes = Number.POSITIVE_INFINITY
   readonly writes: Uint8Array[] = []
   isDestroyed = false
   isPaused = false

@@ -1,0 +1,104 @@
+// Gives a tunnel its bulk connection. Both must end in the same worker thread of the peer, but the
+// kernel chooses the thread. So the dialling side opens several at once, and keeps one:
+//
+// 1. The accepting side sends NEED_BULK on the tunnel, unless the dialling side has the need itself.
+// 2. The dialling side sends ATTACH with a random token on the tunnel, and on each new connection.
+// 3. A thread that has the tunnel with that token answers with PING. Any other closes the connection.
+
+import { randomBytes } from 'node:crypto'
+import type { NodeId } from '#mesh/base/ids.ts'
+import type { ChannelHandler, SecureChannel } from '../tls/secure-channel.ts'
+import { BulkConnection, type BulkConnectionDeps, type BulkOwner } from './bulk-connection.ts'
+import {
+  bulkTokenBytes,
+  encodeTunnelFrame,
+  frameType,
+  payloadOf,
+  type Frame,
+} from './tunnel-frame.ts'
+import type { Tunnel } from './tunnel.ts'
+
+/** The connections that each round opens. Open ones count in the peer's `ConnectionBalancer`. */
+const roundSizes = [2, 4, 8, 16, 16, 16] as const
+/** The pause after the last round has failed. Bulk streams share the tunnel meanwhile. */
+const retryAfterMs = 10_000
+/** Enough for the largest rounds of several threads. */
+const maxUnattachedPerPeer = 128
+
+/** Dials the bulk connection of one tunnel. */
+export class BulkDialer {
+  readonly #deps: BulkConnectionDeps
+  readonly #connect: (handler: ChannelHandler) => SecureChannel
+  readonly #candidates = new Set<BulkConnection>()
+  #retryAtMs = 0
+
+  constructor(deps: BulkConnectionDeps, connect: (handler: ChannelHandler) => SecureChannel) {
+    this.#deps = deps
+    this.#connect = connect
+  }
+
+  /** Does nothing while it is dialling, or soon after it has given up. */
+  start(tunnel: Tunnel): void {
+    if (this.#candidates.size > 0 || this.#deps.clock.monotonicMs() < this.#retryAtMs) return
+    const attach = encodeTunnelFrame(0, frameType.attach, randomBytes(bulkTokenBytes))
+    this.#dialRound(tunnel, attach, 0)
+    tunnel.sendControl(attach)
+  }
+
+  cancel(): void {
+    const candidates = [...this.#candidates]
+    this.#candidates.clear()
+    for (const candidate of candidates) candidate.close()
+  }
+
+  #dialRound(tunnel: Tunnel, attach: Uint8Array, round: number): void {
+    const size = roundSizes[round] ?? 0
+    if (size === 0) this.#retryAtMs = this.#deps.clock.monotonicMs() + retryAfterMs
+    const owner: BulkOwner = {
+      onOpen: (connection) => connection.sendControl(attach),
+      onFrame: (connection) => {
+        this.#candidates.delete(connection)
+        this.cancel()
+        if (!tunnel.attachBulk(connection)) connection.close()
+      },
+      onClosed: (connection) => {
+        const isLast = this.#candidates.delete(connection) && this.#candidates.size === 0
+        if (isLast) this.#dialRound(tunnel, attach, round + 1)
+      },
+    }
+    for (let count = 0; count < size; count++) {
+      this.#candidates.add(new BulkConnection(this.#deps, owner, this.#connect))
+    }
+  }
+}
+
+/** Holds the bulk connections that peers have dialled, until their ATTACH arrives. */
+export class BulkAcceptor implements BulkOwner {
+  readonly #findTunnel: (peer: NodeId, token: Uint8Array) => Tunnel | undefined
+  readonly #unattached = new Map<BulkConnection, NodeId>()
+
+  constructor(findTunnel: (peer: NodeId, token: Uint8Array) => Tunnel | undefined) {
+    this.#findTunnel = findTunnel
+  }
+
+  /** Returns the event handler of the channel, or null if the peer has too many. */
+  accept(channel: SecureChannel, peer: NodeId, deps: BulkConnectionDeps): ChannelHandler | null {
+    const count = [...this.#unattached.values()].filter((other) => other === peer).length
+    if (count >= maxUnattachedPerPeer) return null
+    const connection = new BulkConnection(deps, this, () => channel)
+    this.#unattached.set(connection, peer)
+    return connection
+  }
+
+  onFrame(connection: BulkConnection, frame: Frame): void {
+    const peer = this.#unattached.get(connection)
+    this.#unattached.delete(connection)
+    const isAttach = peer !== undefined && frame.type === frameType.attach
+    const tunnel = isAttach ? this.#findTunnel(peer, payloadOf(frame)) : undefined
+    if (tunnel?.attachBulk(connection) !== true) connection.close()
+  }
+
+  onClosed(connection: BulkConnection): void {
+    this.#unattached.delete(connection)
+  }
+}
