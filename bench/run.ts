@@ -13,6 +13,7 @@ import { measureIdleConnections } from './idle-connections.ts'
 import { measureIdle } from './idle.ts'
 import { measureIngress } from './ingress.ts'
 import { missingPrograms } from './ingress/programs.ts'
+import { measureLink } from './link/measure-link.ts'
 import { measureLostDaemon, measureLostNode, measureSilentNode } from './lost-node.ts'
 import { measureOpenLoop } from './open-loop.ts'
 import { measureOverlay } from './overlay.ts'
@@ -47,6 +48,7 @@ const benchmarks: Readonly<Record<string, (options: BenchOptions) => Promise<Res
   'open-loop': (options) => measureOpenLoop({ rounds: 7, seconds: 2, warmSeconds: 5, ...options }),
   'idle-connections': (options) => measureIdleConnections({ rounds: 7, ...options }),
   overlay: (options) => measureOverlay({ rounds: 5, seconds: 2, warmSeconds: 2, ...options }),
+  link: (options) => measureLink({ seconds: 40, ...options }),
   scale: (options) => measureLoad({ services: 2000, ...options }),
   // In this order, or the passes would pay for collecting the 100,000 tasks of `scale-change`.
   'scale-scheduling': () => measureScheduling(),

@@ -9,6 +9,8 @@ const packages = {
   wrk: 'wrk',
   h2load: 'nghttp2-client',
   iperf3: 'iperf3',
+  vde_switch: 'vde-switch',
+  wirefilter: 'vde-wirefilter',
   haproxy: 'haproxy',
   caddy: 'caddy',
   pgbench: 'postgresql',
@@ -34,6 +36,7 @@ const peers: readonly Program[] = ['haproxy', 'caddy', 'nginx stream module']
 const peersByBench: Readonly<Record<string, readonly Program[]>> = {
   edge: ['haproxy'],
   overlay: [],
+  link: [],
   volume: [],
 }
 
@@ -45,6 +48,7 @@ const required: Readonly<Record<string, readonly Program[]>> = {
   'open-loop': ['nginx', 'h2load'],
   'idle-connections': ['nginx'],
   overlay: ['nginx', 'wrk', 'iperf3'],
+  link: ['vde_switch', 'wirefilter'],
   volume: ['pgbench', 'rsync'],
 }
 
