@@ -28,6 +28,38 @@ const staticEntries = staticTable.map(([name, value]): TableEntry => {
   return { bytes, from: 0, nameLength: name.length, lineLength: bytes.length, kind }
 })
 
+/**
+ * Joins the copies of table entries that lie next to each other. A client usually refers to its fields
+ * in the order in which it has added them, so most of a request takes one copy.
+ */
+class PendingCopy {
+  #source: Uint8Array | null = null
+  #from = 0
+  #to = 0
+  #targetFrom = 0
+
+  /** Adds an entry whose line is to follow the previous one, at the end of `fields`. */
+  add({ bytes, from, lineLength }: TableEntry, fields: DecodedFields): void {
+    if (bytes !== this.#source || from !== this.#to) {
+      this.flush(fields)
+      this.#source = bytes
+      this.#from = from
+      this.#targetFrom = fields.length
+    }
+    this.#to = from + lineLength
+  }
+
+  /** Call this before the table changes, and before anything else is written to `fields`. */
+  flush({ bytes }: DecodedFields): void {
+    if (this.#source === null) return
+    copyBytes(this.#source, this.#from, this.#to, bytes, this.#targetFrom)
+    this.#source = null
+  }
+}
+
+/** The thread's only one. It is empty between blocks. */
+const pendingCopy = new PendingCopy()
+
 /** Decodes the blocks that one peer sends (RFC 7541 §6). */
 export class HpackDecoder {
   readonly #table = new DynamicTable()
@@ -50,7 +82,13 @@ export class HpackDecoder {
       if (maxBytes < 0 || maxBytes > defaultTableBytes) return false
       this.#table.resize(maxBytes)
     }
-    while (this.#at < to) {
+    const isValid = this.#readFields(block, fields)
+    pendingCopy.flush(fields)
+    return isValid
+  }
+
+  #readFields(block: Uint8Array, fields: DecodedFields): boolean {
+    while (this.#at < this.#to) {
       const first = block[this.#at] ?? 0
       // A size update is valid only at the start of a block (§4.2).
       if ((first & 0xe0) === 0x20) return false
@@ -67,12 +105,13 @@ export class HpackDecoder {
     const entry = this.#entryAt(this.#readInteger(block, 0x7f))
     if (entry === undefined) return false
     if (fields.isTooLarge) return true
-    copyBytes(entry.bytes, entry.from, entry.from + entry.lineLength, fields.bytes, fields.length)
+    pendingCopy.add(entry, fields)
     fields.add(entry.kind, entry.nameLength, entry.lineLength)
     return true
   }
 
   #readLiteral(block: Uint8Array, fields: DecodedFields, isAddedToTable: boolean): boolean {
+    pendingCopy.flush(fields)
     const { bytes, length: from } = fields
     const index = this.#readInteger(block, isAddedToTable ? 0x3f : 0x0f)
     const nameTo =
