@@ -67,10 +67,11 @@ test(`${rounds} rounds on a manager and a worker hold no more than 100`, async (
   }
 })
 
-const engineRounds = Math.ceil(rounds / 5)
+/** A round with containers takes ten times as long. */
+const engineRounds = Math.ceil(rounds / 10)
 
 test(
-  `${engineRounds} rounds on a Docker engine hold no more than 20, and leave no rules`,
+  `${engineRounds} rounds on a Docker engine hold no more than 8, and leave no rules`,
   { skip: swarmUnavailable() ?? false },
   async (t) => {
     const net = '198.18.93'
@@ -100,7 +101,7 @@ test(
       assert.doesNotMatch(await engine.docker('network', 'ls'), /round-/)
       return countKernelObjects(engine.prefix)
     }
-    await soak.runTo(20)
+    await soak.runTo(8)
     const objects = await eventually(countObjects)
     const before = await meter.measure([manager])
     await soak.runTo(engineRounds)
