@@ -32,8 +32,11 @@ export async function runRound(target: RoundTarget, round: number): Promise<void
   await api.createService(specOf(1))
   await waitUntilServed(target, name, port)
   await api.updateService(await api.service(name), specOf(2))
-  const isUpdated = async (): Promise<boolean> =>
-    (await api.service(name)).UpdateStatus?.State === 'completed'
+  const isUpdated = async (): Promise<boolean> => {
+    const { UpdateStatus } = await api.service(name)
+    assert.equal(UpdateStatus?.State, 'completed', JSON.stringify(UpdateStatus))
+    return true
+  }
   await waitFor(`${name} is updated`, isUpdated, timeoutMs)
   await waitUntilServed(target, name, port)
   assert.match(await api.call('GET', `/services/${name}/logs?stdout=1`), /version 2/)
@@ -86,7 +89,8 @@ function serviceSpec(
       ...(networks && { Networks: [{ Target: networks }] }),
     },
     Mode: { Replicated: { Replicas: replicas } },
-    UpdateConfig: { Parallelism: 0, Monitor: 1e8, Order: 'start-first' },
+    // A host process fails if another takes its free port first. It is then restarted.
+    UpdateConfig: { Parallelism: 0, Monitor: 1e8, Order: 'start-first', FailureAction: 'continue' },
     EndpointSpec: { Ports: [{ TargetPort: 80, PublishedPort: port }] },
   }
 }
