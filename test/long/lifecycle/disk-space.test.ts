@@ -203,7 +203,7 @@ describe('disk space on real engines', { skip: enginesUnavailable() }, () => {
     await removeAndWait(fixture, 'stopped')
   })
 
-  test('a node under pressure says so, and gets only tasks that fit nowhere else', async (t) => {
+  test('a node under pressure says so, and gets only tasks that fit nowhere else', async () => {
     await ok(n1, 'node', 'prune')
     {
       using fillers = new DisposableStack()
@@ -219,7 +219,6 @@ describe('disk space on real engines', { skip: enginesUnavailable() }, () => {
       await createService(fixture, 'pinned', ['--constraint', 'node.hostname==n3'])
       await waitForSpread(fixture, 'pinned', [0, 0, 1])
       const { stdout } = await n1.daemon.meshctl('doctor')
-      t.diagnostic(stdout)
       assert.match(stdout, /: n3: the disk of \S+ (?:is nearly out of space|has only \d+ of)/)
     }
     await waitForStatus('Ready')
