@@ -11,6 +11,7 @@ import { formatResult, isMissed, type Result } from './result.ts'
 import { measureGrowth } from './growth.ts'
 import { measureIdleConnections } from './idle-connections.ts'
 import { measureIdle } from './idle.ts'
+import { measureImage } from './image.ts'
 import { measureIngress } from './ingress.ts'
 import { missingPrograms } from './ingress/programs.ts'
 import { measureLink } from './link/measure-link.ts'
@@ -54,6 +55,7 @@ const benchmarks: Readonly<Record<string, (options: BenchOptions) => Promise<Res
   'scale-scheduling': () => measureScheduling(),
   'scale-change': measureChangeCost,
   stack: (options) => measureStack({ rounds: 5, ...options }),
+  image: (options) => measureImage({ rounds: 5, megabytes: 200, ...options }),
   volume: (options) => measureVolume({ rounds: 1, megabytes: 1000, ...options }),
 }
 

@@ -34,6 +34,8 @@ import { doctorHandlers } from './doctor/handlers.ts'
 import { inspectEdge, updateEdge } from './edge/edge-settings.ts'
 import { listRoutes } from './edge/route-list.ts'
 import { streamEvents } from './events/events.ts'
+import { listImages, removeImage } from './images/images.ts'
+import { pushImage, uploadBlob, validatePush } from './images/push.ts'
 import { serviceLogs, taskLogs } from './logs/logs.ts'
 import { nodeLogs } from './logs/node-logs.ts'
 import { listIngress, reportIngress } from './metrics/ingress-status.ts'
@@ -173,6 +175,11 @@ const table: readonly Row[] = [
   ['POST', '/mesh/notifications/receivers', 'admin', 'audit', addReceiver],
   ['DELETE', '/mesh/notifications/receivers/{}', 'admin', 'audit', removeReceiver],
   ['POST', '/mesh/notifications/receivers/{}/test', 'admin', 'audit', testReceiver],
+  ['GET', '/mesh/images', 'reader', 'no-audit', listImages],
+  ['POST', '/mesh/images/validate', 'deployer', 'no-audit', validatePush],
+  ['POST', '/mesh/image-blobs/{}', 'deployer', 'audit', uploadBlob],
+  ['POST', '/mesh/images/{*}/push', 'deployer', 'audit', pushImage],
+  ['DELETE', '/mesh/images/{*}', 'deployer', 'audit', removeImage],
   ['GET', '/metrics', 'reader', 'no-audit', getMetrics],
   ['GET', '/mesh/snapshot', 'admin', 'audit', saveSnapshot],
   ['POST', '/mesh/snapshot', 'admin', 'audit', restoreSnapshot],

@@ -19,6 +19,7 @@ import { inheritedFlags, saveSettings, settingWarnings } from './config/saved-se
 import { serveBackupStore } from '#node/backup/store.ts'
 import { DockerdSettingsReader } from '#node/containers/dockerd-settings.ts'
 import { StandaloneContainers } from '#node/containers/standalone/standalone-containers.ts'
+import { startImages } from '#node/images/start-images.ts'
 import { IngressSupervisor } from '#node/ingress-control/ingress-supervisor.ts'
 import { chooseIngressUser, type IngressUser } from '#node/ingress-control/ingress-user.ts'
 import { stopIngresses } from '#node/ingress-control/predecessors.ts'
@@ -289,7 +290,9 @@ async function runNode(run: NodeRun, daemon: DaemonParts): Promise<StopRequest['
   const { controlAddress } = describeNode()
   const streams = createStreams(node, store)
   const pausedForBackup = new Set<string>()
-  const parts = { config, runtime, node, store, ingress, streams, pausedForBackup, log }
+  const images = startImages(config.dataDir, { node, store, streams, disk, log })
+  scope.use(shutdown.withDeadline('images', images))
+  const parts = { config, runtime, node, store, ingress, streams, images, pausedForBackup, log }
   const catalog = () => store.view.catalog
   scope.use(serveBackupStore({ streams, catalog, dataDir: config.dataDir, log }))
   const agent = await startAgent({

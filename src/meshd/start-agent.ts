@@ -35,6 +35,7 @@ import { systemClock as clock } from '#platform/runtime/system-clock.ts'
 import { feedAgent, feedCertificate } from '#node/state/agent-feed.ts'
 import type { ClusterStore } from '#node/state/cluster-store.ts'
 import type { TableFeed } from '#node/state/table-feed.ts'
+import type { RunningImages } from '#node/images/start-images.ts'
 
 const handOverPeriodMs = 3000
 
@@ -50,6 +51,7 @@ export interface StartAgentOptions {
   readonly ingress: IngressSupervisor
   readonly ingressUser: IngressUser | null
   readonly tables: TableFeed
+  readonly images: RunningImages
   readonly dockerd: DockerdSettingsReader
   readonly pausedForBackup: ReadonlySet<string>
   readonly log: Log
@@ -219,6 +221,7 @@ function createEngine(
       pausedForBackup,
       dockerd,
       pulls,
+      pushed: options.images.pushed,
       relay: new SocketRelay(config, clock),
     },
   )

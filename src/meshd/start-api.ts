@@ -29,6 +29,7 @@ import { productVersion } from '#platform/runtime/paths.ts'
 import { systemClock as clock } from '#platform/runtime/system-clock.ts'
 import { systemRandom as random } from '#platform/runtime/system-random.ts'
 import type { ClusterStore } from '#node/state/cluster-store.ts'
+import type { RunningImages } from '#node/images/start-images.ts'
 
 /** The running parts of the daemon that the API reads and controls. */
 export interface StartApiOptions {
@@ -49,6 +50,7 @@ export interface StartApiOptions {
   readonly eventLoopDelayMs: () => number
   readonly ingress: IngressSupervisor
   readonly streams: NodeStreams
+  readonly images: RunningImages
   readonly log: Log
 }
 
@@ -86,6 +88,7 @@ export async function startApi(
     taskLogs: options.taskLogs,
     taskAccess: options.taskAccess,
     openRepository: options.openRepository,
+    blobs: options.images.blobs,
     version: productVersion,
     get advertiseAddress() {
       return options.advertiseAddr()

@@ -11,6 +11,7 @@ import { copyFault } from '#node/copy/programs.ts'
 import { dockerTransferEngine } from '#node/transfer/transfer-engine.ts'
 import { TransferReceiver } from '#node/transfer/transfer-receiver.ts'
 import { TransferSender } from '#node/transfer/transfer-sender.ts'
+import type { RunningImages } from '#node/images/start-images.ts'
 import { systemClock as clock } from '#platform/runtime/system-clock.ts'
 import type { Config } from './config/config.ts'
 import type { RunningAgent } from './start-agent.ts'
@@ -21,6 +22,7 @@ interface StartTransfersOptions {
   readonly node: MeshNode
   readonly store: ClusterStore
   readonly streams: NodeStreams
+  readonly images: RunningImages
   readonly agent: Pick<RunningAgent, 'refreshVolume' | 'pulls'>
   readonly backups: Pick<RunningBackups, 'openRepository'>
   readonly log: Log
@@ -30,12 +32,13 @@ interface StartTransfersOptions {
 export function startTransfers(options: StartTransfersOptions): AsyncDisposable {
   const { config, node, store, streams } = options
   const log = options.log.child('transfer')
+  const imageDeps = { pulls: options.agent.pulls, pushed: options.images.pushed }
   const context: TransferContext = {
     self: node.self,
     view: () => store.view,
     watchView: (listener) => store.onChange(listener),
     streams,
-    engine: dockerTransferEngine(config.dockerSocket, { clock, log, pulls: options.agent.pulls }),
+    engine: dockerTransferEngine(config.dockerSocket, { clock, log, ...imageDeps }),
     onChanged: options.agent.refreshVolume,
     clock,
     log,

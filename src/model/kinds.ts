@@ -20,6 +20,7 @@ import {
   reduceData,
   reduceEdge,
   reduceEdgeKey,
+  reduceImage,
   reduceNode,
   reduceRepository,
   reduceService,
@@ -80,6 +81,8 @@ const table: Readonly<Record<CatalogKind, Columns>> = {
   'data-name': ['hidden', 'restored', 'no-events', 'unwatched', 'private', 'internal'],
   secret: [unsaved(reduceData), 'restored', dataEvent, 'unwatched', 'bundled', 'audited'],
   config: [unsaved(reduceData), 'restored', dataEvent, 'unwatched', 'bundled', 'audited'],
+  image: [saved(reduceImage), 'added', 'no-events', 'unwatched', 'private', 'audited'],
+  'image-tag': [saved(reduceImage), 'added', 'no-events', 'unwatched', 'private', 'audited'],
   'backup-target': ['hidden', 'added', 'no-events', 'unwatched', 'private', 'audited'],
   'backup-repository': [
     unsaved(reduceRepository),
@@ -143,7 +146,8 @@ export function projectObject(object: StoredObject, viewer: Viewer): StoredObjec
  * other objects only what routing and display need.
  */
 export function project(catalog: CatalogReader, worker: NodeId): StoredObject[] {
-  const grants = catalog.list('task').flatMap((task) => grantsOf(task, worker))
+  const granting = [...catalog.list('task'), ...catalog.list('volume')]
+  const grants = granting.flatMap((object) => grantsOf(object, worker))
   const granted = new Set(grants.map(({ kind, id }) => catalog.get(kind, id)))
   return [...rows.keys()]
     .flatMap((kind) => catalog.list(kind))

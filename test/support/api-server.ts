@@ -12,6 +12,7 @@ import type { ApiDeps, Caller } from '#api/server/deps.ts'
 import { TrafficRecorder } from '#api/recorders/traffic-recorder.ts'
 import { toRepository } from '#node/backup/repository.ts'
 import { Restic } from '#node/backup/restic.ts'
+import { ClusterBlobs } from '#node/images/cluster-blobs.ts'
 import { systemClock } from '#platform/runtime/system-clock.ts'
 import { systemRandom } from '#platform/runtime/system-random.ts'
 import { FakeMesh } from './fakes/fake-mesh.ts'
@@ -54,6 +55,13 @@ export async function startApi(
     random: systemRandom,
     log: silentLog,
   })
+  const blobs = new ClusterBlobs({
+    ...eventDeps,
+    streams: { open: failDial, serve: () => new DisposableStack() },
+    dataDir: directory,
+    random: systemRandom,
+    log: silentLog,
+  })
   const deps: ApiDeps = {
     node: mesh,
     view: mesh.view,
@@ -74,6 +82,7 @@ export async function startApi(
     taskAccess: () => Promise.reject(new Error('this test has no running task')),
     openRepository: (access, signal) =>
       new Restic(toRepository(access, { open: failDial }), { signal }),
+    blobs,
     engine: { runtime: 'process', socketPath: null },
     hostCommands: 'allow',
     version: '0.1.0',

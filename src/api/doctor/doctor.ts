@@ -22,6 +22,7 @@ import { networksOf } from '#model/network.ts'
 import { reportReceivers } from '#model/notify/report.ts'
 import { servicesOf } from '#model/service.ts'
 import type { DoctorReport } from '#model/diagnosis/report.ts'
+import { describeImages } from '#model/images/report.ts'
 import { loadCountsSchema } from '#wire/ingress-counts.ts'
 import { examineRoutes } from '../edge/route-list.ts'
 import type { ApiContext } from '../server/api-context.ts'
@@ -179,6 +180,7 @@ async function examine(context: ApiContext): Promise<Examination> {
     schema: responseSchema,
     local: () => observe(context, 0),
   })
+  const images = isManager ? examineImages(context) : undefined
   const quorum = isManager ? hasQuorum(context) : null
   const examined = (await outcomes).map(([{ id, name, role }, outcome]) => {
     const isSelf = id === context.deps.node.self
@@ -213,6 +215,7 @@ async function examine(context: ApiContext): Promise<Examination> {
     networks: networksOf(catalog).flatMap(({ name, isIngress }) => (isIngress ? [] : name)),
     backups: context.isManager ? backupOverviewOf(catalog, nowMs) : null,
     receivers: isManager ? reportReceivers(catalog, context.deps.node.clusterId) : null,
+    images: await images,
     jobs: services.flatMap((service) => {
       const problems = problemsOfJob(catalog, service, nowMs)
       return problems === null ? [] : { name: service.name, problems }
@@ -224,6 +227,12 @@ async function examine(context: ApiContext): Promise<Examination> {
       .filter(({ mode }) => mode.kind === 'global' || ('replicas' in mode && mode.replicas > 0))
       .map(({ name }) => name),
   }
+}
+
+async function examineImages(context: ApiContext): Promise<Examination['images']> {
+  if (context.localView().catalog.list('image').length === 0) return undefined
+  const managers = await context.deps.blobs.inventories()
+  return { images: describeImages(context.localView().catalog, managers), managers }
 }
 
 /** Tries twice, because an ordinary election can fail one read. */

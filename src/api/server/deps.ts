@@ -7,6 +7,7 @@ import type { Restic } from '#node/backup/restic.ts'
 import type { TaskAccess } from '#node/containers/exec/task-access.ts'
 import type { DiskKeeper } from '#node/disk/disk-keeper.ts'
 import type { DiagnosticSources } from '#node/doctor/node-parts.ts'
+import type { ClusterBlobs } from '#node/images/cluster-blobs.ts'
 import type { RepositoryAccess } from '#model/backup/access.ts'
 import type { LogLine, LogQuery } from '#model/container-status.ts'
 import type { ClusterView, IngressPort } from '#model/observed.ts'
@@ -70,6 +71,8 @@ export interface ApiDeps {
   readonly taskAccess: (task: string) => Promise<TaskAccess>
   /** Returns the driver for a backup repository. `signal` interrupts its calls. */
   readonly openRepository: (access: RepositoryAccess, signal: AbortSignal) => Restic
+  /** The blobs of pushed images. */
+  readonly blobs: ClusterBlobs
   readonly version: string
   /** The largest event loop delay in the last minute. */
   readonly eventLoopDelayMs: () => number

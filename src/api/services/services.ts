@@ -42,7 +42,7 @@ import {
   type ServiceDraft,
 } from './service-draft.ts'
 import { serviceSpecSchema } from './service-schema.ts'
-import { specWarnings } from './spec-warnings.ts'
+import { imageWarnings, specWarnings } from './spec-warnings.ts'
 import { volumeWarnings } from './volume-warnings.ts'
 
 const filterKeys = ['id', 'name', 'label', 'mode', 'runtime']
@@ -158,6 +158,7 @@ export async function writeService(
       ? `the update stays paused; \`service update ${service.name}\` without options resumes it`
       : [],
     specWarnings(view, service),
+    imageWarnings(view, service, context.deps.clock.nowMs()),
     volumeWarnings(view, service),
     routeWarnings(view, service),
     trustWarningsOf(context, [

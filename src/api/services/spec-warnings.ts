@@ -4,6 +4,7 @@ import type { ContainerSpec } from '#model/container-spec.ts'
 import { privilegedLabelsIn } from '#model/labels/container-options.ts'
 import type { ClusterView } from '#model/observed.ts'
 import { serviceById, type ServiceView } from '#model/service.ts'
+import { findPushedImage, pushedImageNotice } from '#model/images/image.ts'
 import { isLabelDescriptor } from '#manager/scheduler/spread.ts'
 import { isZeroValue } from '../server/go-input.ts'
 
@@ -24,6 +25,16 @@ export function specWarnings({ catalog }: ClusterView, service: ServiceView): st
     ...listenWarnings(service, serviceById(catalog, service.id)),
     ...containerWarnings(service.body.Spec.TaskTemplate.ContainerSpec),
   ]
+}
+
+/** A pushed image hides the registry's, and may be older than the operator thinks. */
+export function imageWarnings(
+  { catalog }: ClusterView,
+  { template: { image } }: ServiceView,
+  nowMs: number,
+): string[] {
+  const pushed = findPushedImage(catalog, image)
+  return pushed === undefined ? [] : [pushedImageNotice(image, pushed.PushedAt, nowMs)]
 }
 
 function taskWarnings({ body, template }: ServiceView): string[] {

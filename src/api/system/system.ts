@@ -3,7 +3,8 @@ import { formatRfc3339 } from '#model/formats/rfc3339.ts'
 import type { NodeDescription } from '#model/docker.ts'
 import type { ClusterView } from '#model/observed.ts'
 import { tasksOfNode } from '#model/task.ts'
-import type { ApiInfo, ApiVersion, MeshInfo } from '#model/responses/system.ts'
+import type { ApiInfo, ApiVersion, ImageDistribution, MeshInfo } from '#model/responses/system.ts'
+import { findPushedImage, manifestMediaType, manifestOf } from '#model/images/image.ts'
 import { specWarnings } from '../cluster/swarm-spec.ts'
 import { findCluster, renderCluster } from '../cluster/swarm.ts'
 import { mergedInfo, mergedVersion, sendPing } from './system-info.ts'
@@ -175,15 +176,25 @@ const placeholderDescription = (context: ApiContext): NodeDescription => ({
 const builtInImagePattern = /^(?:docker\.io\/)?meshd\/whoami(?::|@|$)/
 
 /**
- * `GET /distribution/{name}/json`: resolves an image's digest through the local engine.
+ * `GET /distribution/{name}/json`: resolves the digest of a pushed image, and that of any other
+ * through the local engine.
  *
  * @throws ApiError 404 without an engine, and for the built-in image, which is in no registry.
  *   Docker's CLI then prints a warning and uses the image by name.
  */
 export async function inspectDistribution(
-  { engine }: ApiContext,
+  context: ApiContext,
   { req, res, reference }: RequestContext,
 ): Promise<void> {
+  const { engine, deps } = context
+  // The push may have gone to another manager. Without a quorum, the local catalog must do.
+  if (deps.node.leader().leader !== null) await context.linearizableView().catch(() => {})
+  const pushed = findPushedImage(context.localView().catalog, reference)
+  if (pushed !== undefined) {
+    const size = manifestOf(pushed).length
+    const Descriptor = { mediaType: manifestMediaType, digest: pushed.Digest, size }
+    return sendJson<ImageDistribution>({ res }, 200, { Descriptor, Platforms: [pushed.Platform] })
+  }
   const isBuiltIn = builtInImagePattern.test(reference)
   if (!isBuiltIn && engine !== null) return engine.forward(req, res)
   throw new ApiError({

@@ -20,6 +20,8 @@ export interface ApiCall {
   readonly body?: unknown
   /** A binary body, in place of `body`. */
   readonly file?: Uint8Array
+  /** A binary body of any size, in place of `body`. An error of the stream fails the call. */
+  readonly upload?: Readable
   /** Omits the version prefix, so that an engine of any age answers in its own version. */
   readonly isUnversioned?: boolean
   /** The value of the `X-Registry-Auth` header. */
@@ -168,8 +170,17 @@ export class HttpClient implements Disposable {
     })
     req.on('error', fail)
     req.on('timeout', () => req.destroy(timeoutError(timeoutMs)))
-    req.end(body)
-    return promise
+    if (call.upload === undefined) {
+      req.end(body)
+      return promise
+    }
+    call.upload.once('error', reject).pipe(req)
+    // The daemon may refuse before it has read everything.
+    return promise.finally(() => {
+      if (req.writableFinished) return
+      req.off('error', fail).on('error', () => {})
+      req.destroy()
+    })
   }
 }
 

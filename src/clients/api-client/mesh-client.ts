@@ -13,6 +13,7 @@ import { BackupClient } from './backup-client.ts'
 import type { DaemonAddress } from './daemon-address.ts'
 import { DoctorClient } from './doctor-client.ts'
 import { HttpClient } from './http-client.ts'
+import { ImageClient } from './image-client.ts'
 import { NotifyClient } from './notify-client.ts'
 import { RecoveryClient } from './recovery-client.ts'
 import { VolumeClient } from './volume-client.ts'
@@ -85,6 +86,10 @@ export class MeshClient implements Disposable {
 
   get doctor(): DoctorClient {
     return new DoctorClient(this.#http)
+  }
+
+  get images(): ImageClient {
+    return new ImageClient(this.#http)
   }
 
   get notifications(): NotifyClient {

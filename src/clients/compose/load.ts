@@ -30,6 +30,8 @@ export interface LoadOptions {
   readonly profiles?: readonly string[] | undefined
   readonly isSwarmCompatible?: boolean
   readonly skipsInterpolation?: boolean
+  /** Whether the `build` keys take effect. */
+  readonly builds?: boolean
 }
 
 /** Loads a project. Returns null if it has errors, which are then in `diagnostics`. */
@@ -84,6 +86,7 @@ class ProjectLoader {
       extensions,
       scope,
       shell: shell.lookup,
+      builds: this.#options.builds ?? false,
       readFile,
     })
   }

@@ -43,6 +43,7 @@ interface ProjectContext {
   /** The variables without those of `.env`. */
   readonly shell: VariableLookup
   readonly readFile: ReadFile
+  readonly builds: boolean
 }
 
 const resourceKinds = ['networks', 'volumes', 'secrets', 'configs'] as const
@@ -66,7 +67,9 @@ export function finishProject(model: ComposeFile, context: ProjectContext): Comp
     name,
     directory: scope.directory,
     isSwarmCompatible: scope.isSwarmCompatible,
-    services: Object.fromEntries(active.map(([key, each]) => [key, finishService(each, context)])),
+    services: Object.fromEntries(
+      active.map(([key, each]) => [key, finishService(withImage(each, key, context), context)]),
+    ),
     networks: named<ComposeNetwork>('networks', { default: {}, ...model.networks }),
     volumes: named('volumes', model.volumes),
     secrets: named('secrets', model.secrets),
@@ -77,8 +80,18 @@ export function finishProject(model: ComposeFile, context: ProjectContext): Comp
     checkReferences(service, project, scope.diagnostics)
     checkDependencies(service, project, model, scope.diagnostics)
   }
-  warnOfIgnoredKeys({ ...model, ...project, extensions: null }, scope.diagnostics)
+  const services = Object.values(project.services).map((service) => {
+    const { build: _, ...rest } = service
+    return context.builds ? rest : service
+  })
+  warnOfIgnoredKeys({ ...model, ...project, services, extensions: null }, scope.diagnostics)
   return project
+}
+
+/** As in Compose, an image that is built and has no name gets that of its service. */
+function withImage(service: ComposeService, key: string, context: ProjectContext): ComposeService {
+  if (!context.builds || service.build === undefined || service.image) return service
+  return { ...service, image: `${context.name}-${key}`.toLowerCase() }
 }
 
 function withName<T extends ComposeVolume>(entry: T, key: string, project: string) {

@@ -15,6 +15,7 @@ const commandModules: readonly CommandModule[] = [
   [['node'], async () => (await import('./node/commands.ts')).addNodeCommands],
   [['service'], async () => (await import('./service/commands.ts')).addServiceCommands],
   [['stack'], async () => (await import('./stack/commands.ts')).addStackCommands],
+  [['image'], async () => (await import('./image/commands.ts')).addImageCommands],
   [['network'], async () => (await import('./network/commands.ts')).addNetworkCommands],
   [['volume'], async () => (await import('./volume/commands.ts')).addVolumeCommands],
   [['backup'], async () => (await import('./backup/commands.ts')).addBackupCommands],

@@ -348,7 +348,8 @@ export class Lifecycle implements AsyncDisposable {
     const { disk, config } = this.#deps
     await clearNodeState(disk)
     await disk.erase()
-    await rm(join(config.dataDir, 'events'), { recursive: true, force: true })
+    for (const folder of ['events', 'images'])
+      await rm(join(config.dataDir, folder), { recursive: true, force: true })
     this.#wasLocked = false
   }
 }

@@ -11,12 +11,34 @@ import { dataView } from '../secrets/data-object.ts'
 import { referencesOf } from '../secrets/data-reference.ts'
 import { imageKeysOf } from '../service.ts'
 import { taskView } from '../task.ts'
+import { imageRefOf, type PushedImageRef } from '../formats/image-reference.ts'
 
-/** A worker holds a secret or config only while it runs, or is about to run, a task with it. */
-export function grantsOf(object: StoredObject, worker: NodeId): readonly ObjectRef[] {
+/** A worker holds a secret, config or image only while it runs, or is about to run, a task with it. */
+export const grantsOf = (object: StoredObject, worker: NodeId): readonly ObjectRef[] => [
+  ...dataGrantsOf(object, worker),
+  ...imageGrantsOf(object, worker),
+]
+
+function dataGrantsOf(object: StoredObject, worker: NodeId): readonly ObjectRef[] {
   if (object.kind !== 'task' || typedBody('task', object).NodeID !== worker) return []
   const { isRunnable, hasEnded, spec } = taskView(object)
   return isRunnable && !hasEnded ? referencesOf(spec.settings) : []
+}
+
+/**
+ * The images that a task or a volume lets a worker pull: that of a task which it is to run, and those
+ * of the services that move to it with a volume.
+ */
+export function imageGrantsOf(object: StoredObject, worker: NodeId): PushedImageRef[] {
+  if (object.kind === 'volume') {
+    const { Transfer } = typedBody('volume', object)
+    return Transfer?.To === worker
+      ? (Transfer.Images ?? []).map(({ Image }) => imageRefOf(Image))
+      : []
+  }
+  if (object.kind !== 'task' || typedBody('task', object).NodeID !== worker) return []
+  const { isRunnable, hasEnded, spec } = taskView(object)
+  return isRunnable && !hasEnded ? [imageRefOf(spec.image)] : []
 }
 
 /** Covers what the reducers read beyond their own object: the choice of the edge's nodes. */
@@ -33,6 +55,10 @@ export function reduceData(object: StoredObject, { isGranted }: Viewer): StoredO
   const { Name, Data, Templating } = dataView(object).body.Spec
   return withBody(object, { Spec: { Name, Data, Templating } })
 }
+
+/** Only while a task or a volume grants it; see `grantsOf`. */
+export const reduceImage = (object: StoredObject, viewer: Viewer): StoredObject | undefined =>
+  viewer.isGranted ? object : undefined
 
 /** The node that stores a repository gets the list of its users, but not its password. */
 export function reduceAccess(object: StoredObject, { worker }: Viewer): StoredObject | undefined {

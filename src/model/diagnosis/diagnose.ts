@@ -1,6 +1,7 @@
 import { checkBackups, summarizeBackups } from './backup-rules.ts'
 import { checkCertificates, checkRaft } from './cluster-rules.ts'
 import { checkConfinement, summarizeConfinement } from './confinement-rules.ts'
+import { checkImages, summarizeImages } from './image-rules.ts'
 import { checkJobs } from './job-rules.ts'
 import { checkLoad } from './load-rules.ts'
 import { checkBridgeMtu } from './mtu-rules.ts'
@@ -33,6 +34,7 @@ export function diagnose(examination: Examination): DoctorReport {
       Problems.map((problem) => ({ Check: 'volumes' as const, ...problem })),
     ),
     ...checkTransfers(examination.volumes, examination.nowMs),
+    ...checkImages(examination),
     ...checkJobs(examination),
     ...checkBackups(examination),
     ...(examination.receivers ?? []).flatMap((it) => checkReceiver(it, examination.nowMs)),
@@ -111,6 +113,7 @@ function summarize(examination: Examination): Record<CheckName, Summary> {
       'needs a manager',
       countOf(examination.volumes.length, 'kept volume'),
     ),
+    images: summarizeImages(examination),
     backups: summarizeBackups(examination.backups),
     notifications: summarizeReceivers(examination.receivers),
     disk: [true, onNodes],

@@ -8,6 +8,8 @@ import type { ReceiverReport } from '../notify/report.ts'
 import type { DiskFault, DiskPressure } from '../observed.ts'
 import type { VolumeReport } from '../volumes/report.ts'
 import type { RoutingFault } from './routing-rules.ts'
+import type { ManagerInventory } from '../images/report.ts'
+import type { ApiImage } from '../responses/images.ts'
 
 /** The `error` of a probe that timed out. */
 export const noResponse = 'no response'
@@ -251,6 +253,10 @@ export interface Examination {
   readonly backups: BackupOverview | null
   /** Null on a worker. */
   readonly receivers: readonly ReceiverReport[] | null
+  /** Absent on a worker, and if no image was pushed. */
+  readonly images?:
+    | { readonly images: readonly ApiImage[]; readonly managers: readonly ManagerInventory[] }
+    | undefined
   /** The jobs that are not stopped. */
   readonly jobs: readonly { readonly name: string; readonly problems: JobProblems }[]
 }

@@ -15,6 +15,7 @@ export const checkNames = [
   'routes',
   'networks',
   'volumes',
+  'images',
   'jobs',
   'backups',
   'notifications',

@@ -48,3 +48,21 @@ export function imageName(reference: string): string {
 /** Equal for all references to one digest or image id, and for all spellings of one tag. */
 export const imageKey = (reference: string): number =>
   hash32(/(?:^|@)(?:sha256:)?([0-9a-f]{64})$/.exec(reference)?.[1] ?? imageName(reference))
+
+/** Returns a reference as Docker's CLI submits it: with a tag, and without the default registry. */
+export const normalizeImage = (reference: string): string =>
+  repositoryOf(reference) + (/(?::[^:/@]*)?(?:@.*)?$/.exec(reference)?.[0] || ':latest')
+
+/** Identifies a pushed image in the catalog. */
+export interface PushedImageRef {
+  readonly kind: 'image' | 'image-tag'
+  readonly id: string
+}
+
+/** The object that a reference names, if it was pushed. A digest takes precedence over a tag. */
+export function imageRefOf(reference: string): PushedImageRef {
+  const [name = '', digest] = reference.split('@')
+  return digest === undefined
+    ? { kind: 'image-tag', id: normalizeImage(name) }
+    : { kind: 'image', id: digest }
+}

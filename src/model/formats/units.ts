@@ -61,3 +61,23 @@ export function humanBytes(bytes: number): string {
   }
   return `${Number(value.toPrecision(4))}${units[unit]}`
 }
+
+const second = 1000
+const minute = 60 * second
+const hour = 60 * minute
+const day = 24 * hour
+
+/** Formats a duration approximately, such as `about an hour`. */
+export function humanDuration(ms: number): string {
+  if (ms < second) return 'less than a second'
+  if (ms < 2 * second) return '1 second'
+  if (ms < minute) return `${Math.floor(ms / second)} seconds`
+  if (ms < 2 * minute) return 'about a minute'
+  if (ms < hour) return `${Math.floor(ms / minute)} minutes`
+  if (ms < 1.5 * hour) return 'about an hour'
+  if (ms < 2 * day) return `${Math.round(ms / hour)} hours`
+  if (ms < 14 * day) return `${Math.floor(ms / day)} days`
+  if (ms < 60 * day) return `${Math.floor(ms / (7 * day))} weeks`
+  if (ms < 730 * day) return `${Math.floor(ms / (30 * day))} months`
+  return `${Math.floor(ms / (365 * day))} years`
+}

@@ -77,6 +77,10 @@ export interface ErrorResponse extends ErrorParts {
 
 /** An image's digest and platforms, from the engine's `GET /distribution/{name}/json`. */
 export interface ImageDistribution {
-  readonly Descriptor: { readonly digest: string }
+  readonly Descriptor: {
+    readonly digest: string
+    readonly mediaType?: string
+    readonly size?: number
+  }
   readonly Platforms: readonly { readonly architecture?: string; readonly os?: string }[] | null
 }

@@ -75,6 +75,22 @@ export interface CreateObserver {
   readonly signal: AbortSignal
 }
 
+/** The images that were pushed to the cluster, which an engine gets from this node's daemon. */
+export interface PushedImages {
+  /** Returns null if a spec's image was not pushed. */
+  locate(reference: string): Promise<PushedImageSource | null>
+}
+
+/** How the engine pulls a pushed image. */
+export interface PushedImageSource {
+  /** The reference to pull and to run, with a digest. */
+  readonly local: string
+  /** It must not be logged. */
+  readonly registryAuth: string
+  /** Why the daemon could not serve a blob, which the engine's error does not tell; or null. */
+  readonly failure: () => string | null
+}
+
 /** What an engine reports about itself and its machine, for `node inspect` and the scheduler. */
 export interface EngineDescription {
   readonly version: string

@@ -30,7 +30,7 @@ export interface TransferEngine {
   /** The engine refuses while any container refers to the volume. */
   remove(name: string): Promise<void>
   usersOf(name: string): Promise<readonly VolumeUser[]>
-  pull(image: ImagePullOptions, signal: AbortSignal): Promise<void>
+  pull(image: ImagePullOptions, signal: AbortSignal): Promise<unknown>
 }
 
 /** With `userns-remap`, the data root ends in `UID.GID` of a container's root. Empty without it. */

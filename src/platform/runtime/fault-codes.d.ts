@@ -58,6 +58,7 @@ declare module '#mesh/base/mesh-error.ts' {
       | 'start-failed'
       /** The engine responded with an error. */
       | 'refused'
+    readonly image: 'damaged' | 'no-majority' | 'no-space' | 'unavailable'
     readonly ingress: 'already-running' | 'invalid-trust' | 'not-started' | 'unknown-user'
     readonly 'proxy-protocol': 'malformed'
     readonly tunnel: 'malformed'

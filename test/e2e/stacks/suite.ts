@@ -1,4 +1,5 @@
 import type { ScenarioSuite } from '../engines/run-scenarios.ts'
+import { buildScenarios } from './build-scenarios.ts'
 import { databaseScenarios } from './database-scenarios.ts'
 import { edgeScenarios, exclusiveEdgeScenarios } from './edge-scenarios.ts'
 import { stackScenarios } from './stack-scenarios.ts'
@@ -10,6 +11,7 @@ import { socketFailureScenarios, socketScenarios } from './socket-scenarios.ts'
 export const stackSuite: ScenarioSuite = {
   concurrent: [
     ...stackScenarios,
+    ...buildScenarios,
     ...jobScenarios,
     ...secretScenarios,
     ...socketScenarios,

@@ -2,6 +2,7 @@
 import type { JsonObject } from '#mesh/base/json.ts'
 import { reject } from '../syntax/diagnostics.ts'
 import { resolvePath } from '#model/formats/posix-path.ts'
+import { build } from './build.ts'
 import {
   anything,
   byteSize,
@@ -32,7 +33,6 @@ import {
 } from './shape.ts'
 import {
   attachments,
-  build,
   command,
   dependencies,
   deviceRequest,
@@ -179,7 +179,7 @@ export const serviceFields = {
   annotations: ignored('use labels', pairs),
   attach: ignored(localOnly, keepingZero(flag)),
   blkio_config: ignored(noField, anything),
-  build: ignored('the nodes pull the image; build and push it first', build),
+  build: ignored('add --build to build the image and push it to the cluster', build),
   cgroup: ignored(ownNamespaces, text),
   cgroup_parent: ignored(noField, text),
   cgroupns_mode: ignored(ownNamespaces, text),

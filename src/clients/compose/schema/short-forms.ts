@@ -1,5 +1,5 @@
 // The service keys that have a short and a long syntax. Each is read into the long one.
-import type { Json, JsonObject } from '#mesh/base/json.ts'
+import type { Json } from '#mesh/base/json.ts'
 import { canonicalIp } from '#mesh/base/ip-address.ts'
 import { cleanPath, resolvePath } from '#model/formats/posix-path.ts'
 import { splitShellWords } from '#model/formats/shell-words.ts'
@@ -10,7 +10,6 @@ import {
   byteSize,
   choice,
   count,
-  environment,
   fileMode,
   flag,
   integer,
@@ -348,25 +347,3 @@ export const attachments = namesOrDictionary<ShapeValue<typeof attachment>>({
   ...attachment,
   print: (entry) => (Object.keys(entry).length === 0 ? null : attachment.print(entry)),
 })
-
-/** A name alone takes its value from the project's variables, or else is left out. */
-const buildArguments = (value: YamlValue, scope: FileScope): JsonObject =>
-  Object.fromEntries(
-    Object.entries(environment.read(value, scope)).filter(([, each]) => each !== null),
-  )
-
-/** `build`, which is only printed. */
-export const build: Shape<JsonObject> = {
-  read(value, scope) {
-    const written = anything.read(value, scope)
-    const long = typeof written === 'string' ? { context: written } : (written as JsonObject)
-    const context = typeof long['context'] === 'string' ? long['context'] : '.'
-    const args = value.kind === 'mapping' ? value.entries.get('args') : undefined
-    return {
-      ...(long['dockerfile_inline'] === undefined && { dockerfile: 'Dockerfile' }),
-      ...long,
-      context: /^\w+(?::\/\/|@)/.test(context) ? context : resolvePath(context, scope),
-      ...(args && { args: buildArguments(args, scope) }),
-    }
-  },
-}

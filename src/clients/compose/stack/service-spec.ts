@@ -47,7 +47,7 @@ export function toServiceSpec(
   const service = project.isSwarmCompatible ? withoutExtraKeys(written, diagnostics) : written
   const { deploy = {}, image } = service
   if (!image) {
-    const remedy = service.build ? '; add the key image, and run `docker compose build --push`' : ''
+    const remedy = service.build ? '; deploy with --build, or add the key image' : ''
     reject(positionOf(service), `needs an image that the nodes can pull${remedy}`)
   }
   const Mode = toMode(service, isAwaited)

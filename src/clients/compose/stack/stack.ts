@@ -12,6 +12,7 @@ import { usedKeys, type ComposeProject } from '../project.ts'
 import type { ComposeService } from '../schema/compose-file.ts'
 import { entryOf, positionOf } from '../schema/shape.ts'
 import { Diagnostics, reject, type SourcePosition } from '../syntax/diagnostics.ts'
+import { buildSecretsOf } from './builds.ts'
 import { compact, plainMap, withNamespace } from './container-spec.ts'
 import { warnOfHostAccess } from './host-access.ts'
 import { predefinedNetworks, toServiceSpec, type ConversionContext } from './service-spec.ts'
@@ -171,11 +172,16 @@ function toNetwork(
   return { name, spec, at }
 }
 
-/** As with `docker stack`, an unused one is created too. If that is impossible, it is skipped. */
+/**
+ * As with `docker stack`, an unused one is created too. If that is impossible, it is skipped. A secret
+ * that only builds read stays on the operator's machine.
+ */
 function toDataObjects(kind: DataKind, context: ConversionContext): StackData[] {
   const { project, diagnostics } = context
   const used = usedKeys(Object.entries(project.services), `${kind}s`)
+  const ofBuilds = kind === 'secret' ? Object.values(project.services).flatMap(buildSecretsOf) : []
   return Object.entries(project[`${kind}s`]).flatMap(([key, entry]): StackData[] => {
+    if (!used.has(key) && ofBuilds.some(({ source }) => source === key)) return []
     const base = { kind, name: entry.name, at: positionOf(entry) }
     if (entry.external) return used.has(key) ? [{ ...base, spec: null }] : []
     const own = used.has(key) ? diagnostics : new Diagnostics()

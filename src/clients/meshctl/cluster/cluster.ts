@@ -1,8 +1,7 @@
 // The `cluster snapshot` commands.
 import { createHash } from 'node:crypto'
 import { readFile, rename, rm, writeFile } from 'node:fs/promises'
-import { humanBytes } from '#model/formats/units.ts'
-import { humanDuration } from '../output/format.ts'
+import { humanBytes, humanDuration } from '#model/formats/units.ts'
 import { printListing, type ListingOptions } from '../output/listing.ts'
 import { CommandError, exitCodes, fileError } from '../session/command-error.ts'
 import type { Session } from '../session/session.ts'

@@ -1,7 +1,7 @@
 // The actions of `meshctl notify`.
 import { readFile } from 'node:fs/promises'
 import { receiverNamePattern, type MessageFormat } from '#model/notify/receiver.ts'
-import { humanDuration } from '../output/format.ts'
+import { humanDuration } from '#model/formats/units.ts'
 import { printListing, type ListingOptions } from '../output/listing.ts'
 import { CommandError, exitCodes, fileError, usageError } from '../session/command-error.ts'
 import { forEachItem, printWarnings, type Session } from '../session/session.ts'

@@ -1,5 +1,6 @@
 import type { ApiTask } from '#model/responses/objects.ts'
-import { capitalize, humanDuration, shortId, shortImage, truncate } from './format.ts'
+import { humanDuration } from '#model/formats/units.ts'
+import { capitalize, shortId, shortImage, truncate } from './format.ts'
 import { printListing, type ListingOptions, type ListingRow } from './listing.ts'
 import { nodeName, type Session } from '../session/session.ts'
 

@@ -5,7 +5,6 @@ import type { Option } from 'commander'
 import { ClientError } from '../../api-client/client-error.ts'
 import type { ImageDistribution } from '#model/responses/system.ts'
 import type { ServiceSpec } from '#model/docker.ts'
-import { withDefaultTag } from '#model/task-spec.ts'
 import { booleanOptions, type FlagValues } from '../flags/flag-values.ts'
 import type { Session } from '../session/session.ts'
 
@@ -72,14 +71,8 @@ export async function resolveImage(
   }
 }
 
-/** Returns a reference as Docker's CLI submits it: with a tag, and without the default registry. */
-export function normalizeImage(image: string): string {
-  const hasDefaultHost = registryOf(image) === dockerHub && /^[^/]*\.[^/]*\//.test(image)
-  const path = hasDefaultHost ? image.slice(image.indexOf('/') + 1) : image
-  return withDefaultTag(path.replace(/^library\/(?=[^/]+$)/, ''))
-}
-
-function withPinnedImage(
+/** Sets the image, and restricts the placement to its platforms. */
+export function withPinnedImage(
   spec: ServiceSpec,
   Image: string,
   platforms: ImageDistribution['Platforms'],

@@ -7,14 +7,19 @@ import {
   planDeployment,
   type DeployedData,
   type DeployedState,
+  type ServiceStep,
   type StackPlan,
 } from '../../compose/stack/plan.ts'
 import { imageLabel } from '../../compose/stack/service-spec.ts'
 import type { Stack, StackData } from '../../compose/stack/stack.ts'
 import { Diagnostics } from '../../compose/syntax/diagnostics.ts'
 import type { ServiceSpec } from '#model/docker.ts'
+import { pushedImageNotice } from '#model/images/image.ts'
+import { findListedImage } from '#model/images/report.ts'
+import { normalizeImage } from '#model/formats/image-reference.ts'
 import { CommandError, exitCodes } from '../session/command-error.ts'
-import { normalizeImage, resolveImage, type PinnedSpec } from '../rollout/image-pin.ts'
+import type { PinnedImage } from '../image/push.ts'
+import { resolveImage, withPinnedImage, type PinnedSpec } from '../rollout/image-pin.ts'
 import { waitOptions } from '../rollout/wait.ts'
 import { FlagValues } from '../flags/flag-values.ts'
 import { oneOf } from '../flags/value-parsers.ts'
@@ -38,21 +43,32 @@ export async function deployStack(
   const flags = new FlagValues(options, io.env)
   const wait = waitOptions(options)
   const prunes = flags.isOn('prune') === true
-  const loaded = await loadStack(io, name, flags)
+  const isDryRun = flags.isOn('dry-run') === true
+  const { builds, ...loaded } = await loadStack(io, name, flags)
+  for (const { image } of isDryRun ? builds : [])
+    io.out(`build and push ${image}; the plan lacks the updates that this may cause\n`)
+  const built =
+    isDryRun || builds.length === 0
+      ? new Map<string, PinnedImage>()
+      : await (await import('./build.ts')).buildAndPush(session, builds, wait)
   const [services, networks, data] = await Promise.all([
     client.services(),
     client.networks(),
     putData(session, loaded, { isDryRun: true }),
   ])
-  const { stack, registryAuths } = await resolveImages(session, loaded, services, flags)
+  const { stack, registryAuths } = await resolveImages(session, loaded, services, flags, built)
   const state: DeployedState = { services, networks, data }
   const diagnostics = new Diagnostics()
   const plan = orFail(io, diagnostics, planDeployment(stack, state, { prunes }, diagnostics))
   await validatePlan(session, plan, prunes)
   for (const { Spec } of prunes ? [] : plan.orphans)
     io.err(`warning: the files no longer define ${Spec.Name}; --prune removes it\n`)
+  // For a service that is submitted, the API gives this warning.
+  await warnOfPushedImages(
+    session,
+    plan.services.filter(({ action }) => isDryRun || action === 'keep'),
+  )
   const lines = describePlan(plan, { prunes })
-  const isDryRun = flags.isOn('dry-run') === true
   if (isDryRun || !wait.isQuiet) io.out(`${lines.join('\n') || 'no changes'}\n`)
   if (isDryRun) return
 
@@ -68,6 +84,19 @@ export async function deployStack(
   const final = planDeployment(stack, { ...state, data: stored }, { prunes }, new Diagnostics())
   const isDetached = flags.isOn('detach') === true
   await rollOut(session, stack.name, final.services, { ...wait, isDetached, registryAuths })
+}
+
+async function warnOfPushedImages(
+  { client, io }: Session,
+  steps: readonly ServiceStep[],
+): Promise<void> {
+  const images = steps.length === 0 ? [] : await client.images.list()
+  for (const { spec } of steps) {
+    const { Image } = spec.TaskTemplate.ContainerSpec
+    const pushed = findListedImage(images, Image)
+    if (pushed !== undefined)
+      io.err(`warning: ${spec.Name}: ${pushedImageNotice(Image, pushed.PushedAt, io.nowMs())}\n`)
+  }
 }
 
 /** Services are removed first, because their ports may now belong to others. */
@@ -116,12 +145,17 @@ async function putData(
   return results
 }
 
-/** Pins each image to its digest. A service whose image is not looked up keeps the one that it has. */
+/**
+ * Pins each image to its digest. A service whose image is not looked up keeps the one that it has.
+ *
+ * @param built - The images of `--build`, by name. Another push may have taken a name since.
+ */
 async function resolveImages(
   session: Session,
   stack: Stack,
   deployed: readonly ApiService[],
   flags: FlagValues,
+  built: ReadonlyMap<string, PinnedImage>,
 ): Promise<{ readonly stack: Stack; readonly registryAuths: ReadonlyMap<string, string | null> }> {
   const when = oneOf('--resolve-image', flags.text('resolve-image') ?? 'always', [
     'always',
@@ -137,6 +171,9 @@ async function resolveImages(
     const isUnchanged = current?.Labels?.[imageLabel] === spec.Labels?.[imageLabel]
     const queriesRegistry = when === 'always' || (when === 'changed' && !isUnchanged)
     const bare = { Name: spec.Name, TaskTemplate: { ContainerSpec: { Image } } }
+    const own = built.get(Image)
+    if (own !== undefined)
+      return withImageOf(withPinnedImage(bare, own.reference, [own.platform]), spec)
     const pinned = await lookups.getOrInsertComputed(`${queriesRegistry} ${Image}`, () =>
       resolveImage(session, bare, { sendsAuth, queriesRegistry }),
     )

@@ -33,6 +33,10 @@ export const planOptions: readonly Option[] = [
 
 /** The flags that only `stack deploy` has. */
 export const deployOptions: readonly Option[] = [
+  ...booleanOptions(
+    '--build',
+    'Build the images of the services that have a build key, and push them to the cluster',
+  ),
   ...booleanOptions('--dry-run', 'Print the plan and change nothing'),
   ...booleanOptions(
     '--with-registry-auth',

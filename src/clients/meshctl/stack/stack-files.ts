@@ -3,6 +3,7 @@ import { existsSync } from 'node:fs'
 import { stringify } from 'yaml'
 import { loadProject } from '../../compose/load.ts'
 import { printProject, type ComposeProject, type ReadFile } from '../../compose/project.ts'
+import { toBuilds, type ImageBuild } from '../../compose/stack/builds.ts'
 import { toStack, type Stack } from '../../compose/stack/stack.ts'
 import { Diagnostics, formatDiagnostic } from '../../compose/syntax/diagnostics.ts'
 import { CommandError, exitCodes, usageError } from '../session/command-error.ts'
@@ -30,7 +31,7 @@ const toYaml = (model: object): string =>
   stringify(model, { version: '1.1', compat: 'core', lineWidth: 0, aliasDuplicateObjects: false })
 
 /**
- * Loads the files as a stack, and prints the warnings.
+ * Loads the files as a stack, and prints the warnings. It has builds only with `--build`.
  *
  * @throws CommandError that lists the errors in the files.
  */
@@ -38,10 +39,12 @@ export async function loadStack(
   io: CliIo,
   name: string | undefined,
   flags: FlagValues,
-): Promise<Stack> {
+): Promise<Stack & { readonly builds: readonly ImageBuild[] }> {
   const diagnostics = diagnosticsFor(flags)
   const { project, readFile } = await load(io, name, flags, diagnostics)
-  return orFail(io, diagnostics, project && toStack({ project, diagnostics, readFile }))
+  const builds = project && flags.isOn('build') === true ? toBuilds(project, diagnostics) : []
+  const stack = project && toStack({ project, diagnostics, readFile })
+  return { ...orFail(io, diagnostics, stack), builds }
 }
 
 const diagnosticsFor = (flags: FlagValues): Diagnostics =>
@@ -72,6 +75,7 @@ async function load(
     envFiles,
     profiles: flags.texts('profile'),
     isSwarmCompatible: compat === 'swarm',
+    builds: flags.isOn('build') === true,
     skipsInterpolation: flags.isOn('skip-interpolation') === true,
   }
   return { project: loadProject(options, diagnostics), readFile }

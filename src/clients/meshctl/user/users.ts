@@ -4,10 +4,10 @@ import { existsSync, mkdirSync, rmdirSync, rmSync, writeFileSync } from 'node:fs
 import { join } from 'node:path'
 import { formatHostPort, parseHostPort } from '#mesh/base/host-port.ts'
 import type { CreatedUser } from '#model/responses/extensions.ts'
-import { parseGoDuration } from '#model/formats/units.ts'
+import { parseGoDuration, humanDuration } from '#model/formats/units.ts'
 import type { UserRole } from '#model/cluster/user.ts'
 import { fileError, invalidValue, usageError } from '../session/command-error.ts'
-import { capitalize, humanDuration } from '../output/format.ts'
+import { capitalize } from '../output/format.ts'
 import { printListing, type ListingOptions } from '../output/listing.ts'
 import { forEachItem, type Session } from '../session/session.ts'
 

@@ -5,8 +5,8 @@ import type {
   VolumeRestorePlan,
   VolumeRestoreRequest,
 } from '#model/responses/recovery.ts'
+import { humanDuration } from '#model/formats/units.ts'
 import { parseBackupTime } from '../flags/backup-time.ts'
-import { humanDuration } from '../output/format.ts'
 import { confirm, printWarnings, type Session } from '../session/session.ts'
 import { waitForTransfer } from './wait-transfer.ts'
 

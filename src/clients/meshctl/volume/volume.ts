@@ -1,8 +1,7 @@
 // `volume ls`, `inspect`, `adopt` and `rm`.
 import type { VolumeReport } from '#model/volumes/report.ts'
 import { isNotFound } from '../../api-client/client-error.ts'
-import { humanBytes } from '#model/formats/units.ts'
-import { humanDuration } from '../output/format.ts'
+import { humanBytes, humanDuration } from '#model/formats/units.ts'
 import {
   printListing,
   printObjects,

@@ -12,6 +12,7 @@ import type {
   ContainerSummary,
   CreateObserver,
   EngineDescription,
+  PushedImages,
 } from '../container-engine.ts'
 import { isRootless, rootlessWarning, type DockerdSettingsReader } from '../dockerd-settings.ts'
 import { engineFault, failureReason, isUnreachable, taskNotRunning } from '../engine-fault.ts'
@@ -72,6 +73,7 @@ export type DockerEngineDeps = Omit<TaskBridgeDeps, 'docker' | 'calls'> & {
   /** Without it, the engine's DNS settings do not apply to tasks on overlay networks. */
   readonly dockerd?: DockerdSettingsReader
   readonly pulls?: PullTracker
+  readonly pushed?: PushedImages
 }
 
 /** Time that Docker gets to stop a container, in addition to the grace period. */
@@ -136,6 +138,7 @@ export class DockerEngine implements ContainerEngine {
       pausedForBackup,
       dockerd,
       pulls,
+      pushed,
     }: DockerEngineDeps,
   ) {
     this.#owner = { cluster, node }
@@ -147,7 +150,7 @@ export class DockerEngine implements ContainerEngine {
     this.#client = new DockerClient(socketPath)
     this.#docker = this.#client.docker
     this.#calls = new DockerCalls(clock)
-    this.#images = new DockerImages(this.#docker, this.#calls, { clock, log, pulls })
+    this.#images = new DockerImages(this.#docker, this.#calls, { clock, log, pulls, pushed })
     this.networks = new DockerNetworks(this.#owner, this.#docker, this.#calls)
     this.volumes = new DockerVolumes(this.#docker, this.#calls)
     this.#scoped = new ScopedNetworks(this.#docker, this.#calls)
@@ -211,7 +214,7 @@ export class DockerEngine implements ContainerEngine {
     const existing = await this.#findByTask(request)
     if (existing !== null) return existing
     await this.#requireApiSupport(request)
-    await this.#images.ensure(request, observer)
+    request = { ...request, image: await this.#images.ensure(request, observer) }
     request = { ...request, logDriver: await this.#logRotation.driverFor(request) }
     request = (await this.#relay?.redirect(request)) ?? request
     const dockerd = request.overlays?.length ? await this.#dockerd?.read() : null

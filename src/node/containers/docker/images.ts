@@ -4,7 +4,7 @@ import type { Log } from '#mesh/base/log.ts'
 import { isWhoami, whoamiImage } from '#model/process-runtime.ts'
 import { isImmutableImage } from '#model/formats/image-reference.ts'
 import { withDefaultTag } from '#model/task-spec.ts'
-import type { CreateObserver } from '../container-engine.ts'
+import type { CreateObserver, PushedImages } from '../container-engine.ts'
 import { type DockerCalls, readJsonLines } from './calls.ts'
 import { failureReason, engineFault, isUnreachable } from '../engine-fault.ts'
 import { PullProgress } from './pull-progress.ts'
@@ -52,6 +52,7 @@ export interface DockerImagesDeps {
   readonly log: Log
   /** Without it, no pulled image is ever removed. */
   readonly pulls?: PullTracker | undefined
+  readonly pushed?: PushedImages | undefined
 }
 
 /** A pull or a build in progress, shared by all tasks that wait for it. */
@@ -74,25 +75,47 @@ export class DockerImages {
   readonly #clock: Clock
   readonly #log: Log
   readonly #pulls: PullTracker | undefined
+  readonly #pushed: PushedImages | undefined
   /** Keyed by image and credentials: tasks share a transfer only if both are equal. */
   readonly #transfers = new Map<string, Transfer>()
 
-  constructor(docker: Docker, calls: DockerCalls, { clock, log, pulls }: DockerImagesDeps) {
+  constructor(docker: Docker, calls: DockerCalls, { clock, log, pulls, pushed }: DockerImagesDeps) {
     this.#docker = docker
     this.#calls = calls
     this.#clock = clock
     this.#log = log
     this.#pulls = pulls
+    this.#pushed = pushed
   }
 
   /**
    * Makes the image available, by Swarm's rules: a digest or an id is pulled only if it is missing.
    * A tag is pulled every time, and the local image is used if that pull fails.
    *
+   * @returns The reference under which the engine has it. It differs for a pushed image.
    * @throws MeshError `engine/image-missing` or `engine/registry-silent` if there is no local image
    *   and the pull fails; `engine/unreachable`; `engine/refused` if `observer.signal` aborts.
    */
-  async ensure(options: ImagePullOptions, observer: CreateObserver): Promise<void> {
+  async ensure(options: ImagePullOptions, observer: CreateObserver): Promise<string> {
+    const { image } = options
+    const pushed = await this.#pushed?.locate(image)
+    if (!pushed) return this.#ensure(options, observer).then(() => image)
+    const { local, registryAuth } = pushed
+    const onProgress = (text: string): void =>
+      observer.onProgress(text.replace(local, image.replace(/@.*/, '')))
+    try {
+      await this.#ensure({ image: local, registryAuth }, { signal: observer.signal, onProgress })
+      return local
+    } catch (error) {
+      if (isUnreachable(error) || observer.signal.aborted) throw error
+      // Another attempt may reach another manager.
+      const reason = pushed.failure() ?? failureReason((error as Error).cause ?? error)
+      const message = `No such image: ${image}, and it cannot be pulled from the managers: ${reason}`
+      throw engineFault('engine/registry-silent', message, error)
+    }
+  }
+
+  async #ensure(options: ImagePullOptions, observer: CreateObserver): Promise<void> {
     const transfer = this.#join(options)
     // The tag may have been pushed again since a running pull resolved it.
     const mayBeStale = transfer.isResolved && !isImmutableImage(options.image)

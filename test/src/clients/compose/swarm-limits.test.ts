@@ -28,7 +28,7 @@ const mistakes: [string, string, RegExp][] = [
   ['', '  b.c: {image: i}\n  b-c: {image: i}', /^1\.yml:6: .*would both be named s_b-c/],
   ['networks: [n.m, n-m]', 'networks: {n.m: , n-m: }', /would both be named s_n-m/],
   ['networks: [n]', 'networks: {n: {name: "n m"}}', /^1\.yml:5: networks\.n: name "n m" must/],
-  ['', '  b: {build: .}', /needs an image.*docker compose build --push/],
+  ['', '  b: {build: .}', /needs an image.*deploy with --build/],
   ['', 'webserver: {}', /webserver: unknown key$/],
 ]
 for (const [keys, topLevel, error] of mistakes) {

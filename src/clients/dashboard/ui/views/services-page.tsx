@@ -4,6 +4,7 @@ import { useState } from 'preact/hooks'
 import { countOf } from '../logic/format.ts'
 import { services } from '../store.ts'
 import { Empty, PageHeader, Panel, ShowMore } from './elements.tsx'
+import { ImagePanel } from './image-panel.tsx'
 import { NoServices, ServiceTable, StatsNotice, useRouting } from './service-table.tsx'
 
 const stacksPerPage = 20
@@ -45,6 +46,7 @@ export function ServicesPage(): JSX.Element {
         </Panel>
       ))}
       <ShowMore remaining={stacks.length - limit} onClick={() => setLimit(limit + stacksPerPage)} />
+      <ImagePanel />
     </>
   )
 }

@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { humanBytes } from '#model/formats/units.ts'
-import { formatTable, humanDuration } from '#clients/meshctl/output/format.ts'
+import { humanBytes, humanDuration } from '#model/formats/units.ts'
+import { formatTable } from '#clients/meshctl/output/format.ts'
 import { parseTemplate } from '#clients/meshctl/output/template.ts'
 
 test('renders fields, JSON and maps, and names a missing field', () => {

@@ -1,0 +1,76 @@
+// Handlers that list and remove pushed images.
+import type { CatalogReader, Change, StoredObject } from '#mesh/catalog/types.ts'
+import { typedBody } from '#model/catalog-object.ts'
+import { listOf } from '#model/diagnosis/report.ts'
+import { describeImages } from '#model/images/report.ts'
+import { imageUsersOf } from '#model/images/retention.ts'
+import type { ImageRemoval } from '#model/responses/images.ts'
+import { normalizeImage } from '#model/formats/image-reference.ts'
+import { splitIntoBatches } from '../cluster/restore-plan.ts'
+import { retryOnContention, type ApiContext } from '../server/api-context.ts'
+import { ambiguous, conflict, notFound } from '../server/api-error.ts'
+import { queryFlag, sendJson, type RequestContext } from '../server/request-context.ts'
+import { sendList } from '../server/streaming.ts'
+
+/** `GET /mesh/images`. With `copies`, it also queries the other managers. */
+export async function listImages(context: ApiContext, request: RequestContext): Promise<void> {
+  const { catalog } = await context.requestedView(request)
+  const hasCopies = queryFlag(request.query, 'copies') && catalog.list('image').length > 0
+  const managers = hasCopies ? await context.deps.blobs.inventories() : undefined
+  await sendList(request, describeImages(catalog, managers), (image) => image)
+}
+
+/**
+ * `DELETE /mesh/images/{reference}`. A name removes the tag and the earlier pushes under it; a digest,
+ * or its first 12 digits, removes one image with its tags. An image that a service needs stays.
+ */
+export async function removeImage(context: ApiContext, request: RequestContext): Promise<void> {
+  const removal = await retryOnContention(context, async ({ catalog }): Promise<ImageRemoval> => {
+    const { tags, images } = select(catalog, request.reference)
+    const users = imageUsersOf(catalog)
+    const keptTags = catalog.list('image-tag').filter((tag) => !tags.includes(tag))
+    const stillTagged = new Set(keptTags.map(digestOfTag))
+    const untagged = images.filter(({ id }) => !stillTagged.has(id))
+    const unused = untagged.filter(({ id }) => !users.has(id))
+    const services = listOf(untagged.flatMap(({ id }) => [...(users.get(id) ?? [])]))
+    if (tags.length + unused.length === 0) {
+      if (untagged.length === 0) throw notFound('pushed image', request.reference)
+      const why = `${services} may need it to run or to roll back`
+      throw conflict(`image ${request.reference} is in use`, why, 'update or remove the service')
+    }
+    for (const batch of splitIntoBatches([...tags, ...unused].map(deletionOf)))
+      await context.write(batch)
+    const Warnings = services === '' ? [] : [`the layers stay as long as ${services} may need them`]
+    return { Untagged: tags.map(({ id }) => id), Deleted: unused.map(({ id }) => id), Warnings }
+  })
+  sendJson<ImageRemoval>(request, 200, removal)
+}
+
+const digestOfTag = (tag: StoredObject): string => typedBody('image-tag', tag).Digest
+
+const deletionOf = ({ kind, id, version }: StoredObject): Change => ({
+  kind: 'delete',
+  ref: { kind, id },
+  ifVersion: version,
+})
+
+function select(
+  catalog: CatalogReader,
+  reference: string,
+): { readonly tags: readonly StoredObject[]; readonly images: readonly StoredObject[] } {
+  const name = normalizeImage(reference)
+  const tag = catalog.get('image-tag', name)
+  const hex = /^(?:.*@)?(?:sha256:)?([0-9a-f]{12,64})$/.exec(reference)?.[1]
+  if (tag !== undefined || hex === undefined) {
+    const isNamed = (image: StoredObject): boolean =>
+      typedBody('image', image).Name === name ||
+      (tag !== undefined && image.id === digestOfTag(tag))
+    return { tags: tag ? [tag] : [], images: catalog.list('image').filter(isNamed) }
+  }
+  const images = catalog.list('image').filter(({ id }) => id.startsWith(`sha256:${hex}`))
+  if (images.length > 1) throw ambiguous('pushed image', reference, images.length)
+  return {
+    tags: catalog.list('image-tag').filter((it) => digestOfTag(it) === images[0]?.id),
+    images,
+  }
+}

@@ -1,0 +1,214 @@
+// The three steps of a push: learn which blobs are missing, upload them, and name the image.
+import { createHash } from 'node:crypto'
+import * as z from 'zod'
+import { tryParseJson } from '#mesh/base/json.ts'
+import { MeshError } from '#mesh/base/mesh-error.ts'
+import type { CatalogReader, Change } from '#mesh/catalog/types.ts'
+import { getBody, toJson } from '#model/catalog-object.ts'
+import { normalizeArchitecture } from '#model/cluster/constraint.ts'
+import { listOf } from '#model/diagnosis/report.ts'
+import { validateImageReference, normalizeImage } from '#model/formats/image-reference.ts'
+import { formatRfc3339 } from '#model/formats/rfc3339.ts'
+import {
+  blobDigestPattern,
+  blobsOf,
+  manifestOf,
+  maxLayers,
+  type PushedImage,
+} from '#model/images/image.ts'
+import { nodeById, nodesOf, type NodeView } from '#model/node.ts'
+import type { ClusterView } from '#model/observed.ts'
+import { isWhoami } from '#model/process-runtime.ts'
+import type {
+  ImageOffer,
+  ImagePushResult,
+  MissingBlobs,
+  ImagePlatform,
+} from '#model/responses/images.ts'
+import type { EmptyResult } from '#model/responses/objects.ts'
+import { failOnStall, imageFailureReason } from '#node/images/blob-codec.ts'
+import type { LocatedBlob } from '#node/images/cluster-blobs.ts'
+import { readAtMost } from '#platform/runtime/read-at-most.ts'
+import { retryOnContention, type ApiContext } from '../server/api-context.ts'
+import { ApiError, badRequest, conflict, unavailable } from '../server/api-error.ts'
+import { decode } from '../server/decode.ts'
+import { readJson } from '../server/request-body.ts'
+import { sendJson, type RequestContext } from '../server/request-context.ts'
+import { closingSignal } from '../server/streaming.ts'
+
+/** The longest id of an object in a snapshot. */
+const maxNameLength = 200
+const maxConfigBytes = 2 * 1024 * 1024
+const maxUploads = 16
+/** Of each kind. Every manager keeps these objects in memory. */
+const maxImages = 5000
+
+const digest = z.string().regex(blobDigestPattern, 'must be a SHA-256 digest')
+const platformFields = { os: z.string().max(64), architecture: z.string().max(64) }
+
+const offerSchema: z.ZodType<ImageOffer> = z.strictObject({
+  Name: z.string(),
+  Platform: z.strictObject(platformFields),
+  Blobs: z.array(digest).max(maxLayers + 1),
+})
+
+const pushSchema = z.strictObject({ Config: digest })
+
+/** The parts of an image's config that meshd reads (OCI Image Format Specification 1.1). */
+const configSchema = z.object({
+  ...platformFields,
+  rootfs: z.object({ diff_ids: z.array(digest).min(1).max(maxLayers) }),
+})
+
+/** `POST /mesh/images/validate`: the checks of a push that need no blob. */
+export async function validatePush(context: ApiContext, request: RequestContext): Promise<void> {
+  context.requireManager()
+  const { Name, Platform, Blobs } = decode(offerSchema, await readJson(request.req), 'image')
+  const { catalog } = await context.linearizableView()
+  checkPlatform(catalog, checkedName(Name), Platform)
+  const located = await context.deps.blobs.locate(Blobs)
+  const Missing = [...new Set(Blobs)].filter((blob) => !located.has(blob))
+  sendJson<MissingBlobs>(request, 200, { Missing })
+}
+
+/** `POST /mesh/image-blobs/{digest}`. The body is the blob, compressed with Zstandard. */
+export async function uploadBlob(context: ApiContext, request: RequestContext): Promise<void> {
+  context.requireManager()
+  const { blobs, clock } = context.deps
+  const { req, res } = request
+  const Digest = decode(digest, request.reference, 'digest')
+  if (blobs.store.writeCount >= maxUploads)
+    throw unavailable('this manager receives too many layers', undefined, 'push again in a moment')
+  const body = failOnStall(req.iterator({ destroyOnReturn: false }), clock)
+  await blobs.store.write({ Digest }, body).catch((error: unknown) => {
+    // The client reads the error while it is still sending, and then closes the connection.
+    res.once('finish', () => req.resume())
+    throw toApiError(context, error)
+  })
+  sendJson<EmptyResult>(request, 201, {})
+}
+
+/**
+ * `POST /mesh/images/{name}/push`: gives the name to the image with this config. Nothing is visible
+ * until a majority of the managers has all its blobs.
+ */
+export async function pushImage(context: ApiContext, request: RequestContext): Promise<void> {
+  context.requireManager()
+  const Name = checkedName(request.reference)
+  const { Config } = decode(pushSchema, await readJson(request.req), 'image')
+  const signal = closingSignal(request.req, request.res)
+  const { catalog } = await context.linearizableView()
+  try {
+    const { content, blobs } = await assemble(context, Name, Config, signal)
+    const Warnings = checkPlatform(catalog, Name, content.Platform)
+    await context.deps.blobs.replicate(blobs, signal)
+    const Digest = `sha256:${createHash('sha256').update(manifestOf(content)).digest('hex')}`
+    const PushedAt = formatRfc3339(context.deps.clock.nowMs())
+    const image = { Name, Digest, ...content, PushedAt }
+    const IsChanged = await retryOnContention(context, (view) => writeImage(context, view, image))
+    sendJson<ImagePushResult>(request, 200, { Digest, IsChanged, Warnings })
+  } catch (error) {
+    throw toApiError(context, error)
+  }
+}
+
+/** Reads the config, and finds the layers that it lists. */
+async function assemble(context: ApiContext, name: string, config: string, signal: AbortSignal) {
+  const { blobs } = context.deps
+  const find = (located: ReadonlyMap<string, LocatedBlob>, kind: string, Digest: string) => {
+    const blob = located.get(Digest)
+    if (blob !== undefined) return { Digest, Size: blob.Size }
+    throw conflict(`the cluster lacks the ${kind} ${Digest} of ${name}`, undefined, 'push again')
+  }
+  const Config = find(await blobs.locate([config]), 'config', config)
+  const text = await blobs.read(Config, signal, (content) => readAtMost(content, maxConfigBytes))
+  if (text === null) throw badRequest(`the config of ${name} has more than ${maxConfigBytes} bytes`)
+  const { rootfs, ...Platform } = decode(configSchema, tryParseJson(String(text)), 'image config')
+  const located = await blobs.locate([config, ...rootfs.diff_ids])
+  const Layers = rootfs.diff_ids.map((layer) => find(located, 'layer', layer))
+  const content = { Config, Layers, Platform }
+  const holdersOf = (blob: string) => located.get(blob)?.holders ?? []
+  return {
+    content,
+    blobs: blobsOf([content]).map((blob) => ({ ...blob, holders: holdersOf(blob.Digest) })),
+  }
+}
+
+/** Returns whether the name has changed its image. */
+async function writeImage(
+  context: ApiContext,
+  { catalog }: ClusterView,
+  image: PushedImage,
+): Promise<boolean> {
+  if (getBody(catalog, 'image-tag', image.Name)?.Digest === image.Digest) return false
+  // An image that exists is written too, so that a concurrent collection of it fails.
+  await context.write([
+    put(catalog, 'image', image.Digest, image),
+    put(catalog, 'image-tag', image.Name, image),
+  ])
+  return true
+}
+
+function put(catalog: CatalogReader, kind: string, id: string, image: PushedImage): Change {
+  const object = { kind, id, claims: [], body: toJson(image) }
+  if (catalog.get(kind, id) !== undefined) return { kind: 'update', object, ifVersion: null }
+  if (catalog.list(kind).length < maxImages) return { kind: 'create', object }
+  const hint = 'remove some with `meshctl image rm`; `meshctl image ls --unused` lists candidates'
+  throw conflict(`the cluster holds at most ${maxImages} pushed images`, undefined, hint)
+}
+
+function checkedName(reference: string): string {
+  const name = normalizeImage(reference)
+  const problem =
+    validateImageReference(name) ??
+    (name.includes('@') || /^(?:sha256:)?[0-9a-f]{64}(?::latest)?$/.test(name)
+      ? 'a push needs a name, not a digest or an id'
+      : null) ??
+    (name.length > maxNameLength ? `it has more than ${maxNameLength} characters` : null) ??
+    (isWhoami(name) ? 'it is the name of the built-in image' : null)
+  if (problem === null) return name
+  const hint = 'give the image another name with `docker tag`'
+  throw badRequest(`cannot push an image as ${reference.slice(0, 300)}`, problem, hint)
+}
+
+const platformOf = ({ platform }: NodeView): string =>
+  `${platform.os}/${normalizeArchitecture(platform.architecture)}`
+
+/**
+ * Returns a warning if some nodes cannot run the image.
+ *
+ * @throws ApiError 400 if none can.
+ */
+function checkPlatform(catalog: CatalogReader, name: string, platform: ImagePlatform): string[] {
+  const built = `${platform.os}/${normalizeArchitecture(platform.architecture)}`
+  const nodes = nodesOf(catalog).filter(({ runtime }) => runtime === 'docker')
+  const others = nodes.filter((node) => platformOf(node) !== built)
+  const [other] = others
+  if (other === undefined) return []
+  if (others.length < nodes.length)
+    return [
+      `image ${name} is for ${built}, so it cannot run on ${listOf(others.map((it) => it.name))}`,
+    ]
+  throw badRequest(
+    `image ${name} is for ${built}, and no node can run it`,
+    `the nodes are ${listOf(others.map(platformOf))}`,
+    `build it with \`docker build --platform ${platformOf(other)}\``,
+  )
+}
+
+/** Explains the faults of the blob store. Any other error is returned as it is. */
+function toApiError(context: ApiContext, error: unknown): unknown {
+  if (!(error instanceof MeshError) || !error.fault.code.startsWith('image/')) return error
+  const { code } = error.fault
+  const why = imageFailureReason(error)
+  const self = nodeById(context.localView().catalog, context.deps.node.self)?.name
+  const freeSpace = 'free some space there, for example with `meshctl image rm`'
+  const create = (status: number, what: string, hint: string): ApiError =>
+    new ApiError({ status, code, what, why, hint })
+  if (code === 'image/damaged') return create(400, 'a blob is damaged', 'push again')
+  if (code === 'image/no-space')
+    return create(507, `manager ${self} has no space for the image`, freeSpace)
+  if (code !== 'image/no-majority') return create(503, 'a transfer has failed', 'push again')
+  const hint = `bring back the managers that are down, or ${freeSpace}; then push again`
+  return create(503, 'the image could not be copied to a majority of the managers', hint)
+}

@@ -1,0 +1,68 @@
+// `image push`, `image ls` and `image rm`.
+import { humanBytes, humanDuration } from '#model/formats/units.ts'
+import type { ApiImage } from '#model/responses/images.ts'
+import { capitalize } from '../output/format.ts'
+import { printListing, type ListingOptions } from '../output/listing.ts'
+import { forEachItem, printWarnings, type Session } from '../session/session.ts'
+import { pushImage } from './push.ts'
+
+export function pushImages(
+  session: Session,
+  names: readonly string[],
+  { quiet = false }: { readonly quiet?: boolean },
+): Promise<void> {
+  return forEachItem(names, session, async (name) => {
+    const { reference } = await pushImage(session, name, { isQuiet: quiet })
+    if (quiet) session.io.out(`${reference}\n`)
+  })
+}
+
+const columns = {
+  Name: 'NAME',
+  Digest: 'DIGEST',
+  Platform: 'PLATFORM',
+  Size: 'SIZE',
+  Pushed: 'PUSHED',
+  Copies: 'COPIES',
+  Services: 'SERVICES',
+}
+
+export async function listImages(
+  { io, client }: Session,
+  options: ListingOptions & { readonly unused?: boolean },
+): Promise<void> {
+  const all = await client.images.list({ hasCopies: options.quiet !== true })
+  const images = all.filter(({ Services }) => options.unused !== true || Services.length === 0)
+  const rows = images.map((image) => {
+    const { Name, IsTagged, Digest } = image
+    const fields = {
+      ID: IsTagged ? Name : `${Name}@${Digest}`,
+      Name,
+      Tagged: String(IsTagged),
+      Digest,
+      Platform: image.Platform,
+      Size: humanBytes(image.Size),
+      Pushed: `${capitalize(humanDuration(io.nowMs() - Date.parse(image.PushedAt)))} ago`,
+      Copies: copiesOf(image),
+      Services: image.Services.join(', '),
+    }
+    const title = IsTagged ? Name : `${Name} (earlier)`
+    return { fields, tableOverrides: { Name: title, Digest: Digest.slice(7, 19) } }
+  })
+  printListing(io, columns, rows, options)
+}
+
+function copiesOf({ Copies }: ApiImage): string {
+  if (Copies === undefined) return ''
+  const { Complete, Incomplete, Unknown } = Copies
+  return `${Complete.length}/${Complete.length + Incomplete.length + Unknown.length}`
+}
+
+export function removeImages(session: Session, references: readonly string[]): Promise<void> {
+  return forEachItem(references, session, async (reference) => {
+    const removal = await session.client.images.remove(reference)
+    for (const name of removal.Untagged) session.io.out(`Untagged: ${name}\n`)
+    for (const digest of removal.Deleted) session.io.out(`Deleted: ${digest}\n`)
+    printWarnings(session, removal)
+  })
+}

@@ -1,0 +1,159 @@
+// Pushes one image from the local engine to the cluster.
+import { createReadStream, rmSync } from 'node:fs'
+import { mkdtemp, rm } from 'node:fs/promises'
+import { tmpdir } from 'node:os'
+import { join } from 'node:path'
+import { pipeline } from 'node:stream'
+import { createZstdCompress } from 'node:zlib'
+import { humanBytes } from '#model/formats/units.ts'
+import { normalizeImage } from '#model/formats/image-reference.ts'
+import type { ImagePlatform } from '#model/responses/images.ts'
+import { CommandError, exitCodes, toCommandError } from '../session/command-error.ts'
+import { printWarnings, type Session } from '../session/session.ts'
+import { decodersOf, findArchivedImage, unpackArchive, type UnpackedFile } from './archive.ts'
+import { LayerProgress } from './layer-progress.ts'
+import { inspectLocalImage, runDocker, type LocalImage } from './local-docker.ts'
+
+/** An image that the cluster has. */
+export interface PinnedImage {
+  /** `name:tag@digest`. */
+  readonly reference: string
+  readonly platform: ImagePlatform
+}
+
+const chunkBytes = 256 * 1024
+
+/**
+ * Uploads the blobs that the cluster lacks, and gives the image its name there.
+ *
+ * @throws CommandError or ClientError. The cluster then shows nothing of the push.
+ */
+export async function pushImage(
+  session: Session,
+  reference: string,
+  { isQuiet }: { readonly isQuiet: boolean },
+): Promise<PinnedImage> {
+  const name = normalizeImage(reference)
+  const progress = new LayerProgress(isQuiet ? null : session.io)
+  try {
+    const local = await inspectLocalImage(session.io, reference)
+    const config = await new BlobUpload(session, name, local, progress).run()
+    progress.showWait('copying to the other managers')
+    const result = await session.client.images.push(name, config)
+    progress.print(`${name}: ${result.IsChanged ? 'pushed' : 'unchanged'}, ${result.Digest}`)
+    printWarnings(session, result)
+    return { reference: `${name}@${result.Digest}`, platform: platformOf(local) }
+  } finally {
+    progress.showWait(null)
+  }
+}
+
+class BlobUpload {
+  readonly #session: Session
+  readonly #name: string
+  readonly #local: LocalImage
+  readonly #layers: readonly string[]
+  readonly #progress: LayerProgress
+
+  constructor(session: Session, name: string, local: LocalImage, progress: LayerProgress) {
+    this.#session = session
+    this.#name = name
+    this.#local = local
+    this.#layers = local.RootFS.Layers ?? []
+    this.#progress = progress
+  }
+
+  /** Returns the digest of the config. */
+  async run(): Promise<string> {
+    const { Id } = this.#local
+    const missing = await this.#missingOf([Id, ...this.#layers])
+    const present = new Set(this.#layers).difference(missing)
+    for (const layer of present) this.#progress.print(`${labelOf(layer)}: already in the cluster`)
+    if (missing.size === 0) return Id
+
+    await using folder = await temporaryFolder()
+    const { configDigest, files } = await this.#export(folder.path, present)
+    const layers = [...new Set(this.#layers).difference(present)]
+    const uploads = layers.map((layer) => [layer, files.get(layer) ?? this.#lacks(layer)] as const)
+    for (const [layer, file] of uploads) {
+      const sentBytes = await this.#upload(layer, file)
+      this.#progress.print(`${labelOf(layer)}: sent ${humanBytes(sentBytes)}`)
+    }
+    await this.#upload(configDigest, files.get(configDigest) ?? this.#lacks(configDigest))
+    return configDigest
+  }
+
+  async #missingOf(Blobs: readonly string[]): Promise<ReadonlySet<string>> {
+    const offer = { Name: this.#name, Platform: platformOf(this.#local), Blobs }
+    return new Set((await this.#session.client.images.offer(offer)).Missing)
+  }
+
+  /** Exports by id, in case a build moves the name meanwhile. */
+  async #export(folder: string, present: ReadonlySet<string>) {
+    const failure = `cannot export the image ${this.#name}`
+    this.#progress.showWait('reading the image from the engine')
+    const call = { args: ['image', 'save', this.#local.Id], failure }
+    const archive = await runDocker(this.#session.io, call, (output) =>
+      unpackArchive(output, folder, present),
+    ).catch((error: unknown) => {
+      if (error instanceof CommandError) throw error
+      const hint = `it is unpacked in ${tmpdir()}; TMPDIR selects another folder`
+      const why = toCommandError(error).message
+      throw new CommandError(exitCodes.error, { what: failure, why, hint })
+    })
+    return (await findArchivedImage(archive, this.#layers)) ?? this.#lacks(this.#local.Id)
+  }
+
+  /** Returns the number of bytes that were sent. The manager checks the content. */
+  async #upload(digest: string, file: UnpackedFile): Promise<number> {
+    const decoders = await decodersOf(file)
+    const source = createReadStream(file.path, { highWaterMark: chunkBytes })
+    const compressed = createZstdCompress({ chunkSize: chunkBytes })
+    pipeline([source, ...decoders, compressed], () => {})
+    source.on('data', () =>
+      this.#progress.showUpload(labelOf(digest), source.bytesRead, file.bytes),
+    )
+    let sentBytes = 0
+    compressed.on('data', (chunk: Buffer) => (sentBytes += chunk.length)).pause()
+    try {
+      await this.#session.client.images.upload(digest, compressed)
+      return sentBytes
+    } finally {
+      compressed.destroy()
+    }
+  }
+
+  /** The containerd store can export an image without some of its content (moby issue 49473). */
+  #lacks(digest: string): never {
+    throw new CommandError(exitCodes.error, {
+      what: `${labelOf(digest)} of ${this.#name} is missing`,
+      why: 'the cluster does not have it, and `docker save` has left it out',
+      hint: 'remove the image and its base image from the local engine, then pull or build them again',
+    })
+  }
+}
+
+const platformOf = (image: LocalImage): ImagePlatform => ({
+  os: image.Os,
+  architecture: image.Architecture,
+})
+
+const labelOf = (digest: string): string => `layer ${digest.slice(7, 19)}`
+
+/** The folder may hold gigabytes, so a signal removes it too. */
+async function temporaryFolder(): Promise<AsyncDisposable & { readonly path: string }> {
+  const path = await mkdtemp(join(tmpdir(), 'meshctl-push-'))
+  const signals = ['SIGINT', 'SIGTERM', 'SIGHUP'] as const
+  const onSignal = (signal: NodeJS.Signals): void => {
+    rmSync(path, { recursive: true, force: true })
+    process.kill(process.pid, signal)
+  }
+  for (const signal of signals) process.once(signal, onSignal)
+  return {
+    path,
+    async [Symbol.asyncDispose]() {
+      await rm(path, { recursive: true, force: true })
+      for (const signal of signals) process.off(signal, onSignal)
+    },
+  }
+}

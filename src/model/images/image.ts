@@ -1,0 +1,87 @@
+// The kinds `image` and `image-tag`: the images that were pushed to the cluster.
+import type { CatalogReader } from '#mesh/catalog/types.ts'
+import { getBody, typedBody } from '../catalog-object.ts'
+import { imageRefOf, normalizeImage } from '../formats/image-reference.ts'
+import { humanDuration } from '../formats/units.ts'
+import type { ImagePlatform } from '../responses/images.ts'
+
+/** A config or a layer. Both fields describe the uncompressed content. */
+export interface ImageBlob {
+  /** `sha256:` and 64 hex digits. */
+  readonly Digest: string
+  readonly Size: number
+}
+
+/** An image. Its blobs are files on the managers. */
+export interface PushedImage {
+  /** As `normalizeImage` returns it. For an `image`, the name of its latest push. */
+  readonly Name: string
+  /** Of the text that `manifestOf` returns. */
+  readonly Digest: string
+  readonly Config: ImageBlob
+  readonly Layers: readonly ImageBlob[]
+  readonly Platform: ImagePlatform
+  /** RFC 3339. */
+  readonly PushedAt: string
+}
+
+declare module '../catalog-object.ts' {
+  interface BodyByKind {
+    /** The id is the digest. `UnusedSince` (RFC 3339) is set while no tag, service or task names it. */
+    readonly image: PushedImage & { readonly UnusedSince?: string }
+    /** The id is the name. It repeats its image, so that a worker needs only one of the two. */
+    readonly 'image-tag': PushedImage
+  }
+}
+
+export const blobDigestPattern = /^sha256:[0-9a-f]{64}$/
+
+/** The engine's own limit is 125. */
+export const maxLayers = 128
+
+export const manifestMediaType = 'application/vnd.oci.image.manifest.v1+json'
+
+/**
+ * Returns the manifest (OCI Image Format Specification 1.1). The layers are uncompressed, so every
+ * builder gives one image the same digest. Specs hold that digest: the text must never change.
+ */
+export const manifestOf = ({ Config, Layers }: Pick<PushedImage, 'Config' | 'Layers'>): string =>
+  JSON.stringify({
+    schemaVersion: 2,
+    mediaType: manifestMediaType,
+    config: descriptorOf('application/vnd.oci.image.config.v1+json', Config),
+    layers: Layers.map((layer) => descriptorOf('application/vnd.oci.image.layer.v1.tar', layer)),
+  })
+
+const descriptorOf = (mediaType: string, { Digest, Size }: ImageBlob) => ({
+  mediaType,
+  digest: Digest,
+  size: Size,
+})
+
+/** Lists the distinct configs and layers of images. */
+export function blobsOf(images: readonly Pick<PushedImage, 'Config' | 'Layers'>[]): ImageBlob[] {
+  const all = images.flatMap(({ Config, Layers }) => [Config, ...Layers])
+  return [...new Map(all.map((blob) => [blob.Digest, blob])).values()]
+}
+
+/** Lists all images, each once, in the order of their first push. */
+export const imagesOf = (catalog: CatalogReader): PushedImage[] =>
+  catalog.list('image').map((object) => typedBody('image', object))
+
+/** Returns undefined for an image of a registry. A worker finds only those that it was granted. */
+export function findPushedImage(
+  catalog: CatalogReader,
+  reference: string,
+): PushedImage | undefined {
+  const { kind, id } = imageRefOf(reference)
+  const image = getBody(catalog, kind, id)
+  const tag = image && getBody(catalog, 'image-tag', normalizeImage(reference.split('@')[0] ?? ''))
+  return tag?.Digest === image?.Digest ? tag : image
+}
+
+/** The warning of every deployment that uses a pushed image, because that hides the registry's. */
+export function pushedImageNotice(reference: string, pushedAt: string, nowMs: number): string {
+  const age = humanDuration(nowMs - Date.parse(pushedAt))
+  return `image ${reference.split('@')[0]} was pushed to the cluster ${age} ago, and no registry is consulted for it (see \`meshctl image ls\`)`
+}

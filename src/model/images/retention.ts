@@ -1,0 +1,79 @@
+// Decides which images and blobs the managers keep.
+import type { CatalogReader, Change } from '#mesh/catalog/types.ts'
+import { toJson, typedBody } from '../catalog-object.ts'
+import { formatRfc3339, parseRfc3339 } from '../formats/rfc3339.ts'
+import { tasksOf } from '../task.ts'
+import { findPushedImage } from './image.ts'
+
+const hourMs = 3_600_000
+const unusedImageMs = 7 * 24 * hourMs
+const interruptedPushMs = 24 * hourMs
+/** Replaces both periods on a manager whose disk is filling. */
+const shortenedMs = hourMs
+/** Covers the time between the last check of a push and its commit. */
+const releasedBlobMs = 20_000
+const maxChanges = 256
+
+/**
+ * Returns the names of the services that need each image, by its digest: in their current spec, in
+ * their previous one, or in a task that has not ended.
+ */
+export function imageUsersOf(catalog: CatalogReader): ReadonlyMap<string, ReadonlySet<string>> {
+  const byReference = new Map<string, Set<string>>()
+  const add = (reference: string, service: string): unknown =>
+    byReference.getOrInsertComputed(reference, () => new Set()).add(service)
+  for (const object of catalog.list('service')) {
+    const { Spec, PreviousSpec = Spec } = typedBody('service', object)
+    for (const spec of [Spec, PreviousSpec]) add(spec.TaskTemplate.ContainerSpec.Image, Spec.Name)
+  }
+  for (const task of tasksOf(catalog)) if (!task.hasEnded) add(task.spec.image, task.serviceName)
+  const users = new Map<string, ReadonlySet<string>>()
+  for (const [reference, services] of byReference) {
+    const digest = findPushedImage(catalog, reference)?.Digest
+    if (digest !== undefined) users.set(digest, services.union(users.get(digest) ?? new Set()))
+  }
+  return users
+}
+
+/**
+ * Returns one transaction, possibly empty. It marks the images that neither a tag nor a service
+ * names, and removes those that have been marked for 7 days.
+ */
+export function planImageCollection(
+  catalog: CatalogReader,
+  { nowMs, isShortOfSpace }: { readonly nowMs: number; readonly isShortOfSpace: boolean },
+): Change[] {
+  if (catalog.list('image').length === 0) return []
+  const tagged = catalog.list('image-tag').map((tag) => typedBody('image-tag', tag).Digest)
+  const needed = new Set([...tagged, ...imageUsersOf(catalog).keys()])
+  const keepMs = isShortOfSpace ? shortenedMs : unusedImageMs
+  const changes = catalog.list('image').flatMap((object): Change[] => {
+    const { kind, id, claims, version: ifVersion } = object
+    const { UnusedSince, ...image } = typedBody('image', object)
+    const update = (body: object): Change[] => [
+      { kind: 'update', object: { kind, id, claims, body: toJson(body) }, ifVersion },
+    ]
+    if (needed.has(id)) return UnusedSince === undefined ? [] : update(image)
+    if (UnusedSince === undefined) return update({ ...image, UnusedSince: formatRfc3339(nowMs) })
+    const isExpired = nowMs - (parseRfc3339(UnusedSince) ?? nowMs) >= keepMs
+    return isExpired ? [{ kind: 'delete', ref: { kind, id }, ifVersion }] : []
+  })
+  return changes.slice(0, maxChanges)
+}
+
+/** A blob that belongs to no image of the catalog. The times are wall-clock milliseconds. */
+export interface UnreferencedBlob {
+  /** When it was written, or when a push last relied on it. */
+  readonly usedAtMs: number
+  /** When its last image was removed. Undefined if it is not known to have had one. */
+  readonly releasedAtMs: number | undefined
+}
+
+/** The blob of a removed image goes at once. That of an unfinished push waits for its repetition. */
+export function isBlobExpired(
+  { usedAtMs, releasedAtMs = -Infinity }: UnreferencedBlob,
+  { nowMs, isShortOfSpace }: { readonly nowMs: number; readonly isShortOfSpace: boolean },
+): boolean {
+  if (releasedAtMs >= usedAtMs) return nowMs - usedAtMs >= releasedBlobMs
+  return nowMs - usedAtMs >= (isShortOfSpace ? shortenedMs : interruptedPushMs)
+}

@@ -1,0 +1,165 @@
+// The client of the stream services that `blob-server.ts` offers.
+import type { Duplex } from 'node:stream'
+import QuickLRU from 'quick-lru'
+import * as z from 'zod'
+import { backoffMs, jitterMs } from '#mesh/base/backoff.ts'
+import { sleep, type Clock } from '#mesh/base/clock.ts'
+import type { NodeId } from '#mesh/base/ids.ts'
+import { isFault } from '#mesh/base/mesh-error.ts'
+import { shuffled, type Random } from '#mesh/base/random.ts'
+import type { ImageBlob } from '#model/images/image.ts'
+import type { BlobInventory } from '#model/images/report.ts'
+import type { NodeView } from '#model/node.ts'
+import { readAtMost } from '#platform/runtime/read-at-most.ts'
+import { StreamRefusedError, type NodeStreams } from '../streams/node-streams.ts'
+import { failOnStall, imageFailureReason, imageFault } from './blob-codec.ts'
+import { blobName, parseBlobName } from './blob-store.ts'
+
+/** The names of the stream services. The parameter `blobs` has names with a dot between them. */
+export const blobServices = {
+  /** Sends the compressed blob. */
+  read: 'image-blob',
+  /** Sends a JSON document of `inventorySchema`. Only for managers. */
+  inventory: 'image-inventory',
+  /** Accepts once the node has stored the blobs. Only for managers. */
+  copy: 'image-copy',
+  /** Accepts if the node has the blobs of all images. */
+  complete: 'image-complete',
+} as const
+
+/** The refusal of a node that lacks the blob. Any other may end by itself. */
+export const blobAbsent = 'it does not have the blob'
+
+const inventorySchema = z.object({ blobs: z.array(z.string()), error: z.string().nullable() })
+
+/** A `BlobInventory` between nodes. */
+export type InventoryMessage = z.infer<typeof inventorySchema>
+
+const maxInventoryBytes = 16 * 1024 * 1024
+const responseTimeoutMs = 4000
+/** Less than the time for which an engine waits for the head of a response. */
+const busyTimeoutMs = 20_000
+
+interface BlobPeersDeps {
+  readonly streams: Pick<NodeStreams, 'open'>
+  readonly clock: Clock
+  readonly random: Random
+}
+
+/** Requests blobs and inventories from other nodes. */
+export class BlobPeers {
+  readonly #deps: BlobPeersDeps
+  /** When a read from each node last failed. Such a node is tried last. */
+  readonly #failedAtMs = new QuickLRU<NodeId, number>({ maxSize: 64, maxAge: 300_000 })
+
+  constructor(deps: BlobPeersDeps) {
+    this.#deps = deps
+  }
+
+  /**
+   * Passes the compressed blob from one of `sources` to `consume`. It waits for busy nodes, but does
+   * not try another one once `consume` was called.
+   *
+   * @throws MeshError `image/unavailable` with the reason of each node, or the error of `consume`.
+   */
+  async read<T>(
+    blob: ImageBlob,
+    sources: readonly NodeView[],
+    signal: AbortSignal,
+    consume: (stored: AsyncIterable<Buffer>) => Promise<T>,
+  ): Promise<T> {
+    const { source, stream } = await this.#openAny(blob, sources, signal)
+    try {
+      return await consume(failOnStall(stream[Symbol.asyncIterator](), this.#deps.clock))
+    } catch (error) {
+      if (signal.aborted || isFault(error, 'image/no-space')) throw error
+      this.#failedAtMs.set(source.id, this.#deps.clock.monotonicMs())
+      const reason = `the transfer from ${source.name} failed: ${imageFailureReason(error)}`
+      throw imageFault('image/unavailable', reason)
+    } finally {
+      stream.destroy()
+    }
+  }
+
+  /** Returns null if the node does not respond. */
+  async inventory(node: NodeId, signal: AbortSignal): Promise<BlobInventory | null> {
+    try {
+      const bounded = AbortSignal.any([signal, AbortSignal.timeout(responseTimeoutMs)])
+      const stream = await this.#deps.streams.open(node, blobServices.inventory, {}, bounded)
+      const text = String(await readAtMost(stream, maxInventoryBytes))
+      const { blobs, error } = inventorySchema.parse(JSON.parse(text))
+      const parsed = blobs.flatMap((name) => parseBlobName(name) ?? [])
+      return { blobs: new Map(parsed.map(({ Digest, Size }) => [Digest, Size])), error }
+    } catch {
+      return null
+    }
+  }
+
+  /**
+   * Makes a manager store blobs. It goes on after `signal` has ended the wait.
+   *
+   * @throws StreamRefusedError with the manager's reason, or the error of the connection.
+   */
+  async requestCopy(node: NodeId, blobs: readonly ImageBlob[], signal: AbortSignal): Promise<void> {
+    const params = { blobs: blobs.map(blobName).join('.') }
+    ;(await this.#deps.streams.open(node, blobServices.copy, params, signal)).destroy()
+  }
+
+  /** Whether a manager responds that it has the blobs of all images. */
+  isComplete(node: NodeId, signal: AbortSignal): Promise<boolean> {
+    return this.#open(node, blobServices.complete, {}, signal).then(
+      (stream) => Boolean(stream.destroy()),
+      () => false,
+    )
+  }
+
+  async #openAny(
+    blob: ImageBlob,
+    sources: readonly NodeView[],
+    signal: AbortSignal,
+  ): Promise<{ readonly source: NodeView; readonly stream: Duplex }> {
+    const { clock, random } = this.#deps
+    const deadlineMs = clock.monotonicMs() + busyTimeoutMs
+    const rankOf = ({ id }: NodeView): number => this.#failedAtMs.get(id) ?? 0
+    const remaining = new Set(shuffled(sources, random).sort((a, b) => rankOf(a) - rankOf(b)))
+    const reasons = new Map<string, string>()
+    for (let round = 0; remaining.size > 0 && clock.monotonicMs() < deadlineMs; round++) {
+      if (round > 0) await sleep(clock, jitterMs(backoffMs(round, 50, 2000), random), signal)
+      for (const source of remaining) {
+        try {
+          const params = { blobs: blobName(blob) }
+          return { source, stream: await this.#open(source.id, blobServices.read, params, signal) }
+        } catch (error) {
+          signal.throwIfAborted()
+          reasons.set(source.name, imageFailureReason(error))
+          const isRefused = error instanceof StreamRefusedError
+          if (!isRefused) this.#failedAtMs.set(source.id, clock.monotonicMs())
+          if (!isRefused || error.message === blobAbsent) remaining.delete(source)
+        }
+      }
+    }
+    const details = [...reasons].map(([name, reason]) => `${name}: ${reason}`).join('; ')
+    const what = `no manager provides the blob ${blob.Digest.slice(0, 19)}`
+    throw imageFault('image/unavailable', details === '' ? what : `${what} (${details})`)
+  }
+
+  /** The timeout covers only the opening. */
+  async #open(
+    node: NodeId,
+    service: string,
+    params: Readonly<Record<string, string>>,
+    signal: AbortSignal,
+  ): Promise<Duplex> {
+    const timeout = new AbortController()
+    const cancel = this.#deps.clock.after(responseTimeoutMs, () => timeout.abort())
+    try {
+      const bounded = AbortSignal.any([signal, timeout.signal])
+      return await this.#deps.streams.open(node, service, params, bounded)
+    } catch (error) {
+      if (!timeout.signal.aborted) throw error
+      throw imageFault('image/unavailable', `no response within ${responseTimeoutMs / 1000} s`)
+    } finally {
+      cancel()
+    }
+  }
+}

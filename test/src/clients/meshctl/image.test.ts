@@ -1,0 +1,126 @@
+// `image push` and `stack deploy --build`, with a script in place of `docker`.
+import assert from 'node:assert/strict'
+import { mkdirSync, readFileSync, writeFileSync } from 'node:fs'
+import { join } from 'node:path'
+import { buffer } from 'node:stream/consumers'
+import { test } from 'node:test'
+import { gzipSync } from 'node:zlib'
+import { pack } from 'tar-stream'
+import { startImageCluster, type ImageCluster } from '#test/support/images/image-cluster.ts'
+import { blobOf, testImage, type TestImage } from '#test/support/images/test-image.ts'
+import { succeeded } from '#test/support/meshctl.ts'
+
+const script = `#!/bin/sh
+cd "$(dirname "$0")"
+echo "$DOCKER_CONTEXT $1 $2" >>calls
+case "$*" in
+  *absent) echo 'No such image' >&2; exit 1 ;;
+  'image inspect '*) cat inspect.json ;;
+  'image save '*) cat image.tar ;;
+  *broken*) exit 1 ;;
+esac
+`
+
+type Layout = 'legacy' | 'classic' | 'containerd'
+
+/** Makes the engine hold `image`. Its archive lacks the layer at the index `omitted`. */
+async function hold({ root }: ImageCluster, image: TestImage, layout: Layout, omitted = -1) {
+  const bin = join(root, 'bin')
+  mkdirSync(bin, { recursive: true })
+  writeFileSync(join(bin, 'docker'), script, { mode: 0o755 })
+  writeFileSync(join(bin, 'calls'), '')
+  const archive = pack()
+  const names = [image.config, ...image.layers].map((content, at, all) => {
+    const stored = layout === 'containerd' && at > 0 ? gzipSync(content) : content
+    const hex = blobOf(stored).Digest.slice(7)
+    const name = layout === 'legacy' ? `${at}/layer.tar` : `blobs/sha256/${hex}`
+    const firstAt = all.findIndex((other) => other.equals(content))
+    if (firstAt < at) archive.entry({ name, type: 'symlink', linkname: `../${firstAt}/layer.tar` })
+    else if (at === 0 || at !== omitted + 1) archive.entry({ name }, stored)
+    return name
+  })
+  const manifest = [{ Config: names[0], Layers: names.slice(1) }]
+  archive.entry({ name: 'manifest.json' }, JSON.stringify(manifest))
+  archive.finalize()
+  writeFileSync(join(bin, 'image.tar'), await buffer(archive))
+  const Id = blobOf(layout === 'containerd' ? Buffer.from('index') : image.config).Digest
+  const RootFS = { Layers: image.layers.map((layer) => blobOf(layer).Digest) }
+  const inspected = { Id, Os: 'linux', Architecture: 'amd64', RootFS }
+  writeFileSync(join(bin, 'inspect.json'), JSON.stringify(inspected))
+}
+
+const run = (cluster: ImageCluster, ...args: string[]) =>
+  cluster.meshctl(args, {
+    env: { PATH: `${cluster.root}/bin:${process.env['PATH']}`, DOCKER_CONTEXT: 'cluster' },
+  })
+
+const callsOf = ({ root }: ImageCluster): string[] =>
+  readFileSync(join(root, 'bin/calls'), 'utf8').trim().split('\n')
+
+const outcomesOf = (out: string): string[] =>
+  Array.from(out.matchAll(/^layer \w{12}: (\w+)/gm), ([, outcome = '']) => outcome)
+
+test('every layout of an archive gives the same digest', async () => {
+  const digests = new Set<string>()
+  for (const layout of ['legacy', 'classic', 'containerd'] as const) {
+    await using cluster = await startImageCluster()
+    await hold(cluster, testImage(['base', 'top']), layout)
+    digests.add((await succeeded(run(cluster, 'image', 'push', '-q', 'app'))).out)
+  }
+  assert.match([...digests].join(''), /^app:latest@sha256:\w{64}\n$/)
+})
+
+test('a push sends only new layers, and does not export an image that the cluster has', async () => {
+  await using cluster = await startImageCluster()
+  const push = async () => (await succeeded(run(cluster, 'image', 'push', 'app'))).out
+  await hold(cluster, testImage(['base', 'top', 'base']), 'legacy')
+  assert.deepEqual(outcomesOf(await push()), ['sent', 'sent'])
+  await hold(cluster, testImage(['base', 'new']), 'classic')
+  assert.deepEqual(outcomesOf(await push()), ['already', 'sent'])
+  assert.match(await push(), /app:latest: unchanged/)
+  assert.deepEqual(callsOf(cluster), [
+    'default image inspect',
+    'default image save',
+    'default image inspect',
+  ])
+})
+
+test('a layer that the archive lacks is an error, unless the cluster has it', async () => {
+  await using cluster = await startImageCluster()
+  await hold(cluster, testImage(['base', 'top']), 'containerd', 0)
+  const { code, err } = await run(cluster, 'image', 'push', 'app', 'absent')
+  assert.equal(code, 1)
+  assert.match(err, /layer \w{12} of app:latest is missing\nwhy: .*`docker save` has left it out/)
+  assert.match(err, /cannot read the image absent from the default engine\nwhy: No such image/)
+  assert.deepEqual(cluster.nodes[0].files(), [])
+  await hold(cluster, testImage(['base']), 'classic')
+  await succeeded(run(cluster, 'image', 'push', 'base'))
+  await hold(cluster, testImage(['base', 'top']), 'containerd', 0)
+  await succeeded(run(cluster, 'image', 'push', 'app'))
+})
+
+test('--build pins what it has built, and an unchanged or failed build updates nothing', async () => {
+  await using cluster = await startImageCluster()
+  const file = join(cluster.root, 'compose.yaml')
+  const deploy = (...flags: string[]) => run(cluster, 'stack', 'deploy', '-dc', file, ...flags, 's')
+  const versionOf = async () => (await cluster.client.service('s_web')).Version.Index
+  writeFileSync(file, 'services: {web: {image: shop/web, build: .}}')
+  await hold(cluster, testImage(['base']), 'classic')
+  await succeeded(deploy('--build', '--dry-run'))
+  assert.deepEqual(callsOf(cluster), [''])
+  const notice = /^warning: s_web: image shop\/web:latest was pushed to the cluster .* ago/gm
+  const created = await succeeded(deploy('--build', '--resolve-image', 'never'))
+  assert.equal(created.err.match(notice)?.length, 1, created.err)
+  assert.equal(callsOf(cluster)[0], 'default build --platform=linux/amd64')
+  const { TaskTemplate } = (await cluster.client.service('s_web')).Spec
+  assert.match(TaskTemplate.ContainerSpec.Image, /^shop\/web:latest@sha256:/)
+  const version = await versionOf()
+  for (const flags of [['--build'], []]) {
+    const { err } = await succeeded(deploy(...flags))
+    assert.equal(err.match(notice)?.length, 1, err)
+  }
+  await hold(cluster, testImage(['other']), 'classic')
+  writeFileSync(file, 'services: {web: {image: shop/web, build: .}, x: {build: {target: broken}}}')
+  assert.match((await deploy('--build')).err, /the build of s-x has failed/)
+  assert.deepEqual([await versionOf(), (await cluster.client.images.list()).length], [version, 1])
+})
