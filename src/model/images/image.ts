@@ -34,7 +34,7 @@ declare module '../catalog-object.ts' {
   }
 }
 
-export const blobDigestPattern = /^sha256:[0-9a-f]{64}$/
+export const blobDigestPattern: RegExp = /^sha256:[0-9a-f]{64}$/
 
 /** The engine's own limit is 125. */
 export const maxLayers = 128

@@ -10,7 +10,6 @@ import {
   type CleanupStep,
   type EngineImage,
   type ImageUser,
-  type PulledImage,
   type UnusedImage,
 } from '#model/disk/cleanup.ts'
 import { neededImageKeys } from '#model/disk/needed-images.ts'
@@ -22,7 +21,7 @@ import type { PulledImages } from './pulled-images.ts'
 
 export interface EngineCleanerDeps {
   readonly node: NodeId
-  readonly storage: Pick<EngineStorage, 'images' | 'image' | 'containers'>
+  readonly storage: Pick<EngineStorage, 'images' | 'containers'>
   readonly pulled: PulledImages
   /** Removes a task's container with its anonymous volumes, as the end of its history would. */
   readonly removeContainer: (id: string) => Promise<void>
@@ -85,16 +84,17 @@ export class EngineCleaner {
   async #plan(limits: CleanupLimits): Promise<CleanupStep[] | null> {
     const { storage, pulled, node, clock } = this.#deps
     const entries = pulled.list()
-    const images = await this.#find(entries)
+    const listed = entries.length === 0 ? [] : await storage.images()
     const containers = await storage.containers()
     const catalog = this.#deps.catalog()
     if (catalog === null) return null
+    const images = new Map(listed.map((image) => [image.id, image]))
     const running = new Set(containers.flatMap((one) => (one.isRunning ? one.imageId : [])))
     const [needed, nowMs] = [neededImageKeys(catalog, node), clock.nowMs()]
     const unused: UnusedImage[] = []
     for (const entry of entries) {
       const image = images.get(entry.id)
-      if (!image) pulled.update(entry, null)
+      if (image === undefined) pulled.update(entry, null)
       else if (running.has(image.id) || isNeeded(image, needed) || !isOwnImage(image, entry))
         pulled.update(entry, { ...entry, unusedSinceMs: null })
       else {
@@ -106,15 +106,6 @@ export class EngineCleaner {
     }
     const users = containers.map((container) => userOf(container, catalog, node))
     return planCleanup(unused, users, limits, nowMs)
-  }
-
-  /** The containerd store does not list an image whose layers it had before the pull. */
-  async #find(entries: readonly PulledImage[]): Promise<ReadonlyMap<string, EngineImage | null>> {
-    const { storage } = this.#deps
-    const listed = entries.length === 0 ? [] : await storage.images()
-    const images = new Map<string, EngineImage | null>(listed.map((image) => [image.id, image]))
-    for (const { id } of entries) if (!images.has(id)) images.set(id, await storage.image(id))
-    return images
   }
 
   async #perform(step: CleanupStep): Promise<boolean> {

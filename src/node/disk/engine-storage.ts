@@ -87,9 +87,14 @@ export function dockerStorage(socketPath: string, clock: Clock): EngineStorage {
   }
 }
 
-/** The containerd store lists `name:tag@digest` as a tag, and older engines list `<none>`. */
+/**
+ * The containerd store lists `name:tag@digest` as a tag, and the bare id as a digest if a pull needed
+ * none of the layers. Older engines list `<none>`.
+ */
 function imageOf({ Id, RepoTags, RepoDigests, Size }: ImageFields): EngineImage {
-  const names = [...(RepoTags ?? []), ...(RepoDigests ?? [])].filter((name) => name[0] !== '<')
+  const names = [...(RepoTags ?? []), ...(RepoDigests ?? [])].filter(
+    (name) => name[0] !== '<' && name !== Id,
+  )
   return { id: Id, names: [...new Set(names.map(imageName))], sizeBytes: Size }
 }
 

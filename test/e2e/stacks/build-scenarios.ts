@@ -67,11 +67,13 @@ const built: Scenario = {
     await waitForVersion(fixture, 'built-cli', n3.name)
     await ok(n1, 'service', 'rm', 'built_app', 'built-cli')
     for (const service of ['built_app', 'built-cli']) await waitForNoContainers(fixture, service)
-    // An image that a node has also built is the operator's own.
-    await waitFor('each node would remove the images that it got from the others', async () => {
+    // With the classic store, the image that a node has built has the same id, and is the operator's.
+    await waitFor('each node would remove the images that it has pulled', async () => {
       const reports = (await ok(n1, 'node', 'prune', '--dry-run')).split(/^(?=n\d:)/m)
-      const counts = reports.map((report) => report.split('/built/app@').length - 1)
-      return counts.length === 3 && counts.every((count) => count >= 2)
+      return fixture.machines.every(({ name, engine }) => {
+        const count = reports.find((it) => it.startsWith(name))?.match(/\/built\/app@/g)?.length
+        return count === (engine?.kind === 'current-containerd' ? 3 : 2)
+      })
     })
     await ok(n1, 'image', 'rm', 'registry.invalid:5000/built/app')
   },

@@ -37,14 +37,12 @@ class FakeStorage implements EngineStorage {
 
   directories = () => Promise.resolve(['/engine'])
   containers = () => Promise.resolve(this.stored)
-  images = () => Promise.resolve(this.#all().filter(({ id }) => id !== 'unlisted'))
-
-  #all(): EngineImage[] {
-    return [...this.names].map(([id, names]) => ({ id, names, sizeBytes: 4 }))
-  }
+  images = () =>
+    Promise.resolve([...this.names].map(([id, names]) => ({ id, names, sizeBytes: 4 })))
 
   async image(reference: string): Promise<EngineImage | null> {
-    return this.#all().find(({ id, names }) => [id, ...names].includes(reference)) ?? null
+    const images = await this.images()
+    return images.find(({ id, names }) => [id, ...names].includes(reference)) ?? null
   }
 
   async removeImage({ id }: EngineImage): Promise<boolean> {
@@ -131,13 +129,6 @@ test("a user's images and tags stay, and the images that a tag has left go", asy
   await pull('c:1', 'c-new')
   await keeper.prune(false)
   assert.deepEqual(ids(), ['built', 'theirs', 'newest', 'tagged'])
-})
-
-test('a pulled image that the engine does not list goes too', async (t) => {
-  const { keeper, pull, ids } = await startNode(t)
-  await pull('a:1', 'unlisted')
-  await keeper.prune(false)
-  assert.deepEqual(ids(), [])
 })
 
 test('above 85 %, free images go first, then ended tasks with their images, down to 80 %', async (t) => {
