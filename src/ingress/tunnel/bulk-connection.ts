@@ -13,7 +13,7 @@ export interface BulkConnectionDeps extends Omit<TunnelWriterDeps, 'channel'> {
 /** Receives the events of a `BulkConnection`: first its dialer or acceptor, and then its tunnel. */
 export interface BulkOwner {
   /** While this is true, a silent connection is left to TCP. */
-  readonly isInUse?: boolean
+  readonly mayBeInUse?: boolean
   /** Dialling side: the handshake is complete. */
   onOpen?(connection: BulkConnection): void
   onFrame(connection: BulkConnection, frame: Frame): void
@@ -109,7 +109,7 @@ export class BulkConnection implements ChannelHandler {
 
   #tick(): void {
     if (this.#isClosed) return
-    if (++this.#silentTicks > maxSilentTicks && this.owner.isInUse !== true) this.close()
+    if (++this.#silentTicks > maxSilentTicks && this.owner.mayBeInUse !== true) this.close()
     else this.owner.onTick?.(this)
   }
 }

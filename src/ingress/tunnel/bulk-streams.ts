@@ -31,6 +31,8 @@ interface MovedStream extends BulkUsage {
 }
 
 const requestIntervalMs = 1000
+/** After this many round trips on the main connection, both sides know of every move. */
+const settledPings = 4
 const ping = encodeTunnelFrame(0, frameType.ping, encodeCount(0))
 
 /**
@@ -48,13 +50,24 @@ export class BulkStreams implements BulkOwner {
   readonly #inbound = new Set<MuxStream>()
   #connection: BulkConnection | null = null
   #requestAtMs = 0
+  #pingsSinceBulkFrame = 0
 
   constructor(deps: BulkStreamsDeps) {
     this.#deps = deps
   }
 
-  get isInUse(): boolean {
+  /** While the main connection is silent too, a FLUSH or FLUSHED may be waiting in it. */
+  get mayBeInUse(): boolean {
+    return this.#hasStreams || this.#pingsSinceBulkFrame < settledPings
+  }
+
+  get #hasStreams(): boolean {
     return this.#outbound.size + this.#inbound.size > 0
+  }
+
+  /** A PING or PONG has arrived on the main connection. */
+  countMainPing(): void {
+    this.#pingsSinceBulkFrame += 1
   }
 
   /** Returns false if there is a bulk connection already. */
@@ -118,7 +131,7 @@ export class BulkStreams implements BulkOwner {
 
   /** Forgets a stream that has closed. */
   remove(stream: MuxStream): void {
-    if (!this.isInUse) return
+    if (!this.#hasStreams) return
     this.#outbound.delete(stream)
     this.#inbound.delete(stream)
   }
@@ -132,6 +145,7 @@ export class BulkStreams implements BulkOwner {
   // The events of the bulk connection.
 
   onFrame(_connection: BulkConnection, frame: Frame): void {
+    this.#pingsSinceBulkFrame = 0
     if (frame.type !== frameType.ping) this.#deps.onFrame(frame)
   }
 

@@ -278,8 +278,10 @@ export class Tunnel implements StreamHost {
     if (this.#isClosed) return
     switch (frame.type) {
       case frameType.ping:
+        this.#bulk.countMainPing()
         return this.sendControl(encodeTunnelFrame(0, frameType.pong, payloadOf(frame)))
       case frameType.pong:
+        this.#bulk.countMainPing()
         return this.#handler.onPong(decodeCount(payloadOf(frame)))
       case frameType.drain:
         return this.#receiveDrain(frame)

@@ -171,6 +171,7 @@ class Pair {
   async runSeconds(seconds: number): Promise<void> {
     for (let count = 0; count < seconds; count++) {
       clock.advance(1000)
+      this.dialer.ping(count)
       await this.run(6)
     }
   }
@@ -320,6 +321,23 @@ test('closes an unused bulk connection that is silent, and one whose tunnel has 
   const { bulk } = pair
   pair.dialer.destroy('replaced')
   assert.equal(bulk.isOpen, false)
+})
+
+test('a stream that starts to move during an outage survives it', async () => {
+  const { client, server } = await pair.startDownload()
+  await pair.run()
+  await pair.runSeconds(3)
+  const { main, bulk } = pair
+  main.isHeld = true
+  bulk.isHeld = true
+  server.send(download)
+  await pair.run(3)
+  await pair.runSeconds(14)
+  main.isHeld = false
+  await pair.runSeconds(2)
+  bulk.isHeld = false
+  await pair.run()
+  assert.deepEqual([client.cause, client.received.length], [null, 2 * download.length])
 })
 
 test('a FIN on the bulk connection, or an unrequested FLUSHED, closes the tunnel', async () => {
