@@ -5,6 +5,7 @@ import { listOf } from '#model/diagnosis/report.ts'
 import { describeImages } from '#model/images/report.ts'
 import { imageUsersOf } from '#model/images/retention.ts'
 import type { ImageRemoval } from '#model/responses/images.ts'
+import { servicesOf } from '#model/service.ts'
 import { normalizeImage } from '#model/formats/image-reference.ts'
 import { splitIntoBatches } from '../cluster/restore-plan.ts'
 import { retryOnContention, type ApiContext } from '../server/api-context.ts'
@@ -22,7 +23,7 @@ export async function listImages(context: ApiContext, request: RequestContext): 
 
 /**
  * `DELETE /mesh/images/{reference}`. A name removes the tag and the earlier pushes under it; a digest,
- * or its first 12 digits, removes one image with its tags. An image that a service needs stays.
+ * or its first 12 digits, removes one image with its tags. An image that a service pins stays.
  */
 export async function removeImage(context: ApiContext, request: RequestContext): Promise<void> {
   const removal = await retryOnContention(context, async ({ catalog }): Promise<ImageRemoval> => {
@@ -40,10 +41,28 @@ export async function removeImage(context: ApiContext, request: RequestContext):
     }
     for (const batch of splitIntoBatches([...tags, ...unused].map(deletionOf)))
       await context.write(batch)
-    const Warnings = services === '' ? [] : [`the layers stay as long as ${services} may need them`]
+    const Warnings = warningsOf(catalog, tags, services)
     return { Untagged: tags.map(({ id }) => id), Deleted: unused.map(({ id }) => id), Warnings }
   })
   sendJson<ImageRemoval>(request, 200, removal)
+}
+
+/** A spec without a digest finds a pushed image only through its tag. */
+function warningsOf(
+  catalog: CatalogReader,
+  tags: readonly StoredObject[],
+  users: string,
+): string[] {
+  const names = new Set(tags.map(({ id }) => id))
+  const unpinned = servicesOf(catalog).filter(({ template }) =>
+    names.has(normalizeImage(template.image)),
+  )
+  if (unpinned.length === 0)
+    return users === '' ? [] : [`the layers stay as long as ${users} may need them`]
+  return unpinned.map(
+    ({ name, template }) =>
+      `${name} has no digest in its spec, so its next tasks pull ${template.image} from a registry; to undo that, push the image again`,
+  )
 }
 
 const digestOfTag = (tag: StoredObject): string => typedBody('image-tag', tag).Digest

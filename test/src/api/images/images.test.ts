@@ -171,3 +171,11 @@ test('a removal frees a name and its earlier pushes, but takes no image from a s
   assert.deepEqual((await client.images.remove(used.slice(7, 19))).Deleted, [used])
   assert.equal((await cluster.meshctl(['image', 'rm', 'team/app:1'])).code, 3)
 })
+
+test('a removal warns of a service that then pulls from a registry', async () => {
+  await using cluster = await startImageCluster()
+  await pushTestImage(cluster.client.images, 'team/app:1', first)
+  await cluster.createService('web', 'team/app:1')
+  const { Warnings } = await cluster.client.images.remove('team/app:1')
+  assert.match(String(Warnings), /^web has no digest .* pull team\/app:1 from a registry/)
+})
