@@ -308,7 +308,7 @@ async function runNode(run: NodeRun, daemon: DaemonParts): Promise<StopRequest['
     shutdown.run('agent', agent[Symbol.asyncDispose](), agent.stopMs() + closeTimeoutMs),
   )
   tables.start()
-  const backups = startBackups({ ...parts, taskAccess: agent.taskAccess })
+  const backups = startBackups({ ...parts, agent })
   scope.use(shutdown.withDeadline('backups', backups))
   if (runtime === 'docker')
     scope.use(shutdown.withDeadline('transfers', startTransfers({ ...parts, agent, backups })))

@@ -63,7 +63,7 @@ export interface RunningAgent extends AsyncDisposable {
   readonly taskLogs: ContainerEngine['logs']
   readonly taskAccess: NonNullable<ContainerEngine['access']>
   /** Every pull of an image must pass through it. */
-  readonly pulls: PullTracker
+  readonly pulls: PulledImages
   readonly cleanup: Pick<DiskKeeper, 'prune' | 'error'>
   /** Makes the node report a volume again, because its data or its marker has changed. */
   readonly refreshVolume: (name: string) => void

@@ -14,6 +14,7 @@ import { productVersion } from '#platform/runtime/paths.ts'
 import { systemClock as clock } from '#platform/runtime/system-clock.ts'
 import { systemRandom as random } from '#platform/runtime/system-random.ts'
 import type { Config } from './config/config.ts'
+import type { RunningAgent } from './start-agent.ts'
 
 /** The settings and running parts of the daemon that backups need. */
 export interface StartBackupsOptions {
@@ -22,7 +23,7 @@ export interface StartBackupsOptions {
   readonly node: MeshNode
   readonly store: ClusterStore
   readonly streams: NodeStreams
-  readonly taskAccess: BackupRunnerDeps['taskAccess']
+  readonly agent: Pick<RunningAgent, 'taskAccess' | 'pulls'>
   /** The containers that a backup has paused. The agent's engine reads it. */
   readonly pausedForBackup: Set<string>
   readonly log: Log
@@ -35,7 +36,8 @@ export interface RunningBackups extends AsyncDisposable {
 
 /** Starts to schedule backups whenever this node leads, and to perform those assigned to it. */
 export function startBackups(options: StartBackupsOptions): RunningBackups {
-  const { config, node, store, taskAccess, pausedForBackup: paused } = options
+  const { config, node, store, pausedForBackup: paused } = options
+  const { taskAccess, pulls } = options.agent
   const { dataDir, dockerSocket: socketPath } = config
   const { clusterId, self } = node
   const catalog = () => store.view.catalog
@@ -45,7 +47,7 @@ export function startBackups(options: StartBackupsOptions): RunningBackups {
       cacheDir: join(dataDir, 'restic-cache'),
       signal,
     })
-  const docker = { socketPath, dataDir, cluster: clusterId, node: self, clock, paused }
+  const docker = { socketPath, dataDir, cluster: clusterId, node: self, clock, paused, pulls }
   const scope = new AsyncDisposableStack()
   scope.use(manageBackups({ ...shared, random, derivePassword: repositoryPassword }))
   scope.use(

@@ -59,6 +59,15 @@ export class PulledImages implements PullTracker {
     return [...this.#entries.values()]
   }
 
+  /** Finds an image by the digest in `reference`, also under the name of a pushed image. */
+  idOf(reference: string): string | undefined {
+    const [, digest] = reference.split('@')
+    if (digest === undefined) return undefined
+    const hasDigest = ({ id, names }: PulledImage): boolean =>
+      id === digest || names.some((name) => name.endsWith(`@${digest}`))
+    return this.list().find(hasDigest)?.id
+  }
+
   async afterRemoval(): Promise<void> {
     await this.#removal
   }

@@ -59,6 +59,8 @@ interface DockerVolumeEngineOptions extends ContainerOwner {
   readonly clock: Clock
   /** Gets the ids of the paused containers. The agent keeps those in the routes. */
   readonly paused: Set<string>
+  /** The engine has a pushed image under another name than the spec's. */
+  readonly pulls: { idOf(reference: string): string | undefined }
 }
 
 /** The `VolumeEngine` for Docker. */
@@ -138,7 +140,7 @@ export class DockerVolumeEngine implements VolumeEngine {
     const ofService = [...ownerFilter(this.#options), `com.docker.swarm.service.id=${ServiceID}`]
     const [newest] = await this.#list(ofService, true)
     const options = {
-      Image: newest?.ImageID ?? request.Image,
+      Image: newest?.ImageID ?? this.#options.pulls.idOf(request.Image) ?? request.Image,
       Entrypoint: ['/bin/sh', '-c', Command],
       Env: [...Env],
       User,

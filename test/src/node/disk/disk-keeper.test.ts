@@ -131,6 +131,14 @@ test("a user's images and tags stay, and the images that a tag has left go", asy
   assert.deepEqual(ids(), ['built', 'theirs', 'newest', 'tagged'])
 })
 
+test('finds a pushed image by the reference in a spec', async (t) => {
+  const { pulled, pull } = await startNode(t)
+  await pull('127.0.0.1:62377/shop/db@sha256:12', 'db')
+  assert.equal(pulled.idOf('shop/db:1@sha256:12'), 'db')
+  assert.equal(pulled.idOf('shop/db:1@sha256:34'), undefined)
+  assert.equal(pulled.idOf('shop/db:1'), undefined)
+})
+
 test('above 85 %, free images go first, then ended tasks with their images, down to 80 %', async (t) => {
   const { storage, clock, state, pull, deploy, ids } = await startNode(t, Infinity)
   await deploy('a:1', 'a:2', 'a:3', 'a:4')
