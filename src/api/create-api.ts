@@ -23,6 +23,7 @@ import {
   type RequestContext,
 } from './server/request-context.ts'
 import { isTaskSessionPath, TaskSessions } from './task-sessions/task-sessions.ts'
+import { TrafficLoop } from './traffic/traffic-loop.ts'
 import { serveVolumeRequest } from './volumes/volumes.ts'
 
 /**
@@ -35,6 +36,8 @@ export interface Api {
   upgrade(caller: Caller, req: IncomingMessage, socket: Duplex, head: Buffer): void
   /** Completes `swarm init --force-new-cluster`, after the restart that it caused. */
   readonly applyInitSettings: (request: InitRequest) => Promise<void>
+  /** Starts to act on the traffic of services, whenever this node is the leader. */
+  controlTraffic(): Disposable
   /** Ends all connections to the engine, including upgraded ones. */
   close(): void
 }
@@ -54,6 +57,7 @@ export function createApi(deps: ApiDeps): Api {
   }
   return {
     applyInitSettings: (request) => applyInitSettings(context, request),
+    controlTraffic: () => new TrafficLoop(context),
     request(caller, req, res) {
       res.setHeader('Api-Version', apiVersion)
       res.setHeader('Server', `meshd/${deps.version} (linux)`)

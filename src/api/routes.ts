@@ -74,6 +74,7 @@ import { getClusterStats, getServiceHistory, reportHistory, reportStats } from '
 import { getInfo, getVersion, handlePing, inspectDistribution } from './system/system.ts'
 import { findRunningTask } from './task-sessions/running-task.ts'
 import { isTaskSessionPath } from './task-sessions/task-sessions.ts'
+import { createPreview, inspectTraffic, promoteCanary, reportTraffic } from './traffic/handlers.ts'
 import { adoptVolume } from './volumes/adopt-volume.ts'
 import { importVolume } from './volumes/import-volume.ts'
 import { moveVolume } from './volumes/move-volume.ts'
@@ -114,6 +115,9 @@ const table: readonly Row[] = [
   ['POST', '/services/{}/registry-auth', 'deployer', 'audit', renewRegistryAuth],
   ['POST', '/services/{}/run', 'deployer', 'audit', runJob],
   ['GET', '/services/{}/explanation', readerOr('deployer'), 'no-audit', explainService],
+  ['GET', '/services/{}/traffic', readerOr('deployer'), 'no-audit', inspectTraffic],
+  ['POST', '/services/{}/promote', 'deployer', 'audit', promoteCanary],
+  ['POST', '/services/{}/preview', 'deployer', 'audit', createPreview],
   ['GET', '/services/{}/logs', readerOr('deployer'), 'no-audit', serviceLogs],
   ...dataKinds.flatMap(dataRoutes),
   ['GET', '/tasks', 'reader', 'no-audit', listTasks],
@@ -133,6 +137,7 @@ const table: readonly Row[] = [
   ['GET', '/mesh/stats/self', 'admin', 'no-audit', reportStats],
   ['GET', '/mesh/stats/self/{}', 'admin', 'no-audit', reportHistory],
   ['GET', '/mesh/stats/services/{}', readerOr('admin'), 'no-audit', getServiceHistory],
+  ['GET', '/mesh/traffic/self', 'admin', 'no-audit', reportTraffic],
   ['GET', '/mesh/doctor', 'reader', 'no-audit', doctorHandlers.report],
   ['GET', '/mesh/doctor/self', 'admin', 'no-audit', doctorHandlers.observation],
   ['GET', '/mesh/debug/state', 'admin', 'audit', doctorHandlers.state],

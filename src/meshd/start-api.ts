@@ -16,6 +16,7 @@ import {
   maxOperatorHeaderBytes,
 } from '#api/server/api-listener.ts'
 import type { ApiDeps, Caller } from '#api/server/deps.ts'
+import { TrafficMeter } from '#api/recorders/traffic-meter.ts'
 import { TrafficRecorder } from '#api/recorders/traffic-recorder.ts'
 import type { Config } from './config/config.ts'
 import type { IngressSupervisor } from '#node/ingress-control/ingress-supervisor.ts'
@@ -75,6 +76,8 @@ export async function startApi(
   const events = scope.use(new EventLog(await eventFile.read(), { ...shared, store: eventFile }))
   const traffic = new TrafficRecorder(shared)
   ingress.onCounts((source, counts) => traffic.record(source, counts))
+  const meter = new TrafficMeter({ clock, random })
+  ingress.onCounts((source, counts) => meter.record(source, counts))
   const api = createApi({
     ...shared,
     random,
@@ -111,6 +114,7 @@ export async function startApi(
     ingressMetrics: () => ingressMetrics(ingress, store.view),
     ingressPorts: () => (ingress.pid === null ? null : listIngressPorts(ingress)),
     traffic,
+    meter,
     routeTable: () => ingress.table,
     routeCounts: () => ingress.counts.routes ?? [],
     failingServers: () => new Map(ingress.counts.failingServers),
@@ -173,6 +177,7 @@ export async function startApi(
   // Runs first: a listener does not close while an upgraded connection is open.
   scope.defer(() => api.close())
   scope.use(options.streams)
+  scope.use(api.controlTraffic())
   return Object.assign(scope.move(), { applyInitSettings: api.applyInitSettings })
 }
 

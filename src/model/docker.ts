@@ -227,6 +227,8 @@ export interface Task {
   readonly Restarts?: number
   /** Extension: an update created the task, so its outcome decides whether the update continues. */
   readonly IsUpdate?: true
+  /** Extension: the `CanaryState.Version` of the canary that created the task. */
+  readonly Canary?: number
   /**
    * Extension: how published ports map to the task. Follows the service until the task is dirty.
    */

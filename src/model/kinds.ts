@@ -25,6 +25,7 @@ import {
   reduceRepository,
   reduceService,
   reduceTask,
+  reduceTraffic,
   reduceVolume,
 } from './cluster/projection.ts'
 
@@ -77,6 +78,7 @@ const table: Readonly<Record<CatalogKind, Columns>> = {
   volume: [saved(reduceVolume), 'added', 'no-events', 'unwatched', 'bundled', 'audited'],
   service: [saved(reduceService), 'restored', serviceEvent, 'Services', 'bundled', 'audited'],
   task: [saved(reduceTask), 'omitted', taskEvent, 'Tasks', 'bundled', 'audited'],
+  traffic: [saved(reduceTraffic), 'omitted', 'no-events', 'unwatched', 'private', 'internal'],
   network: [saved(inFull), 'restored', networkEvent, 'Networks', 'bundled', 'audited'],
   'data-name': ['hidden', 'restored', 'no-events', 'unwatched', 'private', 'internal'],
   secret: [unsaved(reduceData), 'restored', dataEvent, 'unwatched', 'bundled', 'audited'],

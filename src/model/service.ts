@@ -68,6 +68,7 @@ function buildServiceView(object: StoredObject): ServiceView {
   const body = typedBody('service', object)
   const labels = body.Spec.Labels ?? {}
   const mesh = parseMeshLabels(labels)
+  const rollout = rolloutView(isRollback(body) ? rollbackConfigOf(body) : body.Spec.UpdateConfig)
   return {
     id: object.id,
     version: object.version,
@@ -79,7 +80,7 @@ function buildServiceView(object: StoredObject): ServiceView {
     template: taskSpecView(body.Spec.TaskTemplate, body.Endpoint.Ports),
     specVersion: body.SpecVersion.Index,
     updateVersion: body.Amendment?.SinceVersion ?? body.SpecVersion.Index,
-    rollout: rolloutView(isRollback(body) ? rollbackConfigOf(body) : body.Spec.UpdateConfig),
+    rollout: mesh.traffic.canary === null ? rollout : asCanary(rollout, body),
     updateStatus: body.UpdateStatus ?? null,
     ports: (body.Endpoint.Ports ?? []).map(portView),
     mesh,
@@ -89,6 +90,13 @@ function buildServiceView(object: StoredObject): ServiceView {
 
 const isRollback = ({ UpdateStatus: status }: Service): boolean =>
   status?.State.startsWith('rollback_') === true
+
+/** A canary runs beside the old tasks, and is rolled back whatever the failure action is. */
+const asCanary = (rollout: RolloutView, body: Service): RolloutView => ({
+  ...rollout,
+  order: 'start-first',
+  ...(!isRollback(body) && { failureAction: 'rollback' }),
+})
 
 /** As in Swarm, a failed rollback is never rolled back: that action pauses it. */
 const rollbackConfigOf = ({

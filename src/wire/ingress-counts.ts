@@ -2,6 +2,7 @@
 // names are wire names, because the ingress may be of an older build than the daemon.
 
 import * as z from 'zod'
+import { latencyBuckets } from '#model/traffic/figures.ts'
 
 /** The id of the series that sums everything beyond a cardinality limit. */
 export const othersId = 'others'
@@ -18,6 +19,7 @@ export const maxSeries = {
   routes: 512,
   peers: 256,
   networks: 256,
+  versions: 256,
 } as const
 
 /** Upper bounds of the latency histogram, in milliseconds; the last bucket has none. */
@@ -259,6 +261,12 @@ const seriesList = <Series extends z.ZodType>(series: Series, limit: number) =>
     .max(limit + 1)
     .readonly()
 
+/** Validates a list of `VersionCount`. */
+export const versionCountsSchema = seriesList(
+  z.object({ id, requests: count, errors: count, latencies: counts(latencyBuckets) }),
+  maxSeries.versions,
+)
+
 /** Validates `IngressCounts`. */
 export const ingressCountsSchema = z.object({
   /** Client traffic, by `listenerKey`. */
@@ -281,6 +289,8 @@ export const ingressCountsSchema = z.object({
     .exactOptional(),
   /** Overlay packets, by the name of the network. Absent if there is none. */
   networks: seriesList(networkCount.extend({ id }), maxSeries.networks).exactOptional(),
+  /** The traffic of both versions of each canary. Absent if there is none. */
+  versions: versionCountsSchema.exactOptional(),
   /** Absent until a worker has reported. */
   load: loadCountsSchema.exactOptional(),
   /** The servers outside the cluster that fail their health checks. Absent if there is none. */

@@ -27,7 +27,7 @@ import { networkDeltaSchema, networkTableSchema } from './network-table-schema.t
  * Increases when the daemon gains a message that older ingresses reject. The daemon replaces an
  * ingress of another revision, even of the same version.
  */
-export const controlRevision = 5
+export const controlRevision = 6
 
 /** The control socket of the active ingress, in the data directory. */
 export const controlSocketName = 'ingress.sock'
@@ -193,9 +193,17 @@ const endpoint = z.object({
   targetPort: port,
   proxyProtocol: z.enum(['none', 'v1', 'v2']).exactOptional(),
   preferred: z.boolean(),
+  isCanary: z.boolean().exactOptional(),
   slot: count.exactOptional(),
   network: z.string().exactOptional(),
   server: z.object({ host: z.string(), authority: z.string().exactOptional() }).exactOptional(),
+})
+
+const control = z.object({
+  serviceId: z.string(),
+  split: z
+    .object({ id: z.string(), percent: count.max(100), previews: z.array(z.string()) })
+    .exactOptional(),
 })
 
 const protocol = z.enum(['tcp', 'udp'])
@@ -210,6 +218,7 @@ const listenerIdentity = z.object({
 const listener: z.ZodType<ListenerConfig> = listenerIdentity.extend({
   options,
   endpoints: z.array(endpoint),
+  control: control.exactOptional(),
   entryPoint: z.string().exactOptional(),
   error: z.string().exactOptional(),
 })
@@ -254,6 +263,7 @@ const edgeUpstream: z.ZodType<EdgeUpstreamConfig> = listenerIdentity.extend({
     .exactOptional(),
   options,
   endpoints: z.array(endpoint),
+  control: control.exactOptional(),
 })
 
 /** An invalid upstream is left out, so that only its routes fail. */

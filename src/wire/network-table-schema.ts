@@ -37,6 +37,7 @@ const service = z.object({
   vip: z.ipv4().exactOptional(),
   listsUnhealthyTasks: z.boolean().exactOptional(),
   prefersLocal: z.boolean().exactOptional(),
+  canary: z.object({ percent: z.number(), tasks: z.array(z.string()) }).exactOptional(),
 })
 
 const network: z.ZodType<OverlayNetwork> = z.object({

@@ -16,6 +16,7 @@ import { ClusterBlobs } from '#node/images/cluster-blobs.ts'
 import { systemClock } from '#platform/runtime/system-clock.ts'
 import { systemRandom } from '#platform/runtime/system-random.ts'
 import { FakeMesh } from './fakes/fake-mesh.ts'
+import { TrafficMeter } from '#api/recorders/traffic-meter.ts'
 
 /** The API of a fake cluster on a real unix socket. */
 export interface ApiServer extends AsyncDisposable {
@@ -89,6 +90,7 @@ export async function startApi(
     eventLoopDelayMs: () => 12.5,
     ingressMetrics: () => [],
     traffic: new TrafficRecorder({ view: mesh.view, clock: systemClock }),
+    meter: new TrafficMeter({ clock: systemClock, random: systemRandom }),
     routeTable: () => null,
     routeCounts: () => [],
     failingServers: () => new Map(),

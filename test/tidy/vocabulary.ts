@@ -80,7 +80,7 @@ export const bannedWords: Readonly<Record<string, string>> = {
  * Field names that contain a banned word and must stay, because they are written to disk or sent to
  * other processes, which may run an older version, or belong to a library.
  */
-export const wireNames: readonly string[] = ['answers', 'isSealed', 'questions']
+export const wireNames: readonly string[] = ['answers', 'draw', 'isSealed', 'questions']
 
 /**
  * Personal pronouns. Software is "it", so comments and messages name the component. The account in a

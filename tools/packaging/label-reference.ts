@@ -6,6 +6,7 @@ import { backupLabels } from '#model/labels/backup-labels.ts'
 import { containerOptions } from '#model/labels/container-options.ts'
 import { ingressOptions, udpOptions } from '#model/labels/ingress-options.ts'
 import { serviceLabels } from '#model/labels/mesh-labels.ts'
+import { trafficLabels } from '#model/labels/traffic-labels.ts'
 import { markdownTable } from './command-pages.ts'
 
 const ingressPrefix = 'mesh.ingress.PORT.'
@@ -48,6 +49,12 @@ export function labelReference(): string {
     '## Scheduled jobs',
     'See [Jobs](../jobs.md).',
     markdownTable(['Label', 'Description'], [...scheduleLabels]),
+    '## Traffic',
+    'See [Releases](../releases.md).',
+    markdownTable(
+      ['Label', 'Description'],
+      [...trafficLabels].map(([label, { description }]) => [label, description]),
+    ),
     '## Backups',
     "They apply to the service's kept volumes. See [Backups](../backup.md).",
     markdownTable(['Label', 'Description'], [...backupLabels]),

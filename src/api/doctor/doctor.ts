@@ -18,6 +18,8 @@ import { problemsOfJob } from '#model/jobs/job-problems.ts'
 import { diskFaultOf } from '#model/cluster/disk-fault.ts'
 import { refusedNameOf } from '#model/cluster/node-names.ts'
 import { diskPressureOf } from '#model/disk/pressure.ts'
+import { hasTrafficLabel } from '#model/labels/traffic-labels.ts'
+import { trafficFindings } from '#manager/traffic/findings.ts'
 import { networksOf } from '#model/network.ts'
 import { reportReceivers } from '#model/notify/report.ts'
 import { servicesOf } from '#model/service.ts'
@@ -220,6 +222,10 @@ async function examine(context: ApiContext): Promise<Examination> {
       const problems = problemsOfJob(catalog, service, nowMs)
       return problems === null ? [] : { name: service.name, problems }
     }),
+    traffic: {
+      services: services.filter(({ mesh }) => hasTrafficLabel(mesh.traffic)).length,
+      findings: services.flatMap((one) => trafficFindings({ catalog, observed }, one, nowMs)),
+    },
     volumes: isManager
       ? describeVolumes(context.localView()).filter(({ Kind }) => Kind === 'kept')
       : [],

@@ -6,6 +6,7 @@ import { backupMetrics } from '../backup/backup-metrics.ts'
 import { certificateMetrics } from '../certificates/certificate-metrics.ts'
 import type { ApiContext } from '../server/api-context.ts'
 import type { RequestContext } from '../server/request-context.ts'
+import { decisionMetrics, versionMetrics } from '../traffic/traffic-metrics.ts'
 import { volumeMetrics } from '../volumes/volume-status.ts'
 import { clusterMetrics } from './cluster-metrics.ts'
 import { jobMetrics } from './job-metrics.ts'
@@ -34,6 +35,8 @@ export const formatNodeMetrics = (context: ApiContext): string =>
     ...(context.isManager
       ? backupMetrics(context.localView().catalog, context.deps.clock.nowMs())
       : []),
+    ...(context.isManager ? decisionMetrics(context.localView().catalog) : []),
+    ...versionMetrics(context.localView().catalog, context.deps.meter.report()),
     ...addressGauges(context),
     ...certificateMetrics(context.localView().catalog),
     ...context.deps.ingressMetrics(),

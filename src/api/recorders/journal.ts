@@ -1,7 +1,9 @@
 import type { CatalogDelta, ObjectKind, ObjectRef, StoredObject } from '#mesh/catalog/types.ts'
+import { typedBody } from '#model/catalog-object.ts'
 import type { Attributes } from '#model/cluster/event-attributes.ts'
 import { eventAttributesOf, eventKinds } from '#model/kinds.ts'
 import type { ApiEvent } from '#model/responses/system.ts'
+import { trafficKind } from '#model/traffic/state.ts'
 
 /** A cluster event in the JSON format of Docker's `/events`. */
 export interface ClusterEvent extends ApiEvent {
@@ -21,6 +23,8 @@ export class EventJournal {
   /** By kind, then by id. The catalog holds the same objects, so they cost no memory here. */
   readonly #objects = new Map<ObjectKind, Map<string, StoredObject>>()
   #managers: ReadonlyMap<string, ManagerState> | null = null
+  /** By service id: the index of its latest decision. */
+  readonly #decisions = new Map<string, number>()
   #isPrimed = false
 
   /** Returns the events for a delta. The initial load of the catalog produces none. */
@@ -29,6 +33,7 @@ export class EventJournal {
     const shouldEmit = this.#isPrimed && !(delta.reset && isEmpty)
     this.#isPrimed = true
     const upserts = delta.upserts.filter(({ kind }) => eventKinds.includes(kind))
+    const decisions = this.#readDecisions(delta)
     if (!shouldEmit) {
       for (const object of upserts) this.#objectsOf(object.kind).set(object.id, object)
       return []
@@ -36,6 +41,7 @@ export class EventJournal {
     const removals = [...delta.removals, ...(delta.reset ? this.#missingFrom(upserts) : [])]
     return [
       ...removals.flatMap((ref) => this.#onRemoved(ref, nowMs)),
+      ...decisions,
       ...upserts.flatMap((object) => this.#onUpserted(object)),
     ]
   }
@@ -54,6 +60,24 @@ export class EventJournal {
       if (Object.keys(attributes).length === 0) return []
       const ref = { kind: 'node', id }
       return [createEvent(ref, 'update', { name: current.name, ...attributes }, nowMs)]
+    })
+  }
+
+  /** A decision that followed from the traffic of a service is an update of that service. */
+  #readDecisions({ upserts, removals }: CatalogDelta): ClusterEvent[] {
+    for (const { kind, id } of removals) if (kind === trafficKind) this.#decisions.delete(id)
+    return upserts.flatMap((object) => {
+      if (object.kind !== trafficKind) return []
+      const { id, updatedAtMs } = object
+      const { Decisions = [] } = typedBody(trafficKind, object)
+      const known = this.#decisions.get(id) ?? 0
+      this.#decisions.set(id, Decisions.at(-1)?.Index ?? 0)
+      const service = this.#objects.get('service')?.get(id)
+      const identity = service && eventAttributesOf(service)?.identity
+      if (service === undefined || identity === undefined) return []
+      return Decisions.filter(({ Index }) => Index > known).map(({ Kind, Text }) =>
+        createEvent(service, 'update', { ...identity, decision: Kind, reason: Text }, updatedAtMs),
+      )
     })
   }
 

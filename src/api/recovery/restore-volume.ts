@@ -1,7 +1,7 @@
 // `POST /mesh/volumes/{reference}/restore` and `/failover`: transfers whose source is a backup.
 import * as z from 'zod'
 import { generateId, type NodeId } from '#mesh/base/ids.ts'
-import { scratchTransferPass } from '#manager/orchestrator/dry-run.ts'
+import { scratchTransferPass } from '#manager/orchestrator/dry-run/dry-run.ts'
 import { checkDestination, pickDestination } from '#manager/transfers/destination.ts'
 import { formatRfc3339 } from '#model/formats/rfc3339.ts'
 import { nodeById, nodesOf, type NodeView } from '#model/node.ts'

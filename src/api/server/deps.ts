@@ -16,6 +16,7 @@ import type { KeyedHttpCount } from '#wire/ingress-counts.ts'
 import type { AuditLog } from '../recorders/audit-log.ts'
 import type { EventLog } from '../recorders/event-log.ts'
 import type { Metric } from './exposition.ts'
+import type { TrafficMeter } from '../recorders/traffic-meter.ts'
 import type { TrafficRecorder } from '../recorders/traffic-recorder.ts'
 import type { NodeEndpoint } from './api-dialer.ts'
 
@@ -86,6 +87,8 @@ export interface ApiDeps {
   readonly failingServers: () => ReadonlyMap<string, string>
   /** The recent traffic of this node's ingress. */
   readonly traffic: TrafficRecorder
+  /** This node's figures of the services whose traffic the leader acts on. */
+  readonly meter: TrafficMeter
   /** The route table of this node's ingress. Null until it has one. */
   readonly routeTable: () => RouteTable | null
   /** The address at which other nodes reach this one. */

@@ -73,7 +73,7 @@ export class FanOut {
     if (shared !== undefined && clock.monotonicMs() < shared.staleAtMs) {
       return shared.result as Promise<Result>
     }
-    const result = this.#collect(query)
+    const result = this.collect(query)
       .then(merge)
       .finally(() => (entry.staleAtMs = clock.monotonicMs() + freshMs))
     const entry = { result, staleAtMs: Infinity }
@@ -113,7 +113,8 @@ export class FanOut {
     )
   }
 
-  async #collect<Report>(query: NodeQuery<Report>): Promise<NodeReports<Report>> {
+  /** Returns the reports of one round. Like `queryShared`, it waits for a silent node only once. */
+  async collect<Report>(query: NodeQuery<Report>): Promise<NodeReports<Report>> {
     const nowMs = this.#deps.clock.monotonicMs()
     for (const [id, { atMs }] of this.#failures) {
       if (nowMs - atMs > failureMemoryMs) this.#failures.delete(id)

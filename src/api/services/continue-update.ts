@@ -11,9 +11,10 @@ import { nodeById, nodesOf } from '#model/node.ts'
 import { serviceById, serviceView, type ServiceView } from '#model/service.ts'
 import { isSameContainer } from '#model/task-spec.ts'
 import { runningAtMs, tasksOfService, type TaskView } from '#model/task.ts'
+import { canaryOnTrial, trafficStateOf } from '#model/traffic/state.ts'
 import { checkEligibility } from '#manager/orchestrator/global.ts'
 import { minStableRunMs } from '#manager/orchestrator/restart.ts'
-import { isTaskDirty } from '#manager/orchestrator/task-dirty.ts'
+import { hasCurrentContainer, isTaskDirty } from '#manager/orchestrator/task-dirty.ts'
 import { isUpdating } from '#manager/orchestrator/update-progress.ts'
 
 /**
@@ -43,6 +44,7 @@ export function continueUpdate(
     !hasSameContainerLabels(before.labels, after.labels) ||
     tasks.some((task) => isDirty(task, after) && !isDirty(task, before))
   if (replacesTasks) {
+    if (isUntried(catalog, before, tasks)) return withSameTarget(before, next)
     const isEarly = awaitsFirstTasks(catalog, before) && awaitsFirstTasks(catalog, after)
     return isEarly ? startWithoutTasks(next, nowMs) : next
   }
@@ -58,6 +60,23 @@ export function continueUpdate(
   const isAmended = !jsonEqual(amendableOf(before.body.Spec), amendableOf(next.Spec))
   if (isAmended && wantsTasks) return amend(before, next)
   return state === 'paused' ? resume(amend(before, next), wantsTasks) : next
+}
+
+/** Whether the spec is that of a canary which has not been promoted, or is about to begin. */
+function isUntried(catalog: CatalogReader, service: ServiceView, tasks: TaskView[]): boolean {
+  if (canaryOnTrial(trafficStateOf(catalog, service.id), service) !== null) return true
+  const isPending = service.mesh.traffic.canary !== null && service.updateStatus === null
+  return isPending && tasks.some((task) => !hasCurrentContainer(task, service))
+}
+
+/** The next update is tried against the same stable version, and is rolled back to it. */
+function withSameTarget(
+  { body: { PreviousSpec, Amendment } }: ServiceView,
+  next: Service,
+): Service {
+  return PreviousSpec
+    ? { ...next, PreviousSpec: { ...PreviousSpec, ...Amendment?.Rollback } }
+    : next
 }
 
 /** Whether the service should have tasks, but the leader has created none yet. */

@@ -5,9 +5,11 @@ import { visibleDesiredState, visibleSlot } from '#model/jobs/job.ts'
 import { scopedNetworksOf } from '#model/network.ts'
 import type { ClusterView } from '#model/observed.ts'
 import type { ApiService, ApiServiceStatus, ApiTask } from '#model/responses/objects.ts'
+import { serviceById } from '#model/service.ts'
 import { renderAttachments, renderEndpoint } from '../networks/render-network.ts'
 import type { Stored } from '../server/lookup.ts'
 import { renderMeta, taskStatus } from '../server/render.ts'
+import { renderTraffic } from '../traffic/render-traffic.ts'
 import { withoutServiceAuth, withoutTaskAuth } from './registry-auth.ts'
 import { visibleUpdateStatus } from './update-status.ts'
 
@@ -19,6 +21,8 @@ export function renderService(
   nowMs: number,
 ): ApiService {
   const { Amendment: _internal, Routing: _routing, ...body } = withoutServiceAuth(stored.body)
+  const service = serviceById(view.catalog, stored.id)
+  const Traffic = service && renderTraffic(view.catalog, service)
   return {
     ...renderMeta(stored),
     ...body,
@@ -27,6 +31,7 @@ export function renderService(
     Endpoint: inSwarmForm('endpoint', renderEndpoint(stored, view.catalog)),
     ServiceStatus: status ?? undefined,
     UpdateStatus: visibleUpdateStatus(stored, view, nowMs),
+    ...(Traffic && { Traffic }),
   }
 }
 

@@ -22,9 +22,11 @@ import {
   portClaim,
   serviceClaims,
   servicesOf,
+  serviceView,
   validateServiceName,
 } from '#model/service.ts'
 import { withStoredDefaults, withTaskDefaults } from '#model/task-spec.ts'
+import { findLabelConflict } from '#model/traffic/conflicts.ts'
 import { validateConstraint } from '#model/cluster/constraint.ts'
 import { ApiError, badRequest, conflict, notImplemented } from '../server/api-error.ts'
 import type { ApiDeps } from '../server/deps.ts'
@@ -153,6 +155,7 @@ function draft(
       JobStatus: jobStatusAfterChange(spec, current, { nowMs }),
     }),
   }
+  checkTrafficLabels(body)
   const amended = old === null ? body : continueUpdate(context.view.catalog, old.id, body, nowMs)
   return { claims: serviceClaims(amended), body: toJson(amended) }
 }
@@ -213,6 +216,20 @@ function checkPortRanges(ports: readonly PortConfig[]): void {
 function checkLabels({ Labels: labels = {} }: ServiceSpec, ports: readonly PortConfig[]): void {
   const text = parseMeshLabels(labels).problems[0]?.text ?? findIneffectiveLabel(labels, ports)
   if (text !== null) throw notImplemented(`label ${text}`)
+}
+
+function checkTrafficLabels(service: Service): void {
+  const unstored = {
+    kind: 'service',
+    id: '',
+    claims: [],
+    version: 0,
+    createdAtMs: 0,
+    updatedAtMs: 0,
+  }
+  const found = findLabelConflict(serviceView({ ...unstored, body: toJson(service) }))
+  if (found !== null)
+    throw badRequest(`label ${found.label} cannot work on this service`, found.why, found.hint)
 }
 
 function checkPlacement({ TaskTemplate: { Placement: placement } }: ServiceSpec): void {

@@ -14,7 +14,7 @@ import type {
   WriteResult,
 } from '#model/responses/objects.ts'
 import type { ApiExplanation } from '#model/responses/extensions.ts'
-import { explainPending, startFirstWarning } from '#manager/orchestrator/dry-run.ts'
+import { explainPending, startFirstWarning } from '#manager/orchestrator/dry-run/dry-run.ts'
 import { routeWarnings, trustWarningsOf } from '../edge/route-list.ts'
 import { attachService, resolveServiceNetworks } from './service-networks.ts'
 import { checkReferences } from './references.ts'

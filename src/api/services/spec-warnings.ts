@@ -5,6 +5,7 @@ import { privilegedLabelsIn } from '#model/labels/container-options.ts'
 import type { ClusterView } from '#model/observed.ts'
 import { serviceById, type ServiceView } from '#model/service.ts'
 import { findPushedImage, pushedImageNotice } from '#model/images/image.ts'
+import { trafficWarnings } from '#model/traffic/conflicts.ts'
 import { isLabelDescriptor } from '#manager/scheduler/spread.ts'
 import { isZeroValue } from '../server/go-input.ts'
 
@@ -22,6 +23,7 @@ export function specWarnings({ catalog }: ClusterView, service: ServiceView): st
         `the preference spread=${key} is ignored, because it names neither node.labels.KEY nor engine.labels.KEY; tasks are spread over the nodes anyway`,
     ),
     ...taskWarnings(service),
+    ...trafficWarnings(service),
     ...listenWarnings(service, serviceById(catalog, service.id)),
     ...containerWarnings(service.body.Spec.TaskTemplate.ContainerSpec),
   ]

@@ -8,6 +8,7 @@ import { nodeById } from '#model/node.ts'
 import type { ClusterView } from '#model/observed.ts'
 import { serviceById } from '#model/service.ts'
 import { taskById, tasksByNode, tasksByService } from '#model/task.ts'
+import { canaryOnTrial, trafficStateOf } from '#model/traffic/state.ts'
 import type { ApiTask } from '#model/responses/objects.ts'
 import { needsNewTask } from '#manager/orchestrator/task-dirty.ts'
 import { findNode } from '../cluster/nodes.ts'
@@ -120,6 +121,8 @@ function isUpToDate({ id, body }: Stored<Task>, view: ClusterView): boolean {
       isInLatestRun(body, service.body) && (task.stopCause === null || task.state === 'complete')
     )
   }
+  // The CLI would report success as soon as enough tasks of a canary run.
+  if (canaryOnTrial(trafficStateOf(view.catalog, service.id), service) !== null) return false
   return !needsNewTask(view.catalog, task, service, nodeById(view.catalog, body.NodeID ?? ''))
 }
 

@@ -9,6 +9,8 @@ import { nodeById } from '#model/node.ts'
 import type { ClusterView } from '#model/observed.ts'
 import { serviceById, type ServiceView } from '#model/service.ts'
 import { tasksOfService } from '#model/task.ts'
+import { canaryOnTrial, trafficStateOf } from '#model/traffic/state.ts'
+import { describeCanary } from '#model/traffic/canary.ts'
 import type { Stored } from '../server/lookup.ts'
 
 /** Returns the stored status of a service's update, or one that ends a wait that nothing else would. */
@@ -30,6 +32,8 @@ export function visibleUpdateStatus(
   if (updateStatus?.State === 'updating' && mode.kind === 'replicated' && mode.replicas === 0) {
     return completed('the update continues when the service has replicas')
   }
+  const canary = canaryOnTrial(trafficStateOf(view.catalog, id), service)
+  if (stored && canary) return { ...stored, Message: describeCanary(canary, service) }
   return (
     stored ?? (wasUpdatedInPlace(service, view, nowMs) ? completed('update completed') : stored)
   )

@@ -35,6 +35,7 @@ import {
   nodeStatus,
   taskStatus,
 } from '../server/render.ts'
+import { renderTraffic } from '../traffic/render-traffic.ts'
 
 /** Summarises a node, with its observed state. */
 export function summarizeNode(
@@ -99,12 +100,22 @@ export function* summarizeService(
     UpToDateTasks,
     UpdateStatus: updateStatus ?? undefined,
     IsStopped: service.mesh.isStopped,
+    ...summarizeTraffic(catalog, service),
     CanRollBack: body.PreviousSpec !== undefined,
     Ports: service.ports.map((port) => summarizePort(port, service)),
     Networks: template.overlayIds,
     VirtualIPs: byNetwork(body.Endpoint.VirtualIPs ?? []),
     UpdatedAt: formatRfc3339(service.updatedAtMs),
   }
+}
+
+function summarizeTraffic(
+  catalog: CatalogReader,
+  service: ServiceView,
+): Pick<ServiceSummary, 'Traffic'> {
+  const traffic = renderTraffic(catalog, service)
+  if (traffic === undefined) return {}
+  return { Traffic: { ...(traffic.Canary && { CanaryPercent: traffic.Canary.Percent }) } }
 }
 
 function summarizeJob(catalog: CatalogReader, service: ServiceView): ServiceSummary['Job'] {

@@ -6,6 +6,7 @@ import { rowOf } from '#model/kinds.ts'
 import { networksOf } from '#model/network.ts'
 import type { ClusterView, ObservedKey } from '#model/observed.ts'
 import { summarizeNetwork, summarizeNode, summarizeService, summarizeTask } from './summaries.ts'
+import { trafficKind } from '#model/traffic/state.ts'
 
 /** The state from which an event is rendered. */
 export interface WatchInput {
@@ -125,6 +126,7 @@ function candidatesOf(
     hasNetworks: false,
   }
   for (const { kind, id } of refs) {
+    if (kind === trafficKind) found.services.add(id)
     const field = rowOf(kind)?.watch ?? 'unwatched'
     if (field === 'unwatched') continue
     if (catalog.get(kind, id) === undefined) found.removed.add(id)

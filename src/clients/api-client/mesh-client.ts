@@ -16,6 +16,7 @@ import { HttpClient } from './http-client.ts'
 import { ImageClient } from './image-client.ts'
 import { NotifyClient } from './notify-client.ts'
 import { RecoveryClient } from './recovery-client.ts'
+import { TrafficClient } from './traffic-client.ts'
 import { VolumeClient } from './volume-client.ts'
 import type {
   AddedCertificate,
@@ -102,6 +103,10 @@ export class MeshClient implements Disposable {
 
   get volumes(): VolumeClient {
     return new VolumeClient(this.#http)
+  }
+
+  get traffic(): TrafficClient {
+    return new TrafficClient(this.#http)
   }
 
   version(): Promise<ApiVersion> {

@@ -5,6 +5,7 @@ import { loopLimits, type Slab } from '#platform/io/loop.ts'
 import type { Endpoint } from '#wire/tables/route-table.ts'
 import { unroutedId, type FailureKind } from '#wire/ingress-counts.ts'
 import { Claim } from '../limits/claim.ts'
+import { requestedBucket, withBucketCookie } from '../router/canary-cookie.ts'
 import { EdgeFilter, plainBody, type EdgeFilterHandler } from '../router/edge-filter.ts'
 import type { EdgeRequest } from '../router/edge-request.ts'
 import {
@@ -40,7 +41,13 @@ import type {
   StreamResetReason,
   UpstreamStream,
 } from './streams.ts'
-import { IdleTicks, requestTimeoutMs, ticksPerTimeout, type WaitState } from './timeouts.ts'
+import {
+  IdleTicks,
+  latePartyOf,
+  requestTimeoutMs,
+  ticksPerTimeout,
+  type WaitState,
+} from './timeouts.ts'
 
 /** How often a request may be sent, including the first time. */
 const maxAttempts = 3
@@ -134,6 +141,8 @@ export class Exchange
       rejectionOf(head, this.#upstream.via, this.#maxBodyBytes) ??
       refusalReplyOf(this.claim.takeTarget(this.#route.upstream, maxRequests))
     if (rejection !== null) return this.#reject(rejection)
+    const split = this.#route.upstream.control?.split
+    this.#connector.bucket = split === undefined ? null : requestedBucket(head, split)
     this.#head = this.#context.upstreamCodec.encodeHead(head, this.#forwarding)
     this.#isIdempotent = head.isIdempotent
     this.#awaitsContinue = head.expectsContinue
@@ -189,9 +198,7 @@ export class Exchange
     if (this.#head === null) return
     this.#stream?.reset()
     this.#host?.outlierDetector.recordCancel()
-    if (kind === 'answer-timeout' && this.#host !== null) {
-      this.#upstream.recordHostFailure(this.#host, 'loss')
-    }
+    if (kind === 'answer-timeout' && this.#host !== null) this.#recordLoss(this.#host)
     this.#recordFailure(kind)
     this.#finish()
   }
@@ -242,18 +249,11 @@ export class Exchange
   // Called by the connector.
 
   acquireHost(endpoint: Endpoint, hasProxyHeader: boolean): UpstreamStream | null {
-    const host = this.#upstream.hostOf(endpoint)
-    this.#host = host
-    host.counters.inFlight += 1
-    host.outlierDetector.recordAttempt()
-    // A PROXY header describes one client, so such a connection cannot be shared.
-    host.isPoolable = !hasProxyHeader
+    this.#host = this.#upstream.hostOf(endpoint)
+    this.#host.beginAttempt(hasProxyHeader)
     // A retry dials: if the task has closed one idle connection, it may have closed the others too.
     if (hasProxyHeader || this.#needsNewConnection) return null
-    const scheme = this.#upstreamScheme
-    const shared = scheme === 'http' ? null : host.pool.acquireShared()
-    if (shared !== null || scheme === 'h2c') return shared
-    return host.pool.acquire(this.#context.nowMs(), this.#isIdempotent)
+    return this.#host.acquireStream(this.#upstreamScheme, this.#context.nowMs(), this.#isIdempotent)
   }
 
   releaseHost(): void {
@@ -328,7 +328,9 @@ export class Exchange
     if (this.#edge?.showErrorPage(head.status) === true) return this.#dropResponse(head.status)
     this.#recordResponse(head.status)
     const { task } = this.#requireHost()
-    const format = this.#edge?.sendHead(head, task) ?? this.#downstream.sendHead(head)
+    const { bucket } = this.#connector
+    const sent = bucket === null ? head : withBucketCookie(head, bucket)
+    const format = this.#edge?.sendHead(sent, task) ?? this.#downstream.sendHead(sent)
     this.#downstream.restartTimeout()
     return format
   }
@@ -340,7 +342,9 @@ export class Exchange
   }
 
   onResponseEnd(): void {
-    if (this.#stream !== null) this.#releaseStream(this.#stream, this.#requireHost())
+    const mayPool = this.#downstream.requestBody.isDone && !this.#context.isDraining
+    if (this.#stream)
+      this.#requireHost().releaseStream(this.#stream, mayPool, this.#context.nowMs())
     this.#finish()
     this.#endRecord(true)
     const output = this.#edge ?? this.#downstream
@@ -368,7 +372,7 @@ export class Exchange
     const hasNoResponse = !stream.hasResponseBegun && reason !== 'malformed'
     // A server may close an idle connection at any time, so that does not count against it.
     const wasIdleClose = hasNoResponse && stream.isReused
-    if (!wasIdleClose) this.#upstream.recordHostFailure(host, 'loss')
+    if (!wasIdleClose) this.#recordLoss(host)
     this.#resetDetail = reason === 'malformed' ? stream.protocolError : resetDetails[reason]
     if (hasNoResponse && this.#acquireRetry(reason)) {
       this.#retry(host, wasIdleClose)
@@ -460,26 +464,13 @@ export class Exchange
   }
 
   #onTimeout(): void {
-    switch (this.#waitState) {
-      case 'request-body':
-        return this.fail(localReplies.bodyTimeout)
-      case 'continue':
-        if (this.#route.options.responseTimeoutMs !== null) return this.#onResponseTimeout()
-        return this.fail(localReplies.bodyTimeout)
-      case 'downstream-drain':
-      case 'half-closed-body':
-        this.abort('client-timeout')
-        return this.#downstream.reset()
-      case 'upstream-drain':
-      case 'response-head':
-      case 'half-closed-head':
-      case 'response-body':
-        return this.#onResponseTimeout()
-      case 'connect':
+    const late = latePartyOf(this.#waitState, this.#route.options)
+    if (late === null) return
+    if (late === 'sender') return this.fail(localReplies.bodyTimeout)
+    if (late === 'receiver') {
+      this.abort('client-timeout')
+      return this.#downstream.reset()
     }
-  }
-
-  #onResponseTimeout(): void {
     if (this.#hasResponded) return this.fail(localReplies.responseTimeout)
     const [reply, detail] = lateResponseOf(this.#route.options.responseTimeoutMs)
     this.#logGatewayError(reply, detail)
@@ -505,13 +496,6 @@ export class Exchange
     this.#connector.reconnect(allowsSameHost)
   }
 
-  #releaseStream(stream: UpstreamStream, host: UpstreamHost): void {
-    const isClean = stream.isReusable && this.#downstream.requestBody.isDone
-    const isPooled = isClean && host.isPoolable && !host.isDraining && !this.#context.isDraining
-    if (isPooled) host.pool.release(stream, this.#context.nowMs())
-    else host.pool.close(stream, this.#context.nowMs())
-  }
-
   /** Ends a request that has no open upstream stream and no response with a local reply. */
   #reject(reply: LocalReply): void {
     this.#recordFailure(reply.kind)
@@ -521,7 +505,7 @@ export class Exchange
 
   /** Ends the upstream side of a request whose response an error page replaces. */
   #dropResponse(status: number): BodyFormat {
-    this.#upstream.recordResponse(this.#requireHost(), status, this.#record.elapsedMs)
+    this.#recordHostResponse(status)
     this.#stream?.reset()
     this.#finish()
     this.#downstream.restartTimeout()
@@ -556,8 +540,19 @@ export class Exchange
     this.#hasResponded = true
     this.#head?.discard()
     this.claim.releaseHead()
-    this.#upstream.recordResponse(this.#requireHost(), status, this.#record.elapsedMs)
+    this.#recordHostResponse(status)
     this.#record.recordStatus(status)
+  }
+
+  #recordHostResponse(status: number): void {
+    const { elapsedMs } = this.#record
+    this.#upstream.recordResponse(this.#requireHost(), status, elapsedMs)
+    if (this.#connector.bucket !== null) this.#connector.recordAttempt(status >= 500, elapsedMs)
+  }
+
+  #recordLoss(host: UpstreamHost): void {
+    this.#upstream.recordHostFailure(host, 'loss')
+    this.#connector.recordAttempt(true)
   }
 
   #recordFailure(kind: FailureKind): void {

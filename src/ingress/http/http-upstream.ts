@@ -10,6 +10,7 @@ import { ascii } from './char-classes.ts'
 import { ConnectionPool } from './connection-pool.ts'
 import { HttpCounters } from './counters.ts'
 import { HostDialer } from './host-dialer.ts'
+import type { UpstreamStream } from './streams.ts'
 
 /** Lower latencies count as this one, because differences between them are noise. */
 const latencyFloorMs = 5
@@ -39,6 +40,30 @@ export class UpstreamHost {
 
   get isUnused(): boolean {
     return this.counters.inFlight === 0 && this.pool.isEmpty
+  }
+
+  /** Counts a request as in flight. A PROXY header describes one client, so it rules out pooling. */
+  beginAttempt(hasProxyHeader: boolean): void {
+    this.counters.inFlight += 1
+    this.outlierDetector.recordAttempt()
+    this.isPoolable = !hasProxyHeader
+  }
+
+  /** Returns a stream on an open connection, or null. */
+  acquireStream(
+    scheme: Upstream['scheme'],
+    nowMs: number,
+    isIdempotent: boolean,
+  ): UpstreamStream | null {
+    const shared = scheme === 'http' ? null : this.pool.acquireShared()
+    return shared !== null || scheme === 'h2c' ? shared : this.pool.acquire(nowMs, isIdempotent)
+  }
+
+  /** Pools the connection of a finished request, or closes it. */
+  releaseStream(stream: UpstreamStream, mayPool: boolean, nowMs: number): void {
+    if (mayPool && stream.isReusable && this.isPoolable && !this.isDraining)
+      this.pool.release(stream, nowMs)
+    else this.pool.close(stream, nowMs)
   }
 }
 

@@ -84,3 +84,29 @@ export function requestTimeoutMs(
       return Math.min(route.responseTimeoutMs ?? halfClosedBodyMs, streamIdleTimeoutMs(listener))
   }
 }
+
+/**
+ * Returns the party at fault when a wait times out: the task, or the client as the sender of the
+ * request or the receiver of the response. Null while the connector has its own deadline.
+ */
+export function latePartyOf(
+  state: WaitState,
+  { responseTimeoutMs }: Pick<RouteOptions, 'responseTimeoutMs'>,
+): 'sender' | 'receiver' | 'task' | null {
+  switch (state) {
+    case 'request-body':
+      return 'sender'
+    case 'continue':
+      return responseTimeoutMs === null ? 'sender' : 'task'
+    case 'downstream-drain':
+    case 'half-closed-body':
+      return 'receiver'
+    case 'upstream-drain':
+    case 'response-head':
+    case 'half-closed-head':
+    case 'response-body':
+      return 'task'
+    case 'connect':
+      return null
+  }
+}

@@ -239,6 +239,7 @@ export class IngressWorker {
       ports: this.#listenerStats.counts(),
       tasks: this.#taskStats.counts(),
       ...this.#http.counts(),
+      ...this.#routes.controlStats.counts(),
       peers: this.#peerStats.counts(),
       networks: this.#overlay.counts(),
       load: this.load.report(),

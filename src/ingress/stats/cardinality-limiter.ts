@@ -1,5 +1,5 @@
 import { othersId } from '#wire/ingress-counts.ts'
-import { addCounts, zeroGauges, deltaOf, type Series } from './sum-counts.ts'
+import { addCounts, zeroGauges, deltaOf, type Series } from '#model/stats/sum-counts.ts'
 
 /**
  * Limits the number of metric series. The first `limit` ids keep their own series, and an id's slot

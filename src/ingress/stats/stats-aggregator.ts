@@ -1,3 +1,4 @@
+import { versionSeriesId } from '#model/traffic/figures.ts'
 import type { NetworkTable } from '#wire/tables/network-table.ts'
 import type { RouteTable } from '#wire/tables/route-table.ts'
 import {
@@ -15,7 +16,7 @@ import {
   type RefusalCount,
 } from '#wire/ingress-counts.ts'
 import { CardinalityLimiter } from './cardinality-limiter.ts'
-import { zeroGauges, sumById, type Series } from './sum-counts.ts'
+import { zeroGauges, sumById, type Series } from '#model/stats/sum-counts.ts'
 
 type SeriesOf<List extends keyof typeof maxSeries> = NonNullable<IngressCounts[List]>[number]
 
@@ -28,6 +29,7 @@ export class StatsAggregator {
   readonly #routes = new SeriesAggregator<SeriesOf<'routes'>>(maxSeries.routes)
   readonly #peers = new SeriesAggregator<SeriesOf<'peers'>>(maxSeries.peers)
   readonly #networks = new SeriesAggregator<SeriesOf<'networks'>>(maxSeries.networks)
+  readonly #versions = new SeriesAggregator<SeriesOf<'versions'>>(maxSeries.versions)
   readonly #failingServers = new Map<object, NonNullable<IngressCounts['failingServers']>>()
   readonly #refusals = new Map<object, readonly RefusalCount[]>()
   #retiredRefusals: readonly RefusalCount[] = []
@@ -42,6 +44,7 @@ export class StatsAggregator {
     this.#httpTasks,
     this.#routes,
     this.#peers,
+    this.#versions,
   ]
 
   /** Replaces the previous report of `worker`, which is any object that identifies it. */
@@ -53,6 +56,7 @@ export class StatsAggregator {
     this.#routes.report(worker, counts.routes ?? [])
     this.#peers.report(worker, counts.peers)
     this.#networks.report(worker, counts.networks ?? [])
+    this.#versions.report(worker, counts.versions ?? [])
     this.#failingServers.set(worker, counts.failingServers ?? [])
     this.#refusals.set(worker, counts.load?.refusals ?? [])
     this.#load = counts.load ?? this.#load
@@ -84,6 +88,7 @@ export class StatsAggregator {
   sum(): IngressCounts {
     const networks = this.#networks.sum()
     const routes = this.#routes.sum()
+    const versions = this.#versions.sum()
     const refusals = sumRefusals([this.#retiredRefusals, ...this.#refusals.values()])
     return {
       ports: this.#ports.sum(),
@@ -93,6 +98,7 @@ export class StatsAggregator {
       peers: this.#peers.sum(),
       ...(routes.length > 0 && { routes }),
       ...(networks.length > 0 && { networks }),
+      ...(versions.length > 0 && { versions }),
       ...(this.#load && { load: { ...this.#load, refusals } }),
       ...failingServersOf(new Map([...this.#failingServers.values()].flat())),
     }
@@ -121,6 +127,10 @@ function seriesIdsOf(table: RouteTable): Set<string> {
       ...upstream.endpoints.map(({ task }) => `${edgeUpstreamKey(upstream)}/${task}`),
     ]),
     ...(edge === undefined ? [] : [unroutedId, ...edge.http.map(({ name }) => routeKey(name))]),
+    ...[...listeners, ...edgeUpstreams].flatMap(({ control }) => {
+      const id = control?.split?.id
+      return id === undefined ? [] : [versionSeriesId(id, 'stable'), versionSeriesId(id, 'canary')]
+    }),
     ...localTasks.map(({ task }) => task),
     ...peers.map(({ node }) => node),
   ])

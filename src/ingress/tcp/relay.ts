@@ -115,6 +115,7 @@ export class Relay
   }
 
   onConnected(upstream: ByteStream): void {
+    this.#connector.recordAttempt(false)
     this.#copy = new BidirectionalCopy({ left: this.client.stream, right: upstream }, this)
     this.#copy.start()
   }

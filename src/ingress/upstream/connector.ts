@@ -3,7 +3,8 @@ import type { Clock } from '#mesh/base/clock.ts'
 import type { ClientStream, DialFailure } from '#platform/io/byte-stream.ts'
 import type { Address } from '#platform/io/loop.ts'
 import type { Endpoint } from '#wire/tables/route-table.ts'
-import type { LoadBalancer } from './load-balancer.ts'
+import type { SplitStats } from '../stats/control-stats.ts'
+import { previewBucket, type LoadBalancer } from './load-balancer.ts'
 import type { CancelDial, DialRequest, UpstreamTls } from './local-dialer.ts'
 import type { Route, RouteIndex, Upstream } from './route-index.ts'
 
@@ -67,11 +68,15 @@ export class Connector<Stream> implements StreamDialHandler<Stream> {
   isConnecting = false
   /** The task that a client's cookie names. It is picked while it is eligible. */
   stickyTask: string | null = null
+  /** Selects the version during a canary. If it is null, `connect` picks one. */
+  bucket: number | null = null
   readonly #client: ClientAddresses
   readonly #deps: ConnectorDeps
   readonly #handler: ConnectorHandler<Stream>
   #route: Route | null = null
   #balancer: LoadBalancer | null = null
+  /** Null unless the attempts are evidence for or against a canary. */
+  #splitStats: SplitStats | null = null
   #source = ''
   #isReconnect = false
   /** Tasks that are not picked again. It is created on demand, as the first pick usually succeeds. */
@@ -109,8 +114,20 @@ export class Connector<Stream> implements StreamDialHandler<Stream> {
     this.#failedDials = 0
     this.#lastFailure = null
     this.#hasWaitExpired = false
+    this.#splitStats = null
+    if (route.upstream.control !== undefined) this.#applyControl(route, balancer)
     if (failedTask !== undefined) this.#exclude(failedTask, true)
     this.#tryNextHost()
+  }
+
+  /**
+   * Counts the outcome of the attempt against the version of its host. A failed dial counts by itself.
+   *
+   * @param latencyMs - Only for a response.
+   */
+  recordAttempt(isError: boolean, latencyMs: number | null = null): void {
+    if (this.#splitStats === null || this.endpoint === null) return
+    this.#splitStats[this.endpoint.isCanary ? 'canary' : 'stable'].record(isError, latencyMs)
   }
 
   /** Replaces a connection that was lost. The exclusions and limits of `connect` continue to apply. */
@@ -138,6 +155,7 @@ export class Connector<Stream> implements StreamDialHandler<Stream> {
   onFailed(failure: DialFailure): void {
     this.#cancelDial = null
     if (this.endpoint === null) return
+    if (failure.kind === 'failed') this.recordAttempt(true)
     // A task that timed out has used up the client's time, so it is not dialled again.
     const hasTimedOut = failure.kind === 'failed' && failure.cause === 'timed-out'
     this.#exclude(this.endpoint.task, !hasTimedOut)
@@ -148,6 +166,14 @@ export class Connector<Stream> implements StreamDialHandler<Stream> {
     else this.#fail('connect')
   }
 
+  #applyControl(route: Route, balancer: LoadBalancer): void {
+    const { control, protocol } = route.upstream
+    if (control?.split === undefined) return
+    this.bucket ??= balancer.pickBucket(route, this.#source)
+    if (protocol === 'tcp' && this.bucket !== previewBucket)
+      this.#splitStats = this.#deps.routes.controlStats.ofSplit(control.split.id)
+  }
+
   #tryNextHost(): void {
     const route = this.#route
     assert(route !== null && this.#balancer !== null, 'connect is called first')
@@ -155,7 +181,13 @@ export class Connector<Stream> implements StreamDialHandler<Stream> {
     this.isConnecting = true
     if (upstream.isRemoved) return this.#fail('no-service')
     const excluded = this.#excluded ?? noTasks
-    const endpoint = this.#balancer.pick(route, excluded, this.#source, this.stickyTask)
+    const endpoint = this.#balancer.pick(
+      route,
+      excluded,
+      this.#source,
+      this.stickyTask,
+      this.bucket,
+    )
     if (endpoint === null) return this.#waitForHost()
     this.endpoint = endpoint
     const { proxyProtocol = upstream.options.proxyProtocol } = endpoint

@@ -1,3 +1,4 @@
+import { hash32 } from '#mesh/base/hash.ts'
 import type { Random } from '#mesh/base/random.ts'
 import { HostPicker, type HostCosts } from '../balancing/host-picker.ts'
 import type { Endpoint } from '#wire/tables/route-table.ts'
@@ -16,6 +17,12 @@ export interface HostStats extends HostCosts {
   isEjected?(task: string): boolean
 }
 
+/**
+ * A client's bucket is a number below 100, and selects the canary while it is below the canary's
+ * share. This one selects it at any share, and nothing else.
+ */
+export const previewBucket = -1
+
 /** Picks a host of a route's upstream, from those that are reachable and not draining. */
 export class LoadBalancer {
   readonly #deps: LoadBalancerDeps
@@ -32,13 +39,44 @@ export class LoadBalancer {
    * @param excluded - The ids of tasks that were already tried.
    * @param source - The client's address, for `source-hash`.
    * @param stickyTask - It is picked if it is eligible and not ejected.
+   * @param bucket - Only for an upstream with a split; see `previewBucket`.
    * @returns Null if no host is eligible.
    */
   pick(
-    { upstream, options }: Route,
+    route: Route,
     excluded: ReadonlySet<string>,
     source: string,
     stickyTask: string | null = null,
+    bucket: number | null = null,
+  ): Endpoint | null {
+    const { control, endpoints } = route.upstream
+    if (control?.split === undefined)
+      return this.#pickHost(route, excluded, source, stickyTask, null)
+    // The version comes first. In one pool, the balancer would avoid a bad canary, and so hide it.
+    const pickOf = (isCanary: boolean): Endpoint | null =>
+      this.#pickHost(route, excluded, source, stickyTask, isCanary)
+    const { percent } = control.split
+    if (bucket === previewBucket) return pickOf(true)
+    if (percent === 0) return pickOf(false)
+    const sticky = percent < 100 ? endpoints.find(({ task }) => task === stickyTask) : undefined
+    const isSelected = sticky ? sticky.isCanary === true : (bucket ?? 99) < percent
+    // A retry goes to the stable version.
+    const isCanary = isSelected && excluded.size === 0
+    return pickOf(isCanary) ?? pickOf(!isCanary)
+  }
+
+  /** Returns the bucket of a client that has none. With `source-hash`, an address keeps its version. */
+  pickBucket({ options }: Route, source: string): number {
+    return options.balance === 'source-hash' ? hash32(source) % 100 : this.#deps.random.below(100)
+  }
+
+  /** @param isCanary - Null for hosts of any version. */
+  #pickHost(
+    { upstream, options }: Route,
+    excluded: ReadonlySet<string>,
+    source: string,
+    stickyTask: string | null,
+    isCanary: boolean | null,
   ): Endpoint | null {
     const { routes, dialer } = this.#deps
     const self = routes.table?.self
@@ -46,6 +84,7 @@ export class LoadBalancer {
     this.#picker.begin(self, options)
     for (const endpoint of upstream.endpoints) {
       const { task } = endpoint
+      if (isCanary !== null && (endpoint.isCanary === true) !== isCanary) continue
       if (excluded.has(task) || routes.isDraining(task) || !dialer.isReachable(endpoint)) continue
       const isEjected = this.#stats.isEjected?.(task) ?? false
       if (task === stickyTask && !isEjected) return endpoint

@@ -13,9 +13,11 @@ import {
   type Peer,
   type RouteOptions,
   type RouteTable,
+  type UpstreamControl,
   type UpstreamOptions,
 } from '#wire/tables/route-table.ts'
 import { edgeUpstreamKey, listenerKey, type ListenerKey } from '#wire/ingress-counts.ts'
+import { ControlStats } from '../stats/control-stats.ts'
 import { SourcePolicy } from './source-address.ts'
 
 /** A published port and its routes. It is replaced when its entry in the route table changes. */
@@ -68,6 +70,7 @@ export class Upstream implements ListenerKey {
   /** Whether tasks are dialled from the client's address, where that is possible. */
   isTransparent: boolean
   endpoints: readonly Endpoint[]
+  control: UpstreamControl | undefined
   /** Some of its endpoints are servers outside the cluster. */
   hasServers = false
   /** It has left the route table. This is final. */
@@ -96,6 +99,7 @@ export class Upstream implements ListenerKey {
     this.options = config.options
     this.isTransparent = isTransparent(config.options)
     this.endpoints = config.endpoints
+    this.control = config.control
     this.seriesId = 'key' in config ? edgeUpstreamKey(config) : this.key
     if ('scheme' in config) {
       this.scheme = config.scheme
@@ -114,6 +118,7 @@ interface LocalTarget extends Pick<Endpoint, 'task' | 'generation' | 'targetPort
 
 /** Holds a worker's current route table, indexed for lookups on the data path. */
 export class RouteIndex {
+  readonly controlStats = new ControlStats()
   #table: RouteTable | null = null
   #listeners = { tcp: new Map<number, Listener>(), udp: new Map<number, Listener>() }
   #upstreams: ReadonlyMap<string, Upstream> = new Map()
@@ -255,6 +260,9 @@ export class RouteIndex {
     for (const [key, upstream] of this.#upstreams) upstream.isRemoved = !upstreams.has(key)
     this.#listeners = listeners
     this.#upstreams = upstreams
+    const controls: UpstreamControl[] = []
+    for (const { control } of upstreams.values()) if (control !== undefined) controls.push(control)
+    this.controlStats.keepOnly(controls)
   }
 
   /** The table has one set of options for each port. Each level sees its part of them. */

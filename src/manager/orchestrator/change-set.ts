@@ -15,6 +15,7 @@ import { nodeById, nodeView, type NodeView } from '#model/node.ts'
 import { taskRecordOf, type ClusterView, type Observed, type TaskRecord } from '#model/observed.ts'
 import { serviceById, serviceView, type ServiceView } from '#model/service.ts'
 import { buildTaskView, taskById, tasksOfNode, tasksOfService, type TaskView } from '#model/task.ts'
+import { storeTrafficState, trafficStateOf, type TrafficState } from '#model/traffic/state.ts'
 import { bindVolumes } from '../homes/bind-tasks.ts'
 import { placeData } from '../homes/placement.ts'
 import { VolumeEdits } from '../homes/volume-edits.ts'
@@ -74,6 +75,7 @@ export class ChangeSet {
   /** The objects that were edited, in order of their first edit. */
   readonly #touched = new Map<string, EditableKind>()
   readonly #editedServices = new Set<string>()
+  readonly #traffic = new Map<string, TrafficState>()
   readonly #timers = new Map<string | null, number>()
   readonly #dependencies = new Map<string, Set<Dependency>>()
   #isTruncated = false
@@ -254,6 +256,15 @@ export class ChangeSet {
     return after
   }
 
+  trafficOf(serviceId: string): TrafficState {
+    return this.#traffic.get(serviceId) ?? trafficStateOf(this.catalog, serviceId)
+  }
+
+  replaceTraffic(serviceId: string, state: TrafficState): void {
+    this.#traffic.set(serviceId, state)
+    this.#editedServices.add(serviceId)
+  }
+
   /**
    * Returns the earliest changes that fit in one transaction. The next pass finds the rest again.
    */
@@ -274,6 +285,8 @@ export class ChangeSet {
   *#allChanges(): Generator<Change | null> {
     yield* this.allocator.changes()
     yield* this.volumes.changes()
+    // No task of a canary may be stored before the state that limits its share.
+    for (const [id, state] of this.#traffic) yield storeTrafficState(this.catalog, id, state)
     for (const [id, kind] of this.#touched) yield this.#changeOf(kind, id)
   }
 

@@ -1,18 +1,22 @@
 import type { NodeId } from '#mesh/base/ids.ts'
 import type { ServiceView } from '#model/service.ts'
 import { seenFromSlot, type TaskView } from '#model/task.ts'
+import { canaryOnTrial, isCanaryTask, type CanaryState } from '#model/traffic/state.ts'
 import { pickSlotsByData } from '../homes/kept-mounts.ts'
+import { advanceCanary, fillCanary, stableServiceOf } from './canary.ts'
 import { maxChangesPerPass, type ChangeSet } from './change-set.ts'
 import { buildSlot, mostAdvancedTask, reconcileSlot } from './slot.ts'
 import { needsNewTask } from './task-dirty.ts'
-import { createTask, removeTask } from './task-lifecycle.ts'
+import { createTask, removeTask, type NewTaskOptions } from './task-lifecycle.ts'
 import { selectSlotsToReplace, type SlotInProgress } from './update-parallelism.ts'
 import { slotProgress } from './update-progress.ts'
 import { advanceUpdate, isUpdateSuspended } from './update.ts'
 
 /** Scales a replicated service to its number of slots, and reconciles each slot to one task. */
-export function reconcileReplicated(changeSet: ChangeSet, service: ServiceView): void {
-  const replicas = service.mode.kind === 'replicated' ? service.mode.replicas : 0
+export function reconcileReplicated(changeSet: ChangeSet, stored: ServiceView): void {
+  const replicas = stored.mode.kind === 'replicated' ? stored.mode.replicas : 0
+  const service = advanceCanary(changeSet, stored, replicas)
+  if (service.specVersion !== stored.specVersion) return reconcileReplicated(changeSet, service)
   // Terminated tasks hold their slot too, until they are marked for removal.
   const occupied = Map.groupBy(
     changeSet
@@ -25,6 +29,8 @@ export function reconcileReplicated(changeSet: ChangeSet, service: ServiceView):
     for (const task of occupied.get(slot) ?? []) removeTask(changeSet, task)
     occupied.delete(slot)
   }
+  const canary = canaryOnTrial(changeSet.trafficOf(service.id), service)
+  if (canary !== null) return reconcileBothVersions(changeSet, service, canary, occupied, replicas)
   const slots = slotsOf(changeSet, service, occupied)
   const after = advanceUpdate(
     changeSet,
@@ -33,19 +39,59 @@ export function reconcileReplicated(changeSet: ChangeSet, service: ServiceView):
   )
   // A rollback changed the spec, so the replica count and the dirty tasks must be determined again.
   if (after.specVersion !== service.specVersion) return reconcileReplicated(changeSet, after)
-  const selected = selectSlotsToReplace(changeSet, after, slots)
-  for (const { slot } of slots) {
-    reconcileSlot(changeSet, after, slot, {
-      mayReplace: selected.mayReplace.has(slot),
-      mustStop: selected.mustStop.has(slot),
-      create: (options) => createTask(changeSet, after, { ...options, slot: slot.number }),
-    })
-  }
+  reconcileSlots(changeSet, after, slots)
   const isUpdate = isUpdateSuspended(changeSet, after)
   for (const slot of lowestFreeSlots(occupied, replicas - occupied.size)) {
     if (changeSet.isFull) break
     createTask(changeSet, after, { slot, start: { kind: 'now' }, isUpdate })
   }
+}
+
+function reconcileSlots(
+  changeSet: ChangeSet,
+  service: ServiceView,
+  slots: readonly SlotInProgress[],
+  create = (options: NewTaskOptions): TaskView => createTask(changeSet, service, options),
+): void {
+  const selected = selectSlotsToReplace(changeSet, service, slots)
+  for (const { slot } of slots) {
+    reconcileSlot(changeSet, service, slot, {
+      mayReplace: selected.mayReplace.has(slot),
+      mustStop: selected.mustStop.has(slot),
+      create: (options) => create({ ...options, slot: slot.number }),
+    })
+  }
+}
+
+/** During a canary, each version has its own tasks in a slot, and replaces them from its own spec. */
+function reconcileBothVersions(
+  changeSet: ChangeSet,
+  service: ServiceView,
+  canary: CanaryState,
+  occupied: Slots,
+  replicas: number,
+): void {
+  const tasksWhere = (isSelected: (task: TaskView) => boolean) =>
+    [...occupied].map(([slot, tasks]) => [slot, tasks.filter(isSelected)] as const)
+  const stable = stableServiceOf(changeSet, service, canary)
+  if (stable !== null) {
+    const old = new Map(tasksWhere((task) => !isCanaryTask(task, canary)))
+    // The edge knows only the ports of the new spec.
+    const { RoutePorts } = mostAdvancedTask([...old.values()].flat())?.body ?? {}
+    const create = (options: NewTaskOptions): TaskView => {
+      const task = createTask(changeSet, stable, options)
+      return RoutePorts === undefined ? task : changeSet.patchTask(task, { RoutePorts })
+    }
+    reconcileSlots(changeSet, stable, slotsOf(changeSet, stable, old), create)
+    for (const slot of lowestFreeSlots(occupied, replicas - occupied.size)) {
+      if (!changeSet.isFull) create({ slot, start: { kind: 'now' } })
+    }
+  }
+  const tried = tasksWhere(({ body }) => body.Canary === canary.Version).filter(([, tasks]) =>
+    tasks.some(({ isRunnable }) => isRunnable),
+  )
+  reconcileSlots(changeSet, service, slotsOf(changeSet, service, new Map(tried)))
+  fillCanary(changeSet, service, canary, occupied)
 }
 
 /** Returns no slots if all are settled, which is the usual case. */

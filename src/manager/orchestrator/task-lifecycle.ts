@@ -42,6 +42,7 @@ export function createTask(
 ): TaskView {
   const RoutePorts = routePortsOf(changeSet.catalog, service)
   const LocalNetworks = scopedNetworksOf(changeSet.catalog, service.body.Spec.TaskTemplate)
+  const Canary = changeSet.trafficOf(service.id).Canary?.Version
   const body: Task = {
     ServiceID: service.id,
     ...(slot > 0 && { Slot: slot }),
@@ -60,6 +61,7 @@ export function createTask(
     ...(startsAfter !== undefined && { StartsAfter: startsAfter.id }),
     ...(start.kind === 'after' && afterFailure(start, changeSet.nowMs)),
     ...(isUpdate && { IsUpdate: true }),
+    ...(Canary === service.updateVersion && { Canary }),
     ...labelsForTemplates(service, changeSet.catalog),
     SpecVersion: service.body.SpecVersion,
     Generation: 0,

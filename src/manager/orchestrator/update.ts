@@ -21,7 +21,7 @@ export function advanceUpdate(
     return shouldStart(service, slots) ? startUpdate(changeSet, service) : service
   if (isUpdateSuspended(changeSet, service)) return service
   const failed = findFatalFailure(slots, service)
-  if (failed !== null) return failUpdate(changeSet, service, failed)
+  if (failed !== null) return failUpdate(changeSet, service, describeFailure(changeSet, failed))
   const dueAtMs = completeAtMs(slots)
   if (dueAtMs !== null && dueAtMs <= changeSet.nowMs) return completeUpdate(changeSet, service)
   for (const { freeAtMs, deadlineAtMs } of slots) {
@@ -61,7 +61,8 @@ function shouldStart({ updateStatus }: ServiceView, slots: readonly UpdateProgre
   return !isPaused && slots.some((slot) => slot.isWaiting)
 }
 
-function startUpdate(changeSet: ChangeSet, service: ServiceView): ServiceView {
+/** Sets the status `updating`. */
+export function startUpdate(changeSet: ChangeSet, service: ServiceView): ServiceView {
   const StartedAt = formatRfc3339(changeSet.nowMs)
   const Message = 'update in progress'
   return setStatus(changeSet, service, { State: 'updating', StartedAt, Message })
@@ -78,13 +79,17 @@ function findFatalFailure(
   return failures.length > included * rollout.maxFailureRatio ? (failures.at(-1) ?? null) : null
 }
 
-function failUpdate(
+/**
+ * Pauses an update or rolls it back, as its failure action says.
+ *
+ * @param reason - Completes the sentence "update rolled back …".
+ */
+export function failUpdate(
   changeSet: ChangeSet,
   service: ServiceView,
-  failure: UpdateFailure,
+  reason: string,
 ): ServiceView {
   const isRollback = service.updateStatus?.State === 'rollback_started'
-  const reason = describeFailure(changeSet, failure)
   // A failed rollback pauses. It is never rolled back again.
   if (isRollback || service.rollout.failureAction !== 'rollback') {
     return pauseUpdate(changeSet, service, `${isRollback ? 'rollback' : 'update'} paused ${reason}`)

@@ -171,6 +171,8 @@ export class Scheduler {
     const selection = this.selectNode({ serviceId, spec, slot, replaces, data })
     if (selection.kind === 'node' || replaces !== undefined || task.body.IsUpdate !== true)
       return selection
+    // A canary never takes the place of a stable task.
+    if (task.body.Canary !== undefined) return selection
     const live = this.#store.tasksOf(serviceId).filter((other) => this.#isLive(other))
     const old = live.find((other) => other.slot === slot && other.isRunnable)
     if (old === undefined || willFreeCapacity(live)) return selection

@@ -80,6 +80,12 @@ export function reduceVolume(object: StoredObject, { worker }: Viewer): StoredOb
   return withBody(object, { ...volume, Transfer })
 }
 
+/** Only what routing needs, without the history. */
+export function reduceTraffic(object: StoredObject): StoredObject {
+  const { Decisions: _decisions, Counts: _counts, ...state } = typedBody('traffic', object)
+  return withBody(object, state)
+}
+
 /** Omits the CA key, the join secrets and the unlock key. */
 export function reduceCluster(object: StoredObject): StoredObject {
   const cluster = typedBody('cluster', object)
@@ -168,6 +174,7 @@ export function reduceTask(
     Generation,
     Status,
     ...(task.IsLost && { IsLost: true }),
+    ...(task.Canary !== undefined && { Canary: task.Canary }),
   }
   const ports = { ...(IngressPorts && { IngressPorts }), ...(RoutePorts && { RoutePorts }) }
   return withBody(object, { ...placement, ...ports, ...networkFields(object, catalog) })

@@ -77,6 +77,8 @@ export interface ServiceSummary {
   readonly UpdateStatus: UpdateStatus | undefined
   /** `meshctl service stop` stopped it. */
   readonly IsStopped: boolean
+  /** Present if `GET /services/{id}/traffic` has more to show. */
+  readonly Traffic?: { readonly CanaryPercent?: number }
   readonly CanRollBack: boolean
   readonly Ports: readonly PortSummary[]
   /** The ids of its overlay networks. */

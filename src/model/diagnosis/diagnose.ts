@@ -36,6 +36,7 @@ export function diagnose(examination: Examination): DoctorReport {
     ...checkTransfers(examination.volumes, examination.nowMs),
     ...checkImages(examination),
     ...checkJobs(examination),
+    ...examination.traffic.findings,
     ...checkBackups(examination),
     ...(examination.receivers ?? []).flatMap((it) => checkReceiver(it, examination.nowMs)),
   ]
@@ -108,6 +109,11 @@ function summarize(examination: Examination): Record<CheckName, Summary> {
     'cluster-ports': unless(probes === 0, 'a single node', `${probes} probes from ${onNodes}`),
     clocks: unless(all.length < 2, 'no second node to compare with', onNodes),
     jobs: unless(hasQuorum === null, 'needs a manager', countOf(examination.jobs.length, 'job')),
+    traffic: unless(
+      hasQuorum === null,
+      'needs a manager',
+      `${countOf(examination.traffic.services, 'service')} under traffic control`,
+    ),
     volumes: unless(
       hasQuorum === null,
       'needs a manager',

@@ -10,6 +10,7 @@ import type { VolumeReport } from '../volumes/report.ts'
 import type { RoutingFault } from './routing-rules.ts'
 import type { ManagerInventory } from '../images/report.ts'
 import type { ApiImage } from '../responses/images.ts'
+import type { Finding } from './report.ts'
 
 /** The `error` of a probe that timed out. */
 export const noResponse = 'no response'
@@ -259,6 +260,8 @@ export interface Examination {
     | undefined
   /** The jobs that are not stopped. */
   readonly jobs: readonly { readonly name: string; readonly problems: JobProblems }[]
+  /** How many services have labels that act on their traffic, and what needs attention. */
+  readonly traffic: { readonly services: number; readonly findings: readonly Finding[] }
 }
 
 /** A node that responded. */

@@ -17,6 +17,7 @@ export const checkNames = [
   'volumes',
   'images',
   'jobs',
+  'traffic',
   'backups',
   'notifications',
 ] as const

@@ -35,6 +35,14 @@ export function parseGoDuration(text: string, options?: { allowDays: boolean }):
   return text.startsWith('-') ? -totalMs : totalMs
 }
 
+/** Formats a duration in whole seconds, without the units that are zero: `1h30m`, `45s`. */
+export function formatGoDuration(durationMs: number): string {
+  const seconds = Math.round(durationMs / 1000)
+  const parts = { h: Math.floor(seconds / 3600), m: Math.floor(seconds / 60) % 60, s: seconds % 60 }
+  const terms = Object.entries(parts).map(([unit, count]) => (count === 0 ? '' : `${count}${unit}`))
+  return terms.join('') || '0s'
+}
+
 const sizePrefixes = ['', 'k', 'm', 'g', 't', 'p']
 
 /**

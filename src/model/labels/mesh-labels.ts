@@ -19,6 +19,7 @@ import {
   udpOptions,
   type IngressOptions,
 } from './ingress-options.ts'
+import { trafficLabels, trafficSettingsOf, type TrafficSettings } from './traffic-labels.ts'
 
 /** The settings that the `mesh.*` labels of a service select. */
 export interface MeshLabels {
@@ -42,6 +43,7 @@ export interface MeshLabels {
   readonly listsUnhealthyTasks: boolean
   /** `mesh.prefer=local`: a node sends traffic to its own ready tasks, if it has any. */
   readonly prefersLocal: boolean
+  readonly traffic: TrafficSettings
   /** The API rejects a spec that has any. */
   readonly problems: readonly LabelProblem[]
 }
@@ -220,6 +222,7 @@ export function parseMeshLabels(labels: Readonly<Record<string, string>>): MeshL
     isStopped: isStopped(labels),
     listsUnhealthyTasks: labels[discoveryLabel] === 'started',
     prefersLocal: labels[preferLabel] === 'local',
+    traffic: trafficSettingsOf(labels),
     problems,
   }
 }
@@ -298,6 +301,11 @@ function parseLabel(label: string, value: string): ParsedLabel {
   const serviceLabel = serviceLabels.get(label)
   if (serviceLabel !== undefined) return serviceLabel.parse(label, value)
   if (backupLabels.has(label)) return parseBackupLabel(label, value)
+  const traffic = trafficLabels.get(label)
+  if (traffic !== undefined) {
+    const isValid = traffic.parse(value) !== null
+    return isValid ? { kind: 'valid' } : malformedLabel(label, value, traffic.values)
+  }
   const spec = containerOptions.get(label)
   if (spec === undefined) return parseIngressLabel(label, value)
   const options = spec.parse(value)
@@ -373,6 +381,7 @@ function unknownLabel(label: string): ParsedLabel {
           ...containerOptions.keys(),
           ...scheduleLabels.keys(),
           ...backupLabels.keys(),
+          ...trafficLabels.keys(),
           ...portLabels,
         ]
     return `${label}: unknown; did you mean ${closestMatch(label, valid)}?`

@@ -1,6 +1,7 @@
 // Docker's objects as the API renders them: the stored body, with live state and without credentials.
 import type { DesiredState, IpamConfig, Node, Service, Task, TlsInfo } from '../docker.ts'
 import type { DataSpec } from '../secrets/data-object.ts'
+import type { ApiTraffic } from './traffic.ts'
 
 type Labels = Readonly<Record<string, string>>
 
@@ -43,6 +44,8 @@ export interface ApiService extends ApiObject, Omit<Service, 'UpdateStatus'> {
   /** A list has it only with `?status=true`. */
   readonly ServiceStatus: ApiServiceStatus | undefined
   readonly UpdateStatus: Service['UpdateStatus']
+  /** Extension. */
+  readonly Traffic?: ApiTraffic
 }
 
 /** The task counts that `docker service ls` shows as REPLICAS. */

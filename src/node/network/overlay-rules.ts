@@ -9,7 +9,7 @@ import {
   remoteMac,
   tapDevice,
 } from '#model/network.ts'
-import type { NetworkEndpoint, OverlayNetwork } from '#wire/tables/network-table.ts'
+import type { NetworkEndpoint, NetworkService, OverlayNetwork } from '#wire/tables/network-table.ts'
 import type { BridgeMember } from '../containers/engine-networks.ts'
 import type { NftChain, NftTable, Ruleset } from './nft-script.ts'
 import { overlayMark } from './route-plan.ts'
@@ -26,7 +26,7 @@ export interface OverlayRulesInput {
 }
 
 /** A virtual IP with the endpoints of its service that are not down. */
-export interface VirtualIp {
+export interface VirtualIp extends Pick<NetworkService, 'canary'> {
   readonly network: OverlayNetwork
   readonly address: string
   readonly backends: readonly NetworkEndpoint[]
@@ -48,7 +48,7 @@ export function virtualIpsOf(networks: readonly OverlayNetwork[]): VirtualIp[] {
   return networks.flatMap((network) => {
     const live = network.endpoints.filter(({ state }) => state !== 'down')
     const byService = Map.groupBy(live, ({ serviceId }) => serviceId)
-    return network.services.flatMap(({ id, vip, prefersLocal }) =>
+    return network.services.flatMap(({ id, vip, prefersLocal, canary }) =>
       vip === undefined
         ? []
         : {
@@ -56,6 +56,7 @@ export function virtualIpsOf(networks: readonly OverlayNetwork[]): VirtualIp[] {
             address: vip,
             backends: byService.get(id) ?? [],
             ...(prefersLocal && { prefersLocal }),
+            ...(canary && { canary }),
           },
     )
   })
@@ -97,16 +98,12 @@ function ipTable(
 ): NftTable {
   const balancers: Record<string, NftChain> = {}
   const jumps: string[] = []
-  for (const { network, address, backends, prefersLocal } of vips) {
-    const ready = backends.filter(({ state }) => state === 'ready')
-    const local = prefersLocal === true ? ready.filter(({ node }) => node === self) : []
-    const targets = local.length > 0 ? local : ready
-    if (targets.length === 0) continue
-    const chain = `vip_${address.replaceAll('.', '_')}`
-    const slots = targets.map((backend, slot) => `${slot} : ${backend.address}`).join(', ')
-    // Round robin, as Swarm's IPVS.
-    balancers[chain] = { rules: [`dnat to numgen inc mod ${targets.length} map { ${slots} }`] }
-    jumps.push(`${bridgeOf(network)} . ${address} : goto ${chain}`)
+  for (const vip of vips) {
+    const rules = balancerRules(vip, self)
+    if (rules.length === 0) continue
+    const chain = `vip_${vip.address.replaceAll('.', '_')}`
+    balancers[chain] = { rules }
+    jumps.push(`${bridgeOf(vip.network)} . ${vip.address} : goto ${chain}`)
   }
   const ranges = networks.flatMap(({ ranges }) => ranges.filter(({ node }) => node === self))
   const internal = networks.filter(({ isInternal }) => isInternal)
@@ -140,6 +137,26 @@ function ipTable(
       ...balancers,
     },
   }
+}
+
+/** Picks the version first, and then one of its tasks. Empty if no task may take a connection. */
+function balancerRules({ backends, prefersLocal, canary }: VirtualIp, self: NodeId): string[] {
+  const ruleFor = (isCanary: boolean): string[] => {
+    const ready = backends.filter(
+      ({ id, state }) => state === 'ready' && (canary?.tasks.includes(id) ?? false) === isCanary,
+    )
+    const local = prefersLocal === true ? ready.filter(({ node }) => node === self) : []
+    const targets = local.length > 0 ? local : ready
+    const slots = targets.map((backend, slot) => `${slot} : ${backend.address}`).join(', ')
+    // Round robin, as Swarm's IPVS.
+    return slots === '' ? [] : [`dnat to numgen inc mod ${targets.length} map { ${slots} }`]
+  }
+  const stable = ruleFor(false)
+  const percent = canary?.percent ?? 0
+  const [tried] = percent === 0 ? [] : ruleFor(true)
+  if (tried === undefined) return stable
+  if (percent === 100 || stable.length === 0) return [tried]
+  return [`numgen random mod 100 < ${percent} ${tried}`, ...stable]
 }
 
 /**

@@ -3,6 +3,7 @@ import type { Revision } from '#mesh/base/revision.ts'
 import type { ObjectRef } from '#mesh/catalog/types.ts'
 import { jsonEqual } from '#model/json-equal.ts'
 import type { ClusterView, ObservedKey } from '#model/observed.ts'
+import { trafficKind } from '#model/traffic/state.ts'
 import { observedHealth, type NodeHealth } from './node-health.ts'
 
 /** The input from which the route table and the network table are derived. */
@@ -59,7 +60,7 @@ export class ChangeTracker {
     }
     for (const { kind, id } of refs) {
       if (kind === 'task') changes.tasks.add(id)
-      else if (kind === 'service') changes.services.add(id)
+      else if (kind === 'service' || kind === trafficKind) changes.services.add(id)
       else if (kind === 'network') changes.networks.add(id)
       else if (kind === 'node') changes.nodes.add(id)
       else if (kind === 'edge') changes.hasEdge = true

@@ -21,7 +21,7 @@ import type {
   ListenerConfig,
   RouteTable,
 } from '#wire/tables/route-table.ts'
-import { targetState, type ServingTasks } from './serving-tasks.ts'
+import { controlOf, targetState, type ServingTasks } from './serving-tasks.ts'
 
 /** As many as fit into a DNS response of 512 bytes. */
 const maxEdgeAddresses = 16
@@ -78,6 +78,7 @@ const listenersOf = memoize((settings: EdgeSettings) => {
 })
 
 type EdgePart = Pick<RouteTable, 'edge' | 'edgeUpstreams'>
+type BuildConfig = (upstream: EdgeUpstream, edge: CompiledEdge) => EdgeUpstreamConfig
 
 /** Keeps the routes and their upstreams current. Whatever did not change keeps its identity. */
 export class EdgeDeriver {
@@ -94,13 +95,20 @@ export class EdgeDeriver {
     self: NodeId,
   ): EdgePart {
     const compiled = servesEdge(catalog, self) ? compiledEdgeOf(catalog) : null
-    if (compiled !== this.#compiled) this.#adopt(compiled, serving, self)
+    const build: BuildConfig = (upstream, edge) => ({
+      ...configOf(upstream, edge, serving, self),
+      // Of several services behind one upstream, the first with a control has it.
+      ...upstream.members
+        .map(({ serviceId }) => controlOf(catalog, serviceId))
+        .find(({ control }) => control),
+    })
+    if (compiled !== this.#compiled) this.#adopt(compiled, build)
     if (compiled === null) return this.#part
     const before = this.#part.edgeUpstreams ?? []
     let configs: EdgeUpstreamConfig[] | undefined
     for (const at of new Set([...services].flatMap((id) => this.#positions.get(id) ?? []))) {
       const upstream = compiled.upstreams[at]
-      const config = upstream && reuse(before[at], configOf(upstream, compiled, serving, self))
+      const config = upstream && reuse(before[at], build(upstream, compiled))
       if (config === undefined || config === before[at]) continue
       configs ??= [...before]
       configs[at] = config
@@ -110,7 +118,7 @@ export class EdgeDeriver {
   }
 
   /** Takes over newly compiled routes. An upstream that is defined as before keeps its endpoints. */
-  #adopt(compiled: CompiledEdge | null, serving: ServingTasks, self: NodeId): void {
+  #adopt(compiled: CompiledEdge | null, build: BuildConfig): void {
     const { edge, edgeUpstreams: configs = [] } = this.#part
     const earlier = this.#compiled?.upstreams ?? []
     const positions = new Map(earlier.map(({ key }, at) => [key, at]))
@@ -125,7 +133,7 @@ export class EdgeDeriver {
       }
       const was = positions.get(upstream.key) ?? -1
       const kept = hasSameSettings && jsonEqual(earlier[was], upstream) ? configs[was] : undefined
-      return kept ?? reuse(configs[was], configOf(upstream, compiled, serving, self))
+      return kept ?? reuse(configs[was], build(upstream, compiled))
     })
     this.#part = { edge: reuse(edge, compiled.routes), edgeUpstreams }
   }

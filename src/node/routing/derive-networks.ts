@@ -23,6 +23,7 @@ import {
 } from '#model/observed.ts'
 import { serviceById, type ServiceView } from '#model/service.ts'
 import { hasEnded, taskById, tasksByNode, tasksOfNode, type TaskView } from '#model/task.ts'
+import { isCanaryTask, trafficStateOf } from '#model/traffic/state.ts'
 import { ChangeTracker, healthIn, type InputChanges, type RouteInput } from './change-tracker.ts'
 import type {
   EndpointState,
@@ -261,7 +262,7 @@ function deriveNetwork(
       return node === undefined ? [] : { node: node.id, range }
     })
     .sort((left, right) => (left.node < right.node ? -1 : 1))
-  const services = deriveServices(members.services, id)
+  const services = deriveServices(catalog, members, id)
   const settings = { id, name, subnet, gateway, isInternal, isAttachable, ranges, services }
 
   // A lost task's address may already belong to a newer one, so the newest task comes first.
@@ -292,12 +293,18 @@ const attachmentsOn = (networkId: string, tasks: readonly TaskView[]): Attachmen
     return node === null ? [] : held.map((one) => ({ task, node, address: hostOf(one) }))
   })
 
-function deriveServices(services: readonly ServiceView[], networkId: string): NetworkService[] {
+function deriveServices(
+  catalog: CatalogReader,
+  { services, tasks }: Members,
+  networkId: string,
+): NetworkService[] {
   return services.flatMap(({ id, name, body, mesh }) => {
     // A worker's projection may lack the task template.
     const config = body.Spec.TaskTemplate?.Networks?.find(({ Target }) => Target === networkId)
     const vip = addressOn(body.Endpoint.VirtualIPs, networkId)
     if (config === undefined && vip === undefined) return []
+    const { Canary } = trafficStateOf(catalog, id)
+    const isTried = (task: TaskView): boolean => task.serviceId === id && isCanaryTask(task, Canary)
     return {
       id,
       name,
@@ -305,6 +312,9 @@ function deriveServices(services: readonly ServiceView[], networkId: string): Ne
       ...(vip !== undefined && { vip }),
       ...(mesh.listsUnhealthyTasks && { listsUnhealthyTasks: true }),
       ...(mesh.prefersLocal && { prefersLocal: true }),
+      ...(Canary && {
+        canary: { percent: Canary.Percent, tasks: tasks.filter(isTried).map((task) => task.id) },
+      }),
     }
   })
 }

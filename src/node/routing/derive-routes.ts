@@ -36,6 +36,7 @@ import {
 } from '#wire/tables/route-table.ts'
 import {
   canBeTransparent,
+  controlOf,
   servingTasksOf,
   targetState,
   type ServingTask,
@@ -221,7 +222,8 @@ function listenersOf(
   }
   const service = serviceById(catalog, id)
   if (service === undefined || ingressPortsOf(service).length === 0) return []
-  return deriveListeners(service, serving(id), node)
+  const control = controlOf(catalog, id)
+  return deriveListeners(service, serving(id), node).map((one) => ({ ...one, ...control }))
 }
 
 /** Every published port gets a listener, even if no task accepts connections. */

@@ -1,5 +1,6 @@
 // Which tasks take traffic, for published ports and for the edge alike.
 import type { NodeId } from '#mesh/base/ids.ts'
+import type { CatalogReader } from '#mesh/catalog/types.ts'
 import { edgeNetworkOf } from '#model/cluster/edge-network.ts'
 import {
   presenceOf,
@@ -11,8 +12,10 @@ import {
 import { portsOfRecord, portsOfTask, type TaskPorts } from '#model/task-ports.ts'
 import { serviceById } from '#model/service.ts'
 import { taskById, tasksOfService } from '#model/task.ts'
+import { isCanaryTask, trafficStateOf } from '#model/traffic/state.ts'
+import { canaryIdOf } from '#model/traffic/figures.ts'
 import { isDown, type NodeHealth } from './node-health.ts'
-import type { Endpoint } from '#wire/tables/route-table.ts'
+import type { Endpoint, UpstreamControl } from '#wire/tables/route-table.ts'
 
 /** A task that runs, or is about to, on a node that is not down. */
 export interface ServingTask {
@@ -60,6 +63,7 @@ export function servingTasksOf(
   const serving: ServingTask[] = []
   const edgeNetwork = edgeNetworkOf(catalog, serviceId)
   const prefersLocal = serviceById(catalog, serviceId)?.mesh.prefersLocal === true
+  const { Canary } = trafficStateOf(catalog, serviceId)
   // A record may be stale. The catalog decides the task's service, node and generation, and
   // whether it should still run.
   for (const task of tasksOfService(catalog, serviceId)) {
@@ -71,7 +75,14 @@ export function servingTasksOf(
     if (isDown(health) || record.isUnconfirmed === true) continue
     const preferred = health === 'healthy'
     serving.push({
-      endpoint: { task: id, node, generation, preferred, ...(slot > 0 && { slot }) },
+      endpoint: {
+        task: id,
+        node,
+        generation,
+        preferred,
+        ...(slot > 0 && { slot }),
+        ...(isCanaryTask(task, Canary) && { isCanary: true }),
+      },
       ports: portsOfTask(task.body),
       record,
       canBeTransparent: canBeTransparent(observed, node, record),
@@ -80,6 +91,19 @@ export function servingTasksOf(
     })
   }
   return serving.sort((left, right) => (left.endpoint.task < right.endpoint.task ? -1 : 1))
+}
+
+/** Returns the field `control` for the upstreams of a service, if it needs one. */
+export function controlOf(
+  catalog: CatalogReader,
+  serviceId: string,
+): { readonly control?: UpstreamControl } {
+  const { Canary } = trafficStateOf(catalog, serviceId)
+  if (Canary === undefined) return {}
+  const { Version, Percent: percent, Previews: previews = [] } = Canary
+  return {
+    control: { serviceId, split: { id: canaryIdOf(serviceId, Version), percent, previews } },
+  }
 }
 
 /** Whether a task's service has a task that takes traffic on another live node. */

@@ -89,6 +89,8 @@ export interface NetworkService {
   readonly listsUnhealthyTasks?: boolean
   /** `mesh.prefer=local`: the virtual IP leads to this node's ready tasks, if it has any. */
   readonly prefersLocal?: boolean
+  /** The virtual IP leads this share of its connections, from 0 to 100, to these tasks. */
+  readonly canary?: { readonly percent: number; readonly tasks: readonly string[] }
 }
 
 /** Counts the containers of the table's own node that are on an overlay network. */

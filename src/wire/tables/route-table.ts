@@ -50,7 +50,27 @@ export interface EdgeUpstreamConfig {
   readonly options: IngressOptions
   /** The tasks, and after them the servers outside the cluster. */
   readonly endpoints: readonly Endpoint[]
+  readonly control?: UpstreamControl
 }
+
+/** How the orchestrator acts on the traffic of an upstream. Most upstreams have none. */
+export interface UpstreamControl {
+  readonly serviceId: string
+  readonly split?: TrafficSplit
+}
+
+/** Divides the traffic between the endpoints with `isCanary` and the others. */
+export interface TrafficSplit {
+  /** Identifies the counters of the two versions. */
+  readonly id: string
+  /** The share of the canary, from 0 to 100. */
+  readonly percent: number
+  /** The SHA-256 digests of the tokens that select the canary, in hexadecimal. */
+  readonly previews: readonly string[]
+}
+
+/** The name of the header and of the cookie that carry a token of `TrafficSplit.previews`. */
+export const previewName = 'mesh-preview'
 
 /** One published port, with the service and the tasks behind it. */
 export interface ListenerConfig {
@@ -60,6 +80,7 @@ export interface ListenerConfig {
   readonly serviceName: string
   readonly options: IngressOptions
   readonly endpoints: readonly Endpoint[]
+  readonly control?: UpstreamControl
   /** Set if the port is this entry point of the edge. It then has no service and no endpoints. */
   readonly entryPoint?: string
   /** Why the port must stay closed, for operators. Other listeners are not affected. */
@@ -104,6 +125,8 @@ export interface Endpoint {
   readonly proxyProtocol?: UpstreamOptions['proxyProtocol']
   /** False while its node is degraded: suspect, or dead with a data path that still responds. */
   readonly preferred: boolean
+  /** It has the new version of a `TrafficSplit`. */
+  readonly isCanary?: boolean
   /** For its name in logs; absent for a task of a global service. */
   readonly slot?: number
   /** The id of the network that the edge dials from, if one is chosen. A change ends pooling. */

@@ -20,10 +20,10 @@ const anyOf = (...patterns: string[]): RegExp => new RegExp(`^/(?:${patterns.joi
 
 const documentPaths = anyOf(
   `mesh/(?:ingress|routes|certificates|volumes|images|backups|notifications|stats|stats/services/${name})`,
-  `services/${name}/explanation`,
+  `services/${name}/(?:explanation|traffic)`,
 )
 const logPaths = anyOf(`(?:services|tasks)/${name}/logs`)
-const actionPaths = anyOf(`services/(${name})/(scale|restart|rollback)`)
+const actionPaths = anyOf(`services/(${name})/(scale|restart|rollback|promote)`)
 
 /** More than two heartbeats of the watch stream. After it, the next manager is tried. */
 const watchTimeoutMs = 12_000
@@ -120,6 +120,7 @@ function changeService(
   action: string,
   replicas: unknown,
 ): Promise<WriteResult> {
+  if (action === 'promote') return client.traffic.promote(reference, false)
   return retryOutOfSequence(async () => {
     const { ID, Version, Spec } = await client.service(reference)
     if (action === 'rollback') return client.rollBackService(ID, Version.Index, Spec)

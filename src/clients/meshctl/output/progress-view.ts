@@ -8,7 +8,12 @@ import { taskName } from './task-listing.ts'
 
 /** Displays the progress of a service while it converges. */
 export interface ProgressView {
-  show(progress: ServiceProgress, nodes: ReadonlyMap<string, string>): void
+  /** @param notes - Lines about the whole service, such as the step of its canary. */
+  show(
+    progress: ServiceProgress,
+    nodes: ReadonlyMap<string, string>,
+    notes?: readonly string[],
+  ): void
   /** Prints a permanent line, such as why tasks are pending. */
   printLine(line: string): void
   end(): void
@@ -23,18 +28,25 @@ export function createProgressView(io: CliIo): ProgressView {
 class LinesView implements ProgressView {
   readonly #io: CliIo
   readonly #seen = new Map<string, string>()
+  #notes: readonly string[] = []
 
   constructor(io: CliIo) {
     this.#io = io
   }
 
-  show({ tasks }: ServiceProgress, nodes: ReadonlyMap<string, string>): void {
+  show(
+    { tasks }: ServiceProgress,
+    nodes: ReadonlyMap<string, string>,
+    notes: readonly string[] = [],
+  ): void {
     for (const task of tasks) {
       const line = stateLine(task, nodes)
       if (this.#seen.get(task.ID) === line) continue
       this.#seen.set(task.ID, line)
       this.#io.out(`${line}\n`)
     }
+    for (const note of notes) if (!this.#notes.includes(note)) this.printLine(note)
+    this.#notes = notes
   }
 
   printLine(line: string): void {
@@ -85,13 +97,18 @@ export class LiveLines {
 
 /** For a terminal: one bar per task. */
 class BarsView extends LiveLines implements ProgressView {
-  show(progress: ServiceProgress, nodes: ReadonlyMap<string, string>): void {
+  show(
+    progress: ServiceProgress,
+    nodes: ReadonlyMap<string, string>,
+    notes: readonly string[] = [],
+  ): void {
     const { running, desired, tasks } = progress
     const visible = tasks.slice(0, maxBars)
     const width = Math.max(0, ...visible.map((task) => taskName(task).length))
     this.render([
       `overall progress: ${running} out of ${desired} tasks`,
       ...visible.map((task) => barLine(task, width, nodes)),
+      ...notes,
     ])
   }
 }

@@ -1,11 +1,13 @@
 import type { ApiExplanation } from '#model/responses/extensions.ts'
 import type { ApiNetwork, ApiService } from '#model/responses/objects.ts'
+import type { ApiTrafficStatus } from '#model/responses/traffic.ts'
 import type { UpdateConfig } from '#model/docker.ts'
 import { dataKinds } from '#model/secrets/data-object.ts'
 import { referencesOf } from '#model/secrets/data-reference.ts'
 import { humanBytes } from '#model/formats/units.ts'
 import { capitalize, genericResourceLines, labelLines } from './format.ts'
 import { jobLines } from './job-status.ts'
+import { trafficLines } from './traffic-status.ts'
 
 interface ServiceDiagnostics {
   readonly explanation: ApiExplanation
@@ -13,6 +15,7 @@ interface ServiceDiagnostics {
   readonly closed: readonly string[]
   /** The overlay networks, for their names. */
   readonly networks: readonly ApiNetwork[]
+  readonly traffic?: ApiTrafficStatus | null
 }
 
 /** Formats `service inspect --pretty`: the spec, unbound ports, and why tasks are pending. */
@@ -25,6 +28,7 @@ export function prettyService(service: ApiService, diagnostics: ServiceDiagnosti
     ...labelLines('Labels:', Spec.Labels),
     ...modeLines(service),
     ...(service.JobStatus === undefined ? statusLines(service) : jobLines(service)),
+    ...trafficLines(diagnostics.traffic ?? null),
     ...placementLines(service),
     ...configLines('UpdateConfig:', Spec.UpdateConfig),
     ...configLines('RollbackConfig:', Spec.RollbackConfig),

@@ -8,6 +8,7 @@ import { printUrls } from '../output/service-urls.ts'
 import { loadNodeNames } from '../output/task-listing.ts'
 import { CommandError, exitCodes } from '../session/command-error.ts'
 import type { Session } from '../session/session.ts'
+import { CanaryWatch } from './canary-watch.ts'
 import {
   convergenceOf,
   errorsOf,
@@ -43,6 +44,7 @@ class ServiceWatcher {
   readonly #change: ServiceChange
   readonly #view: ProgressView
   readonly #startedMs: number
+  readonly #canary: CanaryWatch
   #nodeNames = new Map<string, string>()
   #service: ApiService | null = null
   #state: Convergence | null = null
@@ -61,6 +63,7 @@ class ServiceWatcher {
     this.#change = change
     this.#view = options.isQuiet ? silentView : createProgressView(session.io)
     this.#startedMs = session.io.nowMs()
+    this.#canary = new CanaryWatch(session)
   }
 
   async run(): Promise<void> {
@@ -89,7 +92,7 @@ class ServiceWatcher {
       client.tasks({ service: [this.#id], '_up-to-date': ['true'] }),
     ])
     const state = convergenceOf(service, tasks, new Set(current.map(({ ID }) => ID)), this.#change)
-    await this.#show(state.progress)
+    await this.#show(state.progress, await this.#canary.linesOf(service))
     await this.#explain(tasks, state.progress)
     const { State, Message = '' } = service.UpdateStatus ?? {}
     if (State === 'rollback_started' && this.#lastUpdateMessage !== Message) {
@@ -115,13 +118,13 @@ class ServiceWatcher {
     return state
   }
 
-  async #show(progress: ServiceProgress): Promise<void> {
+  async #show(progress: ServiceProgress, notes: readonly string[] = []): Promise<void> {
     const nodeIds = progress.tasks.flatMap(({ NodeID }) => NodeID ?? [])
     if (nodeIds.some((id) => !this.#nodeNames.has(id))) {
       this.#nodeNames = await loadNodeNames(this.#session)
       for (const id of nodeIds) this.#nodeNames.getOrInsert(id, id)
     }
-    this.#view.show(progress, this.#nodeNames)
+    this.#view.show(progress, this.#nodeNames, notes)
   }
 
   /** Prints why tasks are pending, whenever the explanation changes. */

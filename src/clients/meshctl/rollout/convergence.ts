@@ -22,7 +22,7 @@ export interface Convergence {
   readonly isUpdating?: boolean
   /** Whether it is done because all tasks have completed, and are not restarted. */
   readonly hasCompleted?: boolean
-  /** Whether a job's task is running. The default timeout does not count that time. */
+  /** Whether a job's task or a step of a canary is running. The default timeout does not count that time. */
   readonly isWorking?: boolean
   /** Set if waiting is of no use. */
   readonly failure: CommandError | null
@@ -69,7 +69,9 @@ export function convergenceOf(
     (hasCompleted && update?.State === 'paused' ? null : pausedError(service, tasks)) ??
     (change === 'update' ? rolledBackError(service, tasks) : null) ??
     (hasFailed ? restartError(Spec.Name, progress) : null)
-  return { progress, isDone, stableMs: isSettling ? 1_000 : 0, isUpdating, hasCompleted, failure }
+  const stableMs = isSettling ? 1_000 : 0
+  const isWorking = service.Traffic?.Canary?.StartedAt !== undefined
+  return { progress, isDone, stableMs, isUpdating, hasCompleted, failure, isWorking }
 }
 
 /** Evaluates one run of a job. A run that the job's status no longer lists has been replaced. */

@@ -2,6 +2,7 @@ import type { Command } from 'commander'
 import { imageOptions } from '../rollout/image-pin.ts'
 import { withWaitFlags } from '../rollout/wait.ts'
 import { showLogs } from './logs.ts'
+import { previewService, promoteService } from './releases.ts'
 import {
   createService,
   inspectServices,
@@ -75,6 +76,15 @@ export function addServiceCommands(program: Command, withSession: WithSession): 
   withWaitFlags(service.command('rollback <service>'))
     .description('Revert a service to its previous spec')
     .action(withSession(rollBackService))
+  withWaitFlags(service.command('promote <service>'))
+    .description('End the current step of a canary')
+    .option('--full', 'Leave out the remaining steps too')
+    .action(withSession(promoteService))
+  service
+    .command('preview <service>')
+    .description('Print a token with which requests reach the new version of a canary')
+    .option('-q, --quiet', 'Print only the token')
+    .action(withSession(previewService))
   withWaitFlags(service.command('run <job>'))
     .description('Run a job now, without changing it')
     .action(withSession(runJob))

@@ -1,6 +1,7 @@
 // The `service` commands, except for `logs`.
 import { isNotFound, retryOutOfSequence } from '../../api-client/client-error.ts'
 import type { ApiService, ApiTask, WriteResult } from '#model/responses/objects.ts'
+import type { ApiTrafficStatus } from '#model/responses/traffic.ts'
 import type { PortConfig } from '#model/docker.ts'
 import { isStopped } from '#model/labels/mesh-labels.ts'
 import { modeView, withReplicas } from '#model/service.ts'
@@ -21,6 +22,7 @@ import {
 import { prettyService, waitingLines } from '../output/service-pretty.ts'
 import { unboundPortLines } from '../output/service-urls.ts'
 import { printTasks, type TaskListingOptions } from '../output/task-listing.ts'
+import { trafficLines } from '../output/traffic-status.ts'
 import { forEachItem, parseFilterFlags, printWarnings, type Session } from '../session/session.ts'
 import { converge } from '../rollout/converge.ts'
 import type { ServiceChange } from '../rollout/convergence.ts'
@@ -62,7 +64,9 @@ export async function listServices(session: Session, flags: ListingOptions): Pro
 function rowOf(service: ApiService, hasFullId: boolean): ListingRow {
   const { Spec, ServiceStatus: status } = service
   const maxReplicas = Spec.TaskTemplate.Placement?.MaxReplicas ?? 0
-  const summary = isStopped(Spec.Labels) ? ' (stopped)' : jobSummary(service)
+  const summary = isStopped(Spec.Labels)
+    ? ' (stopped)'
+    : jobSummary(service) + trafficSummary(service)
   const replicas = `${status?.RunningTasks ?? 0}/${status?.DesiredTasks ?? 0}${summary}`
   const fields = {
     ID: hasFullId ? service.ID : shortId(service.ID),
@@ -75,29 +79,34 @@ function rowOf(service: ApiService, hasFullId: boolean): ListingRow {
   return { fields }
 }
 
+const trafficSummary = ({ Traffic }: ApiService): string =>
+  Traffic?.Canary ? ` (canary ${Traffic.Canary.Percent}%)` : ''
+
 const portText = ({ PublishedPort, TargetPort, Protocol }: PortConfig): string =>
   `*:${PublishedPort ?? ''}->${TargetPort}/${Protocol ?? 'tcp'}`
 
 const byName = (left: ApiService, right: ApiService): number =>
   left.Spec.Name < right.Spec.Name ? -1 : 1
 
-/** `service ps`. It also explains why tasks are pending. */
+/** `service ps`. It also explains why tasks are pending, and what traffic control has decided. */
 export async function listServiceTasks(
   session: Session,
   names: readonly string[],
   flags: TaskListingOptions,
 ): Promise<void> {
   const tasks: ApiTask[] = []
-  const waiting: string[] = []
+  const notes: string[] = []
   let foundCount = 0
   const filters = parseFilterFlags(flags.filter)
   const collect = async (name: string): Promise<void> => {
-    const { ID } = await findService(session, name)
+    const service = await findService(session, name)
+    const { ID } = service
     foundCount++
     const serviceTasks = await session.client.tasks({ ...filters, service: [ID] })
     tasks.push(...serviceTasks)
+    notes.push(...trafficLines(await trafficOf(session, service)))
     if (!serviceTasks.some(isWaiting)) return
-    waiting.push(...waitingLines(await session.client.explain(ID)))
+    notes.push(...waitingLines(await session.client.explain(ID)))
   }
   try {
     await forEachItem(names, session, collect)
@@ -105,10 +114,15 @@ export async function listServiceTasks(
     if (foundCount > 0) await printTasks(session, tasks, flags)
     // The explanation goes to stderr, and is left out when a script is likely to read the output.
     if (flags.quiet !== true && flags.format === undefined) {
-      for (const line of waiting) session.io.err(`${line}\n`)
+      for (const line of notes) session.io.err(`${line}\n`)
     }
   }
 }
+
+const trafficOf = async (
+  { client }: Session,
+  { ID, Traffic }: ApiService,
+): Promise<ApiTrafficStatus | null> => (Traffic === undefined ? null : client.traffic.status(ID))
 
 const isWaiting = ({ NodeID, DesiredState }: ApiTask): boolean =>
   NodeID === undefined && ['running', 'ready', 'complete'].includes(DesiredState)
@@ -139,7 +153,8 @@ async function printPretty(session: Session, services: readonly ApiService[]): P
   for (const service of services) {
     const explanation = await session.client.explain(service.ID)
     const closed = unboundPortLines(service, nodes)
-    session.io.out(prettyService(service, { explanation, closed, networks }))
+    const traffic = await trafficOf(session, service)
+    session.io.out(prettyService(service, { explanation, closed, networks, traffic }))
   }
 }
 

@@ -5,6 +5,7 @@ import { namespaceLabel } from '#model/service.ts'
 import type { ServiceStep } from '../../compose/stack/plan.ts'
 import type { ServiceDependency } from '../../compose/stack/stack.ts'
 import { CommandError, exitCodes, formatError, toCommandError } from '../session/command-error.ts'
+import { CanaryWatch } from '../rollout/canary-watch.ts'
 import { nullIfTransient, pollUntil, WaitTimer, type WaitOptions } from '../rollout/wait.ts'
 import { LiveLines } from '../output/progress-view.ts'
 import { printUrls } from '../output/service-urls.ts'
@@ -68,6 +69,8 @@ interface Entry {
   /** The dependency whose failure kept the service from being submitted. */
   blockedBy: string | null
   printedText: string
+  readonly canary: CanaryWatch
+  canaryLines: readonly string[]
 }
 
 class Rollout {
@@ -93,9 +96,14 @@ class Rollout {
       state: null,
       service: null,
       blockedBy: null,
+      printedText: '',
+      canaryLines: [],
     }
     this.#entries = new Map(
-      steps.map((step) => [step.spec.Name, { ...initial, step, id: step.id, printedText: '' }]),
+      steps.map((step) => [
+        step.spec.Name,
+        { ...initial, step, id: step.id, canary: new CanaryWatch(session) },
+      ]),
     )
     this.#live = session.io.isTerminal && !options.isQuiet ? new LiveLines(session.io) : null
   }
@@ -226,6 +234,7 @@ class Rollout {
         entry.service === null
           ? failedState('removed', new CommandError(exitCodes.notFound, { what }))
           : stateOf(entry.service, tasksByService.get(entry.id) ?? [], upToDate, change)
+      entry.canaryLines = entry.service === null ? [] : await entry.canary.linesOf(entry.service)
     }
   }
 
@@ -237,15 +246,22 @@ class Rollout {
         entries.length > maxLiveLines
           ? entries.filter(({ state }) => !state?.convergence?.isDone)
           : entries
-      const lineOf = (entry: Entry) =>
-        `${entry.step.spec.Name.padEnd(width)}  ${this.#textOf(entry)}`
-      return this.#live.render(visible.slice(0, maxLiveLines).map(lineOf))
+      const linesOf = (entry: Entry) =>
+        this.#linesOf(entry).map(
+          (line, at) => `${(at === 0 ? entry.step.spec.Name : '').padEnd(width)}  ${line}`,
+        )
+      return this.#live.render(visible.slice(0, maxLiveLines).flatMap(linesOf))
     }
     for (const entry of entries) {
-      const text = this.#textOf(entry)
+      const text = this.#linesOf(entry).join('; ')
       if (text !== entry.printedText) this.#session.io.out(`${entry.step.spec.Name}: ${text}\n`)
       entry.printedText = text
     }
+  }
+
+  #linesOf(entry: Entry): readonly string[] {
+    const isOnTrial = entry.canaryLines.length > 0 && !entry.state?.failure
+    return isOnTrial ? entry.canaryLines : [this.#textOf(entry)]
   }
 
   #textOf({ step, state, submittedMs, blockedBy }: Entry): string {

@@ -11,6 +11,7 @@ import type { NodeView } from '#model/node.ts'
 import type { ClusterView, ObservedKey } from '#model/observed.ts'
 import { serviceByName } from '#model/service.ts'
 import { tasksByNode, tasksByService, type TaskView } from '#model/task.ts'
+import { trafficKind } from '#model/traffic/state.ts'
 import { volumeById, volumesNamed, type VolumeView } from '#model/volumes/volume.ts'
 import type { ChangeSet } from '../change-set.ts'
 import type { LeaderState } from '../lost-nodes.ts'
@@ -142,6 +143,8 @@ export class DirtyTracker {
       if (this.queue.waitingFor('addresses').size > 0) events.add('addresses')
       // Its constraints count for the home of a volume that it shares.
       events.add('volumes')
+    } else if (kind === trafficKind) {
+      this.queue.add(id)
     } else if (kind === 'volume') {
       const volume = volumeById(catalog, id)
       if (volume !== undefined) this.#addUsersOf(catalog, volumesNamed(catalog, volume.name))

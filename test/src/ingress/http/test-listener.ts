@@ -19,6 +19,7 @@ import { defaultIngressOptions, type IngressOptions } from '#model/labels/ingres
 import { systemClock } from '#platform/runtime/system-clock.ts'
 import { systemRandom } from '#platform/runtime/system-random.ts'
 import { createLoop, testEngine } from '#test/support/io/test-loop.ts'
+import type { UpstreamControl } from '#wire/tables/route-table.ts'
 import { buildEdgeTable, type EdgeTableSpec } from '../router/edge-table.ts'
 import { testLoad } from '../test-load.ts'
 import { freePort, TestTasks } from '../test-tasks.ts'
@@ -46,6 +47,8 @@ export class TestHttpListener {
   readonly port: number
   readonly #isHttp2: boolean
   #version = 0
+  #control: UpstreamControl | undefined
+  #canaryTasks: readonly string[] = []
 
   private constructor(
     port: number,
@@ -102,6 +105,12 @@ export class TestHttpListener {
     return listener
   }
 
+  /** Applies to the following calls of `route`. */
+  control(control: UpstreamControl, canaryTasks: readonly string[] = []): void {
+    this.#control = control
+    this.#canaryTasks = canaryTasks
+  }
+
   /** Routes to local tasks, given as addresses by name. */
   route(tasks: Readonly<Record<string, string>>, options: Partial<IngressOptions> = {}): void {
     const names = Object.keys(tasks)
@@ -121,7 +130,9 @@ export class TestHttpListener {
             generation: 1,
             targetPort: 80,
             preferred: true,
+            ...(this.#canaryTasks.includes(task) && { isCanary: true }),
           })),
+          ...(this.#control && { control: this.#control }),
         },
       ],
       peers: [],

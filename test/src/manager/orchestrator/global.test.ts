@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import type { TaskSpec } from '#model/docker.ts'
-import { explainPending } from '#manager/orchestrator/dry-run.ts'
+import { explainPending } from '#manager/orchestrator/dry-run/dry-run.ts'
 import { FakeCluster, idOf } from '#test/support/fakes/fake-cluster.ts'
 
 /** The spec of a global service. */

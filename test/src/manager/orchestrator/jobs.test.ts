@@ -4,7 +4,7 @@ import type { JobStatus, ServiceSpec, TaskSpec, TaskState } from '#model/docker.
 import { problemsOfJob } from '#model/jobs/job-problems.ts'
 import { runsOf } from '#model/jobs/job.ts'
 import type { TaskView } from '#model/task.ts'
-import { explainPending } from '#manager/orchestrator/dry-run.ts'
+import { explainPending } from '#manager/orchestrator/dry-run/dry-run.ts'
 import { initialLeaderState } from '#manager/orchestrator/lost-nodes.ts'
 import { FakeCluster, idOf } from '#test/support/fakes/fake-cluster.ts'
 

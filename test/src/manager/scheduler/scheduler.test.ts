@@ -4,7 +4,7 @@ import type { ServiceSpec, TaskSpec } from '#model/docker.ts'
 import { nodeById } from '#model/node.ts'
 import { nodeStoppingMessage } from '#model/observed.ts'
 import { formatPendingError } from '#manager/scheduler/explain.ts'
-import { explainPending } from '#manager/orchestrator/dry-run.ts'
+import { explainPending } from '#manager/orchestrator/dry-run/dry-run.ts'
 import { FakeCluster, idOf } from '#test/support/fakes/fake-cluster.ts'
 
 /** The spec of a replicated service. */

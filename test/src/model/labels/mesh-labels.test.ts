@@ -67,6 +67,7 @@ test('ignores labels without the mesh prefix', () => {
     jobTimeoutMs: null,
     container: {},
     schedule: null,
+    traffic: { canary: null },
     isStopped: false,
     listsUnhealthyTasks: false,
     prefersLocal: false,

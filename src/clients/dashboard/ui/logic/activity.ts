@@ -43,6 +43,8 @@ function describeTaskEvent({ Actor: { Attributes } }: ApiEvent): HealthLabel | n
 
 function describeServiceEvent({ Action, Actor: { Attributes } }: ApiEvent): HealthLabel | null {
   if (Action === 'create') return { tone: 'busy', text: 'Service created' }
+  const { decision, reason } = Attributes
+  if (decision !== undefined && reason !== undefined) return describeDecision(decision, reason)
   const [replicas, image, update, job] = ['replicas', 'image', 'updatestate', 'jobstate'].map(
     (name) => Attributes[`${name}.new`],
   )
@@ -55,6 +57,12 @@ function describeServiceEvent({ Action, Actor: { Attributes } }: ApiEvent): Heal
   const tone = update?.endsWith('paused') || job === 'failed' ? 'warn' : 'busy'
   return { tone, text: changes.join('. ') || 'Service changed' }
 }
+
+/** Describes a decision that followed from the traffic of a service. */
+export const describeDecision = (kind: string, text: string): HealthLabel => ({
+  tone: kind.endsWith('failed') ? 'bad' : 'busy',
+  text: text.charAt(0).toUpperCase() + text.slice(1),
+})
 
 const updateTexts = new Map([
   ['updating', 'Update started'],

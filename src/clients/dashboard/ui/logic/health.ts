@@ -58,6 +58,8 @@ export function healthOfService(
   if (Job?.Skipped !== undefined) return { tone: 'warn', text: 'Skips runs' }
   if (Job?.State === 'running' && running === 0) return { tone: 'warn', text: 'Waiting' }
   if (Job !== undefined) return jobStates[Job.State]
+  const canaryPercent = service.Traffic?.CanaryPercent
+  if (canaryPercent !== undefined) return { tone: 'busy', text: `Canary ${canaryPercent}%` }
   if (update === 'updating') return { tone: 'busy', text: 'Updating' }
   if (update === 'rollback_started') return { tone: 'busy', text: 'Rolling back' }
   const isFailing = failingSlots(service, tasks, nowMs).length > 0

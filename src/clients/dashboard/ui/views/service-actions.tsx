@@ -1,4 +1,4 @@
-// Scale, restart and roll back. Each is confirmed in a dialog, which also shows the API's error.
+// Scale, restart, promote and roll back. Each is confirmed in a dialog, which also shows the API's error.
 import type { JSX } from 'preact'
 import { useLayoutEffect, useRef, useState } from 'preact/hooks'
 import type { ServiceSummary } from '#model/cluster/watch.ts'
@@ -15,6 +15,10 @@ const actions = {
   run: {
     title: 'Run now',
     text: 'A new run of the job starts. It may replace one that is in progress.',
+  },
+  promote: {
+    title: 'Promote',
+    text: 'The current step of the canary ends. After the last one, the old tasks are replaced.',
   },
   rollback: {
     title: 'Roll back',
@@ -42,6 +46,7 @@ export function ServiceActions({ service }: { service: ServiceSummary }): JSX.El
     <div class="actions">
       {service.Mode === 'replicated' && button('scale')}
       {button(service.Job === undefined ? 'restart' : 'run')}
+      {service.Traffic?.CanaryPercent !== undefined && button('promote')}
       {button('rollback', service.CanRollBack)}
       {open !== null && (
         <ActionDialog name={open} service={service} onClose={() => setOpen(null)} />

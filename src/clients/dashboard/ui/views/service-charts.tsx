@@ -19,7 +19,20 @@ const chartHeight = 150
 /** The distances between grid lines that give round numbers in KiB and MiB. */
 const binarySteps = Array.from({ length: 44 }, (_, power) => 2 ** power)
 
+/** A moment that is shown as a vertical line. */
+interface ChartMark {
+  readonly atMs: number
+  readonly text: string
+}
+
+export interface ServiceChartsProps {
+  readonly id: string
+  readonly current: ServiceStats | undefined
+  readonly marks?: readonly ChartMark[]
+}
+
 interface ChartProps {
+  readonly marks: readonly ChartMark[]
   readonly label: string
   readonly current: number | null | undefined
   readonly values: readonly (number | null)[]
@@ -32,7 +45,7 @@ interface ChartProps {
 }
 
 /** Requests, latency and errors for HTTP; connections and bytes for TCP and UDP. */
-export function ServiceCharts(props: { id: string; current: ServiceStats | undefined }) {
+export function ServiceCharts(props: ServiceChartsProps) {
   if (props.current?.Traffic !== null) return <TrafficCharts {...props} />
   return (
     <div class="card">
@@ -44,16 +57,17 @@ export function ServiceCharts(props: { id: string; current: ServiceStats | undef
   )
 }
 
-function TrafficCharts({ id, current }: { id: string; current: ServiceStats | undefined }) {
+function TrafficCharts({ id, current, marks = [] }: ServiceChartsProps) {
   const polled = usePolled<ServiceHistory>(`/mesh/stats/services/${id}`, 5000)
   const now = current?.Traffic
   return (
     <Loaded from={polled} what="the traffic history">
       {({ Http, StepSeconds: stepSeconds, ...history }) => {
-        const count = { stepSeconds, format: formatNumber, color: '--accent', minTop: 1 }
-        const bytes = { stepSeconds, format: formatThroughput, color: '--teal', minTop: 1024 }
-        const latency = { stepSeconds, format: formatLatency, color: '--teal', minTop: 1 }
-        const share = { stepSeconds, format: formatPercent, color: '--bad', minTop: 0.01 }
+        const shared = { stepSeconds, marks }
+        const count = { ...shared, format: formatNumber, color: '--accent', minTop: 1 }
+        const bytes = { ...shared, format: formatThroughput, color: '--teal', minTop: 1024 }
+        const latency = { ...shared, format: formatLatency, color: '--teal', minTop: 1 }
+        const share = { ...shared, format: formatPercent, color: '--bad', minTop: 0.01 }
         return Http === null ? (
           <div class="charts" key="connections">
             <Chart
@@ -106,10 +120,13 @@ function Chart(props: ChartProps): JSX.Element {
   const { label, values, stepSeconds, format } = props
   const container = useRef<HTMLDivElement>(null)
   const plot = useRef<uPlot | null>(null)
+  const marks = useRef(props.marks)
+  marks.current = props.marks
   const [pointed, setPointed] = useState<number | null>(null)
   useEffect(() => {
     const element = container.current as HTMLElement
-    const created = new uPlot(plotOptions(props, element, setPointed), [[], []], element)
+    const options = plotOptions(props, element, setPointed, () => marks.current)
+    const created = new uPlot(options, [[], []], element)
     const resizer = new ResizeObserver(() =>
       created.setSize({ width: element.clientWidth, height: chartHeight }),
     )
@@ -129,8 +146,11 @@ function Chart(props: ChartProps): JSX.Element {
   const peak = `15-minute peak: ${format(known.length === 0 ? null : Math.max(...known))}`
   const pointedAtMs = (plot.current?.data[0][pointed ?? 0] ?? 0) * 1000
   const note = pointed === null ? peak : `${formatClock(pointedAtMs)}: ${format(values[pointed])}`
+  const isNear = ({ atMs }: ChartMark): boolean =>
+    Math.abs(atMs - pointedAtMs) <= stepSeconds * 1000
+  const title = pointed === null ? undefined : props.marks.findLast(isNear)?.text
   return (
-    <div class="card chart">
+    <div class="card chart" title={title}>
       <Figure label={label} value={format(props.current)} note={note} />
       <div class="plot" ref={container} role="img" aria-label={`${label}. ${peak}`} />
     </div>
@@ -141,6 +161,7 @@ function plotOptions(
   { format, color, minTop }: ChartProps,
   element: HTMLElement,
   onPoint: (index: number | null) => void,
+  marks: () => readonly ChartMark[],
 ): uPlot.Options {
   const style = getComputedStyle(element)
   const stroke = style.getPropertyValue(color)
@@ -172,6 +193,26 @@ function plotOptions(
     scales: { y: { range: (_, _min, max) => [0, Math.max((max ?? 0) * 1.1, minTop)] } },
     axes: [timeAxis, valueAxis],
     series: [{}, { stroke, fill, width: 1.75, points: { show: false } }],
-    hooks: { setCursor: [({ cursor }) => onPoint(cursor.idx ?? null)] },
+    hooks: {
+      setCursor: [({ cursor }) => onPoint(cursor.idx ?? null)],
+      draw: [(plot) => paintMarks(plot, marks(), axis.stroke)],
+    },
   }
+}
+
+function paintMarks(plot: uPlot, marks: readonly ChartMark[], color: string): void {
+  const { ctx, bbox } = plot
+  ctx.save()
+  ctx.strokeStyle = color
+  ctx.lineWidth = devicePixelRatio
+  ctx.setLineDash([3 * devicePixelRatio, 3 * devicePixelRatio])
+  ctx.beginPath()
+  for (const { atMs } of marks) {
+    const x = Math.min(plot.valToPos(atMs / 1000, 'x', true), bbox.left + bbox.width)
+    if (x < bbox.left) continue
+    ctx.moveTo(x, bbox.top)
+    ctx.lineTo(x, bbox.top + bbox.height)
+  }
+  ctx.stroke()
+  ctx.restore()
 }

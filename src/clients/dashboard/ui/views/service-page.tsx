@@ -25,6 +25,7 @@ import { ServiceLogs } from './service-logs.tsx'
 import { PortProblems, WhyFailing, WhyStuck } from './service-problems.tsx'
 import { Endpoints, StatsNotice, useRouting } from './service-table.tsx'
 import { CurrentTasks, TaskHistory } from './service-tasks.tsx'
+import { ControlledTraffic } from './service-traffic.tsx'
 
 /** The page of the service with this name. */
 export function ServicePage({ name }: { name: string }): JSX.Element {
@@ -65,6 +66,7 @@ function ServiceDetails({ service }: { service: ServiceSummary }): JSX.Element {
       <Endpoints service={service} routing={routing} max={12} />
     </div>
   )
+  const Charts = service.Traffic === undefined ? ServiceCharts : ControlledTraffic
   const title = <span class={`service-link ${colors.value.get(service.ID)}`}>{service.Name}</span>
   return (
     <>
@@ -73,7 +75,9 @@ function ServiceDetails({ service }: { service: ServiceSummary }): JSX.Element {
       </PageHeader>
       <WhyFailing service={service} tasks={tasks} />
       <WhyStuck service={service} tasks={tasks} />
-      {hasRollout(service) && <Rollout service={service} />}
+      {hasRollout(service) && service.Traffic?.CanaryPercent === undefined && (
+        <Rollout service={service} />
+      )}
       {service.Job?.Failed !== undefined && (
         <Notice tone="bad" title="The job fails.">
           It {service.Job.Failed}
@@ -101,7 +105,7 @@ function ServiceDetails({ service }: { service: ServiceSummary }): JSX.Element {
         </Notice>
       )}
       <StatsNotice />
-      <ServiceCharts id={service.ID} current={load?.Services[0]} />
+      <Charts id={service.ID} current={load?.Services[0]} />
       <CurrentTasks service={service} tasks={tasks} load={load} />
       <ServiceLogs service={service} tasks={tasks} />
       <div class="columns">

@@ -5,14 +5,14 @@ import type { ClusterView } from '#model/observed.ts'
 import type { ServiceView } from '#model/service.ts'
 import { tasksOfService } from '#model/task.ts'
 import type { VolumeGroup } from '#model/volumes/transfer-groups.ts'
-import { ClusterLoad } from '../scheduler/cluster-load.ts'
-import type { Explanation } from '../scheduler/explain.ts'
-import { Scheduler } from '../scheduler/scheduler.ts'
-import type { TransferPass } from '../transfers/destination.ts'
-import { ChangeSet } from './change-set.ts'
-import { reconcileGlobal, requirementsOf } from './global.ts'
-import { reconcileJob } from './jobs/reconcile-job.ts'
-import { needsNewTask } from './task-dirty.ts'
+import { ClusterLoad } from '../../scheduler/cluster-load.ts'
+import type { Explanation } from '../../scheduler/explain.ts'
+import { Scheduler } from '../../scheduler/scheduler.ts'
+import type { TransferPass } from '../../transfers/destination.ts'
+import { ChangeSet } from '../change-set.ts'
+import { reconcileGlobal, requirementsOf } from '../global.ts'
+import { reconcileJob } from '../jobs/reconcile-job.ts'
+import { needsNewTask } from '../task-dirty.ts'
 
 /**
  * Warns the operator if `start-first` is not possible for this spec and falls back to stop-first.
@@ -29,6 +29,8 @@ export function startFirstWarning(view: ClusterView, service: ServiceView): stri
     return `start-first falls back to stop-first${where}: two tasks on one node cannot share host-mode port ${name}. Publish it in ingress mode to update without a gap`
   }
   if (!lacksCapacity(view, service)) return null
+  if (service.mesh.traffic.canary !== null)
+    return 'the canary cannot start, and will be rolled back: the reservations leave no capacity for a new task beside the old ones. Lower them or add a node'
   return 'start-first falls back to stop-first: the reservations leave no capacity for a new task beside the old one. Lower them or add a node to update without a gap'
 }
 

@@ -1,0 +1,106 @@
+// The extensions of `/services` that concern traffic, and each node's report to the leader.
+import { hash } from 'node:crypto'
+import { assert } from '#mesh/base/assert.ts'
+import { generateId } from '#mesh/base/ids.ts'
+import type { ClusterView } from '#model/observed.ts'
+import type { WriteResult } from '#model/responses/objects.ts'
+import type { ApiPreview, ApiTrafficStatus } from '#model/responses/traffic.ts'
+import { serviceById, type ServiceView } from '#model/service.ts'
+import {
+  canaryOnTrial,
+  storeTrafficState,
+  trafficStateOf,
+  type CanaryState,
+  type TrafficState,
+} from '#model/traffic/state.ts'
+import { endStep } from '#model/traffic/canary.ts'
+import type { TrafficReport } from '#model/traffic/figures.ts'
+import { previewName } from '#wire/tables/route-table.ts'
+import { retryOnContention, type ApiContext } from '../server/api-context.ts'
+import { conflict } from '../server/api-error.ts'
+import { findObject } from '../server/lookup.ts'
+import { queryFlag, sendJson, type RequestContext } from '../server/request-context.ts'
+import { renderTraffic } from './render-traffic.ts'
+import { controllerOf } from './traffic-loop.ts'
+
+/** A further token ends the oldest one. */
+const maxPreviews = 16
+
+function findServiceView({ catalog }: ClusterView, reference: string): ServiceView {
+  const { id } = findObject(catalog, 'service', reference, ({ body }) => body.Spec.Name)
+  const service = serviceById(catalog, id)
+  assert(service !== undefined, 'a service that was found has a view')
+  return service
+}
+
+/** `GET /mesh/traffic/self`: this node's figures. The leader calls it. */
+export function reportTraffic({ deps }: ApiContext, request: RequestContext): void {
+  sendJson<TrafficReport>(request, 200, deps.meter.report())
+}
+
+/** `GET /services/{id}/traffic`. It is forwarded to the leader, which has the figures. */
+export function inspectTraffic(context: ApiContext, request: RequestContext): void {
+  context.requireManager()
+  if (context.forwardToLeader(request)) return
+  const view = context.localView()
+  const service = findServiceView(view, request.reference)
+  sendJson<ApiTrafficStatus>(request, 200, {
+    Decisions: [],
+    Missing: [],
+    ...renderTraffic(view.catalog, service),
+    ...controllerOf(context)?.figuresOf(view.catalog, service),
+  })
+}
+
+/** `POST /services/{id}/promote`: ends the step of a canary, or with `full` all of its steps. */
+export async function promoteCanary(context: ApiContext, request: RequestContext): Promise<void> {
+  const isFull = queryFlag(request.query, 'full')
+  await changeCanary(context, request, (state, canary, service) => {
+    if (canary.StartedAt === undefined && !isFull) {
+      throw conflict(
+        `step ${canary.Step + 1} of the canary has not begun`,
+        'its tasks are still starting',
+        'wait for them, or leave out all steps with --full',
+      )
+    }
+    const advance = {
+      reason: 'requested by an operator',
+      nowMs: context.deps.clock.nowMs(),
+      isFull,
+    }
+    return endStep(state, canary, service, advance)
+  })
+  sendJson<WriteResult>(request, 200, { Warnings: null })
+}
+
+/** `POST /services/{id}/preview`: creates a token that selects the new version of a canary. */
+export async function createPreview(context: ApiContext, request: RequestContext): Promise<void> {
+  const Token = generateId(context.deps.random)
+  await changeCanary(context, request, (state, canary) => {
+    const Previews = [...(canary.Previews ?? []), hash('sha256', Token)].slice(-maxPreviews)
+    return { ...state, Canary: { ...canary, Previews } }
+  })
+  sendJson<ApiPreview>(request, 200, { Name: previewName, Token })
+}
+
+/** @throws ApiError 409 if the service has no canary on trial. */
+async function changeCanary(
+  context: ApiContext,
+  { reference }: RequestContext,
+  change: (state: TrafficState, canary: CanaryState, service: ServiceView) => TrafficState,
+): Promise<void> {
+  await retryOnContention(context, (view) => {
+    const service = findServiceView(view, reference)
+    const state = trafficStateOf(view.catalog, service.id)
+    const canary = canaryOnTrial(state, service)
+    if (canary === null || canary.Failure !== undefined) {
+      throw conflict(
+        `service ${service.name} has no canary in progress`,
+        service.updateStatus ? `its last update: ${service.updateStatus.Message}` : undefined,
+        'a canary begins when a service with the label mesh.canary gets new containers',
+      )
+    }
+    const after = change(state, canary, service)
+    return context.write([storeTrafficState(view.catalog, service.id, after)])
+  })
+}

@@ -1,0 +1,32 @@
+// Renders what was decided about a service from its traffic.
+import type { CatalogReader } from '#mesh/catalog/types.ts'
+import { hasTrafficLabel } from '#model/labels/traffic-labels.ts'
+import type { ApiCanary, ApiTraffic } from '#model/responses/traffic.ts'
+import type { ServiceView } from '#model/service.ts'
+import { canaryOnTrial, trafficStateOf, type CanaryState } from '#model/traffic/state.ts'
+import { describeCanary, stepOf } from '#model/traffic/canary.ts'
+
+/** Returns undefined for a service that has neither such a label nor a decision. */
+export function renderTraffic(
+  catalog: CatalogReader,
+  service: ServiceView,
+): ApiTraffic | undefined {
+  const state = trafficStateOf(catalog, service.id)
+  const { Decisions = [] } = state
+  if (!hasTrafficLabel(service.mesh.traffic) && Decisions.length === 0) return undefined
+  const canary = canaryOnTrial(state, service)
+  return { ...(canary && { Canary: renderCanary(canary, service) }), Decisions }
+}
+
+function renderCanary(canary: CanaryState, service: ServiceView): ApiCanary {
+  const { Step, Percent, StartedAt } = canary
+  const durationMs = stepOf(canary, service)?.durationMs
+  return {
+    Step: Step + 1,
+    Steps: service.mesh.traffic.canary?.steps.length ?? 0,
+    Percent,
+    ...(StartedAt !== undefined && { StartedAt }),
+    ...(durationMs && { Seconds: durationMs / 1000 }),
+    Message: describeCanary(canary, service),
+  }
+}

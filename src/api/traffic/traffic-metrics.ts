@@ -1,0 +1,58 @@
+import type { CatalogReader } from '#mesh/catalog/types.ts'
+import { serviceById } from '#model/service.ts'
+import { trafficKind, trafficStateOf } from '#model/traffic/state.ts'
+import type { TrafficReport, VersionCount } from '#model/traffic/figures.ts'
+import type { Metric, Sample } from '../server/exposition.ts'
+
+/** What was decided about services from their traffic, as this manager sees it. */
+export function decisionMetrics(catalog: CatalogReader): Metric[] {
+  const services = catalog.list(trafficKind).flatMap(({ id }) => {
+    const view = serviceById(catalog, id)
+    return view ? { labels: { service: view.name }, state: trafficStateOf(catalog, id) } : []
+  })
+  const metric = (
+    type: Metric['type'],
+    name: string,
+    help: string,
+    samplesOf: (service: (typeof services)[number]) => Sample | Sample[],
+  ): Metric => ({ name, help, type, samples: services.flatMap(samplesOf) })
+  return [
+    metric(
+      'counter',
+      'meshd_traffic_decisions_total',
+      'Decisions about a service that followed from its traffic.',
+      ({ labels, state }) =>
+        Object.entries(state.Counts ?? {}).map(([decision, value]) => ({
+          labels: { ...labels, decision },
+          value,
+        })),
+    ),
+    metric(
+      'gauge',
+      'meshd_canary_share_ratio',
+      'Share of the traffic that the new version of a service gets during a canary.',
+      ({ labels, state }) => (state.Canary ? { labels, value: state.Canary.Percent / 100 } : []),
+    ),
+  ].filter(({ samples }) => samples.length > 0)
+}
+
+/** The requests of both versions of each canary, on this node's ingress. */
+export function versionMetrics(catalog: CatalogReader, { versions }: TrafficReport): Metric[] {
+  const counter = (name: string, help: string, read: (count: VersionCount) => number): Metric => {
+    const samples = versions.flatMap((count) => {
+      const [id = '', update, version = ''] = count.id.split('/')
+      const service = serviceById(catalog, id)?.name
+      const isCurrent = String(trafficStateOf(catalog, id).Canary?.Version) === update
+      return service && isCurrent ? { labels: { service, version }, value: read(count) } : []
+    })
+    return { name, help, type: 'counter', samples }
+  }
+  return [
+    counter(
+      'meshd_canary_requests_total',
+      'Requests and connections that one version of a service got during a canary.',
+      ({ requests }) => requests,
+    ),
+    counter('meshd_canary_errors_total', 'Those of them that failed.', ({ errors }) => errors),
+  ].filter(({ samples }) => samples.length > 0)
+}

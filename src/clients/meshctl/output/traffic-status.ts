@@ -1,0 +1,28 @@
+// Formats what the cluster does about the traffic of a service.
+import type { ApiTrafficStatus } from '#model/responses/traffic.ts'
+import { compareFigures } from '#model/traffic/figures.ts'
+
+const maxDecisions = 5
+
+/** Returns the step of a canary, the figures of both versions, and the nodes that hold it back. */
+export function canaryLines({ Canary, Versions, Missing }: ApiTrafficStatus): string[] {
+  if (Canary === undefined) return []
+  return [
+    Canary.Message,
+    ...(Versions === undefined ? [] : [compareFigures(Versions.Canary, Versions.Stable)]),
+    ...missingLines(Missing),
+  ]
+}
+
+const missingLines = (nodes: readonly string[]): string[] =>
+  nodes.length === 0 ? [] : [`waiting for the figures of ${nodes.join(', ')}`]
+
+/** Returns the section of `service ps` and `service inspect --pretty`. It may be empty. */
+export function trafficLines(status: ApiTrafficStatus | null): string[] {
+  if (status === null) return []
+  const lines = [
+    ...canaryLines(status),
+    ...status.Decisions.slice(-maxDecisions).map(({ At, Text }) => `${At.slice(0, 19)}Z  ${Text}`),
+  ]
+  return lines.length === 0 ? [] : ['Traffic:', ...lines.map((line) => ` ${line}`)]
+}

@@ -1,0 +1,31 @@
+import type { ApiService } from '#model/responses/objects.ts'
+import { canaryLines } from '../output/traffic-status.ts'
+import type { Session } from '../session/session.ts'
+import { nullIfTransient } from './wait.ts'
+
+/** A terminal redraws the figures. A log gets a line for each change, so it is given fewer. */
+const refreshMs = { terminal: 1000, log: 15_000 }
+
+/** Describes the canary of one service while a command waits for it. */
+export class CanaryWatch {
+  readonly #session: Session
+  #lines: readonly string[] = []
+  #readAtMs = -Infinity
+
+  constructor(session: Session) {
+    this.#session = session
+  }
+
+  /** Returns its step and the figures of both versions. Empty unless a canary is on trial. */
+  async linesOf({ ID, Traffic }: ApiService): Promise<readonly string[]> {
+    const { io, client } = this.#session
+    const message = Traffic?.Canary?.Message
+    if (message === undefined) return []
+    const isFresh = io.nowMs() - this.#readAtMs < refreshMs[io.isTerminal ? 'terminal' : 'log']
+    if (isFresh && this.#lines[0] === message) return this.#lines
+    this.#readAtMs = io.nowMs()
+    const status = await client.traffic.status(ID).catch(nullIfTransient)
+    this.#lines = [message, ...(status === null ? [] : canaryLines(status).slice(1))]
+    return this.#lines
+  }
+}

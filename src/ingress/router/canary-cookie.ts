@@ -1,0 +1,58 @@
+// Keeps a browser on one version during a canary, because a page of one version may need scripts that
+// the other lacks. It applies to routes and to HTTP ports alike.
+import { hash } from 'node:crypto'
+import { previewName, type TrafficSplit } from '#wire/tables/route-table.ts'
+import { ascii } from '../http/char-classes.ts'
+import type { RequestHead, ResponseHead } from '../http/message.ts'
+import { previewBucket } from '../upstream/load-balancer.ts'
+import { EdgeResponse } from './edge-response.ts'
+import { FieldName } from './editable-fields.ts'
+
+const bucketCookie = 'mesh-canary'
+const bucketPattern = new RegExp(`(?:^|;)\\s*${bucketCookie}=(\\d{1,2})\\s*(?:;|$)`)
+const previewPattern = new RegExp(`(?:^|;)\\s*${previewName}=(\\w+)`)
+
+const cookieName = ascii('cookie')
+const previewHeaderName = ascii(previewName)
+const contentTypeName = ascii('content-type')
+const setCookieName = new FieldName('Set-Cookie')
+/** The thread's only one. A response head is encoded before the next one arrives. */
+const response = new EdgeResponse()
+
+/** Returns the bucket that a request asks for by a preview token or by its cookie, or null. */
+export function requestedBucket(head: RequestHead, { previews }: TrafficSplit): number | null {
+  const cookies = valueOf(head, cookieName)
+  if (previews.length > 0) {
+    const token = valueOf(head, previewHeaderName) || previewPattern.exec(cookies)?.[1]
+    if (token && previews.includes(hash('sha256', token))) return previewBucket
+  }
+  const digits = bucketPattern.exec(cookies)?.[1]
+  return digits === undefined ? null : Number(digits)
+}
+
+/**
+ * Adds the cookie to an HTML response. Other clients get none, so that the errors of a single program
+ * hit both versions. The result is valid until the next call.
+ */
+export function withBucketCookie(head: ResponseHead, bucket: number): ResponseHead {
+  if (bucket === previewBucket || !/^text\/html\b/i.test(valueOf(head, contentTypeName)))
+    return head
+  response.load(head)
+  const cookie = `${bucketCookie}=${bucket}; Path=/; HttpOnly; SameSite=Lax`
+  response.fields.add(setCookieName, ascii(cookie))
+  return response
+}
+
+/** Joins the values of all fields of one name with semicolons. */
+function valueOf(head: RequestHead | ResponseHead, name: Uint8Array): string {
+  const { fields } = head
+  const { buffer, byteOffset } = fields.bytes
+  const values: string[] = []
+  for (let index = 0; index < fields.fieldCount; index++) {
+    const isNamed = fields.equalsIgnoreCase(fields.nameFrom(index), fields.nameTo(index), name)
+    if (!isNamed || head.isHopByHop(index)) continue
+    const [from, to] = [fields.valueFrom(index), fields.valueTo(index)]
+    values.push(Buffer.from(buffer, byteOffset + from, to - from).toString('latin1'))
+  }
+  return values.join(';')
+}

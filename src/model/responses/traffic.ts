@@ -1,0 +1,41 @@
+// What the API shows of the labels that act on a service's traffic.
+import type { TrafficDecision } from '../traffic/state.ts'
+import type { VersionFigures } from '../traffic/figures.ts'
+
+/** The field `Traffic` of a service. It is absent unless the service has such a label or decisions. */
+export interface ApiTraffic {
+  /** Only while a canary is on trial. */
+  readonly Canary?: ApiCanary
+  /** The latest ones, oldest first. */
+  readonly Decisions: readonly TrafficDecision[]
+}
+
+/** A canary that is on trial. */
+export interface ApiCanary {
+  /** From 1. */
+  readonly Step: number
+  readonly Steps: number
+  /** The share of the traffic that the new version gets now, from 0 to 100. */
+  readonly Percent: number
+  /** When the step got its share. Absent while its tasks start. */
+  readonly StartedAt?: string
+  /** Absent if the step waits for `POST /services/{id}/promote`. */
+  readonly Seconds?: number
+  /** The same as `UpdateStatus.Message`. */
+  readonly Message: string
+}
+
+/** `GET /services/{id}/traffic`: the state, with the leader's figures. */
+export interface ApiTrafficStatus extends ApiTraffic {
+  /** The totals of a canary. Absent until the leader has measured them. */
+  readonly Versions?: { readonly Stable: VersionFigures; readonly Canary: VersionFigures }
+  /** The names of the nodes whose figures are missing, which holds decisions back. */
+  readonly Missing: readonly string[]
+}
+
+/** `POST /services/{id}/preview`. */
+export interface ApiPreview {
+  /** The name of the header and of the cookie. */
+  readonly Name: string
+  readonly Token: string
+}

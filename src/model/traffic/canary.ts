@@ -1,0 +1,67 @@
+// The transitions of a canary. The orchestrator, the leader's judge and `service promote` make them.
+import { formatGoDuration } from '../formats/units.ts'
+import type { CanaryStep } from '../labels/traffic-labels.ts'
+import type { ServiceView } from '../service.ts'
+import { withDecision, type CanaryState, type TrafficState } from './state.ts'
+
+/** Returns a canary of the update `Version`. It takes the place of an unfinished one in `state`. */
+export function beginCanary(state: TrafficState, Version: number): TrafficState {
+  const { Canary: earlier } = state
+  const Since = earlier === undefined || earlier.IsPromoted ? Version : earlier.Since
+  return { ...state, Canary: { Version, Since, Step: 0, Percent: 0 } }
+}
+
+/** Returns the current step. It is undefined if the label has since lost that step, or is gone. */
+export const stepOf = ({ Step }: CanaryState, { mesh }: ServiceView): CanaryStep | undefined =>
+  mesh.traffic.canary?.steps[Step]
+
+/** Why and when a canary goes on. */
+export interface CanaryAdvance {
+  /** Such as `promoted by an operator`, or the figures of the step. */
+  readonly reason: string
+  readonly nowMs: number
+  /** The remaining steps are left out. */
+  readonly isFull?: boolean
+}
+
+/** Ends the current step. After the last one, the canary is promoted. */
+export function endStep(
+  state: TrafficState,
+  canary: CanaryState,
+  service: ServiceView,
+  { reason, nowMs, isFull = false }: CanaryAdvance,
+): TrafficState {
+  const { StartedAt: _ended, ...rest } = canary
+  const next = { ...rest, Step: canary.Step + 1 }
+  if (!isFull && stepOf(next, service) !== undefined) {
+    const text = `canary step ${canary.Step + 1} ended: ${reason}`
+    return withDecision({ ...state, Canary: next }, 'canary-step', text, nowMs)
+  }
+  const promoted = { ...state, Canary: { ...rest, IsPromoted: true } as const }
+  return withDecision(promoted, 'canary-promoted', `canary promoted: ${reason}`, nowMs)
+}
+
+/** Takes all traffic from a canary. The orchestrator then rolls the service back. */
+export function failCanary(
+  state: TrafficState,
+  canary: CanaryState,
+  Failure: string,
+  nowMs: number,
+): TrafficState {
+  const failed = { ...state, Canary: { ...canary, Percent: 0, Failure } }
+  return withDecision(failed, 'canary-failed', `rolled back because ${Failure}`, nowMs)
+}
+
+/** Describes a canary that is on trial, as in `canary step 1 of 2: 10% of the traffic for 2m`. */
+export function describeCanary(canary: CanaryState, service: ServiceView): string {
+  const step = stepOf(canary, service)
+  if (canary.Failure !== undefined) return `canary failed: ${canary.Failure}`
+  if (step === undefined) return 'canary promoted'
+  const position = `canary step ${canary.Step + 1} of ${service.mesh.traffic.canary?.steps.length}`
+  if (canary.StartedAt === undefined) return `${position}: starting tasks for ${step.percent}%`
+  const end =
+    step.durationMs === null
+      ? `until \`meshctl service promote ${service.name}\``
+      : `for ${formatGoDuration(step.durationMs)}`
+  return `${position}: ${canary.Percent}% of the traffic ${end}`
+}

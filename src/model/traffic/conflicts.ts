@@ -1,0 +1,94 @@
+// Finds a label that cannot work on its service. The API rejects such a spec.
+import { declaresRoutes } from '../cluster/edge.ts'
+import { canaryCheckLabel, canaryLabel, trafficLabels } from '../labels/traffic-labels.ts'
+import { modeView, type ServiceView } from '../service.ts'
+import { classifyMounts, writesData, type ClassifiedMount } from '../volumes/mounts.ts'
+
+/** The parts of an error message. */
+export interface LabelConflict {
+  readonly label: string
+  readonly why: string
+  readonly hint: string
+}
+
+type Obstacle = Omit<LabelConflict, 'label'> | null
+type Rule = (service: ServiceView) => Obstacle
+
+/** Returns the first conflict of a service, or null. */
+export function findLabelConflict(service: ServiceView): LabelConflict | null {
+  for (const [label, { parent }] of trafficLabels) {
+    if (service.labels[label] === undefined) continue
+    if (parent !== undefined && service.labels[parent] === undefined)
+      return { label, why: `it has no effect without ${parent}`, hint: 'add that, or remove it' }
+    for (const rule of rules[label] ?? []) {
+      const obstacle = rule(service)
+      if (obstacle !== null) return { label, ...obstacle }
+    }
+  }
+  return null
+}
+
+/** Returns warnings about labels that work, but perhaps not as intended. */
+export function trafficWarnings(service: ServiceView): string[] {
+  if (service.mesh.traffic.canary === null) return []
+  const { UpdateConfig, EndpointSpec } = service.body.Spec
+  return [
+    UpdateConfig?.Order === 'stop-first'
+      ? `the order stop-first is ignored, because ${canaryLabel} runs both versions at once`
+      : [],
+    writtenMountsOf(service).map(
+      ({ source }) => `during a canary, both versions write to ${source} at once`,
+    ),
+    EndpointSpec?.Mode === 'dnsrr'
+      ? 'with dnsrr, other services reach the tasks of a canary whatever its share is'
+      : [],
+  ].flat()
+}
+
+const writtenMountsOf = ({ body }: ServiceView): ClassifiedMount[] =>
+  classifyMounts(body.Spec).filter(writesData)
+
+const needsReplicas: Rule = ({ body }) => {
+  const { kind } = modeView(body.Spec.Mode)
+  if (kind === 'replicated') return null
+  return { why: `its mode is ${kind}`, hint: 'use the mode replicated' }
+}
+
+const needsIngress: Rule = ({ ports, template }) => {
+  const port = ports.find(({ publishMode }) => publishMode === 'host')
+  if (port !== undefined) {
+    const why = `port ${port.publishedPort || port.targetPort} is published in mode host, and bypasses the ingress`
+    return { why, hint: 'publish it in mode ingress' }
+  }
+  if (!template.networks.some(({ Target }) => Target === 'host')) return null
+  return {
+    why: 'its tasks are on the host network, where traffic bypasses the ingress',
+    hint: 'use an overlay network and published ports',
+  }
+}
+
+const needsRequests: Rule = ({ labels, mesh }) => {
+  const hasHttpPort = [...mesh.ingress.values()].some(({ protocol }) => protocol === 'http')
+  if (hasHttpPort || declaresRoutes(labels)) return null
+  return {
+    why: 'the ingress sees requests only on routes and on ports with protocol=http',
+    hint: 'add mesh.route, or mesh.ingress.PORT.protocol=http',
+  }
+}
+
+const needsNoWrittenVolume: Rule = (service) => {
+  const volume = writtenMountsOf(service).find((mount) => mount.class !== 'bind')
+  if (volume === undefined) return null
+  return {
+    why: `both versions would write to the volume ${volume.source} at once`,
+    hint: 'mount it read-only, or name it in mesh.volume.cache if its data may be lost',
+  }
+}
+
+const rules: Readonly<Record<string, readonly Rule[]>> = {
+  [canaryLabel]: [needsReplicas, needsIngress, needsNoWrittenVolume],
+  [canaryCheckLabel]: [
+    (service) =>
+      service.mesh.traffic.canary?.checks === 'errors,latency' ? needsRequests(service) : null,
+  ],
+}

@@ -1,0 +1,102 @@
+// The `traffic` kind: what was decided about a service from its traffic. It is apart from the service,
+// because a write of the spec would end a running update and replace the rollback target.
+import type { CatalogReader, Change } from '#mesh/catalog/types.ts'
+import { getBody, toJson } from '../catalog-object.ts'
+import { formatRfc3339 } from '../formats/rfc3339.ts'
+import type { ServiceView } from '../service.ts'
+import type { TaskView } from '../task.ts'
+
+/** The id of an object of this kind is that of its service. */
+export const trafficKind = 'traffic'
+
+declare module '../catalog-object.ts' {
+  interface BodyByKind {
+    readonly [trafficKind]: TrafficState
+  }
+}
+
+/** Body of a catalog object of kind `traffic`. Times are RFC 3339. */
+export interface TrafficState {
+  readonly Canary?: CanaryState | undefined
+  /** The latest ones, oldest first. Workers do not get them. */
+  readonly Decisions?: readonly TrafficDecision[]
+  /** How many decisions of each kind there have been. */
+  readonly Counts?: Readonly<Partial<Record<DecisionKind, number>>>
+}
+
+/** An update that runs beside the stable version. Its tasks have `Task.Canary`. */
+export interface CanaryState {
+  /** The `updateVersion` of the service that is being tried. */
+  readonly Version: number
+  /** The `Version` of the first canary that was tried against this stable version. */
+  readonly Since: number
+  /** An index into the steps of `mesh.canary`. */
+  readonly Step: number
+  /** The share of the traffic that the new version gets now, from 0 to 100. */
+  readonly Percent: number
+  /** When the step got its share. Absent while its tasks start. */
+  readonly StartedAt?: string | undefined
+  /** It has passed its steps, and the remaining tasks are being replaced. */
+  readonly IsPromoted?: true
+  /** Why it is rolled back. It completes the sentence "update rolled back because …". */
+  readonly Failure?: string
+  /** The SHA-256 digests of the tokens that select the new version, in hexadecimal. */
+  readonly Previews?: readonly string[]
+}
+
+/** The values of the event attribute and of the metric label `decision`. */
+export type DecisionKind = 'canary-step' | 'canary-promoted' | 'canary-failed'
+
+/** One decision, with the figures that led to it. */
+export interface TrafficDecision {
+  /** Counts the decisions about the service, from 1. */
+  readonly Index: number
+  readonly At: string
+  readonly Kind: DecisionKind
+  readonly Text: string
+}
+
+const maxDecisions = 20
+const noState: TrafficState = {}
+
+/** Returns the state of a service. It is empty for one about which nothing was decided. */
+export const trafficStateOf = (catalog: CatalogReader, serviceId: string): TrafficState =>
+  getBody(catalog, trafficKind, serviceId) ?? noState
+
+/** Returns the change that stores `state`, conditional on the version that `catalog` has. */
+export function storeTrafficState(catalog: CatalogReader, id: string, state: TrafficState): Change {
+  const fields = Object.entries(state).filter(([, value]) => value !== undefined)
+  const object = { kind: trafficKind, id, claims: [], body: toJson(Object.fromEntries(fields)) }
+  const ifVersion = catalog.get(trafficKind, id)?.version
+  return ifVersion === undefined
+    ? { kind: 'create', object }
+    : { kind: 'update', object, ifVersion }
+}
+
+/** Adds a decision to the history. The API's journal turns it into an event of the service. */
+export function withDecision(
+  state: TrafficState,
+  Kind: DecisionKind,
+  Text: string,
+  nowMs: number,
+): TrafficState {
+  const { Decisions = [], Counts = {} } = state
+  const decision = { Index: (Decisions.at(-1)?.Index ?? 0) + 1, At: formatRfc3339(nowMs) }
+  return {
+    ...state,
+    Decisions: [...Decisions, { ...decision, Kind, Text }].slice(-maxDecisions),
+    Counts: { ...Counts, [Kind]: (Counts[Kind] ?? 0) + 1 },
+  }
+}
+
+/** Whether a task has another version than the stable one: that of `canary`, or an abandoned one. */
+export const isCanaryTask = ({ body }: TaskView, canary: CanaryState | undefined): boolean =>
+  canary !== undefined && (body.Canary ?? -1) >= canary.Since
+
+/** Returns the canary of a service's running update, unless it has been promoted. */
+export function canaryOnTrial(state: TrafficState, service: ServiceView): CanaryState | null {
+  const { Canary: canary } = state
+  const isCurrent =
+    canary?.Version === service.updateVersion && service.updateStatus?.State === 'updating'
+  return isCurrent && canary.IsPromoted !== true ? canary : null
+}

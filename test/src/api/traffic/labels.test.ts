@@ -1,0 +1,38 @@
+import assert from 'node:assert/strict'
+import { test } from 'node:test'
+import { startApi } from '#test/support/api-server.ts'
+
+const container = (more: object) => ({ TaskTemplate: { ContainerSpec: { Image: 'a', ...more } } })
+const volume = container({ Mounts: [{ Type: 'volume', Source: 'data', Target: '/data' }] })
+const hostPort = {
+  EndpointSpec: { Ports: [{ TargetPort: 80, PublishedPort: 80, PublishMode: 'host' }] },
+}
+
+const rejected: readonly [labels: Record<string, string>, spec: object, error: RegExp][] = [
+  [{ 'mesh.canary': '50%,10%' }, {}, /rising shares/],
+  [{ 'mesh.canary': '101%' }, {}, /rising shares/],
+  [{ 'mesh.canary': '10%:soon' }, {}, /rising shares/],
+  [{ 'mesh.canery': 'auto' }, {}, /did you mean mesh.canary\?/],
+  [{ 'mesh.canary.check': 'none' }, {}, /no effect without mesh.canary/],
+  [{ 'mesh.canary': 'auto', 'mesh.canary.check': 'errors,latency' }, {}, /protocol=http/],
+  [{ 'mesh.canary': 'auto' }, { Mode: { Global: {} } }, /its mode is global/],
+  [{ 'mesh.canary': 'auto' }, hostPort, /mode host/],
+  [{ 'mesh.canary': 'auto' }, volume, /both versions would write to the volume data/],
+]
+
+test('a label that cannot work on its service is rejected with the reason', async () => {
+  await using api = await startApi()
+  for (const [Labels, spec, error] of rejected) {
+    const body = { Name: 'web', Labels, ...container({}), ...spec }
+    assert.match(JSON.stringify(await api.call('POST', '/services/create', body)), error)
+  }
+  assert.deepEqual(api.mesh.view().catalog.list('service'), [])
+})
+
+test('promote and preview need a canary', async () => {
+  await using api = await startApi()
+  const spec = { Name: 'web', Labels: { 'mesh.canary': 'auto' }, ...container({}) }
+  assert.equal((await api.call('POST', '/services/create', spec)).status, 201)
+  for (const action of ['promote', 'preview'])
+    assert.equal((await api.call('POST', `/services/web/${action}`)).status, 409)
+})

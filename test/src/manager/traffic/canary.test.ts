@@ -1,0 +1,220 @@
+// A canary from its first task to its promotion or rollback, with the real orchestrator and routing.
+import assert from 'node:assert/strict'
+import { test } from 'node:test'
+import { EventJournal } from '#api/recorders/journal.ts'
+import { trafficFindings } from '#manager/traffic/findings.ts'
+import { TrafficController } from '#manager/traffic/traffic-controller.ts'
+import { project } from '#model/kinds.ts'
+import { storeTrafficState } from '#model/traffic/state.ts'
+import { endStep } from '#model/traffic/canary.ts'
+import { idOf } from '#test/support/fakes/fake-cluster.ts'
+import { TrafficCluster } from './traffic-cluster.ts'
+
+function inCanary(steps = '10%:20s,50%:20s', replicas = 4): TrafficCluster {
+  const cluster = new TrafficCluster({ 'mesh.canary': steps }, replicas)
+  cluster.setImage('web', 'v2')
+  cluster.converge()
+  return cluster
+}
+
+/** The running tasks of `v1` and of `v2`, and the share in the route table. */
+const shapeOf = (cluster: TrafficCluster) => [
+  cluster.runningWith('v1').length,
+  cluster.runningWith('v2').length,
+  cluster.listener?.control?.split?.percent,
+]
+
+const stateOf = (cluster: TrafficCluster) => cluster.service('web').updateStatus?.State
+const imageOf = (cluster: TrafficCluster) => cluster.service('web').template.image
+
+const problemsOf = (cluster: TrafficCluster): string =>
+  trafficFindings(cluster.view, cluster.service('web'), cluster.nowMs)
+    .map(({ Problem }) => Problem)
+    .join('\n')
+
+function promote(cluster: TrafficCluster): void {
+  const { state, catalog, nowMs } = cluster
+  const service = cluster.service('web')
+  const after = endStep(state, state.Canary ?? assert.fail(), service, { reason: 'test', nowMs })
+  cluster.apply([storeTrafficState(catalog, service.id, after)])
+}
+
+const sendErrors = (cluster: TrafficCluster) => (): void => {
+  cluster.countRequests('stable', 900)
+  cluster.countRequests('canary', 100, 20)
+}
+
+test('goes through its steps beside the old tasks, and then replaces them', () => {
+  const cluster = inCanary()
+  const { SpecVersion } = cluster.service('web').body
+  assert.deepEqual(shapeOf(cluster), [4, 1, 10])
+  const marked = cluster.listener?.endpoints.filter(({ isCanary }) => isCanary)
+  assert.deepEqual(
+    marked?.map(({ task }) => task),
+    cluster.runningWith('v2').map(({ id }) => id),
+  )
+  cluster.run(20)
+  assert.deepEqual(shapeOf(cluster), [4, 1, 10])
+  cluster.run(2)
+  assert.deepEqual(shapeOf(cluster), [4, 2, 50])
+  cluster.run(40)
+  assert.deepEqual(shapeOf(cluster), [0, 4, undefined])
+  assert.equal(stateOf(cluster), 'completed')
+  assert.deepEqual(cluster.service('web').body.SpecVersion, SpecVersion)
+  assert.deepEqual(cluster.decisions, [
+    'canary step 1 of 2: 10% of the traffic for 20s',
+    'canary step 1 ended: new: no requests; old: no requests',
+    'canary step 2 of 2: 50% of the traffic for 20s',
+    'canary promoted: new: no requests; old: no requests',
+  ])
+})
+
+test('raises the share only once the tasks of the step run, and never lowers it afterwards', () => {
+  const cluster = inCanary('0%,50%')
+  assert.deepEqual(shapeOf(cluster), [4, 1, 0])
+  promote(cluster)
+  cluster.pass()
+  assert.deepEqual(shapeOf(cluster), [4, 1, 0])
+  cluster.converge()
+  assert.deepEqual(shapeOf(cluster), [4, 2, 50])
+  promote(cluster)
+  const shares = new Set<number | undefined>()
+  for (let round = 0; round < 10; round++) {
+    cluster.pass()
+    shares.add(cluster.state.Canary?.Percent)
+    cluster.runAgents()
+  }
+  assert.deepEqual([...shares], [50, 75, 100])
+})
+
+test('errors roll it back whatever the failure action is, and the old tasks are never touched', () => {
+  const cluster = inCanary('auto')
+  const old = cluster.runningWith('v1').map(({ id }) => id)
+  cluster.run(40, sendErrors(cluster))
+  assert.deepEqual(
+    cluster.running.map(({ id }) => id),
+    old,
+  )
+  assert.deepEqual(
+    [stateOf(cluster), imageOf(cluster), cluster.state.Canary],
+    ['rollback_completed', 'v1', undefined],
+  )
+  assert.match(
+    cluster.service('web').updateStatus?.Message ?? '',
+    /rolled back because the canary had more errors than the old version \(new: \d+ requests, 20% errors; old: \d+ requests, 0% errors\)/,
+  )
+  assert.match(problemsOf(cluster), /the last update of web was rolled back because/)
+})
+
+test('a task that fails rolls it back, also long after the monitor period', () => {
+  const cluster = inCanary('10%')
+  cluster.run(60)
+  cluster.report(cluster.runningWith('v2')[0] ?? assert.fail(), 'failed')
+  cluster.converge()
+  assert.deepEqual(shapeOf(cluster), [4, 0, undefined])
+  assert.match(cluster.decisions.at(-1) ?? '', /of the canary ended: task: non-zero exit/)
+})
+
+test('a task without capacity takes the place of no old one, and fails at the deadline', () => {
+  const Resources = { Reservations: { NanoCPUs: 3e9 } }
+  const TaskTemplate = { ContainerSpec: { Image: 'v1' }, Resources }
+  const labels = { 'mesh.canary': 'auto', 'mesh.update.deadline': '10s' }
+  const cluster = new TrafficCluster(labels, 3, { TaskTemplate })
+  cluster.setImage('web', 'v2')
+  cluster.run(8)
+  assert.deepEqual(shapeOf(cluster), [3, 0, 0])
+  cluster.run(6)
+  assert.deepEqual([...shapeOf(cluster), imageOf(cluster)], [3, 0, undefined, 'v1'])
+})
+
+test('old tasks are restarted, moved and added from the stable spec', () => {
+  const cluster = inCanary('25%')
+  cluster.report(cluster.runningWith('v1')[0] ?? assert.fail(), 'failed')
+  cluster.converge()
+  assert.deepEqual(shapeOf(cluster), [4, 1, 25])
+  const node = cluster.runningWith('v2')[0]?.node ?? assert.fail()
+  cluster.setAvailability(node.slice(0, 2), 'drain')
+  cluster.run(4)
+  assert.deepEqual(shapeOf(cluster), [4, 1, 25])
+  assert.ok(cluster.running.every((task) => task.node !== node))
+  cluster.scale('web', 8)
+  cluster.converge()
+  assert.deepEqual(shapeOf(cluster), [8, 2, 25])
+  assert.equal(stateOf(cluster), 'updating')
+})
+
+for (const isSeen of [true, false]) {
+  test(`a second deployment is tried against the stable version; the first had begun: ${isSeen}`, () => {
+    const cluster = new TrafficCluster({ 'mesh.canary': 'auto' }, 4)
+    cluster.setImage('web', 'v2')
+    if (isSeen) cluster.converge()
+    cluster.setImage('web', 'v3')
+    cluster.converge()
+    assert.deepEqual([...shapeOf(cluster), cluster.runningWith('v3').length], [4, 0, 10, 1])
+    cluster.run(40, sendErrors(cluster))
+    assert.deepEqual([imageOf(cluster), cluster.running.length], ['v1', 4])
+  })
+}
+
+test('deploying the stable version again ends the canary', () => {
+  const cluster = inCanary()
+  cluster.setImage('web', 'v1')
+  cluster.converge()
+  assert.deepEqual(shapeOf(cluster), [4, 0, undefined])
+})
+
+test('no step ends while the figures of a node are missing, but errors still roll back', () => {
+  const cluster = inCanary()
+  cluster.silent.add(idOf('n3'))
+  cluster.run(150)
+  assert.deepEqual(shapeOf(cluster), [4, 1, 10])
+  assert.match(problemsOf(cluster), /step 1 of the canary of web is overdue/)
+  cluster.run(40, sendErrors(cluster))
+  assert.equal(imageOf(cluster), 'v1')
+})
+
+test('a new leader continues the step, and watches it before it ends it', () => {
+  const cluster = inCanary('10%:2m,50%')
+  cluster.run(110)
+  cluster.controller = new TrafficController()
+  cluster.run(28)
+  assert.deepEqual(shapeOf(cluster), [4, 1, 10])
+  cluster.run(4)
+  assert.deepEqual(shapeOf(cluster), [4, 2, 50])
+})
+
+test('without a running old task, the update is an ordinary one', () => {
+  const cluster = new TrafficCluster({ 'mesh.canary': '0%' }, 0)
+  cluster.setImage('web', 'v2')
+  cluster.scale('web', 2)
+  cluster.converge()
+  assert.deepEqual(shapeOf(cluster), [0, 2, undefined])
+})
+
+test('a worker gets the share and the marks of all tasks, but not the history', () => {
+  const cluster = inCanary()
+  const worker = ['n1', 'n2'].map(idOf).find((id) => id !== cluster.runningWith('v2')[0]?.node)
+  const text = JSON.stringify(project(cluster.catalog, worker ?? assert.fail()))
+  assert.match(text, /"Percent":10/)
+  assert.equal(text.match(/"Canary":\d/g)?.length, 1)
+  assert.doesNotMatch(text, /Decisions/)
+})
+
+test('each decision is one event of the service, and the state goes with the service', () => {
+  const cluster = inCanary()
+  const journal = new EventJournal()
+  const read = () => {
+    const upserts = ['service', 'traffic'].flatMap((kind) => cluster.catalog.list(kind))
+    const delta = { index: cluster.catalog.index, reset: false, upserts, removals: [] }
+    return journal
+      .read(delta, 0)
+      .map(({ Type, Actor }) => `${Type} ${Object.values(Actor.Attributes).join()}`)
+  }
+  read()
+  promote(cluster)
+  assert.deepEqual(read(), ['service web,canary-step,canary step 1 ended: test'])
+  assert.deepEqual(read(), [])
+  cluster.remove('service', cluster.service('web').id)
+  cluster.run(2)
+  assert.deepEqual(cluster.catalog.list('traffic'), [])
+})

@@ -1,0 +1,81 @@
+import type { NodeId } from '#mesh/base/ids.ts'
+import { controlPeriodMs, TrafficController } from '#manager/traffic/traffic-controller.ts'
+import type { ServiceSpec } from '#model/docker.ts'
+import { addCounts } from '#model/stats/sum-counts.ts'
+import type { TaskView } from '#model/task.ts'
+import { trafficStateOf, type TrafficState } from '#model/traffic/state.ts'
+import {
+  canaryIdOf,
+  emptyVersionCount,
+  versionSeriesId,
+  type TrafficReport,
+  type VersionCount,
+} from '#model/traffic/figures.ts'
+import { deriveRoutes } from '#node/routing/derive-routes.ts'
+import { FakeCluster, idOf } from '#test/support/fakes/fake-cluster.ts'
+import type { ListenerConfig } from '#wire/tables/route-table.ts'
+
+/** Three nodes with the service `web`, whose port 8080 is HTTP, and the leader's controller. */
+export class TrafficCluster extends FakeCluster {
+  controller = new TrafficController()
+  /** Their daemons do not respond to the leader. */
+  readonly silent = new Set<NodeId>()
+  /** The totals of the first node, which gets all traffic. */
+  readonly #versions = new Map<string, VersionCount>()
+
+  constructor(labels: Record<string, string>, replicas: number, more: Partial<ServiceSpec> = {}) {
+    super()
+    for (const name of ['n1', 'n2', 'n3']) this.addNode(name)
+    this.addService('web', {
+      Labels: { 'mesh.ingress.8080.protocol': 'http', ...labels },
+      Mode: { Replicated: { Replicas: replicas } },
+      TaskTemplate: { ContainerSpec: { Image: 'v1' }, RestartPolicy: { Delay: 0 } },
+      EndpointSpec: { Ports: [{ Protocol: 'tcp', PublishedPort: 8080, TargetPort: 80 }] },
+      ...more,
+    })
+    this.converge()
+  }
+
+  get state(): TrafficState {
+    return trafficStateOf(this.catalog, this.service('web').id)
+  }
+
+  get decisions(): string[] {
+    return (this.state.Decisions ?? []).map(({ Text }) => Text)
+  }
+
+  get listener(): ListenerConfig | undefined {
+    return deriveRoutes({ view: this.view, self: idOf('n1'), version: 1 }).listeners[0]
+  }
+
+  runningWith(image: string): TaskView[] {
+    return this.running.filter((task) => task.spec.image === image)
+  }
+
+  /** Adds requests to the counters of the current canary. */
+  countRequests(version: 'stable' | 'canary', requests: number, errors = 0): void {
+    const canaryId = canaryIdOf(this.service('web').id, this.state.Canary?.Version ?? 0)
+    const id = versionSeriesId(canaryId, version)
+    const total = this.#versions.get(id) ?? emptyVersionCount(id)
+    this.#versions.set(id, addCounts(total, { ...emptyVersionCount(id), requests, errors }))
+  }
+
+  /** Runs rounds of the controller, each followed by passes. `onRound` may add traffic. */
+  run(seconds: number, onRound: () => void = () => {}): void {
+    for (let elapsedMs = 0; elapsedMs < seconds * 1000; elapsedMs += controlPeriodMs) {
+      this.advance(controlPeriodMs)
+      onRound()
+      const { view, nowMs } = this
+      const nodes = [...this.members.keys()].filter((node) => !this.silent.has(node))
+      const reports = new Map(nodes.map((node) => [node, this.#reportOf(node)]))
+      for (const change of this.controller.decide({ view, reports, nowMs, monotonicMs: nowMs }))
+        this.apply([change])
+      this.converge()
+    }
+  }
+
+  #reportOf(node: NodeId): TrafficReport {
+    const isFirst = node === idOf('n1')
+    return { epoch: node, isComplete: true, versions: isFirst ? [...this.#versions.values()] : [] }
+  }
+}
