@@ -74,7 +74,14 @@ import { getClusterStats, getServiceHistory, reportHistory, reportStats } from '
 import { getInfo, getVersion, handlePing, inspectDistribution } from './system/system.ts'
 import { findRunningTask } from './task-sessions/running-task.ts'
 import { isTaskSessionPath } from './task-sessions/task-sessions.ts'
-import { createPreview, inspectTraffic, promoteCanary, reportTraffic } from './traffic/handlers.ts'
+import {
+  createPreview,
+  inspectTraffic,
+  promoteCanary,
+  rebalanceService,
+  reportTraffic,
+  wakeService,
+} from './traffic/handlers.ts'
 import { adoptVolume } from './volumes/adopt-volume.ts'
 import { importVolume } from './volumes/import-volume.ts'
 import { moveVolume } from './volumes/move-volume.ts'
@@ -118,6 +125,7 @@ const table: readonly Row[] = [
   ['GET', '/services/{}/traffic', readerOr('deployer'), 'no-audit', inspectTraffic],
   ['POST', '/services/{}/promote', 'deployer', 'audit', promoteCanary],
   ['POST', '/services/{}/preview', 'deployer', 'audit', createPreview],
+  ['POST', '/services/{}/rebalance', 'deployer', 'audit', rebalanceService],
   ['GET', '/services/{}/logs', readerOr('deployer'), 'no-audit', serviceLogs],
   ...dataKinds.flatMap(dataRoutes),
   ['GET', '/tasks', 'reader', 'no-audit', listTasks],
@@ -138,6 +146,7 @@ const table: readonly Row[] = [
   ['GET', '/mesh/stats/self/{}', 'admin', 'no-audit', reportHistory],
   ['GET', '/mesh/stats/services/{}', readerOr('admin'), 'no-audit', getServiceHistory],
   ['GET', '/mesh/traffic/self', 'admin', 'no-audit', reportTraffic],
+  ['POST', '/mesh/traffic/wake/{}', 'admin', 'audit', wakeService],
   ['GET', '/mesh/doctor', 'reader', 'no-audit', doctorHandlers.report],
   ['GET', '/mesh/doctor/self', 'admin', 'no-audit', doctorHandlers.observation],
   ['GET', '/mesh/debug/state', 'admin', 'audit', doctorHandlers.state],

@@ -178,6 +178,7 @@ export async function startApi(
   scope.defer(() => api.close())
   scope.use(options.streams)
   scope.use(api.controlTraffic())
+  ingress.onWake((serviceId) => api.wake(serviceId))
   return Object.assign(scope.move(), { applyInitSettings: api.applyInitSettings })
 }
 

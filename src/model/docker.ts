@@ -171,6 +171,7 @@ export type StopCause =
   | 'timed-out'
   | 'disk-fault'
   | 'disk-hang'
+  | 'rebalanced'
 
 /** Body of a catalog object of kind `task`. */
 export interface Task {
@@ -229,6 +230,12 @@ export interface Task {
   readonly IsUpdate?: true
   /** Extension: the `CanaryState.Version` of the canary that created the task. */
   readonly Canary?: number
+  /** Extension: the `TaskMove.Index` of the move that created the task. */
+  readonly Move?: number
+  /** Extension: the scheduler chooses this node if it fits. */
+  readonly PreferredNode?: string
+  /** Extension: a client waits for the task. `Ports` is `SleepState.Ports`. */
+  readonly Wake?: { readonly Ports?: string }
   /**
    * Extension: how published ports map to the task. Follows the service until the task is dirty.
    */

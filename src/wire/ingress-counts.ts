@@ -20,6 +20,7 @@ export const maxSeries = {
   peers: 256,
   networks: 256,
   versions: 256,
+  loads: 4096,
 } as const
 
 /** Upper bounds of the latency histogram, in milliseconds; the last bucket has none. */
@@ -267,6 +268,20 @@ export const versionCountsSchema = seriesList(
   maxSeries.versions,
 )
 
+/** Validates a list of `ServiceLoad`. */
+export const serviceLoadsSchema = seriesList(
+  z.object({
+    id,
+    requests: count,
+    finished: count,
+    busyMs: count,
+    inFlight: count,
+    opened: count,
+    open: count,
+  }),
+  maxSeries.loads,
+)
+
 /** Validates `IngressCounts`. */
 export const ingressCountsSchema = z.object({
   /** Client traffic, by `listenerKey`. */
@@ -291,6 +306,8 @@ export const ingressCountsSchema = z.object({
   networks: seriesList(networkCount.extend({ id }), maxSeries.networks).exactOptional(),
   /** The traffic of both versions of each canary. Absent if there is none. */
   versions: versionCountsSchema.exactOptional(),
+  /** The traffic of services that sleep or scale, by their ids. Absent if there is none. */
+  loads: serviceLoadsSchema.exactOptional(),
   /** Absent until a worker has reported. */
   load: loadCountsSchema.exactOptional(),
   /** The servers outside the cluster that fail their health checks. Absent if there is none. */

@@ -122,6 +122,8 @@ export type FromIngress =
   | { readonly kind: 'peer-status'; readonly node: NodeId; readonly isReachable: boolean }
   /** The open connections of a draining task. First sent once no node routes to it any more. */
   | { readonly kind: 'open-connections'; readonly task: string; readonly open: number }
+  /** A client waits for a service that may be asleep. It is repeated while one does. */
+  | { readonly kind: 'wake'; readonly serviceId: string }
   /** `log` has the JSON lines that the ingress logged since the last message, if any. */
   | { readonly kind: 'counters'; readonly counts: IngressCounts; readonly log?: readonly string[] }
   /** The ingress has stopped accepting and exits soon. Unless the daemon asked, a signal did. */
@@ -203,6 +205,14 @@ const control = z.object({
   serviceId: z.string(),
   split: z
     .object({ id: z.string(), percent: count.max(100), previews: z.array(z.string()) })
+    .exactOptional(),
+  isMeasured: z.boolean().exactOptional(),
+  sleep: z
+    .object({
+      isAsleep: z.boolean(),
+      timeoutMs: z.number().positive(),
+      ignoredPaths: z.array(z.string()),
+    })
     .exactOptional(),
 })
 
@@ -404,6 +414,7 @@ export const fromIngressSchema: z.ZodType<FromIngress> = z.discriminatedUnion('k
     counts: ingressCountsSchema,
     log: z.array(z.string()).exactOptional(),
   }),
+  z.object({ kind: z.literal('wake'), serviceId: z.string().max(64) }),
   z.object({ kind: z.literal('stopping') }),
   z.object({
     kind: z.literal('warning'),

@@ -38,6 +38,8 @@ const service = z.object({
   listsUnhealthyTasks: z.boolean().exactOptional(),
   prefersLocal: z.boolean().exactOptional(),
   canary: z.object({ percent: z.number(), tasks: z.array(z.string()) }).exactOptional(),
+  withdrawnTask: z.string().exactOptional(),
+  sleepsAfterMs: z.number().exactOptional(),
 })
 
 const network: z.ZodType<OverlayNetwork> = z.object({

@@ -150,7 +150,7 @@ test(
     const rows = await buildAuthzMatrix(n3, { ingress: { credentials: { cert, key } } })
     assert.deepEqual(
       rows.slice(2).map((row) => row.split(' | ')[1]),
-      ['cut off |', 'may try |', 'cut off |', 'cut off |', 'yes |'],
+      ['cut off |', 'cut off |', 'may try |', 'cut off |', 'cut off |', 'yes |'],
     )
 
     const ref = { kind: 'node', id: removed.identity.nodeId }

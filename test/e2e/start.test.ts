@@ -50,6 +50,11 @@ test('npm start serves on three addresses, prints example commands, and leaves n
     await assertServesAsPrinted(output)
     await assertServesTwoSites(output)
     await assertHostCommandsDenied(output)
+    await waitFor(
+      'a bad canary is rolled back, and a site sleeps and wakes',
+      () => /^release: rolled back because/m.test(output) && /^sleepy: woke after/m.test(output),
+      150_000,
+    )
   } finally {
     if (child.exitCode === null) process.kill(-(child.pid as number), 'SIGINT')
     await exited
@@ -75,13 +80,14 @@ async function assertDashboardShowsTraffic(output: string): Promise<void> {
   const stream = readWatch(await browser.open('/api/mesh/watch'))
   const { Nodes, Services } = (await nextEvent(stream)).data
   await stream.return()
-  assert.deepEqual([Nodes?.length, Services?.length], [3, 3])
+  assert.deepEqual([Nodes?.length, Services?.length], [3, 5])
   // The start sends each site too few requests for this rate.
   await waitFor(
     'both sites have traffic',
     async () => {
       const stats = JSON.parse((await browser.call('/api/mesh/stats')).body) as ClusterStats
-      const rates = stats.Services.map(({ Traffic }) => Traffic?.Http?.RequestsPerSecond ?? 0)
+      const sites = stats.Services.filter(({ Name }) => ['blog', 'shop'].includes(Name))
+      const rates = sites.map(({ Traffic }) => Traffic?.Http?.RequestsPerSecond ?? 0)
       return rates.filter((rate) => rate > 0.4).length === 2
     },
     120_000,

@@ -185,6 +185,7 @@ export const notInRotation: Readonly<Record<string, string>> = {
   'test/long/doctor/hosts.test.ts': 'it waits for the doctor for several minutes',
   'test/long/edge/edge-nodes.test.ts': 'it needs a cluster of its own',
   'test/long/traffic/canary.test.ts': 'it needs a cluster of its own',
+  'test/long/traffic/scaling.test.ts': 'it needs a cluster of its own',
   'test/long/engines.test.ts': 'its long scenarios rotate one by one',
   'test/long/exec-memory.test.ts': 'it needs valgrind, and takes minutes',
   'test/long/hosts/example-stack.test.ts': 'it builds Debian systems, and takes minutes',

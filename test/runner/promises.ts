@@ -32,6 +32,7 @@ export const promises: Readonly<Record<string, string>> = {
   'one source cannot use up a node': 'a node that is nearly full refuses its heaviest source',
   'no request waits behind a download': 'no stream of a tunnel waits for the connection',
   'no packet waits behind a download': 'no flow of the overlay waits for the connection',
+  'a bad canary is rolled back, and a site wakes': 'npm start serves on three addresses',
   'the package': 'an upgrade keeps tasks, connections, the settings and the files in use',
 }
 

@@ -118,6 +118,9 @@ type Outcome = 'yes' | 'no (403)' | 'cut off'
 /** Requests that contact a registry or disrupt the cluster. */
 const skippedForManager = ['/distribution/{*}/json', '/swarm/leave', '/mesh/gossip-key/rotate']
 
+/** It has a row of its own. For an unknown service, it has no effect. */
+const wakePath = '/mesh/traffic/wake/{}'
+
 interface ApiRequest {
   readonly method: string
   readonly path: string
@@ -125,7 +128,8 @@ interface ApiRequest {
 
 function requestsFor(caller: string): ApiRequest[] {
   const engine = ['/containers/json', '/images/json', '/volumes', '/exec/x/json', '/no/such/page']
-  const known = [...routes, ...engine.map((path) => ({ method: 'GET', path }))]
+  const others = routes.filter(({ path }) => path !== wakePath)
+  const known = [...others, ...engine.map((path) => ({ method: 'GET', path }))]
   // A manager is authorized for everything, so only requests without effects are sent as one.
   const tried = known.filter(
     ({ method, path }) =>
@@ -327,6 +331,8 @@ export async function buildAuthzMatrix(daemon: Daemon, callers: Principals): Pro
     const api: string[] = []
     for (const call of requestsFor(caller)) api.push(await callApi(host, call, credentials))
     put('API requests (2377)', api)
+    const wake = { method: 'POST', path: wakePath.replace('{}', 'web') }
+    put('waking a sleeping service (2377)', [await callApi(host, wake, credentials)])
     const controlOutcomes: string[] = []
     for (const probe of [joining, renewing]) {
       const response = probe === undefined ? '' : await sendProbe(host, probe, credentials)

@@ -59,6 +59,7 @@ export const importTable: Readonly<Record<string, readonly string[]>> = {
     'src/node/disk',
     'src/node/doctor',
     'src/node/images',
+    'src/node/network',
     'src/node/routing',
     'src/platform/kernel',
     'src/platform/runtime',
@@ -191,6 +192,7 @@ export const importTable: Readonly<Record<string, readonly string[]>> = {
   'src/manager/traffic': [
     'mesh/base',
     'mesh/catalog',
+    'src/manager/orchestrator',
     'src/model',
     'src/model/diagnosis',
     'src/model/formats',
@@ -251,6 +253,7 @@ export const importTable: Readonly<Record<string, readonly string[]>> = {
     'mesh/base',
     'src/clients/api-client',
     'src/clients/dashboard',
+    'src/model',
     'src/platform/runtime',
   ],
   'src/meshd/lifecycle': [
@@ -355,6 +358,7 @@ export const importTable: Readonly<Record<string, readonly string[]>> = {
   'src/node/network': [
     'mesh/base',
     'src/model',
+    'src/model/formats',
     'src/node/agent',
     'src/node/containers',
     'src/platform/kernel',

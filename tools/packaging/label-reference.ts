@@ -50,7 +50,7 @@ export function labelReference(): string {
     'See [Jobs](../jobs.md).',
     markdownTable(['Label', 'Description'], [...scheduleLabels]),
     '## Traffic',
-    'See [Releases](../releases.md).',
+    'See [Releases](../releases.md) and [Scaling](../scaling.md).',
     markdownTable(
       ['Label', 'Description'],
       [...trafficLabels].map(([label, { description }]) => [label, description]),

@@ -27,7 +27,12 @@ export async function authorize(
     case 'user':
       return authorizeUser(context, caller, `${method} ${path.slice(0, 200)}`, needed)
     case 'peer':
-      requireManagerPeer(context, caller.node)
+      if (method === 'POST' && wakePath.test(path)) {
+        requirePeer(context, caller.node, true)
+        // A wake is an event. A worker must not be able to fill the audit log with requests for one.
+        return null
+      }
+      requirePeer(context, caller.node, false)
       return req.headers[forwardedHeader] === undefined ? { User: `(node ${caller.node})` } : null
     case 'scraper':
       if (path === '/metrics') return null
@@ -76,9 +81,12 @@ async function authorizeUser(
   )
 }
 
-function requireManagerPeer(context: ApiContext, id: string): void {
+/** The ingress of a worker holds clients too. Any of them could cause this request. */
+const wakePath = /^\/mesh\/traffic\/wake\/\w+$/
+
+function requirePeer(context: ApiContext, id: string, admitsWorkers: boolean): void {
   const node = getBody(context.localView().catalog, 'node', id)
-  if (node?.Spec.Role === 'manager') return
+  if (node?.Spec.Role === 'manager' || (admitsWorkers && node !== undefined)) return
   throw new ApiError({
     status: 403,
     code: 'api/not-admitted',

@@ -7,6 +7,7 @@ import { jsonEqual } from '#model/json-equal.ts'
 import { volumeMoveLimitLabel, volumePlacementLabel } from '#model/cluster/cluster.ts'
 import { parseByteSize } from '#model/formats/units.ts'
 import { allowPrivilegedLabel } from '#model/labels/container-options.ts'
+import { rebalanceLabel } from '#model/labels/traffic-labels.ts'
 import { int64 } from '../server/decode.ts'
 import { isZeroValue } from '../server/go-input.ts'
 
@@ -29,6 +30,10 @@ export const swarmSpecSchema = z.object({
     .refine(
       (labels) => ['true', 'false'].includes(labels[allowPrivilegedLabel] ?? 'false'),
       `${allowPrivilegedLabel} must be true or false`,
+    )
+    .refine(
+      (labels) => ['true', 'false'].includes(labels[rebalanceLabel] ?? 'false'),
+      `${rebalanceLabel} must be true or false`,
     )
     .refine(
       (labels) => ['home', 'swarm'].includes(labels[volumePlacementLabel] ?? 'home'),

@@ -19,7 +19,8 @@ import { diskFaultOf } from '#model/cluster/disk-fault.ts'
 import { refusedNameOf } from '#model/cluster/node-names.ts'
 import { diskPressureOf } from '#model/disk/pressure.ts'
 import { hasTrafficLabel } from '#model/labels/traffic-labels.ts'
-import { trafficFindings } from '#manager/traffic/findings.ts'
+import { replicasOf, trafficStateOf } from '#model/traffic/state.ts'
+import { findUnevenServices, trafficFindings } from '#manager/traffic/findings.ts'
 import { networksOf } from '#model/network.ts'
 import { reportReceivers } from '#model/notify/report.ts'
 import { servicesOf } from '#model/service.ts'
@@ -225,12 +226,15 @@ async function examine(context: ApiContext): Promise<Examination> {
     traffic: {
       services: services.filter(({ mesh }) => hasTrafficLabel(mesh.traffic)).length,
       findings: services.flatMap((one) => trafficFindings({ catalog, observed }, one, nowMs)),
+      uneven: findUnevenServices({ catalog, observed }, services),
     },
     volumes: isManager
       ? describeVolumes(context.localView()).filter(({ Kind }) => Kind === 'kept')
       : [],
     activeServices: services
-      .filter(({ mode }) => mode.kind === 'global' || ('replicas' in mode && mode.replicas > 0))
+      .filter(
+        (one) => one.mode.kind === 'global' || replicasOf(trafficStateOf(catalog, one.id), one) > 0,
+      )
       .map(({ name }) => name),
   }
 }

@@ -1,8 +1,13 @@
 import type { Clock } from '#mesh/base/clock.ts'
 import { generateId } from '#mesh/base/ids.ts'
 import type { Random } from '#mesh/base/random.ts'
-import { addCounts, deltaOf, type Series } from '#model/stats/sum-counts.ts'
-import type { TrafficReport, VersionCount } from '#model/traffic/figures.ts'
+import { addCounts, deltaOf, sumById, zeroGauges, type Series } from '#model/stats/sum-counts.ts'
+import {
+  noLoad,
+  type ServiceLoad,
+  type TrafficReport,
+  type VersionCount,
+} from '#model/traffic/figures.ts'
 import { othersId, type IngressCounts } from '#wire/ingress-counts.ts'
 
 /** An ingress reports every second. */
@@ -17,6 +22,7 @@ export class TrafficMeter {
   readonly #epoch: string
   readonly #reports = new Map<object, IngressCounts>()
   readonly #versions = new Map<string, VersionCount>()
+  readonly #loads = new Map<string, ServiceLoad>()
   #reportedAtMs = -Infinity
 
   constructor({ clock, random }: { readonly clock: Clock; readonly random: Random }) {
@@ -31,16 +37,28 @@ export class TrafficMeter {
     this.#reports.set(source, counts)
     this.#reportedAtMs = this.#clock.monotonicMs()
     if (last === undefined) return
-    addIncreases(this.#versions, last.versions, counts.versions, ({ requests }) => requests)
+    addIncreases(this.#versions, last.versions, counts.versions)
     this.#dropAbsent(this.#versions, ({ versions }) => versions)
+    addIncreases(this.#loads, last.loads, counts.loads)
+    this.#dropAbsent(this.#loads, ({ loads }) => loads)
   }
 
-  report(): TrafficReport {
+  /** Returns the connections that the ingress has open to a task of this node. */
+  openConnectionsTo(task: string): number {
+    const counts = [...this.#reports.values()].flatMap(({ tasks }) => tasks)
+    return counts.reduce((sum, { id, open }) => sum + (id === task ? open : 0), 0)
+  }
+
+  report(): Omit<TrafficReport, 'tasks' | 'virtualIps'> {
+    const gauges = [...this.#reports.values()]
+      .flatMap(({ loads = [] }) => loads)
+      .map(({ id, inFlight, open }) => ({ ...noLoad(id), inFlight, open }))
     const isRecent = this.#clock.monotonicMs() - this.#reportedAtMs <= maxReportAgeMs
     return {
       epoch: this.#epoch,
-      isComplete: isRecent && !this.#versions.has(othersId),
+      isComplete: isRecent && !this.#versions.has(othersId) && !this.#loads.has(othersId),
       versions: [...this.#versions.values()],
+      loads: sumById([...this.#loads.values(), ...gauges]),
     }
   }
 
@@ -55,17 +73,19 @@ export class TrafficMeter {
   }
 }
 
-/** @param sizeOf - A counter that shows whether a series has begun again, which is then skipped once. */
+/** A series whose counters fell has begun again, and is skipped once. The totals hold no gauges. */
 function addIncreases<Count extends Series>(
   totals: Map<string, Count>,
   before: readonly Count[] = [],
   after: readonly Count[] = [],
-  sizeOf: (count: Count) => number,
 ): void {
   const earlier = new Map(before.map((count) => [count.id, count]))
   for (const count of after) {
-    const increase = deltaOf(count, earlier.get(count.id))
+    const increase = zeroGauges(deltaOf(count, earlier.get(count.id)))
     const total = totals.get(count.id)
-    if (sizeOf(increase) >= 0) totals.set(count.id, total ? addCounts(total, increase) : increase)
+    const hasFallen = Object.values(increase)
+      .flat()
+      .some((value) => Number(value) < 0)
+    if (!hasFallen) totals.set(count.id, total ? addCounts(total, increase) : increase)
   }
 }

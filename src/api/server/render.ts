@@ -11,7 +11,7 @@ import { isInLatestRun } from '#model/jobs/job.ts'
 import { nodeById } from '#model/node.ts'
 import { isPresent, presenceOf, type ClusterView, type TaskRecord } from '#model/observed.ts'
 import { isStopped } from '#model/labels/mesh-labels.ts'
-import { modeView } from '#model/service.ts'
+import { modeView, serviceById } from '#model/service.ts'
 import { hasEnded, isRunnable, taskById, tasksByService } from '#model/task.ts'
 import type {
   ApiManagerStatus,
@@ -19,6 +19,7 @@ import type {
   ApiObject,
   ApiServiceStatus,
 } from '#model/responses/objects.ts'
+import { replicasOf, trafficStateOf } from '#model/traffic/state.ts'
 import { describeMovesFrom } from '#model/volumes/transfer-report.ts'
 import { volumeById } from '#model/volumes/volume.ts'
 import { describeWait, findVolumeProblem } from '#manager/homes/locate.ts'
@@ -181,8 +182,11 @@ export function countServiceTasks(
     if (isTaskRunning({ id: object.id, body: task }, view) && isNodeUp(task.NodeID, view)) running++
   }
   const { Mode } = body.Spec
-  const mode = modeView(Mode)
-  const fixed = mode.kind === 'replicated' ? mode.replicas : Mode?.ReplicatedJob?.MaxConcurrent
+  const service = serviceById(view.catalog, id)
+  const fixed =
+    service && modeView(Mode).kind === 'replicated'
+      ? replicasOf(trafficStateOf(view.catalog, id), service)
+      : Mode?.ReplicatedJob?.MaxConcurrent
   return {
     RunningTasks: running,
     DesiredTasks: isStopped(body.Spec.Labels) ? 0 : (fixed ?? desired),

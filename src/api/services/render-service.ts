@@ -10,6 +10,7 @@ import { renderAttachments, renderEndpoint } from '../networks/render-network.ts
 import type { Stored } from '../server/lookup.ts'
 import { renderMeta, taskStatus } from '../server/render.ts'
 import { renderTraffic } from '../traffic/render-traffic.ts'
+import { withCurrentCount } from '../traffic/replicas.ts'
 import { withoutServiceAuth, withoutTaskAuth } from './registry-auth.ts'
 import { visibleUpdateStatus } from './update-status.ts'
 
@@ -26,7 +27,10 @@ export function renderService(
   return {
     ...renderMeta(stored),
     ...body,
-    Spec: renderSpec(body.Spec, view),
+    Spec: renderSpec(
+      service ? withCurrentCount(view.catalog, service, body.Spec) : body.Spec,
+      view,
+    ),
     ...(body.PreviousSpec && { PreviousSpec: renderSpec(body.PreviousSpec, view) }),
     Endpoint: inSwarmForm('endpoint', renderEndpoint(stored, view.catalog)),
     ServiceStatus: status ?? undefined,

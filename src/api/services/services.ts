@@ -32,6 +32,7 @@ import {
   type RequestContext,
 } from '../server/request-context.ts'
 import { sendList } from '../server/streaming.ts'
+import { withStoredCount } from '../traffic/replicas.ts'
 import { renderService } from './render-service.ts'
 import { registryAuthOf, registryAuthOfUpdate, withRegistryAuth } from './registry-auth.ts'
 import {
@@ -200,8 +201,14 @@ export async function updateService(context: ApiContext, request: RequestContext
   const update = async (old: Stored<Service>, view: ClusterView): Promise<string[] | null> => {
     const draftContext = { view, deps: context.deps }
     const from = request.query.get('registryAuthFrom')
-    const spec =
+    const resolved =
       submitted && (await resolveServiceNetworks(context, view, submitted, old.body.Spec))
+    const before = serviceById(view.catalog, old.id)
+    const counted =
+      resolved &&
+      before &&
+      withStoredCount(view.catalog, before, resolved, context.deps.clock.nowMs())
+    const spec = counted?.spec ?? null
     const draft =
       spec === null
         ? draftRollback(old, draftContext)
@@ -211,8 +218,11 @@ export async function updateService(context: ApiContext, request: RequestContext
             draftContext,
           )
     const isImported = queryFlag(request.query, 'imported')
-    const write = { id: old.id, draft, ifVersion: old.version, warnings, isImported }
-    return writeService(context, view, write)
+    const write = { id: old.id, draft, ifVersion: old.version, isImported }
+    return writeService(context, view, {
+      ...write,
+      warnings: [...warnings, ...(counted?.warnings ?? [])],
+    })
   }
   const Warnings = await updateFromVersion(context, { version, find }, update)
   sendJson<WriteResult>(request, 200, { Warnings })

@@ -23,7 +23,7 @@ export function specWarnings({ catalog }: ClusterView, service: ServiceView): st
         `the preference spread=${key} is ignored, because it names neither node.labels.KEY nor engine.labels.KEY; tasks are spread over the nodes anyway`,
     ),
     ...taskWarnings(service),
-    ...trafficWarnings(service),
+    ...trafficWarnings(service, serviceById(catalog, service.id)),
     ...listenWarnings(service, serviceById(catalog, service.id)),
     ...containerWarnings(service.body.Spec.TaskTemplate.ContainerSpec),
   ]

@@ -12,7 +12,7 @@ import {
   type StatsReport,
 } from './node-report.ts'
 import { historySteps } from '../recorders/traffic-recorder.ts'
-import { UsageSampler } from './usage-sampler.ts'
+import { UsageSampler, type NodeUsage } from './usage-sampler.ts'
 
 /** `GET /mesh/stats`: the current figures. `tasks` adds all tasks; `service` selects a service. */
 export async function getClusterStats(context: ApiContext, request: RequestContext): Promise<void> {
@@ -62,11 +62,14 @@ export function reportHistory({ deps }: ApiContext, request: RequestContext): vo
 /** Created by the first request, so that an unwatched node has none. */
 const samplers = new WeakMap<ApiContext, UsageSampler>()
 
-async function localReport(context: ApiContext): Promise<StatsReport> {
+/** Measures the CPU and memory of this node and of its tasks. */
+export function readUsage(context: ApiContext): Promise<NodeUsage> {
   const { deps, engine } = context
-  const sampler = samplers.getOrInsertComputed(context, () => new UsageSampler(deps, engine))
-  return toStatsReport(deps.traffic, await sampler.read())
+  return samplers.getOrInsertComputed(context, () => new UsageSampler(deps, engine)).read()
 }
+
+const localReport = async (context: ApiContext): Promise<StatsReport> =>
+  toStatsReport(context.deps.traffic, await readUsage(context))
 
 const findServiceId = (context: ApiContext, reference: string): string =>
   findObject(context.localView().catalog, 'service', reference, ({ body }) => body.Spec.Name).id

@@ -2,26 +2,31 @@
 import { hash } from 'node:crypto'
 import { assert } from '#mesh/base/assert.ts'
 import { generateId } from '#mesh/base/ids.ts'
+import { movableTasksOf } from '#manager/traffic/rebalancer.ts'
 import type { ClusterView } from '#model/observed.ts'
-import type { WriteResult } from '#model/responses/objects.ts'
+import type { EmptyResult, WriteResult } from '#model/responses/objects.ts'
 import type { ApiPreview, ApiTrafficStatus } from '#model/responses/traffic.ts'
 import { serviceById, type ServiceView } from '#model/service.ts'
 import {
   canaryOnTrial,
+  replicasOf,
   storeTrafficState,
   trafficStateOf,
   type CanaryState,
   type TrafficState,
 } from '#model/traffic/state.ts'
 import { endStep } from '#model/traffic/canary.ts'
+import { findMoveObstacle } from '#model/traffic/conflicts.ts'
 import type { TrafficReport } from '#model/traffic/figures.ts'
 import { previewName } from '#wire/tables/route-table.ts'
 import { retryOnContention, type ApiContext } from '../server/api-context.ts'
 import { conflict } from '../server/api-error.ts'
 import { findObject } from '../server/lookup.ts'
 import { queryFlag, sendJson, type RequestContext } from '../server/request-context.ts'
+import { localTrafficReport } from './local-report.ts'
 import { renderTraffic } from './render-traffic.ts'
 import { controllerOf } from './traffic-loop.ts'
+import { storeWake } from './waker.ts'
 
 /** A further token ends the oldest one. */
 const maxPreviews = 16
@@ -34,8 +39,42 @@ function findServiceView({ catalog }: ClusterView, reference: string): ServiceVi
 }
 
 /** `GET /mesh/traffic/self`: this node's figures. The leader calls it. */
-export function reportTraffic({ deps }: ApiContext, request: RequestContext): void {
-  sendJson<TrafficReport>(request, 200, deps.meter.report())
+export async function reportTraffic(context: ApiContext, request: RequestContext): Promise<void> {
+  const isFresh = queryFlag(request.query, 'fresh')
+  sendJson<TrafficReport>(request, 200, await localTrafficReport(context, isFresh))
+}
+
+/** `POST /mesh/traffic/wake/{service id}`. It is the only request that a worker may send. */
+export async function wakeService(context: ApiContext, request: RequestContext): Promise<void> {
+  context.requireManager()
+  const { caller, reference } = request
+  await storeWake(context, reference, caller.kind === 'peer' ? caller.node : context.deps.node.self)
+  sendJson<EmptyResult>(request, 200, {})
+}
+
+/** `POST /services/{id}/rebalance`: the leader then moves tasks until they are spread evenly. */
+export async function rebalanceService(
+  context: ApiContext,
+  request: RequestContext,
+): Promise<void> {
+  await retryOnContention(context, (view) => {
+    const service = findServiceView(view, request.reference)
+    const what = `service ${service.name} cannot be rebalanced`
+    const obstacle = findMoveObstacle(service)
+    if (obstacle !== null) throw conflict(what, obstacle.why, obstacle.hint)
+    const state = trafficStateOf(view.catalog, service.id)
+    const { Move } = state.Rebalance ?? {}
+    if (replicasOf(state, service) < 2) throw conflict(what, 'it has fewer than two replicas')
+    if (Move === undefined && movableTasksOf(view, service) === null)
+      throw conflict(
+        what,
+        'it is being updated, or lacks a task',
+        `see \`meshctl service ps ${service.name}\``,
+      )
+    const Rebalance = { ...(Move && { Move }), IsRequested: true } as const
+    return context.write([storeTrafficState(view.catalog, service.id, { ...state, Rebalance })])
+  })
+  sendJson<WriteResult>(request, 200, { Warnings: null })
 }
 
 /** `GET /services/{id}/traffic`. It is forwarded to the leader, which has the figures. */

@@ -3,8 +3,9 @@ import type { CatalogReader } from '#mesh/catalog/types.ts'
 import { hasTrafficLabel } from '#model/labels/traffic-labels.ts'
 import type { ApiCanary, ApiTraffic } from '#model/responses/traffic.ts'
 import type { ServiceView } from '#model/service.ts'
-import { canaryOnTrial, trafficStateOf, type CanaryState } from '#model/traffic/state.ts'
+import { canaryOnTrial, isAsleep, trafficStateOf, type CanaryState } from '#model/traffic/state.ts'
 import { describeCanary, stepOf } from '#model/traffic/canary.ts'
+import { hasOwnCount } from './replicas.ts'
 
 /** Returns undefined for a service that has neither such a label nor a decision. */
 export function renderTraffic(
@@ -12,10 +13,17 @@ export function renderTraffic(
   service: ServiceView,
 ): ApiTraffic | undefined {
   const state = trafficStateOf(catalog, service.id)
-  const { Decisions = [] } = state
-  if (!hasTrafficLabel(service.mesh.traffic) && Decisions.length === 0) return undefined
+  const [{ Decisions = [], Rebalance }, { mode }] = [state, service]
+  if (!hasTrafficLabel(service.mesh.traffic) && Decisions.length === 0 && !Rebalance)
+    return undefined
   const canary = canaryOnTrial(state, service)
-  return { ...(canary && { Canary: renderCanary(canary, service) }), Decisions }
+  return {
+    ...(canary && { Canary: renderCanary(canary, service) }),
+    ...(hasOwnCount(service) && mode.kind === 'replicated' && { SpecReplicas: mode.replicas }),
+    ...(isAsleep(state, service) && { IsAsleep: true }),
+    ...(Rebalance?.IsRequested && { IsRebalancing: true }),
+    Decisions,
+  }
 }
 
 function renderCanary(canary: CanaryState, service: ServiceView): ApiCanary {

@@ -1,20 +1,11 @@
-import * as z from 'zod'
 import { MeshError } from '#mesh/base/mesh-error.ts'
 import type { Change } from '#mesh/catalog/types.ts'
-import {
-  controlPeriodMs,
-  measuredServices,
-  TrafficController,
-} from '#manager/traffic/traffic-controller.ts'
-import type { TrafficReport } from '#model/traffic/figures.ts'
-import { versionCountsSchema } from '#wire/ingress-counts.ts'
+import { controlPeriodMs, TrafficController } from '#manager/traffic/traffic-controller.ts'
 import type { ApiContext } from '../server/api-context.ts'
+import { localTrafficReport, trafficReportSchema } from './local-report.ts'
 
-const reportSchema: z.ZodType<TrafficReport> = z.object({
-  epoch: z.string().max(64),
-  isComplete: z.boolean(),
-  versions: versionCountsSchema,
-})
+/** A node may wait 2 s for the CPU of its tasks. */
+const reportTimeoutMs = 3000
 
 const loops = new WeakMap<ApiContext, TrafficLoop>()
 
@@ -64,15 +55,19 @@ export class TrafficLoop implements Disposable {
 
   async #round(controller: TrafficController): Promise<void> {
     const { deps, fanOut } = this.#context
-    const { view, clock, meter } = deps
-    const query = { path: '/mesh/traffic/self', schema: reportSchema, timeoutMs: controlPeriodMs }
-    const { reports } =
-      measuredServices(view().catalog).length === 0
-        ? { reports: new Map() }
-        : await fanOut.collect({ ...query, local: () => meter.report() })
+    const { view, clock } = deps
+    const needed = controller.figuresNeeded(view().catalog)
+    const isFresh = needed === 'fresh'
+    const query = {
+      path: `/mesh/traffic/self?fresh=${isFresh}`,
+      schema: trafficReportSchema,
+      timeoutMs: reportTimeoutMs,
+      local: () => localTrafficReport(this.#context, isFresh),
+    }
+    const reports = needed === 'none' ? null : (await fanOut.collect(query)).reports
     if (this.#isStopped || controller !== this.controller) return
     const times = { nowMs: clock.nowMs(), monotonicMs: clock.monotonicMs() }
-    const changes = controller.decide({ view: view(), reports, ...times })
+    const changes = controller.decide({ view: view(), reports, isFresh, ...times })
     await Promise.all(changes.map((change) => this.#store(change)))
   }
 

@@ -1,6 +1,6 @@
 import type { CatalogReader } from '#mesh/catalog/types.ts'
 import { serviceById } from '#model/service.ts'
-import { trafficKind, trafficStateOf } from '#model/traffic/state.ts'
+import { isAsleep, replicasOf, trafficKind, trafficStateOf } from '#model/traffic/state.ts'
 import type { TrafficReport, VersionCount } from '#model/traffic/figures.ts'
 import type { Metric, Sample } from '../server/exposition.ts'
 
@@ -8,7 +8,7 @@ import type { Metric, Sample } from '../server/exposition.ts'
 export function decisionMetrics(catalog: CatalogReader): Metric[] {
   const services = catalog.list(trafficKind).flatMap(({ id }) => {
     const view = serviceById(catalog, id)
-    return view ? { labels: { service: view.name }, state: trafficStateOf(catalog, id) } : []
+    return view ? { labels: { service: view.name }, view, state: trafficStateOf(catalog, id) } : []
   })
   const metric = (
     type: Metric['type'],
@@ -33,11 +33,27 @@ export function decisionMetrics(catalog: CatalogReader): Metric[] {
       'Share of the traffic that the new version of a service gets during a canary.',
       ({ labels, state }) => (state.Canary ? { labels, value: state.Canary.Percent / 100 } : []),
     ),
+    metric(
+      'gauge',
+      'meshd_traffic_replicas',
+      'Replicas that a service should have now.',
+      ({ labels, state, view }) => ({ labels, value: replicasOf(state, view) }),
+    ),
+    metric(
+      'gauge',
+      'meshd_traffic_asleep',
+      'Whether a service sleeps.',
+      ({ labels, state, view }) =>
+        state.Sleep ? { labels, value: Number(isAsleep(state, view)) } : [],
+    ),
   ].filter(({ samples }) => samples.length > 0)
 }
 
 /** The requests of both versions of each canary, on this node's ingress. */
-export function versionMetrics(catalog: CatalogReader, { versions }: TrafficReport): Metric[] {
+export function versionMetrics(
+  catalog: CatalogReader,
+  { versions }: Pick<TrafficReport, 'versions'>,
+): Metric[] {
   const counter = (name: string, help: string, read: (count: VersionCount) => number): Metric => {
     const samples = versions.flatMap((count) => {
       const [id = '', update, version = ''] = count.id.split('/')

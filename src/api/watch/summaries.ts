@@ -115,7 +115,10 @@ function summarizeTraffic(
 ): Pick<ServiceSummary, 'Traffic'> {
   const traffic = renderTraffic(catalog, service)
   if (traffic === undefined) return {}
-  return { Traffic: { ...(traffic.Canary && { CanaryPercent: traffic.Canary.Percent }) } }
+  const { Canary, IsAsleep } = traffic
+  return {
+    Traffic: { ...(Canary && { CanaryPercent: Canary.Percent }), ...(IsAsleep && { IsAsleep }) },
+  }
 }
 
 function summarizeJob(catalog: CatalogReader, service: ServiceView): ServiceSummary['Job'] {

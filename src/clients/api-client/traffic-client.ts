@@ -21,6 +21,11 @@ export class TrafficClient {
     return this.#http.call({ method: 'POST', path: `/services/${id}/promote`, query })
   }
 
+  /** Asks the leader to spread the tasks evenly. It returns at once. */
+  rebalance(id: string): Promise<WriteResult> {
+    return this.#http.call({ method: 'POST', path: `/services/${id}/rebalance` })
+  }
+
   /** Creates a token that selects the new version of a canary. */
   preview(id: string): Promise<ApiPreview> {
     return this.#http.call({ method: 'POST', path: `/services/${id}/preview` })

@@ -267,7 +267,7 @@ function indexNames(network: OverlayNetwork): Map<string, NameEntry> {
     for (const name of names) add(name, [address], taskTtlSeconds)
   }
   const byService = Map.groupBy(listed, ({ serviceId }) => serviceId)
-  for (const { id, name, aliases, vip } of network.services) {
+  for (const { id, name, aliases, vip, sleepsAfterMs } of network.services) {
     const tasks = byService.get(id) ?? []
     const up = tasks.filter(isUp)
     const ready = up.filter(({ state }) => state === 'ready')
@@ -276,7 +276,7 @@ function indexNames(network: OverlayNetwork): Map<string, NameEntry> {
     for (const each of [name, ...aliases]) {
       add(`tasks.${each}`, addressesOf(tasks), taskTtlSeconds)
       if (vip === undefined) add(each, balanced, taskTtlSeconds).dnsrrServices.add(id)
-      else add(each, up.length > 0 ? [vip] : [], vipTtlSeconds)
+      else add(each, up.length > 0 || sleepsAfterMs !== undefined ? [vip] : [], vipTtlSeconds)
     }
   }
   return entries

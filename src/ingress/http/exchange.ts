@@ -8,6 +8,7 @@ import { Claim } from '../limits/claim.ts'
 import { requestedBucket, withBucketCookie } from '../router/canary-cookie.ts'
 import { EdgeFilter, plainBody, type EdgeFilterHandler } from '../router/edge-filter.ts'
 import type { EdgeRequest } from '../router/edge-request.ts'
+import { isIgnoredPath } from '../router/ignored-paths.ts'
 import {
   Connector,
   type ConnectFailure,
@@ -22,6 +23,7 @@ import type { HttpDial } from './host-dialer.ts'
 import type { HttpContext } from './http-context.ts'
 import type { HttpUpstream, UpstreamHost } from './http-upstream.ts'
 import {
+  asleepReply,
   connectFailureReplies,
   lateResponseOf,
   localReplies,
@@ -62,6 +64,7 @@ const maxAttempts = 3
 export class Exchange
   implements ResponseHandler, ConnectorHandler<UpstreamStream>, EdgeFilterHandler
 {
+  readonly isRequest = true
   readonly claim: Claim
   readonly #downstream: DownstreamStream
   readonly #context: HttpContext
@@ -134,15 +137,17 @@ export class Exchange
 
   /** Sends a request to the upstream of its route, unless it must be rejected. */
   #forward(head: RequestHead, maxBodyBytes: number | null): void {
-    const { maxBodyBytes: routeMax, maxRequests } = this.#route.options
-    this.#maxBodyBytes =
-      routeMax === null ? maxBodyBytes : Math.min(routeMax, maxBodyBytes ?? routeMax)
+    const { maxBodyBytes: max, maxRequests } = this.#route.options
+    this.#maxBodyBytes = max === null ? maxBodyBytes : Math.min(max, maxBodyBytes ?? max)
     const rejection =
       rejectionOf(head, this.#upstream.via, this.#maxBodyBytes) ??
       refusalReplyOf(this.claim.takeTarget(this.#route.upstream, maxRequests))
     if (rejection !== null) return this.#reject(rejection)
-    const split = this.#route.upstream.control?.split
-    this.#connector.bucket = split === undefined ? null : requestedBucket(head, split)
+    const { control } = this.#route.upstream
+    this.#connector.bucket = control?.split ? requestedBucket(head, control.split) : null
+    this.#connector.isTraffic = !control?.sleep || !isIgnoredPath(head, control.sleep)
+    if (control?.sleep?.isAsleep && !this.#connector.isTraffic)
+      return this.#sendLocalReply(asleepReply)
     this.#head = this.#context.upstreamCodec.encodeHead(head, this.#forwarding)
     this.#isIdempotent = head.isIdempotent
     this.#awaitsContinue = head.expectsContinue

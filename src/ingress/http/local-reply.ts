@@ -66,6 +66,9 @@ const busyUpstream = retryLater(503, 'exhausted', 'this service has too many req
 const busySource = retryLater(429, 'bad-request', 'this client has too many requests in progress')
 const noHeadMemory = retryLater(429, 'bad-request', 'too many large request heads are in progress')
 
+/** The response to a path of `mesh.sleep.ignore` while the service sleeps. */
+export const asleepReply: DirectResponse = { status: 200, reason: 'this service is asleep' }
+
 /** Returns the reply to a request that a limit has refused, or null if none has. */
 export function refusalReplyOf(reason: RefusalReason | null): LocalReply | null {
   if (reason === null) return null
@@ -77,6 +80,7 @@ export function refusalReplyOf(reason: RefusalReason | null): LocalReply | null 
 export const connectFailureReplies: Readonly<Record<ConnectFailure, LocalReply>> = {
   'no-service': localReplies.noService,
   'no-task': localReplies.noTask,
+  'not-woken': retryLater(503, 'no-task', 'this service is still starting'),
   connect: localReplies.connectFailed,
   exhausted: localReplies.exhausted,
   reset: localReplies.upstreamReset,

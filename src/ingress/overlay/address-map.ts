@@ -23,6 +23,8 @@ interface Prefix {
  */
 export class AddressMap {
   readonly gateway: number
+  /** Virtual IP → the id of its service, if that has `mesh.sleep`. */
+  readonly sleepers = new Map<number, string>()
   readonly #subnet: Prefix
   /** Null marks an address that has no owner even if it is in a range. */
   readonly #owners = new Map<number, AddressOwner | null>()
@@ -49,6 +51,9 @@ export class AddressMap {
     const vips = network.services.flatMap(({ vip }) => (vip === undefined ? [] : [toAddress(vip)]))
     for (const address of [this.gateway, base, base | ~mask, ...vips]) {
       this.#owners.set(address, null)
+    }
+    for (const { id, vip, sleepsAfterMs } of network.services) {
+      if (vip !== undefined && sleepsAfterMs !== undefined) this.sleepers.set(toAddress(vip), id)
     }
   }
 

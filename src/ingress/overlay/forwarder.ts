@@ -55,6 +55,8 @@ export interface ForwarderDeps {
   sendToPeer(node: NodeId, bytes: Uint8Array, length: number): DropReason | null
   /** Whether `source` is in any network of this node, and does not belong to `node` there. */
   isForged(node: NodeId, source: number): boolean
+  /** A container connects to the virtual IP of a service that may be asleep. */
+  readonly onWake?: ((serviceId: string) => void) | undefined
 }
 
 /** The limit on ICMP errors and on ARP requests that the forwarder creates. */
@@ -161,7 +163,7 @@ export class Forwarder {
       ? addressOfMac(bytes, field.destinationMac, addresses.gateway)
       : destination
     const target = addresses.ownerOf(nextHop)
-    if (target === null) return 'no-route'
+    if (target === null) return this.#wake(nextHop)
     if (target.isDown) {
       const error = !isForRouter && this.#takeToken() ? hostUnreachableFor(bytes) : null
       if (error !== null) this.#deps.writeToTap(error, 0, error.length)
@@ -182,6 +184,14 @@ export class Forwarder {
     if (reason !== null) return reason
     stats.packetsOut += 1
     stats.bytesOut += length - field.payload
+    return null
+  }
+
+  /** The packet is dropped in any case. The client repeats its SYN. */
+  #wake(address: number): DropReason | null {
+    const serviceId = this.addresses.sleepers.get(address)
+    if (serviceId === undefined) return 'no-route'
+    this.#deps.onWake?.(serviceId)
     return null
   }
 

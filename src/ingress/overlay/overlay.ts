@@ -27,6 +27,7 @@ export interface OverlayDeps {
   readonly onPeerFailed: (node: NodeId, reason: string) => void
   /** A TAP device exists, but cannot be opened. `code` is an errno name. */
   readonly onTapFailed: (device: string, code: string) => void
+  readonly onWake?: (serviceId: string) => void
 }
 
 interface AttachedNetwork {
@@ -142,6 +143,7 @@ export class Overlay {
     const forwarder = new Forwarder(id, addresses, {
       clock,
       writeToTap: (bytes, offset, length) => tap.write(bytes, offset, length),
+      onWake: this.#deps.onWake,
       isForged: (node, source) => this.#isForged(node, source),
       sendToPeer: (node, bytes, length) => this.#send(node, bytes, length),
     })

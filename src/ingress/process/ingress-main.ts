@@ -165,6 +165,7 @@ export class IngressMain {
         },
         onPeerStatus: (node, isReachable) => this.#send({ kind: 'peer-status', node, isReachable }),
         onOpenConnections: (task, open) => this.#send({ kind: 'open-connections', task, open }),
+        onWake: (serviceId) => this.#send({ kind: 'wake', serviceId }),
         onAccess: (batch) => this.#writeAccess(batch),
         onWarning: (message, fields) => {
           log.warn(fields, message)

@@ -71,6 +71,7 @@ export interface IngressWorkerDeps {
 }
 
 const countersIntervalMs = 1000
+const wakeIntervalMs = 250
 /** While the node is nearly full, idle connections are closed at most this often. */
 const shedDelayMs = 100
 /** During a graceful shutdown, how often the worker checks whether all connections have ended. */
@@ -86,7 +87,9 @@ export class IngressWorker {
   readonly load: NodeLoad
   readonly #options: IngressWorkerOptions
   readonly #deps: IngressWorkerDeps
-  readonly #routes = new RouteIndex()
+  readonly #routes = new RouteIndex((serviceId) => this.#requestWake(serviceId))
+  /** The services for which a wake was requested within `wakeIntervalMs`. */
+  readonly #waking = new Set<string>()
   readonly #credentials = new CredentialStore()
   readonly #listenerStats = new TrafficStatsMap()
   readonly #taskStats = new TrafficStatsMap()
@@ -320,9 +323,17 @@ export class IngressWorker {
     })
   }
 
+  #requestWake(serviceId: string): void {
+    if (this.#waking.has(serviceId)) return
+    this.#waking.add(serviceId)
+    this.#deps.clock.after(wakeIntervalMs, () => this.#waking.delete(serviceId))
+    this.#deps.send({ kind: 'wake', serviceId })
+  }
+
   #createOverlay(): Overlay {
     const { loop, clock, random, channels, send } = this.#deps
     return new Overlay({
+      onWake: this.#routes.requestWake,
       loop,
       clock,
       random,

@@ -63,6 +63,7 @@ export type FromWorker =
   | { readonly kind: 'load'; readonly utilization: number; readonly connections: number }
   | { readonly kind: 'access'; readonly batch: AccessBatch }
   | { readonly kind: 'warning'; readonly message: string; readonly fields: WarningFields }
+  | { readonly kind: 'wake'; readonly serviceId: string }
   | { readonly kind: 'finished' }
 
 /** A message from a worker thread: `FromWorker`, or an accepted client for another thread. */

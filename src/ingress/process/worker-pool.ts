@@ -56,6 +56,7 @@ export interface WorkerPoolEvents {
   onListenerFailed(listener: ListenerConfig, error: string): void
   onPeerStatus(node: NodeId, isReachable: boolean): void
   onOpenConnections(task: string, open: number): void
+  onWake(serviceId: string): void
   /** Resolves once the lines are written. Until then the worker buffers further lines. */
   onAccess(batch: AccessBatch): Promise<void>
   onWarning(message: string, fields: WarningFields): void
@@ -358,6 +359,8 @@ export class WorkerPool {
         return void this.#writeAccess(worker, message.batch)
       case 'warning':
         return events.onWarning(message.message, message.fields)
+      case 'wake':
+        return events.onWake(message.serviceId)
       case 'finished':
         return this.#markFinished(worker)
       default:

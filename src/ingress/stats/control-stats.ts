@@ -2,7 +2,9 @@
 import {
   latencyBucketOf,
   latencyBuckets,
+  noLoad,
   versionSeriesId,
+  type ServiceLoad,
   type VersionCount,
 } from '#model/traffic/figures.ts'
 import type { IngressCounts } from '#wire/ingress-counts.ts'
@@ -31,9 +33,42 @@ class VersionStats {
 /** The counters of one canary. */
 export type SplitStats = Readonly<Record<'stable' | 'canary', VersionStats>>
 
+/** The load of one service. */
+export class ServiceLoadStats {
+  /** The clients that wait for the service to wake. */
+  held = 0
+  readonly #load: { -readonly [Field in keyof ServiceLoad]: ServiceLoad[Field] }
+
+  constructor(serviceId: string) {
+    this.#load = noLoad(serviceId)
+  }
+
+  /** @param isRequest - False for a TCP connection or a UDP flow. */
+  begin(isRequest: boolean): void {
+    this.#load[isRequest ? 'requests' : 'opened'] += 1
+    this.#load[isRequest ? 'inFlight' : 'open'] += 1
+  }
+
+  end(isRequest: boolean, durationMs: number): void {
+    this.#load[isRequest ? 'inFlight' : 'open'] -= 1
+    if (!isRequest) return
+    this.#load.finished += 1
+    this.#load.busyMs += durationMs
+  }
+
+  snapshot(): ServiceLoad {
+    return { ...this.#load }
+  }
+}
+
 /** One worker's counters, for the controls of its current route table. */
 export class ControlStats {
   readonly #splits = new Map<string, SplitStats>()
+  readonly #loads = new Map<string, ServiceLoadStats>()
+
+  ofService(id: string): ServiceLoadStats {
+    return this.#loads.getOrInsertComputed(id, createLoad)
+  }
 
   /** @param id - That of a `TrafficSplit`. */
   ofSplit(id: string): SplitStats {
@@ -44,16 +79,21 @@ export class ControlStats {
   keepOnly(controls: readonly UpstreamControl[]): void {
     const ids = new Set(controls.map(({ split }) => split?.id))
     for (const id of this.#splits.keys()) if (!ids.has(id)) this.#splits.delete(id)
+    const services = new Set(controls.map(({ serviceId }) => serviceId))
+    for (const id of this.#loads.keys()) if (!services.has(id)) this.#loads.delete(id)
   }
 
-  counts(): Pick<IngressCounts, 'versions'> {
+  counts(): Pick<IngressCounts, 'versions' | 'loads'> {
     const versions = [...this.#splits].flatMap(([id, { stable, canary }]) => [
       stable.snapshot(versionSeriesId(id, 'stable')),
       canary.snapshot(versionSeriesId(id, 'canary')),
     ])
-    return { ...(versions.length > 0 && { versions }) }
+    const loads = [...this.#loads.values()].map((load) => load.snapshot())
+    return { ...(versions.length > 0 && { versions }), ...(loads.length > 0 && { loads }) }
   }
 }
+
+const createLoad = (id: string): ServiceLoadStats => new ServiceLoadStats(id)
 
 const createSplitStats = (): SplitStats => ({
   stable: new VersionStats(),

@@ -30,6 +30,7 @@ export class StatsAggregator {
   readonly #peers = new SeriesAggregator<SeriesOf<'peers'>>(maxSeries.peers)
   readonly #networks = new SeriesAggregator<SeriesOf<'networks'>>(maxSeries.networks)
   readonly #versions = new SeriesAggregator<SeriesOf<'versions'>>(maxSeries.versions)
+  readonly #loads = new SeriesAggregator<SeriesOf<'loads'>>(maxSeries.loads)
   readonly #failingServers = new Map<object, NonNullable<IngressCounts['failingServers']>>()
   readonly #refusals = new Map<object, readonly RefusalCount[]>()
   #retiredRefusals: readonly RefusalCount[] = []
@@ -45,6 +46,7 @@ export class StatsAggregator {
     this.#routes,
     this.#peers,
     this.#versions,
+    this.#loads,
   ]
 
   /** Replaces the previous report of `worker`, which is any object that identifies it. */
@@ -57,6 +59,7 @@ export class StatsAggregator {
     this.#peers.report(worker, counts.peers)
     this.#networks.report(worker, counts.networks ?? [])
     this.#versions.report(worker, counts.versions ?? [])
+    this.#loads.report(worker, counts.loads ?? [])
     this.#failingServers.set(worker, counts.failingServers ?? [])
     this.#refusals.set(worker, counts.load?.refusals ?? [])
     this.#load = counts.load ?? this.#load
@@ -88,7 +91,7 @@ export class StatsAggregator {
   sum(): IngressCounts {
     const networks = this.#networks.sum()
     const routes = this.#routes.sum()
-    const versions = this.#versions.sum()
+    const [versions, loads] = [this.#versions.sum(), this.#loads.sum()]
     const refusals = sumRefusals([this.#retiredRefusals, ...this.#refusals.values()])
     return {
       ports: this.#ports.sum(),
@@ -99,6 +102,7 @@ export class StatsAggregator {
       ...(routes.length > 0 && { routes }),
       ...(networks.length > 0 && { networks }),
       ...(versions.length > 0 && { versions }),
+      ...(loads.length > 0 && { loads }),
       ...(this.#load && { load: { ...this.#load, refusals } }),
       ...failingServersOf(new Map([...this.#failingServers.values()].flat())),
     }
@@ -128,8 +132,9 @@ function seriesIdsOf(table: RouteTable): Set<string> {
     ]),
     ...(edge === undefined ? [] : [unroutedId, ...edge.http.map(({ name }) => routeKey(name))]),
     ...[...listeners, ...edgeUpstreams].flatMap(({ control }) => {
-      const id = control?.split?.id
-      return id === undefined ? [] : [versionSeriesId(id, 'stable'), versionSeriesId(id, 'canary')]
+      if (control === undefined) return []
+      const id = control.split?.id ?? ''
+      return [control.serviceId, versionSeriesId(id, 'stable'), versionSeriesId(id, 'canary')]
     }),
     ...localTasks.map(({ task }) => task),
     ...peers.map(({ node }) => node),

@@ -2,8 +2,8 @@ import { assert } from '#mesh/base/assert.ts'
 import type { Clock } from '#mesh/base/clock.ts'
 import type { ClientStream, DialFailure } from '#platform/io/byte-stream.ts'
 import type { Address } from '#platform/io/loop.ts'
-import type { Endpoint } from '#wire/tables/route-table.ts'
-import type { SplitStats } from '../stats/control-stats.ts'
+import type { Endpoint, UpstreamControl } from '#wire/tables/route-table.ts'
+import type { ServiceLoadStats, SplitStats } from '../stats/control-stats.ts'
 import { previewBucket, type LoadBalancer } from './load-balancer.ts'
 import type { CancelDial, DialRequest, UpstreamTls } from './local-dialer.ts'
 import type { Route, RouteIndex, Upstream } from './route-index.ts'
@@ -14,11 +14,18 @@ import type { Route, RouteIndex, Upstream } from './route-index.ts'
  * - `no-service`: the upstream has left the route table. If the port is still published, perhaps by
  *   another service, the handler resolves its route again.
  * - `no-task`: no task became eligible in time.
+ * - `not-woken`: a sleeping service did not wake in time, or holds too many clients.
  * - `connect`: the tasks that were tried did not accept.
  * - `exhausted`: this node is out of descriptors, ports or memory.
  * - `reset`: after `reconnect`, no other task was available.
  */
-export type ConnectFailure = 'no-service' | 'no-task' | 'connect' | 'exhausted' | 'reset'
+export type ConnectFailure =
+  | 'no-service'
+  | 'no-task'
+  | 'not-woken'
+  | 'connect'
+  | 'exhausted'
+  | 'reset'
 
 /** Receives the result of a dial. Exactly one method is called, unless the dial is cancelled. */
 export interface StreamDialHandler<Stream> {
@@ -28,6 +35,8 @@ export interface StreamDialHandler<Stream> {
 
 /** The protocol-specific part of connecting. `Stream` is the protocol's type of upstream connection. */
 export interface ConnectorHandler<Stream> {
+  /** It connects one HTTP request, and not a TCP connection or a UDP flow. */
+  readonly isRequest?: boolean
   /** Counts the client against a picked host. Returns a pooled connection, or null to dial. */
   acquireHost(endpoint: Endpoint, hasProxyHeader: boolean): Stream | null
   /** Follows each `acquireHost` once: after a failed dial, or on `reconnect` or `close`. */
@@ -51,6 +60,9 @@ const maxWaitMs = 1000
 /** While a client waits, tasks that did not accept become eligible again at this interval. */
 const redialIntervalMs = 200
 
+/** The clients that one worker holds for one service while it wakes. */
+const maxHeldClients = 1000
+
 const noTasks: ReadonlySet<string> = new Set()
 const unusedAddress: Address = { host: '0.0.0.0', port: 0 }
 
@@ -70,6 +82,8 @@ export class Connector<Stream> implements StreamDialHandler<Stream> {
   stickyTask: string | null = null
   /** Selects the version during a canary. If it is null, `connect` picks one. */
   bucket: number | null = null
+  /** False for a path of `mesh.sleep.ignore`, which neither counts as load nor wakes the service. */
+  isTraffic = true
   readonly #client: ClientAddresses
   readonly #deps: ConnectorDeps
   readonly #handler: ConnectorHandler<Stream>
@@ -77,6 +91,10 @@ export class Connector<Stream> implements StreamDialHandler<Stream> {
   #balancer: LoadBalancer | null = null
   /** Null unless the attempts are evidence for or against a canary. */
   #splitStats: SplitStats | null = null
+  /** Set while the client counts as load of its service, and while it is held for a wake. */
+  #load: ServiceLoadStats | null = null
+  #heldIn: ServiceLoadStats | null = null
+  #beganAtMs = 0
   #source = ''
   #isReconnect = false
   /** Tasks that are not picked again. It is created on demand, as the first pick usually succeeds. */
@@ -115,7 +133,9 @@ export class Connector<Stream> implements StreamDialHandler<Stream> {
     this.#lastFailure = null
     this.#hasWaitExpired = false
     this.#splitStats = null
-    if (route.upstream.control !== undefined) this.#applyControl(route, balancer)
+    this.#endLoad()
+    const { control } = route.upstream
+    if (control !== undefined) this.#applyControl(control, route, balancer)
     if (failedTask !== undefined) this.#exclude(failedTask, true)
     this.#tryNextHost()
   }
@@ -144,6 +164,7 @@ export class Connector<Stream> implements StreamDialHandler<Stream> {
     this.#cancelDial = null
     this.#stopConnecting()
     this.#releaseHost()
+    this.#endLoad()
   }
 
   onOpen(stream: Stream): void {
@@ -163,15 +184,29 @@ export class Connector<Stream> implements StreamDialHandler<Stream> {
     if (failure.kind !== 'gone') this.#lastFailure = failure.kind
     if (failure.kind === 'failed') this.#failedDials += 1
     if (this.#failedDials <= maxDialRetries) this.#tryNextHost()
+    // The tasks of a service that has just woken may all run before any of them listens.
+    else if (this.#heldIn !== null) this.#waitForHost()
     else this.#fail('connect')
   }
 
-  #applyControl(route: Route, balancer: LoadBalancer): void {
-    const { control, protocol } = route.upstream
-    if (control?.split === undefined) return
+  #applyControl(control: UpstreamControl, route: Route, balancer: LoadBalancer): void {
+    const { routes, clock } = this.#deps
+    if (control.isMeasured === true && this.isTraffic) {
+      this.#load = routes.controlStats.ofService(control.serviceId)
+      this.#load.begin(this.#handler.isRequest === true)
+      this.#beganAtMs = clock.monotonicMs()
+    }
+    if (control.split === undefined) return
     this.bucket ??= balancer.pickBucket(route, this.#source)
-    if (protocol === 'tcp' && this.bucket !== previewBucket)
-      this.#splitStats = this.#deps.routes.controlStats.ofSplit(control.split.id)
+    if (route.upstream.protocol === 'tcp' && this.bucket !== previewBucket)
+      this.#splitStats = routes.controlStats.ofSplit(control.split.id)
+  }
+
+  #endLoad(): void {
+    if (this.#load === null) return
+    const durationMs = this.#deps.clock.monotonicMs() - this.#beganAtMs
+    this.#load.end(this.#handler.isRequest === true, durationMs)
+    this.#load = null
   }
 
   #tryNextHost(): void {
@@ -244,11 +279,29 @@ export class Connector<Stream> implements StreamDialHandler<Stream> {
     const { clock, routes } = this.#deps
     this.#cancelRouteWatch?.()
     this.#cancelRouteWatch = routes.onceChanged(() => this.#onHostsChanged())
-    this.#cancelWait ??= clock.after(maxWaitMs, () => {
+    this.#cancelWait ??= this.#expireAfter(maxWaitMs)
+    this.#cancelRedial ??= clock.after(redialIntervalMs, () => this.#allowRedials())
+    this.#holdForWake()
+  }
+
+  /** A client of a service with `mesh.sleep` waits longer for a task, and asks for the wake. */
+  #holdForWake(): void {
+    const control = this.#route?.upstream.control
+    if (control?.sleep === undefined || this.#load === null) return
+    if (control.sleep.isAsleep) this.#deps.routes.requestWake(control.serviceId)
+    if (this.#heldIn !== null) return
+    if (this.#load.held >= maxHeldClients) return this.#fail('not-woken')
+    this.#heldIn = this.#load
+    this.#heldIn.held += 1
+    this.#cancelWait?.()
+    this.#cancelWait = this.#expireAfter(control.sleep.timeoutMs)
+  }
+
+  #expireAfter(waitMs: number): () => void {
+    return this.#deps.clock.after(waitMs, () => {
       this.#hasWaitExpired = true
       if (this.#isWaiting) this.#fail(this.#failure)
     })
-    this.#cancelRedial ??= clock.after(redialIntervalMs, () => this.#allowRedials())
   }
 
   #allowRedials(): void {
@@ -272,6 +325,7 @@ export class Connector<Stream> implements StreamDialHandler<Stream> {
   get #failure(): ConnectFailure {
     if (this.#lastFailure === 'exhausted') return 'exhausted'
     if (this.#isReconnect) return 'reset'
+    if (this.#heldIn !== null) return 'not-woken'
     return this.#lastFailure === null ? 'no-task' : 'connect'
   }
 
@@ -293,6 +347,8 @@ export class Connector<Stream> implements StreamDialHandler<Stream> {
 
   #stopConnecting(): void {
     this.isConnecting = false
+    if (this.#heldIn !== null) this.#heldIn.held -= 1
+    this.#heldIn = null
     this.#cancelRouteWatch?.()
     this.#cancelWait?.()
     this.#cancelRedial?.()

@@ -134,6 +134,12 @@ export class RouteIndex {
   /** Local and remote tasks that were reported as draining ahead of the table. */
   readonly #draining = new Set<string>()
   readonly #waiters = new Set<() => void>()
+  /** Asks the daemon to wake a service. It is called often while clients wait. */
+  readonly requestWake: (serviceId: string) => void
+
+  constructor(requestWake: (serviceId: string) => void = () => {}) {
+    this.requestWake = requestWake
+  }
 
   /** Null until the first table arrives. */
   get table(): RouteTable | null {

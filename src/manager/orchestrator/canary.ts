@@ -16,7 +16,7 @@ import type { ChangeSet } from './change-set.ts'
 import { hasCurrentContainer } from './task-dirty.ts'
 import { createTask, stopTask } from './task-lifecycle.ts'
 import { deadlineMs } from './update-progress.ts'
-import { failUpdate, startUpdate } from './update.ts'
+import { failUpdate, isUpdateSuspended, startUpdate } from './update.ts'
 
 /**
  * Begins the canary of a new update, rolls back one that has failed, and stops the tasks of one that
@@ -46,8 +46,11 @@ export function advanceCanary(
 /** Without a running task of another container, there is nothing to protect or to compare with. */
 function shouldBegin(changeSet: ChangeSet, service: ServiceView): boolean {
   const { mesh, updateStatus, body } = service
-  if (mesh.traffic.canary === null || updateStatus !== null || !body.PreviousSpec) return false
-  const { Canary: earlier } = changeSet.trafficOf(service.id)
+  if (mesh.traffic.canary === null || !body.PreviousSpec) return false
+  const { Canary: earlier, Sleep } = changeSet.trafficOf(service.id)
+  // The update of a sleeping service starts tasks of both versions.
+  if (Sleep !== undefined && isUpdateSuspended(changeSet, service)) return earlier === undefined
+  if (updateStatus !== null) return false
   const isStable = (task: TaskView): boolean =>
     earlier?.IsPromoted === true || !isCanaryTask(task, earlier)
   return changeSet

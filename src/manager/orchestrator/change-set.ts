@@ -1,6 +1,6 @@
 // The output of a reconciliation pass: its edits, the time of the next pass, and its fencing write.
 import { assert } from '#mesh/base/assert.ts'
-import { generateId, type NodeId } from '#mesh/base/ids.ts'
+import { generateId, nodeId, type NodeId } from '#mesh/base/ids.ts'
 import type { Json } from '#mesh/base/json.ts'
 import type { Random } from '#mesh/base/random.ts'
 import { byCreation } from '#mesh/catalog/object-groups.ts'
@@ -216,7 +216,10 @@ export class ChangeSet {
   }
 
   placeData(task: TaskView): DataPlacement | null {
-    return placeData(this, task)
+    const data = placeData(this, task)
+    const { PreferredNode } = task.body
+    if (PreferredNode === undefined || data?.preferred.length) return data
+    return { check: () => null, ...data, preferred: [nodeId(PreferredNode)] }
   }
 
   bindVolumes(task: TaskView, node: NodeId): readonly string[] {

@@ -1,20 +1,21 @@
 import type { NodeId } from '#mesh/base/ids.ts'
 import type { ServiceView } from '#model/service.ts'
 import { seenFromSlot, type TaskView } from '#model/task.ts'
-import { canaryOnTrial, isCanaryTask, type CanaryState } from '#model/traffic/state.ts'
+import { canaryOnTrial, isCanaryTask, replicasOf, type CanaryState } from '#model/traffic/state.ts'
+import { hasJustWoken } from '#model/traffic/sleep.ts'
 import { pickSlotsByData } from '../homes/kept-mounts.ts'
 import { advanceCanary, fillCanary, stableServiceOf } from './canary.ts'
 import { maxChangesPerPass, type ChangeSet } from './change-set.ts'
 import { buildSlot, mostAdvancedTask, reconcileSlot } from './slot.ts'
 import { needsNewTask } from './task-dirty.ts'
-import { createTask, removeTask, type NewTaskOptions } from './task-lifecycle.ts'
+import { createTask, removeTask, stopTask, type NewTaskOptions } from './task-lifecycle.ts'
 import { selectSlotsToReplace, type SlotInProgress } from './update-parallelism.ts'
-import { slotProgress } from './update-progress.ts'
+import { isUpdating, slotProgress } from './update-progress.ts'
 import { advanceUpdate, isUpdateSuspended } from './update.ts'
 
 /** Scales a replicated service to its number of slots, and reconciles each slot to one task. */
 export function reconcileReplicated(changeSet: ChangeSet, stored: ServiceView): void {
-  const replicas = stored.mode.kind === 'replicated' ? stored.mode.replicas : 0
+  const replicas = replicasOf(changeSet.trafficOf(stored.id), stored)
   const service = advanceCanary(changeSet, stored, replicas)
   if (service.specVersion !== stored.specVersion) return reconcileReplicated(changeSet, service)
   // Terminated tasks hold their slot too, until they are marked for removal.
@@ -31,7 +32,7 @@ export function reconcileReplicated(changeSet: ChangeSet, stored: ServiceView): 
   }
   const canary = canaryOnTrial(changeSet.trafficOf(service.id), service)
   if (canary !== null) return reconcileBothVersions(changeSet, service, canary, occupied, replicas)
-  const slots = slotsOf(changeSet, service, occupied)
+  const slots = slotsOf(changeSet, service, advanceMove(changeSet, service, occupied))
   const after = advanceUpdate(
     changeSet,
     service,
@@ -43,8 +44,41 @@ export function reconcileReplicated(changeSet: ChangeSet, stored: ServiceView): 
   const isUpdate = isUpdateSuspended(changeSet, after)
   for (const slot of lowestFreeSlots(occupied, replicas - occupied.size)) {
     if (changeSet.isFull) break
-    createTask(changeSet, after, { slot, start: { kind: 'now' }, isUpdate })
+    const extras = wakeExtras(changeSet, after, slot)
+    createTask(changeSet, after, { slot, start: { kind: 'now' }, isUpdate, extras })
   }
+}
+
+/** The first tasks after a sleep return to the nodes of the last ones, and use the image there. */
+function wakeExtras(changeSet: ChangeSet, service: ServiceView, slot: number) {
+  const { Sleep } = changeSet.trafficOf(service.id)
+  const PreferredNode = Sleep?.Nodes[slot - 1]
+  if (Sleep === undefined || PreferredNode === undefined || isUpdating(service)) return {}
+  const Wake = Sleep.Ports === undefined ? {} : { Ports: Sleep.Ports }
+  return hasJustWoken(Sleep, changeSet.nowMs) ? { PreferredNode, Wake } : {}
+}
+
+/**
+ * Starts the successor of a task that the rebalancer moves, and stops that task when it says so.
+ * Without the move, the slot drops the younger of its tasks as usual.
+ *
+ * @returns The other slots.
+ */
+function advanceMove(changeSet: ChangeSet, service: ServiceView, occupied: Slots): Slots {
+  const move = changeSet.trafficOf(service.id).Rebalance?.Move
+  if (move === undefined || isUpdating(service)) return occupied
+  const slot = changeSet.task(move.Task)?.slot ?? 0
+  const history = occupied.get(slot) ?? []
+  const old = history.find(({ id }) => id === move.Task)
+  if (old?.isRunnable !== true || !isInPlace(changeSet, service, old)) return occupied
+  const successor = history.find(({ body }) => body.Move === move.Index)
+  if (successor === undefined) {
+    const extras = { Move: move.Index, PreferredNode: move.To }
+    createTask(changeSet, service, { slot, start: { kind: 'now' }, history, extras })
+  } else if (move.Phase === 'stopping' && successor.isRunnable && successor.state === 'running') {
+    stopTask(changeSet, old, 'rebalanced')
+  }
+  return new Map([...occupied].filter(([number]) => number !== slot))
 }
 
 function reconcileSlots(
@@ -111,6 +145,11 @@ function isSettled(
 ): boolean {
   const task = tasks[0]
   if (tasks.length > 1 || task?.isRunnable !== true || task.body.IsUpdate === true) return false
+  return isInPlace(changeSet, service, task)
+}
+
+/** Whether neither an update nor a drain replaces a task. */
+function isInPlace(changeSet: ChangeSet, service: ServiceView, task: TaskView): boolean {
   const node = task.node === null ? undefined : changeSet.node(task.node)
   return node?.availability !== 'drain' && !needsNewTask(changeSet.catalog, task, service, node)
 }

@@ -30,6 +30,8 @@ export interface NewTaskOptions {
   readonly startsAfter?: TaskView | undefined
   /** The run of a job that it belongs to. */
   readonly run?: JobRun
+  /** For a task of a move or of a wake. */
+  readonly extras?: Pick<Task, 'Move' | 'PreferredNode' | 'Wake'>
 }
 
 /**
@@ -38,7 +40,7 @@ export interface NewTaskOptions {
 export function createTask(
   changeSet: ChangeSet,
   service: ServiceView,
-  { slot, start, isUpdate = false, history = [], startsAfter, run }: NewTaskOptions,
+  { slot, start, isUpdate = false, history = [], startsAfter, run, extras }: NewTaskOptions,
 ): TaskView {
   const RoutePorts = routePortsOf(changeSet.catalog, service)
   const LocalNetworks = scopedNetworksOf(changeSet.catalog, service.body.Spec.TaskTemplate)
@@ -62,6 +64,7 @@ export function createTask(
     ...(start.kind === 'after' && afterFailure(start, changeSet.nowMs)),
     ...(isUpdate && { IsUpdate: true }),
     ...(Canary === service.updateVersion && { Canary }),
+    ...extras,
     ...labelsForTemplates(service, changeSet.catalog),
     SpecVersion: service.body.SpecVersion,
     Generation: 0,

@@ -94,7 +94,6 @@ export class CanaryJudge {
     if (this.#window.durationMs < windowMs) return null
     const window = this.#window.counts
     this.#window = { counts: noCounts, durationMs: 0 }
-    const errorsOf = ({ requests, errors }: VersionCount) => ({ all: requests, bad: errors })
     if (this.#score('errors', round, window, errorsOf))
       return `the canary had more errors than the old version ${figures()}`
     const p90Ms = latencyQuantileMs(round.baseline, 0.9)
@@ -177,6 +176,8 @@ function logLikelihoodRatio(stable: Outcomes, canary: Outcomes, tolerance: numbe
   const ratio = (6 * canary.all + stable.all) / (1.5 * canary.all + stable.all)
   return canary.bad * Math.log(4) - bad * Math.log(ratio)
 }
+
+const errorsOf = ({ requests, errors }: VersionCount): Outcomes => ({ all: requests, bad: errors })
 
 const scaled = ({ all, bad }: Outcomes, to: number): Outcomes =>
   all === 0 ? { all, bad } : { all: to, bad: (bad * to) / all }

@@ -2,10 +2,20 @@
 import type { Finding } from '#model/diagnosis/report.ts'
 import { parseRfc3339 } from '#model/formats/rfc3339.ts'
 import { formatGoDuration } from '#model/formats/units.ts'
+import { nodesOf } from '#model/node.ts'
 import type { ClusterView } from '#model/observed.ts'
 import type { ServiceView } from '#model/service.ts'
-import { canaryOnTrial, trafficStateOf, type TrafficState } from '#model/traffic/state.ts'
+import { tasksOfService } from '#model/task.ts'
+import { findNeeded } from '#model/traffic/sleep.ts'
+import {
+  canaryOnTrial,
+  replicasOf,
+  trafficStateOf,
+  type TrafficState,
+} from '#model/traffic/state.ts'
 import { stepOf } from '#model/traffic/canary.ts'
+import { proposeMove } from '../orchestrator/dry-run/dry-run.ts'
+import { movableTasksOf } from './rebalancer.ts'
 
 type Problem = Pick<Finding, 'Problem' | 'Remedy'>
 
@@ -16,7 +26,14 @@ const overdueMs = 120_000
 /** Returns the warnings about one service. */
 export function trafficFindings(view: ClusterView, service: ServiceView, nowMs: number): Finding[] {
   const state = trafficStateOf(view.catalog, service.id)
-  const problems = [stalledCanary(state, service, nowMs), failedCanary(state, service, nowMs)]
+  const problems = [
+    stalledCanary(state, service, nowMs),
+    failedCanary(state, service, nowMs),
+    failedWake(view, state, service, nowMs),
+    unknownNeed(view, service),
+    exhaustedRange(state, service),
+    failedMove(state, service, nowMs),
+  ]
   return problems.flatMap((problem) =>
     problem === null ? [] : { Check: 'traffic', Severity: 'warning', Nodes: [], ...problem },
   )
@@ -58,4 +75,65 @@ function failedCanary(
     Problem: `the last update of ${name} was ${failure.Text}`,
     Remedy: `read \`meshctl service logs ${name}\`, and deploy a corrected version`,
   }
+}
+
+function failedWake(
+  { catalog }: ClusterView,
+  { Sleep }: TrafficState,
+  { id, name, mesh }: ServiceView,
+  nowMs: number,
+): Problem | null {
+  if (Sleep?.IsAsleep !== false || mesh.traffic.sleep === null) return null
+  const ageMs = ageOf(Sleep.At, nowMs)
+  if (ageMs < mesh.traffic.sleep.timeoutMs) return null
+  if (tasksOfService(catalog, id).some(({ state }) => state === 'running')) return null
+  return {
+    Problem: `${name} woke ${formatGoDuration(ageMs)} ago and has no running task, so its clients time out`,
+    Remedy: `see \`meshctl service ps --no-trunc ${name}\`; a slow start needs a longer mesh.sleep.timeout`,
+  }
+}
+
+function unknownNeed({ catalog }: ClusterView, service: ServiceView): Problem | null {
+  const name = service.mesh.traffic.sleep?.needs.find((one) => !findNeeded(catalog, service, one))
+  if (name === undefined) return null
+  const Problem = `${service.name} needs ${name} to wake with it, but there is no such service`
+  return { Problem, Remedy: 'correct its label mesh.sleep.needs' }
+}
+
+function exhaustedRange(state: TrafficState, service: ServiceView): Problem | null {
+  const { scale } = service.mesh.traffic
+  if (scale === null || scale.min === scale.max || state.Replicas === undefined) return null
+  if (replicasOf(state, service) < scale.max) return null
+  return {
+    Problem: `${service.name} has scaled to its maximum of ${scale.max} replicas`,
+    Remedy: 'if it is overloaded, raise the range of its label mesh.scale',
+  }
+}
+
+function failedMove(state: TrafficState, { name }: ServiceView, nowMs: number): Problem | null {
+  const failure = state.Decisions?.findLast(({ Kind }) => Kind === 'move-failed')
+  if (failure === undefined || ageOf(state.Rebalance?.NotBefore, nowMs) >= 0) return null
+  return {
+    Problem: `rebalancing ${name} pauses for an hour, because it ${failure.Text}`,
+    Remedy: `see \`meshctl service ps --no-trunc ${name}\`, or run \`meshctl service rebalance ${name}\``,
+  }
+}
+
+/** Bounds the time of the search. */
+const maxSearchedServices = 50
+
+/** Returns the names of services that have two tasks more on one node than on another that fits them. */
+export function findUnevenServices(view: ClusterView, services: readonly ServiceView[]): string[] {
+  const nodes = nodesOf(view.catalog).filter(
+    ({ state, availability }) => state === 'ready' && availability === 'active',
+  )
+  return services
+    .flatMap((service) => {
+      const tasks = movableTasksOf(view, service) ?? []
+      const byNode = Map.groupBy(tasks, ({ node }) => node)
+      const counts = nodes.map(({ id }) => byNode.get(id)?.length ?? 0)
+      return Math.max(...counts) - Math.min(...counts) >= 2 ? [{ name: service.name, tasks }] : []
+    })
+    .slice(0, maxSearchedServices)
+    .flatMap(({ name, tasks }) => (proposeMove(view, tasks, () => true) === null ? [] : name))
 }

@@ -1,86 +1,94 @@
 import type { NodeId } from '#mesh/base/ids.ts'
 import type { CatalogReader, Change } from '#mesh/catalog/types.ts'
+import { clusterOf } from '#model/cluster/cluster.ts'
 import { parseRfc3339 } from '#model/formats/rfc3339.ts'
-import type { ClusterView } from '#model/observed.ts'
+import { hasTrafficLabel } from '#model/labels/traffic-labels.ts'
 import type { ApiTrafficStatus } from '#model/responses/traffic.ts'
-import { serviceById, type ServiceView } from '#model/service.ts'
-import { tasksOfService } from '#model/task.ts'
-import {
-  canaryOnTrial,
-  storeTrafficState,
-  trafficKind,
-  trafficStateOf,
-  type CanaryState,
-  type TrafficState,
-} from '#model/traffic/state.ts'
+import { servicesOf, type ServiceView } from '#model/service.ts'
+import { runningAtMs, tasksOfService, type TaskView } from '#model/task.ts'
 import { endStep, failCanary, stepOf } from '#model/traffic/canary.ts'
 import {
   canaryIdOf,
   emptyVersionCount,
+  noLoad,
   toVersionFigures,
   versionSeriesId,
   type TrafficReport,
   type VersionCount,
 } from '#model/traffic/figures.ts'
+import {
+  canaryOnTrial,
+  replicasOf,
+  storeTrafficState,
+  trafficKind,
+  trafficStateOf,
+  withDecision,
+  withdrawnTaskOf,
+  type CanaryState,
+  type TrafficState,
+} from '#model/traffic/state.ts'
+import { isUpdating } from '../orchestrator/update-progress.ts'
+import { Autoscaler } from './autoscaler.ts'
 import { CanaryJudge, type VersionPair } from './canary-judge.ts'
-import { ClusterFigures, type FigureRound } from './cluster-figures.ts'
+import { ClusterFigures, type ControlRound, type FigureRound } from './cluster-figures.ts'
+import { Rebalancer } from './rebalancer.ts'
+import { Sleeper } from './sleeper.ts'
 
 /** The time between two rounds. */
 export const controlPeriodMs = 2000
 
+/** A task uses more CPU than its load explains while it starts. */
+const cpuWarmUpMs = 30_000
+
 /** Everything that a round depends on. */
-export interface ControlInput {
-  readonly view: ClusterView
-  /** Of the nodes that responded. */
-  readonly reports: ReadonlyMap<NodeId, TrafficReport>
-  /** The leader's wall clock. */
-  readonly nowMs: number
-  readonly monotonicMs: number
+export interface ControlInput extends Omit<ControlRound, 'figures' | 'elapsedMs'> {
+  /** Of the nodes that responded. Null if `figuresNeeded` was `none`. */
+  readonly reports: ReadonlyMap<NodeId, TrafficReport> | null
 }
-
-interface Round extends ControlInput {
-  readonly figures: FigureRound
-  readonly elapsedMs: number
-}
-
-/** Returns the services whose figures a round needs. Without any, the nodes are not queried. */
-export const measuredServices = (catalog: CatalogReader): ServiceView[] =>
-  catalog.list(trafficKind).flatMap(({ id }) => {
-    const service = serviceById(catalog, id)
-    return service && canaryOnTrial(trafficStateOf(catalog, id), service) ? service : []
-  })
 
 /** Makes the decisions of one Raft term. It reads no clock and does no I/O. */
 export class TrafficController {
   #clusterFigures = new ClusterFigures()
-  #figures: FigureRound | null = null
-  #lastRoundMs: number | null = null
-  /** By canary id. */
-  #judges = new Map<string, CanaryJudge>()
+  #last: { readonly figures: FigureRound; readonly monotonicMs: number } | null = null
+  readonly #sleeper = new Sleeper()
+  #rebalancer = new Rebalancer()
+  /** By service id. */
+  readonly #judges = new Map<string, { readonly version: number; readonly judge: CanaryJudge }>()
+  readonly #autoscalers = new Map<string, Autoscaler>()
+
+  /** Returns what the next round must ask of the nodes. */
+  figuresNeeded(catalog: CatalogReader): 'none' | 'recent' | 'fresh' {
+    if (!controlledServices(catalog).some((service) => isMeasured(catalog, service))) return 'none'
+    return this.#sleeper.needsFreshFigures ? 'fresh' : 'recent'
+  }
 
   /** Returns changes that are independent of each other. They need not be committed. */
-  decide(input: ControlInput): Change[] {
+  decide({ reports, ...input }: ControlInput): Change[] {
     const { view, monotonicMs } = input
     const { catalog } = view
-    const services = measuredServices(catalog)
-    const removals = catalog
-      .list(trafficKind)
-      .filter(({ id }) => catalog.get('service', id) === undefined)
-      .map(({ kind, id }): Change => ({ kind: 'delete', ref: { kind, id }, ifVersion: null }))
+    const services = controlledServices(catalog)
+    const removals = this.#forgetRemoved(catalog)
+    if (reports === null) {
+      this.#clusterFigures = new ClusterFigures()
+      this.#last = null
+    }
     if (services.length === 0) {
-      this.#forget()
+      this.#rebalancer = new Rebalancer()
       return removals
     }
-    const figures = this.#clusterFigures.read(view, input.reports)
-    const round = { ...input, figures, elapsedMs: monotonicMs - (this.#lastRoundMs ?? monotonicMs) }
-    this.#figures = figures
-    this.#lastRoundMs = monotonicMs
-    const judges = this.#judges
-    this.#judges = new Map()
+    const figures = this.#clusterFigures.read(view, reports ?? new Map())
+    const elapsedMs = monotonicMs - (this.#last?.monotonicMs ?? monotonicMs)
+    const round = { ...input, figures, elapsedMs }
+    if (reports !== null) this.#last = { figures, monotonicMs }
+    this.#sleeper.observe(round, services)
+    this.#rebalancer.observe(round, services)
     const changes = services.flatMap((service) => {
       const before = trafficStateOf(catalog, service.id)
-      const after = this.#judgeCanary(round, service, before, judges)
-      return after === before ? [] : storeTrafficState(catalog, service.id, after)
+      let state = this.#judgeCanary(round, service, before)
+      state = this.#sleeper.decide(round, service, state)
+      state = this.#scale(round, service, state)
+      state = this.#rebalancer.decide(round, service, state)
+      return state === before ? [] : storeTrafficState(catalog, service.id, state)
     })
     return [...changes, ...removals]
   }
@@ -90,57 +98,120 @@ export class TrafficController {
     catalog: CatalogReader,
     service: ServiceView,
   ): Pick<ApiTrafficStatus, 'Versions' | 'Missing'> {
+    if (this.#last === null || !isMeasured(catalog, service)) return { Missing: [] }
+    const { missing: Missing, versionTotals } = this.#last.figures
     const canary = canaryOnTrial(trafficStateOf(catalog, service.id), service)
-    if (this.#figures === null || canary === null) return { Missing: [] }
-    const totals = pairOf(this.#figures.versionTotals, service, canary)
-    return {
-      Versions: {
-        Stable: toVersionFigures(totals.stable),
-        Canary: toVersionFigures(totals.canary),
-      },
-      Missing: this.#figures.missing,
+    if (canary === null) return { Missing }
+    const totals = pairOf(versionTotals, service, canary)
+    const [Stable, Canary] = [toVersionFigures(totals.stable), toVersionFigures(totals.canary)]
+    return { Versions: { Stable, Canary }, Missing }
+  }
+
+  /** Returns the deletions of the states whose service is gone. */
+  #forgetRemoved(catalog: CatalogReader): Change[] {
+    const isGone = (id: string): boolean => catalog.get('service', id) === undefined
+    for (const byService of [this.#judges, this.#autoscalers]) {
+      for (const id of byService.keys()) if (isGone(id)) byService.delete(id)
     }
+    return catalog
+      .list(trafficKind)
+      .filter(({ id }) => isGone(id))
+      .map(({ kind, id }) => ({ kind: 'delete', ref: { kind, id }, ifVersion: null }))
   }
 
-  #forget(): void {
-    if (this.#figures === null) return
-    this.#clusterFigures = new ClusterFigures()
-    this.#figures = null
-    this.#lastRoundMs = null
-    this.#judges.clear()
-  }
-
-  #judgeCanary(
-    { view, figures, elapsedMs, nowMs }: Round,
-    service: ServiceView,
-    state: TrafficState,
-    judges: ReadonlyMap<string, CanaryJudge>,
-  ): TrafficState {
+  #judgeCanary(round: ControlRound, service: ServiceView, state: TrafficState): TrafficState {
+    const { figures, elapsedMs, nowMs } = round
     const canary = canaryOnTrial(state, service)
     const settings = service.mesh.traffic.canary
+    if (canary === null || this.#judges.get(service.id)?.version !== canary.Version)
+      this.#judges.delete(service.id)
     if (canary === null || settings === null || canary.Failure !== undefined) return state
-    const id = canaryIdOf(service.id, canary.Version)
-    const judge = judges.get(id) ?? new CanaryJudge()
-    this.#judges.set(id, judge)
+    const { judge } = this.#judges.getOrInsertComputed(service.id, () => ({
+      version: canary.Version,
+      judge: new CanaryJudge(),
+    }))
     const [step, startedAtMs] = [stepOf(canary, service), parseRfc3339(canary.StartedAt ?? '')]
     const result = judge.judge({
       elapsedMs,
       counts: pairOf(figures.versions, service, canary),
       baseline: pairOf(figures.versionTotals, service, canary).stable,
-      isComplete: figures.missing.length === 0,
+      isComplete: figures.isComplete,
       checks: settings.checks,
       percent: canary.Percent,
       step:
         step && startedAtMs ? { ...step, index: canary.Step, ageMs: nowMs - startedAtMs } : null,
-      tasks: tasksOfService(view.catalog, service.id)
-        .filter((task) => task.body.Canary === canary.Version)
-        .flatMap((task) => (task.isRunnable && task.state === 'running' ? task.id : [])),
+      tasks: tasksOfService(round.view.catalog, service.id).flatMap((task) =>
+        isRunning(task) && task.body.Canary === canary.Version ? task.id : [],
+      ),
     })
     if (result === null) return state
     return result.kind === 'fail'
       ? failCanary(state, canary, result.reason, nowMs)
       : endStep(state, canary, service, { reason: result.reason, nowMs })
   }
+
+  #scale(round: ControlRound, service: ServiceView, state: TrafficState): TrafficState {
+    const { figures, elapsedMs, nowMs } = round
+    const { id, mesh, body, template } = service
+    const { scale } = mesh.traffic
+    const replicas = replicasOf(state, service)
+    if (scale === null || replicas === 0) {
+      this.#autoscalers.delete(id)
+      const isOff = scale === null || body.Spec.Mode?.Replicated?.Replicas === 0
+      return isOff && state.Replicas !== undefined ? { ...state, Replicas: undefined } : state
+    }
+    const tasks = tasksOfService(round.view.catalog, id).filter(({ isRunnable }) => isRunnable)
+    const running = tasks.filter(isRunning)
+    const connections = running.map(
+      (task) => figures.tasks.get(task.id)?.overlayConnections ?? null,
+    )
+    const { cpu } = scale.targets
+    const cores = scale.isCpuRelative ? template.limits.nanoCpus / 1e9 || 1 : 1
+    const knowsConnections = scale.targets.connections === undefined || !connections.includes(null)
+    const autoscaler = this.#autoscalers.getOrInsertComputed(id, () => new Autoscaler())
+    const result = autoscaler.scale({
+      ...scale,
+      elapsedMs,
+      load: figures.loads.get(id) ?? noLoad(id),
+      overlayConnections: connections.reduce<number>((sum, open) => sum + (open ?? 0), 0),
+      cpus: isUpdating(service) ? null : cpusOf(round, running),
+      replicas,
+      targets: { ...scale.targets, ...(cpu !== undefined && { cpu: cpu * cores }) },
+      mayShrink: figures.isComplete && knowsConnections && !isUpdating(service),
+      mayGrow: tasks.every(({ node }) => node !== null),
+    })
+    if (result === null) return state
+    const kind = result.replicas > replicas ? 'scale-up' : 'scale-down'
+    const text = `${replicas} → ${result.replicas}: ${result.reason}`
+    return withDecision({ ...state, Replicas: result.replicas }, kind, text, nowMs)
+  }
+}
+
+/** Returns the services that have a label or a state, or all if the cluster rebalances. */
+function controlledServices(catalog: CatalogReader): ServiceView[] {
+  const services = servicesOf(catalog)
+  if (clusterOf(catalog)?.rebalances === true) return services
+  return services.filter(
+    ({ id, mesh }) => hasTrafficLabel(mesh.traffic) || catalog.get(trafficKind, id) !== undefined,
+  )
+}
+
+function isMeasured(catalog: CatalogReader, service: ServiceView): boolean {
+  const state = trafficStateOf(catalog, service.id)
+  const { sleep, scale } = service.mesh.traffic
+  if ((sleep ?? scale) !== null && replicasOf(state, service) > 0) return true
+  return canaryOnTrial(state, service) !== null || withdrawnTaskOf(state) !== undefined
+}
+
+const isRunning = ({ isRunnable, state }: TaskView): boolean => isRunnable && state === 'running'
+
+/** Tasks that are still starting, or were not measured, count with the mean of the others. */
+function cpusOf({ figures, nowMs }: ControlRound, running: readonly TaskView[]): number | null {
+  const known = running
+    .filter((task) => nowMs - (runningAtMs(task) ?? nowMs) >= cpuWarmUpMs)
+    .flatMap(({ id }) => figures.tasks.get(id)?.cpus ?? [])
+  if (known.length === 0) return null
+  return (known.reduce((sum, cpus) => sum + cpus, 0) / known.length) * running.length
 }
 
 function pairOf(

@@ -17,14 +17,21 @@ export async function createDemoSites(client: MeshClient): Promise<void> {
     ([Name, Port]) => ({ Name, Protocol: 'tcp', Port }) as const,
   )
   await client.updateEdge({ Enabled: true, EntryPoints })
-  for (const [at, Name] of names.entries()) {
-    if ((await client.services({ name: [Name] })).length > 0) continue
-    await client.createService({
-      Name,
-      Labels: { 'mesh.route': `${demoHosts[at]}:80` },
-      TaskTemplate: { ContainerSpec: { Image: 'meshd/whoami' } },
-    })
-  }
+  for (const name of names) await createSite(client, name)
+}
+
+/** Creates a service at `NAME.localhost`, unless it exists. */
+export async function createSite(
+  client: MeshClient,
+  Name: string,
+  labels: Readonly<Record<string, string>> = {},
+): Promise<void> {
+  if ((await client.services({ name: [Name] })).length > 0) return
+  await client.createService({
+    Name,
+    Labels: { 'mesh.route': `${Name}.localhost:80`, ...labels },
+    TaskTemplate: { ContainerSpec: { Image: 'meshd/whoami' } },
+  })
 }
 
 /** Whether the site responds with 200 at `address`. Its certificate is self-signed. */

@@ -9,6 +9,7 @@ import { MeshClient } from '#clients/api-client/mesh-client.ts'
 import { startDashboard } from '#clients/dashboard/server/dashboard-server.ts'
 import { waitForSignal } from '#platform/runtime/shutdown.ts'
 import { meshctlCommand } from '#platform/runtime/paths.ts'
+import { createControlledSites, showDecisions } from './demo-decisions.ts'
 import { fetchTaskName, createDemo, demoPort } from './demo-service.ts'
 import { createDemoSites, demoEdgePorts, demoHosts, isSiteUp } from './demo-sites.ts'
 import { sendDemoTraffic } from './demo-traffic.ts'
@@ -46,6 +47,7 @@ export async function runDev(flags: DevFlags): Promise<void> {
   if (isStarted) {
     const suggestions = formatSuggestions(nodes, await serveDashboard(nodes, scope))
     print(`${suggestions}\nPress Ctrl-C to stop the nodes and delete their data.`)
+    startDecisionsDemo(nodes, scope)
   }
   await signal
   print('\nstopping ...')
@@ -71,6 +73,16 @@ async function serveDashboard(
     return traffic
   })
   return dashboard.address()
+}
+
+function startDecisionsDemo(nodes: readonly DevNode[], scope: AsyncDisposableStack): void {
+  const [first] = nodes as [DevNode]
+  const stopping = new AbortController()
+  const shown = showDecisions(scope.use(clientOf(...nodes)), first.address, print, stopping.signal)
+  scope.defer(() => {
+    stopping.abort()
+    return shown
+  })
 }
 
 /** The TCP ports that `count` nodes bind. Checking them finds another cluster on this machine. */
@@ -114,6 +126,7 @@ async function startCluster(
   await retryWhile(isTransient, maxCreateAttempts, async () => {
     await createDemo(client, count)
     await createDemoSites(client)
+    await createControlledSites(client)
   })
   print('starting the demo services ...')
   await Promise.all(nodes.map((node) => waitForAllTasks(node, count)))
@@ -180,6 +193,8 @@ function formatSuggestions(nodes: readonly DevNode[], dashboardAddress: string):
     '',
     'Two sites share one port of the edge, with a self-signed certificate:',
     ...demoHosts.map((host) => `  https://${host}:${demoEdgePorts.websecure}`),
+    '',
+    'Within a minute, a bad canary of "release" is rolled back, and "sleepy" sleeps and wakes.',
     '',
     'The dashboard shows the cluster, with a few requests a second that this command sends:',
     `  ${dashboardAddress}`,

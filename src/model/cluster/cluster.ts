@@ -4,6 +4,7 @@ import { nameClaim, toJson, typedBody } from '../catalog-object.ts'
 import type { Cluster } from '../docker.ts'
 import { parseByteSize } from '../formats/units.ts'
 import { allowPrivilegedLabel } from '../labels/container-options.ts'
+import { rebalanceLabel } from '../labels/traffic-labels.ts'
 import { withSameSpec } from './spec-version.ts'
 
 /** The view of the cluster object. */
@@ -20,6 +21,8 @@ export interface ClusterSettings {
   readonly isAutolocked: boolean
   /** Whether services may use devices, GPUs and privileged mode. Always false on a worker. */
   readonly allowsPrivileged: boolean
+  /** The default of the label `mesh.rebalance`. */
+  readonly rebalances: boolean
   /** Whether volumes get a home. If not, tasks are placed as in Swarm. Always true on a worker. */
   readonly keepsVolumes: boolean
   /** A drain moves volumes that together use fewer bytes than this. */
@@ -61,6 +64,7 @@ function clusterSettings(object: StoredObject): ClusterSettings {
     heartbeatMs: Math.ceil((dispatcher?.HeartbeatPeriod ?? 0) / 1e6) || defaultHeartbeatMs,
     isAutolocked: typeof body.Secrets?.UnlockKey?.Key === 'string',
     allowsPrivileged: labels?.[allowPrivilegedLabel] === 'true',
+    rebalances: labels?.[rebalanceLabel] === 'true',
     keepsVolumes: labels?.[volumePlacementLabel] !== 'swarm',
     volumeMoveLimit: parseByteSize(labels?.[volumeMoveLimitLabel] ?? '') ?? defaultVolumeMoveLimit,
     caCertificatePem: body.CaCertificatePem,

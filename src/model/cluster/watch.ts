@@ -78,7 +78,7 @@ export interface ServiceSummary {
   /** `meshctl service stop` stopped it. */
   readonly IsStopped: boolean
   /** Present if `GET /services/{id}/traffic` has more to show. */
-  readonly Traffic?: { readonly CanaryPercent?: number }
+  readonly Traffic?: { readonly CanaryPercent?: number; readonly IsAsleep?: true }
   readonly CanRollBack: boolean
   readonly Ports: readonly PortSummary[]
   /** The ids of its overlay networks. */

@@ -101,6 +101,11 @@ function summarize(examination: Examination): Record<CheckName, Summary> {
   )
   const idle = networks.filter((name) => !probed.has(name))
   const idleText = idle.length > 0 ? `; no container to probe from on ${listOf(idle)}` : ''
+  const { uneven } = examination.traffic
+  const unevenText =
+    uneven.length > 0
+      ? `; the tasks of ${listOf(uneven)} are spread unevenly: run \`meshctl service rebalance\``
+      : ''
   return {
     nodes: [true, scope],
     engine: unless(engines.length === 0, noEngine, `Docker ${engineVersions}`.trim()),
@@ -112,7 +117,7 @@ function summarize(examination: Examination): Record<CheckName, Summary> {
     traffic: unless(
       hasQuorum === null,
       'needs a manager',
-      `${countOf(examination.traffic.services, 'service')} under traffic control`,
+      `${countOf(examination.traffic.services, 'service')} under traffic control${unevenText}`,
     ),
     volumes: unless(
       hasQuorum === null,

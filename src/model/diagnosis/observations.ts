@@ -261,7 +261,12 @@ export interface Examination {
   /** The jobs that are not stopped. */
   readonly jobs: readonly { readonly name: string; readonly problems: JobProblems }[]
   /** How many services have labels that act on their traffic, and what needs attention. */
-  readonly traffic: { readonly services: number; readonly findings: readonly Finding[] }
+  readonly traffic: {
+    readonly services: number
+    readonly findings: readonly Finding[]
+    /** The names of services whose tasks could be spread better. That is no fault. */
+    readonly uneven: readonly string[]
+  }
 }
 
 /** A node that responded. */

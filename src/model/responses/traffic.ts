@@ -6,6 +6,11 @@ import type { VersionFigures } from '../traffic/figures.ts'
 export interface ApiTraffic {
   /** Only while a canary is on trial. */
   readonly Canary?: ApiCanary
+  /** With `mesh.scale` or `mesh.sleep`: the stored count. The spec shows the current one. */
+  readonly SpecReplicas?: number
+  readonly IsAsleep?: true
+  /** `POST /services/{id}/rebalance` was called, and tasks are still being moved. */
+  readonly IsRebalancing?: true
   /** The latest ones, oldest first. */
   readonly Decisions: readonly TrafficDecision[]
 }

@@ -1,6 +1,15 @@
 // Finds a label that cannot work on its service. The API rejects such a spec.
 import { declaresRoutes } from '../cluster/edge.ts'
-import { canaryCheckLabel, canaryLabel, trafficLabels } from '../labels/traffic-labels.ts'
+import {
+  canaryCheckLabel,
+  canaryLabel,
+  rebalanceLabel,
+  scaleLabel,
+  scaleTargetLabel,
+  sleepIgnoreLabel,
+  sleepLabel,
+  trafficLabels,
+} from '../labels/traffic-labels.ts'
 import { modeView, type ServiceView } from '../service.ts'
 import { classifyMounts, writesData, type ClassifiedMount } from '../volumes/mounts.ts'
 
@@ -28,8 +37,41 @@ export function findLabelConflict(service: ServiceView): LabelConflict | null {
   return null
 }
 
-/** Returns warnings about labels that work, but perhaps not as intended. */
-export function trafficWarnings(service: ServiceView): string[] {
+/** Returns warnings about labels that work, but perhaps not as intended. An update repeats few of them. */
+export function trafficWarnings(service: ServiceView, before: ServiceView | undefined): string[] {
+  const { sleep, rebalances } = service.mesh.traffic
+  const known = before === undefined ? [] : canaryWarnings(before)
+  return [
+    canaryWarnings(service).filter((text) => !known.includes(text)),
+    sleep !== null && !before?.mesh.traffic.sleep
+      ? 'while the service sleeps, its timers and queue workers do not run'
+      : [],
+    rebalances === true && hasStickySessions(service)
+      ? `${rebalanceLabel} moves no task with sticky sessions; \`meshctl service rebalance\` does`
+      : [],
+  ].flat()
+}
+
+/** Whether a client is meant to keep its task, by a cookie or by its address. */
+export const hasStickySessions = ({ labels, mesh }: ServiceView): boolean =>
+  Object.entries(labels).some(
+    ([label, value]) => /^traefik\..*\.sticky\b/i.test(label) && value !== 'false',
+  ) || [...mesh.ingress.values()].some(({ balance }) => balance === 'source-hash')
+
+/** Returns why the tasks of a service cannot be moved start-first, or null. */
+export function findMoveObstacle(service: ServiceView): Omit<LabelConflict, 'label'> | null {
+  const { Spec } = service.body
+  const mount = classifyMounts(Spec).find((one) => writesData(one) || one.class === 'bind')
+  if (mount !== undefined) {
+    const why = `its tasks have ${mount.source} of their node mounted`
+    return { why, hint: 'a volume moves with `meshctl volume move`' }
+  }
+  if (Spec.UpdateConfig?.Order === 'stop-first' && service.rollout.order === 'stop-first')
+    return { why: 'its update order is stop-first', hint: 'set the order start-first' }
+  return needsReplicas(service) ?? needsIngress(service)
+}
+
+function canaryWarnings(service: ServiceView): string[] {
   if (service.mesh.traffic.canary === null) return []
   const { UpdateConfig, EndpointSpec } = service.body.Spec
   return [
@@ -85,8 +127,41 @@ const needsNoWrittenVolume: Rule = (service) => {
   }
 }
 
+const needsWayIn: Rule = ({ body, ports, labels, template }) => {
+  if (body.Spec.EndpointSpec?.Mode === 'dnsrr')
+    return {
+      why: 'with dnsrr, it has no address while it sleeps',
+      hint: 'use the endpoint mode vip',
+    }
+  if (ports.length > 0 || template.overlayIds.length > 0 || declaresRoutes(labels)) return null
+  return {
+    why: 'no traffic could wake it',
+    hint: 'give it a route, a published port or an overlay network',
+  }
+}
+
+const needsNoLocalVolume: Rule = ({ body }) => {
+  const volume = classifyMounts(body.Spec).find(
+    (mount) => mount.class === 'kept' || (mount.class === 'replicated' && mount.isWritable),
+  )
+  if (volume === undefined) return null
+  return {
+    why: `its volume ${volume.source} holds data on one node, which further tasks would lack or share`,
+    hint: 'keep the data in another service, or name the mount in mesh.volume.cache if it may be lost',
+  }
+}
+
 const rules: Readonly<Record<string, readonly Rule[]>> = {
   [canaryLabel]: [needsReplicas, needsIngress, needsNoWrittenVolume],
+  [sleepLabel]: [needsReplicas, needsIngress, needsWayIn],
+  [sleepIgnoreLabel]: [needsRequests],
+  [scaleLabel]: [needsReplicas, needsNoLocalVolume],
+  [scaleTargetLabel('requests')]: [needsRequests],
+  [scaleTargetLabel('concurrency')]: [needsRequests],
+  [scaleTargetLabel('connections')]: [needsIngress],
+  [rebalanceLabel]: [
+    (service) => (service.mesh.traffic.rebalances ? findMoveObstacle(service) : null),
+  ],
   [canaryCheckLabel]: [
     (service) =>
       service.mesh.traffic.canary?.checks === 'errors,latency' ? needsRequests(service) : null,

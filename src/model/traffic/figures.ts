@@ -12,6 +12,44 @@ export interface VersionCount {
   readonly latencies: readonly number[]
 }
 
+/** The traffic that the ingress carries to a service with `mesh.sleep` or `mesh.scale`. */
+export interface ServiceLoad {
+  /** The id of the service. */
+  readonly id: string
+  /** HTTP requests that have begun, and those that have ended, with the sum of their durations. */
+  readonly requests: number
+  readonly finished: number
+  readonly busyMs: number
+  /** Gauge: requests that are held or in progress, and WebSockets. */
+  readonly inFlight: number
+  /** TCP connections and UDP flows that have begun. */
+  readonly opened: number
+  /** Gauge: those that are open now. */
+  readonly open: number
+}
+
+/** Returns a load without any traffic. */
+export const noLoad = (id: string): ServiceLoad => ({
+  id,
+  requests: 0,
+  finished: 0,
+  busyMs: 0,
+  inFlight: 0,
+  opened: 0,
+  open: 0,
+})
+
+/** What the node of a running task knows of it. A figure is null if it is unknown or not needed. */
+export interface TaskLoad {
+  readonly id: string
+  /** Open TCP connections from other containers on its overlay networks. */
+  readonly overlayConnections: number | null
+  /** Open connections from the ingress, also idle ones. */
+  readonly ingressConnections: number
+  /** 1 is one fully used CPU. */
+  readonly cpus: number | null
+}
+
 /** One node's totals since its daemon started: the response of `GET /mesh/traffic/self`. */
 export interface TrafficReport {
   /** Differs after a restart of the daemon, when the totals begin again. */
@@ -19,6 +57,13 @@ export interface TrafficReport {
   /** False if its ingress has not reported recently, or has too many series to name them all. */
   readonly isComplete: boolean
   readonly versions: readonly VersionCount[]
+  readonly loads: readonly ServiceLoad[]
+  readonly tasks: readonly TaskLoad[]
+  /**
+   * Only with `?fresh=1`: the time since the last new connection to a virtual IP of each service that
+   * had one within its `mesh.sleep`.
+   */
+  readonly virtualIps: readonly { readonly id: string; readonly idleMs: number }[]
 }
 
 /** Identifies one canary of a service. */

@@ -18,6 +18,10 @@ declare module '../catalog-object.ts' {
 /** Body of a catalog object of kind `traffic`. Times are RFC 3339. */
 export interface TrafficState {
   readonly Canary?: CanaryState | undefined
+  /** The count that `mesh.scale` has chosen. Absent until it first differs from that of the spec. */
+  readonly Replicas?: number | undefined
+  readonly Sleep?: SleepState | undefined
+  readonly Rebalance?: RebalanceState | undefined
   /** The latest ones, oldest first. Workers do not get them. */
   readonly Decisions?: readonly TrafficDecision[]
   /** How many decisions of each kind there have been. */
@@ -44,8 +48,56 @@ export interface CanaryState {
   readonly Previews?: readonly string[]
 }
 
+/** A service with `mesh.sleep` that sleeps, or has slept. */
+export interface SleepState {
+  readonly IsAsleep: boolean
+  /** When it fell asleep or woke. */
+  readonly At: string
+  /** The nodes of its last tasks, which have its image. */
+  readonly Nodes: readonly string[]
+  /** The ports on which they listened, as a port list. */
+  readonly Ports?: string
+}
+
+/** The moves of a service's tasks to emptier nodes. */
+export interface RebalanceState {
+  /** `meshctl service rebalance` waits for the moves. */
+  readonly IsRequested?: true
+  readonly Move?: TaskMove
+  /** No automatic move begins before this time. */
+  readonly NotBefore?: string
+}
+
+/** The start-first replacement of one task on another node. */
+export interface TaskMove {
+  /** Its successor has this as `Task.Move`. */
+  readonly Index: number
+  readonly Task: string
+  readonly To: string
+  /** Such as `web.3 from n1 (4 tasks) to n3 (0 tasks)`. */
+  readonly Text: string
+  /**
+   * - `starting`: the successor starts, and is watched.
+   * - `withdrawn`: the old task gets no new traffic, but still returns if a connection stays open.
+   * - `stopping`: the orchestrator stops the old task.
+   */
+  readonly Phase: 'starting' | 'withdrawn' | 'stopping'
+  /** When the phase began. */
+  readonly At: string
+}
+
 /** The values of the event attribute and of the metric label `decision`. */
-export type DecisionKind = 'canary-step' | 'canary-promoted' | 'canary-failed'
+export type DecisionKind =
+  | 'canary-step'
+  | 'canary-promoted'
+  | 'canary-failed'
+  | 'sleep'
+  | 'wake'
+  | 'scale-up'
+  | 'scale-down'
+  | 'move'
+  | 'move-failed'
+  | 'rebalanced'
 
 /** One decision, with the figures that led to it. */
 export interface TrafficDecision {
@@ -100,3 +152,26 @@ export function canaryOnTrial(state: TrafficState, service: ServiceView): Canary
     canary?.Version === service.updateVersion && service.updateStatus?.State === 'updating'
   return isCurrent && canary.IsPromoted !== true ? canary : null
 }
+
+/** Whether a service sleeps. An update wakes it, so that the new spec is tried at once. */
+export function isAsleep(
+  { Sleep }: TrafficState,
+  { mesh, mode, updateStatus }: ServiceView,
+): boolean {
+  if (Sleep?.IsAsleep !== true || mesh.traffic.sleep === null) return false
+  const isUpdating = ['updating', 'rollback_started'].includes(updateStatus?.State ?? '')
+  return mode.kind === 'replicated' && mode.replicas > 0 && !isUpdating
+}
+
+/** Returns the number of slots that a replicated service should have now, and 0 for another mode. */
+export function replicasOf(state: TrafficState, service: ServiceView): number {
+  const { mode, mesh } = service
+  if (mode.kind !== 'replicated' || mode.replicas === 0 || isAsleep(state, service)) return 0
+  const { scale } = mesh.traffic
+  if (scale === null) return mode.replicas
+  return Math.min(scale.max, Math.max(scale.min, state.Replicas ?? mode.replicas))
+}
+
+/** Returns the id of the task that gets no new traffic, because it is about to move. */
+export const withdrawnTaskOf = ({ Rebalance }: TrafficState): string | undefined =>
+  Rebalance?.Move?.Phase === 'starting' ? undefined : Rebalance?.Move?.Task

@@ -47,7 +47,8 @@ export function containerRequest(task: TaskView, context: NodeContext): Containe
     pidsLimit: pids,
     swapBytes,
     swappiness,
-    settings,
+    settings: task.body.Wake === undefined ? settings : withEarlyProbes(settings, task),
+    ...(task.body.Wake && { prefersLocalImage: true }),
     options: task.containerOptions,
     stopSignal: spec.stopSignal,
     logDriver: spec.logDriver,
@@ -65,6 +66,24 @@ export function containerRequest(task: TaskView, context: NodeContext): Containe
     },
   }
   return { kind: 'request', request }
+}
+
+const wakeProbeIntervalNs = 250e6
+
+/**
+ * A client waits for this task, but the first health check would come only after one interval. The
+ * start period ends with the first success. It is long, because it replaces that of the image.
+ */
+function withEarlyProbes(
+  settings: ContainerRequest['settings'],
+  { updateDeadlineMs }: TaskView,
+): ContainerRequest['settings'] {
+  const { StartPeriod, StartInterval } = settings.Healthcheck ?? {}
+  const early = {
+    StartPeriod: StartPeriod || updateDeadlineMs * 1e6,
+    StartInterval: StartInterval || wakeProbeIntervalNs,
+  }
+  return { ...settings, Healthcheck: { ...settings.Healthcheck, ...early } }
 }
 
 /** Finds a target port at which the ingress would dial its own listener. */

@@ -112,6 +112,8 @@ export interface ContainerRequest {
   /** `service.slot.taskid`, Swarm's naming. */
   readonly name: string
   readonly image: string
+  /** A tag that the engine already has is not pulled again. */
+  readonly prefersLocalImage?: boolean
   readonly command: readonly string[]
   readonly args: readonly string[]
   readonly env: readonly string[]

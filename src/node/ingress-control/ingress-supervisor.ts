@@ -90,6 +90,7 @@ export class IngressSupervisor {
   readonly #peerListeners: ((node: NodeId, isReachable: boolean) => void)[] = []
   readonly #statusListeners: (() => void)[] = []
   readonly #countsListeners: CountsListener[] = []
+  #onWake = (_serviceId: string): void => {}
   readonly #stopListeners: (() => void)[] = []
   readonly #statusReports = new TokenBucket(20, 1)
   readonly #peerStatus = new Map<NodeId, boolean>()
@@ -225,6 +226,11 @@ export class IngressSupervisor {
   /** Subscribes to the counters of every ingress process, including those that were replaced. */
   onCounts(listener: CountsListener): void {
     this.#countsListeners.push(listener)
+  }
+
+  /** Sets the listener for clients that wait for a sleeping service. The id may be any text. */
+  onWake(listener: (serviceId: string) => void): void {
+    this.#onWake = listener
   }
 
   /** Gives the ingress a key of its own for this identity. It never gets those of the node. */
@@ -493,6 +499,8 @@ export class IngressSupervisor {
         return this.#predecessors.retire(
           this.#options.handoverTimeoutMs ?? defaultHandoverTimeoutMs,
         )
+      case 'wake':
+        return this.#onWake(message.serviceId)
       case 'stopping':
         return this.#mayStopNode ? this.#onStopping() : this.#abandon(link)
       case 'warning':

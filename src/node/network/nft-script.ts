@@ -5,6 +5,8 @@ interface NftSet {
   readonly type: string
   /** Whether elements may be prefixes. They must not overlap. */
   readonly hasIntervals?: boolean
+  /** Rules add its elements, which expire. */
+  readonly isDynamic?: boolean
   readonly elements: readonly string[]
 }
 
@@ -52,10 +54,10 @@ export function nftScript(current: Ruleset, next: Ruleset): string {
 function changeTable(table: string, current: NftTable, next: NftTable): string[] {
   const declarations: string[] = []
   const contents: string[] = []
-  for (const [name, { type, hasIntervals, elements }] of Object.entries(next.sets)) {
+  for (const [name, { type, hasIntervals, isDynamic, elements }] of Object.entries(next.sets)) {
     const before = current.sets[name]?.elements
     const kind = type.includes(':') ? 'map' : 'set'
-    const flags = hasIntervals === true ? ' flags interval;' : ''
+    const flags = hasIntervals ? ' flags interval;' : isDynamic ? ' flags dynamic,timeout;' : ''
     if (!before) declarations.push(`add ${kind} ${table} ${name} { type ${type};${flags} }`)
     const [old, wanted] = [new Set(before), new Set(elements)]
     const removed = [...old.difference(wanted)].map((element) => element.replace(/ : .*/, ''))

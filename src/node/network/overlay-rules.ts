@@ -13,6 +13,13 @@ import type { NetworkEndpoint, NetworkService, OverlayNetwork } from '#wire/tabl
 import type { BridgeMember } from '../containers/engine-networks.ts'
 import type { NftChain, NftTable, Ruleset } from './nft-script.ts'
 import { overlayMark } from './route-plan.ts'
+import {
+  divertRule,
+  recordUseRule,
+  untrackedChain,
+  usedVipsSet,
+  type WaitingVip,
+} from './sleeping-vips.ts'
 
 export interface OverlayRulesInput {
   readonly self: NodeId
@@ -26,7 +33,10 @@ export interface OverlayRulesInput {
 }
 
 /** A virtual IP with the endpoints of its service that are not down. */
-export interface VirtualIp extends Pick<NetworkService, 'canary'> {
+export interface VirtualIp extends Pick<
+  NetworkService,
+  'canary' | 'withdrawnTask' | 'sleepsAfterMs'
+> {
   readonly network: OverlayNetwork
   readonly address: string
   readonly backends: readonly NetworkEndpoint[]
@@ -48,16 +58,19 @@ export function virtualIpsOf(networks: readonly OverlayNetwork[]): VirtualIp[] {
   return networks.flatMap((network) => {
     const live = network.endpoints.filter(({ state }) => state !== 'down')
     const byService = Map.groupBy(live, ({ serviceId }) => serviceId)
-    return network.services.flatMap(({ id, vip, prefersLocal, canary }) =>
-      vip === undefined
-        ? []
-        : {
-            network,
-            address: vip,
-            backends: byService.get(id) ?? [],
-            ...(prefersLocal && { prefersLocal }),
-            ...(canary && { canary }),
-          },
+    return network.services.flatMap(
+      ({ id, vip, prefersLocal, canary, withdrawnTask, sleepsAfterMs }) =>
+        vip === undefined
+          ? []
+          : {
+              network,
+              address: vip,
+              backends: byService.get(id) ?? [],
+              ...(prefersLocal && { prefersLocal }),
+              ...(canary && { canary }),
+              ...(withdrawnTask && { withdrawnTask }),
+              ...(sleepsAfterMs && { sleepsAfterMs }),
+            },
     )
   })
 }
@@ -70,9 +83,12 @@ export function overlayRules(input: OverlayRulesInput): Ruleset {
     .flatMap(({ backends }) => backends)
     .filter(({ node }) => node === input.self)
     .map(({ address }) => address)
+  const waiting = vips
+    .filter((vip) => vip.sleepsAfterMs !== undefined && balancerRules(vip, input.self).length === 0)
+    .map(({ address, network }) => ({ address, subnet: network.subnet }))
   return {
-    'ip mesh': ipTable(input, vips, localBackends),
-    'bridge mesh': bridgeTable(input, localBackends),
+    'ip mesh': ipTable(input, vips, localBackends, waiting),
+    'bridge mesh': bridgeTable(input, localBackends, waiting),
   }
 }
 
@@ -95,6 +111,7 @@ function ipTable(
   { self, networks, members, replyOnly, nameServers }: OverlayRulesInput,
   vips: readonly VirtualIp[],
   localBackends: readonly string[],
+  waiting: readonly WaitingVip[],
 ): NftTable {
   const balancers: Record<string, NftChain> = {}
   const jumps: string[] = []
@@ -102,7 +119,8 @@ function ipTable(
     const rules = balancerRules(vip, self)
     if (rules.length === 0) continue
     const chain = `vip_${vip.address.replaceAll('.', '_')}`
-    balancers[chain] = { rules }
+    const { sleepsAfterMs } = vip
+    balancers[chain] = { rules: sleepsAfterMs ? [recordUseRule(sleepsAfterMs), ...rules] : rules }
     jumps.push(`${bridgeOf(vip.network)} . ${vip.address} : goto ${chain}`)
   }
   const ranges = networks.flatMap(({ ranges }) => ranges.filter(({ node }) => node === self))
@@ -127,6 +145,7 @@ function ipTable(
       published: { type: 'ipv4_addr . inet_proto . inet_service', elements: published },
       ranges: prefixSet(ranges.map(({ range }) => range)),
       subnets: prefixSet(networks.map(({ subnet }) => subnet)),
+      ...(vips.some(({ sleepsAfterMs }) => sleepsAfterMs) && usedVipsSet),
     },
     chains: {
       ...natChains,
@@ -135,12 +154,15 @@ function ipTable(
       dns_clients: dnsClients(networks),
       icmp_errors: icmpErrors(networks),
       ...balancers,
+      ...(waiting.length > 0 && untrackedChain(waiting)),
     },
   }
 }
 
 /** Picks the version first, and then one of its tasks. Empty if no task may take a connection. */
-function balancerRules({ backends, prefersLocal, canary }: VirtualIp, self: NodeId): string[] {
+function balancerRules(vip: VirtualIp, self: NodeId): string[] {
+  const { prefersLocal, canary, withdrawnTask } = vip
+  const backends = vip.backends.filter(({ id }) => id !== withdrawnTask)
   const ruleFor = (isCanary: boolean): string[] => {
     const ready = backends.filter(
       ({ id, state }) => state === 'ready' && (canary?.tasks.includes(id) ?? false) === isCanary,
@@ -319,6 +341,7 @@ const containerMac = (operator: '==' | '!='): string =>
 function bridgeTable(
   { networks, members }: OverlayRulesInput,
   localBackends: readonly string[],
+  waiting: readonly WaitingVip[],
 ): NftTable {
   const jumps = networks.map((each) => `"${tapDevice(each.id)}" : goto ${guardOf(each)}`)
   const toHost = `ether daddr set ${bridgeMac} meta pkttype set host`
@@ -337,6 +360,7 @@ function bridgeTable(
           `${containerMac('==')} ether daddr set iifname . ether daddr map @next_hops accept`,
           'iifname vmap @taps',
           `iifname ${anyTap} drop`,
+          ...waiting.map(divertRule),
           // A backend's reply to a client on the same bridge must pass conntrack, which restores
           // the VIP. The bridge alone would deliver it directly.
           `ip saddr @backends ip daddr @subnets meta pkttype other ether daddr != ${remoteMac} ${containerMac('!=')} ${toHost}`,

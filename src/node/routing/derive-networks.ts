@@ -23,7 +23,7 @@ import {
 } from '#model/observed.ts'
 import { serviceById, type ServiceView } from '#model/service.ts'
 import { hasEnded, taskById, tasksByNode, tasksOfNode, type TaskView } from '#model/task.ts'
-import { isCanaryTask, trafficStateOf } from '#model/traffic/state.ts'
+import { isCanaryTask, trafficStateOf, withdrawnTaskOf } from '#model/traffic/state.ts'
 import { ChangeTracker, healthIn, type InputChanges, type RouteInput } from './change-tracker.ts'
 import type {
   EndpointState,
@@ -32,6 +32,7 @@ import type {
   NetworkTable,
   OverlayNetwork,
 } from '#wire/tables/network-table.ts'
+import { maySleep } from './serving-tasks.ts'
 import { compareText } from '#wire/tables/sorted-list.ts'
 
 /** A task that has a node, with its address on one network. */
@@ -298,12 +299,14 @@ function deriveServices(
   { services, tasks }: Members,
   networkId: string,
 ): NetworkService[] {
-  return services.flatMap(({ id, name, body, mesh }) => {
+  return services.flatMap((service) => {
+    const { id, name, body, mesh } = service
     // A worker's projection may lack the task template.
     const config = body.Spec.TaskTemplate?.Networks?.find(({ Target }) => Target === networkId)
     const vip = addressOn(body.Endpoint.VirtualIPs, networkId)
     if (config === undefined && vip === undefined) return []
-    const { Canary } = trafficStateOf(catalog, id)
+    const state = trafficStateOf(catalog, id)
+    const [{ Canary }, withdrawnTask, { sleep }] = [state, withdrawnTaskOf(state), mesh.traffic]
     const isTried = (task: TaskView): boolean => task.serviceId === id && isCanaryTask(task, Canary)
     return {
       id,
@@ -312,6 +315,8 @@ function deriveServices(
       ...(vip !== undefined && { vip }),
       ...(mesh.listsUnhealthyTasks && { listsUnhealthyTasks: true }),
       ...(mesh.prefersLocal && { prefersLocal: true }),
+      ...(withdrawnTask !== undefined && { withdrawnTask }),
+      ...(sleep && maySleep(service) && { sleepsAfterMs: sleep.idleMs }),
       ...(Canary && {
         canary: { percent: Canary.Percent, tasks: tasks.filter(isTried).map((task) => task.id) },
       }),

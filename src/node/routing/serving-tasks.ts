@@ -10,9 +10,9 @@ import {
   type TaskRecord,
 } from '#model/observed.ts'
 import { portsOfRecord, portsOfTask, type TaskPorts } from '#model/task-ports.ts'
-import { serviceById } from '#model/service.ts'
+import { serviceById, type ServiceView } from '#model/service.ts'
 import { taskById, tasksOfService } from '#model/task.ts'
-import { isCanaryTask, trafficStateOf } from '#model/traffic/state.ts'
+import { isAsleep, isCanaryTask, trafficStateOf, withdrawnTaskOf } from '#model/traffic/state.ts'
 import { canaryIdOf } from '#model/traffic/figures.ts'
 import { isDown, type NodeHealth } from './node-health.ts'
 import type { Endpoint, UpstreamControl } from '#wire/tables/route-table.ts'
@@ -63,14 +63,15 @@ export function servingTasksOf(
   const serving: ServingTask[] = []
   const edgeNetwork = edgeNetworkOf(catalog, serviceId)
   const prefersLocal = serviceById(catalog, serviceId)?.mesh.prefersLocal === true
-  const { Canary } = trafficStateOf(catalog, serviceId)
+  const state = trafficStateOf(catalog, serviceId)
+  const withdrawn = withdrawnTaskOf(state)
   // A record may be stale. The catalog decides the task's service, node and generation, and
   // whether it should still run.
   for (const task of tasksOfService(catalog, serviceId)) {
     const { id, node, generation, slot } = task
     const record = taskRecordOf(observed, task)
     if (node === null || !task.isRunnable || record?.generation !== generation) continue
-    if (!record.serving || record.draining || !hasTargets(record)) continue
+    if (!record.serving || record.draining || !hasTargets(record) || id === withdrawn) continue
     const health = nodeHealth(node)
     if (isDown(health) || record.isUnconfirmed === true) continue
     const preferred = health === 'healthy'
@@ -81,7 +82,7 @@ export function servingTasksOf(
         generation,
         preferred,
         ...(slot > 0 && { slot }),
-        ...(isCanaryTask(task, Canary) && { isCanary: true }),
+        ...(isCanaryTask(task, state.Canary) && { isCanary: true }),
       },
       ports: portsOfTask(task.body),
       record,
@@ -98,13 +99,36 @@ export function controlOf(
   catalog: CatalogReader,
   serviceId: string,
 ): { readonly control?: UpstreamControl } {
-  const { Canary } = trafficStateOf(catalog, serviceId)
-  if (Canary === undefined) return {}
-  const { Version, Percent: percent, Previews: previews = [] } = Canary
-  return {
-    control: { serviceId, split: { id: canaryIdOf(serviceId, Version), percent, previews } },
+  const service = serviceById(catalog, serviceId)
+  const state = trafficStateOf(catalog, serviceId)
+  const { Canary } = state
+  const { sleep, scale } = service?.mesh.traffic ?? {}
+  if (service === undefined || !(Canary || sleep || scale)) return {}
+  const control: UpstreamControl = {
+    serviceId,
+    ...(Canary && {
+      split: {
+        id: canaryIdOf(serviceId, Canary.Version),
+        percent: Canary.Percent,
+        previews: Canary.Previews ?? [],
+      },
+    }),
+    ...((sleep || scale) && { isMeasured: true }),
+    ...(sleep &&
+      maySleep(service) && {
+        sleep: {
+          isAsleep: isAsleep(state, service),
+          timeoutMs: sleep.timeoutMs,
+          ignoredPaths: sleep.ignoredPaths,
+        },
+      }),
   }
+  return { control }
 }
+
+/** Whether clients wait for a service that has no task. One that was stopped does not wake. */
+export const maySleep = ({ mesh, mode }: ServiceView): boolean =>
+  mesh.traffic.sleep !== null && mode.kind === 'replicated' && mode.replicas > 0
 
 /** Whether a task's service has a task that takes traffic on another live node. */
 export function isServedElsewhere({ catalog, observed }: ClusterView, taskId: string): boolean {

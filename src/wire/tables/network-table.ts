@@ -91,6 +91,10 @@ export interface NetworkService {
   readonly prefersLocal?: boolean
   /** The virtual IP leads this share of its connections, from 0 to 100, to these tasks. */
   readonly canary?: { readonly percent: number; readonly tasks: readonly string[] }
+  /** The virtual IP leads no new connection to this task, which is about to move. */
+  readonly withdrawnTask?: string
+  /** `mesh.sleep`. The name resolves without tasks, and a connection to the virtual IP wakes it. */
+  readonly sleepsAfterMs?: number
 }
 
 /** Counts the containers of the table's own node that are on an overlay network. */

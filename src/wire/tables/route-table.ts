@@ -1,6 +1,7 @@
 import type { NodeId } from '#mesh/base/ids.ts'
 import type { EdgeRoutes, ServerHealthCheck } from '#model/edge/route-model.ts'
 import type { IngressOptions } from '#model/labels/ingress-options.ts'
+import type { SleepSettings } from '#model/labels/traffic-labels.ts'
 import type { ClientAddressMode } from '#model/observed.ts'
 
 /**
@@ -57,6 +58,14 @@ export interface EdgeUpstreamConfig {
 export interface UpstreamControl {
   readonly serviceId: string
   readonly split?: TrafficSplit
+  /** Its requests and connections are counted as the load of the service. */
+  readonly isMeasured?: boolean
+  readonly sleep?: UpstreamSleep
+}
+
+/** The upstream of a service with `mesh.sleep`. Without endpoints, it holds its clients. */
+export interface UpstreamSleep extends Pick<SleepSettings, 'timeoutMs' | 'ignoredPaths'> {
+  readonly isAsleep: boolean
 }
 
 /** Divides the traffic between the endpoints with `isCanary` and the others. */

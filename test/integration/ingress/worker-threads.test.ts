@@ -90,6 +90,7 @@ async function start(size: number, task = tasks.named('a')): Promise<void> {
       onListenerFailed: () => {},
       onPeerStatus: noop,
       onOpenConnections: noop,
+      onWake: () => {},
       onAccess: async () => {},
       onWarning: noop,
       onFinished: noop,

@@ -1,18 +1,20 @@
 // Decides what a deployment changes, from a stack and the state of the cluster.
 import type { IpamConfig, ServiceSpec } from '#model/docker.ts'
 import type { DataKind } from '#model/secrets/data-object.ts'
-import { modeView } from '#model/service.ts'
+import { modeView, withReplicas } from '#model/service.ts'
 import type { Diagnostics } from '../syntax/diagnostics.ts'
 import { namespaceLabel } from '#model/service.ts'
 import { predefinedNetworks } from './service-spec.ts'
 import { specChanges, type SpecChange } from './spec-changes.ts'
 import type { Stack, StackNetwork, StackService } from './stack.ts'
+import { scaleLabel } from '#model/labels/traffic-labels.ts'
 
 /** A service of the cluster, as the API lists it. */
 export interface DeployedService {
   readonly ID: string
   readonly Spec: ServiceSpec
   readonly JobStatus?: { readonly State?: string; readonly IsOutdated?: true }
+  readonly Traffic?: { readonly SpecReplicas?: number }
 }
 
 /** A network of the cluster or of the node's engine, as the API lists it. */
@@ -228,13 +230,22 @@ function planService(
       `the mode of ${Name} cannot change from ${modeOf(current.Spec)} to ${modeOf(spec)}; ${remedy}`,
     )
   const changes = specChanges(
-    withNetworkNames(current.Spec, state.networks),
+    withNetworkNames(comparableSpec(current, spec), state.networks),
     withNetworkNames(spec, state.networks),
   )
   const { State, IsOutdated = false } = current.JobStatus ?? {}
   const needsRun = (State === 'failed' || IsOutdated) && !spec.Labels?.['mesh.schedule']
   const action = changes.length > 0 ? 'update' : needsRun ? 'rerun' : 'keep'
   return { ...service, spec, action, id: current.ID, changes }
+}
+
+/** The API shows the current count of a service that sleeps or scales, which is no difference. */
+function comparableSpec({ Spec, Traffic }: DeployedService, wanted: ServiceSpec): ServiceSpec {
+  const stored = Traffic?.SpecReplicas ?? Spec.Mode?.Replicated?.Replicas
+  if (stored === undefined) return Spec
+  const count = wanted.Mode?.Replicated?.Replicas ?? 1
+  const scales = [Spec, wanted].every(({ Labels }) => Labels?.[scaleLabel] !== undefined)
+  return withReplicas(Spec, scales && stored > 0 && count > 0 ? count : stored) ?? Spec
 }
 
 /** Fills in the versions of secrets and configs, and keeps the counter of forced updates. */

@@ -21,7 +21,8 @@ const missingLines = (nodes: readonly string[]): string[] =>
 export function trafficLines(status: ApiTrafficStatus | null): string[] {
   if (status === null) return []
   const lines = [
-    ...canaryLines(status),
+    ...(status.Canary === undefined ? missingLines(status.Missing) : canaryLines(status)),
+    ...(status.IsAsleep ? ['asleep until its next client'] : []),
     ...status.Decisions.slice(-maxDecisions).map(({ At, Text }) => `${At.slice(0, 19)}Z  ${Text}`),
   ]
   return lines.length === 0 ? [] : ['Traffic:', ...lines.map((line) => ` ${line}`)]

@@ -2,6 +2,7 @@ import type { Command } from 'commander'
 import { imageOptions } from '../rollout/image-pin.ts'
 import { withWaitFlags } from '../rollout/wait.ts'
 import { showLogs } from './logs.ts'
+import { rebalanceServices } from './rebalance.ts'
 import { previewService, promoteService } from './releases.ts'
 import {
   createService,
@@ -85,6 +86,9 @@ export function addServiceCommands(program: Command, withSession: WithSession): 
     .description('Print a token with which requests reach the new version of a canary')
     .option('-q, --quiet', 'Print only the token')
     .action(withSession(previewService))
+  withWaitFlags(service.command('rebalance [service...]'))
+    .description('Move tasks to emptier nodes, one at a time (default: of all stateless services)')
+    .action(withSession(rebalanceServices))
   withWaitFlags(service.command('run <job>'))
     .description('Run a job now, without changing it')
     .action(withSession(runJob))

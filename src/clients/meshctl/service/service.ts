@@ -80,7 +80,7 @@ function rowOf(service: ApiService, hasFullId: boolean): ListingRow {
 }
 
 const trafficSummary = ({ Traffic }: ApiService): string =>
-  Traffic?.Canary ? ` (canary ${Traffic.Canary.Percent}%)` : ''
+  Traffic?.Canary ? ` (canary ${Traffic.Canary.Percent}%)` : Traffic?.IsAsleep ? ' (asleep)' : ''
 
 const portText = ({ PublishedPort, TargetPort, Protocol }: PortConfig): string =>
   `*:${PublishedPort ?? ''}->${TargetPort}/${Protocol ?? 'tcp'}`

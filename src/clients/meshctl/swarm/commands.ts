@@ -93,6 +93,7 @@ const withSpecOptions = (command: Command): Command =>
     .addOption(
       switchOption('--allow-privileged', 'Let services use devices, GPUs and privileged mode'),
     )
+    .addOption(switchOption('--rebalance', 'Move tasks of stateless services to emptier nodes'))
     .option(
       '--volume-placement <rule>',
       'home keeps a task with its local volumes; swarm ignores them (at first: home)',

@@ -4,6 +4,7 @@ import { retryOutOfSequence } from '../../api-client/client-error.ts'
 import type { ApiSwarm } from '#model/responses/objects.ts'
 import { volumeMoveLimitLabel, volumePlacementLabel } from '#model/cluster/cluster.ts'
 import { allowPrivilegedLabel } from '#model/labels/container-options.ts'
+import { rebalanceLabel } from '#model/labels/traffic-labels.ts'
 import { fileError, invalidValue, usageError } from '../session/command-error.ts'
 import { oneOf, parseCount, parseDurationNs, parsePairs, splitCsv } from '../flags/value-parsers.ts'
 import type { Session } from '../session/session.ts'
@@ -19,6 +20,7 @@ export interface CaSettingFlags {
 interface SpecFlags extends CaSettingFlags {
   readonly autolock?: string
   readonly allowPrivileged?: string
+  readonly rebalance?: string
   readonly volumePlacement?: string
   readonly volumeMoveLimit?: string
   readonly taskHistoryLimit?: string
@@ -116,6 +118,7 @@ export async function applySpecFlags(spec: Spec, flags: SpecFlags): Promise<Spec
   const changes = {
     Labels: {
       [allowPrivilegedLabel]: parseSwitch('--allow-privileged', flags.allowPrivileged)?.toString(),
+      [rebalanceLabel]: parseSwitch('--rebalance', flags.rebalance)?.toString(),
       [volumePlacementLabel]: ifGiven(flags.volumePlacement, (text) =>
         oneOf('--volume-placement', text, ['home', 'swarm']),
       ),

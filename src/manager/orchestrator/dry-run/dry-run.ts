@@ -1,9 +1,11 @@
 // Dry runs for the API: they run the scheduler on a change set that is then discarded.
+import type { NodeId } from '#mesh/base/ids.ts'
 import { SeededRandom } from '#mesh/base/random.ts'
 import { memoize } from '#model/catalog-object.ts'
 import type { ClusterView } from '#model/observed.ts'
 import type { ServiceView } from '#model/service.ts'
-import { tasksOfService } from '#model/task.ts'
+import { tasksOfService, type TaskView } from '#model/task.ts'
+import { replicasOf, trafficStateOf } from '#model/traffic/state.ts'
 import type { VolumeGroup } from '#model/volumes/transfer-groups.ts'
 import { ClusterLoad } from '../../scheduler/cluster-load.ts'
 import type { Explanation } from '../../scheduler/explain.ts'
@@ -82,7 +84,7 @@ export function explainPending(view: ClusterView, service: ServiceView): Explana
   const runnable = tasksOfService(view.catalog, service.id).filter((task) => task.isRunnable)
   const waiting = runnable.find((task) => task.node === null)
   const slots = new Set(runnable.map((task) => task.slot))
-  const replicas = service.mode.kind === 'replicated' ? service.mode.replicas : 0
+  const replicas = replicasOf(trafficStateOf(view.catalog, service.id), service)
   if (waiting === undefined && slots.size >= replicas) return null
   const scheduler = new Scheduler(scratchChangeSet(view, service), view.observed)
   const selection =
@@ -90,4 +92,53 @@ export function explainPending(view: ClusterView, service: ServiceView): Explana
       ? scheduler.selectNode(requirementsOf(service))
       : scheduler.selectNodeFor(waiting)
   return selection.kind === 'none' ? selection.explanation : null
+}
+
+/** A move that makes the load of the nodes more even. The counts are of the service's tasks. */
+export interface MoveProposal {
+  readonly task: TaskView
+  readonly from: { readonly node: NodeId; readonly count: number }
+  readonly to: { readonly node: NodeId; readonly count: number }
+}
+
+/** Bounds the time of one search. The fullest nodes come first. */
+const maxSourceNodes = 10
+
+/**
+ * Finds a task that the scheduler would now place on another node. That node must have two tasks of the
+ * service fewer, or one fewer and two fewer in all. Each such move lessens the imbalance, so they end.
+ *
+ * @param tasks - The running tasks of the service, oldest first.
+ */
+export function proposeMove(
+  view: ClusterView,
+  tasks: readonly TaskView[],
+  mayReceive: (node: NodeId) => boolean,
+): MoveProposal | null {
+  const changeSet = scratchChangeSet(view)
+  const scheduler = new Scheduler(changeSet, view.observed)
+  const byNode = Map.groupBy(tasks, ({ node }) => node)
+  const loadOn = (node: NodeId) => ({
+    node,
+    count: byNode.get(node)?.length ?? 0,
+    total: changeSet.load.infoOf(node).runnableWithout(undefined),
+  })
+  const sources = [...byNode.keys()]
+    .flatMap((node) => (node === null ? [] : loadOn(node)))
+    .sort((left, right) => right.count - left.count || right.total - left.total)
+  for (const from of sources.slice(0, maxSourceNodes)) {
+    const task = byNode.get(from.node)?.at(-1)
+    if (task === undefined) continue
+    // The task's own node competes too, so that no move makes a spread preference worse.
+    const check = ({ id }: { readonly id: NodeId }) =>
+      id === from.node || mayReceive(id) ? null : { reason: 'only just ready', hint: 'wait' }
+    const { serviceId, spec, slot } = task
+    const data = { check, preferred: [] }
+    const selection = scheduler.selectNode({ serviceId, spec, slot, replaces: task, data })
+    if (selection.kind === 'none') continue
+    const to = loadOn(selection.node)
+    const fewer = from.count - to.count
+    if (fewer >= 2 || (fewer === 1 && from.total - to.total >= 2)) return { task, from, to }
+  }
+  return null
 }

@@ -33,6 +33,7 @@ const withLocalImage: StallTimeouts = { responseMs: 10_000, progressMs: 60_000 }
 export interface ImagePullOptions {
   readonly image: string
   readonly registryAuth: string | null
+  readonly prefersLocalImage?: boolean
 }
 
 /** Records which images meshd pulled, so that it can remove them later. */
@@ -168,7 +169,7 @@ export class DockerImages {
       if (found === null || !isWhoamiCurrent(found.Config.Labels ?? {})) await this.#build(observer)
       return
     }
-    if (found !== null && isImmutableImage(image)) return
+    if (found !== null && (isImmutableImage(image) || options.prefersLocalImage)) return
     const pull = () =>
       this.#pull(options, observer, found === null ? withoutLocalImage : withLocalImage)
     try {

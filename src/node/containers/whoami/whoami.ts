@@ -12,6 +12,8 @@ export interface WhoamiOptions {
   readonly port: number
   /** Null for all addresses. */
   readonly host: string | null
+  /** The status of all responses. Default: 200. */
+  readonly status?: number
   readonly identity: Readonly<Record<'task' | 'slot' | 'node', string>>
 }
 
@@ -28,14 +30,14 @@ const proxyHeaderTimeoutMs = 5_000
 const keepAliveTimeoutMs = 75_000
 
 /** Starts listening. The server emits `close` after `end`, once the last connection has closed. */
-export function serveWhoami({ port, host, identity }: WhoamiOptions): Whoami {
+export function serveWhoami({ port, host, identity, status = 200 }: WhoamiOptions): Whoami {
   const clients = new WeakMap<Socket, string>()
   let isClosing = false
   const http = createServer((request, response) => {
     if (isClosing) response.setHeader('Connection', 'close')
     const client = clients.get(request.socket) ?? ''
     request.resume()
-    request.once('end', () => respond(request, response, { ...identity, client }))
+    request.once('end', () => respond(request, response, { ...identity, client }, status))
   })
   http.keepAliveTimeout = keepAliveTimeoutMs
   const server = createTcpServer({ allowHalfOpen: true }, (socket) => {
@@ -56,6 +58,7 @@ function respond(
   request: IncomingMessage,
   response: ServerResponse,
   identity: WhoamiOptions['identity'] & { readonly client: string },
+  status: number,
 ): void {
   const { task, slot, node, client } = identity
   const lines = [`task: ${task}`, `slot: ${slot}`, `node: ${node}`, `client: ${client}`]
@@ -63,7 +66,7 @@ function respond(
     lines.push(`${request.rawHeaders[at]?.toLowerCase()}: ${request.rawHeaders[at + 1]}`)
   }
   const body = Buffer.from(`${lines.join('\n')}\n`, 'latin1')
-  response.writeHead(200, { 'Content-Type': 'text/plain', 'Content-Length': body.length })
+  response.writeHead(status, { 'Content-Type': 'text/plain', 'Content-Length': body.length })
   response.end(body)
 }
 
@@ -102,6 +105,7 @@ function main(environment: NodeJS.ProcessEnv): void {
   const whoami = serveWhoami({
     port: Number(environment['PORT'] ?? 80),
     host: environment['HOST'] ?? null,
+    status: Number(environment['WHOAMI_STATUS'] ?? 200),
     identity: {
       task: environment['MESH_TASK'] ?? '',
       slot: environment['MESH_SLOT'] ?? '',

@@ -5,6 +5,7 @@ import type { OverlaysResult, TaskOverlays } from '../../agent/task-overlays.ts'
 import type { EngineNetworks } from '../../containers/engine-networks.ts'
 import { dnsPort, gatewaysOf, hostOf } from '#model/network.ts'
 import type { ClusterView, NetworkStatus } from '#model/observed.ts'
+import { parsePortList } from '#model/port-list.ts'
 import { tasksOfNode, type TaskView } from '#model/task.ts'
 import type { NetworkTable } from '#wire/tables/network-table.ts'
 import { DrainAcks, type Gossip } from './drain-acks.ts'
@@ -91,7 +92,12 @@ export class TaskNetworks implements TaskOverlays {
 
   waitForPorts(task: TaskView, pid: number, signal: AbortSignal): Promise<void> {
     const { store, clock } = this.#deps
-    const ports = expectedPorts(store.view.observed, task.serviceId)
+    // The records of a sleeping service's last tasks are gone.
+    const stored = task.body.Wake?.Ports
+    const ports =
+      stored === undefined
+        ? expectedPorts(store.view.observed, task.serviceId)
+        : (parsePortList(stored) ?? [])
     if (ports.length === 0) return Promise.resolve()
     return waitForPorts(this.#observe(task, pid), ports, { clock, signal })
   }

@@ -18,6 +18,14 @@ const rejected: readonly [labels: Record<string, string>, spec: object, error: R
   [{ 'mesh.canary': 'auto' }, { Mode: { Global: {} } }, /its mode is global/],
   [{ 'mesh.canary': 'auto' }, hostPort, /mode host/],
   [{ 'mesh.canary': 'auto' }, volume, /both versions would write to the volume data/],
+  [{ 'mesh.sleep': '0s' }, {}, /at least 1s/],
+  [{ 'mesh.sleep': '1m' }, {}, /no traffic could wake it/],
+  [{ 'mesh.sleep': '1m' }, hostPort, /mode host/],
+  [{ 'mesh.sleep': '1m' }, { EndpointSpec: { Mode: 'dnsrr' } }, /no address while it sleeps/],
+  [{ 'mesh.scale': '0-3' }, {}, /mesh.sleep scales to zero/],
+  [{ 'mesh.scale': '1-3' }, volume, /its volume data holds data on one node/],
+  [{ 'mesh.scale': '1-3', 'mesh.scale.requests': '10' }, {}, /protocol=http/],
+  [{ 'mesh.rebalance': 'true' }, volume, /have data of their node mounted/],
 ]
 
 test('a label that cannot work on its service is rejected with the reason', async () => {

@@ -35,7 +35,9 @@ export const self = nodeId('here')
 export class TestHttpListener {
   readonly tasks = new TestTasks()
   readonly loop: Loop
-  readonly routes = new RouteIndex()
+  /** The id of a service for each request to wake it. */
+  readonly wakes: string[] = []
+  readonly routes = new RouteIndex((serviceId) => this.wakes.push(serviceId))
   readonly traffic = new TrafficStatsMap()
   /** The lines of the access log. */
   readonly accessLines: AccessLine[] = []

@@ -69,6 +69,7 @@ function options(): WorkerPoolOptions {
       onListenerFailed: () => {},
       onPeerStatus: (node, isReachable) => events.push(['peer', node, isReachable]),
       onOpenConnections: (task, open) => events.push(['open', task, open]),
+      onWake: () => {},
       onAccess: async ({ lines }) => void events.push(['access', lines.length]),
       onWarning: (message) => events.push(['warning', message]),
       onFinished: () => events.push(['finished']),

@@ -2,6 +2,7 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { EventJournal } from '#api/recorders/journal.ts'
+import { failureOfUpdate } from '#manager/orchestrator/update.ts'
 import { trafficFindings } from '#manager/traffic/findings.ts'
 import { TrafficController } from '#manager/traffic/traffic-controller.ts'
 import { project } from '#model/kinds.ts'
@@ -104,6 +105,11 @@ test('errors roll it back whatever the failure action is, and the old tasks are 
     /rolled back because the canary had more errors than the old version \(new: \d+ requests, 20% errors; old: \d+ requests, 0% errors\)/,
   )
   assert.match(problemsOf(cluster), /the last update of web was rolled back because/)
+  assert.match(
+    failureOfUpdate(cluster.service('web'))?.reason ?? '',
+    /more errors/,
+    'it is notified',
+  )
 })
 
 test('a task that fails rolls it back, also long after the monitor period', () => {

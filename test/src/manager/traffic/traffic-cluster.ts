@@ -8,6 +8,9 @@ import {
   canaryIdOf,
   emptyVersionCount,
   versionSeriesId,
+  noLoad,
+  type ServiceLoad,
+  type TaskLoad,
   type TrafficReport,
   type VersionCount,
 } from '#model/traffic/figures.ts'
@@ -22,6 +25,11 @@ export class TrafficCluster extends FakeCluster {
   readonly silent = new Set<NodeId>()
   /** The totals of the first node, which gets all traffic. */
   readonly #versions = new Map<string, VersionCount>()
+  readonly #loads = new Map<string, ServiceLoad>()
+  /** What the nodes report of every task. */
+  taskLoad: Omit<TaskLoad, 'id'> = { overlayConnections: 0, ingressConnections: 0, cpus: 0 }
+  /** When a virtual IP of `web` last got a connection. */
+  virtualIpUsedAtMs = 0
 
   constructor(labels: Record<string, string>, replicas: number, more: Partial<ServiceSpec> = {}) {
     super()
@@ -60,6 +68,12 @@ export class TrafficCluster extends FakeCluster {
     this.#versions.set(id, addCounts(total, { ...emptyVersionCount(id), requests, errors }))
   }
 
+  /** Adds to the counters of a service. That includes its gauges. */
+  countLoad(load: Partial<ServiceLoad>, name = 'web'): void {
+    const { id } = this.service(name)
+    this.#loads.set(id, addCounts(this.#loads.get(id) ?? noLoad(id), { ...noLoad(id), ...load }))
+  }
+
   /** Runs rounds of the controller, each followed by passes. `onRound` may add traffic. */
   run(seconds: number, onRound: () => void = () => {}): void {
     for (let elapsedMs = 0; elapsedMs < seconds * 1000; elapsedMs += controlPeriodMs) {
@@ -67,15 +81,28 @@ export class TrafficCluster extends FakeCluster {
       onRound()
       const { view, nowMs } = this
       const nodes = [...this.members.keys()].filter((node) => !this.silent.has(node))
-      const reports = new Map(nodes.map((node) => [node, this.#reportOf(node)]))
-      for (const change of this.controller.decide({ view, reports, nowMs, monotonicMs: nowMs }))
+      const needed = this.controller.figuresNeeded(view.catalog)
+      const isFresh = needed === 'fresh'
+      const all = new Map(nodes.map((node) => [node, this.#reportOf(node, isFresh)]))
+      const input = { view, reports: needed === 'none' ? null : all, isFresh, nowMs }
+      for (const change of this.controller.decide({ ...input, monotonicMs: nowMs }))
         this.apply([change])
       this.converge()
     }
   }
 
-  #reportOf(node: NodeId): TrafficReport {
+  #reportOf(node: NodeId, isFresh: boolean): TrafficReport {
     const isFirst = node === idOf('n1')
-    return { epoch: node, isComplete: true, versions: isFirst ? [...this.#versions.values()] : [] }
+    const idleMs = this.nowMs - this.virtualIpUsedAtMs
+    return {
+      epoch: node,
+      isComplete: true,
+      versions: isFirst ? [...this.#versions.values()] : [],
+      loads: isFirst ? [...this.#loads.values()] : [],
+      tasks: this.running.flatMap((task) =>
+        task.node === node ? { ...this.taskLoad, id: task.id } : [],
+      ),
+      virtualIps: isFresh ? [{ id: this.service('web').id, idleMs }] : [],
+    }
   }
 }

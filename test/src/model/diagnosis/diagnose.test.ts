@@ -82,7 +82,7 @@ function reportOf({ size = 3, isBlocked, dropsPackets, ...faults }: Faults) {
     activeServices: [],
     volumes: [],
     jobs: [],
-    traffic: { services: 0, findings: [] },
+    traffic: { services: 0, findings: [], uneven: [] },
     backups: null,
     receivers: null,
     caNotAfterMs: nowMs + 999 * dayMs,

@@ -67,7 +67,7 @@ test('ignores labels without the mesh prefix', () => {
     jobTimeoutMs: null,
     container: {},
     schedule: null,
-    traffic: { canary: null },
+    traffic: { canary: null, sleep: null, scale: null, rebalances: null },
     isStopped: false,
     listsUnhealthyTasks: false,
     prefersLocal: false,

@@ -53,6 +53,7 @@ export function healthOfService(
   const { RunningTasks: running, DesiredTasks: desired, Job } = service
   const update = service.UpdateStatus?.State
   if (service.IsStopped) return { tone: 'idle', text: 'Stopped' }
+  if (service.Traffic?.IsAsleep) return { tone: 'idle', text: 'Asleep' }
   if (isOverdue(service, nowMs)) return { tone: 'bad', text: 'Overdue' }
   if (Job?.Failed !== undefined) return jobStates.failed
   if (Job?.Skipped !== undefined) return { tone: 'warn', text: 'Skips runs' }

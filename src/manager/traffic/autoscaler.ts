@@ -1,0 +1,131 @@
+// Chooses the number of replicas from the load of a service.
+import { scaleMetrics, type ScaleMetric } from '#model/labels/traffic-labels.ts'
+import type { ServiceLoad } from '#model/traffic/figures.ts'
+
+/** One round of figures about a service. */
+export interface ScaleRound {
+  /** The time since the last round. */
+  readonly elapsedMs: number
+  /** The increase of the counters in that time, and the current gauges. */
+  readonly load: ServiceLoad
+  readonly overlayConnections: number
+  /** The CPU that all tasks use, in cores. Null if it is unknown, or says nothing now. */
+  readonly cpus: number | null
+  readonly replicas: number
+  readonly min: number
+  readonly max: number
+  /** The load that one task should have. That of `cpu` is in cores. */
+  readonly targets: Readonly<Partial<Record<ScaleMetric, number>>>
+  /** False while figures are missing, or the service is being updated. */
+  readonly mayShrink: boolean
+  /** False while a task finds no node. */
+  readonly mayGrow: boolean
+}
+
+/** Another count. `reason` has the figures, as in `412 requests/s, target 90 each`. */
+export interface ScaleResult {
+  readonly replicas: number
+  readonly reason: string
+}
+
+const stableWindowMs = 30_000
+const burstWindowMs = 6000
+/** The short window counts only if it needs this many times the current count. */
+const burstFactor = 1.5
+/** A need up to this share above the current count adds no task. */
+const tolerance = 0.1
+/** The count falls only to the highest result of this time. */
+const holdMs = 300_000
+
+const units: Readonly<Record<ScaleMetric, string>> = {
+  requests: 'requests/s',
+  concurrency: 'requests in flight',
+  connections: 'connections',
+  cpu: 'cores',
+}
+
+interface Sample {
+  readonly atMs: number
+  readonly durationMs: number
+  readonly loads: Readonly<Record<ScaleMetric, number | null>>
+  /** The mean time of the requests that ended. Null if none did. */
+  readonly requestMs: number | null
+}
+
+/**
+ * Scales one service: up at once, and down after five minutes. It combines the two windows of Knative
+ * with the tolerance and the hold of Kubernetes.
+ */
+export class Autoscaler {
+  #nowMs = 0
+  /** Those of the last `holdMs`, oldest first. */
+  #samples: readonly Sample[] = []
+  #results: readonly (ScaleResult & { readonly atMs: number })[] = []
+
+  /** Takes the next round. Returns null to keep the count. */
+  scale(round: ScaleRound): ScaleResult | null {
+    const { replicas, min, max, mayGrow, mayShrink } = round
+    const atMs = (this.#nowMs += round.elapsedMs)
+    const isHeld = (one: { readonly atMs: number }): boolean => one.atMs > atMs - holdMs
+    // A new leader knows nothing of the last five minutes.
+    const isFirst = this.#results.length === 0
+    if (round.elapsedMs > 0) this.#samples = [...this.#samples.filter(isHeld), this.#sample(round)]
+    const need = this.#highestNeed(round)
+    const floor = isFirst || !mayShrink ? replicas : min
+    const current = { ...need, replicas: Math.min(max, Math.max(floor, need.replicas)), atMs }
+    this.#results = [...this.#results.filter(isHeld), current]
+    if (current.replicas > replicas) return mayGrow ? current : null
+    const peak = this.#results.reduce((best, one) => (one.replicas >= best.replicas ? one : best))
+    if (peak.replicas >= replicas) return null
+    return { replicas: Math.max(min, peak.replicas), reason: peak.reason }
+  }
+
+  #sample({ elapsedMs, load, overlayConnections, cpus }: ScaleRound): Sample {
+    const requests = (1000 * load.requests) / elapsedMs
+    const times = this.#samples.flatMap(({ requestMs }) => requestMs ?? []).sort((a, b) => a - b)
+    const usualMs = times[times.length >> 1]
+    // Requests in flight include the queue. More tasks do not help against a stalled database.
+    // Long requests arrive in few rounds, so the limit also follows the mean rate.
+    const rate = Math.max(requests, this.#mean('requests', stableWindowMs))
+    const maxInFlight = usualMs === undefined ? Infinity : (2 * rate * usualMs) / 1000
+    const concurrency = Math.min(load.inFlight, maxInFlight)
+    const connections = load.open + load.inFlight + overlayConnections
+    return {
+      atMs: this.#nowMs,
+      durationMs: elapsedMs,
+      loads: { requests, concurrency, connections, cpu: cpus },
+      requestMs: load.finished === 0 ? null : load.busyMs / load.finished,
+    }
+  }
+
+  #highestNeed({ targets, replicas }: ScaleRound): ScaleResult {
+    const needs = scaleMetrics.flatMap((metric): ScaleResult | [] => {
+      const target = targets[metric]
+      if (target === undefined) return []
+      const [stable, burst] = [
+        this.#mean(metric, stableWindowMs),
+        this.#mean(metric, burstWindowMs),
+      ]
+      const load = burst > burstFactor * replicas * target ? Math.max(stable, burst) : stable
+      const reason = `${toThreeDigits(load)} ${units[metric]}, target ${toThreeDigits(target)} each`
+      if (this.#samples.at(-1)?.loads[metric] === null) return { replicas, reason }
+      const need = load / target
+      const isTolerated = need <= (1 + tolerance) * replicas
+      return { replicas: Math.min(Math.ceil(need), isTolerated ? replicas : Infinity), reason }
+    })
+    return needs.reduce((best, one) => (one.replicas > best.replicas ? one : best))
+  }
+
+  /** Time without a sample counts as idle, so a few samples add no task. */
+  #mean(metric: ScaleMetric, windowMs: number): number {
+    let sum = 0
+    for (const { atMs, durationMs, loads } of this.#samples) {
+      const overlapMs = Math.min(durationMs, atMs - (this.#nowMs - windowMs))
+      if (overlapMs > 0) sum += (loads[metric] ?? 0) * overlapMs
+    }
+    return sum / windowMs
+  }
+}
+
+const toThreeDigits = (value: number): number =>
+  value >= 100 ? Math.round(value) : Number(value.toPrecision(3))

@@ -1,0 +1,104 @@
+// Decides which services with `mesh.sleep` are idle.
+import { formatRfc3339 } from '#model/formats/rfc3339.ts'
+import { formatGoDuration } from '#model/formats/units.ts'
+import { taskRecordOf } from '#model/observed.ts'
+import type { ServiceView } from '#model/service.ts'
+import { tasksOfService, type TaskView } from '#model/task.ts'
+import { neededBy, wakeUp } from '#model/traffic/sleep.ts'
+import {
+  isAsleep,
+  replicasOf,
+  trafficStateOf,
+  withDecision,
+  type TrafficState,
+} from '#model/traffic/state.ts'
+import { isUpdating } from '../orchestrator/update-progress.ts'
+import type { ControlRound } from './cluster-figures.ts'
+
+/** Since when a service has had no traffic, on the leader's monotonic clock. */
+interface IdleTimer {
+  readonly sinceMs: number
+  readonly specVersion: number
+}
+
+/** Keeps the idle timers of one Raft term. A new leader waits for the whole period again. */
+export class Sleeper {
+  /** By service id. Only services that are awake have one. */
+  #timers = new Map<string, IdleTimer>()
+  /** The services that sleep if this round's figures are fresh and complete. */
+  #due = new Set<string>()
+  #needed: ReturnType<typeof neededBy> = new Map()
+
+  /** Whether the next round may put a service to sleep. */
+  get needsFreshFigures(): boolean {
+    return this.#due.size > 0
+  }
+
+  /** Begins a round. `services` includes all that have the label. */
+  observe(round: ControlRound, services: readonly ServiceView[]): void {
+    const { catalog } = round.view
+    const timers = new Map<string, IdleTimer>()
+    const [idle, busy] = [new Set<string>(), [] as ServiceView[]]
+    for (const service of services) {
+      const { id, specVersion, mesh } = service
+      if (mesh.traffic.sleep === null || replicasOf(trafficStateOf(catalog, id), service) === 0)
+        continue
+      const before = this.#timers.get(id)
+      const knownMs = before?.specVersion === specVersion ? before.sinceMs : round.monotonicMs
+      const sinceMs = Math.max(knownMs, round.monotonicMs - idleMsOf(round, service))
+      timers.set(id, { sinceMs, specVersion })
+      if (round.monotonicMs - sinceMs >= mesh.traffic.sleep.idleMs) idle.add(id)
+      else busy.push(service)
+    }
+    this.#timers = timers
+    this.#needed = neededBy(catalog, busy)
+    this.#due = idle.difference(this.#needed)
+  }
+
+  /** Returns the state of a service after this round. */
+  decide(round: ControlRound, service: ServiceView, state: TrafficState): TrafficState {
+    const { nowMs, isFresh, figures } = round
+    const { sleep, scale } = service.mesh.traffic
+    const { Sleep } = state
+    if (sleep === null || (service.mode.kind === 'replicated' && service.mode.replicas === 0))
+      return Sleep === undefined ? state : { ...state, Sleep: undefined }
+    if (Sleep?.IsAsleep) {
+      // The new spec may have another image and other ports.
+      if (!isAsleep(state, service))
+        return wakeUp(state, { IsAsleep: true, At: Sleep.At, Nodes: [] }, 'for an update', nowMs)
+      const by = this.#needed.get(service.id)?.by
+      return by === undefined ? state : wakeUp(state, Sleep, `for ${by.name}`, nowMs)
+    }
+    if (!this.#due.has(service.id) || !isFresh || !figures.isComplete) return state
+    const tasks = runnableTasksOf(round, service).sort((left, right) => left.slot - right.slot)
+    const Ports = tasks
+      .map((task) => taskRecordOf(round.view.observed, task)?.listeningPorts)
+      .find(Boolean)
+    const Nodes = tasks.flatMap(({ node }) => node ?? [])
+    const asleep = {
+      ...state,
+      ...(scale && { Replicas: scale.min }),
+      Sleep: { IsAsleep: true, At: formatRfc3339(nowMs), Nodes, ...(Ports && { Ports }) },
+    }
+    const text = `${replicasOf(state, service)} → 0: no traffic for ${formatGoDuration(sleep.idleMs)}`
+    return withDecision(asleep, 'sleep', text, nowMs)
+  }
+}
+
+const runnableTasksOf = ({ view }: ControlRound, { id }: ServiceView): TaskView[] =>
+  tasksOfService(view.catalog, id).filter(({ isRunnable }) => isRunnable)
+
+/** Returns how long this round's figures allow a service to have been idle. Unknown load is traffic. */
+function idleMsOf(round: ControlRound, service: ServiceView): number {
+  const { isComplete, loads, tasks: taskLoads, virtualIpIdleMs } = round.figures
+  const load = loads.get(service.id)
+  const tasks = runnableTasksOf(round, service)
+  const isInUse =
+    (load !== undefined && load.requests + load.inFlight + load.opened + load.open > 0) ||
+    // A task that starts may be restoring its data, and one that fails needs an operator.
+    tasks.some(
+      ({ id, state }) => state !== 'running' || taskLoads.get(id)?.overlayConnections !== 0,
+    )
+  if (!isComplete || isInUse || tasks.length === 0 || isUpdating(service)) return 0
+  return virtualIpIdleMs.get(service.id) ?? Infinity
+}

@@ -1,0 +1,75 @@
+// Waking a service, and the services that it needs.
+import type { CatalogReader, Change } from '#mesh/catalog/types.ts'
+import { formatRfc3339, parseRfc3339 } from '../formats/rfc3339.ts'
+import { formatGoDuration } from '../formats/units.ts'
+import { namespaceLabel, serviceByName, type ServiceView } from '../service.ts'
+import {
+  isAsleep,
+  storeTrafficState,
+  trafficStateOf,
+  withDecision,
+  type SleepState,
+  type TrafficState,
+} from './state.ts'
+
+const justWokenMs = 60_000
+
+/** Whether a service woke within the last minute. */
+export const hasJustWoken = ({ IsAsleep, At }: SleepState, nowMs: number): boolean =>
+  !IsAsleep && Math.abs(nowMs - (parseRfc3339(At) ?? 0)) < justWokenMs
+
+/** Resolves a name of `mesh.sleep.needs`. A service of the same stack comes first. */
+export function findNeeded(
+  catalog: CatalogReader,
+  { labels }: ServiceView,
+  name: string,
+): ServiceView | undefined {
+  const stack = labels[namespaceLabel]
+  return (stack && serviceByName(catalog, `${stack}_${name}`)) || serviceByName(catalog, name)
+}
+
+/** Returns the services that `services` need, directly or not, each with one that needs it. By id. */
+export function neededBy(
+  catalog: CatalogReader,
+  services: readonly ServiceView[],
+): Map<string, { readonly service: ServiceView; readonly by: ServiceView }> {
+  const needed: ReturnType<typeof neededBy> = new Map()
+  const queue = [...services]
+  for (const by of queue) {
+    for (const name of by.mesh.traffic.sleep?.needs ?? []) {
+      const service = findNeeded(catalog, by, name)
+      if (service === undefined || needed.has(service.id)) continue
+      needed.set(service.id, { service, by })
+      queue.push(service)
+    }
+  }
+  return needed
+}
+
+/** @param reason - Completes the sentence "woke after 2h …". */
+export function wakeUp(
+  state: TrafficState,
+  sleep: SleepState,
+  reason: string,
+  nowMs: number,
+): TrafficState {
+  const sleptMs = Math.max(0, nowMs - (parseRfc3339(sleep.At) ?? nowMs))
+  const awake = { ...state, Sleep: { ...sleep, IsAsleep: false, At: formatRfc3339(nowMs) } }
+  return withDecision(awake, 'wake', `woke after ${formatGoDuration(sleptMs)} ${reason}`, nowMs)
+}
+
+/** Returns the transaction that wakes a service and those that it needs. Empty if all are awake. */
+export function planWake(
+  catalog: CatalogReader,
+  service: ServiceView,
+  reason: string,
+  nowMs: number,
+): Change[] {
+  const others = [...neededBy(catalog, [service]).values()].filter((one) => one.service !== service)
+  return [{ service, by: null }, ...others].flatMap(({ service, by }) => {
+    const state = trafficStateOf(catalog, service.id)
+    if (state.Sleep === undefined || !isAsleep(state, service)) return []
+    const awake = wakeUp(state, state.Sleep, by === null ? reason : `for ${by.name}`, nowMs)
+    return storeTrafficState(catalog, service.id, awake)
+  })
+}

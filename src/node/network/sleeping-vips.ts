@@ -1,0 +1,56 @@
+// The virtual IPs of services with `mesh.sleep`: when they were last used, and how a client wakes them.
+import { parseGoDuration } from '#model/formats/units.ts'
+import { remoteMac } from '#model/network.ts'
+import type { RunCommand } from './host-command.ts'
+import type { NftTable } from './nft-script.ts'
+
+const usedSet = 'used_vips'
+
+/** The set that holds an address for `mesh.sleep` after each new connection to it. */
+export const usedVipsSet: NftTable['sets'] = {
+  [usedSet]: { type: 'ipv4_addr', isDynamic: true, elements: [] },
+}
+
+/** Returns the first rule of the chain of such a virtual IP. */
+export const recordUseRule = (sleepsAfterMs: number): string =>
+  `update @${usedSet} { ip daddr timeout ${Math.ceil(sleepsAfterMs / 1000)}s }`
+
+/** A virtual IP that has no ready task, and the subnet of its clients. */
+export interface WaitingVip {
+  readonly address: string
+  readonly subnet: string
+}
+
+/** Connections that are open stay with their draining task. */
+const matchSyn = ({ address, subnet }: WaitingVip): string =>
+  `ip saddr ${subnet} ip daddr ${address} tcp flags & (syn | ack) == syn`
+
+/**
+ * Returns the rule of the bridge that passes a SYN to the TAP device. The ingress asks for the wake and
+ * drops it, and the client's next SYN finds the task.
+ */
+export const divertRule = (vip: WaitingVip): string =>
+  `${matchSyn(vip)} ether daddr set ${remoteMac} accept`
+
+/** Conntrack would remember that SYN as untranslated, and the client would never connect. */
+export const untrackedChain = (vips: readonly WaitingVip[]): NftTable['chains'] => ({
+  raw_prerouting: {
+    hook: 'type filter hook prerouting priority -300',
+    rules: vips.map((vip) => `${matchSyn(vip)} notrack`),
+  },
+})
+
+const toMs = (text = ''): number => parseGoDuration(text, { allowDays: true }) ?? 0
+
+/** Returns how long ago each address of the set was used, in milliseconds. Null if nft fails. */
+export async function readVipUse(run: RunCommand): Promise<Map<string, number> | null> {
+  const { output, error } = await run('nft', [`list set ip mesh ${usedSet}`])
+  if (error !== null) return null
+  const elements = output.matchAll(/(\d+(?:\.\d+){3}) timeout (\w+)(?: expires (\w+))?/g)
+  return new Map(
+    Array.from(elements, ([, address = '', timeout, left]) => [
+      address,
+      Math.max(0, toMs(timeout) - toMs(left)),
+    ]),
+  )
+}

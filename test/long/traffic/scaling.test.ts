@@ -1,0 +1,89 @@
+// Sleep, autoscaling and rebalancing on three real engines. The third node is a worker.
+import assert from 'node:assert/strict'
+import { after, before, describe, test } from 'node:test'
+import { enginesUnavailable } from '#test/e2e/engines/run-scenarios.ts'
+import { createService, placedTasksOf } from '#test/e2e/engines/scenario-context.ts'
+import { EngineFixture, type Machine } from '#test/support/docker/engine-fixture.ts'
+import { eventually } from '#test/support/eventually.ts'
+import { getOver } from '#test/support/http.ts'
+import { ok } from '#test/support/meshctl.ts'
+import { app, clientOf, startInnerClient, whileSending } from './versioned-app.ts'
+
+describe('scaling on real engines', { skip: enginesUnavailable() }, () => {
+  let fixture: EngineFixture
+  let [n1, worker] = [] as unknown as [Machine, Machine]
+  let inner: Awaited<ReturnType<typeof startInnerClient>>
+
+  const create = (name: string, flags: string): Promise<unknown> =>
+    createService(fixture, name, `--env=VERSION=v1 ${flags}`.split(' '), app)
+  const serviceOf = (name: string) => fixture.withClient(n1, (client) => client.service(name))
+  const waitForSleep = (name: string) =>
+    eventually(
+      async () => {
+        assert.equal((await serviceOf(name)).Traffic?.IsAsleep, true)
+        const tasks = await fixture.withClient(n1, (client) => client.tasks({ service: [name] }))
+        assert.deepEqual(tasks, [])
+      },
+      60_000,
+      300,
+    )
+
+  before(async () => {
+    fixture = await EngineFixture.ofEngines(['current', 'system', 'system'])
+    ;[n1, , worker] = fixture.machines
+    await ok(n1, 'node', 'demote', worker.name)
+    inner = await startInnerClient(fixture)
+  })
+  after(() => fixture[Symbol.asyncDispose]())
+
+  test('a sleeping service wakes on its own data, by a port of a worker and by its virtual IP', async (t) => {
+    const flags = '--network=inner --publish=18510:80 --mount=type=volume,source=data,target=/data'
+    await create('site', `${flags} --label=mesh.sleep=4s`)
+    await waitForSleep('site')
+    assert.match((await n1.daemon.docker('service', 'ls')).stdout, /site +replicated +0\/0/)
+    const sockets = await Promise.all(
+      Array.from({ length: 8 }, () => fixture.connect(worker, 18_510)),
+    )
+    const responses = await Promise.all(sockets.map((one) => getOver(one, {}, 60_000)))
+    assert.deepEqual(new Set(responses.map(({ body }) => body)), new Set(['v1\n']))
+    await waitForSleep('site')
+    assert.equal((await inner('wget -qO- http://site/data/starts | wc -l')).trim(), '3')
+    await inner(
+      'for i in 1 2 3 4 5 6 7 8 9 10; do wget -qO- http://site/; sleep 1; done; sleep 10 | nc site 80',
+    )
+    const decisions = (await serviceOf('site')).Traffic?.Decisions ?? []
+    t.diagnostic(decisions.map(({ Text }) => Text).join('\n'))
+    assert.deepEqual(
+      decisions.map(({ Kind }) => Kind),
+      ['sleep', 'wake', 'sleep', 'wake'],
+    )
+  })
+
+  test('a service scales with its requests and is rebalanced, and no request fails', async (t) => {
+    const labels = ['mesh.scale=1-4', 'mesh.scale.requests=0.5', 'mesh.ingress.18511.protocol=http']
+    await ok(n1, 'node', 'update', '--availability=pause', worker.name)
+    await ok(n1, 'node', 'update', '--availability=pause', fixture.machines[1].name)
+    await create(
+      'web',
+      `--publish=18511:80 --update-order=start-first --label=${labels.join(' --label=')}`,
+    )
+    const get = clientOf(fixture, 18_511)
+    await eventually(async () => assert.equal((await get()).status, 200), 60_000)
+    const work = async (): Promise<void> => {
+      await eventually(
+        async () => assert.equal((await serviceOf('web')).ServiceStatus?.RunningTasks, 4),
+        60_000,
+        500,
+      )
+      const scaled = await n1.daemon.docker('service', 'scale', '-d', 'web=2')
+      assert.match(scaled.stderr, /the count 2 is ignored, because mesh.scale has chosen 4/)
+      await ok(n1, 'node', 'update', '--availability=active', worker.name)
+      t.diagnostic(await ok(n1, 'service', 'rebalance'))
+    }
+    const { statuses } = await whileSending(get, work())
+    assert.deepEqual([...new Set(statuses)], [200])
+    const placed = await placedTasksOf(fixture, 'web')
+    assert.deepEqual(placed.map(({ machine }) => machine.name).sort(), ['n1', 'n1', 'n3', 'n3'])
+    t.diagnostic((await n1.daemon.meshctl('service', 'ps', 'web')).stderr)
+  })
+})

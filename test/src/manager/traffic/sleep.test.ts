@@ -1,0 +1,109 @@
+import assert from 'node:assert/strict'
+import { test } from 'node:test'
+import { withStoredCount } from '#api/traffic/replicas.ts'
+import { serviceConditions } from '#manager/alerts/service-conditions.ts'
+import { TrafficController } from '#manager/traffic/traffic-controller.ts'
+import { withReplicas } from '#model/service.ts'
+import { planWake } from '#model/traffic/sleep.ts'
+import { idOf } from '#test/support/fakes/fake-cluster.ts'
+import { TrafficCluster } from './traffic-cluster.ts'
+
+const sleepy = (labels: Record<string, string> = {}): TrafficCluster =>
+  new TrafficCluster({ 'mesh.sleep': '20s', ...labels }, 2)
+
+function wake(cluster: TrafficCluster): void {
+  cluster.apply(planWake(cluster.catalog, cluster.service('web'), 'for a client', cluster.nowMs))
+  cluster.converge()
+}
+
+test('sleeps after the period without a write of its spec, and wakes on its last nodes', () => {
+  const cluster = sleepy()
+  const { version } = cluster.service('web')
+  const nodes = cluster.running.map(({ node }) => node)
+  cluster.run(20)
+  assert.equal(cluster.running.length, 2)
+  cluster.run(6)
+  assert.deepEqual([cluster.tasks.length, cluster.listener?.control?.sleep?.isAsleep], [0, true])
+  assert.equal(cluster.controller.figuresNeeded(cluster.catalog), 'none')
+  const facts = { view: cluster.view, nowMs: cluster.nowMs, explanations: new Map() }
+  assert.deepEqual([...serviceConditions(facts)].flat(), [])
+  wake(cluster)
+  assert.deepEqual(new Set(cluster.running.map(({ node }) => node)), new Set(nodes))
+  assert.ok(cluster.running.every(({ body }) => body.Wake !== undefined))
+  assert.equal(cluster.service('web').version, version)
+  assert.equal(cluster.decisions[0], '2 → 0: no traffic for 20s')
+  assert.match(cluster.decisions[1] ?? '', /^woke after \d+s for a client$/)
+  cluster.run(18)
+  assert.equal(cluster.running.length, 2)
+})
+
+const reasonsToStayAwake: Record<string, (cluster: TrafficCluster) => void> = {
+  'a request': (cluster) => cluster.countLoad({ requests: 1 }),
+  'an open connection': (cluster) => cluster.countLoad({ open: 1 }),
+  'a new connection to its virtual IP': (cluster) => (cluster.virtualIpUsedAtMs = cluster.nowMs),
+  'a connection of another container': (cluster) =>
+    (cluster.taskLoad = { ...cluster.taskLoad, overlayConnections: 1 }),
+  'sockets that cannot be read': (cluster) =>
+    (cluster.taskLoad = { ...cluster.taskLoad, overlayConnections: null }),
+  'a node without figures': (cluster) => cluster.silent.add(idOf('n3')),
+  'a new leader': (cluster) => (cluster.controller = new TrafficController()),
+}
+
+for (const [reason, act] of Object.entries(reasonsToStayAwake)) {
+  test(`stays awake for ${reason}`, () => {
+    const cluster = sleepy()
+    for (let period = 0; period < 4; period++) {
+      cluster.run(16)
+      act(cluster)
+    }
+    assert.deepEqual(cluster.decisions, [])
+  })
+}
+
+test('a service that it needs stays awake with it, sleeps with it and wakes with it', () => {
+  const cluster = sleepy({ 'mesh.sleep.needs': 'db' })
+  cluster.addService('db', { Labels: { 'mesh.sleep': '4s', 'mesh.sleep.needs': 'web' } })
+  cluster.run(40, () => cluster.countLoad({ requests: 1 }))
+  assert.equal(cluster.running.length, 3)
+  cluster.run(26)
+  assert.equal(cluster.running.length, 0)
+  wake(cluster)
+  assert.equal(cluster.running.length, 3)
+})
+
+test('an update wakes it, and is rolled back if its tasks fail', () => {
+  const cluster = sleepy()
+  cluster.patchSpec('web', { UpdateConfig: { FailureAction: 'rollback' } })
+  cluster.run(30)
+  cluster.failingImages.add('v2')
+  cluster.setImage('web', 'v2')
+  cluster.run(14)
+  assert.equal(cluster.service('web').updateStatus?.State, 'rollback_completed')
+  assert.equal(cluster.runningWith('v1').length, 2)
+  assert.match(cluster.decisions.at(-1) ?? '', /for an update/)
+})
+
+test('the canary of a sleeping service starts both versions', () => {
+  const cluster = sleepy({ 'mesh.canary': '10%' })
+  cluster.run(30)
+  cluster.setImage('web', 'v2')
+  cluster.run(60)
+  assert.deepEqual([cluster.runningWith('v1').length, cluster.runningWith('v2').length], [2, 1])
+})
+
+test('a submitted 0 stops an awake service, and keeps the count of a sleeping one', () => {
+  const cluster = sleepy()
+  const store = () => {
+    const service = cluster.service('web')
+    const zero = withReplicas(service.body.Spec, 0) ?? assert.fail()
+    const { spec, warnings } = withStoredCount(cluster.catalog, service, zero, cluster.nowMs)
+    return [spec.Mode?.Replicated?.Replicas, warnings.length]
+  }
+  assert.deepEqual(store(), [0, 0])
+  cluster.run(30)
+  assert.deepEqual(store(), [2, 1])
+  wake(cluster)
+  assert.deepEqual(store(), [0, 0])
+  cluster.scale('web', 0)
+  assert.equal(cluster.listener?.control?.sleep, undefined)
+})
