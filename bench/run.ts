@@ -23,6 +23,7 @@ import { measureChangeCost, measureLoad } from './scale/measure-scale.ts'
 import { measureScheduling } from './scale/scheduling.ts'
 import { measureStack } from './stack.ts'
 import { measureVolume } from './volume.ts'
+import { measureWake } from './wake.ts'
 
 type BenchOptions = Omit<BenchArguments, 'names'>
 
@@ -57,6 +58,7 @@ const benchmarks: Readonly<Record<string, (options: BenchOptions) => Promise<Res
   stack: (options) => measureStack({ rounds: 5, ...options }),
   image: (options) => measureImage({ rounds: 5, megabytes: 200, ...options }),
   volume: (options) => measureVolume({ rounds: 1, megabytes: 1000, ...options }),
+  wake: (options) => measureWake({ rounds: 7, ...options }),
 }
 
 const { names, ...options } = readArguments()
