@@ -136,7 +136,7 @@ const fromBridges: FuzzTarget = {
 
 test('decodes a stream of frames byte by byte', () => {
   assert.deepEqual(decodeStream([...stream].map((byte) => Uint8Array.of(byte))), {
-    frames: [datagram, segment, 'goaway'],
+    frames: [datagram, segment, 0x0102, 'goaway'],
     isValid: true,
   })
 })
