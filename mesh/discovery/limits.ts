@@ -17,6 +17,8 @@ export interface DiscoveryOptions {
    * that it adopts would briefly leave the routes.
    */
   readonly restartGraceMs: number
+  /** The grace begins when the writer deletes `restoringKey`, but no later than this after its restart. */
+  readonly maxRestoreMs: number
   /** How many out-of-order version intervals are tracked for each writer. */
   readonly maxGaps: number
 }
@@ -29,8 +31,12 @@ export const discoveryDefaults: DiscoveryOptions = {
   maxBytesPerNode: 512 * 1024,
   tombstoneMs: 60_000,
   restartGraceMs: 2000,
+  maxRestoreMs: 60_000,
   maxGaps: 32,
 }
+
+/** A writer has this record while it still finds out which of its earlier records hold. */
+export const restoringKey = 'node/restoring'
 
 const beyondAscii = /[^\0-\x7f]/
 

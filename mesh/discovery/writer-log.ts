@@ -1,6 +1,12 @@
 import type { NodeId } from '../base/ids.ts'
 import type { Json } from '../base/json.ts'
-import { overheadBytes, recordBytes, utf8Bytes, type DiscoveryOptions } from './limits.ts'
+import {
+  overheadBytes,
+  recordBytes,
+  restoringKey,
+  utf8Bytes,
+  type DiscoveryOptions,
+} from './limits.ts'
 import type { DiscoveryRecord, HighWaterMark, VersionedValue, VersionRange } from './types.ts'
 import { VersionCoverage } from './version-coverage.ts'
 
@@ -26,6 +32,7 @@ export class WriterLog {
   #purgedThrough = 0
   /** When the records of earlier epochs are dropped. Null if there are none. */
   #dropOlderAtMs: number | null = null
+  #restartedAtMs = 0
 
   constructor(node: NodeId, epoch: number, options: DiscoveryOptions) {
     this.#node = node
@@ -98,6 +105,7 @@ export class WriterLog {
     for (const [key, { deletedAtMs }] of this.#entries) {
       if (deletedAtMs !== null) this.#drop(key)
     }
+    this.#restartedAtMs = nowMs
     this.#dropOlderAtMs = nowMs + this.#options.restartGraceMs
   }
 
@@ -137,6 +145,8 @@ export class WriterLog {
    * Purges old tombstones and the records of earlier epochs. Returns the latter with null values.
    */
   tick(nowMs: number): DiscoveryRecord[] {
+    if (this.#dropOlderAtMs !== null && this.#isRestoring(nowMs))
+      this.#dropOlderAtMs = nowMs + this.#options.restartGraceMs
     const isGraceExpired = this.#dropOlderAtMs !== null && nowMs >= this.#dropOlderAtMs
     if (isGraceExpired) this.#dropOlderAtMs = null
     if (!isGraceExpired && this.#tombstones === 0) return []
@@ -149,6 +159,12 @@ export class WriterLog {
       this.#purgedThrough = Math.max(this.#purgedThrough, version)
     }
     return deleted
+  }
+
+  #isRestoring(nowMs: number): boolean {
+    const entry = this.#entries.get(restoringKey)
+    const isInTime = nowMs < this.#restartedAtMs + this.#options.maxRestoreMs
+    return entry?.epoch === this.#epoch && entry.value !== null && isInTime
   }
 
   /** A key that a complete range omits was deleted, and its tombstone has been purged. */

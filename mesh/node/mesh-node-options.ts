@@ -27,6 +27,11 @@ export interface MeshNodeOptions {
   /** Enables autolock from the start. It applies only when bootstrapping. */
   readonly autolock?: boolean
   /**
+   * Publishes `restoringKey` from the start, so that peers keep the records of the previous run. The
+   * caller deletes it when it has published again what still holds.
+   */
+  readonly isRestoring?: boolean
+  /**
    * The disk limit for a manager's Raft log, not counting its two snapshots. The default is 64 MiB.
    */
   readonly maxLogBytes?: number

@@ -2,6 +2,7 @@ import { sleep, type Clock } from '../base/clock.ts'
 import { formatHostPort, parseHostPort } from '../base/host-port.ts'
 import { generateId } from '../base/ids.ts'
 import type { MemberAddress } from '../catalog/policy.ts'
+import { restoringKey } from '../discovery/limits.ts'
 import { toMemberMeta } from '../membership/types.ts'
 import { Libp2pTransport } from '../transport/libp2p/libp2p-transport.ts'
 import { isLocalAddress, isWildcard } from '../transport/local-address.ts'
@@ -106,6 +107,7 @@ async function start(
     { self, epoch: deps.clock.nowMs() },
   )
   resources.defer(() => discovery.stop())
+  if (options.isRestoring === true) discovery.publish(restoringKey, true)
   const components = { knownPeers, registry, transport, datagrams, membership, discovery, roles }
   const seedAddress = seedAddressOf(options, registry.members)
   const node = new LocalMeshNode({ ...components, seedAddress, resources }, deps)

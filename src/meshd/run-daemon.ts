@@ -41,6 +41,7 @@ import { feedAutolock } from '#node/state/autolock-feed.ts'
 import { ClusterStore } from '#node/state/cluster-store.ts'
 import { feedCredentials } from '#node/state/credentials-feed.ts'
 import { readEdgeLabels } from '#node/state/read-edge-labels.ts'
+import { finishRestoring } from '#node/state/restoring.ts'
 import { TableFeed } from '#node/state/table-feed.ts'
 import { TaskConfirmation } from '#node/state/task-confirmation.ts'
 import { printBanner } from './banner.ts'
@@ -181,6 +182,7 @@ async function runNode(run: NodeRun, daemon: DaemonParts): Promise<StopRequest['
       root: newCluster.root,
       forceNewCluster: config.forceNewCluster,
       autolock: config.autolock,
+      isRestoring: state !== null,
       maxLogBytes: config.maxLogBytes,
     },
     {
@@ -308,6 +310,7 @@ async function runNode(run: NodeRun, daemon: DaemonParts): Promise<StopRequest['
     shutdown.run('agent', agent[Symbol.asyncDispose](), agent.stopMs() + closeTimeoutMs),
   )
   tables.start()
+  scope.use(finishRestoring({ node, store, clock }))
   const backups = startBackups({ ...parts, agent })
   scope.use(shutdown.withDeadline('backups', backups))
   if (runtime === 'docker')

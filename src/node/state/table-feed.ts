@@ -4,7 +4,6 @@ import { lostAfterMs } from '#model/cluster/cluster.ts'
 import { jsonEqual } from '#model/json-equal.ts'
 import { nodesOf } from '#model/node.ts'
 import type { ClusterView } from '#model/observed.ts'
-import { tasksOfNode } from '#model/task.ts'
 import type { RouteInput } from '../routing/change-tracker.ts'
 import { edgeAddressesOf } from '../routing/derive-edge.ts'
 import { NetworkDeriver, refreshNetworks } from '../routing/derive-networks.ts'
@@ -13,6 +12,7 @@ import type { NetworkTable } from '#wire/tables/network-table.ts'
 import { FlapDamper, observedHealth } from '../routing/node-health.ts'
 import type { RouteTable } from '#wire/tables/route-table.ts'
 import { coalesce, type ClusterStore } from './cluster-store.ts'
+import { hasUnreportedTasks, recordsTimeoutMs } from './restoring.ts'
 
 export interface TableFeedDeps {
   readonly self: NodeId
@@ -37,8 +37,6 @@ export interface TableFeedDeps {
 const managerTimeoutMs = 3000
 /** A confirmed catalog that stays behind for this long was restored from an earlier state. */
 const catchUpTimeoutMs = 3000
-/** How long an adopted ingress keeps its routes while records of running tasks are missing. */
-const recordsTimeoutMs = 20_000
 /** Minimum time between two tables. */
 const coalesceMs = 20
 /** As a safety net, the routes of this many services are recomputed in each period, in turn. */
@@ -214,14 +212,11 @@ export class TableFeed implements Disposable {
  * Whether a route table would lack running tasks. A restarted agent reports a task only after it has
  * inspected the container, and the records of each other node arrive with the first sync.
  */
-function awaitsRecords({ catalog, observed }: ClusterView, self: NodeId): boolean {
+function awaitsRecords(view: ClusterView, self: NodeId): boolean {
+  const { catalog, observed } = view
   return nodesOf(catalog).some(({ id: node }) => {
-    const records = observed.tasks.get(node)
-    if (node !== self && ((records?.size ?? 0) > 0 || observedHealth(observed, node) === 'silent'))
-      return false
-    return tasksOfNode(catalog, node).some(
-      ({ id, isRunnable, body }) =>
-        isRunnable && body.Status.State === 'running' && records?.has(id) !== true,
-    )
+    const hasRecords = (observed.tasks.get(node)?.size ?? 0) > 0
+    if (node !== self && (hasRecords || observedHealth(observed, node) === 'silent')) return false
+    return hasUnreportedTasks(view, node)
   })
 }

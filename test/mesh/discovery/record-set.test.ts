@@ -3,7 +3,7 @@ import { test } from 'node:test'
 import * as fc from 'fast-check'
 import type { Json } from '#mesh/base/json.ts'
 import { nodeId, type NodeId } from '#mesh/base/ids.ts'
-import { discoveryDefaults, type DiscoveryOptions } from '#mesh/discovery/limits.ts'
+import { discoveryDefaults, restoringKey, type DiscoveryOptions } from '#mesh/discovery/limits.ts'
 import { RecordSet } from '#mesh/discovery/record-set.ts'
 import type { VersionRange } from '#mesh/discovery/types.ts'
 
@@ -117,6 +117,26 @@ test('records of an earlier epoch expire after the grace period, unless they are
   assert.deepEqual(deleted, [{ node: a, epoch: 1000, version: 2, key: 'dropped', value: null }])
   assert.deepEqual(valuesOf(two, a), { kept: 'new' })
 })
+
+for (const isFinished of [true, false]) {
+  test(`old records stay while their writer restores them, ${isFinished ? 'until it is done' : 'within a bound'}`, () => {
+    const { restartGraceMs, maxRestoreMs } = discoveryDefaults
+    const [before, after, two] = [setOf(a, 1000), setOf(a, 2000), setOf(b)]
+    before.publish('x', 'old', 0)
+    pull(two, before)
+    after.publish(restoringKey, true, 0)
+    pull(two, after, 0)
+    const lastMs = isFinished ? 30_000 : maxRestoreMs - 1
+    for (const atMs of [10_000, lastMs]) assert.deepEqual(two.tick(atMs), [])
+    if (isFinished) after.publish(restoringKey, null, lastMs)
+    pull(two, after, lastMs)
+    assert.deepEqual(two.tick(lastMs + restartGraceMs - 1), [])
+    assert.deepEqual(
+      two.tick(lastMs + restartGraceMs).map(({ key }) => key),
+      ['x'],
+    )
+  })
+}
 
 test('a restart without new records expires the old ones', () => {
   const [before, two] = [setOf(a, 1000), setOf(b)]

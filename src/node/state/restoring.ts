@@ -1,0 +1,47 @@
+// A restarted agent reports a task only after it has inspected the container. Until then, the routes
+// of this node and of the others rest on what the previous daemon reported.
+
+import type { Clock } from '#mesh/base/clock.ts'
+import type { NodeId } from '#mesh/base/ids.ts'
+import { restoringKey } from '#mesh/discovery/limits.ts'
+import type { MeshNode } from '#mesh/node/mesh-node.ts'
+import type { ClusterView } from '#model/observed.ts'
+import { tasksOfNode } from '#model/task.ts'
+import type { ClusterStore } from './cluster-store.ts'
+
+/** How long after the agent's start routes are kept while records of running tasks are missing. */
+export const recordsTimeoutMs = 20_000
+
+export interface RestoringDeps {
+  readonly node: Pick<MeshNode, 'self' | 'publish'>
+  readonly store: Pick<ClusterStore, 'view' | 'onChange'>
+  readonly clock: Clock
+}
+
+/** Whether the catalog has a running task on `node` for which there is no record. */
+export function hasUnreportedTasks({ catalog, observed }: ClusterView, node: NodeId): boolean {
+  const records = observed.tasks.get(node)
+  return tasksOfNode(catalog, node).some(
+    ({ id, isRunnable, body }) =>
+      isRunnable && body.Status.State === 'running' && records?.has(id) !== true,
+  )
+}
+
+/** Deletes this node's `restoringKey` once the agent has reported its tasks. Call it at its start. */
+export function finishRestoring({ node, store, clock }: RestoringDeps): Disposable {
+  const stop = (): void => {
+    unsubscribe()
+    cancelTimeout()
+  }
+  const finish = (): void => {
+    stop()
+    node.publish(restoringKey, null)
+  }
+  const check = (): void => {
+    if (store.view.catalog.index > 0 && !hasUnreportedTasks(store.view, node.self)) finish()
+  }
+  const unsubscribe = store.onChange(check)
+  const cancelTimeout = clock.after(recordsTimeoutMs, finish)
+  check()
+  return { [Symbol.dispose]: stop }
+}

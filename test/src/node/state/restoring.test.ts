@@ -1,0 +1,49 @@
+import assert from 'node:assert/strict'
+import { test } from 'node:test'
+import { restoringKey } from '#mesh/discovery/limits.ts'
+import { finishRestoring, recordsTimeoutMs } from '#node/state/restoring.ts'
+import { FakeClock } from '#test/support/fakes/fake-clock.ts'
+import { FakeCluster } from '#test/support/fakes/fake-cluster.ts'
+
+/** A node with two running tasks, whose restarted agent has reported none of them. */
+function restart() {
+  const [cluster, clock] = [new FakeCluster(), new FakeClock()]
+  const self = cluster.addNode('self')
+  cluster.addService('web', { Mode: { Replicated: { Replicas: 2 } } })
+  cluster.converge()
+  const unreported = [...cluster.records]
+  cluster.records.clear()
+  const listeners = new Set<() => void>()
+  const published: unknown[] = []
+  finishRestoring({
+    clock,
+    node: { self, publish: (key, value) => (published.push([key, value]), null) },
+    store: {
+      get view() {
+        return cluster.view
+      },
+      onChange: (listener) => (listeners.add(listener), () => void listeners.delete(listener)),
+    },
+  })
+  const reportOne = (): void => {
+    cluster.records.set(...(unreported.pop() ?? assert.fail()))
+    for (const listener of listeners) listener()
+  }
+  return { clock, published, reportOne }
+}
+
+test('finishes once, when every running task is reported again', () => {
+  const { clock, published, reportOne } = restart()
+  reportOne()
+  assert.equal(published.length, 0)
+  reportOne()
+  assert.equal(published.length, 1)
+  clock.advance(recordsTimeoutMs)
+  assert.deepEqual(published, [[restoringKey, null]])
+})
+
+test('finishes after a timeout if a task is never reported', () => {
+  const { clock, published } = restart()
+  clock.advance(recordsTimeoutMs)
+  assert.deepEqual(published, [[restoringKey, null]])
+})
