@@ -45,6 +45,7 @@ export const doctorScenarios: readonly Scenario[] = [
       assert.deepEqual(
         Checks.filter(({ Status }) => Status === 'skipped'),
         [
+          { Name: 'images', Status: 'skipped', Summary: 'none was pushed' },
           { Name: 'backups', Status: 'skipped', Summary: 'no target' },
           {
             Name: 'notifications',

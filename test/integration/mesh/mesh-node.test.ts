@@ -42,7 +42,11 @@ test('nodes bootstrap, join, replicate and restart as one cluster', async () => 
         kind: 'service',
         id: 'web',
         claims: [],
-        body: { Spec: { Name: 'web', TaskTemplate: {} }, Endpoint: {}, SpecVersion: { Index: 1 } },
+        body: {
+          Spec: { Name: 'web', TaskTemplate: { ContainerSpec: { Image: 'web' } } },
+          Endpoint: {},
+          SpecVersion: { Index: 1 },
+        },
       },
     },
   ])

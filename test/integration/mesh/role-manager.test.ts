@@ -18,7 +18,7 @@ const createService = ({ node }: RealNode, id: string) =>
 const spkiOf = (key: KeyObject): Uint8Array => key.export({ type: 'spki', format: 'der' })
 
 const serviceBody = {
-  Spec: { Name: 'web', TaskTemplate: {} },
+  Spec: { Name: 'web', TaskTemplate: { ContainerSpec: { Image: 'web' } } },
   Endpoint: {},
   SpecVersion: { Index: 1 },
 }
