@@ -6,6 +6,7 @@
 // 3. A thread that has the tunnel with that token answers with PING. Any other closes the connection.
 
 import { randomBytes } from 'node:crypto'
+import { backoffMs } from '#mesh/base/backoff.ts'
 import type { NodeId } from '#mesh/base/ids.ts'
 import type { ChannelHandler, SecureChannel } from '../tls/secure-channel.ts'
 import { BulkConnection, type BulkConnectionDeps, type BulkOwner } from './bulk-connection.ts'
@@ -20,8 +21,12 @@ import type { Tunnel } from './tunnel.ts'
 
 /** The connections that each round opens. Open ones count in the peer's `ConnectionBalancer`. */
 const roundSizes = [2, 4, 8, 16, 16, 16] as const
-/** The pause after the last round has failed. Bulk streams share the tunnel meanwhile. */
-const retryAfterMs = 10_000
+/**
+ * The pause after the last round has failed, as it always does if the peer's process is being
+ * replaced. Bulk streams share the tunnel meanwhile.
+ */
+const initialRetryMs = 10_000
+const maxRetryMs = 600_000
 /** Enough for the largest rounds of several threads. */
 const maxUnattachedPerPeer = 128
 
@@ -30,6 +35,7 @@ export class BulkDialer {
   readonly #deps: BulkConnectionDeps
   readonly #connect: (handler: ChannelHandler) => SecureChannel
   readonly #candidates = new Set<BulkConnection>()
+  #failures = 0
   #retryAtMs = 0
 
   constructor(deps: BulkConnectionDeps, connect: (handler: ChannelHandler) => SecureChannel) {
@@ -53,12 +59,13 @@ export class BulkDialer {
 
   #dialRound(tunnel: Tunnel, attach: Uint8Array, round: number): void {
     const size = roundSizes[round] ?? 0
-    if (size === 0) this.#retryAtMs = this.#deps.clock.monotonicMs() + retryAfterMs
+    if (size === 0) return this.#giveUp()
     const owner: BulkOwner = {
       onOpen: (connection) => connection.sendControl(attach),
       onFrame: (connection) => {
         this.#candidates.delete(connection)
         this.cancel()
+        this.#failures = 0
         if (!tunnel.attachBulk(connection)) connection.close()
       },
       onClosed: (connection) => {
@@ -69,6 +76,11 @@ export class BulkDialer {
     for (let count = 0; count < size; count++) {
       this.#candidates.add(new BulkConnection(this.#deps, owner, this.#connect))
     }
+  }
+
+  #giveUp(): void {
+    const delayMs = backoffMs(this.#failures++, initialRetryMs, maxRetryMs)
+    this.#retryAtMs = this.#deps.clock.monotonicMs() + delayMs
   }
 }
 
