@@ -100,6 +100,11 @@ interface ServiceLabelSpec {
   readonly parse: (label: string, value: string) => ParsedLabel
 }
 
+const oneOf =
+  (...allowed: readonly string[]): ServiceLabelSpec['parse'] =>
+  (label, value) =>
+    allowed.includes(value) ? { kind: 'valid' } : malformedLabel(label, value, allowed)
+
 /** The labels that belong to no port, container or schedule. */
 export const serviceLabels: ReadonlyMap<string, ServiceLabelSpec> = new Map(
   Object.entries<ServiceLabelSpec>({
@@ -123,18 +128,12 @@ export const serviceLabels: ReadonlyMap<string, ServiceLabelSpec> = new Map(
     [discoveryLabel]: {
       description:
         'With started, tasks.NAME and task names also list tasks that are not yet healthy. Default: healthy.',
-      parse: (label, value) =>
-        ['healthy', 'started'].includes(value)
-          ? { kind: 'valid' }
-          : malformedLabel(label, value, ['healthy', 'started']),
+      parse: oneOf('healthy', 'started'),
     },
     [preferLabel]: {
       description:
         "With local, virtual IPs, published ports and routes use a ready task on the caller's node if there is one. Default: any.",
-      parse: (label, value) =>
-        ['any', 'local'].includes(value)
-          ? { kind: 'valid' }
-          : malformedLabel(label, value, ['any', 'local']),
+      parse: oneOf('any', 'local'),
     },
     [routeLabel]: {
       description:
@@ -152,10 +151,7 @@ export const serviceLabels: ReadonlyMap<string, ServiceLabelSpec> = new Map(
     [separatorsLabel]: {
       description:
         'With allow, its routes get paths with %2F and %5C on a host with a guarded path rule too. Default: refuse.',
-      parse: (label, value) =>
-        ['allow', 'refuse'].includes(value)
-          ? { kind: 'valid' }
-          : malformedLabel(label, value, ['allow', 'refuse']),
+      parse: oneOf('allow', 'refuse'),
     },
     [cacheLabel]: {
       description:
@@ -168,17 +164,11 @@ export const serviceLabels: ReadonlyMap<string, ServiceLabelSpec> = new Map(
     [onDrainLabel]: {
       description:
         'With stay, a drain stops the task and leaves its volumes where they are. Default: move.',
-      parse: (label, value) =>
-        ['move', 'stay'].includes(value)
-          ? { kind: 'valid' }
-          : malformedLabel(label, value, ['move', 'stay']),
+      parse: oneOf('move', 'stay'),
     },
     [stoppedLabel]: {
       description: 'With true, the service has no tasks. meshctl import and service stop set it.',
-      parse: (label, value) =>
-        ['true', 'false'].includes(value)
-          ? { kind: 'valid' }
-          : malformedLabel(label, value, ['true', 'false']),
+      parse: oneOf('true', 'false'),
     },
   }),
 )
