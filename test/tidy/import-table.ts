@@ -195,6 +195,7 @@ export const importTable: Readonly<Record<string, readonly string[]>> = {
     'src/manager/orchestrator',
     'src/model',
     'src/model/diagnosis',
+    'src/model/edge',
     'src/model/formats',
   ],
   'src/manager/transfers': [

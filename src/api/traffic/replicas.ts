@@ -2,12 +2,13 @@
 // Docker's CLI waits for that many tasks. Clients write it back, and that must change nothing.
 import type { CatalogReader } from '#mesh/catalog/types.ts'
 import type { ServiceSpec } from '#model/docker.ts'
+import { parseRfc3339 } from '#model/formats/rfc3339.ts'
 import { inSwarmForm } from '#model/formats/swarm-spec-form.ts'
 import { jsonEqual } from '#model/json-equal.ts'
 import { scaleLabel, trafficSettingsOf } from '#model/labels/traffic-labels.ts'
 import { modeView, withReplicas, type ServiceView } from '#model/service.ts'
 import { hasJustWoken } from '#model/traffic/sleep.ts'
-import { isAsleep, replicasOf, trafficStateOf } from '#model/traffic/state.ts'
+import { isAsleep, replicasOf, trafficStateOf, type TrafficState } from '#model/traffic/state.ts'
 
 /** Whether the current count of a service may differ from that of its stored spec. */
 export const hasOwnCount = ({ mesh }: ServiceView): boolean =>
@@ -41,8 +42,7 @@ export function withStoredCount<Spec extends Omit<ServiceSpec, 'Name'>>(
   const { name } = before
   if (submitted === 0) {
     const isOnlyChange = jsonEqual(settingsOf(spec), settingsOf(before.body.Spec))
-    // A client that changes something else may have read the service just before it woke.
-    const wasAsleep = !isOnlyChange && state.Sleep !== undefined && hasJustWoken(state.Sleep, nowMs)
+    const wasAsleep = !isOnlyChange && mayHaveReadZero(state, before, nowMs)
     if (!isAsleep(state, before) && !wasAsleep) return asSubmitted
     const warning = `the count 0 is ignored, because ${name} wakes for its next client; \`meshctl service stop ${name}\` stops it`
     return { spec: kept, warnings: isOnlyChange || wasAsleep ? [warning] : [] }
@@ -51,6 +51,12 @@ export function withStoredCount<Spec extends Omit<ServiceSpec, 'Name'>>(
   const current = before.mesh.isStopped ? stored : replicasOf(state, before)
   const warning = `the count ${submitted} is ignored, because ${scaleLabel} has chosen ${current}; change the range of that label instead`
   return { spec: kept, warnings: submitted === undefined || submitted === current ? [] : [warning] }
+}
+
+/** A wake keeps the version of a service, so a form or a saved plan may still have the 0 of its sleep. */
+function mayHaveReadZero({ Sleep }: TrafficState, service: ServiceView, nowMs: number): boolean {
+  if (Sleep === undefined) return false
+  return hasJustWoken(Sleep, nowMs) || (parseRfc3339(Sleep.At) ?? 0) > service.updatedAtMs
 }
 
 /** The parts of a spec that clients change, in the form in which they read them. */

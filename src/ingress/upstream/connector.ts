@@ -287,11 +287,12 @@ export class Connector<Stream> implements StreamDialHandler<Stream> {
   /** A client of a service with `mesh.sleep` waits longer for a task, and asks for the wake. */
   #holdForWake(): void {
     const control = this.#route?.upstream.control
-    if (control?.sleep === undefined || this.#load === null) return
+    if (control?.sleep === undefined || (control.sleep.isAsleep && !this.isTraffic)) return
     if (control.sleep.isAsleep) this.#deps.routes.requestWake(control.serviceId)
     if (this.#heldIn !== null) return
-    if (this.#load.held >= maxHeldClients) return this.#fail('not-woken')
-    this.#heldIn = this.#load
+    const load = this.#deps.routes.controlStats.ofService(control.serviceId)
+    if (load.held >= maxHeldClients) return this.#fail('not-woken')
+    this.#heldIn = load
     this.#heldIn.held += 1
     this.#cancelWait?.()
     this.#cancelWait = this.#expireAfter(control.sleep.timeoutMs)

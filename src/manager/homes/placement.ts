@@ -1,8 +1,9 @@
 // Turns the mounts of an unassigned task into rules for the scheduler.
-import type { NodeId } from '#mesh/base/ids.ts'
+import { nodeId, type NodeId } from '#mesh/base/ids.ts'
 import type { NodeView } from '#model/node.ts'
 import type { ServiceView } from '#model/service.ts'
 import { newestFirst, runningAtMs, type TaskView } from '#model/task.ts'
+import { trafficStateOf } from '#model/traffic/state.ts'
 import { classifyTaskMounts, writesData, type ClassifiedMount } from '#model/volumes/mounts.ts'
 import type { VolumeView } from '#model/volumes/volume.ts'
 import type { DataPlacement, FilterRejection } from '../scheduler/filters.ts'
@@ -145,6 +146,8 @@ function lastNodeOf(store: HomeStore, task: TaskView, service: ServiceView): rea
   const earlier = store
     .tasksOf(service.id)
     .filter((other) => other.slot === task.slot && runningAtMs(other) !== null)
-  const node = newestFirst(earlier)[0]?.node
-  return node ? [node] : []
+  // A service that sleeps keeps no tasks.
+  const { Sleep } = trafficStateOf(store.catalog, service.id)
+  const node = newestFirst(earlier)[0]?.node ?? Sleep?.Nodes[task.slot - 1]
+  return node ? [nodeId(node)] : []
 }

@@ -16,6 +16,7 @@ import {
 import { stepOf } from '#model/traffic/canary.ts'
 import { proposeMove } from '../orchestrator/dry-run/dry-run.ts'
 import { movableTasksOf } from './rebalancer.ts'
+import { sharesUpstream } from './sleeper.ts'
 
 type Problem = Pick<Finding, 'Problem' | 'Remedy'>
 
@@ -31,6 +32,7 @@ export function trafficFindings(view: ClusterView, service: ServiceView, nowMs: 
     failedCanary(state, service, nowMs),
     failedWake(view, state, service, nowMs),
     unknownNeed(view, service),
+    sharedUpstream(view, service),
     exhaustedRange(state, service),
     failedMove(state, service, nowMs),
   ]
@@ -98,6 +100,16 @@ function unknownNeed({ catalog }: ClusterView, service: ServiceView): Problem | 
   if (name === undefined) return null
   const Problem = `${service.name} needs ${name} to wake with it, but there is no such service`
   return { Problem, Remedy: 'correct its label mesh.sleep.needs' }
+}
+
+function sharedUpstream({ catalog }: ClusterView, service: ServiceView): Problem | null {
+  const { sleep, scale } = service.mesh.traffic
+  const needsLoad = sleep !== null || Object.keys(scale?.targets ?? {}).some((it) => it !== 'cpu')
+  if (!needsLoad || !sharesUpstream(catalog, service)) return null
+  return {
+    Problem: `${service.name} shares a Traefik service with another service, so it does not sleep, and scales correctly only on CPU`,
+    Remedy: 'give each a Traefik service of its own',
+  }
 }
 
 function exhaustedRange(state: TrafficState, service: ServiceView): Problem | null {

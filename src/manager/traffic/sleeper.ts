@@ -1,4 +1,8 @@
 // Decides which services with `mesh.sleep` are idle.
+import type { CatalogReader } from '#mesh/catalog/types.ts'
+import { memoize } from '#model/catalog-object.ts'
+import { compiledEdgeOf } from '#model/cluster/edge.ts'
+import type { CompiledEdge } from '#model/edge/compile.ts'
 import { formatRfc3339 } from '#model/formats/rfc3339.ts'
 import { formatGoDuration } from '#model/formats/units.ts'
 import { taskRecordOf } from '#model/observed.ts'
@@ -12,6 +16,7 @@ import {
   withDecision,
   type TrafficState,
 } from '#model/traffic/state.ts'
+import { hasCurrentContainer } from '../orchestrator/task-dirty.ts'
 import { isUpdating } from '../orchestrator/update-progress.ts'
 import type { ControlRound } from './cluster-figures.ts'
 
@@ -63,9 +68,14 @@ export class Sleeper {
     if (sleep === null || (service.mode.kind === 'replicated' && service.mode.replicas === 0))
       return Sleep === undefined ? state : { ...state, Sleep: undefined }
     if (Sleep?.IsAsleep) {
-      // The new spec may have another image and other ports.
+      // The new spec may have other ports.
       if (!isAsleep(state, service))
-        return wakeUp(state, { IsAsleep: true, At: Sleep.At, Nodes: [] }, 'for an update', nowMs)
+        return wakeUp(
+          state,
+          { IsAsleep: true, At: Sleep.At, Nodes: Sleep.Nodes },
+          'for an update',
+          nowMs,
+        )
       const by = this.#needed.get(service.id)?.by
       return by === undefined ? state : wakeUp(state, Sleep, `for ${by.name}`, nowMs)
     }
@@ -85,6 +95,26 @@ export class Sleeper {
   }
 }
 
+/** Whether a paused update has left tasks of the old version. A task that was removed would not return. */
+export const hasOldTasks = (service: ServiceView, tasks: readonly TaskView[]): boolean =>
+  service.updateStatus?.State.endsWith('paused') === true &&
+  tasks.some((task) => !hasCurrentContainer(task, service))
+
+const sharersOf = memoize(
+  ({ upstreams }: CompiledEdge) =>
+    new Set(
+      upstreams.flatMap(({ members }) =>
+        members.length > 1 ? members.map(({ serviceId }) => serviceId) : [],
+      ),
+    ),
+)
+
+/** The ingress counts and wakes only one of the services behind an upstream of the edge. */
+export function sharesUpstream(catalog: CatalogReader, { id }: ServiceView): boolean {
+  const edge = compiledEdgeOf(catalog)
+  return edge !== null && sharersOf(edge).has(id)
+}
+
 const runnableTasksOf = ({ view }: ControlRound, { id }: ServiceView): TaskView[] =>
   tasksOfService(view.catalog, id).filter(({ isRunnable }) => isRunnable)
 
@@ -98,7 +128,9 @@ function idleMsOf(round: ControlRound, service: ServiceView): number {
     // A task that starts may be restoring its data, and one that fails needs an operator.
     tasks.some(
       ({ id, state }) => state !== 'running' || taskLoads.get(id)?.overlayConnections !== 0,
-    )
+    ) ||
+    hasOldTasks(service, tasks) ||
+    sharesUpstream(round.view.catalog, service)
   if (!isComplete || isInUse || tasks.length === 0 || isUpdating(service)) return 0
   return virtualIpIdleMs.get(service.id) ?? Infinity
 }

@@ -32,7 +32,7 @@ import { Autoscaler } from './autoscaler.ts'
 import { CanaryJudge, type VersionPair } from './canary-judge.ts'
 import { ClusterFigures, type ControlRound, type FigureRound } from './cluster-figures.ts'
 import { Rebalancer } from './rebalancer.ts'
-import { Sleeper } from './sleeper.ts'
+import { hasOldTasks, Sleeper } from './sleeper.ts'
 
 /** The time between two rounds. */
 export const controlPeriodMs = 2000
@@ -177,7 +177,11 @@ export class TrafficController {
       cpus: isUpdating(service) ? null : cpusOf(round, running),
       replicas,
       targets: { ...scale.targets, ...(cpu !== undefined && { cpu: cpu * cores }) },
-      mayShrink: figures.isComplete && knowsConnections && !isUpdating(service),
+      mayShrink:
+        figures.isComplete &&
+        knowsConnections &&
+        !isUpdating(service) &&
+        !hasOldTasks(service, tasks),
       mayGrow: tasks.every(({ node }) => node !== null),
     })
     if (result === null) return state

@@ -97,10 +97,7 @@ export class EdgeDeriver {
     const compiled = servesEdge(catalog, self) ? compiledEdgeOf(catalog) : null
     const build: BuildConfig = (upstream, edge) => ({
       ...configOf(upstream, edge, serving, self),
-      // Of several services behind one upstream, the first with a control has it.
-      ...upstream.members
-        .map(({ serviceId }) => controlOf(catalog, serviceId))
-        .find(({ control }) => control),
+      ...controlOfMembers(catalog, upstream),
     })
     if (compiled !== this.#compiled) this.#adopt(compiled, build)
     if (compiled === null) return this.#part
@@ -137,6 +134,17 @@ export class EdgeDeriver {
     })
     this.#part = { edge: reuse(edge, compiled.routes), edgeUpstreams }
   }
+}
+
+/** Of several services behind one upstream, the first with a control has it, but any may have the canary. */
+function controlOfMembers(
+  catalog: CatalogReader,
+  { members }: EdgeUpstream,
+): Pick<EdgeUpstreamConfig, 'control'> {
+  const controls = members.flatMap(({ serviceId }) => controlOf(catalog, serviceId).control ?? [])
+  const [first] = controls
+  const split = controls.find((control) => control.split)?.split
+  return first === undefined ? {} : { control: { ...first, ...(split && { split }) } }
 }
 
 /** Sorts the tasks of an upstream by whether their port has accepted a connection. */

@@ -42,3 +42,13 @@ test('an ignored path gets 200, is no traffic and wakes nothing', async () => {
   assert.deepEqual([proxy.wakes, loadOf()], [[], undefined])
   assert.equal(statusOf(await sendRaw(proxy, get('GET /healthy HTTP/1.1'))), 503)
 })
+
+test('holds a request for an ignored path while the service starts', async () => {
+  const sleep = { isAsleep: false, timeoutMs: 600_000, ignoredPaths: ['/health'] }
+  proxy.control({ serviceId: 'svc1', isMeasured: true, sleep })
+  proxy.route({})
+  const response = sendRaw(proxy, get('GET /health HTTP/1.1'))
+  await eventually(() => assert.equal(proxy.routes.controlStats.ofService('svc1').held, 1))
+  proxy.route({ a: await proxy.tasks.serve((socket) => socket.on('data', () => socket.write(ok))) })
+  assert.deepEqual([statusOf(await response), loadOf()?.requests], [200, 0])
+})

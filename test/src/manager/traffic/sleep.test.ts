@@ -3,8 +3,11 @@ import { test } from 'node:test'
 import { withStoredCount } from '#api/traffic/replicas.ts'
 import { serviceConditions } from '#manager/alerts/service-conditions.ts'
 import { TrafficController } from '#manager/traffic/traffic-controller.ts'
+import { edgeObject } from '#model/cluster/edge.ts'
+import { defaultEdgeSettings } from '#model/edge/settings.ts'
 import { withReplicas } from '#model/service.ts'
 import { planWake } from '#model/traffic/sleep.ts'
+import { deriveRoutes } from '#node/routing/derive-routes.ts'
 import { idOf } from '#test/support/fakes/fake-cluster.ts'
 import { TrafficCluster } from './traffic-cluster.ts'
 
@@ -83,6 +86,50 @@ test('an update wakes it, and is rolled back if its tasks fail', () => {
   assert.match(cluster.decisions.at(-1) ?? '', /for an update/)
 })
 
+test('stays awake while a paused update has left old tasks', () => {
+  const cluster = sleepy()
+  cluster.patchSpec('web', { UpdateConfig: { FailureAction: 'pause', Order: 'start-first' } })
+  cluster.failingImages.add('v2')
+  cluster.setImage('web', 'v2')
+  cluster.run(60)
+  assert.equal(cluster.service('web').updateStatus?.State, 'paused')
+  assert.equal(cluster.runningWith('v1').length, 2)
+})
+
+test('an update while it sleeps keeps it on the node with the files of its bind mount', () => {
+  const Mounts = [{ Type: 'bind' as const, Source: '/srv/db', Target: '/data' }]
+  const TaskTemplate = { ContainerSpec: { Image: 'v1', Mounts } }
+  const cluster = new TrafficCluster({ 'mesh.sleep': '4s' }, 1, { TaskTemplate })
+  const nodes = new Set(cluster.running.map(({ node }) => node))
+  for (let version = 2; version < 8; version++) {
+    cluster.run(60)
+    assert.equal(cluster.tasks.length, 0)
+    cluster.patchSpec('web', { TaskTemplate: { ContainerSpec: { Image: `v${version}`, Mounts } } })
+    cluster.converge()
+    nodes.add(cluster.running[0]?.node ?? null)
+  }
+  assert.equal(nodes.size, 1)
+})
+
+test('services that share a Traefik service stay awake, and any of them may have a canary', () => {
+  const Labels = {
+    'mesh.sleep': '4s',
+    'traefik.enable': 'true',
+    'traefik.http.routers.site.rule': 'Host(`a.test`)',
+    'traefik.http.services.site.loadbalancer.server.port': '80',
+  }
+  const cluster = sleepy(Labels)
+  cluster.apply([{ kind: 'create', object: edgeObject({ ...defaultEdgeSettings, Enabled: true }) }])
+  cluster.advance(1000)
+  cluster.addService('second', { Labels: { ...Labels, 'mesh.canary': '10%' } })
+  cluster.run(30)
+  assert.equal(cluster.running.length, 3)
+  cluster.setImage('second', 'v2')
+  cluster.converge()
+  const { edgeUpstreams } = deriveRoutes({ view: cluster.view, self: idOf('n1'), version: 1 })
+  assert.equal(edgeUpstreams?.[0]?.control?.split?.percent, 10)
+})
+
 test('the canary of a sleeping service starts both versions', () => {
   const cluster = sleepy({ 'mesh.canary': '10%' })
   cluster.run(30)
@@ -106,4 +153,16 @@ test('a submitted 0 stops an awake service, and keeps the count of a sleeping on
   assert.deepEqual(store(), [0, 0])
   cluster.scale('web', 0)
   assert.equal(cluster.listener?.control?.sleep, undefined)
+})
+
+test('an edit of a spec that was read during a sleep does not stop the service later', () => {
+  const cluster = sleepy()
+  cluster.run(30)
+  wake(cluster)
+  cluster.run(120, () => cluster.countLoad({ requests: 1 }))
+  const service = cluster.service('web')
+  const read = withReplicas(service.body.Spec, 0) ?? assert.fail()
+  const edited = { ...read, Labels: { ...read.Labels, team: 'shop' } }
+  const { spec, warnings } = withStoredCount(cluster.catalog, service, edited, cluster.nowMs)
+  assert.deepEqual([spec.Mode?.Replicated?.Replicas, warnings.length], [2, 1])
 })
