@@ -55,7 +55,7 @@ export function withStoredCount<Spec extends Omit<ServiceSpec, 'Name'>>(
 
 /** A wake keeps the version of a service, so a form or a saved plan may still have the 0 of its sleep. */
 function mayHaveReadZero({ Sleep }: TrafficState, service: ServiceView, nowMs: number): boolean {
-  if (Sleep === undefined) return false
+  if (Sleep?.IsAsleep !== false) return false
   return hasJustWoken(Sleep, nowMs) || (parseRfc3339(Sleep.At) ?? 0) > service.updatedAtMs
 }
 

@@ -155,14 +155,22 @@ test('a submitted 0 stops an awake service, and keeps the count of a sleeping on
   assert.equal(cluster.listener?.control?.sleep, undefined)
 })
 
-test('an edit of a spec that was read during a sleep does not stop the service later', () => {
+test('an edit of a spec that was read during a sleep does not stop the service, then or later', () => {
   const cluster = sleepy()
   cluster.run(30)
+  const read = withReplicas(cluster.service('web').body.Spec, 0) ?? assert.fail()
+  const edited = { ...read, Labels: { ...read.Labels, team: 'shop' } }
+  const store = () => {
+    const { spec, warnings } = withStoredCount(
+      cluster.catalog,
+      cluster.service('web'),
+      edited,
+      cluster.nowMs,
+    )
+    return [spec.Mode?.Replicated?.Replicas, warnings.length]
+  }
+  assert.deepEqual(store(), [2, 0])
   wake(cluster)
   cluster.run(120, () => cluster.countLoad({ requests: 1 }))
-  const service = cluster.service('web')
-  const read = withReplicas(service.body.Spec, 0) ?? assert.fail()
-  const edited = { ...read, Labels: { ...read.Labels, team: 'shop' } }
-  const { spec, warnings } = withStoredCount(cluster.catalog, service, edited, cluster.nowMs)
-  assert.deepEqual([spec.Mode?.Replicated?.Replicas, warnings.length], [2, 1])
+  assert.deepEqual(store(), [2, 1])
 })
