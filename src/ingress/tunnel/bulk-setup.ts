@@ -88,18 +88,25 @@ export class BulkDialer {
 export class BulkAcceptor implements BulkOwner {
   readonly #findTunnel: (peer: NodeId, token: Uint8Array) => Tunnel | undefined
   readonly #unattached = new Map<BulkConnection, NodeId>()
+  #isStopped = false
 
   constructor(findTunnel: (peer: NodeId, token: Uint8Array) => Tunnel | undefined) {
     this.#findTunnel = findTunnel
   }
 
-  /** Returns the event handler of the channel, or null if the peer has too many. */
+  /** Returns the event handler of the channel, or null after `stop` or if the peer has too many. */
   accept(channel: SecureChannel, peer: NodeId, deps: BulkConnectionDeps): ChannelHandler | null {
     const count = [...this.#unattached.values()].filter((other) => other === peer).length
-    if (count >= maxUnattachedPerPeer) return null
+    if (this.#isStopped || count >= maxUnattachedPerPeer) return null
     const connection = new BulkConnection(deps, this, () => channel)
     this.#unattached.set(connection, peer)
     return connection
+  }
+
+  /** Closes the connections that no tunnel has taken yet, which also stops their timers. */
+  stop(): void {
+    this.#isStopped = true
+    for (const connection of this.#unattached.keys()) connection.close()
   }
 
   onFrame(connection: BulkConnection, frame: Frame): void {

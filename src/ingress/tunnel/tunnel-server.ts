@@ -196,6 +196,7 @@ export class TunnelServer implements ChannelAcceptor {
   destroyAll(): void {
     this.#isShuttingDown = true
     this.#cancelSweep?.()
+    this.#bulkAcceptor.stop()
     for (const { tunnel } of this.#tunnels) tunnel.destroy('the ingress is shutting down')
   }
 

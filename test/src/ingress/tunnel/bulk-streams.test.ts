@@ -386,3 +386,14 @@ test('every stream arrives intact or is reset, whatever the two connections do',
   }
   assert.ok(bulkBytes > 20 * download.length)
 })
+
+test('a stopped acceptor closes the connections that await their ATTACH, and takes no more', () => {
+  const acceptor = new BulkAcceptor(() => undefined)
+  const deps = { loop, clock, traffic: new PeerStats(), limits: tunnelLimits }
+  const accept = (end: End): unknown => acceptor.accept(end, nodeId('1'.repeat(25)), deps)
+  const waiting = [new End(), new End()]
+  for (const end of waiting) assert.notEqual(accept(end), null)
+  acceptor.stop()
+  assert.ok(waiting.every(({ isDestroyed }) => isDestroyed))
+  assert.equal(accept(new End()), null)
+})
