@@ -40,7 +40,13 @@ export function superviseSession(session: Http2Session, socket: Socket, clock: C
  * a reset are passed on, as for CONNECT (RFC 9113 §8.5).
  */
 export function joinStream(stream: Http2Stream, socket: Socket): void {
-  const resetSocket = (): void => void (socket.destroyed || socket.resetAndDestroy())
+  const resetSocket = (): void => {
+    // libuv refuses a reset during a shutdown. All data is sent by then, so a close loses none.
+    const isShuttingDown =
+      socket.writableEnded && socket.writableLength === 0 && !socket.writableFinished
+    if (isShuttingDown) socket.destroy()
+    else if (!socket.destroyed) socket.resetAndDestroy()
+  }
   const resetStream = (): void => void stream.destroy(new Error('the connection was reset'))
   socket.on('error', resetStream)
   stream.on('error', resetSocket)
