@@ -30,7 +30,7 @@ const responses = [
 const disconnect = (socket: Socket, random: Random): void => {
   const way = random.below(4)
   if (way === 0) socket.destroy()
-  else if (way === 1) socket.resetAndDestroy()
+  else if (way === 1 && !socket.writableEnded) socket.resetAndDestroy()
   else socket.end()
 }
 
