@@ -35,8 +35,8 @@ import { IngressMain } from './process/ingress-main.ts'
 import { InheritedSockets } from './process/inherited-sockets.ts'
 import type { IngressWorkerOptions } from './process/worker-message.ts'
 import { WorkerThreads } from './process/worker-threads.ts'
-import { NetDatagrams } from './udp/net-datagrams.ts'
-import { flowLimit } from './udp/task-flow.ts'
+import { NetDatagrams } from './datagram/net-datagrams.ts'
+import { flowLimit } from './datagram/task-flow.ts'
 import * as z from 'zod'
 
 const flags = z.strictObject({

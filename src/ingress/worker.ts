@@ -14,6 +14,7 @@ import { ThreadResources } from '#platform/kernel/thread-resources.ts'
 import { releaseMemoryWhenIdle, threadCpuMs } from '#platform/runtime/idle-memory.ts'
 import { systemClock } from '#platform/runtime/system-clock.ts'
 import { systemRandom } from '#platform/runtime/system-random.ts'
+import { NetDatagrams } from './datagram/net-datagrams.ts'
 import { capacityOf } from './limits/capacity.ts'
 import { SharedCounts } from './limits/shared-counts.ts'
 import { BucketTable } from './middleware/bucket-table.ts'
@@ -23,7 +24,6 @@ import { NodeTlsChannels } from './tls/node-tls-channels.ts'
 import { nodeTlsProvider } from './tls/node-tls-codec.ts'
 import { OpenSslChannels } from './tls/openssl-channels.ts'
 import { openSslProvider } from './tls/openssl-codec.ts'
-import { NetDatagrams } from './udp/net-datagrams.ts'
 
 const loadPeriodMs = 1000
 

@@ -441,15 +441,6 @@ export const knownCycles: readonly (readonly string[])[] = [
   ['mesh/node', 'mesh/node/consensus', 'mesh/node/gossip', 'mesh/node/pki', 'mesh/node/replica'],
   ['mesh/raft', 'mesh/raft/confchange', 'mesh/raft/tracker'],
   ['src/clients/dashboard/ui', 'src/clients/dashboard/ui/views'],
-  [
-    'src/ingress/http',
-    'src/ingress/http/h1',
-    'src/ingress/http/h2',
-    'src/ingress/http/hpack',
-    'src/ingress/middleware',
-    'src/ingress/router',
-  ],
-  ['src/ingress/listener', 'src/ingress/tunnel', 'src/ingress/udp', 'src/ingress/upstream'],
   ['src/manager/acme', 'src/manager/acme/dns'],
   ['src/manager/orchestrator', 'src/manager/orchestrator/jobs', 'src/manager/orchestrator/queue'],
   [

@@ -1,14 +1,14 @@
 import { IndexedSet } from '#platform/io/indexed-set.ts'
 import { routeKey, type IngressCounts, type KeyedHttpCount } from '#wire/ingress-counts.ts'
-import { sendToUpstream } from '../middleware/upstream-subrequest.ts'
 import { EdgeRouter } from '../router/edge-router.ts'
+import { HttpContext, type HttpDeps } from './exchange/http-context.ts'
+import { sendToUpstream } from './exchange/upstream-subrequest.ts'
 import { DownstreamConnection } from './h1/downstream-connection.ts'
 import { h1UpstreamCodec } from './h1/upstream-connection.ts'
-import { defaultHttp2Limits, type Http2Limits } from './h2/limits.ts'
 import { Http2DownstreamConnection } from './h2/downstream-connection.ts'
+import { defaultHttp2Limits, type Http2Limits } from './h2/limits.ts'
 import { Http2UpstreamConnection } from './h2/upstream-connection.ts'
-import { HttpContext, type HttpDeps } from './http-context.ts'
-import type { AcceptedHttpConnection, DownstreamCodec, UpstreamCodec } from './streams.ts'
+import type { AcceptedHttpConnection, DownstreamCodec, UpstreamCodec } from './message/streams.ts'
 
 /** The resolution of all HTTP timeouts. One periodic sweep is cheaper than a timer per connection. */
 const sweepIntervalMs = 100

@@ -1,5 +1,5 @@
 import type { Loop } from '#platform/io/loop.ts'
-import type { DatagramLoop } from '../udp/datagram-loop.ts'
+import type { DatagramLoop } from '../datagram/datagram-loop.ts'
 import type { BindProbe } from './bind-manager.ts'
 
 /** Returns the `BindProbe` that uses real sockets. It binds without SO_REUSEPORT. */

@@ -2,7 +2,7 @@ import { Agent, request as httpRequest, type ClientRequest } from 'node:http'
 import { Agent as HttpsAgent, request as httpsRequest } from 'node:https'
 import type { Clock } from '#mesh/base/clock.ts'
 import { errorMessage } from '#mesh/base/mesh-error.ts'
-import type { TextFields } from '../http/message.ts'
+import type { TextFields } from '../http/message/message.ts'
 
 /** A GET without a body that the proxy sends on its own behalf. */
 export interface Subrequest {

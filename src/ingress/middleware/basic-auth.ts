@@ -1,8 +1,8 @@
 import { sourceKeyOf } from '#mesh/base/ip-address.ts'
 import type { BasicAuthMiddleware } from '#model/edge/middleware.ts'
-import type { DirectResponse } from '../http/local-reply.ts'
-import type { EdgeRequest } from '../router/edge-request.ts'
-import { FieldName, fieldValue } from '../router/editable-fields.ts'
+import type { EdgeRequest } from '../http/message/edge-request.ts'
+import { FieldName, fieldValue } from '../http/message/editable-fields.ts'
+import type { DirectResponse } from '../http/message/local-reply.ts'
 import type { MiddlewareStep } from './middleware-step.ts'
 import type { PasswordVerifier } from './password-verifier.ts'
 

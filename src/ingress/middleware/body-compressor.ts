@@ -1,9 +1,9 @@
 import type { Transform } from 'node:stream'
 import { constants, createBrotliCompress, createGzip, createZstdCompress } from 'node:zlib'
 import type { Loop, Slab } from '#platform/io/loop.ts'
-import { ascii } from '../http/char-classes.ts'
-import type { BodyData, BodyFormat } from '../http/message.ts'
-import type { DownstreamStream } from '../http/streams.ts'
+import { ascii } from '../http/message/char-classes.ts'
+import type { BodyData, BodyFormat } from '../http/message/message.ts'
+import type { DownstreamStream } from '../http/message/streams.ts'
 
 /** Each write is flushed, so that a streamed response is not held back. Windows are kept small. */
 const encoders = {

@@ -1,7 +1,7 @@
 import type { Clock } from '#mesh/base/clock.ts'
 import type { ErrorPageMiddleware, StatusRange } from '#model/edge/middleware.ts'
-import type { EdgeRequest } from '../router/edge-request.ts'
-import { FieldName } from '../router/editable-fields.ts'
+import type { EdgeRequest } from '../http/message/edge-request.ts'
+import { FieldName } from '../http/message/editable-fields.ts'
 import { startSubrequest, type SubrequestSender } from './auth-client.ts'
 import type { MiddlewareStep, PendingStep } from './middleware-step.ts'
 

@@ -1,11 +1,11 @@
 import { RE2JS } from 're2js'
 import type { CorsPolicy, HeaderEdit, HeadersMiddleware } from '#model/edge/middleware.ts'
-import { isAuthority } from '../http/authority.ts'
-import { ascii } from '../http/char-classes.ts'
-import type { DirectResponse } from '../http/local-reply.ts'
-import type { TextFields } from '../http/message.ts'
-import type { EdgeRequest } from '../router/edge-request.ts'
-import { FieldName, fieldValue, type EditableFields } from '../router/editable-fields.ts'
+import { isAuthority } from '../http/message/authority.ts'
+import { ascii } from '../http/message/char-classes.ts'
+import type { EdgeRequest } from '../http/message/edge-request.ts'
+import { FieldName, fieldValue, type EditableFields } from '../http/message/editable-fields.ts'
+import type { DirectResponse } from '../http/message/local-reply.ts'
+import type { TextFields } from '../http/message/message.ts'
 import type { MiddlewareStep } from './middleware-step.ts'
 
 interface CompiledEdit {

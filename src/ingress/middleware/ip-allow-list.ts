@@ -1,7 +1,6 @@
-import { isInRanges } from '#mesh/base/ip-address.ts'
+import { isInRanges, parseIpRange, type IpRange } from '#mesh/base/ip-address.ts'
 import type { IpAllowListMiddleware, IpStrategy } from '#model/edge/middleware.ts'
-import { forwardedNames, type EdgeRequest } from '../router/edge-request.ts'
-import { parseRanges } from '../router/matcher.ts'
+import { forwardedNames, type EdgeRequest } from '../http/message/edge-request.ts'
 import type { MiddlewareStep } from './middleware-step.ts'
 
 /** Traefik's `ipallowlist`. */
@@ -25,4 +24,13 @@ export function compileIpStrategy(strategy?: IpStrategy): (request: EdgeRequest)
     const hops = entries.map((entry) => entry.trim())
     return (depth > 0 ? hops.at(-depth) : hops.findLast((hop) => !isInRanges(hop, excluded))) ?? ''
   }
+}
+
+/** @throws Error if an entry is neither an address nor a network. */
+export function parseRanges(texts: readonly string[]): IpRange[] {
+  return texts.map((text) => {
+    const range = parseIpRange(text)
+    if (range === null) throw new Error(`${JSON.stringify(text)} is not an address range`)
+    return range
+  })
 }

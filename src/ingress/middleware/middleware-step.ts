@@ -1,6 +1,6 @@
-import type { DirectResponse } from '../http/local-reply.ts'
-import type { EdgeRequest } from '../router/edge-request.ts'
-import type { EdgeResponse } from '../router/edge-response.ts'
+import type { EdgeRequest } from '../http/message/edge-request.ts'
+import type { EdgeResponse } from '../http/message/edge-response.ts'
+import type { DirectResponse } from '../http/message/local-reply.ts'
 
 /** A compiled middleware. It is shared by all requests of its route. */
 export interface MiddlewareStep {

@@ -6,11 +6,11 @@ import type {
   RateLimitMiddleware,
   SourceCriterion,
 } from '#model/edge/middleware.ts'
-import type { EdgeRequest } from '../router/edge-request.ts'
-import { FieldName } from '../router/editable-fields.ts'
+import type { EdgeRequest } from '../http/message/edge-request.ts'
+import { FieldName } from '../http/message/editable-fields.ts'
+import type { BucketTable } from './bucket-table.ts'
 import { compileIpStrategy } from './ip-allow-list.ts'
 import type { MiddlewareStep } from './middleware-step.ts'
-import type { BucketTable } from './bucket-table.ts'
 
 /** Traefik's `ratelimit`, for each node. As in Traefik, each route has its own buckets. A rate of 0 is no limit. */
 export function rateLimit(

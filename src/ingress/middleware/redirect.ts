@@ -1,6 +1,6 @@
 import type { Middleware } from '#model/edge/middleware.ts'
-import type { DirectResponse } from '../http/local-reply.ts'
-import type { EdgeRequest } from '../router/edge-request.ts'
+import type { EdgeRequest } from '../http/message/edge-request.ts'
+import type { DirectResponse } from '../http/message/local-reply.ts'
 import type { MiddlewareStep } from './middleware-step.ts'
 import { compileReplacement } from './replacement.ts'
 

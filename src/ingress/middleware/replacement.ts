@@ -1,5 +1,5 @@
 import { RE2JS } from 're2js'
-import type { DirectResponse } from '../http/local-reply.ts'
+import type { DirectResponse } from '../http/message/local-reply.ts'
 
 /** The longest target that the request parser accepts. */
 const maxResultLength = 32 * 1024

@@ -1,10 +1,10 @@
 // The middlewares that change a request's path. The query is always kept.
 import { RE2JS } from 're2js'
-import { ascii } from '../http/char-classes.ts'
-import type { DirectResponse } from '../http/local-reply.ts'
-import type { EdgeRequest } from '../router/edge-request.ts'
-import { FieldName } from '../router/editable-fields.ts'
-import { decodePath, encodePath } from '../router/request-path.ts'
+import { ascii } from '../http/message/char-classes.ts'
+import type { EdgeRequest } from '../http/message/edge-request.ts'
+import { FieldName } from '../http/message/editable-fields.ts'
+import type { DirectResponse } from '../http/message/local-reply.ts'
+import { decodePath, encodePath } from '../http/message/request-path.ts'
 import type { MiddlewareStep } from './middleware-step.ts'
 import { compileReplacement } from './replacement.ts'
 

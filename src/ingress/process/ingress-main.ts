@@ -20,7 +20,7 @@ import {
 } from '#wire/ingress-message.ts'
 import type { HeldAddress } from '#wire/ingress-handover.ts'
 import type { StartupSettings } from '#wire/ingress-settings.ts'
-import type { AccessBatch } from '../http/access-log.ts'
+import type { AccessBatch } from '../http/exchange/access-log.ts'
 import {
   bindAddressesOf,
   bindKey,

@@ -4,7 +4,7 @@
 import type { NodeId } from '#mesh/base/ids.ts'
 import type { Handoff } from '#platform/io/node/node-listeners.ts'
 import type { Engine } from '#platform/io/engine.ts'
-import type { AccessBatch } from '../http/access-log.ts'
+import type { AccessBatch } from '../http/exchange/access-log.ts'
 import type { BindAddress, BindChange } from '../listener/bind-address.ts'
 import type { ListenerConfig } from '#wire/tables/route-table.ts'
 import type { IngressCounts } from '#wire/ingress-counts.ts'

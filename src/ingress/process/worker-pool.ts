@@ -12,7 +12,7 @@ import type {
   TunnelIdentity,
   WarningFields,
 } from '#wire/ingress-message.ts'
-import type { AccessBatch } from '../http/access-log.ts'
+import type { AccessBatch } from '../http/exchange/access-log.ts'
 import { bindKey, type BindAddress, type BindChange } from '../listener/bind-address.ts'
 import { StatsAggregator } from '../stats/stats-aggregator.ts'
 import type { FromWorker, RoutesMessage, ToWorker } from './worker-message.ts'

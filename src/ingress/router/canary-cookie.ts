@@ -2,11 +2,11 @@
 // the other lacks. It applies to routes and to HTTP ports alike.
 import { hash } from 'node:crypto'
 import { previewName, type TrafficSplit } from '#wire/tables/route-table.ts'
-import { ascii } from '../http/char-classes.ts'
-import type { RequestHead, ResponseHead } from '../http/message.ts'
+import { ascii } from '../http/message/char-classes.ts'
+import { EdgeResponse } from '../http/message/edge-response.ts'
+import { FieldName } from '../http/message/editable-fields.ts'
+import type { RequestHead, ResponseHead } from '../http/message/message.ts'
 import { previewBucket } from '../upstream/load-balancer.ts'
-import { EdgeResponse } from './edge-response.ts'
-import { FieldName } from './editable-fields.ts'
 
 const bucketCookie = 'mesh-canary'
 const bucketPattern = new RegExp(`(?:^|;)\\s*${bucketCookie}=(\\d{1,2})\\s*(?:;|$)`)

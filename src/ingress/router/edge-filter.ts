@@ -1,19 +1,18 @@
 import type { EntryPoint, ForwardAction } from '#model/edge/route-model.ts'
-import type { Slab } from '#platform/io/loop.ts'
+import type { Loop, Slab } from '#platform/io/loop.ts'
 import { ObjectPool } from '#platform/io/object-pool.ts'
-import { ascii } from '../http/char-classes.ts'
-import type { ForwardingInfo } from '../http/forwarding.ts'
-import type { HttpContext } from '../http/http-context.ts'
-import { localReplies, type DirectResponse } from '../http/local-reply.ts'
-import type { BodyData, BodyFormat, RequestHead, ResponseHead } from '../http/message.ts'
-import type { DownstreamStream } from '../http/streams.ts'
+import { ascii } from '../http/message/char-classes.ts'
+import { EdgeRequest } from '../http/message/edge-request.ts'
+import { EdgeResponse } from '../http/message/edge-response.ts'
+import type { ForwardingInfo } from '../http/message/forwarding.ts'
+import { localReplies, type DirectResponse } from '../http/message/local-reply.ts'
+import type { BodyData, BodyFormat, RequestHead, ResponseHead } from '../http/message/message.ts'
+import type { DownstreamStream } from '../http/message/streams.ts'
 import type { Claim } from '../limits/claim.ts'
 import { BodyCompressor } from '../middleware/body-compressor.ts'
 import type { MiddlewareStep, PendingStep } from '../middleware/middleware-step.ts'
-import type { Route } from '../upstream/route-index.ts'
-import { EdgeRequest } from './edge-request.ts'
-import { EdgeResponse } from './edge-response.ts'
-import { CompiledRoute, edgeReplies } from './edge-router.ts'
+import type { Route, RouteIndex } from '../upstream/route-index.ts'
+import { CompiledRoute, edgeReplies, type EdgeRouter } from './edge-router.ts'
 import { countHop } from './server-loop.ts'
 import { setStickyCookie, stickyTaskOf } from './sticky-cookie.ts'
 
@@ -26,6 +25,12 @@ export interface EdgeFilterHandler {
   onDirectResponse(response: DirectResponse): void
   /** `sendData` accepts more. */
   onDownstreamDrained(): void
+}
+
+/** The part of the worker's `HttpContext` that an `EdgeFilter` uses. */
+interface FilterContext {
+  readonly edge: EdgeRouter
+  readonly deps: { readonly loop: Loop; readonly routes: RouteIndex }
 }
 
 /** A request head may grow by this size in the middlewares. The codecs have room for it. */
@@ -45,7 +50,7 @@ export const plainBody: BodyFormat = { keepsChunks: false, keepsTrailers: false 
  */
 export class EdgeFilter {
   readonly #downstream: DownstreamStream
-  readonly #context: HttpContext
+  readonly #context: FilterContext
   readonly #handler: EdgeFilterHandler
   /** Held until the response head has been sent. */
   #request: EdgeRequest | null = null
@@ -59,7 +64,7 @@ export class EdgeFilter {
   #stickyTask: string | null = null
   #compressor: BodyCompressor | null = null
 
-  constructor(downstream: DownstreamStream, context: HttpContext, handler: EdgeFilterHandler) {
+  constructor(downstream: DownstreamStream, context: FilterContext, handler: EdgeFilterHandler) {
     this.#downstream = downstream
     this.#context = context
     this.#handler = handler

@@ -5,9 +5,9 @@ import { separatorsLabel } from '#model/edge/ownership.ts'
 import type { EdgeRoutes, EntryPoint, HttpRoute } from '#model/edge/route-model.ts'
 import { httpsEntryPoint } from '#model/edge/settings.ts'
 import { unroutedId } from '#wire/ingress-counts.ts'
-import { ascii } from '../http/char-classes.ts'
-import { HttpCounters } from '../http/counters.ts'
-import type { DirectResponse } from '../http/local-reply.ts'
+import { ascii } from '../http/message/char-classes.ts'
+import type { EdgeRequest } from '../http/message/edge-request.ts'
+import type { DirectResponse } from '../http/message/local-reply.ts'
 import {
   MiddlewareCompiler,
   type MiddlewareDeps,
@@ -15,8 +15,8 @@ import {
 } from '../middleware/middleware-compiler.ts'
 import type { MiddlewareStep } from '../middleware/middleware-step.ts'
 import { redirectToScheme } from '../middleware/redirect.ts'
+import { HttpCounters } from '../stats/counters.ts'
 import type { RouteIndex } from '../upstream/route-index.ts'
-import type { EdgeRequest } from './edge-request.ts'
 import { HostIndex, type IndexedRoute } from './host-index.ts'
 import { compileMatcher, type RequestPredicate } from './matcher.ts'
 import { PathGuards } from './path-guards.ts'

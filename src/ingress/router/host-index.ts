@@ -1,6 +1,6 @@
 import type { Matcher } from '#model/edge/route-model.ts'
-import { ascii, foldedByte } from '../http/char-classes.ts'
-import type { EdgeRequest } from './edge-request.ts'
+import { ascii, foldedByte } from '../http/message/char-classes.ts'
+import type { EdgeRequest } from '../http/message/edge-request.ts'
 import { bracketed, endOfFirstLabel } from './matcher.ts'
 
 /** What `HostIndex` needs to know of a route. */

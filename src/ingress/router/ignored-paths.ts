@@ -1,5 +1,5 @@
 import type { UpstreamSleep } from '#wire/tables/route-table.ts'
-import type { RequestHead } from '../http/message.ts'
+import type { RequestHead } from '../http/message/message.ts'
 
 /**
  * Whether a request is for a path of `mesh.sleep.ignore`, such as that of an uptime monitor. The path

@@ -1,11 +1,12 @@
 import { RE2JS } from 're2js'
 import { unreachable } from '#mesh/base/assert.ts'
-import { isInRanges, parseIpRange, type IpRange } from '#mesh/base/ip-address.ts'
+import { isInRanges } from '#mesh/base/ip-address.ts'
 import type { Matcher } from '#model/edge/route-model.ts'
-import { ascii, slash } from '../http/char-classes.ts'
-import type { EdgeRequest } from './edge-request.ts'
-import { FieldName } from './editable-fields.ts'
-import { decodePath, encodePath } from './request-path.ts'
+import { ascii, slash } from '../http/message/char-classes.ts'
+import type { EdgeRequest } from '../http/message/edge-request.ts'
+import { FieldName } from '../http/message/editable-fields.ts'
+import { decodePath, encodePath } from '../http/message/request-path.ts'
+import { parseRanges } from '../middleware/ip-allow-list.ts'
 
 /** A compiled rule. Host, path, method and header comparisons do not allocate. */
 export type RequestPredicate = (request: EdgeRequest) => boolean
@@ -66,15 +67,6 @@ export function compileMatcher(matcher: Matcher, isGuarded = false): RequestPred
     default:
       return unreachable(matcher)
   }
-}
-
-/** @throws Error if an entry is neither an address nor a network. */
-export function parseRanges(texts: readonly string[]): IpRange[] {
-  return texts.map((text) => {
-    const range = parseIpRange(text)
-    if (range === null) throw new Error(`${JSON.stringify(text)} is not an address range`)
-    return range
-  })
 }
 
 /** @param decisive - The result of an operand that decides: true for `or`, false for `and`. */

@@ -4,10 +4,10 @@ import { posix } from 'node:path'
 import { RE2JS } from 're2js'
 import { isGuard } from '#model/edge/middleware.ts'
 import type { HttpRoute, Matcher } from '#model/edge/route-model.ts'
-import type { EdgeRequest } from './edge-request.ts'
+import type { EdgeRequest } from '../http/message/edge-request.ts'
+import { encodePath } from '../http/message/request-path.ts'
 import { HostIndex, type IndexedRoute } from './host-index.ts'
 import { compileMatcher, type RequestPredicate } from './matcher.ts'
-import { encodePath } from './request-path.ts'
 
 /** What `PathGuards` needs to know of a route. */
 export interface ReviewedRoute {

@@ -1,7 +1,7 @@
 // Ends a request that a server outside the cluster leads back to the edge, as a wrong DNS record
 // does. It uses CDN-Loop (RFC 8586), because nginx stops compressing for a request with Via.
-import { ascii } from '../http/char-classes.ts'
-import { FieldName, type EditableFields } from './editable-fields.ts'
+import { ascii } from '../http/message/char-classes.ts'
+import { FieldName, type EditableFields } from '../http/message/editable-fields.ts'
 
 const loopName = new FieldName('CDN-Loop')
 const mark = 'meshd'

@@ -1,7 +1,7 @@
 import { hash } from 'node:crypto'
 import type { StickyCookie } from '#model/edge/route-model.ts'
 import type { Endpoint } from '#wire/tables/route-table.ts'
-import { FieldName, fieldValue, type EditableFields } from './editable-fields.ts'
+import { FieldName, fieldValue, type EditableFields } from '../http/message/editable-fields.ts'
 
 const cookieName = new FieldName('Cookie')
 const setCookieName = new FieldName('Set-Cookie')

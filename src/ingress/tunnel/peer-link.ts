@@ -14,7 +14,7 @@ import {
 import type { PeerStatsMap, PeerStats } from '../stats/traffic-stats.ts'
 import type { Peer } from '#wire/tables/route-table.ts'
 import { Tunnel, tunnelLimits } from './tunnel.ts'
-import type { FlowDialHandler } from '../udp/datagram-stream.ts'
+import type { FlowDialHandler } from '../datagram/datagram-stream.ts'
 import { BulkDialer } from './bulk-setup.ts'
 import { goawayTask } from './tunnel-frame.ts'
 import type { WindowPool } from './flow-control.ts'

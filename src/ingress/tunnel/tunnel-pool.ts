@@ -3,7 +3,7 @@ import type { Peer } from '#wire/tables/route-table.ts'
 import type { CancelDial, DialRequest } from '../upstream/local-dialer.ts'
 import type { DialHandler } from '#platform/io/byte-stream.ts'
 import { parseAddress } from '#platform/io/loop.ts'
-import type { FlowDialHandler } from '../udp/datagram-stream.ts'
+import type { FlowDialHandler } from '../datagram/datagram-stream.ts'
 import { PeerLink, type PeerLinkDeps } from './peer-link.ts'
 
 /**

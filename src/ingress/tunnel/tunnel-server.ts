@@ -10,16 +10,16 @@ import type {
 } from '#platform/io/byte-stream.ts'
 import type { Loop } from '#platform/io/loop.ts'
 import { tunnelTimeoutMs } from '#wire/tables/route-table.ts'
-import { BulkAcceptor } from './bulk-setup.ts'
-import { goawayTask } from './tunnel-frame.ts'
 import type { PeerStatsMap, TrafficStatsMap } from '../stats/traffic-stats.ts'
 import type { ChannelAcceptor, ChannelHandler, SecureChannel } from '../tls/secure-channel.ts'
-import { acceptInboundFlow, type TunnelFlow } from '../udp/tunnel-flow.ts'
 import type { CancelDial, DialRequest, LocalDialer } from '../upstream/local-dialer.ts'
 import type { RouteIndex } from '../upstream/route-index.ts'
+import { BulkAcceptor } from './bulk-setup.ts'
+import type { WindowPool } from './flow-control.ts'
+import { acceptInboundFlow, type TunnelFlow } from './tunnel-flow.ts'
+import { goawayTask } from './tunnel-frame.ts'
 import type { TunnelStream } from './tunnel-stream.ts'
 import { Tunnel, tunnelLimits } from './tunnel.ts'
-import type { WindowPool } from './flow-control.ts'
 
 export interface TunnelServerDeps {
   readonly loop: Loop

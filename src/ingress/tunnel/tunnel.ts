@@ -3,6 +3,15 @@ import type { Clock } from '#mesh/base/clock.ts'
 import { isFault } from '#mesh/base/mesh-error.ts'
 import type { DialHandler } from '#platform/io/byte-stream.ts'
 import type { Loop } from '#platform/io/loop.ts'
+import type { FlowDialHandler } from '../datagram/datagram-stream.ts'
+import type { PeerStats } from '../stats/traffic-stats.ts'
+import type { SecureChannel } from '../tls/secure-channel.ts'
+import type { CancelDial, DialRequest } from '../upstream/local-dialer.ts'
+import type { BulkConnection } from './bulk-connection.ts'
+import { BulkStreams } from './bulk-streams.ts'
+import type { WindowPool } from './flow-control.ts'
+import type { MuxStream, StreamHost } from './mux-stream.ts'
+import { TunnelFlow } from './tunnel-flow.ts'
 import {
   decodeCount,
   decodeOpen,
@@ -16,17 +25,8 @@ import {
   payloadOf,
   type Frame,
 } from './tunnel-frame.ts'
-import type { PeerStats } from '../stats/traffic-stats.ts'
-import type { SecureChannel } from '../tls/secure-channel.ts'
-import type { FlowDialHandler } from '../udp/datagram-stream.ts'
-import { TunnelFlow } from '../udp/tunnel-flow.ts'
-import type { CancelDial, DialRequest } from '../upstream/local-dialer.ts'
-import type { BulkConnection } from './bulk-connection.ts'
-import { BulkStreams } from './bulk-streams.ts'
-import type { MuxStream, StreamHost } from './mux-stream.ts'
 import { TunnelStream } from './tunnel-stream.ts'
 import { TunnelWriter, type TunnelWriterDeps, type TunnelWriterLimits } from './tunnel-writer.ts'
-import type { WindowPool } from './flow-control.ts'
 
 export interface TunnelLimits extends TunnelWriterLimits {
   readonly maxStreams: number

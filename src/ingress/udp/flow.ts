@@ -1,5 +1,7 @@
 import type { Address } from '#platform/io/loop.ts'
 import type { Endpoint } from '#wire/tables/route-table.ts'
+import type { DatagramSocket } from '../datagram/datagram-loop.ts'
+import type { DatagramStream, FlowDialHandler, FlowHandler } from '../datagram/datagram-stream.ts'
 import type { TrafficStats } from '../stats/traffic-stats.ts'
 import {
   Connector,
@@ -11,8 +13,6 @@ import type { Dialer } from '../upstream/dialer.ts'
 import type { ActiveConnections, LoadBalancer } from '../upstream/load-balancer.ts'
 import type { CancelDial, DialRequest } from '../upstream/local-dialer.ts'
 import { resolveRoute, type Route } from '../upstream/route-index.ts'
-import type { DatagramSocket } from './datagram-loop.ts'
-import type { DatagramStream, FlowDialHandler, FlowHandler } from './datagram-stream.ts'
 
 export interface FlowDeps extends ConnectorDeps {
   readonly dialer: Pick<Dialer, 'dialFlow'>

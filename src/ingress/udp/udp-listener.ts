@@ -1,11 +1,11 @@
 import { IdleTimeout, type IdleTracked } from '#platform/io/idle-timeout.ts'
 import type { Address, ListenSpec } from '#platform/io/loop.ts'
+import type { DatagramLoop, DatagramSocket } from '../datagram/datagram-loop.ts'
 import { Claim } from '../limits/claim.ts'
 import type { NodeLoad } from '../limits/node-load.ts'
 import type { ClientKey, ConnectionLimiter } from '../listener/connection-limiter.ts'
 import type { PortListener } from '../listener/listener-manager.ts'
 import type { TrafficStatsMap } from '../stats/traffic-stats.ts'
-import type { DatagramLoop, DatagramSocket } from './datagram-loop.ts'
 import { Flow, type FlowDeps } from './flow.ts'
 
 export interface UdpListenerDeps extends FlowDeps {

@@ -1,7 +1,7 @@
+import type { NodeId } from '#mesh/base/ids.ts'
 import type { DialHandler } from '#platform/io/byte-stream.ts'
 import type { Endpoint } from '#wire/tables/route-table.ts'
-import type { TunnelPool } from '../tunnel/tunnel-pool.ts'
-import type { FlowDialHandler } from '../udp/datagram-stream.ts'
+import type { FlowDialHandler } from '../datagram/datagram-stream.ts'
 import { ConnectTimeout, type ConnectTimeoutDeps } from './connect-timeout.ts'
 import {
   defaultConnectTimeoutMs,
@@ -19,10 +19,17 @@ export interface Dialer {
   isReachable(endpoint: Endpoint): boolean
 }
 
+/** Connects to the tasks of other nodes. A dial returns null if no tunnel can take it. */
+interface PeerDialer {
+  dial(node: NodeId, request: DialRequest, handler: DialHandler): CancelDial | null
+  dialFlow(node: NodeId, request: DialRequest, handler: FlowDialHandler): CancelDial | null
+  isReachable(node: NodeId): boolean
+}
+
 export interface ClusterDialerDeps extends ConnectTimeoutDeps {
   readonly routes: RouteIndex
   readonly localDialer: LocalDialer
-  readonly tunnels: TunnelPool
+  readonly tunnels: PeerDialer
 }
 
 /** Added to the connect timeout, so that a peer has time to report that its own dial failed. */

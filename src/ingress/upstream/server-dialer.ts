@@ -7,9 +7,9 @@ import type { DialHandler } from '#platform/io/byte-stream.ts'
 import type { Address } from '#platform/io/loop.ts'
 import { UpstreamSocket } from '#platform/io/socket-stream.ts'
 import type { Endpoint } from '#wire/tables/route-table.ts'
+import type { FlowDialHandler } from '../datagram/datagram-stream.ts'
+import { TaskFlow } from '../datagram/task-flow.ts'
 import { TrafficStats } from '../stats/traffic-stats.ts'
-import type { FlowDialHandler } from '../udp/datagram-stream.ts'
-import { TaskFlow } from '../udp/task-flow.ts'
 import type { Dialer } from './dialer.ts'
 import {
   defaultConnectTimeoutMs,

@@ -3,7 +3,11 @@ import { createSocket, type Socket } from 'node:dgram'
 import { once } from 'node:events'
 import { afterEach, beforeEach, describe, test } from 'node:test'
 import type { Address } from '#platform/io/loop.ts'
-import type { DatagramHandler, DatagramLoop, DatagramSocket } from '#ingress/udp/datagram-loop.ts'
+import type {
+  DatagramHandler,
+  DatagramLoop,
+  DatagramSocket,
+} from '#ingress/datagram/datagram-loop.ts'
 import { eventually } from '../eventually.ts'
 
 const host = '127.0.0.1'

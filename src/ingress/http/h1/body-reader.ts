@@ -1,6 +1,6 @@
-import { cr, hexValue, isTextByte, lf, semicolon } from '../char-classes.ts'
-import { field } from '../known-headers.ts'
-import { clearList, type BodyData, type BodyFormat, type Framing } from '../message.ts'
+import { cr, hexValue, isTextByte, lf, semicolon } from '../message/char-classes.ts'
+import { field } from '../message/known-headers.ts'
+import { clearList, type BodyData, type BodyFormat, type Framing } from '../message/message.ts'
 import { HeadParser } from './head-parser.ts'
 
 /**

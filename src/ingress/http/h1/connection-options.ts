@@ -1,6 +1,13 @@
-import { ascii, comma, foldedByte, isBlank, isTokenByte, skipWhile } from '../char-classes.ts'
-import { field } from '../known-headers.ts'
-import { clearList } from '../message.ts'
+import {
+  ascii,
+  comma,
+  foldedByte,
+  isBlank,
+  isTokenByte,
+  skipWhile,
+} from '../message/char-classes.ts'
+import { field } from '../message/known-headers.ts'
+import { clearList } from '../message/message.ts'
 import type { HeadParser } from './head-parser.ts'
 
 const closeToken = ascii('close')

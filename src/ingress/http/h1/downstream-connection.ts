@@ -4,19 +4,23 @@ import type { Loop, Slab } from '#platform/io/loop.ts'
 import { ObjectPool } from '#platform/io/object-pool.ts'
 import { Claim } from '../../limits/claim.ts'
 import type { Listener } from '../../upstream/route-index.ts'
-import { Exchange } from '../exchange.ts'
-import { describePeer, type DownstreamPeer } from '../forwarding.ts'
-import type { HttpContext } from '../http-context.ts'
+import { Exchange } from '../exchange/exchange.ts'
+import type { HttpContext } from '../exchange/http-context.ts'
+import { streamIdleTimeoutMs, ticksPerTimeout } from '../exchange/timeouts.ts'
+import { describePeer, type DownstreamPeer } from '../message/forwarding.ts'
 import {
   invalidHeadReplies,
   localReplies,
   refusalReplyOf,
   type DirectResponse,
   type LocalReply,
-} from '../local-reply.ts'
-import type { BodyData, BodyFormat, BufferSlice, ResponseHead } from '../message.ts'
-import type { AcceptedHttpConnection, DownstreamCodec, DownstreamStream } from '../streams.ts'
-import { streamIdleTimeoutMs, ticksPerTimeout } from '../timeouts.ts'
+} from '../message/local-reply.ts'
+import type { BodyData, BodyFormat, BufferSlice, ResponseHead } from '../message/message.ts'
+import type {
+  AcceptedHttpConnection,
+  DownstreamCodec,
+  DownstreamStream,
+} from '../message/streams.ts'
 import { BodyReader } from './body-reader.ts'
 import { HeadBuffer } from './head-buffer.ts'
 import { MessageWriter } from './message-writer.ts'

@@ -1,6 +1,6 @@
-import { ascii, comma, isBlank, isTokenByte } from '../char-classes.ts'
-import { field } from '../known-headers.ts'
-import type { Framing } from '../message.ts'
+import { ascii, comma, isBlank, isTokenByte } from '../message/char-classes.ts'
+import { field } from '../message/known-headers.ts'
+import type { Framing } from '../message/message.ts'
 import type { HeadParser } from './head-parser.ts'
 
 /**

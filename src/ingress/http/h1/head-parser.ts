@@ -9,9 +9,9 @@ import {
   skipWhile,
   space,
   wordsOf,
-} from '../char-classes.ts'
-import { fieldCode } from '../known-headers.ts'
-import type { HeaderFields } from '../message.ts'
+} from '../message/char-classes.ts'
+import { fieldCode } from '../message/known-headers.ts'
+import type { HeaderFields } from '../message/message.ts'
 
 /** The result of parsing so far. All values but `incomplete` are final. */
 export type HeadProgress = 'incomplete' | 'complete' | 'invalid' | 'too-large'

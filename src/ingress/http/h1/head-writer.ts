@@ -1,7 +1,7 @@
 import { assert } from '#mesh/base/assert.ts'
 import { copyBytes, type ByteBuffer } from '#platform/io/byte-buffer.ts'
-import { colon, comma, cr, lf, space } from '../char-classes.ts'
-import type { HeaderFields } from '../message.ts'
+import { colon, comma, cr, lf, space } from '../message/char-classes.ts'
+import type { HeaderFields } from '../message/message.ts'
 
 /**
  * Holds the largest head that is accepted, with each byte of its path escaped, plus everything that

@@ -2,7 +2,7 @@ import { copyFilled, type ByteBuffer } from '#platform/io/byte-buffer.ts'
 import type { ByteStream } from '#platform/io/byte-stream.ts'
 import type { Loop, Slab } from '#platform/io/loop.ts'
 import { headroom } from '#platform/kernel/arena.ts'
-import type { BodyData } from '../message.ts'
+import type { BodyData } from '../message/message.ts'
 
 /** Up to this size, copying a body costs less than a separate write for the head. */
 const maxCoalescedBytes = 16 * 1024

@@ -1,7 +1,7 @@
 import type { ByteStream } from '#platform/io/byte-stream.ts'
 import type { Loop, Slab } from '#platform/io/loop.ts'
 import { SliceQueue } from '#platform/io/slice-queue.ts'
-import type { BufferSlice } from '../message.ts'
+import type { BufferSlice } from '../message/message.ts'
 
 const maxBytes = 1024 * 1024
 

@@ -1,11 +1,11 @@
 // Encodes request heads in HTTP/1.1 for a task, and keeps them for retries.
 import { copyFilled, copyOf, type ByteBuffer } from '#platform/io/byte-buffer.ts'
 import { ObjectPool } from '#platform/io/object-pool.ts'
-import { ascii, cr, lf, slash, space } from '../char-classes.ts'
-import type { DownstreamPeer, ForwardingInfo } from '../forwarding.ts'
-import { field } from '../known-headers.ts'
-import type { HeaderFields, RequestHead } from '../message.ts'
-import type { EncodedHead } from '../streams.ts'
+import { ascii, cr, lf, slash, space } from '../message/char-classes.ts'
+import type { DownstreamPeer, ForwardingInfo } from '../message/forwarding.ts'
+import { field } from '../message/known-headers.ts'
+import type { HeaderFields, RequestHead } from '../message/message.ts'
+import type { EncodedHead } from '../message/streams.ts'
 import { writer } from './head-writer.ts'
 
 const asterisk = 0x2a

@@ -2,10 +2,10 @@
 // hop-by-hop fields of the upstream connection (RFC 9110 §7.6.1).
 import { STATUS_CODES } from 'node:http'
 import type { ByteBuffer } from '#platform/io/byte-buffer.ts'
-import { ascii, space } from '../char-classes.ts'
-import { field } from '../known-headers.ts'
-import { renderLocalReply, type DirectResponse } from '../local-reply.ts'
-import type { ResponseHead } from '../message.ts'
+import { ascii, space } from '../message/char-classes.ts'
+import { field } from '../message/known-headers.ts'
+import { renderLocalReply, type DirectResponse } from '../message/local-reply.ts'
+import type { ResponseHead } from '../message/message.ts'
 import { writer } from './head-writer.ts'
 
 const literals = {

@@ -1,6 +1,6 @@
 // The Upgrade field (RFC 9110 §7.8). Only requests that have one allocate here.
-import { field } from '../known-headers.ts'
-import type { HeaderFields } from '../message.ts'
+import { field } from '../message/known-headers.ts'
+import type { HeaderFields } from '../message/message.ts'
 
 const protocolPattern = /^[\w!#$%&'*+.^`|~-]+(?:\/[\w!#$%&'*+.^`|~-]+)?$/
 /** After a switch to one of these, the client could send requests that pass no route or guard. */

@@ -1,7 +1,7 @@
 import type { ByteStream, StreamHandler } from '#platform/io/byte-stream.ts'
 import type { CloseCause, Loop, Slab } from '#platform/io/loop.ts'
 import { ObjectPool } from '#platform/io/object-pool.ts'
-import type { BodyData, BufferSlice } from '../message.ts'
+import type { BodyData, BufferSlice } from '../message/message.ts'
 import type {
   EncodedHead,
   IdleStreamHandler,
@@ -9,7 +9,7 @@ import type {
   StreamResetReason,
   UpstreamCodec,
   UpstreamStream,
-} from '../streams.ts'
+} from '../message/streams.ts'
 import { BodyReader } from './body-reader.ts'
 import { HeadBuffer } from './head-buffer.ts'
 import { MessageWriter } from './message-writer.ts'

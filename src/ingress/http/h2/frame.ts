@@ -1,5 +1,5 @@
 // The constants of HTTP/2 framing (RFC 9113 §4, §6, §7).
-import { ascii } from '../char-classes.ts'
+import { ascii } from '../message/char-classes.ts'
 
 /** What a client sends before its first frame (§3.4). */
 export const clientPreface: Uint8Array = ascii('PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n')

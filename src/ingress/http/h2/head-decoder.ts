@@ -2,9 +2,9 @@
 // the rules that HTTP/2 adds are checked here (RFC 9113 §8.2, §8.3). Each result is valid until the
 // next call.
 import { copyBytes, type ByteBuffer } from '#platform/io/byte-buffer.ts'
-import { ascii, foldedByte, slash } from '../char-classes.ts'
 import { fieldKind, maxListBytes, type DecodedFields } from '../hpack/decoded-fields.ts'
-import { field, fieldCode } from '../known-headers.ts'
+import { ascii, foldedByte, slash } from '../message/char-classes.ts'
+import { field, fieldCode } from '../message/known-headers.ts'
 
 const literals = {
   space: ascii(' '),

@@ -1,11 +1,11 @@
 // Encodes validated heads and trailers as HPACK blocks. Each block is valid until the next call.
 import type { ByteBuffer } from '#platform/io/byte-buffer.ts'
-import { colon, cr, space } from '../char-classes.ts'
 import { isForwardedResponseField } from '../h1/response-encoder.ts'
 import { HpackEncoder } from '../hpack/hpack-encoder.ts'
 import { staticIndex } from '../hpack/static-table.ts'
-import { field, fieldCode } from '../known-headers.ts'
-import type { Framing, ResponseHead } from '../message.ts'
+import { colon, cr, space } from '../message/char-classes.ts'
+import { field, fieldCode } from '../message/known-headers.ts'
+import type { Framing, ResponseHead } from '../message/message.ts'
 
 const encoder = new HpackEncoder()
 /** RFC 9113 §8.2.2. A middleware may have added one. */

@@ -1,7 +1,7 @@
 import type { Loop, Slab } from '#platform/io/loop.ts'
 import { headroom } from '#platform/kernel/arena.ts'
-import { ascii, cr, lf } from '../char-classes.ts'
-import { clearList, type BodyData, type BodyFormat, type Framing } from '../message.ts'
+import { ascii, cr, lf } from '../message/char-classes.ts'
+import { clearList, type BodyData, type BodyFormat, type Framing } from '../message/message.ts'
 import { ChunkQueue } from './chunk-queue.ts'
 
 /** With its chunk framing, this much fits a small slab. */

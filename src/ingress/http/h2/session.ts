@@ -2,10 +2,12 @@ import { TokenBucket } from '#mesh/base/rate-limit.ts'
 import type { ByteStream, StreamHandler } from '#platform/io/byte-stream.ts'
 import type { Loop, Slab } from '#platform/io/loop.ts'
 import { SliceQueue } from '#platform/io/slice-queue.ts'
+import type { HttpContext } from '../exchange/http-context.ts'
 import { DecodedFields } from '../hpack/decoded-fields.ts'
 import { HpackDecoder } from '../hpack/hpack-decoder.ts'
 import { defaultTableBytes } from '../hpack/static-table.ts'
-import type { HttpContext } from '../http-context.ts'
+import { FrameReader } from './frame-reader.ts'
+import { FrameWriter } from './frame-writer.ts'
 import {
   errorCodes,
   frameFlags,
@@ -18,8 +20,6 @@ import {
   settingBytes,
   settingIds,
 } from './frame.ts'
-import { FrameReader } from './frame-reader.ts'
-import { FrameWriter } from './frame-writer.ts'
 import type { Http2Limits } from './limits.ts'
 import { Http2ReceiveWindow } from './receive-window.ts'
 

@@ -1,6 +1,6 @@
 import type { ByteStream } from '#platform/io/byte-stream.ts'
-import type { HttpContext } from '../http-context.ts'
-import type { ConnectionOwner, SharedConnection, UpstreamStream } from '../streams.ts'
+import type { HttpContext } from '../exchange/http-context.ts'
+import type { ConnectionOwner, SharedConnection, UpstreamStream } from '../message/streams.ts'
 import { clientPreface, errorCodes, settingIds } from './frame.ts'
 import type { Http2Limits } from './limits.ts'
 import { Http2Session } from './session.ts'

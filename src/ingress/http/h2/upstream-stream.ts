@@ -3,16 +3,16 @@ import type { Slab } from '#platform/io/loop.ts'
 import { BodyReader } from '../h1/body-reader.ts'
 import { ResponseParser } from '../h1/response-parser.ts'
 import type { DecodedFields } from '../hpack/decoded-fields.ts'
-import type { BodyData, BodyFormat } from '../message.ts'
+import type { BodyData, BodyFormat } from '../message/message.ts'
 import type {
   EncodedHead,
   IdleStreamHandler,
   ResponseHandler,
   StreamResetReason,
   UpstreamStream,
-} from '../streams.ts'
-import { errorCodes } from './frame.ts'
+} from '../message/streams.ts'
 import type { FrameReader } from './frame-reader.ts'
+import { errorCodes } from './frame.ts'
 import { decodeResponseHead } from './head-decoder.ts'
 import { encodeRequestBlock } from './head-encoder.ts'
 import { isBodyMissing } from './incoming-body.ts'

@@ -1,4 +1,4 @@
-import { ascii, isTextByte, isTokenByte, skipWhile } from '../char-classes.ts'
+import { ascii, isTextByte, isTokenByte, skipWhile } from '../message/char-classes.ts'
 
 /** What a decoded field means to HTTP/2. The pseudo-headers come first, so they can index an array. */
 export const fieldKind = {

@@ -1,5 +1,5 @@
 import { copyBytes } from '#platform/io/byte-buffer.ts'
-import { ascii, colon, cr, lf, space } from '../char-classes.ts'
+import { ascii, colon, cr, lf, space } from '../message/char-classes.ts'
 import { classifyField, lineOverheadBytes, type DecodedFields } from './decoded-fields.ts'
 import { decodeHuffman } from './huffman.ts'
 import { defaultTableBytes, staticTable } from './static-table.ts'

@@ -1,6 +1,6 @@
 import { assert } from '#mesh/base/assert.ts'
 import { copyBytes, type ByteBuffer } from '#platform/io/byte-buffer.ts'
-import { ascii } from '../char-classes.ts'
+import { ascii } from '../message/char-classes.ts'
 import { staticIndex, staticTable } from './static-table.ts'
 
 /** Holds the largest head that the proxy forwards. */

@@ -1,4 +1,4 @@
-import { HttpCounters } from '#ingress/http/counters.ts'
+import { HttpCounters } from '#ingress/stats/counters.ts'
 import { TrafficStatsMap } from '#ingress/stats/traffic-stats.ts'
 import type { IngressCounts } from '#wire/ingress-counts.ts'
 

@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { skipPrintable, wordsOf } from '#ingress/http/char-classes.ts'
+import { skipPrintable, wordsOf } from '#ingress/http/message/char-classes.ts'
 
 const isPrintable = (byte: number): boolean => byte >= 0x20 && byte < 0x7f
 

@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import type { Matcher } from '#model/edge/route-model.ts'
-import { EdgeRequest } from '#ingress/router/edge-request.ts'
+import { EdgeRequest } from '#ingress/http/message/edge-request.ts'
 import { HostIndex, type IndexedRoute } from '#ingress/router/host-index.ts'
 import { compileMatcher } from '#ingress/router/matcher.ts'
 

@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict'
 import { posix } from 'node:path'
 import { test } from 'node:test'
-import { decodePath, encodePath, normalisePath } from '#ingress/router/request-path.ts'
+import { decodePath, encodePath, normalisePath } from '#ingress/http/message/request-path.ts'
 
 function normalise(path: string): string | null {
   const target = Buffer.alloc(3 * path.length + 3)

@@ -9,7 +9,7 @@ import type { ChannelHandler, SecureChannel } from '#ingress/tls/secure-channel.
 import { PeerStatsMap, TrafficStatsMap } from '#ingress/stats/traffic-stats.ts'
 import { TunnelServer } from '#ingress/tunnel/tunnel-server.ts'
 import { WindowPool } from '#ingress/tunnel/flow-control.ts'
-import { NetDatagrams } from '#ingress/udp/net-datagrams.ts'
+import { NetDatagrams } from '#ingress/datagram/net-datagrams.ts'
 import {
   encodeCount,
   encodeOpen,

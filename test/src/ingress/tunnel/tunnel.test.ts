@@ -18,7 +18,7 @@ import {
 } from '#ingress/tunnel/tunnel.ts'
 import type { TunnelStream } from '#ingress/tunnel/tunnel-stream.ts'
 import { maxWindowBytes, WindowPool } from '#ingress/tunnel/flow-control.ts'
-import type { TunnelFlow } from '#ingress/udp/tunnel-flow.ts'
+import type { TunnelFlow } from '#ingress/tunnel/tunnel-flow.ts'
 import {
   decodeCount,
   encodeCount,

@@ -3,7 +3,7 @@ import { createSocket } from 'node:dgram'
 import { once } from 'node:events'
 import { test } from 'node:test'
 import { nativeSockets } from '#platform/io/node/node-socket.ts'
-import { NetDatagrams } from '#ingress/udp/net-datagrams.ts'
+import { NetDatagrams } from '#ingress/datagram/net-datagrams.ts'
 import { datagramContract } from '#test/support/io/datagram-contract.ts'
 
 const host = '127.0.0.1'

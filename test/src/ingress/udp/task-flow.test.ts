@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { flowLimit } from '#ingress/udp/task-flow.ts'
+import { flowLimit } from '#ingress/datagram/task-flow.ts'
 
 test('limits flows to half of the descriptors, for any number of workers', () => {
   assert.equal(flowLimit(1, 1024), 512)

@@ -4,8 +4,12 @@ import { nodeId } from '#mesh/base/ids.ts'
 import { SeededRandom } from '#mesh/base/random.ts'
 import { ConnectionLimiter } from '#ingress/listener/connection-limiter.ts'
 import { TrafficStatsMap } from '#ingress/stats/traffic-stats.ts'
-import type { DatagramHandler, DatagramLoop } from '#ingress/udp/datagram-loop.ts'
-import type { DatagramStream, FlowDialHandler, FlowHandler } from '#ingress/udp/datagram-stream.ts'
+import type { DatagramHandler, DatagramLoop } from '#ingress/datagram/datagram-loop.ts'
+import type {
+  DatagramStream,
+  FlowDialHandler,
+  FlowHandler,
+} from '#ingress/datagram/datagram-stream.ts'
 import { UdpListener } from '#ingress/udp/udp-listener.ts'
 import type { Dialer } from '#ingress/upstream/dialer.ts'
 import { ActiveConnections, LoadBalancer } from '#ingress/upstream/load-balancer.ts'

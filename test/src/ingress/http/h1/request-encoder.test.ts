@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { describePeer } from '#ingress/http/forwarding.ts'
+import { describePeer } from '#ingress/http/message/forwarding.ts'
 import { encodeRequest, saveHead } from '#ingress/http/h1/request-encoder.ts'
 import { RequestParser } from '#ingress/http/h1/request-parser.ts'
 import type { ByteBuffer } from '#platform/io/byte-buffer.ts'

@@ -1,4 +1,4 @@
-import type { ConnectionOwner, SharedConnection, UpstreamStream } from './streams.ts'
+import type { ConnectionOwner, SharedConnection, UpstreamStream } from '../message/streams.ts'
 
 /** For servers that announce no idle timeout. Common ones close after five seconds or more. */
 const defaultIdleMs = 4000

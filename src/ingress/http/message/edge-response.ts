@@ -1,7 +1,7 @@
-import { ascii } from '../http/char-classes.ts'
-import type { DirectResponse } from '../http/local-reply.ts'
-import type { Framing, ResponseHead } from '../http/message.ts'
+import { ascii } from './char-classes.ts'
 import { EditableFields, FieldName } from './editable-fields.ts'
+import type { DirectResponse } from './local-reply.ts'
+import type { Framing, ResponseHead } from './message.ts'
 
 /** A copy of a response head that middlewares change. It is reused for each response. */
 export class EdgeResponse implements ResponseHead {

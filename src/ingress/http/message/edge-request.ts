@@ -1,10 +1,10 @@
 import { hostname } from 'node:os'
-import { ascii, colon, comma, slash, space } from '../http/char-classes.ts'
-import type { DownstreamPeer, ForwardingInfo } from '../http/forwarding.ts'
-import { field } from '../http/known-headers.ts'
-import type { EncodedFields, TextFields, Framing, RequestHead } from '../http/message.ts'
-import type { Claim } from '../limits/claim.ts'
+import type { Claim } from '../../limits/claim.ts'
+import { ascii, colon, comma, slash, space } from './char-classes.ts'
 import { EditableFields, FieldName } from './editable-fields.ts'
+import type { DownstreamPeer, ForwardingInfo } from './forwarding.ts'
+import { field } from './known-headers.ts'
+import type { EncodedFields, TextFields, Framing, RequestHead } from './message.ts'
 import { normalisePath } from './request-path.ts'
 
 /** The fields in which Traefik tells a task about the client. */

@@ -4,24 +4,20 @@ import type { ByteStream, DialFailure } from '#platform/io/byte-stream.ts'
 import { loopLimits, type Slab } from '#platform/io/loop.ts'
 import type { Endpoint } from '#wire/tables/route-table.ts'
 import { unroutedId, type FailureKind } from '#wire/ingress-counts.ts'
-import { Claim } from '../limits/claim.ts'
-import { requestedBucket, withBucketCookie } from '../router/canary-cookie.ts'
-import { EdgeFilter, plainBody, type EdgeFilterHandler } from '../router/edge-filter.ts'
-import type { EdgeRequest } from '../router/edge-request.ts'
-import { isIgnoredPath } from '../router/ignored-paths.ts'
+import { Claim } from '../../limits/claim.ts'
+import { requestedBucket, withBucketCookie } from '../../router/canary-cookie.ts'
+import { EdgeFilter, plainBody, type EdgeFilterHandler } from '../../router/edge-filter.ts'
+import { isIgnoredPath } from '../../router/ignored-paths.ts'
 import {
   Connector,
   type ConnectFailure,
   type ConnectorHandler,
   type StreamDialHandler,
-} from '../upstream/connector.ts'
-import type { CancelDial, DialRequest } from '../upstream/local-dialer.ts'
-import { resolveRoute, type Listener, type Route, type Upstream } from '../upstream/route-index.ts'
-import { admitRequest } from './admission.ts'
-import { resolveClientAddress, type ForwardingInfo } from './forwarding.ts'
-import type { HttpDial } from './host-dialer.ts'
-import type { HttpContext } from './http-context.ts'
-import type { HttpUpstream, UpstreamHost } from './http-upstream.ts'
+} from '../../upstream/connector.ts'
+import type { CancelDial, DialRequest } from '../../upstream/local-dialer.ts'
+import { resolveRoute, type Listener, type Route } from '../../upstream/route-index.ts'
+import type { EdgeRequest } from '../message/edge-request.ts'
+import { resolveClientAddress, type ForwardingInfo } from '../message/forwarding.ts'
 import {
   asleepReply,
   connectFailureReplies,
@@ -32,24 +28,28 @@ import {
   resetDetails,
   type DirectResponse,
   type LocalReply,
-} from './local-reply.ts'
-import type { BodyData, BodyFormat, BufferSlice, RequestHead, ResponseHead } from './message.ts'
-import { RequestRecord } from './request-record.ts'
-import { RetryBuffer } from './retry-buffer.ts'
+} from '../message/local-reply.ts'
+import type {
+  BodyData,
+  BodyFormat,
+  BufferSlice,
+  RequestHead,
+  ResponseHead,
+} from '../message/message.ts'
 import type {
   DownstreamStream,
   EncodedHead,
   ResponseHandler,
   StreamResetReason,
   UpstreamStream,
-} from './streams.ts'
-import {
-  IdleTicks,
-  latePartyOf,
-  requestTimeoutMs,
-  ticksPerTimeout,
-  type WaitState,
-} from './timeouts.ts'
+} from '../message/streams.ts'
+import { admitRequest } from './admission.ts'
+import type { HttpDial } from './host-dialer.ts'
+import type { HttpContext } from './http-context.ts'
+import type { HttpUpstream, UpstreamHost } from './http-upstream.ts'
+import { RequestRecord } from './request-record.ts'
+import { RetryBuffer } from './retry-buffer.ts'
+import { IdleTicks, latePartyOf, requestTickMs, type WaitState } from './timeouts.ts'
 
 /** How often a request may be sent, including the first time. */
 const maxAttempts = 3
@@ -212,8 +212,7 @@ export class Exchange
 
   /** The delay until the next `checkTimeout`, which is infinite if no timeout applies. */
   get timeoutTickMs(): number {
-    const timeoutMs = requestTimeoutMs(this.#waitState, this.#listener.options, this.#route.options)
-    return timeoutMs / ticksPerTimeout
+    return requestTickMs(this.#waitState, this.#listener.options, this.#route.options)
   }
 
   markActive(): void {
@@ -434,7 +433,7 @@ export class Exchange
   }
 
   /** An upgrade needs HTTP/1.1, so it is treated like a request to a task that has only that. */
-  get #upstreamScheme(): Upstream['scheme'] {
+  get #upstreamScheme(): HttpDial['scheme'] {
     return this.#head?.upgrade ? 'http' : this.#route.upstream.scheme
   }
 

@@ -1,15 +1,10 @@
 import type { DialFailure } from '#platform/io/byte-stream.ts'
 import type { CloseCause } from '#platform/io/loop.ts'
-import { frameHeaderBytes, frameType, payloadOf, type Frame } from '../tunnel/tunnel-frame.ts'
+import type { DatagramStream, FlowDialHandler, FlowHandler } from '../datagram/datagram-stream.ts'
 import type { TrafficStatsMap } from '../stats/traffic-stats.ts'
-import {
-  StreamOpenState,
-  type FrameSink,
-  type MuxStream,
-  type StreamHost,
-} from '../tunnel/mux-stream.ts'
 import type { DialRequest, LocalDialer } from '../upstream/local-dialer.ts'
-import type { DatagramStream, FlowDialHandler, FlowHandler } from './datagram-stream.ts'
+import { StreamOpenState, type FrameSink, type MuxStream, type StreamHost } from './mux-stream.ts'
+import { frameHeaderBytes, frameType, payloadOf, type Frame } from './tunnel-frame.ts'
 
 /** Bounds of the send queue. Further datagrams are dropped. */
 const maxQueuedBytes = 128 * 1024

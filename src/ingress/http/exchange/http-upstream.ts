@@ -1,16 +1,24 @@
 import type { NodeId } from '#mesh/base/ids.ts'
 import type { DialFailure } from '#platform/io/byte-stream.ts'
-import { isServerError, OutlierDetector, type HostFailure } from '../balancing/outlier-detector.ts'
-import { PeakEwma } from '../balancing/peak-ewma.ts'
-import { RetryBudget } from '../balancing/retry-budget.ts'
+import {
+  isServerError,
+  OutlierDetector,
+  type HostFailure,
+} from '../../balancing/outlier-detector.ts'
+import { PeakEwma } from '../../balancing/peak-ewma.ts'
+import { RetryBudget } from '../../balancing/retry-budget.ts'
 import type { Endpoint, RouteOptions } from '#wire/tables/route-table.ts'
-import { LoadBalancer, type HostStats, type LoadBalancerDeps } from '../upstream/load-balancer.ts'
-import type { RouteIndex, Upstream } from '../upstream/route-index.ts'
-import { ascii } from './char-classes.ts'
+import {
+  LoadBalancer,
+  type HostStats,
+  type LoadBalancerDeps,
+} from '../../upstream/load-balancer.ts'
+import type { RouteIndex, Upstream } from '../../upstream/route-index.ts'
+import { ascii } from '../message/char-classes.ts'
 import { ConnectionPool } from './connection-pool.ts'
-import { HttpCounters } from './counters.ts'
+import { HttpCounters } from '../../stats/counters.ts'
 import { HostDialer } from './host-dialer.ts'
-import type { UpstreamStream } from './streams.ts'
+import type { UpstreamStream } from '../message/streams.ts'
 
 /** Lower latencies count as this one, because differences between them are noise. */
 const latencyFloorMs = 5

@@ -1,5 +1,5 @@
 import type { Clock } from '#mesh/base/clock.ts'
-import type { RequestHead } from './message.ts'
+import type { RequestHead } from '../message/message.ts'
 
 /**
  * The access log record of one request. It omits the query and all headers, because they may hold

@@ -56,8 +56,15 @@ export function streamIdleTimeoutMs({ idleTimeoutMs }: ListenerOptions): number 
   return idleTimeoutMs || Number.POSITIVE_INFINITY
 }
 
-/** Returns how long a request may stay in `state` without progress. The result may be infinite. */
-export function requestTimeoutMs(
+/** Returns the time between two ticks of a request in `state`. The result may be infinite. */
+export const requestTickMs = (
+  state: WaitState,
+  listener: ListenerOptions,
+  route: RouteOptions,
+): number => requestTimeoutMs(state, listener, route) / ticksPerTimeout
+
+/** How long a request may stay in `state` without progress. */
+function requestTimeoutMs(
   state: WaitState,
   listener: ListenerOptions,
   route: RouteOptions,

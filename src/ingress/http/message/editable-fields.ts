@@ -9,9 +9,9 @@ import {
   lf,
   skipWhile,
   space,
-} from '../http/char-classes.ts'
-import { field, fieldCode } from '../http/known-headers.ts'
-import type { EncodedFields, TextFields, HeaderFields } from '../http/message.ts'
+} from './char-classes.ts'
+import { field, fieldCode } from './known-headers.ts'
+import type { EncodedFields, TextFields, HeaderFields } from './message.ts'
 
 /** A validated field name, encoded once. */
 export class FieldName {

@@ -1,9 +1,9 @@
 import type { FailureKind } from '#wire/ingress-counts.ts'
+import type { HttpCounters } from '../../stats/counters.ts'
+import type { RequestHead } from '../message/message.ts'
 import { describeRequest, type AccessLine } from './access-log.ts'
-import type { HttpCounters } from './counters.ts'
 import type { HttpContext } from './http-context.ts'
 import type { UpstreamHost } from './http-upstream.ts'
-import type { RequestHead } from './message.ts'
 
 /** The part of an access log line that the exchange knows when the request ends. */
 type Outcome = Pick<

@@ -1,7 +1,7 @@
 // The normal form of a request's path, as in Traefik 3. Rules match this form and tasks receive it.
 // A task may resolve it further; `path-guards.ts` accounts for that.
 import { isUtf8 } from 'node:buffer'
-import { ascii, hexValue, slash, tableOf } from '../http/char-classes.ts'
+import { ascii, hexValue, slash, tableOf } from './char-classes.ts'
 
 const percent = 0x25
 const dot = 0x2e

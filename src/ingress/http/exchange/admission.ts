@@ -1,8 +1,8 @@
-import type { Claim } from '../limits/claim.ts'
-import type { Listener } from '../upstream/route-index.ts'
-import type { DownstreamPeer } from './forwarding.ts'
-import { refusalReplyOf, type LocalReply } from './local-reply.ts'
-import type { RequestHead } from './message.ts'
+import type { Claim } from '../../limits/claim.ts'
+import type { Listener } from '../../upstream/route-index.ts'
+import type { DownstreamPeer } from '../message/forwarding.ts'
+import { refusalReplyOf, type LocalReply } from '../message/local-reply.ts'
+import type { RequestHead } from '../message/message.ts'
 
 /**
  * Counts a new request against its client, before it is routed. Returns the reply if a limit

@@ -1,21 +1,21 @@
 import type { ByteStream } from '#platform/io/byte-stream.ts'
 import type { Slab } from '#platform/io/loop.ts'
 import { defaultIngressOptions } from '#model/labels/ingress-options.ts'
-import { Exchange } from '../http/exchange.ts'
-import { describePeer } from '../http/forwarding.ts'
-import type { HttpContext } from '../http/http-context.ts'
-import type { DirectResponse } from '../http/local-reply.ts'
-import type { BodyData, BodyFormat, TextFields, ResponseHead } from '../http/message.ts'
-import type { DownstreamStream } from '../http/streams.ts'
-import { EdgeRequest } from '../router/edge-request.ts'
-import { EdgeResponse } from '../router/edge-response.ts'
-import type { Listener, Route } from '../upstream/route-index.ts'
 import {
   maxSubrequestBodyBytes,
   maxSubrequestHeadBytes,
   type Subrequest,
   type SubrequestResponse,
-} from './auth-client.ts'
+} from '../../middleware/auth-client.ts'
+import type { Listener, Route } from '../../upstream/route-index.ts'
+import { EdgeRequest } from '../message/edge-request.ts'
+import { EdgeResponse } from '../message/edge-response.ts'
+import { describePeer } from '../message/forwarding.ts'
+import type { DirectResponse } from '../message/local-reply.ts'
+import type { BodyData, BodyFormat, TextFields, ResponseHead } from '../message/message.ts'
+import type { DownstreamStream } from '../message/streams.ts'
+import { Exchange } from './exchange.ts'
+import type { HttpContext } from './http-context.ts'
 
 const noAddress = { host: '0.0.0.0', port: 0 }
 const connection = { remoteAddress: noAddress, localAddress: noAddress, ackedBytes: 0 }

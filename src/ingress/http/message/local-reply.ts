@@ -1,7 +1,7 @@
 // The responses that the proxy generates itself, which Envoy calls local replies.
 import { STATUS_CODES } from 'node:http'
 import type { FailureKind, RefusalReason } from '#wire/ingress-counts.ts'
-import type { ConnectFailure } from '../upstream/connector.ts'
+import type { ConnectFailure } from '../../upstream/connector.ts'
 import { isForwardingLoop } from './forwarding.ts'
 import type { RequestHead, TextFields } from './message.ts'
 

@@ -1,12 +1,12 @@
 import type { ByteStream } from '#platform/io/byte-stream.ts'
 import type { Loop } from '#platform/io/loop.ts'
 import type { Endpoint } from '#wire/tables/route-table.ts'
-import type { StreamDialHandler } from '../upstream/connector.ts'
-import type { Dialer } from '../upstream/dialer.ts'
-import type { CancelDial, DialRequest } from '../upstream/local-dialer.ts'
-import type { Upstream } from '../upstream/route-index.ts'
+import type { StreamDialHandler } from '../../upstream/connector.ts'
+import type { Dialer } from '../../upstream/dialer.ts'
+import type { CancelDial, DialRequest } from '../../upstream/local-dialer.ts'
+import type { Upstream } from '../../upstream/route-index.ts'
+import type { UpstreamCodec, UpstreamStream } from '../message/streams.ts'
 import type { ConnectionPool } from './connection-pool.ts'
-import type { UpstreamCodec, UpstreamStream } from './streams.ts'
 
 /** One request's need for a new connection. */
 export interface HttpDial extends StreamDialHandler<UpstreamStream> {
