@@ -109,7 +109,9 @@ function mayStop(
   { service, slot, nowMs }: { service: ServiceView; slot: Slot; nowMs: number },
 ): boolean {
   if (successor.state === 'running' || task.state !== 'running') return true
-  if (successor.body.StartsAfter !== task.id) return !mayOverlap(service, slot)
+  // A successor stops waiting when its predecessor is lost, and cannot be held back if that returns.
+  const isWaiting = successor.body.StartsAfter === task.id && successor.desired !== 'running'
+  if (!isWaiting) return !mayOverlap(service, slot)
   return compareTaskStates(successor.state, 'ready') >= 0 && nowMs >= notBeforeMs(successor)
 }
 
