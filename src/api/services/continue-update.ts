@@ -44,7 +44,9 @@ export function continueUpdate(
     !hasSameContainerLabels(before.labels, after.labels) ||
     tasks.some((task) => isDirty(task, after) && !isDirty(task, before))
   if (replacesTasks) {
-    if (isUntried(catalog, before, tasks)) return withSameTarget(before, next)
+    const isTriedAgainstTarget = after.mesh.traffic.canary !== null && hasFailed(before, tasks)
+    if (isUntried(catalog, before, tasks) || isTriedAgainstTarget)
+      return withSameTarget(before, next)
     const isEarly = awaitsFirstTasks(catalog, before) && awaitsFirstTasks(catalog, after)
     return isEarly ? startWithoutTasks(next, nowMs) : next
   }
@@ -68,6 +70,11 @@ function isUntried(catalog: CatalogReader, service: ServiceView, tasks: TaskView
   const isPending = service.mesh.traffic.canary !== null && service.updateStatus === null
   return isPending && tasks.some((task) => !hasCurrentContainer(task, service))
 }
+
+/** Whether the update to the spec is paused, and the version before it still serves. */
+const hasFailed = (service: ServiceView, tasks: TaskView[]): boolean =>
+  service.updateStatus?.State === 'paused' &&
+  tasks.some((task) => !hasCurrentContainer(task, service))
 
 /** The next update is tried against the same stable version, and is rolled back to it. */
 function withSameTarget(

@@ -162,6 +162,26 @@ for (const isSeen of [true, false]) {
   })
 }
 
+test('a canary after a paused update is tried against the version that runs', () => {
+  const cluster = new TrafficCluster({}, 4)
+  cluster.failingImages.add('broken')
+  cluster.setImage('web', 'broken')
+  for (let round = 0; round < 20 && stateOf(cluster) !== 'paused'; round++) {
+    cluster.pass()
+    cluster.runAgents()
+  }
+  assert.deepEqual([stateOf(cluster), cluster.runningWith('v1').length], ['paused', 3])
+  const { Labels } = cluster.service('web').body.Spec
+  cluster.patchSpec('web', {
+    Labels: { ...Labels, 'mesh.canary': 'auto' },
+    TaskTemplate: { ContainerSpec: { Image: 'v2' }, RestartPolicy: { Delay: 0 } },
+  })
+  cluster.run(4)
+  assert.deepEqual(shapeOf(cluster), [4, 1, 10])
+  cluster.run(40, sendErrors(cluster))
+  assert.deepEqual([imageOf(cluster), cluster.runningWith('v1').length], ['v1', 4])
+})
+
 test('deploying the stable version again ends the canary', () => {
   const cluster = inCanary()
   cluster.setImage('web', 'v1')
