@@ -70,6 +70,9 @@ export class TaskSessions {
       throw toApiError(error, `cannot reach task ${name}`)
     })
     if (socket.destroyed) return
+    const { sessionTasks } = this.#context
+    sessionTasks.set(socket, task.id)
+    socket.once('close', () => sessionTasks.delete(socket))
     socket.write(switchingProtocols, (error) => {
       if (!error && !socket.destroyed) serveSession(socket, { access, name, port }, deps)
     })

@@ -29,6 +29,7 @@ export const trafficReportSchema: z.ZodType<TrafficReport> = z.object({
       id,
       overlayConnections: amount.nullable(),
       ingressConnections: amount,
+      sessions: amount,
       cpus: amount.nullable(),
     }),
   ),
@@ -89,6 +90,7 @@ async function readTasks(
     id,
     overlayConnections: counts.get(id)?.open ?? null,
     ingressConnections: meter.openConnectionsTo(id),
+    sessions: [...context.sessionTasks.values()].filter((task) => task === id).length,
     cpus: usage?.tasks.get(id)?.Cpus ?? null,
   }))
 }

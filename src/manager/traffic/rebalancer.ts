@@ -8,6 +8,7 @@ import { presenceOf, type ClusterView } from '#model/observed.ts'
 import type { ServiceView } from '#model/service.ts'
 import { runningAtMs, taskById, taskName, tasksOfService, type TaskView } from '#model/task.ts'
 import { findMoveObstacle, hasStickySessions } from '#model/traffic/conflicts.ts'
+import { hasDirectClients } from '#model/traffic/figures.ts'
 import {
   replicasOf,
   trafficKind,
@@ -171,7 +172,7 @@ function followMove(
   }
   if (move.Phase === 'stopping' || ageMs < reportDelayMs) return state
   const load = figures.tasks.get(old.id)
-  if (load?.ingressConnections === 0 && load.overlayConnections === 0) return enter('stopping')
+  if (load?.ingressConnections === 0 && !hasDirectClients(load)) return enter('stopping')
   const drainMs = service.mesh.drainMs ?? defaultDrainMs
   if (ageMs < reportDelayMs + drainMs) return state
   return giveUp(`a connection may have outlasted the drain of ${formatGoDuration(drainMs)}`)

@@ -1,5 +1,6 @@
 // Decides which services with `mesh.sleep` are idle.
 import type { CatalogReader } from '#mesh/catalog/types.ts'
+import { repositoriesOf } from '#model/backup/repository.ts'
 import { memoize } from '#model/catalog-object.ts'
 import { compiledEdgeOf } from '#model/cluster/edge.ts'
 import type { CompiledEdge } from '#model/edge/compile.ts'
@@ -8,6 +9,7 @@ import { formatGoDuration } from '#model/formats/units.ts'
 import { taskRecordOf } from '#model/observed.ts'
 import type { ServiceView } from '#model/service.ts'
 import { tasksOfService, type TaskView } from '#model/task.ts'
+import { hasDirectClients } from '#model/traffic/figures.ts'
 import { neededBy, wakeUp } from '#model/traffic/sleep.ts'
 import {
   isAsleep,
@@ -80,6 +82,7 @@ export class Sleeper {
       return by === undefined ? state : wakeUp(state, Sleep, `for ${by.name}`, nowMs)
     }
     if (!this.#due.has(service.id) || !isFresh || !figures.isComplete) return state
+    if (isBeingDumped(round.view.catalog, service)) return state
     const tasks = runnableTasksOf(round, service).sort((left, right) => left.slot - right.slot)
     const Ports = tasks
       .map((task) => taskRecordOf(round.view.observed, task)?.listeningPorts)
@@ -115,6 +118,10 @@ export function sharesUpstream(catalog: CatalogReader, { id }: ServiceView): boo
   return edge !== null && sharersOf(edge).has(id)
 }
 
+/** A backup's dump delays the sleep. It is not traffic, or frequent backups would prevent it. */
+const isBeingDumped = (catalog: CatalogReader, { id }: ServiceView): boolean =>
+  repositoriesOf(catalog).some(({ Run }) => Run?.Dump?.ServiceID === id)
+
 const runnableTasksOf = ({ view }: ControlRound, { id }: ServiceView): TaskView[] =>
   tasksOfService(view.catalog, id).filter(({ isRunnable }) => isRunnable)
 
@@ -126,9 +133,7 @@ function idleMsOf(round: ControlRound, service: ServiceView): number {
   const isInUse =
     (load !== undefined && load.requests + load.inFlight + load.opened + load.open > 0) ||
     // A task that starts may be restoring its data, and one that fails needs an operator.
-    tasks.some(
-      ({ id, state }) => state !== 'running' || taskLoads.get(id)?.overlayConnections !== 0,
-    ) ||
+    tasks.some(({ id, state }) => state !== 'running' || hasDirectClients(taskLoads.get(id))) ||
     hasOldTasks(service, tasks) ||
     sharesUpstream(round.view.catalog, service)
   if (!isComplete || isInUse || tasks.length === 0 || isUpdating(service)) return 0

@@ -46,9 +46,15 @@ export interface TaskLoad {
   readonly overlayConnections: number | null
   /** Open connections from the ingress, also idle ones. */
   readonly ingressConnections: number
+  /** The commands and forwarded ports of operators. */
+  readonly sessions: number
   /** 1 is one fully used CPU. */
   readonly cpus: number | null
 }
+
+/** Whether a task may have clients that bypass the ingress. True if its figures are unknown. */
+export const hasDirectClients = (load: TaskLoad | undefined): boolean =>
+  load?.overlayConnections !== 0 || load.sessions > 0
 
 /** One node's totals since its daemon started: the response of `GET /mesh/traffic/self`. */
 export interface TrafficReport {

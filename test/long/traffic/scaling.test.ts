@@ -59,6 +59,20 @@ describe('scaling on real engines', { skip: enginesUnavailable() }, () => {
     )
   })
 
+  test('a health check does not delay a wake on an old engine, and exec keeps the service awake', async () => {
+    const check = '--health-cmd=true --health-interval=10s'
+    await create(
+      'checked',
+      `${check} --publish=18512:80 --constraint=node.role==worker --label=mesh.sleep=4s`,
+    )
+    await waitForSleep('checked')
+    assert.equal((await getOver(await fixture.connect(n1, 18_512), {}, 60_000)).status, 200)
+    const [container = ''] = await fixture.containers(worker, 'checked')
+    assert.equal(worker.engine.docker('inspect', '-f', '{{len .State.Health.Log}}', container), '0')
+    assert.equal(await ok(n1, 'exec', 'checked', 'sh', '-c', 'sleep 12; echo done'), 'done')
+    await waitForSleep('checked')
+  })
+
   test('a service scales with its requests and is rebalanced, and no request fails', async (t) => {
     const labels = ['mesh.scale=1-4', 'mesh.scale.requests=0.5', 'mesh.ingress.18511.protocol=http']
     await ok(n1, 'node', 'update', '--availability=pause', worker.name)

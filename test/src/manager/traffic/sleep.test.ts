@@ -3,6 +3,7 @@ import { test } from 'node:test'
 import { withStoredCount } from '#api/traffic/replicas.ts'
 import { serviceConditions } from '#manager/alerts/service-conditions.ts'
 import { TrafficController } from '#manager/traffic/traffic-controller.ts'
+import { repositoryKind } from '#model/backup/repository.ts'
 import { edgeObject } from '#model/cluster/edge.ts'
 import { defaultEdgeSettings } from '#model/edge/settings.ts'
 import { withReplicas } from '#model/service.ts'
@@ -46,6 +47,8 @@ const reasonsToStayAwake: Record<string, (cluster: TrafficCluster) => void> = {
   'a new connection to its virtual IP': (cluster) => (cluster.virtualIpUsedAtMs = cluster.nowMs),
   'a connection of another container': (cluster) =>
     (cluster.taskLoad = { ...cluster.taskLoad, overlayConnections: 1 }),
+  'a command or a forwarded port': (cluster) =>
+    (cluster.taskLoad = { ...cluster.taskLoad, sessions: 1 }),
   'sockets that cannot be read': (cluster) =>
     (cluster.taskLoad = { ...cluster.taskLoad, overlayConnections: null }),
   'a node without figures': (cluster) => cluster.silent.add(idOf('n3')),
@@ -62,6 +65,21 @@ for (const [reason, act] of Object.entries(reasonsToStayAwake)) {
     assert.deepEqual(cluster.decisions, [])
   })
 }
+
+test("a backup's dump delays the sleep until it ends", () => {
+  const cluster = sleepy()
+  const Dump = { ServiceID: cluster.service('web').id, Command: 'pg_dumpall' }
+  const Run = { ID: 'r', Action: 'backup', Node: idOf('n1'), StartedAtMs: cluster.nowMs, Dump }
+  const body = { Target: 'spare', Name: 'data', Backups: [], Outcomes: {}, Run }
+  cluster.apply([
+    { kind: 'create', object: { kind: repositoryKind, id: 'spare/data', claims: [], body } },
+  ])
+  cluster.run(60)
+  assert.equal(cluster.running.length, 2)
+  cluster.remove(repositoryKind, 'spare/data')
+  cluster.run(2)
+  assert.equal(cluster.running.length, 0)
+})
 
 test('a service that it needs stays awake with it, sleeps with it and wakes with it', () => {
   const cluster = sleepy({ 'mesh.sleep.needs': 'db' })

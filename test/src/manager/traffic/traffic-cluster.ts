@@ -27,7 +27,12 @@ export class TrafficCluster extends FakeCluster {
   readonly #versions = new Map<string, VersionCount>()
   readonly #loads = new Map<string, ServiceLoad>()
   /** What the nodes report of every task. */
-  taskLoad: Omit<TaskLoad, 'id'> = { overlayConnections: 0, ingressConnections: 0, cpus: 0 }
+  taskLoad: Omit<TaskLoad, 'id'> = {
+    overlayConnections: 0,
+    ingressConnections: 0,
+    sessions: 0,
+    cpus: 0,
+  }
   /** When a virtual IP of `web` last got a connection. */
   virtualIpUsedAtMs = 0
 
