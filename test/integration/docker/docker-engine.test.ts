@@ -141,6 +141,27 @@ describe('with a real dockerd', { skip: unavailable ?? false }, () => {
     assert.match(mounts, / \/t tmpfs rw,nosuid,nodev,relatime,size=1024k,mode=750/)
   })
 
+  test('a start interval makes a container healthy long before its interval, whatever the API version', async (t) => {
+    const engine = connect(dockerd.socket)
+    t.after(() => engine.close())
+    const Test = ['CMD-SHELL', 'echo >> /checks; test -e /ready']
+    const Healthcheck = { Test, Interval: 3600e9, StartPeriod: 3600e9, StartInterval: 1e8 }
+    const request = containerRequest('h1', {
+      image,
+      args: ['sleep', '600'],
+      settings: { Healthcheck },
+    })
+    const { id } = await engine.create(request)
+    await engine.start(id)
+    await eventually(() =>
+      assert.ok(parseInt(dockerd.docker('exec', id, 'wc', '-l', '/checks')) >= 2),
+    )
+    assert.equal((await engine.inspect(id))?.health, 'starting')
+    dockerd.docker('exec', id, 'touch', '/ready')
+    await eventually(async () => assert.equal((await engine.inspect(id))?.health, 'healthy'))
+    await engine.remove(id)
+  })
+
   test('docker inspect shows the requested name, limits and labels', async (t) => {
     const engine = connect(dockerd.socket)
     t.after(() => engine.close())

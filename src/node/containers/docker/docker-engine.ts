@@ -3,6 +3,7 @@ import type Docker from 'dockerode'
 import type { ContainerInfo, ContainerInspectInfo } from 'dockerode'
 import type { LogLine, LogQuery } from '#model/container-status.ts'
 import { keyValueMap } from '#model/formats/key-value.ts'
+import { StartChecks } from '../exec/start-checks.ts'
 import type { TaskAccess } from '../exec/task-access.ts'
 import type {
   ContainerEngine,
@@ -119,6 +120,7 @@ export class DockerEngine implements ContainerEngine {
   readonly #pausedForBackup: ReadonlySet<string> | undefined
   readonly #dockerd: DockerdSettingsReader | undefined
   readonly #deps: InterruptionDeps
+  readonly #startChecks: StartChecks
   readonly #events: readonly DockerEvents[]
   readonly #watchers = new Set<Watcher>()
   readonly #log: DockerEngineDeps['log']
@@ -161,6 +163,12 @@ export class DockerEngine implements ContainerEngine {
       new TaskBridge(this.#owner, { ...shared, log, disk, clusterAddresses }, onlyReplies)
     this.#bridges = [bridgeOf(false), bridgeOf(true)]
     this.#deps = { ...shared, socketPath }
+    this.#startChecks = new StartChecks({
+      clock,
+      inspect: (id) => this.#findOwned(id),
+      access: (info) => this.#accessOf(info),
+      onPassed: (id) => this.#watchers.forEach(({ onEvent }) => onEvent(id)),
+    })
     const follow = (filters: Record<string, string[]>): DockerEvents =>
       new DockerEvents({
         client: this.#client,
@@ -258,6 +266,7 @@ export class DockerEngine implements ContainerEngine {
       (abortSignal) => this.#docker.getContainer(id).start({ abortSignal }),
       mountTimeoutMs,
     )
+    void this.#startChecks.run(id)
   }
 
   async stop(
@@ -276,6 +285,7 @@ export class DockerEngine implements ContainerEngine {
   }
 
   async remove(id: string): Promise<void> {
+    this.#startChecks.remove(id)
     const info = await this.#findOwned(id)
     if (info === null) return
     await this.#calls.find((abortSignal) =>
@@ -287,9 +297,11 @@ export class DockerEngine implements ContainerEngine {
 
   async inspect(id: string): Promise<ContainerState | null> {
     const info = await this.#findOwned(id)
+    if (info?.State.Running !== true && info?.State.Status !== 'created')
+      this.#startChecks.remove(id)
     if (info === null) return null
     if (this.#pausedForBackup?.has(info.Id)) info.State.Paused = false
-    const state = stateOf(info, null)
+    const state = this.#startChecks.apply(stateOf(info, null))
     if (state.running && (await this.#relay?.isLost(info.Config.Labels)))
       return { ...state, hasLostSocket: true }
     if (state.exitCode === null) return state
@@ -322,8 +334,7 @@ export class DockerEngine implements ContainerEngine {
   async access(taskId: string): Promise<TaskAccess> {
     const info = await this.#inspectTask(taskId)
     if (info?.State.Running !== true) throw taskNotRunning()
-    const { DockerAccess } = await import('../exec/docker-access.ts')
-    return new DockerAccess(info, { ...this.#deps, client: this.#client })
+    return this.#accessOf(info)
   }
 
   watch(onEvent: (id: string) => void, onReconnect?: () => void): () => void {
@@ -359,8 +370,14 @@ export class DockerEngine implements ContainerEngine {
   /** Ends the event streams. The containers keep running. */
   close(): Promise<void> {
     this.#watchers.clear()
+    this.#startChecks.close()
     for (const events of this.#events) events.close()
     return Promise.resolve()
+  }
+
+  async #accessOf(info: ContainerInspectInfo): Promise<TaskAccess> {
+    const { DockerAccess } = await import('../exec/docker-access.ts')
+    return new DockerAccess(info, { ...this.#deps, client: this.#client })
   }
 
   async #createOn(plan: AttachmentPlan, request: ContainerRequest): Promise<ContainerHandle> {
@@ -378,6 +395,7 @@ export class DockerEngine implements ContainerEngine {
         (abortSignal) => this.#docker.createContainer({ ...options, abortSignal }),
         mountTimeoutMs,
       )
+      this.#startChecks.add(id, request.settings.Healthcheck?.StartInterval, apiMinor)
       return { id }
     }
     if (this.#resolvConfs === null) return create(null)

@@ -9,8 +9,7 @@ export interface ApiRequirement {
 
 /**
  * Returns the settings in use that need a newer API than 1.41, the oldest that meshd supports, and
- * that `mountSettings` cannot emulate. `Healthcheck.StartInterval` is not listed: without it, a task
- * only takes longer to become healthy.
+ * that `mountSettings` cannot emulate. `StartChecks` emulates `Healthcheck.StartInterval`.
  */
 export const apiRequirements = ({ Mounts = [] }: ContainerSettings): readonly ApiRequirement[] =>
   Mounts.flatMap(mountRequirements)
