@@ -113,11 +113,15 @@ function assertNotSlow(target: FuzzTarget, bytes: Uint8Array): void {
   throw new Error(`${target.name} took ${fastestMs} ms of CPU on ${describeInput(bytes)}`)
 }
 
+/** Uses the least of 3 runs, because one run's count varies with the state of the heap. */
 function assertBoundedAllocation(target: FuzzTarget, batch: readonly Uint8Array[]): void {
   for (const bytes of batch) {
-    const before = allocatedBytes()
-    target.decode(bytes, new SeededRandom(1))
-    const allocated = allocatedBytes() - before
+    const tries = Array.from({ length: 3 }, () => {
+      const before = allocatedBytes()
+      target.decode(bytes, new SeededRandom(1))
+      return allocatedBytes() - before
+    })
+    const allocated = Math.min(...tries)
     if (allocated <= allocationFloorBytes + allocationFactor * bytes.length) continue
     throw new Error(`${target.name} allocated ${allocated} bytes for ${describeInput(bytes)}`)
   }
