@@ -88,6 +88,8 @@ export async function scanHostKeys({ host, port }: SftpAddress): Promise<string[
 export interface ResticSettings extends AsyncDisposable {
   readonly args: readonly string[]
   readonly env: Readonly<Record<string, string>>
+  /** For SFTP: the file with the errors of ssh. restic may exit before it has copied them. */
+  readonly sshLog: string | null
 }
 
 const connectTimeoutMs = 20_000
@@ -108,6 +110,7 @@ export async function prepareRestic(
   if ('problem' in address) throw failure(address.problem)
   await using files = new AsyncDisposableStack()
   const args: string[] = []
+  let sshLog: string | null = null
   const env = {
     RESTIC_PASSWORD: repository.password,
     RESTIC_REPOSITORY: address.kind === 'node' ? `rclone:${name}` : repositoryUrl(address, name),
@@ -118,7 +121,8 @@ export async function prepareRestic(
     if ('problem' in credentials) throw failure(credentials.problem)
     Object.assign(env, credentials.variables)
   } else if (address.kind === 'sftp') {
-    const words = await sshCommand(address, repository, files)
+    sshLog = await memoryFile('', files)
+    const words = await sshCommand(address, repository, sshLog, files)
     args.push(...commandOption('sftp.command', words.map((word) => `'${word}'`).join(' ')))
   } else {
     if (connect === undefined) throw failure(`${address.node} is not a node of this cluster`)
@@ -128,7 +132,7 @@ export async function prepareRestic(
     args.push(...commandOption('rclone.program', pipe.command))
   }
   const kept = files.move()
-  return { args, env, [Symbol.asyncDispose]: () => kept.disposeAsync() }
+  return { args, env, sshLog, [Symbol.asyncDispose]: () => kept.disposeAsync() }
 }
 
 /** restic reads `-o` as a line of CSV, and then splits the value as a shell does. */
@@ -151,6 +155,7 @@ async function awaitStore(node: string, stream: Promise<Duplex>): Promise<Duplex
 async function sshCommand(
   { user, host, port }: SftpAddress,
   { secret, hostKeys = [] }: Repository,
+  log: string,
   files: AsyncDisposableStack,
 ): Promise<string[]> {
   if (secret === null) throw failure('an SFTP target needs a secret with a private SSH key')
@@ -172,7 +177,7 @@ async function sshCommand(
     ...(user !== null && { User: user }),
   }
   const flags = Object.entries(options).map(([key, value]) => `-o${key}=${value}`)
-  return [await requireProgram('ssh'), '-F', '/dev/null', ...flags, host, '-s', 'sftp']
+  return [await requireProgram('ssh'), '-F', '/dev/null', '-E', log, ...flags, host, '-s', 'sftp']
 }
 
 /** Returns a path to `text`. The file is on a tmpfs and has no name, so a crash leaves nothing. */

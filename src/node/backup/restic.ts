@@ -1,6 +1,7 @@
 // The driver of restic, from 0.14 on. That version exits with 1 for every failure but an incomplete
 // backup, so the error output is read too. Later ones add 10 (no repository), 11 (locked) and 12 (password).
 
+import { readFile } from 'node:fs/promises'
 import type { Writable } from 'node:stream'
 import * as z from 'zod'
 import { errorMessage, isFault, MeshError, orNull } from '#mesh/base/mesh-error.ts'
@@ -244,7 +245,10 @@ export class Restic {
     })
     if (exit.code === 0) return Buffer.concat(chunks)
     const ending = exit.isTimedOut ? `did not end within ${timeoutMs / 1000} s` : 'failed'
-    const detail = bytes > maxOutputBytes ? 'its output is too large' : detailOf(exit)
+    const sshErrors = access.sshLog === null ? '' : await readFile(access.sshLog, 'utf8')
+    const errors = `${sshErrors}\n${exit.errors}`
+    const detail =
+      bytes > maxOutputBytes ? 'its output is too large' : detailOf({ ...exit, errors })
     const reason = `restic ${args[0]} ${ending}: ${detail}`
     throw new MeshError({ code: `backup/${classify(exit)}`, reason })
   }
