@@ -1,5 +1,7 @@
 // `Healthcheck.StartInterval` for engines before 25, which ignore it and run the first health check
 // only after a whole `Interval`.
+import { Readable } from 'node:stream'
+import { finished } from 'node:stream/promises'
 import type { ContainerInspectInfo } from 'dockerode'
 import { sleep, type Clock } from '#mesh/base/clock.ts'
 import type { ContainerState } from '../container-engine.ts'
@@ -81,7 +83,7 @@ export class StartChecks {
     try {
       const spec = { Cmd, Env: [], User: '', WorkingDir: '', AttachStdin: false, Terminal: null }
       const command = await (await this.#deps.access(info)).exec(spec, timeout.signal)
-      for await (const _frame of command.output);
+      await finished(Readable.from(command.output).resume())
       return !timeout.signal.aborted && (await command.exitCode()) === 0
     } finally {
       cancel()
