@@ -65,7 +65,10 @@ afterEach(async () => {
   for (const socket of sockets.splice(0)) socket.resetAndDestroy()
   await eventually(() => assert.equal(held, 0))
   task.closeIdleConnections()
+  // The last report may be older than the test's connections.
+  const earlier = supervisor.counts
   await eventually(() => {
+    assert.notEqual(supervisor.counts, earlier)
     assert.ok(Number(supervisor.counts.load?.slots) <= 2)
     assert.equal(supervisor.counts.load?.headBytes, 0)
   })
