@@ -68,10 +68,9 @@ describe('scaling on real engines', { skip: enginesUnavailable() }, () => {
     await waitForSleep('checked')
     assert.equal((await getOver(await fixture.connect(n1, 18_512), {}, 60_000)).status, 200)
     const [container = ''] = await fixture.containers(worker, 'checked')
-    assert.equal(
-      worker.engine?.docker('inspect', '-f', '{{len .State.Health.Log}}', container),
-      '0',
-    )
+    const format = '{{len .State.Health.Log}}'
+    const checks = await worker.engine?.docker('inspect', '-f', format, container)
+    assert.equal(checks?.trim(), '0', 'the engine has not run its own check yet')
     assert.equal(await ok(n1, 'exec', 'checked', 'sh', '-c', 'sleep 12; echo done'), 'done')
     await waitForSleep('checked')
   })
