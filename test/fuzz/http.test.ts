@@ -163,6 +163,13 @@ function checkForwarded(forwarded: ForwardedMessage, llhttp: Llhttp): void {
   assert.equal(messages[0]?.body, forwarded.body)
 }
 
+/**
+ * llhttp departs from RFC 9110 §5.5 on some whitespace around values. It still checks the forwarded
+ * form of such a response.
+ */
+const isComparable = (bytes: Uint8Array): boolean =>
+  !/\t *\r?\n/.test(textOf(bytes, [0, bytes.length]))
+
 const llhttpMethods = /^(?:GET|POST|PUT|DELETE|HEAD|OPTIONS|PATCH|REPORT) /
 
 function target(
@@ -196,7 +203,7 @@ function target(
     make,
     decode: (bytes, random) => {
       const proxy = parseWithProxy(head, chunked(bytes, random))
-      compare(proxy, llhttp.read(bytes))
+      if (kind === 'request' || isComparable(bytes)) compare(proxy, llhttp.read(bytes))
       for (const message of proxy.messages) {
         if (kind === 'response' || llhttpMethods.test(message.start))
           checkForwarded(message, llhttp)
