@@ -1,5 +1,4 @@
 import assert from 'node:assert/strict'
-import { writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { after, before, describe, test } from 'node:test'
 import { DaemonCluster } from '#test/support/daemon.ts'
@@ -27,10 +26,6 @@ describe("comparison with Swarm's API", { skip: swarmUnavailable() ?? false }, (
     test(title, async () => {
       const [swarm, mesh] = [new Transcript(sockets[0]), new Transcript(sockets[1])]
       const results = await Promise.allSettled([run(swarm), run(mesh)])
-      writeFileSync(
-        `/tmp/w/api-x/out/${title}.json`,
-        JSON.stringify([swarm, mesh].map((s) => [...s.steps].map(([k, v]) => [k, [...v]]))),
-      ) // TMP
       for (const result of results) if (result.status === 'rejected') throw result.reason
       const unexpected = compare(swarm, mesh).filter((found) => {
         const covering = rows.filter((row) => isCovered(found, row))
