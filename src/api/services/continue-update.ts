@@ -14,7 +14,7 @@ import { runningAtMs, tasksOfService, type TaskView } from '#model/task.ts'
 import { canaryOnTrial, trafficStateOf } from '#model/traffic/state.ts'
 import { checkEligibility } from '#manager/orchestrator/global.ts'
 import { minStableRunMs } from '#manager/orchestrator/restart.ts'
-import { hasCurrentContainer, isTaskDirty } from '#manager/orchestrator/task-dirty.ts'
+import { hasOldTasks, isTaskDirty } from '#manager/orchestrator/task-dirty.ts'
 import { isUpdating } from '#manager/orchestrator/update-progress.ts'
 
 /**
@@ -68,13 +68,12 @@ export function continueUpdate(
 function isUntried(catalog: CatalogReader, service: ServiceView, tasks: TaskView[]): boolean {
   if (canaryOnTrial(trafficStateOf(catalog, service.id), service) !== null) return true
   const isPending = service.mesh.traffic.canary !== null && service.updateStatus === null
-  return isPending && tasks.some((task) => !hasCurrentContainer(task, service))
+  return isPending && hasOldTasks(service, tasks)
 }
 
 /** Whether the update to the spec is paused, and the version before it still serves. */
 const hasFailed = (service: ServiceView, tasks: TaskView[]): boolean =>
-  service.updateStatus?.State === 'paused' &&
-  tasks.some((task) => !hasCurrentContainer(task, service))
+  service.updateStatus?.State === 'paused' && hasOldTasks(service, tasks)
 
 /** The next update is tried against the same stable version, and is rolled back to it. */
 function withSameTarget(

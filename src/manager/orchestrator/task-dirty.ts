@@ -49,6 +49,10 @@ export const hasCurrentContainer = ({ body }: TaskView, service: ServiceView): b
   isSameContainer(body.Spec, service.body.Spec.TaskTemplate) &&
   hasSameContainerLabels(body.Labels, service.labels)
 
+/** Whether any of `tasks` has the container of an earlier spec. */
+export const hasOldTasks = (service: ServiceView, tasks: readonly TaskView[]): boolean =>
+  tasks.some((task) => !hasCurrentContainer(task, service))
+
 /**
  * Host-mode ports are part of a container. An ingress port needs a new task if its target port
  * changes, or if it is new and leads to a target port that the task does not have.

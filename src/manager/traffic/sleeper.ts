@@ -18,7 +18,7 @@ import {
   withDecision,
   type TrafficState,
 } from '#model/traffic/state.ts'
-import { hasCurrentContainer } from '../orchestrator/task-dirty.ts'
+import { hasOldTasks } from '../orchestrator/task-dirty.ts'
 import { isUpdating } from '../orchestrator/update-progress.ts'
 import type { ControlRound } from './cluster-figures.ts'
 
@@ -99,9 +99,8 @@ export class Sleeper {
 }
 
 /** Whether a paused update has left tasks of the old version. A task that was removed would not return. */
-export const hasOldTasks = (service: ServiceView, tasks: readonly TaskView[]): boolean =>
-  service.updateStatus?.State.endsWith('paused') === true &&
-  tasks.some((task) => !hasCurrentContainer(task, service))
+export const isPausedWithOldTasks = (service: ServiceView, tasks: readonly TaskView[]): boolean =>
+  service.updateStatus?.State.endsWith('paused') === true && hasOldTasks(service, tasks)
 
 const sharersOf = memoize(
   ({ upstreams }: CompiledEdge) =>
@@ -134,7 +133,7 @@ function idleMsOf(round: ControlRound, service: ServiceView): number {
     (load !== undefined && load.requests + load.inFlight + load.opened + load.open > 0) ||
     // A task that starts may be restoring its data, and one that fails needs an operator.
     tasks.some(({ id, state }) => state !== 'running' || hasDirectClients(taskLoads.get(id))) ||
-    hasOldTasks(service, tasks) ||
+    isPausedWithOldTasks(service, tasks) ||
     sharesUpstream(round.view.catalog, service)
   if (!isComplete || isInUse || tasks.length === 0 || isUpdating(service)) return 0
   return virtualIpIdleMs.get(service.id) ?? Infinity

@@ -32,7 +32,7 @@ import { Autoscaler } from './autoscaler.ts'
 import { CanaryJudge, type VersionPair } from './canary-judge.ts'
 import { ClusterFigures, type ControlRound, type FigureRound } from './cluster-figures.ts'
 import { Rebalancer } from './rebalancer.ts'
-import { hasOldTasks, Sleeper } from './sleeper.ts'
+import { isPausedWithOldTasks, Sleeper } from './sleeper.ts'
 
 /** The time between two rounds. */
 export const controlPeriodMs = 2000
@@ -181,7 +181,7 @@ export class TrafficController {
         figures.isComplete &&
         knowsConnections &&
         !isUpdating(service) &&
-        !hasOldTasks(service, tasks),
+        !isPausedWithOldTasks(service, tasks),
       mayGrow: tasks.every(({ node }) => node !== null),
     })
     if (result === null) return state
