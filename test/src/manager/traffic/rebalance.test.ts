@@ -66,18 +66,24 @@ test('a successor that fails leaves the old task, and the service rests', () => 
   assert.deepEqual(cluster.state.Counts, { 'move-failed': 1 })
 })
 
-test('an automatic move gives way to a connection that outlasts the drain', () => {
-  const cluster = uneven(6, automatic)
-  const old = cluster.running.map(({ id }) => id)
-  cluster.taskLoad = { ...cluster.taskLoad, ingressConnections: 1 }
-  cluster.run(400)
-  assert.deepEqual(
-    cluster.runnable.map(({ id }) => id),
-    old,
-  )
-  assert.equal(cluster.listener?.endpoints.length, 6)
-  assert.match(cluster.decisions.join(), /^did not move .* outlasted the drain of 10s$/)
-})
+for (const [client, load] of [
+  ['a connection', { ingressConnections: 1 }],
+  ['a connection from an overlay', { overlayConnections: 1 }],
+  ['an exec', { sessions: 1 }],
+] as const) {
+  test(`an automatic move gives way to ${client} that outlasts the drain`, () => {
+    const cluster = uneven(6, automatic)
+    const old = cluster.running.map(({ id }) => id)
+    cluster.taskLoad = { ...cluster.taskLoad, ...load }
+    cluster.run(400)
+    assert.deepEqual(
+      cluster.runnable.map(({ id }) => id),
+      old,
+    )
+    assert.equal(cluster.listener?.endpoints.length, 6)
+    assert.match(cluster.decisions.join(), /^did not move .* outlasted the drain of 10s$/)
+  })
+}
 
 test('an automatic move skips sticky sessions', () => {
   const cluster = uneven(6, { ...automatic, 'mesh.ingress.8080.balance': 'source-hash' })
