@@ -12,7 +12,7 @@ import type { DevFlags } from './dev/dev-node.ts'
 import { exportSnapshot } from './export-snapshot.ts'
 import { explainFault } from './lifecycle/explain-fault.ts'
 import { releaseMemoryWhenIdle } from '#platform/runtime/idle-memory.ts'
-import { isJournalStream } from '#platform/runtime/logger.ts'
+import { isJournalStream } from '#platform/runtime/log/logger.ts'
 import { systemClock } from '#platform/runtime/system-clock.ts'
 import { runDaemon } from './run-daemon.ts'
 

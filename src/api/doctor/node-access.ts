@@ -1,9 +1,9 @@
 // What the doctor and the debug bundle share: this node's parts, and the limits of slow queries.
 import { json } from 'node:stream/consumers'
+import { withAbortTimeout } from '#platform/runtime/abort-timeout.ts'
 import type { ObservedParts } from '#node/doctor/node-parts.ts'
 import type { JsonFields } from '../server/local-engine.ts'
 import type { ApiContext } from '../server/api-context.ts'
-import { withAbortTimeout } from '../server/api-dialer.ts'
 
 const engineTimeoutMs = 8000
 

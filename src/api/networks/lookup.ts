@@ -1,12 +1,12 @@
 // Finds networks: those of the cluster, and those of this node's engine.
 import { json } from 'node:stream/consumers'
 import type { CatalogReader } from '#mesh/catalog/types.ts'
+import { withAbortTimeout } from '#platform/runtime/abort-timeout.ts'
 import type { Network } from '#model/docker.ts'
 import { overlayLabel } from '#model/network.ts'
 import type { ClusterView } from '#model/observed.ts'
 import type { ApiNetwork } from '#model/responses/objects.ts'
 import type { ApiContext } from '../server/api-context.ts'
-import { withAbortTimeout } from '../server/api-dialer.ts'
 import { ambiguous } from '../server/api-error.ts'
 import { listObjects, type Stored } from '../server/lookup.ts'
 import { builtInIngressOf } from './ingress-network.ts'

@@ -158,20 +158,3 @@ export async function readErrorMessage(response: IncomingMessage): Promise<strin
   const message = parseJsonObject(text)?.['message']
   return typeof message === 'string' ? message : `status ${response.statusCode}`
 }
-
-/**
- * Runs a request with a deadline. After `timeoutMs` it aborts the signal of `work` and rejects.
- *
- * @throws Error at the timeout.
- */
-export function withAbortTimeout<T>(
-  clock: Clock,
-  timeoutMs: number,
-  work: (signal: AbortSignal) => Promise<T>,
-): Promise<T> {
-  const controller = new AbortController()
-  return withTimeout(clock, timeoutMs, work(controller.signal), () => {
-    controller.abort()
-    throw new Error(`no response within ${timeoutMs / 1000} s`)
-  })
-}

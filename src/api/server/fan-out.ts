@@ -6,7 +6,8 @@ import { nodesOf, type NodeView } from '#model/node.ts'
 import { presenceOf } from '#model/observed.ts'
 import type { MissingNode } from '#model/stats/stats-api.ts'
 import { readAtMost } from '#platform/runtime/read-at-most.ts'
-import { readErrorMessage, requestFromNode, withAbortTimeout } from './api-dialer.ts'
+import { withAbortTimeout } from '#platform/runtime/abort-timeout.ts'
+import { readErrorMessage, requestFromNode } from './api-dialer.ts'
 import type { ApiDeps } from './deps.ts'
 
 const maxReportBytes = 8 * 1024 * 1024

@@ -2,13 +2,14 @@
 import { once } from 'node:events'
 import type { IncomingMessage } from 'node:http'
 import type { NodeId } from '#mesh/base/ids.ts'
+import { withAbortTimeout } from '#platform/runtime/abort-timeout.ts'
 import { managersOf, nodeById } from '#model/node.ts'
 import { presenceOf } from '#model/observed.ts'
 import { serviceById } from '#model/service.ts'
 import { planWake } from '#model/traffic/sleep.ts'
 import { isAsleep, trafficStateOf } from '#model/traffic/state.ts'
 import type { ApiContext } from '../server/api-context.ts'
-import { requestTo, withAbortTimeout } from '../server/api-dialer.ts'
+import { requestTo } from '../server/api-dialer.ts'
 
 const requestTimeoutMs = 2000
 

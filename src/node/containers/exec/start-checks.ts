@@ -4,6 +4,7 @@ import { Readable } from 'node:stream'
 import { finished } from 'node:stream/promises'
 import type { ContainerInspectInfo } from 'dockerode'
 import { sleep, type Clock } from '#mesh/base/clock.ts'
+import { withAbortTimeout } from '#platform/runtime/abort-timeout.ts'
 import type { ContainerState } from '../container-engine.ts'
 import type { TaskAccess } from './task-access.ts'
 
@@ -72,21 +73,16 @@ export class StartChecks {
     this.#checks.clear()
   }
 
-  async #passes(info: ContainerInspectInfo): Promise<boolean> {
+  #passes(info: ContainerInspectInfo): Promise<boolean> {
     const { Healthcheck, Shell } = info.Config as typeof info.Config & { Shell?: string[] | null }
     const [kind, ...words] = Healthcheck?.Test ?? []
     const Cmd = kind === 'CMD-SHELL' ? [...(Shell ?? ['/bin/sh', '-c']), ...words] : words
-    const timeout = new AbortController()
-    const cancel = this.#deps.clock.after((Healthcheck?.Timeout || defaultTimeoutNs) / 1e6, () =>
-      timeout.abort(),
-    )
-    try {
-      const spec = { Cmd, Env: [], User: '', WorkingDir: '', AttachStdin: false, Terminal: null }
-      const command = await (await this.#deps.access(info)).exec(spec, timeout.signal)
+    const spec = { Cmd, Env: [], User: '', WorkingDir: '', AttachStdin: false, Terminal: null }
+    const timeoutMs = (Healthcheck?.Timeout || defaultTimeoutNs) / 1e6
+    return withAbortTimeout(this.#deps.clock, timeoutMs, async (signal) => {
+      const command = await (await this.#deps.access(info)).exec(spec, signal)
       await finished(Readable.from(command.output).resume())
-      return !timeout.signal.aborted && (await command.exitCode()) === 0
-    } finally {
-      cancel()
-    }
+      return (await command.exitCode()) === 0
+    })
   }
 }

@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { redactLogLine, redactTaskError, redactValue } from '#model/diagnosis/redaction.ts'
-import { LogTail } from '#platform/runtime/log-tail.ts'
+import { LogTail } from '#platform/runtime/log/log-tail.ts'
 
 test('a spec keeps its structure, and loses every value that is not allowed', () => {
   const Labels = {

@@ -3,7 +3,7 @@ import { closeSync, mkdtempSync, openSync, readFileSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { afterEach, beforeEach, test } from 'node:test'
-import { StreamedLog, type StreamedLogOptions } from '#platform/runtime/streamed-log.ts'
+import { StreamedLog, type StreamedLogOptions } from '#platform/runtime/log/streamed-log.ts'
 import { FakeClock } from '#test/support/fakes/fake-clock.ts'
 
 let dir: string

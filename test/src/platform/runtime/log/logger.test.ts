@@ -2,8 +2,8 @@ import assert from 'node:assert/strict'
 import { test, type TestContext } from 'node:test'
 import type { LogFields } from '#mesh/base/log.ts'
 import { MeshError } from '#mesh/base/mesh-error.ts'
-import { createLog, type LoggerOptions } from '#platform/runtime/logger.ts'
-import { lineFormatter } from '#platform/runtime/pretty-line.ts'
+import { createLog, type LoggerOptions } from '#platform/runtime/log/logger.ts'
+import { lineFormatter } from '#platform/runtime/log/pretty-line.ts'
 
 /** Logs one message and returns the line that was written to standard error. */
 function captureLine(

@@ -5,7 +5,7 @@ import { sleep, withTimeout, type Clock } from '#mesh/base/clock.ts'
 import type { LogFields } from '#mesh/base/log.ts'
 import { withNames, type LoggerOptions } from './logger.ts'
 import { formatPrettyLine } from './pretty-line.ts'
-import { systemClock } from './system-clock.ts'
+import { systemClock } from '../system-clock.ts'
 
 export interface StreamedLogOptions extends Omit<LoggerOptions, 'level'> {
   readonly area: string
