@@ -1,6 +1,7 @@
 import assert from 'node:assert/strict'
 import { join } from 'node:path'
 import { runProgram } from './daemon.ts'
+import { inRunnerNetwork } from './namespaces.ts'
 
 /**
  * Returns the path of Traefik 3, Compose 5, rclone, ntfy or Terraform. `conda-program.sh` pins the versions, and
@@ -15,8 +16,8 @@ export async function condaProgram(
     | 'terraform'
     | 'terraform-provider-docker',
 ): Promise<string> {
-  const script = join(import.meta.dirname, 'conda-program.sh')
-  const { code, stdout, stderr } = await runProgram(script, [name], { timeoutMs: 300_000 })
+  const command = inRunnerNetwork(join(import.meta.dirname, 'conda-program.sh'), name)
+  const { code, stdout, stderr } = await runProgram('env', command, { timeoutMs: 300_000 })
   assert.equal(code, 0, stderr)
   return stdout.trim()
 }

@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict'
 import { execFileSync, spawn, type ChildProcess } from 'node:child_process'
-import { accessSync, constants, readFileSync } from 'node:fs'
+import { accessSync, constants, readFileSync, readlinkSync } from 'node:fs'
 import { delimiter, join } from 'node:path'
 import { runProgram } from './daemon.ts'
 import { waitFor } from './eventually.ts'
@@ -25,6 +25,16 @@ function isOnPath(program: string): boolean {
       return false
     }
   })
+}
+
+/**
+ * Returns a command that runs in the test runner's network namespace. A test has a namespace of its
+ * own, in which no package mirror is reachable.
+ */
+export function inRunnerNetwork(...command: readonly string[]): string[] {
+  const runnerNetwork = `/proc/${process.ppid}/ns/net`
+  const isShared = readlinkSync(runnerNetwork) === readlinkSync('/proc/self/ns/net')
+  return isShared ? [...command] : ['nsenter', `--net=${runnerNetwork}`, ...command]
 }
 
 export interface LanHost {

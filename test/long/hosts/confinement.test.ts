@@ -10,9 +10,12 @@ import { build } from 'esbuild'
 import { productRoot } from '#platform/runtime/paths.ts'
 import { buildRelease, nodePath } from '#tools/packaging/release.ts'
 import { runProgram } from '#test/support/daemon.ts'
+import { inRunnerNetwork } from '#test/support/namespaces.ts'
 
 const directory = mkdtempSync(join(tmpdir(), 'meshd-kernels-'))
 const program = join(directory, 'lib/confined-node.js')
+const vm = join(productRoot, 'test/support/hosts/run-in-vm.sh')
+const node = join(directory, nodePath)
 
 before(async () => {
   await buildRelease({ directory })
@@ -39,8 +42,8 @@ for (const [kernel, suite, hasLandlock, engine] of [
     { timeout: timeoutMs },
     async () => {
       const { code, stdout, stderr } = await runProgram(
-        join(productRoot, 'test/support/hosts/run-in-vm.sh'),
-        [suite, join(directory, nodePath), '--disable-warning=ExperimentalWarning', program],
+        'env',
+        inRunnerNetwork(vm, suite, node, '--disable-warning=ExperimentalWarning', program),
         { timeoutMs },
       )
       assert.equal(code, 0, stdout + stderr)

@@ -9,12 +9,8 @@ import { after, before, describe, test } from 'node:test'
 import { productRoot } from '#platform/runtime/paths.ts'
 import { runProgram } from '#test/support/daemon.ts'
 import { eventually } from '#test/support/eventually.ts'
-import {
-  DebianLan,
-  hostsUnavailable,
-  inRunnerNetwork,
-  type DebianHost,
-} from '#test/support/hosts/debian-hosts.ts'
+import { inRunnerNetwork } from '#test/support/namespaces.ts'
+import { DebianLan, hostsUnavailable, type DebianHost } from '#test/support/hosts/debian-hosts.ts'
 import {
   findingsOn,
   firewallScript,

@@ -7,8 +7,7 @@ import { join } from 'node:path'
 import { test } from 'node:test'
 import { productRoot } from '#platform/runtime/paths.ts'
 import { runProgram } from '#test/support/daemon.ts'
-import { inRunnerNetwork } from '#test/support/hosts/debian-hosts.ts'
-import { namespacesUnavailable } from '#test/support/namespaces.ts'
+import { inRunnerNetwork, namespacesUnavailable } from '#test/support/namespaces.ts'
 import { buildRelease } from '#tools/packaging/release.ts'
 
 const skip = namespacesUnavailable('qemu-system-x86_64', 'busybox', 'depmod', 'xz') ?? false

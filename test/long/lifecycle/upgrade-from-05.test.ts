@@ -9,6 +9,7 @@ import { before, describe, test } from 'node:test'
 import { productRoot, productVersion } from '#platform/runtime/paths.ts'
 import { enginesUnavailable } from '#test/e2e/engines/run-scenarios.ts'
 import { joinLine, runProgram, sleep, waitUntilUp } from '#test/support/daemon.ts'
+import { inRunnerNetwork } from '#test/support/namespaces.ts'
 import { EngineFixture, type Machine } from '#test/support/docker/engine-fixture.ts'
 import { eventually } from '#test/support/eventually.ts'
 import { getOver } from '#test/support/http.ts'
@@ -133,10 +134,8 @@ describe('a cluster of 0.5', { skip: enginesUnavailable() }, () => {
   before(async () => {
     if (existsSync(join(checkout, 'built'))) return
     mkdirSync(checkout, { recursive: true })
-    // The registry is reachable only in the runner's network namespace.
-    const online = ['--target', String(process.ppid), '--net']
-    const args = [...online, 'sh', '-c', buildScript, 'sh', productRoot, checkout]
-    const { code, stderr } = await runProgram('nsenter', args, { timeoutMs: 600_000 })
+    const args = inRunnerNetwork('sh', '-c', buildScript, 'sh', productRoot, checkout)
+    const { code, stderr } = await runProgram('env', args, { timeoutMs: 600_000 })
     assert.equal(code, 0, stderr)
   })
 

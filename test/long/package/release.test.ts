@@ -10,13 +10,13 @@ import { runProgram } from '#test/support/daemon.ts'
 import { eventually } from '#test/support/eventually.ts'
 import { architecture, buildPackages, documentedCommands } from '#test/support/package/documents.ts'
 import { bootMachine } from '#test/support/package/machine.ts'
+import { inRunnerNetwork } from '#test/support/namespaces.ts'
 
 const dir = mkdtempSync(join(tmpdir(), 'meshd-packages-'))
 const [major, minor] = productVersion.split('.')
 /** A release accepts only a data directory that is at most one minor release older. */
 const nextVersion = `${major}.${Number(minor) + 1}.0-rc.1`
-/** The runner's network namespace, in which the registry is reachable. */
-const online = `nsenter --target ${process.ppid} --net`
+const online = inRunnerNetwork('env').join(' ')
 
 async function run(script: string): Promise<string> {
   const args = ['-C', dir, 'bash', '-euo', 'pipefail', '-c', script]

@@ -12,7 +12,7 @@ import {
   waitForDockerd,
 } from './docker-engine.ts'
 import { eventually } from '../eventually.ts'
-import type { LanHost } from '../namespaces.ts'
+import { inRunnerNetwork, type LanHost } from '../namespaces.ts'
 
 /**
  * `system` is the installed dockerd (20.10 on Debian 12). The others are Engine 28 from
@@ -24,8 +24,8 @@ let currentEngineDir: Promise<string> | null = null
 
 /** The directory with the current engine's programs; they are downloaded once per machine. */
 function findCurrentEngine(): Promise<string> {
-  const script = join(import.meta.dirname, 'unpack-engine.sh')
-  currentEngineDir ??= runProgram(script, [], { timeoutMs: 300_000 }).then((output) => {
+  const command = inRunnerNetwork(join(import.meta.dirname, 'unpack-engine.sh'))
+  currentEngineDir ??= runProgram('env', command, { timeoutMs: 300_000 }).then((output) => {
     assert.equal(output.code, 0, output.stderr)
     return output.stdout.trim()
   })

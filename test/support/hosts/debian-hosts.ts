@@ -11,7 +11,7 @@ import { join } from 'node:path'
 import { runProgram, type ProgramOutput } from '../daemon.ts'
 import { eventually } from '../eventually.ts'
 import { outputOf } from '../meshctl.ts'
-import { namespacesUnavailable } from '../namespaces.ts'
+import { inRunnerNetwork, namespacesUnavailable } from '../namespaces.ts'
 
 /** Debian 12 has Engine 20.10 and firewalld 1.3; Debian 13 has Engine 26.1 and firewalld 2.3. */
 export type DebianSuite = 'bookworm' | 'trixie'
@@ -24,11 +24,6 @@ const timeoutMs = 600_000
 /** Returns why no host can boot, or null if one can. */
 export const hostsUnavailable = (...programs: readonly string[]): string | null =>
   namespacesUnavailable('mmdebstrap', 'dpkg-deb', 'busybox', ...programs)
-
-/** Makes a command run in the test runner's network namespace, in which the mirror is reachable. */
-export function inRunnerNetwork(...command: readonly string[]): string[] {
-  return ['nsenter', '--target', String(process.ppid), '--net', ...command]
-}
 
 /** One host. Its disk outlives a reboot. */
 export class DebianHost {
