@@ -23,6 +23,13 @@ const nextVersion = productVersion.replace(/\d+$/, (patch) => String(Number(patc
 const skip = hostsUnavailable('nginx', 'perl') ?? false
 const urlOf = ({ address }: DebianHost): string => `http://${address}:8080/`
 
+/** Prints why the proxy has failed a request, and what meshd and the engine did meanwhile. */
+const logScript = `
+  for proxy in $(docker ps --quiet --filter name=notes_proxy); do
+    docker cp $proxy:/var/log/nginx/error.log - | tar -xO | tail -n 50
+  done
+  journalctl --unit meshd --unit docker --output short-precise --lines 500`
+
 /** Sends requests to `hosts` before, during and after `action`, and returns those that failed. */
 async function failuresDuring(
   hosts: readonly DebianHost[],
@@ -104,6 +111,7 @@ for (const [firewall, suites] of [
           }
         }
       })
+      if (failed.length > 0) console.log((await runOnAll(lan, logScript)).join('\n'))
       assert.deepEqual(failed, [])
       const versions = await runOnAll(lan, 'meshctl version --format {{.Server.Version}}')
       assert.deepEqual(new Set(versions), new Set([nextVersion]))
