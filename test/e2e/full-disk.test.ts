@@ -3,7 +3,7 @@ import { execFileSync } from 'node:child_process'
 import { mkdirSync, rmSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { test } from 'node:test'
-import { DaemonCluster, waitUntilUp, type Daemon } from '../support/daemon.ts'
+import { DaemonCluster, waitUntilUp } from '../support/daemon.ts'
 import { waitFor } from '../support/eventually.ts'
 import { get } from '../support/http.ts'
 
@@ -25,9 +25,6 @@ function fill(path: string): void {
   }
 }
 
-const create = (daemon: Daemon, name: string) =>
-  daemon.meshctl('service', 'create', '--detach', '--name', name, 'meshd/whoami')
-
 test(
   'a full disk rejects changes, still replaces dead tasks, and recovers when space is freed',
   { skip },
@@ -35,6 +32,17 @@ test(
     await using cluster = new DaemonCluster()
     const daemon = cluster.add()
     const data = join(daemon.options.dir, 'data')
+    // A change passes while the daemon still has an old figure of the free space, so each attempt
+    // has its own name. Exactly those that were accepted must exist in the end.
+    const accepted = ['web']
+    let attempts = 0
+    const create = async () => {
+      const name = `attempt-${++attempts}`
+      const args = ['service', 'create', '--detach', '--name', name, 'meshd/whoami']
+      const result = await daemon.meshctl(...args)
+      if (result.code === 0) accepted.push(name)
+      return result
+    }
     mkdirSync(data)
     execFileSync('mount', ['-t', 'tmpfs', '-o', 'size=64m,mode=0700', 'tmpfs', data])
     try {
@@ -46,7 +54,7 @@ test(
       const filler = join(data, 'filler')
       fill(filler)
       await waitFor('changes are refused', async () => {
-        const { code, stderr } = await create(daemon, 'refused')
+        const { code, stderr } = await create()
         return code === 1 && stderr.includes(data) && /disk .* is full/.test(stderr)
       })
       const { status } = await get(`http://${daemon.address}:8080/`)
@@ -64,11 +72,9 @@ test(
       })
 
       rmSync(filler)
-      await waitFor('changes are accepted again', async () => {
-        return (await create(daemon, 'after')).code === 0
-      })
+      await waitFor('changes are accepted again', async () => (await create()).code === 0)
       const list = await daemon.meshctl('service', 'ls', '--format', '{{.Name}}')
-      assert.deepEqual(list.stdout.trim().split('\n').toSorted(), ['after', 'web'])
+      assert.deepEqual(list.stdout.trim().split('\n').toSorted(), accepted.toSorted())
     } finally {
       await daemon.stop()
       execFileSync('umount', ['-l', data])
