@@ -16,6 +16,7 @@ import {
   OverlayLan,
   publishedPort,
   shellIn,
+  useCubic,
   type OverlayNode,
 } from '#test/support/overlay/overlay-lan.ts'
 import { Sandbox } from '../ingress/sandbox.ts'
@@ -132,12 +133,6 @@ async function setUp(
   ]
   for (const connect of paths) await eventually(async () => roundTripMs(await connect()))
   return paths
-}
-
-/** CUBIC is the default of most distributions, but not of every kernel. */
-function useCubic(host: LanHost): void {
-  const routes = 'ip route show scope link | cut -d " " -f 1-3'
-  shellIn(host, `${routes} | sed 's/.*/route replace & congctl cubic/' | ip -batch -`)
 }
 
 /** The connections are open before the download starts, as those of a pool are. */

@@ -8,6 +8,8 @@ import { dataPathPort, shellIn, type OverlayLan } from '#test/support/overlay/ov
 
 /** Shorter than the silence after which a lane or a tunnel is replaced. */
 const maxBlockMs = 2000
+/** More than the keepalives of a connection, and less than one packet. */
+const exchangeBytes = 1000
 
 /**
  * Runs a transfer to an echo server over a slow link, and blocks the connection between the nodes that
@@ -20,19 +22,17 @@ export async function assertBulkIsSeparate(
 ): Promise<void> {
   const { host } = overlay.nodes[0] ?? assert.fail()
   const others = await Promise.all(Array.from({ length: 16 }, connect))
-  const transfer = new EchoedTransfer(await connect())
+  const socket = await connect()
+  const shared = await carriersOf(host, () => Promise.all([...others, socket].map(exchange)))
+  const transfer = new EchoedTransfer(socket)
   {
     using _ = overlay.shape('30mbit')
     transfer.start()
     await eventually(async () => {
-      const before = receivedBytes(host)
-      await transfer.waitForBytes(512 * 1024)
-      const growth = [...receivedBytes(host)].map(([ports, bytes]) => ({
-        ports,
-        bytes: bytes - (before.get(ports) ?? 0),
-      }))
-      const [busiest] = growth.sort((left, right) => right.bytes - left.bytes)
-      using _ = block(host, busiest?.ports ?? assert.fail('no connection'))
+      const [carrier = ''] = await carriersOf(host, () => transfer.waitForBytes(512 * 1024))
+      // A block before the move would stop the transfer, which then no longer counts as bulk.
+      assert.ok(!shared.includes(carrier), 'the transfer has left the shared connections')
+      using _ = block(host, carrier)
       await Promise.all(others.map(exchange))
     })
   }
@@ -81,10 +81,21 @@ class EchoedTransfer {
 
 /** Waits for its own echo, because that of an earlier attempt may arrive first. */
 async function exchange(socket: Socket): Promise<void> {
-  const text = randomBytes(8).toString('hex')
+  const text = randomBytes(exchangeBytes / 2).toString('hex')
   const signal = AbortSignal.timeout(maxBlockMs)
   socket.resume().write(text)
-  while (!String(await once(socket, 'data', { signal })).includes(text));
+  for (let echo = ''; !echo.includes(text);) echo += String(await once(socket, 'data', { signal }))
+}
+
+/** Returns the connections of the data path that carried data during `action`, the busiest first. */
+async function carriersOf(host: LanHost, action: () => Promise<unknown>): Promise<string[]> {
+  const before = receivedBytes(host)
+  await action()
+  return [...receivedBytes(host)]
+    .map(([ports, bytes]) => ({ ports, bytes: bytes - (before.get(ports) ?? 0) }))
+    .filter(({ bytes }) => bytes >= exchangeBytes)
+    .sort((left, right) => right.bytes - left.bytes)
+    .map(({ ports }) => ports)
 }
 
 /** What each connection of the data path has received, by `LOCAL_PORT REMOTE_PORT`. */

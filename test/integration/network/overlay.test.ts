@@ -35,6 +35,7 @@ import {
   OverlayLan,
   publishedPort,
   shellIn,
+  useCubic,
   type OverlayNode,
 } from '#test/support/overlay/overlay-lan.ts'
 import { useReleasedIngress } from '#test/support/package/released-ingress.ts'
@@ -90,9 +91,14 @@ class Setup implements AsyncDisposable {
     for (const node of overlay.nodes) node.addBridge(this.front)
     this.client = overlay.addContainer(a, this.front, at.client)
     this.sockets = new NamespaceSockets(this.client.prefix)
-    const { prefix } = overlay.addContainer(b, this.front, at.server)
+    const server = overlay.addContainer(b, this.front, at.server)
+    // With BBR or a small receive window, a download may build no queue, and is then not bulk.
+    for (const host of [a.host, b.host, this.client, server]) {
+      useCubic(host)
+      shellIn(host, 'echo 4096 4194304 6291456 > /proc/sys/net/ipv4/tcp_rmem')
+    }
     const [file, ...args] = [
-      ...prefix,
+      ...server.prefix,
       process.execPath,
       join(import.meta.dirname, 'echo-server.ts'),
     ]

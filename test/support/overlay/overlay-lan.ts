@@ -37,6 +37,12 @@ export function shellIn({ prefix }: LanHost, script: string): string {
   return execFileSync(file, args, { encoding: 'utf8', timeout: 60_000 })
 }
 
+/** CUBIC is the default of most distributions, but not of every kernel. */
+export function useCubic(host: LanHost): void {
+  const routes = 'ip route show scope link | cut -d " " -f 1-3'
+  shellIn(host, `${routes} | sed 's/.*/route replace & congctl cubic/' | ip -batch -`)
+}
+
 /** The parts of a route table that publish `port` for one task of `node`, which listens at `target`. */
 export function publishedPort(port: number, node: OverlayNode, target: string) {
   const task = { task: 'server', generation: 1 }
