@@ -111,7 +111,7 @@ const slowOnBothEngines = [
   'test/integration/ingress/ingress-supervisor.test.ts',
   'test/integration/ingress/worker-threads.test.ts',
   'test/smoke/cluster.test.ts',
-  'test/src/ingress/http/allocations.test.ts',
+  'test/integration/ingress/http-allocations.test.ts',
 ]
 
 const onEnginesOfCi = (job: Job): Job[] =>
@@ -121,7 +121,7 @@ const onEnginesOfCi = (job: Job): Job[] =>
 const batchedFolders =
   /^test\/(mesh\/(identity|node|transport)|src\/(api|clients\/(compose|meshctl)|ingress(?!\/(dns|overlay))|meshd\/config|model|node\/(agent|state)))\//
 /** These tests measure or limit the memory or the file descriptors of their process. */
-const needsOwnProcess = /\/(allocations|resource-exhaustion|slow-clients|udp\/flow)\.test\.ts$/
+const needsOwnProcess = /\/(resource-exhaustion|slow-clients|udp\/flow)\.test\.ts$/
 const topLevelAwait = /^(const .* = \[?|for )?await /m
 const maxBatchFiles = 10
 
@@ -152,7 +152,7 @@ function computeLane(files: readonly string[], env: Env): TestLane {
   const shared = pure
     .slice(0, 1)
     .map((file) => ({ ...jobOf(file), name: 'pure code', files: pure }))
-  return { jobs: [...others.map((file) => jobOf(file, env)), ...shared], concurrency: 1 }
+  return { jobs: [...shared, ...others.map((file) => jobOf(file, env))], concurrency: 1 }
 }
 
 const jobsOf = (files: readonly string[], kind: Kind): Job[] =>
@@ -162,7 +162,9 @@ const jobsOf = (files: readonly string[], kind: Kind): Job[] =>
 export function defaultPlan(): Plan {
   const smoke = allFiles.filter((file) => file.startsWith('test/smoke/'))
   const jobs = [...jobsOf(smoke, 'e2e'), ...inBatches(jobsOf(allFiles, 'unit'))]
-  return [[{ jobs, concurrency: 3 }, computeLane(allFiles, {})]]
+  // The low-priority jobs end last, and then have both cores.
+  const compute = { ...computeLane(allFiles, {}), concurrency: 2 }
+  return [[{ jobs, concurrency: 3 }, compute]]
 }
 
 /**

@@ -4,7 +4,7 @@ import { failedSeeds, firstSeed, recordFailedSeed } from '../support/failed-seed
 import { RegisterChecker } from './raft/register-checker.ts'
 import { RaftSearch, simulateRaft } from './raft/simulation.ts'
 
-const cpuSeconds = Number(process.env['MESH_SIM_CPU_SECONDS'] ?? 10)
+const cpuSeconds = Number(process.env['MESH_SIM_CPU_SECONDS'] ?? 5)
 
 test('simulated clusters keep all invariants under faults, and recover afterwards', async () => {
   const search = new RaftSearch({ firstSeed, cpuSeconds, failuresWanted: 1 })

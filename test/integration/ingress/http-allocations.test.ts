@@ -2,10 +2,10 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { probeRing } from '#platform/kernel/uring/ring-probe.ts'
 import { systemClock } from '#platform/runtime/system-clock.ts'
-import { allocatedBytesPerRequest } from '../request-allocations.ts'
-import { httpRoute } from '../router/edge-table.ts'
-import { get, ok } from './raw-task.ts'
-import { TestHttpListener } from './test-listener.ts'
+import { allocatedBytesPerRequest } from '#test/src/ingress/request-allocations.ts'
+import { httpRoute } from '#test/src/ingress/router/edge-table.ts'
+import { get, ok } from '#test/src/ingress/http/raw-task.ts'
+import { TestHttpListener } from '#test/src/ingress/http/test-listener.ts'
 
 const clients = 8
 /** This allows a few boxed doubles. One more closure, view or array per request would exceed it. */
