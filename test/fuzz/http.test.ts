@@ -164,11 +164,21 @@ function checkForwarded(forwarded: ForwardedMessage, llhttp: Llhttp): void {
 }
 
 /**
- * llhttp departs from RFC 9110 §5.5 on some whitespace around values. It still checks the forwarded
- * form of such a response.
+ * llhttp departs from RFC 9110 §5.5 on some whitespace around values. It gets such a response with
+ * spaces for tabs, which must not change what the proxy has read from the original.
  */
-const isComparable = (bytes: Uint8Array): boolean =>
-  !/\t *\r?\n/.test(textOf(bytes, [0, bytes.length]))
+function compareResponses(proxy: ProxyResult, bytes: Uint8Array, llhttp: Llhttp): void {
+  const text = textOf(bytes, [0, bytes.length])
+  if (!/\t *\r?\n/.test(text)) return compare(proxy, llhttp.read(bytes))
+  const messages = proxy.messages.map((message) => ({
+    ...message,
+    start: withSpaces(message.start),
+    body: withSpaces(message.body),
+  }))
+  compare({ ...proxy, messages }, llhttp.read(ascii(withSpaces(text))))
+}
+
+const withSpaces = (text: string): string => text.replaceAll('\t', ' ')
 
 const llhttpMethods = /^(?:GET|POST|PUT|DELETE|HEAD|OPTIONS|PATCH|REPORT) /
 
@@ -203,7 +213,8 @@ function target(
     make,
     decode: (bytes, random) => {
       const proxy = parseWithProxy(head, chunked(bytes, random))
-      if (kind === 'request' || isComparable(bytes)) compare(proxy, llhttp.read(bytes))
+      if (kind === 'request') compare(proxy, llhttp.read(bytes))
+      else compareResponses(proxy, bytes, llhttp)
       for (const message of proxy.messages) {
         if (kind === 'response' || llhttpMethods.test(message.start))
           checkForwarded(message, llhttp)
