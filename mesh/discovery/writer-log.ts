@@ -28,7 +28,7 @@ export class WriterLog {
   #epoch: number
   #bytes = 0
   #tombstones = 0
-  /** The highest version of a purged tombstone. A peer that is behind it needs the full state. */
+  /** Tombstones up to this version may be missing here. A peer behind it needs the full state. */
   #purgedThrough = 0
   /** When the records of earlier epochs are dropped. Null if there are none. */
   #dropOlderAtMs: number | null = null
@@ -94,6 +94,9 @@ export class WriterLog {
       changed.push(this.#toRecord(record.key, this.#put(record, bytes, nowMs)))
     }
     this.#coverage.cover(range.since, range.through)
+    // A full state lacks the tombstones that its sender has purged.
+    if (range.isComplete && range.since === 0)
+      this.#purgedThrough = Math.max(this.#purgedThrough, range.through)
     return changed
   }
 
@@ -119,14 +122,17 @@ export class WriterLog {
     return { node, epoch, since, through, isComplete: true, records: this.#valuesSince(since) }
   }
 
-  /** Returns the changes after `since` as consecutive ranges of about `maxBytes` each. */
+  /**
+   * Returns the changes after `since` as consecutive ranges of about `maxBytes` each. They start
+   * after the last purged tombstone, so that a peer that lacks it sees a gap.
+   */
   changesSince(since: number, maxBytes: number): VersionRange[] {
     const ranges: VersionRange[] = []
     const header = { ...this.highWaterMark, isComplete: false }
     let records: VersionedValue[] = []
     let bytes = 0
-    let from = since
-    for (const record of this.#valuesSince(since)) {
+    let from = Math.max(since, this.#purgedThrough)
+    for (const record of this.#valuesSince(from)) {
       const nextBytes = recordBytes(record.key, record.value)
       const last = records.at(-1)
       if (last !== undefined && bytes + nextBytes > maxBytes) {
@@ -155,6 +161,8 @@ export class WriterLog {
       if (isGraceExpired && entry.epoch < this.#epoch) deleted.push(this.#dropAndReport(key, entry))
       const { deletedAtMs, version } = entry
       if (deletedAtMs === null || nowMs < deletedAtMs + this.#options.tombstoneMs) continue
+      // The range that fills a gap may still hold the deleted value.
+      if (version > this.#coverage.through) continue
       this.#drop(key)
       this.#purgedThrough = Math.max(this.#purgedThrough, version)
     }

@@ -104,6 +104,41 @@ test('a deletion replicates, even after its tombstone has been purged', () => {
   assert.deepEqual(valuesOf(away, a), { y: 1 })
 })
 
+test('a deletion replicates through a node that never saw its tombstone', () => {
+  const [one, late, away] = [setOf(a), setOf(b), setOf(c)]
+  one.publish('x', 1, 0)
+  pull(away, one)
+  one.publish('x', null, 0)
+  one.tick(discoveryDefaults.tombstoneMs)
+  pull(late, one)
+  pull(away, late)
+  assert.deepEqual(valuesOf(away, a), {})
+})
+
+test('a broadcast leaves a gap for a tombstone that was purged before it', () => {
+  const [one, two] = [setOf(a), setOf(b)]
+  one.publish('x', 1, 0)
+  pull(two, one)
+  one.publish('x', null, 0)
+  one.tick(discoveryDefaults.tombstoneMs)
+  one.publish('y', 1, 0)
+  for (const range of one.localChangesSince(1, unlimitedBytes)) two.merge(range, 0)
+  assert.deepEqual(two.writersWithGaps(), [a])
+  pull(two, one)
+  assert.deepEqual(valuesOf(two, a), { y: 1 })
+})
+
+test('a tombstone beyond a gap stays until the gap is filled', () => {
+  const [one, two, behind] = [setOf(a), setOf(b), setOf(c)]
+  one.publish('x', 1, 0)
+  pull(behind, one)
+  one.publish('x', null, 0)
+  for (const range of one.localChangesSince(1, unlimitedBytes)) two.merge(range, 0)
+  two.tick(discoveryDefaults.tombstoneMs)
+  pull(two, behind)
+  assert.deepEqual([two.writersWithGaps(), valuesOf(two, a)], [[], {}])
+})
+
 test('records of an earlier epoch expire after the grace period, unless they are republished', () => {
   const [before, two] = [setOf(a, 1000), setOf(b)]
   for (const key of ['kept', 'dropped']) before.publish(key, 'old', 0)
@@ -236,7 +271,7 @@ test('all replicas converge after any sequence of writes, losses, restarts and s
     key: fc.constantFrom('x', 'y', 'z'),
   })
   fc.assert(
-    fc.property(fc.array(action, { maxLength: 80 }), (actions) => {
+    fc.property(fc.array(action, { maxLength: 80, size: 'max' }), (actions) => {
       let nowMs = 0
       const broadcastThrough = names.map(() => 0)
       const sets = names.map((name) => setOf(idOf(name), 1))
