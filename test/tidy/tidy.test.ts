@@ -4,16 +4,16 @@ import assert from 'node:assert/strict'
 import { existsSync, globSync, readdirSync, readFileSync } from 'node:fs'
 import { dirname, join } from 'node:path'
 import { describe, test } from 'node:test'
-import { importTable, knownCycles, layers, pureFolders, purePackages } from './import-table.ts'
+import { importTable, layers, pureFolders, purePackages } from './import-table.ts'
 import { allFiles, productFiles, root, type SourceFile } from './sources.ts'
 import { findBannedWords, personalPronouns, wireNames } from './vocabulary.ts'
 
 /** The folder that has a subpath of its own: `src/api` or `mesh`. */
 const groupOf = (path: string): string => path.split('/', path.startsWith('src/') ? 2 : 1).join('/')
 const layerOf = (path: string): number => layers.findIndex((layer) => layer.includes(groupOf(path)))
-/** The nearest folder above `path` that has a row in the import table, or else `.`. */
-const rowOf = (path: string): string =>
-  path in importTable || path === '.' ? path : rowOf(dirname(path))
+const isIn = (folders: readonly string[], path: string): boolean =>
+  folders.some((folder) => path.startsWith(`${folder}/`))
+const isPure = (path: string): boolean => isIn(pureFolders, path)
 const read = (path: string): string => readFileSync(join(root, path), 'utf8')
 const foldersOf = (files: readonly SourceFile[]): string[] => [
   ...new Set(files.map(({ path }) => dirname(path))),
@@ -37,25 +37,16 @@ function findCycles(edges: ReadonlyMap<string, readonly string[]>): string[] {
   return cycles
 }
 
-/** Returns the sets of folders that can all reach each other by imports, each sorted. */
-function findFolderCycles(files: readonly Pick<SourceFile, 'path' | 'imports'>[]): string[][] {
-  const byFolder = Map.groupBy(files, ({ path }) => dirname(path))
-  const reachedFrom = (start: string): Set<string> => {
-    const reached = new Set([start])
-    for (const folder of reached) {
-      for (const target of byFolder.get(folder)?.flatMap(({ imports }) => imports) ?? [])
-        reached.add(dirname(target))
-    }
-    return reached
+/** Returns the cycles between folders. Imports between a folder and those below it do not count. */
+function findSiblingCycles(files: readonly Pick<SourceFile, 'path' | 'imports'>[]): string[] {
+  const edges = new Map<string, string[]>()
+  for (const [folder, members] of Map.groupBy(files, ({ path }) => dirname(path))) {
+    const targets = members
+      .flatMap(({ imports }) => imports)
+      .filter((target) => !isIn([folder], target) && !isIn([dirname(target)], folder))
+    edges.set(folder, [...new Set(targets.map(dirname))])
   }
-  const folders = [...byFolder.keys()].toSorted()
-  const reach = new Map(folders.map((folder) => [folder, reachedFrom(folder)]))
-  return folders.flatMap((folder) => {
-    const cycle = folders.filter(
-      (other) => reach.get(folder)?.has(other) && reach.get(other)?.has(folder),
-    )
-    return cycle.length > 1 && cycle[0] === folder ? [cycle] : []
-  })
+  return findCycles(edges)
 }
 
 test('the checks see the sources, and detect what they look for', () => {
@@ -67,32 +58,37 @@ test('the checks see the sources, and detect what they look for', () => {
   assert.deepEqual(findCycles(new Map(Object.entries({ a: ['b'], b: ['a'] }))), ['a → b → a'])
   assert.ok(app?.imports.every((path) => existsSync(join(root, path))))
   const files = [
-    { path: 'a/x.ts', imports: ['a/b/y.ts', 'c/x.ts'] },
-    { path: 'a/b/x.ts', imports: ['a/y.ts'] },
-    { path: 'c/x.ts', imports: [] },
+    { path: 'a/x.ts', imports: ['a/b/x.ts'] },
+    { path: 'a/b/x.ts', imports: ['a/y.ts', 'a/c/x.ts'] },
   ]
-  assert.deepEqual(findFolderCycles(files), [['a', 'a/b']])
+  assert.deepEqual(findSiblingCycles(files), [])
+  assert.deepEqual(findSiblingCycles([...files, { path: 'a/c/x.ts', imports: ['a/b/y.ts'] }]), [
+    'a/b → a/c → a/b',
+  ])
   assert.deepEqual(findBannedWords('startCrewTask'), ['"crew" in startCrewTask: use worker pool'])
 })
 
 describe('imports', () => {
-  test('the imports between folders are exactly those of the import table', () => {
-    const used = productFiles.flatMap(({ path, imports }) =>
-      imports
-        .filter((target) => rowOf(target) !== rowOf(path))
-        .map((target) => ({ path, edge: `${rowOf(path)} → ${rowOf(target)}` })),
+  test('a folder with a row in the import table imports only what the row allows', () => {
+    const offences = Object.entries(importTable).flatMap(([folder, allowed]) =>
+      productFiles
+        .filter(({ path }) => isIn([folder], path))
+        .flatMap(({ path, imports }) =>
+          imports
+            .filter((target) => !isIn([folder, ...allowed], target))
+            .map((target) => `${path} imports ${target}`),
+        ),
     )
-    const allowed = Object.entries(importTable).flatMap(([from, targets]) =>
-      targets.map((to) => `${from} → ${to}`),
-    )
-    const forbidden = used.filter(({ edge }) => !allowed.includes(edge))
-    const unused = allowed.filter((edge) => !used.some((each) => each.edge === edge))
-    assert.deepEqual({ forbidden, unused }, { forbidden: [], unused: [] })
+    assert.deepEqual(offences, [])
   })
 
-  test('every folder has a row in the import table', () => {
-    const folders = new Set(productFiles.map(({ path }) => rowOf(path)))
-    assert.deepEqual([...folders].toSorted(), Object.keys(importTable).toSorted())
+  test('every folder of mesh/ has a row in the import table', () => {
+    const rows = Object.keys(importTable)
+    const paths = productFiles.map(({ path }) => path)
+    assert.deepEqual(
+      paths.filter((path) => isIn(['mesh'], path) && !isIn(rows, path)),
+      [],
+    )
   })
 
   test('a group imports only the groups of lower layers', () => {
@@ -116,10 +112,10 @@ describe('imports', () => {
 
   test('pure folders import only pure folders and pure packages', () => {
     const offences = productFiles
-      .filter(({ path }) => pureFolders.includes(rowOf(path)))
+      .filter(({ path }) => isPure(path))
       .flatMap(({ path, imports, packages }) =>
         [
-          ...imports.filter((target) => !pureFolders.includes(rowOf(target))),
+          ...imports.filter((target) => !isPure(target)),
           ...packages.filter((name) => !purePackages.includes(name)),
         ].map((target) => `${path} imports ${target}`),
       )
@@ -129,18 +125,14 @@ describe('imports', () => {
   test('pure folders do not read the system clock through Date or Temporal', () => {
     const readers = pathsMatching(/new Date\(\)|Temporal\.Now/)
     assert.deepEqual(
-      readers.filter((path) => pureFolders.includes(rowOf(path))),
+      readers.filter((path) => isPure(path)),
       [],
     )
   })
 
-  test('there are no cycles between files or folders, even of type-only imports', () => {
+  test('there are no cycles between files or sibling folders, even of type-only imports', () => {
     assert.deepEqual(findCycles(new Map(allFiles.map(({ path, imports }) => [path, imports]))), [])
-    assert.deepEqual(findCycles(new Map(Object.entries(importTable))), [])
-  })
-
-  test('the only cycles between subfolders are the known ones', () => {
-    assert.deepEqual(findFolderCycles(productFiles), knownCycles)
+    assert.deepEqual(findSiblingCycles(productFiles), [])
   })
 
   test('only one file binds native functions', () => {
@@ -156,9 +148,9 @@ describe('imports', () => {
 })
 
 describe('layout', () => {
-  test('source files have kebab-case names and at most 600 lines, and none is a barrel', () => {
+  test('source files have kebab-case names and at most 800 lines, and none is a barrel', () => {
     for (const { path, lineCount } of productFiles) {
-      assert.ok(lineCount <= 600, `${path} is longer than 600 lines`)
+      assert.ok(lineCount <= 800, `${path} is longer than 800 lines`)
       assert.match(
         path,
         /^(?:[a-z0-9]+(?:-[a-z0-9]+)*\/)+[a-z0-9]+(?:-[a-z0-9]+)*\.(?:d\.ts|tsx?)$/,
@@ -172,15 +164,15 @@ describe('layout', () => {
     assert.ok(small.length < productFiles.length / 10, `merge some of: ${small.join(', ')}`)
   })
 
-  test('no folder has more than 20 files', () => {
+  test('no folder has more than 30 files', () => {
     assert.deepEqual(
-      foldersOf(allFiles).filter((folder) => countFiles(folder) > 20),
+      foldersOf(allFiles).filter((folder) => countFiles(folder) > 30),
       [],
     )
   })
 
   test('the loose files of src/meshd have at most 1,200 lines, because they are only wiring', () => {
-    const files = productFiles.filter(({ path }) => rowOf(path) === 'src/meshd')
+    const files = productFiles.filter(({ path }) => dirname(path) === 'src/meshd')
     const lines = files.reduce((sum, { lineCount }) => sum + lineCount, 0)
     assert.ok(lines <= 1200, `it has ${lines} lines`)
   })

@@ -2,7 +2,7 @@ import type { ContainerSettings, Driver } from '#model/container-spec.ts'
 import type { ContainerStatus, LogLine, LogQuery } from '#model/container-status.ts'
 import type { GenericResource, HostModePort, Task } from '#model/docker.ts'
 import type { ContainerOptions } from '#model/labels/container-options.ts'
-import type { TaskAccess } from './exec/task-access.ts'
+import type { TaskAccess } from './task-access.ts'
 import type { EngineNetworks } from './engine-networks.ts'
 import type { EngineVolumes } from './engine-volumes.ts'
 

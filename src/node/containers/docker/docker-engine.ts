@@ -4,7 +4,7 @@ import type { ContainerInfo, ContainerInspectInfo } from 'dockerode'
 import type { LogLine, LogQuery } from '#model/container-status.ts'
 import { keyValueMap } from '#model/formats/key-value.ts'
 import { StartChecks } from '../exec/start-checks.ts'
-import type { TaskAccess } from '../exec/task-access.ts'
+import type { TaskAccess } from '../task-access.ts'
 import type {
   ContainerEngine,
   ContainerHandle,
@@ -17,7 +17,7 @@ import type {
 } from '../container-engine.ts'
 import { isRootless, rootlessWarning, type DockerdSettingsReader } from '../dockerd-settings.ts'
 import { engineFault, failureReason, isUnreachable, taskNotRunning } from '../engine-fault.ts'
-import { LogRotation } from '../log-rotation.ts'
+import { LogRotation } from './log-rotation.ts'
 import type { SocketRelay } from '../socket-relay/socket-relay.ts'
 import {
   attachmentsOf,
@@ -376,7 +376,7 @@ export class DockerEngine implements ContainerEngine {
   }
 
   async #accessOf(info: ContainerInspectInfo): Promise<TaskAccess> {
-    const { DockerAccess } = await import('../exec/docker-access.ts')
+    const { DockerAccess } = await import('./docker-access.ts')
     return new DockerAccess(info, { ...this.#deps, client: this.#client })
   }
 

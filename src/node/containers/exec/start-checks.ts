@@ -6,7 +6,7 @@ import type { ContainerInspectInfo } from 'dockerode'
 import { sleep, type Clock } from '#mesh/base/clock.ts'
 import { withAbortTimeout } from '#platform/runtime/abort-timeout.ts'
 import type { ContainerState } from '../container-engine.ts'
-import type { TaskAccess } from './task-access.ts'
+import type { TaskAccess } from '../task-access.ts'
 
 /** The first API version with `StartInterval` is 1.44. */
 const startIntervalMinor = 44

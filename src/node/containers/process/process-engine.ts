@@ -7,7 +7,7 @@ import { formatHostPort } from '#mesh/base/host-port.ts'
 import type { Log } from '#mesh/base/log.ts'
 import type { LogLine, LogQuery } from '#model/container-status.ts'
 import type { HostModePort } from '#model/docker.ts'
-import type { TaskAccess } from '../exec/task-access.ts'
+import type { TaskAccess } from '../task-access.ts'
 import type {
   ContainerEngine,
   ContainerHandle,
@@ -177,7 +177,7 @@ export class ProcessEngine implements ContainerEngine {
   }
 
   async access(taskId: string): Promise<TaskAccess> {
-    const { ProcessAccess } = await import('../exec/process-access.ts')
+    const { ProcessAccess } = await import('./process-access.ts')
     const container = this.#containers.get(containerId(taskId))
     if (!container?.child) throw taskNotRunning()
     const { request, port, child, ended } = container

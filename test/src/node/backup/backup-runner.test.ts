@@ -13,7 +13,7 @@ import type { Restic, ResticSnapshot, ResticSource } from '#node/backup/restic.t
 import { BackupRunner } from '#node/backup/run/backup-runner.ts'
 import type { StateFile } from '#node/backup/run/run-context.ts'
 import type { CheckRequest, VolumeEngine } from '#node/backup/run/volume-engine.ts'
-import type { TaskAccess } from '#node/containers/exec/task-access.ts'
+import type { TaskAccess } from '#node/containers/task-access.ts'
 import { volumePaths, writeMarker } from '#node/volumes/volume-files.ts'
 import { systemClock } from '#platform/runtime/system-clock.ts'
 import { BackupCluster } from '#test/support/backup/backup-cluster.ts'

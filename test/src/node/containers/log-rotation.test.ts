@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { withLogLimits } from '#node/containers/log-rotation.ts'
+import { withLogLimits } from '#node/containers/docker/log-rotation.ts'
 
 const json = (Options: Record<string, string> = {}) => ({ Name: 'json-file', Options })
 const limits = { 'max-size': '20m', 'max-file': '5' }

@@ -3,8 +3,8 @@ import type Docker from 'dockerode'
 import { SerialQueue } from '#mesh/base/fifo.ts'
 import type { Log } from '#mesh/base/log.ts'
 import type { Driver } from '#model/container-spec.ts'
-import type { DockerCalls } from './docker/calls.ts'
-import { failureReason, isUnreachable } from './engine-fault.ts'
+import type { DockerCalls } from './calls.ts'
+import { failureReason, isUnreachable } from '../engine-fault.ts'
 
 const jsonFile = 'json-file'
 const defaultLimits = { 'max-size': '20m', 'max-file': '5' }

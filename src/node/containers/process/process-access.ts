@@ -6,10 +6,10 @@ import { PassThrough, Transform, Writable } from 'node:stream'
 import type { ExecSpec } from '#wire/task-session/protocol.ts'
 import type { ContainerRequest } from '../container-engine.ts'
 import { engineFault, taskNotRunning } from '../engine-fault.ts'
-import { taskEnvironment } from '../process/command.ts'
-import { exitCodeOf, killGroup, spawnGroup } from '../process/supervised-child.ts'
-import { dialTask, notListening, TaskProcesses } from './listeners.ts'
-import type { TaskAccess, TaskCommand } from './task-access.ts'
+import { taskEnvironment } from './command.ts'
+import { exitCodeOf, killGroup, spawnGroup } from './supervised-child.ts'
+import { dialTask, notListening, TaskProcesses } from '../exec/listeners.ts'
+import type { TaskAccess, TaskCommand } from '../task-access.ts'
 
 /** A task of the process runtime that has started. */
 interface StartedProcess {
