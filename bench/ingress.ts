@@ -117,11 +117,9 @@ async function measure(
   const { used, requests, tookMs, failed, medianUs } = await underLoad(row, address, async () => {
     await waitForConnections(target, proxy, before)
     await verifyResponse(address, backend, row.file)
-    const [counters, cpu, startedMs] = [
-      await readBackendCounters(backend),
-      cpuSecondsOf(proxy),
-      performance.now(),
-    ]
+    const counters = await readBackendCounters(backend)
+    const cpu = cpuSecondsOf(proxy)
+    const startedMs = performance.now()
     await sleep(seconds * 1000)
     return {
       requests: (await readBackendCounters(backend)).requests - counters.requests - 1,

@@ -110,7 +110,8 @@ async function compare(
     return workload.measure(testbed, duration, () => totalSeconds(testbed) - before)
   }
   await measure('overlay', warmSeconds)
-  const [ours, theirs]: [number[], number[]] = [[], []]
+  const ours: number[] = []
+  const theirs: number[] = []
   for (let round = 0; round < rounds; round++) {
     ours.push(await measure('overlay', seconds))
     theirs.push(await measure('vxlan', seconds))
@@ -155,7 +156,8 @@ async function measureClientAddress(
     return ((totalSeconds(testbed) - before) * 1e6) / requests
   }
   await measure('keep', warmSeconds)
-  const [kept, hidden]: [number[], number[]] = [[], []]
+  const kept: number[] = []
+  const hidden: number[] = []
   for (let round = 0; round < rounds; round++) {
     kept.push(await measure('keep', seconds))
     hidden.push(await measure('hide', seconds))

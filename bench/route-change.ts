@@ -33,7 +33,8 @@ export async function measureRouteChanges(
 ): Promise<Result[]> {
   await using sandbox = new Sandbox()
   const cluster = new TestCluster()
-  const [entry, remote] = [await cluster.member(), await cluster.member()]
+  const entry = await cluster.member()
+  const remote = await cluster.member()
   const backend = '127.0.57.9:8080'
   const { entry: table } = buildRouteTables(
     { entry, remote, backend, paths: ['tcp'], morePorts },

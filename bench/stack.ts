@@ -41,7 +41,8 @@ export async function measureStack({ rounds }: { readonly rounds: number }): Pro
     await cluster.startNode(role, { prefix: host.prefix, dockerSocket: socket })
   }
   await formSwarm(engines)
-  const [[engine], [daemon]] = [engines, cluster.daemons]
+  const [engine] = engines
+  const [daemon] = cluster.daemons
   assert.ok(engine && daemon)
   const deployers: readonly Deployer[] = [
     withDockerCli(engine.socket),
@@ -87,7 +88,8 @@ const withDockerCli = (socket: string): Deployer => ({
 async function startEngines(scope: AsyncDisposableStack, dir: string): Promise<SwarmEngine[]> {
   const addresses = [1, 2, 3].map((number) => [`${block}.${number}`, `${block}.${number + 10}`])
   const engines = scope.use(new Lan('stack', addresses)).hosts.map((host, at) => {
-    const [name, address] = [`n${at + 1}`, `${block}.${at + 11}`]
+    const name = `n${at + 1}`
+    const address = `${block}.${at + 11}`
     return new SwarmEngine({ name, address, host, dir: join(dir, name), kind: 'current' })
   })
   scope.defer(async () => void (await Promise.all(engines.map((engine) => engine.stop()))))

@@ -18,7 +18,8 @@ import { formatNumber, type Result } from './result.ts'
 const maxRatio = 0.6
 const transactionsPerSecond = 100
 /** The size of one unit of pgbench's scale, and that of the rest: the WAL and the catalogs. */
-const [megabytesPerScale, otherMegabytes] = [15.7, 60]
+const megabytesPerScale = 15.7
+const otherMegabytes = 60
 const warmMs = 3000
 const port = 15_432
 const rsyncPort = 18_730
@@ -55,7 +56,8 @@ export async function measureVolume({ rounds, megabytes }: VolumeOptions): Promi
   await run([...clientOf(setup, 'psql'), '--command=checkpoint'])
   const size = await run(['du', '-s', '--block-size=1MB', dataOf(first, database)])
 
-  let [from, to] = [first, second]
+  let from = first
+  let to = second
   const measure = async (relocate: () => Promise<unknown>): Promise<number> => {
     let totalMs = 0
     for (let round = 0; round < rounds; round++) {

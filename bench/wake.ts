@@ -56,7 +56,8 @@ export async function measureWake({ rounds }: { readonly rounds: number }): Prom
   const isAsleep = async (): Promise<boolean> =>
     (await client.service('web')).Traffic?.IsAsleep === true &&
     (await engine.docker('ps', '-aq')).trim() === ''
-  const [ours, theirs] = [[] as number[], [] as number[]]
+  const ours = [] as number[]
+  const theirs = [] as number[]
   // Round 0 warms both up.
   for (let round = 0; round <= rounds; round++) {
     await waitFor('the service sleeps', isAsleep, timeoutMs)

@@ -75,7 +75,8 @@ async function costOf(
 ): Promise<Cost> {
   const wakeUps = (): number => proxy.pids.reduce((sum, pid) => sum + countWakeUps(pid), 0)
   const before = await readBackendCounters(backend)
-  const [cpuBefore, wakeUpsBefore] = [cpuSecondsOf(proxy), wakeUps()]
+  const cpuBefore = cpuSecondsOf(proxy)
+  const wakeUpsBefore = wakeUps()
   await run()
   const requests = (await readBackendCounters(backend)).requests - before.requests - 1
   return {

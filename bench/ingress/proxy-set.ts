@@ -32,7 +32,8 @@ export async function startProxies(
 ): Promise<ProxySet> {
   const backend = startBackend(sandbox)
   const cluster = new TestCluster()
-  const [entry, remote] = [await cluster.member(), await cluster.member()]
+  const entry = await cluster.member()
+  const remote = await cluster.member()
   const proxies = await startAll(sandbox, { backend, entry, remote, ...services }, choice)
   const all = { backend, proxies }
   await verifyResponses(all, 'small')

@@ -12,10 +12,8 @@ export function buildRouteTables(
   { entry, remote: far, backend, paths, morePorts }: Topology,
   [entryHost, remoteHost]: readonly [string, string],
 ): { readonly entry: RouteTable; readonly remote: RouteTable } {
-  const [localTask, remoteTask] = [
-    { task: 'here', node: entry.nodeId },
-    { task: 'there', node: far.nodeId },
-  ]
+  const localTask = { task: 'here', node: entry.nodeId }
+  const remoteTask = { task: 'there', node: far.nodeId }
   return {
     entry: {
       version: 1,

@@ -60,7 +60,8 @@ export const blocksOverlap = (left: Ipv4Block, right: Ipv4Block): boolean =>
 
 /** Whether a dotted quad is in a block that is given as CIDR. False if either is malformed. */
 export function isInCidr(address: string, cidr: string): boolean {
-  const [value, block] = [ipv4ToNumber(address), parseIpv4Block(cidr)]
+  const value = ipv4ToNumber(address)
+  const block = parseIpv4Block(cidr)
   return value !== null && block !== null && blockContains(block, value)
 }
 

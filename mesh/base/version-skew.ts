@@ -7,7 +7,8 @@ export const minorRelease = (version: string): string | null =>
 
 /** Whether `left` belongs to an earlier minor release than `right`. False if either is no version. */
 export function isOlderRelease(left: string, right: string): boolean {
-  const [[leftMajor, leftMinor], [rightMajor, rightMinor]] = [numbersOf(left), numbersOf(right)]
+  const [leftMajor, leftMinor] = numbersOf(left)
+  const [rightMajor, rightMinor] = numbersOf(right)
   return leftMajor < rightMajor || (leftMajor === rightMajor && leftMinor < rightMinor)
 }
 
@@ -18,7 +19,8 @@ export function isOlderRelease(left: string, right: string): boolean {
 export function isTooFarApart(left: string, right: string): boolean {
   if (isOlderRelease(right, left)) return isTooFarApart(right, left)
   if (!isOlderRelease(left, right)) return false
-  const [[oldMajor, oldMinor], [major, minor]] = [numbersOf(left), numbersOf(right)]
+  const [oldMajor, oldMinor] = numbersOf(left)
+  const [major, minor] = numbersOf(right)
   return major === oldMajor ? minor > oldMinor + 1 : major > oldMajor + 1 || minor > 0
 }
 

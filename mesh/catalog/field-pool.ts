@@ -24,7 +24,8 @@ export class FieldPool {
     const stored = isJsonObject(earlier?.body) ? earlier.body : {}
     const body = { ...object.body }
     for (const name of Object.keys(body)) {
-      const [value, old] = [body[name], stored[name]]
+      const value = body[name]
+      const old = stored[name]
       if (typeof value !== 'object' || value === null) continue
       body[name] = old !== undefined && isIdentical(value, old) ? old : this.#intern(name, value)
     }

@@ -49,7 +49,8 @@ export class Projection {
     // The loop adds to `changed`, so it reads a copy.
     const written = [...changed.values()]
     for (const ref of written) {
-      const [old, current] = [before.get(ref.kind, ref.id), catalog.get(ref.kind, ref.id)]
+      const old = before.get(ref.kind, ref.id)
+      const current = catalog.get(ref.kind, ref.id)
       for (const [object, step] of [[old, -1] as const, [current, 1] as const]) {
         for (const granted of object ? this.#rules.grantsOf(object, this.#worker) : []) {
           const key = keyOf(granted)

@@ -43,7 +43,8 @@ export function privatePeerKey(libp2pPrivateKey: Uint8Array): KeyObject {
   const { type, raw } = privateKeyFromProtobuf(libp2pPrivateKey)
   assert(type === 'Ed25519', 'a node key is Ed25519')
   // libp2p stores the seed and then the public key, 32 bytes each.
-  const [d, x] = [base64url(raw.subarray(0, 32)), base64url(raw.subarray(32, 64))]
+  const d = base64url(raw.subarray(0, 32))
+  const x = base64url(raw.subarray(32, 64))
   return createPrivateKey({ key: { kty: 'OKP', crv: 'Ed25519', d, x }, format: 'jwk' })
 }
 

@@ -91,7 +91,8 @@ export function splitRecords(joined: Uint8Array): readonly RawRecord[] | null {
     const start = at + recordHeadBytes
     const end = start + bytes.readUInt32BE(at)
     if (end > bytes.length) return null
-    const [type, version] = [bytes.readUInt8(at + 4), bytes.readUInt8(at + 5)]
+    const type = bytes.readUInt8(at + 4)
+    const version = bytes.readUInt8(at + 5)
     records.push({ type, version, payload: bytes.subarray(start, end) })
     at = end
   }

@@ -108,7 +108,8 @@ function writeSnapshot(writer: ByteWriter, { meta, data }: Snapshot): void {
 }
 
 function readSnapshot(reader: ByteReader): Snapshot {
-  const [index, term] = [reader.uint53(), reader.uint53()]
+  const index = reader.uint53()
+  const term = reader.uint53()
   const confState: ConfState = {
     voters: readIds(reader),
     votersOutgoing: readIds(reader),
@@ -166,7 +167,9 @@ export class RaftAssembler {
   push(frame: Uint8Array): Uint8Array | null {
     if (frame.length < partHeaderBytes) return null
     const view = new DataView(frame.buffer, frame.byteOffset, frame.byteLength)
-    const [id, number, count] = [view.getUint32(0), view.getUint32(4), view.getUint32(8)]
+    const id = view.getUint32(0)
+    const number = view.getUint32(4)
+    const count = view.getUint32(8)
     const part = frame.subarray(partHeaderBytes)
     if (count === 1) return number === 0 ? part : null
     if (count > maxParts || part.length > maxRaftPartBytes) return null

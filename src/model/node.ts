@@ -93,7 +93,9 @@ export function nodeById(catalog: CatalogReader, id: string): NodeView | undefin
  */
 export function sanitizeDescription({ name, description }: JoiningNode): NodeDescription {
   const { Platform, Resources, Engine, Runtime, MeshVersion } = description
-  const [platform, resources, engine] = [asObject(Platform), asObject(Resources), asObject(Engine)]
+  const platform = asObject(Platform)
+  const resources = asObject(Resources)
+  const engine = asObject(Engine)
   return {
     // Admission has validated `name`, so the description's own hostname is ignored.
     Hostname: name,

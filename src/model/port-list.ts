@@ -24,7 +24,8 @@ export function parsePortList(list: PortList): number[] | null {
   for (const range of list === '' ? [] : list.split(',')) {
     const match = /^([1-9]\d{0,4})(?:-([1-9]\d{0,4}))?$/.exec(range)
     if (match === null) return null
-    const [first, last] = [Number(match[1]), Number(match[2] ?? match[1])]
+    const first = Number(match[1])
+    const last = Number(match[2] ?? match[1])
     if (last < first || last > 65_535) return null
     if (ports.length + last - first >= maxPortsPerService) return null
     for (let port = first; port <= last; port++) ports.push(port)

@@ -116,7 +116,8 @@ export class InteractionEnv {
   }
 
   writeLog({ log }: InteractionMember): void {
-    const [first, last] = [log.firstIndex(), log.lastIndex()]
+    const first = log.firstIndex()
+    const last = log.lastIndex()
     if (last < first) {
       this.write(`log is empty: first index=${first}, last index=${last}`)
       return

@@ -74,7 +74,8 @@ test(
       40_000,
     )
 
-    const [certFile, keyFile] = [join(cluster.dir, 'ca.pem'), join(cluster.dir, 'ca.key')]
+    const certFile = join(cluster.dir, 'ca.pem')
+    const keyFile = join(cluster.dir, 'ca.key')
     const opensslArgs =
       'req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -subj /CN=ours -days 99'
     execFileSync('openssl', [...opensslArgs.split(' '), '-keyout', keyFile, '-out', certFile], {

@@ -146,7 +146,8 @@ describe('three nodes on an isolated network', { skip: namespacesUnavailable() ?
     const sender = await outsider.datagrams(clientAddress)
     sender.send(last, discardPort, node(2).address)
     await Promise.all([wire.waitForPacket(last), taskSide.waitForPacket(header)])
-    const [captured, control] = [await wire.stop(), await taskSide.stop()]
+    const captured = await wire.stop()
+    const control = await taskSide.stop()
     assert.ok(control.includes(header), 'the task received the request in plaintext')
     for (const secret of secrets) assert.ok(!captured.includes(secret), `${secret} is on the wire`)
     for (const filter of ['tcp port 2377', 'tcp port 7946', 'udp port 7946', 'tcp port 4789']) {

@@ -52,7 +52,8 @@ test('a restore undoes removals and changes, and rejects a damaged or foreign sn
   await ok(n1, 'cluster', 'snapshot', 'restore', file)
   await ok(n1, 'cluster', 'snapshot', 'ls')
   await n1.stop()
-  const [exported, dataDir] = [join(cluster.dir, 'exported'), join(n1.options.dir, 'data')]
+  const exported = join(cluster.dir, 'exported')
+  const dataDir = join(n1.options.dir, 'data')
   rmSync(join(dataDir, 'raft'), { recursive: true })
   await succeeded(runProgram(n1.program, ['snapshot', exported, '--data-dir', dataDir]))
 

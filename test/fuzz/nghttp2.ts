@@ -63,7 +63,8 @@ export function deflate(lists: readonly { fields: FieldPairs; tableBytes?: numbe
         at += input.write(text, at, 'latin1')
       }
     }
-    const [capacity, count] = [BigInt(output.length), BigInt(fields.length)]
+    const capacity = BigInt(output.length)
+    const count = BigInt(fields.length)
     const length = native.nghttp2_hd_deflate_hd(deflater, output, capacity, pairs, count)
     assert.ok(length >= 0n)
     return Buffer.from(output.subarray(0, Number(length)))

@@ -19,7 +19,10 @@ import {
 } from '../support/overlay/frames.ts'
 
 const { self, peer } = testNodes
-const [gateway, local, remote, down] = ['10.60.0.1', '10.60.0.2', '10.60.0.3', '10.60.0.4']
+const gateway = '10.60.0.1'
+const local = '10.60.0.2'
+const remote = '10.60.0.3'
+const down = '10.60.0.4'
 const network = networkOf('front', '10.60.0', {
   endpoints: [endpointAt(self, local), endpointAt(peer, remote), endpointAt(peer, down, 'down')],
 })
@@ -70,7 +73,8 @@ const streams: FuzzTarget = {
 
 /** Runs `action` on a forwarder, and returns the frames that it passes on. */
 function forward(action: (forwarder: Forwarder) => void) {
-  const [written, sent]: [Buffer[], Buffer[]] = [[], []]
+  const written: Buffer[] = []
+  const sent: Buffer[] = []
   action(
     new Forwarder(network.id, addresses, {
       clock: new FakeClock(),

@@ -19,7 +19,8 @@ import { eventually } from '../support/eventually.ts'
 import { IngressPair } from '../support/ingress-pair.ts'
 import { testEngine } from '../support/io/test-loop.ts'
 
-const [entryHost, taskHost] = ['127.0.50.51', '127.0.50.52'] as const
+const entryHost = '127.0.50.51'
+const taskHost = '127.0.50.52'
 const tasks = new TestTasks()
 let pair: IngressPair
 let port: number

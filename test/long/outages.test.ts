@@ -57,7 +57,8 @@ describe('outages on real engines', { skip: enginesUnavailable() }, () => {
   async function connectThroughTunnel() {
     const { address: from, sockets } = fixture.outside
     const socket = await sockets.connect({ from, host: n1.daemon.address, port })
-    let [received, count] = ['', 0]
+    let received = ''
+    let count = 0
     socket.on('data', (chunk) => (received += String(chunk))).on('error', () => {})
     const expectEcho = async (): Promise<void> => {
       socket.write(`line ${++count}\n`)

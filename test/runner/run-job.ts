@@ -30,7 +30,8 @@ process.once('exit', () => running.forEach(killGroup))
 /** Runs the files of `job` in one process. A crash, a hang or a file without tests is a failure. */
 export async function runJob(job: Job): Promise<JobResult> {
   const dir = mkdtempSync(join(tmpdir(), 'meshd-test-'))
-  const [outputPath, summaryPath] = [join(dir, 'output'), join(dir, 'summary')]
+  const outputPath = join(dir, 'output')
+  const summaryPath = join(dir, 'summary')
   const startedMs = performance.now()
   try {
     const exit = await runProcess(job, outputPath, summaryPath)

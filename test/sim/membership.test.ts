@@ -84,7 +84,8 @@ test('a restarted member is alive to all others within 2 s', () => {
 test('the sides of a partition declare each other dead, and recover when it heals', () => {
   for (let seed = 1; seed <= 3; seed++) {
     const cluster = startCluster({ nodes: 6, seed, connections: seed % 2 === 0 })
-    const [one, two] = [cluster.ids.slice(0, 3), cluster.ids.slice(3)]
+    const one = cluster.ids.slice(0, 3)
+    const two = cluster.ids.slice(3)
     cluster.network.partition(one, two)
     cluster.clock.advance(20_000)
     for (const { id, driver } of cluster.running) {

@@ -289,7 +289,8 @@ export async function holdConnections(
     ended.push(new Promise((resolve) => socket.once('close', resolve)))
   }
   const transport = await transportAs(identity, host)
-  const [up, down] = [Promise.withResolvers<void>(), Promise.withResolvers<void>()]
+  const up = Promise.withResolvers<void>()
+  const down = Promise.withResolvers<void>()
   transport.onConnection((_, event) => (event === 'up' ? up : down).resolve())
   transport.setTargets([targetOf(to)])
   await up.promise

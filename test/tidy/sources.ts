@@ -22,6 +22,8 @@ export interface SourceFile {
   readonly identifiers: ReadonlySet<string>
   /** Its comments, its JSX text and the contents of its string and template literals. */
   readonly prose: readonly string[]
+  /** Its declarations that pair a list of names with a list of values: `[a, b] = [x, y]`. */
+  readonly pairedDeclarations: readonly string[]
 }
 
 function readSource(path: string): SourceFile {
@@ -30,6 +32,7 @@ function readSource(path: string): SourceFile {
   const identifiers = new Set<string>()
   const specifiers: string[] = []
   const prose = comments.map(({ value }) => value)
+  const pairedDeclarations: string[] = []
   const addImport = ({ source }: { readonly source: object | null }): void => {
     if (source !== null && 'value' in source) specifiers.push(String(source.value))
   }
@@ -40,6 +43,11 @@ function readSource(path: string): SourceFile {
     JSXText: ({ value }) => void prose.push(value),
     Literal: ({ value }) => void (typeof value === 'string' && prose.push(value)),
     TemplateElement: ({ value }) => void prose.push(value.raw),
+    VariableDeclarator: ({ id, init, start, end }) => {
+      if (id.type !== 'ArrayPattern' || init?.type !== 'ArrayExpression') return
+      if (init.elements.some((element) => element?.type === 'SpreadElement')) return
+      pairedDeclarations.push(text.slice(start, end))
+    },
     ImportDeclaration: addImport,
     ImportExpression: addImport,
     TSImportType: addImport,
@@ -57,6 +65,7 @@ function readSource(path: string): SourceFile {
       .map((specifier) => resolveImport(path, specifier)),
     identifiers,
     prose,
+    pairedDeclarations,
   }
 }
 

@@ -177,6 +177,13 @@ describe('layout', () => {
     assert.ok(lines <= 1200, `it has ${lines} lines`)
   })
 
+  test('each variable is declared beside its value', () => {
+    const offences = allFiles.flatMap(({ path, pairedDeclarations }) =>
+      pairedDeclarations.map((text) => `${path}: ${text}`),
+    )
+    assert.deepEqual(offences, [])
+  })
+
   test('no source file is marked as unfinished', () => {
     assert.deepEqual(pathsMatching(/TO[D]O|FIX[M]E|XX[X]/), [])
   })

@@ -152,7 +152,8 @@ function shareFields(transaction: Transaction, catalog: Catalog): Transaction {
  * Cuts the lines of the objects out of a snapshot, in slices. The rest is a snapshot too.
  */
 function splitSnapshot(data: Uint8Array): { slices: Uint8Array[]; rest: Uint8Array } {
-  const [first, last] = [data.indexOf(lineFeed), data.lastIndexOf(lineFeed)]
+  const first = data.indexOf(lineFeed)
+  const last = data.lastIndexOf(lineFeed)
   if (first === last) return { slices: [], rest: data }
   const slices: Uint8Array[] = []
   for (let start = first; start < last;) {

@@ -33,7 +33,8 @@ export function selectReports(
   query: URLSearchParams,
   catalog: CatalogReader,
 ): BackupReport[] {
-  const [target, name] = [query.get('target'), query.get('name')]
+  const target = query.get('target')
+  const name = query.get('name')
   if (target !== null && !backupTargetByName(catalog, target))
     throw notFound('backup target', target)
   const onTarget = reports.filter(({ Target }) => (target ?? Target) === Target)

@@ -68,7 +68,8 @@ function swarmRefusal(remaining: RemainingManagers): string {
   if (remaining.total === 0) {
     return `${start}Removing the last manager erases all current state of the swarm. Use \`--force\` to ignore this message. `
   }
-  const [left, all] = [remaining.reachable.length, remaining.total + 1]
+  const left = remaining.reachable.length
+  const all = remaining.total + 1
   const loss = `Removing this node leaves ${left} managers out of ${all}. Without a Raft quorum your swarm will be inaccessible. `
   return `${start}${left > all / 2 ? '' : loss}The only way to restore a swarm that has lost consensus is to reinitialize it with \`--force-new-cluster\`. Use \`--force\` to suppress this message.`
 }

@@ -137,7 +137,8 @@ function releaseClaims({ kind, id, claims, body }: StoredObject, saved: NewObjec
 
 function isSame(existing: StoredObject, saved: NewObject): boolean {
   if (existing.kind !== 'service') return jsonEqual(existing.body, saved.body)
-  const [current, restored] = [typedBody('service', existing), typedBody('service', saved)]
+  const current = typedBody('service', existing)
+  const restored = typedBody('service', saved)
   return jsonEqual(current.Spec, restored.Spec) && jsonEqual(current.Endpoint, restored.Endpoint)
 }
 
@@ -167,7 +168,8 @@ function jobStatusOf(
 function restoreSettings(existing: StoredObject, saved: NewObject, isSameCluster: boolean): Json {
   if (saved.kind === 'cluster') {
     // The CA and the gossip keys are not restored, because the current members depend on them.
-    const [current, restored] = [typedBody('cluster', existing), typedBody('cluster', saved)]
+    const current = typedBody('cluster', existing)
+    const restored = typedBody('cluster', saved)
     const { JoinSecrets } = isSameCluster ? restored.Secrets : current.Secrets
     // Autolock keeps its current setting and key.
     const { EncryptionConfig = {} } = current.Spec
@@ -176,7 +178,8 @@ function restoreSettings(existing: StoredObject, saved: NewObject, isSameCluster
   }
   if (saved.kind !== 'node' || !isSameCluster) return existing.body
   // The role is not restored, because a file must never change the Raft membership.
-  const [current, restored] = [typedBody('node', existing), typedBody('node', saved)]
+  const current = typedBody('node', existing)
+  const restored = typedBody('node', saved)
   return toJson({ ...current, Spec: { ...restored.Spec, Role: current.Spec.Role } })
 }
 

@@ -154,7 +154,8 @@ export class SnapshotHistory implements AsyncDisposable {
     if (digest === kept[0]?.digest || catalog.index <= (kept[0]?.index ?? 0)) return
     const takenAtMs = Math.floor(clock.nowMs())
     const snapshot = takeSnapshot(catalog, { clusterId: node.clusterId, takenAtMs }, version)
-    const [index, services] = [snapshot.index, catalog.list('service').length]
+    const index = snapshot.index
+    const services = catalog.list('service').length
     const chunks = await encodeSnapshot(snapshot)
     const bytes = chunks.reduce((sum, chunk) => sum + chunk.length, 0)
     work.bytes = bytes

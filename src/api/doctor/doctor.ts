@@ -189,10 +189,8 @@ async function examine(context: ApiContext): Promise<Examination> {
     const isSelf = id === context.deps.node.self
     const result: NodeResult = isSelf || isManager ? resultOf(outcome, isSelf) : { kind: 'skipped' }
     const isFollowing = contacts.get(id)?.isFollowing !== false
-    const [diskFault, refusedName] = [
-      diskFaultOf(observed, id),
-      refusedNameOf({ catalog, observed }, id),
-    ]
+    const diskFault = diskFaultOf(observed, id)
+    const refusedName = refusedNameOf({ catalog, observed }, id)
     const diskPressure = diskPressureOf(observed, id)
     return { id, name, role, isFollowing, diskFault, diskPressure, refusedName, result }
   })
@@ -261,7 +259,8 @@ function resultOf(result: QueryOutcome<TimedObservation>, isSelf: boolean): Node
   const { startedAtMs, endedAtMs, observation } = result.value
   if (isSelf) return { kind: 'observed', observation, clock: { aheadMs: 0, uncertaintyMs: 0 } }
   // The offset and the round-trip delay, as in NTP (RFC 5905 §8).
-  const [outboundMs, inboundMs] = [startedAtMs - result.sentAtMs, result.receivedAtMs - endedAtMs]
+  const outboundMs = startedAtMs - result.sentAtMs
+  const inboundMs = result.receivedAtMs - endedAtMs
   const clock = {
     aheadMs: (outboundMs - inboundMs) / 2,
     uncertaintyMs: (outboundMs + inboundMs) / 2,

@@ -125,7 +125,8 @@ export class TrafficRecorder {
       const loads = history.keys().map((id) => [id, history.perSecond(id, fromMs, endMs)] as const)
       return new Map(loads.filter(([, load]) => load.length > 0))
     }
-    const [services, tasks] = [read(this.#services), read(this.#tasks)]
+    const services = read(this.#services)
+    const tasks = read(this.#tasks)
     for (const { counts } of this.#reports.values()) {
       for (const { id, open } of counts.tasks) {
         const serviceId = open === 0 ? undefined : this.#serviceOf(id)

@@ -157,7 +157,8 @@ export function formerNodesOf(catalog: CatalogReader, snapshot: ClusterSnapshot)
   const nodes = nodesOf(catalog).filter(({ state }) => state !== 'down')
   return objectsOf(snapshot, 'node').map((object) => {
     const { Spec, Description } = typedBody('node', object)
-    const [name, hostname] = [Spec.Name || Description.Hostname, Description.Hostname]
+    const name = Spec.Name || Description.Hostname
+    const hostname = Description.Hostname
     const successor = nodes.find(
       (it) => it.name === name || it.body.Description.Hostname === hostname,
     )

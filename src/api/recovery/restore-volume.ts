@@ -134,7 +134,8 @@ async function backupsOf(
   { owners }: RestoreScope,
   wanted: VolumeRestoreRequest,
 ): Promise<{ Backups: ChosenBackup[]; Warnings: string[] }> {
-  const [Backups, warnings] = [[] as ChosenBackup[], new Set<string>()]
+  const Backups = [] as ChosenBackup[]
+  const warnings = new Set<string>()
   if (owners.length > 1 && snapshotId.safeParse(wanted.At).success) {
     const why = `${owners.map(({ name }) => name).join(' and ')} are restored together`
     throw badRequest('the id of a backup selects that of only one volume', why, 'give a time')

@@ -88,7 +88,8 @@ export class FanOut {
     if (node.role !== 'manager') return { error: 'can be read only through a manager' }
     const { method, path, schema, timeoutMs = 4000, retryWithinMs = -Infinity } = query
     for (let attempt = 1; ; attempt++) {
-      const [endpoint, sentAtMs] = [dialApi(id), clock.nowMs()]
+      const endpoint = dialApi(id)
+      const sentAtMs = clock.nowMs()
       const result = await withAbortTimeout(clock, timeoutMs, async (timeout) => {
         const signal = AbortSignal.any([timeout, query.signal ?? timeout])
         return readReport(await requestFromNode(endpoint, { method, path, signal, clock }), schema)

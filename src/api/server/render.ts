@@ -169,7 +169,8 @@ export function countServiceTasks(
   { id, body }: Stored<Service>,
   view: ClusterView,
 ): ApiServiceStatus {
-  let [running, desired] = [0, 0]
+  let running = 0
+  let desired = 0
   const completed = new Set<unknown>()
   for (const object of view.catalog.lookup(tasksByService, id)) {
     const task = typedBody('task', object)

@@ -109,7 +109,10 @@ export interface JsonComplexity {
   readonly largest: { readonly key: string; readonly entries: number }
 }
 
-const [openBracket, closeBracket, openBrace, closeBrace] = [0x5b, 0x5d, 0x7b, 0x7d]
+const openBracket = 0x5b
+const closeBracket = 0x5d
+const openBrace = 0x7b
+const closeBrace = 0x7d
 const comma = 0x2c
 const quote = 0x22
 const backslash = 0x5c

@@ -185,7 +185,8 @@ function mergeItems<Item>(
   const [target, from, to] = specs
   const valuesOf = (spec: Amendable): Map<string, string> =>
     new Map(itemsOf(spec).map((item) => [keyOf(item), describe(item)]))
-  const [former, current] = [valuesOf(from), valuesOf(to)]
+  const former = valuesOf(from)
+  const current = valuesOf(to)
   const hasChanged = (item: Item): boolean => former.get(keyOf(item)) !== current.get(keyOf(item))
   return [...itemsOf(target).filter((item) => !hasChanged(item)), ...itemsOf(to).filter(hasChanged)]
 }

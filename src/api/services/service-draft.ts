@@ -90,7 +90,8 @@ export function draftUpdate(
 function withUnsetOrder(spec: ServiceSpec, current: ServiceSpec): ServiceSpec {
   const { UpdateConfig } = current
   if (UpdateConfig === undefined || UpdateConfig.Order) return spec
-  const [wanted, shown] = [inSwarmForm('service', spec), inSwarmForm('service', current)]
+  const wanted = inSwarmForm('service', spec)
+  const shown = inSwarmForm('service', current)
   const isUntouched =
     jsonEqual(wanted.UpdateConfig, shown.UpdateConfig) && !jsonEqual(wanted, shown)
   return isUntouched ? { ...spec, UpdateConfig } : spec

@@ -132,7 +132,8 @@ function checkCapacity(
   const network = allocator.network(networkId)
   if (network === undefined) throw notFound('network', networkId)
   const demandOf = addressDemandOn(catalog, networkId)
-  const [wanted, before] = [demandOf(service), demandOf(serviceById(catalog, service.id))]
+  const wanted = demandOf(service)
+  const before = demandOf(serviceById(catalog, service.id))
   const others = servicesOf(catalog).reduce((sum, one) => sum + demandOf(one), -before)
   const capacity = capacityOf(network)
   const name = `network ${network.Spec.Name} (${network.Subnet})`

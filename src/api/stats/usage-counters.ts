@@ -36,7 +36,8 @@ export async function visitInBatches<T>(items: Iterable<T>, visit: (item: T) => 
 
 /** Returns null if proc(5) is not available. */
 export function readMachine(root = ''): MachineCounters | null {
-  const [stat, meminfo] = [read(`${root}/proc/stat`), read(`${root}/proc/meminfo`)]
+  const stat = read(`${root}/proc/stat`)
+  const meminfo = read(`${root}/proc/meminfo`)
   // user, nice, system, idle, iowait, irq, softirq and steal. Guest time is part of the first two.
   const ticks = stat.split(/\s+/, 9).slice(1).map(Number)
   const allTicks = ticks.reduce((sum, each) => sum + each, 0)

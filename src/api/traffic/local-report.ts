@@ -74,7 +74,8 @@ async function readTasks(
     return { id: task.id, pid: record.pid, maxAgeMs, needsCpu: scale?.targets.cpu !== undefined }
   })
   const atMs = clock.monotonicMs()
-  const [before, counts] = [lastCounts.get(context), new Map() as SocketCounts]
+  const before = lastCounts.get(context)
+  const counts = new Map() as SocketCounts
   const countSockets = async ({ id, pid, maxAgeMs }: (typeof wanted)[number]): Promise<void> => {
     if (maxAgeMs === null) return
     const last = before?.get(id)

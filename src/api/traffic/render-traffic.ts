@@ -13,7 +13,8 @@ export function renderTraffic(
   service: ServiceView,
 ): ApiTraffic | undefined {
   const state = trafficStateOf(catalog, service.id)
-  const [{ Decisions = [], Rebalance }, { mode }] = [state, service]
+  const { Decisions = [], Rebalance } = state
+  const { mode } = service
   if (!hasTrafficLabel(service.mesh.traffic) && Decisions.length === 0 && !Rebalance)
     return undefined
   const canary = canaryOnTrial(state, service)

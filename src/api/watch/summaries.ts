@@ -43,7 +43,8 @@ export function summarizeNode(
   view: ClusterView,
   leader: NodeId | null,
 ): NodeSummary {
-  const [node, stored] = [nodeView(object), asStored('node', object)]
+  const node = nodeView(object)
+  const stored = asStored('node', object)
   const { State, Message } = nodeStatus(stored, view)
   const { Engine, MeshVersion } = node.body.Description
   const record = view.observed.nodes.get(node.id)

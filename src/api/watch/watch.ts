@@ -56,7 +56,8 @@ const listFields = ['Nodes', 'Services', 'Networks', 'Tasks', 'Removed'] as cons
  */
 async function writeEvent(res: ServerResponse, event: PendingEvent, clock: Clock) {
   const written = new Set<keyof WatchEvent>()
-  let [chunk, closing] = ['', '']
+  let chunk = ''
+  let closing = ''
   let sliceStartMs = clock.monotonicMs()
   for (const [field, json] of event.items) {
     if (json !== null && written.has(field)) chunk += `,${json}`

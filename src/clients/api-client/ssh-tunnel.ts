@@ -41,7 +41,8 @@ export function openSshTunnel({ destination, port, path }: SshAddress): Promise<
     destination,
     `echo ${readyMarker}; exec cat >/dev/null`,
   ])
-  let [output, errors] = ['', '']
+  let output = ''
+  let errors = ''
   const tunnel: SshTunnel = {
     socketPath,
     lastError: () => errors.trim().split('\n').at(-1) ?? '',

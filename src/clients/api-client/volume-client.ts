@@ -50,7 +50,8 @@ export class VolumeClient {
   }
 
   remove(reference: string, isForced: boolean): Promise<WriteResult> {
-    const [path, query] = [pathOf(reference), { force: String(isForced) }]
+    const path = pathOf(reference)
+    const query = { force: String(isForced) }
     return this.#http.call({ method: 'DELETE', path, query, timeoutMs: removalTimeoutMs })
   }
 }

@@ -42,7 +42,8 @@ export class ForwardAuth implements MiddlewareStep {
   }
 
   onRequest(request: EdgeRequest): PendingStep {
-    const [url, fields] = [this.#url, this.#fieldsOf(request)]
+    const url = this.#url
+    const fields = this.#fieldsOf(request)
     const purpose = `forwardauth to ${url.host}`
     const { response, cancel } = startSubrequest(this.#send, { url, fields, purpose }, this.#clock)
     return { result: response.then((reply) => this.#decide(request, reply)), cancel }

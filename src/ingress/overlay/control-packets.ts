@@ -46,7 +46,8 @@ const icmpRedirect = 5
 export function arpTarget(bytes: Uint8Array, length: number): number | null {
   if (length < arp.end || !hasBytes(bytes, field.payload, arpPrefix)) return null
   if (read16(bytes, arp.operation) !== arpOperation.request) return null
-  const [sender, target] = [read32(bytes, arp.sender), read32(bytes, arp.target)]
+  const sender = read32(bytes, arp.sender)
+  const target = read32(bytes, arp.target)
   return sender === 0 || sender === target ? null : target
 }
 

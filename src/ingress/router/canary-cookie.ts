@@ -51,7 +51,8 @@ function valueOf(head: RequestHead | ResponseHead, name: Uint8Array): string {
   for (let index = 0; index < fields.fieldCount; index++) {
     const isNamed = fields.equalsIgnoreCase(fields.nameFrom(index), fields.nameTo(index), name)
     if (!isNamed || head.isHopByHop(index)) continue
-    const [from, to] = [fields.valueFrom(index), fields.valueTo(index)]
+    const from = fields.valueFrom(index)
+    const to = fields.valueTo(index)
     values.push(Buffer.from(buffer, byteOffset + from, to - from).toString('latin1'))
   }
   return values.join(';')

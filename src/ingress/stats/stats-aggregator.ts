@@ -91,7 +91,8 @@ export class StatsAggregator {
   sum(): IngressCounts {
     const networks = this.#networks.sum()
     const routes = this.#routes.sum()
-    const [versions, loads] = [this.#versions.sum(), this.#loads.sum()]
+    const versions = this.#versions.sum()
+    const loads = this.#loads.sum()
     const refusals = sumRefusals([this.#retiredRefusals, ...this.#refusals.values()])
     return {
       ports: this.#ports.sum(),

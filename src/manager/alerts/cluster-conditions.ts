@@ -62,10 +62,12 @@ function disk({ observed }: ClusterView, { id, name }: NodeView): AlertCondition
   if (!isPresent(presenceOf(observed, id)) || !observed.nodes.has(id))
     return [undecided('disk', id)]
   const about = { Kind: 'disk', Subject: name, holdMs: defaultHoldMs } as const
-  const [fault, pressure] = [diskFaultOf(observed, id), diskPressureOf(observed, id)]
+  const fault = diskFaultOf(observed, id)
+  const pressure = diskPressureOf(observed, id)
   if (fault !== undefined) {
     const Title = `The disk of node ${name} is ${fault.kind}`
-    const [Detail, Remedy] = [describeDiskFault(fault), diskFaultRemedy(fault)]
+    const Detail = describeDiskFault(fault)
+    const Remedy = diskFaultRemedy(fault)
     return [present(id, { ...about, Severity: 'error', Title, Detail, Remedy })]
   }
   if (pressure === undefined) return []
@@ -84,7 +86,8 @@ function disk({ observed }: ClusterView, { id, name }: NodeView): AlertCondition
 function backups({ view, nowMs }: ClusterFacts): AlertCondition[] {
   return backupReportsOf(view.catalog, nowMs).flatMap((report) =>
     checkBackup(report).map((finding) => {
-      const [text, isOverdue] = [textOf(finding), report.Status === 'overdue']
+      const text = textOf(finding)
+      const isOverdue = report.Status === 'overdue'
       return present(`${report.Target}/${report.Name}`, {
         ...text,
         Kind: 'backup-failed',

@@ -98,7 +98,8 @@ function failedJob(
   if (isRetrying && tasks.every((it) => !it.isRunnable || isUp(it)))
     return [undecided('job-failed', id)]
   const text = textOf(failed)
-  const [Detail, holdMs] = [summarizeError(text.Detail), isRetrying ? defaultHoldMs : 0]
+  const Detail = summarizeError(text.Detail)
+  const holdMs = isRetrying ? defaultHoldMs : 0
   return [present(id, { ...text, Kind: 'job-failed', Subject: name, Detail, holdMs })]
 }
 

@@ -69,7 +69,8 @@ export class Allocator {
    * @throws InvariantError unless `hasFreeAddress` holds.
    */
   allocateTaskAddress(networkId: string): NetworkAddress {
-    const [network, address] = [this.network(networkId), this.#peek(networkId)]
+    const network = this.network(networkId)
+    const address = this.#peek(networkId)
     assert(network !== undefined && address !== null, 'the network has a free address')
     this.#cursors.set(networkId, address)
     return this.#take(networkId, network, address)

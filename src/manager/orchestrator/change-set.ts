@@ -347,7 +347,8 @@ export function withFencing(
   catalog: CatalogReader,
   { leader, term }: { readonly leader: NodeId | null; readonly term: number },
 ): Change[] {
-  const [kind, id] = ['leadership', 'leadership']
+  const kind = 'leadership'
+  const id = 'leadership'
   const body: Json = { Leader: leader, Term: term }
   const object = { kind, id, claims: [], body }
   const current = catalog.get(kind, id)

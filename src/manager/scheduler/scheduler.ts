@@ -238,7 +238,8 @@ export class Scheduler {
 
   #claimGenericResources({ id, spec }: TaskView, node: NodeId): Pick<Task, 'GenericResources'> {
     if (spec.genericResources.size === 0) return {}
-    const [candidate, task] = [this.#candidate(node), this.#store.task(id)]
+    const candidate = this.#candidate(node)
+    const task = this.#store.task(id)
     if (candidate === undefined) return {}
     const predecessor = task?.desired === 'ready' ? task.body.StartsAfter : undefined
     const claim = claimOnNode(candidate, spec, this.#store.task(predecessor ?? ''))

@@ -102,10 +102,8 @@ export class Autoscaler {
     const needs = scaleMetrics.flatMap((metric): ScaleResult | [] => {
       const target = targets[metric]
       if (target === undefined) return []
-      const [stable, burst] = [
-        this.#mean(metric, stableWindowMs),
-        this.#mean(metric, burstWindowMs),
-      ]
+      const stable = this.#mean(metric, stableWindowMs)
+      const burst = this.#mean(metric, burstWindowMs)
       const load = burst > burstFactor * replicas * target ? Math.max(stable, burst) : stable
       const reason = `${toThreeDigits(load)} ${units[metric]}, target ${toThreeDigits(target)} each`
       if (this.#samples.at(-1)?.loads[metric] === null) return { replicas, reason }

@@ -50,7 +50,8 @@ export class ClusterFigures {
     let hasNewDaemon = false
     const latest = new Map<NodeId, TrafficReport>()
     for (const node of nodesOf(view.catalog)) {
-      const [before, report] = [this.#last.get(node.id), reports.get(node.id)]
+      const before = this.#last.get(node.id)
+      const report = reports.get(node.id)
       const known = report ?? before
       if (known !== undefined) latest.set(node.id, known)
       const rounds = (this.#missedRounds.get(node.id) ?? 0) + 1

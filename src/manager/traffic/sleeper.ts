@@ -45,7 +45,8 @@ export class Sleeper {
   observe(round: ControlRound, services: readonly ServiceView[]): void {
     const { catalog } = round.view
     const timers = new Map<string, IdleTimer>()
-    const [idle, busy] = [new Set<string>(), [] as ServiceView[]]
+    const idle = new Set<string>()
+    const busy = [] as ServiceView[]
     for (const service of services) {
       const { id, specVersion, mesh } = service
       if (mesh.traffic.sleep === null || replicasOf(trafficStateOf(catalog, id), service) === 0)

@@ -103,7 +103,8 @@ export class TrafficController {
     const canary = canaryOnTrial(trafficStateOf(catalog, service.id), service)
     if (canary === null) return { Missing }
     const totals = pairOf(versionTotals, service, canary)
-    const [Stable, Canary] = [toVersionFigures(totals.stable), toVersionFigures(totals.canary)]
+    const Stable = toVersionFigures(totals.stable)
+    const Canary = toVersionFigures(totals.canary)
     return { Versions: { Stable, Canary }, Missing }
   }
 
@@ -130,7 +131,8 @@ export class TrafficController {
       version: canary.Version,
       judge: new CanaryJudge(),
     }))
-    const [step, startedAtMs] = [stepOf(canary, service), parseRfc3339(canary.StartedAt ?? '')]
+    const step = stepOf(canary, service)
+    const startedAtMs = parseRfc3339(canary.StartedAt ?? '')
     const result = judge.judge({
       elapsedMs,
       counts: pairOf(figures.versions, service, canary),

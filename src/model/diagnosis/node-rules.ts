@@ -63,7 +63,8 @@ function reportedDiskProblems({ name, diskFault, result }: ExaminedNode): NodePr
   if (diskFault === undefined) return []
   const disks = result.kind === 'observed' ? result.observation.disks : []
   if (diskFault.kind === 'full' && disks.some(isOwnDiskFull)) return []
-  const [Problem, Remedy] = [describeDiskFault(diskFault), diskFaultRemedy(diskFault)]
+  const Problem = describeDiskFault(diskFault)
+  const Remedy = diskFaultRemedy(diskFault)
   return [{ node: name, Check: 'disk', Severity: 'error', Problem, Remedy }]
 }
 
@@ -72,7 +73,8 @@ function pressureProblems({ name, diskFault, diskPressure, result }: ExaminedNod
   if (diskPressure === undefined || diskFault?.kind === 'full') return []
   const disks = result.kind === 'observed' ? result.observation.disks : []
   if (disks.some(isDiskFull)) return []
-  const [Problem, Remedy] = [describeDiskPressure(diskPressure), diskPressureRemedy(diskPressure)]
+  const Problem = describeDiskPressure(diskPressure)
+  const Remedy = diskPressureRemedy(diskPressure)
   return [{ node: name, Check: 'disk', Severity: 'warning', Problem, Remedy }]
 }
 

@@ -167,7 +167,8 @@ function blockedPorts(failed: readonly FailedProbe[], { nodes }: Examination): F
     })
     return [...alike.values()].map((same) => {
       const probes = same.flatMap(([, each]) => each)
-      const [ports, errors] = [distinct(probes, 'port'), distinct(probes, 'error')]
+      const ports = distinct(probes, 'port')
+      const errors = distinct(probes, 'error')
       return { kind, from: distinct(probes, 'from'), to: distinct(probes, 'to'), ports, errors }
     })
   })

@@ -203,7 +203,9 @@ function* overlayProblems(
     const reasons = listOf(failed.flatMap((it) => it[field] ?? []))
     return `${listOf(failed.map(({ network }) => network))} (${reasons})`
   }
-  const [skipped, dns, vip] = [describe('skipped'), describe('dnsError'), describe('vipError')]
+  const skipped = describe('skipped')
+  const dns = describe('dnsError')
+  const vip = describe('vipError')
   if (dns !== null) {
     yield {
       Severity: 'error',

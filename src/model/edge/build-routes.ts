@@ -64,7 +64,9 @@ export function buildRoutes(
     .map((linked) => buildRouter(linked, settings))
     .filter((one) => one !== null)
     .sort(byPrecedence)
-  const [http, tcp, udp]: [HttpRoute[], TcpRoute[], UdpRoute[]] = [[], [], []]
+  const http: HttpRoute[] = []
+  const tcp: TcpRoute[] = []
+  const udp: UdpRoute[] = []
   const names = new Set<string>()
   for (const one of built) {
     http.push(...one.http)

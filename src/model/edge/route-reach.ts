@@ -107,7 +107,8 @@ const isCatchAll = ({ matcher, linked }: RouteReach): boolean =>
   linked.router.protocol === 'tcp' && matcher.kind === 'host' && matcher.name === '*'
 
 function precedes(rival: RouteReach, route: RouteReach, winsTies: boolean): boolean {
-  const [left, right] = [rival.linked.router, route.linked.router]
+  const left = rival.linked.router
+  const right = route.linked.router
   // With TLS, HostSNI(`*`) is the last at any priority.
   if (left.tls !== 'none' && isCatchAll(rival) !== isCatchAll(route)) return isCatchAll(route)
   if (winsTies && left.priority === right.priority && left.rule === right.rule) return true

@@ -46,7 +46,8 @@ export class BackendSharing {
         if (one === fileOwner) return owner === oldest
         return isOneStack ? one === owner : isSameStack(one, owner)
       })
-    const [theirs, own] = [routersOf(oldest), routersOf(service)]
+    const theirs = routersOf(oldest)
+    const own = routersOf(service)
     const objections = [
       ...(theirs.some(this.#isGuarded) ? [[oldest, service] as const] : []),
       ...(own.some(this.#isGuarded) ? [[service, oldest] as const] : []),

@@ -127,7 +127,8 @@ class TakeoverCheck {
         .toReversed(),
     )
     const ageOf = (key: EdgeService | string): number => this.#ages?.get(key) ?? -1
-    const [left, right] = [serviceOf(route), serviceOf(rival)]
+    const left = serviceOf(route)
+    const right = serviceOf(rival)
     return ageOf(left) < ageOf(right) || ageOf(stackKeyOf(left)) < ageOf(stackKeyOf(right))
   }
 

@@ -34,7 +34,9 @@ const list =
   (value) =>
     Array.isArray(value) ? omitEmpty(value.flatMap((item) => form(item) ?? [])) : undefined
 
-const [text, number, flag] = [orElse(''), orElse(0), orElse(false)]
+const text = orElse('')
+const number = orElse(0)
+const flag = orElse(false)
 
 const bindOptions: Form = (value) => {
   const isNonRecursive = isJsonObject(value) && value['NonRecursive'] === true

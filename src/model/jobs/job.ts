@@ -104,7 +104,8 @@ export function jobStatusAfterChange(
   before: Pick<Service, 'Spec' | 'JobStatus'> | null,
   { nowMs, isRollback = false }: { readonly nowMs: number; readonly isRollback?: boolean },
 ): JobStatus {
-  const [schedule, former] = [scheduleOf(spec), scheduleOf(before?.Spec)]
+  const schedule = scheduleOf(spec)
+  const former = scheduleOf(before?.Spec)
   const { IsRequested: _former, ...current } = before?.JobStatus ?? neverRun
   // Another manager's clock may have been ahead, and the same time must not be due twice.
   // The leader corrects a time that is too far ahead.

@@ -58,7 +58,8 @@ export function backupSettingsOf(labels: Labels): BackupSettings {
     const value = labels[label]
     return value === undefined || checkBackupLabel(label, value) !== null ? null : value
   }
-  const [pattern, keep] = [read(backupLabel), read(keepLabel)]
+  const pattern = read(backupLabel)
+  const keep = read(keepLabel)
   return {
     isOff: pattern === 'off',
     pattern: pattern === 'off' ? null : pattern,

@@ -47,7 +47,8 @@ export function ratesOf(load: Load, latencyBoundsMs: readonly number[] | null): 
 }
 
 function httpRatesOf(load: Load, latencyBoundsMs: readonly number[]): HttpRates {
-  const [requests, errors] = [load[loadField.requests] ?? 0, load[loadField.errors] ?? 0]
+  const requests = load[loadField.requests] ?? 0
+  const errors = load[loadField.errors] ?? 0
   // A request that times out fails long after it was counted, so errors can exceed requests.
   const total = Math.max(requests, errors)
   const p95Ms = quantile(0.95, load.slice(loadField.latencies), latencyBoundsMs)
@@ -66,7 +67,8 @@ function quantile(share: number, buckets: Load, bounds: readonly number[]): numb
   let rank = share * buckets.reduce((sum, count) => sum + count, 0)
   if (rank === 0) return null
   for (const [at, upper] of bounds.entries()) {
-    const [count, lower] = [buckets[at] ?? 0, bounds[at - 1] ?? 0]
+    const count = buckets[at] ?? 0
+    const lower = bounds[at - 1] ?? 0
     if (count >= rank) return lower + (upper - lower) * (rank / count)
     rank -= count
   }

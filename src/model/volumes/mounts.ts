@@ -125,7 +125,8 @@ function expandSource(
 ): { readonly text: string; readonly scope: NameScope } {
   if (!template.includes('{{')) return { text: template, scope: 'service' }
   const expand = (task: string, node: string, number: number): string | null => {
-    const [ID, Hostname] = [task.repeat(25), node.repeat(25)]
+    const ID = task.repeat(25)
+    const Hostname = node.repeat(25)
     const expanded = expandTemplate(template, {
       Service,
       Node: { ID: Hostname, Hostname, Platform: { Architecture: Hostname, OS: 'linux' } },

@@ -158,7 +158,8 @@ function reportHome(
   const report = reportWithoutHome(view, { ...named, uses, copies })
   const Home = home === null ? '' : (nodeById(view.catalog, home)?.name ?? home)
   const repositories = repositoriesOfVolume(view.catalog, id)
-  const [backup, verified] = [lastBackupOf(repositories), lastVerifiedOf(repositories)]
+  const backup = lastBackupOf(repositories)
+  const verified = lastVerifiedOf(repositories)
   const otherNodes = report.Copies.flatMap((it) =>
     it.HasData && it.NodeID !== home ? it.Node : [],
   )

@@ -72,7 +72,8 @@ function progressOf(view: ClusterView, transfer: Transfer): TransferProgress {
   const { Id: ID, Cause, StartedAt, HeldAt, Source } = transfer
   const record = transferRecordOf(view.observed, transfer)
   const { copiedBytes: CopiedBytes = 0, totalBytes: TotalBytes = 0, error = '' } = record ?? {}
-  const [To, Step] = [nameOf(view, transfer.To), stepOf(transfer, record)]
+  const To = nameOf(view, transfer.To)
+  const Step = stepOf(transfer, record)
   const percent = Math.min(100, Math.floor((100 * CopiedBytes) / TotalBytes))
   const amount =
     Step === 'copying' && TotalBytes > 0 ? `, ${percent} % of ${humanBytes(TotalBytes)}` : ''

@@ -81,7 +81,8 @@ async function startProgram(
   args: readonly string[],
   { env, cwd }: StartOptions = {},
 ): Promise<ChildProcessWithoutNullStreams> {
-  const [path, setpriv] = [await requireProgram(name), await findProgram('setpriv')]
+  const path = await requireProgram(name)
+  const setpriv = await findProgram('setpriv')
   const prefix = setpriv === null ? [] : ['--pdeathsig', 'INT', path]
   const options = { cwd, env: { PATH: searchPath(), LC_ALL: 'C', ...env }, detached: true }
   const child = spawn(setpriv ?? path, [...prefix, ...args], options)

@@ -36,7 +36,8 @@ export async function restoreInto(restic: Restic, request: RestoreRequest): Prom
   if (!snapshot.tags.includes('dump') && range !== `userns=${idRange}`) {
     throw failure('the backup is from an engine that maps other user ids (userns-remap)')
   }
-  const [bytes, usable] = [await restic.sizeOf(snapshot.id), await usableBytes(folder)]
+  const bytes = await restic.sizeOf(snapshot.id)
+  const usable = await usableBytes(folder)
   if (bytes > usable) {
     const free = `${humanBytes(Math.max(0, usable))} are free beyond the reserve`
     throw failure(`the node has too little space: ${humanBytes(bytes)} are needed, and ${free}`)

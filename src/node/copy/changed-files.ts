@@ -40,7 +40,8 @@ const maxSparseDensity = 0.9
 /** For a smaller file, the connection of a patch costs more than it saves. */
 const minLargeBytes = 4 * 1024 * 1024
 /** With the longest paths, their list still fits into a response. */
-const [maxLargeFiles, maxLargePathLength] = [500, 300]
+const maxLargeFiles = 500
+const maxLargePathLength = 300
 /** tmpfs and ramfs, on which a write through a mapping changes no time. */
 const memoryFileSystems: ReadonlySet<number> = new Set([0x01021994, 0x858458f6])
 
@@ -141,7 +142,8 @@ function walk(
       const slash = line.indexOf('/')
       const [type = '', depth, inode = '', ctime, blocks, size] = line.slice(0, slash).split(' ')
       const path = line.slice(slash + 1)
-      const [bytes, ctimeMs] = [Number(size), Number(ctime) * 1000]
+      const bytes = Number(size)
+      const ctimeMs = Number(ctime) * 1000
       const isSparse = Number(blocks) * 512 < bytes * maxSparseDensity
       visit({ type, depth: Number(depth), inode, ctimeMs, bytes, isSparse, path })
     }

@@ -88,7 +88,8 @@ export class DiskKeeper implements Disposable {
     const prune = async (): Promise<NodeCleanup> => {
       this.#engineDirs = await engine.storage.directories()
       const before = await this.#measureFree()
-      const [isShort, { signal }] = [() => Promise.resolve(true), this.#stopped]
+      const isShort = () => Promise.resolve(true)
+      const { signal } = this.#stopped
       const result = await engine.cleaner.clean({
         keepMs: 0,
         spareMs: 0,

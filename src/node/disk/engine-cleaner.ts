@@ -90,7 +90,8 @@ export class EngineCleaner {
     if (catalog === null) return null
     const images = new Map(listed.map((image) => [image.id, image]))
     const running = new Set(containers.flatMap((one) => (one.isRunning ? one.imageId : [])))
-    const [needed, nowMs] = [neededImageKeys(catalog, node), clock.nowMs()]
+    const needed = neededImageKeys(catalog, node)
+    const nowMs = clock.nowMs()
     const unused: UnusedImage[] = []
     for (const entry of entries) {
       const image = images.get(entry.id)

@@ -135,7 +135,8 @@ function countHostPorts(containers: unknown): number {
 
 async function observeDisk(use: DiskObservation['use'], path: string) {
   const [{ dev: device }, space] = await Promise.all([stat(path), statfs(path)])
-  const [freeBytes, totalBytes] = [space.bavail * space.bsize, space.blocks * space.bsize]
+  const freeBytes = space.bavail * space.bsize
+  const totalBytes = space.blocks * space.bsize
   const freeInodes = space.files === 0 ? null : space.ffree
   return { device, disk: { use, path, freeBytes, totalBytes, freeInodes } }
 }

@@ -41,7 +41,8 @@ export async function* decodeBlob(
   const params = { [constants.ZSTD_d_windowLogMax]: maxWindowLog }
   const decoder = createZstdDecompress({ chunkSize: blobChunkBytes, params })
   const hash = createHash('sha256')
-  let [storedBytes, bytes] = [0, 0]
+  let storedBytes = 0
+  let bytes = 0
   let hasSourceFailed = false
   async function* source(): AsyncGenerator<Buffer> {
     try {

@@ -77,7 +77,8 @@ export function spawnIngress(
     stdio: ['pipe', 'pipe', 'inherit', 'pipe'],
     env: { NODE_COMPILE_CACHE: join(dataDir, 'compiled'), ...process.env },
   })
-  const [stdin, stdout] = [child.stdin as Socket, child.stdout as Socket]
+  const stdin = child.stdin as Socket
+  const stdout = child.stdout as Socket
   const channel = child.stdio[descriptorChannelFd] as Socket
   channel.on('error', () => {})
   const serve = (inherited: readonly InheritedAddress[] | null = null): void => {

@@ -121,7 +121,8 @@ export class Predecessors {
 
   /** Resolves once the addresses of the process are known. They follow its `ready` at once. */
   #watch(link: IngressLink, path: string): Promise<void> {
-    const [known, closed] = [Promise.withResolvers<void>(), Promise.withResolvers<void>()]
+    const known = Promise.withResolvers<void>()
+    const closed = Promise.withResolvers<void>()
     const { pid } = link
     const sockets = link.sockets.map((address) => ({ ...address, pid }))
     const state = link.isRetired ? 'retired' : 'serving'

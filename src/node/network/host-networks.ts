@@ -363,7 +363,8 @@ export class HostNetworks implements Disposable {
   }
 
   async #kernelPass(): Promise<void> {
-    const [table, existing] = [this.#table, this.#existing]
+    const table = this.#table
+    const existing = this.#existing
     if (this.#lock === null || table === null || existing === null) return
     const { log } = this.#deps
     const networks = bridgedNetworks(table, existing)

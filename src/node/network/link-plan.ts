@@ -53,7 +53,8 @@ export function planLinks(
     .filter(({ ifname }) => isTapDevice(ifname) && !taps.has(ifname))
     .map(({ ifname }) => `link delete ${ifname}`)
   for (const { id } of networks) {
-    const [bridge, tap] = [bridgeDevice(id), tapDevice(id)]
+    const bridge = bridgeDevice(id)
+    const tap = tapDevice(id)
     if (!byName.has(bridge)) continue
     // With br_netfilter, a task's packet to its own VIP is bridged back to the port it came from.
     const hairpins = links
@@ -70,7 +71,8 @@ function deviceCommands(
   links: ReadonlyMap<string, HostLink>,
   tapOwner: number,
 ): string[] {
-  const [bridge, tap] = [bridgeDevice(id), tapDevice(id)]
+  const bridge = bridgeDevice(id)
+  const tap = tapDevice(id)
   const link = links.get(tap)
   const commands: string[] = []
   if (links.get(bridge)?.address !== bridgeMac) {
@@ -91,7 +93,8 @@ const isTapDevice = (name: string): boolean => /^mt-[a-z0-9]{12}$/.test(name)
 
 /** The sysctls of a network's devices: path under `/proc/sys/net` → value. */
 export function sysctlsOf(id: string): Readonly<Record<string, number>> {
-  const [bridge, tap] = [bridgeDevice(id), tapDevice(id)]
+  const bridge = bridgeDevice(id)
+  const tap = tapDevice(id)
   return {
     [`ipv4/conf/${bridge}/forwarding`]: 1,
     [`ipv4/conf/${bridge}/proxy_arp`]: 1,

@@ -59,7 +59,8 @@ function changeTable(table: string, current: NftTable, next: NftTable): string[]
     const kind = type.includes(':') ? 'map' : 'set'
     const flags = hasIntervals ? ' flags interval;' : isDynamic ? ' flags dynamic,timeout;' : ''
     if (!before) declarations.push(`add ${kind} ${table} ${name} { type ${type};${flags} }`)
-    const [old, wanted] = [new Set(before), new Set(elements)]
+    const old = new Set(before)
+    const wanted = new Set(elements)
     const removed = [...old.difference(wanted)].map((element) => element.replace(/ : .*/, ''))
     const added = [...wanted.difference(old)]
     if (removed.length > 0)

@@ -35,7 +35,8 @@ export class StaleFlows {
 
   /** Call it after the rules for `vips` are in force. The deletion runs in the background. */
   update(vips: readonly VirtualIp[]): void {
-    const [liveBefore, silentBefore] = [this.#live, this.#silent]
+    const liveBefore = this.#live
+    const silentBefore = this.#silent
     const select = (isSelected: (state: EndpointState) => boolean): Set<Selector> =>
       new Set(
         vips.flatMap(({ address, backends }) =>

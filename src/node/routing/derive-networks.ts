@@ -306,7 +306,9 @@ function deriveServices(
     const vip = addressOn(body.Endpoint.VirtualIPs, networkId)
     if (config === undefined && vip === undefined) return []
     const state = trafficStateOf(catalog, id)
-    const [{ Canary }, withdrawnTask, { sleep }] = [state, withdrawnTaskOf(state), mesh.traffic]
+    const { Canary } = state
+    const withdrawnTask = withdrawnTaskOf(state)
+    const { sleep } = mesh.traffic
     const isTried = (task: TaskView): boolean => task.serviceId === id && isCanaryTask(task, Canary)
     return {
       id,

@@ -150,7 +150,8 @@ export class IncomingTransfer {
   /** What the tasks wrote during a long copy is sent while they still run, as long as that gains time. */
   async #catchUp(parts: readonly Part[], startedMs: number): Promise<void> {
     const { clock } = this.#deps
-    let [lastMs, earlierMs] = [clock.monotonicMs() - startedMs, Infinity]
+    let lastMs = clock.monotonicMs() - startedMs
+    let earlierMs = Infinity
     for (let round = 0; round < maxCatchUps; round++) {
       if (lastMs < minCatchUpMs || lastMs > earlierMs / 2) return
       const roundStartedMs = clock.monotonicMs()
@@ -327,7 +328,8 @@ export class IncomingTransfer {
     const home = volume.home ?? self
     const all = { transfer: this.#transfer.Id, volume: volume.id, ...params }
     return streams.open(home, transferService, all, this.#signal).catch((error: unknown) => {
-      const [node, reason] = [this.#nameOf(home), reasonOf(error)]
+      const node = this.#nameOf(home)
+      const reason = reasonOf(error)
       if (error instanceof StreamRefusedError) throw new SourceFault(`on ${node}, ${reason}`)
       throw copyFault(`${this.#nameOf(self)} cannot reach ${node}: ${reason}`)
     })

@@ -17,7 +17,8 @@ export interface VolumePaths {
 /** @param dataRoot - The engine's `DockerRootDir`. */
 export function volumePaths(dataRoot: string, name: string): VolumePaths {
   const directory = join(dataRoot, 'volumes', name)
-  const [data, incoming] = [join(directory, '_data'), join(directory, 'incoming')]
+  const data = join(directory, '_data')
+  const incoming = join(directory, 'incoming')
   return { directory, data, incoming, marker: join(directory, 'meshd.json') }
 }
 

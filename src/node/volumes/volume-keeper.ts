@@ -75,7 +75,8 @@ export class VolumeKeeper implements TaskVolumes {
   }
 
   follow(): void {
-    const [before, after] = [this.#known, this.#deps.catalog().list('volume')]
+    const before = this.#known
+    const after = this.#deps.catalog().list('volume')
     if (before === after) return
     this.#known = after
     const changed = new Set(before).symmetricDifference(new Set(after))

@@ -463,7 +463,8 @@ function canonicalV6(host: string): string {
 function groupsOf(host: string): number[] {
   const [zoneless = ''] = host.split('%')
   const [left = '', right = ''] = canonicalV6(zoneless).split('::')
-  const [first, last] = [hexGroups(left), hexGroups(right)]
+  const first = hexGroups(left)
+  const last = hexGroups(right)
   const between = Array.from({ length: 8 - first.length - last.length }, () => 0)
   return [...first, ...between, ...last]
 }

@@ -51,7 +51,8 @@ export class TapQueue {
    * @returns The queue, or an errno name. That is `ENODEV` if there is no such device.
    */
   static open(device: string): TapQueue | { readonly code: string } {
-    const [tapCalls, calls] = [getTapCalls(), getSyscalls()]
+    const tapCalls = getTapCalls()
+    const calls = getSyscalls()
     if (process.platform !== 'linux' || tapCalls === null || calls === null) {
       return { code: 'ENOSYS' }
     }

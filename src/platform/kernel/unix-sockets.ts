@@ -4,11 +4,16 @@ import { assert } from '#mesh/base/assert.ts'
 import { lazyNative } from './native.ts'
 import { getSyscalls, KernelError, O_NONBLOCK_CLOEXEC } from './syscalls.ts'
 
-const [AF_UNIX, SOCK_STREAM] = [1, 1]
-const [SOL_SOCKET, SCM_RIGHTS] = [1, 1]
-const [MSG_DONTWAIT, MSG_NOSIGNAL, MSG_CMSG_CLOEXEC] = [0x40, 0x4000, 0x4000_0000]
+const AF_UNIX = 1
+const SOCK_STREAM = 1
+const SOL_SOCKET = 1
+const SCM_RIGHTS = 1
+const MSG_DONTWAIT = 0x40
+const MSG_NOSIGNAL = 0x4000
+const MSG_CMSG_CLOEXEC = 0x4000_0000
 /** The size of `struct cmsghdr`, and of `struct sockaddr_un`. */
-const [headerBytes, addressBytes] = [16, 110]
+const headerBytes = 16
+const addressBytes = 110
 /** The word of `msg_controllen` in `struct msghdr`. */
 const controlLengthIndex = 5
 
@@ -27,7 +32,8 @@ function createMessage(count: number) {
   const data = new ArrayBuffer(1)
   const iovec = BigUint64Array.of(calls.addressOf(data), 1n)
   const control = new Int32Array(new ArrayBuffer(headerBytes + 4 * count))
-  const [vector, ancillary] = [calls.addressOf(iovec.buffer), calls.addressOf(control.buffer)]
+  const vector = calls.addressOf(iovec.buffer)
+  const ancillary = calls.addressOf(control.buffer)
   const header = BigUint64Array.of(0n, 0n, vector, 1n, ancillary, BigInt(control.byteLength), 0n)
   return { calls, data, iovec, control, header, pointer: new Uint8Array(header.buffer) }
 }

@@ -22,7 +22,8 @@ export function updateSorted<Item>(
   }
   const items = list.slice()
   const lowerBound = (item: Item): number => {
-    let [low, high] = [0, items.length]
+    let low = 0
+    let high = items.length
     while (low < high) {
       const middle = (low + high) >>> 1
       if (compare(items[middle] as Item, item) < 0) low = middle + 1
@@ -43,9 +44,11 @@ export function diffByKey<Item>(
 ): { readonly changed: Item[]; readonly removed: Item[] } {
   // Identical items at both ends need no lookup. Usually those are all but one.
   const shorter = Math.min(before.length, after.length)
-  let [head, tail] = [before === after ? shorter : 0, 0]
+  let head = before === after ? shorter : 0
+  let tail = 0
   while (head < shorter && before[head] === after[head]) head++
-  const [lastBefore, lastAfter] = [before.length - 1, after.length - 1]
+  const lastBefore = before.length - 1
+  const lastAfter = after.length - 1
   while (head + tail < shorter && before[lastBefore - tail] === after[lastAfter - tail]) tail++
   const previous = new Map(before.slice(head, before.length - tail).map((it) => [keyOf(it), it]))
   const middle = after.slice(head, after.length - tail)

@@ -9,7 +9,8 @@ import { lines, ok } from '#test/support/meshctl.ts'
 import { HttpsLoad } from './https-load.ts'
 
 const name = 'app.test'
-const [httpPort, port] = [18480, 18443]
+const httpPort = 18480
+const port = 18443
 const certificate = testCertificate(name, name)
 const cluster = new DaemonCluster()
 const caFile = join(cluster.dir, 'app.crt')

@@ -132,7 +132,8 @@ const servesUsers: Scenario = {
       const env = { DOCKER_HOST, DOCKER_TLS_VERIFY: '1', DOCKER_CERT_PATH: dir }
       return (...args: string[]) => runProgram(file, [...prefix, ...args], { env })
     }
-    const [deployer, reader] = [await addUser('deployer'), await addUser('reader')]
+    const deployer = await addUser('deployer')
+    const reader = await addUser('reader')
     const flags = ['--rm', '-d', '--network=none', '--stop-signal=SIGKILL', '--name=watched']
     await outputOf(deployer('run', ...flags, 'busybox', 'sleep', '86399'))
     const exec = await deployer('exec', 'watched', 'sh', '-c', 'sleep 1; echo "canary"; exit 3')

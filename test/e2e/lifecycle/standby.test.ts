@@ -6,7 +6,8 @@ import { waitFor } from '#test/support/eventually.ts'
 import { ok, outputOf } from '#test/support/meshctl.ts'
 
 const cluster = new DaemonCluster(undefined, { flags: ['--standby'] })
-const [n1, n2] = [cluster.add(), cluster.add()]
+const n1 = cluster.add()
+const n2 = cluster.add()
 
 const info = (node: Daemon, field: string): Promise<string> =>
   ok(node, 'info', '--format', `{{.Swarm.${field}}}`)

@@ -97,7 +97,8 @@ export const apiScenarios: readonly Scenario[] = [
     needsDockerCli: true,
     async run(fixture) {
       const [, machine] = fixture.machines
-      const [docker, onNode] = [dockerOn(fixture.machines[0]), dockerOn(machine)]
+      const docker = dockerOn(fixture.machines[0])
+      const onNode = dockerOn(machine)
       await onNode('network', 'create', '--config-only', '--subnet', '10.201.2.0/24', 'api-config')
       const scope = ['-d', 'bridge', '--scope', 'swarm', '--config-from', 'api-config']
       await docker('network', 'create', ...scope, 'api-scoped')

@@ -118,7 +118,8 @@ export const applicationScenarios: readonly Scenario[] = [
       await Promise.all([update.finally(() => (isUpdating = false)), ...clients])
       assert.ok(served > 10, `only ${served} requests`)
       // No request reached a database twice or not at all.
-      const [row, count] = [before.row + served + 1, before.count + served + 1]
+      const row = before.row + served + 1
+      const count = before.count + served + 1
       assert.deepEqual(await visit(), { version: 'v2', row, count })
 
       await inside.waitForPacket(marker)

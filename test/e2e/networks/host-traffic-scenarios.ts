@@ -108,7 +108,8 @@ export const hostTrafficScenarios: readonly Scenario[] = [
           return task as EchoTask
         }),
       )
-      const [router, beyond] = ['10.74.1.53', '203.0.113.9']
+      const router = '10.74.1.53'
+      const beyond = '203.0.113.9'
       const serve = ['test/echo', 'sh', '-c', `ip address add ${beyond}/32 dev lo; exec serve`]
       const run = (machine: Machine) =>
         machine.daemon.docker(

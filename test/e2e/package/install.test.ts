@@ -140,14 +140,16 @@ describe('the Debian package', { skip }, () => {
 
   test('the ingress has its own user without groups, and two capabilities', async () => {
     const status = await run('cat /proc/$(cat /var/lib/meshd/ingress.pid)/status')
-    const [uid, gid] = [await run('id -u meshd-ingress'), await run('id -g meshd-ingress')]
+    const uid = await run('id -u meshd-ingress')
+    const gid = await run('id -g meshd-ingress')
     assert.match(status, new RegExp(`^Uid:(\\t${uid}){4}\\nGid:(\\t${gid}){4}$`, 'm'))
     assert.match(status, /^Groups:\s*\nNStgid:/m)
     assert.match(status, /^CapPrm:\t0+2400\n[^]*^NoNewPrivs:\t1\nSeccomp:\t2$/m)
   })
 
   test('a restart applies the configuration file, and keeps tasks and connections', async () => {
-    const [pid, containers] = [await daemonPid(), await containerIds()]
+    const pid = await daemonPid()
+    const containers = await containerIds()
     await run('echo "label: [zone=a]" >>/etc/meshd/config.yaml')
     await withOpenConnection('systemctl restart meshd')
     assert.notEqual(await daemonPid(), pid)

@@ -177,7 +177,8 @@ describe('a confined ingress', { skip: chosen === null && 'needs root' }, () => 
   test('has no privileges in any thread, and is replaced if it stops by itself', async (t) => {
     const tasks = new TestTasks()
     const identity = await new TestCluster().member()
-    const [port, dataPathPort] = [await freePort(), await freePort()]
+    const port = await freePort()
+    const dataPathPort = await freePort()
     const settings = { dataDir, dataPathPort, user, standbyDelayMs: 600_000 }
     const supervisor = await IngressSupervisor.start({ ...supervisorOptions, ...settings })
     t.after(() => {

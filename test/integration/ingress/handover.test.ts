@@ -45,7 +45,8 @@ async function nodeAt(host: string) {
   const user = await chooseIngressUser({ ingressUser: null, dataDir })
   return { host, identity: await cluster.member(), dataDir, user }
 }
-const [local, peer] = [await nodeAt('127.0.0.1'), await nodeAt('127.0.0.2')]
+const local = await nodeAt('127.0.0.1')
+const peer = await nodeAt('127.0.0.2')
 type TestNode = typeof local
 const dataPathPort = await freePort()
 const web = createServer((_, response) => response.end('ok')).listen(0, '127.0.0.1')

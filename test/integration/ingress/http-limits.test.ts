@@ -141,7 +141,8 @@ test('response-timeout: ends an idle stream to a half-closed client, as a client
   const task = await routeWith({ responseTimeoutMs: 300 }, (socket) => {
     socket.write('HTTP/1.1 200 OK\r\n\r\nfirst event')
   })
-  const [stays, leaves] = [proxy.client(), proxy.client()]
+  const stays = proxy.client()
+  const leaves = proxy.client()
   for (const socket of [stays, leaves]) {
     socket.write(get())
     await once(socket, 'data')

@@ -79,7 +79,8 @@ test('frees every TLS session and context of a worker, however it dies', { skip 
   const calls = getSyscalls()
   assert.ok(calls !== null)
   const cluster = new TestCluster()
-  const [local, peer] = [await cluster.member(), await cluster.member()]
+  const local = await cluster.member()
+  const peer = await cluster.member()
   const at = { address: host, dataPathPort: await freePort() }
   const peers = [{ node: peer.nodeId, address: 'unknown' }]
   const dataPath = { protocol: 'tcp', host, port: at.dataPathPort }

@@ -288,7 +288,8 @@ test('logs a non-libp2p client with the reason, but not a port scan', async () =
 
 test('unfinished upgrades time out, and one address cannot block members', async () => {
   const cluster = new TestCluster()
-  const [self, other] = [await cluster.member(), await cluster.member()]
+  const self = await cluster.member()
+  const other = await cluster.member()
   const reasons = new Set<unknown>()
   const log: Log = { ...silentLog, warn: ({ reason }) => reasons.add(reason) }
   const inside = await start(self, { log })
@@ -311,11 +312,9 @@ test('unfinished upgrades time out, and one address cannot block members', async
 
 test('rejects a peer that is not the one that was dialed', async () => {
   const cluster = new TestCluster()
-  const [one, two, absent] = [
-    await cluster.member(),
-    await cluster.member(),
-    await cluster.member(),
-  ]
+  const one = await cluster.member()
+  const two = await cluster.member()
+  const absent = await cluster.member()
   const reasons: unknown[] = []
   const log: Log = { ...silentLog, warn: (fields) => reasons.push(fields['reason']) }
   const dialer = await start(one, { log })
@@ -378,7 +377,8 @@ test('new connections use a renewed certificate', async () => {
   const cluster = new TestCluster()
   const member = await cluster.member()
   const expired = await cluster.member({ nowMs: Date.now() - 91 * 24 * 3600 * 1000 })
-  const [one, two] = [await start(member), await start(expired)]
+  const one = await start(member)
+  const two = await start(expired)
   two.setTargets([targetOf(member, one)])
   await new Promise((resolve) => setTimeout(resolve, 400))
   assert.deepEqual(two.connected(), [])
@@ -388,8 +388,10 @@ test('new connections use a renewed certificate', async () => {
 
 test('connected peers see the new role after a promotion', async () => {
   const cluster = new TestCluster()
-  const [manager, worker] = [await cluster.member(), await cluster.member({ role: 'worker' })]
-  const [one, two] = [await start(manager), await start(worker)]
+  const manager = await cluster.member()
+  const worker = await cluster.member({ role: 'worker' })
+  const one = await start(manager)
+  const two = await start(worker)
   two.setTargets([targetOf(manager, one)])
   await eventually(() => assert.deepEqual(one.connected(), [worker.nodeId]))
   assert.deepEqual(one.managers(), [])

@@ -72,7 +72,8 @@ class Setup implements AsyncDisposable {
   constructor(overlay: OverlayLan) {
     const [a, b] = overlay.nodes
     assert.ok(a !== undefined && b !== undefined)
-    const [idA, idB] = [a.identity.nodeId, b.identity.nodeId]
+    const idA = a.identity.nodeId
+    const idB = b.identity.nodeId
     this.overlay = overlay
     this.a = a
     this.b = b

@@ -74,7 +74,8 @@ test('SFTP: a backup restores, and a server with another host key is refused', a
 test('a node: a backup restores, and a worker reaches only the repository that it is granted', async () => {
   await using temp = await mkdtempDisposable(join(tmpdir(), 'meshd-store-'))
   using network = new StreamNetwork()
-  const [worker, StoreNode] = [nodeId('worker'), nodeId('store')]
+  const worker = nodeId('worker')
+  const StoreNode = nodeId('store')
   const streams = await network.add(worker)
   const mesh = new FakeMesh(systemClock)
   const grant = { kind: 'backup-access', id: 'spare/own', claims: [], body: { Nodes: [worker] } }

@@ -159,7 +159,8 @@ test('a paused task fails no request, and is thawed in time, also without its da
 })
 
 test('a backup that would fill the disk does not start', async () => {
-  const [before, large] = [await backups(), join(volumes, 'data/_data/large')]
+  const before = await backups()
+  const large = join(volumes, 'data/_data/large')
   writeFileSync(large, Buffer.alloc(50 << 20, 1))
   assert.match(
     await failureOf('backup', 'run', 'db'),

@@ -116,7 +116,8 @@ test('certificates that expire are found, and short-lived ones are not', withFak
   const edge = /^certificates warning: the edge's certificate for soon.example.com expires at /
   await expectFindings(manager, [edge])
 
-  const [caCert, caKey] = [join(cluster.dir, 'ca.pem'), join(cluster.dir, 'ca.key')]
+  const caCert = join(cluster.dir, 'ca.pem')
+  const caKey = join(cluster.dir, 'ca.key')
   const request = 'req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -subj /CN=short'
   const files = ['-days', '400', '-keyout', caKey, '-out', caCert]
   execFileSync('openssl', [...request.split(' '), ...files], { stdio: 'ignore' })

@@ -23,7 +23,9 @@ import { eventually } from '#test/support/eventually.ts'
 import { testEngine } from '#test/support/io/test-loop.ts'
 
 const host = '127.0.0.1'
-const [heavy, light, proxy] = ['127.0.51.1', '127.0.51.2', '127.0.51.3']
+const heavy = '127.0.51.1'
+const light = '127.0.51.2'
+const proxy = '127.0.51.3'
 const descriptors = 600
 /** What is left of them after the reserve. */
 const maxSlots = 440
@@ -43,7 +45,8 @@ const task = createServer({ maxHeaderSize: 2 ** 21, requestTimeout: 0 }, (reques
 await once(task.listen(0, host), 'listening')
 
 const dataDir = mkdtempSync(join(tmpdir(), 'ingress-'))
-const [web, raw] = [await freePort(), await freePort()]
+const web = await freePort()
+const raw = await freePort()
 const supervisor = await IngressSupervisor.start({
   ...supervisorOptions,
   dataDir,

@@ -46,7 +46,8 @@ for (const scheme of ['http', 'h2c', 'https'] as const) {
     const file = join(directory, 'upload')
     writeFileSync(file, upload)
     const cluster = new TestCluster()
-    const [port, dataPathPort] = [await freePort(), await freePort()]
+    const port = await freePort()
+    const dataPathPort = await freePort()
     const first = new TestNode(await cluster.member(), {
       address: '127.0.50.81',
       port: dataPathPort,

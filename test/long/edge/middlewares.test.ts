@@ -6,7 +6,8 @@ import { DaemonCluster, runProgram, type Daemon } from '#test/support/daemon.ts'
 import { eventually } from '#test/support/eventually.ts'
 import { lines, ok } from '#test/support/meshctl.ts'
 
-const [httpPort, httpsPort] = [18580, 18543]
+const httpPort = 18580
+const httpsPort = 18543
 const cluster = new DaemonCluster()
 const nodes: Daemon[] = []
 let manager: Daemon

@@ -25,7 +25,8 @@ interface Step {
 }
 
 const other = '127.0.79.9'
-const [ok, refused] = [{ status: 200 }, { status: 429 }]
+const ok = { status: 200 }
+const refused = { status: 429 }
 const cases: Readonly<Record<string, readonly [Record<string, string>, ...Step[]]>> = {
   'counts for each host by default, over all clients': [
     { amount: '2' },

@@ -57,7 +57,8 @@ test(
     mkdirSync(join(dir, 'bin'))
     symlinkSync(join(root, 'bin/meshctl'), join(dir, 'bin/meshctl'))
     const shell = async (machine: 0 | 1 | 2, script = 'false'): Promise<string> => {
-      const [engine, daemon] = [engines[machine], daemons[machine]]
+      const engine = engines[machine]
+      const daemon = daemons[machine]
       const DOCKER_HOST = `unix://${engine.socket}`
       const env = {
         DOCKER_HOST,

@@ -25,7 +25,8 @@ const user = { uid: 60_800, gid: 60_800, name: null }
 const identity = await new TestCluster().member({ node: nodeId('n'.repeat(25)) })
 const self = identity.nodeId
 const network = networkOf('back', '10.60.0', {})
-const [bridge, tap] = [bridgeDevice(network.id), tapDevice(network.id)]
+const bridge = bridgeDevice(network.id)
+const tap = tapDevice(network.id)
 const shell = (script: string): string => execFileSync('sh', ['-ec', script], { encoding: 'utf8' })
 
 // The default route leads to the client, so only the mark leads to the task. The TAP device is one

@@ -35,7 +35,8 @@ test('a push of 1 GiB causes no election, takes bounded memory, and outlives its
   for (const chunk of largeLayer()) hash.update(chunk)
   const layer = `sha256:${hash.digest('hex')}`
   const config = configOf([layer])
-  const [elections, peaks] = [managers.map(electionsOf), managers.map(peakMibOf)]
+  const elections = managers.map(electionsOf)
+  const peaks = managers.map(peakMibOf)
   assert.ok(electionsOf(n1) > 0, 'the log shows elections')
 
   using client = new MeshClient({ kind: 'unix', path: n1.socketPath })

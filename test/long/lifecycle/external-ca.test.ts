@@ -11,7 +11,9 @@ import { ok, outputOf } from '#test/support/meshctl.ts'
 
 const cfssl = new CfsslServer('https')
 const cluster = new DaemonCluster(undefined, { flags: ['--standby'] })
-const [n1, n2, n3] = [cluster.add(), cluster.add(), cluster.add()]
+const n1 = cluster.add()
+const n2 = cluster.add()
+const n3 = cluster.add()
 const externalCa = (): string[] => ['--external-ca', `protocol=cfssl,url=${cfssl.url}`]
 
 const waitForState = (node: Daemon, state: string): Promise<void> =>

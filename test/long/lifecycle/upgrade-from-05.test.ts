@@ -143,7 +143,8 @@ describe('a cluster of 0.5', { skip: enginesUnavailable() }, () => {
     await using fixture = await open()
     const { machines } = fixture
     await deploy(fixture)
-    const [page, containers] = [await readPage(fixture), await containersOf(fixture)]
+    const page = await readPage(fixture)
+    const containers = await containersOf(fixture)
     await Promise.all(machines.map(({ daemon }) => daemon.stop()))
     await Promise.all(machines.map(startUpgraded))
     await assertUpgraded(fixture)
@@ -168,7 +169,8 @@ describe('a cluster of 0.5', { skip: enginesUnavailable() }, () => {
     await using fixture = await open()
     const [first, second, last] = fixture.machines
     await deploy(fixture)
-    const [page, containers] = [await readPage(fixture), await containersOf(fixture)]
+    const page = await readPage(fixture)
+    const containers = await containersOf(fixture)
     const tryJoin = async (program: string, manager: Machine): Promise<string> => {
       const [file = '', ...prefix] = fixture.machines[2].daemon.options.prefix ?? []
       const dir = join(fixture.dir, `joins-${manager.name}`)

@@ -136,7 +136,10 @@ export class RaftCluster implements Disposable {
   }
 
   async #startManager(name: string): Promise<void> {
-    const [self, disk, log, random] = [idOf(name), new MemoryDisk(), silentLog, this.#random]
+    const self = idOf(name)
+    const disk = new MemoryDisk()
+    const log = silentLog
+    const random = this.#random
     const segmentBytes = segmentBytesOf(defaultMaxLogBytes)
     const storage = await RaftStorage.open({ disk, log, segmentBytes })
     if (this.managers.length === 0) {
@@ -165,7 +168,8 @@ export class RaftCluster implements Disposable {
       if (index > this.index) this.#unreported.push(upserts)
       this.index = Math.max(this.index, index)
     })
-    const [members, records] = [new Watchers<Member>(), new Watchers<DiscoveryRecord>()]
+    const members = new Watchers<Member>()
+    const records = new Watchers<DiscoveryRecord>()
     const store = new ClusterStore({
       watchCatalog: (listener) => consensus.watchCatalog(listener),
       watchMembers: (listener) => members.add(listener, () => []),

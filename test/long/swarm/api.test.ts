@@ -24,7 +24,8 @@ describe("comparison with Swarm's API", { skip: swarmUnavailable() ?? false }, (
 
   for (const [title, run] of Object.entries({ ...objectScenarios, ...errorScenarios })) {
     test(title, async () => {
-      const [swarm, mesh] = [new Transcript(sockets[0]), new Transcript(sockets[1])]
+      const swarm = new Transcript(sockets[0])
+      const mesh = new Transcript(sockets[1])
       const results = await Promise.allSettled([run(swarm), run(mesh)])
       for (const result of results) if (result.status === 'rejected') throw result.reason
       const unexpected = compare(swarm, mesh).filter((found) => {
@@ -53,7 +54,8 @@ async function startBoth(scope: AsyncDisposableStack): Promise<readonly [string,
   const lan = scope.use(new Lan('api', [[`${block}.1`], [`${block}.2`]]))
   const cluster = new DaemonCluster(block)
   const engines = lan.hosts.map((host, at) => {
-    const [address, dir] = [`${block}.${at + 1}`, join(cluster.dir, `engine${at}`)]
+    const address = `${block}.${at + 1}`
+    const dir = join(cluster.dir, `engine${at}`)
     return new SwarmEngine({ name: 'n1', address, host, dir, kind: 'current' })
   })
   scope.use(cluster)

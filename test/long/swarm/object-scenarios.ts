@@ -232,7 +232,8 @@ async function wholeServices(side: Transcript): Promise<void> {
 async function jobs(side: Transcript): Promise<void> {
   const modes = { replicated: { ReplicatedJob: {} }, global: { GlobalJob: {} } }
   for (const [name, Mode] of Object.entries(modes)) {
-    const [step, spec] = [`service: ${name} job`, idleService(name, { Mode }, nowhere)]
+    const step = `service: ${name} job`
+    const spec = idleService(name, { Mode }, nowhere)
     await side.step(`create ${step}`, 'POST /services/create', spec)
     await side.step(`read ${step}`, `GET /services/${name}`)
     await side.step(`read ${step}, with defaults`, `GET /services/${name}?insertDefaults=true`)

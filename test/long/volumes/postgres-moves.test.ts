@@ -70,7 +70,8 @@ describe('PostgreSQL in moves', { skip: enginesUnavailable() }, () => {
     test(`has one valid copy after ${fault} of the ${side} in the ${copy} copy`, async () => {
       const cluster = await next()
       const { fixture, machines } = cluster
-      const [machine, observer] = [machines[side === 'source' ? 0 : 1], machines[2]]
+      const machine = machines[side === 'source' ? 0 : 1]
+      const observer = machines[2]
       using _ = await moveUntil(cluster, copy)
       if (fault === 'a partition') {
         fixture.setPlugged(machine, false)

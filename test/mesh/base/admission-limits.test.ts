@@ -5,7 +5,8 @@ import { FakeClock } from '#test/support/fakes/fake-clock.ts'
 
 test('limits concurrent connections per address and in total', () => {
   const limiter = new ConcurrencyLimiter({ total: 3, perAddress: 2 })
-  const [first, second] = [limiter.enter('10.0.0.1'), limiter.enter('10.0.0.1')]
+  const first = limiter.enter('10.0.0.1')
+  const second = limiter.enter('10.0.0.1')
   assert.ok(first !== null && second !== null)
   assert.equal(limiter.enter('10.0.0.1'), null)
   assert.ok(limiter.enter('10.0.0.2') !== null)

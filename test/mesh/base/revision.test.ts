@@ -13,7 +13,8 @@ test('lists the keys that changed between two revisions', () => {
 
 test('does not know the changes since a later revision, or one of another history', () => {
   const first = new Revision<string>()
-  const [left, right] = [first.after(['a']), first.after(['b'])]
+  const left = first.after(['a'])
+  const right = first.after(['b'])
   assert.equal(first.since(left), null)
   assert.equal(right.since(left), null)
   assert.equal(left.since(undefined), null)

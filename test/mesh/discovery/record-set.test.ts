@@ -8,7 +8,9 @@ import { RecordSet } from '#mesh/discovery/record-set.ts'
 import type { VersionRange } from '#mesh/discovery/types.ts'
 
 const idOf = (name: string): NodeId => nodeId(name.padEnd(25, '0'))
-const [a, b, c] = [idOf('a'), idOf('b'), idOf('c')]
+const a = idOf('a')
+const b = idOf('b')
+const c = idOf('c')
 const unlimitedBytes = 1_000_000
 
 function setOf(self: NodeId, epoch = 1000, options: Partial<DiscoveryOptions> = {}): RecordSet {
@@ -34,7 +36,8 @@ function pull(to: RecordSet, from: RecordSet, nowMs = 0): number {
 }
 
 test('a record replicates with its version, and an unchanged value is not published again', () => {
-  const [one, two] = [setOf(a), setOf(b)]
+  const one = setOf(a)
+  const two = setOf(b)
   assert.equal(one.publish('x', { port: 1 }, 0).kind, 'published')
   assert.equal(one.publish('x', { port: 1 }, 0).kind, 'unchanged')
   one.publish('x', { port: 2 }, 0)
@@ -46,7 +49,9 @@ test('a record replicates with its version, and an unchanged value is not publis
 })
 
 test('a lost range leaves a gap, which any other node can fill', () => {
-  const [one, two, three] = [setOf(a), setOf(b), setOf(c)]
+  const one = setOf(a)
+  const two = setOf(b)
+  const three = setOf(c)
   for (const key of ['x', 'y', 'z']) one.publish(key, key, 0)
   const ranges = one.localChangesSince(0, 1)
   assert.equal(ranges.length, 3)
@@ -77,7 +82,8 @@ test('reordered and duplicated ranges converge to the same records', () => {
 })
 
 test('a broadcast range does not delete a key that a later version overwrites', () => {
-  const [one, two] = [setOf(a), setOf(b)]
+  const one = setOf(a)
+  const two = setOf(b)
   one.publish('x', 1, 0)
   pull(two, one)
   one.publish('y', 1, 0)
@@ -89,7 +95,9 @@ test('a broadcast range does not delete a key that a later version overwrites', 
 })
 
 test('a deletion replicates, even after its tombstone has been purged', () => {
-  const [one, two, away] = [setOf(a), setOf(b), setOf(c)]
+  const one = setOf(a)
+  const two = setOf(b)
+  const away = setOf(c)
   for (const key of ['x', 'y']) one.publish(key, 1, 0)
   for (const other of [two, away]) pull(other, one)
   one.publish('x', null, 0)
@@ -105,7 +113,9 @@ test('a deletion replicates, even after its tombstone has been purged', () => {
 })
 
 test('a deletion replicates through a node that never saw its tombstone', () => {
-  const [one, late, away] = [setOf(a), setOf(b), setOf(c)]
+  const one = setOf(a)
+  const late = setOf(b)
+  const away = setOf(c)
   one.publish('x', 1, 0)
   pull(away, one)
   one.publish('x', null, 0)
@@ -116,7 +126,8 @@ test('a deletion replicates through a node that never saw its tombstone', () => 
 })
 
 test('a broadcast leaves a gap for a tombstone that was purged before it', () => {
-  const [one, two] = [setOf(a), setOf(b)]
+  const one = setOf(a)
+  const two = setOf(b)
   one.publish('x', 1, 0)
   pull(two, one)
   one.publish('x', null, 0)
@@ -129,7 +140,9 @@ test('a broadcast leaves a gap for a tombstone that was purged before it', () =>
 })
 
 test('a tombstone beyond a gap stays until the gap is filled', () => {
-  const [one, two, behind] = [setOf(a), setOf(b), setOf(c)]
+  const one = setOf(a)
+  const two = setOf(b)
+  const behind = setOf(c)
   one.publish('x', 1, 0)
   pull(behind, one)
   one.publish('x', null, 0)
@@ -140,7 +153,8 @@ test('a tombstone beyond a gap stays until the gap is filled', () => {
 })
 
 test('records of an earlier epoch expire after the grace period, unless they are republished', () => {
-  const [before, two] = [setOf(a, 1000), setOf(b)]
+  const before = setOf(a, 1000)
+  const two = setOf(b)
   for (const key of ['kept', 'dropped']) before.publish(key, 'old', 0)
   pull(two, before)
   const after = setOf(a, 2000)
@@ -156,7 +170,9 @@ test('records of an earlier epoch expire after the grace period, unless they are
 for (const isFinished of [true, false]) {
   test(`old records stay while their writer restores them, ${isFinished ? 'until it is done' : 'within a bound'}`, () => {
     const { restartGraceMs, maxRestoreMs } = discoveryDefaults
-    const [before, after, two] = [setOf(a, 1000), setOf(a, 2000), setOf(b)]
+    const before = setOf(a, 1000)
+    const after = setOf(a, 2000)
+    const two = setOf(b)
     before.publish('x', 'old', 0)
     pull(two, before)
     after.publish(restoringKey, true, 0)
@@ -174,7 +190,8 @@ for (const isFinished of [true, false]) {
 }
 
 test('a restart without new records expires the old ones', () => {
-  const [before, two] = [setOf(a, 1000), setOf(b)]
+  const before = setOf(a, 1000)
+  const two = setOf(b)
   before.publish('x', 1, 0)
   pull(two, before)
   assert.equal(pull(two, setOf(a, 2000), 0), 1)
@@ -185,7 +202,8 @@ test('a restart without new records expires the old ones', () => {
 })
 
 test('a node whose clock went back bumps its epoch past the previous one', () => {
-  const [before, two] = [setOf(a, 9000), setOf(b)]
+  const before = setOf(a, 9000)
+  const two = setOf(b)
   before.publish('x', 'old', 0)
   pull(two, before)
   const after = setOf(a, 1000)
@@ -201,7 +219,8 @@ test('ignores records of non-members, and drops those of a removed member', () =
   const members = new Set([a, b])
   const isMember = (node: NodeId): boolean => members.has(node)
   const two = new RecordSet({ self: b, epoch: 1, options: discoveryDefaults, isMember })
-  const [one, nonMember] = [setOf(a), setOf(c)]
+  const one = setOf(a)
+  const nonMember = setOf(c)
   one.publish('x', 1, 0)
   nonMember.publish('x', 1, 0)
   pull(two, one)

@@ -58,7 +58,8 @@ test('issued certificates have the expected X.509 fields', async () => {
 
 test('two certificates never share a serial', async () => {
   const cluster = new TestCluster()
-  const [one, other] = [await cluster.member(), await cluster.member()]
+  const one = await cluster.member()
+  const other = await cluster.member()
   assert.notEqual(serialOf(one.certificatePem), serialOf(other.certificatePem))
 })
 
@@ -105,7 +106,8 @@ test('rejects a CA certificate, a missing certificate and garbage', () => {
 })
 
 test('accepts leaves of both roots during a rotation', async () => {
-  const [old, next] = [new TestCluster(1, nowMs), new TestCluster(1, nowMs)]
+  const old = new TestCluster(1, nowMs)
+  const next = new TestCluster(1, nowMs)
   const trust = {
     ...trustIn(old),
     caCertificatesPem: [old.ca.caCertificatePem, next.ca.caCertificatePem],
@@ -135,7 +137,8 @@ test('a separator in the peer id cannot inject a second alternative name', async
 })
 
 test('a CSR is valid only with signatures by both keys that it names', async () => {
-  const [keys, others] = [await generateNodeKeys(), await generateNodeKeys()]
+  const keys = await generateNodeKeys()
+  const others = await generateNodeKeys()
   const request = createCertificateRequest(keys)
   const foreign = createCertificateRequest(others)
   const verified = verifyCertificateRequest(request)

@@ -12,7 +12,8 @@ import { verifyPeer, type PeerTrust } from '#mesh/identity/verify-peer.ts'
 import { TestCluster } from './test-cluster.ts'
 
 const cluster = new TestCluster()
-const [node, other] = [await cluster.member(), await cluster.member()]
+const node = await cluster.member()
+const other = await cluster.member()
 const nowMs = Date.now()
 const delegated = delegateDataPath(node, nowMs)
 const [ownPem = ''] = splitCertificates(delegated.certificatePem)

@@ -143,7 +143,8 @@ test('rejects an unusable external CA with the reason, and never reveals the key
 })
 
 test('a chain may pass only through a limited number of currently valid CA certificates', async () => {
-  const [former, next] = [new TestCluster(1), new TestCluster(2)]
+  const former = new TestCluster(1)
+  const next = new TestCluster(2)
   const member = await next.member()
   const leaf = new X509Certificate(member.certificatePem)
   const nowMs = Date.now()

@@ -38,7 +38,8 @@ test('the error for a malformed token names the wrong part', () => {
 })
 
 test('CA digests and generated secrets are unique', () => {
-  const [one, other] = [new TestCluster(), new TestCluster()]
+  const one = new TestCluster()
+  const other = new TestCluster()
   assert.notEqual(caDigest(one.ca.caCertificatePem), caDigest(other.ca.caCertificatePem))
   assert.notEqual(generateJoinSecret(), generateJoinSecret())
 })

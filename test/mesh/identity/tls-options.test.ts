@@ -34,7 +34,8 @@ async function handshake(server: NodeIdentity, client: NodeIdentity, session?: B
 
 test('both ends of a connection authenticate each other', async () => {
   const cluster = new TestCluster()
-  const [server, client] = [await cluster.member(), await cluster.member({ role: 'worker' })]
+  const server = await cluster.member()
+  const client = await cluster.member({ role: 'worker' })
   const { inbound, outbound, close } = await handshake(server, client)
   const seenByServer = authenticatePeer(inbound, trustOf(server, Date.now()))
   const seenByClient = authenticatePeer(outbound, trustOf(client, Date.now()))
@@ -48,15 +49,18 @@ test('both ends of a connection authenticate each other', async () => {
 })
 
 test('the handshake fails on either side for a foreign CA with the same name', async () => {
-  const [cluster, impostors] = [new TestCluster(1), new TestCluster(1)]
-  const [member, impostor] = [await cluster.member(), await impostors.member()]
+  const cluster = new TestCluster(1)
+  const impostors = new TestCluster(1)
+  const member = await cluster.member()
+  const impostor = await impostors.member()
   await assert.rejects(handshake(member, impostor))
   await assert.rejects(handshake(impostor, member))
 })
 
 test('sessions are never resumed', async () => {
   const cluster = new TestCluster()
-  const [server, client] = [await cluster.member(), await cluster.member()]
+  const server = await cluster.member()
+  const client = await cluster.member()
   const first = await handshake(server, client)
   const sessions: Buffer[] = []
   first.outbound.on('session', (session) => sessions.push(session))

@@ -377,7 +377,8 @@ test('detects a duplicate by its ack to a challenge, and ignores other acks', ()
 })
 
 test('a digest exchange brings both tables up to date', () => {
-  const [one, two] = [new MembershipHarness(), new MembershipHarness()]
+  const one = new MembershipHarness()
+  const two = new MembershipHarness()
   for (const member of [one, two]) member.join('b', 'c', 'd')
   one.receive('b', { kind: 'gossip' }, [], 5)
   two.receive('b', { kind: 'gossip' }, [], 5)

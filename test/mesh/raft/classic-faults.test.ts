@@ -239,7 +239,8 @@ test('a lost append causes one rejection, not one per later entry', () => {
   const leader = network.leader()
   const peer = network.up.find(({ id }) => id !== leader.id)
   assert.ok(peer)
-  let [lost, rejections] = [0, 0]
+  let lost = 0
+  let rejections = 0
   network.filter = ({ kind, to, from, reject, entries }) => {
     if (kind === 'append-response' && from === peer.id && reject) rejections++
     return !(to === peer.id && entries.length > 0 && lost++ === 0)

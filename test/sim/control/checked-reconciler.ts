@@ -41,10 +41,8 @@ export class CheckedReconciler extends Reconciler {
 const withoutRewording = (catalog: CatalogReader, changes: readonly Change[]): Change[] =>
   changes.filter((change) => {
     if (change.kind !== 'update' || change.object.kind !== 'task') return true
-    const [before, after] = [
-      getBody(catalog, 'task', change.object.id),
-      typedBody('task', change.object),
-    ]
+    const before = getBody(catalog, 'task', change.object.id)
+    const after = typedBody('task', change.object)
     const Status = { ...before?.Status, Err: after.Status.Err }
     return after.Status.State !== 'pending' || !isDeepStrictEqual({ ...before, Status }, after)
   })

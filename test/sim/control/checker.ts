@@ -83,7 +83,8 @@ export class ControlChecker {
     trace.mix(after.index, transaction.changes.length)
     for (const change of transaction.changes) {
       const id = change.kind === 'delete' ? change.ref.id : change.object.id
-      const [previous, current] = [taskById(before, id), taskById(after, id)]
+      const previous = taskById(before, id)
+      const current = taskById(after, id)
       this.#checkTransition(previous, current)
       if (current !== undefined && previous?.isRunnable) this.#checkLoss(current, after)
       this.#remember(previous, current)
@@ -118,7 +119,8 @@ export class ControlChecker {
         const other = this.#tasks.get(otherId)
         if (otherId === taskId || other === undefined || !sharesSlot(task, other)) continue
         if (this.#isExempt(task, on) || this.#isExempt(other, machine)) continue
-        const [one, two] = [describeTask(task), describeTask(other)]
+        const one = describeTask(task)
+        const two = describeTask(other)
         this.#report('one task per slot', `${one} starts beside ${two} on ${machine.id}`)
       }
     }

@@ -96,7 +96,8 @@ export class RaftOperator {
   #tick(): void {
     const lost = this.#world.machines.find(({ isLost }) => isLost)
     if (this.#task === null && lost !== undefined) this.#replace(lost)
-    const [task, leader] = [this.#task, this.#world.leader()]
+    const task = this.#task
+    const leader = this.#world.leader()
     if (task === null || leader === null) return
     const { request, changes } = task
     leader.whenRunning(() => {

@@ -62,7 +62,8 @@ export class RaftWorld {
       faultCounts: this.faultCounts,
       deliver: (to, action) => machineOf(to)?.whenRunning(action),
       onMessage: (from, to, message) => {
-        const [sender, receiver] = [machineOf(from), machineOf(to)]
+        const sender = machineOf(from)
+        const receiver = machineOf(to)
         if (sender === undefined) return
         const { kind, term, index, commit, reject } = message
         this.trace.record(kind)

@@ -24,7 +24,10 @@ function simulate(arrivals: readonly number[], options: ScaleOptions = {}) {
   /** The second from which each task serves, and in which each waiting request arrived. */
   let tasks = Array.from({ length: options.replicas ?? 1 }, () => 0)
   const queue: number[] = []
-  let [late, changes, peak, load] = [0, 0, 0, { ...noLoad('') }]
+  let late = 0
+  let changes = 0
+  let peak = 0
+  let load = { ...noLoad('') }
   for (const [second, count] of arrivals.entries()) {
     queue.push(...Array.from({ length: count }, () => second))
     const ready = isStalled(second) ? 0 : tasks.filter((from) => from <= second).length

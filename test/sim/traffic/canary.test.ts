@@ -22,7 +22,8 @@ function summarize(outcomes: readonly ReleaseOutcome[]): { share: number; second
 
 for (const [name, situation] of Object.entries(goodSituations)) {
   test(`keeps a good release: ${name}`, (t) => {
-    const [quiet, busy] = [summarize(simulate(situation, 5)), summarize(simulate(situation, 500))]
+    const quiet = summarize(simulate(situation, 5))
+    const busy = summarize(simulate(situation, 500))
     t.diagnostic(`rolled back at 5 and 500 requests/s: ${quiet.share}, ${busy.share}`)
     assert.equal(busy.share, 0)
     assert.ok(quiet.share <= 0.2, `${quiet.share} at 5 requests/s`)

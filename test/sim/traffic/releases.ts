@@ -79,7 +79,8 @@ export const goodSituations: Readonly<Record<string, Situation>> = {
     }
   },
   'a task fails for 1 to 4 s': (chance) => {
-    const [canary, stable] = [incidents(chance, 600, 4), incidents(chance, 150, 4)]
+    const canary = incidents(chance, 600, 4)
+    const stable = incidents(chance, 150, 4)
     return ({ second, isCanary }) =>
       (isCanary ? canary : stable).has(second) ? { errorRate: isCanary ? 1 : 0.25 } : {}
   },
@@ -126,7 +127,8 @@ export function simulateRelease(situation: Situation, rate: number, seed: number
   const steps = trafficSettingsOf({ 'mesh.canary': 'auto' }).canary?.steps ?? []
   const judge = new CanaryJudge()
   let baseline = emptyVersionCount('')
-  let [second, canaryErrors] = [0, 0]
+  let second = 0
+  let canaryErrors = 0
   for (const [index, step] of steps.entries()) {
     const { percent } = step
     const startedAt = second
@@ -171,7 +173,8 @@ export function simulateRelease(situation: Situation, rate: number, seed: number
 /** @param seconds - The behaviour in each second of the period. */
 function sample(chance: Chance, rate: number, seconds: readonly Behaviour[]): VersionCount {
   const latencies = [...emptyVersionCount('').latencies]
-  let [requests, errors] = [0, 0]
+  let requests = 0
+  let errors = 0
   for (const { errorRate = 0.001, slowdown = 1, failingRequests = 0 } of seconds) {
     const failed = chance.poisson(rate * errorRate) + failingRequests
     const served = chance.poisson(rate * (1 - errorRate))

@@ -15,7 +15,8 @@ test(
   { skip: probeRing() ?? false },
   async () => {
     const tasks = new TestTasks()
-    const [port, dataPathPort] = [await freePort(), await freePort()]
+    const port = await freePort()
+    const dataPathPort = await freePort()
     const open = async (address: string, engine: Engine): Promise<TestNode> =>
       new TestNode(await cluster.member(), { address, port: dataPathPort, engine })
     const first = await open('127.0.50.61', 'io_uring')

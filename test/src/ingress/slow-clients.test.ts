@@ -9,7 +9,8 @@ import { roundTrip, TestTasks } from './test-tasks.ts'
 import { openTwoNodes, waitForTunnels, type TwoNodes } from './two-nodes.ts'
 
 /** Slow or hostile clients must not delay others, even if they could use up all slabs of a loop. */
-const [entry, remote] = ['127.0.0.1', '127.0.0.2'] as const
+const entry = '127.0.0.1'
+const remote = '127.0.0.2'
 const cluster = new TestCluster()
 const floodBytes = 2 * 1024 * 1024
 let tasks: TestTasks

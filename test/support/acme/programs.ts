@@ -53,7 +53,8 @@ export interface Pebble extends Program {
 /** Starts Pebble. It rejects half of all nonces, and resolves names through `dnsServer`. */
 export async function startPebble(host: string, dnsServer: string): Promise<Pebble> {
   const dir = mkdtempSync(join(tmpdir(), 'meshd-pebble-'))
-  const [certificate, privateKey] = [join(dir, 'cert.pem'), join(dir, 'key.pem')]
+  const certificate = join(dir, 'cert.pem')
+  const privateKey = join(dir, 'key.pem')
   const request = 'req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -subj /CN=pebble'
   const files = ['-keyout', privateKey, '-addext', `subjectAltName=IP:${host}`]
   const caPem = execFileSync('openssl', [...request.split(' '), ...files], {

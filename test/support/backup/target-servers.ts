@@ -51,7 +51,9 @@ export async function startS3Server(options: TargetServerOptions = {}): Promise<
 /** Starts an SSH server on the loopback address that accepts one new key for root. */
 export async function startSftpServer(): Promise<TargetServer> {
   const root = await mkdtemp(join(tmpdir(), 'meshd-sftp-'))
-  const [dir, hostKey, userKey] = [join(root, 'backups'), join(root, 'host'), join(root, 'user')]
+  const dir = join(root, 'backups')
+  const hostKey = join(root, 'host')
+  const userKey = join(root, 'user')
   for (const key of [hostKey, userKey]) {
     const made = await runProgram('ssh-keygen', ['-q', '-t', 'ed25519', '-N', '', '-f', key])
     assert.equal(made.code, 0, made.stderr)

@@ -129,7 +129,8 @@ export function undamagedPart(intact: Files, damaged: Files): Files | null {
 }
 
 function intactEndOf(path: string | undefined, intact: Files, damaged: Files): number | null {
-  const [original, found] = [intact.get(path ?? ''), damaged.get(path ?? '')]
+  const original = intact.get(path ?? '')
+  const found = damaged.get(path ?? '')
   return original === undefined || found === undefined ? null : intactEnd(original, found)
 }
 

@@ -51,7 +51,8 @@ export function datagramContract(name: string, makeLoop: () => DatagramLoop): vo
     test('receives from several peers and replies to each', async () => {
       const { at } = await unusedAddress(openPeer, sockets)
       const [bound, recorder] = await bind(at.port)
-      const [one, two] = [await openPeer(), await openPeer()]
+      const one = await openPeer()
+      const two = await openPeer()
       one.socket.send('from one', at.port, host)
       two.socket.send('from two', at.port, host)
       await eventually(() => assert.equal(recorder.received.length, 2))

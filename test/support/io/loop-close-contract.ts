@@ -200,7 +200,8 @@ export function loopCloseContract(name: string, makeLoop: () => Loop): void {
  * keeps it.
  */
 function growReceiveBuffers(port: number): void {
-  const [SOL_SOCKET, SO_RCVLOWAT] = [1, 18]
+  const SOL_SOCKET = 1
+  const SO_RCVLOWAT = 18
   for (const fd of readdirSync('/proc/self/fd').map(Number)) {
     if (nativeSockets()?.localAddress(fd)?.port !== port) continue
     for (const bytes of [2 ** 20, 1]) {

@@ -19,7 +19,8 @@ export interface SpecChange {
  * secrets and configs does not matter. Both specs must refer to networks by name.
  */
 export function specChanges(current: ServiceSpec, wanted: ServiceSpec): SpecChange[] {
-  const [before, after] = [fieldsOf(current), fieldsOf(wanted)]
+  const before = fieldsOf(current)
+  const after = fieldsOf(wanted)
   if (before.get('Image') !== after.get('Image'))
     for (const fields of [before, after]) fields.delete(`Labels.${imageLabel}`)
   return [...new Set([...before.keys(), ...after.keys()])].sort().flatMap((field): SpecChange[] => {

@@ -27,7 +27,8 @@ export class UiFiles {
       this.#files = import('./build-ui.ts').then(async ({ buildUi }) => (await buildUi()).files)
     }
     const name = path === '/' ? 'index.html' : path.slice(1)
-    const [content, type] = [(await this.#files).get(name), contentTypes[extname(name)]]
+    const content = (await this.#files).get(name)
+    const type = contentTypes[extname(name)]
     if (content === undefined || type === undefined) {
       throw refusal(404, 'not-found', `page not found: ${path}`)
     }

@@ -39,8 +39,10 @@ export const acmeOptions: readonly Option[] = [
 
 /** Reads the flags. Settings without a flag are absent. */
 export async function acmeChangeOf(flags: FlagValues): Promise<Pick<EdgeChange, 'Acme'>> {
-  const [Email, Directory] = [flags.text('acme-email'), flags.text('acme-directory')]
-  const [caFile, challenge] = [flags.text('acme-ca'), flags.text('acme-challenge')]
+  const Email = flags.text('acme-email')
+  const Directory = flags.text('acme-directory')
+  const caFile = flags.text('acme-ca')
+  const challenge = flags.text('acme-challenge')
   const Dns = dnsOf(flags)
   const Removed = [
     ...(caFile === 'none' ? ['CaPem'] : []),
@@ -71,7 +73,8 @@ const readCa = (file: string): Promise<string> =>
   })
 
 function dnsOf(flags: FlagValues): AcmeDnsSettings | null | undefined {
-  const [Secret, Endpoint] = [flags.text('acme-dns-secret'), flags.text('acme-dns-endpoint')]
+  const Secret = flags.text('acme-dns-secret')
+  const Endpoint = flags.text('acme-dns-endpoint')
   const Resolvers = flags.texts('acme-dns-resolver')?.flatMap((list) => list.split(','))
   const delay = flags.text('acme-dns-delay')
   const details = {

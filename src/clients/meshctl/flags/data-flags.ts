@@ -91,6 +91,7 @@ function parseReference(flag: string, text: string): { source: string; File: Fil
     ? Number(mode.replace(/^0(?=\d)/, '0o'))
     : NaN
   if (!Number.isInteger(Mode)) throw invalidValue(flag, text, 'write the mode as 0440')
-  const [UID, GID] = [fields.get('uid') ?? '0', fields.get('gid') ?? '0']
+  const UID = fields.get('uid') ?? '0'
+  const GID = fields.get('gid') ?? '0'
   return { source, File: { Name: fields.get('target') || source, UID, GID, Mode } }
 }

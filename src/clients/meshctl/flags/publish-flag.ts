@@ -79,7 +79,8 @@ function parseProtocol(flag: string, text: string, name: string): (typeof protoc
 /** Parses a single port, or a range such as `8000-8002`. */
 function parseRange(flag: string, text: string, digits: string): readonly number[] {
   const [first = '', last = first] = digits.split('-')
-  const [from, to] = [parsePort(flag, text, first), parsePort(flag, text, last)]
+  const from = parsePort(flag, text, first)
+  const to = parsePort(flag, text, last)
   if (to < from) throw invalidValue(flag, text, 'write the lower port of a range first')
   return Array.from({ length: to - from + 1 }, (_, index) => from + index)
 }

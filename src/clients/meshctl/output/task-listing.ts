@@ -80,7 +80,8 @@ export const slotOf = (task: ApiTask): string =>
 
 function bySlotThenNewest(left: ApiTask, right: ApiTask): number {
   if (left.ServiceName !== right.ServiceName) return left.ServiceName < right.ServiceName ? -1 : 1
-  const [slot, other] = [left.Slot ?? 0, right.Slot ?? 0]
+  const slot = left.Slot ?? 0
+  const other = right.Slot ?? 0
   if (slot !== other) return slot - other
   if (slotOf(left) !== slotOf(right)) return slotOf(left) < slotOf(right) ? -1 : 1
   if (left.CreatedAt !== right.CreatedAt) return left.CreatedAt > right.CreatedAt ? -1 : 1

@@ -42,7 +42,8 @@ export async function forwardPorts(
 
 function parsePorts(text: string): { readonly local: number; readonly remote: number } {
   const [, localText, remoteText] = /^(?:(\d*):)?(\d+)(?:\/tcp)?$/.exec(text) ?? []
-  const [local, remote] = [Number(localText ?? remoteText), Number(remoteText)]
+  const local = Number(localText ?? remoteText)
+  const remote = Number(remoteText)
   if (remote >= 1 && Math.max(local, remote) <= 65_535) return { local, remote }
   throw invalidValue('port', text, 'write a TCP port as LOCAL:REMOTE, PORT or :REMOTE')
 }

@@ -84,7 +84,8 @@ const namesOf = ({ Backups }: VolumeRestorePlan): string =>
 
 /** Such as `14 minutes old (2026-12-26T20:16:12Z)`. Both times are RFC 3339. */
 export function describeAge(takenAt: string, now: string): string {
-  const [takenAtMs, nowMs] = [parseRfc3339(takenAt) ?? 0, parseRfc3339(now) ?? 0]
+  const takenAtMs = parseRfc3339(takenAt) ?? 0
+  const nowMs = parseRfc3339(now) ?? 0
   return `${humanDuration(nowMs - takenAtMs)} old (${formatRfc3339(takenAtMs).replace(/\.\d+/, '')})`
 }
 

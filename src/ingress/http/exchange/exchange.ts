@@ -229,7 +229,8 @@ export class Exchange
 
   /** Retries an unanswered request to one of `nodes`, if that is safe and another task can take it. */
   leaveSilentNodes(nodes: ReadonlySet<string>): void {
-    const [host, stream] = [this.#host, this.#stream]
+    const host = this.#host
+    const stream = this.#stream
     if (host === null || stream?.hasResponseBegun !== false || !nodes.has(host.node)) return
     if (!this.#upstream.balancer.hasHost(this.#route) || !this.#acquireRetry('reset')) return
     stream.reset()

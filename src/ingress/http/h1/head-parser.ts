@@ -174,10 +174,8 @@ export class HeadParser implements HeaderFields {
     const maxFields = this.#maxBytes >> 10
     if (this.fieldCount >= maxFields) return false
     if (this.fieldCount < this.#codes.length) return true
-    const [codes, offsets] = [
-      new Uint8Array(maxFields),
-      new Int32Array(maxFields * offsetsPerField),
-    ]
+    const codes = new Uint8Array(maxFields)
+    const offsets = new Int32Array(maxFields * offsetsPerField)
     codes.set(this.#codes)
     offsets.set(this.#offsets)
     this.#codes = codes

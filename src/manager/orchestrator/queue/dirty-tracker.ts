@@ -81,7 +81,8 @@ export class DirtyTracker {
   onNodesChecked(changeSet: ChangeSet): void {
     let hasChanged = false
     for (const id of this.#dirtyNodes) {
-      const [before, after] = [this.#nodes.get(id), changeSet.node(id)]
+      const before = this.#nodes.get(id)
+      const after = changeSet.node(id)
       // An edited node stays dirty, because the edit may not be committed.
       if (!changeSet.isEdited(id)) this.#dirtyNodes.delete(id)
       if (before === after) continue

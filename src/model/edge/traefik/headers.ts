@@ -41,7 +41,8 @@ const nonEmpty = (edits: readonly HeaderEdit[]): HeaderEdit[] =>
 
 function readSecurityFields(options: OptionReader): HeaderEdit[] {
   const ifSet = (option: string, value: string): string => (options.flag(option) ? value : '')
-  const [frame, xss] = [ifSet('framedeny', 'DENY'), ifSet('browserxssfilter', '1; mode=block')]
+  const frame = ifSet('framedeny', 'DENY')
+  const xss = ifSet('browserxssfilter', '1; mode=block')
   return nonEmpty([
     ['X-Frame-Options', options.text('customframeoptionsvalue') || frame],
     ['X-Content-Type-Options', ifSet('contenttypenosniff', 'nosniff')],

@@ -72,7 +72,8 @@ const query: Builder = (values, syntax) => {
     return { kind: 'query', name, value }
   }
   const operands = values.map((text): Matcher => {
-    const [name, value] = [text.slice(0, text.indexOf('=')), text.slice(text.indexOf('=') + 1)]
+    const name = text.slice(0, text.indexOf('='))
+    const value = text.slice(text.indexOf('=') + 1)
     if (!isTemplate(value, syntax)) return { kind: 'query', name, value }
     return { kind: 'query-regexp', name, pattern: checked(`^${expand(value, '.*')}$`) }
   })

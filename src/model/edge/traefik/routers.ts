@@ -163,7 +163,8 @@ function readStickyCookie(backend: string, options: OptionReader): StickyCookie 
     if (isSticky) options.warn('loadbalancer.sticky', 'has no effect without sticky.cookie=true')
     return null
   }
-  const [cookiePath, domain] = [options.text(`${path}.path`), options.text(`${path}.domain`)]
+  const cookiePath = options.text(`${path}.path`)
+  const domain = options.text(`${path}.domain`)
   if (/[^!-:<-~]/.test(cookiePath + domain)) options.reject(path, 'has an invalid path or domain')
   const maxAge = options.integer(`${path}.maxage`, -Number.MAX_SAFE_INTEGER) ?? 0
   const sameSite = options.choice(`${path}.samesite`, 'none', 'lax', 'strict')

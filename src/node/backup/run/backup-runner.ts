@@ -77,7 +77,8 @@ export class BackupRunner implements AsyncDisposable {
   }
 
   #enqueue(id: string, items: readonly RunItem[]): void {
-    const [abort, keys] = [new AbortController(), new Set<string>()]
+    const abort = new AbortController()
+    const keys = new Set<string>()
     this.#runs.set(id, { abort, keys })
     const report = (item: RunItem, record: RunRecord | null): void => {
       if (abort.signal.aborted) return

@@ -257,7 +257,9 @@ async function runDump(
   const spec = { Cmd: ['/bin/sh', '-c', command], Env: [], User: '', WorkingDir: '' }
   const access = await context.taskAccess(task.id)
   const dump = await access.exec({ ...spec, AttachStdin: false, Terminal: null }, signal)
-  let [bytes, checkedBytes, errors] = [0, 0, '']
+  let bytes = 0
+  let checkedBytes = 0
+  let errors = ''
   for await (const { stream, message } of dump.output) {
     if (stream !== 'stdout') {
       errors = (errors + Buffer.from(message).toString()).slice(-1000)

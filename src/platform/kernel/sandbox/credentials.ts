@@ -43,7 +43,8 @@ export const includesCapability = (mask: bigint, name: CapabilityName): boolean 
  */
 export function withFileAccessOf<T>({ uid, gid }: UserIds, action: () => T): T {
   rawSyscall('setgroups', 0, 0)
-  const [ownGid, ownUid] = [rawSyscall('setfsgid', gid), rawSyscall('setfsuid', uid)]
+  const ownGid = rawSyscall('setfsgid', gid)
+  const ownUid = rawSyscall('setfsuid', uid)
   try {
     return action()
   } finally {
@@ -97,7 +98,8 @@ export function limitCapabilities(wanted: readonly CapabilityName[]): void {
 }
 
 function setCapabilities(permitted: bigint, inheritable: number): void {
-  const [low, high] = [Number(permitted & 0xffff_ffffn), Number(permitted >> 32n)]
+  const low = Number(permitted & 0xffff_ffffn)
+  const high = Number(permitted >> 32n)
   // Effective, permitted and inheritable, for each half of the mask.
   const sets = Uint32Array.of(low, low, inheritable, high, high, 0)
   rawSyscall('capset', Uint32Array.of(LINUX_CAPABILITY_VERSION_3, 0), sets)

@@ -13,7 +13,10 @@ import { dirname } from 'node:path'
 import { rawSyscall } from './raw-syscall.ts'
 
 const CLONE_NEWNS = 0x2_0000
-const [MS_NOSUID, MS_BIND, MS_REC, MS_SLAVE] = [0x2, 0x1000, 0x4000, 0x8_0000]
+const MS_NOSUID = 0x2
+const MS_BIND = 0x1000
+const MS_REC = 0x4000
+const MS_SLAVE = 0x8_0000
 const O_PATH = 0o10_000_000
 const AT_FDCWD = -100
 const S_IFCHR = 0o2_0000

@@ -73,7 +73,9 @@ export function rawSyscall(
   name: SyscallName,
   ...args: readonly (number | bigint | string | ArrayBufferView)[]
 ): number {
-  const [raw, calls, number] = [getRaw(), getSyscalls(), syscallNumber(name)]
+  const raw = getRaw()
+  const calls = getSyscalls()
+  const number = syscallNumber(name)
   assert(raw !== null && calls !== null && number !== null, 'this machine has the system call')
   const values = args.map((arg) => (typeof arg === 'string' ? Buffer.from(`${arg}\0`) : arg))
   const [a = 0n, b = 0n, c = 0n, d = 0n, e = 0n] = values.map((value) =>

@@ -15,12 +15,20 @@ const auditArchitectures: Readonly<Record<string, number>> = {
   arm64: 0xc000_00b7,
 }
 const X32_SYSCALL_BIT = 0x4000_0000
-const [EPERM, ENOSYS] = [1, 38]
-const [AF_INET, AF_INET6, AF_NETLINK] = [2, 10, 16]
-const [SOCK_STREAM, SOCK_DGRAM, SOCK_TYPE_MASK] = [1, 2, 0xf]
-const [IPPROTO_TCP, IPPROTO_UDP, NETLINK_ROUTE] = [6, 17, 0]
+const EPERM = 1
+const ENOSYS = 38
+const AF_INET = 2
+const AF_INET6 = 10
+const AF_NETLINK = 16
+const SOCK_STREAM = 1
+const SOCK_DGRAM = 2
+const SOCK_TYPE_MASK = 0xf
+const IPPROTO_TCP = 6
+const IPPROTO_UDP = 17
+const NETLINK_ROUTE = 0
 const CLONE_THREAD = 0x1_0000
-const [TIOCSTI, TIOCLINUX] = [0x5412, 0x541c]
+const TIOCSTI = 0x5412
+const TIOCLINUX = 0x541c
 
 /** They reach into other processes, or open large parts of the kernel without a capability. */
 const deniedCalls: readonly SyscallName[] = [

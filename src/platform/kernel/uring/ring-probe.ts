@@ -20,7 +20,8 @@ export interface KernelInfo {
 }
 
 const sysctlName = 'kernel.io_uring_disabled'
-const [minMajor, minMinor] = [6, 1] as const
+const minMajor = 6
+const minMinor = 1
 /** Exempts a process from `io_uring_disabled=1`. */
 const CAP_SYS_ADMIN = 21n
 /** Exempts a process from RLIMIT_MEMLOCK. */

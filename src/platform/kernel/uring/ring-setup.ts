@@ -45,7 +45,8 @@ export function setUpRing(calls: Syscalls): RingMemory {
   const { fd, params } = createRing(calls)
   calls.tracker?.trackFd(fd)
   const param = (index: number): number => params[index] ?? 0
-  const [entryCount, completionCount] = [param(0), param(1)]
+  const entryCount = param(0)
+  const completionCount = param(1)
   // Word offsets of `sq_off` and `cq_off` in `struct io_uring_params`.
   const sqOff = 10
   const cqOff = 20

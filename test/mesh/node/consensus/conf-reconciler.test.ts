@@ -99,7 +99,8 @@ test('converges and keeps a live majority for any mix of demoted, dead and new n
     const ids = nodes.map((_, at) => at + 1)
     const of = (test: (node: (typeof nodes)[number]) => boolean): number[] =>
       ids.filter((id) => test(nodes[id - 1] as (typeof nodes)[number]))
-    const [managers, alive] = [of(({ isManager }) => isManager), of(({ isAlive }) => isAlive)]
+    const managers = of(({ isManager }) => isManager)
+    const alive = of(({ isAlive }) => isAlive)
     const inactive = of(({ isAlive }) => !isAlive)
     const countAlive = (some: readonly number[]): number =>
       some.filter((id) => alive.includes(id)).length

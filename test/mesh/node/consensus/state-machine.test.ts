@@ -9,7 +9,8 @@ function filledMachine(): StateMachine {
   const state = new StateMachine()
   for (const [at, atMs] of [30, 4, 200].entries()) {
     const changes = Array.from({ length: 300 }, (_, slot): Change => {
-      const [id, Spec] = [`t${slot}-${at}`, { text: 'é\n,'.repeat(200) }]
+      const id = `t${slot}-${at}`
+      const Spec = { text: 'é\n,'.repeat(200) }
       return { kind: 'create', object: { kind: 'task', id, claims: [id], body: { slot, Spec } } }
     })
     const data = encodeTransaction({ request: `r${at}`, atMs, changes })

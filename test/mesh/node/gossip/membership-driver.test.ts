@@ -178,7 +178,9 @@ test('an idle cluster signs and verifies nothing', () => {
 
 test('a node of 0.5 gets acks, and is alive while it answers; no other node can be kept alive so', () => {
   const { clock, network } = cluster([])
-  const [a, old, other] = [seedOf('a'), seedOf('o'), seedOf('x')]
+  const a = seedOf('a')
+  const old = seedOf('o')
+  const other = seedOf('x')
   const driver = new MembershipDriver(
     {
       ...network.attach(a.id, a.meta.gossipAddress),

@@ -5,7 +5,8 @@ import { TestCluster } from '../../identity/test-cluster.ts'
 
 test('a signature is valid only for its signer and payload, and only for a member', async () => {
   const cluster = new TestCluster()
-  const [one, other] = [await cluster.member(), await cluster.member()]
+  const one = await cluster.member()
+  const other = await cluster.member()
   const members = [one, other].map(({ nodeId, peerId, role }) => ({ node: nodeId, peerId, role }))
   const signer = createRecordSigner(one, { members })
   const payload = Buffer.from('[1]')

@@ -11,7 +11,8 @@ import { FakeClock } from '#test/support/fakes/fake-clock.ts'
 import { MemoryDisk } from '#test/support/fakes/memory-disk.ts'
 
 test('a worker does not save secrets and configs, even encrypted', async () => {
-  const [disk, clock] = [new MemoryDisk(), new FakeClock()]
+  const disk = new MemoryDisk()
+  const clock = new FakeClock()
   const upserts = ['task', 'secret', 'config'].map((kind) => {
     return { kind, id: 'a', claims: [], body: {}, version: 1, createdAtMs: 1, updatedAtMs: 1 }
   })

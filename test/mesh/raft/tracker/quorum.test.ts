@@ -56,7 +56,8 @@ test('a vote is decided exactly when the missing votes cannot change it', () => 
     fc.property(voters, votes, (ids, cast) => {
       const resultIfMissingVote = (vote: boolean): string =>
         majorityVote(ids, new Map([...ids].map((id) => [id, cast.get(id) ?? vote])))
-      const [best, worst] = [resultIfMissingVote(true), resultIfMissingVote(false)]
+      const best = resultIfMissingVote(true)
+      const worst = resultIfMissingVote(false)
       assert.equal(majorityVote(ids, cast), best === worst ? best : 'pending')
     }),
   )

@@ -118,16 +118,15 @@ test('unfinished handshakes from many reconnecting addresses do not block a new 
 })
 
 test('closes an API connection after removal, certificate expiry or a change of the root CA', async () => {
-  const [cluster, clock] = [new TestCluster(), new FakeClock()]
+  const cluster = new TestCluster()
+  const clock = new FakeClock()
   const offsetMs = clock.nowMs() - Date.now()
   const at = (ms: number): number => Date.now() + offsetMs + ms
   const issued = { nowMs: at(0) }
-  const [self, removed, kept, old] = [
-    await cluster.member(issued),
-    await cluster.member(issued),
-    await cluster.member(issued),
-    await cluster.member({ nowMs: at(-90 * 24 * 3_600_000 + 60_000) }),
-  ]
+  const self = await cluster.member(issued)
+  const removed = await cluster.member(issued)
+  const kept = await cluster.member(issued)
+  const old = await cluster.member({ nowMs: at(-90 * 24 * 3_600_000 + 60_000) })
   const removedIds = new Set<string>()
   const listener = await ControlListener.open(
     {

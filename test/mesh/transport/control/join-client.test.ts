@@ -225,7 +225,8 @@ test('a malformed token and a closed port have their own error codes', async () 
 })
 
 test('a server of another cluster never gets the secret', async () => {
-  const [mine, other] = [new TestCluster(1), new TestCluster(1)]
+  const mine = new TestCluster(1)
+  const other = new TestCluster(1)
   let calls = 0
   const server = await listen(other, {
     onJoin: async () => {
@@ -238,7 +239,8 @@ test('a server of another cluster never gets the secret', async () => {
 })
 
 test('sends nothing to a server that presents the pinned root without a leaf from it', async () => {
-  const [mine, other] = [new TestCluster(1), new TestCluster(1)]
+  const mine = new TestCluster(1)
+  const other = new TestCluster(1)
   const impostor = await other.member()
   let received = 0
   const server = createServer(

@@ -45,7 +45,8 @@ async function start(identity: NodeIdentity, checks: FakeClock): Promise<Libp2pT
 test('both ends close a connection that receives nothing, and keep one with sparse traffic', async () => {
   const checks = new FakeClock()
   const cluster = new TestCluster()
-  const [dialer, listener] = [await cluster.member(), await cluster.member()]
+  const dialer = await cluster.member()
+  const listener = await cluster.member()
   const transports = [await start(dialer, checks), await start(listener, checks)] as const
   const [one, other] = transports
   const eachHas = (connections: number): void => {

@@ -52,12 +52,14 @@ test('accepts each packet once, in any order', () => {
 })
 
 test('two processes with the same key produce different packets', () => {
-  const [one, other] = [new PacketCipher([keyOf(1)]), new PacketCipher([keyOf(1)])]
+  const one = new PacketCipher([keyOf(1)])
+  const other = new PacketCipher([keyOf(1)])
   assert.notDeepEqual(one.encrypt(payload), other.encrypt(payload))
 })
 
 test('during a key rotation the first key encrypts, and the old one still decrypts', () => {
-  const [one, other] = [new PacketCipher([keyOf(1)]), new PacketCipher([keyOf(1)])]
+  const one = new PacketCipher([keyOf(1)])
+  const other = new PacketCipher([keyOf(1)])
   const before = one.encrypt(payload)
   one.useKeys([keyOf(2), keyOf(1)])
   assert.equal(other.decrypt(one.encrypt(payload)), null)
@@ -89,7 +91,8 @@ test('the replay window rejects old counters, and evicts the least recently used
 })
 
 test('delivers a packet over UDP with its source address', async () => {
-  const [one, other] = [await datagrams(keyOf(1)), await datagrams(keyOf(1))]
+  const one = await datagrams(keyOf(1))
+  const other = await datagrams(keyOf(1))
   const received = new Promise<[string, Uint8Array]>((resolve) =>
     other.onPacket((from, packet) => resolve([from, packet])),
   )

@@ -21,7 +21,8 @@ function fileWith(content: string): string {
 test('adds, replaces, shows and removes an own certificate, and never returns its key', async () => {
   await using cluster = await AcmeCluster.start()
   await cluster.ok('edge', 'enable')
-  const [first, second] = [selfSigned(['A.test', '*.a.test']), selfSigned(['*.a.test', 'a.test'])]
+  const first = selfSigned(['A.test', '*.a.test'])
+  const second = selfSigned(['*.a.test', 'a.test'])
   const id = await cluster.ok('cert', 'add', fileWith(first.cert), fileWith(first.key))
   assert.equal(await cluster.ok('cert', 'add', fileWith(second.key + second.cert)), id)
   await waitFor('it is served', () => cluster.credentials?.certificates[0]?.keyPem === second.key)
@@ -56,7 +57,8 @@ test('adds, replaces, shows and removes an own certificate, and never returns it
 test('refuses a pair that cannot be served, and accepts one without names as the default', async () => {
   await using cluster = await AcmeCluster.start()
   await cluster.ok('edge', 'enable')
-  const [good, nameless] = [selfSigned(['a.test']), selfSigned(['not a name'])]
+  const good = selfSigned(['a.test'])
+  const nameless = selfSigned(['not a name'])
   const expired = selfSigned(['a.test'], Date.now() - 91 * dayMs)
   const cases = [
     ['text', good.key, /not valid PEM/],

@@ -83,7 +83,8 @@ test('meshctl swarm ca prints the root, validates its flags and files, and start
   using scope = new DisposableStack()
   const dir = mkdtempSync(join(tmpdir(), 'meshctl-ca-'))
   scope.defer(() => rmSync(dir, { recursive: true }))
-  const [cert, key] = [join(dir, 'ca.pem'), join(dir, 'ca.key')]
+  const cert = join(dir, 'ca.pem')
+  const key = join(dir, 'ca.key')
   const ca = (...args: string[]) => meshctl(server.socketPath, ['swarm', 'ca', ...args])
   assert.equal(
     (await ca()).out,

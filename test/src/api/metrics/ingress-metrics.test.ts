@@ -123,7 +123,9 @@ const overLimit = <Count extends { readonly id: string }>(limit: number, count: 
   Array.from({ length: limit + 1 }, (_, at) => ({ ...count, id: `s${at}/tcp/80` }))
 
 test('bounds the number of series when all counters are at their limits', () => {
-  const [port, httpCount, peer] = [counts.ports[0], counts.http[0], counts.peers[0]]
+  const port = counts.ports[0]
+  const httpCount = counts.http[0]
+  const peer = counts.peers[0]
   assert.ok(port !== undefined && httpCount !== undefined && peer !== undefined)
   const maxCounts = {
     ports: overLimit(maxSeries.ports, port),

@@ -144,7 +144,8 @@ test('an update with earlier data is refused, unless the services rolled back to
 
 test('validates references', async () => {
   await using server = await startApi()
-  const [a, b] = [await create(server, 'secret', 'a'), await create(server, 'secret', 'b')]
+  const a = await create(server, 'secret', 'a')
+  const b = await create(server, 'secret', 'b')
   const config = {
     ConfigID: await create(server, 'config', 'c'),
     ConfigName: 'c',

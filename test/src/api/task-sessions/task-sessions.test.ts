@@ -100,7 +100,8 @@ before(async () => {
 after(() => scope.disposeAsync())
 
 test('a target is a service, a slot, a node, or the id or name of a task', async () => {
-  const [first, second] = [taskIn(1).id, taskIn(2).id]
+  const first = taskIn(1).id
+  const second = taskIn(2).id
   const targets = ['web', 'web.2', 'web.n2', second.slice(0, 12), `web.2.${second}`]
   const found = []
   for (const target of targets) found.push((await exec(target, 'printenv', 'MESH_TASK')).out.trim())

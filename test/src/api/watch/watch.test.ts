@@ -125,7 +125,8 @@ test('holds no environment value, argument, label or key', async () => {
   await server.call('POST', '/services/create', { ...webSpec, Labels, TaskTemplate })
   await server.scale(2)
   const { data } = await nextEvent(await server.watch())
-  const [[service], [network]] = [data.Services ?? [], data.Networks ?? []]
+  const [service] = data.Services ?? []
+  const [network] = data.Networks ?? []
   assert.deepEqual([service?.Stack, network?.Stack, data.Tasks?.length], ['shop', 'shop', 2])
   assert.deepEqual(Object.keys(service?.VirtualIPs ?? {}), [network?.ID])
   assert.doesNotMatch(JSON.stringify(data), /hunter2|KEY/)

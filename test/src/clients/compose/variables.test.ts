@@ -153,7 +153,8 @@ describe('env files', () => {
   })
 
   test("an empty value stays empty, while docker stack takes the shell's", () => {
-    const [env, keys] = [{ A: 'shell', B: 'shell' }, 'env_file: e\nenvironment: {B: ""}']
+    const env = { A: 'shell', B: 'shell' }
+    const keys = 'env_file: e\nenvironment: {B: ""}'
     const loaded = readVariables('A=', { env }, keys)
     assert.deepEqual(serviceOf(loaded)['environment'], { A: '', B: '' })
     assertMessages(loaded.warnings(), /^1\.yml:5: .*A is empty/, /^1\.yml:5: .*B is empty/)

@@ -182,7 +182,8 @@ test('moves to the next manager when one is lost or demoted', async () => {
 
 test('`meshctl dashboard` opens the address that it prints, and ends on Ctrl-C', async () => {
   await using api = await startApi()
-  const [BROWSER, opened] = [join(dir, 'browser'), join(dir, 'opened')]
+  const BROWSER = join(dir, 'browser')
+  const opened = join(dir, 'opened')
   const script = `#!/bin/sh\nprintf %s "$1" >${opened}.new && mv ${opened}.new ${opened}\n`
   writeFileSync(BROWSER, script, { mode: 0o755 })
   const interrupt = new AbortController()

@@ -223,10 +223,8 @@ test('what the API refuses is reported with its key before anything is changed',
 
 test('a port that the deployment frees can be published in the other mode', async () => {
   await using server = await startApi()
-  const [a, b] = [
-    'a: {image: i, ports: [81:80]}',
-    'b: {image: i, ports: [{target: 80, published: 81, mode: host}]}',
-  ]
+  const a = 'a: {image: i, ports: [81:80]}'
+  const b = 'b: {image: i, ports: [{target: 80, published: 81, mode: host}]}'
   const both = await deploy(server, `services: {${a}, ${b}}`, ['-d'])
   assert.match(both.err, /services\.b: port 81\/tcp is already published by s_a/)
   for (const service of [a, b, a]) {

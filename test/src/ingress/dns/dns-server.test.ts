@@ -257,7 +257,8 @@ describe('forwarding', () => {
   test('without a response, a single label gets NXDOMAIN early and others SERVFAIL', async () => {
     hostServers = [upstreams[0]]
     const received = await startUpstream(upstreams[0], () => [])
-    const [long, short] = [overUdp(outside), overUdp(encodeQuery('typo'))]
+    const long = overUdp(outside)
+    const short = overUdp(encodeQuery('typo'))
     await waitFor('both are forwarded', () => received.length === 2)
     clock.advance(localNameTimeoutMs)
     assert.equal(rcodeOf(await short), rcodes.nxDomain)

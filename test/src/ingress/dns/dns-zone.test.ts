@@ -6,7 +6,8 @@ import { DnsZone } from '#ingress/dns/dns-zone.ts'
 import type { NetworkEndpoint, OverlayNetwork } from '#wire/tables/network-table.ts'
 import { idOf } from '#test/support/fakes/fake-cluster.ts'
 
-const [self, other] = [idOf('self'), idOf('other')]
+const self = idOf('self')
+const other = idOf('other')
 
 /** Builds the network `10.0.N.0/24`. Endpoints and virtual IPs are given by their last byte. */
 function network(

@@ -140,7 +140,8 @@ test('resets a client whose route has no upstream', async (t) => {
 
 test('routes the flows of a UDP entry point, and follows a change of the route', async (t) => {
   const edge = await EntryFixture.open(t)
-  const [one, two] = [await edge.tasks.datagramEcho('one'), await edge.tasks.datagramEcho('two')]
+  const one = await edge.tasks.datagramEcho('one')
+  const two = await edge.tasks.datagramEcho('two')
   const to = { host: edge.node.address, port: edge.port }
   const client = new UdpClient(await edge.tasks.datagramSocket('127.0.0.1'), to)
   for (const upstream of ['one', 'two']) {
@@ -171,7 +172,8 @@ for (const [title, verification, failure] of [
 }
 
 test('HTTPS to a task on another node, with a large response', async (t) => {
-  const [edge, remote] = [await EntryFixture.open(t), await EntryFixture.open(t)]
+  const edge = await EntryFixture.open(t)
+  const remote = await EntryFixture.open(t)
   const body = 'x'.repeat(2_000_000)
   const app = await remote.tlsTask(taskCertificate, (socket) => {
     void once(socket, 'data').then(() => socket.end(`HTTP/1.1 200 OK\r\n\r\n${body}`))

@@ -382,11 +382,9 @@ test('forwards a response that precedes the end of the request body', async () =
 })
 
 test('source-hash uses the client address that trusted proxies report', async () => {
-  const [one, two, three] = [
-    await RawTask.serve(proxy),
-    await RawTask.serve(proxy),
-    await RawTask.serve(proxy),
-  ]
+  const one = await RawTask.serve(proxy)
+  const two = await RawTask.serve(proxy)
+  const three = await RawTask.serve(proxy)
   const addresses = { a: one.address, b: two.address, c: three.address }
   const trust = ['127.0.0.0/8', '10.0.0.0/8']
   proxy.route(addresses, { trust, balance: 'source-hash' })

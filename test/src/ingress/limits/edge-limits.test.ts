@@ -12,7 +12,8 @@ import { EntryFixture } from '../entry-point/entry-fixture.ts'
 import { hostRoute, tcpRoute } from '../entry-point/entry-table.ts'
 import { testCapacity } from '../test-load.ts'
 
-const [heavy, light] = ['127.0.51.1', '127.0.51.2']
+const heavy = '127.0.51.1'
+const light = '127.0.51.2'
 
 /** An edge with the sites `a` and `b`. Their task begins each response, and never ends it. */
 async function openEdge(

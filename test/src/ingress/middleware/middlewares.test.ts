@@ -235,7 +235,8 @@ test('ratelimit answers 429 after the burst of each source, also after a new tab
 
 test('threads share buckets, which refill, and a full table keeps the emptiest', () => {
   const memory = BucketTable.allocateMemory(1)
-  const [one, other] = [new BucketTable(memory), new BucketTable(memory)]
+  const one = new BucketTable(memory)
+  const other = new BucketTable(memory)
   const limit = { requestsPerSecond: 10, burst: 2 }
   const waits = [one, other, one].map((limiter) => limiter.take('key', limit, 1000))
   assert.deepEqual(waits, [0, 0, 100])

@@ -49,7 +49,8 @@ const network = networkOf('front', '192.168.7', {
   ],
   services: [{ id: 's', name: 's', aliases: [], vip }],
 })
-const [beyond, otherNetwork] = ['203.0.113.9', '10.5.0.2']
+const beyond = '203.0.113.9'
+const otherNetwork = '10.5.0.2'
 const containerMac = '02:42:00:00:00:02'
 
 const macOf = (address: string): string => `02:6d:66:${ipBytes(address).toString('hex', 1)}`

@@ -127,7 +127,8 @@ test('bounds the queue of a slow lane in time, and still takes small packets', (
   const { send, open, endIteration, clock } = setUp()
   const { lane, channel } = open()
   channel.writeBudgetBytes = 4096
-  let [accepted, written] = [0, 0]
+  let accepted = 0
+  let written = 0
   // The source offers twice the 430 kB/s that leave.
   for (let round = 0; round < 500; round++) {
     for (let count = 0; count < 6; count++) accepted += Number(send(fullSize))
@@ -160,7 +161,8 @@ test('moves the flow that fills the queue to a bulk lane, and back when it is sp
     return [channel, bulk.channel].map(({ writes }) => Buffer.concat(writes.splice(0)))
   }
   const none = Buffer.alloc(0)
-  const [small, pin] = [request(1, 'small'), pinOf(fullSize)]
+  const small = request(1, 'small')
+  const pin = pinOf(fullSize)
   writesOf(() => {})
   assert.deepEqual(
     writesOf(() => bulk.lane.onOpen({ notAfterMs: never })),
@@ -307,7 +309,8 @@ test('accepts only members, and closes the lanes of a removed peer and of the la
   })
   const setPeers = (nodes: (typeof peer)[]): void =>
     overlay.setPeers({ self, peers: nodes.map((node) => ({ node, address: '10.0.0.2:4789' })) })
-  const [first, second] = [new FakeChannel(), new FakeChannel()]
+  const first = new FakeChannel()
+  const second = new FakeChannel()
   const accept = (channel: FakeChannel, nodeId = peer) =>
     overlay.onAccept(channel, { nodeId, notAfterMs: never })
   setPeers([peer, third])

@@ -207,7 +207,9 @@ test('backs off to one respawn a second when a worker keeps dying', () => {
 test('terminates a silent worker, but not one that reports or is still loading', () => {
   const counts = { ports: [], tasks: [], http: [], httpTasks: [], peers: [] }
   const third = new WorkerPool(options())
-  const [first, second, loading] = [worker(0), worker(1), worker(2)]
+  const first = worker(0)
+  const second = worker(1)
+  const loading = worker(2)
   first.emit({ kind: 'loaded', fallbackReason: null })
   second.emit({ kind: 'loaded', fallbackReason: null })
   for (let at = 0; at < 60; at++) {

@@ -59,7 +59,9 @@ const serve = (name: string): Promise<string> =>
     ),
   )
 
-const [a, b, pages] = [await serve('a'), await serve('b'), await serve('pages')]
+const a = await serve('a')
+const b = await serve('b')
+const pages = await serve('pages')
 const { chainPem: cert, keyPem: key } = testCertificate('nas', 'nas.test')
 const secure = await listen(createHttpsServer({ cert, key }, respondAs('secure')))
 const h2c = await listen(

@@ -20,7 +20,8 @@ function reportWith(count: number): IngressCounts {
 
 test('keeps the counters of a dead worker and adds those of its successor', () => {
   const stats = new StatsAggregator()
-  const [first, second] = [{}, {}]
+  const first = {}
+  const second = {}
   const openedTotals = (): (number | undefined)[] => stats.sum().ports.map((port) => port.opened)
   stats.report(first, reportWith(1000))
   stats.retire(first)
@@ -48,7 +49,8 @@ test('sums the refusals of live and dead workers, and keeps the latest source', 
     ...none,
     load: { ...load, refusals: [{ reason: 'source-share', count, lastAtMs, lastSource }] },
   })
-  const [first, second] = [{}, {}]
+  const first = {}
+  const second = {}
   stats.report(first, refused(2, 20, 'late'))
   stats.retire(first)
   stats.report(second, refused(3, 10, 'early'))

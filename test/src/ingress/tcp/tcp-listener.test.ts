@@ -217,7 +217,8 @@ test('reports a listener whose set-up throws, new or open, and serves the other 
   const table = buildTable(node.id, { port, endpoints: [endpointOf('a', node.id)], localTasks })
   const [good] = table.listeners
   assert.ok(good !== undefined)
-  const [open, added] = [await freePort(), await freePort()]
+  const open = await freePort()
+  const added = await freePort()
   const options = { ...good.options, trust: ['010.0.0.1'] }
   for (const listeners of [
     [{ ...good, port: open }],

@@ -89,7 +89,8 @@ test('carries datagrams from 0 to 60,000 bytes through a tunnel in both directio
   }
   for (const size of sizes) assert.ok(seen.includes(size), String(size))
   await eventually(() => {
-    const [service, task] = [latestCounts(first, 'ports'), latestCounts(second, 'tasks')]
+    const service = latestCounts(first, 'ports')
+    const task = latestCounts(second, 'tasks')
     assert.ok(service !== undefined && task !== undefined)
     assert.deepEqual([service.opened, service.open, task.opened, task.open], [1, 1, 1, 1])
     assert.ok(service.bytesIn >= 70_000 && task.bytesIn >= 70_000)

@@ -10,7 +10,8 @@ const Labels = { [namespaceLabel]: 'shop' }
 describe('the first home', () => {
   test('is the same for volumes that a later service of the stack mounts together', () => {
     const cluster = new HomeCluster()
-    const [data, files] = [volumeMount('data'), volumeMount('files')]
+    const data = volumeMount('data')
+    const files = volumeMount('files')
     for (const [name, mounts] of Object.entries({
       db: [data],
       app: [files],

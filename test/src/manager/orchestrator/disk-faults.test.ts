@@ -129,11 +129,9 @@ test("a node's status names its disk, and not a firewall", () => {
 
 test('listings show the end of a task that the leader has not stored', () => {
   const cluster = createCluster(['n1'], replicas(1))
-  const [[task], [object], [service]] = [
-    cluster.running,
-    cluster.catalog.list('task'),
-    cluster.catalog.list('service'),
-  ]
+  const [task] = cluster.running
+  const [object] = cluster.catalog.list('task')
+  const [service] = cluster.catalog.list('service')
   assert.ok(task !== undefined && object !== undefined && service !== undefined)
   cluster.report(task, 'failed')
   const { view } = cluster

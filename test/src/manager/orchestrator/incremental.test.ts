@@ -70,7 +70,8 @@ function randomSpec(name: string, random: Random): Partial<ServiceSpec> {
 
 function applyRandomEvent(cluster: TrackedCluster): void {
   const { random } = cluster
-  const [node, name] = [pick(nodes, random), pick(services, random)]
+  const node = pick(nodes, random)
+  const name = pick(services, random)
   const service = serviceByName(cluster.catalog, name)
   const task = cluster.running[random.below(cluster.running.length + 1)]
   const events = [

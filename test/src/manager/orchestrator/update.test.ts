@@ -473,10 +473,8 @@ for (const mode of ['replicated', 'global'] as const) {
 test('a failed rollback pauses, also if its failure action is rollback', () => {
   const cluster = new FakeCluster()
   cluster.addNode('n1')
-  const [UpdateConfig, RollbackConfig] = [
-    { FailureAction: 'rollback' },
-    { FailureAction: 'rollback' },
-  ] as const
+  const UpdateConfig = { FailureAction: 'rollback' } as const
+  const RollbackConfig = { FailureAction: 'rollback' } as const
   cluster.addService('web', { UpdateConfig, RollbackConfig })
   cluster.converge()
   cluster.failingImages.add('nginx').add('broken')

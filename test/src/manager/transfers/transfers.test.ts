@@ -50,7 +50,8 @@ class MovingCluster extends HomeCluster {
   start(to: string, Cause: TransferCause = 'move'): void {
     const first = volumesOf(this.catalog).find(({ name }) => name === 'data')
     assert.ok(first !== undefined)
-    const [Id, StartedAt] = [`t${this.catalog.index}`, formatRfc3339(this.nowMs)]
+    const Id = `t${this.catalog.index}`
+    const StartedAt = formatRfc3339(this.nowMs)
     const bodies = startTransfer(
       groupOf(this.catalog, first),
       { Id, To: idOf(to), Cause, StartedAt },

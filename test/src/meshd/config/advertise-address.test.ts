@@ -11,7 +11,10 @@ import {
 } from '#meshd/config/advertise-address.ts'
 import { FakeClock } from '#test/support/fakes/fake-clock.ts'
 
-const [original, renumbered, peer, outer] = ['10.0.0.2', '10.0.0.9', '10.0.0.1', '203.0.113.5']
+const original = '10.0.0.2'
+const renumbered = '10.0.0.9'
+const peer = '10.0.0.1'
+const outer = '203.0.113.5'
 
 const subnetOf = (address: string): string => address.replace(/\d+$/, '')
 

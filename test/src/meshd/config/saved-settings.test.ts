@@ -91,7 +91,8 @@ test('--reset-settings goes back to the defaults', async () => {
 })
 
 test('keeps an advertise address behind NAT fixed, and only prefers a local one', async () => {
-  const [nat, direct] = [new MemoryDisk(), new MemoryDisk()]
+  const nat = new MemoryDisk()
+  const direct = new MemoryDisk()
   await start(nat, { advertiseAddr: '203.0.113.5' })
   const again = await start(nat, {})
   assert.deepEqual([again.config.advertiseAddr, again.warnings], ['203.0.113.5', []])

@@ -16,7 +16,9 @@ import {
 } from '#model/certificates/order-machine.ts'
 import { hashSettings, planOrders, whyNotOrderable } from '#model/certificates/order-plan.ts'
 
-const [minuteMs, hourMs, dayMs] = [60_000, 3600_000, 24 * 3600_000]
+const minuteMs = 60_000
+const hourMs = 3600_000
+const dayMs = 24 * 3600_000
 const directory = 'https://ca.test/dir'
 const acme: AcmeSettings = { Directory: directory }
 const withDns: AcmeSettings = { ...acme, Dns: { Provider: 'webhook' } }
@@ -162,7 +164,8 @@ describe("the edge's credentials", () => {
   test('a ticket key is known one period before it encrypts, and one period after', () => {
     const first = refresh(Catalog.empty, 0)
     assert.deepEqual(refreshKeys(first, 12 * hourMs - 1, generate), [])
-    const [before, after] = [edgeKeysOf(first), edgeKeysOf(refresh(first, 12 * hourMs))]
+    const before = edgeKeysOf(first)
+    const after = edgeKeysOf(refresh(first, 12 * hourMs))
     const [current, next] = before?.TicketKeys ?? []
     assert.deepEqual(after?.TicketKeys, [next, `ticket ${generated}`, current])
     assert.equal(after.DefaultCertificate.ChainPem, 'own default-0')

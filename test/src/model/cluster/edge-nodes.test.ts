@@ -88,10 +88,8 @@ function follow(cluster: FakeCluster, name: string) {
 test('a worker has the keys, routes and ports of the edge only while it serves it', () => {
   const cluster = createCluster()
   const read = follow(cluster, 'plain')
-  const [serving, leftOut] = [
-    { canaries, ports: [80, 443] },
-    { canaries: [], ports: [] },
-  ]
+  const serving = { canaries, ports: [80, 443] }
+  const leftOut = { canaries: [], ports: [] }
   const expect = (expected: object): void => {
     const found = read()
     assert.deepEqual({ canaries: found.canaries, ports: found.ports }, expected)

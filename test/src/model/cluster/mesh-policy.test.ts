@@ -277,7 +277,8 @@ test('forcing a new cluster demotes the other managers and leaves the cluster ob
 })
 
 test('detects a node that became a worker after its certificate was issued', () => {
-  const [manager, worker] = [joiningNode('boss'), joiningNode('helper', { role: 'worker' })]
+  const manager = joiningNode('boss')
+  const worker = joiningNode('helper', { role: 'worker' })
   const catalog = write(write(Catalog.empty, meshPolicy.bootstrap(secrets, manager, atMs)), [
     ...meshPolicy.admit(worker, atMs),
   ])
@@ -289,7 +290,8 @@ test('detects a node that became a worker after its certificate was issued', () 
 
 test('treats a node as removed if the catalog lacks it and is newer than its certificate', () => {
   const catalog = bootstrapped()
-  const [manager, removed] = [joiningNode('initial').node, joiningNode('gone').node]
+  const manager = joiningNode('initial').node
+  const removed = joiningNode('gone').node
   assert.ok(meshPolicy.wasRemovedSince(catalog, removed, atMs - 1))
   assert.ok(!meshPolicy.wasRemovedSince(catalog, removed, atMs), 'it may have joined since')
   assert.ok(!meshPolicy.wasRemovedSince(catalog, manager, atMs - 1))

@@ -122,7 +122,8 @@ test('the protections of each ingress are listed, and only an unwanted root is a
 const silent = { kind: 'silent', error: 'cannot be reached: timeout' } as const
 const lagging = { raft: { isLeader: false, appliedIndex: 4 } }
 const disk = (freeGib: number, totalGib: number) => {
-  const [freeBytes, totalBytes] = [freeGib * 2 ** 30, totalGib * 2 ** 30]
+  const freeBytes = freeGib * 2 ** 30
+  const totalBytes = totalGib * 2 ** 30
   return { disks: [{ use: 'meshd', path: '/d', freeBytes, totalBytes, freeInodes: null }] } as const
 }
 const certificate = (days: number, fields: Partial<CertificateReport>): CertificateReport => {

@@ -223,10 +223,8 @@ const targetsIn = ({ routes, upstreams }: CompiledEdge): Record<string, unknown>
     ]),
   )
 
-const [guardedApp, openApp] = [
-  { ...guarded(), ...port('app') },
-  { 'r.new.rule': 'Host(`b.test`)', ...port('app') },
-]
+const guardedApp = { ...guarded(), ...port('app') }
+const openApp = { 'r.new.rule': 'Host(`b.test`)', ...port('app') }
 const together = { old: 'old,new', new: 'old,new' }
 
 test('two stacks with one backend name do not share the requests of a guarded route', () => {

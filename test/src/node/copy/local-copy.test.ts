@@ -14,7 +14,8 @@ const { signal } = new AbortController()
 
 test('a copy in two passes equals its source, whatever changed in between', async () => {
   await using folder = await mkdtempDisposable(join(tmpdir(), 'copy-'))
-  const [from, to] = [join(folder.path, 'from'), join(folder.path, 'to')]
+  const from = join(folder.path, 'from')
+  const to = join(folder.path, 'to')
   await mkdir(from)
   buildTree(from)
   const copy = await preCopy(from, to, { clock: systemClock, signal })

@@ -52,7 +52,9 @@ class FakeStorage implements EngineStorage {
 }
 
 async function startNode(t: TestContext, keepMs = 60 * minuteMs) {
-  const [cluster, storage, clock] = [new FakeCluster(), new FakeStorage(), new FakeClock()]
+  const cluster = new FakeCluster()
+  const storage = new FakeStorage()
+  const clock = new FakeClock()
   const shared = {
     node: cluster.addNode('n1'),
     storage,

@@ -5,7 +5,8 @@ import { FakeCluster } from '#test/support/fakes/fake-cluster.ts'
 
 test('reports a live peer after three failed checks in a row, and no dead one', () => {
   const cluster = new FakeCluster()
-  const [live, dead] = [cluster.addNode('live'), cluster.addNode('dead')]
+  const live = cluster.addNode('live')
+  const dead = cluster.addNode('dead')
   cluster.setMember('dead', 'dead')
   cluster.dataPath.set(dead, false)
   const monitor = new DataPathMonitor(() => cluster.view.observed)

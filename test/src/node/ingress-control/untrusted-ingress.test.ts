@@ -82,7 +82,8 @@ test('the daemon believes neither the pid, the texts, the peers nor the networks
   assert.equal(supervisor.pid, process.pid)
   assert.match(supervisor.engine, /^( \[2J){128}$/)
   assert.equal(supervisor.networks, null)
-  const [peer, unknown] = [nodeId('p'.repeat(25)), nodeId('s'.repeat(25))]
+  const peer = nodeId('p'.repeat(25))
+  const unknown = nodeId('s'.repeat(25))
   supervisor.setRoutes(
     buildTable(self, { port: 1, peers: [{ node: peer, address: '10.0.0.2:1' }] }),
   )

@@ -8,7 +8,8 @@ import {
 } from '#node/network/firewalld.ts'
 
 const zone = (...interfaces: string[]) => ({ interfaces, sources: [] })
-const [one, two] = ['mb-aaaaaaaaaaa1', 'mb-bbbbbbbbbbb2']
+const one = 'mb-aaaaaaaaaaa1'
+const two = 'mb-bbbbbbbbbbb2'
 
 test('only a bridge without a zone is bound, under another name than the engine uses', () => {
   const zones = { public: zone('eth0'), dmz: zone(one) }

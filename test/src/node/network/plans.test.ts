@@ -16,7 +16,8 @@ import { planRoutes } from '#node/network/route-plan.ts'
 import type { OverlayNetwork } from '#wire/tables/network-table.ts'
 import { network, peer, self, table } from './test-network.ts'
 
-const [bridge, tap] = ['mb-aaaaaaaaaaaa', 'mt-aaaaaaaaaaaa']
+const bridge = 'mb-aaaaaaaaaaaa'
+const tap = 'mt-aaaaaaaaaaaa'
 const local = (name: string, subnet: string): EngineNetwork => ({
   id: name,
   name,

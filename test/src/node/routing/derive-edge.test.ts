@@ -88,7 +88,8 @@ test("the limits are no stricter than Traefik's, and a change reaches listeners 
   const deriver = new RouteDeriver()
   const limits = (): unknown[] => {
     const table = deriver.derive({ view: cluster.view, self: idOf('n1'), version: 1 })
-    const [listener, upstream] = [table.listeners[0]?.options, table.edgeUpstreams?.[0]?.options]
+    const listener = table.listeners[0]?.options
+    const upstream = table.edgeUpstreams?.[0]?.options
     return [
       [listener?.headTimeoutMs, listener?.bodyTimeoutMs, listener?.keepAliveTimeoutMs],
       [listener?.maxHeadBytes, upstream?.maxBodyBytes],

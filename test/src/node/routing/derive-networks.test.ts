@@ -13,7 +13,8 @@ import type { ClusterStore } from '#node/state/cluster-store.ts'
 import { FakeClock } from '#test/support/fakes/fake-clock.ts'
 import { FakeCluster, idOf } from '#test/support/fakes/fake-cluster.ts'
 
-const [n1, n2] = [idOf('n1'), idOf('n2')]
+const n1 = idOf('n1')
+const n2 = idOf('n2')
 const networks = [{ Target: 'net', Aliases: ['backend'] }]
 let cluster: FakeCluster
 

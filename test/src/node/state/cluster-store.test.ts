@@ -68,7 +68,8 @@ test('a container record counts only with a container id and a valid value', () 
       return () => {}
     },
   })
-  const [node, containerId] = [idOf('owner'), 'a'.repeat(64)]
+  const node = idOf('owner')
+  const containerId = 'a'.repeat(64)
   const publish = (id: string, address: string): string[] => {
     const attachments = [{ networkId: 'net', address, aliases: [] }]
     const value = { name: 'tool', hostname: '', attachments }

@@ -209,8 +209,10 @@ test("a worker's projection and tables, and the ingress's copies, equal a full r
     const { cluster } = history
     const projection = new Projection(meshPolicy, self)
     const mirror = new Mirror()
-    const [health, fullHealth] = [new FlapDamper(), new FlapDamper()]
-    const [routeDeriver, networkDeriver] = [new RouteDeriver(), new NetworkDeriver()]
+    const health = new FlapDamper()
+    const fullHealth = new FlapDamper()
+    const routeDeriver = new RouteDeriver()
+    const networkDeriver = new NetworkDeriver()
     let last: { routes: RouteTable; networks: NetworkTable } | undefined
     let ingress: typeof last
     let lastScope: string | undefined
@@ -244,7 +246,8 @@ test("a worker's projection and tables, and the ingress's copies, equal a full r
       assert.equal(waitMs, fullHealth.update(observed, cluster.nowMs, 5000), where)
       const input = { view, self, version: step, health }
       const full = { ...input, view: { catalog, observed }, health: fullHealth }
-      const [routes, networks] = [routeDeriver.derive(input), networkDeriver.derive(input)]
+      const routes = routeDeriver.derive(input)
+      const networks = networkDeriver.derive(input)
       assert.deepEqual(routes, deriveRoutes(full), where)
       assert.deepEqual(networks, deriveNetworks(full, last?.networks), where)
 

@@ -7,7 +7,8 @@ import { FakeCluster } from '#test/support/fakes/fake-cluster.ts'
 
 /** A node with two running tasks, whose restarted agent has reported none of them. */
 function restart() {
-  const [cluster, clock] = [new FakeCluster(), new FakeClock()]
+  const cluster = new FakeCluster()
+  const clock = new FakeClock()
   const self = cluster.addNode('self')
   cluster.addService('web', { Mode: { Replicated: { Replicas: 2 } } })
   cluster.converge()

@@ -10,7 +10,8 @@ import { TaskConfirmation } from '#node/state/task-confirmation.ts'
 import { FakeClock } from '#test/support/fakes/fake-clock.ts'
 import { FakeCluster, idOf } from '#test/support/fakes/fake-cluster.ts'
 
-const [self, peer] = [idOf('self'), idOf('peer')]
+const self = idOf('self')
+const peer = idOf('peer')
 
 const watch =
   <Listener>(listeners: Listener[]) =>

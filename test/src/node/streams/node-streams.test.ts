@@ -8,12 +8,14 @@ import { StreamRefusedError } from '#node/streams/node-streams.ts'
 import { openPipe, serveProgram } from '#node/streams/pipe.ts'
 import { StreamNetwork } from '#test/support/fakes/node-streams.ts'
 
-const [one, two] = [nodeId('one'), nodeId('two')]
+const one = nodeId('one')
+const two = nodeId('two')
 const { signal } = new AbortController()
 
 test('the pipe program reaches a program on another node, and passes the end of its input', async () => {
   using network = new StreamNetwork()
-  const [client, server] = [await network.add(one), await network.add(two)]
+  const client = await network.add(one)
+  const server = await network.add(two)
   const requests: unknown[] = []
   server.serve('sum', async ({ peer, params }) => {
     requests.push({ peer, params })
@@ -29,7 +31,8 @@ test('the pipe program reaches a program on another node, and passes the end of 
 
 test('a handler refuses with its reason, and a removed node reaches no handler', async () => {
   using network = new StreamNetwork()
-  const [client, server] = [await network.add(one), await network.add(two)]
+  const client = await network.add(one)
+  const server = await network.add(two)
   server.serve('sum', () => Promise.reject(new Error('not yours')))
   const open = (service: string) => client.open(two, service, {}, signal)
   await assert.rejects(open('sum'), new StreamRefusedError('not yours'))

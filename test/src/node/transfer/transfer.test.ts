@@ -143,7 +143,8 @@ class Pair implements AsyncDisposable {
   }
 
   begin(to: string, more: Partial<Transfer> = {}): void {
-    const [Id, To]: [string, NodeId] = [`t${this.cluster.catalog.index}`, idOf(to)]
+    const Id = `t${this.cluster.catalog.index}`
+    const To: NodeId = idOf(to)
     const fields = { Cause: 'move', Source: { Kind: 'node' }, Phase: 'copying' } as const
     this.write({ ...this.volume.body, Transfer: { Id, To, ...fields, StartedAt: '', ...more } })
   }
@@ -184,7 +185,8 @@ class Pair implements AsyncDisposable {
 
 test('a move copies exactly, keeps the old copy for a week, and can go back', async () => {
   await using pair = await Pair.start()
-  const [a, b] = [pair.paths('a'), pair.paths('b')]
+  const a = pair.paths('a')
+  const b = pair.paths('b')
   buildTree(a.data)
   pair.begin('b')
   await pair.reach('copied')
@@ -238,7 +240,8 @@ test('after a long pre-copy, the changes are sent while the task still runs', as
 
 test('the changed blocks of a large file arrive before rsync reads it, and never through a link', async () => {
   await using pair = await Pair.start()
-  const [a, b] = [pair.paths('a'), pair.paths('b')]
+  const a = pair.paths('a')
+  const b = pair.paths('b')
   const content = randomBytes(5 << 20)
   mkdirSync(join(a.data, 'folder'))
   for (const name of ['table', 'linked', 'folder/table']) writeFileSync(join(a.data, name), content)

@@ -103,7 +103,8 @@ for (const engine of ['io_uring', 'node'] as const) {
 
   test(`${engine}: balances each port separately`, options, async () => {
     createLoops(engine)
-    const [port, other] = [await listen(0, 0), await listen(0, 0)]
+    const port = await listen(0, 0)
+    const other = await listen(0, 0)
     for (let at = 1; at < threads; at++) await listen(at, port)
     await connectClients(60, other)
     assert.deepEqual(clients, [60, 0, 0])

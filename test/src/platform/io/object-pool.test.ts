@@ -4,7 +4,8 @@ import { BufferPool } from '#platform/io/object-pool.ts'
 
 test('BufferPool reuses buffers, and allocates the exact length when exhausted', () => {
   const pool = new BufferPool(1000, 2)
-  const [first, second] = [pool.acquire(1), pool.acquire(1)]
+  const first = pool.acquire(1)
+  const second = pool.acquire(1)
   assert.deepEqual([first.length, second.length, pool.acquire(7).length], [1000, 1000, 7])
   pool.release(first)
   assert.equal(pool.acquire(7), first)

@@ -13,7 +13,9 @@ const open = (): number => {
   resources.trackFd(fd)
   return fd
 }
-const [closed, closing, client] = [open(), open(), open()]
+const closed = open()
+const closing = open()
+const client = open()
 ring.closeFd(closed)
 ring.runOnce()
 // Reuse the closed number, so that a second close of it would be noticed.

@@ -5,7 +5,9 @@ import { FakeClock } from '#test/support/fakes/fake-clock.ts'
 
 test('a small heap is collected once when idle after the start, and once after heavy work', () => {
   const clock = new FakeClock()
-  let [cpuMs, heapBytes, collections] = [0, 1, 0]
+  let cpuMs = 0
+  let heapBytes = 1
+  let collections = 0
   const collect = (): void => void collections++
   releaseMemoryWhenIdle(clock, { cpuMs: () => cpuMs, heapBytes: () => heapBytes, collect })
   const countAfter = (...periods: number[]): number => {

@@ -16,7 +16,9 @@ export function sumRequestTrends(services: readonly ServiceStats[]): number[] {
 
 /** Sums the traffic of services. The error rate is weighted by requests, and null without any. */
 export function sumTraffic(services: readonly ServiceStats[]) {
-  let [requestsPerSecond, errorsPerSecond, bytesPerSecond] = [0, 0, 0]
+  let requestsPerSecond = 0
+  let errorsPerSecond = 0
+  let bytesPerSecond = 0
   for (const { Traffic } of services) {
     if (Traffic === null) continue
     const requests = Traffic.Http?.RequestsPerSecond ?? 0

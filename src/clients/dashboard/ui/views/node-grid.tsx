@@ -148,7 +148,9 @@ function Resources({ node, tasks }: { node: NodeSummary; tasks: readonly TaskSum
 /** The tiles of a card are one tab stop, and the arrow keys move between them. */
 function Tiles({ tasks, isDense }: { tasks: readonly TaskSummary[]; isDense: boolean }) {
   if (tasks.length === 0) return <p class="tiles note">No tasks</p>
-  const [serviceOf, nodeOf, colorOf] = [servicesById.value, nodesById.value, colors.value]
+  const serviceOf = servicesById.value
+  const nodeOf = nodesById.value
+  const colorOf = colors.value
   const failing = new Set(failingTasks.value.split(','))
   const tileOf = (task: TaskSummary): JSX.Element | null => {
     const service = serviceOf.get(task.ServiceID)

@@ -45,7 +45,8 @@ export function ServiceTable(props: {
   services: readonly ServiceSummary[]
   routing: PolledRouting
 }): JSX.Element {
-  const [statsOf, colorOf] = [statsByServiceId.value, colors.value]
+  const statsOf = statsByServiceId.value
+  const colorOf = colors.value
   const trafficOf = ({ ID }: ServiceSummary) => statsOf.get(ID)?.Traffic
   const columns: TableColumn<ServiceSummary>[] = [
     {

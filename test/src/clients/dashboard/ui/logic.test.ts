@@ -116,7 +116,8 @@ describe('tiles', () => {
 
   test('a tile moves once when its slot changes node, also while the old task still runs', () => {
     const tracker = new MoveTracker()
-    const [old, successor] = [task('old', { NodeID: 'a' }), task('new', { NodeID: 'b' })]
+    const old = task('old', { NodeID: 'a' })
+    const successor = task('new', { NodeID: 'b' })
     assert.deepEqual(tracker.update(place(old)), [])
     assert.deepEqual(tracker.update(place(old, successor)), [{ taskId: 'new', from: 'a' }])
     assert.deepEqual(tracker.update(place(old, successor)), [])

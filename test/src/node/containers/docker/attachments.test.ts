@@ -17,7 +17,9 @@ const overlay = (name: string, net: number, isInternal = false): OverlayAttachme
   address: `10.0.${net}.5`,
   isInternal,
 })
-const [closed, back, front] = [overlay('a', 1, true), overlay('back', 2), overlay('front', 3)]
+const closed = overlay('a', 1, true)
+const back = overlay('back', 2)
+const front = overlay('front', 3)
 const request = (fields: Partial<ContainerRequest>) => containerRequest('task', fields)
 
 const needs = (fields: Partial<ContainerRequest>) =>

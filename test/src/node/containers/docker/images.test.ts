@@ -106,7 +106,8 @@ test('two tasks share one pull, and both receive its progress', async (t) => {
 
 test('aborts a pull only when the last waiting task is cancelled', async (t) => {
   const stub = await StubEngine.open(t)
-  const [first, second] = [newObserver(), newObserver()]
+  const first = newObserver()
+  const second = newObserver()
   const ends = [first, second].map((observer) =>
     assert.rejects(stub.images.ensure(pullOf('app:1'), observer), isEngineFault),
   )

@@ -59,7 +59,8 @@ const normalize = (certificate: string | Uint8Array): string =>
 const peerChain = (session: TlsSession): string[] => session.peerCertificates.map(normalize)
 
 test('two members exchange certificates and data', { skip }, async () => {
-  const [clientNode, serverNode] = [await cluster.member(), await cluster.member()]
+  const clientNode = await cluster.member()
+  const serverNode = await cluster.member()
   const pair = createPair(contextOf(clientNode), contextOf(serverNode))
   assert.equal(handshake(pair), true)
   const ca = cluster.ca.caCertificatePem
@@ -151,7 +152,8 @@ test('counts the pending ciphertext across partial reads, and after a read', { s
   const pair = createPair(contextOf(member), contextOf(member))
   const { client, server } = pair
   assert.equal(handshake(pair), true)
-  const [sent, received] = [Buffer.alloc(100, 'x'), Buffer.alloc(1000)]
+  const sent = Buffer.alloc(100, 'x')
+  const received = Buffer.alloc(1000)
   // A TLS 1.3 record adds a header, the content type and a tag.
   const recordBytes = 5 + sent.length + 1 + 16
   const ciphertext = Buffer.alloc(2 * recordBytes)
@@ -177,7 +179,8 @@ test('counts the pending ciphertext across partial reads, and after a read', { s
 })
 
 test('rejects a malformed key and the key of another certificate', { skip }, async () => {
-  const [member, other] = [await cluster.member(), await cluster.member()]
+  const member = await cluster.member()
+  const other = await cluster.member()
   assert.throws(() => contextOf({ ...member, tlsKeyPem: 'no key' }), /cannot use the TLS key/)
   assert.throws(
     () => contextOf({ ...member, tlsKeyPem: other.tlsKeyPem }),

@@ -41,7 +41,9 @@ function useOldKernel(t: TestContext): void {
   const calls = getSyscalls()
   assert.ok(calls !== null)
   const { setup } = calls
-  const [flagsAt, IORING_SETUP_NO_SQARRAY, unknown] = [2, 1 << 16, 1 << 31]
+  const flagsAt = 2
+  const IORING_SETUP_NO_SQARRAY = 1 << 16
+  const unknown = 1 << 31
   t.mock.method(calls, 'setup', (number: number, entries: number, params: bigint) => {
     const words = new Int32Array(calls.view(params, 12))
     const flags = words[flagsAt] ?? 0

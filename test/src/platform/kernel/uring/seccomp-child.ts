@@ -9,7 +9,9 @@ const [call, action] = process.argv.slice(2)
 const { prctl } = dlopen(null, {
   prctl: { return: 'int32', arguments: ['int32', 'uint64', 'uint64', 'uint64', 'uint64'] },
 }).functions
-const [PR_SET_NO_NEW_PRIVS, PR_SET_SECCOMP, SECCOMP_MODE_FILTER] = [38, 22, 2n]
+const PR_SET_NO_NEW_PRIVS = 38
+const PR_SET_SECCOMP = 22
+const SECCOMP_MODE_FILTER = 2n
 
 /**
  * Classic BPF: load the call number, compare it, return the action if it matches, or else allow.

@@ -4,7 +4,9 @@ import { getSyscalls } from '#platform/kernel/syscalls.ts'
 import { WaitPolicy } from '#platform/kernel/uring/wait-policy.ts'
 
 const skip = process.platform !== 'linux'
-const [normal, realTime, batch] = [0, 1, 3]
+const normal = 0
+const realTime = 1
+const batch = 3
 
 /** Creates a `WaitPolicy` for a fake thread that starts with the given scheduling policy. */
 function createPolicy(policy: number) {

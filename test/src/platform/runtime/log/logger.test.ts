@@ -52,7 +52,9 @@ test('harmless fields, errors and cycles are logged', (t) => {
 })
 
 test("ids get their names, and a field `node` does not hide the logging node's name", (t) => {
-  const [task, node, unknown] = ['t'.repeat(25), 'n'.repeat(25), 'u'.repeat(25)]
+  const task = 't'.repeat(25)
+  const node = 'n'.repeat(25)
+  const unknown = 'u'.repeat(25)
   const nameOf = (id: string): string | undefined => ({ [task]: 'web.1', [node]: 'n2' })[id]
   const fields = { task, node, unknown }
   const { time: _, ...json } = JSON.parse(captureLine(t, fields, { nameOf })) as LogFields
