@@ -16,8 +16,11 @@ import {
   maxOperatorHeaderBytes,
 } from '#api/server/api-listener.ts'
 import type { ApiDeps, Caller } from '#api/server/deps.ts'
-import { TrafficMeter } from '#api/recorders/traffic-meter.ts'
-import { TrafficRecorder } from '#api/recorders/traffic-recorder.ts'
+import { TrafficMeter } from '#node/usage/traffic-meter.ts'
+import { TrafficRecorder } from '#node/usage/traffic-recorder.ts'
+import { TrafficReporter } from '#node/usage/traffic-reporter.ts'
+import { UsageSampler } from '#node/usage/usage-sampler.ts'
+import { LocalEngine } from '#api/server/local-engine.ts'
 import type { Config } from './config/config.ts'
 import type { IngressSupervisor } from '#node/ingress-control/ingress-supervisor.ts'
 import { listIngressPorts } from '#node/ingress-control/port-status.ts'
@@ -78,6 +81,11 @@ export async function startApi(
   ingress.onCounts((source, counts) => traffic.record(source, counts))
   const meter = new TrafficMeter({ clock, random })
   ingress.onCounts((source, counts) => meter.record(source, counts))
+  const engine = runtime === 'docker' ? new LocalEngine(config.dockerSocket, clock) : null
+  scope.defer(() => engine?.close())
+  const sampler = new UsageSampler({ ...shared, log }, engine)
+  const reporter = new TrafficReporter({ ...shared, meter, sampler })
+  reporter.networks = () => ingress.networks
   const api = createApi({
     ...shared,
     random,
@@ -115,6 +123,8 @@ export async function startApi(
     ingressPorts: () => (ingress.pid === null ? null : listIngressPorts(ingress)),
     traffic,
     meter,
+    reporter,
+    sampler,
     routeTable: () => ingress.table,
     routeCounts: () => ingress.counts.routes ?? [],
     failingServers: () => new Map(ingress.counts.failingServers),

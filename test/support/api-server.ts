@@ -9,14 +9,16 @@ import { AuditLog } from '#api/recorders/audit-log.ts'
 import { createApi, type Api } from '#api/create-api.ts'
 import { EventLog } from '#api/recorders/event-log.ts'
 import type { ApiDeps, Caller } from '#api/server/deps.ts'
-import { TrafficRecorder } from '#api/recorders/traffic-recorder.ts'
+import { TrafficRecorder } from '#node/usage/traffic-recorder.ts'
 import { toRepository } from '#node/backup/repository.ts'
 import { Restic } from '#node/backup/restic.ts'
 import { ClusterBlobs } from '#node/images/cluster-blobs.ts'
 import { systemClock } from '#platform/runtime/system-clock.ts'
 import { systemRandom } from '#platform/runtime/system-random.ts'
 import { FakeMesh } from './fakes/fake-mesh.ts'
-import { TrafficMeter } from '#api/recorders/traffic-meter.ts'
+import { TrafficMeter } from '#node/usage/traffic-meter.ts'
+import { TrafficReporter } from '#node/usage/traffic-reporter.ts'
+import { UsageSampler } from '#node/usage/usage-sampler.ts'
 
 /** The API of a fake cluster on a real unix socket. */
 export interface ApiServer extends AsyncDisposable {
@@ -63,6 +65,9 @@ export async function startApi(
     random: systemRandom,
     log: silentLog,
   })
+  const meter = new TrafficMeter({ clock: systemClock, random: systemRandom })
+  const usageDeps = { ...eventDeps, log: silentLog, ...overrides }
+  const sampler = new UsageSampler(usageDeps, null)
   const deps: ApiDeps = {
     node: mesh,
     view: mesh.view,
@@ -90,7 +95,9 @@ export async function startApi(
     eventLoopDelayMs: () => 12.5,
     ingressMetrics: () => [],
     traffic: new TrafficRecorder({ view: mesh.view, clock: systemClock }),
-    meter: new TrafficMeter({ clock: systemClock, random: systemRandom }),
+    meter,
+    reporter: new TrafficReporter({ meter, sampler, ...usageDeps }),
+    sampler,
     routeTable: () => null,
     routeCounts: () => [],
     failingServers: () => new Map(),

@@ -38,8 +38,6 @@ export class ApiContext {
   /** Logs the requests that users may not send, at a limited rate. */
   readonly denials: RejectionLog
   readonly fanOut: FanOut
-  /** The id of the local task that each open session reaches, by the session's socket. */
-  readonly sessionTasks = new Map<object, string>()
   readonly #gateway = new Gateway()
 
   constructor(deps: ApiDeps) {

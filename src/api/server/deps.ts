@@ -16,8 +16,10 @@ import type { KeyedHttpCount } from '#wire/ingress-counts.ts'
 import type { AuditLog } from '../recorders/audit-log.ts'
 import type { EventLog } from '../recorders/event-log.ts'
 import type { Metric } from './exposition.ts'
-import type { TrafficMeter } from '../recorders/traffic-meter.ts'
-import type { TrafficRecorder } from '../recorders/traffic-recorder.ts'
+import type { TrafficMeter } from '#node/usage/traffic-meter.ts'
+import type { TrafficRecorder } from '#node/usage/traffic-recorder.ts'
+import type { TrafficReporter } from '#node/usage/traffic-reporter.ts'
+import type { UsageSampler } from '#node/usage/usage-sampler.ts'
 import type { NodeEndpoint } from './api-dialer.ts'
 
 /** Commands that stop this node. Both resolve after this API has been closed. */
@@ -89,6 +91,8 @@ export interface ApiDeps {
   readonly traffic: TrafficRecorder
   /** This node's figures of the services whose traffic the leader acts on. */
   readonly meter: TrafficMeter
+  readonly reporter: TrafficReporter
+  readonly sampler: UsageSampler
   /** The route table of this node's ingress. Null until it has one. */
   readonly routeTable: () => RouteTable | null
   /** The address at which other nodes reach this one. */

@@ -19,7 +19,7 @@ import { latencyBoundsMs } from '#wire/ingress-counts.ts'
 import { isNodeUp, isTaskRunning } from '../server/render.ts'
 import type { NodeReports } from '../server/fan-out.ts'
 import type { StatsReport } from './node-report.ts'
-import { historySteps, stepMs } from '../recorders/traffic-recorder.ts'
+import { historySteps, stepMs } from '#node/usage/traffic-recorder.ts'
 
 /** What the ingress carries for a service. With any HTTP port or route it is `http`. */
 type TrafficKind = 'http' | 'connections'

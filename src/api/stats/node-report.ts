@@ -1,8 +1,8 @@
 // One node's part of the statistics, as it sends it to a manager. All field names are wire names.
 import * as z from 'zod'
 import { loadField, rounded, type Load } from '#model/stats/load.ts'
-import type { TrafficRecorder } from '../recorders/traffic-recorder.ts'
-import type { NodeUsage } from './usage-sampler.ts'
+import type { TrafficRecorder } from '#node/usage/traffic-recorder.ts'
+import type { NodeUsage } from '#node/usage/usage-sampler.ts'
 
 /** The steps of the history that `ServiceStats.Trend` has. */
 const trendSteps = 30

@@ -11,8 +11,7 @@ import {
   toStatsReport,
   type StatsReport,
 } from './node-report.ts'
-import { historySteps } from '../recorders/traffic-recorder.ts'
-import { UsageSampler, type NodeUsage } from './usage-sampler.ts'
+import { historySteps } from '#node/usage/traffic-recorder.ts'
 
 /** `GET /mesh/stats`: the current figures. `tasks` adds all tasks; `service` selects a service. */
 export async function getClusterStats(context: ApiContext, request: RequestContext): Promise<void> {
@@ -59,17 +58,8 @@ export function reportHistory({ deps }: ApiContext, request: RequestContext): vo
   sendJson<Load[]>(request, 200, deps.traffic.history(request.reference, historySteps))
 }
 
-/** Created by the first request, so that an unwatched node has none. */
-const samplers = new WeakMap<ApiContext, UsageSampler>()
-
-/** Measures the CPU and memory of this node and of its tasks. */
-export function readUsage(context: ApiContext): Promise<NodeUsage> {
-  const { deps, engine } = context
-  return samplers.getOrInsertComputed(context, () => new UsageSampler(deps, engine)).read()
-}
-
-const localReport = async (context: ApiContext): Promise<StatsReport> =>
-  toStatsReport(context.deps.traffic, await readUsage(context))
+const localReport = async ({ deps }: ApiContext): Promise<StatsReport> =>
+  toStatsReport(deps.traffic, await deps.sampler.read())
 
 const findServiceId = (context: ApiContext, reference: string): string =>
   findObject(context.localView().catalog, 'service', reference, ({ body }) => body.Spec.Name).id

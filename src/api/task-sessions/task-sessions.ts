@@ -71,7 +71,7 @@ export class TaskSessions {
       throw toApiError(error, `cannot reach task ${name}`)
     })
     if (socket.destroyed) return
-    const { sessionTasks } = this.#context
+    const { sessionTasks } = this.#context.deps.reporter
     sessionTasks.set(socket, task.id)
     socket.once('close', () => sessionTasks.delete(socket))
     socket.write(switchingProtocols, (error) => {

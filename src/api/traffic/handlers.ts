@@ -23,12 +23,11 @@ import { retryOnContention, type ApiContext } from '../server/api-context.ts'
 import { conflict } from '../server/api-error.ts'
 import { findObject } from '../server/lookup.ts'
 import { queryFlag, sendJson, type RequestContext } from '../server/request-context.ts'
-import { localTrafficReport } from './local-report.ts'
 import { renderTraffic } from './render-traffic.ts'
 import { controllerOf } from './traffic-loop.ts'
 import { storeWake } from './waker.ts'
 
-/** A further token ends the oldest one. */
+/** Maximum number of preview tokens. A new one replaces the oldest. */
 const maxPreviews = 16
 
 function findServiceView({ catalog }: ClusterView, reference: string): ServiceView {
@@ -41,7 +40,7 @@ function findServiceView({ catalog }: ClusterView, reference: string): ServiceVi
 /** `GET /mesh/traffic/self`: this node's figures. The leader calls it. */
 export async function reportTraffic(context: ApiContext, request: RequestContext): Promise<void> {
   const isFresh = queryFlag(request.query, 'fresh')
-  sendJson<TrafficReport>(request, 200, await localTrafficReport(context, isFresh))
+  sendJson<TrafficReport>(request, 200, await context.deps.reporter.report(isFresh))
 }
 
 /** `POST /mesh/traffic/wake/{service id}`. It is the only request that a worker may send. */

@@ -2,7 +2,7 @@ import { MeshError } from '#mesh/base/mesh-error.ts'
 import type { Change } from '#mesh/catalog/types.ts'
 import { controlPeriodMs, TrafficController } from '#manager/traffic/traffic-controller.ts'
 import type { ApiContext } from '../server/api-context.ts'
-import { localTrafficReport, trafficReportSchema } from './local-report.ts'
+import { trafficReportSchema } from '#node/usage/traffic-reporter.ts'
 
 /** A node may wait 2 s for the CPU of its tasks. */
 const reportTimeoutMs = 3000
@@ -62,7 +62,7 @@ export class TrafficLoop implements Disposable {
       path: `/mesh/traffic/self?fresh=${isFresh}`,
       schema: trafficReportSchema,
       timeoutMs: reportTimeoutMs,
-      local: () => localTrafficReport(this.#context, isFresh),
+      local: () => deps.reporter.report(isFresh),
     }
     const reports = needed === 'none' ? null : (await fanOut.collect(query)).reports
     if (this.#isStopped || controller !== this.controller) return

@@ -3,7 +3,7 @@ import { Agent, createServer } from 'node:http'
 import type { AddressInfo } from 'node:net'
 import { test } from 'node:test'
 import { toStatsReport } from '#api/stats/node-report.ts'
-import { TrafficRecorder } from '#api/recorders/traffic-recorder.ts'
+import { TrafficRecorder } from '#node/usage/traffic-recorder.ts'
 import type { CliIo } from '#clients/meshctl/session/session.ts'
 import { formatTop } from '#clients/meshctl/top/table.ts'
 import { servicesOf } from '#model/service.ts'
@@ -15,7 +15,7 @@ import { startApi } from '#test/support/api-server.ts'
 import { waitFor } from '#test/support/eventually.ts'
 import { FakeClock } from '#test/support/fakes/fake-clock.ts'
 import { meshctl } from '#test/support/fakes/fake-io.ts'
-import { IngressTotals } from './ingress-totals.ts'
+import { IngressTotals } from '#test/support/ingress-totals.ts'
 
 const listener = (serviceId: string, protocol: string) => ({
   serviceId,

@@ -1,9 +1,9 @@
-import { sleep, withTimeout } from '#mesh/base/clock.ts'
-import type { TaskRecord } from '#model/observed.ts'
+import { sleep, withTimeout, type Clock } from '#mesh/base/clock.ts'
+import type { Log } from '#mesh/base/log.ts'
+import type { MeshNode } from '#mesh/node/mesh-node.ts'
+import type { ClusterView, TaskRecord } from '#model/observed.ts'
 import { rounded } from '#model/stats/load.ts'
 import type { NodeStats, UsageStats } from '#model/stats/stats-api.ts'
-import type { LocalEngine } from '../server/local-engine.ts'
-import type { ApiDeps } from '../server/deps.ts'
 import {
   parseEngineStats,
   readContainer,
@@ -42,18 +42,29 @@ const maxEngineMs = 10_000
 
 const noUsage: NodeUsage = { machine: null, tasks: new Map() }
 
-type SamplerDeps = Pick<ApiDeps, 'clock' | 'view' | 'node' | 'log'>
+interface SamplerDeps {
+  readonly node: Pick<MeshNode, 'self'>
+  readonly view: () => ClusterView
+  readonly clock: Clock
+  readonly log: Log
+}
+
+/** This node's Docker engine. */
+interface StatsEngine {
+  /** Resolves with the response to a GET of `url`, or with null if the engine does not give it promptly. */
+  optionalJson(url: string): Promise<unknown>
+}
 
 /** Measures CPU and memory when it is asked, and at no other time. */
 export class UsageSampler {
   readonly #deps: SamplerDeps
-  readonly #engine: Pick<LocalEngine, 'optionalJson'> | null
+  readonly #engine: StatsEngine | null
   #last: UsageSample | null = null
   #usage = noUsage
   #measuring: Promise<void> | null = null
 
   /** @param engine - Null with the `process` runtime. */
-  constructor(deps: SamplerDeps, engine: Pick<LocalEngine, 'optionalJson'> | null) {
+  constructor(deps: SamplerDeps, engine: StatsEngine | null) {
     this.#deps = deps
     this.#engine = engine
   }
@@ -106,7 +117,7 @@ export class UsageSampler {
     this.#last = sample
   }
 
-  /** The slower way, for containers whose cgroups the daemon cannot see. */
+  /** Asks the engine about the containers whose cgroups the daemon cannot see, which is slower. */
   async #readFromEngine(
     records: [string, TaskRecord][],
     add: (task: string, counters: UsageCounters | null) => void,

@@ -1,12 +1,12 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { SeededRandom } from '#mesh/base/random.ts'
-import { TrafficRecorder } from '#api/recorders/traffic-recorder.ts'
+import { TrafficRecorder } from '#node/usage/traffic-recorder.ts'
 import { loadField, ratesOf } from '#model/stats/load.ts'
 import { latencyBoundsMs, maxSeries, othersId } from '#wire/ingress-counts.ts'
 import { FakeClock } from '#test/support/fakes/fake-clock.ts'
 import { FakeMesh } from '#test/support/fakes/fake-mesh.ts'
-import { IngressTotals } from '../stats/ingress-totals.ts'
+import { IngressTotals } from '#test/support/ingress-totals.ts'
 
 const web = 's1/tcp/80'
 
