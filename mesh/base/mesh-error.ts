@@ -64,6 +64,10 @@ export type FaultCode = {
  */
 export interface Fault {
   readonly code: FaultCode
+  /** What went wrong, as text for the operator. */
+  readonly reason?: string | undefined
+  /** What the operator can do about it, such as a command. */
+  readonly hint?: string | undefined
   readonly [fact: string]: unknown
 }
 
@@ -90,13 +94,49 @@ export function isFault<Code extends FaultCode>(
 
 function formatFault(fault: Fault): string {
   const { code, ...details } = fault
-  const pairs = Object.entries(details).map(([name, value]) => `${name}=${JSON.stringify(value)}`)
+  const pairs = Object.entries(details)
+    .filter(([, value]) => value !== undefined)
+    .map(([name, value]) => `${name}=${JSON.stringify(value)}`)
   return pairs.length === 0 ? code : `${code} (${pairs.join(', ')})`
 }
 
 /** Returns the message of a caught value, which need not be an `Error`. */
 export const errorMessage = (error: unknown): string =>
   error instanceof Error ? error.message : String(error)
+
+/**
+ * Returns the operator's text for a caught value: a fault's reason and hint, joined by `withRemedy`.
+ * An error without a reason gives its message. Add context in front, so that the hint stays last.
+ */
+export function describeFault(error: unknown): string {
+  if (!(error instanceof MeshError)) return errorMessage(error)
+  const { hint, ...fault } = error.fault
+  return withRemedy(fault.reason ?? formatFault(fault), hint)
+}
+
+/**
+ * Joins a problem and its remedy as `problem (try: remedy)`. This form is for places that hold only
+ * one string, such as `Status.Err` and a node's records. Other versions read it, so it must stay.
+ */
+export const withRemedy = (problem: string, remedy = ''): string =>
+  remedy === '' ? problem : `${problem} (try: ${remedy})`
+
+/**
+ * Splits a text of `withRemedy`. A text that does not end with a remedy gets `fallback`. A remedy
+ * may contain one level of parentheses.
+ */
+export function splitRemedy(text: string, fallback = ''): [problem: string, remedy: string] {
+  const [, problem = text, remedy = fallback] =
+    /^(.*) \(try: ((?:[^()]|\([^()]*\))*)\)$/s.exec(text) ?? []
+  return [problem, remedy]
+}
+
+/** Limits a text of `withRemedy` to `maxLength` characters. It cuts the problem, not the remedy. */
+export function truncateProblem(text: string, maxLength: number): string {
+  const [problem] = splitRemedy(text)
+  const kept = maxLength - (text.length - problem.length)
+  return kept > 0 ? problem.slice(0, kept) + text.slice(problem.length) : text.slice(0, maxLength)
+}
 
 /** Calls a parser that throws on malformed input, and returns null in that case. */
 export function orNull<T>(parse: () => T): T | null {

@@ -97,6 +97,6 @@ async function load<T>(disk: Disk, path: string, schema: z.ZodType<T>): Promise<
 }
 
 function corruptError(path: string, what: string): MeshError {
-  const remedy = `restore ${path} from a copy; or remove this node, empty its data directory and join again`
-  return new MeshError({ code: 'storage/corrupt', path, what, remedy })
+  const hint = `restore ${path} from a copy; or remove this node, empty its data directory and join again`
+  return new MeshError({ code: 'storage/corrupt', path, what, hint })
 }

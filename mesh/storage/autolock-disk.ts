@@ -251,6 +251,6 @@ function parseLock(stored: Uint8Array) {
     // The cause is dropped, because its message could quote the key.
   }
   const what = 'not a valid lock file'
-  const remedy = 'restore lock.json, or empty the data directory and join again'
-  throw new MeshError({ code: 'storage/corrupt', path: lockPath, what, remedy })
+  const hint = 'restore lock.json, or empty the data directory and join again'
+  throw new MeshError({ code: 'storage/corrupt', path: lockPath, what, hint })
 }

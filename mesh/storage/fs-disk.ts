@@ -191,4 +191,4 @@ function errorCode(error: unknown): string | undefined {
 
 /** Whether a write failed for lack of space. Unlike a failed sync, it may be retried. */
 export const isDiskFull = (error: unknown): boolean =>
-  isFault(error, 'storage/io') && noSpaceCodes.includes(String(error.fault['reason']))
+  isFault(error, 'storage/io') && noSpaceCodes.includes(String(error.fault.reason))

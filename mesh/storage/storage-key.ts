@@ -13,7 +13,7 @@ const tagBytes = 16
 /** The bytes that encryption adds to a payload. */
 export const cipherOverheadBytes: number = nonceBytes + tagBytes
 
-const remedy = 'restore storage.key, or empty the data directory and join again'
+const hint = 'restore storage.key, or empty the data directory and join again'
 
 const keyFile = z.object({ version: z.literal(1), key: z.base64() })
 
@@ -105,7 +105,7 @@ async function loadOrGenerateKey(disk: Disk, isFirstStart: boolean): Promise<Sto
   const stored = await disk.read(storageKeyPath)
   if (stored !== null) return parseKey(stored)
   if (!isFirstStart) {
-    throw new MeshError({ code: 'storage/key-missing', path: storageKeyPath, remedy })
+    throw new MeshError({ code: 'storage/key-missing', path: storageKeyPath, hint })
   }
   const key = randomBytes(keyBytes)
   const file = JSON.stringify({ version: 1, key: key.toString('base64') })
@@ -126,6 +126,6 @@ function parseKey(stored: Uint8Array): StorageKey {
     path: storageKeyPath,
     what: 'not a key file',
     offset: 0,
-    remedy,
+    hint,
   })
 }

@@ -66,9 +66,9 @@ export class WalReplay {
   }
 }
 
-/** Creates a `storage/corrupt` error with the remedy for a manager that has lost data. */
+/** Creates a `storage/corrupt` error with the hint for a manager that has lost data. */
 export function corruptionError(path: string, offset: number, what: string): MeshError {
-  const remedy =
+  const hint =
     'the disk lost or changed data: remove this node from the cluster, empty its data directory and join again'
-  return new MeshError({ code: 'storage/corrupt', path, offset, what, remedy })
+  return new MeshError({ code: 'storage/corrupt', path, offset, what, hint })
 }

@@ -9,6 +9,7 @@
 import * as z from 'zod'
 import { nodeId, type NodeId } from '#mesh/base/ids.ts'
 import { canonicalIp } from '#mesh/base/ip-address.ts'
+import { truncateProblem } from '#mesh/base/mesh-error.ts'
 import type { EdgeCertificate, EdgeCredentials } from '#model/edge/credentials.ts'
 import type { EdgeRoutes } from '#model/edge/route-model.ts'
 import { defaultIngressOptions } from '#model/labels/ingress-options.ts'
@@ -356,7 +357,9 @@ export const toIngressSchema: z.ZodType<ToIngress> = z.discriminatedUnion('kind'
 ])
 
 /** Text from the ingress reaches this node's record, the log and terminals. */
-const reportedText = z.string().transform((text) => text.slice(0, 512).replace(/\p{Cc}/gu, ' '))
+const reportedText = z
+  .string()
+  .transform((text) => truncateProblem(text, 512).replace(/\p{Cc}/gu, ' '))
 /** TCP and UDP on every port. */
 const maxReportedPorts = 2 * 65_535
 

@@ -200,6 +200,10 @@ describe('names and text', () => {
     assert.deepEqual(offences, [])
   })
 
+  test('only withRemedy and splitRemedy know the text form of a hint', () => {
+    assert.deepEqual(pathsMatching(/\(try\b/), ['mesh/base/mesh-error.ts'])
+  })
+
   test('no two exported types have the same name', () => {
     const declarations = allFiles.flatMap(({ path, text }) =>
       [...text.matchAll(/^export (?:abstract )?(?:class|interface|type) (\w+)/gm)].map(

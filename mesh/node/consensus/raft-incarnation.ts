@@ -77,8 +77,8 @@ export async function loadRaftIncarnation(disk: Disk): Promise<RaftIncarnation> 
 }
 
 function idFileError(what: string): MeshError {
-  const remedy = `restore ${idPath} from a copy; or remove this node, empty its data directory and join again; or, if no other manager is left: meshd up --force-new-cluster`
-  return new MeshError({ code: 'storage/corrupt', path: idPath, what, remedy })
+  const hint = `restore ${idPath} from a copy; or remove this node, empty its data directory and join again; or, if no other manager is left: meshd up --force-new-cluster`
+  return new MeshError({ code: 'storage/corrupt', path: idPath, what, hint })
 }
 
 /** Durably replaces `raft/id.json`. */

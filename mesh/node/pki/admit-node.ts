@@ -64,7 +64,7 @@ function explainTemporaryFailure(
   deps: AdmitDeps,
 ): string {
   const { code, unreachable } = fault
-  if (code === 'ca/unavailable') return String(fault['reason'])
+  if (code === 'ca/unavailable') return String(fault.reason)
   if (code !== 'raft/no-leader') return `${deps.selfName()} could not complete the join: ${code}`
   const ca = deps.policy.clusterCa(deps.catalog())
   const hasValidToken = ca !== null && roleOfSecret(secret, ca) !== null

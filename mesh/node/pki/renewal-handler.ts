@@ -1,6 +1,6 @@
 import { X509Certificate } from 'node:crypto'
 import type { NodeId } from '../../base/ids.ts'
-import { isFault, MeshError } from '../../base/mesh-error.ts'
+import { describeFault, isFault, MeshError } from '../../base/mesh-error.ts'
 import type { CatalogReader } from '../../catalog/types.ts'
 import { issuedAtMs } from '../../identity/certificate-authority.ts'
 import { verifyCertificateRequest } from '../../identity/certificate-request.ts'
@@ -88,7 +88,7 @@ async function issueFromCatalog(
     return { kind: 'issued', role, raftId, certificatePem, caCertificatesPem: trustedPem }
   } catch (error) {
     if (!isFault(error, 'ca/unavailable')) throw error
-    return refuse(String(error.fault['reason']))
+    return refuse(describeFault(error))
   }
 }
 

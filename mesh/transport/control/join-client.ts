@@ -89,7 +89,7 @@ export async function requestJoin(options: JoinOptions): Promise<JoinResult> {
 /** Returns a rejection handler that throws `fault` with the reason of the original error. */
 function rethrowAs(fault: Fault): (error: unknown) => never {
   return (error) => {
-    const reason = error instanceof MeshError ? error.fault['reason'] : String(error)
+    const reason = error instanceof MeshError ? error.fault.reason : String(error)
     throw new MeshError({ ...fault, reason }, { cause: error })
   }
 }

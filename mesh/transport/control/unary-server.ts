@@ -64,7 +64,7 @@ export class UnaryServer<Request, Reply> {
       hasRequest = true
       this.finish(socket, await this.#reply(request, remoteAddress))
     } catch (error) {
-      const reason = isFault(error, 'control/bad-message') ? error.fault['reason'] : String(error)
+      const reason = isFault(error, 'control/bad-message') ? error.fault.reason : String(error)
       this.#deps.log.warn({ remoteAddress, reason }, `${name} request dropped`)
       socket.destroy()
     } finally {

@@ -1,7 +1,7 @@
 // Handlers for `/mesh/backup-targets`.
 import * as z from 'zod'
 import type { NodeId } from '#mesh/base/ids.ts'
-import { isFault, MeshError } from '#mesh/base/mesh-error.ts'
+import { describeFault, isFault, MeshError } from '#mesh/base/mesh-error.ts'
 import type { CatalogReader } from '#mesh/catalog/types.ts'
 import { parseTargetAddress, type TargetAddress } from '#model/backup/address.ts'
 import { backupSubjectsOf } from '#model/backup/planning/coverage.ts'
@@ -17,7 +17,6 @@ import { nodesOf } from '#model/node.ts'
 import type { AddedBackupTarget, ApiBackupTarget } from '#model/responses/backups.ts'
 import { dataByName, touchName } from '#model/secrets/data-object.ts'
 import { newTargetPassword, repositoryPassword, scanHostKeys } from '#node/backup/repository.ts'
-import { backupFailureOf } from '#node/backup/restic.ts'
 import type { ApiContext } from '../server/api-context.ts'
 import { badRequest, conflict, notFound } from '../server/api-error.ts'
 import { decode } from '../server/decode.ts'
@@ -152,7 +151,7 @@ async function checked<T>(step: Promise<T>, { Address }: { readonly Address: str
     if (!isTimedOut && !(error instanceof MeshError)) throw error
     throw badRequest(
       `cannot use ${Address} for backups`,
-      isTimedOut ? `it did not respond within ${checkTimeoutMs / 1000} s` : backupFailureOf(error),
+      isTimedOut ? `it did not respond within ${checkTimeoutMs / 1000} s` : describeFault(error),
       'check the address and the secret, and that the leader can reach the server',
     )
   }

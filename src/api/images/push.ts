@@ -2,7 +2,7 @@
 import { createHash } from 'node:crypto'
 import * as z from 'zod'
 import { tryParseJson } from '#mesh/base/json.ts'
-import { MeshError } from '#mesh/base/mesh-error.ts'
+import { describeFault, MeshError } from '#mesh/base/mesh-error.ts'
 import type { CatalogReader, Change } from '#mesh/catalog/types.ts'
 import { getBody, toJson } from '#model/catalog-object.ts'
 import { normalizeArchitecture } from '#model/cluster/constraint.ts'
@@ -26,7 +26,7 @@ import type {
   ImagePlatform,
 } from '#model/responses/images.ts'
 import type { EmptyResult } from '#model/responses/objects.ts'
-import { failOnStall, imageFailureReason } from '#node/images/blob-codec.ts'
+import { failOnStall } from '#node/images/blob-codec.ts'
 import type { LocatedBlob } from '#node/images/cluster-blobs.ts'
 import { readAtMost } from '#platform/runtime/read-at-most.ts'
 import { retryOnContention, type ApiContext } from '../server/api-context.ts'
@@ -200,7 +200,7 @@ function checkPlatform(catalog: CatalogReader, name: string, platform: ImagePlat
 function toApiError(context: ApiContext, error: unknown): unknown {
   if (!(error instanceof MeshError) || !error.fault.code.startsWith('image/')) return error
   const { code } = error.fault
-  const why = imageFailureReason(error)
+  const why = describeFault(error)
   const self = nodeById(context.localView().catalog, context.deps.node.self)?.name
   const freeSpace = 'free some space there, for example with `meshctl image rm`'
   const create = (status: number, what: string, hint: string): ApiError =>

@@ -1,5 +1,5 @@
 import { sleep } from '#mesh/base/clock.ts'
-import { errorMessage, MeshError } from '#mesh/base/mesh-error.ts'
+import { describeFault } from '#mesh/base/mesh-error.ts'
 import { formatRfc3339Nano, msToNs } from '#model/formats/rfc3339.ts'
 import type { LogQuery } from '#model/container-status.ts'
 import { nodeById } from '#model/node.ts'
@@ -65,15 +65,9 @@ export class LocalLog {
     this.#hasReportedError = true
     const { node, view, clock } = this.#deps
     const name = nodeById(view().catalog, node.self)?.name ?? node.self
-    const text = `the log of task ${this.#task} on node ${name} cannot be read: ${reasonOf(error)}`
+    const text = `the log of task ${this.#task} on node ${name} cannot be read: ${describeFault(error)}`
     yield createNote(this.#task, text, clock.nowMs())
   }
-}
-
-function reasonOf(error: unknown): string {
-  if (!(error instanceof MeshError)) return errorMessage(error)
-  const { reason, code } = error.fault
-  return typeof reason === 'string' ? reason : code
 }
 
 /** Uses the node's task record, which is more recent than the catalog. */

@@ -1,17 +1,17 @@
 // Finds the backup that a restore uses. It reads the targets, because after a recovery the catalog
 // lacks the backups that are newer than that of the cluster's state.
 import * as z from 'zod'
+import { describeFault, splitRemedy } from '#mesh/base/mesh-error.ts'
 import { accessTo } from '#model/backup/planning/grants.ts'
 import { repositoriesOf, unrestorableOf } from '#model/backup/repository.ts'
 import type { Backup, BackupRepository } from '#model/backup/repository.ts'
 import { backupTargetByName } from '#model/backup/target.ts'
-import { splitRemedy } from '#model/diagnosis/report.ts'
 import { formatRfc3339, parseRfc3339 } from '#model/formats/rfc3339.ts'
 import { isPresent, presenceOf, type ClusterView } from '#model/observed.ts'
 import type { BackupFilter, ChosenBackup } from '#model/responses/recovery.ts'
 import { volumeById } from '#model/volumes/volume.ts'
 import { repositoryPassword } from '#node/backup/repository.ts'
-import { backupFailureOf, type ResticSnapshot } from '#node/backup/restic.ts'
+import type { ResticSnapshot } from '#node/backup/restic.ts'
 import type { ApiContext } from '../server/api-context.ts'
 import { ApiError, notFound } from '../server/api-error.ts'
 
@@ -98,7 +98,7 @@ async function list(
     const restic = context.deps.openRepository(access, AbortSignal.timeout(listTimeoutMs))
     return { repository, backups: goodBackups(repository, await restic.snapshots()) }
   } catch (error) {
-    return { ...stored, error: backupFailureOf(error) }
+    return { ...stored, error: describeFault(error) }
   }
 }
 
@@ -107,7 +107,7 @@ function doubtAbout(backup: Backup, { repository, backups }: Listing): string | 
   const failed = unrestorableOf(repository)
   if (failed === undefined || backup.AtMs < failed.AtMs) return undefined
   const subject = backup.ID === failed.ID ? 'this backup' : `the earlier backup ${failed.ID}`
-  const [reason] = splitRemedy(repository.Outcomes.verify?.Error ?? '', '')
+  const [reason] = splitRemedy(repository.Outcomes.verify?.Error ?? '')
   const verified = backups.find((it) => it.VerifiedAtMs !== undefined && it.ID !== failed.ID)
   const remedy =
     verified && `. The last verified backup is that of --at ${formatRfc3339(verified.AtMs)}`

@@ -1,7 +1,7 @@
 // `POST /mesh/recovery`: gives a new cluster the state of a lost one, from a backup target.
 import * as z from 'zod'
 import { nodeId } from '#mesh/base/ids.ts'
-import { isFault } from '#mesh/base/mesh-error.ts'
+import { describeFault, isFault } from '#mesh/base/mesh-error.ts'
 import { parseTargetAddress } from '#model/backup/address.ts'
 import { stateRepositoryName } from '#model/backup/repository.ts'
 import { formatRfc3339 } from '#model/formats/rfc3339.ts'
@@ -9,7 +9,6 @@ import type { ClusterView } from '#model/observed.ts'
 import type { RecoveryPlan, RecoveryRequest } from '#model/responses/recovery.ts'
 import { planSurvivors } from '#model/volumes/survivors.ts'
 import { repositoryPassword, scanHostKeys } from '#node/backup/repository.ts'
-import { backupFailureOf } from '#node/backup/restic.ts'
 import { findNode } from '../cluster/nodes.ts'
 import { planRestore, splitIntoBatches } from '../cluster/restore-plan.ts'
 import { decodeSnapshot, maxSnapshotBytes, stateFileName } from '../cluster/snapshot-file.ts'
@@ -138,7 +137,7 @@ async function readState(context: ApiContext, view: ClusterView, wanted: Recover
       throw badRequest(`the password does not open the backups at ${Address}`, undefined, hint)
     }
     const hint = 'check the address and the credentials, and that this manager can reach the server'
-    throw badRequest(`cannot read the backups at ${Address}`, backupFailureOf(error), hint)
+    throw badRequest(`cannot read the backups at ${Address}`, describeFault(error), hint)
   }
 }
 

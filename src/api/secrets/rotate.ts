@@ -1,6 +1,6 @@
 // The extension behind `meshctl secret rotate` and `meshctl stack deploy`.
 import * as z from 'zod'
-import { errorMessage } from '#mesh/base/mesh-error.ts'
+import { describeFault } from '#mesh/base/mesh-error.ts'
 import type { CatalogReader, Change } from '#mesh/catalog/types.ts'
 import { toJson } from '#model/catalog-object.ts'
 import type { Service } from '#model/docker.ts'
@@ -63,7 +63,7 @@ export const putData: DataHandler = async (kind, context, request) => {
       if (!isDryRun) await moveService(context, service.id, { kind, name })
       Services.push(service.name)
     } catch (error) {
-      Errors.push(`service ${service.name} was not updated: ${errorMessage(error)}`)
+      Errors.push(`service ${service.name} was not updated: ${describeFault(error)}`)
     }
   }
   const isStored = !isDryRun || outcome === 'relabelled' || outcome === 'unchanged'

@@ -1,4 +1,4 @@
-import { MeshError } from '#mesh/base/mesh-error.ts'
+import { describeFault, MeshError, splitRemedy } from '#mesh/base/mesh-error.ts'
 import type { ErrorParts, ErrorResponse } from '#model/responses/system.ts'
 import { engineError, invalidArgument, rpcError, type SwarmError } from './swarm-errors.ts'
 
@@ -86,7 +86,11 @@ export const internalError: ErrorBody = {
 export function toErrorBody(error: unknown): ErrorBody | null {
   if (error instanceof ApiError) return error.body
   if (!(error instanceof MeshError)) return null
-  return describeFault(error) ?? { status: 500, code: error.fault.code, what: error.message }
+  const { code, reason: _reason, hint: _hint, ...details } = error.fault
+  // A reason such as `EIO` means little without the other details, which only the message has.
+  const hasDetails = Object.keys(details).length > 0
+  const [what, hint] = splitRemedy(hasDetails ? error.message : describeFault(error))
+  return knownErrorBody(error) ?? { status: 500, code, what, ...(hint && { hint }) }
 }
 
 /** Swarm's answer on a worker. */
@@ -99,7 +103,7 @@ export const notManagerError: SwarmError = engineError(
 const noLeaderText =
   "The swarm does not have a leader. It's possible that too few managers are online. Make sure more than half of the managers are online."
 
-function describeFault(error: MeshError): ErrorBody | null {
+function knownErrorBody(error: MeshError): ErrorBody | null {
   const { code } = error.fault
   // oxlint-disable-next-line typescript/switch-exhaustiveness-check -- other faults are a plain 500
   switch (code) {

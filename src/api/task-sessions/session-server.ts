@@ -3,8 +3,9 @@ import { performServerHandshake, type ServerHttp2Stream } from 'node:http2'
 import type { Socket } from 'node:net'
 import { pipeline } from 'node:stream/promises'
 import * as z from 'zod'
+import { describeFault, splitRemedy } from '#mesh/base/mesh-error.ts'
 import type { TaskAccess, TaskCommand } from '#node/containers/task-access.ts'
-import { failureReason, isEngineFault, isUnreachable } from '#node/containers/engine-fault.ts'
+import { isEngineFault, isUnreachable } from '#node/containers/engine-fault.ts'
 import { encodeLogFrame } from '#model/formats/log-frames.ts'
 import { joinStream, superviseSession } from '#wire/task-session/link.ts'
 import {
@@ -89,14 +90,14 @@ export function toApiError(error: unknown, what: string): ApiError {
   if (error instanceof ApiError) return error
   if (isEngineFault(error) && error.fault.code === 'engine/no-such-container')
     return notRunning(`${what}: it is not running`)
-  const [why, hint] = failureReason(error).split(/ \(try: (.*)\)$/)
+  const [why, hint] = splitRemedy(describeFault(error))
   if (isUnreachable(error))
     return unavailable(
       what,
       `the engine of its node does not respond (${why})`,
       'run `meshctl doctor`',
     )
-  return new ApiError({ status: 502, code: 'api/task-failed', what, why, hint })
+  return new ApiError({ status: 502, code: 'api/task-failed', what, why, ...(hint && { hint }) })
 }
 
 function respond(stream: ServerHttp2Stream, status: number, waitForTrailers = false): void {
@@ -113,7 +114,7 @@ async function sendOutput(stream: ServerHttp2Stream, command: TaskCommand): Prom
     for await (const frame of command.output) yield encodeLogFrame(frame.stream, frame.message)
     trailers = await command.exitCode().then(
       (code) => ({ [exitCodeTrailer]: code }),
-      (error: unknown) => ({ [errorTrailer]: encodeURIComponent(failureReason(error)) }),
+      (error: unknown) => ({ [errorTrailer]: encodeURIComponent(describeFault(error)) }),
     )
   }
   respond(stream, 200, true)

@@ -2,7 +2,7 @@
 import { once } from 'node:events'
 import type { IncomingMessage } from 'node:http'
 import { generateId, type NodeId } from '#mesh/base/ids.ts'
-import { errorMessage } from '#mesh/base/mesh-error.ts'
+import { describeFault } from '#mesh/base/mesh-error.ts'
 import type { Change } from '#mesh/catalog/types.ts'
 import { withAbortTimeout } from '#platform/runtime/abort-timeout.ts'
 import { listOf } from '#model/diagnosis/report.ts'
@@ -224,7 +224,7 @@ async function removeCopy(context: ApiContext, name: string, node: NodeId): Prom
     const request = requestTo(dialStream(node), `/mesh/volumes/self/${name}`, options)
     const [response] = (await once(request.end(), 'response')) as [IncomingMessage]
     return { status: response.statusCode, message: await readErrorMessage(response) }
-  }).catch((error: unknown) => ({ status: 503, message: errorMessage(error) }))
+  }).catch((error: unknown) => ({ status: 503, message: describeFault(error) }))
   if (status === 204) return true
   throw status === 409 ? conflict(what, message) : unavailable(what, message)
 }

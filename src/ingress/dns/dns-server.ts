@@ -3,6 +3,7 @@ import { once } from 'node:events'
 import { createServer, type Socket } from 'node:net'
 import { setImmediate as nextIteration } from 'node:timers/promises'
 import { sleep } from '#mesh/base/clock.ts'
+import { withRemedy } from '#mesh/base/mesh-error.ts'
 import { nativeSockets } from '#platform/io/node/node-socket.ts'
 import { handleOf } from '#platform/io/node/tcp-handle.ts'
 import type { NetworkTable } from '#wire/tables/network-table.ts'
@@ -121,7 +122,7 @@ export class DnsServer implements Disposable {
         const { code } = error as NodeJS.ErrnoException
         if (code !== lastCode && code !== 'EADDRNOTAVAIL') {
           const message = 'cannot open the DNS port, so containers resolve no names'
-          log.error({ address, port, code }, `${message} (try: ss -lntup 'sport = ${port}')`)
+          log.error({ address, port, code }, withRemedy(message, `ss -lntup 'sport = ${port}'`))
         }
         lastCode = code
         sockets.dispose()

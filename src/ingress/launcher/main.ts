@@ -4,7 +4,7 @@
 
 import { closeSync, existsSync, openSync, readFileSync, realpathSync, statSync } from 'node:fs'
 import { dirname } from 'node:path'
-import { errorMessage, orNull } from '#mesh/base/mesh-error.ts'
+import { errorMessage, orNull, withRemedy } from '#mesh/base/mesh-error.ts'
 import {
   changeUser,
   includesCapability,
@@ -78,7 +78,7 @@ function becomeUser(user: UserIds): string | null {
   const missing = (['CAP_SETUID', 'CAP_SETGID', 'CAP_KILL'] as const).filter(
     (name) => !includesCapability(permitted, name),
   )
-  if (missing.length > 0) return `meshd lacks ${missing.join(' and ')} (try: grant that)`
+  if (missing.length > 0) return withRemedy(`meshd lacks ${missing.join(' and ')}`, 'grant that')
   try {
     const unreachable = exposeFiles(user)
     if (unreachable !== null) return unreachable
@@ -87,7 +87,7 @@ function becomeUser(user: UserIds): string | null {
     return null
   } catch (cause) {
     const remedy = 'choose a user that exists in this user namespace, with --ingress-user'
-    return `it cannot become user ${user.uid}: ${errorMessage(cause)} (try: ${remedy})`
+    return withRemedy(`it cannot become user ${user.uid}: ${errorMessage(cause)}`, remedy)
   }
 }
 
@@ -122,10 +122,13 @@ function exposeFiles(user: UserIds): string | null {
     const path = needed.find((each) => !canOpen(each, 'r'))
     if (path !== undefined) {
       const remedy = 'chmod -R o+rX that path, and chmod o+x the folders above it'
-      return `user ${user.uid} cannot read ${path} (try: ${remedy})`
+      return withRemedy(`user ${user.uid} cannot read ${path}`, remedy)
     }
     if (!needsTun || canOpen(tunDevice, 'r+')) return null
-    return `user ${user.uid} cannot open ${tunDevice} (try: chmod 666 ${tunDevice}, as udev does)`
+    return withRemedy(
+      `user ${user.uid} cannot open ${tunDevice}`,
+      `chmod 666 ${tunDevice}, as udev does`,
+    )
   })
 }
 

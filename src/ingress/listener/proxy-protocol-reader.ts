@@ -1,5 +1,5 @@
 import type { Clock } from '#mesh/base/clock.ts'
-import { isFault } from '#mesh/base/mesh-error.ts'
+import { describeFault, isFault } from '#mesh/base/mesh-error.ts'
 import type { StreamHandler } from '#platform/io/byte-stream.ts'
 import type { Loop, Slab } from '#platform/io/loop.ts'
 import type { DownstreamSocket } from '#platform/io/socket-stream.ts'
@@ -95,7 +95,7 @@ export class ProxyProtocolReader implements StreamHandler {
       return decodeProxyHeader(this.#bytes)
     } catch (error) {
       if (!isFault(error, 'proxy-protocol/malformed')) throw error
-      return String(error.fault['reason'])
+      return describeFault(error)
     }
   }
 

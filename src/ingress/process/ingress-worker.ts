@@ -1,7 +1,7 @@
 import { ConcurrencyLimiter, type AdmissionLimits } from '#mesh/base/admission-limits.ts'
 import { InvariantError, unreachable } from '#mesh/base/assert.ts'
 import type { Clock } from '#mesh/base/clock.ts'
-import { errorMessage } from '#mesh/base/mesh-error.ts'
+import { errorMessage, withRemedy } from '#mesh/base/mesh-error.ts'
 import type { Random } from '#mesh/base/random.ts'
 import { LogThrottle } from '#mesh/base/rate-limit.ts'
 import type { Loop } from '#platform/io/loop.ts'
@@ -456,7 +456,10 @@ export class IngressWorker {
       const listener = this.#routes.listener(port, protocol)?.config
       if (listener === undefined) return
       const message = errorMessage(cause)
-      const error = `cannot be set up: ${message} (try: check the port's mesh.ingress labels)`
+      const error = withRemedy(
+        `cannot be set up: ${message}`,
+        "check the port's mesh.ingress labels",
+      )
       this.#deps.send({ kind: 'listener-failed', listener, error })
     }
   }

@@ -1,7 +1,8 @@
 // The conditions of services and jobs.
+import { splitRemedy } from '#mesh/base/mesh-error.ts'
 import { checkJob } from '#model/diagnosis/job-rules.ts'
 import { summarizeError } from '#model/diagnosis/redaction.ts'
-import { countOf, splitRemedy } from '#model/diagnosis/report.ts'
+import { countOf } from '#model/diagnosis/report.ts'
 import { parseRfc3339 } from '#model/formats/rfc3339.ts'
 import { problemsOfJob, type JobProblems } from '#model/jobs/job-problems.ts'
 import { isRunning, runsOf } from '#model/jobs/job.ts'

@@ -1,4 +1,5 @@
 // Turns the filters' rejections into an explanation for the operator. The API returns it as JSON.
+import { withRemedy } from '#mesh/base/mesh-error.ts'
 import { type FilterName, type FilterRejection, filters, joinHint } from './filters.ts'
 
 /** Why a task cannot be scheduled. */
@@ -44,7 +45,7 @@ export function explainVolume(rejection: NodeRejection, nodes: number): Explanat
 
 /** Formats an explanation in Swarm's style, for `Status.Err` of a pending task. */
 export function formatPendingError({ lines, hint, isForVolume }: Explanation): string {
-  if (isForVolume === true) return `no suitable node (${lines[0]?.reason}) (try: ${hint})`
+  if (isForVolume === true) return withRemedy(`no suitable node (${lines[0]?.reason})`, hint)
   if (lines.length === 0) return 'no suitable node (there are no nodes)'
   const reasons = lines.map(({ reason, nodes }) => `${reason} on ${formatNodeCount(nodes)}`)
   return `no suitable node (${reasons.join('; ')})`

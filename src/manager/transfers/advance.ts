@@ -1,6 +1,7 @@
 // The leader's state machine of a transfer. `src/node/transfer` does the work between its steps.
 import { backoffMs } from '#mesh/base/backoff.ts'
 import type { NodeId } from '#mesh/base/ids.ts'
+import { withRemedy } from '#mesh/base/mesh-error.ts'
 import { formatRfc3339, parseRfc3339 } from '#model/formats/rfc3339.ts'
 import {
   completeTransfer,
@@ -96,7 +97,7 @@ function findMisfit(
     return { error: `its task has begun to use volume ${added.name} too`, isTransient: false }
   const rejection = checkDestination(pass, To, group)
   if (rejection === null) return null
-  const error = `${nameOf(store, To)} cannot run ${rejection.reason} (try: ${rejection.hint})`
+  const error = withRemedy(`${nameOf(store, To)} cannot run ${rejection.reason}`, rejection.hint)
   return { error, isTransient: rejection.filter === 'readiness' }
 }
 

@@ -67,8 +67,8 @@ export async function loadSettings(disk: Disk): Promise<SavedSettings | null> {
   if (bytes === null) return null
   const saved = decodeJson(savedSettings, bytes)
   if (!isRefused(saved)) return { ...saved, flags: pickSavable(saved.flags) }
-  const remedy = `delete ${path} from the data directory, and start with all of this node's flags`
-  throw new MeshError({ code: 'storage/corrupt', path, what: saved.refused, remedy })
+  const hint = `delete ${path} from the data directory, and start with all of this node's flags`
+  throw new MeshError({ code: 'storage/corrupt', path, what: saved.refused, hint })
 }
 
 /** Writes the settings if they changed. A failure is logged: a full disk must not stop a start. */

@@ -14,7 +14,7 @@ interface Explanation {
 }
 
 /** Returns a field of the fault as text. */
-type FieldReader = (name: string, fallback?: string) => string
+type FieldReader = (name: string) => string
 
 const printToken = 'run `meshctl swarm join-token worker` (or manager) on a manager'
 
@@ -166,10 +166,7 @@ const explanations: { readonly [Code in FaultCode]?: (field: FieldReader) => Exp
   'storage/corrupt': (field) => ({
     error: "this node's data directory is damaged",
     why: `${field('path')}: ${field('what')}`,
-    remedy: field(
-      'remedy',
-      'restore the file, or remove this node, empty its data directory and join again',
-    ),
+    remedy: 'restore the file, or remove this node, empty its data directory and join again',
   }),
   'storage/io': (field) => ({
     error: `cannot ${field('operation')} ${field('path')} in the data directory`,
@@ -180,7 +177,7 @@ const explanations: { readonly [Code in FaultCode]?: (field: FieldReader) => Exp
   'storage/key-missing': (field) => ({
     error: "the key that decrypts this node's data is missing",
     why: `there is no ${field('path')} in the data directory`,
-    remedy: field('remedy'),
+    remedy: field('hint'),
   }),
   'storage/newer-format': (field) => ({
     error: 'this version of meshd cannot read the Raft log',
@@ -243,14 +240,15 @@ export function explainToClient(cause: unknown): unknown {
 function explanationOf(cause: unknown): Explanation | null {
   if (!(cause instanceof MeshError)) return null
   const { fault } = cause
-  const found = explanations[fault.code]?.((name, fallback) => asText(fault[name] ?? fallback))
-  return found === undefined ? null : { ...found, remedy: bindRemedyOf(fault) ?? found.remedy }
+  const found = explanations[fault.code]?.((name) => asText(fault[name]))
+  if (found === undefined) return null
+  return { ...found, remedy: fault.hint ?? bindRemedyOf(fault) ?? found.remedy }
 }
 
 /** Returns the errno-specific remedy for a failed bind, or null if the fault's general one applies. */
 function bindRemedyOf(fault: Fault): string | null {
   if (fault.code !== 'transport/cannot-listen' && fault.code !== 'daemon/port-taken') return null
-  const code = /\b(?:listen|bind) (E[A-Z]+)\b/.exec(asText(fault['reason']))?.[1]
+  const code = /\b(?:listen|bind) (E[A-Z]+)\b/.exec(fault.reason ?? '')?.[1]
   if (code === undefined || code === 'EADDRINUSE') return null
   if (code === 'EADDRNOTAVAIL') {
     return missingAddressRemedy(fault['purpose'] === 'metrics' ? '--metrics-addr' : '--listen-addr')

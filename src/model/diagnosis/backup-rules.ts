@@ -1,7 +1,8 @@
 // The rules for backups.
+import { splitRemedy } from '#mesh/base/mesh-error.ts'
 import type { BackupOverview, BackupReport, BackupStatus } from '../responses/backups.ts'
 import type { Examination } from './observations.ts'
-import { countOf, listOf, splitRemedy, type Finding } from './report.ts'
+import { countOf, listOf, type Finding } from './report.ts'
 
 const Check = 'backups'
 

@@ -1,6 +1,7 @@
 // The rules for the privileges of each node's ingress process.
+import { splitRemedy } from '#mesh/base/mesh-error.ts'
 import { observedNodes, type Examination, type IngressPrivileges } from './observations.ts'
-import { listOf, mergeProblems, namesOf, splitRemedy, type Finding } from './report.ts'
+import { listOf, mergeProblems, namesOf, type Finding } from './report.ts'
 
 const privilegesOf = (examination: Examination) =>
   observedNodes(examination).flatMap(({ name, observation: { ingress } }) =>

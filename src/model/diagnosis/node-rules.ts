@@ -1,4 +1,5 @@
 // The rules that judge each node by itself: engine, kernel, disk and clock.
+import { splitRemedy } from '#mesh/base/mesh-error.ts'
 import { describeDiskFault, diskFaultRemedy } from '../cluster/disk-fault.ts'
 import { describeRefusedName } from '../cluster/node-names.ts'
 import { describeDiskPressure, diskPressureRemedy } from '../disk/pressure.ts'
@@ -11,13 +12,7 @@ import {
   type ExaminedNode,
   type ObservedNode,
 } from './observations.ts'
-import {
-  mergeProblems,
-  rootlessEngine,
-  splitRemedy,
-  type Finding,
-  type NodeProblem,
-} from './report.ts'
+import { mergeProblems, rootlessEngine, type Finding, type NodeProblem } from './report.ts'
 
 const mebibyte = 2 ** 20
 /** Twice the reserve below which a manager rejects changes. */

@@ -83,12 +83,6 @@ export const namesOf = (nodes: readonly { readonly name: string }[]): string[] =
   ...new Set(nodes.map(({ name }) => name)),
 ]
 
-/** Splits a message of the form `problem (try: remedy)`. */
-export function splitRemedy(text: string, fallback: string): [problem: string, remedy: string] {
-  const [, problem = text, remedy = fallback] = /^(.*?) \(try: (.*)\)$/s.exec(text) ?? []
-  return [problem, remedy]
-}
-
 /** A problem of one node. Its text does not name the node, so that equal ones can be merged. */
 export interface NodeProblem extends Omit<Finding, 'Nodes'> {
   readonly node: string

@@ -1,4 +1,5 @@
 // The rules for published ports and overlay networks.
+import { splitRemedy } from '#mesh/base/mesh-error.ts'
 import { dnsPort } from '../network.ts'
 import { closedBridgesRemedy, openPortsCommand } from './firewall-remedies.ts'
 import {
@@ -8,7 +9,7 @@ import {
   type ObservedNode,
 } from './observations.ts'
 import type { Reachability } from './reachability-rules.ts'
-import { distinct, groupBySuspect, listOf, mergeProblems, splitRemedy } from './report.ts'
+import { distinct, groupBySuspect, listOf, mergeProblems } from './report.ts'
 import type { Finding, NodeProblem } from './report.ts'
 import { routingProblem } from './routing-rules.ts'
 

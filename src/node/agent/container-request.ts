@@ -1,4 +1,5 @@
 import type { NodeId } from '#mesh/base/ids.ts'
+import { withRemedy } from '#mesh/base/mesh-error.ts'
 import type { ContainerRequest, OverlayAttachment } from '../containers/container-engine.ts'
 import { containerName, expandContainer, templateContext } from '#model/container-template.ts'
 import type { NodeDescription } from '#model/docker.ts'
@@ -27,7 +28,7 @@ export function containerRequest(task: TaskView, context: NodeContext): Containe
   const looped = loopedPortOf(task)
   if (looped !== undefined) {
     const cause = `on the host's network, the task and the ingress cannot both listen on port ${looped}`
-    return { kind: 'malformed', problem: `${cause} (try: publish it with mode=host)` }
+    return { kind: 'malformed', problem: withRemedy(cause, 'publish it with mode=host') }
   }
   const unexpanded = { ...spec.settings, Env: spec.env }
   const expanded = expandContainer(unexpanded, templateContext(task, context))

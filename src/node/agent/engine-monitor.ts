@@ -1,12 +1,13 @@
 import { backoffMs } from '#mesh/base/backoff.ts'
 import type { Clock } from '#mesh/base/clock.ts'
 import type { Log } from '#mesh/base/log.ts'
+import { describeFault } from '#mesh/base/mesh-error.ts'
 import type {
   ContainerEngine,
   ContainerSummary,
   EngineDescription,
 } from '../containers/container-engine.ts'
-import { failureReason, isUnreachable, isRetryable } from '../containers/engine-fault.ts'
+import { isUnreachable, isRetryable } from '../containers/engine-fault.ts'
 
 /** The engine to monitor, with a clock and a log. */
 export interface EngineMonitorDeps {
@@ -80,7 +81,7 @@ export class EngineMonitor {
     try {
       return { kind: 'done', value: await action(this.#deps.engine) }
     } catch (error) {
-      const reason = failureReason(error)
+      const reason = describeFault(error)
       if (!isUnreachable(error)) return { kind: 'failed', reason, isRetryable: isRetryable(error) }
       this.checkNow()
       return { kind: 'no-response', reason }

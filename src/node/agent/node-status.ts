@@ -1,4 +1,5 @@
 import type { Json } from '#mesh/base/json.ts'
+import { truncateProblem } from '#mesh/base/mesh-error.ts'
 import type { EngineDescription } from '../containers/container-engine.ts'
 import type { NodeDescription, TlsInfo } from '#model/docker.ts'
 import { jsonEqual } from '#model/json-equal.ts'
@@ -87,7 +88,10 @@ export class NodeStatusReporter {
 
   /** Keeps the last known description, because the node's tasks may still be running. */
   setEngineDown(reason: string): void {
-    const message = `the container engine does not respond: ${reason}`.slice(0, maxMessageLength)
+    const message = truncateProblem(
+      `the container engine does not respond: ${reason}`,
+      maxMessageLength,
+    )
     this.#update({ engineReady: false, message })
   }
 

@@ -15,9 +15,9 @@ import {
 import { join, resolve } from 'node:path'
 import { SerialQueue } from '#mesh/base/fifo.ts'
 import type { Log } from '#mesh/base/log.ts'
-import { errorMessage } from '#mesh/base/mesh-error.ts'
+import { describeFault } from '#mesh/base/mesh-error.ts'
 import type { ContainerEngine, ContainerRequest } from '../containers/container-engine.ts'
-import { engineFault, failureReason, isEngineFault } from '../containers/engine-fault.ts'
+import { engineFault, isEngineFault } from '../containers/engine-fault.ts'
 import type { Mount } from '#model/container-spec.ts'
 import { targetPath } from '#model/secrets/data-reference.ts'
 import { buildFile, referencesByPath, type TaskFile, type TaskFileSource } from './task-files.ts'
@@ -73,7 +73,7 @@ export class SecretsDir {
     return this.#queue.run(async () => {
       const problems: string[] = []
       for (const path of this.#candidates) {
-        const problem = await this.#probe(path).catch(failureReason)
+        const problem = await this.#probe(path).catch(describeFault)
         if (problem === null) {
           this.#path = path
           return ''
@@ -104,7 +104,7 @@ export class SecretsDir {
         if (isEngineFault(error)) throw error
         throw engineFault(
           'engine/refused',
-          `cannot write secrets or configs: ${errorMessage(error)}`,
+          `cannot write secrets or configs: ${describeFault(error)}`,
         )
       })
     const kept = (request.settings.Mounts ?? []).filter(
@@ -134,7 +134,10 @@ export class SecretsDir {
         }
       })
       .catch((error: unknown) => {
-        this.#options.log.warn({ reason: errorMessage(error) }, 'cannot delete the files of a task')
+        this.#options.log.warn(
+          { reason: describeFault(error) },
+          'cannot delete the files of a task',
+        )
       })
   }
 

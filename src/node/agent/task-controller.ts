@@ -2,6 +2,7 @@ import { unreachable } from '#mesh/base/assert.ts'
 import type { Clock } from '#mesh/base/clock.ts'
 import type { Json } from '#mesh/base/json.ts'
 import type { Log } from '#mesh/base/log.ts'
+import { splitRemedy, withRemedy } from '#mesh/base/mesh-error.ts'
 import type {
   ContainerRequest,
   ContainerState,
@@ -383,7 +384,8 @@ export class TaskController {
   }
 
   #onCreateFailed(cause: string, isRetryable: boolean): void {
-    const reason = `${cause} (on node ${this.#deps.nodeName})`
+    const [problem, remedy] = splitRemedy(cause)
+    const reason = withRemedy(`${problem} (on node ${this.#deps.nodeName})`, remedy)
     this.#step({ kind: 'create-failed', reason, isRetryable })
   }
 

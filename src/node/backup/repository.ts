@@ -5,7 +5,7 @@ import { open, unlink } from 'node:fs/promises'
 import type { Duplex } from 'node:stream'
 import { withTimeout } from '#mesh/base/clock.ts'
 import { systemClock } from '#platform/runtime/system-clock.ts'
-import { errorMessage, MeshError } from '#mesh/base/mesh-error.ts'
+import { describeFault, MeshError } from '#mesh/base/mesh-error.ts'
 import type { RepositoryAccess } from '#model/backup/access.ts'
 import {
   parseS3Credentials,
@@ -148,7 +148,7 @@ async function awaitStore(node: string, stream: Promise<Duplex>): Promise<Duplex
       throw new Error('no response')
     })
   } catch (error) {
-    throw failure(`the target's node ${node} is not usable: ${errorMessage(error)}`)
+    throw failure(`the target's node ${node} is not usable: ${describeFault(error)}`)
   }
 }
 

@@ -4,7 +4,7 @@
 import { readFile } from 'node:fs/promises'
 import type { Writable } from 'node:stream'
 import * as z from 'zod'
-import { errorMessage, isFault, MeshError, orNull } from '#mesh/base/mesh-error.ts'
+import { isFault, MeshError, orNull } from '#mesh/base/mesh-error.ts'
 import { runToEnd, type ProgramExit } from './program.ts'
 import { prepareRestic, type Repository } from './repository.ts'
 
@@ -94,7 +94,7 @@ const backupLine = z.discriminatedUnion('message_type', [
 
 /**
  * One repository. Every method throws a MeshError with a `reason` for the operator (see
- * `backupFailureOf`): `backup/program-missing`, `no-repository`, `wrong-password`, `locked` or `failed`.
+ * `describeFault`): `backup/program-missing`, `no-repository`, `wrong-password`, `locked` or `failed`.
  */
 export class Restic {
   readonly #repository: Repository
@@ -299,10 +299,4 @@ function detailOf({ errors, code }: ProgramExit): string {
     .join('; ')
     .replaceAll(/Fatal: |\p{Cc}/gu, '')
   return text.slice(-maxReasonLength) || (code === null ? 'no response' : `exit code ${code}`)
-}
-
-/** Returns the sentence for the operator of an error of this folder. */
-export function backupFailureOf(error: unknown): string {
-  const reason = error instanceof MeshError ? error.fault['reason'] : undefined
-  return typeof reason === 'string' ? reason : errorMessage(error)
 }

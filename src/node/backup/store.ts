@@ -8,7 +8,7 @@ import type { Log } from '#mesh/base/log.ts'
 import type { CatalogReader } from '#mesh/catalog/types.ts'
 import { mayUseRepository } from '#model/backup/access.ts'
 import { nodeById } from '#model/node.ts'
-import { reasonOf, usableBytes } from '../copy/programs.ts'
+import { usableBytes } from '../copy/programs.ts'
 import type { NodeStreams, StreamRequest } from '../streams/node-streams.ts'
 import { serveProgram } from '../streams/pipe.ts'
 import { requireProgram } from './program.ts'
@@ -45,9 +45,7 @@ async function admit(
   if (!/^\w[\w.-]*$/.test(repository) || !isAllowed()) {
     throw new Error('the calling node may not use this repository')
   }
-  const rclone = await requireProgram('rclone').catch((error: unknown) => {
-    throw new Error(reasonOf(error))
-  })
+  const rclone = await requireProgram('rclone')
   // Beside the data directory, because operators empty that one to let a node join again.
   const root = `${resolve(dataDir)}-backups`
   await mkdir(root, { recursive: true, mode: 0o700 })

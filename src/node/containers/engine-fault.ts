@@ -1,4 +1,4 @@
-import { errorMessage, MeshError, type Fault, type FaultCode } from '#mesh/base/mesh-error.ts'
+import { MeshError, type Fault, type FaultCode } from '#mesh/base/mesh-error.ts'
 
 /** Why a `ContainerEngine` call failed. The code decides whether the agent retries the call. */
 export interface EngineFault extends Fault {
@@ -32,9 +32,3 @@ export const isUnreachable = (error: unknown): boolean =>
 export const isRetryable = (error: unknown): boolean =>
   isEngineFault(error) &&
   (error.fault.code === 'engine/registry-silent' || error.fault.code === 'engine/data-missing')
-
-/** Returns the text that the operator sees for a failed call. */
-export function failureReason(error: unknown): string {
-  if (isEngineFault(error)) return error.fault.reason
-  return errorMessage(error)
-}

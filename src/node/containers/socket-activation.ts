@@ -8,11 +8,13 @@
 import { execFile } from 'node:child_process'
 import { existsSync, readlinkSync, statSync } from 'node:fs'
 import { readdir, readFile, readlink, realpath } from 'node:fs/promises'
+import { withRemedy } from '#mesh/base/mesh-error.ts'
 
 /** The engine's unit is stopped or stopping. The message ends with a remedy. */
 export class EngineStoppedError extends Error {
   constructor(unit: string) {
-    super(`the unit ${unit} is stopped, and meshd does not start it (try: systemctl start ${unit})`)
+    const reason = `the unit ${unit} is stopped, and meshd does not start it`
+    super(withRemedy(reason, `systemctl start ${unit}`))
   }
 }
 

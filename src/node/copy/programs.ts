@@ -1,7 +1,7 @@
 // Runs the distribution's programs that read and write whole directory trees.
 import { spawn } from 'node:child_process'
 import { statfs } from 'node:fs/promises'
-import { MeshError } from '#mesh/base/mesh-error.ts'
+import { MeshError, withRemedy } from '#mesh/base/mesh-error.ts'
 
 interface ProgramOptions {
   readonly signal: AbortSignal
@@ -22,15 +22,8 @@ const packageOf = {
 const maxErrorLength = 400
 
 /** An expected failure of a copy. `reason` is a sentence for the operator. */
-export const copyFault = (reason: string): MeshError =>
-  new MeshError({ code: 'volume/copy-failed', reason })
-
-/** Returns the text for the operator of any error of a copy. */
-export function reasonOf(error: unknown): string {
-  if (!(error instanceof MeshError)) return error instanceof Error ? error.message : String(error)
-  const { reason } = error.fault
-  return typeof reason === 'string' ? reason : error.message
-}
+export const copyFault = (reason: string, hint?: string): MeshError =>
+  new MeshError({ code: 'volume/copy-failed', reason, hint })
 
 /**
  * Runs a program to its end. After an abort it still waits for that, so that nothing writes later.
@@ -53,7 +46,7 @@ export async function runProgram(
   let errors = ''
   const failure = await new Promise<string | null>((resolve) => {
     child.once('error', ({ code, message }: NodeJS.ErrnoException) => {
-      const missing = `${program} is not installed (try: apt install ${packageOf[program]})`
+      const missing = withRemedy(`${program} is not installed`, `apt install ${packageOf[program]}`)
       resolve(code === 'ENOENT' ? missing : message)
     })
     // Without free descriptors, the child has no pipes.

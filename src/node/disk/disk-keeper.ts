@@ -1,6 +1,7 @@
 import type { Clock } from '#mesh/base/clock.ts'
 import { SerialQueue } from '#mesh/base/fifo.ts'
 import type { Log } from '#mesh/base/log.ts'
+import { describeFault } from '#mesh/base/mesh-error.ts'
 import type { CleanupLimits } from '#model/disk/cleanup.ts'
 import {
   describeDiskPressure,
@@ -12,7 +13,7 @@ import {
 import { jsonEqual } from '#model/json-equal.ts'
 import type { DiskPressure } from '#model/observed.ts'
 import type { NodeCleanup } from '#model/responses/extensions.ts'
-import { failureReason, isUnreachable } from '../containers/engine-fault.ts'
+import { isUnreachable } from '../containers/engine-fault.ts'
 import type { EngineCleaner } from './engine-cleaner.ts'
 import type { EngineStorage } from './engine-storage.ts'
 
@@ -103,7 +104,7 @@ export class DiskKeeper implements Disposable {
       this.#cleanupDueMs = 0
       return { ...result, ReclaimedBytes: hasRemoved ? Math.max(0, gained) : 0 }
     }
-    return this.#queue.run(prune).catch((error) => ({ ...nothing, Error: failureReason(error) }))
+    return this.#queue.run(prune).catch((error) => ({ ...nothing, Error: describeFault(error) }))
   }
 
   /** A removal that the engine has begun goes on. */
@@ -149,7 +150,7 @@ export class DiskKeeper implements Disposable {
       else this.#setError(result.Error ?? null)
     } catch (error) {
       if (isUnreachable(error)) schedule(cleanupPeriodMs.retry)
-      else this.#setError(failureReason(error))
+      else this.#setError(describeFault(error))
     }
   }
 

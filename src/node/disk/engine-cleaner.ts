@@ -1,6 +1,7 @@
 import type { Clock } from '#mesh/base/clock.ts'
 import type { NodeId } from '#mesh/base/ids.ts'
 import type { Log } from '#mesh/base/log.ts'
+import { describeFault } from '#mesh/base/mesh-error.ts'
 import type { CatalogReader } from '#mesh/catalog/types.ts'
 import {
   isNeeded,
@@ -15,7 +16,7 @@ import {
 import { neededImageKeys } from '#model/disk/needed-images.ts'
 import type { NodeCleanup } from '#model/responses/extensions.ts'
 import { endedAtMs, taskById } from '#model/task.ts'
-import { failureReason, isUnreachable } from '../containers/engine-fault.ts'
+import { isUnreachable } from '../containers/engine-fault.ts'
 import type { EngineStorage, StoredContainer } from './engine-storage.ts'
 import type { PulledImages } from './pulled-images.ts'
 
@@ -67,7 +68,7 @@ export class EngineCleaner {
         if (order.isDryRun === true || (await this.#perform(step))) done.push(step)
       } catch (error) {
         if (isUnreachable(error)) throw error
-        failure ??= `cannot remove ${step.kind} ${nameOf(step)}: ${failureReason(error)}`
+        failure ??= `cannot remove ${step.kind} ${nameOf(step)}: ${describeFault(error)}`
       }
     }
     await this.#deps.pulled.save().catch((error: Error) => (failure ??= error.message))

@@ -3,13 +3,12 @@ import type { Disk } from '#mesh/base/disk.ts'
 import { SerialQueue } from '#mesh/base/fifo.ts'
 import { tryParseJson } from '#mesh/base/json.ts'
 import type { Log } from '#mesh/base/log.ts'
-import { errorMessage } from '#mesh/base/mesh-error.ts'
+import { describeFault, errorMessage } from '#mesh/base/mesh-error.ts'
 import { isOwnImage, namesFromPull, type EngineImage } from '#model/disk/cleanup.ts'
 import type { PulledImage } from '#model/disk/cleanup.ts'
 import { imageName } from '#model/formats/image-reference.ts'
 import { jsonEqual } from '#model/json-equal.ts'
 import type { PullTracker } from '../containers/docker/images.ts'
-import { failureReason } from '../containers/engine-fault.ts'
 import type { EngineStorage } from './engine-storage.ts'
 
 const path = 'pulled-images.json'
@@ -79,11 +78,11 @@ export class PulledImages implements PullTracker {
     try {
       await pull()
     } catch (error) {
-      if (/no space left on device/i.test(failureReason(error))) this.onPull('no-space')
+      if (/no space left on device/i.test(describeFault(error))) this.onPull('no-space')
       throw error
     }
     const image = await storage.image(imageName(reference)).catch((error: unknown) => {
-      log.warn({ image: reference, reason: failureReason(error) }, 'cannot record a pulled image')
+      log.warn({ image: reference, reason: describeFault(error) }, 'cannot record a pulled image')
       return null
     })
     if (image === null || (image.id === localId && !isOwnTag)) return

@@ -3,7 +3,7 @@ import { readFile, stat, statfs } from 'node:fs/promises'
 import { isIPv4 } from 'node:net'
 import type { ContainerInfo } from 'dockerode'
 import { sleep, withTimeout } from '#mesh/base/clock.ts'
-import { errorMessage } from '#mesh/base/mesh-error.ts'
+import { describeFault } from '#mesh/base/mesh-error.ts'
 import type {
   DiskObservation,
   EngineDefect,
@@ -92,7 +92,7 @@ async function observeEngineAndDisks(
       paths.push(['engine', String(info['DockerRootDir'])])
     }
   } catch (error) {
-    engine = { version: '', error: (error as NodeJS.ErrnoException).code ?? errorMessage(error) }
+    engine = { version: '', error: (error as NodeJS.ErrnoException).code ?? describeFault(error) }
   }
   // The engine's directory may be hidden from the daemon, and a network file system may hang.
   const [own = null, other = null] = await Promise.all(

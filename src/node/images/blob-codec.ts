@@ -15,12 +15,6 @@ export const imageFault = (
   reason: string,
 ): MeshError => new MeshError({ code, reason })
 
-/** Returns the text that the operator sees for a failed operation on blobs. */
-export const imageFailureReason = (error: unknown): string =>
-  error instanceof MeshError && typeof error.fault['reason'] === 'string'
-    ? error.fault['reason']
-    : errorMessage(error)
-
 const maxBlobBytes = 256 * 1024 ** 3
 /** The hash of one chunk takes the event loop less than a millisecond. */
 export const blobChunkBytes = 256 * 1024

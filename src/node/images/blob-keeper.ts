@@ -1,14 +1,13 @@
 import { backoffMs } from '#mesh/base/backoff.ts'
 import type { Clock } from '#mesh/base/clock.ts'
 import type { Log } from '#mesh/base/log.ts'
-import { isFault } from '#mesh/base/mesh-error.ts'
+import { describeFault, isFault } from '#mesh/base/mesh-error.ts'
 import type { MeshNode } from '#mesh/node/mesh-node.ts'
 import { blobsOf, imagesOf, type ImageBlob } from '#model/images/image.ts'
 import { isBlobExpired, planImageCollection } from '#model/images/retention.ts'
 import { nodeById, nodesOf } from '#model/node.ts'
 import type { ClusterView } from '#model/observed.ts'
 import { SerialLoop } from '#platform/runtime/serial-loop.ts'
-import { imageFailureReason } from './blob-codec.ts'
 import type { ClusterBlobs } from './cluster-blobs.ts'
 
 interface BlobKeeperDeps {
@@ -47,7 +46,7 @@ export class BlobKeeper implements AsyncDisposable {
     this.#deps = deps
     this.#passes = new SerialLoop(deps.clock, minPassIntervalMs, () =>
       this.#pass().catch((error: unknown) => {
-        deps.log.debug({ reason: imageFailureReason(error) }, 'cannot maintain the blob store')
+        deps.log.debug({ reason: describeFault(error) }, 'cannot maintain the blob store')
       }),
     )
     this.#stops = [
@@ -84,7 +83,7 @@ export class BlobKeeper implements AsyncDisposable {
     if (stored.length === 0 && this.#wanted().length === 0) return
     await this.#collect(stored).catch((error: unknown) => {
       // Without a quorum nothing is removed, but the copies matter all the more.
-      this.#deps.log.debug({ reason: imageFailureReason(error) }, 'cannot collect images')
+      this.#deps.log.debug({ reason: describeFault(error) }, 'cannot collect images')
     })
     const wanted = this.#wanted()
     await this.#repair(wanted.filter(({ Digest }) => !sizes.has(Digest)))
@@ -141,7 +140,7 @@ export class BlobKeeper implements AsyncDisposable {
       this.#blobs.signal.throwIfAborted()
     }
     if (failure === null) return void (this.#repairFailures = 0)
-    log.warn({ reason: imageFailureReason(failure) }, 'cannot copy the blobs of pushed images')
+    log.warn({ reason: describeFault(failure) }, 'cannot copy the blobs of pushed images')
     const delayMs = backoffMs(this.#repairFailures++, passPeriodMs, maxRepairDelayMs)
     this.#nextRepairMs = clock.monotonicMs() + delayMs
   }

@@ -5,14 +5,14 @@ import * as z from 'zod'
 import { backoffMs, jitterMs } from '#mesh/base/backoff.ts'
 import { sleep, type Clock } from '#mesh/base/clock.ts'
 import type { NodeId } from '#mesh/base/ids.ts'
-import { isFault } from '#mesh/base/mesh-error.ts'
+import { describeFault, isFault } from '#mesh/base/mesh-error.ts'
 import { shuffled, type Random } from '#mesh/base/random.ts'
 import type { ImageBlob } from '#model/images/image.ts'
 import type { BlobInventory } from '#model/images/report.ts'
 import type { NodeView } from '#model/node.ts'
 import { readAtMost } from '#platform/runtime/read-at-most.ts'
 import { StreamRefusedError, type NodeStreams } from '../streams/node-streams.ts'
-import { failOnStall, imageFailureReason, imageFault } from './blob-codec.ts'
+import { failOnStall, imageFault } from './blob-codec.ts'
 import { blobName, parseBlobName } from './blob-store.ts'
 
 /** The names of the stream services. The parameter `blobs` has names with a dot between them. */
@@ -74,7 +74,7 @@ export class BlobPeers {
     } catch (error) {
       if (signal.aborted || isFault(error, 'image/no-space')) throw error
       this.#failedAtMs.set(source.id, this.#deps.clock.monotonicMs())
-      const reason = `the transfer from ${source.name} failed: ${imageFailureReason(error)}`
+      const reason = `the transfer from ${source.name} failed: ${describeFault(error)}`
       throw imageFault('image/unavailable', reason)
     } finally {
       stream.destroy()
@@ -131,7 +131,7 @@ export class BlobPeers {
           return { source, stream: await this.#open(source.id, blobServices.read, params, signal) }
         } catch (error) {
           signal.throwIfAborted()
-          reasons.set(source.name, imageFailureReason(error))
+          reasons.set(source.name, describeFault(error))
           const isRefused = error instanceof StreamRefusedError
           if (!isRefused) this.#failedAtMs.set(source.id, clock.monotonicMs())
           if (!isRefused || error.message === blobAbsent) remaining.delete(source)

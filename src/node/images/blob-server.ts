@@ -11,7 +11,6 @@ import { nodeById } from '#model/node.ts'
 import { tasksByNode } from '#model/task.ts'
 import { imageGrantsOf } from '#model/cluster/projection.ts'
 import type { NodeStreams, StreamRequest, StreamService } from '../streams/node-streams.ts'
-import { imageFailureReason } from './blob-codec.ts'
 import { blobAbsent, blobServices, type InventoryMessage } from './blob-peers.ts'
 import { blobName, parseBlobName, type BlobStore } from './blob-store.ts'
 
@@ -93,9 +92,7 @@ export class BlobServer implements Disposable {
     this.#requireManager(peer)
     const blobs = (params['blobs'] ?? '').split('.').map(parseBlobName)
     if (!blobs.every((blob) => blob !== null)) throw new Error('the list of blobs is malformed')
-    await this.#deps.copy(blobs, peer).catch((error: unknown) => {
-      throw new Error(imageFailureReason(error))
-    })
+    await this.#deps.copy(blobs, peer)
     return finish
   }
 

@@ -3,7 +3,7 @@ import { retryWhile } from '#mesh/base/backoff.ts'
 import type { Clock } from '#mesh/base/clock.ts'
 import type { NodeId } from '#mesh/base/ids.ts'
 import type { Log } from '#mesh/base/log.ts'
-import { isFault } from '#mesh/base/mesh-error.ts'
+import { describeFault, isFault } from '#mesh/base/mesh-error.ts'
 import type { Random } from '#mesh/base/random.ts'
 import type { MeshNode } from '#mesh/node/mesh-node.ts'
 import type { ImageBlob } from '#model/images/image.ts'
@@ -11,7 +11,7 @@ import type { BlobInventory, ManagerInventory } from '#model/images/report.ts'
 import { managersOf, type NodeView } from '#model/node.ts'
 import { presenceOf, type ClusterView } from '#model/observed.ts'
 import type { NodeStreams } from '../streams/node-streams.ts'
-import { decodeBlob, imageFailureReason, imageFault } from './blob-codec.ts'
+import { decodeBlob, imageFault } from './blob-codec.ts'
 import { BlobPeers } from './blob-peers.ts'
 import { BlobServer } from './blob-server.ts'
 import { BlobStore, type StoreSpace } from './blob-store.ts'
@@ -131,7 +131,7 @@ export class ClusterBlobs implements Disposable {
       void request
         .then(
           () => copies++,
-          (error: unknown) => failures.push(`${name}: ${imageFailureReason(error)}`),
+          (error: unknown) => failures.push(`${name}: ${describeFault(error)}`),
         )
         .then(count)
     }
@@ -183,7 +183,7 @@ export class ClusterBlobs implements Disposable {
       )
       this.#copyError = null
     } catch (error) {
-      this.#copyError = imageFailureReason(error)
+      this.#copyError = describeFault(error)
       throw error
     }
   }
@@ -199,7 +199,7 @@ export class ClusterBlobs implements Disposable {
   #inventory(): Promise<BlobInventory> {
     return this.store.list().then(
       (blobs) => ({ blobs, error: this.#copyError }),
-      (error: unknown) => ({ blobs: new Map(), error: imageFailureReason(error) }),
+      (error: unknown) => ({ blobs: new Map(), error: describeFault(error) }),
     )
   }
 

@@ -5,13 +5,13 @@ import { pipeline } from 'node:stream/promises'
 import QuickLRU from 'quick-lru'
 import type { Disk } from '#mesh/base/disk.ts'
 import type { Log } from '#mesh/base/log.ts'
+import { describeFault } from '#mesh/base/mesh-error.ts'
 import type { CatalogReader } from '#mesh/catalog/types.ts'
 import { repositoryOf } from '#model/formats/image-reference.ts'
 import { blobsOf, findPushedImage, manifestMediaType, manifestOf } from '#model/images/image.ts'
 import type { ImageBlob, PushedImage } from '#model/images/image.ts'
 import type { PushedImageSource, PushedImages } from '../containers/container-engine.ts'
 import { engineFault } from '../containers/engine-fault.ts'
-import { imageFailureReason } from './blob-codec.ts'
 import type { ClusterBlobs } from './cluster-blobs.ts'
 
 interface LoopbackRegistryDeps {
@@ -134,7 +134,7 @@ export class LoopbackRegistry implements PushedImages, Disposable {
       .read(blob, closed.signal, (content) => pipeline(content, start()))
       .catch((error: unknown) => {
         if (closed.signal.aborted) return
-        const reason = imageFailureReason(error)
+        const reason = describeFault(error)
         for (const offer of offers) offer.failure = reason
         // After a 5xx, an engine would try again for 50 s before the task could show the reason.
         if (!res.headersSent) sendFailure(res, 404, 'BLOB_UNKNOWN', reason)

@@ -1,5 +1,6 @@
 // Turns the ingress's bind states into what operators see in `meshctl ingress ls` and node records.
 
+import { withRemedy } from '#mesh/base/mesh-error.ts'
 import { explainBindError } from '#platform/io/bind-error.ts'
 import type { IngressPort } from '#model/observed.ts'
 import type { ListenerConfig, RouteTable } from '#wire/tables/route-table.ts'
@@ -78,7 +79,7 @@ function describeErrors(bindStates: readonly BindState[]): string[] {
   const bindErrors = [...byCode].map(([code, states]) => {
     const host = states.map((state) => state.host).join(', ')
     const { reason, remedy } = explainBindError(code, { host, port: states[0]?.port ?? 0 })
-    return `${reason} (try: ${remedy})`
+    return withRemedy(reason, remedy)
   })
   return [...invalid, ...bindErrors]
 }

@@ -1,5 +1,6 @@
 // Which bridge networks the engine must create and remove for a network table. Pure.
 import { blocksOverlap, parseIpv4Blocks } from '#mesh/base/ipv4.ts'
+import { withRemedy } from '#mesh/base/mesh-error.ts'
 import type { BridgeNetwork, EngineNetwork } from '../containers/engine-networks.ts'
 import type { NetworkTable, OverlayNetwork } from '#wire/tables/network-table.ts'
 
@@ -54,7 +55,10 @@ export function findClash(
   hostAddresses: readonly string[] = [],
 ): NetworkFailure | null {
   if (hostAddresses.includes(network.gateway)) {
-    const reason = `its gateway ${network.gateway} is an address, a router or a name server of the node (try: use another --subnet or --gateway)`
+    const reason = withRemedy(
+      `its gateway ${network.gateway} is an address, a router or a name server of the node`,
+      'use another --subnet or --gateway',
+    )
     return { reason, isTransient: false }
   }
   const other =
@@ -63,12 +67,18 @@ export function findClash(
   if (other === undefined) return null
   if (other.overlay !== undefined) {
     const reason = `containers still use the removed network ${other.name}, which has its name or subnet`
-    return { reason: `${reason} (try: stop them)`, isTransient: true }
+    return { reason: withRemedy(reason, 'stop them'), isTransient: true }
   }
   const reason =
     other.name === network.name
-      ? 'the engine has a local network of the same name (try: remove that one on the node, or use another name)'
-      : `its subnet ${network.subnet} overlaps the engine's local network ${other.name} (try: remove that one on the node, or use another --subnet)`
+      ? withRemedy(
+          'the engine has a local network of the same name',
+          'remove that one on the node, or use another name',
+        )
+      : withRemedy(
+          `its subnet ${network.subnet} overlaps the engine's local network ${other.name}`,
+          'remove that one on the node, or use another --subnet',
+        )
   return { reason, isTransient: false }
 }
 

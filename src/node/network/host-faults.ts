@@ -1,4 +1,5 @@
 // Which faults keep new tasks with overlay networks off this node. Pure.
+import { truncateProblem, withRemedy } from '#mesh/base/mesh-error.ts'
 import { dnsPort } from '#model/network.ts'
 import type { NetworkStatus } from '#model/observed.ts'
 import type { OverlayNetwork } from '#wire/tables/network-table.ts'
@@ -10,7 +11,10 @@ const maxErrorLength = 600
 const maxUsableNetworks = 64
 
 /** The reason for which no DNS server can start. */
-export const dnsPortTaken: string = `another program has port ${dnsPort}, which the DNS server needs (try: find it with ss -tulpn sport = ${dnsPort}, and stop it)`
+export const dnsPortTaken: string = withRemedy(
+  `another program has port ${dnsPort}, which the DNS server needs`,
+  `find it with ss -tulpn sport = ${dnsPort}, and stop it`,
+)
 
 /**
  * The faults of a node that has everything that overlay networks need.
@@ -55,15 +59,13 @@ export class HostFaults {
     if (this.#kernel !== null && this.#isKernelFaultLasting) {
       const remedy = 'check that the kernel has nftables, NAT and TAP devices, or reboot the node'
       return {
-        networkError: `cannot set up rules and devices: ${this.#kernel.reason} (try: ${remedy})`,
+        networkError: withRemedy(`cannot set up rules and devices: ${this.#kernel.reason}`, remedy),
       }
     }
     if (this.#refused === null) return {}
+    const problem = `the engine creates no bridge: ${this.#refused.reason}`
     return {
-      networkError: `the engine creates no bridge: ${this.#refused.reason}`.slice(
-        0,
-        maxErrorLength,
-      ),
+      networkError: truncateProblem(problem, maxErrorLength),
       usableNetworks: bridged.toSorted().slice(0, maxUsableNetworks),
     }
   }

@@ -2,7 +2,8 @@ import { isIPv4, type Server } from 'node:net'
 import type { Clock } from '#mesh/base/clock.ts'
 import type { NodeId } from '#mesh/base/ids.ts'
 import type { Log } from '#mesh/base/log.ts'
-import { failureReason, isUnreachable } from '../containers/engine-fault.ts'
+import { describeFault, withRemedy } from '#mesh/base/mesh-error.ts'
+import { isUnreachable } from '../containers/engine-fault.ts'
 import type { BridgeMember, EngineNetwork, EngineNetworks } from '../containers/engine-networks.ts'
 import { jsonEqual } from '#model/json-equal.ts'
 import { overlayRoutingTable } from '#model/network.ts'
@@ -215,7 +216,7 @@ export class HostNetworks implements Disposable {
       this.#setStatus(this.#status)
       this.#engineFailure = null
     } catch (error) {
-      const reason = failureReason(error)
+      const reason = describeFault(error)
       // The agent reports an engine that is down.
       if (reason !== this.#engineFailure?.reason && !isUnreachable(error)) {
         log.warn({ reason }, "cannot update the engine's networks")
@@ -234,7 +235,7 @@ export class HostNetworks implements Disposable {
       else if (this.#hasPorts ?? (await this.#returnPath.exists())) await this.#returnPath.ensure()
       else return this.#setStatus({ ...this.#status, keepsClientAddresses: false })
     } catch (error) {
-      reason = failureReason(error)
+      reason = describeFault(error)
     }
     if (reason !== null && reason !== this.#returnError) {
       this.#deps.log.warn({ reason }, 'cannot set up the rules that keep client addresses')
@@ -268,9 +269,15 @@ export class HostNetworks implements Disposable {
     const missing = await findMissingSupport()
     if (missing !== null || this.#lock !== null) return missing
     if (!isEngineLocal(existing, routes)) {
-      return "the engine runs in another network namespace (try: run meshd on the engine's host network, and not with a rootless engine)"
+      return withRemedy(
+        'the engine runs in another network namespace',
+        "run meshd on the engine's host network, and not with a rootless engine",
+      )
     }
-    const shared = 'another meshd on this machine has the overlay networks (try: one per machine)'
+    const shared = withRemedy(
+      'another meshd on this machine has the overlay networks',
+      'one per machine',
+    )
     // The owner of these may only be restarting.
     for (const { id, overlay } of existing) {
       const isForeign = overlay !== undefined && overlay.node !== self
@@ -337,7 +344,7 @@ export class HostNetworks implements Disposable {
       return isGone
     } catch (error) {
       if (isUnreachable(error)) throw error
-      const facts = { network: name, reason: failureReason(error) }
+      const facts = { network: name, reason: describeFault(error) }
       log[this.#isLeaving ? 'warn' : 'debug'](
         facts,
         'cannot remove the bridge of an overlay network',
@@ -356,7 +363,7 @@ export class HostNetworks implements Disposable {
       return created
     } catch (error) {
       if (isUnreachable(error)) throw error
-      const reason = failureReason(error)
+      const reason = describeFault(error)
       this.#faults.recordBridge(network, reason)
       return { reason, isTransient: true }
     }
@@ -373,7 +380,7 @@ export class HostNetworks implements Disposable {
     this.#isCheckDue = false
     // A fault of one step must not hold back the other.
     let reason: string | null = null
-    const onError = (error: unknown): void => void (reason = failureReason(error))
+    const onError = (error: unknown): void => void (reason = describeFault(error))
     await this.#syncLinks(networks, existing, isCheck).catch(onError)
     if (isDue) await this.#verifyRules().catch(onError)
     await this.#syncRules(table, networks, isCheck).catch(onError)
@@ -450,7 +457,7 @@ export class HostNetworks implements Disposable {
     if (key === this.#arpKey && !isStale) return
     this.#arpKey = key
     await new Firewall(this.#deps.run).apply(arpRules(networks)).catch((error: unknown) => {
-      this.#deps.log.debug({ reason: failureReason(error) }, 'cannot set up the ARP rules')
+      this.#deps.log.debug({ reason: describeFault(error) }, 'cannot set up the ARP rules')
     })
   }
 }

@@ -5,6 +5,7 @@ import { access, readFile } from 'node:fs/promises'
 import { createServer, type Server } from 'node:net'
 import { networkInterfaces } from 'node:os'
 import { blockContains, formatIpv4Block, isDefaultRoute, parseIpv4Blocks } from '#mesh/base/ipv4.ts'
+import { withRemedy } from '#mesh/base/mesh-error.ts'
 import type { EngineNetwork } from '../containers/engine-networks.ts'
 import { dnsPort } from '#model/network.ts'
 import type { HostRoute } from '#platform/runtime/host-routes.ts'
@@ -20,12 +21,12 @@ export async function findMissingSupport(): Promise<string | null> {
   const status = await readFile('/proc/self/status', 'latin1').catch(() => '')
   const capabilities = BigInt(`0x${/^CapEff:\s*(\w+)/m.exec(status)?.[1] ?? 0}`)
   if (process.getuid?.() !== 0 || ((capabilities >> capNetAdmin) & 1n) === 0n) {
-    return 'meshd does not run as root with CAP_NET_ADMIN (try: start it as root)'
+    return withRemedy('meshd does not run as root with CAP_NET_ADMIN', 'start it as root')
   }
   try {
     await access('/dev/net/tun')
   } catch {
-    return '/dev/net/tun is missing (try: modprobe tun)'
+    return withRemedy('/dev/net/tun is missing', 'modprobe tun')
   }
   const { default: which } = await import('which')
   const missing: [program: string, debianPackage: string][] = []
@@ -36,7 +37,10 @@ export async function findMissingSupport(): Promise<string | null> {
   if (missing.length === 0) return null
   const programs = missing.map(([program]) => program).join(' and ')
   const packages = missing.map(([, name]) => name).join(' ')
-  return `${programs} ${missing.length > 1 ? 'are' : 'is'} not installed (try: apt install ${packages})`
+  return withRemedy(
+    `${programs} ${missing.length > 1 ? 'are' : 'is'} not installed`,
+    `apt install ${packages}`,
+  )
 }
 
 /** Whether the engine's bridges, if it has any, are in this process's network namespace. */

@@ -1,4 +1,5 @@
 import { nodeId, type NodeId } from '#mesh/base/ids.ts'
+import { withRemedy } from '#mesh/base/mesh-error.ts'
 import type { CatalogReader } from '#mesh/catalog/types.ts'
 import { lostAfterMs } from '#model/cluster/cluster.ts'
 import { edgeNetworkOf } from '#model/cluster/edge-network.ts'
@@ -315,7 +316,7 @@ function labelError(
 ): Pick<ListenerConfig, 'error'> {
   const text = malformedLabelOf(service.mesh, publishedPort)?.text.slice(0, maxLabelTextLength)
   if (text === undefined) return {}
-  return { error: `invalid label ${text} (try: service update --label-add or --label-rm)` }
+  return { error: withRemedy(`invalid label ${text}`, 'service update --label-add or --label-rm') }
 }
 
 /** A port that the node needs for the cluster stays closed. */
@@ -325,7 +326,9 @@ function reservedPortError(
   protocol: string,
 ): Pick<ListenerConfig, 'error'> {
   const use = node === undefined ? null : findReservedUse(node, port, protocol)
-  return use === null ? {} : { error: `it is the ${use} of this node (try: publish another port)` }
+  return use === null
+    ? {}
+    : { error: withRemedy(`it is the ${use} of this node`, 'publish another port') }
 }
 
 const isPublished = (port: PortView): boolean => port.publishedPort > 0

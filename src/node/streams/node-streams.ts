@@ -3,7 +3,7 @@ import { Socket } from 'node:net'
 import type { Duplex } from 'node:stream'
 import type { NodeId } from '#mesh/base/ids.ts'
 import { parseJsonObject } from '#mesh/base/json.ts'
-import { errorMessage } from '#mesh/base/mesh-error.ts'
+import { describeFault } from '#mesh/base/mesh-error.ts'
 import { readAtMost } from '#platform/runtime/read-at-most.ts'
 
 /** A request of another node. Only `peer` is authenticated. */
@@ -115,7 +115,7 @@ export class NodeStreams implements Disposable {
       socket.write(switchingProtocols)
       receive(socket)
     } catch (error) {
-      const body = JSON.stringify({ message: errorMessage(error) })
+      const body = JSON.stringify({ message: describeFault(error) })
       const fields = `content-length: ${Buffer.byteLength(body)}\r\nconnection: close`
       if (socket.writable) socket.resume().end(`HTTP/1.1 403 Refused\r\n${fields}\r\n\r\n${body}`)
     }

@@ -1,3 +1,4 @@
+import { truncateProblem } from '#mesh/base/mesh-error.ts'
 import type { ContainerStatus } from '#model/container-status.ts'
 import { interruptedErr } from '#model/task.ts'
 
@@ -21,14 +22,14 @@ export const shutdown: TaskResult = { state: 'shutdown', message: 'shutdown', er
 export const rejected = (reason: string): TaskResult => ({
   state: 'rejected',
   message: 'preparing',
-  err: reason.slice(0, maxErrLength),
+  err: truncateProblem(reason, maxErrLength),
 })
 
 /** The task's container could not be started, or ended abnormally. */
 export const failed = (reason: string): TaskResult => ({
   state: 'failed',
   message: 'started',
-  err: reason.slice(0, maxErrLength),
+  err: truncateProblem(reason, maxErrLength),
 })
 
 /** The health check failed too often. The error includes the last line of its output. */

@@ -12,7 +12,7 @@ export async function requireEmptyFolder(folder: string, node: string): Promise<
   const entries = await readdir(folder).catch(() => null)
   if (entries?.every((name) => name === 'lost+found')) return
   const remedy = entries === null ? 'create it' : 'stop the service, and move the files away'
-  throw copyFault(`${folder} on ${node} must be an empty folder (try: ${remedy}; or use --as)`)
+  throw copyFault(`${folder} on ${node} must be an empty folder`, `${remedy}; or use --as`)
 }
 
 /**

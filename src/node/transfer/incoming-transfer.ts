@@ -2,6 +2,7 @@
 import { mkdir, stat } from 'node:fs/promises'
 import type * as z from 'zod'
 import { sleep } from '#mesh/base/clock.ts'
+import { describeFault } from '#mesh/base/mesh-error.ts'
 import { humanBytes } from '#model/formats/units.ts'
 import { nodeById } from '#model/node.ts'
 import type { TransferRecord } from '#model/observed.ts'
@@ -9,7 +10,7 @@ import type { Transfer, TransferSource } from '#model/volumes/transfer.ts'
 import { volumeById, volumesNamed, type VolumeView } from '#model/volumes/volume.ts'
 import { readAtMost } from '#platform/runtime/read-at-most.ts'
 import { receivePatch } from '../copy/block-patch.ts'
-import { copyFault, reasonOf, syncFileSystem, usableBytes } from '../copy/programs.ts'
+import { copyFault, syncFileSystem, usableBytes } from '../copy/programs.ts'
 import { featuresOf, requireRsync, runPass, type CopyPass } from '../copy/rsync.ts'
 import { StreamRefusedError } from '../streams/node-streams.ts'
 import { openPipe } from '../streams/pipe.ts'
@@ -103,7 +104,7 @@ export class IncomingTransfer {
       report({ stage: 'installed', error: '' })
     } catch (cause) {
       if (signal.aborted) return
-      const error = reasonOf(this.#signal.aborted ? this.#signal.reason : cause)
+      const error = describeFault(this.#signal.aborted ? this.#signal.reason : cause)
       log.warn({ volumes: this.#volumes.map(({ name }) => name), reason: error }, 'transfer failed')
       report({ stage: 'failed', error, isSourceFault: cause instanceof SourceFault })
     }
@@ -116,7 +117,7 @@ export class IncomingTransfer {
     if (this.#transfer.Phase !== 'copying' || (await this.#stepsOf(parts)).includes('installing'))
       throw copyFault(`meshd on ${this.#nameOf(this.#deps.self)} has restarted during the move`)
     await requireRsync(signal).catch((error: unknown) => {
-      throw copyFault(`on ${this.#nameOf(this.#deps.self)}, ${reasonOf(error)}`)
+      throw copyFault(`on ${this.#nameOf(this.#deps.self)}, ${describeFault(error)}`)
     })
     const sources = []
     for (const part of parts)
@@ -174,7 +175,7 @@ export class IncomingTransfer {
   async #patch(part: Part, index: number, path: string): Promise<void> {
     const stream = await this.#open(part, { step: 'patch', file: String(index) })
     await receivePatch(stream, part.paths.incoming, path).catch((error: unknown) => {
-      this.#deps.log.debug({ reason: reasonOf(error) }, 'a file was not patched')
+      this.#deps.log.debug({ reason: describeFault(error) }, 'a file was not patched')
     })
   }
 
@@ -194,7 +195,7 @@ export class IncomingTransfer {
         // Once it has begun to replace the data of a home, the only way is forward.
         const isInPlace = parts.some(({ volume }) => volume.home === this.#deps.self)
         if (!isInPlace || !(await this.#stepsOf(parts)).includes('installing')) throw error
-        report({ error: reasonOf(error) })
+        report({ error: describeFault(error) })
       }
       await sleep(clock, installRetryMs, signal)
       signal.throwIfAborted()
@@ -242,7 +243,7 @@ export class IncomingTransfer {
     const has = `${humanBytes(Math.max(0, usable))} are free beyond its reserve`
     const hint = `free some there; copies of earlier moves are in ${this.#volumesFolder}/*/old-*`
     const what = `${node} has too little space: ${humanBytes(bytes)} are needed, and ${has}`
-    throw copyFault(`${what} (try: ${hint})`)
+    throw copyFault(what, hint)
   }
 
   /** Creates the volume with an empty `incoming`. */
@@ -253,7 +254,7 @@ export class IncomingTransfer {
     const existing = await engine.inspect(volume.name)
     if (existing && (Device === undefined ? !existing.isPlain : existing.device !== Device)) {
       const what = `volume ${volume.name} on ${this.#nameOf(self)}`
-      throw copyFault(`${what} has another driver or other mount options (try: remove it there)`)
+      throw copyFault(`${what} has another driver or other mount options`, 'remove it there')
     }
     if (Device !== undefined) await requireEmptyFolder(Device, this.#nameOf(self))
     if (volume.home !== self) await this.#requireUnused(volume)
@@ -271,7 +272,7 @@ export class IncomingTransfer {
     const users = await engine.usersOf(name)
     const user = users.find(({ isWriter }) => isWriter) ?? (home === self ? users[0] : undefined)
     if (user !== undefined)
-      throw copyFault(`container ${user.name} on ${node} uses volume ${name} (try: stop it)`)
+      throw copyFault(`container ${user.name} on ${node} uses volume ${name}`, 'stop it')
   }
 
   /** A task that could not start at its new home would otherwise be found only after the switch. */
@@ -279,7 +280,7 @@ export class IncomingTransfer {
     for (const { Image: image, RegistryAuth } of this.#transfer.Images ?? []) {
       const options = { image, registryAuth: RegistryAuth ?? null }
       await this.#deps.engine.pull(options, this.#signal).catch((error: unknown) => {
-        throw copyFault(`${this.#nameOf(this.#deps.self)} lacks ${image}: ${reasonOf(error)}`)
+        throw copyFault(`${this.#nameOf(this.#deps.self)} lacks ${image}: ${describeFault(error)}`)
       })
     }
   }
@@ -329,7 +330,7 @@ export class IncomingTransfer {
     const all = { transfer: this.#transfer.Id, volume: volume.id, ...params }
     return streams.open(home, transferService, all, this.#signal).catch((error: unknown) => {
       const node = this.#nameOf(home)
-      const reason = reasonOf(error)
+      const reason = describeFault(error)
       if (error instanceof StreamRefusedError) throw new SourceFault(`on ${node}, ${reason}`)
       throw copyFault(`${this.#nameOf(self)} cannot reach ${node}: ${reason}`)
     })

@@ -1,5 +1,6 @@
 import { readdir } from 'node:fs/promises'
 import type { Json } from '#mesh/base/json.ts'
+import { describeFault, truncateProblem } from '#mesh/base/mesh-error.ts'
 import type { StoredObject } from '#mesh/catalog/types.ts'
 import { toJson } from '#model/catalog-object.ts'
 import { transferRecordKey, type TransferRecord } from '#model/observed.ts'
@@ -7,7 +8,6 @@ import type { Transfer } from '#model/volumes/transfer.ts'
 import { transfersOf } from '#model/volumes/transfer-groups.ts'
 import { volumesOf, type VolumeView } from '#model/volumes/volume.ts'
 import { SerialLoop } from '#platform/runtime/serial-loop.ts'
-import { reasonOf } from '../copy/programs.ts'
 import { volumePaths } from '../volumes/volume-files.ts'
 import { IncomingTransfer, type IncomingTransferDeps } from './incoming-transfer.ts'
 import { sweepVolume } from './sweep.ts'
@@ -135,7 +135,7 @@ export class TransferReceiver implements AsyncDisposable {
   #report(id: string, job: Job, change: Partial<TransferRecord>): void {
     const { clock, publish } = this.#deps
     const record = { ...job.record, ...change }
-    job.record = { ...record, error: record.error.slice(0, maxErrorLength) }
+    job.record = { ...record, error: truncateProblem(record.error, maxErrorLength) }
     const isProgress = change.stage === undefined && change.error === undefined
     if (isProgress && clock.monotonicMs() - job.publishedAtMs < progressPeriodMs) return
     job.publishedAtMs = clock.monotonicMs()
@@ -173,7 +173,7 @@ export class TransferReceiver implements AsyncDisposable {
         const paths = volumePaths(dataRoot, name)
         if (!(await sweepVolume(this.#deps, name, paths, signal))) this.#listingDueMs = 0
       } catch (error) {
-        log.warn({ volume: name, reason: reasonOf(error) }, 'cannot clean up after a transfer')
+        log.warn({ volume: name, reason: describeFault(error) }, 'cannot clean up after a transfer')
       }
       this.#sweeping = null
     }

@@ -1,6 +1,7 @@
 import type { Duplex } from 'node:stream'
 import type * as z from 'zod'
 import { sleep, withTimeout } from '#mesh/base/clock.ts'
+import { describeFault } from '#mesh/base/mesh-error.ts'
 import type { ClusterView } from '#model/observed.ts'
 import { taskById } from '#model/task.ts'
 import { haveTasksEnded } from '#model/volumes/transfer-groups.ts'
@@ -12,7 +13,7 @@ import {
   type CopyBaseline,
   type FinalCopy,
 } from '../copy/changed-files.ts'
-import { copyFault, diskUsage, reasonOf } from '../copy/programs.ts'
+import { copyFault, diskUsage } from '../copy/programs.ts'
 import { requireRsync, senderArguments, type CopyPass } from '../copy/rsync.ts'
 import type { StreamRequest } from '../streams/node-streams.ts'
 import { serveProgram } from '../streams/pipe.ts'
@@ -53,13 +54,7 @@ export class TransferSender implements Disposable {
 
   constructor(context: TransferContext) {
     this.#context = context
-    this.#scope.use(
-      context.streams.serve(transferService, (request) =>
-        this.#handle(request).catch((error: unknown) => {
-          throw new Error(reasonOf(error))
-        }),
-      ),
-    )
+    this.#scope.use(context.streams.serve(transferService, (request) => this.#handle(request)))
     this.#scope.defer(context.watchView(() => this.#endSessions()))
   }
 
@@ -103,7 +98,7 @@ export class TransferSender implements Disposable {
   ): Promise<(stream: Duplex) => Promise<string | null>> {
     const path = step === 'patch' ? session.final?.largeFiles[Number(file)] : undefined
     if (path !== undefined)
-      return (stream) => sendPatch(stream, folder, path).then(() => null, reasonOf)
+      return (stream) => sendPatch(stream, folder, path).then(() => null, describeFault)
     if (step === 'pre-copy') session.baseline = await takeBaseline(folder, this.#clock, signal)
     else if (session.final?.passes.has(step as CopyPass) !== true) throw copyFault('no such step')
     const pass = step as CopyPass
@@ -156,7 +151,7 @@ export class TransferSender implements Disposable {
     const paths = volumePaths(await this.#context.engine.dataRoot(), name)
     const marker = await readMarker(paths)
     if (marker?.id === id && marker.epoch >= epoch) return paths.data
-    throw copyFault(`the data of volume ${name} is missing (try: meshctl volume inspect ${name})`)
+    throw copyFault(`the data of volume ${name} is missing`, `meshctl volume inspect ${name}`)
   }
 
   async #stop(
@@ -210,9 +205,7 @@ export class TransferSender implements Disposable {
 }
 
 const foreignWriter = (container: string, { name }: VolumeView): Error =>
-  copyFault(
-    `container ${container} writes to volume ${name}, and does not move with it (try: stop it)`,
-  )
+  copyFault(`container ${container} writes to volume ${name}, and does not move with it`, 'stop it')
 
 const respondWith =
   (body: unknown) =>

@@ -2,6 +2,7 @@ import { sleep, withTimeout, type Clock } from '#mesh/base/clock.ts'
 import type { NodeId } from '#mesh/base/ids.ts'
 import type { Json } from '#mesh/base/json.ts'
 import type { Log } from '#mesh/base/log.ts'
+import { describeFault, MeshError, withRemedy } from '#mesh/base/mesh-error.ts'
 import type { CatalogReader, StoredObject } from '#mesh/catalog/types.ts'
 import type { Mount } from '#model/container-spec.ts'
 import { jsonEqual } from '#model/json-equal.ts'
@@ -18,7 +19,6 @@ import {
   type VolumeView,
 } from '#model/volumes/volume.ts'
 import type { DataCheck, TaskVolumes } from '../agent/task-data.ts'
-import { engineFault, failureReason } from '../containers/engine-fault.ts'
 import type { LocalVolumes } from './local-volumes.ts'
 
 /** What a `VolumeKeeper` reads, and where it publishes. */
@@ -101,7 +101,7 @@ export class VolumeKeeper implements TaskVolumes {
         return { kind: 'wait', reason: `cannot prepare volume ${volume.name}: ${result.error}` }
       if (volume.body.Setup !== undefined || isHeld(volume)) return { kind: 'wait', reason: '' }
       const fault = findDataFault(volume, result.record)
-      if (fault !== null) return { kind: 'wait', reason: `${fault.text} (try: ${fault.hint})` }
+      if (fault !== null) return { kind: 'wait', reason: withRemedy(fault.text, fault.hint) }
       isEmpty ||= !result.record.hasData
     }
     const check = this.check(task)
@@ -131,7 +131,7 @@ export class VolumeKeeper implements TaskVolumes {
       try {
         await this.#scan()
       } catch (error) {
-        log.debug({ reason: failureReason(error) }, 'cannot list volumes')
+        log.debug({ reason: describeFault(error) }, 'cannot list volumes')
         pauseMs = retryMs
       }
       await sleep(clock, pauseMs, signal)
@@ -191,7 +191,7 @@ export class VolumeKeeper implements TaskVolumes {
       this.#publish(name, surveys.length > 0 ? { ...record, surveys } : record)
       return { record }
     } catch (cause) {
-      const error = failureReason(cause)
+      const error = describeFault(cause)
       if (this.#errors.get(name) !== error)
         log.warn({ volume: name, reason: error }, 'cannot inspect or set up a volume')
       this.#errors.set(name, error)
@@ -205,10 +205,8 @@ export class VolumeKeeper implements TaskVolumes {
     if (found.isOpaque === true && body.Setup === 'empty') {
       // Without a marker, only the absence of the volume shows the leader that it starts empty.
       if (!found.exists) return found
-      throw engineFault(
-        'engine/refused',
-        `meshd cannot read its data (try: docker volume rm ${name} on this node)`,
-      )
+      const hint = `docker volume rm ${name} on this node`
+      throw new MeshError({ code: 'engine/refused', reason: 'meshd cannot read its data', hint })
     }
     let record = found
     if (!record.exists && mount !== undefined) {

@@ -104,7 +104,7 @@ test('without a quorum, the refusal names the unreachable managers and allows a 
   const honest = await requestOf('127.0.50.3')
   await assert.rejects(join(honest), (error) => {
     assert.ok(isFault(error, 'join/not-now'), String(error))
-    assert.match(String(error.fault['reason']), /no leader.*cannot be reached: n2/)
+    assert.match(String(error.fault.reason), /no leader.*cannot be reached: n2/)
     assert.match(explainFault(error), /try: .*same token/)
     return true
   })

@@ -79,6 +79,6 @@ test('the error for an empty file includes a remedy', async () => {
   for (const path of ['identity.json', 'members.json']) {
     const disk = await savedState()
     await disk.replace(path, new Uint8Array())
-    await assert.rejects(loadNodeState(disk), /remedy="restore /)
+    await assert.rejects(loadNodeState(disk), /hint="restore /)
   }
 })

@@ -118,7 +118,7 @@ test('a flipped bit before the last record fails recovery with file, offset and 
       assert.ok(isFault(error, 'storage/corrupt'))
       assert.equal(error.fault['path'], walPath)
       assert.equal(error.fault['offset'], 44)
-      assert.match(String(error.fault['remedy']), /join again/)
+      assert.match(String(error.fault.hint), /join again/)
       return true
     })
     disk.flipBit(walPath, offset)
@@ -203,7 +203,7 @@ test('distinguishes a created but empty log from a missing one', async () => {
   await disk.remove(walPath)
   await assert.rejects(RaftStorage.open({ disk, log: silentLog, mustExist: true }), (error) => {
     assert.ok(isFault(error, 'storage/corrupt'))
-    assert.match(String(error.fault['remedy']), /remove this node .* join again/)
+    assert.match(String(error.fault.hint), /remove this node .* join again/)
     return true
   })
 })

@@ -1,7 +1,7 @@
 // `meshctl backup ls`, `run` and `verify`.
+import { splitRemedy } from '#mesh/base/mesh-error.ts'
 import { lastVerifiedOf, unrestorableOf, type Backup } from '#model/backup/repository.ts'
 import type { BackupAction, BackupOutcome } from '#model/backup/repository.ts'
-import { splitRemedy } from '#model/diagnosis/report.ts'
 import type { BackupReport } from '#model/responses/backups.ts'
 import { humanBytes, humanDuration } from '#model/formats/units.ts'
 import { printListing, type ListingOptions, type ListingRow } from '../output/listing.ts'
@@ -148,7 +148,7 @@ async function requestAndWait(
     if (outcome?.Result === 'succeeded') return printSuccess(session, report, subject, action)
     const cancelled =
       'it was cancelled, because the volume is being moved, its home is down, or it is no longer backed up'
-    const [why, hint] = splitRemedy(outcome?.Error ?? cancelled, '')
+    const [why, hint] = splitRemedy(outcome?.Error ?? cancelled)
     throw new CommandError(exitCodes.error, {
       what: `the ${run} ${report.Target} failed`,
       why,

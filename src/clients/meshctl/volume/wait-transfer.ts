@@ -1,4 +1,5 @@
 // Follows moves, restores and drains until they end, and shows their progress.
+import { splitRemedy, withRemedy } from '#mesh/base/mesh-error.ts'
 import type { VolumeReport } from '#model/volumes/report.ts'
 import { isNotFound } from '../../api-client/client-error.ts'
 import { LiveLines } from '../output/progress-view.ts'
@@ -62,9 +63,9 @@ export async function waitForTransfer(
   }
   const { Cause, To, Error: error } = first.LastTransfer
   if (error !== undefined) {
-    const [why = '', remedy] = error.split(/ \(try: (.*)\)$/)
+    const [why, hint] = splitRemedy(error)
     const what = `the ${Cause} of ${namesOf(volumes)} to ${To} failed, and its data is unchanged`
-    throw new CommandError(exitCodes.error, { what, why, ...(remedy && { hint: remedy }) })
+    throw new CommandError(exitCodes.error, { what, why, ...(hint && { hint }) })
   }
   await waitForTasks(session, volumes)
   return volumes
@@ -95,7 +96,10 @@ export async function waitForDrain(session: Session, nodeId: string): Promise<vo
     const { Name, Home, NotMoved = 'the drain has ended', Services } = volume
     if (!isHere(volume)) io.out(`volume ${Name} is now on ${Home}\n`)
     else {
-      const effect = `${Services.join(', ')} waits for it (try: meshctl volume move ${Name} NODE)`
+      const effect = withRemedy(
+        `${Services.join(', ')} waits for it`,
+        `meshctl volume move ${Name} NODE`,
+      )
       io.err(`warning: volume ${Name} stays on ${Home}: ${NotMoved}; ${effect}\n`)
     }
   }

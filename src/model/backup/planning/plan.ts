@@ -1,6 +1,7 @@
 // The leader's decisions about backups: when a run starts, on which node, and what its end changes.
 import { isInFuture } from '#mesh/base/clock.ts'
 import type { NodeId } from '#mesh/base/ids.ts'
+import { withRemedy } from '#mesh/base/mesh-error.ts'
 import type { CatalogReader, Change } from '#mesh/catalog/types.ts'
 import { toJson } from '../../catalog-object.ts'
 import { correctedDueMs } from '../../jobs/schedule.ts'
@@ -73,7 +74,10 @@ export function obstacleOf(
   catalog: CatalogReader,
 ): string | null {
   if (target.IsReadOnly) {
-    return `target ${target.Name} is read-only, because it came from another cluster (try: meshctl cluster recover ${target.Address}, if that cluster is gone)`
+    return withRemedy(
+      `target ${target.Name} is read-only, because it came from another cluster`,
+      `meshctl cluster recover ${target.Address}, if that cluster is gone`,
+    )
   }
   if (volume === null) return null
   const home = nodeById(catalog, volume.home ?? '')

@@ -1,4 +1,5 @@
 // The state of the backups as operators see it, in `meshctl backup ls`, `doctor`, metrics and the dashboard.
+import { withRemedy } from '#mesh/base/mesh-error.ts'
 import type { CatalogReader } from '#mesh/catalog/types.ts'
 import { backupLabel, backupLabels, backupSettingsOf } from '../../labels/backup-labels.ts'
 import { nodeById } from '../../node.ts'
@@ -80,7 +81,10 @@ function statusOf(
 ): Pick<BackupReport, 'Status' | 'Problem'> {
   const { isOff, targets } = subject.settings
   if (!isOff && targets?.every((name) => backupTargetByName(catalog, name) === undefined)) {
-    const Problem = `mesh.backup.target names no existing target (try: correct the label, or add ${targets.join(', ')})`
+    const Problem = withRemedy(
+      'mesh.backup.target names no existing target',
+      `correct the label, or add ${targets.join(', ')}`,
+    )
     return { Status: 'failed', Problem }
   }
   if (!subject.isCovered) return { Status: 'off' }

@@ -1,7 +1,7 @@
 import { readdir, rm } from 'node:fs/promises'
 import { join } from 'node:path'
 import type { Log } from '#mesh/base/log.ts'
-import { isFault } from '#mesh/base/mesh-error.ts'
+import { describeFault, isFault, truncateProblem } from '#mesh/base/mesh-error.ts'
 import type { MeshNode } from '#mesh/node/mesh-node.ts'
 import { grantedAccess, type RepositoryAccess } from '#model/backup/access.ts'
 import { accessTo } from '#model/backup/planning/grants.ts'
@@ -11,7 +11,7 @@ import type { RunRecord, RunResult } from '#model/backup/run-record.ts'
 import { backupTargetByName } from '#model/backup/target.ts'
 import { toJson } from '#model/catalog-object.ts'
 import { repositoryPassword } from '../repository.ts'
-import { backupFailureOf, type Restic } from '../restic.ts'
+import type { Restic } from '../restic.ts'
 import {
   runFault,
   scratchRoot,
@@ -162,11 +162,11 @@ function toResult(outcome: RunResult | Error): RunResult {
     ? outcome
     : {
         Result: isFault(outcome, 'backup/empty') ? 'empty' : 'failed',
-        Error: backupFailureOf(outcome),
+        Error: describeFault(outcome),
       }
   return {
     Result,
-    ...(text !== undefined && { Error: text.slice(0, maxRunErrorLength) }),
+    ...(text !== undefined && { Error: truncateProblem(text, maxRunErrorLength) }),
     ...(Backups && { Backups: cutBackups(Backups) }),
   }
 }

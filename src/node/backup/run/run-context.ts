@@ -48,13 +48,13 @@ export interface BackupContext extends RunDeps {
   readonly requestStop: (items: readonly RunItem[]) => Disposable
 }
 
-/** An expected failure. `reason` is for the operator, and may end with `(try: …)`. */
-export const runFault = (reason: string): MeshError =>
-  new MeshError({ code: 'backup/failed', reason })
+/** Creates the error of a run that has failed for an expected reason. */
+export const runFault = (reason: string, hint?: string): MeshError =>
+  new MeshError({ code: 'backup/failed', reason, hint })
 
-/** There is nothing to back up. */
-export const emptyFault = (reason: string): MeshError =>
-  new MeshError({ code: 'backup/empty', reason })
+/** Creates the error of a run that has nothing to back up. */
+export const emptyFault = (reason: string, hint?: string): MeshError =>
+  new MeshError({ code: 'backup/empty', reason, hint })
 
 /** @throws MeshError with the `process` runtime. */
 export function requireEngine({ engine }: RunDeps): VolumeEngine {
@@ -107,6 +107,7 @@ export async function requireSpace(
   const usable = await usableBytes(path)
   if (bytes <= usable) return
   throw runFault(
-    `not enough disk space: ${what} needs ${megabytes(bytes)}, and only ${megabytes(usable)} can be spared at ${path} (try: free some space${remedy})`,
+    `not enough disk space: ${what} needs ${megabytes(bytes)}, and only ${megabytes(usable)} can be spared at ${path}`,
+    `free some space${remedy}`,
   )
 }

@@ -80,7 +80,8 @@ async function findSource(item: RunItem, context: BackupContext): Promise<Volume
   const marker = await readMarker(paths)
   if (marker?.id !== volume.id || marker.epoch < volume.epoch) {
     throw runFault(
-      `the volume was deleted or replaced on its home, or meshd cannot read ${paths.directory} (try: meshctl volume inspect ${volume.name})`,
+      `the volume was deleted or replaced on its home, or meshd cannot read ${paths.directory}`,
+      `meshctl volume inspect ${volume.name}`,
     )
   }
   const { Device } = volume.body
@@ -113,7 +114,8 @@ async function hasFiles(folder: string, { signal }: BackupContext): Promise<bool
 async function requireFiles(folder: string, context: BackupContext): Promise<void> {
   if (await hasFiles(folder, context)) return
   throw emptyFault(
-    'the volume is empty, so no backup was stored (try: restore it if it had data; if it needs no backup, list it in mesh.volume.cache, or exclude all volumes of its service with mesh.backup=off)',
+    'the volume is empty, so no backup was stored',
+    'restore it if it had data; if it needs no backup, list it in mesh.volume.cache, or exclude all volumes of its service with mesh.backup=off',
   )
 }
 
@@ -182,7 +184,8 @@ async function whilePaused(
   await copied.catch(() => {})
   if (await pause.thaw()) return copied
   throw runFault(
-    `the copy did not end within a pause of ${maxPauseMs / 1000} s, so the task was thawed (try: ${otherMethods})`,
+    `the copy did not end within a pause of ${maxPauseMs / 1000} s, so the task was thawed`,
+    otherMethods,
   )
 }
 
@@ -241,7 +244,8 @@ async function writeDump(
   const bytes = await runDump(task, Command, join(parent, 'dump'), context)
   if (bytes > 0) return { parent, name: 'dump' }
   throw emptyFault(
-    'the output of mesh.backup.dump is empty, so no backup was stored (try: make it write to standard output)',
+    'the output of mesh.backup.dump is empty, so no backup was stored',
+    'make it write to standard output',
   )
 }
 

@@ -1,9 +1,10 @@
 // Stores one backup for each repository of a run, and then removes those that have expired.
+import { describeFault } from '#mesh/base/mesh-error.ts'
 import type { Backup } from '#model/backup/repository.ts'
 import { expiredBackups } from '#model/backup/retention.ts'
 import type { RunResult } from '#model/backup/run-record.ts'
 import { backupSettingsOf } from '#model/labels/backup-labels.ts'
-import { backupFailureOf, type Restic, type ResticSnapshot, type ResticSummary } from '../restic.ts'
+import type { Restic, ResticSnapshot, ResticSummary } from '../restic.ts'
 import { requireEngine, runFault, type BackupContext, type RunItem } from './run-context.ts'
 import { stageVolumes, type StagedData } from './stage-volumes.ts'
 
@@ -102,7 +103,7 @@ async function applyRetention(
   try {
     await restic.forget([...doubtful.map(({ id }) => id), ...expired.map(({ ID }) => ID)])
   } catch (error) {
-    const Error = `the backup was stored, but old ones were not removed: ${backupFailureOf(error)}`
+    const Error = `the backup was stored, but old ones were not removed: ${describeFault(error)}`
     return { Result: 'succeeded', Error, Backups: [added, ...earlier] }
   }
   return { Result: 'succeeded', Backups: [added, ...earlier.filter((it) => !expired.includes(it))] }

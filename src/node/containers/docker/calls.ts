@@ -1,6 +1,7 @@
 import { pipeline } from 'node:stream'
 import split from 'split2'
 import type { Clock } from '#mesh/base/clock.ts'
+import { describeFault, MeshError, type Fault } from '#mesh/base/mesh-error.ts'
 import { engineFault, isEngineFault } from '../engine-fault.ts'
 
 /** Timeout of a request that does not wait for a container. */
@@ -74,17 +75,19 @@ export function toEngineFault(error: unknown): Error {
   if (isEngineFault(error)) return error
   if (!(error instanceof Error)) return engineFault('engine/refused', String(error))
   const { statusCode, json } = error as Error & { statusCode?: number; json?: unknown }
-  if (statusCode === undefined) return engineFault('engine/unreachable', error.message, error)
+  if (statusCode === undefined)
+    return engineFault('engine/unreachable', describeFault(error), error)
   const reason = messageIn(json) ?? error.message.replace(modemPrefix, '').trim()
   if (statusCode === 404) return engineFault('engine/no-such-container', reason, error)
-  return engineFault('engine/refused', explainMissingChain(reason), error)
+  return new MeshError({ code: 'engine/refused', ...explainRefusal(reason) }, { cause: error })
 }
 
-/** The engine creates its chains only when it starts. It needs them for bridges and host ports. */
-function explainMissingChain(reason: string): string {
-  if (!/iptables.*DOCKER.*(?:No chain\/target\/match|does not exist)/s.test(reason)) return reason
+/** Adds the cause and a hint if iptables chains are missing. The engine creates them only when it starts. */
+function explainRefusal(reason: string): Pick<Fault, 'reason' | 'hint'> {
+  if (!/iptables.*DOCKER.*(?:No chain\/target\/match|does not exist)/s.test(reason))
+    return { reason }
   const cause = "the engine's iptables chains are missing, as after nft flush ruleset"
-  return `${cause} (try: restart the engine): ${reason.replaceAll(/\s+/g, ' ')}`
+  return { reason: `${cause}: ${reason.replaceAll(/\s+/g, ' ')}`, hint: 'restart the engine' }
 }
 
 /** Returns the HTTP status behind a fault of `DockerCalls`, if the engine responded. */

@@ -1,6 +1,7 @@
 import { randomUUID } from 'node:crypto'
 import type Docker from 'dockerode'
 import type { ContainerInfo, ContainerInspectInfo } from 'dockerode'
+import { describeFault } from '#mesh/base/mesh-error.ts'
 import type { LogLine, LogQuery } from '#model/container-status.ts'
 import { keyValueMap } from '#model/formats/key-value.ts'
 import { StartChecks } from '../exec/start-checks.ts'
@@ -16,7 +17,7 @@ import type {
   PushedImages,
 } from '../container-engine.ts'
 import { isRootless, rootlessWarning, type DockerdSettingsReader } from '../dockerd-settings.ts'
-import { engineFault, failureReason, isUnreachable, taskNotRunning } from '../engine-fault.ts'
+import { engineFault, isUnreachable, taskNotRunning } from '../engine-fault.ts'
 import { LogRotation } from './log-rotation.ts'
 import type { SocketRelay } from '../socket-relay/socket-relay.ts'
 import {
@@ -402,7 +403,7 @@ export class DockerEngine implements ContainerEngine {
     return this.#resolvConfs.withFile(request, this.#idOffsets, (path) =>
       create(path).catch((error: unknown) => {
         // The engine does not see the data directory if the daemon runs in a container.
-        if (path !== null && failureReason(error).includes(path)) return create(null)
+        if (path !== null && describeFault(error).includes(path)) return create(null)
         throw error
       }),
     )

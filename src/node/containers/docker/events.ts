@@ -1,8 +1,8 @@
 import { backoffMs } from '#mesh/base/backoff.ts'
 import { type Clock, sleep } from '#mesh/base/clock.ts'
 import type { Log } from '#mesh/base/log.ts'
+import { describeFault } from '#mesh/base/mesh-error.ts'
 import type { DockerClient } from './docker-client.ts'
-import { failureReason } from '../engine-fault.ts'
 import { readJsonLines } from './calls.ts'
 
 /** Selects the events of a `DockerEvents` stream, and receives them. */
@@ -55,7 +55,7 @@ export class DockerEvents {
       try {
         await this.#follow()
       } catch (error) {
-        const reason = failureReason(error)
+        const reason = describeFault(error)
         if (!this.#isClosed) this.#options.log.debug({ reason }, 'docker event stream failed')
       }
       if (this.#isClosed) return

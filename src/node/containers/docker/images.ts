@@ -1,12 +1,13 @@
 import type Docker from 'dockerode'
 import { type Clock, Watchdog } from '#mesh/base/clock.ts'
 import type { Log } from '#mesh/base/log.ts'
+import { describeFault } from '#mesh/base/mesh-error.ts'
 import { isWhoami, whoamiImage } from '#model/process-runtime.ts'
 import { isImmutableImage } from '#model/formats/image-reference.ts'
 import { withDefaultTag } from '#model/task-spec.ts'
 import type { CreateObserver, PushedImages } from '../container-engine.ts'
 import { type DockerCalls, readJsonLines } from './calls.ts'
-import { failureReason, engineFault, isUnreachable } from '../engine-fault.ts'
+import { engineFault, isUnreachable } from '../engine-fault.ts'
 import { PullProgress } from './pull-progress.ts'
 import { buildWhoamiImage, isWhoamiCurrent } from '../whoami/whoami-image.ts'
 
@@ -110,7 +111,7 @@ export class DockerImages {
     } catch (error) {
       if (isUnreachable(error) || observer.signal.aborted) throw error
       // Another attempt may reach another manager.
-      const reason = pushed.failure() ?? failureReason((error as Error).cause ?? error)
+      const reason = pushed.failure() ?? describeFault((error as Error).cause ?? error)
       const message = `No such image: ${image}, and it cannot be pulled from the managers: ${reason}`
       throw engineFault('engine/registry-silent', message, error)
     }
@@ -176,7 +177,7 @@ export class DockerImages {
       await (this.#pulls?.track(image, found?.Id ?? null, pull) ?? pull())
     } catch (error) {
       if (isUnreachable(error)) throw error
-      const reason = failureReason(error)
+      const reason = describeFault(error)
       if (found === null) {
         const code = isPermanent(reason) ? 'engine/image-missing' : 'engine/registry-silent'
         const message = `No such image: ${image}, and it cannot be pulled: ${reason}`

@@ -2,9 +2,10 @@
 import type Docker from 'dockerode'
 import { SerialQueue } from '#mesh/base/fifo.ts'
 import type { Log } from '#mesh/base/log.ts'
+import { describeFault } from '#mesh/base/mesh-error.ts'
 import type { Driver } from '#model/container-spec.ts'
 import type { DockerCalls } from './calls.ts'
-import { failureReason, isUnreachable } from '../engine-fault.ts'
+import { isUnreachable } from '../engine-fault.ts'
 
 const jsonFile = 'json-file'
 const defaultLimits = { 'max-size': '20m', 'max-file': '5' }
@@ -61,7 +62,7 @@ export class LogRotation {
     } catch (error) {
       this.reset()
       if (isUnreachable(error)) throw error
-      this.#log.warn({ reason: failureReason(error) }, "cannot read the engine's log settings")
+      this.#log.warn({ reason: describeFault(error) }, "cannot read the engine's log settings")
       return logDriver
     }
   }

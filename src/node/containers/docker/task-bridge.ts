@@ -6,12 +6,13 @@ import * as z from 'zod'
 import type { Clock } from '#mesh/base/clock.ts'
 import type { Disk } from '#mesh/base/disk.ts'
 import type { Log } from '#mesh/base/log.ts'
+import { describeFault } from '#mesh/base/mesh-error.ts'
 import { AddressAllocator, chooseSubnet, engineRange } from '#model/task-addresses.ts'
 import { readHostRoutes, readPolicyRoutes } from '#platform/runtime/host-routes.ts'
 import { type DockerCalls, httpStatusOf } from './calls.ts'
 import { bridgeNameOf, replyBridgeNameOf, type ContainerOwner } from './container-state.ts'
 import { deviceOption } from './docker-networks.ts'
-import { failureReason, engineFault, isUnreachable } from '../engine-fault.ts'
+import { engineFault, isUnreachable } from '../engine-fault.ts'
 import { defaultMtu, findSmallUplink, readLinkMtus } from '../link-mtu.ts'
 
 /** What a `TaskBridge` needs: the engine, and a disk for the allocated addresses. */
@@ -136,7 +137,7 @@ export class TaskBridge {
         return (this.#subnet = subnet)
       } catch (error) {
         if (isUnreachable(error)) throw error
-        const reason = failureReason(error)
+        const reason = describeFault(error)
         const isRace = httpStatusOf(error) === 409 || /overlap/i.test(reason)
         if (isRace && refused.push(subnet) < maxCreateAttempts) continue
         throw engineFault('engine/refused', `cannot create network ${this.name}: ${reason}`, error)

@@ -3,6 +3,7 @@ import { once } from 'node:events'
 import type { Socket } from 'node:net'
 import { resolve } from 'node:path'
 import { PassThrough, Transform, Writable } from 'node:stream'
+import { MeshError } from '#mesh/base/mesh-error.ts'
 import type { ExecSpec } from '#wire/task-session/protocol.ts'
 import type { ContainerRequest } from '../container-engine.ts'
 import { engineFault, taskNotRunning } from '../engine-fault.ts'
@@ -39,8 +40,8 @@ export class ProcessAccess implements TaskAccess {
 
   async exec(spec: ExecSpec, signal: AbortSignal): Promise<TaskCommand> {
     const { request, baseEnv, ended } = this.#task
-    const reason = this.#unsupportedReason(spec)
-    if (reason !== null) throw engineFault('engine/refused', reason)
+    const refusal = this.#refusalOf(spec)
+    if (refusal !== null) throw new MeshError({ code: 'engine/refused', ...refusal })
     const cwd = resolve(request.settings.Dir ?? '', spec.WorkingDir)
     if ((await stat(cwd).catch(() => null))?.isDirectory() !== true)
       throw engineFault('engine/refused', `no such directory: ${cwd}`)
@@ -95,11 +96,18 @@ export class ProcessAccess implements TaskAccess {
     throw ended.aborted ? taskNotRunning() : notListening(port)
   }
 
-  #unsupportedReason({ Terminal, User }: ExecSpec): string | null {
-    if (!this.#task.allowsCommands)
-      return 'this node runs its tasks without isolation, and does not allow commands (try: npm start -- --allow-host-commands, or meshd up --host-commands allow)'
-    if (Terminal !== null) return 'the process runtime has no terminals (try: leave out -t)'
-    return User === '' ? null : 'the process runtime cannot change the user (try: leave out -u)'
+  #refusalOf({ Terminal, User }: ExecSpec): { reason: string; hint: string } | null {
+    if (!this.#task.allowsCommands) {
+      const reason = 'this node runs its tasks without isolation, and does not allow commands'
+      return {
+        reason,
+        hint: 'npm start -- --allow-host-commands, or meshd up --host-commands allow',
+      }
+    }
+    if (Terminal !== null)
+      return { reason: 'the process runtime has no terminals', hint: 'leave out -t' }
+    if (User === '') return null
+    return { reason: 'the process runtime cannot change the user', hint: 'leave out -u' }
   }
 }
 

@@ -5,7 +5,7 @@ import { connect } from 'node:net'
 import { resolve } from 'node:path'
 import { SerialQueue } from '#mesh/base/fifo.ts'
 import { withTimeout, type Clock } from '#mesh/base/clock.ts'
-import { errorMessage } from '#mesh/base/mesh-error.ts'
+import { describeFault } from '#mesh/base/mesh-error.ts'
 import type { Mount } from '#model/container-spec.ts'
 import { entryScripts } from '#platform/runtime/paths.ts'
 import type { ContainerRequest } from '../container-engine.ts'
@@ -65,7 +65,7 @@ export class SocketRelay {
     const identity = await this.#queue
       .run(() => this.#ensure())
       .catch((error: unknown) => {
-        const reason = `cannot provide the mounted Docker socket: ${errorMessage(error)}`
+        const reason = `cannot provide the mounted Docker socket: ${describeFault(error)}`
         throw engineFault('engine/refused', reason, error)
       })
     const Mounts = settings.Mounts.map((mount) =>

@@ -4,6 +4,7 @@ import type { ContainerInfo, ContainerInspectInfo, NetworkInspectInfo } from 'do
 import { sleep, type Clock } from '#mesh/base/clock.ts'
 import type { Json } from '#mesh/base/json.ts'
 import type { Log } from '#mesh/base/log.ts'
+import { describeFault } from '#mesh/base/mesh-error.ts'
 import { networksOf, overlayLabel } from '#model/network.ts'
 import { declaresRoutes } from '#model/cluster/edge.ts'
 import type { ClusterView, ContainerRecord } from '#model/observed.ts'
@@ -14,7 +15,6 @@ import { DockerClient } from '../docker/docker-client.ts'
 import { DockerEvents } from '../docker/events.ts'
 import { engineResolver } from '../docker/resolv-conf.ts'
 import type { DockerdSettingsReader } from '../dockerd-settings.ts'
-import { failureReason } from '../engine-fault.ts'
 import { ResolverFile, type ResolverSettings } from './resolver-files.ts'
 
 export interface StandaloneContainersDeps {
@@ -124,7 +124,7 @@ export class StandaloneContainers implements Disposable {
   async #sync(): Promise<void> {
     if (this.#isClosed) return
     await this.#syncOnce().catch((error: unknown) => {
-      this.#deps.log.debug({ reason: failureReason(error) }, 'cannot list stand-alone containers')
+      this.#deps.log.debug({ reason: describeFault(error) }, 'cannot list stand-alone containers')
     })
   }
 

@@ -1,6 +1,7 @@
 import { backoffMs } from '#mesh/base/backoff.ts'
 import { sleep, type Clock } from '#mesh/base/clock.ts'
 import type { Log } from '#mesh/base/log.ts'
+import { withRemedy } from '#mesh/base/mesh-error.ts'
 import type { OverlaysResult, TaskOverlays } from '../../agent/task-overlays.ts'
 import type { EngineNetworks } from '../../containers/engine-networks.ts'
 import { dnsPort, gatewaysOf, hostOf } from '#model/network.ts'
@@ -146,7 +147,10 @@ export class TaskNetworks implements TaskOverlays {
     for (const { network } of found) {
       const server = `${network.gateway}:${dnsPort}`
       if (await this.#deps.probe(server)) continue
-      const reason = `the DNS server does not listen on ${server} (try: read the node's log)`
+      const reason = withRemedy(
+        `the DNS server does not listen on ${server}`,
+        "read the node's log",
+      )
       return { reason, isTransient: true }
     }
     const overlays = found.map(

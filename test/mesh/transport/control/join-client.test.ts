@@ -135,7 +135,7 @@ async function join(
 const failsWith = (code: string, reason?: RegExp) => (error: unknown) => {
   assert.ok(error instanceof MeshError, String(error))
   assert.equal(error.fault.code, code)
-  if (reason !== undefined) assert.match(String(error.fault['reason']), reason)
+  if (reason !== undefined) assert.match(String(error.fault.reason), reason)
   return true
 }
 

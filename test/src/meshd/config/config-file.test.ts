@@ -56,7 +56,7 @@ test('an error names the file and the key or line, and quotes no value', async (
   ] as const) {
     const error: unknown = await read(text).catch((thrown: unknown) => thrown)
     assert.ok(isFault(error, 'config/invalid'), text)
-    const message = String(error.fault['reason'])
+    const message = String(error.fault.reason)
     assert.match(message, reason)
     assert.ok(message.startsWith(path) && !message.includes('secret'), message)
   }

@@ -127,7 +127,7 @@ for (const [name, flags, env, reason] of invalidSettings) {
   test(`rejects ${name} and names the setting`, () => {
     assert.throws(
       () => parse(flags, env),
-      (error) => isFault(error, 'config/invalid') && reason.test(String(error.fault['reason'])),
+      (error) => isFault(error, 'config/invalid') && reason.test(String(error.fault.reason)),
     )
   })
 }

@@ -2,6 +2,7 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import type { ContainerEngine, CreateObserver } from '#node/containers/container-engine.ts'
 import { engineFault } from '#node/containers/engine-fault.ts'
+import { copyFault } from '#node/copy/programs.ts'
 import type { TaskRecord } from '#model/observed.ts'
 import { FakeEngine } from '#test/support/fakes/fake-engine.ts'
 import { AgentFixture, startAgent } from './agent-fixture.ts'
@@ -460,6 +461,14 @@ test('reports pull progress once a second, and cancels the pull on shutdown', as
   await fixture.assign('t1', { DesiredState: 'shutdown' })
   assert.equal(captured?.signal.aborted, true)
   assert.equal(fixture.task('t1')?.state, 'shutdown')
+})
+
+test('the error of a task has the reason of any fault, the node, and then the hint', async () => {
+  const engine = new FakeEngine()
+  engine.create = () => Promise.reject(copyFault('no space', 'free some'))
+  const fixture = await startAgent(engine)
+  await fixture.assign('t1')
+  assert.equal(fixture.task('t1')?.err, 'no space (on node host) (try: free some)')
 })
 
 test('retries a pull from an unreachable registry, and reports the wait', async () => {

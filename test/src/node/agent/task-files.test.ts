@@ -11,11 +11,12 @@ import {
 import { join } from 'node:path'
 import { test, type TestContext } from 'node:test'
 import { silentLog } from '#mesh/base/log.ts'
+import { describeFault } from '#mesh/base/mesh-error.ts'
 import { CatalogView } from '#mesh/catalog/catalog-view.ts'
 import { SecretsDir } from '#node/agent/secrets-dir.ts'
 import { buildFile, referencesByPath } from '#node/agent/task-files.ts'
 import type { ContainerRequest } from '#node/containers/container-engine.ts'
-import { failureReason, isRetryable } from '#node/containers/engine-fault.ts'
+import { isRetryable } from '#node/containers/engine-fault.ts'
 import type { FileTarget } from '#model/container-spec.ts'
 import type { TemplateContext } from '#model/container-template.ts'
 import type { DataKind } from '#model/secrets/data-object.ts'
@@ -53,7 +54,7 @@ function expand(...args: Parameters<typeof taskWith>): Buffer | string {
     const reference = referencesByPath(source.request).get('/tpl') ?? assert.fail()
     return Buffer.from(buildFile(reference, source).data)
   } catch (error) {
-    return failureReason(error)
+    return describeFault(error)
   }
 }
 

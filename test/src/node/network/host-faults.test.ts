@@ -2,8 +2,8 @@ import assert from 'node:assert/strict'
 import { once } from 'node:events'
 import { createServer, type AddressInfo } from 'node:net'
 import { test } from 'node:test'
+import { describeFault } from '#mesh/base/mesh-error.ts'
 import { toEngineFault } from '#node/containers/docker/calls.ts'
-import { failureReason } from '#node/containers/engine-fault.ts'
 import { isDnsPortTaken } from '#node/network/host-support.ts'
 import { HostFaults } from '#node/network/host-faults.ts'
 import { countLocalContainers } from '#wire/tables/network-table.ts'
@@ -30,7 +30,7 @@ test('missing iptables chains are reported with a remedy until a bridge is creat
 
   const message = 'iptables -t nat -I DOCKER -j RETURN: No chain/target/match by that name.\n'
   const error = toEngineFault(Object.assign(new Error(message), { statusCode: 500 }))
-  faults.recordBridge(network(), failureReason(error))
+  faults.recordBridge(network(), describeFault(error))
   faults.recordBridge(other, 'Pool overlaps with other one')
   assert.match(faults.status([]).networkError ?? '', /chains are missing.*restart the engine/)
   assert.deepEqual(faults.status(['old']).usableNetworks, ['old'])

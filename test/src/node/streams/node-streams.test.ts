@@ -4,6 +4,7 @@ import { createHash, randomBytes } from 'node:crypto'
 import { text } from 'node:stream/consumers'
 import { test } from 'node:test'
 import { nodeId } from '#mesh/base/ids.ts'
+import { copyFault } from '#node/copy/programs.ts'
 import { StreamRefusedError } from '#node/streams/node-streams.ts'
 import { openPipe, serveProgram } from '#node/streams/pipe.ts'
 import { StreamNetwork } from '#test/support/fakes/node-streams.ts'
@@ -36,6 +37,8 @@ test('a handler refuses with its reason, and a removed node reaches no handler',
   server.serve('sum', () => Promise.reject(new Error('not yours')))
   const open = (service: string) => client.open(two, service, {}, signal)
   await assert.rejects(open('sum'), new StreamRefusedError('not yours'))
+  server.serve('copy', () => Promise.reject(copyFault('in use', 'stop it')))
+  await assert.rejects(open('copy'), new StreamRefusedError('in use (try: stop it)'))
   await assert.rejects(open('other'), /does not serve/)
   network.members.delete(one)
   await assert.rejects(open('sum'), /not a member/)

@@ -1,5 +1,6 @@
 // The notices with which the page of a broken service opens.
 import type { JSX } from 'preact'
+import { splitRemedy } from '#mesh/base/mesh-error.ts'
 import type { TaskSummary } from '#model/cluster/watch.ts'
 import type { ApiIngress } from '#model/responses/extensions.ts'
 import { countOf } from '../logic/format.ts'
@@ -75,7 +76,7 @@ export function PortProblems({ service }: Pick<ServiceTasksProps, 'service'>): J
   const { data = [] } = usePolled<readonly ApiIngress[]>('/mesh/ingress', 10_000)
   const problems = data.flatMap(({ NodeName, Ports }) =>
     Ports.filter(({ ServiceID }) => ServiceID === service.ID).flatMap((port) =>
-      port.Warnings.filter((text) => text.includes('(try: ')).map((text) => ({
+      port.Warnings.filter((text) => splitRemedy(text)[1] !== '').map((text) => ({
         NodeName,
         text: `${port.Port}/${port.Protocol}: ${text}`,
       })),

@@ -1,7 +1,9 @@
 import assert from 'node:assert/strict'
 import { PassThrough, Readable } from 'node:stream'
 import { test } from 'node:test'
-import { readJsonLines } from '#node/containers/docker/calls.ts'
+import { describeFault, splitRemedy } from '#mesh/base/mesh-error.ts'
+import { readJsonLines, toEngineFault } from '#node/containers/docker/calls.ts'
+import { failed, rejected } from '#node/task/task-result.ts'
 import { eventually } from '#test/support/eventually.ts'
 
 const byteByByte = (text: string): Readable =>
@@ -32,4 +34,14 @@ test('closes the response when the reader leaves early', async () => {
   await reader.next()
   await reader.return(undefined)
   await eventually(() => assert.ok(response.destroyed))
+})
+
+test('the hint for missing iptables chains is the whole remedy, also in the status of a task', () => {
+  const message = `driver failed on endpoint ${'x'.repeat(500)}: (iptables -t nat -A DOCKER: No chain/target/match by that name.\n (exit status 1))`
+  const text = describeFault(toEngineFault(Object.assign(new Error(message), { statusCode: 500 })))
+  for (const shown of [text, failed(text).err, rejected(text).err]) {
+    const [problem, remedy] = splitRemedy(shown)
+    assert.match(problem, /^the engine's iptables chains are missing.*: driver failed/)
+    assert.equal(remedy, 'restart the engine')
+  }
 })

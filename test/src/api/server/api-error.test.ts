@@ -1,0 +1,23 @@
+import assert from 'node:assert/strict'
+import { test } from 'node:test'
+import { MeshError } from '#mesh/base/mesh-error.ts'
+import { toErrorBody } from '#api/server/api-error.ts'
+import { toApiError } from '#api/task-sessions/session-server.ts'
+import { copyFault } from '#node/copy/programs.ts'
+
+test('a response shows the reason and the hint of a failed copy, and not the fields of the fault', () => {
+  const error = copyFault('no space', 'free some')
+  assert.deepEqual(toErrorBody(error), {
+    status: 500,
+    code: 'volume/copy-failed',
+    what: 'no space',
+    hint: 'free some',
+  })
+  const { why, hint } = toApiError(error, 'cannot run the command').body
+  assert.deepEqual({ why, hint }, { why: 'no space', hint: 'free some' })
+})
+
+test('a response keeps the other details of a fault', () => {
+  const error = new MeshError({ code: 'storage/io', path: 'wal', reason: 'EIO' })
+  assert.equal(toErrorBody(error)?.what, 'storage/io (path="wal", reason="EIO")')
+})
