@@ -27,13 +27,6 @@ export function isTooFarApart(left: string, right: string): boolean {
 /** The rule, for error messages. */
 export const skewRule = 'versions in one cluster may differ by one minor release at most'
 
-/** Whether a version precedes 0.6. Its data can be read, but its wire formats are not understood. */
-export const isObsolete = (version: string): boolean => isOlderRelease(version, '0.6')
-
-/** The rule and the remedy for an obsolete version, for error messages. */
-export const obsoleteRule =
-  'meshd 0.5 cannot share a cluster with later versions, so upgrade every node that runs it'
-
 function numbersOf(version: string): [major: number, minor: number] {
   const [major = Number.NaN, minor = Number.NaN] =
     minorRelease(version)?.split('.').map(Number) ?? []

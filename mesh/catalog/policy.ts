@@ -112,8 +112,6 @@ export interface MeshPolicy {
   /** Returns null if the node was removed or never admitted. */
   roleOf(catalog: CatalogReader, node: NodeId): NodeRole | null
   members(catalog: CatalogReader): readonly MemberAddress[]
-  /** Returns the members whose recorded version precedes 0.6. */
-  obsoleteMembers?(catalog: CatalogReader): readonly MemberAddress[]
   /**
    * Whether the node was a worker at `atMs` or later. An older manager certificate is then stale.
    */

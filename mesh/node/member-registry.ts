@@ -32,11 +32,6 @@ export class MemberRegistry {
     return this.#members
   }
 
-  /** The members that last ran meshd 0.5, as far as the catalog tells. */
-  get obsoleteMembers(): readonly MemberAddress[] {
-    return (this.#catalog && this.#policy.obsoleteMembers?.(this.#catalog)) ?? []
-  }
-
   isMember({ nodeId, peerId, issuedAtMs }: Certified): boolean {
     if (this.#peerIds === null || this.#catalog === null) return true
     const expectedPeerId = this.#peerIds.get(nodeId)

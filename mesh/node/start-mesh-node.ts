@@ -79,10 +79,7 @@ async function start(
   resources.defer(() => datagrams.close())
   const meta = toMemberMeta(options.registration)
   const signer = createRecordSigner(identity, registry)
-  const membership = new MembershipDriver(
-    { datagrams, transport, signer, obsoleteMembers: () => registry.obsoleteMembers, ...deps },
-    { self, meta },
-  )
+  const membership = new MembershipDriver({ datagrams, transport, signer, ...deps }, { self, meta })
   resources.defer(() => membership.stop())
   const duplicates = new DuplicateIdentityDetector({
     ...deps,

@@ -151,7 +151,7 @@ function wireUpdate(update: MemberUpdate): unknown {
 export const metaBytes = (meta: MemberMeta): number => encodeJson(wireMeta(meta)).length
 
 /** Returns a member's metadata as it is encoded. */
-export const wireMeta = (meta: MemberMeta): unknown => [
+const wireMeta = (meta: MemberMeta): unknown => [
   meta.name,
   meta.gossipAddress,
   meta.controlAddress,

@@ -299,7 +299,7 @@ export interface Service {
   readonly Amendment?: Amendment
   /** Only a job has it. */
   readonly JobStatus?: JobStatus
-  /** Extension, which the API omits. Absent if 0.5 wrote the service last: all its routes are kept. */
+  /** Extension, which the API omits. Only workers that serve the edge get it. */
   readonly Routing?: ServiceRouting
   /** Only in a worker's projection, which has no images: the result of `imageKeysOf`. */
   readonly ImageKeys?: readonly number[]
@@ -309,7 +309,7 @@ export interface Service {
 export interface ServiceRouting {
   /** Higher for a newer service. Unlike the time of creation, it survives a restore. */
   readonly Order: number
-  /** Fingerprints of the routers and backends that it had at its upgrade from 0.5, or its import. */
+  /** Fingerprints of the routers and backends that it had at its import. */
   readonly Kept?: readonly number[]
 }
 
@@ -351,8 +351,8 @@ export interface JobStatus extends JobRun {
     readonly Count: number
     readonly At: string
     readonly Reason: string
-    /** The iteration of the latest run at that time, or -1 before the first. Absent from 0.5. */
-    readonly AfterRun?: number
+    /** The iteration of the latest run at that time, or -1 before the first. */
+    readonly AfterRun: number
   }
 }
 

@@ -205,7 +205,7 @@ export interface NetworkStatus {
   readonly usableNetworks?: readonly string[]
   /**
    * The IPv4 CIDRs that the node uses apart from overlay networks: its routes, its name servers and
-   * its engine's networks. Absent in the record of a version without overlay networks.
+   * its engine's networks.
    */
   readonly localSubnets?: readonly string[]
   /**

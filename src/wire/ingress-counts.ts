@@ -296,7 +296,7 @@ export const ingressCountsSchema = z.object({
   routes: seriesList(httpCount.extend({ id }), maxSeries.routes).exactOptional(),
   /** Tunnel traffic, by the peer's node id. */
   peers: seriesList(peerCount.extend({ id }), maxSeries.peers),
-  /** Absent if the ingress is of a build without DNS. */
+  /** DNS queries, by result. The main thread adds them to the counts of the workers. */
   dns: z
     .record(id, count)
     .refine((results) => Object.keys(results).length <= maxDnsResults)

@@ -198,7 +198,7 @@ export const notInRotation: Readonly<Record<string, string>> = {
   'test/long/ingress/growth.test.ts': 'it needs a spare core',
   'test/long/lifecycle/disk-faults.test.ts': 'it needs loop devices, and takes three minutes',
   'test/long/lifecycle/disk-space.test.ts': 'it needs loop devices, and takes minutes',
-  'test/long/lifecycle/upgrade-from-05.test.ts': 'it needs the npm registry',
+  'test/long/lifecycle/upgrade-from-previous.test.ts': 'it needs the npm registry',
   'test/long/loop-latency.test.ts': 'it measures latency',
   'test/long/notify/processes.test.ts': 'it waits for alerts for five minutes',
   'test/long/memory/deploy-rounds.test.ts': 'it needs both cores, and takes minutes',

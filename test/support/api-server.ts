@@ -78,7 +78,7 @@ export async function startApi(
       ...eventDeps,
       disk: new FsDisk(directory),
       log: silentLog,
-      version: '0.6.0',
+      version: '0.7.0',
     }),
     taskLogs: async function* () {},
     cleanup: {

@@ -22,7 +22,6 @@ import {
 } from '../../wire/swim-message.ts'
 import type { MeshNodeDeps } from '../mesh-node-options.ts'
 import { Watchers } from '../watchers.ts'
-import { ObsoletePeers, type ObsoletePeersDeps } from './obsolete-peers.ts'
 import { PushPullDriver } from './push-pull-driver.ts'
 import type { RecordSigner } from './record-signer.ts'
 
@@ -38,8 +37,6 @@ export interface MembershipDriverDeps extends Pick<MeshNodeDeps, 'clock' | 'rand
   readonly signer: Pick<RecordSigner, 'sign' | 'isSignedBy'>
   /** For push-pull, and for probes when UDP is blocked. */
   readonly transport: Pick<Transport, 'send' | 'onFrame' | 'request' | 'onRequest' | 'connected'>
-  /** Without it, packets of meshd 0.5 are dropped. */
-  readonly obsoleteMembers?: ObsoletePeersDeps['members']
   /** Returns the maximum event loop delay since the last call. Null disables the sampling. */
   readonly eventLoopDelayMs: (() => number) | null
 }
@@ -71,7 +68,6 @@ export class MembershipDriver {
   readonly #membership: Membership
   readonly #deps: MembershipDriverDeps
   readonly #pushPull: PushPullDriver
-  readonly #obsolete: ObsoletePeers | undefined
   #duplicateListener: (address: string) => void = () => {}
   /** Members that were last logged as unreachable over UDP. */
   readonly #udpBlocked = new Set<NodeId>()
@@ -107,15 +103,6 @@ export class MembershipDriver {
       membership: this.#membership,
       merge: (from, updates) => this.#step({ kind: 'merge', updates }, from),
     })
-    this.#obsolete =
-      deps.obsoleteMembers &&
-      new ObsoletePeers({
-        ...deps,
-        self,
-        meta: () => this.#meta,
-        members: deps.obsoleteMembers,
-        onChange: (node) => this.#watchers.emit(this.members().filter(({ id }) => id === node)),
-      })
     datagrams.onPacket((from, packet) => this.#receive(from, packet))
     transport.onFrame(swimProtocol, (from, frame) => this.#receiveFrame(from, frame))
     this.#tickedMs = clock.monotonicMs()
@@ -127,13 +114,7 @@ export class MembershipDriver {
 
   /** Returns all known members, including this node. */
   members(): readonly Member[] {
-    return this.#membership.members().map((member) => this.#withObsolete(member))
-  }
-
-  /** A member that has signed nothing, and answers as 0.5 does, is alive. */
-  #withObsolete(member: Member): Member {
-    const isRunning = member.incarnation === 0 && this.#obsolete?.isRunning(member.id) === true
-    return isRunning && member.state !== 'left' ? { ...member, state: 'alive' } : member
+    return this.#membership.members()
   }
 
   /** Lifeguard's local health score. 0 is healthy. */
@@ -199,7 +180,6 @@ export class MembershipDriver {
   stop(): void {
     this.#isStopped = true
     this.#pushPull.stop()
-    this.#obsolete?.stop()
     this.#stopSamples()
     this.#nextTick?.cancel()
   }
@@ -207,7 +187,6 @@ export class MembershipDriver {
   #receive(from: string, packet: Uint8Array): void {
     const message = decodeSwimMessage(packet)
     if (!isRefused(message)) return this.#step({ kind: 'packet', from, message }, from)
-    if (this.#isStopped || this.#obsolete?.receive(from, packet) === true) return
     this.#log.debug({ from, ...message }, 'dropped a malformed packet')
   }
 
@@ -256,7 +235,7 @@ export class MembershipDriver {
         return
       case 'member-changed':
         this.#logChange(effect.member)
-        changed.push(this.#withObsolete(effect.member))
+        changed.push(effect.member)
         return
       case 'forged-update':
         // One key for all senders, because a source address is easy to vary.

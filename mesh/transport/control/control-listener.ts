@@ -9,7 +9,6 @@ import { createServer, type Server, type TLSSocket } from 'node:tls'
 import { ConcurrencyLimiter, handshakeLimits } from '../../base/admission-limits.ts'
 import { assert } from '../../base/assert.ts'
 import { formatHostPort, plainHost, type HostPort } from '../../base/host-port.ts'
-import { obsoleteRule } from '../../base/version-skew.ts'
 import type { NodeIdentity } from '../../identity/node-identity.ts'
 import {
   authenticatePeer,
@@ -33,12 +32,12 @@ import {
 } from '../../wire/renewal-message.ts'
 import { listenOrThrow } from '../local-address.ts'
 import { RejectionLog } from '../rejection-log.ts'
-import { joinAlpn, memberApiAlpn, obsoleteJoinAlpn, renewAlpn } from './control-protocol.ts'
+import { joinAlpn, memberApiAlpn, renewAlpn } from './control-protocol.ts'
 import { MemberConnections } from './member-connections.ts'
 import { peekTlsRecord } from './peek-tls-record.ts'
 import { UnaryServer, type UnaryServerDeps } from './unary-server.ts'
 
-const nodeAlpn = [joinAlpn, obsoleteJoinAlpn, renewAlpn, memberApiAlpn[0]]
+const nodeAlpn = [joinAlpn, renewAlpn, memberApiAlpn[0]]
 /** Counts all connections, so that a flood cannot use up the file descriptors. */
 const maxConnections = 1024
 
@@ -180,7 +179,6 @@ export class ControlListener {
     const remoteAddress = plainHost(socket.remoteAddress)
     if (socket.alpnProtocol === joinAlpn) void this.#joins.serve(socket, remoteAddress)
     else if (socket.alpnProtocol === renewAlpn) void this.#renewals.serve(socket, remoteAddress)
-    else if (socket.alpnProtocol === obsoleteJoinAlpn) this.#joins.finish(socket, obsoleteRefusal)
     else this.#refuse(socket, 'no ALPN protocol was negotiated')
   }
 
@@ -208,7 +206,6 @@ export const remoteKeyOf = ({ remoteAddress, remotePort }: Socket): string =>
   `${remoteAddress} ${remotePort}`
 
 const refuse = (reason: string) => ({ kind: 'refused', reason }) as const
-const obsoleteRefusal = refuse(`this node runs meshd 0.5; ${obsoleteRule}`)
 
 const createJoinServer = (options: ControlListenerOptions, deps: UnaryServerDeps) =>
   new UnaryServer<JoinRequest, JoinReply>(
@@ -239,7 +236,7 @@ const createRenewalServer = (options: ControlListenerOptions, deps: UnaryServerD
 /** A joining node has no certificate, so TLS only requests one. `#admitMember` requires it. */
 const tlsOptions = (identity: NodeIdentity) => ({
   ...serverTlsOptions(identity, {
-    alpn: [joinAlpn, obsoleteJoinAlpn, renewAlpn, ...memberApiAlpn],
+    alpn: [joinAlpn, renewAlpn, ...memberApiAlpn],
   }),
   rejectUnauthorized: false,
 })

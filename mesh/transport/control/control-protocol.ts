@@ -9,8 +9,6 @@ import { handshakeErrorReason } from '../../identity/tls-options.ts'
 
 /** The ALPN id of the join protocol, which needs no client certificate. */
 export const joinAlpn = 'mesh-join/2'
-/** That of meshd 0.5. Both sides negotiate it last, only to explain their refusal. */
-export const obsoleteJoinAlpn = 'mesh-join/1'
 /** The ALPN id of the renewal protocol, which also works with an expired certificate. */
 export const renewAlpn = 'mesh-renew/1'
 

@@ -2,7 +2,6 @@ import type { X509Certificate } from 'node:crypto'
 import type { TLSSocket } from 'node:tls'
 import type { Clock } from '../../base/clock.ts'
 import { MeshError, type Fault } from '../../base/mesh-error.ts'
-import { obsoleteRule } from '../../base/version-skew.ts'
 import { caDigest, parseJoinToken, type JoinToken } from '../../identity/join-token.ts'
 import { readChain } from '../../identity/pem.ts'
 import { peerCertificates } from '../../identity/tls-options.ts'
@@ -18,7 +17,6 @@ import {
   dialControl,
   encodeControlMessage,
   joinAlpn,
-  obsoleteJoinAlpn,
   readControlMessage,
 } from './control-protocol.ts'
 
@@ -62,7 +60,7 @@ export async function requestJoin(options: JoinOptions): Promise<JoinResult> {
   }
   const deadlineMs = clock.monotonicMs() + options.timeoutMs
   // No root is trusted yet. `checkServer` verifies the server before anything is sent.
-  const socket = await dialControl({ ...options, alpn: [joinAlpn, obsoleteJoinAlpn] }).catch(
+  const socket = await dialControl({ ...options, alpn: [joinAlpn] }).catch(
     rethrowAs({ code: 'join/unreachable', host, port }),
   )
   try {
@@ -96,12 +94,6 @@ function rethrowAs(fault: Fault): (error: unknown) => never {
 
 /** Verifies the server against the root that the token pins, and returns its cluster id. */
 function checkServer(socket: TLSSocket, token: JoinToken, nowMs: number): string {
-  if (socket.alpnProtocol === obsoleteJoinAlpn) {
-    throw new MeshError({
-      code: 'join/refused',
-      reason: `the manager runs meshd 0.5; ${obsoleteRule}`,
-    })
-  }
   const [leaf, ...chain] = peerCertificates(socket)
   const clusterId = leaf === undefined ? null : claimedClusterId(leaf)
   if (socket.alpnProtocol !== joinAlpn || clusterId === null || chain.length === 0) {

@@ -58,11 +58,11 @@ export class UnaryServer<Request, Reply> {
       if (!hasRequest) socket.destroy()
       return !hasRequest
     })
-    if (release === null) return this.finish(socket, refuse('too many concurrent requests'))
+    if (release === null) return this.#finish(socket, refuse('too many concurrent requests'))
     try {
       const request = await this.#readRequest(socket)
       hasRequest = true
-      this.finish(socket, await this.#reply(request, remoteAddress))
+      this.#finish(socket, await this.#reply(request, remoteAddress))
     } catch (error) {
       const reason = isFault(error, 'control/bad-message') ? error.fault.reason : String(error)
       this.#deps.log.warn({ remoteAddress, reason }, `${name} request dropped`)
@@ -94,7 +94,7 @@ export class UnaryServer<Request, Reply> {
   }
 
   /** Sends the reply, and destroys the socket if the client does not close in time. */
-  finish(socket: TLSSocket, reply: Reply): void {
+  #finish(socket: TLSSocket, reply: Reply): void {
     const cancel = this.#deps.clock.after(closeTimeoutMs, () => socket.destroy())
     socket.once('close', cancel)
     socket.end(encodeControlMessage(reply))

@@ -9,13 +9,7 @@ import {
 } from '@libp2p/interface'
 import { peerIdFromString } from '@libp2p/peer-id'
 import type { Clock } from '../../base/clock.ts'
-import {
-  isObsolete,
-  isTooFarApart,
-  minorRelease,
-  obsoleteRule,
-  skewRule,
-} from '../../base/version-skew.ts'
+import { isTooFarApart, minorRelease, skewRule } from '../../base/version-skew.ts'
 import type { NodeIdentity } from '../../identity/node-identity.ts'
 import {
   authenticatePeer,
@@ -27,13 +21,7 @@ import {
 } from '../../identity/tls-options.ts'
 import type { PeerIdentity } from '../../identity/verify-peer.ts'
 import { AuthenticatedPeer } from '../authenticated-peer.ts'
-import {
-  dialerAlpn,
-  obsoleteAlpn,
-  releaseAlpnPrefix,
-  securedAlpn,
-  securityProtocol,
-} from './identity-probe.ts'
+import { dialerAlpn, releaseAlpnPrefix, securedAlpn, securityProtocol } from './identity-probe.ts'
 import type { CertState } from './connection-renewal.ts'
 import { SecureMessageStream } from './secure-message-stream.ts'
 import { linkDestroy, takeSocket } from './take-socket.ts'
@@ -112,8 +100,7 @@ export class ClusterTls implements ConnectionEncrypter {
     const ALPNCallback = ({ protocols }: { readonly protocols: string[] }): string | undefined => {
       const stated = protocols.find((id) => id.startsWith(releaseAlpnPrefix))
       const release = minorRelease(stated?.slice(releaseAlpnPrefix.length) ?? '') ?? ''
-      if (isObsolete(release) || isTooFarApart(release, this.#options.version ?? ''))
-        distantRelease = release
+      if (isTooFarApart(release, this.#options.version ?? '')) distantRelease = release
       return (distantRelease && stated) ?? protocols.find((id) => id === securedAlpn)
     }
     const raw = takeSocket(connection)
@@ -147,15 +134,13 @@ export class ClusterTls implements ConnectionEncrypter {
     const socket = connect({ ...tlsOptions, socket: raw })
     linkDestroy(raw, socket)
     await handshake(socket, connection, 'secureConnect', options?.signal)
-    if (socket.alpnProtocol === obsoleteAlpn) return this.#admit(connection, socket, '0.5', options)
     const isDistant = String(socket.alpnProtocol).startsWith(releaseAlpnPrefix)
     return this.#admit(connection, socket, isDistant ? '' : null, options)
   }
 
   #explainSkew(peer: string, release: string): string {
     const version = release === '' ? 'another version' : `meshd ${release}`
-    const rule = isObsolete(release) ? obsoleteRule : skewRule
-    return `${peer} runs ${version}, and this node ${this.#options.version}; ${rule}`
+    return `${peer} runs ${version}, and this node ${this.#options.version}; ${skewRule}`
   }
 
   /** @param distantRelease - The peer's release if it is refused for that; empty if unknown. */

@@ -11,8 +11,6 @@ import { authenticatePeer, clientTlsOptions, trustOf } from '../../identity/tls-
 export const securityProtocol = '/mesh-tls/1'
 /** The ALPN id inside that TLS handshake. */
 export const securedAlpn = 'mesh-libp2p/2'
-/** That of meshd 0.5. A dialer offers it last, only to recognise such a listener. */
-export const obsoleteAlpn = 'mesh-libp2p/1'
 /**
  * A dialer states its minor release in a second ALPN id with this prefix. A listener that cannot
  * work with that release selects the id, so that both sides know why the connection ends.
@@ -24,7 +22,7 @@ const probeTimeoutMs = 1500
 /** Returns the ALPN ids that a dialer offers. */
 export function dialerAlpn(version: string | undefined): string[] {
   const release = minorRelease(version ?? '')
-  return release === null ? [securedAlpn] : [securedAlpn, releaseAlpnPrefix + release, obsoleteAlpn]
+  return release === null ? [securedAlpn] : [securedAlpn, releaseAlpnPrefix + release]
 }
 
 /**

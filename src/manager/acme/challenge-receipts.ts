@@ -15,7 +15,7 @@ export interface ReceiptDeps {
 }
 
 const checkPeriodMs = 100
-/** One node that hangs, or that runs a version without the edge, must not stop all orders. */
+/** One node that hangs must not stop all orders. */
 const maxWaitMs = 30_000
 
 /**

@@ -60,7 +60,7 @@ function withSlot(store: HomeStore, { Slots, ...body }: Volume, id: string, slot
 
 /**
  * Checks the assigned tasks of the pass against their volumes. A running task that lists none, as
- * after an upgrade from 0.5, has the current data, so its node becomes their home.
+ * after a change to the placement `home`, has the current data, so its node becomes their home.
  *
  * @returns The tasks that must stop.
  */

@@ -1,8 +1,6 @@
 import { parseHostPort } from '#mesh/base/host-port.ts'
-import { isObsolete } from '#mesh/base/version-skew.ts'
 import type { Member } from '#mesh/membership/types.ts'
 import { findNameHolder } from '#model/cluster/node-names.ts'
-import { meshVersionOf } from '#model/cluster/node-versions.ts'
 import { withSameSpec } from '#model/cluster/spec-version.ts'
 import type { Node, NodeDescription } from '#model/docker.ts'
 import { jsonEqual } from '#model/json-equal.ts'
@@ -72,11 +70,8 @@ function descriptionOf(
   return { ...node.body.Description, ...reported }
 }
 
-/** A node of an obsolete version still takes part in SWIM, so its tasks are not replaced. */
-const explainDisconnected = ({ body }: NodeView): string =>
-  isObsolete(meshVersionOf(body))
-    ? `was last seen with meshd ${meshVersionOf(body)}, which the managers refuse: upgrade it`
-    : 'is alive, but the managers cannot connect to it: is 7946/tcp open, and is its clock right?'
+const disconnectedMessage =
+  'is alive, but the managers cannot connect to it: is 7946/tcp open, and is its clock right?'
 
 interface NodeObservation {
   readonly presence: Presence
@@ -96,7 +91,7 @@ function statusOf(node: NodeView, observation: NodeObservation): Node['Status'] 
       if (persistentFault !== undefined) return { State: 'down', Message: persistentFault, Addr }
       // The API names the disk, from the node's record.
       if (!isFollowing && record?.diskFault === undefined)
-        return { State: 'ready', Message: explainDisconnected(node), Addr }
+        return { State: 'ready', Message: disconnectedMessage, Addr }
       if (record?.engineReady !== false) return { State: 'ready', Addr }
       return { State: 'ready', Message: engineFaultOf(record), Addr }
     case 'dead':

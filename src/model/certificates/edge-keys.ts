@@ -25,8 +25,8 @@ export interface EdgeKeys {
   /** Session ticket keys in Base64: the one that encrypts, the next one, and the previous one. */
   readonly TicketKeys: readonly string[]
   readonly TicketKeysAtMs: number
-  /** The ids of the nodes that have the ticket keys. Absent in the data of 0.5. */
-  readonly Holders?: readonly string[]
+  /** The ids of the nodes that have the ticket keys. */
+  readonly Holders: readonly string[]
 }
 
 /** Sources of new keys. Pure code has no randomness of its own. */
@@ -75,8 +75,7 @@ export function refreshKeys(
   }
   const keys = edgeKeysOf(catalog)
   const Holders = holdersOf(catalog)
-  const remaining = new Set(Holders)
-  const kept = keys?.Holders?.every((id) => remaining.has(id)) === true ? keys : undefined
+  const kept = new Set(keys?.Holders).isSubsetOf(new Set(Holders)) ? keys : undefined
   // The absolute value keeps a clock that was set back from stalling the rotation.
   if (kept !== undefined && Math.abs(nowMs - kept.TicketKeysAtMs) < ticketKeyPeriodMs) {
     if (jsonEqual(kept.Holders, Holders)) return changes

@@ -125,7 +125,7 @@ function readService(service: ServiceView): EdgeService {
     hasTraefikLabels: Object.keys(labels).some((key) => /^traefik\.(?:http|tcp|udp)\./i.test(key)),
     traefik: declarations,
     order: Routing?.Order ?? 0,
-    kept: Routing === undefined ? 'all' : new Set(Routing.Kept),
+    kept: new Set(Routing?.Kept),
     sharedWith: labels[shareLabel]?.split(',').map((one) => one.trim()) ?? [],
     allowsSeparators: labels[separatorsLabel] === 'allow',
   }
@@ -141,13 +141,10 @@ export function routingOf(
   service: ServiceView,
   isImported: boolean,
 ): ServiceRouting {
-  const stored = serviceById(catalog, service.id)
-  const known = stored?.body.Routing
-  if (known !== undefined && !isImported) return known
-  const Order = stored === undefined ? lastOrder(catalog) + 1 : (known?.Order ?? 0)
-  const former = isImported ? service : stored
-  if (former === undefined) return { Order }
-  const { mesh, traefik, isEnabled } = edgeServiceOf(former)
+  const stored = serviceById(catalog, service.id)?.body.Routing
+  const Order = stored?.Order ?? lastOrder(catalog) + 1
+  if (!isImported) return stored ?? { Order }
+  const { mesh, traefik, isEnabled } = edgeServiceOf(service)
   const Kept = (isEnabled === false ? [mesh] : [mesh, traefik])
     .flatMap(({ routers, backends }) => [...routers, ...backends])
     .map(fingerprintOf)

@@ -1,7 +1,6 @@
 import { parseHostPort } from '#mesh/base/host-port.ts'
 import type { NodeId } from '#mesh/base/ids.ts'
 import type { JsonObject } from '#mesh/base/json.ts'
-import { isObsolete } from '#mesh/base/version-skew.ts'
 import type {
   ClusterSecrets,
   InitialRoot,
@@ -30,7 +29,6 @@ import { withNewSpec } from './spec-version.ts'
 export const meshPolicy: MeshPolicy = {
   roleOf: (catalog, node) => nodeById(catalog, node)?.role ?? null,
   members: (catalog) => listMembers(catalog.list('node')),
-  obsoleteMembers: (catalog) => listObsolete(catalog.list('node')),
   wasWorkerSince(catalog, node, atMs) {
     const view = nodeById(catalog, node)
     return view?.role === 'worker' && view.updatedAtMs > atMs
@@ -182,13 +180,6 @@ function newNode(joiner: JoiningNode): Node {
 /** Cached, because it is called on every catalog change, and few of those affect nodes. */
 const listMembers = memoize((nodes: readonly StoredObject[]): readonly MemberAddress[] =>
   nodes.map((node) => memberAddress(nodeView(node))),
-)
-
-const listObsolete = memoize((nodes: readonly StoredObject[]): readonly MemberAddress[] =>
-  nodes
-    .map(nodeView)
-    .filter(({ body }) => isObsolete(body.Description.MeshVersion ?? ''))
-    .map(memberAddress),
 )
 
 function memberAddress(node: NodeView): MemberAddress {

@@ -130,7 +130,7 @@ export interface EdgeService {
   /** Its position in the order of creation; see `ServiceRouting`. */
   readonly order: number
   /** The fingerprints of the declarations that the rules between stacks leave as they are. */
-  readonly kept: 'all' | ReadonlySet<number>
+  readonly kept: ReadonlySet<number>
   /** From `mesh.edge.share-with`: names of stacks and services, or `*`. */
   readonly sharedWith: readonly string[]
   /** From `mesh.edge.escaped-separators`. */

@@ -39,8 +39,8 @@ export function fingerprintOf(declaration: RouterDeclaration | BackendDeclaratio
   return hash32(JSON.stringify([protocol, name, rule, priority, entryPoints, tls, backend]))
 }
 
-/** Whether the service had this declaration at its upgrade from 0.5, or at its import. */
+/** Whether the service had this declaration at its import. */
 export const isKept = (
   { kept }: EdgeService,
   declaration: RouterDeclaration | BackendDeclaration,
-): boolean => kept === 'all' || (kept.size > 0 && kept.has(fingerprintOf(declaration)))
+): boolean => kept.size > 0 && kept.has(fingerprintOf(declaration))

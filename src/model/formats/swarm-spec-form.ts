@@ -103,8 +103,7 @@ const task = struct({
 })
 
 const rollout = struct({
-  // The API stores 0 for an absent number, as Swarm does. A spec of 0.5 may lack it, and means 1.
-  Parallelism: orElse(1, pointer),
+  Parallelism: number,
   FailureAction: orElse('pause'),
   MaxFailureRatio: number,
   Order: orElse('stop-first'),

@@ -360,8 +360,6 @@ function findProtocolMismatches(
 
 function unknownLabel(label: string): ParsedLabel {
   return problem('unknown', label, () => {
-    // Version 0.5 had this option for each port.
-    if (label.endsWith('.prefer')) return `${label}: unknown; did you mean ${preferLabel}?`
     const port = portDigits.exec(label)?.[0] ?? '<published port>'
     const portLabels = Object.keys(ingressOptions).map((option) => `mesh.ingress.${port}.${option}`)
     const valid = label.startsWith('mesh.ingress.')

@@ -45,8 +45,6 @@ export interface EngineNetworks {
   remove(id: string, options: { readonly shouldDisconnect: boolean }): Promise<boolean>
   /** Lists the containers on those of `networks` that stand for overlays, in a stable order. */
   members(networks: readonly EngineNetwork[]): Promise<readonly BridgeMember[]>
-  /** Lists the addresses on the task bridge of version 0.5's tasks that have only internal networks. */
-  replyOnlyAddresses(): Promise<readonly string[]>
   /** Calls `onChange` when a network is removed or events may have been missed, until unsubscribed. */
   watch(onChange: () => void): () => void
 }

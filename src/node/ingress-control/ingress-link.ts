@@ -2,7 +2,6 @@ import { connect, type Socket } from 'node:net'
 import { join } from 'node:path'
 import { Watchdog, type Clock } from '#mesh/base/clock.ts'
 import type { Log } from '#mesh/base/log.ts'
-import { isObsolete } from '#mesh/base/version-skew.ts'
 import { decodeJson, encodeFrame, encodeJson, FrameSplitter, isRefused } from '#mesh/wire/frames.ts'
 import { diffNetworks } from '#wire/tables/network-delta.ts'
 import type { NetworkTable } from '#wire/tables/network-table.ts'
@@ -124,8 +123,8 @@ export class IngressLink {
   }
 
   /**
-   * Connects and waits for `ready`. Resolves with null if no ingress responds. One that hangs, or
-   * is of an obsolete version, is killed first.
+   * Connects and waits for `ready`. Resolves with null if no ingress responds. One that hangs is
+   * killed first.
    */
   static connect(
     options: IngressLinkOptions,
@@ -152,7 +151,6 @@ export class IngressLink {
           if (message.kind !== 'ready') return link.#fail('the first message was not "ready"')
           // Without native calls, the ingress is not confined and could send any signal itself.
           if (nativeSockets() === null) link.pid = message.pid
-          if (isObsolete(message.version)) return link.#killObsolete(message.version)
           link.version = message.version
           link.revision = message.revision
           link.confinement = message.confinement ?? null
@@ -212,12 +210,6 @@ export class IngressLink {
     this.#options.log.warn({ pid: this.pid }, message)
   }
 
-  #killObsolete(version: string): void {
-    const { pid } = this
-    this.#options.log.warn({ pid, version }, 'the running ingress cannot hand over; killing it')
-    this.#killAndWait(pid)
-  }
-
   #killHung(): void {
     const { log } = this.#options
     const { pid } = this
@@ -228,11 +220,7 @@ export class IngressLink {
     }
     const tip = 'unless the process was suspended, this is a bug in meshd; please report it'
     log.error({ pid, tip }, 'the ingress is hung; killing it')
-    this.#killAndWait(pid)
-  }
-
-  /** Leaves the socket open: it closes when the process has exited, which frees the ports. */
-  #killAndWait(pid: number): void {
+    // The socket stays open: it closes when the process has exited, which frees the ports.
     this.#isKilled = true
     this.#cancelClose = this.#options.clock.after(killTimeoutMs, () => this.close())
     kill(pid)

@@ -86,7 +86,6 @@ export class HostNetworks implements Disposable {
   #supportError: string | null = null
   /** Null until the engine has been brought in line with a table. */
   #existing: readonly EngineNetwork[] | null = null
-  #replyOnly: readonly string[] = []
   #members: readonly BridgeMember[] = []
   /** The host's own addresses, its routers and its name servers. */
   #hostAddresses: readonly string[] = []
@@ -313,13 +312,9 @@ export class HostNetworks implements Disposable {
       if (reason === undefined || reason === this.#failures.get(id)?.reason) continue
       log.warn({ network: name, reason }, 'cannot create the bridge of an overlay network')
     }
-    const hasInternal = existing.some(({ overlay }) => overlay?.isInternal)
-    const replyOnly = hasInternal ? await engine.replyOnlyAddresses() : []
     const members = await engine.members(existing)
-    const before = [this.#existing, this.#replyOnly, this.#members]
-    const hasChanged = !jsonEqual([existing, replyOnly, members], before)
+    const hasChanged = !jsonEqual([existing, members], [this.#existing, this.#members])
     this.#members = members
-    this.#replyOnly = replyOnly
     this.#existing = existing
     this.#failures = failures
     if (hasChanged) void this.#kernelLoop.run()
@@ -433,7 +428,6 @@ export class HostNetworks implements Disposable {
       self,
       networks,
       members: this.#members,
-      replyOnly: this.#replyOnly,
       nameServers,
     }
     // A late pass over the engine still lists the task network, which outlives `leave`.

@@ -26,8 +26,6 @@ export interface OverlayRulesInput {
   /** Their subnets must not overlap. */
   readonly networks: readonly OverlayNetwork[]
   readonly members: readonly BridgeMember[]
-  /** See `EngineNetworks.replyOnlyAddresses`. Newer tasks fall under `guard-rules.ts`. */
-  readonly replyOnly: readonly string[]
   /** The IPv4 servers to which the engine forwards the queries of a container without `--dns`. */
   readonly nameServers: readonly string[]
 }
@@ -108,7 +106,7 @@ export function arpRules(networks: readonly OverlayNetwork[]): Ruleset {
 }
 
 function ipTable(
-  { self, networks, members, replyOnly, nameServers }: OverlayRulesInput,
+  { self, networks, members, nameServers }: OverlayRulesInput,
   vips: readonly VirtualIp[],
   localBackends: readonly string[],
   waiting: readonly WaitingVip[],
@@ -140,7 +138,6 @@ function ipTable(
       internal: { type: 'ifname', elements: internal.map(bridgeOf) },
       gateways: { type: 'ipv4_addr', elements: networks.map(({ gateway }) => gateway) },
       name_servers: { type: 'ipv4_addr', elements: nameServers },
-      reply_only: { type: 'ipv4_addr', elements: replyOnly },
       containers: { type: 'ipv4_addr', elements: containers },
       published: { type: 'ipv4_addr . inet_proto . inet_service', elements: published },
       ranges: prefixSet(ranges.map(({ range }) => range)),
@@ -296,7 +293,6 @@ const filterChains: NftTable['chains'] = {
       `${isReply} accept`,
       'iifname @internal ip daddr @gateways icmp type echo-request accept',
       'iifname @internal goto refuse',
-      'ip saddr @reply_only goto refuse',
     ],
   },
   forward: {
@@ -311,7 +307,6 @@ const filterChains: NftTable['chains'] = {
       // The host's own link may have a smaller MTU than the bridge.
       `iifname ${anyBridge} tcp flags & (syn | rst) == syn tcp option maxseg size set rt mtu`,
       `${isReply} accept`,
-      'ip saddr @reply_only goto refuse',
       // The engine translates the destination of a host-mode port.
       `oifname ${anyBridge} ct status dnat accept`,
       `oifname ${anyBridge} drop`,

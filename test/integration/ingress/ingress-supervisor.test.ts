@@ -1,5 +1,5 @@
 import assert from 'node:assert/strict'
-import { fork, spawn, spawnSync } from 'node:child_process'
+import { fork, spawnSync } from 'node:child_process'
 import { once } from 'node:events'
 import { existsSync } from 'node:fs'
 import { mkdtemp, readdir, readFile, rm, stat } from 'node:fs/promises'
@@ -217,25 +217,6 @@ async function replaceIngress(
   assert.equal(await roundTrip(client, 'two'), 'two')
   return after
 }
-
-test('kills an ingress of 0.5, whose messages it cannot read, and serves its port', async (t) => {
-  const settings = { listenAddr: host, publishAddr: host, dataPathPort, workers: 1, engine: 'auto' }
-  const ready = { kind: 'ready', version: '0.5.0', revision: 3, engine: 'node', settings }
-  const script = `
-    const messages = [{ ...${JSON.stringify(ready)}, pid: process.pid, sockets: [], isRetired: false }]
-    messages.push({ kind: 'places', places: [] })
-    const { encodeFrame, encodeJson } = await import('${import.meta.resolve('#mesh/wire/frames.ts')}')
-    const reply = Buffer.concat(messages.map((it) => encodeFrame(encodeJson(it))))
-    net.createServer().listen(${port}, '${host}')
-    net.createServer((socket) => socket.write(reply)).listen('ingress.sock', console.log)`
-  const old = spawn(process.execPath, ['-e', script], { cwd: dataDir })
-  t.after(() => old.kill())
-  await once(old.stdout, 'data')
-  const supervisor = await start()
-  await eventually(() => assert.equal(old.signalCode, 'SIGKILL'))
-  routeTo(supervisor, await tasks.echo())
-  await waitForEcho('x')
-})
 
 test('a standby takes over from a killed ingress, with its identity and routes', async (t) => {
   const supervisor = await start({ standbyDelayMs: 0 })

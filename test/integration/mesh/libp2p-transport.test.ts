@@ -496,9 +496,4 @@ test('connects consecutive releases, and both sides log why distant ones do not'
   assert.equal(await prober.transport.probeIdentity(distant.target.address), distant.target.node)
   prober.transport.setTargets([distant.target])
   await eventually(() => assert.equal(distant.transport.connected().length, 1))
-
-  const obsolete = await nodeOf('0.5.0')
-  obsolete.transport.setTargets([old.target])
-  await eventually(() => assert.match(old.reasons.join(), /runs meshd 0.5,.*upgrade every node/))
-  assert.deepEqual(obsolete.transport.connected(), [])
 })

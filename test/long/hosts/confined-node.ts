@@ -42,7 +42,7 @@ shell(`
   ip -n task route add default via ${network.gateway}
   ip tuntap add dev ${tap} mode tap user 0 multi_queue vnet_hdr`)
 await syncLinks([{ ...network, vips: [] }], runCommand, user)
-const rules = { self, networks: [network], members: [], replyOnly: [], nameServers: [] }
+const rules = { self, networks: [network], members: [], nameServers: [] }
 await new Firewall(runCommand).apply(overlayRules(rules))
 await new ReturnPath(runCommand, isMarkPrivileged() ? user.uid : undefined).ensure()
 const servers = ['TCP4-LISTEN', 'UDP4-RECVFROM'].map((kind) =>

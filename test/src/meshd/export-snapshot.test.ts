@@ -23,7 +23,7 @@ test('saves the newest undamaged snapshot of a stopped manager, and overwrites n
     view: node.view,
     clock,
     log,
-    version: '0.6.0',
+    version: '0.7.0',
   })
   for (const id of ['a', 'b', 'c']) {
     node.apply([{ kind: 'create', object: { kind: 'data-name', id, claims: [], body: {} } }])

@@ -26,8 +26,6 @@ export interface AttachmentPlan {
 }
 
 const attachmentsLabel = 'mesh.attachments'
-/** Marks a task of version 0.5 that has only internal networks, and is on the ordinary task bridge. */
-export const replyOnlyLabel = 'mesh.reply-only'
 /** Engine 28 and later order interfaces at random without it. Older ones ignore it. */
 const interfaceOption = 'com.docker.network.endpoint.ifname'
 

@@ -7,9 +7,8 @@ import type {
   EngineNetwork,
   EngineNetworks,
 } from '../engine-networks.ts'
-import { replyOnlyLabel } from './attachments.ts'
 import type { DockerCalls } from './calls.ts'
-import { allocatedAddress, ownerFilter, type ContainerOwner } from './container-state.ts'
+import type { ContainerOwner } from './container-state.ts'
 
 /** The option of a bridge network that names its Linux bridge. */
 export const deviceOption = 'com.docker.network.bridge.name'
@@ -100,16 +99,6 @@ export class DockerNetworks implements EngineNetworks {
         },
       )
     })
-  }
-
-  async replyOnlyAddresses(): Promise<readonly string[]> {
-    const filters = { label: [...ownerFilter(this.#owner), `${replyOnlyLabel}=true`] }
-    const found = await this.#calls.run((abortSignal) =>
-      this.#docker.listContainers({ all: true, filters, abortSignal }),
-    )
-    return found.flatMap(({ State, Labels }) =>
-      State === 'exited' ? [] : (allocatedAddress(Labels) ?? []),
-    )
   }
 
   watch(onChange: () => void): () => void {

@@ -22,11 +22,7 @@ import {
   ControlListener,
   type ControlListenerOptions,
 } from '#mesh/transport/control/control-listener.ts'
-import {
-  encodeControlMessage,
-  joinAlpn,
-  obsoleteJoinAlpn,
-} from '#mesh/transport/control/control-protocol.ts'
+import { encodeControlMessage, joinAlpn } from '#mesh/transport/control/control-protocol.ts'
 import { requestJoin, type JoinResult } from '#mesh/transport/control/join-client.ts'
 import { systemClock } from '#platform/runtime/system-clock.ts'
 import { eventually } from '#test/support/eventually.ts'
@@ -260,23 +256,6 @@ test('sends nothing to a server that presents the pinned root without a leaf fro
     failsWith('join/server-not-trusted'),
   )
   assert.equal(received, 0)
-})
-
-test('refuses a node of 0.5, and a manager of 0.5', async () => {
-  const cluster = new TestCluster()
-  const { host, port } = await listen(cluster)
-  const ALPNProtocols = [obsoleteJoinAlpn]
-  const oldNode = connect({ host, port, ALPNProtocols, rejectUnauthorized: false })
-  assert.match((await oldNode.toArray()).join(''), /"refused".*this node runs meshd 0.5.*upgrade/)
-
-  const { tlsKeyPem: key, certificatePem: cert } = await cluster.member()
-  const oldManager = createServer({ key, cert, ALPNProtocols }, (socket) => void closed(socket))
-  await once(oldManager.listen(0, host), 'listening')
-  cleanups.push(() => oldManager.close())
-  await assert.rejects(
-    join(tokenOf(cluster), { host, port: (oldManager.address() as AddressInfo).port }),
-    failsWith('join/refused', /the manager runs meshd 0.5.*upgrade/),
-  )
 })
 
 test('reports a clock that is hours behind the certificate of the manager', async () => {

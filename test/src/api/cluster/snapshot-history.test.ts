@@ -37,7 +37,7 @@ test('snapshots are encrypted, need free space, and end with the role of a manag
   let freeBytes = 32 << 20
   const freeSpace = () => Promise.resolve({ freeBytes, where: '/data' })
   const disk = Object.assign(new MemoryDisk(), { freeSpace })
-  const deps = { node, disk, view: api.mesh.view, clock, log: silentLog, version: '0.6.0' }
+  const deps = { node, disk, view: api.mesh.view, clock, log: silentLog, version: '0.7.0' }
   await using history = new SnapshotHistory(deps)
   await history.capture()
   assert.deepEqual([await history.list(), history.error], [[], 'the disk of /data is nearly full'])

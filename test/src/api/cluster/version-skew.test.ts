@@ -75,10 +75,3 @@ test('a snapshot is restored only when every manager has the version that took i
   setVersions(server, '0.9.0', '0.9.0', '0.8.0')
   assert.equal((await server.call('POST', '/mesh/snapshot', file)).status, 200)
 })
-
-test('versions of 0.5 that the catalog still records refuse no node of 0.6', async () => {
-  await using server = await startApi()
-  setVersions(server, '0.6.0', '0.5.0', '0.5.0')
-  const { catalog } = server.mesh.view()
-  assert.equal(explainJoinSkew(catalog, 'manager', { MeshVersion: '0.6.0' }), null)
-})

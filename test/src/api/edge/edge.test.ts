@@ -3,7 +3,6 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { defaultEdgeSettings } from '#model/edge/settings.ts'
 import { examineRoutes } from '#api/edge/route-list.ts'
-import { toJson, typedBody } from '#model/catalog-object.ts'
 import { compileServices, storedEdgeSettings } from '#model/cluster/edge.ts'
 import { reduceService } from '#model/cluster/projection.ts'
 import { serviceView } from '#model/service.ts'
@@ -218,30 +217,19 @@ test('a restore and a worker know which service is the older one', async () => {
   )
 })
 
-for (const origin of ['an import', 'version 0.5']) {
-  test(`a route of ${origin} stays active through updates, and a new one is checked`, async () => {
-    await using api = await startApi()
-    await succeeded(run(api, 'edge enable'))
-    await create(api, 'old', guardedSite)
-    const Labels = labelsOf('new', { 'r.a.rule': site })
-    const spec = { Name: 'new', Labels, TaskTemplate: { ContainerSpec: { Image: 'x' } } }
-    await api.call('POST', `/services/create${origin === 'an import' ? '?imported=1' : ''}`, spec)
-    if (origin === 'version 0.5') {
-      for (const stored of api.mesh.view().catalog.list('service')) {
-        const { Routing: _, ...body } = typedBody('service', stored)
-        const object = { ...stored, body: toJson(body) }
-        await api.mesh.propose([{ kind: 'update', object, ifVersion: null }])
-      }
-    }
-    assert.equal(await statesOf(api), 'a:active z:active')
-    assert.match(examine(api)?.conflicts.join() ?? '', /takes its/)
-    await succeeded(run(api, 'service update -d --label-add a=b old'))
-    await succeeded(
-      run(api, `service update -d --label-add traefik.http.routers.b.rule=${site} new`),
-    )
-    assert.equal(await statesOf(api), 'a:active b:inactive z:active')
-  })
-}
+test('an imported route stays active through updates, and a new one is checked', async () => {
+  await using api = await startApi()
+  await succeeded(run(api, 'edge enable'))
+  await create(api, 'old', guardedSite)
+  const Labels = labelsOf('new', { 'r.a.rule': site })
+  const spec = { Name: 'new', Labels, TaskTemplate: { ContainerSpec: { Image: 'x' } } }
+  await api.call('POST', '/services/create?imported=1', spec)
+  assert.equal(await statesOf(api), 'a:active z:active')
+  assert.match(examine(api)?.conflicts.join() ?? '', /takes its/)
+  await succeeded(run(api, 'service update -d --label-add a=b old'))
+  await succeeded(run(api, `service update -d --label-add traefik.http.routers.b.rule=${site} new`))
+  assert.equal(await statesOf(api), 'a:active b:inactive z:active')
+})
 
 const allowListFile = (range: string): string =>
   `tcp:\n  serversTransports: {}\nhttp:\n  middlewares:\n    office:\n      ipAllowList:\n        sourceRange: [${range}]\n`

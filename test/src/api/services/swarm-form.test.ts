@@ -1,7 +1,6 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import type { ServiceSpec, TaskSpec } from '#model/docker.ts'
-import { inSwarmForm } from '#model/formats/swarm-spec-form.ts'
 import type { ApiService } from '#model/responses/objects.ts'
 import type { ErrorResponse } from '#model/responses/system.ts'
 import { serviceByName } from '#model/service.ts'
@@ -79,11 +78,6 @@ test('a spec that is written back as it was shown needs no new container', async
   assert.equal(written.ContainerSpec.Mounts?.[0]?.BindOptions?.Propagation, 'rprivate')
   assert.ok(isSameContainer(sparse, written))
   assert.ok(!isSameContainer(sparse, { ...written, ForceUpdate: (written.ForceUpdate ?? NaN) + 1 }))
-})
-
-test('a spec of 0.5 is shown with the parallelism that it has', () => {
-  const stored: ServiceSpec = { Name: 'a', TaskTemplate, UpdateConfig: { Delay: 1 } }
-  assert.equal(inSwarmForm('service', stored).UpdateConfig?.Parallelism, 1)
 })
 
 test('the order that is shown as a default becomes explicit only if the client means it', async () => {

@@ -303,7 +303,7 @@ describe('existing data', () => {
     assert.match(cluster.placeOf('db'), /has data on a, which the constraints exclude.*volume move/)
   })
 
-  test('is where the task runs after an upgrade, for each service of that name', () => {
+  test('is where the task runs after a change of the placement, for each service of that name', () => {
     const cluster = new HomeCluster()
     setPlacement(cluster, 'swarm')
     cluster.deploy('one')
@@ -317,7 +317,7 @@ describe('existing data', () => {
     assert.ok(volumesOf(cluster.catalog).every(({ body }) => body.Services.length === 1))
   })
 
-  test('is awaited after an upgrade from the lost node of the last task', () => {
+  test('is awaited after a change of the placement from the lost node of the last task', () => {
     const cluster = new HomeCluster()
     setPlacement(cluster, 'swarm')
     cluster.deploy('db')

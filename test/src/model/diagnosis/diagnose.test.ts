@@ -44,7 +44,7 @@ function reportOf({ size = 3, isBlocked, dropsPackets, ...faults }: Faults) {
       return { node, error: errorIf(isCut.includes(true)) }
     })
     return {
-      version: '0.5.0',
+      version: '0.7.0',
       engine: { version: '28.0.0', error: null },
       kernel: { overlayError: null, secretsError: null, lacksForwarding: false, conntrackUsage: 0 },
       disks: [],

@@ -1,8 +1,9 @@
 // Compiles labels through the catalog's model, as a node does.
+import { Catalog } from '#mesh/catalog/catalog.ts'
 import type { CompiledEdge } from '#model/edge/compile.ts'
 import { defaultEdgeSettings, type EdgeSettings } from '#model/edge/settings.ts'
-import { compileServices } from '#model/cluster/edge.ts'
-import type { PortConfig } from '#model/docker.ts'
+import { compileServices, routingOf } from '#model/cluster/edge.ts'
+import type { PortConfig, ServiceRouting } from '#model/docker.ts'
 import { toJson } from '#model/catalog-object.ts'
 import { serviceView, type ServiceView } from '#model/service.ts'
 import { labelsOf, type ServiceLabels } from './label-cases.ts'
@@ -14,23 +15,22 @@ export function serviceWith(
   {
     Ports = [],
     network,
-    isFrom05 = false,
+    isImported = false,
   }: {
     readonly Ports?: readonly PortConfig[]
     readonly network?: string
-    readonly isFrom05?: boolean
+    readonly isImported?: boolean
   } = {},
 ): ServiceView {
   const Networks = network === undefined ? [] : [{ Target: network }]
   const Spec = { Name: name, Labels, TaskTemplate: { ContainerSpec: { Image: 'x' }, Networks } }
-  const body = toJson({
-    Spec,
-    Endpoint: { Ports },
-    SpecVersion: { Index: 1 },
-    ...(!isFrom05 && { Routing: { Order: 1 } }),
-  })
-  const times = { version: 1, createdAtMs: 0, updatedAtMs: 0 }
-  return serviceView({ kind: 'service', id: name, claims: [], body, ...times })
+  const viewWith = (Routing: ServiceRouting): ServiceView => {
+    const body = toJson({ Spec, Endpoint: { Ports }, SpecVersion: { Index: 1 }, Routing })
+    const times = { version: 1, createdAtMs: 0, updatedAtMs: 0 }
+    return serviceView({ kind: 'service', id: name, claims: [], body, ...times })
+  }
+  const service = viewWith({ Order: 1 })
+  return isImported ? viewWith(routingOf(Catalog.empty, service, true)) : service
 }
 
 /** Compiles services with the default settings, except for `settings`. */

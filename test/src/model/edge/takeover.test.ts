@@ -273,7 +273,7 @@ test("a stack never gets another stack's middleware in place of its own", () => 
   assert.deepEqual(third?.problems, ['it uses the middleware auth of lax, not that of defines'])
 })
 
-test('the routes of 0.5 stay as they were, with warnings', () => {
+test('imported routes stay as they were, with warnings', () => {
   const services = {
     old: guardedApp,
     new: { ...rival(), ...port('app') },
@@ -281,7 +281,7 @@ test('the routes of 0.5 stay as they were, with warnings', () => {
   }
   const compiled = compileViews(
     Object.entries(services).map(([name, short]) =>
-      serviceWith(name, labelsOf(name, short), { isFrom05: true }),
+      serviceWith(name, labelsOf(name, short), { isImported: true }),
     ),
   )
   assert.deepEqual(inactiveIn(compiled), [])

@@ -90,7 +90,6 @@ const invalid = [
   ['mesh.drain', '5', 'malformed', 'a duration such as 10s'],
   ['mesh.drain', '-5s', 'malformed', 'a duration such as 10s'],
   ['mesh.prefer', 'locl', 'malformed', 'mesh.prefer=local?'],
-  ['mesh.ingress.80.prefer', 'local', 'unknown', 'did you mean mesh.prefer?'],
   ['mesh.ingress.80.proxy-protocol', '2', 'malformed', 'v1 or v2'],
   ['mesh.ingress.80.proxy-protocol', 'none', 'malformed', 'v1 or v2'],
   ['mesh.ingress.80.protocol', 'TCP', 'malformed', 'tcp'],

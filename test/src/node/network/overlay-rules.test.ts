@@ -14,7 +14,6 @@ const rulesOf = (...endpoints: NetworkEndpoint[]): Ruleset =>
     self,
     networks: [network({ endpoints })],
     members: [],
-    replyOnly: [],
     nameServers: [],
   })
 const linesOf = (from: Ruleset, to: Ruleset): string[] =>
@@ -25,7 +24,7 @@ test("with mesh.prefer=local, a VIP leads to this node's ready tasks while it ha
   const targetsWith = (state: EndpointState): unknown => {
     const endpoints = [endpoint(3, state), endpoint(4, 'ready', peer)]
     const networks = [network({ services, endpoints })]
-    const rules = overlayRules({ self, networks, members: [], replyOnly: [], nameServers: [] })
+    const rules = overlayRules({ self, networks, members: [], nameServers: [] })
     return rules['ip mesh']?.chains['vip_10_0_1_2']?.rules.join().match(/10\.0\.1\.\d/g)
   }
   assert.deepEqual(targetsWith('ready'), ['10.0.1.3'])

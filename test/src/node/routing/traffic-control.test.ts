@@ -21,7 +21,7 @@ function onOverlay(labels: Record<string, string>): TrafficCluster {
 function rulesOf({ view }: TrafficCluster, chains: RegExp): string {
   const self = idOf('n1')
   const { networks } = deriveNetworks({ view, self, version: 1 })
-  const tables = overlayRules({ self, networks, members: [], replyOnly: [], nameServers: [] })
+  const tables = overlayRules({ self, networks, members: [], nameServers: [] })
   return Object.values(tables)
     .flatMap((table) => Object.entries(table?.chains ?? {}))
     .flatMap(([name, { rules }]) => (chains.test(name) ? rules : []))

@@ -1,6 +1,6 @@
-// `data-of-05.json` holds, in base64, the data directories of a manager and a worker of meshd 0.5.0
-// (commit c1c4b93d), and a snapshot of their cluster. Its keys are used nowhere else. No daemon is
-// started, so it does not matter that the certificates expire.
+// `previous-release-data.json` holds, in base64, the data directories of a manager and a worker of
+// meshd 0.6.0 (commit 6e58498e), and a snapshot of their cluster. Its keys are used nowhere else. No
+// daemon is started, so it does not matter that the certificates expire.
 
 import assert from 'node:assert/strict'
 import { readFileSync } from 'node:fs'
@@ -23,7 +23,7 @@ import { productVersion } from '#platform/runtime/paths.ts'
 import { startApi } from '#test/support/api-server.ts'
 import { MemoryDisk } from '#test/support/fakes/memory-disk.ts'
 
-const text = readFileSync(new URL('data-of-05.json', import.meta.url), 'utf8')
+const text = readFileSync(new URL('previous-release-data.json', import.meta.url), 'utf8')
 const files = JSON.parse(text) as Record<string, string>
 const fileAt = (path: string): Buffer => Buffer.from(files[path] ?? assert.fail(path), 'base64')
 
@@ -59,7 +59,7 @@ function assertContent(catalog: CatalogReader): void {
   assert.equal(storedEdgeSettings(catalog).Enabled, true)
 }
 
-test("loads a manager's data directory of 0.5", async (t) => {
+test("loads a manager's data directory of the previous release", async (t) => {
   const disk = await openDataDir('manager')
   assert.equal((await loadRaftIncarnation(disk)).hasLog, true)
   const storage = await RaftStorage.open({ disk, log, mustExist: true })
@@ -69,10 +69,10 @@ test("loads a manager's data directory of 0.5", async (t) => {
   for (const entry of typeof entries === 'string' ? assert.fail(entries) : entries)
     state.apply(entry)
   assertContent(state.catalog)
-  assert.deepEqual([state.catalog.list('node').length, state.catalog.list('task').length], [2, 2])
+  assert.deepEqual([state.catalog.list('node').length, state.catalog.list('task').length], [2, 4])
 })
 
-test("loads a worker's data directory of 0.5", async () => {
+test("loads a worker's data directory of the previous release", async () => {
   const cached = await loadCatalogCache(await openDataDir('worker'), log)
   assert.partialDeepStrictEqual(
     cached?.upserts.filter(({ kind }) => kind === 'task'),
@@ -80,7 +80,7 @@ test("loads a worker's data directory of 0.5", async () => {
   )
 })
 
-test('restores a snapshot of 0.5', async () => {
+test('restores a snapshot of the previous release', async () => {
   await using server = await startApi()
   const restored = await server.call('POST', '/mesh/snapshot?force=1', fileAt('cluster.snap'))
   assert.equal(restored.status, 200, restored.text)

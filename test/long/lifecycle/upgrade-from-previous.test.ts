@@ -1,0 +1,179 @@
+// Upgrades clusters of the previous release on real engines. That release is built from the git
+// history, with its own dependencies, and is kept in the user's cache directory.
+
+import assert from 'node:assert/strict'
+import { existsSync, mkdirSync, writeFileSync } from 'node:fs'
+import { homedir } from 'node:os'
+import { join } from 'node:path'
+import { describe, test } from 'node:test'
+import { productRoot, productVersion } from '#platform/runtime/paths.ts'
+import { enginesUnavailable } from '#test/e2e/engines/run-scenarios.ts'
+import { runProgram, waitUntilUp } from '#test/support/daemon.ts'
+import { inRunnerNetwork } from '#test/support/namespaces.ts'
+import { EngineFixture, type Machine } from '#test/support/docker/engine-fixture.ts'
+import { eventually } from '#test/support/eventually.ts'
+import { getOver } from '#test/support/http.ts'
+import { ok } from '#test/support/meshctl.ts'
+
+const commit = '6e58498e'
+const previousVersion = '0.6.0'
+const cacheDir = process.env['XDG_CACHE_HOME'] ?? join(homedir(), '.cache')
+const checkout = join(cacheDir, 'meshd-test', commit)
+const oldDaemon = join(checkout, 'release/bin/meshd')
+const newDaemon = process.env['MESH_TEST_DAEMON'] ?? join(productRoot, 'bin/meshd')
+const timeoutMs = 90_000
+
+const buildScript = `set -e
+  git -C "$1" archive ${commit} | tar -x -C "$2"
+  cd "$2" && rm -rf release && bin/install
+  bin/node -e "await (await import('./tools/packaging/release.ts')).buildRelease({ directory: '$2/release' })"
+  touch built`
+
+/** `store` writes a random value to its volume once. `web` serves it, followed by the secret. */
+const stackFile = `
+services:
+  store:
+    image: busybox
+    command: [sh, -c, '[ -s /data/index.html ] || hostname >/data/index.html; exec httpd -f -h /data']
+    volumes: [data:/data]
+    deploy:
+      placement: { constraints: [node.hostname==n2] }
+  web:
+    image: busybox
+    command:
+      - sh
+      - -c
+      - >-
+        mkdir -p /www/cgi-bin;
+        printf '#!/bin/sh\\nprintf "\\r\\n"; wget -q -O - http://store/; cat /run/secrets/password' >/www/cgi-bin/index.cgi;
+        chmod +x /www/cgi-bin/index.cgi; exec httpd -f -h /www
+    secrets: [password]
+    ports: ['8080:80']
+    deploy:
+      replicas: 3
+      labels:
+        traefik.enable: 'true'
+        traefik.http.routers.app.rule: Host(\`app.example.com\`)
+        traefik.http.routers.app.entrypoints: web
+        traefik.http.services.app.loadbalancer.server.port: '80'
+volumes: { data: {} }
+secrets:
+  password: { file: ./password }
+`
+
+/** Returns the one page that the edge and the published port of every node serve. */
+function readPage(fixture: EngineFixture): Promise<string> {
+  return eventually(
+    async () => {
+      const pages = new Set<string>()
+      for (const machine of fixture.machines) {
+        for (const port of [80, 8080]) {
+          const socket = await fixture.connect(machine, port)
+          pages.add((await getOver(socket, { host: 'app.example.com' })).body)
+        }
+      }
+      const page = [...pages].join()
+      assert.match(page, /^\w+\nhunter2$/)
+      return page
+    },
+    timeoutMs,
+    500,
+  )
+}
+
+const containersOf = (fixture: EngineFixture): Promise<string[][]> =>
+  Promise.all(
+    fixture.machines.flatMap((it) => ['s_web', 's_store'].map((of) => fixture.containers(it, of))),
+  )
+
+async function deploy(fixture: EngineFixture): Promise<void> {
+  const file = join(fixture.dir, 'stack.yaml')
+  writeFileSync(file, stackFile)
+  writeFileSync(join(fixture.dir, 'password'), 'hunter2')
+  const host = `unix://${fixture.machines[0].daemon.socketPath}`
+  for (const args of [
+    ['edge', 'enable'],
+    ['stack', 'deploy', '-c', file, 's'],
+  ]) {
+    const { code, stderr } = await runProgram(
+      join(checkout, 'release/bin/meshctl'),
+      ['-H', host, ...args],
+      { timeoutMs },
+    )
+    assert.equal(code, 0, stderr)
+  }
+}
+
+function assertVersions(machines: readonly Machine[], version: string): Promise<void> {
+  const format = '{{.Description.MeshVersion}} {{.Status.State}}'
+  return eventually(async () => {
+    for (const machine of machines) {
+      const reported = await ok(machine, 'node', 'inspect', '-f', format, machine.name)
+      assert.equal(reported, `${version} ready`)
+    }
+  }, timeoutMs)
+}
+
+/** Does what the package's `postinst` does. */
+async function restart({ daemon }: Machine, program: string): Promise<void> {
+  process.kill(daemon.pid, 'SIGUSR2')
+  await daemon.exited()
+  daemon.program = program
+  daemon.start()
+  await waitUntilUp(daemon)
+}
+
+/** Replaces all tasks through the API of `machine`. */
+async function replaceTasks(machine: Machine): Promise<void> {
+  const update = 'service update --force --update-parallelism 0 --stop-grace-period 1s'.split(' ')
+  await Promise.all(['s_store', 's_web'].map((name) => ok(machine, ...update, name)))
+}
+
+async function buildPrevious(): Promise<void> {
+  if (existsSync(join(checkout, 'built'))) return
+  mkdirSync(checkout, { recursive: true })
+  const args = inRunnerNetwork('sh', '-c', buildScript, 'sh', productRoot, checkout)
+  const { code, stderr } = await runProgram('env', args, { timeoutMs: 600_000 })
+  assert.equal(code, 0, stderr)
+}
+
+const skip = enginesUnavailable()
+if (!skip) await buildPrevious()
+
+// The upgrade under load, which CI runs between two copies of this version.
+process.env['UPGRADE_FROM'] = oldDaemon
+await import('#test/e2e/lifecycle/upgrade.test.ts')
+
+describe('a cluster of the previous release', { skip }, () => {
+  test('runs its stack with a leader of either version, and a node can go back', async () => {
+    await using fixture = await EngineFixture.ofEngines(['system', 'system', 'system'], {
+      program: oldDaemon,
+    })
+    const [first, second, last] = fixture.machines
+    await deploy(fixture)
+    const page = await readPage(fixture)
+    const leader = (): Promise<string> =>
+      ok(first, 'node', 'ls', '--format', '{{.Hostname}}={{.ManagerStatus}}').then(
+        (list) => /(\w+)=Leader/.exec(list)?.[1] ?? assert.fail(list),
+      )
+
+    // The node with the volume is new, and the leader is not. New tasks get the same data.
+    const containers = await containersOf(fixture)
+    await restart(second, newDaemon)
+    await assertVersions([second], productVersion)
+    assert.equal(await readPage(fixture), page)
+    assert.deepEqual(await containersOf(fixture), containers)
+    assert.notEqual(await leader(), second.name)
+    await replaceTasks(second)
+    assert.equal(await readPage(fixture), page)
+
+    // The node with the volume returns to the previous release, under a new leader.
+    for (const machine of [last, first]) await restart(machine, newDaemon)
+    await assertVersions(fixture.machines, productVersion)
+    await restart(second, oldDaemon)
+    await assertVersions([second], previousVersion)
+    assert.notEqual(await eventually(leader), second.name)
+    await replaceTasks(second)
+    assert.equal(await readPage(fixture), page)
+  })
+})
