@@ -2,7 +2,7 @@
 import assert from 'node:assert/strict'
 import { globSync, mkdtempSync, readFileSync, statSync } from 'node:fs'
 import { join } from 'node:path'
-import type { CheckName, DoctorReport } from '#model/diagnosis/report.ts'
+import type { DoctorReport } from '#model/diagnosis/report.ts'
 import { runProgram, type Daemon } from './daemon.ts'
 import { eventually } from './eventually.ts'
 
@@ -15,7 +15,7 @@ import { eventually } from './eventually.ts'
 export async function expectFindings(
   daemon: Daemon,
   expected: readonly RegExp[],
-  ignored: readonly CheckName[] = ['disk'],
+  ignored: readonly string[] = ['disk'],
 ): Promise<DoctorReport> {
   const reports: DoctorReport[] = []
   const check = async (): Promise<void> => {

@@ -10,19 +10,14 @@ import {
   type NodeResult,
 } from '#model/diagnosis/observations.ts'
 import { observeNode, observeRaft } from '#node/doctor/observe-node.ts'
-import { backupOverviewOf } from '#model/backup/planning/status.ts'
 import { reportCertificates } from '#model/certificates/certificate-report.ts'
 import { demandOf } from '#model/certificates/order-plan.ts'
 import { clusterOf } from '#model/cluster/cluster.ts'
-import { problemsOfJob } from '#model/jobs/job-problems.ts'
 import { diskFaultOf } from '#model/cluster/disk-fault.ts'
 import { refusedNameOf } from '#model/cluster/node-names.ts'
 import { diskPressureOf } from '#model/disk/pressure.ts'
-import { hasTrafficLabel } from '#model/labels/traffic-labels.ts'
 import { replicasOf, trafficStateOf } from '#model/traffic/state.ts'
-import { findUnevenServices, trafficFindings } from '#manager/traffic/findings.ts'
 import { networksOf } from '#model/network.ts'
-import { reportReceivers } from '#model/notify/report.ts'
 import { servicesOf } from '#model/service.ts'
 import type { DoctorReport } from '#model/diagnosis/report.ts'
 import { describeImages } from '#model/images/report.ts'
@@ -31,7 +26,7 @@ import { examineRoutes } from '../edge/route-list.ts'
 import type { ApiContext } from '../server/api-context.ts'
 import type { QueryOutcome } from '../server/fan-out.ts'
 import { sendJson, sendSlowJson, type RequestContext } from '../server/request-context.ts'
-import { describeVolumes } from '../volumes/volume-status.ts'
+import { doctorChecks } from './checks.ts'
 import { observedPartsOf, slowQueryLimits } from './node-access.ts'
 
 const text = z.string().max(4096)
@@ -146,7 +141,7 @@ function shared<T, Rest extends unknown[]>(
 
 const probe = shared((context) => observeNode(observedPartsOf(context)))
 
-/** The Raft index is not shared, because an earlier request waits for a lower one. */
+/** Observes this node. The Raft index is not shared, because an earlier request waits for a lower one. */
 async function observe(context: ApiContext, appliedIndex: number): Promise<TimedObservation> {
   const parts = observedPartsOf(context)
   const startedAtMs = parts.clock.nowMs()
@@ -159,7 +154,7 @@ async function observe(context: ApiContext, appliedIndex: number): Promise<Timed
   return { startedAtMs, endedAtMs: parts.clock.nowMs(), observation }
 }
 
-const report = shared(async (context) => diagnose(await examine(context)))
+const report = shared(async (context) => diagnose(doctorChecks, await examine(context)))
 
 /** `GET /mesh/doctor`. */
 export async function sendReport(context: ApiContext, request: RequestContext): Promise<void> {
@@ -201,6 +196,7 @@ async function examine(context: ApiContext): Promise<Examination> {
   return {
     nowMs,
     self: context.deps.node.self,
+    clusterId: context.deps.node.clusterId,
     nodes: examined.sort((a, b) => a.name.localeCompare(b.name, 'en', { numeric: true })),
     hasQuorum: await quorum,
     appliedIndex,
@@ -214,21 +210,8 @@ async function examine(context: ApiContext): Promise<Examination> {
       context.deps.node.self,
     ),
     networks: networksOf(catalog).flatMap(({ name, isIngress }) => (isIngress ? [] : name)),
-    backups: context.isManager ? backupOverviewOf(catalog, nowMs) : null,
-    receivers: isManager ? reportReceivers(catalog, context.deps.node.clusterId) : null,
     images: await images,
-    jobs: services.flatMap((service) => {
-      const problems = problemsOfJob(catalog, service, nowMs)
-      return problems === null ? [] : { name: service.name, problems }
-    }),
-    traffic: {
-      services: services.filter(({ mesh }) => hasTrafficLabel(mesh.traffic)).length,
-      findings: services.flatMap((one) => trafficFindings({ catalog, observed }, one, nowMs)),
-      uneven: findUnevenServices({ catalog, observed }, services),
-    },
-    volumes: isManager
-      ? describeVolumes(context.localView()).filter(({ Kind }) => Kind === 'kept')
-      : [],
+    view: context.localView(),
     activeServices: services
       .filter(
         (one) => one.mode.kind === 'global' || replicasOf(trafficStateOf(catalog, one.id), one) > 0,
@@ -243,7 +226,7 @@ async function examineImages(context: ApiContext): Promise<Examination['images']
   return { images: describeImages(context.localView().catalog, managers), managers }
 }
 
-/** Tries twice, because an ordinary election can fail one read. */
+/** Whether a linearizable read succeeds. It tries twice, because an election can fail one read. */
 function hasQuorum(context: ApiContext): Promise<boolean> {
   return context
     .linearizableView()

@@ -1,5 +1,8 @@
 // The volumes as operators see them, with the reasons that only the scheduler's rules know.
 import { findVolumeProblem } from '#manager/homes/locate.ts'
+import type { DoctorCheck } from '#model/diagnosis/check.ts'
+import { countOf } from '#model/diagnosis/report.ts'
+import { checkTransfers } from '#model/diagnosis/transfer-rules.ts'
 import type { ClusterView } from '#model/observed.ts'
 import { reportVolumes, type VolumeReport } from '#model/volumes/report.ts'
 import type { Metric } from '../server/exposition.ts'
@@ -8,9 +11,23 @@ import type { Metric } from '../server/exposition.ts'
 export const describeVolumes = (view: ClusterView): VolumeReport[] =>
   reportVolumes(view, findVolumeProblem)
 
-/** The state and the size of each kept volume. */
+const keptVolumes = (view: ClusterView): VolumeReport[] =>
+  describeVolumes(view).filter(({ Kind }) => Kind === 'kept')
+
+/** Reports the problems of the kept volumes, and of their moves and restores, to the doctor. */
+export const volumesCheck: DoctorCheck = {
+  name: 'volumes',
+  needsManager: true,
+  findings({ view, nowMs }) {
+    const kept = keptVolumes(view)
+    return [...kept.flatMap(({ Problems }) => Problems), ...checkTransfers(kept, nowMs)]
+  },
+  summary: ({ view }) => countOf(keptVolumes(view).length, 'kept volume'),
+}
+
+/** Returns the metrics of the state and the size of each kept volume. */
 export function volumeMetrics(view: ClusterView): Metric[] {
-  const kept = describeVolumes(view).filter(({ Kind }) => Kind === 'kept')
+  const kept = keptVolumes(view)
   return [
     {
       name: 'meshd_volume_waiting',

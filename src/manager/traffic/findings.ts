@@ -1,10 +1,12 @@
 // What `meshctl doctor` reports about the labels that act on traffic.
-import type { Finding } from '#model/diagnosis/report.ts'
+import type { DoctorCheck } from '#model/diagnosis/check.ts'
+import { countOf, listOf, type Finding } from '#model/diagnosis/report.ts'
 import { parseRfc3339 } from '#model/formats/rfc3339.ts'
 import { formatGoDuration } from '#model/formats/units.ts'
+import { hasTrafficLabel } from '#model/labels/traffic-labels.ts'
 import { nodesOf } from '#model/node.ts'
 import type { ClusterView } from '#model/observed.ts'
-import type { ServiceView } from '#model/service.ts'
+import { servicesOf, type ServiceView } from '#model/service.ts'
 import { tasksOfService } from '#model/task.ts'
 import { findNeeded } from '#model/traffic/sleep.ts'
 import {
@@ -24,6 +26,22 @@ const hourMs = 3_600_000
 /** A new leader needs half a minute to end a step. */
 const overdueMs = 120_000
 
+/** Checks every service. Tasks that are spread unevenly are no fault, so only the summary names them. */
+export const trafficCheck: DoctorCheck = {
+  name: 'traffic',
+  needsManager: true,
+  findings: ({ view, nowMs }) =>
+    servicesOf(view.catalog).flatMap((service) => trafficFindings(view, service, nowMs)),
+  summary({ view }) {
+    const services = servicesOf(view.catalog)
+    const count = services.filter(({ mesh }) => hasTrafficLabel(mesh.traffic)).length
+    const uneven = listOf(findUnevenServices(view, services))
+    const note =
+      uneven && `; the tasks of ${uneven} are spread unevenly: run \`meshctl service rebalance\``
+    return `${countOf(count, 'service')} under traffic control${note}`
+  },
+}
+
 /** Returns the warnings about one service. */
 export function trafficFindings(view: ClusterView, service: ServiceView, nowMs: number): Finding[] {
   const state = trafficStateOf(view.catalog, service.id)
@@ -37,7 +55,7 @@ export function trafficFindings(view: ClusterView, service: ServiceView, nowMs: 
     failedMove(state, service, nowMs),
   ]
   return problems.flatMap((problem) =>
-    problem === null ? [] : { Check: 'traffic', Severity: 'warning', Nodes: [], ...problem },
+    problem === null ? [] : { Severity: 'warning', Nodes: [], ...problem },
   )
 }
 
@@ -64,7 +82,7 @@ function stalledCanary(state: TrafficState, service: ServiceView, nowMs: number)
   }
 }
 
-/** It is reported for a day, or until the next update. */
+/** Reports a canary that was rolled back, for a day or until the next update. */
 function failedCanary(
   { Decisions = [] }: TrafficState,
   { name, updateStatus }: ServiceView,

@@ -1,10 +1,9 @@
 // The rules for backups.
 import { splitRemedy } from '#mesh/base/mesh-error.ts'
+import { backupOverviewOf } from '../backup/planning/status.ts'
 import type { BackupOverview, BackupReport, BackupStatus } from '../responses/backups.ts'
-import type { Examination } from './observations.ts'
+import type { CheckSummary, DoctorCheck } from './check.ts'
 import { countOf, listOf, type Finding } from './report.ts'
-
-const Check = 'backups'
 
 const problems: Partial<Record<BackupStatus, string>> = {
   failed: 'failed',
@@ -14,12 +13,17 @@ const problems: Partial<Record<BackupStatus, string>> = {
 }
 
 const warning = (names: readonly string[], Problem: string, Remedy: string): Finding[] =>
-  names.length === 0 ? [] : [{ Check, Severity: 'warning', Nodes: [], Problem, Remedy }]
+  names.length === 0 ? [] : [{ Severity: 'warning', Nodes: [], Problem, Remedy }]
 
 /** Reports backups that failed, were empty, are overdue or cannot be restored, and volumes at risk. */
-export function checkBackups({ backups }: Examination): Finding[] {
-  if (backups === null) return []
-  const { reports, unserved, storedAtHome } = backups
+export const backupsCheck: DoctorCheck = {
+  name: 'backups',
+  needsManager: true,
+  findings: ({ view, nowMs }) => checkBackups(backupOverviewOf(view.catalog, nowMs)),
+  summary: ({ view, nowMs }) => summarize(backupOverviewOf(view.catalog, nowMs)),
+}
+
+function checkBackups({ reports, unserved, storedAtHome }: BackupOverview): Finding[] {
   const addTarget = '`meshctl backup target add`'
   return [
     ...reports.flatMap(checkBackup),
@@ -48,22 +52,17 @@ export function checkBackup(report: BackupReport): Finding[] {
   const subject = Volume ? `volume ${name}` : "the cluster's state"
   const Problem = `the backup of ${subject} on target ${Target} ${problems[Status]}: ${reason}`
   const Remedy = `${remedy}; then run \`${command}\``
-  return [{ Check, Severity: 'error', Nodes: Node === undefined ? [] : [Node], Problem, Remedy }]
+  return [{ Severity: 'error', Nodes: Node === undefined ? [] : [Node], Problem, Remedy }]
 }
 
-/** A cluster without a target is not unhealthy, so only this line says that it has no backups. */
-export function summarizeBackups(backups: BackupOverview | null): readonly [boolean, string] {
-  if (backups === null) return [false, 'needs a manager']
-  const { reports, keptVolumes } = backups
+/** Counts what is backed up. A cluster without a target is not unhealthy, so it has no finding. */
+function summarize({ reports, keptVolumes }: BackupOverview): CheckSummary {
   const targets = new Set(reports.map(({ Target }) => Target)).size
   if (targets === 0) {
     const note = `; ${countOf(keptVolumes, 'kept volume')} without a backup, see \`meshctl backup target add\``
-    return [false, `no target${keptVolumes > 0 ? note : ''}`]
+    return { skipped: `no target${keptVolumes > 0 ? note : ''}` }
   }
   const covered = reports.filter(({ Status }) => Status !== 'off' && Status !== 'removed')
   const volumes = new Set(covered.flatMap(({ Volume }) => Volume?.ID ?? [])).size
-  return [
-    true,
-    `the state and ${volumes} of ${countOf(keptVolumes, 'kept volume')}, on ${countOf(targets, 'target')}`,
-  ]
+  return `the state and ${volumes} of ${countOf(keptVolumes, 'kept volume')}, on ${countOf(targets, 'target')}`
 }

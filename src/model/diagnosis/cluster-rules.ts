@@ -1,14 +1,15 @@
 // The rules for Raft and for certificates.
 import { formatRfc3339, parseRfc3339 } from '../formats/rfc3339.ts'
 import type { CertificateReport } from '../certificates/certificate-report.ts'
+import { skippedOnWorker, type DoctorCheck, type Reachability } from './check.ts'
 import { isOwnDiskFull } from './node-rules.ts'
 import {
+  countObserved,
   observedNodes,
   type Examination,
   type NodeObservation,
   type ObservedNode,
 } from './observations.ts'
-import type { Reachability } from './reachability-rules.ts'
 import { countOf, listOf, mergeProblems, namesOf } from './report.ts'
 import type { Finding, NodeProblem } from './report.ts'
 
@@ -21,7 +22,20 @@ const overdueShare = 0.85
 const quorumOf = (managers: number): number => (managers >> 1) + 1
 
 /** Checks the quorum, and that every node keeps up with the leader. */
-export function checkRaft(examination: Examination, reachability: Reachability): Finding[] {
+export const raftCheck: DoctorCheck = {
+  name: 'raft',
+  needsManager: false,
+  findings: checkRaft,
+  summary(examination) {
+    // A worker reports a quorum that it does not reach, but cannot confirm one.
+    if (examination.hasQuorum === null) return skippedOnWorker
+    const count = examination.nodes.filter(({ role }) => role === 'manager').length
+    const leader = observedNodes(examination).find(({ observation }) => observation.raft.isLeader)
+    return `${countOf(count, 'manager')}${leader === undefined ? '' : `, led by ${leader.name}`}`
+  },
+}
+
+function checkRaft(examination: Examination, reachability: Reachability): Finding[] {
   const { nodes, self, hasQuorum, appliedIndex } = examination
   const observed = observedNodes(examination)
   const managers = nodes.filter(({ role }) => role === 'manager')
@@ -53,24 +67,25 @@ export function checkRaft(examination: Examination, reachability: Reachability):
       const Problem = `${lag}, so it misses changes to services and tasks`
       const Remedy =
         'check the speed of its disk, and its link to the managers for packet loss and a wrong MTU; `journalctl -u meshd` there may name the cause'
-      return [{ node: node.name, Check: 'raft', Severity: 'error', Problem, Remedy }]
+      return [{ node: node.name, Severity: 'error', Problem, Remedy }]
     }),
   )
 }
 
 const stalled = (Nodes: readonly string[]): Finding => ({
-  Check: 'raft',
   Severity: 'error',
   Nodes,
   Problem: `there is no quorum, because ${listOf(Nodes)} cannot write to disk; services keep running, but nothing can be changed or rescheduled`,
   Remedy: 'correct what the disk check reports; the managers then continue by themselves',
 })
 
-/** A node cannot tell a lost majority from its own isolation, in which a forced cluster is a second one. */
+/**
+ * Reports a lost quorum. The remedy is cautious: a node cannot tell a lost majority from its own
+ * isolation, in which a forced cluster is a second one.
+ */
 export function noQuorum(total: number, missing: readonly string[], isWorker: boolean): Finding {
   const cause = missing.length > 0 ? `missing: ${listOf(missing)}` : 'they have elected no leader'
   return {
-    Check: 'raft',
     Severity: 'error',
     Nodes: missing,
     Problem: `${isWorker ? 'this worker reaches' : 'there is'} no quorum, which needs ${quorumOf(total)} of ${countOf(total, 'manager')} (${cause}); services keep running, but nothing can be changed or rescheduled${isWorker ? ' on it' : ''}`,
@@ -81,7 +96,17 @@ export function noQuorum(total: number, missing: readonly string[], isWorker: bo
 }
 
 /** Checks the expiry of the CA, and of the certificates of the nodes and of the edge. */
-export function checkCertificates(examination: Examination): Finding[] {
+export const certificatesCheck: DoctorCheck = {
+  name: 'certificates',
+  needsManager: false,
+  findings: checkCertificates,
+  summary(examination) {
+    const edge = examination.edgeCertificates.filter(({ ID }) => ID !== '').length
+    return `the CA, ${countObserved(examination)}${edge > 0 ? `, ${edge} of the edge` : ''}`
+  },
+}
+
+function checkCertificates(examination: Examination): Finding[] {
   const { nowMs, caNotAfterMs, edgeCertificates } = examination
   const ofCa = checkCa(caNotAfterMs, nowMs)
   const overdue = observedNodes(examination).flatMap(({ name, observation }): NodeProblem[] => {
@@ -89,7 +114,7 @@ export function checkCertificates(examination: Examination): Finding[] {
     if (late === null) return []
     const { Severity, text, Remedy } = late
     const Problem = `the node's certificate ${text}`
-    return [{ node: name, Check: 'certificates', Severity, Problem, Remedy }]
+    return [{ node: name, Severity, Problem, Remedy }]
   })
   return [...ofCa, ...mergeProblems(overdue), ...checkEdgeCertificates(edgeCertificates, nowMs)]
 }
@@ -118,7 +143,7 @@ export function checkCa(notAfterMs: number, nowMs: number): Finding[] {
   const { Severity, text } = describeExpiry(notAfterMs, nowMs)
   const Problem = `the cluster's CA ${text}; nodes cannot connect to each other after that`
   const Remedy = 'run `meshctl swarm ca --rotate`'
-  return [{ Check: 'certificates', Severity, Nodes: [], Problem, Remedy }]
+  return [{ Severity, Nodes: [], Problem, Remedy }]
 }
 
 function describeExpiry(notAfterMs: number, nowMs: number) {
@@ -128,7 +153,7 @@ function describeExpiry(notAfterMs: number, nowMs: number) {
     : ({ Severity: 'warning', text: `expires at ${time}` } as const)
 }
 
-/** Certificates with the same remedy give one finding, with the earliest expiry. */
+/** Reports the edge's certificates that are due. Those with the same remedy give one finding. */
 export function checkEdgeCertificates(
   certificates: readonly CertificateReport[],
   nowMs: number,
@@ -156,6 +181,6 @@ export function checkEdgeCertificates(
         ? 'add a new one with `meshctl cert add`, or remove it with `meshctl cert rm`'
         : '`meshctl cert ls` shows why the order failed; correct that, and run `meshctl cert renew`'
     const Problem = `the edge's certificate for ${names} ${text}`
-    return { Check: 'certificates', Severity, Nodes: [], Problem, Remedy }
+    return { Severity, Nodes: [], Problem, Remedy }
   })
 }

@@ -1,5 +1,6 @@
 // The rules for the privileges of each node's ingress process.
 import { splitRemedy } from '#mesh/base/mesh-error.ts'
+import type { CheckSummary, DoctorCheck } from './check.ts'
 import { observedNodes, type Examination, type IngressPrivileges } from './observations.ts'
 import { listOf, mergeProblems, namesOf, type Finding } from './report.ts'
 
@@ -9,14 +10,20 @@ const privilegesOf = (examination: Examination) =>
   )
 
 /** Warns of an ingress that is root although its daemon meant to confine it. */
-export function checkConfinement(examination: Examination): Finding[] {
+export const confinementCheck: DoctorCheck = {
+  name: 'confinement',
+  needsManager: false,
+  findings: checkConfinement,
+  summary: summarize,
+}
+
+function checkConfinement(examination: Examination): Finding[] {
   const failed = privilegesOf(examination).filter((it) => it.isMeantConfined && it.uid === 0)
   return mergeProblems(
     failed.map(({ name, error }) => {
       const [reason, remedy] = splitRemedy(error ?? 'no reason is known', 'read the log of meshd')
       return {
         node: name,
-        Check: 'confinement',
         Severity: 'warning',
         Problem: `the ingress runs as root, so a fault in it exposes the whole node: ${reason}`,
         Remedy: `${remedy}, and restart meshd; --ingress-user root accepts the risk`,
@@ -26,13 +33,13 @@ export function checkConfinement(examination: Examination): Finding[] {
 }
 
 /** Lists the active protections, for each group of nodes that have the same. */
-export function summarizeConfinement(examination: Examination): [isChecked: boolean, text: string] {
+function summarize(examination: Examination): CheckSummary {
   const all = privilegesOf(examination)
   const groups = [...Map.groupBy(all, describe)].map(([text, nodes]) =>
     nodes.length === all.length ? text : `${listOf(namesOf(nodes))}: ${text}`,
   )
-  const isChecked = all.some(({ isMeantConfined }) => isMeantConfined)
-  return [isChecked, groups.join('; ') || 'no ingress was observed']
+  const text = groups.join('; ') || 'no ingress was observed'
+  return all.some(({ isMeantConfined }) => isMeantConfined) ? text : { skipped: text }
 }
 
 function describe(ingress: IngressPrivileges): string {

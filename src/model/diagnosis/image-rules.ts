@@ -1,16 +1,26 @@
 // The check `images`: whether the managers have the blobs of the pushed images.
 import { imageTitle, type ManagerInventory } from '../images/report.ts'
 import type { ApiImage } from '../responses/images.ts'
+import type { DoctorCheck } from './check.ts'
 import type { Examination } from './observations.ts'
 import { countOf, listOf, type Finding } from './report.ts'
-
-const Check = 'images'
 
 /** A manager outside the majority of a push gets this long to copy the image. */
 const copyGraceMs = 600_000
 
 /** Reports the images that no node can pull, and the managers that lack a copy. */
-export function checkImages({ images: examined, nowMs }: Examination): Finding[] {
+export const imagesCheck: DoctorCheck = {
+  name: 'images',
+  needsManager: true,
+  findings: checkImages,
+  summary({ images }) {
+    if (images === undefined) return { skipped: 'none was pushed' }
+    const count = new Set(images.images.map(({ Digest }) => Digest)).size
+    return `${countOf(count, 'pushed image')} on ${countOf(images.managers.length, 'manager')}`
+  },
+}
+
+function checkImages({ images: examined, nowMs }: Examination): Finding[] {
   const { images = [], managers = [] } = examined ?? {}
   // The loss of an earlier version that no service needs is of no consequence.
   const needed = images.filter(({ IsTagged, Services }) => IsTagged || Services.length > 0)
@@ -29,7 +39,6 @@ function lossOf(lost: readonly ApiImage[]): Finding {
   const effect = services.length > 0 ? `, so ${listOf(services)} cannot start on further nodes` : ''
   const restart = silent.length > 0 ? `bring back ${listOf(silent)}, or ` : ''
   return {
-    Check,
     Severity: services.length > 0 ? 'error' : 'warning',
     Nodes: [],
     Problem: `${holders} has all layers of ${listOf(lost.map(imageTitle))}${effect}`,
@@ -54,15 +63,5 @@ function checkCopies(
     error === null
       ? 'wait for it before you remove another manager; `meshctl image ls` shows the copies'
       : 'correct the cause, and the manager tries again; `meshctl image rm` frees space'
-  return [{ Check, Severity: 'warning', Nodes: [name], Problem, Remedy }]
-}
-
-export function summarizeImages({ images, hasQuorum }: Examination): readonly [boolean, string] {
-  if (hasQuorum === null) return [false, 'needs a manager']
-  if (images === undefined) return [false, 'none was pushed']
-  const count = new Set(images.images.map(({ Digest }) => Digest)).size
-  return [
-    true,
-    `${countOf(count, 'pushed image')} on ${countOf(images.managers.length, 'manager')}`,
-  ]
+  return [{ Severity: 'warning', Nodes: [name], Problem, Remedy }]
 }

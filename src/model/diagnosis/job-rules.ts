@@ -1,12 +1,26 @@
-import type { JobProblems } from '../jobs/job-problems.ts'
+import { problemsOfJob, type JobProblems } from '../jobs/job-problems.ts'
+import { servicesOf } from '../service.ts'
+import type { DoctorCheck } from './check.ts'
 import type { Examination } from './observations.ts'
-import type { Finding } from './report.ts'
+import { countOf, type Finding } from './report.ts'
+
+/** Lists the jobs that are not stopped. */
+const jobsOf = ({ view: { catalog }, nowMs }: Examination) =>
+  servicesOf(catalog).flatMap((service) => {
+    const problems = problemsOfJob(catalog, service, nowMs)
+    return problems === null ? [] : { name: service.name, problems }
+  })
 
 /** Reports jobs whose runs fail, are overdue or are skipped. */
-export const checkJobs = ({ jobs }: Examination): Finding[] =>
-  jobs.flatMap(({ name, problems }) =>
-    Object.values(checkJob(name, problems)).flatMap((it) => it ?? []),
-  )
+export const jobsCheck: DoctorCheck = {
+  name: 'jobs',
+  needsManager: true,
+  findings: (examination) =>
+    jobsOf(examination).flatMap(({ name, problems }) =>
+      Object.values(checkJob(name, problems)).flatMap((it) => it ?? []),
+    ),
+  summary: (examination) => countOf(jobsOf(examination).length, 'job'),
+}
 
 /** Words each problem of one job. */
 export function checkJob(
@@ -18,9 +32,7 @@ export function checkJob(
     Severity: Finding['Severity'],
     Remedy: string,
   ): Finding | null =>
-    text === null
-      ? null
-      : { Check: 'jobs', Severity, Nodes: [], Problem: `job ${name} ${text}`, Remedy }
+    text === null ? null : { Severity, Nodes: [], Problem: `job ${name} ${text}`, Remedy }
   const ps = `\`meshctl service ps --no-trunc ${name}\``
   return {
     failed: finding(

@@ -46,7 +46,7 @@ function describe(reason: string, bound: LoadObservation['bound']): [string, str
 export function checkLoad(examination: Examination): Finding[] {
   return observedNodes(examination).flatMap(({ name, observation: { load } }) => {
     if (load === undefined) return []
-    const warning = { Check: 'published-ports', Severity: 'warning', Nodes: [name] } as const
+    const warning = { Severity: 'warning', Nodes: [name] } as const
     const { slots, maxSlots, bound } = load
     const recent = load.refusals.flatMap(({ reason, lastAtMs, lastSource }) => {
       const texts = describe(reason, bound)

@@ -19,7 +19,7 @@ export function lossyPathsOf(examination: Examination): LossyPath[] {
   )
 }
 
-/** One end with a smaller MTU is enough, because TCP uses the smaller MSS in both directions. */
+/** Reports lossy paths. The remedy changes one end, because TCP uses the smaller MSS in both directions. */
 export function describeLossyPaths(paths: readonly LossyPath[]): Finding[] {
   return groupBySuspect(paths, ({ from, to }) => [from, to]).map(([node, same]) => {
     const ends = new Set([...distinct(same, 'from'), ...distinct(same, 'to')])
@@ -29,7 +29,6 @@ export function describeLossyPaths(paths: readonly LossyPath[]): Finding[] {
     const device = same.find(({ from }) => from === node)?.device || 'DEVICE'
     const either = others.length === 1 ? ` (or do that on ${others[0]})` : ''
     return {
-      Check: 'cluster-ports',
       Severity: 'error',
       Nodes: [node, ...others],
       Problem: `the path between ${node} and ${listOf(others)} has a smaller MTU than their interfaces: packets of ${mtu} bytes are lost and those of ${workingMtu} arrive, so connections open and then hang`,
@@ -46,7 +45,6 @@ export function checkBridgeMtu(examination: Examination): Finding[] {
       if (!bridge) return []
       return {
         node,
-        Check: 'networks',
         Severity: 'warning',
         Problem: `the MTU of ${bridge.device} is ${bridge.deviceMtu}, but tasks without an overlay network use ${bridge.mtu}, so their downloads hang wherever ICMP is filtered`,
         Remedy: `end its tasks by a drain, or by \`meshctl service stop\` if they cannot move; then run \`docker network rm ${bridge.name}\` there, and start them again: meshd creates that network with the smaller MTU`,

@@ -1,9 +1,11 @@
-// The rules that judge each node by itself: engine, kernel, disk and clock.
+// The checks of each node: its presence, engine, kernel, disk and clock.
 import { splitRemedy } from '#mesh/base/mesh-error.ts'
 import { describeDiskFault, diskFaultRemedy } from '../cluster/disk-fault.ts'
 import { describeRefusedName } from '../cluster/node-names.ts'
 import { describeDiskPressure, diskPressureRemedy } from '../disk/pressure.ts'
+import type { DoctorCheck } from './check.ts'
 import {
+  countObserved,
   hasBrokenEngine,
   observedNodes,
   type DiskObservation,
@@ -12,7 +14,14 @@ import {
   type ExaminedNode,
   type ObservedNode,
 } from './observations.ts'
-import { mergeProblems, rootlessEngine, type Finding, type NodeProblem } from './report.ts'
+import {
+  listOf,
+  mergeProblems,
+  namesOf,
+  rootlessEngine,
+  type Finding,
+  type NodeProblem,
+} from './report.ts'
 
 const mebibyte = 2 ** 20
 /** Twice the reserve below which a manager rejects changes. */
@@ -28,59 +37,122 @@ const maxSkewMs = 5000
 
 type Problem = Omit<NodeProblem, 'node'>
 
-/** Checks the engine, the kernel and the disks of every node. */
-export function checkMachines(examination: Examination): Finding[] {
-  const hasOverlays = examination.networks.length > 0
-  return mergeProblems([
-    ...examination.nodes.flatMap(reportedDiskProblems),
-    ...examination.nodes.flatMap(pressureProblems),
-    ...examination.nodes.flatMap(nameProblems),
-    ...observedNodes(examination).flatMap((node) =>
-      [
-        ...engineProblems(node),
-        ...kernelProblems(node, hasOverlays),
+/** Reports the nodes that do not respond, and those that report the name of another node. */
+export const nodesCheck: DoctorCheck = {
+  name: 'nodes',
+  needsManager: false,
+  findings: ({ nodes }, { nodeProblems }) =>
+    mergeProblems([...nodeProblems, ...nodes.flatMap(nameProblems)]),
+  summary(examination) {
+    const { nodes, hasQuorum } = examination
+    const observed = observedNodes(examination)
+    const versions = `meshd ${listOf(observed.map(({ observation }) => observation.version))}`
+    if (hasQuorum === null)
+      return `only this worker, ${versions}; run the command on a manager to check all nodes`
+    const unchecked = listOf(namesOf(nodes.filter(({ result }) => result.kind !== 'observed')))
+    return `${observed.length} of ${nodes.length} checked, ${versions}${unchecked && `; not checked: ${unchecked}`}`
+  },
+}
+
+/** Checks the container engine of every node. */
+export const engineCheck: DoctorCheck = {
+  name: 'engine',
+  needsManager: false,
+  findings: (examination) => mergeProblems(ofEachNode(examination, engineProblems)),
+  summary(examination) {
+    const engines = enginesOf(examination)
+    const versions = listOf(engines.flatMap(({ version }) => version || []))
+    return engines.length === 0 ? noEngine : `Docker ${versions}`.trim()
+  },
+}
+
+/** Checks that the kernel of every node has what containers need. */
+export const kernelCheck: DoctorCheck = {
+  name: 'kernel',
+  needsManager: false,
+  findings: (examination) =>
+    mergeProblems(
+      ofEachNode(examination, (node) => kernelProblems(node, examination.networks.length > 0)),
+    ),
+  summary: (examination) =>
+    enginesOf(examination).length === 0 ? noEngine : 'TAP devices, nftables, forwarding, conntrack',
+}
+
+/** Checks the disks of every node, and the background work on them. */
+export const diskCheck: DoctorCheck = {
+  name: 'disk',
+  needsManager: false,
+  findings: (examination) =>
+    mergeProblems([
+      ...examination.nodes.flatMap(reportedDiskProblems),
+      ...examination.nodes.flatMap(pressureProblems),
+      ...ofEachNode(examination, (node) => [
         ...node.observation.disks.flatMap((disk) => diskProblems(disk, node)),
         ...storageProblems(node),
-      ].map((problem) => ({ ...problem, node: node.name })),
-    ),
-  ])
+      ]),
+    ]),
+  summary: countObserved,
 }
+
+/** Checks that the clocks of the nodes agree. */
+export const clocksCheck: DoctorCheck = {
+  name: 'clocks',
+  needsManager: false,
+  findings: checkClocks,
+  summary: (examination) =>
+    observedNodes(examination).length < 2
+      ? { skipped: 'no second node to compare with' }
+      : countObserved(examination),
+}
+
+const noEngine = { skipped: 'the process runtime needs none' }
+
+const enginesOf = (examination: Examination) =>
+  observedNodes(examination).flatMap(({ observation }) => observation.engine ?? [])
+
+/** Applies a rule to each node that responded. */
+const ofEachNode = (
+  examination: Examination,
+  rule: (node: ObservedNode) => Iterable<Problem>,
+): NodeProblem[] =>
+  observedNodes(examination).flatMap((node) =>
+    [...rule(node)].map((problem) => ({ ...problem, node: node.name })),
+  )
 
 function nameProblems({ name, refusedName }: ExaminedNode): NodeProblem[] {
   if (refusedName === undefined) return []
   const Problem = `it ${describeRefusedName(refusedName)}`
   const Remedy = `give it another name, or remove the other node; if you did not rename it, do not trust it`
-  return [{ node: name, Check: 'nodes', Severity: 'warning', Problem, Remedy }]
+  return [{ node: name, Severity: 'warning', Problem, Remedy }]
 }
 
-/** A fault that the free space does not show, such as a hanging disk or an exhausted quota. */
+/** Reports a fault that the free space does not show, such as a hanging disk or an exhausted quota. */
 function reportedDiskProblems({ name, diskFault, result }: ExaminedNode): NodeProblem[] {
   if (diskFault === undefined) return []
   const disks = result.kind === 'observed' ? result.observation.disks : []
   if (diskFault.kind === 'full' && disks.some(isOwnDiskFull)) return []
   const Problem = describeDiskFault(diskFault)
   const Remedy = diskFaultRemedy(diskFault)
-  return [{ node: name, Check: 'disk', Severity: 'error', Problem, Remedy }]
+  return [{ node: name, Severity: 'error', Problem, Remedy }]
 }
 
-/** A full disk has a finding of its own. */
+/** Reports disk pressure, except for a full disk, which has a finding of its own. */
 function pressureProblems({ name, diskFault, diskPressure, result }: ExaminedNode): NodeProblem[] {
   if (diskPressure === undefined || diskFault?.kind === 'full') return []
   const disks = result.kind === 'observed' ? result.observation.disks : []
   if (disks.some(isDiskFull)) return []
   const Problem = describeDiskPressure(diskPressure)
   const Remedy = diskPressureRemedy(diskPressure)
-  return [{ node: name, Check: 'disk', Severity: 'warning', Problem, Remedy }]
+  return [{ node: name, Severity: 'warning', Problem, Remedy }]
 }
 
-/** The failures of a node's background work on its disks. */
+/** Reports the failures of a node's background work on its disks. */
 function* storageProblems({ observation, diskFault }: ObservedNode): Generator<Problem> {
   const { cleanupError, snapshotError, disks } = observation
   // They follow from an unusable disk, which has its own finding.
   if (diskFault !== undefined || disks.some(isOwnDiskFull)) return
   if (cleanupError !== undefined) {
     yield {
-      Check: 'disk',
       Severity: 'warning',
       Problem: `the cleanup of unused images fails, so the disk may fill: ${cleanupError}`,
       Remedy: 'read `journalctl -u meshd -u docker` there; `meshctl node prune` tries again',
@@ -88,7 +160,6 @@ function* storageProblems({ observation, diskFault }: ObservedNode): Generator<P
   }
   if (snapshotError !== undefined) {
     yield {
-      Check: 'disk',
       Severity: 'warning',
       Problem: `it cannot keep snapshots of the cluster, so recent changes cannot be undone from it: ${snapshotError}`,
       Remedy:
@@ -97,7 +168,7 @@ function* storageProblems({ observation, diskFault }: ObservedNode): Generator<P
   }
 }
 
-const defectProblems: Readonly<Record<EngineDefect, Omit<Problem, 'Check'>>> = {
+const defectProblems: Readonly<Record<EngineDefect, Problem>> = {
   rootless: { Severity: 'error', ...rootlessEngine },
   'rules-flushed': {
     Severity: 'error',
@@ -116,14 +187,13 @@ const defectProblems: Readonly<Record<EngineDefect, Omit<Problem, 'Check'>>> = {
 }
 
 function* engineProblems({ observation: { engine } }: ObservedNode): Generator<Problem> {
-  if (engine?.defect !== undefined) yield { Check: 'engine', ...defectProblems[engine.defect] }
+  if (engine?.defect !== undefined) yield defectProblems[engine.defect]
   if (engine === null || engine.error === null) return
   const [reason, Remedy] = splitRemedy(
     engine.error,
     'read `journalctl -u docker` there, and run `systemctl restart docker`',
   )
   yield {
-    Check: 'engine',
     Severity: 'error',
     Problem: `the container engine does not respond (${reason}), so no task can start or stop`,
     Remedy,
@@ -132,20 +202,18 @@ function* engineProblems({ observation: { engine } }: ObservedNode): Generator<P
 
 function* kernelProblems({ observation }: ObservedNode, hasOverlays: boolean): Generator<Problem> {
   const { overlayError, secretsError, lacksForwarding, conntrackUsage } = observation.kernel
-  const Check = 'kernel'
   if (overlayError !== null && !hasBrokenEngine(observation)) {
     const [reason, Remedy] = splitRemedy(overlayError, 'read `journalctl -u meshd` there')
     const Severity = hasOverlays ? 'error' : 'warning'
-    yield { Check, Severity, Problem: `overlay networks are not available: ${reason}`, Remedy }
+    yield { Severity, Problem: `overlay networks are not available: ${reason}`, Remedy }
   }
   if (secretsError !== null) {
     const [reason, Remedy] = splitRemedy(secretsError, 'start meshd with --secrets-dir on a tmpfs')
     const Problem = `tasks with secrets or configs cannot run: ${reason}`
-    yield { Check, Severity: 'warning', Problem, Remedy }
+    yield { Severity: 'warning', Problem, Remedy }
   }
   if (lacksForwarding) {
     yield {
-      Check,
       Severity: 'error',
       Problem: 'IP forwarding is off, so containers cannot use overlay networks',
       Remedy: 'run `sysctl -w net.ipv4.ip_forward=1`, and remove what resets it in /etc/sysctl.d',
@@ -153,7 +221,6 @@ function* kernelProblems({ observation }: ObservedNode, hasOverlays: boolean): G
   }
   if (conntrackUsage > maxConntrackUsage) {
     yield {
-      Check,
       Severity: 'warning',
       Problem: 'the connection tracking table is nearly full; a full one drops new connections',
       Remedy: 'raise the sysctl net.netfilter.nf_conntrack_max',
@@ -185,7 +252,6 @@ function diskProblems(disk: DiskObservation, { diskPressure }: ObservedNode): Pr
       : 'the engine needs it for tasks'
   return [
     {
-      Check: 'disk',
       Severity: isFull ? 'error' : 'warning',
       Problem: `the disk of ${path} has only ${left} free; ${effect}`,
       Remedy: diskFaultRemedy({ kind: 'full', path }),
@@ -194,7 +260,7 @@ function diskProblems(disk: DiskObservation, { diskPressure }: ObservedNode): Pr
 }
 
 /** Compares each clock with the median, so that a coordinator with a wrong clock names itself. */
-export function checkClocks({ nodes, self }: Examination): Finding[] {
+function checkClocks({ nodes, self }: Examination): Finding[] {
   const clocks = nodes.flatMap(({ id, name, result }) =>
     result.kind === 'observed' ? { id, name, ...result.clock } : [],
   )
@@ -211,7 +277,6 @@ export function checkClocks({ nodes, self }: Examination): Finding[] {
       return [
         {
           node: name,
-          Check: 'clocks',
           Severity: certainMs > maxSkewMs ? 'error' : 'warning',
           Problem: `the clock is ${amount} that of ${median.name}; certificates, schedules and logs depend on it`,
           Remedy: 'turn on time synchronisation on every node: `timedatectl set-ntp true`',

@@ -1,16 +1,12 @@
 // What nodes observe for `meshctl doctor`. `NodeObservation` travels between nodes as JSON, so its
 // field names are wire names. In every probe, `error` is null after a success, and otherwise an
 // errno name or a short phrase.
-import type { JobProblems } from '../jobs/job-problems.ts'
 import type { CertificateReport } from '../certificates/certificate-report.ts'
-import type { BackupOverview } from '../responses/backups.ts'
-import type { ReceiverReport } from '../notify/report.ts'
-import type { DiskFault, DiskPressure } from '../observed.ts'
-import type { VolumeReport } from '../volumes/report.ts'
+import type { ClusterView, DiskFault, DiskPressure } from '../observed.ts'
 import type { RoutingFault } from './routing-rules.ts'
 import type { ManagerInventory } from '../images/report.ts'
 import type { ApiImage } from '../responses/images.ts'
-import type { Finding } from './report.ts'
+import { countOf } from './report.ts'
 
 /** The `error` of a probe that timed out. */
 export const noResponse = 'no response'
@@ -230,11 +226,14 @@ export interface RouteExamination {
   readonly labelledContainers: readonly string[]
 }
 
-/** The input of the rules. */
+/** The input of the checks. A check that needs only the catalog or the nodes' records reads `view`. */
 export interface Examination {
   readonly nowMs: number
   /** The id of the coordinator: the node that received the request. */
   readonly self: string
+  readonly clusterId: string
+  /** The coordinator's view after the nodes have responded. */
+  readonly view: ClusterView
   readonly nodes: readonly ExaminedNode[]
   /** Whether a linearizable read succeeded. Null on a worker. */
   readonly hasQuorum: boolean | null
@@ -246,27 +245,12 @@ export interface Examination {
   readonly routes?: RouteExamination | null
   /** The names of all overlay networks. */
   readonly networks: readonly string[]
-  /** The kept volumes, each with its problems. */
-  readonly volumes: readonly VolumeReport[]
   /** The names of the services that are meant to have tasks now. */
   readonly activeServices: readonly string[]
-  /** Null on a worker. */
-  readonly backups: BackupOverview | null
-  /** Null on a worker. */
-  readonly receivers: readonly ReceiverReport[] | null
   /** Absent on a worker, and if no image was pushed. */
   readonly images?:
     | { readonly images: readonly ApiImage[]; readonly managers: readonly ManagerInventory[] }
     | undefined
-  /** The jobs that are not stopped. */
-  readonly jobs: readonly { readonly name: string; readonly problems: JobProblems }[]
-  /** How many services have labels that act on their traffic, and what needs attention. */
-  readonly traffic: {
-    readonly services: number
-    readonly findings: readonly Finding[]
-    /** The names of services whose tasks could be spread better. That is no fault. */
-    readonly uneven: readonly string[]
-  }
 }
 
 /** A node that responded. */
@@ -279,6 +263,10 @@ export const observedNodes = ({ nodes }: Examination): ObservedNode[] =>
   nodes.flatMap((node) =>
     node.result.kind === 'observed' ? { ...node, observation: node.result.observation } : [],
   )
+
+/** Returns the number of nodes that responded, as `3 nodes`. */
+export const countObserved = (examination: Examination): string =>
+  countOf(observedNodes(examination).length, 'node')
 
 /** Whether a defect of the engine explains why a node's containers cannot be reached. */
 export const hasBrokenEngine = ({ engine }: NodeObservation): boolean =>

@@ -1,30 +1,16 @@
 // Nodes that do not respond, and cluster ports that are blocked.
+import type { DoctorCheck, Reachability } from './check.ts'
 import { clusterPortRemedies } from './firewall-remedies.ts'
 import { describeLossyPaths, lossyPathsOf } from './mtu-rules.ts'
 import {
+  countObserved,
   observedNodes,
   type ClusterPortKind,
   type Examination,
   type ExaminedNode,
   type PeerProbe,
 } from './observations.ts'
-import {
-  distinct,
-  groupBySuspect,
-  listOf,
-  mergeProblems,
-  type Finding,
-  type NodeProblem,
-} from './report.ts'
-
-/** The findings, and what they explain, so that later rules do not report the consequences. */
-export interface Reachability {
-  readonly findings: readonly Finding[]
-  /** The ids of nodes that are off, stopped or hung. */
-  readonly down: ReadonlySet<string>
-  /** Whether a finding covers this port between two nodes, in either direction. */
-  isBlocked(kind: ClusterPortKind, one: string, other: string): boolean
-}
+import { distinct, groupBySuspect, listOf, type Finding, type NodeProblem } from './report.ts'
 
 /** A probe of a node that gave no observation. `sender` is an id. */
 interface ReceivedProbe extends PeerProbe {
@@ -49,8 +35,23 @@ const uses: Readonly<Record<ClusterPortKind, string>> = {
 
 const readLog = 'read `journalctl -u meshd` there'
 
+/** Reports the cluster ports that are blocked, and the paths that lose large packets. */
+export const clusterPortsCheck: DoctorCheck = {
+  name: 'cluster-ports',
+  needsManager: false,
+  findings: (_examination, { pathFindings }) => pathFindings,
+  summary(examination) {
+    const probes = observedNodes(examination).reduce(
+      (sum, node) => sum + node.observation.peers.length,
+      0,
+    )
+    if (probes === 0) return { skipped: 'a single node' }
+    return `${probes} probes from ${countObserved(examination)}`
+  },
+}
+
 /** Judges the probes between nodes. */
-export function checkReachability(examination: Examination): Reachability {
+export function judgeReachability(examination: Examination): Reachability {
   const observed = observedNodes(examination)
   const observedIds = new Set(observed.map(({ id }) => id))
   // A healthy cluster of 100 nodes has 40,000 probes, so they are filtered before they are copied.
@@ -72,7 +73,7 @@ export function checkReachability(examination: Examination): Reachability {
     const isExplained = isLossy(examination.self, node.id)
     const problem =
       outage ?? (isExplained ? null : explainUnchecked(node, received, examination.self))
-    if (problem !== null) problems.push({ Check: 'nodes', node: node.name, ...problem })
+    if (problem !== null) problems.push({ node: node.name, ...problem })
   }
   const withoutIngress = new Set(
     observed.filter(({ observation }) => observation.ports === null).map(({ id }) => id),
@@ -97,11 +98,8 @@ export function checkReachability(examination: Examination): Reachability {
       ?.get(to)
       ?.some((probe) => probe.kind === kind) === true
   return {
-    findings: [
-      ...mergeProblems(problems),
-      ...blockedPorts(failed, examination),
-      ...describeLossyPaths(lossy),
-    ],
+    nodeProblems: problems,
+    pathFindings: [...blockedPorts(failed, examination), ...describeLossyPaths(lossy)],
     down,
     isBlocked: (kind, one, other) =>
       hasFailed(kind, one, other) || hasFailed(kind, other, one) || isLossy(one, other),
@@ -181,7 +179,6 @@ function blockedPorts(failed: readonly FailedProbe[], { nodes }: Examination): F
     const purposes = same.map(({ kind }) => uses[kind]).join('; ')
     const verb = ports.length === 1 ? 'is' : 'are'
     return {
-      Check: 'cluster-ports',
       Severity: 'error',
       Nodes: [...new Set([...to, ...from])],
       Problem: `${listOf(ports)} ${verb} blocked from ${listOf(from)} to ${listOf(to)} (${errors}); needed for ${purposes}`,

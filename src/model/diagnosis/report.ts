@@ -1,32 +1,7 @@
 // The response of `GET /mesh/doctor`, and the wording that the rules share.
 
-/** The checks, in the order of the report. Scripts rely on these names. */
-export const checkNames = [
-  'nodes',
-  'engine',
-  'kernel',
-  'confinement',
-  'cluster-ports',
-  'clocks',
-  'disk',
-  'raft',
-  'certificates',
-  'published-ports',
-  'routes',
-  'networks',
-  'volumes',
-  'images',
-  'jobs',
-  'traffic',
-  'backups',
-  'notifications',
-] as const
-
-export type CheckName = (typeof checkNames)[number]
-
 /** One problem. An `error` affects the cluster now, and a `warning` may do so later. */
 export interface Finding {
-  readonly Check: CheckName
   readonly Severity: 'error' | 'warning'
   /** The names of the nodes to look at. Empty if it concerns the whole cluster. */
   readonly Nodes: readonly string[]
@@ -34,9 +9,14 @@ export interface Finding {
   readonly Remedy: string
 }
 
+/** A finding in the report, with the name of its check. */
+export interface ReportedFinding extends Finding {
+  readonly Check: string
+}
+
 /** The outcome of one check. `Summary` names what was checked, or why nothing was. */
 export interface CheckResult {
-  readonly Name: CheckName
+  readonly Name: string
   readonly Status: 'ok' | 'skipped' | Finding['Severity']
   readonly Summary: string
 }
@@ -46,7 +26,7 @@ export interface DoctorReport {
   readonly Status: 'ok' | Finding['Severity']
   readonly Checks: readonly CheckResult[]
   /** Errors first. */
-  readonly Findings: readonly Finding[]
+  readonly Findings: readonly ReportedFinding[]
   readonly Nodes: readonly {
     readonly ID: string
     readonly Name: string
@@ -93,8 +73,8 @@ export function mergeProblems(problems: readonly NodeProblem[]): Finding[] {
   const groups = Map.groupBy(problems, ({ Problem, Remedy }) => `${Problem}\n${Remedy}`)
   return [...groups.values()].flatMap((group) => {
     const Nodes = [...new Set(group.map(({ node }) => node))]
-    return group.slice(0, 1).map(({ Check, Severity, Problem, Remedy }) => {
-      return { Check, Severity, Nodes, Problem: `${listOf(Nodes)}: ${Problem}`, Remedy }
+    return group.slice(0, 1).map(({ Severity, Problem, Remedy }) => {
+      return { Severity, Nodes, Problem: `${listOf(Nodes)}: ${Problem}`, Remedy }
     })
   })
 }

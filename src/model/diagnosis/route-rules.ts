@@ -1,10 +1,10 @@
+import type { DoctorCheck } from './check.ts'
 import type { Examination, RouteExamination } from './observations.ts'
-import { listOf, type Finding } from './report.ts'
+import { countOf, listOf, namesOf, type Finding } from './report.ts'
 
 const maxBrokenRoutes = 10
 
 const finding = (Problem: string, Remedy: string): Finding => ({
-  Check: 'routes',
   Severity: 'warning',
   Nodes: [],
   Problem,
@@ -12,7 +12,22 @@ const finding = (Problem: string, Remedy: string): Finding => ({
 })
 
 /** Reports routes of the edge that reach no target or are in conflict, and labels that the edge does not read. */
-export function checkRoutes({ routes }: Examination): Finding[] {
+export const routesCheck: DoctorCheck = {
+  name: 'routes',
+  needsManager: false,
+  findings: checkRoutes,
+  summary({ routes, hasQuorum, nodes, self }) {
+    if (!routes) return 'the edge is disabled'
+    const edgeNodes = namesOf(routes.selection?.nodes ?? [])
+    const isOnEdge = nodes.some(({ id, name }) => id === self && edgeNodes.includes(name))
+    // A worker outside the edge gets neither the labels of routes nor the dynamic file.
+    if (hasQuorum === null && routes.selection !== undefined && !isOnEdge)
+      return { skipped: 'needs a manager, or a node that serves the edge' }
+    return `${countOf(routes.count, 'route')}${edgeNodes.length > 0 ? ` on ${listOf(edgeNodes)}` : ''}`
+  },
+}
+
+function checkRoutes({ routes }: Examination): Finding[] {
   if (!routes) return []
   const { broken, conflicts, trust, failingServers, labelledContainers } = routes
   const findings = [...conflicts, ...broken]

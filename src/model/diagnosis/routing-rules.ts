@@ -20,20 +20,19 @@ export function routingProblem(
   node: string,
   { kind, network, gateway }: RoutingFault,
 ): NodeProblem {
-  const where = { Check: 'networks', node } as const
   const Remedy = 'create the network again with another --subnet or --gateway'
   switch (kind) {
     case 'gateway-needed': {
       const Problem = `the gateway ${gateway} of ${network} is also an address, a router or a name server of the node`
-      return { ...where, Severity: 'error', Problem, Remedy }
+      return { node, Severity: 'error', Problem, Remedy }
     }
     case 'gateway-on-link': {
       const Problem = `the gateway ${gateway} of ${network} is in a local subnet, so the node cannot reach a machine with that address`
-      return { ...where, Severity: 'warning', Problem, Remedy: `if there is one, ${Remedy}` }
+      return { node, Severity: 'warning', Problem, Remedy: `if there is one, ${Remedy}` }
     }
     case 'misrouted':
       return {
-        ...where,
+        node,
         Severity: 'error',
         Problem: `the packets of ${network} are not routed to its bridge`,
         Remedy: `look at \`ip rule\`: the rules for table ${overlayRoutingTable} are missing, or another one precedes them; stop the program that deletes them, or give its rule a preference above 80`,

@@ -1,20 +1,38 @@
 // The rules for published ports and overlay networks.
 import { splitRemedy } from '#mesh/base/mesh-error.ts'
 import { dnsPort } from '../network.ts'
+import type { DoctorCheck, Reachability } from './check.ts'
 import { closedBridgesRemedy, openPortsCommand } from './firewall-remedies.ts'
+import { checkLoad } from './load-rules.ts'
+import { checkBridgeMtu } from './mtu-rules.ts'
 import {
+  countObserved,
   hasBrokenEngine,
   observedNodes,
   type Examination,
   type ObservedNode,
 } from './observations.ts'
-import type { Reachability } from './reachability-rules.ts'
-import { distinct, groupBySuspect, listOf, mergeProblems } from './report.ts'
+import { countOf, distinct, groupBySuspect, listOf, mergeProblems } from './report.ts'
 import type { Finding, NodeProblem } from './report.ts'
 import { routingProblem } from './routing-rules.ts'
 
-/** Checks every published port on every node. */
-export function checkPublishedPorts(examination: Examination, { down }: Reachability): Finding[] {
+/** Checks every published port, and the load of the ingress, on every node. */
+export const publishedPortsCheck: DoctorCheck = {
+  name: 'published-ports',
+  needsManager: false,
+  findings: (examination, reachability) => [
+    ...checkPublishedPorts(examination, reachability),
+    ...checkLoad(examination),
+  ],
+  summary(examination) {
+    const ports = observedNodes(examination).flatMap(({ observation }) => observation.ports ?? [])
+    const count = distinct(ports, 'port').length
+    if (count === 0) return { skipped: 'none' }
+    return `${countOf(count, 'port')} on ${countObserved(examination)}`
+  },
+}
+
+function checkPublishedPorts(examination: Examination, { down }: Reachability): Finding[] {
   const observed = observedNodes(examination)
   const fromPeers = Map.groupBy(
     observed.flatMap(({ observation }) => observation.peerPorts),
@@ -23,7 +41,7 @@ export function checkPublishedPorts(examination: Examination, { down }: Reachabi
   const problems = observed.flatMap((node) => {
     const failed = (fromPeers.get(node.id) ?? []).filter(({ error }) => error !== null)
     return [...portProblems(node, new Set(failed.map(({ port }) => port)))].map(
-      (problem): NodeProblem => ({ ...problem, Check: 'published-ports', node: node.name }),
+      (problem): NodeProblem => ({ ...problem, node: node.name }),
     )
   })
   return [...mergeProblems(problems), ...portsWithoutTasks(examination, down.size > 0)]
@@ -32,7 +50,7 @@ export function checkPublishedPorts(examination: Examination, { down }: Reachabi
 function* portProblems(
   { observation }: ObservedNode,
   closedToPeer: ReadonlySet<string>,
-): Generator<Omit<NodeProblem, 'node' | 'Check'>> {
+): Generator<Omit<NodeProblem, 'node'>> {
   const { ports, firewall } = observation
   if (ports === null) {
     const Problem = 'the ingress is not running, so published ports and overlay networks are down'
@@ -86,7 +104,7 @@ function* portProblems(
   }
 }
 
-/** Every node routes to the same tasks, so this is one finding for the cluster. */
+/** Reports ports without a task, once for the cluster, because every node routes to the same tasks. */
 function portsWithoutTasks(examination: Examination, hasOutage: boolean): Finding[] {
   const own = observedNodes(examination).find(({ id }) => id === examination.self)
   const active = new Set(examination.activeServices)
@@ -109,13 +127,31 @@ function portsWithoutTasks(examination: Examination, hasOutage: boolean): Findin
         ? 'correct the target port, and let the program listen on all addresses, not on 127.0.0.1'
         : `${hasOutage ? 'bring the missing nodes back, or ' : ''}see why in \`meshctl service ps --no-trunc ${ports[0]?.service}\``
       const Problem = `nothing serves ${listOf(ports.map(({ port }) => port))}: ${cause}`
-      return { Check: 'published-ports', Severity: 'error', Nodes: [], Problem, Remedy }
+      return { Severity: 'error', Nodes: [], Problem, Remedy }
     },
   )
 }
 
+/** Checks the overlay networks, and the MTU of each node's own bridge. */
+export const networksCheck: DoctorCheck = {
+  name: 'networks',
+  needsManager: false,
+  findings: (examination, reachability) => [
+    ...checkBridgeMtu(examination),
+    ...checkNetworks(examination, reachability),
+  ],
+  summary(examination) {
+    const overlays = observedNodes(examination).flatMap(({ observation }) => observation.overlays)
+    const probed = new Set(overlays.flatMap((it) => (it.skipped === null ? it.network : [])))
+    const idle = examination.networks.filter((name) => !probed.has(name))
+    const notes = idle.length > 0 ? [`no container to probe from on ${listOf(idle)}`] : []
+    if (probed.size === 0) return { skipped: notes[0] ?? 'none' }
+    return [`traffic and DNS on ${countOf(probed.size, 'network')}`, ...notes].join('; ')
+  },
+}
+
 /** Checks traffic and DNS on the overlay networks, where no other finding explains a failure. */
-export function checkNetworks(examination: Examination, reachability: Reachability): Finding[] {
+function checkNetworks(examination: Examination, reachability: Reachability): Finding[] {
   const observed = observedNodes(examination)
   // A node with a disk fault may lack the addresses of new tasks.
   const usable = observed.filter(
@@ -154,7 +190,6 @@ export function checkNetworks(examination: Examination, reachability: Reachabili
   const problems = usable.flatMap((node) =>
     [...overlayProblems(node, broken)].map((problem): NodeProblem => ({
       ...problem,
-      Check: 'networks',
       node: node.name,
     })),
   )
@@ -172,7 +207,7 @@ export function checkNetworks(examination: Examination, reachability: Reachabili
 /** `from` and `to` are node names. */
 type FailedPath = Readonly<Record<'network' | 'from' | 'to' | 'error', string>>
 
-/** A probe needs both directions, so a failure may be caused at either end. */
+/** Groups failed paths by node. A probe needs both directions, so either end may be the cause. */
 function brokenPaths(failed: readonly FailedPath[], hasWorkingPath: boolean): Finding[] {
   const groups = groupBySuspect(failed, ({ from, to }) => [to, from])
   const describe = (node: string | null, paths: readonly FailedPath[]): Finding => {
@@ -180,7 +215,6 @@ function brokenPaths(failed: readonly FailedPath[], hasWorkingPath: boolean): Fi
     const others = nodes.filter((name) => name !== node)
     const pair = others.length > 0 ? `${node} and those on ${listOf(others)}` : node
     return {
-      Check: 'networks',
       Severity: 'error',
       Nodes: node === null ? nodes : [node, ...others],
       Problem: `on ${listOf(distinct(paths, 'network'))}, no traffic passes between the containers on ${node === null ? `any of ${listOf(nodes)}` : pair} (${listOf(distinct(paths, 'error'))})`,
@@ -194,7 +228,7 @@ function brokenPaths(failed: readonly FailedPath[], hasWorkingPath: boolean): Fi
 function* overlayProblems(
   node: ObservedNode,
   broken: ReadonlySet<string>,
-): Generator<Omit<NodeProblem, 'node' | 'Check'>> {
+): Generator<Omit<NodeProblem, 'node'>> {
   const { overlays } = node.observation
   const describe = (field: 'skipped' | 'dnsError' | 'vipError'): string | null => {
     const failed = overlays.filter(

@@ -16,7 +16,6 @@ type MovedVolume = TransferReport & { readonly Name: string; readonly Home: stri
 export function checkTransfers(volumes: readonly MovedVolume[], nowMs: number): Finding[] {
   const ageOf = (at: string | undefined): number => nowMs - (parseRfc3339(at ?? '') ?? nowMs)
   return volumes.flatMap(({ Name, Home, Transfer: running, LastTransfer: last }): Finding[] => {
-    const Check = 'volumes'
     if (running !== undefined) {
       const { To, HeldAt, StartedAt, CopiedBytes, Summary, Cause } = running
       const isHeld = ageOf(HeldAt) > maxHeldMs
@@ -27,7 +26,7 @@ export function checkTransfers(volumes: readonly MovedVolume[], nowMs: number): 
       const cancel = Cause === 'move' ? `; \`meshctl volume move ${Name} ${Home}\` cancels it` : ''
       const Problem = `volume ${Name} ${what} for ${minutes} minutes (${Summary})`
       const Remedy = `check that ${To} is up, and read its log${cancel}`
-      return [{ Check, Severity: isHeld ? 'error' : 'warning', Nodes: [To], Problem, Remedy }]
+      return [{ Severity: isHeld ? 'error' : 'warning', Nodes: [To], Problem, Remedy }]
     }
     // The task of a drain that has failed waits, which is an error of its own.
     if (last?.Error === undefined || last.Error === cancelledError || last.Cause === 'drain')
@@ -36,6 +35,6 @@ export function checkTransfers(volumes: readonly MovedVolume[], nowMs: number): 
     const [why, hint] = splitRemedy(last.Error, 'remove the cause')
     const Problem = `the ${last.Cause} of volume ${Name} to ${last.To} failed: ${why}`
     const Remedy = `${hint}, and repeat the command; the volume is unchanged`
-    return [{ Check, Severity: 'warning', Nodes: [last.To], Problem, Remedy }]
+    return [{ Severity: 'warning', Nodes: [last.To], Problem, Remedy }]
   })
 }

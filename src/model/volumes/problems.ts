@@ -4,7 +4,7 @@ import { tasksOfService } from '../task.ts'
 import { wantsTasks, type VolumeUse } from './users.ts'
 import type { VolumeView } from './volume.ts'
 
-/** A finding of the doctor, without the name of its check. */
+/** A problem of a volume, in the shape of the doctor's findings. */
 export interface VolumeFinding {
   readonly Severity: 'error' | 'warning'
   /** The names of the nodes to look at. */

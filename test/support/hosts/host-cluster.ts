@@ -1,7 +1,7 @@
 // Sets up meshd and a firewall on Debian hosts, with the commands of the documents.
 
 import { basename } from 'node:path'
-import type { Finding } from '#model/diagnosis/report.ts'
+import type { ReportedFinding } from '#model/diagnosis/report.ts'
 import { packImage, type ImageContents } from '../docker/program-image.ts'
 import { buildPackages, documentedCommands } from '../package/documents.ts'
 import { hostRange, type DebianHost, type DebianLan } from './debian-hosts.ts'
@@ -48,8 +48,8 @@ export async function formCluster({ hosts: [first, ...others] }: DebianLan): Pro
 }
 
 /** Returns what `meshctl doctor` finds, apart from this machine's free disk space. */
-export async function findingsOn(host: DebianHost): Promise<Finding[]> {
+export async function findingsOn(host: DebianHost): Promise<ReportedFinding[]> {
   const { stdout } = await host.attempt('meshctl doctor --format json')
-  const { Findings } = JSON.parse(stdout) as { Findings: Finding[] }
+  const { Findings } = JSON.parse(stdout) as { Findings: ReportedFinding[] }
   return Findings.filter(({ Check }) => Check !== 'disk')
 }

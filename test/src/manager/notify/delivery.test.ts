@@ -138,7 +138,7 @@ test('a dead receiver is retried within a bound, shows in the doctor, and resume
   const findings = () => cluster.receivers.flatMap((it) => checkReceiver(it, cluster.nowMs))
   await cluster.run(300)
   assert.equal(cluster.messages.length, 5)
-  assert.partialDeepStrictEqual(findings(), [{ Check: 'notifications', Severity: 'warning' }])
+  assert.partialDeepStrictEqual(findings(), [{ Severity: 'warning' }])
   for (let step = 0; step < 26 * 6; step++) await cluster.jump(600)
   assert.equal(cluster.take().length, maxAttempts)
   assert.equal(findings()[0]?.Severity, 'error')

@@ -1,15 +1,16 @@
 import assert from 'node:assert/strict'
 import { describe, test } from 'node:test'
 import { grantedAccess } from '#model/backup/access.ts'
-import { backupOverviewOf, skippedMountsOf } from '#model/backup/planning/status.ts'
+import { skippedMountsOf } from '#model/backup/planning/status.ts'
 import { repositoriesOf, repositoryId } from '#model/backup/repository.ts'
 import { meshPolicy } from '#model/cluster/mesh-policy.ts'
-import { checkBackups, summarizeBackups } from '#model/diagnosis/backup-rules.ts'
-import type { Examination } from '#model/diagnosis/observations.ts'
+import { backupsCheck } from '#model/diagnosis/backup-rules.ts'
+import { diagnose } from '#model/diagnosis/diagnose.ts'
 import { rowOf } from '#model/kinds.ts'
 import type { Transfer } from '#model/volumes/transfer.ts'
 import { isHeld, volumesOf } from '#model/volumes/volume.ts'
 import { BackupCluster } from '#test/support/backup/backup-cluster.ts'
+import { examinationOf } from '#test/support/fakes/examination.ts'
 
 const minute = 60_000
 const hour = 60 * minute
@@ -45,10 +46,11 @@ const transferTo = (cluster: BackupCluster, at: number, Source: Transfer['Source
   return { Id: 't', Source, To: cluster.node(at), Cause: 'move', Phase: 'copying', StartedAt: '' }
 }
 
-const findingsOf = ({ catalog, nowMs }: BackupCluster): string[] =>
-  checkBackups({ backups: backupOverviewOf(catalog, nowMs) } as Examination).map(
-    ({ Severity, Problem }) => `${Severity}: ${Problem}`,
-  )
+const reportOf = ({ mesh, nowMs }: BackupCluster) =>
+  diagnose([backupsCheck], examinationOf({ view: mesh.view(), nowMs }))
+
+const findingsOf = (cluster: BackupCluster): string[] =>
+  reportOf(cluster).Findings.map(({ Severity, Problem }) => `${Severity}: ${Problem}`)
 
 describe('the schedule of backups', () => {
   test('follows the target after a first backup that comes soon', () => {
@@ -239,8 +241,7 @@ describe('doctor', () => {
     const cluster = new BackupCluster()
     cluster.addVolume('data', 1)
     assert.deepEqual(findingsOf(cluster), [])
-    const [, summary] = summarizeBackups(backupOverviewOf(cluster.catalog, cluster.nowMs))
-    assert.match(summary, /1 kept volume without a backup/)
+    assert.match(reportOf(cluster).Checks[0]?.Summary ?? '', /1 kept volume without a backup/)
   })
 })
 

@@ -1,5 +1,7 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
+import { doctorChecks } from '#api/doctor/checks.ts'
+import type { DoctorCheck } from '#model/diagnosis/check.ts'
 import { diagnose } from '#model/diagnosis/diagnose.ts'
 import {
   clusterPortKinds,
@@ -9,6 +11,7 @@ import {
   type NodeResult,
 } from '#model/diagnosis/observations.ts'
 import type { CertificateReport } from '#model/certificates/certificate-report.ts'
+import { examinationOf } from '#test/support/fakes/examination.ts'
 
 const dayMs = 86_400_000
 const nowMs = 1000 * dayMs
@@ -73,23 +76,9 @@ function reportOf({ size = 3, isBlocked, dropsPackets, ...faults }: Faults) {
     const role = at < 3 ? 'manager' : 'worker'
     return { id: name, name, role, isFollowing: true, diskFault, diskPressure, result } as const
   })
-  return diagnose({
-    nowMs,
-    self: 'n1',
-    nodes,
-    hasQuorum: true,
-    appliedIndex: 10,
-    activeServices: [],
-    volumes: [],
-    jobs: [],
-    traffic: { services: 0, findings: [], uneven: [] },
-    backups: null,
-    receivers: null,
-    caNotAfterMs: nowMs + 999 * dayMs,
-    edgeCertificates: [],
-    networks: ['net'],
-    ...faults,
-  })
+  const caNotAfterMs = nowMs + 999 * dayMs
+  const fields = { nowMs, nodes, caNotAfterMs, networks: ['net'], ...faults }
+  return diagnose(doctorChecks, examinationOf(fields))
 }
 
 const findingsOf = (faults: Faults): string[] =>
@@ -377,4 +366,64 @@ test('skips the routes on a worker that does not serve the edge', () => {
   assert.equal(checkWithEdgeOn('n2', null), 'skipped')
   assert.equal(checkWithEdgeOn('n1', null), 'ok')
   assert.equal(checkWithEdgeOn('n2', true), 'ok')
+})
+
+test('the names and the order of the checks stay, because scripts rely on them', () => {
+  assert.equal(
+    reportOf({})
+      .Checks.map(({ Name }) => Name)
+      .join(' '),
+    'nodes engine kernel confinement cluster-ports clocks disk raft certificates published-ports routes networks volumes images jobs traffic backups notifications',
+  )
+})
+
+const checkOf = (
+  name: string,
+  severities: ('error' | 'warning')[],
+  fields: Partial<DoctorCheck> = {},
+): DoctorCheck => ({
+  name,
+  needsManager: false,
+  findings: () =>
+    severities.map((Severity) => ({ Severity, Nodes: [], Problem: 'p', Remedy: 'r' })),
+  summary: () => 'all',
+  ...fields,
+})
+
+test('a row alone gives a check its status, its summary and its place among the findings', () => {
+  const skipped = { summary: () => ({ skipped: 'none' }) }
+  const checks = [
+    checkOf('a', ['warning'], skipped),
+    checkOf('b', ['warning', 'error']),
+    checkOf('c', [], skipped),
+    checkOf('d', []),
+  ]
+  const { Status, Checks, Findings } = diagnose(checks, examinationOf())
+  assert.equal(Status, 'error')
+  assert.deepEqual(
+    Checks.map((it) => `${it.Name} ${it.Status} ${it.Summary}`),
+    ['a warning none', 'b error all', 'c skipped none', 'd ok all'],
+  )
+  assert.deepEqual(
+    Findings.map((it) => `${it.Check} ${it.Severity}`),
+    ['b error', 'a warning', 'b warning'],
+  )
+})
+
+test('a worker skips the checks that need a manager', () => {
+  const checks = [checkOf('a', ['error'], { needsManager: true })]
+  assert.equal(diagnose(checks, examinationOf()).Status, 'error')
+  assert.deepEqual(diagnose(checks, examinationOf({ hasQuorum: null })), {
+    Status: 'ok',
+    Checks: [{ Name: 'a', Status: 'skipped', Summary: 'needs a manager' }],
+    Findings: [],
+    Nodes: [],
+  })
+  const skipped = reportOf({ hasQuorum: null }).Checks.filter(
+    (it) => it.Summary === 'needs a manager',
+  )
+  assert.equal(
+    skipped.map(({ Name }) => Name).join(' '),
+    'raft volumes images jobs traffic backups notifications',
+  )
 })

@@ -1,7 +1,7 @@
 // The findings of `meshctl doctor`. Every node runs probes for them, so the page does not poll.
 import type { JSX } from 'preact'
 import { useEffect, useState } from 'preact/hooks'
-import type { CheckResult, DoctorReport, Finding } from '#model/diagnosis/report.ts'
+import type { CheckResult, DoctorReport, ReportedFinding } from '#model/diagnosis/report.ts'
 import { failureText, getText } from '../api.ts'
 import { countOf, formatClock } from '../logic/format.ts'
 import type { HealthLabel } from '../logic/health.ts'
@@ -92,7 +92,7 @@ const columns: TableColumn<CheckResult>[] = [
   { title: 'Scope', class: 'wrap', cell: ({ Summary }) => <span class="note">{Summary}</span> },
 ]
 
-function FindingList({ findings }: { findings: readonly Finding[] }): JSX.Element {
+function FindingList({ findings }: { findings: readonly ReportedFinding[] }): JSX.Element {
   const [limit, setLimit] = useState(findingsPerPage)
   if (findings.length === 0) return <Notice tone="good" title="No problems found." />
   return (
