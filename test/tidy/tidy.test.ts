@@ -140,6 +140,22 @@ describe('imports', () => {
     assert.deepEqual(pathsMatching(binding), ['src/platform/kernel/native.ts'])
   })
 
+  test('only one file runs the programs of the host for the daemon', () => {
+    const ownProcesses = [
+      'src/meshd/dev/dev-node.ts',
+      'src/node/backup/run/volume-engine.ts',
+      'src/node/containers/socket-relay/socket-relay.ts',
+      'src/node/ingress-control/ingress-process.ts',
+    ]
+    // The `process` runtime starts tasks, and the clients run in the operator's environment.
+    const starters = pathsMatching(/'node:child_process'/).filter(
+      (path) =>
+        !/^(?:tools|src\/clients|src\/node\/containers\/process)\//.test(path) &&
+        !ownProcesses.includes(path),
+    )
+    assert.deepEqual(starters, ['src/platform/runtime/run-program.ts'])
+  })
+
   test('only one file locates the files of the product', () => {
     assert.deepEqual(pathsMatching(/import\.meta\.(?:dirname|filename|url)/), [
       'src/platform/runtime/paths.ts',

@@ -1,8 +1,7 @@
-import { execFile } from 'node:child_process'
 import type { IncomingMessage, Server, ServerResponse } from 'node:http'
 import type { Duplex } from 'node:stream'
-import { promisify } from 'node:util'
-import { errorMessage, MeshError } from '#mesh/base/mesh-error.ts'
+import { MeshError } from '#mesh/base/mesh-error.ts'
+import { runProgram } from '#platform/runtime/run-program.ts'
 import {
   createApiServer,
   listenOnSocket,
@@ -76,8 +75,8 @@ export class OperatorSocket implements AsyncDisposable {
 
 /** Node cannot look up a group by name, and the group may come from a directory service. */
 async function setGroup(path: string, group: string): Promise<void> {
-  await promisify(execFile)('chgrp', ['--', group, path]).catch((error: { stderr?: string }) => {
-    const reason = `--socket-group: ${error.stderr?.trim() || errorMessage(error)}`
-    throw new MeshError({ code: 'config/invalid', reason })
-  })
+  const { code, errors, ending } = await runProgram('chgrp', ['--', group, path], { isBrief: true })
+  if (code === 0) return
+  const reason = `--socket-group: ${errors.trim() || `chgrp ${ending}`}`
+  throw new MeshError({ code: 'config/invalid', reason })
 }

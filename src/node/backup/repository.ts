@@ -4,6 +4,7 @@ import { createHmac, randomBytes } from 'node:crypto'
 import { open, unlink } from 'node:fs/promises'
 import type { Duplex } from 'node:stream'
 import { withTimeout } from '#mesh/base/clock.ts'
+import { runProgram } from '#platform/runtime/run-program.ts'
 import { systemClock } from '#platform/runtime/system-clock.ts'
 import { describeFault, MeshError } from '#mesh/base/mesh-error.ts'
 import type { RepositoryAccess } from '#model/backup/access.ts'
@@ -15,7 +16,7 @@ import {
 } from '#model/backup/address.ts'
 import type { NodeStreams } from '../streams/node-streams.ts'
 import { openPipe } from '../streams/pipe.ts'
-import { requireProgram, runToEnd } from './program.ts'
+import { requireProgram } from './program.ts'
 import { storeService } from './store.ts'
 
 /** Everything that is needed to read and write one repository. Never log it. */
@@ -74,12 +75,10 @@ export const repositoryPassword = (targetPassword: string, name: string): string
  * @throws MeshError `backup/failed` if the server does not respond, or `backup/program-missing`.
  */
 export async function scanHostKeys({ host, port }: SftpAddress): Promise<string[]> {
-  let output = ''
-  await runToEnd('ssh-keyscan', ['-T', '15', '-p', String(port), host], {
-    timeoutMs: 30_000,
-    onOutput: (chunk) => (output += chunk.toString()).length < 65_536,
-  })
-  const keys = [...output.matchAll(/^[^#\s]+ (\S+ \S+)$/gm)].map(([, key = '']) => key)
+  const args = ['-T', '15', '-p', String(port), host]
+  const limits = { timeoutMs: 30_000, maxOutputBytes: 65_536 }
+  const { output } = await runProgram(await requireProgram('ssh-keyscan'), args, limits)
+  const keys = [...String(output).matchAll(/^[^#\s]+ (\S+ \S+)$/gm)].map(([, key = '']) => key)
   if (keys.length > 0) return keys.toSorted()
   throw failure(`no SSH server responds on ${host}, port ${port}`)
 }

@@ -3,9 +3,11 @@
 
 import { readFile } from 'node:fs/promises'
 import type { Writable } from 'node:stream'
+import split from 'split2'
 import * as z from 'zod'
 import { isFault, MeshError, orNull } from '#mesh/base/mesh-error.ts'
-import { runToEnd, type ProgramExit } from './program.ts'
+import { runProgram, type ProgramExit, type ProgramOptions } from '#platform/runtime/run-program.ts'
+import { requireProgram } from './program.ts'
 import { prepareRestic, type Repository } from './repository.ts'
 
 /** One backup in a repository. */
@@ -57,13 +59,13 @@ interface ResticCall {
   readonly cwd?: string
   readonly input?: readonly Uint8Array[]
   readonly maxOutputBytes?: number
-  readonly output?: Writable
-  /** Gets each line of the output, which is then not returned. */
-  readonly onLine?: (line: string) => void
+  /** Gets the output, which is then not returned. */
+  readonly output?: ProgramOptions['output']
 }
 
 const dataTimeoutMs = 24 * 3600_000
 const defaultOutputBytes = 8 << 20
+const lineLimits = { maxLength: 65_536, skipOverflow: true }
 const maxReasonLength = 400
 /** restic finds a backup's parent by host and path, and a volume may change its node. */
 const hostArgs = ['--host', 'meshd']
@@ -167,7 +169,7 @@ export class Restic {
    */
   async restore(id: string, target: string): Promise<void> {
     const args = ['restore', id, '--no-lock', '--verify', '--target', target]
-    await this.#run(args, { movesData: true, onLine: () => {} })
+    await this.#run(args, { movesData: true, output: () => {} })
   }
 
   /** Returns one file of a snapshot, and fails if it is larger than `maxBytes`. */
@@ -183,7 +185,7 @@ export class Restic {
   /** Removes snapshots, and the data that only they use. */
   async forget(ids: readonly string[]): Promise<void> {
     if (ids.length === 0) return
-    await this.#run(['forget', '--prune', ...ids], { movesData: true, onLine: () => {} })
+    await this.#run(['forget', '--prune', ...ids], { movesData: true, output: () => {} })
   }
 
   async #backup(
@@ -193,15 +195,18 @@ export class Restic {
   ): Promise<ResticSummary> {
     const summaries: ResticSummary[] = []
     const onLine = (text: string): void => {
-      const line = backupLine.safeParse(orNull((): unknown => JSON.parse(text))).data
+      // With progress enabled, a line may begin with a control sequence.
+      const json = text.slice(text.indexOf('{'))
+      const line = backupLine.safeParse(orNull((): unknown => JSON.parse(json))).data
       if (line?.message_type === 'status') onProgress?.(line.bytes_done, line.total_bytes)
       if (line?.message_type !== 'summary') return
       const { snapshot_id: id, total_files_processed: files, total_bytes_processed: bytes } = line
       summaries[0] = { id, files, bytes, addedBytes: line.data_added }
     }
+    const output = split(lineLimits).on('data', onLine)
     const flags = ['--json', ...hostArgs, ...tags.map((tag) => `--tag=${tag}`)]
     try {
-      await this.#run(['backup', ...flags, ...args], { ...call, movesData: true, onLine })
+      await this.#run(['backup', ...flags, ...args], { ...call, movesData: true, output })
     } catch (error) {
       // A restore would take the incomplete snapshot for the newest good one.
       if (summaries[0]) await this.#run(['forget', summaries[0].id]).catch(() => {})
@@ -223,32 +228,28 @@ export class Restic {
 
   async #run(args: readonly string[], call: ResticCall = {}): Promise<Buffer> {
     const { cacheDir, signal, queryTimeoutMs = 120_000 } = this.#options
-    const { onLine, cwd, input, maxOutputBytes = defaultOutputBytes } = call
+    const { output, cwd, input, maxOutputBytes = defaultOutputBytes } = call
     await using access = await prepareRestic(this.#repository, args[0] === 'backup')
     // The cache would hide a damaged index or directory listing on the target from a trial restore.
     const isRestore = args[0] === 'restore' || args[0] === 'dump'
     const cache = cacheDir === undefined || isRestore ? ['--no-cache'] : ['--cache-dir', cacheDir]
-    const chunks: Buffer[] = []
-    let bytes = 0
-    const collect = (chunk: Buffer): boolean => {
-      chunks.push(chunk)
-      return (bytes += chunk.length) <= maxOutputBytes
-    }
     const timeoutMs = call.movesData ? dataTimeoutMs : queryTimeoutMs
-    const exit = await runToEnd('restic', [...cache, ...access.args, ...args], {
+    const restic = await requireProgram('restic')
+    const exit = await runProgram(restic, [...cache, ...access.args, ...args], {
       env: { ...inheritedVariables(), ...access.env, RESTIC_PROGRESS_FPS: '1', TZ: 'UTC' },
-      onOutput: call.output ?? (onLine ? splitLines(onLine) : collect),
+      output,
+      maxOutputBytes,
       timeoutMs,
       signal,
       cwd,
       input,
     })
-    if (exit.code === 0) return Buffer.concat(chunks)
-    const ending = exit.isTimedOut ? `did not end within ${timeoutMs / 1000} s` : 'failed'
+    if (exit.code === 0) return exit.output
+    const ending = exit.cause === 'timeout' ? `did not end within ${timeoutMs / 1000} s` : 'failed'
     const sshErrors = access.sshLog === null ? '' : await readFile(access.sshLog, 'utf8')
     const errors = `${sshErrors}\n${exit.errors}`
     const detail =
-      bytes > maxOutputBytes ? 'its output is too large' : detailOf({ ...exit, errors })
+      exit.cause === 'output-limit' ? 'its output is too large' : detailOf({ ...exit, errors })
     const reason = `restic ${args[0]} ${ending}: ${detail}`
     throw new MeshError({ code: `backup/${classify(exit)}`, reason })
   }
@@ -264,17 +265,6 @@ function inheritedVariables(): Record<string, string> {
     /^(?:(?:https?|no)_proxy|SSL_CERT_(?:FILE|DIR)|TMPDIR)$/i.test(name),
   )
   return Object.fromEntries(entries.map(([name, value = '']) => [name, value]))
-}
-
-function splitLines(onLine: (line: string) => void): (chunk: Buffer) => boolean {
-  let rest = ''
-  return (chunk) => {
-    const lines = (rest + chunk.toString('latin1')).split('\n')
-    rest = (lines.pop() ?? '').slice(0, 65_536)
-    // With progress enabled, a line may begin with a control sequence.
-    for (const line of lines) onLine(line.slice(Math.max(0, line.indexOf('{'))))
-    return true
-  }
 }
 
 function classify({

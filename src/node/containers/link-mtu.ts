@@ -1,20 +1,17 @@
 // The MTUs of the machine's links. sysfs may show those of another network namespace, so `ip` is used.
-import { execFile } from 'node:child_process'
-import { promisify } from 'node:util'
 import { readHostRoutes } from '#platform/runtime/host-routes.ts'
+import { pathWithSbin, runProgram } from '#platform/runtime/run-program.ts'
 
 /** The MTU of Ethernet in bytes, which is the engine's default. */
 export const defaultMtu = 1500
 
-const limits = { timeout: 2000, maxBuffer: 16 * 1024 * 1024 }
+const timeoutMs = 2000
 
 /** Returns the MTU of each link by name. It is empty if `ip` fails or is not installed. */
 export async function readLinkMtus(): Promise<ReadonlyMap<string, number>> {
-  const env = { PATH: `${process.env['PATH'] ?? '/usr/bin:/bin'}:/usr/sbin:/sbin` }
-  const { stdout } = await promisify(execFile)('ip', ['-o', 'link'], { env, ...limits }).catch(
-    () => ({ stdout: '' }),
-  )
-  const links = stdout.matchAll(/^\d+: ([^:@\s]+).*? mtu (\d+)/gm)
+  const options = { isBrief: true, env: { PATH: pathWithSbin() }, timeoutMs }
+  const { code, output } = await runProgram('ip', ['-o', 'link'], options)
+  const links = (code === 0 ? String(output) : '').matchAll(/^\d+: ([^:@\s]+).*? mtu (\d+)/gm)
   return new Map(Array.from(links, ([, device = '', mtu]) => [device, Number(mtu)]))
 }
 

@@ -5,10 +5,10 @@
  * starts the engine again, even one that was made and closed during its shutdown. So every
  * connection to the engine is preceded by `requireEngineNotStopped`.
  */
-import { execFile } from 'node:child_process'
 import { existsSync, readlinkSync, statSync } from 'node:fs'
 import { readdir, readFile, readlink, realpath } from 'node:fs/promises'
 import { withRemedy } from '#mesh/base/mesh-error.ts'
+import { runProgram } from '#platform/runtime/run-program.ts'
 
 /** The engine's unit is stopped or stopping. The message ends with a remedy. */
 export class EngineStoppedError extends Error {
@@ -129,12 +129,9 @@ async function findListener(
   return null
 }
 
-function systemctl(...args: string[]): Promise<string> {
-  // Without NOTIFY_SOCKET, to which systemctl would report its exit as if it were meshd.
-  const env = { PATH: process.env['PATH'], LC_ALL: 'C' }
-  return new Promise((resolve, reject) => {
-    execFile('systemctl', args, { env, timeout: systemctlTimeoutMs }, (error, output) =>
-      error === null ? resolve(output) : reject(error),
-    )
-  })
+async function systemctl(...args: string[]): Promise<string> {
+  // It inherits no NOTIFY_SOCKET, to which it would report its exit as if it were meshd.
+  const exit = await runProgram('systemctl', args, { isBrief: true, timeoutMs: systemctlTimeoutMs })
+  if (exit.code !== 0) throw new Error(`systemctl ${exit.ending}`)
+  return String(exit.output)
 }

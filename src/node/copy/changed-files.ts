@@ -4,7 +4,7 @@ import { mkdtempDisposable, statfs, writeFile } from 'node:fs/promises'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import type { Clock } from '#mesh/base/clock.ts'
-import { runProgram, syncFileSystem } from './programs.ts'
+import { runCopyProgram, syncFileSystem } from './programs.ts'
 import type { CopyPass } from './rsync.ts'
 
 /** The state of a tree just before its pre-copy. */
@@ -149,7 +149,7 @@ function walk(
     }
   }
   const format = String.raw`%y %d %i %C@ %b %s/%P\0`
-  return runProgram('find', [`${root}/`, '-type', types, '-printf', format], {
+  return runCopyProgram('find', [`${root}/`, '-type', types, '-printf', format], {
     ...options,
     onOutput,
   })

@@ -1,9 +1,9 @@
 // Runs the distribution's programs that read and write whole directory trees.
-import { spawn } from 'node:child_process'
 import { statfs } from 'node:fs/promises'
-import { MeshError, withRemedy } from '#mesh/base/mesh-error.ts'
+import { MeshError } from '#mesh/base/mesh-error.ts'
+import { runProgram } from '#platform/runtime/run-program.ts'
 
-interface ProgramOptions {
+interface CopyProgramOptions {
   readonly signal: AbortSignal
   readonly cwd?: string
   /** Receives the standard output, one character for each byte. */
@@ -30,52 +30,29 @@ export const copyFault = (reason: string, hint?: string): MeshError =>
  *
  * @throws MeshError `volume/copy-failed`, also if the program is missing; or the reason of `signal`.
  */
-export async function runProgram(
+export async function runCopyProgram(
   program: keyof typeof packageOf,
   args: readonly string[],
-  { signal, cwd, onOutput, allowedCodes = [] }: ProgramOptions,
+  { signal, cwd, onOutput, allowedCodes = [] }: CopyProgramOptions,
 ): Promise<void> {
-  signal.throwIfAborted()
-  const child = spawn(program, args, {
-    cwd,
-    env: { PATH: process.env['PATH'], LC_ALL: 'C' },
-    stdio: ['ignore', 'pipe', 'pipe'],
-  })
-  const kill = (): void => void child.kill()
-  signal.addEventListener('abort', kill)
-  let errors = ''
-  const failure = await new Promise<string | null>((resolve) => {
-    child.once('error', ({ code, message }: NodeJS.ErrnoException) => {
-      const missing = withRemedy(`${program} is not installed`, `apt install ${packageOf[program]}`)
-      resolve(code === 'ENOENT' ? missing : message)
-    })
-    // Without free descriptors, the child has no pipes.
-    if (child.pid === undefined) return
-    child.stdout.setEncoding('latin1').on('data', (text: string) => onOutput?.(text))
-    child.stderr.setEncoding('utf8').on('data', (text: string) => {
-      if (errors.length < maxErrorLength) errors += text
-    })
-    child.once('close', (code, signalName) => {
-      const text = errors.replaceAll(/\s+/g, ' ').trim().slice(0, maxErrorLength)
-      const isSuccess = code === 0 || allowedCodes.includes(code ?? -1)
-      resolve(isSuccess ? null : text || `${program} ended with ${signalName ?? code}`)
-    })
-  })
-  signal.removeEventListener('abort', kill)
-  signal.throwIfAborted()
-  if (failure !== null) throw copyFault(failure)
+  const output = (chunk: Buffer): void => onOutput?.(chunk.toString('latin1'))
+  const { code, cause, ending, errors } = await runProgram(program, args, { signal, cwd, output })
+  if (code === 0 || allowedCodes.includes(code ?? -1)) return
+  if (cause === 'missing') throw copyFault(errors, `apt install ${packageOf[program]}`)
+  const text = errors.replaceAll(/\s+/g, ' ').trim().slice(0, maxErrorLength)
+  throw copyFault(text || `${program} ${ending}`)
 }
 
 /** Calls syncfs(2) for the file system that holds `path`. */
 export const syncFileSystem = (path: string, signal: AbortSignal): Promise<void> =>
-  runProgram('sync', ['--file-system', path], { signal })
+  runCopyProgram('sync', ['--file-system', path], { signal })
 
 /** The bytes that a tree takes on its disk. Holes and further hard links do not count. */
 export async function diskUsage(path: string, signal: AbortSignal): Promise<number> {
   let output = ''
   const onOutput = (text: string): void => void (output += text)
   // It exits with 1 if a file disappears meanwhile.
-  await runProgram('du', ['-s', '-B1', path], { signal, onOutput, allowedCodes: [1] })
+  await runCopyProgram('du', ['-s', '-B1', path], { signal, onOutput, allowedCodes: [1] })
   const bytes = Number.parseInt(output, 10)
   if (Number.isNaN(bytes)) throw copyFault(`cannot read ${path}`)
   return bytes

@@ -1,6 +1,6 @@
 // The command lines of rsync for the passes of a copy, between two folders or two nodes.
 import { blockBytes } from './block-patch.ts'
-import { runProgram } from './programs.ts'
+import { runCopyProgram } from './programs.ts'
 
 /**
  * - `pre-copy`: everything, while tasks write.
@@ -56,7 +56,7 @@ export async function runPass(
 ): Promise<void> {
   // `--inplace` would write through a hard link that the source has split since.
   if (hasList(pass))
-    await runProgram('find', [to, '!', '-type', 'd', '-links', '+1', '-delete'], { signal })
+    await runCopyProgram('find', [to, '!', '-type', 'd', '-links', '+1', '-delete'], { signal })
   const isRemote = 'pipe' in source
   const args = [
     ...fidelityFlags,
@@ -78,7 +78,7 @@ export async function runPass(
     if (bytes !== undefined) onProgress?.(Number(bytes))
   }
   const allowedCodes = isLive ? liveCodes : []
-  await runProgram('rsync', args, { signal, onOutput, allowedCodes })
+  await runCopyProgram('rsync', args, { signal, onOutput, allowedCodes })
 }
 
 /** Extracts the letters by which a client announces its protocol features, such as `iLsfxCIvu`. */
@@ -104,4 +104,4 @@ export const senderArguments = (pass: CopyPass, features: string, listPath = '')
 
 /** @throws MeshError `volume/copy-failed` if this node has no rsync. */
 export const requireRsync = (signal: AbortSignal): Promise<void> =>
-  runProgram('rsync', ['--version'], { signal })
+  runCopyProgram('rsync', ['--version'], { signal })

@@ -1,10 +1,10 @@
 // Chooses the user of the ingress process, for a daemon that is root.
 
-import { execFile } from 'node:child_process'
 import { crc32 } from 'node:zlib'
 import { MeshError } from '#mesh/base/mesh-error.ts'
 import type { UserIds } from '#platform/kernel/sandbox/credentials.ts'
 import { syscallArchitectures } from '#platform/kernel/sandbox/raw-syscall.ts'
+import { runProgram } from '#platform/runtime/run-program.ts'
 
 /** The account that the Debian package creates. */
 const packagedAccount = 'meshd-ingress'
@@ -21,13 +21,12 @@ export interface IngressUser extends UserIds {
 /** Resolves with the account that has a name or a uid, or with null. */
 type FindAccount = (key: string) => Promise<IngressUser | null>
 
-const findAccount: FindAccount = (key) =>
-  new Promise((resolve) => {
-    execFile('getent', ['passwd', key], { timeout: lookupTimeoutMs }, (_, output) => {
-      const [, name, uid, gid] = /^([^:]*):[^:]*:(\d+):(\d+):/.exec(output) ?? []
-      resolve(name === undefined ? null : { name, uid: Number(uid), gid: Number(gid) })
-    })
-  })
+const findAccount: FindAccount = async (key) => {
+  const options = { isBrief: true, timeoutMs: lookupTimeoutMs }
+  const { output } = await runProgram('getent', ['passwd', key], options)
+  const [, name, uid, gid] = /^([^:]*):[^:]*:(\d+):(\d+):/.exec(String(output)) ?? []
+  return name === undefined ? null : { name, uid: Number(uid), gid: Number(gid) }
+}
 
 const canChangeUser = (): boolean =>
   process.platform === 'linux' &&

@@ -1,10 +1,7 @@
-import { spawn } from 'node:child_process'
+import { pathWithSbin, runProgram } from '#platform/runtime/run-program.ts'
 
 /** The programs that set up overlay networks, with the Debian package of each. */
 export const hostPrograms = { nft: 'nftables', conntrack: 'conntrack', ip: 'iproute2' } as const
-
-/** The search path of those programs. A service manager may leave the sbin folders out of `PATH`. */
-export const programPath = (): string => `${process.env['PATH'] ?? '/usr/bin:/bin'}:/usr/sbin:/sbin`
 
 /** The outcome of a program. */
 export interface CommandResult {
@@ -39,29 +36,19 @@ const behindPipe = (command: readonly string[]): string[] => [
 ]
 
 /** The `RunCommand` of this machine. A program is killed after 30 s. */
-export const runCommand: RunCommand = (program, args, input = '') =>
-  new Promise((resolve) => {
-    const env = { PATH: programPath(), LC_ALL: 'C' }
-    const command = [program, ...args]
-    const [file = '', ...rest] = program === 'nft' && input !== '' ? behindPipe(command) : command
-    const child = spawn(file, rest, { env, timeout: timeoutMs, killSignal: 'SIGKILL' })
-    let output = ''
-    let errors = ''
-    child.once('error', ({ message }) => resolve({ output, error: `${program}: ${message}` }))
-    child.once('close', (code, signal) => {
-      const reason = errors.replaceAll(/[\s^]+/g, ' ').trim() || `ended with ${signal ?? code}`
-      resolve({
-        output,
-        error: code === 0 ? null : `${program}: ${reason.slice(0, maxErrorLength)}`,
-      })
-    })
-    // Without free descriptors, the child has no pipes.
-    if (child.pid === undefined) return
-    child.stdout.setEncoding('latin1').on('data', (text: string) => {
-      if (output.length < maxOutputLength) output += text
-    })
-    child.stderr.setEncoding('utf8').on('data', (text: string) => {
-      if (errors.length < maxOutputLength) errors += text
-    })
-    child.stdin.on('error', () => {}).end(input)
+export const runCommand: RunCommand = async (program, args, input) => {
+  const command = [program, ...args]
+  const [file = '', ...rest] = program === 'nft' && input ? behindPipe(command) : command
+  let output = ''
+  const { code, ending, errors } = await runProgram(file, rest, {
+    isBrief: true,
+    env: { PATH: pathWithSbin() },
+    timeoutMs,
+    input: input ? [input] : [],
+    output(chunk) {
+      if (output.length < maxOutputLength) output += chunk.toString('latin1')
+    },
   })
+  const reason = errors.replaceAll(/[\s^]+/g, ' ').trim() || ending
+  return { output, error: code === 0 ? null : `${program}: ${reason.slice(0, maxErrorLength)}` }
+}

@@ -9,7 +9,8 @@ import { withRemedy } from '#mesh/base/mesh-error.ts'
 import type { EngineNetwork } from '../containers/engine-networks.ts'
 import { dnsPort } from '#model/network.ts'
 import type { HostRoute } from '#platform/runtime/host-routes.ts'
-import { hostPrograms, programPath } from './host-command.ts'
+import { findProgram, pathWithSbin } from '#platform/runtime/run-program.ts'
+import { hostPrograms } from './host-command.ts'
 
 /** Bit number in `CapEff` (capabilities(7)). */
 const capNetAdmin = 12n
@@ -28,11 +29,9 @@ export async function findMissingSupport(): Promise<string | null> {
   } catch {
     return withRemedy('/dev/net/tun is missing', 'modprobe tun')
   }
-  const { default: which } = await import('which')
   const missing: [program: string, debianPackage: string][] = []
   for (const entry of Object.entries(hostPrograms)) {
-    if ((await which(entry[0], { path: programPath(), nothrow: true })) === null)
-      missing.push(entry)
+    if ((await findProgram(entry[0], pathWithSbin())) === null) missing.push(entry)
   }
   if (missing.length === 0) return null
   const programs = missing.map(([program]) => program).join(' and ')

@@ -1,6 +1,5 @@
 // Joins programs to streams: a server by its standard input and output, and a client by the pipe
 // program, which it starts in place of ssh or rclone.
-import { spawn } from 'node:child_process'
 import { once } from 'node:events'
 import { mkdtemp, rm } from 'node:fs/promises'
 import { createServer, type Socket } from 'node:net'
@@ -9,6 +8,7 @@ import { join } from 'node:path'
 import type { Duplex } from 'node:stream'
 import * as z from 'zod'
 import { entryScripts } from '#platform/runtime/paths.ts'
+import { runProgram, type ProgramOptions } from '#platform/runtime/run-program.ts'
 
 /** A private unix socket, and the command line that connects to it. */
 export interface ProgramPipe extends AsyncDisposable {
@@ -87,39 +87,25 @@ function joinStreams(client: Socket, stream: Duplex): void {
 }
 
 /**
- * Runs a program with `stream` as its standard input and output. It is killed if the stream closes.
+ * Runs a program with `stream` as its standard input and output. It is stopped if the stream closes.
  *
  * @returns Null if it exited with 0, and otherwise the end of its error output. It never rejects.
  */
-export function serveProgram(
+export async function serveProgram(
   stream: Duplex,
   program: string,
   args: readonly string[],
-  { cwd, env }: { readonly cwd?: string; readonly env?: Readonly<Record<string, string>> } = {},
+  options: Pick<ProgramOptions, 'cwd' | 'env'> = {},
 ): Promise<string | null> {
-  return new Promise((resolve) => {
-    const environment = { PATH: process.env['PATH'], LC_ALL: 'C', ...env }
-    const child = spawn(program, args, { cwd, env: environment })
-    let errors = ''
-    child.once('error', ({ message }) => {
-      stream.destroy()
-      resolve(message)
-    })
-    if (child.pid === undefined) return
-    child.once('close', (code, signal) => {
-      // Input that the program did not read is discarded, so that the peer's end arrives.
-      stream.unpipe().resume()
-      resolve(code === 0 ? null : errors.trim() || `${program} ended with ${signal ?? code}`)
-    })
-    child.stderr.setEncoding('utf8').on('data', (text: string) => {
-      errors = (errors + text).slice(-maxErrorLength)
-    })
-    if (stream.destroyed) child.kill()
-    stream.once('close', () => {
-      child.stdout.destroy()
-      child.kill()
-    })
-    stream.pipe(child.stdin.on('error', () => {}))
-    child.stdout.pipe(stream)
-  })
+  const closed = new AbortController()
+  if (stream.destroyed) closed.abort()
+  stream.once('close', () => closed.abort())
+  const joined = { ...options, input: stream, output: stream, signal: closed.signal }
+  const exit = await runProgram(program, args, joined).catch(() => null)
+  if (exit === null) return `the stream closed before ${program} ended`
+  // Input that the program did not read is discarded, so that the peer's end arrives.
+  if (exit.cause === null) stream.unpipe().resume().end()
+  else stream.destroy()
+  if (exit.code === 0) return null
+  return exit.errors.slice(-maxErrorLength).trim() || `${program} ${exit.ending}`
 }

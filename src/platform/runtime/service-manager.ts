@@ -1,4 +1,4 @@
-import { execFile } from 'node:child_process'
+import { runProgram } from './run-program.ts'
 
 const timeoutMs = 30_000
 
@@ -10,6 +10,11 @@ const timeoutMs = 30_000
  * reports a start timeout.
  */
 export function notifyReady(): void {
-  if (process.env['NOTIFY_SOCKET'] === undefined) return
-  execFile('systemd-notify', ['--ready'], { timeout: timeoutMs }, () => {})
+  const { NOTIFY_SOCKET } = process.env
+  if (NOTIFY_SOCKET === undefined) return
+  void runProgram('systemd-notify', ['--ready'], {
+    isBrief: true,
+    env: { NOTIFY_SOCKET },
+    timeoutMs,
+  })
 }

@@ -1,5 +1,5 @@
 // What the steps of a run share.
-import { mkdir, mkdtemp, rm } from 'node:fs/promises'
+import { mkdir, rm } from 'node:fs/promises'
 import { join } from 'node:path'
 import type { Clock } from '#mesh/base/clock.ts'
 import type { NodeId } from '#mesh/base/ids.ts'
@@ -84,15 +84,20 @@ export function limitTime(
 export const scratchRoot = (dataRoot: string, volume: string): string =>
   join(volumePaths(dataRoot, volume).directory, 'backup')
 
-/** Creates an empty folder on the disk of a volume. Its name is new, because a killed daemon's rsync may still write. */
-export async function createScratch(context: BackupContext, volume: string): Promise<string> {
+/** Creates an empty folder on the disk of a volume. It is removed at the end of the run. */
+export async function createScratch(
+  context: BackupContext,
+  volume: string,
+  name: 'staged' | 'restored',
+): Promise<string> {
   const root = scratchRoot(await requireEngine(context).dataRoot(), volume)
   const remove = (): Promise<void> => rm(root, { recursive: true, force: true, maxRetries: 3 })
   await remove()
   context.scope.defer(remove)
   // With `userns-remap`, an unprivileged user mounts a trial restore.
   await mkdir(root, { mode: 0o711 })
-  return mkdtemp(join(root, 'run-'))
+  await mkdir(join(root, name), { mode: 0o700 })
+  return join(root, name)
 }
 
 const megabytes = (bytes: number): string => `${Math.ceil(Math.max(0, bytes) / 1e6)} MB`

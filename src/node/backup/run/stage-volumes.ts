@@ -7,7 +7,7 @@ import { tasksOfNode, type TaskView } from '#model/task.ts'
 import { isHeld, volumeById, volumesOfTask, type VolumeView } from '#model/volumes/volume.ts'
 import { lastLineOf } from '../../containers/container-engine.ts'
 import { preCopy, type PreCopy } from '../../copy/local-copy.ts'
-import { diskUsage, runProgram } from '../../copy/programs.ts'
+import { diskUsage, runCopyProgram } from '../../copy/programs.ts'
 import { readMarker, volumePaths } from '../../volumes/volume-files.ts'
 import {
   createScratch,
@@ -24,6 +24,8 @@ import { maxPauseMs, type VolumeWriter } from './volume-engine.ts'
 export interface StagedData {
   readonly parent: string
   readonly name: '_data' | 'dump'
+  /** These are the volume's own files. In a copy, times and inodes do not show what has changed. */
+  readonly isLive?: true
 }
 
 interface VolumeSource {
@@ -101,13 +103,17 @@ async function stageAlone(
   await requireFiles(data, context)
   // A bound folder appears as `_data` only while a task has it mounted.
   const isLive = methodOf(source) === 'live' && (await hasFiles(join(directory, '_data'), context))
-  return isLive ? { parent: directory, name: '_data' } : null
+  return isLive ? { parent: directory, name: '_data', isLive } : null
 }
 
 async function hasFiles(folder: string, { signal }: BackupContext): Promise<boolean> {
   let isFound = false
   const args = [`${folder}/`, '!', '-type', 'd', '-print', '-quit']
-  await runProgram('find', args, { signal, allowedCodes: [1], onOutput: () => (isFound = true) })
+  await runCopyProgram('find', args, {
+    signal,
+    allowedCodes: [1],
+    onOutput: () => (isFound = true),
+  })
   return isFound
 }
 
@@ -136,7 +142,7 @@ async function copyTogether(
   )
   const copies: PreCopy[] = []
   for (const { item, volume, data } of sources) {
-    const parent = await createScratch(context, volume.name)
+    const parent = await createScratch(context, volume.name, 'staged')
     copies.push(await preCopy(data, join(parent, '_data'), context))
     staged.set(item, { parent, name: '_data' })
   }
@@ -240,7 +246,7 @@ async function writeDump(
   const task = await poll(context, maxStartWaitMs, 'no task runs for mesh.backup.dump', () =>
     tasksOfNode(context.catalog(), context.self).find(isUsable),
   )
-  const parent = await createScratch(context, volume.name)
+  const parent = await createScratch(context, volume.name, 'staged')
   const bytes = await runDump(task, Command, join(parent, 'dump'), context)
   if (bytes > 0) return { parent, name: 'dump' }
   throw emptyFault(

@@ -64,6 +64,7 @@ async function store(
         cwd: data.parent,
         paths: [data.name],
         timeMs,
+        isForced: data.isLive !== true,
         tags: [...tags, ...(await contentTags(data, context))],
       }))
   return applyRetention(item, summary, clusterTag, restic)

@@ -60,7 +60,7 @@ async function restore(
     state.check(await restic.readFile(backup.ID, state.name, state.maxBytes))
     return []
   }
-  const scratch = await createScratch(context, item.Volume.Name)
+  const scratch = await createScratch(context, item.Volume.Name, 'restored')
   await requireSpace(scratch, backup.Bytes ?? (await restic.sizeOf(backup.ID)), 'the trial restore')
   await restic.restore(backup.ID, scratch)
   // The check of a dump mounts this folder, and may run as any user.

@@ -29,7 +29,13 @@ test('a node without rsync names the package', async (context) => {
   const path = process.env['PATH']
   context.after(() => void (process.env['PATH'] = path))
   process.env['PATH'] = '/nonexistent'
-  await assert.rejects(requireRsync(signal), /rsync is not installed \(try: apt install rsync\)/)
+  await assert.rejects(requireRsync(signal), {
+    fault: {
+      code: 'volume/copy-failed',
+      reason: 'rsync is not installed',
+      hint: 'apt install rsync',
+    },
+  })
 })
 
 test('old files are skipped, unless their folder was renamed or the clock was set', async () => {

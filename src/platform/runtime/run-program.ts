@@ -1,0 +1,159 @@
+// Runs the host's programs, with bounded output, and ends them with the daemon.
+
+import { spawn, type ChildProcessWithoutNullStreams } from 'node:child_process'
+import { once } from 'node:events'
+import { Readable, type Writable } from 'node:stream'
+import { errorMessage } from '#mesh/base/mesh-error.ts'
+
+/** How to run a program. */
+export interface ProgramOptions {
+  /** Its variables besides `PATH` and `LC_ALL=C`. It inherits no others. */
+  readonly env?: Readonly<Record<string, string>> | undefined
+  readonly cwd?: string | undefined
+  readonly timeoutMs?: number
+  readonly signal?: AbortSignal | undefined
+  readonly input?: readonly (Uint8Array | string)[] | Readable | undefined
+  /** Gets the standard output, which is then not collected. A stream is not ended. */
+  readonly output?: ((chunk: Buffer) => void) | Writable | undefined
+  /** More collected output than this stops the program. Default: 16 MiB. */
+  readonly maxOutputBytes?: number | undefined
+  /**
+   * The program ends by itself within moments, as `nft` and `ip` do. It is started directly, which
+   * saves a search and an `execve`, and is stopped by SIGKILL.
+   */
+  readonly isBrief?: boolean
+}
+
+/** How a program ended. */
+export interface ProgramExit {
+  /** Null if it did not start, was stopped, or was ended by a signal. */
+  readonly code: number | null
+  /** Why it did not run to its own end. Null if it did. */
+  readonly cause: 'missing' | 'not-started' | 'timeout' | 'output-limit' | 'aborted' | null
+  /** Such as `ended with 1` or `ended with SIGKILL`. */
+  readonly ending: string
+  readonly output: Buffer
+  /** The first and the last 8 KiB of its error output, or the reason why it did not start. */
+  readonly errors: string
+}
+
+const keptErrorLength = 8192
+/** After SIGINT, restic needs time to remove its lock from the repository. */
+const killDelayMs = 5000
+const probeTimeoutMs = 5000
+
+const searchPath = (): string => process.env['PATH'] ?? '/usr/local/bin:/usr/bin:/bin'
+
+/** `PATH` with the sbin folders, which a service manager may leave out. */
+export const pathWithSbin = (): string => `${searchPath()}:/usr/sbin:/sbin`
+
+/** Returns the absolute path of a program, or null. It ignores the relative folders of `path`. */
+export async function findProgram(name: string, path = searchPath()): Promise<string | null> {
+  const { default: which } = await import('which')
+  const found = await which(name, { path, all: true, nothrow: true })
+  return found?.find((file) => file.startsWith('/')) ?? null
+}
+
+let setpriv: string | null = null
+
+/**
+ * Returns the words before a command that make the kernel interrupt it when the daemon ends. There are
+ * none if `setpriv` is missing or lacks the option, as in BusyBox and in util-linux before 2.33.
+ */
+async function parentDeathPrefix(): Promise<string[]> {
+  const path = setpriv === null ? await findProgram('setpriv') : null
+  if (path !== null) {
+    const help = await runProgram(path, ['--help'], { isBrief: true, timeoutMs: probeTimeoutMs })
+    if (help.output.includes('--pdeathsig')) setpriv = path
+  }
+  return setpriv === null ? [] : [setpriv, '--pdeathsig', 'INT']
+}
+
+/**
+ * Runs a program, and resolves when it has ended, so that nothing writes later. Unless it is brief, it
+ * has a process group of its own, and ends with the daemon where util-linux is installed.
+ *
+ * @throws Only the reason of `signal`, also after the program has ended.
+ */
+export async function runProgram(
+  name: string,
+  args: readonly string[],
+  options: ProgramOptions = {},
+): Promise<ProgramExit> {
+  const { signal, cwd, isBrief = false } = options
+  const env = { PATH: searchPath(), LC_ALL: 'C', ...options.env }
+  const path = isBrief ? name : await findProgram(name, env.PATH)
+  const prefix = isBrief || path === null ? [] : await parentDeathPrefix()
+  signal?.throwIfAborted()
+  if (path === null) return notStarted('missing', `${name} is not installed`)
+  const [file = path, ...words] = [...prefix, path, ...args]
+  let child: ChildProcessWithoutNullStreams
+  try {
+    child = spawn(file, words, { cwd, env, detached: !isBrief })
+    // Such a child emits its error, and has no pipes if descriptors were lacking.
+    if (child.pid === undefined) await once(child, 'spawn')
+  } catch (error) {
+    return notStarted('not-started', `cannot start ${name}: ${errorMessage(error)}`)
+  }
+  const exit = await awaitExit(child, options)
+  signal?.throwIfAborted()
+  return exit
+}
+
+function notStarted(cause: ProgramExit['cause'], errors: string): ProgramExit {
+  return { code: null, cause, ending: 'did not start', output: Buffer.alloc(0), errors }
+}
+
+/** Connects the input and output of a child, stops it at a limit, and waits for its end. */
+async function awaitExit(
+  child: ChildProcessWithoutNullStreams,
+  { signal, timeoutMs, isBrief, input = [], output, maxOutputBytes = 16 << 20 }: ProgramOptions,
+): Promise<ProgramExit> {
+  using scope = new DisposableStack()
+  let cause: ProgramExit['cause'] = null
+  const stop = (reason: ProgramExit['cause']): void => {
+    if (cause !== null) return
+    cause = reason
+    child.stdout.unpipe().removeAllListeners('data').resume()
+    child.kill(isBrief ? 'SIGKILL' : 'SIGINT')
+    if (!isBrief) scope.use(setTimeout(() => killGroup(child), killDelayMs))
+  }
+  const abort = (): void => stop('aborted')
+  signal?.addEventListener('abort', abort)
+  scope.defer(() => signal?.removeEventListener('abort', abort))
+  if (timeoutMs !== undefined) scope.use(setTimeout(() => stop('timeout'), timeoutMs))
+
+  let errors = ''
+  child.stderr.setEncoding('utf8').on('data', (text: string) => {
+    const all = errors + text
+    errors = all.slice(0, keptErrorLength) + all.slice(keptErrorLength).slice(-keptErrorLength)
+  })
+  const chunks: Buffer[] = []
+  let bytes = 0
+  const collect = (chunk: Buffer): void => {
+    if ((bytes += chunk.length) > maxOutputBytes) stop('output-limit')
+    else chunks.push(chunk)
+  }
+  if (typeof output === 'object') child.stdout.pipe(output, { end: false })
+  else child.stdout.on('data', output ?? collect)
+  // A program may end without reading its input, and a signal may be refused.
+  for (const emitter of [child.stdin, child]) emitter.on('error', () => {})
+  if (input instanceof Readable) input.pipe(child.stdin)
+  else {
+    for (const chunk of input) child.stdin.write(chunk)
+    child.stdin.end()
+  }
+
+  await new Promise((resolve) => child.once('close', resolve))
+  const code = cause === null ? child.exitCode : null
+  const ending = `ended with ${child.signalCode ?? child.exitCode}`
+  return { code, cause, ending, output: Buffer.concat(chunks), errors }
+}
+
+function killGroup({ pid }: ChildProcessWithoutNullStreams): void {
+  try {
+    if (pid !== undefined) process.kill(-pid, 'SIGKILL')
+  } catch {
+    // The group has ended.
+  }
+}
