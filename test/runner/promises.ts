@@ -21,6 +21,8 @@ export const promises: Readonly<Record<string, string>> = {
   'forced recovery': '--force-new-cluster on one of three managers recovers the same cluster',
   "a manager's own snapshots": 'a restore undoes removals and changes',
   'a verified backup': "the cluster's state is backed up to a node, and verified",
+  'a restore': 'a restore replaces the data of a volume by that of its backup',
+  'a failover': "a lost node's volume returns from its backup",
   'a notification': 'a failed job is reported to a receiver',
   'encryption between nodes': 'a request from node to node is encrypted on the wire',
   "a stack with Traefik's labels": "a stack with Traefik's labels is served on every node",

@@ -6,6 +6,7 @@ import { TcpEchoClients } from '#test/support/load/long-lived-clients.ts'
 import { lines, ok } from '#test/support/meshctl.ts'
 import { engineFailureScenarios } from './engine-failure-scenarios.ts'
 import { LogFollower, startLinesOf } from './log-scenarios.ts'
+import { assertOldHomeStaysIdle, failoverScenario, restoreScenario } from './restore-scenarios.ts'
 import {
   waitForRole,
   idsOf,
@@ -183,6 +184,7 @@ export const nodeScenarios: readonly Scenario[] = [
     },
   },
   ...engineFailureScenarios,
+  restoreScenario,
   {
     name: 'the tasks of a lost node are rescheduled, and log readers get a warning',
     async run(fixture) {
@@ -214,6 +216,7 @@ export const nodeScenarios: readonly Scenario[] = [
       assert.ok(startLinesOf(logs.stdout).length >= 2, logs.stdout)
     },
   },
+  failoverScenario,
   {
     name: 'every surviving manager lists the past events, also after a restart',
     longReason: 'rule-tested-in-ci',
@@ -251,6 +254,7 @@ export const nodeScenarios: readonly Scenario[] = [
       await waitFor('n3 is ready', async () => {
         return (await nodeStateOf(fixture, 'n3')) === 'ready'
       })
+      await assertOldHomeStaysIdle(fixture)
       // Processes end with their daemon: after the restart of n2 all may be on n1.
       await ok(first, 'service', 'scale', 'web=0')
       // A node is ready a moment before it follows the catalog, and gets no task until then.

@@ -1,0 +1,73 @@
+import assert from 'node:assert/strict'
+import type { EngineFixture } from '#test/support/docker/engine-fixture.ts'
+import { eventually, waitFor } from '#test/support/eventually.ts'
+import { ok } from '#test/support/meshctl.ts'
+import {
+  createService,
+  execInTask,
+  removeAndWait,
+  waitForPs,
+  waitForSingleTask,
+  type Scenario,
+} from './scenario-context.ts'
+
+/** Runs a script in the task of the service `saved`, and returns its output. */
+const inTask = async (fixture: EngineFixture, script: string): Promise<string> =>
+  (await execInTask(await waitForSingleTask(fixture, 'saved'), 'sh', '-c', script)).trim()
+
+const content = 'cat /data/value; sha256sum -c /data/sum; stat -c %u:%g /data'
+
+/** Gives n3 a volume with a backup on n1. It runs before n3 is lost. */
+export const restoreScenario: Scenario = {
+  name: 'a restore replaces the data of a volume by that of its backup',
+  only: 'docker',
+  async run(fixture) {
+    const [first] = fixture.machines
+    await ok(first, 'node', 'update', '--label-add', 'saved=yes', 'n3')
+    const flags = ['--mount', 'source=saved,target=/data', '--constraint', 'node.labels.saved==yes']
+    await createService(fixture, 'saved', flags)
+    const fill = 'head -c 1000000 /dev/urandom >/data/blob; sha256sum /data/blob >/data/sum'
+    await inTask(fixture, `${fill}; echo saved >/data/value; chown 70:71 /data`)
+    // A schedule that is far away leaves every backup to the test.
+    await ok(first, 'backup', 'target', 'add', 'spare', 'node:n1', '--schedule', '0 0 29 2 *')
+    await ok(first, 'backup', 'run', 'saved')
+
+    await inTask(fixture, 'echo damaged >/data/value; rm /data/blob')
+    await ok(first, 'volume', 'restore', 'saved', '--yes')
+    assert.equal(await eventually(() => inTask(fixture, content)), 'saved\n/data/blob: OK\n70:71')
+    await inTask(fixture, 'echo unsaved >/data/value')
+  },
+}
+
+/** Runs after `restoreScenario`, while n3 is down. */
+export const failoverScenario: Scenario = {
+  name: "a lost node's volume returns from its backup",
+  only: 'docker',
+  async run(fixture) {
+    const [first, second] = fixture.machines
+    await ok(first, 'node', 'update', '--label-add', 'saved=yes', 'n2')
+    await waitForPs(fixture, 'saved', /volume saved is on n3/)
+    assert.deepEqual(await fixture.containers(second, 'saved', 'all'), [])
+
+    await ok(first, 'volume', 'failover', 'saved', '--yes')
+    await waitFor('the task runs on n2', async () => {
+      return (await waitForSingleTask(fixture, 'saved')).machine === second
+    })
+    assert.equal(await inTask(fixture, content), 'saved\n/data/blob: OK\n70:71')
+  },
+}
+
+/** Runs after `failoverScenario`, once n3 has returned. It removes what the two others have made. */
+export async function assertOldHomeStaysIdle(fixture: EngineFixture): Promise<void> {
+  const [first, second, third] = fixture.machines
+  if (third.engine === null) return
+  await waitFor('n3 reports its copy', async () => {
+    const format = '{{range .Copies}}{{.Node}} {{end}}'
+    return (await ok(first, 'volume', 'inspect', '-f', format, 'saved')).includes('n3')
+  })
+  assert.equal((await waitForSingleTask(fixture, 'saved')).machine, second)
+  assert.deepEqual(await fixture.containers(third, 'saved'), [])
+  await removeAndWait(fixture, 'saved')
+  await ok(first, 'backup', 'target', 'rm', 'spare')
+  await ok(first, 'volume', 'rm', 'saved')
+}
