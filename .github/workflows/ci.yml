@@ -5,22 +5,27 @@ on:
   push:
     branches: [main]
   pull_request:
+  schedule:
+    - cron: '17 1 * * *'
 
 permissions:
   contents: read
 
 jobs:
   ci:
+    if: github.event_name != 'schedule'
     runs-on: ubuntu-24.04
     timeout-minutes: 60
     # The script installs Debian's packages, and the tests need root. They create namespaces and
     # cgroups, and start Docker engines, whose data in /tmp cannot be on the container's overlay.
-    container:
+    container: &container
       image: node:20-bookworm
       options: --privileged --init
       volumes:
         - /tmp
-    steps:
+    env:
+      RUNNER_ARGUMENTS: ''
+    steps: &steps
       - uses: actions/checkout@v4
         with:
           # The number of commits selects the part of the long tier that runs.
@@ -48,4 +53,19 @@ jobs:
         with:
           micromamba-binary-path: /usr/local/bin/micromamba
           init-shell: none
-      - run: .ci/run
+      - run: xargs .ci/run <<<"$RUNNER_ARGUMENTS"
+        shell: bash
+
+  # The whole long tier, each night. A failure prints the seed that repeats it.
+  long:
+    if: github.event_name == 'schedule'
+    runs-on: ubuntu-24.04
+    timeout-minutes: 180
+    strategy:
+      fail-fast: false
+      matrix:
+        shard: [1, 2, 3, 4, 5, 6]
+    container: *container
+    env:
+      RUNNER_ARGUMENTS: --long --shard ${{ matrix.shard }}/${{ strategy.job-total }}
+    steps: *steps
