@@ -1,8 +1,10 @@
 /**
  * Runs the tests: `bin/node test/run.ts [--ci [--rotation N] | --long [--seed N] | --soak NAME]
- * [--record-times] [PATH …]`. `runner/plan.ts` describes the tiers. Paths restrict the run to those
- * files or folders.
- * The last line of the output is `N passed, N failed, N skipped`.
+ * [--shard I/N] [--verbose] [--record-times] [PATH …]`. `runner/plan.ts` describes the tiers. Paths
+ * restrict the run to those files or folders.
+ *
+ * It prints a line for each folder, then each failure in full, and last `N passed, N failed, N skipped`.
+ * With `--verbose`, and in the long tier, whose tests print their figures, it prints all output.
  */
 import { spawnSync } from 'node:child_process'
 import { randomInt } from 'node:crypto'
@@ -14,13 +16,16 @@ import {
   ciPlan,
   defaultPlan,
   longPlan,
+  needsHost,
   root,
   rotationJobs,
   soakPlan,
   type TestLane,
 } from './runner/plan.ts'
 import { findUntestedPromises } from './runner/promises.ts'
+import { formatCounts, formatFailure, formatTiming, Progress } from './runner/report.ts'
 import { runJob, type JobResult } from './runner/run-job.ts'
+import { jobsOfShard, parseShard } from './runner/shard.ts'
 import { recordSeconds } from './runner/times.ts'
 
 const { values, positionals } = parseArgs({
@@ -30,6 +35,8 @@ const { values, positionals } = parseArgs({
     long: { type: 'boolean', default: false },
     rotation: { type: 'string' },
     'record-times': { type: 'boolean', default: false },
+    shard: { type: 'string', default: '1/1' },
+    verbose: { type: 'boolean', default: false },
     soak: { type: 'string', multiple: true, default: [] },
     seed: { type: 'string', default: String(randomInt(1000, 1_000_000_000)) },
   },
@@ -39,14 +46,21 @@ const isLong = values.long || values.soak.length > 0
 /** A developer's machine may lack root, Docker or io_uring. A machine that decides may not. */
 const allowsSkips = !values.ci && !isLong
 
-const isWholeCi = values.ci && !isLong && paths.length === 0
+const isVerbose = values.verbose || isLong
+const shard = parseShard(values.shard) ?? exitWithUsage('--shard takes I/N, such as 1/4')
+
+const isWholeCi = values.ci && !isLong && paths.length === 0 && shard.count === 1
 const rotation = chooseRotation()
+
+function exitWithUsage(message: string): never {
+  console.error(message)
+  process.exit(2)
+}
 
 function chooseRotation(): number | null {
   if (values.rotation !== undefined) {
     if (values.ci && /^\d{1,9}$/.test(values.rotation)) return Number(values.rotation)
-    console.error('--rotation takes a whole number, and needs --ci')
-    process.exit(2)
+    exitWithUsage('--rotation takes a whole number, and needs --ci')
   }
   if (!isWholeCi) return null
   const git = spawnSync('git', ['rev-list', '--count', 'HEAD'], { cwd: root, encoding: 'utf8' })
@@ -64,11 +78,17 @@ function plan(): readonly (readonly TestLane[])[] {
   return values.ci || paths.length > 0 ? ciPlan(isSelected, rotation) : defaultPlan()
 }
 
+const stages = plan()
+const jobs = jobsOfShard(
+  stages.flat().flatMap((lane) => lane.jobs),
+  shard,
+)
+const progress = new Progress([...jobs])
 const results: JobResult[] = []
 const leftOut: string[] = []
 
-async function runLane({ jobs, concurrency }: TestLane): Promise<void> {
-  const queue = jobs.values()
+async function runLane(lane: TestLane): Promise<void> {
+  const queue = lane.jobs.filter((job) => jobs.has(job)).values()
   const work = async (): Promise<void> => {
     for (const job of queue) {
       if (process.uptime() > (job.latestStartSeconds ?? Infinity)) {
@@ -76,11 +96,12 @@ async function runLane({ jobs, concurrency }: TestLane): Promise<void> {
         continue
       }
       const result = await runJob(job)
-      process.stdout.write(`\n# ${timing(result)}\n${result.output}`)
+      if (isVerbose) console.log(`\n# ${formatTiming(result)}\n${result.output}`)
+      for (const line of progress.add(result)) console.log(line)
       results.push(result)
     }
   }
-  await Promise.all(Array.from({ length: concurrency }, work))
+  await Promise.all(Array.from({ length: lane.concurrency }, work))
 }
 
 /** The daemons of the scenarios then run the code that users install, which also starts sooner. */
@@ -90,12 +111,6 @@ async function useRelease(): Promise<void> {
   process.once('exit', () => rmSync(directory, { recursive: true, force: true }))
   await buildRelease({ directory })
   process.env['MESH_TEST_DAEMON'] = join(directory, 'bin/meshd')
-}
-
-function timing({ job, seconds, cpuSeconds }: JobResult): string {
-  const over = seconds > job.budgetSeconds ? ` (over its budget of ${job.budgetSeconds} s)` : ''
-  const figures = [seconds, cpuSeconds].map((figure) => figure.toFixed(1).padStart(6))
-  return `${figures[0]} s ${figures[1]} CPU s  ${job.name}${over}`
 }
 
 // The exit handlers stop the test processes.
@@ -109,40 +124,55 @@ if (rotation !== null) {
       .join(', ')}`,
   )
 }
-const stages = plan()
-const jobs = stages.flat().flatMap((lane) => lane.jobs)
-const startsDaemons = jobs.some(({ name }) => /^test\/(?:e2e|integration|long)\//.test(name))
+const startsDaemons = [...jobs].some(({ name }) => needsHost(name))
 // Only a run of chosen files uses the sources, whose stack traces are easier to read.
 if (allowsSkips ? paths.length === 0 : startsDaemons) await useRelease()
 for (const lanes of stages) await Promise.all(lanes.map(runLane))
 
-const slowest = results
-  .toSorted((a, b) => b.seconds - a.seconds)
-  .filter((result, rank) => rank < 10 || result.seconds > result.job.budgetSeconds)
-const skipped = results.flatMap((result) => result.skipped)
-const failed = results.flatMap((result) => result.failed)
-const passed = results.flatMap((result) => result.passed)
-if (isWholeCi) failed.push(...findUntestedPromises(passed))
-const cpuSeconds = results.reduce((sum, result) => sum + result.cpuSeconds, 0)
+const hasFailed = ({ tests }: JobResult): boolean =>
+  tests.some(({ outcome }) => outcome === 'failed')
 
 if (values['record-times']) {
-  const isRecorded = ({ job, failed }: JobResult): boolean =>
-    failed.length === 0 && (isLong || /^test\/(?:e2e|integration)\//.test(job.name))
   const times = results
-    .filter(isRecorded)
+    .filter((result) => !hasFailed(result) && (isLong || needsHost(result.job.name)))
     .map(({ job, seconds }) => [job.name, Math.ceil(seconds)] as const)
   recordSeconds(Object.fromEntries(times))
 }
 
-console.log(`\nslowest files:\n${slowest.map(timing).join('\n')}`)
-for (const skip of skipped) console.log(`${allowsSkips ? '' : 'must not be '}skipped: ${skip}`)
+const tests = results.flatMap(({ job, tests }) =>
+  tests.map((test) => ({
+    ...test,
+    file: job.name.includes(' (node)') ? `${test.file} (node)` : test.file,
+  })),
+)
+if (isWholeCi) {
+  const passed = tests.filter(({ outcome }) => outcome === 'passed').map(({ name }) => name)
+  const file = 'test/runner/promises.ts'
+  for (const name of findUntestedPromises(passed))
+    tests.push({ file, root: file, name, outcome: 'failed', reason: '' })
+}
+
+if (isVerbose || values.ci) {
+  const slowest = results.toSorted((a, b) => b.seconds - a.seconds)
+  const named = slowest.filter(({ job, seconds }, rank) => rank < 10 || seconds > job.budgetSeconds)
+  console.log(`\nslowest files:\n${named.map(formatTiming).join('\n')}`)
+}
+for (const result of results.filter(hasFailed)) console.log(formatFailure(result))
+console.log()
+for (const { file, name, outcome, reason } of tests) {
+  if (outcome === 'passed') continue
+  const label = outcome === 'skipped' && !allowsSkips ? 'must not be skipped' : outcome
+  console.log(`${label}: ${file}: ${name}${reason === '' ? '' : ` (${reason})`}`)
+}
 for (const name of leftOut)
   console.log(`left out of the rotation, because the run was slow: ${name}`)
-// Repeated here because often only the end of a long log is kept.
-for (const failure of failed) console.log(`failed: ${failure}`)
-if (isLong && failed.length > 0) console.log(`repeat this run with --seed ${values.seed}`)
+
+const outcomes = new Set(tests.map(({ outcome }) => outcome))
+const cpuSeconds = results.reduce((sum, result) => sum + result.cpuSeconds, 0)
+if (isLong && outcomes.has('failed')) console.log(`repeat this run with --seed ${values.seed}`)
 if (rotation !== null) console.log(`repeat this run with --ci --rotation ${rotation}`)
 console.log(`${Math.round(process.uptime())} s, ${Math.round(cpuSeconds)} CPU s`)
-console.log(`${passed.length} passed, ${failed.length} failed, ${skipped.length} skipped`)
-process.exitCode =
-  passed.length > 0 && failed.length === 0 && (allowsSkips || skipped.length === 0) ? 0 : 1
+console.log(formatCounts(tests))
+const isGreen =
+  outcomes.has('passed') && !outcomes.has('failed') && (allowsSkips || !outcomes.has('skipped'))
+process.exitCode = isGreen ? 0 : 1

@@ -3,7 +3,7 @@
  *
  * | command             | folders                                             | needs        |
  * | ------------------- | --------------------------------------------------- | ------------ |
- * | `npm test`          | all but the three below                             | nothing      |
+ * | `npm test`          | all but the three below, without `slowTests`        | nothing      |
  * | `npm test -- --ci`  | also `integration`, `e2e`, and a part of `long`     | root, Docker |
  * | `npm run test:long` | `long`; randomized tests at their full size         | root, Docker |
  *
@@ -62,7 +62,7 @@ const rotationLatestStartSeconds = 21 * 60
 
 /** Tests of pure code. They have no hooks and no global state, so one process runs them all. */
 const pureTests =
-  /^test\/(mesh\/(base|raft|membership|catalog|discovery|wire)|src\/(model(?!\/(edge|diagnosis))|wire|manager\/(orchestrator|allocator|scheduler)|node\/(task|routing)|ingress\/balancing))\//
+  /^test\/(mesh\/(base|raft|membership|catalog|discovery|wire)|src\/(model(?!\/(edge|diagnosis))|wire|manager\/(orchestrator|allocator|scheduler|alerts|homes|transfers)|node\/(task|routing)|ingress\/balancing))\//
 
 function kindOf(file: string): Kind {
   const [, folder] = file.split('/')
@@ -71,7 +71,11 @@ function kindOf(file: string): Kind {
   return folder === 'sim' || folder === 'fuzz' || pureTests.test(file) ? 'compute' : 'unit'
 }
 
-const allFiles = globSync('test/**/*.test.ts', { cwd: root }).toSorted()
+/** Whether a test may use the programs of the machine. The others get only `basicPrograms`. */
+export const needsHost = (file: string): boolean => /^test\/(?:integration|e2e|long)\//.test(file)
+
+/** Every test file, relative to `root`. */
+export const allFiles = globSync('test/**/*.test.ts', { cwd: root }).toSorted()
 
 function jobOf(file: string, env: Env = {}, kind = kindOf(file)): Job {
   return {
@@ -158,12 +162,30 @@ function computeLane(files: readonly string[], env: Env): TestLane {
 const jobsOf = (files: readonly string[], kind: Kind): Job[] =>
   files.filter((file) => kindOf(file) === kind).map((file) => jobOf(file))
 
+/**
+ * Tests that need nothing of the machine, but take too long for `npm test`. CI runs them, with the same
+ * `PATH`. Each entry is the start of a path below `test/`.
+ */
+export const slowTests: readonly string[] = [
+  ...['fuzz/http2', 'fuzz/storage', 'sim/control', 'sim/jobs', 'sim/membership', 'sim/traffic/'],
+  ...['mesh/node/consensus/removed-check', 'src/node/state/incremental', 'src/platform/io/chaos'],
+  ...['src/manager/acme/certificate-manager', 'src/manager/notify/'],
+  'src/manager/orchestrator/reconcile',
+  ...[
+    ...['dead-task', 'drain', 'early-responses', 'metrics', 'resource-exhaustion', 'slow-clients'],
+    ...['tcp-edge-cases', 'timeouts', 'two-nodes', 'entry-point/', 'router/open-connection'],
+    ...['http/h1/conformance', 'http/h2/', 'http/two-nodes', 'tunnel/hostile-peer', 'udp/flow'],
+  ].map((path) => `src/ingress/${path}`),
+]
+
 /** `npm test`: unit tests, short simulations and fuzzing, and one cluster of three nodes. */
 export function defaultPlan(): Plan {
-  const smoke = allFiles.filter((file) => file.startsWith('test/smoke/'))
-  const jobs = [...jobsOf(smoke, 'e2e'), ...inBatches(jobsOf(allFiles, 'unit'))]
+  const files = allFiles.filter(
+    (file) => !needsHost(file) && !slowTests.some((path) => file.startsWith(`test/${path}`)),
+  )
+  const jobs = [...jobsOf(files, 'e2e'), ...inBatches(jobsOf(files, 'unit'))]
   // The low-priority jobs end last, and then have both cores.
-  const compute = { ...computeLane(allFiles, {}), concurrency: 2 }
+  const compute = { ...computeLane(files, {}), concurrency: 2 }
   return [[{ jobs, concurrency: 3 }, compute]]
 }
 
@@ -179,7 +201,7 @@ const needsBothCores = ({ name }: Job): boolean =>
 const slowestFirst = (jobs: readonly Job[]): Job[] =>
   jobs.toSorted((a, b) => (recordedSeconds[b.name] ?? 0) - (recordedSeconds[a.name] ?? 0))
 
-/** Long files that never run in CI, with the reason. */
+/** Long files that run only in the whole long tier, such as every night, with the reason. */
 export const notInRotation: Readonly<Record<string, string>> = {
   'test/long/backup/recovery.test.ts': 'it takes several minutes',
   'test/long/clients/clients.test.ts': 'it needs Ansible and Terraform, and takes minutes',

@@ -1,44 +1,51 @@
 import { readFileSync } from 'node:fs'
 import type { TestEvent } from 'node:test/reporters'
-import { inspect } from 'node:util'
+
+/** The outcome of one test. */
+export interface TestResult {
+  /** The outermost suite or test around it. In a batch, that is the path of its file. */
+  readonly root: string
+  readonly name: string
+  /** `skipped` includes skipped suites and `todo` tests. */
+  readonly outcome: 'passed' | 'failed' | 'skipped'
+  /** The first line of the error, or the reason for the skip. It may be empty. */
+  readonly reason: string
+}
 
 /** What a test process reports to the runner when all its tests have ended. */
 export interface Summary {
-  /** Test names. */
-  readonly passed: string[]
-  /** Test names with their errors. */
-  readonly failed: string[]
-  /** Test names with the reasons. Includes skipped suites and `todo` tests. */
-  readonly skipped: string[]
+  readonly tests: readonly TestResult[]
   /** Of the process and of the child processes that were waited for. */
-  cpuSeconds: number
+  readonly cpuSeconds: number
 }
 
 /** A test that timed out usually leaves handles open. Its hooks get this long to clean up. */
 const exitAfterTimeoutMs = 30_000
-const maxErrorLength = 2000
 
 /** A `node:test` reporter that emits one `Summary` as JSON. */
 // oxlint-disable-next-line import/no-default-export -- `--test-reporter` loads the default export
 export default async function* summarize(events: AsyncIterable<TestEvent>): AsyncIterable<string> {
-  const summary: Summary = { passed: [], failed: [], skipped: [], cpuSeconds: 0 }
+  const tests: TestResult[] = []
+  let root = ''
   for await (const event of events) {
+    if (event.type === 'test:start' && event.data.nesting === 0) root = event.data.name
     if (event.type !== 'test:pass' && event.type !== 'test:fail') continue
     const { name, skip, todo, details } = event.data
     const reason = skip ?? todo ?? false
-    if (reason !== false) summary.skipped.push(reason === true ? name : `${name} (${reason})`)
-    else if (event.type === 'test:pass') {
-      if (details.type !== 'suite') summary.passed.push(name)
+    if (reason !== false) {
+      tests.push({ root, name, outcome: 'skipped', reason: reason === true ? '' : reason })
+    } else if (event.type === 'test:pass') {
+      if (details.type !== 'suite') tests.push({ root, name, outcome: 'passed', reason: '' })
     } else {
       const { error } = event.data.details
       const { failureType } = error as { readonly failureType?: string }
       if (failureType === 'subtestsFailed') continue
-      summary.failed.push(`${name}\n${inspect(error.cause ?? error).slice(0, maxErrorLength)}`)
+      tests.push({ root, name, outcome: 'failed', reason: error.message.split('\n', 1).join() })
       if (failureType !== 'testTimeoutFailure') continue
       setTimeout(() => process.exit(1), exitAfterTimeoutMs).unref()
     }
   }
-  yield JSON.stringify({ ...summary, cpuSeconds: cpuSeconds() })
+  yield JSON.stringify({ tests, cpuSeconds: cpuSeconds() } satisfies Summary)
 }
 
 /** The sum of `utime`, `stime`, `cutime` and `cstime`, which count hundredths (proc_pid_stat(5)). */

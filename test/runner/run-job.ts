@@ -3,12 +3,14 @@ import { once } from 'node:events'
 import { closeSync, existsSync, mkdtempSync, openSync, readFileSync, rmSync } from 'node:fs'
 import { constants, setPriority, tmpdir } from 'node:os'
 import { join } from 'node:path'
-import { root, type Job } from './plan.ts'
-import type { Summary } from './reporter.ts'
+import { needsHost, root, type Job } from './plan.ts'
+import { basicPath } from './programs.ts'
+import type { Summary, TestResult } from './reporter.ts'
 import { setSessionPriority } from './session-priority.ts'
 
-export interface JobResult extends Readonly<Summary> {
+export interface JobResult extends Summary {
   readonly job: Job
+  readonly tests: readonly (TestResult & { readonly file: string })[]
   readonly seconds: number
   /** Standard output and standard error. */
   readonly output: string
@@ -38,20 +40,20 @@ export async function runJob(job: Job): Promise<JobResult> {
     const seconds = (performance.now() - startedMs) / 1000
     const output = readFileSync(outputPath, 'utf8')
     const text = existsSync(summaryPath) ? readFileSync(summaryPath, 'utf8') : ''
-    const empty = { passed: [], failed: [], skipped: [], cpuSeconds: 0 }
-    const { failed, skipped, ...counts }: Summary =
-      text === '' ? empty : (JSON.parse(text) as Summary)
-    if (failed.length === 0 && exit !== 0) failed.push(`ended with ${exit}\n${output.slice(-2000)}`)
-    if (counts.passed.length + failed.length + skipped.length === 0) failed.push('defines no test')
-    const named = (line: string): string => `${job.name}: ${line}`
-    return {
-      job,
-      seconds,
-      output,
-      ...counts,
-      failed: failed.map(named),
-      skipped: skipped.map(named),
+    const { tests, cpuSeconds } = JSON.parse(text || '{"tests":[],"cpuSeconds":0}') as Summary
+    const [first = ''] = job.files
+    const results = tests.map((test) => ({
+      ...test,
+      file: job.files.length > 1 ? test.root : first,
+    }))
+    const fail = (file: string, reason: string): void =>
+      void results.push({ file, root: file, name: 'its process', outcome: 'failed', reason })
+    const hasFailed = tests.some(({ outcome }) => outcome === 'failed')
+    for (const file of job.files) {
+      if (exit !== 0 && !hasFailed) fail(file, `ended with ${exit}`)
+      else if (!results.some((result) => result.file === file)) fail(file, 'ran no test')
     }
+    return { job, seconds, cpuSeconds, output, tests: results }
   } finally {
     rmSync(dir, { recursive: true })
   }
@@ -65,6 +67,7 @@ async function runProcess(
 ): Promise<number | string> {
   const paths = job.files.map((file) => join(root, file))
   const args = [
+    ...(job.files.some(needsHost) ? [] : ['env', `PATH=${basicPath()}`]),
     ...[process.execPath, '--disable-warning=ExperimentalWarning'],
     `--test-timeout=${job.testTimeoutMs}`,
     ...['--test-reporter=spec', '--test-reporter-destination=stdout'],

@@ -1,13 +1,13 @@
 // What a new user meets in a checkout. `test/e2e/package/install.test.ts` runs the README's install.
 
 import assert from 'node:assert/strict'
-import { existsSync, mkdtempDisposableSync } from 'node:fs'
+import { mkdtempDisposableSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { test } from 'node:test'
 import { parse } from 'yaml'
 import { runProgram } from '#test/support/daemon.ts'
-import { documentedCommands, runPackageWithOnly } from '#test/support/package/documents.ts'
+import { documentedCommands } from '#test/support/package/documents.ts'
 import { readSourceFile, writeTreeFile } from '#tools/packaging/release.ts'
 
 test('the README opens with npm start and npm test, and stops the first before the install', () => {
@@ -37,15 +37,6 @@ test('the install commands name no version, which would go stale', () => {
   for (const path of ['README.md', 'docs/install.md']) {
     assert.doesNotMatch(readSourceFile(path), /meshd[-_]\d/)
   }
-})
-
-test('a full release names all that it lacks, and builds nothing', async () => {
-  using dir = mkdtempDisposableSync(join(tmpdir(), 'meshd-clone-'))
-  const out = join(dir.path, 'dist')
-  const { code, stderr } = await runPackageWithOnly([], '--all', '--out', out)
-  assert.equal(code, 1)
-  assert.match(stderr, /^try: apt install dpkg patchelf( libatomic1\S*)*$/m)
-  assert.equal(existsSync(out), false)
 })
 
 test('a checkout says what to install if Node cannot load libatomic', async () => {

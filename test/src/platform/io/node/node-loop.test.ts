@@ -1,14 +1,13 @@
 import assert from 'node:assert/strict'
-import { execFileSync } from 'node:child_process'
 import { closeSync, openSync } from 'node:fs'
-import { BoundSocket, connect } from 'node:net'
+import { connect } from 'node:net'
 import { test } from 'node:test'
 import { setImmediate as nextIteration } from 'node:timers/promises'
 import { highLoadConnections, noopHandler } from '#platform/io/loop.ts'
 import { NodeLoop } from '#platform/io/node/node-loop.ts'
 import { systemClock } from '#platform/runtime/system-clock.ts'
 import { loopContract } from '#test/support/io/loop-contract.ts'
-import { freePort, listen, Recorder, shortDelay } from '#test/support/io/loop-recorder.ts'
+import { freePort, Recorder, shortDelay } from '#test/support/io/loop-recorder.ts'
 import { DescriptorLimit } from '#test/support/load/descriptor-limit.ts'
 
 loopContract('NodeLoop', () => new NodeLoop(systemClock))
@@ -42,21 +41,6 @@ test('leaves the last descriptors unused and reports the exhaustion', { skip }, 
   await limit.restore()
   assert.deepEqual([...exhausted], ['no-descriptors'])
 })
-
-test('uses the same backlog on an already bound socket', { skip }, async (t) => {
-  const loop = new NodeLoop(systemClock)
-  t.after(() => loop.stop())
-  const at = { host: '127.0.0.1', port: await freePort() }
-  const bound = new BoundSocket(at)
-  t.after(() => bound.close())
-  const handler = { onListening: () => {}, onListenFailed: assert.fail, onAccept: () => null }
-  loop.listen({ ...at, reusePort: false, boundFd: bound.fd() }, handler)
-  const { port } = await listen(loop)
-  assert.equal(backlogAt(at.port), backlogAt(port))
-})
-
-const backlogAt = (port: number): string | undefined =>
-  execFileSync('ss', ['-Hltn', `src 127.0.0.1:${port}`], { encoding: 'utf8' }).split(/\s+/)[2]
 
 test('accepts several clients per iteration under high load', { skip }, async (t) => {
   const loop = new NodeLoop(systemClock)

@@ -13,7 +13,7 @@ import {
 import { parseExternalRoot, type ExternalRoot } from '#mesh/identity/external-root.ts'
 import { issuerOf, issuerOfNode } from '#mesh/identity/node-identity.ts'
 import { isIssuedBy, verifyPeer } from '#mesh/identity/verify-peer.ts'
-import { TestCluster } from './test-cluster.ts'
+import { TestCluster } from '#test/mesh/identity/test-cluster.ts'
 
 const dir = mkdtempSync(join(tmpdir(), 'meshd-openssl-'))
 after(() => rmSync(dir, { recursive: true, force: true }))

@@ -1,0 +1,63 @@
+import assert from 'node:assert/strict'
+import { spawnSync } from 'node:child_process'
+import { readdirSync } from 'node:fs'
+import { test } from 'node:test'
+import { allFiles, ciPlan, defaultPlan, longPlan, slowTests } from './plan.ts'
+import type { Job, TestLane } from './plan.ts'
+import { basicPrograms } from './programs.ts'
+import { Progress } from './report.ts'
+import { jobsOfShard, parseShard } from './shard.ts'
+
+const jobsOf = (plan: readonly (readonly TestLane[])[]): Job[] =>
+  plan.flat().flatMap((lane) => lane.jobs)
+const namesOf = (jobs: readonly Job[]): string[] => jobs.map(({ name }) => name).toSorted()
+
+test('every test file runs in CI or in the long tier', () => {
+  const jobs = [...jobsOf(ciPlan(() => true, null)), ...jobsOf(longPlan('1', () => true))]
+  assert.deepEqual(new Set(jobs.flatMap(({ files }) => files)), new Set(allFiles))
+})
+
+test('npm test keeps one cluster of real processes, and every slow test exists', () => {
+  assert.ok(namesOf(jobsOf(defaultPlan())).includes('test/smoke/cluster.test.ts'))
+  const exists = (path: string): boolean => allFiles.some((file) => file.startsWith(`test/${path}`))
+  assert.deepEqual(
+    slowTests.filter((path) => !exists(path)),
+    [],
+  )
+})
+
+test('a test of npm test finds only the declared programs', () => {
+  assert.deepEqual(
+    readdirSync(process.env['PATH'] ?? '').toSorted(),
+    [...basicPrograms, 'node'].toSorted(),
+  )
+  assert.equal(spawnSync('sh', ['-c', 'ls']).status, 127)
+})
+
+test('the shards run each job of the long tier once', () => {
+  const jobs = jobsOf(longPlan('1', () => true))
+  const shards = [1, 2, 3].map((index) => [...jobsOfShard(jobs, { index, count: 3 })])
+  assert.deepEqual(namesOf(shards.flat()), namesOf(jobs))
+  assert.ok(shards.every(({ length }) => length > jobs.length / 5))
+})
+
+test('a shard is I/N, from 1 to N', () => {
+  assert.deepEqual(parseShard('2/6'), { index: 2, count: 6 })
+  for (const text of ['0/6', '7/6', '2', '1/0', 'a/b']) assert.equal(parseShard(text), null, text)
+})
+
+test('a folder is reported once, after its last job, with the tests of its own files', () => {
+  const [template = assert.fail()] = jobsOf(defaultPlan())
+  const first = { ...template, files: ['test/a/x.test.ts', 'test/b/x.test.ts'] }
+  const second = { ...template, files: ['test/b/y.test.ts'] }
+  const result = (file: string, outcome: 'passed' | 'failed') =>
+    ({ file, root: file, name: 'a test', outcome, reason: '' }) as const
+  const progress = new Progress([first, second])
+  const tests = [result('test/a/x.test.ts', 'passed'), result('test/b/x.test.ts', 'failed')]
+  assert.deepEqual(progress.add({ job: first, tests }), [
+    'ok   test/a: 1 passed, 0 failed, 0 skipped',
+  ])
+  assert.deepEqual(progress.add({ job: second, tests: [result('test/b/y.test.ts', 'passed')] }), [
+    'FAIL test/b: 1 passed, 1 failed, 0 skipped',
+  ])
+})
