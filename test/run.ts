@@ -23,7 +23,7 @@ import {
   type TestLane,
 } from './runner/plan.ts'
 import { findUntestedPromises } from './runner/promises.ts'
-import { formatCounts, formatFailure, formatTiming, Progress } from './runner/report.ts'
+import { formatCounts, formatFailure, formatTiming, FolderProgress } from './runner/report.ts'
 import { runJob, type JobResult } from './runner/run-job.ts'
 import { jobsOfShard, parseShard } from './runner/shard.ts'
 import { recordSeconds } from './runner/times.ts'
@@ -83,7 +83,7 @@ const jobs = jobsOfShard(
   stages.flat().flatMap((lane) => lane.jobs),
   shard,
 )
-const progress = new Progress([...jobs])
+const progress = new FolderProgress([...jobs])
 const results: JobResult[] = []
 const leftOut: string[] = []
 

@@ -5,7 +5,7 @@ import { test } from 'node:test'
 import { allFiles, ciPlan, defaultPlan, longPlan, slowTests } from './plan.ts'
 import type { Job, TestLane } from './plan.ts'
 import { basicPrograms } from './programs.ts'
-import { Progress } from './report.ts'
+import { FolderProgress } from './report.ts'
 import { jobsOfShard, parseShard } from './shard.ts'
 
 const jobsOf = (plan: readonly (readonly TestLane[])[]): Job[] =>
@@ -52,7 +52,7 @@ test('a folder is reported once, after its last job, with the tests of its own f
   const second = { ...template, files: ['test/b/y.test.ts'] }
   const result = (file: string, outcome: 'passed' | 'failed') =>
     ({ file, root: file, name: 'a test', outcome, reason: '' }) as const
-  const progress = new Progress([first, second])
+  const progress = new FolderProgress([first, second])
   const tests = [result('test/a/x.test.ts', 'passed'), result('test/b/x.test.ts', 'failed')]
   assert.deepEqual(progress.add({ job: first, tests }), [
     'ok   test/a: 1 passed, 0 failed, 0 skipped',

@@ -29,7 +29,7 @@ const lineOf = (job: Job, file: string): string =>
   needsHost(file) ? job.name : dirname(file).split('/', 4).join('/')
 
 /** Reports each folder of tests once all its jobs have ended. */
-export class Progress {
+export class FolderProgress {
   readonly #lines = new Map<string, { readonly jobs: Set<Job>; readonly tests: TestResult[] }>()
 
   constructor(jobs: readonly Job[]) {
